@@ -13,7 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/disk"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // This file connects node/disk to the rest of the host. It passes changes of the free space on to
@@ -58,7 +58,7 @@ func (n *Node) admitRows(g id.Group) error {
 	if full == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w: the disk of dnode %d is full: %s", vnode.ErrDiskSpace, full, disk.RemedyDeleteRows)
+	return fmt.Errorf("%w: the disk of dnode %d is full: %s", fault.ErrDiskSpace, full, disk.RemedyDeleteRows)
 }
 
 // collectDisk writes the disk space metrics.

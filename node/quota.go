@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // This file enforces catalogMemory, and reports the use of that limit and of supportVnodes. The
@@ -100,7 +101,7 @@ func (q *catalogQuota) update(groups []mnode.Group, own map[id.Group]int64, repo
 }
 
 // reserve sets bytes aside on each replica of the groups, until release is called. It returns
-// a vnode.ErrCatalogFull if a host would exceed its limit.
+// a fault.ErrCatalogFull if a host would exceed its limit.
 func (q *catalogQuota) reserve(self id.Host, groups []mnode.Group, bytes int64) (release func(), err error) {
 	local, remote := map[id.Host]int64{}, map[id.Host]int64{} // by whether this host has the group too
 	for _, g := range groups {
@@ -138,7 +139,7 @@ func (q *catalogQuota) checkLocked(self, n id.Host, need int64) error {
 	}
 	if used := max(0, q.used()+p.offset) + q.reserved[n]; known && used+need > p.limit {
 		return fmt.Errorf("%w: dnode %d uses %.1f MiB of its %d MiB (catalogMemory), and the statement needs %d KiB more: %s",
-			vnode.ErrCatalogFull, n, float64(used)/(1<<20), p.limit>>20, need>>10+1, catalogRemedy)
+			fault.ErrCatalogFull, n, float64(used)/(1<<20), p.limit>>20, need>>10+1, catalogRemedy)
 	}
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 func TestQuotaDefaultsAndAlarms(t *testing.T) {
@@ -39,7 +39,7 @@ func TestCatalogQuota(t *testing.T) {
 			map[id.Host]mnode.Quota{2: {MaxCatalogBytes: 100, CatalogBytes: map[id.Group]int64{3: 1, 4: 20}}})
 		wantFree := func(why string, bytes int64, groups ...mnode.Group) (release func()) {
 			t.Helper()
-			if _, err := q.reserve(1, groups, bytes+1); !errors.Is(err, vnode.ErrCatalogFull) {
+			if _, err := q.reserve(1, groups, bytes+1); !errors.Is(err, fault.ErrCatalogFull) {
 				t.Fatalf("%s: %d bytes: got %v, want ErrCatalogFull", why, bytes+1, err)
 			}
 			release, err := q.reserve(1, groups, bytes)

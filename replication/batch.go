@@ -10,7 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/replication/delta"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file implements the actions of a Sender that deliver data to the sink. Ship sends log
@@ -23,9 +24,9 @@ import (
 
 // A Task describes one batch, for status and metrics.
 type Task struct {
-	Action Action         // Ship or Compare
-	First  id.Index       // first entry; for Compare, the resync start
-	Upto   vnode.Position // last entry
+	Action Action      // Ship or Compare
+	First  id.Index    // first entry; for Compare, the resync start
+	Upto   op.Position // last entry
 	Ended  time.Time
 	Took   time.Duration
 	Lag    time.Duration // from the first entry's HLC timestamp until the sink had the batch
@@ -38,7 +39,7 @@ type Counts struct {
 	Sent     int64
 	Filtered int64 // the sink has them already, or receives them from their origin
 	Skipped  int64 // skipped by an operator
-	vnode.RowCounts
+	delta.RowCounts
 }
 
 // Add adds o to c.
@@ -51,15 +52,15 @@ func (c *Counts) Add(o Counts) {
 type transfer struct {
 	*Sender
 	began       time.Time
-	sink        vnode.Sink
+	sink        delta.Sink
 	cut         hlc.Timestamp
-	checkpoints []vnode.StreamCheckpoint
+	checkpoints []op.StreamCheckpoint
 	counts      Counts
 }
 
 func (s *Sender) newTransfer() *transfer {
 	t := &transfer{Sender: s, began: s.cfg.Now(), checkpoints: slices.Clone(s.stream.Checkpoints)}
-	t.sink = vnode.Sink{
+	t.sink = delta.Sink{
 		Stream: s.cfg.Hello.Stream, Direct: s.welcome.Direct, OwnOnly: s.cfg.Pipe.OwnOnly, Oldest: s.welcome.Oldest, Lost: s.welcome.Lost,
 		VgroupOf: func(name string) int { return mnode.Shard(name, len(t.checkpoints)) }, Describe: s.stream.Retry.Describe,
 	}
@@ -90,7 +91,7 @@ func (s *Sender) ship(ctx context.Context) (e Shipped, _ error) {
 		return e, &Failure{Cause: Unavailable, Text: fmt.Sprintf("the log has no entry after %d yet", after)}
 	}
 	t.sink.Cache = &s.tables
-	b, err := vnode.Extract(v, after, entries, t.sink)
+	b, err := delta.Extract(v, after, entries, t.sink)
 	if err != nil {
 		return e, err
 	}
@@ -115,14 +116,14 @@ func (s *Sender) ship(ctx context.Context) (e Shipped, _ error) {
 // leaves out the rows of a dropped table; the horizon is an entry at or after the DROP. If the
 // source is later restored to a point between the batch and the DROP, the stream notices that and
 // resyncs.
-func (t *transfer) setHorizon(ctx context.Context, b *vnode.Batch) error {
+func (t *transfer) setHorizon(ctx context.Context, b *delta.Batch) error {
 	entries, err := t.cfg.Committed(ctx, b.Horizon-1, 1)
 	if err != nil {
 		return err
 	}
 	for i := range t.checkpoints {
-		if t.checkpoints[i].Horizon = vnode.PositionOf(entries[0]); len(b.Payloads[i]) == 0 {
-			b.Payloads[i] = make([]vnode.Payload, 1)
+		if t.checkpoints[i].Horizon = op.PositionOf(entries[0]); len(b.Payloads[i]) == 0 {
+			b.Payloads[i] = make([]delta.Payload, 1)
 		}
 	}
 	return nil
@@ -131,13 +132,13 @@ func (t *transfer) setHorizon(ctx context.Context, b *vnode.Batch) error {
 func (s *Sender) compare(ctx context.Context) (e Compared, _ error) {
 	t, v, resyncStart := s.newTransfer(), s.cfg.Vnode, s.stream.ResyncStart
 	t.cut, e.Cursor, s.batch = resyncStart.HLCTime, s.stream.Resync.Cursor, Task{Action: Compare, First: resyncStart.Index, Upto: resyncStart}
-	b, read, err := vnode.ResyncStep(ctx, v, &e.Cursor, resyncStart, s.stream.BatchBytes(), t.sink)
+	b, read, err := delta.ResyncStep(ctx, v, &e.Cursor, resyncStart, s.stream.BatchBytes(), t.sink)
 	if err != nil {
 		return e, err
 	}
 	differ, err := t.deliver(ctx, b)
 	if err == nil && len(differ) > 0 {
-		if b, err = vnode.Fetch(ctx, v, differ, resyncStart, t.sink); err == nil {
+		if b, err = delta.Fetch(ctx, v, differ, resyncStart, t.sink); err == nil {
 			_, err = t.deliver(ctx, b)
 		}
 	}
@@ -152,10 +153,10 @@ func (s *Sender) compare(ctx context.Context) (e Compared, _ error) {
 
 func (s *Sender) confirm(ctx context.Context, vgroups []int) (Confirmed, error) {
 	t := s.newTransfer()
-	b := &vnode.Batch{Payloads: make([][]vnode.Payload, len(t.checkpoints)), Upto: s.stream.At}
+	b := &delta.Batch{Payloads: make([][]delta.Payload, len(t.checkpoints)), Upto: s.stream.At}
 	for _, i := range vgroups {
-		if b.Payloads[i] = make([]vnode.Payload, 1); s.stream.Phase == Resetting {
-			t.checkpoints[i].Position, t.checkpoints[i].Horizon = vnode.Position{}, vnode.Position{} // the old position may be from a diverged log, at a higher index
+		if b.Payloads[i] = make([]delta.Payload, 1); s.stream.Phase == Resetting {
+			t.checkpoints[i].Position, t.checkpoints[i].Horizon = op.Position{}, op.Position{} // the old position may be from a diverged log, at a higher index
 		}
 	}
 	_, err := t.deliver(ctx, b)
@@ -182,12 +183,12 @@ func (t *transfer) finish(lag time.Duration) {
 // vgroupResult is the result of delivering a batch to one vgroup of the sink.
 type vgroupResult struct {
 	Counts
-	differ []vnode.RowRange
+	differ []delta.RowRange
 	err    error
 }
 
 // deliver sends b to every vgroup for which it has data, and returns the row ranges that differ.
-func (t *transfer) deliver(ctx context.Context, b *vnode.Batch) (differ []vnode.RowRange, err error) {
+func (t *transfer) deliver(ctx context.Context, b *delta.Batch) (differ []delta.RowRange, err error) {
 	results, slots := make([]vgroupResult, len(b.Payloads)), make(chan struct{}, t.cfg.Parallel)
 	var all sync.WaitGroup
 	for i := range b.Payloads {
@@ -216,17 +217,17 @@ func (t *transfer) deliver(ctx context.Context, b *vnode.Batch) (differ []vnode.
 }
 
 // deliverTo sends one vgroup its payloads of b. The last one advances the vgroup's position.
-func (t *transfer) deliverTo(ctx context.Context, vgroup int, b *vnode.Batch) (result vgroupResult) {
+func (t *transfer) deliverTo(ctx context.Context, vgroup int, b *delta.Batch) (result vgroupResult) {
 	for i, p := range b.Payloads[vgroup] {
-		d := vnode.Delivery{Stream: t.sink.Stream, StreamCheckpoint: t.checkpoints[vgroup], Cut: t.cut, LaterPass: t.cut != 0 && t.stream.Resync.Pass > 1, Payload: p.Bytes}
+		d := delta.Delivery{Stream: t.sink.Stream, StreamCheckpoint: t.checkpoints[vgroup], Cut: t.cut, LaterPass: t.cut != 0 && t.stream.Resync.Pass > 1, Payload: p.Bytes}
 		d.SourceLost = t.stream.Phase == Resetting && t.stream.lost
 		if d.Omitted = union(t.stream.Omitted, b.Omitted); i == len(b.Payloads[vgroup])-1 && b.Upto.Index > d.Index {
 			d.Position = b.Upto
 		}
 		if d.Horizon.Index <= d.Index {
-			d.Horizon = vnode.Position{}
+			d.Horizon = op.Position{}
 		}
-		var done vnode.DeliveryResult
+		var done delta.DeliveryResult
 		if done, result.err = t.cfg.Sink.Deliver(ctx, Request{Database: t.cfg.Hello.Database, Group: t.welcome.Groups[vgroup], Delivery: d}); result.err != nil {
 			break
 		}

@@ -1,20 +1,47 @@
 // Package replication ships the log of a vgroup to another cluster, and resyncs the data that the
 // log no longer covers. It is independent of HTTP and of leadership: package node/pipes starts and
-// stops streams, and package vnode encodes batches and applies them at the sink.
+// stops streams, and package delta builds batches and applies them at the sink.
 //
 // A pipe is a record in the mnode that links a source cluster to a sink. A stream is the part of a
 // pipe that runs on one vgroup of the source. [Stream] is a pure state machine that decides the
 // next action, [Sender] performs it, and [Receiver] routes deliveries to the vgroups of the sink.
 //
-// Each vgroup of the sink stores a checkpoint per stream (vnode.StreamCheckpoint). The source
-// retains its log with a retention pin (vnode.RetentionPin), which also stores the stream's
-// progress. A stream begins with a handshake ([Hello] and [Welcome]) that fetches the checkpoints.
-// If the log can continue from them, the stream ships committed entries in batches. Otherwise it
-// starts a [Resync]: it pins the log at a new entry, the resync start, and ships from there.
-// Between batches it compares checksums of the older rows with the sink and sends the ranges that
-// differ.
+//	leader of a source vgroup          any host of the sink     leader of a sink vgroup
+//	log ─▶ delta.Extract ─▶ Sender ──▶ Receiver ──────────────▶ delta.Deliver ─▶ log
 //
-// Invariants (docs/internals/pipes.md explains how each is maintained):
+// # Why not replay the statements?
+//
+// Both clusters may accept writes, and may have different numbers of vgroups, so their statements
+// have no common order. A stream therefore sends data that can be merged in any order. Rows carry
+// their versions, and the newer value wins. For any other statement, the stream sends the resulting
+// state of the table, including its tombstones. Tables and columns are matched by name.
+//
+// # Shipping
+//
+// Each vgroup of the sink stores a checkpoint per stream (op.StreamCheckpoint), atomically with the
+// rows. The source retains its log with a retention pin (apply.RetentionPin), which also stores the
+// stream's progress. Both are replicated, so a new leader on either side resumes the stream.
+//
+// A stream begins with a handshake ([Hello] and [Welcome]) that fetches the checkpoints. If the log
+// can continue from them, the stream ships committed entries, one batch at a time. Each delivery
+// names the checkpoint that it is based on, and the sink refuses it if that has changed. After a
+// failure the stream backs off and repeats the handshake, which shows how much has arrived.
+//
+// # Resync
+//
+// The log is not enough for a new pipe, after the pin has exceeded its budget, or when either side
+// has lost data. The stream then starts a [Resync]: it pins the log at a new entry, the resync
+// start, and ships from there. Between batches it compares checksums of the older rows with the
+// sink and sends the ranges that differ. The resync ends after a pass that finds no missing row.
+//
+// # Ownership
+//
+// One goroutine owns each Sender and its Stream, and publishes a [Status] for the others. A
+// Receiver has no state. Both change a replica only through its log.
+//
+// # Invariants
+//
+// docs/internals/pipes.md explains how each is maintained.
 //
 //   - P1. A version of a value always identifies the same content.
 //   - P2. The resulting data depends on the set of deliveries, not on their order, repetition or

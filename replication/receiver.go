@@ -18,7 +18,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file is the sink's side of a pipe. The host that receives a request forwards it to the
@@ -61,7 +65,7 @@ type Receiver struct {
 
 // vgroupStatus is one vgroup's contribution to a Welcome.
 type vgroupStatus struct {
-	Checkpoint vnode.StreamCheckpoint `json:"Receipt"`
+	Checkpoint op.StreamCheckpoint `json:"Receipt"`
 	Direct     []id.Cluster
 	Oldest     int64
 	Newest     id.Group      `json:",omitzero"`
@@ -84,7 +88,7 @@ func (r Receiver) Greet(ctx context.Context, h Hello) (Welcome, error) {
 	w := Welcome{Cluster: view.Cluster.ID, Origin: r.Host.Origin(), Groups: db.Groups, Oldest: math.MinInt64, OneWay: len(view.PipesOf(db.Name)) == 0}
 	h.Stream.Sink = w.Origin
 	for i, g := range db.Groups {
-		s, err := forward[vgroupStatus](ctx, r.Host, MethodCheckpoint, Request{Database: db.Name, Group: g, Delivery: vnode.Delivery{Stream: h.Stream}})
+		s, err := forward[vgroupStatus](ctx, r.Host, MethodCheckpoint, Request{Database: db.Name, Group: g, Delivery: delta.Delivery{Stream: h.Stream}})
 		if err != nil {
 			return Welcome{}, err
 		}
@@ -97,11 +101,11 @@ func (r Receiver) Greet(ctx context.Context, h Hello) (Welcome, error) {
 }
 
 // Deliver implements Sink.
-func (r Receiver) Deliver(ctx context.Context, req Request) (vnode.DeliveryResult, error) {
+func (r Receiver) Deliver(ctx context.Context, req Request) (delta.DeliveryResult, error) {
 	if db, _ := r.Host.View().Database(req.Database); !slices.Contains(db.Groups, req.Group) || req.Stream.Sink != r.Host.Origin() {
-		return vnode.DeliveryResult{}, vnode.ErrStaleDelivery
+		return delta.DeliveryResult{}, fault.ErrStaleDelivery
 	}
-	return forward[vnode.DeliveryResult](ctx, r.Host, MethodDeliver, req)
+	return forward[delta.DeliveryResult](ctx, r.Host, MethodDeliver, req)
 }
 
 func forward[T any](ctx context.Context, h Host, method string, req Request) (result T, _ error) {
@@ -138,7 +142,7 @@ func (r Receiver) Serve(ctx context.Context, g id.Group, method string, body []b
 	return EncodeResponse(result, err)
 }
 
-func (r Receiver) status(ctx context.Context, v *vnode.Vnode, of vnode.StreamID) (vgroupStatus, error) {
+func (r Receiver) status(ctx context.Context, v *vnode.Vnode, of op.StreamID) (vgroupStatus, error) {
 	if err := v.Read(ctx); err != nil {
 		return vgroupStatus{}, err
 	}
@@ -155,7 +159,7 @@ func (r Receiver) status(ctx context.Context, v *vnode.Vnode, of vnode.StreamID)
 }
 
 // directSources returns the origins that have recently delivered to a vgroup of the cluster sink.
-func directSources(checkpoints map[vnode.StreamID]vnode.StreamCheckpoint, sink id.Cluster, now time.Time) (origins []id.Cluster) {
+func directSources(checkpoints map[op.StreamID]op.StreamCheckpoint, sink id.Cluster, now time.Time) (origins []id.Cluster) {
 	for stream, checkpoint := range checkpoints {
 		if stream.Sink == sink && now.Sub(checkpoint.LastDelivery.Time()).Abs() < directTimeout {
 			origins = union(origins, []id.Cluster{stream.Source})
@@ -164,33 +168,33 @@ func directSources(checkpoints map[vnode.StreamID]vnode.StreamCheckpoint, sink i
 	return origins
 }
 
-func (r Receiver) deliver(ctx context.Context, v *vnode.Vnode, req Request) (vnode.DeliveryResult, error) {
+func (r Receiver) deliver(ctx context.Context, v *vnode.Vnode, req Request) (delta.DeliveryResult, error) {
 	view, grace := r.Host.View(), r.Host.Grace()
 	db, _ := view.Database(req.Database)
 	shard := slices.Index(db.Groups, v.Group())
 	if shard < 0 {
-		return vnode.DeliveryResult{}, vnode.ErrStaleDelivery
+		return delta.DeliveryResult{}, fault.ErrStaleDelivery
 	}
-	var saveConflicts func([]vnode.Conflict) error
+	var saveConflicts func([]delta.Conflict) error
 	if r.Conflicts != nil {
-		saveConflicts = func(rows []vnode.Conflict) error { return r.Conflicts.save(ctx, db.Name, rows) }
+		saveConflicts = func(rows []delta.Conflict) error { return r.Conflicts.save(ctx, db.Name, rows) }
 	}
 	var audit func(string, []string)
 	if r.Audit != nil {
 		audit = func(action string, tables []string) { r.Audit(req.Client, db.Name, action, tables) }
 	}
-	return vnode.Deliver(ctx, v, req.Delivery, vnode.DeliverOptions{
+	return delta.Deliver(ctx, v, req.Delivery, delta.DeliverOptions{
 		SaveConflicts: saveConflicts,
 		Audit:         audit,
 		Piped:         view.Piped(db.Name),
-		Grace:         vnode.Grace(grace),
+		Grace:         catalog.Grace(grace),
 		Owns:          func(table string) bool { return mnode.Shard(table, len(db.Groups)) == shard },
 		Define: func(ctx context.Context, stable string, definition []byte) error {
 			err := r.Host.Define(ctx, mnode.Define{
 				Database: db.Name, Table: stable, First: mnode.Shard(stable, len(db.Groups)), Merge: definition, Grace: grace,
 			})
-			if err != nil && outcome.Coded(err).Code == outcome.Coded(vnode.ErrTableExists).Code { // the mnode keeps only the error code
-				return vnode.ErrTableExists
+			if err != nil && outcome.Coded(err).Code == outcome.Coded(fault.ErrTableExists).Code { // the mnode keeps only the error code
+				return fault.ErrTableExists
 			}
 			return err
 		},
@@ -215,7 +219,7 @@ func NewConflictFile(path string) *ConflictFile {
 
 // save durably appends one line per row. On failure it refuses the delivery, so the rows stay in the
 // source's log.
-func (f *ConflictFile) save(ctx context.Context, database string, rows []vnode.Conflict) error {
+func (f *ConflictFile) save(ctx context.Context, database string, rows []delta.Conflict) error {
 	var text []byte
 	for _, r := range rows {
 		insert := sql.InsertText(sql.TableName{Database: database, Name: r.Table}, r.Columns, r.Values)

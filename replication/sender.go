@@ -14,7 +14,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file is the shell around the Stream state machine, on the leader of a source vgroup. One
@@ -30,7 +34,7 @@ type Config struct {
 	Groups []id.Group   // all vgroups of the source database
 	Sink   Sink
 	// Committed returns the group's committed entries that follow after: at least one, and up to
-	// about the given size. It returns vnode.ErrGap if they have been compacted.
+	// about the given size. It returns fault.ErrGap if they have been compacted.
 	Committed func(ctx context.Context, after id.Index, bytes int) ([]consensus.Entry, error)
 	// Throttle rate-limits a resync. It blocks until the limit allows the given number of bytes.
 	Throttle func(ctx context.Context, bytes int) error
@@ -57,7 +61,7 @@ type Sender struct {
 	skew       time.Duration
 	batch      Task // most recently started batch
 	lastLogged Status
-	tables     vnode.TableCache
+	tables     delta.TableCache
 	// uncounted holds the counts of failed batches that are not yet reported, indexed by Action.
 	uncounted [SaveProgress + 1]Counts
 }
@@ -168,7 +172,7 @@ func (s *Sender) greet(ctx context.Context) (g Greeted, _ error) {
 
 // progressOf decodes the progress stored in a retention pin. If that fails it returns the zero value,
 // which triggers a resync.
-func progressOf(h vnode.RetentionPin) (p Progress) {
+func progressOf(h apply.RetentionPin) (p Progress) {
 	if json.Unmarshal(h.Note, &p) != nil {
 		return Progress{}
 	}
@@ -176,7 +180,7 @@ func progressOf(h vnode.RetentionPin) (p Progress) {
 }
 
 // hasPosition reports whether the sink's position p is in this log or is too old to matter.
-func (s *Sender) hasPosition(ctx context.Context, p vnode.Position, h vnode.RetentionPin) (bool, error) {
+func (s *Sender) hasPosition(ctx context.Context, p op.Position, h apply.RetentionPin) (bool, error) {
 	switch {
 	case p.Index == 0, p.Index < h.At.Index, p == h.At:
 		return true, nil
@@ -184,16 +188,16 @@ func (s *Sender) hasPosition(ctx context.Context, p vnode.Position, h vnode.Rete
 		return false, nil
 	}
 	entries, err := s.cfg.Committed(ctx, p.Index-1, 1)
-	if errors.Is(err, vnode.ErrGap) {
+	if errors.Is(err, fault.ErrGap) {
 		return false, nil
 	}
-	return len(entries) > 0 && vnode.PositionOf(entries[0]) == p, err
+	return len(entries) > 0 && op.PositionOf(entries[0]) == p, err
 }
 
 func (s *Sender) startResync(ctx context.Context, mayHaveLostEntries bool) (ResyncStarted, error) {
 	pin, err := s.cfg.Vnode.StartResync(ctx, s.cfg.Pipe.Number, mayHaveLostEntries)
 	if err == nil && pin.At.Index == 0 { // the pin was released concurrently
-		err = vnode.ErrGap
+		err = fault.ErrGap
 	}
 	return ResyncStarted{pin}, err
 }

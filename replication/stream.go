@@ -11,7 +11,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/replication/delta"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // Stream is the state machine of a pipe at one vgroup. It runs while this host leads the vgroup.
@@ -36,10 +40,10 @@ import (
 type Stream struct {
 	Phase Phase
 	Progress
-	ResyncStart vnode.Position
-	At          vnode.Position // last entry up to Read that is relevant to pipes
+	ResyncStart op.Position
+	At          op.Position // last entry up to Read that is relevant to pipes
 	Read        id.Index
-	Checkpoints []vnode.StreamCheckpoint
+	Checkpoints []op.StreamCheckpoint
 	Omitted     []id.Cluster
 	Retry       RetryState
 
@@ -161,7 +165,7 @@ func (s *Stream) greeted(now time.Duration, g Greeted) {
 	}
 	s.Phase = Shipping
 	s.setCheckpoints(g.Checkpoints)
-	least := slices.MinFunc(g.Checkpoints, func(a, b vnode.StreamCheckpoint) int { return cmp.Compare(a.Index, b.Index) })
+	least := slices.MinFunc(g.Checkpoints, func(a, b op.StreamCheckpoint) int { return cmp.Compare(a.Index, b.Index) })
 	if least.Index > s.Read {
 		s.At, s.Read, s.pending.confirm = least.Position, least.Index, true
 	}
@@ -193,7 +197,7 @@ func (s *Stream) resyncReason(g *Greeted) string {
 	return ""
 }
 
-func (s *Stream) setCheckpoints(checkpoints []vnode.StreamCheckpoint) {
+func (s *Stream) setCheckpoints(checkpoints []op.StreamCheckpoint) {
 	s.Checkpoints, s.Counts = checkpoints, make([]uint64, len(checkpoints))
 	for i, r := range checkpoints {
 		s.Counts[i] = r.Count
@@ -229,7 +233,7 @@ func (s *Stream) compared(now time.Duration, e Compared) {
 	if r.Pass++; !r.Found {
 		r.Pass = 0
 	}
-	r.Cursor, r.Found, s.due.confirm = vnode.Cursor{}, false, now
+	r.Cursor, r.Found, s.due.confirm = delta.Cursor{}, false, now
 }
 
 // failed records a failure and schedules a new handshake after an exponential backoff. There are
@@ -343,32 +347,32 @@ type Event interface{ event() }
 type (
 	// Greeted holds the stream state stored at the source and at the sink.
 	Greeted struct {
-		Pin         vnode.RetentionPin
+		Pin         apply.RetentionPin
 		Progress    Progress // decoded from Pin
 		Sink        string   // identifies the sink's origin and vgroups
 		Resyncs     uint32   // number of resyncs requested by an operator
-		Checkpoints []vnode.StreamCheckpoint
+		Checkpoints []op.StreamCheckpoint
 		Direct      []id.Cluster
 		Unknown     bool // a position of the sink is not in this log
 	}
 	// ResyncStarted holds the new retention pin.
-	ResyncStarted struct{ Pin vnode.RetentionPin }
+	ResyncStarted struct{ Pin apply.RetentionPin }
 	// Shipped reports that the sink has all its data up to the entry Read.
 	Shipped struct {
 		Read        id.Index
-		Upto        vnode.Position // last entry relevant to pipes; zero if there was none
+		Upto        op.Position // last entry relevant to pipes; zero if there was none
 		Omitted     []id.Cluster
 		More        bool // more entries are waiting
-		Checkpoints []vnode.StreamCheckpoint
+		Checkpoints []op.StreamCheckpoint
 	}
 	// Compared reports that the sink has all rows before Cursor.
 	Compared struct {
-		Cursor       vnode.Cursor
+		Cursor       delta.Cursor
 		RepairedRows int64 // rows that the sink was missing
-		Checkpoints  []vnode.StreamCheckpoint
+		Checkpoints  []op.StreamCheckpoint
 	}
 	// Confirmed reports that every vgroup of the sink has reached Stream.At.
-	Confirmed struct{ Checkpoints []vnode.StreamCheckpoint }
+	Confirmed struct{ Checkpoints []op.StreamCheckpoint }
 	// ProgressSaved reports that the retention pin has been advanced to Stream.At.
 	ProgressSaved struct{}
 )
@@ -395,7 +399,7 @@ type Progress struct {
 type Resync struct {
 	Pass         int // starts at 1; zero when finished
 	Why          string
-	Cursor       vnode.Cursor `json:",omitzero"`
+	Cursor       delta.Cursor `json:",omitzero"`
 	Found        bool         `json:",omitzero"`       // the current pass found missing rows
 	RepairedRows int64        `json:"Mended,omitzero"` // rows repaired in all passes
 }
@@ -429,20 +433,20 @@ func FailureOf(err error) *Failure {
 		return f
 	}
 	f, code := &Failure{Cause: Unavailable, Text: err.Error()}, outcome.Coded(err).Code
-	switch conflict, conflicts := errors.AsType[*vnode.ConflictError](err); {
+	switch conflict, conflicts := errors.AsType[*catalog.ConflictError](err); {
 	case conflicts:
 		f.Cause, f.Table = Refused, conflict.Table
-	case errors.Is(err, vnode.ErrGap):
+	case errors.Is(err, fault.ErrGap):
 		f.Cause = Gap
-	case errors.Is(err, vnode.ErrUndescribed):
+	case errors.Is(err, fault.ErrUndescribed):
 		f.Cause = UnknownTable
-	case errors.Is(err, vnode.ErrAhead):
+	case errors.Is(err, fault.ErrAhead):
 		f.Cause = Ahead
-	case errors.Is(err, vnode.ErrSuperseded), errors.Is(err, outcome.ErrDropped), code == mnode.CodeConflict:
+	case errors.Is(err, fault.ErrSuperseded), errors.Is(err, outcome.ErrDropped), code == mnode.CodeConflict:
 		f.Cause = Stale
 	case code == mnode.CodeOutOfMemory, code == mnode.CodeOutOfVnodes: // the text names a dnode of the sink but is shown at the source
 		f.Cause, f.Text = Refused, "at the sink: "+f.Text
-	case errors.Is(err, vnode.ErrDiskSpace), errors.Is(err, consensus.ErrDiskFull), outcome.Of(err) == outcome.Refused:
+	case errors.Is(err, fault.ErrDiskSpace), errors.Is(err, consensus.ErrDiskFull), outcome.Of(err) == outcome.Refused:
 		f.Cause = Refused
 	}
 	return f

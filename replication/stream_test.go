@@ -10,7 +10,10 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/replication/delta"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 func (p Phase) String() string {
@@ -38,7 +41,7 @@ type streamSim struct {
 // Consecutive equal lines are collapsed and counted.
 func TestStories(t *testing.T) {
 	datadriven.Walk(t, "testdata/stories", func(t *testing.T, path string) {
-		s := &streamSim{stored: Greeted{Sink: "b", Checkpoints: make([]vnode.StreamCheckpoint, 2)}, fails: map[Action]Cause{}}
+		s := &streamSim{stored: Greeted{Sink: "b", Checkpoints: make([]op.StreamCheckpoint, 2)}, fails: map[Action]Cause{}}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			s.change(t, d)
 			length := time.Second
@@ -100,7 +103,7 @@ func (s *streamSim) logf(format string, args ...any) {
 }
 
 func (s *streamSim) do(e Effect) Event {
-	end := vnode.Position{Index: s.latest}
+	end := op.Position{Index: s.latest}
 	switch e.Action {
 	case Greet:
 		g := s.stored
@@ -109,7 +112,7 @@ func (s *streamSim) do(e Effect) Event {
 	case StartResync:
 		s.latest++
 		end.Index++
-		s.stored.Pin, s.stored.Progress, s.stored.Unknown = vnode.RetentionPin{ResyncStart: end, At: end}, Progress{}, false
+		s.stored.Pin, s.stored.Progress, s.stored.Unknown = apply.RetentionPin{ResyncStart: end, At: end}, Progress{}, false
 		s.logf("anchor at %d, doubt %t: %s", end.Index, e.MayHaveLostEntries, s.resyncCause)
 		return ResyncStarted{s.stored.Pin}
 	case Ship:
@@ -118,7 +121,7 @@ func (s *streamSim) do(e Effect) Event {
 	case Compare:
 		s.logf("compare, pass %d: %d rows lack", s.Resync.Pass, s.missingRows)
 		defer func() { s.missingRows = 0 }()
-		return Compared{Cursor: vnode.Cursor{End: true}, RepairedRows: s.missingRows, Checkpoints: s.deliver(s.At, 0)}
+		return Compared{Cursor: delta.Cursor{End: true}, RepairedRows: s.missingRows, Checkpoints: s.deliver(s.At, 0)}
 	case Confirm:
 		if len(e.Vgroups) > 0 {
 			s.logf("confirm %d to %v", s.At.Index, e.Vgroups)
@@ -132,7 +135,7 @@ func (s *streamSim) do(e Effect) Event {
 	return nil
 }
 
-func (s *streamSim) deliver(upto vnode.Position, vgroups ...int) []vnode.StreamCheckpoint {
+func (s *streamSim) deliver(upto op.Position, vgroups ...int) []op.StreamCheckpoint {
 	for _, i := range vgroups {
 		r := &s.stored.Checkpoints[i]
 		if r.Count, r.Omitted = r.Count+1, s.Omitted; upto.Index > r.Index {
@@ -143,7 +146,7 @@ func (s *streamSim) deliver(upto vnode.Position, vgroups ...int) []vnode.StreamC
 }
 
 func TestLingerIncludesDeliveryTime(t *testing.T) {
-	s := &streamSim{stored: Greeted{Sink: "b", Checkpoints: make([]vnode.StreamCheckpoint, 2)}}
+	s := &streamSim{stored: Greeted{Sink: "b", Checkpoints: make([]op.StreamCheckpoint, 2)}}
 	s.run(time.Second)
 	s.latest++
 	shipped := s.do(s.Step(s.now, s.latest, nil))
@@ -155,7 +158,7 @@ func TestLingerIncludesDeliveryTime(t *testing.T) {
 // A resync must compare even if every batch fails with Gap, because only a comparison may deliver
 // the drops that end those failures.
 func TestResyncProgressesWhenEveryBatchHitsGap(t *testing.T) {
-	s := &streamSim{stored: Greeted{Sink: "b", Checkpoints: make([]vnode.StreamCheckpoint, 2)}}
+	s := &streamSim{stored: Greeted{Sink: "b", Checkpoints: make([]op.StreamCheckpoint, 2)}}
 	for range 50 {
 		s.latest++
 		e := s.Step(s.now, s.latest, s.event)
@@ -163,7 +166,7 @@ func TestResyncProgressesWhenEveryBatchHitsGap(t *testing.T) {
 			return
 		}
 		if s.event, s.now = s.do(e), s.now+time.Second; e.Action == Ship {
-			s.event = FailureOf(vnode.ErrGap)
+			s.event = FailureOf(fault.ErrGap)
 		}
 	}
 	t.Error("the stream restarts its resync repeatedly and never compares")

@@ -13,7 +13,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/replication/delta"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file defines the messages from a source to a sink, the handshake and the delivery, with
@@ -23,15 +24,15 @@ import (
 // A Sink is the receiving cluster. Both methods are safe to retry. FailureOf classifies their errors.
 type Sink interface {
 	Greet(ctx context.Context, h Hello) (Welcome, error)
-	Deliver(ctx context.Context, r Request) (vnode.DeliveryResult, error)
+	Deliver(ctx context.Context, r Request) (delta.DeliveryResult, error)
 }
 
 // Hello is the handshake request. A stream sends it when it starts and then every few seconds.
 type Hello struct {
 	Pipe     string
 	Cluster  id.Cluster
-	From     string         // endpoint of the sending host
-	Stream   vnode.StreamID // Stream.Sink is not set
+	From     string      // endpoint of the sending host
+	Stream   op.StreamID // Stream.Sink is not set
 	Database string
 	Options  mnode.Options // used to create the database if it is missing
 	// SchemaOwner is the owner of the database according to the source.
@@ -47,14 +48,14 @@ type Hello struct {
 type Welcome struct {
 	Cluster     id.Cluster
 	Origin      id.Cluster
-	Groups      []id.Group               // vgroups of the database, in shard order
-	Checkpoints []vnode.StreamCheckpoint `json:"Receipts"`   // stream checkpoint of each vgroup
-	Direct      []id.Cluster             `json:",omitempty"` // origins that recently delivered to every vgroup
-	Oldest      int64                    // oldest timestamp that every vgroup retains
-	Lost        []hlc.Timestamp          `json:",omitempty"` // see vnode.Sink
-	Newest      id.Group                 `json:",omitzero"`  // highest source vgroup that has a checkpoint
-	OneWay      bool                     `json:",omitzero"`  // the sink has no outgoing pipe for the database
-	Empty       bool                     `json:"-"`          // the database has no tables or super tables; used only at the sink
+	Groups      []id.Group            // vgroups of the database, in shard order
+	Checkpoints []op.StreamCheckpoint `json:"Receipts"`   // stream checkpoint of each vgroup
+	Direct      []id.Cluster          `json:",omitempty"` // origins that recently delivered to every vgroup
+	Oldest      int64                 // oldest timestamp that every vgroup retains
+	Lost        []hlc.Timestamp       `json:",omitempty"` // see vnode.Sink
+	Newest      id.Group              `json:",omitzero"`  // highest source vgroup that has a checkpoint
+	OneWay      bool                  `json:",omitzero"`  // the sink has no outgoing pipe for the database
+	Empty       bool                  `json:"-"`          // the database has no tables or super tables; used only at the sink
 	Clock       time.Time
 	// Hosts holds the URL of each dnode of the sink. An empty URL is currently unknown.
 	Hosts map[id.Host]string `json:",omitempty"`
@@ -67,7 +68,7 @@ type Request struct {
 	// Client is set by the sink host that authenticated the request. It overwrites any value from
 	// the source.
 	Client Client `json:",omitzero"`
-	vnode.Delivery
+	delta.Delivery
 }
 
 // Client is the account and the address from which a delivery came.

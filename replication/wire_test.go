@@ -12,14 +12,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/test/golden"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 var (
-	someStream     = vnode.StreamID{Source: 11, Sink: 12, Group: 2, Pipe: 13}
-	someCheckpoint = vnode.StreamCheckpoint{Count: 5, Position: vnode.Position{Index: 6, HLCTime: 7}, Omitted: []id.Cluster{14}, LastDelivery: 8}
-	someRequest    = Request{Database: "d", Group: 3, Delivery: vnode.Delivery{Stream: someStream, StreamCheckpoint: someCheckpoint, Cut: 9, Payload: []byte("a\nparcel")}}
+	someStream     = op.StreamID{Source: 11, Sink: 12, Group: 2, Pipe: 13}
+	someCheckpoint = op.StreamCheckpoint{Count: 5, Position: op.Position{Index: 6, HLCTime: 7}, Omitted: []id.Cluster{14}, LastDelivery: 8}
+	someRequest    = Request{Database: "d", Group: 3, Delivery: delta.Delivery{Stream: someStream, StreamCheckpoint: someCheckpoint, Cut: 9, Payload: []byte("a\nparcel")}}
 )
 
 // bodies returns one encoding of each message that another version must be able to read.
@@ -30,11 +34,11 @@ func bodies(t testing.TB) (list [][]byte) {
 		}
 	}
 	add(json.Marshal(Hello{Pipe: "p", Cluster: 10, From: "a:6030", Stream: someStream, Database: "d", Options: mnode.DefaultOptions()}))
-	add(EncodeResponse(Welcome{Cluster: 12, Origin: 12, Groups: []id.Group{3}, Checkpoints: []vnode.StreamCheckpoint{someCheckpoint}, Direct: []id.Cluster{14}, Oldest: -1, Clock: time.Unix(1, 0).UTC()}, nil))
+	add(EncodeResponse(Welcome{Cluster: 12, Origin: 12, Groups: []id.Group{3}, Checkpoints: []op.StreamCheckpoint{someCheckpoint}, Direct: []id.Cluster{14}, Oldest: -1, Clock: time.Unix(1, 0).UTC()}, nil))
 	add(someRequest.Encode())
-	add(EncodeResponse(vnode.DeliveryResult{Checkpoint: someCheckpoint, RowCounts: vnode.RowCounts{Stored: 1, TooOld: 2, Dropped: 3}, Differ: []int{4}}, nil))
+	add(EncodeResponse(delta.DeliveryResult{Checkpoint: someCheckpoint, RowCounts: delta.RowCounts{Stored: 1, TooOld: 2, Dropped: 3}, Differ: []int{4}}, nil))
 	add(EncodeResponse(0, &Failure{Cause: Refused, Text: "no", Table: "t"}))
-	add(json.Marshal(Progress{"11 12 [3]", 1, []uint64{5}, Resync{2, "first copy", vnode.Cursor{Table: 1, Begun: true, Time: 2, Tables: 3}, true, 4}}))
+	add(json.Marshal(Progress{"11 12 [3]", 1, []uint64{5}, Resync{2, "first copy", delta.Cursor{Table: 1, Begun: true, Time: 2, Tables: 3}, true, 4}}))
 	return list
 }
 
@@ -44,9 +48,9 @@ func TestWireGolden(t *testing.T) {
 
 func TestCauses(t *testing.T) {
 	for err, want := range map[error]Cause{
-		&vnode.ConflictError{}: Refused, vnode.ErrDiskSpace: Refused, consensus.ErrDiskFull: Refused, vnode.ErrCorrupt: Refused,
-		vnode.ErrGap: Gap, vnode.ErrAhead: Ahead, vnode.ErrUndescribed: UnknownTable,
-		vnode.ErrStaleDelivery: Stale, vnode.ErrSuperseded: Stale, outcome.ErrDropped: Stale,
+		&catalog.ConflictError{}: Refused, fault.ErrDiskSpace: Refused, consensus.ErrDiskFull: Refused, fault.ErrCorrupt: Refused,
+		fault.ErrGap: Gap, fault.ErrAhead: Ahead, fault.ErrUndescribed: UnknownTable,
+		fault.ErrStaleDelivery: Stale, fault.ErrSuperseded: Stale, outcome.ErrDropped: Stale,
 		consensus.ErrUnknownOutcome: Unavailable, consensus.ErrBusy: Unavailable, &outcome.NoMasterError{}: Unavailable, context.Canceled: Unavailable,
 	} {
 		body, _ := EncodeResponse(0, fmt.Errorf("wrapped: %w", err))
@@ -74,7 +78,7 @@ func FuzzWire(f *testing.F) {
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		progressOf(vnode.RetentionPin{Note: b})
+		progressOf(apply.RetentionPin{Note: b})
 		_, _ = Decompress(b)
 		_, _ = DecodeResponse[Welcome](b)
 		if r, err := DecodeRequest(b); err == nil {
@@ -97,7 +101,7 @@ func FuzzHello(f *testing.F) {
 
 // The error text is shown at the source, whose dnodes have the same numbers as the sink's.
 func TestSinkLimitErrorNamesSink(t *testing.T) {
-	for _, err := range []error{vnode.ErrCatalogFull, &mnode.Error{Code: mnode.CodeOutOfVnodes, Text: "dnode 1 is full"}} {
+	for _, err := range []error{fault.ErrCatalogFull, &mnode.Error{Code: mnode.CodeOutOfVnodes, Text: "dnode 1 is full"}} {
 		want := Failure{Cause: Refused, Text: "at the sink: " + err.Error()}
 		if got := FailureOf(FailureOf(err)); *got != want {
 			t.Errorf("got %+v, want %+v", *got, want)

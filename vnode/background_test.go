@@ -11,6 +11,9 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/sample"
+	"github.com/tarbitrator/tarbitrator/test/testrows"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -24,18 +27,18 @@ func runningLeader(t *testing.T, disk *store.Disk) *Vnode {
 	var work sync.WaitGroup
 	work.Go(func() { v.runStore(t.Context()) })
 	t.Cleanup(work.Wait)
-	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
+	write(t, v, op.CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
 	return v
 }
 
 // fillBlocks writes the given number of 1,000-row blocks to d, in ascending time order.
 func fillBlocks(t *testing.T, v *Vnode, blocks int) {
 	for range blocks {
-		rows := noisyRows(1000)
+		rows := testrows.Noisy(1000)
 		for i := range rows.Timestamps {
 			rows.Timestamps[i] = testNow.UnixMilli() + int64(v.Applied())*1000 + int64(i)
 		}
-		write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: rows}}})
+		write(t, v, op.Insert{Tables: []op.TableRows{{Table: "d", Rows: rows}}})
 	}
 }
 
@@ -92,7 +95,7 @@ func TestGarbageIsRemovedWithinSeconds(t *testing.T) {
 		fillBlocks(t, v, 20)
 		all := rowBytesAfter(t, v, 10*time.Minute)
 		deleteBlocks := func(blocks int64) {
-			deleteUpTo(t, v, "d", Range{From: 1, To: testNow.UnixMilli() + 1000*(1+blocks)}, version{v.Newest(), testCluster})
+			deleteUpTo(t, v, "d", block.Range{From: 1, To: testNow.UnixMilli() + 1000*(1+blocks)}, block.Version{HLCTime: v.Newest(), Origin: testCluster})
 		}
 		want := func(when string, blocks int64) {
 			t.Helper()
@@ -106,8 +109,8 @@ func TestGarbageIsRemovedWithinSeconds(t *testing.T) {
 		want("after deleting one more block", 10)
 		disk.SetLowSpace(true)
 		want("with low disk space", 9)
-		view := v.current.Load().view()
-		write(t, v, Trash{Name: "d"})
+		view := v.current.Load().OpenAll()
+		write(t, v, op.Trash{Name: "d"})
 		want("while a view is open", 9)
 		view.Close()
 		want("afterwards", 0)
@@ -121,10 +124,10 @@ func TestLongReaderLimitsCompaction(t *testing.T) {
 		v := runningLeader(t, disk)
 		fillBlocks(t, v, 100)
 		all := rowBytesAfter(t, v, 10*time.Minute)
-		view := v.current.Load().view()
-		for block := range int64(102) {
-			from := testNow.UnixMilli() + 1000*block
-			deleteUpTo(t, v, "d", Range{From: from + 500, To: from + 1000}, version{v.Newest(), testCluster})
+		view := v.current.Load().OpenAll()
+		for encoded := range int64(102) {
+			from := testNow.UnixMilli() + 1000*encoded
+			deleteUpTo(t, v, "d", block.Range{From: from + 500, To: from + 1000}, block.Version{HLCTime: v.Newest(), Origin: testCluster})
 		}
 		if got := rowBytesAfter(t, v, time.Minute); got > all+50_000 {
 			t.Errorf("the files have grown from %d to %d bytes", all, got)
@@ -141,7 +144,7 @@ func TestSmallFilesAreCompactedOnLowDisk(t *testing.T) {
 	cfg := testConfig(t.TempDir())
 	cfg.Disk = store.NewDisk(func() (uint64, uint64) { return 16 << 20, 1 << 40 })
 	v, _ := leader(t, cfg)
-	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
+	write(t, v, op.CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
 	for _, blocks := range slices.Concat(slices.Repeat([]int{300}, 5), slices.Repeat([]int{1}, 20)) {
 		fillBlocks(t, v, blocks)
 		flushAndCompact(t, v)

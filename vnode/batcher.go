@@ -10,6 +10,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // batcher packs queued statements into log entries (group commit). One entry is in flight at a
@@ -46,7 +49,7 @@ type waiter struct {
 }
 
 type writeResult struct {
-	out outcome
+	out apply.Outcome
 	err error
 }
 
@@ -84,20 +87,20 @@ func (b *batcher) leaderChanged(leader id.UUID, self bool) {
 }
 
 // await waits for the outcome of a statement that was queued by push.
-func (b *batcher) await(ctx context.Context, w *waiter) (outcome, error) {
+func (b *batcher) await(ctx context.Context, w *waiter) (apply.Outcome, error) {
 	select {
 	case a := <-w.done:
 		return a.out, a.err
 	case <-ctx.Done():
 	}
 	if b.withdraw(w) {
-		return outcome{}, fmt.Errorf("statement not proposed: %w", context.Cause(ctx))
+		return apply.Outcome{}, fmt.Errorf("statement not proposed: %w", context.Cause(ctx))
 	}
 	select { // the answer may have arrived at the same time
 	case a := <-w.done:
 		return a.out, a.err
 	default:
-		return outcome{}, fmt.Errorf("%w: %w", consensus.ErrUnknownOutcome, context.Cause(ctx))
+		return apply.Outcome{}, fmt.Errorf("%w: %w", consensus.ErrUnknownOutcome, context.Cause(ctx))
 	}
 }
 
@@ -164,18 +167,18 @@ func (b *batcher) nextEntry() []*waiter {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	var entry []*waiter
-	size, decoded, n := entryHeaderBytes, 0, 0
+	size, decoded, n := op.EntryHeaderBytes, 0, 0
 	for _, w := range b.mu.queue {
 		if w.ctx.Err() != nil {
 			n++
 			b.mu.bytes -= len(w.statement)
 			continue
 		}
-		full := size+len(w.statement) > maxEntryBytes || decoded+w.decodedBytes > maxDecodedBytes
-		if len(entry) > 0 && full || len(entry) == maxEntryStatements {
+		full := size+len(w.statement) > op.MaxEntryBytes || decoded+w.decodedBytes > op.MaxDecodedBytes
+		if len(entry) > 0 && full || len(entry) == op.MaxEntryStatements {
 			break
 		}
-		if len(entry) > 0 && (isBarrier(w.statement) || isBarrier(entry[0].statement)) {
+		if len(entry) > 0 && (op.IsBarrier(w.statement) || op.IsBarrier(entry[0].statement)) {
 			break
 		}
 		n++
@@ -196,27 +199,27 @@ func (b *batcher) propose(ctx context.Context, waiters []*waiter) {
 	at := b.v.position()
 	// Round the clock down and count from there. HLC timestamps with small low bits compress
 	// well in compacted blocks.
-	wall := b.v.trustedTime().UnixNano() &^ (1<<hlcShift - 1)
-	head := entryHeader{
-		first:     b.clock.Next(wall, b.raiseFloor(at.hlcTime)),
-		origin:    b.v.cfg.Origin(),
-		count:     len(waiters),
-		dedupFrom: at.dedupFrom,
-		skips:     at.skips,
+	wall := b.v.trustedTime().UnixNano() &^ (1<<block.HLCShift - 1)
+	head := op.EntryHeader{
+		First:     b.clock.Next(wall, b.raiseFloor(at.HLCTime)),
+		Origin:    b.v.cfg.Origin(),
+		Count:     len(waiters),
+		DedupFrom: at.DedupFrom,
+		Skips:     at.Skips,
 	}
-	head.dedupFrom = max(head.dedupFrom, b.v.current.Load().dedupFrom(head.first))
-	b.clock.Next(0, head.first+hlc.Timestamp(len(waiters)-1))
-	size := entryHeaderBytes
+	head.DedupFrom = max(head.DedupFrom, b.v.current.Load().DedupFrom(head.First))
+	b.clock.Next(0, head.First+hlc.Timestamp(len(waiters)-1))
+	size := op.EntryHeaderBytes
 	for _, w := range waiters {
 		size += len(w.statement)
 	}
 	// The log may retain the bytes, so each entry gets a new buffer.
-	entry := appendEntryHeader(make([]byte, 0, size), head)
+	entry := op.AppendEntryHeader(make([]byte, 0, size), head)
 	for _, w := range waiters {
 		entry = append(entry, w.statement...)
 	}
 	result, err := b.v.rep.Propose(ctx, b.v.cfg.Group, entry)
-	outcomes, ok := result.([]outcome)
+	outcomes, ok := result.([]apply.Outcome)
 	if err == nil && (!ok || len(outcomes) != len(waiters)) {
 		// The log has passed the entry's index, but Apply did not see the entry on this host.
 		// A snapshot or another leader's empty entry has replaced it.
@@ -231,7 +234,7 @@ func (b *batcher) propose(ctx context.Context, waiters []*waiter) {
 			continue
 		}
 		out := outcomes[i]
-		out.version = version{head.first + hlc.Timestamp(i), head.origin}
+		out.Version = block.Version{HLCTime: head.First + hlc.Timestamp(i), Origin: head.Origin}
 		w.done <- writeResult{out: out}
 	}
 }

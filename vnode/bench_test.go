@@ -12,22 +12,27 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/test/testrows"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // benchEntries returns entries of perEntry statements each. A statement inserts the given number of
 // rows into one of the tables. The timestamps start at at.
 func benchEntries(v *Vnode, from id.Index, at int64, entries, perEntry, tables, rows int) []consensus.Entry {
 	list := make([]consensus.Entry, entries)
-	e := new(encoder)
+	e := new(block.Encoder)
 	for i := range list {
-		h := entryHeader{first: hlc.At(testNow) + hlc.Timestamp(int(from)+i)<<hlcShift, origin: testCluster, count: perEntry}
-		data := appendEntryHeader(nil, h)
+		h := op.EntryHeader{First: hlc.At(testNow) + hlc.Timestamp(int(from)+i)<<block.HLCShift, Origin: testCluster, Count: perEntry}
+		data := op.AppendEntryHeader(nil, h)
 		for j := range perEntry {
 			n := i*perEntry + j
 			t := v.Table(fmt.Sprint("d", n%tables))
-			block := e.appendBlock(nil, sensorRows(rows, at+int64(n/tables*rows)*1000, 0), 0, rows, 1, nil)
-			body := appendInsertTable([]byte{1}, &insertTable{id: t.id, blocks: 1})
-			data = appendStatement(data, opInsert, StatementID{Boot: uint64(from), Seq: uint64(n)}, unpack.AppendPrefixed(body, block))
+			encoded := e.Append(nil, testrows.Sensor(rows, at+int64(n/tables*rows)*1000, 0), 0, rows, 1, nil)
+			body := op.AppendInsertTable([]byte{1}, &op.InsertTable{ID: t.ID, Blocks: 1})
+			data = op.AppendStatement(data, op.KindInsert, op.StatementID{Boot: uint64(from), Seq: uint64(n)}, unpack.AppendPrefixed(body, encoded))
 		}
 		list[i] = consensus.Entry{Index: from + id.Index(i), Term: 1, Data: data}
 	}
@@ -44,9 +49,9 @@ func benchVnode(b *testing.B, n int) (*Vnode, *testLog) {
 	b.Cleanup(func() { _ = v.Close() })
 	l.v = v
 	lead(b, v)
-	write(b, v, CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
+	write(b, v, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
 	for i := range n {
-		write(b, v, CreateChild{Name: fmt.Sprint("d", i), Using: Using{Stable: "st", Tags: []sql.Value{{Type: sql.TypeInt, Int: int64(i % 10)}}}})
+		write(b, v, op.CreateChild{Name: fmt.Sprint("d", i), Using: op.Using{Stable: "st", Tags: []sql.Value{{Type: sql.TypeInt, Int: int64(i % 10)}}}})
 	}
 	return v, l
 }
@@ -92,7 +97,7 @@ func BenchmarkAverage(b *testing.B) {
 	b.Run("minutes", func(b *testing.B) {
 		for b.Loop() {
 			rows := int64(0)
-			groups, err := v.Aggregate(b.Context(), AggregateRequest{
+			groups, err := v.Aggregate(b.Context(), scan.AggregateRequest{
 				Table: "st", Columns: []string{"v"},
 				Window: func(ts int64) (int64, int64) { return ts / 60000 * 60000, ts/60000*60000 + 60000 },
 			})
@@ -107,7 +112,7 @@ func BenchmarkAverage(b *testing.B) {
 	})
 	b.Run("whole", func(b *testing.B) {
 		for b.Loop() {
-			if _, err := v.Aggregate(b.Context(), AggregateRequest{Table: "st", Columns: []string{"v"}}); err != nil {
+			if _, err := v.Aggregate(b.Context(), scan.AggregateRequest{Table: "st", Columns: []string{"v"}}); err != nil {
 				b.Fatal(err)
 			}
 		}
@@ -115,7 +120,7 @@ func BenchmarkAverage(b *testing.B) {
 	b.Run("scan", func(b *testing.B) {
 		for b.Loop() {
 			rows := 0
-			err := v.Scan(b.Context(), ScanRequest{Table: "st"}, func(_ *Table, r *sql.Rows) error { rows += r.Len(); return nil })
+			err := v.Scan(b.Context(), scan.Request{Table: "st"}, func(_ *catalog.Table, r *sql.Rows) error { rows += r.Len(); return nil })
 			if err != nil {
 				b.Fatal(err)
 			}
@@ -124,7 +129,7 @@ func BenchmarkAverage(b *testing.B) {
 	})
 	b.Run("last", func(b *testing.B) {
 		for b.Loop() {
-			err := v.Scan(b.Context(), ScanRequest{Table: "st", Descending: true, Limit: 1}, func(*Table, *sql.Rows) error { return nil })
+			err := v.Scan(b.Context(), scan.Request{Table: "st", Descending: true, Limit: 1}, func(*catalog.Table, *sql.Rows) error { return nil })
 			if err != nil {
 				b.Fatal(err)
 			}
@@ -142,14 +147,14 @@ func BenchmarkWrite(b *testing.B) {
 			for c := range 64 {
 				callers.Go(func() {
 					name := fmt.Sprint("d", c)
-					batch := sensorRows(rows, testNow.UnixMilli(), 0)
+					batch := testrows.Sensor(rows, testNow.UnixMilli(), 0)
 					for i := c; i < b.N; i += 64 {
 						for j := range batch.Timestamps {
 							batch.Timestamps[j] += int64(rows) * 1000
 						}
-						if _, err := v.Write(b.Context(), Statement{
-							ID: StatementID{1, uint64(i + 1)},
-							Op: Insert{Tables: []TableRows{{Table: name, Rows: batch}}},
+						if _, err := v.Write(b.Context(), op.Statement{
+							ID: op.StatementID{Boot: 1, Seq: uint64(i + 1)},
+							Op: op.Insert{Tables: []op.TableRows{{Table: name, Rows: batch}}},
 						}); err != nil {
 							b.Error(err)
 							return

@@ -9,8 +9,9 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
-	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // pairLog is a log that applies each entry immediately to two replicas.
@@ -63,12 +64,12 @@ func TestLaterWriteWinsDespiteClockSkew(t *testing.T) {
 		for i, v := range l.both {
 			v.LeaderChanged(term, id.UUID{byte(leader + 1)}, i == leader)
 		}
-		write(t, l.both[leader], Insert{Tables: []TableRows{{Table: "x", Rows: numbers(0, value, value)}}})
+		write(t, l.both[leader], op.Insert{Tables: []op.TableRows{{Table: "x", Rows: numbers(0, value, value)}}})
 		for _, v := range l.both {
-			wantLines(t, scanText(t, v, ScanRequest{Table: "x"}), fmt.Sprintf("x 0 %v %v", value, value))
+			wantLines(t, scanText(t, v, scan.Request{Table: "x"}), fmt.Sprintf("x 0 %v %v", value, value))
 		}
 	}
-	write(t, l.both[0], CreateTable{Name: "x", Columns: tableColumns(sensorColumns...)})
+	write(t, l.both[0], op.CreateTable{Name: "x", Columns: tableColumns(sensorColumns...)})
 	writeVia(0, 1)                        // an hour ahead
 	writeVia(1, 2)                        // an hour behind
 	clocks[0] = testNow.AddDate(-1, 0, 0) // jump back
@@ -99,11 +100,11 @@ func TestClockJumpExpiresNothing(t *testing.T) {
 	v, _ := leader(t, cfg)
 	now := testNow
 	v.now = func() time.Time { return now }
-	write(t, v, CreateTable{Name: "x", Columns: tableColumns(sensorColumns...)})
+	write(t, v, op.CreateTable{Name: "x", Columns: tableColumns(sensorColumns...)})
 	at := func(t time.Time) float64 { return float64(t.Sub(testNow).Milliseconds()) }
 	put := func(ts time.Time) {
 		t.Helper()
-		write(t, v, Insert{Tables: []TableRows{{Table: "x", Rows: numbers(at(ts), 1, 1)}}})
+		write(t, v, op.Insert{Tables: []op.TableRows{{Table: "x", Rows: numbers(at(ts), 1, 1)}}})
 		flushAndCompact(t, v)
 	}
 	put(now.AddDate(0, 0, -8))
@@ -116,45 +117,8 @@ func TestClockJumpExpiresNothing(t *testing.T) {
 		fmt.Sprintf("x %.0f 1 1", at(testNow.AddDate(0, 0, -8))), "x 0 1 1",
 		fmt.Sprintf("x %.0f 1 1", at(now)), fmt.Sprintf("x %.0f 1 1", at(testNow.AddDate(1, 0, 0))),
 	}
-	wantLines(t, scanText(t, v, ScanRequest{Table: "x"}), want...)
+	wantLines(t, scanText(t, v, scan.Request{Table: "x"}), want...)
 	if n := countBlocks(t, v); n != 4 {
 		t.Errorf("got %d blocks, want 4", n)
-	}
-}
-
-// The retention time catches up after an idle period, but does not follow a clock jump.
-func TestRetentionTimeIgnoresClockJumps(t *testing.T) {
-	const start = hlc.Timestamp(1_700_000_000_000_000_000)
-	var p position
-	step := func(pause time.Duration) {
-		before := p.hlcTime
-		p.hlcTime += hlc.Timestamp(pause)
-		p.advanceRetentionTime(before)
-	}
-	behind := func() time.Duration { return time.Duration(p.hlcTime - p.retentionTime) }
-	step(time.Duration(start))
-	for range 100 {
-		step(time.Minute)
-	}
-	if behind() != 0 {
-		t.Errorf("got %s behind in an active log, want none", behind())
-	}
-	step(62 * time.Hour) // a weekend
-	if want := 50 * time.Hour; behind() != want {
-		t.Errorf("got %s behind after a weekend, want %s", behind(), want)
-	}
-	for range 50 {
-		step(time.Hour)
-	}
-	if behind() != 0 {
-		t.Errorf("got %s behind two days later, want none", behind())
-	}
-	aged := p.retentionTime
-	step(365 * 24 * time.Hour)
-	for range 1000 {
-		step(1) // the clock was corrected, so HLC timestamps advance by one
-	}
-	if got := time.Duration(p.retentionTime - aged); got > 2*maxRetentionStep+2000 {
-		t.Errorf("a clock jump of a year advanced the retention time by %s", got)
 	}
 }

@@ -8,21 +8,24 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // While a request selects its tables, a column is added and a row is written with the new schema.
 // The request must read rows and columns as of the same log entry.
 func TestReadConcurrentWithAlter(t *testing.T) {
-	for name, read := range map[string]func(v *Vnode, pick func(*Table) bool) (int64, error){
-		"scan": func(v *Vnode, pick func(*Table) bool) (rows int64, err error) {
-			err = v.Scan(t.Context(), ScanRequest{Table: "st", Tables: pick}, func(_ *Table, r *sql.Rows) error {
+	for name, read := range map[string]func(v *Vnode, pick func(*catalog.Table) bool) (int64, error){
+		"scan": func(v *Vnode, pick func(*catalog.Table) bool) (rows int64, err error) {
+			err = v.Scan(t.Context(), scan.Request{Table: "st", Tables: pick}, func(_ *catalog.Table, r *sql.Rows) error {
 				rows += int64(r.Len())
 				return nil
 			})
 			return rows, err
 		},
-		"aggregate": func(v *Vnode, pick func(*Table) bool) (int64, error) {
-			groups, err := v.Aggregate(t.Context(), AggregateRequest{Table: "st", Tables: pick, Columns: []string{"v"}})
+		"aggregate": func(v *Vnode, pick func(*catalog.Table) bool) (int64, error) {
+			groups, err := v.Aggregate(t.Context(), scan.AggregateRequest{Table: "st", Tables: pick, Columns: []string{"v"}})
 			if err != nil {
 				return 0, err
 			}
@@ -31,13 +34,13 @@ func TestReadConcurrentWithAlter(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			v, _ := leader(t, testConfig(t.TempDir()))
-			write(t, v, CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
-			row := func(at float64) Insert {
-				using := &Using{Stable: "st", Tags: []sql.Value{{}}}
-				return Insert{Tables: []TableRows{{Table: "a", Using: using, Rows: numbers(at, 1, 1)}}}
+			write(t, v, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
+			row := func(at float64) op.Insert {
+				using := &op.Using{Stable: "st", Tags: []sql.Value{{}}}
+				return op.Insert{Tables: []op.TableRows{{Table: "a", Using: using, Rows: numbers(at, 1, 1)}}}
 			}
 			write(t, v, row(0))
-			rows, err := read(v, func(*Table) bool {
+			rows, err := read(v, func(*catalog.Table) bool {
 				if v.Stable("st").Schema().Version > 1 { // the filter runs again because the catalog has changed
 					return true
 				}
@@ -62,8 +65,8 @@ func (noResultLog) Propose(context.Context, id.Group, []byte) (any, error) { ret
 func TestEntryWithoutResultHasUnknownOutcome(t *testing.T) {
 	v := openTest(t, testConfig(t.TempDir()), noResultLog{})
 	lead(t, v)
-	op := CreateTable{Name: "x", Columns: tableColumns(sensorColumns...)}
-	if _, err := v.Write(t.Context(), Statement{Op: op}); !errors.Is(err, consensus.ErrUnknownOutcome) {
+	cmd := op.CreateTable{Name: "x", Columns: tableColumns(sensorColumns...)}
+	if _, err := v.Write(t.Context(), op.Statement{Op: cmd}); !errors.Is(err, consensus.ErrUnknownOutcome) {
 		t.Errorf("got %v, want ErrUnknownOutcome", err)
 	}
 }

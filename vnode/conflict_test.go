@@ -9,6 +9,10 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/replication/delta"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // conflictLines returns the conflicts that the site has saved, one per line.
@@ -32,22 +36,22 @@ func TestConflictsAreCountedOnce(t *testing.T) {
 	onlyV := pump(2, 7, 7)
 	onlyV.Tables[0].Rows.Columns = onlyV.Tables[0].Rows.Columns[:1]
 	one, three := pump(2, 5, 5), pump(2, 5, 5, 3, 5, 5, 4, 5, 5)
-	from := func(ms int64) Range { return Range{testNow.UnixMilli() + ms, math.MaxInt64} }
+	from := func(ms int64) block.Range { return block.Range{From: testNow.UnixMilli() + ms, To: math.MaxInt64} }
 	for _, c := range []struct {
 		name string
-		a    Op
-		b    []Op
+		a    op.Op
+		b    []op.Op
 		want []string
 	}{
-		{"one row", one, []Op{pump(2, 6, 6)}, []string{"p 2 v=5 n=5"}},
-		{"the middle of a block", three, []Op{pump(3, 6, 5)}, []string{"p 3 v=5"}},
-		{"some columns", one, []Op{onlyV}, []string{"p 2 v=5"}},
-		{"other rows", pump(2, 5, 5, 4, 5, 5), []Op{pump(3, 6, 6, 5, 6, 6)}, nil},
-		{"a repetition", three, []Op{three}, nil},
-		{"DELETE", three, []Op{Delete{Table: "p", Range: from(3)}}, []string{"p 3 v=5 n=5", "p 4 v=5 n=5"}},
-		{"DELETE, then a row", three, []Op{Delete{Table: "p", Range: from(2)}, pump(3, 5, 5)}, []string{"p 2 v=5 n=5", "p 4 v=5 n=5"}},
-		{"a tag after the row", one, []Op{pump(2, 6, 5), SetTags{"p", []string{"y"}, ints(6)}}, []string{"p 2 v=5"}},
-		{"a new column", one, []Op{pump(2, 6, 5), alterPumps(sql.AlterAdd, false, "a")}, []string{"p 2 v=5"}},
+		{"one row", one, []op.Op{pump(2, 6, 6)}, []string{"p 2 v=5 n=5"}},
+		{"the middle of a block", three, []op.Op{pump(3, 6, 5)}, []string{"p 3 v=5"}},
+		{"some columns", one, []op.Op{onlyV}, []string{"p 2 v=5"}},
+		{"other rows", pump(2, 5, 5, 4, 5, 5), []op.Op{pump(3, 6, 6, 5, 6, 6)}, nil},
+		{"a repetition", three, []op.Op{three}, nil},
+		{"DELETE", three, []op.Op{op.Delete{Table: "p", Range: from(3)}}, []string{"p 3 v=5 n=5", "p 4 v=5 n=5"}},
+		{"DELETE, then a row", three, []op.Op{op.Delete{Table: "p", Range: from(2)}, pump(3, 5, 5)}, []string{"p 2 v=5 n=5", "p 4 v=5 n=5"}},
+		{"a tag after the row", one, []op.Op{pump(2, 6, 5), op.SetTags{Table: "p", Names: []string{"y"}, Tags: ints(6)}}, []string{"p 2 v=5"}},
+		{"a new column", one, []op.Op{pump(2, 6, 5), alterPumps(sql.AlterAdd, false, "a")}, []string{"p 2 v=5"}},
 	} {
 		for _, how := range []string{"A first", "B first", "from files", "by a comparison"} {
 			t.Run(c.name+", "+how, func(t *testing.T) {
@@ -95,14 +99,14 @@ func TestRowsOfOneWriterAreNotLookedUp(t *testing.T) {
 	a.run(pump(2, 2, 2), partial, insertInto("own", 2, 2, 2))
 	b.run(insertInto("own", 3, 3, 3))
 	to := a.sink(b)
-	batch, err := Extract(a, to.Applied[0], a.log.entries[to.Applied[0]:], to)
+	batch, err := delta.Extract(a, to.Applied[0], a.log.entries[to.Applied[0]:], to)
 	a.must(err)
-	targets, view, err := b.current.Load().findDestinations(decodePipeBatch(new(unpack.Checked(batch.Payloads[0][0].Bytes))), false, true)
+	targets, view, err := b.current.Load().FindDestinations(op.DecodePipeBatch(new(unpack.Checked(batch.Payloads[0][0].Bytes))), false, true)
 	b.must(err)
 	defer view.Close()
 	for _, to := range targets {
-		if read := to.written != 0; read != (to.table.Name == "own") {
-			t.Errorf("table %s is read: %t", to.table.Name, read)
+		if read := to.Written != 0; read != (to.Table.Name == "own") {
+			t.Errorf("table %s is read: %t", to.Table.Name, read)
 		}
 	}
 }
@@ -113,8 +117,8 @@ func TestFullSinkDefersSavingConflicts(t *testing.T) {
 	a.must(exchange(a, b))
 	a.run(pump(2, 5, 5))
 	b.run(pump(2, 6, 6))
-	b.cfg.CheckWriteSpace = func() error { return ErrDiskSpace }
-	if err := a.ship(b); !errors.Is(err, ErrDiskSpace) {
+	b.cfg.CheckWriteSpace = func() error { return fault.ErrDiskSpace }
+	if err := a.ship(b); !errors.Is(err, fault.ErrDiskSpace) {
 		t.Fatalf("got %v, want a refusal", err)
 	}
 	b.cfg.CheckWriteSpace = nil
@@ -127,10 +131,10 @@ func TestBatchWithUnquotableNameIsRejected(t *testing.T) {
 	for _, name := range []string{"table", "super", "column", "renamed"} {
 		a, b := newSites(t)
 		a.must(exchange(a, b))
-		a.run(CreateStable{Name: "super", Columns: tableColumns(intColumn("column"), intColumn("v")), Tags: createPumps.Tags}, createSensor("table"),
-			Alter{Name: "super", Stable: true, Alteration: sql.Alteration{Action: sql.AlterRename, Column: sql.Column{Name: "v"}, NewName: "renamed"}})
+		a.run(op.CreateStable{Name: "super", Columns: tableColumns(intColumn("column"), intColumn("v")), Tags: createPumps.Tags}, createSensor("table"),
+			op.Alter{Name: "super", Stable: true, Alteration: sql.Alteration{Action: sql.AlterRename, Column: sql.Column{Name: "v"}, NewName: "renamed"}})
 		to := a.sink(b)
-		batch, err := Extract(a, to.Applied[0], a.log.entries[to.Applied[0]:], to)
+		batch, err := delta.Extract(a, to.Applied[0], a.log.entries[to.Applied[0]:], to)
 		a.must(err)
 		payload := &batch.Payloads[0][0].Bytes
 		(*payload)[bytes.LastIndex(*payload, []byte(name))] = '`'

@@ -4,17 +4,21 @@ import (
 	"errors"
 	"os"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // Restored rows are repaired even though an earlier DELETE covers their time range.
 func TestRestoredRowsAreFetched(t *testing.T) {
 	withReplicaPair(t, func(p *replicaPair) {
-		write(p, p.a, Delete{Table: "t1", Range: Range{}.whole()})
+		write(p, p.a, op.Delete{Table: "t1", Range: block.Range{}.Whole()})
 		restore(p, p.a, insertInto("t1", 1, 2, 3))
 		catchUp(p, p.b, p.log)
 		flushNow(p, p.a)
 		modifyFile(p, rowFiles(p, p.a)[1], flipAt(10))
-		must(p, p.read("t1", Range{}))
+		must(p, p.read("t1", block.Range{}))
 		wantHealthy(p, p.a, p.b)
 	})
 }
@@ -27,15 +31,15 @@ func TestDeletedDamageStaysClearedAfterRestart(t *testing.T) {
 			withReplicaPair(t, func(p *replicaPair) {
 				p.partitioned = true
 				p.corrupt(what)
-				if err := p.read(table, Range{}); !errors.Is(err, ErrDamaged) {
+				if err := p.read(table, block.Range{}); !errors.Is(err, fault.ErrDamaged) {
 					p.Fatalf("got %v, want ErrDamaged", err)
 				}
-				write(p, p.a, Delete{Table: table, Range: Range{}.whole()})
-				must(p, p.read(table, Range{}))
+				write(p, p.a, op.Delete{Table: table, Range: block.Range{}.Whole()})
+				must(p, p.read(table, block.Range{}))
 				for range 2 { // the DELETE is the last statement, and then it is not
 					flushAndCompact(p, p.a)
 					p.kill()
-					must(p, p.read(table, Range{}))
+					must(p, p.read(table, block.Range{}))
 					restore(p, p.a, insertInto(table, 1, 2, 3))
 				}
 			})
@@ -44,17 +48,17 @@ func TestDeletedDamageStaysClearedAfterRestart(t *testing.T) {
 }
 
 // A file system that fails every request does not prove that rows are lost. Clients and the other
-// replica get ErrDiskFailure.
+// replica get fault.ErrDiskFailure.
 func TestFailingFileSystemIsNotDataLoss(t *testing.T) {
 	withReplicaPair(t, func(p *replicaPair) {
 		p.partitioned = true
 		dir := p.a.current.Load().dir
 		must(p, os.Rename(dir, dir+".away"))
-		if err := p.read("t0", Range{}); !errors.Is(err, ErrDiskFailure) || errors.Is(err, ErrDamaged) {
+		if err := p.read("t0", block.Range{}); !errors.Is(err, fault.ErrDiskFailure) || errors.Is(err, fault.ErrDamaged) {
 			p.Errorf("got %v, want ErrDiskFailure", err)
 		}
 		modifyFile(p, rowFiles(p, p.b)[0], flipAt(100))
-		if _, err := p.b.Digest(p.Context()); err == nil || p.b.Damage().Reason != ErrDiskFailure.Error() {
+		if _, err := p.b.Digest(p.Context()); err == nil || p.b.Damage().Reason != fault.ErrDiskFailure.Error() {
 			p.Errorf("the other replica: got %v, %+v", err, p.b.Damage())
 		}
 		must(p, os.Rename(dir+".away", dir))
@@ -66,7 +70,7 @@ func TestBlockedSnapshotIsReported(t *testing.T) {
 		p.insert(1, 100, 10)
 		flushNow(p, p.a)
 		modifyFile(p, rowFiles(p, p.a)[1], flipAt(10))
-		if err := p.read("t1", Range{}); err == nil || p.a.Damage().SnapshotBlocked {
+		if err := p.read("t1", block.Range{}); err == nil || p.a.Damage().SnapshotBlocked {
 			p.Errorf("before a snapshot is requested: got %v, %+v", err, p.a.Damage())
 		}
 		if _, err := p.a.Snapshot(); err == nil || !p.a.Damage().SnapshotBlocked {

@@ -10,17 +10,29 @@
 //
 // Write encodes rows into blocks in the caller's goroutine, and the validator checks the
 // statement (validate.go). The batcher packs the queued statements into one log entry
-// (batcher.go). Apply then stores the same block bytes on every replica (apply.go).
+// (batcher.go). Apply then stores the same block bytes on every replica.
 //
 // # Versions
 //
 // Every value has a version: the hybrid logical clock (HLC) timestamp and the origin cluster of
 // the write. Where blocks of a table overlap, the value with the larger version wins, column by
-// column, unless a range tombstone covers it. Every read resolves this (reader.go), so the result
+// column, unless a range tombstone covers it. Every read resolves this, so the result
 // does not depend on the order in which blocks arrived or on how they were compacted.
 //
-// Package store holds blocks and key-value records, and has no concept of tables. The code in
-// packer.go identifies garbage for it and combines small blocks into large ones.
+// # Subpackages
+//
+// This package has the life cycle of a replica: opening, proposing, snapshots and repair. Each of
+// its subpackages imports only those that follow it here:
+//
+//	apply     the state machine, and its read-only View
+//	op        statements and their encoding
+//	scan      merged reads of rows
+//	catalog   tables, schemas and tombstones
+//	block     the encoding of rows
+//	statedir  the directories of states and snapshots
+//	fault     errors
+//	store     blocks and key-value records on disk; it has no concept of tables
+//	dedup     recent statement IDs
 //
 // # Invariants
 //

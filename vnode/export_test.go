@@ -10,11 +10,15 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // exported holds the result of an export.
 type exported struct {
-	days   []Day
+	days   []scan.Day
 	tables map[string][]string // a line for each row, with its version
 }
 
@@ -22,7 +26,7 @@ type exported struct {
 func export(t testing.TB, v *Vnode, hook func()) exported {
 	t.Helper()
 	got := exported{tables: map[string][]string{}}
-	err := v.Export(t.Context(), func(ctx context.Context, e *Export) (err error) {
+	err := v.Export(t.Context(), func(ctx context.Context, e *scan.Export) (err error) {
 		hook()
 		for _, table := range e.Tables {
 			got.tables[table.Name] = nil
@@ -30,9 +34,9 @@ func export(t testing.TB, v *Vnode, hook func()) exported {
 		got.days, err = e.Days(ctx, func(int) error { return nil })
 		for _, d := range got.days {
 			rows := uint64(0)
-			err := e.Rows(ctx, d.Number, func(table *Table, r *VersionedRows) error {
+			err := e.Rows(ctx, d.Number, func(table *catalog.Table, r *scan.VersionedRows) error {
 				for i, ts := range r.Rows.Timestamps {
-					line := fmt.Sprint(ts, " ", version{r.HLCTimes[i], r.Origins[i]})
+					line := fmt.Sprint(ts, " ", block.Version{HLCTime: r.HLCTimes[i], Origin: r.Origins[i]})
 					for c := range r.Rows.Columns {
 						line += " " + valueText(r.Rows.Columns[c].Value(i))
 					}
@@ -54,22 +58,22 @@ func export(t testing.TB, v *Vnode, hook func()) exported {
 }
 
 // sensorLeader returns a leader with a super table, and a USING clause for its children.
-func sensorLeader(t *testing.T, cfg Config) (*Vnode, *Using) {
+func sensorLeader(t *testing.T, cfg Config) (*Vnode, *op.Using) {
 	v, _ := leader(t, cfg)
-	write(t, v, CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
-	return v, &Using{Stable: "st", Tags: []sql.Value{{}}}
+	write(t, v, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
+	return v, &op.Using{Stable: "st", Tags: []sql.Value{{}}}
 }
 
 // An export is a point-in-time view. It includes tables that are dropped while it is open.
 func TestExport(t *testing.T) {
 	v, using := sensorLeader(t, testConfig(t.TempDir()))
-	write(t, v, CreateTable{Name: "plain", Columns: tableColumns(sensorColumns...)})
-	write(t, v, CreateChild{Name: "empty", Using: *using})
-	write(t, v, Insert{Tables: []TableRows{{Table: "a", Using: using, Rows: numbers(1, 1, 1, 2, 2, 2)}, {Table: "plain", Rows: numbers(1, 1, 1)}}})
-	write(t, v, Insert{Tables: []TableRows{{Table: "a", Rows: numbers(2, 3, 3, 3, 3, 3)}}})
+	write(t, v, op.CreateTable{Name: "plain", Columns: tableColumns(sensorColumns...)})
+	write(t, v, op.CreateChild{Name: "empty", Using: *using})
+	write(t, v, op.Insert{Tables: []op.TableRows{{Table: "a", Using: using, Rows: numbers(1, 1, 1, 2, 2, 2)}, {Table: "plain", Rows: numbers(1, 1, 1)}}})
+	write(t, v, op.Insert{Tables: []op.TableRows{{Table: "a", Rows: numbers(2, 3, 3, 3, 3, 3)}}})
 	e := export(t, v, func() {
-		write(t, v, Trash{Name: "plain"})
-		write(t, v, Insert{Tables: []TableRows{{Table: "a", Rows: numbers(4, 4, 4)}, {Table: "b", Using: using, Rows: numbers(4, 4, 4)}}})
+		write(t, v, op.Trash{Name: "plain"})
+		write(t, v, op.Insert{Tables: []op.TableRows{{Table: "a", Rows: numbers(4, 4, 4)}, {Table: "b", Using: using, Rows: numbers(4, 4, 4)}}})
 	})
 	if len(e.tables) != 3 || len(e.tables["plain"]) != 1 || len(e.tables["a"]) != 3 {
 		t.Errorf("got %v, want empty, plain with a row and a with three", e.tables)
@@ -84,38 +88,38 @@ func TestDigestsOfDays(t *testing.T) {
 	cfg := testConfig(t.TempDir())
 	cfg.Keep = 100 * 365 * 24 * time.Hour
 	v, using := sensorLeader(t, cfg)
-	insert := func(table string, times ...int64) Insert {
+	insert := func(table string, times ...int64) op.Insert {
 		rows := numbers(make([]float64, 3*len(times))...)
 		rows.Timestamps = times
-		return Insert{Tables: []TableRows{{Table: table, Using: using, Rows: rows}}}
+		return op.Insert{Tables: []op.TableRows{{Table: table, Using: using, Rows: rows}}}
 	}
 	restored := insert("b", dayMillis+5)
 	restored.Tables[0].HLCTime, restored.Tables[0].Origin = hlc.At(testNow.Add(-time.Hour)), testCluster
-	var before []Day
+	var before []scan.Day
 	for _, step := range []struct {
 		name    string
-		ops     []Op
+		ops     []op.Op
 		changed []int64
 	}{
-		{"one block over three days", []Op{insert("a", -1, 0, dayMillis-1, dayMillis)}, []int64{-1, 0, 1}},
-		{"a new day", []Op{insert("a", 5*dayMillis)}, []int64{5}},
-		{"a late row", []Op{insert("a", -dayMillis)}, []int64{-1}},
-		{"a row written again", []Op{insert("a", 0)}, []int64{0}},
-		{"a table without rows", []Op{CreateChild{Name: "b", Using: *using}}, nil},
-		{"a row with an old version", []Op{restored}, []int64{1}},
-		{"the same once more", []Op{restored}, nil},
-		{"a recreated table", []Op{Trash{Name: "b"}, restored}, []int64{1}},
-		{"another tag", []Op{SetTags{Table: "b", Names: []string{"x"}, Tags: []sql.Value{{Type: sql.TypeInt, Int: 1}}}}, []int64{1}},
-		{"a table dropped", []Op{Trash{Name: "b"}}, []int64{1}},
-		{"another column", []Op{addColumn("st", true, sql.Column{Name: "more", Type: sql.TypeInt})}, []int64{-1, 0, 1, 5}},
+		{"one block over three days", []op.Op{insert("a", -1, 0, dayMillis-1, dayMillis)}, []int64{-1, 0, 1}},
+		{"a new day", []op.Op{insert("a", 5*dayMillis)}, []int64{5}},
+		{"a late row", []op.Op{insert("a", -dayMillis)}, []int64{-1}},
+		{"a row written again", []op.Op{insert("a", 0)}, []int64{0}},
+		{"a table without rows", []op.Op{op.CreateChild{Name: "b", Using: *using}}, nil},
+		{"a row with an old version", []op.Op{restored}, []int64{1}},
+		{"the same once more", []op.Op{restored}, nil},
+		{"a recreated table", []op.Op{op.Trash{Name: "b"}, restored}, []int64{1}},
+		{"another tag", []op.Op{op.SetTags{Table: "b", Names: []string{"x"}, Tags: []sql.Value{{Type: sql.TypeInt, Int: 1}}}}, []int64{1}},
+		{"a table dropped", []op.Op{op.Trash{Name: "b"}}, []int64{1}},
+		{"another column", []op.Op{addColumn("st", true, sql.Column{Name: "more", Type: sql.TypeInt})}, []int64{-1, 0, 1, 5}},
 	} {
-		for _, op := range step.ops {
-			write(t, v, op)
+		for _, cmd := range step.ops {
+			write(t, v, cmd)
 		}
 		days := export(t, v, func() {}).days
 		var changed []int64
 		for _, d := range days {
-			if !slices.ContainsFunc(before, func(o Day) bool { return o.Digest == d.Digest }) {
+			if !slices.ContainsFunc(before, func(o scan.Day) bool { return o.Digest == d.Digest }) {
 				changed = append(changed, d.Number)
 			}
 		}
@@ -133,8 +137,8 @@ func TestDigestsOfDays(t *testing.T) {
 func TestDayDigestCoversValues(t *testing.T) {
 	digest := func(value float64) [32]byte {
 		v, using := sensorLeader(t, testConfig(t.TempDir()))
-		rows := TableRows{Table: "a", Using: using, Rows: numbers(1, value, 1), HLCTime: hlc.At(testNow.Add(-time.Hour)), Origin: testCluster}
-		write(t, v, Insert{Tables: []TableRows{rows}})
+		rows := op.TableRows{Table: "a", Using: using, Rows: numbers(1, value, 1), HLCTime: hlc.At(testNow.Add(-time.Hour)), Origin: testCluster}
+		write(t, v, op.Insert{Tables: []op.TableRows{rows}})
 		return export(t, v, func() {}).days[0].Digest
 	}
 	one, again, two := digest(1), digest(1), digest(2)
@@ -148,10 +152,10 @@ func TestPartlyExpiredDay(t *testing.T) {
 	cfg := testConfig(t.TempDir())
 	cfg.Keep = 24 * time.Hour
 	v, using := sensorLeader(t, cfg)
-	write(t, v, Insert{Tables: []TableRows{{Table: "a", Using: using, Rows: numbers(60e3-dayMillis, 1, 1, 7200e3-dayMillis, 2, 2, 0, 3, 3)}}})
+	write(t, v, op.Insert{Tables: []op.TableRows{{Table: "a", Using: using, Rows: numbers(60e3-dayMillis, 1, 1, 7200e3-dayMillis, 2, 2, 0, 3, 3)}}})
 	before := export(t, v, func() {}).days
 	ageTo(t, v, testNow.Add(30*time.Minute))
-	write(t, v, Insert{Tables: []TableRows{{Table: "a", Rows: numbers(dayMillis, 5, 5)}}})
+	write(t, v, op.Insert{Tables: []op.TableRows{{Table: "a", Rows: numbers(dayMillis, 5, 5)}}})
 	after := export(t, v, func() {}).days
 	if before[0].Rows != 2 || after[0].Rows != 1 || after[0].Digest == before[0].Digest || after[1] != before[1] {
 		t.Errorf("the days were %v and are %v", before, after)

@@ -6,6 +6,11 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 func intColumn(name string) sql.Column { return sql.Column{Name: name, Type: sql.TypeInt} }
@@ -18,27 +23,27 @@ func ints(list ...int64) (values []sql.Value) {
 }
 
 // noChange uses a log entry and changes nothing.
-var noChange = Trash{Name: "missing", IfExists: true}
+var noChange = op.Trash{Name: "missing", IfExists: true}
 
-var createPumps = CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{intColumn("x"), intColumn("y")}}
+var createPumps = op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{intColumn("x"), intColumn("y")}}
 
 // pump returns an insert into the child table p, which it creates if necessary.
-func pump(triples ...float64) Insert {
+func pump(triples ...float64) op.Insert {
 	in := insertInto("p", triples...)
-	in.Tables[0].Using = &Using{Stable: "st", Tags: ints(1, 2)}
+	in.Tables[0].Using = &op.Using{Stable: "st", Tags: ints(1, 2)}
 	return in
 }
 
-func writeEach(t testing.TB, v *Vnode, ops ...Op) {
+func writeEach(t testing.TB, v *Vnode, ops ...op.Op) {
 	t.Helper()
-	for _, op := range ops {
-		write(t, v, op)
+	for _, cmd := range ops {
+		write(t, v, cmd)
 	}
 }
 
-func restore(t testing.TB, v *Vnode, in Op) {
+func restore(t testing.TB, v *Vnode, in op.Op) {
 	t.Helper()
-	if err := v.Restore(t.Context(), in.(Insert).Tables); err != nil {
+	if err := v.Restore(t.Context(), in.(op.Insert).Tables); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -46,28 +51,28 @@ func restore(t testing.TB, v *Vnode, in Op) {
 // In each case, a pipe finally delivers an older row and tag to a restarted replica and to the
 // successor of a split.
 func TestOlderWriteDoesNotResurrectData(t *testing.T) {
-	trash, trashAll := Trash{Name: "p", Grace: Grace{1, 2}}, Trash{Name: "st", Stable: true, Grace: Grace{1, 2}}
+	trash, trashAll := op.Trash{Name: "p", Grace: catalog.Grace{Dropped: 1, Until: 2}}, op.Trash{Name: "st", Stable: true, Grace: catalog.Grace{Dropped: 1, Until: 2}}
 	for _, c := range []struct {
 		name string
-		ops  []Op
+		ops  []op.Op
 		want string
 	}{
-		{"dropped", []Op{Trash{Name: "p"}}, "0 []"},
-		{"in the trash", []Op{trash}, "0 []"},
-		{"purged", []Op{trash, Purge{Name: "p", Dropped: 1}}, "0 []"},
-		{"recreated", []Op{trash, pump(2, 2, 2)}, "1 [p 2 2 2]"},
-		{"with its super table", []Op{Trash{Stable: true, Name: "st"}, createPumps}, "0 []"},
-		{"both recreated", []Op{trashAll, createPumps, pump(2, 2, 2)}, "1 [p 2 2 2]"},
-		{"deleted", []Op{Delete{Table: "st", Stable: true, Range: Range{}.whole()}}, "1 []"},
-		{"undropped", []Op{trash, Undrop{Name: "p", Dropped: 1}}, "1 [p 1 1 1 p 9 9 9]"},
-		{"undropped with its super table", []Op{trashAll, Undrop{Name: "st", Dropped: 1}}, "1 [p 1 1 1 p 9 9 9]"},
-		{"later table of that name undropped", []Op{Trash{Name: "p"}, pump(2, 2, 2), trash, Undrop{Name: "p", Dropped: 1}}, "1 [p 2 2 2]"},
+		{"dropped", []op.Op{op.Trash{Name: "p"}}, "0 []"},
+		{"in the trash", []op.Op{trash}, "0 []"},
+		{"purged", []op.Op{trash, op.Purge{Name: "p", Dropped: 1}}, "0 []"},
+		{"recreated", []op.Op{trash, pump(2, 2, 2)}, "1 [p 2 2 2]"},
+		{"with its super table", []op.Op{op.Trash{Stable: true, Name: "st"}, createPumps}, "0 []"},
+		{"both recreated", []op.Op{trashAll, createPumps, pump(2, 2, 2)}, "1 [p 2 2 2]"},
+		{"deleted", []op.Op{op.Delete{Table: "st", Stable: true, Range: block.Range{}.Whole()}}, "1 []"},
+		{"undropped", []op.Op{trash, op.Undrop{Name: "p", Dropped: 1}}, "1 [p 1 1 1 p 9 9 9]"},
+		{"undropped with its super table", []op.Op{trashAll, op.Undrop{Name: "st", Dropped: 1}}, "1 [p 1 1 1 p 9 9 9]"},
+		{"later table of that name undropped", []op.Op{op.Trash{Name: "p"}, pump(2, 2, 2), trash, op.Undrop{Name: "p", Dropped: 1}}, "1 [p 2 2 2]"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			a, b := newSites(t)
 			a.run(createPumps, pump(1, 1, 1))
 			a.must(exchange(a, b))
-			b.run(pump(9, 9, 9), SetTags{"p", []string{"x"}, ints(9)})
+			b.run(pump(9, 9, 9), op.SetTags{Table: "p", Names: []string{"x"}, Tags: ints(9)})
 			a.run(c.ops...)
 			successor, _ := newSites(t)
 			split := testSplit{old: a.Vnode, next: []*Vnode{successor.Vnode}, requests: make([][][]byte, 1)}
@@ -76,7 +81,7 @@ func TestOlderWriteDoesNotResurrectData(t *testing.T) {
 			a.restart()
 			for i, s := range []*site{a, successor} { // first from the log, then by a resync
 				b.must(b.ship(s))
-				if got := fmt.Sprint(len(s.Tables()), scanText(t, s.Vnode, ScanRequest{Table: "st"})); got != c.want {
+				if got := fmt.Sprint(len(s.Tables()), scanText(t, s.Vnode, scan.Request{Table: "st"})); got != c.want {
 					t.Errorf("tables and rows of replica %d: got %s, want %s", i, got, c.want)
 				}
 			}
@@ -86,7 +91,7 @@ func TestOlderWriteDoesNotResurrectData(t *testing.T) {
 
 func TestRestoreRecoversDeletedRows(t *testing.T) {
 	s := newTestSplit(t, 1)
-	v, all := s.old, Delete{Table: "p", Range: Range{}.whole()}
+	v, all := s.old, op.Delete{Table: "p", Range: block.Range{}.Whole()}
 	monday, tuesday := pump(1, 1, 1, 2, 1, 1, 3, 1, 1), pump(2, 2, 2)
 	want := func(lines ...string) {
 		t.Helper()
@@ -94,8 +99,8 @@ func TestRestoreRecoversDeletedRows(t *testing.T) {
 		if _, err := s.shipper().Pass(t.Context(), 1); err != nil {
 			t.Fatal(err)
 		}
-		wantLines(t, scanText(t, v, ScanRequest{Table: "p"}), lines...)
-		wantLines(t, scanText(t, s.next[0], ScanRequest{Table: "p"}), lines...)
+		wantLines(t, scanText(t, v, scan.Request{Table: "p"}), lines...)
+		wantLines(t, scanText(t, s.next[0], scan.Request{Table: "p"}), lines...)
 	}
 	writeEach(t, v, createPumps, pump(4, 4, 4), all, pump(3, 3, 3))
 	restore(t, v, tuesday)
@@ -103,23 +108,23 @@ func TestRestoreRecoversDeletedRows(t *testing.T) {
 	want("p 1 1 1", "p 2 2 2", "p 3 3 3")
 	writeEach(t, v, all, pump(3, 5, 5))
 	want("p 3 5 5")
-	write(t, v, Trash{Name: "p", Grace: Grace{1, 2}})
+	write(t, v, op.Trash{Name: "p", Grace: catalog.Grace{Dropped: 1, Until: 2}})
 	restore(t, v, monday)
 	want("p 1 1 1", "p 2 1 1", "p 3 1 1")
-	writeEach(t, v, Trash{Name: "p"}, Undrop{Name: "p", Dropped: 1})
+	writeEach(t, v, op.Trash{Name: "p"}, op.Undrop{Name: "p", Dropped: 1})
 	want("p 3 5 5")
 }
 
-// Hosts cache the schemas of tables, and detect a change only through ErrSchemaChanged.
+// Hosts cache the schemas of tables, and detect a change only through fault.ErrSchemaChanged.
 func TestSchemaHashChangesWithDeliveredSchema(t *testing.T) {
-	plain := CreateTable{Name: "p", Columns: createPumps.Columns}
-	other := CreateTable{Name: "p", Columns: tableColumns(intColumn("z"))}
-	for name, c := range map[string]struct{ before, change []Op }{
-		"a column of a super table": {[]Op{createPumps, pump()}, []Op{alterPumps(sql.AlterAdd, false, "z")}},
-		"a tag":                     {[]Op{createPumps, pump()}, []Op{alterPumps(sql.AlterDrop, true, "x")}},
-		"a recreated super table":   {[]Op{createPumps, pump()}, []Op{Trash{Stable: true, Name: "st"}, createPumps, pump()}},
-		"a column of a table":       {[]Op{plain}, []Op{Alter{Name: "p", Alteration: sql.Alteration{Action: sql.AlterAdd, Column: intColumn("z")}}}},
-		"a recreated table":         {[]Op{plain}, []Op{Trash{Name: "p"}, other}},
+	plain := op.CreateTable{Name: "p", Columns: createPumps.Columns}
+	other := op.CreateTable{Name: "p", Columns: tableColumns(intColumn("z"))}
+	for name, c := range map[string]struct{ before, change []op.Op }{
+		"a column of a super table": {[]op.Op{createPumps, pump()}, []op.Op{alterPumps(sql.AlterAdd, false, "z")}},
+		"a tag":                     {[]op.Op{createPumps, pump()}, []op.Op{alterPumps(sql.AlterDrop, true, "x")}},
+		"a recreated super table":   {[]op.Op{createPumps, pump()}, []op.Op{op.Trash{Stable: true, Name: "st"}, createPumps, pump()}},
+		"a column of a table":       {[]op.Op{plain}, []op.Op{op.Alter{Name: "p", Alteration: sql.Alteration{Action: sql.AlterAdd, Column: intColumn("z")}}}},
+		"a recreated table":         {[]op.Op{plain}, []op.Op{op.Trash{Name: "p"}, other}},
 	} {
 		a, b := newSites(t)
 		a.run(c.before...)
@@ -129,7 +134,7 @@ func TestSchemaHashChangesWithDeliveredSchema(t *testing.T) {
 		b.run(in)
 		a.run(c.change...)
 		a.must(a.ship(b))
-		if _, err := b.Write(t.Context(), Statement{Op: in}); !errors.Is(err, ErrSchemaChanged) {
+		if _, err := b.Write(t.Context(), op.Statement{Op: in}); !errors.Is(err, fault.ErrSchemaChanged) {
 			t.Errorf("%s: insert with the old schema hash: got %v", name, err)
 		}
 	}

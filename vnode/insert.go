@@ -9,6 +9,10 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file encodes an Insert as the body of a log statement; apply_rows.go applies it. For each
@@ -20,7 +24,7 @@ import (
 // tables, so shared values are computed once, and a table with one row allocates nothing.
 type inserter struct {
 	v             *Vnode
-	tables        []TableRows
+	tables        []op.TableRows
 	oldest        int64 // the smallest accepted timestamp
 	newestAllowed int64
 	window        int64 // the longest time span of a block
@@ -31,13 +35,13 @@ type inserter struct {
 // arrangement caches the positions of a batch's columns in a schema.
 type arrangement struct {
 	of *sql.Rows
-	by *Schema
-	sparseRows
+	by *catalog.Schema
+	block.SparseRows
 }
 
 // insertBuffers holds the buffers that are reused between inserts.
 type insertBuffers struct {
-	encoder
+	block.Encoder
 	body     []byte
 	block    []byte
 	newest   map[string]int // index of the latest mention of each table name
@@ -54,12 +58,12 @@ type mention struct {
 var insertBufferPool = sync.Pool{New: func() any { return &insertBuffers{newest: map[string]int{}} }}
 
 // newInserter returns an inserter with an empty body. The caller must call release.
-func (v *Vnode) newInserter(tables []TableRows) inserter {
+func (v *Vnode) newInserter(tables []op.TableRows) inserter {
 	memory, _ := insertBufferPool.Get().(*insertBuffers)
 	memory.body = memory.body[:0]
 	return inserter{
 		v: v, tables: tables, insertBuffers: memory,
-		oldest: v.Oldest(0), newestAllowed: v.newestAllowed(), window: v.cfg.retention().window(v.position()),
+		oldest: v.Oldest(0), newestAllowed: v.newestAllowed(), window: v.cfg.retention().Window(v.position()),
 	}
 }
 
@@ -67,11 +71,11 @@ func (m *insertBuffers) release() { insertBufferPool.Put(m) }
 
 // prepareInsert encodes the body of an insert. The rows are encoded only once: every replica
 // stores these block bytes unchanged.
-func (v *Vnode) prepareInsert(op Insert) ([]byte, error) {
-	if len(op.Tables) == 0 {
-		return nil, fmt.Errorf("%w: no tables", ErrBadStatement)
+func (v *Vnode) prepareInsert(cmd op.Insert) ([]byte, error) {
+	if len(cmd.Tables) == 0 {
+		return nil, fmt.Errorf("%w: no tables", fault.ErrBadStatement)
 	}
-	in := v.newInserter(op.Tables)
+	in := v.newInserter(cmd.Tables)
 	defer in.release()
 	in.body = binary.AppendUvarint(in.body, uint64(in.link()))
 	for i, m := range in.mentions {
@@ -81,8 +85,8 @@ func (v *Vnode) prepareInsert(op Insert) ([]byte, error) {
 		if err := in.table(i); err != nil {
 			return nil, err
 		}
-		if len(in.body) > MaxStatementBytes {
-			return nil, fmt.Errorf("%w: more than %d bytes", ErrTooLarge, MaxStatementBytes)
+		if len(in.body) > op.MaxStatementBytes {
+			return nil, fmt.Errorf("%w: more than %d bytes", fault.ErrTooLarge, op.MaxStatementBytes)
 		}
 	}
 	return slices.Clone(in.body), nil
@@ -125,7 +129,7 @@ func (in *inserter) table(first int) error {
 }
 
 // singleMention appends a table that has one mention.
-func (in *inserter) singleMention(p *target, t *TableRows) error {
+func (in *inserter) singleMention(p *target, t *op.TableRows) error {
 	rows, err := in.arrange(p.schema, t)
 	if err != nil {
 		return err
@@ -134,16 +138,16 @@ func (in *inserter) singleMention(p *target, t *TableRows) error {
 	if to-from == 1 && !p.skipNulls {
 		return in.blocks(p, rows, []int{from, to})
 	}
-	return in.rows(p, rows.slice(from, to, &in.own))
+	return in.rows(p, rows.Slice(from, to, &in.own))
 }
 
 // multipleMentions appends a table that has several mentions.
 func (in *inserter) multipleMentions(p *target, first int) error {
-	var list []sparseRows
+	var list []block.SparseRows
 	for i := first; i != 0 || list == nil; i = in.mentions[i].next {
 		t := &in.tables[i]
-		if p.own != (version{t.HLCTime, t.Origin}) {
-			return fmt.Errorf("appears twice in one statement with different versions: %w", ErrBadStatement)
+		if p.Version != (block.Version{HLCTime: t.HLCTime, Origin: t.Origin}) {
+			return fmt.Errorf("appears twice in one statement with different versions: %w", fault.ErrBadStatement)
 		}
 		if err := p.checkUsing(t); err != nil {
 			return err
@@ -153,9 +157,9 @@ func (in *inserter) multipleMentions(p *target, first int) error {
 			return err
 		}
 		from, to := t.Span()
-		list = append(list, rows.slice(from, to, &sql.Rows{}))
+		list = append(list, rows.Slice(from, to, &sql.Rows{}))
 	}
-	all, err := concatRows(list, p.schema.Live())
+	all, err := block.ConcatRows(list, p.schema.Live())
 	if err != nil {
 		return err
 	}
@@ -164,45 +168,45 @@ func (in *inserter) multipleMentions(p *target, first int) error {
 
 // arrange checks the rows of a mention against a schema. It returns the whole of t.Rows, including
 // the rows of other tables that share it. The result is valid until the next call.
-func (in *inserter) arrange(s *Schema, t *TableRows) (*sparseRows, error) {
-	if !t.SchemaHash.matches(s) {
-		return nil, ErrSchemaChanged
+func (in *inserter) arrange(s *catalog.Schema, t *op.TableRows) (*block.SparseRows, error) {
+	if !t.SchemaHash.Matches(s) {
+		return nil, fault.ErrSchemaChanged
 	}
 	if in.last.of != t.Rows || in.last.by != s {
-		rows, err := arrangeRows(s.Live(), t.Rows)
+		rows, err := block.ArrangeRows(s.Live(), t.Rows)
 		if err != nil {
 			return nil, err
 		}
 		in.last = arrangement{t.Rows, s, rows}
 	}
 	from, to := t.Span()
-	return &in.last.sparseRows, in.last.checkValues(s.Live(), from, to)
+	return &in.last.SparseRows, in.last.CheckValues(s.Live(), from, to)
 }
 
 // rows sorts the rows of a table and appends them.
-func (in *inserter) rows(p *target, all sparseRows) error {
+func (in *inserter) rows(p *target, all block.SparseRows) error {
 	if p.skipNulls {
-		all.omitNulls()
+		all.OmitNulls()
 	}
-	all.sortByTime()
-	return in.blocks(p, &all, blockBoundaries(all.rows, len(p.schema.Live()), in.window))
+	all.SortByTime()
+	return in.blocks(p, &all, block.Boundaries(all.Rows, len(p.schema.Live()), in.window))
 }
 
 // blocks appends a table whose rows are in ascending order, with one block between each pair of
 // adjacent boundaries.
-func (in *inserter) blocks(p *target, all *sparseRows, boundaries []int) error {
-	if p.blocks = len(boundaries) - 1; p.blocks > 0 {
-		first, last := all.rows.Timestamps[boundaries[0]], all.rows.Timestamps[boundaries[p.blocks]-1]
+func (in *inserter) blocks(p *target, all *block.SparseRows, boundaries []int) error {
+	if p.Blocks = len(boundaries) - 1; p.Blocks > 0 {
+		first, last := all.Rows.Timestamps[boundaries[0]], all.Rows.Timestamps[boundaries[p.Blocks]-1]
 		if first < in.oldest || last > in.newestAllowed {
 			return in.outOfRange(first, last)
 		}
 	}
-	in.body = appendInsertTable(in.body, &p.insertTable)
-	for i := range p.blocks {
+	in.body = op.AppendInsertTable(in.body, &p.InsertTable)
+	for i := range p.Blocks {
 		from, to := boundaries[i], boundaries[i+1]
-		in.block = in.appendSparseRows(in.block[:0], all, len(p.schema.Live()), from, to, p.schema.Version, all.absentVersions(from, to))
-		if len(in.block) > maxBlockBytes {
-			return fmt.Errorf("%d rows of %d bytes: %w", to-from, len(in.block), ErrTooLarge)
+		in.block = in.AppendSparseRows(in.block[:0], all, len(p.schema.Live()), from, to, p.schema.Version, all.AbsentVersions(from, to))
+		if len(in.block) > block.MaxBytes {
+			return fmt.Errorf("%d rows of %d bytes: %w", to-from, len(in.block), fault.ErrTooLarge)
 		}
 		in.body = unpack.AppendPrefixed(in.body, in.block)
 	}
@@ -211,38 +215,49 @@ func (in *inserter) blocks(p *target, all *sparseRows, boundaries []int) error {
 
 // target is one table of an insert.
 type target struct {
-	insertTable
-	schema    *Schema
-	skipNulls bool // see TableRows
+	op.InsertTable
+	schema    *catalog.Schema
+	skipNulls bool // see op.TableRows
 }
-
-// maxAhead is how far the clock of another cluster may be ahead of the local clock.
-const maxAhead = time.Hour
 
 // findTarget sets p to the table that receives the rows. If the table does not exist, p describes
 // the child table to create.
-func (v *Vnode) findTarget(p *target, in *TableRows) error {
-	p.name, p.own, p.foreign = in.Table, version{in.HLCTime, in.Origin}, in.Origin != 0
-	p.skipNulls = in.skipNulls
+func (v *Vnode) findTarget(p *target, in *op.TableRows) error {
+	p.Name, p.Version, p.Foreign = in.Table, block.Version{HLCTime: in.HLCTime, Origin: in.Origin}, in.Origin != 0
+	p.skipNulls = in.SkipNulls
 	if t := v.Table(in.Table); t != nil {
-		if p.id, p.schema = t.id, t.Schema(); t.Stable != nil {
-			p.stable = t.Stable.Name
+		if p.ID, p.schema = t.ID, t.Schema(); t.Stable != nil {
+			p.Stable = t.Stable.Name
 		}
 		return p.checkUsing(in)
 	}
 	if in.Using == nil {
-		return fmt.Errorf("%w: %s", ErrNoTable, in.Table)
+		return fmt.Errorf("%w: %s", fault.ErrNoTable, in.Table)
 	}
-	if err := checkName(in.Table); err != nil {
+	if err := catalog.CheckName(in.Table); err != nil {
 		return err
 	}
 	return v.findParent(p, in.Using, in.SchemaHash)
 }
 
 // checkUsing refuses rows whose USING clause names a super table other than the target's.
-func (p *target) checkUsing(in *TableRows) error {
-	if in.Using != nil && in.Using.Stable != p.stable {
-		return OtherStableError(in.Table, in.Using.Stable)
+func (p *target) checkUsing(in *op.TableRows) error {
+	if in.Using != nil && in.Using.Stable != p.Stable {
+		return fault.OtherStableError(in.Table, in.Using.Stable)
 	}
 	return nil
+}
+
+// outOfRange returns the error for rows from first to last, of which some are too old or too new.
+func (in *inserter) outOfRange(first, last int64) error {
+	cfg := &in.v.cfg
+	date := func(ts int64) string { return cfg.Precision.Time(ts).UTC().Format(time.RFC3339) }
+	if first < in.oldest {
+		return fmt.Errorf("%w: %d (%s) is older than KEEP allows; the oldest accepted time is %s", fault.ErrOutOfRange, first, date(first), date(in.oldest))
+	}
+	limit := "the database supports"
+	if in.newestAllowed < catalog.MaxTimestamp(cfg.Precision) {
+		limit = "maxFutureTime allows"
+	}
+	return fmt.Errorf("%w: %d (%s) is later than %s; the latest accepted time is %s", fault.ErrOutOfRange, last, date(last), limit, date(in.newestAllowed))
 }

@@ -9,6 +9,11 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -52,28 +57,28 @@ func (a *agingLeader) advance(d time.Duration) {
 // ageTo writes a time to the log, as Age does.
 func ageTo(t *testing.T, v *Vnode, now time.Time) {
 	t.Helper()
-	_, err := v.Propose(t.Context(), opAge, appendAge(hlc.At(now), ageSteady))
+	_, err := v.Propose(t.Context(), op.KindAge, op.AppendAge(hlc.At(now), op.AgeSteady))
 	must(t, err)
 }
 
 func wantRowCount(t *testing.T, v *Vnode, want int) {
 	t.Helper()
-	if got := len(scanText(t, v, ScanRequest{Table: "x"})); got != want {
+	if got := len(scanText(t, v, scan.Request{Table: "x"})); got != want {
 		t.Fatalf("got %d rows, want %d", got, want)
 	}
 }
 
 // wantHorizon ignores the log indexes of tombstones, which differ in a successor.
-func wantHorizon(t *testing.T, v *Vnode, want horizon) {
+func wantHorizon(t *testing.T, v *Vnode, want catalog.Horizon) {
 	t.Helper()
-	text := func(h horizon) string {
-		h.expired = slices.Clone(h.expired)
-		for i := range h.expired {
-			h.expired[i].index = 0
+	text := func(h catalog.Horizon) string {
+		h.Expired = slices.Clone(h.Expired)
+		for i := range h.Expired {
+			h.Expired[i].Index = 0
 		}
 		return fmt.Sprintf("%+v", h)
 	}
-	if got, want := text(v.position().horizon), text(want); got != want {
+	if got, want := text(v.position().Horizon), text(want); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
@@ -82,7 +87,7 @@ func TestRowsExpireWithoutWrites(t *testing.T) {
 	a := newAgingLeader(t, hourKeepConfig(t))
 	a.advance(3 * time.Minute)
 	wantRowCount(t, a.Vnode, 57)
-	write(t, a.Vnode, SetKeep{Keep: DefaultKeep})
+	write(t, a.Vnode, op.SetKeep{Keep: DefaultKeep})
 	before := a.Applied()
 	if a.advance(time.Hour); a.Applied()-before != 6 {
 		t.Errorf("got %d entries in an hour, want 6", a.Applied()-before)
@@ -96,7 +101,7 @@ func TestLeaderYearsAhead(t *testing.T) {
 	a := newAgingLeader(t, hourKeepConfig(t))
 	a.wall = a.wall.Add(jump)
 	write(t, a.Vnode, createSensor("y"))
-	write(t, a.Vnode, SetKeep{Keep: time.Hour})
+	write(t, a.Vnode, op.SetKeep{Keep: time.Hour})
 	a.advance(time.Minute)
 	wantRowCount(t, a.Vnode, 59)
 	a.wall = a.wall.Add(-jump)
@@ -132,17 +137,17 @@ func TestSteadyClock(t *testing.T) {
 func TestKeepChanges(t *testing.T) {
 	cfg := hourKeepConfig(t)
 	a := newAgingLeader(t, cfg)
-	shorter := SetKeep{Keep: 10 * time.Minute, Numbered: Numbered{Number: 1}}
+	shorter := op.SetKeep{Keep: 10 * time.Minute, Numbered: op.Numbered{Number: 1}}
 	write(t, a.Vnode, shorter)
 	wantRowCount(t, a.Vnode, 10)
-	write(t, a.Vnode, SetKeep{Keep: DefaultKeep, Numbered: Numbered{Number: 2}})
+	write(t, a.Vnode, op.SetKeep{Keep: DefaultKeep, Numbered: op.Numbered{Number: 2}})
 	write(t, a.Vnode, shorter)
 	a.advance(2 * time.Hour)
 	write(t, a.Vnode, insertInto("x", -11*60_000, 1, 1))
 	next, _ := leader(t, hourKeepConfig(t))
 	s := &testSplit{old: a.Vnode, next: []*Vnode{next}, requests: make([][][]byte, 1)}
 	s.finish(t, s.shipper(), 1)
-	want := a.position().horizon
+	want := a.position().Horizon
 	if err := a.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -157,18 +162,18 @@ func TestKeepChanges(t *testing.T) {
 func TestShorterKeepIsUndone(t *testing.T) {
 	cfg := hourKeepConfig(t)
 	a := newAgingLeader(t, cfg)
-	minutes := func(from, to time.Duration) Delete {
-		return Delete{Table: "x", Range: Range{testNow.Add(-from * time.Minute).UnixMilli(), testNow.Add(-to * time.Minute).UnixMilli()}}
+	minutes := func(from, to time.Duration) op.Delete {
+		return op.Delete{Table: "x", Range: block.Range{From: testNow.Add(-from * time.Minute).UnixMilli(), To: testNow.Add(-to * time.Minute).UnixMilli()}}
 	}
 	write(t, a.Vnode, minutes(40, 35))
-	write(t, a.Vnode, SetKeep{Keep: 10 * time.Minute, Grace: time.Hour})
+	write(t, a.Vnode, op.SetKeep{Keep: 10 * time.Minute, Grace: time.Hour})
 	wantRowCount(t, a.Vnode, 10)
 	write(t, a.Vnode, minutes(12, 9))
 	a.advance(time.Minute)
 	next, _ := leader(t, hourKeepConfig(t))
 	s := &testSplit{old: a.Vnode, next: []*Vnode{next}, requests: make([][][]byte, 1)}
 	flushAndCompact(t, a.Vnode)
-	want := a.position().horizon
+	want := a.position().Horizon
 	must(t, a.Close())
 	s.old = openTest(t, cfg, a.log)
 	a.log.v = s.old
@@ -177,7 +182,7 @@ func TestShorterKeepIsUndone(t *testing.T) {
 	s.finish(t, s.shipper(), 1)
 	flushAndCompact(t, next)
 	wantRowCount(t, next, 9)
-	write(t, next, SetKeep{Keep: 2 * time.Hour, Grace: time.Hour})
+	write(t, next, op.SetKeep{Keep: 2 * time.Hour, Grace: time.Hour})
 	wantRowCount(t, next, 60-1-5-3) // one has expired under the first KEEP
 }
 
@@ -200,12 +205,12 @@ func TestKeepGraceEnds(t *testing.T) {
 			cfg.CheckWriteSpace = func() error { return full }
 			a := newAgingLeader(t, cfg)
 			if a.cfg.Disk.SetLowSpace(c.lowSpace); c.full {
-				full = ErrDiskSpace
+				full = fault.ErrDiskSpace
 			}
-			write(t, a.Vnode, SetKeep{Keep: 10 * time.Minute, Grace: 20 * time.Second})
+			write(t, a.Vnode, op.SetKeep{Keep: 10 * time.Minute, Grace: 20 * time.Second})
 			a.advance(c.pass)
 			flushAndCompact(t, a.Vnode)
-			write(t, a.Vnode, SetKeep{Keep: time.Hour, Grace: 20 * time.Second})
+			write(t, a.Vnode, op.SetKeep{Keep: time.Hour, Grace: 20 * time.Second})
 			wantRowCount(t, a.Vnode, c.want)
 		})
 	}
@@ -214,7 +219,7 @@ func TestKeepGraceEnds(t *testing.T) {
 func TestLongerKeepAcceptsOlderRows(t *testing.T) {
 	a := newAgingLeader(t, hourKeepConfig(t))
 	a.advance(10 * time.Second)
-	write(t, a.Vnode, SetKeep{Keep: DefaultKeep})
+	write(t, a.Vnode, op.SetKeep{Keep: DefaultKeep})
 	write(t, a.Vnode, insertInto("x", -1000*60_000, 1, 1))
 	a.advance(time.Hour)
 	wantRowCount(t, a.Vnode, 61)
@@ -227,39 +232,39 @@ func TestLongerKeepAfterExpiry(t *testing.T) {
 	flushNow(t, a.Vnode) // the leader keeps the expired rows in its files
 	eager := openTest(t, hourKeepConfig(t), nil)
 	eager.cfg.Disk.SetLowSpace(true)
-	run := func(ops ...Op) {
-		for _, op := range ops {
-			write(t, a.Vnode, op)
+	run := func(ops ...op.Op) {
+		for _, cmd := range ops {
+			write(t, a.Vnode, cmd)
 			catchUp(t, eager, a.log)
 			flushAndCompact(t, eager)
 			wantSame(t, eager, a.Vnode)
 		}
 	}
 	before := func(minutes time.Duration) int64 { return testNow.Add(-minutes * time.Minute).UnixMilli() }
-	old := ScanRequest{Table: "x", Range: Range{before(1000), before(10)}}
-	run(Delete{Table: "x", Range: Range{before(40), before(35)}}, SetKeep{Keep: 10 * time.Minute})
-	run(Delete{Table: "x", Range: Range{before(1), before(0)}}) // discards the first tombstone
-	run(SetKeep{Keep: 2 * time.Hour})
+	old := scan.Request{Table: "x", Range: block.Range{From: before(1000), To: before(10)}}
+	run(op.Delete{Table: "x", Range: block.Range{From: before(40), To: before(35)}}, op.SetKeep{Keep: 10 * time.Minute})
+	run(op.Delete{Table: "x", Range: block.Range{From: before(1), To: before(0)}}) // discards the first tombstone
+	run(op.SetKeep{Keep: 2 * time.Hour})
 	wantRowCount(t, a.Vnode, 9)
 
-	run(Insert{Tables: []TableRows{{Table: "x", Rows: onlyColumn(1, numbers(-1_230_000, 0, 7))}}}, insertInto("x", -6_000_000, 8, 8))
+	run(op.Insert{Tables: []op.TableRows{{Table: "x", Rows: onlyColumn(1, numbers(-1_230_000, 0, 7))}}}, insertInto("x", -6_000_000, 8, 8))
 	restore(t, a.Vnode, insertInto("x", -1_830_000, 9, 9))
 	wantLines(t, scanText(t, a.Vnode, old), "x -6000000 8 8", "x -1830000 9 9", "x -1230000 NULL 7")
 
 	// The second tombstone covers a shorter range than the first.
-	run(SetKeep{Keep: 25 * time.Minute}, SetKeep{Keep: 3 * time.Hour}, insertInto("x", -9_000_000, 6, 6))
+	run(op.SetKeep{Keep: 25 * time.Minute}, op.SetKeep{Keep: 3 * time.Hour}, insertInto("x", -9_000_000, 6, 6))
 	wantLines(t, scanText(t, a.Vnode, old), "x -9000000 6 6", "x -1230000 NULL 7")
 	wantRowCount(t, a.Vnode, 11)
 
 	// Compaction removes the expired rows.
 	flushAndCompact(t, a.Vnode)
 	wantSame(t, a.Vnode, eager)
-	view := a.current.Load().view()
+	view := a.current.Load().OpenAll()
 	defer view.Close()
 	source, table, stored := view.Reader(), a.Table("x"), 0
 	defer source.Close()
 	count := func(b *store.Block) error { stored += b.Rows; return nil }
-	if err := new(packer).packAll(source, table.series, table.Schema(), 1<<40, count); stored != 11 || err != nil {
+	if err := new(scan.Packer).PackAll(source, table.Series, table.Schema(), 1<<40, count); stored != 11 || err != nil {
 		t.Errorf("the files have %d rows, want 11: %v", stored, err)
 	}
 }
@@ -271,16 +276,16 @@ func TestLongerKeepDuringSplit(t *testing.T) {
 	next, _ := leader(t, hourKeepConfig(t))
 	s := &testSplit{old: a.Vnode, next: []*Vnode{next}, requests: make([][][]byte, 1)}
 	x := s.shipper()
-	pass := func(ops ...Op) {
-		for _, op := range ops {
-			write(t, a.Vnode, op)
+	pass := func(ops ...op.Op) {
+		for _, cmd := range ops {
+			write(t, a.Vnode, cmd)
 		}
 		_, err := x.Pass(t.Context(), 1)
 		must(t, err)
 		flushNow(t, next)
 	}
-	pass(SetKeep{Keep: 30 * time.Minute})
-	pass(SetKeep{Keep: 10 * time.Minute}, SetKeep{Keep: DefaultKeep}, insertInto("x", -6_000_000, 1, 1))
+	pass(op.SetKeep{Keep: 30 * time.Minute})
+	pass(op.SetKeep{Keep: 10 * time.Minute}, op.SetKeep{Keep: DefaultKeep}, insertInto("x", -6_000_000, 1, 1))
 	s.finish(t, x, 1)
 	wantRowCount(t, next, 11)
 }
@@ -293,10 +298,10 @@ func TestLongerKeepAtSink(t *testing.T) {
 	a.must(exchange(a, b))
 	a.run(pump(-3_500_000, 3, 3))
 	*a.clock = a.clock.Add(time.Second)
-	writeEach(t, b.Vnode, SetKeep{Keep: time.Minute}, SetKeep{Keep: DefaultKeep})
+	writeEach(t, b.Vnode, op.SetKeep{Keep: time.Minute}, op.SetKeep{Keep: DefaultKeep})
 	backup := pump(-3_600_000, 9, 9)
-	if err := b.Restore(t.Context(), backup.Tables); !errors.Is(err, ErrExpiredHere) {
-		t.Errorf("restore: got %v, want %v", err, ErrExpiredHere)
+	if err := b.Restore(t.Context(), backup.Tables); !errors.Is(err, fault.ErrExpiredHere) {
+		t.Errorf("restore: got %v, want %v", err, fault.ErrExpiredHere)
 	}
 	a.run(pump(-3_400_000, 4, 4))
 	a.must(exchange(a, b))
@@ -306,7 +311,7 @@ func TestLongerKeepAtSink(t *testing.T) {
 	split.old = b.Vnode
 	split.finish(t, split.shipper(), 1)
 	for _, v := range []*Vnode{a.Vnode, b.Vnode, split.next[0]} {
-		wantLines(t, scanText(t, v, ScanRequest{Table: "p"}), "p -3600000 1 1", "p -3500000 3 3", "p -3400000 4 4", "p 0 2 2")
+		wantLines(t, scanText(t, v, scan.Request{Table: "p"}), "p -3600000 1 1", "p -3500000 3 3", "p -3400000 4 4", "p 0 2 2")
 	}
 }
 
@@ -318,14 +323,14 @@ func TestCorrectedClockAtSink(t *testing.T) {
 	a.must(exchange(a, b))
 	ahead := 20 * 365 * 24 * time.Hour
 	b.now = func() time.Time { return b.clock.Add(ahead) }
-	_, err := b.Propose(t.Context(), opAge, appendAge(hlc.At(b.now()), ageJump))
+	_, err := b.Propose(t.Context(), op.KindAge, op.AppendAge(hlc.At(b.now()), op.AgeJump))
 	must(t, err)
 	a.run(pump(1, 2, 2))
 	a.must(exchange(a, b))
 	ahead = 0
 	must(t, b.Age(t.Context(), time.Second))
 	a.must(exchange(a, b))
-	wantLines(t, scanText(t, b.Vnode, ScanRequest{Table: "p"}), "p 0 1 1", "p 1 2 2")
+	wantLines(t, scanText(t, b.Vnode, scan.Request{Table: "p"}), "p 0 1 1", "p 1 2 2")
 }
 
 // The clock is a year wrong while a database is created, and is corrected before its first row.
@@ -342,7 +347,7 @@ func TestKeepAfterCreationWithWrongClock(t *testing.T) {
 		}
 		a.advance(2 * time.Minute)
 		wantRowCount(t, a.Vnode, 58)
-		write(t, a.Vnode, SetKeep{Keep: 10 * time.Minute})
+		write(t, a.Vnode, op.SetKeep{Keep: 10 * time.Minute})
 		wantRowCount(t, a.Vnode, 8)
 	}
 }
@@ -406,14 +411,14 @@ func TestWritesOnFullDisk(t *testing.T) {
 	for i, step := range []struct {
 		seq        uint64
 		full, want error
-	}{{1, nil, nil}, {1, ErrDiskSpace, nil}, {2, ErrDiskSpace, ErrDiskSpace}} {
+	}{{1, nil, nil}, {1, fault.ErrDiskSpace, nil}, {2, fault.ErrDiskSpace, fault.ErrDiskSpace}} {
 		full = step.full
-		if _, err := v.Write(t.Context(), Statement{ID: StatementID{Boot: 1, Seq: step.seq}, Op: insertInto("x", 0, 1, 1)}); !errors.Is(err, step.want) {
+		if _, err := v.Write(t.Context(), op.Statement{ID: op.StatementID{Boot: 1, Seq: step.seq}, Op: insertInto("x", 0, 1, 1)}); !errors.Is(err, step.want) {
 			t.Errorf("step %d: got %v, want %v", i, err, step.want)
 		}
 	}
-	write(t, v, SetKeep{Keep: time.Hour})
-	write(t, v, Trash{Name: "x"})
+	write(t, v, op.SetKeep{Keep: time.Hour})
+	write(t, v, op.Trash{Name: "x"})
 }
 
 // The clock was a year ahead at the first entry only.
@@ -423,7 +428,7 @@ func TestShorterKeepAfterAWrongStart(t *testing.T) {
 	write(t, v, createSensor("x"))
 	v.now = func() time.Time { return testNow }
 	write(t, v, insertInto("x", 0, 1, 1))
-	write(t, v, SetKeep{Keep: time.Hour})
+	write(t, v, op.SetKeep{Keep: time.Hour})
 	wantRowCount(t, v, 1)
 }
 
@@ -435,13 +440,13 @@ func TestMaxFuture(t *testing.T) {
 	insertAt := func(ahead time.Duration) error {
 		in := insertInto("t", 1, 1, 1)
 		in.Tables[0].Rows.Timestamps[0] = v.now().Add(ahead).UnixMilli()
-		_, err := v.Write(t.Context(), Statement{Op: in})
+		_, err := v.Write(t.Context(), op.Statement{Op: in})
 		return err
 	}
 	if err := insertAt(59 * time.Minute); err != nil {
 		t.Errorf("within the limit: %v", err)
 	}
-	if err := insertAt(61 * time.Minute); !errors.Is(err, ErrOutOfRange) || !strings.Contains(err.Error(), "maxFutureTime") {
+	if err := insertAt(61 * time.Minute); !errors.Is(err, fault.ErrOutOfRange) || !strings.Contains(err.Error(), "maxFutureTime") {
 		t.Errorf("beyond the limit: got %v, want ErrOutOfRange that names maxFutureTime", err)
 	}
 }
@@ -452,35 +457,35 @@ func TestKeepGraceSurvivesWrongClock(t *testing.T) {
 	t.Run("behind when KEEP is set", func(t *testing.T) {
 		a := newAgingLeader(t, hourKeepConfig(t))
 		a.wall = a.wall.Add(-grace)
-		write(t, a.Vnode, SetKeep{Keep: 10 * time.Minute, Grace: grace})
+		write(t, a.Vnode, op.SetKeep{Keep: 10 * time.Minute, Grace: grace})
 		a.wall = a.wall.Add(grace)
 		a.advance(20 * time.Second)
-		write(t, a.Vnode, SetKeep{Keep: time.Hour, Grace: grace})
+		write(t, a.Vnode, op.SetKeep{Keep: time.Hour, Grace: grace})
 		wantRowCount(t, a.Vnode, 60)
 	})
 	for name, catchUp := range map[string]func(*agingLeader){"by itself": func(*agingLeader) {}, "confirmed": (*agingLeader).confirmClock} {
 		t.Run("behind by an outage, then corrected "+name, func(t *testing.T) {
 			a := newAgingLeader(t, hourKeepConfig(t))
-			write(t, a.Vnode, SetKeep{Keep: 10 * time.Minute, Grace: grace})
+			write(t, a.Vnode, op.SetKeep{Keep: 10 * time.Minute, Grace: grace})
 			a.wall = a.wall.Add(2 * grace)
 			catchUp(a)
 			a.advance(grace - time.Minute)
-			if h := a.position().horizon; h.retain == h.keep {
+			if h := a.position().Horizon; h.Retain == h.Keep {
 				t.Error("the grace period ended early")
 			}
 			a.advance(10 * time.Minute)
-			if h := a.position().horizon; h.retain != h.keep {
+			if h := a.position().Horizon; h.Retain != h.Keep {
 				t.Error("the grace period did not end")
 			}
 		})
 	}
 	t.Run("ahead without confirmation", func(t *testing.T) {
 		a := newAgingLeader(t, hourKeepConfig(t))
-		write(t, a.Vnode, SetKeep{Keep: 10 * time.Minute, Grace: grace})
+		write(t, a.Vnode, op.SetKeep{Keep: 10 * time.Minute, Grace: grace})
 		a.cfg.TrustedTime = func() time.Time { return a.wall }
 		a.now = func() time.Time { return a.wall.Add(2 * grace) }
 		a.advance(5 * time.Minute)
-		write(t, a.Vnode, SetKeep{Keep: time.Hour, Grace: grace})
+		write(t, a.Vnode, op.SetKeep{Keep: time.Hour, Grace: grace})
 		wantRowCount(t, a.Vnode, 55)
 	})
 }
@@ -512,7 +517,7 @@ func TestKeepAfterFirstRowWithClockBehind(t *testing.T) {
 	for passed := time.Hour; passed <= 37*24*time.Hour; passed += hlc.MaxJump {
 		ageTo(t, a.Vnode, testNow.Add(passed))
 	}
-	if h := a.position().horizon; h.retained != h.oldest {
+	if h := a.position().Horizon; h.Retained != h.Oldest {
 		t.Errorf("hidden rows are still retained after 37 days: %+v", h)
 	}
 }
@@ -524,7 +529,7 @@ func TestConfirmedWrongClockDeletesNothing(t *testing.T) {
 	a.wall = a.wall.Add(jump)
 	a.confirmClock()
 	wantRowCount(t, a.Vnode, 0)
-	write(t, a.Vnode, SetKeep{Keep: 50 * time.Minute, Grace: time.Second}) // must not shorten the delay
+	write(t, a.Vnode, op.SetKeep{Keep: 50 * time.Minute, Grace: time.Second}) // must not shorten the delay
 	a.advance(time.Minute)
 	flushAndCompact(t, a.Vnode)
 	a.wall = a.wall.Add(-jump)
@@ -539,7 +544,7 @@ func TestCorrectedClockShowsRowsAtOnce(t *testing.T) {
 	for _, newLeader := range []bool{false, true} {
 		t.Run(fmt.Sprintf("newLeader=%t", newLeader), func(t *testing.T) {
 			a := newAgingLeader(t, hourKeepConfig(t))
-			write(t, a.Vnode, SetKeep{Keep: 30 * 24 * time.Hour})
+			write(t, a.Vnode, op.SetKeep{Keep: 30 * 24 * time.Hour})
 			a.wall = a.wall.Add(jump)
 			a.confirmClock()
 			wantRowCount(t, a.Vnode, 0)

@@ -9,6 +9,10 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file adds DELETE, ALTER and KEEP to the model.
@@ -16,20 +20,20 @@ import (
 // modelDetails holds the state of a table other than its rows.
 type modelDetails struct {
 	tags       map[string]sql.Value
-	tombstones []rangeTombstone // every DELETE
+	tombstones []catalog.RangeTombstone // every DELETE
 }
 
-func (d *modelDetails) deletedUpTo(ts int64) (newest version) {
+func (d *modelDetails) deletedUpTo(ts int64) (newest block.Version) {
 	for _, e := range d.tombstones {
-		if e.From <= ts && ts < e.To && e.upTo.newerThan(newest) {
-			newest = e.upTo
+		if e.From <= ts && ts < e.To && e.UpTo.NewerThan(newest) {
+			newest = e.UpTo
 		}
 	}
 	return newest
 }
 
 // add creates a table.
-func (m *model) add(name string, u *Using) {
+func (m *model) add(name string, u *op.Using) {
 	m.tables[name], m.details[name] = map[int64]modelRow{}, &modelDetails{tags: map[string]sql.Value{}}
 	if u != nil {
 		m.stables[u.Stable] = append(m.stables[u.Stable], name)
@@ -55,8 +59,8 @@ func (g *generator) anyOf(names []string) string {
 	return names[g.rng.IntN(len(names))]
 }
 
-func (g *generator) using(stable string) *Using {
-	u := &Using{Stable: stable}
+func (g *generator) using(stable string) *op.Using {
+	u := &op.Using{Stable: stable}
 	for _, tag := range g.tags[stable] {
 		values, n := sql.Values{Column: tag}, g.rng.Int64N(3)
 		values.AppendValue(sql.Value{Type: tag.Type, Int: n, Float: float64(n), Text: fmt.Sprint(n)})
@@ -70,7 +74,7 @@ func (g *generator) setTag() {
 	if name := g.anyOf(g.stables[stable]); name != "" {
 		i := g.rng.IntN(len(g.tags[stable]))
 		tag, value := g.tags[stable][i].Name, g.using(stable).Tags[i]
-		write(g.t, g.v, SetTags{Table: name, Names: []string{tag}, Tags: []sql.Value{value}})
+		write(g.t, g.v, op.SetTags{Table: name, Names: []string{tag}, Tags: []sql.Value{value}})
 		g.details[name].tags[tag] = value
 	}
 }
@@ -86,17 +90,17 @@ func (g *generator) delete() {
 	}
 	at := slices.Sorted(maps.Keys(rows))[g.rng.IntN(len(rows))]
 	width := []int64{1, 300, 8000, 1 << 40}[g.rng.IntN(4)]
-	op := Delete{Table: name, Stable: stable, Range: Range{at - g.rng.Int64N(width), at + 1 + g.rng.Int64N(width)}}
+	cmd := op.Delete{Table: name, Stable: stable, Range: block.Range{From: at - g.rng.Int64N(width), To: at + 1 + g.rng.Int64N(width)}}
 	if stable && g.rng.IntN(2) == 0 {
 		spared := g.using(name).Tags[0]
-		op.Tables = func(t *Table) bool { return t.Tags()[0] != spared }
+		cmd.Tables = func(t *catalog.Table) bool { return t.Tags()[0] != spared }
 		tables = slices.DeleteFunc(slices.Clone(tables), func(t string) bool { return g.details[t].tags[g.tags[name][0].Name] == spared })
 	}
-	counted, err := g.v.Count(g.t.Context(), op)
-	e := rangeTombstone{Range: op.Range, upTo: rows[at].v}
+	counted, err := g.v.Count(g.t.Context(), cmd)
+	e := catalog.RangeTombstone{Range: cmd.Range, UpTo: rows[at].v}
 	if g.rng.IntN(3) > 0 {
-		write(g.t, g.v, op)
-		e.upTo = version{g.v.position().hlcTime, testCluster}
+		write(g.t, g.v, cmd)
+		e.UpTo = block.Version{HLCTime: g.v.position().HLCTime, Origin: testCluster}
 	} else {
 		g.deliverTombstone(tables, e)
 	}
@@ -104,38 +108,38 @@ func (g *generator) delete() {
 		counted -= g.deleteRange(t, e)
 	}
 	if counted != 0 || err != nil {
-		g.t.Fatalf("%+v: the count is off by %d: %v", op, counted, err)
+		g.t.Fatalf("%+v: the count is off by %d: %v", cmd, counted, err)
 	}
 }
 
 // deliverTombstone simulates a pipe that delivers an older DELETE of some tables.
-func (g *generator) deliverTombstone(tables []string, e rangeTombstone) {
+func (g *generator) deliverTombstone(tables []string, e catalog.RangeTombstone) {
 	s := g.v.current.Load()
-	var p pipeBatchWriter
+	var p op.PipeBatchWriter
 	for _, name := range tables {
 		table := g.v.Table(name)
-		def := &definition{schema: table.Schema()}
+		def := &op.Definition{Schema: table.Schema()}
 		if table.Stable != nil {
-			def.name, def.tableTombstone = table.Stable.Name, s.tableTombstone(table.Stable.identity())
+			def.Name, def.TableTombstone = table.Stable.Name, s.TableTombstone(table.Stable.Identity())
 		}
-		t := s.tableState(table, def)
-		t.tombstones = rangeTombstones{e}
-		p.add(&t)
+		t := s.TableState(table, def)
+		t.Tombstones = catalog.RangeTombstones{e}
+		p.Add(&t)
 	}
-	if _, err := g.v.Propose(g.t.Context(), opMergeTables, p.append(appendGrace(nil, Grace{}))); err != nil {
+	if _, err := g.v.Propose(g.t.Context(), op.KindMergeTables, p.Append(catalog.AppendGrace(nil, catalog.Grace{}))); err != nil {
 		g.t.Fatal(err)
 	}
 }
 
 // deleteRange applies a range tombstone to the model, and returns how many rows the range had.
-func (m *model) deleteRange(table string, e rangeTombstone) (rows int64) {
+func (m *model) deleteRange(table string, e catalog.RangeTombstone) (rows int64) {
 	m.details[table].tombstones = append(m.details[table].tombstones, e)
 	for ts, row := range m.tables[table] {
 		if ts < e.From || ts >= e.To {
 			continue
 		}
-		maps.DeleteFunc(row.values, func(c string, _ sql.Value) bool { return !row.cells[c].newerThan(e.upTo) })
-		if rows++; !row.v.newerThan(e.upTo) {
+		maps.DeleteFunc(row.values, func(c string, _ sql.Value) bool { return !row.cells[c].NewerThan(e.UpTo) })
+		if rows++; !row.v.NewerThan(e.UpTo) {
 			delete(m.tables[table], ts)
 		}
 	}
@@ -155,22 +159,22 @@ func (g *generator) alter() {
 		lists, names = g.tags, []string{"tag", "x", "y", "z"}
 	}
 	list, fresh := slices.Clone(lists[name]), g.anyOf(names)
-	i, taken := g.rng.IntN(len(list)), indexOf(list, fresh) >= 0
-	refused, want := taken, ErrColumnExists
+	i, taken := g.rng.IntN(len(list)), catalog.IndexOf(list, fresh) >= 0
+	refused, want := taken, fault.ErrColumnExists
 	switch x.Column = list[i]; x.Action {
 	case sql.AlterAdd:
 		x.Column = modelColumns[g.rng.IntN(len(modelColumns))]
 		x.Column.Name = fresh
 		list = append(list, x.Column)
 	case sql.AlterDrop:
-		refused, want, list = len(list) == 1, ErrCannotDrop, slices.Delete(list, i, i+1)
+		refused, want, list = len(list) == 1, fault.ErrCannotDrop, slices.Delete(list, i, i+1)
 	case sql.AlterModify:
 		x.Column.Length++
-		refused, want, list[i] = x.Column.Type != sql.TypeVarchar, ErrNotWider, x.Column
+		refused, want, list[i] = x.Column.Type != sql.TypeVarchar, fault.ErrNotWider, x.Column
 	case sql.AlterRename:
 		x.NewName, list[i].Name = fresh, fresh
 	}
-	_, err := g.v.Write(g.t.Context(), Statement{Op: Alter{Name: name, Stable: stable, Alteration: x}})
+	_, err := g.v.Write(g.t.Context(), op.Statement{Op: op.Alter{Name: name, Stable: stable, Alteration: x}})
 	if refused && errors.Is(err, want) {
 		return
 	} else if refused || err != nil {
@@ -216,8 +220,8 @@ func (g *generator) age() {
 		keep *= 2
 	}
 	g.aged = max(g.aged, 30*time.Second) + time.Duration(g.rng.IntN(3000))*time.Millisecond
-	write(g.t, g.v, SetKeep{Keep: keep})
-	_, err := g.v.Propose(g.t.Context(), opAge, appendAge(hlc.At(testNow.Add(g.aged)), ageSteady))
+	write(g.t, g.v, op.SetKeep{Keep: keep})
+	_, err := g.v.Propose(g.t.Context(), op.KindAge, op.AppendAge(hlc.At(testNow.Add(g.aged)), op.AgeSteady))
 	must(g.t, err)
 	g.oldest = testNow.Add(g.aged - keep).UnixMilli()
 	g.expired = max(g.expired, g.oldest)

@@ -19,6 +19,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/sample"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -39,9 +44,9 @@ type model struct {
 }
 
 type modelRow struct {
-	v      version // of its newest write
+	v      block.Version // of its newest write
 	values map[string]sql.Value
-	cells  map[string]version // of the values
+	cells  map[string]block.Version // of the values
 }
 
 // with returns the row after the write o.
@@ -49,11 +54,11 @@ func (r modelRow) with(o modelRow) modelRow {
 	if r.values == nil {
 		return o
 	}
-	if o.v.newerThan(r.v) {
+	if o.v.NewerThan(r.v) {
 		r.v = o.v
 	}
 	for name, value := range o.values {
-		if _, has := r.values[name]; !has || !r.cells[name].newerThan(o.cells[name]) {
+		if _, has := r.values[name]; !has || !r.cells[name].NewerThan(o.cells[name]) {
 			r.values[name], r.cells[name] = value, o.cells[name]
 		}
 	}
@@ -115,24 +120,24 @@ func (g *generator) step() {
 
 func (g *generator) createTable() {
 	name := []string{"plain0", "plain1", "child1", "st1"}[g.rng.IntN(4)]
-	if _, err := g.v.Write(g.t.Context(), Statement{Op: CreateTable{Name: name, Columns: tableColumns(modelColumns...)}}); err == nil {
+	if _, err := g.v.Write(g.t.Context(), op.Statement{Op: op.CreateTable{Name: name, Columns: tableColumns(modelColumns...)}}); err == nil {
 		g.add(name, nil)
 		g.columns[name] = modelColumns
-	} else if !errors.Is(err, ErrTableExists) && !errors.Is(err, ErrStableExists) {
+	} else if !errors.Is(err, fault.ErrTableExists) && !errors.Is(err, fault.ErrStableExists) {
 		g.t.Fatal(err)
 	}
 }
 
 func (g *generator) createStable() {
 	name := fmt.Sprint("st", g.rng.IntN(2))
-	op := CreateStable{Name: name, Columns: tableColumns(modelColumns...), Tags: []sql.Column{{Name: "tag", Type: sql.TypeInt}}}
-	_, err := g.v.Write(g.t.Context(), Statement{Op: op})
+	cmd := op.CreateStable{Name: name, Columns: tableColumns(modelColumns...), Tags: []sql.Column{{Name: "tag", Type: sql.TypeInt}}}
+	_, err := g.v.Write(g.t.Context(), op.Statement{Op: cmd})
 	_, exists := g.stables[name]
 	if exists = exists || g.tables[name] != nil; exists != (err != nil) {
 		g.t.Fatalf("create %s: got %v, exists is %v", name, err, exists)
 	}
 	if err == nil {
-		g.columns[name], g.tags[name], g.stables[name] = modelColumns, op.Tags, nil
+		g.columns[name], g.tags[name], g.stables[name] = modelColumns, cmd.Tags, nil
 	}
 }
 
@@ -142,20 +147,20 @@ func (g *generator) createChild() {
 		return
 	}
 	stable, name := stables[g.rng.IntN(len(stables))], fmt.Sprint("child", g.rng.IntN(3))
-	op := CreateChild{Name: name, Using: *g.using(stable)}
-	_, err := g.v.Write(g.t.Context(), Statement{Op: op})
-	if exists := g.tables[name] != nil; exists != errors.Is(err, ErrTableExists) {
+	cmd := op.CreateChild{Name: name, Using: *g.using(stable)}
+	_, err := g.v.Write(g.t.Context(), op.Statement{Op: cmd})
+	if exists := g.tables[name] != nil; exists != errors.Is(err, fault.ErrTableExists) {
 		g.t.Fatalf("create %s: got %v, exists is %v", name, err, exists)
 	}
 	if err == nil {
-		g.add(name, &op.Using)
+		g.add(name, &cmd.Using)
 	}
 }
 
 func (g *generator) drop() {
 	if len(g.stables) > 0 && g.rng.IntN(4) == 0 {
 		name := slices.Sorted(maps.Keys(g.stables))[0]
-		write(g.t, g.v, Trash{Stable: true, Name: name})
+		write(g.t, g.v, op.Trash{Stable: true, Name: name})
 		for _, child := range g.stables[name] {
 			delete(g.tables, child)
 		}
@@ -168,7 +173,7 @@ func (g *generator) drop() {
 	}
 	names := slices.Sorted(maps.Keys(g.tables))
 	name := names[g.rng.IntN(len(names))]
-	write(g.t, g.v, Trash{Name: name})
+	write(g.t, g.v, op.Trash{Name: name})
 	delete(g.tables, name)
 	for stable, children := range g.stables {
 		g.stables[stable] = slices.DeleteFunc(children, func(c string) bool { return c == name })
@@ -177,7 +182,7 @@ func (g *generator) drop() {
 }
 
 func (g *generator) insert() {
-	var in TableRows
+	var in op.TableRows
 	stables := slices.Sorted(maps.Keys(g.stables))
 	if len(stables) > 0 && g.rng.IntN(2) == 0 {
 		stable := stables[g.rng.IntN(len(stables))]
@@ -200,34 +205,34 @@ func (g *generator) insert() {
 	if g.rng.IntN(5) == 0 {
 		in.HLCTime, in.Origin = hlc.At(testNow)+hlc.Timestamp(g.rng.Int64N(1<<32))-1<<31, testCluster+id.Cluster(g.rng.IntN(3))
 	}
-	var op Insert
+	var cmd op.Insert
 	for range 1 + g.rng.IntN(4)/3 { // sometimes twice, with other columns
 		in.Rows = g.rows(g.columnsOf(in.Table))
-		op.Tables = append(op.Tables, in)
+		cmd.Tables = append(cmd.Tables, in)
 	}
-	if in.Origin != 0 && len(op.Tables) == 1 && g.rng.IntN(2) == 0 {
-		g.restore(TableRows{Table: in.Table, Using: in.Using, Rows: in.Rows})
+	if in.Origin != 0 && len(cmd.Tables) == 1 && g.rng.IntN(2) == 0 {
+		g.restore(op.TableRows{Table: in.Table, Using: in.Using, Rows: in.Rows})
 		return
 	}
-	for _, in := range op.Tables {
+	for _, in := range cmd.Tables {
 		for i, ts := range in.Rows.Timestamps {
 			if in.Origin != 0 { // rows with an old version may be hidden where rows have expired
 				in.Rows.Timestamps[i] = max(ts, g.expired)
 			}
 		}
 	}
-	write(g.t, g.v, op)
-	v := version{in.HLCTime, in.Origin}
+	write(g.t, g.v, cmd)
+	v := block.Version{HLCTime: in.HLCTime, Origin: in.Origin}
 	if in.Origin == 0 {
-		v = version{g.v.position().hlcTime, testCluster}
+		v = block.Version{HLCTime: g.v.position().HLCTime, Origin: testCluster}
 	}
 	table := g.tables[in.Table]
-	for _, in := range op.Tables {
+	for _, in := range cmd.Tables {
 		for i, ts := range in.Rows.Timestamps {
-			if !v.newerThan(details.deletedUpTo(ts)) {
+			if !v.NewerThan(details.deletedUpTo(ts)) {
 				continue
 			}
-			row := modelRow{v: v, values: map[string]sql.Value{}, cells: map[string]version{}}
+			row := modelRow{v: v, values: map[string]sql.Value{}, cells: map[string]block.Version{}}
 			for j := range in.Rows.Columns {
 				c := &in.Rows.Columns[j]
 				row.values[c.Name], row.cells[c.Name] = c.Value(i), v
@@ -239,27 +244,27 @@ func (g *generator) insert() {
 
 // insertUsingOtherStable checks that an insert is refused if its table does not belong to
 // the super table of its USING clause.
-func (g *generator) insertUsingOtherStable(in TableRows) {
+func (g *generator) insertUsingOtherStable(in op.TableRows) {
 	in.Rows = sql.NewRows(nil, 1)
 	in.Rows.Timestamps = append(in.Rows.Timestamps, max(testNow.UnixMilli(), g.oldest))
-	if _, err := g.v.Write(g.t.Context(), Statement{Op: Insert{Tables: []TableRows{in}}}); !errors.Is(err, ErrOtherStable) {
-		g.t.Fatalf("insert into %s using %s: got %v, want %v", in.Table, in.Using.Stable, err, ErrOtherStable)
+	if _, err := g.v.Write(g.t.Context(), op.Statement{Op: op.Insert{Tables: []op.TableRows{in}}}); !errors.Is(err, fault.ErrOtherStable) {
+		g.t.Fatalf("insert into %s using %s: got %v, want %v", in.Table, in.Using.Stable, err, fault.ErrOtherStable)
 	}
 }
 
 // restore restores rows, which fills the cells that the model lacks.
-func (g *generator) restore(in TableRows) {
-	sorted := sparseRows{rows: in.Rows}
-	sorted.sortByTime()
-	in.Rows = sorted.rows
-	var v version
-	beforeSecondWrite(g.v, func() { v = version{g.v.position().hlcTime, testCluster} })
-	restore(g.t, g.v, Insert{Tables: []TableRows{in}})
+func (g *generator) restore(in op.TableRows) {
+	sorted := block.SparseRows{Rows: in.Rows}
+	sorted.SortByTime()
+	in.Rows = sorted.Rows
+	var v block.Version
+	beforeSecondWrite(g.v, func() { v = block.Version{HLCTime: g.v.position().HLCTime, Origin: testCluster} })
+	restore(g.t, g.v, op.Insert{Tables: []op.TableRows{in}})
 	g.v.cfg.CheckWriteSpace = nil
 	table := g.tables[in.Table]
 	for i, ts := range in.Rows.Timestamps {
 		live, exists := table[ts]
-		row := modelRow{v: v, values: map[string]sql.Value{}, cells: map[string]version{}}
+		row := modelRow{v: v, values: map[string]sql.Value{}, cells: map[string]block.Version{}}
 		for j := range in.Rows.Columns {
 			c := &in.Rows.Columns[j]
 			if _, has := live.values[c.Name]; !has && !c.Nulls.Get(i) {
@@ -302,7 +307,7 @@ func (g *generator) rows(columns []sql.Column) *sql.Rows {
 }
 
 // lines returns the expected result of a scan of a table.
-func (m *model) lines(table string, span Range, descending bool) []string {
+func (m *model) lines(table string, span block.Range, descending bool) []string {
 	var lines []string
 	times := slices.Sorted(maps.Keys(m.tables[table]))
 	if descending {
@@ -329,11 +334,11 @@ func (g *generator) check(v *Vnode) {
 	g.checkExport(v)
 	for _, name := range slices.Sorted(maps.Keys(g.tables)) {
 		from := testNow.UnixMilli() + g.rng.Int64N(30_000)
-		spans := []Range{{From: math.MinInt64, To: math.MaxInt64}, {From: from, To: from + 1 + g.rng.Int64N(5000)}}
+		spans := []block.Range{{From: math.MinInt64, To: math.MaxInt64}, {From: from, To: from + 1 + g.rng.Int64N(5000)}}
 		for _, span := range spans {
 			for _, descending := range []bool{false, true} {
 				want := g.lines(name, span, descending)
-				got := scanText(g.t, v, ScanRequest{Table: name, Range: span, Descending: descending})
+				got := scanText(g.t, v, scan.Request{Table: name, Range: span, Descending: descending})
 				if i := firstDifference(got, want); i >= 0 {
 					g.t.Fatalf("table %s, %+v, descending %v: %d rows, want %d, first difference at %d:\n%v\n%v", name, span, descending,
 						len(got), len(want), i, got[min(i, len(got)):min(i+3, len(got))], want[min(i, len(want)):min(i+3, len(want))])
@@ -364,7 +369,7 @@ func minMaxFirstLast(values []sql.Value) [4]sql.Value {
 	return [4]sql.Value{slices.MinFunc(values, order), slices.MaxFunc(values, order), values[0], values[len(values)-1]}
 }
 
-func (g *generator) checkAggregate(v *Vnode, name string, span Range) {
+func (g *generator) checkAggregate(v *Vnode, name string, span block.Range) {
 	g.t.Helper()
 	columns := g.columnsOf(name)
 	names := make([]string, len(columns))
@@ -373,9 +378,9 @@ func (g *generator) checkAggregate(v *Vnode, name string, span Range) {
 	}
 	const width = 1000
 	window := func(ts int64) (int64, int64) { return ts / width * width, ts/width*width + width }
-	request := AggregateRequest{Table: name, Range: span, Columns: names, Window: window}
+	request := scan.AggregateRequest{Table: name, Range: span, Columns: names, Window: window}
 	if g.rng.IntN(2) == 0 {
-		request.GroupRows = func(_ *Table, rows *sql.Rows, keys []string) {
+		request.GroupRows = func(_ *catalog.Table, rows *sql.Rows, keys []string) {
 			for i, ts := range rows.Timestamps {
 				keys[i] = strconv.FormatInt(ts%3, 10)
 			}
@@ -388,7 +393,7 @@ func (g *generator) checkAggregate(v *Vnode, name string, span Range) {
 	if request.GroupRows != nil {
 		groups = g.mergeRowGroups(groups)
 	}
-	want, values := map[int64]*Window{}, map[*Aggregate][]sql.Value{}
+	want, values := map[int64]*scan.Window{}, map[*scan.Aggregate][]sql.Value{}
 	for _, ts := range slices.Sorted(maps.Keys(g.tables[name])) {
 		if ts < span.From || ts >= span.To {
 			continue
@@ -396,7 +401,7 @@ func (g *generator) checkAggregate(v *Vnode, name string, span Range) {
 		start, end := window(ts)
 		w := want[start]
 		if w == nil {
-			w = &Window{Start: start, End: end, First: ts, Columns: make([]Aggregate, len(columns))}
+			w = &scan.Window{Start: start, End: end, First: ts, Columns: make([]scan.Aggregate, len(columns))}
 			want[start] = w
 		}
 		w.Rows, w.Last = w.Rows+1, ts
@@ -433,9 +438,9 @@ func (g *generator) checkAggregate(v *Vnode, name string, span Range) {
 }
 
 // mergeRowGroups checks that each group has only rows whose ts%3 is its key, and merges the groups.
-func (g *generator) mergeRowGroups(groups []Group) []Group {
+func (g *generator) mergeRowGroups(groups []scan.Group) []scan.Group {
 	g.t.Helper()
-	all := map[int64]*Window{}
+	all := map[int64]*scan.Window{}
 	for _, group := range groups {
 		for i := range group.Windows {
 			w := &group.Windows[i]
@@ -451,11 +456,11 @@ func (g *generator) mergeRowGroups(groups []Group) []Group {
 			}
 		}
 	}
-	one := Group{}
+	one := scan.Group{}
 	for _, w := range all {
 		one.Windows = append(one.Windows, *w)
 	}
-	return []Group{one}
+	return []scan.Group{one}
 }
 
 // flushAndCompact flushes v and runs all pending compactions.
@@ -466,7 +471,7 @@ func flushAndCompact(t testing.TB, v *Vnode) {
 	must(t, s.Compact(context.Background()))
 }
 
-func mustDigest(t testing.TB, v *Vnode) Digest {
+func mustDigest(t testing.TB, v *Vnode) scan.Digest {
 	t.Helper()
 	d, err := v.Digest(context.Background())
 	if err != nil {
@@ -542,7 +547,7 @@ func applyInBatches(t testing.TB, rng *rand.Rand, v *Vnode, entries []consensus.
 
 // testKill crashes a replica that may have unflushed rows, and replays the log from a random index
 // up to its checkpoint.
-func testKill(t *testing.T, g *generator, entries []consensus.Entry, want Digest) {
+func testKill(t *testing.T, g *generator, entries []consensus.Entry, want scan.Digest) {
 	t.Helper()
 	v := openTest(t, g.config(), nil)
 	applyInBatches(t, g.rng, v, entries[:g.rng.IntN(len(entries))])

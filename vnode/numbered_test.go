@@ -7,19 +7,22 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // A numbered statement is executed once, however late it is repeated. That also holds after its
 // record was deleted, and in a replay.
 func TestNumbered(t *testing.T) {
 	v, l := leader(t, testConfig(t.TempDir()))
-	stable := func(name string, number, floor uint64) CreateStable {
+	stable := func(name string, number, floor uint64) op.CreateStable {
 		tags := []sql.Column{{Name: "x", Type: sql.TypeInt}}
-		return CreateStable{Name: name, Columns: tableColumns(sensorColumns...), Tags: tags, Numbered: Numbered{number, floor}}
+		return op.CreateStable{Name: name, Columns: tableColumns(sensorColumns...), Tags: tags, Numbered: op.Numbered{Number: number, Floor: floor}}
 	}
-	try := func(op Op) error {
+	try := func(cmd op.Op) error {
 		t.Helper()
-		_, err := v.Write(t.Context(), Statement{Op: op})
+		_, err := v.Write(t.Context(), op.Statement{Op: cmd})
 		return err
 	}
 	gone := func(when string) {
@@ -28,9 +31,9 @@ func TestNumbered(t *testing.T) {
 			t.Errorf("%s: the super table is back", when)
 		}
 	}
-	write(t, v, CreateTable{Name: "plain", Columns: tableColumns(sensorColumns...)})
+	write(t, v, op.CreateTable{Name: "plain", Columns: tableColumns(sensorColumns...)})
 	for range 2 {
-		if err := try(stable("plain", 1, 1)); !errors.Is(err, ErrTableExists) {
+		if err := try(stable("plain", 1, 1)); !errors.Is(err, fault.ErrTableExists) {
 			t.Errorf("a name that is taken: got %v", err)
 		}
 		if err := try(stable("st", 2, 1)); err != nil || v.Stable("st") == nil {
@@ -38,7 +41,7 @@ func TestNumbered(t *testing.T) {
 		}
 	}
 	for range 2 {
-		if err := try(Trash{Stable: true, Name: "st", Numbered: Numbered{3, 3}}); err != nil {
+		if err := try(op.Trash{Stable: true, Name: "st", Numbered: op.Numbered{Number: 3, Floor: 3}}); err != nil {
 			t.Errorf("dropped: got %v", err)
 		}
 	}
@@ -50,7 +53,7 @@ func TestNumbered(t *testing.T) {
 		}
 		write(t, v, ifNotExists(stable("other", 4+n, 4+n)))
 	}
-	if n := countKeys(t, v, keyExecuted); n > 3 {
+	if n := countKeys(t, v, catalog.KeyExecuted); n > 3 {
 		t.Errorf("got %d records of numbered statements, want at most 3", n)
 	}
 	write(t, v, stable("st", 2, 2))
@@ -70,7 +73,7 @@ func TestNumbered(t *testing.T) {
 	}
 }
 
-func ifNotExists(c CreateStable) CreateStable {
+func ifNotExists(c op.CreateStable) op.CreateStable {
 	c.IfNotExists = true
 	return c
 }

@@ -10,6 +10,10 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // checkpoint flushes a replica and returns its checkpoint.
@@ -24,7 +28,7 @@ func checkpoint(v *Vnode) (id.Index, error) {
 func countBlocks(t testing.TB, v *Vnode) (n int) {
 	t.Helper()
 	flushAndCompact(t, v)
-	dump := v.current.Load().view().Dump()
+	dump := v.current.Load().OpenAll().Dump()
 	defer dump.Close()
 	must(t, dump.Walk(t.Context(), nil, func(key, _ []byte) error {
 		if key[0] == 2 { // docs/internals/format/store.md
@@ -52,19 +56,19 @@ func longRows(texts ...string) *sql.Rows {
 // They are removed when the table is dropped.
 func TestLongBlocks(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
-	write(t, v, CreateTable{Name: "x", Columns: tableColumns(longRows().Columns[0].Column)})
+	write(t, v, op.CreateTable{Name: "x", Columns: tableColumns(longRows().Columns[0].Column)})
 	a, b := strings.Repeat("a", longBytes), strings.Repeat("b", 2*longBytes)
 	for _, rows := range []*sql.Rows{longRows(a), longRows(b, a, b)} {
-		write(t, v, Insert{Tables: []TableRows{{Table: "x", Rows: rows}}})
+		write(t, v, op.Insert{Tables: []op.TableRows{{Table: "x", Rows: rows}}})
 	}
 	want := []string{"x 0 " + b, "x 1 " + a, "x 2 " + b}
-	if got := scanText(t, v, ScanRequest{Table: "x"}); !slices.Equal(got, want) {
+	if got := scanText(t, v, scan.Request{Table: "x"}); !slices.Equal(got, want) {
 		t.Errorf("got %.20q, want %.20q", got, want)
 	}
 	if n := countBlocks(t, v); n != 1 {
 		t.Errorf("got %d blocks, want 1", n)
 	}
-	write(t, v, Trash{Name: "x"})
+	write(t, v, op.Trash{Name: "x"})
 	flushAndCompact(t, v)
 	if n := countBlocks(t, v); n != 0 {
 		t.Errorf("%d blocks are left of a dropped table", n)
@@ -83,10 +87,10 @@ func TestOverwrittenBlocksAreCompacted(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			v, _ := leader(t, testConfig(t.TempDir()))
-			write(t, v, CreateTable{Name: "x", Columns: tableColumns(longRows().Columns[0].Column)})
+			write(t, v, op.CreateTable{Name: "x", Columns: tableColumns(longRows().Columns[0].Column)})
 			const times = 32
 			for range times {
-				write(t, v, Insert{Tables: []TableRows{{Table: "x", Rows: rows}}})
+				write(t, v, op.Insert{Tables: []op.TableRows{{Table: "x", Rows: rows}}})
 				flushAndCompact(t, v)
 			}
 			if n := countBlocks(t, v); n == 0 || n > times/4 {
@@ -101,7 +105,7 @@ func TestOverwrittenBlocksAreCompacted(t *testing.T) {
 func TestLongestRow(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	blob := blobColumn("b")
-	write(t, v, CreateTable{Name: "x", Columns: tableColumns(blob)})
+	write(t, v, op.CreateTable{Name: "x", Columns: tableColumns(blob)})
 	put := func(size int) error {
 		rows := sql.NewRows([]sql.Column{blob}, 1)
 		rows.Timestamps = append(rows.Timestamps, testNow.UnixMilli())
@@ -113,15 +117,15 @@ func TestLongestRow(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	size := maxBlockBytes
+	size := block.MaxBytes
 	for err := put(size); err != nil; err = put(size) {
-		if !errors.Is(err, ErrTooLarge) {
+		if !errors.Is(err, fault.ErrTooLarge) {
 			t.Fatal(err)
 		}
 		size--
 	}
 	flushAndCompact(t, v)
-	if got := scanText(t, v, ScanRequest{Table: "x"}); len(got) != 1 || len(got[0]) != len("x 0 ")+size {
+	if got := scanText(t, v, scan.Request{Table: "x"}); len(got) != 1 || len(got[0]) != len("x 0 ")+size {
 		t.Errorf("got %.20q, want a row of %d bytes", got, size)
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/replication/delta"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // BenchmarkPipe measures the cost at the source and at the sink of a batch of two statements, each
@@ -20,7 +22,7 @@ func benchmarkPipe(b *testing.B, both bool) {
 	const tables, statements = 4000, 2
 	from, to := newSites(b)
 	write := func(at *site, ts float64) {
-		var in Insert
+		var in op.Insert
 		for i := range tables {
 			in.Tables = append(in.Tables, pump(ts, float64(rand.IntN(9999))/100, float64(i)).Tables...)
 			in.Tables[i].Table = fmt.Sprint("pump", i)
@@ -31,7 +33,7 @@ func benchmarkPipe(b *testing.B, both bool) {
 	write(from, 0)
 	from.must(exchange(from, to))
 	var source, sink time.Duration
-	var cache TableCache
+	var cache delta.TableCache
 	for b.Loop() {
 		after := len(from.log.entries)
 		for n := range statements {
@@ -42,7 +44,7 @@ func benchmarkPipe(b *testing.B, both bool) {
 		}
 		target, began := from.sink(to), time.Now()
 		target.Describe, target.Cache = false, &cache
-		batch, err := Extract(from, id.Index(after), from.log.entries[after:], target)
+		batch, err := delta.Extract(from, id.Index(after), from.log.entries[after:], target)
 		from.must(err)
 		extracted := time.Now()
 		_, err = from.send(to, batch, 0)

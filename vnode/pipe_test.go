@@ -3,7 +3,6 @@ package vnode
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
@@ -15,7 +14,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // site is a cluster with one vgroup, for tests of pipes. All sites of a test share a clock.
@@ -25,8 +30,8 @@ type site struct {
 	log   *testLog
 	clock *time.Time
 
-	conflicts []Conflict // the conflicts passed to SaveConflicts
-	counted   int64      // the conflicts that deliveries have reported
+	conflicts []delta.Conflict // the conflicts passed to SaveConflicts
+	counted   int64            // the conflicts that deliveries have reported
 }
 
 // newSites returns two clusters that have no pipes yet.
@@ -44,12 +49,12 @@ func newSites(t testing.TB) (a, b *site) {
 }
 
 // run runs statements, each a second after the last one of any site.
-func (s *site) run(ops ...Op) {
+func (s *site) run(ops ...op.Op) {
 	s.t.Helper()
-	for _, op := range ops {
+	for _, cmd := range ops {
 		*s.clock = s.clock.Add(time.Second)
 		piped, _ := s.Piped()
-		write(s.t, s.Vnode, Date{hlc.At(*s.clock), piped}.On(op))
+		write(s.t, s.Vnode, op.Date{HLCTime: hlc.At(*s.clock), Piped: piped}.On(cmd))
 	}
 }
 
@@ -71,29 +76,29 @@ func (s *site) must(err error) {
 
 func ownsAll(string) bool { return true }
 
-func (s *site) deliver(d Delivery) (DeliveryResult, error) {
-	grace := Grace{s.clock.UnixMilli(), s.clock.UnixMilli() + 1}
-	keep := func(rows []Conflict) error {
+func (s *site) deliver(d delta.Delivery) (delta.DeliveryResult, error) {
+	grace := catalog.Grace{Dropped: s.clock.UnixMilli(), Until: s.clock.UnixMilli() + 1}
+	keep := func(rows []delta.Conflict) error {
 		s.conflicts = append(s.conflicts, rows...)
 		return nil
 	}
-	done, err := Deliver(s.t.Context(), s, d, DeliverOptions{Grace: grace, Owns: ownsAll, SaveConflicts: keep, Define: func(ctx context.Context, _ string, definition []byte) error {
-		_, err := s.Write(ctx, Statement{Op: MergeStable{Definition: definition, Grace: grace}})
+	done, err := delta.Deliver(s.t.Context(), s, d, delta.DeliverOptions{Grace: grace, Owns: ownsAll, SaveConflicts: keep, Define: func(ctx context.Context, _ string, definition []byte) error {
+		_, err := s.Write(ctx, op.Statement{Op: op.MergeStable{Definition: definition, Grace: grace}})
 		return err
 	}})
 	s.counted += done.Conflicts
 	return done, err
 }
 
-func (s *site) sink(to *site) Sink {
-	stream := StreamID{s.cfg.Cluster, to.cfg.Cluster, s.Group(), 1}
-	return Sink{Stream: stream, Applied: []id.Index{to.StreamCheckpoint(stream).Index}, VgroupOf: func(string) int { return 0 }, Oldest: math.MinInt64, Describe: true}
+func (s *site) sink(to *site) delta.Sink {
+	stream := op.StreamID{Source: s.cfg.Cluster, Sink: to.cfg.Cluster, Group: s.Group(), Pipe: 1}
+	return delta.Sink{Stream: stream, Applied: []id.Index{to.StreamCheckpoint(stream).Index}, VgroupOf: func(string) int { return 0 }, Oldest: math.MinInt64, Describe: true}
 }
 
-func (s *site) send(to *site, b *Batch, cut hlc.Timestamp) (differ []RowRange, _ error) {
+func (s *site) send(to *site, b *delta.Batch, cut hlc.Timestamp) (differ []delta.RowRange, _ error) {
 	stream := s.sink(to).Stream
-	for _, p := range append(b.Payloads[0], Payload{}) {
-		d := Delivery{Stream: stream, StreamCheckpoint: to.StreamCheckpoint(stream), Cut: cut, Payload: p.Bytes}
+	for _, p := range append(b.Payloads[0], delta.Payload{}) {
+		d := delta.Delivery{Stream: stream, StreamCheckpoint: to.StreamCheckpoint(stream), Cut: cut, Payload: p.Bytes}
 		if p.Bytes == nil {
 			d.Position = cmp.Or(b.Upto, d.Position)
 		}
@@ -111,20 +116,20 @@ func (s *site) send(to *site, b *Batch, cut hlc.Timestamp) (differ []RowRange, _
 // ship sends another site the changes that it lacks, from the log if possible or else by a resync.
 func (s *site) ship(to *site) error {
 	ctx, after := s.t.Context(), s.sink(to).Applied[0]
-	b, err := Extract(s, after, s.log.entries[after:], s.sink(to))
+	b, err := delta.Extract(s, after, s.log.entries[after:], s.sink(to))
 	if err == nil {
 		_, err = s.send(to, b, 0)
 		return err
 	}
 	pin, err := s.StartResync(ctx, 1, false)
 	s.must(err)
-	_, err = s.send(to, &Batch{Payloads: make([][]Payload, 1), Upto: pin.At}, 0)
-	for at := (Cursor{}); !at.End && err == nil; {
-		b, _, err = ResyncStep(ctx, s, &at, pin.At, 1, s.sink(to))
+	_, err = s.send(to, &delta.Batch{Payloads: make([][]delta.Payload, 1), Upto: pin.At}, 0)
+	for at := (delta.Cursor{}); !at.End && err == nil; {
+		b, _, err = delta.ResyncStep(ctx, s, &at, pin.At, 1, s.sink(to))
 		s.must(err)
-		var differ []RowRange
+		var differ []delta.RowRange
 		if differ, err = s.send(to, b, pin.At.HLCTime); err == nil {
-			b, err = Fetch(ctx, s, differ, pin.At, s.sink(to))
+			b, err = delta.Fetch(ctx, s, differ, pin.At, s.sink(to))
 			s.must(err)
 			_, err = s.send(to, b, pin.At.HLCTime)
 		}
@@ -140,9 +145,9 @@ func exchange(a, b *site) (err error) {
 	return err
 }
 
-func (s *site) summary() (sum Summary) {
-	for at := (Cursor{}); !at.End; {
-		part, err := Summarize(s.t.Context(), s, &at, Range{}.whole(), 1, ownsAll)
+func (s *site) summary() (sum delta.Summary) {
+	for at := (delta.Cursor{}); !at.End; {
+		part, err := delta.Summarize(s.t.Context(), s, &at, block.Range{}.Whole(), 1, ownsAll)
 		s.must(err)
 		sum.Add(part)
 	}
@@ -161,50 +166,50 @@ func (s *site) text() string {
 			tags = append(tags, c.Name+"="+valueText(t.Tags()[i]))
 		}
 		slices.Sort(columns)
-		lines = append(lines, fmt.Sprint(columns, tags, scanText(s.t, s.Vnode, ScanRequest{Table: t.Name, Columns: columns})))
+		lines = append(lines, fmt.Sprint(columns, tags, scanText(s.t, s.Vnode, scan.Request{Table: t.Name, Columns: columns})))
 	}
 	return strings.Join(lines, "; ")
 }
 
-func renamePumps(from, to string) Op {
-	return Alter{Name: "st", Stable: true, Alteration: sql.Alteration{Action: sql.AlterRename, Column: sql.Column{Name: from}, NewName: to}}
+func renamePumps(from, to string) op.Op {
+	return op.Alter{Name: "st", Stable: true, Alteration: sql.Alteration{Action: sql.AlterRename, Column: sql.Column{Name: from}, NewName: to}}
 }
 
 // Both sites start with the same row. While they are disconnected, A runs statements, then B, and
 // then A again.
 func TestSitesConverge(t *testing.T) {
-	trash, trashAll := Trash{Name: "p", Grace: Grace{1, 2}}, Trash{Name: "st", Stable: true, Grace: Grace{1, 2}}
-	all, two := Delete{Table: "st", Stable: true, Range: Range{}.whole()}, []Op{pump(2, 2, 2)}
-	recreate := []Op{alterPumps(sql.AlterDrop, false, "v"), addColumn("st", true, sensorColumns[0])}
+	trash, trashAll := op.Trash{Name: "p", Grace: catalog.Grace{Dropped: 1, Until: 2}}, op.Trash{Name: "st", Stable: true, Grace: catalog.Grace{Dropped: 1, Until: 2}}
+	all, two := op.Delete{Table: "st", Stable: true, Range: block.Range{}.Whole()}, []op.Op{pump(2, 2, 2)}
+	recreate := []op.Op{alterPumps(sql.AlterDrop, false, "v"), addColumn("st", true, sensorColumns[0])}
 	const tags = "[x=1 y=2]"
 	for _, c := range []struct {
 		name       string
-		a, b, late []Op
+		a, b, late []op.Op
 		want       string
 	}{
-		{"the newer row", []Op{pump(1, 5, 5)}, []Op{pump(1, 6, 6)}, nil, "[n v] " + tags + " [p 1 6 6]"},
-		{"the newer of each tag", []Op{SetTags{"p", []string{"x", "y"}, ints(5, 5)}}, []Op{SetTags{"p", []string{"y"}, ints(6)}}, nil, "[n v] [x=5 y=6] [p 1 1 1]"},
-		{"a row before DELETE", nil, two, []Op{all}, "[n v] " + tags + " []"},
-		{"a row after DELETE", []Op{all}, two, nil, "[n v] " + tags + " [p 2 2 2]"},
-		{"a row before DROP", nil, two, []Op{trash}, ""},
-		{"a row after DROP", []Op{trash}, two, nil, ""},
-		{"both recreate the table", []Op{trash, pump(3, 3, 3)}, []Op{trash, pump(2, 2, 2)}, []Op{pump(4, 4, 4)}, "[n v] " + tags + " [p 2 2 2 p 3 3 3 p 4 4 4]"},
-		{"both recreate the super table", []Op{trashAll, createPumps, pump(3, 3, 3)}, []Op{trashAll, createPumps, pump(2, 2, 2)}, nil, "[n v] " + tags + " [p 2 2 2 p 3 3 3]"},
-		{"both recreate a column", recreate, append(recreate, pump(2, 2, 2)), []Op{pump(3, 3, 3)}, "[n v] " + tags + " [p 1 1 null p 2 2 2 p 3 3 3]"},
-		{"DELETE, DROP, UNDROP", []Op{all, trash, Undrop{Name: "p", Dropped: 1}}, two, nil, "[n v] " + tags + " [p 2 2 2]"},
-		{"DELETE, and DROP and UNDROP elsewhere", []Op{all}, []Op{trash, Undrop{Name: "p", Dropped: 1}}, nil, "[n v] " + tags + " []"},
-		{"DELETE, DROP STABLE, UNDROP", []Op{all, trashAll, Undrop{Name: "st", Dropped: 1}}, two, nil, "[n v] " + tags + " [p 2 2 2]"},
-		{"UNDROP of an earlier table of that name", []Op{trash, pump(3, 3, 3), Trash{Name: "p", Grace: Grace{3, 4}}, Undrop{Name: "p", Dropped: 1}}, two, nil, "[n v] " + tags + " [p 1 1 1 p 2 2 2]"},
-		{"a recreated table", nil, two, []Op{trash, pump(3, 3, 3)}, "[n v] " + tags + " [p 3 3 3]"},
-		{"UNDROP", []Op{trash}, two, []Op{Undrop{Name: "p", Dropped: 1}}, "[n v] " + tags + " [p 1 1 1 p 2 2 2]"},
-		{"DROP STABLE", []Op{trashAll}, two, nil, ""},
-		{"a recreated super table", []Op{trashAll}, two, []Op{createPumps, pump(3, 3, 3)}, "[n v] " + tags + " [p 3 3 3]"},
-		{"UNDROP of a super table", []Op{trashAll}, two, []Op{Undrop{Name: "st", Dropped: 1}}, "[n v] " + tags + " [p 1 1 1 p 2 2 2]"},
-		{"two ADDs", []Op{alterPumps(sql.AlterAdd, false, "a")}, []Op{alterPumps(sql.AlterAdd, false, "b")}, nil, "[a b n v] " + tags + " [p 1 null null 1 1]"},
-		{"a row under the old name", []Op{renamePumps("v", "w")}, two, nil, "[n w] " + tags + " [p 1 1 1 p 2 2 2]"},
-		{"two RENAMEs", []Op{renamePumps("v", "a")}, []Op{renamePumps("v", "b")}, nil, "[a b n] " + tags + " [p 1 1 1 1]"},
-		{"a recreated column", []Op{alterPumps(sql.AlterDrop, false, "v"), alterPumps(sql.AlterAdd, false, "v")}, two, nil, "[n v] " + tags + " [p 1 1 null p 2 2 null]"},
-		{"DROP TAG", []Op{alterPumps(sql.AlterDrop, true, "x")}, []Op{SetTags{"p", []string{"x", "y"}, ints(5, 6)}}, nil, "[n v] [y=6] [p 1 1 1]"},
+		{"the newer row", []op.Op{pump(1, 5, 5)}, []op.Op{pump(1, 6, 6)}, nil, "[n v] " + tags + " [p 1 6 6]"},
+		{"the newer of each tag", []op.Op{op.SetTags{Table: "p", Names: []string{"x", "y"}, Tags: ints(5, 5)}}, []op.Op{op.SetTags{Table: "p", Names: []string{"y"}, Tags: ints(6)}}, nil, "[n v] [x=5 y=6] [p 1 1 1]"},
+		{"a row before DELETE", nil, two, []op.Op{all}, "[n v] " + tags + " []"},
+		{"a row after DELETE", []op.Op{all}, two, nil, "[n v] " + tags + " [p 2 2 2]"},
+		{"a row before DROP", nil, two, []op.Op{trash}, ""},
+		{"a row after DROP", []op.Op{trash}, two, nil, ""},
+		{"both recreate the table", []op.Op{trash, pump(3, 3, 3)}, []op.Op{trash, pump(2, 2, 2)}, []op.Op{pump(4, 4, 4)}, "[n v] " + tags + " [p 2 2 2 p 3 3 3 p 4 4 4]"},
+		{"both recreate the super table", []op.Op{trashAll, createPumps, pump(3, 3, 3)}, []op.Op{trashAll, createPumps, pump(2, 2, 2)}, nil, "[n v] " + tags + " [p 2 2 2 p 3 3 3]"},
+		{"both recreate a column", recreate, append(recreate, pump(2, 2, 2)), []op.Op{pump(3, 3, 3)}, "[n v] " + tags + " [p 1 1 null p 2 2 2 p 3 3 3]"},
+		{"DELETE, DROP, UNDROP", []op.Op{all, trash, op.Undrop{Name: "p", Dropped: 1}}, two, nil, "[n v] " + tags + " [p 2 2 2]"},
+		{"DELETE, and DROP and UNDROP elsewhere", []op.Op{all}, []op.Op{trash, op.Undrop{Name: "p", Dropped: 1}}, nil, "[n v] " + tags + " []"},
+		{"DELETE, DROP STABLE, UNDROP", []op.Op{all, trashAll, op.Undrop{Name: "st", Dropped: 1}}, two, nil, "[n v] " + tags + " [p 2 2 2]"},
+		{"UNDROP of an earlier table of that name", []op.Op{trash, pump(3, 3, 3), op.Trash{Name: "p", Grace: catalog.Grace{Dropped: 3, Until: 4}}, op.Undrop{Name: "p", Dropped: 1}}, two, nil, "[n v] " + tags + " [p 1 1 1 p 2 2 2]"},
+		{"a recreated table", nil, two, []op.Op{trash, pump(3, 3, 3)}, "[n v] " + tags + " [p 3 3 3]"},
+		{"UNDROP", []op.Op{trash}, two, []op.Op{op.Undrop{Name: "p", Dropped: 1}}, "[n v] " + tags + " [p 1 1 1 p 2 2 2]"},
+		{"DROP STABLE", []op.Op{trashAll}, two, nil, ""},
+		{"a recreated super table", []op.Op{trashAll}, two, []op.Op{createPumps, pump(3, 3, 3)}, "[n v] " + tags + " [p 3 3 3]"},
+		{"UNDROP of a super table", []op.Op{trashAll}, two, []op.Op{op.Undrop{Name: "st", Dropped: 1}}, "[n v] " + tags + " [p 1 1 1 p 2 2 2]"},
+		{"two ADDs", []op.Op{alterPumps(sql.AlterAdd, false, "a")}, []op.Op{alterPumps(sql.AlterAdd, false, "b")}, nil, "[a b n v] " + tags + " [p 1 null null 1 1]"},
+		{"a row under the old name", []op.Op{renamePumps("v", "w")}, two, nil, "[n w] " + tags + " [p 1 1 1 p 2 2 2]"},
+		{"two RENAMEs", []op.Op{renamePumps("v", "a")}, []op.Op{renamePumps("v", "b")}, nil, "[a b n] " + tags + " [p 1 1 1 1]"},
+		{"a recreated column", []op.Op{alterPumps(sql.AlterDrop, false, "v"), alterPumps(sql.AlterAdd, false, "v")}, two, nil, "[n v] " + tags + " [p 1 1 null p 2 2 null]"},
+		{"DROP TAG", []op.Op{alterPumps(sql.AlterDrop, true, "x")}, []op.Op{op.SetTags{Table: "p", Names: []string{"x", "y"}, Tags: ints(5, 6)}}, nil, "[n v] [y=6] [p 1 1 1]"},
 	} {
 		for _, first := range []string{"A", "B"} {
 			t.Run(c.name+", "+first+" ships first", func(t *testing.T) {
@@ -227,7 +232,7 @@ func TestSitesConverge(t *testing.T) {
 }
 
 func TestJoiningRemovesNothing(t *testing.T) {
-	for _, removal := range []Op{Trash{Stable: true, Name: "st"}, Trash{Name: "p"}, Delete{Table: "p", Range: Range{}.whole()}, alterPumps(sql.AlterDrop, false, "v")} {
+	for _, removal := range []op.Op{op.Trash{Stable: true, Name: "st"}, op.Trash{Name: "p"}, op.Delete{Table: "p", Range: block.Range{}.Whole()}, alterPumps(sql.AlterDrop, false, "v")} {
 		a, b := newSites(t)
 		a.run(createPumps, pump(1, 1, 1))
 		want := a.text()
@@ -242,15 +247,15 @@ func TestJoiningRemovesNothing(t *testing.T) {
 // source and at the sink.
 func TestDeletePickedBeforeFirstPipe(t *testing.T) {
 	a, b := newSites(t)
-	op := Delete{Table: "st", Stable: true, Range: Range{}.whole(), Tables: func(*Table) bool { return true }}
-	a.run(createPumps, pump(1, 1, 1), op, pump(2, 2, 2))
-	op, err := a.SelectTables(t.Context(), op)
+	cmd := op.Delete{Table: "st", Stable: true, Range: block.Range{}.Whole(), Tables: func(*catalog.Table) bool { return true }}
+	a.run(createPumps, pump(1, 1, 1), cmd, pump(2, 2, 2))
+	cmd, err := a.SelectTables(t.Context(), cmd)
 	a.must(err)
 	a.must(exchange(a, b))
-	if n, err := a.Count(t.Context(), op); n != 1 || err != nil {
+	if n, err := a.Count(t.Context(), cmd); n != 1 || err != nil {
 		t.Errorf("Count: got %d, %v, want 1", n, err)
 	}
-	a.run(op)
+	a.run(cmd)
 	a.must(exchange(a, b))
 	if want := "[n v] [x=1 y=2] []"; a.text() != want || b.text() != want {
 		t.Errorf("got %s and %s, want %s", a.text(), b.text(), want)
@@ -261,38 +266,38 @@ func TestUndropAfterTheDropHasArrived(t *testing.T) {
 	a, b := newSites(t)
 	a.run(createPumps, pump(1, 1, 1))
 	a.must(exchange(a, b))
-	a.run(Trash{Name: "p", Grace: Grace{1, 2}})
+	a.run(op.Trash{Name: "p", Grace: catalog.Grace{Dropped: 1, Until: 2}})
 	b.run(pump(2, 2, 2))
 	a.must(exchange(a, b))
 	flushAndCompact(t, b.Vnode)
-	a.run(Undrop{Name: "p", Dropped: 1})
+	a.run(op.Undrop{Name: "p", Dropped: 1})
 	a.must(exchange(a, b))
-	wantLines(t, scanText(t, b.Vnode, ScanRequest{Table: "p"}), "p 1 1 1", "p 2 2 2")
+	wantLines(t, scanText(t, b.Vnode, scan.Request{Table: "p"}), "p 1 1 1", "p 2 2 2")
 }
 
 func TestRenameResolvesSchemaConflict(t *testing.T) {
 	a, b := newSites(t)
 	a.must(exchange(a, b))
 	a.run(createPumps, pump(1, 1, 1))
-	b.run(CreateStable{Name: "st", Columns: tableColumns(intColumn("v")), Tags: createPumps.Tags})
-	if c, ok := errors.AsType[*ConflictError](exchange(a, b)); !ok || !strings.Contains(c.Source, "v DOUBLE") || !strings.Contains(c.Sink, "v INT") {
+	b.run(op.CreateStable{Name: "st", Columns: tableColumns(intColumn("v")), Tags: createPumps.Tags})
+	if c, ok := errors.AsType[*catalog.ConflictError](exchange(a, b)); !ok || !strings.Contains(c.Source, "v DOUBLE") || !strings.Contains(c.Sink, "v INT") {
 		t.Fatalf("got %v, want both definitions", c)
 	}
 	b.run(renamePumps("v", "w"))
 	a.must(exchange(a, b))
-	wantLines(t, scanText(t, b.Vnode, ScanRequest{Table: "p", Columns: []string{"v"}}), "p 1 1")
+	wantLines(t, scanText(t, b.Vnode, scan.Request{Table: "p", Columns: []string{"v"}}), "p 1 1")
 }
 
 // firstDelivery returns a delivery for an empty sink, with definitions, tables, tombstones and rows.
-func firstDelivery(t testing.TB) (a, b *site, d Delivery) {
+func firstDelivery(t testing.TB) (a, b *site, d delta.Delivery) {
 	a, b = newSites(t)
 	a.must(exchange(a, b))
-	a.run(createPumps, pump(1, 1, 1, 2, 2, 2), renamePumps("v", "w"), Delete{Table: "p", Range: Range{0, testNow.UnixMilli() + 2}},
-		CreateTable{Name: "d", Columns: createPumps.Columns}, Trash{Name: "d"}, CreateTable{Name: "d", Columns: createPumps.Columns}, insertInto("d", 3, 3, 3))
+	a.run(createPumps, pump(1, 1, 1, 2, 2, 2), renamePumps("v", "w"), op.Delete{Table: "p", Range: block.Range{From: 0, To: testNow.UnixMilli() + 2}},
+		op.CreateTable{Name: "d", Columns: createPumps.Columns}, op.Trash{Name: "d"}, op.CreateTable{Name: "d", Columns: createPumps.Columns}, insertInto("d", 3, 3, 3))
 	to := a.sink(b)
-	batch, err := Extract(a, to.Applied[0], a.log.entries[to.Applied[0]:], to)
+	batch, err := delta.Extract(a, to.Applied[0], a.log.entries[to.Applied[0]:], to)
 	a.must(err)
-	return a, b, Delivery{Stream: to.Stream, StreamCheckpoint: StreamCheckpoint{Count: b.StreamCheckpoint(to.Stream).Count, Position: batch.Upto}, Payload: batch.Payloads[0][0].Bytes}
+	return a, b, delta.Delivery{Stream: to.Stream, StreamCheckpoint: op.StreamCheckpoint{Count: b.StreamCheckpoint(to.Stream).Count, Position: batch.Upto}, Payload: batch.Payloads[0][0].Bytes}
 }
 
 func TestDeliveryTakesEffectOnce(t *testing.T) {
@@ -301,7 +306,7 @@ func TestDeliveryTakesEffectOnce(t *testing.T) {
 		t.Fatalf("got %+v, %v", done, err)
 	}
 	b.restart()
-	if _, err := b.deliver(d); !errors.Is(err, ErrStaleDelivery) {
+	if _, err := b.deliver(d); !errors.Is(err, fault.ErrStaleDelivery) {
 		t.Errorf("a second time: got %v", err)
 	}
 }
@@ -319,7 +324,7 @@ func TestPipeGolden(t *testing.T) {
 	for _, e := range b.log.entries[before:] {
 		list = fmt.Appendf(list, "entry: %x\n", e.Data)
 	}
-	b.must(b.current.Load().records().Walk(nil, func(key, value []byte) error {
+	b.must(b.current.Load().Records().Walk(nil, func(key, value []byte) error {
 		list = fmt.Appendf(list, "record %c %x: %x\n", key[0], key[1:], value)
 		return nil
 	}))
@@ -329,7 +334,7 @@ func TestPipeGolden(t *testing.T) {
 func TestDeliveryFarAheadIsRefused(t *testing.T) {
 	_, b, d := firstDelivery(t)
 	*b.clock = b.clock.Add(-2 * maxAhead)
-	if _, err := b.deliver(d); !errors.Is(err, ErrAhead) || len(b.Stables()) > 0 {
+	if _, err := b.deliver(d); !errors.Is(err, fault.ErrAhead) || len(b.Stables()) > 0 {
 		t.Errorf("got %v", err)
 	}
 }
@@ -337,9 +342,9 @@ func TestDeliveryFarAheadIsRefused(t *testing.T) {
 func TestIdleGroupPinsNoLog(t *testing.T) {
 	a, _, d := firstDelivery(t)
 	a.must(a.AdvancePin(t.Context(), 1, d.Position, nil))
-	a.run(SetKeep{Keep: time.Hour})
+	a.run(op.SetKeep{Keep: time.Hour})
 	idle := a.Applied()
-	a.run(insertInto("d", 4, 4, 4), SetKeep{Keep: time.Hour})
+	a.run(insertInto("d", 4, 4, 4), op.SetKeep{Keep: time.Hour})
 	if after, held := a.Retained(); !held || after != idle {
 		t.Errorf("the log is pinned after %d (%t), want %d", after, held, idle)
 	}
@@ -353,7 +358,7 @@ func FuzzDeliver(f *testing.F) {
 	f.Add(d.Payload, true)
 	f.Fuzz(func(t *testing.T, payload []byte, isResync bool) {
 		_, b := newSites(t)
-		d := Delivery{Payload: payload}
+		d := delta.Delivery{Payload: payload}
 		if isResync {
 			d.Cut = math.MaxUint64
 		}
@@ -374,7 +379,7 @@ func FuzzDeliver(f *testing.F) {
 // The cluster that runs DROP and UNDROP may never have had some rows. They are restored from the
 // other cluster's trash.
 func TestUndropShowsEachClustersOwnCopy(t *testing.T) {
-	for _, drop := range []Trash{{Name: "p", Grace: Grace{1, 2}}, {Name: "st", Stable: true, Grace: Grace{1, 2}}} {
+	for _, drop := range []op.Trash{{Name: "p", Grace: catalog.Grace{Dropped: 1, Until: 2}}, {Name: "st", Stable: true, Grace: catalog.Grace{Dropped: 1, Until: 2}}} {
 		a, b := newSites(t)
 		a.run(createPumps, pump(1, 1, 1))
 		a.must(exchange(a, b))
@@ -387,13 +392,13 @@ func TestUndropShowsEachClustersOwnCopy(t *testing.T) {
 		}
 		flushAndCompact(t, b.Vnode)
 		b.restart()
-		a.run(Undrop{Name: drop.Name, Dropped: 1})
-		if err := a.ship(b); errors.Is(err, ErrStaleDelivery) { // the UNDROP has made b request a resync
+		a.run(op.Undrop{Name: drop.Name, Dropped: 1})
+		if err := a.ship(b); errors.Is(err, fault.ErrStaleDelivery) { // the UNDROP has made b request a resync
 			a.must(a.ship(b))
 		}
-		wantLines(t, scanText(t, b.Vnode, ScanRequest{Table: "p"}), "p 1 1 1", "p 2 2 2", "p 3 3 3")
+		wantLines(t, scanText(t, b.Vnode, scan.Request{Table: "p"}), "p 1 1 1", "p 2 2 2", "p 3 3 3")
 		a.must(exchange(a, b))
-		wantLines(t, scanText(t, a.Vnode, ScanRequest{Table: "p"}), "p 1 1 1", "p 2 2 2", "p 3 3 3")
+		wantLines(t, scanText(t, a.Vnode, scan.Request{Table: "p"}), "p 1 1 1", "p 2 2 2", "p 3 3 3")
 	}
 }
 
@@ -401,9 +406,9 @@ func TestUndropStableLeavesDroppedChildInTrash(t *testing.T) {
 	a, b := newSites(t)
 	a.run(createPumps, pump(1, 1, 1))
 	a.must(exchange(a, b))
-	a.run(Trash{Name: "p", Grace: Grace{1, 2}}, Trash{Name: "st", Stable: true, Grace: Grace{1, 2}})
+	a.run(op.Trash{Name: "p", Grace: catalog.Grace{Dropped: 1, Until: 2}}, op.Trash{Name: "st", Stable: true, Grace: catalog.Grace{Dropped: 1, Until: 2}})
 	a.must(exchange(a, b))
-	b.run(Undrop{Name: "st", Dropped: b.Trashed()[0].Dropped})
+	b.run(op.Undrop{Name: "st", Dropped: b.Trashed()[0].Dropped})
 	a.must(exchange(a, b))
 	if a.text() != "" || b.text() != "" || len(a.Stables()) != 1 || len(b.Trashed()) != 1 {
 		t.Errorf("got %q and %q with %d tables in the trash, want p in the trash", a.text(), b.text(), len(b.Trashed()))
@@ -412,11 +417,11 @@ func TestUndropStableLeavesDroppedChildInTrash(t *testing.T) {
 
 // A resync refills a one-way sink after a local removal. Rows that the source deleted stay deleted.
 func TestResyncRefillsSink(t *testing.T) {
-	for _, removal := range []Op{Trash{Stable: true, Name: "st"}, Trash{Name: "p"}, Delete{Table: "p", Range: Range{}.whole()}, alterPumps(sql.AlterDrop, false, "v")} {
+	for _, removal := range []op.Op{op.Trash{Stable: true, Name: "st"}, op.Trash{Name: "p"}, op.Delete{Table: "p", Range: block.Range{}.Whole()}, alterPumps(sql.AlterDrop, false, "v")} {
 		a, b := newSites(t)
 		a.run(createPumps, pump(1, 1, 1, 2, 2, 2))
 		a.must(a.ship(b))
-		a.run(Delete{Table: "p", Range: Range{0, testNow.UnixMilli() + 2}})
+		a.run(op.Delete{Table: "p", Range: block.Range{From: 0, To: testNow.UnixMilli() + 2}})
 		a.must(a.ship(b))
 		for range 2 {
 			b.run(removal)
@@ -431,7 +436,7 @@ func TestResyncRefillsSink(t *testing.T) {
 }
 
 func TestRemovalsFromBeforeAPipeStayLocal(t *testing.T) {
-	for _, removal := range []Op{Trash{Stable: true, Name: "st"}, Trash{Name: "p"}, Delete{Table: "p", Range: Range{}.whole()}, alterPumps(sql.AlterDrop, false, "v")} {
+	for _, removal := range []op.Op{op.Trash{Stable: true, Name: "st"}, op.Trash{Name: "p"}, op.Delete{Table: "p", Range: block.Range{}.Whole()}, alterPumps(sql.AlterDrop, false, "v")} {
 		a, b := newSites(t)
 		a.run(createPumps, pump(1, 1, 1))
 		a.must(exchange(a, b))
@@ -444,21 +449,14 @@ func TestRemovalsFromBeforeAPipeStayLocal(t *testing.T) {
 	}
 }
 
-func TestCountOfNullsIsBounded(t *testing.T) {
-	h := blockHeader{rows: 2, body: binary.AppendUvarint([]byte{1, codecInts | codecNulls, 0}, math.MaxUint64)}
-	if err := new(directory).parse(&h, sensorColumns[1:]); !errors.Is(err, ErrCorrupt) {
-		t.Errorf("got %v", err)
-	}
-}
-
 // A sender can invent stream ids. Their checkpoints must stay few, and must not slow down Apply.
 func TestInventedStreams(t *testing.T) {
 	_, b := newSites(t)
 	var pipe uint64
 	deliver := func() {
 		pipe++
-		stream := StreamID{testCluster, b.cfg.Cluster, 2, pipe}
-		_, err := b.deliver(Delivery{Stream: stream, StreamCheckpoint: StreamCheckpoint{Count: b.StreamCheckpoint(stream).Count, Omitted: []id.Cluster{7}}})
+		stream := op.StreamID{Source: testCluster, Sink: b.cfg.Cluster, Group: 2, Pipe: pipe}
+		_, err := b.deliver(delta.Delivery{Stream: stream, StreamCheckpoint: op.StreamCheckpoint{Count: b.StreamCheckpoint(stream).Count, Omitted: []id.Cluster{7}}})
 		b.must(err)
 	}
 	first := testing.AllocsPerRun(100, deliver)
@@ -479,14 +477,14 @@ func TestInventedStreams(t *testing.T) {
 // A source that has not seen a DROP COLUMN continues to write the column. The sink counts the rows
 // that it stores without it, unless the source has dropped the column too.
 func TestRowsThatLoseAColumnAreCounted(t *testing.T) {
-	drop := []Op{alterPumps(sql.AlterDrop, false, "v")}
+	drop := []op.Op{alterPumps(sql.AlterDrop, false, "v")}
 	for _, c := range []struct {
 		name         string
-		source, sink []Op
-		want         RowCounts
+		source, sink []op.Op
+		want         delta.RowCounts
 	}{
-		{"dropped at the sink", nil, drop, RowCounts{Stored: 3, Partial: 3}},
-		{"dropped at the source", drop, nil, RowCounts{Stored: 3}},
+		{"dropped at the sink", nil, drop, delta.RowCounts{Stored: 3, Partial: 3}},
+		{"dropped at the source", drop, nil, delta.RowCounts{Stored: 3}},
 	} {
 		a, b := newSites(t)
 		a.run(createPumps, pump(1, 1, 1))
@@ -495,9 +493,9 @@ func TestRowsThatLoseAColumnAreCounted(t *testing.T) {
 		a.run(c.source...)
 		b.run(c.sink...)
 		sink := a.sink(b)
-		batch, err := Extract(a, sink.Applied[0], a.log.entries[sink.Applied[0]:], sink)
+		batch, err := delta.Extract(a, sink.Applied[0], a.log.entries[sink.Applied[0]:], sink)
 		a.must(err)
-		done, err := b.deliver(Delivery{Stream: sink.Stream, StreamCheckpoint: b.StreamCheckpoint(sink.Stream), Payload: batch.Payloads[0][0].Bytes})
+		done, err := b.deliver(delta.Delivery{Stream: sink.Stream, StreamCheckpoint: b.StreamCheckpoint(sink.Stream), Payload: batch.Payloads[0][0].Bytes})
 		if err != nil || done.RowCounts != c.want {
 			t.Errorf("%s: got %+v, %v, want %+v", c.name, done.RowCounts, err, c.want)
 		}

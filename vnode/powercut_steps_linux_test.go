@@ -13,6 +13,10 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/test/powercut"
+	"github.com/tarbitrator/tarbitrator/test/testrows"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -28,14 +32,14 @@ var storeTasks = map[string]func(*testing.T, *Vnode) (files int){
 		return 1
 	},
 	"sweep": func(t *testing.T, v *Vnode) int {
-		write(t, v, Delete{Table: "d", Range: Range{From: 1, To: testNow.UnixMilli() + 5500}})
+		write(t, v, op.Delete{Table: "d", Range: block.Range{From: 1, To: testNow.UnixMilli() + 5500}})
 		flushNow(t, v)
 		return 1
 	},
 	"expiry": func(t *testing.T, v *Vnode) int {
-		write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: noisyRows(1000)}}}) // rows that are years old
+		write(t, v, op.Insert{Tables: []op.TableRows{{Table: "d", Rows: testrows.Noisy(1000)}}}) // rows that are years old
 		flushNow(t, v)
-		write(t, v, SetKeep{Keep: 24 * time.Hour})
+		write(t, v, op.SetKeep{Keep: 24 * time.Hour})
 		flushNow(t, v)
 		return 1
 	},
@@ -59,7 +63,7 @@ func atEachStep(t *testing.T, try func(c *storeTask, n int) (step string)) {
 		t.Run(name, func(t *testing.T) {
 			c := &storeTask{T: t, volume: powercut.NewVolume(t, 16), corrupted: name == "repair"}
 			v, log := leader(t, testConfig(t.TempDir()))
-			write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
+			write(t, v, op.CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
 			fillBlocks(t, v, 10)
 			flushNow(t, v)
 			c.healthy, c.files, c.cfg = log, prepare(t, v), testConfig(filepath.Join(c.volume.Dir(), "v"))
@@ -156,7 +160,7 @@ func TestPowerCutVolumeFullAtEachStep(t *testing.T) {
 func TestPowerCutVolumeChangesAByte(t *testing.T) {
 	volume := powercut.NewVolume(t, 16)
 	v, _ := leader(t, testConfig(filepath.Join(volume.Dir(), "v")))
-	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
+	write(t, v, op.CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
 	fillBlocks(t, v, 1)
 	flushNow(t, v)
 	want := mustDigest(t, v)
@@ -176,16 +180,16 @@ func TestPowerCutVolumeChangesAByte(t *testing.T) {
 	}
 }
 
-// After a power cut, every open fails with EIO. A read must return the retryable ErrDiskFailure.
+// After a power cut, every open fails with EIO. A read must return the retryable fault.ErrDiskFailure.
 func TestPowerCutUnderAReader(t *testing.T) {
 	volume := powercut.NewVolume(t, 16)
 	v, _ := leader(t, testConfig(filepath.Join(volume.Dir(), "v")))
-	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
+	write(t, v, op.CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
 	fillBlocks(t, v, 1)
 	flushNow(t, v)
 	volume.Cut(powercut.NoLogFlush)
 	v.Abandon()
-	if _, err := v.Count(t.Context(), Delete{Table: "d", Range: Range{}.whole()}); !errors.Is(err, ErrDiskFailure) {
+	if _, err := v.Count(t.Context(), op.Delete{Table: "d", Range: block.Range{}.Whole()}); !errors.Is(err, fault.ErrDiskFailure) {
 		t.Errorf("got %v, want ErrDiskFailure", err)
 	}
 }

@@ -20,6 +20,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/test/powercut"
+	"github.com/tarbitrator/tarbitrator/test/testrows"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // cutDir is the environment variable that makes TestPowerCut run as the child process whose power
@@ -31,37 +35,37 @@ const cutTables = 50
 // cutEntry returns the entry at index of a deterministic log. The log has DDL, followed by large
 // blocks and single rows, some of which overwrite others.
 func cutEntry(index id.Index) consensus.Entry {
-	h := entryHeader{first: hlc.At(testNow) + hlc.Timestamp(index)<<hlcShift, origin: testCluster, count: 1}
+	h := op.EntryHeader{First: hlc.At(testNow) + hlc.Timestamp(index)<<block.HLCShift, Origin: testCluster, Count: 1}
 	var data []byte
-	add := func(kind opKind, body []byte) {
-		data = appendStatement(data, kind, StatementID{Boot: 3, Seq: uint64(index)<<16 | uint64(len(data))}, body)
+	add := func(kind op.Kind, body []byte) {
+		data = op.AppendStatement(data, kind, op.StatementID{Boot: 3, Seq: uint64(index)<<16 | uint64(len(data))}, body)
 	}
 	switch {
 	case index == 1:
-		op := CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}}
-		add(op.kind(), appendOp(nil, op))
+		cmd := op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}}
+		add(cmd.Kind(), op.Append(nil, cmd))
 	case index <= 1+cutTables:
 		tags := []sql.Value{{Type: sql.TypeInt, Int: int64(index)}}
-		op := CreateChild{Name: fmt.Sprint("d", index), Using: Using{Stable: "st", Tags: tags}, under: 1 << positionBits}
-		add(op.kind(), appendOp(nil, op))
+		cmd := op.CreateChild{Name: fmt.Sprint("d", index), Using: op.Using{Stable: "st", Tags: tags}, StableID: 1 << catalog.PositionBits}
+		add(cmd.Kind(), op.Append(nil, cmd))
 	default:
-		h.count = 16
+		h.Count = 16
 		rng := rand.New(rand.NewPCG(uint64(index), 1))
-		for range h.count {
+		for range h.Count {
 			rows, at := 1, testNow.UnixMilli()+int64(rng.IntN(int(index)*100))
 			if index%2 == 0 {
 				rows, at = 1000, testNow.UnixMilli()+int64(index)*5000
 			}
-			batch := noisyRows(rows)
+			batch := testrows.Noisy(rows)
 			for i := range batch.Timestamps {
 				batch.Timestamps[i] = at + int64(i)*10
 			}
-			table := objectID(2+rng.IntN(cutTables)) << positionBits
-			body := appendInsertTable([]byte{1}, &insertTable{id: table, blocks: 1})
-			add(opInsert, unpack.AppendPrefixed(body, new(encoder).appendBlock(nil, batch, 0, rows, 1, nil)))
+			table := catalog.ObjectID(2+rng.IntN(cutTables)) << catalog.PositionBits
+			body := op.AppendInsertTable([]byte{1}, &op.InsertTable{ID: table, Blocks: 1})
+			add(op.KindInsert, unpack.AppendPrefixed(body, new(block.Encoder).Append(nil, batch, 0, rows, 1, nil)))
 		}
 	}
-	return consensus.Entry{Index: index, Term: 1, Data: append(appendEntryHeader(nil, h), data...)}
+	return consensus.Entry{Index: index, Term: 1, Data: append(op.AppendEntryHeader(nil, h), data...)}
 }
 
 // runUntilCut applies entries while the store's background work runs, and prints each checkpoint
@@ -166,7 +170,7 @@ func replayAfterCut(t *testing.T, volume *powercut.Volume, at id.Index, referenc
 			t.Error(err)
 		}
 	}()
-	openedAt := v.current.Load().lastEntry()
+	openedAt := v.current.Load().LastEntry()
 	if openedAt < at {
 		t.Errorf("checkpoint %d was reached, but the store has only entry %d", at, openedAt)
 	}

@@ -9,9 +9,14 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-func refuseAll(int64, bool) (func(), error) { return nil, ErrCatalogFull }
+func refuseAll(int64, bool) (func(), error) { return nil, fault.ErrCatalogFull }
 
 func columnsOfType(prefix string, n int, t sql.Type, length int) (list []sql.Column) {
 	for i := range n {
@@ -20,8 +25,8 @@ func columnsOfType(prefix string, n int, t sql.Type, length int) (list []sql.Col
 	return list
 }
 
-func stableWithTags(tags int) CreateStable {
-	return CreateStable{Name: "s", Columns: createPumps.Columns, Tags: columnsOfType("t", tags, sql.TypeVarchar, 16000/tags-2)}
+func stableWithTags(tags int) op.CreateStable {
+	return op.CreateStable{Name: "s", Columns: createPumps.Columns, Tags: columnsOfType("t", tags, sql.TypeVarchar, 16000/tags-2)}
 }
 
 func textTags(n, bytes int) (tags []sql.Value) {
@@ -31,8 +36,8 @@ func textTags(n, bytes int) (tags []sql.Value) {
 	return tags
 }
 
-func insertUsing(table string, tags []sql.Value) Insert {
-	return Insert{Tables: []TableRows{{Table: table, Using: &Using{Stable: "s", Tags: tags}, Rows: pump(1, 1, 1).Tables[0].Rows}}}
+func insertUsing(table string, tags []sql.Value) op.Insert {
+	return op.Insert{Tables: []op.TableRows{{Table: table, Using: &op.Using{Stable: "s", Tags: tags}, Rows: pump(1, 1, 1).Tables[0].Rows}}}
 }
 
 func liveHeap() int64 {
@@ -50,18 +55,18 @@ func TestCatalogBytesMatchHeap(t *testing.T) {
 	for _, c := range []struct {
 		name         string
 		tables, tags int
-		ops          func(table string) []Op
+		ops          func(table string) []op.Op
 	}{
-		{"small children with a row", 10000, 2, func(n string) []Op { return []Op{insertUsing(n, textTags(2, 8))} }},
-		{"long tags", 1000, 1, func(n string) []Op { return []Op{insertUsing(n, textTags(1, 4100))} }},
-		{"many tags, one set again", 500, 128, func(n string) []Op {
-			return []Op{insertUsing(n, textTags(128, 0)), SetTags{n, []string{"t0"}, textTags(1, 100)}}
+		{"small children with a row", 10000, 2, func(n string) []op.Op { return []op.Op{insertUsing(n, textTags(2, 8))} }},
+		{"long tags", 1000, 1, func(n string) []op.Op { return []op.Op{insertUsing(n, textTags(1, 4100))} }},
+		{"many tags, one set again", 500, 128, func(n string) []op.Op {
+			return []op.Op{insertUsing(n, textTags(128, 0)), op.SetTags{Table: n, Names: []string{"t0"}, Tags: textTags(1, 100)}}
 		}},
-		{"trash", 5000, 1, func(n string) []Op {
-			return []Op{insertUsing(n, textTags(1, 8)), Trash{Name: n, Grace: Grace{1, 2}}}
+		{"trash", 5000, 1, func(n string) []op.Op {
+			return []op.Op{insertUsing(n, textTags(1, 8)), op.Trash{Name: n, Grace: catalog.Grace{Dropped: 1, Until: 2}}}
 		}},
-		{"plain tables", 5000, 1, func(n string) []Op { return []Op{CreateTable{Name: n, Columns: createPumps.Columns}} }},
-		{"wide tables", 50, 1, func(n string) []Op { return []Op{CreateTable{Name: n, Columns: wide}} }},
+		{"plain tables", 5000, 1, func(n string) []op.Op { return []op.Op{op.CreateTable{Name: n, Columns: createPumps.Columns}} }},
+		{"wide tables", 50, 1, func(n string) []op.Op { return []op.Op{op.CreateTable{Name: n, Columns: wide}} }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s, _ := newSites(t)
@@ -70,8 +75,8 @@ func TestCatalogBytesMatchHeap(t *testing.T) {
 			s.cfg.ReserveCatalog = func(bytes int64, _ bool) (func(), error) { return func() { reserved += bytes }, nil }
 			heap, before := liveHeap(), s.CatalogBytes()
 			for i := range c.tables {
-				for _, op := range c.ops(fmt.Sprint("table", i)) {
-					write(t, s.Vnode, op)
+				for _, cmd := range c.ops(fmt.Sprint("table", i)) {
+					write(t, s.Vnode, cmd)
 				}
 			}
 			clear(s.log.entries)
@@ -97,14 +102,14 @@ func TestCatalogBytesMatchHeap(t *testing.T) {
 func TestStatementsAtCatalogLimit(t *testing.T) {
 	s, _ := newSites(t)
 	tag := textTags(1, 8)
-	child := func(name string, ifNotExists bool) CreateChild {
-		return CreateChild{Name: name, Using: Using{Stable: "s", Tags: tag}, IfNotExists: ifNotExists}
+	child := func(name string, ifNotExists bool) op.CreateChild {
+		return op.CreateChild{Name: name, Using: op.Using{Stable: "s", Tags: tag}, IfNotExists: ifNotExists}
 	}
-	alter := func(action sql.AlterAction, column string) Alter {
-		return Alter{Name: "plain", Alteration: sql.Alteration{Action: action, Column: sql.Column{Name: column, Type: sql.TypeInt, Length: 4}, NewName: "w"}}
+	alter := func(action sql.AlterAction, column string) op.Alter {
+		return op.Alter{Name: "plain", Alteration: sql.Alteration{Action: action, Column: sql.Column{Name: column, Type: sql.TypeInt, Length: 4}, NewName: "w"}}
 	}
-	s.run(stableWithTags(1), CreateTable{Name: "plain", Columns: createPumps.Columns})
-	first := Statement{ID: StatementID{1, 1}, Op: child("old", false)}
+	s.run(stableWithTags(1), op.CreateTable{Name: "plain", Columns: createPumps.Columns})
+	first := op.Statement{ID: op.StatementID{Boot: 1, Seq: 1}, Op: child("old", false)}
 	_, err := s.Write(t.Context(), first)
 	s.must(err)
 
@@ -112,36 +117,36 @@ func TestStatementsAtCatalogLimit(t *testing.T) {
 	if _, err := s.Write(t.Context(), first); err != nil {
 		t.Errorf("repetition: %v", err)
 	}
-	errs := s.WriteMany(t.Context(), []Statement{{Op: child("old", true)}, {Op: child("new", true)}, {Op: child("next", true)}})
-	if len(errs) != 2 || errs[0] != nil || !errors.Is(errs[1], ErrCatalogFull) {
+	errs := s.WriteMany(t.Context(), []op.Statement{{Op: child("old", true)}, {Op: child("new", true)}, {Op: child("next", true)}})
+	if len(errs) != 2 || errs[0] != nil || !errors.Is(errs[1], fault.ErrCatalogFull) {
 		t.Errorf("WriteMany: got %v, want a refusal of the second statement", errs)
 	}
-	if err := s.Restore(t.Context(), insertUsing("new", tag).Tables); !errors.Is(err, ErrCatalogFull) {
+	if err := s.Restore(t.Context(), insertUsing("new", tag).Tables); !errors.Is(err, fault.ErrCatalogFull) {
 		t.Errorf("Restore: got %v, want ErrCatalogFull", err)
 	}
 	for _, c := range []struct {
-		op   Op
+		op   op.Op
 		want error
 	}{
-		{child("new", true), ErrCatalogFull},
-		{CreateTable{Name: "new", Columns: createPumps.Columns}, ErrCatalogFull},
-		{insertUsing("new", tag), ErrCatalogFull},
-		{SetTags{"old", []string{"t0"}, textTags(1, 9)}, ErrCatalogFull},
-		{alter(sql.AlterAdd, "w"), ErrCatalogFull},
-		{alter(sql.AlterRename, "v"), ErrCatalogFull},
-		{child("old", false), ErrTableExists},
-		{CreateTable{Name: "plain", Columns: createPumps.Columns, IfNotExists: true}, nil},
+		{child("new", true), fault.ErrCatalogFull},
+		{op.CreateTable{Name: "new", Columns: createPumps.Columns}, fault.ErrCatalogFull},
+		{insertUsing("new", tag), fault.ErrCatalogFull},
+		{op.SetTags{Table: "old", Names: []string{"t0"}, Tags: textTags(1, 9)}, fault.ErrCatalogFull},
+		{alter(sql.AlterAdd, "w"), fault.ErrCatalogFull},
+		{alter(sql.AlterRename, "v"), fault.ErrCatalogFull},
+		{child("old", false), fault.ErrTableExists},
+		{op.CreateTable{Name: "plain", Columns: createPumps.Columns, IfNotExists: true}, nil},
 		{insertUsing("old", tag), nil},
-		{SetTags{"old", []string{"t0"}, tag}, nil},
+		{op.SetTags{Table: "old", Names: []string{"t0"}, Tags: tag}, nil},
 		{alter(sql.AlterDrop, "v"), nil},
-		{CreateStable{Name: "ordered", Columns: createPumps.Columns, Tags: createPumps.Tags, Numbered: Numbered{Number: 1}}, nil},
-		{Trash{Name: "old", Grace: Grace{1, 2}}, nil},
-		{Undrop{Name: "old", Dropped: 1}, nil},
-		{Trash{Name: "old", Grace: Grace{3, 4}}, nil},
-		{Purge{Name: "old", Dropped: 3}, nil},
+		{op.CreateStable{Name: "ordered", Columns: createPumps.Columns, Tags: createPumps.Tags, Numbered: op.Numbered{Number: 1}}, nil},
+		{op.Trash{Name: "old", Grace: catalog.Grace{Dropped: 1, Until: 2}}, nil},
+		{op.Undrop{Name: "old", Dropped: 1}, nil},
+		{op.Trash{Name: "old", Grace: catalog.Grace{Dropped: 3, Until: 4}}, nil},
+		{op.Purge{Name: "old", Dropped: 3}, nil},
 	} {
 		entries := len(s.log.entries)
-		if _, err := s.Write(t.Context(), Statement{Op: c.op}); !errors.Is(err, c.want) {
+		if _, err := s.Write(t.Context(), op.Statement{Op: c.op}); !errors.Is(err, c.want) {
 			t.Errorf("%+v: got %v, want %v", c.op, err, c.want)
 		}
 		if c.want != nil && len(s.log.entries) != entries {
@@ -154,38 +159,38 @@ func TestDeleteAtCatalogLimit(t *testing.T) {
 	s, _ := newSites(t)
 	s.run(createPumps, pump(1, 1, 1))
 	s.cfg.ReserveCatalog = refuseAll
-	single := func(i int64) Delete {
-		return Delete{Table: "st", Stable: true, Range: Range{testNow.UnixMilli() + 2*i, testNow.UnixMilli() + 2*i + 1}}
+	single := func(i int64) op.Delete {
+		return op.Delete{Table: "st", Stable: true, Range: block.Range{From: testNow.UnixMilli() + 2*i, To: testNow.UnixMilli() + 2*i + 1}}
 	}
 	for i := range int64(freeTombstones) {
 		s.must(s.CheckDelete(single(i)))
 		s.run(single(i))
 	}
-	if err := s.CheckDelete(single(freeTombstones)); !errors.Is(err, ErrCatalogFull) || !strings.Contains(err.Error(), "delete one range that covers the earlier ones") {
+	if err := s.CheckDelete(single(freeTombstones)); !errors.Is(err, fault.ErrCatalogFull) || !strings.Contains(err.Error(), "delete one range that covers the earlier ones") {
 		t.Errorf("one more range: got %v, want ErrCatalogFull with advice", err)
 	}
-	s.must(s.CheckDelete(Delete{Table: "p", Range: Range{math.MinInt64, testNow.UnixMilli() + 1}}))
+	s.must(s.CheckDelete(op.Delete{Table: "p", Range: block.Range{From: math.MinInt64, To: testNow.UnixMilli() + 1}}))
 }
 
 func TestPipeWaitsAtCatalogLimit(t *testing.T) {
-	for name, op := range map[string]Op{
+	for name, cmd := range map[string]op.Op{
 		"child":       insertUsing("new", textTags(1, 1)),
-		"plain table": CreateTable{Name: "new", Columns: createPumps.Columns},
+		"plain table": op.CreateTable{Name: "new", Columns: createPumps.Columns},
 		"super table": createPumps,
-		"column":      Alter{Name: "s", Stable: true, Alteration: sql.Alteration{Action: sql.AlterAdd, Column: sql.Column{Name: "w", Type: sql.TypeInt, Length: 4}}},
-		"longer tag":  SetTags{"old", []string{"t0"}, textTags(1, 100)},
+		"column":      op.Alter{Name: "s", Stable: true, Alteration: sql.Alteration{Action: sql.AlterAdd, Column: sql.Column{Name: "w", Type: sql.TypeInt, Length: 4}}},
+		"longer tag":  op.SetTags{Table: "old", Names: []string{"t0"}, Tags: textTags(1, 100)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a, b := newSites(t)
 			a.run(stableWithTags(1), insertUsing("old", textTags(1, 1)), insertUsing("dropped", textTags(1, 1)))
 			a.must(exchange(a, b))
 			b.cfg.ReserveCatalog = refuseAll
-			a.run(insertUsing("old", textTags(1, 1)), Trash{Name: "dropped"})
+			a.run(insertUsing("old", textTags(1, 1)), op.Trash{Name: "dropped"})
 			a.must(a.ship(b))
 
-			a.run(op)
+			a.run(cmd)
 			before := b.CatalogBytes()
-			if err := a.ship(b); !errors.Is(err, ErrCatalogFull) || b.CatalogBytes() != before {
+			if err := a.ship(b); !errors.Is(err, fault.ErrCatalogFull) || b.CatalogBytes() != before {
 				t.Fatalf("got %v and %d more bytes, want ErrCatalogFull and none", err, b.CatalogBytes()-before)
 			}
 			b.cfg.ReserveCatalog = nil
@@ -201,10 +206,10 @@ func TestPipeWaitsAtCatalogLimit(t *testing.T) {
 func TestPurgeFreesCatalog(t *testing.T) {
 	s, _ := newSites(t)
 	s.run(stableWithTags(1))
-	for i := range 3 * orphansPerEntry {
+	for i := range 3 * apply.OrphansPerEntry {
 		s.run(insertUsing(fmt.Sprint("table", i), textTags(1, 1)))
 	}
-	s.run(Delete{Table: "s", Stable: true, Range: Range{math.MinInt64, math.MaxInt64}}, Trash{Name: "s", Stable: true})
+	s.run(op.Delete{Table: "s", Stable: true, Range: block.Range{From: math.MinInt64, To: math.MaxInt64}}, op.Trash{Name: "s", Stable: true})
 	if s.CatalogBytes() == 0 {
 		t.Error("orphans are not counted")
 	}

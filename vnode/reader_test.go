@@ -9,6 +9,10 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -16,7 +20,7 @@ import (
 func addColumns(t *testing.T, v *Vnode, columns []sql.Column) (names []string) {
 	t.Helper()
 	for _, c := range columns {
-		write(t, v, Alter{Name: "t", Alteration: sql.Alteration{Action: sql.AlterAdd, Column: c}})
+		write(t, v, op.Alter{Name: "t", Alteration: sql.Alteration{Action: sql.AlterAdd, Column: c}})
 		names = append(names, c.Name)
 	}
 	slices.Reverse(names)
@@ -28,19 +32,19 @@ func addColumns(t *testing.T, v *Vnode, columns []sql.Column) (names []string) {
 func TestAddedColumnsDoNotInflateOldBlocks(t *testing.T) {
 	wide := widestColumns()[:1024]
 	for name, c := range map[string]struct{ blocks, rows int64 }{
-		"one block":          {1, blockRows},
-		"overlapping blocks": {foldBlocks - 2, 512},
+		"one block":          {1, block.TargetRows},
+		"overlapping blocks": {scan.FoldBlocks - 2, 512},
 		"folded blocks":      {2000, 4},
 	} {
 		t.Run(name, func(t *testing.T) {
 			v, _ := leader(t, testConfig(t.TempDir()))
-			write(t, v, CreateTable{Name: "t", Columns: wide[:2]})
+			write(t, v, op.CreateTable{Name: "t", Columns: wide[:2]})
 			for i := range c.blocks {
-				write(t, v, Insert{Tables: []TableRows{{Table: "t", Rows: repeated(wide[1], sql.Value{Int: i}, int(c.rows), i, c.blocks)}}})
+				write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: repeated(wide[1], sql.Value{Int: i}, int(c.rows), i, c.blocks)}}})
 			}
 			reversed := append(addColumns(t, v, wide[2:]), wide[1].Name)
-			for i := range int64(2 * foldBlocks) { // these are folded with the old blocks
-				write(t, v, Insert{Tables: []TableRows{{Table: "t", Rows: repeated(wide[len(wide)-1], sql.Value{Int: i}, 2, c.blocks, 1+i)}}})
+			for i := range int64(2 * scan.FoldBlocks) { // these are folded with the old blocks
+				write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: repeated(wide[len(wide)-1], sql.Value{Int: i}, 2, c.blocks, 1+i)}}})
 			}
 			// Each reader calls sample with its results. sample stops it once all blocks are open.
 			check := func(name string, read func(sample func(last int64) error) error) {
@@ -57,22 +61,22 @@ func TestAddedColumnsDoNotInflateOldBlocks(t *testing.T) {
 					t.Errorf("%s: got %v with %d MiB of live heap, want at most 48 MiB", name, err, peak>>20)
 				}
 			}
-			for name, req := range map[string]ScanRequest{"scan": {Table: "t"}, "reordered scan": {Table: "t", Columns: reversed}} {
+			for name, req := range map[string]scan.Request{"scan": {Table: "t"}, "reordered scan": {Table: "t", Columns: reversed}} {
 				check(name, func(sample func(int64) error) error {
-					return v.Scan(t.Context(), req, func(_ *Table, rows *sql.Rows) error { return sample(rows.Timestamps[rows.Len()-1]) })
+					return v.Scan(t.Context(), req, func(_ *catalog.Table, rows *sql.Rows) error { return sample(rows.Timestamps[rows.Len()-1]) })
 				})
 			}
-			view, table := v.current.Load().view(), v.Table("t")
+			view, table := v.current.Load().OpenAll(), v.Table("t")
 			defer view.Close()
 			check("export", func(sample func(int64) error) error {
-				e := newReader(view)
-				defer e.close()
-				return e.runs(t.Context(), table, Range{}.whole(), func(r run) error { return sample(r.block.rows.Timestamps[r.hi-1]) })
+				e := scan.NewReader(view)
+				defer e.Close()
+				return e.ReadRows(t.Context(), table, block.Range{}.Whole(), func(r scan.Run) error { return sample(r.Block.Values.Timestamps[r.Hi-1]) })
 			})
 			check("flush", func(sample func(int64) error) error {
 				source := view.Reader()
 				defer source.Close()
-				return new(packer).packAll(source, table.series, table.Schema(), 1<<40, func(b *store.Block) error { return sample(b.Last) })
+				return new(scan.Packer).PackAll(source, table.Series, table.Schema(), 1<<40, func(b *store.Block) error { return sample(b.Last) })
 			})
 		})
 	}
@@ -84,7 +88,7 @@ var errSampled = errors.New("heap sampled")
 func TestBlocksOfDifferentWidthsMerge(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	columns, random := widestColumns()[1:40], rand.New(rand.NewPCG(1, 2))
-	write(t, v, CreateTable{Name: "t", Columns: tableColumns(columns[0])})
+	write(t, v, op.CreateTable{Name: "t", Columns: tableColumns(columns[0])})
 	names, model := []string{columns[0].Name}, map[int64]map[string]sql.Value{}
 	for i := range int64(16 * len(columns)) {
 		if i > 0 && i%16 == 0 {
@@ -92,7 +96,7 @@ func TestBlocksOfDifferentWidthsMerge(t *testing.T) {
 		}
 		c, value := columns[random.IntN(len(names))], sql.Value{Type: sql.TypeBigInt, Int: i}
 		rows := repeated(c, value, 150, random.Int64N(50), 1+random.Int64N(20))
-		write(t, v, Insert{Tables: []TableRows{{Table: "t", Rows: rows}}})
+		write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: rows}}})
 		for _, ts := range rows.Timestamps {
 			if model[ts] == nil {
 				model[ts] = map[string]sql.Value{}
@@ -100,7 +104,7 @@ func TestBlocksOfDifferentWidthsMerge(t *testing.T) {
 			model[ts][c.Name] = value
 		}
 		if from := testNow.UnixMilli() + 3*i; i%50 == 0 {
-			write(t, v, Delete{Table: "t", Range: Range{From: from, To: from + 20}})
+			write(t, v, op.Delete{Table: "t", Range: block.Range{From: from, To: from + 20}})
 			maps.DeleteFunc(model, func(ts int64, _ map[string]sql.Value) bool { return from <= ts && ts < from+20 })
 		}
 	}
@@ -115,7 +119,7 @@ func TestBlocksOfDifferentWidthsMerge(t *testing.T) {
 				}
 				want = append(want, line)
 			}
-			if got := scanText(t, v, ScanRequest{Table: "t", Columns: names[:n]}); !slices.Equal(got, want) {
+			if got := scanText(t, v, scan.Request{Table: "t", Columns: names[:n]}); !slices.Equal(got, want) {
 				t.Errorf("columns %v: the %d rows differ from the %d of the model", names[:n], len(got), len(want))
 			}
 		}
@@ -129,27 +133,27 @@ func TestAddedColumnsDoNotInflateTails(t *testing.T) {
 	const narrowRows, rows = 60, 400 // a tail is packed after 64 to 320 rows
 	v, _ := leader(t, testConfig(t.TempDir()))
 	wide := widestColumns()[:256]
-	write(t, v, CreateTable{Name: "t", Columns: wide[:2]})
+	write(t, v, op.CreateTable{Name: "t", Columns: wide[:2]})
 	for i := range int64(rows) {
 		if i == narrowRows {
 			addColumns(t, v, wide[2:])
 		}
-		write(t, v, Insert{Tables: []TableRows{{Table: "t", Rows: repeated(wide[1], sql.Value{Int: i}, 1, i, 1)}}})
+		write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: repeated(wide[1], sql.Value{Int: i}, 1, i, 1)}}})
 	}
-	view := v.current.Load().view()
+	view := v.current.Load().OpenAll()
 	defer view.Close()
 	source := view.Reader()
 	defer source.Close()
-	source.Begin(v.Table("t").series, store.Always)
+	source.Begin(v.Table("t").Series, store.Always)
 	first, err := source.Next()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if version, _ := schemaOf(first.Data); version != 1 {
+	if version, _ := block.SchemaVersion(first.Data); version != 1 {
 		t.Errorf("the first row was rewritten with schema version %d", version)
 	}
 	count := 0
-	err = v.Scan(t.Context(), ScanRequest{Table: "t"}, func(_ *Table, rows *sql.Rows) error {
+	err = v.Scan(t.Context(), scan.Request{Table: "t"}, func(_ *catalog.Table, rows *sql.Rows) error {
 		count += rows.Len()
 		return nil
 	})

@@ -7,16 +7,19 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+	"github.com/tarbitrator/tarbitrator/vnode/statedir"
 )
 
 // recordedStore writes the contents of testdata/store: several files, pages and windows, partial
 // rows, a range tombstone and a table with two series.
 func recordedStore(t *testing.T) *Vnode {
 	v, _ := leader(t, testConfig(t.TempDir()))
-	write(t, v, CreateStable{Name: "s", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
+	write(t, v, op.CreateStable{Name: "s", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
 	insert := func(table string, rows *sql.Rows) {
-		write(t, v, Insert{Tables: []TableRows{{Table: table, Using: &Using{Stable: "s", Tags: []sql.Value{{}}}, Rows: rows}}})
+		write(t, v, op.Insert{Tables: []op.TableRows{{Table: table, Using: &op.Using{Stable: "s", Tags: []sql.Value{{}}}, Rows: rows}}})
 	}
 	for i := range 70 {
 		insert(fmt.Sprint("d", i), numbers(1, float64(i), 1))
@@ -24,8 +27,8 @@ func recordedStore(t *testing.T) *Vnode {
 	insert("d0", numbers(-3e9, 0.5, 5, 2, 2, 2, 3, 3, 3))
 	insert("d0", onlyColumn(1, numbers(2, 0, 22, 4, 0, 44)))
 	flushAndCompact(t, v)
-	deleteUpTo(t, v, "d0", Range{testNow.UnixMilli() + 3, testNow.UnixMilli() + 4}, version{v.Newest(), testCluster})
-	_, err := v.Propose(t.Context(), opNewSeries, binary.AppendUvarint(nil, uint64(v.Table("d0").id)))
+	deleteUpTo(t, v, "d0", block.Range{From: testNow.UnixMilli() + 3, To: testNow.UnixMilli() + 4}, block.Version{HLCTime: v.Newest(), Origin: testCluster})
+	_, err := v.Propose(t.Context(), op.KindNewSeries, binary.AppendUvarint(nil, uint64(v.Table("d0").ID)))
 	must(t, err)
 	insert("d0", onlyColumn(0, numbers(4, 4.5, 0)))
 	flushAndCompact(t, v)
@@ -40,15 +43,10 @@ func TestRecordedStore(t *testing.T) {
 		must(t, os.CopyFS("testdata/store", os.DirFS(today.current.Load().dir)))
 		t.Error("recorded testdata/store; run the test again")
 	}
-	must(t, os.CopyFS((&stateDirs{dir: cfg.Dir}).state(0), os.DirFS("testdata/store")))
+	must(t, os.CopyFS((&statedir.Dirs{Root: cfg.Dir}).StatePath(0), os.DirFS("testdata/store")))
 	v := openTest(t, cfg, nil)
-	wantLines(t, scanText(t, v, ScanRequest{Table: "d0"}), "d0 -3000000000 0.5 5", "d0 1 0 1", "d0 2 2 22", "d0 4 4.5 44")
+	wantLines(t, scanText(t, v, scan.Request{Table: "d0"}), "d0 -3000000000 0.5 5", "d0 1 0 1", "d0 2 2 22", "d0 4 4.5 44")
 	if got, want := mustDigest(t, v), mustDigest(t, today); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
-}
-
-// A block with one partial row is normally only in the log, so testdata/store does not cover it.
-func TestPartialRowGolden(t *testing.T) {
-	golden.CheckFormat(t, "block-part.golden", appendOneRow(nil, &sparseRows{rows: onlyColumn(1, numbers(1, 0, 7)), indexes: []int{1}}, 2, 0, 1))
 }

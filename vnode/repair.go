@@ -9,8 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -64,26 +65,12 @@ func (v *Vnode) Damage() (d Damage) {
 func (s *state) describe(g store.DamagedRange) LostRows {
 	text := func(ts int64) string { return s.cfg.Precision.Time(ts).UTC().Format(time.RFC3339Nano) }
 	l := LostRows{First: text(g.From), Last: text(g.To - 1), Dropped: true}
-	owners, _ := readSeriesOwners(s.records()) // state.load has checked all records
-	if t := s.catalog.stored(owners.table(g.Series)); t != nil {
-		live := s.catalog.table(t.Name)
-		l.Table, l.Time, l.Dropped = t.Name, t.Schema().All()[0].Name, live == nil || live.id != t.id
+	owners, _ := catalog.ReadSeriesOwners(s.Records()) // state.load has checked all records
+	if t := s.Catalog().Stored(owners.Table(g.Series)); t != nil {
+		live := s.Catalog().Table(t.Name)
+		l.Table, l.Time, l.Dropped = t.Name, t.Schema().All()[0].Name, live == nil || live.ID != t.ID
 	}
 	return l
-}
-
-// records returns the records as of the last applied entry.
-func (s *View) records() store.Records {
-	view := s.viewOf([]store.Series{}, store.Span{})
-	defer view.Close()
-	return view.Records
-}
-
-// checkComplete returns an error if rows are known to be missing.
-func (s *View) checkComplete() error {
-	view := s.viewOf([]store.Series{}, store.Always)
-	defer view.Close()
-	return view.Complete()
 }
 
 // assessDamage converts the corruption that readers have found into damaged ranges, and drops the ranges
@@ -94,26 +81,26 @@ func (s *state) assessDamage() (open []store.Damage, err error) {
 	if len(damage) == 0 {
 		return nil, nil
 	}
-	records := s.records() // read after the files, so the records cover all their series
-	at, err := readPosition(records)
+	records := s.Records() // read after the files, so the records cover all their series
+	at, err := catalog.ReadApplied(records)
 	if err != nil {
 		return nil, err
 	}
-	series, err := allSeries(records)
+	series, err := catalog.AllSeries(records)
 	if err != nil {
 		return nil, err
 	}
 	for _, d := range damage {
 		if d.More {
-			s.store.RegisterDamage(d, series, at.hlcTime)
+			s.store.RegisterDamage(d, series, at.HLCTime)
 			s.repairs.lastProgress = time.Now()
 		}
 	}
 	for _, d := range s.store.Damage() {
 		var left []store.DamagedRange
 		for _, g := range d.Ranges {
-			if _, exists := slices.BinarySearch(series, g.Series); exists && g.To > at.retained().From {
-				left = rangeTombstonesOf(records, g.Series).union(at.horizon.expired.of(g.Series)).appendUncovered(left, g)
+			if _, exists := slices.BinarySearch(series, g.Series); exists && g.To > at.Retained().From {
+				left = catalog.RangeTombstonesOf(records, g.Series).Union(at.Horizon.Expired.ForSeries(g.Series)).AppendUncovered(left, g)
 			}
 		}
 		if _, err := s.store.Fill(&d, nil, left); err != nil {
@@ -124,38 +111,6 @@ func (s *state) assessDamage() (open []store.Damage, err error) {
 		}
 	}
 	return open, nil
-}
-
-// allSeries returns the series of all tables, live or in the trash, in ascending order.
-func allSeries(records store.Records) (list []store.Series, err error) {
-	err = walkObjects(records, []byte{keyObject}, func(of objectID, record []byte) error {
-		o, err := parseObject(record)
-		if err == nil && (o.kind == objectPlain || o.kind == objectChild && records.Get(objectKey(keyObject, o.stable)) != nil) {
-			list = appendSeries(list, records, of)
-		}
-		return err
-	})
-	slices.Sort(list)
-	return list, err
-}
-
-// appendUncovered appends the parts of the damaged range g that still need repair. It omits the parts
-// where a range tombstone covers every value that may be lost.
-func (list rangeTombstones) appendUncovered(left []store.DamagedRange, g store.DamagedRange) []store.DamagedRange {
-	for _, e := range list.overlapping(g.From, g.To-1) {
-		if e.upTo.hlcTime <= g.HLCTime { // with equal HLC timestamps, a lost value may be newer than the tombstone
-			continue
-		}
-		if before := g; g.From < e.From {
-			before.To = e.From
-			left = append(left, before)
-		}
-		g.From = e.To
-	}
-	if g.From < g.To {
-		left = append(left, g)
-	}
-	return left
 }
 
 // Lost rows are fetched from another replica (see store/damage.go). That replica must have applied
@@ -218,10 +173,10 @@ func (s *state) retryAfterRepair(ctx context.Context, read func() error) error {
 	}
 }
 
-// tryRepair attempts a repair if err is an ErrDamaged, and reports whether the caller should retry.
+// tryRepair attempts a repair if err is an fault.ErrDamaged, and reports whether the caller should retry.
 // If rows remain lost, the returned error identifies them.
 func (s *state) tryRepair(ctx context.Context, err error) (bool, error) {
-	if !errors.Is(err, ErrDamaged) {
+	if !errors.Is(err, fault.ErrDamaged) {
 		return false, err
 	}
 	what := "some rows"
@@ -235,9 +190,9 @@ func (s *state) tryRepair(ctx context.Context, err error) (bool, error) {
 		what = s.describe(damage.Range).String()
 	}
 	if !s.store.Reachable() {
-		return false, ErrDiskFailure
+		return false, fault.ErrDiskFailure
 	}
-	return false, fmt.Errorf("cannot read %s: %w, and no other host can supply them; see SHOW ALARMS", what, ErrDamaged)
+	return false, fmt.Errorf("cannot read %s: %w, and no other host can supply them; see SHOW ALARMS", what, fault.ErrDamaged)
 }
 
 // repair fills damaged ranges until none is left, it makes no more progress, or ctx ends.
@@ -306,7 +261,7 @@ func (s *state) fetch(ctx context.Context, d *store.Damage) error {
 func (s *state) fetchFrom(ctx context.Context, peer Peer, d *store.Damage) error {
 	var lost []store.DamagedRange
 	for todo := d.Ranges; len(todo) > 0; {
-		p, err := s.requestRepairData(ctx, peer, store.RepairRequest{Applied: min(d.MinApplied, s.lastEntry()), Ranges: todo[:min(len(todo), maxRangesPerRequest)]})
+		p, err := s.requestRepairData(ctx, peer, store.RepairRequest{Applied: min(d.MinApplied, s.LastEntry()), Ranges: todo[:min(len(todo), maxRangesPerRequest)]})
 		if err != nil {
 			return err
 		}
@@ -332,20 +287,12 @@ func (s *state) requestRepairData(ctx context.Context, peer Peer, q store.Repair
 		return nil, err
 	}
 	p, err := q.ParseResponse(response)
-	for err == nil && s.position().index < p.Applied {
+	for err == nil && s.Applied().Index < p.Applied {
 		if loop.Pause(ctx, time.Millisecond) != nil {
 			err = fmt.Errorf("this replica has not yet applied entry %d", p.Applied)
 		}
 	}
 	return p, err
-}
-
-// lastEntry returns the index of the last entry that was passed to Apply. It can be below the
-// index of a snapshot, which may be that of an election entry. Other replicas never report such
-// an entry as applied.
-func (s *View) lastEntry() id.Index {
-	at, _ := readPosition(s.records()) // state.load has read it, or Apply has written it
-	return at.index
 }
 
 // RepairData returns the repair data that another replica has requested for its lost rows. It does not
@@ -364,23 +311,23 @@ func (v *Vnode) RepairData(request []byte) ([]byte, error) {
 	for i, g := range q.Ranges {
 		series[i] = g.Series
 	}
-	view := s.viewOf(slices.Compact(series), store.Always)
+	view := s.OpenSeries(slices.Compact(series), store.Always)
 	defer view.Close()
-	at, err := readPosition(view.Records)
+	at, err := catalog.ReadApplied(view.Records)
 	if err != nil {
 		return nil, err
 	}
-	if at.index < q.Applied {
-		return nil, fmt.Errorf("the other replica is behind: it has applied entry %d, but entry %d is required", at.index, q.Applied)
+	if at.Index < q.Applied {
+		return nil, fmt.Errorf("the other replica is behind: it has applied entry %d, but entry %d is required", at.Index, q.Applied)
 	}
 	p, err := view.ReadRepairData(q.Ranges)
 	if err != nil {
 		return nil, err
 	}
 	if len(p.Lost) > 0 && !s.store.Reachable() {
-		return nil, ErrDiskFailure
+		return nil, fault.ErrDiskFailure
 	}
-	p.Applied = at.index
+	p.Applied = at.Index
 	return p.Encode(), nil
 }
 
@@ -388,7 +335,7 @@ func (v *Vnode) RepairData(request []byte) ([]byte, error) {
 // that it has read. throttle limits the rate of the scrub by blocking.
 //
 // Corruption is not returned as an error: Run repairs it, and Damage reports it until then. An
-// error means that the scrub is incomplete. It is the cause of ctx, ErrClosed, ErrReplaced, or
+// error means that the scrub is incomplete. It is the cause of ctx, fault.ErrClosed, fault.ErrReplaced, or
 // the error that prevented reading.
 func (v *Vnode) Scrub(ctx context.Context, throttle func(ctx context.Context, bytes int) error) error {
 	return v.withState(ctx, func(ctx context.Context, s *state) error {

@@ -14,6 +14,12 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/testrows"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 func peerOf(v *Vnode) Peer {
@@ -85,7 +91,7 @@ func withReplicaPair(t *testing.T, test func(*replicaPair)) {
 		p.a, p.log = leader(t, cfg)
 		cfg.Dir, cfg.Peers = t.TempDir(), func() []Peer { return []Peer{peerOf(p.a)} }
 		p.b = openTest(t, cfg, nil)
-		write(t, p.a, CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
+		write(t, p.a, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
 		for half := range 2 {
 			p.insert(0, half*pairRows/2, pairRows/2)
 			for i := 1; i < pairTables; i++ {
@@ -100,11 +106,11 @@ func withReplicaPair(t *testing.T, test func(*replicaPair)) {
 }
 
 func (p *replicaPair) insert(table, from, n int) {
-	rows, using := noisyRows(n), &Using{Stable: "st", Tags: []sql.Value{{Type: sql.TypeInt}}}
+	rows, using := testrows.Noisy(n), &op.Using{Stable: "st", Tags: []sql.Value{{Type: sql.TypeInt}}}
 	for i := range rows.Timestamps {
 		rows.Timestamps[i] = testNow.UnixMilli() + int64(from+i)
 	}
-	write(p, p.a, Insert{Tables: []TableRows{{Table: fmt.Sprint("t", table), Using: using, Rows: rows}}})
+	write(p, p.a, op.Insert{Tables: []op.TableRows{{Table: fmt.Sprint("t", table), Using: using, Rows: rows}}})
 }
 
 // kill restarts a without a flush, and replays the log.
@@ -117,8 +123,8 @@ func (p *replicaPair) kill() {
 	lead(p, p.a)
 }
 
-func (p *replicaPair) read(table string, span Range) error {
-	return p.a.Scan(p.Context(), ScanRequest{Table: table, Range: span}, func(*Table, *sql.Rows) error { return nil })
+func (p *replicaPair) read(table string, span block.Range) error {
+	return p.a.Scan(p.Context(), scan.Request{Table: table, Range: span}, func(*catalog.Table, *sql.Rows) error { return nil })
 }
 
 var corruptions = map[string]func([]byte) []byte{
@@ -143,10 +149,10 @@ func TestLostRowsAreFetched(t *testing.T) {
 	for what := range corruptions {
 		t.Run(what, func(t *testing.T) {
 			withReplicaPair(t, func(p *replicaPair) {
-				write(p, p.a, Insert{Tables: []TableRows{{Table: "t69", Rows: onlyColumn(1, numbers(3, 0, 77))}}})
-				write(p, p.a, Delete{Table: "st", Stable: true, Range: Range{From: 1, To: testNow.UnixMilli() + 2}})
+				write(p, p.a, op.Insert{Tables: []op.TableRows{{Table: "t69", Rows: onlyColumn(1, numbers(3, 0, 77))}}})
+				write(p, p.a, op.Delete{Table: "st", Stable: true, Range: block.Range{From: 1, To: testNow.UnixMilli() + 2}})
 				p.corrupt(what)
-				must(p, p.read("st", Range{}))
+				must(p, p.read("st", block.Range{}))
 				if catchUp(p, p.b, p.log); p.a.Damage().Problem == "" {
 					p.Error("no damage is reported")
 				}
@@ -164,7 +170,7 @@ func TestLostRowsAreFetched(t *testing.T) {
 
 // A scan that resumes after a repair neither repeats nor omits a row.
 func TestReadersResumeAfterRepair(t *testing.T) {
-	for _, req := range []ScanRequest{{}, {Descending: true}, {Limit: pairRows - 7}} {
+	for _, req := range []scan.Request{{}, {Descending: true}, {Limit: pairRows - 7}} {
 		withReplicaPair(t, func(p *replicaPair) {
 			p.corrupt("block")
 			p.corrupt("page")
@@ -176,7 +182,7 @@ func TestReadersResumeAfterRepair(t *testing.T) {
 	}
 	withReplicaPair(t, func(p *replicaPair) {
 		p.corrupt("page")
-		if n, err := p.a.Count(p.Context(), Delete{Table: "st", Range: Range{}.whole()}); err != nil || n != mustDigest(p, p.b).Rows {
+		if n, err := p.a.Count(p.Context(), op.Delete{Table: "st", Range: block.Range{}.Whole()}); err != nil || n != mustDigest(p, p.b).Rows {
 			p.Errorf("counted %d rows, %v", n, err)
 		}
 	})
@@ -186,7 +192,7 @@ func TestReadersResumeAfterRepair(t *testing.T) {
 func TestSecondExportIsRepaired(t *testing.T) {
 	withReplicaPair(t, func(p *replicaPair) {
 		p.corrupt("sectors")
-		for _, want := range []error{ErrDamaged, nil} {
+		for _, want := range []error{fault.ErrDamaged, nil} {
 			if _, err := p.a.digest(p.Context()); !errors.Is(err, want) {
 				p.Errorf("got %v, want %v", err, want)
 			}
@@ -220,10 +226,10 @@ func TestOnlyRowsDamagedOnBothAreLost(t *testing.T) {
 		p.corrupt("file")
 		modifyFile(p, rowFiles(p, p.b)[0], flipAt(100))
 		go p.b.runStore(p.Context())
-		if err := p.read("st", Range{}); !errors.Is(err, ErrDamaged) || p.a.Damage().Ranges != 1 {
+		if err := p.read("st", block.Range{}); !errors.Is(err, fault.ErrDamaged) || p.a.Damage().Ranges != 1 {
 			p.Fatalf("got %v, %+v; want one range lost", err, p.a.Damage())
 		}
-		write(p, p.a, Delete{Table: "t0", Range: Range{From: 1, To: testNow.UnixMilli() + blockRows}})
+		write(p, p.a, op.Delete{Table: "t0", Range: block.Range{From: 1, To: testNow.UnixMilli() + block.TargetRows}})
 		catchUp(p, p.b, p.log)
 		wantHealthy(p, p.a, p.b)
 	})
@@ -236,11 +242,11 @@ func TestRepairChecksAppliedIndex(t *testing.T) {
 		p.insert(1, 100, 10)
 		flushNow(p, p.a)
 		modifyFile(p, rowFiles(p, p.a)[1], flipAt(10))
-		if err := p.read("t1", Range{}); !errors.Is(err, ErrDamaged) || !strings.Contains(p.a.Damage().Reason, "behind") {
+		if err := p.read("t1", block.Range{}); !errors.Is(err, fault.ErrDamaged) || !strings.Contains(p.a.Damage().Reason, "behind") {
 			p.Errorf("from one that is behind: got %v, %+v", err, p.a.Damage())
 		}
 		modifyFile(p, rowFiles(p, p.b)[0], flipAt(100))
-		if _, err := p.b.Digest(p.Context()); !errors.Is(err, ErrDamaged) || !strings.Contains(p.b.Damage().Reason, "has not yet applied") {
+		if _, err := p.b.Digest(p.Context()); !errors.Is(err, fault.ErrDamaged) || !strings.Contains(p.b.Damage().Reason, "has not yet applied") {
 			p.Errorf("from one that is ahead: got %v, %+v", err, p.b.Damage())
 		}
 		catchUp(p, p.b, p.log)
@@ -254,7 +260,7 @@ func TestRepairChecksAppliedIndex(t *testing.T) {
 func TestFileStaysUntilItsRowsAreFlushed(t *testing.T) {
 	withReplicaPair(t, func(p *replicaPair) {
 		p.corrupt("block")
-		must(p, p.read("t0", Range{}))
+		must(p, p.read("t0", block.Range{}))
 		for range 2 {
 			p.a.current.Load().repair(p.Context())
 			must(p, p.a.current.Load().store.Compact(p.Context()))
@@ -275,7 +281,7 @@ func TestRepairDuplicatesNoBlock(t *testing.T) {
 		catchUp(p, p.b, p.log)
 		want := countBlocks(p, p.a)
 		must(p, os.Remove(rowFiles(p, p.a)[1]))
-		must(p, p.read("t1", Range{}))
+		must(p, p.read("t1", block.Range{}))
 		if wantHealthy(p, p.a, p.b); countBlocks(p, p.a) != want {
 			p.Errorf("got %d blocks, want %d", countBlocks(p, p.a), want)
 		}
@@ -285,16 +291,16 @@ func TestRepairDuplicatesNoBlock(t *testing.T) {
 // Without a reachable peer, the error names the lost rows, the other rows are served, and snapshots
 // are refused. Each remedy clears the damage.
 func TestDamageWithoutPeer(t *testing.T) {
-	first := Range{From: testNow.UnixMilli(), To: testNow.UnixMilli() + blockRows}
+	first := block.Range{From: testNow.UnixMilli(), To: testNow.UnixMilli() + block.TargetRows}
 	for name, remedy := range map[string]func(*replicaPair){
 		"the other host is back": func(p *replicaPair) { p.partitioned = false },
 		"the disk is back":       func(p *replicaPair) { modifyFile(p, rowFiles(p, p.a)[0], flipAt(100)) },
-		"DROP":                   func(p *replicaPair) { write(p, p.a, Trash{Name: "t0"}) },
+		"DROP":                   func(p *replicaPair) { write(p, p.a, op.Trash{Name: "t0"}) },
 		"DELETE": func(p *replicaPair) {
-			op := Delete{Table: "t0", Range: first}
-			_, err := p.a.Count(p.Context(), op)
+			cmd := op.Delete{Table: "t0", Range: first}
+			_, err := p.a.Count(p.Context(), cmd)
 			must(p, err)
-			write(p, p.a, op)
+			write(p, p.a, cmd)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -302,14 +308,14 @@ func TestDamageWithoutPeer(t *testing.T) {
 				p.partitioned = true
 				modifyFile(p, rowFiles(p, p.a)[0], flipAt(100))
 				for range 2 {
-					err := p.read("st", Range{})
-					if !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "table t0 from 2026-11-21T10:00:00Z to 2026-11-21T10:00:0") {
+					err := p.read("st", block.Range{})
+					if !errors.Is(err, fault.ErrDamaged) || !strings.Contains(err.Error(), "table t0 from 2026-11-21T10:00:00Z to 2026-11-21T10:00:0") {
 						p.Fatalf("got %v, want table and time", err)
 					}
 					flushAndCompact(p, p.a)
 				}
-				must(p, errors.Join(p.read("t1", Range{}), p.read("t0", Range{From: first.To, To: 2 * first.To})))
-				if _, err := p.a.Snapshot(); !errors.Is(err, ErrDamaged) {
+				must(p, errors.Join(p.read("t1", block.Range{}), p.read("t0", block.Range{From: first.To, To: 2 * first.To})))
+				if _, err := p.a.Snapshot(); !errors.Is(err, fault.ErrDamaged) {
 					p.Errorf("snapshot: got %v, want ErrDamaged", err)
 				}
 				remedy(p)
@@ -329,7 +335,7 @@ func TestCompactionDetectsDamage(t *testing.T) {
 			flushNow(p, p.a)
 		}
 		p.corrupt("block")
-		if err := p.a.current.Load().store.Compact(p.Context()); !errors.Is(err, ErrDamaged) {
+		if err := p.a.current.Load().store.Compact(p.Context()); !errors.Is(err, fault.ErrDamaged) {
 			p.Errorf("got %v, want ErrDamaged", err)
 		}
 		catchUp(p, p.b, p.log)

@@ -2,12 +2,20 @@ package vnode
 
 import (
 	"errors"
+	"os"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/test/testrows"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // applyCuts applies entries first to last of the log of cutEntry.
@@ -37,32 +45,32 @@ func TestHalfABatchIsNeverFlushed(t *testing.T) {
 }
 
 // An insert that refers to a table by id is applied just after the table was dropped. Its outcome
-// must be faultNoTable.
+// must be fault.NoTable.
 func TestInsertAfterDrop(t *testing.T) {
 	v := openTest(t, testConfig(t.TempDir()), nil)
-	create := CreateTable{Name: "t", Columns: tableColumns(sensorColumns...)}
-	insert := appendInsertTable([]byte{1}, &insertTable{id: 1 << positionBits, blocks: 1})
-	insert = unpack.AppendPrefixed(insert, new(encoder).appendBlock(nil, noisyRows(1), 0, 1, 1, nil))
-	drop := Trash{Name: "t"}
+	create := op.CreateTable{Name: "t", Columns: tableColumns(sensorColumns...)}
+	insert := op.AppendInsertTable([]byte{1}, &op.InsertTable{ID: 1 << catalog.PositionBits, Blocks: 1})
+	insert = unpack.AppendPrefixed(insert, new(block.Encoder).Append(nil, testrows.Noisy(1), 0, 1, 1, nil))
+	drop := op.Trash{Name: "t"}
 	statements := []struct {
-		kind opKind
+		kind op.Kind
 		body []byte
-		want fault
+		want fault.Code
 	}{
-		{create.kind(), appendOp(nil, create), faultNone},
-		{opInsert, insert, faultNone},
-		{drop.kind(), appendOp(nil, drop), faultNone},
-		{opInsert, insert, faultNoTable},
+		{create.Kind(), op.Append(nil, create), fault.None},
+		{op.KindInsert, insert, fault.None},
+		{drop.Kind(), op.Append(nil, drop), fault.None},
+		{op.KindInsert, insert, fault.NoTable},
 	}
 	for i, s := range statements {
 		index := id.Index(i + 1)
-		head := entryHeader{first: hlc.At(testNow) + hlc.Timestamp(index)<<hlcShift, origin: testCluster, count: 1}
-		data := appendStatement(appendEntryHeader(nil, head), s.kind, StatementID{}, s.body)
+		head := op.EntryHeader{First: hlc.At(testNow) + hlc.Timestamp(index)<<block.HLCShift, Origin: testCluster, Count: 1}
+		data := op.AppendStatement(op.AppendEntryHeader(nil, head), s.kind, op.StatementID{}, s.body)
 		results, err := v.Apply([]consensus.Entry{{Index: index, Term: 1, Data: data}})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if out := results[0].([]outcome)[0]; out.fault != s.want {
+		if out := results[0].([]apply.Outcome)[0]; out.Fault != s.want {
 			t.Errorf("statement %d: got %+v, want fault %d", i+1, out, s.want)
 		}
 	}
@@ -72,7 +80,7 @@ func TestInsertAfterDrop(t *testing.T) {
 func TestDigestConcurrentWithApply(t *testing.T) {
 	v := openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, v, 1, 60)
-	wants := map[id.Index]Digest{60: mustDigest(t, v)}
+	wants := map[id.Index]scan.Digest{60: mustDigest(t, v)}
 	var entries []consensus.Entry
 	reference := openTest(t, testConfig(t.TempDir()), nil)
 	applyCuts(t, reference, 1, 60)
@@ -110,22 +118,40 @@ func TestInsertIsAtomic(t *testing.T) {
 	go func() { _ = v.Run(t.Context()) }()
 	v.LeaderChanged(1, id.UUID{1}, true)
 	for _, name := range []string{"a", "b"} {
-		write(t, v, CreateTable{Name: name, Columns: tableColumns(sensorColumns...)})
+		write(t, v, op.CreateTable{Name: name, Columns: tableColumns(sensorColumns...)})
 	}
 	l.fail = func(n int) error { // commit the drop just before the insert's entry
 		l.fail = nil
-		op := Trash{Name: "a"}
-		head := entryHeader{first: v.position().hlcTime + 1, origin: testCluster, count: 1}
-		data := appendStatement(appendEntryHeader(nil, head), op.kind(), StatementID{}, appendOp(nil, op))
+		cmd := op.Trash{Name: "a"}
+		head := op.EntryHeader{First: v.position().HLCTime + 1, Origin: testCluster, Count: 1}
+		data := op.AppendStatement(op.AppendEntryHeader(nil, head), cmd.Kind(), op.StatementID{}, op.Append(nil, cmd))
 		e := consensus.Entry{Index: id.Index(n), Term: 1, Data: data}
 		l.entries = append(l.entries, e)
 		_, err := v.Apply([]consensus.Entry{e})
 		return err
 	}
-	both := Insert{Tables: []TableRows{{Table: "a", Rows: noisyRows(2)}, {Table: "b", Rows: noisyRows(3)}}}
-	_, err := v.Write(t.Context(), Statement{ID: StatementID{5, 5}, Op: both})
-	if !errors.Is(err, ErrNoTable) {
+	both := op.Insert{Tables: []op.TableRows{{Table: "a", Rows: testrows.Noisy(2)}, {Table: "b", Rows: testrows.Noisy(3)}}}
+	_, err := v.Write(t.Context(), op.Statement{ID: op.StatementID{Boot: 5, Seq: 5}, Op: both})
+	if !errors.Is(err, fault.ErrNoTable) {
 		t.Errorf("got %v, want ErrNoTable", err)
 	}
-	wantLines(t, scanText(t, v, ScanRequest{Table: "b"}))
+	wantLines(t, scanText(t, v, scan.Request{Table: "b"}))
+}
+
+// Apply fails on a truncated entry and leaves the store unchanged.
+func TestRejectedEntry(t *testing.T) {
+	v := openTest(t, testConfig(t.TempDir()), nil)
+	entry, err := os.ReadFile("op/testdata/entry.golden")
+	must(t, err)
+	before := mustDigest(t, v)
+	for _, cut := range []int{0, 1, 17, 40, 200, len(entry) - 1} {
+		if _, err := v.Apply([]consensus.Entry{{Index: 1, Term: 1, Data: entry[:cut]}}); !errors.Is(err, fault.ErrCorrupt) {
+			t.Errorf("%d bytes: got %v, want %v", cut, err, fault.ErrCorrupt)
+		}
+	}
+	withCrashCopy(t, v, 0, func(recovered *Vnode) {
+		if got := mustDigest(t, recovered); got != before || len(recovered.Stables()) > 0 {
+			t.Errorf("got %+v and %d super tables, want %+v and none", got, len(recovered.Stables()), before)
+		}
+	})
 }

@@ -3,12 +3,16 @@ package vnode
 import (
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
-func (s *site) rows() []string { return scanText(s.t, s.Vnode, ScanRequest{Table: "p"}) }
+func (s *site) rows() []string { return scanText(s.t, s.Vnode, scan.Request{Table: "p"}) }
 
 // withNull sets some columns of the first row of an insert to NULL.
-func withNull(in Insert, columns ...int) Insert {
+func withNull(in op.Insert, columns ...int) op.Insert {
 	for _, j := range columns {
 		in.Tables[0].Rows.Columns[j].Nulls.Set(0)
 	}
@@ -16,7 +20,7 @@ func withNull(in Insert, columns ...int) Insert {
 }
 
 // firstColumn removes all other columns from an insert.
-func firstColumn(in Insert) Insert {
+func firstColumn(in op.Insert) op.Insert {
 	in.Tables[0].Rows.Columns = in.Tables[0].Rows.Columns[:1]
 	return in
 }
@@ -32,26 +36,26 @@ func wantOnBoth(t *testing.T, a, b *site, want string) {
 }
 
 func TestRestoreFillsOnlyAbsentCells(t *testing.T) {
-	all := Delete{Table: "p", Range: Range{}.whole()}
+	all := op.Delete{Table: "p", Range: block.Range{}.Whole()}
 	for name, c := range map[string]struct {
-		live   []Op
-		backup Insert
+		live   []op.Op
+		backup op.Insert
 		want   string
 	}{
-		"live row":            {[]Op{pump(2, 7, 7)}, pump(1, 1, 1, 2, 2, 2, 3, 3, 3), "p 1 1 1, p 2 7 7, p 3 3 3"},
-		"live NULL":           {[]Op{withNull(pump(1, 7, 7), 0)}, pump(1, 1, 1), "p 1 null 7"},
-		"unwritten cell":      {[]Op{firstColumn(pump(1, 7, 7))}, pump(1, 1, 1), "p 1 7 1"},
-		"deleted cell":        {[]Op{pump(1, 5, 5), all, firstColumn(pump(1, 7, 7))}, pump(1, 1, 1), "p 1 7 1"},
-		"NULL in the backup":  {[]Op{pump(1, 7, 7)}, withNull(pump(1, 1, 1), 0), "p 1 7 7"},
-		"row of NULLs":        {[]Op{pump(1, 7, 7), all}, withNull(pump(1, 1, 1), 0, 1), "p 1 null null"},
-		"dropped table":       {[]Op{pump(1, 7, 7), Trash{Name: "p"}}, pump(1, 1, 1), "p 1 1 1"},
-		"dropped super table": {[]Op{pump(1, 7, 7), Trash{Stable: true, Name: "st"}, createPumps}, pump(1, 1, 1), "p 1 1 1"},
+		"live row":            {[]op.Op{pump(2, 7, 7)}, pump(1, 1, 1, 2, 2, 2, 3, 3, 3), "p 1 1 1, p 2 7 7, p 3 3 3"},
+		"live NULL":           {[]op.Op{withNull(pump(1, 7, 7), 0)}, pump(1, 1, 1), "p 1 null 7"},
+		"unwritten cell":      {[]op.Op{firstColumn(pump(1, 7, 7))}, pump(1, 1, 1), "p 1 7 1"},
+		"deleted cell":        {[]op.Op{pump(1, 5, 5), all, firstColumn(pump(1, 7, 7))}, pump(1, 1, 1), "p 1 7 1"},
+		"NULL in the backup":  {[]op.Op{pump(1, 7, 7)}, withNull(pump(1, 1, 1), 0), "p 1 7 7"},
+		"row of NULLs":        {[]op.Op{pump(1, 7, 7), all}, withNull(pump(1, 1, 1), 0, 1), "p 1 null null"},
+		"dropped table":       {[]op.Op{pump(1, 7, 7), op.Trash{Name: "p"}}, pump(1, 1, 1), "p 1 1 1"},
+		"dropped super table": {[]op.Op{pump(1, 7, 7), op.Trash{Stable: true, Name: "st"}, createPumps}, pump(1, 1, 1), "p 1 1 1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a, b := newSites(t)
 			a.run(createPumps)
-			for _, op := range c.live {
-				a.run(op)
+			for _, cmd := range c.live {
+				a.run(cmd)
 				a.must(exchange(a, b))
 			}
 			restore(t, a.Vnode, c.backup)
@@ -92,7 +96,7 @@ func TestRestoreLosesToConcurrentWrites(t *testing.T) {
 	a.must(exchange(a, b))
 	third := pump(3, 3, 3).Tables[0].Rows.Timestamps[0]
 	beforeSecondWrite(a.Vnode, func() {
-		a.run(firstColumn(pump(1, 7, 7)), withNull(pump(2, 8, 8), 0), Delete{Table: "p", Range: Range{third, third + 1}})
+		a.run(firstColumn(pump(1, 7, 7)), withNull(pump(2, 8, 8), 0), op.Delete{Table: "p", Range: block.Range{From: third, To: third + 1}})
 		a.must(exchange(a, b))
 	})
 	restore(t, a.Vnode, pump(1, 1, 1, 2, 2, 2, 3, 3, 3, 4, 4, 4))
@@ -102,7 +106,7 @@ func TestRestoreLosesToConcurrentWrites(t *testing.T) {
 // BenchmarkRestore restores one block of rows into a new table.
 func BenchmarkRestore(b *testing.B) {
 	var values []float64
-	for i := range blockRows {
+	for i := range block.TargetRows {
 		values = append(values, float64(i), float64(i%97), float64(i))
 	}
 	a, _ := newSites(b)
@@ -110,6 +114,6 @@ func BenchmarkRestore(b *testing.B) {
 	in := pump(values...)
 	for b.Loop() {
 		restore(b, a.Vnode, in)
-		a.run(Trash{Name: "p"})
+		a.run(op.Trash{Name: "p"})
 	}
 }

@@ -9,6 +9,10 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // TestRun runs writers, readers, checkpoints, digests and the store's background work concurrently,
@@ -24,15 +28,15 @@ func TestRun(t *testing.T) {
 		}
 	})
 	v.LeaderChanged(1, id.UUID{1}, true)
-	write(t, v, CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
+	write(t, v, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
 	const writers, each = 8, 1024
 	var writing sync.WaitGroup
 	for w := range writers {
 		writing.Go(func() {
-			in := TableRows{Table: fmt.Sprint("d", w), Using: &Using{Stable: "st", Tags: []sql.Value{{}}}}
+			in := op.TableRows{Table: fmt.Sprint("d", w), Using: &op.Using{Stable: "st", Tags: []sql.Value{{}}}}
 			for i := range each {
 				in.Rows = numbers(float64(i), float64(i), float64(w))
-				if _, err := v.Write(t.Context(), Statement{ID: StatementID{1, uint64(w*each + i + 1)}, Op: Insert{Tables: []TableRows{in}}}); err != nil {
+				if _, err := v.Write(t.Context(), op.Statement{ID: op.StatementID{Boot: 1, Seq: uint64(w*each + i + 1)}, Op: op.Insert{Tables: []op.TableRows{in}}}); err != nil {
 					t.Error(err)
 					return
 				}
@@ -50,7 +54,7 @@ func TestRun(t *testing.T) {
 			}
 			_, err1 := v.Digest(t.Context())
 			_, err2 := checkpoint(v)
-			groups, err3 := v.Aggregate(t.Context(), AggregateRequest{Table: "st", Columns: []string{"n"}, Group: func(t *Table) string { return t.Name }})
+			groups, err3 := v.Aggregate(t.Context(), scan.AggregateRequest{Table: "st", Columns: []string{"n"}, Group: func(t *catalog.Table) string { return t.Name }})
 			if err := errors.Join(err1, err2, err3); err != nil {
 				t.Error(err)
 				return
@@ -73,10 +77,10 @@ func TestRun(t *testing.T) {
 		t.Error(err)
 	}
 	running.Wait()
-	if _, err := v.Write(t.Context(), Statement{Op: noChange}); err == nil {
+	if _, err := v.Write(t.Context(), op.Statement{Op: noChange}); err == nil {
 		t.Error("a closed replica accepted a statement")
 	}
-	if err := v.Scan(t.Context(), ScanRequest{Table: "st"}, nil); !errors.Is(err, ErrClosed) {
+	if err := v.Scan(t.Context(), scan.Request{Table: "st"}, nil); !errors.Is(err, fault.ErrClosed) {
 		t.Errorf("scan of a closed replica: got %v", err)
 	}
 	if blocks := countBlocks(t, openTest(t, v.cfg, nil)); blocks >= writers*each/2 {

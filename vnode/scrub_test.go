@@ -9,6 +9,10 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/testrows"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 func noThrottle(context.Context, int) error { return nil }
@@ -25,13 +29,13 @@ func closedReplica(t testing.TB) (cfg Config, path string) {
 	}
 	l.v = v
 	lead(t, v)
-	write(t, v, CreateTable{Name: "x", Columns: tableColumns(sensorColumns...)})
+	write(t, v, op.CreateTable{Name: "x", Columns: tableColumns(sensorColumns...)})
 	for i := range 20 {
-		rows := noisyRows(300)
+		rows := testrows.Noisy(300)
 		for j := range rows.Timestamps {
 			rows.Timestamps[j] += int64(i) * 1_000_000
 		}
-		write(t, v, Insert{Tables: []TableRows{{Table: "x", Rows: rows}}})
+		write(t, v, op.Insert{Tables: []op.TableRows{{Table: "x", Rows: rows}}})
 	}
 	if err := v.Close(); err != nil {
 		t.Fatal(err)
@@ -54,7 +58,7 @@ func modifyFile(t testing.TB, path string, how func(content []byte) []byte) {
 	}
 }
 
-// Open returns ErrDamaged if the records file is damaged.
+// Open returns fault.ErrDamaged if the records file is damaged.
 func TestOpenDamaged(t *testing.T) {
 	cfg, path := closedReplica(t)
 	path = filepath.Join(filepath.Dir(path), "00000002.records")
@@ -77,7 +81,7 @@ func TestOpenDamaged(t *testing.T) {
 	} {
 		modifyFile(t, path, func([]byte) []byte { return damage(append([]byte(nil), content...)) })
 		v, err := Open(cfg, 0, nil, time.Now, slog.New(slog.DiscardHandler))
-		if !errors.Is(err, ErrDamaged) {
+		if !errors.Is(err, fault.ErrDamaged) {
 			t.Errorf("%s: got %v, want ErrDamaged", name, err)
 		}
 		if err == nil {
@@ -126,7 +130,7 @@ func TestScrub(t *testing.T) {
 // A scrub releases a file that a concurrent compaction has made obsolete.
 func TestScrubPinsNoDiskSpace(t *testing.T) {
 	withReplicaPair(t, func(p *replicaPair) {
-		write(p, p.a, Trash{Stable: true, Name: "st"})
+		write(p, p.a, op.Trash{Stable: true, Name: "st"})
 		read := 0
 		must(p, p.a.Scrub(p.Context(), func(_ context.Context, bytes int) error {
 			if flushAndCompact(p, p.a); len(rowFiles(p, p.a)) > 0 {
@@ -141,13 +145,13 @@ func TestScrubPinsNoDiskSpace(t *testing.T) {
 	})
 }
 
-// A scrub that is canceled, or whose replica is closed, returns that cause and not ErrDamaged.
+// A scrub that is canceled, or whose replica is closed, returns that cause and not fault.ErrDamaged.
 func TestScrubCancellation(t *testing.T) {
 	cfg, _ := closedReplica(t)
 	v := openTest(t, cfg, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	err := v.Scrub(ctx, func(ctx context.Context, _ int) error { cancel(); return ctx.Err() })
-	if !errors.Is(err, context.Canceled) || errors.Is(err, ErrDamaged) {
+	if !errors.Is(err, context.Canceled) || errors.Is(err, fault.ErrDamaged) {
 		t.Errorf("cancelled: got %v", err)
 	}
 	var closing sync.WaitGroup
@@ -157,7 +161,7 @@ func TestScrubCancellation(t *testing.T) {
 		<-ctx.Done()
 		return ctx.Err()
 	})
-	if !errors.Is(err, ErrClosed) {
+	if !errors.Is(err, fault.ErrClosed) {
 		t.Errorf("closed: got %v", err)
 	}
 }
@@ -165,7 +169,7 @@ func TestScrubCancellation(t *testing.T) {
 // A file that is compacted while a scrub reads it is not reported as damaged.
 func TestScrubConcurrentWithCompaction(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
-	write(t, v, CreateTable{Name: "x", Columns: tableColumns(sensorColumns...)})
+	write(t, v, op.CreateTable{Name: "x", Columns: tableColumns(sensorColumns...)})
 	done := make(chan struct{})
 	var scrubbing sync.WaitGroup
 	scrubs := 0
@@ -183,11 +187,11 @@ func TestScrubConcurrentWithCompaction(t *testing.T) {
 		}
 	})
 	for i := range 40 {
-		var tables []TableRows
+		var tables []op.TableRows
 		for range 10 {
-			tables = append(tables, TableRows{Table: "x", Rows: noisyRows(2000 + i)})
+			tables = append(tables, op.TableRows{Table: "x", Rows: testrows.Noisy(2000 + i)})
 		}
-		write(t, v, Insert{Tables: tables})
+		write(t, v, op.Insert{Tables: tables})
 		flushAndCompact(t, v)
 	}
 	close(done)

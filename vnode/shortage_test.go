@@ -46,7 +46,7 @@ func TestUnreadableSnapshotRestarts(t *testing.T) {
 	c := mustReceive(t, to, 1, index)
 	sendChunks(t, n, c, -1)
 	must(t, c.Close())
-	name := filepath.Join(to.dirs.partialDir(), "00000001.rows")
+	name := filepath.Join(to.dirs.PartialPath(), "00000001.rows")
 	content, err := os.ReadFile(name)
 	must(t, err)
 	content[len(content)/2] ^= 1

@@ -1,7 +1,6 @@
 package vnode
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,8 +12,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/unpack"
-	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // An entry that Apply fails on stops the replica, and again after each restart. Apply saves the
@@ -32,8 +29,6 @@ const (
 )
 
 var savedEntryMagic = checkfile.Magic([]byte("TARENTR1"))
-
-var errSkipsDiffer = errors.New("this replica and the master that wrote the entry have not skipped the same entries, so their rows may differ: replace this replica")
 
 func savedEntryPath(dir, prefix string, index id.Index) string {
 	return filepath.Join(dir, prefix+strconv.FormatUint(uint64(index), 10))
@@ -85,26 +80,6 @@ func (v *Vnode) saveFailed(e consensus.Entry, cause error) error {
 		cause = fmt.Errorf("%w (the entry cannot be skipped until a restart has saved it: %w)", cause, err)
 	}
 	return &consensus.ApplyError{Group: v.cfg.Group, Index: e.Index, Err: cause}
-}
-
-// skip treats an entry as empty. Pipes cannot read it either, so the outgoing streams resync.
-func (a *applier) skip(index id.Index) {
-	s := a.state
-	a.at.index, a.at.skips = max(a.at.index, index), mix(a.at.skips+uint64(index))
-	s.store.Set([]byte{keySkips}, binary.BigEndian.AppendUint64(nil, a.at.skips))
-	if s.pipes.used {
-		s.pipes.resyncBefore = index
-	}
-	s.pipes.advancePins(index, true)
-}
-
-// readSkips returns the checksum of the skipped entries, or zero if there are none.
-func readSkips(records store.Records) (uint64, error) {
-	d := unpack.Checked(records.Get([]byte{keySkips}))
-	if len(d.Rest()) == 0 {
-		return 0, nil
-	}
-	return d.BigUint64(), d.End()
 }
 
 // mustSkip reports whether an operator has asked to skip an entry, and logs it if so.

@@ -9,14 +9,19 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/replication/delta"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // appendBadEntry appends an entry whose first statement inserts a row into d, and whose second cannot be applied.
 func appendBadEntry(s *site) consensus.Entry {
 	good, err := s.prepare(insertInto("d", 9, 9, 9))
 	s.must(err)
-	data := appendEntryHeader(nil, entryHeader{first: s.position().hlcTime + 1, origin: s.cfg.Cluster, count: 2})
-	data = appendStatement(appendStatement(data, opInsert, StatementID{}, good), opTrash, StatementID{}, nil)
+	data := op.AppendEntryHeader(nil, op.EntryHeader{First: s.position().HLCTime + 1, Origin: s.cfg.Cluster, Count: 2})
+	data = op.AppendStatement(op.AppendStatement(data, op.KindInsert, op.StatementID{}, good), op.KindTrash, op.StatementID{}, nil)
 	e := consensus.Entry{Index: id.Index(len(s.log.entries) + 1), Term: 1, Data: data}
 	s.log.entries = append(s.log.entries, e)
 	return e
@@ -58,8 +63,8 @@ func TestSkipEntry(t *testing.T) {
 	a.run(insertInto("d", 2, 2, 2))
 	a.restart()
 	a.run(insertInto("d", 3, 3, 3))
-	if _, err := Extract(a, bad.Index-1, a.log.entries[bad.Index-1:], a.sink(b)); !errors.Is(err, ErrGap) {
-		t.Errorf("a pipe got %v, want %v", err, ErrGap)
+	if _, err := delta.Extract(a, bad.Index-1, a.log.entries[bad.Index-1:], a.sink(b)); !errors.Is(err, fault.ErrGap) {
+		t.Errorf("a pipe got %v, want %v", err, fault.ErrGap)
 	}
 	a.must(a.ship(b))
 
@@ -68,7 +73,7 @@ func TestSkipEntry(t *testing.T) {
 	_, err := follower.Apply(a.log.entries)
 	a.must(err)
 	for _, v := range []*Vnode{a.Vnode, b.Vnode, follower} {
-		wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), "d 1 1 1", "d 2 2 2", "d 3 3 3")
+		wantLines(t, scanText(t, v, scan.Request{Table: "d"}), "d 1 1 1", "d 2 2 2", "d 3 3 3")
 	}
 }
 
@@ -84,8 +89,8 @@ func TestReplicasThatSkipDifferentlyStop(t *testing.T) {
 		}
 		a.run(insertInto("d", 2, 2, 2))
 		_, err := follower.Apply(a.log.entries)
-		if wantApplyError(t, err, 3); !errors.Is(err, errSkipsDiffer) {
-			t.Errorf("got %v, want %v", err, errSkipsDiffer)
+		if wantApplyError(t, err, 3); !errors.Is(err, apply.ErrSkipsDiffer) {
+			t.Errorf("got %v, want %v", err, apply.ErrSkipsDiffer)
 		}
 	}
 }
@@ -96,7 +101,7 @@ func TestPanicInApplyNamesTheEntry(t *testing.T) {
 	follower := openTest(t, testConfig(t.TempDir()), nil)
 	_, err := follower.Apply(a.log.entries[:1])
 	a.must(err)
-	follower.Table("d").setSchema(nil)
+	follower.Table("d").SetSchema(nil)
 	_, err = follower.Apply(a.log.entries[1:])
 	wantApplyError(t, err, 2)
 	_, err = SkipEntry(follower.cfg.Dir, 2)

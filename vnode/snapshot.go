@@ -13,6 +13,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -47,11 +49,11 @@ func (v *Vnode) Snapshot() (consensus.Snapshot, error) {
 		return nil, err
 	}
 	defer s.leave()
-	if err := s.checkComplete(); err != nil {
+	if err := s.CheckComplete(); err != nil {
 		s.repairs.snapshotBlocked.Store(true)
 		return nil, err
 	}
-	n := &snapshot{state: s, index: s.position().index, size: s.store.Size(), dump: s.view().Dump(), sum: runningDigest{hash: sha256.New()}}
+	n := &snapshot{state: s, index: s.Applied().Index, size: s.store.Size(), dump: s.OpenAll().Dump(), sum: runningDigest{hash: sha256.New()}}
 	s.use.Lock()
 	defer s.use.Unlock()
 	s.use.snapshots[n] = struct{}{}
@@ -96,7 +98,7 @@ func (n *snapshot) Read(after []byte) (chunk, next []byte, err error) {
 	err = n.dump.Walk(n.state.lifetime, after, func(key, value []byte) error {
 		at := len(chunk)
 		if at > 0 && at+len(key)+len(value)+2*binary.MaxVarintLen32 > chunkBytes {
-			return errStop
+			return scan.ErrStop
 		}
 		chunk = appendRecord(chunk, key, value)
 		n.sum.add(next, key, chunk[at:])
@@ -104,7 +106,7 @@ func (n *snapshot) Read(after []byte) (chunk, next []byte, err error) {
 		return nil
 	})
 	switch {
-	case err != nil && !errors.Is(err, errStop):
+	case err != nil && !errors.Is(err, scan.ErrStop):
 		return nil, nil, fmt.Errorf("read snapshot: %w", err)
 	case len(chunk) == 0:
 		n.sum.complete = n.sum.complete || bytes.Equal(after, n.sum.after)
@@ -182,7 +184,7 @@ func eachRecord(chunk, after []byte, do func(key, value, whole []byte) error) er
 	return nil
 }
 
-// Install implements consensus.Snapshotter. Readers of the old state fail with ErrReplaced. Run
+// Install implements consensus.Snapshotter. Readers of the old state fail with fault.ErrReplaced. Run
 // closes and removes the old state in the background.
 func (v *Vnode) Install(index id.Index) error {
 	old := v.current.Load()
@@ -198,16 +200,16 @@ func (v *Vnode) Install(index id.Index) error {
 	v.mu.ended = append(v.mu.ended, old)
 	v.mu.Unlock()
 	v.current.Store(next)
-	old.end(ErrReplaced)
-	v.dirs.discarded.Wake()
+	old.end(fault.ErrReplaced)
+	v.dirs.Discarded.Wake()
 	return nil
 }
 
 func (v *Vnode) openInstalled(index id.Index) (*state, error) {
-	if err := v.dirs.install(index); err != nil {
+	if err := v.dirs.Install(index); err != nil {
 		return nil, err
 	}
-	return v.openState(v.dirs.state(index), index)
+	return v.openState(v.dirs.StatePath(index), index)
 }
 
 // removeOldStates closes replaced states and deletes discarded directories, until ctx ends. Any that
@@ -217,7 +219,7 @@ func (v *Vnode) removeOldStates(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-v.dirs.discarded:
+		case <-v.dirs.Discarded:
 		}
 		for s := v.nextEnded(); s != nil; s = v.nextEnded() {
 			select {
@@ -229,7 +231,7 @@ func (v *Vnode) removeOldStates(ctx context.Context) {
 				v.log.Warn("removing old replica state failed, will retry at the next start", "dir", s.dir, "err", err)
 			}
 		}
-		if err := v.dirs.removeDiscarded(ctx); err != nil && ctx.Err() == nil {
+		if err := v.dirs.RemoveDiscarded(ctx); err != nil && ctx.Err() == nil {
 			v.log.Warn("removing discarded directories failed, will retry at the next start", "dir", v.cfg.Dir, "err", err)
 		}
 	}
@@ -251,5 +253,5 @@ func (v *Vnode) removeState(s *state) error {
 	v.mu.ended = v.mu.ended[1:]
 	v.mu.Unlock()
 	s.close()
-	return v.dirs.discard(s.dir)
+	return v.dirs.Discard(s.dir)
 }

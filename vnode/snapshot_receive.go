@@ -5,18 +5,16 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash"
-	"io/fs"
 	"os"
-	"path/filepath"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
-	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/statedir"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -25,70 +23,15 @@ import (
 // restart. A snapshot is marked as finished only after its checksum matches and it opens as a
 // state.
 //
-// stateDirs admits one snapshotReceiver at a time, which is not safe for concurrent use. The image
+// statedir.Dirs admits one snapshotReceiver at a time, which is not safe for concurrent use. The image
 // of a snapshot is its metadata (consensus.SnapshotMeta).
-
-// progressName is the file in an incoming snapshot's directory that identifies the snapshot and
-// records how much of it was received.
-const progressName = "progress"
-
-var progressMagic = checkfile.Magic{'T', 'A', 'R', 'C', 'O', 'P', 'Y', '5'}
-
-// snapshotProgress records the part of a snapshot that is durable on the receiver.
-type snapshotProgress struct {
-	snapshot consensus.SnapshotID
-	image    consensus.SnapshotMeta
-	files    []byte // the files written so far; see store.Loader.Checkpoint
-	hashed   []byte // the marshaled state of the hash
-	after    []byte // the key of the last record received
-}
-
-func (p snapshotProgress) append(dst []byte) []byte {
-	dst = append(dst, p.snapshot[:]...)
-	dst = binary.BigEndian.AppendUint64(dst, uint64(p.image.Index))
-	dst = binary.AppendUvarint(dst, uint64(p.image.Term))
-	dst = unpack.AppendPrefixed(dst, p.image.Record)
-	dst = unpack.AppendPrefixed(unpack.AppendPrefixed(dst, p.files), p.hashed)
-	return unpack.AppendPrefixed(dst, p.after)
-}
-
-func parseProgress(src []byte) (snapshotProgress, error) {
-	d := unpack.Checked(src)
-	var p snapshotProgress
-	copy(p.snapshot[:], d.Next(len(p.snapshot)))
-	p.image.Index, p.image.Term = id.Index(d.BigUint64()), id.Term(d.Uvarint())
-	p.image.Record = bytes.Clone(d.Prefixed())
-	p.files, p.hashed = bytes.Clone(d.Prefixed()), bytes.Clone(d.Prefixed())
-	p.after = bytes.Clone(d.Prefixed())
-	return p, d.End()
-}
-
-// readProgress returns the progress of the incoming snapshot in dir. It returns errNoPartialSnapshot if
-// there is no snapshot to resume.
-func readProgress(dir string) (snapshotProgress, error) {
-	content, err := checkfile.Read(filepath.Join(dir, progressName), progressMagic)
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, checkfile.ErrCorrupt) {
-		return snapshotProgress{}, errNoPartialSnapshot
-	}
-	if err != nil {
-		return snapshotProgress{}, err
-	}
-	p, err := parseProgress(content)
-	if err != nil {
-		return snapshotProgress{}, errNoPartialSnapshot
-	}
-	return p, nil
-}
-
-// errNoPartialSnapshot means that there is no partial snapshot to resume.
-var errNoPartialSnapshot = errors.New("no partial snapshot to resume")
 
 // snapshotReceiver is a snapshot that is being received. It builds a separate store next to the store of
 // the current state.
 type snapshotReceiver struct {
 	v   *Vnode
 	dir string
-	snapshotProgress
+	statedir.Progress
 	hash      resumableHash // of every record up to after
 	load      *store.Loader // nil once closed
 	syncedKey []byte        // the value of after in the progress file
@@ -102,47 +45,47 @@ type resumableHash interface {
 }
 
 // Finished implements consensus.Snapshotter.
-func (v *Vnode) Finished() (consensus.SnapshotMeta, bool) { return v.dirs.finishedSnapshot() }
+func (v *Vnode) Finished() (consensus.SnapshotMeta, bool) { return v.dirs.FinishedSnapshot() }
 
 // Receive implements consensus.Snapshotter.
 func (v *Vnode) Receive(snapshot consensus.SnapshotID, image consensus.SnapshotMeta) (consensus.IncomingSnapshot, error) {
-	if err := v.dirs.receive(image.Index); err != nil {
+	if err := v.dirs.Receive(image.Index); err != nil {
 		return nil, fmt.Errorf("receive snapshot of group %d at entry %d: %w", v.cfg.Group, image.Index, err)
 	}
-	c := &snapshotReceiver{v: v, dir: v.dirs.partialDir(), snapshotProgress: snapshotProgress{snapshot: snapshot, image: image}, hash: sha256.New().(resumableHash)}
+	c := &snapshotReceiver{v: v, dir: v.dirs.PartialPath(), Progress: statedir.Progress{Snapshot: snapshot, Meta: image}, hash: sha256.New().(resumableHash)}
 	err := c.resume()
-	if errors.Is(err, errNoPartialSnapshot) {
+	if errors.Is(err, statedir.ErrNoPartialSnapshot) {
 		err = c.begin()
 	}
 	if err != nil {
-		err = errors.Join(err, v.dirs.closePartial())
+		err = errors.Join(err, v.dirs.ClosePartial())
 		return nil, fmt.Errorf("receive snapshot of group %d at entry %d: %w", v.cfg.Group, image.Index, err)
 	}
 	return c, nil
 }
 
-// resume continues a partial transfer of the same snapshot. It returns errNoPartialSnapshot if there is no
+// resume continues a partial transfer of the same snapshot. It returns statedir.ErrNoPartialSnapshot if there is no
 // usable one.
 func (c *snapshotReceiver) resume() error {
-	p, err := readProgress(c.dir)
+	p, err := statedir.ReadProgress(c.dir)
 	if err != nil {
 		return err
 	}
-	if p.snapshot != c.snapshot || p.image.Index != c.image.Index {
-		return errNoPartialSnapshot
+	if p.Snapshot != c.Snapshot || p.Meta.Index != c.Meta.Index {
+		return statedir.ErrNoPartialSnapshot
 	}
-	c.load, err = store.NewLoader(c.dir, c.v.cfg.Disk, p.files)
-	if err = errors.Join(err, c.hash.UnmarshalBinary(p.hashed)); err != nil { // not worth repairing: fetch it again
-		c.v.log.Warn("resuming snapshot transfer failed, restarting it", "index", c.image.Index, "err", err)
-		return errNoPartialSnapshot
+	c.load, err = store.NewLoader(c.dir, c.v.cfg.Disk, p.Files)
+	if err = errors.Join(err, c.hash.UnmarshalBinary(p.HashState)); err != nil { // not worth repairing: fetch it again
+		c.v.log.Warn("resuming snapshot transfer failed, restarting it", "index", c.Meta.Index, "err", err)
+		return statedir.ErrNoPartialSnapshot
 	}
-	c.snapshotProgress, c.syncedKey = p, p.after
+	c.Progress, c.syncedKey = p, p.LastKey
 	return nil
 }
 
 // begin discards any partial snapshot and starts an empty one.
 func (c *snapshotReceiver) begin() (err error) {
-	if err := c.v.dirs.discardPartial(); err != nil {
+	if err := c.v.dirs.DiscardPartial(); err != nil {
 		return err
 	}
 	if err := os.Mkdir(c.dir, 0o700); err != nil {
@@ -154,7 +97,7 @@ func (c *snapshotReceiver) begin() (err error) {
 }
 
 // After implements consensus.IncomingSnapshot.
-func (c *snapshotReceiver) After() []byte { return bytes.Clone(c.after) }
+func (c *snapshotReceiver) After() []byte { return bytes.Clone(c.LastKey) }
 
 // Write implements consensus.IncomingSnapshot.
 func (c *snapshotReceiver) Write(chunk, _ []byte) error {
@@ -166,7 +109,7 @@ func (c *snapshotReceiver) Write(chunk, _ []byte) error {
 			return c.fail(err)
 		}
 	}
-	return c.fail(eachRecord(chunk, c.after, c.add))
+	return c.fail(eachRecord(chunk, c.LastKey, c.add))
 }
 
 // add loads one record. It saves the progress after each file.
@@ -177,7 +120,7 @@ func (c *snapshotReceiver) add(key, value, whole []byte) error {
 		}
 	}
 	c.hash.Write(whole)
-	c.after = append(c.after[:0], key...)
+	c.LastKey = append(c.LastKey[:0], key...)
 	return c.load.Add(key, value)
 }
 
@@ -186,23 +129,23 @@ func (c *snapshotReceiver) fail(err error) error {
 	if err == nil {
 		return nil
 	}
-	c.failed = fmt.Errorf("snapshot of group %d at entry %d: %w", c.v.cfg.Group, c.image.Index, err)
+	c.failed = fmt.Errorf("snapshot of group %d at entry %d: %w", c.v.cfg.Group, c.Meta.Index, err)
 	return c.failed
 }
 
 // sync makes the blocks written so far durable, and updates the progress file.
 func (c *snapshotReceiver) sync() (err error) {
-	if c.files, err = c.load.Checkpoint(); c.files == nil || bytes.Equal(c.after, c.syncedKey) {
+	if c.Files, err = c.load.Checkpoint(); c.Files == nil || bytes.Equal(c.LastKey, c.syncedKey) {
 		return err
 	}
-	if c.hashed, err = c.hash.MarshalBinary(); err != nil {
+	if c.HashState, err = c.hash.MarshalBinary(); err != nil {
 		return err
 	}
 	if err := checkfile.SyncDir(c.dir); err != nil {
 		return err
 	}
-	c.syncedKey = bytes.Clone(c.after)
-	return c.save(c.dir)
+	c.syncedKey = bytes.Clone(c.LastKey)
+	return c.Save(c.dir)
 }
 
 // Finish implements consensus.IncomingSnapshot.
@@ -211,10 +154,10 @@ func (c *snapshotReceiver) Finish(ctx context.Context, digest []byte) error {
 	if err == nil {
 		err = c.fail(c.complete(ctx, digest))
 	}
-	if ctx.Err() == nil && errors.Is(err, ErrCorrupt) {
-		err = errors.Join(err, c.end(), c.v.dirs.discardPartial())
+	if ctx.Err() == nil && errors.Is(err, fault.ErrCorrupt) {
+		err = errors.Join(err, c.end(), c.v.dirs.DiscardPartial())
 	}
-	return err // after any error but ErrCorrupt, Receive resumes the partial snapshot
+	return err // after any error but fault.ErrCorrupt, Receive resumes the partial snapshot
 }
 
 // complete verifies the received data against digest, makes it durable, and marks the snapshot
@@ -226,28 +169,28 @@ func (c *snapshotReceiver) complete(ctx context.Context, digest []byte) error {
 	if err := c.sync(); err != nil { // the progress file identifies a finished snapshot too
 		return err
 	}
-	err := errors.Join(c.load.Finish(ctx, c.image.Index), c.end())
+	err := errors.Join(c.load.Finish(ctx, c.Meta.Index), c.end())
 	if err == nil {
 		err = c.check()
 	}
-	if errors.Is(err, ErrDamaged) {
+	if errors.Is(err, fault.ErrDamaged) {
 		return unpack.Corruptf("verify received snapshot: %v", err)
 	} else if err != nil {
 		return err
 	}
-	return c.v.dirs.markFinished(c.image)
+	return c.v.dirs.MarkFinished(c.Meta)
 }
 
 // check verifies that the snapshot can be opened as a state. Once the log refers to it, there is
 // no other state to fall back to.
 func (c *snapshotReceiver) check() error {
-	s, err := c.v.openState(c.dir, c.image.Index)
+	s, err := c.v.openState(c.dir, c.Meta.Index)
 	if err != nil {
 		return err
 	}
 	defer s.close()
-	if at := s.position().index; at > c.image.Index {
-		return unpack.Corruptf("snapshot at entry %d contains entry %d", c.image.Index, at)
+	if at := s.Applied().Index; at > c.Meta.Index {
+		return unpack.Corruptf("snapshot at entry %d contains entry %d", c.Meta.Index, at)
 	}
 	return nil
 }
@@ -258,7 +201,7 @@ func (c *snapshotReceiver) Close() error {
 	if c.load != nil && c.failed == nil {
 		err = c.sync()
 	}
-	if err = errors.Join(err, c.end(), c.v.dirs.closePartial()); err != nil {
+	if err = errors.Join(err, c.end(), c.v.dirs.ClosePartial()); err != nil {
 		return fmt.Errorf("close snapshot of group %d: %w", c.v.cfg.Group, err)
 	}
 	return nil
@@ -270,9 +213,4 @@ func (c *snapshotReceiver) end() (err error) {
 		err, c.load = c.load.Close(), nil
 	}
 	return err
-}
-
-// save atomically replaces the progress file in dir.
-func (p snapshotProgress) save(dir string) error {
-	return checkfile.Write(filepath.Join(dir, progressName), progressMagic, p.append(nil))
 }

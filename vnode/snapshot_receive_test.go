@@ -16,11 +16,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/test/golden"
 	"github.com/tarbitrator/tarbitrator/test/powercut"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+	"github.com/tarbitrator/tarbitrator/vnode/statedir"
 )
 
-// TestSnapshotGolden pins the formats of the progress file and of a snapshot chunk.
+// TestSnapshotGolden pins the format of a snapshot chunk.
 func TestSnapshotGolden(t *testing.T) {
-	golden.CheckFormat(t, "progress5.golden", snapshotProgress{snapshot: consensus.SnapshotID{1, 2, 3}, image: imageOf(900), files: []byte("files"), hashed: []byte("hash"), after: []byte("d-key")}.append(nil))
 	golden.CheckFormat(t, "piece.golden", appendRecord(appendRecord(nil, []byte("a"), []byte("position")), []byte("w-key"), nil))
 }
 
@@ -53,21 +54,6 @@ func FuzzPiece(f *testing.F) {
 	})
 }
 
-// FuzzProgress checks that an accepted progress record survives a round trip.
-func FuzzProgress(f *testing.F) {
-	f.Add(snapshotProgress{snapshot: consensus.SnapshotID{1}, image: imageOf(5), files: []byte("files"), hashed: []byte("hash"), after: []byte("k")}.append(nil))
-	f.Fuzz(func(t *testing.T, src []byte) {
-		p, err := parseProgress(src)
-		if err != nil {
-			return
-		}
-		again, err := parseProgress(p.append(nil))
-		if err != nil || !reflect.DeepEqual(again, p) {
-			t.Fatalf("%+v was read as %+v, %v", p, again, err)
-		}
-	})
-}
-
 // TestCrashAtEverySnapshotStep copies a replica's directory after every step of a snapshot
 // transfer. Each copy must open with the state that belongs to the log's checkpoint, and must be
 // able to complete the transfer.
@@ -81,7 +67,7 @@ func TestCrashAtEverySnapshotStep(t *testing.T) {
 	if _, err := checkpoint(v); err != nil {
 		t.Fatal(err)
 	}
-	want := map[id.Index]Digest{old: mustDigest(t, v), index: mustDigest(t, from)}
+	want := map[id.Index]scan.Digest{old: mustDigest(t, v), index: mustDigest(t, from)}
 	after := func(step string, checkpoints ...id.Index) {
 		t.Helper()
 		for _, checkpointed := range checkpoints {
@@ -139,7 +125,7 @@ func TestCrashAtEverySnapshotStep(t *testing.T) {
 		t.Fatal(err)
 	}
 	after("old state discarded", index)
-	gone, err := filepath.Glob(filepath.Join(v.cfg.Dir, discardedPrefix+"*", "store.manifest"))
+	gone, err := filepath.Glob(filepath.Join(v.cfg.Dir, statedir.DiscardedPrefix+"*", "store.manifest"))
 	if err != nil || len(gone) != 1 {
 		t.Fatalf("got discarded manifests %v, %v, want one", gone, err)
 	}
@@ -147,7 +133,7 @@ func TestCrashAtEverySnapshotStep(t *testing.T) {
 		t.Fatal(err)
 	}
 	after("old state half removed", index)
-	if err := v.dirs.removeDiscarded(t.Context()); err != nil {
+	if err := v.dirs.RemoveDiscarded(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	after("old state removed", index)
@@ -165,20 +151,20 @@ func TestRemovalResumesAfterRestart(t *testing.T) {
 	v := openTest(t, cfg, nil)
 	applyCuts(t, v, 1, 10)
 	want := mustDigest(t, v)
-	old := filepath.Join(cfg.Dir, partialName)
+	old := filepath.Join(cfg.Dir, statedir.PartialName)
 	must(t, os.Mkdir(old, 0o700))
 	for i := range 5 {
 		must(t, os.WriteFile(filepath.Join(old, strconv.Itoa(i)), make([]byte, 1<<20), 0o600))
 	}
-	must(t, v.dirs.discardPartial())
+	must(t, v.dirs.DiscardPartial())
 	recovered := func() int {
-		names, err := filepath.Glob(filepath.Join(cfg.Dir, discardedPrefix+"*", "*"))
+		names, err := filepath.Glob(filepath.Join(cfg.Dir, statedir.DiscardedPrefix+"*", "*"))
 		must(t, err)
 		return len(names)
 	}
 	ended, end := context.WithCancel(t.Context())
 	end()
-	if err := v.dirs.removeDiscarded(ended); !errors.Is(err, context.Canceled) || recovered() != 4 {
+	if err := v.dirs.RemoveDiscarded(ended); !errors.Is(err, context.Canceled) || recovered() != 4 {
 		t.Errorf("%d of 5 files are left after a canceled removal, want 4: %v", recovered(), err)
 	}
 	must(t, v.Close())
@@ -214,7 +200,7 @@ func TestOpenRejectsOlderLog(t *testing.T) {
 	if err := to.Install(60); err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(to.Close(), os.RemoveAll(to.dirs.state(0))); err != nil {
+	if err := errors.Join(to.Close(), os.RemoveAll(to.dirs.StatePath(0))); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Open(cfg, 7, nil, nil, to.log); err == nil {
@@ -244,7 +230,7 @@ func TestPowerCutAtCopy(t *testing.T) {
 		cutPowerAtSnapshot(t, dir)
 	}
 	reference := openTest(t, testConfig(t.TempDir()), nil)
-	want := map[id.Index]Digest{}
+	want := map[id.Index]scan.Digest{}
 	var from consensus.Snapshot
 	for _, at := range []id.Index{cutOld, cutIndex, cutLater} {
 		applyCuts(t, reference, reference.Applied()+1, at)

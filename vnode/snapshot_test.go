@@ -17,6 +17,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+	"github.com/tarbitrator/tarbitrator/vnode/statedir"
 )
 
 // openAt opens a replica whose log is durable up to checkpointed.
@@ -97,7 +102,7 @@ func finishTransfer(t testing.TB, from consensus.Snapshot, to consensus.Incoming
 // testSnapshotTransfer sends a snapshot, taken after some entries, to a replica that has applied no
 // more than those. The transfer is interrupted and the receiver restarts, while the sender applies
 // further entries. The receiver then applies the rest of the log.
-func testSnapshotTransfer(t *testing.T, g *generator, entries []consensus.Entry, want Digest) {
+func testSnapshotTransfer(t *testing.T, g *generator, entries []consensus.Entry, want scan.Digest) {
 	t.Helper()
 	has, sent := g.rng.IntN(len(entries)), 1+g.rng.IntN(len(entries)-1)
 	has = min(has, sent)
@@ -157,8 +162,8 @@ func testSnapshotTransfer(t *testing.T, g *generator, entries []consensus.Entry,
 // A statement that was executed before the snapshot is deduplicated on the receiver (R46).
 func TestSnapshotIncludesDedupWindow(t *testing.T) {
 	v, l := leader(t, testConfig(t.TempDir()))
-	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
-	once := Statement{ID: StatementID{Boot: 4, Seq: 1}, Op: Insert{Tables: []TableRows{{Table: "d", Rows: numbers(1, 1, 1)}}}}
+	write(t, v, op.CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
+	once := op.Statement{ID: op.StatementID{Boot: 4, Seq: 1}, Op: op.Insert{Tables: []op.TableRows{{Table: "d", Rows: numbers(1, 1, 1)}}}}
 	if _, err := v.Write(t.Context(), once); err != nil {
 		t.Fatal(err)
 	}
@@ -167,12 +172,12 @@ func TestSnapshotIncludesDedupWindow(t *testing.T) {
 	if err := to.Install(2); err != nil {
 		t.Fatal(err)
 	}
-	write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: numbers(1, 2, 2)}}})
+	write(t, v, op.Insert{Tables: []op.TableRows{{Table: "d", Rows: numbers(1, 2, 2)}}})
 	if _, err := v.Write(t.Context(), once); err != nil { // the client repeats it
 		t.Fatal(err)
 	}
 	applyInBatches(t, rand.New(rand.NewPCG(1, 1)), to, l.entries[2:])
-	wantLines(t, scanText(t, to, ScanRequest{Table: "d"}), "d 1 2 2")
+	wantLines(t, scanText(t, to, scan.Request{Table: "d"}), "d 1 2 2")
 	if _, known := to.Outcome(once.ID); !known {
 		t.Error("the statement is not in the receiver's dedup window")
 	}
@@ -252,7 +257,7 @@ func TestCorruptSnapshot(t *testing.T) {
 	if err := short.Write(chunk, next); err != nil {
 		t.Fatal(err)
 	}
-	if err := short.Finish(t.Context(), digest); !errors.Is(err, ErrCorrupt) {
+	if err := short.Finish(t.Context(), digest); !errors.Is(err, fault.ErrCorrupt) {
 		t.Errorf("truncated snapshot: got %v", err)
 	}
 	if err := short.Close(); err != nil {
@@ -264,10 +269,10 @@ func TestCorruptSnapshot(t *testing.T) {
 		"no block":  appendRecord(appendRecord(nil, []byte{1}, []byte{1}), []byte{2, 0, 0, 0, 0, 0, 0, 0, 0}, nil),
 	} {
 		c := mustReceive(t, to, 2, 60)
-		if err := c.Write(bad, next); !errors.Is(err, ErrCorrupt) {
+		if err := c.Write(bad, next); !errors.Is(err, fault.ErrCorrupt) {
 			t.Errorf("%s: got %v", name, err)
 		}
-		if err := c.Write(chunk, next); !errors.Is(err, ErrCorrupt) {
+		if err := c.Write(chunk, next); !errors.Is(err, fault.ErrCorrupt) {
 			t.Errorf("%s: Write after a failure: got %v, want ErrCorrupt", name, err)
 		}
 		if err := c.Close(); err != nil {
@@ -276,7 +281,7 @@ func TestCorruptSnapshot(t *testing.T) {
 	}
 	if early := mustReceive(t, to, 3, 59); true { // the snapshot contains entry 60
 		sendChunks(t, n, early, -1)
-		if err := early.Finish(t.Context(), digest); !errors.Is(err, ErrCorrupt) {
+		if err := early.Finish(t.Context(), digest); !errors.Is(err, fault.ErrCorrupt) {
 			t.Errorf("snapshot with entries beyond its index: got %v", err)
 		}
 		_ = early.Close()
@@ -350,12 +355,12 @@ func TestObsoleteSnapshot(t *testing.T) {
 	applyCuts(t, to, 1, 50)
 	finishTransfer(t, n, mustReceive(t, to, 1, 60))
 	applyCuts(t, to, 51, 80)
-	dir := to.dirs.dir
-	to.dirs.dir = filepath.Join(dir, "nowhere") // discarding the finished snapshot now fails
+	dir := to.dirs.Root
+	to.dirs.Root = filepath.Join(dir, "nowhere") // discarding the finished snapshot now fails
 	if at, err := checkpoint(to); err == nil {
 		t.Errorf("got checkpoint %d, %v, although the finished snapshot was not discarded", at, err)
 	}
-	to.dirs.dir = dir
+	to.dirs.Root = dir
 	at, err := checkpoint(to)
 	if err != nil || at != 80 {
 		t.Fatalf("got checkpoint %d, %v", at, err)
@@ -370,7 +375,7 @@ func TestObsoleteSnapshot(t *testing.T) {
 		t.Fatalf("got checkpoint %d, %v", at, err)
 	}
 	digest, _ := n.Digest(t.Context())
-	if err := late.Finish(t.Context(), digest); !errors.Is(err, errSnapshotObsolete) {
+	if err := late.Finish(t.Context(), digest); !errors.Is(err, statedir.ErrSnapshotObsolete) {
 		t.Errorf("obsolete snapshot: got %v", err)
 	}
 	_ = late.Close()
@@ -395,22 +400,22 @@ func wantStates(t testing.TB, v *Vnode, want ...id.Index) {
 	}
 	var got []string
 	for _, name := range names {
-		if !strings.HasPrefix(name.Name(), discardedPrefix) {
+		if !strings.HasPrefix(name.Name(), statedir.DiscardedPrefix) {
 			got = append(got, name.Name())
 		}
 	}
 	var list []string
 	for _, index := range want {
-		list = append(list, filepath.Base(v.dirs.state(index)))
+		list = append(list, filepath.Base(v.dirs.StatePath(index)))
 	}
 	if strings.Join(got, " ") != strings.Join(list, " ") {
 		t.Errorf("the replica has %v, want %v", got, list)
 	}
 }
 
-// A query that is running when a snapshot is installed fails with ErrReplaced, and sees none of the
+// A query that is running when a snapshot is installed fails with fault.ErrReplaced, and sees none of the
 // snapshot's data. The old state is removed after the query has ended. A query on a replica that is
-// closing fails with ErrClosed.
+// closing fails with fault.ErrClosed.
 func TestReadersOfAnOldState(t *testing.T) {
 	from, cfg := openTest(t, testConfig(t.TempDir()), nil), testConfig(t.TempDir())
 	applyCuts(t, from, 1, 120)
@@ -421,8 +426,8 @@ func TestReadersOfAnOldState(t *testing.T) {
 	finishTransfer(t, mustSnapshot(t, from), mustReceive(t, to, 1, 120))
 	old := mustSnapshot(t, to)
 	was := mustDigest(t, to)
-	scan := func(first func()) (rows int64, err error) {
-		err = to.Scan(t.Context(), ScanRequest{Table: "st"}, func(_ *Table, r *sql.Rows) error {
+	read := func(first func()) (rows int64, err error) {
+		err = to.Scan(t.Context(), scan.Request{Table: "st"}, func(_ *catalog.Table, r *sql.Rows) error {
 			if rows == 0 {
 				first()
 			}
@@ -431,7 +436,7 @@ func TestReadersOfAnOldState(t *testing.T) {
 		})
 		return rows, err
 	}
-	rows, err := scan(func() {
+	rows, err := read(func() {
 		if err := to.Install(120); err != nil {
 			t.Fatal(err)
 		}
@@ -439,10 +444,10 @@ func TestReadersOfAnOldState(t *testing.T) {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
 	})
-	if !errors.Is(err, ErrReplaced) || rows >= was.Rows {
+	if !errors.Is(err, fault.ErrReplaced) || rows >= was.Rows {
 		t.Errorf("a scan that was under way: got %d of %d rows, %v", rows, was.Rows, err)
 	}
-	if _, _, err := old.Read(nil); !errors.Is(err, ErrReplaced) {
+	if _, _, err := old.Read(nil); !errors.Is(err, fault.ErrReplaced) {
 		t.Errorf("a snapshot of the old state: got %v", err)
 	}
 	eventually(t, "the old state is removed", func() bool {
@@ -450,7 +455,7 @@ func TestReadersOfAnOldState(t *testing.T) {
 		return err == nil && len(names) == 1
 	})
 	wantStates(t, to, 120)
-	if rows, err = scan(func() { go func() { _ = to.Close() }(); <-to.stopped.Done(); <-to.current.Load().lifetime.Done() }); !errors.Is(err, ErrClosed) {
+	if rows, err = read(func() { go func() { _ = to.Close() }(); <-to.stopped.Done(); <-to.current.Load().lifetime.Done() }); !errors.Is(err, fault.ErrClosed) {
 		t.Errorf("a scan of a replica that closes: got %d rows, %v", rows, err)
 	}
 	if err := <-running; !errors.Is(err, context.Canceled) {

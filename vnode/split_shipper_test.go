@@ -6,13 +6,18 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/node/split/shipper"
 	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // testSplit is a vgroup and its successors, connected by a network that delivers each request twice.
@@ -22,7 +27,7 @@ type testSplit struct {
 	next []*Vnode
 	logs []*testLog
 
-	throttleErr error // the result of Route.Throttle
+	throttleErr error // the result of shipper.Route.Throttle
 
 	mu        sync.Mutex
 	requests  [][][]byte // by successor, including lost requests
@@ -43,8 +48,8 @@ func newTestSplit(t testing.TB, successors int) *testSplit {
 
 func (s *testSplit) of(table string) int { return int(table[len(table)-1]) % len(s.next) }
 
-func (s *testSplit) shipper() *Shipper {
-	return NewShipper(s.old, Route{Successors: len(s.next), Of: s.of, Send: s.send, Throttle: func(context.Context, int) error { return s.throttleErr }})
+func (s *testSplit) shipper() *shipper.Shipper {
+	return shipper.New(s.old, shipper.Route{Successors: len(s.next), Of: s.of, Send: s.send, Throttle: func(context.Context, int) error { return s.throttleErr }})
 }
 
 func (s *testSplit) send(ctx context.Context, to int, request []byte) ([]byte, error) {
@@ -55,22 +60,22 @@ func (s *testSplit) send(ctx context.Context, to int, request []byte) ([]byte, e
 		return nil, errNetwork
 	}
 	ctx = context.WithoutCancel(ctx)
-	if _, err := Adopt(ctx, s.next[to], request); err != nil {
+	if _, err := shipper.Adopt(ctx, s.next[to], request); err != nil {
 		return nil, err
 	}
-	return Adopt(ctx, s.next[to], request)
+	return shipper.Adopt(ctx, s.next[to], request)
 }
 
 // redeliver sends a random earlier request to each successor again.
 func (s *testSplit) redeliver(ctx context.Context, rng *rand.Rand) {
 	for to, list := range s.requests {
 		if len(list) > 0 {
-			_, _ = Adopt(ctx, s.next[to], list[rng.IntN(len(list))])
+			_, _ = shipper.Adopt(ctx, s.next[to], list[rng.IntN(len(list))])
 		}
 	}
 }
 
-func (s *testSplit) finish(t testing.TB, x *Shipper, round uint64) {
+func (s *testSplit) finish(t testing.TB, x *shipper.Shipper, round uint64) {
 	t.Helper()
 	if err := s.old.Seal(t.Context(), round); err != nil {
 		t.Fatal(err)
@@ -87,18 +92,18 @@ func contents(t *testing.T, replicas ...*Vnode) map[string]string {
 	all := map[string]string{}
 	for _, v := range replicas {
 		s := v.current.Load()
-		view := s.view()
-		e := newReader(view)
-		for _, it := range s.catalog.items() {
-			name, rows := fmt.Sprintf("%q", it.record(0)), []byte{}
-			if it.table != nil {
-				rows = fmt.Append(rows, v.Table(it.table.Name) == it.table)
-				err := e.runs(t.Context(), it.table, Range{}.whole(), func(r run) error {
-					for i := r.lo; i < r.hi; i++ {
-						rows = fmt.Append(rows, r.block.rows.Timestamps[i], r.block.version(i))
-						for c := range r.block.rows.Columns {
-							rows = append(rows, valueText(r.block.rows.Columns[c].Value(i))...)
-							rows = fmt.Append(rows, r.block.versions.cell(c, i).hlcTime%1000)
+		view := s.OpenAll()
+		e := scan.NewReader(view)
+		for _, it := range s.Catalog().Items() {
+			name, rows := fmt.Sprintf("%q", it.Record(0)), []byte{}
+			if it.Table != nil {
+				rows = fmt.Append(rows, v.Table(it.Table.Name) == it.Table)
+				err := e.ReadRows(t.Context(), it.Table, block.Range{}.Whole(), func(r scan.Run) error {
+					for i := r.Lo; i < r.Hi; i++ {
+						rows = fmt.Append(rows, r.Block.Values.Timestamps[i], r.Block.Version(i))
+						for c := range r.Block.Values.Columns {
+							rows = append(rows, valueText(r.Block.Values.Columns[c].Value(i))...)
+							rows = fmt.Append(rows, r.Block.Versions.Cell(c, i).HLCTime%1000)
 						}
 					}
 					return nil
@@ -109,7 +114,7 @@ func contents(t *testing.T, replicas ...*Vnode) map[string]string {
 			}
 			all[name] += string(rows)
 		}
-		e.close()
+		e.Close()
 		view.Close()
 	}
 	return all
@@ -161,22 +166,22 @@ func TestShippingModel(t *testing.T) {
 	}
 }
 
-func insertInto(table string, triples ...float64) Insert {
-	return Insert{Tables: []TableRows{{Table: table, Rows: numbers(triples...)}}}
+func insertInto(table string, triples ...float64) op.Insert {
+	return op.Insert{Tables: []op.TableRows{{Table: table, Rows: numbers(triples...)}}}
 }
 
-func createSensor(name string) Op {
-	return CreateTable{Name: name, Columns: tableColumns(sensorColumns...)}
+func createSensor(name string) op.Op {
+	return op.CreateTable{Name: name, Columns: tableColumns(sensorColumns...)}
 }
 
 // A new Shipper sends only the missing rows, and the pass under the seal reads only the new ones.
 func TestShippingResumes(t *testing.T) {
 	s, rng := newTestSplit(t, 1), rand.New(rand.NewPCG(1, 1))
 	write(t, s.old, createSensor("t"))
-	for block := range 25 {
+	for encoded := range 25 {
 		var triples []float64
-		for row := range blockRows {
-			triples = append(triples, float64(block*blockRows+row), rng.Float64(), 1)
+		for row := range block.TargetRows {
+			triples = append(triples, float64(encoded*block.TargetRows+row), rng.Float64(), 1)
 		}
 		write(t, s.old, insertInto("t", triples...))
 	}
@@ -207,22 +212,22 @@ func TestSuccessorTakesOver(t *testing.T) {
 	s := newTestSplit(t, 1)
 	next, ahead := s.next[0], insertInto("t", 1, 1, 1)
 	ahead.Tables[0].HLCTime, ahead.Tables[0].Origin = hlc.At(testNow.Add(maxAhead/2)), 9
-	for _, op := range []Op{
-		createSensor("t"), ahead, insertInto("t", 2, 2, 2), Trash{Name: "t", Grace: Grace{1, 2}},
+	for _, cmd := range []op.Op{
+		createSensor("t"), ahead, insertInto("t", 2, 2, 2), op.Trash{Name: "t", Grace: catalog.Grace{Dropped: 1, Until: 2}},
 		createSensor("t"), insertInto("t", 1, 3, 3), insertInto("t", 4, 4, 4),
 	} {
-		write(t, s.old, op)
+		write(t, s.old, cmd)
 	}
 	s.finish(t, s.shipper(), 1)
-	golden.CheckFormat(t, "shipments.golden", fmt.Appendf(nil, "%x\n%x\n", s.requests[0], next.current.Load().records().Get([]byte{keySplit})))
-	wantLines(t, scanText(t, next, ScanRequest{Table: "t"}), "t 1 3 3", "t 4 4 4")
-	writeEach(t, next, Trash{Name: "t"}, Undrop{Name: "t", Dropped: 1})
+	golden.CheckFormat(t, "shipments.golden", fmt.Appendf(nil, "%x\n%x\n", s.requests[0], next.current.Load().Records().Get([]byte{catalog.KeySplit})))
+	wantLines(t, scanText(t, next, scan.Request{Table: "t"}), "t 1 3 3", "t 4 4 4")
+	writeEach(t, next, op.Trash{Name: "t"}, op.Undrop{Name: "t", Dropped: 1})
 	write(t, next, insertInto("t", 1, 5, 5))
 	s.old.LeaderChanged(2, id.UUID{1}, true)
-	if _, err := s.shipper().Pass(t.Context(), 1); !errors.Is(err, errStaleBatch) {
-		t.Errorf("pass of a stale leader after the switch: got %v, want %v", err, errStaleBatch)
+	if _, err := s.shipper().Pass(t.Context(), 1); !errors.Is(err, fault.StaleBatch.Err()) {
+		t.Errorf("pass of a stale leader after the switch: got %v, want %v", err, fault.StaleBatch.Err())
 	}
-	wantLines(t, scanText(t, next, ScanRequest{Table: "t"}), "t 1 5 5", "t 2 2 2")
+	wantLines(t, scanText(t, next, scan.Request{Table: "t"}), "t 1 5 5", "t 2 2 2")
 }
 
 func TestSeal(t *testing.T) {
@@ -235,40 +240,23 @@ func TestSeal(t *testing.T) {
 		}
 	}
 	create := func(seq uint64) error {
-		_, err := v.Write(ctx, Statement{ID: StatementID{1, seq}, Op: createSensor("t")})
+		_, err := v.Write(ctx, op.Statement{ID: op.StatementID{Boot: 1, Seq: seq}, Op: createSensor("t")})
 		return err
 	}
 	want("seal", v.Seal(ctx, 1), nil)
-	out, _ := v.submit(ctx, opCreateTable, StatementID{1, 1}, appendOp(nil, createSensor("t")))
-	want("a statement queued after the seal", out.fault.err(), ErrSealed)
+	out, _ := v.submit(ctx, op.KindCreateTable, op.StatementID{Boot: 1, Seq: 1}, op.Append(nil, createSensor("t")))
+	want("a statement queued after the seal", out.Fault.Err(), fault.ErrSealed)
 	want("unseal, and the seal once more", errors.Join(v.Unseal(ctx, 1), v.Seal(ctx, 1)), nil)
 	want("the statement again", create(1), nil)
 	want("the next seal, and a late unseal", errors.Join(v.Seal(ctx, 3), v.Unseal(ctx, 1), v.Close()), nil)
 	v = openTest(t, cfg, l)
 	l.v = v
 	lead(t, v)
-	want("read after a restart", v.Read(ctx), ErrSealed)
+	want("read after a restart", v.Read(ctx), fault.ErrSealed)
 	v.Supersede()
-	want("read", v.Read(ctx), ErrSuperseded)
+	want("read", v.Read(ctx), fault.ErrSuperseded)
 	want("a repetition", create(1), nil)
-	want("another statement", create(2), ErrSuperseded)
-}
-
-func TestChangesCoverNotedRanges(t *testing.T) {
-	rng := rand.New(rand.NewPCG(1, 1))
-	for range 200 {
-		c, noted := changes{}, make([]Range, 12)
-		for i := range noted {
-			from := rng.Int64N(200) - 100
-			noted[i] = Range{from, from + 1 + rng.Int64N(20)}
-			c.note(1, noted[i], 1)
-		}
-		for _, r := range noted {
-			if got := c[1].spans; len(got) > maxSpans || !slices.ContainsFunc(got, func(s Range) bool { return s.From <= r.From && r.To <= s.To }) {
-				t.Fatalf("got %v of %v", got, noted)
-			}
-		}
-	}
+	want("another statement", create(2), fault.ErrSuperseded)
 }
 
 // FuzzAdopt checks that no request makes Apply fail on the successor.
@@ -285,7 +273,7 @@ func FuzzAdopt(f *testing.F) {
 		f.Add(request)
 	}
 	f.Fuzz(func(t *testing.T, request []byte) {
-		if _, err := Adopt(t.Context(), s.next[0], request); int(s.next[0].Applied()) != len(s.logs[0].entries) {
+		if _, err := shipper.Adopt(t.Context(), s.next[0], request); int(s.next[0].Applied()) != len(s.logs[0].entries) {
 			t.Fatalf("an entry is in the log and cannot be applied: %v", err)
 		}
 	})
@@ -295,11 +283,11 @@ func FuzzAdopt(f *testing.F) {
 // tables, 1,000 of which have a new row.
 func BenchmarkSealedPass(b *testing.B) {
 	s := newTestSplit(b, 2)
-	write(b, s.old, CreateStable{Name: "s", Columns: tableColumns(sensorColumns...)})
+	write(b, s.old, op.CreateStable{Name: "s", Columns: tableColumns(sensorColumns...)})
 	thousand := func(n int, at float64) {
-		var in Insert
+		var in op.Insert
 		for i := range 1000 {
-			in.Tables = append(in.Tables, TableRows{Table: fmt.Sprint("t", n*1000+i), Using: &Using{Stable: "s"}, Rows: numbers(at, 1, 1)})
+			in.Tables = append(in.Tables, op.TableRows{Table: fmt.Sprint("t", n*1000+i), Using: &op.Using{Stable: "s"}, Rows: numbers(at, 1, 1)})
 		}
 		write(b, s.old, in)
 	}
@@ -318,7 +306,7 @@ func BenchmarkSealedPass(b *testing.B) {
 	}
 }
 
-func sentBytes(s *Shipper) int64 {
+func sentBytes(s *shipper.Shipper) int64 {
 	_, _, bytes := s.Progress()
 	return bytes
 }

@@ -1,16 +1,21 @@
 package vnode
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
+
+// This file keeps a replica's data open while it is in use. A snapshot from another replica can replace
+// the data at any time, so every read of rows holds a reference to the state that it started on.
 
 // state is the data of a replica: a store, and the in-memory structures derived from it.
 // Installing a snapshot replaces it with a new state in another directory.
@@ -18,7 +23,7 @@ import (
 // A state is reference counted by enter and leave. After end, enter fails and the contexts of its
 // users are cancelled. The state is closed after its last user has left.
 type state struct {
-	*machine
+	*apply.State
 	cfg   Config
 	log   *slog.Logger
 	dir   string
@@ -45,11 +50,11 @@ func (v *Vnode) openState(dir string, start id.Index) (_ *state, err error) {
 	s.repairs.sem = make(chan struct{}, 1)
 	s.use.snapshots = make(map[*snapshot]struct{})
 	keep := s.cfg.retention()
-	storeCatalog := func(records store.Records) (store.Catalog, error) { return newStoreCatalog(keep, records) }
-	if s.store, err = store.Open(store.Config{Dir: dir, Disk: s.cfg.Disk, Catalog: storeCatalog, Log: s.log, RecordMemory: recordMemory}); err != nil {
+	storeCatalog := func(records store.Records) (store.Catalog, error) { return scan.NewStoreCatalog(keep, records) }
+	if s.store, err = store.Open(store.Config{Dir: dir, Disk: s.cfg.Disk, Catalog: storeCatalog, Log: s.log, RecordMemory: catalog.RecordMemory}); err != nil {
 		return nil, err
 	}
-	if s.machine, err = loadMachine(machineConfig{s.cfg.Group, s.cfg.Cluster, keep}, s.store, start, s.log); err != nil {
+	if s.State, err = apply.Load(apply.Config{Group: s.cfg.Group, Cluster: s.cfg.Cluster, Retention: keep}, s.store, start, s.log); err != nil {
 		s.close()
 		return nil, fmt.Errorf("open state in %s: %w", dir, err)
 	}
@@ -57,50 +62,8 @@ func (v *Vnode) openState(dir string, start id.Index) (_ *state, err error) {
 	return s, nil
 }
 
-// load builds the in-memory state from the records, and checks that the other records decode.
-func (s *machine) load(records store.Records, start id.Index) error {
-	p, err := readPosition(records)
-	if err != nil {
-		return err
-	}
-	if durable, err := s.store.Durable(); err != nil || durable < start {
-		return cmp.Or(err, fmt.Errorf("%w: the manifest is missing", ErrDamaged))
-	}
-	if p.skips, err = readSkips(records); err != nil {
-		return err
-	}
-	s.openedAt = p.index
-	// The snapshot's index may be that of a later entry without data for the state machine.
-	p.index = max(p.index, start)
-	s.setPosition(p)
-	split, err := loadSplit(records)
-	if err != nil {
-		return err
-	}
-	s.split.Store(split)
-	if s.editor, err = loadCatalog(records); err != nil {
-		return err
-	}
-	s.catalog = s.editor.catalog
-	s.editor.writtenUpTo(p.hlcTime)
-	if s.executed, err = loadExecuted(records); err != nil {
-		return err
-	}
-	checkTombstones := func(_ objectID, record []byte) error {
-		_, err := parseRangeTombstones(record)
-		return err
-	}
-	s.owners, err = readSeriesOwners(records)
-	return errors.Join(err, s.loadPipeState(records),
-		walkObjects(records, []byte{keyRangeTombstones}, checkTombstones),
-		walkObjects(records, []byte{keySharedRangeTombstones}, checkTombstones),
-		walkObjects(records, []byte{keyDedup}, func(index objectID, record []byte) error {
-			return loadOutcomes(s.dedup, id.Index(index), record)
-		}))
-}
-
 // enter returns the current state with a reference, which the caller releases with leave. It
-// returns ErrClosed after Close.
+// returns fault.ErrClosed after Close.
 func (v *Vnode) enter() (*state, error) {
 	for {
 		s := v.current.Load()
@@ -108,7 +71,7 @@ func (v *Vnode) enter() (*state, error) {
 			return s, nil
 		}
 		if v.current.Load() == s {
-			return nil, ErrClosed
+			return nil, fault.ErrClosed
 		} // otherwise it was just replaced; retry
 	}
 }
@@ -127,7 +90,7 @@ func (v *Vnode) withState(ctx context.Context, use func(context.Context, *state)
 }
 
 // WithRepair is like WithView, but if read encounters damage, it repairs it and calls read again.
-func (v *Vnode) WithRepair(ctx context.Context, read func(context.Context, *View) error) error {
+func (v *Vnode) WithRepair(ctx context.Context, read func(context.Context, *apply.View) error) error {
 	return v.withState(ctx, func(ctx context.Context, s *state) error {
 		return s.retryAfterRepair(ctx, func() error { return read(ctx, &s.View) })
 	})
@@ -186,11 +149,6 @@ func (s *state) close() {
 	s.store.Close()
 }
 
-// position returns the applied log position.
-func (s *View) position() position { return *s.applied.Load() }
-
-func (s *machine) setPosition(p position) { s.applied.Store(&p) }
-
 // Size returns the approximate disk size in bytes of the rows once they are flushed, and the bytes
 // of entries that were applied since Open.
 func (v *Vnode) Size() (stored, applied uint64) {
@@ -199,4 +157,20 @@ func (v *Vnode) Size() (stored, applied uint64) {
 		stored = s.store.Size()
 	}
 	return stored, v.appliedBytes.Load()
+}
+
+// View returns read-only access to the current state, and keeps the state open until release is
+// called. It returns fault.ErrClosed after Close. Long reads must use WithView.
+func (v *Vnode) View() (view *apply.View, release func(), err error) {
+	s, err := v.enter()
+	if err != nil {
+		return nil, nil, err
+	}
+	return &s.View, s.leave, nil
+}
+
+// WithView calls use with read-only access to the current state. The context that it passes also ends
+// when the state is replaced (fault.ErrReplaced) or closed (fault.ErrClosed).
+func (v *Vnode) WithView(ctx context.Context, use func(context.Context, *apply.View) error) error {
+	return v.withState(ctx, func(ctx context.Context, s *state) error { return use(ctx, &s.View) })
 }

@@ -9,27 +9,31 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/test/testrows"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // wideEntry returns an entry that writes the same block to each of the tables.
-func wideEntry(index id.Index, tables []*Table, block []byte) []consensus.Entry {
-	body := binary.AppendUvarint(make([]byte, 0, len(tables)*(len(block)+12)), uint64(len(tables)))
+func wideEntry(index id.Index, tables []*catalog.Table, encoded []byte) []consensus.Entry {
+	body := binary.AppendUvarint(make([]byte, 0, len(tables)*(len(encoded)+12)), uint64(len(tables)))
 	for _, t := range tables {
-		body = unpack.AppendPrefixed(appendInsertTable(body, &insertTable{id: t.id, blocks: 1}), block)
+		body = unpack.AppendPrefixed(op.AppendInsertTable(body, &op.InsertTable{ID: t.ID, Blocks: 1}), encoded)
 	}
-	data := appendEntryHeader(nil, entryHeader{first: hlc.At(testNow) + hlc.Timestamp(index)<<hlcShift, origin: testCluster, count: 1})
-	return []consensus.Entry{{Index: index, Term: 1, Data: appendStatement(data, opInsert, StatementID{}, body)}}
+	data := op.AppendEntryHeader(nil, op.EntryHeader{First: hlc.At(testNow) + hlc.Timestamp(index)<<block.HLCShift, Origin: testCluster, Count: 1})
+	return []consensus.Entry{{Index: index, Term: 1, Data: op.AppendStatement(data, op.KindInsert, op.StatementID{}, body)}}
 }
 
 // BenchmarkWide applies entries with one row for each of 1,000 tables, with flushes and compactions.
 func BenchmarkWide(b *testing.B) {
 	v, _ := benchVnode(b, 1000)
-	tables, rows, e := v.Tables(), sensorRows(2000, testNow.UnixMilli(), 0), new(encoder)
+	tables, rows, e := v.Tables(), testrows.Sensor(2000, testNow.UnixMilli(), 0), new(block.Encoder)
 	for b.Loop() {
 		for i := range rows.Len() {
 			rows.Timestamps[i] += 2000 * 1000
-			_, err := v.Apply(wideEntry(v.Applied()+1, tables, e.appendBlock(nil, rows, i, i+1, 1, nil)))
+			_, err := v.Apply(wideEntry(v.Applied()+1, tables, e.Append(nil, rows, i, i+1, 1, nil)))
 			must(b, err)
 		}
 		flushAndCompact(b, v)
@@ -52,14 +56,14 @@ func BenchmarkMerges(b *testing.B) {
 			cfg.Disk = store.NewDisk(func() (uint64, uint64) { return 1 << 40, uint64(32 << 30 / c.scale) })
 			v, _ := leader(b, cfg)
 			for i := range 8 {
-				write(b, v, CreateTable{Name: fmt.Sprint("d", i), Columns: tableColumns(sensorColumns...)})
+				write(b, v, op.CreateTable{Name: fmt.Sprint("d", i), Columns: tableColumns(sensorColumns...)})
 			}
-			tables, rows, at, head := v.Tables(), noisyRows(1000), testNow.UnixMilli(), 0
+			tables, rows, at, head := v.Tables(), testrows.Noisy(1000), testNow.UnixMilli(), 0
 			for left := b.N * c.seconds * 5e6 / c.scale; left > 0; {
 				for i := range rows.Timestamps {
 					rows.Timestamps[i], at = at, at+1
 				}
-				entry := wideEntry(v.Applied()+1, tables, new(encoder).appendBlock(nil, rows, 0, rows.Len(), 1, nil))
+				entry := wideEntry(v.Applied()+1, tables, new(block.Encoder).Append(nil, rows, 0, rows.Len(), 1, nil))
 				_, err := v.Apply(entry)
 				must(b, err)
 				if left, head = left-len(entry[0].Data), head+len(entry[0].Data); head >= 64<<20/c.scale || left <= 0 {

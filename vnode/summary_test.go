@@ -7,36 +7,37 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // versionedInsert inserts rows into table t with a fixed version.
-func versionedInsert(rows *sql.Rows, age time.Duration) Insert {
-	return Insert{Tables: []TableRows{{Table: "t", Rows: rows, HLCTime: hlc.At(testNow.Add(-age)), Origin: testCluster}}}
+func versionedInsert(rows *sql.Rows, age time.Duration) op.Insert {
+	return op.Insert{Tables: []op.TableRows{{Table: "t", Rows: rows, HLCTime: hlc.At(testNow.Add(-age)), Origin: testCluster}}}
 }
 
 func TestDigestCoversRowsAndDefinitions(t *testing.T) {
-	digest := func(ops ...Op) [32]byte {
+	digest := func(ops ...op.Op) [32]byte {
 		v, _ := leader(t, testConfig(t.TempDir()))
 		write(t, v, createSensor("t"))
-		for _, op := range ops {
-			write(t, v, op)
+		for _, cmd := range ops {
+			write(t, v, cmd)
 		}
 		return mustDigest(t, v).Sum
 	}
-	rows := func(triples ...float64) Op { return versionedInsert(numbers(triples...), time.Hour) }
+	rows := func(triples ...float64) op.Op { return versionedInsert(numbers(triples...), time.Hour) }
 	base := rows(1, 1, 1, 2, 2, 2)
 	want := digest(base)
 	if digest(rows(2, 2, 2), rows(1, 1, 1)) != want {
 		t.Error("the digest depends on the layout of blocks")
 	}
-	for name, ops := range map[string][]Op{
+	for name, ops := range map[string][]op.Op{
 		"a float":        {rows(1, 1, 1, 2, 3, 2)},
 		"an integer":     {rows(1, 1, 1, 2, 2, 3)},
 		"swapped values": {rows(1, 2, 2, 2, 1, 1)},
 		"a timestamp":    {rows(1, 1, 1, 3, 2, 2)},
 		"a version":      {versionedInsert(numbers(1, 1, 1, 2, 2, 2), time.Minute)},
 		"an empty table": {base, createSensor("u")},
-		"a column":       {base, Alter{Name: "t", Alteration: sql.Alteration{Action: sql.AlterAdd, Column: sql.Column{Name: "z", Type: sql.TypeInt}}}},
+		"a column":       {base, op.Alter{Name: "t", Alteration: sql.Alteration{Action: sql.AlterAdd, Column: sql.Column{Name: "z", Type: sql.TypeInt}}}},
 	} {
 		if digest(ops...) == want {
 			t.Errorf("the digest does not change with %s", name)

@@ -10,6 +10,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/test/testrows"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // modelTrashed is a table or super table in the model's trash.
@@ -66,7 +71,7 @@ func (g *generator) trashOne() {
 	}
 	name := names[g.rng.IntN(len(names))]
 	t := &modelTrashed{name: name, dropped: int64(g.v.Applied()), rows: g.tables[name], details: g.details[name], stable: g.stableOf(name)}
-	write(g.t, g.v, Trash{Name: name, Stable: t.rows == nil, Grace: Grace{Dropped: t.dropped}})
+	write(g.t, g.v, op.Trash{Name: name, Stable: t.rows == nil, Grace: catalog.Grace{Dropped: t.dropped}})
 	for _, child := range g.stables[name] {
 		g.trash = append(g.trash, &modelTrashed{name: child, dropped: t.dropped, rows: g.tables[child], details: g.details[child], stable: name, hidden: true})
 		delete(g.tables, child)
@@ -94,11 +99,11 @@ func (g *generator) purgeOrUndrop(purge bool) {
 		t = t.with
 	}
 	if purge {
-		write(g.t, g.v, Purge{Name: t.name, Dropped: t.dropped})
+		write(g.t, g.v, op.Purge{Name: t.name, Dropped: t.dropped})
 		g.trash = slices.DeleteFunc(g.trash, func(o *modelTrashed) bool { return o == t || o.with == t })
 		return
 	}
-	_, err := g.v.Write(g.t.Context(), Statement{Op: Undrop{Name: t.name, Dropped: t.dropped}})
+	_, err := g.v.Write(g.t.Context(), op.Statement{Op: op.Undrop{Name: t.name, Dropped: t.dropped}})
 	if want := g.undrop(t); !errors.Is(err, want) {
 		g.t.Fatalf("undrop %s: got %v, want %v", t.name, err, want)
 	}
@@ -108,9 +113,9 @@ func (m *model) undrop(t *modelTrashed) error {
 	_, isStable := m.stables[t.name]
 	switch {
 	case t.with != nil:
-		return ErrStableInTrash
+		return fault.ErrStableInTrash
 	case isStable || m.tables[t.name] != nil:
-		return ErrNameTaken
+		return fault.ErrNameTaken
 	case t.rows == nil:
 		m.stables[t.name] = nil
 		for _, child := range slices.Clone(m.trash) {
@@ -157,18 +162,18 @@ func (g *generator) checkTrash(v *Vnode) {
 // The super table was recreated with a child a, and a plain table now has the name c.
 func droppedAndRecreated(t *testing.T) (*Vnode, *testLog) {
 	v, l := leader(t, testConfig(t.TempDir()))
-	create := CreateStable{Name: "s", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "tag", Type: sql.TypeInt}}}
+	create := op.CreateStable{Name: "s", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "tag", Type: sql.TypeInt}}}
 	insert := func(table string, rows int) {
-		write(t, v, Insert{Tables: []TableRows{{Table: table, Using: &Using{Stable: "s", Tags: []sql.Value{{}}}, Rows: noisyRows(rows)}}})
+		write(t, v, op.Insert{Tables: []op.TableRows{{Table: table, Using: &op.Using{Stable: "s", Tags: []sql.Value{{}}}, Rows: testrows.Noisy(rows)}}})
 	}
 	write(t, v, create)
 	for _, table := range []string{"a", "b", "c"} {
 		insert(table, 10)
 	}
-	write(t, v, Trash{Name: "s", Stable: true, Grace: Grace{Dropped: 1}})
+	write(t, v, op.Trash{Name: "s", Stable: true, Grace: catalog.Grace{Dropped: 1}})
 	write(t, v, create)
 	insert("a", 3000)
-	write(t, v, CreateTable{Name: "c", Columns: create.Columns})
+	write(t, v, op.CreateTable{Name: "c", Columns: create.Columns})
 	return v, l
 }
 
@@ -177,10 +182,10 @@ func droppedAndRecreated(t *testing.T) (*Vnode, *testLog) {
 func TestUndropInterrupted(t *testing.T) {
 	t.Parallel()
 	v, l := droppedAndRecreated(t)
-	write(t, v, Trash{Stable: true, Name: "s"})
-	write(t, v, Undrop{Name: "s", Dropped: 1})
-	write(t, v, Trash{Name: "c"})
-	write(t, v, Undrop{Name: "c", Dropped: 1})
+	write(t, v, op.Trash{Stable: true, Name: "s"})
+	write(t, v, op.Undrop{Name: "s", Dropped: 1})
+	write(t, v, op.Trash{Name: "c"})
+	write(t, v, op.Undrop{Name: "c", Dropped: 1})
 	want := mustDigest(t, v)
 	if want.Tables != 3 || want.Rows != 30 {
 		t.Fatalf("got %d tables with %d rows, want 3 with 30", want.Tables, want.Rows)
@@ -203,11 +208,11 @@ func TestUndropInterrupted(t *testing.T) {
 
 func TestPurgeRemovesBlocks(t *testing.T) {
 	v, _ := droppedAndRecreated(t)
-	write(t, v, Trash{Stable: true, Name: "s"})
+	write(t, v, op.Trash{Stable: true, Name: "s"})
 	if got := countBlocks(t, v); got != 3 {
 		t.Errorf("the trash keeps %d blocks, want 3", got)
 	}
-	write(t, v, Purge{Name: "s", Dropped: 1})
+	write(t, v, op.Purge{Name: "s", Dropped: 1})
 	if got := countBlocks(t, v); got != 0 {
 		t.Errorf("%d blocks are left, want none", got)
 	}
@@ -215,12 +220,12 @@ func TestPurgeRemovesBlocks(t *testing.T) {
 
 func TestUndropOntoNameInUse(t *testing.T) {
 	v, _ := droppedAndRecreated(t)
-	write(t, v, Trash{Name: "c", Grace: Grace{Dropped: 1}})
-	write(t, v, CreateTable{Name: "c", Columns: tableColumns(sensorColumns...)})
+	write(t, v, op.Trash{Name: "c", Grace: catalog.Grace{Dropped: 1}})
+	write(t, v, op.CreateTable{Name: "c", Columns: tableColumns(sensorColumns...)})
 	want := mustDigest(t, v)
 	for _, name := range []string{"s", "c"} {
-		if _, err := v.Write(t.Context(), Statement{Op: Undrop{Name: name, Dropped: 1}}); !errors.Is(err, ErrNameTaken) {
-			t.Errorf("%s: got %v, want %v", name, err, ErrNameTaken)
+		if _, err := v.Write(t.Context(), op.Statement{Op: op.Undrop{Name: name, Dropped: 1}}); !errors.Is(err, fault.ErrNameTaken) {
+			t.Errorf("%s: got %v, want %v", name, err, fault.ErrNameTaken)
 		}
 	}
 	if got := mustDigest(t, v); got.Sum != want.Sum || len(v.Trashed()) != 2 {
@@ -231,14 +236,14 @@ func TestUndropOntoNameInUse(t *testing.T) {
 // The children of a purged super table lose their records a few at a time, also after a restart.
 func TestPurgeDeletesRecordsGradually(t *testing.T) {
 	a, _ := newSites(t)
-	in := Insert{Tables: slices.Repeat(pump(1, 1, 1).Tables, 3*orphansPerEntry)}
+	in := op.Insert{Tables: slices.Repeat(pump(1, 1, 1).Tables, 3*apply.OrphansPerEntry)}
 	for i := range in.Tables {
 		in.Tables[i].Table = fmt.Sprint("p", i)
 	}
-	a.run(createPumps, in, Trash{Stable: true, Name: "st"})
-	for _, want := range []int{2 * orphansPerEntry, orphansPerEntry, 0} {
+	a.run(createPumps, in, op.Trash{Stable: true, Name: "st"})
+	for _, want := range []int{2 * apply.OrphansPerEntry, apply.OrphansPerEntry, 0} {
 		records := 0
-		a.must(walkObjects(a.current.Load().records(), []byte{keyObject}, func(objectID, []byte) error {
+		a.must(catalog.WalkObjects(a.current.Load().Records(), []byte{catalog.KeyObject}, func(catalog.ObjectID, []byte) error {
 			records++
 			return nil
 		}))
@@ -252,8 +257,8 @@ func TestPurgeDeletesRecordsGradually(t *testing.T) {
 
 func TestBarrierIsAloneInItsEntry(t *testing.T) {
 	b := openTest(t, testConfig(t.TempDir()), nil).batcher
-	for _, kind := range []opKind{opInsert, opDelete, opTrash, opUndrop, opInsert, opInsert, opPurge} {
-		b.mu.queue = append(b.mu.queue, &waiter{ctx: t.Context(), statement: appendStatement(nil, kind, StatementID{1, 1}, nil)})
+	for _, kind := range []op.Kind{op.KindInsert, op.KindDelete, op.KindTrash, op.KindUndrop, op.KindInsert, op.KindInsert, op.KindPurge} {
+		b.mu.queue = append(b.mu.queue, &waiter{ctx: t.Context(), statement: op.AppendStatement(nil, kind, op.StatementID{Boot: 1, Seq: 1}, nil)})
 	}
 	for i, want := range []int{2, 1, 1, 2, 1} {
 		if got := len(b.nextEntry()); got != want {
@@ -263,20 +268,20 @@ func TestBarrierIsAloneInItsEntry(t *testing.T) {
 }
 
 func TestTrashFormats(t *testing.T) {
-	grace, number := Grace{Dropped: 1_700_000_000_000, Until: 1_700_086_400_000}, Numbered{Number: 300, Floor: 299}
-	for name, op := range map[string]Op{
-		"trash":  Trash{Name: "s", Stable: true, Grace: grace, Numbered: number},
-		"undrop": Undrop{Name: "s", Dropped: grace.Dropped, Numbered: number},
-		"purge":  Purge{Name: "t", Dropped: grace.Dropped},
+	grace, number := catalog.Grace{Dropped: 1_700_000_000_000, Until: 1_700_086_400_000}, op.Numbered{Number: 300, Floor: 299}
+	for name, cmd := range map[string]op.Op{
+		"trash":  op.Trash{Name: "s", Stable: true, Grace: grace, Numbered: number},
+		"undrop": op.Undrop{Name: "s", Dropped: grace.Dropped, Numbered: number},
+		"purge":  op.Purge{Name: "t", Dropped: grace.Dropped},
 	} {
-		d := unpack.Checked(golden.CheckFormat(t, name+".golden", appendOp([]byte{byte(op.kind())}, op)))
-		if got := decodeOp(&d, opKind(d.Byte())); got != op || d.End() != nil {
-			t.Errorf("got %+v, %v, want %+v", got, d.Err(), op)
+		d := unpack.Checked(golden.CheckFormat(t, name+".golden", op.Append([]byte{byte(cmd.Kind())}, cmd)))
+		if got := op.Decode(&d, op.Kind(d.Byte())); got != cmd || d.End() != nil {
+			t.Errorf("got %+v, %v, want %+v", got, d.Err(), cmd)
 		}
 	}
-	table := newTable(7, &object{name: "t", schema: newSchema(tableColumns(sensorColumns...), nil, 7, 0)}, nil)
-	o, err := parseObject(golden.CheckFormat(t, "trashed.golden", (&Trashed{Table: table, Grace: grace, pos: 9, shared: 5}).record()))
-	if err != nil || o.name != "t" || o.trashed.pos != 9 || o.trashed.Grace != grace || o.trashed.shared != 5 {
+	table := catalog.NewTable(7, &catalog.Object{Name: "t", Schema: catalog.NewSchema(tableColumns(sensorColumns...), nil, 7, 0)}, nil)
+	o, err := catalog.ParseObject(golden.CheckFormat(t, "trashed.golden", (&catalog.Trashed{Table: table, Grace: grace, Pos: 9, Shared: 5}).Record()))
+	if err != nil || o.Name != "t" || o.Trashed.Pos != 9 || o.Trashed.Grace != grace || o.Trashed.Shared != 5 {
 		t.Errorf("got %+v, %v", o, err)
 	}
 }

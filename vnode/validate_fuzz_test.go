@@ -11,6 +11,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/split/shipper"
+	"github.com/tarbitrator/tarbitrator/replication/delta"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // The sources of the input of FuzzValidator.
@@ -45,14 +48,14 @@ func fuzzTarget(t testing.TB) *site {
 	clock := testNow
 	s := &site{t: t, clock: &clock}
 	s.Vnode, s.log = leader(t, testConfig(t.TempDir()))
-	s.run(createPumps, CreateTable{Name: "t", Columns: tableColumns(mixedColumns...)}, Insert{Tables: []TableRows{{Table: "t", Rows: mixedRows(5)}}})
+	s.run(createPumps, op.CreateTable{Name: "t", Columns: tableColumns(mixedColumns...)}, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: mixedRows(5)}}})
 	return s
 }
 
 // restoreSeed returns the payload of a frame of a backup. It is not compressed, so that mutations reach the tables.
 func restoreSeed(t testing.TB) []byte {
 	table := func(name string, rows *sql.Rows) backup.Table {
-		return backup.Table{Name: name, Time: timeColumn, Rows: rows, HLCTimes: make([]hlc.Timestamp, rows.Len()), Origins: make([]id.Cluster, rows.Len())}
+		return backup.Table{Name: name, Time: tableColumns()[0], Rows: rows, HLCTimes: make([]hlc.Timestamp, rows.Len()), Origins: make([]id.Cluster, rows.Len())}
 	}
 	child := table("p", numbers(1, 1, 1, 2, 2, 2))
 	child.Stable, child.Tags, child.Values = "st", createPumps.Tags, ints(1, 2)
@@ -74,15 +77,15 @@ func restoreFrame(s *site, payload []byte, overwrite bool) error {
 	if err != nil {
 		return err
 	}
-	var in Insert
+	var in op.Insert
 	for _, t := range tables {
-		rows := TableRows{Table: t.Name, Rows: t.Rows}
+		rows := op.TableRows{Table: t.Name, Rows: t.Rows}
 		if t.Stable != "" {
-			rows.Using = &Using{Stable: t.Stable, Tags: t.Values}
+			rows.Using = &op.Using{Stable: t.Stable, Tags: t.Values}
 			for _, tag := range t.Tags {
 				rows.Using.TagNames = append(rows.Using.TagNames, tag.Name)
 			}
-		} else if _, err := s.Write(s.t.Context(), Statement{Op: CreateTable{Name: t.Name, Columns: t.Columns(), IfNotExists: true}}); err != nil {
+		} else if _, err := s.Write(s.t.Context(), op.Statement{Op: op.CreateTable{Name: t.Name, Columns: t.Columns(), IfNotExists: true}}); err != nil {
 			return err
 		}
 		in.Tables = append(in.Tables, rows)
@@ -90,18 +93,18 @@ func restoreFrame(s *site, payload []byte, overwrite bool) error {
 	if !overwrite {
 		return s.Restore(s.t.Context(), in.Tables)
 	}
-	_, err = s.Write(s.t.Context(), Statement{Op: in})
+	_, err = s.Write(s.t.Context(), op.Statement{Op: in})
 	return err
 }
 
 func (s *site) deliverFrom(source uint8, input []byte) (err error) {
 	switch source % fuzzSources {
 	case fromPipe:
-		_, err = s.deliver(Delivery{Payload: input})
+		_, err = s.deliver(delta.Delivery{Payload: input})
 	case fromResync:
-		_, err = s.deliver(Delivery{Payload: input, Cut: math.MaxUint64})
+		_, err = s.deliver(delta.Delivery{Payload: input, Cut: math.MaxUint64})
 	case fromSplit:
-		_, err = Adopt(s.t.Context(), s, input)
+		_, err = shipper.Adopt(s.t.Context(), s, input)
 	default:
 		err = restoreFrame(s, input, source%fuzzSources == fromOverwrite)
 	}
@@ -142,7 +145,7 @@ func FuzzValidator(f *testing.F) {
 			}
 		})
 		// This counts garbage too. A byte of a restore frame becomes at most 50 bytes of tables.
-		if limit := uint64(16*maxDecodedBytes + 1000*len(input)); total > limit {
+		if limit := uint64(16*op.MaxDecodedBytes + 1000*len(input)); total > limit {
 			t.Errorf("allocated %d MiB for %d bytes, want at most %d MiB", total>>20, len(input), limit>>20)
 		}
 	})

@@ -12,7 +12,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/split/shipper"
+	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/test/sample"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 func blobColumn(name string) sql.Column {
@@ -25,14 +33,14 @@ func insertUnchecked(t *testing.T, v *Vnode, table string, row *sql.Rows) error 
 	t.Helper()
 	in, p := v.newInserter(nil), target{}
 	defer in.release()
-	must(t, v.findTarget(&p, &TableRows{Table: table}))
-	rows, err := arrangeRows(p.schema.Live(), row)
+	must(t, v.findTarget(&p, &op.TableRows{Table: table}))
+	rows, err := block.ArrangeRows(p.schema.Live(), row)
 	must(t, err)
 	in.body = append(in.body, 1)
 	if err := in.rows(&p, rows); err != nil {
 		return err
 	}
-	_, err = v.Propose(t.Context(), opInsert, in.body)
+	_, err = v.Propose(t.Context(), op.KindInsert, in.body)
 	return err
 }
 
@@ -50,10 +58,10 @@ func repeated(c sql.Column, v sql.Value, n int, first, step int64) *sql.Rows {
 	return rows
 }
 
-// widestColumns returns the columns of a table with MaxColumns columns.
+// widestColumns returns the columns of a table with catalog.MaxColumns columns.
 func widestColumns() []sql.Column {
 	columns := tableColumns()
-	for len(columns) < MaxColumns {
+	for len(columns) < catalog.MaxColumns {
 		columns = append(columns, sql.Column{Name: fmt.Sprint("c", len(columns)), Type: sql.TypeBigInt, Length: 8})
 	}
 	return columns
@@ -62,28 +70,28 @@ func widestColumns() []sql.Column {
 // blockOf encodes rows as the first columns of a schema with the given number of columns. It
 // ignores the size limits of a block.
 func blockOf(rows *sql.Rows, columns int) []byte {
-	return new(encoder).appendSparseRows(nil, &sparseRows{rows: rows}, columns, 0, rows.Len(), 1, nil)
+	return new(block.Encoder).AppendSparseRows(nil, &block.SparseRows{Rows: rows}, columns, 0, rows.Len(), 1, nil)
 }
 
 // craftedDelivery returns a delivery of plain tables that share their columns. The first gets the blocks.
-func craftedDelivery(columns []sql.Column, tables []string, blocks ...[]byte) Delivery {
-	written := version{hlc.At(testNow), testCluster + 5}
-	var p pipeBatchWriter
-	def := &definition{schema: newSchema(columns, nil, 0, written.hlcTime)}
+func craftedDelivery(columns []sql.Column, tables []string, blocks ...[]byte) delta.Delivery {
+	written := block.Version{HLCTime: hlc.At(testNow), Origin: testCluster + 5}
+	var p op.PipeBatchWriter
+	def := &op.Definition{Schema: catalog.NewSchema(columns, nil, 0, written.HLCTime)}
 	for _, name := range tables {
-		p.add(&tableState{name: name, def: def, incarnation: incarnation{since: written.hlcTime}, described: true, created: written})
+		p.Add(&op.TableState{Name: name, Def: def, Incarnation: catalog.Incarnation{Since: written.HLCTime}, Described: true, Created: written})
 	}
-	for _, block := range blocks {
-		p.addBlock(0, &pipedBlock{shippedBlock{newest: written, block: block}, []id.Cluster{written.origin}})
+	for _, encoded := range blocks {
+		p.AddBlock(0, &op.PipedBlock{ShippedBlock: op.ShippedBlock{Newest: written, Block: encoded}, Path: []id.Cluster{written.Origin}})
 	}
-	return Delivery{Payload: p.append(nil)}
+	return delta.Delivery{Payload: p.Append(nil)}
 }
 
 // craftedSplitRequest returns a split request with blocks for table t.
 func craftedSplitRequest(v *Vnode, blocks ...[]byte) []byte {
-	request := fencingToken{round: 1}.append([]byte{byte(opAdoptRows)})
-	for _, block := range blocks {
-		request = (&shippedBlock{table: v.Table("t").id, newest: version{hlc.At(testNow), testCluster}, block: block}).append(request)
+	request := op.FencingToken{Round: 1}.Append([]byte{byte(op.KindAdoptRows)})
+	for _, encoded := range blocks {
+		request = (&op.ShippedBlock{Table: v.Table("t").ID, Newest: block.Version{HLCTime: hlc.At(testNow), Origin: testCluster}, Block: encoded}).Append(request)
 	}
 	return request
 }
@@ -119,7 +127,7 @@ func wantBlocksRefused(t *testing.T, columns []sql.Column, blocks ...[]byte) (si
 		return err
 	})
 	wantRefused(t, sink, "split", func() error {
-		_, err := Adopt(t.Context(), sink, craftedSplitRequest(sink.Vnode, blocks...))
+		_, err := shipper.Adopt(t.Context(), sink, craftedSplitRequest(sink.Vnode, blocks...))
 		return err
 	})
 	return sink
@@ -146,12 +154,12 @@ func TestEverySourceRefusesValuesThatSQLRefuses(t *testing.T) {
 			for _, n := range []int{1, 20} {
 				rows := repeated(c.Column, c.value, n, 0, 1)
 				s := wantBlocksRefused(t, tableColumns(c.Column), blockOf(rows, 1))
-				s.run(CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{c.Column}})
-				for _, op := range []Op{
-					Insert{Tables: []TableRows{{Table: "t", Rows: rows}}},
-					CreateChild{Name: "c", Using: Using{Stable: "st", Tags: []sql.Value{c.value}}},
+				s.run(op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{c.Column}})
+				for _, cmd := range []op.Op{
+					op.Insert{Tables: []op.TableRows{{Table: "t", Rows: rows}}},
+					op.CreateChild{Name: "c", Using: op.Using{Stable: "st", Tags: []sql.Value{c.value}}},
 				} {
-					wantRefused(t, s, fmt.Sprintf("%T", op), func() error { _, err := s.Write(t.Context(), Statement{Op: op}); return err })
+					wantRefused(t, s, fmt.Sprintf("%T", cmd), func() error { _, err := s.Write(t.Context(), op.Statement{Op: cmd}); return err })
 				}
 			}
 		})
@@ -180,13 +188,13 @@ func TestEverySourceRefusesTablesThatSQLRefuses(t *testing.T) {
 		_, s := newSites(t)
 		columns = tableColumns(columns...)
 		wantRefused(t, s, name+": CREATE", func() error {
-			_, err := s.Write(t.Context(), Statement{Op: CreateTable{Name: name, Columns: columns}})
+			_, err := s.Write(t.Context(), op.Statement{Op: op.CreateTable{Name: name, Columns: columns}})
 			return err
 		})
 		wantRefused(t, s, name+": pipe", func() error { _, err := s.deliver(craftedDelivery(columns, []string{name})); return err })
 		wantRefused(t, s, name+": split", func() error {
-			record := appendTable(nil, newTable(1, &object{name: name, schema: newSchema(columns, nil, 0, 1)}, nil))
-			_, err := Adopt(t.Context(), s, (&catalogBatch{fencingToken: fencingToken{round: 1}, add: [][]byte{record}}).append([]byte{byte(opAdoptTables)}))
+			record := catalog.AppendTable(nil, catalog.NewTable(1, &catalog.Object{Name: name, Schema: catalog.NewSchema(columns, nil, 0, 1)}, nil))
+			_, err := shipper.Adopt(t.Context(), s, (&op.CatalogBatch{FencingToken: op.FencingToken{Round: 1}, Add: [][]byte{record}}).Append([]byte{byte(op.KindAdoptTables)}))
 			return err
 		})
 	}
@@ -194,22 +202,22 @@ func TestEverySourceRefusesTablesThatSQLRefuses(t *testing.T) {
 
 func TestStatementsThatApplyCannotDecodeAreRefused(t *testing.T) {
 	_, s := newSites(t)
-	for _, op := range []Op{Trash{}, Undrop{Name: strings.Repeat("a", 200)}, SetKeep{}, Dated{Date{HLCTime: 1}, createSensor("t")}} {
-		wantRefused(t, s, fmt.Sprint(op), func() error { _, err := s.Write(t.Context(), Statement{Op: op}); return err })
+	for _, cmd := range []op.Op{op.Trash{}, op.Undrop{Name: strings.Repeat("a", 200)}, op.SetKeep{}, op.Dated{Date: op.Date{HLCTime: 1}, Op: createSensor("t")}} {
+		wantRefused(t, s, fmt.Sprint(cmd), func() error { _, err := s.Write(t.Context(), op.Statement{Op: cmd}); return err })
 	}
 }
 
 func TestRestoreRefusesDuplicateNames(t *testing.T) {
 	_, s := newSites(t)
 	tag, value := []sql.Column{{Name: "g", Type: sql.TypeInt}}, sql.Value{Type: sql.TypeInt}
-	s.run(CreateStable{Name: "a", Columns: tableColumns(sensorColumns...), Tags: tag}, CreateStable{Name: "b", Columns: tableColumns(sensorColumns...), Tags: tag})
-	under := func(stable string) *Using { return &Using{Stable: stable, Tags: []sql.Value{value}} }
+	s.run(op.CreateStable{Name: "a", Columns: tableColumns(sensorColumns...), Tags: tag}, op.CreateStable{Name: "b", Columns: tableColumns(sensorColumns...), Tags: tag})
+	under := func(stable string) *op.Using { return &op.Using{Stable: stable, Tags: []sql.Value{value}} }
 	twice := numbers(1, 1, 1)
 	twice.Columns[1] = twice.Columns[0]
-	for name, tables := range map[string][]TableRows{
+	for name, tables := range map[string][]op.TableRows{
 		"table":  {{Table: "x", Using: under("a"), Rows: numbers(1, 1, 1)}, {Table: "x", Using: under("b"), Rows: numbers(1, 1, 1)}},
 		"column": {{Table: "x", Using: under("a"), Rows: twice}},
-		"tag":    {{Table: "x", Using: &Using{Stable: "a", TagNames: []string{"g", "g"}, Tags: []sql.Value{value, value}}, Rows: numbers(1, 1, 1)}},
+		"tag":    {{Table: "x", Using: &op.Using{Stable: "a", TagNames: []string{"g", "g"}, Tags: []sql.Value{value, value}}, Rows: numbers(1, 1, 1)}},
 	} {
 		wantRefused(t, s, name, func() error { return s.Restore(t.Context(), tables) })
 	}
@@ -222,13 +230,13 @@ func TestMalformedBlocksAreRefused(t *testing.T) {
 	wrongSum := blockOf(repeated(c, sql.Value{Int: 1}, 20, 0, 1), 1)
 	wrongSum[len(wrongSum)-5]++ // the last byte of the directory
 	good := blockOf(repeated(c, sql.Value{}, 3, 0, 1), 1)
-	for name, block := range map[string][]byte{
+	for name, encoded := range map[string][]byte{
 		"unsorted":  blockOf(unsorted, 1),
-		"year 3000": blockOf(repeated(c, sql.Value{}, 1, maxTimestamp(sql.Millisecond), 1), 1),
+		"year 3000": blockOf(repeated(c, sql.Value{}, 1, catalog.MaxTimestamp(sql.Millisecond), 1), 1),
 		"wrong sum": wrongSum,
 		"truncated": good[:len(good)-1],
 	} {
-		t.Run(name, func(t *testing.T) { wantBlocksRefused(t, tableColumns(c), block) })
+		t.Run(name, func(t *testing.T) { wantBlocksRefused(t, tableColumns(c), encoded) })
 	}
 }
 
@@ -239,9 +247,9 @@ func TestDecodedSizeIsBoundedBeforeDecoding(t *testing.T) {
 		blocks  [][]byte
 	}{
 		"dictionary":        {tableColumns(longText), [][]byte{blockOf(repeated(longText, text, 2000, 0, 1), 1)}},
-		"absent columns":    {wide, [][]byte{blockOf(repeated(wide[1], sql.Value{}, maxBlockRows, 0, 1), MaxColumns-1)}},
+		"absent columns":    {wide, [][]byte{blockOf(repeated(wide[1], sql.Value{}, block.MaxRows, 0, 1), catalog.MaxColumns-1)}},
 		"many dictionaries": {tableColumns(longText), slices.Repeat([][]byte{blockOf(repeated(longText, sql.Value{Text: text.Text[:50]}, 4096, 0, 1), 1)}, 200)},
-		"many constants":    {wide[:2], slices.Repeat([][]byte{blockOf(repeated(wide[1], sql.Value{}, maxBlockRows, 0, 1), 1)}, 1000)},
+		"many constants":    {wide[:2], slices.Repeat([][]byte{blockOf(repeated(wide[1], sql.Value{}, block.MaxRows, 0, 1), 1)}, 1000)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if n := allocated(func() { wantBlocksRefused(t, c.columns, c.blocks...) }); n > 48<<20 {
@@ -261,10 +269,10 @@ func TestDecodedSizeIsBoundedBeforeDecoding(t *testing.T) {
 // head must be flushed in time, also when a replay applies the entries in one call.
 func TestOverlappingBlocksFillTheHead(t *testing.T) {
 	v, l := leader(t, testConfig(t.TempDir()))
-	write(t, v, CreateTable{Name: "t", Columns: tableColumns(longText)})
+	write(t, v, op.CreateTable{Name: "t", Columns: tableColumns(longText)})
 	text, blocks := sql.Value{Text: strings.Repeat("x", 8000)}, 330
 	for i := range int64(blocks) { // each overlaps only blocks that are 20 or more before it
-		write(t, v, Insert{Tables: []TableRows{{Table: "t", Rows: repeated(longText, text, 32, i%20*1000+i/20, 20)}}})
+		write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: repeated(longText, text, 32, i%20*1000+i/20, 20)}}})
 	}
 	replica := openTest(t, testConfig(t.TempDir()), nil)
 	_, err := replica.Apply(l.entries)
@@ -277,9 +285,9 @@ func TestOverlappingBlocksFillTheHead(t *testing.T) {
 // compressibleTables fills tables with rows whose decoded size exceeds the limit of one statement.
 func compressibleTables(s *site) {
 	wide, longest := widestColumns(), sql.Column{Name: "s", Type: sql.TypeVarchar, Length: 65517}
-	s.run(CreateTable{Name: "wide", Columns: wide}, CreateTable{Name: "texts", Columns: tableColumns(longText)},
-		CreateTable{Name: "longest", Columns: tableColumns(longest)})
-	s.run(Insert{Tables: []TableRows{
+	s.run(op.CreateTable{Name: "wide", Columns: wide}, op.CreateTable{Name: "texts", Columns: tableColumns(longText)},
+		op.CreateTable{Name: "longest", Columns: tableColumns(longest)})
+	s.run(op.Insert{Tables: []op.TableRows{
 		{Table: "wide", Rows: repeated(wide[7], sql.Value{Int: 7}, 400, 0, 1)},
 		{Table: "texts", Rows: repeated(longText, sql.Value{Text: strings.Repeat("x", 400)}, 90_000, 0, 1)},
 		{Table: "longest", Rows: repeated(longest, sql.Value{Text: strings.Repeat("x", longest.Length)}, 20, 0, 1)},
@@ -308,49 +316,49 @@ func TestSendersStayWithinTheDecodedLimit(t *testing.T) {
 func TestLongBlockIsSplitForWiderSink(t *testing.T) {
 	_, s := newSites(t)
 	wide := widestColumns()
-	s.run(CreateTable{Name: "t", Columns: wide})
+	s.run(op.CreateTable{Name: "t", Columns: wide})
 	done, err := s.deliver(craftedDelivery(wide[:2], []string{"t"}, blockOf(repeated(wide[1], sql.Value{Int: 7}, 400, 0, 1), 1)))
-	if got := scanText(t, s.Vnode, ScanRequest{Table: "t", Columns: []string{"c1"}}); err != nil || done.Stored != 400 || len(got) != 400 || got[399] != "t 399 7" {
+	if got := scanText(t, s.Vnode, scan.Request{Table: "t", Columns: []string{"c1"}}); err != nil || done.Stored != 400 || len(got) != 400 || got[399] != "t 399 7" {
 		t.Errorf("got %+v, %v and %d rows, want 400", done, err, len(got))
 	}
 }
 
 // retiredSchema returns a schema with n retirements of columns that it does not have.
-func retiredSchema(columns []sql.Column, n int) *Schema {
-	s := newSchema(columns, nil, 0, hlc.At(testNow))
+func retiredSchema(columns []sql.Column, n int) *catalog.Schema {
+	s := catalog.NewSchema(columns, nil, 0, hlc.At(testNow))
 	for i := range n {
-		gone := field{sql.Column{Name: fmt.Sprint("r", i), Type: sql.TypeInt, Length: 4}, roleColumn, incarnation{since: 1}}
-		s.naming.retired = append(s.naming.retired, retirement{field: gone, next: incarnation{since: hlc.Timestamp(2 + i)}})
+		gone := catalog.Field{Column: sql.Column{Name: fmt.Sprint("r", i), Type: sql.TypeInt, Length: 4}, Role: catalog.RoleColumn, Incarnation: catalog.Incarnation{Since: 1}}
+		s.Naming.Retired = append(s.Naming.Retired, catalog.Retirement{Field: gone, Next: catalog.Incarnation{Since: hlc.Timestamp(2 + i)}})
 	}
 	return s
 }
 
 // describedAs returns a batch that names the plain table t once for each schema.
-func describedAs(schemas ...*Schema) []byte {
-	var p pipeBatchWriter
+func describedAs(schemas ...*catalog.Schema) []byte {
+	var p op.PipeBatchWriter
 	for _, s := range schemas {
-		p.add(&tableState{name: "t", def: &definition{schema: s}, incarnation: incarnation{since: hlc.At(testNow)}, described: true})
+		p.Add(&op.TableState{Name: "t", Def: &op.Definition{Schema: s}, Incarnation: catalog.Incarnation{Since: hlc.At(testNow)}, Described: true})
 	}
-	return p.append(nil)
+	return p.Append(nil)
 }
 
 func TestDefinitionsAreBoundedWhileDecoding(t *testing.T) {
-	var many pipeBatchWriter
+	var many op.PipeBatchWriter
 	for range 200 {
-		many.define(&definition{schema: retiredSchema(widestColumns()[:2], maxRetirements)})
+		many.Define(&op.Definition{Schema: retiredSchema(widestColumns()[:2], catalog.MaxRetirements)})
 	}
 	for name, batch := range map[string][]byte{
-		"retirements": describedAs(retiredSchema(widestColumns()[:2], 100*maxRetirements)),
-		"definitions": many.append(nil),
+		"retirements": describedAs(retiredSchema(widestColumns()[:2], 100*catalog.MaxRetirements)),
+		"definitions": many.Append(nil),
 	} {
 		_, sink := newSites(t)
 		bytes := allocated(func() {
 			wantRefused(t, sink, name, func() error {
-				_, err := sink.deliver(Delivery{Payload: batch})
+				_, err := sink.deliver(delta.Delivery{Payload: batch})
 				return err
 			})
 		})
-		if bytes > 3*maxDecodedBytes {
+		if bytes > 3*op.MaxDecodedBytes {
 			t.Errorf("%s: allocated %d bytes", name, bytes)
 		}
 	}
@@ -360,20 +368,20 @@ func TestDefinitionsAreBoundedWhileDecoding(t *testing.T) {
 func TestMergeOfOneEntryIsBounded(t *testing.T) {
 	_, sink := newSites(t)
 	const mentions = 40
-	_, err := sink.deliver(Delivery{Payload: describedAs(retiredSchema(widestColumns()[:MaxColumns-2*mentions], maxRetirements))})
+	_, err := sink.deliver(delta.Delivery{Payload: describedAs(retiredSchema(widestColumns()[:catalog.MaxColumns-2*mentions], catalog.MaxRetirements))})
 	must(t, err)
-	var narrow []*Schema
+	var narrow []*catalog.Schema
 	for i := range mentions {
 		narrow = append(narrow, retiredSchema([]sql.Column{tableColumns()[0], {Name: fmt.Sprint("x", i), Type: sql.TypeInt, Length: 4}}, 0))
 	}
 	width := func() int { return len(sink.Table("t").Schema().Columns) }
 	before := width()
 
-	_, err = sink.Propose(t.Context(), opMergeTables, append(appendGrace(nil, Grace{}), describedAs(narrow...)...))
+	_, err = sink.Propose(t.Context(), op.KindMergeTables, append(catalog.AppendGrace(nil, catalog.Grace{}), describedAs(narrow...)...))
 	if merged := width() - before; err != nil || merged == 0 || merged > mentions/4 {
 		t.Errorf("one entry merged %d of %d definitions: %v", merged, mentions, err)
 	}
-	_, err = sink.deliver(Delivery{StreamCheckpoint: StreamCheckpoint{Count: 1}, Payload: describedAs(narrow...)})
+	_, err = sink.deliver(delta.Delivery{StreamCheckpoint: op.StreamCheckpoint{Count: 1}, Payload: describedAs(narrow...)})
 	if merged := width() - before; err != nil || merged != mentions {
 		t.Errorf("the delivery merged %d of %d definitions: %v", merged, mentions, err)
 	}
@@ -381,17 +389,17 @@ func TestMergeOfOneEntryIsBounded(t *testing.T) {
 
 func TestDeliveredDeleteIsAudited(t *testing.T) {
 	_, sink := newSites(t)
-	var p pipeBatchWriter
-	now := version{hlc.At(testNow), testCluster + 5}
-	p.add(&tableState{
-		name: "t", def: &definition{schema: retiredSchema(widestColumns()[:2], 0)}, incarnation: incarnation{since: now.hlcTime}, described: true,
-		tombstones: rangeTombstones{{Range: Range{From: 0, To: testNow.UnixMilli()}, upTo: now}},
+	var p op.PipeBatchWriter
+	now := block.Version{HLCTime: hlc.At(testNow), Origin: testCluster + 5}
+	p.Add(&op.TableState{
+		Name: "t", Def: &op.Definition{Schema: retiredSchema(widestColumns()[:2], 0)}, Incarnation: catalog.Incarnation{Since: now.HLCTime}, Described: true,
+		Tombstones: catalog.RangeTombstones{{Range: block.Range{From: 0, To: testNow.UnixMilli()}, UpTo: now}},
 	})
 	var actions []string
 	audit := func(action string, tables []string) { actions = append(actions, fmt.Sprint(action, tables)) }
 	_, err := sink.deliver(craftedDelivery(widestColumns()[:2], []string{"t"}))
 	must(t, err)
-	_, err = Deliver(t.Context(), sink, Delivery{StreamCheckpoint: StreamCheckpoint{Count: 1}, Payload: p.append(nil)}, DeliverOptions{Owns: ownsAll, Audit: audit})
+	_, err = delta.Deliver(t.Context(), sink, delta.Delivery{StreamCheckpoint: op.StreamCheckpoint{Count: 1}, Payload: p.Append(nil)}, delta.DeliverOptions{Owns: ownsAll, Audit: audit})
 	if err != nil || !slices.Equal(actions, []string{"delete from[t]"}) {
 		t.Errorf("got %q, %v, want the DELETE", actions, err)
 	}
@@ -400,59 +408,32 @@ func TestDeliveredDeleteIsAudited(t *testing.T) {
 func TestDeliveredTombstonesOfATableAreBounded(t *testing.T) {
 	sample.SkipBulk(t)
 	_, sink := newSites(t)
-	now, columns := version{hlc.At(testNow), testCluster + 5}, widestColumns()[:2]
+	now, columns := block.Version{HLCTime: hlc.At(testNow), Origin: testCluster + 5}, widestColumns()[:2]
 	_, err := sink.deliver(craftedDelivery(columns, []string{"t"}))
 	must(t, err)
 	var deliveries uint64
 	deliver := func(first, n int64) error { // every second millisecond, so that no two ranges merge
-		list := make(rangeTombstones, n)
+		list := make(catalog.RangeTombstones, n)
 		for i := range n {
 			from := testNow.UnixMilli() + 2*(first+i)
-			list[i] = rangeTombstone{Range: Range{From: from, To: from + 1}, upTo: now}
+			list[i] = catalog.RangeTombstone{Range: block.Range{From: from, To: from + 1}, UpTo: now}
 		}
-		var p pipeBatchWriter
-		p.add(&tableState{name: "t", def: &definition{schema: retiredSchema(columns, 0)}, incarnation: incarnation{since: now.hlcTime}, described: true, tombstones: list})
+		var p op.PipeBatchWriter
+		p.Add(&op.TableState{Name: "t", Def: &op.Definition{Schema: retiredSchema(columns, 0)}, Incarnation: catalog.Incarnation{Since: now.HLCTime}, Described: true, Tombstones: list})
 		deliveries++
-		_, err := sink.deliver(Delivery{StreamCheckpoint: StreamCheckpoint{Count: deliveries}, Payload: p.append(nil)})
+		_, err := sink.deliver(delta.Delivery{StreamCheckpoint: op.StreamCheckpoint{Count: deliveries}, Payload: p.Append(nil)})
 		return err
 	}
-	const step = maxDeliveredTombstones / 16
-	for first := int64(0); first < maxDeliveredTombstones; first += step {
+	const step = apply.MaxDeliveredTombstones / 16
+	for first := int64(0); first < apply.MaxDeliveredTombstones; first += step {
 		must(t, deliver(first, step))
 	}
 	must(t, deliver(0, 1)) // a tombstone that the table has does not count
 	wantRefused(t, sink, "pipe", func() error {
-		err := deliver(maxDeliveredTombstones, 1)
-		if !errors.Is(err, ErrTooLarge) {
-			t.Errorf("got %v, want %v", err, ErrTooLarge)
+		err := deliver(apply.MaxDeliveredTombstones, 1)
+		if !errors.Is(err, fault.ErrTooLarge) {
+			t.Errorf("got %v, want %v", err, fault.ErrTooLarge)
 		}
 		return err
 	})
-}
-
-// A crafted list can rename all fields through one name, which takes quadratic time to resolve.
-func TestWorkOfResolvingRenamesIsBounded(t *testing.T) {
-	named := func(name string, since int) field {
-		return field{sql.Column{Name: name, Type: sql.TypeInt, Length: 4}, roleColumn, incarnation{since: hlc.Timestamp(since)}}
-	}
-	for n, want := range map[int]string{8: "end0", maxRetirements / 2: "c0"} {
-		// Each field has a type of its own, and is renamed to "x" and then to its final name.
-		var list retirements
-		var fields []field
-		add := func(from field, to string) {
-			list = append(list, retirement{from, to, incarnation{since: hlc.Timestamp(10 + len(list))}})
-		}
-		for i := range n {
-			fields = append(fields, named(fmt.Sprint("c", i), 1))
-			fields[i].Type, fields[i].Scale, fields[i].Length = sql.TypeDecimal, i%16, 16+i/16
-			add(fields[i], "x")
-		}
-		for i, f := range fields {
-			f.Name, f.incarnation = "x", list[i].next
-			add(f, fmt.Sprint("end", i))
-		}
-		if got := list.resolve(fields)[0].Name; got != want {
-			t.Errorf("%d fields: the first is named %q, want %q", n, got, want)
-		}
-	}
 }

@@ -13,12 +13,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/sample"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // deleteUpTo adds a range tombstone with the given version to a table, as a split would.
-func deleteUpTo(t *testing.T, v *Vnode, table string, span Range, upTo version) {
-	batch := tombstoneBatch{fencingToken{round: 1}, []shippedTombstone{{table: v.Table(table).id, Range: span.whole(), upTo: upTo}}}
-	_, err := v.Propose(t.Context(), opAdoptTombstones, batch.append(nil))
+func deleteUpTo(t *testing.T, v *Vnode, table string, span block.Range, upTo block.Version) {
+	batch := op.TombstoneBatch{FencingToken: op.FencingToken{Round: 1}, Tombstones: []op.ShippedTombstone{{Table: v.Table(table).ID, Range: span.Whole(), UpTo: upTo}}}
+	_, err := v.Propose(t.Context(), op.KindAdoptTombstones, batch.Append(nil))
 	must(t, err)
 }
 
@@ -30,21 +33,21 @@ func onlyColumn(column int, rows *sql.Rows) *sql.Rows {
 func TestNullIsNotAbsent(t *testing.T) {
 	want := []string{"d 1 5 1", "d 2 NULL 2"}
 	v, _ := leader(t, testConfig(t.TempDir()))
-	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
-	write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: numbers(1, 1, 1, 2, 2, 2)}}})
+	write(t, v, op.CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
+	write(t, v, op.Insert{Tables: []op.TableRows{{Table: "d", Rows: numbers(1, 1, 1, 2, 2, 2)}}})
 	part := onlyColumn(0, numbers(1, 5, 0, 2, 0, 0))
 	part.Columns[0].Nulls.Set(1)
-	write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: part}}})
-	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), want...)
+	write(t, v, op.Insert{Tables: []op.TableRows{{Table: "d", Rows: part}}})
+	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), want...)
 	flushAndCompact(t, v)
-	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), want...)
+	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), want...)
 }
 
 // versionedChange is a write of some columns or a range tombstone, with its version.
 type versionedChange struct {
-	v    version
+	v    block.Version
 	rows *sql.Rows // nil for a range tombstone
-	span Range
+	span block.Range
 }
 
 // randomChanges returns changes of a few rows in version order, and the expected final rows.
@@ -52,7 +55,7 @@ func randomChanges(rng *rand.Rand) (list []versionedChange, want []string) {
 	const times = 12
 	rows := map[int][2]string{}
 	for i := range 150 {
-		c := versionedChange{v: version{hlc.At(testNow) + hlc.Timestamp(i/2)*700_000, testCluster + 1 + id.Cluster(i%2)}}
+		c := versionedChange{v: block.Version{HLCTime: hlc.At(testNow) + hlc.Timestamp(i/2)*700_000, Origin: testCluster + 1 + id.Cluster(i%2)}}
 		from := rng.IntN(times)
 		to := from + 1 + rng.IntN(1+rng.IntN(times-from))
 		kind, triples := rng.IntN(8), []float64{}
@@ -65,7 +68,7 @@ func randomChanges(rng *rand.Rand) (list []versionedChange, want []string) {
 				delete(rows, ts)
 			}
 		}
-		switch c.span = (Range{testNow.UnixMilli() + int64(from), testNow.UnixMilli() + int64(to)}); {
+		switch c.span = (block.Range{From: testNow.UnixMilli() + int64(from), To: testNow.UnixMilli() + int64(to)}); {
 		case kind == 0:
 			c.rows = numbers(triples...)
 		case kind <= 5:
@@ -88,18 +91,18 @@ func TestAnyOrderOfArrival(t *testing.T) {
 		list, want := randomChanges(rng)
 		list = append(list, list[len(list)-20:]...)
 		v, _ := leader(t, testConfig(t.TempDir()))
-		write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
+		write(t, v, op.CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
 		for _, i := range rng.Perm(len(list)) {
 			if c := list[i]; c.rows == nil {
 				deleteUpTo(t, v, "d", c.span, c.v)
 			} else {
-				write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: c.rows, HLCTime: c.v.hlcTime, Origin: c.v.origin}}})
+				write(t, v, op.Insert{Tables: []op.TableRows{{Table: "d", Rows: c.rows, HLCTime: c.v.HLCTime, Origin: c.v.Origin}}})
 			}
 			if rng.IntN(20) == 0 {
 				flushAndCompact(t, v)
 			}
 		}
-		if got := scanText(t, v, ScanRequest{Table: "d"}); !slices.Equal(got, want) {
+		if got := scanText(t, v, scan.Request{Table: "d"}); !slices.Equal(got, want) {
 			t.Fatalf("seed %d: got\n%q, want\n%q", seed, got, want)
 		}
 	}
@@ -110,21 +113,21 @@ func TestAnyOrderOfArrival(t *testing.T) {
 func TestRowLongerThanABlock(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	blobs := []sql.Column{blobColumn("a"), blobColumn("b"), blobColumn("c")}
-	write(t, v, CreateTable{Name: "x", Columns: tableColumns(blobs...)})
+	write(t, v, op.CreateTable{Name: "x", Columns: tableColumns(blobs...)})
 	for i, c := range blobs {
 		rows := sql.NewRows(blobs[i:i+1], 1)
 		rows.Timestamps = append(rows.Timestamps, testNow.UnixMilli())
-		rows.Columns[0].AppendText(strings.Repeat(c.Name, maxBlockBytes-13))
+		rows.Columns[0].AppendText(strings.Repeat(c.Name, block.MaxBytes-13))
 		must(t, insertUnchecked(t, v, "x", rows))
 	}
 	want := mustDigest(t, v)
 	if flushAndCompact(t, v); mustDigest(t, v) != want {
 		t.Error("a flush has changed the row")
 	}
-	dump := v.current.Load().view().Dump()
+	dump := v.current.Load().OpenAll().Dump()
 	defer dump.Close()
 	must(t, dump.Walk(t.Context(), nil, func(_, value []byte) error {
-		if len(value) > maxBlockBytes+100 {
+		if len(value) > block.MaxBytes+100 {
 			t.Errorf("a block of %d bytes", len(value))
 		}
 		return nil
@@ -134,7 +137,7 @@ func TestRowLongerThanABlock(t *testing.T) {
 // Single rows use fast paths. The input includes late rows, an overwritten row and a NULL.
 func TestSingleRows(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
-	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
+	write(t, v, op.CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
 	want := make([]string, 2000)
 	put := func(ts, value int) {
 		rows := numbers(float64(ts), float64(value)/4, float64(-value))
@@ -142,18 +145,18 @@ func TestSingleRows(t *testing.T) {
 			rows.Columns[1].Nulls.Set(0)
 			want[ts] = fmt.Sprint("d ", ts, " 375 NULL")
 		}
-		write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: rows}}})
+		write(t, v, op.Insert{Tables: []op.TableRows{{Table: "d", Rows: rows}}})
 	}
 	for i := range want {
 		if put(i^3, i); i == 700 {
 			put(i^3, 7)
 		}
 	}
-	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), want...)
+	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), want...)
 	if n := countBlocks(t, v); n != 1 {
 		t.Errorf("got %d blocks, want 1", n)
 	}
-	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), want...)
+	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), want...)
 }
 
 // Reading a wide table that was written column by column does not hold all its blocks at once.
@@ -163,24 +166,24 @@ func TestManyPartsInLittleMemory(t *testing.T) {
 	for j := range columns {
 		columns[j] = sql.Column{Name: fmt.Sprint("c", j), Type: sql.TypeInt}
 	}
-	write(t, v, CreateTable{Name: "d", Columns: tableColumns(columns...)})
+	write(t, v, op.CreateTable{Name: "d", Columns: tableColumns(columns...)})
 	for j := range columns {
 		rows := sql.NewRows(columns[j:j+1], 0)
 		for i := range want {
 			rows.Timestamps, rows.Columns[0].Ints = append(rows.Timestamps, testNow.UnixMilli()+int64(i)), append(rows.Columns[0].Ints, int64(i*j))
 			want[i] = fmt.Sprint(cmp.Or(want[i], fmt.Sprint("d ", i)), " ", i*j)
 		}
-		write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: rows}}})
+		write(t, v, op.Insert{Tables: []op.TableRows{{Table: "d", Rows: rows}}})
 	}
-	view := v.current.Load().view()
+	view := v.current.Load().OpenAll()
 	defer view.Close()
-	r := newReader(view)
-	defer r.close()
-	must(t, r.runs(t.Context(), v.Table("d"), Range{}.whole(), func(run) error {
+	r := scan.NewReader(view)
+	defer r.Close()
+	must(t, r.ReadRows(t.Context(), v.Table("d"), block.Range{}.Whole(), func(scan.Run) error {
 		if held := r.HeldBlocks(); held > 32 {
 			return fmt.Errorf("the reader holds %d blocks", held)
 		}
 		return nil
 	}))
-	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), want...)
+	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), want...)
 }

@@ -12,10 +12,17 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/statedir"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
+
+// This file has the life cycle of a replica: Open, Run and Close, and the methods by which package
+// consensus drives it. The Vnode type documents the ownership of its state and the lock order.
 
 var _ consensus.StateMachine = (*Vnode)(nil)
 
@@ -35,7 +42,7 @@ type Config struct {
 	Group     id.Group      // the group whose log it applies
 	Cluster   id.Cluster    // the initial origin
 	Precision sql.Precision // unit of all timestamps; default milliseconds
-	// Keep is the retention period until the log sets another (SetKeep). Older rows are rejected
+	// Keep is the retention period until the log sets another (op.SetKeep). Older rows are rejected
 	// and deleted. It must be equal on all replicas, and never change. Default 3650 days.
 	Keep time.Duration
 	// MaxFuture is how far ahead of the wall clock Write accepts timestamps. Zero means
@@ -47,11 +54,11 @@ type Config struct {
 	// CheckSnapshotSpace returns an error if the disk has no space for more of an incoming snapshot. It is
 	// called for every chunk. Nil means no limit.
 	CheckSnapshotSpace func() error
-	// CheckWriteSpace returns an ErrDiskSpace if the group must reject rows and new tables for lack of
+	// CheckWriteSpace returns an fault.ErrDiskSpace if the group must reject rows and new tables for lack of
 	// disk space. It is called for each such statement, and must not block. Nil means no limit.
 	CheckWriteSpace func() error
 	// ReserveCatalog reserves catalog memory on all replicas of this vgroup, or of all vgroups of
-	// its database, until release is called. It fails with an ErrCatalogFull, and must not block.
+	// its database, until release is called. It fails with an fault.ErrCatalogFull, and must not block.
 	// Nil means no limit.
 	ReserveCatalog func(bytes int64, allGroups bool) (release func(), err error)
 	// Disk is shared by the replicas of a host. Nil means a disk of unlimited size.
@@ -101,7 +108,7 @@ type Vnode struct {
 	now     func() time.Time
 	log     *slog.Logger
 	batcher *batcher
-	dirs    *stateDirs
+	dirs    *statedir.Dirs
 	skips   map[id.Index]bool // entries that Apply skips; fixed after Open
 
 	current      atomic.Pointer[state] // replaced by Install
@@ -145,7 +152,7 @@ func Open(cfg Config, checkpointed id.Index, rep Replicator, now func() time.Tim
 		cfg.Origin = func() id.Cluster { return cfg.Cluster }
 	}
 	log = log.With("group", cfg.Group)
-	dirs, start, err := openStateDirs(cfg.Dir, checkpointed)
+	dirs, start, err := statedir.Open(cfg.Dir, checkpointed)
 	if err != nil {
 		return nil, fmt.Errorf("open replica: %w", err)
 	}
@@ -153,7 +160,7 @@ func Open(cfg Config, checkpointed id.Index, rep Replicator, now func() time.Tim
 	if v.skips, err = loadSkips(cfg.Dir); err != nil {
 		return nil, fmt.Errorf("open replica: %w", err)
 	}
-	first, err := v.openState(dirs.state(start), start)
+	first, err := v.openState(dirs.StatePath(start), start)
 	if err != nil {
 		return nil, fmt.Errorf("open replica: %w", err)
 	}
@@ -171,10 +178,10 @@ func (v *Vnode) trustedTime() time.Time {
 }
 
 // position returns the applied log position.
-func (v *Vnode) position() position { return v.current.Load().position() }
+func (v *Vnode) position() catalog.Applied { return v.current.Load().Applied() }
 
 // Applied returns the index of the last entry that this replica has applied.
-func (v *Vnode) Applied() id.Index { return v.position().index }
+func (v *Vnode) Applied() id.Index { return v.position().Index }
 
 // Group returns the group whose log this replica applies.
 func (v *Vnode) Group() id.Group { return v.cfg.Group }
@@ -192,7 +199,7 @@ func (v *Vnode) Run(ctx context.Context) error {
 	}
 	v.mu.Unlock()
 	if closed {
-		return ErrClosed
+		return fault.ErrClosed
 	}
 	defer v.runs.Done()
 	ctx, cancel := context.WithCancel(ctx)
@@ -258,7 +265,7 @@ func (v *Vnode) FlushIf(tooMuch func(after id.Index) bool) {
 // discardObsoleteSnapshots discards the received snapshots that a checkpoint at index makes obsolete. Otherwise a
 // restart could mistake a finished one for the current state.
 func (v *Vnode) discardObsoleteSnapshots(index id.Index) error {
-	err := v.dirs.discardObsolete(index)
+	err := v.dirs.DiscardObsolete(index)
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 		return fmt.Errorf("%w: %w", consensus.ErrDiskFull, err) // the next checkpoint tries again
 	}
@@ -287,7 +294,7 @@ func (v *Vnode) Close() error {
 	v.stop()
 	v.LeaderChanged(0, id.UUID{}, false)
 	last := v.current.Load()
-	last.end(ErrClosed)
+	last.end(fault.ErrClosed)
 	v.runs.Wait()
 	<-last.idle
 	var err error
@@ -307,16 +314,32 @@ func (v *Vnode) Close() error {
 // Abandon marks the replica as about to be removed, so that Close skips the flush.
 func (v *Vnode) Abandon() { v.abandoned.Store(true) }
 
-// visibleRange returns r without the timestamps that have expired at a log position.
-func (c retention) visibleRange(at position, r Range) Range {
-	r = r.whole()
-	r.From = max(r.From, c.oldest(at))
-	return r
+func (c *Config) retention() catalog.Retention {
+	return catalog.Retention{Precision: c.Precision, InitialKeep: c.Keep}
 }
 
-// window returns the time span of one file, in timestamp units. Files expire as a whole, so the
-// disk holds up to a sixteenth more than KEEP requires. A query over a year reads a few dozen
-// windows.
-func (c retention) window(at position) int64 {
-	return max(1, int64(min(c.retain(at)/16, 10*24*time.Hour)/c.Precision.Unit()))
+// Now returns the wall clock of this host.
+func (v *Vnode) Now() time.Time { return v.now() }
+
+// Newest returns the largest HLC timestamp that this replica has applied. Unlike Applied, it is
+// not advanced by the empty entries of elections, so it shows which of two replicas has newer data.
+func (v *Vnode) Newest() hlc.Timestamp { return v.position().HLCTime }
+
+// LeaderTerm returns the term in which this replica leads its group, or zero if it is not the leader.
+func (v *Vnode) LeaderTerm() id.Term { return id.Term(v.leaderTerm.Load()) }
+
+// Apply implements consensus.StateMachine. The result of an entry is a []outcome with one
+// element per statement. Errors have type *consensus.ApplyError.
+func (v *Vnode) Apply(entries []consensus.Entry) ([]any, error) {
+	s := v.current.Load() // Install and Close are not called concurrently with Apply
+	results := make([]any, len(entries))
+	for done := 0; done < len(entries); {
+		s.store.Throttle()
+		n, bytes, err := s.Apply(entries[done:], results[done:], v.mustSkip)
+		v.appliedBytes.Add(bytes)
+		if done += n; err != nil {
+			return nil, v.saveFailed(entries[done], err)
+		}
+	}
+	return results, nil
 }

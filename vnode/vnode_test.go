@@ -13,6 +13,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/testrows"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 const (
@@ -96,20 +102,19 @@ func lead(t testing.TB, v *Vnode) {
 	v.LeaderChanged(1, id.UUID{1}, true)
 }
 
-func write(t testing.TB, v *Vnode, op Op) Result {
+func write(t testing.TB, v *Vnode, cmd op.Op) op.Result {
 	t.Helper()
-	r, err := v.Write(t.Context(), Statement{Op: op})
+	r, err := v.Write(t.Context(), op.Statement{Op: cmd})
 	if err != nil {
-		t.Fatalf("%#v: %v", op, err)
+		t.Fatalf("%#v: %v", cmd, err)
 	}
 	return r
 }
 
-var timeColumn = sql.Column{Name: "ts", Type: sql.TypeTimestamp, Length: 8}
-
-func tableColumns(columns ...sql.Column) []sql.Column {
-	return append([]sql.Column{timeColumn}, columns...)
-}
+var (
+	sensorColumns = testrows.SensorColumns
+	tableColumns  = testrows.TableColumns
+)
 
 // numbers returns rows (ts, v DOUBLE, n INT) built from triples. ts is relative to testNow.
 func numbers(triples ...float64) *sql.Rows {
@@ -123,10 +128,10 @@ func numbers(triples ...float64) *sql.Rows {
 }
 
 // scanText returns the result of a scan, one line per row, with timestamps relative to testNow.
-func scanText(t testing.TB, v *Vnode, req ScanRequest) []string {
+func scanText(t testing.TB, v *Vnode, req scan.Request) []string {
 	t.Helper()
 	var lines []string
-	err := v.Scan(t.Context(), req, func(table *Table, rows *sql.Rows) error {
+	err := v.Scan(t.Context(), req, func(table *catalog.Table, rows *sql.Rows) error {
 		for i, ts := range rows.Timestamps {
 			line := fmt.Sprintf("%s %d", table.Name, ts-testNow.UnixMilli())
 			for j := range rows.Columns {
@@ -163,42 +168,42 @@ func wantLines(t testing.TB, got []string, want ...string) {
 
 func TestWriteAndScan(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
-	write(t, v, CreateTable{Name: "d1", Columns: tableColumns(sensorColumns...)})
-	if r := write(t, v, Insert{Tables: []TableRows{{Table: "d1", Rows: numbers(20, 2.5, 2, 10, 1.5, 1)}}}); r.Rows != 2 {
+	write(t, v, op.CreateTable{Name: "d1", Columns: tableColumns(sensorColumns...)})
+	if r := write(t, v, op.Insert{Tables: []op.TableRows{{Table: "d1", Rows: numbers(20, 2.5, 2, 10, 1.5, 1)}}}); r.Rows != 2 {
 		t.Errorf("got %d rows, want 2", r.Rows)
 	}
-	write(t, v, Insert{Tables: []TableRows{{Table: "d1", Rows: numbers(20, 9, 9)}}})
-	wantLines(t, scanText(t, v, ScanRequest{Table: "d1"}), "d1 10 1.5 1", "d1 20 9 9")
-	wantLines(t, scanText(t, v, ScanRequest{Table: "d1", Descending: true, Columns: []string{"n"}, Limit: 1}), "d1 20 9")
+	write(t, v, op.Insert{Tables: []op.TableRows{{Table: "d1", Rows: numbers(20, 9, 9)}}})
+	wantLines(t, scanText(t, v, scan.Request{Table: "d1"}), "d1 10 1.5 1", "d1 20 9 9")
+	wantLines(t, scanText(t, v, scan.Request{Table: "d1", Descending: true, Columns: []string{"n"}, Limit: 1}), "d1 20 9")
 }
 
 func TestSuperTable(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	tags := []sql.Column{{Name: "site", Type: sql.TypeVarchar, Length: 8}, {Name: "floor", Type: sql.TypeInt}}
-	write(t, v, CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: tags})
+	write(t, v, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: tags})
 	north, south := sql.Value{Type: sql.TypeVarchar, Text: "north"}, sql.Value{Type: sql.TypeVarchar, Text: "south"}
-	write(t, v, CreateChild{Name: "b", Using: Using{Stable: "st", TagNames: []string{"site"}, Tags: []sql.Value{north}}})
-	write(t, v, Insert{Tables: []TableRows{
+	write(t, v, op.CreateChild{Name: "b", Using: op.Using{Stable: "st", TagNames: []string{"site"}, Tags: []sql.Value{north}}})
+	write(t, v, op.Insert{Tables: []op.TableRows{
 		{Table: "b", Rows: numbers(1, 1, 1)},
-		{Table: "a", Rows: numbers(2, 2, 2), Using: &Using{Stable: "st", Tags: []sql.Value{south, {Type: sql.TypeInt, Int: 3}}}},
+		{Table: "a", Rows: numbers(2, 2, 2), Using: &op.Using{Stable: "st", Tags: []sql.Value{south, {Type: sql.TypeInt, Int: 3}}}},
 	}})
-	wantLines(t, scanText(t, v, ScanRequest{Table: "st"}), "a 2 2 2", "b 1 1 1")
-	onlyNorth := func(t *Table) bool { return t.Tags()[0] == north }
-	wantLines(t, scanText(t, v, ScanRequest{Table: "st", Tables: onlyNorth}), "b 1 1 1")
+	wantLines(t, scanText(t, v, scan.Request{Table: "st"}), "a 2 2 2", "b 1 1 1")
+	onlyNorth := func(t *catalog.Table) bool { return t.Tags()[0] == north }
+	wantLines(t, scanText(t, v, scan.Request{Table: "st", Tables: onlyNorth}), "b 1 1 1")
 
 	write(t, v, addColumn("st", true, sql.Column{Name: "s", Type: sql.TypeVarchar, Length: 4}))
 	write(t, v, alterPumps(sql.AlterDrop, false, "v"))
-	wantLines(t, scanText(t, v, ScanRequest{Table: "b"}), "b 1 1 NULL")
-	write(t, v, SetTags{Table: "b", Names: []string{"floor"}, Tags: []sql.Value{{Type: sql.TypeInt, Int: 5}}})
+	wantLines(t, scanText(t, v, scan.Request{Table: "b"}), "b 1 1 NULL")
+	write(t, v, op.SetTags{Table: "b", Names: []string{"floor"}, Tags: []sql.Value{{Type: sql.TypeInt, Int: 5}}})
 	if got := v.Table("b").Tags(); got[0] != north || got[1].Int != 5 {
 		t.Errorf("got tags %v", got)
 	}
 
-	write(t, v, Trash{Name: "a"})
-	if _, err := v.Write(t.Context(), Statement{Op: Trash{Name: "a"}}); !errors.Is(err, ErrNoTable) {
-		t.Errorf("got %v, want %v", err, ErrNoTable)
+	write(t, v, op.Trash{Name: "a"})
+	if _, err := v.Write(t.Context(), op.Statement{Op: op.Trash{Name: "a"}}); !errors.Is(err, fault.ErrNoTable) {
+		t.Errorf("got %v, want %v", err, fault.ErrNoTable)
 	}
-	write(t, v, Trash{Stable: true, Name: "st"})
+	write(t, v, op.Trash{Stable: true, Name: "st"})
 	if tables, stables := v.Counts(); tables != 0 || stables != 0 {
 		t.Errorf("got %d tables and %d super tables, want none", tables, stables)
 	}
@@ -206,33 +211,33 @@ func TestSuperTable(t *testing.T) {
 
 func TestStatementErrors(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
-	write(t, v, CreateTable{Name: "d1", Columns: tableColumns(sensorColumns...)})
+	write(t, v, op.CreateTable{Name: "d1", Columns: tableColumns(sensorColumns...)})
 	old := numbers(0, 1, 1)
 	old.Timestamps[0] -= int64(3651 * 24 * time.Hour / time.Millisecond)
 	long := sql.NewRows([]sql.Column{{Name: "s", Type: sql.TypeVarchar}}, 1)
 	long.Timestamps = append(long.Timestamps, testNow.UnixMilli())
 	long.Columns[0].AppendBytes([]byte("too long"))
-	write(t, v, CreateTable{Name: "texts", Columns: tableColumns(sql.Column{Name: "s", Type: sql.TypeVarchar, Length: 4})})
+	write(t, v, op.CreateTable{Name: "texts", Columns: tableColumns(sql.Column{Name: "s", Type: sql.TypeVarchar, Length: 4})})
 	for _, c := range []struct {
 		name string
-		op   Op
+		op   op.Op
 		want error
 	}{
-		{"unknown table", Insert{Tables: []TableRows{{Table: "d2", Rows: numbers(1, 1, 1)}}}, ErrNoTable},
-		{"unknown super table", CreateChild{Name: "c", Using: Using{Stable: "st"}}, ErrNoStable},
-		{"exists", CreateTable{Name: "d1", Columns: tableColumns(sensorColumns...)}, ErrTableExists},
-		{"too old", Insert{Tables: []TableRows{{Table: "d1", Rows: old}}}, ErrOutOfRange},
-		{"too long", Insert{Tables: []TableRows{{Table: "texts", Rows: long}}}, ErrTooLong},
-		{"unknown column", Insert{Tables: []TableRows{{Table: "d1", Rows: long}}}, ErrNoColumn},
-		{"no columns", CreateTable{Name: "x", Columns: tableColumns()}, ErrBadStatement},
-		{"column twice", addColumn("d1", false, sensorColumns[0]), ErrColumnExists},
-		{"drop of a missing super table", Trash{Stable: true, Name: "st"}, ErrNoStable},
+		{"unknown table", op.Insert{Tables: []op.TableRows{{Table: "d2", Rows: numbers(1, 1, 1)}}}, fault.ErrNoTable},
+		{"unknown super table", op.CreateChild{Name: "c", Using: op.Using{Stable: "st"}}, fault.ErrNoStable},
+		{"exists", op.CreateTable{Name: "d1", Columns: tableColumns(sensorColumns...)}, fault.ErrTableExists},
+		{"too old", op.Insert{Tables: []op.TableRows{{Table: "d1", Rows: old}}}, fault.ErrOutOfRange},
+		{"too long", op.Insert{Tables: []op.TableRows{{Table: "texts", Rows: long}}}, fault.ErrTooLong},
+		{"unknown column", op.Insert{Tables: []op.TableRows{{Table: "d1", Rows: long}}}, fault.ErrNoColumn},
+		{"no columns", op.CreateTable{Name: "x", Columns: tableColumns()}, fault.ErrBadStatement},
+		{"column twice", addColumn("d1", false, sensorColumns[0]), fault.ErrColumnExists},
+		{"drop of a missing super table", op.Trash{Stable: true, Name: "st"}, fault.ErrNoStable},
 	} {
-		if _, err := v.Write(t.Context(), Statement{Op: c.op}); !errors.Is(err, c.want) {
+		if _, err := v.Write(t.Context(), op.Statement{Op: c.op}); !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", c.name, err, c.want)
 		}
 	}
-	if r := write(t, v, CreateTable{Name: "d1", Columns: tableColumns(sensorColumns...), IfNotExists: true}); !r.Existed {
+	if r := write(t, v, op.CreateTable{Name: "d1", Columns: tableColumns(sensorColumns...), IfNotExists: true}); !r.Existed {
 		t.Errorf("got %+v, want an existing table", r)
 	}
 }
@@ -240,12 +245,12 @@ func TestStatementErrors(t *testing.T) {
 // The tables that one statement creates are distinct, and rows for the same table are combined.
 func TestInsertSeveralTables(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
-	write(t, v, CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
-	using := &Using{Stable: "st", Tags: []sql.Value{{}}}
-	if _, err := v.Write(t.Context(), Statement{Op: Insert{Tables: []TableRows{{Table: "st", Using: using, Rows: numbers(1, 1, 1)}}}}); !errors.Is(err, ErrStableExists) {
-		t.Errorf("a child with the name of its super table: got %v, want %v", err, ErrStableExists)
+	write(t, v, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
+	using := &op.Using{Stable: "st", Tags: []sql.Value{{}}}
+	if _, err := v.Write(t.Context(), op.Statement{Op: op.Insert{Tables: []op.TableRows{{Table: "st", Using: using, Rows: numbers(1, 1, 1)}}}}); !errors.Is(err, fault.ErrStableExists) {
+		t.Errorf("a child with the name of its super table: got %v, want %v", err, fault.ErrStableExists)
 	}
-	r := write(t, v, Insert{Tables: []TableRows{
+	r := write(t, v, op.Insert{Tables: []op.TableRows{
 		{Table: "a", Using: using, Rows: numbers(1, 1, 1, 2, 2, 2)},
 		{Table: "b", Using: using, Rows: numbers(1, 3, 3)},
 		{Table: "a", Using: using, Rows: numbers(1, 4, 4)},
@@ -253,32 +258,32 @@ func TestInsertSeveralTables(t *testing.T) {
 	if r.Rows != 3 {
 		t.Errorf("got %d rows, want 3", r.Rows)
 	}
-	wantLines(t, scanText(t, v, ScanRequest{Table: "st"}), "a 1 4 4", "a 2 2 2", "b 1 3 3")
+	wantLines(t, scanText(t, v, scan.Request{Table: "st"}), "a 1 4 4", "a 2 2 2", "b 1 3 3")
 }
 
 // Rows from another cluster keep their HLC timestamps. A later local write wins even if the other
 // cluster's clock is ahead.
 func TestForeignRows(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
-	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
-	foreign := func(ahead time.Duration, x float64) Op {
-		return Insert{Tables: []TableRows{{Table: "d", Rows: numbers(1, x, 0), Origin: 9, HLCTime: hlc.At(testNow.Add(ahead))}}}
+	write(t, v, op.CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
+	foreign := func(ahead time.Duration, x float64) op.Op {
+		return op.Insert{Tables: []op.TableRows{{Table: "d", Rows: numbers(1, x, 0), Origin: 9, HLCTime: hlc.At(testNow.Add(ahead))}}}
 	}
 	write(t, v, foreign(time.Minute, 1))
-	write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: numbers(1, 2, 0)}}})
-	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), "d 1 2 0")
+	write(t, v, op.Insert{Tables: []op.TableRows{{Table: "d", Rows: numbers(1, 2, 0)}}})
+	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), "d 1 2 0")
 	write(t, v, foreign(-time.Minute, 3))
-	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), "d 1 2 0")
+	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), "d 1 2 0")
 }
 
 // Rows that carry their own version may be written again in different blocks. No row is lost.
 func TestVersionedRowsWrittenTwice(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
-	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
+	write(t, v, op.CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
 	for _, origin := range []id.Cluster{9, testCluster} {
 		for _, rows := range []*sql.Rows{numbers(1, 1, 1, 2, 2, 2, 3, 3, 3), numbers(1, 1, 1)} {
-			write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: rows, Origin: origin, HLCTime: hlc.At(testNow)}}})
-			wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), "d 1 1 1", "d 2 2 2", "d 3 3 3")
+			write(t, v, op.Insert{Tables: []op.TableRows{{Table: "d", Rows: rows, Origin: origin, HLCTime: hlc.At(testNow)}}})
+			wantLines(t, scanText(t, v, scan.Request{Table: "d"}), "d 1 1 1", "d 2 2 2", "d 3 3 3")
 		}
 	}
 }
@@ -287,17 +292,17 @@ func TestVersionedRowsWrittenTwice(t *testing.T) {
 func TestStatementIDs(t *testing.T) {
 	dir := t.TempDir()
 	v, _ := leader(t, testConfig(dir))
-	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
-	insert := func(seq uint64, x float64) Statement {
-		return Statement{ID: StatementID{9, seq}, Op: Insert{Tables: []TableRows{{Table: "d", Rows: numbers(1, x, 0)}}}}
+	write(t, v, op.CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
+	insert := func(seq uint64, x float64) op.Statement {
+		return op.Statement{ID: op.StatementID{Boot: 9, Seq: seq}, Op: op.Insert{Tables: []op.TableRows{{Table: "d", Rows: numbers(1, x, 0)}}}}
 	}
-	for _, s := range []Statement{insert(1, 1), insert(2, 2), insert(1, 1)} {
+	for _, s := range []op.Statement{insert(1, 1), insert(2, 2), insert(1, 1)} {
 		if r, err := v.Write(t.Context(), s); err != nil || r.Rows != 1 {
 			t.Fatalf("got %+v, %v", r, err)
 		}
 	}
-	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), "d 1 2 0")
-	drop := Statement{ID: StatementID{9, 3}, Op: Trash{Name: "d"}}
+	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), "d 1 2 0")
+	drop := op.Statement{ID: op.StatementID{Boot: 9, Seq: 3}, Op: op.Trash{Name: "d"}}
 	for range 2 {
 		if _, err := v.Write(t.Context(), drop); err != nil {
 			t.Fatalf("got %v, want the first result", err)
@@ -310,9 +315,9 @@ func TestStatementIDs(t *testing.T) {
 func TestStatementIDsSurvive(t *testing.T) {
 	cfg := testConfig(t.TempDir())
 	v, l := leader(t, cfg)
-	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
-	insert := func(seq uint64, x float64) Statement {
-		return Statement{ID: StatementID{9, seq}, Op: Insert{Tables: []TableRows{{Table: "d", Rows: numbers(1, x, 0)}}}}
+	write(t, v, op.CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
+	insert := func(seq uint64, x float64) op.Statement {
+		return op.Statement{ID: op.StatementID{Boot: 9, Seq: seq}, Op: op.Insert{Tables: []op.TableRows{{Table: "d", Rows: numbers(1, x, 0)}}}}
 	}
 	for seq := range uint64(3) {
 		if _, err := v.Write(t.Context(), insert(seq, float64(seq))); err != nil {
@@ -330,10 +335,10 @@ func TestStatementIDsSurvive(t *testing.T) {
 	if _, err := v.Write(t.Context(), insert(0, 0)); err != nil {
 		t.Fatal(err)
 	}
-	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), "d 1 2 0")
+	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), "d 1 2 0")
 	const more = 32
 	for seq := range uint64(more) { // a single clock jump would not expire any id
-		now = now.Add(DedupTTL / (more - 2))
+		now = now.Add(apply.DedupTTL / (more - 2))
 		if _, err := v.Write(t.Context(), insert(10+seq, 7)); err != nil {
 			t.Fatal(err)
 		}
@@ -341,7 +346,7 @@ func TestStatementIDsSurvive(t *testing.T) {
 	if _, err := v.Write(t.Context(), insert(0, 0)); err != nil {
 		t.Fatal(err)
 	}
-	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), "d 1 0 0")
+	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), "d 1 0 0")
 	for range 2 {
 		if _, err := checkpoint(v); err != nil {
 			t.Fatal(err)
@@ -357,9 +362,9 @@ func TestStatementIDsSurvive(t *testing.T) {
 // canceled statement that was already proposed has an unknown outcome.
 func TestWaitingStatements(t *testing.T) {
 	v, l := leader(t, testConfig(t.TempDir()))
-	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
-	insert := func(x float64) Statement {
-		return Statement{Op: Insert{Tables: []TableRows{{Table: "d", Rows: numbers(x, x, 0)}}}}
+	write(t, v, op.CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
+	insert := func(x float64) op.Statement {
+		return op.Statement{Op: op.Insert{Tables: []op.TableRows{{Table: "d", Rows: numbers(x, x, 0)}}}}
 	}
 	hang, hanging := make(chan struct{}), make(chan struct{})
 	l.after = func(int) error { close(hanging); <-hang; return nil }
@@ -396,13 +401,13 @@ func TestWaitingStatements(t *testing.T) {
 	close(hang)
 	v.LeaderChanged(3, id.UUID{1}, true)
 	write(t, v, insert(5).Op)
-	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), "d 1 1 0", "d 5 5 0")
+	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), "d 1 1 0", "d 5 5 0")
 }
 
 // Queued statements are proposed together in one entry.
 func TestBatching(t *testing.T) {
 	v, l := leader(t, testConfig(t.TempDir()))
-	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
+	write(t, v, op.CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
 	hang, hanging := make(chan struct{}), make(chan struct{})
 	l.after = func(n int) error {
 		if n == 2 {
@@ -414,7 +419,7 @@ func TestBatching(t *testing.T) {
 	const writers = 50
 	errs := make(chan error, writers+1)
 	insert := func(x float64) {
-		_, err := v.Write(t.Context(), Statement{Op: Insert{Tables: []TableRows{{Table: "d", Rows: numbers(x, x, 0)}}}})
+		_, err := v.Write(t.Context(), op.Statement{Op: op.Insert{Tables: []op.TableRows{{Table: "d", Rows: numbers(x, x, 0)}}}})
 		errs <- err
 	}
 	go insert(0)
@@ -436,7 +441,7 @@ func TestBatching(t *testing.T) {
 	if len(l.entries) != 3 {
 		t.Errorf("got %d entries, want 3", len(l.entries))
 	}
-	if got := len(scanText(t, v, ScanRequest{Table: "d"})); got != writers+1 {
+	if got := len(scanText(t, v, scan.Request{Table: "d"})); got != writers+1 {
 		t.Errorf("got %d rows, want %d", got, writers+1)
 	}
 }
@@ -448,14 +453,14 @@ func TestKeep(t *testing.T) {
 	v, _ := leader(t, cfg)
 	now := testNow
 	v.now = func() time.Time { return now }
-	write(t, v, CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
-	write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: numbers(0, 1, 1)}}})
+	write(t, v, op.CreateTable{Name: "d", Columns: tableColumns(sensorColumns...)})
+	write(t, v, op.Insert{Tables: []op.TableRows{{Table: "d", Rows: numbers(0, 1, 1)}}})
 	flushAndCompact(t, v)
 	now = now.Add(time.Hour + time.Minute)
-	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), "d 0 1 1")
-	write(t, v, Insert{Tables: []TableRows{{Table: "d", Rows: numbers(3_600_000, 2, 2)}}})
+	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), "d 0 1 1")
+	write(t, v, op.Insert{Tables: []op.TableRows{{Table: "d", Rows: numbers(3_600_000, 2, 2)}}})
 	ageTo(t, v, now)
-	wantLines(t, scanText(t, v, ScanRequest{Table: "d"}), "d 3600000 2 2")
+	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), "d 3600000 2 2")
 	before, err := v.Digest(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -472,7 +477,7 @@ func TestKeep(t *testing.T) {
 
 func countKeys(t testing.TB, v *Vnode, prefix byte) int {
 	t.Helper()
-	view := v.current.Load().view()
+	view := v.current.Load().OpenAll()
 	defer view.Close()
 	n := 0
 	if err := view.Walk([]byte{prefix}, func(_, _ []byte) error { n++; return nil }); err != nil {
@@ -485,20 +490,20 @@ func countKeys(t testing.TB, v *Vnode, prefix byte) int {
 func TestDroppedTablesAreRemoved(t *testing.T) {
 	cfg := testConfig(t.TempDir())
 	v, l := leader(t, cfg)
-	write(t, v, CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
-	using := &Using{Stable: "st", Tags: []sql.Value{{}}}
+	write(t, v, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
+	using := &op.Using{Stable: "st", Tags: []sql.Value{{}}}
 	for _, name := range []string{"a", "b", "c"} {
-		write(t, v, Insert{Tables: []TableRows{{Table: name, Using: using, Rows: numbers(1, 1, 1, 2, 2, 2)}}})
+		write(t, v, op.Insert{Tables: []op.TableRows{{Table: name, Using: using, Rows: numbers(1, 1, 1, 2, 2, 2)}}})
 	}
 	flushAndCompact(t, v)
-	write(t, v, Trash{Name: "a"})
-	write(t, v, Trash{Stable: true, Name: "st"})
+	write(t, v, op.Trash{Name: "a"})
+	write(t, v, op.Trash{Stable: true, Name: "st"})
 	if err := v.Close(); err != nil { // the remaining garbage must be found after a restart
 		t.Fatal(err)
 	}
 	v = openTest(t, cfg, l)
 	flushAndCompact(t, v)
-	if n := countBlocks(t, v) + countKeys(t, v, keyObject); n != 0 {
+	if n := countBlocks(t, v) + countKeys(t, v, catalog.KeyObject); n != 0 {
 		t.Errorf("got %d blocks and tables, want none", n)
 	}
 

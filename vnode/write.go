@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
-	"time"
+	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file is the entry point for writes on the leader. In the caller's goroutine, a statement is
@@ -25,24 +28,24 @@ import (
 //   - NotLeaderError: forward the statement to the leader.
 //   - ErrBusy, ErrLost: the statement was not stored, and can be retried.
 //   - ErrUnknownOutcome: it may have been stored; retry it with the same ID.
-func (v *Vnode) Write(ctx context.Context, s Statement) (Result, error) {
+func (v *Vnode) Write(ctx context.Context, s op.Statement) (op.Result, error) {
 	out, err := v.write(ctx, s)
-	return out.result, err
+	return out.Result, err
 }
 
 // write implements Write, and also returns the version of the statement.
-func (v *Vnode) write(ctx context.Context, s Statement) (out outcome, err error) {
+func (v *Vnode) write(ctx context.Context, s op.Statement) (out apply.Outcome, err error) {
 	if err := v.batcher.notLeader(); err != nil {
 		return out, err
 	}
 	if v.superseded.Load() {
-		return v.dedupResult(ctx, s.ID, ErrSuperseded)
+		return v.dedupResult(ctx, s.ID, fault.ErrSuperseded)
 	}
 	if v.Sealed() != 0 {
-		return out, ErrSealed
+		return out, fault.ErrSealed
 	}
 	body, err := v.selectAndPrepare(ctx, s.Op)
-	if errors.Is(err, ErrSchemaChanged) || errors.Is(err, ErrOtherStable) || errors.Is(err, ErrDiskSpace) {
+	if errors.Is(err, fault.ErrSchemaChanged) || errors.Is(err, fault.ErrOtherStable) || errors.Is(err, fault.ErrDiskSpace) {
 		return v.dedupResult(ctx, s.ID, err)
 	}
 	if err != nil {
@@ -53,29 +56,29 @@ func (v *Vnode) write(ctx context.Context, s Statement) (out outcome, err error)
 		return v.resultAtCatalogLimit(ctx, s, err)
 	}
 	defer release()
-	return v.submit(ctx, s.Op.kind(), s.ID, body)
+	return v.submit(ctx, s.Op.Kind(), s.ID, body)
 }
 
 // submit validates a statement, proposes it, and waits for its outcome.
-func (v *Vnode) submit(ctx context.Context, kind opKind, id StatementID, body []byte) (outcome, error) {
+func (v *Vnode) submit(ctx context.Context, kind op.Kind, id op.StatementID, body []byte) (apply.Outcome, error) {
 	w, err := v.newWaiter(ctx, kind, id, body)
 	if err != nil {
-		return outcome{}, err
+		return apply.Outcome{}, err
 	}
 	if err := v.batcher.push(w); err != nil {
-		return outcome{}, err
+		return apply.Outcome{}, err
 	}
 	out, err := v.batcher.await(ctx, w)
 	if err != nil {
 		return out, err
 	}
-	return out, out.fault.err()
+	return out, out.Fault.Err()
 }
 
 // CheckSpace rejects statements that add rows or tables if the disk is full.
-func (v *Vnode) CheckSpace(op Op) error {
-	switch op.(type) {
-	case Insert, CreateTable, CreateChild:
+func (v *Vnode) CheckSpace(cmd op.Op) error {
+	switch cmd.(type) {
+	case op.Insert, op.CreateTable, op.CreateChild:
 		if v.cfg.CheckWriteSpace != nil {
 			return v.cfg.CheckWriteSpace()
 		}
@@ -86,165 +89,95 @@ func (v *Vnode) CheckSpace(op Op) error {
 // dedupResult returns the original result if a rejected statement is a duplicate, and err otherwise.
 // Since the first attempt, the table may have been altered, the disk may have filled up, or the
 // group may have been superseded.
-func (v *Vnode) dedupResult(ctx context.Context, stmtID StatementID, err error) (outcome, error) {
+func (v *Vnode) dedupResult(ctx context.Context, stmtID op.StatementID, err error) (apply.Outcome, error) {
 	if stmtID.IsZero() {
-		return outcome{}, err
+		return apply.Outcome{}, err
 	}
 	if readErr := v.ReadIgnoringSeal(ctx); readErr != nil {
-		return outcome{}, readErr
+		return apply.Outcome{}, readErr
 	}
 	if first, ok := v.Outcome(stmtID); ok {
-		return outcome{result: first}, nil
+		return apply.Outcome{Result: first}, nil
 	}
-	return outcome{}, err
+	return apply.Outcome{}, err
 }
 
 // selectAndPrepare is like prepare, but also accepts a Delete whose tables are not selected yet.
-func (v *Vnode) selectAndPrepare(ctx context.Context, op Op) (body []byte, err error) {
-	if d, ok := op.(Delete); ok {
-		if op, err = v.deleteInParts(ctx, d); err != nil {
+func (v *Vnode) selectAndPrepare(ctx context.Context, cmd op.Op) (body []byte, err error) {
+	if d, ok := cmd.(op.Delete); ok {
+		if cmd, err = v.deleteInParts(ctx, d); err != nil {
 			return nil, err
 		}
 	}
-	return v.prepare(op)
+	return v.prepare(cmd)
 }
 
 // prepare checks an Op against this replica's state, and encodes its body. Apply checks again
 // whether the tables exist.
-func (v *Vnode) prepare(op Op) ([]byte, error) {
-	if err := v.CheckSpace(op); err != nil {
+func (v *Vnode) prepare(cmd op.Op) ([]byte, error) {
+	if err := v.CheckSpace(cmd); err != nil {
 		return nil, err
 	}
-	switch op := op.(type) {
-	case Insert:
-		return v.prepareInsert(op)
-	case CreateChild:
+	switch cmd := cmd.(type) {
+	case op.Insert:
+		return v.prepareInsert(cmd)
+	case op.CreateChild:
 		var child target
-		if err := v.findParent(&child, &op.Using, op.SchemaHash); err != nil {
+		if err := v.findParent(&child, &cmd.Using, cmd.SchemaHash); err != nil {
 			return nil, err
 		}
-		op.under, op.Using.Tags = child.under, child.tags
-		return appendOp(nil, op), nil
-	case Alter:
-		return appendOp(nil, op), op.check()
-	case SetKeep:
-		if op.wall = hlc.At(v.trustedTime()); v.diskFull() {
-			op.Grace = 0
+		cmd.StableID, cmd.Using.Tags = child.StableID, child.Tags
+		return op.Append(nil, cmd), nil
+	case op.Alter:
+		return op.Append(nil, cmd), cmd.Check()
+	case op.SetKeep:
+		if cmd.Wall = hlc.At(v.trustedTime()); v.diskFull() {
+			cmd.Grace = 0
 		}
-		return appendOp(nil, op), nil
-	case Dated:
-		_, err := v.prepare(op.Op)
-		return appendOp(nil, op), err
-	case MergeStable:
-		_, err := op.definition()
-		return appendOp(nil, op), err
-	case SetTags:
-		return v.prepareTags(op)
+		return op.Append(nil, cmd), nil
+	case op.Dated:
+		_, err := v.prepare(cmd.Op)
+		return op.Append(nil, cmd), err
+	case op.MergeStable:
+		_, err := cmd.Parse()
+		return op.Append(nil, cmd), err
+	case op.SetTags:
+		return v.prepareTags(cmd)
 	}
-	return appendOp(nil, op), nil
+	return op.Append(nil, cmd), nil
 }
 
-// maxTextSize returns the maximum size in bytes of a value of a text column.
-func maxTextSize(c sql.Column) int {
-	switch {
-	case c.Length == 0:
-		return math.MaxInt
-	case c.Type == sql.TypeNChar:
-		return 4 * c.Length
-	}
-	return c.Length
-}
-
-func (v *Vnode) prepareTags(op SetTags) ([]byte, error) {
-	t := v.Table(op.Table)
+func (v *Vnode) prepareTags(cmd op.SetTags) ([]byte, error) {
+	t := v.Table(cmd.Table)
 	if t == nil || t.Stable == nil {
-		return nil, fmt.Errorf("%w: %s", ErrNoTable, op.Table)
+		return nil, fmt.Errorf("%w: %s", fault.ErrNoTable, cmd.Table)
 	}
-	if op.Names == nil {
-		return nil, fmt.Errorf("%w: no tags specified", ErrBadStatement)
+	if cmd.Names == nil {
+		return nil, fmt.Errorf("%w: no tags specified", fault.ErrBadStatement)
 	}
-	_, err := arrangeTags(t.Schema(), &Using{Stable: t.Stable.Name, TagNames: op.Names, Tags: op.Tags})
-	return appendOp(nil, op), err
+	_, err := arrangeTags(t.Schema(), &op.Using{Stable: t.Stable.Name, TagNames: cmd.Names, Tags: cmd.Tags})
+	return op.Append(nil, cmd), err
 }
 
 // findParent fills in the super table, the schema and the tag values of a child table that is
 // to be created. schemaHash identifies the schema for which the tags were parsed.
-func (v *Vnode) findParent(child *target, using *Using, schemaHash SchemaHash) (err error) {
+func (v *Vnode) findParent(child *target, using *op.Using, schemaHash catalog.SchemaHash) (err error) {
 	stable := v.Stable(using.Stable)
 	if stable == nil {
-		return fmt.Errorf("%w: %s", ErrNoStable, using.Stable)
+		return fmt.Errorf("%w: %s", fault.ErrNoStable, using.Stable)
 	}
-	child.schema, child.stable, child.under = stable.Schema(), stable.Name, stable.id
-	if !schemaHash.matches(child.schema) { // check this first: the tags would look wrong
-		return fmt.Errorf("super table %s: %w", stable.Name, ErrSchemaChanged)
+	child.schema, child.Stable, child.StableID = stable.Schema(), stable.Name, stable.ID
+	if !schemaHash.Matches(child.schema) { // check this first: the tags would look wrong
+		return fmt.Errorf("super table %s: %w", stable.Name, fault.ErrSchemaChanged)
 	}
-	child.tags, err = arrangeTags(child.schema, using)
+	child.Tags, err = arrangeTags(child.schema, using)
 	return err
-}
-
-// checkColumnValues checks that c has the type of want and one value for each row.
-func checkColumnValues(want sql.Column, c *sql.Values, rows int) error {
-	if c.Type != want.Type {
-		return fmt.Errorf("column %s is %s, not %s: %w", want.Name, want.Type, c.Type, ErrWrongType)
-	}
-	if c.Len() != rows {
-		return fmt.Errorf("column %s has %d values for %d rows: %w", want.Name, c.Len(), rows, ErrBadStatement)
-	}
-	return nil
-}
-
-// maxTimestamps holds the largest accepted timestamp for each precision.
-var maxTimestamps = [...]int64{
-	sql.Millisecond: time.Date(2970, 1, 1, 0, 0, 0, 0, time.UTC).Unix() * 1e3,
-	sql.Microsecond: time.Date(2970, 1, 1, 0, 0, 0, 0, time.UTC).Unix() * 1e6,
-	sql.Nanosecond:  math.MaxInt64 - int64(24*time.Hour), // the year 2262
-}
-
-// targetBlockBytes is the target size of the raw values in one block. The encoded block is rarely
-// larger.
-const targetBlockBytes = maxBlockBytes / 2
-
-// blockBoundaries returns the boundaries at which rows are divided into blocks. The first is 0 and the last
-// is the number of rows. No block spans more time than maxSpan.
-//
-// columns is the number of columns of the table, which may be more than rows has. Missing columns
-// count toward the size: they take little space in a block, but need memory once it is decoded.
-func blockBoundaries(rows *sql.Rows, columns int, maxSpan int64) []int {
-	boundaries := make([]int, 1, 2)
-	if rows.Len() == 0 {
-		return boundaries
-	}
-	fixed := minRowBytes(columns - len(rows.Columns))
-	var texts []*sql.Values
-	for i := range rows.Columns {
-		if c := &rows.Columns[i]; c.Type.Storage() == sql.StoreBytes {
-			texts = append(texts, c)
-		} else {
-			fixed += 9
-		}
-	}
-	if n := rows.Len(); len(texts) == 0 && n <= blockRows && n*fixed <= targetBlockBytes && rows.Timestamps[n-1]-rows.Timestamps[0] <= maxSpan {
-		return append(boundaries, n) // the usual case: all rows fit into one block
-	}
-	start, size := 0, 0
-	for i, ts := range rows.Timestamps {
-		more := fixed
-		for _, c := range texts {
-			more += len(c.Bytes(i)) + 4
-		}
-		if i > start && (i-start == blockRows || ts-rows.Timestamps[start] > maxSpan || size+more > targetBlockBytes) {
-			boundaries = append(boundaries, i)
-			start, size = i, 0
-		}
-		size += more
-	}
-	return append(boundaries, rows.Len())
 }
 
 // WriteMany is like Write for independent statements, which can then share a log entry. It executes
 // a prefix of statements, in order and at least one, and returns one error or nil for each of
 // them. The remaining statements were not proposed.
-func (v *Vnode) WriteMany(ctx context.Context, statements []Statement) []error {
+func (v *Vnode) WriteMany(ctx context.Context, statements []op.Statement) []error {
 	waiters, growth := v.prepareMany(ctx, statements)
 	release, err := v.ReserveCatalog(growth, false)
 	if err != nil { // some may still fit, or name existing tables
@@ -260,14 +193,14 @@ func (v *Vnode) WriteMany(ctx context.Context, statements []Statement) []error {
 	for i, w := range waiters {
 		out, err := v.batcher.await(ctx, w)
 		if errs[i] = err; err == nil {
-			errs[i] = out.fault.err()
+			errs[i] = out.Fault.Err()
 		}
 	}
 	return errs
 }
 
 // writeEach writes statements one at a time, up to the first that fails.
-func (v *Vnode) writeEach(ctx context.Context, statements []Statement) (errs []error) {
+func (v *Vnode) writeEach(ctx context.Context, statements []op.Statement) (errs []error) {
 	for _, s := range statements {
 		_, err := v.Write(ctx, s)
 		if errs = append(errs, err); err != nil {
@@ -279,7 +212,7 @@ func (v *Vnode) writeEach(ctx context.Context, statements []Statement) (errs []e
 
 // prepareMany encodes statements until an entry is full, or Write would refuse one. It also
 // returns by how much they grow the catalog.
-func (v *Vnode) prepareMany(ctx context.Context, statements []Statement) (waiters []*waiter, growth int64) {
+func (v *Vnode) prepareMany(ctx context.Context, statements []op.Statement) (waiters []*waiter, growth int64) {
 	if v.superseded.Load() || v.Sealed() != 0 {
 		return nil, 0
 	}
@@ -289,11 +222,11 @@ func (v *Vnode) prepareMany(ctx context.Context, statements []Statement) (waiter
 		if err != nil {
 			break
 		}
-		w, err := v.newWaiter(ctx, s.Op.kind(), s.ID, body)
+		w, err := v.newWaiter(ctx, s.Op.Kind(), s.ID, body)
 		if err != nil {
 			break
 		}
-		if size += len(w.statement); size > maxEntryBytes {
+		if size += len(w.statement); size > op.MaxEntryBytes {
 			break
 		}
 		waiters, growth = append(waiters, w), growth+v.growth(s.Op)
@@ -301,5 +234,48 @@ func (v *Vnode) prepareMany(ctx context.Context, statements []Statement) (waiter
 	return waiters, growth
 }
 
-// maxTimestamp returns the largest timestamp that a database of the given precision accepts.
-func maxTimestamp(p sql.Precision) int64 { return maxTimestamps[p] }
+// Propose submits an internal statement, which has no Op type and no id.
+func (v *Vnode) Propose(ctx context.Context, kind op.Kind, body []byte) (apply.Outcome, error) {
+	return v.submit(ctx, kind, op.StatementID{}, body)
+}
+
+// CheckLeader returns a *consensus.NotLeaderError unless this host is the leader.
+func (v *Vnode) CheckLeader() error { return v.batcher.notLeader() }
+
+// Outcome returns the result of a statement that this replica has recently applied (R46). It
+// returns false if the statement is not in the dedup window or was refused.
+func (v *Vnode) Outcome(stmtID op.StatementID) (op.Result, bool) {
+	return v.current.Load().FirstResult(stmtID)
+}
+
+// arrangeTags validates the tag values of a USING clause and returns them indexed by slot.
+func arrangeTags(s *catalog.Schema, u *op.Using) ([]sql.Value, error) {
+	names := u.TagNames
+	if names == nil {
+		if len(u.Tags) != len(s.Tags()) {
+			return nil, fmt.Errorf("%w: %d tags for %s, which has %d", fault.ErrBadStatement, len(u.Tags), u.Stable, len(s.Tags()))
+		}
+	} else if len(names) != len(u.Tags) {
+		return nil, fmt.Errorf("%w: %d tag names and %d tags", fault.ErrBadStatement, len(names), len(u.Tags))
+	}
+	tags, size := make([]sql.Value, s.Slots()), 8*len(s.Tags())
+	for i, value := range u.Tags {
+		at := i
+		if names != nil {
+			if at = catalog.IndexOf(s.Tags(), names[i]); at < 0 {
+				return nil, fmt.Errorf("%w: %s of %s", fault.ErrNoTag, names[i], u.Stable)
+			}
+			if slices.Contains(names[:i], names[i]) {
+				return nil, fmt.Errorf("tag %s is specified twice: %w", names[i], fault.ErrBadStatement)
+			}
+		}
+		if err := catalog.CheckTag(s.Tags()[at], value); err != nil {
+			return nil, err
+		}
+		tags[s.Slot(at)], size = value, size+len(value.Text)
+	}
+	if size > catalog.MaxTagBytes {
+		return nil, fmt.Errorf("tags total %d bytes, the limit is %d: %w", size, catalog.MaxTagBytes, fault.ErrTooLong)
+	}
+	return tags, nil
+}

@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -103,7 +104,7 @@ func (b *Service) handleChecksum(ctx context.Context, _ id.UUID, g id.Group, bod
 	}
 	page := ChecksumPage{Next: r.From}
 	owns := func(stable string) bool { return route.ShardOf(stable, groups) == g }
-	page.Summary, err = vnode.Summarize(ctx, v, &page.Next.Cursor, r.Span, checksumPageBytes, owns)
+	page.Summary, err = delta.Summarize(ctx, v, &page.Next.Cursor, r.Span, checksumPageBytes, owns)
 	if err == nil && !page.Next.Cursor.End && b.config.Throttle != nil {
 		err = b.config.Throttle(ctx, checksumPageBytes)
 	}

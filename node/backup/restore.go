@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // This file restores tables from a backup, one frame (a unit of the backup format) at a time. The
@@ -237,7 +238,7 @@ func hasTags(t *vnode.Table, u *vnode.Using) bool {
 // explainSchemaMismatch adds a remedy to err if it reports a mismatch between a table in the backup
 // and the current schema.
 func explainSchemaMismatch(v *vnode.Vnode, database string, tables []format.Table, err error) error {
-	mismatches := []error{vnode.ErrNoColumn, vnode.ErrNoTag, vnode.ErrTooLong, vnode.ErrWrongType}
+	mismatches := []error{fault.ErrNoColumn, fault.ErrNoTag, fault.ErrTooLong, fault.ErrWrongType}
 	if !slices.ContainsFunc(mismatches, func(mismatch error) bool { return errors.Is(err, mismatch) }) {
 		return err
 	}
@@ -258,7 +259,7 @@ func explainSchemaMismatch(v *vnode.Vnode, database string, tables []format.Tabl
 // createPlain creates a table without a super table. It fails if a child table has the name.
 func createPlain(ctx context.Context, v *vnode.Vnode, t *format.Table) error {
 	_, err := v.Write(ctx, vnode.Statement{Op: vnode.CreateTable{Name: t.Name, Columns: t.Columns(), IfNotExists: true}})
-	if errors.Is(err, vnode.ErrTableExists) {
+	if errors.Is(err, fault.ErrTableExists) {
 		return fmt.Errorf("restore plain table %s: %w as a child table; drop it, or restore under another name with --as", t.Name, err)
 	}
 	return err

@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // This file schedules and throttles the scrub, which verifies the checksums of all stored data. The
@@ -64,7 +65,7 @@ func (s *Scrubber) scrub(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		if err != nil && !errors.Is(err, vnode.ErrClosed) && !errors.Is(err, vnode.ErrReplaced) {
+		if err != nil && !errors.Is(err, fault.ErrClosed) && !errors.Is(err, fault.ErrReplaced) {
 			s.Log.Warn("scrub did not complete", "group", v.Group(), "err", err)
 			complete = false
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // This file finds the schema of a table on the coordinator, to parse or validate the rows of a write.
@@ -226,7 +227,7 @@ func (w *Writer) refetchSchema(ctx context.Context, s access.Session, p *tableRe
 // differs from the one that the rows were encoded for.
 func isStaleError(err error) bool {
 	code, _ := outcome.Describe(err) // errors from other hosts can only be compared by code
-	return slices.ContainsFunc([]error{vnode.ErrSchemaChanged, vnode.ErrNoTable, vnode.ErrNoStable, vnode.ErrSuperseded, outcome.ErrDropped}, func(known error) bool {
+	return slices.ContainsFunc([]error{fault.ErrSchemaChanged, fault.ErrNoTable, fault.ErrNoStable, fault.ErrSuperseded, outcome.ErrDropped}, func(known error) bool {
 		of, _ := outcome.Describe(known)
 		return code == of
 	})

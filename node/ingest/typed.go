@@ -8,6 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // This file writes typed rows, for protocols that are not SQL. It differs from an INSERT only in
@@ -109,7 +110,7 @@ func checkRequest(database string, tables []TableRows) (bytes int, err error) {
 			return 0, err
 		}
 		if bytes += t.Bytes(); bytes > MaxWriteBytes {
-			return 0, fmt.Errorf("%w: the rows exceed %d KiB: send them in several requests", vnode.ErrTooLarge, MaxWriteBytes>>10)
+			return 0, fmt.Errorf("%w: the rows exceed %d KiB: send them in several requests", fault.ErrTooLarge, MaxWriteBytes>>10)
 		}
 	}
 	return bytes, nil

@@ -13,7 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // allErrors returns every error in the table, with sample values for the typed errors.
@@ -73,7 +73,7 @@ func TestClientRetriesMatchOutcomes(t *testing.T) {
 }
 
 func TestCodesOfABadDisk(t *testing.T) {
-	for err, want := range map[error]uint16{vnode.ErrDamaged: 0x0104, vnode.ErrDiskFailure: 0x0020} {
+	for err, want := range map[error]uint16{fault.ErrDamaged: 0x0104, fault.ErrDiskFailure: 0x0020} {
 		_, arrived := Decode(3, Encode(nil, err))
 		if got, _ := Describe(arrived); got != want {
 			t.Errorf("%v: got 0x%04X, want 0x%04X", err, got, want)

@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // A super table exists in every vgroup of its database. The mnode leader coordinates changes
@@ -34,7 +35,7 @@ func (e *Engine) createStable(ctx context.Context, s access.Session, q *sql.Crea
 	create.IfNotExists = false // a retry with IF NOT EXISTS must have the same text
 	d := mnode.Define{Table: q.Table.Name, Lenient: q.IfNotExists, Text: mnode.SQL(create.String())}
 	err = e.reserveAndDefine(ctx, db, d, vnode.DefinitionBytes(d.Table, q.Columns, q.Tags))
-	if q.IfNotExists && errors.Is(err, vnode.ErrCatalogFull) && e.stableExists(ctx, db, d.Table) {
+	if q.IfNotExists && errors.Is(err, fault.ErrCatalogFull) && e.stableExists(ctx, db, d.Table) {
 		return nil
 	}
 	return err

@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // leaderlessGroup is a group whose only reachable replica is on this host. That replica loses
@@ -136,7 +137,7 @@ func TestPartialWriteError(t *testing.T) {
 	}{
 		{"partial write, other group has no leader", change, []*route.Part{{}, nil}, noMaster, true},
 		{"partial write, other group is busy", change, []*route.Part{{}, nil}, consensus.ErrBusy, true},
-		{"partial write, other group rejects it", change, []*route.Part{{}, nil}, vnode.ErrTableExists, false},
+		{"partial write, other group rejects it", change, []*route.Part{{}, nil}, fault.ErrTableExists, false},
 		{"write that failed in both groups", change, []*route.Part{nil, nil}, noMaster, false},
 		{"a query", query, []*route.Part{{}, nil}, noMaster, false},
 	} {

@@ -9,7 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // This file retries a statement that has raced with an ALTER of its table, or with a split that
@@ -33,7 +33,7 @@ func retryOnAlter(ctx context.Context, run func() (*Result, error)) (*Result, er
 // retryOnSchemaChange calls run, and retries if the table was altered between planning and execution.
 func retryOnSchemaChange(run func() (*route.Part, error)) (*route.Part, error) {
 	for try := 1; ; try++ {
-		if p, err := run(); !errors.Is(err, vnode.ErrSchemaChanged) || try == route.MaxAttempts {
+		if p, err := run(); !errors.Is(err, fault.ErrSchemaChanged) || try == route.MaxAttempts {
 			return p, err
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // replicalessHost has no local replicas and forwards every request.
@@ -50,7 +51,7 @@ func TestSchemasAreCached(t *testing.T) {
 		{b.testHost, "INSERT INTO d.t VALUES (NOW, 4)", true, nil},
 		{b.testHost, "INSERT INTO d.t VALUES (NOW, 5)", false, nil},
 		{leader, "DROP TABLE d.t", false, nil},
-		{b.testHost, "INSERT INTO d.t VALUES (NOW, 6, 7)", true, vnode.ErrNoTable},
+		{b.testHost, "INSERT INTO d.t VALUES (NOW, 6, 7)", true, fault.ErrNoTable},
 	} {
 		b.requests = 0
 		_, err := step.on.engine.Run(t.Context(), access.Session{User: "root"}, []byte(step.statement))

@@ -9,7 +9,7 @@ import (
 
 // This file resolves the names in a statement against one table or super table ("stable") of a
 // local replica. A source keeps the schema that it was created with; if the table is altered before
-// the scan, the scan fails with vnode.ErrSchemaChanged. A rowScope is modified only while one
+// the scan, the scan fails with fault.ErrSchemaChanged. A rowScope is modified only while one
 // goroutine compiles the statement.
 
 // source is the table that a query reads in one vgroup, or that vgroup's share of a super table.

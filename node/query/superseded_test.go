@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/split/shipper"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -63,9 +64,11 @@ func beforeSwitch(t *testing.T) (h *staleHost, run func(string) string, supersed
 	}
 	return h, run, func() {
 		old := l.groups[2].v
-		x := vnode.NewShipper(old, vnode.Route{
+		x := shipper.New(old, shipper.Route{
 			Successors: 1, Of: func(string) int { return 0 },
-			Send: func(ctx context.Context, _ int, b []byte) ([]byte, error) { return vnode.Adopt(ctx, l.groups[3].v, b) },
+			Send: func(ctx context.Context, _ int, b []byte) ([]byte, error) {
+				return shipper.Adopt(ctx, l.groups[3].v, b)
+			},
 		})
 		sealed := old.Seal(t.Context(), 1)
 		if final, err := x.Pass(t.Context(), 1); !final {

@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // This file runs CREATE TABLE and DROP TABLE. The coordinator sends the whole statement to each
@@ -191,7 +192,7 @@ func (d *ddl) createTable(ctx context.Context, q *sql.CreateTable) error {
 		return nil
 	}
 	if d.v.Stable(q.Table.Name) != nil {
-		return vnode.ErrStableExists
+		return fault.ErrStableExists
 	}
 	return d.write(ctx, vnode.CreateTable{Name: q.Table.Name, Columns: q.Columns, IfNotExists: q.IfNotExists}, 0)
 }
@@ -289,7 +290,7 @@ func (d *ddl) createChildren(ctx context.Context, tables []sql.ChildTable) error
 func (d *ddl) childOp(t *sql.ChildTable) (vnode.Op, error) {
 	st := d.v.Stable(t.Using.Table.Name)
 	if st == nil {
-		return nil, vnode.ErrNoStable
+		return nil, fault.ErrNoStable
 	}
 	if old := d.v.Table(t.Table.Name); t.IfNotExists && old != nil && route.SuperTableName(old) != st.Name {
 		return nil, vnode.OtherStableError(old.Name, st.Name)

@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // This file implements UNDROP, PURGE and SHOW DROPPED. A dropped object stays in the trash for a
@@ -139,7 +140,7 @@ func (e *Engine) untrashDatabase(ctx context.Context, u sql.UndropOrPurge) error
 const maxDisplaced = 1000
 
 var errNamesInUse = fmt.Errorf("%w: the names of more than 1,000 child tables of this super table are in use by other tables. "+
-	"DROP those tables or their super table, which keeps them in the trash, and then repeat the UNDROP", vnode.ErrTableExists)
+	"DROP those tables or their super table, which keeps them in the trash, and then repeat the UNDROP", fault.ErrTableExists)
 
 // untrashPart runs the statement in the group that the name hashes to. The answer has the id in
 // affected. Nothing is changed if the statement has no id or names a super table.
@@ -153,7 +154,7 @@ func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, r *route.Reque
 	}
 	found := slices.DeleteFunc(slices.Clone(v.Trashed()), func(t *vnode.Trashed) bool { return !matchesDropped(u, t.Name, t.Dropped) })
 	if len(found) == 0 {
-		return nil, vnode.ErrNotInTrash
+		return nil, fault.ErrNotInTrash
 	}
 	last := found[len(found)-1]
 	if len(found) > 1 && u.ID == 0 {

@@ -19,6 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // trashGateway is a host without replicas. It loses the first response to every call, as in a
@@ -152,7 +153,7 @@ type fullGateway struct{ *trashGateway }
 
 func (g fullGateway) Forward(ctx context.Context, to id.Group, method string, body []byte) ([]byte, error) {
 	if method == backup.MethodRestore {
-		return outcome.Decode(to, outcome.Encode(nil, vnode.ErrCatalogFull))
+		return outcome.Decode(to, outcome.Encode(nil, fault.ErrCatalogFull))
 	}
 	return g.trashGateway.Forward(ctx, to, method, body)
 }

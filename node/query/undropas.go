@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // This file recovers a dropped table from the trash under a new name. The host that received the
@@ -58,7 +59,7 @@ func (e *Engine) nextBatch(ctx context.Context, database string, u sql.UndropOrP
 	case err != nil:
 		return nil, err
 	case exists && after == nil:
-		return nil, fmt.Errorf("%w: %s: choose another name, or DROP it if an interrupted UNDROP ... AS created it", vnode.ErrTableExists, u.As)
+		return nil, fmt.Errorf("%w: %s: choose another name, or DROP it if an interrupted UNDROP ... AS created it", fault.ErrTableExists, u.As)
 	case !exists && after != nil:
 		return nil, route.NoTableError(u.As)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // This file defines the Router: it finds the vgroup of a table, forwards a request to that vgroup's
@@ -23,7 +24,7 @@ import (
 // A write keeps its statement ID when it is resent, so it is applied at most once. During a split,
 // the old vgroup is first sealed (it accepts no writes) and then superseded (new vgroups serve its
 // tables). While it is sealed, Cluster.Forward retries a write there. That ends with either its
-// original outcome or vnode.ErrSuperseded. Only in the second case may the write be sent to a new
+// original outcome or fault.ErrSuperseded. Only in the second case may the write be sent to a new
 // vgroup (R46 in docs/internals/quorum.md).
 
 // Cluster is a Router's interface to its host.
@@ -145,9 +146,9 @@ func (r *Router) Forward(ctx context.Context, g id.Group, method string, body []
 	return nil, err
 }
 
-// IsSuperseded reports whether err is vnode.ErrSuperseded, from this host or another.
+// IsSuperseded reports whether err is fault.ErrSuperseded, from this host or another.
 func IsSuperseded(err error) bool {
-	return err != nil && outcome.Coded(err).Code == outcome.Coded(vnode.ErrSuperseded).Code
+	return err != nil && outcome.Coded(err).Code == outcome.Coded(fault.ErrSuperseded).Code
 }
 
 // ShouldReroute reports whether an operation that was routed with view and failed with err

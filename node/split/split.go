@@ -16,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/jobs"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/split/shipper"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -70,7 +71,7 @@ func (s *Splitter) Adopt(ctx context.Context, _ id.UUID, g id.Group, body []byte
 	if !ok {
 		return nil, consensus.ErrNoGroup
 	}
-	return vnode.Adopt(ctx, v, body)
+	return shipper.Adopt(ctx, v, body)
 }
 
 // Run starts and stops jobs to match the View until ctx ends.
@@ -160,9 +161,9 @@ func (s *copyJob) run(ctx context.Context) {
 
 // route returns the mapping from tables to successors. With n old vgroups, the one at index p has
 // the successors at p, p+n, p+2n and so on.
-func (s *copyJob) route() vnode.Route {
+func (s *copyJob) route() shipper.Route {
 	n, next := len(s.db.Groups), s.db.Split.Groups
-	return vnode.Route{
+	return shipper.Route{
 		Successors: len(next) / n,
 		Of:         func(table string) int { return mnode.Shard(table, len(next)) / n },
 		Send: func(ctx context.Context, successor int, request []byte) ([]byte, error) {
@@ -187,7 +188,7 @@ func (s *copyJob) split() mnode.Split {
 
 // runPasses runs copy passes until one fails or ctx ends. It always returns an error.
 func (s *copyJob) runPasses(ctx context.Context) error {
-	shipper := vnode.NewShipper(s.v, s.route())
+	shipper := shipper.New(s.v, s.route())
 	defer shipper.Close()
 	s.progress = mnode.Shipped{}
 	var ended time.Time
@@ -223,7 +224,7 @@ func unthrottledFor(before, last, unthrottled time.Duration) time.Duration {
 }
 
 // pass runs one copy pass and reports its progress.
-func (s *copyJob) pass(ctx context.Context, shipper *vnode.Shipper, round uint64) error {
+func (s *copyJob) pass(ctx context.Context, shipper *shipper.Shipper, round uint64) error {
 	report := func() {
 		s.progress.Done, s.progress.Tables, s.progress.Bytes = shipper.Progress()
 		s.cluster.SetSplitProgress(s.v.Group(), s.progress)

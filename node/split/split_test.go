@@ -14,7 +14,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/split/shipper"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // testHost has the only replicas of vgroup 2 and of its successors 3 and 4.
@@ -35,7 +38,7 @@ func (h *testHost) Forward(ctx context.Context, g id.Group, _ string, body []byt
 	for h.cut.Load() && ctx.Err() == nil {
 		time.Sleep(time.Millisecond)
 	}
-	return vnode.Adopt(ctx, h.replicas[g], body)
+	return shipper.Adopt(ctx, h.replicas[g], body)
 }
 
 func (h *testHost) Propose(_ context.Context, g id.Group, data []byte) (any, error) {
@@ -84,8 +87,8 @@ func (h *testHost) createTable(t *testing.T, name string) {
 	for n := range int64(20_000) {
 		rows.Timestamps, rows.Columns[0].Ints = append(rows.Timestamps, now+n), append(rows.Columns[0].Ints, n)
 	}
-	for _, op := range []vnode.Op{vnode.CreateTable{Name: name, Columns: columns}, vnode.Insert{Tables: []vnode.TableRows{{Table: name, Rows: rows}}}} {
-		if _, err := h.replicas[2].Write(t.Context(), vnode.Statement{Op: op}); err != nil {
+	for _, cmd := range []op.Op{op.CreateTable{Name: name, Columns: columns}, op.Insert{Tables: []op.TableRows{{Table: name, Rows: rows}}}} {
+		if _, err := h.replicas[2].Write(t.Context(), op.Statement{Op: cmd}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -109,13 +112,13 @@ func TestHostFollowsTheView(t *testing.T) {
 	h.createTable(t, "t0")
 	step(1, mnode.Shipping, func() bool { return h.shipped.Load().Round == 1 && h.throttled.Load() > 0 })
 	h.cut.Store(true)
-	step(2, mnode.Sealed, reads(vnode.ErrSealed))
+	step(2, mnode.Sealed, reads(fault.ErrSealed))
 	step(3, mnode.Shipping, reads(nil))
 	h.createTable(t, "t1")
 	h.createTable(t, "t2")
 	h.cut.Store(false)
 	step(4, mnode.Sealed, func() bool { s := h.shipped.Load(); return s.Round == 4 && s.Final })
-	step(5, mnode.Switched, reads(vnode.ErrSuperseded))
+	step(5, mnode.Switched, reads(fault.ErrSuperseded))
 	for n := range 3 {
 		if name := fmt.Sprint("t", n); h.replicas[3+id.Group(mnode.Shard(name, 2))].Table(name) == nil {
 			t.Errorf("%s is not in the vgroup that its hash selects", name)

@@ -13,7 +13,7 @@ import (
 // classifiedPackages lists the packages whose errors can end a client's statement or a call between
 // hosts. errorTables lists the files that classify those errors.
 var (
-	classifiedPackages = []string{"consensus", "consensus/peer", "vnode", "mnode", "mnode/meta", "mnode/command", "mnode/plan", "node/outcome", "node/host", "node/host/record", "node/status", "node/route", "node/access", "node/ingest", "node/backup", "node/query/expr", "node/query", "node/api"}
+	classifiedPackages = []string{"consensus", "consensus/peer", "vnode", "vnode/fault", "vnode/block", "vnode/catalog", "vnode/op", "vnode/scan", "vnode/apply", "replication/delta", "node/split/shipper", "mnode", "mnode/meta", "mnode/command", "mnode/plan", "node/outcome", "node/host", "node/host/record", "node/status", "node/route", "node/access", "node/ingest", "node/backup", "node/query/expr", "node/query", "node/api"}
 	errorTables        = []string{"node/outcome/table.go", "node/api/codes.go"}
 )
 
@@ -24,6 +24,8 @@ var unclassifiedErrors = map[string]string{
 	"peer.ErrOtherKey":       handshakeOnly,
 	"peer.ErrOtherSecret":    handshakeOnly,
 	"route.ErrBadResponse":   "it has no code of its own, and is reported with its text",
+	"scan.ErrStop":           "it ends a read early, and does not reach a client",
+	"apply.ErrSkipsDiffer":   "it stops a replica, as the cause of a consensus.ApplyError",
 	"api.ErrDefaultPassword": "it is an ErrAuthFailed",
 
 	"command.ErrStalePlacement": "the mnode master retries until the placement is valid",

@@ -29,6 +29,8 @@ var notFuzzed = map[string]string{
 	"consensus/core.Machine.readsConfirmed":        "a number that it passed to Raft itself",
 	"internal/level.OfField":                       "struct tags in the program itself",
 	"mnode.Mnode.snapshotIndexes":                  "names of its own files",
+	"vnode/statedir.Dirs.states":                   "names of its own directories",
+	"vnode/catalog.WalkObjects":                    "it needs a store, so the fuzz tests of vnode cover it",
 	"cli/backups.sequence":                         "names of its own directories, matched by a pattern first",
 	"cli/demo.scenario.countMissing":               "rows that the demo wrote itself",
 	"internal/owner.lookupOwner":                   fromSystem,

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
@@ -186,7 +187,7 @@ func (g *group) stables() string {
 
 func (g *group) checksum(r *replica) (sum vnode.Summary) {
 	for at := (vnode.Cursor{}); !at.End; {
-		sum.Add(must(vnode.Summarize(ctx, r, &at, vnode.Range{From: timeOf(oldSlots), To: math.MaxInt64}, 2000, func(name string) bool { return g.c.groupOf(name) == g })))
+		sum.Add(must(delta.Summarize(ctx, r, &at, vnode.Range{From: timeOf(oldSlots), To: math.MaxInt64}, 2000, func(name string) bool { return g.c.groupOf(name) == g })))
 	}
 	return sum
 }

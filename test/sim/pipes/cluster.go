@@ -7,6 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/node/split/shipper"
 	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
@@ -146,11 +147,11 @@ func (c *cluster) split() {
 	for i, g := range c.groups {
 		round := c.w.nextSerial()
 		check(g.master.Seal(ctx, round))
-		shipper := vnode.NewShipper(g.master, vnode.Route{
+		shipper := shipper.New(g.master, shipper.Route{
 			Successors: 2, Throttle: noThrottle,
 			Of: func(table string) int { return mnode.Shard(table, 2*n) / n },
 			Send: func(ctx context.Context, to int, request []byte) ([]byte, error) {
-				return vnode.Adopt(ctx, next[i+to*n].master, request)
+				return shipper.Adopt(ctx, next[i+to*n].master, request)
 			},
 		})
 		must(shipper.Pass(ctx, round))

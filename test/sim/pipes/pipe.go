@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // pipe runs its streams as node/pipes does, one action at a time.
@@ -96,7 +97,7 @@ func (p *pipe) newSender(g *group) *sender {
 				c.w.failf("P6", "%s needs the log of %s after %d, but it is compacted up to %d", p, g, after, g.compacted)
 			}
 			if after < max(g.compacted, g.cut) {
-				return nil, vnode.ErrGap
+				return nil, fault.ErrGap
 			}
 			defer c.w.interrupt()
 			return g.log[after:min(g.last(), after+id.Index(s.entries))], nil

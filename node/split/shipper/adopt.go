@@ -1,0 +1,104 @@
+package shipper
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+)
+
+// This file handles the requests of a Shipper on the leader of a successor, one of the new vgroups of a
+// split. A request either queries the successor's data, or is proposed to its log unchanged. The
+// handlers keep no state. An item is the definition of a table or super table.
+
+// Target is the leader of a successor. *vnode.Vnode implements it, and documents the methods.
+type Target interface {
+	View() (view *apply.View, release func(), err error)
+	Propose(ctx context.Context, kind op.Kind, body []byte) (apply.Outcome, error)
+	ReadIgnoringSeal(ctx context.Context) error
+	CheckLeader() error
+}
+
+// A split's request to a successor is one byte followed by a body; see docs/internals/format/split.md. The
+// byte is one of these queries, or the kind of statement that the body becomes in the successor's
+// log: op.KindAdoptTables, op.KindAdoptRows, op.KindAdoptTombstones or op.KindAdoptDrops.
+const (
+	queryObjects = 1 // list the tables and super tables
+	queryRows    = 2 // compare the checksums of row ranges
+)
+
+// Adopt handles a request from a Shipper on the successor's leader. It is idempotent.
+func Adopt(ctx context.Context, v Target, request []byte) ([]byte, error) {
+	d := unpack.Checked(request)
+	kind := op.Kind(d.Byte())
+	switch kind {
+	case queryObjects, queryRows:
+		return handleQuery(ctx, v, kind, &d)
+	case op.KindAdoptTables, op.KindAdoptRows, op.KindAdoptTombstones, op.KindAdoptDrops:
+	default:
+		return nil, unpack.Corruptf("unknown split request")
+	}
+	if err := v.CheckLeader(); err != nil { // the validator needs the leader's catalog
+		return nil, err
+	}
+	out, err := v.Propose(ctx, kind, d.Rest())
+	return binary.AppendUvarint(nil, uint64(out.Pos)), err
+}
+
+func handleQuery(ctx context.Context, v Target, query op.Kind, d *unpack.Reader) ([]byte, error) {
+	if err := v.ReadIgnoringSeal(ctx); err != nil {
+		return nil, err
+	}
+	s, release, err := v.View()
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	if query == queryObjects {
+		return listItems(s, catalog.ObjectID(d.Uvarint())), d.End()
+	}
+	return compareRows(ctx, s, d)
+}
+
+// maxListedItems limits one response to queryObjects to about 1.5 MB.
+const maxListedItems = 1 << 16
+
+// listItems returns the IDs and fingerprints of the items whose ID is greater than after.
+func listItems(s *apply.View, after catalog.ObjectID) (response []byte) {
+	list := slices.DeleteFunc(s.Items(), func(it catalog.Item) bool { return it.ID() <= after })
+	slices.SortFunc(list, func(a, b catalog.Item) int { return cmp.Compare(a.ID(), b.ID()) })
+	for _, it := range list[:min(len(list), maxListedItems)] {
+		sum := it.Fingerprint()
+		response = append(binary.AppendUvarint(response, uint64(it.ID())), sum[:]...)
+	}
+	return response
+}
+
+// compareRows returns one byte for each range in the request: 1 if this replica has the same
+// row checksum for it.
+func compareRows(ctx context.Context, s *apply.View, d *unpack.Reader) (response []byte, err error) {
+	view := s.OpenAll()
+	defer view.Close()
+	r := scan.NewReader(view)
+	defer r.Close()
+	for len(d.Rest()) > 0 {
+		want := op.DecodeRangeChecksum(d)
+		t := s.Catalog().Stored(catalog.ObjectID(want.Table))
+		if d.Err() != nil || t == nil {
+			return nil, cmp.Or(d.Err(), fault.ErrNoTable)
+		}
+		got, err := r.Checksum(ctx, t, want.Range)
+		if err != nil {
+			return nil, err
+		}
+		response = unpack.AppendBool(response, got == want.RowSum)
+	}
+	return response, nil
+}

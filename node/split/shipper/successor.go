@@ -1,0 +1,242 @@
+package shipper
+
+import (
+	"context"
+	"encoding/binary"
+	"maps"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+)
+
+// This file performs one pass of a Shipper (split_shipper.go) for one successor. Except for
+// adoptTombstones, it runs on the old vgroup's leader. During a pass, one goroutine owns each
+// successor value.
+//
+// A pass removes the tables that are obsolete there, and then sends super tables, tables,
+// tombstones and rows, in that order. Rows keep their versions, so sending one twice is harmless.
+// An item is the definition of a table or super table as of the pass.
+
+// successor is a Shipper's state for one of the new vgroups of a split.
+type successor struct {
+	*Shipper
+	number    int
+	ids       map[catalog.Item]catalog.ObjectID // its items and their ids there; nil before the first pass
+	retained  int64                             // the lower bound of retained rows that it was last sent
+	dropsUpTo id.Index                          // table tombstones up to this entry were sent
+}
+
+// pass brings the successor up to date with its share of the snapshot m.
+func (s *successor) pass(ctx context.Context, m *apply.SplitSnapshot, stables, tables []catalog.Item) (err error) {
+	rows := s.newRowSender(m)
+	defer rows.from.Close()
+	due, all := m.Changes, slices.Concat(stables, tables)
+	var surplus []catalog.ObjectID
+	if s.ids != nil {
+		surplus = s.retainOnly(all)
+	} else if surplus, err = s.handshake(ctx, m, all); err != nil {
+		return err
+	} else if err = s.shipTombstones(ctx, m, tables); err != nil {
+		return err
+	} else if due, err = rows.findMissingRows(ctx, tables); err != nil {
+		return err
+	}
+	if m.Retained().From < s.retained { // KEEP is longer now; the successor must not discard older rows
+		if _, err := s.sendCatalogBatch(ctx, m, op.CatalogBatch{}); err != nil {
+			return err
+		}
+	}
+	for chunk := range slices.Chunk(surplus, batchItems) {
+		if _, err := s.sendCatalogBatch(ctx, m, op.CatalogBatch{Remove: chunk}); err != nil {
+			return err
+		}
+	}
+	work := s.pendingWork(tables, due)
+	s.done.Add(int64(len(tables) - len(work)))
+	tables = slices.Collect(maps.Keys(work))
+	catalog.SortItems(tables)
+	for _, items := range [][]catalog.Item{stables, tables} { // a child needs the id of its super table
+		if err := s.add(ctx, m, items); err != nil {
+			return err
+		}
+	}
+	if err := s.shipTableTombstones(ctx, m); err != nil {
+		return err
+	}
+	if err := s.shipTombstones(ctx, m, slices.DeleteFunc(slices.Clone(tables), func(it catalog.Item) bool { return !work[it].HasTombstones })); err != nil {
+		return err
+	}
+	for _, it := range tables {
+		if err := rows.load(ctx, it, work[it]); err != nil {
+			return err
+		}
+		s.done.Add(1)
+	}
+	if err = rows.send(ctx); err == nil && m.Final {
+		_, err = s.sendCatalogBatch(ctx, m, op.CatalogBatch{Closes: true})
+	}
+	return err
+}
+
+// pendingWork returns the rows to ship for each table: everything for a table that the successor lacks,
+// and the changes in due for the others.
+func (s *successor) pendingWork(tables []catalog.Item, due apply.Changes) map[catalog.Item]*apply.TableChanges {
+	work, everything := map[catalog.Item]*apply.TableChanges{}, &apply.TableChanges{Spans: []block.Range{block.Range{}.Whole()}, HasTombstones: true}
+	for _, it := range tables {
+		if s.ids[it] == 0 {
+			work[it] = everything
+		} else if x := due[it.ID()]; x != nil {
+			work[it] = x
+		}
+	}
+	return work
+}
+
+// handshake fences off former Shippers, and sets s.ids to the items that the successor already has.
+// It returns the ids of the successor's other objects, which must be removed.
+func (s *successor) handshake(ctx context.Context, m *apply.SplitSnapshot, items []catalog.Item) ([]catalog.ObjectID, error) {
+	if _, err := s.sendCatalogBatch(ctx, m, op.CatalogBatch{}); err != nil {
+		return nil, err
+	}
+	remote := map[catalog.Fingerprint]catalog.ObjectID{}
+	for last, more := catalog.ObjectID(0), true; more; {
+		response, err := s.route.Send(ctx, s.number, binary.AppendUvarint([]byte{queryObjects}, uint64(last)))
+		if err != nil {
+			return nil, err
+		}
+		for d := unpack.Checked(response); len(d.Rest()) > 0; {
+			last = catalog.ObjectID(d.Uvarint())
+			sum := d.Next(len(catalog.Fingerprint{}))
+			if d.Err() != nil {
+				return nil, d.Err()
+			}
+			remote[catalog.Fingerprint(sum)] = last
+		}
+		more = len(response) > 0
+	}
+	s.ids = make(map[catalog.Item]catalog.ObjectID, len(items))
+	for _, it := range items {
+		if sum := it.Fingerprint(); remote[sum] != 0 {
+			s.ids[it] = remote[sum]
+			delete(remote, sum)
+		}
+	}
+	return slices.Sorted(maps.Values(remote)), nil
+}
+
+// retainOnly removes everything except items from s.ids, and returns the removed ids.
+func (s *successor) retainOnly(items []catalog.Item) []catalog.ObjectID {
+	was, kept := s.ids, 0
+	for _, it := range items {
+		if was[it] != 0 {
+			kept++
+		}
+	}
+	if kept == len(was) { // fast path for the usual case; clients may be blocked by the seal
+		return nil
+	}
+	s.ids = make(map[catalog.Item]catalog.ObjectID, len(items))
+	for _, it := range items {
+		if as, ok := was[it]; ok {
+			s.ids[it] = as
+			delete(was, it)
+		}
+	}
+	return slices.Sorted(maps.Values(was))
+}
+
+// add ships the items that the successor lacks, without their rows.
+func (s *successor) add(ctx context.Context, m *apply.SplitSnapshot, items []catalog.Item) error {
+	items = slices.DeleteFunc(slices.Clone(items), func(it catalog.Item) bool { return s.ids[it] != 0 })
+	catalog.SortItems(items)
+	for len(items) > 0 {
+		var records [][]byte
+		for size := 0; len(records) < min(len(items), batchItems) && size < batchBytes; {
+			it := items[len(records)]
+			record := it.Record(s.ids[it.Parent()])
+			records, size = append(records, record), size+len(record)
+		}
+		place, err := s.sendCatalogBatch(ctx, m, op.CatalogBatch{Add: records})
+		if err != nil {
+			return err
+		}
+		for i := range records {
+			s.ids[items[i]] = place + 1 + catalog.ObjectID(i)
+		}
+		items = items[len(records):]
+	}
+	return nil
+}
+
+// sendCatalogBatch sends a batch of catalog changes, and returns its position in the successor's log.
+func (s *successor) sendCatalogBatch(ctx context.Context, m *apply.SplitSnapshot, out op.CatalogBatch) (catalog.ObjectID, error) {
+	out.FencingToken, out.HLCTime, out.RetentionTime, out.Horizon = s.nextToken(m), m.HLCTime, m.RetentionTime, m.Horizon
+	s.retained = m.Retained().From
+	response, err := s.route.Send(ctx, s.number, out.Append([]byte{byte(op.KindAdoptTables)}))
+	if err != nil {
+		return 0, err
+	}
+	d := unpack.Checked(response)
+	return catalog.ObjectID(d.Uvarint()), d.End()
+}
+
+// nextToken returns a new fencing token.
+func (s *successor) nextToken(m *apply.SplitSnapshot) op.FencingToken {
+	return op.FencingToken{Round: m.Round, Term: s.term, Sequence: s.replica.NextSplitSequence()}
+}
+
+// shipTombstones ships the range tombstones of those tables that the successor already has. The
+// successor keeps all rows of a table in one series, so it gets those of the newest series.
+func (s *successor) shipTombstones(ctx context.Context, m *apply.SplitSnapshot, tables []catalog.Item) error {
+	var out []op.ShippedTombstone
+	for _, it := range tables {
+		if s.ids[it] == 0 {
+			continue
+		}
+		for _, e := range catalog.RangeTombstonesOf(m.View.Records, it.Table.Series) {
+			out = append(out, op.ShippedTombstone{Table: s.ids[it], Range: e.Range, UpTo: e.UpTo, Shared: false})
+		}
+		for _, e := range m.Pipes.SharedRangeTombstones(m.View.Records, it.ID()) {
+			out = append(out, op.ShippedTombstone{Table: s.ids[it], Range: e.Range, UpTo: e.UpTo, Shared: true})
+		}
+		for ; len(out) >= batchItems; out = out[batchItems:] {
+			if err := s.sendTombstones(ctx, m, op.TombstoneBatch{Tombstones: out[:batchItems]}); err != nil {
+				return err
+			}
+		}
+	}
+	if len(out) == 0 {
+		return nil
+	}
+	return s.sendTombstones(ctx, m, op.TombstoneBatch{Tombstones: out})
+}
+
+func (s *successor) sendTombstones(ctx context.Context, m *apply.SplitSnapshot, out op.TombstoneBatch) error {
+	out.FencingToken = s.nextToken(m)
+	_, err := s.route.Send(ctx, s.number, out.Append([]byte{byte(op.KindAdoptTombstones)}))
+	return err
+}
+
+// shipTableTombstones sends the successor of a split the drop records that it lacks, and whether the
+// database has outgoing pipes.
+func (s *successor) shipTableTombstones(ctx context.Context, m *apply.SplitSnapshot) error {
+	list := m.Pipes.SharedDrops(m.View.Records, catalog.AllDrops, func(r catalog.DropRecord) bool {
+		return r.Index > s.dropsUpTo && (r.Stable || s.route.Of(r.Name) == s.number)
+	})
+	for more := m.Pipes.Used || len(list) > 0; more; more = len(list) > 0 {
+		request := unpack.AppendBool(s.nextToken(m).Append([]byte{byte(op.KindAdoptDrops)}), m.Pipes.On)
+		for ; len(list) > 0 && len(request) < batchBytes; list = list[1:] {
+			request = append(append(request, list[0].Key()...), list[0].Value()...)
+		}
+		if _, err := s.route.Send(ctx, s.number, request); err != nil {
+			return err
+		}
+	}
+	s.dropsUpTo = m.Index
+	return nil
+}

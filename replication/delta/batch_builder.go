@@ -1,0 +1,268 @@
+package delta
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+)
+
+// This file builds the batches that a stream sends to the sink of a pipe. Log shipping (extract.go)
+// and resync (resync.go) select the tables and rows. A batchBuilder routes them to the sink's
+// vgroups by table name, and divides them into payloads of bounded size (pipe_batch.go).
+//
+// A batchBuilder belongs to one call, and takes the store's lock only briefly. A table is added to
+// a payload before its rows: either described, with its tags and range tombstones, or by name only.
+
+// Source is the replica that a pipe reads. *vnode.Vnode implements it, and documents the methods.
+type Source interface {
+	View() (view *apply.View, release func(), err error)
+	WithRepair(ctx context.Context, read func(context.Context, *apply.View) error) error
+}
+
+// Sink describes the destination of a batch.
+type Sink struct {
+	Stream op.StreamID
+	// Applied holds, for each vgroup of the sink, the last entry of this log that it has received.
+	Applied []id.Index
+	// VgroupOf returns the index in Applied of the vgroup that a name hashes to.
+	VgroupOf func(name string) int
+	// Direct lists the origins that have their own pipes to the sink. Their rows are omitted.
+	Direct []id.Cluster
+	// OwnOnly omits all rows that arrived through another pipe.
+	OwnOnly bool
+	// Oldest is the smallest timestamp that the sink retains.
+	Oldest int64
+	// Lost holds the result of vnode.Vnode.LostBefore for each vgroup of the sink.
+	Lost []hlc.Timestamp
+	// Describe includes the full state of every table that has rows in the batch, and of every
+	// dropped super table.
+	Describe bool
+	// Skips, if set, reports whether an operator has excluded a table or super table from an entry.
+	Skips func(name string, entry id.Index) bool
+	// Cache, if set, is the table cache that the stream's previous batch used.
+	Cache *TableCache
+}
+
+// Batch is the set of changes that a stream sends to its sink at one time.
+type Batch struct {
+	Payloads [][]Payload // for each vgroup of the sink, in delivery order
+	// Since is the HLC timestamp of the first entry that is relevant to pipes, and Upto is the
+	// position of the last. Both are zero if there is none.
+	Since   hlc.Timestamp
+	Upto    op.Position
+	Omitted []id.Cluster // the origins in Sink.Direct whose rows were omitted
+	// Horizon is zero unless the rows of a dropped table were left out. It is then an entry at
+	// or after the DROP, which may be later than Upto.
+	Horizon id.Index
+	// Rows counts the rows in Payloads. Filtered counts rows that the sink already has or receives
+	// from their origin, or that Sink.OwnOnly omits. Skipped counts rows that Sink.Skips excludes.
+	Rows, Filtered, Skipped int64
+}
+
+// Payload is the encoded payload of one Delivery, with the row ranges that the sink must compare.
+type Payload struct {
+	Bytes  []byte
+	Ranges []RowRange
+}
+
+// batchBuilder builds the payloads of one batch. It does not block Apply, so it may see a table that
+// is dropped a moment later. It reads the table tombstone after the table, so a table is never
+// sent without the drops of its name that preceded it.
+type batchBuilder struct {
+	Sink
+	Batch
+	view  *apply.View
+	entry id.Index // the current entry; during a resync, the resync start
+	// tombstonesAfter excludes range tombstones up to this index, which earlier batches have sent.
+	tombstonesAfter id.Index
+	isResync        bool
+	omittedRows     bool // the rows of a dropped table were omitted
+
+	open        []*payloadWriter // by vgroup
+	definitions map[*catalog.Schema]*op.Definition
+	added       map[string]bool
+	dec         block.Decoder
+}
+
+func newBatchBuilder(s *apply.View, to Sink) *batchBuilder {
+	to.Cache = cmp.Or(to.Cache, &TableCache{})
+	to.Cache.begin(s.Catalog(), len(to.Applied))
+	return &batchBuilder{
+		Sink: to, Batch: Batch{Payloads: make([][]Payload, len(to.Applied))}, view: s,
+		open: make([]*payloadWriter, len(to.Applied)), definitions: map[*catalog.Schema]*op.Definition{}, added: map[string]bool{},
+	}
+}
+
+// needsEntry returns the sink vgroup of a name, and whether that vgroup still needs the current entry.
+func (x *batchBuilder) needsEntry(name string) (vgroup int, ok bool) {
+	vgroup = x.VgroupOf(name)
+	return vgroup, x.isResync || x.entry > x.Applied[vgroup]
+}
+
+func (x *batchBuilder) skips(ident catalog.Identity) bool {
+	return x.Skips != nil && (x.Skips(ident.Name, x.entry) || ident.Under != "" && x.Skips(ident.Under, x.entry))
+}
+
+// writerFor returns a writer for the vgroup with space for one more item. It starts a new payload if
+// the current one is full.
+func (x *batchBuilder) writerFor(vgroup int) *payloadWriter {
+	p := x.open[vgroup]
+	if p != nil && !p.Full() {
+		return p
+	}
+	x.finishPayload(vgroup)
+	x.Cache.payloads++
+	x.open[vgroup] = newPayloadWriter(x.Cache.payloads)
+	if p == nil && x.Describe { // a child of a dropped super table may block a new table of its name
+		for _, r := range x.view.Pipes().SharedDrops(x.view.Records(), catalog.AllDrops, func(r catalog.DropRecord) bool { return r.Stable && !x.skips(r.Identity) }) {
+			x.writerFor(vgroup).Define(&op.Definition{Name: r.Name, TableTombstone: r.TableTombstone})
+		}
+	}
+	return x.open[vgroup]
+}
+
+func (x *batchBuilder) finishPayload(vgroup int) {
+	if p := x.open[vgroup]; p != nil {
+		x.Payloads[vgroup] = append(x.Payloads[vgroup], Payload{p.Append(nil), p.ranges})
+		x.open[vgroup] = nil
+		p.release()
+	}
+}
+
+// end finishes the batch and returns it. It returns fault.ErrGap if changes that follow the entry
+// after may be missing from it.
+func (x *batchBuilder) end(after id.Index) (*Batch, error) {
+	for vgroup := range x.open {
+		x.finishPayload(vgroup)
+	}
+	last, ok := x.view.CanShip(x.Stream.Pipe, after)
+	if !ok {
+		return nil, fault.ErrGap
+	}
+	if x.omittedRows {
+		x.Horizon = last
+	}
+	return &x.Batch, nil
+}
+
+func (x *batchBuilder) stableDefinition(s *catalog.Stable, schema *catalog.Schema) *op.Definition {
+	if x.definitions[schema] == nil {
+		x.definitions[schema] = &op.Definition{Name: s.Name, TableTombstone: x.view.TableTombstone(s.Identity()), Schema: schema}
+	}
+	return x.definitions[schema]
+}
+
+// tombstonesPerState limits the range tombstones in one state of a table. A table with more is described repeatedly.
+const tombstonesPerState = 2048
+
+// describe adds the state of a table to the payload for its vgroup, including the range
+// tombstones written after the entry tombstonesAfter.
+func (x *batchBuilder) describe(vgroup int, t catalog.TableWithSchema, tombstonesAfter id.Index) {
+	var def *op.Definition
+	if t.Stable != nil {
+		def = x.stableDefinition(t.Stable, t.ReadSchema)
+	} else {
+		def = &op.Definition{Schema: t.ReadSchema}
+	}
+	state := x.view.TableState(t.Table, def)
+	left := slices.DeleteFunc(state.Tombstones, func(e catalog.RangeTombstone) bool { return e.Index <= tombstonesAfter })
+	for more := true; more; more = len(left) > 0 {
+		p, n := x.writerFor(vgroup), min(len(left), tombstonesPerState)
+		state.Tombstones, left = left[:n], left[n:]
+		at := x.Cache.findOrAdd(x.view, t.Table, vgroup)
+		at.payload, at.number, at.schema = p.serial, p.Add(&state), t.ReadSchema
+	}
+}
+
+// writerForTable returns the writer for the rows of a table, and the table's number in that payload. It
+// adds the table to the payload if necessary.
+func (x *batchBuilder) writerForTable(vgroup int, t catalog.TableWithSchema) (*payloadWriter, int) {
+	p, at := x.writerFor(vgroup), x.Cache.findOrAdd(x.view, t.Table, vgroup)
+	switch {
+	case at.payload == p.serial && at.schema == t.ReadSchema:
+	case x.Describe:
+		x.describe(vgroup, t, 0)
+	case t.Stable == nil:
+		x.describe(vgroup, t, x.tombstonesAfter)
+	default:
+		x.addChildByName(p, at, t.ReadSchema)
+	}
+	return x.open[vgroup], at.number
+}
+
+// addChildByName adds a child table to a payload by name, without its full state.
+func (x *batchBuilder) addChildByName(p *payloadWriter, child *cachedTable, schema *catalog.Schema) {
+	if p.child.schema != schema {
+		p.child.schema, p.child.definition = schema, p.Define(x.stableDefinition(child.stable, schema))
+	}
+	child.payload, child.number, child.schema = p.serial, p.AddName(p.child.definition, child.name, child.incarnation, child.tombstone), schema
+}
+
+func (x *batchBuilder) addBlock(vgroup int, t catalog.TableWithSchema, b op.PipedBlock) {
+	p, n := x.writerForTable(vgroup, t)
+	p.AddBlock(n, &b)
+	p.DecodedBytes += x.dec.SizeOf(b.Block, t.ReadSchema).Bytes
+	x.Rows += int64(b.Header.Rows)
+}
+
+// addName adds the current state of a name: its table tombstones, and its table or super table.
+func (x *batchBuilder) addName(name string) {
+	vgroup, due := x.needsEntry(name)
+	t, s := x.view.Catalog().Table(name), x.view.Catalog().Stable(name)
+	if !due || x.added[name] || x.skips(catalog.Identity{Name: name}) || t != nil && x.skips(t.Identity()) {
+		return
+	}
+	x.added[name] = true
+	drops := x.view.SharedDropsOf(name, func(r catalog.DropRecord) bool {
+		return (t == nil || r.Identity != t.Identity()) && (s == nil || !r.Stable)
+	})
+	for _, r := range drops {
+		if r.Stable {
+			x.writerFor(vgroup).Define(&op.Definition{Name: name, TableTombstone: r.TableTombstone})
+		} else {
+			x.writerFor(vgroup).Add(&op.TableState{Name: name, Def: &op.Definition{Name: r.Under}, Described: true, TableTombstone: r.TableTombstone})
+		}
+	}
+	if s != nil {
+		x.writerFor(vgroup).Define(x.stableDefinition(s, s.Schema()))
+	}
+	if t != nil {
+		x.describe(vgroup, catalog.WithCurrentSchema(t), x.tombstonesAfter)
+	}
+}
+
+// payloadWriter builds one Payload.
+type payloadWriter struct {
+	op.PipeBatchWriter
+	ranges []RowRange
+	serial uint64   // unique among the writers of a TableCache
+	child  struct { // cache for the last child that was added by name only
+		schema     *catalog.Schema
+		definition int
+	}
+}
+
+// payloadWriterPool pools empty writers for their buffers.
+var payloadWriterPool = sync.Pool{New: func() any { return &payloadWriter{} }}
+
+func newPayloadWriter(serial uint64) *payloadWriter {
+	p := payloadWriterPool.Get().(*payloadWriter)
+	p.serial = serial
+	return p
+}
+
+// release returns p to the pool. The caller must not use p afterwards.
+func (p *payloadWriter) release() {
+	p.Reset()
+	*p = payloadWriter{PipeBatchWriter: p.PipeBatchWriter}
+	payloadWriterPool.Put(p)
+}

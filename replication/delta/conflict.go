@@ -1,0 +1,117 @@
+package delta
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+)
+
+// The following code detects write conflicts. When two clusters write the same row, the older
+// value loses on both. The cluster with the newer value detects and counts the conflict when the
+// older value arrives (P9). Detection does not affect which value is stored.
+//
+// Detection requires a read. catalog.Table.Written avoids that read unless this cluster has written to
+// the table later than the other cluster.
+
+// Conflict holds the values of a remote row that lost a conflict: they differ from newer local
+// values, or a newer DELETE covers them.
+type Conflict struct {
+	Table   string
+	Columns []string // the timestamp is the first
+	Values  []sql.Value
+	Written time.Time // by the clock of the origin cluster
+}
+
+// conflictBuffer buffers conflicts until they are passed to DeliverOptions.SaveConflicts.
+type conflictBuffer struct {
+	rows  []Conflict
+	bytes int // approximate memory use
+}
+
+// maxConflictBufferBytes is the size at which a conflictBuffer is flushed.
+const maxConflictBufferBytes = 1 << 20
+
+// countConflicts counts the conflicts among the rows of a decoded block that x.take selects.
+func (x *translation) countConflicts(ctx context.Context, c *scan.Cursor, to *apply.Destination) error {
+	times, tombstones := c.Values.Timestamps, catalog.RangeTombstonesOf(x.records, to.Table.Series)
+	next := 0 // the first row that has not been checked
+	// checkUpTo checks the rows before end. If own is not nil, its row at has the same timestamp
+	// as the last of them.
+	checkUpTo := func(end int, own *scan.Cursor, at int) (err error) {
+		for ; next < end && err == nil; next++ {
+			switch {
+			case !x.take[next]:
+			case own != nil && next == end-1:
+				err = x.checkConflict(c, next, to, tombstones, own, at)
+			case len(tombstones) > 0:
+				err = x.checkConflict(c, next, to, tombstones, nil, 0)
+			}
+		}
+		return err
+	}
+	err := x.local.ReadRows(ctx, to.Frozen(), block.Range{From: c.Header.First, To: c.Header.Last + 1}, func(r scan.Run) (err error) {
+		for at := r.Lo; at < r.Hi && err == nil; at++ {
+			if row, both := slices.BinarySearch(times, r.Block.Values.Timestamps[at]); both {
+				err = checkUpTo(row+1, r.Block, at)
+			}
+		}
+		return err
+	})
+	if err != nil && !errors.Is(err, fault.ErrDamaged) { // damaged local rows cause no conflict, and must not stop a pipe
+		return err
+	}
+	return checkUpTo(len(times), nil, 0)
+}
+
+// checkConflict checks one row for a conflict. If own is not nil, its row at is the local row with the
+// same timestamp.
+func (x *translation) checkConflict(c *scan.Cursor, row int, to *apply.Destination, tombstones catalog.RangeTombstones, own *scan.Cursor, at int) error {
+	ts := c.Values.Timestamps[row]
+	deleted, lost := tombstones.Overlapping(ts, ts).Newest(), Conflict{Table: to.Table.Name, Written: c.Version(row).HLCTime.Time()}
+	for j := range c.Values.Columns {
+		v, winner := c.Versions.Cell(j, row), deleted
+		if own != nil && own.Versions.Cell(j, at) != block.Absent {
+			if winner = own.Versions.Cell(j, at); own.ValueHash(j, at) == c.ValueHash(j, row) { // for example, a client retried its INSERT here
+				continue
+			}
+		}
+		if v != block.Absent && winner.NewerThan(v) && winner.Origin != v.Origin {
+			lost.Columns, lost.Values = append(lost.Columns, c.Values.Columns[j].Name), append(lost.Values, c.Values.Columns[j].Value(row))
+		}
+	}
+	if len(lost.Values) == 0 {
+		return nil
+	}
+	if x.Conflicts++; x.SaveConflicts == nil {
+		return nil
+	}
+	lost.Columns = slices.Insert(lost.Columns, 0, to.Schema.Time.Name)
+	lost.Values = slices.Insert(lost.Values, 0, sql.Value{Type: sql.TypeTimestamp, Int: ts})
+	for _, v := range lost.Values {
+		x.conflicts.bytes += op.ValueBytes + len(v.Text)
+	}
+	if x.conflicts.rows = append(x.conflicts.rows, lost); x.conflicts.bytes < maxConflictBufferBytes {
+		return nil
+	}
+	return x.flushConflicts()
+}
+
+func (x *translation) flushConflicts() error {
+	rows := x.conflicts.rows
+	if x.conflicts = (conflictBuffer{}); len(rows) == 0 {
+		return nil
+	}
+	if err := x.leader.CheckSpace(op.Insert{}); err != nil { // otherwise every refused retry would save them again
+		return err
+	}
+	return x.SaveConflicts(rows)
+}

@@ -1,0 +1,328 @@
+package delta
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file is the sink side of a pipe. Deliver runs on the leader, in the caller's goroutine, and
+// changes the replica only by proposing statements. It validates a batch, merges its super tables
+// and tables (merge.go), bypasses local DELETEs (tombstone.go), converts its rows (translate.go),
+// and stores them with the stream checkpoint. Every step is safe to repeat.
+//
+// The end of the file detects write conflicts. P9 is a property in docs/internals/pipes.md.
+
+// Leader is the replica that receives a delivery. *vnode.Vnode implements it, and documents the methods.
+type Leader interface {
+	WithView(ctx context.Context, use func(context.Context, *apply.View) error) error
+	WithRepair(ctx context.Context, read func(context.Context, *apply.View) error) error
+
+	// These propose statements.
+	Propose(ctx context.Context, kind op.Kind, body []byte) (apply.Outcome, error)
+	ShareRemovals(ctx context.Context, piped bool) error
+
+	// These decide whether the leader admits a write. They do not change the replicated state.
+	CheckLeader() error
+	Superseded() bool
+	AdmitBatch(payload []byte, owns func(table string) bool) (*op.PipeBatch, error)
+	CheckSpace(cmd op.Op) error
+	ReserveCatalog(bytes int64, allGroups bool) (release func(), err error)
+	Oldest(in time.Duration) int64
+	Now() time.Time
+}
+
+// Delivery is a request that carries one batch of a stream's changes to one vgroup of the sink.
+type Delivery struct {
+	Stream op.StreamID
+	// In the stream checkpoint, Count is the value that the source expects the vgroup to have.
+	// Position, Horizon and Omitted are the new values to store.
+	op.StreamCheckpoint
+	// Cut is set during a resync. Only versions up to this HLC timestamp are compared, and only
+	// missing rows are stored.
+	Cut hlc.Timestamp `json:",omitzero"`
+	// LaterPass is set in the later passes of a resync. The first pass has counted the conflicts.
+	LaterPass bool `json:"Again,omitzero"`
+	// SourceLost reports that the source may have lost rows that it has delivered. If the pipes
+	// form a cycle, their origin may have lost them too, and only this vgroup's streams can
+	// restore them.
+	SourceLost bool   `json:",omitzero"`
+	Payload    []byte `json:"-"` // if empty, only the checkpoint changes
+}
+
+// DeliveryResult is the result of a delivery.
+type DeliveryResult struct {
+	Checkpoint op.StreamCheckpoint `json:"Receipt"`
+	RowCounts
+	Differ []int `json:",omitempty"` // indexes of the row ranges whose checksums differ here
+}
+
+// RowCounts counts rows that have reached a sink (P9).
+type RowCounts struct {
+	Stored  int64 `json:",omitzero"`
+	TooOld  int64 `json:",omitzero"` // older than the sink's KEEP
+	Dropped int64 `json:",omitzero"` // their table was dropped
+	Partial int64 `json:",omitzero"` // stored without a column that was dropped here but not at the source
+	// Conflicts counts conflicts: rows that lost to a newer value or DELETE of another cluster.
+	// Rows shipped from the log are also counted in Stored.
+	Conflicts int64 `json:"Overruled,omitzero"`
+}
+
+// Add adds the counts of o to t.
+func (t *RowCounts) Add(o RowCounts) {
+	t.Stored, t.TooOld, t.Dropped = t.Stored+o.Stored, t.TooOld+o.TooOld, t.Dropped+o.Dropped
+	t.Conflicts, t.Partial = t.Conflicts+o.Conflicts, t.Partial+o.Partial
+}
+
+// DeliverOptions connects Deliver to the cluster of the receiving vgroup.
+type DeliverOptions struct {
+	Piped bool                    // the database has an outgoing pipe
+	Grace catalog.Grace           // for tables that the delivery drops
+	Owns  func(table string) bool // reports whether the name hashes to this vgroup
+	// Define returns once all vgroups of the database have applied a op.MergeStable.
+	// It returns fault.ErrTableExists if a table has the name.
+	Define func(ctx context.Context, stable string, definition []byte) error
+	// SaveConflicts, if set, receives the values that lost a conflict, before the delivery takes effect.
+	// It may receive a row more than once.
+	SaveConflicts func([]Conflict) error
+	// Audit, if set, is called before the delivery drops tables, changes their definitions or deletes rows.
+	// action is "drop", "define" or "delete from". New child tables, tags and rows are not reported.
+	Audit func(action string, tables []string)
+}
+
+// changedTables collects the names of tables for DeliverOptions.Audit, by action.
+type changedTables map[string][]string
+
+// add records the step of a merge. redefines is true if a step other than a drop changes a schema.
+func (c changedTables) add(name string, step apply.MergeStep, redefines bool) {
+	if step == apply.StepDrop {
+		c["drop"] = append(c["drop"], name)
+	} else if redefines {
+		c["define"] = append(c["define"], name)
+	}
+}
+
+func (c changedTables) report(audit func(action string, tables []string)) {
+	for _, action := range []string{"drop", "define", "delete from"} {
+		if audit != nil && len(c[action]) > 0 {
+			audit(action, c[action])
+		}
+	}
+}
+
+// Deliver applies a delivery. It must be called on the group's leader. It first merges any
+// changed definitions, and then stores the rows together with the stream checkpoint. It is safe
+// to retry. In addition to the errors of Write, it returns fault.ErrStaleDelivery, fault.ErrUndescribed,
+// fault.ErrAhead, fault.ErrCatalogFull and *catalog.ConflictError.
+func Deliver(ctx context.Context, v Leader, d Delivery, r DeliverOptions) (DeliveryResult, error) {
+	if err := v.CheckLeader(); err != nil {
+		return DeliveryResult{}, err
+	}
+	in := &deliveryState{leader: v, Delivery: d, DeliverOptions: r, PipeBatch: &op.PipeBatch{}}
+	if err := v.WithView(ctx, in.run); err != nil {
+		return DeliveryResult{}, err
+	}
+	return in.done, nil
+}
+
+// deliveryState is the state of one call of Deliver.
+type deliveryState struct {
+	leader Leader
+	view   *apply.View
+	Delivery
+	DeliverOptions
+	*op.PipeBatch
+	conflict error // a super table conflict; a drop in this delivery may resolve it
+	done     DeliveryResult
+}
+
+// run performs the steps of the delivery in order.
+func (in *deliveryState) run(ctx context.Context, view *apply.View) error {
+	in.view = view
+	for _, step := range []func(context.Context) error{in.open, in.stables, in.mergeTables, in.bypassLocalDeletes, in.rows} {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// open validates the delivery, and updates the group's pipe state for it.
+func (in *deliveryState) open(ctx context.Context) (err error) {
+	if in.leader.Superseded() {
+		return fault.ErrStaleDelivery
+	}
+	if in.done.Checkpoint = in.view.StreamCheckpoint(in.Stream); in.done.Checkpoint.Count != in.Count {
+		return fault.ErrStaleDelivery
+	}
+	if len(in.Omitted) > catalog.MaxClusters {
+		return unpack.Corruptf("too many omitted origins: %d", len(in.Omitted))
+	}
+	if len(in.Payload) > 0 {
+		if in.PipeBatch, err = in.leader.AdmitBatch(in.Payload, in.Owns); err != nil {
+			return err
+		}
+	}
+	if in.SourceLost && in.Piped {
+		return in.propose(ctx, op.KindSetPipes, []byte{op.PipesResync})
+	}
+	return in.leader.ShareRemovals(ctx, in.Piped) // a DROP of a table that arrives now must be shared
+}
+
+// stables asks the mnode to apply changed definitions of super tables in all vgroups.
+func (in *deliveryState) stables(ctx context.Context) error {
+	for _, f := range in.Definitions {
+		if f.Name == "" {
+			continue
+		}
+		p, err := in.view.PlanStable(f)
+		if err == nil && p.Step != apply.StepNone {
+			switch err = in.define(ctx, f, p); {
+			case errors.Is(err, fault.ErrTableExists): // in another vgroup
+				err = apply.KindConflict(f.Identity(), "a table")
+			case err != nil:
+				return err
+			default:
+				_, err = in.view.PlanStable(f) // a later step may be a conflict
+			}
+		}
+		in.conflict = cmp.Or(in.conflict, err)
+	}
+	return nil
+}
+
+// define reserves catalog memory for a super table in all vgroups, and asks the mnode to apply
+// its definition.
+func (in *deliveryState) define(ctx context.Context, f *op.Definition, p apply.StablePlan) error {
+	release, err := in.leader.ReserveCatalog(p.Growth(f), true)
+	if err != nil {
+		return err
+	}
+	defer release()
+	changed := changedTables{}
+	changed.add(f.Name, p.Step, true)
+	changed.report(in.Audit)
+	return in.Define(ctx, f.Name, f.Append(nil))
+}
+
+// maxMergeRounds bounds how often the tables of a delivery are proposed. One round is enough unless
+// the work exceeds apply.MaxMergeBytes, or a client changes a table meanwhile. After the last round the
+// source sends the delivery again, and the tables that were merged need no more work.
+const maxMergeRounds = 16
+
+// mergeTables proposes the states of tables until they contain nothing new.
+func (in *deliveryState) mergeTables(ctx context.Context) error {
+	for range maxMergeRounds {
+		changes, conflict, growth := &op.PipeBatchWriter{}, in.conflict, int64(0)
+		changed := changedTables{}
+		for i, work := 0, 0; i < len(in.Tables) && work < apply.MaxMergeBytes; i++ {
+			t := &in.Tables[i]
+			if !t.Described {
+				continue
+			}
+			p, err := in.plan(t)
+			if _, conflicts := errors.AsType[*catalog.ConflictError](err); conflicts {
+				conflict = cmp.Or(conflict, err)
+			} else if err != nil {
+				return err
+			} else if p.Step == apply.StepDrop || p.Step != apply.StepNone && in.conflict == nil {
+				changes.Add(t)
+				work, growth = work+p.Work, growth+p.Growth(t, in.view.Catalog().Stable(t.Def.Name))
+				changed.add(t.Name, p.Step, t.Def.Name == "" && (p.Step != apply.StepMerge || p.Next != nil))
+				if p.Tombstones != nil || p.Step == apply.StepCreate && t.Tombstones != nil {
+					changed["delete from"] = append(changed["delete from"], t.Name)
+				}
+			}
+		}
+		if changes.TableCount() == 0 {
+			return conflict
+		}
+		if err := in.proposeTables(ctx, changes, growth, changed); err != nil {
+			return err
+		}
+	}
+	return fault.ErrStaleDelivery
+}
+
+// proposeTables reserves the growth of the catalog, and proposes the states of tables.
+func (in *deliveryState) proposeTables(ctx context.Context, changes *op.PipeBatchWriter, growth int64, changed changedTables) error {
+	release, err := in.leader.ReserveCatalog(growth, false)
+	if err != nil {
+		return err
+	}
+	defer release()
+	changed.report(in.Audit)
+	return in.propose(ctx, op.KindMergeTables, changes.Append(catalog.AppendGrace(nil, in.Grace)))
+}
+
+// plan returns the next step for a table.
+func (in *deliveryState) plan(t *op.TableState) (apply.TablePlan, error) {
+	p, err := in.view.PlanTable(t)
+	if p.Step == apply.StepCreate {
+		err = in.leader.CheckSpace(op.CreateTable{})
+	}
+	return p, err
+}
+
+func (in *deliveryState) propose(ctx context.Context, kind op.Kind, body []byte) error {
+	_, err := in.leader.Propose(ctx, kind, body)
+	return err
+}
+
+// rows stores the rows and advances the stream checkpoint. This is atomic if the rows fit into one
+// statement. Otherwise a failure may leave some rows stored, and the source sends them again.
+func (in *deliveryState) rows(ctx context.Context) error {
+	var x *translation
+	err := in.leader.WithRepair(ctx, func(ctx context.Context, view *apply.View) (err error) {
+		if view != in.view { // the earlier steps have read another state
+			return fault.ErrReplaced
+		}
+		x, err = in.translate(ctx)
+		return err
+	})
+	if err == nil && x.Stored > 0 {
+		err = in.leader.CheckSpace(op.Insert{})
+	}
+	if err != nil {
+		return err
+	}
+	in.done.RowCounts, in.done.Differ = x.RowCounts, x.differ
+	for i, blocks := range x.statements {
+		r := &in.done.Checkpoint
+		if r.Count, r.LastDelivery = r.Count+1, hlc.At(in.leader.Now()); i == len(x.statements)-1 {
+			r.Position, r.Horizon, r.Omitted = in.Position, in.Horizon, in.Omitted
+		}
+		if err := in.propose(ctx, op.KindDeliver, append(r.Append(in.Stream.Key()), blocks...)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// bypassLocalDeletes starts a new series for each table in which a local DELETE would hide rows of the delivery.
+func (in *deliveryState) bypassLocalDeletes(ctx context.Context) error {
+	local := in.view.LocalRangeTombstones(in.PipeBatch)
+	var tables []byte
+	d := unpack.Checked(in.Blocks)
+	for b := (op.PipedBlock{}); len(local) > 0 && op.DecodePipedBlock(&d, &b); {
+		t := local[int(b.Table)]
+		if t.Tombstones.Overlapping(b.Header.First, b.Header.Last).MayCover(&store.Block{Oldest: b.Earliest()}) {
+			tables = binary.AppendUvarint(tables, uint64(t.ID))
+			delete(local, int(b.Table))
+		}
+	}
+	if len(tables) == 0 {
+		return d.Err()
+	}
+	return in.propose(ctx, op.KindNewSeries, tables)
+}

@@ -1,0 +1,237 @@
+package delta
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file is the source side of log shipping for a pipe: it turns applied log entries into a
+// Batch (batch_builder.go). Rows are copied from the entries. For any other statement, the batch
+// carries the current state of the tables that it names. Extract runs in the caller's goroutine,
+// concurrently with Apply, and does not change the replica.
+//
+// The path of a block lists the clusters that it has passed through. Extract never sends it to a
+// cluster on its path (P5 in docs/internals/pipes.md).
+
+// Extract builds a batch for a pipe from log entries. The entries must follow the index after, and
+// this replica must have applied them. Rows are copied without decoding. Rows of a table that has
+// since been dropped are omitted; the DROP follows them in the log. Extract returns fault.ErrGap if the
+// log does not record all changes since after.
+func Extract(v Source, after id.Index, entries []consensus.Entry, to Sink) (*Batch, error) {
+	s, release, err := v.View()
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	if after < s.Pipes().ResyncBefore { // check first: Apply may have skipped one of the entries
+		return nil, fault.ErrGap
+	}
+	x := &extraction{batchBuilder: newBatchBuilder(s, to), own: []id.Cluster{to.Stream.Source}}
+	if !to.Describe {
+		x.tombstonesAfter = after
+	}
+	if s.Pipes().Unstored > 0 {
+		records := s.Records()
+		x.unstored = &records
+	}
+	for _, e := range entries {
+		if err := x.add(e); err != nil {
+			return nil, fmt.Errorf("read entry %d of group %d: %w", e.Index, s.Config().Group, err)
+		}
+	}
+	return x.end(after)
+}
+
+// extraction holds the state of one call of Extract.
+type extraction struct {
+	*batchBuilder
+	own      []id.Cluster   // the path of locally written rows
+	unstored *store.Records // marks statements whose rows were not stored; nil if none
+}
+
+func (x *extraction) add(e consensus.Entry) error {
+	if len(e.Data) == 0 {
+		return nil
+	}
+	d := unpack.Checked(e.Data)
+	head, next := op.DecodeEntryHeader(&d), catalog.ObjectID(e.Index)<<catalog.PositionBits
+	for i := 0; i < head.Count && d.Err() == nil; i++ {
+		kind, _, body := op.DecodeStatement(&d)
+		if next += op.PositionCount(kind, body); d.Err() != nil || !op.HasPipeData(kind, body) {
+			continue
+		}
+		x.entry, x.Upto, x.Since = e.Index, op.Position{Index: e.Index, HLCTime: head.First}, cmp.Or(x.Since, head.First)
+		if x.unstored != nil && x.unstored.Get(apply.UnstoredKey(e.Index, i)) != nil {
+			continue
+		}
+		statement := unpack.Checked(body)
+		switch kind {
+		case op.KindInsert:
+			x.insert(&statement, block.Version{HLCTime: head.First + hlc.Timestamp(i), Origin: head.Origin}, next)
+		case op.KindDeliver:
+			x.forward(&statement)
+		case op.KindMergeTables:
+			catalog.DecodeGrace(&statement)
+			for _, t := range op.DecodePipeBatch(&statement).Tables {
+				x.addName(t.Name)
+			}
+		case op.KindAdoptTables, op.KindAdoptRows, op.KindAdoptTombstones, op.KindAdoptDrops: // these arrived late and were refused
+		default:
+			x.op(op.Decode(&statement, kind))
+		}
+		d.Fail(statement.Err())
+	}
+	return d.End()
+}
+
+// insert adds the rows of an insert. end is the first log position after the statement.
+func (x *extraction) insert(d *unpack.Reader, own block.Version, end catalog.ObjectID) {
+	row := op.PipedBlock{ShippedBlock: op.ShippedBlock{Newest: own}, Path: x.own}
+	for n := d.ListLen(3); n > 0 && d.Err() == nil; n-- {
+		if x.Skips == nil && x.singleRow(d, &row) {
+			continue
+		}
+		in := op.DecodeInsertTable(d)
+		t := x.view.Catalog().TableByID(in.ID)
+		if in.ID == 0 {
+			x.addName(in.Name)
+			if t = x.view.Catalog().Table(in.Name); t != nil && t.ID >= end { // a later table of the same name
+				t = nil
+			}
+		}
+		for ; in.Blocks > 0 && d.Err() == nil; in.Blocks-- {
+			b := op.PipedBlock{ShippedBlock: op.ShippedBlock{Newest: cmp.Or(in.Version, own), Block: d.Prefixed()}, Path: x.own}
+			d.Fail(b.Header.Parse(b.Block))
+			x.block(t, b)
+		}
+	}
+}
+
+// singleRow is the fast path for the next table of an insert, if the table is in the TableCache and
+// receives one row. It reports whether it has consumed the table.
+func (x *extraction) singleRow(d *unpack.Reader, row *op.PipedBlock) bool {
+	table, encoded, rest := op.CutSingleBlock(d.Rest())
+	if encoded == nil || !block.IsOneRow(encoded) {
+		return false
+	}
+	at := x.Cache.find(table)
+	if at == nil || x.entry <= x.Applied[at.vgroup] {
+		return false
+	}
+	p := x.writerFor(at.vgroup)
+	if at.payload != p.serial {
+		if x.Describe || at.stable == nil {
+			return false
+		}
+		x.addChildByName(p, at, at.stable.Schema())
+	}
+	row.Block = encoded
+	p.AddBlock(at.number, row)
+	d.SkipTo(rest)
+	x.Rows++
+	return true
+}
+
+// forward adds rows that arrived through a pipe, unless the sink already has them or receives them
+// from their origin. A block's path grows with each hop and contains no cluster twice, so
+// forwarding terminates (P5).
+func (x *extraction) forward(d *unpack.Reader) {
+	op.DecodeDeliveryHeader(d)
+	for read := (op.PipedBlock{}); op.DecodePipedBlock(d, &read); {
+		b := read
+		if x.mayHaveLost(&b) {
+			d.Fail(fault.ErrGap) // the sink wrote these rows and may have lost them; only a resync returns them
+			return
+		}
+		switch {
+		case x.OwnOnly, slices.Contains(b.Path, x.Stream.Sink):
+		case !slices.Contains(x.Direct, b.Path[0]):
+			b.Path = slices.Concat(b.Path, x.own)
+			x.block(x.view.Catalog().TableByID(b.Table), b)
+			continue
+		case !slices.Contains(x.Omitted, b.Path[0]):
+			x.Omitted = append(x.Omitted, b.Path[0])
+		}
+		x.Filtered += int64(b.Header.Rows)
+	}
+}
+
+// mayHaveLost reports whether the sink may have lost a block that it sent itself, and that arrived
+// here through another cluster.
+func (x *extraction) mayHaveLost(b *op.PipedBlock) bool {
+	path, sent := b.Path, b.Newest.HLCTime
+	if path[0] >= op.ResyncPathFlag {
+		path, sent = path[1:], hlc.Timestamp(path[0]-op.ResyncPathFlag)
+	}
+	if len(path) < 2 || path[0] != x.Stream.Sink || len(x.Lost) != len(x.Applied) {
+		return false
+	}
+	t := x.view.Catalog().TableByID(b.Table)
+	return t != nil && sent < x.Lost[x.VgroupOf(t.Name)]
+}
+
+// withEarliestSendTime returns path with the earliest possible send time, so that mayHaveLost treats the
+// block as sent before any data loss in the path's first cluster.
+func withEarliestSendTime(path []id.Cluster) []id.Cluster {
+	if path[0] >= op.ResyncPathFlag {
+		return slices.Concat([]id.Cluster{op.ResyncPathFlag}, path[1:])
+	}
+	if len(path) < 2 || len(path) == catalog.MaxClusters {
+		return path
+	}
+	return slices.Concat([]id.Cluster{op.ResyncPathFlag}, path)
+}
+
+func (x *extraction) block(t *catalog.Table, b op.PipedBlock) {
+	if t == nil {
+		x.omittedRows = true
+		return
+	}
+	switch vgroup, due := x.needsEntry(t.Name); {
+	case !due:
+	case x.skips(t.Identity()):
+		x.Skipped += int64(b.Header.Rows)
+	default:
+		x.addBlock(vgroup, catalog.WithCurrentSchema(t), b)
+	}
+}
+
+// op adds the current state of the tables that a statement names, regardless of its outcome.
+func (x *extraction) op(cmd op.Op) {
+	switch cmd := cmd.(type) {
+	case op.Dated:
+		x.op(cmd.Op)
+	case op.CreateStable:
+		x.addName(cmd.Name)
+	case op.CreateTable:
+		x.addName(cmd.Name)
+	case op.CreateChild:
+		x.addName(cmd.Name)
+	case op.Trash:
+		x.addName(cmd.Name)
+	case op.Alter:
+		x.addName(cmd.Name)
+	case op.SetTags:
+		x.addName(cmd.Table)
+	case op.MergeStable:
+		f, _ := cmd.Parse() // the decoder has validated it
+		x.addName(f.Name)
+	case op.Delete:
+		tables, _ := cmd.Targets(x.view.Catalog())
+		for _, t := range tables {
+			x.addName(t.Name)
+		}
+	}
+}

@@ -1,0 +1,223 @@
+package delta
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// When the log cannot bring the sink of a pipe up to date, as for a new pipe or after a gap, the
+// source compares its stored data with the sink's and sends the difference. That is a resync, and
+// this file is its source side. The resync start is a log entry (see StartResync): the resync
+// covers the versions up to that entry, and log shipping (extract.go) covers the later ones.
+//
+// A resync visits the table tombstones and then the tables in order of id, in bounded steps.
+// ResyncStep returns the state of each table and a checksum for each row range. Fetch returns the
+// rows of the ranges that differ at the sink. Both only read; the caller keeps the Cursor.
+
+// Cursor is the position of an incremental scan of a vgroup. It is valid on any replica of the
+// vgroup. The zero value is the start.
+type Cursor struct {
+	Drop   []byte `json:",omitempty"` // the key of the next table tombstone
+	Table  uint64 `json:",omitzero"`  // a lower bound on the id of the next table
+	Begun  bool   `json:",omitzero"`  // that table's rows before Time are done
+	Time   int64  `json:",omitzero"`
+	Tables int    `json:",omitzero"` // the number of tables that are done
+	End    bool   `json:",omitzero"`
+}
+
+// RowRange is a range of consecutive rows of one table.
+type RowRange struct {
+	table catalog.ObjectID
+	block.Range
+}
+
+// ResyncStep returns the batch for the next step of a resync, and advances the cursor. It stops after
+// reading approximately the given number of bytes, and returns the amount read. It returns fault.ErrGap
+// if the resync must restart.
+func ResyncStep(ctx context.Context, v Source, at *Cursor, resyncStart op.Position, bytes int, to Sink) (b *Batch, read int, err error) {
+	err = v.WithRepair(ctx, func(ctx context.Context, s *apply.View) (err error) {
+		x := newBatchBuilder(s, to)
+		x.isResync, x.entry = true, resyncStart.Index
+		w := catalogScan{Cursor: *at, view: s, span: block.Range{From: to.Oldest, To: math.MaxInt64}, resyncStart: resyncStart, budget: bytes, rowRange: x.addRangeChecksum}
+		w.stable = func(s *catalog.Stable) { x.addName(s.Name) }
+		w.table = func(t catalog.TableWithSchema) { x.addName(t.Name) }
+		if w.Table > 0 || w.drops(x.addName) {
+			if err := w.step(ctx); err != nil {
+				return err
+			}
+		}
+		if b, err = x.end(resyncStart.Index); err == nil {
+			*at, read = w.Cursor, bytes-w.budget
+		}
+		return err
+	})
+	return b, read, err
+}
+
+func (x *batchBuilder) addRangeChecksum(t catalog.TableWithSchema, span block.Range, sum block.RowSum) {
+	if x.skips(t.Identity()) {
+		x.Skipped += int64(sum.Rows)
+		return
+	}
+	p, n := x.writerForTable(x.VgroupOf(t.Name), t)
+	p.AddChecksum(op.RangeChecksum{Table: uint64(n), Range: span, RowSum: sum})
+	p.ranges = append(p.ranges, RowRange{t.ID, span})
+}
+
+// Fetch returns a batch with the rows in the given ranges, as of resyncStart. It returns fault.ErrGap if
+// the resync must restart.
+func Fetch(ctx context.Context, v Source, ranges []RowRange, resyncStart op.Position, to Sink) (b *Batch, err error) {
+	err = v.WithRepair(ctx, func(ctx context.Context, s *apply.View) (err error) {
+		x := newBatchBuilder(s, to)
+		x.isResync, x.entry, x.tombstonesAfter = true, resyncStart.Index, math.MaxUint64
+		ids := make([]catalog.ObjectID, len(ranges))
+		for i := range ranges {
+			ids[i] = ranges[i].table
+		}
+		tables, view := s.OpenTables(ids)
+		defer view.Close()
+		from, build := scan.NewReader(view), &scan.Builder{MaxSpan: s.Config().Window(s.Applied())}
+		from.Cut = resyncStart.HLCTime
+		defer from.Close()
+		for _, rowRange := range ranges {
+			if t := tables[rowRange.table]; t != nil {
+				if err := x.fetch(ctx, from, build, catalog.WithCurrentSchema(t), rowRange.Range, resyncStart.HLCTime); err != nil {
+					return err
+				}
+			}
+		}
+		b, err = x.end(resyncStart.Index)
+		return err
+	})
+	return b, err
+}
+
+// fetch adds the rows in span that have a version at or before cut. Newer rows are shipped from
+// the log.
+func (x *batchBuilder) fetch(ctx context.Context, from *scan.Reader, build *scan.Builder, t catalog.TableWithSchema, span block.Range, cut hlc.Timestamp) error {
+	path := []id.Cluster{op.ResyncPathFlag | id.Cluster(x.view.Applied().HLCTime), x.Stream.Source}
+	build.Begin(store.Series(t.ID), t.ReadSchema, func(b *store.Block) error {
+		x.addBlock(x.VgroupOf(t.Name), t, op.PipedBlock{ShippedBlock: op.ShippedBlock{Newest: block.VersionOf(b), Block: b.Data, Header: block.Header{Rows: b.Rows}}, Path: path})
+		return nil
+	})
+	err := from.ReadRows(ctx, t.Frozen(), span, func(r scan.Run) error {
+		return build.AddIf(r, func(row int) bool { return !r.Block.Versions.AllNewerThan(row, cut) })
+	})
+	return cmp.Or(err, build.Flush())
+}
+
+// catalogScan is one bounded step of a scan of the data that a vgroup had at resyncStart.
+type catalogScan struct {
+	Cursor
+	view        *apply.View
+	span        block.Range
+	resyncStart op.Position
+	budget      int // remaining budget in bytes
+
+	stable   func(*catalog.Stable)
+	table    func(catalog.TableWithSchema) // called before the table's first row range
+	rowRange func(catalog.TableWithSchema, block.Range, block.RowSum)
+}
+
+const (
+	// tableCost is the budget, in bytes, charged for a table or table tombstone. A plain table
+	// is also charged columnCost for each column.
+	tableCost, columnCost = 512, 32
+	// maxTablesPerStep bounds how many tables a step opens while it blocks Apply.
+	maxTablesPerStep = 1024
+)
+
+// drops resumes the scan of the table tombstones, and reports whether it is complete.
+func (w *catalogScan) drops(addName func(name string)) bool {
+	if len(w.Drop) == 0 {
+		w.Drop = catalog.AllDrops
+	}
+	return catalog.WalkDrops(w.view.Records(), w.Drop, catalog.AllDrops, func(r catalog.DropRecord) error {
+		if w.Drop = r.Key(); w.budget <= 0 {
+			return scan.ErrStop
+		}
+		addName(r.Name)
+		w.budget -= tableCost
+		return nil
+	}) == nil
+}
+
+// step resumes the scan of the tables.
+func (w *catalogScan) step(ctx context.Context) error {
+	s, stables := w.view, w.view.Catalog().StablesByID()
+	page := s.OpenPage(catalog.ObjectID(w.Table), maxTablesPerStep, w.resyncStart.Index, w.span)
+	defer page.Rows.Close()
+	from := scan.NewReader(page.Rows)
+	from.Cut = w.resyncStart.HLCTime
+	defer from.Close()
+
+	for _, of := range page.IDs {
+		if w.Drop, w.Table, w.Begun = nil, uint64(of), w.Begun && w.Table == uint64(of); w.budget <= 0 {
+			return nil
+		}
+		if t := page.Tables[of]; t != nil {
+			if err := w.rows(ctx, from, catalog.WithCurrentSchema(t), page.Span); err != nil || w.Begun {
+				return err
+			}
+			if w.Tables++; t.Stable == nil {
+				w.budget -= columnCost * len(t.Schema().Columns)
+			}
+		} else if stable := stables[of]; stable != nil && s.Catalog().Stable(stable.Name) == stable {
+			w.stable(stable)
+		}
+		w.Table, w.Begun, w.budget = w.Table+1, false, w.budget-tableCost
+	}
+	w.End = len(page.IDs) < maxTablesPerStep
+	return nil
+}
+
+// rows resumes the scan of one table. It leaves w.Begun set if rows remain.
+func (w *catalogScan) rows(ctx context.Context, from *scan.Reader, t catalog.TableWithSchema, span block.Range) error {
+	if w.Begun {
+		span.From = max(span.From, w.Time)
+	} else {
+		w.table(t)
+	}
+	sum, rowRange := scan.NewRowHasher(t.Name, t.ReadSchema, w.resyncStart.HLCTime), block.Range{}
+	end := func() {
+		if sum.RowSum != (block.RowSum{}) {
+			w.rowRange(t, rowRange, sum.RowSum)
+		}
+		sum.RowSum = block.RowSum{}
+	}
+	err := from.ReadRows(ctx, t.Frozen(), span, func(r scan.Run) error {
+		times, before := r.Block.Values.Timestamps, sum.RowSum
+		if w.Time = times[r.Lo]; w.budget <= 0 {
+			return scan.ErrStop
+		}
+		// Rows newer than the resync start cost no budget. Otherwise the scan might never catch
+		// up with a writer.
+		if sum.Add(r); sum.RowSum == before {
+			return nil
+		}
+		if before == (block.RowSum{}) {
+			rowRange.From = times[r.Lo]
+		}
+		if rowRange.To, w.budget = times[r.Hi-1]+1, w.budget-scan.ReadCost(r); sum.Rows >= scan.ChecksumRows {
+			end()
+		}
+		return nil
+	})
+	if w.Begun = errors.Is(err, scan.ErrStop); err != nil && !w.Begun {
+		return fmt.Errorf("table %s: %w", t.Name, err)
+	}
+	end()
+	return nil
+}

@@ -1,0 +1,77 @@
+package delta
+
+import (
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+)
+
+// This file speeds up log shipping for the common insert with one row for each of many tables. The
+// sender of a stream owns the cache, and passes it to each call of Extract.
+
+// TableCache caches a stream's tables between batches, so that a row needs no catalog lookup and no
+// hash of its table name. The zero value is an empty cache. It is not safe for concurrent use.
+//
+// Invariant: at the start of a batch it holds only tables that are in the catalog, which also
+// bounds its size. The cache therefore does not affect the contents of a batch, except that a
+// concurrent drop is treated as if it came after the batch.
+type TableCache struct {
+	validFor tableCacheKey
+	entries  []cachedTable // in order of first use
+	indexes  map[catalog.ObjectID]int
+	next     int    // the index after the last entry found
+	payloads uint64 // the number of payloads started
+}
+
+// tableCacheKey holds everything that cached entries depend on. A change invalidates the cache.
+type tableCacheKey struct {
+	catalog  *catalog.Catalog
+	removals uint64
+	vgroups  int // of the sink
+}
+
+// cachedTable is an entry of a TableCache. It includes the table's number in the last payload that
+// contained it.
+type cachedTable struct {
+	table       catalog.ObjectID
+	name        string
+	stable      *catalog.Stable // nil for a plain table
+	vgroup      int
+	incarnation catalog.Incarnation
+	tombstone   catalog.TableTombstone
+
+	payload uint64 // see payloadWriter.serial
+	number  int
+	schema  *catalog.Schema
+}
+
+// begin clears the cache if it is stale. It must be called before a batch reads the catalog.
+func (r *TableCache) begin(c *catalog.Catalog, vgroups int) {
+	if key := (tableCacheKey{c, c.RemovalCount(), vgroups}); key != r.validFor {
+		clear(r.entries)
+		*r = TableCache{validFor: key, entries: r.entries[:0], indexes: make(map[catalog.ObjectID]int, len(r.entries))}
+	}
+}
+
+// find returns the entry of a table, or nil. The pointer is valid until the next call of findOrAdd.
+func (r *TableCache) find(table catalog.ObjectID) *cachedTable {
+	at := r.next // clients usually write their tables in the same order each time
+	if at == len(r.entries) || r.entries[at].table != table {
+		var known bool
+		if at, known = r.indexes[table]; !known {
+			return nil
+		}
+	}
+	r.next = at + 1
+	return &r.entries[at]
+}
+
+// findOrAdd is like find, but adds the table if it is not cached.
+func (r *TableCache) findOrAdd(in *apply.View, t *catalog.Table, vgroup int) *cachedTable {
+	if s := r.find(t.ID); s != nil {
+		return s
+	}
+	last := in.TableTombstone(t.Identity())
+	r.indexes[t.ID] = len(r.entries)
+	r.entries = append(r.entries, cachedTable{table: t.ID, name: t.Name, stable: t.Stable, vgroup: vgroup, incarnation: t.Incarnation, tombstone: last})
+	return &r.entries[len(r.entries)-1]
+}

@@ -1,0 +1,276 @@
+package delta
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file performs the last step of Deliver (deliver.go) before the rows are proposed. It maps
+// the source's tables and columns to the local ones by name, and leaves out rows that are older
+// than KEEP or whose table was dropped. In a resync it also compares checksums, and leaves out rows
+// that are already here. A translation belongs to one call, and does not change the replica.
+
+// translation converts the blocks of a delivered batch into blocks of this vgroup. Every block is
+// validated, because one that Apply cannot read would stop all replicas. Most blocks are then
+// stored unchanged.
+type translation struct {
+	*deliveryState
+	RowCounts
+	statements [][]byte // the encoded blocks of each statement; never empty
+	differ     []int
+
+	targets   []apply.Destination // indexed like op.PipeBatch.Tables
+	local     *scan.Reader        // local rows, for a resync or for conflict detection
+	records   store.Records       // as of local
+	conflicts conflictBuffer
+	accepted  block.Range
+	build     scan.Builder
+	last      op.BlockChain
+	count     int // number of blocks in the last statement
+	decoded   int // values decoded since freeReaders
+	dec       block.Decoder
+	// lastDecodedBytes is the decoded size of the last statement, and bytes the length of all.
+	lastDecodedBytes, bytes int
+	take                    []bool // which rows of the current block to store
+}
+
+const (
+	// maxBlockValues is twice the number of values that block.Boundaries allows in a block.
+	maxBlockValues = block.TargetBytes
+	// maxTranslatedBytes bounds the size of a delivery after its blocks are encoded again.
+	maxTranslatedBytes = 32 * op.MaxStatementBytes
+)
+
+func (in *deliveryState) translate(ctx context.Context) (*translation, error) {
+	x := &translation{deliveryState: in, statements: [][]byte{make([]byte, 0, len(in.Blocks)*5/4)}, accepted: block.Range{From: in.leader.Oldest(0), To: catalog.MaxTimestamp(in.view.Config().Precision) + 1}}
+	x.build.MaxSpan = in.view.Config().Window(in.view.Applied())
+	targets, view, err := in.view.FindDestinations(in.PipeBatch, in.Cut != 0, !in.LaterPass)
+	if err != nil {
+		return nil, err
+	}
+	x.targets = targets
+	if view != nil {
+		defer view.Close()
+		x.local = scan.NewReader(view)
+		x.local.Cut, x.records = in.Cut, view.Records
+		defer x.local.Close()
+		if err := x.compare(ctx); err != nil {
+			return nil, err
+		}
+		x.local.Cut = 0 // a newer local row makes an older delivered row unnecessary
+	}
+	d := unpack.Checked(in.Blocks)
+	for b := (op.PipedBlock{}); op.DecodePipedBlock(&d, &b); {
+		if err := x.block(ctx, &b); err != nil {
+			return nil, fmt.Errorf("table %s: %w", in.Tables[b.Table].Name, err)
+		}
+	}
+	if d.Err() != nil {
+		return nil, d.Err()
+	}
+	return x, x.flushConflicts()
+}
+
+// reader returns the reader of a conversion. It keeps the memory of all readers bounded.
+func (x *translation) reader(c *apply.Conversion) *scan.Reader {
+	if x.decoded > 4*maxBlockValues {
+		x.freeReaders()
+	}
+	if c.Reader == nil {
+		c.Reader = scan.NewConvertingReader(c.Remote, c.Local)
+		c.Partial = c.Local.HasDroppedColumnOf(c.Remote)
+		x.decoded += 16 * len(c.Local.All()) // a reader's memory for a column, in values
+	}
+	return c.Reader
+}
+
+// compare sets x.differ to the indexes of the row ranges whose local checksum differs.
+func (x *translation) compare(ctx context.Context) error {
+	for i, remote := range x.Checksums {
+		to := &x.targets[remote.Table]
+		if to.Table == nil {
+			continue
+		}
+		own, err := x.local.ChecksumUpTo(ctx, catalog.TableWithSchema{Table: to.Table, ReadSchema: to.Schema}, remote.Range, x.Cut, remote.Rows)
+		if err != nil {
+			return err
+		}
+		if own != remote.RowSum {
+			x.differ = append(x.differ, i)
+		}
+	}
+	return nil
+}
+
+// block validates and translates one delivered block.
+func (x *translation) block(ctx context.Context, b *op.PipedBlock) error {
+	to := &x.targets[b.Table]
+	if to.Table == nil {
+		x.Dropped += int64(b.Header.Rows)
+		return nil
+	}
+	if x.bytes > maxTranslatedBytes {
+		return fmt.Errorf("%w: the rows of one delivery exceed %d MiB when converted to the sink's schema", fault.ErrTooLarge, maxTranslatedBytes>>20)
+	}
+	if limit := maxBlockValues / len(to.Schema.All()); b.Header.Rows > limit {
+		return x.inChunks(ctx, b, to.From.Remote, limit/2)
+	}
+	path := b.Path
+	// The source has kept these rows in a table or column of the same name, but a drop that it has
+	// not seen may remove them from the cluster where they were written.
+	if to.DropUnseen || len(to.Schema.Naming.Retired) > len(to.From.Remote.Naming.Retired) {
+		path = withEarliestSendTime(path)
+	}
+	mayConflict := to.Written != 0 && b.Earliest() <= to.Written
+	if !mayConflict && x.singleRow(b, to) {
+		x.emit(to, path, b.Newest, block.WithSchema(b.Block, to.Schema.Version), 1)
+		return nil
+	}
+	r := x.reader(to.From)
+	c, err := r.DecodeReceived(&b.Header, b.Newest)
+	defer r.Release(c)
+	if err != nil {
+		return err
+	}
+	x.decoded += r.ReceivedValues(c, len(b.Block))
+	if err := scan.CheckBlock(c, to.Schema, x.accepted.To-1); err != nil {
+		return err
+	}
+	return x.store(ctx, b, c, path, mayConflict)
+}
+
+// inChunks translates a block in chunks of the given number of rows. The local table has more
+// columns, and the whole block would need too much memory with them.
+func (x *translation) inChunks(ctx context.Context, b *op.PipedBlock, remote *catalog.Schema, rows int) error {
+	var r scan.Reader
+	r.Want(remote, slices.Collect(remote.VersionColumns(b.Header.SchemaVersion)))
+	c, err := r.DecodeReceived(&b.Header, b.Newest)
+	if err == nil {
+		err = scan.CheckRows(c, x.accepted.To-1)
+	}
+	var enc block.Encoder
+	for lo := 0; lo < b.Header.Rows && err == nil; lo += rows {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		hi, chunk := min(lo+rows, b.Header.Rows), *b
+		versions, _ := c.Versions.Slice(lo, hi)
+		chunk.Newest, chunk.Block = versions.All, enc.Append(nil, c.Values, lo, hi, b.Header.SchemaVersion, &versions)
+		if err = chunk.Header.Parse(chunk.Block); err == nil {
+			err = x.block(ctx, &chunk)
+		}
+	}
+	return err
+}
+
+// store emits the rows of a checked block that are within KEEP and, in a resync, missing here.
+func (x *translation) store(ctx context.Context, b *op.PipedBlock, c *scan.Cursor, path []id.Cluster, mayConflict bool) error {
+	to := &x.targets[b.Table]
+	x.take = x.take[:0]
+	for _, ts := range c.Values.Timestamps {
+		if x.take = append(x.take, ts >= x.accepted.From); ts < x.accepted.From {
+			x.TooOld++
+		}
+	}
+	if mayConflict {
+		if err := x.countConflicts(ctx, c, to); err != nil {
+			return err
+		}
+	}
+	if x.Cut != 0 {
+		if err := x.skipKnownRows(ctx, c, to); err != nil {
+			return err
+		}
+	}
+	if slices.Contains(x.take, false) || !c.NeedsNoConversion() || b.Header.Last-b.Header.First > x.build.MaxSpan {
+		return x.rebuild(c, to, path)
+	}
+	x.emit(to, path, b.Newest, block.WithSchema(b.Block, to.Schema.Version), b.Header.Rows)
+	return nil
+}
+
+// singleRow is a fast path. It reports whether a block is one plain row that needs no conversion.
+func (x *translation) singleRow(b *op.PipedBlock, to *apply.Destination) bool {
+	if !block.IsPlainRow(b.Block) || x.Cut != 0 || b.Header.First < x.accepted.From || b.Header.First >= x.accepted.To {
+		return false
+	}
+	return x.reader(to.From).NeedsNoConversion(b.Header.SchemaVersion) && block.ValidPlainRow(b.Header.Body, to.Schema.Live())
+}
+
+// freeReaders drops all readers to free their buffers.
+func (x *translation) freeReaders() {
+	x.decoded = 0
+	for _, to := range x.targets {
+		if to.From != nil {
+			to.From.Reader = nil
+		}
+	}
+}
+
+// skipKnownRows clears x.take for the rows that add nothing. A row is kept only if it has a version at
+// or before the cut that wins over the local value and the local range tombstones.
+func (x *translation) skipKnownRows(ctx context.Context, c *scan.Cursor, to *apply.Destination) error {
+	times, tombstones := c.Values.Timestamps, catalog.RangeTombstonesOf(x.records, to.Table.Series)
+	checkRow := func(row int, own *scan.Cursor, at int) {
+		floor := tombstones.Overlapping(times[row], times[row]).Newest()
+		lacks := func(v, here block.Version) bool { return v.HLCTime <= x.Cut && v.NewerThan(here.Max(floor)) }
+		isNew := lacks(c.Version(row), own.Version(at))
+		for j := range c.Values.Columns {
+			v, here := c.Versions.Cell(j, row), own.Versions.Cell(j, at)
+			isNew = isNew || lacks(v, here) || v == here && lacks(v, block.Absent) && c.ValueHash(j, row) > own.ValueHash(j, at)
+		}
+		x.take[row] = x.take[row] && isNew
+	}
+	empty := &scan.Cursor{}
+	for row := range times {
+		checkRow(row, empty, 0)
+	}
+	return x.local.ReadRows(ctx, to.Frozen(), block.Range{From: c.Header.First, To: c.Header.Last + 1}, func(r scan.Run) error {
+		for at := r.Lo; at < r.Hi; at++ {
+			if row, both := slices.BinarySearch(times, r.Block.Values.Timestamps[at]); both {
+				checkRow(row, r.Block, at)
+			}
+		}
+		return nil
+	})
+}
+
+// rebuild encodes the rows that x.take selects into new blocks.
+func (x *translation) rebuild(c *scan.Cursor, to *apply.Destination, path []id.Cluster) error {
+	x.build.Begin(store.Series(to.Table.ID), to.Schema, func(b *store.Block) error {
+		x.emit(to, path, block.VersionOf(b), b.Data, b.Rows)
+		return nil
+	})
+	taken := func(row int) bool { return x.take[row] }
+	if err := x.build.AddIf(scan.Run{Block: c, Hi: len(x.take)}, taken); err != nil {
+		return err
+	}
+	return x.build.Flush()
+}
+
+// emit appends a block to the last statement, or starts a new statement if that one is full.
+func (x *translation) emit(to *apply.Destination, path []id.Cluster, newest block.Version, encoded []byte, rows int) {
+	const headerBytes = 16 << 10 // space for the statement and block headers, with their cluster lists
+	if len(x.statements[len(x.statements)-1])+len(encoded)+headerBytes > op.MaxStatementBytes || x.count == op.MaxPipeBatchBlocks || x.lastDecodedBytes >= op.FullDecodedBytes {
+		x.statements, x.last, x.count, x.lastDecodedBytes = append(x.statements, nil), op.BlockChain{}, 0, 0
+	}
+	last := &x.statements[len(x.statements)-1]
+	before := len(*last)
+	*last = x.last.Append(*last, to.Table.ID, newest, path, encoded)
+	x.count, x.Stored, x.bytes = x.count+1, x.Stored+int64(rows), x.bytes+len(*last)-before
+	x.lastDecodedBytes += x.dec.SizeOf(encoded, to.Schema).Bytes
+	if to.From.Partial {
+		x.Partial += int64(rows)
+	}
+}

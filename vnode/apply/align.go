@@ -1,0 +1,151 @@
+package apply
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+)
+
+// This file makes the super tables of a database equal in all its vgroups again. The caller
+// collects StableStates from each vgroup, passes them to PlanAlignment, and writes each state of
+// the plan to every vgroup as an op.AlignStable. A serial identifies a super table in all vgroups, and
+// a revision identifies its last change. Both are statement numbers (see Numbered).
+
+// After tnode recover, the logs of a database's vgroups may end at different statements about a
+// super table. All vgroups apply those in one order, so a vgroup that is behind has an earlier
+// revision of the same schema, with the same column IDs and tag slots. It can adopt the newest
+// revision as it is. A statement that left no record, such as PURGE, counts as lost.
+
+// StableStates returns the records of all super tables, live or in the trash, and of their shared drops.
+func (s *View) StableStates() (states [][]byte) {
+	s.store.Lock()
+	defer s.store.Unlock()
+	for _, r := range s.pipes.SharedDrops(s.store.Records(), catalog.AllDrops, func(r catalog.DropRecord) bool { return r.Stable }) {
+		states = append(states, append(r.Key(), r.Value()...))
+	}
+	for _, it := range s.catalog.StableItems() {
+		states = append(states, it.Record(0))
+	}
+	return states
+}
+
+// parseStableState decodes one of StableStates. It returns a drop record or a super table; the other result is zero.
+func parseStableState(src []byte) (r catalog.DropRecord, o catalog.Object, err error) {
+	if d := unpack.Checked(src); len(src) > 0 && src[0] == catalog.KeyTableTombstone {
+		r = catalog.DecodeDropRecord(&d)
+		return r, o, d.End()
+	}
+	if o, err = catalog.ParseObject(src); err == nil && o.Kind != catalog.ObjectStable {
+		err = unpack.Corruptf("record of %s is not a super table record", o.Name)
+	}
+	return r, o, err
+}
+
+// PlanAlignment takes the StableStates of all vgroups of a database, and returns the states that
+// each must adopt, in order. A live super table goes to the trash with grace if a newer one has
+// had its name, or a shared drop covers it. A vgroup that lacks a super table gets an empty one,
+// also in the trash, so that UNDROP and PURGE succeed everywhere.
+func PlanAlignment(groups [][][]byte, grace catalog.Grace) (plan [][]byte, err error) {
+	var (
+		newest    = map[uint64]*catalog.Object{} // by serial
+		revisions = map[string]uint64{}          // the largest revision of each name
+		drops     = map[string]catalog.DropRecord{}
+		holders   = map[any]int{} // how many vgroups have a drop record, or a serial and revision
+	)
+	for _, state := range slices.Concat(groups...) {
+		r, o, err := parseStableState(state)
+		if err != nil {
+			return nil, err
+		}
+		if o.Name == "" {
+			r.Index = 0 // the index differs among vgroups
+			drops[r.Name] = drops[r.Name].Merge(r)
+			holders[r]++
+			continue
+		}
+		if old := newest[o.Serial]; old == nil || o.Schema.Revision > old.Schema.Revision {
+			newest[o.Serial] = &o
+		}
+		revisions[o.Name] = max(revisions[o.Name], o.Schema.Revision)
+		holders[[2]uint64{o.Serial, o.Schema.Revision}]++
+	}
+	for _, name := range slices.Sorted(maps.Keys(drops)) {
+		if r := drops[name]; holders[r] < len(groups) {
+			plan = append(plan, append(r.Key(), r.Value()...))
+		}
+	}
+	var live [][]byte // planned last, when their names are free
+	for i, serial := range slices.Sorted(maps.Keys(newest)) {
+		o := newest[serial]
+		if last := drops[o.Name]; o.Trashed == nil && (o.Schema.Revision < revisions[o.Name] || last.Covers(o.Schema.Incarnation)) {
+			o.Trashed = &catalog.Trashed{Grace: catalog.Grace{Dropped: grace.Dropped + 1 + int64(i), Until: grace.Until}} // tables of the same name need distinct ids
+			if last.Covers(o.Schema.Incarnation) {
+				o.Trashed.Shared = last.At
+			}
+			o.Schema.Revision++
+		}
+		switch state := (catalog.Item{Stable: catalog.NewStable(0, o), Schema: o.Schema, StableDrop: o.Trashed}).Record(0); {
+		case holders[[2]uint64{serial, o.Schema.Revision}] == len(groups):
+		case o.Trashed == nil:
+			live = append(live, state)
+		default:
+			plan = append(plan, state)
+		}
+	}
+	return append(plan, live...), nil
+}
+
+func (a *applier) alignStable(cmd op.AlignStable) Outcome {
+	// Record the Number and follow the statement's Date. The work is done outside runOnce,
+	// because all states of an alignment have the same Number.
+	a.runOnce(cmd.Numbered, func() Outcome { return Outcome{} })
+	if len(cmd.State) == 0 || slices.ContainsFunc(a.state.executed, func(x executed) bool { return x.Number > cmd.Number }) {
+		return Outcome{}
+	}
+	r, o, err := parseStableState(cmd.State)
+	if err != nil {
+		return Outcome{Fault: fault.BadStatement}
+	}
+	a.forceResync()
+	if o.Name == "" {
+		a.mergeDropRecord(r)
+		return Outcome{}
+	}
+	var own *catalog.Stable
+	for _, s := range a.state.catalog.StablesByID() {
+		if s.Serial == o.Serial {
+			own = s
+		}
+	}
+	if own != nil && own.Schema().Revision >= o.Schema.Revision {
+		return Outcome{}
+	}
+	if s := a.stable(o.Name); o.Trashed == nil && s != nil && s != own {
+		return Outcome{Fault: fault.NameTaken} // not expected: the plan moves that one to the trash first
+	}
+	if t := a.table(o.Name); o.Trashed == nil && t != nil {
+		a.hideTable(t, cmd.Grace, 0)
+	}
+	a.adoptStable(own, &o)
+	return Outcome{}
+}
+
+// adoptStable gives a super table the schema of o, and moves it to or from the trash. If own is nil it creates one.
+func (a *applier) adoptStable(own *catalog.Stable, o *catalog.Object) {
+	if own == nil {
+		a.adopt(a.pos, o, nil)
+		return
+	}
+	a.number, o.Schema.Changed = o.Schema.Revision, a.pos
+	a.putStable(own, o.Schema)
+	if o.Trashed != nil {
+		o.Trashed.Stable = own
+		a.hide(o.Trashed)
+	} else if t := a.state.editor.TrashedByID(own.ID); t != nil {
+		a.undropStable(t, o.Schema.Incarnation)
+	}
+}

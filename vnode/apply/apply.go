@@ -1,0 +1,285 @@
+package apply
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"runtime/debug"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/dedup"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+)
+
+// This file applies committed log entries: it decodes each entry, skips duplicate statements (R46
+// in docs/internals/quorum.md), dispatches the others by kind, and records the applied position.
+//
+// All methods of applier, in any file, run in the caller of Apply with the store's lock held. They
+// must give the same result on every replica. A refused statement yields a fault, which is returned
+// to its client. An error stops the replica (skip.go).
+
+// Outcome is the result of one statement. Apply returns it to the batcher.
+type Outcome struct {
+	Result  op.Result
+	Fault   fault.Code
+	Pos     catalog.ObjectID // log position of a statement that adopts tables in a split
+	Version block.Version    // of the statement; set by the batcher
+}
+
+// applier holds the state of one call of Apply.
+type applier struct {
+	state          *State
+	at             catalog.Applied
+	header         op.EntryHeader
+	pos            catalog.ObjectID // log position of the current statement
+	version        block.Version    // version of the current statement
+	date           op.Date          // set if the current statement is Dated
+	number         uint64           // set if the current statement is Numbered
+	ids            []byte           // dedup record of the current entry
+	last           op.StatementID
+	catalogChanged bool // the catalog has changed
+}
+
+// Apply applies entries until the store's head is full, and returns how many it consumed and the
+// size of those that it applied. It stores a []Outcome for each entry in results. An entry for which
+// skip returns true counts as empty. After an error, entries[n] has failed and the replica must stop.
+func (s *State) Apply(entries []consensus.Entry, results []any, skip func(id.Index) bool) (n int, bytes uint64, err error) {
+	s.store.Lock()
+	defer s.store.Unlock()
+	defer func() {
+		if p := recover(); p != nil {
+			s.log.Error("apply panicked", "panic", p, "stack", string(debug.Stack()))
+			n, err = min(n, len(entries)-1), fmt.Errorf("panic: %v", p)
+		}
+	}()
+	a, weight := applier{state: s, at: s.Applied()}, 0
+	for ; n < len(entries) && (weight == 0 || !s.store.HeadFull()); n++ {
+		e := entries[n]
+		if e.Index <= s.openedAt { // replayed and already in the store; no caller waits for it
+			continue
+		}
+		if skip(e.Index) {
+			a.skip(e.Index)
+		} else if results[n], err = a.entry(e); err != nil {
+			return n, bytes, err
+		}
+		weight += len(e.Data) + entryWeight
+		bytes += uint64(len(e.Data))
+	}
+	if weight > 0 {
+		a.commit(weight)
+	}
+	return n, bytes, nil
+}
+
+// index returns the index of the current entry.
+func (a *applier) index() id.Index { return dedup.Position(a.pos).Index() }
+
+// entryWeight is the fixed cost of replaying an entry, expressed in bytes of entry data.
+const entryWeight = 256
+
+// commit stores and publishes the applied position, deletes expired dedup records, and commits
+// the changes to the store. weight is the replay cost of the applied entries.
+func (a *applier) commit(weight int) {
+	s := a.state
+	s.store.Set([]byte{catalog.KeyApplied}, a.at.Append(nil))
+	if s.setPosition(a.at); a.catalogChanged {
+		s.catalogChanges.Add(1)
+	}
+	if s.pipes.Used {
+		s.store.Set([]byte{catalog.KeyPipeState}, s.pipes.append(nil))
+		s.publishPipeState()
+	}
+	for _, index := range s.dedup.Evict(a.at.DedupFrom, maxDedupDeletes+weight/entryWeight) {
+		s.store.Delete(catalog.ObjectKey(catalog.KeyDedup, catalog.ObjectID(index)))
+	}
+	s.store.Commit(a.at.Index, int64(weight), a.at.Retained().From)
+}
+
+// entry applies one entry and returns the outcome of each of its statements.
+func (a *applier) entry(e consensus.Entry) ([]Outcome, error) {
+	d := unpack.Checked(e.Data)
+	a.header = op.DecodeEntryHeader(&d)
+	if d.Err() != nil {
+		return nil, d.Err()
+	}
+	if a.header.Skips != a.at.Skips {
+		return nil, ErrSkipsDiffer
+	}
+	// An entry built before a leader change may refer to statement ids that have since expired.
+	a.header.DedupFrom = max(a.header.DedupFrom, a.at.DedupFrom)
+	outcomes := make([]Outcome, a.header.Count)
+	a.ids, a.last = nil, op.StatementID{}
+	before, hasData := a.at.HLCTime, false
+	next := catalog.ObjectID(e.Index) << catalog.PositionBits
+	for i := range outcomes {
+		kind, stmtID, body := op.DecodeStatement(&d)
+		if d.Err() != nil {
+			return nil, d.Err()
+		}
+		place := next
+		next += op.PositionCount(kind, body)
+		a.pos, a.date, a.number = place, op.Date{}, 0
+		hasData = hasData || a.state.pipes.On && op.HasPipeData(kind, body)
+		a.version = block.Version{HLCTime: a.header.First + hlc.Timestamp(i), Origin: a.header.Origin}
+		if !stmtID.IsZero() {
+			if r, ok := a.state.dedup.Seen(stmtID, dedup.Position(a.pos), a.header.DedupFrom); ok {
+				outcomes[i] = Outcome{Result: r.result(), Fault: r.fault}
+				a.markUnstored(kind, i)
+				continue
+			}
+		}
+		out, err := a.statement(kind, body)
+		if err != nil {
+			return nil, fmt.Errorf("statement %d: %w", i, err)
+		}
+		if outcomes[i] = out; out.Fault != fault.None {
+			a.markUnstored(kind, i)
+		}
+		if !stmtID.IsZero() && out.Fault != fault.Sealed { // a statement refused by a seal is retried
+			a.recordOutcome(place, stmtID, out)
+		}
+	}
+	if err := d.End(); err != nil {
+		return nil, err
+	}
+	a.deleteOrphans()
+	a.at.Index = max(a.at.Index, e.Index)
+	a.at.HLCTime = max(a.at.HLCTime, a.header.First+hlc.Timestamp(a.header.Count-1))
+	a.at.AdvanceRetentionTime(before)
+	a.lowerRetentionTime()
+	a.state.pipes.advancePins(e.Index, hasData)
+	a.at.DedupFrom = max(a.at.DedupFrom, a.header.DedupFrom)
+	if len(a.ids) > 0 {
+		a.state.store.Set(catalog.ObjectKey(catalog.KeyDedup, catalog.ObjectID(e.Index)), a.ids)
+	}
+	return outcomes, nil
+}
+
+// recordOutcome adds a statement's outcome to the dedup record of its entry and to the dedup window.
+func (a *applier) recordOutcome(place catalog.ObjectID, stmtID op.StatementID, out Outcome) {
+	if a.ids == nil {
+		a.ids = binary.BigEndian.AppendUint64(nil, uint64(a.header.First))
+	}
+	r := firstOutcome{pos: place, rows: uint32(min(out.Result.Rows, math.MaxUint32)), fault: out.Fault, existed: out.Result.Existed}
+	a.ids = appendFirstOutcome(a.ids, a.last, stmtID, r)
+	a.last = stmtID
+	a.state.dedup.Add(a.header.First, stmtID, r)
+}
+
+// maxDedupDeletes bounds how many more dedup records one commit deletes than it may have added.
+const maxDedupDeletes = 256
+
+// statement applies one statement. If the statement is refused, the outcome has a fault. An
+// error is a failure of Apply itself, such as an entry that this version cannot decode.
+func (a *applier) statement(kind op.Kind, body []byte) (Outcome, error) {
+	d := unpack.Checked(body)
+	switch {
+	case kind.Barrier() && a.header.Count > 1:
+		return Outcome{}, unpack.Corruptf("statement of kind %d is not alone in its entry", kind)
+	case kind == op.KindSeal:
+		return a.seal(&d)
+	case a.state.split.Load().sealed:
+		return Outcome{Fault: fault.Sealed}, nil
+	case kind == op.KindInsert:
+		return a.insert(&d)
+	case kind == op.KindAge:
+		return a.age(&d)
+	case kind == op.KindAdoptTables:
+		return a.adoptTables(&d)
+	case kind == op.KindAdoptRows:
+		return a.adoptRows(&d)
+	case kind == op.KindAdoptTombstones:
+		return a.adoptTombstones(&d)
+	case kind == op.KindAdoptDrops:
+		return a.adoptDrops(&d)
+	case kind == op.KindSetPipes:
+		return a.setPipes(&d)
+	case kind == op.KindPin:
+		return a.pin(&d)
+	case kind == op.KindMergeTables:
+		return a.mergeTables(&d)
+	case kind == op.KindNewSeries:
+		return a.newSeries(&d)
+	case kind == op.KindDeliver:
+		return a.deliver(&d)
+	}
+	cmd := op.Decode(&d, kind)
+	if err := d.End(); err != nil {
+		return Outcome{}, err
+	}
+	return a.op(cmd), nil
+}
+
+// op applies a decoded statement about tables.
+func (a *applier) op(cmd op.Op) Outcome {
+	switch cmd := cmd.(type) {
+	case op.CreateStable:
+		return a.runOnce(cmd.Numbered, func() Outcome { return a.createStable(cmd) })
+	case op.CreateTable:
+		o := catalog.Object{Kind: catalog.ObjectPlain, Name: cmd.Name, Schema: catalog.NewSchema(cmd.Columns, nil, a.pos, a.version.HLCTime)}
+		return a.createTable(&o, nil, cmd.IfNotExists)
+	case op.CreateChild:
+		stable := a.stable(cmd.Using.Stable)
+		if code := checkParent(stable, cmd.StableID); code != fault.None {
+			return Outcome{Fault: code}
+		}
+		o := catalog.Object{Kind: catalog.ObjectChild, Name: cmd.Name, Values: catalog.TagValues{Values: cmd.Using.Tags, Set: a.pos}}
+		return a.createTable(&o, stable, cmd.IfNotExists)
+	case op.Trash:
+		return a.runOnce(cmd.Numbered, func() Outcome { return a.trash(cmd) })
+	case op.Undrop:
+		return a.runOnce(cmd.Numbered, func() Outcome { return a.undrop(cmd) })
+	case op.Purge:
+		return a.runOnce(cmd.Numbered, func() Outcome { return a.purge(cmd) })
+	case op.Alter:
+		return a.runOnce(cmd.Numbered, func() Outcome { return a.alter(cmd) })
+	case op.Delete:
+		if _, done := a.executedBefore(cmd.Numbered); cmd.More && !done {
+			return a.delete(cmd)
+		}
+		return a.runOnce(cmd.Numbered, func() Outcome { return a.delete(cmd) })
+	case op.Dated:
+		a.date = cmd.Date
+		return a.op(cmd.Op)
+	case op.MergeStable:
+		return a.runOnce(cmd.Numbered, func() Outcome { return a.mergeStable(cmd) })
+	case op.AlignStable:
+		return a.alignStable(cmd)
+	case op.SetTags:
+		return a.setTags(cmd)
+	case op.SetKeep:
+		return a.runOnce(cmd.Numbered, func() Outcome { return a.setKeep(cmd) })
+	}
+	panic("vnode: unknown statement kind")
+}
+
+var ErrSkipsDiffer = errors.New("this replica and the master that wrote the entry have not skipped the same entries, so their rows may differ: replace this replica")
+
+// skip treats an entry as empty. Pipes cannot read it either, so the outgoing streams resync.
+func (a *applier) skip(index id.Index) {
+	s := a.state
+	a.at.Index, a.at.Skips = max(a.at.Index, index), scan.Mix(a.at.Skips+uint64(index))
+	s.store.Set([]byte{catalog.KeySkips}, binary.BigEndian.AppendUint64(nil, a.at.Skips))
+	if s.pipes.Used {
+		s.pipes.ResyncBefore = index
+	}
+	s.pipes.advancePins(index, true)
+}
+
+// now returns the time of the current statement, and whether its removals are shared.
+// For a super table both come from the mnode, so that they are the same in all vgroups.
+func (a *applier) now() op.Date {
+	if a.date.HLCTime != 0 {
+		return a.date
+	}
+	return op.Date{HLCTime: a.version.HLCTime, Piped: a.state.pipes.On}
+}

@@ -1,0 +1,88 @@
+package apply
+
+import (
+	"math"
+	"slices"
+	"sort"
+
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file applies DELETE, under the store's lock (see apply.go). It removes no rows: it adds a range
+// tombstone to each series of a table, and compaction discards the rows later. A series is the store's
+// unit of rows. A tombstone is shared if pipes ship it to other clusters. A table escapes its other
+// tombstones by starting a new series (vnode/catalog/series.go).
+
+func (a *applier) delete(cmd op.Delete) Outcome {
+	tables, ok := cmd.Targets(a.state.catalog)
+	if !ok {
+		return Outcome{Fault: fault.NoTable}
+	}
+	for _, t := range tables {
+		if cmd.Range.From < cmd.Range.To {
+			a.addRangeTombstones(t, catalog.RangeTombstones{{Range: cmd.Range, UpTo: a.version}}, a.state.pipes.On)
+		}
+	}
+	return Outcome{Result: op.Result{Rows: cmd.Rows}}
+}
+
+// SharedRangeTombstones returns the shared range tombstones of a table.
+func (p *PipeState) SharedRangeTombstones(records store.Records, table catalog.ObjectID) catalog.RangeTombstones {
+	list, _ := catalog.ParseRangeTombstones(records.Get(catalog.ObjectKey(catalog.KeySharedRangeTombstones, table))) // state.load has checked all records
+	return slices.DeleteFunc(list, func(e catalog.RangeTombstone) bool { return !p.shares(e.Index) })
+}
+
+// addRangeTombstones adds range tombstones to all series of a table and, if they are shared, to those that pipes ship.
+func (a *applier) addRangeTombstones(t *catalog.Table, more catalog.RangeTombstones, shared bool) {
+	s := a.state.store
+	for _, of := range catalog.AppendSeries(nil, s.Records(), t.ID) {
+		a.putRangeTombstones(catalog.ObjectKey(catalog.KeyRangeTombstones, catalog.ObjectID(of)), catalog.RangeTombstonesOf(s.Records(), of), more)
+	}
+	if shared {
+		a.putRangeTombstones(catalog.ObjectKey(catalog.KeySharedRangeTombstones, t.ID), a.state.pipes.SharedRangeTombstones(s.Records(), t.ID), more)
+	}
+	a.noteWrite(t, more.Newest())
+	a.state.changes.noteTombstone(t.ID)
+	s.MarkGarbage()
+}
+
+// putRangeTombstones stores the union of two lists under a key, without the ranges that are older than KEEP.
+// It takes linear time, and overwrites list.
+func (a *applier) putRangeTombstones(key []byte, list, more catalog.RangeTombstones) {
+	var done catalog.RangeTombstones // the result so far; it precedes list and the rest of more
+	for _, e := range more {
+		first := sort.Search(len(list), func(i int) bool { return list[i].To > e.From })
+		overlapping := list.Overlapping(e.From, e.To-1)
+		e.Index = a.index()
+		done = append(append(done, list[:first]...), overlapping.With(e)...)
+		if list = list[first:]; len(overlapping) > 0 { // the last one may overlap the next element of more
+			list = list[len(overlapping)-1:]
+			list[0], done = done[len(done)-1], done[:len(done)-1]
+		}
+	}
+	a.state.store.Set(key, append(done, list...).Overlapping(a.at.Retained().From, math.MaxInt64).Append(nil))
+}
+
+// newSeries applies op.KindNewSeries. It is a barrier, because each new series uses the next log position as its id.
+func (a *applier) newSeries(d *unpack.Reader) (Outcome, error) {
+	for s := a.state.store; len(d.Rest()) > 0; {
+		t := a.state.catalog.TableByID(catalog.ObjectID(d.Uvarint()))
+		if t == nil {
+			continue
+		}
+		a.pos++
+		t = t.Clone()
+		t.Series, t.SeriesSince = store.Series(a.pos), a.version.HLCTime
+		a.state.owners[t.Series] = t.ID
+		s.Set(catalog.SeriesKey(t.ID, a.pos), nil)
+		if shared := a.state.pipes.SharedRangeTombstones(s.Records(), t.ID); len(shared) > 0 {
+			s.Set(catalog.ObjectKey(catalog.KeyRangeTombstones, a.pos), shared.Append(nil))
+		}
+		a.putTable(t)
+	}
+	return Outcome{}, d.End()
+}

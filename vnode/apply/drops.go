@@ -1,0 +1,97 @@
+package apply
+
+import (
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file maintains the drop records, which keep a pipe from bringing a dropped table back. A drop is
+// shared if pipes ship it to other clusters, and only shared drops are recorded. An incarnation
+// identifies one use of a name, and a retirement records the DROP or RENAME of a column; package
+// catalog explains both. The methods of applier run in Apply, under the store's lock.
+
+// recordRetirements adds the retirements of a plain or super table to the record of its shared drop.
+func (a *applier) recordRetirements(ident catalog.Identity, schema *catalog.Schema, of catalog.Incarnation) {
+	var retired []byte
+	for _, r := range schema.Naming.Retired {
+		retired = r.Append(of.Append(retired))
+	}
+	if retired != nil {
+		a.mergeDropRecord(catalog.DropRecord{Identity: ident, Retired: string(retired)})
+	}
+}
+
+// withRetirements returns the schema of an undropped table that this cluster has purged, with the
+// retirements that its own copy had. It returns the schema unchanged if they cannot be applied.
+func (a *applier) withRetirements(ident catalog.Identity, schema *catalog.Schema, undrop catalog.Incarnation) *catalog.Schema {
+	known := *schema
+	known.Naming.Retired = nil
+	for _, x := range catalog.ParseRetired(a.state.dropRecordLocked(ident).Retired) {
+		if undrop.Revives(x.Table) {
+			known.Naming.Retired = append(known.Naming.Retired, x.Retirement)
+		}
+	}
+	if len(known.Naming.Retired) > 0 {
+		if merged, _ := schema.Merge(ident.Name, &known); merged.Next != nil {
+			a.forceResync() // the other clusters need them
+			return merged.Next
+		}
+	}
+	return schema
+}
+
+// SharedDrops returns the wanted records of shared drops whose keys have a prefix.
+func (p *PipeState) SharedDrops(records store.Records, prefix []byte, wanted func(catalog.DropRecord) bool) (list []catalog.DropRecord) {
+	_ = catalog.WalkDrops(records, prefix, prefix, func(r catalog.DropRecord) error { // state.load has checked all records
+		if p.shares(r.Index) && wanted(r) {
+			list = append(list, r)
+		}
+		return nil
+	})
+	return list
+}
+
+// mergeDrop adds a drop to the record of an identity.
+func (a *applier) mergeDrop(ident catalog.Identity, l catalog.TableTombstone) {
+	a.mergeDropRecord(catalog.DropRecord{Identity: ident, TableTombstone: l})
+}
+
+func (a *applier) mergeDropRecord(r catalog.DropRecord) {
+	a.state.editor.NoteRemoval() // a delta.TableCache holds a copy of the record
+	r.Index = a.index()
+	a.state.store.Set(r.Key(), a.state.dropRecordLocked(r.Identity).Merge(r).Value())
+}
+
+// visibleSince returns when a table last got its name. UNDROP STABLE gives all children their
+// names again, without changing their records.
+func (a *applier) visibleSince(t *catalog.Table) hlc.Timestamp {
+	since := a.state.tableTombstoneLocked(t.Identity()).WithUndrop(t.Incarnation).Since
+	if t.Stable != nil && t.Stable.Schema().Incarnation.Undropped {
+		return max(since, t.Stable.Schema().Incarnation.Since)
+	}
+	return since
+}
+
+// recordDrop records that the current statement drops a table or super table that got its
+// name at since. It returns the time of the drop, or zero if the drop is local.
+func (a *applier) recordDrop(ident catalog.Identity, since hlc.Timestamp) hlc.Timestamp {
+	now := a.now()
+	if !now.Piped {
+		return 0
+	}
+	l := catalog.TableTombstone{Of: since, At: max(now.HLCTime, since+1, a.state.tableTombstoneLocked(ident).Newest()+1)}
+	a.mergeDrop(ident, l)
+	return l.At
+}
+
+// newIncarnation returns the incarnation for a table that the current statement creates.
+// stable is its super table, or nil. A child is never of an earlier generation than its super
+// table, so a drop in an earlier super table of that name does not cover it.
+func (a *applier) newIncarnation(ident catalog.Identity, stable *catalog.Stable) catalog.Incarnation {
+	last := catalog.DropRecordOf(a.state.store.Records(), ident).TableTombstone // even if it is no longer shared: generations do not repeat
+	if stable != nil {
+		last.At = max(last.At, stable.Schema().Incarnation.Generation)
+	}
+	return last.Next(a.now().HLCTime)
+}

@@ -1,0 +1,125 @@
+package apply
+
+import (
+	"cmp"
+	"math"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+)
+
+// This file implements retention (KEEP): rows that are older than the retention period are hidden,
+// and then deleted. The horizon holds the two bounds, and only Apply moves it.
+//
+// Expiry depends only on the log, so all replicas agree. op.SetKeep sets the retention period, and the
+// leader periodically writes the time to the log (Age). HLC timestamps cannot serve as that time,
+// because they never decrease after a clock jump.
+//
+// "The log's time" is catalog.Applied.RetentionTime. A leader accepts any time up to it without delay. It
+// decreases only if it came from a clock that was ahead; see lowerRetentionTime.
+
+// noteRow records that a row with timestamp ts is stored.
+func (a *applier) noteRow(ts int64) {
+	h := &a.at.Horizon
+	if !h.Written { // no row can expire yet, so it is safe to accept a forward clock jump
+		h.Written, h.First, a.at.RetentionTime = true, ts, max(a.at.RetentionTime, a.version.HLCTime)
+	}
+	h.First = min(h.First, ts)
+}
+
+func (a *applier) setKeep(cmd op.SetKeep) Outcome {
+	cfg, h := a.state.cfg, &a.at.Horizon
+	retain := max(cfg.Retain(a.at), cmd.Keep)
+	switch before := cfg.Keep(a.at); {
+	case cmd.Keep > before:
+		a.forceResync() // make pipes resync: they have skipped the rows that were too old
+	case cmd.Grace == 0:
+		retain = cmd.Keep
+	case cmd.Keep < before:
+		h.GraceEnd = max(h.GraceEnd, max(cmd.Wall, a.at.RetentionTime)+hlc.Timestamp(cmd.Grace)) // the leader's clock may be behind
+	}
+	// Use the earlier of the log's and the leader's time, so one wrong clock cannot expire rows.
+	now := min(cmp.Or(a.at.RetentionTime, cmd.Wall), cmd.Wall)
+	if cfg.Precision.Of(now.Time().Add(-retain)) < a.at.Retained().From {
+		a.reopen()
+	}
+	a.moveHorizon(cmd.Keep, retain, now)
+	a.state.store.MarkGarbage()
+	return Outcome{}
+}
+
+// reopen makes the timestamps before retained writable again. Some of their old rows may still be
+// on disk, while the tombstones of DELETEs in that range are gone. So it adds a range tombstone for
+// every version up to now in that range. Later writes have larger versions and are not affected.
+func (a *applier) reopen() {
+	h := &a.at.Horizon
+	upTo := block.Version{HLCTime: max(a.at.HLCTime, a.version.HLCTime), Origin: math.MaxUint64}
+	h.Expired = h.Expired.With(catalog.RangeTombstone{Range: block.Range{From: math.MinInt64, To: h.Retained}, UpTo: upTo, Index: a.index()})
+	h.First, h.Retained = max(h.First, h.Retained), math.MinInt64
+	a.forceResync() // pipes refill the range
+}
+
+// MinGrace is how much of a grace period survives an outage or a clock jump ahead. The period may
+// have begun under a clock that was behind, so such a gap does not prove that it has passed.
+const MinGrace = 24 * time.Hour
+
+// CatchUpFactor is the ratio of a gap to the time that vnode.steadyClock waits before it closes the gap.
+const CatchUpFactor = 10
+
+// lowerRetentionTime runs after each entry. If the log's time would have expired a stored row long
+// ago, that row was accepted after a clock had been set back. The log's time then falls to that of
+// the row, or the next jump of a clock would delete the row at once.
+//
+// A clock that is merely behind leaves the log's time alone, so that expiry resumes as soon as
+// that clock is corrected.
+func (a *applier) lowerRetentionTime() {
+	h, precision := &a.at.Horizon, a.state.cfg.Precision
+	if first := max(h.First, h.Retained); h.Written && h.Keep != 0 && first < precision.Of(a.at.RetentionTime.Time().Add(-hlc.MaxJump).Add(-h.Retain)) {
+		a.at.RetentionTime = max(1, hlc.At(precision.Time(max(0, first)))) // zero would mean an empty log
+	}
+}
+
+// age applies the time that Age proposed.
+func (a *applier) age(d *unpack.Reader) (Outcome, error) {
+	now, mode := hlc.Timestamp(d.BigUint64()), d.Byte()
+	if err := d.End(); err != nil {
+		return Outcome{}, err
+	}
+	keep, retain := a.state.cfg.Keep(a.at), a.state.cfg.Retain(a.at)
+	h, gap := &a.at.Horizon, now-min(now, a.at.RetentionTime)
+	// A running leader logs the time more often, so such a gap is an outage or a clock jump.
+	if gap > hlc.Timestamp(hlc.MaxJump) && h.GraceEnd > a.at.RetentionTime {
+		h.GraceEnd = max(h.GraceEnd, now+min(h.GraceEnd-a.at.RetentionTime, hlc.Timestamp(MinGrace)))
+	}
+	if mode == op.AgeJump {
+		// The operator may have confirmed a wrong clock. So the jump only hides rows. They are
+		// deleted when vnode.steadyClock would have accepted it.
+		retain = max(retain, retain+time.Duration(gap)) // the sum may overflow
+		h.GraceEnd = max(h.GraceEnd, now+gap/CatchUpFactor)
+	} else if h.GraceEnds(now, mode == op.AgeLowDisk) {
+		retain = keep
+		a.state.store.MarkGarbage()
+	}
+	before := a.state.cfg.Oldest(a.at)
+	if a.moveHorizon(keep, retain, now); h.Oldest < before {
+		a.forceResync() // the clock was ahead, so pipes have skipped current rows as too old
+	}
+	return Outcome{}, nil
+}
+
+// moveHorizon sets both retention periods and recomputes the bounds for the time now.
+func (a *applier) moveHorizon(keep, retain time.Duration, now hlc.Timestamp) {
+	h, floor := &a.at.Horizon, a.at.Retained().From
+	bound := func(age time.Duration) int64 {
+		if ts := a.state.cfg.Precision.Of(now.Time().Add(-age)); h.Written && h.First < ts {
+			return max(floor, ts)
+		}
+		return floor
+	}
+	h.Keep, h.Retain, h.Oldest, h.Retained = keep, retain, bound(keep), bound(retain)
+	a.at.RetentionTime = max(a.at.RetentionTime, now)
+}

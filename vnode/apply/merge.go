@@ -1,0 +1,185 @@
+package apply
+
+import (
+	"cmp"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+)
+
+// This file merges the tables and super tables that a pipe delivers into the local catalog. It runs in
+// Apply, under the store's lock, and performs the steps that merge_plan.go computes. To hide a table is
+// to move it to the trash, and to show it is to restore it.
+//
+// The result must not depend on the order or repetition of deliveries (P2 in docs/internals/pipes.md).
+
+// mergeTables merges the table definitions of a delivery. It must be alone in its
+// log entry, because the tables that it creates use the object ids after its own.
+// It stops after MaxMergeBytes of work; the leader proposes the rest again.
+func (a *applier) mergeTables(d *unpack.Reader) (Outcome, error) {
+	grace, in := catalog.DecodeGrace(d), op.DecodePipeBatch(d)
+	if err := d.End(); err != nil {
+		return Outcome{}, err
+	}
+	a.state.pipes.Used, a.at.HLCTime = true, max(a.at.HLCTime, in.Newest())
+	for i, work := 0, 0; i < len(in.Tables) && work < MaxMergeBytes; i++ {
+		if in.Tables[i].Described {
+			work += a.mergeTable(&in.Tables[i], grace)
+		}
+	}
+	return Outcome{}, nil
+}
+
+// mergeTable runs each merge step at most once, in order. It ignores conflicts: the leader detects
+// them, and any remaining work, when it plans again. It returns the work of the largest step.
+func (a *applier) mergeTable(in *op.TableState, grace catalog.Grace) (work int) {
+	for done := StepNone; done < StepMerge; {
+		p, err := a.state.planTableLocked(in, a.at)
+		if work = max(work, p.Work); err != nil || p.Step <= done {
+			break
+		}
+		switch done = p.Step; done {
+		case StepDrop:
+			a.applyRemoteDrop(in, p, grace)
+		case StepCreate:
+			a.createRemoteTable(in)
+		default:
+			a.applyMerge(in, p)
+		}
+	}
+	return work
+}
+
+// applyRemoteDrop records a drop of another cluster, and hides the table that it covers.
+func (a *applier) applyRemoteDrop(in *op.TableState, p TablePlan, grace catalog.Grace) {
+	a.mergeDrop(in.Identity(), p.last)
+	switch {
+	case p.own == nil:
+		a.showUndroppedChild(in.Identity(), p.last)
+	case !p.last.Covers(p.own.Incarnation):
+		a.forceResync() // the table may have received rows that the other cluster has hidden since
+	case a.state.liveLocked(in, p.last, p.own) && in.Revives(p.own.Incarnation):
+		a.showTable(p.own, in.Incarnation) // DROP and UNDROP arrive together
+	default:
+		a.hideTable(p.own, grace, p.last.At)
+	}
+}
+
+// createRemoteTable creates a table of another cluster. If that cluster has undropped the table,
+// this cluster's own copy leaves the trash instead.
+func (a *applier) createRemoteTable(in *op.TableState) {
+	stable, as := a.stable(in.Def.Name), a.state.tableTombstoneLocked(in.Identity()).WithUndrop(in.Incarnation)
+	if old := a.state.catalog.RevivedBy(in.Identity(), stable, as); old != nil {
+		a.showTable(old.Table, as)
+		return
+	}
+	a.pos++
+	schema := *a.withRetirements(in.Identity(), in.Def.Schema, as)
+	schema.Changed = a.pos
+	o := catalog.Object{Name: in.Name, Created: in.Created.HLCTime, Schema: &schema, History: catalog.History{Origin: in.Created.Origin, Incarnation: in.Incarnation}}
+	t := catalog.NewTable(a.pos, &o, stable)
+	if stable != nil {
+		tags := make([]op.TagState, len(stable.Schema().Tags()))
+		in.MergeTags(stable.Schema(), tags)
+		a.storeTags(t, tags)
+	}
+	a.putTable(t)
+}
+
+// storeTags sets the tag values of a table before it enters the catalog.
+func (a *applier) storeTags(t *catalog.Table, tags []op.TagState) {
+	s := t.Schema()
+	next := &catalog.TagValues{Values: make([]sql.Value, s.Slots()), Versions: make([]block.Version, s.Slots()), Set: a.pos}
+	for i, tag := range tags {
+		next.Values[s.Slot(i)], next.Versions[s.Slot(i)] = tag.Value, tag.Version
+	}
+	t.SetTags(next)
+}
+
+// applyMerge applies a plan with StepMerge.
+func (a *applier) applyMerge(in *op.TableState, p TablePlan) {
+	t := p.own
+	if merged := t.Incarnation.Merge(in.Incarnation); merged != t.Incarnation || p.Next != nil || p.tags != nil {
+		t = t.Clone()
+		if t.Incarnation = merged; p.Next != nil {
+			p.Next.Changed = a.pos
+			t.SetSchema(p.Next)
+		}
+		if p.tags != nil {
+			a.storeTags(t, p.tags)
+		}
+		a.putTable(t)
+	}
+	if p.Tombstones != nil {
+		a.addRangeTombstones(t, p.Tombstones, true)
+	}
+	if p.Resync {
+		a.forceResync()
+	}
+}
+
+// mergeStable runs each merge step at most once. The leader reports a conflict when the delivery
+// is repeated.
+func (a *applier) mergeStable(cmd op.MergeStable) Outcome {
+	in, _ := cmd.Parse() // the decoder has checked it
+	for done := StepNone; ; {
+		p, err := a.state.planStableLocked(in)
+		switch {
+		case err != nil && a.table(in.Name) != nil:
+			return Outcome{Fault: fault.TableExists}
+		case err != nil && done == StepNone:
+			return Outcome{Fault: fault.StaleDelivery}
+		case p.Step <= done:
+			return Outcome{}
+		}
+		switch done = p.Step; done {
+		case StepDrop:
+			a.applyRemoteStableDrop(in, p, cmd.Grace)
+		case StepCreate:
+			a.createRemoteStable(in, cmd.Grace)
+		default:
+			p.Next.Changed = a.pos
+			if a.putStable(p.own, p.Next); p.Resync {
+				a.forceResync()
+			}
+		}
+	}
+}
+
+// applyRemoteStableDrop is applyRemoteDrop for a super table.
+func (a *applier) applyRemoteStableDrop(in *op.Definition, p StablePlan, grace catalog.Grace) {
+	a.mergeDrop(in.Identity(), p.last)
+	switch {
+	case p.own == nil:
+	case !p.last.Covers(p.own.Schema().Incarnation):
+		a.forceResync()
+	case in.Live(p.last, p.own) && in.Schema.Incarnation.Revives(p.own.Schema().Incarnation):
+		a.setIncarnation(p.own, in.Schema.Incarnation)
+	default:
+		a.hide(&catalog.Trashed{Name: in.Name, Stable: p.own, Grace: grace, Shared: p.last.At})
+	}
+}
+
+// createRemoteStable is createRemoteTable for a super table.
+func (a *applier) createRemoteStable(in *op.Definition, grace catalog.Grace) {
+	as := a.state.tableTombstoneLocked(in.Identity()).WithUndrop(in.Schema.Incarnation)
+	old := a.state.catalog.RevivedBy(in.Identity(), nil, as)
+	if old == nil {
+		schema := *a.withRetirements(in.Identity(), in.Schema, as)
+		schema.Changed = a.pos
+		a.newStable(in.Name, &schema)
+		return
+	}
+	for _, child := range a.showStable(old.Stable, as) {
+		a.hideTable(child, old.Grace, old.Shared)
+	}
+	drops := a.dropsUnder(old.Stable)
+	for _, child := range a.childrenCoveredByDrops(old.Stable, drops) {
+		a.hideTable(child, cmp.Or(grace, old.Grace), a.state.tableTombstoneLocked(child.Identity()).At)
+	}
+	a.showUndroppedChildren(drops)
+}

@@ -1,0 +1,218 @@
+package apply
+
+import (
+	"fmt"
+
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+)
+
+// This file plans how a table or super table that a pipe delivers is merged into the local catalog. It
+// changes nothing; merge.go performs the steps. The suffix Locked means that the caller holds the
+// store's lock. vnode/catalog/incarnation.go explains incarnations and table tombstones.
+
+// The following functions merge a remote cluster's state of a table into the local table. The
+// leader plans the merge to decide whether to propose an entry. Apply plans it again, because the
+// state may have changed.
+//
+// Invariant: the catalog.TableTombstone of a name never covers the visible table of that name.
+
+// MergeStep is one step of a merge. The steps are taken in this order.
+type MergeStep uint8
+
+const (
+	StepNone   MergeStep = iota
+	StepDrop             // record a table tombstone, and hide the table that it covers
+	StepCreate           // create the table, or restore it from the trash
+	StepMerge            // merge incarnations, columns, tags and range tombstones
+)
+
+// TablePlan is the next step for one table.
+type TablePlan struct {
+	Step MergeStep
+	own  *catalog.Table         // the local table with the same identity, or nil
+	last catalog.TableTombstone // the merged table tombstone
+	// Work estimates the cost of the step, as the decoded size of its inputs. A short definition
+	// can refer to a wide table, so the size of a delivery does not bound it.
+	Work int
+
+	// For StepMerge:
+	catalog.SchemaMerge
+	tags       []op.TagState           // nil if they do not change
+	Tombstones catalog.RangeTombstones // the new range tombstones
+}
+
+// hasStableLocked reports whether the super table of a definition is visible here. It
+// returns true for the definition of a plain table.
+func (s *View) hasStableLocked(f *op.Definition) bool {
+	own := s.catalog.Stable(f.Name)
+	return f.Name == "" || own != nil && f.Live(s.tableTombstoneLocked(f.Identity()), own)
+}
+
+// liveLocked reports whether a delivered table should be visible here: it exists at the source,
+// last admits it, and its super table is visible. own is the local table, or nil.
+func (s *View) liveLocked(in *op.TableState, last catalog.TableTombstone, own *catalog.Table) bool {
+	var here catalog.Incarnation
+	if own != nil {
+		here = own.Incarnation
+	}
+	return in.Def.Schema != nil && last.Admits(in.Incarnation, here) && s.hasStableLocked(in.Def)
+}
+
+// PlanTable returns the next step for merging a delivered table. It fails with a *catalog.ConflictError or fault.ErrTooLarge.
+func (s *View) PlanTable(in *op.TableState) (TablePlan, error) {
+	s.store.Lock()
+	defer s.store.Unlock()
+	return s.planTableLocked(in, s.Applied())
+}
+
+// planTableLocked returns the next step for merging in. It returns a *catalog.ConflictError if the name
+// belongs to another kind of table or the schemas conflict.
+func (s *View) planTableLocked(in *op.TableState, at catalog.Applied) (TablePlan, error) {
+	known, sameName := s.tableTombstoneLocked(in.Identity()), s.catalog.Table(in.Name)
+	p := TablePlan{last: known.Merge(in.TableTombstone), Work: in.DecodedBytes()}
+	if sameName != nil && sameName.Identity() == in.Identity() {
+		p.own = sameName
+	}
+	if parent := s.catalog.Stable(in.Def.Name); parent != nil && in.Def.SourcesOf != parent.Schema() {
+		p.Work += parent.Schema().DecodedBytes() + in.Def.Schema.DecodedBytes() // see setTags
+	} else if p.own != nil && parent == nil {
+		p.Work += p.own.Schema().DecodedBytes()
+	}
+	switch stable := s.catalog.Stable(in.Name); {
+	case p.last != known:
+		p.Step = StepDrop
+	case !s.liveLocked(in, p.last, p.own):
+	case p.own != nil:
+		return s.planMergeLocked(p, in, at)
+	case sameName != nil:
+		return p, KindConflict(in.Identity(), sameName.Identity().Kind())
+	case stable != nil:
+		return p, KindConflict(in.Identity(), stable.Identity().Kind())
+	default:
+		p.Step = StepCreate
+	}
+	return p, nil
+}
+
+func (s *View) planMergeLocked(p TablePlan, in *op.TableState, at catalog.Applied) (_ TablePlan, err error) {
+	if schema := p.own.Schema(); p.own.Stable == nil {
+		if p.SchemaMerge, err = schema.Merge(in.Name, in.Def.Schema); err != nil {
+			return p, err
+		}
+	} else if tags := s.tagStates(p.own, schema); in.MergeTags(schema, tags) {
+		p.tags = tags
+	}
+	tombstones := s.pipes.SharedRangeTombstones(s.store.Records(), p.own.ID)
+	for _, e := range in.Tombstones {
+		if tombstones.Missing(e, at.Retained().From) {
+			p.Tombstones = append(p.Tombstones, e)
+		}
+	}
+	if p.Work += op.ValueBytes * len(tombstones); p.Tombstones != nil && len(tombstones)+len(p.Tombstones) > MaxDeliveredTombstones {
+		return p, fmt.Errorf("%w: table %s would have more than %d deleted ranges; DELETE one range that covers many of them", fault.ErrTooLarge, in.Name, MaxDeliveredTombstones)
+	}
+	if p.Next != nil || p.tags != nil || p.Tombstones != nil || p.own.Incarnation.Merge(in.Incarnation) != p.own.Incarnation {
+		p.Step = StepMerge
+	}
+	return p, nil
+}
+
+// Growth returns by how much the catalog grows when the plan merges in, the state of a table
+// that a pipe has delivered, into the local table. stable is nil for a plain table.
+func (p TablePlan) Growth(in *op.TableState, stable *catalog.Stable) (bytes int64) {
+	switch {
+	case p.Step == StepNone: // the local table is up to date
+	case p.Step == StepMerge:
+		if bytes = int64(len(p.Tombstones)) * catalog.TombstoneBytes; p.Next != nil {
+			bytes += max(0, p.Next.MemoryBytes()-p.own.Schema().MemoryBytes())
+		}
+		if p.tags != nil {
+			old := p.own.TagValues().Values
+			bytes += max(0, tagStateBytes(p.own.Schema().Slots(), p.tags)-catalog.TagBytes(len(old), old))
+		}
+	case in.Def.Schema == nil && p.own == nil: // only the record of a drop
+		bytes = catalog.RecordOverhead + catalog.TextBytes(len(in.Name)+len(in.Def.Name))
+	case in.Def.Schema == nil: // the drop of a table that is already counted
+	case stable == nil:
+		bytes = catalog.TableBytes(in.Name) + in.Def.Schema.MemoryBytes() + int64(len(in.Tombstones))*catalog.TombstoneBytes
+	default:
+		bytes = catalog.TableBytes(in.Name) + tagStateBytes(stable.Schema().Slots(), in.Tags) + int64(len(in.Tombstones))*catalog.TombstoneBytes
+	}
+	return bytes
+}
+
+func tagStateBytes(slots int, tags []op.TagState) int64 {
+	bytes := catalog.TagBytes(slots, nil)
+	for i := range tags {
+		bytes += catalog.TextBytes(len(tags[i].Text))
+	}
+	return bytes
+}
+
+// StablePlan is the next step in merging another cluster's state of a super table.
+type StablePlan struct {
+	Step                MergeStep
+	own                 *catalog.Stable        // the local super table, or nil
+	last                catalog.TableTombstone // the merged table tombstone
+	catalog.SchemaMerge                        // for StepMerge
+}
+
+// PlanStable returns the next step for merging a delivered super table, or a *catalog.ConflictError.
+func (s *View) PlanStable(in *op.Definition) (StablePlan, error) {
+	s.store.Lock()
+	defer s.store.Unlock()
+	return s.planStableLocked(in)
+}
+
+// planStableLocked returns the next step for merging in. It returns a *catalog.ConflictError if the name
+// belongs to a table or the schemas conflict.
+func (s *View) planStableLocked(in *op.Definition) (p StablePlan, err error) {
+	known := s.tableTombstoneLocked(in.Identity())
+	p.own, p.last = s.catalog.Stable(in.Name), known.Merge(in.TableTombstone)
+	switch t := s.catalog.Table(in.Name); {
+	case t != nil && in.Live(p.last, p.own): // check first: only one vgroup sees the table, and it must refuse all steps
+		err = KindConflict(in.Identity(), t.Identity().Kind())
+	case p.last != known:
+		p.Step = StepDrop
+	case !in.Live(p.last, p.own):
+	case p.own == nil:
+		p.Step = StepCreate
+	default:
+		if p.SchemaMerge, err = p.own.Schema().Merge(in.Name, in.Schema); p.Next != nil {
+			p.Step = StepMerge
+		}
+	}
+	return p, err
+}
+
+// Growth returns by how much the catalog of each vgroup grows when the plan merges in, the
+// definition of a super table that a pipe has delivered, into the local one.
+func (p StablePlan) Growth(in *op.Definition) int64 {
+	switch {
+	case p.Step == StepMerge:
+		return p.Next.MemoryBytes() - p.own.Schema().MemoryBytes()
+	case in.Schema != nil:
+		return catalog.TableBytes(in.Name) + in.Schema.MemoryBytes()
+	case p.own == nil: // only the record of a drop
+		return catalog.RecordOverhead + catalog.TextBytes(len(in.Name))
+	}
+	return 0
+}
+
+func KindConflict(source catalog.Identity, sink string) error {
+	return &catalog.ConflictError{
+		Table: source.Name, Source: source.Kind(), Sink: sink,
+		Reason: "only one of them can keep the name; save the rows of the other, then DROP it on its side",
+	}
+}
+
+const (
+	// MaxMergeBytes bounds the work of merging a delivery's tables in one entry. See
+	// TablePlan.Work.
+	MaxMergeBytes = 4 << 20
+	// MaxDeliveredTombstones is the number of range tombstones beyond which a table accepts no more
+	// from pipes.
+	MaxDeliveredTombstones = 1 << 20
+)

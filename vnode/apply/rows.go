@@ -1,0 +1,208 @@
+package apply
+
+import (
+	"cmp"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file applies inserts, under the store's lock (see apply.go). Blocks go from the log into the
+// store without being re-encoded. The tail of a series is its newest small blocks in memory. When
+// the store requests it, packTail combines them into large blocks (packer.go).
+
+// insert stores all blocks of an insert or none, so the caller can retry a refused statement
+// unchanged.
+func (a *applier) insert(d *unpack.Reader) (Outcome, error) {
+	n := d.ListLen(3)
+	if rows := a.singleRows(*d, n); len(rows) > 0 {
+		return a.insertSingle(rows)
+	}
+	if code, err := a.checkInsert(*d, n); code != fault.None || err != nil {
+		return Outcome{Fault: code}, err
+	}
+	var out Outcome
+	for range n {
+		in := op.DecodeInsertTable(d)
+		a.pos++
+		t := a.target(&in)
+		for range in.Blocks {
+			rows, err := a.block(t, &in, d.Prefixed())
+			if err != nil {
+				return out, err
+			}
+			out.Result.Rows += int64(rows)
+		}
+	}
+	return out, nil
+}
+
+// checkInsert decodes the n tables of an insert without changing anything. It returns the fault
+// of the first table that cannot take its rows, or an error if the statement is malformed.
+func (a *applier) checkInsert(d unpack.Reader, n int) (fault.Code, error) {
+	for range n {
+		in := op.DecodeInsertTable(&d)
+		for range in.Blocks {
+			d.Prefixed()
+		}
+		if d.Err() != nil {
+			break
+		}
+		if code := a.checkTarget(&in); code != fault.None {
+			return code, nil
+		}
+	}
+	return fault.None, d.End()
+}
+
+// checkTarget reports why a table cannot take the rows of an insert.
+func (a *applier) checkTarget(in *op.InsertTable) fault.Code {
+	if in.ID != 0 {
+		if a.state.catalog.TableByID(in.ID) == nil {
+			return fault.NoTable
+		}
+		return fault.None
+	}
+	switch t := a.table(in.Name); {
+	case t != nil && t.StableID() != in.StableID:
+		return fault.SchemaChanged
+	case t != nil:
+		return fault.None
+	case a.stable(in.Name) != nil:
+		return fault.StableExists
+	}
+	return checkParent(a.stable(in.Stable), in.StableID)
+}
+
+// target returns the table that receives the rows of an insert, and creates it
+// if necessary. The insert must have passed checkTarget.
+func (a *applier) target(in *op.InsertTable) *catalog.Table {
+	if in.ID != 0 {
+		return a.state.catalog.TableByID(in.ID)
+	}
+	if t := a.table(in.Name); t != nil {
+		return t
+	}
+	return a.newTable(&catalog.Object{Kind: catalog.ObjectChild, Name: in.Name, Values: catalog.TagValues{Values: in.Tags, Set: a.pos}}, a.stable(in.Stable))
+}
+
+// block stores one block of a table.
+func (a *applier) block(t *catalog.Table, in *op.InsertTable, encoded []byte) (rows int, err error) {
+	h, err := block.ParseHeader(encoded)
+	if err != nil {
+		return 0, err
+	}
+	if h.HasRowVersions {
+		return 0, unpack.Corruptf("compacted block in a log entry")
+	}
+	if h.SchemaVersion > t.Schema().Version {
+		return 0, unpack.Corruptf("block has schema version %d, but table %d is at version %d", h.SchemaVersion, t.ID, t.Schema().Version)
+	}
+	v := a.version
+	if in.Foreign {
+		// Later local writes must win over these rows.
+		v = in.Version
+		a.at.HLCTime = max(a.at.HLCTime, v.HLCTime)
+	}
+	a.state.changes.Note(t.ID, block.Range{From: h.First, To: h.Last + 1}, v.HLCTime)
+	return h.Rows, a.putRows(t, v, v.HLCTime, encoded, &h)
+}
+
+// putRows stores a block. v is an upper bound on the versions of its values, and oldest is a
+// lower bound on their HLC timestamps.
+func (a *applier) putRows(t *catalog.Table, v block.Version, oldest hlc.Timestamp, encoded []byte, h *block.Header) error {
+	b := store.Block{
+		Series: t.Series, First: h.First, Last: h.Last, Rows: h.Rows,
+		HLCTime: v.HLCTime, Origin: v.Origin, Oldest: oldest, Size: len(encoded), Data: encoded,
+		Decoded: a.state.sizer.SizeOf(encoded, t.Schema()),
+	}
+	a.noteWrite(t, v)
+	a.noteRow(h.First)
+	return a.state.store.Add(&b, a.packTail)
+}
+
+// packTail is the store.Packer for a table that has just received rows.
+func (a *applier) packTail(r *store.Reader, of store.Series, emit func(*store.Block) error) error {
+	s := a.state
+	schema := s.catalog.Stored(s.owners.Table(of)).Schema()
+	if err := checkTailWidth(r, of, schema); err != nil {
+		return err
+	}
+	return s.tails.PackAll(r, of, schema, s.cfg.Window(a.at), emit)
+}
+
+// maxTailWidening is the number of columns that packing may add to the rows of a tail.
+const maxTailWidening = 64
+
+// checkTailWidth returns store.ErrKeepTail if many columns were added since a block of the tail
+// was written. Packing would take time and memory that the size of the log does not bound.
+func checkTailWidth(r *store.Reader, of store.Series, s *catalog.Schema) error {
+	if len(s.Live()) <= maxTailWidening || s.Version == 1 {
+		return nil
+	}
+	live := s.LiveColumns()
+	added := uint64(live[len(live)-1-maxTailWidening].Added) // columns are in the order of their addition
+	r.Begin(of, store.Always)
+	for {
+		b, err := r.Next()
+		if b == nil || err != nil {
+			return err
+		}
+		if version, _ := block.SchemaVersion(b.Data); version < added {
+			return store.ErrKeepTail
+		}
+	}
+}
+
+// singleRow is the row that an insert writes to one table.
+type singleRow struct {
+	table *catalog.Table
+	time  int64
+	block []byte
+}
+
+// singleRows decodes the n tables of an insert. It returns nil unless every table exists and
+// receives one block.plainRow block of its current schema version.
+func (a *applier) singleRows(d unpack.Reader, n int) (rows []singleRow) {
+	rows = a.state.single[:0]
+	var head block.Header
+	for range n {
+		table, encoded, rest := op.CutSingleBlock(d.Rest())
+		t := a.state.editor.Lookup(table)
+		if t == nil || encoded == nil || !block.IsPlainRow(encoded) || head.Parse(encoded) != nil || head.SchemaVersion != t.Schema().Version {
+			return nil
+		}
+		rows = append(rows, singleRow{t, head.First, encoded})
+		d.SkipTo(rest)
+	}
+	if a.state.single = rows; d.End() != nil {
+		return nil
+	}
+	return rows
+}
+
+// insertSingle stores the rows that singleRows returned.
+func (a *applier) insertSingle(rows []singleRow) (Outcome, error) {
+	b := store.Block{Rows: 1, HLCTime: a.version.HLCTime, Origin: a.version.Origin, Oldest: a.version.HLCTime}
+	for i := range rows {
+		r := &rows[i]
+		b.Series, b.First, b.Last, b.Size, b.Data = r.table.Series, r.time, r.time, len(r.block), r.block
+		a.noteWrite(r.table, a.version)
+		a.noteRow(r.time)
+		a.state.changes.Note(r.table.ID, block.Range{From: r.time, To: r.time + 1}, a.version.HLCTime)
+		if err := a.state.store.Add(&b, a.packTail); err != nil {
+			return Outcome{}, err
+		}
+	}
+	return Outcome{Result: op.Result{Rows: int64(len(rows))}}, nil
+}
+
+// noteWrite updates t.written for a row or range tombstone with the version v.
+func (a *applier) noteWrite(t *catalog.Table, v block.Version) {
+	t.Written = max(cmp.Or(t.Written, max(a.at.HLCTime, a.version.HLCTime)), v.HLCTime)
+}

@@ -1,0 +1,226 @@
+package apply
+
+import (
+	"cmp"
+	"encoding/binary"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// A split copies a vgroup to new vgroups, its successors. This file applies its statements: the seal,
+// which blocks clients of the old vgroup during the last pass, and the batches that a successor adopts.
+// The mnode numbers the steps of a split, called rounds. Only Apply writes splitState, under the
+// store's lock, and it publishes an immutable copy.
+
+// splitState is a replica's persistent state of splits. Only barriers change it, so a replay never
+// sees a state from after the statement that it applies.
+type splitState struct {
+	// As the source of a split:
+	round  uint64 // the round of the last Seal or Unseal
+	sealed bool
+
+	// As a successor:
+	last   op.FencingToken  // fencing token of the last catalog change
+	pos    catalog.ObjectID // log position of that change
+	closed uint64           // batches of this and earlier rounds are rejected
+}
+
+const splitVersion = 1
+
+// append encodes the record. See docs/internals/format/vnode.md.
+func (s *splitState) append(dst []byte) []byte {
+	dst = unpack.AppendBool(binary.AppendUvarint(append(dst, splitVersion), s.round), s.sealed)
+	return binary.AppendUvarint(binary.AppendUvarint(s.last.Append(dst), uint64(s.pos)), s.closed)
+}
+
+func loadSplit(records store.Records) (*splitState, error) {
+	s := &splitState{}
+	return s, records.Walk([]byte{catalog.KeySplit}, func(_, record []byte) error {
+		d := unpack.Checked(record)
+		d.Fail(unpack.CheckVersion("split record", d.Byte(), splitVersion))
+		*s = splitState{round: d.Uvarint(), sealed: d.Byte() != 0, last: op.DecodeFencingToken(&d), pos: catalog.ObjectID(d.Uvarint()), closed: d.Uvarint()}
+		return d.End()
+	})
+}
+
+func (a *applier) putSplit(s splitState) {
+	a.state.split.Store(&s)
+	a.state.store.Set([]byte{catalog.KeySplit}, s.append(nil))
+}
+
+// seal applies Seal and Unseal, which may be repeated or reordered.
+func (a *applier) seal(d *unpack.Reader) (Outcome, error) {
+	round, sealed := d.Uvarint(), d.Byte() != 0
+	s := *a.state.split.Load()
+	if err := d.End(); err != nil || round < s.round || round == s.round && sealed {
+		return Outcome{}, err
+	}
+	s.round, s.sealed = round, sealed
+	a.putSplit(s)
+	return Outcome{}, nil
+}
+
+// Sealed returns the round for which the vgroup is sealed, or zero.
+func (s *View) Sealed() uint64 {
+	if split := s.split.Load(); split.sealed {
+		return split.round
+	}
+	return 0
+}
+
+// The following functions apply the batches of a split on a successor.
+//
+// Invariant: no batch is applied once the successor serves clients. It takes over only in a round
+// that a batch has closed, and that round is the last.
+
+// admits reports whether a batch with fencing token t is acceptable: its round is open, and no
+// later catalog change was applied.
+func (s *splitState) admits(t op.FencingToken) bool { return t.Round > s.closed && !t.Before(s.last) }
+
+// adoptTables applies a op.CatalogBatch. It is a barrier: the added objects take the ids that
+// follow its own log position, which it returns in the outcome.
+func (a *applier) adoptTables(d *unpack.Reader) (Outcome, error) {
+	in, added := op.DecodeCatalogBatch(d)
+	if err := d.End(); err != nil {
+		return Outcome{}, err
+	}
+	s := *a.state.split.Load()
+	switch {
+	case in.FencingToken == s.last: // a duplicate
+		return Outcome{Pos: s.pos}, nil
+	case !s.admits(in.FencingToken):
+		return Outcome{Fault: fault.StaleBatch}, nil
+	}
+	for _, of := range in.Remove {
+		a.removeAdopted(of)
+	}
+	stables := a.state.catalog.StablesByID()
+	for i := range added {
+		o := &added[i]
+		if o.Kind == catalog.ObjectChild && stables[o.Stable] == nil {
+			return Outcome{Fault: fault.NoStable}, nil
+		}
+		a.adopt(a.pos+1+catalog.ObjectID(i), o, stables[o.Stable])
+	}
+	// Later writes must win over all of the sender's data, and rows must expire as they do there.
+	a.at.HLCTime, a.at.RetentionTime = max(a.at.HLCTime, in.HLCTime), cmp.Or(in.RetentionTime, a.at.RetentionTime)
+	for i, e := range in.Horizon.Expired { // the sender's index means nothing in this log
+		in.Horizon.Expired[i].Index = a.index()
+		if j := slices.IndexFunc(a.at.Horizon.Expired, func(known catalog.RangeTombstone) bool { return known.UpTo == e.UpTo }); j >= 0 {
+			in.Horizon.Expired[i].Index = a.at.Horizon.Expired[j].Index
+		}
+	}
+	a.at.Horizon = in.Horizon
+	if s.last, s.pos = in.FencingToken, a.pos; in.Closes {
+		s.closed = in.Round
+	}
+	a.putSplit(s)
+	return Outcome{Pos: a.pos}, nil
+}
+
+// removeAdopted permanently removes an object that is live or in the trash.
+func (a *applier) removeAdopted(of catalog.ObjectID) {
+	c := a.state.catalog
+	gone := &catalog.Trashed{Table: c.Stored(of)}
+	if gone.Table == nil {
+		if gone.Stable = c.StablesByID()[of]; gone.Stable == nil {
+			return // already removed with its super table
+		}
+		gone.Name = gone.Stable.Name
+	}
+	a.hide(gone)
+}
+
+// adopt adds the object of a shipped record under the id as.
+func (a *applier) adopt(as catalog.ObjectID, o *catalog.Object, under *catalog.Stable) {
+	if o.Values.Set = as; o.Schema != nil {
+		o.Schema.Changed = as
+	}
+	if o.Trashed != nil {
+		o.Trashed.Pos = as
+	}
+	switch s, t := a.state.editor.AddObject(as, o, under); {
+	case o.Trashed != nil:
+		a.putObject(as, o.Trashed.Record())
+	case s != nil:
+		a.putObject(as, catalog.AppendStable(nil, s))
+	default:
+		a.putObject(as, catalog.AppendTable(nil, t))
+	}
+}
+
+// adoptRows stores shipped blocks. The rows keep their versions, so it is idempotent.
+func (a *applier) adoptRows(d *unpack.Reader) (out Outcome, err error) {
+	token, blocks := op.DecodeRowBatch(d)
+	if err := d.End(); err != nil {
+		return out, err
+	}
+	if !a.state.split.Load().admits(token) {
+		return Outcome{Fault: fault.StaleBatch}, nil
+	}
+	for i := range blocks {
+		b := &blocks[i]
+		t := a.state.catalog.Stored(b.Table)
+		if t == nil || b.Header.SchemaVersion > t.Schema().Version {
+			out.Fault = fault.NoTable // on replay, a client may have dropped the table since
+			continue
+		}
+		if err := a.putRows(t, b.Newest, b.Oldest(), b.Block, &b.Header); err != nil {
+			return out, err
+		}
+	}
+	return out, nil
+}
+
+func (a *applier) adoptTombstones(d *unpack.Reader) (Outcome, error) {
+	in := op.DecodeTombstoneBatch(d)
+	if err := d.End(); err != nil {
+		return Outcome{}, err
+	}
+	if !a.state.split.Load().admits(in.FencingToken) {
+		return Outcome{Fault: fault.StaleBatch}, nil
+	}
+	for _, e := range in.Tombstones {
+		t := a.state.catalog.Stored(e.Table)
+		if t == nil {
+			return Outcome{Fault: fault.NoTable}, nil
+		}
+		if e.From < e.To {
+			a.addRangeTombstones(t, catalog.RangeTombstones{{Range: e.Range, UpTo: e.UpTo}}, e.Shared)
+		}
+	}
+	return Outcome{}, nil
+}
+
+func (a *applier) adoptDrops(d *unpack.Reader) (Outcome, error) {
+	token, piped, list := op.DecodeDropBatch(d)
+	if err := d.End(); err != nil {
+		return Outcome{}, err
+	}
+	if !a.state.split.Load().admits(token) {
+		return Outcome{Fault: fault.StaleBatch}, nil
+	}
+	if !piped {
+		a.setPiped(false)
+	}
+	a.state.pipes.Used, a.state.pipes.On = true, piped // bypass setPiped: records adopted so far stay shared
+	for _, r := range list {
+		a.mergeDropRecord(r)
+	}
+	return Outcome{}, nil
+}
+
+// AdmitsSplitBatch reports whether this successor would now accept a batch with the fencing token t.
+func (s *View) AdmitsSplitBatch(t op.FencingToken) bool { return s.split.Load().admits(t) }
+
+// Items lists all tables and super tables, live or in the trash, in no particular order.
+func (s *View) Items() []catalog.Item {
+	s.store.Lock()
+	defer s.store.Unlock()
+	return s.catalog.Items()
+}

@@ -1,0 +1,109 @@
+package apply
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// A split copies a vgroup in passes while clients still write. This file tracks which rows have changed
+// since the last pass, so that the next one reads only those. The tracking is local to the leader and
+// is not part of the replicated state. The store's lock guards it until a snapshot hands it to the
+// caller.
+
+// SplitSnapshot is a snapshot of a replica between two entries.
+type SplitSnapshot struct {
+	catalog.Applied
+	View    *store.View
+	Items   []catalog.Item
+	Changes Changes // since the previous snapshot
+	Pipes   PipeState
+	Round   uint64
+	Final   bool // the group is sealed for round
+}
+
+// SplitSnapshot takes a snapshot and restarts the tracking of changes. The caller closes the view.
+func (s *View) SplitSnapshot(round uint64) *SplitSnapshot {
+	s.store.Lock()
+	defer s.store.Unlock()
+	split := s.split.Load()
+	m := &SplitSnapshot{
+		Applied: s.Applied(), View: s.store.View(nil, store.Always), Items: s.catalog.Items(), Changes: s.changes,
+		Pipes: s.pipes, Round: round, Final: split.sealed && split.round == round,
+	}
+	s.changes = Changes{}
+	return m
+}
+
+// StopTracking ends the tracking of changes that SplitSnapshot has started.
+func (s *View) StopTracking() {
+	s.store.Lock()
+	defer s.store.Unlock()
+	s.changes = nil
+}
+
+// Changes records, by table, where rows were written since a Shipper's last pass. It is not
+// persisted, and is nil unless a Shipper is active.
+type Changes map[catalog.ObjectID]*TableChanges
+
+// TableChanges describes a superset of the changed rows of one table.
+type TableChanges struct {
+	Spans         []block.Range // sorted and disjoint
+	Oldest        hlc.Timestamp // lower bound of the rows' HLC timestamps
+	HasTombstones bool          // the table has new range tombstones to ship
+}
+
+// maxSpans limits TableChanges.Spans. With a single span, one late row would make a pass read the
+// whole table.
+const maxSpans = 4
+
+// Note records that rows in span were written with an HLC timestamp of at least hlcTime. If there
+// are too many spans, it merges the two closest.
+func (c Changes) Note(table catalog.ObjectID, span block.Range, hlcTime hlc.Timestamp) {
+	if c == nil {
+		return
+	}
+	x := c[table]
+	if x == nil {
+		x = &TableChanges{Oldest: hlcTime}
+		c[table] = x
+	}
+	x.Oldest = min(x.Oldest, hlcTime)
+	at, _ := slices.BinarySearchFunc(x.Spans, span, func(a, b block.Range) int { return cmp.Compare(a.From, b.From) })
+	x.Spans = slices.Insert(x.Spans, at, span)
+	for len(x.Spans) > 1 {
+		nearest := 0
+		for i := range len(x.Spans) - 1 {
+			if x.gap(i) < x.gap(nearest) {
+				nearest = i
+			}
+		}
+		if len(x.Spans) <= maxSpans && x.gap(nearest) > 0 {
+			return
+		}
+		x.Spans[nearest].To = max(x.Spans[nearest].To, x.Spans[nearest+1].To)
+		x.Spans = slices.Delete(x.Spans, nearest+1, nearest+2)
+	}
+}
+
+// noteTombstone records that a table has a new range tombstone.
+func (c Changes) noteTombstone(table catalog.ObjectID) {
+	if c == nil {
+		return
+	}
+	if c[table] == nil {
+		c[table] = &TableChanges{Oldest: math.MaxUint64}
+	}
+	c[table].HasTombstones = true
+}
+
+// gap returns the distance between span i and the next, or zero if they touch or overlap.
+func (x *TableChanges) gap(i int) uint64 {
+	end := x.Spans[i].To
+	return uint64(max(x.Spans[i+1].From, end)) - uint64(end)
+}

@@ -1,0 +1,105 @@
+package apply
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file defines the state machine, and rebuilds it from a store. Everything in memory derives from
+// the store's records. Loading checks that all records decode, so later reads may ignore those errors.
+
+// Config holds the settings that Apply depends on. They must be equal on all replicas of a group.
+type Config struct {
+	Group   id.Group
+	Cluster id.Cluster // the origin of tables that record no other
+	catalog.Retention
+}
+
+// State is the replicated state machine of a vgroup: a View, and the means to change it. One
+// goroutine at a time may call Apply, which owns the fields below.
+type State struct {
+	View
+	log      *slog.Logger
+	editor   catalog.Editor
+	executed []executed
+	owners   catalog.SeriesOwners
+	openedAt id.Index // last entry that the store held when it was opened; Apply skips entries up to it
+
+	// Scratch memory:
+	tails  scan.Packer
+	sizer  block.Decoder
+	single []singleRow
+}
+
+// Load returns the State that a newly opened store holds. start is the index of the snapshot that
+// the store was created from, or zero. The caller runs and closes the store.
+func Load(cfg Config, from *store.Store, start id.Index, log *slog.Logger) (*State, error) {
+	s := &State{View: View{cfg: cfg, store: from, dedup: newDedupWindow()}, log: log}
+	if err := s.load(from.Records(), start); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// load builds the in-memory state from the records, and checks that the other records decode.
+func (s *State) load(records store.Records, start id.Index) error {
+	p, err := catalog.ReadApplied(records)
+	if err != nil {
+		return err
+	}
+	if durable, err := s.store.Durable(); err != nil || durable < start {
+		return cmp.Or(err, fmt.Errorf("%w: the manifest is missing", fault.ErrDamaged))
+	}
+	if p.Skips, err = readSkips(records); err != nil {
+		return err
+	}
+	s.openedAt = p.Index
+	// The snapshot's index may be that of a later entry without data for the state machine.
+	p.Index = max(p.Index, start)
+	s.setPosition(p)
+	split, err := loadSplit(records)
+	if err != nil {
+		return err
+	}
+	s.split.Store(split)
+	if s.editor, err = catalog.Load(records); err != nil {
+		return err
+	}
+	s.catalog = s.editor.Catalog
+	s.editor.InitWritten(p.HLCTime)
+	if s.executed, err = loadExecuted(records); err != nil {
+		return err
+	}
+	checkTombstones := func(_ catalog.ObjectID, record []byte) error {
+		_, err := catalog.ParseRangeTombstones(record)
+		return err
+	}
+	s.owners, err = catalog.ReadSeriesOwners(records)
+	return errors.Join(err, s.loadPipeState(records),
+		catalog.WalkObjects(records, []byte{catalog.KeyRangeTombstones}, checkTombstones),
+		catalog.WalkObjects(records, []byte{catalog.KeySharedRangeTombstones}, checkTombstones),
+		catalog.WalkObjects(records, []byte{catalog.KeyDedup}, func(index catalog.ObjectID, record []byte) error {
+			return loadOutcomes(s.dedup, id.Index(index), record)
+		}))
+}
+
+func (s *State) setPosition(p catalog.Applied) { s.applied.Store(&p) }
+
+// readSkips returns the checksum of the skipped entries, or zero if there are none.
+func readSkips(records store.Records) (uint64, error) {
+	d := unpack.Checked(records.Get([]byte{catalog.KeySkips}))
+	if len(d.Rest()) == 0 {
+		return 0, nil
+	}
+	return d.BigUint64(), d.End()
+}

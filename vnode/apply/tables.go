@@ -1,0 +1,166 @@
+package apply
+
+import (
+	"cmp"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+)
+
+// This file applies the statements that create and alter tables, under the store's lock (see
+// apply.go). Each change updates both the in-memory catalog and the table's record in the store,
+// from which a restart rebuilds the catalog. Tables and super tables share one namespace.
+
+// checkParent reports why a child table cannot be created under s, the current
+// super table of the requested name. want is the id of the super table that the
+// statement was prepared for.
+func checkParent(s *catalog.Stable, want catalog.ObjectID) fault.Code {
+	switch {
+	case s == nil:
+		return fault.NoStable
+	case s.ID != want:
+		return fault.SchemaChanged
+	}
+	return fault.None
+}
+
+func (a *applier) table(name string) *catalog.Table { return a.state.catalog.Table(name) }
+
+func (a *applier) stable(name string) *catalog.Stable { return a.state.catalog.Stable(name) }
+
+// checkNameFree returns a fault if a table or super table already has the name.
+func (a *applier) checkNameFree(name string) fault.Code {
+	switch {
+	case a.table(name) != nil:
+		return fault.TableExists
+	case a.stable(name) != nil:
+		return fault.StableExists
+	}
+	return fault.None
+}
+
+func (a *applier) putObject(of catalog.ObjectID, record []byte) {
+	a.catalogChanged = true
+	a.state.store.Set(catalog.ObjectKey(catalog.KeyObject, of), record)
+}
+
+// putTable stores a table that is new, has changed, or leaves the trash.
+func (a *applier) putTable(t *catalog.Table) {
+	a.state.editor.PutTable(t)
+	a.putObject(t.ID, catalog.AppendTable(nil, t))
+}
+
+func (a *applier) createStable(cmd op.CreateStable) Outcome {
+	if code := a.checkNameFree(cmd.Name); code == fault.StableExists && cmd.IfNotExists {
+		return Outcome{Result: op.Result{Existed: true}}
+	} else if code != fault.None {
+		return Outcome{Fault: code}
+	}
+	i := a.newIncarnation(catalog.Identity{Name: cmd.Name, Stable: true}, nil)
+	schema := catalog.NewSchema(cmd.Columns, cmd.Tags, a.pos, i.Since)
+	schema.Incarnation = i
+	a.newStable(cmd.Name, schema)
+	return Outcome{}
+}
+
+// newStable creates a super table. The caller has checked that the name is free.
+func (a *applier) newStable(name string, schema *catalog.Schema) {
+	s := catalog.NewStable(a.pos, &catalog.Object{Created: a.version.HLCTime, Name: name, Serial: a.number})
+	a.putStable(s, schema)
+	a.state.editor.AddStable(s)
+}
+
+// putStable stores a super table with a copy of schema, as the revision of the current statement.
+func (a *applier) putStable(s *catalog.Stable, schema *catalog.Schema) {
+	next := *schema
+	next.Revision = a.number
+	s.SetSchema(&next)
+	a.putObject(s.ID, catalog.AppendStable(nil, s))
+}
+
+// createTable creates a child of stable, or a plain table if stable is nil. IF NOT EXISTS
+// accepts an existing table only if it has the same super table: grants on another one
+// would cover the rows that the client writes next.
+func (a *applier) createTable(o *catalog.Object, stable *catalog.Stable, ifNotExists bool) Outcome {
+	var under catalog.ObjectID
+	if stable != nil {
+		under = stable.ID
+	}
+	if code := a.checkNameFree(o.Name); code == fault.TableExists && ifNotExists && a.table(o.Name).StableID() == under {
+		return Outcome{Result: op.Result{Existed: true}}
+	} else if code != fault.None {
+		return Outcome{Fault: code}
+	}
+	a.newTable(o, stable)
+	return Outcome{}
+}
+
+// newTable creates a table. The caller has checked that the name is free.
+func (a *applier) newTable(o *catalog.Object, stable *catalog.Stable) *catalog.Table {
+	if o.Created = a.version.HLCTime; a.version.Origin != a.state.cfg.Cluster {
+		o.History.Origin = a.version.Origin
+	}
+	t := catalog.NewTable(a.pos, o, stable)
+	t.Incarnation = a.newIncarnation(t.Identity(), stable)
+	a.putTable(t)
+	return t
+}
+
+func (a *applier) alter(cmd op.Alter) Outcome {
+	s, t := a.state.catalog.Stable(cmd.Name), a.state.catalog.Table(cmd.Name)
+	var current *catalog.Schema
+	switch {
+	case cmd.Stable && s == nil:
+		return Outcome{Fault: fault.NoStable}
+	case cmd.Stable:
+		current = s.Schema()
+	case t == nil || t.Stable != nil || cmd.Tag:
+		return Outcome{Fault: fault.NoTable}
+	default:
+		current = t.Schema()
+	}
+	next, code := current.WithAlteration(cmd.Alteration)
+	if code != fault.None {
+		return Outcome{Fault: code}
+	}
+	now := a.now()
+	next.Naming, next.Changed = current.NamingAfter(cmd.Alteration, now.HLCTime, now.Piped), a.pos
+	if len(next.Naming.Retired) > catalog.MaxRetirements {
+		return Outcome{Fault: fault.TableLimit}
+	}
+	if cmd.Stable {
+		a.putStable(s, next)
+	} else {
+		t.SetSchema(next)
+		a.putObject(t.ID, catalog.AppendTable(nil, t))
+	}
+	return Outcome{}
+}
+
+// setTags applies op.SetTags. It skips tags that already have a newer value.
+func (a *applier) setTags(cmd op.SetTags) Outcome {
+	t := a.state.catalog.Table(cmd.Table)
+	if t == nil || t.Stable == nil {
+		return Outcome{Fault: fault.NoTable}
+	}
+	s, old := t.Schema(), t.TagValues()
+	next := &catalog.TagValues{Values: make([]sql.Value, s.Slots()), Versions: make([]block.Version, s.Slots()), Set: a.pos}
+	copy(next.Values, old.Values)
+	copy(next.Versions, old.Versions)
+	for i, name := range cmd.Names {
+		at := catalog.IndexOf(s.Tags(), name)
+		if at < 0 || catalog.CheckTag(s.Tags()[at], cmd.Tags[i]) != nil { // the super table was altered after prepare
+			return Outcome{Fault: fault.NoTag}
+		}
+		if slot := s.Slot(at); a.version.NewerThan(cmp.Or(next.Versions[slot], a.state.creation(t))) {
+			next.Values[slot], next.Versions[slot] = cmd.Tags[i], a.version
+		}
+	}
+	t = t.Clone() // a running query that selected the table by its tags keeps the old values
+	t.SetTags(next)
+	a.putTable(t)
+	return Outcome{}
+}

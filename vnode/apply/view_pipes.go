@@ -1,0 +1,245 @@
+package apply
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file has the reads of a View that pipes need, at both the source and the sink. None changes the
+// state. A DROP or DELETE is shared if pipes ship it to other clusters, and local otherwise (see
+// PipeState). The suffix Locked means that the caller holds the store's lock.
+
+// Pipes returns the state of the outgoing pipes. It never blocks. The caller must not modify the result.
+func (s *View) Pipes() *PipeStateView { return s.pipesView.Load() }
+
+// CanShip reports whether a pipe has a retention pin and needs no resync after the given entry. It also
+// returns the last entry that may have data for a pipe. Unlike Pipes, it waits for a running Apply,
+// so the answer covers every change that the caller has seen in the catalog.
+func (s *View) CanShip(pipe uint64, after id.Index) (last id.Index, ok bool) {
+	s.store.Lock()
+	defer s.store.Unlock()
+	return s.pipes.Changed, after >= s.pipes.ResyncBefore && s.pipes.pinOf(pipe) != nil
+}
+
+// TableTombstone returns the shared drops of an identity.
+func (s *View) TableTombstone(ident catalog.Identity) catalog.TableTombstone {
+	s.store.Lock()
+	defer s.store.Unlock()
+	return s.tableTombstoneLocked(ident)
+}
+
+// SharedDropsOf returns the wanted records of the shared drops of a name. wanted must not call the View.
+func (s *View) SharedDropsOf(name string, wanted func(catalog.DropRecord) bool) []catalog.DropRecord {
+	s.store.Lock()
+	defer s.store.Unlock()
+	return s.pipes.SharedDrops(s.store.Records(), catalog.DropsOf(name), wanted)
+}
+
+// dropRecordLocked returns the record of the shared drops of an identity, or zero.
+func (s *View) dropRecordLocked(ident catalog.Identity) catalog.DropRecord {
+	if r := catalog.DropRecordOf(s.store.Records(), ident); s.pipes.shares(r.Index) {
+		return r
+	}
+	return catalog.DropRecord{}
+}
+
+// tableTombstoneLocked returns the shared drops of an identity.
+func (s *View) tableTombstoneLocked(ident catalog.Identity) catalog.TableTombstone {
+	return s.dropRecordLocked(ident).TableTombstone
+}
+
+// RetentionPin returns the retention pin of a pipe, or the zero value if it has none.
+func (s *View) RetentionPin(pipe uint64) RetentionPin {
+	s.store.Lock()
+	defer s.store.Unlock()
+	h := s.pipes.pinOf(pipe)
+	if h == nil {
+		return RetentionPin{}
+	}
+	pinned := *h
+	pinned.Note = s.store.Records().Get(catalog.ObjectKey(catalog.KeyPinNote, catalog.ObjectID(pipe)))
+	return pinned
+}
+
+// StreamCheckpoints returns the checkpoints of all incoming streams of this vgroup.
+func (s *View) StreamCheckpoints() map[op.StreamID]op.StreamCheckpoint {
+	s.store.Lock()
+	defer s.store.Unlock()
+	all, _ := readStreamCheckpoints(s.store.Records()) // state.load has validated them
+	return all
+}
+
+// StreamCheckpoint returns the checkpoint of a stream. Before its first delivery, only Count is set.
+func (s *View) StreamCheckpoint(of op.StreamID) op.StreamCheckpoint {
+	s.store.Lock()
+	defer s.store.Unlock()
+	return s.streamCheckpointLocked(of)
+}
+
+func (s *View) streamCheckpointLocked(of op.StreamID) op.StreamCheckpoint {
+	if record := s.store.Records().Get(of.Key()); record != nil {
+		d := unpack.Checked(record)
+		return op.DecodeStreamCheckpoint(&d) // state.load has validated it
+	}
+	return op.StreamCheckpoint{Count: s.pipes.initialCount}
+}
+
+// TableState returns the state that a pipe ships for t, with all its shared range tombstones.
+// def holds the schema of t.
+func (s *View) TableState(t *catalog.Table, def *op.Definition) op.TableState {
+	s.store.Lock()
+	defer s.store.Unlock()
+	records := s.store.Records()
+	return op.TableState{
+		Name: t.Name, Def: def, Incarnation: t.Incarnation, Described: true, TableTombstone: s.tableTombstoneLocked(t.Identity()),
+		Created: s.creation(t), Tags: s.tagStates(t, def.Schema), Tombstones: s.pipes.SharedRangeTombstones(records, t.ID),
+	}
+}
+
+// tagStates returns the values of a table's tags with their versions, in the order of a schema.
+func (s *View) tagStates(t *catalog.Table, schema *catalog.Schema) (tags []op.TagState) {
+	for i := range schema.Tags() {
+		tag := op.TagState{Value: schema.Tag(t, i)}
+		if versions, slot := t.TagValues().Versions, schema.Slot(i); slot < len(versions) {
+			tag.Version = versions[slot]
+		}
+		if tag.Version == block.Absent && !tag.IsNull() {
+			tag.Version = s.creation(t)
+		}
+		tags = append(tags, tag)
+	}
+	return tags
+}
+
+// creation returns the version of the statement that created a table.
+func (s *View) creation(t *catalog.Table) block.Version {
+	return block.Version{HLCTime: hlc.At(t.Created), Origin: cmp.Or(t.Origin, s.cfg.Cluster)}
+}
+
+// TableWithTombstones is a table with some of its range tombstones.
+type TableWithTombstones struct {
+	ID         catalog.ObjectID
+	Tombstones catalog.RangeTombstones
+}
+
+// LocalRangeTombstones returns the local range tombstones of the delivery's tables, by their numbers in the delivery.
+func (s *View) LocalRangeTombstones(in *op.PipeBatch) map[int]TableWithTombstones {
+	s.store.Lock()
+	defer s.store.Unlock()
+	records, expired, local := s.store.Records(), s.Applied().Horizon.Expired, map[int]TableWithTombstones{}
+	if !catalog.HasRecords(records, catalog.KeyRangeTombstones) && len(expired) == 0 {
+		return nil
+	}
+	for i := range in.Tables {
+		t := s.catalog.Table(in.Tables[i].Name)
+		if t == nil || len(expired) == 0 && t.Written != 0 && t.Written < in.Oldest { // all delivered rows are newer than its tombstones
+			continue
+		}
+		shared := s.pipes.SharedRangeTombstones(records, t.ID)
+		isShared := func(e catalog.RangeTombstone) bool { return !shared.Missing(e, s.Applied().Retained().From) }
+		if list := slices.DeleteFunc(catalog.RangeTombstonesOf(records, t.Series), isShared).Union(expired.ForSeries(t.Series)); len(list) > 0 {
+			local[i] = TableWithTombstones{t.ID, list}
+		}
+	}
+	return local
+}
+
+// Destination is the local table that receives the rows of one table of a batch.
+type Destination struct {
+	Table  *catalog.Table // nil if the table was dropped
+	Schema *catalog.Schema
+	From   *Conversion
+	// DropUnseen is true if the source has not seen the last drop of the table or its super table.
+	DropUnseen bool
+	// Written is catalog.Table.Written if local rows may conflict with rows of the batch, or else zero.
+	Written hlc.Timestamp
+}
+
+// Conversion decodes blocks of another cluster's schema into the columns of a local schema.
+type Conversion struct {
+	Remote, Local *catalog.Schema
+	Reader        *scan.Reader // nil until it is needed, and after freeReaders
+	Partial       bool         // local has dropped a column that remote still has; set with reader
+}
+
+func (d *Destination) Frozen() *catalog.Table {
+	return catalog.TableWithSchema{Table: d.Table, ReadSchema: d.Schema}.Frozen()
+}
+
+// FindDestinations returns the local table for each table of a batch, whose definitions must have been
+// merged. It also opens the local rows that the caller must read: all in a resync, and those that may
+// conflict if detectConflicts is set. The caller closes that view, which is nil if none is needed.
+// The errors are fault.ErrStaleDelivery and fault.ErrUndescribed.
+func (s *View) FindDestinations(batch *op.PipeBatch, resync, detectConflicts bool) ([]Destination, *store.View, error) {
+	s.store.Lock()
+	defer s.store.Unlock()
+	targets := make([]Destination, len(batch.Tables))
+	var found []*catalog.Table
+	anyDrops := catalog.HasRecords(s.store.Records(), catalog.KeyTableTombstone)
+	conversions, dropUnseen := map[*op.Definition]*Conversion{}, map[*op.Definition]bool{}
+	for _, f := range batch.Definitions {
+		if f.Name == "" {
+			continue
+		}
+		if p, err := s.planStableLocked(f); err != nil || p.Step != StepNone { // a client has changed the super table since the merge
+			return nil, nil, fault.ErrStaleDelivery
+		}
+		if s.hasStableLocked(f) {
+			conversions[f] = &Conversion{Remote: f.Schema, Local: s.catalog.Stable(f.Name).Schema()}
+			if f.TableTombstone != s.tableTombstoneLocked(f.Identity()) {
+				dropUnseen[f] = true
+			}
+		}
+	}
+	for i := range batch.Tables {
+		in := &batch.Tables[i]
+		t, from := s.catalog.Table(in.Name), conversions[in.Def]
+		if in.Def.Schema == nil || in.Def.Name != "" && from == nil {
+			continue
+		}
+		if t == nil || t.Identity() != in.Identity() {
+			t = nil
+		}
+		var last catalog.TableTombstone
+		if anyDrops {
+			last = s.tableTombstoneLocked(in.Identity())
+		}
+		if t == nil || t.Incarnation != in.Incarnation {
+			if !s.liveLocked(in, last, t) {
+				continue
+			}
+			if t == nil || t.Incarnation.Merge(in.Incarnation) != t.Incarnation {
+				return nil, nil, fault.ErrUndescribed
+			}
+		}
+		if from == nil {
+			if p, err := s.planTableLocked(in, s.Applied()); err != nil || p.Step != StepNone {
+				return nil, nil, fault.ErrStaleDelivery
+			}
+			from = &Conversion{Remote: in.Def.Schema, Local: t.Schema()}
+		}
+		to := &targets[i]
+		*to = Destination{Table: t, Schema: t.Schema(), From: from, DropUnseen: dropUnseen[in.Def] || last.Merge(in.TableTombstone) != in.TableTombstone}
+		if written := cmp.Or(t.Written, math.MaxUint64); written >= batch.Oldest && detectConflicts {
+			to.Written = written
+		}
+		if to.Written != 0 || resync {
+			found = append(found, t)
+		}
+	}
+	if len(found) == 0 && !resync {
+		return targets, nil, nil
+	}
+	return targets, s.store.View(catalog.SeriesOf(s.store.Records(), found), store.Always), nil
+}

@@ -1,0 +1,281 @@
+package block
+
+import (
+	"encoding/binary"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+)
+
+// A block is an encoded sequence of rows of one table. The log and the store use the same
+// encoding, which docs/internals/format/block.md describes.
+//
+// Invariant: timestamps are strictly increasing within a block. The decoder does not check this.
+// For a forged block it only returns rows in the wrong order.
+//
+// This file parses the header of a block and its directory, which has the codec, size and
+// aggregates of each column. blockwrite.go and blockread.go encode and decode the values. A value
+// is absent if its write omitted the column; unlike NULL, it does not overwrite an older value.
+
+const (
+	blockVersion = 1
+	// partialVersion marks a block with absent values, or with values older than their row.
+	partialVersion = 2
+	versionMask    = 0x0f
+
+	flagOneRow      = 0x10 // a single row, without directory
+	flagRowVersions = 0x20 // each row has its own version: a compacted block
+	flagNulls       = 0x40 // one row only: some column is NULL
+
+	// MaxRows bounds the decoder's allocations for a block. MaxBytes bounds the size of
+	// a block in the log, and of each section of any block.
+	MaxRows  = 1 << 13
+	MaxBytes = 512 << 10
+
+	// TargetRows is the number of rows at which writes and compactions start a new block.
+	TargetRows = 4096
+
+	// aggregateRows is the minimum number of values for which the directory stores aggregates.
+	aggregateRows = 16
+)
+
+// The codecs of a column. The numbers are part of the format.
+const (
+	codecInts       = 1 // packed integers
+	codecDeltas     = 2 // packed differences
+	codecDecimals   = 3 // doubles as packed decimals
+	codecGorilla    = 4 // doubles as XORs
+	codecTexts      = 5 // packed lengths, bytes
+	codecDictionary = 6 // distinct texts, packed indexes
+	codecAllNull    = 7 // all NULL
+	codecAbsent     = 8 // all absent
+
+	codecMask      = 0x0f
+	codecCells     = 0x20 // the versions of the values come first
+	codecAggregate = 0x40
+	codecNulls     = 0x80
+)
+
+// Header is the decoded header of a block.
+type Header struct {
+	SchemaVersion  uint32
+	Rows           int
+	First, Last    int64
+	OneRow         bool
+	HasRowVersions bool
+	Partial        bool
+	nulls          bool // one row only
+
+	size          int    // of the whole block, in bytes
+	Body          []byte // the bytes after the header
+	versionsBytes int
+	timesBytes    int
+}
+
+// ParseHeader decodes and validates the header of a block. It does not read the body.
+func ParseHeader(src []byte) (Header, error) {
+	d := unpack.Checked(src)
+	flags := d.Byte()
+	if d.Err() == nil && flags&versionMask != blockVersion {
+		if err := unpack.CheckVersion("block", flags&versionMask, partialVersion); err != nil {
+			return Header{}, err
+		}
+	}
+	h := Header{
+		Rows:           1,
+		OneRow:         flags&flagOneRow != 0,
+		HasRowVersions: flags&flagRowVersions != 0,
+		Partial:        flags&versionMask == partialVersion,
+		nulls:          flags&flagNulls != 0,
+	}
+	if h.OneRow && h.HasRowVersions { // never written: the format has no field for the version
+		return Header{}, unpack.Corruptf("compacted block in the one-row format")
+	}
+	schema := d.Uvarint()
+	h.SchemaVersion = uint32(schema)
+	if h.OneRow {
+		h.First = d.Varint()
+		h.Last = h.First
+	} else {
+		rows := d.Uvarint()
+		if rows == 0 || rows > MaxRows {
+			return Header{}, unpack.Corruptf("invalid block row count %d", rows)
+		}
+		h.Rows = int(rows)
+		h.First = d.Varint()
+		h.Last = h.First + int64(d.Uvarint())
+		h.timesBytes = decodeSize(&d)
+		if h.HasRowVersions {
+			h.versionsBytes = decodeSize(&d)
+		}
+	}
+	if d.Err() == nil && (h.Last < h.First || schema == 0 || schema > 1<<31) {
+		return Header{}, unpack.Corruptf("invalid block header: schema version %d, timestamps %d to %d", schema, h.First, h.Last)
+	}
+	h.size, h.Body = len(src), d.Rest()
+	return h, d.Err()
+}
+
+// ColumnHeader is the entry of one column in a block's directory.
+type ColumnHeader struct {
+	codec         uint8
+	Nulls         int  // how many values are NULL
+	HasAggregates bool // the aggregates below are set
+	cells         bool // values have their own versions
+	Min, Max      Scalar
+	First         Scalar
+	Last          Scalar
+	Sum           Scalar
+	size          int
+	body          []byte
+}
+
+// directory describes the columns of a block that is not in the single-row form.
+type directory struct {
+	columns []ColumnHeader
+	rest    []byte // the encoded data after the directory
+
+	// Set by find.
+	times    []byte
+	versions []byte
+}
+
+// parse decodes the directory that follows h. columns are the columns of the block's schema
+// version.
+func (dir *directory) parse(h *Header, columns []sql.Column) error {
+	d := unpack.Checked(h.Body)
+	if n := d.Uvarint(); n != uint64(len(columns)) {
+		return unpack.Corruptf("block has %d columns, but its schema has %d", n, len(columns))
+	}
+	if cap(dir.columns) < len(columns) {
+		dir.columns = make([]ColumnHeader, len(columns))
+	}
+	dir.columns = dir.columns[:len(columns)]
+	for i := range dir.columns {
+		c := &dir.columns[i]
+		flags := d.Byte()
+		*c = ColumnHeader{codec: flags & codecMask, HasAggregates: flags&codecAggregate != 0, cells: flags&codecCells != 0, size: decodeSize(&d)}
+		if flags&codecNulls != 0 {
+			c.Nulls = int(min(d.Uvarint(), MaxRows+1))
+			if c.Nulls > h.Rows {
+				d.Invalid("more NULLs than rows")
+			}
+		}
+		if c.HasAggregates {
+			decodeAggregate(&d, c, columns[i].Type)
+		}
+	}
+	dir.rest = d.Rest()
+	return d.Err()
+}
+
+// find locates the timestamps, versions and column bodies of the block. Call parse first.
+func (dir *directory) find(h *Header) error {
+	d := unpack.Checked(dir.rest)
+	dir.times = d.Next(h.timesBytes)
+	dir.versions = d.Next(h.versionsBytes)
+	for i := range dir.columns {
+		dir.columns[i].body = d.Next(dir.columns[i].size)
+	}
+	return d.End()
+}
+
+// decodeAggregate decodes the output of appendIntAggregate or appendFloatAggregate.
+func decodeAggregate(d *unpack.Reader, c *ColumnHeader, t sql.Type) {
+	switch t.Storage() {
+	case sql.StoreInts:
+		c.Min.Int = d.Varint()
+		c.Max.Int = c.Min.Int + int64(d.Uvarint())
+		c.First.Int = c.Min.Int + int64(d.Uvarint())
+		c.Last.Int = c.Min.Int + int64(d.Uvarint())
+		c.Sum.Int = d.Varint()
+	case sql.StoreFloats:
+		c.Min.Float, c.Max.Float = decodeNumber(d), decodeNumber(d)
+		c.First.Float, c.Last.Float = decodeNumber(d), decodeNumber(d)
+		c.Sum.Float = decodeNumber(d)
+	default:
+		d.Invalid("unexpected aggregates for a text column")
+	}
+}
+
+func appendIntAggregate(dst []byte, values []int64, low, high int64) []byte {
+	var sum int64
+	for _, v := range values {
+		sum += v
+	}
+	dst = binary.AppendVarint(dst, low)
+	dst = binary.AppendUvarint(dst, uint64(high-low))
+	dst = binary.AppendUvarint(dst, uint64(values[0]-low))
+	dst = binary.AppendUvarint(dst, uint64(values[len(values)-1]-low))
+	return binary.AppendVarint(dst, sum)
+}
+
+// appendFloatAggregate appends the aggregates of values. If their sum is NaN, it appends nothing
+// and ok is false.
+func appendFloatAggregate(dst []byte, values []float64) (_ []byte, ok bool) {
+	low, high, sum := FloatStats(values)
+	if sum != sum { // a value is NaN, or there are opposite infinities
+		return dst, false
+	}
+	for _, v := range [...]float64{low, high, values[0], values[len(values)-1], sum} {
+		dst = appendNumber(dst, v)
+	}
+	return dst, true
+}
+
+// FloatStats returns the minimum, the maximum and the sum of values, which is not empty.
+// If the sum is NaN, the other results may be wrong.
+func FloatStats(values []float64) (low, high, sum float64) {
+	low, high = values[0], values[0]
+	for _, v := range values {
+		sum += v
+		if v < low {
+			low = v
+		}
+		if v > high {
+			high = v
+		}
+	}
+	return low, high, sum
+}
+
+// IsOneRow reports whether a non-empty block has the one-row form.
+func IsOneRow(block []byte) bool { return block[0]&flagOneRow != 0 }
+
+// HasRowVersions reports whether a non-empty block stores a version for each row.
+func HasRowVersions(block []byte) bool { return block[0]&flagRowVersions != 0 }
+
+// IsPartial reports whether a non-empty block may have absent values, or values older than their row.
+func IsPartial(block []byte) bool { return block[0]&versionMask == partialVersion }
+
+// decodeSize reads the length of a section of a block.
+func decodeSize(d *unpack.Reader) int {
+	n := d.Uvarint()
+	if n > MaxBytes {
+		d.Invalid("block section is too long")
+		return 0
+	}
+	return int(n)
+}
+
+// Scalar is a value of a column whose type is known.
+type Scalar struct {
+	Int   int64
+	Float float64
+	Text  string
+}
+
+// SchemaVersion returns the schema version in a block's header, and the offset after it.
+func SchemaVersion(block []byte) (version uint64, end int) {
+	version, n := binary.Uvarint(block[1:])
+	return version, 1 + n
+}
+
+// WithSchema returns block with another schema version, which must have the same columns.
+func WithSchema(block []byte, version uint32) []byte {
+	was, end := SchemaVersion(block)
+	if was == uint64(version) {
+		return block
+	}
+	return append(binary.AppendUvarint([]byte{block[0]}, uint64(version)), block[end:]...)
+}

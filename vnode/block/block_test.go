@@ -1,0 +1,336 @@
+package block
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"reflect"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/test/sample"
+	"github.com/tarbitrator/tarbitrator/test/testrows"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+)
+
+// randomRows returns n rows of testrows.AllColumns, including values that are hard to encode.
+func randomRows(rng *rand.Rand, n int) *sql.Rows {
+	r := sql.NewRows(testrows.AllColumns, n)
+	ts := rng.Int64N(1 << 41)
+	style := rng.IntN(6)
+	nullOne := 1 + rng.IntN(6)
+	for range n {
+		ts += 1 + rng.Int64N(1<<(1+10*uint(rng.IntN(3))))
+		r.Timestamps = append(r.Timestamps, ts)
+		for j := range r.Columns {
+			c := &r.Columns[j]
+			if rng.IntN(8) < nullOne && style > 2 {
+				c.AppendNull()
+				continue
+			}
+			c.AppendValue(randomValue(rng, c.Type, style))
+		}
+	}
+	return r
+}
+
+func randomValue(rng *rand.Rand, t sql.Type, style int) sql.Value {
+	v := sql.Value{Type: t}
+	switch t.Storage() {
+	case sql.StoreInts:
+		switch {
+		case t == sql.TypeBool:
+			v.Int = rng.Int64N(2)
+		case style%3 == 0:
+			v.Int = rng.Int64N(100)
+		case style%3 == 1 && t != sql.TypeInt:
+			v.Int = int64(rng.Uint64())
+		default:
+			v.Int = int64(int32(rng.Uint32()))
+		}
+	case sql.StoreFloats:
+		switch rng.IntN(12 + 20*(style%2)) {
+		case 0:
+			v.Float = math.NaN()
+		case 1:
+			v.Float = math.Copysign(0, -1)
+		case 2:
+			v.Float = math.Inf(1)
+		case 3:
+			v.Float = math.Float64frombits(0x7ff8000000000123) // a NaN with a payload
+		case 4:
+			v.Float = math.MaxFloat64
+		case 5:
+			v.Float = rng.NormFloat64()
+		default:
+			v.Float = float64(rng.IntN(10000)) / 100
+		}
+		if t == sql.TypeFloat {
+			v.Float = float64(float32(v.Float))
+		}
+	default:
+		v.Text = fmt.Sprint("text ", rng.IntN(1+10*style))
+		if rng.IntN(9) == 0 {
+			v.Text = ""
+		}
+	}
+	return v
+}
+
+func encode(r *sql.Rows, versions *RowVersions) []byte {
+	return new(Encoder).Append(nil, r, 0, r.Len(), 3, versions)
+}
+
+// sameRows compares rows bit for bit, and returns an error for the first difference.
+func sameRows(got, want *sql.Rows) error {
+	if got.Len() != want.Len() {
+		return fmt.Errorf("got %d rows, want %d", got.Len(), want.Len())
+	}
+	for i, ts := range want.Timestamps {
+		if got.Timestamps[i] != ts {
+			return fmt.Errorf("row %d: got timestamp %d, want %d", i, got.Timestamps[i], ts)
+		}
+		for j := range want.Columns {
+			g, w := got.Columns[j].Value(i), want.Columns[j].Value(i)
+			if g.Type != w.Type || g.Int != w.Int || g.Text != w.Text ||
+				math.Float64bits(g.Float) != math.Float64bits(w.Float) {
+				return fmt.Errorf("row %d column %d: got %+v, want %+v", i, j, g, w)
+			}
+		}
+	}
+	return nil
+}
+
+func decodeAll(src []byte, columns []sql.Column) (*sql.Rows, *RowVersions, error) {
+	h, err := ParseHeader(src)
+	if err != nil {
+		return nil, nil, err
+	}
+	got, versions := sql.NewRows(columns, 0), &RowVersions{}
+	err = new(Decoder).Decode(got, versions, &h, columns, identityProjection(len(columns)))
+	return got, versions, err
+}
+
+func TestBlockRoundTrip(t *testing.T) {
+	for _, seed := range sample.Of(t, 0, 400) {
+		rng := rand.New(rand.NewPCG(seed, 7))
+		want := randomRows(rng, 1+rng.IntN(1+1<<rng.IntN(12)))
+		var versions *RowVersions
+		if seed%3 == 0 {
+			versions = &RowVersions{}
+			for range want.Timestamps {
+				versions.hlcTimes = append(versions.hlcTimes, rng.Int64())
+				versions.origins = append(versions.origins, int64(rng.Uint64()))
+			}
+		}
+		got, gotVersions, err := decodeAll(encode(want, versions), testrows.AllColumns)
+		if err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
+		if err := sameRows(got, want); err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
+		for i := range want.Timestamps {
+			if versions != nil && gotVersions.At(i) != versions.At(i) {
+				t.Fatalf("seed %d row %d: got version %v, want %v", seed, i, gotVersions.At(i), versions.At(i))
+			}
+		}
+	}
+}
+
+func TestBlockAggregates(t *testing.T) {
+	rows := testrows.Sensor(1000, 1_700_000_000_000, 3)
+	h, err := ParseHeader(encode(rows, nil))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var dir directory
+	if err := dir.parse(&h, testrows.SensorColumns); err != nil {
+		t.Fatal(err)
+	}
+	var sum float64
+	low, high := math.Inf(1), math.Inf(-1)
+	for _, v := range rows.Columns[0].Floats {
+		sum, low, high = sum+v, min(low, v), max(high, v)
+	}
+	c := dir.columns[0]
+	if !c.HasAggregates || c.Min.Float != low || c.Max.Float != high || c.Sum.Float != sum ||
+		c.First.Float != rows.Columns[0].Floats[0] || c.Last.Float != rows.Columns[0].Floats[999] {
+		t.Errorf("got %+v, want min %v max %v sum %v", c, low, high, sum)
+	}
+	if h.Rows != 1000 || h.First != rows.Timestamps[0] || h.Last != rows.Timestamps[999] {
+		t.Errorf("got header %+v", h)
+	}
+}
+
+func TestBlockSizes(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		rows  *sql.Rows
+		limit float64 // bytes per row
+	}{
+		{"sensor", testrows.Sensor(1000, 1_700_000_000_000, 0), 1.6},
+		{"jitter", testrows.Sensor(1000, 1_700_000_000_000, 3), 2.1},
+		{"hundred", testrows.Sensor(100, 1_700_000_000_000, 0), 2.1},
+		{"noisy", testrows.Noisy(1000), 7.8},
+		{"one", testrows.Sensor(1, 1_700_000_000_000, 0), 12},
+	} {
+		got := float64(len(encode(c.rows, nil))) / float64(c.rows.Len())
+		t.Logf("%s: %.2f bytes a row", c.name, got)
+		if got > c.limit {
+			t.Errorf("%s: got %.2f bytes a row, want at most %.2f", c.name, got, c.limit)
+		}
+	}
+}
+
+// TestBlockGolden pins the block format: every newer version must read the blocks of older ones.
+func TestBlockGolden(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 1))
+	for name, rows := range map[string]*sql.Rows{
+		"sensor": testrows.Sensor(40, 1_700_000_000_000, 3),
+		"one":    testrows.Sensor(1, 1_700_000_000_000, 0),
+	} {
+		golden.CheckFormat(t, "block-"+name+".golden", encode(rows, nil))
+	}
+	golden.CheckFormat(t, "block-all.golden", encode(randomRows(rng, 50), nil))
+}
+
+// FuzzBlock checks that the decoder never panics, and that every column of an accepted block has
+// one value per row.
+func FuzzBlock(f *testing.F) {
+	rng := rand.New(rand.NewPCG(5, 5))
+	for i := range 12 {
+		f.Add(encode(randomRows(rng, 1+i*i), nil))
+	}
+	f.Fuzz(func(t *testing.T, src []byte) {
+		got, _, err := decodeAll(src, testrows.AllColumns)
+		if err != nil {
+			return
+		}
+		for j := range got.Columns {
+			if got.Columns[j].Len() != got.Len() {
+				t.Fatalf("column %d has %d values, want %d", j, got.Columns[j].Len(), got.Len())
+			}
+		}
+	})
+}
+
+// The one-row format has no field for a row version, so a header that sets both flags is corrupt.
+func TestOneRowBlockWithRowVersionsIsRejected(t *testing.T) {
+	src := encode(testrows.Sensor(1, 1_700_000_000_000, 0), nil)
+	if _, err := ParseHeader(src); err != nil {
+		t.Fatal(err)
+	}
+	src[0] |= flagRowVersions
+	if _, err := ParseHeader(src); !errors.Is(err, fault.ErrCorrupt) {
+		t.Errorf("got %v, want ErrCorrupt", err)
+	}
+}
+
+func BenchmarkBlockEncode(b *testing.B) {
+	for name, rows := range map[string]*sql.Rows{
+		"sensor": testrows.Sensor(1000, 1_700_000_000_000, 0),
+		"jitter": testrows.Sensor(1000, 1_700_000_000_000, 3),
+		"noisy":  testrows.Noisy(1000),
+		"one":    testrows.Sensor(1, 1_700_000_000_000, 0),
+	} {
+		b.Run(name, func(b *testing.B) {
+			var e Encoder
+			var dst []byte
+			for b.Loop() {
+				dst = e.Append(dst[:0], rows, 0, rows.Len(), 1, nil)
+			}
+			b.ReportMetric(float64(b.N*rows.Len())/b.Elapsed().Seconds()/1e6, "Mrows/s")
+			b.ReportMetric(float64(len(dst))/float64(rows.Len()), "B/row")
+		})
+	}
+}
+
+func BenchmarkBlockDecode(b *testing.B) {
+	for name, rows := range map[string]*sql.Rows{
+		"sensor": testrows.Sensor(1000, 1_700_000_000_000, 0),
+		"jitter": testrows.Sensor(1000, 1_700_000_000_000, 3),
+		"noisy":  testrows.Noisy(1000),
+		"one":    testrows.Sensor(1, 1_700_000_000_000, 0),
+	} {
+		b.Run(name, func(b *testing.B) {
+			src := encode(rows, nil)
+			var d Decoder
+			dst, want := sql.NewRows(testrows.SensorColumns, 1000), identityProjection(2)
+			for b.Loop() {
+				h, err := ParseHeader(src)
+				if err == nil {
+					err = d.Decode(dst, &RowVersions{}, &h, testrows.SensorColumns, want)
+				}
+				if err != nil {
+					b.Fatal(err)
+				}
+			}
+			b.ReportMetric(float64(b.N*rows.Len())/b.Elapsed().Seconds()/1e6, "Mrows/s")
+		})
+	}
+}
+
+// identityProjection returns the projection that keeps all n columns in order.
+func identityProjection(n int) Projection {
+	from := make([]int, n)
+	for i := range from {
+		from[i] = i
+	}
+	return Project(from, n)
+}
+
+func TestCountOfNullsIsBounded(t *testing.T) {
+	h := Header{Rows: 2, Body: binary.AppendUvarint([]byte{1, codecInts | codecNulls, 0}, math.MaxUint64)}
+	if err := new(directory).parse(&h, testrows.SensorColumns[1:]); !errors.Is(err, fault.ErrCorrupt) {
+		t.Errorf("got %v", err)
+	}
+}
+
+// FuzzSingleRow checks that the fast paths interpret a block as the general path does.
+func FuzzSingleRow(f *testing.F) {
+	columns := []sql.Column{{Name: "n", Type: sql.TypeInt}, {Name: "v", Type: sql.TypeDouble}, {Name: "s", Type: sql.TypeVarchar, Length: 2}}
+	for _, text := range []string{"\x02ab", "\x03abc", "\x01ab", "\x02a", ""} {
+		f.Add(append([]byte{plainRow, 1, 9, 7, 1, 5}, text...))
+	}
+	f.Fuzz(func(t *testing.T, block []byte) {
+		head := Header{HasRowVersions: true, timesBytes: 1} // left over from an earlier block
+		want, wrong := ParseHeader(block)
+		if err := head.Parse(block); (err == nil) != (wrong == nil) || !reflect.DeepEqual(head, want) {
+			t.Fatalf("got %+v, %v, want %+v, %v", head, err, want, wrong)
+		}
+		if wrong != nil || block[0] != plainRow {
+			return
+		}
+		if version, _ := SchemaVersion(block); version != uint64(head.SchemaVersion) {
+			t.Errorf("got schema version %d, want %d", version, head.SchemaVersion)
+		}
+		var rows sql.Rows
+		for _, c := range columns {
+			rows.Columns = append(rows.Columns, sql.Values{Column: c})
+		}
+		err := DecodeOneRow(&rows, nil, &head, columns, Project([]int{0, 1, 2}, 3))
+		for i := 0; i < len(columns) && err == nil; i++ {
+			_, err = columns[i].CheckValues(&rows.Columns[i], 0, 1)
+		}
+		if got := ValidPlainRow(head.Body, columns); got != (err == nil) {
+			t.Errorf("fits: got %v of %+v, %v", got, rows, err)
+		}
+	})
+}
+
+// A block with one partial row is normally only in the log, so vnode/testdata/store does not cover it.
+func TestPartialRowGolden(t *testing.T) {
+	rows := sql.NewRows(testrows.SensorColumns[1:], 1)
+	rows.Timestamps, rows.Columns[0].Ints = []int64{1_795_255_200_001}, []int64{7}
+	golden.CheckFormat(t, "block-part.golden", AppendOneRow(nil, &SparseRows{Rows: rows, Indexes: []int{1}}, 2, 0, 1))
+}
+
+func TestNewerBlockReturnsErrNewer(t *testing.T) {
+	if _, err := ParseHeader([]byte{partialVersion + 1, 1}); !errors.Is(err, fault.ErrNewer) || errors.Is(err, fault.ErrCorrupt) {
+		t.Errorf("got %v, want ErrNewer", err)
+	}
+}

@@ -1,0 +1,373 @@
+package block
+
+import (
+	"math"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+)
+
+// This file decodes blocks into columns; blockwrite.go is its inverse, and block.go has the format.
+// The input may be untrusted, so malformed bytes must yield an fault.ErrCorrupt and not a panic. A
+// Decoder reuses its buffers and is not safe for concurrent use.
+
+// Decoder decodes blocks into rows. It holds only scratch memory.
+type Decoder struct {
+	dir      directory
+	ints     []int64
+	floats   []float64
+	texts    [][]byte
+	unpacked int // bytes of text expanded from dictionaries in the current block
+}
+
+// Projection maps the columns of a block to the columns of the decoded rows.
+type Projection struct {
+	// From[j] is the index of output column j in the block's schema version, or -1 if that
+	// version lacks the column.
+	From []int
+	To   []int // the inverse of from; -1 if the column is not wanted
+}
+
+// Project returns the projection with the given from, for a schema version with n columns.
+func Project(from []int, n int) Projection {
+	p := Projection{From: from, To: make([]int, n)}
+	for i := range p.To {
+		p.To[i] = -1
+	}
+	for j, place := range from {
+		if place >= 0 {
+			p.To[place] = j
+		}
+	}
+	return p
+}
+
+// Decode replaces the contents of dst with the rows of a block. dst must have the projected
+// columns, and columns must be those of the block's schema version. On entry, versions holds the
+// version of the block. decode adds the versions of rows and values that have their own.
+func (b *Decoder) Decode(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql.Column, want Projection) error {
+	dst.Reset()
+	versions.Reset()
+	if b.unpacked = 0; h.OneRow {
+		return DecodeOneRow(dst, versions, h, columns, want)
+	}
+	if err := b.dir.parse(h, columns); err != nil {
+		return err
+	}
+	if err := b.dir.find(h); err != nil {
+		return err
+	}
+	dst.Timestamps = Resize(dst.Timestamps, h.Rows)
+	if err := b.times(dst.Timestamps, h); err != nil {
+		return err
+	}
+	if h.HasRowVersions {
+		if err := b.decodeVersions(versions, h.Rows); err != nil {
+			return err
+		}
+	}
+	for j, place := range want.From {
+		v := &dst.Columns[j]
+		if place < 0 || b.dir.columns[place].codec == codecAbsent {
+			v.AppendNulls(h.Rows)
+			clear(versions.EnsureCells(j, h.Rows))
+			continue
+		}
+		c := &b.dir.columns[place]
+		d := unpack.Checked(c.body)
+		if c.cells {
+			b.cells(&d, versions.EnsureCells(j, h.Rows))
+		}
+		if err := b.values(v, d, c, columns[place].Type, h.Rows); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// times fills dst with the timestamps of the block that was parsed last.
+func (b *Decoder) times(dst []int64, h *Header) error {
+	d := unpack.Checked(b.dir.times)
+	decodeDeltas(&d, dst, h.First)
+	if len(dst) > 1 && dst[len(dst)-1] != h.Last {
+		d.Invalid("last timestamp does not match the block header")
+	}
+	return d.End()
+}
+
+func (b *Decoder) decodeVersions(dst *RowVersions, rows int) error {
+	d := unpack.Checked(b.dir.versions)
+	dst.hlcTimes, dst.origins = Resize(dst.hlcTimes, rows), Resize(dst.origins, rows)
+	decodeDeltas(&d, dst.hlcTimes, d.Varint())
+	b.ints = Resize(b.ints, rows)
+	decodeInts(&d, b.ints)
+	for i, low := range b.ints {
+		dst.hlcTimes[i] = dst.hlcTimes[i]<<HLCShift | low
+	}
+	decodeInts(&d, dst.origins)
+	return d.End()
+}
+
+// values appends one column of the block to v, which is empty.
+func (b *Decoder) values(v *sql.Values, d unpack.Reader, c *ColumnHeader, stored sql.Type, rows int) error {
+	if c.codec == codecAllNull {
+		v.AppendNulls(rows)
+		return d.End()
+	}
+	if c.Nulls > 0 {
+		for i, octet := range d.Next((rows + 7) / 8) {
+			if octet == 0 {
+				continue
+			}
+			for bit := range 8 {
+				if octet&(1<<bit) != 0 && i*8+bit < rows {
+					v.Nulls.Set(i*8 + bit)
+				}
+			}
+		}
+		if d.Err() == nil && countNulls(v.Nulls, 0, rows) != c.Nulls {
+			d.Invalid("NULL count does not match the column directory")
+		}
+	}
+	present := rows - c.Nulls
+	if present == 0 || d.Err() != nil {
+		d.Invalid("no values")
+		return d.Err()
+	}
+	switch stored.Storage() {
+	case sql.StoreInts:
+		v.Ints = Resize(v.Ints, rows)
+		decodeIntColumn(&d, v.Ints[:present], c.codec)
+		spreadOverNulls(v.Ints, present, v.Nulls)
+	case sql.StoreFloats:
+		v.Floats = Resize(v.Floats, rows)
+		b.floatColumn(&d, v.Floats[:present], c.codec, stored)
+		spreadOverNulls(v.Floats, present, v.Nulls)
+	default:
+		b.textColumn(&d, v, c.codec, rows, present)
+	}
+	return d.End()
+}
+
+func decodeIntColumn(d *unpack.Reader, dst []int64, codec uint8) {
+	switch codec {
+	case codecInts:
+		decodeInts(d, dst)
+	case codecDeltas:
+		decodeDeltas(d, dst, d.Varint())
+	default:
+		d.Invalid("unknown integer codec")
+	}
+}
+
+func (b *Decoder) floatColumn(d *unpack.Reader, dst []float64, codec uint8, t sql.Type) {
+	switch codec {
+	case codecDecimals:
+		b.decimals(d, dst, t == sql.TypeFloat)
+	case codecGorilla:
+		if err := decodeGorilla(dst, d.Next(len(d.Rest()))); err != nil {
+			d.Invalid(err.Error())
+		}
+	default:
+		d.Invalid("unknown floating-point codec")
+	}
+}
+
+func (b *Decoder) decimals(d *unpack.Reader, dst []float64, single bool) {
+	flags := d.Byte()
+	digits := int(flags &^ (hasExceptions | decimalDeltas))
+	if digits >= len(powersOfTen) {
+		d.Invalid("bad decimal")
+		return
+	}
+	scaled := Resize(b.ints, len(dst))
+	b.ints = scaled
+	if flags&decimalDeltas != 0 {
+		decodeDeltas(d, scaled, d.Varint())
+	} else {
+		decodeInts(d, scaled)
+	}
+	if d.Err() != nil {
+		return
+	}
+	p := powersOfTen[digits]
+	switch {
+	case single:
+		for i, n := range scaled {
+			dst[i] = float64(float32(float64(n) / p))
+		}
+	case digits == 0:
+		for i, n := range scaled {
+			dst[i] = float64(n)
+		}
+	default:
+		for i, n := range scaled {
+			dst[i] = float64(n) / p
+		}
+	}
+	if flags&hasExceptions == 0 {
+		return
+	}
+	at := 0
+	for n := d.ListLen(9); n > 0; n-- {
+		gap, value := d.Uvarint(), d.BigUint64()
+		if d.Err() != nil || gap >= uint64(len(dst)-at) {
+			d.Invalid("invalid floating-point exception value")
+			return
+		}
+		at += int(gap)
+		dst[at] = math.Float64frombits(value)
+	}
+}
+
+// maxTextBytes bounds the text that the dictionaries of one block may expand to. It protects
+// against decompression bombs.
+const maxTextBytes = 64 << 20
+
+func (b *Decoder) textColumn(d *unpack.Reader, v *sql.Values, codec uint8, rows, present int) {
+	b.ints = Resize(b.ints, present)
+	b.texts = b.texts[:0]
+	switch codec {
+	case codecTexts:
+		decodeInts(d, b.ints)
+		for _, n := range b.ints {
+			if n < 0 || n > int64(len(d.Rest())) {
+				d.Invalid("text length exceeds the remaining data")
+				return
+			}
+			b.texts = append(b.texts, d.Next(int(n)))
+		}
+	case codecDictionary:
+		distinct := make([][]byte, d.ListLen(1))
+		for i := range distinct {
+			distinct[i] = d.Prefixed()
+		}
+		decodeInts(d, b.ints)
+		for _, n := range b.ints {
+			if n < 0 || n >= int64(len(distinct)) || b.unpacked > maxTextBytes {
+				d.Invalid("dictionary index out of range, or decoded text too large")
+				return
+			}
+			b.texts = append(b.texts, distinct[n])
+			b.unpacked += len(distinct[n])
+		}
+	default:
+		d.Invalid("unknown text codec")
+		return
+	}
+	next := 0
+	for i := range rows {
+		var text []byte
+		if !v.Nulls.Get(i) && next < len(b.texts) {
+			text = b.texts[next]
+			next++
+		}
+		v.AppendBytes(text)
+	}
+}
+
+// DecodeOneRow appends the row of a single-row block to dst. If a wanted value may be absent,
+// versions must be non-nil and describe only this row.
+func DecodeOneRow(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql.Column, want Projection) error {
+	d := unpack.Checked(h.Body)
+	dst.Timestamps = append(dst.Timestamps, h.First)
+	var nulls, missing []byte
+	if h.Partial {
+		missing = d.Next((len(columns) + 7) / 8)
+	}
+	if h.nulls {
+		nulls = d.Next((len(columns) + 7) / 8)
+	}
+	for j, place := range want.From {
+		if place < 0 || hasBit(missing, place) {
+			dst.Columns[j].AppendNull()
+			clear(versions.EnsureCells(j, 1))
+		}
+	}
+	for place, c := range columns {
+		into := want.To[place]
+		if hasBit(missing, place) {
+			continue
+		}
+		if hasBit(nulls, place) {
+			if into >= 0 {
+				dst.Columns[into].AppendNull()
+			}
+			continue
+		}
+		switch c.Type.Storage() {
+		case sql.StoreInts:
+			if n := d.Varint(); into >= 0 {
+				dst.Columns[into].Ints = append(dst.Columns[into].Ints, n)
+			}
+		case sql.StoreFloats:
+			if x := decodeNumber(&d); into >= 0 {
+				dst.Columns[into].Floats = append(dst.Columns[into].Floats, x)
+			}
+		default:
+			if text := d.Prefixed(); into >= 0 {
+				dst.Columns[into].AppendBytes(text)
+			}
+		}
+	}
+	return d.End()
+}
+
+func hasBit(set []byte, i int) bool { return i>>3 < len(set) && set[i>>3]&(1<<(i&7)) != 0 }
+
+// spreadOverNulls moves the first n values to the rows that are not NULL, and zeroes the other rows.
+// Exactly n rows must not be NULL. It works backwards, so it overwrites no value that has yet to move.
+func spreadOverNulls[T int64 | float64](values []T, n int, nulls sql.Bitmap) {
+	for row := len(values) - 1; row >= n; row-- {
+		if nulls.Get(row) {
+			values[row] = 0
+		} else {
+			n--
+			values[row] = values[n]
+		}
+	}
+}
+
+// Resize returns a slice of length n, reusing s if possible. The contents are unspecified.
+func Resize[T any](s []T, n int) []T {
+	if cap(s) < n {
+		return make([]T, n, max(n, 2*cap(s)))
+	}
+	return s[:n]
+}
+
+// AggregatesMatch reports whether column i of the last decoded block stores the aggregates of v,
+// or none. Queries use either, depending on how a replica has merged its blocks.
+func (b *Decoder) AggregatesMatch(i int, v *sql.Values) bool {
+	c := &b.dir.columns[i]
+	if !c.HasAggregates {
+		return true
+	}
+	nulls := countNulls(v.Nulls, 0, v.Len())
+	var scratch [80]byte
+	var encoded []byte
+	switch {
+	case nulls == v.Len():
+		return false
+	case v.Type.Storage() == sql.StoreInts:
+		values := nonNullValues(&b.ints, v.Ints, v.Nulls, 0, v.Len(), nulls)
+		low, high := minMax(values)
+		encoded = appendIntAggregate(scratch[:0], values, low, high)
+	default:
+		encoded, _ = appendFloatAggregate(scratch[:0], nonNullValues(&b.floats, v.Floats, v.Nulls, 0, v.Len(), nulls))
+	}
+	var want ColumnHeader
+	d := unpack.Checked(encoded)
+	decodeAggregate(&d, &want, v.Type)
+	return d.Err() == nil && want.Min == c.Min && want.Max == c.Max && want.First == c.First && want.Last == c.Last && want.Sum == c.Sum
+}
+
+// ParseDirectory decodes the directory of a block that is not in the one-row form. columns are those of
+// its schema version. The result is valid until b is used again.
+func (b *Decoder) ParseDirectory(h *Header, columns []sql.Column) ([]ColumnHeader, error) {
+	err := b.dir.parse(h, columns)
+	return b.dir.columns, err
+}
+
+// ExpandedBytes returns the length of the texts that the dictionaries of the last decoded block expanded to.
+func (b *Decoder) ExpandedBytes() int { return b.unpacked }

@@ -1,0 +1,425 @@
+package block
+
+import (
+	"encoding/binary"
+	"math"
+	"math/bits"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+)
+
+// This file encodes rows into blocks (block.go), and chooses a codec for each column: packed values
+// or deltas for integers, scaled decimals or Gorilla for floats, and plain or dictionary encoding
+// for texts. All codecs are lossless. An encoder reuses its buffers and is not safe for concurrent
+// use.
+
+// Encoder encodes rows into blocks. It holds only scratch memory.
+type Encoder struct {
+	deltas    []int64
+	ints      []int64
+	floats    []float64
+	directory []byte
+	bodies    []byte
+	dictIndex map[string]int64 // dictionary index of each text
+}
+
+// Append appends rows [from, to) as one block. There must be 1 to MaxRows rows, with
+// strictly increasing timestamps and the columns of the given schema version. versions holds the
+// versions of these rows, or is nil.
+func (e *Encoder) Append(dst []byte, rows *sql.Rows, from, to int, schema uint32, versions *RowVersions) []byte {
+	return e.AppendSparseRows(dst, &SparseRows{Rows: rows}, len(rows.Columns), from, to, schema, versions)
+}
+
+// AppendSparseRows is like Append, for rows that may have only some of the schema's columns.
+// columns is the number of columns in the schema.
+func (e *Encoder) AppendSparseRows(dst []byte, p *SparseRows, columns, from, to int, schema uint32, versions *RowVersions) []byte {
+	if versions == nil {
+		versions = &RowVersions{}
+	}
+	hasRowVersions := len(versions.hlcTimes) > 0
+	if to-from == 1 && !hasRowVersions && len(versions.Cells) == 0 {
+		return AppendOneRow(dst, p, columns, from, schema)
+	}
+	n, rows := to-from, p.Rows
+	e.directory = binary.AppendUvarint(e.directory[:0], uint64(columns))
+	times := rows.Timestamps[from:to]
+	e.bodies = e.appendDeltas(e.bodies[:0], times)
+	timesBytes := len(e.bodies)
+	if hasRowVersions {
+		e.bodies = e.appendRowVersions(e.bodies, versions)
+	}
+	versionsBytes := len(e.bodies) - timesBytes
+	next := 0
+	for i := range rows.Columns {
+		e.appendAbsent(p.schemaIndex(i)-next, n)
+		next = p.schemaIndex(i) + 1
+		e.appendValues(&rows.Columns[i], from, to, versions, i)
+	}
+	e.appendAbsent(columns-next, n)
+	flags := byte(blockVersion)
+	if p.isPartial(columns) || len(versions.Cells) > 0 {
+		flags = partialVersion
+	}
+	if hasRowVersions {
+		flags |= flagRowVersions
+	}
+	dst = append(dst, flags)
+	dst = binary.AppendUvarint(dst, uint64(schema))
+	dst = binary.AppendUvarint(dst, uint64(n))
+	dst = binary.AppendVarint(dst, times[0])
+	dst = binary.AppendUvarint(dst, uint64(times[n-1]-times[0]))
+	dst = binary.AppendUvarint(dst, uint64(timesBytes))
+	if hasRowVersions {
+		dst = binary.AppendUvarint(dst, uint64(versionsBytes))
+	}
+	dst = append(dst, e.directory...)
+	return append(dst, e.bodies...)
+}
+
+// HLCShift is the bit at which HLC timestamps are split for encoding. The leader rounds the
+// clock down to 2^HLCShift nanoseconds and uses the low bits as a counter, so the high part
+// follows the clock and the low part is small.
+const HLCShift = 20
+
+func (e *Encoder) appendRowVersions(dst []byte, s *RowVersions) []byte {
+	half := e.ints[:0]
+	for _, hlcTime := range s.hlcTimes {
+		half = append(half, int64(uint64(hlcTime)>>HLCShift))
+	}
+	dst = binary.AppendVarint(dst, half[0])
+	dst = e.appendDeltas(dst, half)
+	half = half[:0]
+	for _, hlcTime := range s.hlcTimes {
+		half = append(half, hlcTime&(1<<HLCShift-1))
+	}
+	dst = appendInts(dst, half)
+	e.ints = half
+	return appendInts(dst, s.origins)
+}
+
+// appendValues appends column j to the directory and to the bodies.
+func (e *Encoder) appendValues(v *sql.Values, from, to int, versions *RowVersions, j int) {
+	nulls := countNulls(v.Nulls, from, to)
+	at, own := len(e.bodies), versions.Column(j)
+	if len(own) > 0 && !slices.ContainsFunc(own, func(v Version) bool { return v != Absent }) {
+		e.appendAbsent(1, nulls)
+		return
+	}
+	if len(own) > 0 {
+		e.bodies = e.appendCells(e.bodies, versions, j)
+	}
+	if nulls > 0 && nulls < to-from {
+		e.bodies = appendNulls(e.bodies, v.Nulls, from, to)
+	}
+	codecAt := len(e.directory)
+	e.directory = append(e.directory, 0)
+	var codec byte
+	var tail [80]byte // aggregates, which follow the length in the directory
+	extra := tail[:0]
+	switch storage := v.Type.Storage(); {
+	case nulls == to-from:
+		codec = codecAllNull
+	case storage == sql.StoreInts:
+		codec, extra = e.appendIntColumn(nonNullValues(&e.ints, v.Ints, v.Nulls, from, to, nulls), extra, v.Type)
+	case storage == sql.StoreFloats:
+		single := v.Type == sql.TypeFloat
+		codec, extra = e.appendFloatColumn(nonNullValues(&e.floats, v.Floats, v.Nulls, from, to, nulls), extra, single)
+	default:
+		codec = e.appendTextColumn(v, from, to)
+	}
+	if len(own) > 0 {
+		codec |= codecCells
+	}
+	if len(extra) > 0 {
+		codec |= codecAggregate
+	}
+	if nulls > 0 {
+		codec |= codecNulls
+	}
+	e.directory[codecAt] = codec
+	e.directory = binary.AppendUvarint(e.directory, uint64(len(e.bodies)-at))
+	if nulls > 0 {
+		e.directory = binary.AppendUvarint(e.directory, uint64(nulls))
+	}
+	e.directory = append(e.directory, extra...)
+}
+
+// appendAbsent appends directory entries for columns that are absent in all rows.
+func (e *Encoder) appendAbsent(columns, rows int) {
+	for range columns {
+		e.directory = append(e.directory, codecAbsent|codecNulls, 0)
+		e.directory = binary.AppendUvarint(e.directory, uint64(rows))
+	}
+}
+
+// nonNullValues returns the non-NULL values of rows [from, to). missing is the number of NULLs. If it
+// is zero, the result is a subslice of values. Otherwise it is a copy in scratch.
+func nonNullValues[T int64 | float64](scratch *[]T, values []T, nulls sql.Bitmap, from, to, missing int) []T {
+	if missing == 0 {
+		return values[from:to]
+	}
+	kept := (*scratch)[:0]
+	for i := from; i < to; i++ {
+		if !nulls.Get(i) {
+			kept = append(kept, values[i])
+		}
+	}
+	*scratch = kept
+	return kept
+}
+
+func (e *Encoder) appendIntColumn(values []int64, extra []byte, t sql.Type) (codec byte, _ []byte) {
+	low, high := minMax(values)
+	// BIGINT UNSIGNED values sort correctly as int64 only if all have the same top bit.
+	sorted := t != sql.TypeUBigInt || low >= 0 || high < 0
+	if len(values) >= aggregateRows && sorted {
+		extra = appendIntAggregate(extra, values, low, high)
+	}
+	return e.appendIntsOrDeltas(values, low, high), extra
+}
+
+// appendIntsOrDeltas appends values, which lie in [low, high], directly or as deltas, whichever
+// takes fewer bits. It returns the codec that it used.
+func (e *Encoder) appendIntsOrDeltas(values []int64, low, high int64) (codec byte) {
+	if len(values) > 2 && uint64(high-low) > 1 {
+		deltas := e.deltasOf(values)
+		down, up := minMax(deltas)
+		if bits.Len64(uint64(up-down)) < bits.Len64(uint64(high-low)) {
+			e.bodies = binary.AppendVarint(e.bodies, values[0])
+			e.bodies = appendPackedInts(e.bodies, deltas, down, uint64(up-down))
+			return codecDeltas
+		}
+	}
+	e.bodies = appendPackedInts(e.bodies, values, low, uint64(high-low))
+	return codecInts
+}
+
+func (e *Encoder) appendFloatColumn(values []float64, extra []byte, single bool) (codec byte, _ []byte) {
+	if len(values) >= aggregateRows {
+		extra, _ = appendFloatAggregate(extra, values)
+	}
+	at := len(e.bodies)
+	if e.appendDecimals(values, single) && len(e.bodies)-at < len(values)*8 {
+		return codecDecimals, extra
+	}
+	e.bodies = appendGorilla(e.bodies[:at], values)
+	return codecGorilla, extra
+}
+
+// digitsOf returns the smallest number of decimal places, not less than minDigits, that represents
+// v exactly. ok is false if there is none.
+func digitsOf(v float64, minDigits int, single bool) (digits int, ok bool) {
+	for digits = minDigits; digits < len(powersOfTen); digits++ {
+		if single {
+			_, ok = scaleSingle(v, digits)
+		} else {
+			_, ok = scale(v, digits)
+		}
+		if ok {
+			return digits, true
+		}
+	}
+	return 0, false
+}
+
+// decimalDeltas flags decimals that are delta-encoded.
+const decimalDeltas = 0x40
+
+// appendDecimals appends values as scaled integers, followed by a list of the exceptions that
+// cannot be scaled. If there are too many exceptions, it appends nothing and returns false.
+func (e *Encoder) appendDecimals(values []float64, single bool) bool {
+	digits := 0
+	// A few samples almost always determine the number of digits.
+	for i := 0; i < len(values); i += len(values)/8 + 1 {
+		if n, ok := digitsOf(values[i], digits, single); ok {
+			digits = n
+		}
+	}
+	scaled := Resize(e.ints, len(values))
+	e.ints = scaled
+	var exceptions []int
+	for restart := true; restart; {
+		restart = false
+		exceptions = exceptions[:0]
+		at := 0
+		for at < len(values) {
+			at += scaleAll(scaled[at:], values[at:], digits, single)
+			if at == len(values) {
+				break
+			}
+			if n, ok := digitsOf(values[at], digits+1, single); ok && len(exceptions) == 0 {
+				digits, restart = n, true
+				break
+			}
+			if exceptions = append(exceptions, at); len(exceptions) > len(values)/16 {
+				return false
+			}
+			scaled[at] = 0
+			if at > 0 {
+				scaled[at] = scaled[at-1]
+			}
+			at++
+		}
+	}
+	at := len(e.bodies)
+	e.bodies = append(e.bodies, byte(digits))
+	low, high := minMax(scaled)
+	if e.appendIntsOrDeltas(scaled, low, high) == codecDeltas {
+		e.bodies[at] |= decimalDeltas
+	}
+	if len(exceptions) > 0 {
+		e.bodies[at] |= hasExceptions
+	} else {
+		return true
+	}
+	e.bodies = binary.AppendUvarint(e.bodies, uint64(len(exceptions)))
+	before := 0
+	for _, at := range exceptions {
+		e.bodies = binary.AppendUvarint(e.bodies, uint64(at-before))
+		e.bodies = binary.BigEndian.AppendUint64(e.bodies, math.Float64bits(values[at]))
+		before = at
+	}
+	return true
+}
+
+// scaleAll scales values into dst and returns how many it has scaled. It stops at the first
+// value that is not a decimal with that many digits.
+func scaleAll(dst []int64, values []float64, digits int, single bool) int {
+	for i, v := range values {
+		var ok bool
+		if single {
+			dst[i], ok = scaleSingle(v, digits)
+		} else {
+			dst[i], ok = scale(v, digits)
+		}
+		if !ok {
+			return i
+		}
+	}
+	return len(values)
+}
+
+// maxDictionary is the largest number of distinct texts for which a dictionary is used.
+const maxDictionary = 64
+
+func (e *Encoder) appendTextColumn(v *sql.Values, from, to int) (codec byte) {
+	lengths := e.ints[:0]
+	total := 0
+	for i := from; i < to; i++ {
+		if v.Nulls.Get(i) {
+			continue
+		}
+		n := len(v.Bytes(i))
+		lengths = append(lengths, int64(n))
+		total += n
+	}
+	e.ints = lengths
+	if total > 0 && len(lengths) >= aggregateRows && e.appendDictionary(v, from, to) {
+		return codecDictionary
+	}
+	e.bodies = appendInts(e.bodies, lengths)
+	for i := from; i < to; i++ {
+		if !v.Nulls.Get(i) {
+			e.bodies = append(e.bodies, v.Bytes(i)...)
+		}
+	}
+	return codecTexts
+}
+
+// appendDictionary appends the texts with dictionary encoding. If there are too many distinct
+// texts, it appends nothing and returns false.
+func (e *Encoder) appendDictionary(v *sql.Values, from, to int) bool {
+	if e.dictIndex == nil {
+		e.dictIndex = make(map[string]int64)
+	}
+	clear(e.dictIndex)
+	var distinct []string
+	codes := e.deltas[:0]
+	for i := from; i < to; i++ {
+		if v.Nulls.Get(i) {
+			continue
+		}
+		code, ok := e.dictIndex[string(v.Bytes(i))]
+		if !ok {
+			code = int64(len(distinct))
+			if len(distinct) == maxDictionary || len(distinct) > (to-from)/4 {
+				e.deltas = codes
+				return false
+			}
+			text := string(v.Bytes(i))
+			distinct = append(distinct, text)
+			e.dictIndex[text] = code
+		}
+		codes = append(codes, code)
+	}
+	e.deltas = codes
+	e.bodies = binary.AppendUvarint(e.bodies, uint64(len(distinct)))
+	for _, text := range distinct {
+		e.bodies = unpack.AppendPrefixed(e.bodies, text)
+	}
+	e.bodies = appendInts(e.bodies, codes)
+	return true
+}
+
+// AppendOneRow appends a block of a single row.
+func AppendOneRow(dst []byte, p *SparseRows, columns, row int, schema uint32) []byte {
+	rows, start := p.Rows, len(dst)
+	dst = append(dst, blockVersion|flagOneRow)
+	dst = binary.AppendUvarint(dst, uint64(schema))
+	dst = binary.AppendVarint(dst, rows.Timestamps[row])
+	if p.isPartial(columns) {
+		dst[start] = partialVersion | flagOneRow
+		dst = p.appendUnless(dst, columns, func(*sql.Values) bool { return true })
+	}
+	nulls := false
+	for i := range rows.Columns {
+		nulls = nulls || rows.Columns[i].Nulls.Get(row)
+	}
+	if nulls {
+		dst[start] |= flagNulls
+		dst = p.appendUnless(dst, columns, func(c *sql.Values) bool { return !c.Nulls.Get(row) })
+	}
+	for i := range rows.Columns {
+		c := &rows.Columns[i]
+		if c.Nulls.Get(row) {
+			continue
+		}
+		switch c.Type.Storage() {
+		case sql.StoreInts:
+			dst = binary.AppendVarint(dst, c.Ints[row])
+		case sql.StoreFloats:
+			dst = appendNumber(dst, c.Floats[row])
+		default:
+			dst = unpack.AppendPrefixed(dst, c.Bytes(row))
+		}
+	}
+	return dst
+}
+
+// countNulls returns the number of NULLs in rows [from, to).
+func countNulls(nulls sql.Bitmap, from, to int) int {
+	if len(nulls) == 0 {
+		return 0
+	}
+	n := 0
+	for i := from; i < to; i++ {
+		if nulls.Get(i) {
+			n++
+		}
+	}
+	return n
+}
+
+// appendNulls appends the NULL bitmap of rows [from, to), one bit per row.
+func appendNulls(dst []byte, nulls sql.Bitmap, from, to int) []byte {
+	at := len(dst)
+	dst = append(dst, make([]byte, (to-from+7)/8)...)
+	for i := from; i < to; i++ {
+		if nulls.Get(i) {
+			dst[at+(i-from)/8] |= 1 << ((i - from) & 7)
+		}
+	}
+	return dst
+}

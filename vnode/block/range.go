@@ -1,0 +1,27 @@
+package block
+
+import (
+	"encoding/binary"
+	"math"
+)
+
+// This file has two small values that describe a sequence of rows: its time range and its checksum.
+// Package scan computes the checksum.
+
+// Range is the half-open interval of timestamps [From, To). The zero Range covers all time.
+type Range struct{ From, To int64 }
+
+// Whole returns r, with the zero Range replaced by explicit bounds.
+func (r Range) Whole() Range {
+	if r == (Range{}) {
+		return Range{From: math.MinInt64, To: math.MaxInt64}
+	}
+	return r
+}
+
+// RowSum is a row count with the checksum of those rows.
+type RowSum struct{ Rows, Sum uint64 }
+
+func (s RowSum) Append(dst []byte) []byte {
+	return binary.BigEndian.AppendUint64(binary.AppendUvarint(dst, s.Rows), s.Sum)
+}

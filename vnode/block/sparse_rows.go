@@ -1,0 +1,273 @@
+package block
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+)
+
+// This file prepares the rows of an insert for the encoder. It matches their columns to those of the
+// table, checks the values, and sorts the rows by time. It never modifies the caller's rows.
+
+// SparseRows is a batch of rows with a subset of a schema's columns, in schema order. The other
+// columns use no memory, so the cost of a statement does not depend on the width of the table. A
+// column that a row does not name is absent, not NULL: an older value of it stays visible.
+type SparseRows struct {
+	Rows    *sql.Rows
+	Indexes []int // ascending schema index of each column of rows; nil if all are present
+	// omitted marks, for each column, the rows that omit it. It is nil if no row omits one.
+	omitted []sql.Bitmap
+}
+
+// ArrangeRows sorts the columns of rows into schema order, and checks their types and lengths. If
+// rows already has all columns in order, it is used unchanged.
+func ArrangeRows(want []sql.Column, rows *sql.Rows) (SparseRows, error) {
+	same := len(want) == len(rows.Columns)
+	for i := range rows.Columns {
+		same = same && rows.Columns[i].Name == want[i].Name && rows.Columns[i].Len() == rows.Len()
+	}
+	p := SparseRows{Rows: rows}
+	if !same {
+		var err error
+		if p, err = selectColumns(want, rows); err != nil {
+			return p, err
+		}
+	}
+	for i := range p.Rows.Columns {
+		if err := checkColumnValues(want[p.schemaIndex(i)], &p.Rows.Columns[i], rows.Len()); err != nil {
+			return p, err
+		}
+	}
+	return p, nil
+}
+
+// selectColumns finds the schema index of each column that has values.
+func selectColumns(want []sql.Column, rows *sql.Rows) (SparseRows, error) {
+	type found struct{ place, column int }
+	all := make([]found, 0, len(rows.Columns))
+	next, seen := 0, sql.Bitmap(nil) // columns usually arrive in schema order
+	for i := range rows.Columns {
+		c := &rows.Columns[i]
+		named := func(w sql.Column) bool { return w.Name == c.Name }
+		at := slices.IndexFunc(want[next:], named)
+		if at >= 0 {
+			at += next
+		} else if at = slices.IndexFunc(want[:next], named); at < 0 {
+			return SparseRows{}, fmt.Errorf("%w: %s", fault.ErrNoColumn, c.Name)
+		}
+		if next = at + 1; seen.Get(at) {
+			return SparseRows{}, fmt.Errorf("column %s is specified twice: %w", c.Name, fault.ErrBadStatement)
+		}
+		seen.Set(at)
+		if c.Len() > 0 {
+			all = append(all, found{at, i})
+		}
+	}
+	slices.SortFunc(all, func(a, b found) int { return a.place - b.place })
+	p := SparseRows{
+		Rows:    &sql.Rows{Timestamps: rows.Timestamps, Columns: make([]sql.Values, len(all))},
+		Indexes: make([]int, len(all)),
+	}
+	for i, f := range all {
+		p.Indexes[i], p.Rows.Columns[i] = f.place, rows.Columns[f.column]
+	}
+	return p, nil
+}
+
+// schemaIndex returns the schema index of column i of p.rows.
+func (p *SparseRows) schemaIndex(i int) int {
+	if p.Indexes == nil {
+		return i
+	}
+	return p.Indexes[i]
+}
+
+// column returns the values of the column with a schema index, or nil if p lacks it.
+func (p *SparseRows) column(place int) *sql.Values {
+	i, ok := place, true
+	if p.Indexes != nil {
+		i, ok = slices.BinarySearch(p.Indexes, place)
+	}
+	if !ok {
+		return nil
+	}
+	return &p.Rows.Columns[i]
+}
+
+// Slice returns rows [from, to) of p, whose rows must all name the same columns. It copies them into
+// the buffer memory, unless the range covers all of p.
+func (p *SparseRows) Slice(from, to int, memory *sql.Rows) SparseRows {
+	if to-from == p.Rows.Len() {
+		return *p
+	}
+	memory.Columns = slices.Grow(memory.Columns[:0], len(p.Rows.Columns))[:len(p.Rows.Columns)]
+	for i := range memory.Columns {
+		memory.Columns[i].Column = p.Rows.Columns[i].Column
+	}
+	memory.Reset()
+	memory.Append(p.Rows, from, to)
+	return SparseRows{Rows: memory, Indexes: p.Indexes}
+}
+
+// isPartial reports whether p has fewer than the given number of columns.
+func (p *SparseRows) isPartial(columns int) bool { return len(p.Rows.Columns) < columns }
+
+// isAbsent reports whether a row omits column i of p.rows.
+func (p *SparseRows) isAbsent(i, row int) bool {
+	return p.omitted != nil && p.omitted[i].Get(row)
+}
+
+// appendUnless appends a bitmap with one bit for each of the schema's columns. A bit is clear if p
+// has the column and is returns true for it, and set otherwise.
+func (p *SparseRows) appendUnless(dst []byte, columns int, is func(*sql.Values) bool) []byte {
+	at := len(dst)
+	for i := 0; i < columns; i += 8 {
+		dst = append(dst, byte(1<<min(8, columns-i)-1))
+	}
+	for i := range p.Rows.Columns {
+		if place := p.schemaIndex(i); is(&p.Rows.Columns[i]) {
+			dst[at+place/8] &^= 1 << (place & 7)
+		}
+	}
+	return dst
+}
+
+// AbsentVersions returns versions that mark the absent values of rows [from, to). It returns nil if
+// p.omitted is nil.
+func (p *SparseRows) AbsentVersions(from, to int) *RowVersions {
+	if p.omitted == nil {
+		return nil
+	}
+	s := &RowVersions{All: Version{HLCTime: 1}} // arbitrary: a block stores only the differences from it
+	for i := range p.omitted {
+		for row := from; row < to; row++ {
+			if p.isAbsent(i, row) {
+				s.EnsureCells(i, to-from)[row-from] = Absent
+			}
+		}
+	}
+	return s
+}
+
+// SortByTime sorts the rows into strictly ascending time order. It merges rows with equal timestamps:
+// for each column, the last row that names it wins.
+func (p *SparseRows) SortByTime() {
+	times, ordered := p.Rows.Timestamps, true
+	for i := 1; i < len(times); i++ {
+		ordered = ordered && times[i-1] < times[i]
+	}
+	if ordered {
+		return
+	}
+	order := make([]int, len(times))
+	for i := range order {
+		order[i] = i
+	}
+	slices.SortFunc(order, func(a, b int) int { return cmp.Or(cmp.Compare(times[a], times[b]), a-b) })
+	sorted := &sql.Rows{Timestamps: slices.Compact(slices.Sorted(slices.Values(times))), Columns: make([]sql.Values, len(p.Rows.Columns))}
+	for j := range sorted.Columns {
+		c, from := &sorted.Columns[j], &p.Rows.Columns[j]
+		c.Column = from.Column
+		var omitted sql.Bitmap
+		for lo, hi := 0, 0; lo < len(order); lo = hi {
+			row := order[lo]
+			for ; hi < len(order) && times[order[hi]] == times[row]; hi++ {
+				if !p.isAbsent(j, order[hi]) {
+					row = order[hi]
+				}
+			}
+			if p.isAbsent(j, row) {
+				omitted.Set(c.Len())
+			}
+			c.Append(from, row, row+1)
+		}
+		if p.omitted != nil {
+			p.omitted[j] = omitted
+		}
+	}
+	p.Rows = sorted
+}
+
+// Joining rows that name different columns pads them with NULLs. ConcatRows allows freeNulls of
+// them, plus nullsPerValue for each value that is present.
+const (
+	freeNulls     = 1 << 16
+	nullsPerValue = 16
+)
+
+// ConcatRows concatenates the rows of list, using the union of their columns. It returns fault.ErrTooLarge
+// if that needs too many NULLs.
+func ConcatRows(list []SparseRows, live []sql.Column) (SparseRows, error) {
+	if len(list) == 1 {
+		return list[0], nil
+	}
+	named := make([]bool, len(live))
+	rows, values := 0, 0
+	for i := range list {
+		for c := range list[i].Rows.Columns {
+			named[list[i].schemaIndex(c)] = true
+		}
+		rows += list[i].Rows.Len()
+		values += list[i].Rows.Len() * len(list[i].Rows.Columns)
+	}
+	var places []int
+	var columns []sql.Column
+	for at, is := range named {
+		if is {
+			places, columns = append(places, at), append(columns, live[at])
+		}
+	}
+	if nulls := rows*len(places) - values; nulls > freeNulls+nullsPerValue*values {
+		return SparseRows{}, fmt.Errorf("%w: %d rows use different column lists, with %d columns in total; send them in several statements", fault.ErrTooLarge, rows, len(places))
+	}
+	all, omitted := sql.NewRows(columns, rows), make([]sql.Bitmap, len(columns))
+	for p := range list {
+		from := &list[p]
+		n := from.Rows.Len()
+		all.Timestamps = append(all.Timestamps, from.Rows.Timestamps...)
+		for i, at := range places {
+			if c := from.column(at); c != nil {
+				all.Columns[i].Append(c, 0, n)
+				continue
+			}
+			all.Columns[i].AppendNulls(n)
+			for row := all.Len() - n; row < all.Len(); row++ {
+				omitted[i].Set(row)
+			}
+		}
+	}
+	return SparseRows{Rows: all, Indexes: places, omitted: omitted}, nil
+}
+
+// OmitNulls makes every NULL absent, so that it overwrites nothing.
+func (p *SparseRows) OmitNulls() {
+	p.omitted = make([]sql.Bitmap, len(p.Rows.Columns))
+	for i := range p.omitted {
+		p.omitted[i] = p.Rows.Columns[i].Nulls
+	}
+}
+
+// checkColumnValues checks that c has the type of want and one value for each row.
+func checkColumnValues(want sql.Column, c *sql.Values, rows int) error {
+	if c.Type != want.Type {
+		return fmt.Errorf("column %s is %s, not %s: %w", want.Name, want.Type, c.Type, fault.ErrWrongType)
+	}
+	if c.Len() != rows {
+		return fmt.Errorf("column %s has %d values for %d rows: %w", want.Name, c.Len(), rows, fault.ErrBadStatement)
+	}
+	return nil
+}
+
+// CheckValues refuses values in rows [from, to) that do not fit their columns.
+func (p *SparseRows) CheckValues(live []sql.Column, from, to int) error {
+	for i := range p.Rows.Columns {
+		c := &live[p.schemaIndex(i)]
+		if row, err := c.CheckValues(&p.Rows.Columns[i], from, to); err != nil {
+			return fmt.Errorf("column %s, row %d: %w", c.Name, row-from+1, fault.ValueError(err))
+		}
+	}
+	return nil
+}

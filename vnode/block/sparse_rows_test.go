@@ -1,0 +1,111 @@
+package block
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+)
+
+// randomSparseRows returns count rows with a random subset of a schema's columns, in random order.
+func randomSparseRows(r *rand.Rand, live []sql.Column, from int64, count int) *sql.Rows {
+	rows := &sql.Rows{}
+	for i := range count {
+		rows.Timestamps = append(rows.Timestamps, from+int64(i))
+	}
+	for _, at := range r.Perm(len(live))[:r.IntN(len(live)+1)] {
+		v := sql.Values{Column: live[at]}
+		for range count {
+			if r.IntN(4) == 0 {
+				v.AppendNull()
+				continue
+			}
+			n := r.Int64N(1000)
+			v.AppendValue(sql.Value{Type: v.Type, Int: n, Float: float64(n) / 8, Text: fmt.Sprint(n)})
+		}
+		rows.Columns = append(rows.Columns, v)
+	}
+	return rows
+}
+
+// appendWithNulls appends rows to dst, which has all columns. Missing columns are filled with NULL.
+func appendWithNulls(dst, rows *sql.Rows) {
+	dst.Timestamps = append(dst.Timestamps, rows.Timestamps...)
+	for i := range dst.Columns {
+		to := &dst.Columns[i]
+		at := slices.IndexFunc(rows.Columns, func(v sql.Values) bool { return v.Name == to.Name })
+		if at < 0 {
+			to.AppendNulls(rows.Len())
+		} else {
+			to.Append(&rows.Columns[at], 0, rows.Len())
+		}
+	}
+}
+
+// Rows that name only some columns decode to the same values as rows that spell
+// out NULL for the others, also if a statement names the table twice.
+func TestSparseRowsKeepTheirValues(t *testing.T) {
+	r := rand.New(rand.NewPCG(3, 4))
+	columns := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}}
+	for i := range 19 {
+		kind := []sql.Type{sql.TypeBigInt, sql.TypeDouble, sql.TypeVarchar}[i%3]
+		columns = append(columns, sql.Column{Name: fmt.Sprint("c", i), Type: kind, Length: 8})
+	}
+	live := columns[1:]
+	for range 2000 {
+		first := randomSparseRows(r, live, 0, 1+r.IntN(20))
+		p, err := ArrangeRows(live, first)
+		if err != nil {
+			t.Fatal(err)
+		}
+		full := sql.NewRows(live, 0)
+		appendWithNulls(full, first)
+		if r.IntN(2) == 0 {
+			second := randomSparseRows(r, live, 1000, 1+r.IntN(20))
+			o, err := ArrangeRows(live, second)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if p, err = ConcatRows([]SparseRows{p, o}, live); err != nil {
+				t.Fatal(err)
+			}
+			appendWithNulls(full, second)
+		}
+		got, _, err := decodeAll(new(Encoder).AppendSparseRows(nil, &p, len(live), 0, p.Rows.Len(), 1, nil), live)
+		if err == nil {
+			err = sameRows(got, full)
+		}
+		if err != nil {
+			t.Fatalf("%d rows with places %v: %v", p.Rows.Len(), p.Indexes, err)
+		}
+	}
+}
+
+// A statement that names another column of a wide table in each row is refused, because every row
+// would be padded to all columns.
+func TestNullPaddingIsBounded(t *testing.T) {
+	columns := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}}
+	for i := range 4000 {
+		columns = append(columns, sql.Column{Name: fmt.Sprint("c", i), Type: sql.TypeBigInt})
+	}
+	live := columns[1:]
+	var all []SparseRows
+	for i := range 4000 {
+		rows := &sql.Rows{Timestamps: []int64{int64(i)}, Columns: []sql.Values{{Column: live[i], Ints: []int64{1}}}}
+		p, err := ArrangeRows(live, rows)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, p)
+	}
+	if _, err := ConcatRows(all, live); !errors.Is(err, fault.ErrTooLarge) {
+		t.Errorf("16 million NULLs for 4,000 values: got %v, want ErrTooLarge", err)
+	}
+	if _, err := ConcatRows(all[:200], live); err != nil {
+		t.Errorf("200 rows: %v", err)
+	}
+}

@@ -1,0 +1,208 @@
+package block
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file defines the versions of rows and values, and their encoding. A cell is the value of one
+// column in one row. A cell is older than its row if a later write omitted that column, and is never
+// newer. A RowVersions belongs to the goroutine that owns its rows.
+
+// Version identifies the write that a value comes from. If two values have the same table,
+// timestamp and column, the larger version wins. So a row does not depend on the order in which
+// its writes arrive or are merged.
+type Version struct {
+	HLCTime hlc.Timestamp
+	Origin  id.Cluster
+}
+
+// Absent is the version of a value that was never written. It reads as NULL, and hides nothing.
+var Absent Version
+
+func (v Version) NewerThan(o Version) bool {
+	return v.HLCTime > o.HLCTime || v.HLCTime == o.HLCTime && v.Origin > o.Origin
+}
+
+// Max returns the newer version.
+func (v Version) Max(o Version) Version {
+	if o.NewerThan(v) {
+		return o
+	}
+	return v
+}
+
+// VersionOf returns the newest version in a block. It applies to every row, unless the block
+// stores a version for each row.
+func VersionOf(b *store.Block) Version { return Version{b.HLCTime, b.Origin} }
+
+// RowVersions holds the versions of a batch of rows. A row has the version of its newest write.
+type RowVersions struct {
+	All      Version // the version of every row, if hlcTimes is empty
+	hlcTimes []int64 // hlc.Timestamp
+	origins  []int64 // id.Cluster
+	// Cells[j] holds the version of each value of column j. It is empty or missing if every
+	// value of the column has the version of its row.
+	Cells [][]Version
+}
+
+func (s *RowVersions) Reset() {
+	s.hlcTimes, s.origins, s.Cells = s.hlcTimes[:0], s.origins[:0], s.Cells[:0]
+}
+
+// At returns the version of a row.
+func (s *RowVersions) At(row int) Version {
+	if len(s.hlcTimes) == 0 {
+		return s.All
+	}
+	return Version{HLCTime: hlc.Timestamp(s.hlcTimes[row]), Origin: id.Cluster(s.origins[row])}
+}
+
+// Column returns cells[j], or nil if it is missing.
+func (s *RowVersions) Column(j int) []Version {
+	if j < len(s.Cells) {
+		return s.Cells[j]
+	}
+	return nil
+}
+
+// Cell returns the version of a value.
+func (s *RowVersions) Cell(j, row int) Version {
+	if own := s.Column(j); len(own) > 0 {
+		return own[row]
+	}
+	return s.At(row)
+}
+
+// Complete reports whether a row was last written as a whole.
+func (s *RowVersions) Complete(row int) bool {
+	for _, own := range s.Cells {
+		if len(own) > 0 && own[row] != s.At(row) {
+			return false
+		}
+	}
+	return true
+}
+
+// EnsureCells extends cells[j] to the given number of rows and returns it. Each new element gets the
+// version of its row.
+func (s *RowVersions) EnsureCells(j, rows int) []Version {
+	for len(s.Cells) <= j {
+		s.Cells = slices.Grow(s.Cells, 1)[:len(s.Cells)+1]
+		s.Cells[len(s.Cells)-1] = s.Cells[len(s.Cells)-1][:0] // reuse its memory
+	}
+	for row := len(s.Cells[j]); row < rows; row++ {
+		s.Cells[j] = append(s.Cells[j], s.At(row))
+	}
+	return s.Cells[j]
+}
+
+// Add appends a row that was written as a whole.
+func (s *RowVersions) Add(v Version) {
+	s.hlcTimes, s.origins = append(s.hlcTimes, int64(v.HLCTime)), append(s.origins, int64(v.Origin))
+	for j, own := range s.Cells {
+		if len(own) > 0 {
+			s.Cells[j] = append(own, v)
+		}
+	}
+}
+
+// Append appends rows [lo, hi) of src.
+func (s *RowVersions) Append(src *RowVersions, lo, hi int) {
+	at := len(s.hlcTimes)
+	if len(src.hlcTimes) > 0 && len(s.Cells) == 0 {
+		s.hlcTimes, s.origins = append(s.hlcTimes, src.hlcTimes[lo:hi]...), append(s.origins, src.origins[lo:hi]...)
+	} else {
+		for row := lo; row < hi; row++ {
+			s.Add(src.At(row))
+		}
+	}
+	for j, own := range src.Cells {
+		if len(own) > 0 {
+			copy(s.EnsureCells(j, len(s.hlcTimes))[at:], own[lo:hi])
+		}
+	}
+}
+
+// Slice returns the versions of rows [lo, hi) in their most compact form. part.all is the newest
+// of them, and oldest is a lower bound of the values' HLC timestamps.
+func (s *RowVersions) Slice(lo, hi int) (part RowVersions, oldest hlc.Timestamp) {
+	part.All, oldest = s.At(lo), s.At(lo).HLCTime
+	for row := lo + 1; row < hi; row++ {
+		if v := s.At(row); v != part.All {
+			part.hlcTimes, part.origins, oldest = s.hlcTimes[lo:hi], s.origins[lo:hi], min(oldest, v.HLCTime)
+			part.All = part.All.Max(v)
+		}
+	}
+	for j, own := range s.Cells {
+		for row := lo; row < min(hi, len(own)); row++ {
+			if own[row] == s.At(row) {
+				continue
+			}
+			if part.Cells == nil {
+				part.Cells = make([][]Version, len(s.Cells))
+			}
+			if part.Cells[j] = own[lo:hi]; own[row] != Absent {
+				oldest = min(oldest, own[row].HLCTime)
+			}
+		}
+	}
+	return part, oldest
+}
+
+// appendCells encodes the version of each value of a column as a delta from the version of its
+// row. See docs/internals/format/block.md.
+func (e *Encoder) appendCells(dst []byte, s *RowVersions, j int) []byte {
+	own := s.Column(j)
+	e.ints = Resize(e.ints, 3*len(own))
+	clear(e.ints)
+	ages, counts, origins := thirds(e.ints)
+	for row, v := range own {
+		if of := s.At(row); v != Absent {
+			ages[row] = 1 + int64(of.HLCTime>>HLCShift-v.HLCTime>>HLCShift)
+			counts[row] = int64((v.HLCTime ^ of.HLCTime) & (1<<HLCShift - 1))
+			origins[row] = int64(v.Origin ^ of.Origin)
+		}
+	}
+	return appendInts(appendInts(appendInts(dst, ages), counts), origins)
+}
+
+// cells decodes the output of appendCells. It replaces the row versions in own with those of the
+// values.
+func (b *Decoder) cells(d *unpack.Reader, own []Version) {
+	b.ints = Resize(b.ints, 3*len(own))
+	ages, counts, origins := thirds(b.ints)
+	decodeInts(d, ages)
+	decodeInts(d, counts)
+	decodeInts(d, origins)
+	for row, of := range own {
+		if own[row] = Absent; ages[row] != 0 {
+			hlcTime := of.HLCTime - hlc.Timestamp(ages[row]-1)<<HLCShift
+			own[row] = Version{hlcTime ^ hlc.Timestamp(counts[row]), of.Origin ^ id.Cluster(origins[row])}
+		}
+	}
+}
+
+func thirds(s []int64) (a, b, c []int64) {
+	n := len(s) / 3
+	return s[:n], s[n : 2*n], s[2*n:]
+}
+
+// AllNewerThan reports whether a row and all its values are newer than cut.
+func (s *RowVersions) AllNewerThan(row int, cut hlc.Timestamp) bool {
+	older := func(cells []Version) bool { return len(cells) > 0 && cells[row] != Absent && cells[row].HLCTime <= cut }
+	return s.At(row).HLCTime > cut && !slices.ContainsFunc(s.Cells, older)
+}
+
+func AppendVersion(dst []byte, v Version) []byte {
+	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(v.HLCTime)), uint64(v.Origin))
+}
+
+func DecodeVersion(d *unpack.Reader) Version {
+	return Version{hlc.Timestamp(d.Uvarint()), id.Cluster(d.Uvarint())}
+}

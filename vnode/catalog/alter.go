@@ -1,0 +1,94 @@
+package catalog
+
+import (
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+)
+
+// This file computes the schema that results from ALTER TABLE or ALTER STABLE. It changes only a copy
+// of the schema. Column IDs and tag slots are never reused, so stored rows and tags need no rewriting.
+
+// WithAlteration returns the schema after an alteration, or the fault that refuses it. The fault depends
+// only on s and x, so all vgroups of a super table reach the same result.
+func (s *Schema) WithAlteration(x sql.Alteration) (*Schema, fault.Code) {
+	next := *s
+	next.Columns, next.tags = slices.Clone(s.Columns), slices.Clone(s.tags)
+	c := next.find(x.Column.Name, x.Tag)
+	refusal := fault.None
+	switch {
+	case x.Action == sql.AlterAdd && s.hasName(x.Column.Name), x.Action == sql.AlterRename && c != nil && s.hasName(x.NewName):
+		refusal = fault.ColumnExists
+	case x.Action == sql.AlterAdd && x.Tag:
+		next.tags = append(next.tags, x.Column)
+	case x.Action == sql.AlterAdd:
+		next.Version++
+		next.Columns = append(next.Columns, Column{Column: x.Column, ID: uint16(len(s.Columns) + 1), Added: next.Version})
+	case c == nil && x.Tag:
+		refusal = fault.NoTag
+	case c == nil:
+		refusal = fault.NoColumn
+	case x.Action == sql.AlterDrop:
+		refusal = next.drop(c.Name, x.Tag)
+	case x.Action == sql.AlterRename:
+		c.Name = x.NewName
+	case *c == x.Column, widens(*c, x.Column):
+		*c = x.Column
+	default:
+		refusal = fault.NotWider
+	}
+	if refusal == fault.None && !next.complete().withinLimits() {
+		refusal = fault.TableLimit
+	}
+	return &next, refusal
+}
+
+// find returns the live column or tag with the given name, or nil.
+func (s *Schema) find(name string, tag bool) *sql.Column {
+	if tag {
+		if i := IndexOf(s.tags, name); i >= 0 {
+			return &s.tags[i]
+		}
+		return nil
+	}
+	if i := s.LiveIndex(name); i >= 0 {
+		return &s.Columns[i].Column
+	}
+	if name == s.Time.Name {
+		return &s.Time
+	}
+	return nil
+}
+
+// hasName reports whether a live column or tag has the given name.
+func (s *Schema) hasName(name string) bool {
+	return s.find(name, false) != nil || s.find(name, true) != nil
+}
+
+func IndexOf(columns []sql.Column, name string) int {
+	return slices.IndexFunc(columns, func(c sql.Column) bool { return c.Name == name })
+}
+
+// drop removes a column or tag. s must not be shared yet.
+func (s *Schema) drop(name string, tag bool) fault.Code {
+	switch {
+	case name == s.Time.Name, tag && len(s.tags) == 1, !tag && len(s.Live()) == 1:
+		return fault.CannotDrop
+	case tag:
+		i := IndexOf(s.tags, name)
+		s.droppedSlots = append(slices.Clone(s.droppedSlots), s.Slot(i))
+		slices.Sort(s.droppedSlots)
+		s.tags = slices.Delete(s.tags, i, i+1)
+	default:
+		i := s.LiveIndex(name)
+		s.Version++
+		s.Columns[i].Dropped = s.Version
+	}
+	return fault.None
+}
+
+// widens reports whether to is a longer text column of the same type as from.
+func widens(from, to sql.Column) bool {
+	return from.Type == to.Type && from.Type.Storage() == sql.StoreBytes && from.Type != sql.TypeDecimal && MaxTextSize(to) > MaxTextSize(from)
+}

@@ -1,0 +1,107 @@
+package catalog
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+)
+
+// This file has the limits of a table, and checks names, columns and tags against them. The functions
+// are pure, and apply the same rules to clients, restores, splits and pipes.
+
+// The limits of a table.
+const (
+	// MaxColumns limits the columns of a table, including the timestamp.
+	MaxColumns = 4096
+	// MaxTags bounds the tags of a super table.
+	MaxTags = 128
+	// MaxNameBytes bounds every name.
+	MaxNameBytes = 192
+	// MaxTagBytes limits the total size of the tag values of one table.
+	MaxTagBytes = 16 << 10
+)
+
+func CheckName(name string) error {
+	return fault.WithDetail(fault.ErrBadStatement, sql.CheckTableName(name))
+}
+
+func CheckColumnName(name string) error {
+	return fault.WithDetail(fault.ErrBadStatement, sql.CheckColumnName(name))
+}
+
+func CheckColumn(c sql.Column) error {
+	if err := c.CheckType(); err != nil {
+		return fmt.Errorf("column %s: %w", c.Name, fault.WithDetail(fault.ErrWrongType, err))
+	}
+	return CheckColumnName(c.Name)
+}
+
+func CheckColumns(columns, tags []sql.Column) error {
+	if len(columns) < 2 || len(columns) > MaxColumns || columns[0].Type != sql.TypeTimestamp || len(tags) > MaxTags {
+		return fmt.Errorf("%w: a table must have a timestamp, 1 to %d more columns and at most %d tags",
+			fault.ErrBadStatement, MaxColumns-1, MaxTags)
+	}
+	for _, c := range slices.Concat(columns, tags) {
+		if err := CheckColumn(c); err != nil {
+			return err
+		}
+	}
+	return fault.WithDetail(fault.ErrBadStatement, sql.CheckTable(columns, tags))
+}
+
+func CheckTag(c sql.Column, v sql.Value) error {
+	if !v.IsNull() && v.Type != c.Type {
+		return fmt.Errorf("tag %s is %s, not %s: %w", c.Name, c.Type, v.Type, fault.ErrWrongType)
+	}
+	if err := c.CheckValue(v); err != nil {
+		return fmt.Errorf("tag %s: %w", c.Name, fault.ValueError(err))
+	}
+	return nil
+}
+
+// Valid reports whether CREATE and ALTER could have produced s. It validates received schemas.
+func (s *Schema) Valid() bool {
+	for i, c := range s.Columns {
+		if int(c.ID) != i+1 || c.Added == 0 || max(c.Added, c.Dropped) > s.Version || CheckColumn(c.Column) != nil {
+			return false
+		}
+	}
+	for i, slot := range s.droppedSlots {
+		if slot >= s.Slots() || i > 0 && slot <= s.droppedSlots[i-1] {
+			return false
+		}
+	}
+	return s.Version <= 2*MaxColumns && CheckColumns(s.all, s.tags) == nil && s.withinLimits()
+}
+
+// withinLimits reports whether CREATE would accept the schema. A restore must be able to
+// recreate every table.
+func (s *Schema) withinLimits() bool {
+	return len(s.Columns) < MaxColumns && len(s.tags) <= MaxTags && s.Slots() <= MaxTagSlots &&
+		len(s.Naming.Retired) <= MaxRetirements && sql.CheckTable(s.all, s.tags) == nil
+}
+
+// MaxTextSize returns the maximum size in bytes of a value of a text column.
+func MaxTextSize(c sql.Column) int {
+	switch {
+	case c.Length == 0:
+		return math.MaxInt
+	case c.Type == sql.TypeNChar:
+		return 4 * c.Length
+	}
+	return c.Length
+}
+
+// maxTimestamps holds the largest accepted timestamp for each precision.
+var maxTimestamps = [...]int64{
+	sql.Millisecond: time.Date(2970, 1, 1, 0, 0, 0, 0, time.UTC).Unix() * 1e3,
+	sql.Microsecond: time.Date(2970, 1, 1, 0, 0, 0, 0, time.UTC).Unix() * 1e6,
+	sql.Nanosecond:  math.MaxInt64 - int64(24*time.Hour), // the year 2262
+}
+
+// MaxTimestamp returns the largest timestamp that a database of the given precision accepts.
+func MaxTimestamp(p sql.Precision) int64 { return maxTimestamps[p] }

@@ -1,0 +1,108 @@
+package catalog
+
+import (
+	"encoding/binary"
+	"math"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+)
+
+// This file encodes the names, columns and values that appear in both table records and log statements.
+// A Decode function reports malformed input through its unpack.Reader, so the caller must check that
+// before it uses the result. See docs/internals/format/vnode.md.
+
+func AppendColumn(dst []byte, c sql.Column) []byte {
+	dst = unpack.AppendPrefixed(dst, c.Name)
+	dst = append(dst, byte(c.Type))
+	dst = binary.AppendUvarint(dst, uint64(c.Length))
+	return binary.AppendUvarint(dst, uint64(c.Scale))
+}
+
+func DecodeColumn(d *unpack.Reader) sql.Column {
+	c := sql.Column{Name: d.PrefixedText(), Type: sql.Type(d.Byte())}
+	c.Length, c.Scale = int(d.Uvarint()&math.MaxInt32), int(d.Uvarint()&math.MaxInt32)
+	if d.Err() == nil && (!c.Type.Valid() || len(c.Name) == 0 || len(c.Name) > MaxNameBytes) {
+		d.Invalid("bad column")
+	}
+	return c
+}
+
+func AppendColumns(dst []byte, columns []sql.Column) []byte {
+	dst = binary.AppendUvarint(dst, uint64(len(columns)))
+	for _, c := range columns {
+		dst = AppendColumn(dst, c)
+	}
+	return dst
+}
+
+// columnBytes is the minimum encoded size of a column.
+const columnBytes = 5
+
+func DecodeColumns(d *unpack.Reader, limit int) []sql.Column {
+	columns := make([]sql.Column, d.Count(uint64(limit), columnBytes))
+	for i := range columns {
+		columns[i] = DecodeColumn(d)
+	}
+	return columns
+}
+
+func AppendValue(dst []byte, v sql.Value) []byte {
+	dst = append(dst, byte(v.Type))
+	switch v.Type.Storage() {
+	case sql.StoreInts:
+		dst = binary.AppendVarint(dst, v.Int)
+	case sql.StoreFloats:
+		dst = binary.BigEndian.AppendUint64(dst, math.Float64bits(v.Float))
+	case sql.StoreBytes:
+		dst = unpack.AppendPrefixed(dst, v.Text)
+	}
+	return dst
+}
+
+func DecodeValue(d *unpack.Reader) sql.Value {
+	v := sql.Value{Type: sql.Type(d.Byte())}
+	if !v.Type.Valid() {
+		d.Invalid("bad type")
+		return sql.Value{}
+	}
+	switch v.Type.Storage() {
+	case sql.StoreInts:
+		v.Int = d.Varint()
+	case sql.StoreFloats:
+		v.Float = math.Float64frombits(d.BigUint64())
+	case sql.StoreBytes:
+		v.Text = d.PrefixedText()
+	}
+	return v
+}
+
+func AppendValues(dst []byte, values []sql.Value) []byte {
+	dst = binary.AppendUvarint(dst, uint64(len(values)))
+	for _, v := range values {
+		dst = AppendValue(dst, v)
+	}
+	return dst
+}
+
+func DecodeValues(d *unpack.Reader, limit int) []sql.Value {
+	n := d.ListLen(1)
+	if n > limit {
+		d.Invalid("too many values")
+		return nil
+	}
+	values := make([]sql.Value, n)
+	for i := range values {
+		values[i] = DecodeValue(d)
+	}
+	return values
+}
+
+// DecodeName decodes a string and checks that its length is valid for a name.
+func DecodeName(d *unpack.Reader) string {
+	s := d.PrefixedText()
+	if d.Err() == nil && (len(s) == 0 || len(s) > MaxNameBytes) {
+		d.Invalid("bad name")
+	}
+	return s
+}

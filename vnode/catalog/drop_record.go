@@ -1,0 +1,149 @@
+package catalog
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file encodes drop records. A drop record stores the table tombstone of a name (incarnation.go),
+// so that a pipe cannot bring a dropped table back. Only Apply writes the records. They outlive PURGE,
+// and merging two of them never loses a drop.
+
+// Identity is the key of a drop record: the name, the kind of table and, for a child, its
+// super table. A drop does not affect a table of the same name with another identity.
+type Identity struct {
+	Name   string
+	Stable bool
+	Under  string // the super table of a child
+}
+
+func (t *Table) Identity() Identity {
+	if t.Stable == nil {
+		return Identity{Name: t.Name}
+	}
+	return Identity{Name: t.Name, Under: t.Stable.Name}
+}
+
+func (s *Stable) Identity() Identity { return Identity{Name: s.Name, Stable: true} }
+
+// Kind describes the kind of table for an error message.
+func (ident Identity) Kind() string {
+	switch {
+	case ident.Stable:
+		return "a super table"
+	case ident.Under == "":
+		return "a plain table"
+	}
+	return "a child of " + ident.Under
+}
+
+// AllDrops is the key prefix of all drop records.
+var AllDrops = []byte{KeyTableTombstone}
+
+// DropsOf returns the key prefix of the drop records of a name.
+func DropsOf(name string) []byte { return unpack.AppendPrefixed([]byte{KeyTableTombstone}, name) }
+
+func (ident Identity) Key() []byte {
+	return unpack.AppendPrefixed(unpack.AppendBool(DropsOf(ident.Name), ident.Stable), ident.Under)
+}
+
+// DropRecord is a TableTombstone in the store. See docs/internals/format/pipe.md.
+type DropRecord struct {
+	Identity
+	TableTombstone
+	Index id.Index // of the entry that wrote it
+	// Retired holds encoded droppedRetirements; a string keeps records comparable. Pipes do not ship it.
+	Retired string
+}
+
+// retiredMarker prefixes the value of a DropRecord that has retirements. Like undropMarker, it is
+// not a valid TableTombstone.
+var retiredMarker = []byte{0, 2}
+
+func (r DropRecord) Value() (dst []byte) {
+	if r.Retired != "" {
+		dst = unpack.AppendPrefixed(append(dst, retiredMarker...), r.Retired)
+	}
+	return binary.AppendUvarint(r.Append(dst), uint64(r.Index))
+}
+
+// DecodeDropRecord reads a key and its value.
+func DecodeDropRecord(d *unpack.Reader) DropRecord {
+	d.Byte()
+	return decodeDropValue(d, Identity{DecodeName(d), d.Byte() != 0, d.PrefixedText()})
+}
+
+func decodeDropValue(d *unpack.Reader, ident Identity) DropRecord {
+	var retired string
+	if rest, ok := bytes.CutPrefix(d.Rest(), retiredMarker); ok {
+		d.SkipTo(rest)
+		retired = string(d.Prefixed())
+	}
+	return DropRecord{ident, DecodeTableTombstone(d), id.Index(d.Uvarint()), retired}
+}
+
+// DropRecordOf returns the record of an identity. It is zero if there is none.
+func DropRecordOf(records store.Records, ident Identity) DropRecord {
+	record := records.Get(ident.Key())
+	if record == nil {
+		return DropRecord{}
+	}
+	d := unpack.Checked(record) // state.load has checked all records
+	return decodeDropValue(&d, ident)
+}
+
+// Merge returns r with the drops and the retirements of o added.
+func (r DropRecord) Merge(o DropRecord) DropRecord {
+	list := ParseRetired(r.Retired + o.Retired)
+	slices.SortFunc(list, func(a, b DroppedRetirement) int {
+		return cmp.Or(byRetirement(a.Retirement, b.Retirement), bytes.Compare(a.Table.Append(nil), b.Table.Append(nil)))
+	})
+	list = slices.Compact(list)
+	var retired []byte
+	for _, x := range list[max(0, len(list)-maxDroppedRetirements):] {
+		retired = x.Append(x.Table.Append(retired))
+	}
+	return DropRecord{o.Identity, r.TableTombstone.Merge(o.TableTombstone), o.Index, string(retired)}
+}
+
+// DroppedRetirement is a retirement (naming.go) of a dropped table, which outlives PURGE.
+//
+// Another cluster may undrop the table before it has received the retirement. A one-way sink that
+// has received it would then discard that column permanently, unless this cluster still knows it.
+type DroppedRetirement struct {
+	Table Incarnation
+	Retirement
+}
+
+// maxDroppedRetirements bounds the retirements of one drop record. It keeps the newest, because the
+// other clusters are least likely to have them.
+const maxDroppedRetirements = 64
+
+func ParseRetired(retired string) (list []DroppedRetirement) {
+	for d := unpack.Checked([]byte(retired)); len(d.Rest()) > 0; {
+		if x := (DroppedRetirement{DecodeIncarnation(&d), decodeRetirement(&d)}); d.Err() == nil {
+			list = append(list, x)
+		}
+	}
+	return list
+}
+
+// WalkDrops calls do for the drop records whose keys have a prefix, from a key on.
+func WalkDrops(records store.Records, from, prefix []byte, do func(DropRecord) error) error {
+	var record []byte
+	return records.WalkFrom(from, prefix, func(key, value []byte) error {
+		record = append(append(record[:0], key...), value...)
+		d := unpack.Checked(record)
+		r := DecodeDropRecord(&d)
+		if err := d.End(); err != nil {
+			return err
+		}
+		return do(r)
+	})
+}

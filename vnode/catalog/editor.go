@@ -1,0 +1,178 @@
+package catalog
+
+import (
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+)
+
+// This file has every change of the in-memory catalog. Only Apply calls it, with the store's lock held,
+// and also writes the matching records. The methods take Catalog.mu to exclude readers.
+//
+// Invariant: a name belongs to at most one visible table or super table. The children of a super table
+// in the trash are hidden, and other tables may take their names.
+
+// Editor is a Catalog with the methods that change it. Only Apply uses one.
+type Editor struct{ *Catalog }
+
+// Lookup is like TableByID, but takes no lock, because no other goroutine changes the catalog.
+func (c Editor) Lookup(of ObjectID) *Table { return visible(c.byID[of]) }
+
+// TrashedByID returns the trash entry of a table or super table, or nil.
+func (c Editor) TrashedByID(of ObjectID) *Trashed { return c.trash[of] }
+
+// NoteRemoval advances RemovalCount, which invalidates the caches of tables.
+func (c Editor) NoteRemoval() { c.removals.Add(1) }
+
+// AddStable adds a new super table, or restores one from the trash. It returns the children whose
+// names are now in use, sorted by id. The caller moves them to the trash.
+func (c Editor) AddStable(s *Stable) (displaced []*Table) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.trash, s.ID)
+	c.stables[s.Name] = s
+	c.claimLocked(s.Name)
+	for _, of := range s.unnamed {
+		switch t := c.children[s.ID][of]; {
+		case t == nil:
+		case c.inUseLocked(t.Name):
+			displaced = append(displaced, t)
+		default:
+			c.claimLocked(t.Name)
+			c.tables[t.Name] = t
+		}
+	}
+	s.unnamed = nil
+	s.dropped.Store(false)
+	slices.SortFunc(displaced, CompareIDs)
+	return displaced
+}
+
+// PutTable adds a table, replaces the table with the same id, or restores it from the trash.
+func (c Editor) PutTable(t *Table) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.trash, t.ID)
+	c.removeLocked(t.ID)
+	c.byID[t.ID] = t
+	if t.Hidden() && (c.tables[t.Name] != nil || c.stables[t.Name] != nil) {
+		t.Stable.unnamed = append(t.Stable.unnamed, t.ID)
+	} else {
+		c.claimLocked(t.Name)
+		c.tables[t.Name] = t
+	}
+	if t.Stable == nil {
+		c.plain++
+		return
+	}
+	if c.children[t.Stable.ID] == nil {
+		c.children[t.Stable.ID] = make(map[ObjectID]*Table)
+	}
+	c.children[t.Stable.ID][t.ID] = t
+	t.Stable.children.Add(1)
+}
+
+// claimLocked removes a name from the hidden child that holds it, if any.
+func (c *Catalog) claimLocked(name string) {
+	if t := c.tables[name]; t != nil && t.Hidden() {
+		delete(c.tables, name)
+		t.Stable.unnamed = append(t.Stable.unnamed, t.ID)
+	}
+}
+
+// removeLocked undoes putTable, if the catalog has the table.
+func (c *Catalog) removeLocked(of ObjectID) {
+	t := c.byID[of]
+	if t == nil {
+		return
+	}
+	c.removals.Add(1)
+	if delete(c.byID, of); c.tables[t.Name] == t {
+		delete(c.tables, t.Name)
+	}
+	if t.Stable == nil {
+		c.plain--
+		return
+	}
+	delete(c.children[t.Stable.ID], of)
+	t.Stable.children.Add(-1)
+}
+
+// AddObject adds the table or super table of a record to the catalog and returns it. under is
+// the super table of a child.
+func (c Editor) AddObject(of ObjectID, o *Object, under *Stable) (s *Stable, t *Table) {
+	if o.Kind == ObjectStable {
+		s = NewStable(of, o)
+	} else {
+		t = NewTable(of, o, under)
+	}
+	switch {
+	case o.Trashed != nil:
+		o.Trashed.Stable, o.Trashed.Table = s, t
+		c.AddTrashed(o.Trashed)
+	case s != nil:
+		c.AddStable(s)
+	default:
+		c.PutTable(t)
+	}
+	return s, t
+}
+
+// AddTrashed moves a table or super table into the trash, and releases its name.
+func (c Editor) AddTrashed(t *Trashed) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.trash[t.ID()] = t
+	c.removals.Add(1)
+	if t.Table != nil {
+		c.removeLocked(t.Table.ID)
+		return
+	}
+	t.Stable.dropped.Store(true)
+	if c.stables[t.Name] == t.Stable {
+		delete(c.stables, t.Name)
+	}
+}
+
+// Purge removes a table or super table from the trash. A super table's children become orphans.
+func (c Editor) Purge(t *Trashed) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if delete(c.trash, t.ID()); t.Stable == nil {
+		return
+	}
+	t.Stable.purged = true
+	c.orphans = append(c.orphans, c.children[t.Stable.ID], map[ObjectID]*Table{}) // the second is for children in the trash
+	delete(c.children, t.Stable.ID)
+	for of, child := range c.trash {
+		if child.Table != nil && child.Table.Stable == t.Stable {
+			delete(c.trash, of)
+			c.orphans[len(c.orphans)-1][of] = child.Table
+		}
+	}
+}
+
+// TakeOrphans removes up to n orphans from the catalog and returns their ids. The order may
+// differ among replicas, which is harmless: nothing reads the records of an orphan.
+func (c Editor) TakeOrphans(n int) (taken []ObjectID) {
+	for ; len(c.orphans) > 0; c.orphans = slices.Delete(c.orphans, 0, 1) {
+		for of := range c.orphans[0] {
+			if len(taken) == n {
+				return taken
+			}
+			delete(c.orphans[0], of)
+			c.mu.Lock()
+			c.removeLocked(of)
+			c.mu.Unlock()
+			taken = append(taken, of)
+		}
+	}
+	return taken
+}
+
+// InitWritten initializes Table.Written for all tables of a newly loaded catalog.
+func (c Editor) InitWritten(newest hlc.Timestamp) {
+	for t := range c.AllStored {
+		t.Written = newest
+	}
+}

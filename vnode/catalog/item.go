@@ -1,0 +1,117 @@
+package catalog
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"slices"
+)
+
+// This file describes tables in a form that other vgroups can compare and adopt. A split uses it to
+// copy a vgroup to its successors, the new vgroups. Items are immutable and comparable with ==.
+
+// A split resumes by comparing the old vgroup with each successor. Tables are compared by
+// fingerprint, and ranges of rows by row checksum (see scan.RowHasher).
+
+// Item is a snapshot of the definition of a table or super table, live or in the trash. Any
+// change other than to its rows produces a different item, which is shipped again.
+type Item struct {
+	Table            *Table  // nil for a super table
+	Stable           *Stable // nil for a plain table
+	Schema           *Schema
+	tags             *TagValues
+	drop, StableDrop *Trashed // the drops of table and of stable
+}
+
+// Items lists the catalog in no particular order. The caller holds the store's lock.
+func (c *Catalog) Items() []Item {
+	list := c.StableItems()
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	list = slices.Grow(list, len(c.byID)+len(c.trash))
+	for t := range c.AllStored {
+		list = append(list, Item{t, t.Stable, t.Schema(), t.tags.Load(), c.trash[t.ID], c.trash[t.StableID()]})
+	}
+	return list
+}
+
+func (it Item) ID() ObjectID {
+	if it.Table == nil {
+		return it.Stable.ID
+	}
+	return it.Table.ID
+}
+
+// Parent returns the item of a child's super table.
+func (it Item) Parent() Item {
+	return Item{Stable: it.Stable, Schema: it.Schema, StableDrop: it.StableDrop}
+}
+
+// trashed returns the item's own trash entry, or nil.
+func (it Item) trashed() *Trashed {
+	if it.Table == nil {
+		return it.StableDrop
+	}
+	return it.drop
+}
+
+// SortItems sorts items by the log position of their creation or, if in the trash, of their drop.
+func SortItems(list []Item) {
+	place := func(it Item) ObjectID {
+		if t := it.trashed(); t != nil {
+			return t.Pos
+		}
+		return it.ID()
+	}
+	slices.SortFunc(list, func(a, b Item) int { return cmp.Compare(place(a), place(b)) })
+}
+
+// Record encodes the item without log positions, which differ between vgroups. A child table
+// refers to its super table by the ID parent.
+func (it Item) Record(parent ObjectID) []byte {
+	schema := *it.Schema
+	schema.Changed = 0
+	t := Trashed{Pos: 1}
+	if it.Table == nil {
+		t.Stable = &Stable{Name: it.Stable.Name, Created: it.Stable.Created, Serial: it.Stable.Serial}
+		t.Stable.schema.Store(&schema)
+	} else {
+		t.Table = &Table{Name: it.Table.Name, Created: it.Table.Created, History: it.Table.History}
+		if t.Table.schema.Store(&schema); it.Stable != nil {
+			t.Table.Stable = &Stable{ID: parent}
+			t.Table.tags.Store(&TagValues{Values: it.tags.Values, Versions: it.tags.Versions})
+		}
+	}
+	switch drop := it.trashed(); {
+	case drop != nil:
+		t.Grace, t.Shared = drop.Grace, drop.Shared
+		return t.Record()
+	case t.Table != nil:
+		return AppendTable(nil, t.Table)
+	}
+	return AppendStable(nil, t.Stable)
+}
+
+// Fingerprint is the first 16 bytes of a SHA-256 hash.
+type Fingerprint [16]byte
+
+// Fingerprint returns a hash that is equal for an item and its copy in a successor. Tables with
+// the same name differ in their creation time.
+func (it Item) Fingerprint() Fingerprint {
+	record := it.Record(0)
+	if it.Table != nil && it.Stable != nil {
+		record = append(record, it.Parent().Record(0)...)
+	}
+	sum := sha256.Sum256(record)
+	return Fingerprint(sum[:])
+}
+
+// Frozen returns the item's table for a reader, with the schema of the snapshot.
+func (it Item) Frozen() *Table { return TableWithSchema{it.Table, it.Schema}.Frozen() }
+
+// StableItems lists the super tables, live or in the trash. The caller holds the store's lock.
+func (c *Catalog) StableItems() (list []Item) {
+	for of, s := range c.StablesByID() {
+		list = append(list, Item{Stable: s, Schema: s.Schema(), StableDrop: c.trash[of]})
+	}
+	return list
+}

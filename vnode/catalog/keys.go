@@ -1,0 +1,57 @@
+package catalog
+
+import (
+	"encoding/binary"
+	"errors"
+
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// Besides rows, a replica's store holds key-value records. This file assigns the first byte of every
+// key, including those of the records that package apply encodes. The values must never change.
+
+// The key prefixes of the records. docs/internals/format/vnode.md describes the keys and their values.
+// Numbers in keys are big-endian, so keys sort in numeric order.
+const (
+	KeyApplied         = 'a' // the applied log position
+	KeyObject          = 'c' // id: a table or super table
+	KeyExecuted        = 'e' // number: a numbered statement that was executed
+	KeySeries          = 'j' // id, series: an additional series of a table
+	KeySkips           = 'k' // the checksum of the skipped entries (see skip.go)
+	KeyDedup           = 'r' // index: the statement ids of an entry (see dedup.go)
+	KeySplit           = 's' // the seal and the last batch of a split (see seal.go)
+	KeyRangeTombstones = 'z' // series: its range tombstones
+
+	// Records of replication between clusters.
+	KeyTableTombstone        = 'h' // identity: its table tombstone
+	KeyStreamCheckpoint      = 'i' // stream: its checkpoint
+	KeyPipeState             = 'p' // the outgoing pipes of the database
+	KeyPinNote               = 'q' // pipe: the note of its retention pin
+	KeyUnstored              = 'v' // entry and statement: its rows were not stored
+	KeySharedRangeTombstones = 'y' // id: the shared range tombstones of a table
+)
+
+// objectKeyBytes is the length of a key with one number.
+const objectKeyBytes = 1 + 8
+
+func ObjectKey(prefix byte, of ObjectID) []byte {
+	return binary.BigEndian.AppendUint64(append(make([]byte, 0, objectKeyBytes), prefix), uint64(of))
+}
+
+// WalkObjects calls do, in key order, for every record whose key is prefix followed by a number.
+func WalkObjects(records store.Records, prefix []byte, do func(of ObjectID, value []byte) error) error {
+	return records.Walk(prefix, func(key, value []byte) error {
+		if len(key) != len(prefix)+8 {
+			return unpack.Corruptf("invalid key %.40x", key)
+		}
+		return do(ObjectID(binary.BigEndian.Uint64(key[len(prefix):])), value)
+	})
+}
+
+var errFound = errors.New("record found")
+
+// HasRecords reports whether any record has the given key prefix.
+func HasRecords(records store.Records, prefix byte) bool {
+	return records.Walk([]byte{prefix}, func(_, _ []byte) error { return errFound }) != nil
+}

@@ -1,0 +1,103 @@
+package catalog
+
+import (
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// The catalog stays in memory, so a host limits its size. This file has the pure functions that
+// estimate that size. The leader uses them to reserve memory before it proposes a statement
+// (vnode/quota.go).
+
+// Estimates of heap bytes. TestCatalogBytesMatchHeap compares them with the real heap.
+const (
+	RecordOverhead  = 80  // a record in the store's tree, without key and value
+	tableOverhead   = 720 // a table with its record, its map entries and its entry in the head
+	schemaOverhead  = 400
+	columnOverhead  = 150
+	renameOverhead  = 110 // an entry of Naming.later
+	retiredOverhead = 180
+	tagOverhead     = 88 // one slot of a child table, with its version
+	TombstoneBytes  = 90 // a range tombstone, and its shared copy
+)
+
+// TextBytes is the cost of a string of n bytes. The catalog and the record each hold a copy, and
+// the allocator rounds both up by at most a fifth.
+func TextBytes(n int) int64 { return int64(n) * 12 / 5 }
+
+// TableBytes is the cost of a table or super table, without its tag values or schema.
+func TableBytes(name string) int64 { return tableOverhead + TextBytes(len(name)) }
+
+func TagBytes(slots int, values []sql.Value) int64 {
+	bytes := int64(slots) * tagOverhead
+	for i := range values {
+		bytes += TextBytes(len(values[i].Text))
+	}
+	return bytes
+}
+
+func columnMemory(name string) int64 { return columnOverhead + TextBytes(len(name)) }
+
+func (s *Schema) MemoryBytes() int64 {
+	bytes := schemaOverhead + columnMemory(s.Time.Name) + int64(len(s.Naming.later))*renameOverhead
+	for i := range s.Columns {
+		bytes += columnMemory(s.Columns[i].Name)
+	}
+	for i := range s.tags {
+		bytes += columnMemory(s.tags[i].Name)
+	}
+	for _, r := range s.Naming.Retired {
+		bytes += retiredOverhead + TextBytes(len(r.Name)+len(r.To))
+	}
+	return bytes
+}
+
+// DefinitionBytes returns by how much a new plain table or super table grows the catalog of
+// one replica. columns starts with the timestamp.
+func DefinitionBytes(name string, columns, tags []sql.Column) int64 {
+	bytes := TableBytes(name) + schemaOverhead
+	for _, c := range slices.Concat(columns, tags) {
+		bytes += columnMemory(c.Name)
+	}
+	return bytes
+}
+
+// AlterationBytes returns by how much an alteration grows the catalog of one replica. It is
+// zero for DROP and MODIFY, which are allowed at the limit.
+func AlterationBytes(x sql.Alteration) int64 {
+	switch x.Action {
+	case sql.AlterAdd:
+		return columnMemory(x.Column.Name) + renameOverhead
+	case sql.AlterRename:
+		return retiredOverhead + renameOverhead + TextBytes(len(x.Column.Name)+2*len(x.NewName))
+	}
+	return 0
+}
+
+// RecordMemory implements store.Config.RecordMemory. Every change of the catalog also changes a
+// record, so the sum over all records covers every way in which the catalog can grow.
+func RecordMemory(key, value []byte) int64 {
+	switch key[0] {
+	case KeyApplied, KeyDedup, KeyExecuted, KeyPinNote, KeyPipeState, KeyStreamCheckpoint, KeySplit, KeyUnstored:
+		return 0 // these have bounds of their own
+	case KeyObject:
+		if o, err := ParseObject(value); err == nil && o.Schema != nil {
+			return TableBytes(o.Name) + o.Schema.MemoryBytes()
+		} else if err == nil {
+			return TableBytes(o.Name) + TagBytes(len(o.Values.Values), o.Values.Values)
+		}
+	}
+	return RecordOverhead + int64(len(key)+len(value))*6/5
+}
+
+// fieldBytes estimates the memory of a decoded column, tag or retirement.
+const fieldBytes = 128
+
+// DecodedBytes estimates the memory of a schema, which may be nil.
+func (s *Schema) DecodedBytes() int {
+	if s == nil {
+		return 0
+	}
+	return fieldBytes * (len(s.Columns) + s.Slots() + len(s.Naming.Retired))
+}

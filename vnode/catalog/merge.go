@@ -1,0 +1,158 @@
+package catalog
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+)
+
+// This file merges a schema that a pipe delivers from another cluster into a local one. A field is the
+// timestamp, a column or a tag, and a retirement records its DROP or RENAME (naming.go). The functions
+// are pure. The result must not depend on the order or repetition of deliveries (P2 in
+// docs/internals/pipes.md).
+
+// ConflictError reports that two clusters have definitions of one name that cannot be merged.
+type ConflictError struct {
+	Table        string // or super table
+	Reason       string // the cause and the remedy
+	Source, Sink string // the definitions
+}
+
+func (e *ConflictError) Error() string {
+	return fmt.Sprintf("%s is %s at the source and %s at the sink: %s", e.Table, e.Source, e.Sink, e.Reason)
+}
+
+// createText formats the columns and tags as in a CREATE statement.
+func (s *Schema) createText() string {
+	list := func(columns []sql.Column) string {
+		words := make([]string, len(columns))
+		for i, c := range columns {
+			words[i] = c.String()
+		}
+		return "(" + strings.Join(words, ", ") + ")"
+	}
+	if len(s.tags) == 0 {
+		return list(s.all)
+	}
+	return list(s.all) + " TAGS " + list(s.tags)
+}
+
+// SchemaMerge is the result of merging two definitions of a table.
+type SchemaMerge struct {
+	Next *Schema // nil if the local schema does not change
+	// Resync is set if clusters may have stored earlier rows under different columns. The
+	// pipes then need a full resync.
+	Resync bool
+}
+
+// Merge merges another cluster's schema into s. It returns a *ConflictError if that is impossible.
+//
+// Invariant: the set of fields does not depend on the order in which schemas are merged. Only
+// their positions in the table do.
+func (s *Schema) Merge(table string, remote *Schema) (SchemaMerge, error) {
+	own, retired := s.fields(), s.Naming.Retired.with(remote.Naming.Retired)
+	kept, incoming := retired.resolve(own), retired.resolve(remote.fields())
+	all, reason := mergeFields(kept, incoming)
+	newlyRetired := len(retired) > len(s.Naming.Retired)
+	merged := s.Incarnation.Merge(remote.Incarnation)
+	if reason == "" && slices.Equal(all, own) && !newlyRetired && merged == s.Incarnation {
+		return SchemaMerge{}, nil
+	}
+	next := s.withFields(all)
+	next.Incarnation, next.Naming.Retired = merged, retired
+	switch {
+	case reason != "":
+	case len(next.Live()) == 0, len(next.tags) == 0 && len(s.tags) > 0:
+		reason = "each side has dropped the columns or tags that remain on the other; ADD a column or tag on either side"
+	case !next.withinLimits():
+		reason = "the merged schema exceeds the table limits; " + fault.ErrTableLimit.Error()
+	default:
+		resync := newlyRetired && !s.Naming.Retired.onlyDropsFollow(remote.Naming.Retired, kept)
+		return SchemaMerge{next, resync || slices.ContainsFunc(incoming, retired.withheld)}, nil
+	}
+	return SchemaMerge{}, &ConflictError{Table: table, Reason: reason, Source: remote.createText(), Sink: s.createText()}
+}
+
+// mergeFields returns the local fields, followed by the remote ones with new names. If the two
+// lists conflict, it returns own and the reason.
+func mergeFields(own, incoming []Field) (all []Field, reason string) {
+	all, places := slices.Clone(own), indexByName(own)
+	for _, f := range incoming {
+		switch i, known := places[f.Name]; {
+		case f.Name == "":
+		case !known && f.Role == RoleTime:
+			return own, "the timestamp columns have different names; use RENAME COLUMN on one side (the schema owner) to make them match"
+		case !known:
+			all = append(all, f)
+		case !all[i].sameDefinition(f):
+			return own, f.Name + " has conflicting types; RENAME it on one side (the schema owner) to keep both"
+		default:
+			all[i].Incarnation = all[i].Merge(f.Incarnation)
+			all[i].Span = 0 // only UNDROP needs it, and a field cannot be undropped
+			if widens(all[i].Column, f.Column) {
+				all[i].Column = f.Column
+			}
+		}
+	}
+	return all, ""
+}
+
+func indexByName(fields []Field) map[string]int {
+	places := make(map[string]int, len(fields))
+	for i, f := range fields {
+		places[f.Name] = i
+	}
+	return places
+}
+
+// withFields returns a copy of s with other fields. The first of them replace the existing
+// fields, in order, and one without a name drops its field. The rest are added.
+func (s *Schema) withFields(fields []Field) *Schema {
+	next := *s
+	next.Time, next.Columns, next.tags, next.droppedSlots = fields[0].Column, slices.Clone(s.Columns), nil, slices.Clone(s.droppedSlots)
+	next.Naming.later = nil
+	live := s.LiveColumns()
+	for i, f := range fields {
+		next.Naming.set(f.Name, f.Incarnation)
+		switch {
+		case f.Role == RoleTime:
+		case f.Role == RoleTag && f.Name == "":
+			next.droppedSlots = append(next.droppedSlots, s.Slot(i-len(s.all)))
+		case f.Role == RoleTag:
+			next.tags = append(next.tags, f.Column)
+		case i >= len(s.all):
+			next.Version = s.Version + 1
+			next.Columns = append(next.Columns, Column{Column: f.Column, ID: uint16(len(next.Columns) + 1), Added: next.Version})
+		case f.Name == "":
+			next.Version = s.Version + 1
+			next.Columns[live[i-1].ID-1].Dropped = next.Version
+		default:
+			next.Columns[live[i-1].ID-1].Column = f.Column
+		}
+	}
+	slices.Sort(next.droppedSlots)
+	return next.complete()
+}
+
+// Sources returns, for each field of s, the index of the same field in another cluster's
+// schema, or -1 if that schema lacks it.
+func (s *Schema) Sources(remote *Schema) []int {
+	incoming := s.Naming.Retired.resolve(remote.fields())
+	own, places := s.fields(), indexByName(incoming)
+	from := slices.Repeat([]int{-1}, len(own))
+	for i, f := range own {
+		if j, known := places[f.Name]; known && f.sameDefinition(incoming[j]) {
+			from[i] = j
+		}
+	}
+	return from
+}
+
+// HasDroppedColumnOf reports whether s has dropped a column that another cluster's schema still has.
+func (s *Schema) HasDroppedColumnOf(remote *Schema) bool {
+	dropped := func(f Field) bool { return f.Role == RoleColumn && f.Name == "" }
+	return len(s.Naming.Retired) > 0 && slices.ContainsFunc(s.Naming.Retired.resolve(remote.fields()), dropped)
+}

@@ -1,0 +1,264 @@
+package catalog
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"slices"
+	"sort"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+)
+
+// This file tracks the names of columns and tags over time, so that clusters that are connected by
+// a pipe can match them although each may add, drop and rename them.
+//
+// Clusters identify a column or tag by its name, its type and its incarnation (generation.go). A
+// DROP or RENAME that pipes ship leaves a record, called a retirement. It applies to the columns
+// that it covers, by the same rule as a table tombstone. A schema therefore describes all its
+// changes, and two schemas can be merged in any order. See Schema.Merge.
+
+// Naming records when the columns and tags of a schema got their names. It is immutable.
+// See docs/internals/format/pipe.md.
+type Naming struct {
+	created hlc.Timestamp          // when the schema was created
+	later   map[string]Incarnation // columns and tags that were added or renamed since
+	Retired Retirements
+}
+
+// Role distinguishes the timestamp, columns and tags.
+type Role uint8
+
+const (
+	RoleTime Role = iota
+	RoleColumn
+	RoleTag
+)
+
+// Field is the timestamp, a column or a tag. A field without a name was dropped.
+type Field struct {
+	sql.Column
+	Role Role
+	Incarnation
+}
+
+// sameDefinition reports whether two fields differ at most in their incarnation and their text length.
+func (f Field) sameDefinition(o Field) bool {
+	return f.Name == o.Name && f.Role == o.Role && f.Type == o.Type && f.Scale == o.Scale && (f.Type != sql.TypeDecimal || f.Length == o.Length)
+}
+
+// Retirement records a shared DROP or RENAME of a field.
+type Retirement struct {
+	Field             // as it was before
+	To    string      // the new name; empty if it was dropped
+	Next  Incarnation // under the new name; next.since is the time of the retirement
+}
+
+func (r Retirement) covers(f Field) bool {
+	return r.sameDefinition(f) && TableTombstone{Of: r.Since, At: r.Next.Since}.Covers(f.Incarnation)
+}
+
+// Retirements is a list sorted by time.
+type Retirements []Retirement
+
+// MaxRetirements bounds the DROPs and RENAMEs of one table while it has pipes.
+const MaxRetirements = MaxColumns
+
+// fields returns the timestamp, the columns and the tags, in that order.
+func (s *Schema) fields() []Field {
+	list := make([]Field, 0, len(s.all)+len(s.tags))
+	for i, c := range slices.Concat(s.all, s.tags) {
+		f := Field{c, RoleColumn, cmp.Or(s.Naming.later[c.Name], Incarnation{Since: s.Naming.created})}
+		if i == 0 {
+			f.Role = RoleTime
+		} else if i >= len(s.all) {
+			f.Role = RoleTag
+		}
+		list = append(list, f)
+	}
+	return list
+}
+
+// Newest returns the largest HLC timestamp in n.
+func (n Naming) Newest() hlc.Timestamp {
+	newest := n.created
+	for _, i := range n.later {
+		newest = max(newest, i.Since, i.Generation)
+	}
+	if len(n.Retired) > 0 {
+		newest = max(newest, n.Retired[len(n.Retired)-1].Next.Since)
+	}
+	return newest
+}
+
+// set records the incarnation of a field, in a naming that is still being built.
+func (n *Naming) set(name string, i Incarnation) {
+	if name == "" || i == (Incarnation{Since: n.created}) {
+		return
+	}
+	if n.later == nil {
+		n.later = map[string]Incarnation{}
+	}
+	n.later[name] = i
+}
+
+// NamingAfter returns the naming of a schema after a valid alteration at the time now. If shared is
+// true, a DROP or RENAME leaves a retirement.
+func (s *Schema) NamingAfter(x sql.Alteration, now hlc.Timestamp, shared bool) Naming {
+	if x.Action == sql.AlterModify {
+		return s.Naming
+	}
+	n, newName := Naming{created: s.Naming.created, Retired: s.Naming.Retired}, x.NewName
+	if x.Action == sql.AlterAdd {
+		newName = x.Column.Name
+	}
+	next := Incarnation{Since: max(now, s.Naming.Newest()+1)}
+	for _, r := range n.Retired {
+		if r.Name == newName {
+			next.Generation = r.Next.Since
+		}
+	}
+	for _, f := range s.fields() {
+		if f.Name != x.Column.Name {
+			n.set(f.Name, f.Incarnation)
+		} else if shared {
+			n.Retired = append(slices.Clone(n.Retired), Retirement{f, newName, next})
+		}
+	}
+	n.set(newName, next)
+	return n
+}
+
+func byRetirement(a, b Retirement) int {
+	if a.Next.Since != b.Next.Since {
+		return cmp.Compare(a.Next.Since, b.Next.Since)
+	}
+	return bytes.Compare(a.Append(nil), b.Append(nil))
+}
+
+// with returns the union of two lists.
+func (list Retirements) with(more Retirements) Retirements {
+	all := slices.Concat(list, more)
+	slices.SortFunc(all, byRetirement)
+	return slices.Compact(all)
+}
+
+// follow applies the retirements to a field. The result has no name if the field was dropped.
+// byName has the indexes of the retirements of each name. steps is the number that were examined.
+func (list Retirements) follow(f Field, byName map[string][]int) (_ Field, steps int) {
+	for from := 0; ; {
+		candidates := byName[f.Name]
+		first, _ := slices.BinarySearch(candidates, from)
+		n := slices.IndexFunc(candidates[first:], func(i int) bool { return list[i].covers(f) })
+		if n < 0 {
+			return f, steps + len(candidates) - first
+		}
+		i := candidates[first+n]
+		f.Name, f.Incarnation, from, steps = list[i].To, list[i].Next, i+1, steps+n+1
+	}
+}
+
+// resolve applies the retirements to all fields of one table. If a RENAME would give two fields
+// the same name, it is withheld: the field keeps its name, and counts as named at the time of
+// the RENAME. That can cause further collisions. After maxRounds or maxSteps, which bound the
+// work for a crafted list, all fields keep their names.
+func (list Retirements) resolve(fields []Field) []Field {
+	const maxRounds, maxSteps = 16, 1 << 18
+	byName := map[string][]int{}
+	for i := range list {
+		byName[list[i].Name] = append(byName[list[i].Name], i)
+	}
+	fields, next := slices.Clone(fields), slices.Clone(fields)
+	for round, total, again := 0, 0, len(list) > 0; again; round++ {
+		again = false
+		nameCounts := map[string]int{}
+		for i, f := range fields {
+			var steps int
+			next[i], steps = list.follow(f, byName)
+			if total += steps; round == maxRounds || total > maxSteps {
+				return list.withholdAll(fields)
+			}
+			nameCounts[next[i].Name]++
+		}
+		for i, f := range next {
+			if f.Name != "" && f.Name != fields[i].Name && nameCounts[f.Name] > 1 {
+				fields[i].Since, again = f.Since, true
+			}
+		}
+	}
+	return next
+}
+
+// withholdAll changes fields so that no retirement covers them, and returns them.
+func (list Retirements) withholdAll(fields []Field) []Field {
+	for i := range fields {
+		fields[i].Since = max(fields[i].Since, list[len(list)-1].Next.Since)
+	}
+	return fields
+}
+
+// onlyDropsFollow reports whether another cluster's list continues this one with DROPs that
+// leave no field of their name in kept, and has no RENAME. Such a DROP removes the same values
+// in every cluster, whatever rows were in transit.
+func (list Retirements) onlyDropsFollow(remote Retirements, kept []Field) bool {
+	isRename := func(r Retirement) bool { return r.To != "" }
+	places := indexByName(kept)
+	survives := func(r Retirement) bool {
+		i, ok := places[r.Name]
+		return ok && r.sameDefinition(kept[i])
+	}
+	return len(remote) > len(list) && slices.Equal(list, remote[:len(list)]) &&
+		!slices.ContainsFunc(remote, isRename) && !slices.ContainsFunc(remote[len(list):], survives)
+}
+
+// withheld reports whether resolve has withheld a RENAME of a field, here or in another cluster.
+func (list Retirements) withheld(f Field) bool {
+	first := sort.Search(len(list), func(i int) bool { return list[i].Next.Since >= f.Since })
+	end := sort.Search(len(list), func(i int) bool { return list[i].Next.Since > f.Since })
+	// Only a crafted list has many retirements with one timestamp.
+	return end-first > MaxClusters || slices.ContainsFunc(list[first:end], func(r Retirement) bool { return r.To != "" && r.To != f.Name })
+}
+
+func (r Retirement) Append(dst []byte) []byte {
+	return r.Next.Append(unpack.AppendPrefixed(r.Incarnation.Append(append(AppendColumn(dst, r.Column), byte(r.Role))), r.To))
+}
+
+func decodeRetirement(d *unpack.Reader) Retirement {
+	r := Retirement{Field{DecodeColumn(d), Role(d.Byte()), DecodeIncarnation(d)}, d.PrefixedText(), DecodeIncarnation(d)}
+	if r.To != "" && CheckColumnName(r.To) != nil || r.Role == RoleTime && r.To == "" || r.Next.Undropped {
+		d.Invalid("invalid record of a dropped or renamed column")
+	}
+	return r
+}
+
+func appendNaming(dst []byte, s *Schema) []byte {
+	dst = binary.AppendUvarint(dst, uint64(s.Naming.created))
+	for _, f := range s.fields() {
+		dst = binary.AppendVarint(binary.AppendUvarint(dst, uint64(f.Generation)), int64(f.Since-s.Naming.created))
+	}
+	dst = binary.AppendUvarint(dst, uint64(len(s.Naming.Retired)))
+	for _, r := range s.Naming.Retired {
+		dst = r.Append(dst)
+	}
+	return dst
+}
+
+// decodeNaming reads the naming of a schema whose columns and tags are complete.
+func decodeNaming(d *unpack.Reader, s *Schema) {
+	n := Naming{created: hlc.Timestamp(d.Uvarint())}
+	for _, f := range s.fields() {
+		n.set(f.Name, Incarnation{Generation: hlc.Timestamp(d.Uvarint()), Since: n.created + hlc.Timestamp(d.Varint())})
+	}
+	n.Retired = make(Retirements, d.Count(MaxRetirements, columnBytes+3))
+	for i := range n.Retired {
+		n.Retired[i] = decodeRetirement(d)
+	}
+	slices.SortFunc(n.Retired, byRetirement)
+	n.Retired = slices.Compact(n.Retired)
+	s.Naming = n
+}
+
+// MaxClusters limits the clusters that pipes connect, and so every list of clusters in a delivery.
+const MaxClusters = 256

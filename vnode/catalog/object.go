@@ -1,0 +1,175 @@
+package catalog
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file encodes the records of tables and super tables, together called objects, and loads the
+// catalog from them. Each object has one record in the store, which Apply rewrites at every change. See
+// docs/internals/format/vnode.md.
+
+const (
+	objectVersion  = 1
+	trashedVersion = 2 // version of a record in the trash
+
+	ObjectStable = 1
+	ObjectPlain  = 2
+	ObjectChild  = 3
+)
+
+func AppendSchema(dst []byte, s *Schema) []byte {
+	dst = binary.AppendUvarint(dst, uint64(s.Version))
+	dst = binary.AppendUvarint(dst, uint64(s.Changed))
+	dst = AppendColumn(dst, s.Time)
+	dst = binary.AppendUvarint(dst, uint64(len(s.Columns)))
+	for _, c := range s.Columns {
+		dst = AppendColumn(dst, c.Column)
+		dst = binary.AppendUvarint(dst, uint64(c.ID))
+		dst = binary.AppendUvarint(dst, uint64(c.Added))
+		dst = binary.AppendUvarint(dst, uint64(c.Dropped))
+	}
+	dst = binary.AppendUvarint(AppendColumns(dst, s.tags), uint64(len(s.droppedSlots)))
+	for _, slot := range s.droppedSlots {
+		dst = binary.AppendUvarint(dst, uint64(slot))
+	}
+	return appendNaming(s.Incarnation.Append(dst), s)
+}
+
+func DecodeSchema(d *unpack.Reader) *Schema {
+	s := &Schema{Version: uint32(d.Uvarint()), Changed: ObjectID(d.Uvarint()), Time: DecodeColumn(d)}
+	s.Columns = make([]Column, d.Count(MaxColumns, columnBytes+3))
+	for i := range s.Columns {
+		s.Columns[i] = Column{
+			Column: DecodeColumn(d), ID: uint16(d.Uvarint()),
+			Added: uint32(d.Uvarint()), Dropped: uint32(d.Uvarint()),
+		}
+	}
+	s.tags = DecodeColumns(d, MaxTags)
+	for range d.Count(MaxTagSlots, 1) {
+		s.droppedSlots = append(s.droppedSlots, int(d.Uvarint()%MaxTagSlots))
+	}
+	s.Incarnation = DecodeIncarnation(d)
+	decodeNaming(d, s.complete())
+	return s
+}
+
+func AppendStable(dst []byte, s *Stable) []byte {
+	dst = binary.BigEndian.AppendUint64(append(dst, objectVersion, ObjectStable), uint64(hlc.At(s.Created)))
+	dst = binary.AppendUvarint(AppendSchema(unpack.AppendPrefixed(dst, s.Name), s.Schema()), s.Serial)
+	return binary.AppendUvarint(dst, s.Schema().Revision)
+}
+
+func AppendTable(dst []byte, t *Table) []byte {
+	kind := byte(ObjectPlain)
+	if t.Stable != nil {
+		kind = ObjectChild
+	}
+	dst = binary.BigEndian.AppendUint64(append(dst, objectVersion, kind), uint64(hlc.At(t.Created)))
+	dst = t.Incarnation.Append(binary.AppendUvarint(unpack.AppendPrefixed(dst, t.Name), uint64(t.Origin)))
+	if dst = binary.AppendUvarint(dst, uint64(t.SeriesSince)); t.Stable == nil {
+		return AppendSchema(dst, t.Schema())
+	}
+	tags := t.tags.Load()
+	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(t.Stable.ID)), uint64(tags.Set))
+	dst = binary.AppendUvarint(AppendValues(dst, tags.Values), uint64(len(tags.Versions)))
+	for _, v := range tags.Versions {
+		dst = block.AppendVersion(dst, v)
+	}
+	return dst
+}
+
+// Object is a decoded record of a table or super table.
+type Object struct {
+	Kind    byte
+	Created hlc.Timestamp
+	Name    string
+	Serial  uint64    // super tables only
+	Schema  *Schema   // nil for a child
+	History History   // zero for a super table
+	Stable  ObjectID  // parent; child tables only
+	Values  TagValues // child tables only
+	Trashed *Trashed  // nil unless in the trash; Table and Stable are not set
+}
+
+func ParseObject(src []byte) (Object, error) {
+	d := unpack.Checked(src)
+	v := d.Byte()
+	if d.Err() == nil && v != objectVersion {
+		d.Fail(unpack.CheckVersion("table record", v, trashedVersion))
+	}
+	o := Object{Kind: d.Byte(), Created: hlc.Timestamp(d.BigUint64()), Name: DecodeName(&d)}
+	if o.Kind != ObjectStable {
+		o.History = History{id.Cluster(d.Uvarint()), DecodeIncarnation(&d), hlc.Timestamp(d.Uvarint())}
+	}
+	switch o.Kind {
+	case ObjectStable:
+		o.Schema = DecodeSchema(&d)
+		o.Serial, o.Schema.Revision = d.Uvarint(), d.Uvarint()
+	case ObjectPlain:
+		o.Schema = DecodeSchema(&d)
+	case ObjectChild:
+		o.Stable = ObjectID(d.Uvarint())
+		o.Values = TagValues{Set: ObjectID(d.Uvarint()), Values: DecodeValues(&d, MaxTagSlots)}
+		for range d.ListLen(2) {
+			o.Values.Versions = append(o.Values.Versions, block.DecodeVersion(&d))
+		}
+	default:
+		d.Invalid("unknown table kind")
+	}
+	if v == trashedVersion {
+		o.Trashed = &Trashed{Name: o.Name, Pos: ObjectID(d.Uvarint()), Grace: DecodeGrace(&d), Shared: hlc.Timestamp(d.Uvarint())}
+	}
+	return o, d.End()
+}
+
+func NewStable(of ObjectID, o *Object) *Stable {
+	s := &Stable{Name: o.Name, Created: o.Created.Time(), ID: of, Serial: o.Serial}
+	s.schema.Store(o.Schema)
+	return s
+}
+
+func NewTable(of ObjectID, o *Object, stable *Stable) *Table {
+	t := &Table{Name: o.Name, Stable: stable, Created: o.Created.Time(), ID: of, Series: store.Series(of), History: o.History, Written: neverWritten}
+	if stable == nil {
+		t.schema.Store(o.Schema)
+	} else {
+		t.tags.Store(&o.Values)
+	}
+	return t
+}
+
+// Load builds the catalog from the records of a store.
+func Load(records store.Records) (Editor, error) {
+	c, stables := Editor{newCatalog()}, map[ObjectID]*Stable{}
+	c.orphans = []map[ObjectID]*Table{{}}
+	err := WalkObjects(records, []byte{KeyObject}, func(of ObjectID, value []byte) error {
+		o, err := ParseObject(value)
+		if err != nil {
+			return fmt.Errorf("read table %d: %w", of, err)
+		}
+		// Records come in order of id, and a super table is older than its children.
+		if o.Kind == ObjectChild && stables[o.Stable] == nil {
+			c.orphans[0][of] = nil
+			return nil
+		}
+		if s, _ := c.AddObject(of, &o, stables[o.Stable]); s != nil {
+			stables[of] = s
+		}
+		return nil
+	})
+	if err != nil {
+		return Editor{}, err
+	}
+	return c, walkSeries(records, []byte{KeySeries}, func(table ObjectID, series store.Series) {
+		if t := c.Stored(table); t != nil {
+			t.Series = series
+		}
+	})
+}

@@ -1,0 +1,81 @@
+package catalog
+
+import (
+	"encoding/binary"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file defines the record of how far a replica has applied its log. Apply stores it atomically
+// with the effects of the entries, so a restart replays exactly the later ones. Readers get copies. R46
+// is a rule in docs/internals/quorum.md.
+
+// Applied describes how far the log has been applied.
+type Applied struct {
+	Index         id.Index
+	HLCTime       hlc.Timestamp // the largest HLC timestamp applied so far
+	DedupFrom     id.Index      // statement ids in older entries have expired (R46)
+	RetentionTime hlc.Timestamp // the reference time for KEEP; see AdvanceRetentionTime
+	Horizon       Horizon
+	Skips         uint64 // checksum of the skipped entries; stored in a separate record
+}
+
+// maxRetentionStep caps the time between two consecutive entries that counts towards retention.
+const maxRetentionStep = 6 * time.Hour
+
+// AdvanceRetentionTime advances p.retentionTime towards p.hlcTime. before is the value of p.hlcTime
+// before the current entry. This drives retention until the log has a horizon, which then supplies
+// the time (keep.go).
+//
+// HLC timestamps jump if the leader's clock is wrong, for example if it starts years ahead and is
+// corrected a second later. If retention followed the jump, it would delete all rows. One entry
+// therefore advances p.retentionTime by at most twice maxRetentionStep. A log that was idle for
+// longer catches up at twice the speed of the clock.
+func (p *Applied) AdvanceRetentionTime(before hlc.Timestamp) {
+	if p.Horizon.Keep != 0 {
+		return
+	}
+	if before == 0 && p.RetentionTime == 0 { // the successor of a split receives p.retentionTime in its first entry
+		p.RetentionTime = p.HLCTime
+		return
+	}
+	p.RetentionTime = min(p.HLCTime, p.RetentionTime+2*min(p.HLCTime-before, hlc.Timestamp(maxRetentionStep)))
+}
+
+func (p Applied) Append(dst []byte) []byte {
+	dst = binary.BigEndian.AppendUint64(dst, uint64(p.Index))
+	dst = binary.BigEndian.AppendUint64(dst, uint64(p.HLCTime))
+	dst = binary.BigEndian.AppendUint64(dst, uint64(p.DedupFrom))
+	return p.Horizon.Append(binary.BigEndian.AppendUint64(dst, uint64(p.RetentionTime)))
+}
+
+func parseApplied(src []byte) (Applied, error) {
+	d := unpack.Checked(src)
+	p := Applied{Index: id.Index(d.BigUint64()), HLCTime: hlc.Timestamp(d.BigUint64()), DedupFrom: id.Index(d.BigUint64())}
+	p.RetentionTime = hlc.Timestamp(d.BigUint64())
+	p.Horizon = DecodeHorizon(&d)
+	return p, d.End()
+}
+
+// ReadApplied returns the applied position stored in records, or zero if there is none.
+func ReadApplied(records store.Records) (Applied, error) {
+	if record := records.Get([]byte{KeyApplied}); record != nil {
+		return parseApplied(record)
+	}
+	return Applied{}, nil
+}
+
+// Retained returns the range of timestamps that are visible or may become visible again. Flushes,
+// compactions, repairs and splits must preserve its rows and its range tombstones.
+func (p Applied) Retained() block.Range {
+	r := block.Range{}.Whole()
+	if p.Horizon.Keep != 0 {
+		r.From = p.Horizon.Retained
+	}
+	return r
+}

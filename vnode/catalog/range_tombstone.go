@@ -1,0 +1,160 @@
+package catalog
+
+import (
+	"cmp"
+	"encoding/binary"
+	"slices"
+	"sort"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/dedup"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file defines range tombstones, which record DELETEs. Each series, the store's unit of rows
+// (series.go), has one record with its list of tombstones, which only Apply writes. Readers hide the
+// covered values, and compaction discards them. No method here modifies its list.
+
+// RangeTombstone records a DELETE. It hides the values of a series in a time range whose version is
+// upTo or older, whenever they arrive. It hides a whole row if all writes to the row are that old.
+type RangeTombstone struct {
+	block.Range
+	UpTo  block.Version
+	Index id.Index // of the log entry; files written after it hold no covered value
+}
+
+// RangeTombstones holds the tombstones of one series. They are sorted by time and do not overlap.
+type RangeTombstones []RangeTombstone
+
+const rangeTombstonesVersion = 1
+
+// Append appends the record of the list. See docs/internals/format/vnode.md.
+func (list RangeTombstones) Append(dst []byte) []byte {
+	dst = append(dst, rangeTombstonesVersion)
+	for _, e := range list {
+		dst = binary.AppendVarint(binary.AppendVarint(dst, e.From), e.To)
+		dst = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(dst, uint64(e.UpTo.HLCTime)), uint64(e.UpTo.Origin))
+		dst = binary.AppendUvarint(dst, uint64(e.Index))
+	}
+	return dst
+}
+
+func ParseRangeTombstones(src []byte) (list RangeTombstones, err error) {
+	d := unpack.Checked(src)
+	if len(src) > 0 {
+		d.Fail(unpack.CheckVersion("range tombstone record", d.Byte(), rangeTombstonesVersion))
+	}
+	for len(d.Rest()) > 0 {
+		e := RangeTombstone{block.Range{From: d.Varint(), To: d.Varint()}, block.Version{HLCTime: hlc.Timestamp(d.BigUint64()), Origin: id.Cluster(d.BigUint64())}, id.Index(d.Uvarint())}
+		if e.From >= e.To || len(list) > 0 && e.From < list[len(list)-1].To {
+			d.Invalid("range tombstones out of order")
+		}
+		list = append(list, e)
+	}
+	return list, d.End()
+}
+
+func RangeTombstonesOf(records store.Records, of store.Series) RangeTombstones {
+	list, _ := ParseRangeTombstones(records.Get(ObjectKey(KeyRangeTombstones, ObjectID(of)))) // state.load has checked all records
+	return list
+}
+
+// Overlapping returns the tombstones that overlap the timestamps [first, last].
+func (list RangeTombstones) Overlapping(first, last int64) RangeTombstones {
+	if len(list) == 0 {
+		return nil
+	}
+	list = list[sort.Search(len(list), func(i int) bool { return list[i].To > first }):]
+	return list[:sort.Search(len(list), func(i int) bool { return list[i].From > last })]
+}
+
+// Newest returns the largest version that any tombstone in the list covers.
+func (list RangeTombstones) Newest() (newest block.Version) {
+	for _, e := range list {
+		newest = newest.Max(e.UpTo)
+	}
+	return newest
+}
+
+// MayCover reports whether the tombstones may cover a value of b. They must all overlap b.
+func (list RangeTombstones) MayCover(b *store.Block) bool {
+	return slices.ContainsFunc(list, func(e RangeTombstone) bool { return e.UpTo.HLCTime >= b.Oldest })
+}
+
+// Cover reports whether a single tombstone covers all of b. The tombstones must all overlap b.
+func (list RangeTombstones) Cover(b *store.Block) bool {
+	return len(list) == 1 && list[0].From <= b.First && b.Last < list[0].To && !block.VersionOf(b).NewerThan(list[0].UpTo)
+}
+
+// With returns a new list that includes e. Where two tombstones overlap, the newer version wins.
+func (list RangeTombstones) With(e RangeTombstone) (next RangeTombstones) {
+	add := func(x RangeTombstone, from, to int64) {
+		if x.From, x.To = max(x.From, from), min(x.To, to); x.From < x.To {
+			next = append(next, x)
+		}
+	}
+	done := e.From // the part of e before this timestamp is handled
+	for _, old := range list {
+		if e.UpTo.NewerThan(old.UpTo) {
+			add(old, old.From, e.From)
+			add(old, e.To, old.To)
+		} else {
+			add(e, done, old.From)
+			next, done = append(next, old), max(done, old.To)
+		}
+	}
+	add(e, done, e.To)
+	slices.SortFunc(next, func(a, b RangeTombstone) int { return cmp.Compare(a.From, b.From) })
+	return next
+}
+
+// Union returns the tombstones of both lists. The result may share memory with either.
+func (list RangeTombstones) Union(other RangeTombstones) RangeTombstones {
+	if len(list) == 0 {
+		return other
+	}
+	for _, e := range other {
+		list = list.With(e)
+	}
+	return list
+}
+
+// Missing reports whether e would hide more than the list does, from the timestamp oldest on.
+func (list RangeTombstones) Missing(e RangeTombstone, oldest int64) bool {
+	from := max(e.From, oldest)
+	for _, own := range list.Overlapping(from, e.To-1) {
+		if own.From > from || e.UpTo.NewerThan(own.UpTo) {
+			break
+		}
+		from = own.To
+	}
+	return from < e.To
+}
+
+// ForSeries returns the range tombstones of Horizon.Expired that apply to a series. A series that was
+// started later cannot hold expired rows.
+func (expired RangeTombstones) ForSeries(series store.Series) RangeTombstones {
+	return slices.DeleteFunc(slices.Clone(expired), func(e RangeTombstone) bool { return e.Index <= dedup.Position(series).Index() })
+}
+
+// AppendUncovered appends the parts of the damaged range g that still need repair. It omits the parts
+// where a range tombstone covers every value that may be lost.
+func (list RangeTombstones) AppendUncovered(left []store.DamagedRange, g store.DamagedRange) []store.DamagedRange {
+	for _, e := range list.Overlapping(g.From, g.To-1) {
+		if e.UpTo.HLCTime <= g.HLCTime { // with equal HLC timestamps, a lost value may be newer than the tombstone
+			continue
+		}
+		if before := g; g.From < e.From {
+			before.To = e.From
+			left = append(left, before)
+		}
+		g.From = e.To
+	}
+	if g.From < g.To {
+		left = append(left, g)
+	}
+	return left
+}

@@ -1,0 +1,185 @@
+package catalog
+
+import (
+	"hash/fnv"
+	"iter"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+)
+
+// This file defines the Schema of a table: its columns and tags. Queries read schemas concurrently with
+// Apply, so a published Schema is never modified. A schema keeps its dropped columns, so it can decode
+// the blocks of every earlier version.
+
+// Column is one column of a table other than the timestamp.
+type Column struct {
+	sql.Column
+	ID      uint16 // never reused within a table
+	Added   uint32 // the first schema version with the column
+	Dropped uint32 // the first schema version without it; zero if it is live
+}
+
+// in reports whether version has the column.
+func (c Column) in(version uint32) bool {
+	return c.Added <= version && (c.Dropped == 0 || version < c.Dropped)
+}
+
+// Schema describes the columns of a table in all its versions, which are numbered from 1. It is
+// immutable: an alteration creates a new Schema.
+type Schema struct {
+	Version uint32
+	Time    sql.Column // the timestamp column
+	Columns []Column   // in order of ID, including dropped columns
+
+	Changed      ObjectID     // the statement that created this version
+	all          []sql.Column // see All
+	layout       uint64       // hash of all and tags; see Hash
+	tags         []sql.Column // super tables only
+	droppedSlots []int        // the slots of dropped tags, in ascending order; see MaxTagSlots
+	Naming       Naming
+	// Incarnation is set only for a super table. Other tables keep theirs in Table.history.
+	Incarnation Incarnation
+	// Revision is the op.Numbered.Number of the last statement that changed, dropped or undropped
+	// a super table. It never leaves the cluster.
+	Revision uint64
+}
+
+// SchemaHash identifies a version of a schema. It is a hash of the columns and tags, in
+// order, and of the log position of the last change. The position alone is not
+// unique: one statement can alter several tables.
+//
+// A host that lays out rows by a cached or replicated schema sends its hash along,
+// and the leader refuses the rows if the table has another. Zero matches any schema.
+type SchemaHash uint64
+
+// Hash returns the SchemaHash of the newest version.
+func (s *Schema) Hash() SchemaHash { return SchemaHash(s.layout ^ uint64(s.Changed)) }
+
+// Matches reports whether data that was laid out for the schema with hash h is valid for s.
+func (h SchemaHash) Matches(s *Schema) bool { return h == 0 || h == s.Hash() }
+
+// All returns the timestamp column followed by the columns of the newest version. The caller must
+// not modify the result.
+func (s *Schema) All() []sql.Column { return s.all }
+
+// Live returns the columns of the newest version, without the timestamp. The caller must not
+// modify the result.
+func (s *Schema) Live() []sql.Column { return s.all[1:] }
+
+// VersionColumns iterates over the columns of a version in block order, without the timestamp.
+func (s *Schema) VersionColumns(version uint32) iter.Seq[Column] {
+	return func(yield func(Column) bool) {
+		for _, c := range s.Columns {
+			if c.in(version) && !yield(c) {
+				return
+			}
+		}
+	}
+}
+
+// complete computes the cached fields all and layout, and returns s. It must be the last step in
+// building a schema.
+func (s *Schema) complete() *Schema {
+	s.all = make([]sql.Column, 1, 1+len(s.Columns))
+	s.all[0] = s.Time
+	for c := range s.VersionColumns(s.Version) {
+		s.all = append(s.all, c.Column)
+	}
+	s.all = slices.Clip(s.all)
+	h := fnv.New64a()
+	h.Write(AppendColumns(AppendColumns(nil, s.all), s.tags))
+	s.layout = h.Sum64()
+	return s
+}
+
+// LiveColumns is like Live but includes the column IDs.
+func (s *Schema) LiveColumns() []Column { return slices.Collect(s.VersionColumns(s.Version)) }
+
+// LiveIndex returns the index in s.Columns of the live column with a name, or -1.
+func (s *Schema) LiveIndex(name string) int {
+	return slices.IndexFunc(s.Columns, func(c Column) bool { return c.Name == name && c.in(s.Version) })
+}
+
+// NewSchema returns version 1 of a table's schema. columns starts with the timestamp.
+func NewSchema(columns, tags []sql.Column, changed ObjectID, created hlc.Timestamp) *Schema {
+	s := &Schema{Version: 1, Time: columns[0], tags: tags, Changed: changed, Naming: Naming{created: created}}
+	for i, c := range columns[1:] {
+		s.Columns = append(s.Columns, Column{Column: c, ID: uint16(i + 1), Added: 1})
+	}
+	return s.complete()
+}
+
+// A child table stores its tag values by slot. A new tag gets the next slot. Older tables lack
+// that slot, so the tag is NULL for them. The slot of a dropped tag is never reused.
+
+// MaxTagSlots limits the tags of a super table over its lifetime, including dropped ones.
+const MaxTagSlots = 1024
+
+// TagValues holds the tag values of a child table. It is immutable.
+type TagValues struct {
+	Values []sql.Value // by slot
+	Set    ObjectID    // the last statement that set a tag
+	// Versions holds the version of each value, by slot. A zero or missing element means that the
+	// value was set when the table was created.
+	Versions []block.Version
+}
+
+// Tags returns the tags of a super table and its children. The caller must not modify the result.
+func (s *Schema) Tags() []sql.Column { return s.tags }
+
+func (s *Schema) Slots() int { return len(s.tags) + len(s.droppedSlots) }
+
+// Slot returns the slot of Tags()[i].
+func (s *Schema) Slot(i int) int {
+	for _, vacant := range s.droppedSlots {
+		if vacant <= i {
+			i++
+		}
+	}
+	return i
+}
+
+// Tag returns a child table's value of Tags()[i]. It is valid even if the super table was altered
+// after s.
+func (s *Schema) Tag(t *Table, i int) sql.Value {
+	if tags, slot := t.tags.Load(), s.Slot(i); tags != nil && slot < len(tags.Values) {
+		return tags.Values[slot]
+	}
+	return sql.Value{}
+}
+
+// ColumnsAt returns the columns of the blocks of a schema version. The result must not be changed.
+func (s *Schema) ColumnsAt(version uint32) (columns []sql.Column, err error) {
+	switch {
+	case version == s.Version:
+		return s.Live(), nil
+	case version > s.Version:
+		return nil, unpack.Corruptf("unknown schema version %d", version)
+	}
+	for c := range s.VersionColumns(version) {
+		columns = append(columns, c.Column)
+	}
+	return columns, nil
+}
+
+// Latest returns s.Version and s.Live(). It implements block.Schema.
+func (s *Schema) Latest() (version uint32, columns []sql.Column) { return s.Version, s.Live() }
+
+// DefinitionSum returns a checksum of the identity, columns and tags of a table, which does not depend
+// on their order. It includes the tag values of t, unless that is nil.
+func (s *Schema) DefinitionSum(ident Identity, t *Table) (sum uint64) {
+	for i, f := range s.fields() {
+		text := append(AppendColumn(ident.Key(), f.Column), byte(f.Role))
+		if f.Role == RoleTag && t != nil {
+			text = AppendValue(text, s.Tag(t, i-len(s.all)))
+		}
+		sum += xxhash.Sum64(text)
+	}
+	return sum
+}

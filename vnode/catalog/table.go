@@ -1,0 +1,159 @@
+package catalog
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/dedup"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file defines tables and super tables (Stable). Only Apply changes them, and queries read them
+// concurrently. Apply therefore either replaces a schema atomically, or puts a changed clone of the
+// table into the catalog. Other callers must treat all fields as read-only.
+
+// ObjectID identifies a table or super table for the life of the group. It is the position of the
+// object's creation in the log. A newer object therefore has a larger id, and a replay assigns
+// the same ids again.
+//
+// Each statement of an entry uses one position. An insert also uses the following positions, one
+// for each table that it might have to create.
+type ObjectID uint64
+
+// PositionBits is the number of bits of an ObjectID that hold the position within an entry.
+const PositionBits = dedup.PositionBits
+
+// Stable is a super table. It defines the columns and tags of its child tables.
+type Stable struct {
+	Name    string
+	Created time.Time
+
+	ID      ObjectID
+	Serial  uint64                 // the op.Numbered.Number of its creation, which identifies it in all vgroups
+	schema  atomic.Pointer[Schema] // written by Apply only
+	dropped atomic.Bool            // it is in the trash, or purged
+	unnamed []ObjectID             // its hidden children that are missing from Catalog.tables; guarded by the catalog's lock
+	purged  bool                   // guarded by the catalog's lock
+	// children is the number of its child tables in this shard.
+	children atomic.Int64
+}
+
+// Schema returns the schema of the super table, which all its child tables share.
+func (s *Stable) Schema() *Schema { return s.schema.Load() }
+
+// Children returns the number of child tables of s in this shard.
+func (s *Stable) Children() int { return int(s.children.Load()) }
+
+// SetSchema publishes a new schema. Only Apply may call it.
+func (s *Stable) SetSchema(next *Schema) { s.schema.Store(next) }
+
+// IsDropped reports whether the super table is in the trash, or purged.
+func (s *Stable) IsDropped() bool { return s.dropped.Load() }
+
+// ClearRetirements removes the retirements of the schema, and reports whether it had any. Only Apply may call it.
+func (s *Stable) ClearRetirements() bool { return clearRetirements(&s.schema) }
+
+// Table is a table that holds rows: a plain table or a child of a super table.
+type Table struct {
+	Name    string
+	Stable  *Stable // nil for a plain table
+	Created time.Time
+
+	ID     ObjectID
+	Series store.Series              // the series that receives new rows; see SeriesKey
+	schema atomic.Pointer[Schema]    // plain tables only; written by Apply only
+	tags   atomic.Pointer[TagValues] // child tables only; written by Apply only
+	History
+	// Written is an upper bound of the HLC timestamps of the table's rows and range tombstones,
+	// or zero if unknown. It is not persisted, and is guarded by the store's lock.
+	Written hlc.Timestamp
+}
+
+// neverWritten is Table.Written of a table without rows and range tombstones.
+const neverWritten hlc.Timestamp = 1
+
+// Clone returns a copy of a table for Apply to change. Readers may still use t.
+func (t *Table) Clone() *Table {
+	c := &Table{Name: t.Name, Stable: t.Stable, Created: t.Created, ID: t.ID, Series: t.Series, History: t.History}
+	c.schema.Store(t.schema.Load())
+	c.tags.Store(t.tags.Load())
+	return c
+}
+
+// StableID returns the id of the table's super table, or zero for a plain table.
+func (t *Table) StableID() ObjectID {
+	if t.Stable == nil {
+		return 0
+	}
+	return t.Stable.ID
+}
+
+// Schema returns the current schema of the table.
+func (t *Table) Schema() *Schema {
+	if t.Stable != nil {
+		return t.Stable.Schema()
+	}
+	return t.schema.Load()
+}
+
+// Tags returns the table's values for all tags of its current schema.
+func (t *Table) Tags() []sql.Value {
+	s := t.Schema()
+	values := make([]sql.Value, len(s.tags))
+	for i := range values {
+		values[i] = s.Tag(t, i)
+	}
+	return values
+}
+
+// SetSchema publishes a new schema of a plain table. Only Apply may call it.
+func (t *Table) SetSchema(next *Schema) { t.schema.Store(next) }
+
+// TagValues returns the tag values of a child table, or nil for a plain table.
+func (t *Table) TagValues() *TagValues { return t.tags.Load() }
+
+// SetTags sets the tag values of a child table that is not in the catalog yet.
+func (t *Table) SetTags(next *TagValues) { t.tags.Store(next) }
+
+// ClearRetirements is like that of Stable. It has no effect on a child table.
+func (t *Table) ClearRetirements() bool { return clearRetirements(&t.schema) }
+
+// clearRetirements removes the retirements of a schema, and reports whether it had any.
+func clearRetirements(of *atomic.Pointer[Schema]) bool {
+	s := of.Load()
+	if s == nil || len(s.Naming.Retired) == 0 {
+		return false
+	}
+	next := *s
+	next.Naming.Retired = nil
+	of.Store(&next)
+	return true
+}
+
+// History holds the facts about a table's past that pipes and splits need.
+type History struct {
+	Origin id.Cluster // the cluster that created the table; zero means this one
+	Incarnation
+	// SeriesSince is when the table last started a new series, or zero. When it changes, a
+	// split ships the table again, without the former local range tombstones.
+	SeriesSince hlc.Timestamp
+}
+
+// TableWithSchema is a table with the schema that it had when its rows were read.
+type TableWithSchema struct {
+	*Table
+	ReadSchema *Schema
+}
+
+func WithCurrentSchema(t *Table) TableWithSchema { return TableWithSchema{t, t.Schema()} }
+
+// Frozen returns a copy of the table whose schema is fixed at t.schema, for use by a reader.
+func (t TableWithSchema) Frozen() *Table {
+	frozen := t.Clone()
+	frozen.Stable = nil
+	frozen.schema.Store(t.ReadSchema)
+	return frozen
+}

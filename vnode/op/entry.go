@@ -1,0 +1,112 @@
+package op
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+)
+
+// This file encodes and decodes the frame of a log entry: its header and the headers of its statements.
+// The functions keep no state. R46 is a rule in docs/internals/quorum.md.
+
+// A log entry is a batch of statements, to which the leader has assigned HLC timestamps. See
+// docs/internals/format/log-entry.md.
+//
+//	byte     version | hasSkips
+//	[uint64  checksum of the entries that the leader has skipped]
+//	uint64   HLC timestamp of the first statement; statement i has this plus i
+//	uint64   origin: the cluster that the statements were first written in
+//	uvarint  dedupFrom: ids in entries from this index on are deduplicated (R46)
+//	uvarint  number of statements, and for each of them:
+//	         byte kind | hasID, [uint64 boot, uvarint sequence], bytes body
+const (
+	entryVersion = 3
+	hasSkips     = 0x80
+	hasID        = 0x80
+)
+
+// EntryHeader is the header of a log entry. It applies to all statements in the entry.
+type EntryHeader struct {
+	First     hlc.Timestamp
+	Origin    id.Cluster
+	DedupFrom id.Index
+	Count     int
+	Skips     uint64 // see skip.go
+}
+
+// The bounds of one entry.
+const (
+	MaxEntryBytes      = 512 << 10 // no statement is added beyond this size
+	MaxEntryStatements = 1<<16 - 1
+	EntryHeaderBytes   = 1 + 3*8 + 2*binary.MaxVarintLen64
+)
+
+func AppendEntryHeader(dst []byte, h EntryHeader) []byte {
+	if h.Skips == 0 {
+		dst = append(dst, entryVersion)
+	} else {
+		dst = binary.BigEndian.AppendUint64(append(dst, entryVersion|hasSkips), h.Skips)
+	}
+	dst = binary.BigEndian.AppendUint64(dst, uint64(h.First))
+	dst = binary.BigEndian.AppendUint64(dst, uint64(h.Origin))
+	dst = binary.AppendUvarint(dst, uint64(h.DedupFrom))
+	return binary.AppendUvarint(dst, uint64(h.Count))
+}
+
+// DecodeEntryHeader decodes the header of an entry, and leaves d at the first statement.
+func DecodeEntryHeader(d *unpack.Reader) EntryHeader {
+	var skips uint64
+	if v := d.Byte(); v == entryVersion|hasSkips {
+		skips = d.BigUint64()
+	} else if d.Err() == nil {
+		d.Fail(unpack.CheckVersion("entry", v, entryVersion))
+	}
+	h := EntryHeader{Skips: skips, First: hlc.Timestamp(d.BigUint64()), Origin: id.Cluster(d.BigUint64()), DedupFrom: id.Index(d.Uvarint())}
+	h.Count = d.ListLen(2)
+	if d.Err() == nil && (h.Count == 0 || h.Count > MaxEntryStatements || h.First > math.MaxUint64-MaxEntryStatements) {
+		d.Invalid("entry has no statements, or too many")
+	}
+	return h
+}
+
+// DecodeStatement reads one statement of an entry, without decoding its body.
+func DecodeStatement(d *unpack.Reader) (kind Kind, stmtID StatementID, body []byte) {
+	flags := d.Byte()
+	if flags&hasID != 0 {
+		stmtID = StatementID{Boot: d.BigUint64(), Seq: d.Uvarint()}
+	}
+	return Kind(flags &^ hasID), stmtID, d.Prefixed()
+}
+
+// AppendStatement appends the header and the body of a statement.
+func AppendStatement(dst []byte, kind Kind, stmtID StatementID, body []byte) []byte {
+	if stmtID.IsZero() {
+		dst = append(dst, byte(kind))
+	} else {
+		dst = append(dst, byte(kind)|hasID)
+		dst = binary.BigEndian.AppendUint64(dst, stmtID.Boot)
+		dst = binary.AppendUvarint(dst, stmtID.Seq)
+	}
+	return unpack.AppendPrefixed(dst, body)
+}
+
+const (
+	// MaxDecodedBytes bounds the decoded size of a statement, of an entry with several
+	// statements, and of a pipe delivery.
+	MaxDecodedBytes = 32 << 20
+	// FullDecodedBytes is the decoded size at which a sender ends a batch. One more block
+	// of the largest size stays below MaxDecodedBytes.
+	FullDecodedBytes = MaxDecodedBytes / 2
+)
+
+func CheckDecoded(bytes int) error {
+	if bytes > MaxDecodedBytes {
+		return fmt.Errorf("%w: it decodes to more than %d MiB; send smaller batches", fault.ErrTooLarge, MaxDecodedBytes>>20)
+	}
+	return nil
+}

@@ -1,0 +1,104 @@
+package op
+
+import (
+	"encoding/binary"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+)
+
+// This file has the format of an insert's body: the number of tables, and for each a header followed by
+// its length-prefixed blocks. Decoded blocks alias the input. See docs/internals/format/log-entry.md.
+
+// An insert refers to a table by id (refID) or by name and USING clause (refUsing). The flag
+// refForeign means that the rows have their own version.
+const (
+	refID      = 0x00
+	refUsing   = 0x01
+	refForeign = 0x10
+)
+
+// InsertTable is the header of one table in an encoded insert.
+type InsertTable struct {
+	ID       catalog.ObjectID // zero if the table is given by name, and created if missing
+	Name     string
+	Stable   string
+	StableID catalog.ObjectID // the id of stable, whose columns the blocks have
+	Tags     []sql.Value
+	Version  block.Version // zero means the version of the statement
+	Foreign  bool
+	Blocks   int // number of blocks that follow
+}
+
+func AppendInsertTable(dst []byte, t *InsertTable) []byte {
+	ref := byte(refID)
+	if t.ID == 0 {
+		ref = refUsing
+	}
+	if t.Foreign {
+		ref |= refForeign
+	}
+	dst = append(dst, ref)
+	if t.ID != 0 {
+		dst = binary.AppendUvarint(dst, uint64(t.ID))
+	} else {
+		dst = unpack.AppendPrefixed(dst, t.Name)
+		dst = unpack.AppendPrefixed(dst, t.Stable)
+		dst = binary.AppendUvarint(dst, uint64(t.StableID))
+		dst = catalog.AppendValues(dst, t.Tags)
+	}
+	if t.Foreign {
+		dst = binary.BigEndian.AppendUint64(dst, uint64(t.Version.HLCTime))
+		dst = binary.BigEndian.AppendUint64(dst, uint64(t.Version.Origin))
+	}
+	return binary.AppendUvarint(dst, uint64(t.Blocks))
+}
+
+func DecodeInsertTable(d *unpack.Reader) InsertTable {
+	var t InsertTable
+	ref := d.Byte()
+	switch ref &^ refForeign {
+	case refID:
+		if t.ID = catalog.ObjectID(d.Uvarint()); t.ID == 0 {
+			d.Invalid("invalid table ID 0")
+		}
+	case refUsing:
+		t.Name, t.Stable, t.StableID, t.Tags = catalog.DecodeName(d), catalog.DecodeName(d), catalog.ObjectID(d.Uvarint()), catalog.DecodeValues(d, catalog.MaxTagSlots)
+	default:
+		d.Invalid("invalid table reference")
+	}
+	if ref&refForeign != 0 {
+		t.Foreign = true
+		t.Version = block.Version{HLCTime: hlc.Timestamp(d.BigUint64()), Origin: id.Cluster(d.BigUint64())}
+	}
+	t.Blocks = d.ListLen(2)
+	return t
+}
+
+// CutSingleBlock reads the next table of an insert from src, if the table is referenced by id and has
+// exactly one block. Otherwise block is nil.
+func CutSingleBlock(src []byte) (table catalog.ObjectID, encoded, rest []byte) {
+	if len(src) == 0 || src[0] != refID {
+		return 0, nil, nil
+	}
+	of, n := binary.Uvarint(src[1:])
+	if n <= 0 || 1+n == len(src) || src[1+n] != 1 {
+		return 0, nil, nil
+	}
+	encoded, rest = cutBlock(src[2+n:])
+	return catalog.ObjectID(of), encoded, rest
+}
+
+// cutBlock reads a length-prefixed block. block is nil if it is empty or truncated.
+func cutBlock(src []byte) (encoded, rest []byte) {
+	size, n := binary.Uvarint(src)
+	if n <= 0 || size == 0 || size > uint64(len(src)-n) {
+		return nil, nil
+	}
+	end := n + int(size)
+	return src[n:end:end], src[end:]
+}

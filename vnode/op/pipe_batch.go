@@ -1,0 +1,349 @@
+package op
+
+import (
+	"bytes"
+	"encoding/binary"
+	"math"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+)
+
+// This file defines the wire format of the payload that a pipe delivers. The source encodes it with
+// a PipeBatchWriter (see batch_builder.go), and the sink decodes it into a PipeBatch (see
+// deliver.go). The payload comes from another cluster, so the decoder checks every count and index.
+// P2 is a property in docs/internals/pipes.md.
+
+// PipeBatch is a batch of changes that a stream delivers to one vgroup of the sink. It refers to
+// tables and columns by name, so ids need not match between clusters. See docs/internals/format/pipe.md.
+//
+// Rows are sent as they appear in the log. For definitions, tags, drops and range tombstones, a
+// batch carries the current state and not the statements. Applying a batch twice, late or out of
+// order is therefore harmless (P2).
+type PipeBatch struct {
+	Definitions []*Definition
+	Tables      []TableState
+	Checksums   []RangeChecksum // checksums for the sink to compare
+	Blocks      []byte          // see PipedBlock
+	// Oldest and newestRow bound the HLC timestamps of the values in the blocks.
+	Oldest, newestRow hlc.Timestamp
+	DecodedBytes      int // decoded size of definitions and tables
+}
+
+const (
+	pipeBatchVersion = 2
+	// A batch is full once it has this many bytes, blocks, or items in one of its other lists.
+	fullPipeBatchBytes = 1280 << 10
+	MaxPipeBatchBlocks = 1 << 16
+	maxPipeBatchItems  = 1 << 13
+)
+
+// Definition describes a super table. If name is empty, it holds the schema of a plain table.
+type Definition struct {
+	Name                   string
+	catalog.TableTombstone                 // the tombstone of the super table
+	Schema                 *catalog.Schema // nil if the table does not exist
+
+	// The sink caches sourcesOf.sources(schema) here, because all children need the same result.
+	SourcesOf *catalog.Schema
+	sources   []int
+}
+
+func (f *Definition) Identity() catalog.Identity { return catalog.Identity{Name: f.Name, Stable: true} }
+
+// TableState is the state of a table in a batch. If def.schema is nil, the table does not exist.
+type TableState struct {
+	Name string
+	Def  *Definition
+	catalog.Incarnation
+	catalog.TableTombstone
+	// Described is true if the following fields are set. They are omitted for a child that only
+	// receives rows.
+	Described  bool
+	Created    block.Version
+	Tags       []TagState              // in the order of the schema
+	Tombstones catalog.RangeTombstones // a subset of the shared range tombstones
+}
+
+func (t *TableState) Identity() catalog.Identity {
+	return catalog.Identity{Name: t.Name, Under: t.Def.Name}
+}
+
+// TagState is the value of a tag and its version.
+type TagState struct {
+	sql.Value
+	Version block.Version
+}
+
+// newerThan reports whether t wins over o. As in rows, the values break a tie between versions.
+func (t TagState) newerThan(o TagState) bool {
+	return t.Version.NewerThan(o.Version) || t.Version == o.Version && t.Value != o.Value && bytes.Compare(catalog.AppendValue(nil, t.Value), catalog.AppendValue(nil, o.Value)) > 0
+}
+
+// RangeChecksum is the row checksum of a time range of a table. Resyncs and splits send it for comparison.
+type RangeChecksum struct {
+	Table uint64 // in a pipe, an index into the batch's tables; in a split, the ID in the successor
+	block.Range
+	block.RowSum
+}
+
+func (c RangeChecksum) Append(dst []byte) []byte {
+	return c.RowSum.Append(binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(dst, c.Table), c.From), c.To))
+}
+
+func DecodeRangeChecksum(d *unpack.Reader) RangeChecksum {
+	return RangeChecksum{d.Uvarint(), block.Range{From: d.Varint(), To: d.Varint()}, block.RowSum{Rows: d.Uvarint(), Sum: d.BigUint64()}}
+}
+
+func (f *Definition) Append(dst []byte) []byte {
+	if dst = unpack.AppendBool(f.TableTombstone.Append(unpack.AppendPrefixed(dst, f.Name)), f.Schema != nil); f.Schema == nil {
+		return dst
+	}
+	schema := *f.Schema
+	schema.Changed = 0 // all vgroups must encode a super table identically
+	return catalog.AppendSchema(dst, &schema)
+}
+
+func decodeDefinition(d *unpack.Reader) *Definition {
+	f := &Definition{Name: d.PrefixedText(), TableTombstone: catalog.DecodeTableTombstone(d)}
+	if d.Byte() != 0 {
+		f.Schema = catalog.DecodeSchema(d)
+	}
+	if d.Err() == nil && (f.Name != "" && catalog.CheckName(f.Name) != nil || f.Schema != nil && (!f.Schema.Valid() || (f.Name == "") != (len(f.Schema.Tags()) == 0))) {
+		d.Invalid("invalid table definition")
+	}
+	return f
+}
+
+// append encodes the table without its definition.
+func (t *TableState) append(dst []byte) []byte {
+	if dst = unpack.AppendBool(t.TableTombstone.Append(t.Incarnation.Append(unpack.AppendPrefixed(dst, t.Name))), t.Described); !t.Described {
+		return dst
+	}
+	dst = block.AppendVersion(dst, t.Created)
+	for _, tag := range t.Tags {
+		dst = block.AppendVersion(catalog.AppendValue(dst, tag.Value), tag.Version)
+	}
+	return unpack.AppendPrefixed(dst, t.Tombstones.Append(nil))
+}
+
+func decodeTableState(d *unpack.Reader, def *Definition) TableState {
+	t := TableState{Name: catalog.DecodeName(d), Def: def, Incarnation: catalog.DecodeIncarnation(d), TableTombstone: catalog.DecodeTableTombstone(d), Described: d.Byte() != 0}
+	if !t.Described {
+		return t
+	}
+	d.Fail(catalog.CheckName(t.Name))
+	t.Created = block.DecodeVersion(d)
+	if def.Schema != nil {
+		for _, c := range def.Schema.Tags() {
+			t.Tags = append(t.Tags, TagState{catalog.DecodeValue(d), block.DecodeVersion(d)})
+			d.Fail(catalog.CheckTag(c, t.Tags[len(t.Tags)-1].Value))
+		}
+	}
+	var err error
+	t.Tombstones, err = catalog.ParseRangeTombstones(d.Prefixed())
+	d.Fail(err)
+	return t
+}
+
+// DecodePipeBatch decodes a batch from the rest of the input. It validates everything except the contents
+// of the blocks.
+func DecodePipeBatch(d *unpack.Reader) *PipeBatch {
+	p := &PipeBatch{}
+	if v := d.Byte(); d.Err() == nil {
+		d.Fail(unpack.CheckVersion("batch", v, pipeBatchVersion))
+	}
+	below := func(n uint64, limit int) int {
+		if n >= uint64(limit) {
+			d.Invalid("count or index out of range in a batch")
+			return 0
+		}
+		return int(n)
+	}
+	checkHasSchema := func(table uint64) {
+		n := below(table, len(p.Tables))
+		if d.Err() == nil && p.Tables[n].Def.Schema == nil {
+			d.Invalid("rows of a table without a schema")
+		}
+	}
+	count := func(bytes int) {
+		p.DecodedBytes += bytes
+		d.Fail(CheckDecoded(p.DecodedBytes))
+	}
+	for n := below(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
+		p.Definitions = append(p.Definitions, decodeDefinition(d))
+		count(p.Definitions[len(p.Definitions)-1].Schema.DecodedBytes())
+	}
+	for n := below(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
+		if def := below(d.Uvarint(), len(p.Definitions)); d.Err() == nil {
+			p.Tables = append(slices.Grow(p.Tables, min(n, len(d.Rest()))), decodeTableState(d, p.Definitions[def]))
+			count(p.Tables[len(p.Tables)-1].DecodedBytes())
+		}
+	}
+	for n := below(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
+		c := DecodeRangeChecksum(d)
+		checkHasSchema(c.Table)
+		p.Checksums = append(p.Checksums, c)
+	}
+	p.Blocks, p.Oldest = d.Rest(), math.MaxUint64
+	for b := (PipedBlock{}); DecodePipedBytes(d, &b); {
+		if checkHasSchema(uint64(b.Table)); d.Err() == nil {
+			p.newestRow, p.Oldest = max(p.newestRow, b.Newest.HLCTime), min(p.Oldest, b.Earliest())
+		}
+	}
+	return p
+}
+
+// Newest returns the largest HLC timestamp in the batch.
+func (p *PipeBatch) Newest() hlc.Timestamp {
+	newest := p.newestRow
+	for _, f := range p.Definitions {
+		if newest = max(newest, f.TableTombstone.Newest()); f.Schema != nil {
+			newest = max(newest, f.Schema.Naming.Newest(), f.Schema.Incarnation.Since, f.Schema.Incarnation.Generation)
+		}
+	}
+	for i := range p.Tables {
+		t := &p.Tables[i]
+		newest = max(newest, t.TableTombstone.Newest(), t.Since, t.Generation, t.Created.HLCTime, t.Tombstones.Newest().HLCTime)
+		for _, tag := range t.Tags {
+			newest = max(newest, tag.Version.HLCTime)
+		}
+	}
+	return newest
+}
+
+// PipeBatchWriter encodes a PipeBatch. The zero value is an empty batch.
+type PipeBatchWriter struct {
+	definitions, tables, checksums, blocks section
+
+	numbers      map[*Definition]int
+	last         BlockChain
+	DecodedBytes int // as counted by the sink's validator
+
+}
+
+// Reset empties the writer, and keeps its largest buffers.
+func (p *PipeBatchWriter) Reset() {
+	*p = PipeBatchWriter{tables: section{bytes: p.tables.bytes[:0]}, blocks: section{bytes: p.blocks.bytes[:0]}}
+}
+
+// TableCount returns the number of tables that were added.
+func (p *PipeBatchWriter) TableCount() int { return p.tables.count }
+
+// section is one encoded list of a PipeBatch.
+type section struct {
+	count int
+	bytes []byte
+}
+
+// grow returns s.bytes with spare capacity for at least more bytes. It doubles the buffer,
+// because append would grow it in small steps.
+func (s *section) grow(more int) []byte {
+	if cap(s.bytes)-len(s.bytes) < 2*more {
+		s.bytes = slices.Grow(s.bytes, len(s.bytes)+2*more)
+	}
+	return s.bytes
+}
+
+// added stores bytes, which is s.bytes with one element appended, and returns the element's index.
+func (s *section) added(bytes []byte) int {
+	s.bytes = bytes
+	s.count++
+	return s.count - 1
+}
+
+func (p *PipeBatchWriter) size() int {
+	return len(p.definitions.bytes) + len(p.tables.bytes) + len(p.checksums.bytes) + len(p.blocks.bytes)
+}
+
+func (p *PipeBatchWriter) Full() bool {
+	return p.size() >= fullPipeBatchBytes || p.DecodedBytes >= FullDecodedBytes || p.blocks.count >= MaxPipeBatchBlocks ||
+		max(p.definitions.count, p.tables.count, p.checksums.count) >= maxPipeBatchItems
+}
+
+// Define adds a definition if it is new, and returns its index.
+func (p *PipeBatchWriter) Define(f *Definition) int {
+	n, known := p.numbers[f]
+	if !known {
+		if p.numbers == nil {
+			p.numbers = map[*Definition]int{}
+		}
+		n = p.definitions.added(f.Append(p.definitions.bytes))
+		p.numbers[f] = n
+		p.DecodedBytes += f.Schema.DecodedBytes()
+	}
+	return n
+}
+
+// Add adds a table and returns its index.
+func (p *PipeBatchWriter) Add(t *TableState) int {
+	p.DecodedBytes += t.DecodedBytes()
+	return p.tables.added(t.append(binary.AppendUvarint(p.tables.grow(len(t.Name)), uint64(p.Define(t.Def)))))
+}
+
+// AddName is like add for a child table that is not described. See TableState.Described.
+func (p *PipeBatchWriter) AddName(definition int, name string, i catalog.Incarnation, last catalog.TableTombstone) int {
+	t := TableState{Name: name, Incarnation: i, TableTombstone: last}
+	return p.tables.added(t.append(binary.AppendUvarint(p.tables.grow(len(t.Name)), uint64(definition))))
+}
+
+func (p *PipeBatchWriter) AddChecksum(c RangeChecksum) {
+	p.checksums.added(c.Append(p.checksums.bytes))
+}
+
+func (p *PipeBatchWriter) AddBlock(table int, b *PipedBlock) {
+	p.blocks.added(p.last.Append(p.blocks.grow(len(b.Block)), catalog.ObjectID(table), b.Newest, b.Path, b.Block))
+}
+
+// Append appends the encoded batch to dst.
+func (p *PipeBatchWriter) Append(dst []byte) []byte {
+	dst = append(slices.Grow(dst, p.size()+3*binary.MaxVarintLen32), pipeBatchVersion)
+	for _, s := range []section{p.definitions, p.tables, p.checksums} {
+		dst = append(binary.AppendUvarint(dst, uint64(s.count)), s.bytes...)
+	}
+	return append(dst, p.blocks.bytes...)
+}
+
+// Live reports whether a delivered super table should be visible here: it exists at the source,
+// and last admits it. own is the local super table, or nil.
+func (f *Definition) Live(last catalog.TableTombstone, own *catalog.Stable) bool {
+	var here catalog.Incarnation
+	if own != nil {
+		here = own.Schema().Incarnation
+	}
+	return f.Schema != nil && last.Admits(f.Schema.Incarnation, here)
+}
+
+// MergeTags overwrites each element of tags for which t has a newer, valid value. It reports
+// whether any changed.
+func (t *TableState) MergeTags(schema *catalog.Schema, tags []TagState) (changed bool) {
+	if t.Def.SourcesOf != schema {
+		t.Def.SourcesOf, t.Def.sources = schema, schema.Sources(t.Def.Schema)
+	}
+	for i, from := range t.Def.sources[len(schema.All()):] {
+		if from < 0 {
+			continue
+		}
+		if tag := t.Tags[from-len(t.Def.Schema.All())]; tag.newerThan(tags[i]) && catalog.CheckTag(schema.Tags()[i], tag.Value) == nil {
+			tags[i], changed = tag, true
+		}
+	}
+	return changed
+}
+
+// ValueBytes is the memory of a value and its name, without text.
+const ValueBytes = 64
+
+// DecodedBytes estimates the memory of a table. Plain tables may share a definition on the
+// wire, but each gets its own record.
+func (t *TableState) DecodedBytes() int {
+	bytes := ValueBytes * (len(t.Tags) + len(t.Tombstones))
+	if t.Def.Name == "" {
+		bytes += t.Def.Schema.DecodedBytes()
+	}
+	return bytes
+}

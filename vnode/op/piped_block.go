@@ -1,0 +1,81 @@
+package op
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+)
+
+// This file encodes the blocks of rows that a pipe carries between clusters. The same encoding is used
+// on the wire and in the sink's log (docs/internals/format/pipe.md). Each block is encoded relative to
+// the previous one, so a sequence must be decoded from its start.
+
+// PipedBlock is a block that is sent between clusters. In a PipeBatch, its table is an index into
+// PipeBatch.Tables.
+type PipedBlock struct {
+	ShippedBlock
+	// Path lists the clusters that have the block, starting with the one where it was written.
+	// For a block that a resync sends, see ResyncPathFlag.
+	Path []id.Cluster
+}
+
+// Earliest returns a lower bound of the HLC timestamps in the block. It does not need b.header.
+func (b *PipedBlock) Earliest() hlc.Timestamp {
+	merged := b.Path[0] >= ResyncPathFlag
+	if block.HasRowVersions(b.Block) || merged && block.IsPartial(b.Block) {
+		return 0
+	}
+	return b.Newest.HLCTime
+}
+
+// ResyncPathFlag is larger than every origin. The path of a block that a resync sends starts with ResyncPathFlag
+// combined with the HLC timestamp of that moment.
+const ResyncPathFlag id.Cluster = 1 << 63
+
+// BlockChain encodes a sequence of pipedBlocks. It omits the version and path if they equal those
+// of the previous block, and delta-encodes the table.
+type BlockChain struct {
+	table  catalog.ObjectID
+	newest block.Version
+	path   []id.Cluster
+}
+
+func (c *BlockChain) Append(dst []byte, table catalog.ObjectID, newest block.Version, path []id.Cluster, encoded []byte) []byte {
+	same := newest == c.newest && slices.Equal(path, c.path)
+	if dst = unpack.AppendBool(dst, same); !same {
+		dst, c.newest, c.path = appendClusters(block.AppendVersion(dst, newest), path), newest, path
+	}
+	dst, c.table = binary.AppendVarint(dst, int64(table-c.table)), table
+	return unpack.AppendPrefixed(dst, encoded)
+}
+
+// DecodePipedBlock decodes the next block into b, which must hold the previous block. It reports whether
+// there was one.
+func DecodePipedBlock(d *unpack.Reader, b *PipedBlock) bool {
+	if !DecodePipedBytes(d, b) {
+		return false
+	}
+	d.Fail(b.Header.Parse(b.Block))
+	return d.Err() == nil
+}
+
+// DecodePipedBytes is like PipedBlock but does not parse the block header, which is most of the work for
+// a single row.
+func DecodePipedBytes(d *unpack.Reader, b *PipedBlock) bool {
+	if len(d.Rest()) == 0 {
+		return false
+	}
+	if d.Byte() == 0 {
+		b.Newest, b.Path = block.DecodeVersion(d), decodeClusters(d)
+	}
+	b.Table += catalog.ObjectID(d.Varint())
+	if b.Block = d.Prefixed(); len(b.Block) == 0 || len(b.Path) == 0 {
+		d.Invalid("block without bytes or path")
+	}
+	return d.Err() == nil
+}

@@ -1,0 +1,145 @@
+package op
+
+import (
+	"encoding/binary"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+)
+
+// A split copies a vgroup to new vgroups, its successors. This file encodes the batches of tables, rows
+// and tombstones that it sends. Each becomes the body of one statement in a successor's log, and starts
+// with a fencing token. See docs/internals/format/split.md.
+
+// FencingToken orders the batches of all leaders of a group. A successor rejects batches with a
+// stale token.
+type FencingToken struct {
+	Round    uint64
+	Term     id.Term // the term of the sending leader
+	Sequence uint64  // increases within a term
+}
+
+func (t FencingToken) Before(o FencingToken) bool {
+	return t.Term < o.Term || t.Term == o.Term && t.Sequence < o.Sequence
+}
+
+func (t FencingToken) Append(dst []byte) []byte {
+	return binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(dst, t.Round), uint64(t.Term)), t.Sequence)
+}
+
+func DecodeFencingToken(d *unpack.Reader) FencingToken {
+	return FencingToken{Round: d.Uvarint(), Term: id.Term(d.Uvarint()), Sequence: d.Uvarint()}
+}
+
+// CatalogBatch is a batch of changes to a successor's catalog. All ids in it are the successor's.
+type CatalogBatch struct {
+	FencingToken
+	HLCTime, RetentionTime hlc.Timestamp   // from the sender's position
+	Horizon                catalog.Horizon // from the sender's position
+	Closes                 bool            // this is the last batch of its round
+	Remove                 []catalog.ObjectID
+	Add                    [][]byte // encoded object records
+}
+
+func (s *CatalogBatch) Append(dst []byte) []byte {
+	dst = binary.BigEndian.AppendUint64(s.FencingToken.Append(dst), uint64(s.HLCTime))
+	dst = unpack.AppendBool(binary.BigEndian.AppendUint64(dst, uint64(s.RetentionTime)), s.Closes)
+	dst = binary.AppendUvarint(dst, uint64(len(s.Remove)))
+	for _, of := range s.Remove {
+		dst = binary.AppendUvarint(dst, uint64(of))
+	}
+	dst = binary.AppendUvarint(dst, uint64(len(s.Add)))
+	for _, record := range s.Add {
+		dst = unpack.AppendPrefixed(dst, record)
+	}
+	return s.Horizon.Append(dst)
+}
+
+// DecodeCatalogBatch decodes a batch of catalog changes, and the objects that it adds.
+func DecodeCatalogBatch(d *unpack.Reader) (s CatalogBatch, added []catalog.Object) {
+	s = CatalogBatch{FencingToken: DecodeFencingToken(d), HLCTime: hlc.Timestamp(d.BigUint64()), RetentionTime: hlc.Timestamp(d.BigUint64()), Closes: d.Byte() != 0}
+	for range d.ListLen(1) {
+		s.Remove = append(s.Remove, catalog.ObjectID(d.Uvarint()))
+	}
+	for n := d.ListLen(2); n > 0 && d.Err() == nil; n-- {
+		o, err := catalog.ParseObject(d.Prefixed())
+		d.Fail(err)
+		added = append(added, o)
+	}
+	s.Horizon = catalog.DecodeHorizon(d)
+	return s, added
+}
+
+// ShippedBlock is one block in a batch of rows. A batch is a FencingToken followed by such blocks.
+type ShippedBlock struct {
+	Table  catalog.ObjectID
+	Newest block.Version // newest version; applies to all rows unless they have their own
+	Block  []byte
+	Header block.Header
+}
+
+func (b *ShippedBlock) Append(dst []byte) []byte {
+	dst = binary.BigEndian.AppendUint64(binary.AppendUvarint(dst, uint64(b.Table)), uint64(b.Newest.HLCTime))
+	return unpack.AppendPrefixed(binary.BigEndian.AppendUint64(dst, uint64(b.Newest.Origin)), b.Block)
+}
+
+func DecodeRowBatch(d *unpack.Reader) (t FencingToken, blocks []ShippedBlock) {
+	for t = DecodeFencingToken(d); len(d.Rest()) > 0 && d.Err() == nil; {
+		b := ShippedBlock{Table: catalog.ObjectID(d.Uvarint()), Newest: block.Version{HLCTime: hlc.Timestamp(d.BigUint64()), Origin: id.Cluster(d.BigUint64())}, Block: d.Prefixed()}
+		d.Fail(b.Header.Parse(b.Block))
+		blocks = append(blocks, b)
+	}
+	return t, blocks
+}
+
+// Oldest returns a lower bound of the HLC timestamps in the block.
+func (b *ShippedBlock) Oldest() hlc.Timestamp {
+	if b.Header.HasRowVersions || b.Header.Partial {
+		return 0
+	}
+	return b.Newest.HLCTime
+}
+
+// Range tombstones only accumulate, and applying one is idempotent. So the first pass of a Shipper
+// sends all of them, and later passes send those of the tables that have changed.
+
+// TombstoneBatch is a batch of range tombstones, the body of KindAdoptTombstones. See
+// docs/internals/format/split.md.
+type TombstoneBatch struct {
+	FencingToken
+	Tombstones []ShippedTombstone
+}
+
+type ShippedTombstone struct {
+	Table catalog.ObjectID // the id in the successor
+	block.Range
+	UpTo   block.Version
+	Shared bool
+}
+
+func (s *TombstoneBatch) Append(dst []byte) []byte {
+	dst = s.FencingToken.Append(dst)
+	for _, e := range s.Tombstones {
+		dst = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(dst, uint64(e.Table)), e.From), e.To)
+		dst = unpack.AppendBool(block.AppendVersion(dst, e.UpTo), e.Shared)
+	}
+	return dst
+}
+
+func DecodeTombstoneBatch(d *unpack.Reader) TombstoneBatch {
+	s := TombstoneBatch{FencingToken: DecodeFencingToken(d)}
+	for len(d.Rest()) > 0 {
+		s.Tombstones = append(s.Tombstones, ShippedTombstone{catalog.ObjectID(d.Uvarint()), block.Range{From: d.Varint(), To: d.Varint()}, block.DecodeVersion(d), d.Byte() != 0})
+	}
+	return s
+}
+
+func DecodeDropBatch(d *unpack.Reader) (t FencingToken, piped bool, list []catalog.DropRecord) {
+	for t, piped = DecodeFencingToken(d), d.Byte() != 0; len(d.Rest()) > 0; {
+		list = append(list, catalog.DecodeDropRecord(d))
+	}
+	return t, piped, list
+}

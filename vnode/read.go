@@ -1,0 +1,224 @@
+package vnode
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file has the reads of a replica: its tables, its rows and its trash. They see the entries that
+// this replica has applied; call Read first for a linearizable result. All are safe for concurrent use.
+// Rows are read by package scan, in the caller's goroutine and without blocking Apply.
+
+// Read is the barrier for linearizable reads. It returns once this replica has applied every write
+// that was acknowledged before the call. Scan, Aggregate and the catalog then reflect those writes.
+//
+// Read fails with a consensus.NotLeaderError if this host is not the leader, and with fault.ErrSealed or
+// fault.ErrSuperseded during or after a split. After fault.ErrSuperseded, Outcome reflects every statement
+// that the group has executed.
+func (v *Vnode) Read(ctx context.Context) error {
+	superseded := v.superseded.Load() // load first, so that the barrier covers the last seal
+	switch err := v.ReadIgnoringSeal(ctx); {
+	case err != nil:
+		return err
+	case superseded:
+		return fault.ErrSuperseded
+	case v.Sealed() != 0:
+		return fault.ErrSealed
+	}
+	return nil
+}
+
+// Table returns the table with the given name, or nil. It reads this replica's applied state;
+// call Read first if the result must be up to date.
+func (v *Vnode) Table(name string) *catalog.Table { return v.current.Load().Catalog().Table(name) }
+
+// Stable returns the super table with the given name, or nil.
+func (v *Vnode) Stable(name string) *catalog.Stable { return v.current.Load().Catalog().Stable(name) }
+
+// Tables returns all plain and child tables, sorted by name.
+func (v *Vnode) Tables() []*catalog.Table {
+	list := v.current.Load().Catalog().All()
+	slices.SortFunc(list, func(a, b *catalog.Table) int { return cmp.Compare(a.Name, b.Name) })
+	return list
+}
+
+// Children returns the child tables of s, sorted by name.
+func (v *Vnode) Children(s *catalog.Stable) []*catalog.Table {
+	list := v.current.Load().Catalog().ChildrenOf(s)
+	slices.SortFunc(list, func(a, b *catalog.Table) int { return cmp.Compare(a.Name, b.Name) })
+	return list
+}
+
+// Stables returns all super tables, sorted by name.
+func (v *Vnode) Stables() []*catalog.Stable { return v.current.Load().Catalog().Stables() }
+
+// Counts returns the number of tables and of super tables, excluding the trash.
+func (v *Vnode) Counts() (tables, stables int) { return v.current.Load().Catalog().Counts() }
+
+// Trashed lists the trash in the order of the drops.
+func (v *Vnode) Trashed() []*catalog.Trashed { return v.current.Load().Catalog().Trashed() }
+
+// NamesInUse returns how many children of a super table in the trash have a name that is in use again.
+func (v *Vnode) NamesInUse(s *catalog.Stable) (n int) {
+	return v.current.Load().Catalog().NamesInUse(s)
+}
+
+// StableStates returns the records of all super tables, live or in the trash, and of their shared drops.
+func (v *Vnode) StableStates() (states [][]byte) { return v.current.Load().StableStates() }
+
+// Scan passes the requested rows to yield. It reads the state that this replica has applied; call
+// Read first for a linearizable read. Its memory use does not grow with the number of rows.
+func (v *Vnode) Scan(ctx context.Context, req scan.Request, yield scan.Yield) error {
+	scanner := scan.NewScanner(&req, yield)
+	return v.WithRepair(ctx, func(ctx context.Context, s *apply.View) error {
+		in, err := s.OpenQuery(req.Table, req.SchemaHash, req.Tables, req.Columns, req.Range)
+		if err != nil {
+			return err
+		}
+		defer in.View.Close()
+		return scanner.Run(ctx, in)
+	})
+}
+
+// Aggregate computes the aggregates of a request and returns the groups, sorted by key. If a
+// block lies within one window and overlaps no other block, Aggregate uses the precomputed
+// aggregates in its header where possible. Otherwise it decodes the rows. Like Scan, it reads
+// the state that this replica has applied.
+func (v *Vnode) Aggregate(ctx context.Context, req scan.AggregateRequest) ([]scan.Group, error) {
+	return v.aggregate(ctx, req, false)
+}
+
+// aggregate implements Aggregate. skipDamage omits the rows that are permanently lost.
+func (v *Vnode) aggregate(ctx context.Context, req scan.AggregateRequest, skipDamage bool) ([]scan.Group, error) {
+	if req.Columns == nil {
+		req.Columns = []string{}
+	}
+	var groups []scan.Group
+	err := v.WithRepair(ctx, func(ctx context.Context, s *apply.View) error {
+		in, err := s.OpenQuery(req.Table, req.SchemaHash, req.Tables, req.Columns, req.Range)
+		if err != nil {
+			return err
+		}
+		defer in.View.Close()
+		if skipDamage {
+			in.View.SkipDamage()
+		}
+		groups, err = in.Aggregate(ctx, req)
+		return err
+	})
+	return groups, err
+}
+
+// Export calls read with an Export that is valid until read returns. The context passed to read is
+// canceled when the replica closes, and read must honor it when it blocks.
+//
+// An export fails if it encounters damage, because no other replica has the rows at exactly that
+// index. If the damage has been repaired by then, the error is a *store.DamageError and a new
+// export will get past it.
+func (v *Vnode) Export(ctx context.Context, read func(context.Context, *scan.Export) error) error {
+	return v.withState(ctx, func(ctx context.Context, st *state) error { return st.export(ctx, read) })
+}
+
+func (s *state) export(ctx context.Context, read func(context.Context, *scan.Export) error) error {
+	if err := s.retryAfterRepair(ctx, s.CheckComplete); err != nil {
+		return err
+	}
+	view := s.OpenAll()
+	defer view.Close()
+	e, err := scan.NewExport(view, s.cfg.Cluster, s.cfg.Group, s.cfg.retention())
+	if err != nil {
+		return err
+	}
+	defer e.Close()
+	err = read(ctx, e)
+	if damage, ok := errors.AsType[*store.DamageError](err); ok { // repair now: a backup restarts only a few times
+		_, err = s.tryRepair(ctx, cmp.Or(s.store.Examine(ctx, damage), err))
+	}
+	return err
+}
+
+// Digest reads a snapshot of the replica and hashes the name, columns, tags and row checksum
+// (see scan.RowHasher) of each table. The result does not depend on how rows are laid out in blocks.
+// If Digest encounters damage that is then repaired, it starts again.
+func (v *Vnode) Digest(ctx context.Context) (scan.Digest, error) {
+	for {
+		sum, err := v.digest(ctx)
+		if _, repaired := errors.AsType[*store.DamageError](err); !repaired {
+			return sum, err
+		}
+	}
+}
+
+func (v *Vnode) digest(ctx context.Context) (sum scan.Digest, err error) {
+	err = v.Export(ctx, func(ctx context.Context, e *scan.Export) (err error) {
+		sum, err = e.Digest(ctx)
+		return err
+	})
+	return sum, err
+}
+
+// TrashedRows is one batch of the rows of a table in the trash.
+type TrashedRows struct {
+	Table  *catalog.Table
+	Schema *catalog.Schema // of Rows; a child table has the current schema of its super table
+	Rows   *sql.Rows
+	More   bool // later rows may follow
+}
+
+// ReadTrashed returns the first rows at or after from that UNDROP would restore for a plain or
+// child table. A batch has at most scan.BatchRows rows and about 2 MiB. Like Scan, it reads the state
+// that this replica has applied. It returns fault.ErrNotInTrash or fault.ErrStableInTrash as Undrop does.
+func (v *Vnode) ReadTrashed(ctx context.Context, name string, dropped, from int64) (out TrashedRows, err error) {
+	err = v.WithRepair(ctx, func(ctx context.Context, st *apply.View) error {
+		in, err := st.OpenTrashed(name, dropped, block.Range{From: from, To: math.MaxInt64})
+		if err != nil {
+			return err
+		}
+		defer in.View.Close()
+		out = TrashedRows{Table: in.Tables[0], Schema: in.Schema}
+		out.Rows, out.More, err = in.FirstBatch(ctx)
+		return err
+	})
+	return out, err
+}
+
+// HidesNewerRows reports whether t has rows that were written more than margin after its DROP.
+// That happens if the DROP came from another cluster and arrived late. It reads block indexes only.
+func (v *Vnode) HidesNewerRows(t *catalog.Trashed, margin time.Duration) (bool, error) {
+	st, err := v.enter()
+	if err != nil {
+		return false, err
+	}
+	defer st.leave()
+	if t.Shared == 0 {
+		return false, nil
+	}
+	limit := t.Shared + hlc.Timestamp(margin)
+	view, series := st.OpenWrittenAfter(t, limit)
+	defer view.Close()
+	view.SkipDamage()
+	r := view.Reader()
+	defer r.Close()
+	for _, of := range series {
+		r.Begin(of, store.Always)
+		for b, err := r.Next(); b != nil || err != nil; b, err = r.Next() {
+			if err != nil || b.HLCTime > limit {
+				return err == nil, err
+			}
+		}
+	}
+	return false, nil
+}

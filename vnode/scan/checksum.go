@@ -1,0 +1,89 @@
+package scan
+
+import (
+	"context"
+	"errors"
+	"math"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+)
+
+// This file computes the row checksum, the only hash over rows. It depends on the live values and their
+// versions, and not on how they are laid out in blocks. Backups store it and other clusters compare it,
+// so the formula must not change. A RowHasher belongs to one goroutine.
+
+// RowHasher computes the row checksum of one table, which backups, splits, pipes and replica
+// digests all use. It is the sum of a hash for each row and for each value that is not absent.
+// The hashes cover the table name, timestamp, column name, version and value. The checksum
+// detects accidents, not forgeries. docs/internals/format/pipe.md has the formula.
+type RowHasher struct {
+	block.RowSum
+	cut     hlc.Timestamp // newer versions are excluded
+	table   uint64        // hash of the name
+	columns []uint64      // hashes of the names
+}
+
+// AllVersions is the cut that excludes no version.
+const AllVersions hlc.Timestamp = math.MaxUint64
+
+// Checksum returns the row checksum of a table in a range.
+func (r *Reader) Checksum(ctx context.Context, t *catalog.Table, span block.Range) (block.RowSum, error) {
+	return r.ChecksumUpTo(ctx, catalog.WithCurrentSchema(t), span, AllVersions, math.MaxUint64)
+}
+
+// ChecksumUpTo is like Checksum, but excludes the versions after cut. It stops early once it has
+// counted more than maxRows rows.
+func (r *Reader) ChecksumUpTo(ctx context.Context, t catalog.TableWithSchema, span block.Range, cut hlc.Timestamp, maxRows uint64) (block.RowSum, error) {
+	s := NewRowHasher(t.Name, t.ReadSchema, cut)
+	err := r.ReadRows(ctx, t.Frozen(), span, func(x Run) error {
+		if s.Add(x); s.Rows > maxRows {
+			return ErrStop
+		}
+		return nil
+	})
+	if errors.Is(err, ErrStop) {
+		err = nil
+	}
+	return s.RowSum, err
+}
+
+func NewRowHasher(table string, s *catalog.Schema, cut hlc.Timestamp) *RowHasher {
+	x := &RowHasher{cut: cut, table: xxhash.Sum64String(table)}
+	for _, c := range s.Live() {
+		x.columns = append(x.columns, xxhash.Sum64String(c.Name))
+	}
+	return x
+}
+
+func (x *RowHasher) Add(r Run) {
+	for row, versions := r.Lo, &r.Block.Versions; row < r.Hi; row++ {
+		place := Mix(x.table + uint64(r.Block.Values.Timestamps[row]))
+		if v := versions.At(row); v.HLCTime <= x.cut {
+			x.Rows, x.Sum = x.Rows+1, x.Sum+hashVersion(v, place)
+		}
+		for j, column := range x.columns {
+			if v := versions.Cell(j, row); v != block.Absent && v.HLCTime <= x.cut {
+				x.Sum += hashVersion(v, place+column+r.Block.ValueHash(j, row))
+			}
+		}
+	}
+}
+
+func hashVersion(v block.Version, of uint64) uint64 {
+	return Mix(Mix(of+uint64(v.HLCTime)) + uint64(v.Origin))
+}
+
+// Mix is the finalizer of SplitMix64 (Steele, Lea and Flood, 2014; constants by Stafford).
+func Mix(x uint64) uint64 {
+	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
+	x = (x ^ x>>27) * 0x94d049bb133111eb
+	return x ^ x>>31
+}
+
+// ChecksumRows is the approximate number of rows per checksum. All of them are sent again if
+// one is missing.
+const ChecksumRows = block.TargetRows

@@ -1,0 +1,318 @@
+package scan
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"math/bits"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file holds the part of a reader (reader.go) that works on single blocks: it loads and
+// decodes them, maps their schema version to the wanted columns, applies range tombstones, and
+// combines rows with equal timestamps. The wanted columns are those that the reader's caller
+// selected. A cursor belongs to one reader, which reuses it after release.
+
+// Cursor is a reader's handle on one block. It starts with the block's index entry. The bytes are
+// loaded, and the rows decoded, on demand.
+//
+// A block's decoded size is bounded only for the columns of its own schema version. If that
+// version lacks most wanted columns, the cursor is therefore narrow: it has only the oldest of
+// them, in order of ID, and all others are absent. decodeRun widens its rows for the caller.
+type Cursor struct {
+	store.Block
+	source     *store.Reader
+	tombstones catalog.RangeTombstones // range tombstones that may affect the block
+
+	raw    []byte // buffer for the block's bytes
+	Header block.Header
+	from   *plan // nil until the block is loaded
+
+	Values   *sql.Rows // the wanted columns, or fewer if narrow; nil until decoded
+	Versions block.RowVersions
+	at, end  int // rows [at, end) have not been returned yet
+}
+
+// width returns the number of columns of a decoded block.
+func (c *Cursor) width() int { return len(c.Values.Columns) }
+
+// Version returns the version of a row of a decoded block.
+func (c *Cursor) Version(row int) block.Version { return c.Versions.At(row) }
+
+// ValueHash returns a hash of a value of a decoded block. If two values have equal versions, the
+// larger hash wins. That happens if two clusters have renamed different columns to the same name.
+func (c *Cursor) ValueHash(column, row int) uint64 {
+	switch v := &c.Values.Columns[column]; {
+	case v.Nulls.Get(row):
+		return 0
+	case v.Type.Storage() == sql.StoreInts:
+		return Mix(uint64(v.Ints[row]) + notNull)
+	case v.Type.Storage() == sql.StoreFloats:
+		return Mix(math.Float64bits(v.Floats[row]) + notNull)
+	default:
+		return xxhash.Sum64(v.Bytes(row))
+	}
+}
+
+// notNull makes the hash of zero differ from that of NULL. It is 2^64 divided by the golden ratio.
+const notNull = 0x9e3779b97f4a7c15
+
+// time returns the timestamp of the next row.
+func (c *Cursor) time() int64 { return c.Values.Timestamps[c.at] }
+
+// plan maps the columns of one schema version to the wanted columns.
+type plan struct {
+	version        uint32
+	columns        []sql.Column
+	want           block.Projection
+	held           block.Projection // the columns that cursors hold; equals want unless they are narrow
+	missingColumns bool             // the schema version lacks some wanted column
+}
+
+func (r *Reader) planOf(version uint32) (*plan, error) {
+	for _, p := range r.plans {
+		if p.version == version {
+			return p, nil
+		}
+	}
+	if version > r.schema.Version {
+		return nil, unpack.Corruptf("unknown schema version %d", version)
+	}
+	p, from := &plan{version: version}, slices.Repeat([]int{-1}, len(r.ids))
+	var ids []uint16 // ascending
+	for c := range r.schema.VersionColumns(version) {
+		p.columns, ids = append(p.columns, c.Column), append(ids, c.ID)
+	}
+	for j, wanted := range r.ids {
+		if place, found := slices.BinarySearch(ids, wanted); found {
+			from[j] = place
+		}
+	}
+	p.want, p.missingColumns = block.Project(from, len(p.columns)), slices.Contains(from, -1)
+	if p.held = p.want; p.missingColumns {
+		p.held = r.narrowed(p.want)
+	}
+	if len(r.plans) == maxFree {
+		r.plans = nil
+	}
+	r.plans = append(r.plans, p)
+	return p, nil
+}
+
+// narrowed returns the projection for cursors of blocks that lack some wanted columns. Its width
+// is rounded up to a power of two, so that a reader has cursors of only a few widths.
+func (r *Reader) narrowed(want block.Projection) block.Projection {
+	if r.rank == nil {
+		order := make([]int, len(r.ids))
+		for j := range order {
+			order[j] = j
+		}
+		slices.SortFunc(order, func(a, b int) int { return cmp.Compare(r.ids[a], r.ids[b]) })
+		r.rank = make([]int, len(order))
+		for i, j := range order {
+			r.rank[j], r.byID = i, append(r.byID, r.wanted[j])
+		}
+	}
+	from, width := make([]int, len(r.ids)), 0
+	for j, place := range want.From {
+		if from[r.rank[j]] = place; place >= 0 {
+			width = max(width, 1<<bits.Len(uint(r.rank[j])))
+		}
+	}
+	if 2*width >= len(from) { // the saving is not worth the copy in decodeRun
+		return want
+	}
+	return block.Project(from[:width], len(want.To))
+}
+
+// columnIndex returns the index in src of column j of dst, and whether src has that column. Either dst
+// has all wanted columns, or both have the same width.
+func (r *Reader) columnIndex(dst, src *Cursor, j int) (int, bool) {
+	if src.width() != dst.width() {
+		j = r.rank[j]
+	}
+	return j, j < src.width()
+}
+
+// maxFree bounds how many cursors, row buffers and plans a reader keeps for reuse.
+const maxFree = 64
+
+func (r *Reader) acquire() *Cursor {
+	if n := len(r.free); n > 0 {
+		c := r.free[n-1]
+		r.free, c.from, c.tombstones = r.free[:n-1], nil, nil
+		return c
+	}
+	return &Cursor{}
+}
+
+// acquireRows gives a cursor empty rows of the given width.
+func (r *Reader) acquireRows(c *Cursor, width int) {
+	columns := r.wanted
+	if width < len(columns) {
+		columns, c.Versions.Cells = r.byID[:width], nil // do not keep the memory of a wider cursor
+	}
+	for i, rows := range slices.Backward(r.unused) {
+		if len(rows.Columns) == width {
+			c.Values, r.unused = rows, slices.Delete(r.unused, i, i+1)
+			rows.Reset()
+			return
+		}
+	}
+	c.Values = sql.NewRows(columns, 0)
+}
+
+// scratch returns a cursor without a block, for assembling rows.
+func (r *Reader) scratch(width int) *Cursor {
+	c := r.acquire()
+	r.acquireRows(c, width)
+	c.Versions.Reset()
+	return c
+}
+
+// Release recycles a cursor. The caller must not use it or its rows afterwards.
+func (r *Reader) Release(c *Cursor) {
+	if c.Values != nil && len(r.unused) < maxFree {
+		r.unused = append(r.unused, c.Values)
+	}
+	if c.Values = nil; len(r.free) < maxFree {
+		r.free = append(r.free, c)
+	}
+}
+
+// load reads and checks the bytes of a block, unless they are already loaded.
+func (r *Reader) load(c *Cursor) error {
+	if c.from != nil {
+		return nil
+	}
+	err := c.source.Load(&c.Block, &c.raw)
+	if err == nil {
+		c.Header, err = block.ParseHeader(c.Data)
+	}
+	if err == nil && c.Header.Rows != c.Rows {
+		err = unpack.Corruptf("block has %d rows, but the index lists %d", c.Header.Rows, c.Rows)
+	}
+	if err == nil {
+		c.from, err = r.planOf(c.Header.SchemaVersion)
+	}
+	return c.failed(err)
+}
+
+// failed wraps err with the identity of the block. It returns nil if err is nil.
+func (c *Cursor) failed(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("read block %d of table %d: %w", c.First, c.Series, err)
+}
+
+// decode loads and decodes a block, unless it is already decoded.
+func (r *Reader) decode(c *Cursor) error {
+	if c.Values != nil {
+		return nil
+	}
+	if err := r.load(c); err != nil {
+		return err
+	}
+	return r.decodeAs(c, c.from.held)
+}
+
+// decodeAs decodes a loaded block with one of the projections of its plan.
+func (r *Reader) decodeAs(c *Cursor, p block.Projection) error {
+	r.acquireRows(c, len(p.From))
+	c.Versions.All = block.VersionOf(&c.Block)
+	return c.failed(r.dec.Decode(c.Values, &c.Versions, &c.Header, c.from.columns, p))
+}
+
+// decodeRun passes the rows of a run to take, with all wanted columns. It widens the rows of a
+// narrow cursor in chunks of about foldValues values. Each chunk is valid until take returns.
+func (r *Reader) decodeRun(x Run, take func(Run) error) error {
+	src := x.Block
+	err := r.decode(src)
+	if err == nil && src.width() == len(r.wanted) {
+		return take(x)
+	}
+	for x.Lo < x.Hi && err == nil {
+		n := min(x.Hi-x.Lo, 1+foldValues/len(r.wanted))
+		c := r.scratch(len(r.wanted))
+		c.Block, c.Values.Timestamps = src.Block, append(c.Values.Timestamps, src.Values.Timestamps[x.Lo:x.Lo+n]...)
+		for i := range n {
+			c.Versions.Add(src.Version(x.Lo + i))
+		}
+		for j := range c.Values.Columns {
+			k, ok := r.columnIndex(c, src, j)
+			if !ok {
+				c.Values.Columns[j].AppendNulls(n)
+				clear(c.Versions.EnsureCells(j, n))
+				continue
+			}
+			c.Values.Columns[j].Append(&src.Values.Columns[k], x.Lo, x.Lo+n)
+			if own := src.Versions.Column(k); len(own) > 0 {
+				copy(c.Versions.EnsureCells(j, n), own[x.Lo:])
+			}
+		}
+		err = take(Run{Block: c, Hi: n})
+		r.Release(c)
+		x.Lo += n
+	}
+	return err
+}
+
+// applyTombstones removes from a decoded block the rows and values that its range tombstones cover.
+func (r *Reader) applyTombstones(c *Cursor) {
+	left, times, row := r.scratch(c.width()), c.Values.Timestamps, 0
+	keep := func(end int) {
+		left.Values.Append(c.Values, row, end)
+		left.Versions.Append(&c.Versions, row, end)
+		row = end
+	}
+	for _, e := range c.tombstones {
+		n, _ := slices.BinarySearch(times[row:], e.From)
+		for keep(row + n); row < len(times) && times[row] < e.To; row++ {
+			if c.at = row; c.Version(row).NewerThan(e.UpTo) {
+				r.combine(left, c, []*Cursor{c}, e.UpTo)
+			}
+		}
+	}
+	keep(len(times))
+	c.Values, c.Versions, left.Values, left.Versions = left.Values, left.Versions, c.Values, c.Versions
+	r.Release(left)
+}
+
+// combine appends to c the current row of newest, which is one of sources. Each column gets the
+// newest value that any source has in its current row. Values up to the version deletedUpTo are
+// absent.
+func (r *Reader) combine(c, newest *Cursor, sources []*Cursor, deletedUpTo block.Version) {
+	row, whole := c.Values.Len(), newest.Version(newest.at)
+	c.Values.Timestamps = append(c.Values.Timestamps, newest.time())
+	c.Versions.Add(whole)
+	for j := range c.Values.Columns {
+		from, column, v := newest, 0, block.Absent
+		for _, o := range sources {
+			k, ok := r.columnIndex(c, o, j)
+			if !ok {
+				continue
+			}
+			if x := o.Versions.Cell(k, o.at); x.NewerThan(v) || x == v && v != block.Absent && o.ValueHash(k, o.at) > from.ValueHash(column, from.at) {
+				from, column, v = o, k, x
+			}
+		}
+		if v.NewerThan(deletedUpTo) {
+			c.Values.Columns[j].Append(&from.Values.Columns[column], from.at, from.at+1)
+		} else {
+			v = block.Absent
+			c.Values.Columns[j].AppendNull()
+		}
+		if v != whole {
+			c.Versions.EnsureCells(j, row+1)[row] = v
+		}
+	}
+}

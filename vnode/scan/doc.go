@@ -1,0 +1,17 @@
+// Package scan reads the live rows of tables from an immutable view of a store.
+//
+// The blocks of a table may overlap. A [Reader] merges them: for each timestamp and column it keeps
+// the newest version that no range tombstone covers. It yields each sequence of rows as a [Run].
+// Everything else is built on it:
+//
+//   - [Scanner] and [Snapshot.Aggregate] answer queries.
+//   - [Export] reads a whole replica for a backup or a digest.
+//   - [RowHasher] computes the checksum by which rows are compared.
+//   - [Builder], [Packer] and [NewStoreCatalog] rewrite rows as large blocks.
+//
+// The caller opens and closes the view. The package never takes the store's lock, and none of its
+// types is safe for concurrent use.
+//
+// Invariant: the rows that are read do not depend on the order in which blocks arrived, or on how
+// they were compacted.
+package scan

@@ -1,0 +1,276 @@
+package scan
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"hash"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file reads a whole replica as of one log entry, for backups and digests. A backup calls Days to
+// get a checksum for each day, and then Rows for the days that it needs. A run is a sequence of live
+// rows of one block (reader.go).
+
+// Export is a consistent view of a replica's tables and rows at one log index. Later writes are
+// not visible. Its memory use does not grow with the number of rows. It is not safe for
+// concurrent use.
+type Export struct {
+	Index   id.Index
+	HLCTime hlc.Timestamp     // no row is newer
+	Stables []*catalog.Stable // by name
+	Tables  []*catalog.Table  // oldest first
+
+	r     *Reader
+	local id.Cluster
+	group id.Group
+	day   int64         // the length of a day, in the database's precision
+	span  block.Range   // the time range within KEEP
+	spans []block.Range // the time range with rows for each of Tables; set by Days
+}
+
+// NewExport returns an Export of a view that has all series of a replica. The caller closes both.
+func NewExport(view *store.View, cluster id.Cluster, group id.Group, keep catalog.Retention) (*Export, error) {
+	at, err := catalog.ReadApplied(view.Records)
+	if err != nil {
+		return nil, err
+	}
+	// Load the tables from the view. Those in memory may have been altered or dropped since.
+	tables, err := catalog.Load(view.Records)
+	if err != nil {
+		return nil, err
+	}
+	return &Export{
+		Index: at.Index, HLCTime: at.HLCTime, Tables: tables.All(), Stables: tables.Stables(),
+		r: NewReader(view), local: cluster, group: group, day: int64(24 * time.Hour / keep.Precision.Unit()), span: keep.VisibleRange(at, block.Range{}),
+	}, nil
+}
+
+func (e *Export) Close() { e.r.Close() }
+
+// VersionedRows holds rows with the HLC timestamp and origin cluster of each.
+type VersionedRows struct {
+	Rows     *sql.Rows
+	HLCTimes []hlc.Timestamp
+	Origins  []id.Cluster
+}
+
+// Rows passes the rows of one day to take, table by table and in timestamp order. Days must be
+// called first. The rows are valid until take returns.
+func (e *Export) Rows(ctx context.Context, day int64, take func(*catalog.Table, *VersionedRows) error) error {
+	span := block.Range{From: max(day*e.day, e.span.From), To: (day + 1) * e.day}
+	b := &exportBatch{take: take}
+	for i, t := range e.Tables {
+		if has := e.spans[i]; has.To <= span.From || has.From >= span.To {
+			continue
+		}
+		b.begin(t)
+		err := e.r.ReadRows(ctx, t, span, b.add)
+		if err == nil {
+			err = b.flush()
+		}
+		if err != nil {
+			return fmt.Errorf("export table %s: %w", t.Name, err)
+		}
+	}
+	return nil
+}
+
+// exportBatch collects rows for one call of take.
+type exportBatch struct {
+	VersionedRows
+	table   *catalog.Table
+	maxRows int
+	take    func(*catalog.Table, *VersionedRows) error
+}
+
+func (b *exportBatch) begin(t *catalog.Table) {
+	if schema := t.Schema(); b.table == nil || schema != b.table.Schema() {
+		b.Rows, b.maxRows = sql.NewRows(schema.Live(), 0), batchRows(schema.Live())
+	}
+	b.table = t
+}
+
+func (b *exportBatch) add(r Run) error {
+	for r.Lo < r.Hi {
+		if b.Rows.Len() == b.maxRows {
+			if err := b.flush(); err != nil {
+				return err
+			}
+		}
+		hi := min(r.Hi, r.Lo+b.maxRows-b.Rows.Len())
+		b.Rows.Append(r.Block.Values, r.Lo, hi)
+		for ; r.Lo < hi; r.Lo++ {
+			v := r.Block.Version(r.Lo)
+			b.HLCTimes, b.Origins = append(b.HLCTimes, v.HLCTime), append(b.Origins, v.Origin)
+		}
+	}
+	return nil
+}
+
+func (b *exportBatch) flush() error {
+	if b.Rows.Len() == 0 {
+		return nil
+	}
+	err := b.take(b.table, &b.VersionedRows)
+	b.Rows.Reset()
+	b.HLCTimes, b.Origins = b.HLCTimes[:0], b.Origins[:0]
+	return err
+}
+
+// Day summarizes the rows of all tables whose timestamps lie in one day.
+type Day struct {
+	Number int64 // days since 1970-01-01 UTC
+	Rows   uint64
+	// Digest covers the timestamps, versions and values of the rows (see RowHasher), and the
+	// identity, columns and tags of their tables. It does not depend on how rows are laid
+	// out in blocks, so all replicas of a group agree.
+	Digest [sha256.Size]byte
+}
+
+// Days reads every row and returns the days that have rows, oldest first. It calls read
+// with the approximate cost in bytes of each step.
+func (e *Export) Days(ctx context.Context, read func(bytes int) error) ([]Day, error) {
+	s := &dayScan{export: e, days: map[int64]*daySum{}}
+	e.spans = make([]block.Range, len(e.Tables))
+	for i, t := range e.Tables {
+		s.begin(t, &e.spans[i])
+		err := e.r.ReadRows(ctx, t, e.span, func(r Run) error {
+			s.add(r)
+			return read(ReadCost(r))
+		})
+		if err != nil {
+			return nil, fmt.Errorf("export table %s: %w", t.Name, err)
+		}
+		s.flush()
+	}
+	days := make([]Day, 0, len(s.days))
+	for number, d := range s.days {
+		days = append(days, Day{Number: number, Rows: d.rows, Digest: [sha256.Size]byte(d.hash.Sum(nil))})
+	}
+	slices.SortFunc(days, func(a, b Day) int { return cmp.Compare(a.Number, b.Number) })
+	return days, nil
+}
+
+// ReadCost returns the approximate cost in bytes of reading a run. It is the run's share of the
+// block's size, with a minimum per row for highly compressed rows and a fixed overhead per run
+// for single-row blocks.
+func ReadCost(r Run) int {
+	const eachRun, eachRow = 64, 3
+	rows := r.Hi - r.Lo
+	return eachRun + max(eachRow*rows, r.Block.Size*rows/r.Block.Rows)
+}
+
+// dayScan is the state of one call of Days.
+type dayScan struct {
+	export *Export
+	days   map[int64]*daySum
+
+	// The current table:
+	table []byte       // its identity and definition
+	span  *block.Range // the days in which it has rows, so far
+	day   int64        // the day of its latest row
+	sum   *RowHasher   // its rows in that day
+}
+
+type daySum struct {
+	hash hash.Hash
+	rows uint64
+}
+
+// begin starts the next table.
+func (s *dayScan) begin(t *catalog.Table, span *block.Range) {
+	b := s.table[:0]
+	for _, n := range []uint64{uint64(s.export.local), uint64(s.export.group), uint64(t.ID), uint64(t.Schema().Hash())} {
+		b = binary.AppendUvarint(b, n)
+	}
+	s.table, s.span, s.sum = appendDefinition(b, t, t.Schema()), span, NewRowHasher(t.Name, t.Schema(), AllVersions)
+}
+
+// add splits a run at day boundaries and adds each part to the checksum of its day.
+func (s *dayScan) add(r Run) {
+	times := r.Block.Values.Timestamps[:r.Hi]
+	for r.Lo < len(times) {
+		if s.sum.Rows == 0 || times[r.Lo] >= s.span.To {
+			s.startDay(times[r.Lo])
+		}
+		n, _ := slices.BinarySearch(times[r.Lo:], s.span.To)
+		r.Hi = r.Lo + max(n, 1) // progress even if span.To has overflowed
+		s.sum.Add(r)
+		r.Lo = r.Hi
+	}
+}
+
+// startDay finishes the current day and starts the one that contains ts.
+func (s *dayScan) startDay(ts int64) {
+	first := s.sum.Rows == 0
+	s.flush()
+	if s.day = ts / s.export.day; ts%s.export.day < 0 {
+		s.day--
+	}
+	if first {
+		s.span.From = s.day * s.export.day
+	}
+	s.span.To = (s.day + 1) * s.export.day
+}
+
+// flush adds the current table's rows in the current day to that day's digest.
+func (s *dayScan) flush() {
+	if s.sum.Rows == 0 {
+		return
+	}
+	d := s.days[s.day]
+	if d == nil {
+		d = &daySum{hash: sha256.New()}
+		s.days[s.day] = d
+	}
+	d.hash.Write(s.sum.RowSum.Append(binary.AppendVarint(s.table, s.day)))
+	d.rows += s.sum.Rows
+	s.sum.RowSum = block.RowSum{}
+}
+
+// Digest is a checksum of the tables and rows of a replica. Two replicas of a group with the
+// same Applied have the same digest.
+type Digest struct {
+	Applied id.Index
+	Tables  int
+	Rows    int64
+	Sum     [sha256.Size]byte
+}
+
+// Digest hashes the name, columns, tags and row checksum of each table. It sorts e.Tables by name.
+func (e *Export) Digest(ctx context.Context) (sum Digest, _ error) {
+	hash := sha256.New()
+	slices.SortFunc(e.Tables, func(a, b *catalog.Table) int { return cmp.Compare(a.Name, b.Name) })
+	for _, t := range e.Tables {
+		rows, err := e.r.Checksum(ctx, t, e.span)
+		if err != nil {
+			return sum, fmt.Errorf("checksum of group %d: %w", e.group, err)
+		}
+		hash.Write(unpack.AppendPrefixed(rows.Append(nil), appendDefinition(nil, t, t.Schema())))
+		sum.Rows += int64(rows.Rows)
+	}
+	sum.Applied, sum.Tables, sum.Sum = e.Index, len(e.Tables), [sha256.Size]byte(hash.Sum(nil))
+	return sum, nil
+}
+
+// appendDefinition appends the name, columns and tags of a table.
+func appendDefinition(dst []byte, t *catalog.Table, s *catalog.Schema) []byte {
+	dst = catalog.AppendColumns(unpack.AppendPrefixed(dst, t.Name), s.All())
+	if t.Stable != nil {
+		dst = catalog.AppendColumns(unpack.AppendPrefixed(dst, t.Stable.Name), s.Tags())
+		dst = catalog.AppendValues(dst, t.Tags())
+	}
+	return dst
+}

@@ -1,0 +1,260 @@
+package scan
+
+import (
+	"fmt"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file packs rows: it rewrites many small or overlapping blocks as a few large ones, without
+// changing any live value or its version. A builder encodes the blocks, and a packer feeds it from
+// a reader (reader.go). Apply uses a packer for the rows in memory. Flushes and compactions use a
+// storeCatalog, which also identifies garbage: rows that were deleted or whose table was purged.
+// None of these types is safe for concurrent use.
+
+// Builder combines runs, given in ascending time order, into large blocks. Every value keeps its
+// version.
+type Builder struct {
+	MaxSpan  int64 // the longest time span of a block
+	schema   *catalog.Schema
+	emit     func(*store.Block) error
+	block    store.Block
+	rows     *sql.Rows
+	versions block.RowVersions
+	enc      block.Encoder
+	encoded  []byte        // the last block that enc has encoded
+	dec      block.Decoder // measures the blocks
+}
+
+// Begin starts a series. Its runs must have all live columns of the schema.
+func (b *Builder) Begin(of store.Series, schema *catalog.Schema, emit func(*store.Block) error) {
+	if schema != b.schema {
+		b.schema, b.rows = schema, sql.NewRows(schema.Live(), 0)
+	}
+	b.block.Series, b.emit = of, emit
+}
+
+// add appends the rows of a decoded run.
+func (b *Builder) add(r Run) error {
+	for r.Lo < r.Hi {
+		hi := min(r.Hi, r.Lo+block.TargetRows-b.rows.Len())
+		b.rows.Append(r.Block.Values, r.Lo, hi)
+		b.versions.Append(&r.Block.Versions, r.Lo, hi)
+		if err := b.flushIfFull(); err != nil {
+			return err
+		}
+		r.Lo = hi
+	}
+	return nil
+}
+
+// AddIf adds the rows of a decoded run for which keep returns true.
+func (b *Builder) AddIf(r Run, keep func(row int) bool) error {
+	from := r.Lo
+	for row := r.Lo; row <= r.Hi; row++ {
+		if row == r.Hi || !keep(row) {
+			if err := b.add(Run{Block: r.Block, Lo: from, Hi: row}); err != nil {
+				return err
+			}
+			from = row + 1
+		}
+	}
+	return nil
+}
+
+func (b *Builder) flushIfFull() error {
+	size := 8 * b.rows.Len() * len(b.rows.Columns)
+	for i := range b.rows.Columns {
+		size += len(b.rows.Columns[i].Data)
+	}
+	if b.rows.Len() < block.TargetRows && size < batchBytes {
+		return nil
+	}
+	return b.Flush()
+}
+
+// Flush encodes and emits the buffered rows.
+func (b *Builder) Flush() error {
+	if b.rows.Len() == 0 {
+		return nil
+	}
+	defer b.rows.Reset()
+	defer b.versions.Reset()
+	at := block.Boundaries(b.rows, len(b.rows.Columns), b.MaxSpan)
+	for i, hi := range at[1:] {
+		lo := at[i]
+		own, oldest := b.versions.Slice(lo, hi)
+		b.encoded = b.enc.Append(b.encoded[:0], b.rows, lo, hi, b.schema.Version, &own)
+		var err error
+		if hi-lo == 1 && len(b.encoded) > block.MaxBytes {
+			err = b.emitSplitRow(lo)
+		} else {
+			err = b.emitBlock(lo, hi, own.All, oldest)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// emitBlock emits the most recently encoded block, which holds rows [lo, hi).
+func (b *Builder) emitBlock(lo, hi int, newest block.Version, oldest hlc.Timestamp) error {
+	b.block = store.Block{
+		Series: b.block.Series, First: b.rows.Timestamps[lo], Last: b.rows.Timestamps[hi-1], Rows: hi - lo,
+		HLCTime: newest.HLCTime, Origin: newest.Origin, Oldest: oldest, Size: len(b.encoded), Data: b.encoded,
+		Decoded: b.dec.SizeOf(b.encoded, b.schema),
+	}
+	return b.emit(&b.block)
+}
+
+// emitSplitRow emits a row that is too large for one block. It emits one block for the row itself
+// and one for each value.
+func (b *Builder) emitSplitRow(row int) error {
+	emit := func(columns []sql.Values, place int, v block.Version) error {
+		p := block.SparseRows{Rows: &sql.Rows{Timestamps: b.rows.Timestamps, Columns: columns}, Indexes: []int{place}}
+		b.encoded = block.AppendOneRow(b.encoded[:0], &p, len(b.rows.Columns), row, b.schema.Version)
+		return b.emitBlock(row, row+1, v, v.HLCTime)
+	}
+	err := emit(nil, 0, b.versions.At(row))
+	for j := range b.rows.Columns {
+		if v := b.versions.Cell(j, row); v != block.Absent && err == nil {
+			err = emit(b.rows.Columns[j:j+1], j, v)
+		}
+	}
+	return err
+}
+
+// Packer rewrites the rows of one series at a time into large blocks. See store.Packer.
+type Packer struct {
+	r Reader
+	b Builder
+}
+
+// pack emits the live rows of a series in a range.
+func (p *Packer) pack(from seriesFeed, schema *catalog.Schema, span block.Range, emit func(*store.Block) error) error {
+	p.r.WantAll(schema)
+	p.b.Begin(from.of, schema, emit)
+	single, origin := from.source.SingleRows(from.of)
+	if n := len(single); n > 0 && single[0].Time >= span.From && single[n-1].Time < span.To &&
+		len(from.tombstones.Overlapping(single[0].Time, single[n-1].Time)) == 0 && block.DecodePlainRows(p.b.rows, &p.b.versions, single, schema.Version, origin) {
+		return p.b.Flush()
+	}
+	if err := p.r.readSeries(from, span, p.add); err != nil {
+		return err
+	}
+	return p.b.Flush()
+}
+
+func (p *Packer) add(r Run) error {
+	c := r.Block
+	if !r.whole {
+		return p.r.decodeRun(r, p.b.add)
+	}
+	switch err := p.r.load(c); {
+	case err != nil:
+		return err
+	case c.Large(): // already large; emit it unchanged
+		if err := p.b.Flush(); err != nil {
+			return err
+		}
+		return p.b.emit(&c.Block)
+	case c.Header.OneRow && !c.Header.Partial && !c.from.missingColumns: // decode directly into the builder
+		p.b.versions.Add(block.VersionOf(&c.Block))
+		if err := block.DecodeOneRow(p.b.rows, nil, &c.Header, c.from.columns, c.from.want); err != nil {
+			return c.failed(err)
+		}
+		return p.b.flushIfFull()
+	}
+	return p.r.decodeRun(r, p.b.add)
+}
+
+// storeCatalog implements store.Catalog. It reads the given records and not the in-memory catalog,
+// which may be ahead of the state that a restart would recover.
+type storeCatalog struct {
+	Packer
+	records  store.Records
+	retained block.Range
+	expired  catalog.RangeTombstones // see horizon
+	owners   catalog.SeriesOwners
+	stables  map[catalog.ObjectID]*catalog.Schema // cache of super table schemas
+
+	// The current series:
+	of         store.Series
+	schema     *catalog.Schema // nil if the table was dropped
+	tombstones catalog.RangeTombstones
+}
+
+// NewStoreCatalog returns the store.Catalog for a flush or compaction of the given records.
+func NewStoreCatalog(c catalog.Retention, records store.Records) (store.Catalog, error) {
+	at, err := catalog.ReadApplied(records)
+	if err != nil {
+		return nil, err
+	}
+	s := &storeCatalog{records: records, retained: at.Retained(), expired: at.Horizon.Expired, stables: map[catalog.ObjectID]*catalog.Schema{}}
+	s.b.MaxSpan = c.Window(at)
+	s.owners, err = catalog.ReadSeriesOwners(records)
+	return s, err
+}
+
+// Retention implements store.Catalog.
+func (s *storeCatalog) Retention() (oldest, window int64) { return s.retained.From, s.b.MaxSpan }
+
+// setSeries sets the current series, and loads its schema and range tombstones.
+func (s *storeCatalog) setSeries(of store.Series) (err error) {
+	if of != s.of {
+		if s.schema, err = s.schemaOf(s.owners.Table(of)); err != nil {
+			return fmt.Errorf("read table %d: %w", of, err)
+		}
+		s.of, s.tombstones = of, catalog.RangeTombstonesOf(s.records, of).Union(s.expired.ForSeries(of))
+	}
+	return nil
+}
+
+// schemaOf returns the schema of an object that is live or in the trash, or nil if it was purged.
+func (s *storeCatalog) schemaOf(of catalog.ObjectID) (*catalog.Schema, error) {
+	record := s.records.Get(catalog.ObjectKey(catalog.KeyObject, of))
+	if record == nil {
+		return nil, nil
+	}
+	o, err := catalog.ParseObject(record)
+	if err != nil || o.Kind != catalog.ObjectChild {
+		return o.Schema, err
+	}
+	if s.stables[o.Stable] == nil {
+		s.stables[o.Stable], err = s.schemaOf(o.Stable)
+	}
+	return s.stables[o.Stable], err
+}
+
+// Garbage implements store.Catalog.
+func (s *storeCatalog) Garbage(b *store.Block, after id.Index) (bytes int, err error) {
+	if err := s.setSeries(b.Series); err != nil || s.schema == nil {
+		return b.Size, err
+	}
+	for _, e := range s.tombstones.Overlapping(b.First, b.Last) {
+		if e.Index > after && e.UpTo.HLCTime >= b.Oldest {
+			bytes += b.BytesIn(store.Span(e.Range))
+		}
+	}
+	return bytes, nil
+}
+
+// Pack implements store.Catalog.
+func (s *storeCatalog) Pack(r *store.Reader, of store.Series, emit func(*store.Block) error) error {
+	if err := s.setSeries(of); err != nil || s.schema == nil {
+		return err
+	}
+	return s.pack(seriesFeed{source: r, of: of, tombstones: s.tombstones}, s.schema, s.retained, emit)
+}
+
+// PackAll emits all rows that r has of a series, in blocks that span at most width. It ignores tombstones.
+func (p *Packer) PackAll(r *store.Reader, of store.Series, schema *catalog.Schema, width int64, emit func(*store.Block) error) error {
+	p.b.MaxSpan = width
+	return p.pack(seriesFeed{source: r, of: of}, schema, block.Range{}.Whole(), emit)
+}

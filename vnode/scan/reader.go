@@ -1,0 +1,374 @@
+package scan
+
+import (
+	"container/heap"
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file is the read path. A reader merges the blocks of a table into runs of live rows: it drops
+// the values that range tombstones cover, and keeps the newest version of each remaining value. A
+// series is the store's unit of rows, and a table has one or more. The operations on single blocks are
+// in cursor.go.
+
+// Reader returns the live rows of one table at a time, in ascending time order. It reads blocks
+// in order of their first timestamp, and keeps only overlapping blocks in memory. Queries, flushes
+// and compactions all use it, so they agree on which values exist.
+//
+// A reader is not safe for concurrent use.
+type Reader struct {
+	selection
+	view         *store.View             // nil if only readSeries is used
+	noTombstones bool                    // the view has no range tombstones and no table with several series
+	expired      catalog.RangeTombstones // see horizon
+	sources      []*store.Reader         // readers of the view, one for each feed
+
+	// Cut, if not zero, lets ReadRows skip blocks in which every value is newer than it.
+	Cut hlc.Timestamp
+
+	// The current table:
+	span   block.Range
+	feeds  []seriesFeed
+	ahead  *Cursor   // the next block, not yet decoded
+	active byTime    // decoded blocks with rows left
+	taken  []*Cursor // the blocks of the last run; not in active
+	credit int       // values that may still be decoded before the next fold
+}
+
+// selection holds the columns that a reader returns, and the buffers for them.
+type selection struct {
+	schema *catalog.Schema
+	wanted []sql.Column
+	ids    []uint16     // IDs of the wanted columns
+	byID   []sql.Column // wanted, in order of ID; nil until a block lacks a column
+	rank   []int        // the index in byID of each wanted column
+	plans  []*plan
+	dec    block.Decoder
+	free   []*Cursor
+	unused []*sql.Rows // row buffers of released cursors
+}
+
+// seriesFeed iterates over the blocks of one series of a table.
+type seriesFeed struct {
+	source     *store.Reader
+	of         store.Series
+	tombstones catalog.RangeTombstones
+	next       *store.Block // nil at the end
+}
+
+// Run is rows [lo, hi) of a block. All of them are live, and no other block has a row between
+// them. If whole is true, the run is an entire stored block, possibly not yet loaded or decoded.
+type Run struct {
+	Block  *Cursor
+	Lo, Hi int
+	whole  bool
+}
+
+func NewReader(view *store.View) *Reader {
+	at, _ := catalog.ReadApplied(view.Records) // state.load has read it, or Apply has written it
+	return &Reader{view: view, expired: at.Horizon.Expired, noTombstones: !catalog.HasRecords(view.Records, catalog.KeyRangeTombstones) && !catalog.HasRecords(view.Records, catalog.KeySeries)}
+}
+
+func (r *Reader) Close() {
+	for _, source := range r.sources {
+		source.Close()
+	}
+}
+
+// Want selects the columns that runs contain, for all tables with schema s.
+func (r *Reader) Want(s *catalog.Schema, columns []catalog.Column) {
+	r.selection = selection{schema: s, dec: r.dec}
+	for _, c := range columns {
+		r.wanted, r.ids = append(r.wanted, c.Column), append(r.ids, c.ID)
+	}
+	r.ahead, r.active, r.taken = nil, nil, nil // these cursors have the previous columns
+}
+
+// WantAll selects all live columns of a schema. It keeps its memory if it has that schema already.
+func (r *Reader) WantAll(s *catalog.Schema) {
+	if s != r.schema {
+		r.Want(s, s.LiveColumns())
+	}
+}
+
+// readTable passes the runs of a table in a range to take, until take fails or ctx ends.
+// A run is valid until take returns. Use decodeRun to read its rows.
+func (r *Reader) readTable(ctx context.Context, t *catalog.Table, span block.Range, take func(Run) error) error {
+	r.feedFrom(t)
+	return r.readFeeds(ctx, span, take)
+}
+
+// readDecoded is like readTable, but decodes each run first.
+func (r *Reader) readDecoded(ctx context.Context, t *catalog.Table, span block.Range, take func(Run) error) error {
+	return r.readTable(ctx, t, span, func(x Run) error { return r.decodeRun(x, take) })
+}
+
+// readSeries is like readTable, for one series and a reader without a view.
+func (r *Reader) readSeries(f seriesFeed, span block.Range, take func(Run) error) error {
+	r.feeds = append(r.feeds[:0], f)
+	return r.readFeeds(context.Background(), span, take)
+}
+
+func (r *Reader) readFeeds(ctx context.Context, span block.Range, take func(Run) error) error {
+	if err := r.start(span); err != nil {
+		return err
+	}
+	for ctx.Err() == nil {
+		x, ok, err := r.next()
+		if err != nil || !ok {
+			return err
+		}
+		if err := take(x); err != nil {
+			return err
+		}
+	}
+	return context.Cause(ctx)
+}
+
+func (r *Reader) feedFrom(t *catalog.Table) {
+	series := []store.Series{store.Series(t.ID)}
+	if r.feeds = r.feeds[:0]; !r.noTombstones {
+		series = catalog.AppendSeries(nil, r.view.Records, t.ID)
+	}
+	for i, of := range series {
+		if i == len(r.sources) {
+			r.sources = append(r.sources, r.view.Reader())
+		}
+		if r.feeds = append(r.feeds, seriesFeed{source: r.sources[i], of: of}); !r.noTombstones {
+			r.feeds[i].tombstones = catalog.RangeTombstonesOf(r.view.Records, of)
+		}
+		r.feeds[i].tombstones = r.feeds[i].tombstones.Union(r.expired.ForSeries(of))
+	}
+}
+
+func (r *Reader) start(span block.Range) (err error) {
+	for _, c := range append(r.taken, r.active...) {
+		r.Release(c)
+	}
+	r.span, r.active, r.taken = span, r.active[:0], r.taken[:0]
+	for i := range r.feeds {
+		f := &r.feeds[i]
+		f.source.Begin(f.of, store.Span(span))
+		if f.next, err = f.source.Next(); err != nil {
+			return err
+		}
+	}
+	return r.advance()
+}
+
+// latest returns the first timestamp of the last block of t that overlaps span. ok is false if no
+// block does.
+func (r *Reader) latest(t *catalog.Table, span block.Range) (first int64, ok bool, err error) {
+	r.feedFrom(t)
+	for _, f := range r.feeds {
+		at, found, err := f.source.Latest(f.of, store.Span(span))
+		if err != nil {
+			return 0, false, err
+		}
+		if found && (!ok || at > first) {
+			first, ok = at, true
+		}
+	}
+	return first, ok, nil
+}
+
+// advance sets r.ahead to the next block that range tombstones do not cover entirely.
+func (r *Reader) advance() (err error) {
+	for r.ahead = nil; r.ahead == nil && err == nil; {
+		var f *seriesFeed
+		for i := range r.feeds {
+			if x := &r.feeds[i]; x.next != nil && (f == nil || x.next.First < f.next.First) {
+				f = x
+			}
+		}
+		if f == nil {
+			return nil
+		}
+		if tombstones := f.tombstones.Overlapping(f.next.First, f.next.Last); !tombstones.Cover(f.next) {
+			r.ahead = r.acquire()
+			if r.ahead.Block, r.ahead.source = *f.next, f.source; tombstones.MayCover(f.next) {
+				r.ahead.tombstones = tombstones
+			}
+		}
+		f.next, err = f.source.Next()
+	}
+	return err
+}
+
+// next returns the next run. ok is false at the end. The run is valid until the next call.
+// Use decodeRun to read its rows.
+func (r *Reader) next() (_ Run, ok bool, err error) {
+	r.requeueTaken()
+	for r.ahead != nil && (len(r.active) == 0 || r.ahead.First <= r.active[0].time()) {
+		c := r.ahead
+		if err := r.advance(); err != nil {
+			return Run{}, false, err
+		}
+		if c.tombstones == nil && c.First >= r.span.From && c.Last < r.limit() {
+			c.at, c.end, r.taken = 0, 0, append(r.taken, c)
+			return Run{Block: c, Hi: c.Rows, whole: true}, true, nil
+		}
+		if err := r.begin(c); err != nil {
+			return Run{}, false, err
+		}
+	}
+	if len(r.active) == 0 {
+		return Run{}, false, nil
+	}
+	return r.earliest(len(r.wanted)), true, nil
+}
+
+// limit returns the earliest timestamp of r.ahead and the active blocks, or the end of the range
+// if that is earlier.
+func (r *Reader) limit() int64 {
+	limit := r.span.To
+	if r.ahead != nil {
+		limit = min(limit, r.ahead.First)
+	}
+	if len(r.active) > 0 {
+		limit = min(limit, r.active[0].time())
+	}
+	return limit
+}
+
+// begin decodes a block, positions it at its first row in the range, and makes it active.
+func (r *Reader) begin(c *Cursor) error {
+	if err := r.decode(c); err != nil {
+		return err
+	}
+	c.from = nil // a plan can be much larger than a narrow cursor
+	if c.tombstones != nil {
+		r.applyTombstones(c)
+	}
+	c.at, _ = slices.BinarySearch(c.Values.Timestamps, r.span.From)
+	c.end, _ = slices.BinarySearch(c.Values.Timestamps, r.span.To)
+	if r.requeue(c); len(r.active) < FoldBlocks {
+		r.credit = max(r.credit, foldValues)
+	} else if r.credit -= r.values(c); r.credit < 0 {
+		r.fold()
+	}
+	return nil
+}
+
+// A reader holds FoldBlocks overlapping blocks, plus foldValues values (about 6 MB) in further
+// ones, before it calls fold.
+const (
+	FoldBlocks = 16
+	foldValues = 1 << 18
+)
+
+// HeldBlocks returns the number of decoded blocks that the reader is merging, which fold bounds.
+func (r *Reader) HeldBlocks() int { return len(r.active) + len(r.taken) }
+
+// values returns the size of a decoded block, in values. Each column has an overhead of eight.
+func (r *Reader) values(c *Cursor) int { return (c.Values.Len() + 8) * (1 + c.width()) }
+
+// fold merges the active blocks into one block for each width, so narrow rows stay narrow. The
+// next fold happens only after as many values were decoded as this one kept. That avoids repeated
+// copying of rows that overwrite nothing.
+func (r *Reader) fold() {
+	byWidth, ahead := map[int]byTime{}, r.ahead
+	for _, c := range r.active {
+		byWidth[c.width()] = append(byWidth[c.width()], c)
+	}
+	var folded byTime
+	r.ahead, r.credit = nil, 0
+	for _, width := range slices.Sorted(maps.Keys(byWidth)) {
+		r.active = byWidth[width]
+		heap.Init(&r.active)
+		all := r.scratch(width)
+		all.Block = r.active[0].Block
+		for len(r.active) > 0 {
+			x := r.earliest(width)
+			all.Values.Append(x.Block.Values, x.Lo, x.Hi)
+			all.Versions.Append(&x.Block.Versions, x.Lo, x.Hi)
+			r.requeueTaken()
+		}
+		all.at, all.end, r.credit = 0, all.Values.Len(), r.credit+r.values(all)
+		heap.Push(&folded, all)
+	}
+	r.active, r.ahead = folded, ahead
+}
+
+func (r *Reader) requeueTaken() {
+	for _, c := range r.taken {
+		r.requeue(c)
+	}
+	r.taken = r.taken[:0]
+}
+
+// requeue returns a block to the active heap if it has rows left, and releases it otherwise.
+func (r *Reader) requeue(c *Cursor) {
+	if c.at < c.end {
+		heap.Push(&r.active, c)
+	} else {
+		r.Release(c)
+	}
+}
+
+// earliest returns the run that begins with the earliest row of the active blocks. A row that
+// combines several blocks gets the given width. A run has at most block.MaxRows rows.
+func (r *Reader) earliest(width int) Run {
+	newest := r.active[0]
+	for ts := newest.time(); len(r.active) > 0 && r.active[0].time() == ts; {
+		c := r.active[0]
+		heap.Pop(&r.active)
+		if r.taken = append(r.taken, c); c.Version(c.at).NewerThan(newest.Version(newest.at)) {
+			newest = c
+		}
+	}
+	if lo := newest.at; len(r.taken) == 1 { // the run extends to the next row of another block
+		more, _ := slices.BinarySearch(newest.Values.Timestamps[lo+1:min(newest.end, lo+block.MaxRows)], r.limit())
+		newest.at += 1 + more
+		return Run{Block: newest, Lo: lo, Hi: newest.at}
+	}
+	row := Run{Block: newest, Lo: newest.at, Hi: newest.at + 1}
+	mayAdd := func(c *Cursor) bool {
+		return c.width() > newest.width() || c != newest && c.Version(c.at) == newest.Version(newest.at)
+	}
+	if !newest.Versions.Complete(newest.at) || slices.ContainsFunc(r.taken, mayAdd) {
+		c := r.scratch(width)
+		r.combine(c, newest, r.taken, block.Absent)
+		c.Block, c.at, c.end = newest.Block, 0, 1
+		row, r.taken = Run{Block: c, Hi: 1}, append(r.taken, c)
+	}
+	for _, c := range r.taken {
+		c.at++
+	}
+	return row
+}
+
+// byTime is a min-heap of cursors, ordered by the timestamp of their next row.
+type byTime []*Cursor
+
+func (h *byTime) Len() int { return len(*h) }
+
+func (h *byTime) Less(i, j int) bool { return (*h)[i].time() < (*h)[j].time() }
+
+func (h *byTime) Swap(i, j int) { (*h)[i], (*h)[j] = (*h)[j], (*h)[i] }
+
+func (h *byTime) Push(c any) { *h = append(*h, c.(*Cursor)) }
+
+func (h *byTime) Pop() any {
+	last := (*h)[len(*h)-1]
+	*h = (*h)[:len(*h)-1]
+	return last
+}
+
+// ReadRows passes the rows of a table in a range to take, decoded and with all live columns.
+func (r *Reader) ReadRows(ctx context.Context, t *catalog.Table, span block.Range, take func(Run) error) error {
+	r.WantAll(t.Schema())
+	return r.readTable(ctx, t, span, func(x Run) error {
+		if x.whole && r.Cut != 0 && x.Block.Oldest > r.Cut {
+			return nil
+		}
+		return r.decodeRun(x, take)
+	})
+}

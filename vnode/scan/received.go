@@ -1,0 +1,97 @@
+package scan
+
+import (
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file decodes and checks blocks that a pipe or a split has received from another process. A block
+// that readers cannot handle would stop every replica, so it must pass these checks before it is
+// proposed. The wanted columns are those that the reader's caller selected. A reader is not safe for
+// concurrent use.
+
+// NewConvertingReader returns a reader that decodes blocks of the remote schema into the columns of own.
+func NewConvertingReader(remote, own *catalog.Schema) *Reader {
+	columns, incoming := own.LiveColumns(), remote.LiveColumns()
+	for i, from := range own.Sources(remote)[1:len(own.All())] {
+		if columns[i].ID = 0; from > 0 {
+			columns[i].ID = incoming[from-1].ID
+		}
+	}
+	r := &Reader{}
+	r.Want(remote, columns)
+	return r
+}
+
+// DecodeReceived decodes a block that is not in the store. The caller has measured it, and
+// releases the cursor, also after an error.
+func (r *Reader) DecodeReceived(h *block.Header, newest block.Version) (c *Cursor, err error) {
+	c = r.acquire()
+	c.Block, c.Header = store.Block{First: h.First, HLCTime: newest.HLCTime, Origin: newest.Origin}, *h
+	if c.from, err = r.planOf(h.SchemaVersion); err != nil {
+		return c, err
+	}
+	if err := r.decodeAs(c, c.from.want); err != nil || h.OneRow {
+		return c, err
+	}
+	for j, place := range c.from.want.From {
+		if place >= 0 && !r.dec.AggregatesMatch(place, &c.Values.Columns[j]) {
+			return c, unpack.Corruptf("aggregates of column %s differ from its values", c.Values.Columns[j].Name)
+		}
+	}
+	return c, nil
+}
+
+// ReceivedValues estimates the memory, in values, that the last DecodeReceived has used. c is its
+// result, and size is the length of the block.
+func (r *Reader) ReceivedValues(c *Cursor, size int) int {
+	return r.values(c) + (r.dec.ExpandedBytes()+size)/8 + 16*len(c.from.columns)
+}
+
+// NeedsNoConversion reports whether the blocks of a schema version have exactly the wanted columns, in their order.
+func (r *Reader) NeedsNoConversion(schema uint32) bool {
+	p, err := r.planOf(schema)
+	return err == nil && p.plain()
+}
+
+// NeedsNoConversion reports whether a result of DecodeReceived was encoded with exactly the wanted columns, in their order.
+func (c *Cursor) NeedsNoConversion() bool { return c.from.plain() }
+
+// plain reports whether a block has the wanted columns, in their order, and no others.
+func (p *plan) plain() bool {
+	return !p.missingColumns && len(p.columns) == len(p.want.From) && slices.IsSorted(p.want.From)
+}
+
+// CheckBlock checks a block from another process, which is decoded into the columns of s.
+// catalog.MaxTimestamp is the largest timestamp that it may have.
+func CheckBlock(c *Cursor, s *catalog.Schema, maxTimestamp int64) error {
+	if err := CheckRows(c, maxTimestamp); err != nil {
+		return err
+	}
+	return (&block.SparseRows{Rows: c.Values}).CheckValues(s.Live(), 0, c.Values.Len())
+}
+
+// CheckRows checks the timestamps and versions of a decoded block.
+func CheckRows(c *Cursor, maxTimestamp int64) error {
+	times, newest := c.Values.Timestamps, block.VersionOf(&c.Block)
+	for row, ts := range times {
+		if ts > maxTimestamp || row > 0 && ts <= times[row-1] || c.Version(row).NewerThan(newest) {
+			return unpack.Corruptf("row with timestamp %d is out of order, out of range, or newer than its block", ts)
+		}
+	}
+	for _, cells := range c.Versions.Cells {
+		for row, v := range cells {
+			if v.NewerThan(c.Version(row)) {
+				return unpack.Corruptf("value is newer than its row")
+			}
+		}
+	}
+	if times[len(times)-1] != c.Header.Last {
+		return unpack.Corruptf("last timestamp does not match the block header")
+	}
+	return nil
+}

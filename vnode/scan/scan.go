@@ -1,0 +1,283 @@
+package scan
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+)
+
+// This file implements scans. A scan batches, filters, limits and, if requested, reverses the runs of a
+// reader; a run is a sequence of live rows of one block (reader.go). It works in the caller's goroutine
+// on an immutable snapshot. After a repair it continues on a new snapshot, and yields no row twice.
+
+// ErrStop stops a scan or walk early. It does not indicate a failure.
+var ErrStop = errors.New("enough rows")
+
+// Scanner is the state of one Scan call.
+type Scanner struct {
+	req   *Request
+	r     *Reader
+	batch int // the maximum number of rows in a batch
+	span  block.Range
+	yield Yield
+
+	table   *catalog.Table
+	left    int         // rows remaining of req.Limit
+	rest    block.Range // the part of span that was not yielded yet
+	out     *sql.Rows   // rows buffered for yield
+	window  sql.Rows    // the current window of a backward scan
+	filter  rowFilter
+	limited sql.Rows // the part of the last batch that is within req.Limit
+}
+
+// NewScanner returns a Scanner that passes the requested rows to yield. Run sets req.SchemaHash, so that
+// a later snapshot for req has the same schema.
+func NewScanner(req *Request, yield Yield) *Scanner { return &Scanner{req: req, yield: yield} }
+
+// Run yields the rows of a snapshot. When it is called again after a repair, it resumes after
+// the last row that it yielded.
+func (s *Scanner) Run(ctx context.Context, in *Snapshot) (err error) {
+	req := s.req
+	slices.SortFunc(in.Tables, func(a, b *catalog.Table) int { return cmp.Compare(a.Name, b.Name) })
+	s.r, req.SchemaHash = in.reader(), in.Schema.Hash()
+	defer s.r.Close()
+	s.out = sql.NewRows(s.r.wanted, 0)
+	s.batch = batchRows(s.r.wanted)
+	for _, t := range in.Tables {
+		switch {
+		case s.table == nil || t.Name > s.table.Name:
+			s.left, s.rest = req.Limit, in.Span
+		case t.Name < s.table.Name:
+			continue
+		}
+		if s.table, s.span = t, s.rest; req.Descending {
+			err = s.backward(ctx, t)
+		} else if err = s.r.readDecoded(ctx, t, s.span, s.add); err == nil {
+			err = s.flush()
+		}
+		if err != nil && !errors.Is(err, ErrStop) {
+			return err
+		}
+	}
+	return nil
+}
+
+// batchBytes is the approximate memory limit of a batch. A few very wide rows may exceed it.
+const batchBytes = 2 << 20
+
+// batchRows returns the number of rows in a batch with the given columns.
+func batchRows(columns []sql.Column) int {
+	width := 8
+	for _, c := range columns {
+		width += 8
+		if c.Type.Storage() == sql.StoreBytes {
+			width += min(catalog.MaxTextSize(c), 64<<10)
+		}
+	}
+	return min(max(batchBytes/width, 16), BatchRows)
+}
+
+// add buffers a run, and flushes the buffer when it is full or reaches the limit.
+func (s *Scanner) add(r Run) error {
+	if r.whole && s.out.Len() == 0 && r.Hi >= s.batch/8 && r.Hi <= BatchRows && s.req.Filter == nil &&
+		(s.left == 0 || r.Hi < s.left) {
+		// Yield a large block directly, without copying it.
+		return s.emit(r.Block.Values)
+	}
+	for r.Lo < r.Hi {
+		n := min(r.Hi-r.Lo, s.batch-s.out.Len())
+		s.out.Append(r.Block.Values, r.Lo, r.Lo+n)
+		r.Lo += n
+		if s.out.Len() == s.batch || s.left > 0 && s.req.Filter == nil && s.out.Len() >= s.left {
+			if err := s.flush(); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// flush filters the buffered rows and yields them.
+func (s *Scanner) flush() error {
+	if s.out.Len() == 0 {
+		return nil
+	}
+	defer s.out.Reset()
+	s.filter.apply(s.req.Filter, s.table, s.out)
+	return s.emit(s.out)
+}
+
+// rowFilter applies the Filter of a request. It holds scratch memory only.
+type rowFilter struct{ keep []bool }
+
+// apply removes the rows that filter rejects. A nil filter rejects none.
+func (f *rowFilter) apply(filter func(*catalog.Table, *sql.Rows, []bool), t *catalog.Table, rows *sql.Rows) {
+	if filter == nil || rows.Len() == 0 {
+		return
+	}
+	f.keep = block.Resize(f.keep, rows.Len())
+	for i := range f.keep {
+		f.keep[i] = true
+	}
+	filter(t, rows, f.keep)
+	keepRows(rows, f.keep)
+}
+
+// emit passes rows to yield, up to the limit. It returns ErrStop once the limit is reached.
+func (s *Scanner) emit(rows *sql.Rows) error {
+	if rows.Len() == 0 {
+		return nil
+	}
+	if last := rows.Timestamps[rows.Len()-1]; s.req.Descending {
+		s.rest.To = last
+	} else {
+		s.rest.From = last + 1
+	}
+	if s.req.Limit <= 0 {
+		return s.yield(s.table, rows)
+	}
+	if rows.Len() > s.left {
+		s.limited.Init(s.r.wanted)
+		s.limited.Append(rows, 0, s.left)
+		rows = &s.limited
+	}
+	s.left -= rows.Len()
+	if err := s.yield(s.table, rows); err != nil || s.left > 0 {
+		return err
+	}
+	return ErrStop
+}
+
+// maxWindowBatches limits the rows in one window of a backward scan, in batches. A window with more
+// rows is abandoned and a shorter one is tried, which bounds memory. After a window with less
+// than a quarter of a batch, the next one is longer.
+const maxWindowBatches = 4
+
+// errWindowTooLarge ends a window of a backward scan that has too many rows.
+var errWindowTooLarge = errors.New("too many rows in the window")
+
+// backward reads a table in descending time order. It works in windows from the end of the range,
+// reading each forwards and reversing it. A window starts at or before the start of a block, so
+// it is not empty, unless it had to be shortened.
+func (s *Scanner) backward(ctx context.Context, t *catalog.Table) error {
+	to := s.span.To
+	window, shrunk := uint64(0), false
+	for to > s.span.From {
+		first, ok, err := s.r.latest(t, block.Range{From: s.span.From, To: to})
+		if err != nil || !ok {
+			return err
+		}
+		from := s.span.From
+		if window < uint64(to)-uint64(from) {
+			from = to - int64(window)
+		}
+		if !shrunk {
+			from = max(s.span.From, min(from, first))
+		}
+		err = s.readWindow(ctx, t, block.Range{From: from, To: to})
+		if errors.Is(err, errWindowTooLarge) {
+			window, shrunk = max(1, (uint64(to)-uint64(from))/16), true
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		if s.window.Len() < s.batch/4 {
+			window = min(max(window, uint64(to)-uint64(from))*2, 1<<62)
+		}
+		if err := s.emitReversed(&s.window); err != nil {
+			return err
+		}
+		to, shrunk = from, false
+	}
+	return nil
+}
+
+// readWindow replaces s.window with the rows of a table in a range, in order of time.
+func (s *Scanner) readWindow(ctx context.Context, t *catalog.Table, span block.Range) error {
+	s.window.Init(s.r.wanted)
+	return s.r.readDecoded(ctx, t, span, func(r Run) error {
+		s.window.Append(r.Block.Values, r.Lo, r.Hi)
+		if s.window.Len() > maxWindowBatches*s.batch {
+			return errWindowTooLarge
+		}
+		return nil
+	})
+}
+
+// emitReversed filters rows and yields them in reverse order.
+func (s *Scanner) emitReversed(rows *sql.Rows) error {
+	s.filter.apply(s.req.Filter, s.table, rows)
+	for end := rows.Len(); end > 0; {
+		n := min(end, s.batch)
+		if s.left > 0 {
+			n = min(n, s.left)
+		}
+		copyReversed(s.out, rows, end-n, end)
+		end -= n
+		err := s.emit(s.out)
+		s.out.Reset()
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// copyReversed fills dst, which is empty, with rows [from, to) of src in reverse order.
+func copyReversed(dst, src *sql.Rows, from, to int) {
+	dst.Timestamps = append(dst.Timestamps, src.Timestamps[from:to]...)
+	slices.Reverse(dst.Timestamps)
+	for j := range dst.Columns {
+		d, c := &dst.Columns[j], &src.Columns[j]
+		if len(c.Nulls) > 0 || c.Type.Storage() == sql.StoreBytes {
+			for i := to - 1; i >= from; i-- {
+				d.Append(c, i, i+1)
+			}
+			continue
+		}
+		d.Append(c, from, to)
+		slices.Reverse(d.Ints)
+		slices.Reverse(d.Floats)
+	}
+}
+
+// keepRows removes, in place, each row i for which keep[i] is false.
+func keepRows(rows *sql.Rows, keep []bool) {
+	if !slices.Contains(keep, false) {
+		return
+	}
+	n := 0
+	for i, k := range keep {
+		if k {
+			rows.Timestamps[n] = rows.Timestamps[i]
+			n++
+		}
+	}
+	rows.Timestamps = rows.Timestamps[:n]
+	for i := range rows.Columns {
+		keepValues(&rows.Columns[i], keep)
+	}
+}
+
+func keepValues(c *sql.Values, keep []bool) {
+	old := *c
+	*c = sql.Values{Column: old.Column, Ints: old.Ints[:0], Floats: old.Floats[:0]}
+	for i := 0; i < len(keep); {
+		if !keep[i] {
+			i++
+			continue
+		}
+		end := i
+		for end < len(keep) && keep[end] {
+			end++
+		}
+		c.Append(&old, i, end)
+		i = end
+	}
+}

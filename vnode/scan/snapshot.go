@@ -1,0 +1,129 @@
+package scan
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file defines the input of a query, and the two simple reads that UNDROP ... AS and a restore
+// need. Package apply opens a snapshot under the store's lock. One call then owns it, and reads without
+// the lock.
+
+// Snapshot is a query's snapshot of tables, columns and rows, as of one log entry.
+type Snapshot struct {
+	View    *store.View // the query closes it
+	Span    block.Range // excludes expired timestamps
+	Tables  []*catalog.Table
+	Schema  *catalog.Schema
+	Columns []catalog.Column
+}
+
+func (r *Snapshot) FilterTables(pick func(*catalog.Table) bool) {
+	if pick != nil {
+		r.Tables = slices.DeleteFunc(r.Tables, func(t *catalog.Table) bool { return !pick(t) })
+	}
+}
+
+func (r *Snapshot) SelectColumns(name string, schemaHash catalog.SchemaHash, columns []string) error {
+	if r.Schema == nil {
+		return fmt.Errorf("%w: %s", fault.ErrNoTable, name)
+	}
+	if !schemaHash.Matches(r.Schema) {
+		return fmt.Errorf("table %s: %w", name, fault.ErrSchemaChanged)
+	}
+	if columns == nil {
+		r.Columns = r.Schema.LiveColumns()
+	}
+	for _, wanted := range columns {
+		i := r.Schema.LiveIndex(wanted)
+		if i < 0 {
+			return fmt.Errorf("%w: %s of %s", fault.ErrNoColumn, wanted, name)
+		}
+		r.Columns = append(r.Columns, r.Schema.Columns[i])
+	}
+	return nil
+}
+
+func (r *Snapshot) reader() *Reader {
+	rows := NewReader(r.View)
+	rows.Want(r.Schema, r.Columns)
+	return rows
+}
+
+// FirstBatch returns the first batch of rows of the snapshot's only table, and whether more may follow.
+func (in *Snapshot) FirstBatch(ctx context.Context) (rows *sql.Rows, more bool, err error) {
+	source := in.reader()
+	defer source.Close()
+	rows, limit := sql.NewRows(source.wanted, 0), batchRows(source.wanted)
+	err = source.readDecoded(ctx, in.Tables[0], in.Span, func(r Run) error {
+		rows.Append(r.Block.Values, r.Lo, min(r.Hi, r.Lo+limit-rows.Len()))
+		if rows.Len() == limit {
+			return ErrStop
+		}
+		return nil
+	})
+	if errors.Is(err, ErrStop) {
+		return rows, true, nil
+	}
+	return rows, false, err
+}
+
+// SubtractFrom returns rows without the cells that are already stored.
+// The snapshot must have the columns of rows.
+func (in *Snapshot) SubtractFrom(ctx context.Context, rows *sql.Rows) (*sql.Rows, error) {
+	if len(in.Tables) != 1 {
+		return nil, fault.ErrNoTable // a super table has taken the name
+	}
+	source := in.reader()
+	defer source.Close()
+	out, next := EmptyLike(rows), 0
+	err := source.readDecoded(ctx, in.Tables[0], in.Span, func(live Run) error {
+		for at := live.Lo; at < live.Hi; at++ {
+			if n, found := slices.BinarySearch(rows.Timestamps[next:], live.Block.Values.Timestamps[at]); found {
+				out.Append(rows, next, next+n)
+				appendAbsentCells(out, rows, next+n, func(j int) bool { return live.Block.Versions.Cell(j, at) == block.Absent })
+				next += n + 1
+			}
+		}
+		return nil
+	})
+	out.Append(rows, next, rows.Len())
+	return out, err
+}
+
+// appendAbsentCells appends one row of src with only the columns for which isAbsent is
+// true. It appends nothing if all of those are NULL.
+func appendAbsentCells(dst, src *sql.Rows, row int, isAbsent func(column int) bool) {
+	gains := false
+	for j := range src.Columns {
+		gains = gains || isAbsent(j) && !src.Columns[j].Nulls.Get(row)
+	}
+	if !gains {
+		return
+	}
+	dst.Timestamps = append(dst.Timestamps, src.Timestamps[row])
+	for j := range src.Columns {
+		if isAbsent(j) {
+			dst.Columns[j].Append(&src.Columns[j], row, row+1)
+		} else {
+			dst.Columns[j].AppendNulls(1)
+		}
+	}
+}
+
+// EmptyLike returns an empty batch with the columns of rows.
+func EmptyLike(rows *sql.Rows) *sql.Rows {
+	columns := make([]sql.Column, len(rows.Columns))
+	for j := range columns {
+		columns[j] = rows.Columns[j].Column
+	}
+	return sql.NewRows(columns, 0)
+}
