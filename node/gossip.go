@@ -16,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/membership"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/mnode"
 )
 
@@ -197,7 +198,7 @@ func (n *Node) updateGossipPeers(ctx context.Context, m *membership.Gossip) {
 			}
 			calls.Wait() // at most gossipCallTimeout
 			timer.Reset(wait)
-			wait = min(2*wait, maxGossipBackoff)
+			wait = rate.Backoff{Min: minGossipBackoff, Max: maxGossipBackoff}.Next(wait)
 		} else {
 			wait = minGossipBackoff
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
@@ -249,7 +250,7 @@ func (s *Stream) failed(now time.Duration, f *Failure) {
 	t.Failure, t.Action, t.Tries, t.Describe = *f, s.last.Action, t.Tries+1, described || f.Cause == UnknownTable || f.Table != ""
 	s.pending.compare = false // keep shipping the log even if the resync fails
 	s.Phase = Greeting        // some deliveries may have been applied
-	pause := min(minBackoff<<min(t.Tries-1, 10), maxBackoff)
+	pause := rate.Backoff{Min: minBackoff, Max: maxBackoff}.Delay(t.Tries - 1)
 	switch {
 	case f.Cause == Gap && (t.Action == Ship || t.Action == Compare):
 		s.Phase, s.resyncCause, s.handshake.Unknown, *t, pause = StartingResync, f.Text, false, RetryState{}, minBackoff

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -25,8 +26,8 @@ const (
 	sealTimeout = 3 * time.Second
 	// MaxLastPass is the maximum duration of each old vgroup's last pass that allows a seal.
 	MaxLastPass = sealTimeout / 3
-	// maxSealDoublings caps the exponential backoff after a failed switch at about 13 minutes.
-	maxSealDoublings = 8
+	// maxSealBackoff caps the exponential backoff after a failed switch at about 13 minutes.
+	maxSealBackoff = 256 * sealTimeout
 	// supersededRetention is how long the old vgroups are kept after the switch, to answer retried
 	// statements (R46 in docs/internals/quorum.md) and to serve the remaining pages of queries.
 	supersededRetention = time.Minute
@@ -87,7 +88,8 @@ func (p *planner) split(db meta.Database) (waitReason string) {
 		}
 		return "clients are blocked while the final changes are copied"
 	}
-	switch pause := sealTimeout << min(s.Seals, maxSealDoublings); {
+	pause := rate.Backoff{Min: sealTimeout, Max: maxSealBackoff}.Delay(s.Seals)
+	switch {
 	case blocker != "", behind != "":
 		return cmp.Or(blocker, behind)
 	case p.view.Drain != meta.Drain{}:

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
@@ -59,7 +60,7 @@ type auditLog struct {
 	changes     map[string]lastChange        // by object
 	keys        int                          // added to changes; at most maxAuditKeys
 	refusals    map[string]map[auditKey]bool // by account
-	refilled    map[string]time.Time         // by account: when its whole burst is available again
+	buckets     map[string]rate.Bucket       // by account; full ones are removed
 }
 
 // lastChange is the last idempotent statement about an object, and the clients that have sent it.
@@ -79,7 +80,7 @@ func (a *auditLog) advanceLocked() {
 	if a.changes == nil || time.Since(a.windowStart) >= auditWindow {
 		a.windowStart, a.changes, a.refusals = time.Now(), map[string]lastChange{}, map[string]map[auditKey]bool{}
 		a.keys = 0
-		maps.DeleteFunc(a.refilled, func(_ string, t time.Time) bool { return t.Before(a.windowStart) })
+		maps.DeleteFunc(a.buckets, func(_ string, b rate.Bucket) bool { return b.Debt(a.windowStart) == 0 })
 	}
 }
 
@@ -88,9 +89,10 @@ func (a *auditLog) advanceLocked() {
 func (a *auditLog) charge(user string, bytes int) time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	ahead := max(time.Until(a.refilled[user]), 0) + time.Duration(bytes)*time.Second/auditBytesPerSecond
-	a.refilled[user] = time.Now().Add(ahead)
-	return ahead - auditBurstBytes/auditBytesPerSecond*time.Second
+	now, bucket := time.Now(), a.buckets[user]
+	bucket.Take(now, time.Duration(bytes)*time.Second/auditBytesPerSecond)
+	a.buckets[user] = bucket
+	return bucket.Debt(now) - auditBurstBytes/auditBytesPerSecond*time.Second
 }
 
 // auditBytes returns the size of the lines of a change.

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/memory"
@@ -42,7 +43,7 @@ type Controller struct {
 // EnterAudited.
 func New(cluster Cluster, router *route.Router, maxWait time.Duration, log *slog.Logger) *Controller {
 	return &Controller{
-		cluster: cluster, router: router, maxWait: maxWait, audit: auditLog{log: log, refilled: map[string]time.Time{}},
+		cluster: cluster, router: router, maxWait: maxWait, audit: auditLog{log: log, buckets: map[string]rate.Bucket{}},
 		deliveries: memory.NewGate(16), lists: memory.NewGate(2), changing: memory.NewGate(64),
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
@@ -193,7 +194,7 @@ func (h *Host) Forward(ctx context.Context, g id.Group, method string, body []by
 		case <-changed:
 		case <-time.After(wait):
 		}
-		wait = min(2*wait, maxForwardBackoff)
+		wait = rate.Backoff{Min: minForwardBackoff, Max: maxForwardBackoff}.Next(wait)
 	}
 }
 

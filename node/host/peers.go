@@ -8,6 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
@@ -136,7 +137,7 @@ func (h *Host) locateLostMembers(ctx context.Context) error {
 			wait = minLocateBackoff
 			continue
 		}
-		wait = min(2*wait, maxLocateBackoff)
+		wait = rate.Backoff{Min: minLocateBackoff, Max: maxLocateBackoff}.Next(wait)
 		a, err := h.lookupArbitrator(ctx, v.Arbitrator.EndPoint)
 		if err != nil || a.Cluster != v.Cluster.ID {
 			continue // the connection status already shows the problem
