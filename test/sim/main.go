@@ -28,7 +28,6 @@ func main() {
 	flag.Uint64Var(&o.seed, "seed", 0, "run only this seed")
 	flag.BoolVar(&o.trace, "trace", false, "print a trace of the run selected by -seed")
 	flag.IntVar(&o.procs, "procs", 0, "processes; default: one for each processor")
-	flag.StringVar(&o.record, "record", "docs/benchmarks/sim.md", "append range, commit and time of a range that passed to this `file`; empty: don't")
 	flag.StringVar(&o.saved, "saved", "test/sim/seeds.txt", "`file` of every seed that ever failed")
 	flag.BoolVar(&o.keepGoing, "all", false, "do not stop at the first failing seed")
 	list := flag.Bool("list", false, "list the scenarios")
@@ -68,5 +67,5 @@ type options struct {
 	only              string
 	trace, keepGoing  bool
 	procs             int
-	record, saved     string
+	saved             string
 }

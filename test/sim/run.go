@@ -199,7 +199,6 @@ func runProcesses(o options) error {
 	if err != nil {
 		return fmt.Errorf("find this program: %w", err)
 	}
-	start := time.Now()
 	share := (o.seeds + uint64(procs) - 1) / uint64(procs)
 	var cmds []*exec.Cmd
 	for i := range uint64(procs) {
@@ -221,9 +220,6 @@ func runProcesses(o options) error {
 		if e := cmd.Wait(); e != nil {
 			err = fmt.Errorf("seeds failed: %w", e)
 		}
-	}
-	if o.record != "" && o.budget == 0 && err == nil {
-		return record(o, time.Since(start))
 	}
 	return err
 }
@@ -259,32 +255,4 @@ func runSaved(name string) error {
 	}
 	fmt.Printf("%d saved seeds passed\n", n)
 	return nil
-}
-
-const recordTitle = `# Simulated seeds
-
-Ranges that passed, by ` + "`make sim FROM= SEEDS=`" + `.
-
-| when | seeds | took | commit |
-| --- | --- | --- | --- |
-`
-
-// record appends one line about a range that passed.
-func record(o options, took time.Duration) error {
-	commit, err := exec.Command("git", "describe", "--always", "--dirty", "--exclude", "*").Output()
-	if err != nil {
-		return fmt.Errorf("ask git for the commit: %w", err)
-	}
-	f, err := os.OpenFile(o.record, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o644)
-	if err != nil {
-		return fmt.Errorf("open the record: %w", err)
-	}
-	if info, e := f.Stat(); e == nil && info.Size() == 0 {
-		_, err = f.WriteString(recordTitle)
-	}
-	if err == nil {
-		_, err = fmt.Fprintf(f, "| %s | %d to %d | %.0f s | %s |\n",
-			time.Now().UTC().Format("2006-01-02 15:04"), o.from, o.from+o.seeds-1, took.Seconds(), strings.TrimSpace(string(commit)))
-	}
-	return errors.Join(err, f.Close())
 }
