@@ -138,7 +138,11 @@ func Forwardable(err error) bool {
 func (r *Router) Forward(ctx context.Context, g id.Group, method string, body []byte, first error) (*Part, error) {
 	response, err := r.cluster.Forward(ctx, g, method, body)
 	if err == nil {
-		return DecodePart(response)
+		p, err := DecodePart(response)
+		if err != nil { // the leader has run the request
+			return nil, fmt.Errorf("%w: %w", consensus.ErrUnknownOutcome, err)
+		}
+		return p, nil
 	}
 	if outcome.MayBeDone(first) && !outcome.MayBeDone(err) && !IsSuperseded(err) {
 		err = fmt.Errorf("%w: %w", consensus.ErrUnknownOutcome, err)
