@@ -339,8 +339,8 @@ var typeTexts = map[Type]string{
 	TypeVarchar:   fmt.Sprint("a string of at most n bytes, n up to ", maxVarcharBytes),
 	TypeNChar:     fmt.Sprint("a string of at most n characters, n up to ", maxNCharChars),
 	TypeVarBinary: "at most n bytes",
-	TypeGeometry:  "at most n bytes, stored unchanged",
-	TypeBlob:      "bytes, without a declared length",
+	TypeGeometry:  "only NULL in this version",
+	TypeBlob:      "only NULL in this version",
 	TypeJSON:      "a JSON text; only as the single tag of a super table",
 	TypeDecimal:   "not in this version",
 }
