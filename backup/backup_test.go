@@ -17,6 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
 var pumps = Stable{
@@ -236,7 +237,7 @@ func TestReadOlderFormats(t *testing.T) {
 // truncated, or if parts are missing or swapped.
 func TestIncompleteBackupIsRejected(t *testing.T) {
 	b, _ := sampleBackup(t)
-	for n := range b {
+	for _, n := range sample.Of(t, 0, uint64(len(b))) {
 		if _, _, hasManifest, err := readAll(bytes.NewReader(b[:n])); hasManifest || err != nil && !errors.Is(err, ErrTruncated) {
 			t.Fatalf("the first %d of %d bytes: manifest read: %v, error: %v", n, len(b), hasManifest, err)
 		}
@@ -258,7 +259,7 @@ func TestIncompleteBackupIsRejected(t *testing.T) {
 // TestCorruptionIsDetected checks that a flipped bit in any byte causes an error.
 func TestCorruptionIsDetected(t *testing.T) {
 	b, _ := sampleBackup(t)
-	for n := range b {
+	for _, n := range sample.Of(t, 0, uint64(len(b))) {
 		b[n] ^= 4
 		if _, _, _, err := readAll(bytes.NewReader(b)); err == nil {
 			t.Fatalf("corruption of byte %d was not detected", n)

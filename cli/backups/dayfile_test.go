@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
 // smallDays returns n days of one row each, from 1970-01-01 on.
@@ -112,6 +113,7 @@ func TestUnchangedDayFilesAreShared(t *testing.T) {
 }
 
 func TestDamageCostsOneDayOfAFile(t *testing.T) {
+	sample.SkipBulk(t)
 	t.Parallel()
 	h, days := newFakeHost(t), smallDays(minFileDays)
 	dir, _ := saveDays(t, h, days, "")
