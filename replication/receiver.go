@@ -2,20 +2,14 @@ package replication
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"math"
-	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
-	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
@@ -199,57 +193,4 @@ func (r Receiver) deliver(ctx context.Context, v *vnode.Vnode, req Request) (del
 			return err
 		},
 	})
-}
-
-// A ConflictFile records, as INSERT statements, the rows that lose a conflict with newer ones. It
-// is safe for concurrent use.
-type ConflictFile struct {
-	path string
-	sem  chan struct{} // holds a token during a write
-}
-
-// NewConflictFile returns a ConflictFile for path, or nil if path is empty. It does not open the
-// file.
-func NewConflictFile(path string) *ConflictFile {
-	if path == "" {
-		return nil
-	}
-	return &ConflictFile{path, make(chan struct{}, 1)}
-}
-
-// save durably appends one line per row. On failure it refuses the delivery, so the rows stay in the
-// source's log.
-func (f *ConflictFile) save(ctx context.Context, database string, rows []delta.Conflict) error {
-	var text []byte
-	for _, r := range rows {
-		insert := sql.InsertText(sql.TableName{Database: database, Name: r.Table}, r.Columns, r.Values)
-		text = fmt.Appendf(text, "%s; -- written %s\n", insert, r.Written.UTC().Format(time.RFC3339Nano))
-	}
-	select {
-	case f.sem <- struct{}{}:
-		defer func() { <-f.sem }()
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-	if err := appendAllOrNothing(f.path, text); err != nil {
-		return &Failure{Cause: Refused, Text: fmt.Sprintf(
-			"the sink cannot save conflicting rows: %v; make its conflictFile writable, or remove that setting and restart the sink", err)}
-	}
-	return nil
-}
-
-// appendAllOrNothing appends all of text or nothing. It reopens the file on every call, so the file can be
-// rotated at any time.
-func appendAllOrNothing(path string, text []byte) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
-	if err != nil {
-		return err // err includes the path
-	}
-	size, err := f.Seek(0, io.SeekEnd)
-	if err == nil {
-		if _, err = f.Write(text); err != nil {
-			err = errors.Join(err, f.Truncate(size))
-		}
-	}
-	return errors.Join(err, f.Sync(), f.Close(), checkfile.SyncDir(filepath.Dir(path)))
 }
