@@ -14,6 +14,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/replication/delta"
 )
 
+// This file saves the rows that lose a write conflict at the sink of a pipe, because this cluster has a
+// newer value or DELETE. They are durable here before the delivery is acknowledged, so an operator can
+// recover them. All vgroups of a host share one file.
+
 // A ConflictFile records, as INSERT statements, the rows that lose a conflict with newer ones. It
 // is safe for concurrent use.
 type ConflictFile struct {

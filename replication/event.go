@@ -15,6 +15,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
+// This file declares the messages between a Stream, the pure state machine of a pipe at one vgroup, and
+// the Sender that runs it. The Stream returns an Effect, and the Sender answers with one Event: the
+// result, or a Failure. Progress and Failure are also encoded as JSON, so their field names must not
+// change.
+
 // An Action is an operation that a Stream asks its Sender to perform.
 type Action uint8
 
@@ -29,6 +34,7 @@ const (
 	SaveProgress               // store Stream.Progress in the retention pin; ProgressSaved
 )
 
+// String returns the name of the action in status output.
 func (a Action) String() string {
 	return [...]string{"wait", "greet", "anchor", "ship", "compare", "confirm", "note"}[a]
 }
@@ -127,6 +133,7 @@ type Failure struct {
 	Login bool   `json:",omitzero"`  // the sink did not accept the account or its password
 }
 
+// Error returns f.Text.
 func (f *Failure) Error() string { return f.Text }
 
 // FailureOf classifies an error from the source or the sink.

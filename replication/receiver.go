@@ -19,10 +19,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file is the sink's side of a pipe. The host that receives a request forwards it to the
-// leader of each vgroup concerned (Greet and Deliver), and the leader runs it on its vnode (Serve).
-// The stream's checkpoints are stored in the vgroups, so any host can take the next request. The
-// file also implements the conflict file.
+// This file is the sink's side of a pipe. The host that receives a request forwards it to the leader of
+// each vgroup concerned (Greet and Deliver), and the leader runs it on its vnode (Serve). The stream's
+// checkpoints are stored in the vgroups, so any host can take the next request.
 
 // The RPC methods that a Receiver calls on the leaders of its cluster's vgroups.
 const (

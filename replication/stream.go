@@ -12,6 +12,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
+// This file decides when a vgroup greets the sink of a pipe, ships its log or resyncs. A resync
+// compares stored rows when the log is not enough, and a retention pin keeps the log entries that the
+// sink still needs. The goroutine of the Sender owns the Stream; event.go has their messages.
+
 // Stream is the state machine of a pipe at one vgroup. It runs while this host leads the vgroup.
 //
 //	                    the log can continue from the sink's checkpoints
@@ -46,7 +50,7 @@ type Stream struct {
 	handshake          Greeted       // result of the last handshake
 	resyncCause        string        // reason for the resync
 	mayHaveLostEntries bool          // Effect.MayHaveLostEntries of the next StartResync
-	lost               bool          // the sink has yet to receive vnode.Delivery.SourceLost
+	lost               bool          // the sink has yet to receive delta.Delivery.SourceLost
 	halvings           int           // how many times the batch size is halved for a slow link
 	pending            pendingActions
 	due                dueTimes
@@ -80,7 +84,7 @@ type RetryState struct {
 	Since    time.Duration
 	Tries    int
 	Refusals int  // up to MaxRefusals
-	Describe bool // see vnode.Sink
+	Describe bool // see delta.Sink
 }
 
 // MaxRefusals is the number of consecutive refusals after which a stream counts as stopped.

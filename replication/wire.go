@@ -52,7 +52,7 @@ type Welcome struct {
 	Checkpoints []op.StreamCheckpoint `json:"Receipts"`   // stream checkpoint of each vgroup
 	Direct      []id.Cluster          `json:",omitempty"` // origins that recently delivered to every vgroup
 	Oldest      int64                 // oldest timestamp that every vgroup retains
-	Lost        []hlc.Timestamp       `json:",omitempty"` // see vnode.Sink
+	Lost        []hlc.Timestamp       `json:",omitempty"` // see delta.Sink
 	Newest      id.Group              `json:",omitzero"`  // highest source vgroup that has a checkpoint
 	OneWay      bool                  `json:",omitzero"`  // the sink has no outgoing pipe for the database
 	Empty       bool                  `json:"-"`          // the database has no tables or super tables; used only at the sink

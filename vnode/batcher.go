@@ -15,6 +15,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
+// This file turns the leader's statements into log entries. Writers add to a queue under batcher.mu and
+// wait. One goroutine, started by Run, empties the queue in order and assigns the HLC timestamps.
+
 // batcher packs queued statements into log entries (group commit). One entry is in flight at a
 // time, and statements that arrive meanwhile go into the next one. The busier the group, the
 // fewer syncs each statement needs. In measurements, two entries in flight were no faster and

@@ -11,15 +11,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
-// This file implements DELETE, from the selection of tables to Apply. The leader evaluates the
-// table filter, so the log holds only table IDs. Apply removes no rows: it adds a range tombstone
-// to each table (tombstone.go), and compaction discards the rows later. A DELETE of many tables
+// This file is the leader's part of DELETE, and runs in the caller's goroutine. The leader evaluates
+// the table filter, so the log holds only table IDs. Apply removes no rows: it adds a range tombstone
+// to each table (apply/delete.go), and compaction discards the rows later. A DELETE of many tables
 // takes several log entries, and is then not atomic.
 
 // deleteTablesPerEntry bounds how many tables one log entry of a DELETE covers, about 10 ms of Apply.
 const deleteTablesPerEntry = 2048
 
-// Count returns the number of rows that op would delete now.
+// Count returns the number of rows that cmd would delete now.
 func (v *Vnode) Count(ctx context.Context, cmd op.Delete) (rows int64, err error) {
 	if cmd.Range.From >= cmd.Range.To {
 		return 0, nil
@@ -40,7 +40,7 @@ func (v *Vnode) Count(ctx context.Context, cmd op.Delete) (rows int64, err error
 	return rows, err
 }
 
-// SelectTables evaluates op.Tables once and returns a Delete with a fixed set of tables, which Count and
+// SelectTables evaluates cmd.Tables once and returns a Delete with a fixed set of tables, which Count and
 // Write do not evaluate again. It returns the error of ctx if that ends first.
 func (v *Vnode) SelectTables(ctx context.Context, cmd op.Delete) (op.Delete, error) {
 	if cmd.Filtered || cmd.Tables == nil {

@@ -15,10 +15,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file encodes an Insert as the body of a log statement; apply_rows.go applies it. For each
-// table it checks the rows against the schema and KEEP, sorts them by time, and encodes them as
-// blocks. It runs in the caller of Write and only reads the catalog, so Apply checks the tables
-// again.
+// This file encodes an Insert as the body of a log statement; apply/rows.go applies it. For each table
+// it checks the rows against the schema and KEEP, sorts them by time, and encodes them as blocks. It
+// runs in the caller of Write and only reads the catalog, so Apply checks the tables again.
 
 // inserter encodes the body of one insert. A typical insert has one row for each of thousands of
 // tables, so shared values are computed once, and a table with one row allocates nothing.

@@ -31,8 +31,8 @@ func (v *Vnode) LastPipeEntry() (id.Index, <-chan struct{}) {
 // pipes that have a retention pin.
 func (v *Vnode) Piped() (on bool, pipes []uint64) {
 	p := v.current.Load().Pipes()
-	for _, h := range p.Pins {
-		pipes = append(pipes, h.Pipe)
+	for _, pin := range p.Pins {
+		pipes = append(pipes, pin.Pipe)
 	}
 	return p.On, pipes
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// The catalog stays in memory, so a host limits its size. This file estimates that size, and
-// reserves the growth of a statement before the statement is proposed.
+// The catalog stays in memory, so a host limits its size. This file reserves the growth of a statement
+// before the statement is proposed, using the estimates in catalog/memory.go.
 //
 // A Vnode holds no quota state. The host owns the limit and the reservations of all its vgroups
 // (catalogQuota in package node), and a Vnode reaches them through Config.ReserveCatalog. The
@@ -39,7 +39,7 @@ func (v *Vnode) ReserveCatalog(bytes int64, allGroups bool) (release func(), err
 	return func() {}, err
 }
 
-// growth returns by how much a prepared op grows the catalog. It is zero for statements about
+// growth returns by how much a prepared cmd grows the catalog. It is zero for statements about
 // super tables: all vgroups must apply those, so the host that accepts one reserves for it.
 func (v *Vnode) growth(cmd op.Op) int64 {
 	switch cmd := cmd.(type) {
@@ -122,8 +122,8 @@ func (v *Vnode) resultAtCatalogLimit(ctx context.Context, s op.Statement, refusa
 // DELETE can still free a full disk.
 const freeTombstones = 4
 
-// CheckDelete returns an fault.ErrCatalogFull if the catalog is at its limit and op would add a range
-// tombstone to a table that already has freeTombstones. op must be a result of SelectTables, which
+// CheckDelete returns a fault.ErrCatalogFull if the catalog is at its limit and cmd would add a range
+// tombstone to a table that already has freeTombstones. cmd must be a result of SelectTables, which
 // fixes the set of tables that it affects. CheckDelete reserves nothing.
 func (v *Vnode) CheckDelete(cmd op.Delete) error {
 	s, err := v.enter()

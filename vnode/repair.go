@@ -42,6 +42,7 @@ type LostRows struct {
 	First, Last string // timestamps in a format that SQL accepts
 }
 
+// String describes the rows for an error message or an alarm.
 func (l LostRows) String() string {
 	return fmt.Sprintf("rows of table %s from %s to %s", l.Table, l.First, l.Last)
 }
@@ -65,7 +66,7 @@ func (v *Vnode) Damage() (d Damage) {
 func (s *state) describe(g store.DamagedRange) LostRows {
 	text := func(ts int64) string { return s.cfg.Precision.Time(ts).UTC().Format(time.RFC3339Nano) }
 	l := LostRows{First: text(g.From), Last: text(g.To - 1), Dropped: true}
-	owners, _ := catalog.ReadSeriesOwners(s.Records()) // state.load has checked all records
+	owners, _ := catalog.ReadSeriesOwners(s.Records()) // apply.Load has checked all records
 	if t := s.Catalog().Stored(owners.Table(g.Series)); t != nil {
 		live := s.Catalog().Table(t.Name)
 		l.Table, l.Time, l.Dropped = t.Name, t.Schema().All()[0].Name, live == nil || live.ID != t.ID
@@ -173,7 +174,7 @@ func (s *state) retryAfterRepair(ctx context.Context, read func() error) error {
 	}
 }
 
-// tryRepair attempts a repair if err is an fault.ErrDamaged, and reports whether the caller should retry.
+// tryRepair attempts a repair if err is a fault.ErrDamaged, and reports whether the caller should retry.
 // If rows remain lost, the returned error identifies them.
 func (s *state) tryRepair(ctx context.Context, err error) (bool, error) {
 	if !errors.Is(err, fault.ErrDamaged) {

@@ -8,7 +8,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// During a split, the old vgroup is sealed while its last changes are sent to its successors.
+// During a split, the old vgroup is sealed while its last changes are sent to its successors, the new
+// vgroups.
 //
 //	       Seal           Supersede
 //	open ───────▶ sealed ───────────▶ superseded
@@ -21,9 +22,8 @@ import (
 // The seal is recorded in the log. The superseded state is recorded in the metadata, so Supersede
 // is called on each replica after every start.
 //
-// The mnode numbers the steps of a split, called rounds, and a seal belongs to one round. This file
-// also tracks the rows that change between the passes of a Shipper (changes), and applies its
-// batches on a successor. Only Apply writes apply.splitState; the store's lock guards changes.
+// The mnode numbers the steps of a split, called rounds, and a seal belongs to one round. The methods
+// here are safe for concurrent use. apply/split.go applies the seal.
 
 // Seal blocks reads and writes for a round of a split. It has no effect if that round has ended.
 func (v *Vnode) Seal(ctx context.Context, round uint64) error {

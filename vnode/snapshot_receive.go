@@ -23,8 +23,7 @@ import (
 // restart. A snapshot is marked as finished only after its checksum matches and it opens as a
 // state.
 //
-// statedir.Dirs admits one snapshotReceiver at a time, which is not safe for concurrent use. The image
-// of a snapshot is its metadata (consensus.SnapshotMeta).
+// statedir.Dirs admits one snapshotReceiver at a time, which is not safe for concurrent use.
 
 // snapshotReceiver is a snapshot that is being received. It builds a separate store next to the store of
 // the current state.
@@ -48,18 +47,18 @@ type resumableHash interface {
 func (v *Vnode) Finished() (consensus.SnapshotMeta, bool) { return v.dirs.FinishedSnapshot() }
 
 // Receive implements consensus.Snapshotter.
-func (v *Vnode) Receive(snapshot consensus.SnapshotID, image consensus.SnapshotMeta) (consensus.IncomingSnapshot, error) {
-	if err := v.dirs.Receive(image.Index); err != nil {
-		return nil, fmt.Errorf("receive snapshot of group %d at entry %d: %w", v.cfg.Group, image.Index, err)
+func (v *Vnode) Receive(snapshot consensus.SnapshotID, meta consensus.SnapshotMeta) (consensus.IncomingSnapshot, error) {
+	if err := v.dirs.Receive(meta.Index); err != nil {
+		return nil, fmt.Errorf("receive snapshot of group %d at entry %d: %w", v.cfg.Group, meta.Index, err)
 	}
-	c := &snapshotReceiver{v: v, dir: v.dirs.PartialPath(), Progress: statedir.Progress{Snapshot: snapshot, Meta: image}, hash: sha256.New().(resumableHash)}
+	c := &snapshotReceiver{v: v, dir: v.dirs.PartialPath(), Progress: statedir.Progress{Snapshot: snapshot, Meta: meta}, hash: sha256.New().(resumableHash)}
 	err := c.resume()
 	if errors.Is(err, statedir.ErrNoPartialSnapshot) {
 		err = c.begin()
 	}
 	if err != nil {
 		err = errors.Join(err, v.dirs.ClosePartial())
-		return nil, fmt.Errorf("receive snapshot of group %d at entry %d: %w", v.cfg.Group, image.Index, err)
+		return nil, fmt.Errorf("receive snapshot of group %d at entry %d: %w", v.cfg.Group, meta.Index, err)
 	}
 	return c, nil
 }

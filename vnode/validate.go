@@ -24,14 +24,14 @@ import (
 //
 //   - The decoder that Apply uses accepts it.
 //   - Its names, columns and values follow the rules of package sql.
-//   - It decodes to at most op.MaxDecodedBytes (see block.go). An insert may be larger. Its
+//   - It decodes to at most op.MaxDecodedBytes (see block/size.go). An insert may be larger. Its
 //     blocks do not overlap, so no reader holds more than one of them.
 //
 // Blocks of the one-row form are left out of the decoded size. They have no constant columns or
 // dictionaries that could expand, so the limit on encoded bytes already bounds them.
 //
-// Each value is checked once, where it is in decoded form anyway. The inserter calls
-// CheckValues before it encodes rows, and a translation calls scan.CheckBlock for the blocks of a pipe.
+// Each value is checked once, where it is in decoded form anyway. The inserter calls CheckValues before
+// it encodes rows, and package delta calls scan.CheckBlock for the blocks of a pipe.
 
 // newWaiter validates a statement and encodes it for the batcher.
 func (v *Vnode) newWaiter(ctx context.Context, kind op.Kind, id op.StatementID, body []byte) (*waiter, error) {
@@ -138,7 +138,7 @@ func (x *validator) insert(d *unpack.Reader) {
 	}
 }
 
-// delivery sums the decoded sizes of the blocks that a translation has checked.
+// delivery sums the decoded sizes of the blocks that package delta has checked.
 func (x *validator) delivery(d *unpack.Reader) {
 	op.DecodeDeliveryHeader(d)
 	for b := (op.PipedBlock{}); op.DecodePipedBytes(d, &b); {

@@ -54,11 +54,11 @@ type Config struct {
 	// CheckSnapshotSpace returns an error if the disk has no space for more of an incoming snapshot. It is
 	// called for every chunk. Nil means no limit.
 	CheckSnapshotSpace func() error
-	// CheckWriteSpace returns an fault.ErrDiskSpace if the group must reject rows and new tables for lack of
+	// CheckWriteSpace returns a fault.ErrDiskSpace if the group must reject rows and new tables for lack of
 	// disk space. It is called for each such statement, and must not block. Nil means no limit.
 	CheckWriteSpace func() error
 	// ReserveCatalog reserves catalog memory on all replicas of this vgroup, or of all vgroups of
-	// its database, until release is called. It fails with an fault.ErrCatalogFull, and must not block.
+	// its database, until release is called. It fails with a fault.ErrCatalogFull, and must not block.
 	// Nil means no limit.
 	ReserveCatalog func(bytes int64, allGroups bool) (release func(), err error)
 	// Disk is shared by the replicas of a host. Nil means a disk of unlimited size.

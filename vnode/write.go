@@ -234,7 +234,8 @@ func (v *Vnode) prepareMany(ctx context.Context, statements []op.Statement) (wai
 	return waiters, growth
 }
 
-// Propose submits an internal statement, which has no Op type and no id.
+// Propose submits an internal statement, which has no Op type and no ID, and waits until it is applied.
+// It returns the errors of Write, but checks neither disk space nor catalog memory.
 func (v *Vnode) Propose(ctx context.Context, kind op.Kind, body []byte) (apply.Outcome, error) {
 	return v.submit(ctx, kind, op.StatementID{}, body)
 }

@@ -2,7 +2,7 @@
 // the host leads, it copies the data to the successor vgroups, and seals or unseals the vgroup as
 // the View requires.
 //
-// Package mnode decides when each phase begins, and package vnode selects the data to send.
+// Package mnode decides when each phase begins, and package shipper selects the data to send.
 package split
 
 import (

@@ -15,12 +15,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file builds the batches that a stream sends to the sink of a pipe. Log shipping (extract.go)
-// and resync (resync.go) select the tables and rows. A batchBuilder routes them to the sink's
-// vgroups by table name, and divides them into payloads of bounded size (pipe_batch.go).
+// This file builds the batches that a stream sends to the sink of a pipe. Log shipping (extract.go) and
+// resync (resync.go) select the tables and rows. A batchBuilder routes them to the sink's vgroups by
+// table name, and divides them into payloads of bounded size (op.PipeBatch).
 //
-// A batchBuilder belongs to one call, and takes the store's lock only briefly. A table is added to
-// a payload before its rows: either described, with its tags and range tombstones, or by name only.
+// A batchBuilder belongs to one call, and only reads the replica. A table is added to a payload before
+// its rows: either described, with its tags and range tombstones, or by name only.
 
 // Source is the replica that a pipe reads. *vnode.Vnode implements it, and documents the methods.
 type Source interface {
@@ -154,6 +154,8 @@ func (x *batchBuilder) end(after id.Index) (*Batch, error) {
 	return &x.Batch, nil
 }
 
+// stableDefinition returns the definition of a super table. It is cached, so that a payload encodes it
+// only once.
 func (x *batchBuilder) stableDefinition(s *catalog.Stable, schema *catalog.Schema) *op.Definition {
 	if x.definitions[schema] == nil {
 		x.definitions[schema] = &op.Definition{Name: s.Name, TableTombstone: x.view.TableTombstone(s.Identity()), Schema: schema}

@@ -15,9 +15,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
-// The following code detects write conflicts. When two clusters write the same row, the older
-// value loses on both. The cluster with the newer value detects and counts the conflict when the
-// older value arrives (P9). Detection does not affect which value is stored.
+// This file detects write conflicts at the sink of a pipe, within one call of Deliver. When two
+// clusters write the same row, the older value loses on both. The cluster with the newer value detects
+// and counts the conflict when the older value arrives (P9 in docs/internals/pipes.md). Detection does
+// not affect which value is stored.
 //
 // Detection requires a read. catalog.Table.Written avoids that read unless this cluster has written to
 // the table later than the other cluster.

@@ -17,11 +17,12 @@ import (
 )
 
 // This file is the sink side of a pipe. Deliver runs on the leader, in the caller's goroutine, and
-// changes the replica only by proposing statements. It validates a batch, merges its super tables
-// and tables (merge.go), bypasses local DELETEs (tombstone.go), converts its rows (translate.go),
-// and stores them with the stream checkpoint. Every step is safe to repeat.
+// changes the replica only by proposing statements. It validates a batch, merges its super tables and
+// tables (vnode/apply/merge.go), keeps DELETEs that no pipe has shipped from hiding its rows
+// (vnode/catalog/series.go), converts its rows (translate.go), and stores them with the stream
+// checkpoint. Every step is safe to repeat.
 //
-// The end of the file detects write conflicts. P9 is a property in docs/internals/pipes.md.
+// conflict.go detects write conflicts. P9 is a property in docs/internals/pipes.md.
 
 // Leader is the replica that receives a delivery. *vnode.Vnode implements it, and documents the methods.
 type Leader interface {
@@ -89,7 +90,7 @@ type DeliverOptions struct {
 	Piped bool                    // the database has an outgoing pipe
 	Grace catalog.Grace           // for tables that the delivery drops
 	Owns  func(table string) bool // reports whether the name hashes to this vgroup
-	// Define returns once all vgroups of the database have applied a op.MergeStable.
+	// Define returns once all vgroups of the database have applied an op.MergeStable.
 	// It returns fault.ErrTableExists if a table has the name.
 	Define func(ctx context.Context, stable string, definition []byte) error
 	// SaveConflicts, if set, receives the values that lost a conflict, before the delivery takes effect.
@@ -120,9 +121,9 @@ func (c changedTables) report(audit func(action string, tables []string)) {
 	}
 }
 
-// Deliver applies a delivery. It must be called on the group's leader. It first merges any
-// changed definitions, and then stores the rows together with the stream checkpoint. It is safe
-// to retry. In addition to the errors of Write, it returns fault.ErrStaleDelivery, fault.ErrUndescribed,
+// Deliver applies a delivery. It must be called on the group's leader. It first merges any changed
+// definitions, and then stores the rows together with the stream checkpoint. It is safe to retry. In
+// addition to the errors of Leader.Propose, it returns fault.ErrStaleDelivery, fault.ErrUndescribed,
 // fault.ErrAhead, fault.ErrCatalogFull and *catalog.ConflictError.
 func Deliver(ctx context.Context, v Leader, d Delivery, r DeliverOptions) (DeliveryResult, error) {
 	if err := v.CheckLeader(); err != nil {

@@ -61,6 +61,7 @@ type extraction struct {
 	unstored *store.Records // marks statements whose rows were not stored; nil if none
 }
 
+// add adds the changes of one log entry to the batch.
 func (x *extraction) add(e consensus.Entry) error {
 	if len(e.Data) == 0 {
 		return nil
@@ -194,6 +195,8 @@ func withEarliestSendTime(path []id.Cluster) []id.Cluster {
 	return slices.Concat([]id.Cluster{op.ResyncPathFlag}, path)
 }
 
+// block adds a block of t, unless the sink has it or an operator has skipped it. t is nil if it was
+// dropped.
 func (x *extraction) block(t *catalog.Table, b op.PipedBlock) {
 	if t == nil {
 		x.omittedRows = true

@@ -17,10 +17,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// When the log cannot bring the sink of a pipe up to date, as for a new pipe or after a gap, the
-// source compares its stored data with the sink's and sends the difference. That is a resync, and
-// this file is its source side. The resync start is a log entry (see StartResync): the resync
-// covers the versions up to that entry, and log shipping (extract.go) covers the later ones.
+// When the log cannot bring the sink of a pipe up to date, as for a new pipe or after a gap, the source
+// compares its stored data with the sink's and sends the difference. That is a resync, and this file is
+// its source side. The resync start is a log entry (see vnode.Vnode.StartResync): the resync covers the
+// versions up to that entry, and log shipping (extract.go) covers the later ones.
 //
 // A resync visits the table tombstones and then the tables in order of id, in bounded steps.
 // ResyncStep returns the state of each table and a checksum for each row range. Fetch returns the

@@ -52,6 +52,7 @@ const (
 	maxTranslatedBytes = 32 * op.MaxStatementBytes
 )
 
+// translate converts the blocks of the delivery into statement bodies, and saves its conflicts.
 func (in *deliveryState) translate(ctx context.Context) (*translation, error) {
 	x := &translation{deliveryState: in, statements: [][]byte{make([]byte, 0, len(in.Blocks)*5/4)}, accepted: block.Range{From: in.leader.Oldest(0), To: catalog.MaxTimestamp(in.view.Config().Precision) + 1}}
 	x.build.MaxSpan = in.view.Config().Window(in.view.Applied())

@@ -99,6 +99,8 @@ func PlanAlignment(groups [][][]byte, grace catalog.Grace) (plan [][]byte, err e
 	return append(plan, live...), nil
 }
 
+// alignStable adopts one state of PlanAlignment, unless this vgroup already has that revision or a
+// later one.
 func (a *applier) alignStable(cmd op.AlignStable) Outcome {
 	// Record the Number and follow the statement's Date. The work is done outside runOnce,
 	// because all states of an alignment have the same Number.

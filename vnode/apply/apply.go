@@ -22,35 +22,36 @@ import (
 // This file applies committed log entries: it decodes each entry, skips duplicate statements (R46
 // in docs/internals/quorum.md), dispatches the others by kind, and records the applied position.
 //
-// All methods of applier, in any file, run in the caller of Apply with the store's lock held. They
-// must give the same result on every replica. A refused statement yields a fault, which is returned
-// to its client. An error stops the replica (skip.go).
+// All methods of applier, in any file, run in the caller of Apply with the store's lock held. They must
+// give the same result on every replica. A refused statement yields a fault, which is returned to its
+// client. An error stops the replica (vnode/skip.go).
 
-// Outcome is the result of one statement. Apply returns it to the batcher.
+// Outcome is the result of one statement. Apply returns it to the leader that proposed it.
 type Outcome struct {
 	Result  op.Result
 	Fault   fault.Code
 	Pos     catalog.ObjectID // log position of a statement that adopts tables in a split
-	Version block.Version    // of the statement; set by the batcher
+	Version block.Version    // of the statement; set by the proposer, not by Apply
 }
 
 // applier holds the state of one call of Apply.
 type applier struct {
 	state          *State
-	at             catalog.Applied
+	at             catalog.Applied // the position so far; commit publishes it
 	header         op.EntryHeader
 	pos            catalog.ObjectID // log position of the current statement
 	version        block.Version    // version of the current statement
 	date           op.Date          // set if the current statement is Dated
 	number         uint64           // set if the current statement is Numbered
 	ids            []byte           // dedup record of the current entry
-	last           op.StatementID
-	catalogChanged bool // the catalog has changed
+	last           op.StatementID   // the last statement in ids
+	catalogChanged bool             // the catalog has changed
 }
 
-// Apply applies entries until the store's head is full, and returns how many it consumed and the
-// size of those that it applied. It stores a []Outcome for each entry in results. An entry for which
-// skip returns true counts as empty. After an error, entries[n] has failed and the replica must stop.
+// Apply applies entries until the store's head (its rows in memory) is full, and returns how many it
+// consumed and the size of those that it applied. It stores a []Outcome for each entry in results. An
+// entry for which skip returns true counts as empty. After an error, entries[n] has failed and the
+// replica must stop.
 func (s *State) Apply(entries []consensus.Entry, results []any, skip func(id.Index) bool) (n int, bytes uint64, err error) {
 	s.store.Lock()
 	defer s.store.Unlock()
@@ -262,6 +263,7 @@ func (a *applier) op(cmd op.Op) Outcome {
 	panic("vnode: unknown statement kind")
 }
 
+// ErrSkipsDiffer stops a replica that has skipped other entries than its leader; see vnode/skip.go.
 var ErrSkipsDiffer = errors.New("this replica and the master that wrote the entry have not skipped the same entries, so their rows may differ: replace this replica")
 
 // skip treats an entry as empty. Pipes cannot read it either, so the outgoing streams resync.

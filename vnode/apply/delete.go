@@ -17,6 +17,7 @@ import (
 // unit of rows. A tombstone is shared if pipes ship it to other clusters. A table escapes its other
 // tombstones by starting a new series (vnode/catalog/series.go).
 
+// delete adds a range tombstone to each table that a DELETE covers.
 func (a *applier) delete(cmd op.Delete) Outcome {
 	tables, ok := cmd.Targets(a.state.catalog)
 	if !ok {
@@ -32,7 +33,7 @@ func (a *applier) delete(cmd op.Delete) Outcome {
 
 // SharedRangeTombstones returns the shared range tombstones of a table.
 func (p *PipeState) SharedRangeTombstones(records store.Records, table catalog.ObjectID) catalog.RangeTombstones {
-	list, _ := catalog.ParseRangeTombstones(records.Get(catalog.ObjectKey(catalog.KeySharedRangeTombstones, table))) // state.load has checked all records
+	list, _ := catalog.ParseRangeTombstones(records.Get(catalog.ObjectKey(catalog.KeySharedRangeTombstones, table))) // Load has checked all records
 	return slices.DeleteFunc(list, func(e catalog.RangeTombstone) bool { return !p.shares(e.Index) })
 }
 

@@ -43,7 +43,7 @@ func (a *applier) withRetirements(ident catalog.Identity, schema *catalog.Schema
 
 // SharedDrops returns the wanted records of shared drops whose keys have a prefix.
 func (p *PipeState) SharedDrops(records store.Records, prefix []byte, wanted func(catalog.DropRecord) bool) (list []catalog.DropRecord) {
-	_ = catalog.WalkDrops(records, prefix, prefix, func(r catalog.DropRecord) error { // state.load has checked all records
+	_ = catalog.WalkDrops(records, prefix, prefix, func(r catalog.DropRecord) error { // Load has checked all records
 		if p.shares(r.Index) && wanted(r) {
 			list = append(list, r)
 		}
@@ -57,6 +57,8 @@ func (a *applier) mergeDrop(ident catalog.Identity, l catalog.TableTombstone) {
 	a.mergeDropRecord(catalog.DropRecord{Identity: ident, TableTombstone: l})
 }
 
+// mergeDropRecord merges r into the stored record of its identity, and marks that as written by the
+// current entry.
 func (a *applier) mergeDropRecord(r catalog.DropRecord) {
 	a.state.editor.NoteRemoval() // a delta.TableCache holds a copy of the record
 	r.Index = a.index()

@@ -12,8 +12,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file implements retention (KEEP): rows that are older than the retention period are hidden,
-// and then deleted. The horizon holds the two bounds, and only Apply moves it.
+// This file implements retention (KEEP): rows that are older than the retention period are hidden, and
+// then deleted. The horizon holds the two bounds, and only Apply moves it, under the store's lock.
 //
 // Expiry depends only on the log, so all replicas agree. op.SetKeep sets the retention period, and the
 // leader periodically writes the time to the log (Age). HLC timestamps cannot serve as that time,
@@ -31,6 +31,8 @@ func (a *applier) noteRow(ts int64) {
 	h.First = min(h.First, ts)
 }
 
+// setKeep changes the retention period. The rows that a shorter period hides stay on disk for the grace
+// period.
 func (a *applier) setKeep(cmd op.SetKeep) Outcome {
 	cfg, h := a.state.cfg, &a.at.Horizon
 	retain := max(cfg.Retain(a.at), cmd.Keep)
@@ -67,7 +69,8 @@ func (a *applier) reopen() {
 // have begun under a clock that was behind, so such a gap does not prove that it has passed.
 const MinGrace = 24 * time.Hour
 
-// CatchUpFactor is the ratio of a gap to the time that vnode.steadyClock waits before it closes the gap.
+// CatchUpFactor is the ratio of a forward clock jump to the time for which a leader waits before
+// it expires rows by the new time (vnode/keep.go).
 const CatchUpFactor = 10
 
 // lowerRetentionTime runs after each entry. If the log's time would have expired a stored row long
@@ -97,7 +100,7 @@ func (a *applier) age(d *unpack.Reader) (Outcome, error) {
 	}
 	if mode == op.AgeJump {
 		// The operator may have confirmed a wrong clock. So the jump only hides rows. They are
-		// deleted when vnode.steadyClock would have accepted it.
+		// deleted when a leader would have accepted it without confirmation.
 		retain = max(retain, retain+time.Duration(gap)) // the sum may overflow
 		h.GraceEnd = max(h.GraceEnd, now+gap/CatchUpFactor)
 	} else if h.GraceEnds(now, mode == op.AgeLowDisk) {

@@ -12,8 +12,7 @@ import (
 // changes nothing; merge.go performs the steps. The suffix Locked means that the caller holds the
 // store's lock. vnode/catalog/incarnation.go explains incarnations and table tombstones.
 
-// The following functions merge a remote cluster's state of a table into the local table. The
-// leader plans the merge to decide whether to propose an entry. Apply plans it again, because the
+// The leader plans the merge to decide whether to propose an entry. Apply plans it again, because the
 // state may have changed.
 //
 // Invariant: the catalog.TableTombstone of a name never covers the visible table of that name.
@@ -21,11 +20,12 @@ import (
 // MergeStep is one step of a merge. The steps are taken in this order.
 type MergeStep uint8
 
+// The steps of a merge.
 const (
-	StepNone   MergeStep = iota
-	StepDrop             // record a table tombstone, and hide the table that it covers
-	StepCreate           // create the table, or restore it from the trash
-	StepMerge            // merge incarnations, columns, tags and range tombstones
+	StepNone   MergeStep = iota // the local table is up to date
+	StepDrop                    // record a table tombstone, and hide the table that it covers
+	StepCreate                  // create the table, or restore it from the trash
+	StepMerge                   // merge incarnations, columns, tags and range tombstones
 )
 
 // TablePlan is the next step for one table.
@@ -76,7 +76,7 @@ func (s *View) planTableLocked(in *op.TableState, at catalog.Applied) (TablePlan
 		p.own = sameName
 	}
 	if parent := s.catalog.Stable(in.Def.Name); parent != nil && in.Def.SourcesOf != parent.Schema() {
-		p.Work += parent.Schema().DecodedBytes() + in.Def.Schema.DecodedBytes() // see setTags
+		p.Work += parent.Schema().DecodedBytes() + in.Def.Schema.DecodedBytes() // see op.TableState.MergeTags
 	} else if p.own != nil && parent == nil {
 		p.Work += p.own.Schema().DecodedBytes()
 	}
@@ -96,6 +96,8 @@ func (s *View) planTableLocked(in *op.TableState, at catalog.Applied) (TablePlan
 	return p, nil
 }
 
+// planMergeLocked completes the plan for a table that both clusters have. The step stays StepNone if in
+// has nothing new.
 func (s *View) planMergeLocked(p TablePlan, in *op.TableState, at catalog.Applied) (_ TablePlan, err error) {
 	if schema := p.own.Schema(); p.own.Stable == nil {
 		if p.SchemaMerge, err = schema.Merge(in.Name, in.Def.Schema); err != nil {
@@ -201,6 +203,8 @@ func (p StablePlan) Growth(in *op.Definition) int64 {
 	return 0
 }
 
+// KindConflict returns the *catalog.ConflictError for a name that has different kinds of table in two
+// clusters. sink describes the local kind.
 func KindConflict(source catalog.Identity, sink string) error {
 	return &catalog.ConflictError{
 		Table: source.Name, Source: source.Kind(), Sink: sink,

@@ -46,7 +46,7 @@ func (a *applier) resetStreamCheckpoints(except id.Cluster) {
 		case bytes.HasPrefix(key, exceptPrefix):
 			continue
 		default:
-			d := unpack.Checked(s.Records().Get(key)) // state.load has validated it
+			d := unpack.Checked(s.Records().Get(key)) // Load has validated it
 			reset := op.StreamCheckpoint{Count: uint64(a.version.HLCTime), Horizon: op.DecodeStreamCheckpoint(&d).Furthest()}
 			s.Set(key, reset.Append(nil))
 		}
@@ -87,6 +87,7 @@ func (a *applier) deliver(d *unpack.Reader) (Outcome, error) {
 	return Outcome{}, nil
 }
 
+// putPiped stores a delivered block, and advances the HLC so that later local writes win over it.
 func (a *applier) putPiped(t *catalog.Table, b *op.PipedBlock) error {
 	a.at.HLCTime = max(a.at.HLCTime, b.Newest.HLCTime)
 	a.state.changes.Note(b.Table, block.Range{From: b.Header.First, To: b.Header.Last + 1}, b.Oldest())

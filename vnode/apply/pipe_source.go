@@ -20,8 +20,8 @@ import (
 // outgoing pipes, which log entries they still need (RetentionPin), and which streams must resync.
 // docs/internals/pipes.md describes the protocol.
 //
-// Only Apply changes state.pipes, under the store's lock. It then publishes an immutable copy,
-// which readers use without the lock.
+// Only Apply changes View.pipes, under the store's lock. It then publishes an immutable copy, which
+// readers use without the lock.
 
 // PipeState is a replica's state of the outgoing pipes of its database.
 //
@@ -36,11 +36,11 @@ type PipeState struct {
 
 	Changed      id.Index       // the last entry that may have data for a pipe
 	ResyncBefore id.Index       // streams behind this index need a full resync
-	Unstored     int            // number of catalog.KeyUnstored records
+	Unstored     int            // number of statements that pipes must not ship; see markUnstored
 	Pins         []RetentionPin // retention pins, without their notes
 	// initialCount is the initial delivery count of a new stream. Values are never reused.
 	initialCount uint64
-	Lost         hlc.Timestamp // see LostBefore
+	Lost         hlc.Timestamp // rows written before this time may be lost; see vnode.Vnode.LostBefore
 }
 
 // shares reports whether a removal that was shared at the given entry is still shared.
@@ -53,8 +53,8 @@ func (p *PipeState) append(dst []byte) []byte {
 	for _, n := range [...]uint64{uint64(p.since), uint64(p.Changed), uint64(p.ResyncBefore), uint64(p.Unstored), p.initialCount, uint64(p.Lost)} {
 		dst = binary.AppendUvarint(dst, n)
 	}
-	for _, h := range p.Pins {
-		dst = binary.AppendUvarint(h.At.Append(h.ResyncStart.Append(binary.AppendUvarint(dst, h.Pipe))), uint64(h.After))
+	for _, pin := range p.Pins {
+		dst = binary.AppendUvarint(pin.At.Append(pin.ResyncStart.Append(binary.AppendUvarint(dst, pin.Pipe))), uint64(pin.After))
 	}
 	return dst
 }
@@ -87,6 +87,7 @@ type PipeStateView struct {
 	Outdated chan struct{} // closed when a newer view is published
 }
 
+// publishPipeState publishes a copy of s.pipes, and wakes the streams that wait for a change.
 func (s *State) publishPipeState() {
 	next := &PipeStateView{s.pipes, make(chan struct{})}
 	next.Pins = slices.Clone(next.Pins)
@@ -95,8 +96,9 @@ func (s *State) publishPipeState() {
 	}
 }
 
+// setPipes applies op.KindSetPipes, which records the outgoing pipes of the database.
 func (a *applier) setPipes(d *unpack.Reader) (Outcome, error) {
-	what := d.Byte()
+	mode := d.Byte()
 	var pipes []uint64
 	for len(d.Rest()) > 0 {
 		pipes = append(pipes, d.Uvarint())
@@ -104,11 +106,11 @@ func (a *applier) setPipes(d *unpack.Reader) (Outcome, error) {
 	if err := d.End(); err != nil {
 		return Outcome{}, err
 	}
-	if what == op.PipesSet {
+	if mode == op.PipesSet {
 		a.releasePins(pipes)
 	}
-	a.setPiped(what != op.PipesSet || len(pipes) > 0)
-	if what == op.PipesResync {
+	a.setPiped(mode != op.PipesSet || len(pipes) > 0)
+	if mode == op.PipesResync {
 		a.state.pipes.ResyncBefore = a.index()
 	}
 	return Outcome{}, nil
@@ -147,13 +149,14 @@ func (a *applier) forceResync() {
 // advancePins is called after each entry. If the entry has nothing to ship, it advances the retention
 // pins of the pipes that have caught up, so that an idle group retains no log.
 func (p *PipeState) advancePins(index id.Index, hasData bool) {
-	if hasData = hasData || p.ResyncBefore == index; !p.On {
+	if !p.On {
 		return
 	}
+	hasData = hasData || p.ResyncBefore == index // the streams must notice a forced resync
 	for i := range p.Pins {
-		if h := &p.Pins[i]; h.At.Index >= p.Changed {
-			if h.After = index; hasData {
-				h.After = max(h.At.Index, index-1)
+		if pin := &p.Pins[i]; pin.At.Index >= p.Changed {
+			if pin.After = index; hasData {
+				pin.After = max(pin.At.Index, index-1)
 			}
 		}
 	}
@@ -212,16 +215,18 @@ type RetentionPin struct {
 }
 
 func (p *PipeState) pinOf(pipe uint64) *RetentionPin {
-	if i := slices.IndexFunc(p.Pins, func(h RetentionPin) bool { return h.Pipe == pipe }); i >= 0 {
+	if i := slices.IndexFunc(p.Pins, func(pin RetentionPin) bool { return pin.Pipe == pipe }); i >= 0 {
 		return &p.Pins[i]
 	}
 	return nil
 }
 
+// Retained returns the index after which the pins need the log, or the largest index if there is no
+// pin.
 func (p *PipeState) Retained() id.Index {
 	after := id.Index(math.MaxUint64)
-	for _, h := range p.Pins {
-		after = min(after, h.After)
+	for _, pin := range p.Pins {
+		after = min(after, pin.After)
 	}
 	return after
 }
@@ -240,10 +245,10 @@ func (a *applier) pin(d *unpack.Reader) (Outcome, error) {
 			a.resetStreamCheckpoints(0)
 			p.Lost, p.initialCount = a.version.HLCTime, uint64(a.version.HLCTime) // a stream without a checkpoint also repeats its handshake
 		}
-		p.Pins = append(slices.DeleteFunc(p.Pins, func(h RetentionPin) bool { return h.Pipe == pipe }), RetentionPin{Pipe: pipe, ResyncStart: at})
+		p.Pins = append(slices.DeleteFunc(p.Pins, func(pin RetentionPin) bool { return pin.Pipe == pipe }), RetentionPin{Pipe: pipe, ResyncStart: at})
 	}
-	if h := p.pinOf(pipe); h != nil && at.Index >= h.At.Index {
-		h.At, h.After = at, max(h.After, at.Index)
+	if pin := p.pinOf(pipe); pin != nil && at.Index >= pin.At.Index {
+		pin.At, pin.After = at, max(pin.After, at.Index)
 		a.state.store.Set(catalog.ObjectKey(catalog.KeyPinNote, catalog.ObjectID(pipe)), note)
 		a.deleteUnstored(p.Retained())
 	}
@@ -253,10 +258,10 @@ func (a *applier) pin(d *unpack.Reader) (Outcome, error) {
 // releasePins removes the retention pins of all pipes that are not in keep.
 func (a *applier) releasePins(keep []uint64) {
 	p := &a.state.pipes
-	p.Pins = slices.DeleteFunc(p.Pins, func(h RetentionPin) bool {
-		gone := !slices.Contains(keep, h.Pipe)
+	p.Pins = slices.DeleteFunc(p.Pins, func(pin RetentionPin) bool {
+		gone := !slices.Contains(keep, pin.Pipe)
 		if gone {
-			a.state.store.Delete(catalog.ObjectKey(catalog.KeyPinNote, catalog.ObjectID(h.Pipe)))
+			a.state.store.Delete(catalog.ObjectKey(catalog.KeyPinNote, catalog.ObjectID(pin.Pipe)))
 		}
 		return gone
 	})

@@ -13,8 +13,8 @@ import (
 )
 
 // This file applies inserts, under the store's lock (see apply.go). Blocks go from the log into the
-// store without being re-encoded. The tail of a series is its newest small blocks in memory. When
-// the store requests it, packTail combines them into large blocks (packer.go).
+// store without being re-encoded. The tail of a series is its newest small blocks in memory. When the
+// store requests it, packTail combines them into large blocks. A series is the store's unit of rows.
 
 // insert stores all blocks of an insert or none, so the caller can retry a refused statement
 // unchanged.
@@ -166,8 +166,8 @@ type singleRow struct {
 	block []byte
 }
 
-// singleRows decodes the n tables of an insert. It returns nil unless every table exists and
-// receives one block.plainRow block of its current schema version.
+// singleRows decodes the n tables of an insert. It returns nil unless every table exists and receives
+// one plain row (see block.IsPlainRow) of its current schema version.
 func (a *applier) singleRows(d unpack.Reader, n int) (rows []singleRow) {
 	rows = a.state.single[:0]
 	var head block.Header
@@ -202,7 +202,7 @@ func (a *applier) insertSingle(rows []singleRow) (Outcome, error) {
 	return Outcome{Result: op.Result{Rows: int64(len(rows))}}, nil
 }
 
-// noteWrite updates t.written for a row or range tombstone with the version v.
+// noteWrite updates t.Written for a row or range tombstone with the version v.
 func (a *applier) noteWrite(t *catalog.Table, v block.Version) {
 	t.Written = max(cmp.Or(t.Written, max(a.at.HLCTime, a.version.HLCTime)), v.HLCTime)
 }

@@ -73,7 +73,7 @@ func (s *View) Sealed() uint64 {
 	return 0
 }
 
-// The following functions apply the batches of a split on a successor.
+// The rest of the file runs on a successor.
 //
 // Invariant: no batch is applied once the successor serves clients. It takes over only in a round
 // that a batch has closed, and that round is the last.
@@ -82,7 +82,7 @@ func (s *View) Sealed() uint64 {
 // later catalog change was applied.
 func (s *splitState) admits(t op.FencingToken) bool { return t.Round > s.closed && !t.Before(s.last) }
 
-// adoptTables applies a op.CatalogBatch. It is a barrier: the added objects take the ids that
+// adoptTables applies an op.CatalogBatch. It is a barrier: the added objects take the ids that
 // follow its own log position, which it returns in the outcome.
 func (a *applier) adoptTables(d *unpack.Reader) (Outcome, error) {
 	in, added := op.DecodeCatalogBatch(d)
@@ -177,6 +177,7 @@ func (a *applier) adoptRows(d *unpack.Reader) (out Outcome, err error) {
 	return out, nil
 }
 
+// adoptTombstones adds the range tombstones of a split's batch. It is idempotent.
 func (a *applier) adoptTombstones(d *unpack.Reader) (Outcome, error) {
 	in := op.DecodeTombstoneBatch(d)
 	if err := d.End(); err != nil {
@@ -197,6 +198,8 @@ func (a *applier) adoptTombstones(d *unpack.Reader) (Outcome, error) {
 	return Outcome{}, nil
 }
 
+// adoptDrops merges the drop records of a split's batch, and takes over whether the database has
+// outgoing pipes.
 func (a *applier) adoptDrops(d *unpack.Reader) (Outcome, error) {
 	token, piped, list := op.DecodeDropBatch(d)
 	if err := d.End(); err != nil {

@@ -109,6 +109,7 @@ func (a *applier) newTable(o *catalog.Object, stable *catalog.Stable) *catalog.T
 	return t
 }
 
+// alter applies ALTER to a plain table or a super table.
 func (a *applier) alter(cmd op.Alter) Outcome {
 	s, t := a.state.catalog.Stable(cmd.Name), a.state.catalog.Table(cmd.Name)
 	var current *catalog.Schema

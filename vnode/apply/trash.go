@@ -10,9 +10,10 @@ import (
 // This file applies DROP, UNDROP and PURGE of tables. DROP and UNDROP change no row, tag or
 // range tombstone. PURGE deletes all records of a table, and compaction then discards its rows.
 //
-// The code runs under the store's lock (see apply.go). To hide a table is to move it to the trash
-// (trash.go), and to show it is to restore it. A drop is shared if pipes ship it to other clusters.
-// generation.go explains incarnations and drop records.
+// The code runs under the store's lock (see apply.go). To hide a table is to move it to the trash, and
+// to show it is to restore it. A drop is shared if pipes ship it to other clusters. An incarnation
+// identifies one use of a name, and a drop record holds the shared drops of a name
+// (vnode/catalog/incarnation.go).
 
 // trash applies DROP TABLE and DROP STABLE. With a zero Grace nothing is kept.
 func (a *applier) trash(cmd op.Trash) Outcome {
@@ -109,6 +110,7 @@ func (a *applier) deleteRecords(object catalog.ObjectID) {
 	s.Delete(catalog.ObjectKey(catalog.KeyObject, object))
 }
 
+// undrop applies UNDROP of a table or super table.
 func (a *applier) undrop(cmd op.Undrop) Outcome {
 	t := a.state.catalog.FindTrashed(cmd.Name, cmd.Dropped)
 	switch {

@@ -56,7 +56,7 @@ func (s *View) Applied() catalog.Applied { return *s.applied.Load() }
 // index of a snapshot, which may be that of an election entry. Other replicas never report such
 // an entry as applied.
 func (s *View) LastEntry() id.Index {
-	at, _ := catalog.ReadApplied(s.Records()) // state.load has read it, or Apply has written it
+	at, _ := catalog.ReadApplied(s.Records()) // Load has read it, or Apply has written it
 	return at.Index
 }
 
@@ -86,6 +86,7 @@ func (s *View) CheckComplete() error {
 	return view.Complete()
 }
 
+// HasOrphans reports whether a child of a purged super table still has records.
 func (s *View) HasOrphans() bool {
 	s.store.Lock()
 	defer s.store.Unlock()
@@ -129,7 +130,7 @@ func (s *View) OpenQuery(name string, schemaHash catalog.SchemaHash, pick func(*
 	return r, nil
 }
 
-// OpenTrashed is state.read for a table in the trash. The caller closes the view.
+// OpenTrashed is OpenQuery for a table in the trash. The caller closes the view.
 func (s *View) OpenTrashed(name string, dropped int64, span block.Range) (*scan.Snapshot, error) {
 	s.store.Lock()
 	defer s.store.Unlock()

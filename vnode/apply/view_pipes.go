@@ -63,11 +63,11 @@ func (s *View) tableTombstoneLocked(ident catalog.Identity) catalog.TableTombsto
 func (s *View) RetentionPin(pipe uint64) RetentionPin {
 	s.store.Lock()
 	defer s.store.Unlock()
-	h := s.pipes.pinOf(pipe)
-	if h == nil {
+	pin := s.pipes.pinOf(pipe)
+	if pin == nil {
 		return RetentionPin{}
 	}
-	pinned := *h
+	pinned := *pin
 	pinned.Note = s.store.Records().Get(catalog.ObjectKey(catalog.KeyPinNote, catalog.ObjectID(pipe)))
 	return pinned
 }
@@ -76,7 +76,7 @@ func (s *View) RetentionPin(pipe uint64) RetentionPin {
 func (s *View) StreamCheckpoints() map[op.StreamID]op.StreamCheckpoint {
 	s.store.Lock()
 	defer s.store.Unlock()
-	all, _ := readStreamCheckpoints(s.store.Records()) // state.load has validated them
+	all, _ := readStreamCheckpoints(s.store.Records()) // Load has validated them
 	return all
 }
 
@@ -90,7 +90,7 @@ func (s *View) StreamCheckpoint(of op.StreamID) op.StreamCheckpoint {
 func (s *View) streamCheckpointLocked(of op.StreamID) op.StreamCheckpoint {
 	if record := s.store.Records().Get(of.Key()); record != nil {
 		d := unpack.Checked(record)
-		return op.DecodeStreamCheckpoint(&d) // state.load has validated it
+		return op.DecodeStreamCheckpoint(&d) // Load has validated it
 	}
 	return op.StreamCheckpoint{Count: s.pipes.initialCount}
 }
@@ -169,10 +169,11 @@ type Destination struct {
 // Conversion decodes blocks of another cluster's schema into the columns of a local schema.
 type Conversion struct {
 	Remote, Local *catalog.Schema
-	Reader        *scan.Reader // nil until it is needed, and after freeReaders
-	Partial       bool         // local has dropped a column that remote still has; set with reader
+	Reader        *scan.Reader // set by the caller when it needs one
+	Partial       bool         // Local has dropped a column that Remote still has; set with Reader
 }
 
+// Frozen returns the table with its schema fixed at d.Schema, for use by a reader.
 func (d *Destination) Frozen() *catalog.Table {
 	return catalog.TableWithSchema{Table: d.Table, ReadSchema: d.Schema}.Frozen()
 }

@@ -14,7 +14,7 @@ import (
 // For a forged block it only returns rows in the wrong order.
 //
 // This file parses the header of a block and its directory, which has the codec, size and
-// aggregates of each column. blockwrite.go and blockread.go encode and decode the values. A value
+// aggregates of each column. encode.go and decode.go encode and decode the values. A value
 // is absent if its write omitted the column; unlike NULL, it does not overwrite an older value.
 
 const (
@@ -27,9 +27,9 @@ const (
 	flagRowVersions = 0x20 // each row has its own version: a compacted block
 	flagNulls       = 0x40 // one row only: some column is NULL
 
-	// MaxRows bounds the decoder's allocations for a block. MaxBytes bounds the size of
-	// a block in the log, and of each section of any block.
-	MaxRows  = 1 << 13
+	// MaxRows bounds the decoder's allocations for a block.
+	MaxRows = 1 << 13
+	// MaxBytes bounds the size of a block in the log, and of each section of any block.
 	MaxBytes = 512 << 10
 
 	// TargetRows is the number of rows at which writes and compactions start a new block.

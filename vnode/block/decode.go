@@ -7,8 +7,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// This file decodes blocks into columns; blockwrite.go is its inverse, and block.go has the format.
-// The input may be untrusted, so malformed bytes must yield an fault.ErrCorrupt and not a panic. A
+// This file decodes blocks into columns; encode.go is its inverse, and block.go has the format.
+// The input may be untrusted, so malformed bytes must yield a fault.ErrCorrupt and not a panic. A
 // Decoder reuses its buffers and is not safe for concurrent use.
 
 // Decoder decodes blocks into rows. It holds only scratch memory.
@@ -173,6 +173,7 @@ func (b *Decoder) floatColumn(d *unpack.Reader, dst []float64, codec uint8, t sq
 	}
 }
 
+// decimals decodes the output of appendDecimals. single is true for a FLOAT column.
 func (b *Decoder) decimals(d *unpack.Reader, dst []float64, single bool) {
 	flags := d.Byte()
 	digits := int(flags &^ (hasExceptions | decimalDeltas))

@@ -9,7 +9,7 @@ import (
 )
 
 // This file has the numeric codecs of a block: packed integers and deltas, doubles as scaled
-// decimals, and doubles as XORs (Gorilla). All are lossless. blockwrite.go chooses among them.
+// decimals, and doubles as XORs (Gorilla). All are lossless. encode.go chooses among them.
 
 // Integers are packed with patched frame-of-reference coding (PFOR): a base (the smallest value),
 // a bit width, and each value's difference from the base in that width. A difference that does

@@ -14,9 +14,6 @@ import (
 // block of one row without NULL or absent values. This file has the fast paths for those blocks. They
 // give the same results as the general decoder (decode.go), and keep no state.
 
-// Most workloads write one complete row to each of many tables. The following functions are a
-// fast path for such inserts. The general path handles all others, and gives the same result.
-
 // plainRow is the first byte of a single-row block without NULL or absent values.
 const plainRow = blockVersion | flagOneRow
 

@@ -22,6 +22,7 @@ func (r Range) Whole() Range {
 // RowSum is a row count with the checksum of those rows.
 type RowSum struct{ Rows, Sum uint64 }
 
+// Append appends the row count as an unsigned varint and the checksum as 8 big-endian bytes.
 func (s RowSum) Append(dst []byte) []byte {
 	return binary.BigEndian.AppendUint64(binary.AppendUvarint(dst, s.Rows), s.Sum)
 }

@@ -10,9 +10,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// A block of a few bytes can decode to megabytes: a constant or absent column takes no space per
-// row, and a dictionary stores a long text once. The following functions compute the decoded
-// size of a block without decoding its values.
+// A block of a few bytes can decode to megabytes: a constant or absent column takes no space per row,
+// and a dictionary stores a long text once. This file computes the decoded size of a block without
+// decoding its values, so that memory can be bounded first. It also divides rows into blocks that stay
+// within the limits.
 
 const (
 	decodedValueBytes = 8  // a number, or the offset of a text
@@ -103,7 +104,7 @@ func (b *Decoder) dictionaryBytes(c *ColumnHeader, rows int) (total int, err err
 	return total, d.Err()
 }
 
-// SizeOf is like measure, for a block that was encoded locally or has passed the validator. It
+// SizeOf is like Measure, for a block that was encoded locally or has passed the validator. It
 // reads the directory only if the block can have dictionaries or absent values.
 func (b *Decoder) SizeOf(block []byte, s Schema) store.DecodedSize {
 	if len(block) == 0 || IsOneRow(block) {

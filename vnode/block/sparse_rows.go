@@ -22,8 +22,8 @@ type SparseRows struct {
 	omitted []sql.Bitmap
 }
 
-// ArrangeRows sorts the columns of rows into schema order, and checks their types and lengths. If
-// rows already has all columns in order, it is used unchanged.
+// ArrangeRows sorts the columns of rows into the order of want, the columns of their table, and checks
+// their types and lengths. If rows already has all columns in order, it is used unchanged.
 func ArrangeRows(want []sql.Column, rows *sql.Rows) (SparseRows, error) {
 	same := len(want) == len(rows.Columns)
 	for i := range rows.Columns {
@@ -77,7 +77,7 @@ func selectColumns(want []sql.Column, rows *sql.Rows) (SparseRows, error) {
 	return p, nil
 }
 
-// schemaIndex returns the schema index of column i of p.rows.
+// schemaIndex returns the schema index of column i of p.Rows.
 func (p *SparseRows) schemaIndex(i int) int {
 	if p.Indexes == nil {
 		return i
@@ -98,24 +98,24 @@ func (p *SparseRows) column(place int) *sql.Values {
 }
 
 // Slice returns rows [from, to) of p, whose rows must all name the same columns. It copies them into
-// the buffer memory, unless the range covers all of p.
-func (p *SparseRows) Slice(from, to int, memory *sql.Rows) SparseRows {
+// the scratch rows, unless the range covers all of p.
+func (p *SparseRows) Slice(from, to int, scratch *sql.Rows) SparseRows {
 	if to-from == p.Rows.Len() {
 		return *p
 	}
-	memory.Columns = slices.Grow(memory.Columns[:0], len(p.Rows.Columns))[:len(p.Rows.Columns)]
-	for i := range memory.Columns {
-		memory.Columns[i].Column = p.Rows.Columns[i].Column
+	scratch.Columns = slices.Grow(scratch.Columns[:0], len(p.Rows.Columns))[:len(p.Rows.Columns)]
+	for i := range scratch.Columns {
+		scratch.Columns[i].Column = p.Rows.Columns[i].Column
 	}
-	memory.Reset()
-	memory.Append(p.Rows, from, to)
-	return SparseRows{Rows: memory, Indexes: p.Indexes}
+	scratch.Reset()
+	scratch.Append(p.Rows, from, to)
+	return SparseRows{Rows: scratch, Indexes: p.Indexes}
 }
 
 // isPartial reports whether p has fewer than the given number of columns.
 func (p *SparseRows) isPartial(columns int) bool { return len(p.Rows.Columns) < columns }
 
-// isAbsent reports whether a row omits column i of p.rows.
+// isAbsent reports whether a row omits column i of p.Rows.
 func (p *SparseRows) isAbsent(i, row int) bool {
 	return p.omitted != nil && p.omitted[i].Get(row)
 }

@@ -25,6 +25,7 @@ type Version struct {
 // Absent is the version of a value that was never written. It reads as NULL, and hides nothing.
 var Absent Version
 
+// NewerThan reports whether v wins over o. The origin breaks a tie between HLC timestamps.
 func (v Version) NewerThan(o Version) bool {
 	return v.HLCTime > o.HLCTime || v.HLCTime == o.HLCTime && v.Origin > o.Origin
 }
@@ -51,6 +52,7 @@ type RowVersions struct {
 	Cells [][]Version
 }
 
+// Reset removes all rows. It keeps the memory and s.All.
 func (s *RowVersions) Reset() {
 	s.hlcTimes, s.origins, s.Cells = s.hlcTimes[:0], s.origins[:0], s.Cells[:0]
 }
@@ -129,7 +131,7 @@ func (s *RowVersions) Append(src *RowVersions, lo, hi int) {
 	}
 }
 
-// Slice returns the versions of rows [lo, hi) in their most compact form. part.all is the newest
+// Slice returns the versions of rows [lo, hi) in their most compact form. part.All is the newest
 // of them, and oldest is a lower bound of the values' HLC timestamps.
 func (s *RowVersions) Slice(lo, hi int) (part RowVersions, oldest hlc.Timestamp) {
 	part.All, oldest = s.At(lo), s.At(lo).HLCTime
@@ -199,10 +201,12 @@ func (s *RowVersions) AllNewerThan(row int, cut hlc.Timestamp) bool {
 	return s.At(row).HLCTime > cut && !slices.ContainsFunc(s.Cells, older)
 }
 
+// AppendVersion appends v as two unsigned varints.
 func AppendVersion(dst []byte, v Version) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(v.HLCTime)), uint64(v.Origin))
 }
 
+// DecodeVersion reads the output of AppendVersion.
 func DecodeVersion(d *unpack.Reader) Version {
 	return Version{hlc.Timestamp(d.Uvarint()), id.Cluster(d.Uvarint())}
 }

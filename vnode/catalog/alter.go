@@ -66,6 +66,7 @@ func (s *Schema) hasName(name string) bool {
 	return s.find(name, false) != nil || s.find(name, true) != nil
 }
 
+// IndexOf returns the index of the column with the given name, or -1.
 func IndexOf(columns []sql.Column, name string) int {
 	return slices.IndexFunc(columns, func(c sql.Column) bool { return c.Name == name })
 }

@@ -54,12 +54,14 @@ func visible(t *Table) *Table {
 	return t
 }
 
+// Table returns the visible table with the given name, or nil.
 func (c *Catalog) Table(name string) *Table {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	return visible(c.tables[name])
 }
 
+// TableByID returns the visible table with the given ID, or nil.
 func (c *Catalog) TableByID(of ObjectID) *Table {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -82,6 +84,7 @@ func (c *Catalog) Stored(of ObjectID) *Table {
 func (t *Table) orphanLocked() bool { return t.Stable != nil && t.Stable.purged }
 
 // AllStored yields all tables, including those that are hidden or in the trash.
+// It takes no lock, so the caller must hold the store's lock.
 func (c *Catalog) AllStored(yield func(*Table) bool) {
 	for _, t := range c.byID {
 		if !t.orphanLocked() && !yield(t) {
@@ -95,6 +98,7 @@ func (c *Catalog) AllStored(yield func(*Table) bool) {
 	}
 }
 
+// Stable returns the live super table with the given name, or nil.
 func (c *Catalog) Stable(name string) *Stable {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -126,8 +130,10 @@ func (c *Catalog) ChildrenOf(s *Stable) []*Table {
 	return list
 }
 
+// CompareIDs orders tables by ID, which is the order of their creation.
 func CompareIDs(a, b *Table) int { return cmp.Compare(a.ID, b.ID) }
 
+// All returns the visible plain and child tables, sorted by ID.
 func (c *Catalog) All() []*Table {
 	c.mu.RLock()
 	list := slices.DeleteFunc(slices.Collect(maps.Values(c.tables)), (*Table).Hidden)

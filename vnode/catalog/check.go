@@ -25,14 +25,17 @@ const (
 	MaxTagBytes = 16 << 10
 )
 
+// CheckName returns a fault.ErrBadStatement if SQL does not allow the name for a table.
 func CheckName(name string) error {
 	return fault.WithDetail(fault.ErrBadStatement, sql.CheckTableName(name))
 }
 
+// CheckColumnName returns a fault.ErrBadStatement if SQL does not allow the name for a column or tag.
 func CheckColumnName(name string) error {
 	return fault.WithDetail(fault.ErrBadStatement, sql.CheckColumnName(name))
 }
 
+// CheckColumn returns an error if a column or tag has an invalid type or name.
 func CheckColumn(c sql.Column) error {
 	if err := c.CheckType(); err != nil {
 		return fmt.Errorf("column %s: %w", c.Name, fault.WithDetail(fault.ErrWrongType, err))
@@ -40,6 +43,8 @@ func CheckColumn(c sql.Column) error {
 	return CheckColumnName(c.Name)
 }
 
+// CheckColumns returns an error unless CREATE accepts the columns, which start with the timestamp, and
+// the tags.
 func CheckColumns(columns, tags []sql.Column) error {
 	if len(columns) < 2 || len(columns) > MaxColumns || columns[0].Type != sql.TypeTimestamp || len(tags) > MaxTags {
 		return fmt.Errorf("%w: a table must have a timestamp, 1 to %d more columns and at most %d tags",
@@ -53,6 +58,7 @@ func CheckColumns(columns, tags []sql.Column) error {
 	return fault.WithDetail(fault.ErrBadStatement, sql.CheckTable(columns, tags))
 }
 
+// CheckTag returns a fault.ErrWrongType or fault.ErrTooLong if v does not fit the tag c.
 func CheckTag(c sql.Column, v sql.Value) error {
 	if !v.IsNull() && v.Type != c.Type {
 		return fmt.Errorf("tag %s is %s, not %s: %w", c.Name, c.Type, v.Type, fault.ErrWrongType)

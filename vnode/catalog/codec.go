@@ -12,6 +12,7 @@ import (
 // A Decode function reports malformed input through its unpack.Reader, so the caller must check that
 // before it uses the result. See docs/internals/format/vnode.md.
 
+// AppendColumn appends the name, type, length and scale of a column.
 func AppendColumn(dst []byte, c sql.Column) []byte {
 	dst = unpack.AppendPrefixed(dst, c.Name)
 	dst = append(dst, byte(c.Type))
@@ -19,6 +20,7 @@ func AppendColumn(dst []byte, c sql.Column) []byte {
 	return binary.AppendUvarint(dst, uint64(c.Scale))
 }
 
+// DecodeColumn reads the output of AppendColumn.
 func DecodeColumn(d *unpack.Reader) sql.Column {
 	c := sql.Column{Name: d.PrefixedText(), Type: sql.Type(d.Byte())}
 	c.Length, c.Scale = int(d.Uvarint()&math.MaxInt32), int(d.Uvarint()&math.MaxInt32)
@@ -28,6 +30,7 @@ func DecodeColumn(d *unpack.Reader) sql.Column {
 	return c
 }
 
+// AppendColumns appends the number of columns, and then each column.
 func AppendColumns(dst []byte, columns []sql.Column) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(columns)))
 	for _, c := range columns {
@@ -39,6 +42,7 @@ func AppendColumns(dst []byte, columns []sql.Column) []byte {
 // columnBytes is the minimum encoded size of a column.
 const columnBytes = 5
 
+// DecodeColumns reads the output of AppendColumns. It fails if there are more than limit columns.
 func DecodeColumns(d *unpack.Reader, limit int) []sql.Column {
 	columns := make([]sql.Column, d.Count(uint64(limit), columnBytes))
 	for i := range columns {
@@ -47,6 +51,7 @@ func DecodeColumns(d *unpack.Reader, limit int) []sql.Column {
 	return columns
 }
 
+// AppendValue appends a value, preceded by its type.
 func AppendValue(dst []byte, v sql.Value) []byte {
 	dst = append(dst, byte(v.Type))
 	switch v.Type.Storage() {
@@ -60,6 +65,7 @@ func AppendValue(dst []byte, v sql.Value) []byte {
 	return dst
 }
 
+// DecodeValue reads the output of AppendValue.
 func DecodeValue(d *unpack.Reader) sql.Value {
 	v := sql.Value{Type: sql.Type(d.Byte())}
 	if !v.Type.Valid() {
@@ -77,6 +83,7 @@ func DecodeValue(d *unpack.Reader) sql.Value {
 	return v
 }
 
+// AppendValues appends the number of values, and then each value.
 func AppendValues(dst []byte, values []sql.Value) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(values)))
 	for _, v := range values {
@@ -85,6 +92,7 @@ func AppendValues(dst []byte, values []sql.Value) []byte {
 	return dst
 }
 
+// DecodeValues reads the output of AppendValues. It fails if there are more than limit values.
 func DecodeValues(d *unpack.Reader, limit int) []sql.Value {
 	n := d.ListLen(1)
 	if n > limit {

@@ -23,6 +23,7 @@ type Identity struct {
 	Under  string // the super table of a child
 }
 
+// Identity returns the identity under which drops of the table are recorded.
 func (t *Table) Identity() Identity {
 	if t.Stable == nil {
 		return Identity{Name: t.Name}
@@ -30,6 +31,7 @@ func (t *Table) Identity() Identity {
 	return Identity{Name: t.Name, Under: t.Stable.Name}
 }
 
+// Identity returns the identity under which drops of the super table are recorded.
 func (s *Stable) Identity() Identity { return Identity{Name: s.Name, Stable: true} }
 
 // Kind describes the kind of table for an error message.
@@ -49,6 +51,7 @@ var AllDrops = []byte{KeyTableTombstone}
 // DropsOf returns the key prefix of the drop records of a name.
 func DropsOf(name string) []byte { return unpack.AppendPrefixed([]byte{KeyTableTombstone}, name) }
 
+// Key returns the key of the identity's drop record.
 func (ident Identity) Key() []byte {
 	return unpack.AppendPrefixed(unpack.AppendBool(DropsOf(ident.Name), ident.Stable), ident.Under)
 }
@@ -58,7 +61,8 @@ type DropRecord struct {
 	Identity
 	TableTombstone
 	Index id.Index // of the entry that wrote it
-	// Retired holds encoded droppedRetirements; a string keeps records comparable. Pipes do not ship it.
+	// Retired holds encoded DroppedRetirement values; a string keeps records comparable. Pipes do not ship
+	// it.
 	Retired string
 }
 
@@ -66,6 +70,7 @@ type DropRecord struct {
 // not a valid TableTombstone.
 var retiredMarker = []byte{0, 2}
 
+// Value returns the bytes that are stored under r.Key().
 func (r DropRecord) Value() (dst []byte) {
 	if r.Retired != "" {
 		dst = unpack.AppendPrefixed(append(dst, retiredMarker...), r.Retired)
@@ -94,7 +99,7 @@ func DropRecordOf(records store.Records, ident Identity) DropRecord {
 	if record == nil {
 		return DropRecord{}
 	}
-	d := unpack.Checked(record) // state.load has checked all records
+	d := unpack.Checked(record) // apply.Load has checked all records
 	return decodeDropValue(&d, ident)
 }
 
@@ -125,6 +130,7 @@ type DroppedRetirement struct {
 // other clusters are least likely to have them.
 const maxDroppedRetirements = 64
 
+// ParseRetired decodes DropRecord.Retired. It stops at the first malformed element.
 func ParseRetired(retired string) (list []DroppedRetirement) {
 	for d := unpack.Checked([]byte(retired)); len(d.Rest()) > 0; {
 		if x := (DroppedRetirement{DecodeIncarnation(&d), decodeRetirement(&d)}); d.Err() == nil {

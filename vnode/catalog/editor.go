@@ -80,7 +80,7 @@ func (c *Catalog) claimLocked(name string) {
 	}
 }
 
-// removeLocked undoes putTable, if the catalog has the table.
+// removeLocked undoes PutTable, if the catalog has the table.
 func (c *Catalog) removeLocked(of ObjectID) {
 	t := c.byID[of]
 	if t == nil {

@@ -26,8 +26,7 @@ import (
 // Only shared drops are recorded: those made while the database had an outgoing pipe, and those
 // that a pipe delivered. Other drops are local. See apply.PipeState.
 //
-// The tombstones are stored as drop records, which only Apply writes. The suffix Locked means that
-// the caller holds the store's lock. The end of the file copies the records in a split.
+// The tombstones are stored as drop records (drop_record.go). The types here are immutable values.
 
 // Incarnation identifies a table, column or tag from its CREATE, ADD, RENAME or
 // UNDROP until the next DROP or RENAME.
@@ -44,6 +43,8 @@ type Incarnation struct {
 
 func (i Incarnation) oldestGeneration() hlc.Timestamp { return i.Generation - i.Span }
 
+// Merge returns the incarnation of a table that two clusters have as i and o. It has the later Since,
+// and spans the generations of both.
 func (i Incarnation) Merge(o Incarnation) Incarnation {
 	if o.Since > i.Since || o.Since == i.Since && o.Undropped {
 		i.Since, i.Undropped = o.Since, o.Undropped
@@ -80,6 +81,7 @@ const (
 	flagSpan      // the span follows
 )
 
+// Append appends the encoding of i, which DecodeIncarnation reads.
 func (i Incarnation) Append(dst []byte) []byte {
 	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(i.Generation)), uint64(i.Since))
 	var flags byte
@@ -92,6 +94,7 @@ func (i Incarnation) Append(dst []byte) []byte {
 	return binary.AppendUvarint(append(dst, flags|flagSpan), uint64(i.Span))
 }
 
+// DecodeIncarnation reads the output of Incarnation.Append.
 func DecodeIncarnation(d *unpack.Reader) Incarnation {
 	i := Incarnation{Generation: hlc.Timestamp(d.Uvarint()), Since: hlc.Timestamp(d.Uvarint())}
 	flags := d.Byte()
@@ -105,8 +108,8 @@ func DecodeIncarnation(d *unpack.Reader) Incarnation {
 	return i
 }
 
-// TableTombstone summarises all shared drops of a name. The zero value covers nothing. After
-// concurrent drops, of and at may come from different drops; see Limits in docs/internals/pipes.md.
+// TableTombstone summarises all shared drops of a name. The zero value covers nothing. After concurrent
+// drops, Of and At may come from different drops; see Limits in docs/internals/pipes.md.
 type TableTombstone struct {
 	Of hlc.Timestamp // Incarnation.Since of the dropped table
 	At hlc.Timestamp // when it was dropped
@@ -140,6 +143,7 @@ func (l TableTombstone) Admits(in, own Incarnation) bool {
 	return !l.Covers(in) || own.Revives(in) && !l.Covers(own)
 }
 
+// Merge combines two tombstones of a name. It keeps the latest times and the latest UNDROP.
 func (l TableTombstone) Merge(o TableTombstone) TableTombstone {
 	if cmp.Or(cmp.Compare(o.Undrop.Since, l.Undrop.Since), cmp.Compare(o.Undrop.Generation, l.Undrop.Generation), cmp.Compare(o.Undrop.Span, l.Undrop.Span)) > 0 {
 		l.Undrop = o.Undrop
@@ -156,6 +160,7 @@ func (l TableTombstone) Next(now hlc.Timestamp) Incarnation {
 // and at=1, which is invalid, so it is unambiguous.
 var undropMarker = []byte{0, 1}
 
+// Append appends the encoding of the tombstone, which DecodeTableTombstone reads.
 func (l TableTombstone) Append(dst []byte) []byte {
 	if l.Undrop != (Incarnation{}) {
 		dst = l.Undrop.Append(append(dst, undropMarker...))
@@ -163,6 +168,7 @@ func (l TableTombstone) Append(dst []byte) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(l.Of)), uint64(l.At))
 }
 
+// DecodeTableTombstone reads the output of TableTombstone.Append.
 func DecodeTableTombstone(d *unpack.Reader) (l TableTombstone) {
 	if rest, ok := bytes.CutPrefix(d.Rest(), undropMarker); ok {
 		d.SkipTo(rest)

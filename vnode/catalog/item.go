@@ -9,9 +9,6 @@ import (
 // This file describes tables in a form that other vgroups can compare and adopt. A split uses it to
 // copy a vgroup to its successors, the new vgroups. Items are immutable and comparable with ==.
 
-// A split resumes by comparing the old vgroup with each successor. Tables are compared by
-// fingerprint, and ranges of rows by row checksum (see scan.RowHasher).
-
 // Item is a snapshot of the definition of a table or super table, live or in the trash. Any
 // change other than to its rows produces a different item, which is shipped again.
 type Item struct {
@@ -34,6 +31,7 @@ func (c *Catalog) Items() []Item {
 	return list
 }
 
+// ID returns the ID of the table or super table in this vgroup.
 func (it Item) ID() ObjectID {
 	if it.Table == nil {
 		return it.Stable.ID

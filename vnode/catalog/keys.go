@@ -18,9 +18,9 @@ const (
 	KeyObject          = 'c' // id: a table or super table
 	KeyExecuted        = 'e' // number: a numbered statement that was executed
 	KeySeries          = 'j' // id, series: an additional series of a table
-	KeySkips           = 'k' // the checksum of the skipped entries (see skip.go)
-	KeyDedup           = 'r' // index: the statement ids of an entry (see dedup.go)
-	KeySplit           = 's' // the seal and the last batch of a split (see seal.go)
+	KeySkips           = 'k' // the checksum of the skipped entries (see vnode/skip.go)
+	KeyDedup           = 'r' // index: the statement ids of an entry (see vnode/apply/dedup.go)
+	KeySplit           = 's' // the seal and the last batch of a split (see vnode/apply/split.go)
 	KeyRangeTombstones = 'z' // series: its range tombstones
 
 	// Records of replication between clusters.
@@ -35,6 +35,7 @@ const (
 // objectKeyBytes is the length of a key with one number.
 const objectKeyBytes = 1 + 8
 
+// ObjectKey returns the key that consists of a prefix and a number.
 func ObjectKey(prefix byte, of ObjectID) []byte {
 	return binary.BigEndian.AppendUint64(append(make([]byte, 0, objectKeyBytes), prefix), uint64(of))
 }

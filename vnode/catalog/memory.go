@@ -29,6 +29,7 @@ func TextBytes(n int) int64 { return int64(n) * 12 / 5 }
 // TableBytes is the cost of a table or super table, without its tag values or schema.
 func TableBytes(name string) int64 { return tableOverhead + TextBytes(len(name)) }
 
+// TagBytes is the cost of the tag values of a child table that has the given number of slots.
 func TagBytes(slots int, values []sql.Value) int64 {
 	bytes := int64(slots) * tagOverhead
 	for i := range values {
@@ -39,6 +40,7 @@ func TagBytes(slots int, values []sql.Value) int64 {
 
 func columnMemory(name string) int64 { return columnOverhead + TextBytes(len(name)) }
 
+// MemoryBytes estimates the heap bytes of the schema and its record.
 func (s *Schema) MemoryBytes() int64 {
 	bytes := schemaOverhead + columnMemory(s.Time.Name) + int64(len(s.Naming.later))*renameOverhead
 	for i := range s.Columns {

@@ -21,6 +21,7 @@ type ConflictError struct {
 	Source, Sink string // the definitions
 }
 
+// Error names the table, both definitions and the remedy.
 func (e *ConflictError) Error() string {
 	return fmt.Sprintf("%s is %s at the source and %s at the sink: %s", e.Table, e.Source, e.Sink, e.Reason)
 }

@@ -15,7 +15,7 @@ import (
 // This file tracks the names of columns and tags over time, so that clusters that are connected by
 // a pipe can match them although each may add, drop and rename them.
 //
-// Clusters identify a column or tag by its name, its type and its incarnation (generation.go). A
+// Clusters identify a column or tag by its name, its type and its incarnation (incarnation.go). A
 // DROP or RENAME that pipes ship leaves a record, called a retirement. It applies to the columns
 // that it covers, by the same rule as a table tombstone. A schema therefore describes all its
 // changes, and two schemas can be merged in any order. See Schema.Merge.
@@ -31,6 +31,7 @@ type Naming struct {
 // Role distinguishes the timestamp, columns and tags.
 type Role uint8
 
+// The roles of a field. The numbers are part of the format.
 const (
 	RoleTime Role = iota
 	RoleColumn
@@ -53,7 +54,7 @@ func (f Field) sameDefinition(o Field) bool {
 type Retirement struct {
 	Field             // as it was before
 	To    string      // the new name; empty if it was dropped
-	Next  Incarnation // under the new name; next.since is the time of the retirement
+	Next  Incarnation // under the new name; Next.Since is the time of the retirement
 }
 
 func (r Retirement) covers(f Field) bool {
@@ -221,6 +222,7 @@ func (list Retirements) withheld(f Field) bool {
 	return end-first > MaxClusters || slices.ContainsFunc(list[first:end], func(r Retirement) bool { return r.To != "" && r.To != f.Name })
 }
 
+// Append appends the encoding of r. See docs/internals/format/pipe.md.
 func (r Retirement) Append(dst []byte) []byte {
 	return r.Next.Append(unpack.AppendPrefixed(r.Incarnation.Append(append(AppendColumn(dst, r.Column), byte(r.Role))), r.To))
 }

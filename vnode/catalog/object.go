@@ -19,11 +19,16 @@ const (
 	objectVersion  = 1
 	trashedVersion = 2 // version of a record in the trash
 
+)
+
+// The values of Object.Kind.
+const (
 	ObjectStable = 1
 	ObjectPlain  = 2
 	ObjectChild  = 3
 )
 
+// AppendSchema appends all versions of a schema, with its tags and the history of its names.
 func AppendSchema(dst []byte, s *Schema) []byte {
 	dst = binary.AppendUvarint(dst, uint64(s.Version))
 	dst = binary.AppendUvarint(dst, uint64(s.Changed))
@@ -42,6 +47,7 @@ func AppendSchema(dst []byte, s *Schema) []byte {
 	return appendNaming(s.Incarnation.Append(dst), s)
 }
 
+// DecodeSchema reads the output of AppendSchema. A schema from another process must also pass Valid.
 func DecodeSchema(d *unpack.Reader) *Schema {
 	s := &Schema{Version: uint32(d.Uvarint()), Changed: ObjectID(d.Uvarint()), Time: DecodeColumn(d)}
 	s.Columns = make([]Column, d.Count(MaxColumns, columnBytes+3))
@@ -60,12 +66,14 @@ func DecodeSchema(d *unpack.Reader) *Schema {
 	return s
 }
 
+// AppendStable appends the record of a live super table. ParseObject decodes it.
 func AppendStable(dst []byte, s *Stable) []byte {
 	dst = binary.BigEndian.AppendUint64(append(dst, objectVersion, ObjectStable), uint64(hlc.At(s.Created)))
 	dst = binary.AppendUvarint(AppendSchema(unpack.AppendPrefixed(dst, s.Name), s.Schema()), s.Serial)
 	return binary.AppendUvarint(dst, s.Schema().Revision)
 }
 
+// AppendTable appends the record of a live plain or child table. ParseObject decodes it.
 func AppendTable(dst []byte, t *Table) []byte {
 	kind := byte(ObjectPlain)
 	if t.Stable != nil {
@@ -98,6 +106,7 @@ type Object struct {
 	Trashed *Trashed  // nil unless in the trash; Table and Stable are not set
 }
 
+// ParseObject decodes the record of a table or super table, live or in the trash.
 func ParseObject(src []byte) (Object, error) {
 	d := unpack.Checked(src)
 	v := d.Byte()
@@ -129,12 +138,15 @@ func ParseObject(src []byte) (Object, error) {
 	return o, d.End()
 }
 
+// NewStable returns the super table that o describes. It does not add it to a catalog.
 func NewStable(of ObjectID, o *Object) *Stable {
 	s := &Stable{Name: o.Name, Created: o.Created.Time(), ID: of, Serial: o.Serial}
 	s.schema.Store(o.Schema)
 	return s
 }
 
+// NewTable returns the table that o describes, as a child of stable unless that is nil. It does not add
+// it to a catalog.
 func NewTable(of ObjectID, o *Object, stable *Stable) *Table {
 	t := &Table{Name: o.Name, Stable: stable, Created: o.Created.Time(), ID: of, Series: store.Series(of), History: o.History, Written: neverWritten}
 	if stable == nil {

@@ -28,25 +28,26 @@ type Applied struct {
 // maxRetentionStep caps the time between two consecutive entries that counts towards retention.
 const maxRetentionStep = 6 * time.Hour
 
-// AdvanceRetentionTime advances p.retentionTime towards p.hlcTime. before is the value of p.hlcTime
+// AdvanceRetentionTime advances p.RetentionTime towards p.HLCTime. before is the value of p.HLCTime
 // before the current entry. This drives retention until the log has a horizon, which then supplies
-// the time (keep.go).
+// the time (retention.go).
 //
 // HLC timestamps jump if the leader's clock is wrong, for example if it starts years ahead and is
 // corrected a second later. If retention followed the jump, it would delete all rows. One entry
-// therefore advances p.retentionTime by at most twice maxRetentionStep. A log that was idle for
+// therefore advances p.RetentionTime by at most twice maxRetentionStep. A log that was idle for
 // longer catches up at twice the speed of the clock.
 func (p *Applied) AdvanceRetentionTime(before hlc.Timestamp) {
 	if p.Horizon.Keep != 0 {
 		return
 	}
-	if before == 0 && p.RetentionTime == 0 { // the successor of a split receives p.retentionTime in its first entry
+	if before == 0 && p.RetentionTime == 0 { // the successor of a split receives p.RetentionTime in its first entry
 		p.RetentionTime = p.HLCTime
 		return
 	}
 	p.RetentionTime = min(p.HLCTime, p.RetentionTime+2*min(p.HLCTime-before, hlc.Timestamp(maxRetentionStep)))
 }
 
+// Append appends the record of the position, which does not include Skips.
 func (p Applied) Append(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(p.Index))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(p.HLCTime))

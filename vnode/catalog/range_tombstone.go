@@ -19,7 +19,7 @@ import (
 // covered values, and compaction discards them. No method here modifies its list.
 
 // RangeTombstone records a DELETE. It hides the values of a series in a time range whose version is
-// upTo or older, whenever they arrive. It hides a whole row if all writes to the row are that old.
+// UpTo or older, whenever they arrive. It hides a whole row if all writes to the row are that old.
 type RangeTombstone struct {
 	block.Range
 	UpTo  block.Version
@@ -42,6 +42,8 @@ func (list RangeTombstones) Append(dst []byte) []byte {
 	return dst
 }
 
+// ParseRangeTombstones decodes the output of RangeTombstones.Append, and checks the order. Empty input
+// is an empty list.
 func ParseRangeTombstones(src []byte) (list RangeTombstones, err error) {
 	d := unpack.Checked(src)
 	if len(src) > 0 {
@@ -57,8 +59,9 @@ func ParseRangeTombstones(src []byte) (list RangeTombstones, err error) {
 	return list, d.End()
 }
 
+// RangeTombstonesOf returns the stored range tombstones of a series. The caller owns the result.
 func RangeTombstonesOf(records store.Records, of store.Series) RangeTombstones {
-	list, _ := ParseRangeTombstones(records.Get(ObjectKey(KeyRangeTombstones, ObjectID(of)))) // state.load has checked all records
+	list, _ := ParseRangeTombstones(records.Get(ObjectKey(KeyRangeTombstones, ObjectID(of)))) // apply.Load has checked all records
 	return list
 }
 

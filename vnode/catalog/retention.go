@@ -19,26 +19,27 @@ import (
 // Horizon is the replicated state of KEEP. It divides timestamps into three ranges:
 //
 //	deleted | hidden, but on disk | visible
-//	     retained               oldest
+//	     Retained               Oldest
 //
-// Each replica deletes the rows before retained at a different moment, so they must never become
-// visible again. oldest may therefore decrease, but not below retained. retained decreases only
-// in reopen, which first covers those rows with a range tombstone.
+// Each replica deletes the rows before Retained at a different moment, so they must never become
+// visible again. Oldest may therefore decrease, but not below Retained. Retained decreases only for a
+// longer KEEP, and Apply then first covers those rows with a range tombstone.
 //
 // A bound advances only if a stored row is older than its new value. So a vgroup in which no row has
 // expired accepts any older rows after a longer KEEP, and is not harmed by a clock that was ahead.
 type Horizon struct {
 	Keep     time.Duration // zero until the first op.SetKeep or Age; the next four fields are then unset
-	Retain   time.Duration // the KEEP for deletion: longer than keep during a grace period
-	GraceEnd hlc.Timestamp // when retain becomes keep
+	Retain   time.Duration // the KEEP for deletion: longer than Keep during a grace period
+	GraceEnd hlc.Timestamp // when Retain becomes Keep
 	Oldest   int64         // the smallest visible timestamp
 	Retained int64         // the smallest timestamp that every replica still stores
 
 	Written bool  // a row has been stored
-	First   int64 // a lower bound of all stored timestamps, except those that expired covers
+	First   int64 // a lower bound of all stored timestamps, except those that Expired covers
 
-	// Expired holds the range tombstones that reopen has added. They are local, and apply to
-	// every series that existed then. Copies of a horizon share the slice, so it is never modified.
+	// Expired holds the range tombstones that were added when Retained decreased. They are local, and
+	// apply to every series that existed then. Copies of a horizon share the slice, so it is never
+	// modified.
 	Expired RangeTombstones
 }
 

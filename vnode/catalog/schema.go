@@ -43,7 +43,7 @@ type Schema struct {
 	tags         []sql.Column // super tables only
 	droppedSlots []int        // the slots of dropped tags, in ascending order; see MaxTagSlots
 	Naming       Naming
-	// Incarnation is set only for a super table. Other tables keep theirs in Table.history.
+	// Incarnation is set only for a super table. Other tables keep theirs in Table.History.
 	Incarnation Incarnation
 	// Revision is the op.Numbered.Number of the last statement that changed, dropped or undropped
 	// a super table. It never leaves the cluster.
@@ -133,6 +133,7 @@ type TagValues struct {
 // Tags returns the tags of a super table and its children. The caller must not modify the result.
 func (s *Schema) Tags() []sql.Column { return s.tags }
 
+// Slots returns the number of tag slots, including those of dropped tags.
 func (s *Schema) Slots() int { return len(s.tags) + len(s.droppedSlots) }
 
 // Slot returns the slot of Tags()[i].

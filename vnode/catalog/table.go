@@ -148,9 +148,10 @@ type TableWithSchema struct {
 	ReadSchema *Schema
 }
 
+// WithCurrentSchema pairs t with the schema that it has now.
 func WithCurrentSchema(t *Table) TableWithSchema { return TableWithSchema{t, t.Schema()} }
 
-// Frozen returns a copy of the table whose schema is fixed at t.schema, for use by a reader.
+// Frozen returns a copy of the table whose schema is fixed at t.ReadSchema, for use by a reader.
 func (t TableWithSchema) Frozen() *Table {
 	frozen := t.Clone()
 	frozen.Stable = nil

@@ -29,10 +29,12 @@ import (
 // distinguishes objects with the same name in the trash. The zero Grace purges the object at once.
 type Grace struct{ Dropped, Until int64 }
 
+// AppendGrace appends g as two varints.
 func AppendGrace(dst []byte, g Grace) []byte {
 	return binary.AppendVarint(binary.AppendVarint(dst, g.Dropped), g.Until)
 }
 
+// DecodeGrace reads the output of AppendGrace.
 func DecodeGrace(d *unpack.Reader) Grace { return Grace{Dropped: d.Varint(), Until: d.Varint()} }
 
 // Trashed is a table or super table in the trash: either Table or Stable is set.
@@ -54,6 +56,7 @@ func (t *Trashed) Created() time.Time {
 	return t.Table.Created
 }
 
+// ID returns the ID of the table or super table.
 func (t *Trashed) ID() ObjectID {
 	if t.Stable != nil {
 		return t.Stable.ID

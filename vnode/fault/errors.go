@@ -87,10 +87,11 @@ func OtherStableError(table, stable string) error {
 	return fmt.Errorf("%s USING %s: %w", table, stable, ErrOtherStable)
 }
 
-// Code is the result code of a statement, as stored in the dedup window (dedup.go). Zero is
+// Code is the result code of a statement, as stored in the dedup window (vnode/apply/dedup.go). Zero is
 // success. The numbers are part of the on-disk format.
 type Code uint8
 
+// The codes. Each but None stands for the error of the same name.
 const (
 	None Code = iota
 	NoTable

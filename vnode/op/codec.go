@@ -27,7 +27,7 @@ func decodeNumbered(d *unpack.Reader) Numbered {
 	return Numbered{Number: d.Uvarint(), Floor: d.Uvarint()}
 }
 
-// Append appends the body of any Op except Insert, which prepareInsert encodes.
+// Append appends the body of any Op except Insert, which has its own format (insert.go).
 func Append(dst []byte, op Op) []byte {
 	switch op := op.(type) {
 	case CreateStable:
@@ -55,7 +55,7 @@ func Append(dst []byte, op Op) []byte {
 	case interface{ append([]byte) []byte }:
 		return op.append(dst)
 	}
-	panic("vnode: unknown statement kind")
+	panic("op: unknown statement kind")
 }
 
 // Decode decodes the output of Append, and checks the conditions that Apply relies on.
@@ -197,9 +197,10 @@ func decodeSetKeep(d *unpack.Reader) SetKeep {
 const (
 	AgeSteady  byte = iota
 	AgeLowDisk      // ends a grace period
-	AgeJump         // the operator has confirmed a time that is ahead of vnode.steadyClock
+	AgeJump         // the operator has confirmed a time that is ahead of the leader's monotonic clock
 )
 
+// AppendAge returns the body of a KindAge statement, which sets the time by which rows expire.
 func AppendAge(now hlc.Timestamp, mode byte) []byte {
 	return append(binary.BigEndian.AppendUint64(nil, uint64(now)), mode)
 }
@@ -229,6 +230,7 @@ func decodeMergeStable(d *unpack.Reader) MergeStable {
 	return op
 }
 
+// Parse decodes and validates the definition.
 func (op MergeStable) Parse() (*Definition, error) {
 	d := unpack.Checked(op.Definition)
 	f := decodeDefinition(&d)

@@ -36,7 +36,7 @@ type EntryHeader struct {
 	Origin    id.Cluster
 	DedupFrom id.Index
 	Count     int
-	Skips     uint64 // see skip.go
+	Skips     uint64 // checksum of the entries that the leader has skipped; see vnode/skip.go
 }
 
 // The bounds of one entry.
@@ -46,6 +46,7 @@ const (
 	EntryHeaderBytes   = 1 + 3*8 + 2*binary.MaxVarintLen64
 )
 
+// AppendEntryHeader appends the header of an entry. h.Count statements must follow.
 func AppendEntryHeader(dst []byte, h EntryHeader) []byte {
 	if h.Skips == 0 {
 		dst = append(dst, entryVersion)
@@ -104,6 +105,7 @@ const (
 	FullDecodedBytes = MaxDecodedBytes / 2
 )
 
+// CheckDecoded returns a fault.ErrTooLarge if bytes exceeds MaxDecodedBytes.
 func CheckDecoded(bytes int) error {
 	if bytes > MaxDecodedBytes {
 		return fmt.Errorf("%w: it decodes to more than %d MiB; send smaller batches", fault.ErrTooLarge, MaxDecodedBytes>>20)

@@ -34,6 +34,7 @@ type InsertTable struct {
 	Blocks   int // number of blocks that follow
 }
 
+// AppendInsertTable appends the header of one table. t.Blocks length-prefixed blocks must follow.
 func AppendInsertTable(dst []byte, t *InsertTable) []byte {
 	ref := byte(refID)
 	if t.ID == 0 {
@@ -58,6 +59,7 @@ func AppendInsertTable(dst []byte, t *InsertTable) []byte {
 	return binary.AppendUvarint(dst, uint64(t.Blocks))
 }
 
+// DecodeInsertTable reads the header of one table, and leaves d at its first block.
 func DecodeInsertTable(d *unpack.Reader) InsertTable {
 	var t InsertTable
 	ref := d.Byte()

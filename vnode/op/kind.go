@@ -11,6 +11,7 @@ import (
 // Kind identifies the type of a statement in the log.
 type Kind uint8
 
+// The kinds that have an Op type of the same name.
 const (
 	KindInsert       Kind = 1
 	KindCreateStable Kind = 2
@@ -20,60 +21,70 @@ const (
 	KindTrash        Kind = 11
 	KindUndrop       Kind = 12
 	KindPurge        Kind = 13
-	// The next four are internal statements of a split; they have no Op type.
-	KindSeal            Kind = 14
-	KindAdoptTables     Kind = 15
-	KindAdoptRows       Kind = 16
-	KindAdoptTombstones Kind = 20
-	KindAlter           Kind = 17
-	KindDelete          Kind = 18
-	KindAlignStable     Kind = 35
+	KindAlter        Kind = 17
+	KindDelete       Kind = 18
+	KindSetKeep      Kind = 25
+	KindDated        Kind = 27
+	KindMergeStable  Kind = 28
+	KindAlignStable  Kind = 35
 )
 
+// The internal kinds, which have no Op type. See docs/internals/format/split.md and
+// docs/internals/format/pipe.md.
 const (
-	KindSetKeep Kind = 25
-	KindAge     Kind = 26 // internal; it has no Op type
+	KindSeal            Kind = 14 // split: seal or unseal the old vgroup
+	KindAdoptTables     Kind = 15 // split: a CatalogBatch
+	KindAdoptRows       Kind = 16 // split: ShippedBlocks
+	KindAdoptTombstones Kind = 20 // split: a TombstoneBatch
+	KindAge             Kind = 26 // set the time by which rows expire
+	KindSetPipes        Kind = 29 // pipe source: record the outgoing pipes
+	KindPin             Kind = 30 // pipe source: set or advance a retention pin
+	KindMergeTables     Kind = 31 // pipe sink: merge the tables of a PipeBatch
+	KindDeliver         Kind = 32 // pipe sink: store rows and a StreamCheckpoint
+	KindAdoptDrops      Kind = 33 // split: drop records
+	KindNewSeries       Kind = 34 // pipe sink: start series without the local range tombstones
 )
 
-// The statements of pipes are described in docs/internals/format/pipe.md.
-const (
-	KindDated       Kind = 27
-	KindMergeStable Kind = 28
-	// These kinds are internal; they have no Op type.
-	KindSetPipes    Kind = 29
-	KindPin         Kind = 30
-	KindMergeTables Kind = 31
-	KindDeliver     Kind = 32
-	KindAdoptDrops  Kind = 33
-	KindNewSeries   Kind = 34
-)
-
+// Kind implements Op.
 func (CreateStable) Kind() Kind { return KindCreateStable }
 
+// Kind implements Op.
 func (CreateTable) Kind() Kind { return KindCreateTable }
 
+// Kind implements Op.
 func (CreateChild) Kind() Kind { return KindCreateChild }
 
+// Kind implements Op.
 func (SetTags) Kind() Kind { return KindSetTags }
 
+// Kind implements Op.
 func (Insert) Kind() Kind { return KindInsert }
 
+// Kind implements Op.
 func (Trash) Kind() Kind { return KindTrash }
 
+// Kind implements Op.
 func (Undrop) Kind() Kind { return KindUndrop }
 
+// Kind implements Op.
 func (Purge) Kind() Kind { return KindPurge }
 
+// Kind implements Op.
 func (Alter) Kind() Kind { return KindAlter }
 
+// Kind implements Op.
 func (Delete) Kind() Kind { return KindDelete }
 
+// Kind implements Op.
 func (SetKeep) Kind() Kind { return KindSetKeep }
 
+// Kind implements Op.
 func (Dated) Kind() Kind { return KindDated }
 
+// Kind implements Op.
 func (MergeStable) Kind() Kind { return KindMergeStable }
 
+// Kind implements Op.
 func (AlignStable) Kind() Kind { return KindAlignStable }
 
 // A barrier is a statement that must be alone in its log entry. Barriers are the statements about

@@ -13,10 +13,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
-// This file defines the wire format of the payload that a pipe delivers. The source encodes it with
-// a PipeBatchWriter (see batch_builder.go), and the sink decodes it into a PipeBatch (see
-// deliver.go). The payload comes from another cluster, so the decoder checks every count and index.
-// P2 is a property in docs/internals/pipes.md.
+// This file defines the wire format of the payload that a pipe delivers. The source encodes it with a
+// PipeBatchWriter, which one goroutine owns, and the sink decodes it into a PipeBatch. The payload
+// comes from another cluster, so the decoder checks every count and index. P2 is a property in
+// docs/internals/pipes.md.
 
 // PipeBatch is a batch of changes that a stream delivers to one vgroup of the sink. It refers to
 // tables and columns by name, so ids need not match between clusters. See docs/internals/format/pipe.md.
@@ -34,6 +34,7 @@ type PipeBatch struct {
 	DecodedBytes      int // decoded size of definitions and tables
 }
 
+// The format version and the limits of a batch.
 const (
 	pipeBatchVersion = 2
 	// A batch is full once it has this many bytes, blocks, or items in one of its other lists.
@@ -42,20 +43,21 @@ const (
 	maxPipeBatchItems  = 1 << 13
 )
 
-// Definition describes a super table. If name is empty, it holds the schema of a plain table.
+// Definition describes a super table. If Name is empty, it holds the schema of a plain table.
 type Definition struct {
 	Name                   string
 	catalog.TableTombstone                 // the tombstone of the super table
 	Schema                 *catalog.Schema // nil if the table does not exist
 
-	// The sink caches sourcesOf.sources(schema) here, because all children need the same result.
+	// The sink caches SourcesOf.Sources(Schema) here, because all children need the same result.
 	SourcesOf *catalog.Schema
 	sources   []int
 }
 
+// Identity returns the identity under which drops of the super table are recorded.
 func (f *Definition) Identity() catalog.Identity { return catalog.Identity{Name: f.Name, Stable: true} }
 
-// TableState is the state of a table in a batch. If def.schema is nil, the table does not exist.
+// TableState is the state of a table in a batch. If Def.Schema is nil, the table does not exist.
 type TableState struct {
 	Name string
 	Def  *Definition
@@ -69,6 +71,7 @@ type TableState struct {
 	Tombstones catalog.RangeTombstones // a subset of the shared range tombstones
 }
 
+// Identity returns the identity under which drops of the table are recorded.
 func (t *TableState) Identity() catalog.Identity {
 	return catalog.Identity{Name: t.Name, Under: t.Def.Name}
 }
@@ -91,14 +94,17 @@ type RangeChecksum struct {
 	block.RowSum
 }
 
+// Append appends the table, the range and the checksum.
 func (c RangeChecksum) Append(dst []byte) []byte {
 	return c.RowSum.Append(binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(dst, c.Table), c.From), c.To))
 }
 
+// DecodeRangeChecksum reads the output of RangeChecksum.Append.
 func DecodeRangeChecksum(d *unpack.Reader) RangeChecksum {
 	return RangeChecksum{d.Uvarint(), block.Range{From: d.Varint(), To: d.Varint()}, block.RowSum{Rows: d.Uvarint(), Sum: d.BigUint64()}}
 }
 
+// Append appends the definition in the form that a batch and MergeStable carry.
 func (f *Definition) Append(dst []byte) []byte {
 	if dst = unpack.AppendBool(f.TableTombstone.Append(unpack.AppendPrefixed(dst, f.Name)), f.Schema != nil); f.Schema == nil {
 		return dst
@@ -260,6 +266,7 @@ func (p *PipeBatchWriter) size() int {
 	return len(p.definitions.bytes) + len(p.tables.bytes) + len(p.checksums.bytes) + len(p.blocks.bytes)
 }
 
+// Full reports whether the batch has reached a limit, so that the caller must start another.
 func (p *PipeBatchWriter) Full() bool {
 	return p.size() >= fullPipeBatchBytes || p.DecodedBytes >= FullDecodedBytes || p.blocks.count >= MaxPipeBatchBlocks ||
 		max(p.definitions.count, p.tables.count, p.checksums.count) >= maxPipeBatchItems
@@ -285,16 +292,19 @@ func (p *PipeBatchWriter) Add(t *TableState) int {
 	return p.tables.added(t.append(binary.AppendUvarint(p.tables.grow(len(t.Name)), uint64(p.Define(t.Def)))))
 }
 
-// AddName is like add for a child table that is not described. See TableState.Described.
+// AddName is like Add for a child table that is not described. See TableState.Described.
 func (p *PipeBatchWriter) AddName(definition int, name string, i catalog.Incarnation, last catalog.TableTombstone) int {
 	t := TableState{Name: name, Incarnation: i, TableTombstone: last}
 	return p.tables.added(t.append(binary.AppendUvarint(p.tables.grow(len(t.Name)), uint64(definition))))
 }
 
+// AddChecksum adds a checksum for the sink to compare.
 func (p *PipeBatchWriter) AddChecksum(c RangeChecksum) {
 	p.checksums.added(c.Append(p.checksums.bytes))
 }
 
+// AddBlock adds a block of the table with the given index. The caller adds its decoded size to
+// DecodedBytes.
 func (p *PipeBatchWriter) AddBlock(table int, b *PipedBlock) {
 	p.blocks.added(p.last.Append(p.blocks.grow(len(b.Block)), catalog.ObjectID(table), b.Newest, b.Path, b.Block))
 }

@@ -24,7 +24,7 @@ type PipedBlock struct {
 	Path []id.Cluster
 }
 
-// Earliest returns a lower bound of the HLC timestamps in the block. It does not need b.header.
+// Earliest returns a lower bound of the HLC timestamps in the block. It does not need b.Header.
 func (b *PipedBlock) Earliest() hlc.Timestamp {
 	merged := b.Path[0] >= ResyncPathFlag
 	if block.HasRowVersions(b.Block) || merged && block.IsPartial(b.Block) {
@@ -37,7 +37,7 @@ func (b *PipedBlock) Earliest() hlc.Timestamp {
 // combined with the HLC timestamp of that moment.
 const ResyncPathFlag id.Cluster = 1 << 63
 
-// BlockChain encodes a sequence of pipedBlocks. It omits the version and path if they equal those
+// BlockChain encodes a sequence of PipedBlocks. It omits the version and path if they equal those
 // of the previous block, and delta-encodes the table.
 type BlockChain struct {
 	table  catalog.ObjectID
@@ -45,6 +45,7 @@ type BlockChain struct {
 	path   []id.Cluster
 }
 
+// Append appends the next block of the sequence. It retains path.
 func (c *BlockChain) Append(dst []byte, table catalog.ObjectID, newest block.Version, path []id.Cluster, encoded []byte) []byte {
 	same := newest == c.newest && slices.Equal(path, c.path)
 	if dst = unpack.AppendBool(dst, same); !same {

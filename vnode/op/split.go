@@ -22,14 +22,17 @@ type FencingToken struct {
 	Sequence uint64  // increases within a term
 }
 
+// Before reports whether t was issued before o. It ignores the rounds.
 func (t FencingToken) Before(o FencingToken) bool {
 	return t.Term < o.Term || t.Term == o.Term && t.Sequence < o.Sequence
 }
 
+// Append appends the token as three unsigned varints.
 func (t FencingToken) Append(dst []byte) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(dst, t.Round), uint64(t.Term)), t.Sequence)
 }
 
+// DecodeFencingToken reads the output of FencingToken.Append.
 func DecodeFencingToken(d *unpack.Reader) FencingToken {
 	return FencingToken{Round: d.Uvarint(), Term: id.Term(d.Uvarint()), Sequence: d.Uvarint()}
 }
@@ -44,6 +47,7 @@ type CatalogBatch struct {
 	Add                    [][]byte // encoded object records
 }
 
+// Append appends the body of a KindAdoptTables statement.
 func (s *CatalogBatch) Append(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(s.FencingToken.Append(dst), uint64(s.HLCTime))
 	dst = unpack.AppendBool(binary.BigEndian.AppendUint64(dst, uint64(s.RetentionTime)), s.Closes)
@@ -81,11 +85,14 @@ type ShippedBlock struct {
 	Header block.Header
 }
 
+// Append appends the block to the body of a KindAdoptRows statement.
 func (b *ShippedBlock) Append(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(binary.AppendUvarint(dst, uint64(b.Table)), uint64(b.Newest.HLCTime))
 	return unpack.AppendPrefixed(binary.BigEndian.AppendUint64(dst, uint64(b.Newest.Origin)), b.Block)
 }
 
+// DecodeRowBatch reads the body of a KindAdoptRows statement. It parses only the headers of the blocks,
+// which alias the input.
 func DecodeRowBatch(d *unpack.Reader) (t FencingToken, blocks []ShippedBlock) {
 	for t = DecodeFencingToken(d); len(d.Rest()) > 0 && d.Err() == nil; {
 		b := ShippedBlock{Table: catalog.ObjectID(d.Uvarint()), Newest: block.Version{HLCTime: hlc.Timestamp(d.BigUint64()), Origin: id.Cluster(d.BigUint64())}, Block: d.Prefixed()}
@@ -103,9 +110,6 @@ func (b *ShippedBlock) Oldest() hlc.Timestamp {
 	return b.Newest.HLCTime
 }
 
-// Range tombstones only accumulate, and applying one is idempotent. So the first pass of a Shipper
-// sends all of them, and later passes send those of the tables that have changed.
-
 // TombstoneBatch is a batch of range tombstones, the body of KindAdoptTombstones. See
 // docs/internals/format/split.md.
 type TombstoneBatch struct {
@@ -113,6 +117,8 @@ type TombstoneBatch struct {
 	Tombstones []ShippedTombstone
 }
 
+// ShippedTombstone is one range tombstone of a TombstoneBatch. It is shared if pipes ship it to other
+// clusters.
 type ShippedTombstone struct {
 	Table catalog.ObjectID // the id in the successor
 	block.Range
@@ -120,6 +126,7 @@ type ShippedTombstone struct {
 	Shared bool
 }
 
+// Append appends the body of a KindAdoptTombstones statement.
 func (s *TombstoneBatch) Append(dst []byte) []byte {
 	dst = s.FencingToken.Append(dst)
 	for _, e := range s.Tombstones {
@@ -129,6 +136,7 @@ func (s *TombstoneBatch) Append(dst []byte) []byte {
 	return dst
 }
 
+// DecodeTombstoneBatch reads the output of TombstoneBatch.Append.
 func DecodeTombstoneBatch(d *unpack.Reader) TombstoneBatch {
 	s := TombstoneBatch{FencingToken: DecodeFencingToken(d)}
 	for len(d.Rest()) > 0 {
@@ -137,6 +145,8 @@ func DecodeTombstoneBatch(d *unpack.Reader) TombstoneBatch {
 	return s
 }
 
+// DecodeDropBatch reads the body of a KindAdoptDrops statement. piped reports whether the database has
+// outgoing pipes.
 func DecodeDropBatch(d *unpack.Reader) (t FencingToken, piped bool, list []catalog.DropRecord) {
 	for t, piped = DecodeFencingToken(d), d.Byte() != 0; len(d.Rest()) > 0; {
 		list = append(list, catalog.DecodeDropRecord(d))

@@ -64,7 +64,7 @@ type (
 		// SchemaHash identifies the super table schema that the tags were parsed for. Zero matches any.
 		SchemaHash catalog.SchemaHash
 
-		StableID catalog.ObjectID `json:"-"` // the id of the super table; set by prepare
+		StableID catalog.ObjectID `json:"-"` // the id of the super table; set by the leader
 	}
 
 	// Trash drops a table, or a super table with its children. Undrop can restore it until it is
@@ -171,11 +171,12 @@ type Delete struct {
 	Stable bool // Table is a super table; delete from its children
 	// Tables, if set, filters the tables. It is evaluated when SelectTables or Write is called.
 	Tables     func(*catalog.Table) bool
-	SchemaHash catalog.SchemaHash // as in scan.Request
+	SchemaHash catalog.SchemaHash // as in TableRows
 	Range      block.Range        // taken literally: the zero Range is empty
-	Rows       int64              // the row count to report, fixed so that retries agree; see Count
+	Rows       int64              // the row count to report, fixed so that retries agree; see vnode.Vnode.Count
 	Numbered
 
+	// The leader sets the remaining fields.
 	Filtered bool               `json:"-"` // Tables has been evaluated
 	TableIDs []catalog.ObjectID `json:"-"` // the tables that it matched, ascending
 	More     bool               `json:"-"` // further entries follow, and the last one completes Numbered
@@ -189,7 +190,7 @@ type SetKeep struct {
 	Grace time.Duration
 	Numbered
 
-	Wall hlc.Timestamp `json:"-"` // the leader's wall clock
+	Wall hlc.Timestamp `json:"-"` // the wall clock; set by the leader
 }
 
 // Every vgroup of a database has a copy of each super table, and all copies must be equal. The

@@ -51,6 +51,7 @@ func (r StreamCheckpoint) Furthest() Position {
 	return r.Position
 }
 
+// Key returns the key of the stream's checkpoint record.
 func (s StreamID) Key() []byte {
 	key := []byte{catalog.KeyStreamCheckpoint}
 	for _, n := range [...]uint64{uint64(s.Source), uint64(s.Sink), uint64(s.Group), s.Pipe} {
@@ -59,6 +60,7 @@ func (s StreamID) Key() []byte {
 	return key
 }
 
+// Append appends the checkpoint in the form that its record and KindDeliver use.
 func (r *StreamCheckpoint) Append(dst []byte) []byte {
 	return binary.AppendUvarint(appendClusters(r.Horizon.Append(r.Position.Append(binary.AppendUvarint(dst, r.Count))), r.Omitted), uint64(r.LastDelivery))
 }
@@ -70,6 +72,7 @@ func DecodeDeliveryHeader(d *unpack.Reader) (StreamID, StreamCheckpoint) {
 	return StreamID{id.Cluster(d.Uvarint()), id.Cluster(d.Uvarint()), id.Group(d.Uvarint()), d.Uvarint()}, DecodeStreamCheckpoint(d)
 }
 
+// DecodeStreamCheckpoint reads the output of StreamCheckpoint.Append.
 func DecodeStreamCheckpoint(d *unpack.Reader) StreamCheckpoint {
 	return StreamCheckpoint{d.Uvarint(), DecodePosition(d), DecodePosition(d), decodeClusters(d), hlc.Timestamp(d.Uvarint())}
 }
@@ -110,10 +113,12 @@ func PositionOf(e consensus.Entry) Position {
 	return Position{}
 }
 
+// Append appends the position as two unsigned varints.
 func (p Position) Append(dst []byte) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(p.Index)), uint64(p.HLCTime))
 }
 
+// DecodePosition reads the output of Position.Append.
 func DecodePosition(d *unpack.Reader) Position {
 	return Position{id.Index(d.Uvarint()), hlc.Timestamp(d.Uvarint())}
 }
@@ -125,6 +130,8 @@ const (
 	PipesResync = 3 // like PipesExist, and the outgoing streams resync
 )
 
+// AppendPin returns the body of a KindPin statement. It advances the retention pin of a pipe to at or,
+// if at is zero, starts a resync.
 func AppendPin(pipe uint64, at Position, mayHaveLost bool, note []byte) []byte {
 	return unpack.AppendPrefixed(unpack.AppendBool(at.Append(binary.AppendUvarint(nil, pipe)), mayHaveLost), note)
 }

@@ -17,10 +17,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
-// This file computes count, sum, min, max, first and last for each group and time window. The
-// request and result types are in scan.go. One call divides its tables among worker goroutines,
-// which share one immutable view of the store. Each worker owns an aggregation, and their results
-// are merged at the end. A run is a sequence of live rows of one block (reader.go).
+// This file computes count, sum, min, max, first and last for each group and time window. The request
+// and result types are in request.go and result.go. One call divides its tables among worker
+// goroutines, which share one immutable view of the store. Each worker owns an aggregation, and their
+// results are merged at the end. A run is a sequence of live rows of one block (reader.go).
 
 // maxWindows bounds the windows of one request.
 const maxWindows = 1 << 21

@@ -51,6 +51,8 @@ func (r *Reader) ChecksumUpTo(ctx context.Context, t catalog.TableWithSchema, sp
 	return s.RowSum, err
 }
 
+// NewRowHasher returns a hasher for runs that have all live columns of s. It excludes the versions
+// after cut.
 func NewRowHasher(table string, s *catalog.Schema, cut hlc.Timestamp) *RowHasher {
 	x := &RowHasher{cut: cut, table: xxhash.Sum64String(table)}
 	for _, c := range s.Live() {
@@ -59,6 +61,7 @@ func NewRowHasher(table string, s *catalog.Schema, cut hlc.Timestamp) *RowHasher
 	return x
 }
 
+// Add adds the rows of a decoded run to the checksum.
 func (x *RowHasher) Add(r Run) {
 	for row, versions := r.Lo, &r.Block.Versions; row < r.Hi; row++ {
 		place := Mix(x.table + uint64(r.Block.Values.Timestamps[row]))

@@ -77,6 +77,7 @@ type plan struct {
 	missingColumns bool             // the schema version lacks some wanted column
 }
 
+// planOf returns the plan for the blocks of a schema version, and caches it.
 func (r *Reader) planOf(version uint32) (*plan, error) {
 	for _, p := range r.plans {
 		if p.version == version {

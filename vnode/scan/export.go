@@ -57,6 +57,7 @@ func NewExport(view *store.View, cluster id.Cluster, group id.Group, keep catalo
 	}, nil
 }
 
+// Close releases the Export's reader. Only the caller of NewExport calls it.
 func (e *Export) Close() { e.r.Close() }
 
 // VersionedRows holds rows with the HLC timestamp and origin cluster of each.

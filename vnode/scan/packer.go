@@ -151,6 +151,7 @@ func (p *Packer) pack(from seriesFeed, schema *catalog.Schema, span block.Range,
 	return p.b.Flush()
 }
 
+// add passes a run to the builder, and avoids decoding or copying it where possible.
 func (p *Packer) add(r Run) error {
 	c := r.Block
 	if !r.whole {
@@ -180,7 +181,7 @@ type storeCatalog struct {
 	Packer
 	records  store.Records
 	retained block.Range
-	expired  catalog.RangeTombstones // see horizon
+	expired  catalog.RangeTombstones // see catalog.Horizon
 	owners   catalog.SeriesOwners
 	stables  map[catalog.ObjectID]*catalog.Schema // cache of super table schemas
 

@@ -27,7 +27,7 @@ type Reader struct {
 	selection
 	view         *store.View             // nil if only readSeries is used
 	noTombstones bool                    // the view has no range tombstones and no table with several series
-	expired      catalog.RangeTombstones // see horizon
+	expired      catalog.RangeTombstones // see catalog.Horizon
 	sources      []*store.Reader         // readers of the view, one for each feed
 
 	// Cut, if not zero, lets ReadRows skip blocks in which every value is newer than it.
@@ -63,7 +63,7 @@ type seriesFeed struct {
 	next       *store.Block // nil at the end
 }
 
-// Run is rows [lo, hi) of a block. All of them are live, and no other block has a row between
+// Run is rows [Lo, Hi) of a block. All of them are live, and no other block has a row between
 // them. If whole is true, the run is an entire stored block, possibly not yet loaded or decoded.
 type Run struct {
 	Block  *Cursor
@@ -71,11 +71,13 @@ type Run struct {
 	whole  bool
 }
 
+// NewReader returns a Reader of a view. The caller closes the Reader, and then the view.
 func NewReader(view *store.View) *Reader {
-	at, _ := catalog.ReadApplied(view.Records) // state.load has read it, or Apply has written it
+	at, _ := catalog.ReadApplied(view.Records) // apply.Load has read it, or Apply has written it
 	return &Reader{view: view, expired: at.Horizon.Expired, noTombstones: !catalog.HasRecords(view.Records, catalog.KeyRangeTombstones) && !catalog.HasRecords(view.Records, catalog.KeySeries)}
 }
 
+// Close releases the readers of the store. It does not close the view.
 func (r *Reader) Close() {
 	for _, source := range r.sources {
 		source.Close()
@@ -132,6 +134,7 @@ func (r *Reader) readFeeds(ctx context.Context, span block.Range, take func(Run)
 	return context.Cause(ctx)
 }
 
+// feedFrom sets up one feed for each series of t, with the range tombstones that apply to it.
 func (r *Reader) feedFrom(t *catalog.Table) {
 	series := []store.Series{store.Series(t.ID)}
 	if r.feeds = r.feeds[:0]; !r.noTombstones {
@@ -148,6 +151,7 @@ func (r *Reader) feedFrom(t *catalog.Table) {
 	}
 }
 
+// start releases the blocks of the previous read, and positions the feeds at the start of span.
 func (r *Reader) start(span block.Range) (err error) {
 	for _, c := range append(r.taken, r.active...) {
 		r.Release(c)

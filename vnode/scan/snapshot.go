@@ -26,12 +26,15 @@ type Snapshot struct {
 	Columns []catalog.Column
 }
 
+// FilterTables keeps the tables for which pick returns true. A nil pick keeps all.
 func (r *Snapshot) FilterTables(pick func(*catalog.Table) bool) {
 	if pick != nil {
 		r.Tables = slices.DeleteFunc(r.Tables, func(t *catalog.Table) bool { return !pick(t) })
 	}
 }
 
+// SelectColumns sets Columns to the named columns, or to all if columns is nil. It returns
+// fault.ErrNoTable, fault.ErrSchemaChanged or fault.ErrNoColumn for the table name.
 func (r *Snapshot) SelectColumns(name string, schemaHash catalog.SchemaHash, columns []string) error {
 	if r.Schema == nil {
 		return fmt.Errorf("%w: %s", fault.ErrNoTable, name)

@@ -19,9 +19,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// This file manages the subdirectories of a replica: its states (state.go) and the snapshot that is
-// being received. Each transition is one rename, so a crash leaves no incomplete state. The image
-// of a snapshot is its metadata (consensus.SnapshotMeta). Dirs documents the invariant.
+// This file manages the subdirectories of a replica: its states, each a complete store, and the
+// snapshot that is being received. Each transition is one rename, so a crash leaves no incomplete
+// state.  Dirs documents the invariant.
 //
 //	copy (partial) ──▶ state-N (finished, then current) ──▶ gone-* (discarded)
 
@@ -106,6 +106,7 @@ func (d *Dirs) StatePath(index id.Index) string {
 	return filepath.Join(d.Root, fmt.Sprintf("%s%020d", statePrefix, index))
 }
 
+// PartialPath returns the directory of the snapshot that is being received.
 func (d *Dirs) PartialPath() string { return filepath.Join(d.Root, PartialName) }
 
 // states returns the indexes of all states in ascending order.
@@ -139,7 +140,7 @@ func (d *Dirs) lock() (unlock func()) {
 // ErrSnapshotObsolete means that a snapshot is obsolete, because the checkpoint has reached its index.
 var ErrSnapshotObsolete = errors.New("snapshot is obsolete: the replica has already caught up from the log")
 
-// FinishedSnapshot returns the image of the finished snapshot, and whether there is one.
+// FinishedSnapshot returns the metadata of the finished snapshot, and whether there is one.
 func (d *Dirs) FinishedSnapshot() (consensus.SnapshotMeta, bool) {
 	defer d.lock()()
 	return d.finished, d.finished.Index > 0
@@ -188,18 +189,18 @@ func (d *Dirs) discardStale() error {
 }
 
 // MarkFinished promotes the received snapshot, which must be complete and synced, to the finished one.
-func (d *Dirs) MarkFinished(image consensus.SnapshotMeta) error {
+func (d *Dirs) MarkFinished(meta consensus.SnapshotMeta) error {
 	defer d.lock()()
-	if image.Index <= d.maxCheckpoint {
+	if meta.Index <= d.maxCheckpoint {
 		return ErrSnapshotObsolete
 	}
-	if err := os.Rename(d.PartialPath(), d.StatePath(image.Index)); err != nil {
+	if err := os.Rename(d.PartialPath(), d.StatePath(meta.Index)); err != nil {
 		return err
 	}
 	if err := checkfile.SyncDir(d.Root); err != nil { // not durable, so the log must not install it
-		return errors.Join(err, os.Rename(d.StatePath(image.Index), d.PartialPath()))
+		return errors.Join(err, os.Rename(d.StatePath(meta.Index), d.PartialPath()))
 	}
-	d.partialIndex, d.finished = 0, image
+	d.partialIndex, d.finished = 0, meta
 	return nil
 }
 
@@ -247,8 +248,8 @@ func (d *Dirs) discardFinished() error {
 	return nil
 }
 
-// adoptFinished adopts the state at index, which is above the log's checkpoint, as the finished snapshot,
-// in place of an older one. It discards the state if that has no record of a matching image.
+// adoptFinished adopts the state at index, which is above the log's checkpoint, as the finished
+// snapshot, in place of an older one. It discards the state if that has no record of matching metadata.
 func (d *Dirs) adoptFinished(index id.Index) error {
 	if err := d.discardFinished(); err != nil {
 		return err

@@ -14,9 +14,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file performs one pass of a Shipper (split_shipper.go) for one successor. Except for
-// adoptTombstones, it runs on the old vgroup's leader. During a pass, one goroutine owns each
-// successor value.
+// This file performs one pass of a Shipper (shipper.go) for one successor, a new vgroup of a split. It
+// runs on the old vgroup's leader. During a pass, one goroutine owns each successor value.
 //
 // A pass removes the tables that are obsolete there, and then sends super tables, tables,
 // tombstones and rows, in that order. Rows keep their versions, so sending one twice is harmless.
@@ -191,7 +190,9 @@ func (s *successor) nextToken(m *apply.SplitSnapshot) op.FencingToken {
 }
 
 // shipTombstones ships the range tombstones of those tables that the successor already has. The
-// successor keeps all rows of a table in one series, so it gets those of the newest series.
+// successor keeps all rows of a table in one series, so it gets those of the newest series. Range
+// tombstones only accumulate, and applying one is idempotent. So the first pass sends all of them, and
+// later passes send those of the tables that have changed.
 func (s *successor) shipTombstones(ctx context.Context, m *apply.SplitSnapshot, tables []catalog.Item) error {
 	var out []op.ShippedTombstone
 	for _, it := range tables {
