@@ -66,7 +66,7 @@ func (v *Vnode) newInserter(tables []op.TableRows) inserter {
 	}
 }
 
-func (m *insertBuffers) release() { insertBufferPool.Put(m) }
+func (b *insertBuffers) release() { insertBufferPool.Put(b) }
 
 // prepareInsert encodes the body of an insert. The rows are encoded only once: every replica
 // stores these block bytes unchanged.
@@ -240,8 +240,8 @@ func (v *Vnode) findTarget(p *target, in *op.TableRows) error {
 }
 
 // checkUsing refuses rows whose USING clause names a super table other than the target's.
-func (p *target) checkUsing(in *op.TableRows) error {
-	if in.Using != nil && in.Using.Stable != p.Stable {
+func (t *target) checkUsing(in *op.TableRows) error {
+	if in.Using != nil && in.Using.Stable != t.Stable {
 		return fault.OtherStableError(in.Table, in.Using.Stable)
 	}
 	return nil

@@ -60,48 +60,48 @@ func (v *Vnode) Snapshot() (consensus.Snapshot, error) {
 	return n, nil
 }
 
-// enter takes a reference to the state. The caller must call n.state.leave.
-func (n *snapshot) enter() error {
-	if !n.state.enter() {
-		return fmt.Errorf("read snapshot: %w", context.Cause(n.state.lifetime))
+// enter takes a reference to the state. The caller must call s.state.leave.
+func (s *snapshot) enter() error {
+	if !s.state.enter() {
+		return fmt.Errorf("read snapshot: %w", context.Cause(s.state.lifetime))
 	}
 	return nil
 }
 
 // Index implements consensus.Snapshot.
-func (n *snapshot) Index() id.Index { return n.index }
+func (s *snapshot) Index() id.Index { return s.index }
 
 // Bytes implements consensus.Snapshot.
-func (n *snapshot) Bytes() uint64 {
-	if n.enter() != nil {
+func (s *snapshot) Bytes() uint64 {
+	if s.enter() != nil {
 		return 0
 	}
-	defer n.state.leave()
-	return n.dump.Bytes()
+	defer s.state.leave()
+	return s.dump.Bytes()
 }
 
 // PinsSpace implements consensus.SpacePinner. It reports whether the store has shrunk, which means
 // that the snapshot keeps obsolete files on disk.
-func (n *snapshot) PinsSpace() bool {
+func (s *snapshot) PinsSpace() bool {
 	const slack = 1 << 20
-	return n.state.store.Size()+slack < n.size
+	return s.state.store.Size()+slack < s.size
 }
 
 // Read implements consensus.Snapshot. A position is the key of the last record
 // before it.
-func (n *snapshot) Read(after []byte) (chunk, next []byte, err error) {
-	if err := n.enter(); err != nil {
+func (s *snapshot) Read(after []byte) (chunk, next []byte, err error) {
+	if err := s.enter(); err != nil {
 		return nil, nil, err
 	}
-	defer n.state.leave()
+	defer s.state.leave()
 	chunk, next = make([]byte, 0, chunkBytes), bytes.Clone(after)
-	err = n.dump.Walk(n.state.lifetime, after, func(key, value []byte) error {
+	err = s.dump.Walk(s.state.lifetime, after, func(key, value []byte) error {
 		at := len(chunk)
 		if at > 0 && at+len(key)+len(value)+2*binary.MaxVarintLen32 > chunkBytes {
 			return scan.ErrStop
 		}
 		chunk = appendRecord(chunk, key, value)
-		n.sum.add(next, key, chunk[at:])
+		s.sum.add(next, key, chunk[at:])
 		next = append(next[:0], key...)
 		return nil
 	})
@@ -109,7 +109,7 @@ func (n *snapshot) Read(after []byte) (chunk, next []byte, err error) {
 	case err != nil && !errors.Is(err, scan.ErrStop):
 		return nil, nil, fmt.Errorf("read snapshot: %w", err)
 	case len(chunk) == 0:
-		n.sum.complete = n.sum.complete || bytes.Equal(after, n.sum.after)
+		s.sum.complete = s.sum.complete || bytes.Equal(after, s.sum.after)
 		return nil, nil, io.EOF
 	}
 	return chunk, next, nil
@@ -117,16 +117,16 @@ func (n *snapshot) Read(after []byte) (chunk, next []byte, err error) {
 
 // Digest implements consensus.Snapshot. It returns the SHA-256 of all encoded records, which does
 // not depend on the chunk boundaries.
-func (n *snapshot) Digest(ctx context.Context) ([]byte, error) {
-	for !n.sum.complete {
+func (s *snapshot) Digest(ctx context.Context) ([]byte, error) {
+	for !s.sum.complete {
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
-		if _, _, err := n.Read(bytes.Clone(n.sum.after)); err != nil && !errors.Is(err, io.EOF) {
+		if _, _, err := s.Read(bytes.Clone(s.sum.after)); err != nil && !errors.Is(err, io.EOF) {
 			return nil, err
 		}
 	}
-	return n.sum.hash.Sum(nil), nil
+	return s.sum.hash.Sum(nil), nil
 }
 
 // runningDigest hashes the records that were read in order.
@@ -145,15 +145,15 @@ func (s *runningDigest) add(after, key, record []byte) {
 }
 
 // Close implements consensus.Snapshot.
-func (n *snapshot) Close() error {
-	if n.enter() != nil {
+func (s *snapshot) Close() error {
+	if s.enter() != nil {
 		return nil // it is closed with its state
 	}
-	defer n.state.leave()
-	n.dump.Close()
-	n.state.use.Lock()
-	defer n.state.use.Unlock()
-	delete(n.state.use.snapshots, n)
+	defer s.state.leave()
+	s.dump.Close()
+	s.state.use.Lock()
+	defer s.state.use.Unlock()
+	delete(s.state.use.snapshots, s)
 	return nil
 }
 

@@ -65,151 +65,151 @@ func (v *Vnode) Receive(snapshot consensus.SnapshotID, meta consensus.SnapshotMe
 
 // resume continues a partial transfer of the same snapshot. It returns statedir.ErrNoPartialSnapshot if there is no
 // usable one.
-func (c *snapshotReceiver) resume() error {
-	p, err := statedir.ReadProgress(c.dir)
+func (r *snapshotReceiver) resume() error {
+	p, err := statedir.ReadProgress(r.dir)
 	if err != nil {
 		return err
 	}
-	if p.Snapshot != c.Snapshot || p.Meta.Index != c.Meta.Index {
+	if p.Snapshot != r.Snapshot || p.Meta.Index != r.Meta.Index {
 		return statedir.ErrNoPartialSnapshot
 	}
-	c.load, err = store.NewLoader(c.dir, c.v.cfg.Disk, p.Files)
-	if err = errors.Join(err, c.hash.UnmarshalBinary(p.HashState)); err != nil { // not worth repairing: fetch it again
-		c.v.log.Warn("resuming snapshot transfer failed, restarting it", "index", c.Meta.Index, "err", err)
+	r.load, err = store.NewLoader(r.dir, r.v.cfg.Disk, p.Files)
+	if err = errors.Join(err, r.hash.UnmarshalBinary(p.HashState)); err != nil { // not worth repairing: fetch it again
+		r.v.log.Warn("resuming snapshot transfer failed, restarting it", "index", r.Meta.Index, "err", err)
 		return statedir.ErrNoPartialSnapshot
 	}
-	c.Progress, c.syncedKey = p, p.LastKey
+	r.Progress, r.syncedKey = p, p.LastKey
 	return nil
 }
 
 // begin discards any partial snapshot and starts an empty one.
-func (c *snapshotReceiver) begin() (err error) {
-	if err := c.v.dirs.DiscardPartial(); err != nil {
+func (r *snapshotReceiver) begin() (err error) {
+	if err := r.v.dirs.DiscardPartial(); err != nil {
 		return err
 	}
-	if err := os.Mkdir(c.dir, 0o700); err != nil {
+	if err := os.Mkdir(r.dir, 0o700); err != nil {
 		return err
 	}
-	c.hash.Reset()
-	c.load, err = store.NewLoader(c.dir, c.v.cfg.Disk, nil)
+	r.hash.Reset()
+	r.load, err = store.NewLoader(r.dir, r.v.cfg.Disk, nil)
 	return err
 }
 
 // After implements consensus.IncomingSnapshot.
-func (c *snapshotReceiver) After() []byte { return bytes.Clone(c.LastKey) }
+func (r *snapshotReceiver) After() []byte { return bytes.Clone(r.LastKey) }
 
 // Write implements consensus.IncomingSnapshot.
-func (c *snapshotReceiver) Write(chunk, _ []byte) error {
-	if c.failed != nil {
-		return c.failed
+func (r *snapshotReceiver) Write(chunk, _ []byte) error {
+	if r.failed != nil {
+		return r.failed
 	}
-	if c.v.cfg.CheckSnapshotSpace != nil {
-		if err := c.v.cfg.CheckSnapshotSpace(); err != nil {
-			return c.fail(err)
+	if r.v.cfg.CheckSnapshotSpace != nil {
+		if err := r.v.cfg.CheckSnapshotSpace(); err != nil {
+			return r.fail(err)
 		}
 	}
-	return c.fail(eachRecord(chunk, c.LastKey, c.add))
+	return r.fail(eachRecord(chunk, r.LastKey, r.add))
 }
 
 // add loads one record. It saves the progress after each file.
-func (c *snapshotReceiver) add(key, value, whole []byte) error {
-	if c.load.EndsFile(key) || c.syncedKey == nil {
-		if err := c.sync(); err != nil {
+func (r *snapshotReceiver) add(key, value, whole []byte) error {
+	if r.load.EndsFile(key) || r.syncedKey == nil {
+		if err := r.sync(); err != nil {
 			return err
 		}
 	}
-	c.hash.Write(whole)
-	c.LastKey = append(c.LastKey[:0], key...)
-	return c.load.Add(key, value)
+	r.hash.Write(whole)
+	r.LastKey = append(r.LastKey[:0], key...)
+	return r.load.Add(key, value)
 }
 
 // fail marks the transfer as failed if err is not nil, and returns the wrapped error.
-func (c *snapshotReceiver) fail(err error) error {
+func (r *snapshotReceiver) fail(err error) error {
 	if err == nil {
 		return nil
 	}
-	c.failed = fmt.Errorf("snapshot of group %d at entry %d: %w", c.v.cfg.Group, c.Meta.Index, err)
-	return c.failed
+	r.failed = fmt.Errorf("snapshot of group %d at entry %d: %w", r.v.cfg.Group, r.Meta.Index, err)
+	return r.failed
 }
 
 // sync makes the blocks written so far durable, and updates the progress file.
-func (c *snapshotReceiver) sync() (err error) {
-	if c.Files, err = c.load.Checkpoint(); c.Files == nil || bytes.Equal(c.LastKey, c.syncedKey) {
+func (r *snapshotReceiver) sync() (err error) {
+	if r.Files, err = r.load.Checkpoint(); r.Files == nil || bytes.Equal(r.LastKey, r.syncedKey) {
 		return err
 	}
-	if c.HashState, err = c.hash.MarshalBinary(); err != nil {
+	if r.HashState, err = r.hash.MarshalBinary(); err != nil {
 		return err
 	}
-	if err := checkfile.SyncDir(c.dir); err != nil {
+	if err := checkfile.SyncDir(r.dir); err != nil {
 		return err
 	}
-	c.syncedKey = bytes.Clone(c.LastKey)
-	return c.Save(c.dir)
+	r.syncedKey = bytes.Clone(r.LastKey)
+	return r.Save(r.dir)
 }
 
 // Finish implements consensus.IncomingSnapshot.
-func (c *snapshotReceiver) Finish(ctx context.Context, digest []byte) error {
-	err := c.failed
+func (r *snapshotReceiver) Finish(ctx context.Context, digest []byte) error {
+	err := r.failed
 	if err == nil {
-		err = c.fail(c.complete(ctx, digest))
+		err = r.fail(r.complete(ctx, digest))
 	}
 	if ctx.Err() == nil && errors.Is(err, fault.ErrCorrupt) {
-		err = errors.Join(err, c.end(), c.v.dirs.DiscardPartial())
+		err = errors.Join(err, r.end(), r.v.dirs.DiscardPartial())
 	}
 	return err // after any error but fault.ErrCorrupt, Receive resumes the partial snapshot
 }
 
 // complete verifies the received data against digest, makes it durable, and marks the snapshot
 // as finished.
-func (c *snapshotReceiver) complete(ctx context.Context, digest []byte) error {
-	if got := c.hash.Sum(nil); !bytes.Equal(got, digest) {
+func (r *snapshotReceiver) complete(ctx context.Context, digest []byte) error {
+	if got := r.hash.Sum(nil); !bytes.Equal(got, digest) {
 		return unpack.Corruptf("snapshot checksum mismatch: got %x, want %x", got, digest)
 	}
-	if err := c.sync(); err != nil { // the progress file identifies a finished snapshot too
+	if err := r.sync(); err != nil { // the progress file identifies a finished snapshot too
 		return err
 	}
-	err := errors.Join(c.load.Finish(ctx, c.Meta.Index), c.end())
+	err := errors.Join(r.load.Finish(ctx, r.Meta.Index), r.end())
 	if err == nil {
-		err = c.check()
+		err = r.check()
 	}
 	if errors.Is(err, fault.ErrDamaged) {
 		return unpack.Corruptf("verify received snapshot: %v", err)
 	} else if err != nil {
 		return err
 	}
-	return c.v.dirs.MarkFinished(c.Meta)
+	return r.v.dirs.MarkFinished(r.Meta)
 }
 
 // check verifies that the snapshot can be opened as a state. Once the log refers to it, there is
 // no other state to fall back to.
-func (c *snapshotReceiver) check() error {
-	s, err := c.v.openState(c.dir, c.Meta.Index)
+func (r *snapshotReceiver) check() error {
+	s, err := r.v.openState(r.dir, r.Meta.Index)
 	if err != nil {
 		return err
 	}
 	defer s.close()
-	if at := s.Applied().Index; at > c.Meta.Index {
-		return unpack.Corruptf("snapshot at entry %d contains entry %d", c.Meta.Index, at)
+	if at := s.Applied().Index; at > r.Meta.Index {
+		return unpack.Corruptf("snapshot at entry %d contains entry %d", r.Meta.Index, at)
 	}
 	return nil
 }
 
 // Close implements consensus.IncomingSnapshot.
-func (c *snapshotReceiver) Close() error {
+func (r *snapshotReceiver) Close() error {
 	var err error
-	if c.load != nil && c.failed == nil {
-		err = c.sync()
+	if r.load != nil && r.failed == nil {
+		err = r.sync()
 	}
-	if err = errors.Join(err, c.end(), c.v.dirs.ClosePartial()); err != nil {
-		return fmt.Errorf("close snapshot of group %d: %w", c.v.cfg.Group, err)
+	if err = errors.Join(err, r.end(), r.v.dirs.ClosePartial()); err != nil {
+		return fmt.Errorf("close snapshot of group %d: %w", r.v.cfg.Group, err)
 	}
 	return nil
 }
 
 // end closes the loader and discards unsynced data.
-func (c *snapshotReceiver) end() (err error) {
-	if c.load != nil {
-		err, c.load = c.load.Close(), nil
+func (r *snapshotReceiver) end() (err error) {
+	if r.load != nil {
+		err, r.load = r.load.Close(), nil
 	}
 	return err
 }

@@ -66,42 +66,42 @@ func (v *Vnode) newValidator() *validator {
 	return x
 }
 
-// release returns x to the pool. The caller must not use x afterwards.
-func (x *validator) release() {
-	x.catalog, x.view = nil, nil
-	validatorPool.Put(x)
+// release returns v to the pool. The caller must not use v afterwards.
+func (v *validator) release() {
+	v.catalog, v.view = nil, nil
+	validatorPool.Put(v)
 }
 
 // add counts decoded bytes against the limit.
-func (x *validator) add(bytes int) error {
-	x.decodedBytes += bytes
-	return op.CheckDecoded(x.decodedBytes)
+func (v *validator) add(bytes int) error {
+	v.decodedBytes += bytes
+	return op.CheckDecoded(v.decodedBytes)
 }
 
 // addBlock counts an untrusted block against the limits.
-func (x *validator) addBlock(h *block.Header, s *catalog.Schema) error {
-	size, err := x.dec.Measure(h, s)
-	return cmp.Or(err, x.add(size.Bytes))
+func (v *validator) addBlock(h *block.Header, s *catalog.Schema) error {
+	size, err := v.dec.Measure(h, s)
+	return cmp.Or(err, v.add(size.Bytes))
 }
 
 // statement checks the body of a statement.
-func (x *validator) statement(kind op.Kind, body []byte) error {
+func (v *validator) statement(kind op.Kind, body []byte) error {
 	d := new(unpack.Checked(body))
 	switch kind {
 	case op.KindSeal, op.KindAge, op.KindSetPipes, op.KindPin, op.KindNewSeries:
 		return nil // only numbers, which this process has encoded
 	case op.KindInsert:
-		x.insert(d)
+		v.insert(d)
 	case op.KindDeliver:
-		x.delivery(d)
+		v.delivery(d)
 	case op.KindMergeTables:
 		catalog.DecodeGrace(d)
-		x.pipeBatch(d)
+		v.pipeBatch(d)
 		return d.Err()
 	case op.KindAdoptTables:
-		x.shippedTables(d)
+		v.shippedTables(d)
 	case op.KindAdoptRows:
-		x.shippedRows(d)
+		v.shippedRows(d)
 	case op.KindAdoptTombstones:
 		op.DecodeTombstoneBatch(d)
 	case op.KindAdoptDrops:
@@ -117,7 +117,7 @@ func (x *validator) statement(kind op.Kind, body []byte) error {
 }
 
 // insert sums the decoded sizes of the blocks that the inserter has encoded.
-func (x *validator) insert(d *unpack.Reader) {
+func (v *validator) insert(d *unpack.Reader) {
 	for n := d.ListLen(3); n > 0 && d.Err() == nil; n-- {
 		if _, encoded, rest := op.CutSingleBlock(d.Rest()); encoded != nil && block.IsOneRow(encoded) {
 			d.SkipTo(rest)
@@ -125,41 +125,41 @@ func (x *validator) insert(d *unpack.Reader) {
 		}
 		in := op.DecodeInsertTable(d)
 		var schema *catalog.Schema // nil if the table is gone: Apply refuses the statement
-		if t := x.catalog.TableByID(in.ID); t != nil {
+		if t := v.catalog.TableByID(in.ID); t != nil {
 			schema = t.Schema()
-		} else if s := x.catalog.Stable(in.Stable); s != nil {
+		} else if s := v.catalog.Stable(in.Stable); s != nil {
 			schema = s.Schema()
 		}
 		for range in.Blocks {
 			if encoded := d.Prefixed(); schema != nil {
-				x.decodedBytes += x.dec.SizeOf(encoded, schema).Bytes
+				v.decodedBytes += v.dec.SizeOf(encoded, schema).Bytes
 			}
 		}
 	}
 }
 
 // delivery sums the decoded sizes of the blocks that package delta has checked.
-func (x *validator) delivery(d *unpack.Reader) {
+func (v *validator) delivery(d *unpack.Reader) {
 	op.DecodeDeliveryHeader(d)
 	for b := (op.PipedBlock{}); op.DecodePipedBytes(d, &b); {
 		if block.IsOneRow(b.Block) {
 			continue
 		}
-		if t := x.catalog.TableByID(b.Table); t != nil { // otherwise Apply refuses the statement
-			d.Fail(x.add(x.dec.SizeOf(b.Block, t.Schema()).Bytes))
+		if t := v.catalog.TableByID(b.Table); t != nil { // otherwise Apply refuses the statement
+			d.Fail(v.add(v.dec.SizeOf(b.Block, t.Schema()).Bytes))
 		}
 	}
 }
 
 // pipeBatch decodes a batch from another cluster, and bounds its decoded size.
-func (x *validator) pipeBatch(d *unpack.Reader) *op.PipeBatch {
+func (v *validator) pipeBatch(d *unpack.Reader) *op.PipeBatch {
 	p := op.DecodePipeBatch(d)
-	d.Fail(x.add(p.DecodedBytes))
+	d.Fail(v.add(p.DecodedBytes))
 	blocks := unpack.Checked(p.Blocks)
 	for b := (op.PipedBlock{}); d.Err() == nil && op.DecodePipedBytes(&blocks, &b); {
 		if !block.IsOneRow(b.Block) {
 			if d.Fail(b.Header.Parse(b.Block)); d.Err() == nil {
-				d.Fail(x.addBlock(&b.Header, p.Tables[b.Table].Def.Schema))
+				d.Fail(v.addBlock(&b.Header, p.Tables[b.Table].Def.Schema))
 			}
 		}
 	}
@@ -167,9 +167,9 @@ func (x *validator) pipeBatch(d *unpack.Reader) *op.PipeBatch {
 }
 
 // shippedTables checks the tables that a split adds to a successor.
-func (x *validator) shippedTables(d *unpack.Reader) {
+func (v *validator) shippedTables(d *unpack.Reader) {
 	_, added := op.DecodeCatalogBatch(d)
-	stables, visible := x.catalog.StablesByID(), map[string]bool{}
+	stables, visible := v.catalog.StablesByID(), map[string]bool{}
 	for i := 0; i < len(added) && d.Err() == nil; i++ {
 		o := &added[i]
 		parent := stables[o.Stable]
@@ -202,24 +202,24 @@ func checkObject(o *catalog.Object, parent *catalog.Stable) error {
 }
 
 // shippedRows decodes and checks the blocks that a split adds to a successor.
-func (x *validator) shippedRows(d *unpack.Reader) {
+func (v *validator) shippedRows(d *unpack.Reader) {
 	token, blocks := op.DecodeRowBatch(d)
-	if !x.view.AdmitsSplitBatch(token) {
+	if !v.view.AdmitsSplitBatch(token) {
 		d.Fail(fault.StaleBatch.Err())
 	}
 	var r scan.Reader
 	for i := 0; i < len(blocks) && d.Err() == nil; i++ {
-		d.Fail(x.shippedBlock(&r, &blocks[i]))
+		d.Fail(v.shippedBlock(&r, &blocks[i]))
 	}
 }
 
-func (x *validator) shippedBlock(r *scan.Reader, b *op.ShippedBlock) error {
-	t := x.catalog.Stored(b.Table)
+func (v *validator) shippedBlock(r *scan.Reader, b *op.ShippedBlock) error {
+	t := v.catalog.Stored(b.Table)
 	if t == nil || b.Header.SchemaVersion != t.Schema().Version { // a Shipper encodes all rows again
 		return fault.ErrNoTable
 	}
 	s := t.Schema()
-	if err := x.addBlock(&b.Header, s); err != nil {
+	if err := v.addBlock(&b.Header, s); err != nil {
 		return err
 	}
 	r.WantAll(s)
@@ -228,5 +228,5 @@ func (x *validator) shippedBlock(r *scan.Reader, b *op.ShippedBlock) error {
 	if err != nil {
 		return err
 	}
-	return scan.CheckBlock(c, s, x.maxTimestamp)
+	return scan.CheckBlock(c, s, v.maxTimestamp)
 }

@@ -143,71 +143,71 @@ type copyJob struct {
 	unthrottledUntil time.Time // the current pass is not rate limited until this time
 }
 
-func (s *copyJob) run(ctx context.Context) {
-	g := s.v.Group()
-	defer s.cluster.SetSplitProgress(g, mnode.Shipped{})
+func (j *copyJob) run(ctx context.Context) {
+	g := j.v.Group()
+	defer j.cluster.SetSplitProgress(g, mnode.Shipped{})
 	for logged := ""; ; {
-		err := s.runPasses(ctx)
-		s.cluster.SetSplitProgress(g, mnode.Shipped{Fault: err.Error()})
+		err := j.runPasses(ctx)
+		j.cluster.SetSplitProgress(g, mnode.Shipped{Fault: err.Error()})
 		if loop.Pause(ctx, retryDelay) != nil {
 			return
 		}
 		if logged != err.Error() {
 			logged = err.Error()
-			s.log.Warn("copying data to new vgroups failed; retrying", "group", g, "err", err)
+			j.log.Warn("copying data to new vgroups failed; retrying", "group", g, "err", err)
 		}
 	}
 }
 
 // route returns the mapping from tables to successors. With n old vgroups, the one at index p has
 // the successors at p, p+n, p+2n and so on.
-func (s *copyJob) route() shipper.Route {
-	n, next := len(s.db.Groups), s.db.Split.Groups
+func (j *copyJob) route() shipper.Route {
+	n, next := len(j.db.Groups), j.db.Split.Groups
 	return shipper.Route{
 		Successors: len(next) / n,
 		Of:         func(table string) int { return mnode.Shard(table, len(next)) / n },
 		Send: func(ctx context.Context, successor int, request []byte) ([]byte, error) {
-			return s.cluster.Forward(ctx, next[s.index+successor*n], Method, request)
+			return j.cluster.Forward(ctx, next[j.index+successor*n], Method, request)
 		},
 		Throttle: func(ctx context.Context, bytes int) error {
-			if time.Now().Before(s.unthrottledUntil) || s.split().Phase == mnode.Sealed {
+			if time.Now().Before(j.unthrottledUntil) || j.split().Phase == mnode.Sealed {
 				return nil
 			}
-			return s.throttle(ctx, bytes)
+			return j.throttle(ctx, bytes)
 		},
 	}
 }
 
 // split returns the current state of the split, or zero if it has ended.
-func (s *copyJob) split() mnode.Split {
-	if db, _ := s.cluster.View().Database(s.db.Name); db.Split.Epoch == s.db.Split.Epoch {
+func (j *copyJob) split() mnode.Split {
+	if db, _ := j.cluster.View().Database(j.db.Name); db.Split.Epoch == j.db.Split.Epoch {
 		return db.Split
 	}
 	return mnode.Split{}
 }
 
 // runPasses runs copy passes until one fails or ctx ends. It always returns an error.
-func (s *copyJob) runPasses(ctx context.Context) error {
-	shipper := shipper.New(s.v, s.route())
+func (j *copyJob) runPasses(ctx context.Context) error {
+	shipper := shipper.New(j.v, j.route())
 	defer shipper.Close()
-	s.progress = mnode.Shipped{}
+	j.progress = mnode.Shipped{}
 	var ended time.Time
 	var unthrottled time.Duration
 	for loop.Pause(ctx, busyPollInterval) == nil {
-		now, last := s.split(), s.progress
+		now, last := j.split(), j.progress
 		if !now.Filling() || now.Round == last.Round && (last.Final || time.Since(ended) < passInterval) {
 			continue
 		}
 		if now.Phase == mnode.Sealed {
-			if err := s.v.Seal(ctx, now.Round); err != nil {
+			if err := j.v.Seal(ctx, now.Round); err != nil {
 				return err
 			}
 		}
-		s.unthrottledUntil = time.Now().Add(unthrottled)
-		if err := s.pass(ctx, shipper, now.Round); err != nil {
+		j.unthrottledUntil = time.Now().Add(unthrottled)
+		if err := j.pass(ctx, shipper, now.Round); err != nil {
 			return err
 		}
-		ended, unthrottled = time.Now(), unthrottledFor(last.Took, s.progress.Took, unthrottled)
+		ended, unthrottled = time.Now(), unthrottledFor(last.Took, j.progress.Took, unthrottled)
 	}
 	return ctx.Err()
 }
@@ -224,12 +224,12 @@ func unthrottledFor(before, last, unthrottled time.Duration) time.Duration {
 }
 
 // pass runs one copy pass and reports its progress.
-func (s *copyJob) pass(ctx context.Context, shipper *shipper.Shipper, round uint64) error {
+func (j *copyJob) pass(ctx context.Context, shipper *shipper.Shipper, round uint64) error {
 	report := func() {
-		s.progress.Done, s.progress.Tables, s.progress.Bytes = shipper.Progress()
-		s.cluster.SetSplitProgress(s.v.Group(), s.progress)
+		j.progress.Done, j.progress.Tables, j.progress.Bytes = shipper.Progress()
+		j.cluster.SetSplitProgress(j.v.Group(), j.progress)
 	}
-	s.progress.Pass++
+	j.progress.Pass++
 	var final bool
 	var err error
 	began, done := time.Now(), make(chan struct{})
@@ -240,11 +240,11 @@ func (s *copyJob) pass(ctx context.Context, shipper *shipper.Shipper, round uint
 	for {
 		select {
 		case <-time.After(passInterval):
-			s.progress.Took = max(s.progress.Took, time.Since(began)) // prevents sealing during a long pass
+			j.progress.Took = max(j.progress.Took, time.Since(began)) // prevents sealing during a long pass
 			report()
 		case <-done:
 			if err == nil {
-				s.progress.Round, s.progress.Took, s.progress.Final = round, time.Since(began), final
+				j.progress.Round, j.progress.Took, j.progress.Final = round, time.Since(began), final
 				report()
 			}
 			return err

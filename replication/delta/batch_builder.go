@@ -262,9 +262,9 @@ func newPayloadWriter(serial uint64) *payloadWriter {
 	return p
 }
 
-// release returns p to the pool. The caller must not use p afterwards.
-func (p *payloadWriter) release() {
-	p.Reset()
-	*p = payloadWriter{PipeBatchWriter: p.PipeBatchWriter}
-	payloadWriterPool.Put(p)
+// release returns w to the pool. The caller must not use w afterwards.
+func (w *payloadWriter) release() {
+	w.Reset()
+	*w = payloadWriter{PipeBatchWriter: w.PipeBatchWriter}
+	payloadWriterPool.Put(w)
 }

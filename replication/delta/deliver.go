@@ -79,10 +79,10 @@ type RowCounts struct {
 	Conflicts int64 `json:"Overruled,omitzero"`
 }
 
-// Add adds the counts of o to t.
-func (t *RowCounts) Add(o RowCounts) {
-	t.Stored, t.TooOld, t.Dropped = t.Stored+o.Stored, t.TooOld+o.TooOld, t.Dropped+o.Dropped
-	t.Conflicts, t.Partial = t.Conflicts+o.Conflicts, t.Partial+o.Partial
+// Add adds the counts of o to c.
+func (c *RowCounts) Add(o RowCounts) {
+	c.Stored, c.TooOld, c.Dropped = c.Stored+o.Stored, c.TooOld+o.TooOld, c.Dropped+o.Dropped
+	c.Conflicts, c.Partial = c.Conflicts+o.Conflicts, c.Partial+o.Partial
 }
 
 // DeliverOptions connects Deliver to the cluster of the receiving vgroup.

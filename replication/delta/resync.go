@@ -140,66 +140,66 @@ const (
 )
 
 // drops resumes the scan of the table tombstones, and reports whether it is complete.
-func (w *catalogScan) drops(addName func(name string)) bool {
-	if len(w.Drop) == 0 {
-		w.Drop = catalog.AllDrops
+func (scanner *catalogScan) drops(addName func(name string)) bool {
+	if len(scanner.Drop) == 0 {
+		scanner.Drop = catalog.AllDrops
 	}
-	return catalog.WalkDrops(w.view.Records(), w.Drop, catalog.AllDrops, func(r catalog.DropRecord) error {
-		if w.Drop = r.Key(); w.budget <= 0 {
+	return catalog.WalkDrops(scanner.view.Records(), scanner.Drop, catalog.AllDrops, func(r catalog.DropRecord) error {
+		if scanner.Drop = r.Key(); scanner.budget <= 0 {
 			return scan.ErrStop
 		}
 		addName(r.Name)
-		w.budget -= tableCost
+		scanner.budget -= tableCost
 		return nil
 	}) == nil
 }
 
 // step resumes the scan of the tables.
-func (w *catalogScan) step(ctx context.Context) error {
-	s, stables := w.view, w.view.Catalog().StablesByID()
-	page := s.OpenPage(catalog.ObjectID(w.Table), maxTablesPerStep, w.resyncStart.Index, w.span)
+func (scanner *catalogScan) step(ctx context.Context) error {
+	s, stables := scanner.view, scanner.view.Catalog().StablesByID()
+	page := s.OpenPage(catalog.ObjectID(scanner.Table), maxTablesPerStep, scanner.resyncStart.Index, scanner.span)
 	defer page.Rows.Close()
 	from := scan.NewReader(page.Rows)
-	from.Cut = w.resyncStart.HLCTime
+	from.Cut = scanner.resyncStart.HLCTime
 	defer from.Close()
 
 	for _, of := range page.IDs {
-		if w.Drop, w.Table, w.Begun = nil, uint64(of), w.Begun && w.Table == uint64(of); w.budget <= 0 {
+		if scanner.Drop, scanner.Table, scanner.Begun = nil, uint64(of), scanner.Begun && scanner.Table == uint64(of); scanner.budget <= 0 {
 			return nil
 		}
 		if t := page.Tables[of]; t != nil {
-			if err := w.rows(ctx, from, catalog.WithCurrentSchema(t), page.Span); err != nil || w.Begun {
+			if err := scanner.rows(ctx, from, catalog.WithCurrentSchema(t), page.Span); err != nil || scanner.Begun {
 				return err
 			}
-			if w.Tables++; t.Stable == nil {
-				w.budget -= columnCost * len(t.Schema().Columns)
+			if scanner.Tables++; t.Stable == nil {
+				scanner.budget -= columnCost * len(t.Schema().Columns)
 			}
 		} else if stable := stables[of]; stable != nil && s.Catalog().Stable(stable.Name) == stable {
-			w.stable(stable)
+			scanner.stable(stable)
 		}
-		w.Table, w.Begun, w.budget = w.Table+1, false, w.budget-tableCost
+		scanner.Table, scanner.Begun, scanner.budget = scanner.Table+1, false, scanner.budget-tableCost
 	}
-	w.End = len(page.IDs) < maxTablesPerStep
+	scanner.End = len(page.IDs) < maxTablesPerStep
 	return nil
 }
 
-// rows resumes the scan of one table. It leaves w.Begun set if rows remain.
-func (w *catalogScan) rows(ctx context.Context, from *scan.Reader, t catalog.TableWithSchema, span block.Range) error {
-	if w.Begun {
-		span.From = max(span.From, w.Time)
+// rows resumes the scan of one table. It leaves scanner.Begun set if rows remain.
+func (scanner *catalogScan) rows(ctx context.Context, from *scan.Reader, t catalog.TableWithSchema, span block.Range) error {
+	if scanner.Begun {
+		span.From = max(span.From, scanner.Time)
 	} else {
-		w.table(t)
+		scanner.table(t)
 	}
-	sum, rowRange := scan.NewRowHasher(t.Name, t.ReadSchema, w.resyncStart.HLCTime), block.Range{}
+	sum, rowRange := scan.NewRowHasher(t.Name, t.ReadSchema, scanner.resyncStart.HLCTime), block.Range{}
 	end := func() {
 		if sum.RowSum != (block.RowSum{}) {
-			w.rowRange(t, rowRange, sum.RowSum)
+			scanner.rowRange(t, rowRange, sum.RowSum)
 		}
 		sum.RowSum = block.RowSum{}
 	}
 	err := from.ReadRows(ctx, t.Frozen(), span, func(r scan.Run) error {
 		times, before := r.Block.Values.Timestamps, sum.RowSum
-		if w.Time = times[r.Lo]; w.budget <= 0 {
+		if scanner.Time = times[r.Lo]; scanner.budget <= 0 {
 			return scan.ErrStop
 		}
 		// Rows newer than the resync start cost no budget. Otherwise the scan might never catch
@@ -210,12 +210,12 @@ func (w *catalogScan) rows(ctx context.Context, from *scan.Reader, t catalog.Tab
 		if before == (block.RowSum{}) {
 			rowRange.From = times[r.Lo]
 		}
-		if rowRange.To, w.budget = times[r.Hi-1]+1, w.budget-scan.ReadCost(r); sum.Rows >= scan.ChecksumRows {
+		if rowRange.To, scanner.budget = times[r.Hi-1]+1, scanner.budget-scan.ReadCost(r); sum.Rows >= scan.ChecksumRows {
 			end()
 		}
 		return nil
 	})
-	if w.Begun = errors.Is(err, scan.ErrStop); err != nil && !w.Begun {
+	if scanner.Begun = errors.Is(err, scan.ErrStop); err != nil && !scanner.Begun {
 		return fmt.Errorf("table %s: %w", t.Name, err)
 	}
 	end()

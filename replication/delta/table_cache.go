@@ -45,33 +45,33 @@ type cachedTable struct {
 }
 
 // begin clears the cache if it is stale. It must be called before a batch reads the catalog.
-func (r *TableCache) begin(c *catalog.Catalog, vgroups int) {
-	if key := (tableCacheKey{c, c.RemovalCount(), vgroups}); key != r.validFor {
-		clear(r.entries)
-		*r = TableCache{validFor: key, entries: r.entries[:0], indexes: make(map[catalog.ObjectID]int, len(r.entries))}
+func (c *TableCache) begin(tables *catalog.Catalog, vgroups int) {
+	if key := (tableCacheKey{tables, tables.RemovalCount(), vgroups}); key != c.validFor {
+		clear(c.entries)
+		*c = TableCache{validFor: key, entries: c.entries[:0], indexes: make(map[catalog.ObjectID]int, len(c.entries))}
 	}
 }
 
 // find returns the entry of a table, or nil. The pointer is valid until the next call of findOrAdd.
-func (r *TableCache) find(table catalog.ObjectID) *cachedTable {
-	at := r.next // clients usually write their tables in the same order each time
-	if at == len(r.entries) || r.entries[at].table != table {
+func (c *TableCache) find(table catalog.ObjectID) *cachedTable {
+	at := c.next // clients usually write their tables in the same order each time
+	if at == len(c.entries) || c.entries[at].table != table {
 		var known bool
-		if at, known = r.indexes[table]; !known {
+		if at, known = c.indexes[table]; !known {
 			return nil
 		}
 	}
-	r.next = at + 1
-	return &r.entries[at]
+	c.next = at + 1
+	return &c.entries[at]
 }
 
 // findOrAdd is like find, but adds the table if it is not cached.
-func (r *TableCache) findOrAdd(in *apply.View, t *catalog.Table, vgroup int) *cachedTable {
-	if s := r.find(t.ID); s != nil {
+func (c *TableCache) findOrAdd(in *apply.View, t *catalog.Table, vgroup int) *cachedTable {
+	if s := c.find(t.ID); s != nil {
 		return s
 	}
 	last := in.TableTombstone(t.Identity())
-	r.indexes[t.ID] = len(r.entries)
-	r.entries = append(r.entries, cachedTable{table: t.ID, name: t.Name, stable: t.Stable, vgroup: vgroup, incarnation: t.Incarnation, tombstone: last})
-	return &r.entries[len(r.entries)-1]
+	c.indexes[t.ID] = len(c.entries)
+	c.entries = append(c.entries, cachedTable{table: t.ID, name: t.Name, stable: t.Stable, vgroup: vgroup, incarnation: t.Incarnation, tombstone: last})
+	return &c.entries[len(c.entries)-1]
 }

@@ -21,13 +21,13 @@ import (
 // revision as it is. A statement that left no record, such as PURGE, counts as lost.
 
 // StableStates returns the records of all super tables, live or in the trash, and of their shared drops.
-func (s *View) StableStates() (states [][]byte) {
-	s.store.Lock()
-	defer s.store.Unlock()
-	for _, r := range s.pipes.SharedDrops(s.store.Records(), catalog.AllDrops, func(r catalog.DropRecord) bool { return r.Stable }) {
+func (v *View) StableStates() (states [][]byte) {
+	v.store.Lock()
+	defer v.store.Unlock()
+	for _, r := range v.pipes.SharedDrops(v.store.Records(), catalog.AllDrops, func(r catalog.DropRecord) bool { return r.Stable }) {
 		states = append(states, append(r.Key(), r.Value()...))
 	}
-	for _, it := range s.catalog.StableItems() {
+	for _, it := range v.catalog.StableItems() {
 		states = append(states, it.Record(0))
 	}
 	return states

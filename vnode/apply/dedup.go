@@ -41,9 +41,9 @@ type firstOutcome struct {
 }
 
 // Place returns the log position of the statement.
-func (r firstOutcome) Place() dedup.Position { return dedup.Position(r.pos) }
+func (o firstOutcome) Place() dedup.Position { return dedup.Position(o.pos) }
 
-func (r firstOutcome) result() op.Result { return op.Result{Rows: int64(r.rows), Existed: r.existed} }
+func (o firstOutcome) result() op.Result { return op.Result{Rows: int64(o.rows), Existed: o.existed} }
 
 // appendFirstOutcome appends one statement to the record of its entry. before is
 // the statement appended before it, zero for the first.
@@ -101,10 +101,10 @@ type executed struct {
 const executedVersion = 1
 
 // append appends the record of the statement. See docs/internals/format/vnode.md.
-func (d *executed) append(dst []byte) []byte {
-	dst = binary.AppendUvarint(append(dst, executedVersion), d.Floor)
-	dst = binary.AppendUvarint(dst, uint64(d.pos))
-	return unpack.AppendBool(append(dst, byte(d.Fault)), d.Result.Existed)
+func (e *executed) append(dst []byte) []byte {
+	dst = binary.AppendUvarint(append(dst, executedVersion), e.Floor)
+	dst = binary.AppendUvarint(dst, uint64(e.pos))
+	return unpack.AppendBool(append(dst, byte(e.Fault)), e.Result.Existed)
 }
 
 func parseExecuted(number uint64, src []byte) (executed, error) {

@@ -45,47 +45,47 @@ type TablePlan struct {
 
 // hasStableLocked reports whether the super table of a definition is visible here. It
 // returns true for the definition of a plain table.
-func (s *View) hasStableLocked(f *op.Definition) bool {
-	own := s.catalog.Stable(f.Name)
-	return f.Name == "" || own != nil && f.Live(s.tableTombstoneLocked(f.Identity()), own)
+func (v *View) hasStableLocked(f *op.Definition) bool {
+	own := v.catalog.Stable(f.Name)
+	return f.Name == "" || own != nil && f.Live(v.tableTombstoneLocked(f.Identity()), own)
 }
 
 // liveLocked reports whether a delivered table should be visible here: it exists at the source,
 // last admits it, and its super table is visible. own is the local table, or nil.
-func (s *View) liveLocked(in *op.TableState, last catalog.TableTombstone, own *catalog.Table) bool {
+func (v *View) liveLocked(in *op.TableState, last catalog.TableTombstone, own *catalog.Table) bool {
 	var here catalog.Incarnation
 	if own != nil {
 		here = own.Incarnation
 	}
-	return in.Def.Schema != nil && last.Admits(in.Incarnation, here) && s.hasStableLocked(in.Def)
+	return in.Def.Schema != nil && last.Admits(in.Incarnation, here) && v.hasStableLocked(in.Def)
 }
 
 // PlanTable returns the next step for merging a delivered table. It fails with a *catalog.ConflictError or fault.ErrTooLarge.
-func (s *View) PlanTable(in *op.TableState) (TablePlan, error) {
-	s.store.Lock()
-	defer s.store.Unlock()
-	return s.planTableLocked(in, s.Applied())
+func (v *View) PlanTable(in *op.TableState) (TablePlan, error) {
+	v.store.Lock()
+	defer v.store.Unlock()
+	return v.planTableLocked(in, v.Applied())
 }
 
 // planTableLocked returns the next step for merging in. It returns a *catalog.ConflictError if the name
 // belongs to another kind of table or the schemas conflict.
-func (s *View) planTableLocked(in *op.TableState, at catalog.Applied) (TablePlan, error) {
-	known, sameName := s.tableTombstoneLocked(in.Identity()), s.catalog.Table(in.Name)
+func (v *View) planTableLocked(in *op.TableState, at catalog.Applied) (TablePlan, error) {
+	known, sameName := v.tableTombstoneLocked(in.Identity()), v.catalog.Table(in.Name)
 	p := TablePlan{last: known.Merge(in.TableTombstone), Work: in.DecodedBytes()}
 	if sameName != nil && sameName.Identity() == in.Identity() {
 		p.own = sameName
 	}
-	if parent := s.catalog.Stable(in.Def.Name); parent != nil && in.Def.SourcesOf != parent.Schema() {
+	if parent := v.catalog.Stable(in.Def.Name); parent != nil && in.Def.SourcesOf != parent.Schema() {
 		p.Work += parent.Schema().DecodedBytes() + in.Def.Schema.DecodedBytes() // see op.TableState.MergeTags
 	} else if p.own != nil && parent == nil {
 		p.Work += p.own.Schema().DecodedBytes()
 	}
-	switch stable := s.catalog.Stable(in.Name); {
+	switch stable := v.catalog.Stable(in.Name); {
 	case p.last != known:
 		p.Step = StepDrop
-	case !s.liveLocked(in, p.last, p.own):
+	case !v.liveLocked(in, p.last, p.own):
 	case p.own != nil:
-		return s.planMergeLocked(p, in, at)
+		return v.planMergeLocked(p, in, at)
 	case sameName != nil:
 		return p, KindConflict(in.Identity(), sameName.Identity().Kind())
 	case stable != nil:
@@ -98,15 +98,15 @@ func (s *View) planTableLocked(in *op.TableState, at catalog.Applied) (TablePlan
 
 // planMergeLocked completes the plan for a table that both clusters have. The step stays StepNone if in
 // has nothing new.
-func (s *View) planMergeLocked(p TablePlan, in *op.TableState, at catalog.Applied) (_ TablePlan, err error) {
+func (v *View) planMergeLocked(p TablePlan, in *op.TableState, at catalog.Applied) (_ TablePlan, err error) {
 	if schema := p.own.Schema(); p.own.Stable == nil {
 		if p.SchemaMerge, err = schema.Merge(in.Name, in.Def.Schema); err != nil {
 			return p, err
 		}
-	} else if tags := s.tagStates(p.own, schema); in.MergeTags(schema, tags) {
+	} else if tags := v.tagStates(p.own, schema); in.MergeTags(schema, tags) {
 		p.tags = tags
 	}
-	tombstones := s.pipes.SharedRangeTombstones(s.store.Records(), p.own.ID)
+	tombstones := v.pipes.SharedRangeTombstones(v.store.Records(), p.own.ID)
 	for _, e := range in.Tombstones {
 		if tombstones.Missing(e, at.Retained().From) {
 			p.Tombstones = append(p.Tombstones, e)
@@ -162,18 +162,18 @@ type StablePlan struct {
 }
 
 // PlanStable returns the next step for merging a delivered super table, or a *catalog.ConflictError.
-func (s *View) PlanStable(in *op.Definition) (StablePlan, error) {
-	s.store.Lock()
-	defer s.store.Unlock()
-	return s.planStableLocked(in)
+func (v *View) PlanStable(in *op.Definition) (StablePlan, error) {
+	v.store.Lock()
+	defer v.store.Unlock()
+	return v.planStableLocked(in)
 }
 
 // planStableLocked returns the next step for merging in. It returns a *catalog.ConflictError if the name
 // belongs to a table or the schemas conflict.
-func (s *View) planStableLocked(in *op.Definition) (p StablePlan, err error) {
-	known := s.tableTombstoneLocked(in.Identity())
-	p.own, p.last = s.catalog.Stable(in.Name), known.Merge(in.TableTombstone)
-	switch t := s.catalog.Table(in.Name); {
+func (v *View) planStableLocked(in *op.Definition) (p StablePlan, err error) {
+	known := v.tableTombstoneLocked(in.Identity())
+	p.own, p.last = v.catalog.Stable(in.Name), known.Merge(in.TableTombstone)
+	switch t := v.catalog.Table(in.Name); {
 	case t != nil && in.Live(p.last, p.own): // check first: only one vgroup sees the table, and it must refuse all steps
 		err = KindConflict(in.Identity(), t.Identity().Kind())
 	case p.last != known:

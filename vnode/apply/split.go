@@ -66,8 +66,8 @@ func (a *applier) seal(d *unpack.Reader) (Outcome, error) {
 }
 
 // Sealed returns the round for which the vgroup is sealed, or zero.
-func (s *View) Sealed() uint64 {
-	if split := s.split.Load(); split.sealed {
+func (v *View) Sealed() uint64 {
+	if split := v.split.Load(); split.sealed {
 		return split.round
 	}
 	return 0
@@ -219,11 +219,11 @@ func (a *applier) adoptDrops(d *unpack.Reader) (Outcome, error) {
 }
 
 // AdmitsSplitBatch reports whether this successor would now accept a batch with the fencing token t.
-func (s *View) AdmitsSplitBatch(t op.FencingToken) bool { return s.split.Load().admits(t) }
+func (v *View) AdmitsSplitBatch(t op.FencingToken) bool { return v.split.Load().admits(t) }
 
 // Items lists all tables and super tables, live or in the trash, in no particular order.
-func (s *View) Items() []catalog.Item {
-	s.store.Lock()
-	defer s.store.Unlock()
-	return s.catalog.Items()
+func (v *View) Items() []catalog.Item {
+	v.store.Lock()
+	defer v.store.Unlock()
+	return v.catalog.Items()
 }

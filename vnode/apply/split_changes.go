@@ -28,23 +28,23 @@ type SplitSnapshot struct {
 }
 
 // SplitSnapshot takes a snapshot and restarts the tracking of changes. The caller closes the view.
-func (s *View) SplitSnapshot(round uint64) *SplitSnapshot {
-	s.store.Lock()
-	defer s.store.Unlock()
-	split := s.split.Load()
+func (v *View) SplitSnapshot(round uint64) *SplitSnapshot {
+	v.store.Lock()
+	defer v.store.Unlock()
+	split := v.split.Load()
 	m := &SplitSnapshot{
-		Applied: s.Applied(), View: s.store.View(nil, store.Always), Items: s.catalog.Items(), Changes: s.changes,
-		Pipes: s.pipes, Round: round, Final: split.sealed && split.round == round,
+		Applied: v.Applied(), View: v.store.View(nil, store.Always), Items: v.catalog.Items(), Changes: v.changes,
+		Pipes: v.pipes, Round: round, Final: split.sealed && split.round == round,
 	}
-	s.changes = Changes{}
+	v.changes = Changes{}
 	return m
 }
 
 // StopTracking ends the tracking of changes that SplitSnapshot has started.
-func (s *View) StopTracking() {
-	s.store.Lock()
-	defer s.store.Unlock()
-	s.changes = nil
+func (v *View) StopTracking() {
+	v.store.Lock()
+	defer v.store.Unlock()
+	v.changes = nil
 }
 
 // Changes records, by table, where rows were written since a Shipper's last pass. It is not
@@ -103,7 +103,7 @@ func (c Changes) noteTombstone(table catalog.ObjectID) {
 }
 
 // gap returns the distance between span i and the next, or zero if they touch or overlap.
-func (x *TableChanges) gap(i int) uint64 {
-	end := x.Spans[i].To
-	return uint64(max(x.Spans[i+1].From, end)) - uint64(end)
+func (c *TableChanges) gap(i int) uint64 {
+	end := c.Spans[i].To
+	return uint64(max(c.Spans[i+1].From, end)) - uint64(end)
 }

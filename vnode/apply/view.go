@@ -22,7 +22,8 @@ import (
 // they pair the tables with an immutable store.View; the caller then reads without it. A series is the
 // store's unit of rows. The suffix Locked means that the caller holds the store's lock.
 
-// View is read-only access to a State. It is safe for concurrent use, also during Apply.
+// View is read-only access to a State. It is safe for concurrent use, also during Apply. The only
+// thing that it changes is the local tracking of a split (see SplitSnapshot).
 //
 // A View follows the log, so two calls may see different entries. Each call that returns rows, or
 // combines tables with records, holds the store's lock and sees exactly one entry.
@@ -44,81 +45,81 @@ type View struct {
 }
 
 // Config returns the settings that the state was loaded with.
-func (s *View) Config() Config { return s.cfg }
+func (v *View) Config() Config { return v.cfg }
 
 // Catalog returns the tables. Apply changes them concurrently.
-func (s *View) Catalog() *catalog.Catalog { return s.catalog }
+func (v *View) Catalog() *catalog.Catalog { return v.catalog }
 
 // Applied returns the applied log position.
-func (s *View) Applied() catalog.Applied { return *s.applied.Load() }
+func (v *View) Applied() catalog.Applied { return *v.applied.Load() }
 
 // LastEntry returns the index of the last entry that was passed to Apply. It can be below the
 // index of a snapshot, which may be that of an election entry. Other replicas never report such
 // an entry as applied.
-func (s *View) LastEntry() id.Index {
-	at, _ := catalog.ReadApplied(s.Records()) // Load has read it, or Apply has written it
+func (v *View) LastEntry() id.Index {
+	at, _ := catalog.ReadApplied(v.Records()) // Load has read it, or Apply has written it
 	return at.Index
 }
 
 // DedupFrom returns the first entry whose statement IDs have not expired at the time now.
-func (s *View) DedupFrom(now hlc.Timestamp) id.Index { return s.dedup.From(now) }
+func (v *View) DedupFrom(now hlc.Timestamp) id.Index { return v.dedup.From(now) }
 
 // DedupLen returns the number of statement IDs in memory.
-func (s *View) DedupLen() int { return s.dedup.Len() }
+func (v *View) DedupLen() int { return v.dedup.Len() }
 
 // FirstResult returns the result of a statement in the dedup window, unless it was refused.
-func (s *View) FirstResult(stmtID op.StatementID) (op.Result, bool) {
-	r, ok := s.dedup.Seen(stmtID, math.MaxUint64, 0)
+func (v *View) FirstResult(stmtID op.StatementID) (op.Result, bool) {
+	r, ok := v.dedup.Seen(stmtID, math.MaxUint64, 0)
 	return r.result(), ok && r.fault == fault.None
 }
 
 // Records returns the records as of the last applied entry.
-func (s *View) Records() store.Records {
-	view := s.OpenSeries([]store.Series{}, store.Span{})
+func (v *View) Records() store.Records {
+	view := v.OpenSeries([]store.Series{}, store.Span{})
 	defer view.Close()
 	return view.Records
 }
 
 // CheckComplete returns an error if rows are known to be missing.
-func (s *View) CheckComplete() error {
-	view := s.OpenSeries([]store.Series{}, store.Always)
+func (v *View) CheckComplete() error {
+	view := v.OpenSeries([]store.Series{}, store.Always)
 	defer view.Close()
 	return view.Complete()
 }
 
 // HasOrphans reports whether a child of a purged super table still has records.
-func (s *View) HasOrphans() bool {
-	s.store.Lock()
-	defer s.store.Unlock()
-	return s.catalog.HasOrphans()
+func (v *View) HasOrphans() bool {
+	v.store.Lock()
+	defer v.store.Unlock()
+	return v.catalog.HasOrphans()
 }
 
 // OpenAll opens all series as of one entry. The caller closes the view.
-func (s *View) OpenAll() *store.View { return s.OpenSeries(nil, store.Always) }
+func (v *View) OpenAll() *store.View { return v.OpenSeries(nil, store.Always) }
 
 // OpenSeries is store.View for a caller that does not hold the store's lock.
-func (s *View) OpenSeries(series []store.Series, span store.Span) *store.View {
-	s.store.Lock()
-	defer s.store.Unlock()
-	return s.store.View(series, span)
+func (v *View) OpenSeries(series []store.Series, span store.Span) *store.View {
+	v.store.Lock()
+	defer v.store.Unlock()
+	return v.store.View(series, span)
 }
 
 // OpenQuery opens a table, or the children of a super table for which pick returns true. Nil columns
 // selects all columns. The caller closes the view.
-func (s *View) OpenQuery(name string, schemaHash catalog.SchemaHash, pick func(*catalog.Table) bool, columns []string, span block.Range) (*scan.Snapshot, error) {
+func (v *View) OpenQuery(name string, schemaHash catalog.SchemaHash, pick func(*catalog.Table) bool, columns []string, span block.Range) (*scan.Snapshot, error) {
 	// pick may be slow, so it runs without the store's lock. If Apply changes the catalog in the
 	// meantime, all children are opened and pick runs again.
-	r, before := &scan.Snapshot{}, s.catalogChanges.Load()
-	r.Tables, r.Schema = s.catalog.Targets(name)
+	r, before := &scan.Snapshot{}, v.catalogChanges.Load()
+	r.Tables, r.Schema = v.catalog.Targets(name)
 	r.FilterTables(pick)
-	s.store.Lock()
-	again := s.catalogChanges.Load() != before
+	v.store.Lock()
+	again := v.catalogChanges.Load() != before
 	if again {
-		r.Tables, r.Schema = s.catalog.Targets(name)
+		r.Tables, r.Schema = v.catalog.Targets(name)
 	}
-	r.Span = s.cfg.VisibleRange(s.Applied(), span)
-	r.View = s.store.View(catalog.SeriesOf(s.store.Records(), r.Tables), store.Span(r.Span))
-	s.store.Unlock()
+	r.Span = v.cfg.VisibleRange(v.Applied(), span)
+	r.View = v.store.View(catalog.SeriesOf(v.store.Records(), r.Tables), store.Span(r.Span))
+	v.store.Unlock()
 	if again {
 		r.FilterTables(pick)
 	}
@@ -131,50 +132,50 @@ func (s *View) OpenQuery(name string, schemaHash catalog.SchemaHash, pick func(*
 }
 
 // OpenTrashed is OpenQuery for a table in the trash. The caller closes the view.
-func (s *View) OpenTrashed(name string, dropped int64, span block.Range) (*scan.Snapshot, error) {
-	s.store.Lock()
-	defer s.store.Unlock()
-	t := s.catalog.FindTrashed(name, dropped)
+func (v *View) OpenTrashed(name string, dropped int64, span block.Range) (*scan.Snapshot, error) {
+	v.store.Lock()
+	defer v.store.Unlock()
+	t := v.catalog.FindTrashed(name, dropped)
 	if t == nil || t.Table == nil {
 		return nil, fault.ErrNotInTrash
 	}
-	if of := t.Table.Stable; of != nil && s.catalog.Stable(of.Name) != of {
+	if of := t.Table.Stable; of != nil && v.catalog.Stable(of.Name) != of {
 		return nil, fault.ErrStableInTrash
 	}
-	r := &scan.Snapshot{Tables: []*catalog.Table{t.Table}, Schema: t.Table.Schema(), Span: s.cfg.VisibleRange(s.Applied(), span)}
+	r := &scan.Snapshot{Tables: []*catalog.Table{t.Table}, Schema: t.Table.Schema(), Span: v.cfg.VisibleRange(v.Applied(), span)}
 	r.Columns = r.Schema.LiveColumns()
-	r.View = s.store.View(catalog.SeriesOf(s.store.Records(), r.Tables), store.Span(r.Span))
+	r.View = v.store.View(catalog.SeriesOf(v.store.Records(), r.Tables), store.Span(r.Span))
 	return r, nil
 }
 
 // OpenWrittenAfter opens the series of t that may have an HLC timestamp above limit. The caller
 // closes the view.
-func (s *View) OpenWrittenAfter(t *catalog.Trashed, limit hlc.Timestamp) (*store.View, []store.Series) {
-	s.store.Lock()
-	defer s.store.Unlock()
+func (v *View) OpenWrittenAfter(t *catalog.Trashed, limit hlc.Timestamp) (*store.View, []store.Series) {
+	v.store.Lock()
+	defer v.store.Unlock()
 	tables := []*catalog.Table{t.Table}
 	if t.Stable != nil {
-		tables = s.catalog.StoredChildren(t.Stable)
+		tables = v.catalog.StoredChildren(t.Stable)
 	}
-	series := catalog.SeriesOf(s.store.Records(), slices.DeleteFunc(tables, func(t *catalog.Table) bool { return t.Written != 0 && t.Written <= limit }))
-	return s.store.View(series, store.Always), series
+	series := catalog.SeriesOf(v.store.Records(), slices.DeleteFunc(tables, func(t *catalog.Table) bool { return t.Written != 0 && t.Written <= limit }))
+	return v.store.View(series, store.Always), series
 }
 
 // OpenTables opens all rows of the visible tables among ids. The caller closes the store.View.
-func (s *View) OpenTables(ids []catalog.ObjectID) (map[catalog.ObjectID]*catalog.Table, *store.View) {
-	s.store.Lock()
-	defer s.store.Unlock()
-	return s.openTablesLocked(ids, store.Always)
+func (v *View) OpenTables(ids []catalog.ObjectID) (map[catalog.ObjectID]*catalog.Table, *store.View) {
+	v.store.Lock()
+	defer v.store.Unlock()
+	return v.openTablesLocked(ids, store.Always)
 }
 
-func (s *View) openTablesLocked(ids []catalog.ObjectID, span store.Span) (map[catalog.ObjectID]*catalog.Table, *store.View) {
+func (v *View) openTablesLocked(ids []catalog.ObjectID, span store.Span) (map[catalog.ObjectID]*catalog.Table, *store.View) {
 	tables := map[catalog.ObjectID]*catalog.Table{}
 	for _, of := range ids {
-		if t := s.catalog.TableByID(of); t != nil {
+		if t := v.catalog.TableByID(of); t != nil {
 			tables[of] = t
 		}
 	}
-	return tables, s.store.View(catalog.SeriesOf(s.store.Records(), slices.Collect(maps.Values(tables))), span)
+	return tables, v.store.View(catalog.SeriesOf(v.store.Records(), slices.Collect(maps.Values(tables))), span)
 }
 
 // Page is a part of the catalog with its rows, as of one log entry.
@@ -186,10 +187,10 @@ type Page struct {
 }
 
 // OpenPage opens up to limit objects from the ID first on, leaving out those created after the entry upTo.
-func (s *View) OpenPage(first catalog.ObjectID, limit int, upTo id.Index, span block.Range) (p Page) {
-	s.store.Lock()
-	defer s.store.Unlock()
-	_ = s.store.Records().WalkFrom(catalog.ObjectKey(catalog.KeyObject, first), []byte{catalog.KeyObject}, func(key, _ []byte) error { // the only error is scan.ErrStop
+func (v *View) OpenPage(first catalog.ObjectID, limit int, upTo id.Index, span block.Range) (p Page) {
+	v.store.Lock()
+	defer v.store.Unlock()
+	_ = v.store.Records().WalkFrom(catalog.ObjectKey(catalog.KeyObject, first), []byte{catalog.KeyObject}, func(key, _ []byte) error { // the only error is scan.ErrStop
 		d := unpack.Checked(key[1:])
 		of := catalog.ObjectID(d.BigUint64())
 		if len(p.IDs) == limit || dedup.Position(of).Index() > upTo {
@@ -198,7 +199,7 @@ func (s *View) OpenPage(first catalog.ObjectID, limit int, upTo id.Index, span b
 		p.IDs = append(p.IDs, of)
 		return nil
 	})
-	p.Span = s.cfg.VisibleRange(s.Applied(), span)
-	p.Tables, p.Rows = s.openTablesLocked(p.IDs, store.Span(p.Span))
+	p.Span = v.cfg.VisibleRange(v.Applied(), span)
+	p.Tables, p.Rows = v.openTablesLocked(p.IDs, store.Span(p.Span))
 	return p
 }

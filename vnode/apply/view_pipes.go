@@ -21,101 +21,101 @@ import (
 // PipeState). The suffix Locked means that the caller holds the store's lock.
 
 // Pipes returns the state of the outgoing pipes. It never blocks. The caller must not modify the result.
-func (s *View) Pipes() *PipeStateView { return s.pipesView.Load() }
+func (v *View) Pipes() *PipeStateView { return v.pipesView.Load() }
 
 // CanShip reports whether a pipe has a retention pin and needs no resync after the given entry. It also
 // returns the last entry that may have data for a pipe. Unlike Pipes, it waits for a running Apply,
 // so the answer covers every change that the caller has seen in the catalog.
-func (s *View) CanShip(pipe uint64, after id.Index) (last id.Index, ok bool) {
-	s.store.Lock()
-	defer s.store.Unlock()
-	return s.pipes.Changed, after >= s.pipes.ResyncBefore && s.pipes.pinOf(pipe) != nil
+func (v *View) CanShip(pipe uint64, after id.Index) (last id.Index, ok bool) {
+	v.store.Lock()
+	defer v.store.Unlock()
+	return v.pipes.Changed, after >= v.pipes.ResyncBefore && v.pipes.pinOf(pipe) != nil
 }
 
 // TableTombstone returns the shared drops of an identity.
-func (s *View) TableTombstone(ident catalog.Identity) catalog.TableTombstone {
-	s.store.Lock()
-	defer s.store.Unlock()
-	return s.tableTombstoneLocked(ident)
+func (v *View) TableTombstone(ident catalog.Identity) catalog.TableTombstone {
+	v.store.Lock()
+	defer v.store.Unlock()
+	return v.tableTombstoneLocked(ident)
 }
 
 // SharedDropsOf returns the wanted records of the shared drops of a name. wanted must not call the View.
-func (s *View) SharedDropsOf(name string, wanted func(catalog.DropRecord) bool) []catalog.DropRecord {
-	s.store.Lock()
-	defer s.store.Unlock()
-	return s.pipes.SharedDrops(s.store.Records(), catalog.DropsOf(name), wanted)
+func (v *View) SharedDropsOf(name string, wanted func(catalog.DropRecord) bool) []catalog.DropRecord {
+	v.store.Lock()
+	defer v.store.Unlock()
+	return v.pipes.SharedDrops(v.store.Records(), catalog.DropsOf(name), wanted)
 }
 
 // dropRecordLocked returns the record of the shared drops of an identity, or zero.
-func (s *View) dropRecordLocked(ident catalog.Identity) catalog.DropRecord {
-	if r := catalog.DropRecordOf(s.store.Records(), ident); s.pipes.shares(r.Index) {
+func (v *View) dropRecordLocked(ident catalog.Identity) catalog.DropRecord {
+	if r := catalog.DropRecordOf(v.store.Records(), ident); v.pipes.shares(r.Index) {
 		return r
 	}
 	return catalog.DropRecord{}
 }
 
 // tableTombstoneLocked returns the shared drops of an identity.
-func (s *View) tableTombstoneLocked(ident catalog.Identity) catalog.TableTombstone {
-	return s.dropRecordLocked(ident).TableTombstone
+func (v *View) tableTombstoneLocked(ident catalog.Identity) catalog.TableTombstone {
+	return v.dropRecordLocked(ident).TableTombstone
 }
 
 // RetentionPin returns the retention pin of a pipe, or the zero value if it has none.
-func (s *View) RetentionPin(pipe uint64) RetentionPin {
-	s.store.Lock()
-	defer s.store.Unlock()
-	pin := s.pipes.pinOf(pipe)
+func (v *View) RetentionPin(pipe uint64) RetentionPin {
+	v.store.Lock()
+	defer v.store.Unlock()
+	pin := v.pipes.pinOf(pipe)
 	if pin == nil {
 		return RetentionPin{}
 	}
 	pinned := *pin
-	pinned.Note = s.store.Records().Get(catalog.ObjectKey(catalog.KeyPinNote, catalog.ObjectID(pipe)))
+	pinned.Note = v.store.Records().Get(catalog.ObjectKey(catalog.KeyPinNote, catalog.ObjectID(pipe)))
 	return pinned
 }
 
 // StreamCheckpoints returns the checkpoints of all incoming streams of this vgroup.
-func (s *View) StreamCheckpoints() map[op.StreamID]op.StreamCheckpoint {
-	s.store.Lock()
-	defer s.store.Unlock()
-	all, _ := readStreamCheckpoints(s.store.Records()) // Load has validated them
+func (v *View) StreamCheckpoints() map[op.StreamID]op.StreamCheckpoint {
+	v.store.Lock()
+	defer v.store.Unlock()
+	all, _ := readStreamCheckpoints(v.store.Records()) // Load has validated them
 	return all
 }
 
 // StreamCheckpoint returns the checkpoint of a stream. Before its first delivery, only Count is set.
-func (s *View) StreamCheckpoint(of op.StreamID) op.StreamCheckpoint {
-	s.store.Lock()
-	defer s.store.Unlock()
-	return s.streamCheckpointLocked(of)
+func (v *View) StreamCheckpoint(of op.StreamID) op.StreamCheckpoint {
+	v.store.Lock()
+	defer v.store.Unlock()
+	return v.streamCheckpointLocked(of)
 }
 
-func (s *View) streamCheckpointLocked(of op.StreamID) op.StreamCheckpoint {
-	if record := s.store.Records().Get(of.Key()); record != nil {
+func (v *View) streamCheckpointLocked(of op.StreamID) op.StreamCheckpoint {
+	if record := v.store.Records().Get(of.Key()); record != nil {
 		d := unpack.Checked(record)
 		return op.DecodeStreamCheckpoint(&d) // Load has validated it
 	}
-	return op.StreamCheckpoint{Count: s.pipes.initialCount}
+	return op.StreamCheckpoint{Count: v.pipes.initialCount}
 }
 
 // TableState returns the state that a pipe ships for t, with all its shared range tombstones.
 // def holds the schema of t.
-func (s *View) TableState(t *catalog.Table, def *op.Definition) op.TableState {
-	s.store.Lock()
-	defer s.store.Unlock()
-	records := s.store.Records()
+func (v *View) TableState(t *catalog.Table, def *op.Definition) op.TableState {
+	v.store.Lock()
+	defer v.store.Unlock()
+	records := v.store.Records()
 	return op.TableState{
-		Name: t.Name, Def: def, Incarnation: t.Incarnation, Described: true, TableTombstone: s.tableTombstoneLocked(t.Identity()),
-		Created: s.creation(t), Tags: s.tagStates(t, def.Schema), Tombstones: s.pipes.SharedRangeTombstones(records, t.ID),
+		Name: t.Name, Def: def, Incarnation: t.Incarnation, Described: true, TableTombstone: v.tableTombstoneLocked(t.Identity()),
+		Created: v.creation(t), Tags: v.tagStates(t, def.Schema), Tombstones: v.pipes.SharedRangeTombstones(records, t.ID),
 	}
 }
 
 // tagStates returns the values of a table's tags with their versions, in the order of a schema.
-func (s *View) tagStates(t *catalog.Table, schema *catalog.Schema) (tags []op.TagState) {
+func (v *View) tagStates(t *catalog.Table, schema *catalog.Schema) (tags []op.TagState) {
 	for i := range schema.Tags() {
 		tag := op.TagState{Value: schema.Tag(t, i)}
 		if versions, slot := t.TagValues().Versions, schema.Slot(i); slot < len(versions) {
 			tag.Version = versions[slot]
 		}
 		if tag.Version == block.Absent && !tag.IsNull() {
-			tag.Version = s.creation(t)
+			tag.Version = v.creation(t)
 		}
 		tags = append(tags, tag)
 	}
@@ -123,8 +123,8 @@ func (s *View) tagStates(t *catalog.Table, schema *catalog.Schema) (tags []op.Ta
 }
 
 // creation returns the version of the statement that created a table.
-func (s *View) creation(t *catalog.Table) block.Version {
-	return block.Version{HLCTime: hlc.At(t.Created), Origin: cmp.Or(t.Origin, s.cfg.Cluster)}
+func (v *View) creation(t *catalog.Table) block.Version {
+	return block.Version{HLCTime: hlc.At(t.Created), Origin: cmp.Or(t.Origin, v.cfg.Cluster)}
 }
 
 // TableWithTombstones is a table with some of its range tombstones.
@@ -134,20 +134,20 @@ type TableWithTombstones struct {
 }
 
 // LocalRangeTombstones returns the local range tombstones of the delivery's tables, by their numbers in the delivery.
-func (s *View) LocalRangeTombstones(in *op.PipeBatch) map[int]TableWithTombstones {
-	s.store.Lock()
-	defer s.store.Unlock()
-	records, expired, local := s.store.Records(), s.Applied().Horizon.Expired, map[int]TableWithTombstones{}
+func (v *View) LocalRangeTombstones(in *op.PipeBatch) map[int]TableWithTombstones {
+	v.store.Lock()
+	defer v.store.Unlock()
+	records, expired, local := v.store.Records(), v.Applied().Horizon.Expired, map[int]TableWithTombstones{}
 	if !catalog.HasRecords(records, catalog.KeyRangeTombstones) && len(expired) == 0 {
 		return nil
 	}
 	for i := range in.Tables {
-		t := s.catalog.Table(in.Tables[i].Name)
+		t := v.catalog.Table(in.Tables[i].Name)
 		if t == nil || len(expired) == 0 && t.Written != 0 && t.Written < in.Oldest { // all delivered rows are newer than its tombstones
 			continue
 		}
-		shared := s.pipes.SharedRangeTombstones(records, t.ID)
-		isShared := func(e catalog.RangeTombstone) bool { return !shared.Missing(e, s.Applied().Retained().From) }
+		shared := v.pipes.SharedRangeTombstones(records, t.ID)
+		isShared := func(e catalog.RangeTombstone) bool { return !shared.Missing(e, v.Applied().Retained().From) }
 		if list := slices.DeleteFunc(catalog.RangeTombstonesOf(records, t.Series), isShared).Union(expired.ForSeries(t.Series)); len(list) > 0 {
 			local[i] = TableWithTombstones{t.ID, list}
 		}
@@ -182,30 +182,30 @@ func (d *Destination) Frozen() *catalog.Table {
 // merged. It also opens the local rows that the caller must read: all in a resync, and those that may
 // conflict if detectConflicts is set. The caller closes that view, which is nil if none is needed.
 // The errors are fault.ErrStaleDelivery and fault.ErrUndescribed.
-func (s *View) FindDestinations(batch *op.PipeBatch, resync, detectConflicts bool) ([]Destination, *store.View, error) {
-	s.store.Lock()
-	defer s.store.Unlock()
+func (v *View) FindDestinations(batch *op.PipeBatch, resync, detectConflicts bool) ([]Destination, *store.View, error) {
+	v.store.Lock()
+	defer v.store.Unlock()
 	targets := make([]Destination, len(batch.Tables))
 	var found []*catalog.Table
-	anyDrops := catalog.HasRecords(s.store.Records(), catalog.KeyTableTombstone)
+	anyDrops := catalog.HasRecords(v.store.Records(), catalog.KeyTableTombstone)
 	conversions, dropUnseen := map[*op.Definition]*Conversion{}, map[*op.Definition]bool{}
 	for _, f := range batch.Definitions {
 		if f.Name == "" {
 			continue
 		}
-		if p, err := s.planStableLocked(f); err != nil || p.Step != StepNone { // a client has changed the super table since the merge
+		if p, err := v.planStableLocked(f); err != nil || p.Step != StepNone { // a client has changed the super table since the merge
 			return nil, nil, fault.ErrStaleDelivery
 		}
-		if s.hasStableLocked(f) {
-			conversions[f] = &Conversion{Remote: f.Schema, Local: s.catalog.Stable(f.Name).Schema()}
-			if f.TableTombstone != s.tableTombstoneLocked(f.Identity()) {
+		if v.hasStableLocked(f) {
+			conversions[f] = &Conversion{Remote: f.Schema, Local: v.catalog.Stable(f.Name).Schema()}
+			if f.TableTombstone != v.tableTombstoneLocked(f.Identity()) {
 				dropUnseen[f] = true
 			}
 		}
 	}
 	for i := range batch.Tables {
 		in := &batch.Tables[i]
-		t, from := s.catalog.Table(in.Name), conversions[in.Def]
+		t, from := v.catalog.Table(in.Name), conversions[in.Def]
 		if in.Def.Schema == nil || in.Def.Name != "" && from == nil {
 			continue
 		}
@@ -214,10 +214,10 @@ func (s *View) FindDestinations(batch *op.PipeBatch, resync, detectConflicts boo
 		}
 		var last catalog.TableTombstone
 		if anyDrops {
-			last = s.tableTombstoneLocked(in.Identity())
+			last = v.tableTombstoneLocked(in.Identity())
 		}
 		if t == nil || t.Incarnation != in.Incarnation {
-			if !s.liveLocked(in, last, t) {
+			if !v.liveLocked(in, last, t) {
 				continue
 			}
 			if t == nil || t.Incarnation.Merge(in.Incarnation) != t.Incarnation {
@@ -225,7 +225,7 @@ func (s *View) FindDestinations(batch *op.PipeBatch, resync, detectConflicts boo
 			}
 		}
 		if from == nil {
-			if p, err := s.planTableLocked(in, s.Applied()); err != nil || p.Step != StepNone {
+			if p, err := v.planTableLocked(in, v.Applied()); err != nil || p.Step != StepNone {
 				return nil, nil, fault.ErrStaleDelivery
 			}
 			from = &Conversion{Remote: in.Def.Schema, Local: t.Schema()}
@@ -242,5 +242,5 @@ func (s *View) FindDestinations(batch *op.PipeBatch, resync, detectConflicts boo
 	if len(found) == 0 && !resync {
 		return targets, nil, nil
 	}
-	return targets, s.store.View(catalog.SeriesOf(s.store.Records(), found), store.Always), nil
+	return targets, v.store.View(catalog.SeriesOf(v.store.Records(), found), store.Always), nil
 }

@@ -45,40 +45,40 @@ func Project(from []int, n int) Projection {
 // Decode replaces the contents of dst with the rows of a block. dst must have the projected
 // columns, and columns must be those of the block's schema version. On entry, versions holds the
 // version of the block. decode adds the versions of rows and values that have their own.
-func (b *Decoder) Decode(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql.Column, want Projection) error {
+func (dec *Decoder) Decode(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql.Column, want Projection) error {
 	dst.Reset()
 	versions.Reset()
-	if b.unpacked = 0; h.OneRow {
+	if dec.unpacked = 0; h.OneRow {
 		return DecodeOneRow(dst, versions, h, columns, want)
 	}
-	if err := b.dir.parse(h, columns); err != nil {
+	if err := dec.dir.parse(h, columns); err != nil {
 		return err
 	}
-	if err := b.dir.find(h); err != nil {
+	if err := dec.dir.find(h); err != nil {
 		return err
 	}
 	dst.Timestamps = Resize(dst.Timestamps, h.Rows)
-	if err := b.times(dst.Timestamps, h); err != nil {
+	if err := dec.times(dst.Timestamps, h); err != nil {
 		return err
 	}
 	if h.HasRowVersions {
-		if err := b.decodeVersions(versions, h.Rows); err != nil {
+		if err := dec.decodeVersions(versions, h.Rows); err != nil {
 			return err
 		}
 	}
 	for j, place := range want.From {
 		v := &dst.Columns[j]
-		if place < 0 || b.dir.columns[place].codec == codecAbsent {
+		if place < 0 || dec.dir.columns[place].codec == codecAbsent {
 			v.AppendNulls(h.Rows)
 			clear(versions.EnsureCells(j, h.Rows))
 			continue
 		}
-		c := &b.dir.columns[place]
+		c := &dec.dir.columns[place]
 		d := unpack.Checked(c.body)
 		if c.cells {
-			b.cells(&d, versions.EnsureCells(j, h.Rows))
+			dec.cells(&d, versions.EnsureCells(j, h.Rows))
 		}
-		if err := b.values(v, d, c, columns[place].Type, h.Rows); err != nil {
+		if err := dec.values(v, d, c, columns[place].Type, h.Rows); err != nil {
 			return err
 		}
 	}
@@ -86,8 +86,8 @@ func (b *Decoder) Decode(dst *sql.Rows, versions *RowVersions, h *Header, column
 }
 
 // times fills dst with the timestamps of the block that was parsed last.
-func (b *Decoder) times(dst []int64, h *Header) error {
-	d := unpack.Checked(b.dir.times)
+func (dec *Decoder) times(dst []int64, h *Header) error {
+	d := unpack.Checked(dec.dir.times)
 	decodeDeltas(&d, dst, h.First)
 	if len(dst) > 1 && dst[len(dst)-1] != h.Last {
 		d.Invalid("last timestamp does not match the block header")
@@ -95,13 +95,13 @@ func (b *Decoder) times(dst []int64, h *Header) error {
 	return d.End()
 }
 
-func (b *Decoder) decodeVersions(dst *RowVersions, rows int) error {
-	d := unpack.Checked(b.dir.versions)
+func (dec *Decoder) decodeVersions(dst *RowVersions, rows int) error {
+	d := unpack.Checked(dec.dir.versions)
 	dst.hlcTimes, dst.origins = Resize(dst.hlcTimes, rows), Resize(dst.origins, rows)
 	decodeDeltas(&d, dst.hlcTimes, d.Varint())
-	b.ints = Resize(b.ints, rows)
-	decodeInts(&d, b.ints)
-	for i, low := range b.ints {
+	dec.ints = Resize(dec.ints, rows)
+	decodeInts(&d, dec.ints)
+	for i, low := range dec.ints {
 		dst.hlcTimes[i] = dst.hlcTimes[i]<<HLCShift | low
 	}
 	decodeInts(&d, dst.origins)
@@ -109,7 +109,7 @@ func (b *Decoder) decodeVersions(dst *RowVersions, rows int) error {
 }
 
 // values appends one column of the block to v, which is empty.
-func (b *Decoder) values(v *sql.Values, d unpack.Reader, c *ColumnHeader, stored sql.Type, rows int) error {
+func (dec *Decoder) values(v *sql.Values, d unpack.Reader, c *ColumnHeader, stored sql.Type, rows int) error {
 	if c.codec == codecAllNull {
 		v.AppendNulls(rows)
 		return d.End()
@@ -141,10 +141,10 @@ func (b *Decoder) values(v *sql.Values, d unpack.Reader, c *ColumnHeader, stored
 		spreadOverNulls(v.Ints, present, v.Nulls)
 	case sql.StoreFloats:
 		v.Floats = Resize(v.Floats, rows)
-		b.floatColumn(&d, v.Floats[:present], c.codec, stored)
+		dec.floatColumn(&d, v.Floats[:present], c.codec, stored)
 		spreadOverNulls(v.Floats, present, v.Nulls)
 	default:
-		b.textColumn(&d, v, c.codec, rows, present)
+		dec.textColumn(&d, v, c.codec, rows, present)
 	}
 	return d.End()
 }
@@ -160,10 +160,10 @@ func decodeIntColumn(d *unpack.Reader, dst []int64, codec uint8) {
 	}
 }
 
-func (b *Decoder) floatColumn(d *unpack.Reader, dst []float64, codec uint8, t sql.Type) {
+func (dec *Decoder) floatColumn(d *unpack.Reader, dst []float64, codec uint8, t sql.Type) {
 	switch codec {
 	case codecDecimals:
-		b.decimals(d, dst, t == sql.TypeFloat)
+		dec.decimals(d, dst, t == sql.TypeFloat)
 	case codecGorilla:
 		if err := decodeGorilla(dst, d.Next(len(d.Rest()))); err != nil {
 			d.Invalid(err.Error())
@@ -174,15 +174,15 @@ func (b *Decoder) floatColumn(d *unpack.Reader, dst []float64, codec uint8, t sq
 }
 
 // decimals decodes the output of appendDecimals. single is true for a FLOAT column.
-func (b *Decoder) decimals(d *unpack.Reader, dst []float64, single bool) {
+func (dec *Decoder) decimals(d *unpack.Reader, dst []float64, single bool) {
 	flags := d.Byte()
 	digits := int(flags &^ (hasExceptions | decimalDeltas))
 	if digits >= len(powersOfTen) {
 		d.Invalid("bad decimal")
 		return
 	}
-	scaled := Resize(b.ints, len(dst))
-	b.ints = scaled
+	scaled := Resize(dec.ints, len(dst))
+	dec.ints = scaled
 	if flags&decimalDeltas != 0 {
 		decodeDeltas(d, scaled, d.Varint())
 	} else {
@@ -225,32 +225,32 @@ func (b *Decoder) decimals(d *unpack.Reader, dst []float64, single bool) {
 // against decompression bombs.
 const maxTextBytes = 64 << 20
 
-func (b *Decoder) textColumn(d *unpack.Reader, v *sql.Values, codec uint8, rows, present int) {
-	b.ints = Resize(b.ints, present)
-	b.texts = b.texts[:0]
+func (dec *Decoder) textColumn(d *unpack.Reader, v *sql.Values, codec uint8, rows, present int) {
+	dec.ints = Resize(dec.ints, present)
+	dec.texts = dec.texts[:0]
 	switch codec {
 	case codecTexts:
-		decodeInts(d, b.ints)
-		for _, n := range b.ints {
+		decodeInts(d, dec.ints)
+		for _, n := range dec.ints {
 			if n < 0 || n > int64(len(d.Rest())) {
 				d.Invalid("text length exceeds the remaining data")
 				return
 			}
-			b.texts = append(b.texts, d.Next(int(n)))
+			dec.texts = append(dec.texts, d.Next(int(n)))
 		}
 	case codecDictionary:
 		distinct := make([][]byte, d.ListLen(1))
 		for i := range distinct {
 			distinct[i] = d.Prefixed()
 		}
-		decodeInts(d, b.ints)
-		for _, n := range b.ints {
-			if n < 0 || n >= int64(len(distinct)) || b.unpacked > maxTextBytes {
+		decodeInts(d, dec.ints)
+		for _, n := range dec.ints {
+			if n < 0 || n >= int64(len(distinct)) || dec.unpacked > maxTextBytes {
 				d.Invalid("dictionary index out of range, or decoded text too large")
 				return
 			}
-			b.texts = append(b.texts, distinct[n])
-			b.unpacked += len(distinct[n])
+			dec.texts = append(dec.texts, distinct[n])
+			dec.unpacked += len(distinct[n])
 		}
 	default:
 		d.Invalid("unknown text codec")
@@ -259,8 +259,8 @@ func (b *Decoder) textColumn(d *unpack.Reader, v *sql.Values, codec uint8, rows,
 	next := 0
 	for i := range rows {
 		var text []byte
-		if !v.Nulls.Get(i) && next < len(b.texts) {
-			text = b.texts[next]
+		if !v.Nulls.Get(i) && next < len(dec.texts) {
+			text = dec.texts[next]
 			next++
 		}
 		v.AppendBytes(text)
@@ -339,8 +339,8 @@ func Resize[T any](s []T, n int) []T {
 
 // AggregatesMatch reports whether column i of the last decoded block stores the aggregates of v,
 // or none. Queries use either, depending on how a replica has merged its blocks.
-func (b *Decoder) AggregatesMatch(i int, v *sql.Values) bool {
-	c := &b.dir.columns[i]
+func (dec *Decoder) AggregatesMatch(i int, v *sql.Values) bool {
+	c := &dec.dir.columns[i]
 	if !c.HasAggregates {
 		return true
 	}
@@ -351,11 +351,11 @@ func (b *Decoder) AggregatesMatch(i int, v *sql.Values) bool {
 	case nulls == v.Len():
 		return false
 	case v.Type.Storage() == sql.StoreInts:
-		values := nonNullValues(&b.ints, v.Ints, v.Nulls, 0, v.Len(), nulls)
+		values := nonNullValues(&dec.ints, v.Ints, v.Nulls, 0, v.Len(), nulls)
 		low, high := minMax(values)
 		encoded = appendIntAggregate(scratch[:0], values, low, high)
 	default:
-		encoded, _ = appendFloatAggregate(scratch[:0], nonNullValues(&b.floats, v.Floats, v.Nulls, 0, v.Len(), nulls))
+		encoded, _ = appendFloatAggregate(scratch[:0], nonNullValues(&dec.floats, v.Floats, v.Nulls, 0, v.Len(), nulls))
 	}
 	var want ColumnHeader
 	d := unpack.Checked(encoded)
@@ -364,11 +364,11 @@ func (b *Decoder) AggregatesMatch(i int, v *sql.Values) bool {
 }
 
 // ParseDirectory decodes the directory of a block that is not in the one-row form. columns are those of
-// its schema version. The result is valid until b is used again.
-func (b *Decoder) ParseDirectory(h *Header, columns []sql.Column) ([]ColumnHeader, error) {
-	err := b.dir.parse(h, columns)
-	return b.dir.columns, err
+// its schema version. The result is valid until dec is used again.
+func (dec *Decoder) ParseDirectory(h *Header, columns []sql.Column) ([]ColumnHeader, error) {
+	err := dec.dir.parse(h, columns)
+	return dec.dir.columns, err
 }
 
 // ExpandedBytes returns the length of the texts that the dictionaries of the last decoded block expanded to.
-func (b *Decoder) ExpandedBytes() int { return b.unpacked }
+func (dec *Decoder) ExpandedBytes() int { return dec.unpacked }

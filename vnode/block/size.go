@@ -31,7 +31,7 @@ type Schema interface {
 // Measure returns the decoded size of an untrusted block. It returns fault.ErrTooLarge for a block
 // that is more than twice as large as Boundaries allows. A block of the one-row form has the
 // size zero: it does not repeat anything.
-func (b *Decoder) Measure(h *Header, s Schema) (size store.DecodedSize, err error) {
+func (dec *Decoder) Measure(h *Header, s Schema) (size store.DecodedSize, err error) {
 	if h.OneRow {
 		return size, nil
 	}
@@ -39,23 +39,23 @@ func (b *Decoder) Measure(h *Header, s Schema) (size store.DecodedSize, err erro
 	if err != nil {
 		return size, err
 	}
-	if err := b.dir.parse(h, columns); err != nil {
+	if err := dec.dir.parse(h, columns); err != nil {
 		return size, err
 	}
-	if err := b.dir.find(h); err != nil {
+	if err := dec.dir.find(h); err != nil {
 		return size, err
 	}
 	total, text := plainSize(h, len(columns)), 0
 	budget := MaxBytes - h.Rows*minRowBytes(len(columns))
 	for i := 0; i < len(columns) && text <= budget; i++ {
-		c := &b.dir.columns[i]
+		c := &dec.dir.columns[i]
 		if c.cells || c.codec == codecAbsent {
 			if total += h.Rows * decodedCellBytes; !h.Partial {
 				return size, unpack.Corruptf("absent values in a block of version %d", blockVersion)
 			}
 		}
 		if c.codec == codecDictionary {
-			n, err := b.dictionaryBytes(c, h.Rows)
+			n, err := dec.dictionaryBytes(c, h.Rows)
 			if text += n; err != nil {
 				return size, err
 			}
@@ -75,38 +75,38 @@ func minRowBytes(columns int) int { return 8 + 2*columns }
 func plainSize(h *Header, columns int) int { return h.size + h.Rows*(1+columns)*decodedValueBytes }
 
 // dictionaryBytes returns the total length of the texts of a dictionary column.
-func (b *Decoder) dictionaryBytes(c *ColumnHeader, rows int) (total int, err error) {
+func (dec *Decoder) dictionaryBytes(c *ColumnHeader, rows int) (total int, err error) {
 	if rows < aggregateRows {
 		return 0, unpack.Corruptf("dictionary in a block of %d rows", rows)
 	}
 	d := unpack.Checked(c.body)
-	if b.ints = Resize(b.ints, rows); c.cells {
+	if dec.ints = Resize(dec.ints, rows); c.cells {
 		for range 3 { // see appendCells
-			decodeInts(&d, b.ints)
+			decodeInts(&d, dec.ints)
 		}
 	}
 	if c.Nulls > 0 {
 		d.Next((rows + 7) / 8)
 	}
-	b.texts = Resize(b.texts, d.ListLen(1))
-	for i := range b.texts {
-		b.texts[i] = d.Prefixed()
+	dec.texts = Resize(dec.texts, d.ListLen(1))
+	for i := range dec.texts {
+		dec.texts[i] = d.Prefixed()
 	}
-	numbers := b.ints[:rows-c.Nulls]
+	numbers := dec.ints[:rows-c.Nulls]
 	decodeInts(&d, numbers)
 	for _, n := range numbers {
-		if d.Err() != nil || uint64(n) >= uint64(len(b.texts)) {
+		if d.Err() != nil || uint64(n) >= uint64(len(dec.texts)) {
 			d.Invalid("dictionary index out of range")
 			break
 		}
-		total += len(b.texts[n])
+		total += len(dec.texts[n])
 	}
 	return total, d.Err()
 }
 
 // SizeOf is like Measure, for a block that was encoded locally or has passed the validator. It
 // reads the directory only if the block can have dictionaries or absent values.
-func (b *Decoder) SizeOf(block []byte, s Schema) store.DecodedSize {
+func (dec *Decoder) SizeOf(block []byte, s Schema) store.DecodedSize {
 	if len(block) == 0 || IsOneRow(block) {
 		return store.DecodedSize{}
 	}
@@ -118,7 +118,7 @@ func (b *Decoder) SizeOf(block []byte, s Schema) store.DecodedSize {
 	if latest, live := s.Latest(); h.SchemaVersion == latest && !h.Partial && (h.Rows < aggregateRows || !slices.ContainsFunc(live, isText)) {
 		return store.DecodedSize{Bytes: plainSize(&h, len(live))}
 	}
-	size, _ := b.Measure(&h, s) // a reader of the block reports the error
+	size, _ := dec.Measure(&h, s) // a reader of the block reports the error
 	return size
 }
 

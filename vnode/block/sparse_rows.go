@@ -77,58 +77,58 @@ func selectColumns(want []sql.Column, rows *sql.Rows) (SparseRows, error) {
 	return p, nil
 }
 
-// schemaIndex returns the schema index of column i of p.Rows.
-func (p *SparseRows) schemaIndex(i int) int {
-	if p.Indexes == nil {
+// schemaIndex returns the schema index of column i of s.Rows.
+func (s *SparseRows) schemaIndex(i int) int {
+	if s.Indexes == nil {
 		return i
 	}
-	return p.Indexes[i]
+	return s.Indexes[i]
 }
 
-// column returns the values of the column with a schema index, or nil if p lacks it.
-func (p *SparseRows) column(place int) *sql.Values {
+// column returns the values of the column with a schema index, or nil if s lacks it.
+func (s *SparseRows) column(place int) *sql.Values {
 	i, ok := place, true
-	if p.Indexes != nil {
-		i, ok = slices.BinarySearch(p.Indexes, place)
+	if s.Indexes != nil {
+		i, ok = slices.BinarySearch(s.Indexes, place)
 	}
 	if !ok {
 		return nil
 	}
-	return &p.Rows.Columns[i]
+	return &s.Rows.Columns[i]
 }
 
-// Slice returns rows [from, to) of p, whose rows must all name the same columns. It copies them into
-// the scratch rows, unless the range covers all of p.
-func (p *SparseRows) Slice(from, to int, scratch *sql.Rows) SparseRows {
-	if to-from == p.Rows.Len() {
-		return *p
+// Slice returns rows [from, to) of s, whose rows must all name the same columns. It copies them into
+// the scratch rows, unless the range covers all of s.
+func (s *SparseRows) Slice(from, to int, scratch *sql.Rows) SparseRows {
+	if to-from == s.Rows.Len() {
+		return *s
 	}
-	scratch.Columns = slices.Grow(scratch.Columns[:0], len(p.Rows.Columns))[:len(p.Rows.Columns)]
+	scratch.Columns = slices.Grow(scratch.Columns[:0], len(s.Rows.Columns))[:len(s.Rows.Columns)]
 	for i := range scratch.Columns {
-		scratch.Columns[i].Column = p.Rows.Columns[i].Column
+		scratch.Columns[i].Column = s.Rows.Columns[i].Column
 	}
 	scratch.Reset()
-	scratch.Append(p.Rows, from, to)
-	return SparseRows{Rows: scratch, Indexes: p.Indexes}
+	scratch.Append(s.Rows, from, to)
+	return SparseRows{Rows: scratch, Indexes: s.Indexes}
 }
 
-// isPartial reports whether p has fewer than the given number of columns.
-func (p *SparseRows) isPartial(columns int) bool { return len(p.Rows.Columns) < columns }
+// isPartial reports whether s has fewer than the given number of columns.
+func (s *SparseRows) isPartial(columns int) bool { return len(s.Rows.Columns) < columns }
 
-// isAbsent reports whether a row omits column i of p.Rows.
-func (p *SparseRows) isAbsent(i, row int) bool {
-	return p.omitted != nil && p.omitted[i].Get(row)
+// isAbsent reports whether a row omits column i of s.Rows.
+func (s *SparseRows) isAbsent(i, row int) bool {
+	return s.omitted != nil && s.omitted[i].Get(row)
 }
 
-// appendUnless appends a bitmap with one bit for each of the schema's columns. A bit is clear if p
+// appendUnless appends a bitmap with one bit for each of the schema's columns. A bit is clear if s
 // has the column and is returns true for it, and set otherwise.
-func (p *SparseRows) appendUnless(dst []byte, columns int, is func(*sql.Values) bool) []byte {
+func (s *SparseRows) appendUnless(dst []byte, columns int, is func(*sql.Values) bool) []byte {
 	at := len(dst)
 	for i := 0; i < columns; i += 8 {
 		dst = append(dst, byte(1<<min(8, columns-i)-1))
 	}
-	for i := range p.Rows.Columns {
-		if place := p.schemaIndex(i); is(&p.Rows.Columns[i]) {
+	for i := range s.Rows.Columns {
+		if place := s.schemaIndex(i); is(&s.Rows.Columns[i]) {
 			dst[at+place/8] &^= 1 << (place & 7)
 		}
 	}
@@ -136,26 +136,26 @@ func (p *SparseRows) appendUnless(dst []byte, columns int, is func(*sql.Values) 
 }
 
 // AbsentVersions returns versions that mark the absent values of rows [from, to). It returns nil if
-// p.omitted is nil.
-func (p *SparseRows) AbsentVersions(from, to int) *RowVersions {
-	if p.omitted == nil {
+// s.omitted is nil.
+func (s *SparseRows) AbsentVersions(from, to int) *RowVersions {
+	if s.omitted == nil {
 		return nil
 	}
-	s := &RowVersions{All: Version{HLCTime: 1}} // arbitrary: a block stores only the differences from it
-	for i := range p.omitted {
+	versions := &RowVersions{All: Version{HLCTime: 1}} // arbitrary: a block stores only the differences from it
+	for i := range s.omitted {
 		for row := from; row < to; row++ {
-			if p.isAbsent(i, row) {
-				s.EnsureCells(i, to-from)[row-from] = Absent
+			if s.isAbsent(i, row) {
+				versions.EnsureCells(i, to-from)[row-from] = Absent
 			}
 		}
 	}
-	return s
+	return versions
 }
 
 // SortByTime sorts the rows into strictly ascending time order. It merges rows with equal timestamps:
 // for each column, the last row that names it wins.
-func (p *SparseRows) SortByTime() {
-	times, ordered := p.Rows.Timestamps, true
+func (s *SparseRows) SortByTime() {
+	times, ordered := s.Rows.Timestamps, true
 	for i := 1; i < len(times); i++ {
 		ordered = ordered && times[i-1] < times[i]
 	}
@@ -167,28 +167,28 @@ func (p *SparseRows) SortByTime() {
 		order[i] = i
 	}
 	slices.SortFunc(order, func(a, b int) int { return cmp.Or(cmp.Compare(times[a], times[b]), a-b) })
-	sorted := &sql.Rows{Timestamps: slices.Compact(slices.Sorted(slices.Values(times))), Columns: make([]sql.Values, len(p.Rows.Columns))}
+	sorted := &sql.Rows{Timestamps: slices.Compact(slices.Sorted(slices.Values(times))), Columns: make([]sql.Values, len(s.Rows.Columns))}
 	for j := range sorted.Columns {
-		c, from := &sorted.Columns[j], &p.Rows.Columns[j]
+		c, from := &sorted.Columns[j], &s.Rows.Columns[j]
 		c.Column = from.Column
 		var omitted sql.Bitmap
 		for lo, hi := 0, 0; lo < len(order); lo = hi {
 			row := order[lo]
 			for ; hi < len(order) && times[order[hi]] == times[row]; hi++ {
-				if !p.isAbsent(j, order[hi]) {
+				if !s.isAbsent(j, order[hi]) {
 					row = order[hi]
 				}
 			}
-			if p.isAbsent(j, row) {
+			if s.isAbsent(j, row) {
 				omitted.Set(c.Len())
 			}
 			c.Append(from, row, row+1)
 		}
-		if p.omitted != nil {
-			p.omitted[j] = omitted
+		if s.omitted != nil {
+			s.omitted[j] = omitted
 		}
 	}
-	p.Rows = sorted
+	s.Rows = sorted
 }
 
 // Joining rows that name different columns pads them with NULLs. ConcatRows allows freeNulls of
@@ -243,10 +243,10 @@ func ConcatRows(list []SparseRows, live []sql.Column) (SparseRows, error) {
 }
 
 // OmitNulls makes every NULL absent, so that it overwrites nothing.
-func (p *SparseRows) OmitNulls() {
-	p.omitted = make([]sql.Bitmap, len(p.Rows.Columns))
-	for i := range p.omitted {
-		p.omitted[i] = p.Rows.Columns[i].Nulls
+func (s *SparseRows) OmitNulls() {
+	s.omitted = make([]sql.Bitmap, len(s.Rows.Columns))
+	for i := range s.omitted {
+		s.omitted[i] = s.Rows.Columns[i].Nulls
 	}
 }
 
@@ -262,10 +262,10 @@ func checkColumnValues(want sql.Column, c *sql.Values, rows int) error {
 }
 
 // CheckValues refuses values in rows [from, to) that do not fit their columns.
-func (p *SparseRows) CheckValues(live []sql.Column, from, to int) error {
-	for i := range p.Rows.Columns {
-		c := &live[p.schemaIndex(i)]
-		if row, err := c.CheckValues(&p.Rows.Columns[i], from, to); err != nil {
+func (s *SparseRows) CheckValues(live []sql.Column, from, to int) error {
+	for i := range s.Rows.Columns {
+		c := &live[s.schemaIndex(i)]
+		if row, err := c.CheckValues(&s.Rows.Columns[i], from, to); err != nil {
 			return fmt.Errorf("column %s, row %d: %w", c.Name, row-from+1, fault.ValueError(err))
 		}
 	}

@@ -52,39 +52,39 @@ type RowVersions struct {
 	Cells [][]Version
 }
 
-// Reset removes all rows. It keeps the memory and s.All.
-func (s *RowVersions) Reset() {
-	s.hlcTimes, s.origins, s.Cells = s.hlcTimes[:0], s.origins[:0], s.Cells[:0]
+// Reset removes all rows. It keeps the memory and rv.All.
+func (rv *RowVersions) Reset() {
+	rv.hlcTimes, rv.origins, rv.Cells = rv.hlcTimes[:0], rv.origins[:0], rv.Cells[:0]
 }
 
 // At returns the version of a row.
-func (s *RowVersions) At(row int) Version {
-	if len(s.hlcTimes) == 0 {
-		return s.All
+func (rv *RowVersions) At(row int) Version {
+	if len(rv.hlcTimes) == 0 {
+		return rv.All
 	}
-	return Version{HLCTime: hlc.Timestamp(s.hlcTimes[row]), Origin: id.Cluster(s.origins[row])}
+	return Version{HLCTime: hlc.Timestamp(rv.hlcTimes[row]), Origin: id.Cluster(rv.origins[row])}
 }
 
 // Column returns cells[j], or nil if it is missing.
-func (s *RowVersions) Column(j int) []Version {
-	if j < len(s.Cells) {
-		return s.Cells[j]
+func (rv *RowVersions) Column(j int) []Version {
+	if j < len(rv.Cells) {
+		return rv.Cells[j]
 	}
 	return nil
 }
 
 // Cell returns the version of a value.
-func (s *RowVersions) Cell(j, row int) Version {
-	if own := s.Column(j); len(own) > 0 {
+func (rv *RowVersions) Cell(j, row int) Version {
+	if own := rv.Column(j); len(own) > 0 {
 		return own[row]
 	}
-	return s.At(row)
+	return rv.At(row)
 }
 
 // Complete reports whether a row was last written as a whole.
-func (s *RowVersions) Complete(row int) bool {
-	for _, own := range s.Cells {
-		if len(own) > 0 && own[row] != s.At(row) {
+func (rv *RowVersions) Complete(row int) bool {
+	for _, own := range rv.Cells {
+		if len(own) > 0 && own[row] != rv.At(row) {
 			return false
 		}
 	}
@@ -93,61 +93,61 @@ func (s *RowVersions) Complete(row int) bool {
 
 // EnsureCells extends cells[j] to the given number of rows and returns it. Each new element gets the
 // version of its row.
-func (s *RowVersions) EnsureCells(j, rows int) []Version {
-	for len(s.Cells) <= j {
-		s.Cells = slices.Grow(s.Cells, 1)[:len(s.Cells)+1]
-		s.Cells[len(s.Cells)-1] = s.Cells[len(s.Cells)-1][:0] // reuse its memory
+func (rv *RowVersions) EnsureCells(j, rows int) []Version {
+	for len(rv.Cells) <= j {
+		rv.Cells = slices.Grow(rv.Cells, 1)[:len(rv.Cells)+1]
+		rv.Cells[len(rv.Cells)-1] = rv.Cells[len(rv.Cells)-1][:0] // reuse its memory
 	}
-	for row := len(s.Cells[j]); row < rows; row++ {
-		s.Cells[j] = append(s.Cells[j], s.At(row))
+	for row := len(rv.Cells[j]); row < rows; row++ {
+		rv.Cells[j] = append(rv.Cells[j], rv.At(row))
 	}
-	return s.Cells[j]
+	return rv.Cells[j]
 }
 
 // Add appends a row that was written as a whole.
-func (s *RowVersions) Add(v Version) {
-	s.hlcTimes, s.origins = append(s.hlcTimes, int64(v.HLCTime)), append(s.origins, int64(v.Origin))
-	for j, own := range s.Cells {
+func (rv *RowVersions) Add(v Version) {
+	rv.hlcTimes, rv.origins = append(rv.hlcTimes, int64(v.HLCTime)), append(rv.origins, int64(v.Origin))
+	for j, own := range rv.Cells {
 		if len(own) > 0 {
-			s.Cells[j] = append(own, v)
+			rv.Cells[j] = append(own, v)
 		}
 	}
 }
 
 // Append appends rows [lo, hi) of src.
-func (s *RowVersions) Append(src *RowVersions, lo, hi int) {
-	at := len(s.hlcTimes)
-	if len(src.hlcTimes) > 0 && len(s.Cells) == 0 {
-		s.hlcTimes, s.origins = append(s.hlcTimes, src.hlcTimes[lo:hi]...), append(s.origins, src.origins[lo:hi]...)
+func (rv *RowVersions) Append(src *RowVersions, lo, hi int) {
+	at := len(rv.hlcTimes)
+	if len(src.hlcTimes) > 0 && len(rv.Cells) == 0 {
+		rv.hlcTimes, rv.origins = append(rv.hlcTimes, src.hlcTimes[lo:hi]...), append(rv.origins, src.origins[lo:hi]...)
 	} else {
 		for row := lo; row < hi; row++ {
-			s.Add(src.At(row))
+			rv.Add(src.At(row))
 		}
 	}
 	for j, own := range src.Cells {
 		if len(own) > 0 {
-			copy(s.EnsureCells(j, len(s.hlcTimes))[at:], own[lo:hi])
+			copy(rv.EnsureCells(j, len(rv.hlcTimes))[at:], own[lo:hi])
 		}
 	}
 }
 
 // Slice returns the versions of rows [lo, hi) in their most compact form. part.All is the newest
 // of them, and oldest is a lower bound of the values' HLC timestamps.
-func (s *RowVersions) Slice(lo, hi int) (part RowVersions, oldest hlc.Timestamp) {
-	part.All, oldest = s.At(lo), s.At(lo).HLCTime
+func (rv *RowVersions) Slice(lo, hi int) (part RowVersions, oldest hlc.Timestamp) {
+	part.All, oldest = rv.At(lo), rv.At(lo).HLCTime
 	for row := lo + 1; row < hi; row++ {
-		if v := s.At(row); v != part.All {
-			part.hlcTimes, part.origins, oldest = s.hlcTimes[lo:hi], s.origins[lo:hi], min(oldest, v.HLCTime)
+		if v := rv.At(row); v != part.All {
+			part.hlcTimes, part.origins, oldest = rv.hlcTimes[lo:hi], rv.origins[lo:hi], min(oldest, v.HLCTime)
 			part.All = part.All.Max(v)
 		}
 	}
-	for j, own := range s.Cells {
+	for j, own := range rv.Cells {
 		for row := lo; row < min(hi, len(own)); row++ {
-			if own[row] == s.At(row) {
+			if own[row] == rv.At(row) {
 				continue
 			}
 			if part.Cells == nil {
-				part.Cells = make([][]Version, len(s.Cells))
+				part.Cells = make([][]Version, len(rv.Cells))
 			}
 			if part.Cells[j] = own[lo:hi]; own[row] != Absent {
 				oldest = min(oldest, own[row].HLCTime)
@@ -176,9 +176,9 @@ func (e *Encoder) appendCells(dst []byte, s *RowVersions, j int) []byte {
 
 // cells decodes the output of appendCells. It replaces the row versions in own with those of the
 // values.
-func (b *Decoder) cells(d *unpack.Reader, own []Version) {
-	b.ints = Resize(b.ints, 3*len(own))
-	ages, counts, origins := thirds(b.ints)
+func (dec *Decoder) cells(d *unpack.Reader, own []Version) {
+	dec.ints = Resize(dec.ints, 3*len(own))
+	ages, counts, origins := thirds(dec.ints)
 	decodeInts(d, ages)
 	decodeInts(d, counts)
 	decodeInts(d, origins)
@@ -196,9 +196,9 @@ func thirds(s []int64) (a, b, c []int64) {
 }
 
 // AllNewerThan reports whether a row and all its values are newer than cut.
-func (s *RowVersions) AllNewerThan(row int, cut hlc.Timestamp) bool {
+func (rv *RowVersions) AllNewerThan(row int, cut hlc.Timestamp) bool {
 	older := func(cells []Version) bool { return len(cells) > 0 && cells[row] != Absent && cells[row].HLCTime <= cut }
-	return s.At(row).HLCTime > cut && !slices.ContainsFunc(s.Cells, older)
+	return rv.At(row).HLCTime > cut && !slices.ContainsFunc(rv.Cells, older)
 }
 
 // AppendVersion appends v as two unsigned varints.

@@ -119,41 +119,41 @@ type TableTombstone struct {
 }
 
 // WithUndrop returns the incarnation of a table, updated by the last UNDROP of its generation.
-func (l TableTombstone) WithUndrop(i Incarnation) Incarnation {
-	if l.Undrop.Revives(i) {
-		return i.Merge(l.Undrop)
+func (t TableTombstone) WithUndrop(i Incarnation) Incarnation {
+	if t.Undrop.Revives(i) {
+		return i.Merge(t.Undrop)
 	}
 	return i
 }
 
 // Newest returns the time of the last DROP or UNDROP.
-func (l TableTombstone) Newest() hlc.Timestamp { return max(l.At, l.Undrop.Since) }
+func (t TableTombstone) Newest() hlc.Timestamp { return max(t.At, t.Undrop.Since) }
 
 // Covers reports whether the drop hides a table. It spares a table that got its name
 // after the drop. It also spares one whose creator had already dropped the same table:
 // if both clusters run DROP and CREATE, neither DROP hides the other's new table.
-func (l TableTombstone) Covers(i Incarnation) bool {
-	return l.WithUndrop(i).Since < l.At && i.Generation < l.Of
+func (t TableTombstone) Covers(i Incarnation) bool {
+	return t.WithUndrop(i).Since < t.At && i.Generation < t.Of
 }
 
 // Admits reports whether to accept a remote table with the incarnation in. own is the local
 // table's incarnation, or zero. A covered table is still accepted if this cluster has undropped
 // it: with a one-way pipe, the source never receives the DROP or the UNDROP.
-func (l TableTombstone) Admits(in, own Incarnation) bool {
-	return !l.Covers(in) || own.Revives(in) && !l.Covers(own)
+func (t TableTombstone) Admits(in, own Incarnation) bool {
+	return !t.Covers(in) || own.Revives(in) && !t.Covers(own)
 }
 
 // Merge combines two tombstones of a name. It keeps the latest times and the latest UNDROP.
-func (l TableTombstone) Merge(o TableTombstone) TableTombstone {
-	if cmp.Or(cmp.Compare(o.Undrop.Since, l.Undrop.Since), cmp.Compare(o.Undrop.Generation, l.Undrop.Generation), cmp.Compare(o.Undrop.Span, l.Undrop.Span)) > 0 {
-		l.Undrop = o.Undrop
+func (t TableTombstone) Merge(o TableTombstone) TableTombstone {
+	if cmp.Or(cmp.Compare(o.Undrop.Since, t.Undrop.Since), cmp.Compare(o.Undrop.Generation, t.Undrop.Generation), cmp.Compare(o.Undrop.Span, t.Undrop.Span)) > 0 {
+		t.Undrop = o.Undrop
 	}
-	return TableTombstone{max(l.Of, o.Of), max(l.At, o.At), l.Undrop}
+	return TableTombstone{max(t.Of, o.Of), max(t.At, o.At), t.Undrop}
 }
 
 // Next returns the incarnation of a table that is created after the drop.
-func (l TableTombstone) Next(now hlc.Timestamp) Incarnation {
-	return Incarnation{Generation: l.At, Since: max(now, l.Newest()+1)}
+func (t TableTombstone) Next(now hlc.Timestamp) Incarnation {
+	return Incarnation{Generation: t.At, Since: max(now, t.Newest()+1)}
 }
 
 // undropMarker prefixes an encoded TableTombstone that includes an UNDROP. It would decode as of=0
@@ -161,11 +161,11 @@ func (l TableTombstone) Next(now hlc.Timestamp) Incarnation {
 var undropMarker = []byte{0, 1}
 
 // Append appends the encoding of the tombstone, which DecodeTableTombstone reads.
-func (l TableTombstone) Append(dst []byte) []byte {
-	if l.Undrop != (Incarnation{}) {
-		dst = l.Undrop.Append(append(dst, undropMarker...))
+func (t TableTombstone) Append(dst []byte) []byte {
+	if t.Undrop != (Incarnation{}) {
+		dst = t.Undrop.Append(append(dst, undropMarker...))
 	}
-	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(l.Of)), uint64(l.At))
+	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(t.Of)), uint64(t.At))
 }
 
 // DecodeTableTombstone reads the output of TableTombstone.Append.

@@ -28,31 +28,31 @@ type Applied struct {
 // maxRetentionStep caps the time between two consecutive entries that counts towards retention.
 const maxRetentionStep = 6 * time.Hour
 
-// AdvanceRetentionTime advances p.RetentionTime towards p.HLCTime. before is the value of p.HLCTime
+// AdvanceRetentionTime advances a.RetentionTime towards a.HLCTime. before is the value of a.HLCTime
 // before the current entry. This drives retention until the log has a horizon, which then supplies
 // the time (retention.go).
 //
 // HLC timestamps jump if the leader's clock is wrong, for example if it starts years ahead and is
 // corrected a second later. If retention followed the jump, it would delete all rows. One entry
-// therefore advances p.RetentionTime by at most twice maxRetentionStep. A log that was idle for
+// therefore advances a.RetentionTime by at most twice maxRetentionStep. A log that was idle for
 // longer catches up at twice the speed of the clock.
-func (p *Applied) AdvanceRetentionTime(before hlc.Timestamp) {
-	if p.Horizon.Keep != 0 {
+func (a *Applied) AdvanceRetentionTime(before hlc.Timestamp) {
+	if a.Horizon.Keep != 0 {
 		return
 	}
-	if before == 0 && p.RetentionTime == 0 { // the successor of a split receives p.RetentionTime in its first entry
-		p.RetentionTime = p.HLCTime
+	if before == 0 && a.RetentionTime == 0 { // the successor of a split receives a.RetentionTime in its first entry
+		a.RetentionTime = a.HLCTime
 		return
 	}
-	p.RetentionTime = min(p.HLCTime, p.RetentionTime+2*min(p.HLCTime-before, hlc.Timestamp(maxRetentionStep)))
+	a.RetentionTime = min(a.HLCTime, a.RetentionTime+2*min(a.HLCTime-before, hlc.Timestamp(maxRetentionStep)))
 }
 
 // Append appends the record of the position, which does not include Skips.
-func (p Applied) Append(dst []byte) []byte {
-	dst = binary.BigEndian.AppendUint64(dst, uint64(p.Index))
-	dst = binary.BigEndian.AppendUint64(dst, uint64(p.HLCTime))
-	dst = binary.BigEndian.AppendUint64(dst, uint64(p.DedupFrom))
-	return p.Horizon.Append(binary.BigEndian.AppendUint64(dst, uint64(p.RetentionTime)))
+func (a Applied) Append(dst []byte) []byte {
+	dst = binary.BigEndian.AppendUint64(dst, uint64(a.Index))
+	dst = binary.BigEndian.AppendUint64(dst, uint64(a.HLCTime))
+	dst = binary.BigEndian.AppendUint64(dst, uint64(a.DedupFrom))
+	return a.Horizon.Append(binary.BigEndian.AppendUint64(dst, uint64(a.RetentionTime)))
 }
 
 func parseApplied(src []byte) (Applied, error) {
@@ -73,10 +73,10 @@ func ReadApplied(records store.Records) (Applied, error) {
 
 // Retained returns the range of timestamps that are visible or may become visible again. Flushes,
 // compactions, repairs and splits must preserve its rows and its range tombstones.
-func (p Applied) Retained() block.Range {
+func (a Applied) Retained() block.Range {
 	r := block.Range{}.Whole()
-	if p.Horizon.Keep != 0 {
-		r.From = p.Horizon.Retained
+	if a.Horizon.Keep != 0 {
+		r.From = a.Horizon.Retained
 	}
 	return r
 }

@@ -87,10 +87,10 @@ type Retention struct {
 }
 
 // Keep returns how long rows are visible at a log position.
-func (c Retention) Keep(at Applied) time.Duration { return cmp.Or(at.Horizon.Keep, c.InitialKeep) }
+func (r Retention) Keep(at Applied) time.Duration { return cmp.Or(at.Horizon.Keep, r.InitialKeep) }
 
 // Retain returns how long rows stay on disk at a log position.
-func (c Retention) Retain(at Applied) time.Duration { return cmp.Or(at.Horizon.Retain, c.InitialKeep) }
+func (r Retention) Retain(at Applied) time.Duration { return cmp.Or(at.Horizon.Retain, r.InitialKeep) }
 
 // Oldest returns the smallest timestamp that is visible at a log position, whether or not older
 // rows are still in the store.
@@ -101,16 +101,16 @@ func (Retention) Oldest(at Applied) int64 {
 	return at.Horizon.Oldest
 }
 
-// VisibleRange returns r without the timestamps that have expired at a log position.
-func (c Retention) VisibleRange(at Applied, r block.Range) block.Range {
-	r = r.Whole()
-	r.From = max(r.From, c.Oldest(at))
-	return r
+// VisibleRange returns span without the timestamps that have expired at a log position.
+func (r Retention) VisibleRange(at Applied, span block.Range) block.Range {
+	span = span.Whole()
+	span.From = max(span.From, r.Oldest(at))
+	return span
 }
 
 // Window returns the time span of one file, in timestamp units. Files expire as a whole, so the
 // disk holds up to a sixteenth more than KEEP requires. A query over a year reads a few dozen
 // windows.
-func (c Retention) Window(at Applied) int64 {
-	return max(1, int64(min(c.Retain(at)/16, 10*24*time.Hour)/c.Precision.Unit()))
+func (r Retention) Window(at Applied) int64 {
+	return max(1, int64(min(r.Retain(at)/16, 10*24*time.Hour)/r.Precision.Unit()))
 }

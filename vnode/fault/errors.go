@@ -138,11 +138,11 @@ var faultErrors = [...]error{
 }
 
 // Err returns the error for the caller, or nil for None.
-func (f Code) Err() error {
-	if int(f) >= len(faultErrors) {
-		return fmt.Errorf("%w (outcome %d)", ErrBadStatement, f)
+func (c Code) Err() error {
+	if int(c) >= len(faultErrors) {
+		return fmt.Errorf("%w (outcome %d)", ErrBadStatement, c)
 	}
-	return faultErrors[f]
+	return faultErrors[c]
 }
 
 // ValueError converts an error of package sql about a value to ErrTooLong or ErrWrongType.

@@ -55,7 +55,9 @@ type Definition struct {
 }
 
 // Identity returns the identity under which drops of the super table are recorded.
-func (f *Definition) Identity() catalog.Identity { return catalog.Identity{Name: f.Name, Stable: true} }
+func (def *Definition) Identity() catalog.Identity {
+	return catalog.Identity{Name: def.Name, Stable: true}
+}
 
 // TableState is the state of a table in a batch. If Def.Schema is nil, the table does not exist.
 type TableState struct {
@@ -105,11 +107,11 @@ func DecodeRangeChecksum(d *unpack.Reader) RangeChecksum {
 }
 
 // Append appends the definition in the form that a batch and MergeStable carry.
-func (f *Definition) Append(dst []byte) []byte {
-	if dst = unpack.AppendBool(f.TableTombstone.Append(unpack.AppendPrefixed(dst, f.Name)), f.Schema != nil); f.Schema == nil {
+func (def *Definition) Append(dst []byte) []byte {
+	if dst = unpack.AppendBool(def.TableTombstone.Append(unpack.AppendPrefixed(dst, def.Name)), def.Schema != nil); def.Schema == nil {
 		return dst
 	}
-	schema := *f.Schema
+	schema := *def.Schema
 	schema.Changed = 0 // all vgroups must encode a super table identically
 	return catalog.AppendSchema(dst, &schema)
 }
@@ -233,12 +235,12 @@ type PipeBatchWriter struct {
 }
 
 // Reset empties the writer, and keeps its largest buffers.
-func (p *PipeBatchWriter) Reset() {
-	*p = PipeBatchWriter{tables: section{bytes: p.tables.bytes[:0]}, blocks: section{bytes: p.blocks.bytes[:0]}}
+func (w *PipeBatchWriter) Reset() {
+	*w = PipeBatchWriter{tables: section{bytes: w.tables.bytes[:0]}, blocks: section{bytes: w.blocks.bytes[:0]}}
 }
 
 // TableCount returns the number of tables that were added.
-func (p *PipeBatchWriter) TableCount() int { return p.tables.count }
+func (w *PipeBatchWriter) TableCount() int { return w.tables.count }
 
 // section is one encoded list of a PipeBatch.
 type section struct {
@@ -262,70 +264,70 @@ func (s *section) added(bytes []byte) int {
 	return s.count - 1
 }
 
-func (p *PipeBatchWriter) size() int {
-	return len(p.definitions.bytes) + len(p.tables.bytes) + len(p.checksums.bytes) + len(p.blocks.bytes)
+func (w *PipeBatchWriter) size() int {
+	return len(w.definitions.bytes) + len(w.tables.bytes) + len(w.checksums.bytes) + len(w.blocks.bytes)
 }
 
 // Full reports whether the batch has reached a limit, so that the caller must start another.
-func (p *PipeBatchWriter) Full() bool {
-	return p.size() >= fullPipeBatchBytes || p.DecodedBytes >= FullDecodedBytes || p.blocks.count >= MaxPipeBatchBlocks ||
-		max(p.definitions.count, p.tables.count, p.checksums.count) >= maxPipeBatchItems
+func (w *PipeBatchWriter) Full() bool {
+	return w.size() >= fullPipeBatchBytes || w.DecodedBytes >= FullDecodedBytes || w.blocks.count >= MaxPipeBatchBlocks ||
+		max(w.definitions.count, w.tables.count, w.checksums.count) >= maxPipeBatchItems
 }
 
 // Define adds a definition if it is new, and returns its index.
-func (p *PipeBatchWriter) Define(f *Definition) int {
-	n, known := p.numbers[f]
+func (w *PipeBatchWriter) Define(f *Definition) int {
+	n, known := w.numbers[f]
 	if !known {
-		if p.numbers == nil {
-			p.numbers = map[*Definition]int{}
+		if w.numbers == nil {
+			w.numbers = map[*Definition]int{}
 		}
-		n = p.definitions.added(f.Append(p.definitions.bytes))
-		p.numbers[f] = n
-		p.DecodedBytes += f.Schema.DecodedBytes()
+		n = w.definitions.added(f.Append(w.definitions.bytes))
+		w.numbers[f] = n
+		w.DecodedBytes += f.Schema.DecodedBytes()
 	}
 	return n
 }
 
 // Add adds a table and returns its index.
-func (p *PipeBatchWriter) Add(t *TableState) int {
-	p.DecodedBytes += t.DecodedBytes()
-	return p.tables.added(t.append(binary.AppendUvarint(p.tables.grow(len(t.Name)), uint64(p.Define(t.Def)))))
+func (w *PipeBatchWriter) Add(t *TableState) int {
+	w.DecodedBytes += t.DecodedBytes()
+	return w.tables.added(t.append(binary.AppendUvarint(w.tables.grow(len(t.Name)), uint64(w.Define(t.Def)))))
 }
 
 // AddName is like Add for a child table that is not described. See TableState.Described.
-func (p *PipeBatchWriter) AddName(definition int, name string, i catalog.Incarnation, last catalog.TableTombstone) int {
+func (w *PipeBatchWriter) AddName(definition int, name string, i catalog.Incarnation, last catalog.TableTombstone) int {
 	t := TableState{Name: name, Incarnation: i, TableTombstone: last}
-	return p.tables.added(t.append(binary.AppendUvarint(p.tables.grow(len(t.Name)), uint64(definition))))
+	return w.tables.added(t.append(binary.AppendUvarint(w.tables.grow(len(t.Name)), uint64(definition))))
 }
 
 // AddChecksum adds a checksum for the sink to compare.
-func (p *PipeBatchWriter) AddChecksum(c RangeChecksum) {
-	p.checksums.added(c.Append(p.checksums.bytes))
+func (w *PipeBatchWriter) AddChecksum(c RangeChecksum) {
+	w.checksums.added(c.Append(w.checksums.bytes))
 }
 
 // AddBlock adds a block of the table with the given index. The caller adds its decoded size to
 // DecodedBytes.
-func (p *PipeBatchWriter) AddBlock(table int, b *PipedBlock) {
-	p.blocks.added(p.last.Append(p.blocks.grow(len(b.Block)), catalog.ObjectID(table), b.Newest, b.Path, b.Block))
+func (w *PipeBatchWriter) AddBlock(table int, b *PipedBlock) {
+	w.blocks.added(w.last.Append(w.blocks.grow(len(b.Block)), catalog.ObjectID(table), b.Newest, b.Path, b.Block))
 }
 
 // Append appends the encoded batch to dst.
-func (p *PipeBatchWriter) Append(dst []byte) []byte {
-	dst = append(slices.Grow(dst, p.size()+3*binary.MaxVarintLen32), pipeBatchVersion)
-	for _, s := range []section{p.definitions, p.tables, p.checksums} {
+func (w *PipeBatchWriter) Append(dst []byte) []byte {
+	dst = append(slices.Grow(dst, w.size()+3*binary.MaxVarintLen32), pipeBatchVersion)
+	for _, s := range []section{w.definitions, w.tables, w.checksums} {
 		dst = append(binary.AppendUvarint(dst, uint64(s.count)), s.bytes...)
 	}
-	return append(dst, p.blocks.bytes...)
+	return append(dst, w.blocks.bytes...)
 }
 
 // Live reports whether a delivered super table should be visible here: it exists at the source,
 // and last admits it. own is the local super table, or nil.
-func (f *Definition) Live(last catalog.TableTombstone, own *catalog.Stable) bool {
+func (def *Definition) Live(last catalog.TableTombstone, own *catalog.Stable) bool {
 	var here catalog.Incarnation
 	if own != nil {
 		here = own.Schema().Incarnation
 	}
-	return f.Schema != nil && last.Admits(f.Schema.Incarnation, here)
+	return def.Schema != nil && last.Admits(def.Schema.Incarnation, here)
 }
 
 // MergeTags overwrites each element of tags for which t has a newer, valid value. It reports

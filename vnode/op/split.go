@@ -48,18 +48,18 @@ type CatalogBatch struct {
 }
 
 // Append appends the body of a KindAdoptTables statement.
-func (s *CatalogBatch) Append(dst []byte) []byte {
-	dst = binary.BigEndian.AppendUint64(s.FencingToken.Append(dst), uint64(s.HLCTime))
-	dst = unpack.AppendBool(binary.BigEndian.AppendUint64(dst, uint64(s.RetentionTime)), s.Closes)
-	dst = binary.AppendUvarint(dst, uint64(len(s.Remove)))
-	for _, of := range s.Remove {
+func (b *CatalogBatch) Append(dst []byte) []byte {
+	dst = binary.BigEndian.AppendUint64(b.FencingToken.Append(dst), uint64(b.HLCTime))
+	dst = unpack.AppendBool(binary.BigEndian.AppendUint64(dst, uint64(b.RetentionTime)), b.Closes)
+	dst = binary.AppendUvarint(dst, uint64(len(b.Remove)))
+	for _, of := range b.Remove {
 		dst = binary.AppendUvarint(dst, uint64(of))
 	}
-	dst = binary.AppendUvarint(dst, uint64(len(s.Add)))
-	for _, record := range s.Add {
+	dst = binary.AppendUvarint(dst, uint64(len(b.Add)))
+	for _, record := range b.Add {
 		dst = unpack.AppendPrefixed(dst, record)
 	}
-	return s.Horizon.Append(dst)
+	return b.Horizon.Append(dst)
 }
 
 // DecodeCatalogBatch decodes a batch of catalog changes, and the objects that it adds.
@@ -127,9 +127,9 @@ type ShippedTombstone struct {
 }
 
 // Append appends the body of a KindAdoptTombstones statement.
-func (s *TombstoneBatch) Append(dst []byte) []byte {
-	dst = s.FencingToken.Append(dst)
-	for _, e := range s.Tombstones {
+func (b *TombstoneBatch) Append(dst []byte) []byte {
+	dst = b.FencingToken.Append(dst)
+	for _, e := range b.Tombstones {
 		dst = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(dst, uint64(e.Table)), e.From), e.To)
 		dst = unpack.AppendBool(block.AppendVersion(dst, e.UpTo), e.Shared)
 	}

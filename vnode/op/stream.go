@@ -44,11 +44,11 @@ type StreamCheckpoint struct {
 
 // Furthest returns the last entry of the source's log that the deliveries depend on. If the
 // source no longer has it, the source has lost the end of its log.
-func (r StreamCheckpoint) Furthest() Position {
-	if r.Horizon.Index > r.Index {
-		return r.Horizon
+func (c StreamCheckpoint) Furthest() Position {
+	if c.Horizon.Index > c.Index {
+		return c.Horizon
 	}
-	return r.Position
+	return c.Position
 }
 
 // Key returns the key of the stream's checkpoint record.
@@ -61,8 +61,8 @@ func (s StreamID) Key() []byte {
 }
 
 // Append appends the checkpoint in the form that its record and KindDeliver use.
-func (r *StreamCheckpoint) Append(dst []byte) []byte {
-	return binary.AppendUvarint(appendClusters(r.Horizon.Append(r.Position.Append(binary.AppendUvarint(dst, r.Count))), r.Omitted), uint64(r.LastDelivery))
+func (c *StreamCheckpoint) Append(dst []byte) []byte {
+	return binary.AppendUvarint(appendClusters(c.Horizon.Append(c.Position.Append(binary.AppendUvarint(dst, c.Count))), c.Omitted), uint64(c.LastDelivery))
 }
 
 // DecodeDeliveryHeader decodes a stream's key followed by its checkpoint. Both a stored record and the

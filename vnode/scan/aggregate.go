@@ -34,10 +34,10 @@ const (
 // tablesPerTask is the number of tables in one unit of work for an Aggregate goroutine.
 const tablesPerTask = 16
 
-// Aggregate computes the aggregates of the request for which in was opened. Groups are sorted by key.
-func (in *Snapshot) Aggregate(ctx context.Context, req AggregateRequest) ([]Group, error) {
-	work := make(chan []*catalog.Table, len(in.Tables)/tablesPerTask+1)
-	for tables := range slices.Chunk(in.Tables, tablesPerTask) {
+// Aggregate computes the aggregates of the request for which s was opened. Groups are sorted by key.
+func (s *Snapshot) Aggregate(ctx context.Context, req AggregateRequest) ([]Group, error) {
+	work := make(chan []*catalog.Table, len(s.Tables)/tablesPerTask+1)
+	for tables := range slices.Chunk(s.Tables, tablesPerTask) {
 		work <- tables
 	}
 	close(work)
@@ -45,7 +45,7 @@ func (in *Snapshot) Aggregate(ctx context.Context, req AggregateRequest) ([]Grou
 	results := make([]*aggregation, max(1, min(runtime.GOMAXPROCS(0), len(work))))
 	var workers errgroup.Group
 	for i := range results {
-		a := &aggregation{req: &req, span: in.Span, r: in.reader(), groups: make(map[string]map[int64]*Window)}
+		a := &aggregation{req: &req, span: s.Span, r: s.reader(), groups: make(map[string]map[int64]*Window)}
 		results[i] = a
 		workers.Go(func() error { return a.addTables(ctx, work) })
 	}

@@ -62,15 +62,15 @@ func NewRowHasher(table string, s *catalog.Schema, cut hlc.Timestamp) *RowHasher
 }
 
 // Add adds the rows of a decoded run to the checksum.
-func (x *RowHasher) Add(r Run) {
+func (h *RowHasher) Add(r Run) {
 	for row, versions := r.Lo, &r.Block.Versions; row < r.Hi; row++ {
-		place := Mix(x.table + uint64(r.Block.Values.Timestamps[row]))
-		if v := versions.At(row); v.HLCTime <= x.cut {
-			x.Rows, x.Sum = x.Rows+1, x.Sum+hashVersion(v, place)
+		place := Mix(h.table + uint64(r.Block.Values.Timestamps[row]))
+		if v := versions.At(row); v.HLCTime <= h.cut {
+			h.Rows, h.Sum = h.Rows+1, h.Sum+hashVersion(v, place)
 		}
-		for j, column := range x.columns {
-			if v := versions.Cell(j, row); v != block.Absent && v.HLCTime <= x.cut {
-				x.Sum += hashVersion(v, place+column+r.Block.ValueHash(j, row))
+		for j, column := range h.columns {
+			if v := versions.Cell(j, row); v != block.Absent && v.HLCTime <= h.cut {
+				h.Sum += hashVersion(v, place+column+r.Block.ValueHash(j, row))
 			}
 		}
 	}

@@ -27,46 +27,46 @@ type Snapshot struct {
 }
 
 // FilterTables keeps the tables for which pick returns true. A nil pick keeps all.
-func (r *Snapshot) FilterTables(pick func(*catalog.Table) bool) {
+func (s *Snapshot) FilterTables(pick func(*catalog.Table) bool) {
 	if pick != nil {
-		r.Tables = slices.DeleteFunc(r.Tables, func(t *catalog.Table) bool { return !pick(t) })
+		s.Tables = slices.DeleteFunc(s.Tables, func(t *catalog.Table) bool { return !pick(t) })
 	}
 }
 
 // SelectColumns sets Columns to the named columns, or to all if columns is nil. It returns
 // fault.ErrNoTable, fault.ErrSchemaChanged or fault.ErrNoColumn for the table name.
-func (r *Snapshot) SelectColumns(name string, schemaHash catalog.SchemaHash, columns []string) error {
-	if r.Schema == nil {
+func (s *Snapshot) SelectColumns(name string, schemaHash catalog.SchemaHash, columns []string) error {
+	if s.Schema == nil {
 		return fmt.Errorf("%w: %s", fault.ErrNoTable, name)
 	}
-	if !schemaHash.Matches(r.Schema) {
+	if !schemaHash.Matches(s.Schema) {
 		return fmt.Errorf("table %s: %w", name, fault.ErrSchemaChanged)
 	}
 	if columns == nil {
-		r.Columns = r.Schema.LiveColumns()
+		s.Columns = s.Schema.LiveColumns()
 	}
 	for _, wanted := range columns {
-		i := r.Schema.LiveIndex(wanted)
+		i := s.Schema.LiveIndex(wanted)
 		if i < 0 {
 			return fmt.Errorf("%w: %s of %s", fault.ErrNoColumn, wanted, name)
 		}
-		r.Columns = append(r.Columns, r.Schema.Columns[i])
+		s.Columns = append(s.Columns, s.Schema.Columns[i])
 	}
 	return nil
 }
 
-func (r *Snapshot) reader() *Reader {
-	rows := NewReader(r.View)
-	rows.Want(r.Schema, r.Columns)
+func (s *Snapshot) reader() *Reader {
+	rows := NewReader(s.View)
+	rows.Want(s.Schema, s.Columns)
 	return rows
 }
 
 // FirstBatch returns the first batch of rows of the snapshot's only table, and whether more may follow.
-func (in *Snapshot) FirstBatch(ctx context.Context) (rows *sql.Rows, more bool, err error) {
-	source := in.reader()
+func (s *Snapshot) FirstBatch(ctx context.Context) (rows *sql.Rows, more bool, err error) {
+	source := s.reader()
 	defer source.Close()
 	rows, limit := sql.NewRows(source.wanted, 0), batchRows(source.wanted)
-	err = source.readDecoded(ctx, in.Tables[0], in.Span, func(r Run) error {
+	err = source.readDecoded(ctx, s.Tables[0], s.Span, func(r Run) error {
 		rows.Append(r.Block.Values, r.Lo, min(r.Hi, r.Lo+limit-rows.Len()))
 		if rows.Len() == limit {
 			return ErrStop
@@ -81,14 +81,14 @@ func (in *Snapshot) FirstBatch(ctx context.Context) (rows *sql.Rows, more bool, 
 
 // SubtractFrom returns rows without the cells that are already stored.
 // The snapshot must have the columns of rows.
-func (in *Snapshot) SubtractFrom(ctx context.Context, rows *sql.Rows) (*sql.Rows, error) {
-	if len(in.Tables) != 1 {
+func (s *Snapshot) SubtractFrom(ctx context.Context, rows *sql.Rows) (*sql.Rows, error) {
+	if len(s.Tables) != 1 {
 		return nil, fault.ErrNoTable // a super table has taken the name
 	}
-	source := in.reader()
+	source := s.reader()
 	defer source.Close()
 	out, next := EmptyLike(rows), 0
-	err := source.readDecoded(ctx, in.Tables[0], in.Span, func(live Run) error {
+	err := source.readDecoded(ctx, s.Tables[0], s.Span, func(live Run) error {
 		for at := live.Lo; at < live.Hi; at++ {
 			if n, found := slices.BinarySearch(rows.Timestamps[next:], live.Block.Values.Timestamps[at]); found {
 				out.Append(rows, next, next+n)

@@ -43,58 +43,58 @@ func (s *successor) newRowSender(m *apply.SplitSnapshot) *rowSender {
 
 // throttle counts bytes of work, and applies the rate limit after every throttleBytes so that client
 // writes are not starved.
-func (c *rowSender) throttle(ctx context.Context, bytes int) error {
-	if c.work += bytes; c.work < throttleBytes {
+func (rs *rowSender) throttle(ctx context.Context, bytes int) error {
+	if rs.work += bytes; rs.work < throttleBytes {
 		return nil
 	}
-	bytes, c.work = c.work, 0
-	return c.to.route.Throttle(ctx, bytes)
+	bytes, rs.work = rs.work, 0
+	return rs.to.route.Throttle(ctx, bytes)
 }
 
 // load ships the rows of a table that x covers.
-func (c *rowSender) load(ctx context.Context, it catalog.Item, x *apply.TableChanges) error {
+func (rs *rowSender) load(ctx context.Context, it catalog.Item, x *apply.TableChanges) error {
 	t := it.Frozen()
-	c.batch.Begin(store.Series(c.to.ids[it]), it.Schema, func(b *store.Block) error { return c.pack(ctx, b) })
+	rs.batch.Begin(store.Series(rs.to.ids[it]), it.Schema, func(b *store.Block) error { return rs.pack(ctx, b) })
 	for _, span := range x.Spans {
-		if span.From = max(span.From, c.snapshot.Retained().From); span.From >= span.To {
+		if span.From = max(span.From, rs.snapshot.Retained().From); span.From >= span.To {
 			continue
 		}
-		err := c.from.ReadRows(ctx, t, span, func(r scan.Run) error {
+		err := rs.from.ReadRows(ctx, t, span, func(r scan.Run) error {
 			isChanged := func(row int) bool { return r.Block.Version(row).HLCTime >= x.Oldest }
-			if err := c.batch.AddIf(r, isChanged); err != nil {
+			if err := rs.batch.AddIf(r, isChanged); err != nil {
 				return err
 			}
-			return c.throttle(ctx, scan.ReadCost(r))
+			return rs.throttle(ctx, scan.ReadCost(r))
 		})
 		if err != nil {
 			return fmt.Errorf("send rows: %w", err)
 		}
 	}
-	return c.batch.Flush()
+	return rs.batch.Flush()
 }
 
 // pack adds a block to the next batch, and sends the batch if it is full.
-func (c *rowSender) pack(ctx context.Context, b *store.Block) error {
+func (rs *rowSender) pack(ctx context.Context, b *store.Block) error {
 	shipped := op.ShippedBlock{Table: catalog.ObjectID(b.Series), Newest: block.VersionOf(b), Block: b.Data}
-	c.blocks, c.count, c.decodedBytes = shipped.Append(c.blocks), c.count+1, c.decodedBytes+b.Decoded.Bytes
-	if len(c.blocks) < batchBytes && c.count < batchItems && c.decodedBytes < op.FullDecodedBytes {
+	rs.blocks, rs.count, rs.decodedBytes = shipped.Append(rs.blocks), rs.count+1, rs.decodedBytes+b.Decoded.Bytes
+	if len(rs.blocks) < batchBytes && rs.count < batchItems && rs.decodedBytes < op.FullDecodedBytes {
 		return nil
 	}
-	return c.send(ctx)
+	return rs.send(ctx)
 }
 
 // send ships the buffered blocks.
-func (c *rowSender) send(ctx context.Context) error {
-	if c.count == 0 {
+func (rs *rowSender) send(ctx context.Context) error {
+	if rs.count == 0 {
 		return nil
 	}
-	request := append(c.to.nextToken(c.snapshot).Append([]byte{byte(op.KindAdoptRows)}), c.blocks...)
-	c.blocks, c.count, c.decodedBytes = c.blocks[:0], 0, 0
-	if _, err := c.to.route.Send(ctx, c.to.number, request); err != nil {
+	request := append(rs.to.nextToken(rs.snapshot).Append([]byte{byte(op.KindAdoptRows)}), rs.blocks...)
+	rs.blocks, rs.count, rs.decodedBytes = rs.blocks[:0], 0, 0
+	if _, err := rs.to.route.Send(ctx, rs.to.number, request); err != nil {
 		return err
 	}
-	c.to.bytes.Add(int64(len(request)))
-	return c.throttle(ctx, shippedCost*len(request))
+	rs.to.bytes.Add(int64(len(request)))
+	return rs.throttle(ctx, shippedCost*len(request))
 }
 
 // comparison is the state of one call of findMissingRows.
@@ -112,15 +112,15 @@ type comparison struct {
 // findMissingRows compares checksums to find the rows that are missing from the successor's tables. The
 // successor cannot have extra rows: a table loses rows only through KEEP and range tombstones, and
 // both were already sent.
-func (c *rowSender) findMissingRows(ctx context.Context, tables []catalog.Item) (apply.Changes, error) {
-	x := &comparison{to: c.to, missing: apply.Changes{}}
+func (rs *rowSender) findMissingRows(ctx context.Context, tables []catalog.Item) (apply.Changes, error) {
+	x := &comparison{to: rs.to, missing: apply.Changes{}}
 	catalog.SortItems(tables) // the order in the store
 	for _, it := range tables {
-		if c.to.ids[it] == 0 {
+		if rs.to.ids[it] == 0 {
 			continue
 		}
 		s, span := scan.NewRowHasher(it.Table.Name, it.Schema, scan.AllVersions), block.Range{}
-		err := c.from.ReadRows(ctx, it.Frozen(), c.snapshot.Retained(), func(r scan.Run) error {
+		err := rs.from.ReadRows(ctx, it.Frozen(), rs.snapshot.Retained(), func(r scan.Run) error {
 			if s.Rows >= scan.ChecksumRows {
 				if err := x.add(ctx, it, span, s); err != nil {
 					return err
@@ -131,7 +131,7 @@ func (c *rowSender) findMissingRows(ctx context.Context, tables []catalog.Item) 
 			}
 			span.To = r.Block.Values.Timestamps[r.Hi-1] + 1
 			s.Add(r)
-			return c.throttle(ctx, scan.ReadCost(r))
+			return rs.throttle(ctx, scan.ReadCost(r))
 		})
 		if err == nil && s.Rows > 0 {
 			err = x.add(ctx, it, span, s)
@@ -144,29 +144,29 @@ func (c *rowSender) findMissingRows(ctx context.Context, tables []catalog.Item) 
 }
 
 // add appends the checksum of a range to the next request, and resets s.
-func (x *comparison) add(ctx context.Context, it catalog.Item, span block.Range, s *scan.RowHasher) error {
-	x.tables, x.spans, x.rows = append(x.tables, it.ID()), append(x.spans, span), x.rows+int(s.Rows)
-	x.body, s.RowSum = op.RangeChecksum{Table: uint64(x.to.ids[it]), Range: span, RowSum: s.RowSum}.Append(x.body), block.RowSum{}
-	if len(x.spans) < batchItems && x.rows < maxComparedRows {
+func (c *comparison) add(ctx context.Context, it catalog.Item, span block.Range, s *scan.RowHasher) error {
+	c.tables, c.spans, c.rows = append(c.tables, it.ID()), append(c.spans, span), c.rows+int(s.Rows)
+	c.body, s.RowSum = op.RangeChecksum{Table: uint64(c.to.ids[it]), Range: span, RowSum: s.RowSum}.Append(c.body), block.RowSum{}
+	if len(c.spans) < batchItems && c.rows < maxComparedRows {
 		return nil
 	}
-	return x.send(ctx)
+	return c.send(ctx)
 }
 
-// send sends the pending checksums, and records the ranges that differ in x.missing.
-func (x *comparison) send(ctx context.Context) error {
-	same, err := x.to.route.Send(ctx, x.to.number, append([]byte{queryRows}, x.body...))
+// send sends the pending checksums, and records the ranges that differ in c.missing.
+func (c *comparison) send(ctx context.Context) error {
+	same, err := c.to.route.Send(ctx, c.to.number, append([]byte{queryRows}, c.body...))
 	if err != nil {
 		return err
 	}
-	if len(same) != len(x.spans) {
-		return unpack.Corruptf("got %d results for %d row ranges", len(same), len(x.spans))
+	if len(same) != len(c.spans) {
+		return unpack.Corruptf("got %d results for %d row ranges", len(same), len(c.spans))
 	}
-	for i, span := range x.spans {
+	for i, span := range c.spans {
 		if same[i] == 0 {
-			x.missing.Note(x.tables[i], span, 0)
+			c.missing.Note(c.tables[i], span, 0)
 		}
 	}
-	*x = comparison{to: x.to, missing: x.missing}
+	*c = comparison{to: c.to, missing: c.missing}
 	return nil
 }
