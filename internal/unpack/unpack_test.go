@@ -103,3 +103,20 @@ func FuzzReader(f *testing.F) {
 		}
 	})
 }
+
+// Callers classify errors by ErrCorrupt, so only a Checked reader may report it.
+func TestOnlyCheckedReportsErrCorrupt(t *testing.T) {
+	for name, read := range map[string]func(*Reader){
+		"short number":   func(r *Reader) { r.BigUint64() },
+		"short string":   func(r *Reader) { r.Prefixed() },
+		"long list":      func(r *Reader) { r.ListLen(1) },
+		"trailing bytes": func(r *Reader) { r.Byte() },
+	} {
+		for want, r := range map[bool]Reader{false: From([]byte{2, 0}), true: Checked([]byte{2, 0})} {
+			read(&r)
+			if err := r.End(); err == nil || errors.Is(err, ErrCorrupt) != want {
+				t.Errorf("%s: got %v, want an error that is ErrCorrupt: %t", name, err, want)
+			}
+		}
+	}
+}
