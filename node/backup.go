@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
-	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
@@ -30,7 +30,7 @@ type backupService struct {
 // Restore refuses rows once a host of the database has raised DISK_NEARLY_FULL. That is well
 // before the host purges its trash or refuses ordinary writes. The error is not temporary,
 // so the tool stops.
-func (b backupService) Restore(ctx context.Context, s query.Session, r backup.RestoreRequest) (int64, error) {
+func (b backupService) Restore(ctx context.Context, s access.Session, r backup.RestoreRequest) (int64, error) {
 	if d := b.overview().ShortOfSpace(r.Database); d != 0 {
 		return 0, &outcome.CodedError{Code: outcome.Uncoded, Text: fmt.Sprintf(
 			"the disk of %s is nearly full, and the rest is reserved for new rows and the trash: %s", dnodeName(d), disk.RemedyFreeDisk)}
@@ -41,7 +41,7 @@ func (b backupService) Restore(ctx context.Context, s query.Session, r backup.Re
 // backupFindings reports the databases without a complete backup within maxAge, unless maxAge
 // is zero. A new database has maxAge for its first backup. A time far in the future counts
 // as overdue, so that one wrong clock reading cannot silence the alarm.
-func backupFindings(databases []mnode.Database, maxAge time.Duration, now time.Time) []alarm.Finding {
+func backupFindings(databases []meta.Database, maxAge time.Duration, now time.Time) []alarm.Finding {
 	var overdue []string
 	for _, db := range databases {
 		last := db.BackedUp
@@ -72,6 +72,6 @@ func (n *Node) collectBackups(t *api.Scrape) {
 	if len(databases) == 0 {
 		return
 	}
-	oldest := slices.MinFunc(databases, func(a, b mnode.Database) int { return a.BackedUp.Compare(b.BackedUp) })
+	oldest := slices.MinFunc(databases, func(a, b meta.Database) int { return a.BackedUp.Compare(b.BackedUp) })
 	t.Gauge("tnode_backup_end_time_seconds", "Time of the last backup of the least recently backed up database; 0 if a database has no backup.").Sample(float64(max(0, oldest.BackedUp.Unix())))
 }

@@ -8,10 +8,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/backup"
-	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
@@ -25,7 +25,7 @@ func TestRestoreStopsAtANearlyFullDisk(t *testing.T) {
 				{Database: "behind", Members: []status.MemberRow{{Dnode: 1, Role: consensus.RoleMaster}, {Dnode: 2}}},
 			},
 		}
-		_, err := backupService{overview: func() status.Overview { return o }}.Restore(t.Context(), query.Session{}, backup.RestoreRequest{Database: "both"})
+		_, err := backupService{overview: func() status.Overview { return o }}.Restore(t.Context(), access.Session{}, backup.RestoreRequest{Database: "both"})
 		f := api.Describe(err)
 		if !strings.Contains(f.Text, "dnode 2 is nearly full") || (&client.Error{Code: int(f.Code)}).Temporary() {
 			t.Errorf("%s: got %+v, want a final refusal that names dnode 2", code, f)
@@ -41,7 +41,7 @@ func TestRestoreStopsAtANearlyFullDisk(t *testing.T) {
 func TestBackupOverdue(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	old, recent := now.Add(-48*time.Hour), now.Add(-time.Hour)
-	databases := []mnode.Database{
+	databases := []meta.Database{
 		{Name: "new", Created: recent},
 		{Name: "never", Created: old},
 		{Name: "saved", Created: old, BackedUp: recent},

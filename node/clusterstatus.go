@@ -13,7 +13,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/version"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
@@ -49,7 +50,7 @@ func maskAll(texts []string, mask func(string) string) (masked []string) {
 
 // restrict removes from s the rows about databases that user may not see, and masks their names
 // in texts. Alarms stay, so that monitoring sees the same health with every account.
-func restrict(s client.Status, v *mnode.View, user string) client.Status {
+func restrict(s client.Status, v *meta.View, user string) client.Status {
 	account, _ := v.User(user)
 	hidden := func(database string) bool { return database != "" && !account.MaySee(database, "", "") }
 	mask := v.Masker(user)
@@ -82,7 +83,7 @@ func restrict(s client.Status, v *mnode.View, user string) client.Status {
 // maxFailoversShown is the number of recent leader changes that the status shows.
 const maxFailoversShown = 5
 
-func failovers(all []mnode.Failover) []client.Failover {
+func failovers(all []meta.Failover) []client.Failover {
 	list := []client.Failover{}
 	for _, f := range all[:min(len(all), maxFailoversShown)] {
 		c := client.Failover{
@@ -172,7 +173,7 @@ func diskReason(d status.DnodeRow) string {
 	return ""
 }
 
-func tasks(all []mnode.Task) []client.Task {
+func tasks(all []plan.Task) []client.Task {
 	list := []client.Task{}
 	for _, t := range all {
 		object := "cluster"

@@ -10,29 +10,30 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // The status shows every consequence of the second host being offline.
 func TestBuildStatus(t *testing.T) {
 	at := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
-	members := []mnode.Member{{Replica: 1, Dnode: 1}, {Replica: 2, Dnode: 2}, {Replica: 3, Witness: true}}
+	members := []meta.Member{{Replica: 1, Dnode: 1}, {Replica: 2, Dnode: 2}, {Replica: 3, Witness: true}}
 	async := func(g id.Group, database string) status.GroupRow {
-		return status.GroupRow{Group: g, Database: database, Status: mnode.Formed, Mode: consensus.ModeAsync, Arbitrator: consensus.ArbitratorEngaged, Members: []status.MemberRow{
+		return status.GroupRow{Group: g, Database: database, Status: meta.Formed, Mode: consensus.ModeAsync, Arbitrator: consensus.ArbitratorEngaged, Members: []status.MemberRow{
 			{Dnode: 1, Role: consensus.RoleMaster}, {Dnode: 2},
 		}}
 	}
-	alone := status.GroupRow{Group: 4, Database: "plant", Status: mnode.Formed, Mode: consensus.ModeSync, Members: []status.MemberRow{{Dnode: 1, Role: consensus.RoleMaster}}}
+	alone := status.GroupRow{Group: 4, Database: "plant", Status: meta.Formed, Mode: consensus.ModeSync, Members: []status.MemberRow{{Dnode: 1, Role: consensus.RoleMaster}}}
 	o := status.Overview{
 		Self: 1, Alive: 2, Metadata: async(id.Mnode, ""), Groups: []status.GroupRow{async(3, "plant"), alone},
-		View: &mnode.View{Cluster: mnode.Cluster{ID: 7}, Groups: []mnode.Group{
+		View: &meta.View{Cluster: meta.Cluster{ID: 7}, Groups: []meta.Group{
 			{ID: id.Mnode, Members: members}, {ID: 3, Members: members}, {ID: 4, Members: members[:1]},
 		}},
 		Dnodes: []status.DnodeRow{
-			{ID: 1, EndPoint: "a:6030", Status: status.DnodeReady, ReachesArbitrator: true}, {ID: 2, EndPoint: "b:6030", Status: status.DnodeOffline, Unready: mnode.Unready{Reason: "status msg timeout"}, Age: time.Minute},
+			{ID: 1, EndPoint: "a:6030", Status: status.DnodeReady, ReachesArbitrator: true}, {ID: 2, EndPoint: "b:6030", Status: status.DnodeOffline, Unready: plan.Unready{Reason: "status msg timeout"}, Age: time.Minute},
 		},
-		Tasks: []mnode.Task{
+		Tasks: []plan.Task{
 			{Group: 3, What: "add replica", Waiting: "dnode 2 has 7 of 100 entries", Since: at}, {Group: id.Mnode, What: "change members", Since: at},
 		},
 		Arbitrator: &status.DnodeRow{EndPoint: "w:6042", Status: status.DnodeReady},
@@ -41,7 +42,7 @@ func TestBuildStatus(t *testing.T) {
 		{Finding: alarm.Finding{Code: alarm.Async, Object: "database plant", Description: "some are away", Action: "bring them back"}, Level: alarm.Warning, Since: at},
 	}}
 	built := buildStatus(o, state, client.Status{EndPoint: "a:6030", At: at, Started: at})
-	built.Failovers = failovers([]mnode.Failover{{
+	built.Failovers = failovers([]meta.Failover{{
 		At: at, From: 2, To: 1, Cause: consensus.CauseKilled, Detection: 120 * time.Millisecond, Vote: 10 * time.Millisecond,
 	}})
 	got, err := json.MarshalIndent(built, "", " ")
@@ -158,9 +159,9 @@ func TestBuildStatus(t *testing.T) {
 }
 
 func TestRestrict(t *testing.T) {
-	v := &mnode.View{
-		Users:  []mnode.User{{Name: "joe", Grants: []mnode.Grant{{Database: "plant", Read: true}}}},
-		Groups: []mnode.Group{{ID: id.Mnode}, {ID: 2, Database: "plant"}, {ID: 3, Database: "secret-1"}}, DroppedNames: []string{"old secret"},
+	v := &meta.View{
+		Users:  []meta.User{{Name: "joe", Grants: []meta.Grant{{Database: "plant", Read: true}}}},
+		Groups: []meta.Group{{ID: id.Mnode}, {ID: 2, Database: "plant"}, {ID: 3, Database: "secret-1"}}, DroppedNames: []string{"old secret"},
 	}
 	const name, text = "secret-1", "dnode 1 has plant, `secret-1`, old secret"
 	shared := client.Replication{Sources: []client.PipeSource{{Database: name}}, Pipes: []client.Pipe{{

@@ -17,7 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/membership"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file connects the gossip protocol (internal/membership) to the host. Gossip notices quickly
@@ -294,7 +294,7 @@ func (g *gossip) pendingHosts(links []peer.Link) (pending []peer.Remote) {
 
 // expectedHosts returns the other members with their candidate gossip addresses. The endPoints
 // function returns the endpoints at which a member may be dialled.
-func (g *gossip) expectedHosts(v *mnode.View, self id.UUID, links []peer.Link, endPoints func(mnode.Dnode) []string) []membership.ExpectedHost {
+func (g *gossip) expectedHosts(v *meta.View, self id.UUID, links []peer.Link, endPoints func(meta.Dnode) []string) []membership.ExpectedHost {
 	up := map[id.UUID]peer.Remote{}
 	for _, l := range links {
 		if l.State == peer.LinkUp {

@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/membership"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // testGossip returns the gossip state of dnode 1, without starting gossip.
@@ -29,13 +29,13 @@ func linkTo(n byte, boot uint64, addr string) peer.Link {
 // member has reported, or else the ports that this host's configuration suggests.
 func TestExpectedHosts(t *testing.T) {
 	g := testGossip(&bytes.Buffer{})
-	v := &mnode.View{Dnodes: []mnode.Dnode{
+	v := &meta.View{Dnodes: []meta.Dnode{
 		{ID: 1, EndPoint: "a:1", UUID: id.UUID{1}}, {ID: 2, EndPoint: "b:1", UUID: id.UUID{2}}, {ID: 3, EndPoint: "c:1", UUID: id.UUID{3}},
 		{ID: 4, EndPoint: "d:1"}, // admitted, but has never joined
 	}}
 	links := []peer.Link{linkTo(2, 5, "b2:1"), linkTo(9, 1, ""), {Remote: peer.Remote{UUID: id.UUID{3}, Host: 3}}}
 	links[1].Remote.Host = 0 // the arbitrator
-	where := func(d mnode.Dnode) []string { return []string{d.EndPoint} }
+	where := func(d meta.Dnode) []string { return []string{d.EndPoint} }
 	expect := func(what string, want ...membership.ExpectedHost) {
 		t.Helper()
 		got := g.expectedHosts(v, id.UUID{1}, links, where)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/api/rest"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
@@ -116,7 +117,7 @@ func kindOf(statement []byte) int {
 }
 
 // Run implements rest.Runner.
-func (t *timedRunner) Run(ctx context.Context, s query.Session, statement []byte) (*query.Result, error) {
+func (t *timedRunner) Run(ctx context.Context, s access.Session, statement []byte) (*query.Result, error) {
 	kind, start := &t.kinds[kindOf(statement)], time.Now()
 	result, err := t.runner.Run(ctx, s, statement)
 	t.bytes.Add(uint64(len(statement)))

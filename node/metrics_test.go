@@ -11,13 +11,14 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
 type runnerFunc func(statement string) error
 
-func (f runnerFunc) Run(_ context.Context, _ query.Session, statement []byte) (*query.Result, error) {
+func (f runnerFunc) Run(_ context.Context, _ access.Session, statement []byte) (*query.Result, error) {
 	return &query.Result{}, f(string(statement))
 }
 
@@ -29,7 +30,7 @@ func TestStatementsAreTimedByKind(t *testing.T) {
 		return nil
 	}))
 	for _, s := range []string{"INSERT INTO t", "insert into u", "Select 1", "select wrong", "use d", ""} {
-		_, _ = times.Run(t.Context(), query.Session{}, []byte(s))
+		_, _ = times.Run(t.Context(), access.Session{}, []byte(s))
 	}
 	m := api.Metrics(slog.New(slog.DiscardHandler), times.seconds)
 	w := httptest.NewRecorder()
@@ -59,7 +60,7 @@ func TestUnservedStatements(t *testing.T) {
 		return nil
 	}))
 	for _, s := range []string{"right", "wrong", "full"} {
-		_, _ = times.Run(t.Context(), query.Session{}, []byte(s))
+		_, _ = times.Run(t.Context(), access.Session{}, []byte(s))
 	}
 	if n, last := times.unserved.Load(), times.lastUnserved.Load(); n != 1 || last == 0 || times.bytes.Load() != 14 {
 		t.Errorf("%d unserved, last at %d, %d bytes; want 1, now, 14", n, last, times.bytes.Load())

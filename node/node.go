@@ -22,7 +22,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/api/rest"
 	"github.com/tarbitrator/tarbitrator/node/clock"
@@ -70,7 +70,7 @@ type Node struct {
 	wal         *wal.Log
 	writer      *wal.Writer
 	disk        *disk.Monitor
-	limits      mnode.Quota // without CatalogBytes
+	limits      plan.Quota // without CatalogBytes
 	catalog     *catalogQuota
 	clock       *clock.Clock
 	guard       *clock.Guard
@@ -303,7 +303,7 @@ func (n *Node) newHost() (err error) {
 		JoinKey: n.config.Secrets.Join, EnrolKey: n.config.Secrets.Enrol, Version: version.Build(),
 		Cores: runtime.NumCPU(), Settings: shared, Stale: n.lineages.Stale, Hints: n.gossip, Now: n.guard.Now,
 		FillReport: n.fillReport, Notified: n.notifier.Notified,
-		Balance: mnode.BalanceConfig{On: c.Balance, Interval: c.BalanceInterval},
+		Balance: plan.BalanceConfig{On: c.Balance, Interval: c.BalanceInterval},
 	}, n.record, n.net, n.groups, n.openShard, n.log)
 	n.net.Handle(callGossip, n.gossip.serveInfo)
 	cluster := func() id.Cluster { return n.record.Identity().Cluster }
@@ -312,7 +312,7 @@ func (n *Node) newHost() (err error) {
 }
 
 // fillReport implements host.Config.FillReport.
-func (n *Node) fillReport(r *mnode.Report) {
+func (n *Node) fillReport(r *plan.Report) {
 	usage := n.disk.Usage()
 	r.DiskBytes, r.FreeBytes, r.DiskPressure = usage.DiskBytes, usage.FreeBytes, n.disk.Pressure()
 	r.Quota, r.Scrub, r.Findings = n.quotaReport(), n.scrubProgress(), n.localFindings()

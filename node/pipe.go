@@ -10,11 +10,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/api/pipe"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
-	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
@@ -45,7 +45,7 @@ func (n *Node) auditPipe(by replication.Client, database, action string, tables 
 	for i, name := range tables {
 		objects[i] = sql.TableName{Database: database, Name: name}.String()
 	}
-	n.engine.Access().AuditChange(query.Session{User: by.User, Address: by.Address}, "pipe: "+action, objects...)
+	n.engine.Access().AuditChange(access.Session{User: by.User, Address: by.Address}, "pipe: "+action, objects...)
 }
 
 // pipeHost adapts a Node to the host interfaces of a pipe's source and sink.
@@ -58,7 +58,7 @@ func (h pipeHost) Now() time.Time { return h.node.clock.Now() }
 
 // ObserveClock implements pipes.Host.
 func (h pipeHost) ObserveClock(t time.Time) { h.node.guard.ObserveSink(t) }
-func (h pipeHost) Grace() mnode.Grace       { return h.node.engine.Grace() }
+func (h pipeHost) Grace() meta.Grace        { return h.node.engine.Grace() }
 
 func (h pipeHost) Throttle(ctx context.Context, n int) error { return h.node.groups.Throttle(ctx, n) }
 

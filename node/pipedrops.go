@@ -12,8 +12,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
 // This file handles two effects of a DROP that arrives from another cluster through a pipe. The
@@ -40,7 +42,7 @@ func (h pipeHost) watchGrants(g id.Group) (update func(context.Context)) {
 			}
 		}
 	}
-	var trash []*vnode.Trashed
+	var trash []*catalog.Trashed
 	if len(view.SavedGrants) > 0 {
 		trash = v.Trashed()
 	}
@@ -68,10 +70,10 @@ func (h pipeHost) revokeGrants(ctx context.Context, v *vnode.Vnode, database str
 	}
 	for _, t := range v.Trashed() {
 		if t.Created().Equal(created[t.Name]) {
-			err = errors.Join(err, h.Exec(ctx, mnode.ForgetTables{Database: database, Tables: []string{t.Name}, Grace: mnode.Grace(t.Grace)}))
+			err = errors.Join(err, h.Exec(ctx, command.ForgetTables{Database: database, Tables: []string{t.Name}, Grace: meta.Grace(t.Grace)}))
 		}
 	}
-	return errors.Join(err, h.Exec(ctx, mnode.ForgetTables{Database: database, Tables: slices.Sorted(maps.Keys(created))}))
+	return errors.Join(err, h.Exec(ctx, command.ForgetTables{Database: database, Tables: slices.Sorted(maps.Keys(created))}))
 }
 
 // creationTime returns when the table or super table of a name was created, or zero if there is none.
@@ -92,10 +94,10 @@ const lateDropMargin = time.Minute
 // watchLateDrops maintains n.lateDrops: one finding for each database whose trash has rows
 // that are newer than their DROP. It reads each trash entry once, and again only after an error.
 func (n *Node) watchLateDrops(ctx context.Context) error {
-	var known map[*vnode.Trashed]bool
+	var known map[*catalog.Trashed]bool
 	for loop.Pause(ctx, alarmInterval) == nil {
 		var found []alarm.Finding
-		view, next, reported := n.host.View(), map[*vnode.Trashed]bool{}, map[string]bool{}
+		view, next, reported := n.host.View(), map[*catalog.Trashed]bool{}, map[string]bool{}
 		for _, g := range view.Vgroups("") {
 			v, ok := queryCluster{Host: n.host}.Vnode(g.ID)
 			if !ok || !view.Serves(g) {
@@ -120,7 +122,7 @@ func (n *Node) watchLateDrops(ctx context.Context) error {
 	return nil
 }
 
-func lateDropFinding(database string, t *vnode.Trashed) alarm.Finding {
+func lateDropFinding(database string, t *catalog.Trashed) alarm.Finding {
 	d := sql.Dropped{Object: sql.TableName{Database: database, Name: t.Name}, ID: t.Dropped, Stable: t.Stable != nil}
 	return alarm.Finding{
 		Code: alarm.DropHidNewerRows, Object: "database " + database,

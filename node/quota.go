@@ -11,7 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -42,8 +43,8 @@ const (
 const catalogRemedy = "DROP and PURGE tables or databases, or raise catalogMemory on that host; see docs/reference/limitations.md#limits-on-tables-and-vgroups"
 
 // quotaLimits returns the configured limits, or their defaults for the given usable memory.
-func quotaLimits(c conf.Config, usable int64) mnode.Quota {
-	q := mnode.Quota{MaxVnodes: c.SupportVnodes, MaxCatalogBytes: int64(c.CatalogMemory)}
+func quotaLimits(c conf.Config, usable int64) plan.Quota {
+	q := plan.Quota{MaxVnodes: c.SupportVnodes, MaxCatalogBytes: int64(c.CatalogMemory)}
 	if q.MaxVnodes == 0 {
 		q.MaxVnodes = int(min(max(usable/memoryPerVnode, minDefaultVnodes), maxDefaultVnodes))
 	}
@@ -78,7 +79,7 @@ type catalogQuota struct {
 type peerCatalog struct{ limit, offset int64 }
 
 // update derives the offsets from the reports of the hosts. own is this host's catalog by vgroup.
-func (q *catalogQuota) update(groups []mnode.Group, own map[id.Group]int64, reports map[id.Host]mnode.Quota) {
+func (q *catalogQuota) update(groups []meta.Group, own map[id.Group]int64, reports map[id.Host]plan.Quota) {
 	sums := map[id.Host]int64{}
 	for _, g := range groups {
 		for _, m := range g.Data() {
@@ -89,7 +90,7 @@ func (q *catalogQuota) update(groups []mnode.Group, own map[id.Group]int64, repo
 			}
 		}
 	}
-	peers, total := map[id.Host]peerCatalog{}, mnode.Quota{CatalogBytes: own}.CatalogTotal()
+	peers, total := map[id.Host]peerCatalog{}, plan.Quota{CatalogBytes: own}.CatalogTotal()
 	for n, r := range reports {
 		if r.MaxCatalogBytes > 0 {
 			peers[n] = peerCatalog{limit: r.MaxCatalogBytes, offset: sums[n] - total}
@@ -102,11 +103,11 @@ func (q *catalogQuota) update(groups []mnode.Group, own map[id.Group]int64, repo
 
 // reserve sets bytes aside on each replica of the groups, until release is called. It returns
 // a fault.ErrCatalogFull if a host would exceed its limit.
-func (q *catalogQuota) reserve(self id.Host, groups []mnode.Group, bytes int64) (release func(), err error) {
+func (q *catalogQuota) reserve(self id.Host, groups []meta.Group, bytes int64) (release func(), err error) {
 	local, remote := map[id.Host]int64{}, map[id.Host]int64{} // by whether this host has the group too
 	for _, g := range groups {
 		members, need := g.Data(), remote
-		if slices.ContainsFunc(members, func(m mnode.Member) bool { return m.Dnode == self }) {
+		if slices.ContainsFunc(members, func(m meta.Member) bool { return m.Dnode == self }) {
 			need = local
 		}
 		for _, m := range members {
@@ -157,7 +158,7 @@ func (q *catalogQuota) release(need map[id.Host]int64) {
 }
 
 // quotaFindings returns the alarms of a host with this catalog size and number of replicas.
-func quotaFindings(host string, limits mnode.Quota, catalogBytes int64, vnodes int) (found []alarm.Finding) {
+func quotaFindings(host string, limits plan.Quota, catalogBytes int64, vnodes int) (found []alarm.Finding) {
 	if catalogBytes*100 >= limits.MaxCatalogBytes*quotaAlarmPercent {
 		found = append(found, alarm.Finding{
 			Code: alarm.CatalogNearlyFull, Object: host, Action: catalogRemedy,
@@ -187,7 +188,7 @@ func (n *Node) buildQuota() {
 func (n *Node) reserveCatalog(group id.Group, bytes int64, allGroups bool) (release func(), err error) {
 	view := n.host.View()
 	g, ok := view.Group(group)
-	groups := []mnode.Group{g}
+	groups := []meta.Group{g}
 	if ok && allGroups {
 		groups = view.Vgroups(g.Database)
 	}
@@ -195,7 +196,7 @@ func (n *Node) reserveCatalog(group id.Group, bytes int64, allGroups bool) (rele
 }
 
 // quotaReport returns the limits of this host, and the catalog size of each of its replicas.
-func (n *Node) quotaReport() mnode.Quota {
+func (n *Node) quotaReport() plan.Quota {
 	q := n.limits
 	q.CatalogBytes = map[id.Group]int64{}
 	for g, shard := range n.host.Shards() {

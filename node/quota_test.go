@@ -8,7 +8,8 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
@@ -24,10 +25,10 @@ func TestQuotaDefaultsAndAlarms(t *testing.T) {
 
 func TestCatalogQuota(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		on := func(g id.Group, hosts ...id.Host) mnode.Group {
-			group := mnode.Group{ID: g}
+		on := func(g id.Group, hosts ...id.Host) meta.Group {
+			group := meta.Group{ID: g}
 			for _, n := range hosts {
-				group.Members = append(group.Members, mnode.Member{Dnode: n})
+				group.Members = append(group.Members, meta.Member{Dnode: n})
 			}
 			return group
 		}
@@ -35,9 +36,9 @@ func TestCatalogQuota(t *testing.T) {
 		mine, shared, theirs := on(2, 1), on(3, 1, 2), on(4, 2)
 		used := int64(530)
 		q := &catalogQuota{limit: 1000, used: func() int64 { return used }, reportDelay: time.Second, reserved: map[id.Host]int64{}}
-		q.update([]mnode.Group{mine, shared, theirs}, map[id.Group]int64{2: 500, 3: 30},
-			map[id.Host]mnode.Quota{2: {MaxCatalogBytes: 100, CatalogBytes: map[id.Group]int64{3: 1, 4: 20}}})
-		wantFree := func(why string, bytes int64, groups ...mnode.Group) (release func()) {
+		q.update([]meta.Group{mine, shared, theirs}, map[id.Group]int64{2: 500, 3: 30},
+			map[id.Host]plan.Quota{2: {MaxCatalogBytes: 100, CatalogBytes: map[id.Group]int64{3: 1, 4: 20}}})
+		wantFree := func(why string, bytes int64, groups ...meta.Group) (release func()) {
 			t.Helper()
 			if _, err := q.reserve(1, groups, bytes+1); !errors.Is(err, fault.ErrCatalogFull) {
 				t.Fatalf("%s: %d bytes: got %v, want ErrCatalogFull", why, bytes+1, err)

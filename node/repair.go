@@ -10,7 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/status"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -102,7 +102,7 @@ func explainDamage(d vnode.Damage, database string, singleReplica bool) (descrip
 }
 
 // scrubProgress returns this host's scrub progress.
-func (n *Node) scrubProgress() mnode.Scrub {
+func (n *Node) scrubProgress() plan.Scrub {
 	p := n.scrubber.Progress()
 	p.Repaired = n.disk.Stores().Repaired()
 	return p

@@ -9,7 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
@@ -62,7 +62,7 @@ func (s *Sender) newTransfer() *transfer {
 	t := &transfer{Sender: s, began: s.cfg.Now(), checkpoints: slices.Clone(s.stream.Checkpoints)}
 	t.sink = delta.Sink{
 		Stream: s.cfg.Hello.Stream, Direct: s.welcome.Direct, OwnOnly: s.cfg.Pipe.OwnOnly, Oldest: s.welcome.Oldest, Lost: s.welcome.Lost,
-		VgroupOf: func(name string) int { return mnode.Shard(name, len(t.checkpoints)) }, Describe: s.stream.Retry.Describe,
+		VgroupOf: func(name string) int { return meta.Shard(name, len(t.checkpoints)) }, Describe: s.stream.Retry.Describe,
 	}
 	t.sink.Stream.Sink = s.welcome.Origin
 	for _, r := range t.checkpoints {
@@ -70,7 +70,7 @@ func (s *Sender) newTransfer() *transfer {
 	}
 	if len(s.cfg.Skips) > 0 {
 		t.sink.Skips = func(name string, entry id.Index) bool {
-			return slices.ContainsFunc(s.cfg.Skips, func(k mnode.Skip) bool { return k.Covers(name, entry) })
+			return slices.ContainsFunc(s.cfg.Skips, func(k meta.Skip) bool { return k.Covers(name, entry) })
 		}
 	}
 	return t

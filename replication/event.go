@@ -6,7 +6,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
@@ -151,9 +151,9 @@ func FailureOf(err error) *Failure {
 		f.Cause = UnknownTable
 	case errors.Is(err, fault.ErrAhead):
 		f.Cause = Ahead
-	case errors.Is(err, fault.ErrSuperseded), errors.Is(err, outcome.ErrDropped), code == mnode.CodeConflict:
+	case errors.Is(err, fault.ErrSuperseded), errors.Is(err, outcome.ErrDropped), code == meta.CodeConflict:
 		f.Cause = Stale
-	case code == mnode.CodeOutOfMemory, code == mnode.CodeOutOfVnodes: // the text names a dnode of the sink but is shown at the source
+	case code == meta.CodeOutOfMemory, code == meta.CodeOutOfVnodes: // the text names a dnode of the sink but is shown at the source
 		f.Cause, f.Text = Refused, "at the sink: "+f.Text
 	case errors.Is(err, fault.ErrDiskSpace), errors.Is(err, consensus.ErrDiskFull), outcome.Of(err) == outcome.Refused:
 		f.Cause = Refused

@@ -10,7 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -34,7 +35,7 @@ const directTimeout = time.Hour
 
 // Host is the interface to the host on which a Receiver runs.
 type Host interface {
-	View() *mnode.View
+	View() *meta.View
 	Origin() id.Cluster
 	Now() time.Time
 	// Vnode returns this host's replica of a group, if it has one.
@@ -42,9 +43,9 @@ type Host interface {
 	// Forward calls Serve on the leader of a group.
 	Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error)
 	// Define returns once all vgroups of a database have applied the statement.
-	Define(ctx context.Context, d mnode.Define) error
+	Define(ctx context.Context, d command.Define) error
 	// Grace returns the grace period for objects that are dropped now.
-	Grace() mnode.Grace
+	Grace() meta.Grace
 }
 
 // A Receiver implements Sink on any host of the sink cluster. It is stateless. The caller must have
@@ -181,10 +182,10 @@ func (r Receiver) deliver(ctx context.Context, v *vnode.Vnode, req Request) (del
 		Audit:         audit,
 		Piped:         view.Piped(db.Name),
 		Grace:         catalog.Grace(grace),
-		Owns:          func(table string) bool { return mnode.Shard(table, len(db.Groups)) == shard },
+		Owns:          func(table string) bool { return meta.Shard(table, len(db.Groups)) == shard },
 		Define: func(ctx context.Context, stable string, definition []byte) error {
-			err := r.Host.Define(ctx, mnode.Define{
-				Database: db.Name, Table: stable, First: mnode.Shard(stable, len(db.Groups)), Merge: definition, Grace: grace,
+			err := r.Host.Define(ctx, command.Define{
+				Database: db.Name, Table: stable, First: meta.Shard(stable, len(db.Groups)), Merge: definition, Grace: grace,
 			})
 			if err != nil && outcome.Coded(err).Code == outcome.Coded(fault.ErrTableExists).Code { // the mnode keeps only the error code
 				return fault.ErrTableExists

@@ -13,7 +13,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
@@ -28,8 +28,8 @@ import (
 // Config configures a Sender. It is immutable after NewSender; a changed pipe needs a new Sender.
 type Config struct {
 	Hello  Hello
-	Pipe   mnode.Pipe
-	Skips  []mnode.Skip // skips that apply to this stream
+	Pipe   meta.Pipe
+	Skips  []meta.Skip  // skips that apply to this stream
 	Vnode  *vnode.Vnode // leader of the source vgroup
 	Groups []id.Group   // all vgroups of the source database
 	Sink   Sink
@@ -226,7 +226,7 @@ type Status struct {
 	Failing  time.Duration `json:",omitzero"` // duration of the failure as of the last attempt
 	Refusals int           `json:",omitzero"`
 	// Skip is the skip that would get the stream past a refusal, or zero if there is none.
-	Skip mnode.Skip `json:",omitzero"`
+	Skip meta.Skip `json:",omitzero"`
 }
 
 // Stopped reports whether the stream was refused so often that it retries only once a minute.
@@ -268,7 +268,7 @@ func (s *Sender) publish(now time.Duration) {
 		next.Failure, next.Failing, next.Refusals = t.Failure, now-t.Since, t.Refusals
 	}
 	if t.Cause == Refused && t.Action == s.batch.Action && (t.Action == Ship || t.Table != "") {
-		next.Skip = mnode.Skip{
+		next.Skip = meta.Skip{
 			Pipe: s.cfg.Pipe.Name, Number: s.cfg.Pipe.Number, Database: s.cfg.Hello.Database, Group: s.cfg.Vnode.Group(),
 			Table: t.Table, First: s.batch.First, Last: s.batch.Upto.Index, Reason: t.Text,
 		}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
@@ -34,14 +34,14 @@ type Hello struct {
 	From     string      // endpoint of the sending host
 	Stream   op.StreamID // Stream.Sink is not set
 	Database string
-	Options  mnode.Options // used to create the database if it is missing
+	Options  meta.Options // used to create the database if it is missing
 	// SchemaOwner is the owner of the database according to the source.
-	SchemaOwner mnode.SchemaOwner `json:",omitzero"`
+	SchemaOwner meta.SchemaOwner `json:",omitzero"`
 	// To, if not zero, is the only cluster that may answer. It is set for addresses that were
 	// discovered rather than configured.
 	To id.Cluster `json:",omitzero"`
 	// Mark is the restore mark of the source's database.
-	Mark mnode.RestoreMark `json:",omitzero"`
+	Mark meta.RestoreMark `json:",omitzero"`
 }
 
 // Welcome is the handshake response: the sink's state for a stream.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/test/golden"
@@ -33,7 +33,7 @@ func bodies(t testing.TB) (list [][]byte) {
 			t.Fatal(err)
 		}
 	}
-	add(json.Marshal(Hello{Pipe: "p", Cluster: 10, From: "a:6030", Stream: someStream, Database: "d", Options: mnode.DefaultOptions()}))
+	add(json.Marshal(Hello{Pipe: "p", Cluster: 10, From: "a:6030", Stream: someStream, Database: "d", Options: meta.DefaultOptions()}))
 	add(EncodeResponse(Welcome{Cluster: 12, Origin: 12, Groups: []id.Group{3}, Checkpoints: []op.StreamCheckpoint{someCheckpoint}, Direct: []id.Cluster{14}, Oldest: -1, Clock: time.Unix(1, 0).UTC()}, nil))
 	add(someRequest.Encode())
 	add(EncodeResponse(delta.DeliveryResult{Checkpoint: someCheckpoint, RowCounts: delta.RowCounts{Stored: 1, TooOld: 2, Dropped: 3}, Differ: []int{4}}, nil))
@@ -101,7 +101,7 @@ func FuzzHello(f *testing.F) {
 
 // The error text is shown at the source, whose dnodes have the same numbers as the sink's.
 func TestSinkLimitErrorNamesSink(t *testing.T) {
-	for _, err := range []error{fault.ErrCatalogFull, &mnode.Error{Code: mnode.CodeOutOfVnodes, Text: "dnode 1 is full"}} {
+	for _, err := range []error{fault.ErrCatalogFull, &meta.Error{Code: meta.CodeOutOfVnodes, Text: "dnode 1 is full"}} {
 		want := Failure{Cause: Refused, Text: "at the sink: " + err.Error()}
 		if got := FailureOf(FailureOf(err)); *got != want {
 			t.Errorf("got %+v, want %+v", *got, want)

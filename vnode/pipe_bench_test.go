@@ -15,7 +15,7 @@ import (
 // with one row for each of 4,000 tables.
 func BenchmarkPipe(b *testing.B) {
 	b.Run("one writes", func(b *testing.B) { benchmarkPipe(b, false) })
-	b.Run("both write", func(b *testing.B) { benchmarkPipe(b, true) }) // each row is looked up: see deliver.go
+	b.Run("both write", func(b *testing.B) { benchmarkPipe(b, true) }) // each row is looked up: see replication/delta/conflict.go
 }
 
 func benchmarkPipe(b *testing.B, both bool) {

@@ -17,7 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // ErrUnsafe is returned by Safe if the machine must stay on. The reasons have been printed.
@@ -118,7 +118,7 @@ func (t Tool) queryVerdict(ctx context.Context) (*client.Verdict, error) {
 }
 
 func name(v *client.Verdict) string {
-	return fmt.Sprintf("%s (%s)", mnode.MachineName(id.Host(v.Dnode)), v.EndPoint)
+	return fmt.Sprintf("%s (%s)", meta.MachineName(id.Host(v.Dnode)), v.EndPoint)
 }
 
 func (t Tool) formatVerdict(v *client.Verdict) string {

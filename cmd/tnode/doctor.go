@@ -14,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/node/api"
-	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 // This file defines tnode doctor. It finds the configuration, identity and process of the local
@@ -39,7 +39,7 @@ func doctorCommand() *cli.Command {
 			if err != nil {
 				return err
 			}
-			identity, err := host.ReadIdentity(config.DataDir)
+			identity, err := record.ReadIdentity(config.DataDir)
 			list := doctor.Host{
 				Config: config, Cluster: identity.Cluster, PID: pid,
 				Status: func(ctx context.Context) (*client.Status, error) { return localStatus(ctx, config) },

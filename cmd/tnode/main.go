@@ -14,7 +14,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/logqueue"
 	"github.com/tarbitrator/tarbitrator/internal/version"
-	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
 
 // Exit codes. They are part of the public interface: scripts rely on them.
@@ -52,7 +52,7 @@ func app() *cli.App {
 	cli.HelpFlag = &cli.BoolFlag{Name: "help", Usage: "show help"}
 	cli.VersionFlag = &cli.BoolFlag{Name: "version", Aliases: []string{"V"}, Usage: "print the version"}
 	cli.VersionPrinter = func(c *cli.Context) {
-		fmt.Fprintf(c.App.Writer, "tnode %s %s/%s, server version %s\n", version.Build(), runtime.GOOS, runtime.GOARCH, query.Version)
+		fmt.Fprintf(c.App.Writer, "tnode %s %s/%s, server version %s\n", version.Build(), runtime.GOOS, runtime.GOARCH, expr.ServerVersion)
 	}
 	app := &cli.App{
 		Name: "tnode", Usage: "a data host of a time-series cluster for two servers",

@@ -1,6 +1,6 @@
 // Package level defines feature levels, which let hosts of two versions share a
 // cluster during a rolling upgrade. A program supports all levels up to Newest.
-// The level of a cluster is mnode.View.Level; docs/internals/decisions/0010-feature-levels.md
+// The level of a cluster is meta.View.Level; docs/internals/decisions/0010-feature-levels.md
 // describes how it rises.
 package level
 

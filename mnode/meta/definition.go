@@ -72,7 +72,7 @@ func (s *SQL) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Date orders a definition relative to those of other clusters. It mirrors vnode.Date.
+// Date orders a definition relative to those of other clusters. It mirrors op.Date.
 type Date struct {
 	HLCTime hlc.Timestamp `json:"Stamp"`
 	Piped   bool          `json:",omitzero"`

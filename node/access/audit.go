@@ -15,7 +15,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
@@ -225,7 +225,7 @@ func mayHaveChanged(q sql.Statement, err error) bool {
 	if drop, ok := q.(*sql.DropTable); ok && len(drop.Tables) > 1 && code != CodeDenied {
 		return true // some may have been dropped
 	}
-	return outcome.MayBeDone(err) || code == mnode.CodeConflict && continuesLater(q)
+	return outcome.MayBeDone(err) || code == meta.CodeConflict && continuesLater(q)
 }
 
 // continuesLater reports whether the mnode may accept a statement, and finish it once all vgroups are available.

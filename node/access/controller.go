@@ -9,7 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -22,8 +22,8 @@ import (
 
 // Cluster provides the metadata, which holds the accounts and their grants. See route.Cluster.
 type Cluster interface {
-	View() *mnode.View
-	Refresh(ctx context.Context) (*mnode.View, error)
+	View() *meta.View
+	Refresh(ctx context.Context) (*meta.View, error)
 }
 
 // Controller authorizes, admits and audits the requests of clients. It is safe for concurrent use.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file authorizes requests against the accounts and grants in this host's view of the
@@ -109,13 +109,13 @@ func (c *Controller) AllowsAllTables(s Session, database string) bool {
 }
 
 // UserOf returns the session's account, or one without rights if it has been dropped.
-func (c *Controller) UserOf(s Session) mnode.User {
+func (c *Controller) UserOf(s Session) meta.User {
 	u, _ := c.cluster.View().User(s.User)
 	return u
 }
 
 // hasRight reports whether u, which is not a super user, has the right n.
-func (c *Controller) hasRight(ctx context.Context, s Session, u *mnode.User, n sql.Permission) (bool, error) {
+func (c *Controller) hasRight(ctx context.Context, s Session, u *meta.User, n sql.Permission) (bool, error) {
 	switch n.Right {
 	case sql.RightNone:
 		return true, nil
@@ -138,7 +138,7 @@ func (c *Controller) hasRight(ctx context.Context, s Session, u *mnode.User, n s
 }
 
 // Granted reports whether u has right r on a table whose super table is stable.
-func Granted(u *mnode.User, r sql.Right, database, table, stable string) bool {
+func Granted(u *meta.User, r sql.Right, database, table, stable string) bool {
 	switch r {
 	case sql.RightRead:
 		return u.MayRead(database, table, stable)
@@ -153,7 +153,7 @@ func Granted(u *mnode.User, r sql.Right, database, table, stable string) bool {
 //
 // USING must name a super table that the account may write, or the one that the table belongs
 // to. Any other could reveal its columns in an error, or get a new child.
-func (c *Controller) hasTableRight(ctx context.Context, s Session, u *mnode.User, n sql.Permission) (bool, error) {
+func (c *Controller) hasTableRight(ctx context.Context, s Session, u *meta.User, n sql.Permission) (bool, error) {
 	database, table := s.DatabaseOf(n.On), n.On.Name
 	mayUse := n.Stable == "" || Granted(u, n.Right, database, n.Stable, "")
 	switch {

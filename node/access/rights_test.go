@@ -8,20 +8,20 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
 // metadataCluster provides only metadata: view is this host's, and newest is the mnode leader's.
 type metadataCluster struct {
 	route.Cluster
-	view, newest *mnode.View
+	view, newest *meta.View
 	refreshes    int
 }
 
-func (c *metadataCluster) View() *mnode.View { return c.view }
+func (c *metadataCluster) View() *meta.View { return c.view }
 
-func (c *metadataCluster) Refresh(context.Context) (*mnode.View, error) {
+func (c *metadataCluster) Refresh(context.Context) (*meta.View, error) {
 	c.refreshes++
 	if c.newest == nil {
 		return nil, errors.New("no master")
@@ -30,15 +30,15 @@ func (c *metadataCluster) Refresh(context.Context) (*mnode.View, error) {
 	return c.view, nil
 }
 
-func withGrants(grants ...mnode.Grant) *mnode.View {
-	return &mnode.View{Users: []mnode.User{{Name: "joe", Enabled: true, Grants: grants}, {Name: "root", Super: true}}}
+func withGrants(grants ...meta.Grant) *meta.View {
+	return &meta.View{Users: []meta.User{{Name: "joe", Enabled: true, Grants: grants}, {Name: "root", Super: true}}}
 }
 
 // A right that was just granted through another host takes effect here. Without an mnode leader,
 // the host uses its local metadata. Repeated denials cause at most ten refreshes per second.
 func TestAllowRefreshesBeforeDenying(t *testing.T) {
 	read := sql.Permission{Right: sql.RightRead, On: sql.TableName{Database: "plant", Name: "pumps"}}
-	granted := withGrants(mnode.Grant{Database: "plant", Read: true})
+	granted := withGrants(meta.Grant{Database: "plant", Read: true})
 	granted.Index = 2
 	c := &metadataCluster{view: withGrants(), newest: granted}
 	e := newController(c, slog.New(slog.DiscardHandler))
@@ -59,7 +59,7 @@ func TestAllowRefreshesBeforeDenying(t *testing.T) {
 }
 
 func TestAllow(t *testing.T) {
-	c := &metadataCluster{view: withGrants(mnode.Grant{Database: "plant", Read: true})}
+	c := &metadataCluster{view: withGrants(meta.Grant{Database: "plant", Read: true})}
 	e := newController(c, slog.New(slog.DiscardHandler))
 	for _, x := range []struct {
 		name, user, database string
@@ -82,7 +82,7 @@ func TestAllow(t *testing.T) {
 
 // BenchmarkAllow measures the permission check that precedes parsing a table of an INSERT.
 func BenchmarkAllow(b *testing.B) {
-	c := &metadataCluster{view: withGrants(mnode.Grant{Database: "plant", Read: true, Write: true})}
+	c := &metadataCluster{view: withGrants(meta.Grant{Database: "plant", Read: true, Write: true})}
 	e := newController(c, slog.New(slog.DiscardHandler))
 	needs := []sql.Permission{{Right: sql.RightWrite, On: sql.TableName{Database: "plant", Name: "pumps"}}}
 	what := &sql.Insert{}

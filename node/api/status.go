@@ -10,7 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // This file serves the monitoring endpoints (see Status) and the check whether a machine can be
@@ -111,7 +111,7 @@ func writeJSON(w http.ResponseWriter, v any) {
 // SafetyChecker decides whether a machine can be shut down safely. A verdict names only databases
 // that the user may see.
 type SafetyChecker interface {
-	Safe(ctx context.Context, user, machine string) (host.Verdict, error)
+	Safe(ctx context.Context, user, machine string) (status.Verdict, error)
 }
 
 // maxSafetyChecks limits concurrent safety checks; further requests wait. Each check causes

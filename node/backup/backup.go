@@ -14,7 +14,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/version"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -69,7 +70,7 @@ func (b *Service) NoteBackup(ctx context.Context, s access.Session, databases []
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, b.config.MaxWait, outcome.ErrWaitTimeout)
 	defer cancel()
-	if err := b.cluster.Exec(ctx, mnode.NoteBackup{Databases: databases}); err != nil {
+	if err := b.cluster.Exec(ctx, command.NoteBackup{Databases: databases}); err != nil {
 		return err
 	}
 	b.access.AuditChange(s, "record a backup", databases...)
@@ -81,7 +82,7 @@ func (b *Service) allowBackup(ctx context.Context, s access.Session, database st
 	return b.access.Allow(ctx, s, access.RequestName("backup of "+database), need)
 }
 
-func (b *Service) shard(db mnode.Database, g id.Group) format.Shard {
+func (b *Service) shard(db meta.Database, g id.Group) format.Shard {
 	options := OptionsText(db.Options)
 	if db.NoReplicate {
 		options += " REPLICATE 0"
@@ -93,7 +94,7 @@ func (b *Service) shard(db mnode.Database, g id.Group) format.Shard {
 }
 
 // OptionsText formats o in the syntax of CREATE DATABASE.
-func OptionsText(o mnode.Options) string {
+func OptionsText(o meta.Options) string {
 	strict := "off"
 	if o.Strict {
 		strict = "on"
@@ -152,13 +153,13 @@ func (b *Service) Backup(ctx context.Context, s access.Session, g id.Group, know
 }
 
 // databaseOf returns the database of vgroup g.
-func (b *Service) databaseOf(g id.Group) (mnode.Database, error) {
+func (b *Service) databaseOf(g id.Group) (meta.Database, error) {
 	for _, db := range b.cluster.View().Databases {
 		if slices.Contains(db.Groups, g) {
 			return db, nil
 		}
 	}
-	return mnode.Database{}, noVgroupError(fmt.Sprintf("vgroup %d belongs to no database: it was dropped, or the database has new vgroups", g))
+	return meta.Database{}, noVgroupError(fmt.Sprintf("vgroup %d belongs to no database: it was dropped, or the database has new vgroups", g))
 }
 
 // noVgroupError returns a "Vgroup does not exist" error. Another host may be able to serve the request.

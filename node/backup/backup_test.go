@@ -15,11 +15,14 @@ import (
 	format "github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/test/replica"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // A backup client that stops reading must not block a replica from closing, for example
@@ -62,7 +65,7 @@ func TestSlowExportSendsKeepalive(t *testing.T) {
 		}
 		sent.Reset()
 		x := &exporter{w: w, unthrottledBytes: throttleBytes, throttle: func(context.Context, int) error { time.Sleep(keepaliveInterval); return nil }}
-		err = s.vnodes[2].Export(t.Context(), func(ctx context.Context, from *vnode.Export) error {
+		err = s.vnodes[2].Export(t.Context(), func(ctx context.Context, from *scan.Export) error {
 			_, err := x.days(ctx, from)
 			return err
 		})
@@ -99,8 +102,8 @@ func TestIdleRelayDoesNotCloseReplacement(t *testing.T) {
 
 // ALTER DATABASE and pipes can lower REPLICA below QUORUM, which CREATE DATABASE refuses.
 func TestOptionsOfABackupAfterReplicaWasLowered(t *testing.T) {
-	o := mnode.DefaultOptions()
-	o.Others = []mnode.Option{{Name: "quorum", Value: "2"}}
+	o := meta.DefaultOptions()
+	o.Others = []meta.Option{{Name: "quorum", Value: "2"}}
 	if _, err := sql.Parse("CREATE DATABASE d " + OptionsText(o)); err != nil {
 		t.Error(err)
 	}
@@ -109,15 +112,15 @@ func TestOptionsOfABackupAfterReplicaWasLowered(t *testing.T) {
 // leaderHost leads the vgroups 2 and 3 of the database d.
 type leaderHost struct {
 	route.Cluster
-	view    *mnode.View
+	view    *meta.View
 	vnodes  map[id.Group]*vnode.Vnode
 	service *Service
 }
 
-func (h *leaderHost) View() *mnode.View                            { return h.view }
-func (h *leaderHost) Refresh(context.Context) (*mnode.View, error) { return h.view, nil }
-func (h *leaderHost) Vnode(g id.Group) (*vnode.Vnode, bool)        { return h.vnodes[g], true }
-func (h *leaderHost) Exec(context.Context, mnode.Command) error    { return errors.ErrUnsupported }
+func (h *leaderHost) View() *meta.View                            { return h.view }
+func (h *leaderHost) Refresh(context.Context) (*meta.View, error) { return h.view, nil }
+func (h *leaderHost) Vnode(g id.Group) (*vnode.Vnode, bool)       { return h.vnodes[g], true }
+func (h *leaderHost) Exec(context.Context, command.Command) error { return errors.ErrUnsupported }
 
 func (h *leaderHost) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
 	return h.service.Handlers()[method](ctx, id.UUID{}, g, body)
@@ -127,8 +130,8 @@ func (h *leaderHost) Forward(ctx context.Context, g id.Group, method string, bod
 func newService(t *testing.T, rows int) (*leaderHost, *Service) {
 	t.Helper()
 	groups := []id.Group{2, 3}
-	h := &leaderHost{vnodes: map[id.Group]*vnode.Vnode{}, view: &mnode.View{
-		Databases: []mnode.Database{{Name: "d", Groups: groups, Ready: true}}, Users: []mnode.User{{Name: "root", Super: true}},
+	h := &leaderHost{vnodes: map[id.Group]*vnode.Vnode{}, view: &meta.View{
+		Databases: []meta.Database{{Name: "d", Groups: groups, Ready: true}}, Users: []meta.User{{Name: "root", Super: true}},
 	}}
 	columns := []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}, {Name: "v", Type: sql.TypeBigInt}, {Name: "s", Type: sql.TypeVarchar, Length: 20}}
 	for _, g := range groups {
@@ -139,11 +142,11 @@ func newService(t *testing.T, rows int) (*leaderHost, *Service) {
 			r.Columns[0].Ints = append(r.Columns[0].Ints, n)
 			r.Columns[1].AppendText("text")
 		}
-		for _, write := range []vnode.Op{
-			vnode.CreateStable{Name: "st", Columns: columns, Tags: []sql.Column{{Name: "site", Type: sql.TypeInt}}},
-			vnode.Insert{Tables: []vnode.TableRows{{Table: fmt.Sprint("c", g), Using: &vnode.Using{Stable: "st", Tags: []sql.Value{{}}}, Rows: r}}},
+		for _, write := range []op.Op{
+			op.CreateStable{Name: "st", Columns: columns, Tags: []sql.Column{{Name: "site", Type: sql.TypeInt}}},
+			op.Insert{Tables: []op.TableRows{{Table: fmt.Sprint("c", g), Using: &op.Using{Stable: "st", Tags: []sql.Value{{}}}, Rows: r}}},
 		} {
-			if _, err := h.vnodes[g].Write(t.Context(), vnode.Statement{Op: write}); err != nil {
+			if _, err := h.vnodes[g].Write(t.Context(), op.Statement{Op: write}); err != nil {
 				t.Fatal(err)
 			}
 		}

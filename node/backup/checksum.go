@@ -14,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
 
 // This file computes the checksum of a database, with which users compare two clusters. It is read
@@ -28,19 +28,19 @@ const checksumPageBytes = 1 << 20
 // page, and in ChecksumPage.Next it marks the last.
 type ChecksumPosition struct {
 	Group  id.Group
-	Cursor vnode.Cursor
+	Cursor delta.Cursor
 }
 
 // ChecksumRequest requests one page of checksums for a time range of a database.
 type ChecksumRequest struct {
 	Database string
-	Span     vnode.Range
+	Span     block.Range
 	From     ChecksumPosition
 }
 
 // ChecksumPage is one page of a checksum. The checksum is the sum of all pages.
 type ChecksumPage struct {
-	vnode.Summary
+	delta.Summary
 	Next ChecksumPosition
 }
 

@@ -7,7 +7,8 @@ import (
 
 	format "github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // This file encodes a snapshot of one local replica in the backup format. Here "part" means a
@@ -38,7 +39,7 @@ type exporter struct {
 }
 
 // write is the callback for Vnode.Export.
-func (x *exporter) write(ctx context.Context, from *vnode.Export) error {
+func (x *exporter) write(ctx context.Context, from *scan.Export) error {
 	defer context.AfterFunc(ctx, func() { x.interrupt(context.Cause(ctx)) })()
 	if err := x.definitions(ctx, from); err != nil {
 		return err
@@ -57,7 +58,7 @@ func (x *exporter) write(ctx context.Context, from *vnode.Export) error {
 		if err := x.w.BeginDay(d); err != nil {
 			return err
 		}
-		err := from.Rows(ctx, d.Number, func(t *vnode.Table, rows *vnode.VersionedRows) error { return x.table(ctx, t, rows) })
+		err := from.Rows(ctx, d.Number, func(t *catalog.Table, rows *scan.VersionedRows) error { return x.table(ctx, t, rows) })
 		if err != nil {
 			return err
 		}
@@ -69,7 +70,7 @@ func (x *exporter) write(ctx context.Context, from *vnode.Export) error {
 }
 
 // definitions begins the part of the vgroup, and writes all tables without their rows.
-func (x *exporter) definitions(ctx context.Context, from *vnode.Export) (err error) {
+func (x *exporter) definitions(ctx context.Context, from *scan.Export) (err error) {
 	x.shard.Index, x.shard.HLCTime = from.Index, from.HLCTime
 	if x.w, err = format.NewWriter(x.to, x.shard); err != nil {
 		return err
@@ -80,7 +81,7 @@ func (x *exporter) definitions(ctx context.Context, from *vnode.Export) (err err
 		}
 	}
 	for _, t := range from.Tables {
-		if err := x.table(ctx, t, &vnode.VersionedRows{Rows: sql.NewRows(t.Schema().Live(), 0)}); err != nil {
+		if err := x.table(ctx, t, &scan.VersionedRows{Rows: sql.NewRows(t.Schema().Live(), 0)}); err != nil {
 			return err
 		}
 	}
@@ -89,7 +90,7 @@ func (x *exporter) definitions(ctx context.Context, from *vnode.Export) (err err
 
 // days returns the days that have rows. The scan can exceed the reader's idle timeout, so it
 // flushes the writer every keepaliveInterval.
-func (x *exporter) days(ctx context.Context, from *vnode.Export) ([]format.Day, error) {
+func (x *exporter) days(ctx context.Context, from *scan.Export) ([]format.Day, error) {
 	lastFlush := time.Now()
 	found, err := from.Days(ctx, func(bytes int) error {
 		if err := x.applyRateLimit(ctx, bytes); err != nil || time.Since(lastFlush) < keepaliveInterval {
@@ -105,7 +106,7 @@ func (x *exporter) days(ctx context.Context, from *vnode.Export) ([]format.Day, 
 	return days, err
 }
 
-func (x *exporter) table(ctx context.Context, t *vnode.Table, v *vnode.VersionedRows) error {
+func (x *exporter) table(ctx context.Context, t *catalog.Table, v *scan.VersionedRows) error {
 	out := format.Table{Name: t.Name, Time: t.Schema().Time, Rows: v.Rows, HLCTimes: v.HLCTimes, Origins: v.Origins, Continued: v.Rows.Len() > 0}
 	if t.Stable != nil {
 		out.Stable, out.Tags, out.Values = t.Stable.Name, t.Schema().Tags(), t.Tags()

@@ -18,7 +18,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file restores tables from a backup, one frame (a unit of the backup format) at a time. The
@@ -179,7 +181,7 @@ func (b *Service) handleRestore(ctx context.Context, g id.Group, body []byte) (*
 	if err != nil {
 		return nil, err
 	}
-	var in vnode.Insert
+	var in op.Insert
 	var rows int64
 	for i := range tables {
 		t := &tables[i]
@@ -209,14 +211,14 @@ func (b *Service) handleRestore(ctx context.Context, g id.Group, body []byte) (*
 }
 
 // overwrite writes all cells of in, and then the tags of those tables whose tags differ.
-func overwrite(ctx context.Context, v *vnode.Vnode, in vnode.Insert) error {
-	if _, err := v.Write(ctx, vnode.Statement{Op: in}); err != nil {
+func overwrite(ctx context.Context, v *vnode.Vnode, in op.Insert) error {
+	if _, err := v.Write(ctx, op.Statement{Op: in}); err != nil {
 		return err
 	}
-	var changes []vnode.Statement
+	var changes []op.Statement
 	for _, t := range in.Tables {
 		if live := v.Table(t.Table); live != nil && t.Using != nil && !hasTags(live, t.Using) {
-			changes = append(changes, vnode.Statement{Op: vnode.SetTags{Table: t.Table, Names: t.Using.TagNames, Tags: t.Using.Tags}})
+			changes = append(changes, op.Statement{Op: op.SetTags{Table: t.Table, Names: t.Using.TagNames, Tags: t.Using.Tags}})
 		}
 	}
 	for len(changes) > 0 {
@@ -230,7 +232,7 @@ func overwrite(ctx context.Context, v *vnode.Vnode, in vnode.Insert) error {
 }
 
 // hasTags reports whether t has exactly the tags of u, in that order.
-func hasTags(t *vnode.Table, u *vnode.Using) bool {
+func hasTags(t *catalog.Table, u *op.Using) bool {
 	named := func(c sql.Column, name string) bool { return c.Name == name }
 	return slices.Equal(t.Tags(), u.Tags) && slices.EqualFunc(t.Schema().Tags(), u.TagNames, named)
 }
@@ -258,7 +260,7 @@ func explainSchemaMismatch(v *vnode.Vnode, database string, tables []format.Tabl
 
 // createPlain creates a table without a super table. It fails if a child table has the name.
 func createPlain(ctx context.Context, v *vnode.Vnode, t *format.Table) error {
-	_, err := v.Write(ctx, vnode.Statement{Op: vnode.CreateTable{Name: t.Name, Columns: t.Columns(), IfNotExists: true}})
+	_, err := v.Write(ctx, op.Statement{Op: op.CreateTable{Name: t.Name, Columns: t.Columns(), IfNotExists: true}})
 	if errors.Is(err, fault.ErrTableExists) {
 		return fmt.Errorf("restore plain table %s: %w as a child table; drop it, or restore under another name with --as", t.Name, err)
 	}
@@ -266,7 +268,7 @@ func createPlain(ctx context.Context, v *vnode.Vnode, t *format.Table) error {
 }
 
 // rowsWithinKeep returns the rows of t that are within the database's KEEP.
-func rowsWithinKeep(t *format.Table, v *vnode.Vnode) vnode.TableRows {
+func rowsWithinKeep(t *format.Table, v *vnode.Vnode) op.TableRows {
 	rows := t.Rows
 	// The margin of one minute excludes rows that would expire before they are written.
 	oldest := v.Oldest(time.Minute)
@@ -275,9 +277,9 @@ func rowsWithinKeep(t *format.Table, v *vnode.Vnode) vnode.TableRows {
 		rows = sql.NewRows(route.Declarations(rows.Columns), rows.Len()-first)
 		rows.Append(t.Rows, first, t.Rows.Len())
 	}
-	out := vnode.TableRows{Table: t.Name, Rows: rows}
+	out := op.TableRows{Table: t.Name, Rows: rows}
 	if t.Stable != "" {
-		out.Using = &vnode.Using{Stable: t.Stable, Tags: t.Values}
+		out.Using = &op.Using{Stable: t.Stable, Tags: t.Values}
 		for _, tag := range t.Tags {
 			out.Using.TagNames = append(out.Using.TagNames, tag.Name)
 		}

@@ -7,7 +7,8 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/memory"
@@ -20,11 +21,11 @@ import (
 
 // Cluster is a Service's interface to its host. See route.Cluster for the first three methods.
 type Cluster interface {
-	View() *mnode.View
+	View() *meta.View
 	Vnode(g id.Group) (*vnode.Vnode, bool)
 	Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error)
 	// Exec changes the metadata, and waits until View includes the change.
-	Exec(ctx context.Context, c mnode.Command) error
+	Exec(ctx context.Context, c command.Command) error
 }
 
 // Config holds the limits of a Service. It is immutable after New.

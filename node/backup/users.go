@@ -5,7 +5,8 @@ import (
 
 	format "github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
@@ -46,12 +47,12 @@ func (b *Service) RestoreUser(ctx context.Context, s access.Session, saved forma
 	if err := sql.CheckUserName(saved.Name); err != nil {
 		return err
 	}
-	c := mnode.RestoreUser{User: mnode.CreateUser{
+	c := command.RestoreUser{User: command.CreateUser{
 		Name: saved.Name, Hash: saved.Hash, Default: saved.Default,
-		Account: mnode.Account{Enable: &saved.Enabled, Sysinfo: &saved.Sysinfo, CreateDB: &saved.CreateDB, ImportUsers: &saved.ImportUsers},
+		Account: command.Account{Enable: &saved.Enabled, Sysinfo: &saved.Sysinfo, CreateDB: &saved.CreateDB, ImportUsers: &saved.ImportUsers},
 	}}
 	for _, g := range saved.Grants {
-		c.Grants = append(c.Grants, mnode.Grant(g))
+		c.Grants = append(c.Grants, meta.Grant(g))
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, b.config.MaxWait, outcome.ErrWaitTimeout)
 	defer cancel()

@@ -14,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/balance"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -216,9 +216,9 @@ func (m *Monitor) SegmentBytes() uint64 { return m.segment }
 func (m *Monitor) Stores() *store.Disk { return m.stores }
 
 // Pressure returns the disk state for this host's status report.
-func (m *Monitor) Pressure() mnode.DiskPressure {
+func (m *Monitor) Pressure() plan.DiskPressure {
 	st := m.state()
-	return mnode.DiskPressure{RejectsRows: st.level() == SpaceFull, ReserveBytes: st.marks.recoveryMark(SpaceTight)}
+	return plan.DiskPressure{RejectsRows: st.level() == SpaceFull, ReserveBytes: st.marks.recoveryMark(SpaceTight)}
 }
 
 // Findings returns the disk space finding for the named host, if there is one.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
 )
 
 // This file empties the trash: the dropped databases and tables that UNDROP can still restore. An
@@ -32,7 +32,7 @@ const (
 //
 // The end of a grace period is a wall clock time, which is too early if the clock was behind at the
 // DROP. An item therefore expires only after this process has also seen it in the trash for
-// DropGrace or vnode.MinGrace, whichever is shorter, by the monotonic clock.
+// DropGrace or apply.MinGrace, whichever is shorter, by the monotonic clock.
 type Purger struct {
 	Now        func() time.Time   // without unconfirmed clock jumps
 	Trash      func() []TrashItem // oldest drop first
@@ -101,7 +101,7 @@ func (p *Purger) purgeDue(ctx context.Context, now time.Time, elapsed time.Durat
 	for _, item := range p.Trash() {
 		// The wait counts down, but stays at purgeDelay or more until the grace period has ended.
 		if wait, seen := p.waits[item.Dropped]; !seen {
-			waits[item.Dropped] = max(item.purgeDelay(), min(p.DropGrace, vnode.MinGrace))
+			waits[item.Dropped] = max(item.purgeDelay(), min(p.DropGrace, apply.MinGrace))
 		} else if waits[item.Dropped] = wait - elapsed; now.UnixMilli() < item.Until {
 			waits[item.Dropped] = max(item.purgeDelay(), wait-elapsed)
 		}

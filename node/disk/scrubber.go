@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
@@ -33,7 +33,7 @@ type Scrubber struct {
 
 	mu struct {
 		sync.Mutex
-		mnode.Scrub
+		plan.Scrub
 	}
 }
 
@@ -56,10 +56,10 @@ func (s *Scrubber) scrub(ctx context.Context) {
 		stored, _ := v.Size()
 		bytes += stored
 	}
-	s.update(func(p *mnode.Scrub) { p.Bytes = bytes })
+	s.update(func(p *plan.Scrub) { p.Bytes = bytes })
 	for _, v := range list {
 		err := v.Scrub(ctx, func(ctx context.Context, bytes int) error {
-			s.update(func(p *mnode.Scrub) { p.Done = min(p.Done+uint64(bytes), p.Bytes) })
+			s.update(func(p *plan.Scrub) { p.Done = min(p.Done+uint64(bytes), p.Bytes) })
 			return loop.Pause(ctx, time.Duration(bytes)*time.Second/scrubRate)
 		})
 		if ctx.Err() != nil {
@@ -70,14 +70,14 @@ func (s *Scrubber) scrub(ctx context.Context) {
 			complete = false
 		}
 	}
-	s.update(func(p *mnode.Scrub) {
+	s.update(func(p *plan.Scrub) {
 		if p.Done, p.Bytes = 0, 0; complete {
 			p.Ended = time.Now()
 		}
 	})
 }
 
-func (s *Scrubber) update(change func(*mnode.Scrub)) {
+func (s *Scrubber) update(change func(*plan.Scrub)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change(&s.mu.Scrub)
@@ -85,7 +85,7 @@ func (s *Scrubber) update(change func(*mnode.Scrub)) {
 
 // Progress returns the state of the running scrub, and the end of the last complete one. It leaves
 // Repaired zero. It is safe for concurrent use.
-func (s *Scrubber) Progress() mnode.Scrub {
+func (s *Scrubber) Progress() plan.Scrub {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.mu.Scrub

@@ -15,6 +15,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
@@ -75,7 +77,7 @@ func (h *Host) askSecondEP(ctx context.Context) (seeds []string, err error) {
 // logLostDirectory logs the statement that restores a first host which is already a member but has lost
 // its directory. --new-cluster has no effect while another member of that cluster answers.
 func (h *Host) logLostDirectory(a lookupResponse, seed string) {
-	text := mnode.MissingDirectoryMessage(a.Dnode, a.Cluster, mnode.ProofClause(h.cfg.EndPoint, h.Self()), seed)
+	text := meta.MissingDirectoryMessage(a.Dnode, a.Cluster, meta.ProofClause(h.cfg.EndPoint, h.Self()), seed)
 	if a.Taken {
 		text = mnode.EndPointTakenMessage(a.Dnode, h.cfg.EndPoint)
 	}
@@ -86,7 +88,7 @@ func (h *Host) logLostDirectory(a lookupResponse, seed string) {
 // finishBootstrap proposes the cluster's first command once this host leads the mnode.
 func (h *Host) finishBootstrap(ctx context.Context) error {
 	self := h.record.Identity()
-	first := mnode.BootstrapCluster{
+	first := command.BootstrapCluster{
 		Cluster: self.Cluster, Secret: self.Secret,
 		EndPoint: h.cfg.EndPoint, UUID: self.UUID, Arbitrator: h.cfg.Arbitrator,
 	}
@@ -205,7 +207,7 @@ func (h *Host) explainBootstrapWait(a lookupResponse, err error) (s ReadyState, 
 	if other == h.cfg.EndPoint || other == "" {
 		other = "another host"
 	}
-	text = fmt.Sprintf("the arbitrator at %s reports: %s", h.cfg.Arbitrator, mnode.MissingDirectoryMessage(a.Dnode, a.Cluster, mnode.ProofClause(h.cfg.EndPoint, h.Self()), other))
+	text = fmt.Sprintf("the arbitrator at %s reports: %s", h.cfg.Arbitrator, meta.MissingDirectoryMessage(a.Dnode, a.Cluster, meta.ProofClause(h.cfg.EndPoint, h.Self()), other))
 	if h.cfg.SecondEP == "" {
 		text += ", and set secondEp here to that host"
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // A first host that has lost its directory never bootstraps a second cluster. It waits for RESTORE
@@ -27,8 +27,8 @@ func TestWipedFirstHostDoesNotBootstrap(t *testing.T) {
 			}
 			a.wipe(5)
 			tc.waitFor("the host shows the statement to run", func() bool {
-				return errors.Is(a.Readiness().Err(), &mnode.Error{Code: mnode.CodeNoDnode}) && strings.Contains(a.Readiness().Err().Error(), "check that the disk of dataDir is mounted") &&
-					strings.Contains(a.Readiness().Err().Error(), "RESTORE DNODE 1 PROOF '"+mnode.Proof(a.Self())+"' on b:6030")
+				return errors.Is(a.Readiness().Err(), &meta.Error{Code: meta.CodeNoDnode}) && strings.Contains(a.Readiness().Err().Error(), "check that the disk of dataDir is mounted") &&
+					strings.Contains(a.Readiness().Err().Error(), "RESTORE DNODE 1 PROOF '"+meta.Proof(a.Self())+"' on b:6030")
 			})
 			time.Sleep(5 * time.Second)
 			if got := a.Dnode(); got != 0 {

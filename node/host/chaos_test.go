@@ -10,7 +10,8 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
@@ -112,17 +113,17 @@ func (c *chaos) statements(seed uint64, stop <-chan struct{}) {
 		h, _ := up[rng.IntN(len(up))].current()
 		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 		name := fmt.Sprintf("db%d", n)
-		var known *mnode.Error
+		var known *meta.Error
 		var coded *outcome.CodedError
 		err := h.CreateDatabase(ctx, name, twoReplicas(1+rng.IntN(2)), "")
-		if err == nil || errors.As(err, &known) && known.Code == mnode.CodeCreating {
+		if err == nil || errors.As(err, &known) && known.Code == meta.CodeCreating {
 			c.alive[name] = true
 		} else if errors.As(err, &known) || errors.As(err, &coded) {
 			c.t.Errorf("create %s: %v", name, err)
 		}
 		if c.alive[name] && rng.IntN(2) == 0 {
 			delete(c.alive, name)
-			if err := h.Exec(ctx, mnode.DropDatabase{Name: name}); err == nil {
+			if err := h.Exec(ctx, command.DropDatabase{Name: name}); err == nil {
 				c.gone[name] = true
 			}
 		}
@@ -158,7 +159,7 @@ func (c *chaos) converged(h *testHost) bool {
 		return false
 	}
 	for _, g := range v.Groups {
-		if g.State != mnode.Formed || len(g.Members) != 3 {
+		if g.State != meta.Formed || len(g.Members) != 3 {
 			return false
 		}
 		if s, ok := h.groups.Status(g.ID); !ok || s.Faulty != nil || !s.Formed {

@@ -21,7 +21,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
@@ -590,7 +590,7 @@ func countVoters(h *testHost, g id.Group) int {
 }
 
 // createDemo creates the database demo, with two replicas of each vgroup.
-func createDemo(t *testing.T, h *testHost, vgroups int) mnode.Database {
+func createDemo(t *testing.T, h *testHost, vgroups int) meta.Database {
 	t.Helper()
 	if err := h.CreateDatabase(t.Context(), "demo", twoReplicas(vgroups), ""); err != nil {
 		t.Fatal(err)
@@ -599,8 +599,8 @@ func createDemo(t *testing.T, h *testHost, vgroups int) mnode.Database {
 	return db
 }
 
-func twoReplicas(vgroups int) mnode.Options {
-	o := mnode.DefaultOptions()
+func twoReplicas(vgroups int) meta.Options {
+	o := meta.DefaultOptions()
 	o.Replica, o.Vgroups = 2, vgroups
 	return o
 }

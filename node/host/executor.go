@@ -10,6 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
@@ -67,11 +69,11 @@ func (h *Host) serveTransfer(ctx context.Context, _ id.UUID, g id.Group, body []
 	return nil, h.groups.Transfer(ctx, g, id.Replica(binary.LittleEndian.Uint64(body)))
 }
 
-// MethodDefine asks a vgroup's leader to execute an mnode.DefinitionRequest. The response is empty, or an
+// MethodDefine asks a vgroup's leader to execute an plan.DefinitionRequest. The response is empty, or an
 // error with a code.
 const MethodDefine = "vgroup.define"
 
-func (m masterExecutor) Define(ctx context.Context, g id.Group, order mnode.DefinitionRequest) (*mnode.Error, error) {
+func (m masterExecutor) Define(ctx context.Context, g id.Group, order plan.DefinitionRequest) (*meta.Error, error) {
 	body, err := json.Marshal(order)
 	if err != nil {
 		return nil, fmt.Errorf("define a super table in vgroup %d: %w", g, err)
@@ -79,13 +81,13 @@ func (m masterExecutor) Define(ctx context.Context, g id.Group, order mnode.Defi
 	_, err = m.Forward(ctx, g, MethodDefine, body)
 	var refusal interface{ SQLCode() uint16 }
 	if errors.As(err, &refusal) && outcome.Of(err) == outcome.Refused {
-		return &mnode.Error{Code: refusal.SQLCode(), Text: err.Error()}, nil
+		return &meta.Error{Code: refusal.SQLCode(), Text: err.Error()}, nil
 	}
 	return nil, err
 }
 
-func (m masterExecutor) Push(ctx context.Context, to id.UUID, v *mnode.View) error {
-	b, err := mnode.EncodeView(v)
+func (m masterExecutor) Push(ctx context.Context, to id.UUID, v *meta.View) error {
+	b, err := meta.EncodeView(v)
 	if err != nil {
 		return err
 	}

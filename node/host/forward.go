@@ -13,7 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
@@ -78,7 +78,7 @@ func (h *Host) checkMember(from id.UUID, method string) error {
 	case method == methodReport, known && !d.Dropped:
 		return nil
 	case known:
-		return &outcome.CodedError{Code: mnode.CodeRefused, Text: fmt.Sprintf("dnode %d was dropped", d.ID)}
+		return &outcome.CodedError{Code: meta.CodeRefused, Text: fmt.Sprintf("dnode %d was dropped", d.ID)}
 	}
 	return fmt.Errorf("%w: data directory %s is not in this host's metadata yet", outcome.ErrNotRun, from.Short())
 }
@@ -263,7 +263,7 @@ func (s *leaderSearch) members() []id.UUID {
 func (s *leaderSearch) dropped() bool {
 	v := s.h.View()
 	g, known := v.Group(s.group)
-	return s.group != id.Mnode && (known && g.State == mnode.Dropping || v.InTrash(s.group) || !known && s.group < v.NextGroup)
+	return s.group != id.Mnode && (known && g.State == meta.Dropping || v.InTrash(s.group) || !known && s.group < v.NextGroup)
 }
 
 // droppedError returns the error for a request to a dropped group.
@@ -324,7 +324,7 @@ func (s *leaderSearch) retry(err error) bool {
 // so the error directs the client to another host.
 func (s *leaderSearch) finalError(method string, err error) error {
 	switch {
-	case method == methodReport, method == callJoin, !errors.Is(err, &outcome.CodedError{Code: mnode.CodeRefused}):
+	case method == methodReport, method == callJoin, !errors.Is(err, &outcome.CodedError{Code: meta.CodeRefused}):
 		return err
 	case s.mayHaveRun:
 		return fmt.Errorf("%w: %w", consensus.ErrUnknownOutcome, err)
@@ -370,7 +370,7 @@ func (c *leaderCache) set(g id.Group, u id.UUID) {
 }
 
 // prune removes the cached leaders that are no longer members of their groups.
-func (c *leaderCache) prune(v *mnode.View) {
+func (c *leaderCache) prune(v *meta.View) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.of, func(n id.Group, u id.UUID) bool {
@@ -392,7 +392,7 @@ const (
 // inflightCalls.watch covers the other groups. Without it, a call to a frozen host would last until the
 // connection times out.
 func (h *Host) findLeaders(ctx context.Context) error {
-	var seen *mnode.View
+	var seen *meta.View
 	for loop.Pause(ctx, slowCallThreshold) == nil {
 		if v := h.View(); v != seen {
 			h.inflight.leaders.prune(v)

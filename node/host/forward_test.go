@@ -5,7 +5,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
@@ -37,7 +37,7 @@ func TestRepeatedStatementIsDoneOnce(t *testing.T) {
 		asked.mu.Lock()
 		asked.dropReply = callPrefix + methodExec
 		asked.mu.Unlock()
-		if err := asked.Exec(t.Context(), mnode.DropDatabase{Name: "demo"}); err != nil {
+		if err := asked.Exec(t.Context(), command.DropDatabase{Name: "demo"}); err != nil {
 			t.Errorf("drop database: got %v, want nil", err)
 		}
 		if asked.mu.Lock(); asked.dropReply != "" {

@@ -15,6 +15,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
@@ -36,7 +39,7 @@ func (n fakeNet) Handle(method string, run peer.Handler) {
 func (n fakeNet) HandleAll(method string, run peer.OpenHandler) { n.calls[method] = run }
 
 // isolatedHost returns a host that has no replicas and no connections.
-func isolatedHost(rec *record.Record, v *mnode.View) (*Host, fakeNet) {
+func isolatedHost(rec *record.Record, v *meta.View) (*Host, fakeNet) {
 	h, net := hostWith(rec, Config{EndPoint: "a:1"}, v), fakeNet{calls: map[string]peer.OpenHandler{}}
 	h.net, h.log, h.wakeReconcile = net, slog.New(slog.DiscardHandler), loop.NewWaker()
 	h.groups = consensus.New(consensus.DefaultConfig(), id.UUID{1}, consensus.Log{}, nil, h.log)
@@ -55,21 +58,21 @@ func FuzzCalls(f *testing.F) {
 		}
 		f.Add(b)
 	}
-	command, err := mnode.Envelope{Command: mnode.DropDnode{Dnode: 2}}.Encode()
+	command, err := command.Envelope{Command: command.DropDnode{Dnode: 2}}.Encode()
 	if err != nil {
 		f.Fatal(err)
 	}
 	f.Add(append(make([]byte, 8), command...))
 	f.Add(binary.LittleEndian.AppendUint64(nil, 9))
-	add(mnode.Report{Dnode: 2, UUID: id.UUID{2}})
+	add(plan.Report{Dnode: 2, UUID: id.UUID{2}})
 	add(consensus.Change{Remove: []id.Replica{3}})
 	add(lookupRequest{EndPoint: "b:1", Cluster: 9})
 	add(joinForward{EndPoint: "b:1", UUID: id.UUID{2}, Vouched: true})
-	add(mnode.View{Index: 3})
-	members := []mnode.Dnode{{ID: 1, EndPoint: "a:1", UUID: id.UUID{1}}, {ID: 2, EndPoint: "b:1", UUID: id.UUID{2}}}
+	add(meta.View{Index: 3})
+	members := []meta.Dnode{{ID: 1, EndPoint: "a:1", UUID: id.UUID{1}}, {ID: 2, EndPoint: "b:1", UUID: id.UUID{2}}}
 	rec := memberRecord(f)
 	f.Fuzz(func(t *testing.T, body []byte) {
-		_, net := isolatedHost(rec, &mnode.View{Dnodes: members})
+		_, net := isolatedHost(rec, &meta.View{Dnodes: members})
 		for method, run := range net.calls {
 			if method == callPush {
 				continue // called last, because the pushed View may remove all members
@@ -95,20 +98,20 @@ func FuzzCalls(f *testing.F) {
 
 // FuzzReportReply checks that a host can build its Overview after any response to a status report.
 func FuzzReportReply(f *testing.F) {
-	v := &mnode.View{
+	v := &meta.View{
 		Index: 3, NextDnode: 3, NextGroup: 2,
-		Dnodes: []mnode.Dnode{{ID: 1, EndPoint: "a:1", UUID: id.UUID{1}}, {ID: 2, EndPoint: "b:1", UUID: id.UUID{2}}},
-		Groups: []mnode.Group{{ID: id.Mnode, State: mnode.Formed, NextReplica: 3, Members: []mnode.Member{{Replica: 1, Dnode: 1, UUID: id.UUID{1}}, {Replica: 2, Dnode: 2, UUID: id.UUID{2}}}}},
+		Dnodes: []meta.Dnode{{ID: 1, EndPoint: "a:1", UUID: id.UUID{1}}, {ID: 2, EndPoint: "b:1", UUID: id.UUID{2}}},
+		Groups: []meta.Group{{ID: id.Mnode, State: meta.Formed, NextReplica: 3, Members: []meta.Member{{Replica: 1, Dnode: 1, UUID: id.UUID{1}}, {Replica: 2, Dnode: 2, UUID: id.UUID{2}}}}},
 	}
-	view, err := mnode.EncodeView(v)
+	view, err := meta.EncodeView(v)
 	if err != nil {
 		f.Fatal(err)
 	}
 	b, err := json.Marshal(mnode.ReportResponse{
-		Master: id.UUID{2}, View: view, Unready: mnode.Unready{Reason: "timezone differs"}, Tasks: []mnode.Task{{Age: time.Second}},
-		Others: []mnode.Relayed{{Ago: time.Second, Report: mnode.Report{
+		Master: id.UUID{2}, View: view, Unready: plan.Unready{Reason: "timezone differs"}, Tasks: []plan.Task{{Age: time.Second}},
+		Others: []mnode.Relayed{{Ago: time.Second, Report: plan.Report{
 			Dnode: 2, UUID: id.UUID{2}, EndPoint: "b:1", Findings: []alarm.Finding{{}},
-			Groups: []mnode.GroupReport{{Status: consensus.Status{Group: id.Mnode, Self: 2, Formed: true, Role: consensus.RoleMaster, Leader: id.UUID{2}, Mode: 9}}},
+			Groups: []plan.GroupReport{{Status: consensus.Status{Group: id.Mnode, Self: 2, Formed: true, Role: consensus.RoleMaster, Leader: id.UUID{2}, Mode: 9}}},
 		}}},
 	})
 	if err != nil {
@@ -121,7 +124,7 @@ func FuzzReportReply(f *testing.F) {
 		if json.Unmarshal(b, &a) != nil {
 			return
 		}
-		h, _ := isolatedHost(rec, &mnode.View{Dnodes: v.Dnodes, Groups: v.Groups})
+		h, _ := isolatedHost(rec, &meta.View{Dnodes: v.Dnodes, Groups: v.Groups})
 		h.handleReportReply(a, time.Now())
 		o := h.Overview()
 		if len(o.Dnodes) != len(h.View().Live()) {

@@ -10,7 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
@@ -50,7 +50,7 @@ func (h *Host) Safe(ctx context.Context, name string) (status.Verdict, error) {
 }
 
 // refreshView refreshes and returns the View, and reports whether the mnode leader has confirmed it.
-func (h *Host) refreshView(ctx context.Context) (*mnode.View, bool) {
+func (h *Host) refreshView(ctx context.Context) (*meta.View, bool) {
 	ctx, cancel := context.WithTimeout(ctx, safetyCallTimeout)
 	defer cancel()
 	_, err := h.Refresh(ctx)
@@ -58,7 +58,7 @@ func (h *Host) refreshView(ctx context.Context) (*mnode.View, bool) {
 }
 
 // checkHealth runs a health check on all data hosts in parallel. Hosts that fail are omitted.
-func (h *Host) checkHealth(ctx context.Context, v *mnode.View) core.HealthReports {
+func (h *Host) checkHealth(ctx context.Context, v *meta.View) core.HealthReports {
 	ctx, cancel := context.WithTimeout(ctx, safetyCallTimeout)
 	defer cancel()
 	reports := core.HealthReports{}

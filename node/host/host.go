@@ -19,6 +19,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
@@ -54,9 +56,9 @@ type Config struct {
 	Stale func(u id.UUID) error
 	// FillReport sets the fields of a report that describe the machine: its disk, DiskPressure,
 	// Quota, Scrub and Findings. It must not block. If it is nil, they stay zero.
-	FillReport func(r *mnode.Report)
+	FillReport func(r *plan.Report)
 	// Balance holds this host's load balancing settings.
-	Balance mnode.BalanceConfig
+	Balance plan.BalanceConfig
 	// Notified returns the alarms for which notifications were sent, for the mnode leader's responses
 	// to reports. It may be nil.
 	Notified func() []alarm.Notified
@@ -135,7 +137,7 @@ type Spec struct {
 	Dir        string
 	Group      id.Group
 	Cluster    id.Cluster
-	Options    mnode.Options
+	Options    meta.Options
 	Checkpoint id.Index // index up to which the WAL records the state as durable; zero if new
 }
 
@@ -157,18 +159,18 @@ type Host struct {
 	replicas        replicas
 	reconciledIndex atomic.Uint64                      // View.Index of the last complete reconciliation
 	meters          atomic.Pointer[map[id.Group]meter] // written by measure
-	splits          sync.Map                           // mnode.Shipped by id.Group
+	splits          sync.Map                           // plan.Shipped by id.Group
 
 	// The latest information from other machines.
-	view            atomic.Pointer[mnode.View]                    // the newest View that this host has
-	lastReply       atomic.Pointer[reportReply]                   // the mnode leader's last response to a report
-	lastRemoteReply atomic.Pointer[reportReply]                   // the last such response from another host
-	arbitratorErr   atomic.Pointer[error]                         // result of the last lookup call to the arbitrator
-	memberEndPoints atomic.Pointer[[]string]                      // endpoints of other members, from the arbitrator
-	seeds           atomic.Pointer[[]peer.Peer]                   // the members at firstEp and secondEp; dialled while there is no View
-	probed          atomic.Pointer[map[probeTarget]mnode.Unready] // probe results for disconnected dnodes
-	unknownHosts    ttlMap[string, status.UnknownHost]            // answers from firstEp and secondEp that named another cluster
-	claims          ttlMap[netip.Addr, netip.Addr]                // addresses of callers that claimed to be in another cluster
+	view            atomic.Pointer[meta.View]                    // the newest View that this host has
+	lastReply       atomic.Pointer[reportReply]                  // the mnode leader's last response to a report
+	lastRemoteReply atomic.Pointer[reportReply]                  // the last such response from another host
+	arbitratorErr   atomic.Pointer[error]                        // result of the last lookup call to the arbitrator
+	memberEndPoints atomic.Pointer[[]string]                     // endpoints of other members, from the arbitrator
+	seeds           atomic.Pointer[[]peer.Peer]                  // the members at firstEp and secondEp; dialled while there is no View
+	probed          atomic.Pointer[map[probeTarget]plan.Unready] // probe results for disconnected dnodes
+	unknownHosts    ttlMap[string, status.UnknownHost]           // answers from firstEp and secondEp that named another cluster
+	claims          ttlMap[netip.Addr, netip.Addr]               // addresses of callers that claimed to be in another cluster
 
 	// Request forwarding.
 	sequence atomic.Uint64 // numbers this host's requests to the mnode
@@ -274,10 +276,10 @@ func (h *Host) followMnode(ctx context.Context, m *mnode.Mnode) error {
 }
 
 // View returns the newest metadata that this host has. It does not block.
-func (h *Host) View() *mnode.View { return h.view.Load() }
+func (h *Host) View() *meta.View { return h.view.Load() }
 
 // adopt replaces the current View with v if v is newer.
-func (h *Host) adopt(v *mnode.View) {
+func (h *Host) adopt(v *meta.View) {
 	h.viewMu.Lock()
 	newer := v != nil && v.After(h.view.Load())
 	if newer {

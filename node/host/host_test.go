@@ -13,7 +13,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
@@ -59,7 +60,7 @@ func TestCreateAndDropDatabase(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := startPair(t)
 		createDemo(t, b, 2)
-		if err := a.CreateDatabase(t.Context(), "demo", twoReplicas(2), ""); !errors.Is(err, &mnode.Error{Code: mnode.CodeDatabaseExists}) {
+		if err := a.CreateDatabase(t.Context(), "demo", twoReplicas(2), ""); !errors.Is(err, &meta.Error{Code: meta.CodeDatabaseExists}) {
 			t.Errorf("created twice: got %v", err)
 		}
 		db, ok := b.View().Database("demo")
@@ -78,7 +79,7 @@ func TestCreateAndDropDatabase(t *testing.T) {
 		tc.waitFor("both have the rows", func() bool {
 			return strings.Join(rows(a, db.Groups[0]), " ") == "one two" && strings.Join(rows(b, db.Groups[0]), " ") == "one two"
 		})
-		if err := b.Exec(t.Context(), mnode.DropDatabase{Name: "demo"}); err != nil {
+		if err := b.Exec(t.Context(), command.DropDatabase{Name: "demo"}); err != nil {
 			t.Fatal(err)
 		}
 		tc.waitFor("nothing is left", func() bool {
@@ -99,7 +100,7 @@ func TestDatabaseWaitsForANewDnode(t *testing.T) {
 		a, b := tc.addHost(addrA, 1), tc.addHost(addrB, 2)
 		a.start()
 		tc.waitFor("cluster bootstrapped", func() bool { return a.View().Cluster.ID != 0 })
-		outOfDnodes := &mnode.Error{Code: mnode.CodeOutOfDnodes}
+		outOfDnodes := &meta.Error{Code: meta.CodeOutOfDnodes}
 		start := time.Now()
 		if err := a.CreateDatabase(t.Context(), "demo", twoReplicas(2), ""); !errors.Is(err, outOfDnodes) || time.Since(start) > time.Second {
 			t.Fatalf("with no pending dnode: got %v after %v", err, time.Since(start))
@@ -167,7 +168,7 @@ func TestForwardToADroppedGroup(t *testing.T) {
 		_, a, b := startPair(t)
 		db := createDemo(t, a, 1)
 		write(t, b, db.Groups[0], "one")
-		if err := a.Exec(t.Context(), mnode.DropDatabase{Name: "demo"}); err != nil {
+		if err := a.Exec(t.Context(), command.DropDatabase{Name: "demo"}); err != nil {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
@@ -456,7 +457,7 @@ func TestThreeHosts(t *testing.T) {
 		three.Replica = 3
 		one := twoReplicas(1)
 		one.Replica = 1
-		for name, o := range map[string]mnode.Options{"three": three, "two": twoReplicas(1), "one": one} {
+		for name, o := range map[string]meta.Options{"three": three, "two": twoReplicas(1), "one": one} {
 			if err := c.CreateDatabase(t.Context(), name, o, ""); err != nil {
 				t.Fatalf("create %s: %v", name, err)
 			}

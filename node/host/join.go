@@ -13,7 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loglimit"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file holds both sides of joining a cluster. A new host has no cluster secret, so it repeats
@@ -67,7 +67,7 @@ type joinRequest struct {
 type joinForward struct {
 	EndPoint string
 	UUID     id.UUID
-	Vouched  bool        // as in mnode.AdmitDnode
+	Vouched  bool        // as in command.AdmitDnode
 	Level    level.Level `json:",omitzero"`
 }
 
@@ -175,7 +175,7 @@ func (h *Host) join(ctx context.Context, seeds []string) error {
 // createDnodeStatement returns the CREATE DNODE statement that admits this host. It includes the proof,
 // which is also valid if all hosts have a joinKey.
 func (h *Host) createDnodeStatement() string {
-	return fmt.Sprintf("CREATE DNODE '%s'%s", h.cfg.EndPoint, mnode.ProofClause(h.cfg.EndPoint, h.Self()))
+	return fmt.Sprintf("CREATE DNODE '%s'%s", h.cfg.EndPoint, meta.ProofClause(h.cfg.EndPoint, h.Self()))
 }
 
 // logNotAdmitted logs why this host has not been admitted and updates its readiness. logged holds
@@ -187,7 +187,7 @@ func (h *Host) logNotAdmitted(log *slog.Logger, logged map[string]string, addr s
 	}
 	logged[addr] = text
 	switch refused, ok := errors.AsType[*peer.CallError](err); {
-	case ok && refused.Code == mnode.CodeNoDnode:
+	case ok && refused.Code == meta.CodeNoDnode:
 		text := fmt.Sprintf("this host (%s) is not in a cluster yet. If it was in one, is the disk of its dataDir mounted? If it is new, run %s on %s", h.cfg.EndPoint, h.createDnodeStatement(), addr)
 		h.setWaiting(Unadmitted, text)
 		log.Warn("this host is not in the cluster yet", "run", h.createDnodeStatement(), "on", addr)
@@ -209,7 +209,7 @@ func (h *Host) logNotAdmitted(log *slog.Logger, logged map[string]string, addr s
 
 // finishJoin saves the identity from a successful join and adopts its View.
 func (h *Host) finishJoin(a joinResponse) error {
-	v, err := mnode.DecodeView(a.View)
+	v, err := meta.DecodeView(a.View)
 	if err != nil {
 		return fmt.Errorf("join the cluster: %w", err)
 	}
@@ -252,7 +252,7 @@ func (h *Host) handleJoin(ctx context.Context, from peer.Remote, body []byte) ([
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
-	vouched := from.Keyed || from.Local && mnode.Loopback(q.EndPoint)
+	vouched := from.Keyed || from.Local && meta.Loopback(q.EndPoint)
 	body, err := json.Marshal(joinForward{q.EndPoint, from.UUID, vouched, q.Level})
 	if err != nil {
 		return nil, fmt.Errorf("forward join: %w", err)
@@ -283,7 +283,7 @@ func (h *Host) serveJoin(ctx context.Context, _ id.UUID, _ id.Group, body []byte
 		return nil, err
 	}
 	h.log.Info("dnode admitted", "host", d.ID, "end_point", d.EndPoint)
-	view, err := mnode.EncodeView(v)
+	view, err := meta.EncodeView(v)
 	if err != nil {
 		return nil, err
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
@@ -70,10 +70,10 @@ func TestProofAdmitsOneDirectory(t *testing.T) {
 		tc, a, _ := startPair(t)
 		stranger, c := tc.addHost(addrC, 9), tc.addHost(addrC, 10)
 		stranger.uuid, c.uuid = id.UUID{9}, id.UUID{10}
-		if _, err := c.requestJoin(t, a, addrC, false); err == nil || !strings.Contains(err.Error(), "CREATE DNODE '"+addrC+"' PROOF '"+mnode.Proof(c.uuid)+"'") {
+		if _, err := c.requestJoin(t, a, addrC, false); err == nil || !strings.Contains(err.Error(), "CREATE DNODE '"+addrC+"' PROOF '"+meta.Proof(c.uuid)+"'") {
 			t.Errorf("join before CREATE DNODE: got %v", err)
 		}
-		n, err := a.CreateDnode(t.Context(), addrC, mnode.Proof(c.uuid))
+		n, err := a.CreateDnode(t.Context(), addrC, meta.Proof(c.uuid))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -118,7 +118,7 @@ func TestDroppedHostCallsAreRejected(t *testing.T) {
 		}
 		v := *a.View()
 		v.Index += 1 << 20
-		forged, err := mnode.EncodeView(&v)
+		forged, err := meta.EncodeView(&v)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -11,7 +11,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
@@ -24,8 +26,8 @@ import (
 const (
 	methodExec     = "mnode.exec"     // [index of the caller's View][envelope] -> execResponse
 	methodView     = "mnode.view"     // [index of the caller's View] -> View, empty if not newer
-	methodReport   = "mnode.report"   // mnode.Report -> mnode.ReportResponse
-	methodPlan     = "mnode.plan"     // nothing -> list of mnode.PlanRow
+	methodReport   = "mnode.report"   // plan.Report -> mnode.ReportResponse
+	methodPlan     = "mnode.plan"     // nothing -> list of plan.BalanceRow
 	methodChange   = "group.change"   // consensus.Change, to the leader of the group
 	methodTransfer = "group.transfer" // replica u64, to the leader of the group
 	methodLeads    = "group.leads"    // empty; any host but the group's leader rejects it
@@ -34,10 +36,10 @@ const (
 
 // execResponse is the result of a command, with a View that includes its effect.
 type execResponse struct {
-	Result mnode.Result
+	Result meta.Result
 	View   json.RawMessage `json:",omitempty"`
 	// Creating is set if the command succeeded but the database is not usable yet.
-	Creating *mnode.Error `json:",omitempty"`
+	Creating *meta.Error `json:",omitempty"`
 }
 
 // registerCalls registers the handlers for calls from members and unauthenticated peers.
@@ -59,23 +61,23 @@ func (h *Host) registerCalls() {
 
 // exec runs a command on the mnode leader and returns once the local View includes its effect.
 // The command carries a request ID, so retries are idempotent.
-func (h *Host) exec(ctx context.Context, c mnode.Command) (mnode.Result, error) {
-	request := mnode.Request{Boot: h.Boot(), Seq: h.sequence.Add(1)}
-	envelope, err := mnode.Envelope{Request: request, Command: c}.Encode()
+func (h *Host) exec(ctx context.Context, c command.Command) (meta.Result, error) {
+	request := meta.Request{Boot: h.Boot(), Seq: h.sequence.Add(1)}
+	envelope, err := command.Envelope{Request: request, Command: c}.Encode()
 	if err != nil {
-		return mnode.Result{}, err
+		return meta.Result{}, err
 	}
 	body := binary.LittleEndian.AppendUint64(nil, uint64(h.View().Index))
 	reply, err := h.Forward(ctx, id.Mnode, methodExec, append(body, envelope...))
 	if err != nil {
-		return mnode.Result{}, err
+		return meta.Result{}, err
 	}
 	var a execResponse
 	if err := json.Unmarshal(reply, &a); err != nil {
-		return mnode.Result{}, fmt.Errorf("read the mnode's response: %w: %w", consensus.ErrUnknownOutcome, err)
+		return meta.Result{}, fmt.Errorf("read the mnode's response: %w: %w", consensus.ErrUnknownOutcome, err)
 	}
 	if err := h.adoptEncoded(a.View); err != nil {
-		return mnode.Result{}, err
+		return meta.Result{}, err
 	}
 	if a.Creating != nil {
 		return a.Result, a.Creating
@@ -88,7 +90,7 @@ func (h *Host) serveExec(ctx context.Context, _ id.UUID, _ id.Group, body []byte
 		return nil, errors.New("read statement: too short")
 	}
 	seen := id.Index(binary.LittleEndian.Uint64(body))
-	e, err := mnode.DecodeEnvelope(body[8:])
+	e, err := command.DecodeEnvelope(body[8:])
 	if err != nil {
 		return nil, fmt.Errorf("read statement: %w", err)
 	}
@@ -105,7 +107,7 @@ func (h *Host) serveExec(ctx context.Context, _ id.UUID, _ id.Group, body []byte
 		return nil, err
 	}
 	if v := m.mnode.View(); v.Index > seen {
-		if a.View, err = mnode.EncodeView(v); err != nil {
+		if a.View, err = meta.EncodeView(v); err != nil {
 			return nil, err
 		}
 	}
@@ -114,7 +116,7 @@ func (h *Host) serveExec(ctx context.Context, _ id.UUID, _ id.Group, body []byte
 
 // Refresh fetches the newest View from the mnode leader. The result includes every change that
 // was committed before the call.
-func (h *Host) Refresh(ctx context.Context) (*mnode.View, error) {
+func (h *Host) Refresh(ctx context.Context) (*meta.View, error) {
 	body := binary.LittleEndian.AppendUint64(nil, uint64(h.View().Index))
 	reply, err := h.Forward(ctx, id.Mnode, methodView, body)
 	if err != nil {
@@ -132,7 +134,7 @@ func (h *Host) adoptEncoded(view []byte) error {
 	if len(view) == 0 {
 		return nil
 	}
-	v, err := mnode.DecodeView(view)
+	v, err := meta.DecodeView(view)
 	if err == nil {
 		h.adopt(v)
 	}
@@ -151,7 +153,7 @@ func (h *Host) serveView(ctx context.Context, _ id.UUID, _ id.Group, body []byte
 	if err != nil || v.Index <= id.Index(binary.LittleEndian.Uint64(body)) {
 		return nil, err
 	}
-	return mnode.EncodeView(v)
+	return meta.EncodeView(v)
 }
 
 // servePush adopts a View pushed by the mnode leader. After a long outage the leader may be
@@ -160,7 +162,7 @@ func (h *Host) servePush(_ context.Context, from id.UUID, body []byte) ([]byte, 
 	if d, _ := h.View().DnodeOf(from); d.Dropped {
 		return nil, fmt.Errorf("dnode %d was dropped", d.ID)
 	}
-	v, err := mnode.DecodeView(body)
+	v, err := meta.DecodeView(body)
 	if err != nil {
 		return nil, err
 	}
@@ -177,13 +179,13 @@ func (h *Host) CreateDnode(ctx context.Context, endPoint, proof string) (id.Host
 	if err := h.checkProof(endPoint, proof); err != nil {
 		return 0, err
 	}
-	r, err := h.exec(ctx, mnode.CreateDnode{EndPoint: endPoint, Proof: proof})
+	r, err := h.exec(ctx, command.CreateDnode{EndPoint: endPoint, Proof: proof})
 	return id.Host(r.Number), err
 }
 
 // DropDnode starts to remove a dnode.
 func (h *Host) DropDnode(ctx context.Context, n id.Host) error {
-	return h.Exec(ctx, mnode.DropDnode{Dnode: n})
+	return h.Exec(ctx, command.DropDnode{Dnode: n})
 }
 
 // RestoreDnode lets the next empty directory that joins from dnode n's endpoint replace that dnode.
@@ -193,55 +195,55 @@ func (h *Host) RestoreDnode(ctx context.Context, n id.Host, proof string) error 
 			return err
 		}
 	}
-	return h.Exec(ctx, mnode.RestoreDnode{Dnode: n, Proof: proof})
+	return h.Exec(ctx, command.RestoreDnode{Dnode: n, Proof: proof})
 }
 
 // checkProof returns an error if a required proof is missing. Without a proof, the first process to
 // send a join request would receive the cluster secret. No proof is required for a loopback
 // endpoint or with a joinKey, since other machines cannot join in those cases.
 func (h *Host) checkProof(endPoint, proof string) error {
-	if proof != "" || h.cfg.JoinKey != (peer.Secret{}) || mnode.Loopback(endPoint) {
+	if proof != "" || h.cfg.JoinKey != (peer.Secret{}) || meta.Loopback(endPoint) {
 		return nil
 	}
-	return &outcome.CodedError{Code: mnode.CodeParameter, Text: fmt.Sprintf(
+	return &outcome.CodedError{Code: meta.CodeParameter, Text: fmt.Sprintf(
 		"Invalid parameters: PROOF '...' is missing, which proves that the host at %s is yours: start tnode there with an empty dataDir; its log and tnode status there print the whole statement (or give all hosts the same joinKey)", endPoint)}
 }
 
 // CreateDatabase creates a database and returns once it is usable. After 20 s it returns an error
-// with code mnode.CodeCreating, and the creation continues in the background. The owner, if any,
+// with code meta.CodeCreating, and the creation continues in the background. The owner, if any,
 // is granted READ, WRITE and REPLICATE on the database.
-func (h *Host) CreateDatabase(ctx context.Context, name string, o mnode.Options, owner string) error {
-	return h.Exec(ctx, mnode.CreateDatabase{Name: name, Options: o, Owner: owner})
+func (h *Host) CreateDatabase(ctx context.Context, name string, o meta.Options, owner string) error {
+	return h.Exec(ctx, command.CreateDatabase{Name: name, Options: o, Owner: owner})
 }
 
 // Define runs a super table statement in all vgroups of a database, and waits for them. If one
-// has no leader, it returns an error with code mnode.CodeConflict, and the statement continues in
+// has no leader, it returns an error with code meta.CodeConflict, and the statement continues in
 // the background.
-func (h *Host) Define(ctx context.Context, d mnode.Define) error {
+func (h *Host) Define(ctx context.Context, d command.Define) error {
 	return h.Exec(ctx, d)
 }
 
 // Exec runs a command on the mnode leader. It returns once the local View includes the change.
-func (h *Host) Exec(ctx context.Context, c mnode.Command) error {
+func (h *Host) Exec(ctx context.Context, c command.Command) error {
 	_, err := h.exec(ctx, c)
 	return err
 }
 
 // CreateUser adds an account. The password does not leave this host.
-func (h *Host) CreateUser(ctx context.Context, name, password string, a mnode.Account) error {
-	hash, err := mnode.HashPassword(password)
+func (h *Host) CreateUser(ctx context.Context, name, password string, a command.Account) error {
+	hash, err := meta.HashPassword(password)
 	if err != nil {
 		return err
 	}
-	return h.Exec(ctx, mnode.CreateUser{Name: name, Hash: hash, Default: password == mnode.DefaultPassword, Account: a})
+	return h.Exec(ctx, command.CreateUser{Name: name, Hash: hash, Default: password == meta.DefaultPassword, Account: a})
 }
 
 // AlterUser changes an account's password, its settings or both.
-func (h *Host) AlterUser(ctx context.Context, name, password string, a mnode.Account) error {
-	c := mnode.AlterUser{Name: name, Default: password == mnode.DefaultPassword, Account: a, EndTokens: a.Enable != nil && !*a.Enable}
-	if password != "" || a == (mnode.Account{}) {
+func (h *Host) AlterUser(ctx context.Context, name, password string, a command.Account) error {
+	c := command.AlterUser{Name: name, Default: password == meta.DefaultPassword, Account: a, EndTokens: a.Enable != nil && !*a.Enable}
+	if password != "" || a == (command.Account{}) {
 		var err error
-		if c.Hash, err = mnode.HashPassword(password); err != nil {
+		if c.Hash, err = meta.HashPassword(password); err != nil {
 			return err
 		}
 	}
@@ -281,11 +283,11 @@ func (h *Host) fetchViewFrom(ctx context.Context, member id.UUID) error {
 }
 
 func (h *Host) serveCachedView(context.Context, id.UUID, id.Group, []byte) ([]byte, error) {
-	return mnode.EncodeView(h.View())
+	return meta.EncodeView(h.View())
 }
 
 // BalancePlan returns the moves that the mnode leader plans for load balancing.
-func (h *Host) BalancePlan(ctx context.Context) (rows []mnode.PlanRow, err error) {
+func (h *Host) BalancePlan(ctx context.Context) (rows []plan.BalanceRow, err error) {
 	reply, err := h.Forward(ctx, id.Mnode, methodPlan, nil)
 	if err != nil {
 		return nil, err

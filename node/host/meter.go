@@ -7,7 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
 
 // This file measures the size and the write rate of each local replica. The status reports carry
@@ -44,8 +44,8 @@ func (m meter) update(r sample, window time.Duration) meter {
 	return m
 }
 
-func (m meter) usage() mnode.Usage {
-	u := mnode.Usage{Bytes: m.last.stored, Watched: m.watched}
+func (m meter) usage() plan.Usage {
+	u := plan.Usage{Bytes: m.last.stored, Watched: m.watched}
 	if m.seconds > 0 {
 		u.WrittenPerSecond = uint64(math.Round(m.bytes / m.seconds))
 	}

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
@@ -29,7 +29,7 @@ func TestCopiedConfiguration(t *testing.T) {
 		}
 		a.kill()
 		time.Sleep(10 * time.Second)
-		if !c.readinessContains("set fqdn here") || b.Overview().Dnodes[0].Cause == mnode.NewDirectory {
+		if !c.readinessContains("set fqdn here") || b.Overview().Dnodes[0].Cause == plan.NewDirectory {
 			t.Errorf("while the first host is down: the third reports %v, the second %q", c.Readiness().Err(), b.Overview().Dnodes[0].Reason)
 		}
 		a.start()

@@ -7,6 +7,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
@@ -68,9 +70,9 @@ func (h *Host) lastReports(now time.Time) map[id.Host]mnode.Relayed {
 
 // problemsAndTasks returns the problems that the mnode leader has found with hosts, and its pending
 // tasks. Both are empty if the leader has not responded recently.
-func (h *Host) problemsAndTasks() (map[id.Host]mnode.DnodeProblem, []mnode.Task) {
+func (h *Host) problemsAndTasks() (map[id.Host]mnode.DnodeProblem, []plan.Task) {
 	var list []mnode.DnodeProblem
-	var tasks []mnode.Task
+	var tasks []plan.Task
 	if m := h.leadingMnode(); m != nil {
 		list, tasks = m.DnodeProblems(), m.Tasks()
 	} else if reply := h.lastReply.Load(); reply != nil && !h.noMaster(time.Now()) {
@@ -84,7 +86,7 @@ func (h *Host) problemsAndTasks() (map[id.Host]mnode.DnodeProblem, []mnode.Task)
 }
 
 // mnodeLeader returns the mnode leader, or zero if none is known.
-func (h *Host) mnodeLeader(now time.Time, v *mnode.View) id.Host {
+func (h *Host) mnodeLeader(now time.Time, v *meta.View) id.Host {
 	var master id.UUID
 	if s, ok := h.groups.Status(id.Mnode); ok {
 		master = s.Leader
@@ -109,7 +111,7 @@ func (h *Host) isStale(u id.UUID) bool { return h.cfg.Stale != nil && h.cfg.Stal
 
 // Failovers returns the known leader changes, newest first. It does not block, and the caller
 // owns the slice.
-func (h *Host) Failovers() []mnode.Failover {
+func (h *Host) Failovers() []meta.Failover {
 	list := slices.Clone(h.View().Failovers)
 	slices.Reverse(list)
 	return list
@@ -127,8 +129,8 @@ func (h *Host) URLs() map[id.Host]string {
 }
 
 // Quotas returns the last reported limits of each host, however old the report is.
-func (h *Host) Quotas() map[id.Host]mnode.Quota {
-	quotas := map[id.Host]mnode.Quota{}
+func (h *Host) Quotas() map[id.Host]plan.Quota {
+	quotas := map[id.Host]plan.Quota{}
 	for n, last := range h.lastReports(time.Now()) {
 		quotas[n] = last.Report.Quota
 	}

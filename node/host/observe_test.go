@@ -10,14 +10,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // The age of a task does not depend on the clock of the host that reports it.
 func TestAgeOfATask(t *testing.T) {
-	h := hostWith(memberRecord(t), Config{Interval: time.Second}, &mnode.View{})
+	h := hostWith(memberRecord(t), Config{Interval: time.Second}, &meta.View{})
 	asked := time.Now()
-	h.handleReportReply(mnode.ReportResponse{Tasks: []mnode.Task{{What: "add replica", Since: asked.Add(-time.Hour), Age: 5 * time.Second}}}, asked)
+	h.handleReportReply(mnode.ReportResponse{Tasks: []plan.Task{{What: "add replica", Since: asked.Add(-time.Hour), Age: 5 * time.Second}}}, asked)
 	_, tasks := h.problemsAndTasks()
 	if len(tasks) != 1 || !tasks[0].Since.Equal(asked.Add(-5*time.Second)) {
 		t.Errorf("got %+v, want it to have begun 5 s ago", tasks)
@@ -33,7 +35,7 @@ func TestReportsCarryFindingsAndClock(t *testing.T) {
 		full := alarm.Finding{Code: alarm.DiskFull, Object: "dnode 2", Description: "its disk is full", Action: "free space"}
 		var isFull atomic.Bool
 		b.edit = func(c *Config) {
-			c.FillReport = func(r *mnode.Report) {
+			c.FillReport = func(r *plan.Report) {
 				if isFull.Load() {
 					r.Findings = []alarm.Finding{full}
 				}
@@ -68,9 +70,9 @@ func TestReportsCarryFindingsAndClock(t *testing.T) {
 // While every group has an odd number of replicas, no host connects to the arbitrator. Its row
 // gives that reason instead of only showing it as offline.
 func TestUnusedArbitratorStatus(t *testing.T) {
-	v := &mnode.View{
-		Arbitrator: mnode.Arbitrator{EndPoint: "w:6042"},
-		Groups:     []mnode.Group{{ID: 1, State: mnode.Formed, Members: []mnode.Member{{Replica: 1, Dnode: 1, UUID: id.UUID{1}}}}},
+	v := &meta.View{
+		Arbitrator: meta.Arbitrator{EndPoint: "w:6042"},
+		Groups:     []meta.Group{{ID: 1, State: meta.Formed, Members: []meta.Member{{Replica: 1, Dnode: 1, UUID: id.UUID{1}}}}},
 	}
 	for _, c := range []struct{ what, want string }{
 		{"every group is odd", "not in use: no group has an even number of replicas"},
@@ -81,6 +83,6 @@ func TestUnusedArbitratorStatus(t *testing.T) {
 		if row.Status != status.DnodeOffline || row.Reason != c.want {
 			t.Errorf("%s: %s, %q, want offline, %q", c.what, row.Status, row.Reason, c.want)
 		}
-		v.Groups[0].Members = append(v.Groups[0].Members, mnode.Member{Replica: 2, Witness: true})
+		v.Groups[0].Members = append(v.Groups[0].Members, meta.Member{Replica: 2, Witness: true})
 	}
 }

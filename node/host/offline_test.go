@@ -10,7 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
@@ -117,8 +117,8 @@ type unreachable struct {
 func (u unreachable) Links() []peer.Link { return []peer.Link{u.link} }
 
 func TestArbitratorWhoseNameDoesNotResolve(t *testing.T) {
-	arb := mnode.Arbitrator{EndPoint: "w:6042", UUID: id.UUID{9}}
-	h, _ := isolatedHost(memberRecord(t), &mnode.View{Arbitrator: arb, Groups: []mnode.Group{{ID: 1, State: mnode.Formed, Members: []mnode.Member{{Witness: true, UUID: arb.UUID}}}}})
+	arb := meta.Arbitrator{EndPoint: "w:6042", UUID: id.UUID{9}}
+	h, _ := isolatedHost(memberRecord(t), &meta.View{Arbitrator: arb, Groups: []meta.Group{{ID: 1, State: meta.Formed, Members: []meta.Member{{Witness: true, UUID: arb.UUID}}}}})
 	h.net = unreachable{link: peer.Link{Remote: peer.Remote{UUID: arb.UUID}, Cause: &net.OpError{Err: &net.DNSError{Name: "w"}}}}
 	if got, want := h.Overview().Arbitrator.Reason, "the name w does not resolve"; got != want {
 		t.Errorf("got %q, want %q", got, want)

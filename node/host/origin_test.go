@@ -6,13 +6,13 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/level"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 func TestOriginIsKnownBeforeTheViewHasIt(t *testing.T) {
-	lost := &mnode.View{Index: 90, Level: level.Newest} // the last View that the lost leader pushed
-	recovered := &mnode.View{Index: 80, Level: level.Newest, History: lost.NextHistory()}
+	lost := &meta.View{Index: 90, Level: level.Newest} // the last View that the lost leader pushed
+	recovered := &meta.View{Index: 80, Level: level.Newest, History: lost.NextHistory()}
 	for name, learn := range map[string]func(*Host) bool{
 		"the survivor": func(h *Host) bool {
 			return errors.Join(h.record.BeginRecovery(record.Recovery{History: recovered.History}), h.record.EndRecovery(false)) == nil

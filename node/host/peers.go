@@ -9,7 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
@@ -51,7 +51,7 @@ func (h *Host) goneReason(u id.UUID, lastContact time.Time) string {
 // the View, and any endpoints from the configuration or the arbitrator that belong to no other
 // member. The last let hosts find each other after they have all moved; the handshake verifies
 // the peer's identity.
-func (h *Host) Addrs(d mnode.Dnode) []string {
+func (h *Host) Addrs(d meta.Dnode) []string {
 	var list []string
 	add := func(ep string) {
 		if ep != "" && ep != h.cfg.EndPoint && !slices.Contains(list, ep) {
@@ -79,7 +79,7 @@ func (h *Host) Addrs(d mnode.Dnode) []string {
 // the arbitrator while it is a member of any group or must learn a new secret. The survivor
 // of a recovery always connects to the arbitrator, so that no other host gets permission to recover
 // while it runs (R35). Without a View, the host dials the members that its configuration names.
-func (h *Host) applyPeers(v *mnode.View) {
+func (h *Host) applyPeers(v *meta.View) {
 	var peers []peer.Peer
 	if seeds := h.seeds.Load(); seeds != nil && v.Cluster.ID == 0 {
 		peers = slices.Clone(*seeds)
@@ -101,15 +101,15 @@ func (h *Host) applyPeers(v *mnode.View) {
 
 // displacedArbitrators returns the arbitrator directories that are still voters although another directory
 // has answered at the arbitrator's address. If one is restored, it may be the only way to a quorum.
-func displacedArbitrators(v *mnode.View) (list []mnode.Arbitrator) {
+func displacedArbitrators(v *meta.View) (list []meta.Arbitrator) {
 	if v.Arbitrator.EndPoint == "" {
 		return nil
 	}
 	for _, g := range v.Groups {
 		for _, m := range g.Members {
-			is := func(a mnode.Arbitrator) bool { return a.UUID == m.UUID }
+			is := func(a meta.Arbitrator) bool { return a.UUID == m.UUID }
 			if m.Witness && !m.Joining && !m.Leaving && !is(v.Arbitrator) && !slices.ContainsFunc(v.Former, is) && !slices.ContainsFunc(list, is) {
-				list = append(list, mnode.Arbitrator{UUID: m.UUID, EndPoint: v.Arbitrator.EndPoint})
+				list = append(list, meta.Arbitrator{UUID: m.UUID, EndPoint: v.Arbitrator.EndPoint})
 			}
 		}
 	}
@@ -150,9 +150,9 @@ func (h *Host) locateLostMembers(ctx context.Context) error {
 }
 
 // anyMemberLost reports whether the arbitrator is connected and a member is not.
-func (h *Host) anyMemberLost(v *mnode.View) bool {
+func (h *Host) anyMemberLost(v *meta.View) bool {
 	links := h.linkStates()
-	return links.Connected(v.Arbitrator.UUID) && slices.ContainsFunc(v.Live(), func(d mnode.Dnode) bool {
+	return links.Connected(v.Arbitrator.UUID) && slices.ContainsFunc(v.Live(), func(d meta.Dnode) bool {
 		return !d.UUID.IsZero() && d.UUID != h.Self() && !links.Connected(d.UUID)
 	})
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
@@ -30,14 +30,14 @@ func memberRecord(t testing.TB) *record.Record {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { rec.Close() })
-	if err := rec.Join(1, &mnode.View{Cluster: mnode.Cluster{ID: 7}}); err != nil {
+	if err := rec.Join(1, &meta.View{Cluster: meta.Cluster{ID: 7}}); err != nil {
 		t.Fatal(err)
 	}
 	return rec
 }
 
 // hostWith returns a host that is not running. The UUID of its directory is {1}.
-func hostWith(rec *record.Record, cfg Config, v *mnode.View) *Host {
+func hostWith(rec *record.Record, cfg Config, v *meta.View) *Host {
 	h := &Host{cfg: cfg, self: id.UUID{1}, record: rec}
 	h.view.Store(v)
 	return h
@@ -45,7 +45,7 @@ func hostWith(rec *record.Record, cfg Config, v *mnode.View) *Host {
 
 // TestAddrs checks the addresses at which another member is dialled after either host has moved.
 func TestAddrs(t *testing.T) {
-	v := &mnode.View{Dnodes: []mnode.Dnode{
+	v := &meta.View{Dnodes: []meta.Dnode{
 		{ID: 1, EndPoint: "a:1", UUID: id.UUID{1}}, {ID: 2, EndPoint: "b:1", UUID: id.UUID{2}}, {ID: 3, EndPoint: "c:1", UUID: id.UUID{3}},
 	}}
 	for _, c := range []struct {
@@ -89,7 +89,7 @@ func TestGoneReason(t *testing.T) {
 		{"gone after its last report", fakeHints{since: now, why: "it does not answer"}, now.Add(-time.Second), "it does not answer"},
 		{"contact after the hint", fakeHints{since: now, why: "it does not answer"}, now.Add(time.Second), ""},
 	} {
-		if got := hostWith(memberRecord(t), Config{Hints: c.hints}, &mnode.View{}).goneReason(id.UUID{2}, c.heard); got != c.want {
+		if got := hostWith(memberRecord(t), Config{Hints: c.hints}, &meta.View{}).goneReason(id.UUID{2}, c.heard); got != c.want {
 			t.Errorf("%s: %q, want %q", c.name, got, c.want)
 		}
 	}
@@ -106,7 +106,7 @@ func (w *peerRecorder) SetPeers(peers []peer.Peer) { w.peers = peers }
 // A single host needs no vote and does not dial the arbitrator. The survivor of a recovery does, so
 // that the arbitrator permits no second recovery.
 func TestSurvivorDialsArbitrator(t *testing.T) {
-	v := &mnode.View{Arbitrator: mnode.Arbitrator{EndPoint: "w:1", UUID: id.UUID{9}}, Dnodes: []mnode.Dnode{{ID: 1, EndPoint: "a:1", UUID: id.UUID{1}}}}
+	v := &meta.View{Arbitrator: meta.Arbitrator{EndPoint: "w:1", UUID: id.UUID{9}}, Dnodes: []meta.Dnode{{ID: 1, EndPoint: "a:1", UUID: id.UUID{1}}}}
 	w := &peerRecorder{}
 	h := hostWith(memberRecord(t), Config{}, v)
 	h.net = w
@@ -123,11 +123,11 @@ func TestSurvivorDialsArbitrator(t *testing.T) {
 
 func TestDisplacedArbitratorIsDialled(t *testing.T) {
 	wiped, voter, former, left := id.UUID{1}, id.UUID{2}, id.UUID{3}, id.UUID{4}
-	g := mnode.Group{Members: []mnode.Member{
+	g := meta.Group{Members: []meta.Member{
 		{UUID: id.UUID{9}}, {Witness: true, UUID: wiped}, {Witness: true, UUID: voter}, {Witness: true, UUID: former}, {Witness: true, UUID: left, Leaving: true},
 	}}
-	v := &mnode.View{Arbitrator: mnode.Arbitrator{EndPoint: "w:1", UUID: wiped}, Former: []mnode.Arbitrator{{UUID: former}}, Groups: []mnode.Group{g, g}}
-	if got, want := displacedArbitrators(v), []mnode.Arbitrator{{EndPoint: "w:1", UUID: voter}}; !slices.Equal(got, want) {
+	v := &meta.View{Arbitrator: meta.Arbitrator{EndPoint: "w:1", UUID: wiped}, Former: []meta.Arbitrator{{UUID: former}}, Groups: []meta.Group{g, g}}
+	if got, want := displacedArbitrators(v), []meta.Arbitrator{{EndPoint: "w:1", UUID: voter}}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }

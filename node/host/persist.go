@@ -7,7 +7,8 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file copies three values from the cluster metadata (the View) to the host's identity file
@@ -18,7 +19,7 @@ import (
 // persistLevel saves the cluster's feature level in the Record, so that an older binary that
 // cannot read the new formats stops before it modifies anything. It returns false if the caller
 // must retry.
-func (h *Host) persistLevel(v *mnode.View) bool {
+func (h *Host) persistLevel(v *meta.View) bool {
 	if v.Level <= h.record.Level() {
 		return true
 	}
@@ -43,7 +44,7 @@ func (h *Host) Origin() id.Cluster {
 
 // persistHistory saves the cluster's recovery history in the Record. It returns false if the
 // caller must retry.
-func (h *Host) persistHistory(v *mnode.View) bool {
+func (h *Host) persistHistory(v *meta.View) bool {
 	if v.History.Number <= h.record.History().Number {
 		return true
 	}
@@ -59,7 +60,7 @@ func (h *Host) persistHistory(v *mnode.View) bool {
 func (h *Host) ChangeSecret(ctx context.Context) error {
 	var secret peer.Secret
 	rand.Read(secret[:]) // never fails (crypto/rand, Go 1.24)
-	return h.Exec(ctx, mnode.ChangeSecret{Secret: secret})
+	return h.Exec(ctx, command.ChangeSecret{Secret: secret})
 }
 
 // Secrets returns the cluster's newest secret that this host knows, and the previous one
@@ -76,7 +77,7 @@ func (h *Host) Secrets() (newest, former peer.Secret) {
 // persistSecrets switches this host to the secrets in v. It saves them in the Record before it
 // announces them, because a host that lost them in a crash would be locked out. It returns false
 // if the caller must retry.
-func (h *Host) persistSecrets(v *mnode.View) bool {
+func (h *Host) persistSecrets(v *meta.View) bool {
 	self := h.record.Identity()
 	next := self
 	next.CopySecrets(v)

@@ -9,7 +9,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
@@ -30,13 +31,13 @@ type probeTarget struct {
 	restoring bool
 }
 
-func targetOf(d mnode.Dnode) probeTarget { return probeTarget{d.EndPoint, d.UUID, d.Restoring} }
+func targetOf(d meta.Dnode) probeTarget { return probeTarget{d.EndPoint, d.UUID, d.Restoring} }
 
 // probeDisconnected periodically probes the disconnected dnodes and stores the results in h.probed.
 func (h *Host) probeDisconnected(ctx context.Context) error {
 	for loop.Pause(ctx, probeInterval) == nil {
 		dnodes, links := h.View().Live(), h.linkStates()
-		causes := make([]mnode.Unready, len(dnodes))
+		causes := make([]plan.Unready, len(dnodes))
 		var probes sync.WaitGroup
 		for i, d := range dnodes {
 			if d.UUID != h.Self() && !links.Connected(d.UUID) {
@@ -44,7 +45,7 @@ func (h *Host) probeDisconnected(ctx context.Context) error {
 			}
 		}
 		probes.Wait()
-		found := map[probeTarget]mnode.Unready{}
+		found := map[probeTarget]plan.Unready{}
 		for i, d := range dnodes {
 			found[targetOf(d)] = causes[i]
 		}
@@ -58,7 +59,7 @@ func (h *Host) probeDisconnected(ctx context.Context) error {
 //
 // The advice for an absent dnode depends only on this answer. A request to join that names
 // the same end point is no evidence, because any machine can send one.
-func (h *Host) probe(ctx context.Context, d mnode.Dnode) mnode.Unready {
+func (h *Host) probe(ctx context.Context, d meta.Dnode) plan.Unready {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	var a lookupResponse
@@ -69,23 +70,23 @@ func (h *Host) probe(ctx context.Context, d mnode.Dnode) mnode.Unready {
 	case a.Cluster != 0 && a.Cluster != h.record.Identity().Cluster:
 		return otherClusterReason(a.Cluster, a.First == d.EndPoint)
 	case a.Cluster == 0 && !d.UUID.IsZero() && !d.Restoring && a.Host != d.UUID.String():
-		return mnode.FoundNewDirectory()
+		return plan.FoundNewDirectory()
 	}
-	return mnode.Unready{}
+	return plan.Unready{}
 }
 
-func otherClusterReason(c id.Cluster, founder bool) mnode.Unready {
+func otherClusterReason(c id.Cluster, founder bool) plan.Unready {
 	reason := "it is in another cluster"
 	if founder {
 		reason = "it has bootstrapped its own cluster"
 	}
-	return mnode.Unready{Cause: mnode.OtherCluster, Reason: fmt.Sprintf("%s (%d)", reason, c)}
+	return plan.Unready{Cause: plan.OtherCluster, Reason: fmt.Sprintf("%s (%d)", reason, c)}
 }
 
 // probeResult returns the result of the last probe of d. It is zero if the probe found no cause.
-func (h *Host) probeResult(d mnode.Dnode) mnode.Unready {
+func (h *Host) probeResult(d meta.Dnode) plan.Unready {
 	if found := h.probed.Load(); found != nil {
 		return (*found)[targetOf(d)]
 	}
-	return mnode.Unready{}
+	return plan.Unready{}
 }

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
@@ -55,7 +55,7 @@ func (s ReadyState) String() string {
 }
 
 // Err returns the error for clients, or nil if the host serves. In the states Unadmitted and
-// Dropped, which need an operator, the error has the code mnode.CodeNoDnode.
+// Dropped, which need an operator, the error has the code meta.CodeNoDnode.
 func (r Readiness) Err() error {
 	text := r.Description
 	if r.Action != "" {
@@ -65,7 +65,7 @@ func (r Readiness) Err() error {
 	case Serving:
 		return nil
 	case Unadmitted, Dropped:
-		return &outcome.CodedError{Code: mnode.CodeNoDnode, Text: text}
+		return &outcome.CodedError{Code: meta.CodeNoDnode, Text: text}
 	}
 	return errors.New(text)
 }
@@ -99,7 +99,7 @@ func (r Readiness) replicasStarted() Readiness {
 
 // withView moves from Bootstrapping to Serving if v contains the cluster's initial metadata. The
 // host may have had v before it reached Bootstrapping.
-func (r Readiness) withView(v *mnode.View) Readiness {
+func (r Readiness) withView(v *meta.View) Readiness {
 	if r.State != Bootstrapping || len(v.Users) == 0 {
 		return r
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // TestReadinessScripts runs the scripts in testdata/readiness. Each command is an event, and its
@@ -19,7 +19,7 @@ import (
 func TestReadinessScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/readiness", func(t *testing.T, path string) {
 		var r Readiness
-		begun := &mnode.View{Users: []mnode.User{{Name: "root"}}}
+		begun := &meta.View{Users: []meta.User{{Name: "root"}}}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			text := strings.TrimSpace(d.Input)
 			switch d.Cmd {
@@ -32,7 +32,7 @@ func TestReadinessScripts(t *testing.T) {
 			case "replicas-run":
 				r = r.replicasStarted()
 			case "no-record":
-				r = r.withView(&mnode.View{})
+				r = r.withView(&meta.View{})
 			case "record":
 				r = r.withView(begun)
 			case "report-refused":
@@ -76,13 +76,13 @@ func TestAwaitReady(t *testing.T) {
 		}
 		time.AfterFunc(time.Second, func() { h.readiness.step(Readiness.replicasStarted) })
 		time.AfterFunc(2*time.Second, func() {
-			h.readiness.step(func(r Readiness) Readiness { return r.withView(&mnode.View{Users: make([]mnode.User, 1)}) })
+			h.readiness.step(func(r Readiness) Readiness { return r.withView(&meta.View{Users: make([]meta.User, 1)}) })
 		})
 		if took, err := await(t.Context()); took != 2*time.Second || err != nil {
 			t.Errorf("starting, and then it serves: got %v after %v, want nil after 2 s", err, took)
 		}
 		h.readiness.step(func(r Readiness) Readiness { return r.reported("it was dropped") })
-		if _, err := await(t.Context()); !errors.Is(err, &mnode.Error{Code: mnode.CodeNoDnode}) {
+		if _, err := await(t.Context()); !errors.Is(err, &meta.Error{Code: meta.CodeNoDnode}) {
 			t.Errorf("dropped: got %v, want the code of a dnode that does not exist", err)
 		}
 	})

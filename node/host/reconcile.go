@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
@@ -106,7 +106,7 @@ func (h *Host) fail(ctx context.Context, r replica, reason string) {
 
 // reconcileLoop reconciles this host with each new View, and retries after failures.
 func (h *Host) reconcileLoop(ctx context.Context) error {
-	saved, activeArbitrator := &mnode.View{}, h.cfg.Arbitrator // the first View may not be from the cache
+	saved, activeArbitrator := &meta.View{}, h.cfg.Arbitrator // the first View may not be from the cache
 	retry := time.NewTimer(0)
 	defer retry.Stop()
 	for {
@@ -143,7 +143,7 @@ func (h *Host) reconcileLoop(ctx context.Context) error {
 
 // logArbitratorMismatch logs a warning if the current arbitrator has changed from was (ALTER CLUSTER
 // ARBITRATOR) and differs from the configured one. It returns the current arbitrator's endpoint.
-func (h *Host) logArbitratorMismatch(v *mnode.View, was string) string {
+func (h *Host) logArbitratorMismatch(v *meta.View, was string) string {
 	now := v.Arbitrator.EndPoint
 	if v.Cluster.ID == 0 || now == was {
 		return was
@@ -157,7 +157,7 @@ func (h *Host) logArbitratorMismatch(v *mnode.View, was string) string {
 
 // reconcile removes, forms and creates local replicas to match v. It reports whether all steps
 // succeeded.
-func (h *Host) reconcile(ctx context.Context, v *mnode.View) (ok bool) {
+func (h *Host) reconcile(ctx context.Context, v *meta.View) (ok bool) {
 	if v.Cluster.ID == 0 {
 		v = h.bootstrapView()
 	}
@@ -178,18 +178,18 @@ func (h *Host) reconcile(ctx context.Context, v *mnode.View) (ok bool) {
 
 // bootstrapView returns the View that the first host uses until the cluster has metadata. It
 // assigns the first mnode replica to this host. On other hosts it is empty.
-func (h *Host) bootstrapView() *mnode.View {
+func (h *Host) bootstrapView() *meta.View {
 	self := h.record.Identity()
 	if !self.Bootstrapping {
-		return &mnode.View{}
+		return &meta.View{}
 	}
-	alone := []mnode.Member{{Replica: 1, Dnode: self.Dnode, UUID: self.UUID, Joining: true}}
-	return &mnode.View{Groups: []mnode.Group{{ID: id.Mnode, State: mnode.Formed, Members: alone, Founders: alone}}}
+	alone := []meta.Member{{Replica: 1, Dnode: self.Dnode, UUID: self.UUID, Joining: true}}
+	return &meta.View{Groups: []meta.Group{{ID: id.Mnode, State: meta.Formed, Members: alone, Founders: alone}}}
 }
 
 // create creates the listed replicas from the initial membership of their groups, and reports
 // whether all succeeded. Status reports omit them until markCreated has recorded them.
-func (h *Host) create(ctx context.Context, v *mnode.View, list []replica) (done bool) {
+func (h *Host) create(ctx context.Context, v *meta.View, list []replica) (done bool) {
 	records := make([]record.Entry, len(list))
 	for i, r := range list {
 		list[i] = r.assignedBy(v, h.Self()).step(eventBegun)

@@ -9,7 +9,9 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
@@ -25,8 +27,8 @@ func (h *testHost) wipe(seed uint64) {
 
 // settled reports whether, in h's View, all groups are formed and no member is joining or leaving.
 func settled(h *testHost) bool {
-	return !slices.ContainsFunc(h.View().Groups, func(g mnode.Group) bool {
-		return g.State != mnode.Formed || slices.ContainsFunc(g.Members, func(m mnode.Member) bool { return m.Joining || m.Leaving })
+	return !slices.ContainsFunc(h.View().Groups, func(g meta.Group) bool {
+		return g.State != meta.Formed || slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Joining || m.Leaving })
 	})
 }
 
@@ -48,7 +50,7 @@ func TestRestoredHost(t *testing.T) {
 		db := createDemo(t, a, 1)
 		g := db.Groups[0]
 		write(t, a, g, "one")
-		refused := &mnode.Error{Code: mnode.CodeConflict}
+		refused := &meta.Error{Code: meta.CodeConflict}
 		if err := a.RestoreDnode(t.Context(), 2, ""); !errors.Is(err, refused) {
 			t.Errorf("restore of a running host: got %v, want 0x%04X", err, refused.Code)
 		}
@@ -56,9 +58,9 @@ func TestRestoredHost(t *testing.T) {
 		b.wipe(77)
 		tc.waitFor("a detects the new directory", func() bool {
 			d := a.Overview().Dnodes[1]
-			return d.Status == status.DnodeOffline && d.Cause == mnode.NewDirectory
+			return d.Status == status.DnodeOffline && d.Cause == plan.NewDirectory
 		})
-		if err := a.DropDnode(t.Context(), 2); !errors.Is(err, &mnode.Error{Code: mnode.CodeOutOfDnodes}) || !strings.Contains(err.Error(), "RESTORE DNODE 2") {
+		if err := a.DropDnode(t.Context(), 2); !errors.Is(err, &meta.Error{Code: meta.CodeOutOfDnodes}) || !strings.Contains(err.Error(), "RESTORE DNODE 2") {
 			t.Errorf("drop of the only other host: got %v, want 0x0334 and RESTORE", err)
 		}
 		write(t, a, g, "two")
@@ -84,17 +86,17 @@ func TestRestoredHost(t *testing.T) {
 func TestRestoreRefusesToLoseOnlyReplica(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := startPair(t)
-		one := mnode.DefaultOptions()
+		one := meta.DefaultOptions()
 		one.Vgroups = 4
 		if err := a.CreateDatabase(t.Context(), "single", one, ""); err != nil {
 			t.Fatal(err)
 		}
 		b.wipe(78)
-		tc.waitFor("a knows that b is empty", func() bool { return a.Overview().Dnodes[1].Cause == mnode.NewDirectory })
+		tc.waitFor("a knows that b is empty", func() bool { return a.Overview().Dnodes[1].Cause == plan.NewDirectory })
 		if err := a.RestoreDnode(t.Context(), 2, ""); err == nil || !strings.Contains(err.Error(), "only copy of a part of database single") {
 			t.Errorf("got %v, want an error that names the data at risk", err)
 		}
-		if err := a.Exec(t.Context(), mnode.DropDatabase{Name: "single"}); err != nil {
+		if err := a.Exec(t.Context(), command.DropDatabase{Name: "single"}); err != nil {
 			t.Fatal(err)
 		}
 		if err := a.RestoreDnode(t.Context(), 2, ""); err != nil {
@@ -182,7 +184,7 @@ func TestAlterReplica(t *testing.T) {
 				write(t, a, g, string(rune('a'+i)))
 			}
 			written = strings.TrimSpace(written + " " + string(rune('a'+i)))
-			if err := c.Exec(t.Context(), mnode.AlterReplica{Name: "demo", Replica: n}); err != nil {
+			if err := c.Exec(t.Context(), command.AlterReplica{Name: "demo", Replica: n}); err != nil {
 				t.Fatal(err)
 			}
 			tc.waitFor("every group has the requested replicas", func() bool {
@@ -233,7 +235,7 @@ func TestDropMovesReplicas(t *testing.T) {
 		tc.waitFor("metadata on all three", func() bool { return countVoters(c, id.Mnode) == 3 && settled(a) })
 		one := twoReplicas(3)
 		one.Replica = 1
-		for name, o := range map[string]mnode.Options{"two": twoReplicas(2), "one": one} {
+		for name, o := range map[string]meta.Options{"two": twoReplicas(2), "one": one} {
 			if err := a.CreateDatabase(t.Context(), name, o, ""); err != nil {
 				t.Fatal(err)
 			}
@@ -243,7 +245,7 @@ func TestDropMovesReplicas(t *testing.T) {
 			}
 		}
 		master := a.Overview().Master
-		if err := a.DropDnode(t.Context(), master); !errors.Is(err, &mnode.Error{Code: mnode.CodeMnodeMaster}) {
+		if err := a.DropDnode(t.Context(), master); !errors.Is(err, &meta.Error{Code: meta.CodeMnodeMaster}) {
 			t.Errorf("drop of the mnode master: got %v, want 0x0333", err)
 		}
 		gone := id.Host(2)
@@ -267,17 +269,17 @@ func TestDropMovesReplicas(t *testing.T) {
 func TestArbitratorIsSet(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := startPair(t)
-		if err := b.Exec(t.Context(), mnode.SetArbitrator{EndPoint: "nobody:6042"}); err == nil || !strings.Contains(err.Error(), "no arbitrator responds at nobody:6042") {
+		if err := b.Exec(t.Context(), command.SetArbitrator{EndPoint: "nobody:6042"}); err == nil || !strings.Contains(err.Error(), "no arbitrator responds at nobody:6042") {
 			t.Errorf("got %v, want an error that no arbitrator responds", err)
 		}
 		if got := a.View().Arbitrator.EndPoint; got != addrW {
 			t.Fatalf("arbitrator is %q, want %q", got, addrW)
 		}
-		if err := b.Exec(t.Context(), mnode.SetArbitrator{EndPoint: ""}); err != nil {
+		if err := b.Exec(t.Context(), command.SetArbitrator{EndPoint: ""}); err != nil {
 			t.Fatal(err)
 		}
 		tc.waitFor("none is left", func() bool { return countVoters(a, id.Mnode) == 2 && settled(a) && len(a.View().Former) == 0 })
-		if err := b.Exec(t.Context(), mnode.SetArbitrator{EndPoint: addrW}); err != nil {
+		if err := b.Exec(t.Context(), command.SetArbitrator{EndPoint: addrW}); err != nil {
 			t.Fatal(err)
 		}
 		tc.waitFor("it votes again", func() bool { return countVoters(a, id.Mnode) == 3 && settled(a) })

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
@@ -85,7 +85,7 @@ func initialReplica(x record.Entry, inLog bool) replica {
 }
 
 // assignedBy returns r with the ID, epoch and options that v assigns to the replica on host self.
-func (r replica) assignedBy(v *mnode.View, self id.UUID) replica {
+func (r replica) assignedBy(v *meta.View, self id.UUID) replica {
 	g, _ := v.Group(r.Group)
 	m, _ := g.On(self)
 	db, _ := v.DatabaseOf(g)
@@ -142,15 +142,15 @@ const (
 // created only while the metadata awaits it: its group is being created, or it is a joining member.
 // It is removed if its group is dropped or no longer lists it. A missing voter of a formed group is
 // lost and is not created again, because it would have forgotten its votes and entries (R40).
-func (r replica) next(v *mnode.View, self id.UUID) action {
+func (r replica) next(v *meta.View, self id.UUID) action {
 	g, known := v.Group(r.Group)
 	m, mine := g.On(self)
 	// A group that moved away while this host was down may have been removed without it.
-	dropping := known && g.State == mnode.Dropping || !known && r.Group < v.NextGroup && uint64(v.Index) > r.Epoch
+	dropping := known && g.State == meta.Dropping || !known && r.Group < v.NextGroup && uint64(v.Index) > r.Epoch
 	// A View that predates the replica is no evidence that it was replaced.
 	replaced := known && uint64(v.Index) > r.Epoch && (!mine || m.Replica != r.Replica) && r.Replica < g.NextReplica
 	stays := mine && !m.Leaving
-	awaited := stays && (g.State == mnode.Creating && hasEveryUUID(g) || g.State == mnode.Formed && m.Joining)
+	awaited := stays && (g.State == meta.Creating && hasEveryUUID(g) || g.State == meta.Formed && m.Joining)
 	switch r.state {
 	case stateRemoving:
 		return doRemove
@@ -160,7 +160,7 @@ func (r replica) next(v *mnode.View, self id.UUID) action {
 			return doRemove
 		case awaited:
 			return doCreate
-		case stays && g.State == mnode.Formed:
+		case stays && g.State == meta.Formed:
 			return doWait
 		}
 	case stateUnrecorded, stateRunning, stateFaulty:
@@ -169,7 +169,7 @@ func (r replica) next(v *mnode.View, self id.UUID) action {
 			return doRemove
 		case r.state == stateUnrecorded:
 			return doMarkCreated
-		case r.state == stateRunning && known && g.State == mnode.Formed:
+		case r.state == stateRunning && known && g.State == meta.Formed:
 			return doForm
 		case r.state == stateFaulty && r.Phase == record.PhaseCreating && awaited:
 			return doRemove // it was never reported, so recreating it is safe
@@ -178,8 +178,8 @@ func (r replica) next(v *mnode.View, self id.UUID) action {
 	return doNothing
 }
 
-func hasEveryUUID(g mnode.Group) bool {
-	return !slices.ContainsFunc(g.Members, func(m mnode.Member) bool { return m.UUID.IsZero() })
+func hasEveryUUID(g meta.Group) bool {
+	return !slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.UUID.IsZero() })
 }
 
 // replicas is the set of local replicas. Only the reconciling goroutine modifies it. Other
@@ -213,7 +213,7 @@ func (r *replicas) list() []replica {
 }
 
 // due returns the replicas on host self whose next action is a, sorted by group.
-func (r *replicas) due(a action, v *mnode.View, self id.UUID) []replica {
+func (r *replicas) due(a action, v *meta.View, self id.UUID) []replica {
 	all := r.list()
 	for _, g := range v.Groups {
 		if x := r.get(g.ID); x.state == stateAbsent && x.fault == "" { // otherwise list included it

@@ -8,7 +8,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // TestReplicaScripts runs the scripts in testdata/replica. Each command changes the metadata of
@@ -20,13 +20,13 @@ func TestReplicaScripts(t *testing.T) {
 		events[e.String()] = e
 	}
 	datadriven.Walk(t, "testdata/replica", func(t *testing.T, path string) {
-		r, v := absentReplica(2), &mnode.View{Index: 1}
+		r, v := absentReplica(2), &meta.View{Index: 1}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			switch d.Cmd {
 			case "record": // record <state> [replica=N] [joining]: N is this host's replica, if any
-				v = &mnode.View{Index: v.Index + 1, Groups: []mnode.Group{groupOf(t, d, self)}}
+				v = &meta.View{Index: v.Index + 1, Groups: []meta.Group{groupOf(t, d, self)}}
 			case "no-record": // the group existed and has been removed
-				v = &mnode.View{Index: v.Index + 1, NextGroup: 3}
+				v = &meta.View{Index: v.Index + 1, NextGroup: 3}
 			case "failed": // failed <reason>
 				r = r.failed(strings.TrimSpace(d.Input))
 			case "restart": // restart [log]: log means that the WAL has the replica
@@ -53,16 +53,16 @@ func TestReplicaScripts(t *testing.T) {
 }
 
 // groupOf returns group 2 as described by a record command.
-func groupOf(t *testing.T, d *datadriven.TestData, self id.UUID) mnode.Group {
-	g := mnode.Group{ID: 2, Epoch: 1, NextReplica: 9}
-	for s := mnode.Creating; s <= mnode.Dropping; s++ {
+func groupOf(t *testing.T, d *datadriven.TestData, self id.UUID) meta.Group {
+	g := meta.Group{ID: 2, Epoch: 1, NextReplica: 9}
+	for s := meta.Creating; s <= meta.Dropping; s++ {
 		if d.CmdArgs[0].Key == s.String() {
 			g.State = s
 		}
 	}
 	var n uint64
 	if d.MaybeScanArgs(t, "replica", &n); n > 0 {
-		g.Members = []mnode.Member{{Replica: id.Replica(n), UUID: self, Joining: d.HasArg("joining")}}
+		g.Members = []meta.Member{{Replica: id.Replica(n), UUID: self, Joining: d.HasArg("joining")}}
 	}
 	return g
 }

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
@@ -12,16 +12,16 @@ import (
 func TestReplicaNext(t *testing.T) {
 	const replicaID = 4
 	self := id.UUID{1}
-	here := mnode.Member{Replica: replicaID, UUID: self}
-	joining, leaving, newer, unknown := here, here, here, mnode.Member{Replica: 5}
+	here := meta.Member{Replica: replicaID, UUID: self}
+	joining, leaving, newer, unknown := here, here, here, meta.Member{Replica: 5}
 	joining.Joining, leaving.Leaving, newer.Replica = true, true, 6
-	group := func(s mnode.GroupState, members ...mnode.Member) []mnode.Group {
-		return []mnode.Group{{ID: 2, State: s, Members: members, NextReplica: 7}}
+	group := func(s meta.GroupState, members ...meta.Member) []meta.Group {
+		return []meta.Group{{ID: 2, State: s, Members: members, NextReplica: 7}}
 	}
-	const creating, formed, dropping = mnode.Creating, mnode.Formed, mnode.Dropping
+	const creating, formed, dropping = meta.Creating, meta.Formed, meta.Dropping
 	for _, c := range []struct {
 		name   string
-		groups []mnode.Group
+		groups []meta.Group
 		// The expected action for a replica in each state.
 		absent, creating, made, running, faulty action
 	}{
@@ -43,13 +43,13 @@ func TestReplicaNext(t *testing.T) {
 			if state == stateRunning || state == stateFaulty {
 				r.Phase = record.PhaseCreated // testdata/replica/unrecorded covers a faulty replica in PhaseCreating
 			}
-			if got := r.next(&mnode.View{Index: 9, Groups: c.groups}, self); got != want {
+			if got := r.next(&meta.View{Index: 9, Groups: c.groups}, self); got != want {
 				t.Errorf("%s: next for a replica that is %v: got %v, want %v", c.name, state, got, want)
 			}
 		}
 	}
 	r := replica{Entry: record.Entry{Group: 2, Replica: replicaID, Epoch: 9}, state: stateRunning}
-	if got := r.next(&mnode.View{Index: 9, Groups: group(creating)}, self); got != doNothing {
+	if got := r.next(&meta.View{Index: 9, Groups: group(creating)}, self); got != doNothing {
 		t.Errorf("a View that is older than the replica: got %v, want %v", got, doNothing)
 	}
 }

@@ -13,6 +13,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
@@ -68,15 +70,15 @@ func (h *Host) updateReadiness(err error) {
 	switch {
 	case err == nil:
 		h.readiness.step(func(r Readiness) Readiness { return r.reported("") })
-	case errors.As(err, &coded) && coded.SQLCode() == mnode.CodeRefused:
+	case errors.As(err, &coded) && coded.SQLCode() == meta.CodeRefused:
 		h.readiness.step(func(r Readiness) Readiness { return r.reported(err.Error()) })
 	}
 }
 
 // groupsChanging reports whether any group in v is being created, dropped or reconfigured.
-func groupsChanging(v *mnode.View) bool {
-	return slices.ContainsFunc(v.Groups, func(g mnode.Group) bool {
-		return g.State != mnode.Formed || slices.ContainsFunc(g.Members, func(m mnode.Member) bool { return m.Joining || m.Leaving })
+func groupsChanging(v *meta.View) bool {
+	return slices.ContainsFunc(v.Groups, func(g meta.Group) bool {
+		return g.State != meta.Formed || slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Joining || m.Leaving })
 	})
 }
 
@@ -133,12 +135,12 @@ func (h *Host) handleReportReply(a mnode.ReportResponse, at time.Time) {
 }
 
 // Report returns this host's current status report.
-func (h *Host) Report() mnode.Report {
+func (h *Host) Report() plan.Report {
 	self := h.record.Identity()
-	r := mnode.Report{
+	r := plan.Report{
 		Dnode: self.Dnode, UUID: self.UUID, EndPoint: h.cfg.EndPoint, Boot: h.record.Lineage().Boot,
 		Version: h.cfg.Version, Level: level.Newest, Cores: h.cfg.Cores, Settings: h.cfg.Settings, Secret: self.SecretNumber,
-		History: mnode.UnrecordedHistory(h.View(), self.Dnode, h.groups.History()), Done: id.Index(h.reconciledIndex.Load()), Seen: h.View().Index, Clock: time.Now(),
+		History: plan.UnrecordedHistory(h.View(), self.Dnode, h.groups.History()), Done: id.Index(h.reconciledIndex.Load()), Seen: h.View().Index, Clock: time.Now(),
 		Balance: h.cfg.Balance.On, URL: h.cfg.URL,
 	}
 	if h.cfg.FillReport != nil {
@@ -155,7 +157,7 @@ func (h *Host) Report() mnode.Report {
 		if x.Phase == record.PhaseCreating {
 			continue // not reported until it is sure to survive a restart
 		}
-		group := mnode.GroupReport{Status: statuses[x.Group], Epoch: x.Epoch, Fault: x.fault, Shipped: h.splitProgress(x.Group)}
+		group := plan.GroupReport{Status: statuses[x.Group], Epoch: x.Epoch, Fault: x.fault, Shipped: h.splitProgress(x.Group)}
 		group.Group, group.Self = x.Group, x.Replica // the status is zero if the replica is not running
 		if group.Faulty != nil {
 			group.Fault = group.Faulty.Error()
@@ -174,7 +176,7 @@ func (h *Host) Report() mnode.Report {
 }
 
 func (h *Host) serveReport(_ context.Context, from id.UUID, _ id.Group, body []byte) ([]byte, error) {
-	var r mnode.Report
+	var r plan.Report
 	if err := json.Unmarshal(body, &r); err != nil {
 		return nil, fmt.Errorf("read report: %w", err)
 	}
@@ -197,9 +199,9 @@ func (h *Host) serveReport(_ context.Context, from id.UUID, _ id.Group, body []b
 
 // SetSplitProgress sets the split progress of vgroup g for status reports. A change of round is
 // reported at once, because clients may be waiting for it.
-func (h *Host) SetSplitProgress(g id.Group, s mnode.Shipped) {
+func (h *Host) SetSplitProgress(g id.Group, s plan.Shipped) {
 	was := h.splitProgress(g)
-	if s == (mnode.Shipped{}) {
+	if s == (plan.Shipped{}) {
 		h.splits.Delete(g)
 	} else {
 		h.splits.Store(g, s)
@@ -209,9 +211,9 @@ func (h *Host) SetSplitProgress(g id.Group, s mnode.Shipped) {
 	}
 }
 
-func (h *Host) splitProgress(g id.Group) mnode.Shipped {
+func (h *Host) splitProgress(g id.Group) plan.Shipped {
 	noted, _ := h.splits.Load(g)
-	s, _ := noted.(mnode.Shipped)
+	s, _ := noted.(plan.Shipped)
 	return s
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
@@ -89,8 +90,8 @@ func ReplicaDir(dataDir string, g id.Group) string {
 }
 
 // createMachine creates a replica's state machine and its log.
-func (h *Host) createMachine(ctx context.Context, x record.Entry, g mnode.Group) (stateMachine, error) {
-	spec := consensus.GroupSpec{Group: g.ID, Replica: x.Replica, Formed: g.State == mnode.Formed}
+func (h *Host) createMachine(ctx context.Context, x record.Entry, g meta.Group) (stateMachine, error) {
+	spec := consensus.GroupSpec{Group: g.ID, Replica: x.Replica, Formed: g.State == meta.Formed}
 	for _, m := range g.Founders {
 		spec.Members = append(spec.Members, consensus.Member{Replica: m.Replica, UUID: m.UUID, Witness: m.Witness})
 	}

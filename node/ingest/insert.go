@@ -6,7 +6,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -75,7 +75,7 @@ func (w *Writer) resolve(ctx context.Context, s access.Session, request fmt.Stri
 // destination is a database that receives rows. It is resolved once per attempt, so
 // that a table named twice goes to one vgroup even during a split.
 type destination struct {
-	db        mnode.Database
+	db        meta.Database
 	precision sql.Precision
 	allowed   bool // the session may write to all its tables
 	routes    int  // index of its first entry in insertion.routes
@@ -120,7 +120,7 @@ func (w *Writer) destinationOf(ctx context.Context, s access.Session, request fm
 
 // routeOf returns the route to the vgroup that ShardOf selects for the table.
 func (w *Writer) routeOf(work *insertion, to *destination, table string) *vgroupRoute {
-	shard := mnode.Shard(table, len(to.db.Groups))
+	shard := meta.Shard(table, len(to.db.Groups))
 	r := &work.routes[to.routes+shard]
 	if r.group == 0 {
 		*r = vgroupRoute{group: to.db.Groups[shard], batch: noBatch}

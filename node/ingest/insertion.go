@@ -7,7 +7,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/route"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file defines insertion, the state of one INSERT across its attempts, and the pool that lets
@@ -36,25 +37,25 @@ type insertion struct {
 // in that vgroup share it.
 type schemaVersion struct {
 	group id.Group
-	hash  vnode.SchemaHash
+	hash  catalog.SchemaHash
 }
 
 // usingBuffers holds the buffers for the USING clauses of a statement.
 type usingBuffers struct {
-	clauses []vnode.Using
+	clauses []op.Using
 	tags    []sql.Value
 }
 
 // using appends and returns a clause with the tag values u.tags[first:].
-func (u *usingBuffers) using(stable string, first int) *vnode.Using {
-	u.clauses = append(u.clauses, vnode.Using{Stable: stable, Tags: slices.Clip(u.tags[first:])})
+func (u *usingBuffers) using(stable string, first int) *op.Using {
+	u.clauses = append(u.clauses, op.Using{Stable: stable, Tags: slices.Clip(u.tags[first:])})
 	return &u.clauses[len(u.clauses)-1]
 }
 
 // batch is the rows of one INSERT for one group.
 type batch struct {
 	group      id.Group
-	tables     []vnode.TableRows
+	tables     []op.TableRows
 	refIndexes []int // indexes of the tables in insertion.tableRefs
 
 	// The result of the write.
@@ -118,7 +119,7 @@ func resetSlice[T any](list []T) []T {
 
 // add records that the rows of the nth table match its schema. It puts them into the batch of its
 // route, unless an earlier attempt has stored them.
-func (i *insertion) add(r *vgroupRoute, t vnode.TableRows, n int) {
+func (i *insertion) add(r *vgroupRoute, t op.TableRows, n int) {
 	p := &i.tableRefs[n]
 	if p.stale = notStale; p.stored {
 		return

@@ -9,11 +9,12 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
@@ -25,7 +26,7 @@ import (
 // targetSchema returns the schema for the target of an INSERT. It uses the local replica if that
 // has the table, or the cache if there is no usable replica, and otherwise queries the leader.
 // A schema from the replica or the cache may be stale.
-func (w *Writer) targetSchema(ctx context.Context, db *mnode.Database, r *vgroupRoute, target *sql.Target) (route.Schema, error) {
+func (w *Writer) targetSchema(ctx context.Context, db *meta.Database, r *vgroupRoute, target *sql.Target) (route.Schema, error) {
 	if r.replica != nil {
 		if s, ok := localSchema(r.replica, target); ok {
 			return s, nil
@@ -40,7 +41,7 @@ func (w *Writer) targetSchema(ctx context.Context, db *mnode.Database, r *vgroup
 // fetchTargetSchema fetches from the leader of group g the schema of a table or, with USING,
 // that of the super table. It refuses a table that belongs to another super table, so that the
 // statement fails before any group has stored rows.
-func (w *Writer) fetchTargetSchema(ctx context.Context, db mnode.Database, g id.Group, target *sql.Target) (route.Schema, error) {
+func (w *Writer) fetchTargetSchema(ctx context.Context, db meta.Database, g id.Group, target *sql.Target) (route.Schema, error) {
 	own, ownErr := w.router.FetchSchema(ctx, db, g, target.Table.Name)
 	if target.Using == nil {
 		return own, ownErr
@@ -51,7 +52,7 @@ func (w *Writer) fetchTargetSchema(ctx context.Context, db mnode.Database, g id.
 	}
 	// A child has the schema of its super table, unless an ALTER ran between the two requests.
 	if again, err := w.router.FetchSchema(ctx, db, g, target.Table.Name); err == nil && again.Hash == own.Hash {
-		return route.Schema{}, vnode.OtherStableError(target.Table.Name, target.Using.Table.Name)
+		return route.Schema{}, fault.OtherStableError(target.Table.Name, target.Using.Table.Name)
 	}
 	return super, nil
 }
@@ -69,7 +70,7 @@ func localSchema(v *vnode.Vnode, target *sql.Target) (route.Schema, bool) {
 	return route.Schema{}, false
 }
 
-func newTableSchema(s *vnode.Schema) route.Schema {
+func newTableSchema(s *catalog.Schema) route.Schema {
 	return route.Schema{Hash: s.Hash(), Columns: s.All(), Tags: s.Tags()}
 }
 
@@ -143,7 +144,7 @@ func (c *schemaCache) evictLocked(k schemaKey) {
 }
 
 // cachedTargetSchema is fetchTargetSchema with caching.
-func (w *Writer) cachedTargetSchema(ctx context.Context, db mnode.Database, g id.Group, target *sql.Target) (route.Schema, error) {
+func (w *Writer) cachedTargetSchema(ctx context.Context, db meta.Database, g id.Group, target *sql.Target) (route.Schema, error) {
 	if s, ok := w.schemas.get(schemaKeyOf(g, target)); ok {
 		return s, nil
 	}

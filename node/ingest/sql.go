@@ -5,7 +5,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file reads the rows of an SQL INSERT. The text is parsed one table at a time, directly into
@@ -53,7 +53,7 @@ func (w *Writer) readTable(ctx context.Context, s access.Session, q *sql.Insert,
 		return err
 	}
 	p := &work.tableRefs[n]
-	t := vnode.TableRows{Table: target.Table.Name, SchemaHash: p.schema.Hash}
+	t := op.TableRows{Table: target.Table.Name, SchemaHash: p.schema.Hash}
 	if t.Rows, t.From, err = q.Read(p.schema.Columns, m, to.precision, &work.rows); err != nil {
 		return err
 	}

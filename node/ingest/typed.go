@@ -7,8 +7,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
-	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file writes typed rows, for protocols that are not SQL. It differs from an INSERT only in
@@ -141,7 +141,7 @@ func (w *Writer) copyTable(ctx context.Context, s access.Session, target *typedT
 		return err
 	}
 	schema := &work.tableRefs[n].schema
-	t := vnode.TableRows{Table: from.Table, SchemaHash: schema.Hash}
+	t := op.TableRows{Table: from.Table, SchemaHash: schema.Hash}
 	if t.Rows, t.From, err = work.rows.AppendTyped(schema.Columns, from.Columns, from.Values); err != nil {
 		return err
 	}

@@ -9,7 +9,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/node/route"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file defines the wire format of a batch of rows that is forwarded to a vgroup's leader.
@@ -21,7 +22,7 @@ import (
 //	insert = version:1 boot:8 seq:8 tables:uvarint table*
 //	table  = name schema:uvarint stable tags rows:uvarint column*   (the timestamp first)
 //	tags   = a column of one row for each tag
-func encodeInsert(stmtID vnode.StatementID, b *batch) []byte {
+func encodeInsert(stmtID op.StatementID, b *batch) []byte {
 	out := append(make([]byte, 0, 128*(1+len(b.tables))), route.RequestVersion)
 	out = route.AppendID(out, stmtID)
 	out = binary.AppendUvarint(out, uint64(len(b.tables)))
@@ -32,7 +33,7 @@ func encodeInsert(stmtID vnode.StatementID, b *batch) []byte {
 	return out
 }
 
-func appendTable(out []byte, t *vnode.TableRows, scratch *sql.Values) []byte {
+func appendTable(out []byte, t *op.TableRows, scratch *sql.Values) []byte {
 	out = unpack.AppendText(out, t.Table)
 	out = binary.AppendUvarint(out, uint64(t.SchemaHash))
 	var stable string
@@ -84,11 +85,11 @@ type insertReader struct {
 	last    *sql.Rows       // rows of the previous table
 }
 
-func decodeInsert(body []byte) (vnode.StatementID, *batch, error) {
+func decodeInsert(body []byte) (op.StatementID, *batch, error) {
 	r := &insertReader{Reader: route.NewReader(body, route.RequestVersion)}
 	stmtID := r.StatementID()
 	n := r.Count(maxTables, minTableBytes)
-	b := &batch{tables: make([]vnode.TableRows, 0, n)}
+	b := &batch{tables: make([]op.TableRows, 0, n)}
 	for range n {
 		if r.Err() != nil {
 			break
@@ -104,10 +105,10 @@ func (r *insertReader) name() string {
 	return r.names.String()[first:]
 }
 
-func (r *insertReader) table() vnode.TableRows {
-	t := vnode.TableRows{Table: r.name(), SchemaHash: vnode.SchemaHash(r.UpTo(math.MaxUint64))}
+func (r *insertReader) table() op.TableRows {
+	t := op.TableRows{Table: r.name(), SchemaHash: catalog.SchemaHash(r.UpTo(math.MaxUint64))}
 	stable, first := r.name(), len(r.tags)
-	for range r.UpTo(vnode.MaxTags) {
+	for range r.UpTo(catalog.MaxTags) {
 		if r.ColumnInto(&r.scratch, 1); r.Err() != nil {
 			return t
 		}
@@ -134,7 +135,7 @@ func (r *insertReader) table() vnode.TableRows {
 
 // rowsInto decodes the rows of one table, reusing the buffers of rows.
 func (r *insertReader) rowsInto(rows *sql.Rows) {
-	n, columns := int(r.UpTo(maxRows)), int(r.UpTo(vnode.MaxColumns))
+	n, columns := int(r.UpTo(maxRows)), int(r.UpTo(catalog.MaxColumns))
 	if r.ColumnInto(&r.scratch, n); r.scratch.Type != sql.TypeTimestamp {
 		r.Reject("rows without a timestamp")
 	}

@@ -5,7 +5,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/golden"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 func sampleInsert() *batch {
@@ -15,15 +15,15 @@ func sampleInsert() *batch {
 	rows.Columns[0].AppendNull()
 	rows.Columns[1].AppendValue(sql.Value{Type: sql.TypeVarchar, Text: "x"})
 	rows.Columns[1].AppendValue(sql.Value{Type: sql.TypeVarchar, Text: ""})
-	return &batch{tables: []vnode.TableRows{
+	return &batch{tables: []op.TableRows{
 		{Table: "t", Rows: rows},
-		{Table: "c", Rows: rows, Using: &vnode.Using{Stable: "st", Tags: []sql.Value{sql.Value{Type: sql.TypeVarchar, Text: "roof"}, {}, sql.Value{Type: sql.TypeBigInt, Int: 7}}}},
+		{Table: "c", Rows: rows, Using: &op.Using{Stable: "st", Tags: []sql.Value{sql.Value{Type: sql.TypeVarchar, Text: "roof"}, {}, sql.Value{Type: sql.TypeBigInt, Int: 7}}}},
 	}}
 }
 
 // FuzzInsert checks that a decoded INSERT can be encoded and decoded again.
 func FuzzInsert(f *testing.F) {
-	f.Add(encodeInsert(vnode.StatementID{Boot: 1, Seq: 2}, sampleInsert()))
+	f.Add(encodeInsert(op.StatementID{Boot: 1, Seq: 2}, sampleInsert()))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		stmtID, b, err := decodeInsert(body)
 		if err != nil {
@@ -37,11 +37,11 @@ func FuzzInsert(f *testing.F) {
 }
 
 func TestForwardedInsertKeepsEverything(t *testing.T) {
-	stmtID, got, err := decodeInsert(encodeInsert(vnode.StatementID{Boot: 1, Seq: 2}, sampleInsert()))
+	stmtID, got, err := decodeInsert(encodeInsert(op.StatementID{Boot: 1, Seq: 2}, sampleInsert()))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if stmtID != (vnode.StatementID{Boot: 1, Seq: 2}) || len(got.tables) != 2 {
+	if stmtID != (op.StatementID{Boot: 1, Seq: 2}) || len(got.tables) != 2 {
 		t.Fatalf("got %v, %+v", stmtID, got)
 	}
 	c := got.tables[1]
@@ -55,7 +55,7 @@ func TestForwardedInsertKeepsEverything(t *testing.T) {
 
 // Hosts of two versions exchange messages during an upgrade, so the golden files must remain readable.
 func TestWireFormatCompatibility(t *testing.T) {
-	stmtID := vnode.StatementID{Boot: 1, Seq: 2}
+	stmtID := op.StatementID{Boot: 1, Seq: 2}
 	if got, b, err := decodeInsert(golden.CheckFormat(t, "insert.golden", encodeInsert(stmtID, sampleInsert()))); err != nil || got != stmtID || len(b.tables) != 2 {
 		t.Errorf("insert decoded as %+v, %v", b, err)
 	}

@@ -8,11 +8,12 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file defines the Writer, and stores batches: the rows of one request for one vgroup. Each
@@ -22,7 +23,7 @@ import (
 
 // Cluster is a Writer's interface to its host. See route.Cluster.
 type Cluster interface {
-	View() *mnode.View
+	View() *meta.View
 	Vnode(g id.Group) (*vnode.Vnode, bool)
 }
 
@@ -64,8 +65,8 @@ func (w *Writer) writeBatch(ctx context.Context, b *batch) (int64, error) {
 	stmtID := w.router.AllocateIDs(1)
 	var first error
 	if v, ok := w.cluster.Vnode(b.group); ok {
-		var result vnode.Result
-		result, first = v.Write(ctx, vnode.Statement{ID: stmtID, Op: vnode.Insert{Tables: b.tables}})
+		var result op.Result
+		result, first = v.Write(ctx, op.Statement{ID: stmtID, Op: op.Insert{Tables: b.tables}})
 		if first == nil || !route.Forwardable(first) {
 			return result.Rows, first
 		}
@@ -87,7 +88,7 @@ func (w *Writer) HandleInsert(ctx context.Context, g id.Group, body []byte) (*ro
 	if !ok {
 		return nil, consensus.ErrNoGroup
 	}
-	result, err := v.Write(ctx, vnode.Statement{ID: stmtID, Op: vnode.Insert{Tables: b.tables}})
+	result, err := v.Write(ctx, op.Statement{ID: stmtID, Op: op.Insert{Tables: b.tables}})
 	if err != nil {
 		return nil, err
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
@@ -22,7 +22,7 @@ func allErrors() []error {
 		&consensus.NotLeaderError{Group: 3, Leader: id.UUID{1}},
 		&NoMasterError{Group: 3, Err: consensus.ErrNoGroup},
 		&NoMasterError{Group: 3, CutOff: true, Err: consensus.ErrNoGroup},
-		&mnode.Error{Code: mnode.CodeNoDatabase, Text: "Database not exist"},
+		&meta.Error{Code: meta.CodeNoDatabase, Text: "Database not exist"},
 		&sql.Error{Code: sql.CodeSyntax, Text: "syntax error"},
 		&sql.Error{Code: 0x0917, Text: "no memory now"},
 		errors.New("anything else"),
@@ -94,7 +94,7 @@ func TestRepliesKeepTheirNumbers(t *testing.T) {
 		{context.Canceled, consensus.ErrUnknownOutcome, 3}, // the host is shutting down
 		{consensus.ErrBusy, consensus.ErrBusy, 4},
 		{consensus.ErrStopped, ErrNotRun, 5},
-		{&mnode.Error{Code: 0x0388, Text: "no such database"}, &CodedError{Code: 0x0388}, 6},
+		{&meta.Error{Code: 0x0388, Text: "no such database"}, &CodedError{Code: 0x0388}, 6},
 		{errors.New("anything else"), nil, 7},
 		{consensus.ErrDiskFull, consensus.ErrDiskFull, 8},
 	} {

@@ -10,7 +10,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
@@ -73,7 +72,7 @@ var table = []row{
 	{err: fault.ErrSealed, outcome: Elsewhere, reply: replyNotRun, code: 0x0020, text: unavailable + "%v"},
 	{err: fault.ErrDiskFailure, outcome: Elsewhere, reply: replyNotRun, code: 0x0020, text: unavailable + "%v"},
 	{err: fault.ErrDiskSpace, outcome: Later, code: 0x0917},
-	{err: fault.ErrCatalogFull, outcome: Refused, code: mnode.CodeOutOfMemory},
+	{err: fault.ErrCatalogFull, outcome: Refused, code: meta.CodeOutOfMemory},
 	{err: fault.ErrSuperseded, outcome: Refused, code: 0x0522},
 	{err: fault.ErrNoTable, outcome: Refused, code: 0x2603},
 	{err: fault.ErrTableExists, outcome: Refused, code: 0x0603},

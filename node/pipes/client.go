@@ -18,9 +18,9 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/replication/delta"
 )
 
 // This file is the HTTP client with which a pipe sends data to another cluster, its sink. A
@@ -50,11 +50,11 @@ const (
 // A Client implements replication.Sink over HTTP. It uses one host of the sink until that host fails.
 // It is safe for concurrent use.
 type Client struct {
-	sink mnode.PipeSink
+	sink meta.PipeSink
 	http *http.Client
 	// known returns the discovered hosts of the sink, and onWelcome records them. By default both
 	// do nothing.
-	known     func() mnode.KnownSink
+	known     func() meta.KnownSink
 	onWelcome func(context.Context, replication.Welcome)
 
 	current     atomic.Pointer[string] // URL of the host in use
@@ -63,7 +63,7 @@ type Client struct {
 }
 
 // NewClient returns a Client for sink, which must have at least one URL. The caller must close it.
-func NewClient(sink mnode.PipeSink) *Client {
+func NewClient(sink meta.PipeSink) *Client {
 	tlsConfig := &tls.Config{MinVersion: tls.VersionTLS12}
 	if sink.CA != "" {
 		tlsConfig.RootCAs = x509.NewCertPool()
@@ -76,7 +76,7 @@ func NewClient(sink mnode.PipeSink) *Client {
 		},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
-	c.known, c.onWelcome = func() mnode.KnownSink { return mnode.KnownSink{} }, func(context.Context, replication.Welcome) {}
+	c.known, c.onWelcome = func() meta.KnownSink { return meta.KnownSink{} }, func(context.Context, replication.Welcome) {}
 	c.current.Store(&sink.URLs[0])
 	return c
 }
@@ -97,13 +97,13 @@ func (c *Client) Greet(ctx context.Context, h replication.Hello) (replication.We
 }
 
 // Deliver implements replication.Sink.
-func (c *Client) Deliver(ctx context.Context, r replication.Request) (vnode.DeliveryResult, error) {
+func (c *Client) Deliver(ctx context.Context, r replication.Request) (delta.DeliveryResult, error) {
 	body, err := r.Encode()
 	if err != nil {
-		return vnode.DeliveryResult{}, fmt.Errorf("deliver: %w", err)
+		return delta.DeliveryResult{}, fmt.Errorf("deliver: %w", err)
 	}
 	began, overruns := time.Now(), c.overruns.Load()
-	done, err := call[vnode.DeliveryResult](ctx, c, c.host(), PathDeliver, body, callTimeout*time.Duration(1+overruns))
+	done, err := call[delta.DeliveryResult](ctx, c, c.host(), PathDeliver, body, callTimeout*time.Duration(1+overruns))
 	if time.Since(began) >= callTimeout && err != nil {
 		c.overruns.Store(min(overruns+1, maxOverruns))
 		c.lastOverrun.Store(&began)

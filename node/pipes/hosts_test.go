@@ -9,20 +9,20 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication"
 )
 
 type urls = map[id.Host]string
 
-func pipeTo(url string) mnode.Pipe { return mnode.Pipe{Sink: mnode.PipeSink{URLs: []string{url}}} }
+func pipeTo(url string) meta.Pipe { return meta.Pipe{Sink: meta.PipeSink{URLs: []string{url}}} }
 
 func TestDiscoverHosts(t *testing.T) {
 	const b1, b2 = "http://b1:6041", "http://b2:7041"
 	both := urls{1: b1, 2: b2}
 	for _, c := range []struct {
 		name, given string
-		known       mnode.KnownSink
+		known       meta.KnownSink
 		named, want urls
 	}{
 		{name: "a pair", given: "http://10.0.0.1:6041", named: both, want: both},
@@ -30,9 +30,9 @@ func TestDiscoverHosts(t *testing.T) {
 		{name: "a proxy", given: "http://proxy:8080", named: both},
 		{name: "remote loopback addresses", given: b1, named: urls{1: "http://localhost:6041", 2: "http://127.0.0.1:7041"}},
 		{name: "no https", given: "https://b1:6041", named: urls{1: "https://b1:6041", 2: b2}, want: urls{1: "https://b1:6041"}},
-		{"one URL is unknown", b1, mnode.KnownSink{Cluster: 8, URLs: both}, urls{1: b1, 2: ""}, both},
-		{"the configured host was dropped", b1, mnode.KnownSink{Cluster: 8, URLs: both}, urls{2: b2}, urls{2: b2}},
-		{"another cluster", b1, mnode.KnownSink{Cluster: 9, URLs: both}, urls{1: b1, 2: ""}, urls{1: b1}},
+		{"one URL is unknown", b1, meta.KnownSink{Cluster: 8, URLs: both}, urls{1: b1, 2: ""}, both},
+		{"the configured host was dropped", b1, meta.KnownSink{Cluster: 8, URLs: both}, urls{2: b2}, urls{2: b2}},
+		{"another cluster", b1, meta.KnownSink{Cluster: 9, URLs: both}, urls{1: b1, 2: ""}, urls{1: b1}},
 	} {
 		p := pipeTo(c.given)
 		p.Known = c.known
@@ -68,7 +68,7 @@ func TestHandshakeTriesEveryHost(t *testing.T) {
 	defer echo.Close()
 	c := NewClient(pipeTo("http://127.0.0.1:1").Sink)
 	defer c.Close()
-	c.known = func() mnode.KnownSink { return mnode.KnownSink{Cluster: 8, URLs: urls{2: echo.URL}} }
+	c.known = func() meta.KnownSink { return meta.KnownSink{Cluster: 8, URLs: urls{2: echo.URL}} }
 	for range 3 {
 		if _, err := c.Greet(t.Context(), replication.Hello{}); err == nil || !strings.Contains(err.Error(), `"To":8`) {
 			t.Errorf("got %v, want the refusal of the discovered host", err)

@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file provides the status of incoming streams. Each replicates one vgroup of another cluster
@@ -29,7 +30,7 @@ const (
 
 // incomingCheckpoint is the checkpoint of an incoming stream at one vgroup.
 type incomingCheckpoint struct {
-	Stream   vnode.StreamID
+	Stream   op.StreamID
 	Database string
 	Index    id.Index
 	At       time.Time
@@ -37,7 +38,7 @@ type incomingCheckpoint struct {
 
 // handshake is the last Hello of a stream at one host.
 type handshake struct {
-	Stream     vnode.StreamID
+	Stream     op.StreamID
 	Pipe, From string
 	Cluster    id.Cluster
 	At         time.Time
@@ -68,7 +69,7 @@ func incomingCheckpoints(origin id.Cluster, database string, v *vnode.Vnode) (li
 // sources returns one row per incoming stream. It uses the stream's newest checkpoint, because a
 // vgroup that received no rows in recent batches is updated later.
 func (s clusterStatus) sources(now time.Time) (list []client.PipeSource) {
-	checkpoints, handshakes := map[vnode.StreamID]incomingCheckpoint{}, map[vnode.StreamID]handshake{}
+	checkpoints, handshakes := map[op.StreamID]incomingCheckpoint{}, map[op.StreamID]handshake{}
 	for _, r := range s.reports {
 		for _, cp := range r.Incoming {
 			if was := checkpoints[cp.Stream]; cmp.Or(cmp.Compare(cp.Index, was.Index), cp.At.Compare(was.At)) > 0 {

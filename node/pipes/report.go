@@ -14,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
@@ -141,7 +141,7 @@ func (s *Streams) memoryReport(q reportRequest) report {
 }
 
 // streamsAt returns the status of each outgoing pipe at a vgroup that this host leads.
-func (s *Streams) streamsAt(view *mnode.View, database string, v *vnode.Vnode) (list []stream) {
+func (s *Streams) streamsAt(view *meta.View, database string, v *vnode.Vnode) (list []stream) {
 	for _, p := range view.PipesOf(database) {
 		key := s.jobKeyOf(view, database, v, p)
 		x := stream{Key: key.Key, Term: key.term, From: s.endPoint}
@@ -210,7 +210,7 @@ func (s *Streams) Survey(ctx context.Context, window time.Duration, tasks bool) 
 
 // Refused returns the Skip that would unblock a stream whose sink rejects entries, or the zero
 // value if no Skip would help.
-func (s *Streams) Refused(ctx context.Context, pipe uint64, g id.Group) mnode.Skip {
+func (s *Streams) Refused(ctx context.Context, pipe uint64, g id.Group) meta.Skip {
 	view := s.host.View()
 	return newClusterStatus(view, s.gather(ctx, reportRequest{View: view.Index})).streams[Key{pipe, g}].Skip
 }

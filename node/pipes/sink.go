@@ -10,9 +10,10 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/replication/delta"
 )
 
 // This file ties the connection to a sink, the cluster that a pipe replicates to, to this cluster's
@@ -24,15 +25,15 @@ import (
 const mnodeUpdateTimeout = time.Second
 
 // clientOf returns a Client for p that stores discovered hosts in the metadata. p must be from view.
-func (s *Streams) clientOf(view *mnode.View, p mnode.Pipe) *Client {
-	newest := func() mnode.Pipe {
+func (s *Streams) clientOf(view *meta.View, p meta.Pipe) *Client {
+	newest := func() meta.Pipe {
 		if now, err := s.host.View().Pipe(p.Name); err == nil && slices.Equal(now.Sink.URLs, p.Sink.URLs) {
 			return now
 		}
 		return p // the pipe has changed, so its streams are about to stop
 	}
 	c := NewClient(view.SinkOf(p))
-	c.known = func() mnode.KnownSink { return newest().Known }
+	c.known = func() meta.KnownSink { return newest().Known }
 	c.onWelcome = func(ctx context.Context, w replication.Welcome) {
 		known := discoverHosts(newest(), w)
 		if known.Equal(c.known()) {
@@ -44,7 +45,7 @@ func (s *Streams) clientOf(view *mnode.View, p mnode.Pipe) *Client {
 		defer s.learning.Delete(p.Number)
 		ctx, cancel := context.WithTimeout(ctx, mnodeUpdateTimeout)
 		defer cancel()
-		if err := s.host.Exec(ctx, mnode.LearnSink{Name: p.Name, Given: p.Sink.URLs, Known: known}); err != nil {
+		if err := s.host.Exec(ctx, command.LearnSink{Name: p.Name, Given: p.Sink.URLs, Known: known}); err != nil {
 			s.log.Debug("recording the sink's hosts failed, will retry", "pipe", p.Name, "err", err)
 			return
 		}
@@ -70,7 +71,7 @@ func (s streamSink) Greet(ctx context.Context, h replication.Hello) (replication
 	if err == nil && w.OneWay && w.Cluster == h.SchemaOwner.Cluster && w.Cluster != h.Cluster {
 		ctx, cancel := context.WithTimeout(ctx, mnodeUpdateTimeout)
 		defer cancel()
-		_ = host.Exec(ctx, mnode.SetSchemaOwner{Database: h.Database}) // the next handshake retries
+		_ = host.Exec(ctx, command.SetSchemaOwner{Database: h.Database}) // the next handshake retries
 	}
 	return w, err
 }
@@ -79,10 +80,10 @@ func (s streamSink) Greet(ctx context.Context, h replication.Hello) (replication
 // the View, and a DELETE that immediately follows DROP PIPE must not reach the sink.
 //
 // Invariant: a batch is sent only if its stream was in the View after the batch was built.
-func (s streamSink) Deliver(ctx context.Context, r replication.Request) (vnode.DeliveryResult, error) {
+func (s streamSink) Deliver(ctx context.Context, r replication.Request) (delta.DeliveryResult, error) {
 	for !s.streams.hasStream(s.key, r.Database) {
 		if err := loop.Pause(ctx, pollInterval); err != nil {
-			return vnode.DeliveryResult{}, err
+			return delta.DeliveryResult{}, err
 		}
 	}
 	return s.client.Deliver(ctx, r)
@@ -91,7 +92,7 @@ func (s streamSink) Deliver(ctx context.Context, r replication.Request) (vnode.D
 // hasStream reports whether the View still has a stream.
 func (s *Streams) hasStream(key jobKey, database string) bool {
 	view := s.host.View()
-	return slices.ContainsFunc(view.PipesOf(database), func(p mnode.Pipe) bool {
+	return slices.ContainsFunc(view.PipesOf(database), func(p meta.Pipe) bool {
 		return p.Runs(database) && s.jobKeyOf(view, database, key.vnode, p) == key
 	})
 }
@@ -100,8 +101,8 @@ func (s *Streams) hasStream(key jobKey, database string) bool {
 // encryption than configured, and loopback addresses of another machine. If no configured port
 // matches a port of the sink, it assumes a proxy or tunnel and returns no hosts, so that the pipe
 // does not bypass it.
-func discoverHosts(p mnode.Pipe, w replication.Welcome) mnode.KnownSink {
-	next, direct, local := mnode.KnownSink{Cluster: w.Cluster, URLs: map[id.Host]string{}}, false, false
+func discoverHosts(p meta.Pipe, w replication.Welcome) meta.KnownSink {
+	next, direct, local := meta.KnownSink{Cluster: w.Cluster, URLs: map[id.Host]string{}}, false, false
 	var ports []string
 	for _, configured := range p.Sink.URLs {
 		u := parseURL(configured)

@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication"
 )
 
@@ -26,12 +26,12 @@ import (
 // Invariant: a stream is RUNNING only if its current leader has had a response from the sink, and the
 // sink lacks only the entries counted in Diff.
 type clusterStatus struct {
-	view    *mnode.View
+	view    *meta.View
 	reports []report
 	streams map[Key]stream // if two leaders report, the higher term wins
 }
 
-func newClusterStatus(view *mnode.View, reports []report) clusterStatus {
+func newClusterStatus(view *meta.View, reports []report) clusterStatus {
 	s := clusterStatus{view, reports, map[Key]stream{}}
 	for _, r := range reports {
 		for _, x := range r.Streams {
@@ -44,7 +44,7 @@ func newClusterStatus(view *mnode.View, reports []report) clusterStatus {
 }
 
 // streamsOf iterates over all streams that p should have, with their database names.
-func (s clusterStatus) streamsOf(p mnode.Pipe) iter.Seq2[string, stream] {
+func (s clusterStatus) streamsOf(p meta.Pipe) iter.Seq2[string, stream] {
 	return func(yield func(string, stream) bool) {
 		for _, db := range s.view.Databases {
 			if db.NoReplicate || !p.Selects(db.Name) {
@@ -70,7 +70,7 @@ func (s clusterStatus) replication(now time.Time) client.Replication {
 }
 
 // pipe returns the status of one outgoing pipe, with its streams and tasks.
-func (s clusterStatus) pipe(p mnode.Pipe) client.Pipe {
+func (s clusterStatus) pipe(p meta.Pipe) client.Pipe {
 	row := client.Pipe{Name: p.Name, Sink: p.Sink.URLs, SinkCluster: clusterName(p.Known.Cluster), Databases: p.Databases, Created: p.Created}
 	if p.All {
 		row.Databases = append([]string{"*"}, p.Databases...)
@@ -96,7 +96,7 @@ func (s clusterStatus) pipe(p mnode.Pipe) client.Pipe {
 }
 
 // progress sums the statistics of all hosts for p. The newest task is first.
-func (s clusterStatus) progress(p mnode.Pipe) (all progress) {
+func (s clusterStatus) progress(p meta.Pipe) (all progress) {
 	for _, r := range s.reports {
 		part := r.Pipes[p.Number]
 		all.Totals.add(part.Totals)
@@ -113,7 +113,7 @@ var severity = map[string]int{client.PipeRunning: 1, client.PipeResyncing: 2, cl
 
 // worstHealth returns the health of a pipe: the state of its worst stream, the total backlog, and
 // the shortest time until a stream exceeds its WAL retention.
-func worstHealth(p mnode.Pipe, streams []client.PipeStream) client.PipeHealth {
+func worstHealth(p meta.Pipe, streams []client.PipeStream) client.PipeHealth {
 	switch {
 	case len(streams) == 0 && p.Stopped:
 		return client.PipeHealth{State: client.PipeDisabled, Status: client.PipePaused, Note: "stopped by an operator: run " + startStatement(p)}
@@ -137,7 +137,7 @@ func worstHealth(p mnode.Pipe, streams []client.PipeStream) client.PipeHealth {
 }
 
 // note returns the note of a pipe's worst stream, followed by any other data that is not replicated.
-func (s clusterStatus) note(p mnode.Pipe, row *client.Pipe, users string) string {
+func (s clusterStatus) note(p meta.Pipe, row *client.Pipe, users string) string {
 	var notes, paused, missing []string
 	add := func(is bool, note string) {
 		if is {
@@ -163,12 +163,12 @@ func (s clusterStatus) note(p mnode.Pipe, row *client.Pipe, users string) string
 }
 
 // startStatement returns the statement that starts a pipe.
-func startStatement(p mnode.Pipe, databases ...string) string {
+func startStatement(p meta.Pipe, databases ...string) string {
 	return (&sql.SwitchPipe{Name: p.Name, Databases: databases}).String()
 }
 
 // row returns the stream's line in SHOW REPLICATION STREAMS.
-func (x *stream) row(p mnode.Pipe, database string) client.PipeStream {
+func (x *stream) row(p meta.Pipe, database string) client.PipeStream {
 	row := client.PipeStream{
 		Database: database, Vgroup: uint32(x.Group), Task: taskName(x.Group, cmp.Or(x.Skip.First, x.Current+1)), Source: x.From,
 		Current: uint64(x.Current), Latest: uint64(x.Latest), ResyncedRows: x.Resync.RepairedRows,
@@ -185,7 +185,7 @@ func (x *stream) row(p mnode.Pipe, database string) client.PipeStream {
 }
 
 // classify returns the state, status and note of the stream. The first matching case wins.
-func (x *stream) classify(p mnode.Pipe, database string) (state, status, note string) {
+func (x *stream) classify(p meta.Pipe, database string) (state, status, note string) {
 	switch {
 	case !p.Runs(database):
 		return client.PipeDisabled, client.PipePaused, "stopped by an operator. " + x.retentionNote() + ": " + x.advice(p, database)
@@ -214,7 +214,7 @@ func (x *stream) retentionNote() string {
 }
 
 // advice returns the action that an operator should take for the stream.
-func (x *stream) advice(p mnode.Pipe, database string) string {
+func (x *stream) advice(p meta.Pipe, database string) string {
 	switch {
 	case !p.Runs(database) && p.Stopped:
 		return "run " + startStatement(p)
@@ -241,7 +241,7 @@ const clockAdvice = "check time synchronization (NTP) on both clusters: if both 
 
 // reconnectCommand returns the command that gives a pipe new credentials and, if its sink has moved,
 // a new address. ALTER PIPE cannot do that: the password of a dedicated account is not known.
-func reconnectCommand(p mnode.Pipe, moved bool) string {
+func reconnectCommand(p meta.Pipe, moved bool) string {
 	command, user := "tnode replica start -i "+p.Name, p.Sink.User
 	if moved && p.Sink.Secure() {
 		command += " -t https://HOST:PORT"

@@ -8,18 +8,18 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/test/golden"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 var noon = time.Date(2026, 12, 25, 12, 0, 0, 0, time.UTC)
 
-func twoDatabases() *mnode.View {
-	return &mnode.View{
-		Pipes:     []mnode.Pipe{{Name: "ab", Number: 1, All: true, Sink: mnode.PipeSink{URLs: []string{"http://b1:6041"}, User: "pipe_3f9c01d27ab4_85e0"}}},
-		Databases: []mnode.Database{{Name: "d", Groups: []id.Group{2}}, {Name: "e", Groups: []id.Group{3}}},
+func twoDatabases() *meta.View {
+	return &meta.View{
+		Pipes:     []meta.Pipe{{Name: "ab", Number: 1, All: true, Sink: meta.PipeSink{URLs: []string{"http://b1:6041"}, User: "pipe_3f9c01d27ab4_85e0"}}},
+		Databases: []meta.Database{{Name: "d", Groups: []id.Group{2}}, {Name: "e", Groups: []id.Group{3}}},
 	}
 }
 
@@ -36,38 +36,38 @@ func TestStatusAndAlarmTexts(t *testing.T) {
 	var b strings.Builder
 	for _, c := range []struct {
 		name   string
-		change func(*mnode.Pipe, *stream)
+		change func(*meta.Pipe, *stream)
 	}{
-		{"in sync", func(_ *mnode.Pipe, x *stream) { x.Budget, x.Skew = RetentionBudget{26, 100, time.Hour}, maxClockSkew }},
-		{"no master", func(_ *mnode.Pipe, x *stream) { x.Term = 0 }},
-		{"new", func(_ *mnode.Pipe, x *stream) { x.Status = replication.Status{} }},
-		{"new master", func(_ *mnode.Pipe, x *stream) { x.Sink = 0 }},
-		{"repair", func(_ *mnode.Pipe, x *stream) {
+		{"in sync", func(_ *meta.Pipe, x *stream) { x.Budget, x.Skew = RetentionBudget{26, 100, time.Hour}, maxClockSkew }},
+		{"no master", func(_ *meta.Pipe, x *stream) { x.Term = 0 }},
+		{"new", func(_ *meta.Pipe, x *stream) { x.Status = replication.Status{} }},
+		{"new master", func(_ *meta.Pipe, x *stream) { x.Sink = 0 }},
+		{"repair", func(_ *meta.Pipe, x *stream) {
 			x.Resync, x.Percent = replication.Resync{Pass: 1, Why: "initial sync"}, 12
 		}},
-		{"sink away", func(_ *mnode.Pipe, x *stream) {
+		{"sink away", func(_ *meta.Pipe, x *stream) {
 			x.setFailure(replication.Unavailable, "no answer", 0)
 			x.Budget = RetentionBudget{25, 100, time.Minute}
 		}},
-		{"encrypted sink away", func(p *mnode.Pipe, x *stream) {
-			p.Sink = mnode.PipeSink{URLs: []string{"https://b1:6041"}, User: "mirror", CA: "PEM"}
+		{"encrypted sink away", func(p *meta.Pipe, x *stream) {
+			p.Sink = meta.PipeSink{URLs: []string{"https://b1:6041"}, User: "mirror", CA: "PEM"}
 			x.setFailure(replication.Unavailable, "no answer", 0)
 		}},
-		{"wrong account", func(_ *mnode.Pipe, x *stream) {
+		{"wrong account", func(_ *meta.Pipe, x *stream) {
 			x.setFailure(replication.Refused, "not let in", 29)
 			x.Failure.Login, x.Skip.First = true, 938
 		}},
-		{"conflict", func(_ *mnode.Pipe, x *stream) {
+		{"conflict", func(_ *meta.Pipe, x *stream) {
 			x.setFailure(replication.Refused, "two types", 30)
 			x.Skip.First = 938
 		}},
-		{"clocks", func(_ *mnode.Pipe, x *stream) { x.Skew = -time.Minute }},
-		{"stamps ahead", func(_ *mnode.Pipe, x *stream) { x.setFailure(replication.Ahead, "14:00 there, 12:00 here", 0) }},
-		{"stopped", func(p *mnode.Pipe, _ *stream) { p.Stopped = true }},
-		{"stopped in part, for too long", func(p *mnode.Pipe, x *stream) {
+		{"clocks", func(_ *meta.Pipe, x *stream) { x.Skew = -time.Minute }},
+		{"stamps ahead", func(_ *meta.Pipe, x *stream) { x.setFailure(replication.Ahead, "14:00 there, 12:00 here", 0) }},
+		{"stopped", func(p *meta.Pipe, _ *stream) { p.Stopped = true }},
+		{"stopped in part, for too long", func(p *meta.Pipe, x *stream) {
 			p.Except, x.Budget, x.Latest = []string{"e"}, RetentionBudget{0, 100, 0}, 950
 		}},
-		{"mistyped", func(p *mnode.Pipe, _ *stream) { p.All, p.Databases = false, []string{"f"} }},
+		{"mistyped", func(p *meta.Pipe, _ *stream) { p.All, p.Databases = false, []string{"f"} }},
 	} {
 		view, x := twoDatabases(), inSync(3)
 		c.change(&view.Pipes[0], &x)
@@ -88,7 +88,7 @@ func TestStatusAndAlarmTexts(t *testing.T) {
 }
 
 func twoReports() []report {
-	deposed, master, from := inSync(2), inSync(2), vnode.StreamID{Source: 8, Group: 5}
+	deposed, master, from := inSync(2), inSync(2), op.StreamID{Source: 8, Group: 5}
 	master.Term, master.Latest = 3, 940
 	return []report{{
 		Streams: []stream{master}, Pipes: map[uint64]progress{1: {Totals: Totals{Tasks: 1, Seconds: 1}}},

@@ -14,9 +14,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/jobs"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file starts and stops a host's streams. A pipe replicates databases to another cluster, the
@@ -32,8 +34,8 @@ const pollInterval = 100 * time.Millisecond
 type Host interface {
 	replication.Host
 	// Refresh returns up-to-date metadata.
-	Refresh(ctx context.Context) (*mnode.View, error)
-	Exec(ctx context.Context, c mnode.Command) error
+	Refresh(ctx context.Context) (*meta.View, error)
+	Exec(ctx context.Context, c command.Command) error
 	LeadsMetadata() bool
 	// ObserveClock reports the time that a sink's clock shows now.
 	ObserveClock(time.Time)
@@ -49,7 +51,7 @@ type Host interface {
 
 // A Key identifies a stream within its cluster.
 type Key struct {
-	Pipe  uint64 // mnode.Pipe.Number
+	Pipe  uint64 // meta.Pipe.Number
 	Group id.Group
 }
 
@@ -68,7 +70,7 @@ type Streams struct {
 	mu           struct {
 		sync.Mutex
 		stats      map[uint64]*pipeStats // by pipe number; removed when the pipe is dropped
-		handshakes map[vnode.StreamID]handshake
+		handshakes map[op.StreamID]handshake
 	}
 }
 
@@ -91,7 +93,7 @@ type jobKey struct {
 // New returns the Streams of the host at endPoint.
 func New(host Host, endPoint string, log *slog.Logger) *Streams {
 	s := &Streams{host: host, endPoint: endPoint, log: log, began: time.Now()}
-	s.mu.stats, s.mu.handshakes = map[uint64]*pipeStats{}, map[vnode.StreamID]handshake{}
+	s.mu.stats, s.mu.handshakes = map[uint64]*pipeStats{}, map[op.StreamID]handshake{}
 	s.cachedStatus.Store(&CachedStatus{})
 	return s
 }
@@ -116,8 +118,8 @@ func (s *Streams) Run(ctx context.Context) error {
 }
 
 // ledVgroups iterates over the vgroups that this host leads, with their databases.
-func (s *Streams) ledVgroups(view *mnode.View) iter.Seq2[mnode.Database, *vnode.Vnode] {
-	return func(yield func(mnode.Database, *vnode.Vnode) bool) {
+func (s *Streams) ledVgroups(view *meta.View) iter.Seq2[meta.Database, *vnode.Vnode] {
+	return func(yield func(meta.Database, *vnode.Vnode) bool) {
 		for _, db := range view.Databases {
 			for _, g := range db.Groups {
 				if v, ok := s.host.Vnode(g); ok && db.Ready && v.LeaderTerm() != 0 && !yield(db, v) {
@@ -129,7 +131,7 @@ func (s *Streams) ledVgroups(view *mnode.View) iter.Seq2[mnode.Database, *vnode.
 }
 
 // addJobs adds the jobs for a vgroup that this host leads to wanted.
-func (s *Streams) addJobs(view *mnode.View, db mnode.Database, v *vnode.Vnode, wanted map[jobKey]func(context.Context)) {
+func (s *Streams) addJobs(view *meta.View, db meta.Database, v *vnode.Vnode, wanted map[jobKey]func(context.Context)) {
 	pipes := view.PipesOf(db.Name)
 	if waitsForSchemaChange(view, db.Name) {
 		return
@@ -147,12 +149,12 @@ func (s *Streams) addJobs(view *mnode.View, db mnode.Database, v *vnode.Vnode, w
 }
 
 // jobKeyOf returns the key of the stream of p at vgroup v.
-func (s *Streams) jobKeyOf(view *mnode.View, database string, v *vnode.Vnode, p mnode.Pipe) jobKey {
+func (s *Streams) jobKeyOf(view *meta.View, database string, v *vnode.Vnode, p meta.Pipe) jobKey {
 	db, _ := view.Database(database) // after inheriting a restore mark, a stream must repeat its handshake before it delivers
 	return jobKey{Key{p.Number, v.Group()}, v, v.LeaderTerm(), s.host.Origin(), fmt.Sprint(database, p.Sink, p.OwnOnly, p.Starts, p.Resyncs, len(view.Skips), db.RestoreID)}
 }
 
-func pipeNumbers(pipes []mnode.Pipe) (list []uint64) {
+func pipeNumbers(pipes []meta.Pipe) (list []uint64) {
 	for _, p := range pipes {
 		list = append(list, p.Number)
 	}
@@ -161,13 +163,13 @@ func pipeNumbers(pipes []mnode.Pipe) (list []uint64) {
 
 // waitsForSchemaChange reports whether the start of a database's first pipe, or the removal of its
 // last, is waiting for a schema change to finish.
-func waitsForSchemaChange(view *mnode.View, database string) bool {
+func waitsForSchemaChange(view *meta.View, database string) bool {
 	return view.Piped(database) != (len(view.PipesOf(database)) > 0)
 }
 
 // pipesUpToDate reports whether the piped flag of v matches pipes, and v retains its log for no
 // other pipe.
-func pipesUpToDate(v *vnode.Vnode, pipes []mnode.Pipe) bool {
+func pipesUpToDate(v *vnode.Vnode, pipes []meta.Pipe) bool {
 	on, holders := v.Piped()
 	return on == (len(pipes) > 0) && !slices.ContainsFunc(holders, func(n uint64) bool { return !slices.Contains(pipeNumbers(pipes), n) })
 }
@@ -192,16 +194,16 @@ func (s *Streams) updatePipes(ctx context.Context, v *vnode.Vnode, database stri
 }
 
 // runStream runs one stream until ctx ends, and registers its sender for status reports.
-func (s *Streams) runStream(ctx context.Context, key jobKey, view *mnode.View, db mnode.Database, p mnode.Pipe) {
+func (s *Streams) runStream(ctx context.Context, key jobKey, view *meta.View, db meta.Database, p meta.Pipe) {
 	client := s.clientOf(view, p)
 	defer client.Close()
 	sender := replication.NewSender(replication.Config{
 		Hello: replication.Hello{
 			Pipe: p.Name, Cluster: view.Cluster.ID, From: s.endPoint, Database: db.Name, Options: db.Options,
-			Stream: vnode.StreamID{Source: key.origin, Group: key.Group, Pipe: key.Pipe},
+			Stream: op.StreamID{Source: key.origin, Group: key.Group, Pipe: key.Pipe},
 		},
 		Pipe:  p,
-		Skips: slices.DeleteFunc(slices.Clone(view.Skips), func(k mnode.Skip) bool { return Key{k.Number, k.Group} != key.Key }),
+		Skips: slices.DeleteFunc(slices.Clone(view.Skips), func(k meta.Skip) bool { return Key{k.Number, k.Group} != key.Key }),
 		Vnode: key.vnode, Groups: db.Groups, Sink: streamSink{client, s, key}, Throttle: s.host.Throttle, Now: s.host.Now,
 		ObserveClock: s.host.ObserveClock,
 		Committed: func(ctx context.Context, after id.Index, bytes int) ([]consensus.Entry, error) {

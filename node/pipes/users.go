@@ -6,7 +6,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file copies accounts and grants to the cluster that a pipe replicates to, its sink.
@@ -21,11 +21,11 @@ const usersInterval = 5 * time.Second
 // responds with the number of affected users.
 type UsersRequest struct {
 	To    id.Cluster `json:",omitzero"` // see replication.Hello.To
-	Users []mnode.User
+	Users []meta.User
 }
 
 // exportUsersLoop periodically sends the users to the sink until ctx is done. It runs on the mnode leader.
-func (s *Streams) exportUsersLoop(ctx context.Context, view *mnode.View, p mnode.Pipe) {
+func (s *Streams) exportUsersLoop(ctx context.Context, view *meta.View, p meta.Pipe) {
 	sink := s.clientOf(view, p)
 	defer sink.Close()
 	defer s.recordUsersResult(p, nil)
@@ -37,7 +37,7 @@ func (s *Streams) exportUsersLoop(ctx context.Context, view *mnode.View, p mnode
 }
 
 // recordUsersResult records the result of sending users, for the pipe's status note and alarm.
-func (s *Streams) recordUsersResult(p mnode.Pipe, err error) {
+func (s *Streams) recordUsersResult(p meta.Pipe, err error) {
 	why := ""
 	if err != nil {
 		why = sanitize(err.Error(), maxReason)

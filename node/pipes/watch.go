@@ -10,7 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication"
 )
 
@@ -83,7 +83,7 @@ func (s clusterStatus) findings(now time.Time, before []alarm.Finding) (found []
 }
 
 // addFindings calls add for each alarm of the stream: delivery, clock skew and WAL retention.
-func (x *stream) addFindings(now time.Time, p mnode.Pipe, database string, add func(code alarm.Code, description, action string)) {
+func (x *stream) addFindings(now time.Time, p meta.Pipe, database string, add func(code alarm.Code, description, action string)) {
 	switch {
 	case x.Stopped():
 		add(alarm.StreamStopped, fmt.Sprintf("the sink has refused database %s %d times: %s", database, x.Refusals, x.Failure.Text), x.advice(p, database))

@@ -8,7 +8,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 )
 
@@ -30,9 +31,9 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 		return e.cluster.RestoreDnode(ctx, id.Host(q.ID), q.Proof)
 	case *sql.Drain:
 		if q.Undo {
-			return e.cluster.Exec(ctx, mnode.UndrainMachine{Dnode: id.Host(q.Dnode)})
+			return e.cluster.Exec(ctx, command.UndrainMachine{Dnode: id.Host(q.Dnode)})
 		}
-		return e.cluster.Exec(ctx, mnode.DrainMachine{Dnode: id.Host(q.Dnode)})
+		return e.cluster.Exec(ctx, command.DrainMachine{Dnode: id.Host(q.Dnode)})
 	case *sql.AlterSecret:
 		return e.cluster.ChangeSecret(ctx)
 	case *sql.TrustClock:
@@ -42,14 +43,14 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 		if q.EndPoint != (sql.EndPoint{}) {
 			at = endPoint(q.EndPoint, conf.DefaultArbitratorPort)
 		}
-		return e.cluster.Exec(ctx, mnode.SetArbitrator{EndPoint: at})
+		return e.cluster.Exec(ctx, command.SetArbitrator{EndPoint: at})
 
 	// Databases.
 	case *sql.CreateDatabase:
 		return e.createDatabase(ctx, s, q)
 	case *sql.DropDatabase:
-		err := e.cluster.Exec(ctx, mnode.DropDatabase{Name: q.Name, Grace: e.Grace()})
-		if q.IfExists && errors.Is(err, &mnode.Error{Code: mnode.CodeNoDatabase}) {
+		err := e.cluster.Exec(ctx, command.DropDatabase{Name: q.Name, Grace: e.Grace()})
+		if q.IfExists && errors.Is(err, &meta.Error{Code: meta.CodeNoDatabase}) {
 			return nil
 		}
 		return err
@@ -58,11 +59,11 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 
 	// Users and grants.
 	case *sql.CreateUser:
-		return withGate(ctx, e.hashing, s, "account changes", func() error { return e.cluster.CreateUser(ctx, q.Name, q.Password, mnode.Account(q.Account)) })
+		return withGate(ctx, e.hashing, s, "account changes", func() error { return e.cluster.CreateUser(ctx, q.Name, q.Password, command.Account(q.Account)) })
 	case *sql.AlterUser:
-		return withGate(ctx, e.hashing, s, "account changes", func() error { return e.cluster.AlterUser(ctx, q.Name, q.Password, mnode.Account(q.Account)) })
+		return withGate(ctx, e.hashing, s, "account changes", func() error { return e.cluster.AlterUser(ctx, q.Name, q.Password, command.Account(q.Account)) })
 	case *sql.DropUser:
-		return e.cluster.Exec(ctx, mnode.DropUser{Name: q.Name})
+		return e.cluster.Exec(ctx, command.DropUser{Name: q.Name})
 	case *sql.Grant:
 		return e.grant(ctx, q)
 	case *sql.Revoke:
@@ -70,27 +71,27 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 
 	// Placement of replicas and leaders.
 	case *sql.Balance:
-		return e.cluster.Exec(ctx, mnode.BeginRound{Scope: mnode.Scope{Leaders: q.Leader, Database: q.Database, Group: id.Group(q.Vgroup)}})
+		return e.cluster.Exec(ctx, command.BeginRound{Scope: meta.Scope{Leaders: q.Leader, Database: q.Database, Group: id.Group(q.Vgroup)}})
 	case *sql.Redistribute:
-		c := mnode.MoveGroup{Group: id.Group(q.Vgroup), Reason: "REDISTRIBUTE VGROUP"}
+		c := command.MoveGroup{Group: id.Group(q.Vgroup), Reason: "REDISTRIBUTE VGROUP"}
 		for _, n := range q.Dnodes {
 			c.Hosts = append(c.Hosts, id.Host(n))
 		}
 		return e.cluster.Exec(ctx, c)
 	case *sql.KillTransaction:
-		return e.cluster.Exec(ctx, mnode.Kill{Number: q.ID})
+		return e.cluster.Exec(ctx, command.Kill{Number: q.ID})
 	case *sql.AlterLabels:
-		labels, err := mnode.ParseLabels(q.Labels)
+		labels, err := meta.ParseLabels(q.Labels)
 		if err != nil {
 			return err
 		}
-		return e.cluster.Exec(ctx, mnode.SetLabels{Dnode: id.Host(q.Dnode), Labels: labels})
+		return e.cluster.Exec(ctx, command.SetLabels{Dnode: id.Host(q.Dnode), Labels: labels})
 	case *sql.AlterBalance:
-		c := mnode.SetBalance{Switch: mnode.BalanceOff}
+		c := command.SetBalance{Switch: meta.BalanceOff}
 		if q.Default {
-			c.Switch = mnode.BalanceAsConfigured
+			c.Switch = meta.BalanceAsConfigured
 		} else if q.On {
-			c.Switch = mnode.BalanceOn
+			c.Switch = meta.BalanceOn
 		}
 		return e.cluster.Exec(ctx, c)
 
@@ -101,28 +102,28 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 			return err
 		}
 		c.All = len(c.Databases) == 0
-		return e.execEverywhere(ctx, mnode.CreatePipe{Name: q.Name, Lenient: q.IfNotExists, Change: c})
+		return e.execEverywhere(ctx, command.CreatePipe{Name: q.Name, Lenient: q.IfNotExists, Change: c})
 	case *sql.AlterPipe:
 		c, err := pipeChange(q.Source, q.Sink)
 		if err != nil {
 			return err
 		}
 		c.All, c.Databases = q.AddAll, q.Add
-		return e.execEverywhere(ctx, mnode.AlterPipe{Name: q.Name, Change: c})
+		return e.execEverywhere(ctx, command.AlterPipe{Name: q.Name, Change: c})
 	case *sql.SwitchPipe:
-		return e.execEverywhere(ctx, mnode.SwitchPipe(*q))
+		return e.execEverywhere(ctx, command.SwitchPipe(*q))
 	case *sql.RepairPipe:
-		return e.cluster.Exec(ctx, mnode.RepairPipe(*q))
+		return e.cluster.Exec(ctx, command.RepairPipe(*q))
 	case *sql.SkipPipe:
 		return e.skipPipeTask(ctx, s, q)
 	case *sql.DropPipe:
-		return e.execEverywhere(ctx, mnode.DropPipe{Name: q.Name, Lenient: q.IfExists})
+		return e.execEverywhere(ctx, command.DropPipe{Name: q.Name, Lenient: q.IfExists})
 	case *sql.Replicate:
-		return e.execEverywhere(ctx, mnode.SetReplicate(*q))
+		return e.execEverywhere(ctx, command.SetReplicate(*q))
 	case *sql.ReadOnly:
-		return e.execEverywhere(ctx, mnode.SetReadOnly(*q))
+		return e.execEverywhere(ctx, command.SetReadOnly(*q))
 	case *sql.SetSchemaOwner:
-		return e.cluster.Exec(ctx, mnode.SetSchemaOwner{Database: q.Database})
+		return e.cluster.Exec(ctx, command.SetSchemaOwner{Database: q.Database})
 	}
 	return sql.Unsupported(parsed.String())
 }
@@ -148,7 +149,7 @@ func (e *Engine) dropDnode(ctx context.Context, q *sql.DropDnode) error {
 	at := endPoint(q.EndPoint, conf.DefaultPort)
 	d, ok := v.DnodeAt(at)
 	if !ok {
-		return &mnode.Error{Code: mnode.CodeNoDnode, Text: "Dnode does not exist: " + at}
+		return &meta.Error{Code: meta.CodeNoDnode, Text: "Dnode does not exist: " + at}
 	}
 	return e.cluster.DropDnode(ctx, d.ID)
 }

@@ -9,6 +9,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // An aggregate query runs in two phases. Each vgroup returns one row of partial aggregates
@@ -242,14 +244,14 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, subset route.Sl
 	if p.where.empty() || (p.src.table != nil && !p.where.table(p.src.table)) {
 		return result, nil
 	}
-	request := vnode.AggregateRequest{
+	request := scan.AggregateRequest{
 		Table: p.src.name, SchemaHash: p.src.schema.Hash(), Range: subset.Within(p.where.span), Columns: p.scope.columns, Window: p.window, Memory: reservation.More(ctx),
 	}
 	if request.Range.From >= request.Range.To {
 		return result, nil
 	}
 	if p.src.table == nil && (!p.where.anyTable() || subset.Depth > 0) {
-		request.Tables = func(t *vnode.Table) bool { return subset.Has(t.Name) && p.where.table(t) }
+		request.Tables = func(t *catalog.Table) bool { return subset.Has(t.Name) && p.where.table(t) }
 	}
 	if len(p.where.rows) > 0 {
 		request.Filter = p.where.keep
@@ -259,13 +261,13 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, subset route.Sl
 	keys := newPartitions(p.keys, request.Memory, abort)
 	switch {
 	case p.perRow:
-		request.GroupRows = func(t *vnode.Table, rows *sql.Rows, names []string) {
+		request.GroupRows = func(t *catalog.Table, rows *sql.Rows, names []string) {
 			for i := range names {
 				names[i] = keys.encodeKey(&expr.Cursor{Table: t, Rows: rows, Row: i})
 			}
 		}
 	case len(p.keys) > 0:
-		request.Group = func(t *vnode.Table) string { return keys.encodeKey(&expr.Cursor{Table: t}) }
+		request.Group = func(t *catalog.Table) string { return keys.encodeKey(&expr.Cursor{Table: t}) }
 	}
 	if err := request.Memory(p.scope.batchBytes()); err != nil {
 		return nil, err
@@ -339,7 +341,7 @@ func (p *partitions) encodeKey(c *expr.Cursor) string {
 }
 
 // add appends one window of one partition.
-func (p *aggregatePlan) add(to *route.Part, keys []sql.Value, w *vnode.Window) {
+func (p *aggregatePlan) add(to *route.Part, keys []sql.Value, w *scan.Window) {
 	at := 0
 	put := func(v sql.Value) {
 		to.Columns[at].AppendValue(v)

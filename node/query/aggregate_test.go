@@ -7,7 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
 // A replica looks up the partitions of its tables from several goroutines. An unguarded map
@@ -19,7 +19,7 @@ func TestPartitionsConcurrentUse(t *testing.T) {
 	for range workers {
 		all.Go(func() {
 			for i := range tables {
-				p.encodeKey(&expr.Cursor{Table: &vnode.Table{Name: strconv.Itoa(i)}})
+				p.encodeKey(&expr.Cursor{Table: &catalog.Table{Name: strconv.Itoa(i)}})
 			}
 		})
 	}
@@ -27,7 +27,7 @@ func TestPartitionsConcurrentUse(t *testing.T) {
 	if len(p.values) != tables {
 		t.Fatalf("%d partitions of %d tables", len(p.values), tables)
 	}
-	name := p.encodeKey(&expr.Cursor{Table: &vnode.Table{Name: "7"}})
+	name := p.encodeKey(&expr.Cursor{Table: &catalog.Table{Name: "7"}})
 	if got := p.values[name].values; len(got) != 1 || got[0].Text != "7" {
 		t.Errorf("the partition of table 7 has the values %v", got)
 	}

@@ -9,9 +9,11 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file aligns super tables ("stables"): it makes all vgroups of a database agree on their
@@ -24,20 +26,20 @@ const MethodAlign = "query.align"
 
 // alignRequest is the request of MethodAlign.
 type alignRequest struct {
-	Date vnode.Date
-	Op   vnode.AlignStable
+	Date op.Date
+	Op   op.AlignStable
 }
 
 // alignStables makes the vgroups of o.Align agree about their super tables after tnode
-// recover; see vnode.PlanAlignment. The mnode repeats the order until it succeeds, and holds
+// recover; see apply.PlanAlignment. The mnode repeats the order until it succeeds, and holds
 // back all other definitions of the database until then.
-func (e *Engine) alignStables(ctx context.Context, o mnode.DefinitionRequest) error {
+func (e *Engine) alignStables(ctx context.Context, o plan.DefinitionRequest) error {
 	until := e.graceOf(cmp.Or(e.config.DropGrace, 24*time.Hour)).Until
-	grace := vnode.Grace{Dropped: o.Date.HLCTime.Time().UnixMilli(), Until: until} // the same trash id in every attempt
+	grace := catalog.Grace{Dropped: o.Date.HLCTime.Time().UnixMilli(), Until: until} // the same trash id in every attempt
 	states := make([][][]byte, len(o.Align))
 	send := func(state []byte) error {
-		op := vnode.AlignStable{State: state, Grace: grace, Numbered: vnode.Numbered{Number: o.Number, Floor: o.Floor}}
-		body, _ := json.Marshal(alignRequest{vnode.Date(o.Date), op}) // numbers and bytes always encode
+		change := op.AlignStable{State: state, Grace: grace, Numbered: op.Numbered{Number: o.Number, Floor: o.Floor}}
+		body, _ := json.Marshal(alignRequest{op.Date(o.Date), change}) // numbers and bytes always encode
 		for i, g := range o.Align {
 			reply, err := e.cluster.Forward(ctx, g, MethodAlign, body)
 			if err == nil && state == nil {
@@ -52,7 +54,7 @@ func (e *Engine) alignStables(ctx context.Context, o mnode.DefinitionRequest) er
 	if err := send(nil); err != nil {
 		return err
 	}
-	plan, err := vnode.PlanAlignment(states, grace)
+	plan, err := apply.PlanAlignment(states, grace)
 	for ; err == nil && len(plan) > 0; plan = plan[1:] {
 		err = send(plan[0])
 	}
@@ -70,7 +72,7 @@ func (e *Engine) handleAlign(ctx context.Context, _ id.UUID, g id.Group, body []
 	if !ok {
 		return nil, consensus.ErrNoGroup
 	}
-	if _, err := v.Write(ctx, vnode.Statement{Op: a.Date.On(a.Op)}); err != nil || a.Op.State != nil {
+	if _, err := v.Write(ctx, op.Statement{Op: a.Date.On(a.Op)}); err != nil || a.Op.State != nil {
 		return nil, err
 	}
 	return json.Marshal(v.StableStates())

@@ -12,11 +12,13 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
 // alignHost is a host that leads all groups. It can omit one of them from schema changes.
@@ -49,7 +51,7 @@ func (s *alignHost) Forward(ctx context.Context, g id.Group, method string, body
 	return s.engine.Handlers()[method](ctx, id.UUID{}, g, body)
 }
 
-func (s *alignHost) order(ctx context.Context, g id.Group, o mnode.DefinitionRequest) error {
+func (s *alignHost) order(ctx context.Context, g id.Group, o plan.DefinitionRequest) error {
 	body, err := json.Marshal(o)
 	if err == nil {
 		_, err = s.engine.Handlers()[host.MethodDefine](ctx, id.UUID{}, g, body)
@@ -57,9 +59,9 @@ func (s *alignHost) order(ctx context.Context, g id.Group, o mnode.DefinitionReq
 	return err
 }
 
-func (s *alignHost) Define(ctx context.Context, d mnode.Define) (err error) {
+func (s *alignHost) Define(ctx context.Context, d command.Define) (err error) {
 	s.defined++
-	o := mnode.DefinitionRequest{Number: s.defined, Floor: s.defined, Text: d.Text, Grace: d.Grace, Date: mnode.Date{HLCTime: hlc.At(time.Now()), Piped: s.piped}}
+	o := plan.DefinitionRequest{Number: s.defined, Floor: s.defined, Text: d.Text, Grace: d.Grace, Date: meta.Date{HLCTime: hlc.At(time.Now()), Piped: s.piped}}
 	for g := range s.groups {
 		if g != s.behind {
 			err = errors.Join(err, s.order(ctx, g, o))
@@ -70,12 +72,12 @@ func (s *alignHost) Define(ctx context.Context, d mnode.Define) (err error) {
 
 func (s *alignHost) align(ctx context.Context) error {
 	groups := s.view.Databases[0].Groups
-	return s.order(ctx, groups[0], mnode.DefinitionRequest{Number: s.defined, Floor: s.defined, Align: groups, Date: mnode.Date{HLCTime: hlc.At(time.Now()), Piped: s.piped}})
+	return s.order(ctx, groups[0], plan.DefinitionRequest{Number: s.defined, Floor: s.defined, Align: groups, Date: meta.Date{HLCTime: hlc.At(time.Now()), Piped: s.piped}})
 }
 
 // stables describes the super tables of one group, with their columns in order, and those in its trash.
 func (s *alignHost) stables(g id.Group) (live, trash string) {
-	describe := func(st *vnode.Stable) string {
+	describe := func(st *catalog.Stable) string {
 		return fmt.Sprintln(st.Name, st.Schema().Version, st.Schema().Time, st.Schema().Columns, st.Schema().Tags())
 	}
 	for _, st := range s.groups[g].v.Stables() {
@@ -154,7 +156,7 @@ func (c alignCase) run(t *testing.T, piped bool, behind id.Group) {
 		if strings.HasPrefix(text, "UNDROP") || strings.HasPrefix(text, "PURGE") {
 			text += fmt.Sprint(" ID ", s.groups[ahead].v.Trashed()[0].Dropped)
 		}
-		if err := s.Define(t.Context(), mnode.Define{Text: mnode.SQL(text), Grace: s.engine.Grace()}); err != nil {
+		if err := s.Define(t.Context(), command.Define{Text: meta.SQL(text), Grace: s.engine.Grace()}); err != nil {
 			t.Fatal(err)
 		}
 	}

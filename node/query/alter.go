@@ -6,10 +6,13 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file runs ALTER TABLE, and the steps that DELETE shares with it. It keeps no state.
@@ -38,9 +41,9 @@ func (e *Engine) runChange(ctx context.Context, s access.Session, table sql.Tabl
 	}
 	var bytes int64
 	if q, ok := r.Parsed.(*sql.AlterTable); ok {
-		bytes = vnode.AlterationBytes(q.Alteration)
+		bytes = catalog.AlterationBytes(q.Alteration)
 	}
-	return &Result{}, e.reserveAndDefine(ctx, db, mnode.Define{Table: table.Name, Alter: true, Text: mnode.SQL(r.Parsed.String())}, bytes)
+	return &Result{}, e.reserveAndDefine(ctx, db, command.Define{Table: table.Name, Alter: true, Text: meta.SQL(r.Parsed.String())}, bytes)
 }
 
 // changePart is the vgroup side of runChange. v must be the leader.
@@ -59,20 +62,20 @@ func changePart(ctx context.Context, v *vnode.Vnode, table sql.TableName, r *rou
 	if err != nil {
 		return nil, err
 	}
-	var op vnode.Op
+	var change op.Op
 	p := &route.Part{Super: src.table == nil}
 	switch q := r.Parsed.(type) {
 	case *sql.AlterTable:
-		op, err = alterOp(src, q)
+		change, err = alterOp(src, q)
 	case *sql.SetTags:
-		op, err = setTagsOp(src, q, r.Time, v.Precision())
+		change, err = setTagsOp(src, q, r.Time, v.Precision())
 	case *sql.Delete:
-		op, p.Affected, err = compileAndCountDelete(ctx, v, src, q, r)
+		change, p.Affected, err = compileAndCountDelete(ctx, v, src, q, r)
 	}
 	if err != nil || p.Super {
 		return p, err
 	}
-	done, err := v.Write(ctx, vnode.Statement{ID: r.ID, Op: op})
+	done, err := v.Write(ctx, op.Statement{ID: r.ID, Op: change})
 	return &route.Part{Affected: done.Rows}, err
 }
 
@@ -80,7 +83,7 @@ func wrongTableError(format string, args ...any) error {
 	return &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: " + fmt.Sprintf(format, args...)}
 }
 
-func alterOp(src *source, q *sql.AlterTable) (vnode.Op, error) {
+func alterOp(src *source, q *sql.AlterTable) (op.Op, error) {
 	switch {
 	case src.table == nil:
 	case src.stable != nil:
@@ -91,10 +94,10 @@ func alterOp(src *source, q *sql.AlterTable) (vnode.Op, error) {
 	case q.Stable:
 		return nil, wrongTableError("%s is not a super table: use ALTER TABLE", src.name)
 	}
-	return vnode.Alter{Name: src.name, Alteration: q.Alteration}, nil
+	return op.Alter{Name: src.name, Alteration: q.Alteration}, nil
 }
 
-func setTagsOp(src *source, q *sql.SetTags, m sql.TimeContext, p sql.Precision) (vnode.Op, error) {
+func setTagsOp(src *source, q *sql.SetTags, m sql.TimeContext, p sql.Precision) (op.Op, error) {
 	if src.table == nil || src.stable == nil {
 		return nil, wrongTableError("%s has no tag values: SET TAG applies only to a child table of a super table", src.name)
 	}
@@ -102,7 +105,7 @@ func setTagsOp(src *source, q *sql.SetTags, m sql.TimeContext, p sql.Precision) 
 	if err != nil {
 		return nil, err
 	}
-	op := vnode.SetTags{Table: src.name}
+	op := op.SetTags{Table: src.name}
 	for i, tag := range src.tags() {
 		if slices.Contains(q.Tags, tag.Name) {
 			op.Names, op.Tags = append(op.Names, tag.Name), append(op.Tags, values[i])

@@ -9,7 +9,8 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
@@ -127,8 +128,8 @@ func TestInvalidUTF8IsRefused(t *testing.T) {
 // retry. The retry here has a condition that matches nothing, which shows that it is not evaluated.
 func TestSlowDeleteFinishesOnRetry(t *testing.T) {
 	l := newSampleLeader(t)
-	order := func(condition mnode.SQL) mnode.Define {
-		return mnode.Define{Text: "DELETE FROM st WHERE " + condition, Delete: mnode.Moment{Now: 1, Zone: "UTC"}}
+	order := func(condition meta.SQL) command.Define {
+		return command.Define{Text: "DELETE FROM st WHERE " + condition, Delete: meta.Moment{Now: 1, Zone: "UTC"}}
 	}
 	expired, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -215,7 +216,7 @@ func TestInsertManyTablesWithStaleSchemas(t *testing.T) {
 func TestSelectWaitsForAnAlter(t *testing.T) {
 	leader := newSampleLeader(t)
 	alter := func(g id.Group) {
-		if err := applyOrder(t.Context(), leader.engine, g, 10, mnode.Define{Text: "ALTER STABLE st ADD COLUMN more INT"}); err != nil {
+		if err := applyOrder(t.Context(), leader.engine, g, 10, command.Define{Text: "ALTER STABLE st ADD COLUMN more INT"}); err != nil {
 			t.Error(err)
 		}
 	}

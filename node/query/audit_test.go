@@ -14,7 +14,8 @@ import (
 	format "github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
@@ -23,7 +24,7 @@ import (
 // newAuditedEngine returns a leader of the database d with the account joe, and its audit log.
 func newAuditedEngine(t *testing.T) (*Engine, *bytes.Buffer) {
 	l, log := newTestHost(t, nil), &bytes.Buffer{}
-	l.view.Users = []mnode.User{{Name: "joe", Enabled: true, Grants: []mnode.Grant{{Database: "d", Read: true, Write: true, Replicate: true}}}, {Name: "root", Super: true}}
+	l.view.Users = []meta.User{{Name: "joe", Enabled: true, Grants: []meta.Grant{{Database: "d", Read: true, Write: true, Replicate: true}}}, {Name: "root", Super: true}}
 	l.engine = New(l.engine.config, l, slog.New(slog.NewTextHandler(log, nil)))
 	return l.engine, log
 }
@@ -46,13 +47,13 @@ func TestAuditLinesAreBounded(t *testing.T) {
 // acceptingMnode accepts every command.
 type acceptingMnode struct{ testHost }
 
-func (*acceptingMnode) Exec(context.Context, mnode.Command) error { return nil }
+func (*acceptingMnode) Exec(context.Context, command.Command) error { return nil }
 
 func TestAuditBytesOfAnAccountAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		joe := mnode.User{Name: "joe", Enabled: true, CreateDB: true, Grants: []mnode.Grant{{Read: true, Write: true, Replicate: true}}}
-		cluster := &acceptingMnode{testHost{view: &mnode.View{Users: []mnode.User{joe, {Name: "root", Super: true}}}}}
+		joe := meta.User{Name: "joe", Enabled: true, CreateDB: true, Grants: []meta.Grant{{Read: true, Write: true, Replicate: true}}}
+		cluster := &acceptingMnode{testHost{view: &meta.View{Users: []meta.User{joe, {Name: "root", Super: true}}}}}
 		e := New(Config{}, cluster, slog.New(slog.NewTextHandler(&log, nil)))
 		statement := []byte("CREATE DATABASE d COMMENT '" + strings.Repeat("\x01", 1000) + "'")
 		flood := func(user string) (took time.Duration) {
@@ -148,7 +149,7 @@ type stuckMnode struct {
 	commands atomic.Int64
 }
 
-func (m *stuckMnode) Define(ctx context.Context, _ mnode.Define) error {
+func (m *stuckMnode) Define(ctx context.Context, _ command.Define) error {
 	m.commands.Add(1)
 	<-ctx.Done()
 	return ctx.Err()
@@ -156,10 +157,10 @@ func (m *stuckMnode) Define(ctx context.Context, _ mnode.Define) error {
 
 func TestSchemaChangesAreLimitedPerAccount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		all := []mnode.Grant{{Read: true, Write: true}}
-		cluster := &stuckMnode{testHost: testHost{view: &mnode.View{
-			Users:     []mnode.User{{Name: "ann", Enabled: true, Grants: all}, {Name: "joe", Enabled: true, Grants: all}},
-			Databases: []mnode.Database{{Name: "d", Ready: true, Groups: []id.Group{2}}},
+		all := []meta.Grant{{Read: true, Write: true}}
+		cluster := &stuckMnode{testHost: testHost{view: &meta.View{
+			Users:     []meta.User{{Name: "ann", Enabled: true, Grants: all}, {Name: "joe", Enabled: true, Grants: all}},
+			Databases: []meta.Database{{Name: "d", Ready: true, Groups: []id.Group{2}}},
 		}}}
 		e := New(Config{}, cluster, slog.New(slog.DiscardHandler))
 		var clients sync.WaitGroup

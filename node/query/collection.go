@@ -6,7 +6,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/route"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // This file buffers the rows of a non-aggregate query that cannot return any row until it has read
@@ -54,7 +54,7 @@ func (c *collection) add(ctx context.Context, p *route.Part) error {
 	if c.partitions != nil {
 		if c.all.Rows > c.pruneAt {
 			c.partitions.prune(c.all)
-			c.pruneAt = 2*c.all.Rows + vnode.BatchRows
+			c.pruneAt = 2*c.all.Rows + scan.BatchRows
 		}
 	} else if limit := pushdownRowLimit(c.query); limit >= 0 && c.all.SortKeys > 0 && c.all.Rows/2 > limit {
 		c.sort()

@@ -8,7 +8,8 @@ import (
 	"strconv"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/backup"
 )
@@ -28,8 +29,8 @@ func (e *Engine) createDatabase(ctx context.Context, s access.Session, q *sql.Cr
 	if err != nil {
 		return err
 	}
-	err = e.cluster.Exec(ctx, mnode.CreateDatabase{Name: q.Name, Options: databaseOptions(q, all), Owner: s.User, NoReplicate: q.NoReplicate, Restored: q.Restored})
-	if q.IfNotExists && errors.Is(err, &mnode.Error{Code: mnode.CodeDatabaseExists}) {
+	err = e.cluster.Exec(ctx, command.CreateDatabase{Name: q.Name, Options: databaseOptions(q, all), Owner: s.User, NoReplicate: q.NoReplicate, Restored: q.Restored})
+	if q.IfNotExists && errors.Is(err, &meta.Error{Code: meta.CodeDatabaseExists}) {
 		_, err = e.router.Database(ctx, q.Name)
 	}
 	return err
@@ -37,8 +38,8 @@ func (e *Engine) createDatabase(ctx context.Context, s access.Session, q *sql.Cr
 
 // databaseOptions converts the options of a new database. all is q's options with the
 // defaults filled in. Of those without effect, only the ones that q gives are stored.
-func databaseOptions(q *sql.CreateDatabase, all sql.DatabaseOptions) mnode.Options {
-	o := mnode.DefaultOptions()
+func databaseOptions(q *sql.CreateDatabase, all sql.DatabaseOptions) meta.Options {
+	o := meta.DefaultOptions()
 	o.Replica = int(all.Replica)
 	o.ImplicitReplica = o.Replica == 1 && !q.HasOption("replica")
 	o.Vgroups = int(all.VGroups)
@@ -51,7 +52,7 @@ func databaseOptions(q *sql.CreateDatabase, all sql.DatabaseOptions) mnode.Optio
 		case "replica", "vgroups", "keep", "duration", "precision", "strict":
 			continue
 		}
-		o.Others = append(o.Others, mnode.Option{Name: s.Option, Value: settingText(s)})
+		o.Others = append(o.Others, meta.Option{Name: s.Option, Value: settingText(s)})
 	}
 	return o
 }
@@ -66,8 +67,8 @@ func settingText(s sql.Setting) string {
 
 // CheckOptions returns an error unless CREATE DATABASE can give o, whatever its number of
 // replicas. A backup stores options as SQL, so no others could be restored.
-func CheckOptions(o mnode.Options) error {
-	o.Replica, o.ImplicitReplica = mnode.MaxReplica, false
+func CheckOptions(o meta.Options) error {
+	o.Replica, o.ImplicitReplica = meta.MaxReplica, false
 	parsed, err := sql.Parse("CREATE DATABASE d " + backup.OptionsText(o))
 	if err != nil {
 		return fmt.Errorf("options of the database: %w", err)
@@ -82,13 +83,13 @@ func CheckOptions(o mnode.Options) error {
 
 func (e *Engine) alterDatabase(ctx context.Context, q *sql.AlterDatabase) error {
 	if len(q.Given) == 1 && q.Given[0].Option == "replica" {
-		return e.cluster.Exec(ctx, mnode.AlterReplica{Name: q.Name, Replica: int(q.Given[0].Ints[0])})
+		return e.cluster.Exec(ctx, command.AlterReplica{Name: q.Name, Replica: int(q.Given[0].Ints[0])})
 	}
 	if len(q.Given) == 1 && q.Given[0].Option == "wal_retention_size" {
-		return e.cluster.Exec(ctx, mnode.AlterRetention{Name: q.Name, KiB: q.Given[0].Ints[0]})
+		return e.cluster.Exec(ctx, command.AlterRetention{Name: q.Name, KiB: q.Given[0].Ints[0]})
 	}
 	if len(q.Given) == 1 && q.Given[0].Option == "vgroups" {
-		return e.cluster.Exec(ctx, mnode.SplitDatabase{Name: q.Name, Vgroups: int(q.Given[0].Ints[0])})
+		return e.cluster.Exec(ctx, command.SplitDatabase{Name: q.Name, Vgroups: int(q.Given[0].Ints[0])})
 	}
 	if q.KeepMinutes() == 0 {
 		return sql.Unsupported("ALTER DATABASE of anything but one of REPLICA, VGROUPS, KEEP and WAL_RETENTION_SIZE")
@@ -97,5 +98,5 @@ func (e *Engine) alterDatabase(ctx context.Context, q *sql.AlterDatabase) error 
 	if err != nil {
 		return err
 	}
-	return e.define(ctx, db, mnode.Define{Text: mnode.SQL(q.String()), KeepMinutes: q.KeepMinutes(), Grace: e.Grace()})
+	return e.define(ctx, db, command.Define{Text: meta.SQL(q.String()), KeepMinutes: q.KeepMinutes(), Grace: e.Grace()})
 }

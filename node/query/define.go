@@ -11,19 +11,22 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // A super table exists in every vgroup of its database. The mnode leader coordinates changes
-// to it (see mnode.Definition). This file submits such changes and applies them in a vgroup.
+// to it (see meta.Definition). This file submits such changes and applies them in a vgroup.
 //
 // An order is the mnode leader's request to one vgroup to apply such a change
-// (mnode.DefinitionRequest). The mnode may repeat an order, so the vgroup's operation carries the
-// order's number (vnode.Numbered). In identifiers, "stable" means super table.
+// (plan.DefinitionRequest). The mnode may repeat an order, so the vgroup's operation carries the
+// order's number (op.Numbered). In identifiers, "stable" means super table.
 
 // createStable creates a super table.
 func (e *Engine) createStable(ctx context.Context, s access.Session, q *sql.CreateTable) error {
@@ -33,8 +36,8 @@ func (e *Engine) createStable(ctx context.Context, s access.Session, q *sql.Crea
 	}
 	create := *q
 	create.IfNotExists = false // a retry with IF NOT EXISTS must have the same text
-	d := mnode.Define{Table: q.Table.Name, Lenient: q.IfNotExists, Text: mnode.SQL(create.String())}
-	err = e.reserveAndDefine(ctx, db, d, vnode.DefinitionBytes(d.Table, q.Columns, q.Tags))
+	d := command.Define{Table: q.Table.Name, Lenient: q.IfNotExists, Text: meta.SQL(create.String())}
+	err = e.reserveAndDefine(ctx, db, d, catalog.DefinitionBytes(d.Table, q.Columns, q.Tags))
 	if q.IfNotExists && errors.Is(err, fault.ErrCatalogFull) && e.stableExists(ctx, db, d.Table) {
 		return nil
 	}
@@ -42,7 +45,7 @@ func (e *Engine) createStable(ctx context.Context, s access.Session, q *sql.Crea
 }
 
 // stableExists reports whether the leader of the name's vgroup confirms that it is a super table.
-func (e *Engine) stableExists(ctx context.Context, db mnode.Database, name string) bool {
+func (e *Engine) stableExists(ctx context.Context, db meta.Database, name string) bool {
 	if stable, _, err := e.router.CurrentSuperTable(ctx, db.Name, name); err != nil || stable != "" {
 		return false
 	}
@@ -52,7 +55,7 @@ func (e *Engine) stableExists(ctx context.Context, db mnode.Database, name strin
 
 // reserveAndDefine is define for a statement that adds so many bytes to the catalog of every vgroup.
 // It reserves them first, because a vgroup cannot refuse a change that the mnode has accepted.
-func (e *Engine) reserveAndDefine(ctx context.Context, db mnode.Database, d mnode.Define, bytes int64) error {
+func (e *Engine) reserveAndDefine(ctx context.Context, db meta.Database, d command.Define, bytes int64) error {
 	if bytes > 0 && e.config.Reserve != nil {
 		release, err := e.config.Reserve(db.Groups[0], bytes, true)
 		if err != nil {
@@ -76,13 +79,13 @@ func (e *Engine) dropStables(ctx context.Context, s access.Session, q *sql.DropT
 	return route.UnknownIfPartial(slices.Contains(errs, nil), route.FirstError(errs))
 }
 
-func (e *Engine) dropStable(ctx context.Context, db mnode.Database, name string, ifExists bool, grace mnode.Grace) error {
+func (e *Engine) dropStable(ctx context.Context, db meta.Database, name string, ifExists bool, grace meta.Grace) error {
 	drop := sql.DropTable{Stable: true, Tables: []sql.DroppedTable{{Table: sql.TableName{Name: name}}}}
-	return e.define(ctx, db, mnode.Define{Table: name, Drop: true, Lenient: ifExists, Text: mnode.SQL(drop.String()), Grace: grace})
+	return e.define(ctx, db, command.Define{Table: name, Drop: true, Lenient: ifExists, Text: meta.SQL(drop.String()), Grace: grace})
 }
 
 // define submits d to the mnode, starting with the vgroup that the table name hashes to.
-func (e *Engine) define(ctx context.Context, db mnode.Database, d mnode.Define) error {
+func (e *Engine) define(ctx context.Context, db meta.Database, d command.Define) error {
 	d.Database, d.First = db.Name, slices.Index(db.Groups, route.ShardOf(d.Table, db.Groups))
 	return e.cluster.Define(ctx, d)
 }
@@ -100,21 +103,21 @@ func (e *Engine) handleDefine(ctx context.Context, g id.Group, body []byte) (*ro
 	if !ok {
 		return nil, consensus.ErrNoGroup
 	}
-	var op vnode.Op
+	var change op.Op
 	if q, ok := parsed.(*sql.Delete); ok {
-		op, err = e.deleteOpForOrder(ctx, v, o, q)
+		change, err = e.deleteOpForOrder(ctx, v, o, q)
 	} else {
-		op, err = opForOrder(o, parsed)
+		change, err = opForOrder(o, parsed)
 	}
 	if err != nil {
 		return nil, err
 	}
-	_, err = v.Write(ctx, vnode.Statement{Op: vnode.Date(o.Date).On(op)})
+	_, err = v.Write(ctx, op.Statement{Op: op.Date(o.Date).On(change)})
 	return &route.Part{}, err
 }
 
 // decodeOrder decodes an order and parses its statement, if it has one.
-func decodeOrder(body []byte) (o mnode.DefinitionRequest, parsed sql.Statement, err error) {
+func decodeOrder(body []byte) (o plan.DefinitionRequest, parsed sql.Statement, err error) {
 	if err := json.Unmarshal(body, &o); err != nil {
 		return o, nil, fmt.Errorf("decode request from the mnode: %w", err)
 	}
@@ -125,28 +128,28 @@ func decodeOrder(body []byte) (o mnode.DefinitionRequest, parsed sql.Statement, 
 }
 
 // opForOrder returns the operation for an order that is identical in all vgroups.
-func opForOrder(o mnode.DefinitionRequest, parsed sql.Statement) (vnode.Op, error) {
-	n := vnode.Numbered{Number: o.Number, Floor: o.Floor}
+func opForOrder(o plan.DefinitionRequest, parsed sql.Statement) (op.Op, error) {
+	n := op.Numbered{Number: o.Number, Floor: o.Floor}
 	switch q := parsed.(type) {
 	case nil:
-		return vnode.MergeStable{Definition: o.Merge, Grace: vnode.Grace(o.Grace), Numbered: n}, nil
+		return op.MergeStable{Definition: o.Merge, Grace: catalog.Grace(o.Grace), Numbered: n}, nil
 	case *sql.CreateTable:
 		if len(q.Tags) == 0 {
 			break
 		}
-		return vnode.CreateStable{Name: q.Table.Name, Columns: q.Columns, Tags: q.Tags, IfNotExists: o.Lenient, Numbered: n}, nil
+		return op.CreateStable{Name: q.Table.Name, Columns: q.Columns, Tags: q.Tags, IfNotExists: o.Lenient, Numbered: n}, nil
 	case *sql.AlterDatabase:
 		if minutes := q.KeepMinutes(); minutes > 0 {
 			grace := time.Duration(o.Grace.Until-o.Grace.Dropped) * time.Millisecond
-			return vnode.SetKeep{Keep: mnode.KeepOf(minutes), Grace: grace, Numbered: n}, nil
+			return op.SetKeep{Keep: meta.KeepOf(minutes), Grace: grace, Numbered: n}, nil
 		}
 	case *sql.DropTable:
 		if !q.Stable || len(q.Tables) != 1 {
 			break
 		}
-		return vnode.Trash{Name: q.Tables[0].Table.Name, Stable: true, IfExists: o.Lenient, Grace: vnode.Grace(o.Grace), Numbered: n}, nil
+		return op.Trash{Name: q.Tables[0].Table.Name, Stable: true, IfExists: o.Lenient, Grace: catalog.Grace(o.Grace), Numbered: n}, nil
 	case *sql.AlterTable:
-		return vnode.Alter{Name: q.Table.Name, Stable: true, Alteration: q.Alteration, Numbered: n}, nil
+		return op.Alter{Name: q.Table.Name, Stable: true, Alteration: q.Alteration, Numbered: n}, nil
 	case *sql.UndropOrPurge:
 		if q.Object.Name != "" {
 			return untrashOp(*q, n), nil

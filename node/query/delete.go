@@ -10,11 +10,14 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file compiles a DELETE into a time range and a set of tables, on each vgroup's leader. The
@@ -27,8 +30,8 @@ import (
 
 // deleteInAll completes a DELETE on a super table after the first vgroup has counted its rows.
 // Nothing is deleted unless all other vgroups also return a count.
-func (e *Engine) deleteInAll(ctx context.Context, db mnode.Database, name string, r route.Request, rows int64) (*Result, error) {
-	r.ID = vnode.StatementID{} // counting needs no statement id
+func (e *Engine) deleteInAll(ctx context.Context, db meta.Database, name string, r route.Request, rows int64) (*Result, error) {
+	r.ID = op.StatementID{} // counting needs no statement id
 	others, err := e.parts(ctx, &r, slices.DeleteFunc(slices.Clone(db.Groups), func(g id.Group) bool { return g == r.Group }))
 	if err != nil {
 		return nil, err
@@ -36,30 +39,30 @@ func (e *Engine) deleteInAll(ctx context.Context, db mnode.Database, name string
 	for _, p := range others {
 		rows += p.Affected
 	}
-	at := mnode.Moment{Now: r.Time.Now.UnixNano(), Zone: r.Time.Zone.String()}
-	return &Result{Affected: rows}, e.define(ctx, db, mnode.Define{Table: name, Delete: at, Text: mnode.SQL(r.Text)})
+	at := meta.Moment{Now: r.Time.Now.UnixNano(), Zone: r.Time.Zone.String()}
+	return &Result{Affected: rows}, e.define(ctx, db, command.Define{Table: name, Delete: at, Text: meta.SQL(r.Text)})
 }
 
 // compileDelete compiles a DELETE into the operation for one vgroup.
-func compileDelete(ctx context.Context, src *source, q *sql.Delete, r *route.Request, p sql.Precision) (vnode.Delete, error) {
+func compileDelete(ctx context.Context, src *source, q *sql.Delete, r *route.Request, p sql.Precision) (op.Delete, error) {
 	if err := checkDeleteCondition(q.Where); err != nil {
-		return vnode.Delete{}, err
+		return op.Delete{}, err
 	}
 	scope := newRowScope(src)
 	pl := &planner{expr.Compiler{Time: r.Time, Precision: p, Database: r.Database, Cancelled: cancelCheck(ctx), Scope: scope}}
 	if err := pl.checkBoolean(q.Where); err != nil {
-		return vnode.Delete{}, err
+		return op.Delete{}, err
 	}
 	w, err := pl.where(scope, q.Where)
 	if err != nil {
-		return vnode.Delete{}, err
+		return op.Delete{}, err
 	}
 	if len(w.rows) > 0 {
-		return vnode.Delete{}, &sql.Error{Code: sql.CodeDeleteWhere, Text: fmt.Sprintf(
+		return op.Delete{}, &sql.Error{Code: sql.CodeDeleteWhere, Text: fmt.Sprintf(
 			"DELETE takes one time range (%s with <, <=, =, >=, > or BETWEEN) and conditions on tags, joined by AND: "+
 				"find the timestamps with SELECT, and delete each range separately", src.schema.Time.Name)}
 	}
-	op := vnode.Delete{Table: src.name, Stable: src.table == nil, SchemaHash: src.schema.Hash(), Range: w.span}
+	op := op.Delete{Table: src.name, Stable: src.table == nil, SchemaHash: src.schema.Hash(), Range: w.span}
 	if !w.anyTable() {
 		op.Tables = w.table
 	}
@@ -135,7 +138,7 @@ func checkDeleteCondition(e sql.Expr) error {
 }
 
 // compileAndCountDelete compiles and validates a DELETE, and counts the rows that it matches.
-func compileAndCountDelete(ctx context.Context, v *vnode.Vnode, src *source, q *sql.Delete, r *route.Request) (vnode.Op, int64, error) {
+func compileAndCountDelete(ctx context.Context, v *vnode.Vnode, src *source, q *sql.Delete, r *route.Request) (op.Op, int64, error) {
 	op, err := compileDelete(ctx, src, q, r, v.Precision())
 	if err == nil {
 		op, err = v.SelectTables(ctx, op)
@@ -156,19 +159,19 @@ func compileAndCountDelete(ctx context.Context, v *vnode.Vnode, src *source, q *
 // deadline, and the retries use the result. The work is bounded: the same evaluation has
 // finished within the statement's deadline when the rows were counted.
 type deletePlanCache struct {
-	plans sync.Map // mnode.DefinitionStep to func() (vnode.Delete, error)
+	plans sync.Map // plan.DefinitionStep to func() (op.Delete, error)
 }
 
-// get calls plan unless an earlier call for the same step has succeeded or is still running.
+// get calls compile unless an earlier call for the same step has succeeded or is still running.
 // It forgets the plans of orders below floor, which have ended.
-func (p *deletePlanCache) get(step mnode.DefinitionStep, floor uint64, plan func() (vnode.Delete, error)) (vnode.Delete, error) {
+func (p *deletePlanCache) get(step plan.DefinitionStep, floor uint64, compile func() (op.Delete, error)) (op.Delete, error) {
 	for key := range p.plans.Range {
-		if key.(mnode.DefinitionStep).Number < floor {
+		if key.(plan.DefinitionStep).Number < floor {
 			p.plans.Delete(key)
 		}
 	}
-	once, _ := p.plans.LoadOrStore(step, sync.OnceValues(plan))
-	op, err := once.(func() (vnode.Delete, error))()
+	once, _ := p.plans.LoadOrStore(step, sync.OnceValues(compile))
+	op, err := once.(func() (op.Delete, error))()
 	if err != nil {
 		p.plans.Delete(step)
 	}
@@ -177,7 +180,7 @@ func (p *deletePlanCache) get(step mnode.DefinitionStep, floor uint64, plan func
 
 // deleteOpForOrder returns the operation for one vgroup of a DELETE on a super table.
 // See define.go for orders.
-func (e *Engine) deleteOpForOrder(ctx context.Context, v *vnode.Vnode, o mnode.DefinitionRequest, q *sql.Delete) (vnode.Op, error) {
+func (e *Engine) deleteOpForOrder(ctx context.Context, v *vnode.Vnode, o plan.DefinitionRequest, q *sql.Delete) (op.Op, error) {
 	zone, err := time.LoadLocation(o.Moment.Zone)
 	if err != nil {
 		return nil, fmt.Errorf("%w: time zone of a DELETE: %w", outcome.ErrNotRun, err)
@@ -192,12 +195,12 @@ func (e *Engine) deleteOpForOrder(ctx context.Context, v *vnode.Vnode, o mnode.D
 	g, _ := e.cluster.View().Group(v.Group())
 	r := &route.Request{Database: g.Database, Time: sql.TimeContext{Now: time.Unix(0, o.Moment.Now), Zone: e.router.SenderZone(zone)}}
 	ctx = context.WithoutCancel(ctx)
-	return e.deletePlans.get(mnode.DefinitionStep{Number: o.Number, Group: v.Group()}, o.Floor, func() (vnode.Delete, error) {
-		op, err := compileDelete(ctx, src, q, r, v.Precision())
+	return e.deletePlans.get(plan.DefinitionStep{Number: o.Number, Group: v.Group()}, o.Floor, func() (op.Delete, error) {
+		change, err := compileDelete(ctx, src, q, r, v.Precision())
 		if err != nil {
-			return op, err
+			return change, err
 		}
-		op.Stable, op.Numbered = true, vnode.Numbered{Number: o.Number, Floor: o.Floor}
-		return v.SelectTables(ctx, op)
+		change.Stable, change.Numbered = true, op.Numbered{Number: o.Number, Floor: o.Floor}
+		return v.SelectTables(ctx, change)
 	})
 }

@@ -12,14 +12,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/backup"
-	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // This file defines the Engine, of which a host has one, and the path that every statement takes:
@@ -33,24 +35,24 @@ type Cluster interface {
 	route.Cluster
 
 	// Overview returns the last known state of the cluster without blocking.
-	Overview() host.Overview
+	Overview() status.Overview
 	// Failovers returns the leader changes, newest first, without blocking.
-	Failovers() []mnode.Failover
+	Failovers() []meta.Failover
 	// BalancePlan returns the moves that the mnode leader has planned.
-	BalancePlan(ctx context.Context) ([]mnode.PlanRow, error)
+	BalancePlan(ctx context.Context) ([]plan.BalanceRow, error)
 	// Alarms returns the active alarms, most urgent first, without blocking.
 	Alarms() []alarm.Alarm
 
 	// The remaining methods change the metadata. Each waits until this host's View includes
 	// the change.
-	Exec(ctx context.Context, c mnode.Command) error
+	Exec(ctx context.Context, c command.Command) error
 	CreateDnode(ctx context.Context, endPoint, proof string) (id.Host, error)
 	DropDnode(ctx context.Context, n id.Host) error
 	RestoreDnode(ctx context.Context, n id.Host, proof string) error
 	ChangeSecret(ctx context.Context) error
-	Define(ctx context.Context, d mnode.Define) error
-	CreateUser(ctx context.Context, name, password string, a mnode.Account) error
-	AlterUser(ctx context.Context, name, password string, a mnode.Account) error // an empty password leaves it unchanged
+	Define(ctx context.Context, d command.Define) error
+	CreateUser(ctx context.Context, name, password string, a command.Account) error
+	AlterUser(ctx context.Context, name, password string, a command.Account) error // an empty password leaves it unchanged
 }
 
 // Config configures an Engine. It is immutable after New.

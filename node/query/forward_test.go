@@ -12,13 +12,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // leaderlessGroup is a group whose only reachable replica is on this host. That replica loses
@@ -68,8 +69,8 @@ func (l *leaderlessGroup) open(t *testing.T) {
 		running.Wait()
 	})
 	l.v.LeaderChanged(1, id.UUID{1}, true)
-	create := vnode.CreateTable{Name: "t", Columns: []sql.Column{column("ts", sql.TypeTimestamp), column("v", sql.TypeDouble)}}
-	if _, err := l.v.Write(t.Context(), vnode.Statement{ID: vnode.StatementID{Boot: 1, Seq: 1}, Op: create}); err != nil {
+	create := op.CreateTable{Name: "t", Columns: []sql.Column{column("ts", sql.TypeTimestamp), column("v", sql.TypeDouble)}}
+	if _, err := l.v.Write(t.Context(), op.Statement{ID: op.StatementID{Boot: 1, Seq: 1}, Op: create}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -79,7 +80,7 @@ func (l *leaderlessGroup) open(t *testing.T) {
 func TestLocalUnknownOutcomeIsReported(t *testing.T) {
 	l := &leaderlessGroup{applyLimit: 1}
 	l.open(t)
-	view := &mnode.View{Users: []mnode.User{{Name: "root", Super: true}}, Databases: []mnode.Database{{Name: "d", Ready: true, Groups: []id.Group{2}}}}
+	view := &meta.View{Users: []meta.User{{Name: "root", Super: true}}, Databases: []meta.Database{{Name: "d", Ready: true, Groups: []id.Group{2}}}}
 	e := New(Config{Boot: 2}, &isolatedHost{leaderlessGroup: l, view: view}, slog.New(slog.DiscardHandler))
 	_, err := e.Run(t.Context(), access.Session{User: "root"}, []byte("INSERT INTO d.t VALUES (NOW, 1)"))
 	if !errors.Is(err, consensus.ErrUnknownOutcome) {
@@ -94,8 +95,8 @@ func TestRetriedDropFindsTable(t *testing.T) {
 	l.open(t)
 	drop := &sql.DropTable{Tables: []sql.DroppedTable{{Table: sql.TableName{Name: "t"}}}}
 	for i, want := range []int{1, 1, 0} {
-		stmtID := vnode.StatementID{Boot: 2, Seq: 1 + uint64(i)/2}
-		d := &ddl{v: l.v, db: mnode.Database{Name: "d", Groups: []id.Group{2}}, r: &route.Request{Group: 2, ID: stmtID}}
+		stmtID := op.StatementID{Boot: 2, Seq: 1 + uint64(i)/2}
+		d := &ddl{v: l.v, db: meta.Database{Name: "d", Groups: []id.Group{2}}, r: &route.Request{Group: 2, ID: stmtID}}
 		p, err := d.drop(t.Context(), drop)
 		if err != nil || p.Rows != want {
 			t.Errorf("try %d: found %d tables, %v, want %d", i+1, p.Rows, err, want)
@@ -108,13 +109,13 @@ func TestRetriedDropFindsTable(t *testing.T) {
 func TestPartialDropIsUnknownOutcome(t *testing.T) {
 	l := &leaderlessGroup{applyLimit: 3, proposeErr: consensus.ErrBusy}
 	l.open(t)
-	other := vnode.CreateTable{Name: "u", Columns: []sql.Column{column("ts", sql.TypeTimestamp), column("v", sql.TypeDouble)}}
-	if _, err := l.v.Write(t.Context(), vnode.Statement{ID: vnode.StatementID{Boot: 1, Seq: 2}, Op: other}); err != nil {
+	other := op.CreateTable{Name: "u", Columns: []sql.Column{column("ts", sql.TypeTimestamp), column("v", sql.TypeDouble)}}
+	if _, err := l.v.Write(t.Context(), op.Statement{ID: op.StatementID{Boot: 1, Seq: 2}, Op: other}); err != nil {
 		t.Fatal(err)
 	}
 	drop := &sql.DropTable{Tables: []sql.DroppedTable{{Table: sql.TableName{Name: "t"}}, {Table: sql.TableName{Name: "u"}}}}
 	for _, want := range []bool{true, false} { // the second statement names only u, which is not dropped
-		d := &ddl{v: l.v, db: mnode.Database{Name: "d", Groups: []id.Group{2}}, r: &route.Request{Group: 2, ID: vnode.StatementID{Boot: 2, Seq: 1}}}
+		d := &ddl{v: l.v, db: meta.Database{Name: "d", Groups: []id.Group{2}}, r: &route.Request{Group: 2, ID: op.StatementID{Boot: 2, Seq: 1}}}
 		if !want {
 			drop.Tables = drop.Tables[1:]
 		}
@@ -127,7 +128,7 @@ func TestPartialDropIsUnknownOutcome(t *testing.T) {
 // A write that succeeds in one of two groups has an unknown outcome if the other is unavailable.
 func TestPartialWriteError(t *testing.T) {
 	noMaster := &outcome.NoMasterError{Group: 3, Err: &consensus.NotLeaderError{Group: 3}}
-	change, query := &route.Request{ID: vnode.StatementID{Boot: 1, Seq: 1}}, &route.Request{}
+	change, query := &route.Request{ID: op.StatementID{Boot: 1, Seq: 1}}, &route.Request{}
 	for _, c := range []struct {
 		name    string
 		r       *route.Request

@@ -5,7 +5,8 @@ import (
 	"context"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
@@ -24,7 +25,7 @@ func (e *Engine) grant(ctx context.Context, q *sql.Grant) error {
 	if !exists {
 		return route.NoTableError(q.On.Table)
 	}
-	return e.cluster.Exec(ctx, mnode.GrantRights{User: q.User, Grant: g})
+	return e.cluster.Exec(ctx, command.GrantRights{User: q.User, Grant: g})
 }
 
 // revoke runs REVOKE. The table need not exist.
@@ -33,12 +34,12 @@ func (e *Engine) revoke(ctx context.Context, q *sql.Revoke) error {
 	if err != nil {
 		return err
 	}
-	return e.cluster.Exec(ctx, mnode.RevokeRights{User: q.User, Grant: g})
+	return e.cluster.Exec(ctx, command.RevokeRights{User: q.User, Grant: g})
 }
 
 // grantOn converts a scope and privilege to a Grant, and looks up the table's super table.
-func (e *Engine) grantOn(ctx context.Context, on sql.Scope, p sql.Privilege) (g mnode.Grant, exists bool, err error) {
-	g = mnode.Grant{Database: on.Database, Table: on.Table}.With(p)
+func (e *Engine) grantOn(ctx context.Context, on sql.Scope, p sql.Privilege) (g meta.Grant, exists bool, err error) {
+	g = meta.Grant{Database: on.Database, Table: on.Table}.With(p)
 	if on.Table == "" {
 		return g, true, nil
 	}
@@ -49,7 +50,7 @@ func (e *Engine) grantOn(ctx context.Context, on sql.Scope, p sql.Privilege) (g 
 // dropGrants removes the grants on the tables of db that a DROP TABLE names, so that they do not
 // apply to a later table with the same name. It runs before the drop: a crash between the two
 // steps then leaves rights missing, never extra. It runs again afterwards, for a concurrent GRANT.
-func (e *Engine) dropGrants(ctx context.Context, db mnode.Database, q *sql.DropTable, grace mnode.Grace) error {
+func (e *Engine) dropGrants(ctx context.Context, db meta.Database, q *sql.DropTable, grace meta.Grace) error {
 	var granted []string
 	for _, t := range q.Tables {
 		name := t.Table.Name
@@ -65,7 +66,7 @@ func (e *Engine) dropGrants(ctx context.Context, db mnode.Database, q *sql.DropT
 	if len(granted) == 0 {
 		return nil
 	}
-	return e.cluster.Exec(ctx, mnode.ForgetTables{Database: db.Name, Tables: granted, Grace: grace})
+	return e.cluster.Exec(ctx, command.ForgetTables{Database: db.Name, Tables: granted, Grace: grace})
 }
 
 // RestoreGrants restores the saved grants of a table that a pipe has undropped. dropped is its id in the trash.
@@ -75,8 +76,8 @@ func (e *Engine) RestoreGrants(ctx context.Context, database, table string, drop
 }
 
 // releaseGrants restores or discards the saved grants of a table after its UNDROP or PURGE.
-func (e *Engine) releaseGrants(ctx context.Context, db mnode.Database, u sql.UndropOrPurge) error {
-	c := mnode.ReleaseGrants{Database: db.Name, Table: u.Object.Name, Dropped: u.ID, Purge: u.Purge, As: u.As}
+func (e *Engine) releaseGrants(ctx context.Context, db meta.Database, u sql.UndropOrPurge) error {
+	c := command.ReleaseGrants{Database: db.Name, Table: u.Object.Name, Dropped: u.ID, Purge: u.Purge, As: u.As}
 	found := false
 	for _, s := range e.cluster.View().SavedGrants {
 		if !s.EndedBy(db, c.Table, c.Dropped) {
@@ -123,14 +124,14 @@ func (e *Engine) showGrants(s access.Session) *Result {
 }
 
 // visibleUsers returns all accounts for a super user, and otherwise the session's own account.
-func (e *Engine) visibleUsers(s access.Session) []mnode.User {
+func (e *Engine) visibleUsers(s access.Session) []meta.User {
 	v := e.cluster.View()
 	u, ok := v.User(s.User)
 	switch {
 	case u.Super:
 		return v.Users
 	case ok:
-		return []mnode.User{u}
+		return []meta.User{u}
 	}
 	return nil
 }

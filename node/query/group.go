@@ -8,7 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/route"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // This file merges the partial aggregates of vgroups (see aggregate.go) on the coordinator, the
@@ -223,7 +223,7 @@ func (s *groupScope) aggregate(name string, input, sum sql.Column, pick func(*gr
 		return of(double, func(m *columnAggregates) sql.Value {
 			mean := m.sum.Float / float64(m.count)
 			if m.sum.Type.Storage() == sql.StoreInts {
-				mean = vnode.Mean(m.sumOverflow, m.sum.Int, m.count)
+				mean = scan.Mean(m.sumOverflow, m.sum.Int, m.count)
 			}
 			return sql.Value{Type: sql.TypeDouble, Float: mean}
 		})

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
@@ -65,8 +65,8 @@ func TestInsertChecksRightsPerTable(t *testing.T) {
 	l := newTestHost(t, nil)
 	l.mustRun(t, "CREATE STABLE m (ts TIMESTAMP, v INT) TAGS (k INT); "+createTables(2))
 	l.view.Users = append(l.view.Users,
-		mnode.User{Name: "u1", Grants: []mnode.Grant{{Database: "d", Table: "t0", Write: true}, {Database: "d", Read: true}}},
-		mnode.User{Name: "u2", Grants: []mnode.Grant{{Database: "d", Write: true}}})
+		meta.User{Name: "u1", Grants: []meta.Grant{{Database: "d", Table: "t0", Write: true}, {Database: "d", Read: true}}},
+		meta.User{Name: "u2", Grants: []meta.Grant{{Database: "d", Write: true}}})
 	l.engine = withCluster(l.engine, caughtUp{l})
 	for user, second := range map[string]string{"u1": "d.t1", "u2": "e.t1"} {
 		_, err := l.engine.Run(context.Background(), access.Session{User: user}, []byte("INSERT INTO d.t0 VALUES (NOW, 1) "+second+" VALUES (NOW, 1)"))

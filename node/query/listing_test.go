@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 )
 
@@ -58,7 +58,7 @@ func TestShowCreateRoundTrip(t *testing.T) {
 
 func TestCatalogFiltersByRights(t *testing.T) {
 	l := newSampleLeader(t)
-	l.view.Users = append(l.view.Users, mnode.User{Name: "user", Grants: []mnode.Grant{
+	l.view.Users = append(l.view.Users, meta.User{Name: "user", Grants: []meta.Grant{
 		{Database: "d", Table: "st", Write: true}, {Database: "d", Table: "w", Of: "st", Read: true},
 	}})
 	for list, want := range map[string]string{"ins_tables": "t\nw", "ins_columns": "st\nt\nw", "ins_tags": "w"} {

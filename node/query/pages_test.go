@@ -14,17 +14,19 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/test/replica"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // pairHost is one of two hosts, each of which leads a group.
 type pairHost struct {
 	Cluster
-	view      *mnode.View
+	view      *meta.View
 	group     id.Group
 	log       *replica.Single
 	other     *Engine
@@ -33,8 +35,8 @@ type pairHost struct {
 	leadsBoth atomic.Bool // this host also leads the other host's group
 }
 
-func (s *pairHost) View() *mnode.View                            { return s.view }
-func (s *pairHost) Refresh(context.Context) (*mnode.View, error) { return s.view, nil }
+func (s *pairHost) View() *meta.View                            { return s.view }
+func (s *pairHost) Refresh(context.Context) (*meta.View, error) { return s.view, nil }
 
 func (s *pairHost) Vnode(g id.Group) (*vnode.Vnode, bool) {
 	if g != s.group && s.leadsBoth.Load() {
@@ -43,7 +45,7 @@ func (s *pairHost) Vnode(g id.Group) (*vnode.Vnode, bool) {
 	return s.log.Vnode, g == s.group
 }
 
-func (s *pairHost) Define(ctx context.Context, d mnode.Define) error {
+func (s *pairHost) Define(ctx context.Context, d command.Define) error {
 	number := s.defined.Add(1)
 	for g, leader := range map[id.Group]*Engine{s.group: s.other.cluster.(*pairHost).other, s.other.cluster.(*pairHost).group: s.other} {
 		if err := applyOrder(ctx, leader, g, number, d); err != nil {
@@ -66,8 +68,8 @@ func (s *pairHost) Forward(ctx context.Context, g id.Group, method string, body 
 // Each host has one child table with the given number of rows, a millisecond apart.
 func newHostPair(t *testing.T, memory int64, rows int) (*pairHost, *Engine) {
 	t.Helper()
-	view := &mnode.View{Databases: []mnode.Database{{Name: "d", Groups: []id.Group{2, 3}, Ready: true}},
-		Users: []mnode.User{{Name: "root", Super: true}}}
+	view := &meta.View{Databases: []meta.Database{{Name: "d", Groups: []id.Group{2, 3}, Ready: true}},
+		Users: []meta.User{{Name: "root", Super: true}}}
 	var both [2]*pairHost
 	var engines [2]*Engine
 	for i := range both {
@@ -92,7 +94,7 @@ func newHostPair(t *testing.T, memory int64, rows int) (*pairHost, *Engine) {
 				r.Columns[0].Ints = append(r.Columns[0].Ints, int64(n*7919%rows))
 				r.Columns[1].AppendText(fmt.Sprint("text ", n%5))
 			}
-			if _, err := both[i].log.Vnode.Write(t.Context(), vnode.Statement{Op: vnode.Insert{Tables: []vnode.TableRows{{Table: name, Rows: r}}}}); err != nil {
+			if _, err := both[i].log.Vnode.Write(t.Context(), op.Statement{Op: op.Insert{Tables: []op.TableRows{{Table: name, Rows: r}}}}); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -10,7 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 )
 
@@ -28,12 +29,12 @@ type Pipes interface {
 	Announce(ctx context.Context)
 	// Refused returns the Skip that would unblock a stream whose sink rejects entries, or the
 	// zero value if no Skip would help.
-	Refused(ctx context.Context, pipe uint64, g id.Group) mnode.Skip
+	Refused(ctx context.Context, pipe uint64, g id.Group) meta.Skip
 }
 
 // execEverywhere runs a command that changes replication or write access. It returns once
 // all reachable hosts have applied it.
-func (e *Engine) execEverywhere(ctx context.Context, c mnode.Command) error {
+func (e *Engine) execEverywhere(ctx context.Context, c command.Command) error {
 	if err := e.cluster.Exec(ctx, c); err != nil {
 		return err
 	}
@@ -41,11 +42,11 @@ func (e *Engine) execEverywhere(ctx context.Context, c mnode.Command) error {
 	return nil
 }
 
-func pipeChange(source sql.PipeSource, sink sql.PipeSink) (mnode.PipeChange, error) {
+func pipeChange(source sql.PipeSource, sink sql.PipeSink) (command.PipeChange, error) {
 	if ca := sink.CA; ca != nil && *ca != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(*ca)) {
-		return mnode.PipeChange{}, &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: 'sink.ssl.ca' contains no certificate: give the contents of the PEM file, not its name"}
+		return command.PipeChange{}, &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: 'sink.ssl.ca' contains no certificate: give the contents of the PEM file, not its name"}
 	}
-	return mnode.PipeChange{
+	return command.PipeChange{
 		Databases: source.Databases, Forwarding: source.Forwarding, Users: source.Users,
 		Hosts: sink.Hosts, User: sink.User, Password: sink.Password, CA: sink.CA,
 	}, nil
@@ -62,13 +63,13 @@ func (e *Engine) skipPipeTask(ctx context.Context, s access.Session, q *sql.Skip
 	if err != nil {
 		return err
 	}
-	matchesTask := func(k mnode.Skip) bool {
+	matchesTask := func(k meta.Skip) bool {
 		return k.Number == p.Number && uint64(k.Group) == q.Vgroup && uint64(k.First) == q.Index
 	}
 	switch k := e.config.Pipes.Refused(ctx, p.Number, id.Group(q.Vgroup)); {
 	case matchesTask(k):
 		k.User = s.User
-		return e.cluster.Exec(ctx, mnode.SkipEntries{Skip: k})
+		return e.cluster.Exec(ctx, command.SkipEntries{Skip: k})
 	case slices.ContainsFunc(view.Skips, matchesTask):
 		return nil
 	}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
@@ -44,7 +44,7 @@ func TestUnreadResultsDoNotDelayOtherAccounts(t *testing.T) {
 	for _, textBytes := range []int{1, 100_000, 1_000_000} {
 		synctest.Test(t, func(t *testing.T) {
 			s, e := newHostPair(t, 128<<20, 1)
-			s.view.Users = append([]mnode.User{{Name: "nobody"}}, s.view.Users...)
+			s.view.Users = append([]meta.User{{Name: "nobody"}}, s.view.Users...)
 			statement := "SELECT '" + strings.Repeat("x", textBytes) + "' a FROM information_schema.ins_users ORDER BY 1"
 			if leaveUnread(t, e, "nobody", statement, 10+600/(1+textBytes/10_000)) == 0 {
 				t.Fatal("no statement ran")
@@ -124,7 +124,7 @@ func TestDescribeConcurrencyLimit(t *testing.T) {
 func TestCompileConcurrencyLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, e := newHostPair(t, 0, 0)
-		s.view.Users = append([]mnode.User{{Name: "nobody"}}, s.view.Users...)
+		s.view.Users = append([]meta.User{{Name: "nobody"}}, s.view.Users...)
 		leave, err := e.compiling.Enter(t.Context(), "nobody", math.MaxInt64)
 		if err != nil {
 			t.Fatal(err)

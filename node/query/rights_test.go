@@ -9,7 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 )
 
@@ -24,20 +24,20 @@ func code(err error) sql.Code {
 // isolatedHost has a replica with a table t, and cannot reach a leader.
 type isolatedHost struct {
 	*leaderlessGroup
-	view     *mnode.View
+	view     *meta.View
 	upToDate bool
 }
 
-func (a *isolatedHost) View() *mnode.View                            { return a.view }
-func (a *isolatedHost) Refresh(context.Context) (*mnode.View, error) { return a.view, nil }
-func (a *isolatedHost) UpToDate(id.Group) bool                       { return a.upToDate }
+func (a *isolatedHost) View() *meta.View                            { return a.view }
+func (a *isolatedHost) Refresh(context.Context) (*meta.View, error) { return a.view, nil }
+func (a *isolatedHost) UpToDate(id.Group) bool                      { return a.upToDate }
 
 // A right can depend on a table's super table. A lagging replica may have an older table of the
 // same name, so the lookup must not use it.
 func TestSuperTableLookupIgnoresStaleReplica(t *testing.T) {
 	l := &leaderlessGroup{applyLimit: 9}
 	l.open(t)
-	a := &isolatedHost{leaderlessGroup: l, view: &mnode.View{Databases: []mnode.Database{{Name: "plant", Ready: true, Groups: []id.Group{2}}}}}
+	a := &isolatedHost{leaderlessGroup: l, view: &meta.View{Databases: []meta.Database{{Name: "plant", Ready: true, Groups: []id.Group{2}}}}}
 	e := New(Config{}, a, slog.New(slog.DiscardHandler))
 	if _, exists, err := e.router.LookupSuperTable(t.Context(), "plant", "t"); exists || err == nil {
 		t.Errorf("lagging replica: got %v, %v, want an error", exists, err)
@@ -61,7 +61,7 @@ func TestUsingNeedsTheSuperTable(t *testing.T) {
 	l := newTestHost(t, leader)
 	l.catchUp(t)
 	e := New(Config{Boot: 78}, currentHost{l}, slog.New(slog.DiscardHandler))
-	l.view.Users = slices.Insert(l.view.Users, 0, mnode.User{Name: "joe", Grants: []mnode.Grant{
+	l.view.Users = slices.Insert(l.view.Users, 0, meta.User{Name: "joe", Grants: []meta.Grant{
 		{Database: "d", Table: "dropped", Write: true}, {Database: "d", Table: "guest", Write: true}, {Database: "d", Table: "shared", Of: "secret", Write: true},
 	}})
 	for clause, want := range map[string]sql.Code{

@@ -13,6 +13,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // This file is the vgroup leader's side of a non-aggregate SELECT: it compiles a rowPlan and scans
@@ -64,7 +67,7 @@ func (pl *planner) planRows(src *source, q *sql.Select) (*rowPlan, error) {
 		if err := pl.output(p, item, &names); err != nil {
 			return nil, err
 		}
-		if len(p.out) > sql.MaxColumns+vnode.MaxTags { // the most that SELECT * from a super table can yield
+		if len(p.out) > sql.MaxColumns+catalog.MaxTags { // the most that SELECT * from a super table can yield
 			return nil, &sql.Error{Code: sql.CodeInvalid, Text: fmt.Sprintf("Invalid parameters: more than %d columns in a result", sql.MaxColumns)}
 		}
 	}
@@ -210,7 +213,7 @@ func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *route.ScanPosi
 	if err := reservation.Need(ctx, scanBytes); err != nil {
 		return nil, err
 	}
-	take := func(t *vnode.Table, rows *sql.Rows) error {
+	take := func(t *catalog.Table, rows *sql.Rows) error {
 		for from, step := 0, max(1, pageBytes/width); from < rows.Len(); from += step {
 			to := min(rows.Len(), from+step)
 			if err := reservation.Need(ctx, scanBytes+2*int64(result.Bytes()+(to-from)*width)); err != nil { // twice, to cover the encoded response
@@ -259,8 +262,8 @@ func (p *rowPlan) fillsPage(result *route.Part) bool {
 
 // requests returns the scans that resume after the given position: one for the rest of that
 // table and, for a super table, one for the following tables.
-func (p *rowPlan) requests(after *route.ScanPosition) []vnode.ScanRequest {
-	all := vnode.ScanRequest{Table: p.src.name, SchemaHash: p.src.schema.Hash(), Range: p.where.span, Columns: p.scope.columns, Descending: p.descending}
+func (p *rowPlan) requests(after *route.ScanPosition) []scan.Request {
+	all := scan.Request{Table: p.src.name, SchemaHash: p.src.schema.Hash(), Range: p.where.span, Columns: p.scope.columns, Descending: p.descending}
 	if all.Columns == nil {
 		all.Columns = []string{} // nil would mean all
 	}
@@ -271,9 +274,9 @@ func (p *rowPlan) requests(after *route.ScanPosition) []vnode.ScanRequest {
 		all.Filter = p.where.keep
 	}
 	if after == nil {
-		return []vnode.ScanRequest{all}
+		return []scan.Request{all}
 	}
-	var wanted []vnode.ScanRequest
+	var wanted []scan.Request
 	rest := all
 	if p.descending {
 		rest.Range.To = after.Time
@@ -281,8 +284,8 @@ func (p *rowPlan) requests(after *route.ScanPosition) []vnode.ScanRequest {
 		rest.Range.From = nextTimestamp(after.Time)
 	}
 	if p.src.table == nil {
-		rest.Tables = func(t *vnode.Table) bool { return t.Name == after.Table && p.where.table(t) }
-		all.Tables = func(t *vnode.Table) bool { return t.Name > after.Table && p.where.table(t) }
+		rest.Tables = func(t *catalog.Table) bool { return t.Name == after.Table && p.where.table(t) }
+		all.Tables = func(t *catalog.Table) bool { return t.Name > after.Table && p.where.table(t) }
 	}
 	if rest.Range.From < rest.Range.To {
 		wanted = append(wanted, rest)
@@ -308,7 +311,7 @@ func (p *rowPlan) prune(r *route.Part) {
 }
 
 // collect appends the rows [from, to) of a batch to a result.
-func (p *rowPlan) collect(result *route.Part, t *vnode.Table, rows *sql.Rows, from, to int) {
+func (p *rowPlan) collect(result *route.Part, t *catalog.Table, rows *sql.Rows, from, to int) {
 	c := &expr.Cursor{Table: t, Rows: rows, Cancelled: p.cancelled}
 	for i := range p.out {
 		dst := &result.Columns[i]
@@ -332,21 +335,21 @@ func (p *rowPlan) collect(result *route.Part, t *vnode.Table, rows *sql.Rows, fr
 
 // checkTags rejects a SELECT TAGS that refers to columns or timestamps.
 func (p *rowPlan) checkTags() error {
-	if p.scope.perRow || len(p.scope.columns)+len(p.where.rows) > 0 || p.where.span != (vnode.Range{From: math.MinInt64, To: math.MaxInt64}) {
+	if p.scope.perRow || len(p.scope.columns)+len(p.where.rows) > 0 || p.where.span != (block.Range{From: math.MinInt64, To: math.MaxInt64}) {
 		return wrongTableError("SELECT TAGS takes tags and tbname only: to select columns, omit TAGS")
 	}
 	return nil
 }
 
 // scan calls Vnode.Scan. For SELECT TAGS it instead yields one row per table, at time zero.
-func (p *rowPlan) scan(ctx context.Context, v *vnode.Vnode, r vnode.ScanRequest, take vnode.Yield) error {
+func (p *rowPlan) scan(ctx context.Context, v *vnode.Vnode, r scan.Request, take scan.Yield) error {
 	if !p.tags {
 		return v.Scan(ctx, r, take)
 	}
 	if r.Range.From > 0 || r.Range.To <= 0 { // the previous page already returned this table's row
 		return nil
 	}
-	tables, row := []*vnode.Table{p.src.table}, &sql.Rows{Timestamps: []int64{0}}
+	tables, row := []*catalog.Table{p.src.table}, &sql.Rows{Timestamps: []int64{0}}
 	if p.src.table == nil {
 		tables = v.Children(p.src.stable)
 	}

@@ -10,12 +10,13 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
 // This file dispatches SHOW, and lists databases, users, variables and tables. Statements about the
@@ -77,9 +78,9 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 }
 
 // databasesOf returns the databases that the user may see.
-func (e *Engine) databasesOf(s access.Session) []mnode.Database {
+func (e *Engine) databasesOf(s access.Session) []meta.Database {
 	u := e.access.UserOf(s)
-	return slices.DeleteFunc(slices.Clone(e.cluster.View().Databases), func(db mnode.Database) bool { return !u.MaySee(db.Name, "", "") })
+	return slices.DeleteFunc(slices.Clone(e.cluster.View().Databases), func(db meta.Database) bool { return !u.MaySee(db.Name, "", "") })
 }
 
 // showDatabases returns only names, because Grafana joins all columns of a row into one name.
@@ -106,9 +107,9 @@ func (e *Engine) showClusterDatabases(s access.Session) *Result {
 		for _, g := range db.Groups {
 			n += tables[g]
 		}
-		keep := mnode.FormatMinutes(o.KeepMinutes)
+		keep := meta.FormatMinutes(o.KeepMinutes)
 		t.AddRow(text(db.Name), milliseconds(db.Created), integer(int64(len(db.Groups))), integer(n), integer(int64(o.Replica)),
-			text(onOff(o.Strict)), text(mnode.FormatMinutes(o.DurationMinutes)), text(strings.Join([]string{keep, keep, keep}, ",")),
+			text(onOff(o.Strict)), text(meta.FormatMinutes(o.DurationMinutes)), text(strings.Join([]string{keep, keep, keep}, ",")),
 			text(o.Precision), text(status), zeroOrOne(!db.NoReplicate))
 	}
 	return resultOf(t)
@@ -220,7 +221,7 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 	if q.Kind == sql.ShowStables {
 		title = "stable_name"
 	}
-	t := route.NewPart(varchar(title, vnode.MaxNameBytes), varchar("of", vnode.MaxNameBytes))
+	t := route.NewPart(varchar(title, catalog.MaxNameBytes), varchar("of", catalog.MaxNameBytes))
 	add := func(name, stable string) {
 		if q.Like == "" || expr.Like(name, q.Like, cancelCheck(ctx)) {
 			t.AddRow(text(name), text(stable))

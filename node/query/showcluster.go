@@ -12,10 +12,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // This file answers the SHOW statements about the state of the cluster. They use this host's last
@@ -41,12 +41,12 @@ func (e *Engine) showDnodes() *Result {
 	t := route.NewPart(column("id", sql.TypeSmallInt), varchar("end_point", 134), column("vnodes", sql.TypeSmallInt),
 		column("cores", sql.TypeSmallInt), varchar("status", 10), varchar("role", 5), column("create_time", sql.TypeTimestamp),
 		varchar("offline reason", 1024), varchar("version", 64), seenColumn, varchar("labels", 80))
-	add := func(d *host.DnodeRow) {
-		status := d.Status.String()
-		if d.Status == host.DnodeReady && o.View.Drained(d.ID) {
-			status = "drained"
+	add := func(d *status.DnodeRow) {
+		state := d.Status.String()
+		if d.Status == status.DnodeReady && o.View.Drained(d.ID) {
+			state = "drained"
 		}
-		t.AddRow(integer(int64(d.ID)), text(d.EndPoint), integer(int64(d.Vnodes)), integer(int64(d.Cores)), text(status),
+		t.AddRow(integer(int64(d.ID)), text(d.EndPoint), integer(int64(d.Vnodes)), integer(int64(d.Cores)), text(state),
 			text(d.Role), milliseconds(d.Created), text(d.Reason), text(d.Version), formatAge(d.Age), text(d.Labels.String()))
 	}
 	for i := range o.Dnodes {
@@ -79,7 +79,7 @@ func (e *Engine) showVgroups(ctx context.Context, s access.Session, q *sql.Show)
 			}
 		}
 	}
-	var rows []host.GroupRow
+	var rows []status.GroupRow
 	replicas := 1
 	u := e.access.UserOf(s)
 	for _, g := range e.cluster.Overview().Groups {
@@ -108,7 +108,7 @@ func (e *Engine) showVgroups(ctx context.Context, s access.Session, q *sql.Show)
 }
 
 // snapshotProgress describes the progress of snapshot transfers to the replicas of g.
-func snapshotProgress(g host.GroupRow) string {
+func snapshotProgress(g status.GroupRow) string {
 	var parts []string
 	for _, m := range g.Members {
 		if c := m.Snapshot; c.Bytes > 0 {
@@ -220,14 +220,14 @@ func (e *Engine) showBalancePlan(ctx context.Context, s access.Session) (*Result
 }
 
 // effectiveVariables returns the host's settings with the override from ALTER CLUSTER BALANCE applied.
-func effectiveVariables(list []conf.Variable, s mnode.Switch) []conf.Variable {
+func effectiveVariables(list []conf.Variable, s meta.Switch) []conf.Variable {
 	i := slices.IndexFunc(list, func(v conf.Variable) bool { return v.Name == "balance" })
-	if i < 0 || s == mnode.BalanceAsConfigured {
+	if i < 0 || s == meta.BalanceAsConfigured {
 		return list
 	}
 	list = slices.Clone(list)
 	list[i].Value, list[i].Info = "0", "set by ALTER CLUSTER BALANCE; the value in this host's configuration is "+list[i].Value
-	if s == mnode.BalanceOn {
+	if s == meta.BalanceOn {
 		list[i].Value = "1"
 	}
 	return list

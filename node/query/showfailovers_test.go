@@ -5,21 +5,21 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // failoverCluster is a cluster that has recorded one leader change.
 type failoverCluster struct {
 	Cluster
-	mnode.Failover
+	meta.Failover
 }
 
-func (c failoverCluster) Failovers() []mnode.Failover { return []mnode.Failover{c.Failover} }
+func (c failoverCluster) Failovers() []meta.Failover { return []meta.Failover{c.Failover} }
 
 // TestFailoverColumns checks that SHOW FAILOVERS puts each time in the right column.
 func TestFailoverColumns(t *testing.T) {
 	at := time.UnixMilli(1_700_000_009_000)
-	killed := mnode.Failover{
+	killed := meta.Failover{
 		Name: consensus.Leadership{Group: 3, Term: 4}, Groups: 2, From: 1, To: 5, At: at, LastContact: at.Add(-700 * time.Millisecond),
 		Cause: consensus.CauseKilled, Mode: consensus.ModeAsync,
 		Detection: 600 * time.Millisecond, Vote: 70 * time.Millisecond, FirstWrite: 800 * time.Millisecond,
@@ -30,7 +30,7 @@ func TestFailoverColumns(t *testing.T) {
 	start.From, start.Cause, start.Mode, start.FirstWrite = 0, consensus.CauseStart, consensus.ModeUnknown, 0
 	for _, c := range []struct {
 		name   string
-		change mnode.Failover
+		change meta.Failover
 		want   map[string]string
 	}{
 		{"killed", killed, map[string]string{

@@ -7,7 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
@@ -33,7 +33,7 @@ var (
 func (e *Engine) showReplication(ctx context.Context, s access.Session, q *sql.Show) (*Result, error) {
 	view, u := e.cluster.View(), e.access.UserOf(s)
 	if len(view.Pipes) == 0 && (q.Kind == sql.ShowReplicationTasks || q.Kind == sql.ShowReplicationMetrics) {
-		return nil, &mnode.Error{Code: mnode.CodeParameter, Text: mnode.NoPipes}
+		return nil, &meta.Error{Code: meta.CodeParameter, Text: meta.NoPipes}
 	}
 	maySee := func(database string) bool { return u.MaySee(database, "", "") }
 	survey := func() client.Replication {
@@ -61,7 +61,7 @@ func (e *Engine) showReplication(ctx context.Context, s access.Session, q *sql.S
 }
 
 // listPipes shows the account at the sink only to a super user, and masks the databases that u may not see.
-func listPipes(pipes []client.Pipe, view *mnode.View, u mnode.User) *route.Part {
+func listPipes(pipes []client.Pipe, view *meta.View, u meta.User) *route.Part {
 	mask := view.Masker(u.Name)
 	t := route.NewPart(varchar("name", sql.MaxPipeName), stateColumn, statusColumn, sinkColumn, varchar("sink_cluster", 20), varchar("databases", 4096),
 		refusalsColumn, bigint("runway_seconds"), noteColumn, createTime, varchar("sink_user", 24), column("copies_users", sql.TypeTinyInt))
@@ -141,7 +141,7 @@ func listSources(sources []client.PipeSource, maySee func(string) bool) *route.P
 
 // listReplicated lists the replication settings of databases. The column enabled is 1 if a
 // pipe includes the database, and replicate shows the database's own REPLICATE option.
-func listReplicated(view *mnode.View, databases []mnode.Database) *route.Part {
+func listReplicated(view *meta.View, databases []meta.Database) *route.Part {
 	t := route.NewPart(databaseName, column("enabled", sql.TypeTinyInt), varchar("pipes", 4096), replicateColumn, varchar("schema_owner", 300), column("readonly", sql.TypeTinyInt))
 	for _, db := range databases {
 		var names []string
@@ -159,7 +159,7 @@ func listReplicated(view *mnode.View, databases []mnode.Database) *route.Part {
 
 var replicateColumn = column("replicate", sql.TypeTinyInt)
 
-func listSkips(skips []mnode.Skip, maySee func(string) bool) *route.Part {
+func listSkips(skips []meta.Skip, maySee func(string) bool) *route.Part {
 	t := route.NewPart(pipeColumn, databaseName, vgroupColumn, taskColumn, stateColumn, bigint("last_entry"), tableName, varchar("user", 24),
 		column("skip_time", sql.TypeTimestamp), varchar("reason", 512), varchar("export", 512))
 	for _, k := range skips {
@@ -173,7 +173,7 @@ func listSkips(skips []mnode.Skip, maySee func(string) bool) *route.Part {
 
 // exportQuery returns a query whose result includes the skipped rows. If they may be in any table
 // of the vgroup, the query lists those tables instead.
-func exportQuery(k mnode.Skip) string {
+func exportQuery(k meta.Skip) string {
 	if k.Table == "" {
 		return fmt.Sprintf("SELECT table_name FROM information_schema.ins_tables WHERE db_name = %s AND vgroup_id = %d", text(k.Database).SQL(), k.Group)
 	}

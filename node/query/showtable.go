@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
 // This file answers the statements about the definition of one table: DESCRIBE, SHOW CREATE TABLE
@@ -69,7 +70,7 @@ func showTablePart(v *vnode.Vnode, q *sql.Show) (*route.Part, error) {
 		return nil, wrongTableError("%s is not a super table: use SHOW CREATE TABLE", src.name)
 	case q.Kind != sql.ShowTags:
 		statement := createStatement(src)
-		t = route.NewPart(varchar("Table", vnode.MaxNameBytes), varchar("Create Table", len(statement)))
+		t = route.NewPart(varchar("Table", catalog.MaxNameBytes), varchar("Create Table", len(statement)))
 		t.AddRow(text(src.name), text(statement))
 	case src.table == nil:
 		return nil, wrongTableError("%s is a super table: use SHOW TABLE TAGS FROM %s", src.name, q.Table)

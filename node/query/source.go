@@ -5,6 +5,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // This file resolves the names in a statement against one table or super table ("stable") of a
@@ -16,9 +18,9 @@ import (
 type source struct {
 	name   string
 	alias  string
-	table  *vnode.Table  // nil for a super table
-	stable *vnode.Stable // set for a super table and for a child table
-	schema *vnode.Schema
+	table  *catalog.Table  // nil for a super table
+	stable *catalog.Stable // set for a super table and for a child table
+	schema *catalog.Schema
 }
 
 // sourceOf finds a table or super table in a replica.
@@ -73,7 +75,7 @@ func (s *rowScope) batchBytes() int64 {
 	for _, name := range s.columns {
 		width += widthOf(s.live[name])
 	}
-	return 2 * int64(min(width*vnode.BatchRows, pageBytes))
+	return 2 * int64(min(width*scan.BatchRows, pageBytes))
 }
 
 func (s *rowScope) Ref(r *sql.Ref) (expr.Operand, error) {
@@ -88,7 +90,7 @@ func (s *rowScope) Ref(r *sql.Ref) (expr.Operand, error) {
 			return timestampValue(c.Rows.Timestamps[c.Row])
 		}}, nil
 	case r.Name == "tbname":
-		return expr.Operand{Column: varchar("tbname", vnode.MaxNameBytes), Eval: func(c *expr.Cursor) sql.Value {
+		return expr.Operand{Column: varchar("tbname", catalog.MaxNameBytes), Eval: func(c *expr.Cursor) sql.Value {
 			return text(c.Table.Name)
 		}}, nil
 	}

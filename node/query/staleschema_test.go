@@ -14,7 +14,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
@@ -26,7 +28,7 @@ import (
 // to a leader and applies its entries only in catchUp.
 type testHost struct {
 	Cluster
-	view        *mnode.View
+	view        *meta.View
 	leader      *testHost // nil if this host is the leader
 	engine      *Engine
 	groups      map[id.Group]*testReplica
@@ -42,9 +44,9 @@ type testReplica struct {
 	applied int // number of the leader's entries that it has applied
 }
 
-func (l *testHost) View() *mnode.View                            { return l.view }
-func (l *testHost) Refresh(context.Context) (*mnode.View, error) { return l.view, nil }
-func (l *testHost) Vnode(g id.Group) (*vnode.Vnode, bool)        { return l.groups[g].v, true }
+func (l *testHost) View() *meta.View                            { return l.view }
+func (l *testHost) Refresh(context.Context) (*meta.View, error) { return l.view, nil }
+func (l *testHost) Vnode(g id.Group) (*vnode.Vnode, bool)       { return l.groups[g].v, true }
 
 func (l *testHost) Read(_ context.Context, g id.Group) error {
 	if l.leader != nil && !l.staleLeader {
@@ -57,7 +59,7 @@ func (l *testHost) Forward(ctx context.Context, g id.Group, method string, body 
 	return l.leader.engine.Handlers()[method](ctx, id.UUID{}, g, body)
 }
 
-func (l *testHost) Define(ctx context.Context, d mnode.Define) error {
+func (l *testHost) Define(ctx context.Context, d command.Define) error {
 	l.defined++
 	for g := range l.groups {
 		if err := applyOrder(ctx, l.engine, g, l.defined, d); err != nil {
@@ -68,8 +70,8 @@ func (l *testHost) Define(ctx context.Context, d mnode.Define) error {
 }
 
 // applyOrder applies a schema change in one group, as the mnode leader does.
-func applyOrder(ctx context.Context, leader *Engine, g id.Group, number uint64, d mnode.Define) error {
-	body, err := json.Marshal(mnode.DefinitionRequest{Number: number, Floor: number, Lenient: d.Lenient, Text: d.Text, Moment: d.Delete, Grace: d.Grace})
+func applyOrder(ctx context.Context, leader *Engine, g id.Group, number uint64, d command.Define) error {
+	body, err := json.Marshal(plan.DefinitionRequest{Number: number, Floor: number, Lenient: d.Lenient, Text: d.Text, Moment: d.Delete, Grace: d.Grace})
 	if err != nil {
 		return err
 	}
@@ -109,9 +111,9 @@ func (l *testHost) catchUp(t *testing.T) {
 func newTestHost(t *testing.T, leader *testHost) *testHost {
 	t.Helper()
 	groups := []id.Group{2, 3}
-	l := &testHost{leader: leader, groups: map[id.Group]*testReplica{}, view: &mnode.View{
-		Users:     []mnode.User{{Name: "root", Super: true}},
-		Databases: []mnode.Database{{Name: "d", Options: mnode.DefaultOptions(), Ready: true, Groups: groups}},
+	l := &testHost{leader: leader, groups: map[id.Group]*testReplica{}, view: &meta.View{
+		Users:     []meta.User{{Name: "root", Super: true}},
+		Databases: []meta.Database{{Name: "d", Options: meta.DefaultOptions(), Ready: true, Groups: groups}},
 	}}
 	for _, g := range groups {
 		v, err := vnode.Open(vnode.Config{Dir: t.TempDir(), Group: g, Cluster: 7, Keep: 1000 * 24 * time.Hour}, 0, l, time.Now, slog.New(slog.DiscardHandler))
@@ -292,7 +294,7 @@ func TestInsertRetriesOnlyRejectedBatches(t *testing.T) {
 func TestSelectWhileOneGroupIsBehind(t *testing.T) {
 	l := newTestHost(t, nil)
 	l.mustRun(t, "CREATE TABLE st (ts TIMESTAMP, a INT, b INT) TAGS (x INT); INSERT INTO t USING st TAGS (1) VALUES (NOW, 1, 99) w USING st TAGS (1) VALUES (NOW, 1, 99)")
-	recreate := []mnode.Define{
+	recreate := []command.Define{
 		{Drop: true, Text: "DROP STABLE st"},
 		{Text: "CREATE STABLE st (ts TIMESTAMP, b INT, a INT) TAGS (x INT)"},
 	}

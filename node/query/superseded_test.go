@@ -8,28 +8,29 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/split/shipper"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // staleHost has no replicas, and gets new metadata only from Refresh.
 type staleHost struct {
 	*testHost
-	known *mnode.View
+	known *meta.View
 	// dropResponse is called after each forwarded call. If it returns true, the response is
 	// discarded and the call is retried.
 	dropResponse func(method string) bool
 }
 
-func (h *staleHost) View() *mnode.View                   { return h.known }
+func (h *staleHost) View() *meta.View                    { return h.known }
 func (h *staleHost) Vnode(id.Group) (*vnode.Vnode, bool) { return nil, false }
 
-func (h *staleHost) Refresh(context.Context) (*mnode.View, error) {
+func (h *staleHost) Refresh(context.Context) (*meta.View, error) {
 	h.known = h.view
 	return h.known, nil
 }
@@ -48,8 +49,8 @@ func (h *staleHost) Forward(ctx context.Context, g id.Group, method string, body
 func beforeSwitch(t *testing.T) (h *staleHost, run func(string) string, supersede func()) {
 	l := newTestHost(t, nil)
 	after := *l.view
-	after.Index, after.Databases = 1, []mnode.Database{l.view.Databases[0]}
-	after.Databases[0].Groups, after.Databases[0].Split = []id.Group{3}, mnode.Split{Phase: mnode.Switched, Groups: []id.Group{2}}
+	after.Index, after.Databases = 1, []meta.Database{l.view.Databases[0]}
+	after.Databases[0].Groups, after.Databases[0].Split = []id.Group{3}, meta.Split{Phase: meta.Switched, Groups: []id.Group{2}}
 	l.view.Databases[0].Groups = []id.Group{2}
 	l.mustRun(t, "CREATE TABLE st (ts TIMESTAMP, a INT) TAGS (x INT); CREATE TABLE t USING st TAGS (1)")
 	h = &staleHost{testHost: l, known: l.view}
@@ -126,8 +127,8 @@ func TestRetryAcrossSplit(t *testing.T) {
 // The vgroup is sealed between two tables of one statement, and the response is then lost.
 func TestPartialStatementIsForwardedToSuccessor(t *testing.T) {
 	h, run, supersede := beforeSwitch(t)
-	half := vnode.CreateChild{Name: "u", Using: vnode.Using{Stable: "st", Tags: make([]sql.Value, 1)}}
-	if _, err := h.groups[2].v.Write(t.Context(), vnode.Statement{ID: vnode.StatementID{Boot: 9, Seq: 1}, Op: half}); err != nil {
+	half := op.CreateChild{Name: "u", Using: op.Using{Stable: "st", Tags: make([]sql.Value, 1)}}
+	if _, err := h.groups[2].v.Write(t.Context(), op.Statement{ID: op.StatementID{Boot: 9, Seq: 1}, Op: half}); err != nil {
 		t.Fatal(err)
 	}
 	supersede()

@@ -7,11 +7,12 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
 // This file defines the tables of information_schema that describe user tables: ins_stables (super
@@ -35,8 +36,8 @@ type catalogEntry struct {
 }
 
 var (
-	tableName    = varchar("table_name", vnode.MaxNameBytes)
-	stableName   = varchar("stable_name", vnode.MaxNameBytes)
+	tableName    = varchar("table_name", catalog.MaxNameBytes)
+	stableName   = varchar("stable_name", catalog.MaxNameBytes)
 	databaseName = varchar("db_name", sql.MaxDatabaseName)
 	createTime   = column("create_time", sql.TypeTimestamp)
 )
@@ -137,7 +138,7 @@ func catalogPart(ctx context.Context, v *vnode.Vnode, r *route.Request, q *sql.S
 }
 
 // readCatalog adds to a listing the catalog rows of db that the user may see.
-func (e *Engine) readCatalog(ctx context.Context, c systemTable, db mnode.Database, r route.Request, to *listing) error {
+func (e *Engine) readCatalog(ctx context.Context, c systemTable, db meta.Database, r route.Request, to *listing) error {
 	u := e.access.UserOf(to.session)
 	r.Database = db.Name
 	for groups := db.Groups; len(groups) > 0; {

@@ -7,11 +7,13 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file runs CREATE TABLE and DROP TABLE. The coordinator sends the whole statement to each
@@ -96,7 +98,7 @@ func (e *Engine) dropTables(ctx context.Context, t ddlTarget, q *sql.DropTable, 
 
 // ddlTarget holds the vgroups of one database that a statement affects.
 type ddlTarget struct {
-	db     mnode.Database
+	db     meta.Database
 	groups []id.Group
 	tables int // number of tables named in this database
 }
@@ -160,15 +162,15 @@ func (d *ddl) run(ctx context.Context) (*route.Part, error) {
 // ddl is the state of a CREATE TABLE or DROP TABLE in one vgroup.
 type ddl struct {
 	v  *vnode.Vnode
-	db mnode.Database // Groups holds the siblings of this vgroup
+	db meta.Database // Groups holds the siblings of this vgroup
 	r  *route.Request
 
 	done bool // at least one operation has succeeded
 }
 
 // write proposes one operation.
-func (d *ddl) write(ctx context.Context, op vnode.Op, position int) error {
-	_, err := d.v.Write(ctx, vnode.Statement{ID: d.id(position), Op: op})
+func (d *ddl) write(ctx context.Context, change op.Op, position int) error {
+	_, err := d.v.Write(ctx, op.Statement{ID: d.id(position), Op: change})
 	err = route.UnknownIfPartial(d.done, err)
 	d.done = d.done || err == nil
 	return err
@@ -176,7 +178,7 @@ func (d *ddl) write(ctx context.Context, op vnode.Op, position int) error {
 
 // id derives an operation's id from its position in the statement, so that a retry is
 // deduplicated against the first attempt.
-func (d *ddl) id(position int) vnode.StatementID {
+func (d *ddl) id(position int) op.StatementID {
 	stmtID := d.r.ID
 	stmtID.Seq += uint64(position)
 	return stmtID
@@ -194,7 +196,7 @@ func (d *ddl) createTable(ctx context.Context, q *sql.CreateTable) error {
 	if d.v.Stable(q.Table.Name) != nil {
 		return fault.ErrStableExists
 	}
-	return d.write(ctx, vnode.CreateTable{Name: q.Table.Name, Columns: q.Columns, IfNotExists: q.IfNotExists}, 0)
+	return d.write(ctx, op.CreateTable{Name: q.Table.Name, Columns: q.Columns, IfNotExists: q.IfNotExists}, 0)
 }
 
 // drop drops the named tables that belong to this vgroup, except super tables. It returns one
@@ -211,7 +213,7 @@ func (d *ddl) drop(ctx context.Context, q *sql.DropTable) (*route.Part, error) {
 		case d.v.Stable(name) != nil:
 			found.AddRow(text(name), sql.Bool(true))
 		case d.v.Table(name) != nil:
-			op := vnode.Trash{Name: name, IfExists: true, Grace: vnode.Grace(d.r.Grace)}
+			op := op.Trash{Name: name, IfExists: true, Grace: catalog.Grace(d.r.Grace)}
 			if err := d.write(ctx, op, i); err != nil {
 				return nil, err
 			}
@@ -227,7 +229,7 @@ func (d *ddl) drop(ctx context.Context, q *sql.DropTable) (*route.Part, error) {
 }
 
 func foundTable() *route.Part {
-	return route.NewPart(varchar("name", vnode.MaxNameBytes), column("super", sql.TypeBool))
+	return route.NewPart(varchar("name", catalog.MaxNameBytes), column("super", sql.TypeBool))
 }
 
 // foundIn returns the tables that the vgroups found, and which of them are super tables.
@@ -260,7 +262,7 @@ const maxChildrenPerBatch = 1024
 // at the first failure. To ensure that, a batch ends at any table whose name is in use. Tables
 // after a failure are created only if another client takes a name concurrently.
 func (d *ddl) createChildren(ctx context.Context, tables []sql.ChildTable) error {
-	var pending []vnode.Statement
+	var pending []op.Statement
 	named := map[string]string{} // the super table of each table named so far
 	for position := range tables {
 		t := &tables[position]
@@ -268,14 +270,14 @@ func (d *ddl) createChildren(ctx context.Context, tables []sql.ChildTable) error
 			continue
 		}
 		earlier, duplicate := named[t.Table.Name]
-		op, err := d.childOp(t)
+		change, err := d.childOp(t)
 		if duplicate && t.IfNotExists && earlier != t.Using.Table.Name {
-			err = vnode.OtherStableError(t.Table.Name, t.Using.Table.Name)
+			err = fault.OtherStableError(t.Table.Name, t.Using.Table.Name)
 		}
 		if err != nil {
 			return cmp.Or(d.writeAll(ctx, pending), err)
 		}
-		pending = append(pending, vnode.Statement{ID: d.id(position), Op: op})
+		pending = append(pending, op.Statement{ID: d.id(position), Op: change})
 		if len(pending) == maxChildrenPerBatch || d.nameInUse(t, position, duplicate) {
 			if err := d.writeAll(ctx, pending); err != nil {
 				return err
@@ -287,21 +289,21 @@ func (d *ddl) createChildren(ctx context.Context, tables []sql.ChildTable) error
 	return d.writeAll(ctx, pending)
 }
 
-func (d *ddl) childOp(t *sql.ChildTable) (vnode.Op, error) {
+func (d *ddl) childOp(t *sql.ChildTable) (op.Op, error) {
 	st := d.v.Stable(t.Using.Table.Name)
 	if st == nil {
 		return nil, fault.ErrNoStable
 	}
 	if old := d.v.Table(t.Table.Name); t.IfNotExists && old != nil && route.SuperTableName(old) != st.Name {
-		return nil, vnode.OtherStableError(old.Name, st.Name)
+		return nil, fault.OtherStableError(old.Name, st.Name)
 	}
 	schema := st.Schema()
 	tags, err := d.r.Time.TagValues(t.Using, schema.Tags(), d.db.Options.TimeUnit())
 	if err != nil {
 		return nil, err
 	}
-	return vnode.CreateChild{
-		Name: t.Table.Name, Using: vnode.Using{Stable: st.Name, Tags: tags}, SchemaHash: schema.Hash(), IfNotExists: t.IfNotExists,
+	return op.CreateChild{
+		Name: t.Table.Name, Using: op.Using{Stable: st.Name, Tags: tags}, SchemaHash: schema.Hash(), IfNotExists: t.IfNotExists,
 	}, nil
 }
 
@@ -315,7 +317,7 @@ func (d *ddl) nameInUse(t *sql.ChildTable, position int, duplicate bool) bool {
 }
 
 // writeAll proposes statements in batches and stops after the first batch with an error.
-func (d *ddl) writeAll(ctx context.Context, statements []vnode.Statement) error {
+func (d *ddl) writeAll(ctx context.Context, statements []op.Statement) error {
 	for len(statements) > 0 {
 		errs := d.v.WriteMany(ctx, statements)
 		d.done = d.done || slices.Contains(errs, nil)

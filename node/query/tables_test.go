@@ -4,16 +4,16 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // A statement on tables of two databases must not use an id that the next statement gets. That
 // statement would be treated as a duplicate: acknowledged, but not stored.
 func TestTwoDatabaseStatementAllocatesEnoughIDs(t *testing.T) {
 	l := newTestHost(t, nil)
-	l.view.Databases = []mnode.Database{
-		{Name: "d", Options: mnode.DefaultOptions(), Ready: true, Groups: []id.Group{2}},
-		{Name: "e", Options: mnode.DefaultOptions(), Ready: true, Groups: []id.Group{3}},
+	l.view.Databases = []meta.Database{
+		{Name: "d", Options: meta.DefaultOptions(), Ready: true, Groups: []id.Group{2}},
+		{Name: "e", Options: meta.DefaultOptions(), Ready: true, Groups: []id.Group{3}},
 	}
 	const columns = " (ts TIMESTAMP, n INT)"
 	for _, s := range []string{"CREATE TABLE d.x" + columns, "CREATE TABLE e.y" + columns, "CREATE TABLE e.z" + columns, "DROP TABLE d.x, e.y"} {

@@ -8,11 +8,14 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file implements UNDROP, PURGE and SHOW DROPPED. A dropped object stays in the trash for a
@@ -23,27 +26,27 @@ import (
 // dropped, undropped or purged in all vgroups or in none.
 
 // Grace returns the grace period of a drop that happens now, or zero if nothing is to be kept.
-func (e *Engine) Grace() mnode.Grace {
+func (e *Engine) Grace() meta.Grace {
 	if e.config.DropGrace == 0 {
-		return mnode.Grace{}
+		return meta.Grace{}
 	}
 	return e.graceOf(e.config.DropGrace)
 }
 
 // graceOf returns a grace period that begins now. An unconfirmed clock jump extends it, so
 // that it does not end early if the jump is confirmed.
-func (e *Engine) graceOf(length time.Duration) mnode.Grace {
+func (e *Engine) graceOf(length time.Duration) meta.Grace {
 	jump, start := e.config.GraceClock()
-	return mnode.Grace{Dropped: start.UnixMilli(), Until: start.Add(jump + length).UnixMilli()}
+	return meta.Grace{Dropped: start.UnixMilli(), Until: start.Add(jump + length).UnixMilli()}
 }
 
 // untrashOp returns the operation that carries out u in a vgroup.
-func untrashOp(u sql.UndropOrPurge, n vnode.Numbered) vnode.Op {
-	op := vnode.Undrop{Name: u.Object.Name, Dropped: u.ID, Numbered: n}
+func untrashOp(u sql.UndropOrPurge, n op.Numbered) op.Op {
+	change := op.Undrop{Name: u.Object.Name, Dropped: u.ID, Numbered: n}
 	if u.Purge {
-		return vnode.Purge(op)
+		return op.Purge(change)
 	}
-	return op
+	return change
 }
 
 // matchesDropped reports whether u can refer to the object with this name and drop time.
@@ -82,12 +85,12 @@ func (e *Engine) untrash(ctx context.Context, s access.Session, u sql.UndropOrPu
 
 // unfinishedError reports a statement that has failed after it took effect in part.
 func unfinishedError(cause error, state string) error {
-	return &mnode.Error{Code: mnode.CodeConflict, Text: fmt.Sprintf("Conflict transaction not completed: %v; %s", cause, state)}
+	return &meta.Error{Code: meta.CodeConflict, Text: fmt.Sprintf("Conflict transaction not completed: %v; %s", cause, state)}
 }
 
 // untrashTable runs the statement in the vgroups, and returns the id of the table. It finds
 // the id first, because a vgroup no longer knows it when the statement is retried.
-func (e *Engine) untrashTable(ctx context.Context, s access.Session, db mnode.Database, u sql.UndropOrPurge) (int64, error) {
+func (e *Engine) untrashTable(ctx context.Context, s access.Session, db meta.Database, u sql.UndropOrPurge) (int64, error) {
 	if u.ID == 0 {
 		p, err := e.part(ctx, e.trashRequest(db, u))
 		if err != nil {
@@ -100,13 +103,13 @@ func (e *Engine) untrashTable(ctx context.Context, s access.Session, db mnode.Da
 	}
 	p, err := e.part(ctx, e.trashRequest(db, u))
 	if err == nil && p.Super {
-		err = e.define(ctx, db, mnode.Define{Table: u.Object.Name, InTrash: true, Text: mnode.SQL(u.String())})
+		err = e.define(ctx, db, command.Define{Table: u.Object.Name, InTrash: true, Text: meta.SQL(u.String())})
 	}
 	return u.ID, err
 }
 
 // trashRequest addresses the statement to the vgroup that the dropped name hashes to.
-func (e *Engine) trashRequest(db mnode.Database, u sql.UndropOrPurge) *route.Request {
+func (e *Engine) trashRequest(db meta.Database, u sql.UndropOrPurge) *route.Request {
 	return &route.Request{
 		Group: route.ShardOf(u.Object.Name, db.Groups), ID: e.router.AllocateIDs(1), Database: db.Name, Time: sql.TimeContext{Zone: e.config.Zone}, Text: u.String(), Parsed: &u,
 	}
@@ -125,13 +128,13 @@ func (e *Engine) untrashDatabase(ctx context.Context, u sql.UndropOrPurge) error
 	}
 	switch name := u.Object.Database; {
 	case len(found) == 0:
-		return mnode.NotInTrash(name)
+		return meta.NotInTrash(name)
 	case len(found) > 1:
 		return ambiguousError(u, "DATABASES", len(found), found[len(found)-1])
 	case u.Purge:
-		return e.cluster.Exec(ctx, mnode.PurgeDatabase{Name: name, Dropped: found[0]})
+		return e.cluster.Exec(ctx, command.PurgeDatabase{Name: name, Dropped: found[0]})
 	default:
-		return e.cluster.Exec(ctx, mnode.UndropDatabase{Name: name, Dropped: found[0], As: cmp.Or(u.As, name)})
+		return e.cluster.Exec(ctx, command.UndropDatabase{Name: name, Dropped: found[0], As: cmp.Or(u.As, name)})
 	}
 }
 
@@ -152,7 +155,7 @@ func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, r *route.Reque
 	if err != nil {
 		return nil, err
 	}
-	found := slices.DeleteFunc(slices.Clone(v.Trashed()), func(t *vnode.Trashed) bool { return !matchesDropped(u, t.Name, t.Dropped) })
+	found := slices.DeleteFunc(slices.Clone(v.Trashed()), func(t *catalog.Trashed) bool { return !matchesDropped(u, t.Name, t.Dropped) })
 	if len(found) == 0 {
 		return nil, fault.ErrNotInTrash
 	}
@@ -170,17 +173,17 @@ func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, r *route.Reque
 	case u.As != "":
 		return batchPart(ctx, v, u, r.After)
 	default:
-		_, err = v.Write(ctx, vnode.Statement{ID: r.ID, Op: untrashOp(u, vnode.Numbered{})})
+		_, err = v.Write(ctx, op.Statement{ID: r.ID, Op: untrashOp(u, op.Numbered{})})
 	}
 	return p, err
 }
 
 var droppedColumns = []sql.Column{
-	varchar("name", vnode.MaxNameBytes), varchar("type", 12), column("id", sql.TypeBigInt),
+	varchar("name", catalog.MaxNameBytes), varchar("type", 12), column("id", sql.TypeBigInt),
 	column("drop_time", sql.TypeTimestamp), column("kept_until", sql.TypeTimestamp),
 }
 
-func droppedRow(name, kind string, g mnode.Grace) []sql.Value {
+func droppedRow(name, kind string, g meta.Grace) []sql.Value {
 	return []sql.Value{text(name), text(kind), integer(g.Dropped), timestampValue(g.Dropped), timestampValue(g.Until)}
 }
 
@@ -225,7 +228,7 @@ func droppedPart(v *vnode.Vnode) *route.Part {
 		if t.Stable != nil {
 			kind = "super table"
 		}
-		list.AddRow(droppedRow(t.Name, kind, mnode.Grace(t.Grace))...)
+		list.AddRow(droppedRow(t.Name, kind, meta.Grace(t.Grace))...)
 	}
 	return list
 }

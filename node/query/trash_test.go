@@ -13,30 +13,34 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/backup"
-	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/status"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // trashGateway is a host without replicas. It loses the first response to every call, as in a
 // failover, and records the commands for the mnode.
 type trashGateway struct {
 	*testHost
-	commands  []mnode.Command
+	commands  []command.Command
 	execErr   error
 	onForward func(method string)
-	overview  host.Overview
+	overview  status.Overview
 }
 
 func (*trashGateway) Vnode(id.Group) (*vnode.Vnode, bool) { return nil, false }
 
-func (g *trashGateway) Overview() host.Overview { return g.overview }
+func (g *trashGateway) Overview() status.Overview { return g.overview }
 
-func (g *trashGateway) Exec(_ context.Context, c mnode.Command) error {
+func (g *trashGateway) Exec(_ context.Context, c command.Command) error {
 	g.commands = append(g.commands, c)
 	return g.execErr
 }
@@ -60,7 +64,7 @@ func withTrash(t *testing.T) (*trashGateway, *testHost) {
 // Grants that outlived a dropped table would apply to the next table of that name.
 func TestDropRemovesGrantsFirst(t *testing.T) {
 	g, l := withTrash(t)
-	g.view.Users = append(g.view.Users, mnode.User{Name: "sue", Grants: []mnode.Grant{{Database: "d", Table: "tank", Read: true}}})
+	g.view.Users = append(g.view.Users, meta.User{Name: "sue", Grants: []meta.Grant{{Database: "d", Table: "tank", Read: true}}})
 	g.execErr = errors.New("no mnode")
 	if _, err := l.run("DROP TABLE tank"); err == nil {
 		t.Error("DROP succeeded without the mnode")
@@ -72,9 +76,9 @@ func TestRetriedUndropRestoresGrants(t *testing.T) {
 	g, l := withTrash(t)
 	l.mustRun(t, "DROP TABLE tank")
 	dropped := g.groups[route.ShardOf("tank", g.view.Databases[0].Groups)].v.Trashed()[0].Grace
-	g.view.SavedGrants = []mnode.SavedGrant{{User: "sue", Grant: mnode.Grant{Database: "d", Table: "tank"}, Grace: mnode.Grace(dropped)}}
+	g.view.SavedGrants = []meta.SavedGrant{{User: "sue", Grant: meta.Grant{Database: "d", Table: "tank"}, Grace: meta.Grace(dropped)}}
 	l.mustRun(t, "UNDROP TABLE tank")
-	if len(g.commands) != 1 || g.commands[0].(mnode.ReleaseGrants).Dropped != dropped.Dropped {
+	if len(g.commands) != 1 || g.commands[0].(command.ReleaseGrants).Dropped != dropped.Dropped {
 		t.Errorf("got the commands %+v, want ReleaseGrants for drop %d", g.commands, dropped.Dropped)
 	}
 }
@@ -106,7 +110,7 @@ func TestUndropAs(t *testing.T) {
 // dropLarge drops a table "large" whose rows fill three batches.
 func dropLarge(t *testing.T, l *testHost) {
 	var values strings.Builder
-	for i := range 2*vnode.BatchRows + 1 {
+	for i := range 2*scan.BatchRows + 1 {
 		fmt.Fprintf(&values, "(%d, %d)", time.Now().Truncate(time.Hour).UnixMilli()+int64(i), i%2)
 	}
 	l.mustRun(t, "CREATE TABLE large (ts TIMESTAMP, v INT); INSERT INTO large VALUES "+values.String()+"; DROP TABLE large")
@@ -125,9 +129,9 @@ func TestInterruptedUndropAsWarns(t *testing.T) {
 		"not in the trash": func(g *trashGateway) { g.mustRun(t, "PURGE TABLE large") },
 		"not exist":        func(g *trashGateway) { g.mustRun(t, "DROP TABLE back") },
 		"nearly full": func(g *trashGateway) {
-			g.overview.Dnodes = make([]host.DnodeRow, 1)
+			g.overview.Dnodes = make([]status.DnodeRow, 1)
 			g.overview.Dnodes[0].ID, g.overview.Dnodes[0].Findings = 1, []alarm.Finding{{Code: alarm.DiskNearlyFull}}
-			g.overview.Groups = []host.GroupRow{{Database: "d", Members: []host.MemberRow{{Dnode: 1, Role: consensus.RoleMaster}}}}
+			g.overview.Groups = []status.GroupRow{{Database: "d", Members: []status.MemberRow{{Dnode: 1, Role: consensus.RoleMaster}}}}
 		},
 	} {
 		g, l := withTrash(t)
@@ -175,9 +179,9 @@ func TestKeepGraceIncludesClockJump(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	op, err := opForOrder(mnode.DefinitionRequest{Grace: e.Grace()}, parsed)
-	if set, _ := op.(vnode.SetKeep); err != nil || set.Grace != grace+jump {
-		t.Errorf("got %+v, %v, want a grace period of %v", op, err, grace+jump)
+	change, err := opForOrder(plan.DefinitionRequest{Grace: e.Grace()}, parsed)
+	if set, _ := change.(op.SetKeep); err != nil || set.Grace != grace+jump {
+		t.Errorf("got %+v, %v, want a grace period of %v", change, err, grace+jump)
 	}
 }
 

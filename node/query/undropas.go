@@ -9,7 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
@@ -29,13 +29,13 @@ var errUndropStableAs = &sql.Error{Code: sql.CodeNotSupported, Text: "UNDROP of 
 	"To keep the rows of both, follow the steps in docs/guides/undo.md"}
 
 // undropAs copies the dropped table with the id u.ID to the new table u.As.
-func (e *Engine) undropAs(ctx context.Context, s access.Session, db mnode.Database, u sql.UndropOrPurge) error {
+func (e *Engine) undropAs(ctx context.Context, s access.Session, db meta.Database, u sql.UndropOrPurge) error {
 	for after, begun := (*route.ScanPosition)(nil), false; ; {
 		p, err := e.nextBatch(ctx, db.Name, u, after)
 		if err == nil {
 			_, err = e.backups.RestoreAuthorized(ctx, s, backup.RestoreRequest{Database: db.Name, Frame: p.Columns[0].Bytes(0)})
 			// At the catalog limit, the first batch creates nothing.
-			begun = begun || err == nil || outcome.Coded(err).Code != mnode.CodeOutOfMemory
+			begun = begun || err == nil || outcome.Coded(err).Code != meta.CodeOutOfMemory
 		}
 		if err != nil && begun {
 			return unfinishedError(causeOr(ctx, err), fmt.Sprintf("the copy %s may be incomplete: DROP it and try again. "+

@@ -5,7 +5,8 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
 // This file compiles the WHERE clause of a SELECT or DELETE. It divides the conditions so that a
@@ -15,7 +16,7 @@ import (
 // where is a WHERE clause split for pushdown into a time range, per-table conditions and
 // per-row conditions.
 type where struct {
-	span      vnode.Range
+	span      block.Range
 	tables    []expr.Operand
 	rows      []expr.Operand
 	cancelled func() bool
@@ -31,12 +32,12 @@ func (w *where) empty() bool { return w.span.From >= w.span.To }
 func (w *where) anyTable() bool { return len(w.tables) == 0 }
 
 // table reports whether t satisfies the per-table conditions.
-func (w *where) table(t *vnode.Table) bool {
+func (w *where) table(t *catalog.Table) bool {
 	return expr.AllTrue(w.tables, &expr.Cursor{Table: t, Cancelled: w.cancelled})
 }
 
 // keep clears keep[i] for each row that fails the per-row conditions.
-func (w *where) keep(t *vnode.Table, rows *sql.Rows, keep []bool) {
+func (w *where) keep(t *catalog.Table, rows *sql.Rows, keep []bool) {
 	c := &expr.Cursor{Table: t, Rows: rows, Cancelled: w.cancelled}
 	for c.Row = range keep {
 		if c.Row%rowsPerCancelCheck == 0 && c.IsCancelled() {
@@ -49,7 +50,7 @@ func (w *where) keep(t *vnode.Table, rows *sql.Rows, keep []bool) {
 
 // where compiles and splits a WHERE clause. It adds the columns of per-row conditions to s.
 func (pl *planner) where(s *rowScope, e sql.Expr) (*where, error) {
-	w := &where{span: vnode.Range{From: math.MinInt64, To: math.MaxInt64}, cancelled: pl.Cancelled}
+	w := &where{span: block.Range{From: math.MinInt64, To: math.MaxInt64}, cancelled: pl.Cancelled}
 	for _, c := range conjuncts(e, nil) {
 		bounded, err := pl.narrowRange(s.src, c, &w.span)
 		if err != nil {
@@ -92,7 +93,7 @@ var mirrored = map[sql.Op]sql.Op{
 }
 
 // narrowRange narrows span if e compares the timestamp with a constant time.
-func (pl *planner) narrowRange(src *source, e sql.Expr, span *vnode.Range) (bool, error) {
+func (pl *planner) narrowRange(src *source, e sql.Expr, span *block.Range) (bool, error) {
 	b, ok := e.(*sql.Binary)
 	if !ok || mirrored[b.Op] == 0 {
 		return false, nil

@@ -8,17 +8,19 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/route"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // FuzzOrder checks that an order from the mnode is rejected or yields an operation. A create must
 // have a name, columns and tags, and a drop must have a name.
 func FuzzOrder(f *testing.F) {
 	for _, text := range []string{"CREATE STABLE m (ts TIMESTAMP, v INT) TAGS (place INT)", "DROP STABLE m", "DROP TABLE a, b", "SELECT 1"} {
-		body, err := json.Marshal(mnode.DefinitionRequest{Number: 3, Floor: 2, Text: mnode.SQL(text)})
+		body, err := json.Marshal(plan.DefinitionRequest{Number: 3, Floor: 2, Text: meta.SQL(text)})
 		if err != nil {
 			f.Fatal(err)
 		}
@@ -29,20 +31,20 @@ func FuzzOrder(f *testing.F) {
 		if err != nil {
 			return
 		}
-		op, err := opForOrder(o, parsed)
+		cmd, err := opForOrder(o, parsed)
 		if err != nil {
 			return
 		}
-		create, creates := op.(vnode.CreateStable)
-		drop, drops := op.(vnode.Trash)
-		if creates && (create.Name == "" || len(create.Tags) == 0 || len(create.Columns) == 0) || drops && drop.Name == "" || op == nil {
-			t.Errorf("%q: got %+v", body, op)
+		create, creates := cmd.(op.CreateStable)
+		drop, drops := cmd.(op.Trash)
+		if creates && (create.Name == "" || len(create.Tags) == 0 || len(create.Columns) == 0) || drops && drop.Name == "" || cmd == nil {
+			t.Errorf("%q: got %+v", body, cmd)
 		}
 	})
 }
 
 func TestPartWithAggregatesOfTheWidestTable(t *testing.T) {
-	widest := route.NewPart(slices.Repeat([]sql.Column{column("x", sql.TypeBigInt)}, partFixed+aggWidth*vnode.MaxColumns)...)
+	widest := route.NewPart(slices.Repeat([]sql.Column{column("x", sql.TypeBigInt)}, partFixed+aggWidth*catalog.MaxColumns)...)
 	if _, err := route.DecodePart(widest.Encode()); err != nil {
 		t.Error(err)
 	}
@@ -112,7 +114,7 @@ func FuzzAnswers(f *testing.F) {
 // original values.
 func TestOptionsOfABackup(t *testing.T) {
 	const all = "CREATE DATABASE d REPLICA 2 VGROUPS 3 KEEP 90d,90d,90d DURATION 600m PRECISION 'ns' STRICT 'off' COMMENT 'it''s \\ 3' CACHEMODEL 'both' WAL_RETENTION_PERIOD -1"
-	parse := func(text string) mnode.Options {
+	parse := func(text string) meta.Options {
 		parsed, err := sql.Parse(text)
 		if err != nil {
 			t.Fatalf("%s: %v", text, err)

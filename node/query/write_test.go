@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/memory"
@@ -66,10 +66,10 @@ func TestWriteChecksRights(t *testing.T) {
 	var log bytes.Buffer
 	l.engine = New(l.engine.config, caughtUp{l}, slog.New(slog.NewTextHandler(&log, nil)))
 	l.view.Users = append(l.view.Users,
-		mnode.User{Name: "u1"},
-		mnode.User{Name: "u2", Grants: []mnode.Grant{{Database: "d", Read: true}}},
-		mnode.User{Name: "u3", Grants: []mnode.Grant{{Database: "d", Table: "t", Of: "m", Write: true}}},
-		mnode.User{Name: "u4", Grants: []mnode.Grant{{Database: "d", Table: "m", Write: true}}})
+		meta.User{Name: "u1"},
+		meta.User{Name: "u2", Grants: []meta.Grant{{Database: "d", Read: true}}},
+		meta.User{Name: "u3", Grants: []meta.Grant{{Database: "d", Table: "t", Of: "m", Write: true}}},
+		meta.User{Name: "u4", Grants: []meta.Grant{{Database: "d", Table: "m", Write: true}}})
 	for _, user := range []string{"unknown", "u1", "u2", "u3"} {
 		_, err := l.write(user, meterRow("t", 1), meterRow("w", 2))
 		if code(err) != access.CodeDenied || !strings.Contains(log.String(), `"permission denied" user=`+user) {

@@ -10,7 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file estimates how many log entries a recovery loses, so that the operator can decide before
@@ -49,7 +49,7 @@ func (h *StoppedHost) witnesses() map[id.UUID][]peer.Message {
 
 // addressOf returns the last known endpoint of arbitrator u, or "".
 func (h *StoppedHost) addressOf(u id.UUID) string {
-	for _, a := range append([]mnode.Arbitrator{h.view.Arbitrator}, h.view.Former...) {
+	for _, a := range append([]meta.Arbitrator{h.view.Arbitrator}, h.view.Former...) {
 		if a.UUID == u {
 			return a.EndPoint
 		}
@@ -119,12 +119,12 @@ func (h *StoppedHost) Losses(ctx context.Context) ([]Loss, error) {
 
 // addRemoteGroups adds and marks the groups that have no complete replica on this host, as happens
 // with more than two hosts. It also marks the loss of a database that was being split as unknown.
-func addRemoteGroups(list []Loss, v *mnode.View, self id.UUID) []Loss {
+func addRemoteGroups(list []Loss, v *meta.View, self id.UUID) []Loss {
 	for _, g := range v.Groups {
 		m, mine := g.On(self)
 		i := slices.IndexFunc(list, func(l Loss) bool { return l.Group == g.ID })
 		db, _ := v.Database(g.Database)
-		if g.State != mnode.Formed || slices.Contains(db.Split.Groups, g.ID) {
+		if g.State != meta.Formed || slices.Contains(db.Split.Groups, g.ID) {
 			continue
 		}
 		if i < 0 {

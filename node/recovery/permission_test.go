@@ -11,7 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 // keyring returns the same keys for every cluster ID.
@@ -58,7 +58,7 @@ func newArbitrator(t *testing.T, k peer.Key, reply *peer.Survivor) arbitrator {
 // newTestRecovery returns a stopped host that is connected to the given arbitrators.
 func newTestRecovery(t *testing.T, list ...arbitrator) *StoppedHost {
 	t.Helper()
-	record, err := host.OpenRecord(t.TempDir())
+	record, err := record.Open(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}

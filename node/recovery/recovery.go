@@ -25,7 +25,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/mnode"
-	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 // This file opens the data directory of a stopped host and rewrites it for tnode recover, so that
@@ -47,9 +49,9 @@ import (
 // A crash after step 2 leaves the cluster without a leader; the operator must run the tool again.
 type StoppedHost struct {
 	config conf.Config
-	record *host.Record
+	record *record.Record
 	wal    *wal.Log
-	view   *mnode.View // as of the end of the log
+	view   *meta.View // as of the end of the log
 	groups []consensus.RecoveryState
 	net    *peer.Net
 	frames chan frame
@@ -82,7 +84,7 @@ func Open(config conf.Config, enrol peer.Secret, log *slog.Logger) (h *StoppedHo
 	if _, err = os.Stat(config.DataDir); errors.Is(err, fs.ErrNotExist) { // do not create it, especially as root
 		return h, fmt.Errorf("there is no data directory %s: this host has never been in a cluster", config.DataDir)
 	}
-	if h.record, err = host.OpenRecord(config.DataDir); err != nil {
+	if h.record, err = record.Open(config.DataDir); err != nil {
 		return h, err
 	}
 	if err = h.record.CheckRecoverable(); err != nil {
@@ -121,7 +123,7 @@ func (h *StoppedHost) Close() error {
 }
 
 // readView returns the metadata after applying all mnode entries in the WAL.
-func (h *StoppedHost) readView() (*mnode.View, error) {
+func (h *StoppedHost) readView() (*meta.View, error) {
 	g, ok := h.groupState(id.Mnode)
 	if !ok {
 		return nil, errors.New("this host has no replica of the metadata, so it cannot continue alone")
@@ -158,8 +160,8 @@ func (h *StoppedHost) groupState(g id.Group) (consensus.RecoveryState, bool) {
 }
 
 // Lost returns the data hosts that the recovery abandons.
-func (h *StoppedHost) Lost() []mnode.Dnode {
-	return slices.DeleteFunc(h.view.Live(), func(d mnode.Dnode) bool { return d.UUID == h.record.Identity().UUID })
+func (h *StoppedHost) Lost() []meta.Dnode {
+	return slices.DeleteFunc(h.view.Live(), func(d meta.Dnode) bool { return d.UUID == h.record.Identity().UUID })
 }
 
 // Dnode returns this host's dnode ID.
@@ -169,7 +171,7 @@ func (h *StoppedHost) Dnode() id.Host { return h.record.Identity().Dnode }
 // another data host answers. If done is not nil, the caller must wait for it after ctx ends.
 func (h *StoppedHost) Connect(ctx context.Context) (done <-chan struct{}, err error) {
 	identity := h.record.Identity()
-	seen := host.OpenLineages(h.config.DataDir, h.log)
+	seen := record.OpenLineages(h.config.DataDir, h.log)
 	h.net = peer.NewNet(peer.Config{
 		Key: identity.Key, Addr: h.config.EndPoint(), Lineage: h.record.Lineage(),
 		// An arbitrator with a stale directory may have forgotten an earlier permission (R30).
@@ -217,7 +219,7 @@ const hostTimeout, arbitratorTimeout = 3 * time.Second, 8 * time.Second
 const retryInterval = 300 * time.Millisecond
 
 // isReachable reports whether a process responds at d's endpoint.
-func (h *StoppedHost) isReachable(ctx context.Context, d mnode.Dnode) bool {
+func (h *StoppedHost) isReachable(ctx context.Context, d meta.Dnode) bool {
 	ctx, cancel := context.WithTimeout(ctx, hostTimeout)
 	defer cancel()
 	body, _ := json.Marshal(map[string]string{"end_point": h.config.EndPoint()}) // cannot fail for a map of strings
@@ -230,11 +232,11 @@ func (h *StoppedHost) isReachable(ctx context.Context, d mnode.Dnode) bool {
 func (h *StoppedHost) Rewrite(now time.Time) error {
 	plan, begun := h.record.Recovery()
 	if !begun || plan.Done {
-		cmd, err := mnode.RecoverCommand(h.view, h.record.Identity().UUID)
+		cmd, err := command.NewRecover(h.view, h.record.Identity().UUID)
 		if err != nil {
 			return err
 		}
-		plan = host.Recovery{At: now.UTC(), On: h.config.EndPoint(), Survivor: cmd.Survivor, Replicas: cmd.Replicas, History: h.view.NextHistory()}
+		plan = record.Recovery{At: now.UTC(), On: h.config.EndPoint(), Survivor: cmd.Survivor, Replicas: cmd.Replicas, History: h.view.NextHistory()}
 		for _, d := range h.Lost() {
 			if !d.UUID.IsZero() {
 				plan.Abandoned = append(plan.Abandoned, d.UUID)
@@ -251,9 +253,9 @@ func (h *StoppedHost) Rewrite(now time.Time) error {
 }
 
 // rewriteLog applies plan to the WAL in one write. It is idempotent.
-func (h *StoppedHost) rewriteLog(plan host.Recovery) error {
-	last, err := mnode.Envelope{
-		At: plan.At, Command: mnode.Recover{Survivor: plan.Survivor, Replicas: plan.Replicas, History: plan.History},
+func (h *StoppedHost) rewriteLog(plan record.Recovery) error {
+	last, err := command.Envelope{
+		At: plan.At, Command: command.Recover{Survivor: plan.Survivor, Replicas: plan.Replicas, History: plan.History},
 	}.Encode()
 	if err != nil {
 		return err

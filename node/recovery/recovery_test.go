@@ -9,8 +9,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
-	"github.com/tarbitrator/tarbitrator/mnode"
-	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 // stoppedHost is the directory of a host with the metadata and one vgroup.
@@ -43,7 +44,7 @@ func (s *stoppedHost) open(use func(*StoppedHost)) {
 		}
 	}()
 	var err error
-	if r.record, err = host.OpenRecord(s.dir); err != nil {
+	if r.record, err = record.Open(s.dir); err != nil {
 		s.t.Fatal(err)
 	}
 	fs, err := wal.DirFS(filepath.Join(s.dir, "wal"))
@@ -57,10 +58,10 @@ func (s *stoppedHost) open(use func(*StoppedHost)) {
 		s.t.Fatal(err)
 	}
 	me, lost := r.record.Identity().UUID, id.UUID{0xa}
-	group := func(g id.Group) mnode.Group {
-		return mnode.Group{ID: g, State: mnode.Formed, NextReplica: 4, Members: []mnode.Member{{Replica: 1, Dnode: 1, UUID: lost}, {Replica: 2, Dnode: 2, UUID: me}}}
+	group := func(g id.Group) meta.Group {
+		return meta.Group{ID: g, State: meta.Formed, NextReplica: 4, Members: []meta.Member{{Replica: 1, Dnode: 1, UUID: lost}, {Replica: 2, Dnode: 2, UUID: me}}}
 	}
-	r.view = &mnode.View{Dnodes: []mnode.Dnode{{ID: 1, UUID: lost}, {ID: 2, UUID: me}}, Groups: []mnode.Group{group(1), group(5)}}
+	r.view = &meta.View{Dnodes: []meta.Dnode{{ID: 1, UUID: lost}, {ID: 2, UUID: me}}, Groups: []meta.Group{group(1), group(5)}}
 	use(r)
 }
 
@@ -83,13 +84,13 @@ func TestRecoveryResumesAfterCrash(t *testing.T) {
 	for name, groupsDone := range map[string]int{"before the log": 0, "in the log": 1, "after the log": 2} {
 		t.Run(name, func(t *testing.T) {
 			s := newStoppedHost(t)
-			var plan host.Recovery
+			var plan record.Recovery
 			s.open(func(r *StoppedHost) {
-				c, err := mnode.RecoverCommand(r.view, r.record.Identity().UUID)
+				c, err := command.NewRecover(r.view, r.record.Identity().UUID)
 				if err != nil {
 					t.Fatal(err)
 				}
-				plan = host.Recovery{At: time.Unix(1e9, 0).UTC(), On: "b:6030", Survivor: 2, Replicas: c.Replicas, Abandoned: []id.UUID{{0xa}}}
+				plan = record.Recovery{At: time.Unix(1e9, 0).UTC(), On: "b:6030", Survivor: 2, Replicas: c.Replicas, Abandoned: []id.UUID{{0xa}}}
 				if err := r.record.BeginRecovery(plan); err != nil {
 					t.Fatal(err)
 				}
@@ -135,12 +136,12 @@ func TestRecoveryBeginsAHistory(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		e, err := mnode.DecodeEnvelope(last[0].Data)
+		e, err := command.DecodeEnvelope(last[0].Data)
 		if err != nil {
 			t.Fatal(err)
 		}
 		plan, _ := r.record.Recovery()
-		if got := e.Command.(mnode.Recover).History; got != plan.History || got.Number != 1 || int64(got.Origin) <= 0 {
+		if got := e.Command.(command.Recover).History; got != plan.History || got.Number != 1 || int64(got.Origin) <= 0 {
 			t.Errorf("the log has %+v, the record %+v, want number 1 and an origin", got, plan.History)
 		}
 	})

@@ -8,8 +8,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
 // This file looks up the schema and the super table of a table. Only the vgroups record them, so
@@ -19,13 +20,13 @@ import (
 // Schema is a version of a table's schema: its columns, with the timestamp first, and the tags
 // of its super table.
 type Schema struct {
-	Hash    vnode.SchemaHash
+	Hash    catalog.SchemaHash
 	Columns []sql.Column
 	Tags    []sql.Column
 }
 
 // FetchSchema fetches a table's schema from the leader of g.
-func (r *Router) FetchSchema(ctx context.Context, db mnode.Database, g id.Group, table string) (Schema, error) {
+func (r *Router) FetchSchema(ctx context.Context, db meta.Database, g id.Group, table string) (Schema, error) {
 	var p *Part
 	err := consensus.ErrNoGroup
 	if v, ok := r.cluster.Vnode(g); ok {
@@ -66,7 +67,7 @@ func DescribePart(ctx context.Context, v *vnode.Vnode, name string) (*Part, erro
 }
 
 // SchemaIn returns the schema of a table or super table in v, or nil if v has neither.
-func SchemaIn(v *vnode.Vnode, name string) *vnode.Schema {
+func SchemaIn(v *vnode.Vnode, name string) *catalog.Schema {
 	if t := v.Table(name); t != nil {
 		return t.Schema()
 	}
@@ -86,7 +87,7 @@ func NoTableError(name string) error {
 // replica may still have a dropped table of that name.
 func (r *Router) LookupSuperTable(ctx context.Context, database, table string) (stable string, exists bool, err error) {
 	db, err := r.Database(ctx, database)
-	if errors.Is(err, &mnode.Error{Code: mnode.CodeNoDatabase}) {
+	if errors.Is(err, &meta.Error{Code: meta.CodeNoDatabase}) {
 		return "", false, nil
 	}
 	if err != nil {
@@ -102,7 +103,7 @@ func (r *Router) LookupSuperTable(ctx context.Context, database, table string) (
 }
 
 // fetchSuperTable is like LookupSuperTable, but always queries the leader of the table's vgroup.
-func (r *Router) fetchSuperTable(ctx context.Context, db mnode.Database, table string) (stable string, exists bool, err error) {
+func (r *Router) fetchSuperTable(ctx context.Context, db meta.Database, table string) (stable string, exists bool, err error) {
 	p, err := r.Forward(ctx, ShardOf(table, db.Groups), MethodSuperTable, []byte(table), nil)
 	if err != nil || p.Rows == 0 || len(p.Columns) == 0 {
 		return "", false, err
@@ -135,7 +136,7 @@ func (r *Router) HandleSuperTable(ctx context.Context, g id.Group, table []byte)
 	if err := v.Read(ctx); err != nil {
 		return nil, err
 	}
-	t := NewPart(sql.Column{Name: "stable_name", Type: sql.TypeVarchar, Length: vnode.MaxNameBytes})
+	t := NewPart(sql.Column{Name: "stable_name", Type: sql.TypeVarchar, Length: catalog.MaxNameBytes})
 	if stable, exists := superTableIn(v, string(table)); exists {
 		t.AddRow(sql.Value{Type: sql.TypeVarchar, Text: stable})
 	}
@@ -150,7 +151,7 @@ func superTableIn(v *vnode.Vnode, table string) (stable string, exists bool) {
 }
 
 // SuperTableName returns the name of t's super table, or "" if it has none.
-func SuperTableName(t *vnode.Table) string {
+func SuperTableName(t *catalog.Table) string {
 	if t.Stable == nil {
 		return ""
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
 // This file defines Part, the result that a vgroup's leader returns for most requests, and its wire
@@ -39,9 +39,9 @@ const maxPartColumns = (1+9)*4096 + 64
 
 // Part is the partial result of a statement from one vgroup.
 type Part struct {
-	Super      bool             // the table is a super table, so the other vgroups also hold data
-	Affected   int64            // rows written or deleted; some requests return another number here
-	schemaHash vnode.SchemaHash // schema version of the described table
+	Super      bool               // the table is a super table, so the other vgroups also hold data
+	Affected   int64              // rows written or deleted; some requests return another number here
+	schemaHash catalog.SchemaHash // schema version of the described table
 	Precision  sql.Precision
 	Columns    []sql.Values
 	Rows       int
@@ -108,7 +108,7 @@ func DecodePart(b []byte) (*Part, error) {
 	flags := r.Flags(3)
 	p := &Part{Super: flags&flagSuper != 0}
 	p.Affected = int64(r.UpTo(math.MaxInt64))
-	p.schemaHash = vnode.SchemaHash(r.UpTo(math.MaxUint64))
+	p.schemaHash = catalog.SchemaHash(r.UpTo(math.MaxUint64))
 	p.Precision = sql.Precision(r.Byte())
 	if p.Precision > sql.Nanosecond {
 		r.Reject("precision")

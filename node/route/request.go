@@ -8,9 +8,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/memory"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file defines Request, which the coordinator (the host that received a statement from its
@@ -23,12 +23,12 @@ const MethodPart = "query.part"
 // Request is a statement to be run by the leader of one vgroup, on that vgroup's data only.
 type Request struct {
 	Group    id.Group
-	ID       vnode.StatementID // id of the first operation; further operations use the following ids
+	ID       op.StatementID // id of the first operation; further operations use the following ids
 	Database string
 	Time     sql.TimeContext
 	Text     string
-	Grace    mnode.Grace // grace period for dropped tables
-	Piped    bool        // the database has an outgoing pipe in the coordinator's metadata
+	Grace    meta.Grace // grace period for dropped tables
+	Piped    bool       // the database has an outgoing pipe in the coordinator's metadata
 
 	After *ScanPosition // position to resume from; nil for the first page
 	Slice Slice         // subset of the data to aggregate
@@ -70,7 +70,7 @@ func DecodeRequest(b []byte) (*Request, error) {
 	q.Time.Now = time.Unix(0, int64(r.Uint64()))
 	zone := r.Text(MaxNameBytes)
 	q.Text = r.Text(maxStatementBytes)
-	q.Grace = mnode.Grace{Dropped: int64(r.Uint64()), Until: int64(r.Uint64())}
+	q.Grace = meta.Grace{Dropped: int64(r.Uint64()), Until: int64(r.Uint64())}
 	q.Slice = Slice{span: r.span(), Depth: r.Byte(), number: r.UpTo(1<<maxDepth - 1)}
 	flags := r.Byte()
 	if q.Piped = flags&2 != 0; flags&1 != 0 {

@@ -11,10 +11,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file defines the Router: it finds the vgroup of a table, forwards a request to that vgroup's
@@ -30,9 +31,9 @@ import (
 // Cluster is a Router's interface to its host.
 type Cluster interface {
 	// View returns this host's latest metadata. It is cheap.
-	View() *mnode.View
+	View() *meta.View
 	// Refresh returns up-to-date metadata, after contacting the mnode leader.
-	Refresh(ctx context.Context) (*mnode.View, error)
+	Refresh(ctx context.Context) (*meta.View, error)
 	// Vnode returns this host's replica of g, if it has one.
 	Vnode(g id.Group) (*vnode.Vnode, bool)
 	// UpToDate reports, without blocking, whether that replica has all entries that were
@@ -61,9 +62,9 @@ func New(cluster Cluster, zone *time.Location, boot uint64) *Router {
 const MaxAttempts = 8
 
 // AllocateIDs allocates n consecutive statement ids and returns the first.
-func (r *Router) AllocateIDs(n int) vnode.StatementID {
+func (r *Router) AllocateIDs(n int) op.StatementID {
 	last := r.seq.Add(uint64(n))
-	return vnode.StatementID{Boot: r.boot, Seq: last - uint64(n) + 1}
+	return op.StatementID{Boot: r.boot, Seq: last - uint64(n) + 1}
 }
 
 // SenderZone interprets a zone that another host has sent by name. A host whose
@@ -78,9 +79,9 @@ func (r *Router) SenderZone(zone *time.Location) *time.Location {
 
 // Database looks up a database. If it is unknown or not ready in the local metadata, it
 // refreshes the metadata from the mnode leader before it reports an error.
-func (r *Router) Database(ctx context.Context, name string) (mnode.Database, error) {
+func (r *Router) Database(ctx context.Context, name string) (meta.Database, error) {
 	if name == "" {
-		return mnode.Database{}, &sql.Error{Code: sql.CodeNoDatabase, Text: "Database not specified"}
+		return meta.Database{}, &sql.Error{Code: sql.CodeNoDatabase, Text: "Database not specified"}
 	}
 	db, ok := r.cluster.View().Database(name)
 	if ok && db.Ready {
@@ -89,13 +90,13 @@ func (r *Router) Database(ctx context.Context, name string) (mnode.Database, err
 	if v, err := r.cluster.Refresh(ctx); err == nil {
 		db, ok = v.Database(name)
 	} else if !ok {
-		return mnode.Database{}, err
+		return meta.Database{}, err
 	}
 	switch {
 	case !ok:
-		return mnode.Database{}, &mnode.Error{Code: mnode.CodeNoDatabase, Text: "Database not exist: " + name}
+		return meta.Database{}, &meta.Error{Code: meta.CodeNoDatabase, Text: "Database not exist: " + name}
 	case len(db.Groups) == 0:
-		return mnode.Database{}, &mnode.Error{Code: mnode.CodeCreating, Text: "Database in creating status: " + name}
+		return meta.Database{}, &meta.Error{Code: meta.CodeCreating, Text: "Database in creating status: " + name}
 	}
 	return db, nil
 }
@@ -104,12 +105,12 @@ func (r *Router) Database(ctx context.Context, name string) (mnode.Database, err
 // the database's vgroups, in the mnode's order. The hash and that order are part of the data
 // format: changing either makes existing tables unreachable.
 func ShardOf(table string, groups []id.Group) id.Group {
-	return groups[mnode.Shard(table, len(groups))]
+	return groups[meta.Shard(table, len(groups))]
 }
 
 // Siblings returns the list of vgroups that contains g. During a split, the coordinator's
 // metadata may be newer or older than this host's.
-func Siblings(db mnode.Database, g id.Group) ([]id.Group, error) {
+func Siblings(db meta.Database, g id.Group) ([]id.Group, error) {
 	if groups := db.Siblings(g); groups != nil {
 		return groups, nil
 	}
@@ -121,7 +122,7 @@ func Siblings(db mnode.Database, g id.Group) ([]id.Group, error) {
 func (r *Router) UsableReplica(n id.Group) (*vnode.Vnode, bool) {
 	v, ok := r.cluster.Vnode(n)
 	g, _ := r.cluster.View().Group(n)
-	joins := slices.ContainsFunc(g.Members, func(m mnode.Member) bool { return m.Joining && !m.Witness })
+	joins := slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Joining && !m.Witness })
 	return v, ok && (!joins || r.cluster.UpToDate(n))
 }
 
@@ -157,7 +158,7 @@ func IsSuperseded(err error) bool {
 
 // ShouldReroute reports whether an operation that was routed with view and failed with err
 // should be retried. That is so if its vgroup is superseded or dropped and a newer View exists.
-func (r *Router) ShouldReroute(ctx context.Context, view *mnode.View, err error) bool {
+func (r *Router) ShouldReroute(ctx context.Context, view *meta.View, err error) bool {
 	if !IsSuperseded(err) && (!errors.Is(err, outcome.ErrDropped) || outcome.MayBeDone(err)) {
 		return false
 	}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
 
 // This file divides an aggregate query whose result in one vgroup is too large for one message. The
@@ -18,7 +18,7 @@ import (
 // aggregates of slices can be merged, so a result that is too large for one message is
 // fetched as several slices.
 type Slice struct {
-	span   vnode.Range
+	span   block.Range
 	Depth  byte // number of hash bits
 	number uint64
 }
@@ -27,11 +27,11 @@ type Slice struct {
 const maxDepth = 32
 
 // Within returns the intersection of span and the slice's time range.
-func (s Slice) Within(span vnode.Range) vnode.Range {
-	if s.span == (vnode.Range{}) {
+func (s Slice) Within(span block.Range) block.Range {
+	if s.span == (block.Range{}) {
 		return span
 	}
-	return vnode.Range{From: max(span.From, s.span.From), To: min(span.To, s.span.To)}
+	return block.Range{From: max(span.From, s.span.From), To: min(span.To, s.span.To)}
 }
 
 // Has reports whether a table is in the slice.
@@ -44,8 +44,8 @@ func (s Slice) Has(table string) bool {
 func (s Slice) Split(splitAt int64) (a, b Slice, ok bool) {
 	a, b = s, s
 	if splitAt != noSplitTime {
-		all := s.Within(vnode.Range{From: math.MinInt64, To: math.MaxInt64})
-		a.span, b.span = vnode.Range{From: all.From, To: splitAt}, vnode.Range{From: splitAt, To: all.To}
+		all := s.Within(block.Range{From: math.MinInt64, To: math.MaxInt64})
+		a.span, b.span = block.Range{From: all.From, To: splitAt}, block.Range{From: splitAt, To: all.To}
 		return a, b, all.From < splitAt && splitAt < all.To
 	}
 	a.Depth++

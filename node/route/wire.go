@@ -9,7 +9,8 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file encodes and decodes the elements that the messages between hosts share:
@@ -58,23 +59,23 @@ func Flag(b bool, bit byte) byte {
 }
 
 // AppendID appends a statement ID as 16 bytes.
-func AppendID(b []byte, i vnode.StatementID) []byte {
+func AppendID(b []byte, i op.StatementID) []byte {
 	b = binary.LittleEndian.AppendUint64(b, i.Boot)
 	return binary.LittleEndian.AppendUint64(b, i.Seq)
 }
 
 // StatementID decodes the output of AppendID.
-func (r *Reader) StatementID() vnode.StatementID {
-	return vnode.StatementID{Boot: r.Uint64(), Seq: r.Uint64()}
+func (r *Reader) StatementID() op.StatementID {
+	return op.StatementID{Boot: r.Uint64(), Seq: r.Uint64()}
 }
 
-func appendRange(b []byte, span vnode.Range) []byte {
+func appendRange(b []byte, span block.Range) []byte {
 	b = binary.LittleEndian.AppendUint64(b, uint64(span.From))
 	return binary.LittleEndian.AppendUint64(b, uint64(span.To))
 }
 
-func (r *Reader) span() vnode.Range {
-	return vnode.Range{From: int64(r.Uint64()), To: int64(r.Uint64())}
+func (r *Reader) span() block.Range {
+	return block.Range{From: int64(r.Uint64()), To: int64(r.Uint64())}
 }
 
 // AppendColumn appends the declaration and the values of a column, but not their number. See

@@ -11,9 +11,10 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/test/golden"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 func samplePart() *Part {
@@ -27,9 +28,9 @@ func samplePart() *Part {
 }
 
 func sampleRequest() *Request {
-	return &Request{ID: vnode.StatementID{Boot: 1, Seq: 2}, Database: "d", Time: sql.TimeContext{Now: time.Unix(5, 6), Zone: time.UTC}, Text: "SELECT 1",
-		Grace: mnode.Grace{Dropped: 7, Until: 8},
-		After: &ScanPosition{Table: "t", Time: -1, Returned: 9}, Slice: Slice{span: vnode.Range{From: 1, To: 2}, Depth: 3, number: 5}}
+	return &Request{ID: op.StatementID{Boot: 1, Seq: 2}, Database: "d", Time: sql.TimeContext{Now: time.Unix(5, 6), Zone: time.UTC}, Text: "SELECT 1",
+		Grace: meta.Grace{Dropped: 7, Until: 8},
+		After: &ScanPosition{Table: "t", Time: -1, Returned: 9}, Slice: Slice{span: block.Range{From: 1, To: 2}, Depth: 3, number: 5}}
 }
 
 // FuzzPart checks that every value of a decoded part can be read, and that the part's encoding

@@ -15,7 +15,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/jobs"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/split/shipper"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
@@ -38,11 +39,11 @@ const (
 
 // Cluster is the interface that a Splitter needs from its host.
 type Cluster interface {
-	View() *mnode.View
+	View() *meta.View
 	Vnode(g id.Group) (*vnode.Vnode, bool)
 	Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error)
 	// SetSplitProgress sets the split progress of vgroup g in the host's status reports.
-	SetSplitProgress(g id.Group, s mnode.Shipped)
+	SetSplitProgress(g id.Group, s plan.Shipped)
 }
 
 // A Splitter runs the split jobs that the View requires on this host.
@@ -93,12 +94,12 @@ func (s *Splitter) Run(ctx context.Context) error {
 
 // addJobs adds this host's jobs for db to wanted. After the switch, it marks the replaced vgroups
 // as superseded.
-func (s *Splitter) addJobs(view *mnode.View, db mnode.Database, wanted map[job]func(context.Context)) {
+func (s *Splitter) addJobs(view *meta.View, db meta.Database, wanted map[job]func(context.Context)) {
 	fills := db.Split.Filling()
 	for _, n := range db.Split.Groups {
 		g, _ := view.Group(n)
-		fills = fills && g.State == mnode.Formed // until it is formed, it may be replaced
-		if v, ok := s.cluster.Vnode(n); ok && db.Split.Phase == mnode.Switched {
+		fills = fills && g.State == meta.Formed // until it is formed, it may be replaced
+		if v, ok := s.cluster.Vnode(n); ok && db.Split.Phase == meta.Switched {
 			v.Supersede()
 		}
 	}
@@ -136,19 +137,19 @@ const (
 type copyJob struct {
 	*Splitter
 	v     *vnode.Vnode
-	db    mnode.Database // as of the start of the job
-	index int            // index of the vgroup in db.Groups
+	db    meta.Database // as of the start of the job
+	index int           // index of the vgroup in db.Groups
 
-	progress         mnode.Shipped
+	progress         plan.Shipped
 	unthrottledUntil time.Time // the current pass is not rate limited until this time
 }
 
 func (j *copyJob) run(ctx context.Context) {
 	g := j.v.Group()
-	defer j.cluster.SetSplitProgress(g, mnode.Shipped{})
+	defer j.cluster.SetSplitProgress(g, plan.Shipped{})
 	for logged := ""; ; {
 		err := j.runPasses(ctx)
-		j.cluster.SetSplitProgress(g, mnode.Shipped{Fault: err.Error()})
+		j.cluster.SetSplitProgress(g, plan.Shipped{Fault: err.Error()})
 		if loop.Pause(ctx, retryDelay) != nil {
 			return
 		}
@@ -165,12 +166,12 @@ func (j *copyJob) route() shipper.Route {
 	n, next := len(j.db.Groups), j.db.Split.Groups
 	return shipper.Route{
 		Successors: len(next) / n,
-		Of:         func(table string) int { return mnode.Shard(table, len(next)) / n },
+		Of:         func(table string) int { return meta.Shard(table, len(next)) / n },
 		Send: func(ctx context.Context, successor int, request []byte) ([]byte, error) {
 			return j.cluster.Forward(ctx, next[j.index+successor*n], Method, request)
 		},
 		Throttle: func(ctx context.Context, bytes int) error {
-			if time.Now().Before(j.unthrottledUntil) || j.split().Phase == mnode.Sealed {
+			if time.Now().Before(j.unthrottledUntil) || j.split().Phase == meta.Sealed {
 				return nil
 			}
 			return j.throttle(ctx, bytes)
@@ -179,18 +180,18 @@ func (j *copyJob) route() shipper.Route {
 }
 
 // split returns the current state of the split, or zero if it has ended.
-func (j *copyJob) split() mnode.Split {
+func (j *copyJob) split() meta.Split {
 	if db, _ := j.cluster.View().Database(j.db.Name); db.Split.Epoch == j.db.Split.Epoch {
 		return db.Split
 	}
-	return mnode.Split{}
+	return meta.Split{}
 }
 
 // runPasses runs copy passes until one fails or ctx ends. It always returns an error.
 func (j *copyJob) runPasses(ctx context.Context) error {
 	shipper := shipper.New(j.v, j.route())
 	defer shipper.Close()
-	j.progress = mnode.Shipped{}
+	j.progress = plan.Shipped{}
 	var ended time.Time
 	var unthrottled time.Duration
 	for loop.Pause(ctx, busyPollInterval) == nil {
@@ -198,7 +199,7 @@ func (j *copyJob) runPasses(ctx context.Context) error {
 		if !now.Filling() || now.Round == last.Round && (last.Final || time.Since(ended) < passInterval) {
 			continue
 		}
-		if now.Phase == mnode.Sealed {
+		if now.Phase == meta.Sealed {
 			if err := j.v.Seal(ctx, now.Round); err != nil {
 				return err
 			}
@@ -220,7 +221,7 @@ func unthrottledFor(before, last, unthrottled time.Duration) time.Duration {
 	if unthrottled == 0 && (before == 0 || last < before*3/4) {
 		return 0
 	}
-	return last + mnode.MaxLastPass
+	return last + plan.MaxLastPass
 }
 
 // pass runs one copy pass and reports its progress.

@@ -13,7 +13,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/split/shipper"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -23,16 +24,16 @@ import (
 // testHost has the only replicas of vgroup 2 and of its successors 3 and 4.
 type testHost struct {
 	replicas  map[id.Group]*vnode.Vnode
-	view      atomic.Pointer[mnode.View]
-	shipped   atomic.Pointer[mnode.Shipped]
+	view      atomic.Pointer[meta.View]
+	shipped   atomic.Pointer[plan.Shipped]
 	cut       atomic.Bool // makes Forward block
 	throttled atomic.Int64
 }
 
-func (h *testHost) View() *mnode.View                            { return h.view.Load() }
-func (h *testHost) Vnode(g id.Group) (*vnode.Vnode, bool)        { return h.replicas[g], true }
-func (h *testHost) SetSplitProgress(_ id.Group, s mnode.Shipped) { h.shipped.Store(&s) }
-func (h *testHost) Read(context.Context, id.Group) error         { return nil }
+func (h *testHost) View() *meta.View                            { return h.view.Load() }
+func (h *testHost) Vnode(g id.Group) (*vnode.Vnode, bool)       { return h.replicas[g], true }
+func (h *testHost) SetSplitProgress(_ id.Group, s plan.Shipped) { h.shipped.Store(&s) }
+func (h *testHost) Read(context.Context, id.Group) error        { return nil }
 
 func (h *testHost) Forward(ctx context.Context, g id.Group, _ string, body []byte) ([]byte, error) {
 	for h.cut.Load() && ctx.Err() == nil {
@@ -49,13 +50,13 @@ func (h *testHost) Propose(_ context.Context, g id.Group, data []byte) (any, err
 	return results[0], nil
 }
 
-func (h *testHost) step(round uint64, phase mnode.SplitPhase) {
-	db := mnode.Database{Name: "d", Groups: []id.Group{2}, Split: mnode.Split{Phase: phase, Groups: []id.Group{3, 4}, Epoch: 1, Round: round}}
-	if phase == mnode.Switched {
+func (h *testHost) step(round uint64, phase meta.SplitPhase) {
+	db := meta.Database{Name: "d", Groups: []id.Group{2}, Split: meta.Split{Phase: phase, Groups: []id.Group{3, 4}, Epoch: 1, Round: round}}
+	if phase == meta.Switched {
 		db.Groups, db.Split.Groups = db.Split.Groups, db.Groups
 	}
-	h.view.Store(&mnode.View{
-		Databases: []mnode.Database{db}, LastDefinition: round, Groups: []mnode.Group{{ID: 3, State: mnode.Formed}, {ID: 4, State: mnode.Formed}},
+	h.view.Store(&meta.View{
+		Databases: []meta.Database{db}, LastDefinition: round, Groups: []meta.Group{{ID: 3, State: meta.Formed}, {ID: 4, State: meta.Formed}},
 	})
 }
 
@@ -72,8 +73,8 @@ func newTestHost(t *testing.T) *testHost {
 		v.LeaderChanged(1, id.UUID{1}, true)
 		h.replicas[g] = v
 	}
-	h.view.Store(&mnode.View{})
-	h.SetSplitProgress(2, mnode.Shipped{})
+	h.view.Store(&meta.View{})
+	h.SetSplitProgress(2, plan.Shipped{})
 	throttle := func(_ context.Context, bytes int) error { h.throttled.Add(int64(bytes)); return nil }
 	running.Go(func() { _ = New(h, throttle, log).Run(t.Context()) })
 	t.Cleanup(running.Wait)
@@ -100,7 +101,7 @@ func TestHostFollowsTheView(t *testing.T) {
 	reads := func(want error) func() bool {
 		return func() bool { return errors.Is(h.replicas[2].Read(t.Context()), want) }
 	}
-	step := func(round uint64, phase mnode.SplitPhase, done func() bool) {
+	step := func(round uint64, phase meta.SplitPhase, done func() bool) {
 		t.Helper()
 		h.step(round, phase)
 		for until := time.Now().Add(20 * time.Second); !done(); time.Sleep(time.Millisecond) {
@@ -110,17 +111,17 @@ func TestHostFollowsTheView(t *testing.T) {
 		}
 	}
 	h.createTable(t, "t0")
-	step(1, mnode.Shipping, func() bool { return h.shipped.Load().Round == 1 && h.throttled.Load() > 0 })
+	step(1, meta.Shipping, func() bool { return h.shipped.Load().Round == 1 && h.throttled.Load() > 0 })
 	h.cut.Store(true)
-	step(2, mnode.Sealed, reads(fault.ErrSealed))
-	step(3, mnode.Shipping, reads(nil))
+	step(2, meta.Sealed, reads(fault.ErrSealed))
+	step(3, meta.Shipping, reads(nil))
 	h.createTable(t, "t1")
 	h.createTable(t, "t2")
 	h.cut.Store(false)
-	step(4, mnode.Sealed, func() bool { s := h.shipped.Load(); return s.Round == 4 && s.Final })
-	step(5, mnode.Switched, reads(fault.ErrSuperseded))
+	step(4, meta.Sealed, func() bool { s := h.shipped.Load(); return s.Round == 4 && s.Final })
+	step(5, meta.Switched, reads(fault.ErrSuperseded))
 	for n := range 3 {
-		if name := fmt.Sprint("t", n); h.replicas[3+id.Group(mnode.Shard(name, 2))].Table(name) == nil {
+		if name := fmt.Sprint("t", n); h.replicas[3+id.Group(meta.Shard(name, 2))].Table(name) == nil {
 			t.Errorf("%s is not in the vgroup that its hash selects", name)
 		}
 	}

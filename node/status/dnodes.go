@@ -8,6 +8,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
 
 // This file computes the Overview's row for each data host (dnode) and for the arbitrator: whether
@@ -18,10 +20,10 @@ import (
 
 // hostStatus is this host's combined information about one data host.
 type hostStatus struct {
-	report      mnode.Report
+	report      plan.Report
 	hasReport   bool
 	online      bool               // it is online, so its report is current
-	unready     mnode.Unready      // why it is not ready; may be set even if it is online
+	unready     plan.Unready       // why it is not ready; may be set even if it is online
 	stale       bool               // its directory is rejected as stale
 	clockOffset time.Duration      // its clock minus this host's
 	problem     mnode.DnodeProblem // from the mnode leader
@@ -29,10 +31,10 @@ type hostStatus struct {
 }
 
 // ready reports whether the host is online and compatible with the cluster.
-func (h hostStatus) ready() bool { return h.online && h.unready == mnode.Unready{} }
+func (h hostStatus) ready() bool { return h.online && h.unready == plan.Unready{} }
 
 // reachesArbitrator reports whether the host is online and connected to the arbitrator.
-func (h hostStatus) reachesArbitrator(arb mnode.Arbitrator) bool {
+func (h hostStatus) reachesArbitrator(arb meta.Arbitrator) bool {
 	return h.online && !arb.UUID.IsZero() && h.report.Arbitrator == arb.UUID
 }
 
@@ -44,36 +46,36 @@ type evidence struct {
 	noMaster  bool          // this host's own reports go unanswered
 	stale     bool          // its directory is rejected as stale
 	gone      string        // why a hint considers it gone since its report; empty if none does
-	objection mnode.Unready // the leader's objection to its report
-	problem   mnode.Unready // additional information from the leader
-	probed    mnode.Unready // the result of probing its endpoint
+	objection plan.Unready  // the leader's objection to its report
+	problem   plan.Unready  // additional information from the leader
+	probed    plan.Unready  // the result of probing its endpoint
 }
 
 // assess returns whether the other host is online, which makes its report current, and why it
 // is not ready. why is zero if it is ready. For an offline host it returns the most specific
 // reason. A probe result takes precedence over a problem without a specific cause, and a new
 // directory over a blocked removal. Then follow the leader's problem, a hint, and a generic timeout.
-func (e evidence) assess(interval time.Duration) (online bool, why mnode.Unready) {
+func (e evidence) assess(interval time.Duration) (online bool, why plan.Unready) {
 	// A late report is tolerated while the connection is up. Without an mnode leader no reports
 	// are relayed, so the connection is the only evidence.
 	online = e.linked && (e.reported || e.noMaster) || e.reported && e.age <= interval
 	online = online && e.gone == "" && !e.stale
 	switch {
 	case e.stale:
-		return online, mnode.Unready{Reason: "stale data directory, see SHOW ALARMS"}
+		return online, plan.Unready{Reason: "stale data directory, see SHOW ALARMS"}
 	case online:
 		return online, e.objection
-	case e.probed.Reason != "" && e.problem.Cause == mnode.OtherCause,
-		e.probed.Cause == mnode.NewDirectory && e.problem.Cause == mnode.RemovalBlocked:
+	case e.probed.Reason != "" && e.problem.Cause == plan.OtherCause,
+		e.probed.Cause == plan.NewDirectory && e.problem.Cause == plan.RemovalBlocked:
 		return online, e.probed
 	case e.problem.Reason != "": // the problem includes the remedy
 		return online, e.problem
 	case e.gone != "":
-		return online, mnode.Unready{Reason: e.gone}
+		return online, plan.Unready{Reason: e.gone}
 	case !e.reported:
-		return online, mnode.Unready{Reason: "status not received"}
+		return online, plan.Unready{Reason: "status not received"}
 	}
-	return online, mnode.Unready{Reason: "status msg timeout"}
+	return online, plan.Unready{Reason: "status msg timeout"}
 }
 
 // hostStatuses returns the status of all hosts. This host's own report is generated on the spot.
@@ -105,7 +107,7 @@ func (in *Inputs) hostStatuses() map[id.Host]hostStatus {
 	return out
 }
 
-func dnodeRow(d mnode.Dnode, host hostStatus) DnodeRow {
+func dnodeRow(d meta.Dnode, host hostStatus) DnodeRow {
 	row := DnodeRow{
 		ID: d.ID, EndPoint: d.EndPoint, Cores: host.report.Cores, Status: DnodeOffline, Role: "any",
 		Created: d.Created, Labels: d.Labels, Unready: host.unready, Version: host.report.Version, Stale: host.stale, ClockOffset: host.clockOffset, Age: host.age,
@@ -177,7 +179,7 @@ func (in *Inputs) arbitratorRow(hosts map[id.Host]hostStatus) *DnodeRow {
 
 // unresolvedArbitrator returns a reason if the last attempt to reach the arbitrator failed in
 // DNS. The arbitrator is not probed, because it must not be contacted unless it is needed.
-func (in *Inputs) unresolvedArbitrator(u id.UUID) mnode.Unready {
+func (in *Inputs) unresolvedArbitrator(u id.UUID) plan.Unready {
 	for _, l := range in.Links {
 		if l.Remote.UUID == u {
 			return DNSFailure(l.Cause)

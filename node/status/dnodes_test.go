@@ -7,27 +7,28 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
 
 // Another host's status follows from its connection, its last report and the mnode leader's remark.
 func TestOtherHostIsAssessed(t *testing.T) {
 	const interval = time.Second
-	misfit := mnode.Unready{Reason: "another timezone", Cause: mnode.SettingsDiffer}
-	emptied := mnode.Unready{Reason: "new directory", Cause: mnode.NewDirectory}
-	reason := func(text string) mnode.Unready { return mnode.Unready{Reason: text} }
+	misfit := plan.Unready{Reason: "another timezone", Cause: plan.SettingsDiffer}
+	emptied := plan.Unready{Reason: "new directory", Cause: plan.NewDirectory}
+	reason := func(text string) plan.Unready { return plan.Unready{Reason: text} }
 	for _, c := range []struct {
 		name     string
 		evidence evidence
 		online   bool
-		why      mnode.Unready
+		why      plan.Unready
 	}{
-		{"it reports", evidence{linked: true, reported: true}, true, mnode.Unready{}},
-		{"it reports late", evidence{linked: true, reported: true, age: 2 * interval}, true, mnode.Unready{}},
+		{"it reports", evidence{linked: true, reported: true}, true, plan.Unready{}},
+		{"it reports late", evidence{linked: true, reported: true, age: 2 * interval}, true, plan.Unready{}},
 		{"it reports late, and is not connected", evidence{reported: true, age: 2 * interval}, false, reason("status msg timeout")},
-		{"it reports, and only the master is connected with it", evidence{reported: true, age: interval}, true, mnode.Unready{}},
+		{"it reports, and only the master is connected with it", evidence{reported: true, age: interval}, true, plan.Unready{}},
 		{"it has never reported", evidence{linked: true}, false, reason("status not received")},
-		{"never reported, and there is no leader", evidence{linked: true, noMaster: true}, true, mnode.Unready{}},
+		{"never reported, and there is no leader", evidence{linked: true, noMaster: true}, true, plan.Unready{}},
 		{"it is incompatible with the cluster", evidence{linked: true, reported: true, objection: misfit}, true, misfit},
 		{"it was emptied", evidence{reported: true, age: time.Minute, problem: emptied}, false, emptied},
 		{"it has stopped a moment ago", evidence{reported: true, gone: "stopped"}, false, reason("stopped")},
@@ -42,11 +43,11 @@ func TestOtherHostIsAssessed(t *testing.T) {
 
 // An outdated arbitrator blocks nothing, so its status row must point out the missing upgrade.
 func TestOlderArbitratorIsShown(t *testing.T) {
-	arb := mnode.Arbitrator{EndPoint: "w:6042", UUID: id.UUID{9}}
-	hosts := map[id.Host]hostStatus{1: {online: true, report: mnode.Report{Arbitrator: arb.UUID}}}
+	arb := meta.Arbitrator{EndPoint: "w:6042", UUID: id.UUID{9}}
+	hosts := map[id.Host]hostStatus{1: {online: true, report: plan.Report{Arbitrator: arb.UUID}}}
 	for l, want := range map[level.Level]string{level.None: "older version: upgrade it", level.Newest: ""} {
 		in := Inputs{
-			View: &mnode.View{Arbitrator: arb}, Interval: time.Second, ArbitratorAge: -1, Stale: func(id.UUID) bool { return false },
+			View: &meta.View{Arbitrator: arb}, Interval: time.Second, ArbitratorAge: -1, Stale: func(id.UUID) bool { return false },
 			Links: []peer.Link{{Remote: peer.Remote{UUID: arb.UUID, Level: l}, State: peer.LinkUp}},
 		}
 		if row := in.arbitratorRow(hosts); row.Status != DnodeReady || row.Reason != want {

@@ -10,7 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
 
 // This file derives findings from an Overview. A finding is a problem that exists now, with its
@@ -59,7 +60,7 @@ func (o Overview) findHosts(add addFinding) {
 		case d.Stale:
 			add(alarm.StaleDirectory, object, d.EndPoint+" has a stale data directory: it does not serve or vote",
 				fmt.Sprintf("stop it and restore its current data directory from the disk or machine that has it; only if that is permanently lost, move the contents of its dataDir aside, start tnode and run RESTORE DNODE %d", d.ID))
-		case d.Cause == mnode.SettingsDiffer:
+		case d.Cause == plan.SettingsDiffer:
 			add(alarm.SettingsDiffer, object, "its settings differ from the master's, so it is not ready",
 				"make these settings equal in both configuration files, and restart the host whose file you change: "+d.Detail)
 		case d.RemovalBlocked != "":
@@ -129,7 +130,7 @@ func (o Overview) findArbitrator(add addFinding) {
 			description = at + " is unreachable, and a data host is offline"
 		}
 		action := "start tarbitrator there; if it is running, check the network path to its port"
-		if arb.Cause == mnode.Unresolved {
+		if arb.Cause == plan.Unresolved {
 			action = adviseName(arb.Detail)
 		}
 		add(alarm.ArbitratorUnreachable, object, description, action)
@@ -145,7 +146,7 @@ func (o Overview) findArbitrator(add addFinding) {
 			}
 		}
 	}
-	if slices.ContainsFunc(o.Tasks, func(t mnode.Task) bool { return t.ArbitratorFull }) {
+	if slices.ContainsFunc(o.Tasks, func(t plan.Task) bool { return t.ArbitratorFull }) {
 		add(alarm.ArbitratorFull, object, at+" has no capacity for more votes: new vgroups get none, and become unavailable if a data host fails",
 			"run tarbitrator status there; or start another arbitrator and run ALTER CLUSTER ARBITRATOR 'HOST:6042'")
 	}
@@ -179,7 +180,7 @@ func (o Overview) rejectedGroups(why ...peer.Refusal) string {
 
 // findLeaderless checks for groups without a leader.
 func (o Overview) findLeaderless(add addFinding) {
-	masterless := func(g GroupRow) bool { return g.Status == mnode.Formed && !g.hasLeader() }
+	masterless := func(g GroupRow) bool { return g.Status == meta.Formed && !g.hasLeader() }
 	objects := o.objects(masterless)
 	if len(objects) == 0 {
 		return
@@ -388,17 +389,17 @@ func (o Overview) adviseOffline(d DnodeRow) string {
 	joined := !record.UUID.IsZero()
 	mistyped := fmt.Sprintf("if its endpoint was mistyped, run DROP DNODE %d; otherwise ", d.ID)
 	switch {
-	case d.Cause == mnode.NewDirectory:
+	case d.Cause == plan.NewDirectory:
 		return fmt.Sprintf("is the disk of its dataDir mounted? If another machine has that name in fqdn, correct it there. Only if the data directory is permanently lost, run RESTORE DNODE %d", d.ID)
-	case d.Cause == mnode.DroppedDirectory:
+	case d.Cause == plan.DroppedDirectory:
 		return "its replicas were moved to other hosts: stop it, move the contents of its dataDir aside and start it"
-	case d.Cause == mnode.Unresolved && joined:
+	case d.Cause == plan.Unresolved && joined:
 		return adviseName(d.Detail)
-	case d.Cause == mnode.Unresolved:
+	case d.Cause == plan.Unresolved:
 		return mistyped + adviseName(d.Detail)
-	case d.Cause == mnode.OtherCluster && joined:
+	case d.Cause == plan.OtherCluster && joined:
 		return "its name resolves to another machine, or it runs with a different data directory: back up what clients have written there (tnode backup), then correct the name, or start it with its own dataDir mounted"
-	case d.Cause == mnode.OtherCluster:
+	case d.Cause == plan.OtherCluster:
 		return mistyped + "back up what you need from that cluster (SHOW DATABASES there), stop tnode there, move the contents of its dataDir aside, set its firstEp to a host of this cluster and start it"
 	}
 	return "start tnode there; if it is running, check its log and the network between the hosts"
@@ -411,7 +412,7 @@ func adviseName(name string) string {
 // findRemoved checks for dnodes that the cluster has dropped automatically.
 func (o Overview) findRemoved(add addFinding) {
 	for _, d := range o.View.Dnodes {
-		if d.Removal != mnode.RemovalUnacknowledged {
+		if d.Removal != meta.RemovalUnacknowledged {
 			continue
 		}
 		description := d.EndPoint + " was offline for longer than offlineThreshold and "

@@ -11,31 +11,32 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
 
 // healthy returns the first host's Overview of a healthy pair with an arbitrator. Each call returns
 // a new value, which the test may modify.
 func healthy() *Overview {
-	members := []mnode.Member{{Replica: 1, Dnode: 1}, {Replica: 2, Dnode: 2}, {Replica: 3, Witness: true}}
+	members := []meta.Member{{Replica: 1, Dnode: 1}, {Replica: 2, Dnode: 2}, {Replica: 3, Witness: true}}
 	roles := func() []MemberRow {
 		return []MemberRow{{Dnode: 1, Role: consensus.RoleMaster}, {Dnode: 2, Role: consensus.RoleSlave}}
 	}
 	return &Overview{
 		Self: 1, Master: 1, Alive: 1,
-		View: &mnode.View{
-			Arbitrator: mnode.Arbitrator{EndPoint: "w:6042"},
-			Users:      []mnode.User{{Name: "root"}},
-			Groups: []mnode.Group{
-				{ID: id.Mnode, State: mnode.Formed, Members: members}, {ID: 2, Database: "plant", State: mnode.Formed, Members: members},
+		View: &meta.View{
+			Arbitrator: meta.Arbitrator{EndPoint: "w:6042"},
+			Users:      []meta.User{{Name: "root"}},
+			Groups: []meta.Group{
+				{ID: id.Mnode, State: meta.Formed, Members: members}, {ID: 2, Database: "plant", State: meta.Formed, Members: members},
 			},
 		},
 		Dnodes: []DnodeRow{
 			{ID: 1, EndPoint: "a:6030", Status: DnodeReady, ReachesArbitrator: true}, {ID: 2, EndPoint: "b:6030", Status: DnodeReady, ReachesArbitrator: true},
 		},
 		Arbitrator: &DnodeRow{EndPoint: "w:6042", Status: DnodeReady, Role: "arb"},
-		Metadata:   GroupRow{Group: id.Mnode, Status: mnode.Formed, Onlines: 2, Members: roles(), Mode: consensus.ModeSync, Arbitrator: consensus.ArbitratorIdle},
-		Groups:     []GroupRow{{Group: 2, Database: "plant", Status: mnode.Formed, Onlines: 2, Members: roles(), Mode: consensus.ModeSync, Arbitrator: consensus.ArbitratorIdle}},
+		Metadata:   GroupRow{Group: id.Mnode, Status: meta.Formed, Onlines: 2, Members: roles(), Mode: consensus.ModeSync, Arbitrator: consensus.ArbitratorIdle},
+		Groups:     []GroupRow{{Group: 2, Database: "plant", Status: meta.Formed, Onlines: 2, Members: roles(), Mode: consensus.ModeSync, Arbitrator: consensus.ArbitratorIdle}},
 	}
 }
 
@@ -87,7 +88,7 @@ func TestFindings(t *testing.T) {
 			"ARBITRATOR_REFUSES arbitrator", "aside and start it with --enrol-key"},
 		{"the other host does not reach the arbitrator", func(o *Overview) { o.Dnodes[1].ReachesArbitrator = false },
 			"ARBITRATOR_UNREACHABLE dnode 2", "network path from it"},
-		{"the arbitrator is full", func(o *Overview) { o.Tasks = []mnode.Task{{Group: 3, ArbitratorFull: true}} },
+		{"the arbitrator is full", func(o *Overview) { o.Tasks = []plan.Task{{Group: 3, ArbitratorFull: true}} },
 			"ARBITRATOR_FULL arbitrator", "ALTER CLUSTER ARBITRATOR"},
 		{"the arbitrator's disk hangs", func(o *Overview) { o.Groups[0].Unanswered = arbitratorSilenceLimit },
 			"ARBITRATOR_UNREACHABLE arbitrator", "tarbitrator status"},
@@ -106,13 +107,13 @@ func TestFindings(t *testing.T) {
 			o.Groups[0].Members[0].Role, o.Groups[0].Mode = consensus.RoleUnsynced, consensus.ModeUnknown
 		}, "NO_MASTER database plant", "wait for an election"},
 		{"its only replica is on a dead host that is being dropped", func(o *Overview) {
-			o.Dnodes = append(o.Dnodes, DnodeRow{ID: 3, EndPoint: "c:6030", Status: DnodeDropping, Unready: mnode.Unready{Reason: "status msg timeout"}})
+			o.Dnodes = append(o.Dnodes, DnodeRow{ID: 3, EndPoint: "c:6030", Status: DnodeDropping, Unready: plan.Unready{Reason: "status msg timeout"}})
 			o.Groups[0].Members, o.Groups[0].Mode = []MemberRow{{Dnode: 3}}, consensus.ModeUnknown
 		}, "NO_MASTER database plant", "bring back dnode 3 (c:6030) with its data directory"},
 		{"a database that is being created", func(o *Overview) {
-			o.Groups[0].Members[0].Role, o.Groups[0].Mode, o.Groups[0].Status = consensus.RoleOffline, consensus.ModeUnknown, mnode.Creating
+			o.Groups[0].Members[0].Role, o.Groups[0].Mode, o.Groups[0].Status = consensus.RoleOffline, consensus.ModeUnknown, meta.Creating
 		}, "", ""},
-		{"no arbitrator is configured", func(o *Overview) { o.View.Arbitrator, o.Arbitrator = mnode.Arbitrator{}, nil },
+		{"no arbitrator is configured", func(o *Overview) { o.View.Arbitrator, o.Arbitrator = meta.Arbitrator{}, nil },
 			"NO_ARBITRATOR cluster", "ALTER CLUSTER ARBITRATOR 'HOST:6042'"},
 		{"the arbitrator was wiped", func(o *Overview) { o.groups(func(g *GroupRow) { g.Refusal = peer.UnknownGroup }) },
 			"WRONG_ARBITRATOR arbitrator", "keep both data hosts up"},
@@ -135,13 +136,13 @@ func TestFindings(t *testing.T) {
 		{"the other host is stale", func(o *Overview) { o.Dnodes[1].Stale, o.Dnodes[1].Status = true, DnodeOffline },
 			"STALE_DIRECTORY dnode 2", "restore its current data directory"},
 		{"the other host has lost its directory", func(o *Overview) {
-			o.Dnodes[1].Status, o.Dnodes[1].Cause = DnodeOffline, mnode.NewDirectory
+			o.Dnodes[1].Status, o.Dnodes[1].Cause = DnodeOffline, plan.NewDirectory
 		}, "HOST_OFFLINE dnode 2", "run RESTORE DNODE 2"},
 		{"the other host is offline for too long", func(o *Overview) {
 			o.Dnodes[1].Status, o.Dnodes[1].RemovalBlocked = DnodeOffline, "no other host can take its replicas"
 		}, "REMOVAL_BLOCKED dnode 2", "RESTORE DNODE 2"},
 		{"the other host's settings differ", func(o *Overview) {
-			o.Dnodes[1].Status, o.Dnodes[1].Cause, o.Dnodes[1].Detail = DnodeOffline, mnode.SettingsDiffer, "timezone"
+			o.Dnodes[1].Status, o.Dnodes[1].Cause, o.Dnodes[1].Detail = DnodeOffline, plan.SettingsDiffer, "timezone"
 		}, "SETTINGS_DIFFER dnode 2", "you change: timezone"},
 		{"its clock is ahead", func(o *Overview) { o.Dnodes[1].ClockOffset = time.Minute }, "CLOCK_SKEW dnode 2", "NTP"},
 		{"its clock is behind", func(o *Overview) { o.Dnodes[1].ClockOffset = -time.Minute }, "CLOCK_SKEW dnode 2", "NTP"},
@@ -215,7 +216,7 @@ func TestLosses(t *testing.T) {
 		{"a third replica is being added", func(o *Overview) {
 			o.Dnodes = append(o.Dnodes, DnodeRow{ID: 3, Status: DnodeReady})
 			o.Groups[0].Members = append(o.Groups[0].Members, MemberRow{Dnode: 3, Role: consensus.RoleUnsynced})
-			o.View.Groups[1].Members = append(o.View.Groups[1].Members, mnode.Member{Replica: 4, Dnode: 3, Joining: true})
+			o.View.Groups[1].Members = append(o.View.Groups[1].Members, meta.Member{Replica: 4, Dnode: 3, Joining: true})
 		}, consensus.ModeSync, "dnode 1: [], dnode 2: [], dnode 3: [], arbitrator: []"},
 		{"the arbitrator is far from the second host", func(o *Overview) {
 			o.Dnodes[1].Findings = []alarm.Finding{{Code: alarm.ArbitratorFar}}
@@ -227,7 +228,7 @@ func TestLosses(t *testing.T) {
 			o.Dnodes = append(o.Dnodes, DnodeRow{ID: 3, Status: DnodeReady})
 			o.Groups[0].Members = append(o.Groups[0].Members, MemberRow{Dnode: 3, Role: consensus.RoleUnsynced})
 			o.Groups[0].Mode = consensus.ModeSyncRecover
-			o.View.Groups[1].Members = []mnode.Member{{Replica: 1, Dnode: 1}, {Replica: 2, Dnode: 2}, {Replica: 4, Dnode: 3}}
+			o.View.Groups[1].Members = []meta.Member{{Replica: 1, Dnode: 1}, {Replica: 2, Dnode: 2}, {Replica: 4, Dnode: 3}}
 		}, consensus.ModeSyncRecover, "dnode 1: [], dnode 2: [], dnode 3: [], arbitrator: []"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

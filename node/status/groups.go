@@ -5,7 +5,8 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
 
 // This file computes the Overview's row for each Raft group: the role of each member, and the
@@ -15,11 +16,11 @@ import (
 
 // displayedMembers returns the data members of g, one for each dnode. If a lost replica is being replaced,
 // it returns the replacement.
-func displayedMembers(g mnode.Group) []mnode.Member {
+func displayedMembers(g meta.Group) []meta.Member {
 	data := g.Data()
-	var out []mnode.Member
+	var out []meta.Member
 	for i, m := range data {
-		if !slices.ContainsFunc(data[i+1:], func(x mnode.Member) bool { return x.Dnode == m.Dnode }) {
+		if !slices.ContainsFunc(data[i+1:], func(x meta.Member) bool { return x.Dnode == m.Dnode }) {
 			out = append(out, m)
 		}
 	}
@@ -28,7 +29,7 @@ func displayedMembers(g mnode.Group) []mnode.Member {
 
 // groupRow returns the status of g. It prefers the local replica's status to reports, so that
 // a leader change shows at once.
-func (in *Inputs) groupRow(g mnode.Group, hosts map[id.Host]hostStatus) GroupRow {
+func (in *Inputs) groupRow(g meta.Group, hosts map[id.Host]hostStatus) GroupRow {
 	row := GroupRow{Group: g.ID, Database: g.Database, Status: g.State, Age: -1}
 	own, local := in.LocalStatus(g.ID)
 	leader := own.Leader
@@ -90,7 +91,7 @@ func snapshotProgress(r id.Replica, members []consensus.MemberStatus) SnapshotPr
 
 // observedRole returns another member's role as seen by the local replica. After a leader change,
 // that is more recent than the member's report.
-func observedRole(own consensus.Status, m mnode.Member, report mnode.GroupReport) consensus.Role {
+func observedRole(own consensus.Status, m meta.Member, report plan.GroupReport) consensus.Role {
 	if m.UUID == own.Leader {
 		return consensus.RoleMaster
 	}

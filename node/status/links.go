@@ -8,7 +8,8 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
 
 // This file interprets the state of a host's connections: which peers it reaches, which ones a
@@ -52,14 +53,14 @@ func (l Links) Connected(u id.UUID) bool { return l[u] == reachConnected }
 //
 // If the arbitrator is connected, the named host is certainly needed: the arbitrator would have
 // voted for this host if it had all acknowledged entries.
-func (l Links) WaitingFor(g mnode.Group, v *mnode.View, self id.UUID) string {
+func (l Links) WaitingFor(g meta.Group, v *meta.View, self id.UUID) string {
 	return missingMembers(g, self, l, func(d id.Host) string {
 		at, _ := v.Dnode(d)
 		return at.EndPoint
 	}, v.Arbitrator.EndPoint)
 }
 
-func missingMembers(g mnode.Group, self id.UUID, linked Links, endPoint func(id.Host) string, arbitrator string) string {
+func missingMembers(g meta.Group, self id.UUID, linked Links, endPoint func(id.Host) string, arbitrator string) string {
 	var missing []string
 	for _, m := range g.Members {
 		switch {
@@ -84,7 +85,7 @@ func arbitratorName(endPoint string, emptied bool) string {
 
 // CutOff reports whether there are other hosts, and nothing answers at their addresses or at the
 // arbitrator's.
-func (l Links) CutOff(v *mnode.View, self id.UUID) bool {
+func (l Links) CutOff(v *meta.View, self id.UUID) bool {
 	others := false
 	for _, d := range v.Live() {
 		if d.UUID.IsZero() || d.UUID == self {
@@ -113,10 +114,10 @@ func AuthError(err error) error {
 }
 
 // DNSFailure returns the reason for a DNS failure, or zero if err is not one.
-func DNSFailure(err error) mnode.Unready {
+func DNSFailure(err error) plan.Unready {
 	dns, ok := errors.AsType[*net.DNSError](err)
 	if !ok {
-		return mnode.Unready{}
+		return plan.Unready{}
 	}
-	return mnode.Unready{Cause: mnode.Unresolved, Detail: dns.Name, Reason: "the name " + dns.Name + " does not resolve"}
+	return plan.Unready{Cause: plan.Unresolved, Detail: dns.Name, Reason: "the name " + dns.Name + " does not resolve"}
 }

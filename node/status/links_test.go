@@ -5,12 +5,12 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 func TestMissingMembers(t *testing.T) {
 	a, b, w := id.UUID{1}, id.UUID{2}, id.UUID{3}
-	pair := mnode.Group{Members: []mnode.Member{{Replica: 1, UUID: a, Dnode: 1}, {Replica: 2, UUID: b, Dnode: 2}, {Replica: 3, UUID: w, Witness: true}}}
+	pair := meta.Group{Members: []meta.Member{{Replica: 1, UUID: a, Dnode: 1}, {Replica: 2, UUID: b, Dnode: 2}, {Replica: 3, UUID: w, Witness: true}}}
 	for _, c := range []struct {
 		name   string
 		linked Links

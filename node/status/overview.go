@@ -10,6 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
 
 // This file defines the Overview, from which SHOW DNODES, SHOW VGROUPS, tnode status and the alarms
@@ -20,7 +22,7 @@ import (
 // come from the local replica if there is one. The rest comes from the mnode leader's last
 // response, and is shown with its age.
 type Overview struct {
-	View         *mnode.View
+	View         *meta.View
 	Self         id.Host // this host, zero until it is a member
 	Master       id.Host // the mnode leader, zero if none is known
 	Dnodes       []DnodeRow
@@ -28,7 +30,7 @@ type Overview struct {
 	Mnodes       []MnodeRow
 	Metadata     GroupRow   // the mnode's own group
 	Groups       []GroupRow // the vgroups, sorted by ID
-	Tasks        []mnode.Task
+	Tasks        []plan.Task
 	UnknownHosts []UnknownHost // hosts of other clusters that answer at firstEp or secondEp
 	Claims       []netip.Addr  // sources of unverified calls that name another cluster
 	Alive        int           // SHOW CLUSTER ALIVE: 0 no, 1 fully, 2 partly
@@ -36,27 +38,27 @@ type Overview struct {
 
 // DnodeRow is one line of SHOW DNODES.
 type DnodeRow struct {
-	ID            id.Host
-	EndPoint      string
-	Vnodes        int
-	Cores         int
-	RefusesRows   bool // as in mnode.DiskPressure
-	Status        DnodeStatus
-	Role          string // any, arb
-	Created       time.Time
-	mnode.Unready // why it is offline
+	ID           id.Host
+	EndPoint     string
+	Vnodes       int
+	Cores        int
+	RefusesRows  bool // as in plan.DiskPressure
+	Status       DnodeStatus
+	Role         string // any, arb
+	Created      time.Time
+	plan.Unready // why it is offline
 	// RemovalBlocked explains why a host that has been offline for longer than offlineThreshold
 	// is still a member. It is empty for other hosts.
 	RemovalBlocked    string
 	Version           string
-	Labels            mnode.Labels
+	Labels            meta.Labels
 	Stale             bool            // its directory is rejected as stale
 	Emptied           bool            // arbitrator only: another directory answers at its address
 	Rejection         error           // arbitrator only: why it answers but does not serve this cluster
 	ReachesArbitrator bool            // it has an authenticated connection to the arbitrator
 	ClockOffset       time.Duration   // its clock minus this host's, from its report; zero for this host
 	Findings          []alarm.Finding // the problems that it reports about itself
-	Scrub             mnode.Scrub
+	Scrub             plan.Scrub
 	Age               time.Duration // age of the information; negative if there is none
 }
 
@@ -86,7 +88,7 @@ type MnodeRow struct {
 type GroupRow struct {
 	Group      id.Group
 	Database   string
-	Status     mnode.GroupState
+	Status     meta.GroupState
 	Tables     int64
 	Onlines    int // members that are master or slave
 	Members    []MemberRow
@@ -107,7 +109,7 @@ type MemberRow struct {
 	Role     consensus.Role
 	Fault    string
 	Snapshot SnapshotProgress
-	// FailedEntry is as in mnode.GroupReport.
+	// FailedEntry is as in plan.GroupReport.
 	FailedEntry id.Index `json:",omitzero"`
 }
 
@@ -119,22 +121,22 @@ type SnapshotProgress struct{ Done, Bytes uint64 }
 // nil, and must not block.
 type Inputs struct {
 	Now      time.Time
-	View     *mnode.View
+	View     *meta.View
 	Interval time.Duration // between status reports
 
 	// The observing host.
 	Self        id.Host // zero until it is a member
 	Directory   id.UUID // the UUID of its data directory
-	OwnReport   func() mnode.Report
+	OwnReport   func() plan.Report
 	LocalStatus func(id.Group) (consensus.Status, bool) // of its replica of a group, if it has one
 
 	// Information from the mnode leader.
 	Master        id.Host                   // the leader; zero if none is known
 	NoMaster      bool                      // this host's reports go unanswered
 	Reports       map[id.Host]mnode.Relayed // the last report of each host, and its age at Now
-	OwnUnready    mnode.Unready             // why the leader considers this host not ready
+	OwnUnready    plan.Unready              // why the leader considers this host not ready
 	Problems      map[id.Host]mnode.DnodeProblem
-	Tasks         []mnode.Task
+	Tasks         []plan.Task
 	ArbitratorAge time.Duration // time since the leader heard from the arbitrator; negative if unknown
 
 	// This host's own observations of other machines.
@@ -147,7 +149,7 @@ type Inputs struct {
 	// Gone returns why a host appears to have gone after lastContact, or "".
 	Gone func(u id.UUID, lastContact time.Time) string
 	// Probed returns the problem that a call to a disconnected dnode's endpoint found, or zero.
-	Probed func(mnode.Dnode) mnode.Unready
+	Probed func(meta.Dnode) plan.Unready
 }
 
 // Build returns the cluster's status as seen from the host that supplied in.
@@ -165,7 +167,7 @@ func Build(in *Inputs) Overview {
 	for _, g := range v.Groups {
 		row := in.groupRow(g, hosts)
 		if g.ID != id.Mnode {
-			if g.State != mnode.Dropping && !v.InTrash(g.ID) {
+			if g.State != meta.Dropping && !v.InTrash(g.ID) {
 				o.Groups = append(o.Groups, row)
 			}
 			continue
@@ -177,7 +179,7 @@ func Build(in *Inputs) Overview {
 		}
 	}
 	o.Alive = clusterAlive(o)
-	o.Tasks = mnode.WithRecorded(v, in.Now, in.Tasks)
+	o.Tasks = plan.WithRecordedTasks(v, in.Now, in.Tasks)
 	return o
 }
 

@@ -7,7 +7,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file derives the cluster's fault tolerance from an Overview: the replication mode, the
@@ -16,7 +16,7 @@ import (
 // a planned shutdown uses fresh information instead; see verdict.go.
 
 // missingReplicas returns how many voting data replicas vgroup g lacks, and how many replicas are being added.
-func missingReplicas(g mnode.Group, v *mnode.View) (lacks, joining int) {
+func missingReplicas(g meta.Group, v *meta.View) (lacks, joining int) {
 	db, known := v.Database(g.Database)
 	if !known {
 		return 0, 0
@@ -53,7 +53,7 @@ func (o Overview) Mode() consensus.Mode {
 	}
 	mode := consensus.ModeSync
 	for _, g := range o.Groups {
-		if g.Status == mnode.Formed {
+		if g.Status == meta.Formed {
 			mode = min(mode, g.Safety())
 		}
 	}
@@ -139,7 +139,7 @@ func (o Overview) reachesArbitrator(host id.Host) bool {
 }
 
 // learners maps each data host of g to whether its replica is still a learner.
-func learners(g mnode.Group) map[id.Host]bool {
+func learners(g meta.Group) map[id.Host]bool {
 	out := map[id.Host]bool{}
 	for _, m := range g.Data() {
 		out[m.Dnode] = m.Joining

@@ -7,29 +7,29 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // A database that is configured for two replicas and has one is not in sync, even if that replica
 // is healthy.
 func TestSafetyCountsConfiguredReplicas(t *testing.T) {
-	view := &mnode.View{Databases: []mnode.Database{{Name: "d", Options: mnode.Options{Replica: 2}}}}
-	one := mnode.Member{Replica: 1, Dnode: 1}
+	view := &meta.View{Databases: []meta.Database{{Name: "d", Options: meta.Options{Replica: 2}}}}
+	one := meta.Member{Replica: 1, Dnode: 1}
 	for _, c := range []struct {
 		name  string
-		other []mnode.Member
+		other []meta.Member
 		raft  consensus.Mode
 		want  consensus.Mode
 	}{
-		{"both", []mnode.Member{{Replica: 2, Dnode: 2}}, consensus.ModeSync, consensus.ModeSync},
-		{"both, one offline", []mnode.Member{{Replica: 2, Dnode: 2}}, consensus.ModeAsync, consensus.ModeAsync},
+		{"both", []meta.Member{{Replica: 2, Dnode: 2}}, consensus.ModeSync, consensus.ModeSync},
+		{"both, one offline", []meta.Member{{Replica: 2, Dnode: 2}}, consensus.ModeAsync, consensus.ModeAsync},
 		{"one alone", nil, consensus.ModeSync, consensus.ModeAsync},
-		{"the other is being added", []mnode.Member{{Replica: 2, Dnode: 2, Joining: true}}, consensus.ModeSync, consensus.ModeSyncRecover},
-		{"the other leaves", []mnode.Member{{Replica: 2, Dnode: 2, Leaving: true}}, consensus.ModeSync, consensus.ModeAsync},
-		{"the arbitrator does not count", []mnode.Member{{Replica: 3, Witness: true}}, consensus.ModeSync, consensus.ModeAsync},
+		{"the other is being added", []meta.Member{{Replica: 2, Dnode: 2, Joining: true}}, consensus.ModeSync, consensus.ModeSyncRecover},
+		{"the other leaves", []meta.Member{{Replica: 2, Dnode: 2, Leaving: true}}, consensus.ModeSync, consensus.ModeAsync},
+		{"the arbitrator does not count", []meta.Member{{Replica: 3, Witness: true}}, consensus.ModeSync, consensus.ModeAsync},
 		{"no master", nil, consensus.ModeUnknown, consensus.ModeUnknown},
 	} {
-		g := mnode.Group{ID: 2, Database: "d", Members: append([]mnode.Member{one}, c.other...)}
+		g := meta.Group{ID: 2, Database: "d", Members: append([]meta.Member{one}, c.other...)}
 		row := GroupRow{Mode: c.raft}
 		row.Missing, row.Joining = missingReplicas(g, view)
 		if got := row.Safety(); got != c.want {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file makes the decision of tnode safe: whether a machine can be switched off without making
@@ -28,18 +28,18 @@ type Verdict struct {
 }
 
 // machines lists the data hosts, and the arbitrator as dnode zero.
-func machines(v *mnode.View) []mnode.Dnode {
+func machines(v *meta.View) []meta.Dnode {
 	all := v.Live()
 	if a := v.Arbitrator; a.EndPoint != "" {
-		all = append(all, mnode.Dnode{EndPoint: a.EndPoint, UUID: a.UUID})
+		all = append(all, meta.Dnode{EndPoint: a.EndPoint, UUID: a.UUID})
 	}
 	return all
 }
 
 // FindMachine returns the machine that name identifies. name is a dnode ID, an endpoint, a host
 // name with or without its domain, or "arbitrator". It is an error unless exactly one matches.
-func FindMachine(v *mnode.View, name string) (mnode.Dnode, error) {
-	var found []mnode.Dnode
+func FindMachine(v *meta.View, name string) (meta.Dnode, error) {
+	var found []meta.Dnode
 	var choices []string
 	for _, d := range machines(v) {
 		key := "arbitrator"
@@ -61,18 +61,18 @@ func FindMachine(v *mnode.View, name string) (mnode.Dnode, error) {
 	}
 	switch list := strings.Join(choices, ", "); len(found) {
 	case 0:
-		return mnode.Dnode{}, fmt.Errorf("this cluster has no machine %q: specify one of %s", name, list)
+		return meta.Dnode{}, fmt.Errorf("this cluster has no machine %q: specify one of %s", name, list)
 	case 1:
 		return found[0], nil
 	default:
-		return mnode.Dnode{}, fmt.Errorf("%d members run on %s, and would stop together: to stop only one, specify it: %s", len(found), name, list)
+		return meta.Dnode{}, fmt.Errorf("%d members run on %s, and would stop together: to stop only one, specify it: %s", len(found), name, list)
 	}
 }
 
 // CheckSafety applies R48 to every group of which machine is a member, and adds the obstacles that
 // only the metadata shows. current is whether the mnode leader has confirmed v. leaderSearch is the
 // longest time that a host without a replica of a group needs to find its new leader.
-func CheckSafety(v *mnode.View, current bool, reports core.HealthReports, machine mnode.Dnode, leaderSearch time.Duration) Verdict {
+func CheckSafety(v *meta.View, current bool, reports core.HealthReports, machine meta.Dnode, leaderSearch time.Duration) Verdict {
 	out := Verdict{Dnode: machine.ID, EndPoint: machine.EndPoint, Drained: v.Drained(machine.ID)}
 	addReason := func(reason string) {
 		if !slices.Contains(out.Reasons, reason) {
@@ -82,17 +82,17 @@ func CheckSafety(v *mnode.View, current bool, reports core.HealthReports, machin
 	if !current {
 		addReason("this host cannot reach the mnode master: run tnode status, or try another host")
 	}
-	if v.Drain != (mnode.Drain{}) && !out.Drained {
+	if v.Drain != (meta.Drain{}) && !out.Drained {
 		addReason(v.Drain.ConflictMessage())
 	}
 	for _, db := range v.Databases {
-		if db.Split.Phase == mnode.Sealed {
+		if db.Split.Phase == meta.Sealed {
 			addReason("database " + db.Name + " is switching to its new vgroups: try again in a few seconds")
 		}
 	}
 	for _, g := range v.Groups {
-		member := slices.ContainsFunc(g.Members, func(m mnode.Member) bool { return m.UUID == machine.UUID && !m.Leaving })
-		if !member || g.State == mnode.Dropping || v.InTrash(g.ID) { // no client waits for these, and their data stays on disk
+		member := slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.UUID == machine.UUID && !m.Leaving })
+		if !member || g.State == meta.Dropping || v.InTrash(g.ID) { // no client waits for these, and their data stays on disk
 			continue
 		}
 		verdict := reports.Without(machine.UUID, g.ID)
@@ -118,24 +118,24 @@ func CheckSafety(v *mnode.View, current bool, reports core.HealthReports, machin
 
 // changePlanned reports whether the metadata plans a change of g's voters. A health check covers
 // only the current voters, and the change may be proposed just after machine is switched off.
-func changePlanned(v *mnode.View, g mnode.Group, machine id.UUID) bool {
-	joins := g.IsMoving() || slices.ContainsFunc(g.Members, func(m mnode.Member) bool { return m.Joining })
-	voters := slices.DeleteFunc(g.Data(), func(m mnode.Member) bool { return m.Joining })
+func changePlanned(v *meta.View, g meta.Group, machine id.UUID) bool {
+	joins := g.IsMoving() || slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Joining })
+	voters := slices.DeleteFunc(g.Data(), func(m meta.Member) bool { return m.Joining })
 	db, known := v.DatabaseOf(g)
-	leaves := slices.ContainsFunc(g.Members, func(m mnode.Member) bool {
+	leaves := slices.ContainsFunc(g.Members, func(m meta.Member) bool {
 		d, _ := v.Dnode(m.Dnode)
 		return m.UUID != machine && !m.Leaving && (d.Dropping || m.Witness && m.UUID != v.Arbitrator.UUID)
 	})
-	return g.State == mnode.Creating || joins || leaves || known && len(voters) > db.Options.Replica
+	return g.State == meta.Creating || joins || leaves || known && len(voters) > db.Options.Replica
 }
 
 // explainObstacle returns a description of an obstacle, with a remedy.
-func explainObstacle(v *mnode.View, g mnode.Group, reports core.HealthReports, verdict core.Verdict) string {
+func explainObstacle(v *meta.View, g meta.Group, reports core.HealthReports, verdict core.Verdict) string {
 	name := func(u id.UUID) string {
 		if m, data := g.On(u); data {
-			return mnode.MachineName(m.Dnode)
+			return meta.MachineName(m.Dnode)
 		}
-		return mnode.MachineName(0)
+		return meta.MachineName(0)
 	}
 	object, addReplica := "the metadata", "add a host, with numOfMnodes above 1"
 	if g.ID != id.Mnode {

@@ -9,29 +9,29 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // safetyInput holds all inputs of CheckSafety. The first host leads and the second follows.
 type safetyInput struct {
-	*mnode.View
+	*meta.View
 	stale        bool
 	lead, follow core.GroupHealth
 	unfit        string // HealthReport.Unfit of the second host
 }
 
 func healthySafetyInput() *safetyInput {
-	q := &safetyInput{View: &mnode.View{
-		Level: level.Newest, Arbitrator: mnode.Arbitrator{EndPoint: "10.0.0.9:6042", UUID: id.UUID{3}},
-		Dnodes:    []mnode.Dnode{{ID: 1, EndPoint: "a.example.com:6030", UUID: id.UUID{1}}, {ID: 2, EndPoint: "10.0.0.9:6030", UUID: id.UUID{2}}},
-		Databases: []mnode.Database{{Name: "d", Options: mnode.Options{Replica: 2}, Groups: []id.Group{2}}},
-		Groups:    []mnode.Group{{ID: 2, Database: "d", State: mnode.Formed}},
+	q := &safetyInput{View: &meta.View{
+		Level: level.Newest, Arbitrator: meta.Arbitrator{EndPoint: "10.0.0.9:6042", UUID: id.UUID{3}},
+		Dnodes:    []meta.Dnode{{ID: 1, EndPoint: "a.example.com:6030", UUID: id.UUID{1}}, {ID: 2, EndPoint: "10.0.0.9:6030", UUID: id.UUID{2}}},
+		Databases: []meta.Database{{Name: "d", Options: meta.Options{Replica: 2}, Groups: []id.Group{2}}},
+		Groups:    []meta.Group{{ID: 2, Database: "d", State: meta.Formed}},
 	}}
 	s := core.Status{Group: 2, Self: 1, Term: 5, Leader: id.UUID{1}, Role: core.RoleMaster, Arbitrator: core.ArbitratorIdle}
 	for i, d := range machines(q.View) {
 		m := core.Member{Replica: id.Replica(i + 1), UUID: d.UUID, Witness: d.ID == 0}
 		s.Members = append(s.Members, core.MemberStatus{Member: m, Role: core.RoleSlave})
-		q.Groups[0].Members = append(q.Groups[0].Members, mnode.Member{Replica: m.Replica, Dnode: d.ID, UUID: d.UUID, Witness: m.Witness})
+		q.Groups[0].Members = append(q.Groups[0].Members, meta.Member{Replica: m.Replica, Dnode: d.ID, UUID: d.UUID, Witness: m.Witness})
 	}
 	q.lead = core.GroupHealth{Status: s, Answers: map[id.Replica]time.Duration{1: 0, 2: 0, 3: 0}}
 	s.Self, s.Role, s.Arbitrator = 2, core.RoleSlave, core.ArbitratorNone
@@ -51,7 +51,7 @@ func TestCheckSafety(t *testing.T) {
 		{"far arbitrator", "1", func(q *safetyInput) { q.follow.Answers[3], q.follow.ElectionExtension = time.Second, 2*time.Second }, "yes 7.1s"},
 		{"not known to be far", "1", func(q *safetyInput) { q.follow.Answers[3] = time.Second }, "too slowly for electionTimeout"},
 		{"an update to the arbitrator was lost", "2", func(q *safetyInput) { q.lead.Resend = time.Second }, "yes 1.1s"},
-		{"a third host forwards", "1", func(q *safetyInput) { q.Dnodes = append(q.Dnodes, mnode.Dnode{ID: 3}) }, "yes 1.35s"},
+		{"a third host forwards", "1", func(q *safetyInput) { q.Dnodes = append(q.Dnodes, meta.Dnode{ID: 3}) }, "yes 1.35s"},
 		{"stale view", "2", func(q *safetyInput) { q.stale = true }, "cannot reach the mnode master"},
 		{"another is drained", "2", func(q *safetyInput) { q.Drain.Since = time.Now() }, "tnode undrain arbitrator"},
 		{"itself is drained", "2", func(q *safetyInput) { q.Drain.Dnode = 2 }, "yes"},
@@ -67,7 +67,7 @@ func TestCheckSafety(t *testing.T) {
 		{"joint", "2", func(q *safetyInput) { q.lead.Changing = true }, "is changing"},
 		{"joins", "2", func(q *safetyInput) { q.Groups[0].Members[1].Joining = true }, "is changing"},
 		{"a third host joins", "2", func(q *safetyInput) {
-			q.Groups[0].Members = append(q.Groups[0].Members, mnode.Member{Replica: 4, Dnode: 3, UUID: id.UUID{4}, Joining: true})
+			q.Groups[0].Members = append(q.Groups[0].Members, meta.Member{Replica: 4, Dnode: 3, UUID: id.UUID{4}, Joining: true})
 		}, "is changing"},
 		{"a move has been ordered", "2", func(q *safetyInput) { q.Groups[0].Move.Number = 7 }, "is changing"},
 		{"the arbitrator has yet to join", "2", func(q *safetyInput) {
@@ -78,7 +78,7 @@ func TestCheckSafety(t *testing.T) {
 		{"two voters", "2", func(q *safetyInput) { q.lead.Members = q.lead.Members[:2] }, "no majority"},
 		{"one replica", "1", func(q *safetyInput) { q.lead.Members = q.lead.Members[:1] }, "ALTER DATABASE d REPLICA 2"},
 		{"one replica, in the trash", "1", func(q *safetyInput) {
-			q.lead.Members, q.Trash, q.Databases = q.lead.Members[:1], []mnode.Trashed{{Database: q.Databases[0]}}, nil
+			q.lead.Members, q.Trash, q.Databases = q.lead.Members[:1], []meta.Trashed{{Database: q.Databases[0]}}, nil
 		}, "yes"},
 	} {
 		q := healthySafetyInput()
@@ -104,7 +104,7 @@ func TestFindMachine(t *testing.T) {
 		"10.0.0.9": "2 members run on", "10": "this cluster has no machine", "": "this cluster has no machine",
 	} {
 		d, err := FindMachine(healthySafetyInput().View, name)
-		got := mnode.MachineName(d.ID)
+		got := meta.MachineName(d.ID)
 		if err != nil {
 			got = err.Error()
 		}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
@@ -39,7 +39,7 @@ func TestOfflineReasons(t *testing.T) {
 	awaitServing(t, a)
 	c := dial(t, a)
 	for _, endPoint := range []string{misconfigured.Peer, founder.Peer, typo + ":6030"} {
-		query(t, c, "CREATE DNODE '"+endPoint+"'"+mnode.ProofClause(endPoint, id.UUID{1}))
+		query(t, c, "CREATE DNODE '"+endPoint+"'"+meta.ProofClause(endPoint, id.UUID{1}))
 	}
 	keys := "arbitrator '127.0.0.1:1' (master: '" + arb.Peer + "'), offlineThreshold '60' (master: '864000')"
 	for why, advice := range map[string][]string{

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // The limits of the smaller host bound both hosts, whichever leads a vgroup.
@@ -26,7 +26,7 @@ func TestQuotasOfTheSmallerHost(t *testing.T) {
 		return err != nil
 	}
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 2")
-	if !refused(mnode.CodeOutOfVnodes, "CREATE DATABASE e REPLICA 2") {
+	if !refused(meta.CodeOutOfVnodes, "CREATE DATABASE e REPLICA 2") {
 		t.Error("dnode 2 got more than two vgroups")
 	}
 	const stable = "d.s (ts TIMESTAMP, v INT) TAGS (site VARCHAR(100))"
@@ -41,7 +41,7 @@ func TestQuotasOfTheSmallerHost(t *testing.T) {
 		}
 		return s
 	}
-	for n := 0; !refused(mnode.CodeOutOfMemory, create(n, 100)); n += 100 {
+	for n := 0; !refused(meta.CodeOutOfMemory, create(n, 100)); n += 100 {
 		if n > 2200 { // each table takes more than 1,000 bytes
 			t.Fatalf("%d tables were accepted", n)
 		}
@@ -51,7 +51,7 @@ func TestQuotasOfTheSmallerHost(t *testing.T) {
 		wide += fmt.Sprintf(", c%d INT", i)
 	}
 	wide += ") TAGS (t INT)"
-	if !refused(mnode.CodeOutOfMemory, wide) {
+	if !refused(meta.CodeOutOfMemory, wide) {
 		t.Error("a super table was accepted at the limit")
 	}
 	query(t, c, "CREATE STABLE IF NOT EXISTS "+strings.Replace(wide, "CREATE STABLE d.wide", "d.s", 1))
@@ -60,5 +60,5 @@ func TestQuotasOfTheSmallerHost(t *testing.T) {
 
 	query(t, c, "DROP STABLE d.s")
 	query(t, c, "PURGE STABLE d.s")
-	await(t, "the purge frees the memory", func() bool { return !refused(mnode.CodeOutOfMemory, wide) })
+	await(t, "the purge frees the memory", func() bool { return !refused(meta.CodeOutOfMemory, wide) })
 }

@@ -7,10 +7,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
 	"github.com/tarbitrator/tarbitrator/replication"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/replication/delta"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // TestEndpointsRevealNoOtherDatabase checks the endpoints of pipes, backup and restore.
@@ -29,11 +30,11 @@ func TestEndpointsRevealNoOtherDatabase(t *testing.T) {
 		return fmt.Sprint(answer, err)
 	}
 	answers := func(user, db string) []string {
-		sink := pipes.NewClient(mnode.PipeSink{URLs: []string{"http://" + h.HTTP}, User: user, Password: "something"})
+		sink := pipes.NewClient(meta.PipeSink{URLs: []string{"http://" + h.HTTP}, User: user, Password: "something"})
 		defer sink.Close()
-		stream := vnode.StreamID{Source: 77, Group: 2, Pipe: 1}
-		_, greeted := sink.Greet(t.Context(), replication.Hello{Stream: stream, Database: db, Options: mnode.DefaultOptions()})
-		_, delivered := sink.Deliver(t.Context(), replication.Request{Database: db, Group: 3, Delivery: vnode.Delivery{Stream: stream}})
+		stream := op.StreamID{Source: 77, Group: 2, Pipe: 1}
+		_, greeted := sink.Greet(t.Context(), replication.Hello{Stream: stream, Database: db, Options: meta.DefaultOptions()})
+		_, delivered := sink.Deliver(t.Context(), replication.Request{Database: db, Group: 3, Delivery: delta.Delivery{Stream: stream}})
 		return []string{
 			fmt.Sprint(greeted), fmt.Sprint(delivered),
 			call(user, http.MethodPost, "/api/v1/restore/"+db, "x"), call(user, http.MethodPost, "/api/v1/backup/done", db),

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // TestInsertThroughAReturningHost recreates a table with another column order while a host is
@@ -46,7 +46,7 @@ func TestSuperTableWithHostOffline(t *testing.T) {
 	_, a, b, c := startPair(t)
 	query(t, c, "CREATE DATABASE d REPLICA 1 VGROUPS 2")
 	query(t, c, "CREATE STABLE d.old (ts TIMESTAMP, n BIGINT) TAGS (x INT)")
-	kept := "d." + []string{"t", "w"}[slices.Index(column(t, query(t, c, "SHOW d.VGROUPS"), "v1_dnode"), "1")^mnode.Shard("t", 2)] // its first vgroup is on a
+	kept := "d." + []string{"t", "w"}[slices.Index(column(t, query(t, c, "SHOW d.VGROUPS"), "v1_dnode"), "1")^meta.Shard("t", 2)] // its first vgroup is on a
 	query(t, c, "CREATE STABLE "+kept+" (ts TIMESTAMP, n BIGINT) TAGS (x INT)")
 	b.StopWith(syscall.SIGKILL)
 	c = dialLongTimeout(t, a)

@@ -16,7 +16,8 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
@@ -33,9 +34,9 @@ import (
 // Host is the interface to the local host.
 type Host interface {
 	replication.Host
-	Refresh(ctx context.Context) (*mnode.View, error)
-	CreateDatabase(ctx context.Context, name string, o mnode.Options, owner string) error
-	Exec(ctx context.Context, c mnode.Command) error
+	Refresh(ctx context.Context) (*meta.View, error)
+	CreateDatabase(ctx context.Context, name string, o meta.Options, owner string) error
+	Exec(ctx context.Context, c command.Command) error
 	// URLs returns the value for Welcome.Hosts. RecordHandshake records a stream that has completed
 	// the handshake or is waiting for a dropped database.
 	URLs() map[id.Host]string
@@ -177,7 +178,7 @@ const restoredAdvice = "database %[1]s holds data restored from a backup at %[2]
 func (h *handler) checkRestored(ctx context.Context, s access.Session, hello replication.Hello, empty bool) error {
 	db, _ := h.host.View().Database(hello.Database)
 	if empty && !db.Restored && !db.Matches(hello.Mark) {
-		if err := h.host.Exec(ctx, mnode.InheritRestoreMark{Database: hello.Database, RestoreID: hello.Mark.RestoreID}); err != nil {
+		if err := h.host.Exec(ctx, command.InheritRestoreMark{Database: hello.Database, RestoreID: hello.Mark.RestoreID}); err != nil {
 			return fmt.Errorf("inherit the restore mark: %w", err)
 		}
 		h.rights.AuditChange(s, "pipe: inherit the restore mark", hello.Database)
@@ -196,13 +197,13 @@ func (h *handler) checkRestored(ctx context.Context, s access.Session, hello rep
 
 // recordSchemaOwner records a newer schema owner. Replication must continue while the mnode has
 // no leader, so a failure is only logged, and the next handshake retries.
-func (h *handler) recordSchemaOwner(ctx context.Context, s access.Session, database string, owner mnode.SchemaOwner) {
+func (h *handler) recordSchemaOwner(ctx context.Context, s access.Session, database string, owner meta.SchemaOwner) {
 	if !owner.Supersedes(h.host.View().SchemaOwner(database)) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout/2)
 	defer cancel()
-	if err := h.host.Exec(ctx, mnode.SetSchemaOwner{Database: database, Owner: owner}); err != nil {
+	if err := h.host.Exec(ctx, command.SetSchemaOwner{Database: database, Owner: owner}); err != nil {
 		h.log.Debug("recording the schema owner failed", "database", database, "err", err)
 		return
 	}
@@ -261,7 +262,7 @@ func (h *handler) createDatabase(ctx context.Context, s access.Session, hello *r
 	switch err = h.host.CreateDatabase(ctx, name, o, owner); {
 	case err == nil:
 		h.rights.AuditChange(s, "pipe: create database with "+o.String(), name)
-	case errors.Is(err, &mnode.Error{Code: mnode.CodeDatabaseExists}), errors.Is(err, &mnode.Error{Code: mnode.CodeCreating}): // by another stream
+	case errors.Is(err, &meta.Error{Code: meta.CodeDatabaseExists}), errors.Is(err, &meta.Error{Code: meta.CodeCreating}): // by another stream
 		_, err = h.host.Refresh(ctx)
 	}
 	return err
@@ -300,7 +301,7 @@ func (h *handler) importUsers(ctx context.Context, s access.Session, body []byte
 	importer, _ := h.host.View().User(s.User)
 	imported := 0
 	for _, offered := range offer.Users {
-		offered.Grants = slices.DeleteFunc(offered.Grants, func(g mnode.Grant) bool { return !importer.MayReplicate(g.Database) })
+		offered.Grants = slices.DeleteFunc(offered.Grants, func(g meta.Grant) bool { return !importer.MayReplicate(g.Database) })
 		u, missing := h.host.View().MissingUser(offered)
 		if !missing {
 			continue
@@ -308,7 +309,7 @@ func (h *handler) importUsers(ctx context.Context, s access.Session, body []byte
 		if err := sql.CheckUserName(u.Name); err != nil {
 			return nil, err
 		}
-		if err := h.host.Exec(ctx, mnode.AdoptUser{User: u}); err != nil {
+		if err := h.host.Exec(ctx, command.AdoptUser{User: u}); err != nil {
 			return nil, fmt.Errorf("import user %s: %w", u.Name, err)
 		}
 		imported++

@@ -13,38 +13,40 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
 	"github.com/tarbitrator/tarbitrator/replication"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/replication/delta"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // fakeSink is a cluster of two hosts with a database d, whose vgroup has no leader. Every user's
 // password is "right", and only root has privileges.
 type fakeSink struct {
 	Host
-	view    mnode.View
-	created []mnode.Options
+	view    meta.View
+	created []meta.Options
 }
 
-func (s *fakeSink) View() *mnode.View               { return &s.view }
+func (s *fakeSink) View() *meta.View                { return &s.view }
 func (*fakeSink) RecordHandshake(replication.Hello) {}
 
-func (s *fakeSink) Refresh(context.Context) (*mnode.View, error) { return &s.view, nil }
-func (*fakeSink) Now() time.Time                                 { return time.Now() }
-func (*fakeSink) Origin() id.Cluster                             { return 2 }
-func (*fakeSink) PasswordHash(string) (string, bool)             { return "hash", true }
-func (*fakeSink) HasDefaultPassword(string) bool                 { return false }
-func (*fakeSink) VerifyPassword(_, password string) bool         { return password == "right" }
+func (s *fakeSink) Refresh(context.Context) (*meta.View, error) { return &s.view, nil }
+func (*fakeSink) Now() time.Time                                { return time.Now() }
+func (*fakeSink) Origin() id.Cluster                            { return 2 }
+func (*fakeSink) PasswordHash(string) (string, bool)            { return "hash", true }
+func (*fakeSink) HasDefaultPassword(string) bool                { return false }
+func (*fakeSink) VerifyPassword(_, password string) bool        { return password == "right" }
 
 func (*fakeSink) Forward(_ context.Context, g id.Group, _ string, _ []byte) ([]byte, error) {
 	return nil, &outcome.NoMasterError{Group: g}
 }
 
-func (s *fakeSink) CreateDatabase(_ context.Context, _ string, o mnode.Options, _ string) error {
+func (s *fakeSink) CreateDatabase(_ context.Context, _ string, o meta.Options, _ string) error {
 	s.created = append(s.created, o)
 	return nil
 }
@@ -61,10 +63,10 @@ func (*fakeSink) Allow(_ context.Context, s access.Session, _ fmt.Stringer, _ ..
 }
 
 func newSink() *fakeSink {
-	return &fakeSink{view: mnode.View{
-		Level: level.Newest, DroppedNames: []string{"gone"}, Arbitrator: mnode.Arbitrator{EndPoint: "w:6042"},
-		Dnodes:    []mnode.Dnode{{ID: 1, UUID: id.UUID{1}}, {ID: 2, UUID: id.UUID{2}}},
-		Databases: []mnode.Database{{Name: "d", Options: mnode.DefaultOptions(), Groups: []id.Group{2}}},
+	return &fakeSink{view: meta.View{
+		Level: level.Newest, DroppedNames: []string{"gone"}, Arbitrator: meta.Arbitrator{EndPoint: "w:6042"},
+		Dnodes:    []meta.Dnode{{ID: 1, UUID: id.UUID{1}}, {ID: 2, UUID: id.UUID{2}}},
+		Databases: []meta.Database{{Name: "d", Options: meta.DefaultOptions(), Groups: []id.Group{2}}},
 	}}
 }
 
@@ -92,10 +94,10 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 		{"root", "right", "gone", 1, "refused: database gone was dropped", "stale"},
 		{"root", "right", "new", 1, "stale", "stale"}, // vgroup 2 belongs to another database
 	} {
-		client := pipes.NewClient(mnode.PipeSink{URLs: []string{httpServer.URL}, User: c.user, Password: c.password})
-		stream := vnode.StreamID{Source: c.source, Sink: 2}
-		_, greeted := client.Greet(t.Context(), replication.Hello{Stream: stream, Database: c.database, Options: mnode.DefaultOptions()})
-		_, delivered := client.Deliver(t.Context(), replication.Request{Database: c.database, Group: 2, Delivery: vnode.Delivery{Stream: stream}})
+		client := pipes.NewClient(meta.PipeSink{URLs: []string{httpServer.URL}, User: c.user, Password: c.password})
+		stream := op.StreamID{Source: c.source, Sink: 2}
+		_, greeted := client.Greet(t.Context(), replication.Hello{Stream: stream, Database: c.database, Options: meta.DefaultOptions()})
+		_, delivered := client.Deliver(t.Context(), replication.Request{Database: c.database, Group: 2, Delivery: delta.Delivery{Stream: stream}})
 		client.Close()
 		for err, want := range map[error]string{greeted: c.greet, delivered: c.deliver} {
 			if got := fmt.Sprintf("%s: %v", replication.FailureOf(err).Cause, err); !strings.HasPrefix(got, want) {
@@ -150,11 +152,11 @@ func FuzzBodies(f *testing.F) {
 }
 
 func TestCheckRestored(t *testing.T) {
-	var none mnode.RestoreMark
-	one, two := mnode.RestoreMark{Restored: true, RestoreID: 1}, mnode.RestoreMark{Restored: true, RestoreID: 2}
-	cleared := mnode.RestoreMark{RestoreID: 1}
+	var none meta.RestoreMark
+	one, two := meta.RestoreMark{Restored: true, RestoreID: 1}, meta.RestoreMark{Restored: true, RestoreID: 2}
+	cleared := meta.RestoreMark{RestoreID: 1}
 	for name, c := range map[string]struct {
-		source, sink mnode.RestoreMark
+		source, sink meta.RestoreMark
 		empty        bool
 		refusal      string
 	}{
@@ -179,9 +181,9 @@ func TestCheckRestored(t *testing.T) {
 	}
 }
 
-func (s *fakeSink) Exec(_ context.Context, c mnode.Command) error {
-	if c, ok := c.(mnode.InheritRestoreMark); ok {
-		s.view.Databases[0].RestoreMark = mnode.RestoreMark{Restored: true, RestoreID: c.RestoreID}
+func (s *fakeSink) Exec(_ context.Context, c command.Command) error {
+	if c, ok := c.(command.InheritRestoreMark); ok {
+		s.view.Databases[0].RestoreMark = meta.RestoreMark{Restored: true, RestoreID: c.RestoreID}
 	}
 	return nil
 }
@@ -190,7 +192,7 @@ func TestInvalidNamesAreRejected(t *testing.T) {
 	s := newSink()
 	h := &handler{rights: s, host: s, log: discardLog}
 	root := access.Session{User: "root"}
-	if err := h.createDatabase(t.Context(), root, &replication.Hello{Database: "a\nb", Options: mnode.DefaultOptions()}); err == nil {
+	if err := h.createDatabase(t.Context(), root, &replication.Hello{Database: "a\nb", Options: meta.DefaultOptions()}); err == nil {
 		t.Error("a database with a newline in its name was created")
 	}
 	if _, err := h.importUsers(t.Context(), root, []byte(`{"Users":[{"Name":"a\nb"}]}`)); err == nil {
@@ -200,21 +202,21 @@ func TestInvalidNamesAreRejected(t *testing.T) {
 
 // A backup stores options as SQL, so options that SQL refuses could not be restored.
 func TestInvalidOptionsAreRejected(t *testing.T) {
-	others := func(list ...mnode.Option) func(*mnode.Options) { return func(o *mnode.Options) { o.Others = list } }
-	comp := mnode.Option{Name: "comp", Value: "1"}
+	others := func(list ...meta.Option) func(*meta.Options) { return func(o *meta.Options) { o.Others = list } }
+	comp := meta.Option{Name: "comp", Value: "1"}
 	for name, c := range map[string]struct {
-		change func(*mnode.Options)
+		change func(*meta.Options)
 		valid  bool
 	}{
-		"valid":               {others(mnode.Option{Name: "comment", Value: "it's \\ a\nb"}, comp, mnode.Option{Name: "quorum", Value: "2"}), true},
-		"negative duration":   {func(o *mnode.Options) { o.DurationMinutes = -7 }, false},
-		"duration above KEEP": {func(o *mnode.Options) { o.KeepMinutes = 1 }, false},
-		"unknown":             {others(mnode.Option{Name: "x", Value: "; DROP DATABASE d"}), false},
+		"valid":               {others(meta.Option{Name: "comment", Value: "it's \\ a\nb"}, comp, meta.Option{Name: "quorum", Value: "2"}), true},
+		"negative duration":   {func(o *meta.Options) { o.DurationMinutes = -7 }, false},
+		"duration above KEEP": {func(o *meta.Options) { o.KeepMinutes = 1 }, false},
+		"unknown":             {others(meta.Option{Name: "x", Value: "; DROP DATABASE d"}), false},
 		"twice":               {others(comp, comp), false},
-		"hidden in a value":   {others(mnode.Option{Name: "comp", Value: "1 REPLICATE 0"}), false},
-		"hidden in a name":    {others(mnode.Option{Name: "comp 1 cache", Value: "1"}), false},
+		"hidden in a value":   {others(meta.Option{Name: "comp", Value: "1 REPLICATE 0"}), false},
+		"hidden in a name":    {others(meta.Option{Name: "comp 1 cache", Value: "1"}), false},
 	} {
-		s, hello := newSink(), replication.Hello{Database: "new", Options: mnode.DefaultOptions()}
+		s, hello := newSink(), replication.Hello{Database: "new", Options: meta.DefaultOptions()}
 		c.change(&hello.Options)
 		err := (&handler{rights: s, host: s}).createDatabase(t.Context(), access.Session{User: "root"}, &hello)
 		if (err == nil) != c.valid || (s.created != nil) != c.valid {

@@ -4,7 +4,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file holds the part of the Record that identifies a host: its key, its place in a cluster,
@@ -32,7 +32,7 @@ func (i *Identity) Peer() peer.Identity {
 }
 
 // CopySecrets copies the cluster secrets from v.
-func (i *Identity) CopySecrets(v *mnode.View) {
+func (i *Identity) CopySecrets(v *meta.View) {
 	i.Secret, i.SecretNumber, i.Former = v.Cluster.Secret, v.Cluster.SecretNumber, v.Cluster.Former
 }
 
@@ -55,7 +55,7 @@ func (r *Record) EndBootstrap() error {
 }
 
 // Join makes this host the given dnode of v's cluster, with v's secrets and feature level.
-func (r *Record) Join(dnode id.Host, v *mnode.View) error {
+func (r *Record) Join(dnode id.Host, v *meta.View) error {
 	return r.update(func(c *recordData) {
 		c.Identity.Cluster, c.Identity.Dnode = v.Cluster.ID, dnode
 		c.Identity.CopySecrets(v)
@@ -65,7 +65,7 @@ func (r *Record) Join(dnode id.Host, v *mnode.View) error {
 
 // SaveSecrets stores the cluster secrets of v. The caller must check that they are not older than
 // the stored ones.
-func (r *Record) SaveSecrets(v *mnode.View) error {
+func (r *Record) SaveSecrets(v *meta.View) error {
 	return r.update(func(c *recordData) { c.Identity.CopySecrets(v) })
 }
 

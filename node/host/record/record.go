@@ -21,7 +21,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file reads and writes the Record, and locks the data directory against a second process.
@@ -57,20 +57,20 @@ type Entry struct {
 	Phase   Phase
 	// Database and Options allow opening the shard without a View.
 	Database string
-	Options  mnode.Options
+	Options  meta.Options
 }
 
 // recordData is the JSON payload of the Record's file.
 type recordData struct {
 	Identity          Identity
-	Level             level.Level   `json:",omitzero"` // cluster feature level; older binaries refuse to start
-	Starts            peer.Lineage  // this start and earlier ones (R42)
-	StaleReason       string        `json:"OldCopy,omitempty"` // why this directory is stale, and which peer detected it
-	DetectedBy        id.UUID       `json:"Finder,omitzero"`   // the arbitrator that detected it; zero for a data host
-	IgnoredArbitrator id.UUID       `json:"Unheeded,omitzero"` // an arbitrator whose rejections are ignored
-	Replicas          []Entry       // sorted by Group
-	Recovery          *Recovery     `json:",omitempty"` // the last one (R35)
-	History           mnode.History `json:",omitzero"`  // see Record.History
+	Level             level.Level  `json:",omitzero"` // cluster feature level; older binaries refuse to start
+	Starts            peer.Lineage // this start and earlier ones (R42)
+	StaleReason       string       `json:"OldCopy,omitempty"` // why this directory is stale, and which peer detected it
+	DetectedBy        id.UUID      `json:"Finder,omitzero"`   // the arbitrator that detected it; zero for a data host
+	IgnoredArbitrator id.UUID      `json:"Unheeded,omitzero"` // an arbitrator whose rejections are ignored
+	Replicas          []Entry      // sorted by Group
+	Recovery          *Recovery    `json:",omitempty"` // the last one (R35)
+	History           meta.History `json:",omitzero"`  // see Record.History
 }
 
 // A Record is the file that stores a host's identity and its list of replicas. The host must not

@@ -7,7 +7,8 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file holds the part of the Record that concerns tnode recover, with which one surviving host
@@ -21,9 +22,9 @@ type Recovery struct {
 	At        time.Time
 	On        string // this host's end point
 	Survivor  id.Host
-	Replicas  []mnode.Renumbered
-	Abandoned []id.UUID     `json:"GivenUp"`
-	History   mnode.History `json:",omitzero"` // the history that this recovery starts
+	Replicas  []command.Renumbered
+	Abandoned []id.UUID    `json:"GivenUp"`
+	History   meta.History `json:",omitzero"` // the history that this recovery starts
 	// Overrides means that another host had been recovered earlier, and an operator declared it lost.
 	// That host has abandoned this one too, so its rejections are ignored if it returns.
 	Overrides bool `json:"Over,omitempty"`
@@ -66,7 +67,7 @@ func (r *Record) EndRecovery(overrides bool) error {
 		c.Recovery, c.History = &done, c.History.Later(done.History)
 		c.StaleReason = "" // CheckRecoverable allows this mark only on an abandoned directory
 		for i, x := range c.Replicas {
-			at := slices.IndexFunc(done.Replicas, func(n mnode.Renumbered) bool { return n.Group == x.Group && n.From == x.Replica })
+			at := slices.IndexFunc(done.Replicas, func(n command.Renumbered) bool { return n.Group == x.Group && n.From == x.Replica })
 			if at >= 0 {
 				c.Replicas[i].Replica = done.Replicas[at].To
 			}
@@ -113,11 +114,11 @@ func (r *Record) CheckAbandoned(u id.UUID) error {
 
 // History returns the newest recovery history that this host has saved. Each recovery of the
 // cluster, on any host, starts a new one.
-func (r *Record) History() mnode.History { return r.get().History }
+func (r *Record) History() meta.History { return r.get().History }
 
 // SaveHistory stores the recovery history and the feature level of v. The caller must check that
 // the history is newer than the stored one.
-func (r *Record) SaveHistory(v *mnode.View) error {
+func (r *Record) SaveHistory(v *meta.View) error {
 	return r.update(func(c *recordData) {
 		c.Level = max(c.Level, v.Level)
 		c.History = v.History

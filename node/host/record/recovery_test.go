@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
 )
 
 // A directory with an interrupted recovery does not start. After a completed recovery, the Record
@@ -30,7 +30,7 @@ func TestRecoveryIsAllOrNothing(t *testing.T) {
 	if err := r.PutReplicas(Entry{Group: 1, Replica: 2, Phase: PhaseCreated}, Entry{Group: 5, Replica: 2, Phase: PhaseCreating}); err != nil {
 		t.Fatal(err)
 	}
-	plan := Recovery{At: time.Unix(1e9, 0), On: "b:6030", Replicas: []mnode.Renumbered{{Group: 1, From: 2, To: 1004}}, Abandoned: []id.UUID{lost}}
+	plan := Recovery{At: time.Unix(1e9, 0), On: "b:6030", Replicas: []command.Renumbered{{Group: 1, From: 2, To: 1004}}, Abandoned: []id.UUID{lost}}
 	if err := r.BeginRecovery(plan); err != nil {
 		t.Fatal(err)
 	}

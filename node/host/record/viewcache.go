@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file caches the newest cluster metadata (the View) on disk, so that a restarted host knows
@@ -16,23 +16,23 @@ import (
 
 // LoadView reads the cached View. It returns an empty View if the file is missing, and an empty
 // View with an error if it is unreadable. The file is only a cache.
-func LoadView(dir string) (*mnode.View, error) {
+func LoadView(dir string) (*meta.View, error) {
 	b, err := checkfile.Read(filepath.Join(dir, viewName), viewMagic)
 	if errors.Is(err, fs.ErrNotExist) {
-		return &mnode.View{}, nil
+		return &meta.View{}, nil
 	}
 	if err == nil {
-		var v *mnode.View
-		if v, err = mnode.DecodeView(b); err == nil {
+		var v *meta.View
+		if v, err = meta.DecodeView(b); err == nil {
 			return v, nil
 		}
 	}
-	return &mnode.View{}, fmt.Errorf("read the cached view: %w", err)
+	return &meta.View{}, fmt.Errorf("read the cached view: %w", err)
 }
 
 // SaveView atomically replaces the cached View in the data directory dir. Calls must not overlap.
-func SaveView(dir string, v *mnode.View) error {
-	b, err := mnode.EncodeView(v)
+func SaveView(dir string, v *meta.View) error {
+	b, err := meta.EncodeView(v)
 	if err == nil {
 		err = checkfile.Write(filepath.Join(dir, viewName), viewMagic, b)
 	}

@@ -4,7 +4,7 @@ import (
 	"math"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
 // This file compiles SQL expressions into closures, called operands, and implements arithmetic and
@@ -16,7 +16,7 @@ import (
 // Cursor is the input of an expression: one row in a batch of a table. Only the operands of a Scope
 // read Table, Rows and Row, so a Scope with another source of values may leave them unset.
 type Cursor struct {
-	Table     *vnode.Table
+	Table     *catalog.Table
 	Rows      *sql.Rows
 	Row       int
 	Cancelled func() bool // reports whether the query was cancelled; may be nil

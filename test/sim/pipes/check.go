@@ -11,19 +11,21 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // contents is what clients see in a vgroup or a cluster.
 type contents struct {
 	tables   map[table]string // the sorted fields of each table and super table
 	values   map[place]int    // excludes NULL
-	checksum vnode.Summary    // set only for a cluster
+	checksum delta.Summary    // set only for a cluster
 }
 
 func newContents() contents { return contents{tables: map[table]string{}, values: map[place]int{}} }
 
-func fieldsOf(s *vnode.Schema) (list []string) {
+func fieldsOf(s *catalog.Schema) (list []string) {
 	for _, c := range slices.Concat(s.All(), s.Tags()) {
 		list = append(list, c.String())
 	}
@@ -32,7 +34,7 @@ func fieldsOf(s *vnode.Schema) (list []string) {
 
 // read adds the contents of a replica.
 func (c contents) read(v *replica) contents {
-	define := func(t table, s *vnode.Schema) {
+	define := func(t table, s *catalog.Schema) {
 		c.tables[t] = strings.Join(slices.Sorted(slices.Values(fieldsOf(s))), ", ")
 	}
 	for _, s := range v.Stables() {
@@ -46,11 +48,11 @@ func (c contents) read(v *replica) contents {
 }
 
 // readTable adds the tags and rows of a table.
-func (c contents) readTable(v *replica, t *vnode.Table) {
+func (c contents) readTable(v *replica, t *catalog.Table) {
 	for i, value := range t.Tags() {
 		c.put(place{tableOf(t), tagTime, t.Schema().Tags()[i].Name}, value)
 	}
-	check(v.Scan(ctx, vnode.ScanRequest{Table: t.Name}, func(_ *vnode.Table, rows *sql.Rows) error {
+	check(v.Scan(ctx, scan.Request{Table: t.Name}, func(_ *catalog.Table, rows *sql.Rows) error {
 		for i, ts := range rows.Timestamps {
 			c.values[place{tableOf(t), ts, ""}] = -1
 			for j := range rows.Columns {
@@ -185,9 +187,9 @@ func (g *group) stables() string {
 	return fmt.Sprint(list)
 }
 
-func (g *group) checksum(r *replica) (sum vnode.Summary) {
-	for at := (vnode.Cursor{}); !at.End; {
-		sum.Add(must(delta.Summarize(ctx, r, &at, vnode.Range{From: timeOf(oldSlots), To: math.MaxInt64}, 2000, func(name string) bool { return g.c.groupOf(name) == g })))
+func (g *group) checksum(r *replica) (sum delta.Summary) {
+	for at := (delta.Cursor{}); !at.End; {
+		sum.Add(must(delta.Summarize(ctx, r, &at, block.Range{From: timeOf(oldSlots), To: math.MaxInt64}, 2000, func(name string) bool { return g.c.groupOf(name) == g })))
 	}
 	return sum
 }

@@ -8,7 +8,9 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file implements client statements. Each acknowledged statement is recorded in the model.
@@ -43,12 +45,12 @@ func (c *cluster) runOnTable(name string, run func(g *group, o order, stable boo
 		c.broadcast(name, func(g *group, o order) error { return run(g, o, true) })
 	} else if g.master.Table(name) != nil {
 		piped, _ := g.master.Piped()
-		_ = run(g, order{Date: vnode.Date{Piped: piped}}, false)
+		_ = run(g, order{Date: op.Date{Piped: piped}}, false)
 	}
 }
 
 // change executes a statement and records its meaning in the model.
-func (g *group) change(o order, op vnode.Op, meaning ...change) error {
+func (g *group) change(o order, op op.Op, meaning ...change) error {
 	e, err := g.write(o.On(op))
 	if err != nil {
 		return err
@@ -71,17 +73,17 @@ func (c *cluster) create(name string, fields []string) {
 	}
 	meaning := change{kind: created, table: table{name: name}}
 	if tags == nil {
-		_ = c.groupOf(name).change(order{}, vnode.CreateTable{Name: name, Columns: columns}, meaning)
+		_ = c.groupOf(name).change(order{}, op.CreateTable{Name: name, Columns: columns}, meaning)
 		return
 	}
 	c.broadcast(name, func(g *group, o order) error {
-		return g.change(o, vnode.CreateStable{Name: name, Columns: columns, Tags: tags, IfNotExists: o.lenient, Numbered: o.Numbered}, meaning)
+		return g.change(o, op.CreateStable{Name: name, Columns: columns, Tags: tags, IfNotExists: o.lenient, Numbered: o.Numbered}, meaning)
 	})
 }
 
 // using generates the tags of a child table.
-func (d *draft) using(s *vnode.Stable) *vnode.Using {
-	u := &vnode.Using{Stable: s.Name}
+func (d *draft) using(s *catalog.Stable) *op.Using {
+	u := &op.Using{Stable: s.Name}
 	for _, tag := range s.Schema().Tags() {
 		u.Tags = append(u.Tags, d.value(tagTime, tag))
 	}
@@ -89,7 +91,7 @@ func (d *draft) using(s *vnode.Stable) *vnode.Using {
 }
 
 // rows generates n rows with the columns of s that are selected by bits.
-func (d *draft) rows(s *vnode.Schema, slot, n, bits int) *sql.Rows {
+func (d *draft) rows(s *catalog.Schema, slot, n, bits int) *sql.Rows {
 	rows := &sql.Rows{}
 	for i := range n {
 		rows.Timestamps = append(rows.Timestamps, timeOf(slot+i))
@@ -110,7 +112,7 @@ func (d *draft) rows(s *vnode.Schema, slot, n, bits int) *sql.Rows {
 func (c *cluster) createChild(name, stable string) {
 	g, tags := c.groupOf(name), c.w.model.draft(table{name, stable})
 	if s := g.master.Stable(stable); s != nil {
-		e, err := g.write(vnode.CreateChild{Name: name, Using: *tags.using(s)})
+		e, err := g.write(op.CreateChild{Name: name, Using: *tags.using(s)})
 		if tags.end(e, err); err == nil {
 			c.w.model.created(e, name)
 		}
@@ -120,9 +122,9 @@ func (c *cluster) createChild(name, stable string) {
 // insert writes rows, and creates the child table if necessary. With twice it also sends a
 // duplicate of the statement, with different values so that it can be recognized.
 func (c *cluster) insert(name, stable string, slot, n, bits int, twice bool) {
-	g, m, in := c.groupOf(name), &c.w.model, vnode.TableRows{Table: name}
+	g, m, in := c.groupOf(name), &c.w.model, op.TableRows{Table: name}
 	tags := m.draft(table{name, stable})
-	var schema *vnode.Schema
+	var schema *catalog.Schema
 	if t := g.master.Table(name); t != nil {
 		schema, tags.table = t.Schema(), tableOf(t)
 	} else if s := g.master.Stable(stable); s != nil {
@@ -131,13 +133,13 @@ func (c *cluster) insert(name, stable string, slot, n, bits int, twice bool) {
 		return
 	}
 	values := m.draft(tags.table)
-	var repetitions []vnode.Op
+	var repetitions []op.Op
 	if twice {
 		in.Rows = m.draft(tags.table).rows(schema, slot, n, bits)
-		repetitions = append(repetitions, vnode.Insert{Tables: []vnode.TableRows{in}})
+		repetitions = append(repetitions, op.Insert{Tables: []op.TableRows{in}})
 	}
 	in.Rows = values.rows(schema, slot, n, bits)
-	e, err := g.write(vnode.Insert{Tables: []vnode.TableRows{in}}, repetitions...)
+	e, err := g.write(op.Insert{Tables: []op.TableRows{in}}, repetitions...)
 	if values.end(e, err); err != nil {
 		return
 	}
@@ -157,7 +159,7 @@ func (c *cluster) restore(name string, slot, n, bits int) {
 	before.readTable(g.master, t)
 	values, e, reserved := c.w.model.draft(tableOf(t)), event{cluster: c, began: c.w.nextSerial()}, g.last()
 	g.restoring = true
-	err := g.master.Restore(ctx, []vnode.TableRows{{Table: name, Rows: values.rows(t.Schema(), slot, n, bits)}})
+	err := g.master.Restore(ctx, []op.TableRows{{Table: name, Rows: values.rows(t.Schema(), slot, n, bits)}})
 	if g.restoring = false; err != nil {
 		c.w.tracef("    %s refuses: %v", g, err)
 		return
@@ -173,7 +175,7 @@ func (c *cluster) restore(name string, slot, n, bits int) {
 		}
 		return live
 	})
-	e.version = version{vnode.PositionOf(g.log[reserved]).HLCTime, c.origin}
+	e.version = version{op.PositionOf(g.log[reserved]).HLCTime, c.origin}
 	values.end(e, nil)
 	c.w.model.offer(c, nil, int64(n))
 }
@@ -183,11 +185,11 @@ func (c *cluster) setTag(name string, n int) {
 	if t := g.master.Table(name); t != nil && t.Stable != nil {
 		d, tags := c.w.model.draft(tableOf(t)), t.Schema().Tags()
 		tag := tags[n%len(tags)]
-		d.end(g.write(vnode.SetTags{Table: name, Names: []string{tag.Name}, Tags: []sql.Value{d.value(tagTime, tag)}}))
+		d.end(g.write(op.SetTags{Table: name, Names: []string{tag.Name}, Tags: []sql.Value{d.value(tagTime, tag)}}))
 	}
 }
 
-func (c *cluster) delete(name string, span vnode.Range) {
+func (c *cluster) delete(name string, span block.Range) {
 	c.runOnTable(name, func(g *group, o order, stable bool) error {
 		var meaning []change
 		for _, t := range g.master.Tables() {
@@ -196,37 +198,37 @@ func (c *cluster) delete(name string, span vnode.Range) {
 			}
 		}
 		o.Piped, _ = g.master.Piped()
-		return g.change(o, vnode.Delete{Table: name, Stable: stable, Range: span, Numbered: o.Numbered}, meaning...)
+		return g.change(o, op.Delete{Table: name, Stable: stable, Range: span, Numbered: o.Numbered}, meaning...)
 	})
 }
 
 func (c *cluster) drop(name string, trash bool) {
-	grace := vnode.Grace(c.Grace())
+	grace := catalog.Grace(c.Grace())
 	if !trash {
-		grace = vnode.Grace{}
+		grace = catalog.Grace{}
 	}
 	c.runOnTable(name, func(g *group, o order, stable bool) error {
 		meaning := change{kind: droppedStable, table: table{name: name}, seen: g.values(name, ""), final: !trash}
 		if !stable {
 			meaning.kind, meaning.table = droppedTable, tableOf(g.master.Table(name))
 		}
-		return g.change(o, vnode.Trash{Name: name, Stable: stable, IfExists: o.lenient, Grace: grace, Numbered: o.Numbered}, meaning)
+		return g.change(o, op.Trash{Name: name, Stable: stable, IfExists: o.lenient, Grace: grace, Numbered: o.Numbered}, meaning)
 	})
 }
 
 func (c *cluster) untrash(name string, n int, purge bool) {
-	list := slices.DeleteFunc(c.groupOf(name).master.Trashed(), func(t *vnode.Trashed) bool { return t.Name != name })
+	list := slices.DeleteFunc(c.groupOf(name).master.Trashed(), func(t *catalog.Trashed) bool { return t.Name != name })
 	if len(list) == 0 {
 		return
 	}
 	t, back := list[len(list)-1-n%len(list)], valueSet{}
 	run := func(g *group, o order) error {
-		op := vnode.Undrop{Name: name, Dropped: t.Dropped, Numbered: o.Numbered}
+		cmd := op.Undrop{Name: name, Dropped: t.Dropped, Numbered: o.Numbered}
 		if purge {
-			return g.change(o, vnode.Purge(op), change{kind: purged, table: table{name: name}, final: true})
+			return g.change(o, op.Purge(cmd), change{kind: purged, table: table{name: name}, final: true})
 		}
 		meaning := change{kind: undropped, table: table{name: name}, seen: back, chosen: len(list) > 1 || c.w.model.droppedSameName(c, name, t.Dropped)}
-		err := g.change(o, op, append(g.displaced(name), meaning)...)
+		err := g.change(o, cmd, append(g.displaced(name), meaning)...)
 		if err == nil {
 			maps.Copy(back, g.values(name, ""))
 		}
@@ -270,6 +272,6 @@ func (c *cluster) alterBy(name string, x sql.Alteration) {
 		case sql.AlterDrop:
 			meaning.kind, meaning.seen = droppedField, g.values(name, x.Column.Name)
 		}
-		return g.change(o, vnode.Alter{Name: name, Stable: stable, Alteration: x, Numbered: o.Numbered}, meaning)
+		return g.change(o, op.Alter{Name: name, Stable: stable, Alteration: x, Numbered: o.Numbered}, meaning)
 	})
 }

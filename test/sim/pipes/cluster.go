@@ -6,10 +6,13 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/split/shipper"
 	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 const database = "d"
@@ -23,7 +26,7 @@ type cluster struct {
 	groups      []*group
 	pipes       []*pipe // outgoing pipes
 	mnode       definitions
-	view        mnode.View
+	view        meta.View
 	backup      *backup
 	failIn      int  // counts down to the stream proposal that is lost
 	needsResync bool // its incoming pipes must resync
@@ -59,18 +62,18 @@ func (c *cluster) closeGroups() {
 }
 
 func (c *cluster) String() string              { return c.name }
-func (c *cluster) groupOf(table string) *group { return c.groups[mnode.Shard(table, len(c.groups))] }
+func (c *cluster) groupOf(table string) *group { return c.groups[meta.Shard(table, len(c.groups))] }
 func (c *cluster) Origin() id.Cluster          { return c.origin }
 func (c *cluster) Now() time.Time              { return epoch.Add(c.w.now + c.skew) }
 
-func (c *cluster) Grace() mnode.Grace {
-	return mnode.Grace{Dropped: int64(c.w.nextSerial()), Until: math.MaxInt64}
+func (c *cluster) Grace() meta.Grace {
+	return meta.Grace{Dropped: int64(c.w.nextSerial()), Until: math.MaxInt64}
 }
 
-func (c *cluster) View() *mnode.View {
+func (c *cluster) View() *meta.View {
 	v := &c.view // reused, because no caller keeps it beyond a step
 	v.Cluster.ID, v.Pipes, v.Definitions = c.id, v.Pipes[:0], v.Definitions[:0]
-	v.Databases = append(v.Databases[:0], mnode.Database{Name: database})
+	v.Databases = append(v.Databases[:0], meta.Database{Name: database})
 	for _, g := range c.groups {
 		v.Databases[0].Groups = append(v.Databases[0].Groups, g.id)
 	}
@@ -78,7 +81,7 @@ func (c *cluster) View() *mnode.View {
 		v.Pipes = append(v.Pipes, p.Pipe)
 	}
 	for _, d := range c.mnode.queue {
-		v.Definitions = append(v.Definitions, mnode.Definition{Database: database, Date: mnode.Date(d.Date)})
+		v.Definitions = append(v.Definitions, meta.Definition{Database: database, Date: meta.Date(d.Date)})
 	}
 	return v
 }
@@ -96,11 +99,11 @@ func (c *cluster) Forward(ctx context.Context, g id.Group, method string, body [
 	return replication.Receiver{Host: c}.Serve(ctx, g, method, body)
 }
 
-func (c *cluster) Define(_ context.Context, d mnode.Define) error {
+func (c *cluster) Define(_ context.Context, d command.Define) error {
 	c.w.interrupt()
 	defer c.w.interrupt()
 	return c.mnode.define(d.Table, func(g *group, o order) error {
-		return g.change(o, vnode.MergeStable{Definition: d.Merge, Grace: vnode.Grace(d.Grace), Numbered: o.Numbered})
+		return g.change(o, op.MergeStable{Definition: d.Merge, Grace: catalog.Grace(d.Grace), Numbered: o.Numbered})
 	})
 }
 
@@ -149,7 +152,7 @@ func (c *cluster) split() {
 		check(g.master.Seal(ctx, round))
 		shipper := shipper.New(g.master, shipper.Route{
 			Successors: 2, Throttle: noThrottle,
-			Of: func(table string) int { return mnode.Shard(table, 2*n) / n },
+			Of: func(table string) int { return meta.Shard(table, 2*n) / n },
 			Send: func(ctx context.Context, to int, request []byte) ([]byte, error) {
 				return shipper.Adopt(ctx, next[i+to*n].master, request)
 			},

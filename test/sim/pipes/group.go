@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // group is a vgroup with two real replicas. Its log is a slice.
@@ -28,8 +29,8 @@ type group struct {
 	// proposing is true while the leader's batcher is in Propose. The second replica proposes any
 	// interleaved statement, as if that had been ahead in the leader's queue.
 	proposing bool
-	client    vnode.Op // the operation of the next entry; nil if a stream proposes it
-	restoring bool     // the next entries belong to a restore
+	client    op.Op // the operation of the next entry; nil if a stream proposes it
+	restoring bool  // the next entries belong to a restore
 }
 
 type replica struct {
@@ -90,10 +91,10 @@ func (g *group) Propose(_ context.Context, _ id.Group, data []byte) (any, error)
 	defer g.c.w.recoverPanic()
 	client, nested := g.client, g.proposing
 	if g.client, g.proposing = nil, true; g.restoring {
-		client = vnode.SetTags{} // stands for any statement that cannot be interrupted
+		client = op.SetTags{} // stands for any statement that cannot be interrupted
 	}
 	defer func() { g.proposing = nested }()
-	if _, inserts := client.(vnode.Insert); inserts || client == nil {
+	if _, inserts := client.(op.Insert); inserts || client == nil {
 		before := g.last()
 		if g.c.w.interrupt(); g.last() > before { // it would have had a later HLC timestamp than those: docs/internals/format/log-entry.md
 			binary.BigEndian.PutUint64(data[1:], max(binary.BigEndian.Uint64(data[1:]), uint64(g.master.Newest()+1)))
@@ -118,21 +119,21 @@ func (g *group) Propose(_ context.Context, _ id.Group, data []byte) (any, error)
 
 // write executes a statement of a client or of the mnode. The repetitions have the same statement
 // ID and share its entry.
-func (g *group) write(op vnode.Op, repetitions ...vnode.Op) (event, error) {
+func (g *group) write(cmd op.Op, repetitions ...op.Op) (event, error) {
 	w := g.c.w
 	e := event{cluster: g.c, began: w.nextSerial()}
-	var list []vnode.Statement
-	for _, op := range slices.Insert(repetitions, 0, op) {
-		list = append(list, vnode.Statement{ID: vnode.StatementID{Boot: 1, Seq: e.began}, Op: op})
+	var list []op.Statement
+	for _, attempt := range slices.Insert(repetitions, 0, cmd) {
+		list = append(list, op.Statement{ID: op.StatementID{Boot: 1, Seq: e.began}, Op: attempt})
 	}
-	g.client = op
+	g.client = cmd
 	err := g.proposer().WriteMany(ctx, list)[0]
 	e.ended = w.serial
 	if g.client = nil; err != nil {
 		w.tracef("    %s refuses: %v", g, err)
 		return e, err
 	}
-	e.version = version{vnode.PositionOf(g.log[g.last()-1]).HLCTime, g.c.origin}
+	e.version = version{op.PositionOf(g.log[g.last()-1]).HLCTime, g.c.origin}
 	w.tracef("    %s entry %d at %s", g, g.last(), e.version)
 	return e, nil
 }

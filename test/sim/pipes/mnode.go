@@ -4,11 +4,11 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
-	"github.com/tarbitrator/tarbitrator/mnode"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// definitions distributes super table statements as the mnode does (mnode.Definition). Statements
+// definitions distributes super table statements as the mnode does (meta.Definition). Statements
 // on one name run in order, vgroup by vgroup, starting with the vgroup that may refuse them.
 type definitions struct {
 	c     *cluster
@@ -26,18 +26,18 @@ type definition struct {
 
 // order holds the parameters that a vgroup receives with a statement.
 type order struct {
-	vnode.Date
-	vnode.Numbered
+	op.Date
+	op.Numbered
 	lenient bool // set for every vgroup but the first
 }
 
-var errUnfinished = &mnode.Error{Code: mnode.CodeConflict}
+var errUnfinished = &meta.Error{Code: meta.CodeConflict}
 
 func (m *definitions) define(name string, run func(*group, order) error) error {
 	c := m.c
-	first := mnode.Shard(name, len(c.groups))
+	first := meta.Shard(name, len(c.groups))
 	d := &definition{name: name, left: slices.Concat(c.groups[first:], c.groups[:first]), run: run}
-	d.Date, d.Number = vnode.Date{HLCTime: hlc.At(c.Now()), Piped: c.View().Piped(database)}, c.w.nextSerial()
+	d.Date, d.Number = op.Date{HLCTime: hlc.At(c.Now()), Piped: c.View().Piped(database)}, c.w.nextSerial()
 	m.queue = append(m.queue, d)
 	for len(d.left) > 0 {
 		m.advance(slices.IndexFunc(m.queue, func(o *definition) bool { return o.name == name }))

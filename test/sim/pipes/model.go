@@ -9,7 +9,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
 // model records the acknowledged statements and what docs/internals/pipes.md promises about them. It does not
@@ -69,7 +70,7 @@ type event struct {
 // table is a plain table, or a child of a super table.
 type table struct{ name, stable string }
 
-func tableOf(t *vnode.Table) table {
+func tableOf(t *catalog.Table) table {
 	if t.Stable == nil {
 		return table{name: t.Name}
 	}
@@ -138,7 +139,7 @@ type change struct {
 	event
 	kind changeKind
 	table
-	span      vnode.Range
+	span      block.Range
 	field, to string
 	number    uint64 // of the statement, if it is about a super table; the same in all vgroups
 	// seen holds the table's values before a DROP or DELETE, or after an UNDROP. For a dropped field

@@ -7,15 +7,16 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/replication"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // pipe runs its streams as node/pipes does, one action at a time.
 type pipe struct {
-	mnode.Pipe
+	meta.Pipe
 	source, sink *cluster
 	link         link
 	senders      map[*group]*sender
@@ -44,7 +45,7 @@ func (c *cluster) addPipe(sink *cluster) {
 		c.w.model.firstPipes = append(c.w.model.firstPipes, event{cluster: c, began: c.w.nextSerial()})
 	}
 	p := &pipe{source: c, sink: sink, senders: map[*group]*sender{}}
-	p.Pipe, p.link.p = mnode.Pipe{Name: c.name + ">" + sink.name, Number: c.w.nextSerial(), All: true}, p
+	p.Pipe, p.link.p = meta.Pipe{Name: c.name + ">" + sink.name, Number: c.w.nextSerial(), All: true}, p
 	c.pipes, c.joined, sink.joined = append(c.pipes, p), true, true
 }
 
@@ -85,10 +86,10 @@ func (g *group) notifyPipes() {
 }
 
 func (p *pipe) newSender(g *group) *sender {
-	c, s, sink := p.source, &sender{}, &countingSink{&p.link, map[replication.Action]vnode.RowCounts{}}
+	c, s, sink := p.source, &sender{}, &countingSink{&p.link, map[replication.Action]delta.RowCounts{}}
 	s.Sender = replication.NewSender(replication.Config{
 		Hello: replication.Hello{
-			Pipe: p.Name, Cluster: c.id, Database: database, Stream: vnode.StreamID{Source: c.origin, Group: g.id, Pipe: p.Number},
+			Pipe: p.Name, Cluster: c.id, Database: database, Stream: op.StreamID{Source: c.origin, Group: g.id, Pipe: p.Number},
 		},
 		Pipe: p.Pipe, Vnode: g.master.Vnode, Groups: c.View().Databases[0].Groups,
 		Sink: sink, Throttle: noThrottle, Now: c.Now, Parallel: 1, Log: quiet,
@@ -119,10 +120,10 @@ func (p *pipe) newSender(g *group) *sender {
 // since the sender's last task of each kind.
 type countingSink struct {
 	*link
-	reported map[replication.Action]vnode.RowCounts
+	reported map[replication.Action]delta.RowCounts
 }
 
-func (a *countingSink) Deliver(ctx context.Context, r replication.Request) (vnode.DeliveryResult, error) {
+func (a *countingSink) Deliver(ctx context.Context, r replication.Request) (delta.DeliveryResult, error) {
 	done, err := a.link.Deliver(ctx, r)
 	act := replication.Ship
 	if r.Cut != 0 {
@@ -191,18 +192,18 @@ func (l *link) Greet(ctx context.Context, h replication.Hello) (replication.Welc
 	return replication.Receiver{Host: l.p.sink}.Greet(ctx, h)
 }
 
-func (l *link) Deliver(_ context.Context, r replication.Request) (vnode.DeliveryResult, error) {
+func (l *link) Deliver(_ context.Context, r replication.Request) (delta.DeliveryResult, error) {
 	l.p.sink.w.interrupt()
 	lost := ""
 	if l.sent, l.loseIn = append(l.sent, r), l.loseIn-1; l.loseIn == -1 {
 		lost = l.lose
 	}
 	if lost == "request" {
-		return vnode.DeliveryResult{}, errLost
+		return delta.DeliveryResult{}, errLost
 	}
 	done, err := l.arrive(r)
 	if lost == "answer" {
-		return vnode.DeliveryResult{}, errLost
+		return delta.DeliveryResult{}, errLost
 	}
 	return done, err
 }
@@ -213,7 +214,7 @@ func (l *link) late(n int) {
 	}
 }
 
-func (l *link) arrive(r replication.Request) (vnode.DeliveryResult, error) {
+func (l *link) arrive(r replication.Request) (delta.DeliveryResult, error) {
 	w := l.p.sink.w
 	defer w.recoverPanic()
 	done, err := replication.Receiver{Host: l.p.sink}.Deliver(ctx, r)

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
 
 // script lists the steps of a run, one per line. A final settle is implied. A step that is invalid
@@ -117,7 +117,7 @@ func (c *cluster) statement(s step) bool {
 	case "tag": // NUMBER
 		c.setTag(s[2], s.number(3))
 	case "delete": // SLOT ROWS
-		c.delete(s[2], vnode.Range{From: timeOf(s.number(3)), To: timeOf(s.number(3) + s.number(4))})
+		c.delete(s[2], block.Range{From: timeOf(s.number(3)), To: timeOf(s.number(3) + s.number(4))})
 	case "drop", "trash":
 		c.drop(s[2], s[0] == "trash")
 	case "undrop", "purge": // NUMBER among the trashed tables of that name, newest first

@@ -9,7 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/replication"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
 // settle ends all faults, runs the streams until they are quiescent, and checks the clusters.
@@ -113,7 +113,7 @@ func (p *pipe) followAdvice(f replication.Failure, turn int) {
 }
 
 // schema returns the schema of the named table or super table, or nil.
-func (c *cluster) schema(name string) *vnode.Schema {
+func (c *cluster) schema(name string) *catalog.Schema {
 	v := c.groupOf(name).master
 	if s := v.Stable(name); s != nil {
 		return s.Schema()

@@ -3,14 +3,15 @@ package main
 import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/replication"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/replication/delta"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file checks every delivery that has taken effect.
 
 // delivery identifies a delivery.
 type delivery struct {
-	stream vnode.StreamID
+	stream op.StreamID
 	group  id.Group
 	count  uint64
 }
@@ -27,7 +28,7 @@ func (m *model) offer(at, from *cluster, rows int64) {
 	}
 }
 
-func (m *model) delivered(p *pipe, r replication.Request, done vnode.DeliveryResult) {
+func (m *model) delivered(p *pipe, r replication.Request, done delta.DeliveryResult) {
 	w, d := p.sink.w, delivery{r.Stream, r.Group, r.Count}
 	if m.deliveries[d] {
 		w.failf("P3", "two deliveries of %s have had effect at count %d", p, r.Count)
