@@ -3,39 +3,41 @@ package lint
 import (
 	"encoding/json"
 	"io"
+	"os"
 	"os/exec"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 )
 
 const module = "github.com/tarbitrator/tarbitrator/"
 
-// layers lists the packages from the bottom up. A package may import only packages in lower layers.
+// layerRow matches a row of the table of layers. Only the first row of a layer has its number.
+var layerRow = regexp.MustCompile(`(?m)^ {4}[ \d]{2} {2}[a-z]\S+`)
+
+// layers maps packages to their layers. A package may import only packages in lower layers.
 // A name that ends in /... stands for a whole subtree, whose packages may import each other.
-var layers = [][]string{
-	{"internal/id", "internal/printable", "internal/rate", "internal/hlc", "internal/conf", "internal/sql", "internal/alarm", "internal/connlimit", "internal/version", "internal/unpack", "internal/loop", "internal/level", "balance", "client"},
-	{"internal/checkfile", "internal/journal", "internal/keyfile", "internal/logqueue", "internal/loglimit", "internal/jobs", "internal/mounts", "internal/owner", "vnode/dedup", "backup"},
-	{"internal/wal/...", "internal/membership", "consensus/peer", "vnode/store"},
-	{"consensus/core", "arbitrator", "internal/probe", "vnode/fault"},
-	{"consensus", "vnode/block"},
-	{"mnode/meta", "vnode/catalog", "vnode/statedir"},
-	{"mnode/command", "vnode/scan", "vnode/op"},
-	{"mnode/plan", "vnode/apply"},
-	{"replication/delta", "node/split/shipper"},
-	{"mnode", "vnode"},
-	{"node/outcome", "node/host/record", "node/status", "node/disk", "node/clock"},
-	{"node/host", "node/memory"},
-	{"node/route", "node/query/expr"},
-	{"node/access"},
-	{"node/ingest", "node/backup"},
-	{"node/query", "node/recovery", "node/split", "replication"},
-	{"node/pipes"},
-	{"node/api"},
-	{"node/api/rest", "node/api/pipe", "node/api/ws", "node/api/line", "node/api/console"},
-	{"node"},
-	{"cli/..."},
-	{"cmd/tnode", "cmd/tarbitrator"},
+type layers map[string]int
+
+// readLayers reads the table in ARCHITECTURE.md, so that the page cannot differ from the code.
+func readLayers(t *testing.T) layers {
+	t.Helper()
+	page, err := os.ReadFile("../../ARCHITECTURE.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, table, _ := strings.Cut(string(page), "## Layers")
+	found, layer := layers{}, 0
+	for _, row := range layerRow.FindAllString(table, -1) {
+		fields := strings.Fields(row)
+		if n, err := strconv.Atoi(fields[0]); err == nil {
+			layer = n
+		}
+		found[fields[len(fields)-1]] = layer
+	}
+	return found
 }
 
 // basePackages lists the packages that all other packages in layer 0 may import.
@@ -105,31 +107,28 @@ type layerPosition struct {
 	family string
 }
 
-func layerOf(name string) (layerPosition, bool) {
-	for i, names := range layers {
-		for _, n := range names {
-			if n == name {
-				return layerPosition{layer: i}, true
-			}
-			if family, ok := strings.CutSuffix(n, "/..."); ok && (name == family || strings.HasPrefix(name, family+"/")) {
-				return layerPosition{i, family}, true
-			}
+func (l layers) position(name string) (layerPosition, bool) {
+	for pattern, layer := range l {
+		if family, ok := strings.CutSuffix(pattern, "/..."); ok && (name == family || strings.HasPrefix(name, family+"/")) {
+			return layerPosition{layer, family}, true
 		}
 	}
-	return layerPosition{}, false
+	layer, ok := l[name]
+	return layerPosition{layer: layer}, ok
 }
 
 // isTestPackage reports whether a package is under test/. The layers do not apply to those.
 func isTestPackage(name string) bool { return name == "test" || strings.HasPrefix(name, "test/") }
 
 func TestImportsPointDown(t *testing.T) {
+	table := readLayers(t)
 	for _, p := range listPackages(t) {
 		if isTestPackage(p.ImportPath) {
 			continue
 		}
-		importer, ok := layerOf(p.ImportPath)
+		importer, ok := table.position(p.ImportPath)
 		if !ok {
-			t.Errorf("%s is in no layer: add it to layers", p.ImportPath)
+			t.Errorf("%s is in no layer: add it to ARCHITECTURE.md", p.ImportPath)
 			continue
 		}
 		for _, imp := range p.Imports {
@@ -137,7 +136,7 @@ func TestImportsPointDown(t *testing.T) {
 			if !ours {
 				continue
 			}
-			imported, ok := layerOf(name)
+			imported, ok := table.position(name)
 			sameFamily := imported.family != "" && imported.family == importer.family
 			fromBase := importer.layer == 0 && slices.Contains(basePackages, name)
 			if !ok || (imported.layer >= importer.layer && !sameFamily && !fromBase) {

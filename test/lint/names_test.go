@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -32,25 +31,6 @@ func TestNamedPaths(t *testing.T) {
 	}
 	if names < 50 {
 		t.Errorf("only %d paths found: does the pattern still match?", names)
-	}
-}
-
-// ARCHITECTURE.md names every package of the product.
-func TestArchitectureNamesEveryPackage(t *testing.T) {
-	b, err := os.ReadFile("../../ARCHITECTURE.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	words := strings.Fields(string(b))
-	for _, p := range listPackages(t) {
-		name := strings.TrimPrefix(p.ImportPath, module)
-		if strings.HasPrefix(name, "test/") || strings.HasPrefix(name, "cli/") || name == "internal/wal/waltest" {
-			continue // test helpers, and packages that are named as a subtree
-		}
-		short := strings.TrimPrefix(name, "internal/")
-		if !slices.Contains(words, name) && !slices.Contains(words, short) {
-			t.Errorf("ARCHITECTURE.md does not name %s", name)
-		}
 	}
 }
 
