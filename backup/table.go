@@ -75,7 +75,7 @@ const (
 func appendColumns(dst []byte, list []sql.Column) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(list)))
 	for _, c := range list {
-		dst = append(unpack.AppendText(dst, c.Name), byte(c.Type))
+		dst = append(unpack.AppendPrefixed(dst, c.Name), byte(c.Type))
 		dst = binary.AppendUvarint(dst, uint64(c.Length))
 		dst = binary.AppendUvarint(dst, uint64(c.Scale))
 	}
@@ -98,7 +98,7 @@ func (r *payloadReader) columns() (list []sql.Column) {
 }
 
 func (s *Stable) append(dst []byte) []byte {
-	return appendColumns(appendColumns(unpack.AppendText(dst, s.Name), s.Columns), s.Tags)
+	return appendColumns(appendColumns(unpack.AppendPrefixed(dst, s.Name), s.Columns), s.Tags)
 }
 
 // Stable decodes a KindStable frame.
@@ -120,7 +120,7 @@ func (t *Table) append(dst []byte, lo, hi int, continued bool) []byte {
 	if continued {
 		dst[len(dst)-1] = 1
 	}
-	dst = unpack.AppendText(unpack.AppendText(dst, t.Name), t.Stable)
+	dst = unpack.AppendPrefixed(unpack.AppendPrefixed(dst, t.Name), t.Stable)
 	dst = appendColumns(dst, t.Tags)
 	for i, c := range t.Tags {
 		tag := sql.Values{Column: c}

@@ -164,11 +164,6 @@ func (r *Reader) UpTo(limit uint64) uint64 {
 // Text reads a length of at most limit, and a string of that many bytes.
 func (r *Reader) Text(limit uint64) string { return string(r.Bytes(r.UpTo(limit))) }
 
-// AppendText appends s in the form that Reader.Text reads: its length as a uvarint, then its bytes.
-func AppendText(dst []byte, s string) []byte {
-	return append(binary.AppendUvarint(dst, uint64(len(s))), s...)
-}
-
 // Bytes reads n bytes. The result aliases the input, and is nil if n is zero.
 func (r *Reader) Bytes(n uint64) []byte {
 	if n > uint64(len(r.rest)) {

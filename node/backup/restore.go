@@ -134,7 +134,7 @@ func (b *Service) restoreGroup(ctx context.Context, g id.Group, r *RestoreReques
 //
 //	version:1 database overwrite:1 frame
 func (r *RestoreRequest) encode() []byte {
-	b := unpack.AppendText([]byte{route.RequestVersion}, r.Database)
+	b := unpack.AppendPrefixed([]byte{route.RequestVersion}, r.Database)
 	b = append(b, route.Flag(r.Overwrite, 1))
 	return append(b, r.Frame...)
 }

@@ -34,14 +34,14 @@ func encodeInsert(stmtID op.StatementID, b *batch) []byte {
 }
 
 func appendTable(out []byte, t *op.TableRows, scratch *sql.Values) []byte {
-	out = unpack.AppendText(out, t.Table)
+	out = unpack.AppendPrefixed(out, t.Table)
 	out = binary.AppendUvarint(out, uint64(t.SchemaHash))
 	var stable string
 	var tags []sql.Value
 	if t.Using != nil {
 		stable, tags = t.Using.Stable, t.Using.Tags
 	}
-	out = unpack.AppendText(out, stable)
+	out = unpack.AppendPrefixed(out, stable)
 	out = binary.AppendUvarint(out, uint64(len(tags)))
 	for _, v := range tags {
 		scratch.Reset()

@@ -83,7 +83,7 @@ func (p *Part) Encode() []byte {
 }
 
 func (p *ScanPosition) append(b []byte) []byte {
-	b = unpack.AppendText(b, p.Table)
+	b = unpack.AppendPrefixed(b, p.Table)
 	b = binary.LittleEndian.AppendUint64(b, uint64(p.Time))
 	return binary.AppendUvarint(b, p.Returned)
 }

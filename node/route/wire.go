@@ -82,7 +82,7 @@ func (r *Reader) span() block.Range {
 // partVersion for the layout. Unlike blocks and backups, it does not compress: a message is decoded
 // once and never stored.
 func AppendColumn(b []byte, v *sql.Values) []byte {
-	b = unpack.AppendText(b, v.Name)
+	b = unpack.AppendPrefixed(b, v.Name)
 	b = append(b, byte(v.Type))
 	b = binary.AppendUvarint(b, uint64(v.Length))
 	b = binary.AppendUvarint(b, uint64(v.Scale))
