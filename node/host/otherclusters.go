@@ -86,7 +86,7 @@ func (h *Host) watchUnknownHosts(ctx context.Context) error {
 				continue
 			}
 			if a.Cluster != h.record.Identity().Cluster {
-				h.unknownHosts.put(addr, status.UnknownHost{addr, a.Cluster})
+				h.unknownHosts.put(addr, status.UnknownHost{EndPoint: addr, Cluster: a.Cluster})
 			} else if u, err := id.ParseUUID(a.Host); err == nil {
 				seeds = append(seeds, peer.Peer{UUID: u, Addrs: []string{addr}})
 			}

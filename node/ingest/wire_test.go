@@ -9,7 +9,7 @@ import (
 )
 
 func sampleInsert() *batch {
-	rows := sql.NewRows([]sql.Column{sql.Column{Name: "v", Type: sql.TypeDouble, Length: 8}, sql.Column{Name: "s", Type: sql.TypeVarchar, Length: 10}}, 2)
+	rows := sql.NewRows([]sql.Column{{Name: "v", Type: sql.TypeDouble, Length: 8}, {Name: "s", Type: sql.TypeVarchar, Length: 10}}, 2)
 	rows.Timestamps = append(rows.Timestamps, 1, 2)
 	rows.Columns[0].AppendValue(sql.Value{Type: sql.TypeDouble, Float: 1.5})
 	rows.Columns[0].AppendNull()
@@ -17,7 +17,7 @@ func sampleInsert() *batch {
 	rows.Columns[1].AppendValue(sql.Value{Type: sql.TypeVarchar, Text: ""})
 	return &batch{tables: []op.TableRows{
 		{Table: "t", Rows: rows},
-		{Table: "c", Rows: rows, Using: &op.Using{Stable: "st", Tags: []sql.Value{sql.Value{Type: sql.TypeVarchar, Text: "roof"}, {}, sql.Value{Type: sql.TypeBigInt, Int: 7}}}},
+		{Table: "c", Rows: rows, Using: &op.Using{Stable: "st", Tags: []sql.Value{{Type: sql.TypeVarchar, Text: "roof"}, {}, {Type: sql.TypeBigInt, Int: 7}}}},
 	}}
 }
 

@@ -87,7 +87,7 @@ func TestDecodePartChecksLengths(t *testing.T) {
 // Only aggregates can be halved. Any other part that exceeds one message, such as that of
 // SHOW TABLES, must be an error, and neither a panic nor an empty result.
 func TestOversizedNonAggregatePart(t *testing.T) {
-	for _, first := range []sql.Value{sql.Value{Type: sql.TypeVarchar, Text: "name"}, sql.Value{Type: sql.TypeBigInt, Int: 1}} {
+	for _, first := range []sql.Value{{Type: sql.TypeVarchar, Text: "name"}, {Type: sql.TypeBigInt, Int: 1}} {
 		p := NewPart(sql.Column{Name: "a", Type: first.Type, Length: 8}, sql.Column{Name: "b", Type: sql.TypeVarchar, Length: 1 << 20})
 		for range 1 + MaxResponseBytes>>20 {
 			p.AddRow(first, sql.Value{Type: sql.TypeVarchar, Text: strings.Repeat("x", 1<<20)})
