@@ -43,8 +43,9 @@ func groupCost(records int) int {
 	return groupBytes + recordBytes*max(0, records-recordsPerGroup)
 }
 
-// hasCapacity reports whether the limits allow one more record in group g. It may evict tombstones of
-// dropped groups.
+// hasCapacity reports whether group g may have one more record: it has fewer than maxRecords, a new
+// group stays within Config.MaxGroups, and the budget suffices. It may evict tombstones of dropped
+// groups.
 func (m *Machine) hasCapacity(c *cluster, g id.Group) bool {
 	n := len(c.groups[g])
 	return n < maxRecords && (n > 0 || len(c.groups)-len(c.dropped) < m.cfg.MaxGroups) && m.fits(c, groupCost(n+1)-groupCost(n))
@@ -64,6 +65,7 @@ func (m *Machine) fits(c *cluster, bytes int) bool {
 		return true // even if the budget is already exceeded
 	}
 	m.trim(c, bytes)
+	// more is the amount that c would take from the common pool, in place of what it takes now.
 	more := c.bytes + bytes - m.cfg.Share
 	return more <= 0 || m.common+more-max(0, c.bytes-m.cfg.Share) <= m.cfg.Common
 }

@@ -93,6 +93,8 @@ func (m *Machine) refuse(rep *replica, from id.UUID, msg *peer.Message, why peer
 	m.refuseHost(rep.Cluster, from, rep, msg, why)
 }
 
+// refuseHost responds to msg with a refusal. If rep is nil, it does so immediately. Otherwise it
+// logs the reason, and the response waits until the record's last Write is durable.
 func (m *Machine) refuseHost(c id.Cluster, from id.UUID, rep *replica, msg *peer.Message, why peer.Refusal) {
 	m.counts.Refusals++
 	out := peer.Message{Kind: peer.KindRefusal, Group: msg.Group, From: msg.To, To: msg.From, Refusal: why}

@@ -30,8 +30,8 @@ const (
 	// heartbeatTimeout exceeds the longest silence of a leader that depends on this arbitrator. Such
 	// a leader sends a heartbeat at least every 50 ms.
 	heartbeatTimeout = time.Second
-	// The larger of minVoteRetryWindow and voteRetryElections election timeouts exceeds the time after which
-	// a failed candidate retries, which can be two election timeouts or more.
+	// A failed candidate may take two election timeouts or more to retry. It is expected to retry
+	// within voteRetryElections timeouts or within minVoteRetryWindow, whichever is longer.
 	minVoteRetryWindow, voteRetryElections = 3 * time.Second, 3
 	// pulseTimeout is how long a leader's last message stays valid when some hosts are
 	// disconnected, as one of those may have become leader unnoticed. It is two pulses (R19).
@@ -120,20 +120,21 @@ const (
 	groupInSync
 )
 
-// inferState returns the state of r's group. The first matching case wins: no usable evidence,
-// repeated vote requests without a leader, no connected leader, recent heartbeats or feeds, and a
-// leader that may have been replaced unnoticed. Otherwise the group is in sync.
+// inferState returns the state of r's group. The first matching case wins.
 func (r *replica) inferState(s *connView) groupState {
 	switch t := &r.activity; {
-	case r.Tainted, s.lastFrame == 0, s.now-s.lastFrame > hostTimeout:
+	case r.Tainted, s.lastFrame == 0, s.now-s.lastFrame > hostTimeout: // the record cannot vote, or all hosts are silent
 		return groupUnknown
 	case t.lastVoteRequest-t.firstVoteRequest > heartbeatTimeout && s.now-t.lastVoteRequest < s.retryWindow:
-		return groupLeaderless
-	case t.lastLeader == 0 || !s.connected[r.leaseFrom]:
+		return groupLeaderless // candidates keep requesting votes, and none has won
+	case t.lastLeader == 0 || !s.connected[r.leaseFrom]: // no connected host is known to lead
 		return groupUnknown
 	case t.lastEngaged > 0 && s.lastFrame-t.lastEngaged < heartbeatTimeout:
-		return groupAsync // even after heartbeats stop, until a host sends a later frame
-	case !s.allConnected && s.now-t.lastLeader > pulseTimeout:
+		// The leader recently sent heartbeats or new log positions, so it needs the arbitrator. The
+		// age is measured at the last frame, because silence does not show that the group is in
+		// sync again.
+		return groupAsync
+	case !s.allConnected && s.now-t.lastLeader > pulseTimeout: // a disconnected host may have become leader
 		return groupUnknown
 	}
 	return groupInSync

@@ -25,19 +25,19 @@ type Machine struct {
 	self     id.UUID
 	clusters map[id.Cluster]*cluster
 	counts   Counts
+	step     uint64 // number of the current Step
+	common   int    // bytes used of the shared budget (budget.go)
 
 	lastWrite uint64           // Seq of the last Write emitted
 	durable   uint64           // Seq of the last Write known to be durable: the generation (R30)
 	waiting   []queuedResponse // responses that wait for a Write, oldest first
 
-	// State of the current Step.
-	step    uint64
-	dirty   []*replica
-	removed []Key
-	write   bool // this Step must emit a Write
-	common  int  // bytes used of the shared budget (budget.go)
+	// Changes for the next Write.
+	dirty   []*replica // changed records; a new commit index alone waits here for a later Write
+	removed []Key      // records to delete
+	write   bool       // this Step must emit a Write
 
-	survivors []Survivor // to be written
+	survivors []Survivor // permissions for forced recovery, to be written
 	stale     bool       // a known cluster has reported this directory as stale
 	sends     []Send
 	reports   []Report
@@ -80,15 +80,15 @@ type cluster struct {
 
 // replica is a Record with its in-memory state.
 type replica struct {
-	Record
-	leaseUntil time.Duration // R26; zero: none
-	leaseFrom  id.UUID       // the host of the most recent leader
-	activity   activity
-	pendingResponses
-	inDirty  bool
-	changed  change
-	newest   newestFeed
-	reported peer.Refusal // the last refusal that was logged
+	Record                         // the stored part: Key, Term, Vote and the log positions
+	leaseUntil       time.Duration // end of the leader's lease (R26); zero: none
+	leaseFrom        id.UUID       // the host of the most recent leader
+	activity         activity      // recent messages, for status output
+	pendingResponses               // provides due, the Write that responses wait for, and numPending
+	inDirty          bool          // listed in Machine.dirty
+	changed          change        // set by a handler, and reset by queueChanges
+	newest           newestFeed    // older feeds in the same Step are skipped
+	reported         peer.Refusal  // the last refusal that was logged
 }
 
 // newestFeed names the newest feed for a record among the events of one Step.

@@ -95,6 +95,8 @@ func (m *Machine) permit(now time.Duration, c *cluster, r *Received, req *peer.S
 	if req.OthersLost || c.permitted(r.From) {
 		return peer.Survivor{Permission: peer.Permitted}, 0
 	}
+	// A seat is a replica that the arbitrator has according to the host's log. If one can no longer
+	// vote here, the cluster may have continued without that host.
 	dead := slices.IndexFunc(req.Seats, func(s peer.Seat) bool {
 		rep := c.groups[s.Group][s.Replica]
 		return rep == nil || rep.Retired || rep.Tainted // a tainted record may have missed a forced recovery

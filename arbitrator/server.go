@@ -61,15 +61,16 @@ type Server struct {
 
 	// ---- owned by Run's loop ----
 	machine       *Machine
-	number        uint64         // of the last batch
-	pending       []pendingBatch // batches that are not durable yet, oldest first
-	seen          map[id.Cluster]time.Time
-	refused       staleRefusals
-	lastBroadcast uint64 // last generation sent to all hosts
-	full          bool   // reaching MaxClusters has been logged
+	number        uint64                   // of the last batch
+	pending       []pendingBatch           // batches that are not durable yet, oldest first
+	seen          map[id.Cluster]time.Time // when each cluster's last frame arrived
+	refused       staleRefusals            // hosts that have rejected this directory as stale
+	lastBroadcast uint64                   // last generation sent to all hosts
+	full          bool                     // reaching MaxClusters has been logged
 }
 
-// pendingBatch is a batch that is not yet durable.
+// pendingBatch is an append to the WAL that is not yet durable. Batches are numbered separately
+// from the machine's Writes, because the server also appends changes to clusters, hosts and keys.
 type pendingBatch struct {
 	number uint64
 	seq    uint64 // of the machine's Write in it, or of the last one before

@@ -33,16 +33,16 @@ import (
 type Store struct {
 	log        *wal.Log
 	disk       wal.SpaceReporter // nil if the file system does not report free space
-	key        peer.Key
-	uuid       id.UUID // of key
-	generation uint64
-	starts     peer.Lineage     // earlier starts and, after Begin, this one
-	startsSlot id.Group         // zero: never started
-	records    []Record         // as read by OpenStore; cleared by Records
-	survivors  []Survivor       // as read by OpenStore
-	slots      map[Key]id.Group // a survivor's Key has only Cluster set
-	free       []id.Group       // slots available for reuse
-	next       id.Group
+	key        peer.Key          // private key that identifies this data directory
+	uuid       id.UUID           // of key
+	generation uint64            // Seq of the last Write, durable or not
+	starts     peer.Lineage      // earlier starts and, after Begin, this one
+	startsSlot id.Group          // zero: never started
+	records    []Record          // as read by OpenStore; cleared by Records
+	survivors  []Survivor        // as read by OpenStore
+	slots      map[Key]id.Group  // slot of each record and survivor; a survivor's Key has only Cluster set
+	free       []id.Group        // slots available for reuse
+	next       id.Group          // the slot to allocate when free is empty
 
 	mu struct {
 		sync.RWMutex
@@ -103,6 +103,7 @@ func OpenStore(fs wal.FS, opt wal.Options) (*Store, error) {
 	return s, nil
 }
 
+// load decodes all slots and collects the unused ones. An empty store gets a new, durable identity.
 func (s *Store) load() error {
 	groups := s.log.Groups()
 	for _, g := range groups {

@@ -22,9 +22,9 @@ import (
 type replies struct {
 	mu struct {
 		sync.Mutex
-		next    uint64
-		waiting map[uint64]call
-		ended   bool
+		next    uint64          // the last ticket that was issued
+		waiting map[uint64]call // by ticket, until the machine responds or the caller withdraws it
+		ended   bool            // Run has finished; new requests fail with ErrStopped
 	}
 }
 
@@ -36,7 +36,8 @@ type call struct {
 
 func (r *replies) init() { r.mu.waiting = map[uint64]call{} }
 
-// register allocates a ticket. The returned channel receives exactly one outcome.
+// register allocates a ticket. The returned channel receives at most one outcome: none if the
+// caller withdraws the ticket with take before the machine responds.
 func (r *replies) register(on *replica) (uint64, chan outcome) {
 	out := make(chan outcome, 1)
 	r.mu.Lock()
@@ -59,6 +60,7 @@ func (r *replies) take(ticket uint64) (call, bool) {
 	return c, ok
 }
 
+// accepted hands the caller of a proposal to its replica, which responds once the entry is applied.
 func (r *replies) accepted(a core.Accepted) {
 	if c, ok := r.take(a.Ticket); ok {
 		c.replica.expect(a.Index, a.Term, c.out)
@@ -88,6 +90,7 @@ func (r *replies) end() {
 	}
 }
 
+// readReady hands the caller of Read to its replica, which responds once e.Index is applied.
 func (h *Host) readReady(e core.ReadReady) {
 	if c, ok := h.replies.take(e.Ticket); ok {
 		c.replica.expectApplied(e.Index, c.out)
@@ -133,6 +136,8 @@ func (h *Host) ChangeMembers(ctx context.Context, g id.Group, c Change) error {
 	return h.request(ctx, g, func(ticket uint64) core.Event { return core.ChangeMembers{Group: g, Ticket: ticket, Change: c} })
 }
 
+// request submits an event for group g and waits for its outcome. It returns ErrNoGroup if this
+// host has no replica of g.
 func (h *Host) request(ctx context.Context, g id.Group, event func(ticket uint64) core.Event) error {
 	r := h.replica(g)
 	if r == nil {
@@ -171,6 +176,8 @@ func (h *Host) Retire(ctx context.Context, g id.Group, r id.Replica, witness id.
 	return h.enrolment(ctx, core.EnrollWitness{Group: g, To: r, Witness: witness, Retire: true})
 }
 
+// enrolment submits a request to enrol or retire a replica, and waits for the arbitrator's
+// response.
 func (h *Host) enrolment(ctx context.Context, e core.EnrollWitness) error {
 	err := h.wait(ctx, nil, func(ticket uint64) core.Event { e.Ticket = ticket; return e })
 	if err != nil {

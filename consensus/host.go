@@ -46,26 +46,26 @@ type Transport interface {
 	Call(ctx context.Context, to id.UUID, method string, req []byte) ([]byte, error)
 }
 
-// A Host runs all groups of one server. It is the shell around core.Machine: it performs the
+// A Host runs all Raft groups of one server. core.Machine makes the decisions. The Host performs the
 // machine's WAL writes and sends, and calls the state machines. It contains no protocol rules.
 //
 // The goroutine of Run owns the machine. All other goroutines put events into the inbox.
 // Lock order: only replica.busy and outgoingSnapshot.sem are held while another lock is acquired.
 type Host struct {
 	conf      Config
-	self      id.UUID
+	self      id.UUID // this host's data directory
 	wal       Log
 	net       Transport
 	log       *slog.Logger
-	start     time.Time
-	inbox     inbox
-	replies   replies
-	workers   []*worker
+	start     time.Time       // origin of the machine's clock
+	inbox     inbox           // events for the next step
+	replies   replies         // callers that wait for a response from the machine
+	workers   []*worker       // applyWorkers for the vgroups, then one for the mnode
 	toFetch   chan core.Fetch // from the loop to the fetchers; never closed
-	transfers progressTracker
-	limiter   rateLimiter // rate limit for outgoing snapshots
-	lowOnDisk atomic.Bool // disk space is low
-	changed   loop.Signal // see Changed
+	transfers progressTracker // bytes transferred of each running snapshot
+	limiter   rateLimiter     // rate limit for outgoing snapshots
+	lowOnDisk atomic.Bool     // disk space is low
+	changed   loop.Signal     // notified when a role, a leader or an arbitrator state changes
 
 	shared struct {
 		sync.Mutex
@@ -76,7 +76,7 @@ type Host struct {
 		tooFar   bool                      // Machine.WitnessTooFar at the last tick
 		heard    map[id.UUID]time.Duration // last contact with each peer, relative to start
 		history  History
-		ended    bool
+		ended    bool // Run has finished
 	}
 
 	// ---- owned by Run ----
@@ -181,7 +181,10 @@ func (h *Host) loop(ctx context.Context) {
 	}
 }
 
-// step runs the machine once and performs its effects.
+// step runs the machine once and starts its effects, without waiting for the disk or the network.
+// Each channel in after belongs to a caller of do. It is closed once this step's Write is durable,
+// or immediately if there is none. The status is published first, so that such a caller sees the
+// result of its event.
 func (h *Host) step(events []core.Event, after []chan struct{}, ticked bool) {
 	for _, e := range events {
 		if w, ok := e.(core.Written); ok {

@@ -23,9 +23,9 @@ type inbox struct {
 		sync.Mutex
 		events    []core.Event
 		proposals map[id.Group]int // index in events of each group's Propose
-		after     []chan struct{}
-		frames    int
-		waiting   int // number of queued proposals
+		after     []chan struct{}  // the done channels of putThen
+		frames    int              // number of queued network frames
+		waiting   int              // number of queued proposals
 		closed    bool
 	}
 	notFull *sync.Cond // frames < maxFrames, or closed

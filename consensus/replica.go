@@ -29,9 +29,9 @@ type replica struct {
 
 	mu struct {
 		sync.Mutex
-		applied   id.Index
-		proposals map[id.Index]proposal
-		readers   []reader
+		applied   id.Index                      // last index that the worker has applied; zero before its first batch
+		proposals map[id.Index]proposal         // callers that wait for the result of their own entry
+		readers   []reader                      // callers that wait until an index is applied
 		transfers map[id.UUID]*outgoingSnapshot // open snapshots, by receiving host
 		stopFetch context.CancelCauseFunc       // cancels the running Fetch; may be nil
 		ended     bool                          // closed, or Apply failed; nothing more is applied
@@ -93,6 +93,10 @@ func (r *replica) expectApplied(index id.Index, out chan<- outcome) {
 }
 
 // finished advances the applied index to last and responds to the callers that waited for it.
+//
+// entries holds only the entries with data, and results has one element for each. A proposal whose
+// index was applied with another term was overwritten by a later leader, and fails with ErrLost. A
+// membership change is not in entries, and succeeds without a result.
 func (r *replica) finished(entries []Entry, results []any, last id.Index) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -291,6 +295,8 @@ func (h *Host) checkpoint(ctx context.Context, r *replica) {
 	if idle || ctx.Err() != nil {
 		return
 	}
+	// smApplied may be below applied: the state machine does not see elections or membership
+	// changes.
 	smApplied := r.sm.Applied()
 	index, err := r.sm.Checkpoint(ctx)
 	switch {

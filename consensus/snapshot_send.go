@@ -44,11 +44,11 @@ const (
 // progress for snapshotIdleTimeout. Without that limit, a receiver that lacks disk space or finds
 // every snapshot damaged would pin the log until this host's disk is full.
 type outgoingSnapshot struct {
-	openResponse
-	replica  *replica
-	receiver id.UUID
-	progress *progress
-	pinner   SpacePinner // snap, if it implements SpacePinner
+	openResponse // provides snapshot (its ID), meta and bytes
+	replica      *replica
+	receiver     id.UUID
+	progress     *progress
+	pinner       SpacePinner // snap, if it implements SpacePinner
 
 	// sem is a cancellable lock for snap. It holds a token while snap is unused.
 	sem chan struct{}
@@ -191,6 +191,8 @@ func (w *worker) capture(c core.Capture) {
 	}
 }
 
+// open takes a snapshot of the state machine and registers it for receiver c.For. It closes that
+// receiver's previous snapshot.
 func (w *worker) open(c core.Capture) (*outgoingSnapshot, error) {
 	r := w.host.replica(c.Group)
 	if r == nil {
@@ -253,6 +255,7 @@ func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte,
 	var p chunkList
 	status, _ := h.Status(a.group)
 	err = s.use(ctx, func(ctx context.Context, snap Snapshot) error {
+		// A request for the first chunk after earlier reads means that the receiver started over.
 		s.restarted = s.restarted || len(a.after) == 0 && s.after != nil
 		wait := time.Duration(0)
 		for n := 0; n < maxResponseBytes && wait <= 0; {

@@ -19,11 +19,11 @@ import (
 // disk tracks pending writes and whether the disk hangs (R43).
 type disk struct {
 	writes []pendingWrite // emitted and not yet durable, oldest first
-	hung   bool
+	hung   bool           // writes[0] is older than Config.HungAfter
 	// probeAt is the time of the next probe write to an idle disk.
 	probeAt        time.Duration
-	hungReportedAt time.Duration
-	hungSince      time.Duration
+	hungReportedAt time.Duration // when other replicas were last asked to take over
+	hungSince      time.Duration // when hung became true
 }
 
 // pendingWrite is a Write that is not yet durable, with the Raft messages to deliver once it is.
@@ -34,6 +34,7 @@ type pendingWrite struct {
 	responses []response
 }
 
+// response holds Raft messages of one group that wait for a Write.
 type response struct {
 	group *group
 	msgs  []*raftpb.Message
@@ -55,7 +56,8 @@ func (d *disk) deliverAfter(seq uint64, now time.Duration, g *group, msgs []*raf
 	w.responses = append(w.responses, response{group: g, msgs: msgs})
 }
 
-// at returns Write seq, which is pending or the next one.
+// at returns pending Write seq, and adds it if it is the one being built. Sequence numbers have no
+// gaps, so its position follows from its distance to the newest Write.
 func (d *disk) at(seq uint64, now time.Duration) *pendingWrite {
 	n := len(d.writes)
 	if n == 0 || d.writes[n-1].seq < seq {
@@ -190,9 +192,9 @@ func (m *Machine) reportHung() {
 type writes struct {
 	seq uint64 // last Write that this group needs; zero: none yet
 
-	queued    bool // in Machine.lazy
-	hard      *wal.HardState
-	compactTo id.Index
+	queued    bool           // in Machine.lazy
+	hard      *wal.HardState // deferred hard state, in which only Commit changed; nil: none
+	compactTo id.Index       // deferred compaction index; zero: none
 }
 
 // write puts an operation into this Step's Write.

@@ -33,11 +33,11 @@ import (
 
 // election is a replica's election state.
 type election struct {
-	previous   previousLeader
-	partOfTick time.Duration // fraction of a tick not yet passed to the library (tickRaft)
-	tie        tie
-	takeover   takeover
-	lastMove   lastMove
+	previous   previousLeader // the last leader, for failover reports and for ending its lease
+	partOfTick time.Duration  // fraction of a tick not yet passed to the library (tickRaft)
+	tie        tie            // a split vote that this replica will retry early
+	takeover   takeover       // an attempt to replace a leader whose disk hangs
+	lastMove   lastMove       // backoff for moving the group to the mnode's leader
 }
 
 // canLead reports whether this replica may campaign.
@@ -195,6 +195,8 @@ func (m *Machine) electionExtension(g *group) time.Duration {
 func (m *Machine) tickRaft(g *group) {
 	if g.role != raft.StateFollower {
 		election := m.conf.election()
+		// Pass on the fraction election/whole of the ticks. With a timeout of 500 ms and an
+		// extension of 500 ms, that is every second tick.
 		whole := election + m.electionExtension(g)
 		if g.election.partOfTick += election; g.election.partOfTick < whole {
 			m.sendHeartbeats(g)

@@ -100,7 +100,8 @@ type transfer struct {
 
 // pendingFailover is a Failover whose details are still being collected.
 type pendingFailover struct {
-	Failover
+	Failover // the report so far; At and Heard stay zero until the shell sets them
+	// The times of the old leader's last message, the first campaign and the first election won.
 	heardAt, campaignAt, electedAt time.Duration
 	data                           bool // includes a group other than the mnode
 	reported                       bool // reported at least once as FailedOver
@@ -110,11 +111,11 @@ type pendingFailover struct {
 // failoverTracker holds the state for reporting leader changes and their causes.
 type failoverTracker struct {
 	recent    []*pendingFailover // not yet reported, or waiting for the first write
-	lost      *Deposition
-	lostAt    time.Duration
-	tickedAt  time.Duration
-	lastPause time.Duration // length of the last process pause
-	pauseEnd  time.Duration
+	lost      *Deposition        // leaderships that this host has lost and not yet reported; nil: none
+	lostAt    time.Duration      // when the first of them was lost
+	tickedAt  time.Duration      // time of the last tick; a long gap between ticks is a process pause
+	lastPause time.Duration      // length of the last process pause
+	pauseEnd  time.Duration      // when that pause ended
 }
 
 // ---- follower ----
@@ -309,6 +310,7 @@ func (m *Machine) reportLeaderChanges() {
 			m.out.reports = append(m.out.reports, FailedOver{Failover: known, ElectedAt: c.electedAt, HeardAt: c.heardAt})
 			c.reported, c.dirty = true, false
 		}
+		// A change is complete when no further group can join it and no first write is awaited.
 		over := age >= m.changeWindow() && (c.FirstWrite > 0 || !c.data || age >= firstWriteTimeout)
 		if over {
 			m.reportChange(c)

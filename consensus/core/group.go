@@ -25,19 +25,19 @@ import (
 type group struct {
 	id     id.Group
 	self   id.Replica
-	formed bool  // R40
+	formed bool  // all members are known to exist, so it may vote and campaign (R40)
 	fault  error // if not nil, the group is stopped permanently (R5)
 	dirty  bool  // to be drained before this Step ends
 
-	raftState
-	applying
-	leadership
-	conf      configuration
-	retention retention
-	election  election
-	inbound   inbound
-	reads     reads
-	writes    writes
+	raftState                // node, log, role, term, leader
+	applying                 // applied, replayTo, batches
+	leadership               // progress, feeders, termStart and more; zero unless it leads (lead.go)
+	conf       configuration // the members
+	retention  retention     // how far the log may be compacted
+	election   election      // early campaigns, and the previous leader
+	inbound    inbound       // the snapshot that it is receiving
+	reads      reads         // reads that wait for confirmation of the leadership
+	writes     writes        // its last WAL write, and updates deferred to the next
 }
 
 // raftState holds the Raft library's node and a cache of its state, which drain updates.
@@ -77,8 +77,8 @@ type batch struct {
 // announcement is the content of the last LeaderChange sent to the state machine.
 type announcement struct {
 	term    id.Term
-	replica id.Replica
-	leader  bool
+	replica id.Replica // the leader; zero: none
+	leader  bool       // this replica leads and is ready to serve
 }
 
 func (g *group) leading() bool { return g.role == raft.StateLeader }

@@ -65,11 +65,11 @@ type GroupHealth struct {
 type pendingCheck struct {
 	ticket   uint64
 	began    time.Duration
-	seq      uint64 // the Write that shows that the disk works
-	synced   bool
-	pingedAt time.Duration // echoed in the pongs
-	awaited  map[voter]id.UUID
-	answers  map[id.Group]map[id.Replica]time.Duration
+	seq      uint64                                    // the Write that shows that the disk works
+	synced   bool                                      // that Write is durable, and the pings were sent
+	pingedAt time.Duration                             // echoed in the pongs
+	awaited  map[voter]id.UUID                         // voters that have not responded, with their data directories
+	answers  map[id.Group]map[id.Replica]time.Duration // time from began to each voter's pong
 }
 
 type voter struct {

@@ -22,19 +22,19 @@ import (
 // leadership is the leader-only state of a replica. It is reset at each election, so that no state
 // carries over from an older term.
 type leadership struct {
-	engagement engagement
-	feeders    []*feeder                    // one per arbitrator in either half, by replica id
-	heard      map[id.Replica]time.Duration // last response in this term (R15)
-	progress   map[id.Replica]tracker.Progress
-	termStart  id.Index       // the leader's own first entry (R39)
-	lastIndex  id.Index       // last entry of the library's log
-	waiting    []waitingEntry // durable here, not committed, oldest first
-	proposed   []proposedBytes
-	leaveAt    id.Index                     // the proposed end of a joint change; zero: none
-	transfer   transfer                     // the last leader transfer
-	notReady   map[id.Replica]time.Duration // when each replica last refused a transfer
-	catchingUp map[id.Replica]catchUp       // members that were offered a snapshot
-	failover   *pendingFailover             // the failover that elected this leader, until its first write
+	engagement engagement                      // whether the arbitrator takes part in commits
+	feeders    []*feeder                       // one per arbitrator in either half, by replica id
+	heard      map[id.Replica]time.Duration    // last response in this term (R15)
+	progress   map[id.Replica]tracker.Progress // copy of the library's replication state of each member
+	termStart  id.Index                        // the leader's own first entry (R39)
+	lastIndex  id.Index                        // last entry of the library's log
+	waiting    []waitingEntry                  // durable here, not committed, oldest first
+	proposed   []proposedBytes                 // uncommitted proposals, counted in Machine.uncommitted
+	leaveAt    id.Index                        // the proposed end of a joint change; zero: none
+	transfer   transfer                        // the last leader transfer
+	notReady   map[id.Replica]time.Duration    // when each replica last refused a transfer
+	catchingUp map[id.Replica]catchUp          // members that were offered a snapshot
+	failover   *pendingFailover                // the failover that elected this leader, until its first write
 }
 
 // waitingEntry records when the entries up to last became durable on this host.
@@ -73,7 +73,8 @@ func (m *Machine) lead(g *group) {
 	m.endJoint(g)
 }
 
-// quorumView computes the input for engagement.step.
+// quorumView summarizes whether the data replicas can commit without the arbitrator. StallAfter is
+// reduced by one tick, because the next check may be a tick away.
 func (m *Machine) quorumView(g *group, commit id.Index) quorumView {
 	sent := g.maxFeedSent()
 	held, answering := m.heldByQuorum(g)

@@ -20,12 +20,12 @@ type link struct {
 	heard     bool          // at least one frame has arrived
 	heardAt   time.Duration // last arrival
 	hung      bool          // it reported a hung disk and has not synced since (R43)
-	hungAt    time.Duration
-	pingedAt  time.Duration
-	isWitness bool
-	ponged    bool       // it has answered a ping since it was connected
-	rtt       rttSamples // round-trip time; arbitrators only
-	goodbye   bool       // it sent a goodbye and has not reconnected since
+	hungAt    time.Duration // when it last reported a hung disk
+	pingedAt  time.Duration // when it was last pinged; arbitrators only
+	isWitness bool          // it is an arbitrator
+	ponged    bool          // it has answered a ping since it was connected
+	rtt       rttSamples    // round-trip time; arbitrators only
+	goodbye   bool          // it sent a goodbye and has not reconnected since
 }
 
 // peer returns the link to directory u, creating it if needed.

@@ -26,32 +26,32 @@ type Machine struct {
 	now    time.Duration // of the current Step; monotonic, from an arbitrary start
 
 	groups map[id.Group]*group
-	order  []id.Group // sorted keys of groups: effects come in a fixed order
-	peers  map[id.UUID]*link
+	order  []id.Group        // sorted keys of groups: effects come in a fixed order
+	peers  map[id.UUID]*link // liveness of other hosts and arbitrators
 
-	seq   uint64   // Seq of the last Write emitted
-	disk  disk     // pending writes and disk health
-	out   effects  // effects of the current Step
-	dirty []*group // touched in this Step
-	clean []*group // spare buffer for dirty
-	list  []Effect // result of the last Step
-	lazy  []*group // groups with deferred writes
-	full  bool     // the disk has no space for entries
-	tight DiskTight
+	seq   uint64    // Seq of the last Write emitted
+	disk  disk      // pending writes and disk health
+	out   effects   // effects of the current Step
+	dirty []*group  // touched in this Step
+	clean []*group  // spare buffer for dirty
+	list  []Effect  // result of the last Step
+	lazy  []*group  // groups with deferred writes
+	full  bool      // the disk has no space for entries
+	tight DiskTight // KeepBytes is not zero while disk space is low
 
 	fullTransferAt time.Duration // when a full host next offers its leaderships
 
-	uncommitted  uint64 // bytes proposed here and not committed yet, all groups
-	pulseAt      time.Duration
+	uncommitted  uint64        // bytes proposed here and not committed yet, all groups
+	pulseAt      time.Duration // when idle arbitrators are next sent the commit indexes
 	secondAt     time.Duration // next once-a-second work
-	stopping     bool
-	moves        int  // leader transfers for R44 in this second
-	manyHosts    bool // more than two data hosts: R44 does not apply
-	enrolments   []enrolment
+	stopping     bool          // the host is shutting down: it refuses proposals and transfers its groups
+	moves        int           // groups transferred to the mnode's leader in this second (R44)
+	manyHosts    bool          // more than two data hosts, so groups do not follow the mnode's leader
+	enrolments   []enrolment   // requests that an arbitrator has not answered
 	healthChecks []*pendingCheck
-	attempts     uint64        // number of Fetch effects emitted
-	pins         []snapshotPin // snapshot pins of all groups
-	failovers    failoverTracker
+	attempts     uint64          // number of Fetch effects emitted
+	pins         []snapshotPin   // snapshot pins of all groups
+	failovers    failoverTracker // leader changes that are still being reported
 }
 
 // NewMachine returns a machine without groups; Attach and Create add them.
@@ -259,7 +259,8 @@ func (m *Machine) everySecond() {
 	m.repeatEnrolments()
 }
 
-// settle drains a group that this Step has touched.
+// settle turns the pending work of a touched group into effects. It drains twice, because a
+// leader's work and new reads give the Raft library more output.
 func (m *Machine) settle(g *group) {
 	g.dirty = false
 	if g.fault != nil || m.groups[g.id] != g {

@@ -24,8 +24,8 @@ import (
 // Invariant: the voters change only through a committed entry, or through a snapshot that includes
 // one. Each voter and learner is bound to one directory (R29).
 type configuration struct {
-	index    id.Index // of the entry that created it
-	state    *raftpb.ConfState
+	index    id.Index              // of the entry that created it
+	state    *raftpb.ConfState     // voters and learners in the Raft library's form
 	members  map[id.Replica]Member // includes outgoing members
 	voters   [2][]id.Replica       // incoming, and outgoing while joint
 	learners []id.Replica
@@ -152,6 +152,9 @@ func (m *Machine) changeMembers(e ChangeMembers) {
 	}
 }
 
+// proposeChange appends a membership change to the leader's log and accepts its ticket. Only one
+// change may be in progress. A change that is already in effect is accepted at the applied index,
+// without a new entry. On an error nothing was proposed, and the caller must refuse the ticket.
 func (m *Machine) proposeChange(g *group, e ChangeMembers) error {
 	m.drain(g)
 	switch {

@@ -17,11 +17,11 @@ import (
 
 // effects collects the effects of one Step, grouped by kind so that flush can order them.
 type effects struct {
-	sends     []Send // one per directory and class
-	applies   []Effect
-	responses []Effect
-	leaders   []Effect
-	reports   []Effect
+	sends     []Send   // one per directory and class
+	applies   []Effect // Apply, Capture and Install, in the order in which they must run
+	responses []Effect // responses to tickets, and Fetch, AbortFetch, Dismiss and Halt
+	leaders   []Effect // LeaderChange
+	reports   []Effect // Report, ArbitratorChange, FailedOver and Deposed
 	ops       []wal.Op // this Step's Write
 	writers   []*group // whose operations are in ops
 	mustSync  bool     // this Step must emit a Write

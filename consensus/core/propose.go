@@ -64,6 +64,8 @@ func (g *group) notLeader() error {
 	return &NotLeaderError{Group: g.id, Leader: g.conf.members[g.leader].UUID}
 }
 
+// proposeTo appends the entries of e to the leader's log, counts their bytes as uncommitted, and
+// accepts each ticket with the index of its entry. On an error it appends none of them.
 func (m *Machine) proposeTo(g *group, e Propose) error {
 	m.drain(g) // bring lastIndex up to date with the library
 	if !g.ready() {

@@ -44,6 +44,8 @@ func (m *Machine) checkpointed(g *group, i id.Index) {
 // pinned.
 func (m *Machine) compact(g *group) { m.compactTo(g, g.retention.allowed) }
 
+// compactTo compacts the log as far towards allowed as the checkpoint, the applied index and the
+// pins permit. The WAL records the compaction with the next Write.
 func (m *Machine) compactTo(g *group, allowed id.Index) {
 	to := m.retentionPinLimit(g, m.snapshotPinLimit(g, min(g.retention.checkpoint, g.applied, allowed)))
 	if to <= g.log.start.Index {
@@ -111,6 +113,8 @@ func (m *Machine) catchUpLimit(g *group, compactable id.Index) id.Index {
 			b = catchUp{lag: lag, since: m.now}
 			g.catchingUp[r] = b
 		}
+		// Stop retaining the log for r if it has caught up, space is low, or its lag has stopped
+		// shrinking.
 		if match >= max(compactable, g.commitBefore) || m.lowOnDisk() || m.now-b.since >= m.conf.CatchUpTimeout {
 			delete(g.catchingUp, r)
 			continue

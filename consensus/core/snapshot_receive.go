@@ -41,14 +41,14 @@ import (
 // that Write is durable (R3, R4). Vote and term are preserved.
 type inbound struct {
 	state    inboundState
-	attempt  uint64       // of the Fetch
-	meta     SnapshotMeta // while fetching, at most Index is set; complete once fetched
-	conf     configuration
+	attempt  uint64          // of the Fetch
+	meta     SnapshotMeta    // while fetching, at most Index is set; complete once fetched
+	conf     configuration   // members at the snapshot, decoded from meta.Record
 	offer    *raftpb.Message // the newest offer, or nil
-	offerBy  id.UUID
-	rejected id.Index // snapshots up to this index are unusable
-	failures int      // consecutive failures
-	retryAt  time.Duration
+	offerBy  id.UUID         // the host that sent offer
+	rejected id.Index        // snapshots up to this index are unusable
+	failures int             // consecutive failures
+	retryAt  time.Duration   // end of the backoff after a failure
 }
 
 type inboundState uint8
@@ -132,7 +132,10 @@ func (g *group) snapshotMetadata() (*raftpb.Snapshot, error) {
 	return &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: &index, Term: &term, ConfState: g.conf.state}}, nil
 }
 
-// handleOffer handles a leader's offer of a snapshot.
+// handleOffer handles a leader's offer of a snapshot. If a fetched snapshot is still needed, it is
+// accepted once no entries are being applied. Otherwise, a replica whose log reaches the start of
+// the leader's log responds with its position, and any other follower of that leader starts a
+// fetch.
 func (m *Machine) handleOffer(g *group, from id.UUID, msg *raftpb.Message) {
 	m.drain(g) // bring g.log up to date with the library
 	logStart := wal.Position{Index: id.Index(msg.GetIndex()), Term: id.Term(msg.GetLogTerm())}

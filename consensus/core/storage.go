@@ -45,15 +45,15 @@ type groupLog struct {
 	group  id.Group
 	reader LogReader
 
-	start    wal.Position // the log starts after it
-	last     wal.Position
-	durable  id.Index
-	hard     wal.HardState // as last handed to the log
-	initial  *raftpb.ConfState
+	start    wal.Position                     // the log starts after it
+	last     wal.Position                     // the last entry, durable or not
+	durable  id.Index                         // the last entry that is synced
+	hard     wal.HardState                    // as last handed to the log
+	initial  *raftpb.ConfState                // the members with which the Raft node starts
 	snapshot func() (*raftpb.Snapshot, error) // implements Snapshot
 
-	recent      []*raftpb.Entry
-	recentBytes uint64
+	recent      []*raftpb.Entry // the newest entries, including all that are not durable
+	recentBytes uint64          // sum of entryBytes over recent
 
 	// unsynced lists the appends that were handed to the log and are not
 	// durable yet, oldest first.

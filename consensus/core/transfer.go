@@ -31,6 +31,10 @@ const (
 
 // collocate transfers leadership of g to the host that leads the mnode. With two data hosts, a
 // partition between them then leaves one host leading all groups (R44).
+//
+// The move is optional, so it waits until it is cheap: the target has the whole log, its disk has
+// not hung recently, and the leaders of g and of the mnode have been stable. The required stable
+// time doubles if g moves repeatedly.
 func (m *Machine) collocate(g *group) {
 	mn := m.groups[id.Mnode]
 	if g.id == id.Mnode || mn == nil || mn.leader == 0 || mn.leading() || !g.ready() || m.stopping {

@@ -87,7 +87,10 @@ func (reports HealthReports) leader(g id.Group) (lead GroupHealth, led bool) {
 	return lead, lead.Role == RoleMaster && lead.Term == newest
 }
 
-// checkRemaining checks the remaining voters, rest. elect is true if they must elect a new leader.
+// checkRemaining returns the first obstacle among the remaining voters, rest, or else the expected
+// write stall. elect is true if they must elect a new leader. Each data voter must be healthy and
+// up to date, and must reach the others quickly enough: as a leader, it has to detect a silent
+// replica and then get a response within one election timeout, or it would step down.
 func (reports HealthReports) checkRemaining(rest []MemberStatus, lead GroupHealth, elect bool) Verdict {
 	data := slices.DeleteFunc(slices.Clone(rest), func(m MemberStatus) bool { return m.Witness })
 	arbitrated := len(data) < len(rest)

@@ -56,14 +56,14 @@ const (
 // outgoing is a request or response body that is being sent. Once queued, it is owned by the
 // writer.
 type outgoing struct {
-	kind   frameType
-	id     uint64
-	method string  // requests
-	fail   failure // replies
-	code   uint16  // replies with failHandler
+	kind   frameType // frameRequest or frameReply
+	id     uint64    // the call number
+	method string    // requests
+	fail   failure   // replies
+	code   uint16    // replies with failHandler
 	body   []byte
-	sent   int
-	begun  bool
+	sent   int  // bytes of body that are already in frames
+	begun  bool // the first chunk is in a frame; an empty body also needs one
 }
 
 // partialBody is a partly received body. It is owned by the reader.
@@ -71,7 +71,7 @@ type partialBody struct {
 	method string
 	fail   failure
 	code   uint16
-	want   int
+	want   int // total size that the first chunk announced
 	body   []byte
 }
 
@@ -84,9 +84,9 @@ type outcome struct {
 // calls is the state of the calls on one connection.
 type calls struct {
 	// ---- owned by the reader ----
-	requests map[uint64]*partialBody
-	replies  map[uint64]*partialBody
-	bytes    int // total announced size of requests and replies
+	requests map[uint64]*partialBody // by the peer's call number
+	replies  map[uint64]*partialBody // by this side's call number
+	bytes    int                     // total announced size of requests and replies
 
 	running sync.WaitGroup // handlers
 	next    chan request   // passes requests to idle handler goroutines
@@ -94,8 +94,8 @@ type calls struct {
 
 	mu struct {
 		sync.Mutex
-		last    uint64
-		pending map[uint64]chan outcome            // each receives exactly one outcome
+		last    uint64                             // number of the last outgoing call
+		pending map[uint64]chan outcome            // outgoing calls; each receives at most one outcome
 		cancels map[uint64]context.CancelCauseFunc // of running handlers
 		ended   bool
 	}
@@ -260,6 +260,9 @@ func (c *conn) callFrame(kind frameType, payload []byte) error {
 }
 
 // addChunk adds a received chunk to its body, and reports whether it was the last one.
+//
+// The first chunk carries the method or the failure, and the total size. That size is checked
+// against the limits before the body is allocated. An error closes the connection.
 func (c *conn) addChunk(d *unpack.Reader, kind frameType, bodies map[uint64]*partialBody, number uint64) (a *partialBody, last bool, err error) {
 	flags := d.Flags(2)
 	a = bodies[number]

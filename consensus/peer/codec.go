@@ -140,7 +140,8 @@ func bits(flags ...bool) byte {
 	return b
 }
 
-// decoder reads messages.
+// decoder reads the messages of one frame. The Reader keeps the first error, so the methods return
+// none and the caller checks Err after each message.
 type decoder struct {
 	unpack.Reader
 	entries int // number of further entries allowed in the frame
@@ -268,6 +269,8 @@ var entryTypes = [...]*raftpb.EntryType{
 	raftpb.EntryConfChangeV2.Enum(),
 }
 
+// appendRaft appends the type of a Raft message, a 16-bit mask of the fields that are present, and
+// those fields. Its two arrays must list the fields in the order of the mask's bits.
 func appendRaft(dst []byte, m *Message) []byte {
 	r := m.Raft
 	numbers := [...]uint64{r.GetTerm(), r.GetLogTerm(), r.GetIndex(), r.GetCommit(), r.GetVote(), r.GetRejectHint()}
@@ -312,6 +315,8 @@ func appendBytes(dst, b []byte) []byte {
 	return append(binary.AppendUvarint(dst, uint64(len(b))), b...)
 }
 
+// appendEntries appends a count and the entries of r. An entry omits its index and term if they
+// follow from the previous entry or, for the first, from r.Index and r.LogTerm.
 func appendEntries(dst []byte, r *raftpb.Message) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(r.GetEntries())))
 	index, term := r.GetIndex(), r.GetLogTerm()
@@ -357,10 +362,11 @@ func appendSnapshot(dst []byte, s *raftpb.Snapshot) []byte {
 type raftMessage struct {
 	raftpb.Message
 	kind    raftpb.MessageType
-	numbers [6]uint64
-	ends    [2]uint64
+	numbers [6]uint64 // Term, LogTerm, Index, Commit, Vote, RejectHint
+	ends    [2]uint64 // From, To
 }
 
+// raft decodes the output of appendRaft into m.Raft and m.Lease.
 func (d *decoder) raft(m *Message) {
 	r := new(raftMessage)
 	r.kind = raftpb.MessageType(d.Byte())

@@ -59,29 +59,29 @@ var (
 // conn is a connection that has completed the handshake. serve runs its reader and its writer.
 type conn struct {
 	net.Conn
-	session
-	owner *Net
-	addr  string // the dialled address; empty if accepted
+	session // from the handshake: remote, class, and the ciphers seal and open
+	owner   *Net
+	addr    string // the dialled address; empty if accepted
 	// arbitrator is set if either side is an arbitrator.
 	arbitrator        bool
 	buf               *bufio.Reader
-	keepAliveInterval time.Duration // keep-alive interval
+	keepAliveInterval time.Duration // time between keep-alive frames while idle
 	sent              atomic.Uint64 // bytes
 	received          atomic.Uint64
-	calls             calls
+	calls             calls         // remote calls in progress; used only if class is classCalls
 	done              chan struct{} // closed when the reader and the writer have exited
-	closing           chan struct{} // closed by fail
+	closing           chan struct{} // closed by fail: stop now and discard the queue
 
-	finishing chan struct{} // closed by finish
+	finishing chan struct{} // closed by finish: stop once the queue is written
 	finish    func()        // closes the connection once the queue is written
 
 	mu struct {
 		sync.Mutex
-		queue    []queued
+		queue    []queued    // message frames, oldest first
 		bytes    int         // estimated size of queue
 		chunks   []*outgoing // call bodies, sent round-robin
-		controls []control
-		err      error // why the connection ended
+		controls []control   // sent before queue and chunks
+		err      error       // why the connection ended
 		// probes holds the pending liveness probes, by number.
 		probes    map[uint64]chan struct{}
 		lastProbe uint64 // number of the last probe
@@ -170,6 +170,8 @@ func (c *conn) push(msgs []Message) bool {
 		size += f.bytes
 	}
 	c.mu.Lock()
+	// An arbitrator also limits the total of all its queues. An empty queue accepts any size, so
+	// that every connection makes progress.
 	congested := c.owner.cfg.Keys != nil && c.owner.queued.Load() > maxArbitratorQueueBytes
 	ok := c.mu.err == nil && (c.mu.bytes+size <= limit && !congested || c.mu.bytes == 0)
 	if ok {

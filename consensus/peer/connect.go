@@ -186,7 +186,10 @@ func ipOf(a net.Addr) netip.Addr {
 	return at.Addr().Unmap()
 }
 
-// decide returns the acceptor's decision on a hello.
+// decide rejects the sender of a hello, or selects the credentials that it must prove. Nothing in h
+// is authenticated yet. A peer without a cluster may only make calls. An arbitrator (cfg.Keys is
+// set) checks a cluster's public key. Two hosts prove the older of their newest secrets, so that
+// they can connect during a rotation.
 func (n *Net) decide(h *hello, self Identity) decision {
 	refuse := func(v verdict) decision { return decision{verdict: v} }
 	switch uuid := h.uuid(); {
@@ -268,6 +271,7 @@ func (n *Net) full(h *hello) bool {
 			hosts++
 		}
 	}
+	// A cluster's first reservedHosts hosts ignore MaxConns, so other clusters cannot lock it out.
 	return hosts >= maxHosts || hosts >= reservedHosts && n.mu.accepted >= n.cfg.MaxConns
 }
 

@@ -50,8 +50,8 @@ const (
 type session struct {
 	remote     Remote
 	class      Class
-	number     uint32 // version of the secret that both sides proved; hosts only
-	seal, open *sealer
+	number     uint32  // version of the secret that both sides proved; hosts only
+	seal, open *sealer // seal encrypts outgoing frames, and open decrypts incoming ones
 }
 
 // keys holds the values that both sides derive from the handshake.
@@ -175,7 +175,9 @@ func (c *credentials) shared(own, theirs *hello) (secret Secret, further []pair,
 	return secret, further, nil
 }
 
-// dialHandshake runs the dialler's side of the handshake.
+// dialHandshake sends own, derives the keys from the acceptor's hello, and verifies the acceptor's
+// proof before it sends its own. Members then exchange lineages. The session is valid only if err
+// is nil.
 func dialHandshake(rw io.ReadWriter, own hello, c credentials, a lineageExchange) (s session, err error) {
 	ephemeral, err := ecdh.X25519().GenerateKey(rand.Reader)
 	if err != nil {
@@ -234,7 +236,9 @@ type decision struct {
 	keyed   bool     // secret is the admission key
 }
 
-// acceptHandshake runs the acceptor's side of the handshake.
+// acceptHandshake reads the dialler's hello and responds with the verdict of decide. A rejection is
+// sent too, so that the dialler can report the reason. Otherwise it sends its proof and verifies
+// the dialler's. Members also exchange lineages. The session is valid only if err is nil.
 func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, decide func(*hello) decision, a lineageExchange) (s session, err error) {
 	h, first, err := readHello(rw)
 	var r decision

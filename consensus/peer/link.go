@@ -50,17 +50,17 @@ type link struct {
 	// Guarded by Net.mu.
 	peer           *Peer              // nil if this side does not dial
 	remote         Remote             // from the last handshake
-	conns          [3]*conn           // by class
-	served         map[*conn]struct{} // all open connections
+	conns          [3]*conn           // the current connection of each class, or nil
+	served         map[*conn]struct{} // conns, and replaced connections that have not ended yet
 	lost           *conn              // the Beats connection that ended, until run has seen it
-	lostErr        error
-	fault          error   // error of the last attempt, or nil
-	answered       id.UUID // the unexpected directory that answered
-	state          LinkState
-	sent, received uint64 // bytes on connections that have ended
-	started        bool   // run has been started
-	hint           bool   // Hint was called since the last view
-	renew          bool   // replace the Beats connection, to send an arbitrator the newest VotesKey
+	lostErr        error              // why lost ended
+	fault          error              // error of the last attempt, or nil
+	answered       id.UUID            // the unexpected directory that answered
+	state          LinkState          // as last reported to OnLink
+	sent, received uint64             // bytes on connections that have ended
+	started        bool               // run has been started
+	hint           bool               // Hint was called since the last view
+	renew          bool               // replace the Beats connection, to send an arbitrator the newest VotesKey
 }
 
 // all returns the open connections. The caller holds Net.mu.
@@ -92,14 +92,14 @@ func (l *link) statusLocked() Link {
 
 // view is a consistent copy of the link state for one iteration of run.
 type view struct {
-	peer    *Peer
+	peer    *Peer // nil if this side does not dial
 	self    Identity
 	remote  Remote
-	up      bool
-	lost    *conn
+	up      bool  // the Beats connection exists
+	lost    *conn // a Beats connection that ended since the last view
 	lostErr error
-	missing []Class
-	hint    bool
+	missing []Class // classes to dial, most urgent first
+	hint    bool    // the peer was seen elsewhere, so skip the backoff
 }
 
 // view returns the current state, and clears lost and hint.
@@ -126,7 +126,7 @@ func (l *link) view() view {
 
 // dialler is the state of a link's goroutine.
 type dialler struct {
-	*link
+	*link                          // provides net, key and state; its mutable fields are written under Net.mu
 	reported     Remote            // the peer as last passed to OnLink
 	wasUp        bool              // the link has been up
 	due          time.Time         // time of the next attempt
@@ -193,7 +193,9 @@ func (l *link) finish() bool {
 	return true
 }
 
-// reportChanges reports changes of the Beats connection to OnLink.
+// reportChanges reports changes of the Beats connection to OnLink. After a loss it first probes the
+// peer's port: a refusal is reported as LinkRefused, which lets groups elect a leader without a
+// timeout. A restart of the peer is reported as a loss followed by LinkUp.
 func (d *dialler) reportChanges(ctx context.Context, v view) {
 	if v.lost != nil && d.link.state == LinkUp {
 		d.net.log.Info("link lost", "peer", d.key.uuid.Short(), "err", v.lostErr)

@@ -72,13 +72,13 @@ type Net struct {
 		sequence    uint64 // from the last AnnounceSequence, or zero
 		peers       []Peer // from the last SetPeers
 		links       map[linkKey]*link
-		handshaking map[net.Conn]struct{}
-		accepted    int
-		unauth      map[*conn]struct{}
+		handshaking map[net.Conn]struct{} // connections in the handshake, for stop to close
+		accepted    int                   // incoming connections of all links, counted against MaxConns
+		unauth      map[*conn]struct{}    // connections of unauthenticated peers, which have no link
 		stopped     bool
 		warnLimited struct {
-			last    time.Time
-			skipped int
+			last    time.Time // when a rate-limited warning was last logged
+			skipped int       // warnings suppressed since then
 		}
 	}
 }

@@ -184,16 +184,24 @@ func (e *extent) part(lo, hi id.Index) extent {
 
 // relocate records that the entries of b have moved to offset off in seg. The locations of other
 // entries are unchanged.
+//
+// It replaces x.runs[i:k], the runs that overlap b, with up to three runs. For example, if entries
+// 4 to 6 move from segment A to segment B:
+//
+//	before  A[1..9]
+//	after   A[1..3]  B[4..6]  A[7..9]
+//	        left     middle   right
 func (x *entryIndex) relocate(seg *segment, b *entryBlock, off, bytes int64) {
 	end := b.last() + 1
 	i := sort.Search(len(x.runs), func(i int) bool { return x.runs[i].end() > b.first })
 	var left, middle, right run
-	k, m := i, 0
+	k, m := i, 0 // x.runs[k].extents[m] is the next extent to examine
 	if i < len(x.runs) {
 		extents := x.runs[i].extents
 		m = sort.Search(len(extents), func(j int) bool { return extents[j].end() > b.first })
 		left = run{seg: x.runs[i].seg, extents: extents[:m:m]}
 	}
+	// Remove the extents that overlap b, but keep their parts before and after it.
 	for k < len(x.runs) && x.runs[k].extents[m].first < end {
 		r := &x.runs[k]
 		e := r.extents[m]
@@ -212,12 +220,14 @@ func (x *entryIndex) relocate(seg *segment, b *entryBlock, off, bytes int64) {
 			k, m = k+1, 0
 		}
 	}
+	// If the loop stopped within a run, the rest of that run goes to the right.
 	if k < len(x.runs) && (m > 0 || k == i) {
 		right = run{seg: x.runs[k].seg, extents: append(right.extents, x.runs[k].extents[m:]...)}
 		k++
 	}
 	x.charge(seg, bytes)
 	middle = run{seg: seg, extents: []extent{newExtent(b, off, bytes)}}
+	// If the preceding run is already in seg, extend it instead of adding a run.
 	if i > 0 && len(left.extents) == 0 && x.runs[i-1].seg == seg {
 		x.runs[i-1].extents = append(x.runs[i-1].extents, middle.extents[0])
 		middle.extents = nil
@@ -249,7 +259,7 @@ func (x *entryIndex) between(lo, hi id.Index) ([]extent, bool) {
 
 // localIndex locates the entries in one segment, ignoring all other segments.
 type localIndex struct {
-	scratch segment
+	scratch segment // placeholder, so that indexing does not change the real segment's live bytes
 	groups  map[id.Group]*entryIndex
 }
 

@@ -70,8 +70,8 @@ var (
 type Log struct {
 	fs   FS
 	opt  Options
-	lock io.Closer
-	id   uint64
+	lock io.Closer // the directory lock
+	id   uint64    // stored in every segment header, to detect files of another log
 
 	start uint64 // last batch found by Open
 
@@ -82,10 +82,10 @@ type Log struct {
 		sync.Mutex
 		err    error // set once poisoned or closed
 		groups map[id.Group]*group
-		active *segment
+		active *segment   // the segment that receives new records
 		older  []*segment // segments still needed, by number
-		tail   tail
-		pool   pool
+		tail   tail       // write buffers and batch numbers
+		pool   pool       // spare and obsolete segments
 	}
 }
 
@@ -110,6 +110,8 @@ func (l *Log) Append(ops []Op) error {
 	return nil
 }
 
+// appendOpLocked encodes op into the write buffer and applies it to its group. Large entries, or
+// entries of several terms, take several records. An op without entries takes at most one.
 func (l *Log) appendOpLocked(op *Op) {
 	checkOp(op)
 	entries := len(op.Entries) > 0

@@ -83,8 +83,8 @@ func (l *Log) Maintain() (did bool, err error) {
 	l.mu.Lock()
 	err = l.mu.err
 	p := &l.mu.pool
-	short := len(p.spares) <= l.opt.Reserve
-	missing := len(p.spares)+len(p.retiring)+len(p.dead) <= l.opt.Reserve
+	short := len(p.spares) <= l.opt.Reserve                               // an obsolete segment should be recycled, not deleted
+	missing := len(p.spares)+len(p.retiring)+len(p.dead) <= l.opt.Reserve // recycling will not be enough: create a spare
 	dead := p.takeDead()
 	l.mu.Unlock()
 	switch {

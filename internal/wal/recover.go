@@ -46,7 +46,7 @@ func Open(fs FS, opt Options) (*Log, error) {
 
 // recovery is a Log that is being opened. It is not shared yet, so it needs no locking.
 type recovery struct {
-	*Log
+	*Log                  // provides fs, opt, id, start and the state in mu, which recovery fills in
 	unused     []*segment // segments that are not part of the log, by number
 	newest     *segment   // nil if there is no log yet
 	summary    *summary   // of newest
@@ -65,6 +65,8 @@ func (r *recovery) scan(s *segment, limit int64) *scanner {
 
 func (r *recovery) done(sc *scanner) { r.free = append(r.free, sc.buf) }
 
+// run rebuilds the groups from the newest segment, if there is one, turns unused segments into
+// spares, and makes the recovered state durable in a fresh segment.
 func (r *recovery) run() error {
 	segments, err := r.openSegments()
 	if err != nil {
@@ -81,7 +83,7 @@ func (r *recovery) run() error {
 		if seq, err = r.replay(); err != nil {
 			return err
 		}
-		r.start = seq - 2
+		r.start = seq - 2 // the last complete batch; replay skips one number for a torn batch
 	}
 	r.mu.tail.filled, r.mu.tail.changed = r.start, r.start
 	if err := r.collectSpares(); err != nil {
@@ -189,6 +191,7 @@ func (r *recovery) checkMissingSummary(sc *scanner, below []*segment, reason err
 		}
 	}
 	at := sc.off
+	// The summary is in the segment's first batch. Look for proof that this batch was durable.
 	_, found := sc.findCommit(func(m commitMark) bool { return m.durable >= m.first })
 	if sc.err != nil {
 		return sc.err

@@ -78,7 +78,7 @@ func parseSegments(body []byte) ([]segmentEnd, error) {
 	return list, nil
 }
 
-const groupFixed = 24 + 16 + 16 + 8 + 4
+const groupFixed = 24 + 16 + 16 + 8 + 4 // hard state, start, last, checkpoint, number of runs
 
 func groupSize(runs int, meta []byte) int { return groupFixed + 24*runs + len(meta) }
 
@@ -96,6 +96,8 @@ func appendGroup(b []byte, g *group) []byte {
 	return append(b, g.meta...)
 }
 
+// parseGroup decodes the summary of one group. Its runs must cover the entries after Start up to
+// Last without a gap. Meta aliases body.
 func parseGroup(group id.Group, body []byte) (groupSummary, error) {
 	r := reader{unpack.From(body)}
 	c := groupSummary{state: GroupState{Group: group, Hard: r.hard(), Start: r.position(), Last: r.position()}}
@@ -158,7 +160,7 @@ type summary struct {
 	segments []segmentEnd
 	groups   []groupSummary
 	ready    readyMark
-	end      int64
+	end      int64      // offset of the first record after the summary
 	copied   localIndex // entries copied into the segment before the summary
 }
 
@@ -181,6 +183,7 @@ func readSummary(sc *scanner) (*summary, error) {
 	}
 }
 
+// note adds one record to the summary that is being read.
 func (s *summary) note(rec record, p location) (err error) {
 	switch rec.kind {
 	case kindSegments:

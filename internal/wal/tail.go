@@ -25,6 +25,8 @@ type slab struct {
 
 // tail is the in-memory end of the log: all data that is not yet durable, and a cache of recent
 // durable data.
+//
+// Appends go into batch seq. Flush advances written, and Sync then advances durable to it.
 type tail struct {
 	slabs  []*slab // in the order of the log, across segments
 	open   bool    // records follow the last commit mark
@@ -36,12 +38,13 @@ type tail struct {
 	written uint64   // last batch written to the file
 	durable uint64   // last batch that is durable
 	filled  uint64   // last non-empty batch
-	changed uint64   // like filled, but at most durable
+	changed uint64   // all durable batches after this one are empty
 	dirty   *segment // segment written since its last sync, or nil
 }
 
-// allocLocked allocates a record of size bytes. The returned slice has the length of the header;
-// the caller appends the body. allocLocked switches to the next segment if the active one is full.
+// allocLocked allocates a record of size bytes, in the next segment if the active one is full. The
+// returned slice has the length of the header; the caller appends the body. entries is true if the
+// operation has log entries, which may not take the last spare segment.
 func (l *Log) allocLocked(size int, entries bool) ([]byte, location) {
 	fresh := l.mu.active.end == l.mu.tail.ready // a record that does not fit in a fresh segment fits in none
 	if !fresh && !l.fitsLocked(int64(size)+commitSize) && l.mayRollLocked(entries) {
