@@ -144,16 +144,16 @@ func (m *Machine) Step(now time.Duration, events []Event) []Effect {
 			}
 		}
 	}
-	return m.effects()
+	return m.takeEffects()
 }
 
 // receive handles one message.
 func (m *Machine) receive(now time.Duration, r *Received, msg *peer.Message) {
 	switch msg.Kind {
 	case peer.KindPing:
-		m.ping(r, msg)
+		m.handlePing(r, msg)
 	case peer.KindGoodbye:
-		m.goodbye(r.Cluster, r.From)
+		m.handleGoodbye(r.Cluster, r.From)
 	case peer.KindEnroll, peer.KindRetire:
 		if msg.Enroll != nil && msg.Group != 0 && isValidReplicaID(msg.To) {
 			m.enroll(r, msg)
@@ -177,9 +177,9 @@ func (m *Machine) receive(now time.Duration, r *Received, msg *peer.Message) {
 		switch {
 		case rep == nil:
 		case msg.Kind == peer.KindFeed:
-			m.feed(now, rep, r.From, msg)
+			m.handleFeed(now, rep, r.From, msg)
 		default:
-			m.raftMessage(now, rep, r.From, msg)
+			m.handleRaft(now, rep, r.From, msg)
 		}
 	}
 }
@@ -223,17 +223,17 @@ func (m *Machine) electionTimeout(c id.Cluster) time.Duration {
 	return m.cfg.Election
 }
 
-// lease grants or ends a lease, as requested by the leader of the current term. Leases are not
+// setLease grants or ends a lease, as requested by the leader of the current term. Leases are not
 // stored: losing one may cost an election, but never data (R26).
-func (r *replica) lease(now, length time.Duration, from id.UUID, wanted bool) {
+func (r *replica) setLease(now, length time.Duration, from id.UUID, wanted bool) {
 	if r.leaseUntil, r.leaseFrom = 0, from; wanted {
 		r.leaseUntil = now + length
 	}
 }
 
-// goodbye ends the leases of a host that has stopped, so that its groups can elect a new leader
+// handleGoodbye ends the leases of a host that has stopped, so that its groups can elect a new leader
 // immediately (R32).
-func (m *Machine) goodbye(c id.Cluster, from id.UUID) {
+func (m *Machine) handleGoodbye(c id.Cluster, from id.UUID) {
 	if m.clusters[c] == nil {
 		return
 	}
@@ -330,8 +330,8 @@ func (m *Machine) report(isError bool, msg string, k Key, args ...any) {
 	m.reports = append(m.reports, Report{Message: msg, Args: args, IsError: isError})
 }
 
-// effects returns the effects collected during this Step.
-func (m *Machine) effects() []Effect {
+// takeEffects returns the effects collected during this Step.
+func (m *Machine) takeEffects() []Effect {
 	out := make([]Effect, 0, 1+len(m.sends)+len(m.reports))
 	if m.write {
 		m.lastWrite++

@@ -24,10 +24,10 @@ import (
 // Such requests bypass the lease.
 var campaignTransfer = []byte("CampaignTransfer")
 
-// raftMessage handles a message of the Raft library: votes and heartbeats. All
+// handleRaft handles a message of the Raft library: votes and heartbeats. All
 // other kinds are dropped: the arbitrator never campaigns, leads or serves
 // reads (R6), and its log comes as feeds (R9).
-func (m *Machine) raftMessage(now time.Duration, rep *replica, from id.UUID, msg *peer.Message) {
+func (m *Machine) handleRaft(now time.Duration, rep *replica, from id.UUID, msg *peer.Message) {
 	in := msg.Raft
 	if in == nil || in.GetFrom() != uint64(msg.From) || in.GetTo() != uint64(msg.To) || in.GetTerm() == 0 {
 		return
@@ -61,7 +61,7 @@ func (m *Machine) raftMessage(now time.Duration, rep *replica, from id.UUID, msg
 		return
 	}
 	if in.GetType() == raftpb.MsgHeartbeat && term == rep.Term {
-		rep.lease(now, m.leaseDuration(rep.Cluster), from, msg.Lease)
+		rep.setLease(now, m.leaseDuration(rep.Cluster), from, msg.Lease)
 		rep.activity.noteLeader(now, true) // R9: an idle arbitrator receives no heartbeats
 	}
 	for _, o := range out {
@@ -71,8 +71,8 @@ func (m *Machine) raftMessage(now time.Duration, rep *replica, from id.UUID, msg
 	}
 }
 
-// feed applies a leader's log positions and sends at most one response (R12).
-func (m *Machine) feed(now time.Duration, rep *replica, from id.UUID, msg *peer.Message) {
+// handleFeed applies a leader's log positions and sends at most one response (R12).
+func (m *Machine) handleFeed(now time.Duration, rep *replica, from id.UUID, msg *peer.Message) {
 	f := msg.Feed
 	if rep.newest.step == m.step && rep.newest.after(f) {
 		m.counts.Superseded++
@@ -93,7 +93,7 @@ func (m *Machine) feed(now time.Duration, rep *replica, from id.UUID, msg *peer.
 		return
 	}
 	if f.Term == rep.Term {
-		rep.lease(now, m.leaseDuration(rep.Cluster), from, f.Lease)
+		rep.setLease(now, m.leaseDuration(rep.Cluster), from, f.Lease)
 		rep.activity.noteLeader(now, f.Lease || f.Last > f.Base) // otherwise it is a pulse (R19)
 	}
 	if len(out) == 0 {

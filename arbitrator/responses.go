@@ -82,9 +82,9 @@ func (m *Machine) send(c id.Cluster, to id.UUID, msg peer.Message) {
 	m.sends = append(m.sends, Send{Cluster: c, To: to, Messages: []peer.Message{msg}})
 }
 
-// ping responds immediately to a liveness ping. A ping that addresses a record checks whether the
+// handlePing responds immediately to a liveness ping. A ping that addresses a record checks whether the
 // record could vote (R48), so it is answered like a vote, after a sync.
-func (m *Machine) ping(r *Received, msg *peer.Message) {
+func (m *Machine) handlePing(r *Received, msg *peer.Message) {
 	if cl := m.clusters[r.Cluster]; cl != nil && msg.Ping.Election > 0 {
 		cl.election = min(msg.Ping.Election, maxElectionTimeout)
 	}

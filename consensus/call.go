@@ -168,17 +168,17 @@ func (h *Host) wait(ctx context.Context, r *replica, event func(ticket uint64) c
 // Enroll asks the arbitrator to keep a record for a replica of a group, and waits until the record
 // is durable there. It is idempotent.
 func (h *Host) Enroll(ctx context.Context, g id.Group, r id.Replica, witness id.UUID) error {
-	return h.enrolment(ctx, core.EnrollWitness{Group: g, To: r, Witness: witness})
+	return h.enrolOrRetire(ctx, core.EnrollWitness{Group: g, To: r, Witness: witness})
 }
 
 // Retire asks the arbitrator to remove a replica of a group permanently (R24).
 func (h *Host) Retire(ctx context.Context, g id.Group, r id.Replica, witness id.UUID) error {
-	return h.enrolment(ctx, core.EnrollWitness{Group: g, To: r, Witness: witness, Retire: true})
+	return h.enrolOrRetire(ctx, core.EnrollWitness{Group: g, To: r, Witness: witness, Retire: true})
 }
 
-// enrolment submits a request to enrol or retire a replica, and waits for the arbitrator's
+// enrolOrRetire submits a request to enrol or retire a replica, and waits for the arbitrator's
 // response.
-func (h *Host) enrolment(ctx context.Context, e core.EnrollWitness) error {
+func (h *Host) enrolOrRetire(ctx context.Context, e core.EnrollWitness) error {
 	err := h.wait(ctx, nil, func(ticket uint64) core.Event { e.Ticket = ticket; return e })
 	if err != nil {
 		return fmt.Errorf("enrol replica %d of group %d at arbitrator %s: %w", e.To, e.Group, e.Witness.Short(), err)

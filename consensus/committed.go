@@ -42,8 +42,8 @@ func retainedBy(sm StateMachine) id.Index {
 	return 0
 }
 
-// applied reports the applied index to the machine, preceded by any change of the retention pin.
-func (w *worker) applied(r *replica, index id.Index) {
+// reportApplied reports the applied index to the machine, preceded by any change of the retention pin.
+func (w *worker) reportApplied(r *replica, index id.Index) {
 	if after := retainedBy(r.sm); after != r.retained {
 		r.retained = after
 		w.host.inbox.put(core.Retain{Group: r.group, After: after})

@@ -80,8 +80,8 @@ type Host struct {
 	}
 
 	// ---- owned by Run ----
-	machine *core.Machine
-	barrier []barrier // callers waiting for a Write, oldest first
+	machine  *core.Machine
+	barriers []barrier // callers waiting for a Write, oldest first
 }
 
 // barrier is a caller that waits until Write seq is durable.
@@ -250,7 +250,7 @@ func (h *Host) step(events []core.Event, after []chan struct{}, ticked bool) {
 	}
 	for _, done := range after {
 		if lastSeq > 0 {
-			h.barrier = append(h.barrier, barrier{seq: lastSeq, done: done})
+			h.barriers = append(h.barriers, barrier{seq: lastSeq, done: done})
 		} else {
 			close(done)
 		}
@@ -260,11 +260,11 @@ func (h *Host) step(events []core.Event, after []chan struct{}, ticked bool) {
 // release wakes the callers that wait for Writes up to seq.
 func (h *Host) release(seq uint64) {
 	n := 0
-	for n < len(h.barrier) && h.barrier[n].seq <= seq {
-		close(h.barrier[n].done)
+	for n < len(h.barriers) && h.barriers[n].seq <= seq {
+		close(h.barriers[n].done)
 		n++
 	}
-	h.barrier = h.barrier[n:]
+	h.barriers = h.barriers[n:]
 }
 
 func (h *Host) report(r core.Report) {
@@ -338,7 +338,7 @@ func (h *Host) end() {
 		r.close(h.log)
 	}
 	h.replies.end()
-	for _, b := range h.barrier {
+	for _, b := range h.barriers {
 		close(b.done)
 	}
 	_, after := h.inbox.take()

@@ -92,12 +92,12 @@ func (r *replica) expectApplied(index id.Index, out chan<- outcome) {
 	}
 }
 
-// finished advances the applied index to last and responds to the callers that waited for it.
+// advanceApplied advances the applied index to last and responds to the callers that waited for it.
 //
 // entries holds only the entries with data, and results has one element for each. A proposal whose
 // index was applied with another term was overwritten by a later leader, and fails with ErrLost. A
 // membership change is not in entries, and succeeds without a result.
-func (r *replica) finished(entries []Entry, results []any, last id.Index) {
+func (r *replica) advanceApplied(entries []Entry, results []any, last id.Index) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i, e := range entries {
@@ -241,8 +241,8 @@ func (w *worker) apply(a core.Apply) {
 		r.end()
 		return
 	}
-	w.applied(r, a.Index)
-	r.finished(a.Entries, results, a.Index)
+	w.reportApplied(r, a.Index)
+	r.advanceApplied(a.Entries, results, a.Index)
 }
 
 // apply calls the state machine. The caller holds busy.

@@ -86,7 +86,7 @@ func TestProposalResultRequiresSameTerm(t *testing.T) {
 	}{{index: 2, term: 5}, {index: 3, term: 6, want: ErrLost}} {
 		out := make(chan outcome, 1)
 		r.expect(c.index, 5, out)
-		r.finished([]Entry{{Index: c.index, Term: c.term, Data: []byte{1}}}, []any{"done"}, c.index)
+		r.advanceApplied([]Entry{{Index: c.index, Term: c.term, Data: []byte{1}}}, []any{"done"}, c.index)
 		if o := <-out; !errors.Is(o.err, c.want) || (o.err == nil) != (o.result == "done") {
 			t.Errorf("an entry of term %d for a proposal of term 5: got %v, %v", c.term, o.result, o.err)
 		}

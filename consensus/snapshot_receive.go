@@ -228,9 +228,9 @@ func (w *worker) install(e core.Install) {
 		r.end()
 		return
 	}
-	w.applied(r, e.Index)
+	w.reportApplied(r, e.Index)
 	r.failProposals() // the snapshot does not show the results of pending proposals
-	r.finished(nil, nil, e.Index)
+	r.advanceApplied(nil, nil, e.Index)
 }
 
 // guarded calls f with the state machine and converts a panic into an error. R5: one faulty group

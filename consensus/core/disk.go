@@ -92,7 +92,7 @@ func (m *Machine) written(seq uint64) {
 	for _, w := range done {
 		for _, g := range w.groups {
 			if g.fault == nil {
-				m.durable(g, w.seq)
+				m.advanceDurable(g, w.seq)
 			}
 		}
 	}
@@ -106,9 +106,9 @@ func (m *Machine) written(seq uint64) {
 	m.watchDisk()
 }
 
-// durable advances a group's durable index. A leader also records the time, from which
+// advanceDurable advances a group's durable index. A leader also records the time, from which
 // Config.StallAfter is measured (R16).
-func (m *Machine) durable(g *group, seq uint64) {
+func (m *Machine) advanceDurable(g *group, seq uint64) {
 	was := g.log.durable
 	g.log.written(seq)
 	if g.log.durable > was {

@@ -78,7 +78,7 @@ type batch struct {
 type announcement struct {
 	term    id.Term
 	replica id.Replica // the leader; zero: none
-	leader  bool       // this replica leads and is ready to serve
+	serving bool       // this replica leads and is ready to serve
 }
 
 func (g *group) leading() bool { return g.role == raft.StateLeader }

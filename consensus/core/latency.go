@@ -113,8 +113,8 @@ func (m *Machine) pingWitnesses() {
 // near.
 const fastPingInterval = time.Second
 
-// pong records an arbitrator's round-trip time.
-func (m *Machine) pong(l *link, p peer.Ping) {
+// recordRTT records an arbitrator's round-trip time.
+func (m *Machine) recordRTT(l *link, p peer.Ping) {
 	if took := m.now - p.At; took >= 0 && l.isWitness {
 		l.ponged = true
 		l.rtt.add(took)

@@ -143,9 +143,9 @@ func (m *Machine) inSync(g *group) bool {
 	return true
 }
 
-// sample runs once a second and records the commit index from which roles are derived. A leader
+// groupEverySecond runs once a second and records the commit index from which roles are derived. A leader
 // also repeats its snapshot offers and sends the members the index up to which they may compact.
-func (m *Machine) sample(g *group) {
+func (m *Machine) groupEverySecond(g *group) {
 	g.commitBefore = g.commitSeen
 	if !g.leading() {
 		return

@@ -50,8 +50,8 @@ func (m *Machine) Heard() iter.Seq2[id.UUID, time.Duration] {
 	}
 }
 
-// goodbye notifies every other data host that this host stops now (R32).
-func (m *Machine) goodbye() {
+// sendGoodbye notifies every other data host that this host stops now (R32).
+func (m *Machine) sendGoodbye() {
 	for _, g := range m.sorted() {
 		for _, r := range g.conf.dataVoters() {
 			if r == g.self {

@@ -124,7 +124,7 @@ func (m *Machine) handle(e Event) {
 	case Written:
 		m.written(e.Seq)
 	case Applied:
-		m.withGroup(e.Group, func(g *group) { m.applied(g, e.Index) })
+		m.withGroup(e.Group, func(g *group) { m.handleApplied(g, e.Index) })
 	case Checkpointed:
 		m.withGroup(e.Group, func(g *group) { m.checkpointed(g, e.Index) })
 	case Retain:
@@ -154,7 +154,7 @@ func (m *Machine) handle(e Event) {
 	case Forget:
 		m.forget(e.Ticket)
 	case DiskSpace:
-		m.diskSpace(e.Full)
+		m.setDiskFull(e.Full)
 	case DiskTight:
 		m.tight = e
 	case DataHosts:
@@ -175,7 +175,7 @@ func (m *Machine) handle(e Event) {
 		m.stopping = true
 		m.transferAll(anyGroup, CauseStopped)
 	case Leaving:
-		m.goodbye()
+		m.sendGoodbye()
 	default:
 		panic(fmt.Sprintf("unknown event %T", e))
 	}
@@ -211,7 +211,7 @@ func (m *Machine) fail(g *group, err error) {
 	m.refuseAll(g, fmt.Errorf("%w: %w", ErrStopped, err))
 	m.out.responses = append(m.out.responses, Halt{Group: g.id, Err: err})
 	m.out.report(g.id, true, "group stopped after a fault", "err", err)
-	if g.announced.leader {
+	if g.announced.serving {
 		g.announced = announcement{}
 		m.out.leaders = append(m.out.leaders, LeaderChange{Group: g.id, Term: g.term})
 	}
@@ -249,7 +249,7 @@ func (m *Machine) everySecond() {
 	m.moves = 0
 	for _, g := range m.sorted() {
 		if g.fault == nil && g.formed {
-			m.guard(g, func() { m.sample(g); m.compactForSpace(g); m.collocate(g) })
+			m.guard(g, func() { m.groupEverySecond(g); m.compactForSpace(g); m.collocate(g) })
 		}
 	}
 	if m.full {

@@ -136,12 +136,12 @@ func (m *Machine) apply(g *group, msg *raftpb.Message) {
 		}
 	}
 	g.batches = append(g.batches, batch{last: last, msgs: msg.GetResponses()})
-	m.committed(g, last)
+	m.releaseCommitted(g, last)
 	m.out.applies = append(m.out.applies, Apply{Group: g.id, Entries: data, Index: last})
 }
 
-// committed subtracts the proposals up to index i from the host's uncommitted bytes.
-func (m *Machine) committed(g *group, i id.Index) {
+// releaseCommitted subtracts the proposals up to index i from the host's uncommitted bytes.
+func (m *Machine) releaseCommitted(g *group, i id.Index) {
 	n := 0
 	for n < len(g.proposed) && g.proposed[n].last <= i {
 		m.uncommitted -= g.proposed[n].bytes
@@ -158,8 +158,8 @@ func (m *Machine) releaseProposals(g *group) {
 	g.proposed = nil
 }
 
-// applied handles the state machine's confirmation of the entries up to i.
-func (m *Machine) applied(g *group, i id.Index) {
+// handleApplied handles the state machine's confirmation of the entries up to i.
+func (m *Machine) handleApplied(g *group, i id.Index) {
 	n := 0
 	for n < len(g.batches) && g.batches[n].last <= i {
 		for _, msg := range g.batches[n].msgs {
@@ -222,8 +222,8 @@ func (m *Machine) deposed(g *group) {
 
 // announce emits a LeaderChange if the term, the leader or its readiness has changed.
 func (m *Machine) announce(g *group) {
-	now := announcement{term: g.term, replica: g.leader, leader: g.ready()}
-	if g.leader == g.self && !now.leader {
+	now := announcement{term: g.term, replica: g.leader, serving: g.ready()}
+	if g.leader == g.self && !now.serving {
 		now.replica = 0 // elected, but not ready to serve yet
 	}
 	if now == g.announced {
@@ -231,6 +231,6 @@ func (m *Machine) announce(g *group) {
 	}
 	g.announced = now
 	m.out.leaders = append(m.out.leaders, LeaderChange{
-		Group: g.id, Term: now.term, Leader: g.conf.members[now.replica].UUID, Self: now.leader,
+		Group: g.id, Term: now.term, Leader: g.conf.members[now.replica].UUID, Self: now.serving,
 	})
 }

@@ -21,7 +21,7 @@ func (m *Machine) receive(e Received) {
 		switch msg.Kind {
 		case peer.KindPong:
 			if msg.Group == 0 {
-				m.pong(l, msg.Ping)
+				m.recordRTT(l, msg.Ping)
 			} else {
 				m.recordPong(e.From, msg)
 			}

@@ -77,9 +77,9 @@ func (m *Machine) transferTarget(g *group) id.Replica {
 	return best
 }
 
-// diskSpace records whether the disk is full. A leader with a full disk refuses every write, so it
+// setDiskFull records whether the disk is full. A leader with a full disk refuses every write, so it
 // transfers leadership to a host that may have space.
-func (m *Machine) diskSpace(full bool) {
+func (m *Machine) setDiskFull(full bool) {
 	was := m.full
 	m.full = full
 	if full && !was {

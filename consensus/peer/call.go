@@ -228,8 +228,8 @@ func (c *conn) unread() int {
 	return len(c.mu.controls) + len(c.mu.chunks)
 }
 
-// callFrame handles a frame of a call.
-func (c *conn) callFrame(kind frameType, payload []byte) error {
+// handleCallFrame handles a frame of a call.
+func (c *conn) handleCallFrame(kind frameType, payload []byte) error {
 	if kind == frameRequest && c.unread() > c.bounds().unread {
 		return errUnread
 	}

@@ -251,7 +251,7 @@ func (c *conn) read() error {
 				f(c.remote, c.class, msgs)
 			}
 		case frameSequence:
-			if err := c.sequence(payload); err != nil {
+			if err := c.handleSequence(payload); err != nil {
 				return fmt.Errorf("decode sequence: %w", err)
 			}
 		case frameProbe, frameProbeReply:
@@ -265,7 +265,7 @@ func (c *conn) read() error {
 			if c.class != classCalls {
 				return errors.New("read: a call on a connection for messages")
 			}
-			if err := c.callFrame(kind, payload); err != nil {
+			if err := c.handleCallFrame(kind, payload); err != nil {
 				return fmt.Errorf("decode call: %w", err)
 			}
 		default:
@@ -274,8 +274,8 @@ func (c *conn) read() error {
 	}
 }
 
-// sequence passes the peer's WAL sequence number to Config.OnSequence.
-func (c *conn) sequence(payload []byte) error {
+// handleSequence passes the peer's WAL sequence number to Config.OnSequence.
+func (c *conn) handleSequence(payload []byte) error {
 	if c.remote.Cluster == 0 || c.class != Beats {
 		return fmt.Errorf("not on a connection of class %d of cluster %d", c.class, c.remote.Cluster)
 	}

@@ -373,7 +373,7 @@ func (n *Net) secretAdmitsLocked(self *Identity, number uint32, u id.UUID) bool 
 // authorizedLocked reports whether c belongs to the cluster of self and its credentials are still
 // valid.
 func (n *Net) authorizedLocked(self *Identity, c *conn) bool {
-	return self.Cluster == c.remote.Cluster && (c.arbitrator || n.secretAdmitsLocked(self, c.number, c.remote.UUID))
+	return self.Cluster == c.remote.Cluster && (c.arbitrator || n.secretAdmitsLocked(self, c.secretVersion, c.remote.UUID))
 }
 
 // register makes c the link's connection for its class, and reports whether c was accepted. It
@@ -397,7 +397,7 @@ func (n *Net) register(c *conn) bool {
 	}
 	l.conns[c.class], l.remote = c, c.remote
 	if c.class == Beats {
-		l.renew = c.addr != "" && c.arbitrator && c.number != self.Number // this handshake still proved the previous secret
+		l.renew = c.addr != "" && c.arbitrator && c.secretVersion != self.Number // this handshake still proved the previous secret
 	}
 	l.served[c] = struct{}{}
 	if c.addr == "" {

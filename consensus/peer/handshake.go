@@ -48,10 +48,10 @@ const (
 
 // session is the outcome of a handshake.
 type session struct {
-	remote     Remote
-	class      Class
-	number     uint32  // version of the secret that both sides proved; hosts only
-	seal, open *sealer // seal encrypts outgoing frames, and open decrypts incoming ones
+	remote        Remote
+	class         Class
+	secretVersion uint32  // version of the secret that both sides proved; hosts only
+	seal, open    *sealer // seal encrypts outgoing frames, and open decrypts incoming ones
 }
 
 // keys holds the values that both sides derive from the handshake.
@@ -93,7 +93,7 @@ func deriveKeys(pairs []pair, secret Secret, messages ...[]byte) (k keys, err er
 	return keys{out[:16], out[16:32], out[32:48], out[48:]}, nil
 }
 
-func (k keys) session(dialler bool) (seal, open *sealer, err error) {
+func (k keys) newSealers(dialler bool) (seal, open *sealer, err error) {
 	d, err := newSealer(k.dialler)
 	if err != nil {
 		return nil, nil, err
@@ -212,10 +212,10 @@ func dialHandshake(rw io.ReadWriter, own hello, c credentials, a lineageExchange
 		}
 		return s, errSecret
 	}
-	if s.seal, s.open, err = k.session(true); err != nil {
+	if s.seal, s.open, err = k.newSealers(true); err != nil {
 		return s, err
 	}
-	s.class, s.number = own.class, h.number
+	s.class, s.secretVersion = own.class, h.number
 	s.remote = Remote{
 		Cluster: own.cluster, UUID: h.uuid(), Host: h.host, Addr: h.addr, Level: h.level,
 		Introduced: h.verdict == verdictIntroduce, Keyed: own.keyed && h.keyed,
@@ -271,7 +271,7 @@ func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, de
 	if err != nil {
 		return s, err
 	}
-	if s.seal, s.open, err = k.session(false); err != nil {
+	if s.seal, s.open, err = k.newSealers(false); err != nil {
 		return s, err
 	}
 	unauthenticated := r.verdict == verdictUnauthenticated
@@ -289,7 +289,7 @@ func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, de
 	if !hmac.Equal(proof[:], k.diallerProof) {
 		return s, errSecret
 	}
-	s.class, s.number = h.class, r.number
+	s.class, s.secretVersion = h.class, r.number
 	s.remote = Remote{
 		Cluster: h.cluster, UUID: h.uuid(), Host: h.host, Addr: h.addr, Level: h.level, Votes: h.votes, Proved: r.votes,
 		Introduced: r.verdict == verdictIntroduce, Keyed: r.keyed,

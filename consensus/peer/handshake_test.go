@@ -212,7 +212,7 @@ func FuzzCallFrame(f *testing.F) {
 		c := newConn(n, x, session{class: classCalls, remote: Remote{Cluster: testCluster}}, "", false)
 		defer c.fail(errClosed)
 		for _, payload := range [][]byte{first, second} {
-			if c.callFrame(frameType(kind), payload) != nil {
+			if c.handleCallFrame(frameType(kind), payload) != nil {
 				break
 			}
 		}
@@ -259,7 +259,7 @@ func FuzzSequence(f *testing.F) {
 		defer c.fail(errClosed)
 		heard = 0
 		_, size := binary.Uvarint(payload)
-		if err := c.sequence(payload); (err == nil) != (heard == 1) || (err == nil) != (size > 0 && size == len(payload)) {
+		if err := c.handleSequence(payload); (err == nil) != (heard == 1) || (err == nil) != (size > 0 && size == len(payload)) {
 			t.Errorf("%x caused %d calls of OnSequence: %v", payload, heard, err)
 		}
 	})

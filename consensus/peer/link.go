@@ -78,7 +78,7 @@ func (l *link) statusLocked() Link {
 		s.Classes[class] = c != nil
 	}
 	if c := l.conns[Beats]; c != nil {
-		s.Secret = c.number
+		s.Secret = c.secretVersion
 	}
 	for c := range l.served {
 		s.Sent += c.sent.Load()

@@ -108,14 +108,14 @@ func (w *Writer) write(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
-			return w.batch()
+			return w.syncBatch()
 		case <-w.work:
 		case <-retry.C:
 			if !w.full {
 				continue
 			}
 		}
-		if err := w.batch(); err != nil {
+		if err := w.syncBatch(); err != nil {
 			return err
 		}
 		w.reportFull()
@@ -126,8 +126,8 @@ func (w *Writer) write(ctx context.Context) error {
 	}
 }
 
-// batch writes and syncs everything appended so far.
-func (w *Writer) batch() error {
+// syncBatch writes and syncs everything appended so far.
+func (w *Writer) syncBatch() error {
 	seq := w.admit()
 	err := w.log.Flush()
 	if err == nil {
