@@ -181,7 +181,11 @@ func (h *Host) Retire(ctx context.Context, g id.Group, r id.Replica, witness id.
 func (h *Host) enrolOrRetire(ctx context.Context, e core.EnrollWitness) error {
 	err := h.wait(ctx, nil, func(ticket uint64) core.Event { e.Ticket = ticket; return e })
 	if err != nil {
-		return fmt.Errorf("enrol replica %d of group %d at arbitrator %s: %w", e.To, e.Group, e.Witness.Short(), err)
+		op := "enrol"
+		if e.Retire {
+			op = "retire"
+		}
+		return fmt.Errorf("%s replica %d of group %d at arbitrator %s: %w", op, e.To, e.Group, e.Witness.Short(), err)
 	}
 	return nil
 }
