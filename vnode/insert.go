@@ -18,34 +18,37 @@ import (
 // This file encodes an Insert as the body of a log statement; apply/rows.go applies it. For each table
 // it checks the rows against the schema and KEEP, sorts them by time, and encodes them as blocks. It
 // runs in the caller of Write and only reads the catalog, so Apply checks the tables again.
+//
+// A statement may mention a table several times, as in INSERT INTO a VALUES ... b VALUES ... a VALUES ...
+// The body lists each table once, with the rows of all its mentions.
 
 // inserter encodes the body of one insert. A typical insert has one row for each of thousands of
 // tables, so shared values are computed once, and a table with one row allocates nothing.
 type inserter struct {
-	v             *Vnode
-	tables        []op.TableRows
-	oldest        int64 // the smallest accepted timestamp
-	newestAllowed int64
-	window        int64 // the longest time span of a block
-	last          arrangement
-	*insertBuffers
+	v              *Vnode
+	tables         []op.TableRows // the input: one element for each mention
+	oldest         int64          // the smallest accepted timestamp
+	newestAllowed  int64          // the largest accepted timestamp
+	window         int64          // the longest time span of a block
+	last           arrangement    // reused while consecutive tables share their Rows and schema
+	*insertBuffers                // the output (body) and scratch memory, borrowed from a pool
 }
 
 // arrangement caches the positions of a batch's columns in a schema.
 type arrangement struct {
-	of *sql.Rows
-	by *catalog.Schema
-	block.SparseRows
+	of               *sql.Rows // the batch
+	by               *catalog.Schema
+	block.SparseRows // the batch with its columns in schema order
 }
 
 // insertBuffers holds the buffers that are reused between inserts.
 type insertBuffers struct {
 	block.Encoder
-	body     []byte
-	block    []byte
+	body     []byte         // the encoded statement so far
+	block    []byte         // the block that is being encoded
 	newest   map[string]int // index of the latest mention of each table name
-	mentions []mention
-	own      sql.Rows // scratch copy for a table that shares its Rows with others
+	mentions []mention      // parallel to inserter.tables
+	own      sql.Rows       // scratch copy for a table that shares its Rows with others
 }
 
 // mention is one occurrence of a table in an insert. The mentions of a table form a linked list.
@@ -214,9 +217,9 @@ func (in *inserter) blocks(p *target, all *block.SparseRows, boundaries []int) e
 
 // target is one table of an insert.
 type target struct {
-	op.InsertTable
-	schema    *catalog.Schema
-	skipNulls bool // see op.TableRows
+	op.InsertTable // the header that precedes its blocks in the body
+	schema         *catalog.Schema
+	skipNulls      bool // a NULL leaves the stored value unchanged
 }
 
 // findTarget sets p to the table that receives the rows. If the table does not exist, p describes

@@ -49,6 +49,7 @@ func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
 	}
 	wall, mode := hlc.At(v.trustedTime()), op.AgeSteady
 	now := c.step(wall, at.RetentionTime, elapsed)
+	// Follow a wall clock that is far ahead at once if the operator has confirmed it.
 	if now+hlc.Timestamp(ageStep(at.Horizon.Keep)) < wall && v.cfg.ClockConfirmed != nil && v.cfg.ClockConfirmed() {
 		now, mode = wall, op.AgeJump
 	} else if c.lowDiskFor >= lowDiskDelay {
@@ -57,6 +58,7 @@ func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
 	c.proposed = min(cmp.Or(c.proposed, now), now)
 	// A clock that was ahead has hidden rows that KEEP covers. Show them again without delay.
 	hidesTooMuch := at.Horizon.Oldest > max(at.Horizon.Retained, v.cfg.Precision.Of(now.Time().Add(-at.Horizon.Keep)))
+	// Propose nothing if the log has a recent time, and no rows must be shown again or deleted.
 	if at.Horizon.Keep != 0 && now < c.due(at) && !hidesTooMuch && !at.Horizon.GraceEnds(now, mode == op.AgeLowDisk) {
 		return nil
 	}
@@ -79,9 +81,9 @@ func ageStep(keep time.Duration) time.Duration {
 // weeks after a year. Only the operator can skip that wait (op.AgeJump): node's clock
 // guard also accepts two wrong clocks that agree. The caller of Age owns it.
 type steadyClock struct {
-	term       id.Term // the term in which this host leads
-	now        hlc.Timestamp
-	aheadFor   time.Duration
+	term       id.Term       // the term in which this host leads
+	now        hlc.Timestamp // the result of the last step
+	aheadFor   time.Duration // how long the wall clock has been ahead of now without being accepted
 	proposed   hlc.Timestamp // the time of the last proposal; the log's time may be far ahead of it
 	lowDiskFor time.Duration // how long disk space has been low
 }

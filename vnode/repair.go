@@ -153,8 +153,8 @@ type repairs struct {
 
 	// Guarded by sem:
 	lastProgress time.Time // when damaged ranges were last found or filled
-	lastFailure  time.Time
-	lastReread   time.Time
+	lastFailure  time.Time // when a repair last gave up
+	lastReread   time.Time // when the damaged files were last read again
 }
 
 // runRepairs repairs the damage that compactions, snapshots and scrubs find, until ctx ends.
@@ -207,6 +207,7 @@ func (s *state) repair(ctx context.Context) {
 	}
 	for {
 		open, err := s.assessDamage()
+		// Back off if the last repair has just given up and nothing has changed since.
 		if len(open) > 0 && !r.lastProgress.After(r.lastFailure) && time.Since(r.lastFailure) < repairBackoff {
 			return
 		}
@@ -259,6 +260,8 @@ func (s *state) fetch(ctx context.Context, d *store.Damage) error {
 	return err
 }
 
+// fetchFrom requests the damaged ranges of d from one replica, in batches, and stores the blocks
+// that it returns. It returns errLostOnPeer if some of the ranges are damaged there too.
 func (s *state) fetchFrom(ctx context.Context, peer Peer, d *store.Damage) error {
 	var lost []store.DamagedRange
 	for todo := d.Ranges; len(todo) > 0; {

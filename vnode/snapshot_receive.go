@@ -28,13 +28,13 @@ import (
 // snapshotReceiver is a snapshot that is being received. It builds a separate store next to the store of
 // the current state.
 type snapshotReceiver struct {
-	v   *Vnode
-	dir string
-	statedir.Progress
-	hash      resumableHash // of every record up to after
-	load      *store.Loader // nil once closed
-	syncedKey []byte        // the value of after in the progress file
-	failed    error         // sticky error; a new Receive may resume from syncedKey
+	v                 *Vnode
+	dir               string
+	statedir.Progress               // the snapshot's Meta and the LastKey received; sync saves it
+	hash              resumableHash // of every record up to LastKey
+	load              *store.Loader // nil once closed
+	syncedKey         []byte        // the value of LastKey in the progress file
+	failed            error         // sticky error; a new Receive may resume from syncedKey
 }
 
 type resumableHash interface {

@@ -213,6 +213,7 @@ func (v *validator) shippedRows(d *unpack.Reader) {
 	}
 }
 
+// shippedBlock checks the table, the decoded size and the values of one block of a split.
 func (v *validator) shippedBlock(r *scan.Reader, b *op.ShippedBlock) error {
 	t := v.catalog.Stored(b.Table)
 	if t == nil || b.Header.SchemaVersion != t.Schema().Version { // a Shipper encodes all rows again

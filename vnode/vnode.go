@@ -115,10 +115,10 @@ type Vnode struct {
 	appliedBytes atomic.Uint64         // written by Apply
 
 	leaderTerm    atomic.Uint64 // the term in which it leads, or zero
-	splitSequence atomic.Uint64 // sequence number for the batches of all Shippers
-	superseded    atomic.Bool
-	steady        steadyClock // owned by the caller of Age
-	abandoned     atomic.Bool
+	splitSequence atomic.Uint64 // number of the last batch sent for a split
+	superseded    atomic.Bool   // a split has replaced this vgroup with new ones
+	steady        steadyClock   // owned by the caller of Age
+	abandoned     atomic.Bool   // the replica is about to be removed, so Close does not flush
 
 	stop    context.CancelFunc // cancels stopped, which ends Run
 	stopped context.Context
@@ -328,7 +328,7 @@ func (v *Vnode) Newest() hlc.Timestamp { return v.position().HLCTime }
 // LeaderTerm returns the term in which this replica leads its group, or zero if it is not the leader.
 func (v *Vnode) LeaderTerm() id.Term { return id.Term(v.leaderTerm.Load()) }
 
-// Apply implements consensus.StateMachine. The result of an entry is a []outcome with one
+// Apply implements consensus.StateMachine. The result of an entry is a []apply.Outcome with one
 // element per statement. Errors have type *consensus.ApplyError.
 func (v *Vnode) Apply(entries []consensus.Entry) ([]any, error) {
 	s := v.current.Load() // Install and Close are not called concurrently with Apply

@@ -38,14 +38,19 @@ type Outcome struct {
 type applier struct {
 	state          *State
 	at             catalog.Applied // the position so far; commit publishes it
-	header         op.EntryHeader
-	pos            catalog.ObjectID // log position of the current statement
-	version        block.Version    // version of the current statement
-	date           op.Date          // set if the current statement is Dated
-	number         uint64           // set if the current statement is Numbered
-	ids            []byte           // dedup record of the current entry
-	last           op.StatementID   // the last statement in ids
-	catalogChanged bool             // the catalog has changed
+	header         op.EntryHeader  // of the current entry
+	ids            []byte          // encoded IDs and outcomes of its statements, stored to answer retries
+	last           op.StatementID  // the last statement in ids
+	catalogChanged bool            // a table was created, changed or removed in this call
+
+	// The current statement:
+	pos     catalog.ObjectID // its log position, which becomes the ID of a table that it creates
+	version block.Version    // of the values that it writes; the larger version wins
+	// Some statements, such as ALTER STABLE, run in every vgroup of a database. The mnode gives each
+	// a number (op.Numbered), so that a vgroup runs it once. A change of a super table also gets a
+	// date (op.Dated), so that all vgroups record the same time. Otherwise these are zero.
+	date   op.Date
+	number uint64
 }
 
 // Apply applies entries until the store's head (its rows in memory) is full, and returns how many it
@@ -106,6 +111,10 @@ func (a *applier) commit(weight int) {
 }
 
 // entry applies one entry and returns the outcome of each of its statements.
+//
+// A statement whose ID was seen recently is a retry, and gets its first outcome without running
+// again. Pipes ship rows from the log to other clusters, so retried and refused statements are
+// marked for them to leave out.
 func (a *applier) entry(e consensus.Entry) ([]Outcome, error) {
 	d := unpack.Checked(e.Data)
 	a.header = op.DecodeEntryHeader(&d)
@@ -145,7 +154,9 @@ func (a *applier) entry(e consensus.Entry) ([]Outcome, error) {
 		if outcomes[i] = out; out.Fault != fault.None {
 			a.markUnstored(kind, i)
 		}
-		if !stmtID.IsZero() && out.Fault != fault.Sealed { // a statement refused by a seal is retried
+		// fault.Sealed is temporary: a split is blocking writes. It is not recorded, so that a retry with
+		// the same ID can succeed.
+		if !stmtID.IsZero() && out.Fault != fault.Sealed {
 			a.recordOutcome(place, stmtID, out)
 		}
 	}
@@ -188,7 +199,7 @@ func (a *applier) statement(kind op.Kind, body []byte) (Outcome, error) {
 		return Outcome{}, unpack.Corruptf("statement of kind %d is not alone in its entry", kind)
 	case kind == op.KindSeal:
 		return a.seal(&d)
-	case a.state.split.Load().sealed:
+	case a.state.split.Load().sealed: // a split blocks all writes while it copies the last changes
 		return Outcome{Fault: fault.Sealed}, nil
 	case kind == op.KindInsert:
 		return a.insert(&d)
@@ -244,6 +255,7 @@ func (a *applier) op(cmd op.Op) Outcome {
 	case op.Alter:
 		return a.runOnce(cmd.Numbered, func() Outcome { return a.alter(cmd) })
 	case op.Delete:
+		// A large DELETE takes several entries with one number. Only the last marks it as executed.
 		if _, done := a.executedBefore(cmd.Numbered); cmd.More && !done {
 			return a.delete(cmd)
 		}
@@ -277,8 +289,9 @@ func (a *applier) skip(index id.Index) {
 	s.pipes.advancePins(index, true)
 }
 
-// now returns the time of the current statement, and whether its removals are shared.
-// For a super table both come from the mnode, so that they are the same in all vgroups.
+// now returns the time of the current statement. Piped is set in the result if the database has an
+// outgoing pipe, which must then replicate a DROP or RENAME to other clusters. For a super table
+// both values come from the mnode, so that they are the same in all vgroups.
 func (a *applier) now() op.Date {
 	if a.date.HLCTime != 0 {
 		return a.date

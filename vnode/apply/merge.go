@@ -100,7 +100,8 @@ func (a *applier) storeTags(t *catalog.Table, tags []op.TagState) {
 	t.SetTags(next)
 }
 
-// applyMerge applies a plan with StepMerge.
+// applyMerge updates a table that both clusters have with the incarnation, schema, tags and range
+// tombstones that the delivery adds.
 func (a *applier) applyMerge(in *op.TableState, p TablePlan) {
 	t := p.own
 	if merged := t.Incarnation.Merge(in.Incarnation); merged != t.Incarnation || p.Next != nil || p.tags != nil {
@@ -150,7 +151,8 @@ func (a *applier) mergeStable(cmd op.MergeStable) Outcome {
 	}
 }
 
-// applyRemoteStableDrop is applyRemoteDrop for a super table.
+// applyRemoteStableDrop records another cluster's drop of a super table, and hides the local super
+// table if the drop covers it.
 func (a *applier) applyRemoteStableDrop(in *op.Definition, p StablePlan, grace catalog.Grace) {
 	a.mergeDrop(in.Identity(), p.last)
 	switch {
@@ -164,7 +166,9 @@ func (a *applier) applyRemoteStableDrop(in *op.Definition, p StablePlan, grace c
 	}
 }
 
-// createRemoteStable is createRemoteTable for a super table.
+// createRemoteStable creates a super table of another cluster. If that cluster has undropped it, the
+// local copy leaves the trash instead, without the children that were dropped or lost their names
+// meanwhile.
 func (a *applier) createRemoteStable(in *op.Definition, grace catalog.Grace) {
 	as := a.state.tableTombstoneLocked(in.Identity()).WithUndrop(in.Schema.Incarnation)
 	old := a.state.catalog.RevivedBy(in.Identity(), nil, as)

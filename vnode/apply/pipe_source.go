@@ -32,7 +32,7 @@ import (
 type PipeState struct {
 	Used  bool     // there has ever been an outgoing or incoming pipe, so the record is stored
 	On    bool     // there is an outgoing pipe now
-	since id.Index // the entry that last changed on
+	since id.Index // the entry that last changed On
 
 	Changed      id.Index       // the last entry that may have data for a pipe
 	ResyncBefore id.Index       // streams behind this index need a full resync
@@ -231,8 +231,9 @@ func (p *PipeState) Retained() id.Index {
 	return after
 }
 
-// pin applies StartResync and AdvancePin. It is a barrier, so its HLC timestamp is larger than that
-// of every earlier statement.
+// pin applies op.KindPin, which advances the retention pin of a pipe to a position. A zero position
+// starts a resync instead: the pin is replaced by one at the current entry. The statement is alone
+// in its entry, so its HLC timestamp is larger than that of every earlier statement.
 func (a *applier) pin(d *unpack.Reader) (Outcome, error) {
 	pipe, at, mayHaveLost, note := d.Uvarint(), op.DecodePosition(d), d.Byte() != 0, d.Prefixed()
 	if err := d.End(); err != nil {

@@ -30,15 +30,15 @@ type Config struct {
 type State struct {
 	View
 	log      *slog.Logger
-	editor   catalog.Editor
-	executed []executed
-	owners   catalog.SeriesOwners
-	openedAt id.Index // last entry that the store held when it was opened; Apply skips entries up to it
+	editor   catalog.Editor       // write access to the View's catalog
+	executed []executed           // outcomes of the database-wide statements that the mnode may send again
+	owners   catalog.SeriesOwners // the table of each series, other than a table's first
+	openedAt id.Index             // last entry that the store held when it was opened; Apply skips entries up to it
 
 	// Scratch memory:
-	tails  scan.Packer
-	sizer  block.Decoder
-	single []singleRow
+	tails  scan.Packer   // combines small blocks in memory
+	sizer  block.Decoder // measures the decoded size of blocks
+	single []singleRow   // the rows of an insert that has one row per table
 }
 
 // Load returns the State that a newly opened store holds. start is the index of the snapshot that

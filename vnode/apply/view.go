@@ -33,15 +33,15 @@ type View struct {
 
 	// Written by Apply, and safe to read without the store's lock:
 	catalog        *catalog.Catalog
-	catalogChanges atomic.Uint64 // counts the calls of Apply that have changed the catalog
-	dedup          *dedupWindow
-	split          atomic.Pointer[splitState]
-	applied        atomic.Pointer[catalog.Applied]
-	pipesView      atomic.Pointer[PipeStateView]
+	catalogChanges atomic.Uint64                   // counts the calls of Apply that have changed the catalog
+	dedup          *dedupWindow                    // recent statement IDs with their outcomes
+	split          atomic.Pointer[splitState]      // the progress of a split
+	applied        atomic.Pointer[catalog.Applied] // the applied log position
+	pipesView      atomic.Pointer[PipeStateView]   // a copy of pipes, published at the end of Apply
 
 	// Guarded by the store's lock:
-	changes Changes
-	pipes   PipeState
+	changes Changes   // where rows were written since a split's last pass; nil outside a split
+	pipes   PipeState // the state of replication to other clusters
 }
 
 // Config returns the settings that the state was loaded with.
@@ -97,7 +97,8 @@ func (v *View) HasOrphans() bool {
 // OpenAll opens all series as of one entry. The caller closes the view.
 func (v *View) OpenAll() *store.View { return v.OpenSeries(nil, store.Always) }
 
-// OpenSeries is store.View for a caller that does not hold the store's lock.
+// OpenSeries opens the rows of the given series in span, or of all series if series is nil. The
+// caller closes the view.
 func (v *View) OpenSeries(series []store.Series, span store.Span) *store.View {
 	v.store.Lock()
 	defer v.store.Unlock()

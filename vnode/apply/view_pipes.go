@@ -206,6 +206,7 @@ func (v *View) FindDestinations(batch *op.PipeBatch, resync, detectConflicts boo
 	for i := range batch.Tables {
 		in := &batch.Tables[i]
 		t, from := v.catalog.Table(in.Name), conversions[in.Def]
+		// Skip a table that the source has dropped, or whose super table is not visible here.
 		if in.Def.Schema == nil || in.Def.Name != "" && from == nil {
 			continue
 		}
@@ -216,6 +217,8 @@ func (v *View) FindDestinations(batch *op.PipeBatch, resync, detectConflicts boo
 		if anyDrops {
 			last = v.tableTombstoneLocked(in.Identity())
 		}
+		// The table is missing here, or was created at another time. Skip it if a DROP covers it. Otherwise
+		// its definition must have been merged, or the source has to send it.
 		if t == nil || t.Incarnation != in.Incarnation {
 			if !v.liveLocked(in, last, t) {
 				continue
@@ -232,6 +235,7 @@ func (v *View) FindDestinations(batch *op.PipeBatch, resync, detectConflicts boo
 		}
 		to := &targets[i]
 		*to = Destination{Table: t, Schema: t.Schema(), From: from, DropUnseen: dropUnseen[in.Def] || last.Merge(in.TableTombstone) != in.TableTombstone}
+		// A conflict needs a local write that is as new as some delivered row. Zero means unknown.
 		if written := cmp.Or(t.Written, math.MaxUint64); written >= batch.Oldest && detectConflicts {
 			to.Written = written
 		}

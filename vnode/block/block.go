@@ -56,20 +56,23 @@ const (
 	codecNulls     = 0x80
 )
 
-// Header is the decoded header of a block.
+// Header is the decoded header of a block. A block has one of two forms:
+//
+//	header │ directory │ timestamps │ row versions, if any │ one body for each column
+//	header │ bitmaps of absent and NULL columns, if any │ values       (OneRow)
 type Header struct {
-	SchemaVersion  uint32
+	SchemaVersion  uint32 // determines the columns of the block
 	Rows           int
-	First, Last    int64
+	First, Last    int64 // timestamps of the first and the last row
 	OneRow         bool
-	HasRowVersions bool
-	Partial        bool
-	nulls          bool // one row only
+	HasRowVersions bool // the rows come from several writes, so each stores its Version
+	Partial        bool // some values may be absent, or older than their row
+	nulls          bool // OneRow only: the bitmap of NULL columns is present
 
 	size          int    // of the whole block, in bytes
 	Body          []byte // the bytes after the header
-	versionsBytes int
-	timesBytes    int
+	versionsBytes int    // length of the encoded row versions
+	timesBytes    int    // length of the encoded timestamps
 }
 
 // ParseHeader decodes and validates the header of a block. It does not read the body.
@@ -126,8 +129,8 @@ type ColumnHeader struct {
 	First         Scalar
 	Last          Scalar
 	Sum           Scalar
-	size          int
-	body          []byte
+	size          int    // length of body
+	body          []byte // the encoded values; nil until the sections are located
 }
 
 // directory describes the columns of a block that is not in the single-row form.

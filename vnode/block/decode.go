@@ -13,7 +13,7 @@ import (
 
 // Decoder decodes blocks into rows. It holds only scratch memory.
 type Decoder struct {
-	dir      directory
+	dir      directory // the column directory of the current block
 	ints     []int64
 	floats   []float64
 	texts    [][]byte
@@ -25,7 +25,7 @@ type Projection struct {
 	// From[j] is the index of output column j in the block's schema version, or -1 if that
 	// version lacks the column.
 	From []int
-	To   []int // the inverse of from; -1 if the column is not wanted
+	To   []int // the inverse of From; -1 if the column is not wanted
 }
 
 // Project returns the projection with the given from, for a schema version with n columns.
@@ -44,7 +44,7 @@ func Project(from []int, n int) Projection {
 
 // Decode replaces the contents of dst with the rows of a block. dst must have the projected
 // columns, and columns must be those of the block's schema version. On entry, versions holds the
-// version of the block. decode adds the versions of rows and values that have their own.
+// version of the block. Decode adds the versions of rows and values that have their own.
 func (dec *Decoder) Decode(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql.Column, want Projection) error {
 	dst.Reset()
 	versions.Reset()
@@ -95,6 +95,7 @@ func (dec *Decoder) times(dst []int64, h *Header) error {
 	return d.End()
 }
 
+// decodeVersions reads the output of appendRowVersions into dst.
 func (dec *Decoder) decodeVersions(dst *RowVersions, rows int) error {
 	d := unpack.Checked(dec.dir.versions)
 	dst.hlcTimes, dst.origins = Resize(dst.hlcTimes, rows), Resize(dst.origins, rows)
@@ -225,6 +226,8 @@ func (dec *Decoder) decimals(d *unpack.Reader, dst []float64, single bool) {
 // against decompression bombs.
 const maxTextBytes = 64 << 20
 
+// textColumn appends rows texts to v, whose NULL bitmap is already set. d holds the texts of the
+// rows that are not NULL, and present is their number.
 func (dec *Decoder) textColumn(d *unpack.Reader, v *sql.Values, codec uint8, rows, present int) {
 	dec.ints = Resize(dec.ints, present)
 	dec.texts = dec.texts[:0]

@@ -15,13 +15,14 @@ import (
 // for texts. All codecs are lossless. An encoder reuses its buffers and is not safe for concurrent
 // use.
 
-// Encoder encodes rows into blocks. It holds only scratch memory.
+// Encoder encodes rows into blocks. It holds only scratch memory. The header of a block contains the
+// lengths of later sections, so directory and bodies are built first and then copied after it.
 type Encoder struct {
-	deltas    []int64
-	ints      []int64
-	floats    []float64
-	directory []byte
-	bodies    []byte
+	deltas    []int64          // differences between neighbouring values, or dictionary indexes
+	ints      []int64          // the integers that are about to be packed
+	floats    []float64        // the values of a column without its NULLs
+	directory []byte           // the codec, size and aggregates of each column so far
+	bodies    []byte           // the encoded timestamps, row versions and columns so far
 	dictIndex map[string]int64 // dictionary index of each text
 }
 
@@ -83,6 +84,8 @@ func (e *Encoder) AppendSparseRows(dst []byte, p *SparseRows, columns, from, to 
 // follows the clock and the low part is small.
 const HLCShift = 20
 
+// appendRowVersions appends three packed lists: the high parts of the HLC timestamps as deltas,
+// their low parts, and the origins.
 func (e *Encoder) appendRowVersions(dst []byte, s *RowVersions) []byte {
 	half := e.ints[:0]
 	for _, hlcTime := range s.hlcTimes {
@@ -100,6 +103,10 @@ func (e *Encoder) appendRowVersions(dst []byte, s *RowVersions) []byte {
 }
 
 // appendValues appends column j to the directory and to the bodies.
+//
+// The body holds the versions of the values if they differ from those of the rows, a bitmap if only
+// some values are NULL, and then the other values. The directory entry holds the codec with its
+// flags, the length of the body, and any NULL count and aggregates.
 func (e *Encoder) appendValues(v *sql.Values, from, to int, versions *RowVersions, j int) {
 	nulls := countNulls(v.Nulls, from, to)
 	at, own := len(e.bodies), versions.Column(j)
@@ -170,6 +177,8 @@ func nonNullValues[T int64 | float64](scratch *[]T, values []T, nulls sql.Bitmap
 	return kept
 }
 
+// appendIntColumn appends values to e.bodies. It returns the codec, and extra with any aggregates
+// for the directory appended.
 func (e *Encoder) appendIntColumn(values []int64, extra []byte, t sql.Type) (codec byte, _ []byte) {
 	low, high := minMax(values)
 	// BIGINT UNSIGNED values sort correctly as int64 only if all have the same top bit.
@@ -196,6 +205,8 @@ func (e *Encoder) appendIntsOrDeltas(values []int64, low, high int64) (codec byt
 	return codecInts
 }
 
+// appendFloatColumn is like appendIntColumn for floats. It uses scaled decimals if they take less
+// than 8 bytes per value, and Gorilla otherwise. single is true for a 32-bit FLOAT column.
 func (e *Encoder) appendFloatColumn(values []float64, extra []byte, single bool) (codec byte, _ []byte) {
 	if len(values) >= aggregateRows {
 		extra, _ = appendFloatAggregate(extra, values)
@@ -229,6 +240,9 @@ const decimalDeltas = 0x40
 
 // appendDecimals appends values as scaled integers, followed by a list of the exceptions that
 // cannot be scaled. If there are too many exceptions, it appends nothing and returns false.
+//
+// For example, 1.5 and 2.25 become 150 and 225 with two digits. If a value needs more digits before
+// any exception was found, the scaling restarts. One value in 16 may be an exception.
 func (e *Encoder) appendDecimals(values []float64, single bool) bool {
 	digits := 0
 	// A few samples almost always determine the number of digits.

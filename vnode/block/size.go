@@ -46,6 +46,7 @@ func (dec *Decoder) Measure(h *Header, s Schema) (size store.DecodedSize, err er
 		return size, err
 	}
 	total, text := plainSize(h, len(columns)), 0
+	// Dictionary texts may expand to what remains of MaxBytes after the minimum size of the rows.
 	budget := MaxBytes - h.Rows*minRowBytes(len(columns))
 	for i := 0; i < len(columns) && text <= budget; i++ {
 		c := &dec.dir.columns[i]

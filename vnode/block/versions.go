@@ -43,10 +43,13 @@ func (v Version) Max(o Version) Version {
 func VersionOf(b *store.Block) Version { return Version{b.HLCTime, b.Origin} }
 
 // RowVersions holds the versions of a batch of rows. A row has the version of its newest write.
+//
+// Versions are stored only in as much detail as needed: one for the batch (All), one for each row
+// (hlcTimes and origins), or also one for each value of a column (Cells).
 type RowVersions struct {
 	All      Version // the version of every row, if hlcTimes is empty
-	hlcTimes []int64 // hlc.Timestamp
-	origins  []int64 // id.Cluster
+	hlcTimes []int64 // Version.HLCTime of each row, as int64 for the integer codecs
+	origins  []int64 // Version.Origin of each row
 	// Cells[j] holds the version of each value of column j. It is empty or missing if every
 	// value of the column has the version of its row.
 	Cells [][]Version
@@ -65,7 +68,7 @@ func (rv *RowVersions) At(row int) Version {
 	return Version{HLCTime: hlc.Timestamp(rv.hlcTimes[row]), Origin: id.Cluster(rv.origins[row])}
 }
 
-// Column returns cells[j], or nil if it is missing.
+// Column returns Cells[j], or nil if it is missing.
 func (rv *RowVersions) Column(j int) []Version {
 	if j < len(rv.Cells) {
 		return rv.Cells[j]
@@ -91,7 +94,7 @@ func (rv *RowVersions) Complete(row int) bool {
 	return true
 }
 
-// EnsureCells extends cells[j] to the given number of rows and returns it. Each new element gets the
+// EnsureCells extends Cells[j] to the given number of rows and returns it. Each new element gets the
 // version of its row.
 func (rv *RowVersions) EnsureCells(j, rows int) []Version {
 	for len(rv.Cells) <= j {

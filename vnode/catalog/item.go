@@ -13,10 +13,10 @@ import (
 // change other than to its rows produces a different item, which is shipped again.
 type Item struct {
 	Table            *Table  // nil for a super table
-	Stable           *Stable // nil for a plain table
+	Stable           *Stable // the super table itself, or that of a child; nil for a plain table
 	Schema           *Schema
-	tags             *TagValues
-	drop, StableDrop *Trashed // the drops of table and of stable
+	tags             *TagValues // child tables only
+	drop, StableDrop *Trashed   // the trash entries of Table and of Stable; nil if live
 }
 
 // Items lists the catalog in no particular order. The caller holds the store's lock.

@@ -200,8 +200,9 @@ func (list Retirements) withholdAll(fields []Field) []Field {
 	return fields
 }
 
-// onlyDropsFollow reports whether another cluster's list continues this one with DROPs that
-// leave no field of their name in kept, and has no RENAME. Such a DROP removes the same values
+// onlyDropsFollow reports whether remote, the list of another cluster, can be adopted without a
+// resync. It must consist of list followed by more DROPs, and contain no RENAME. None of the newly
+// dropped fields may be in kept, the local fields that remain. Such a DROP removes the same values
 // in every cluster, whatever rows were in transit.
 func (list Retirements) onlyDropsFollow(remote Retirements, kept []Field) bool {
 	isRename := func(r Retirement) bool { return r.To != "" }

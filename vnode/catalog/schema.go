@@ -33,16 +33,16 @@ func (c Column) in(version uint32) bool {
 // Schema describes the columns of a table in all its versions, which are numbered from 1. It is
 // immutable: an alteration creates a new Schema.
 type Schema struct {
-	Version uint32
+	Version uint32     // the newest version; adding or dropping a column increases it
 	Time    sql.Column // the timestamp column
 	Columns []Column   // in order of ID, including dropped columns
 
 	Changed      ObjectID     // the statement that created this version
-	all          []sql.Column // see All
+	all          []sql.Column // cache of Time followed by the live Columns
 	layout       uint64       // hash of all and tags; see Hash
 	tags         []sql.Column // super tables only
 	droppedSlots []int        // the slots of dropped tags, in ascending order; see MaxTagSlots
-	Naming       Naming
+	Naming       Naming       // when the columns and tags got their names, for merging between clusters
 	// Incarnation is set only for a super table. Other tables keep theirs in Table.History.
 	Incarnation Incarnation
 	// Revision is the op.Numbered.Number of the last statement that changed, dropped or undropped

@@ -32,11 +32,11 @@ const (
 
 // EntryHeader is the header of a log entry. It applies to all statements in the entry.
 type EntryHeader struct {
-	First     hlc.Timestamp
-	Origin    id.Cluster
-	DedupFrom id.Index
-	Count     int
-	Skips     uint64 // checksum of the entries that the leader has skipped; see vnode/skip.go
+	First     hlc.Timestamp // of the first statement; statement i has First+i
+	Origin    id.Cluster    // the cluster in which the statements were written
+	DedupFrom id.Index      // statement IDs in earlier entries have expired
+	Count     int           // number of statements
+	Skips     uint64        // checksum of the entries that the leader has skipped; see vnode/skip.go
 }
 
 // The bounds of one entry.

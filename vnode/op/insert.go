@@ -25,13 +25,13 @@ const (
 // InsertTable is the header of one table in an encoded insert.
 type InsertTable struct {
 	ID       catalog.ObjectID // zero if the table is given by name, and created if missing
-	Name     string
-	Stable   string
-	StableID catalog.ObjectID // the id of stable, whose columns the blocks have
+	Name     string           // Name, Stable, StableID and Tags are encoded only if ID is zero
+	Stable   string           // the super table of the USING clause
+	StableID catalog.ObjectID // its ID when the blocks were encoded
 	Tags     []sql.Value
 	Version  block.Version // zero means the version of the statement
-	Foreign  bool
-	Blocks   int // number of blocks that follow
+	Foreign  bool          // Version is set, as it is for rows restored from a backup
+	Blocks   int           // number of blocks that follow
 }
 
 // AppendInsertTable appends the header of one table. t.Blocks length-prefixed blocks must follow.
@@ -82,7 +82,7 @@ func DecodeInsertTable(d *unpack.Reader) InsertTable {
 }
 
 // CutSingleBlock reads the next table of an insert from src, if the table is referenced by id and has
-// exactly one block. Otherwise block is nil.
+// exactly one block. Otherwise encoded is nil.
 func CutSingleBlock(src []byte) (table catalog.ObjectID, encoded, rest []byte) {
 	if len(src) == 0 || src[0] != refID {
 		return 0, nil, nil
@@ -95,7 +95,7 @@ func CutSingleBlock(src []byte) (table catalog.ObjectID, encoded, rest []byte) {
 	return catalog.ObjectID(of), encoded, rest
 }
 
-// cutBlock reads a length-prefixed block. block is nil if it is empty or truncated.
+// cutBlock reads a length-prefixed block. encoded is nil if it is empty or truncated.
 func cutBlock(src []byte) (encoded, rest []byte) {
 	size, n := binary.Uvarint(src)
 	if n <= 0 || size == 0 || size > uint64(len(src)-n) {

@@ -25,10 +25,10 @@ import (
 // batch carries the current state and not the statements. Applying a batch twice, late or out of
 // order is therefore harmless (P2).
 type PipeBatch struct {
-	Definitions []*Definition
-	Tables      []TableState
+	Definitions []*Definition   // the schemas that Tables refer to
+	Tables      []TableState    // Checksums and Blocks refer to these by index
 	Checksums   []RangeChecksum // checksums for the sink to compare
-	Blocks      []byte          // see PipedBlock
+	Blocks      []byte          // the rows, as a sequence of encoded PipedBlocks
 	// Oldest and newestRow bound the HLC timestamps of the values in the blocks.
 	Oldest, newestRow hlc.Timestamp
 	DecodedBytes      int // decoded size of definitions and tables
@@ -49,7 +49,8 @@ type Definition struct {
 	catalog.TableTombstone                 // the tombstone of the super table
 	Schema                 *catalog.Schema // nil if the table does not exist
 
-	// The sink caches SourcesOf.Sources(Schema) here, because all children need the same result.
+	// A cache at the sink, shared by all children. For each column and tag of the local schema
+	// SourcesOf, sources has its index in Schema, or -1.
 	SourcesOf *catalog.Schema
 	sources   []int
 }
@@ -61,10 +62,10 @@ func (def *Definition) Identity() catalog.Identity {
 
 // TableState is the state of a table in a batch. If Def.Schema is nil, the table does not exist.
 type TableState struct {
-	Name string
-	Def  *Definition
-	catalog.Incarnation
-	catalog.TableTombstone
+	Name                   string
+	Def                    *Definition // its super table, or its own schema if it is a plain table
+	catalog.Incarnation                // distinguishes it from other tables that have had its name
+	catalog.TableTombstone             // the drops of that name that the source has recorded
 	// Described is true if the following fields are set. They are omitted for a child that only
 	// receives rows.
 	Described  bool
@@ -116,6 +117,8 @@ func (def *Definition) Append(dst []byte) []byte {
 	return catalog.AppendSchema(dst, &schema)
 }
 
+// decodeDefinition reads the output of Definition.Append. The name and the schema must be valid if
+// they are present. A super table must have tags, and a plain table must have none.
 func decodeDefinition(d *unpack.Reader) *Definition {
 	f := &Definition{Name: d.PrefixedText(), TableTombstone: catalog.DecodeTableTombstone(d)}
 	if d.Byte() != 0 {
@@ -228,9 +231,9 @@ func (p *PipeBatch) Newest() hlc.Timestamp {
 type PipeBatchWriter struct {
 	definitions, tables, checksums, blocks section
 
-	numbers      map[*Definition]int
-	last         BlockChain
-	DecodedBytes int // as counted by the sink's validator
+	numbers      map[*Definition]int // the index of each definition added so far
+	last         BlockChain          // encodes each block relative to the previous one
+	DecodedBytes int                 // as counted by the sink's validator
 
 }
 

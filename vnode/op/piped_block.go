@@ -18,7 +18,7 @@ import (
 // PipedBlock is a block that is sent between clusters. In a PipeBatch, its table is an index into
 // PipeBatch.Tables.
 type PipedBlock struct {
-	ShippedBlock
+	ShippedBlock // the Table, the encoded Block, its Header and its Newest version
 	// Path lists the clusters that have the block, starting with the one where it was written.
 	// For a block that a resync sends, see ResyncPathFlag.
 	Path []id.Cluster
@@ -65,7 +65,7 @@ func DecodePipedBlock(d *unpack.Reader, b *PipedBlock) bool {
 	return d.Err() == nil
 }
 
-// DecodePipedBytes is like PipedBlock but does not parse the block header, which is most of the work for
+// DecodePipedBytes is like DecodePipedBlock but does not parse the block header, which is most of the work for
 // a single row.
 func DecodePipedBytes(d *unpack.Reader, b *PipedBlock) bool {
 	if len(d.Rest()) == 0 {

@@ -60,8 +60,8 @@ type aggregation struct {
 	req    *AggregateRequest
 	r      *Reader
 	span   block.Range
-	groups map[string]map[int64]*Window
-	total  int
+	groups map[string]map[int64]*Window // the result so far, by group key and window start
+	total  int                          // number of windows in all groups
 	// textBytes is the growth of the windows' text values that reserveTexts has not yet reserved.
 	textBytes int
 
@@ -88,6 +88,7 @@ func (a *aggregation) addTables(ctx context.Context, work <-chan []*catalog.Tabl
 	return nil
 }
 
+// table adds the rows of t that are in the requested range.
 func (a *aggregation) table(ctx context.Context, t *catalog.Table) error {
 	key := ""
 	if a.req.Group != nil {

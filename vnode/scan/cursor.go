@@ -24,21 +24,22 @@ import (
 // Cursor is a reader's handle on one block. It starts with the block's index entry. The bytes are
 // loaded, and the rows decoded, on demand.
 //
-// A block's decoded size is bounded only for the columns of its own schema version. If that
-// version lacks most wanted columns, the cursor is therefore narrow: it has only the oldest of
-// them, in order of ID, and all others are absent. decodeRun widens its rows for the caller.
+// A block may have been written when its table had 2 columns, and be read when it has 2,000. Padding
+// it with NULLs would multiply its memory. The cursor of such a block is therefore narrow: it holds
+// only the wanted columns with the lowest IDs, which include all that the block has. decodeRun adds
+// the others, a chunk of rows at a time.
 type Cursor struct {
-	store.Block
-	source     *store.Reader
-	tombstones catalog.RangeTombstones // range tombstones that may affect the block
+	store.Block                         // the index entry (First, Last, Rows), and Data once it is loaded
+	source      *store.Reader           // loads Data
+	tombstones  catalog.RangeTombstones // range tombstones that may affect the block
 
 	raw    []byte // buffer for the block's bytes
 	Header block.Header
-	from   *plan // nil until the block is loaded
+	from   *plan // maps the block's columns to the wanted ones; nil until it is loaded
 
-	Values   *sql.Rows // the wanted columns, or fewer if narrow; nil until decoded
-	Versions block.RowVersions
-	at, end  int // rows [at, end) have not been returned yet
+	Values   *sql.Rows         // the wanted columns, or fewer if narrow; nil until decoded
+	Versions block.RowVersions // the version of each row and value in Values
+	at, end  int               // rows [at, end) have not been returned yet
 }
 
 // width returns the number of columns of a decoded block.
@@ -71,8 +72,8 @@ func (c *Cursor) time() int64 { return c.Values.Timestamps[c.at] }
 // plan maps the columns of one schema version to the wanted columns.
 type plan struct {
 	version        uint32
-	columns        []sql.Column
-	want           block.Projection
+	columns        []sql.Column     // the columns of that version
+	want           block.Projection // the position in columns of each wanted column
 	held           block.Projection // the columns that cursors hold; equals want unless they are narrow
 	missingColumns bool             // the schema version lacks some wanted column
 }

@@ -22,10 +22,10 @@ import (
 type Builder struct {
 	MaxSpan  int64 // the longest time span of a block
 	schema   *catalog.Schema
-	emit     func(*store.Block) error
-	block    store.Block
-	rows     *sql.Rows
-	versions block.RowVersions
+	emit     func(*store.Block) error // receives each finished block
+	block    store.Block              // reused for the calls of emit
+	rows     *sql.Rows                // buffered rows that are not encoded yet
+	versions block.RowVersions        // their versions
 	enc      block.Encoder
 	encoded  []byte        // the last block that enc has encoded
 	dec      block.Decoder // measures the blocks
@@ -140,6 +140,8 @@ type Packer struct {
 func (p *Packer) pack(from seriesFeed, schema *catalog.Schema, span block.Range, emit func(*store.Block) error) error {
 	p.r.WantAll(schema)
 	p.b.Begin(from.of, schema, emit)
+	// Fast path: the series has only one-row blocks, all in span and none deleted. They need no merging,
+	// and are decoded directly into the builder.
 	single, origin := from.source.SingleRows(from.of)
 	if n := len(single); n > 0 && single[0].Time >= span.From && single[n-1].Time < span.To &&
 		len(from.tombstones.Overlapping(single[0].Time, single[n-1].Time)) == 0 && block.DecodePlainRows(p.b.rows, &p.b.versions, single, schema.Version, origin) {
@@ -180,8 +182,8 @@ func (p *Packer) add(r Run) error {
 type storeCatalog struct {
 	Packer
 	records  store.Records
-	retained block.Range
-	expired  catalog.RangeTombstones // see catalog.Horizon
+	retained block.Range             // rows outside this range have expired
+	expired  catalog.RangeTombstones // hide rows that had expired before KEEP was extended
 	owners   catalog.SeriesOwners
 	stables  map[catalog.ObjectID]*catalog.Schema // cache of super table schemas
 

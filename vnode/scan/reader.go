@@ -22,12 +22,16 @@ import (
 // in order of their first timestamp, and keeps only overlapping blocks in memory. Queries, flushes
 // and compactions all use it, so they agree on which values exist.
 //
+// A block moves from its feed to ahead. If it overlaps nothing and all its rows are wanted, it is
+// returned as one run without being decoded. Otherwise it is decoded and joins the heap active, from
+// which runs are cut in time order. If too many blocks overlap, fold merges them to save memory.
+//
 // A reader is not safe for concurrent use.
 type Reader struct {
-	selection
+	selection                            // the schema and the wanted columns; set by Want
 	view         *store.View             // nil if only readSeries is used
 	noTombstones bool                    // the view has no range tombstones and no table with several series
-	expired      catalog.RangeTombstones // see catalog.Horizon
+	expired      catalog.RangeTombstones // hide rows that had expired before KEEP was extended
 	sources      []*store.Reader         // readers of the view, one for each feed
 
 	// Cut, if not zero, lets ReadRows skip blocks in which every value is newer than it.
@@ -35,23 +39,23 @@ type Reader struct {
 
 	// The current table:
 	span   block.Range
-	feeds  []seriesFeed
-	ahead  *Cursor   // the next block, not yet decoded
-	active byTime    // decoded blocks with rows left
-	taken  []*Cursor // the blocks of the last run; not in active
-	credit int       // values that may still be decoded before the next fold
+	feeds  []seriesFeed // one for each series of the table
+	ahead  *Cursor      // the next block, not yet decoded
+	active byTime       // decoded blocks with rows left
+	taken  []*Cursor    // the blocks of the last run; not in active
+	credit int          // values that may still be decoded before the next fold
 }
 
 // selection holds the columns that a reader returns, and the buffers for them.
 type selection struct {
 	schema *catalog.Schema
-	wanted []sql.Column
+	wanted []sql.Column // the columns that the caller selected, in its order
 	ids    []uint16     // IDs of the wanted columns
 	byID   []sql.Column // wanted, in order of ID; nil until a block lacks a column
 	rank   []int        // the index in byID of each wanted column
-	plans  []*plan
+	plans  []*plan      // cached column mappings, one for each schema version read
 	dec    block.Decoder
-	free   []*Cursor
+	free   []*Cursor   // released cursors, for reuse
 	unused []*sql.Rows // row buffers of released cursors
 }
 
@@ -333,6 +337,8 @@ func (r *Reader) earliest(width int) Run {
 		newest.at += 1 + more
 		return Run{Block: newest, Lo: lo, Hi: newest.at}
 	}
+	// Several blocks have this timestamp. The newest row wins as a whole, unless it omits a column or
+	// another row has the same version. Then the rows are combined column by column.
 	row := Run{Block: newest, Lo: newest.at, Hi: newest.at + 1}
 	mayAdd := func(c *Cursor) bool {
 		return c.width() > newest.width() || c != newest && c.Version(c.at) == newest.Version(newest.at)

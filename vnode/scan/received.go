@@ -17,6 +17,8 @@ import (
 // NewConvertingReader returns a reader that decodes blocks of the remote schema into the columns of own.
 func NewConvertingReader(remote, own *catalog.Schema) *Reader {
 	columns, incoming := own.LiveColumns(), remote.LiveColumns()
+	// Give each local column the ID that it has in remote. ID 0 matches no column, so it reads as
+	// absent. Index 0 of Sources is the timestamp.
 	for i, from := range own.Sources(remote)[1:len(own.All())] {
 		if columns[i].ID = 0; from > 0 {
 			columns[i].ID = incoming[from-1].ID
@@ -67,7 +69,7 @@ func (p *plan) plain() bool {
 }
 
 // CheckBlock checks a block from another process, which is decoded into the columns of s.
-// catalog.MaxTimestamp is the largest timestamp that it may have.
+// maxTimestamp is the largest timestamp that it may have.
 func CheckBlock(c *Cursor, s *catalog.Schema, maxTimestamp int64) error {
 	if err := CheckRows(c, maxTimestamp); err != nil {
 		return err

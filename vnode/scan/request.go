@@ -39,7 +39,7 @@ type Yield func(t *catalog.Table, rows *sql.Rows) error
 // BatchRows is the maximum number of rows in a batch of a scan. Batches of wide rows are smaller.
 const BatchRows = 4096
 
-// AggregateRequest requests the count, min, max, sum, first and last of columns. Table, catalog.SchemaHash,
+// AggregateRequest requests the count, min, max, sum, first and last of columns. Table, SchemaHash,
 // Tables and Range are as in Request.
 type AggregateRequest struct {
 	Table      string

@@ -22,15 +22,15 @@ var ErrStop = errors.New("enough rows")
 type Scanner struct {
 	req   *Request
 	r     *Reader
-	batch int // the maximum number of rows in a batch
-	span  block.Range
+	batch int         // the maximum number of rows in a batch
+	span  block.Range // the range being read: rest, as it was when Run began or resumed table
 	yield Yield
 
-	table   *catalog.Table
-	left    int         // rows remaining of req.Limit
-	rest    block.Range // the part of span that was not yielded yet
-	out     *sql.Rows   // rows buffered for yield
-	window  sql.Rows    // the current window of a backward scan
+	table   *catalog.Table // the current table; with left and rest, the point at which Run resumes
+	left    int            // rows that table may still yield; zero if there is no req.Limit
+	rest    block.Range    // the part of span that was not yielded yet
+	out     *sql.Rows      // rows buffered for yield
+	window  sql.Rows       // the current window of a backward scan
 	filter  rowFilter
 	limited sql.Rows // the part of the last batch that is within req.Limit
 }
@@ -166,6 +166,7 @@ var errWindowTooLarge = errors.New("too many rows in the window")
 // it is not empty, unless it had to be shortened.
 func (s *Scanner) backward(ctx context.Context, t *catalog.Table) error {
 	to := s.span.To
+	// window is the length of time to try next. shrunk means that the last try had too many rows.
 	window, shrunk := uint64(0), false
 	for to > s.span.From {
 		first, ok, err := s.r.latest(t, block.Range{From: s.span.From, To: to})

@@ -25,23 +25,26 @@ var Always = Span{From: math.MinInt64, To: math.MaxInt64}
 // overlaps reports whether s overlaps the closed range [first, last].
 func (s Span) overlaps(first, last int64) bool { return first < s.To && last >= s.From }
 
-// A Block is a group of rows of one series, with its index entry.
+// A Block is a group of rows of one series. The fields from Series to Oldest are its index entry,
+// which lets a reader select blocks without loading their Data.
 type Block struct {
 	Series      Series
-	First, Last int64 // timestamps
+	First, Last int64 // timestamps of the first and the last row
 	Rows        int
 	Size        int           // of Data, in bytes
 	HLCTime     hlc.Timestamp // HLC timestamp of the newest value
 	Origin      id.Cluster    // origin of the newest value
 	Oldest      hlc.Timestamp // lower bound of the values' HLC timestamps
-	Data        []byte        // nil if still in a file; see Reader.Load
-	Decoded     DecodedSize   // set for Add; not stored in the index
+	Data        []byte        // the encoded rows; nil for a block in a file until Reader.Load
+	Decoded     DecodedSize   // set by the caller of Store.Add, to account for memory
 
-	cursor    *fileCursor
-	offset    int64
-	sum       uint32
-	damage    *DamageError // set in a Reader's placeholder for a damaged range
-	immutable bool         // Data belongs to a head and is immutable
+	// Where Reader.Load finds the Data of a block that is in a file:
+	cursor *fileCursor // reads that file
+	offset int64       // position of Data in the file
+	sum    uint32      // CRC-32C of Data
+
+	damage    *DamageError // if set, the block stands for lost rows, and Reader.Next returns this error
+	immutable bool         // Data is never overwritten, so copies of the block may share it
 }
 
 // DecodedSize is the memory that a decoded block takes.
@@ -100,15 +103,16 @@ func (b *Block) BytesIn(span Span) int {
 	return int(float64(b.Size) * ((float64(inside) + 1) / (float64(uint64(b.Last-b.First)) + 1)))
 }
 
-// A Catalog interprets blocks according to the records from which it was built. It is used by
-// one goroutine at a time.
+// A Catalog tells a flush or compaction which rows are still needed. The store's owner builds it
+// from a snapshot of the key-value Records, which hold the table definitions and tombstones. It is
+// used by one goroutine at a time.
 type Catalog interface {
 	// Retention returns the oldest retained timestamp and the width of a time window.
 	Retention() (oldest, window int64)
 	// Garbage estimates how many bytes of b were dropped, or were deleted by entries after the
 	// given index.
 	Garbage(b *Block, after id.Index) (int, error)
-	// Pack is a Packer that omits garbage.
+	// Pack emits the rows of a series in large blocks, without the deleted and expired ones.
 	Pack(r *Reader, series Series, emit func(*Block) error) error
 }
 

@@ -27,7 +27,7 @@ type garbageScan struct {
 	lowSpace bool            // disk space was low during the scan
 	ended    time.Time
 	took     time.Duration
-	idle     *generation // generation for which no work was left
+	idle     *generation // Store.saved when no work was left; compaction rests until a flush or scan
 }
 
 const (
@@ -123,10 +123,14 @@ func (s *Store) merge(files []*file, catalog Catalog, saved *generation, t *thro
 }
 
 // chooseCompaction picks the most urgent rewrite or merge that fits on the disk and reserves space for it.
+//
+// It tries, in order, to rewrite the file with the largest share of garbage, to merge files up to
+// the full file size, and to merge only small files. The large merge frees no space, so it must
+// leave headroom on the disk. files is nil if there is nothing to do or nothing fits.
 func (s *Store) chooseCompaction(all []*file, saved *generation, lowSpace bool) (files []*file, release func()) {
 	type job struct {
 		files          []*file
-		garbage, spare int64
+		garbage, spare int64 // bytes that the output omits, and bytes that must stay free
 	}
 	d := s.cfg.Disk
 	headroom := 2*int64(d.Needed()) + mergeHeadroom

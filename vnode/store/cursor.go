@@ -13,14 +13,14 @@ import (
 
 // fileCursor is a Reader's position in one file. All reads of row files go through it.
 type fileCursor struct {
-	*file
+	*file       // shared with other readers; supplies the path and the cached page list
 	reader      *Reader
 	lost        *loss  // damage to skip, or nil
 	fd          input  // opened on first use
 	ahead       []byte // read-ahead buffer; not yet verified
 	aheadOffset int64  // file offset of ahead
 
-	list   []page
+	list   []page  // all pages of the file; set by seek
 	page   int     // current index in list
 	loaded int     // page that blocks belongs to, if blocks is not empty
 	blocks []Block // index entries only, without Data

@@ -8,10 +8,15 @@ import (
 	"syscall"
 )
 
-// This file accounts for disk space and memory across the stores of a host. A head is the unflushed
-// data of one store, and its weight is its cost in log space, replay and memory, in bytes. The
-// counters are atomic, so there is no lock. Flushes and compactions reserve their disk space here
-// before they write.
+// This file keeps the stores of a host from filling its disk or its memory. A flush or compaction
+// reserves disk space here before it writes, and each store reports the weight of its head, that is,
+// of its unflushed data. The counters are atomic, so there is no lock.
+//
+// Weight is one figure, in bytes, for what unflushed data costs in log space, replay time and
+// memory. Store.Commit computes it for each batch of log entries:
+//
+//	size of the entries + a fixed cost per entry and per block
+//	+ memory to decode overlapping blocks and the texts of small blocks
 
 // A Disk holds the resources shared by the stores of one host: disk space, the memory budget of
 // the heads, and the compaction token. It is safe for concurrent use.
@@ -22,19 +27,21 @@ type Disk struct {
 	// within seconds. It must be set before the first store is opened.
 	LogBytes uint64
 
-	size          atomic.Uint64 // disk size at the last check
-	lowSpace      atomic.Bool
-	reserved      atomic.Int64 // bytes reserved by running flushes and merges
-	heads         atomic.Int64 // total weight of unflushed data
-	records       atomic.Int64 // total size of the records, in bytes
-	memory        atomic.Int64 // see RecordMemory
-	written       atomic.Int64 // total bytes written to files
-	obsoleteInUse atomic.Int64 // replaced files that views still reference
-	repaired      atomic.Int64 // number of repaired files
-	// applied is the total weight applied by all stores. Stores schedule flushes by this shared
-	// counter, which bounds the host's memory, its replay time, and the log that an idle group
-	// retains.
-	applied atomic.Int64
+	size          atomic.Uint64 // capacity in bytes, as of the last call of free
+	lowSpace      atomic.Bool   // set by SetLowSpace
+	reserved      atomic.Int64  // bytes reserved by running flushes and merges
+	written       atomic.Int64  // bytes written by finished flushes and merges
+	obsoleteInUse atomic.Int64  // files that compaction has replaced but a reader still holds
+	repaired      atomic.Int64  // damaged files that compactions and scrubs have replaced
+
+	// Besides rows, each store has key-value records, such as table definitions. They stay in
+	// memory, and every flush writes all of them. These are the totals of the open stores.
+	records atomic.Int64 // size on disk; updated by Store.Commit
+	memory  atomic.Int64 // estimated heap size; updated by Store.Set and Store.Delete
+
+	// Store.Commit adds the weight of each batch to both of these.
+	heads   atomic.Int64 // a flush subtracts the weight that it has written
+	applied atomic.Int64 // never decreases; its growth schedules the flushes of all stores
 }
 
 // NewDisk returns a Disk. space returns the free and total bytes. If space is nil or returns a
@@ -58,20 +65,23 @@ func (d *Disk) free() int64 {
 	return int64(min(free, math.MaxInt64))
 }
 
-// fileBytes returns the size limit of a file. Reclaiming space in a file needs as much free space
-// and takes a few seconds.
+// fileBytes returns the size limit of a row file: 1/64 of the disk, and at most 512 MiB. Deleted
+// rows are removed by copying their file, so this bounds the free space and the time that it takes.
 func (d *Disk) fileBytes() int64 { return int64(min(d.size.Load()/64, 512<<20)) }
 
-// flushBytes returns how far applied advances before a head is flushed: about a second of replay.
+// flushBytes returns the weight that the whole host may apply after the first write to a head,
+// before that head is due for a flush. Writes to other stores count too, so that an idle store does
+// not keep the shared WAL from being truncated. Replaying 64 MiB takes about a second.
 func (d *Disk) flushBytes() int64 { return min(d.fileBytes(), 64<<20) }
 
-// Needed returns the number of bytes that must stay free so that all stores can flush and one
-// file can be rewritten without its garbage.
+// Needed returns the number of bytes that must stay free. It allows all stores to flush their heads
+// and records, and one file to be copied without its deleted rows. The heads count as at least two
+// flushes, because new rows arrive while one flush runs.
 func (d *Disk) Needed() uint64 {
 	return uint64(max(d.heads.Load(), 2*d.flushBytes()) + d.records.Load() + d.fileBytes())
 }
 
-// RecordMemory returns the sum of Store.RecordMemory over all open stores.
+// RecordMemory returns the estimated heap bytes of the key-value records of all open stores.
 func (d *Disk) RecordMemory() int64 { return d.memory.Load() }
 
 // Written returns the number of bytes written by flushes and merges.
@@ -87,8 +97,9 @@ func (d *Disk) SetLowSpace(low bool) { d.lowSpace.Store(low) }
 // LowSpace reports whether disk space is low.
 func (d *Disk) LowSpace() bool { return d.lowSpace.Load() }
 
-// reserve reserves disk space until release is called. It returns an error wrapping ENOSPC unless
-// spare further bytes remain free.
+// reserve sets aside bytes of disk space until release is called. The free space must cover all
+// reservations, including this one, plus a margin of spare bytes. Otherwise reserve returns an error
+// that wraps ENOSPC.
 func (d *Disk) reserve(bytes, spare int64) (release func(), err error) {
 	release = func() { d.reserved.Add(-bytes) }
 	if want, free := d.reserved.Add(bytes)+spare, d.free(); want > free {

@@ -47,10 +47,10 @@ type fileInfo struct {
 // file is a reference-counted row file. Views may still use it after the store has replaced it.
 type file struct {
 	fileInfo
-	path  string
-	refs  atomic.Int32           // references from the manifest and views; removed at zero
-	pages atomic.Pointer[[]page] // nil until first read
-	health
+	path   string
+	refs   atomic.Int32           // references from the manifest and views; removed at zero
+	pages  atomic.Pointer[[]page] // nil until first read
+	health                        // the damage that readers have found in it
 }
 
 func newFile(dir string, info fileInfo) *file {
@@ -65,11 +65,11 @@ func numberedPath(dir string, number uint64, suffix string) string {
 
 // part is a byte range of a file covered by one checksum, with the range of rows that depend on it.
 type part struct {
-	low, high   Series
-	first, last int64
+	low, high   Series // first and last series of those rows
+	first, last int64  // their smallest and largest timestamp
 	offset      int64
 	size        int
-	sum         uint32
+	sum         uint32        // CRC-32C of the bytes
 	hlcTime     hlc.Timestamp // HLC timestamp of the newest value; zero if unknown
 }
 
@@ -136,16 +136,16 @@ type writer struct {
 	number   func() uint64 // allocates the next file number
 	limit    int64         // size in bytes at which a file is finished
 	template fileInfo      // supplies window, asOf and firstNumber (zero: the file's own number)
-	done     []*file
+	done     []*file       // the finished files
 
 	// The current file:
 	out     *output // nil if no file is open
 	info    fileInfo
-	list    []byte
-	page    page
-	entries []byte
-	count   int // number of index entries in entries
-	last    base
+	list    []byte // encoded list of its finished pages
+	page    page   // the page that is being filled
+	entries []byte // encoded index entries of that page
+	count   int    // number of index entries in entries
+	last    base   // the previous block, against which the next entry is delta-encoded
 }
 
 // add writes b, whose Data must be set. b must not sort before the last block of the current file.

@@ -24,12 +24,12 @@ import (
 
 // generation is a frozen head together with the records as of its last entry.
 type generation struct {
-	index   id.Index
-	garbage id.Index // as in pending
-	head    head
+	index   id.Index // last log entry that it contains
+	garbage id.Index // last log entry that deleted or dropped rows
+	head    head     // nil in Store.saved, whose rows are in files
 	records Records
-	losses  losses
-	weight  int64
+	losses  losses // the known disk damage when the head was frozen
+	weight  int64  // of the head, in bytes
 	number  uint64 // number of the records file
 }
 
@@ -58,6 +58,8 @@ func (s *Store) flushIsDue() bool {
 	case age >= flushInterval, p.urgent, d.lowSpace.Load(), d.applied.Load()-p.appliedAtStart >= d.flushBytes():
 		return true
 	case age >= garbageFlushDelay:
+		// Flush early if that frees disk space: rows were deleted, the head retains too much log, or a whole
+		// file has expired.
 		return p.garbage > s.saved.index || d.LogBytes > 0 && uint64(p.weight) >= d.LogBytes ||
 			slices.ContainsFunc(s.files, func(f *file) bool { return f.last < p.oldest })
 	}
@@ -208,7 +210,7 @@ func (r *run) write(w *writer, t *throttle) error {
 type packing struct {
 	catalog Catalog
 	reader  *Reader
-	left    []Series
+	left    []Series // series that are not packed yet, ascending
 	blocks  []*Block // output so far
 	// tailsOnly packs only the tails and leaves other blocks unchanged, which bounds the work per
 	// series.

@@ -14,13 +14,13 @@ import (
 // A View is a snapshot of a store as of one log entry. It is safe for concurrent reads. Its files
 // stay on disk until it is closed.
 type View struct {
-	Records
-	store *Store
-	heads []head
-	files []*file // sorted by first timestamp
+	Records // the key-value records as of that entry
+	store   *Store
+	heads   []head  // a copy of the current head, then the head being flushed, if any
+	files   []*file // sorted by first timestamp
 
-	losses     losses
-	skipDamage bool
+	losses     losses // the known disk damage in files
+	skipDamage bool   // readers omit lost rows instead of failing
 }
 
 // View returns a view of the given series in span, or of all series if series is nil. The caller
@@ -69,20 +69,21 @@ func (v *View) Close() {
 // memory use does not grow with the number of blocks. It is not safe for concurrent use.
 type Reader struct {
 	heads      []head
-	files      []fileCursor
-	opened     []*fileCursor
-	sequential bool   // most blocks will be read, so read ahead
-	uncached   bool   // bypass the page cache
-	ranges     losses // damaged ranges at which Next fails
-	page       []byte // reused buffer
-	rows       []Row  // reused buffer
+	files      []fileCursor  // one cursor for each file
+	opened     []*fileCursor // those that hold a file descriptor; at most maxOpen
+	sequential bool          // most blocks will be read, so read ahead
+	uncached   bool          // bypass the page cache
+	ranges     losses        // damaged ranges at which Next fails
+	page       []byte        // reused buffer
+	rows       []Row         // reused buffer
 
+	// The current iteration, which Begin resets:
 	series   Series
 	span     Span
 	recent   []Block       // blocks from the heads
 	returned int           // number of blocks in recent already returned
 	begun    int           // number of files already considered
-	active   []*fileCursor // started and not yet exhausted
+	active   []*fileCursor // those of them that may have more blocks of the series
 }
 
 // Reader returns a new reader of v. The caller must close it.
@@ -150,6 +151,8 @@ func (r *Reader) Next() (next *Block, err error) {
 	if r.returned < len(r.recent) {
 		next = &r.recent[r.returned]
 	}
+	// Look for an earlier block in the files. They are sorted by first timestamp, so a file becomes
+	// active only when it starts before the best block so far.
 	var from *fileCursor
 	for i := 0; ; {
 		if i == len(r.active) {

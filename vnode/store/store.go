@@ -44,7 +44,7 @@ type Store struct {
 
 	cfg           Config
 	number        atomic.Uint64 // most recently allocated file number
-	memory        atomic.Int64  // see RecordMemory
+	memory        atomic.Int64  // estimated heap bytes of the records
 	flushing      chan struct{} // holds a token during a flush
 	manifestToken chan struct{} // holds a token while the manifest is replaced
 	flushDue      loop.Waker
@@ -58,8 +58,8 @@ type Store struct {
 
 // contents is the part of a Store that its mutex guards.
 type contents struct {
-	records Records
-	head    head
+	records Records // the current key-value records
+	head    head    // the rows added since a flush last froze the head
 	pending pending
 	frozen  *generation // being flushed, or nil
 	saved   *generation // the generation in the manifest
@@ -71,20 +71,20 @@ type contents struct {
 
 // pending describes the changes applied since the current head was created.
 type pending struct {
-	index          id.Index
-	oldest         int64    // oldest retained timestamp
-	garbage        id.Index // last entry that created garbage
-	weight         int64    // in bytes; zero if there is nothing to flush
-	decoded        int64    // part of weight that is memory for decoded blocks
-	appliedAtStart int64    // Disk.applied at the head's first Commit
-	since          time.Time
-	records        int64 // record bytes already counted in Disk.records
-	urgent         bool  // a repair or an over-budget log is waiting for the flush
+	index          id.Index  // last committed log entry
+	oldest         int64     // oldest retained timestamp
+	garbage        id.Index  // last entry that created garbage
+	weight         int64     // in bytes; zero if there is nothing to flush
+	decoded        int64     // part of weight that is memory for decoded blocks
+	appliedAtStart int64     // Disk.applied at the head's first Commit
+	since          time.Time // time of the head's first Commit
+	records        int64     // record bytes already counted in Disk.records
+	urgent         bool      // a repair or an over-budget log is waiting for the flush
 
 	// State since the last Commit:
-	uncommitted bool // there are uncommitted changes
-	hasGarbage  bool
-	extra       int64 // additional weight
+	uncommitted bool  // there are uncommitted changes
+	hasGarbage  bool  // MarkGarbage was called
+	extra       int64 // weight of the added blocks, beyond their size in the log
 }
 
 // Open opens the store in cfg.Dir, or starts an empty one. It writes nothing and reads no rows.
