@@ -27,7 +27,7 @@ import (
 type inserter struct {
 	v              *Vnode
 	tables         []op.TableRows // the input: one element for each mention
-	oldest         int64          // the smallest accepted timestamp
+	oldestAllowed  int64          // the smallest accepted timestamp
 	newestAllowed  int64          // the largest accepted timestamp
 	window         int64          // the longest time span of a block
 	last           arrangement    // reused while consecutive tables share their Rows and schema
@@ -36,19 +36,19 @@ type inserter struct {
 
 // arrangement caches the positions of a batch's columns in a schema.
 type arrangement struct {
-	of               *sql.Rows // the batch
-	by               *catalog.Schema
+	batch            *sql.Rows // the batch
+	schema           *catalog.Schema
 	block.SparseRows // the batch with its columns in schema order
 }
 
 // insertBuffers holds the buffers that are reused between inserts.
 type insertBuffers struct {
 	block.Encoder
-	body     []byte         // the encoded statement so far
-	block    []byte         // the block that is being encoded
-	newest   map[string]int // index of the latest mention of each table name
-	mentions []mention      // parallel to inserter.tables
-	own      sql.Rows       // scratch copy for a table that shares its Rows with others
+	body        []byte         // the encoded statement so far
+	block       []byte         // the block that is being encoded
+	lastMention map[string]int // index of the latest mention of each table name
+	mentions    []mention      // parallel to inserter.tables
+	own         sql.Rows       // scratch copy for a table that shares its Rows with others
 }
 
 // mention is one occurrence of a table in an insert. The mentions of a table form a linked list.
@@ -57,7 +57,7 @@ type mention struct {
 	next    int  // index of the next mention; zero for the last
 }
 
-var insertBufferPool = sync.Pool{New: func() any { return &insertBuffers{newest: map[string]int{}} }}
+var insertBufferPool = sync.Pool{New: func() any { return &insertBuffers{lastMention: map[string]int{}} }}
 
 // newInserter returns an inserter with an empty body. The caller must call release.
 func (v *Vnode) newInserter(tables []op.TableRows) inserter {
@@ -65,7 +65,7 @@ func (v *Vnode) newInserter(tables []op.TableRows) inserter {
 	memory.body = memory.body[:0]
 	return inserter{
 		v: v, tables: tables, insertBuffers: memory,
-		oldest: v.Oldest(0), newestAllowed: v.newestAllowed(), window: v.cfg.retention().Window(v.position()),
+		oldestAllowed: v.Oldest(0), newestAllowed: v.newestAllowed(), window: v.cfg.retention().Window(v.position()),
 	}
 }
 
@@ -79,12 +79,12 @@ func (v *Vnode) prepareInsert(cmd op.Insert) ([]byte, error) {
 	}
 	in := v.newInserter(cmd.Tables)
 	defer in.release()
-	in.body = binary.AppendUvarint(in.body, uint64(in.link()))
+	in.body = binary.AppendUvarint(in.body, uint64(in.linkMentions()))
 	for i, m := range in.mentions {
 		if m.repeats {
 			continue
 		}
-		if err := in.table(i); err != nil {
+		if err := in.appendTable(i); err != nil {
 			return nil, err
 		}
 		if len(in.body) > op.MaxStatementBytes {
@@ -94,25 +94,25 @@ func (v *Vnode) prepareInsert(cmd op.Insert) ([]byte, error) {
 	return slices.Clone(in.body), nil
 }
 
-// link fills in.mentions and returns the number of distinct tables. Each table must appear only
+// linkMentions fills in.mentions and returns the number of distinct tables. Each table must appear only
 // once in the body. Otherwise it could get two values for one timestamp with the same version.
-func (in *inserter) link() (tables int) {
+func (in *inserter) linkMentions() (tables int) {
 	in.mentions = append(in.mentions[:0], make([]mention, len(in.tables))...)
 	if len(in.tables) == 1 {
 		return 1
 	}
-	defer clear(in.newest)
+	defer clear(in.lastMention)
 	for i := range in.tables {
-		if before, ok := in.newest[in.tables[i].Table]; ok {
+		if before, ok := in.lastMention[in.tables[i].Table]; ok {
 			in.mentions[before].next, in.mentions[i].repeats = i, true
 		}
-		in.newest[in.tables[i].Table] = i
+		in.lastMention[in.tables[i].Table] = i
 	}
-	return len(in.newest)
+	return len(in.lastMention)
 }
 
-// table appends the table whose first mention is at index first, with the rows of all its mentions.
-func (in *inserter) table(first int) error {
+// appendTable appends the table whose first mention is at index first, with the rows of all its mentions.
+func (in *inserter) appendTable(first int) error {
 	var p target
 	t := &in.tables[first]
 	err := in.v.findTarget(&p, t)
@@ -120,9 +120,9 @@ func (in *inserter) table(first int) error {
 		return err
 	}
 	if in.mentions[first].next == 0 {
-		err = in.singleMention(&p, t)
+		err = in.appendSingleMention(&p, t)
 	} else {
-		err = in.multipleMentions(&p, first)
+		err = in.appendMultipleMentions(&p, first)
 	}
 	if err != nil {
 		return fmt.Errorf("table %s: %w", t.Table, err)
@@ -130,21 +130,21 @@ func (in *inserter) table(first int) error {
 	return nil
 }
 
-// singleMention appends a table that has one mention.
-func (in *inserter) singleMention(p *target, t *op.TableRows) error {
+// appendSingleMention appends a table that has one mention.
+func (in *inserter) appendSingleMention(p *target, t *op.TableRows) error {
 	rows, err := in.arrange(p.schema, t)
 	if err != nil {
 		return err
 	}
 	from, to := t.Span()
 	if to-from == 1 && !p.skipNulls {
-		return in.blocks(p, rows, []int{from, to})
+		return in.appendBlocks(p, rows, []int{from, to})
 	}
-	return in.rows(p, rows.Slice(from, to, &in.own))
+	return in.sortAndAppend(p, rows.Slice(from, to, &in.own))
 }
 
-// multipleMentions appends a table that has several mentions.
-func (in *inserter) multipleMentions(p *target, first int) error {
+// appendMultipleMentions appends a table that has several mentions.
+func (in *inserter) appendMultipleMentions(p *target, first int) error {
 	var list []block.SparseRows
 	for i := first; i != 0 || list == nil; i = in.mentions[i].next {
 		t := &in.tables[i]
@@ -165,7 +165,7 @@ func (in *inserter) multipleMentions(p *target, first int) error {
 	if err != nil {
 		return err
 	}
-	return in.rows(p, all)
+	return in.sortAndAppend(p, all)
 }
 
 // arrange checks the rows of a mention against a schema. It returns the whole of t.Rows, including
@@ -174,7 +174,7 @@ func (in *inserter) arrange(s *catalog.Schema, t *op.TableRows) (*block.SparseRo
 	if !t.SchemaHash.Matches(s) {
 		return nil, fault.ErrSchemaChanged
 	}
-	if in.last.of != t.Rows || in.last.by != s {
+	if in.last.batch != t.Rows || in.last.schema != s {
 		rows, err := block.ArrangeRows(s.Live(), t.Rows)
 		if err != nil {
 			return nil, err
@@ -185,21 +185,21 @@ func (in *inserter) arrange(s *catalog.Schema, t *op.TableRows) (*block.SparseRo
 	return &in.last.SparseRows, in.last.CheckValues(s.Live(), from, to)
 }
 
-// rows sorts the rows of a table and appends them.
-func (in *inserter) rows(p *target, all block.SparseRows) error {
+// sortAndAppend sorts the rows of a table and appends them.
+func (in *inserter) sortAndAppend(p *target, all block.SparseRows) error {
 	if p.skipNulls {
 		all.OmitNulls()
 	}
 	all.SortByTime()
-	return in.blocks(p, &all, block.Boundaries(all.Rows, len(p.schema.Live()), in.window))
+	return in.appendBlocks(p, &all, block.Boundaries(all.Rows, len(p.schema.Live()), in.window))
 }
 
-// blocks appends a table whose rows are in ascending order, with one block between each pair of
+// appendBlocks appends a table whose rows are in ascending order, with one block between each pair of
 // adjacent boundaries.
-func (in *inserter) blocks(p *target, all *block.SparseRows, boundaries []int) error {
+func (in *inserter) appendBlocks(p *target, all *block.SparseRows, boundaries []int) error {
 	if p.Blocks = len(boundaries) - 1; p.Blocks > 0 {
 		first, last := all.Rows.Timestamps[boundaries[0]], all.Rows.Timestamps[boundaries[p.Blocks]-1]
-		if first < in.oldest || last > in.newestAllowed {
+		if first < in.oldestAllowed || last > in.newestAllowed {
 			return in.outOfRange(first, last)
 		}
 	}
@@ -254,8 +254,8 @@ func (t *target) checkUsing(in *op.TableRows) error {
 func (in *inserter) outOfRange(first, last int64) error {
 	cfg := &in.v.cfg
 	date := func(ts int64) string { return cfg.Precision.Time(ts).UTC().Format(time.RFC3339) }
-	if first < in.oldest {
-		return fmt.Errorf("%w: %d (%s) is older than KEEP allows; the oldest accepted time is %s", fault.ErrOutOfRange, first, date(first), date(in.oldest))
+	if first < in.oldestAllowed {
+		return fmt.Errorf("%w: %d (%s) is older than KEEP allows; the oldest accepted time is %s", fault.ErrOutOfRange, first, date(first), date(in.oldestAllowed))
 	}
 	limit := "the database supports"
 	if in.newestAllowed < catalog.MaxTimestamp(cfg.Precision) {

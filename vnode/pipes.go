@@ -108,7 +108,7 @@ const maxAhead = time.Hour
 func (v *Vnode) AdmitBatch(payload []byte, owns func(table string) bool) (*op.PipeBatch, error) {
 	d, x := unpack.Checked(payload), v.newValidator()
 	defer x.release()
-	in := x.pipeBatch(&d)
+	in := x.decodePipeBatch(&d)
 	if err := d.End(); err != nil {
 		return nil, err
 	}

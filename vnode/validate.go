@@ -41,7 +41,7 @@ func (v *Vnode) newWaiter(ctx context.Context, kind op.Kind, id op.StatementID, 
 	}
 	x := v.newValidator()
 	defer x.release()
-	if err := x.statement(kind, body); err != nil {
+	if err := x.checkStatement(kind, body); err != nil {
 		return nil, err
 	}
 	return &waiter{statement: statement, decodedBytes: x.decodedBytes, ctx: ctx, done: make(chan writeResult, 1)}, nil
@@ -84,24 +84,24 @@ func (v *validator) addBlock(h *block.Header, s *catalog.Schema) error {
 	return cmp.Or(err, v.add(size.Bytes))
 }
 
-// statement checks the body of a statement.
-func (v *validator) statement(kind op.Kind, body []byte) error {
+// checkStatement checks the body of a statement.
+func (v *validator) checkStatement(kind op.Kind, body []byte) error {
 	d := new(unpack.Checked(body))
 	switch kind {
 	case op.KindSeal, op.KindAge, op.KindSetPipes, op.KindPin, op.KindNewSeries:
 		return nil // only numbers, which this process has encoded
 	case op.KindInsert:
-		v.insert(d)
+		v.measureInsert(d)
 	case op.KindDeliver:
-		v.delivery(d)
+		v.measureDelivery(d)
 	case op.KindMergeTables:
 		catalog.DecodeGrace(d)
-		v.pipeBatch(d)
+		v.decodePipeBatch(d)
 		return d.Err()
 	case op.KindAdoptTables:
-		v.shippedTables(d)
+		v.checkShippedTables(d)
 	case op.KindAdoptRows:
-		v.shippedRows(d)
+		v.checkShippedRows(d)
 	case op.KindAdoptTombstones:
 		op.DecodeTombstoneBatch(d)
 	case op.KindAdoptDrops:
@@ -116,8 +116,8 @@ func (v *validator) statement(kind op.Kind, body []byte) error {
 	return d.End()
 }
 
-// insert sums the decoded sizes of the blocks that the inserter has encoded.
-func (v *validator) insert(d *unpack.Reader) {
+// measureInsert sums the decoded sizes of the blocks that the inserter has encoded.
+func (v *validator) measureInsert(d *unpack.Reader) {
 	for n := d.ListLen(3); n > 0 && d.Err() == nil; n-- {
 		if _, encoded, rest := op.CutSingleBlock(d.Rest()); encoded != nil && block.IsOneRow(encoded) {
 			d.SkipTo(rest)
@@ -138,8 +138,8 @@ func (v *validator) insert(d *unpack.Reader) {
 	}
 }
 
-// delivery sums the decoded sizes of the blocks that package delta has checked.
-func (v *validator) delivery(d *unpack.Reader) {
+// measureDelivery sums the decoded sizes of the blocks that package delta has checked.
+func (v *validator) measureDelivery(d *unpack.Reader) {
 	op.DecodeDeliveryHeader(d)
 	for b := (op.PipedBlock{}); op.DecodePipedBytes(d, &b); {
 		if block.IsOneRow(b.Block) {
@@ -151,8 +151,8 @@ func (v *validator) delivery(d *unpack.Reader) {
 	}
 }
 
-// pipeBatch decodes a batch from another cluster, and bounds its decoded size.
-func (v *validator) pipeBatch(d *unpack.Reader) *op.PipeBatch {
+// decodePipeBatch decodes a batch from another cluster, and bounds its decoded size.
+func (v *validator) decodePipeBatch(d *unpack.Reader) *op.PipeBatch {
 	p := op.DecodePipeBatch(d)
 	d.Fail(v.add(p.DecodedBytes))
 	blocks := unpack.Checked(p.Blocks)
@@ -166,8 +166,8 @@ func (v *validator) pipeBatch(d *unpack.Reader) *op.PipeBatch {
 	return p
 }
 
-// shippedTables checks the tables that a split adds to a successor.
-func (v *validator) shippedTables(d *unpack.Reader) {
+// checkShippedTables checks the tables that a split adds to a successor.
+func (v *validator) checkShippedTables(d *unpack.Reader) {
 	_, added := op.DecodeCatalogBatch(d)
 	stables, visible := v.catalog.StablesByID(), map[string]bool{}
 	for i := 0; i < len(added) && d.Err() == nil; i++ {
@@ -201,20 +201,20 @@ func checkObject(o *catalog.Object, parent *catalog.Stable) error {
 	return catalog.CheckName(o.Name)
 }
 
-// shippedRows decodes and checks the blocks that a split adds to a successor.
-func (v *validator) shippedRows(d *unpack.Reader) {
+// checkShippedRows decodes and checks the blocks that a split adds to a successor.
+func (v *validator) checkShippedRows(d *unpack.Reader) {
 	token, blocks := op.DecodeRowBatch(d)
 	if !v.view.AdmitsSplitBatch(token) {
 		d.Fail(fault.StaleBatch.Err())
 	}
 	var r scan.Reader
 	for i := 0; i < len(blocks) && d.Err() == nil; i++ {
-		d.Fail(v.shippedBlock(&r, &blocks[i]))
+		d.Fail(v.checkShippedBlock(&r, &blocks[i]))
 	}
 }
 
-// shippedBlock checks the table, the decoded size and the values of one block of a split.
-func (v *validator) shippedBlock(r *scan.Reader, b *op.ShippedBlock) error {
+// checkShippedBlock checks the table, the decoded size and the values of one block of a split.
+func (v *validator) checkShippedBlock(r *scan.Reader, b *op.ShippedBlock) error {
 	t := v.catalog.Stored(b.Table)
 	if t == nil || b.Header.SchemaVersion != t.Schema().Version { // a Shipper encodes all rows again
 		return fault.ErrNoTable

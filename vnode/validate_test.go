@@ -37,7 +37,7 @@ func insertUnchecked(t *testing.T, v *Vnode, table string, row *sql.Rows) error 
 	rows, err := block.ArrangeRows(p.schema.Live(), row)
 	must(t, err)
 	in.body = append(in.body, 1)
-	if err := in.rows(&p, rows); err != nil {
+	if err := in.sortAndAppend(&p, rows); err != nil {
 		return err
 	}
 	_, err = v.Propose(t.Context(), op.KindInsert, in.body)

@@ -74,7 +74,7 @@ func (s *State) Apply(entries []consensus.Entry, results []any, skip func(id.Ind
 		}
 		if skip(e.Index) {
 			a.skip(e.Index)
-		} else if results[n], err = a.entry(e); err != nil {
+		} else if results[n], err = a.applyEntry(e); err != nil {
 			return n, bytes, err
 		}
 		weight += len(e.Data) + entryWeight
@@ -110,12 +110,12 @@ func (a *applier) commit(weight int) {
 	s.store.Commit(a.at.Index, int64(weight), a.at.Retained().From)
 }
 
-// entry applies one entry and returns the outcome of each of its statements.
+// applyEntry applies one entry and returns the outcome of each of its statements.
 //
 // A statement whose ID was seen recently is a retry, and gets its first outcome without running
 // again. Pipes ship rows from the log to other clusters, so retried and refused statements are
 // marked for them to leave out.
-func (a *applier) entry(e consensus.Entry) ([]Outcome, error) {
+func (a *applier) applyEntry(e consensus.Entry) ([]Outcome, error) {
 	d := unpack.Checked(e.Data)
 	a.header = op.DecodeEntryHeader(&d)
 	if d.Err() != nil {
@@ -147,7 +147,7 @@ func (a *applier) entry(e consensus.Entry) ([]Outcome, error) {
 				continue
 			}
 		}
-		out, err := a.statement(kind, body)
+		out, err := a.applyStatement(kind, body)
 		if err != nil {
 			return nil, fmt.Errorf("statement %d: %w", i, err)
 		}
@@ -190,9 +190,9 @@ func (a *applier) recordOutcome(place catalog.ObjectID, stmtID op.StatementID, o
 // maxDedupDeletes bounds how many more dedup records one commit deletes than it may have added.
 const maxDedupDeletes = 256
 
-// statement applies one statement. If the statement is refused, the outcome has a fault. An
+// applyStatement applies one statement. If the statement is refused, the outcome has a fault. An
 // error is a failure of Apply itself, such as an entry that this version cannot decode.
-func (a *applier) statement(kind op.Kind, body []byte) (Outcome, error) {
+func (a *applier) applyStatement(kind op.Kind, body []byte) (Outcome, error) {
 	d := unpack.Checked(body)
 	switch {
 	case kind.Barrier() && a.header.Count > 1:
@@ -228,11 +228,11 @@ func (a *applier) statement(kind op.Kind, body []byte) (Outcome, error) {
 	if err := d.End(); err != nil {
 		return Outcome{}, err
 	}
-	return a.op(cmd), nil
+	return a.applyOp(cmd), nil
 }
 
-// op applies a decoded statement about tables.
-func (a *applier) op(cmd op.Op) Outcome {
+// applyOp applies a decoded statement about tables.
+func (a *applier) applyOp(cmd op.Op) Outcome {
 	switch cmd := cmd.(type) {
 	case op.CreateStable:
 		return a.runOnce(cmd.Numbered, func() Outcome { return a.createStable(cmd) })
@@ -262,7 +262,7 @@ func (a *applier) op(cmd op.Op) Outcome {
 		return a.runOnce(cmd.Numbered, func() Outcome { return a.delete(cmd) })
 	case op.Dated:
 		a.date = cmd.Date
-		return a.op(cmd.Op)
+		return a.applyOp(cmd.Op)
 	case op.MergeStable:
 		return a.runOnce(cmd.Numbered, func() Outcome { return a.mergeStable(cmd) })
 	case op.AlignStable:

@@ -20,7 +20,7 @@ import (
 // unchanged.
 func (a *applier) insert(d *unpack.Reader) (Outcome, error) {
 	n := d.ListLen(3)
-	if rows := a.singleRows(*d, n); len(rows) > 0 {
+	if rows := a.decodeSingleRows(*d, n); len(rows) > 0 {
 		return a.insertSingle(rows)
 	}
 	if code, err := a.checkInsert(*d, n); code != fault.None || err != nil {
@@ -30,9 +30,9 @@ func (a *applier) insert(d *unpack.Reader) (Outcome, error) {
 	for range n {
 		in := op.DecodeInsertTable(d)
 		a.pos++
-		t := a.target(&in)
+		t := a.findOrCreateTarget(&in)
 		for range in.Blocks {
-			rows, err := a.block(t, &in, d.Prefixed())
+			rows, err := a.insertBlock(t, &in, d.Prefixed())
 			if err != nil {
 				return out, err
 			}
@@ -79,9 +79,9 @@ func (a *applier) checkTarget(in *op.InsertTable) fault.Code {
 	return checkParent(a.stable(in.Stable), in.StableID)
 }
 
-// target returns the table that receives the rows of an insert, and creates it
+// findOrCreateTarget returns the table that receives the rows of an insert, and creates it
 // if necessary. The insert must have passed checkTarget.
-func (a *applier) target(in *op.InsertTable) *catalog.Table {
+func (a *applier) findOrCreateTarget(in *op.InsertTable) *catalog.Table {
 	if in.ID != 0 {
 		return a.state.catalog.TableByID(in.ID)
 	}
@@ -91,8 +91,8 @@ func (a *applier) target(in *op.InsertTable) *catalog.Table {
 	return a.newTable(&catalog.Object{Kind: catalog.ObjectChild, Name: in.Name, Values: catalog.TagValues{Values: in.Tags, Set: a.pos}}, a.stable(in.Stable))
 }
 
-// block stores one block of a table.
-func (a *applier) block(t *catalog.Table, in *op.InsertTable, encoded []byte) (rows int, err error) {
+// insertBlock stores one block of a table.
+func (a *applier) insertBlock(t *catalog.Table, in *op.InsertTable, encoded []byte) (rows int, err error) {
 	h, err := block.ParseHeader(encoded)
 	if err != nil {
 		return 0, err
@@ -166,9 +166,9 @@ type singleRow struct {
 	block []byte
 }
 
-// singleRows decodes the n tables of an insert. It returns nil unless every table exists and receives
+// decodeSingleRows decodes the n tables of an insert. It returns nil unless every table exists and receives
 // one plain row (see block.IsPlainRow) of its current schema version.
-func (a *applier) singleRows(d unpack.Reader, n int) (rows []singleRow) {
+func (a *applier) decodeSingleRows(d unpack.Reader, n int) (rows []singleRow) {
 	rows = a.state.single[:0]
 	var head block.Header
 	for range n {
@@ -186,7 +186,7 @@ func (a *applier) singleRows(d unpack.Reader, n int) (rows []singleRow) {
 	return rows
 }
 
-// insertSingle stores the rows that singleRows returned.
+// insertSingle stores the rows that decodeSingleRows returned.
 func (a *applier) insertSingle(rows []singleRow) (Outcome, error) {
 	b := store.Block{Rows: 1, HLCTime: a.version.HLCTime, Origin: a.version.Origin, Oldest: a.version.HLCTime}
 	for i := range rows {

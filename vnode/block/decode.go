@@ -58,7 +58,7 @@ func (dec *Decoder) Decode(dst *sql.Rows, versions *RowVersions, h *Header, colu
 		return err
 	}
 	dst.Timestamps = Resize(dst.Timestamps, h.Rows)
-	if err := dec.times(dst.Timestamps, h); err != nil {
+	if err := dec.decodeTimes(dst.Timestamps, h); err != nil {
 		return err
 	}
 	if h.HasRowVersions {
@@ -76,17 +76,17 @@ func (dec *Decoder) Decode(dst *sql.Rows, versions *RowVersions, h *Header, colu
 		c := &dec.dir.columns[place]
 		d := unpack.Checked(c.body)
 		if c.cells {
-			dec.cells(&d, versions.EnsureCells(j, h.Rows))
+			dec.decodeCells(&d, versions.EnsureCells(j, h.Rows))
 		}
-		if err := dec.values(v, d, c, columns[place].Type, h.Rows); err != nil {
+		if err := dec.decodeColumn(v, d, c, columns[place].Type, h.Rows); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// times fills dst with the timestamps of the block that was parsed last.
-func (dec *Decoder) times(dst []int64, h *Header) error {
+// decodeTimes fills dst with the timestamps of the block that was parsed last.
+func (dec *Decoder) decodeTimes(dst []int64, h *Header) error {
 	d := unpack.Checked(dec.dir.times)
 	decodeDeltas(&d, dst, h.First)
 	if len(dst) > 1 && dst[len(dst)-1] != h.Last {
@@ -109,8 +109,8 @@ func (dec *Decoder) decodeVersions(dst *RowVersions, rows int) error {
 	return d.End()
 }
 
-// values appends one column of the block to v, which is empty.
-func (dec *Decoder) values(v *sql.Values, d unpack.Reader, c *ColumnHeader, stored sql.Type, rows int) error {
+// decodeColumn appends one column of the block to v, which is empty.
+func (dec *Decoder) decodeColumn(v *sql.Values, d unpack.Reader, c *ColumnHeader, stored sql.Type, rows int) error {
 	if c.codec == codecAllNull {
 		v.AppendNulls(rows)
 		return d.End()
@@ -142,10 +142,10 @@ func (dec *Decoder) values(v *sql.Values, d unpack.Reader, c *ColumnHeader, stor
 		spreadOverNulls(v.Ints, present, v.Nulls)
 	case sql.StoreFloats:
 		v.Floats = Resize(v.Floats, rows)
-		dec.floatColumn(&d, v.Floats[:present], c.codec, stored)
+		dec.decodeFloatColumn(&d, v.Floats[:present], c.codec, stored)
 		spreadOverNulls(v.Floats, present, v.Nulls)
 	default:
-		dec.textColumn(&d, v, c.codec, rows, present)
+		dec.decodeTextColumn(&d, v, c.codec, rows, present)
 	}
 	return d.End()
 }
@@ -161,10 +161,10 @@ func decodeIntColumn(d *unpack.Reader, dst []int64, codec uint8) {
 	}
 }
 
-func (dec *Decoder) floatColumn(d *unpack.Reader, dst []float64, codec uint8, t sql.Type) {
+func (dec *Decoder) decodeFloatColumn(d *unpack.Reader, dst []float64, codec uint8, t sql.Type) {
 	switch codec {
 	case codecDecimals:
-		dec.decimals(d, dst, t == sql.TypeFloat)
+		dec.decodeDecimals(d, dst, t == sql.TypeFloat)
 	case codecGorilla:
 		if err := decodeGorilla(dst, d.Next(len(d.Rest()))); err != nil {
 			d.Invalid(err.Error())
@@ -174,8 +174,8 @@ func (dec *Decoder) floatColumn(d *unpack.Reader, dst []float64, codec uint8, t 
 	}
 }
 
-// decimals decodes the output of appendDecimals. single is true for a FLOAT column.
-func (dec *Decoder) decimals(d *unpack.Reader, dst []float64, single bool) {
+// decodeDecimals decodes the output of appendDecimals. single is true for a FLOAT column.
+func (dec *Decoder) decodeDecimals(d *unpack.Reader, dst []float64, single bool) {
 	flags := d.Byte()
 	digits := int(flags &^ (hasExceptions | decimalDeltas))
 	if digits >= len(powersOfTen) {
@@ -226,9 +226,9 @@ func (dec *Decoder) decimals(d *unpack.Reader, dst []float64, single bool) {
 // against decompression bombs.
 const maxTextBytes = 64 << 20
 
-// textColumn appends rows texts to v, whose NULL bitmap is already set. d holds the texts of the
+// decodeTextColumn appends rows texts to v, whose NULL bitmap is already set. d holds the texts of the
 // rows that are not NULL, and present is their number.
-func (dec *Decoder) textColumn(d *unpack.Reader, v *sql.Values, codec uint8, rows, present int) {
+func (dec *Decoder) decodeTextColumn(d *unpack.Reader, v *sql.Values, codec uint8, rows, present int) {
 	dec.ints = Resize(dec.ints, present)
 	dec.texts = dec.texts[:0]
 	switch codec {

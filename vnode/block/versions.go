@@ -177,9 +177,9 @@ func (e *Encoder) appendCells(dst []byte, s *RowVersions, j int) []byte {
 	return appendInts(appendInts(appendInts(dst, ages), counts), origins)
 }
 
-// cells decodes the output of appendCells. It replaces the row versions in own with those of the
+// decodeCells decodes the output of appendCells. It replaces the row versions in own with those of the
 // values.
-func (dec *Decoder) cells(d *unpack.Reader, own []Version) {
+func (dec *Decoder) decodeCells(d *unpack.Reader, own []Version) {
 	dec.ints = Resize(dec.ints, 3*len(own))
 	ages, counts, origins := thirds(dec.ints)
 	decodeInts(d, ages)

@@ -80,7 +80,7 @@ func (a *aggregation) addTables(ctx context.Context, work <-chan []*catalog.Tabl
 	}
 	for tables := range work {
 		for _, t := range tables {
-			if err := a.table(ctx, t); err != nil {
+			if err := a.addTable(ctx, t); err != nil {
 				return err
 			}
 		}
@@ -88,21 +88,21 @@ func (a *aggregation) addTables(ctx context.Context, work <-chan []*catalog.Tabl
 	return nil
 }
 
-// table adds the rows of t that are in the requested range.
-func (a *aggregation) table(ctx context.Context, t *catalog.Table) error {
+// addTable adds the rows of t that are in the requested range.
+func (a *aggregation) addTable(ctx context.Context, t *catalog.Table) error {
 	key := ""
 	if a.req.Group != nil {
 		key = a.req.Group(t)
 	}
-	a.group(key)
-	return a.r.readTable(ctx, t, a.span, func(r Run) error { return a.run(t, r) })
+	a.selectGroup(key)
+	return a.r.readTable(ctx, t, a.span, func(r Run) error { return a.addRun(t, r) })
 }
 
 // needsRows reports whether the request filters or groups individual rows.
 func (a *aggregation) needsRows() bool { return a.req.Filter != nil || a.req.GroupRows != nil }
 
-// group selects the current group, and creates it if necessary.
-func (a *aggregation) group(key string) {
+// selectGroup selects the current group, and creates it if necessary.
+func (a *aggregation) selectGroup(key string) {
 	a.current = nil
 	if a.windows = a.groups[key]; a.windows == nil {
 		a.windows = make(map[int64]*Window)
@@ -110,8 +110,8 @@ func (a *aggregation) group(key string) {
 	}
 }
 
-// run adds the rows of a run.
-func (a *aggregation) run(t *catalog.Table, r Run) error {
+// addRun adds the rows of a run.
+func (a *aggregation) addRun(t *catalog.Table, r Run) error {
 	if r.whole && !a.needsRows() {
 		done, err := a.addFromHeader(r.Block)
 		if done || err != nil {
@@ -143,7 +143,7 @@ func (a *aggregation) addGroups(t *catalog.Table) error {
 		for hi < len(a.keys) && a.keys[hi] == a.keys[lo] {
 			hi++
 		}
-		a.group(a.keys[lo])
+		a.selectGroup(a.keys[lo])
 		if err := a.add(a.rows, lo, hi); err != nil {
 			return err
 		}
@@ -151,8 +151,8 @@ func (a *aggregation) addGroups(t *catalog.Table) error {
 	return nil
 }
 
-// window sets a.current to the window that contains ts, and creates it if necessary.
-func (a *aggregation) window(ts int64) error {
+// selectWindow sets a.current to the window that contains ts, and creates it if necessary.
+func (a *aggregation) selectWindow(ts int64) error {
 	if a.current != nil && ts >= a.current.Start && ts < a.current.End {
 		return nil
 	}
@@ -194,7 +194,7 @@ func (a *aggregation) reserveWindow() error {
 // addFromHeader adds a whole block using only its header and directory. If they are not sufficient, it
 // returns false and the caller must decode the block.
 func (a *aggregation) addFromHeader(c *Cursor) (done bool, err error) {
-	if err := a.window(c.First); err != nil || c.Last >= a.current.End {
+	if err := a.selectWindow(c.First); err != nil || c.Last >= a.current.End {
 		return false, err
 	}
 	if len(a.r.wanted) == 0 {
@@ -243,7 +243,7 @@ func (a *aggregation) addFromHeader(c *Cursor) (done bool, err error) {
 func (a *aggregation) add(rows *sql.Rows, lo, hi int) error {
 	times := rows.Timestamps
 	for lo < hi {
-		if err := a.window(times[lo]); err != nil {
+		if err := a.selectWindow(times[lo]); err != nil {
 			return err
 		}
 		end := hi

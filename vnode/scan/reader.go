@@ -223,14 +223,14 @@ func (r *Reader) next() (_ Run, ok bool, err error) {
 			c.at, c.end, r.taken = 0, 0, append(r.taken, c)
 			return Run{Block: c, Hi: c.Rows, whole: true}, true, nil
 		}
-		if err := r.begin(c); err != nil {
+		if err := r.activate(c); err != nil {
 			return Run{}, false, err
 		}
 	}
 	if len(r.active) == 0 {
 		return Run{}, false, nil
 	}
-	return r.earliest(len(r.wanted)), true, nil
+	return r.takeEarliest(len(r.wanted)), true, nil
 }
 
 // limit returns the earliest timestamp of r.ahead and the active blocks, or the end of the range
@@ -246,8 +246,8 @@ func (r *Reader) limit() int64 {
 	return limit
 }
 
-// begin decodes a block, positions it at its first row in the range, and makes it active.
-func (r *Reader) begin(c *Cursor) error {
+// activate decodes a block, positions it at its first row in the range, and makes it active.
+func (r *Reader) activate(c *Cursor) error {
 	if err := r.decode(c); err != nil {
 		return err
 	}
@@ -294,7 +294,7 @@ func (r *Reader) fold() {
 		all := r.scratch(width)
 		all.Block = r.active[0].Block
 		for len(r.active) > 0 {
-			x := r.earliest(width)
+			x := r.takeEarliest(width)
 			all.Values.Append(x.Block.Values, x.Lo, x.Hi)
 			all.Versions.Append(&x.Block.Versions, x.Lo, x.Hi)
 			r.requeueTaken()
@@ -321,9 +321,9 @@ func (r *Reader) requeue(c *Cursor) {
 	}
 }
 
-// earliest returns the run that begins with the earliest row of the active blocks. A row that
+// takeEarliest returns the run that begins with the earliest row of the active blocks. A row that
 // combines several blocks gets the given width. A run has at most block.MaxRows rows.
-func (r *Reader) earliest(width int) Run {
+func (r *Reader) takeEarliest(width int) Run {
 	newest := r.active[0]
 	for ts := newest.time(); len(r.active) > 0 && r.active[0].time() == ts; {
 		c := r.active[0]

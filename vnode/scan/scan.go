@@ -26,13 +26,13 @@ type Scanner struct {
 	span  block.Range // the range being read: rest, as it was when Run began or resumed table
 	yield Yield
 
-	table   *catalog.Table // the current table; with left and rest, the point at which Run resumes
-	left    int            // rows that table may still yield; zero if there is no req.Limit
-	rest    block.Range    // the part of span that was not yielded yet
-	out     *sql.Rows      // rows buffered for yield
-	window  sql.Rows       // the current window of a backward scan
-	filter  rowFilter
-	limited sql.Rows // the part of the last batch that is within req.Limit
+	table      *catalog.Table // the current table; with left and rest, the point at which Run resumes
+	left       int            // rows that table may still yield; zero if there is no req.Limit
+	rest       block.Range    // the part of span that was not yielded yet
+	out        *sql.Rows      // rows buffered for yield
+	windowRows sql.Rows       // the current window of a backward scan
+	filter     rowFilter
+	limited    sql.Rows // the part of the last batch that is within req.Limit
 }
 
 // NewScanner returns a Scanner that passes the requested rows to yield. Run sets req.SchemaHash, so that
@@ -56,7 +56,7 @@ func (s *Scanner) Run(ctx context.Context, in *Snapshot) (err error) {
 			continue
 		}
 		if s.table, s.span = t, s.rest; req.Descending {
-			err = s.backward(ctx, t)
+			err = s.scanBackward(ctx, t)
 		} else if err = s.r.readDecoded(ctx, t, s.span, s.add); err == nil {
 			err = s.flush()
 		}
@@ -161,10 +161,10 @@ const maxWindowBatches = 4
 // errWindowTooLarge ends a window of a backward scan that has too many rows.
 var errWindowTooLarge = errors.New("too many rows in the window")
 
-// backward reads a table in descending time order. It works in windows from the end of the range,
+// scanBackward reads a table in descending time order. It works in windows from the end of the range,
 // reading each forwards and reversing it. A window starts at or before the start of a block, so
 // it is not empty, unless it had to be shortened.
-func (s *Scanner) backward(ctx context.Context, t *catalog.Table) error {
+func (s *Scanner) scanBackward(ctx context.Context, t *catalog.Table) error {
 	to := s.span.To
 	// window is the length of time to try next. shrunk means that the last try had too many rows.
 	window, shrunk := uint64(0), false
@@ -188,10 +188,10 @@ func (s *Scanner) backward(ctx context.Context, t *catalog.Table) error {
 		if err != nil {
 			return err
 		}
-		if s.window.Len() < s.batch/4 {
+		if s.windowRows.Len() < s.batch/4 {
 			window = min(max(window, uint64(to)-uint64(from))*2, 1<<62)
 		}
-		if err := s.emitReversed(&s.window); err != nil {
+		if err := s.emitReversed(&s.windowRows); err != nil {
 			return err
 		}
 		to, shrunk = from, false
@@ -201,10 +201,10 @@ func (s *Scanner) backward(ctx context.Context, t *catalog.Table) error {
 
 // readWindow replaces s.window with the rows of a table in a range, in order of time.
 func (s *Scanner) readWindow(ctx context.Context, t *catalog.Table, span block.Range) error {
-	s.window.Init(s.r.wanted)
+	s.windowRows.Init(s.r.wanted)
 	return s.r.readDecoded(ctx, t, span, func(r Run) error {
-		s.window.Append(r.Block.Values, r.Lo, r.Hi)
-		if s.window.Len() > maxWindowBatches*s.batch {
+		s.windowRows.Append(r.Block.Values, r.Lo, r.Hi)
+		if s.windowRows.Len() > maxWindowBatches*s.batch {
 			return errWindowTooLarge
 		}
 		return nil

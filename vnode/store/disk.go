@@ -36,12 +36,12 @@ type Disk struct {
 
 	// Besides rows, each store has key-value records, such as table definitions. They stay in
 	// memory, and every flush writes all of them. These are the totals of the open stores.
-	records atomic.Int64 // size on disk; updated by Store.Commit
-	memory  atomic.Int64 // estimated heap size; updated by Store.Set and Store.Delete
+	recordDiskBytes atomic.Int64 // size on disk; updated by Store.Commit
+	recordHeapBytes atomic.Int64 // estimated heap size; updated by Store.Set and Store.Delete
 
 	// Store.Commit adds the weight of each batch to both of these.
-	heads   atomic.Int64 // a flush subtracts the weight that it has written
-	applied atomic.Int64 // never decreases; its growth schedules the flushes of all stores
+	unflushedWeight atomic.Int64 // a flush subtracts the weight that it has written
+	appliedWeight   atomic.Int64 // never decreases; its growth schedules the flushes of all stores
 }
 
 // NewDisk returns a Disk. space returns the free and total bytes. If space is nil or returns a
@@ -78,11 +78,11 @@ func (d *Disk) flushBytes() int64 { return min(d.fileBytes(), 64<<20) }
 // and records, and one file to be copied without its deleted rows. The heads count as at least two
 // flushes, because new rows arrive while one flush runs.
 func (d *Disk) Needed() uint64 {
-	return uint64(max(d.heads.Load(), 2*d.flushBytes()) + d.records.Load() + d.fileBytes())
+	return uint64(max(d.unflushedWeight.Load(), 2*d.flushBytes()) + d.recordDiskBytes.Load() + d.fileBytes())
 }
 
 // RecordMemory returns the estimated heap bytes of the key-value records of all open stores.
-func (d *Disk) RecordMemory() int64 { return d.memory.Load() }
+func (d *Disk) RecordMemory() int64 { return d.recordHeapBytes.Load() }
 
 // Written returns the number of bytes written by flushes and merges.
 func (d *Disk) Written() uint64 { return uint64(d.written.Load()) }

@@ -55,7 +55,7 @@ func (s *Store) flushIsDue() bool {
 		return true
 	case p.weight == 0:
 		return false
-	case age >= flushInterval, p.urgent, d.lowSpace.Load(), d.applied.Load()-p.appliedAtStart >= d.flushBytes():
+	case age >= flushInterval, p.urgent, d.lowSpace.Load(), d.appliedWeight.Load()-p.appliedAtStart >= d.flushBytes():
 		return true
 	case age >= garbageFlushDelay:
 		// Flush early if that frees disk space: rows were deleted, the head retains too much log, or a whole
@@ -80,8 +80,8 @@ func (s *Store) flushIfDue(ctx context.Context) error {
 		return nil
 	}
 	d := s.cfg.Disk
-	began := d.applied.Load()
-	return s.flush(newThrottle(ctx, func() bool { return d.lowSpace.Load() || d.applied.Load()-began > d.flushBytes()/2 }))
+	began := d.appliedWeight.Load()
+	return s.flush(newThrottle(ctx, func() bool { return d.lowSpace.Load() || d.appliedWeight.Load()-began > d.flushBytes()/2 }))
 }
 
 // Flush makes all committed changes durable, without throttling.
@@ -102,7 +102,7 @@ func (s *Store) HeadFull() bool { return s.pending.decoded >= maxHeadDecoded && 
 // disk space must still be applied.
 func (s *Store) Throttle() {
 	s.Lock()
-	behind := s.failed == nil && s.cfg.Disk.heads.Load() >= maxFlushBacklog*s.cfg.Disk.flushBytes()
+	behind := s.failed == nil && s.cfg.Disk.unflushedWeight.Load() >= maxFlushBacklog*s.cfg.Disk.flushBytes()
 	full := s.HeadFull()
 	s.Unlock()
 	if full {
@@ -125,7 +125,7 @@ func (s *Store) flush(t *throttle) error {
 	if err != nil {
 		err = fmt.Errorf("flush up to entry %d: %w", g.index, err)
 	} else {
-		s.cfg.Disk.heads.Add(-g.weight)
+		s.cfg.Disk.unflushedWeight.Add(-g.weight)
 		s.compactionDue.Wake()
 	}
 	if t.ctx.Err() == nil {

@@ -110,7 +110,7 @@ func (s *Store) memoryOf(x record) int64 {
 func (s *Store) addMemory(bytes int64) {
 	if bytes != 0 {
 		s.memory.Add(bytes)
-		s.cfg.Disk.memory.Add(bytes)
+		s.cfg.Disk.recordHeapBytes.Add(bytes)
 	}
 }
 
@@ -137,7 +137,7 @@ func (r Records) write(path string, t *throttle) error {
 	}
 	for from, more := []byte(nil), r.bytes > 0; more && err == nil; more = from != nil {
 		var content []byte
-		content, from = r.table(from)
+		content, from = r.encodeTable(from)
 		err = cmp.Or(out.write(checkfile.Encode(recordsMagic, content)), t.step())
 	}
 	if err == nil {
@@ -149,9 +149,9 @@ func (r Records) write(path string, t *throttle) error {
 	return nil
 }
 
-// table encodes one table of records starting at the key from. next is the first key that did not
+// encodeTable encodes one table of records starting at the key from. next is the first key that did not
 // fit, or nil.
-func (r Records) table(from []byte) (content, next []byte) {
+func (r Records) encodeTable(from []byte) (content, next []byte) {
 	b := table.NewTableBuilder(tableOptions)
 	defer b.Close()
 	var key []byte

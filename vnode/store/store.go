@@ -76,9 +76,9 @@ type pending struct {
 	garbage        id.Index  // last entry that created garbage
 	weight         int64     // in bytes; zero if there is nothing to flush
 	decoded        int64     // part of weight that is memory for decoded blocks
-	appliedAtStart int64     // Disk.applied at the head's first Commit
+	appliedAtStart int64     // Disk.appliedWeight at the head's first Commit
 	since          time.Time // time of the head's first Commit
-	records        int64     // record bytes already counted in Disk.records
+	records        int64     // record bytes already counted in Disk.recordDiskBytes
 	urgent         bool      // a repair or an over-budget log is waiting for the flush
 
 	// State since the last Commit:
@@ -109,7 +109,7 @@ func Open(cfg Config) (*Store, error) {
 	s.files, s.pending = m.open(cfg.Dir), pending{index: m.index, oldest: math.MinInt64, records: s.records.bytes}
 	s.saved = &generation{index: m.index, records: s.records.clone(), number: m.records}
 	s.loadMarkers()
-	cfg.Disk.records.Add(s.records.bytes)
+	cfg.Disk.recordDiskBytes.Add(s.records.bytes)
 	s.records.tree.Ascend(func(x record) bool {
 		s.addMemory(s.memoryOf(x))
 		return true
@@ -127,17 +127,17 @@ func (s *Store) MarkGarbage() { s.pending.hasGarbage = true }
 func (s *Store) Commit(index id.Index, weight, oldest int64) {
 	p, d := &s.pending, s.cfg.Disk
 	if p.weight == 0 {
-		p.appliedAtStart, p.since = d.applied.Load(), time.Now()
+		p.appliedAtStart, p.since = d.appliedWeight.Load(), time.Now()
 	}
 	if p.hasGarbage {
 		p.garbage = index
 	}
 	weight += p.extra
-	d.heads.Add(weight)
-	d.records.Add(s.records.bytes - p.records)
+	d.unflushedWeight.Add(weight)
+	d.recordDiskBytes.Add(s.records.bytes - p.records)
 	p.index, p.oldest, p.weight, p.records = index, oldest, p.weight+weight, s.records.bytes
 	p.uncommitted, p.hasGarbage, p.extra = false, false, 0
-	if d.applied.Add(weight)-p.appliedAtStart >= d.flushBytes() && s.failed == nil {
+	if d.appliedWeight.Add(weight)-p.appliedAtStart >= d.flushBytes() && s.failed == nil {
 		s.flushDue.Wake()
 	}
 }
@@ -204,8 +204,8 @@ func (s *Store) repeat(ctx context.Context, name string, due loop.Waker, work fu
 func (s *Store) Close() {
 	s.Lock()
 	defer s.Unlock()
-	s.cfg.Disk.heads.Add(-s.unflushedLocked())
-	s.cfg.Disk.records.Add(-s.pending.records)
+	s.cfg.Disk.unflushedWeight.Add(-s.unflushedLocked())
+	s.cfg.Disk.recordDiskBytes.Add(-s.pending.records)
 	s.addMemory(-s.memory.Load())
 	s.head, s.frozen, s.pending = nil, nil, pending{}
 }
