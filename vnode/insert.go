@@ -197,7 +197,8 @@ func (in *inserter) sortAndAppend(p *target, all block.SparseRows) error {
 // appendBlocks appends a table whose rows are in ascending order, with one block between each pair of
 // adjacent boundaries.
 func (in *inserter) appendBlocks(p *target, all *block.SparseRows, boundaries []int) error {
-	if p.Blocks = len(boundaries) - 1; p.Blocks > 0 {
+	p.Blocks = len(boundaries) - 1
+	if p.Blocks > 0 {
 		first, last := all.Rows.Timestamps[boundaries[0]], all.Rows.Timestamps[boundaries[p.Blocks]-1]
 		if first < in.oldestAllowed || last > in.newestAllowed {
 			return in.outOfRange(first, last)
@@ -225,10 +226,13 @@ type target struct {
 // findTarget sets p to the table that receives the rows. If the table does not exist, p describes
 // the child table to create.
 func (v *Vnode) findTarget(p *target, in *op.TableRows) error {
-	p.Name, p.Version, p.Foreign = in.Table, block.Version{HLCTime: in.HLCTime, Origin: in.Origin}, in.Origin != 0
+	p.Name = in.Table
+	p.Version = block.Version{HLCTime: in.HLCTime, Origin: in.Origin}
+	p.Foreign = in.Origin != 0
 	p.skipNulls = in.SkipNulls
 	if t := v.Table(in.Table); t != nil {
-		if p.ID, p.schema = t.ID, t.Schema(); t.Stable != nil {
+		p.ID, p.schema = t.ID, t.Schema()
+		if t.Stable != nil {
 			p.Stable = t.Stable.Name
 		}
 		return p.checkUsing(in)

@@ -44,7 +44,8 @@ func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
 	if c.term != term {
 		*c, elapsed = steadyClock{term: term}, 0
 	}
-	if c.lowDiskFor += elapsed; !v.cfg.Disk.LowSpace() && !v.diskFull() {
+	c.lowDiskFor += elapsed
+	if !v.cfg.Disk.LowSpace() && !v.diskFull() {
 		c.lowDiskFor = 0
 	}
 	wall, mode := hlc.At(v.trustedTime()), op.AgeSteady

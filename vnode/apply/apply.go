@@ -97,7 +97,8 @@ const entryWeight = 256
 func (a *applier) commit(weight int) {
 	s := a.state
 	s.store.Set([]byte{catalog.KeyApplied}, a.at.Append(nil))
-	if s.setPosition(a.at); a.catalogChanged {
+	s.setPosition(a.at)
+	if a.catalogChanged {
 		s.catalogChanges.Add(1)
 	}
 	if s.pipes.Used {
@@ -151,7 +152,8 @@ func (a *applier) applyEntry(e consensus.Entry) ([]Outcome, error) {
 		if err != nil {
 			return nil, fmt.Errorf("statement %d: %w", i, err)
 		}
-		if outcomes[i] = out; out.Fault != fault.None {
+		outcomes[i] = out
+		if out.Fault != fault.None {
 			a.markUnstored(kind, i)
 		}
 		// fault.Sealed is temporary: a split is blocking writes. It is not recorded, so that a retry with

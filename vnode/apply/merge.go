@@ -39,7 +39,8 @@ func (a *applier) mergeTables(d *unpack.Reader) (Outcome, error) {
 func (a *applier) mergeTable(in *op.TableState, grace catalog.Grace) (work int) {
 	for done := StepNone; done < StepMerge; {
 		p, err := a.state.planTableLocked(in, a.at)
-		if work = max(work, p.Work); err != nil || p.Step <= done {
+		work = max(work, p.Work)
+		if err != nil || p.Step <= done {
 			break
 		}
 		switch done = p.Step; done {
@@ -106,7 +107,8 @@ func (a *applier) applyMerge(in *op.TableState, p TablePlan) {
 	t := p.own
 	if merged := t.Incarnation.Merge(in.Incarnation); merged != t.Incarnation || p.Next != nil || p.tags != nil {
 		t = t.Clone()
-		if t.Incarnation = merged; p.Next != nil {
+		t.Incarnation = merged
+		if p.Next != nil {
 			p.Next.Changed = a.pos
 			t.SetSchema(p.Next)
 		}
@@ -144,7 +146,8 @@ func (a *applier) mergeStable(cmd op.MergeStable) Outcome {
 			a.createRemoteStable(in, cmd.Grace)
 		default:
 			p.Next.Changed = a.pos
-			if a.putStable(p.own, p.Next); p.Resync {
+			a.putStable(p.own, p.Next)
+			if p.Resync {
 				a.forceResync()
 			}
 		}

@@ -180,7 +180,8 @@ func (a *applier) decodeSingleRows(d unpack.Reader, n int) (rows []singleRow) {
 		rows = append(rows, singleRow{t, head.First, encoded})
 		d.SkipTo(rest)
 	}
-	if a.state.single = rows; d.End() != nil {
+	a.state.single = rows
+	if d.End() != nil {
 		return nil
 	}
 	return rows
@@ -191,7 +192,9 @@ func (a *applier) insertSingle(rows []singleRow) (Outcome, error) {
 	b := store.Block{Rows: 1, HLCTime: a.version.HLCTime, Origin: a.version.Origin, Oldest: a.version.HLCTime}
 	for i := range rows {
 		r := &rows[i]
-		b.Series, b.First, b.Last, b.Size, b.Data = r.table.Series, r.time, r.time, len(r.block), r.block
+		b.Series = r.table.Series
+		b.First, b.Last = r.time, r.time
+		b.Size, b.Data = len(r.block), r.block
 		a.noteWrite(r.table, a.version)
 		a.noteRow(r.time)
 		a.state.changes.Note(r.table.ID, block.Range{From: r.time, To: r.time + 1}, a.version.HLCTime)

@@ -25,7 +25,10 @@ func (h *Header) Parse(block []byte) (err error) {
 	if len(block) > 2 && block[0] == plainRow && block[1] > 0 && block[1] < 0x80 {
 		if time, n := binary.Varint(block[2:]); n > 0 {
 			*h = Header{}
-			h.SchemaVersion, h.Rows, h.OneRow, h.First, h.Last, h.size, h.Body = uint32(block[1]), 1, true, time, time, len(block), block[2+n:]
+			h.SchemaVersion = uint32(block[1])
+			h.Rows, h.OneRow = 1, true
+			h.First, h.Last = time, time
+			h.size, h.Body = len(block), block[2+n:]
 			return nil
 		}
 	}

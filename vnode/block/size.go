@@ -51,13 +51,15 @@ func (dec *Decoder) Measure(h *Header, s Schema) (size store.DecodedSize, err er
 	for i := 0; i < len(columns) && text <= budget; i++ {
 		c := &dec.dir.columns[i]
 		if c.cells || c.codec == codecAbsent {
-			if total += h.Rows * decodedCellBytes; !h.Partial {
+			total += h.Rows * decodedCellBytes
+			if !h.Partial {
 				return size, unpack.Corruptf("absent values in a block of version %d", blockVersion)
 			}
 		}
 		if c.codec == codecDictionary {
 			n, err := dec.dictionaryBytes(c, h.Rows)
-			if text += n; err != nil {
+			text += n
+			if err != nil {
 				return size, err
 			}
 		}
@@ -81,7 +83,8 @@ func (dec *Decoder) dictionaryBytes(c *ColumnHeader, rows int) (total int, err e
 		return 0, unpack.Corruptf("dictionary in a block of %d rows", rows)
 	}
 	d := unpack.Checked(c.body)
-	if dec.ints = Resize(dec.ints, rows); c.cells {
+	dec.ints = Resize(dec.ints, rows)
+	if c.cells {
 		for range 3 { // see appendCells
 			decodeInts(&d, dec.ints)
 		}

@@ -99,7 +99,8 @@ func (r *Reader) planOf(version uint32) (*plan, error) {
 		}
 	}
 	p.want, p.missingColumns = block.Project(from, len(p.columns)), slices.Contains(from, -1)
-	if p.held = p.want; p.missingColumns {
+	p.held = p.want
+	if p.missingColumns {
 		p.held = r.narrowed(p.want)
 	}
 	if len(r.plans) == maxFree {
@@ -125,7 +126,8 @@ func (r *Reader) narrowed(want block.Projection) block.Projection {
 	}
 	from, width := make([]int, len(r.ids)), 0
 	for j, place := range want.From {
-		if from[r.rank[j]] = place; place >= 0 {
+		from[r.rank[j]] = place
+		if place >= 0 {
 			width = max(width, 1<<bits.Len(uint(r.rank[j])))
 		}
 	}
@@ -185,7 +187,8 @@ func (r *Reader) Release(c *Cursor) {
 	if c.Values != nil && len(r.unused) < maxFree {
 		r.unused = append(r.unused, c.Values)
 	}
-	if c.Values = nil; len(r.free) < maxFree {
+	c.Values = nil
+	if len(r.free) < maxFree {
 		r.free = append(r.free, c)
 	}
 }
@@ -279,7 +282,8 @@ func (r *Reader) applyTombstones(c *Cursor) {
 	for _, e := range c.tombstones {
 		n, _ := slices.BinarySearch(times[row:], e.From)
 		for keep(row + n); row < len(times) && times[row] < e.To; row++ {
-			if c.at = row; c.Version(row).NewerThan(e.UpTo) {
+			c.at = row
+			if c.Version(row).NewerThan(e.UpTo) {
 				r.combine(left, c, []*Cursor{c}, e.UpTo)
 			}
 		}

@@ -141,14 +141,16 @@ func (r *Reader) readFeeds(ctx context.Context, span block.Range, take func(Run)
 // feedFrom sets up one feed for each series of t, with the range tombstones that apply to it.
 func (r *Reader) feedFrom(t *catalog.Table) {
 	series := []store.Series{store.Series(t.ID)}
-	if r.feeds = r.feeds[:0]; !r.noTombstones {
+	r.feeds = r.feeds[:0]
+	if !r.noTombstones {
 		series = catalog.AppendSeries(nil, r.view.Records, t.ID)
 	}
 	for i, of := range series {
 		if i == len(r.sources) {
 			r.sources = append(r.sources, r.view.Reader())
 		}
-		if r.feeds = append(r.feeds, seriesFeed{source: r.sources[i], of: of}); !r.noTombstones {
+		r.feeds = append(r.feeds, seriesFeed{source: r.sources[i], of: of})
+		if !r.noTombstones {
 			r.feeds[i].tombstones = catalog.RangeTombstonesOf(r.view.Records, of)
 		}
 		r.feeds[i].tombstones = r.feeds[i].tombstones.Union(r.expired.ForSeries(of))
@@ -201,7 +203,8 @@ func (r *Reader) advance() (err error) {
 		}
 		if tombstones := f.tombstones.Overlapping(f.next.First, f.next.Last); !tombstones.Cover(f.next) {
 			r.ahead = r.acquire()
-			if r.ahead.Block, r.ahead.source = *f.next, f.source; tombstones.MayCover(f.next) {
+			r.ahead.Block, r.ahead.source = *f.next, f.source
+			if tombstones.MayCover(f.next) {
 				r.ahead.tombstones = tombstones
 			}
 		}
@@ -257,7 +260,8 @@ func (r *Reader) activate(c *Cursor) error {
 	}
 	c.at, _ = slices.BinarySearch(c.Values.Timestamps, r.span.From)
 	c.end, _ = slices.BinarySearch(c.Values.Timestamps, r.span.To)
-	if r.requeue(c); len(r.active) < FoldBlocks {
+	r.requeue(c)
+	if len(r.active) < FoldBlocks {
 		r.credit = max(r.credit, foldValues)
 	} else if r.credit -= r.values(c); r.credit < 0 {
 		r.fold()
@@ -328,7 +332,8 @@ func (r *Reader) takeEarliest(width int) Run {
 	for ts := newest.time(); len(r.active) > 0 && r.active[0].time() == ts; {
 		c := r.active[0]
 		heap.Pop(&r.active)
-		if r.taken = append(r.taken, c); c.Version(c.at).NewerThan(newest.Version(newest.at)) {
+		r.taken = append(r.taken, c)
+		if c.Version(c.at).NewerThan(newest.Version(newest.at)) {
 			newest = c
 		}
 	}

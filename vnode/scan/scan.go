@@ -55,7 +55,8 @@ func (s *Scanner) Run(ctx context.Context, in *Snapshot) (err error) {
 		case t.Name < s.table.Name:
 			continue
 		}
-		if s.table, s.span = t, s.rest; req.Descending {
+		s.table, s.span = t, s.rest
+		if req.Descending {
 			err = s.scanBackward(ctx, t)
 		} else if err = s.r.readDecoded(ctx, t, s.span, s.add); err == nil {
 			err = s.flush()

@@ -46,7 +46,8 @@ func (s *Store) View(series []Series, span Span) *View {
 			see(key, x)
 		}
 	}
-	if v.heads = []head{seen}; s.frozen != nil {
+	v.heads = []head{seen}
+	if s.frozen != nil {
 		v.heads = append(v.heads, s.frozen.head)
 	}
 	for _, f := range s.files {
@@ -129,7 +130,12 @@ func (r *Reader) Close() {
 
 // Begin positions r before the blocks of the series that overlap span.
 func (r *Reader) Begin(series Series, span Span) {
-	r.series, r.span, r.recent, r.returned, r.begun, r.active = series, span, r.recent[:0], 0, 0, r.active[:0]
+	r.series = series
+	r.span = span
+	r.recent = r.recent[:0]
+	r.returned = 0
+	r.begun = 0
+	r.active = r.active[:0]
 	for _, h := range slices.Backward(r.heads) { // older head first, because most blocks arrive in order
 		if x := h[series]; x != nil {
 			r.recent = x.appendBlocks(r.recent, span)
@@ -179,7 +185,8 @@ func (r *Reader) Next() (next *Block, err error) {
 	case from != nil:
 		from.next++
 	case next != nil:
-		if r.returned++; next.damage != nil {
+		r.returned++
+		if next.damage != nil {
 			return nil, next.damage
 		}
 	}
@@ -190,7 +197,8 @@ func (r *Reader) Next() (next *Block, err error) {
 func (r *Reader) beginFile(next *Block) error {
 	for r.begun < len(r.files) && (next == nil || r.files[r.begun].first < next.First) {
 		c := &r.files[r.begun]
-		if r.begun++; r.span.overlaps(c.first, c.last) {
+		r.begun++
+		if r.span.overlaps(c.first, c.last) {
 			r.active = append(r.active, c)
 			return c.seek(r.series)
 		}

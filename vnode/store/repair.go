@@ -67,7 +67,8 @@ func (s *Store) setLossLocked(f *file, l loss) {
 	}
 	next := losses{}
 	maps.Copy(next, s.losses)
-	if next[f], s.losses = &l, next; len(l.ranges) == 0 {
+	next[f], s.losses = &l, next
+	if len(l.ranges) == 0 {
 		s.flushSoonLocked()
 	}
 }
@@ -75,7 +76,8 @@ func (s *Store) setLossLocked(f *file, l loss) {
 // flushSoonLocked schedules a write of the records and the manifest, even without new entries.
 func (s *Store) flushSoonLocked() {
 	p := &s.pending
-	if p.urgent = true; !p.uncommitted {
+	p.urgent = true
+	if !p.uncommitted {
 		s.Commit(p.index, 1, p.oldest)
 	}
 	s.flushDue.Wake()
@@ -89,7 +91,9 @@ func (s *Store) RegisterDamage(d Damage, series []Series, newest hlc.Timestamp) 
 	ranges := slices.Clone(l.ranges)
 	for _, p := range d.file.takeFound() {
 		if !l.all && !l.has(p.offset) { // older views may report a part again
-			parts[p.offset], ranges, l.all = p, p.appendRanges(ranges, series, newest), p.high == math.MaxUint64
+			parts[p.offset] = p
+			ranges = p.appendRanges(ranges, series, newest)
+			l.all = p.high == math.MaxUint64
 		}
 	}
 	if len(parts) == 0 {
