@@ -93,12 +93,16 @@ type host struct {
 	loadPerByte   float64 // load per byte; lower on a larger disk
 	replicas      int
 	bytes, writes float64 // the two parts of its load
-	leaderLoad    float64 // leader load; set by Plan and Due
+	leaderLoad    float64 // load of the groups that it leads; set by Plan and Due
 }
 
 func (h *host) load() float64 { return h.bytes + h.writes }
 
 // NewLayout computes the load of each host in c. It ignores replicas on hosts not in c.Hosts.
+//
+// A host whose share of the bytes equals its share of the disk space gets a load of 1 for them. For
+// example, a host with a quarter of the disk space and half of the bytes gets 2. If any disk size is
+// unknown, all disks count as equal. An equal share of the writes adds up to 1 more.
 func NewLayout(c Cluster) *Layout {
 	var bytes, written, disks float64
 	for _, g := range c.Groups {

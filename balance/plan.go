@@ -7,13 +7,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file plans moves with a greedy search. A planner applies each move to its own Layout, so
-// later moves see the effect of earlier ones. A mover looks for one kind of move: a leader
-// transfer, a replica move, or an exchange of one large replica for several small ones. A criterion
-// (useful, direct or robust) decides whether the gain in load justifies the move. The weight of a
-// replica is the load that it adds to its host, and crowding is the penalty for replicas that share
-// a site or rack. A pinned replica is not moved for load. The invariants M1, M4 and M6 are in
-// doc.go.
+// This file plans the moves that even out the load of a cluster. The search is greedy: it visits the
+// groups, heaviest first, and moves a leader or a replica to a less loaded host whenever the gain is
+// large enough. A planner lives for one call. It applies each move to its own Layout, so later moves
+// see the effect of earlier ones, and the input is not modified.
+//
+// No move increases crowding, the penalty for replicas of a group that share a site or rack. A pinned
+// replica is not moved for load. Tags such as M4 name the invariants in doc.go.
 
 // MinHosts is the minimum number of hosts for balancing (M6). With two hosts, one leads all groups
 // (R44 in docs/internals/quorum.md).
@@ -59,7 +59,7 @@ func Due(c Cluster) (Move, bool) {
 type moveLoads struct {
 	from, to       float64 // loads of the source and the target before the move
 	removed, added float64 // load removed from the source and added to the target
-	fair           float64
+	fair           float64 // load of each host in a perfectly balanced cluster
 }
 
 // moveCostFraction is the fraction of its own weight that a move must gain in addition to
@@ -84,6 +84,8 @@ const loadFluctuation = 1.2 / 0.8
 // robust is the criterion of Due: the move would be useful even if loadFluctuation had inflated
 // the difference between the hosts. No move is therefore robust after a plan has been executed.
 func (m moveLoads) robust() bool {
+	// This is the inequality of useful, with m.removed subtracted from both sides and the target's
+	// side scaled up. extra can be negative if the target has the larger disk; it is then not scaled.
 	extra := m.added - m.removed + loadMargin
 	return loadFluctuation*(m.to+moveCostFraction*m.removed)+max(extra, loadFluctuation*extra) <= m.from-m.removed
 }
@@ -98,11 +100,11 @@ type mover func(g *group, accept func(moveLoads) bool) bool
 
 // planner simulates moves on a cluster.
 type planner struct {
-	*Layout
+	*Layout                 // hosts and their loads, with the planned moves applied
 	groups         []*group // heaviest first, so that small groups fill the gaps
-	fairLeaderLoad float64
-	draining       bool
-	moves          []Move
+	fairLeaderLoad float64  // mean leader load of the hosts
+	draining       bool     // a host is drained, so only its replicas move
+	moves          []Move   // the plan so far
 }
 
 // group is a Group with the planned moves applied.
@@ -197,6 +199,7 @@ func (g *group) setLeader(h *host) {
 // It moves the replica of g anyway and moves smaller replicas back in return.
 func (p *planner) exchange(g *group, accept func(moveLoads) bool) bool {
 	for _, source := range g.hosts {
+		// An exchange pays only if the source is well above its fair share and the replica is large.
 		if p.draining || !accept(loadGap(source.load(), p.fairLoad)) || !accept(loadGap(p.weight(g.Group, source), 0)) {
 			continue
 		}
@@ -273,7 +276,7 @@ func (r *route) better(than *route) bool {
 	return less(r.to+r.added, than.to+than.added)
 }
 
-// moveReplica moves one replica of g.
+// moveReplica tries every pair of source and target for g, and plans the best justified move, if any.
 func (p *planner) moveReplica(g *group, accept func(moveLoads) bool) bool {
 	var best route
 	var why Reason

@@ -110,8 +110,8 @@ func (s *snapshot) Digest(context.Context) ([]byte, error) {
 type incomingSnapshot struct {
 	m       *Mnode
 	index   id.Index
-	after   []byte
-	encoded []byte
+	after   []byte // the sender's position after the last chunk
+	encoded []byte // the chunks received so far
 }
 
 // Finished implements consensus.Snapshotter. It always returns false, because a metadata snapshot

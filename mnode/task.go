@@ -23,8 +23,8 @@ const taskLogInterval = 10 * time.Second
 
 // taskLogState is the last logged state of a task.
 type taskLogState struct {
-	waiting string
-	at      time.Time
+	waiting string    // wait reason that was last logged
+	at      time.Time // when it was logged
 	since   time.Time // when the task started
 }
 

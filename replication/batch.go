@@ -14,9 +14,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file implements the actions of a Sender that deliver data to the sink. Ship sends log
-// entries, Compare runs one step of a resync, and Confirm advances checkpoints without sending
-// rows. A batch holds a list of payloads for each vgroup of the sink, and one delivery carries one
+// This file implements the actions of a Sender that deliver data to another cluster, the sink. Ship
+// sends log entries. Compare runs one step of a resync, which finds and sends the stored rows that
+// the sink lacks. Confirm only advances checkpoints, the log positions that the sink's vgroups store.
+//
+// A batch holds a list of payloads for each vgroup of the sink, and one delivery carries one
 // payload. The vgroups are served in parallel, and the payloads of each in order.
 //
 // An action works on a copy of the stream's checkpoints, and returns it in its event. After a
@@ -35,11 +37,11 @@ type Task struct {
 
 // Counts holds the number of bytes sent and the number of rows by outcome.
 type Counts struct {
-	Bytes    int64 // batch size before compression
-	Sent     int64
-	Filtered int64 // the sink has them already, or receives them from their origin
-	Skipped  int64 // skipped by an operator
-	delta.RowCounts
+	Bytes           int64 // batch size before compression
+	Sent            int64
+	Filtered        int64 // the sink has them already, or gets them from the cluster that wrote them
+	Skipped         int64 // skipped by an operator
+	delta.RowCounts       // what the sink did with the rows: Stored, TooOld, Dropped and so on
 }
 
 // Add adds o to c.
@@ -50,12 +52,12 @@ func (c *Counts) Add(o Counts) {
 
 // transfer holds the state of one action that delivers batches to the sink.
 type transfer struct {
-	*Sender
+	*Sender     // provides cfg, stream, welcome, batch and uncounted
 	began       time.Time
-	sink        delta.Sink
-	cut         hlc.Timestamp
-	checkpoints []op.StreamCheckpoint
-	counts      Counts
+	sink        delta.Sink            // tells package delta how to route and filter rows
+	cut         hlc.Timestamp         // for Compare, the newest row version to compare; otherwise zero
+	checkpoints []op.StreamCheckpoint // by sink vgroup; each delivering goroutine updates only its own
+	counts      Counts                // totals of this action so far
 }
 
 func (s *Sender) newTransfer() *transfer {
@@ -76,6 +78,7 @@ func (s *Sender) newTransfer() *transfer {
 	return t
 }
 
+// ship reads the next committed entries from the log, and delivers their changes as one batch.
 func (s *Sender) ship(ctx context.Context) (e Shipped, _ error) {
 	t, v := s.newTransfer(), s.cfg.Vnode
 	latest, _ := v.LastPipeEntry()
@@ -129,6 +132,8 @@ func (t *transfer) setHorizon(ctx context.Context, b *delta.Batch) error {
 	return nil
 }
 
+// compare runs one step of a resync. It sends the checksums of the next row ranges, and then the rows
+// of the ranges that differ at the sink.
 func (s *Sender) compare(ctx context.Context) (e Compared, _ error) {
 	t, v, resyncStart := s.newTransfer(), s.cfg.Vnode, s.stream.ResyncStart
 	t.cut, e.Cursor, s.batch = resyncStart.HLCTime, s.stream.Resync.Cursor, Task{Action: Compare, First: resyncStart.Index, Upto: resyncStart}
@@ -151,6 +156,8 @@ func (s *Sender) compare(ctx context.Context) (e Compared, _ error) {
 	return e, s.cfg.Throttle(ctx, read+int(t.counts.Bytes))
 }
 
+// confirm sends an empty delivery to the given vgroups of the sink, which moves their checkpoints to
+// Stream.At.
 func (s *Sender) confirm(ctx context.Context, vgroups []int) (Confirmed, error) {
 	t := s.newTransfer()
 	b := &delta.Batch{Payloads: make([][]delta.Payload, len(t.checkpoints)), Upto: s.stream.At}
@@ -170,6 +177,7 @@ func (t *transfer) fail() {
 	t.uncounted[t.batch.Action].Add(Counts{Sent: c.Stored + c.TooOld + c.Dropped, RowCounts: c})
 }
 
+// finish reports a delivered batch to Config.Done, including the counts of earlier failed attempts.
 func (t *transfer) finish(lag time.Duration) {
 	if task := t.batch; t.cfg.Done != nil {
 		task.Ended, task.Lag, task.Counts = t.cfg.Now(), max(lag, 0), t.counts

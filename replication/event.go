@@ -57,20 +57,20 @@ type (
 	Greeted struct {
 		Pin         apply.RetentionPin
 		Progress    Progress // decoded from Pin
-		Sink        string   // identifies the sink's origin and vgroups
+		Sink        string   // fingerprint of both clusters and the sink's vgroups
 		Resyncs     uint32   // number of resyncs requested by an operator
 		Checkpoints []op.StreamCheckpoint
-		Direct      []id.Cluster
-		Unknown     bool // a position of the sink is not in this log
+		Direct      []id.Cluster // clusters that replicate to both the source and the sink
+		Unknown     bool         // a position of the sink is not in this log
 	}
 	// ResyncStarted holds the new retention pin.
 	ResyncStarted struct{ Pin apply.RetentionPin }
 	// Shipped reports that the sink has all its data up to the entry Read.
 	Shipped struct {
 		Read        id.Index
-		Upto        op.Position // last entry relevant to pipes; zero if there was none
-		Omitted     []id.Cluster
-		More        bool // more entries are waiting
+		Upto        op.Position  // last entry relevant to pipes; zero if there was none
+		Omitted     []id.Cluster // clusters whose rows were left out, because they send them directly
+		More        bool         // more entries are waiting
 		Checkpoints []op.StreamCheckpoint
 	}
 	// Compared reports that the sink has all rows before Cursor.
@@ -96,8 +96,8 @@ func (*Failure) event()      {}
 // Progress is the state that the next leader needs to resume the stream. It is stored as JSON in the
 // retention pin.
 type Progress struct {
-	Sink    string
-	Resyncs uint32   `json:",omitzero"`
+	Sink    string   // Greeted.Sink as of the last Confirm; empty until a resync start is confirmed
+	Resyncs uint32   `json:",omitzero"` // Greeted.Resyncs at that time; a change of either starts a resync
 	Counts  []uint64 // lower bounds of the sink's StreamCheckpoint.Count values
 	Resync  Resync   `json:"Repair,omitzero"`
 }

@@ -30,12 +30,14 @@ const (
 	MethodDeliver    = "pipe.deliver"
 )
 
-// directTimeout is how long after its last delivery an origin is assumed to send its rows directly.
+// directTimeout is how long after its last delivery a cluster is assumed to still have a pipe to this
+// one. During that time, other sources need not forward that cluster's rows.
 const directTimeout = time.Hour
 
 // Host is the interface to the host on which a Receiver runs.
 type Host interface {
 	View() *meta.View
+	// Origin returns the ID that marks this cluster's writes. It changes with each tnode recover.
 	Origin() id.Cluster
 	Now() time.Time
 	// Vnode returns this host's replica of a group, if it has one.
@@ -60,14 +62,15 @@ type Receiver struct {
 // vgroupStatus is one vgroup's contribution to a Welcome.
 type vgroupStatus struct {
 	Checkpoint op.StreamCheckpoint `json:"Receipt"`
-	Direct     []id.Cluster
-	Oldest     int64
-	Newest     id.Group      `json:",omitzero"`
-	Lost       hlc.Timestamp `json:",omitzero"`
-	Empty      bool          `json:",omitzero"`
+	Direct     []id.Cluster        // clusters that have delivered within directTimeout
+	Oldest     int64               // oldest timestamp within KEEP
+	Newest     id.Group            `json:",omitzero"` // highest vgroup ID of the source that has a checkpoint here
+	Lost       hlc.Timestamp       `json:",omitzero"` // the vgroup may have lost rows that it sent before this time
+	Empty      bool                `json:",omitzero"` // it has no tables or super tables
 }
 
-// Greet implements Sink.
+// Greet answers a handshake. It asks every vgroup of the database how much of the source's log it has,
+// and merges the responses.
 func (r Receiver) Greet(ctx context.Context, h Hello) (Welcome, error) {
 	view := r.Host.View()
 	db, ok := view.Database(h.Database)
@@ -86,6 +89,7 @@ func (r Receiver) Greet(ctx context.Context, h Hello) (Welcome, error) {
 		if err != nil {
 			return Welcome{}, err
 		}
+		// Keep only the clusters that every vgroup lists.
 		w.Direct = slices.DeleteFunc(s.Direct, func(c id.Cluster) bool { return i > 0 && !slices.Contains(w.Direct, c) })
 		w.Checkpoints, w.Oldest, w.Lost = append(w.Checkpoints, s.Checkpoint), max(w.Oldest, s.Oldest), append(w.Lost, s.Lost)
 		w.Newest, w.Empty = max(w.Newest, s.Newest), s.Empty && (i == 0 || w.Empty)
@@ -94,7 +98,8 @@ func (r Receiver) Greet(ctx context.Context, h Hello) (Welcome, error) {
 	return w, nil
 }
 
-// Deliver implements Sink.
+// Deliver forwards a delivery to the leader of its vgroup. It returns fault.ErrStaleDelivery if that
+// vgroup was replaced, or this cluster was recovered, since the handshake.
 func (r Receiver) Deliver(ctx context.Context, req Request) (delta.DeliveryResult, error) {
 	if db, _ := r.Host.View().Database(req.Database); !slices.Contains(db.Groups, req.Group) || req.Stream.Sink != r.Host.Origin() {
 		return delta.DeliveryResult{}, fault.ErrStaleDelivery
@@ -136,6 +141,7 @@ func (r Receiver) Serve(ctx context.Context, g id.Group, method string, body []b
 	return EncodeResponse(result, err)
 }
 
+// status answers a handshake for one vgroup, after confirming that v is its leader.
 func (r Receiver) status(ctx context.Context, v *vnode.Vnode, of op.StreamID) (vgroupStatus, error) {
 	if err := v.Read(ctx); err != nil {
 		return vgroupStatus{}, err
@@ -162,6 +168,8 @@ func directSources(checkpoints map[op.StreamID]op.StreamCheckpoint, sink id.Clus
 	return origins
 }
 
+// deliver applies a delivery on the leader v. Changes to super tables go through the mnode, because
+// all vgroups must apply them.
 func (r Receiver) deliver(ctx context.Context, v *vnode.Vnode, req Request) (delta.DeliveryResult, error) {
 	view, grace := r.Host.View(), r.Host.Grace()
 	db, _ := view.Database(req.Database)

@@ -21,18 +21,22 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file is the shell around the Stream state machine, on the leader of a source vgroup. One
-// goroutine alternates between Next and Do, and owns all state. After each step it publishes an
-// immutable Status for other goroutines. batch.go has the actions that deliver data.
+// This file runs the loop that replicates one vgroup to another cluster, the sink. It runs on the
+// vgroup's leader. Next asks the Stream state machine for an action, and Do performs it: a handshake,
+// a delivery (batch.go), or an update of the retention pin, which keeps the log that the sink still
+// needs.
+//
+// One goroutine calls both and owns all state. After each step it publishes an immutable Status for
+// other goroutines. The pin advances only to entries that every vgroup of the sink has confirmed.
 
 // Config configures a Sender. It is immutable after NewSender; a changed pipe needs a new Sender.
 type Config struct {
-	Hello  Hello
+	Hello  Hello // handshake request; names the stream and the database
 	Pipe   meta.Pipe
-	Skips  []meta.Skip  // skips that apply to this stream
+	Skips  []meta.Skip  // ranges of this log that an operator has excluded from replication
 	Vnode  *vnode.Vnode // leader of the source vgroup
 	Groups []id.Group   // all vgroups of the source database
-	Sink   Sink
+	Sink   Sink         // connection to the sink
 	// Committed returns the group's committed entries that follow after: at least one, and up to
 	// about the given size. It returns fault.ErrGap if they have been compacted.
 	Committed func(ctx context.Context, after id.Index, bytes int) ([]consensus.Entry, error)
@@ -40,7 +44,7 @@ type Config struct {
 	Throttle func(ctx context.Context, bytes int) error
 	// Now is the clock behind HLC timestamps. It is not used to time pauses.
 	Now func() time.Time
-	// ObserveClock, if not nil, receives the sink's time after each greeting.
+	// ObserveClock, if not nil, receives the sink's time after each handshake.
 	ObserveClock func(time.Time)
 	// Parallel limits concurrent deliveries to the vgroups of the sink. The default is 8.
 	Parallel int
@@ -49,19 +53,19 @@ type Config struct {
 	Log  *slog.Logger
 }
 
-// A Sender performs the effects of a Stream. Only Status is safe for concurrent use.
+// A Sender replicates one vgroup to one sink. Only Status is safe for concurrent use.
 type Sender struct {
 	cfg    Config
 	status atomic.Pointer[Status]
 
 	// ---- owned by the caller of Run, or of Next and Do ----
 	stream     Stream
-	event      Event // result of the last effect
-	welcome    Welcome
-	skew       time.Duration
-	batch      Task // most recently started batch
-	lastLogged Status
-	tables     delta.TableCache
+	event      Event            // result of the last effect
+	welcome    Welcome          // the sink's last handshake response
+	skew       time.Duration    // clock offset of the sink, measured in that handshake
+	batch      Task             // most recently started batch
+	lastLogged Status           // the status that logChanges saw last
+	tables     delta.TableCache // saves catalog lookups from one batch to the next
 	// uncounted holds the counts of failed batches that are not yet reported, indexed by Action.
 	uncounted [SaveProgress + 1]Counts
 }
@@ -126,6 +130,8 @@ func (s *Sender) Do(ctx context.Context, e Effect) {
 	}
 }
 
+// greet fetches the checkpoints of the sink's vgroups, and returns them with the local retention pin.
+// It sets g.Unknown if a checkpoint names an entry that this log does not have.
 func (s *Sender) greet(ctx context.Context) (g Greeted, _ error) {
 	sentAt := s.cfg.Now()
 	w, err := s.cfg.Sink.Greet(ctx, s.cfg.Hello)
@@ -135,6 +141,8 @@ func (s *Sender) greet(ctx context.Context) (g Greeted, _ error) {
 	if s.cfg.ObserveClock != nil {
 		s.cfg.ObserveClock(w.Clock)
 	}
+	// The sink read its clock between sentAt and now, so its offset is between w.Clock-now and
+	// w.Clock-sentAt. Take the value closest to zero, so that a slow link does not look like skew.
 	s.skew = min(w.Clock.Sub(sentAt), max(w.Clock.Sub(s.cfg.Now()), 0))
 	if len(w.Groups) == 0 || len(w.Groups) != len(w.Checkpoints) {
 		return g, fmt.Errorf("the sink returned %d stream checkpoints for %d vgroups", len(w.Checkpoints), len(w.Groups))
@@ -144,11 +152,13 @@ func (s *Sender) greet(ctx context.Context) (g Greeted, _ error) {
 	if err := s.cfg.Vnode.ReadIgnoringSeal(ctx); err != nil {
 		return g, err
 	}
-	// An origin may lose rows before it has sent them to the sink. Only its stream to this vgroup
-	// can detect that, so its rows are omitted only while that stream exists.
+	// w.Direct lists the clusters with their own pipes to the sink, whose rows need no forwarding.
+	// Such a cluster may lose rows before it has sent them there. Only its stream to this vgroup can
+	// detect that, so keep only the clusters that have such a stream.
 	own := directSources(s.cfg.Vnode.StreamCheckpoints(), s.cfg.Hello.Stream.Source, s.cfg.Now())
 	w.Direct = slices.DeleteFunc(w.Direct, func(c id.Cluster) bool { return !slices.Contains(own, c) })
 	s.welcome = w
+	// g.Sink is a fingerprint of both clusters and the sink's vgroups. A change causes a resync.
 	g = Greeted{
 		Pin: s.cfg.Vnode.RetentionPin(s.cfg.Pipe.Number), Sink: fmt.Sprint(s.cfg.Hello.Stream.Source, w.Origin, w.Groups),
 		Resyncs: s.cfg.Pipe.Resyncs, Checkpoints: w.Checkpoints, Direct: w.Direct,
@@ -159,8 +169,9 @@ func (s *Sender) greet(ctx context.Context) (g Greeted, _ error) {
 	g.Progress = progressOf(g.Pin)
 	for i, r := range w.Checkpoints {
 		at := r.Furthest()
+		// A position is valid if it is unchanged since it was verified, or if the last batch set it.
 		if known := s.stream.Checkpoints; i < len(known) && at == known[i].Furthest() && !s.stream.handshake.Unknown || at == s.batch.Upto {
-			continue // already verified, and its entry may be compacted by now
+			continue // do not look it up: its entry may be compacted by now
 		}
 		found, err := s.hasPosition(ctx, at, g.Pin)
 		if g.Unknown = !found; g.Unknown {
@@ -202,6 +213,7 @@ func (s *Sender) startResync(ctx context.Context, mayHaveLostEntries bool) (Resy
 	return ResyncStarted{pin}, err
 }
 
+// saveProgress advances the retention pin, and stores in it what the next leader needs to resume.
 func (s *Sender) saveProgress(ctx context.Context) (ProgressSaved, error) {
 	data, err := json.Marshal(s.stream.Progress)
 	if err != nil {
@@ -216,16 +228,17 @@ type Status struct {
 	Current, Latest id.Index
 	// Joined is true once the sink has responded to any leader. The log is then retained for it.
 	Joined bool
-	Sink   id.Cluster    `json:",omitzero"` // zero until the sink responds to this host
-	Skew   time.Duration `json:",omitzero"` // lower bound of how far the sink's clock is ahead
+	Sink   id.Cluster    `json:",omitzero"` // the sink's cluster ID; zero until it responds to this host
+	Skew   time.Duration `json:",omitzero"` // how far the sink's clock is ahead; negative if it is behind
 	// Resync is the current or last resync. Percent is the share of tables done in its current pass.
 	Resync  Resync `json:"Repair,omitzero"`
 	Percent int    `json:",omitzero"`
 
 	Failure  Failure       `json:",omitzero"` // zero if the stream is healthy
 	Failing  time.Duration `json:",omitzero"` // duration of the failure as of the last attempt
-	Refusals int           `json:",omitzero"`
-	// Skip is the skip that would get the stream past a refusal, or zero if there is none.
+	Refusals int           `json:",omitzero"` // attempts that the sink has refused during this failure
+	// Skip is the range of entries that an operator could exclude from replication to get the stream
+	// past a refusal. It is zero if that would not help.
 	Skip meta.Skip `json:",omitzero"`
 }
 
@@ -252,10 +265,12 @@ func (s Status) at(v *vnode.Vnode) Status {
 	return s
 }
 
+// publish derives a new Status from the stream, makes it visible to other goroutines, and logs what
+// has changed.
 func (s *Sender) publish(now time.Duration) {
 	m, t := &s.stream, &s.stream.Retry
 	next := Status{Current: m.Read, Joined: true, Resync: m.Resync}
-	if m.ResyncStart.Index == 0 {
+	if m.ResyncStart.Index == 0 { // the stream has not loaded its pin yet
 		next = StatusOf(s.cfg.Vnode, s.cfg.Pipe.Number)
 	}
 	if m.Phase == StartingResync {
@@ -267,6 +282,8 @@ func (s *Sender) publish(now time.Duration) {
 	if t.Tries > 2 || t.Tries > 0 && t.Cause != Stale && t.Cause != UnknownTable {
 		next.Failure, next.Failing, next.Refusals = t.Failure, now-t.Since, t.Refusals
 	}
+	// Suggest entries to exclude only if the sink refused the last batch. In a resync, only a single
+	// table can be excluded.
 	if t.Cause == Refused && t.Action == s.batch.Action && (t.Action == Ship || t.Table != "") {
 		next.Skip = meta.Skip{
 			Pipe: s.cfg.Pipe.Name, Number: s.cfg.Pipe.Number, Database: s.cfg.Hello.Database, Group: s.cfg.Vnode.Group(),

@@ -12,9 +12,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file decides when a vgroup greets the sink of a pipe, ships its log or resyncs. A resync
-// compares stored rows when the log is not enough, and a retention pin keeps the log entries that the
-// sink still needs. The goroutine of the Sender owns the Stream; event.go has their messages.
+// This file decides the next step in replicating one vgroup to another cluster, the sink. A handshake
+// (the action Greet) asks how much the sink has. The stream then ships the log from there. If the log
+// is not enough, it also resyncs: it compares the stored rows and sends those that the sink lacks. The
+// goroutine of the Sender owns the Stream and does all I/O.
 
 // Stream is the state machine of a pipe at one vgroup. It runs while this host leads the vgroup.
 //
@@ -33,24 +34,36 @@ import (
 // Stream is pure, and its zero value is the initial state. The caller performs one Effect at a time
 // and may read the fields.
 //
+// Progress is recorded in three places. Read and At are in memory. Each vgroup of the sink stores a
+// checkpoint. This vgroup stores a retention pin, which keeps the log from being compacted and lets
+// the next leader resume. For example, a batch covers entries 11 to 20, and the last one with data
+// is 18. Ship sets Read to 20, and sets At and the checkpoints of the vgroups that got data to 18.
+// Confirm later advances the other checkpoints to 18. Only then does SaveProgress move the pin there.
+//
+// Invariant: ResyncStart <= At <= Read.
+//
 // Invariant: the sink has all data that this vgroup had at index Read, except for data that the
 // resync has not covered yet.
 type Stream struct {
 	Phase Phase
+	// Progress is saved in the pin. Its fields Sink, Resyncs and Counts are what the next handshake is
+	// checked against, and Resync is the state of the current or last resync.
 	Progress
-	ResyncStart op.Position
-	At          op.Position // last entry up to Read that is relevant to pipes
-	Read        id.Index
-	Checkpoints []op.StreamCheckpoint
-	Omitted     []id.Cluster
-	Retry       RetryState
+	ResyncStart op.Position           // the resync covers data up to this entry, and shipping the rest
+	At          op.Position           // last entry up to Read that has data to replicate
+	Read        id.Index              // the next Ship starts after this entry
+	Checkpoints []op.StreamCheckpoint // last known checkpoint of each vgroup of the sink
+	// Omitted lists third clusters whose rows were not forwarded, because those clusters have their
+	// own pipes to the sink. If such a pipe ends, the stream must resync.
+	Omitted []id.Cluster
+	Retry   RetryState
 
-	last               Effect
+	last               Effect        // the effect whose result the next Step receives
 	began              time.Duration // start time of the last effect
 	handshake          Greeted       // result of the last handshake
 	resyncCause        string        // reason for the resync
-	mayHaveLostEntries bool          // Effect.MayHaveLostEntries of the next StartResync
-	lost               bool          // the sink has yet to receive delta.Delivery.SourceLost
+	mayHaveLostEntries bool          // this log may have lost entries; passed to StartResync
+	lost               bool          // the sink must still be told that the source may have lost rows
 	halvings           int           // how many times the batch size is halved for a slow link
 	pending            pendingActions
 	due                dueTimes
@@ -61,10 +74,10 @@ type Phase uint8
 
 // The phases.
 const (
-	Greeting Phase = iota
-	StartingResync
-	Resetting
-	Shipping
+	Greeting       Phase = iota // a handshake is needed
+	StartingResync              // the log must be pinned at a new entry, the resync start
+	Resetting                   // the sink's checkpoints must be set to the resync start
+	Shipping                    // log entries are sent, and a resync may be running
 )
 
 // pendingActions lists the actions that a Stream still has to perform.
@@ -74,17 +87,17 @@ type pendingActions struct {
 	compare      bool // a resync step goes before the next Ship
 }
 
-// dueTimes holds the earliest time for each action.
+// dueTimes holds the earliest time for each action. any is the end of a backoff, and delays them all.
 type dueTimes struct{ any, greet, ship, confirm, heartbeat time.Duration }
 
 // RetryState describes an action that failed and has not succeeded since. It is zero if there is none.
 type RetryState struct {
-	Failure
+	Failure  // Cause, Text and Table of the latest failure
 	Action   Action
-	Since    time.Duration
-	Tries    int
-	Refusals int  // up to MaxRefusals
-	Describe bool // see delta.Sink
+	Since    time.Duration // time of the first failure
+	Tries    int           // failed attempts since then
+	Refusals int           // attempts that the sink refused, up to MaxRefusals
+	Describe bool          // retry with the full definition of every table in the batch
 }
 
 // MaxRefusals is the number of consecutive refusals after which a stream counts as stopped.
@@ -98,12 +111,13 @@ const (
 	// linger lets entries accumulate, so that a busy source sends few batches. It is measured from
 	// the start of the last batch, because entries that arrived during it have already waited.
 	linger = 80 * time.Millisecond
-	// handshakeInterval is the handshake interval. It bounds the time until an idle stream notices that
-	// its sink is unreachable or has lost data.
+	// handshakeInterval bounds the time until an idle stream notices that its sink is unreachable or
+	// has lost data.
 	handshakeInterval = 5 * time.Second
 	// confirmInterval limits how long the log retains entries that the sink already has.
 	confirmInterval = 10 * time.Second
-	// heartbeatInterval is the heartbeat interval that keeps an idle stream in the sink's Welcome.Direct.
+	// heartbeatInterval is how often every vgroup of the sink gets an empty delivery. Without one, the
+	// sink would assume after directTimeout that an idle pipe has ended.
 	heartbeatInterval = directTimeout / 6
 
 	minBackoff, maxBackoff         = 100 * time.Millisecond, 5 * time.Second
@@ -114,7 +128,7 @@ const (
 func (s *Stream) BatchBytes() int { return batchBytes >> s.halvings }
 
 // Step consumes the result of the last effect and returns the next effect. latest is the last log
-// entry that is relevant to pipes.
+// entry that has data to replicate.
 func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 	if _, failed := event.(*Failure); !failed && s.last.Action == s.Retry.Action {
 		s.Retry = RetryState{}
@@ -147,7 +161,10 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 	return s.last
 }
 
+// greeted decides from the result of a handshake whether to ship the log or to start a resync.
 func (s *Stream) greeted(now time.Duration, g Greeted) {
+	// Resume from the pin if the sink has confirmed nothing in memory, as on a new leader, or if the
+	// pin belongs to another resync.
 	if s.Sink == "" || s.ResyncStart != g.Pin.ResyncStart {
 		s.Progress, s.ResyncStart, s.At, s.Read, s.Omitted, s.pending = g.Progress, g.Pin.ResyncStart, g.Pin.At, g.Pin.At.Index, nil, pendingActions{}
 	}
@@ -155,6 +172,8 @@ func (s *Stream) greeted(now time.Duration, g Greeted) {
 		s.Omitted = union(s.Omitted, r.Omitted)
 	}
 	s.handshake, s.Checkpoints, s.due.greet = g, g.Checkpoints, now+handshakeInterval
+	// The sink may have rows that this vgroup has lost if a checkpoint is not in this log, or if
+	// either side has changed its identity, as in a recovery.
 	s.lost = s.lost || g.Unknown || s.Sink != "" && s.Sink != g.Sink
 	s.mayHaveLostEntries = s.lost || g.Pin.ResyncStart.Index == 0 // no checkpoint confirms this log
 	if s.resyncCause = s.resyncReason(&g); s.resyncCause != "" {
@@ -163,6 +182,7 @@ func (s *Stream) greeted(now time.Duration, g Greeted) {
 	}
 	s.Phase = Shipping
 	s.setCheckpoints(g.Checkpoints)
+	// Skip the entries that every vgroup of the sink already has, for example from a former leader.
 	least := slices.MinFunc(g.Checkpoints, func(a, b op.StreamCheckpoint) int { return cmp.Compare(a.Index, b.Index) })
 	if least.Index > s.Read {
 		s.At, s.Read, s.pending.confirm = least.Position, least.Index, true
@@ -202,6 +222,7 @@ func (s *Stream) setCheckpoints(checkpoints []op.StreamCheckpoint) {
 	}
 }
 
+// shipped advances Read and At past a delivered batch.
 func (s *Stream) shipped(now time.Duration, e Shipped) {
 	s.setCheckpoints(e.Checkpoints)
 	s.Read, s.Omitted, s.pending.compare = e.Read, union(s.Omitted, e.Omitted), true
@@ -220,6 +241,8 @@ func (s *Stream) growBatch(now time.Duration) {
 	}
 }
 
+// compared records one step of a resync. At the end of a pass over all tables, it starts another pass
+// if rows were missing, and otherwise ends the resync.
 func (s *Stream) compared(now time.Duration, e Compared) {
 	s.setCheckpoints(e.Checkpoints)
 	s.growBatch(now)

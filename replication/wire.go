@@ -40,23 +40,23 @@ type Hello struct {
 	// To, if not zero, is the only cluster that may answer. It is set for addresses that were
 	// discovered rather than configured.
 	To id.Cluster `json:",omitzero"`
-	// Mark is the restore mark of the source's database.
+	// Mark identifies the tnode restore, if any, that the source's database descends from.
 	Mark meta.RestoreMark `json:",omitzero"`
 }
 
 // Welcome is the handshake response: the sink's state for a stream.
 type Welcome struct {
-	Cluster     id.Cluster
-	Origin      id.Cluster
+	Cluster     id.Cluster            // permanent ID of the sink
+	Origin      id.Cluster            // ID that marks the sink's writes; changes with each tnode recover
 	Groups      []id.Group            // vgroups of the database, in shard order
 	Checkpoints []op.StreamCheckpoint `json:"Receipts"`   // stream checkpoint of each vgroup
 	Direct      []id.Cluster          `json:",omitempty"` // origins that recently delivered to every vgroup
 	Oldest      int64                 // oldest timestamp that every vgroup retains
-	Lost        []hlc.Timestamp       `json:",omitempty"` // see delta.Sink
+	Lost        []hlc.Timestamp       `json:",omitempty"` // each vgroup may have lost rows that it sent before this time
 	Newest      id.Group              `json:",omitzero"`  // highest source vgroup that has a checkpoint
 	OneWay      bool                  `json:",omitzero"`  // the sink has no outgoing pipe for the database
 	Empty       bool                  `json:"-"`          // the database has no tables or super tables; used only at the sink
-	Clock       time.Time
+	Clock       time.Time             // the sink's time when it responded
 	// Hosts holds the URL of each dnode of the sink. An empty URL is currently unknown.
 	Hosts map[id.Host]string `json:",omitempty"`
 }

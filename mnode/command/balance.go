@@ -17,7 +17,8 @@ import (
 // balance).
 const TooFewHosts = "there is nothing to balance with fewer than three data hosts: with two, one is master of all vgroups, so that it can continue alone if the link between them fails"
 
-// SetBalance sets the Switch and clears Balance.Stopped.
+// SetBalance turns automatic balancing on or off, and ends the pause after a cancelled round. Turning
+// it off also ends a round that started automatically.
 type SetBalance struct{ Switch meta.Switch }
 
 func (c SetBalance) apply(v *meta.View, _ time.Time) meta.Result {
@@ -28,11 +29,10 @@ func (c SetBalance) apply(v *meta.View, _ time.Time) meta.Result {
 	return meta.Result{}
 }
 
-// BeginRound starts a round; see Round for the fields. A round started by an operator
-// replaces the one in progress.
+// BeginRound starts a round. A round started by an operator replaces the one in progress.
 type BeginRound struct {
-	meta.Scope
-	Reason string `json:",omitempty"`
+	meta.Scope        // Leaders, Database and Group restrict what may move
+	Reason     string `json:",omitempty"` // why it starts automatically; empty if an operator starts it
 }
 
 func (c BeginRound) apply(v *meta.View, now time.Time) meta.Result {
@@ -74,7 +74,7 @@ func stopRound(b *meta.Balance, round uint64, now time.Time, why string) bool {
 // that a move planned from a stale View is rejected.
 type MoveGroup struct {
 	Group  id.Group
-	Hosts  []id.Host
+	Hosts  []id.Host // all hosts of the group after the move
 	Reason string
 	Round  uint64     `json:",omitzero"`
 	As     id.Replica `json:",omitzero"`

@@ -20,25 +20,28 @@ const (
 	maxRefusedDefinitions = 64
 )
 
-// Define starts a super table statement on every vgroup of a database. See [meta.Definition] for
-// the fields. Its Result holds the number of the definition.
+// Define starts a super table statement on every vgroup of a database. Its Result holds the number of
+// the definition. Drop, InTrash, Alter, Delete, Merge and KeepMinutes give the kind of statement. If
+// none is set, it is a CREATE.
 type Define struct {
 	Database string
 	Table    string
 	Drop     bool
-	Lenient  bool `json:",omitempty"`
+	Lenient  bool `json:",omitempty"` // IF NOT EXISTS, IF EXISTS
 	Text     meta.SQL
-	First    int
-	Grace    meta.Grace  `json:",omitzero"`
-	InTrash  bool        `json:",omitempty"`
+	First    int         // index of the vgroup that applies it first, and may reject it
+	Grace    meta.Grace  `json:",omitzero"`  // how long dropped data stays restorable
+	InTrash  bool        `json:",omitempty"` // UNDROP or PURGE
 	Alter    bool        `json:",omitempty"`
-	Delete   meta.Moment `json:",omitzero"`
-	Merge    []byte      `json:"Unite,omitempty"`
+	Delete   meta.Moment `json:",omitzero"`       // the time and time zone of a DELETE
+	Merge    []byte      `json:"Unite,omitempty"` // replaces Text: another cluster's version of the table
 
 	// KeepMinutes is set for ALTER DATABASE ... KEEP, which has no table.
 	KeepMinutes int64 `json:",omitempty"`
 }
 
+// apply queues the statement in v.Definitions. If the same statement is already pending, it returns
+// that one's number instead.
 func (c Define) apply(v *meta.View, now time.Time) meta.Result {
 	db, ok := v.Database(c.Database)
 	if !ok {

@@ -151,9 +151,9 @@ func restoreDatabaseGrants(v *meta.View, t meta.Trashed, as string, now time.Tim
 type ReleaseGrants struct {
 	Database string
 	Table    string
-	Dropped  int64
-	Purge    bool     `json:",omitempty"`
-	As       string   `json:",omitempty"` // a copy gets the grants, and they also stay saved
+	Dropped  int64    // time of the drop, which identifies the table in the trash
+	Purge    bool     `json:",omitempty"` // discard the grants
+	As       string   `json:",omitempty"` // name of a restored copy; it gets the grants, and they also stay saved
 	Except   []string `json:",omitempty"` // tables that were not restored; their grants stay saved
 }
 
@@ -188,6 +188,7 @@ const maxGrantTombstones = 4096
 // addGrantTombstone records a tombstone for grant g of u, or for u itself if g is zero.
 func addGrantTombstone(v *meta.View, u meta.User, g meta.Grant, now time.Time) {
 	list := slices.DeleteFunc(v.GrantTombstones, func(t meta.GrantTombstone) bool { return t.User == u.Name && (t.Grant == g || g == meta.Grant{}) })
+	// If the list is full, merge the two oldest tombstones into one that applies to all users.
 	if len(list) >= maxGrantTombstones {
 		list = slices.Replace(list, 0, 2, meta.GrantTombstone{At: later(list[0].At, list[1].At)})
 	}

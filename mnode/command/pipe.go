@@ -28,10 +28,10 @@ const (
 
 // PipeChange holds the pipe settings to change. Empty and nil fields leave a setting unchanged.
 type PipeChange struct {
-	All        bool     `json:",omitzero"`
+	All        bool     `json:",omitzero"`  // replicate all current and future databases
 	Databases  []string `json:",omitempty"` // added to the existing ones
-	Forwarding *bool    `json:",omitempty"`
-	Users      *bool    `json:",omitempty"`
+	Forwarding *bool    `json:",omitempty"` // also send rows that arrived through another pipe
+	Users      *bool    `json:",omitempty"` // also copy accounts and grants
 	// Hosts replace the sink's URLs. A host without a scheme gets https if the pipe already uses
 	// https or has a CA.
 	Hosts    []string `json:",omitempty"`
@@ -193,6 +193,8 @@ type SwitchPipe struct {
 	Databases []string `json:",omitempty"`
 }
 
+// apply switches the whole pipe if no database is named. Otherwise it updates Pipe.Except, the
+// databases whose state is the opposite of the pipe's.
 func (c SwitchPipe) apply(v *meta.View, _ time.Time) meta.Result {
 	p, err := v.Pipe(c.Name)
 	if err != nil {
@@ -238,7 +240,8 @@ func (c DropPipe) apply(v *meta.View, _ time.Time) meta.Result {
 	return meta.Result{}
 }
 
-// SkipEntries adds to View.Skips. It is idempotent.
+// SkipEntries excludes a range of one vgroup's log from a pipe, so that the pipe gets past entries
+// that its sink refuses. It is idempotent.
 type SkipEntries struct{ Skip meta.Skip }
 
 func (c SkipEntries) apply(v *meta.View, now time.Time) meta.Result {
@@ -274,8 +277,8 @@ func (c SetReplicate) apply(v *meta.View, _ time.Time) meta.Result {
 	})
 }
 
-// InheritRestoreMark copies the RestoreMark of a pipe's source to a database, unless the
-// database is already marked.
+// InheritRestoreMark records that a database descends from the same tnode restore as the source of its
+// incoming pipe. It has no effect on a database that is already marked as restored.
 type InheritRestoreMark struct {
 	Database  string
 	RestoreID uint64
@@ -299,7 +302,8 @@ func (c SetReadOnly) apply(v *meta.View, _ time.Time) meta.Result {
 	return changeDatabase(v, c.Database, func(db *meta.Database) { db.ReadOnly = c.On })
 }
 
-// LearnSink records a pipe's KnownSink, unless the pipe's URLs no longer equal Given.
+// LearnSink records the cluster ID and hosts that a sink has advertised. Given holds the URLs that
+// were configured at the time. If they have changed since, the command has no effect.
 type LearnSink struct {
 	Name  string
 	Given []string
@@ -314,8 +318,8 @@ func (c LearnSink) apply(v *meta.View, _ time.Time) meta.Result {
 	})
 }
 
-// SetSchemaOwner records Owner if it supersedes the current owner of a database.
-// A zero Owner makes this cluster the owner, with the next term.
+// SetSchemaOwner records which cluster may drop and rename the columns of a replicated database, if
+// Owner supersedes the current record. A zero Owner makes this cluster the owner, with the next term.
 type SetSchemaOwner struct {
 	Database string
 	Owner    meta.SchemaOwner `json:",omitzero"`

@@ -51,7 +51,9 @@ func (v *View) Serves(g Group) bool {
 	return slices.Contains(db.Groups, g.ID)
 }
 
-// SealExpired reports whether the split round in which a serving vgroup of db was sealed has ended.
+// SealExpired reports whether a vgroup of db that was sealed (closed to clients) in this round of a
+// split may serve again. Rounds are numbered from LastDefinition, so a larger number means that v is
+// too old to know the round.
 func (v *View) SealExpired(db Database, round uint64) bool {
 	return round <= v.LastDefinition && round != db.Split.Round
 }
@@ -106,9 +108,9 @@ func (v *View) PipesOf(database string) (pipes []Pipe) {
 	return pipes
 }
 
-// Piped reports whether the vgroups of a database should treat it as having outgoing pipes. A
-// change makes them stop sharing earlier drops, so the result is frozen while definitions are in
-// progress: each definition must see the same state in all vgroups.
+// Piped reports whether the vgroups of a database should treat it as having outgoing pipes, which
+// determines whether their drops are replicated. The result does not change while a definition is in
+// progress, because all vgroups must treat that statement alike.
 func (v *View) Piped(database string) bool {
 	for i := range v.Definitions {
 		if d := &v.Definitions[i]; d.Database == database {
@@ -128,7 +130,8 @@ func (v *View) SinkOf(p Pipe) PipeSink {
 	return s
 }
 
-// SchemaOwner returns the recorded owner of a database, or this cluster if there is no record.
+// SchemaOwner returns the cluster that may drop and rename the columns of a replicated database. If
+// none is recorded, that is this cluster.
 func (v *View) SchemaOwner(database string) SchemaOwner {
 	db, _ := v.Database(database)
 	return cmp.Or(db.SchemaOwner, v.LocalOwner(db, 0))

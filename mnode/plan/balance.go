@@ -24,6 +24,9 @@ const taskBalance = "balance"
 
 // balance starts a round when one is due and runs its moves one at a time. It plans again after
 // each move.
+//
+// A round with a Reason started automatically. Unlike an operator's round, it pauses between moves and
+// ends if balancing is disabled.
 func (p *planner) balance() {
 	round := p.view.Balance.Round
 	if round.Number == 0 {
@@ -45,6 +48,8 @@ func (p *planner) balance() {
 }
 
 // nextRound returns the round that is due, if any, and the remaining delay before it may start.
+// Three periods must have passed: since this host became master, since the imbalance appeared (a
+// shorter one for an empty or drained host), and since the last round was cancelled.
 func (p *planner) nextRound() (begin command.BeginRound, wait time.Duration, due bool) {
 	b := &p.facts.Balance
 	if b.Since.IsZero() {
@@ -144,7 +149,9 @@ const newReplicaTimeout = time.Minute
 
 const taskMove = "move vgroup"
 
-// move plans the next step of the move of g. It reports all steps as a single task.
+// move plans the next step of the move of g. It cancels a move that cannot finish. Otherwise it adds
+// the next target host once the members are stable, and lets reconcileMembers swap the replicas. It
+// reports all steps as a single task.
 func (p *planner) move(g meta.Group) {
 	before := len(p.tasks)
 	if failure, lasting := p.moveFailure(g); failure != "" {

@@ -10,7 +10,9 @@ import (
 // apply. [meta.Definition] shows the steps. Progress is kept only in Facts.Defined, so a new master
 // sends each statement again. That is safe, because a vgroup applies each number once.
 
-// definitions plans the next steps of all unfinished definitions.
+// definitions plans the next steps of all unfinished definitions. Those on the same table run in
+// order. After tnode recover, an Align definition makes the vgroups agree on their super tables, and
+// all other definitions of that database wait for it.
 func (p *planner) definitions() {
 	busy := map[[2]string]bool{}
 	aligning := map[string]bool{}
@@ -32,7 +34,8 @@ func (p *planner) definitions() {
 	}
 }
 
-// define plans the next steps of one definition.
+// define sends d to its first vgroup, which may reject it, and then to all others. A DELETE goes to
+// all vgroups at once. The definition ends when it is rejected or every vgroup has applied it.
 func (p *planner) define(d meta.Definition) {
 	db, _ := p.view.Database(d.Database)
 	if db.Split.Phase == meta.Sealed {

@@ -45,7 +45,7 @@ type BalanceFacts struct {
 	// has been due continuously, with all hosts available. It is zero if nothing is due.
 	Due       balance.Move
 	Since     time.Time
-	checkedAt time.Time
+	checkedAt time.Time                   // when balance.Due was last called
 	movedAt   time.Time                   // when a move was last seen in progress
 	transfers map[id.Group]leaderTransfer // from the last cooldownIntervals; copied on write
 }
@@ -90,6 +90,8 @@ func (b *BalanceFacts) inMovePause(now time.Time) bool {
 }
 
 // UpdateBalance updates f.Balance. It calls balance.Due at most once per status interval.
+// An imbalance is timed only while all hosts are available and no round is running. The time starts
+// over when a replica move becomes due instead of a cheaper leader transfer.
 func (f *Facts) UpdateBalance(now time.Time, v *meta.View) {
 	b := &f.Balance
 	if v.AnyGroupMoving() || f.evacuating(now, v) {
@@ -136,7 +138,7 @@ func (f *Facts) balanceInput(now time.Time, v *meta.View, r meta.Round) balance.
 		}
 		for _, n := range out.Hosts {
 			m, there := g.MemberOnDnode(n)
-			added := int(m.Replica) > len(g.Founders)
+			added := int(m.Replica) > len(g.Founders) // the initial members have the lowest IDs
 			// Pin a replica that is still to be added, is in the trash, or was added during this
 			// round. An automatic round, which has a Reason, also pins recently added replicas.
 			if !there || v.InTrash(g.ID) || added && (!m.Created.Before(r.Since) || r.Reason != "" && f.Balance.inCooldown(now, m.Created)) {

@@ -18,11 +18,11 @@ type planner struct {
 	now     time.Time
 	view    *meta.View
 	facts   *Facts
-	placed  *balance.Layout // see layout
+	placed  *balance.Layout // host loads including this plan's placements; nil until needed
 	actions []Action
 	tasks   []Task
 
-	evacuationTried bool // see tryStartEvacuation
+	evacuationTried bool // this plan has used its one attempt to move a replica off a dropped dnode
 }
 
 // Next returns the next actions for all unfinished work, and tasks that describe that work. It is a

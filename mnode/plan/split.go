@@ -53,7 +53,13 @@ func splitTask(db meta.Database, since time.Time) Task {
 	return t
 }
 
-// split plans the next step of a split and returns the wait reason.
+// split plans the next phase of a split and returns the wait reason:
+//
+//	Shipping  seal once all groups are healthy and the passes are short enough
+//	Sealed    switch after the final pass; return to Shipping on a fault or a timeout
+//	Switched  drop the old vgroups after supersededRetention
+//
+// Before the switch, it cancels the split if a host runs out of disk space or catalog memory.
 func (p *planner) split(db meta.Database) (waitReason string) {
 	s := db.Split
 	step := func(to meta.SplitPhase, why string) {

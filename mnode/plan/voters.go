@@ -178,6 +178,7 @@ func (p *planner) trimVoters(g meta.Group, list []meta.Member, n int, report Gro
 		return cmp.Or(-compareBool(a.UUID == leader.UUID, b.UUID == leader.UUID), cmp.Compare(a.Replica, b.Replica))
 	})
 	among := candidates(meta.HostsOf(order))
+	// Each flaw is one bit of the rank, and Place prefers the lowest rank.
 	for i, m := range order {
 		for _, flaw := range []bool{!g.Move.HasTarget(m), !p.reachable(m), !inSync(report, m)} { // most significant first
 			among[i].Rank = 2*among[i].Rank + compareBool(flaw, false)

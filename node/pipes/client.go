@@ -57,8 +57,8 @@ type Client struct {
 	known     func() meta.KnownSink
 	onWelcome func(context.Context, replication.Welcome)
 
-	current     atomic.Pointer[string] // URL of the host in use
-	overruns    atomic.Int64
+	current     atomic.Pointer[string]    // URL of the host in use
+	overruns    atomic.Int64              // recent deliveries that failed after callTimeout or longer
 	lastOverrun atomic.Pointer[time.Time] // start time of the last overrun
 }
 
@@ -84,7 +84,7 @@ func NewClient(sink meta.PipeSink) *Client {
 // Close closes the connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-// Greet implements replication.Sink.
+// Greet sends a handshake to the first host of the sink that responds.
 func (c *Client) Greet(ctx context.Context, h replication.Hello) (replication.Welcome, error) {
 	w, err := callAny[replication.Welcome](ctx, c, PathGreet, func(to id.Cluster) any {
 		h.To = to
@@ -96,7 +96,7 @@ func (c *Client) Greet(ctx context.Context, h replication.Hello) (replication.We
 	return w, err
 }
 
-// Deliver implements replication.Sink.
+// Deliver sends a batch to the host in use. A slow failure extends the timeout of later deliveries.
 func (c *Client) Deliver(ctx context.Context, r replication.Request) (delta.DeliveryResult, error) {
 	body, err := r.Encode()
 	if err != nil {
@@ -121,6 +121,7 @@ func call[T any](ctx context.Context, c *Client, host, path string, body []byte,
 	} else {
 		result, err = replication.DecodeResponse[T](data)
 	}
+	// UnknownTable only asks for table definitions, so it is no reason to change hosts.
 	if err != nil && replication.FailureOf(err).Cause != replication.UnknownTable {
 		c.failOver(host)
 	}

@@ -32,14 +32,14 @@ const (
 type incomingCheckpoint struct {
 	Stream   op.StreamID
 	Database string
-	Index    id.Index
-	At       time.Time
+	Index    id.Index  // last entry received from the source's log
+	At       time.Time // time of the last delivery
 }
 
 // handshake is the last Hello of a stream at one host.
 type handshake struct {
 	Stream     op.StreamID
-	Pipe, From string
+	Pipe, From string // name of the pipe, and endpoint of the sending host
 	Cluster    id.Cluster
 	At         time.Time
 	Database   string
@@ -57,6 +57,8 @@ func (s *Streams) RecordHandshake(h replication.Hello) {
 	s.mu.handshakes[h.Stream] = hs
 }
 
+// incomingCheckpoints lists the streams that have delivered to v. origin is this cluster's current ID
+// in streams. It changes with tnode recover, so streams from before a recovery are left out.
 func incomingCheckpoints(origin id.Cluster, database string, v *vnode.Vnode) (list []incomingCheckpoint) {
 	for stream, r := range v.StreamCheckpoints() {
 		if stream.Sink == origin && r.LastDelivery != 0 {

@@ -28,8 +28,8 @@ type Totals struct {
 	Tasks, Shipped int64 // all tasks, and those shipped from the log
 	// Seconds is the total duration of all tasks. LagSeconds is the total lag of the shipped ones.
 	Seconds, LagSeconds float64
-	Resynced            int64 `json:"Mended"`
-	replication.Counts
+	Resynced            int64 `json:"Mended"` // missing rows that resyncs have stored at the sink
+	replication.Counts        // bytes sent, and rows by outcome
 }
 
 func totalsOf(task replication.Task) Totals {
@@ -62,8 +62,8 @@ func milliseconds(seconds float64) float64 { return math.Round(seconds*1e6) / 1e
 // meter accumulates the statistics of one pipe's streams on this host. It reads no clock; its times
 // are relative to the host's start.
 type meter struct {
-	all              Totals
-	seconds, minutes buckets
+	all              Totals            // since the host started
+	seconds, minutes buckets           // the same tasks at two resolutions, for short and long windows
 	tasks            []client.PipeTask // oldest first
 }
 

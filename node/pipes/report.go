@@ -40,7 +40,7 @@ type reportRequest struct {
 	// only from leaders that have confirmed their leadership.
 	View   id.Index      `json:",omitzero"`
 	Window time.Duration `json:",omitzero"` // time window of the totals; zero: since the host started
-	Tasks  bool          `json:",omitzero"`
+	Tasks  bool          `json:",omitzero"` // include the most recent batches
 	// Update first updates each vgroup's set of pipes from the metadata.
 	Update bool `json:",omitzero"`
 }
@@ -56,11 +56,11 @@ type report struct {
 // stream is the status of a pipe at one vgroup, as reported by its leader. Term is zero if no leader
 // responded.
 type stream struct {
-	Key
-	Term id.Term
-	From string // the leader's endpoint
-	replication.Status
-	Budget RetentionBudget `json:"Runway"`
+	Key                // Pipe and Group
+	Term               id.Term
+	From               string          // the leader's endpoint
+	replication.Status                 // log positions, resync and failure
+	Budget             RetentionBudget `json:"Runway"`
 }
 
 // RetentionBudget is the remaining log retention budget of a stream. The zero value means unknown.
@@ -208,8 +208,8 @@ func (s *Streams) Survey(ctx context.Context, window time.Duration, tasks bool) 
 	return newClusterStatus(view, s.gather(ctx, reportRequest{View: view.Index, Window: window, Tasks: tasks})).replication(s.host.Now())
 }
 
-// Refused returns the Skip that would unblock a stream whose sink rejects entries, or the zero
-// value if no Skip would help.
+// Refused returns the range of log entries that an operator could exclude to unblock a stream whose
+// sink rejects them. It returns the zero value if that would not help.
 func (s *Streams) Refused(ctx context.Context, pipe uint64, g id.Group) meta.Skip {
 	view := s.host.View()
 	return newClusterStatus(view, s.gather(ctx, reportRequest{View: view.Index})).streams[Key{pipe, g}].Skip

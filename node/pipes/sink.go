@@ -61,8 +61,9 @@ type streamSink struct {
 	key     jobKey
 }
 
-// Greet adds the current schema owner and restore mark to the handshake. If the sink is the owner
-// but no longer ships the database, this cluster takes ownership.
+// Greet adds two current facts about the database to the handshake: the restore that it descends from,
+// and its schema owner, the one cluster that may drop and rename columns. If the sink is the owner but
+// no longer replicates the database, this cluster takes ownership.
 func (s streamSink) Greet(ctx context.Context, h replication.Hello) (replication.Welcome, error) {
 	host := s.streams.host
 	db, _ := host.View().Database(h.Database)
@@ -102,6 +103,7 @@ func (s *Streams) hasStream(key jobKey, database string) bool {
 // matches a port of the sink, it assumes a proxy or tunnel and returns no hosts, so that the pipe
 // does not bypass it.
 func discoverHosts(p meta.Pipe, w replication.Welcome) meta.KnownSink {
+	// direct is set if the sink is reached without a proxy, and local if it runs on this machine.
 	next, direct, local := meta.KnownSink{Cluster: w.Cluster, URLs: map[id.Host]string{}}, false, false
 	var ports []string
 	for _, configured := range p.Sink.URLs {

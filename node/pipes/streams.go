@@ -62,15 +62,15 @@ type Streams struct {
 	host     Host
 	endPoint string
 	log      *slog.Logger
-	began    time.Time
+	began    time.Time // zero point of the times in the statistics
 
 	senders      sync.Map // jobKey to *replication.Sender, for running streams
 	learning     sync.Map // numbers of the pipes with a LearnSink command in progress
 	cachedStatus atomic.Pointer[CachedStatus]
 	mu           struct {
 		sync.Mutex
-		stats      map[uint64]*pipeStats // by pipe number; removed when the pipe is dropped
-		handshakes map[op.StreamID]handshake
+		stats      map[uint64]*pipeStats     // by pipe number; removed when the pipe is dropped
+		handshakes map[op.StreamID]handshake // last handshake of each incoming stream
 	}
 }
 
@@ -80,14 +80,18 @@ type pipeStats struct {
 	usersErr string // why copying users failed; empty if it succeeded or runs on another host
 }
 
-// jobKey identifies a background job, normally a stream. Without a pipe, the job updates the
-// vgroup's set of pipes. Without a vgroup, it replicates users. The zero key runs watch.
+// jobKey identifies a background job. The fields that are set determine its kind:
+//
+//	all                runStream replicates a vgroup through a pipe
+//	vnode              updatePipesLoop records in a vgroup which pipes it has
+//	Pipe and settings  exportUsersLoop copies accounts to the sink
+//	none               watch refreshes the cached status
 type jobKey struct {
 	Key
 	vnode    *vnode.Vnode
-	term     id.Term
-	origin   id.Cluster
-	settings string // other settings whose change restarts the job
+	term     id.Term    // term in which this host leads the vgroup
+	origin   id.Cluster // this cluster's ID in streams; changes with tnode recover
+	settings string     // other settings whose change restarts the job
 }
 
 // New returns the Streams of the host at endPoint.
@@ -108,6 +112,7 @@ func (s *Streams) Run(ctx context.Context) error {
 			s.addJobs(view, db, v, wanted)
 		}
 		for _, p := range view.Pipes {
+			// In a stopped pipe, Except lists the databases that still run.
 			if p.Users && (!p.Stopped || len(p.Except) > 0) && s.host.LeadsMetadata() {
 				wanted[jobKey{Key: Key{Pipe: p.Number}, settings: fmt.Sprint(p.Sink, p.Starts)}] = func(ctx context.Context) { s.exportUsersLoop(ctx, view, p) }
 			}
@@ -162,13 +167,13 @@ func pipeNumbers(pipes []meta.Pipe) (list []uint64) {
 }
 
 // waitsForSchemaChange reports whether the start of a database's first pipe, or the removal of its
-// last, is waiting for a schema change to finish.
+// last, is waiting for a schema change to finish. View.Piped keeps its old value during that time.
 func waitsForSchemaChange(view *meta.View, database string) bool {
 	return view.Piped(database) != (len(view.PipesOf(database)) > 0)
 }
 
-// pipesUpToDate reports whether the piped flag of v matches pipes, and v retains its log for no
-// other pipe.
+// pipesUpToDate reports whether v has correctly recorded whether it has any pipes, and retains its log
+// only for those in pipes.
 func pipesUpToDate(v *vnode.Vnode, pipes []meta.Pipe) bool {
 	on, holders := v.Piped()
 	return on == (len(pipes) > 0) && !slices.ContainsFunc(holders, func(n uint64) bool { return !slices.Contains(pipeNumbers(pipes), n) })

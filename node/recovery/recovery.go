@@ -49,18 +49,18 @@ import (
 // A crash after step 2 leaves the cluster without a leader; the operator must run the tool again.
 type StoppedHost struct {
 	config conf.Config
-	record *record.Record
+	record *record.Record // the host's identity on disk; holds the directory lock
 	wal    *wal.Log
-	view   *meta.View // as of the end of the log
-	groups []consensus.RecoveryState
-	net    *peer.Net
-	frames chan frame
+	view   *meta.View                // as of the end of the log
+	groups []consensus.RecoveryState // members and last entry of each group in the WAL
+	net    *peer.Net                 // nil until Connect
+	frames chan frame                // responses of the arbitrators
 	log    *slog.Logger
 	enrol  peer.Secret // contents of the enrolKey file; zero if none is configured
 
-	arbitrators []arbitrator
+	arbitrators []arbitrator     // found by Connect, in the order in which Fence asks them
 	responded   map[id.UUID]bool // directories that have responded during this run
-	overrides   bool             // permission overrides an earlier survivor, which is lost
+	overrides   bool             // this recovery replaces that of another host, which is now lost too
 }
 
 // frame is a batch of messages from an arbitrator.
@@ -139,7 +139,7 @@ func (h *StoppedHost) readView() (*meta.View, error) {
 		}
 		var entries []consensus.Entry
 		for _, e := range stored {
-			if next = e.Index + 1; e.Type == 0 && len(e.Data) > 0 {
+			if next = e.Index + 1; e.Type == 0 && len(e.Data) > 0 { // skip membership changes and empty entries
 				entries = append(entries, consensus.Entry{Index: e.Index, Term: e.Term, Data: e.Data})
 			}
 		}

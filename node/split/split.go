@@ -21,6 +21,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
+// This file starts and stops the jobs that copy and unseal vgroups.
+//
 // A copy runs in passes. While clients still write, the passes repeat until one is short enough.
 // The mnode then starts a new round in which the old vgroups are sealed: they block clients, and a
 // final pass completes the copy. If that round ends without a switch to the successors, they are
@@ -135,15 +137,16 @@ const (
 
 // copyJob copies one vgroup's data to its successors while this host leads it.
 type copyJob struct {
-	*Splitter
-	v     *vnode.Vnode
-	db    meta.Database // as of the start of the job
-	index int           // index of the vgroup in db.Groups
+	*Splitter // provides cluster, throttle and log
+	v         *vnode.Vnode
+	db        meta.Database // as of the start of the job
+	index     int           // index of the vgroup in db.Groups
 
-	progress         plan.Shipped
-	unthrottledUntil time.Time // the current pass is not rate limited until this time
+	progress         plan.Shipped // reported to the mnode, which decides from it when to seal
+	unthrottledUntil time.Time    // the current pass is not rate limited until this time
 }
 
+// run copies until ctx ends, and starts over after an error. A repeated error is logged once.
 func (j *copyJob) run(ctx context.Context) {
 	g := j.v.Group()
 	defer j.cluster.SetSplitProgress(g, plan.Shipped{})
@@ -196,6 +199,8 @@ func (j *copyJob) runPasses(ctx context.Context) error {
 	var unthrottled time.Duration
 	for loop.Pause(ctx, busyPollInterval) == nil {
 		now, last := j.split(), j.progress
+		// A new round starts a pass at once. Within a round, passes are passInterval apart, and none
+		// follows the final one.
 		if !now.Filling() || now.Round == last.Round && (last.Final || time.Since(ended) < passInterval) {
 			continue
 		}

@@ -35,13 +35,15 @@ type Sink struct {
 	Applied []id.Index
 	// VgroupOf returns the index in Applied of the vgroup that a name hashes to.
 	VgroupOf func(name string) int
-	// Direct lists the origins that have their own pipes to the sink. Their rows are omitted.
+	// Direct lists the clusters that have their own pipes to the sink. Rows that were first written
+	// there (their origin) are omitted.
 	Direct []id.Cluster
 	// OwnOnly omits all rows that arrived through another pipe.
 	OwnOnly bool
 	// Oldest is the smallest timestamp that the sink retains.
 	Oldest int64
-	// Lost holds the result of vnode.Vnode.LostBefore for each vgroup of the sink.
+	// Lost holds a time for each vgroup of the sink. That vgroup may have lost rows that it sent
+	// earlier.
 	Lost []hlc.Timestamp
 	// Describe includes the full state of every table that has rows in the batch, and of every
 	// dropped super table.
@@ -78,8 +80,8 @@ type Payload struct {
 // is dropped a moment later. It reads the table tombstone after the table, so a table is never
 // sent without the drops of its name that preceded it.
 type batchBuilder struct {
-	Sink
-	Batch
+	Sink  // input: routing and filters
+	Batch // output so far
 	view  *apply.View
 	entry id.Index // the current entry; during a resync, the resync start
 	// tombstonesAfter excludes range tombstones up to this index, which earlier batches have sent.
@@ -87,10 +89,10 @@ type batchBuilder struct {
 	isResync        bool
 	omittedRows     bool // the rows of a dropped table were omitted
 
-	open        []*payloadWriter // by vgroup
-	definitions map[*catalog.Schema]*op.Definition
-	added       map[string]bool
-	dec         block.Decoder
+	open        []*payloadWriter                   // the unfinished payload of each sink vgroup, or nil
+	definitions map[*catalog.Schema]*op.Definition // cache of stableDefinition
+	added       map[string]bool                    // names that addName has already added
+	dec         block.Decoder                      // measures the decoded size of blocks
 }
 
 func newBatchBuilder(s *apply.View, to Sink) *batchBuilder {
@@ -108,6 +110,7 @@ func (x *batchBuilder) needsEntry(name string) (vgroup int, ok bool) {
 	return vgroup, x.isResync || x.entry > x.Applied[vgroup]
 }
 
+// skips reports whether an operator has excluded a table, or its super table, from the current entry.
 func (x *batchBuilder) skips(ident catalog.Identity) bool {
 	return x.Skips != nil && (x.Skips(ident.Name, x.entry) || ident.Under != "" && x.Skips(ident.Under, x.entry))
 }
@@ -190,7 +193,7 @@ func (x *batchBuilder) describe(vgroup int, t catalog.TableWithSchema, tombstone
 func (x *batchBuilder) writerForTable(vgroup int, t catalog.TableWithSchema) (*payloadWriter, int) {
 	p, at := x.writerFor(vgroup), x.Cache.findOrAdd(x.view, t.Table, vgroup)
 	switch {
-	case at.payload == p.serial && at.schema == t.ReadSchema:
+	case at.payload == p.serial && at.schema == t.ReadSchema: // already in this payload
 	case x.Describe:
 		x.describe(vgroup, t, 0)
 	case t.Stable == nil:
@@ -224,6 +227,7 @@ func (x *batchBuilder) addName(name string) {
 		return
 	}
 	x.added[name] = true
+	// A live table or super table carries its own tombstone. Select the other drops of the name.
 	drops := x.view.SharedDropsOf(name, func(r catalog.DropRecord) bool {
 		return (t == nil || r.Identity != t.Identity()) && (s == nil || !r.Stable)
 	})

@@ -41,12 +41,14 @@ type conflictBuffer struct {
 // maxConflictBufferBytes is the size at which a conflictBuffer is flushed.
 const maxConflictBufferBytes = 1 << 20
 
-// countConflicts counts the conflicts among the rows of a decoded block that x.take selects.
+// countConflicts counts the conflicts among the rows of a decoded block that x.take selects. It
+// walks the delivered rows c and the local rows in timestamp order. A delivered row is checked if a
+// local row has its timestamp, or if the table has range tombstones.
 func (x *translation) countConflicts(ctx context.Context, c *scan.Cursor, to *apply.Destination) error {
 	times, tombstones := c.Values.Timestamps, catalog.RangeTombstonesOf(x.records, to.Table.Series)
 	next := 0 // the first row that has not been checked
-	// checkUpTo checks the rows before end. If own is not nil, its row at has the same timestamp
-	// as the last of them.
+	// checkUpTo checks the delivered rows from next to end-1. If own is not nil, it is a local block,
+	// and at is the index of its row with the same timestamp as row end-1.
 	checkUpTo := func(end int, own *scan.Cursor, at int) (err error) {
 		for ; next < end && err == nil; next++ {
 			switch {
@@ -73,8 +75,10 @@ func (x *translation) countConflicts(ctx context.Context, c *scan.Cursor, to *ap
 	return checkUpTo(len(times), nil, 0)
 }
 
-// checkConflict checks one row for a conflict. If own is not nil, its row at is the local row with the
-// same timestamp.
+// checkConflict counts one delivered row as a conflict if any of its values loses, and buffers those
+// values. A value loses to a newer DELETE, or to a newer and different value, unless the same cluster
+// wrote both. If a local row has the same timestamp, own is its block and at is its index there.
+// Otherwise own is nil.
 func (x *translation) checkConflict(c *scan.Cursor, row int, to *apply.Destination, tombstones catalog.RangeTombstones, own *scan.Cursor, at int) error {
 	ts := c.Values.Timestamps[row]
 	deleted, lost := tombstones.Overlapping(ts, ts).Newest(), Conflict{Table: to.Table.Name, Written: c.Version(row).HLCTime.Time()}

@@ -16,13 +16,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file is the sink side of a pipe. Deliver runs on the leader, in the caller's goroutine, and
-// changes the replica only by proposing statements. It validates a batch, merges its super tables and
-// tables (vnode/apply/merge.go), keeps DELETEs that no pipe has shipped from hiding its rows
-// (vnode/catalog/series.go), converts its rows (translate.go), and stores them with the stream
-// checkpoint. Every step is safe to repeat.
+// This file applies a batch from another cluster to one vgroup. Deliver runs on the leader, in the
+// caller's goroutine, and changes the replica only by proposing statements. It validates the batch,
+// merges its super tables and tables into the local ones, and stores its rows. The stream checkpoint,
+// which records how much of the source's log has arrived, is stored with the last rows.
 //
-// conflict.go detects write conflicts. P9 is a property in docs/internals/pipes.md.
+// Every step is safe to repeat, and the checkpoint is never ahead of the stored rows.
 
 // Leader is the replica that receives a delivery. *vnode.Vnode implements it, and documents the methods.
 type Leader interface {
@@ -68,7 +67,7 @@ type DeliveryResult struct {
 	Differ []int `json:",omitempty"` // indexes of the row ranges whose checksums differ here
 }
 
-// RowCounts counts rows that have reached a sink (P9).
+// RowCounts counts rows that have reached a sink, by outcome.
 type RowCounts struct {
 	Stored  int64 `json:",omitzero"`
 	TooOld  int64 `json:",omitzero"` // older than the sink's KEEP
@@ -138,13 +137,13 @@ func Deliver(ctx context.Context, v Leader, d Delivery, r DeliverOptions) (Deliv
 
 // deliveryState is the state of one call of Deliver.
 type deliveryState struct {
-	leader Leader
-	view   *apply.View
-	Delivery
-	DeliverOptions
-	*op.PipeBatch
-	conflict error // a super table conflict; a drop in this delivery may resolve it
-	done     DeliveryResult
+	leader         Leader
+	view           *apply.View
+	Delivery                      // the request: Stream, Count, Position, Cut and so on
+	DeliverOptions                // Piped, Grace and the callbacks
+	*op.PipeBatch                 // the decoded payload: Definitions, Tables, Blocks and Checksums
+	conflict       error          // a super table conflict; a drop in this delivery may resolve it
+	done           DeliveryResult // filled in by the steps
 }
 
 // run performs the steps of the delivery in order.
@@ -221,7 +220,10 @@ func (in *deliveryState) define(ctx context.Context, f *op.Definition, p apply.S
 // source sends the delivery again, and the tables that were merged need no more work.
 const maxMergeRounds = 16
 
-// mergeTables proposes the states of tables until they contain nothing new.
+// mergeTables creates, alters and drops local tables to match the delivered ones. Each round plans one
+// step for each table, and proposes the tables that need one. A schema conflict is returned only when
+// no step is left, because a drop may resolve it. While a super table is in conflict, only drops are
+// proposed.
 func (in *deliveryState) mergeTables(ctx context.Context) error {
 	for range maxMergeRounds {
 		changes, conflict, growth := &op.PipeBatchWriter{}, in.conflict, int64(0)
@@ -239,6 +241,7 @@ func (in *deliveryState) mergeTables(ctx context.Context) error {
 			} else if p.Step == apply.StepDrop || p.Step != apply.StepNone && in.conflict == nil {
 				changes.Add(t)
 				work, growth = work+p.Work, growth+p.Growth(t, in.view.Catalog().Stable(t.Def.Name))
+				// Only a plain table, which has no super table name, has a schema of its own to audit.
 				changed.add(t.Name, p.Step, t.Def.Name == "" && (p.Step != apply.StepMerge || p.Next != nil))
 				if p.Tombstones != nil || p.Step == apply.StepCreate && t.Tombstones != nil {
 					changed["delete from"] = append(changed["delete from"], t.Name)
@@ -310,7 +313,9 @@ func (in *deliveryState) rows(ctx context.Context) error {
 	return nil
 }
 
-// bypassLocalDeletes starts a new series for each table in which a local DELETE would hide rows of the delivery.
+// bypassLocalDeletes keeps a DELETE that is not replicated from hiding delivered rows. Tombstones
+// belong to a series, the key under which a table's rows are stored, so it starts a new series for
+// each affected table (vnode/catalog/series.go).
 func (in *deliveryState) bypassLocalDeletes(ctx context.Context) error {
 	local := in.view.LocalRangeTombstones(in.PipeBatch)
 	var tables []byte

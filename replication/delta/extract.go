@@ -56,9 +56,9 @@ func Extract(v Source, after id.Index, entries []consensus.Entry, to Sink) (*Bat
 
 // extraction holds the state of one call of Extract.
 type extraction struct {
-	*batchBuilder
-	own      []id.Cluster   // the path of locally written rows
-	unstored *store.Records // marks statements whose rows were not stored; nil if none
+	*batchBuilder                // provides the fields of Sink (input) and Batch (output)
+	own           []id.Cluster   // the path of locally written rows
+	unstored      *store.Records // marks statements whose rows were not stored; nil if none
 }
 
 // add adds the changes of one log entry to the batch.
@@ -67,6 +67,8 @@ func (x *extraction) add(e consensus.Entry) error {
 		return nil
 	}
 	d := unpack.Checked(e.Data)
+	// A table's ID is the log position of its creation. next tracks the position after each statement,
+	// so that a table can be told from a later one of the same name.
 	head, next := op.DecodeEntryHeader(&d), catalog.ObjectID(e.Index)<<catalog.PositionBits
 	for i := 0; i < head.Count && d.Err() == nil; i++ {
 		kind, _, body := op.DecodeStatement(&d)
@@ -106,7 +108,7 @@ func (x *extraction) insert(d *unpack.Reader, own block.Version, end catalog.Obj
 		}
 		in := op.DecodeInsertTable(d)
 		t := x.view.Catalog().TableByID(in.ID)
-		if in.ID == 0 {
+		if in.ID == 0 { // the insert names the table, and may have created it
 			x.addName(in.Name)
 			if t = x.view.Catalog().Table(in.Name); t != nil && t.ID >= end { // a later table of the same name
 				t = nil
@@ -170,10 +172,11 @@ func (x *extraction) forward(d *unpack.Reader) {
 }
 
 // mayHaveLost reports whether the sink may have lost a block that it sent itself, and that arrived
-// here through another cluster.
+// here through another cluster. For example, in the ring A → B → C → A, cluster C normally does not
+// return A's rows. It must return them if A has lost data since it sent them.
 func (x *extraction) mayHaveLost(b *op.PipedBlock) bool {
 	path, sent := b.Path, b.Newest.HLCTime
-	if path[0] >= op.ResyncPathFlag {
+	if path[0] >= op.ResyncPathFlag { // not a cluster, but the time at which a resync sent the block
 		path, sent = path[1:], hlc.Timestamp(path[0]-op.ResyncPathFlag)
 	}
 	if len(path) < 2 || path[0] != x.Stream.Sink || len(x.Lost) != len(x.Applied) {

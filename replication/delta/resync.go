@@ -32,9 +32,9 @@ type Cursor struct {
 	Drop   []byte `json:",omitempty"` // the key of the next table tombstone
 	Table  uint64 `json:",omitzero"`  // a lower bound on the id of the next table
 	Begun  bool   `json:",omitzero"`  // that table's rows before Time are done
-	Time   int64  `json:",omitzero"`
-	Tables int    `json:",omitzero"` // the number of tables that are done
-	End    bool   `json:",omitzero"`
+	Time   int64  `json:",omitzero"`  // timestamp of the next row, if Begun
+	Tables int    `json:",omitzero"`  // the number of tables that are done
+	End    bool   `json:",omitzero"`  // the scan is complete
 }
 
 // RowRange is a range of consecutive rows of one table.
@@ -53,7 +53,7 @@ func ResyncStep(ctx context.Context, v Source, at *Cursor, resyncStart op.Positi
 		w := catalogScan{Cursor: *at, view: s, span: block.Range{From: to.Oldest, To: math.MaxInt64}, resyncStart: resyncStart, budget: bytes, rowRange: x.addRangeChecksum}
 		w.stable = func(s *catalog.Stable) { x.addName(s.Name) }
 		w.table = func(t catalog.TableWithSchema) { x.addName(t.Name) }
-		if w.Table > 0 || w.drops(x.addName) {
+		if w.Table > 0 || w.drops(x.addName) { // tables follow once all table tombstones are done
 			if err := w.step(ctx); err != nil {
 				return err
 			}
@@ -107,6 +107,8 @@ func Fetch(ctx context.Context, v Source, ranges []RowRange, resyncStart op.Posi
 // fetch adds the rows in span that have a version at or before cut. Newer rows are shipped from
 // the log.
 func (x *batchBuilder) fetch(ctx context.Context, from *scan.Reader, build *scan.Builder, t catalog.TableWithSchema, span block.Range, cut hlc.Timestamp) error {
+	// A path lists the clusters that a block has passed through. A resync prefixes it with the send
+	// time, because the versions of old rows do not show when they were sent.
 	path := []id.Cluster{op.ResyncPathFlag | id.Cluster(x.view.Applied().HLCTime), x.Stream.Source}
 	build.Begin(store.Series(t.ID), t.ReadSchema, func(b *store.Block) error {
 		x.addBlock(x.VgroupOf(t.Name), t, op.PipedBlock{ShippedBlock: op.ShippedBlock{Newest: block.VersionOf(b), Block: b.Data, Header: block.Header{Rows: b.Rows}}, Path: path})
@@ -120,12 +122,13 @@ func (x *batchBuilder) fetch(ctx context.Context, from *scan.Reader, build *scan
 
 // catalogScan is one bounded step of a scan of the data that a vgroup had at resyncStart.
 type catalogScan struct {
-	Cursor
+	Cursor      // advances with the scan
 	view        *apply.View
-	span        block.Range
+	span        block.Range // timestamps of the rows to visit
 	resyncStart op.Position
 	budget      int // remaining budget in bytes
 
+	// The scan reports each super table, table and checksummed row range to these callbacks.
 	stable   func(*catalog.Stable)
 	table    func(catalog.TableWithSchema) // called before the table's first row range
 	rowRange func(catalog.TableWithSchema, block.Range, block.RowSum)
@@ -154,7 +157,8 @@ func (scanner *catalogScan) drops(addName func(name string)) bool {
 	}) == nil
 }
 
-// step resumes the scan of the tables.
+// step visits tables and super tables in order of id, starting at the cursor. It stops when the budget
+// is spent or after maxTablesPerStep, and leaves the cursor where the next step must resume.
 func (scanner *catalogScan) step(ctx context.Context) error {
 	s, stables := scanner.view, scanner.view.Catalog().StablesByID()
 	page := s.OpenPage(catalog.ObjectID(scanner.Table), maxTablesPerStep, scanner.resyncStart.Index, scanner.span)
@@ -183,7 +187,8 @@ func (scanner *catalogScan) step(ctx context.Context) error {
 	return nil
 }
 
-// rows resumes the scan of one table. It leaves scanner.Begun set if rows remain.
+// rows resumes the scan of one table, and reports a checksum for about every scan.ChecksumRows rows.
+// If the budget runs out first, it sets scanner.Begun, and scanner.Time is the next row's timestamp.
 func (scanner *catalogScan) rows(ctx context.Context, from *scan.Reader, t catalog.TableWithSchema, span block.Range) error {
 	if scanner.Begun {
 		span.From = max(span.From, scanner.Time)

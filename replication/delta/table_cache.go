@@ -16,17 +16,17 @@ import (
 // concurrent drop is treated as if it came after the batch.
 type TableCache struct {
 	validFor tableCacheKey
-	entries  []cachedTable // in order of first use
-	indexes  map[catalog.ObjectID]int
-	next     int    // the index after the last entry found
-	payloads uint64 // the number of payloads started
+	entries  []cachedTable            // in order of first use
+	indexes  map[catalog.ObjectID]int // index of each table in entries
+	next     int                      // the index after the last entry found
+	payloads uint64                   // the number of payloads started
 }
 
 // tableCacheKey holds everything that cached entries depend on. A change invalidates the cache.
 type tableCacheKey struct {
 	catalog  *catalog.Catalog
-	removals uint64
-	vgroups  int // of the sink
+	removals uint64 // changes when a table leaves the catalog
+	vgroups  int    // of the sink
 }
 
 // cachedTable is an entry of a TableCache. It includes the table's number in the last payload that
@@ -34,14 +34,14 @@ type tableCacheKey struct {
 type cachedTable struct {
 	table       catalog.ObjectID
 	name        string
-	stable      *catalog.Stable // nil for a plain table
-	vgroup      int
-	incarnation catalog.Incarnation
-	tombstone   catalog.TableTombstone
+	stable      *catalog.Stable        // nil for a plain table
+	vgroup      int                    // index of the sink vgroup that receives it
+	incarnation catalog.Incarnation    // distinguishes it from dropped tables of the same name
+	tombstone   catalog.TableTombstone // the last drop of that name
 
-	payload uint64 // see payloadWriter.serial
-	number  int
-	schema  *catalog.Schema
+	payload uint64          // serial number of the last payload that contained the table
+	number  int             // the table's index in that payload
+	schema  *catalog.Schema // the schema with which it was added there
 }
 
 // begin clears the cache if it is stale. It must be called before a batch reads the catalog.

@@ -16,7 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file performs the last step of Deliver (deliver.go) before the rows are proposed. It maps
+// This file converts the rows that another cluster has delivered into local log statements. It maps
 // the source's tables and columns to the local ones by name, and leaves out rows that are older
 // than KEEP or whose table was dropped. In a resync it also compares checksums, and leaves out rows
 // that are already here. A translation belongs to one call, and does not change the replica.
@@ -25,21 +25,21 @@ import (
 // validated, because one that Apply cannot read would stop all replicas. Most blocks are then
 // stored unchanged.
 type translation struct {
-	*deliveryState
-	RowCounts
-	statements [][]byte // the encoded blocks of each statement; never empty
-	differ     []int
+	*deliveryState          // input: Tables, Blocks, Checksums, and Cut, which is nonzero in a resync
+	RowCounts               // output: Stored, TooOld, Dropped, Partial and Conflicts
+	statements     [][]byte // the encoded blocks of each statement; never empty
+	differ         []int    // indexes of the Checksums that differ from the local rows
 
-	targets   []apply.Destination // indexed like op.PipeBatch.Tables
+	targets   []apply.Destination // the local table for each of Tables
 	local     *scan.Reader        // local rows, for a resync or for conflict detection
-	records   store.Records       // as of local
+	records   store.Records       // range tombstones, from the same snapshot as local
 	conflicts conflictBuffer
-	accepted  block.Range
-	build     scan.Builder
-	last      op.BlockChain
-	count     int // number of blocks in the last statement
-	decoded   int // values decoded since freeReaders
-	dec       block.Decoder
+	accepted  block.Range   // valid timestamps; earlier ones are older than KEEP
+	build     scan.Builder  // encodes the blocks that cannot be stored unchanged
+	last      op.BlockChain // encoder state of the last statement
+	count     int           // number of blocks in the last statement
+	decoded   int           // values decoded since freeReaders
+	dec       block.Decoder // measures the decoded size of blocks
 	// lastDecodedBytes is the decoded size of the last statement, and bytes the length of all.
 	lastDecodedBytes, bytes int
 	take                    []bool // which rows of the current block to store
@@ -83,7 +83,8 @@ func (in *deliveryState) translate(ctx context.Context) (*translation, error) {
 	return x, x.flushConflicts()
 }
 
-// reader returns the reader of a conversion. It keeps the memory of all readers bounded.
+// reader returns the reader that decodes blocks of c's remote schema into its local schema. To bound
+// memory, it first frees all readers if they have decoded several full blocks.
 func (x *translation) reader(c *apply.Conversion) *scan.Reader {
 	if x.decoded > 4*maxBlockValues {
 		x.freeReaders()
@@ -114,7 +115,8 @@ func (x *translation) compare(ctx context.Context) error {
 	return nil
 }
 
-// block validates and translates one delivered block.
+// block validates one delivered block and adds its rows to x.statements. It only counts the rows of a
+// dropped table, divides an oversized block, and copies a single row without decoding if it can.
 func (x *translation) block(ctx context.Context, b *op.PipedBlock) error {
 	to := &x.targets[b.Table]
 	if to.Table == nil {
@@ -128,11 +130,13 @@ func (x *translation) block(ctx context.Context, b *op.PipedBlock) error {
 		return x.inChunks(ctx, b, to.From.Remote, limit/2)
 	}
 	path := b.Path
-	// The source has kept these rows in a table or column of the same name, but a drop that it has
-	// not seen may remove them from the cluster where they were written.
+	// This cluster has dropped a table or column of this name, and the source has not seen that yet.
+	// The drop may remove these rows from the cluster that wrote them. Backdate their send time, so
+	// that a resync can return them there (see extraction.mayHaveLost).
 	if to.DropUnseen || len(to.Schema.Naming.Retired) > len(to.From.Remote.Naming.Retired) {
 		path = withEarliestSendTime(path)
 	}
+	// A delivered value can lose only if the local table was written at the same time or later.
 	mayConflict := to.Written != 0 && b.Earliest() <= to.Written
 	if !mayConflict && x.singleRow(b, to) {
 		x.emit(to, path, b.Newest, block.WithSchema(b.Block, to.Schema.Version), 1)
@@ -229,10 +233,12 @@ func (x *translation) skipKnownRows(ctx context.Context, c *scan.Cursor, to *app
 		isNew := lacks(c.Version(row), own.Version(at))
 		for j := range c.Values.Columns {
 			v, here := c.Versions.Cell(j, row), own.Versions.Cell(j, at)
+			// If the versions are equal, the value with the larger hash wins.
 			isNew = isNew || lacks(v, here) || v == here && lacks(v, block.Absent) && c.ValueHash(j, row) > own.ValueHash(j, at)
 		}
 		x.take[row] = x.take[row] && isNew
 	}
+	// Check all rows against the tombstones alone, and then against the local rows that exist.
 	empty := &scan.Cursor{}
 	for row := range times {
 		checkRow(row, empty, 0)

@@ -21,12 +21,12 @@ import (
 type rowSender struct {
 	to           *successor
 	snapshot     *apply.SplitSnapshot
-	from         *scan.Reader
-	batch        scan.Builder
-	blocks       []byte // the encoded blocks of the next batch
-	count        int    // number of blocks
-	decodedBytes int    // decoded size of the blocks
-	work         int    // bytes since the last call of Route.Throttle
+	from         *scan.Reader // reads the rows of snapshot
+	batch        scan.Builder // encodes the selected rows into blocks
+	blocks       []byte       // the encoded blocks of the next batch
+	count        int          // number of blocks
+	decodedBytes int          // decoded size of the blocks
+	work         int          // bytes since the last call of Route.Throttle
 }
 
 const (
@@ -51,7 +51,8 @@ func (rs *rowSender) throttle(ctx context.Context, bytes int) error {
 	return rs.to.route.Throttle(ctx, bytes)
 }
 
-// load ships the rows of a table that x covers.
+// load ships the changed rows of a table: those in x.Spans that are within KEEP and were written at or
+// after x.Oldest. The last blocks stay buffered until the next send.
 func (rs *rowSender) load(ctx context.Context, it catalog.Item, x *apply.TableChanges) error {
 	t := it.Frozen()
 	rs.batch.Begin(store.Series(rs.to.ids[it]), it.Schema, func(b *store.Block) error { return rs.pack(ctx, b) })
@@ -100,13 +101,13 @@ func (rs *rowSender) send(ctx context.Context) error {
 // comparison is the state of one call of findMissingRows.
 type comparison struct {
 	to      *successor
-	missing apply.Changes
+	missing apply.Changes // the result: ranges whose checksums differ
 
 	// The next request:
-	body   []byte
-	tables []catalog.ObjectID
-	spans  []block.Range
-	rows   int
+	body   []byte             // encoded checksums
+	tables []catalog.ObjectID // local table of each checksum
+	spans  []block.Range      // time range of each checksum
+	rows   int                // total rows in spans
 }
 
 // findMissingRows compares checksums to find the rows that are missing from the successor's tables. The

@@ -23,14 +23,16 @@ import (
 
 // successor is a Shipper's state for one of the new vgroups of a split.
 type successor struct {
-	*Shipper
-	number    int
+	*Shipper                                    // shared by all successors: route, replica, term and the progress counters
+	number    int                               // index of this successor in the Route
 	ids       map[catalog.Item]catalog.ObjectID // its items and their ids there; nil before the first pass
-	retained  int64                             // the lower bound of retained rows that it was last sent
+	retained  int64                             // oldest timestamp within KEEP, as last sent to it
 	dropsUpTo id.Index                          // table tombstones up to this entry were sent
 }
 
-// pass brings the successor up to date with its share of the snapshot m.
+// pass brings the successor up to date with its share of the snapshot m. It first determines the
+// obsolete tables (surplus) and the rows to send (due). The first pass asks the successor for its
+// tables and compares checksums. Later passes use s.ids and the changes that the replica has tracked.
 func (s *successor) pass(ctx context.Context, m *apply.SplitSnapshot, stables, tables []catalog.Item) (err error) {
 	rows := s.newRowSender(m)
 	defer rows.from.Close()
@@ -136,7 +138,7 @@ func (s *successor) retainOnly(items []catalog.Item) []catalog.ObjectID {
 			kept++
 		}
 	}
-	if kept == len(was) { // fast path for the usual case; clients may be blocked by the seal
+	if kept == len(was) { // fast path for the usual case; clients are blocked during the final pass
 		return nil
 	}
 	s.ids = make(map[catalog.Item]catalog.ObjectID, len(items))
@@ -164,6 +166,7 @@ func (s *successor) add(ctx context.Context, m *apply.SplitSnapshot, items []cat
 		if err != nil {
 			return err
 		}
+		// The successor numbers the new items consecutively after the batch's log position.
 		for i := range records {
 			s.ids[items[i]] = place + 1 + catalog.ObjectID(i)
 		}
@@ -184,7 +187,8 @@ func (s *successor) sendCatalogBatch(ctx context.Context, m *apply.SplitSnapshot
 	return catalog.ObjectID(d.Uvarint()), d.End()
 }
 
-// nextToken returns a new fencing token.
+// nextToken returns a new fencing token, by which the successor rejects delayed requests and those of
+// a former leader.
 func (s *successor) nextToken(m *apply.SplitSnapshot) op.FencingToken {
 	return op.FencingToken{Round: m.Round, Term: s.term, Sequence: s.replica.NextSplitSequence()}
 }
