@@ -105,7 +105,7 @@ func (s *Sender) ship(ctx context.Context) (e Shipped, _ error) {
 	}
 	s.batch = Task{Action: Ship, First: after + 1, Upto: b.Upto}
 	if _, err := t.deliver(ctx, b); err != nil {
-		t.fail()
+		t.savePartialCounts()
 		return e, err
 	}
 	if b.Upto.Index != 0 {
@@ -148,7 +148,7 @@ func (s *Sender) compare(ctx context.Context) (e Compared, _ error) {
 		}
 	}
 	if err != nil {
-		t.fail()
+		t.savePartialCounts()
 		return e, err
 	}
 	t.finish(0)
@@ -170,9 +170,9 @@ func (s *Sender) confirm(ctx context.Context, vgroups []int) (Confirmed, error) 
 	return Confirmed{t.checkpoints}, err
 }
 
-// fail saves the counts of a partly delivered batch for the next task of the same kind. The vgroups
+// savePartialCounts saves the counts of a partly delivered batch for the next task of the same kind. The vgroups
 // that accepted those rows will not receive them again.
-func (t *transfer) fail() {
+func (t *transfer) savePartialCounts() {
 	c := t.counts.RowCounts
 	t.uncounted[t.batch.Action].Add(Counts{Sent: c.Stored + c.TooOld + c.Dropped, RowCounts: c})
 }
@@ -228,7 +228,7 @@ func (t *transfer) deliver(ctx context.Context, b *delta.Batch) (differ []delta.
 func (t *transfer) deliverTo(ctx context.Context, vgroup int, b *delta.Batch) (result vgroupResult) {
 	for i, p := range b.Payloads[vgroup] {
 		d := delta.Delivery{Stream: t.sink.Stream, StreamCheckpoint: t.checkpoints[vgroup], Cut: t.cut, LaterPass: t.cut != 0 && t.stream.Resync.Pass > 1, Payload: p.Bytes}
-		d.SourceLost = t.stream.Phase == Resetting && t.stream.lost
+		d.SourceLost = t.stream.Phase == Resetting && t.stream.sourceLost
 		if d.Omitted = union(t.stream.Omitted, b.Omitted); i == len(b.Payloads[vgroup])-1 && b.Upto.Index > d.Index {
 			d.Position = b.Upto
 		}

@@ -74,7 +74,7 @@ type Sender struct {
 func NewSender(cfg Config) *Sender {
 	cfg.Parallel = cmp.Or(cfg.Parallel, 8)
 	s := &Sender{cfg: cfg}
-	s.publish(0)
+	s.publishStatus(0)
 	return s
 }
 
@@ -104,7 +104,7 @@ func (s *Sender) Next(now time.Duration) Effect {
 	latest, _ := s.cfg.Vnode.LastPipeEntry()
 	effect := s.stream.Step(now, latest, s.event)
 	s.event = nil
-	s.publish(now)
+	s.publishStatus(now)
 	return effect
 }
 
@@ -113,7 +113,7 @@ func (s *Sender) Do(ctx context.Context, e Effect) {
 	var err error
 	switch e.Action {
 	case Greet:
-		s.event, err = s.greet(ctx)
+		s.event, err = s.handshake(ctx)
 	case StartResync:
 		s.event, err = s.startResync(ctx, e.MayHaveLostEntries)
 	case Ship:
@@ -130,9 +130,9 @@ func (s *Sender) Do(ctx context.Context, e Effect) {
 	}
 }
 
-// greet fetches the checkpoints of the sink's vgroups, and returns them with the local retention pin.
+// handshake fetches the checkpoints of the sink's vgroups, and returns them with the local retention pin.
 // It sets g.Unknown if a checkpoint names an entry that this log does not have.
-func (s *Sender) greet(ctx context.Context) (g Greeted, _ error) {
+func (s *Sender) handshake(ctx context.Context) (g Greeted, _ error) {
 	sentAt := s.cfg.Now()
 	w, err := s.cfg.Sink.Greet(ctx, s.cfg.Hello)
 	if err != nil {
@@ -170,7 +170,7 @@ func (s *Sender) greet(ctx context.Context) (g Greeted, _ error) {
 	for i, r := range w.Checkpoints {
 		at := r.Furthest()
 		// A position is valid if it is unchanged since it was verified, or if the last batch set it.
-		if known := s.stream.Checkpoints; i < len(known) && at == known[i].Furthest() && !s.stream.handshake.Unknown || at == s.batch.Upto {
+		if known := s.stream.Checkpoints; i < len(known) && at == known[i].Furthest() && !s.stream.lastHandshake.Unknown || at == s.batch.Upto {
 			continue // do not look it up: its entry may be compacted by now
 		}
 		found, err := s.hasPosition(ctx, at, g.Pin)
@@ -249,14 +249,14 @@ func (s *Status) Stopped() bool { return s.Refusals >= MaxRefusals }
 func StatusOf(v *vnode.Vnode, pipe uint64) Status {
 	pin := v.RetentionPin(pipe)
 	progress := progressOf(pin)
-	return Status{Current: pin.After, Joined: progress.Sink != "", Resync: progress.Resync}.at(v)
+	return Status{Current: pin.After, Joined: progress.Sink != "", Resync: progress.Resync}.refreshed(v)
 }
 
 // Status returns the status as of the stream's last step. It is safe for concurrent use.
-func (s *Sender) Status() Status { return s.status.Load().at(s.cfg.Vnode) }
+func (s *Sender) Status() Status { return s.status.Load().refreshed(s.cfg.Vnode) }
 
-// at returns s updated with the current state of v.
-func (s Status) at(v *vnode.Vnode) Status {
+// refreshed returns s updated with the current state of v.
+func (s Status) refreshed(v *vnode.Vnode) Status {
 	s.Latest, _ = v.LastPipeEntry()
 	s.Current = min(s.Current, s.Latest)
 	if tables, _ := v.Counts(); s.Resync.Pass > 0 {
@@ -265,9 +265,9 @@ func (s Status) at(v *vnode.Vnode) Status {
 	return s
 }
 
-// publish derives a new Status from the stream, makes it visible to other goroutines, and logs what
+// publishStatus derives a new Status from the stream, makes it visible to other goroutines, and logs what
 // has changed.
-func (s *Sender) publish(now time.Duration) {
+func (s *Sender) publishStatus(now time.Duration) {
 	m, t := &s.stream, &s.stream.Retry
 	next := Status{Current: m.Read, Joined: true, Resync: m.Resync}
 	if m.ResyncStart.Index == 0 { // the stream has not loaded its pin yet

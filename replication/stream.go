@@ -60,10 +60,10 @@ type Stream struct {
 
 	last               Effect        // the effect whose result the next Step receives
 	began              time.Duration // start time of the last effect
-	handshake          Greeted       // result of the last handshake
+	lastHandshake      Greeted       // result of the last handshake
 	resyncCause        string        // reason for the resync
 	mayHaveLostEntries bool          // this log may have lost entries; passed to StartResync
-	lost               bool          // the sink must still be told that the source may have lost rows
+	sourceLost         bool          // the sink must still be told that the source may have lost rows
 	halvings           int           // how many times the batch size is halved for a slow link
 	pending            pendingActions
 	due                dueTimes
@@ -88,7 +88,7 @@ type pendingActions struct {
 }
 
 // dueTimes holds the earliest time for each action. any is the end of a backoff, and delays them all.
-type dueTimes struct{ any, greet, ship, confirm, heartbeat time.Duration }
+type dueTimes struct{ any, handshake, ship, confirm, heartbeat time.Duration }
 
 // RetryState describes an action that failed and has not succeeded since. It is zero if there is none.
 type RetryState struct {
@@ -135,25 +135,25 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 	}
 	switch e := event.(type) {
 	case Greeted:
-		s.greeted(now, e)
+		s.onHandshake(now, e)
 	case ResyncStarted:
 		s.Phase, s.ResyncStart, s.At, s.Read, s.Omitted = Resetting, e.Pin.ResyncStart, e.Pin.At, e.Pin.At.Index, nil
 		s.Progress = Progress{Resync: Resync{Pass: 1, Why: s.resyncCause}}
 		s.mayHaveLostEntries, s.pending.compare = false, true // compare first: rows may fail with Gap until the drops are sent
 	case Shipped:
-		s.shipped(now, e)
+		s.onShipped(now, e)
 	case Compared:
-		s.compared(now, e)
+		s.onCompared(now, e)
 	case Confirmed:
 		if s.setCheckpoints(e.Checkpoints); len(s.last.Vgroups) == len(s.Checkpoints) {
 			s.due.heartbeat = now + heartbeatInterval
 		}
-		s.Phase, s.Sink, s.Resyncs, s.pending.saveProgress = Shipping, s.handshake.Sink, s.handshake.Resyncs, true
-		s.lost = false
+		s.Phase, s.Sink, s.Resyncs, s.pending.saveProgress = Shipping, s.lastHandshake.Sink, s.lastHandshake.Resyncs, true
+		s.sourceLost = false
 	case ProgressSaved:
 		s.pending.confirm, s.pending.saveProgress, s.due.confirm = false, false, now+confirmInterval
 	case *Failure:
-		s.failed(now, e)
+		s.onFailure(now, e)
 	}
 	if s.last, s.began = s.next(now, latest), now; s.last.ForLog {
 		s.Retry = RetryState{} // no work is left, so the failure is obsolete
@@ -161,8 +161,8 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 	return s.last
 }
 
-// greeted decides from the result of a handshake whether to ship the log or to start a resync.
-func (s *Stream) greeted(now time.Duration, g Greeted) {
+// onHandshake decides from the result of a handshake whether to ship the log or to start a resync.
+func (s *Stream) onHandshake(now time.Duration, g Greeted) {
 	// Resume from the pin if the sink has confirmed nothing in memory, as on a new leader, or if the
 	// pin belongs to another resync.
 	if s.Sink == "" || s.ResyncStart != g.Pin.ResyncStart {
@@ -171,11 +171,11 @@ func (s *Stream) greeted(now time.Duration, g Greeted) {
 	for _, r := range g.Checkpoints {
 		s.Omitted = union(s.Omitted, r.Omitted)
 	}
-	s.handshake, s.Checkpoints, s.due.greet = g, g.Checkpoints, now+handshakeInterval
+	s.lastHandshake, s.Checkpoints, s.due.handshake = g, g.Checkpoints, now+handshakeInterval
 	// The sink may have rows that this vgroup has lost if a checkpoint is not in this log, or if
 	// either side has changed its identity, as in a recovery.
-	s.lost = s.lost || g.Unknown || s.Sink != "" && s.Sink != g.Sink
-	s.mayHaveLostEntries = s.lost || g.Pin.ResyncStart.Index == 0 // no checkpoint confirms this log
+	s.sourceLost = s.sourceLost || g.Unknown || s.Sink != "" && s.Sink != g.Sink
+	s.mayHaveLostEntries = s.sourceLost || g.Pin.ResyncStart.Index == 0 // no checkpoint confirms this log
 	if s.resyncCause = s.resyncReason(&g); s.resyncCause != "" {
 		s.Phase = StartingResync
 		return
@@ -222,8 +222,8 @@ func (s *Stream) setCheckpoints(checkpoints []op.StreamCheckpoint) {
 	}
 }
 
-// shipped advances Read and At past a delivered batch.
-func (s *Stream) shipped(now time.Duration, e Shipped) {
+// onShipped advances Read and At past a delivered batch.
+func (s *Stream) onShipped(now time.Duration, e Shipped) {
 	s.setCheckpoints(e.Checkpoints)
 	s.Read, s.Omitted, s.pending.compare = e.Read, union(s.Omitted, e.Omitted), true
 	if e.Upto.Index > s.At.Index {
@@ -236,14 +236,14 @@ func (s *Stream) shipped(now time.Duration, e Shipped) {
 
 // growBatch doubles a reduced batch size after a batch that finished before the next handshake was due.
 func (s *Stream) growBatch(now time.Duration) {
-	if now < s.due.greet {
+	if now < s.due.handshake {
 		s.halvings = max(0, s.halvings-1)
 	}
 }
 
-// compared records one step of a resync. At the end of a pass over all tables, it starts another pass
+// onCompared records one step of a resync. At the end of a pass over all tables, it starts another pass
 // if rows were missing, and otherwise ends the resync.
-func (s *Stream) compared(now time.Duration, e Compared) {
+func (s *Stream) onCompared(now time.Duration, e Compared) {
 	s.setCheckpoints(e.Checkpoints)
 	s.growBatch(now)
 	r := &s.Resync
@@ -257,11 +257,11 @@ func (s *Stream) compared(now time.Duration, e Compared) {
 	r.Cursor, r.Found, s.due.confirm = delta.Cursor{}, false, now
 }
 
-// failed records a failure and schedules a new handshake after an exponential backoff. There are
+// onFailure records a failure and schedules a new handshake after an exponential backoff. There are
 // four special cases. A log gap starts a resync. The first failure that calls for table definitions
 // is retried at once, with them. A refusal has a fixed backoff. An unavailable sink also reduces the
 // batch size, in case the link is slow.
-func (s *Stream) failed(now time.Duration, f *Failure) {
+func (s *Stream) onFailure(now time.Duration, f *Failure) {
 	t := &s.Retry
 	if t.Tries == 0 {
 		t.Since = now
@@ -273,7 +273,7 @@ func (s *Stream) failed(now time.Duration, f *Failure) {
 	pause := rate.Backoff{Min: minBackoff, Max: maxBackoff}.Delay(t.Tries - 1)
 	switch {
 	case f.Cause == Gap && (t.Action == Ship || t.Action == Compare):
-		s.Phase, s.resyncCause, s.handshake.Unknown, *t, pause = StartingResync, f.Text, false, RetryState{}, minBackoff
+		s.Phase, s.resyncCause, s.lastHandshake.Unknown, *t, pause = StartingResync, f.Text, false, RetryState{}, minBackoff
 	case t.Describe && !described:
 		pause = 0
 	case f.Cause == Refused:
@@ -294,7 +294,7 @@ func (s *Stream) next(now time.Duration, latest id.Index) Effect {
 	switch {
 	case now < s.due.any:
 		return Effect{Action: Wait, Until: s.due.any}
-	case s.Phase == Greeting, s.Phase == Shipping && now >= s.due.greet:
+	case s.Phase == Greeting, s.Phase == Shipping && now >= s.due.handshake:
 		return Effect{Action: Greet}
 	case s.Phase == StartingResync:
 		return Effect{Action: StartResync, MayHaveLostEntries: s.mayHaveLostEntries}
@@ -311,9 +311,9 @@ func (s *Stream) next(now time.Duration, latest id.Index) Effect {
 	case s.Read < latest:
 		return Effect{Action: Wait, Until: s.due.ship}
 	case s.pending.confirm:
-		return Effect{Action: Wait, Until: min(s.due.greet, s.due.confirm), ForLog: true}
+		return Effect{Action: Wait, Until: min(s.due.handshake, s.due.confirm), ForLog: true}
 	}
-	return Effect{Action: Wait, Until: s.due.greet, ForLog: true}
+	return Effect{Action: Wait, Until: s.due.handshake, ForLog: true}
 }
 
 // confirm returns a Confirm effect for the vgroups whose position is less than below. They received

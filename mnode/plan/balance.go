@@ -156,7 +156,7 @@ func (p *planner) move(g meta.Group) {
 	before := len(p.tasks)
 	if failure, lasting := p.moveFailure(g); failure != "" {
 		p.addAction(Propose{command.EndMove{Group: g.ID, Number: g.Move.Number, Failure: failure, Lasting: lasting}})
-	} else if !p.view.MembersStable(g) || len(g.Data()) != len(g.Move.Hosts) || !p.nextHost(g) {
+	} else if !p.view.MembersStable(g) || len(g.Data()) != len(g.Move.Hosts) || !p.addNextTarget(g) {
 		p.reconcileMembers(g)
 	}
 	task := Task{ID: g.Move.Number, Group: g.ID, What: taskMove}
@@ -166,9 +166,9 @@ func (p *planner) move(g meta.Group) {
 	p.tasks = append(p.tasks[:before], task)
 }
 
-// nextHost adds a member on the next target host, or ends a completed move. It returns false if the
+// addNextTarget adds a member on the next target host, or ends a completed move. It returns false if the
 // target host is not ready.
-func (p *planner) nextHost(g meta.Group) bool {
+func (p *planner) addNextTarget(g meta.Group) bool {
 	for _, n := range g.Move.Hosts {
 		if _, there := g.MemberOnDnode(n); there {
 			continue

@@ -10,10 +10,10 @@ import (
 // apply. [meta.Definition] shows the steps. Progress is kept only in Facts.Defined, so a new master
 // sends each statement again. That is safe, because a vgroup applies each number once.
 
-// definitions plans the next steps of all unfinished definitions. Those on the same table run in
+// planDefinitions plans the next steps of all unfinished definitions. Those on the same table run in
 // order. After tnode recover, an Align definition makes the vgroups agree on their super tables, and
 // all other definitions of that database wait for it.
-func (p *planner) definitions() {
+func (p *planner) planDefinitions() {
 	busy := map[[2]string]bool{}
 	aligning := map[string]bool{}
 	for _, d := range p.view.Definitions {

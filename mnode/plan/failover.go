@@ -13,8 +13,8 @@ import (
 // consensus.Failover, and the former leader reports a consensus.Deposition. The planner merges both
 // into one record. The history is for operators; elections belong to package consensus.
 
-// failovers merges the leader changes reported by hosts and proposes new or changed records.
-func (p *planner) failovers() {
+// recordFailovers merges the leader changes reported by hosts and proposes new or changed records.
+func (p *planner) recordFailovers() {
 	list := slices.Clone(p.view.Failovers)
 	for _, d := range p.view.Dnodes {
 		r, ok := p.facts.Fresh(p.now, d.ID)

@@ -26,14 +26,14 @@ import (
 func (p *planner) reconcileMembers(g meta.Group) {
 	report, host, led := p.facts.leader(p.now, p.view, g)
 	if !led {
-		p.leaderless(g)
+		p.reportLeaderless(g)
 		return
 	}
 	target := p.targetReplicas(g)
 	if p.syncVoters(g, report) || p.cancelJoin(g, report, host, target) || p.deleteLeavingMembers(g) || p.addMissingReplica(g, target) {
 		return
 	}
-	want, ready := p.voters(g, report, host, target)
+	want, ready := p.chooseVoters(g, report, host, target)
 	if !ready {
 		return
 	}
@@ -91,8 +91,8 @@ func (p *planner) arbitratorReachable(m meta.Member) bool {
 	return p.facts.Linked[m.UUID] || m.UUID == p.facts.Arbitrator.UUID && p.now.Sub(p.facts.Arbitrator.At) <= maxMissedReports*p.facts.Interval
 }
 
-// leaderless adds a task for a leaderless group that has pending changes or has lost all replicas.
-func (p *planner) leaderless(g meta.Group) {
+// reportLeaderless adds a task for a leaderless group that has pending changes or has lost all replicas.
+func (p *planner) reportLeaderless(g meta.Group) {
 	data := g.Data()
 	switch {
 	case !p.view.InTrash(g.ID) && !slices.ContainsFunc(data, func(m meta.Member) bool { return !m.Joining && !p.view.DirectoryLost(m) }):

@@ -49,11 +49,11 @@ func Next(now time.Time, v *meta.View, f *Facts) ([]Action, []Task) {
 			}
 		}
 	}
-	p.definitions()
-	p.splits()
+	p.planDefinitions()
+	p.planSplits()
 	p.dropDnodes()
 	p.drain()
-	p.failovers()
+	p.recordFailovers()
 	p.watchDnodes()
 	p.finishSecretChange()
 	p.raiseLevel()

@@ -156,7 +156,7 @@ func TestRecoverAlignsSuperTables(t *testing.T) {
 	var orders []string
 	for range 3 {
 		p := &planner{now: t0, view: v, facts: &f}
-		p.definitions()
+		p.planDefinitions()
 		for _, a := range p.actions {
 			switch a := a.(type) {
 			case ApplyDefinition:

@@ -33,12 +33,12 @@ const (
 	supersededRetention = time.Minute
 )
 
-// splits plans the next step of every split in progress.
-func (p *planner) splits() {
+// planSplits plans the next step of every split in progress.
+func (p *planner) planSplits() {
 	for _, db := range p.view.Databases {
 		if db.Split.Phase != meta.NoSplit {
 			task := splitTask(db, p.now)
-			task.Waiting = p.split(db)
+			task.Waiting = p.planSplit(db)
 			p.tasks = append(p.tasks, task)
 		}
 	}
@@ -53,14 +53,14 @@ func splitTask(db meta.Database, since time.Time) Task {
 	return t
 }
 
-// split plans the next phase of a split and returns the wait reason:
+// planSplit plans the next phase of a split and returns the wait reason:
 //
 //	Shipping  seal once all groups are healthy and the passes are short enough
 //	Sealed    switch after the final pass; return to Shipping on a fault or a timeout
 //	Switched  drop the old vgroups after supersededRetention
 //
 // Before the switch, it cancels the split if a host runs out of disk space or catalog memory.
-func (p *planner) split(db meta.Database) (waitReason string) {
+func (p *planner) planSplit(db meta.Database) (waitReason string) {
 	s := db.Split
 	step := func(to meta.SplitPhase, why string) {
 		p.addAction(Propose{command.StepSplit{Name: db.Name, Round: s.Round, To: to, Why: why}})

@@ -112,9 +112,9 @@ func (p *planner) addMissingReplica(g meta.Group, target int) bool {
 	return true
 }
 
-// voters returns the members that should vote in g now. If ready is false, some of them are not
-// prepared yet, and voters has planned the steps that prepare them.
-func (p *planner) voters(g meta.Group, report GroupReport, leader meta.Dnode, target int) (want []meta.Member, ready bool) {
+// chooseVoters returns the members that should vote in g now. If ready is false, some of them are not
+// prepared yet, and chooseVoters has planned the steps that prepare them.
+func (p *planner) chooseVoters(g meta.Group, report GroupReport, leader meta.Dnode, target int) (want []meta.Member, ready bool) {
 	keep, leave := p.partitionMembers(g, report, leader, target)
 	// Departing members stay until enough replacements have caught up (R23).
 	n := min(max(target-len(keep), 0), len(leave))

@@ -149,7 +149,7 @@ type deliveryState struct {
 // run performs the steps of the delivery in order.
 func (in *deliveryState) run(ctx context.Context, view *apply.View) error {
 	in.view = view
-	for _, step := range []func(context.Context) error{in.open, in.stables, in.mergeTables, in.bypassLocalDeletes, in.rows} {
+	for _, step := range []func(context.Context) error{in.admit, in.mergeStables, in.mergeTables, in.bypassLocalDeletes, in.storeRows} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -157,8 +157,8 @@ func (in *deliveryState) run(ctx context.Context, view *apply.View) error {
 	return nil
 }
 
-// open validates the delivery, and updates the group's pipe state for it.
-func (in *deliveryState) open(ctx context.Context) (err error) {
+// admit validates the delivery, and updates the group's pipe state for it.
+func (in *deliveryState) admit(ctx context.Context) (err error) {
 	if in.leader.Superseded() {
 		return fault.ErrStaleDelivery
 	}
@@ -179,8 +179,8 @@ func (in *deliveryState) open(ctx context.Context) (err error) {
 	return in.leader.ShareRemovals(ctx, in.Piped) // a DROP of a table that arrives now must be shared
 }
 
-// stables asks the mnode to apply changed definitions of super tables in all vgroups.
-func (in *deliveryState) stables(ctx context.Context) error {
+// mergeStables asks the mnode to apply changed definitions of super tables in all vgroups.
+func (in *deliveryState) mergeStables(ctx context.Context) error {
 	for _, f := range in.Definitions {
 		if f.Name == "" {
 			continue
@@ -283,9 +283,9 @@ func (in *deliveryState) propose(ctx context.Context, kind op.Kind, body []byte)
 	return err
 }
 
-// rows stores the rows and advances the stream checkpoint. This is atomic if the rows fit into one
+// storeRows stores the rows and advances the stream checkpoint. This is atomic if the rows fit into one
 // statement. Otherwise a failure may leave some rows stored, and the source sends them again.
-func (in *deliveryState) rows(ctx context.Context) error {
+func (in *deliveryState) storeRows(ctx context.Context) error {
 	var x *translation
 	err := in.leader.WithRepair(ctx, func(ctx context.Context, view *apply.View) (err error) {
 		if view != in.view { // the earlier steps have read another state

@@ -38,7 +38,7 @@ func Extract(v Source, after id.Index, entries []consensus.Entry, to Sink) (*Bat
 	if after < s.Pipes().ResyncBefore { // check first: Apply may have skipped one of the entries
 		return nil, fault.ErrGap
 	}
-	x := &extraction{batchBuilder: newBatchBuilder(s, to), own: []id.Cluster{to.Stream.Source}}
+	x := &extraction{batchBuilder: newBatchBuilder(s, to), localPath: []id.Cluster{to.Stream.Source}}
 	if !to.Describe {
 		x.tombstonesAfter = after
 	}
@@ -57,7 +57,7 @@ func Extract(v Source, after id.Index, entries []consensus.Entry, to Sink) (*Bat
 // extraction holds the state of one call of Extract.
 type extraction struct {
 	*batchBuilder                // provides the fields of Sink (input) and Batch (output)
-	own           []id.Cluster   // the path of locally written rows
+	localPath     []id.Cluster   // the path of locally written rows
 	unstored      *store.Records // marks statements whose rows were not stored; nil if none
 }
 
@@ -82,7 +82,7 @@ func (x *extraction) add(e consensus.Entry) error {
 		statement := unpack.Checked(body)
 		switch kind {
 		case op.KindInsert:
-			x.insert(&statement, block.Version{HLCTime: head.First + hlc.Timestamp(i), Origin: head.Origin}, next)
+			x.addInsert(&statement, block.Version{HLCTime: head.First + hlc.Timestamp(i), Origin: head.Origin}, next)
 		case op.KindDeliver:
 			x.forward(&statement)
 		case op.KindMergeTables:
@@ -92,18 +92,18 @@ func (x *extraction) add(e consensus.Entry) error {
 			}
 		case op.KindAdoptTables, op.KindAdoptRows, op.KindAdoptTombstones, op.KindAdoptDrops: // these arrived late and were refused
 		default:
-			x.op(op.Decode(&statement, kind))
+			x.addNamedTables(op.Decode(&statement, kind))
 		}
 		d.Fail(statement.Err())
 	}
 	return d.End()
 }
 
-// insert adds the rows of an insert. end is the first log position after the statement.
-func (x *extraction) insert(d *unpack.Reader, own block.Version, end catalog.ObjectID) {
-	row := op.PipedBlock{ShippedBlock: op.ShippedBlock{Newest: own}, Path: x.own}
+// addInsert adds the rows of an insert. end is the first log position after the statement.
+func (x *extraction) addInsert(d *unpack.Reader, own block.Version, end catalog.ObjectID) {
+	row := op.PipedBlock{ShippedBlock: op.ShippedBlock{Newest: own}, Path: x.localPath}
 	for n := d.ListLen(3); n > 0 && d.Err() == nil; n-- {
-		if x.Skips == nil && x.singleRow(d, &row) {
+		if x.Skips == nil && x.tryAddSingleRow(d, &row) {
 			continue
 		}
 		in := op.DecodeInsertTable(d)
@@ -115,16 +115,16 @@ func (x *extraction) insert(d *unpack.Reader, own block.Version, end catalog.Obj
 			}
 		}
 		for ; in.Blocks > 0 && d.Err() == nil; in.Blocks-- {
-			b := op.PipedBlock{ShippedBlock: op.ShippedBlock{Newest: cmp.Or(in.Version, own), Block: d.Prefixed()}, Path: x.own}
+			b := op.PipedBlock{ShippedBlock: op.ShippedBlock{Newest: cmp.Or(in.Version, own), Block: d.Prefixed()}, Path: x.localPath}
 			d.Fail(b.Header.Parse(b.Block))
-			x.block(t, b)
+			x.addBlockIfNeeded(t, b)
 		}
 	}
 }
 
-// singleRow is the fast path for the next table of an insert, if the table is in the TableCache and
+// tryAddSingleRow is the fast path for the next table of an insert, if the table is in the TableCache and
 // receives one row. It reports whether it has consumed the table.
-func (x *extraction) singleRow(d *unpack.Reader, row *op.PipedBlock) bool {
+func (x *extraction) tryAddSingleRow(d *unpack.Reader, row *op.PipedBlock) bool {
 	table, encoded, rest := op.CutSingleBlock(d.Rest())
 	if encoded == nil || !block.IsOneRow(encoded) {
 		return false
@@ -161,8 +161,8 @@ func (x *extraction) forward(d *unpack.Reader) {
 		switch {
 		case x.OwnOnly, slices.Contains(b.Path, x.Stream.Sink):
 		case !slices.Contains(x.Direct, b.Path[0]):
-			b.Path = slices.Concat(b.Path, x.own)
-			x.block(x.view.Catalog().TableByID(b.Table), b)
+			b.Path = slices.Concat(b.Path, x.localPath)
+			x.addBlockIfNeeded(x.view.Catalog().TableByID(b.Table), b)
 			continue
 		case !slices.Contains(x.Omitted, b.Path[0]):
 			x.Omitted = append(x.Omitted, b.Path[0])
@@ -198,9 +198,9 @@ func withEarliestSendTime(path []id.Cluster) []id.Cluster {
 	return slices.Concat([]id.Cluster{op.ResyncPathFlag}, path)
 }
 
-// block adds a block of t, unless the sink has it or an operator has skipped it. t is nil if it was
+// addBlockIfNeeded adds a block of t, unless the sink has it or an operator has skipped it. t is nil if it was
 // dropped.
-func (x *extraction) block(t *catalog.Table, b op.PipedBlock) {
+func (x *extraction) addBlockIfNeeded(t *catalog.Table, b op.PipedBlock) {
 	if t == nil {
 		x.omittedRows = true
 		return
@@ -214,11 +214,11 @@ func (x *extraction) block(t *catalog.Table, b op.PipedBlock) {
 	}
 }
 
-// op adds the current state of the tables that a statement names, regardless of its outcome.
-func (x *extraction) op(cmd op.Op) {
+// addNamedTables adds the current state of the tables that a statement names, regardless of its outcome.
+func (x *extraction) addNamedTables(cmd op.Op) {
 	switch cmd := cmd.(type) {
 	case op.Dated:
-		x.op(cmd.Op)
+		x.addNamedTables(cmd.Op)
 	case op.CreateStable:
 		x.addName(cmd.Name)
 	case op.CreateTable:

@@ -50,10 +50,10 @@ func ResyncStep(ctx context.Context, v Source, at *Cursor, resyncStart op.Positi
 	err = v.WithRepair(ctx, func(ctx context.Context, s *apply.View) (err error) {
 		x := newBatchBuilder(s, to)
 		x.isResync, x.entry = true, resyncStart.Index
-		w := catalogScan{Cursor: *at, view: s, span: block.Range{From: to.Oldest, To: math.MaxInt64}, resyncStart: resyncStart, budget: bytes, rowRange: x.addRangeChecksum}
-		w.stable = func(s *catalog.Stable) { x.addName(s.Name) }
-		w.table = func(t catalog.TableWithSchema) { x.addName(t.Name) }
-		if w.Table > 0 || w.drops(x.addName) { // tables follow once all table tombstones are done
+		w := catalogScan{Cursor: *at, view: s, span: block.Range{From: to.Oldest, To: math.MaxInt64}, resyncStart: resyncStart, budget: bytes, onRowRange: x.addRangeChecksum}
+		w.onStable = func(s *catalog.Stable) { x.addName(s.Name) }
+		w.onTable = func(t catalog.TableWithSchema) { x.addName(t.Name) }
+		if w.Table > 0 || w.scanDrops(x.addName) { // tables follow once all table tombstones are done
 			if err := w.step(ctx); err != nil {
 				return err
 			}
@@ -129,9 +129,9 @@ type catalogScan struct {
 	budget      int // remaining budget in bytes
 
 	// The scan reports each super table, table and checksummed row range to these callbacks.
-	stable   func(*catalog.Stable)
-	table    func(catalog.TableWithSchema) // called before the table's first row range
-	rowRange func(catalog.TableWithSchema, block.Range, block.RowSum)
+	onStable   func(*catalog.Stable)
+	onTable    func(catalog.TableWithSchema) // called before the table's first row range
+	onRowRange func(catalog.TableWithSchema, block.Range, block.RowSum)
 }
 
 const (
@@ -142,8 +142,8 @@ const (
 	maxTablesPerStep = 1024
 )
 
-// drops resumes the scan of the table tombstones, and reports whether it is complete.
-func (scanner *catalogScan) drops(addName func(name string)) bool {
+// scanDrops resumes the scan of the table tombstones, and reports whether it is complete.
+func (scanner *catalogScan) scanDrops(addName func(name string)) bool {
 	if len(scanner.Drop) == 0 {
 		scanner.Drop = catalog.AllDrops
 	}
@@ -172,14 +172,14 @@ func (scanner *catalogScan) step(ctx context.Context) error {
 			return nil
 		}
 		if t := page.Tables[of]; t != nil {
-			if err := scanner.rows(ctx, from, catalog.WithCurrentSchema(t), page.Span); err != nil || scanner.Begun {
+			if err := scanner.scanRows(ctx, from, catalog.WithCurrentSchema(t), page.Span); err != nil || scanner.Begun {
 				return err
 			}
 			if scanner.Tables++; t.Stable == nil {
 				scanner.budget -= columnCost * len(t.Schema().Columns)
 			}
 		} else if stable := stables[of]; stable != nil && s.Catalog().Stable(stable.Name) == stable {
-			scanner.stable(stable)
+			scanner.onStable(stable)
 		}
 		scanner.Table, scanner.Begun, scanner.budget = scanner.Table+1, false, scanner.budget-tableCost
 	}
@@ -187,18 +187,18 @@ func (scanner *catalogScan) step(ctx context.Context) error {
 	return nil
 }
 
-// rows resumes the scan of one table, and reports a checksum for about every scan.ChecksumRows rows.
+// scanRows resumes the scan of one table, and reports a checksum for about every scan.ChecksumRows rows.
 // If the budget runs out first, it sets scanner.Begun, and scanner.Time is the next row's timestamp.
-func (scanner *catalogScan) rows(ctx context.Context, from *scan.Reader, t catalog.TableWithSchema, span block.Range) error {
+func (scanner *catalogScan) scanRows(ctx context.Context, from *scan.Reader, t catalog.TableWithSchema, span block.Range) error {
 	if scanner.Begun {
 		span.From = max(span.From, scanner.Time)
 	} else {
-		scanner.table(t)
+		scanner.onTable(t)
 	}
 	sum, rowRange := scan.NewRowHasher(t.Name, t.ReadSchema, scanner.resyncStart.HLCTime), block.Range{}
 	end := func() {
 		if sum.RowSum != (block.RowSum{}) {
-			scanner.rowRange(t, rowRange, sum.RowSum)
+			scanner.onRowRange(t, rowRange, sum.RowSum)
 		}
 		sum.RowSum = block.RowSum{}
 	}

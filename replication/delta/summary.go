@@ -35,13 +35,13 @@ func Summarize(ctx context.Context, v Source, at *Cursor, span block.Range, byte
 	err = v.WithRepair(ctx, func(ctx context.Context, s *apply.View) error {
 		sum = Summary{}
 		w := catalogScan{Cursor: *at, view: s, span: span, resyncStart: op.Position{Index: math.MaxUint64, HLCTime: math.MaxUint64}, budget: bytes}
-		w.stable = func(s *catalog.Stable) {
+		w.onStable = func(s *catalog.Stable) {
 			if owns(s.Name) {
 				sum.Add(summaryOf(s.Identity(), s.Schema(), nil))
 			}
 		}
-		w.table = func(t catalog.TableWithSchema) { sum.Add(summaryOf(t.Identity(), t.ReadSchema, t.Table)) }
-		w.rowRange = func(_ catalog.TableWithSchema, _ block.Range, rows block.RowSum) {
+		w.onTable = func(t catalog.TableWithSchema) { sum.Add(summaryOf(t.Identity(), t.ReadSchema, t.Table)) }
+		w.onRowRange = func(_ catalog.TableWithSchema, _ block.Range, rows block.RowSum) {
 			sum.Add(Summary{Rows: rows.Rows, Sum: rows.Sum})
 		}
 		if err := w.step(ctx); err != nil {

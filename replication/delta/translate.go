@@ -36,7 +36,7 @@ type translation struct {
 	conflicts conflictBuffer
 	accepted  block.Range   // valid timestamps; earlier ones are older than KEEP
 	build     scan.Builder  // encodes the blocks that cannot be stored unchanged
-	last      op.BlockChain // encoder state of the last statement
+	chain     op.BlockChain // encoder state of the last statement
 	count     int           // number of blocks in the last statement
 	decoded   int           // values decoded since freeReaders
 	dec       block.Decoder // measures the decoded size of blocks
@@ -73,7 +73,7 @@ func (in *deliveryState) translate(ctx context.Context) (*translation, error) {
 	}
 	d := unpack.Checked(in.Blocks)
 	for b := (op.PipedBlock{}); op.DecodePipedBlock(&d, &b); {
-		if err := x.block(ctx, &b); err != nil {
+		if err := x.translateBlock(ctx, &b); err != nil {
 			return nil, fmt.Errorf("table %s: %w", in.Tables[b.Table].Name, err)
 		}
 	}
@@ -115,9 +115,9 @@ func (x *translation) compare(ctx context.Context) error {
 	return nil
 }
 
-// block validates one delivered block and adds its rows to x.statements. It only counts the rows of a
+// translateBlock validates one delivered block and adds its rows to x.statements. It only counts the rows of a
 // dropped table, divides an oversized block, and copies a single row without decoding if it can.
-func (x *translation) block(ctx context.Context, b *op.PipedBlock) error {
+func (x *translation) translateBlock(ctx context.Context, b *op.PipedBlock) error {
 	to := &x.targets[b.Table]
 	if to.Table == nil {
 		x.Dropped += int64(b.Header.Rows)
@@ -127,7 +127,7 @@ func (x *translation) block(ctx context.Context, b *op.PipedBlock) error {
 		return fmt.Errorf("%w: the rows of one delivery exceed %d MiB when converted to the sink's schema", fault.ErrTooLarge, maxTranslatedBytes>>20)
 	}
 	if limit := maxBlockValues / len(to.Schema.All()); b.Header.Rows > limit {
-		return x.inChunks(ctx, b, to.From.Remote, limit/2)
+		return x.translateInChunks(ctx, b, to.From.Remote, limit/2)
 	}
 	path := b.Path
 	// This cluster has dropped a table or column of this name, and the source has not seen that yet.
@@ -138,7 +138,7 @@ func (x *translation) block(ctx context.Context, b *op.PipedBlock) error {
 	}
 	// A delivered value can lose only if the local table was written at the same time or later.
 	mayConflict := to.Written != 0 && b.Earliest() <= to.Written
-	if !mayConflict && x.singleRow(b, to) {
+	if !mayConflict && x.canCopyRow(b, to) {
 		x.emit(to, path, b.Newest, block.WithSchema(b.Block, to.Schema.Version), 1)
 		return nil
 	}
@@ -155,9 +155,9 @@ func (x *translation) block(ctx context.Context, b *op.PipedBlock) error {
 	return x.store(ctx, b, c, path, mayConflict)
 }
 
-// inChunks translates a block in chunks of the given number of rows. The local table has more
+// translateInChunks translates a block in chunks of the given number of rows. The local table has more
 // columns, and the whole block would need too much memory with them.
-func (x *translation) inChunks(ctx context.Context, b *op.PipedBlock, remote *catalog.Schema, rows int) error {
+func (x *translation) translateInChunks(ctx context.Context, b *op.PipedBlock, remote *catalog.Schema, rows int) error {
 	var r scan.Reader
 	r.Want(remote, slices.Collect(remote.VersionColumns(b.Header.SchemaVersion)))
 	c, err := r.DecodeReceived(&b.Header, b.Newest)
@@ -173,7 +173,7 @@ func (x *translation) inChunks(ctx context.Context, b *op.PipedBlock, remote *ca
 		versions, _ := c.Versions.Slice(lo, hi)
 		chunk.Newest, chunk.Block = versions.All, enc.Append(nil, c.Values, lo, hi, b.Header.SchemaVersion, &versions)
 		if err = chunk.Header.Parse(chunk.Block); err == nil {
-			err = x.block(ctx, &chunk)
+			err = x.translateBlock(ctx, &chunk)
 		}
 	}
 	return err
@@ -205,8 +205,8 @@ func (x *translation) store(ctx context.Context, b *op.PipedBlock, c *scan.Curso
 	return nil
 }
 
-// singleRow is a fast path. It reports whether a block is one plain row that needs no conversion.
-func (x *translation) singleRow(b *op.PipedBlock, to *apply.Destination) bool {
+// canCopyRow is a fast path. It reports whether a block is one plain row that needs no conversion.
+func (x *translation) canCopyRow(b *op.PipedBlock, to *apply.Destination) bool {
 	if !block.IsPlainRow(b.Block) || x.Cut != 0 || b.Header.First < x.accepted.From || b.Header.First >= x.accepted.To {
 		return false
 	}
@@ -270,11 +270,11 @@ func (x *translation) rebuild(c *scan.Cursor, to *apply.Destination, path []id.C
 func (x *translation) emit(to *apply.Destination, path []id.Cluster, newest block.Version, encoded []byte, rows int) {
 	const headerBytes = 16 << 10 // space for the statement and block headers, with their cluster lists
 	if len(x.statements[len(x.statements)-1])+len(encoded)+headerBytes > op.MaxStatementBytes || x.count == op.MaxPipeBatchBlocks || x.lastDecodedBytes >= op.FullDecodedBytes {
-		x.statements, x.last, x.count, x.lastDecodedBytes = append(x.statements, nil), op.BlockChain{}, 0, 0
+		x.statements, x.chain, x.count, x.lastDecodedBytes = append(x.statements, nil), op.BlockChain{}, 0, 0
 	}
 	last := &x.statements[len(x.statements)-1]
 	before := len(*last)
-	*last = x.last.Append(*last, to.Table.ID, newest, path, encoded)
+	*last = x.chain.Append(*last, to.Table.ID, newest, path, encoded)
 	x.count, x.Stored, x.bytes = x.count+1, x.Stored+int64(rows), x.bytes+len(*last)-before
 	x.lastDecodedBytes += x.dec.SizeOf(encoded, to.Schema).Bytes
 	if to.From.Partial {

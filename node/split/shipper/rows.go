@@ -22,7 +22,7 @@ type rowSender struct {
 	to           *successor
 	snapshot     *apply.SplitSnapshot
 	from         *scan.Reader // reads the rows of snapshot
-	batch        scan.Builder // encodes the selected rows into blocks
+	builder      scan.Builder // encodes the selected rows into blocks
 	blocks       []byte       // the encoded blocks of the next batch
 	count        int          // number of blocks
 	decodedBytes int          // decoded size of the blocks
@@ -38,7 +38,7 @@ const (
 )
 
 func (s *successor) newRowSender(m *apply.SplitSnapshot) *rowSender {
-	return &rowSender{to: s, snapshot: m, from: scan.NewReader(m.View), batch: scan.Builder{MaxSpan: s.view.Config().Window(m.Applied)}}
+	return &rowSender{to: s, snapshot: m, from: scan.NewReader(m.View), builder: scan.Builder{MaxSpan: s.view.Config().Window(m.Applied)}}
 }
 
 // throttle counts bytes of work, and applies the rate limit after every throttleBytes so that client
@@ -51,18 +51,18 @@ func (rs *rowSender) throttle(ctx context.Context, bytes int) error {
 	return rs.to.route.Throttle(ctx, bytes)
 }
 
-// load ships the changed rows of a table: those in x.Spans that are within KEEP and were written at or
+// shipTable ships the changed rows of a table: those in x.Spans that are within KEEP and were written at or
 // after x.Oldest. The last blocks stay buffered until the next send.
-func (rs *rowSender) load(ctx context.Context, it catalog.Item, x *apply.TableChanges) error {
+func (rs *rowSender) shipTable(ctx context.Context, it catalog.Item, x *apply.TableChanges) error {
 	t := it.Frozen()
-	rs.batch.Begin(store.Series(rs.to.ids[it]), it.Schema, func(b *store.Block) error { return rs.pack(ctx, b) })
+	rs.builder.Begin(store.Series(rs.to.ids[it]), it.Schema, func(b *store.Block) error { return rs.pack(ctx, b) })
 	for _, span := range x.Spans {
 		if span.From = max(span.From, rs.snapshot.Retained().From); span.From >= span.To {
 			continue
 		}
 		err := rs.from.ReadRows(ctx, t, span, func(r scan.Run) error {
 			isChanged := func(row int) bool { return r.Block.Version(row).HLCTime >= x.Oldest }
-			if err := rs.batch.AddIf(r, isChanged); err != nil {
+			if err := rs.builder.AddIf(r, isChanged); err != nil {
 				return err
 			}
 			return rs.throttle(ctx, scan.ReadCost(r))
@@ -71,7 +71,7 @@ func (rs *rowSender) load(ctx context.Context, it catalog.Item, x *apply.TableCh
 			return fmt.Errorf("send rows: %w", err)
 		}
 	}
-	return rs.batch.Flush()
+	return rs.builder.Flush()
 }
 
 // pack adds a block to the next batch, and sends the batch if it is full.

@@ -62,7 +62,7 @@ func (s *successor) pass(ctx context.Context, m *apply.SplitSnapshot, stables, t
 	tables = slices.Collect(maps.Keys(work))
 	catalog.SortItems(tables)
 	for _, items := range [][]catalog.Item{stables, tables} { // a child needs the id of its super table
-		if err := s.add(ctx, m, items); err != nil {
+		if err := s.shipItems(ctx, m, items); err != nil {
 			return err
 		}
 	}
@@ -73,7 +73,7 @@ func (s *successor) pass(ctx context.Context, m *apply.SplitSnapshot, stables, t
 		return err
 	}
 	for _, it := range tables {
-		if err := rows.load(ctx, it, work[it]); err != nil {
+		if err := rows.shipTable(ctx, it, work[it]); err != nil {
 			return err
 		}
 		s.done.Add(1)
@@ -151,8 +151,8 @@ func (s *successor) retainOnly(items []catalog.Item) []catalog.ObjectID {
 	return slices.Sorted(maps.Values(was))
 }
 
-// add ships the items that the successor lacks, without their rows.
-func (s *successor) add(ctx context.Context, m *apply.SplitSnapshot, items []catalog.Item) error {
+// shipItems ships the items that the successor lacks, without their rows.
+func (s *successor) shipItems(ctx context.Context, m *apply.SplitSnapshot, items []catalog.Item) error {
 	items = slices.DeleteFunc(slices.Clone(items), func(it catalog.Item) bool { return s.ids[it] != 0 })
 	catalog.SortItems(items)
 	for len(items) > 0 {
