@@ -46,7 +46,10 @@ type Counts struct {
 
 // Add adds o to c.
 func (c *Counts) Add(o Counts) {
-	c.Bytes, c.Sent, c.Filtered, c.Skipped = c.Bytes+o.Bytes, c.Sent+o.Sent, c.Filtered+o.Filtered, c.Skipped+o.Skipped
+	c.Bytes += o.Bytes
+	c.Sent += o.Sent
+	c.Filtered += o.Filtered
+	c.Skipped += o.Skipped
 	c.RowCounts.Add(o.RowCounts)
 }
 
@@ -125,7 +128,8 @@ func (t *transfer) setHorizon(ctx context.Context, b *delta.Batch) error {
 		return err
 	}
 	for i := range t.checkpoints {
-		if t.checkpoints[i].Horizon = op.PositionOf(entries[0]); len(b.Payloads[i]) == 0 {
+		t.checkpoints[i].Horizon = op.PositionOf(entries[0])
+		if len(b.Payloads[i]) == 0 {
 			b.Payloads[i] = make([]delta.Payload, 1)
 		}
 	}
@@ -136,7 +140,9 @@ func (t *transfer) setHorizon(ctx context.Context, b *delta.Batch) error {
 // of the ranges that differ at the sink.
 func (s *Sender) compare(ctx context.Context) (e Compared, _ error) {
 	t, v, resyncStart := s.newTransfer(), s.cfg.Vnode, s.stream.ResyncStart
-	t.cut, e.Cursor, s.batch = resyncStart.HLCTime, s.stream.Resync.Cursor, Task{Action: Compare, First: resyncStart.Index, Upto: resyncStart}
+	t.cut = resyncStart.HLCTime
+	e.Cursor = s.stream.Resync.Cursor
+	s.batch = Task{Action: Compare, First: resyncStart.Index, Upto: resyncStart}
 	b, read, err := delta.ResyncStep(ctx, v, &e.Cursor, resyncStart, s.stream.BatchBytes(), t.sink)
 	if err != nil {
 		return e, err
@@ -162,7 +168,8 @@ func (s *Sender) confirm(ctx context.Context, vgroups []int) (Confirmed, error) 
 	t := s.newTransfer()
 	b := &delta.Batch{Payloads: make([][]delta.Payload, len(t.checkpoints)), Upto: s.stream.At}
 	for _, i := range vgroups {
-		if b.Payloads[i] = make([]delta.Payload, 1); s.stream.Phase == Resetting {
+		b.Payloads[i] = make([]delta.Payload, 1)
+		if s.stream.Phase == Resetting {
 			t.checkpoints[i].Position, t.checkpoints[i].Horizon = op.Position{}, op.Position{} // the old position may be from a diverged log, at a higher index
 		}
 	}
@@ -217,7 +224,8 @@ func (t *transfer) deliver(ctx context.Context, b *delta.Batch) (differ []delta.
 	t.counts.Add(Counts{Sent: b.Rows, Filtered: b.Filtered, Skipped: b.Skipped})
 	for _, result := range results {
 		t.counts.Add(result.Counts)
-		if differ = append(differ, result.differ...); result.err != nil && (err == nil || FailureOf(result.err).Table != "") {
+		differ = append(differ, result.differ...)
+		if result.err != nil && (err == nil || FailureOf(result.err).Table != "") {
 			err = result.err // prefer a schema conflict, which may have caused the other failures
 		}
 	}
@@ -229,7 +237,8 @@ func (t *transfer) deliverTo(ctx context.Context, vgroup int, b *delta.Batch) (r
 	for i, p := range b.Payloads[vgroup] {
 		d := delta.Delivery{Stream: t.sink.Stream, StreamCheckpoint: t.checkpoints[vgroup], Cut: t.cut, LaterPass: t.cut != 0 && t.stream.Resync.Pass > 1, Payload: p.Bytes}
 		d.SourceLost = t.stream.Phase == Resetting && t.stream.sourceLost
-		if d.Omitted = union(t.stream.Omitted, b.Omitted); i == len(b.Payloads[vgroup])-1 && b.Upto.Index > d.Index {
+		d.Omitted = union(t.stream.Omitted, b.Omitted)
+		if i == len(b.Payloads[vgroup])-1 && b.Upto.Index > d.Index {
 			d.Position = b.Upto
 		}
 		if d.Horizon.Index <= d.Index {

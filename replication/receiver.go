@@ -91,7 +91,9 @@ func (r Receiver) Greet(ctx context.Context, h Hello) (Welcome, error) {
 		}
 		// Keep only the clusters that every vgroup lists.
 		w.Direct = slices.DeleteFunc(s.Direct, func(c id.Cluster) bool { return i > 0 && !slices.Contains(w.Direct, c) })
-		w.Checkpoints, w.Oldest, w.Lost = append(w.Checkpoints, s.Checkpoint), max(w.Oldest, s.Oldest), append(w.Lost, s.Lost)
+		w.Checkpoints = append(w.Checkpoints, s.Checkpoint)
+		w.Oldest = max(w.Oldest, s.Oldest)
+		w.Lost = append(w.Lost, s.Lost)
 		w.Newest, w.Empty = max(w.Newest, s.Newest), s.Empty && (i == 0 || w.Empty)
 	}
 	w.Clock = r.Host.Now()

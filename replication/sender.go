@@ -174,7 +174,8 @@ func (s *Sender) handshake(ctx context.Context) (g Greeted, _ error) {
 			continue // do not look it up: its entry may be compacted by now
 		}
 		found, err := s.hasPosition(ctx, at, g.Pin)
-		if g.Unknown = !found; g.Unknown {
+		g.Unknown = !found
+		if g.Unknown {
 			return g, err
 		}
 	}

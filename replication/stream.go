@@ -137,7 +137,11 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 	case Greeted:
 		s.onHandshake(now, e)
 	case ResyncStarted:
-		s.Phase, s.ResyncStart, s.At, s.Read, s.Omitted = Resetting, e.Pin.ResyncStart, e.Pin.At, e.Pin.At.Index, nil
+		s.Phase = Resetting
+		s.ResyncStart = e.Pin.ResyncStart
+		s.At = e.Pin.At
+		s.Read = e.Pin.At.Index
+		s.Omitted = nil
 		s.Progress = Progress{Resync: Resync{Pass: 1, Why: s.resyncCause}}
 		s.mayHaveLostEntries, s.pending.compare = false, true // compare first: rows may fail with Gap until the drops are sent
 	case Shipped:
@@ -145,17 +149,23 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 	case Compared:
 		s.onCompared(now, e)
 	case Confirmed:
-		if s.setCheckpoints(e.Checkpoints); len(s.last.Vgroups) == len(s.Checkpoints) {
+		s.setCheckpoints(e.Checkpoints)
+		if len(s.last.Vgroups) == len(s.Checkpoints) {
 			s.due.heartbeat = now + heartbeatInterval
 		}
-		s.Phase, s.Sink, s.Resyncs, s.pending.saveProgress = Shipping, s.lastHandshake.Sink, s.lastHandshake.Resyncs, true
+		s.Phase = Shipping
+		s.Sink = s.lastHandshake.Sink
+		s.Resyncs = s.lastHandshake.Resyncs
+		s.pending.saveProgress = true
 		s.sourceLost = false
 	case ProgressSaved:
 		s.pending.confirm, s.pending.saveProgress, s.due.confirm = false, false, now+confirmInterval
 	case *Failure:
 		s.onFailure(now, e)
 	}
-	if s.last, s.began = s.next(now, latest), now; s.last.ForLog {
+	s.last = s.next(now, latest)
+	s.began = now
+	if s.last.ForLog {
 		s.Retry = RetryState{} // no work is left, so the failure is obsolete
 	}
 	return s.last
@@ -166,7 +176,12 @@ func (s *Stream) onHandshake(now time.Duration, g Greeted) {
 	// Resume from the pin if the sink has confirmed nothing in memory, as on a new leader, or if the
 	// pin belongs to another resync.
 	if s.Sink == "" || s.ResyncStart != g.Pin.ResyncStart {
-		s.Progress, s.ResyncStart, s.At, s.Read, s.Omitted, s.pending = g.Progress, g.Pin.ResyncStart, g.Pin.At, g.Pin.At.Index, nil, pendingActions{}
+		s.Progress = g.Progress
+		s.ResyncStart = g.Pin.ResyncStart
+		s.At = g.Pin.At
+		s.Read = g.Pin.At.Index
+		s.Omitted = nil
+		s.pending = pendingActions{}
 	}
 	for _, r := range g.Checkpoints {
 		s.Omitted = union(s.Omitted, r.Omitted)
@@ -176,7 +191,8 @@ func (s *Stream) onHandshake(now time.Duration, g Greeted) {
 	// either side has changed its identity, as in a recovery.
 	s.sourceLost = s.sourceLost || g.Unknown || s.Sink != "" && s.Sink != g.Sink
 	s.mayHaveLostEntries = s.sourceLost || g.Pin.ResyncStart.Index == 0 // no checkpoint confirms this log
-	if s.resyncCause = s.resyncReason(&g); s.resyncCause != "" {
+	s.resyncCause = s.resyncReason(&g)
+	if s.resyncCause != "" {
 		s.Phase = StartingResync
 		return
 	}
@@ -229,7 +245,8 @@ func (s *Stream) onShipped(now time.Duration, e Shipped) {
 	if e.Upto.Index > s.At.Index {
 		s.At, s.pending.confirm = e.Upto, true
 	}
-	if s.growBatch(now); !e.More {
+	s.growBatch(now)
+	if !e.More {
 		s.due.ship = s.began + linger
 	}
 }
@@ -247,11 +264,16 @@ func (s *Stream) onCompared(now time.Duration, e Compared) {
 	s.setCheckpoints(e.Checkpoints)
 	s.growBatch(now)
 	r := &s.Resync
-	r.Cursor, r.Found, r.RepairedRows = e.Cursor, r.Found || e.RepairedRows > 0, r.RepairedRows+e.RepairedRows
-	if s.pending.compare, s.pending.confirm = false, true; !e.Cursor.End {
+	r.Cursor = e.Cursor
+	r.Found = r.Found || e.RepairedRows > 0
+	r.RepairedRows += e.RepairedRows
+	s.pending.compare = false
+	s.pending.confirm = true
+	if !e.Cursor.End {
 		return
 	}
-	if r.Pass++; !r.Found {
+	r.Pass++
+	if !r.Found {
 		r.Pass = 0
 	}
 	r.Cursor, r.Found, s.due.confirm = delta.Cursor{}, false, now
@@ -267,17 +289,26 @@ func (s *Stream) onFailure(now time.Duration, f *Failure) {
 		t.Since = now
 	}
 	described := t.Describe
-	t.Failure, t.Action, t.Tries, t.Describe = *f, s.last.Action, t.Tries+1, described || f.Cause == UnknownTable || f.Table != ""
+	t.Failure = *f
+	t.Action = s.last.Action
+	t.Tries++
+	t.Describe = described || f.Cause == UnknownTable || f.Table != ""
 	s.pending.compare = false // keep shipping the log even if the resync fails
 	s.Phase = Greeting        // some deliveries may have been applied
 	pause := rate.Backoff{Min: minBackoff, Max: maxBackoff}.Delay(t.Tries - 1)
 	switch {
 	case f.Cause == Gap && (t.Action == Ship || t.Action == Compare):
-		s.Phase, s.resyncCause, s.lastHandshake.Unknown, *t, pause = StartingResync, f.Text, false, RetryState{}, minBackoff
+		s.Phase = StartingResync
+		s.resyncCause = f.Text
+		s.lastHandshake.Unknown = false
+		*t = RetryState{}
+		pause = minBackoff
 	case t.Describe && !described:
 		pause = 0
 	case f.Cause == Refused:
-		if t.Refusals, pause = min(t.Refusals+1, MaxRefusals), refusedBackoff; t.Refusals == MaxRefusals {
+		t.Refusals = min(t.Refusals+1, MaxRefusals)
+		pause = refusedBackoff
+		if t.Refusals == MaxRefusals {
 			pause = stoppedBackoff
 		}
 	case f.Cause == Unavailable && (t.Action == Ship || t.Action == Compare):

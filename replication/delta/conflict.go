@@ -85,7 +85,8 @@ func (x *translation) checkConflict(c *scan.Cursor, row int, to *apply.Destinati
 	for j := range c.Values.Columns {
 		v, winner := c.Versions.Cell(j, row), deleted
 		if own != nil && own.Versions.Cell(j, at) != block.Absent {
-			if winner = own.Versions.Cell(j, at); own.ValueHash(j, at) == c.ValueHash(j, row) { // for example, a client retried its INSERT here
+			winner = own.Versions.Cell(j, at)
+			if own.ValueHash(j, at) == c.ValueHash(j, row) { // for example, a client retried its INSERT here
 				continue
 			}
 		}
@@ -96,7 +97,8 @@ func (x *translation) checkConflict(c *scan.Cursor, row int, to *apply.Destinati
 	if len(lost.Values) == 0 {
 		return nil
 	}
-	if x.Conflicts++; x.SaveConflicts == nil {
+	x.Conflicts++
+	if x.SaveConflicts == nil {
 		return nil
 	}
 	lost.Columns = slices.Insert(lost.Columns, 0, to.Schema.Time.Name)
@@ -104,7 +106,8 @@ func (x *translation) checkConflict(c *scan.Cursor, row int, to *apply.Destinati
 	for _, v := range lost.Values {
 		x.conflicts.bytes += op.ValueBytes + len(v.Text)
 	}
-	if x.conflicts.rows = append(x.conflicts.rows, lost); x.conflicts.bytes < maxConflictBufferBytes {
+	x.conflicts.rows = append(x.conflicts.rows, lost)
+	if x.conflicts.bytes < maxConflictBufferBytes {
 		return nil
 	}
 	return x.flushConflicts()
@@ -112,7 +115,8 @@ func (x *translation) checkConflict(c *scan.Cursor, row int, to *apply.Destinati
 
 func (x *translation) flushConflicts() error {
 	rows := x.conflicts.rows
-	if x.conflicts = (conflictBuffer{}); len(rows) == 0 {
+	x.conflicts = conflictBuffer{}
+	if len(rows) == 0 {
 		return nil
 	}
 	if err := x.leader.CheckSpace(op.Insert{}); err != nil { // otherwise every refused retry would save them again

@@ -148,7 +148,8 @@ func (scanner *catalogScan) scanDrops(addName func(name string)) bool {
 		scanner.Drop = catalog.AllDrops
 	}
 	return catalog.WalkDrops(scanner.view.Records(), scanner.Drop, catalog.AllDrops, func(r catalog.DropRecord) error {
-		if scanner.Drop = r.Key(); scanner.budget <= 0 {
+		scanner.Drop = r.Key()
+		if scanner.budget <= 0 {
 			return scan.ErrStop
 		}
 		addName(r.Name)
@@ -168,20 +169,26 @@ func (scanner *catalogScan) step(ctx context.Context) error {
 	defer from.Close()
 
 	for _, of := range page.IDs {
-		if scanner.Drop, scanner.Table, scanner.Begun = nil, uint64(of), scanner.Begun && scanner.Table == uint64(of); scanner.budget <= 0 {
+		scanner.Begun = scanner.Begun && scanner.Table == uint64(of)
+		scanner.Table = uint64(of)
+		scanner.Drop = nil
+		if scanner.budget <= 0 {
 			return nil
 		}
 		if t := page.Tables[of]; t != nil {
 			if err := scanner.scanRows(ctx, from, catalog.WithCurrentSchema(t), page.Span); err != nil || scanner.Begun {
 				return err
 			}
-			if scanner.Tables++; t.Stable == nil {
+			scanner.Tables++
+			if t.Stable == nil {
 				scanner.budget -= columnCost * len(t.Schema().Columns)
 			}
 		} else if stable := stables[of]; stable != nil && s.Catalog().Stable(stable.Name) == stable {
 			scanner.onStable(stable)
 		}
-		scanner.Table, scanner.Begun, scanner.budget = scanner.Table+1, false, scanner.budget-tableCost
+		scanner.Table++
+		scanner.Begun = false
+		scanner.budget -= tableCost
 	}
 	scanner.End = len(page.IDs) < maxTablesPerStep
 	return nil
@@ -204,18 +211,22 @@ func (scanner *catalogScan) scanRows(ctx context.Context, from *scan.Reader, t c
 	}
 	err := from.ReadRows(ctx, t.Frozen(), span, func(r scan.Run) error {
 		times, before := r.Block.Values.Timestamps, sum.RowSum
-		if scanner.Time = times[r.Lo]; scanner.budget <= 0 {
+		scanner.Time = times[r.Lo]
+		if scanner.budget <= 0 {
 			return scan.ErrStop
 		}
 		// Rows newer than the resync start cost no budget. Otherwise the scan might never catch
 		// up with a writer.
-		if sum.Add(r); sum.RowSum == before {
+		sum.Add(r)
+		if sum.RowSum == before {
 			return nil
 		}
 		if before == (block.RowSum{}) {
 			rowRange.From = times[r.Lo]
 		}
-		if rowRange.To, scanner.budget = times[r.Hi-1]+1, scanner.budget-scan.ReadCost(r); sum.Rows >= scan.ChecksumRows {
+		rowRange.To = times[r.Hi-1] + 1
+		scanner.budget -= scan.ReadCost(r)
+		if sum.Rows >= scan.ChecksumRows {
 			end()
 		}
 		return nil

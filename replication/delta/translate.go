@@ -130,9 +130,9 @@ func (x *translation) translateBlock(ctx context.Context, b *op.PipedBlock) erro
 		return x.translateInChunks(ctx, b, to.From.Remote, limit/2)
 	}
 	path := b.Path
-	// This cluster has dropped a table or column of this name, and the source has not seen that yet.
-	// The drop may remove these rows from the cluster that wrote them. Backdate their send time, so
-	// that a resync can return them there (see extraction.mayHaveLost).
+	// The source has kept these rows, but has not yet seen a drop of a table or column of this name.
+	// That drop may remove them from the cluster that wrote them. Backdate their send time, so that a
+	// resync can return them there (see extraction.mayHaveLost).
 	if to.DropUnseen || len(to.Schema.Naming.Retired) > len(to.From.Remote.Naming.Retired) {
 		path = withEarliestSendTime(path)
 	}
@@ -184,7 +184,8 @@ func (x *translation) store(ctx context.Context, b *op.PipedBlock, c *scan.Curso
 	to := &x.targets[b.Table]
 	x.take = x.take[:0]
 	for _, ts := range c.Values.Timestamps {
-		if x.take = append(x.take, ts >= x.accepted.From); ts < x.accepted.From {
+		x.take = append(x.take, ts >= x.accepted.From)
+		if ts < x.accepted.From {
 			x.TooOld++
 		}
 	}
@@ -270,7 +271,10 @@ func (x *translation) rebuild(c *scan.Cursor, to *apply.Destination, path []id.C
 func (x *translation) emit(to *apply.Destination, path []id.Cluster, newest block.Version, encoded []byte, rows int) {
 	const headerBytes = 16 << 10 // space for the statement and block headers, with their cluster lists
 	if len(x.statements[len(x.statements)-1])+len(encoded)+headerBytes > op.MaxStatementBytes || x.count == op.MaxPipeBatchBlocks || x.lastDecodedBytes >= op.FullDecodedBytes {
-		x.statements, x.chain, x.count, x.lastDecodedBytes = append(x.statements, nil), op.BlockChain{}, 0, 0
+		x.statements = append(x.statements, nil)
+		x.chain = op.BlockChain{}
+		x.count = 0
+		x.lastDecodedBytes = 0
 	}
 	last := &x.statements[len(x.statements)-1]
 	before := len(*last)

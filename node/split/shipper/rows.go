@@ -44,7 +44,8 @@ func (s *successor) newRowSender(m *apply.SplitSnapshot) *rowSender {
 // throttle counts bytes of work, and applies the rate limit after every throttleBytes so that client
 // writes are not starved.
 func (rs *rowSender) throttle(ctx context.Context, bytes int) error {
-	if rs.work += bytes; rs.work < throttleBytes {
+	rs.work += bytes
+	if rs.work < throttleBytes {
 		return nil
 	}
 	bytes, rs.work = rs.work, 0
@@ -57,7 +58,8 @@ func (rs *rowSender) shipTable(ctx context.Context, it catalog.Item, x *apply.Ta
 	t := it.Frozen()
 	rs.builder.Begin(store.Series(rs.to.ids[it]), it.Schema, func(b *store.Block) error { return rs.pack(ctx, b) })
 	for _, span := range x.Spans {
-		if span.From = max(span.From, rs.snapshot.Retained().From); span.From >= span.To {
+		span.From = max(span.From, rs.snapshot.Retained().From)
+		if span.From >= span.To {
 			continue
 		}
 		err := rs.from.ReadRows(ctx, t, span, func(r scan.Run) error {
@@ -77,7 +79,9 @@ func (rs *rowSender) shipTable(ctx context.Context, it catalog.Item, x *apply.Ta
 // pack adds a block to the next batch, and sends the batch if it is full.
 func (rs *rowSender) pack(ctx context.Context, b *store.Block) error {
 	shipped := op.ShippedBlock{Table: catalog.ObjectID(b.Series), Newest: block.VersionOf(b), Block: b.Data}
-	rs.blocks, rs.count, rs.decodedBytes = shipped.Append(rs.blocks), rs.count+1, rs.decodedBytes+b.Decoded.Bytes
+	rs.blocks = shipped.Append(rs.blocks)
+	rs.count++
+	rs.decodedBytes += b.Decoded.Bytes
 	if len(rs.blocks) < batchBytes && rs.count < batchItems && rs.decodedBytes < op.FullDecodedBytes {
 		return nil
 	}
@@ -146,7 +150,9 @@ func (rs *rowSender) findMissingRows(ctx context.Context, tables []catalog.Item)
 
 // add appends the checksum of a range to the next request, and resets s.
 func (c *comparison) add(ctx context.Context, it catalog.Item, span block.Range, s *scan.RowHasher) error {
-	c.tables, c.spans, c.rows = append(c.tables, it.ID()), append(c.spans, span), c.rows+int(s.Rows)
+	c.tables = append(c.tables, it.ID())
+	c.spans = append(c.spans, span)
+	c.rows += int(s.Rows)
 	c.body, s.RowSum = op.RangeChecksum{Table: uint64(c.to.ids[it]), Range: span, RowSum: s.RowSum}.Append(c.body), block.RowSum{}
 	if len(c.spans) < batchItems && c.rows < maxComparedRows {
 		return nil
