@@ -25,6 +25,7 @@ type Joiner struct {
 func NewJoiner(emit func(Frame) error) *Joiner { return &Joiner{emit, newPacker()} }
 
 // Add buffers or emits the next frame, which may be of any kind.
+// It buffers only small KindTables frames that continue earlier tables and begin no new one.
 func (j *Joiner) Add(f Frame) error {
 	packed := newPayloadReader(f.Payload)
 	tables, rows := packed.UpTo(maxUncompressedBytes), packed.UpTo(maxUncompressedBytes)

@@ -32,8 +32,8 @@ type Reader struct {
 	current     *partReader // the part being read; nil between parts
 	group       Part        // the current vgroup, including the days already read
 	pendingDays []Day       // its remaining days
-	parts       []Part
-	ended       bool
+	parts       []Part      // the vgroups read completely, to compare with the manifest
+	ended       bool        // the manifest has been read
 }
 
 // NewReader returns a Reader for a backup, or for a single vgroup of one.
@@ -78,6 +78,8 @@ func (r *Reader) where() string {
 	return fmt.Sprintf("after %d complete vgroups", len(r.parts))
 }
 
+// next reads one frame, including those that Next omits, and checks the order of the parts. While
+// days are pending, the part must be the first of them. Otherwise it must not be a day.
 func (r *Reader) next() (f Frame, err error) {
 	if r.current == nil {
 		if r.current, err = beginPart(r.from); err != nil {

@@ -27,8 +27,8 @@ const maxFrameTables = 512
 // parts of its days. It is not safe for concurrent use.
 type Writer struct {
 	to     io.Writer
-	sum    hash.Hash
-	packer *packer
+	sum    hash.Hash // SHA-256 of the current part so far
+	packer *packer   // the tables of the next frame
 
 	tables, rows uint64 // totals of the frames written in the current part
 }
@@ -60,6 +60,7 @@ func (w *Writer) Stable(s *Stable) error {
 // Further rows of the same table may follow in the next call, with t.Continued set.
 func (w *Writer) Table(t *Table) (int, error) {
 	written, continued := 0, t.Continued
+	// The loop runs once for a table without rows, to write its definition.
 	for lo := 0; lo == 0 || lo < t.Rows.Len(); {
 		hi, size := t.nextChunk(lo)
 		if w.packer.rawBytes > 0 && w.packer.rawBytes+size > targetFrameBytes || w.packer.tables == maxFrameTables {
@@ -78,6 +79,8 @@ func (w *Writer) Table(t *Table) (int, error) {
 // nextChunk returns the end of the range of rows, starting at lo, that fits in one frame, and an
 // estimate of its size in bytes.
 func (t *Table) nextChunk(lo int) (hi, size int) {
+	// A varint takes at most 10 bytes. A row has a timestamp, an HLC timestamp, an origin and its
+	// columns.
 	fixed := 10 * (3 + len(t.Rows.Columns))
 	for hi = lo; hi < t.Rows.Len(); hi++ {
 		row := fixed
@@ -107,11 +110,11 @@ func (w *Writer) Flush() error {
 // packer builds KindTables frames. It compresses each table as it is added, because compressing a
 // whole frame at once would take a CPU away from writes for milliseconds.
 type packer struct {
-	flate        *flate.Writer
+	flate        *flate.Writer // compresses into packed
 	packed       bytes.Buffer
 	raw          []byte // reusable buffer for encoding one table
-	rawBytes     int
-	tables, rows uint64
+	rawBytes     int    // uncompressed size of the current frame
+	tables, rows uint64 // tables that begin in the current frame, and its rows
 }
 
 func newPacker() *packer {

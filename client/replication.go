@@ -70,9 +70,9 @@ type PipeStream struct {
 	Vgroup   uint32 `json:"vgroup"`
 	Task     string `json:"task"` // the next task
 	PipeHealth
-	Source        string `json:"source"` // the host that leads the vgroup; empty if none has responded
-	Current       uint64 `json:"current"`
-	Latest        uint64 `json:"latest"`
+	Source        string `json:"source"`                   // the host that leads the vgroup; empty if none has responded
+	Current       uint64 `json:"current"`                  // index of the last log entry that the sink has received
+	Latest        uint64 `json:"latest"`                   // index of the newest log entry at the source
 	ResyncPercent *int64 `json:"resync_percent,omitempty"` // nil unless a resync is running
 	ResyncedRows  int64  `json:"resynced_rows"`            // rows repaired by the last resync
 }

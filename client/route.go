@@ -16,14 +16,15 @@ import (
 // a cluster until all of its hosts have failed in a row, because the other cluster may not have the
 // newest rows yet.
 type route struct {
-	clusters [][]string
-	hosts    int // of all clusters
-	at       atomic.Pointer[position]
+	clusters [][]string               // the end points of each cluster, the primary first
+	hosts    int                      // total number of end points
+	at       atomic.Pointer[position] // the host to use now; never nil
 }
 
-// position is a position in a route. It is immutable.
+// position identifies the current host of a route, and counts the failures that led to it. It is
+// immutable.
 type position struct {
-	cluster, host int
+	cluster, host int    // the host is route.clusters[cluster][host]
 	failed        int    // hosts of this cluster that have failed since the last response
 	timedOutHost  string // the last of those that only timed out, possibly because the statement is slow
 }
@@ -56,6 +57,9 @@ func (r *route) after(at *position, timedOut bool) (_ *position, suspect string)
 
 // advanceRoute advances r after a failure at at, unless another statement has already done so. It reports
 // whether r stays on a host that timed out but responds to a ping.
+//
+// A timeout may only mean that the statement is slow, which is no reason to switch clusters. So
+// before a switch, advanceRoute pings the last host that timed out, and stays there if it responds.
 func (c *Client) advanceRoute(ctx context.Context, r *route, at *position, err error) (slow bool) {
 	timedOut := ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) && mayHaveRun(err)
 	to, suspect := r.after(at, timedOut)

@@ -94,8 +94,8 @@ func (s *Stream) Close() { s.exchange.close() }
 
 // exchange pairs one host's HTTP response to a statement with the decoder that reads it.
 type exchange struct {
-	resultDecoder
-	*response
+	resultDecoder // provides next, columns and row
+	*response     // provides close, cancel, idleTimeout and translateError
 }
 
 // exchange sends a statement to one host and reads everything before the first row.
@@ -160,8 +160,11 @@ func (c *Client) transfer(ctx context.Context, method, path string, body []byte,
 		}
 		switch elapsed := time.Since(began); {
 		case ctx.Err() != nil, isServerErr && !serverErr.Temporary() && (serverErr.Code != codeNoVgroup || round):
+			// The error is final. A missing vgroup is final only once every host has been asked.
 			return nil, err
 		case elapsed > c.config.Timeout, round && elapsed > c.config.Unreachable && dialFailed(err), round && !keepRetrying && refusal != nil:
+			// Give up: the time is over, the hosts stay unreachable, or PostOnce has tried them
+			// all.
 			return nil, cmp.Or(refusal, err)
 		}
 		c.advanceRoute(ctx, c.primary, at, err)

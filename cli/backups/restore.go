@@ -96,27 +96,29 @@ const maxInFlight = 4
 type restoreState struct {
 	tool      *Tool
 	selection Selection
-	ready     map[string]bool                  // target databases known to exist
-	created   map[string]bool                  // databases created by this restore
+	ready     map[string]bool                  // target databases known to exist, by their name in the cluster
+	created   map[string]bool                  // those of ready that this restore has created
 	failed    map[string]error                 // databases that could not be created, by their name in the backup
-	defined   map[sql.TableName]*backup.Stable // super tables known to exist
+	defined   map[sql.TableName]*backup.Stable // super tables known to exist in the cluster
 	parts     []backup.Part                    // restored parts
 	found     map[string]bool                  // names in Selection.Tables found so far
 
-	tables, rows uint64        // numbers sent
-	stored       atomic.Uint64 // rows that the cluster stored
+	tables, rows uint64        // totals sent to the cluster
+	stored       atomic.Uint64 // the sent rows that the cluster stored; it skips those older than KEEP
 
 	// State of the current part.
-	skip      bool
-	stables   map[string]backup.Stable
-	database  string // target database
-	apiPath   string
-	precision sql.Precision // timestamp precision
-	senders   *errgroup.Group
-	sendCtx   context.Context //nolint:containedctx // the context of senders
+	skip      bool                     // its database is not selected, or could not be created
+	stables   map[string]backup.Stable // super tables as the backup defines them, by name
+	database  string                   // target database
+	apiPath   string                   // where frames are posted
+	precision sql.Precision            // of the target database
+	senders   *errgroup.Group          // the goroutines that post frames; nil between parts
+	sendCtx   context.Context          //nolint:containedctx // the context of senders
 }
 
-// restoreFrame restores one frame.
+// restoreFrame handles the next frame of the backup. The first frame of a vgroup creates the
+// database, and a super table is created at once. Rows are sent in the background, and the vgroup's
+// last frame waits for them.
 func (r *restoreState) restoreFrame(ctx context.Context, f backup.Frame, part backup.Part) error {
 	if f.Kind == backup.KindShard {
 		return r.beginVgroup(ctx, part.Shard)
@@ -228,6 +230,7 @@ func (r *restoreState) beginVgroup(ctx context.Context, s backup.Shard) error {
 	if r.skip = !r.selection.includes(s.Database) || r.failed[s.Database] != nil; r.skip {
 		return nil
 	}
+	// --as allows only one database. In a stream, a second one is not known until it arrives.
 	if r.selection.As != "" && (len(r.failed) > 0 || len(r.parts) > 0 && r.parts[0].Shard.Database != s.Database) {
 		return errMultipleDatabases
 	}

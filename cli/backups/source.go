@@ -157,7 +157,8 @@ func (s *source) walkStream(visit visitor) error {
 // errWrongBackup reports a file that is intact but is not the one that the backup lists.
 var errWrongBackup = fmt.Errorf("%w: the file belongs to another backup", backup.ErrCorrupt)
 
-// walkGroup visits a vgroup of a directory.
+// walkGroup visits one vgroup of a backup directory. listed is its entry in the manifest. If the
+// vgroup's own file is damaged or does not match that entry, it salvages the day files.
 func (s *source) walkGroup(listed backup.Part, visit visitor) error {
 	g := &groupReader{source: s, visit: visit, read: backup.Part{Shard: listed.Shard}}
 	if err := visit(backup.Frame{Kind: backup.KindShard}, g.read); err != nil {
@@ -183,9 +184,9 @@ func (s *source) walkGroup(listed backup.Part, visit visitor) error {
 // groupReader reads the files of one vgroup. Its methods return the visitor's errors, and
 // record read errors as losses.
 type groupReader struct {
-	*source
-	visit visitor
-	read  backup.Part // totals of the files that have been read
+	*source // provides dir and selection, and collects the losses in missing
+	visit   visitor
+	read    backup.Part // totals of the files that have been read
 }
 
 // recordLoss records data that could not be read.
@@ -286,6 +287,8 @@ func (g *groupReader) visitFile(name string, want []backup.Day, visit visitor) e
 	}
 	lost := g.recordLostDays(want, read, cmp.Or(damage, fmt.Errorf("%s: %w", name, errWrongBackup)))
 	unchosen := func(d backup.Day) bool { return !g.selection.includesDay(d) }
+	// Report damage that no lost day accounts for, unless it may lie in a day that was not
+	// selected.
 	if damage != nil && !lost && !slices.ContainsFunc(want, unchosen) {
 		g.recordLoss("a part of a file", damage)
 	}

@@ -46,11 +46,11 @@ const (
 // scenario is the state of one demo run.
 type scenario struct {
 	config  Config
-	rig     *rig
-	journal *journal
+	rig     *rig     // the processes of the cluster
+	journal *journal // the event log
 	client  *client.Client
-	load    *load
-	machine *machineMetrics
+	load    *load           // writes numbered rows; only in the default scenario
+	machine *machineMetrics // writes system metrics; only in the default scenario
 }
 
 // Run runs the demo and cleans up, even if ctx ends early. It returns an error if an acknowledged

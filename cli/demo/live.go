@@ -40,8 +40,8 @@ const (
 
 // live displays a running demo on a terminal. It does not affect the cluster.
 type live struct {
-	*scenario
-	out *os.File
+	*scenario // provides rig, client and journal
+	out       *os.File
 
 	mu struct {
 		sync.Mutex

@@ -21,7 +21,7 @@ import (
 
 // pairScenario is the scenario of two clusters with pipes in both directions.
 type pairScenario struct {
-	*journal
+	*journal   // the event log of both sites; provides logf
 	config     Config
 	east, west *site
 	base       time.Time // first timestamp of the latest load; loads share tables but use different days
@@ -29,9 +29,9 @@ type pairScenario struct {
 
 // site is one of the two clusters.
 type site struct {
-	scenario
+	scenario   // provides the cluster's processes (rig) and its client
 	name       string
-	loads      []*load
+	loads      []*load      // every write load that has run on this site
 	beforeKill pipeCounters // pipe counters from before the site was killed
 }
 
@@ -220,7 +220,8 @@ Logs and configuration are in %[4]s. Stop and remove them with
 `, east.path, east.http, west.http, dir, pids)
 }
 
-// pipeCounters holds the row counters of a site's pipe.
+// pipeCounters counts the rows that a site's pipe has sent, that the other site has stored, and
+// that the pipe has filtered out because the other site already has them.
 type pipeCounters struct{ sent, stored, filtered int64 }
 
 // pipeCounters returns the pipe's counters since the site was last started.
@@ -264,7 +265,7 @@ func (s *site) rows(ctx context.Context) (total int64, _ error) {
 
 // siteResults holds the measurements of one site.
 type siteResults struct {
-	written, rows, lost int64
+	written, rows, lost int64        // rows acknowledged here, stored here, and acknowledged by either site but missing here
 	delivered           int64        // rows that its pipe has stored at the other site
 	echo                pipeCounters // rows sent while only the other site wrote, and rows filtered by then
 	checksum            client.Checksum
@@ -281,7 +282,9 @@ func (ps *pairScenario) measureEcho(ctx context.Context, s, other *site) (pipeCo
 		return pipeCounters{}, err
 	}
 	after, err := s.pipeCounters(ctx)
-	own := max(before.sent, s.written()-s.beforeKill.sent) // the counters omit a host that responds late
+	// own is the number of sent rows that are not echoes. before.sent is too low if a host reported
+	// its counters late, so own is at least the rows that s had to send since its last start.
+	own := max(before.sent, s.written()-s.beforeKill.sent)
 	return pipeCounters{sent: max(0, after.sent-own), filtered: max(before.filtered, after.filtered)}, err
 }
 
@@ -307,6 +310,8 @@ func (ps *pairScenario) collectResults(ctx context.Context, s *site, f *siteResu
 	return err
 }
 
+// verify waits until the sites are in sync, tests each for echoes, reads all rows back from both,
+// and prints the verdict.
 func (ps *pairScenario) verify(ctx context.Context) (err error) {
 	if err := ps.awaitSync(ctx); err != nil {
 		return err
@@ -331,6 +336,8 @@ func (ps *pairScenario) verify(ctx context.Context) (err error) {
 func (ps *pairScenario) printVerdict(east, west siteResults) error {
 	lost, echo, duplicates := east.lost+west.lost, east.echo.sent+west.echo.sent, int64(0)
 	for _, f := range []siteResults{east, west} {
+		// Count deliveries beyond the site's own writes, and stored rows that neither site
+		// acknowledged.
 		duplicates += max(0, f.delivered-f.written) + max(0, f.rows+f.lost-east.written-west.written)
 	}
 	ps.logf("rows acknowledged    %d in the east, %d in the west", east.written, west.written)

@@ -128,8 +128,8 @@ func (e *Editor) addHistory(text string) {
 
 // session is the state of one call of Read.
 type session struct {
-	*Editor
-	text
+	*Editor                 // the terminal and the history, which outlive the call
+	text                    // the edit buffer; provides graphemes, cursor and String
 	firstPrompt, nextPrompt string
 	historyIndex            int    // index of the displayed history entry; len(history) for new text
 	draft                   string // the new text, saved while a history entry is displayed

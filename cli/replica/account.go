@@ -48,11 +48,12 @@ func (c *cluster) names(ctx context.Context, statement string) (names []string, 
 	return names, err
 }
 
-// planAccount decides with which account the pipe of s logs in to sink, and adds the
-// statements for the sink to s. renew asks for new credentials. It returns the sink keys
-// that set them, or none if the pipe keeps those that it has.
+// planAccount chooses the account with which the pipe of s logs in to sink. It returns the
+// sink.user and sink.password options for the pipe, or none if its credentials do not change.
 //
-// An account that the operator has given to a pipe is replaced only on request (ExplicitUser).
+// If the tool is logged in as an ordinary user, a new pipe gets that user's credentials. As root,
+// it adds statements to s that create or update a dedicated account and drop the older ones; renew
+// forces a new one. An account that the operator chose earlier is replaced only with --sink-user.
 func (opts StartOptions) planAccount(ctx context.Context, s *step, sink *cluster, renew bool) (keys []string, _ error) {
 	isNew := s.user == ""
 	switch {
@@ -60,7 +61,7 @@ func (opts StartOptions) planAccount(ctx context.Context, s *step, sink *cluster
 		s.abandonsAccount = s.user != sink.Config.User
 		return credentials(sink.Config.User, sink.Config.Password), nil
 	case sink.Config.User != superUser, !isNew && !sink.ExplicitUser && s.user != superUser && !sql.IsPipeAccount(s.user):
-		return nil, nil
+		return nil, nil // the tool cannot manage accounts, or the operator chose this one
 	}
 	accounts, err := s.accountsAt(ctx, sink)
 	if err != nil {

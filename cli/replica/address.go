@@ -23,9 +23,6 @@ import (
 // to. Operators know hosts by their server ports, from firstEp and SHOW DNODES, but pipes connect
 // to HTTP ports. The code below accepts either and finds the HTTP port.
 
-// Operators know hosts by their server ports, from firstEp and SHOW DNODES, but pipes connect to
-// HTTP ports. The code below accepts either and finds the HTTP port.
-
 // address is a parsed host argument.
 type address struct{ scheme, host, port string }
 
@@ -34,6 +31,7 @@ func (a address) String() string { return net.JoinHostPort(a.host, a.port) }
 // errAddress omits the invalid address, which may contain a password.
 var errAddress = errors.New("a host must be NAME, NAME:PORT, http://NAME:PORT or https://NAME:PORT, without credentials or a path")
 
+// parseAddress parses [scheme://]host[:port]. A missing port means the default HTTP port.
 func parseAddress(arg string) (a address, _ error) {
 	rest := strings.TrimSuffix(strings.ToLower(strings.TrimSpace(arg)), "/")
 	if scheme, after, _ := strings.Cut(rest, "://"); scheme == "http" || scheme == "https" {
@@ -57,6 +55,7 @@ func (c *cluster) url(endPoint string) string {
 }
 
 // resolve sets the end points and the TLS configuration in c.Config from c.Hosts.
+// It skips hosts whose HTTP port cannot be found, and fails if that leaves none.
 func (c *cluster) resolve(ctx context.Context) error {
 	var addresses []address
 	scheme := ""
@@ -97,6 +96,8 @@ func (c *cluster) resolve(ctx context.Context) error {
 }
 
 // httpEndPoint returns the HTTP end point of a, whose port is the server port or the HTTP port.
+// A URL is used as it is. For the two default ports, a host that does not respond is assumed to use
+// the default HTTP port. With any other port, such a host is an error.
 func httpEndPoint(ctx context.Context, pinger *client.Client, a address) (string, error) {
 	if a.scheme != "" {
 		return a.String(), nil
@@ -135,9 +136,12 @@ func probeHTTPPort(ctx context.Context, a address) string {
 	return fmt.Sprint(answer.HTTPPort)
 }
 
-// discoverHosts finds the hosts of c that were not named. Streams discover them on their own, but
-// this tool can reach a sink only through the hosts in SHOW PIPES. If the hosts were given as URLs,
-// it adds only aliases. An account without SYSINFO discovers nothing.
+// discoverHosts asks the cluster for its data hosts and records all of them in c.aliases. It adds
+// those that the operator did not name to c.urls, if they respond. Later commands know only the
+// URLs that a pipe stores, so this lets them reach the sink while one of its hosts is down.
+//
+// c.urls is not extended if the operator gave URLs or no hosts at all. An account without SYSINFO
+// discovers nothing. Only the first call has an effect.
 func (c *cluster) discoverHosts(ctx context.Context) {
 	if c.discovered {
 		return

@@ -22,7 +22,7 @@ type pair struct {
 	sides     [2]*cluster
 	pipes     []pipe   // pipes between them, in both directions
 	databases []string // empty means all databases, users and settings
-	anyOrder  bool
+	anyOrder  bool     // a different column order is only a note
 }
 
 // Check compares the source with the sinks of the pipes in ids, or with t.Sink if that has hosts.
@@ -141,6 +141,7 @@ func (p pair) compare(ctx context.Context, done []remedy) ([]finding, error) {
 		}
 	}
 	for i, f := range c.findings {
+		// A resync would stop at a column with two types, so --fix must not start one.
 		if c.conflict && strings.HasPrefix(f.statement, resyncPrefix) {
 			c.findings[i].safe = false
 		}

@@ -14,15 +14,16 @@ import (
 // This file connects tnode replica to a cluster: the source of a pipe, or its sink, which receives
 // the data. Each error names the cluster that failed and a remedy.
 
-// Access holds the addresses and credentials of one cluster.
+// Access holds the addresses and credentials of one cluster, as given on the command line.
 type Access struct {
 	// Hosts lists host names, host:port pairs with the server or HTTP port, or URLs. If it is
 	// empty, the end points of Config are used.
 	Hosts  []string
 	Config client.Config
 	CA     string // CA certificates of Config.TLS in PEM, for a pipe to this cluster
-	// ExplicitUser is true if the operator named the account, which then replaces that of an existing
-	// pipe. Naming root requests a new dedicated account.
+	// ExplicitUser is true if the operator passed --sink-user. An existing pipe then switches to
+	// that account. If the account is root, the tool creates a new account for the pipe instead,
+	// because a pipe never stores the password of root.
 	ExplicitUser bool
 	// PromptPassword prompts for the password of hosts that the operator did not name. If it is nil, the
 	// password in Config is used.
@@ -40,22 +41,33 @@ func (a Access) forPipe(p pipe) (_ Access, err error) {
 // ErrUnreachable is wrapped by the errors for a cluster that does not respond.
 var ErrUnreachable = errors.New("is unreachable")
 
-// cluster is a connection to one cluster.
+// cluster is a connection to one cluster. The Tool that opened it owns it, and closes it in Close.
+// It is not safe for concurrent use.
+//
+// The address fields derive from one another. For example, the operator writes -t b1:6030, which is
+// stored in Hosts. resolve finds that host's HTTP port, and stores b1:6041 in Config.EndPoints for
+// the tool's own requests. open stores http://b1:6041 in urls, for a pipe to connect to. Later,
+// discoverHosts may add the cluster's other hosts to urls.
 type cluster struct {
-	Access
-	role        string // "source" or "sink", as on the command line
-	name        string // the host that answered the login, as written
-	id          string // empty if the account may not read it
-	client      *client.Client
-	urls        []string // sink URLs for a pipe to this cluster
-	unreachable []string // hosts whose HTTP port is not known
+	Access // a copy, whose Config is completed by open
+
+	role   string // "source" or "sink", as on the command line
+	name   string // for messages: the host that answered the login, as the operator wrote it
+	id     string // the cluster ID; empty if the account may not read it
+	client *client.Client
+
+	urls        []string // the addresses to store in a pipe to this cluster
+	unreachable []string // hosts left out of urls because no working HTTP port was found
 
 	hostArgs   map[string]string // the element of Hosts for each end point
-	discovered bool
-	aliases    []string // URLs of the hosts under their configured names
+	discovered bool              // discoverHosts has run
+	// aliases holds the URLs of all data hosts under the names that the cluster itself uses. They
+	// serve only to recognize an existing pipe that was created with those names.
+	aliases []string
 }
 
 // open connects and logs in to a cluster.
+// role is "source" or "sink".
 func (t *Tool) open(ctx context.Context, role string, a Access) (*cluster, error) {
 	c := &cluster{Access: a, role: role, name: a.Config.EndPoints[0]}
 	if len(a.Hosts) > 0 {
@@ -88,6 +100,7 @@ func (t *Tool) open(ctx context.Context, role string, a Access) (*cluster, error
 // record is a result row, keyed by lower-case column name.
 type record map[string]string
 
+// query runs a statement and returns its rows as text.
 func (c *cluster) query(ctx context.Context, statement string) ([]record, error) {
 	rows, err := c.client.Query(ctx, statement)
 	if err != nil {
@@ -103,6 +116,7 @@ func (c *cluster) query(ctx context.Context, statement string) ([]record, error)
 	return list, nil
 }
 
+// exec runs statements in order and stops at the first error. c may be nil if there are none.
 func (c *cluster) exec(ctx context.Context, statements ...string) error {
 	for _, s := range statements {
 		if _, err := c.query(ctx, s); err != nil {

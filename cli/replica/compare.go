@@ -37,9 +37,9 @@ func (v Verdict) String() string { return [...]string{"", "equal", "note", "unde
 // finding is one line of a check.
 type finding struct {
 	verdict       Verdict
-	subject, what string
-	remedy
-	alternative string // a statement for the other side, if the difference is intentional
+	subject, what string // the object, such as "user bob", and how it differs
+	remedy               // provides side, statement and safe
+	alternative   string // a statement for the other side, if the difference is intentional
 }
 
 // remedy is a statement that fixes a finding. The zero value means that there is none.
@@ -55,9 +55,9 @@ type comparison struct {
 	// mirror is true if each cluster must be able to replace the other. A one-way sink may have
 	// its own users and KEEP.
 	mirror   bool
-	joined   bool // a pipe connects the clusters
-	anyOrder bool
-	conflict bool     // a resync would stop at a conflicting table
+	joined   bool     // a pipe connects the clusters
+	anyOrder bool     // a different column order is only a note
+	conflict bool     // a column or tag has different types on the two sides, which would stop a resync
 	done     []remedy // remedies that --fix ran before this comparison
 	findings []finding
 }
@@ -135,6 +135,7 @@ func (c *comparison) compareUsers() {
 func (c *comparison) compareDatabase(name string, wanted [2]bool) bool {
 	a, b, subject := c.sides[0].databases[name], c.sides[1].databases[name], "database "+name
 	keepApart := "ALTER DATABASE " + quoted(name) + " REPLICATE 0"
+	// Every database has a precision, so an empty one marks the side that lacks the database.
 	switch missingSide := slices.Index([]string{a.precision, b.precision}, ""); {
 	case missingSide >= 0 && c.sides[missingSide].trash[name]:
 		verdict := Note
@@ -259,8 +260,8 @@ type contents struct {
 
 func (c contents) rows() uint64 { return c.settled.Rows + c.recent.Rows }
 
-// bounds returns the first timestamps of the settled and the recent range. oldest is slightly
-// after the later of the two KEEP horizons, because they advance while the rows are read.
+// bounds returns the first timestamps of the settled and the recent range. Rows expire while they
+// are read, so oldest leaves out the oldest 5% of the shorter KEEP, but at most one day.
 func bounds(now time.Time, a, b database) (oldest, recent int64) {
 	perSecond := map[string]int64{"ms": 1e3, "us": 1e6, "ns": 1e9}[a.precision]
 	keep := 60 * min(a.keepMinutes, b.keepMinutes)
@@ -268,6 +269,8 @@ func bounds(now time.Time, a, b database) (oldest, recent int64) {
 	return max(seconds, math.MinInt64/perSecond) * perSecond, now.Add(-recentWindow).Unix() * perSecond
 }
 
+// contents reads the table definitions of db, and the checksums of its rows in [oldest, recent) and
+// from recent on.
 func (c *cluster) contents(ctx context.Context, db string, oldest, recent int64) (has contents, err error) {
 	if has.tables, err = c.definitions(ctx, db); err != nil {
 		return has, err
@@ -305,6 +308,9 @@ func (t traffic) isIdle() bool {
 
 // compareContents compares tables and rows. It reports whether they still differ after a resync by
 // --fix.
+//
+// A difference is Undecided if the pipes may be about to remove it: a resync is running, or writes
+// were in transit. A resync is proposed only if all pipes are running and idle.
 func (c *comparison) compareContents(db string, has [2]contents, t traffic) (resyncFailed bool) {
 	a, b, subject := has[0], has[1], "rows of "+db
 	f, halted := t.halted()

@@ -16,13 +16,14 @@ import (
 // tableSet describes the tables of a database on one side.
 type tableSet struct {
 	tables map[string]tableInfo // of every kind, by name
-	trash  map[string]bool
+	trash  map[string]bool      // dropped tables that UNDROP can restore
 }
 
+// tableInfo holds the properties of one table that are compared.
 type tableInfo struct {
-	stable string // empty unless it is a child table
+	stable string // the super table; empty unless this is a child table
 	rows   int
-	tags   string  // sorted by name
+	tags   string  // "name=value, ...", sorted
 	fields []field // nil for a child table
 }
 
@@ -64,6 +65,10 @@ func (p pair) explain(ctx context.Context, c *comparison, db string, pipes [2]st
 
 // explainTables adds a finding for each table that differs, up to maxTables. pipes names the outgoing
 // pipe of each side.
+//
+// A resync has just sent all data through each pipe. If the receiving side still lacks a table, a
+// column or rows, a newer DROP or DELETE there must be hiding them. If no pipe leads to the side
+// that lacks them, they were never sent.
 func (c *comparison) explainTables(db string, sides [2]tableSet, pipes [2]string) {
 	own, before := c.ownDataRemedy(db, pipes), len(c.findings)
 	for _, name := range keysOf(sides[0].tables, sides[1].tables) {
@@ -120,6 +125,7 @@ func (s tableSet) has(table string) bool {
 }
 
 // explainMissing explains why a side lacks a table. shipped is true if a pipe leads to that side.
+// own is the advice to give if none does.
 func (c *comparison) explainMissing(table string, side int, inTrash, shipped bool, own string) (remedy, string) {
 	here, other := c.sides[side].host, c.sides[1-side].host
 	switch {

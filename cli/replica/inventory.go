@@ -16,15 +16,15 @@ import (
 
 // inventory holds the databases, users and settings of one cluster, but not its tables.
 type inventory struct {
-	host      string
+	host      string // names the cluster in messages
 	databases map[string]database
 	trash     map[string]bool   // dropped databases that UNDROP can restore
 	notOwned  map[string]bool   // databases whose schema owner is another cluster
 	shipped   map[string]bool   // databases that an outgoing pipe ships
 	users     map[string]string // options by user, in ALTER USER syntax
 	grants    map[grant]bool
-	settings  map[string]string
-	replicas  int // replica count for a new database
+	settings  map[string]string // SHOW VARIABLES, without hostSpecificSettings
+	replicas  int               // replica count for a new database
 }
 
 // database holds the options of one database.
@@ -59,6 +59,7 @@ type reader struct {
 	err error
 }
 
+// rows runs a query and returns its rows. After an error it does nothing and returns nil.
 func (r *reader) rows(ctx context.Context, statement string) (rows []record) {
 	if r.err == nil {
 		rows, r.err = r.query(ctx, statement)
@@ -66,6 +67,8 @@ func (r *reader) rows(ctx context.Context, statement string) (rows []record) {
 	return rows
 }
 
+// inventory reads the databases, users and settings of c. It omits the accounts that were created
+// for pipes, because each exists in only one cluster.
 func (c *cluster) inventory(ctx context.Context) (inventory, error) {
 	r, inv := reader{cluster: c}, inventory{
 		host: c.name, databases: map[string]database{}, trash: map[string]bool{}, notOwned: map[string]bool{}, shipped: map[string]bool{},
@@ -102,6 +105,7 @@ func (c *cluster) inventory(ctx context.Context) (inventory, error) {
 	return inv, r.err
 }
 
+// parseDatabase parses the output of SHOW CREATE DATABASE.
 func parseDatabase(statement string) (database, error) {
 	parsed, err := sql.Parse(statement)
 	create, ok := parsed.(*sql.CreateDatabase)
@@ -118,12 +122,13 @@ func parseDatabase(statement string) (database, error) {
 // field is a column or a tag.
 type field struct {
 	name, kind string // kind is the type without its length, followed by TAG for a tag
-	text       string
+	text       string // for display, such as "site VARCHAR(20) TAG"
 }
 
 // definitions maps each super table and plain table of a database to its fields, in order.
 type definitions map[string][]field
 
+// add appends a field to a table, given as in a row of DESCRIBE. note is "TAG" for a tag.
 func (d definitions) add(table, name, typ, length, note string) {
 	typ, _, _ = strings.Cut(typ, "(")
 	f := field{name, typ + note, name + " " + typ}
@@ -134,6 +139,7 @@ func (d definitions) add(table, name, typ, length, note string) {
 	d[table] = append(d[table], f)
 }
 
+// definitions reads the columns and tags of the super tables and plain tables in db.
 func (c *cluster) definitions(ctx context.Context, db string) (definitions, error) {
 	r, all := reader{cluster: c}, definitions{}
 	for _, s := range r.rows(ctx, "SHOW "+quoted(db)+".STABLES") {

@@ -17,8 +17,8 @@ import (
 
 // A Tool runs one command. The caller must call Close.
 type Tool struct {
-	Source Access
-	Sink   Access // if it has no hosts, those of the pipe are used
+	Source Access // the cluster that the pipes replicate from
+	Sink   Access // the cluster that they replicate to; if it has no hosts, those of the pipe are used
 	Both   bool   // also act on the pipes in the reverse direction
 	// AnyOrder is true if clients name their columns. Check then reports a different column order
 	// only as a note. No statement can fix the order.
@@ -27,7 +27,7 @@ type Tool struct {
 	Out      io.Writer // results
 	Log      io.Writer // progress and remarks
 
-	opened []*cluster
+	opened []*cluster // all connections made so far
 }
 
 // Close closes the connections.
@@ -39,15 +39,15 @@ func (t *Tool) Close() {
 
 // pipe is a row of SHOW PIPES.
 type pipe struct {
-	source      *cluster
+	source      *cluster // the cluster that has the pipe
 	name        string
-	state       string
-	status      string
-	urls        []string
-	sinkCluster string // empty if unknown
-	databases   string // comma-separated, as in SHOW PIPES
-	user        string // account at the sink; empty for a new pipe
-	users       bool   // the pipe copies users and grants
+	state       string   // whether it is meant to run: ENABLED, DISABLED or STOPPED
+	status      string   // what it is doing: RUNNING, RESYNCING, INTERRUPTED or PAUSED
+	urls        []string // the hosts of the sink
+	sinkCluster string   // the cluster ID of the sink; empty if unknown
+	databases   string   // comma-separated, as in SHOW PIPES
+	user        string   // account at the sink; empty for a new pipe
+	users       bool     // the pipe copies users and grants
 }
 
 func (c *cluster) pipes(ctx context.Context) ([]pipe, error) {
@@ -142,6 +142,7 @@ func (t *Tool) withReverse(ctx context.Context, pipes []pipe) ([]pipe, error) {
 	return pipes, nil
 }
 
+// sinkOf opens a new connection to the sink of p.
 func (t *Tool) sinkOf(ctx context.Context, p pipe) (*cluster, error) {
 	access, err := t.Sink.forPipe(p)
 	if err != nil {
@@ -161,11 +162,12 @@ func quoted(names ...string) string {
 
 // step is the planned change to one pipe.
 type step struct {
-	pipe
+	pipe                // the pipe to change; provides source, name, urls and user
 	result     string   // result to print on success
 	statements []string // for the source
 
-	// before and after run at sink, around statements. They manage the pipe's account.
+	// before and after run at sink, before and after statements. They set up the pipe's account and
+	// drop its old ones. sink may be nil if both are empty.
 	sink            *cluster
 	before, after   []string
 	abandonsAccount bool // the pipe stops using its account, and the tool cannot drop it

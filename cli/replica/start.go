@@ -16,9 +16,12 @@ import (
 )
 
 // This file implements tnode replica start. It first plans one step per pipe, which only reads from
-// the clusters. It then runs the steps and waits for the initial sync. A join connects the source
-// to a sink that was named with -t. An addition extends a pipe that was named only by its ID. A key
-// is an option of CREATE PIPE or ALTER PIPE, such as 'sink.user'='name'.
+// the clusters. It then runs the steps and waits for the initial sync. The command has two forms:
+//
+//	tnode replica start -f a -t b db    planJoin creates or updates the pipe from a to b
+//	tnode replica start -i maple db     planAddition adds db to the existing pipe maple
+//
+// A key is an option of CREATE PIPE or ALTER PIPE, such as 'sink.user'='name'.
 
 // StartOptions holds the options of Start.
 type StartOptions struct {
@@ -177,9 +180,14 @@ func (t *Tool) discoverAndLog(ctx context.Context, c *cluster) *cluster {
 
 // join plans the pipe for one direction. have lists the existing pipes of from. newName is the name
 // of a new pipe if opts.ID is empty.
+//
+// It updates the pipe named opts.ID, or else an existing pipe to the same sink. If there is
+// neither, it creates one.
 func (opts StartOptions) join(ctx context.Context, from, to *cluster, have []pipe, newName string) (step, error) {
 	i := slices.IndexFunc(have, func(p pipe) bool { return p.name == opts.ID })
 	// A sink that was reinstalled at a new address is indistinguishable from another cluster.
+	// So a pipe moves to an unknown sink only with --sink-user, and only while it is not
+	// replicating.
 	if i >= 0 && !have[i].hasSink(to) && (!to.ExplicitUser || have[i].status == running || have[i].status == resyncing) {
 		return step{}, fmt.Errorf("pipe %s at %s already has the sink %s: choose another id. If this cluster replaces that one, add --sink-user root; the pipe must be interrupted or stopped",
 			opts.ID, from.name, strings.Join(have[i].urls, ","))
@@ -191,8 +199,9 @@ func (opts StartOptions) join(ctx context.Context, from, to *cluster, have []pip
 		return opts.create(ctx, pipe{source: from, name: cmp.Or(opts.ID, newName), urls: to.urls}, to)
 	}
 	s := step{pipe: have[i], result: "started"}
-	// Any other address may belong to another machine by now, which must not get a password.
-	// The remaining ones keep their order, so that a repeated command changes nothing.
+	// Remove the addresses that are not known to belong to the sink: another machine may have them
+	// by now, and must not get a password. The rest keep their order, so that a repeated command
+	// changes nothing.
 	stale := func(url string) bool { return !slices.Contains(to.urls, url) }
 	s.urls = union(slices.DeleteFunc(slices.Clone(s.urls), stale), to.urls)
 	// Other hosts or another CA need the password again, and the tool does not know the old one.

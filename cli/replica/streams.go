@@ -42,9 +42,9 @@ func streamsOf(ctx context.Context, pipes []pipe, databases []string) (all []flo
 
 // flow holds the streams of one database in one pipe. There is at least one.
 type flow struct {
-	pipe
+	pipe     // provides source, name and urls
 	database string
-	streams  []record
+	streams  []record // one row for each vgroup
 }
 
 // Values of the status column.
@@ -62,7 +62,8 @@ func (r record) count(column string) int {
 	return n
 }
 
-// worst returns the stream that most needs an operator's attention.
+// worst returns the stream that most needs an operator's attention: the one with the worst status,
+// then the most refusals, then the least resync progress, then the most unsent entries.
 func (f flow) worst() record {
 	rank := func(r record) int {
 		return slices.Index([]string{running, resyncing, paused, interrupted}, r["status"])
@@ -196,8 +197,9 @@ func (t *Tool) awaitCaughtUp(ctx context.Context, pipes []pipe, databases []stri
 	return errors.New("replication continues: tnode replica status shows its progress")
 }
 
-// backlog holds the last log index of each stream when the stream was first seen. The status is
-// not sufficient: a new stream is RUNNING even if its first batch will be rejected.
+// backlog maps each stream (pipe, sink, vgroup) to the end of its log when the stream was first
+// seen. The stream has caught up once it has shipped that index. Its status alone does not show
+// this: a new stream is RUNNING even if its first batch will be rejected.
 type backlog map[[3]string]int
 
 // left returns the number of backlog entries not yet shipped. It adds new streams to b.

@@ -168,6 +168,8 @@ func hint(text string) string {
 // errNotUTF8 rejects input that is not UTF-8, which would be stored as unreadable text.
 var errNotUTF8 = errors.New("the statement is not valid UTF-8 and was not run: set the terminal and LANG to UTF-8, or convert the file (iconv)")
 
+// run executes one statement or help command and prints its result. After USE, or a change of the
+// user's own password, it updates s.config for the following statements.
 func (s *Shell) run(ctx context.Context, statement string) error {
 	if !utf8.ValidString(statement) {
 		return errNotUTF8

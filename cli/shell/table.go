@@ -74,7 +74,7 @@ func terminalWidth(out io.Writer) int {
 type table struct {
 	out     *bufio.Writer
 	columns []client.Column
-	widths  []int
+	widths  []int // of each column, in terminal cells, without padding; they only grow
 }
 
 // texts appends the display form of each cell of row to the slice to.
@@ -106,7 +106,7 @@ func (t *table) measure(rows [][]string) {
 func (t *table) width() int {
 	all := 1
 	for _, w := range t.widths {
-		all += w + len(" │ ") - 2
+		all += w + len(" │ ") - 2 // the bar takes three bytes but one terminal cell
 	}
 	return all
 }
@@ -125,6 +125,7 @@ func (t *table) head() {
 	t.line("├", "┼", "┤")
 }
 
+// line writes a horizontal border with the given corner and junction characters.
 func (t *table) line(left, middle, right string) {
 	t.put(left)
 	for i, w := range t.widths {
@@ -140,6 +141,7 @@ func (t *table) line(left, middle, right string) {
 
 const spaces = "                                                                "
 
+// row writes one table row, and widens the columns that are too narrow for it.
 func (t *table) row(_ int, cells []string) {
 	for i, cell := range cells {
 		width := widthOf(cell)
@@ -153,7 +155,7 @@ func (t *table) row(_ int, cells []string) {
 	t.put("│\n")
 }
 
-// fields writes a line for every field.
+// fields writes a row vertically, as one "name: value" line for each column.
 func (t *table) fields(number int, cells []string) {
 	widest := 0
 	for _, c := range t.columns {

@@ -35,7 +35,7 @@ func Screen(s *client.Status, paint screen.Paint) string {
 // page is a status screen under construction.
 type page struct {
 	screen.Page
-	at time.Time
+	at time.Time // when the status was taken; ages are relative to it
 }
 
 // head prints the summary: availability, data safety, and which machines may fail.

@@ -26,11 +26,11 @@ type Ledger struct {
 
 // ledgerEntry is the notification state of one alarm.
 type ledgerEntry struct {
-	Alarm     // What and Next are cleared after the notification
-	notified  bool
-	clearedAt time.Time // when the alarm cleared; zero while it is active
-	due       time.Time // earliest time for the next attempt
-	backoff   time.Duration
+	Alarm                   // Description and Action are emptied after the notification
+	notified  bool          // the last notification said that the alarm is raised
+	clearedAt time.Time     // when the alarm cleared; zero while it is active
+	due       time.Time     // earliest time for the next attempt
+	backoff   time.Duration // the current retry delay; zero unless the last attempt failed
 }
 
 // Notified is an alarm that has been notified. It is passed from one master to the next.

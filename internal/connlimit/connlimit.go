@@ -22,10 +22,10 @@ type Limiter struct {
 	limit int
 
 	mu       sync.Mutex
-	count    int
-	clock    uint64 // logical clock; incremented when a connection starts waiting
-	byAddr   map[netip.Prefix]*source
-	eviction evictionOrder
+	count    int                      // admitted connections, busy or waiting; at most limit
+	clock    uint64                   // logical clock; incremented when a connection starts waiting
+	byAddr   map[netip.Prefix]*source // every address that has a connection
+	eviction evictionOrder            // those of byAddr that have a waiting connection
 }
 
 // Ranks is the number of ranks. Valid ranks are 0 to Ranks-1, and lower ranks are evicted first.
@@ -37,10 +37,10 @@ type Slot struct {
 	limiter *Limiter
 
 	// ---- guarded by limiter.mu ----
-	source  *source // nil once released or evicted
-	rank    int
+	source  *source       // nil once released or evicted
+	rank    int           // chosen by the caller of Wait; lower ranks are evicted first
 	waiting *list.Element // element of source.waiting; nil if busy
-	since   uint64
+	since   uint64        // Limiter.clock when the wait began
 }
 
 // source holds the connections from one address.

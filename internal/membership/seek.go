@@ -32,10 +32,10 @@ const (
 // seeker decides when and where to look for hosts that are missing from gossip. It performs no
 // I/O; its owner passes in the time and acts on the results.
 type seeker struct {
-	expected []ExpectedHost
-	due      time.Time
-	backoff  time.Duration // backoff after the next attempt
-	silent   map[id.UUID]silence
+	expected []ExpectedHost      // the hosts that should be in gossip
+	due      time.Time           // earliest time for the next join attempt
+	backoff  time.Duration       // backoff after the next attempt
+	silent   map[id.UUID]silence // expected hosts that are connected but missing from gossip
 }
 
 // silence tracks a host that is connected but missing from gossip.

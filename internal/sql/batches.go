@@ -18,11 +18,14 @@ type Batches struct {
 }
 
 // batch holds the rows of tables that have the same schema and the same column list in the INSERT.
+//
+// For a table (ts, a, b) and INSERT INTO t (b, ts), names is [b, ts] and named is [b]. plan sends
+// the first value of each group to rows.Columns[0], and the second to rows.Timestamps.
 type batch struct {
-	table []Column
+	table []Column // all columns of the table, the timestamp first
 	names []string // the INSERT's column list; empty means all columns
-	plan  []slot
-	named []Column
+	plan  []slot   // one slot for each value of a group; the slots point into rows
+	named []Column // the columns in names, without the timestamp; unused if names is empty
 	rows  Rows
 }
 
@@ -41,6 +44,7 @@ func (s *Batches) Reset() {
 // batchFor returns the batch for the named columns of table, and starts a new one if necessary.
 func (s *Batches) batchFor(table []Column, names []string) (*batch, error) {
 	for _, b := range s.all[max(0, s.used-maxCachedBatches):s.used] {
+		// The tables of a super table share one column slice, so comparing addresses is enough.
 		if &b.table[0] == &table[0] && len(b.table) == len(table) && slices.Equal(b.names, names) {
 			return b, nil
 		}

@@ -58,7 +58,8 @@ func (e *Error) Error() string { return e.Text }
 // SQLCode returns the code as a plain integer, for callers that do not import this package.
 func (e *Error) SQLCode() uint16 { return uint16(e.Code) }
 
-// codeOf returns the code of an error of this package, or zero if err is nil.
+// codeOf returns the code of the *Error in err's chain. It returns zero if there is none, that is,
+// for nil and for any other error.
 func codeOf(err error) Code {
 	if e, ok := errors.AsType[*Error](err); ok {
 		return e.Code

@@ -88,9 +88,9 @@ func (s *Insert) Read(table []Column, tc TimeContext, p Precision, into *Batches
 // the parser, one at a time.
 type reader struct {
 	p         *parser
-	plan      []slot
-	rows      *Rows
-	first     int // index in rows of this table's first row
+	plan      []slot // the destination in rows of each value of a group
+	rows      *Rows  // the batch to append to; it may hold rows of earlier tables
+	first     int    // index in rows of this table's first row
 	timeCtx   TimeContext
 	precision Precision
 }
@@ -154,7 +154,7 @@ func (r *reader) group(s string, i int) int {
 			}
 		case StoreBytes:
 			j := plainString(s, i)
-			if j < len(s) && s[j] == c.delim && j-i-2 <= c.limit {
+			if j < len(s) && s[j] == c.delim && j-i-2 <= c.limit { // the length without the two quotes
 				c.values.AppendText(s[i+1 : j-1])
 				i = j + 1
 				continue
@@ -241,7 +241,8 @@ func (r *reader) annotate(err error, c *slot) error {
 	return errorf(valueCode(codeOf(err)), "%s (row %d, column %s)", err, r.row(), c.column.Name)
 }
 
-// row returns the 1-based number of the value group being parsed.
+// row returns the 1-based number of the value group being parsed. That group has filled only some
+// columns, so the shortest column gives the number of complete rows.
 func (r *reader) row() int {
 	n := math.MaxInt
 	for i := range r.plan {

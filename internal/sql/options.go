@@ -53,9 +53,9 @@ const MaxReplica = 4
 
 // Setting is one database option and its value, as given in a statement.
 type Setting struct {
-	Option string // the option's canonical name, in lower case
-	Ints   []int64
-	Text   string
+	Option string  // the option's canonical name, in lower case
+	Ints   []int64 // a numeric value, in minutes for a time span; only KEEP has several, up to three
+	Text   string  // the value of an option that takes a string
 }
 
 const day = 24 * 60 // in minutes
@@ -73,9 +73,9 @@ const (
 type option struct {
 	names       string // space-separated: the canonical name, then aliases
 	form        valueForm
-	min, max    int64
-	defaultInt  int64 // the default of a numeric option
-	choices     string
+	min, max    int64  // the range of a numeric option; in minutes for formSpan
+	defaultInt  int64  // the default of a numeric option
+	choices     string // the valid strings, space-separated; empty allows any
 	defaultText string // the default of a formText option
 	fixed       bool   // cannot be changed after CREATE DATABASE
 }

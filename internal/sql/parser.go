@@ -57,10 +57,10 @@ func IsInsert(statement []byte) bool {
 // parser is a recursive descent parser. The first error is sticky: after it, the parser behaves as
 // if it had reached the end of the input, so loops terminate without checking err.
 type parser struct {
-	lexer
-	tok  token
-	last int // offset after the token that precedes tok
-	err  error
+	lexer       // provides src, the statement, and pos, the offset after tok
+	tok   token // the current token, which has not been consumed yet
+	last  int   // offset after the token that precedes tok
+	err   error
 	// secret is set if the statement can contain a password. Syntax errors then omit quoted text.
 	secret bool
 

@@ -176,6 +176,7 @@ func fixedZone(offset int) *time.Location {
 	return time.FixedZone("", offset)
 }
 
+// quarterHourZones holds the zones from -15:00 to +15:00, four for each hour.
 var quarterHourZones = func() (zones [2*4*15 + 1]*time.Location) {
 	for i := range zones {
 		zones[i] = time.FixedZone("", (i-4*15)*15*60)
@@ -234,7 +235,7 @@ func (tc TimeContext) Add(base int64, d Duration, minus bool, p Precision) (int6
 		ticks = (addMonths(from, int(months)).Unix() - from.Unix()) * int64(time.Second/p.Unit())
 	}
 	sum := base + ticks
-	if (sum > base) != (ticks > 0) && ticks != 0 {
+	if (sum > base) != (ticks > 0) && ticks != 0 { // the sum has wrapped around
 		return 0, errorf(CodeOutOfRange, "Value out of range: timestamp %d shifted by %s", base, d)
 	}
 	return sum, nil
@@ -324,7 +325,7 @@ func parseDuration(s string) (Duration, bool) {
 	length := unitLengths[unit]
 	if length == 0 {
 		months, _ := d.Months()
-		return d, fraction == "" && d.N <= 12*292 && months <= 12*292
+		return d, fraction == "" && d.N <= 12*292 && months <= 12*292 // an int64 holds 292 years of nanoseconds
 	}
 	divisor := int64(1)
 	for range fraction {
