@@ -289,7 +289,7 @@ func FuzzRead(f *testing.F) {
 		_, _ = frame.Stable()
 		_, _ = frame.Tables()
 		r := newPayloadReader(b)
-		table := r.table()
+		table := r.readTable()
 		if r.Err() != nil {
 			return
 		}
@@ -299,7 +299,7 @@ func FuzzRead(f *testing.F) {
 			}
 		}
 		again := newPayloadReader(table.append(nil, 0, table.Rows.Len(), table.Continued))
-		if again.table(); again.end() != nil {
+		if again.readTable(); again.end() != nil {
 			t.Fatalf("decoded table does not round-trip: %v", again.Err())
 		}
 	})

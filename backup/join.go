@@ -50,7 +50,7 @@ func (j *Joiner) Flush() error {
 	if j.pending.rawBytes == 0 {
 		return nil
 	}
-	f, err := j.pending.frame()
+	f, err := j.pending.finishFrame()
 	if err != nil {
 		return err
 	}

@@ -82,7 +82,7 @@ func appendColumns(dst []byte, list []sql.Column) []byte {
 	return dst
 }
 
-func (r *payloadReader) columns() (list []sql.Column) {
+func (r *payloadReader) readColumns() (list []sql.Column) {
 	for range r.UpTo(maxColumns) {
 		c := sql.Column{Name: r.Text(maxName), Type: sql.Type(r.Byte())}
 		c.Length, c.Scale = int(r.UpTo(1<<31-1)), int(r.UpTo(1<<31-1))
@@ -107,7 +107,7 @@ func (f Frame) Stable() (Stable, error) {
 	if f.Kind != KindStable {
 		r.fail(fmt.Sprintf("frame of kind %d is not a super table", f.Kind))
 	}
-	s := Stable{Name: r.Text(maxName), Columns: r.columns(), Tags: r.columns()}
+	s := Stable{Name: r.Text(maxName), Columns: r.readColumns(), Tags: r.readColumns()}
 	if len(s.Columns) < 2 || s.Columns[0].Type != sql.TypeTimestamp {
 		r.fail("super table needs a timestamp and at least one other column")
 	}
@@ -138,18 +138,18 @@ func (t *Table) append(dst []byte, lo, hi int, continued bool) []byte {
 	return dst
 }
 
-// table decodes the output of Table.append.
-func (r *payloadReader) table() (t Table) {
+// readTable decodes the output of Table.append.
+func (r *payloadReader) readTable() (t Table) {
 	t.Continued = r.Byte() == 1
-	t.Name, t.Stable, t.Tags = r.Text(maxName), r.Text(maxName), r.columns()
+	t.Name, t.Stable, t.Tags = r.Text(maxName), r.Text(maxName), r.readColumns()
 	for _, c := range t.Tags {
-		tag := r.values(c, 1)
+		tag := r.readValues(c, 1)
 		if r.Err() != nil {
 			return t
 		}
 		t.Values = append(t.Values, tag.Value(0))
 	}
-	columns := r.columns()
+	columns := r.readColumns()
 	if len(columns) < 2 || columns[0].Type != sql.TypeTimestamp {
 		r.fail("table needs a timestamp and at least one other column")
 		return t
@@ -162,7 +162,7 @@ func (r *payloadReader) table() (t Table) {
 		if r.Err() != nil {
 			return t
 		}
-		t.Rows.Columns = append(t.Rows.Columns, r.values(c, rows))
+		t.Rows.Columns = append(t.Rows.Columns, r.readValues(c, rows))
 	}
 	return t
 }
@@ -201,7 +201,7 @@ func (f Frame) Tables() ([]Table, error) {
 	r := newPayloadReader(raw)
 	var list []Table
 	for len(r.Rest()) > 0 {
-		t := r.table()
+		t := r.readTable()
 		if err := r.corruptErr(); err != nil {
 			return nil, err
 		}

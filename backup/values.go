@@ -84,8 +84,8 @@ func appendNulls(dst []byte, nulls sql.Bitmap, lo, hi int) []byte {
 	return dst
 }
 
-// values decodes the output of appendValues.
-func (r *payloadReader) values(c sql.Column, rows int) sql.Values {
+// readValues decodes the output of appendValues.
+func (r *payloadReader) readValues(c sql.Column, rows int) sql.Values {
 	v := sql.Values{Column: c}
 	if r.Byte() == 1 {
 		for i, octet := range r.Bytes(uint64(rows+7) / 8) {
@@ -100,14 +100,14 @@ func (r *payloadReader) values(c sql.Column, rows int) sql.Values {
 	case sql.StoreInts:
 		v.Ints = readDeltas[int64](r, rows)
 	case sql.StoreFloats:
-		v.Floats = r.floats(rows, c.Type == sql.TypeFloat)
+		v.Floats = r.readFloats(rows, c.Type == sql.TypeFloat)
 	default:
-		r.texts(&v, rows)
+		r.readTexts(&v, rows)
 	}
 	return v
 }
 
-func (r *payloadReader) texts(v *sql.Values, rows int) {
+func (r *payloadReader) readTexts(v *sql.Values, rows int) {
 	if rows > len(r.Rest()) {
 		r.Fail(unpack.ErrShort)
 		return
@@ -166,7 +166,7 @@ func decimalPlaces(list []float64, single bool) byte {
 	return noDecimal
 }
 
-func (r *payloadReader) floats(rows int, single bool) []float64 {
+func (r *payloadReader) readFloats(rows int, single bool) []float64 {
 	digits := r.Byte()
 	if digits == noDecimal {
 		b := r.Bytes(8 * uint64(rows))

@@ -100,7 +100,7 @@ func (t *Table) nextChunk(lo int) (hi, size int) {
 // Flush writes the buffered tables as one frame. It writes a frame even if no tables are buffered.
 func (w *Writer) Flush() error {
 	w.tables, w.rows = w.tables+w.packer.tables, w.rows+w.packer.rows
-	f, err := w.packer.frame()
+	f, err := w.packer.finishFrame()
 	if err != nil {
 		return err
 	}
@@ -139,8 +139,8 @@ func (p *packer) write(raw []byte, rows uint64) {
 	p.rawBytes, p.rows = p.rawBytes+len(raw), p.rows+rows
 }
 
-// frame returns a frame with everything added since the previous call, and resets p.
-func (p *packer) frame() (Frame, error) {
+// finishFrame returns a frame with everything added since the previous call, and resets p.
+func (p *packer) finishFrame() (Frame, error) {
 	if err := p.flate.Close(); err != nil {
 		return Frame{}, fmt.Errorf("compress backup: %w", err)
 	}
@@ -157,7 +157,7 @@ func Pack(list []Table) (Frame, error) {
 	for i := range list {
 		p.add(&list[i], 0, list[i].Rows.Len(), list[i].Continued)
 	}
-	return p.frame()
+	return p.finishFrame()
 }
 
 // BeginDay begins the part of a day. The previous part must have been finished with End.

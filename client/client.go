@@ -145,7 +145,7 @@ func (c *Client) run(ctx, caller context.Context, statement string, consume func
 	retry := retryState{config: c.config, hosts: r.hosts, statement: statement, began: time.Now(), timedOut: map[string]bool{}}
 	for {
 		host, at := r.current()
-		x, err := c.exchange(ctx, host, statement, retry.attemptTimeout())
+		x, err := c.startExchange(ctx, host, statement, retry.attemptTimeout())
 		if err == nil {
 			err = x.translateError(consume(x))
 		}

@@ -98,8 +98,8 @@ type exchange struct {
 	*response     // provides close, cancel, idleTimeout and translateError
 }
 
-// exchange sends a statement to one host and reads everything before the first row.
-func (c *Client) exchange(ctx context.Context, host, statement string, idleTimeout time.Duration) (*exchange, error) {
+// startExchange sends a statement to one host and reads everything before the first row.
+func (c *Client) startExchange(ctx context.Context, host, statement string, idleTimeout time.Duration) (*exchange, error) {
 	path := "/rest/sql"
 	if c.config.Database != "" {
 		path += "/" + url.PathEscape(c.config.Database)
@@ -154,21 +154,21 @@ func (c *Client) transfer(ctx context.Context, method, path string, body []byte,
 			return resp, nil
 		}
 		var serverErr *Error
-		isServerErr, round := errors.As(err, &serverErr), try%len(c.config.EndPoints) == 0
+		isServerErr, endOfRound := errors.As(err, &serverErr), try%len(c.config.EndPoints) == 0
 		if isServerErr {
 			refusal = err
 		}
 		switch elapsed := time.Since(began); {
-		case ctx.Err() != nil, isServerErr && !serverErr.Temporary() && (serverErr.Code != codeNoVgroup || round):
+		case ctx.Err() != nil, isServerErr && !serverErr.Temporary() && (serverErr.Code != codeNoVgroup || endOfRound):
 			// The error is final. A missing vgroup is final only once every host has been asked.
 			return nil, err
-		case elapsed > c.config.Timeout, round && elapsed > c.config.Unreachable && dialFailed(err), round && !keepRetrying && refusal != nil:
+		case elapsed > c.config.Timeout, endOfRound && elapsed > c.config.Unreachable && dialFailed(err), endOfRound && !keepRetrying && refusal != nil:
 			// Give up: the time is over, the hosts stay unreachable, or PostOnce has tried them
 			// all.
 			return nil, cmp.Or(refusal, err)
 		}
 		c.advanceRoute(ctx, c.primary, at, err)
-		if round {
+		if endOfRound {
 			wait(ctx, backoff(try/len(c.config.EndPoints)))
 		}
 	}

@@ -118,8 +118,8 @@ func (c census) verify(acked, lost int64) error {
 // the same reason, no census is taken while latency is measured.
 const censusTimeout = 2 * time.Minute
 
-// census polls hosts for their replicas until the result is settled.
-func (s *scenario) census(ctx context.Context, hosts []*process, timeout time.Duration) (census, error) {
+// takeCensus polls hosts for their replicas until the result is settled.
+func (s *scenario) takeCensus(ctx context.Context, hosts []*process, timeout time.Duration) (census, error) {
 	c, began := make(census, len(hosts)), time.Now()
 	err := await(ctx, "every vgroup has two replicas in sync", timeout, func(ctx context.Context) (ok bool, err error) {
 		for i, h := range hosts {
@@ -137,7 +137,7 @@ func (s *scenario) census(ctx context.Context, hosts []*process, timeout time.Du
 
 // showCensus takes a census and prints the share of each host.
 func (s *scenario) showCensus(ctx context.Context, hosts []*process) (census, error) {
-	c, err := s.census(ctx, hosts, censusTimeout)
+	c, err := s.takeCensus(ctx, hosts, censusTimeout)
 	if err != nil {
 		return nil, err
 	}

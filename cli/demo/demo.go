@@ -383,7 +383,7 @@ func (s *scenario) verify(ctx context.Context) error {
 	total := numbered + s.machine.acked.Load()
 	s.logf("rows acknowledged    %d (%d numbered, %d with this machine's metrics)", total, numbered, s.machine.acked.Load())
 
-	c, err := s.census(ctx, s.rig.hosts, catchUpTimeout)
+	c, err := s.takeCensus(ctx, s.rig.hosts, catchUpTimeout)
 	if err != nil {
 		return err
 	}

@@ -50,7 +50,7 @@ func (s *scenario) grow(ctx context.Context) error {
 	s.logf("starting %d writes per second of %d rows each; measuring with two hosts", steadyRate, steadyRows)
 	var phases []phase
 	err := l.during(ctx, func(ctx context.Context) (err error) {
-		phases, err = s.phases(ctx)
+		phases, err = s.runPhases(ctx)
 		return err
 	})
 	if err != nil {
@@ -60,9 +60,9 @@ func (s *scenario) grow(ctx context.Context) error {
 	return s.verifyGrowth(ctx, l)
 }
 
-// phases measures two hosts, adds two more, waits for rebalancing, and measures all four. It
+// runPhases measures two hosts, adds two more, waits for rebalancing, and measures all four. It
 // returns the three intervals.
-func (s *scenario) phases(ctx context.Context) ([]phase, error) {
+func (s *scenario) runPhases(ctx context.Context) ([]phase, error) {
 	if err := loop.Pause(ctx, warmUp+measureDuration); err != nil {
 		return nil, err
 	}

@@ -71,7 +71,7 @@ func (ps *pairScenario) run(ctx context.Context, dir string) error {
 		return err
 	}
 	ps.logf("both clusters write to the same tables")
-	if err := ps.writeDuring(ctx, ps.east, ps.outage); err != nil {
+	if err := ps.writeDuring(ctx, ps.east, ps.runOutage); err != nil {
 		return err
 	}
 	return ps.verify(ctx)
@@ -151,13 +151,13 @@ func (ps *pairScenario) writeDuring(ctx context.Context, s *site, meanwhile func
 
 func pause(ctx context.Context) error { return loop.Pause(ctx, steadyPeriod) }
 
-// outage kills and restarts the west cluster while the east one takes writes. The west's clients
+// runOutage kills and restarts the west cluster while the east one takes writes. The west's clients
 // write only before and after the outage.
-func (ps *pairScenario) outage(ctx context.Context) (err error) {
+func (ps *pairScenario) runOutage(ctx context.Context) (err error) {
 	if err := ps.writeDuring(ctx, ps.west, pause); err != nil {
 		return err
 	}
-	if ps.west.beforeKill, err = ps.west.pipeCounters(ctx); err != nil {
+	if ps.west.beforeKill, err = ps.west.readPipeCounters(ctx); err != nil {
 		return err
 	}
 	at, before := time.Now(), ps.east.written()
@@ -175,7 +175,7 @@ func (ps *pairScenario) outage(ctx context.Context) (err error) {
 	if err := ps.west.start(ps.west.processes()...); err != nil {
 		return err
 	}
-	if _, err := ps.west.rows(ctx); err != nil { // blocks until masters are elected
+	if _, err := ps.west.countRows(ctx); err != nil { // blocks until masters are elected
 		return err
 	}
 	ps.logf("both clusters write again, without manual intervention")
@@ -224,8 +224,8 @@ Logs and configuration are in %[4]s. Stop and remove them with
 // that the pipe has filtered out because the other site already has them.
 type pipeCounters struct{ sent, stored, filtered int64 }
 
-// pipeCounters returns the pipe's counters since the site was last started.
-func (s *site) pipeCounters(ctx context.Context) (n pipeCounters, _ error) {
+// readPipeCounters returns the pipe's counters since the site was last started.
+func (s *site) readPipeCounters(ctx context.Context) (n pipeCounters, _ error) {
 	rows, err := s.client.Query(ctx, "SHOW REPLICATION METRICS")
 	if err != nil {
 		return n, fmt.Errorf("read replication metrics of the %s cluster: %w", s.name, err)
@@ -248,8 +248,8 @@ func (s *site) written() (rows int64) {
 	return rows
 }
 
-// rows returns the number of rows that the site stores.
-func (s *site) rows(ctx context.Context) (total int64, _ error) {
+// countRows returns the number of rows that the site stores.
+func (s *site) countRows(ctx context.Context) (total int64, _ error) {
 	for w := range writers {
 		rows, err := s.client.Query(ctx, fmt.Sprintf("SELECT COUNT(*) FROM "+tableName, w))
 		if err != nil {
@@ -274,14 +274,14 @@ type siteResults struct {
 // measureEcho writes only to other and returns the counters of s. Any row that s sends meanwhile is an
 // echo.
 func (ps *pairScenario) measureEcho(ctx context.Context, s, other *site) (pipeCounters, error) {
-	before, err := s.pipeCounters(ctx)
+	before, err := s.readPipeCounters(ctx)
 	if err != nil {
 		return pipeCounters{}, err
 	}
 	if err := errors.Join(ps.writeDuring(ctx, other, pause), ps.awaitSync(ctx)); err != nil {
 		return pipeCounters{}, err
 	}
-	after, err := s.pipeCounters(ctx)
+	after, err := s.readPipeCounters(ctx)
 	// own is the number of sent rows that are not echoes. before.sent is too low if a host reported
 	// its counters late, so own is at least the rows that s had to send since its last start.
 	own := max(before.sent, s.written()-s.beforeKill.sent)
@@ -298,12 +298,12 @@ func (ps *pairScenario) collectResults(ctx context.Context, s *site, f *siteResu
 		}
 		f.lost += missing
 	}
-	pipe, err := s.pipeCounters(ctx)
+	pipe, err := s.readPipeCounters(ctx)
 	if err != nil {
 		return err
 	}
 	f.written, f.delivered = s.written(), s.beforeKill.stored+pipe.stored
-	if f.rows, err = s.rows(ctx); err != nil {
+	if f.rows, err = s.countRows(ctx); err != nil {
 		return err
 	}
 	f.checksum, err = s.client.Checksum(ctx, database, math.MinInt64)

@@ -28,19 +28,19 @@ func (p pipe) shipsAll() bool { return strings.HasPrefix(p.databases, "*") }
 
 // needsMorePrivileges reports whether opts may need privileges that the account of p lacks.
 func (opts StartOptions) needsMorePrivileges(p pipe) bool {
-	return opts.Users && !p.users || !p.shipsAll() && (opts.All || len(opts.Databases) > 0)
+	return opts.Users && !p.copiesUsers || !p.shipsAll() && (opts.All || len(opts.Databases) > 0)
 }
 
 // accountsAt lists the dedicated accounts of the pipe at its sink.
 func (p pipe) accountsAt(ctx context.Context, sink *cluster) ([]string, error) {
-	names, err := sink.names(ctx, "SHOW USERS")
+	names, err := sink.queryNames(ctx, "SHOW USERS")
 	return slices.DeleteFunc(names, func(name string) bool {
 		return !sql.IsPipeAccount(name) || !strings.HasPrefix(name, sql.PipeAccountPrefix(p.source.id, p.name))
 	}), err
 }
 
-// names returns the column "name" of a result.
-func (c *cluster) names(ctx context.Context, statement string) (names []string, _ error) {
+// queryNames returns the column "name" of a result.
+func (c *cluster) queryNames(ctx context.Context, statement string) (names []string, _ error) {
 	rows, err := c.query(ctx, statement)
 	for _, r := range rows {
 		names = append(names, r["name"])
@@ -67,7 +67,7 @@ func (opts StartOptions) planAccount(ctx context.Context, s *step, sink *cluster
 	if err != nil {
 		return nil, err
 	}
-	databases, err := sink.names(ctx, "SHOW DATABASES")
+	databases, err := sink.queryNames(ctx, "SHOW DATABASES")
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +92,7 @@ func (opts StartOptions) grantStatements(p pipe, account string, existing []stri
 	grant := func(database string) {
 		statements = append(statements, (&sql.Grant{Privilege: sql.Replication, On: sql.Scope{Database: database}, User: account}).String())
 	}
-	creates, users := opts.All || p.shipsAll(), opts.Users || p.users
+	creates, users := opts.All || p.shipsAll(), opts.Users || p.copiesUsers
 	if creates {
 		grant("")
 	} else {

@@ -86,7 +86,7 @@ func (c *cluster) resolve(ctx context.Context) error {
 		if endPoint, err = httpEndPoint(ctx, pinger, a); err == nil {
 			c.Config.EndPoints, c.hostArgs[endPoint] = append(c.Config.EndPoints, endPoint), c.Hosts[i]
 		} else {
-			c.unreachable = append(c.unreachable, a.String())
+			c.skippedHosts = append(c.skippedHosts, a.String())
 		}
 	}
 	if len(c.Config.EndPoints) == 0 {
@@ -137,16 +137,16 @@ func probeHTTPPort(ctx context.Context, a address) string {
 }
 
 // discoverHosts asks the cluster for its data hosts and records all of them in c.aliases. It adds
-// those that the operator did not name to c.urls, if they respond. Later commands know only the
+// those that the operator did not name to c.pipeURLs, if they respond. Later commands know only the
 // URLs that a pipe stores, so this lets them reach the sink while one of its hosts is down.
 //
-// c.urls is not extended if the operator gave URLs or no hosts at all. An account without SYSINFO
+// c.pipeURLs is not extended if the operator gave URLs or no hosts at all. An account without SYSINFO
 // discovers nothing. Only the first call has an effect.
 func (c *cluster) discoverHosts(ctx context.Context) {
-	if c.discovered {
+	if c.discoveryDone {
 		return
 	}
-	c.discovered = true
+	c.discoveryDone = true
 	var named []string
 	known := &client.Status{}
 	for _, host := range c.Config.EndPoints {
@@ -154,7 +154,7 @@ func (c *cluster) discoverHosts(ctx context.Context) {
 			named, known = append(named, s.EndPoint), s
 		}
 	}
-	literal := len(c.Hosts) == 0 || strings.Contains(c.Hosts[0], "://")
+	keepURLs := len(c.Hosts) == 0 || strings.Contains(c.Hosts[0], "://")
 	for _, m := range known.Machines {
 		a, err := parseAddress(m.EndPoint)
 		if err != nil || m.Name == "arbitrator" {
@@ -162,13 +162,13 @@ func (c *cluster) discoverHosts(ctx context.Context) {
 		}
 		a.port = cmp.Or(probeHTTPPort(ctx, a), fmt.Sprint(conf.DefaultHTTPPort))
 		c.aliases = append(c.aliases, "http://"+a.String(), "https://"+a.String())
-		if literal || slices.Contains(named, m.EndPoint) || slices.Contains(c.urls, c.url(a.String())) || len(c.urls) >= maxSinkHosts {
+		if keepURLs || slices.Contains(named, m.EndPoint) || slices.Contains(c.pipeURLs, c.url(a.String())) || len(c.pipeURLs) >= maxSinkHosts {
 			continue
 		}
 		if s, err := c.client.Status(ctx, a.String()); err == nil && s.Cluster == known.Cluster {
-			c.urls = append(c.urls, c.url(a.String()))
+			c.pipeURLs = append(c.pipeURLs, c.url(a.String()))
 		} else {
-			c.unreachable = union(c.unreachable, []string{m.EndPoint})
+			c.skippedHosts = union(c.skippedHosts, []string{m.EndPoint})
 		}
 	}
 }

@@ -29,7 +29,7 @@ type pair struct {
 // The clusters need not be joined by a pipe. If fix is true, Check runs the safe remedies and
 // compares again. It prints the findings and returns the worst verdict.
 func (t *Tool) Check(ctx context.Context, ids, databases []string, fix bool) (Verdict, error) {
-	pairs, err := t.pairs(ctx, ids, databases)
+	pairs, err := t.openPairs(ctx, ids, databases)
 	if err != nil {
 		return 0, err
 	}
@@ -76,8 +76,8 @@ func (t *Tool) printFinding(f finding, p pair, repeated bool) {
 	}
 }
 
-// pairs connects to the clusters to compare, and returns one pair for each distinct sink.
-func (t *Tool) pairs(ctx context.Context, ids, databases []string) (pairs []pair, _ error) {
+// openPairs connects to the clusters to compare, and returns one pair for each distinct sink.
+func (t *Tool) openPairs(ctx context.Context, ids, databases []string) (pairs []pair, _ error) {
 	source, chosen, err := t.outgoingPipes(ctx)
 	if err == nil && (len(ids) > 0 || len(t.Sink.Hosts) == 0) {
 		chosen, err = pick(chosen, ids)
@@ -92,7 +92,7 @@ func (t *Tool) pairs(ctx context.Context, ids, databases []string) (pairs []pair
 		if slices.ContainsFunc(pairs, func(seen pair) bool { return p.hasSink(seen.sides[1]) }) {
 			continue
 		}
-		sink, err := t.sinkOf(ctx, p)
+		sink, err := t.openSink(ctx, p)
 		if err != nil {
 			return nil, err
 		}
@@ -122,7 +122,7 @@ func onBoth[T any](p pair, ask func(*cluster) (T, error)) (answers [2]T, _ error
 
 // compare compares the two sides. done lists the remedies that --fix has just run.
 func (p pair) compare(ctx context.Context, done []remedy) ([]finding, error) {
-	sides, err := onBoth(p, func(c *cluster) (inventory, error) { return c.inventory(ctx) })
+	sides, err := onBoth(p, func(c *cluster) (inventory, error) { return c.readInventory(ctx) })
 	if err != nil {
 		return nil, err
 	}
@@ -154,7 +154,7 @@ func (p pair) compare(ctx context.Context, done []remedy) ([]finding, error) {
 // the contents, to detect writes that were in transit meanwhile.
 func (p pair) compareDatabase(ctx context.Context, c *comparison, db string) (err error) {
 	var t traffic
-	if t.before, err = streamsOf(ctx, p.pipes, []string{db}); err != nil {
+	if t.before, err = readFlows(ctx, p.pipes, []string{db}); err != nil {
 		return err
 	}
 	for _, f := range t.before {
@@ -164,11 +164,11 @@ func (p pair) compareDatabase(ctx context.Context, c *comparison, db string) (er
 		return nil
 	}
 	oldest, recent := bounds(time.Now(), c.sides[0].databases[db], c.sides[1].databases[db])
-	has, err := onBoth(p, func(side *cluster) (contents, error) { return side.contents(ctx, db, oldest, recent) })
+	has, err := onBoth(p, func(side *cluster) (contents, error) { return side.readContents(ctx, db, oldest, recent) })
 	if err != nil {
 		return err
 	}
-	if t.after, err = streamsOf(ctx, p.pipes, []string{db}); err != nil {
+	if t.after, err = readFlows(ctx, p.pipes, []string{db}); err != nil {
 		return err
 	}
 	if resyncFailed := c.compareContents(db, has, t); resyncFailed {
@@ -210,7 +210,7 @@ func (t *Tool) fix(ctx context.Context, p pair, findings []finding) ([]finding, 
 	if len(done) == 0 {
 		return findings, nil
 	}
-	flows, err := streamsOf(ctx, p.pipes, p.databases)
+	flows, err := readFlows(ctx, p.pipes, p.databases)
 	for _, f := range flows {
 		if f.worst()["status"] != paused { // restart it, or it finds a new database only at its next retry
 			err = cmp.Or(err, f.source.exec(ctx, (&sql.SwitchPipe{Name: f.name, Databases: []string{f.database}}).String()))

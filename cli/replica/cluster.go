@@ -46,8 +46,8 @@ var ErrUnreachable = errors.New("is unreachable")
 //
 // The address fields derive from one another. For example, the operator writes -t b1:6030, which is
 // stored in Hosts. resolve finds that host's HTTP port, and stores b1:6041 in Config.EndPoints for
-// the tool's own requests. open stores http://b1:6041 in urls, for a pipe to connect to. Later,
-// discoverHosts may add the cluster's other hosts to urls.
+// the tool's own requests. open stores http://b1:6041 in pipeURLs, for a pipe to connect to. Later,
+// discoverHosts may add the cluster's other hosts to pipeURLs.
 type cluster struct {
 	Access // a copy, whose Config is completed by open
 
@@ -56,11 +56,11 @@ type cluster struct {
 	id     string // the cluster ID; empty if the account may not read it
 	client *client.Client
 
-	urls        []string // the addresses to store in a pipe to this cluster
-	unreachable []string // hosts left out of urls because no working HTTP port was found
+	pipeURLs     []string // the addresses to store in a pipe to this cluster
+	skippedHosts []string // hosts left out of pipeURLs because no working HTTP port was found
 
-	hostArgs   map[string]string // the element of Hosts for each end point
-	discovered bool              // discoverHosts has run
+	hostArgs      map[string]string // maps each of Config.EndPoints back to its element of Hosts
+	discoveryDone bool              // discoverHosts has run
 	// aliases holds the URLs of all data hosts under the names that the cluster itself uses. They
 	// serve only to recognize an existing pipe that was created with those names.
 	aliases []string
@@ -83,7 +83,7 @@ func (t *Tool) open(ctx context.Context, role string, a Access) (*cluster, error
 	c.Config.User = cmp.Or(c.Config.User, superUser) // the unix socket logs in as root without a name
 	t.opened = append(t.opened, c)
 	for _, host := range c.Config.EndPoints {
-		c.urls = append(c.urls, c.url(host))
+		c.pipeURLs = append(c.pipeURLs, c.url(host))
 	}
 	rows, err := c.query(ctx, "SHOW CLUSTER")
 	if len(rows) > 0 {

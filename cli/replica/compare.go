@@ -269,10 +269,10 @@ func bounds(now time.Time, a, b database) (oldest, recent int64) {
 	return max(seconds, math.MinInt64/perSecond) * perSecond, now.Add(-recentWindow).Unix() * perSecond
 }
 
-// contents reads the table definitions of db, and the checksums of its rows in [oldest, recent) and
+// readContents reads the table definitions of db, and the checksums of its rows in [oldest, recent) and
 // from recent on.
-func (c *cluster) contents(ctx context.Context, db string, oldest, recent int64) (has contents, err error) {
-	if has.tables, err = c.definitions(ctx, db); err != nil {
+func (c *cluster) readContents(ctx context.Context, db string, oldest, recent int64) (has contents, err error) {
+	if has.tables, err = c.readDefinitions(ctx, db); err != nil {
 		return has, err
 	}
 	if has.settled, err = c.client.ChecksumBetween(ctx, db, oldest, recent); err == nil {

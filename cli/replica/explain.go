@@ -29,25 +29,25 @@ type tableInfo struct {
 
 // readTables reads the tables of db. It counts only rows with timestamps at or after oldest.
 func (c *cluster) readTables(ctx context.Context, db string, oldest int64) (tableSet, error) {
-	defined, err := c.definitions(ctx, db)
+	defined, err := c.readDefinitions(ctx, db)
 	r, all := reader{c, err}, tableSet{map[string]tableInfo{}, map[string]bool{}}
 	rows, tags, inDatabase := map[string]int{}, map[string][]string{}, " WHERE db_name = "+literal(db)
 	for name, fields := range defined {
 		all.tables[name] = tableInfo{fields: fields}
 		count := fmt.Sprintf("SELECT tbname, COUNT(*) AS n FROM %s.%s WHERE %s >= %d GROUP BY tbname", quoted(db), quoted(name), quoted(fields[0].name), oldest)
-		for _, t := range r.rows(ctx, count) {
+		for _, t := range r.queryRows(ctx, count) {
 			rows[t["tbname"]] = t.count("n")
 		}
 	}
-	for _, t := range r.rows(ctx, "SELECT * FROM information_schema.ins_tags"+inDatabase) {
+	for _, t := range r.queryRows(ctx, "SELECT * FROM information_schema.ins_tags"+inDatabase) {
 		tags[t["table_name"]] = append(tags[t["table_name"]], t["tag_name"]+"="+t["tag_value"])
 	}
-	for _, t := range r.rows(ctx, "SELECT * FROM information_schema.ins_tables"+inDatabase) {
+	for _, t := range r.queryRows(ctx, "SELECT * FROM information_schema.ins_tables"+inDatabase) {
 		name := t["table_name"]
 		slices.Sort(tags[name])
 		all.tables[name] = tableInfo{t["stable_name"], rows[name], strings.Join(tags[name], ", "), defined[name]}
 	}
-	for _, t := range r.rows(ctx, "SHOW "+quoted(db)+".DROPPED TABLES") {
+	for _, t := range r.queryRows(ctx, "SHOW "+quoted(db)+".DROPPED TABLES") {
 		all.trash[t["name"]] = true
 	}
 	return all, r.err

@@ -59,49 +59,49 @@ type reader struct {
 	err error
 }
 
-// rows runs a query and returns its rows. After an error it does nothing and returns nil.
-func (r *reader) rows(ctx context.Context, statement string) (rows []record) {
+// queryRows runs a query and returns its rows. After an error it does nothing and returns nil.
+func (r *reader) queryRows(ctx context.Context, statement string) (rows []record) {
 	if r.err == nil {
 		rows, r.err = r.query(ctx, statement)
 	}
 	return rows
 }
 
-// inventory reads the databases, users and settings of c. It omits the accounts that were created
+// readInventory reads the databases, users and settings of c. It omits the accounts that were created
 // for pipes, because each exists in only one cluster.
-func (c *cluster) inventory(ctx context.Context) (inventory, error) {
+func (c *cluster) readInventory(ctx context.Context) (inventory, error) {
 	r, inv := reader{cluster: c}, inventory{
 		host: c.name, databases: map[string]database{}, trash: map[string]bool{}, notOwned: map[string]bool{}, shipped: map[string]bool{},
 		users: map[string]string{}, grants: map[grant]bool{}, settings: map[string]string{},
 	}
-	for _, db := range r.rows(ctx, "SHOW DROPPED DATABASES") { // fails for an account that would see only part of the inventory
+	for _, db := range r.queryRows(ctx, "SHOW DROPPED DATABASES") { // fails for an account that would see only part of the inventory
 		inv.trash[db["name"]] = true
 	}
-	for _, db := range r.rows(ctx, "SHOW DATABASES") {
-		for _, row := range r.rows(ctx, "SHOW CREATE DATABASE "+quoted(db["name"])) {
+	for _, db := range r.queryRows(ctx, "SHOW DATABASES") {
+		for _, row := range r.queryRows(ctx, "SHOW CREATE DATABASE "+quoted(db["name"])) {
 			inv.databases[db["name"]], r.err = parseDatabase(row["create database"])
 		}
 	}
-	for _, db := range r.rows(ctx, "SHOW REPLICATION DATABASES") {
+	for _, db := range r.queryRows(ctx, "SHOW REPLICATION DATABASES") {
 		inv.notOwned[db["db_name"]], inv.shipped[db["db_name"]] = db["schema_owner"] != "local", db["enabled"] == "1"
 	}
-	for _, u := range r.rows(ctx, "SHOW USERS") {
+	for _, u := range r.queryRows(ctx, "SHOW USERS") {
 		if !sql.IsPipeAccount(u["name"]) {
 			inv.users[u["name"]] = fmt.Sprintf("ENABLE %s SYSINFO %s CREATEDB %s", u["enable"], u["sysinfo"], u["createdb"])
 		}
 	}
-	for _, g := range r.rows(ctx, "SHOW GRANTS") {
+	for _, g := range r.queryRows(ctx, "SHOW GRANTS") {
 		on := sql.Scope{Database: strings.TrimPrefix(g["db_name"], "*"), Table: g["table_name"]}
 		inv.grants[grant{g["user_name"], strings.ToUpper(g["privilege"]), on}] = true
 	}
 	maps.DeleteFunc(inv.grants, func(g grant, _ bool) bool { return sql.IsPipeAccount(g.user) })
-	for _, v := range r.rows(ctx, "SHOW VARIABLES") {
+	for _, v := range r.queryRows(ctx, "SHOW VARIABLES") {
 		inv.settings[v["name"]] = v["value"]
 	}
 	for _, name := range hostSpecificSettings {
 		delete(inv.settings, name)
 	}
-	inv.replicas = len(r.rows(ctx, "SHOW MNODES"))
+	inv.replicas = len(r.queryRows(ctx, "SHOW MNODES"))
 	return inv, r.err
 }
 
@@ -139,15 +139,15 @@ func (d definitions) add(table, name, typ, length, note string) {
 	d[table] = append(d[table], f)
 }
 
-// definitions reads the columns and tags of the super tables and plain tables in db.
-func (c *cluster) definitions(ctx context.Context, db string) (definitions, error) {
+// readDefinitions reads the columns and tags of the super tables and plain tables in db.
+func (c *cluster) readDefinitions(ctx context.Context, db string) (definitions, error) {
 	r, all := reader{cluster: c}, definitions{}
-	for _, s := range r.rows(ctx, "SHOW "+quoted(db)+".STABLES") {
-		for _, f := range r.rows(ctx, "DESCRIBE "+quoted(db)+"."+quoted(s["stable_name"])) {
+	for _, s := range r.queryRows(ctx, "SHOW "+quoted(db)+".STABLES") {
+		for _, f := range r.queryRows(ctx, "DESCRIBE "+quoted(db)+"."+quoted(s["stable_name"])) {
 			all.add(s["stable_name"], f["field"], f["type"], f["length"], f["note"])
 		}
 	}
-	for _, f := range r.rows(ctx, "SELECT * FROM information_schema.ins_columns WHERE table_type = 'NORMAL_TABLE' AND db_name = "+literal(db)) {
+	for _, f := range r.queryRows(ctx, "SELECT * FROM information_schema.ins_columns WHERE table_type = 'NORMAL_TABLE' AND db_name = "+literal(db)) {
 		_, length, _ := strings.Cut(strings.TrimSuffix(f["col_type"], ")"), "(")
 		all.add(f["table_name"], f["col_name"], f["col_type"], cmp.Or(length, f["col_length"]), "")
 	}

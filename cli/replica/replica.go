@@ -47,10 +47,10 @@ type pipe struct {
 	sinkCluster string   // the cluster ID of the sink; empty if unknown
 	databases   string   // comma-separated, as in SHOW PIPES
 	user        string   // account at the sink; empty for a new pipe
-	users       bool     // the pipe copies users and grants
+	copiesUsers bool     // the pipe copies users and grants
 }
 
-func (c *cluster) pipes(ctx context.Context) ([]pipe, error) {
+func (c *cluster) listPipes(ctx context.Context) ([]pipe, error) {
 	rows, err := c.query(ctx, "SHOW PIPES")
 	var list []pipe
 	for _, r := range rows {
@@ -63,13 +63,13 @@ func (c *cluster) pipes(ctx context.Context) ([]pipe, error) {
 // hasSink reports whether c is the sink of p, by cluster ID or by address.
 func (p pipe) hasSink(c *cluster) bool {
 	return p.sinkCluster != "" && p.sinkCluster == c.id ||
-		slices.ContainsFunc(p.urls, func(url string) bool { return slices.Contains(c.urls, url) || slices.Contains(c.aliases, url) })
+		slices.ContainsFunc(p.urls, func(url string) bool { return slices.Contains(c.pipeURLs, url) || slices.Contains(c.aliases, url) })
 }
 
 // pipesTo returns the pipes from c to sink.
 func (c *cluster) pipesTo(ctx context.Context, sink *cluster) ([]pipe, error) {
 	sink.discoverHosts(ctx)
-	all, err := c.pipes(ctx)
+	all, err := c.listPipes(ctx)
 	return slices.DeleteFunc(all, func(p pipe) bool { return !p.hasSink(sink) }), err
 }
 
@@ -100,7 +100,7 @@ func (t *Tool) outgoingPipes(ctx context.Context) (*cluster, []pipe, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	all, err := source.pipes(ctx)
+	all, err := source.listPipes(ctx)
 	return source, all, err
 }
 
@@ -126,7 +126,7 @@ func (t *Tool) withReverse(ctx context.Context, pipes []pipe) ([]pipe, error) {
 		if slices.ContainsFunc(seen, p.hasSink) {
 			continue
 		}
-		sink, err := t.sinkOf(ctx, p)
+		sink, err := t.openSink(ctx, p)
 		if err != nil {
 			return nil, fmt.Errorf("%w. Nothing was changed; without --both only the source is contacted", err)
 		}
@@ -142,8 +142,8 @@ func (t *Tool) withReverse(ctx context.Context, pipes []pipe) ([]pipe, error) {
 	return pipes, nil
 }
 
-// sinkOf opens a new connection to the sink of p.
-func (t *Tool) sinkOf(ctx context.Context, p pipe) (*cluster, error) {
+// openSink opens a new connection to the sink of p.
+func (t *Tool) openSink(ctx context.Context, p pipe) (*cluster, error) {
 	access, err := t.Sink.forPipe(p)
 	if err != nil {
 		return nil, err

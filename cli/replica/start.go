@@ -57,7 +57,7 @@ func (t *Tool) Start(ctx context.Context, opts StartOptions) error {
 	}
 	for _, p := range pipes {
 		all := opts.All || p.shipsAll() || p.databases == "" && len(opts.Databases) == 0
-		if sink := t.openedSink(p); sink != nil && (opts.Users || p.users) && !p.awaitUsers(ctx, sink, all) {
+		if sink := t.openedSink(p); sink != nil && (opts.Users || p.copiesUsers) && !p.awaitUsers(ctx, sink, all) {
 			fmt.Fprintf(t.Log, "%s still lacks some users or grants, or they could not be compared: tnode replica check lists them.\n", sink.name)
 		}
 	}
@@ -73,10 +73,10 @@ const usersTimeout = 12 * time.Second
 func (p pipe) awaitUsers(ctx context.Context, sink *cluster, all bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, usersTimeout)
 	defer cancel()
-	want, err := p.source.inventory(ctx)
+	want, err := p.source.readInventory(ctx)
 	maps.DeleteFunc(want.grants, func(g grant, _ bool) bool { return !want.shipped[g.on.Database] && (g.on.Database != "" || !all) })
 	for ; err == nil; err = loop.Pause(ctx, pollInterval) {
-		have, err := sink.inventory(ctx)
+		have, err := sink.readInventory(ctx)
 		if err != nil {
 			return false
 		}
@@ -124,7 +124,7 @@ func (t *Tool) additionKeys(ctx context.Context, opts StartOptions, s *step, exp
 	}
 	sink := t.openedSink(s.pipe)
 	if sink == nil {
-		if sink, err = t.sinkOf(ctx, s.pipe); err != nil {
+		if sink, err = t.openSink(ctx, s.pipe); err != nil {
 			return nil, fmt.Errorf("change the account of pipe %s: %w", s.name, err)
 		}
 	}
@@ -150,12 +150,12 @@ func (t *Tool) planJoin(ctx context.Context, opts StartOptions) ([]step, error) 
 	}
 	var sinkPipes []pipe
 	if t.Both {
-		if sinkPipes, err = sink.pipes(ctx); err != nil {
+		if sinkPipes, err = sink.listPipes(ctx); err != nil {
 			return nil, err
 		}
 	}
 	newName := newPipeName(source.id+sink.id, namesOf(slices.Concat(sourcePipes, sinkPipes)))
-	forward, err := opts.join(ctx, source, t.discoverAndLog(ctx, sink), sourcePipes, newName)
+	forward, err := opts.planDirection(ctx, source, t.discoverAndLog(ctx, sink), sourcePipes, newName)
 	if err != nil {
 		return nil, err
 	}
@@ -165,25 +165,25 @@ func (t *Tool) planJoin(ctx context.Context, opts StartOptions) ([]step, error) 
 	if !slices.Contains(namesOf(sinkPipes), forward.name) {
 		newName = forward.name
 	}
-	reverse, err := opts.join(ctx, sink, t.discoverAndLog(ctx, source), sinkPipes, newName)
+	reverse, err := opts.planDirection(ctx, sink, t.discoverAndLog(ctx, source), sinkPipes, newName)
 	return []step{forward, reverse}, cmp.Or(err, opts.findDatabases(ctx, source, sink))
 }
 
 // discoverAndLog calls c.discoverHosts, logs the hosts that did not respond, and returns c.
 func (t *Tool) discoverAndLog(ctx context.Context, c *cluster) *cluster {
 	c.discoverHosts(ctx)
-	for _, host := range c.unreachable {
+	for _, host := range c.skippedHosts {
 		fmt.Fprintf(t.Log, "%s is unreachable and was skipped: run this command again when it is reachable.\n", host)
 	}
 	return c
 }
 
-// join plans the pipe for one direction. have lists the existing pipes of from. newName is the name
+// planDirection plans the pipe for one direction. have lists the existing pipes of from. newName is the name
 // of a new pipe if opts.ID is empty.
 //
 // It updates the pipe named opts.ID, or else an existing pipe to the same sink. If there is
 // neither, it creates one.
-func (opts StartOptions) join(ctx context.Context, from, to *cluster, have []pipe, newName string) (step, error) {
+func (opts StartOptions) planDirection(ctx context.Context, from, to *cluster, have []pipe, newName string) (step, error) {
 	i := slices.IndexFunc(have, func(p pipe) bool { return p.name == opts.ID })
 	// A sink that was reinstalled at a new address is indistinguishable from another cluster.
 	// So a pipe moves to an unknown sink only with --sink-user, and only while it is not
@@ -196,22 +196,22 @@ func (opts StartOptions) join(ctx context.Context, from, to *cluster, have []pip
 		i = slices.IndexFunc(have, func(p pipe) bool { return p.hasSink(to) })
 	}
 	if i < 0 {
-		return opts.create(ctx, pipe{source: from, name: cmp.Or(opts.ID, newName), urls: to.urls}, to)
+		return opts.planNewPipe(ctx, pipe{source: from, name: cmp.Or(opts.ID, newName), urls: to.pipeURLs}, to)
 	}
 	s := step{pipe: have[i], result: "started"}
 	// Remove the addresses that are not known to belong to the sink: another machine may have them
 	// by now, and must not get a password. The rest keep their order, so that a repeated command
 	// changes nothing.
-	stale := func(url string) bool { return !slices.Contains(to.urls, url) }
-	s.urls = union(slices.DeleteFunc(slices.Clone(s.urls), stale), to.urls)
+	stale := func(url string) bool { return !slices.Contains(to.pipeURLs, url) }
+	s.urls = union(slices.DeleteFunc(slices.Clone(s.urls), stale), to.pipeURLs)
 	// Other hosts or another CA need the password again, and the tool does not know the old one.
 	keys, err := opts.planAccount(ctx, &s, to, to.CA != "" || !slices.Equal(s.urls, have[i].urls))
 	s.statements = append([]string{modifySink(s.name, to.withCA(append(keys, urlsKey(s.urls)))...)}, opts.additions(s.name)...)
 	return s, err
 }
 
-// create plans a new pipe.
-func (opts StartOptions) create(ctx context.Context, p pipe, to *cluster) (step, error) {
+// planNewPipe plans a new pipe.
+func (opts StartOptions) planNewPipe(ctx context.Context, p pipe, to *cluster) (step, error) {
 	s := step{pipe: p, result: "created"}
 	opts.All = len(opts.Databases) == 0
 	keys, err := opts.planAccount(ctx, &s, to, true)
@@ -237,7 +237,7 @@ func (opts StartOptions) additions(name string) (statements []string) {
 func (opts StartOptions) findDatabases(ctx context.Context, in ...*cluster) error {
 	missing := slices.Clone(opts.Databases)
 	for _, c := range in {
-		existing, err := c.names(ctx, "SHOW DATABASES")
+		existing, err := c.queryNames(ctx, "SHOW DATABASES")
 		if err != nil {
 			return err
 		}

@@ -17,9 +17,9 @@ import (
 // read SHOW REPLICATION STREAMS, which has one row per pipe and vgroup. A flow groups the rows of
 // one database in one pipe.
 
-// streamsOf returns the rows of SHOW REPLICATION STREAMS, grouped by pipe and database. Empty
+// readFlows returns the rows of SHOW REPLICATION STREAMS, grouped by pipe and database. Empty
 // databases means all.
-func streamsOf(ctx context.Context, pipes []pipe, databases []string) (all []flow, _ error) {
+func readFlows(ctx context.Context, pipes []pipe, databases []string) (all []flow, _ error) {
 	for _, p := range pipes {
 		rows, err := p.source.query(ctx, "SHOW REPLICATION STREAMS")
 		if err != nil {
@@ -88,7 +88,7 @@ func (t *Tool) Status(ctx context.Context, ids []string) error {
 	}
 	result := newTable("replica", "task", "source", "sink", "database", "status", "note")
 	for _, p := range pipes {
-		flows, err := streamsOf(ctx, []pipe{p}, nil)
+		flows, err := readFlows(ctx, []pipe{p}, nil)
 		if err != nil {
 			return err
 		}
@@ -118,7 +118,7 @@ func (t *Tool) Diff(ctx context.Context, ids, databases []string) error {
 	if err != nil {
 		return err
 	}
-	flows, err := streamsOf(ctx, pipes, databases)
+	flows, err := readFlows(ctx, pipes, databases)
 	if err != nil {
 		return err
 	}
@@ -162,7 +162,7 @@ const (
 func (t *Tool) awaitCaughtUp(ctx context.Context, pipes []pipe, databases []string) error {
 	lastHealthy, lastReport, last, waiting := time.Now(), time.Now(), "", backlog{}
 	for loop.Pause(ctx, pollInterval) == nil {
-		flows, err := streamsOf(ctx, pipes, databases)
+		flows, err := readFlows(ctx, pipes, databases)
 		if err != nil && ctx.Err() == nil {
 			return err
 		} else if err != nil {

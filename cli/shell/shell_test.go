@@ -147,7 +147,7 @@ func TestTable(t *testing.T) {
 	out.Reset()
 	list := &table{out: bufio.NewWriter(&out), columns: columns}
 	for i, row := range data[:2] {
-		list.fields(i+1, list.texts(row, nil))
+		list.writeVertical(i+1, list.appendTexts(row, nil))
 	}
 	list.out.Flush()
 	want = "" +

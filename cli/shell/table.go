@@ -35,14 +35,14 @@ func Table(out io.Writer, from rows) (count int) {
 	defer t.out.Flush() //nolint:errcheck // a failure means that the reader is gone
 	var first [][]string
 	for len(first) < sampleRows && from.Next() {
-		first = append(first, t.texts(from.Row(), nil))
+		first = append(first, t.appendTexts(from.Row(), nil))
 	}
-	show := t.row
+	show := t.writeRow
 	if t.measure(first); terminalWidth(out) > 0 && t.width() > terminalWidth(out) {
-		show = t.fields
+		show = t.writeVertical
 	} else {
-		t.head()
-		defer t.line("└", "┴", "┘")
+		t.writeHeader()
+		defer t.writeBorder("└", "┴", "┘")
 	}
 	for _, cells := range first {
 		count++
@@ -51,7 +51,7 @@ func Table(out io.Writer, from rows) (count int) {
 	var cells []string
 	for from.Next() {
 		count++
-		cells = t.texts(from.Row(), cells[:0])
+		cells = t.appendTexts(from.Row(), cells[:0])
 		show(count, cells)
 	}
 	return count
@@ -77,8 +77,8 @@ type table struct {
 	widths  []int // of each column, in terminal cells, without padding; they only grow
 }
 
-// texts appends the display form of each cell of row to the slice to.
-func (t *table) texts(row []any, to []string) []string {
+// appendTexts appends the display form of each cell of row to the slice to.
+func (t *table) appendTexts(row []any, to []string) []string {
 	for _, cell := range row {
 		if cell == nil {
 			to = append(to, "NULL")
@@ -115,18 +115,18 @@ func (t *table) put(s string) {
 	t.out.WriteString(s) //nolint:errcheck // a failure means that the reader is gone
 }
 
-func (t *table) head() {
+func (t *table) writeHeader() {
 	names := make([]string, len(t.columns))
 	for i, c := range t.columns {
 		names[i] = screen.Printable(c.Name)
 	}
-	t.line("┌", "┬", "┐")
-	t.row(0, names)
-	t.line("├", "┼", "┤")
+	t.writeBorder("┌", "┬", "┐")
+	t.writeRow(0, names)
+	t.writeBorder("├", "┼", "┤")
 }
 
-// line writes a horizontal border with the given corner and junction characters.
-func (t *table) line(left, middle, right string) {
+// writeBorder writes a horizontal border with the given corner and junction characters.
+func (t *table) writeBorder(left, middle, right string) {
 	t.put(left)
 	for i, w := range t.widths {
 		if i > 0 {
@@ -141,8 +141,8 @@ func (t *table) line(left, middle, right string) {
 
 const spaces = "                                                                "
 
-// row writes one table row, and widens the columns that are too narrow for it.
-func (t *table) row(_ int, cells []string) {
+// writeRow writes one table row, and widens the columns that are too narrow for it.
+func (t *table) writeRow(_ int, cells []string) {
 	for i, cell := range cells {
 		width := widthOf(cell)
 		t.widths[i] = max(t.widths[i], width)
@@ -155,8 +155,8 @@ func (t *table) row(_ int, cells []string) {
 	t.put("│\n")
 }
 
-// fields writes a row vertically, as one "name: value" line for each column.
-func (t *table) fields(number int, cells []string) {
+// writeVertical writes a row vertically, as one "name: value" line for each column.
+func (t *table) writeVertical(number int, cells []string) {
 	widest := 0
 	for _, c := range t.columns {
 		widest = max(widest, utf8.RuneCountInString(c.Name))

@@ -21,14 +21,14 @@ const maxShownDatabases = 12
 func Screen(s *client.Status, paint screen.Paint) string {
 	p := &page{at: s.At}
 	p.Paint = paint
-	p.head(s)
-	p.machines(s.Machines)
-	p.databases(s.Databases)
-	p.pipes(s.Pipes)
-	p.sources(s.Sources)
-	p.tasks(s.Tasks)
-	p.failovers(s.Failovers)
-	p.alarms(s.Alarms)
+	p.printSummary(s)
+	p.printMachines(s.Machines)
+	p.printDatabases(s.Databases)
+	p.printPipes(s.Pipes)
+	p.printSources(s.Sources)
+	p.printTasks(s.Tasks)
+	p.printFailovers(s.Failovers)
+	p.printAlarms(s.Alarms)
 	return p.String()
 }
 
@@ -38,8 +38,8 @@ type page struct {
 	at time.Time // when the status was taken; ages are relative to it
 }
 
-// head prints the summary: availability, data safety, and which machines may fail.
-func (p *page) head(s *client.Status) {
+// printSummary prints the summary: availability, data safety, and which machines may fail.
+func (p *page) printSummary(s *client.Status) {
 	p.Printf("cluster   %s, level %d\n", s.Cluster, s.Level)
 	p.Printf("seen by   dnode %d (%s) at %s\n\n", s.Dnode, s.EndPoint, s.At.Format(time.DateTime))
 	service := map[string]string{
@@ -59,8 +59,8 @@ func (p *page) head(s *client.Status) {
 	if s.Service != "none" {
 		p.Field("may fail", mayFail(s.Machines))
 	}
-	p.scrubs(s.Machines)
-	p.backups(s.Databases)
+	p.printScrubs(s.Machines)
+	p.printBackups(s.Databases)
 	for _, m := range s.Machines {
 		if !m.DrainedSince.IsZero() {
 			p.Field("drained", fmt.Sprintf("%s for %s: when the work is done, run tnode undrain %s",
@@ -69,8 +69,8 @@ func (p *page) head(s *client.Status) {
 	}
 }
 
-// backups shows the age of the least recently saved database, once any has been saved.
-func (p *page) backups(databases []client.Database) {
+// printBackups shows the age of the least recently saved database, once any has been saved.
+func (p *page) printBackups(databases []client.Database) {
 	var oldest time.Time
 	var never []string
 	for _, d := range databases {
@@ -92,8 +92,8 @@ func (p *page) backups(databases []client.Database) {
 	p.Field("backup", text)
 }
 
-// scrubs prints the scrub progress of each host that reports any.
-func (p *page) scrubs(machines []client.Machine) {
+// printScrubs prints the scrub progress of each host that reports any.
+func (p *page) printScrubs(machines []client.Machine) {
 	label := "scrub"
 	for _, m := range machines {
 		var words []string
@@ -181,7 +181,7 @@ func joinFirst(names []string, limit int) string {
 // once a second.
 const staleSeconds = 3
 
-func (p *page) machines(machines []client.Machine) {
+func (p *page) printMachines(machines []client.Machine) {
 	rows := [][]string{{"machine", "address", "state", "leads", ""}}
 	for _, m := range machines {
 		leads := fmt.Sprintf("%d of %d", m.Leads, m.Groups)
@@ -200,7 +200,7 @@ func (p *page) machines(machines []client.Machine) {
 	p.Table(rows)
 }
 
-func (p *page) databases(databases []client.Database) {
+func (p *page) printDatabases(databases []client.Database) {
 	slices.SortStableFunc(databases, func(a, b client.Database) int { return rank(a) - rank(b) })
 	rows := [][]string{{"database", "replicas", "vgroups", "master", "safety"}}
 	for _, d := range databases[:min(len(databases), maxShownDatabases)] {
@@ -229,7 +229,7 @@ func rank(d client.Database) int {
 // maxShownTasks is the maximum number of tasks listed. A rebalance may move a thousand groups.
 const maxShownTasks = 6
 
-func (p *page) tasks(list []client.Task) {
+func (p *page) printTasks(list []client.Task) {
 	if len(list) == 0 {
 		return
 	}
@@ -247,7 +247,7 @@ func (p *page) tasks(list []client.Task) {
 	}
 }
 
-func (p *page) failovers(list []client.Failover) {
+func (p *page) printFailovers(list []client.Failover) {
 	if len(list) == 0 {
 		return
 	}
@@ -261,7 +261,7 @@ func (p *page) failovers(list []client.Failover) {
 	p.Table(rows)
 }
 
-func (p *page) alarms(list []client.Alarm) {
+func (p *page) printAlarms(list []client.Alarm) {
 	if len(list) == 0 {
 		p.Printf("\nalarms    %s\n", p.Paint.Good("none"))
 		return
@@ -296,9 +296,9 @@ func GroupAlarms(list []client.Alarm) []client.Alarm {
 	return groups
 }
 
-// pipes prints a row for each outgoing pipe. Its diff is the number of log entries that the sink
+// printPipes prints a row for each outgoing pipe. Its diff is the number of log entries that the sink
 // lacks. Its runway is how much longer the WAL can be retained for it.
-func (p *page) pipes(list []client.Pipe) {
+func (p *page) printPipes(list []client.Pipe) {
 	if len(list) == 0 {
 		return
 	}
@@ -325,8 +325,8 @@ func (p *page) pipes(list []client.Pipe) {
 // dropped.
 const maxSourceIdle = 7 * 24 * time.Hour
 
-// sources prints a row for each incoming pipe. The streams of a pipe must be adjacent in list.
-func (p *page) sources(list []client.PipeSource) {
+// printSources prints a row for each incoming pipe. The streams of a pipe must be adjacent in list.
+func (p *page) printSources(list []client.PipeSource) {
 	rows := [][]string{{"incoming pipe", "from", "streams connected", "last delivery"}}
 	for len(list) > 0 {
 		newest, connected := list[0], 0

@@ -79,7 +79,7 @@ func (s *Insert) Read(table []Column, tc TimeContext, p Precision, into *Batches
 		return nil, 0, s.Err()
 	}
 	r := reader{p: &s.p, plan: b.plan, rows: &b.rows, first: b.rows.Len(), timeCtx: tc, precision: p}
-	r.groups()
+	r.parseGroups()
 	return r.rows, r.first, s.Err()
 }
 
@@ -95,8 +95,8 @@ type reader struct {
 	precision Precision
 }
 
-// groups parses (v, ...) (v, ...) ..., starting after the keyword VALUES.
-func (r *reader) groups() {
+// parseGroups parses (v, ...) (v, ...) ..., starting after the keyword VALUES.
+func (r *reader) parseGroups() {
 	p := r.p
 	if !p.skipText(" (") && !p.skipText("(") {
 		if p.advance(); !p.isSymbol("(") {
@@ -106,7 +106,7 @@ func (r *reader) groups() {
 	}
 	s, i := p.src, p.pos
 	for {
-		if i = r.group(s, i); i < 0 {
+		if i = r.parseGroup(s, i); i < 0 {
 			return
 		}
 		if i < len(s) && s[i] == '(' {
@@ -126,9 +126,9 @@ func (r *reader) groups() {
 	}
 }
 
-// group parses one value group that starts at s[i], just after the opening parenthesis. It returns
+// parseGroup parses one value group that starts at s[i], just after the opening parenthesis. It returns
 // the offset after the group, or a negative number on error.
-func (r *reader) group(s string, i int) int {
+func (r *reader) parseGroup(s string, i int) int {
 	for k := range r.plan {
 		c := &r.plan[k]
 		for i < len(s) && s[i] == ' ' {
@@ -160,7 +160,7 @@ func (r *reader) group(s string, i int) int {
 				continue
 			}
 		}
-		if i = r.value(c, i); i < 0 {
+		if i = r.parseValue(c, i); i < 0 {
 			return i
 		}
 	}
@@ -185,9 +185,9 @@ func plainString(s string, i int) int {
 	return len(s)
 }
 
-// value is the slow path of group. It parses one value of any kind at offset i, and its delimiter.
+// parseValue is the slow path of parseGroup. It parses one value of any kind at offset i, and its delimiter.
 // It returns the offset after the delimiter, or -1 on error.
-func (r *reader) value(c *slot, i int) int {
+func (r *reader) parseValue(c *slot, i int) int {
 	p := r.p
 	if c.values != nil && isNull(p.src[i:], c.delim) {
 		c.values.AppendNull()
@@ -196,7 +196,7 @@ func (r *reader) value(c *slot, i int) int {
 	p.pos = i
 	p.advance()
 	first := p.tok
-	v := r.constant()
+	v := r.parseConstant()
 	if p.err != nil {
 		if code := codeOf(p.err); code != CodeSyntax && code != CodeIncomplete {
 			p.err = r.annotate(p.err, c)
@@ -238,12 +238,12 @@ func isNull(s string, delim byte) bool {
 
 // annotate adds the current row number and the column name to err.
 func (r *reader) annotate(err error, c *slot) error {
-	return errorf(valueCode(codeOf(err)), "%s (row %d, column %s)", err, r.row(), c.column.Name)
+	return errorf(valueCode(codeOf(err)), "%s (row %d, column %s)", err, r.rowNumber(), c.column.Name)
 }
 
-// row returns the 1-based number of the value group being parsed. That group has filled only some
+// rowNumber returns the 1-based number of the value group being parsed. That group has filled only some
 // columns, so the shortest column gives the number of complete rows.
-func (r *reader) row() int {
+func (r *reader) rowNumber() int {
 	n := math.MaxInt
 	for i := range r.plan {
 		if v := r.plan[i].values; v != nil {
@@ -264,14 +264,14 @@ func (r *reader) badDelimiter(first token) {
 			few = "many"
 		}
 		p.fail(errorf(CodeColumnCount, "Illegal number of columns: too %s values in row %d, for %d columns, at \"%s\"",
-			few, r.row(), len(r.plan), clip(p.src[first.pos:])))
+			few, r.rowNumber(), len(r.plan), clip(p.src[first.pos:])))
 		return
 	}
 	p.unexpected()
 }
 
-// constant consumes and returns one value. NOW and TODAY yield TIMESTAMP values.
-func (r *reader) constant() Value {
+// parseConstant consumes and returns one value. NOW and TODAY yield TIMESTAMP values.
+func (r *reader) parseConstant() Value {
 	p := r.p
 	switch p.tok.kind {
 	case text:
@@ -286,13 +286,13 @@ func (r *reader) constant() Value {
 			return p.number(minus)
 		}
 	case word:
-		return r.wordConstant()
+		return r.parseWordConstant()
 	}
 	p.unexpected()
 	return Value{}
 }
 
-func (r *reader) wordConstant() Value {
+func (r *reader) parseWordConstant() Value {
 	p := r.p
 	switch {
 	case p.accept("null"):
