@@ -69,7 +69,8 @@ func (w *Writer) Table(t *Table) (int, error) {
 			}
 		}
 		written += w.packer.add(t, lo, hi, continued)
-		if lo, continued = hi, true; hi == 0 {
+		lo, continued = hi, true
+		if hi == 0 {
 			break
 		}
 	}

@@ -72,7 +72,8 @@ func (c *Client) advanceRoute(ctx context.Context, r *route, at *position, err e
 	// never fail over from a frozen cluster.
 	go func() {
 		unresponsive := c.Ping(context.WithoutCancel(ctx), suspect) != nil
-		if stay := (position{at.cluster, slices.Index(r.clusters[at.cluster], suspect), at.failed, ""}); unresponsive {
+		stay := position{at.cluster, slices.Index(r.clusters[at.cluster], suspect), at.failed, ""}
+		if unresponsive {
 			r.at.CompareAndSwap(at, to)
 		} else if stay != *at {
 			r.at.CompareAndSwap(at, &stay)

@@ -158,7 +158,8 @@ func (r *restoreState) restoreFrame(ctx context.Context, f backup.Frame, part ba
 		if err := r.wait(); err != nil {
 			return err
 		}
-		if r.parts = append(r.parts, part); !r.selection.filters() {
+		r.parts = append(r.parts, part)
+		if !r.selection.filters() {
 			r.tool.printf("%s", partSummary(part))
 		}
 	}

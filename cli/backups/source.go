@@ -53,7 +53,8 @@ func (t *Tool) open(from string, sel Selection) (*source, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.dir = from; len(all) > 0 {
+	s.dir = from
+	if len(all) > 0 {
 		s.dir = all[len(all)-1]
 		t.printf("Using the newest backup, %s.", s.dir)
 	}

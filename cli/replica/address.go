@@ -61,7 +61,8 @@ func (c *cluster) resolve(ctx context.Context) error {
 	scheme := ""
 	for _, arg := range c.Hosts {
 		a, err := parseAddress(arg)
-		if scheme = cmp.Or(scheme, a.scheme); a.scheme != "" && a.scheme != scheme {
+		scheme = cmp.Or(scheme, a.scheme)
+		if a.scheme != "" && a.scheme != scheme {
 			err = errors.New("use either http:// or https:// for all its hosts")
 		}
 		if err != nil {
@@ -69,7 +70,8 @@ func (c *cluster) resolve(ctx context.Context) error {
 		}
 		addresses = append(addresses, a)
 	}
-	switch c.Config.Dial = nil; scheme {
+	c.Config.Dial = nil // named hosts are reached over TCP, not through the local socket
+	switch scheme {
 	case "http":
 		c.Config.TLS, c.CA = nil, ""
 	case "https":
@@ -84,7 +86,8 @@ func (c *cluster) resolve(ctx context.Context) error {
 	for i, a := range addresses {
 		var endPoint string
 		if endPoint, err = httpEndPoint(ctx, pinger, a); err == nil {
-			c.Config.EndPoints, c.hostArgs[endPoint] = append(c.Config.EndPoints, endPoint), c.Hosts[i]
+			c.Config.EndPoints = append(c.Config.EndPoints, endPoint)
+			c.hostArgs[endPoint] = c.Hosts[i]
 		} else {
 			c.skippedHosts = append(c.skippedHosts, a.String())
 		}

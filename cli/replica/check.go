@@ -44,11 +44,13 @@ func (t *Tool) Check(ctx context.Context, ids, databases []string, fix bool) (Ve
 			return 0, err
 		}
 		for i, f := range findings {
+			worst = max(worst, f.verdict)
 			at := ""
-			if worst = max(worst, f.verdict); f.statement != "" {
+			if f.statement != "" {
 				at = p.sides[f.side].name
 			}
-			if all.add(p.sides[0].name, p.sides[1].name, f.verdict.String(), f.subject, f.what, at, f.statement, f.alternative); !t.JSON {
+			all.add(p.sides[0].name, p.sides[1].name, f.verdict.String(), f.subject, f.what, at, f.statement, f.alternative)
+			if !t.JSON {
 				t.printFinding(f, p, i > 0 && f.subject == findings[i-1].subject && f.what == findings[i-1].what)
 			}
 		}

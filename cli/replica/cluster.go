@@ -32,7 +32,8 @@ type Access struct {
 
 // forPipe returns a copy of a that connects to the sink of p.
 func (a Access) forPipe(p pipe) (_ Access, err error) {
-	if a.Hosts = p.urls; a.PromptPassword != nil {
+	a.Hosts = p.urls
+	if a.PromptPassword != nil {
 		a.Config.Password, err = a.PromptPassword(strings.Join(p.urls, ","))
 	}
 	return a, err

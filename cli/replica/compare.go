@@ -331,7 +331,8 @@ func (c *comparison) compareContents(db string, has [2]contents, t traffic) (res
 	}
 	switch {
 	case a.settled == b.settled && a.recent == b.recent:
-		if c.add(Equal, subject, remedy{}, "%s", size(a)); halted {
+		c.add(Equal, subject, remedy{}, "%s", size(a))
+		if halted {
 			c.add(Note, "pipe "+f.name, remedy{}, "%s", f.describe())
 		}
 	case halted:

@@ -191,7 +191,8 @@ func (t *Tool) runSteps(ctx context.Context, steps []step) (err error) {
 			break
 		}
 		sink := strings.Join(s.urls, ",")
-		if done.add(s.name, s.source.name, sink, s.result); !t.JSON {
+		done.add(s.name, s.source.name, sink, s.result)
+		if !t.JSON {
 			fmt.Fprintf(t.Out, "pipe %s from %s to %s: %s\n", s.name, s.source.name, sink, s.result)
 		}
 		if s.abandonsAccount && sql.IsPipeAccount(s.user) {

@@ -160,7 +160,10 @@ const (
 // awaitCaughtUp prints the progress of pipes until they have compared all rows and shipped their
 // backlog. The pipes keep running if ctx ends.
 func (t *Tool) awaitCaughtUp(ctx context.Context, pipes []pipe, databases []string) error {
-	lastHealthy, lastReport, last, waiting := time.Now(), time.Now(), "", backlog{}
+	lastHealthy := time.Now() // when no stream was interrupted
+	lastReport := time.Now()
+	last := "" // the line printed at lastReport
+	waiting := backlog{}
 	for loop.Pause(ctx, pollInterval) == nil {
 		flows, err := readFlows(ctx, pipes, databases)
 		if err != nil && ctx.Err() == nil {
@@ -171,7 +174,8 @@ func (t *Tool) awaitCaughtUp(ctx context.Context, pipes []pipe, databases []stri
 		broken := false
 		for _, f := range flows {
 			if r := f.worst(); r["status"] == interrupted {
-				if broken = true; r.count("refusals") >= maxRefusals || time.Since(lastHealthy) > maxInterruption {
+				broken = true
+				if r.count("refusals") >= maxRefusals || time.Since(lastHealthy) > maxInterruption {
 					return fmt.Errorf("%s\nPipe %s is kept, and resumes once the cause is fixed", f.describe(), f.name)
 				}
 			}
@@ -207,7 +211,8 @@ func (b backlog) left(flows []flow) (entries int) {
 	for _, f := range flows {
 		for _, r := range f.streams {
 			stream := [3]string{f.name, r["sink"], r["vgroup_id"]}
-			if b[stream] = cmp.Or(b[stream], r.count("latest")); r["status"] != paused {
+			b[stream] = cmp.Or(b[stream], r.count("latest"))
+			if r["status"] != paused {
 				entries += max(0, b[stream]-r.count("current"))
 			}
 		}

@@ -37,8 +37,9 @@ func Table(out io.Writer, from rows) (count int) {
 	for len(first) < sampleRows && from.Next() {
 		first = append(first, t.appendTexts(from.Row(), nil))
 	}
+	t.measure(first)
 	show := t.writeRow
-	if t.measure(first); terminalWidth(out) > 0 && t.width() > terminalWidth(out) {
+	if terminalWidth(out) > 0 && t.width() > terminalWidth(out) {
 		show = t.writeVertical
 	} else {
 		t.writeHeader()
