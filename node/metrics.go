@@ -86,8 +86,8 @@ type timedRunner struct {
 	seconds *prometheus.HistogramVec
 	kinds   [len(statementKinds)]struct{ done, failed prometheus.Observer } // the histograms in seconds
 
-	rows, bytes, unserved atomic.Uint64
-	lastUnserved          atomic.Int64 // Unix time in seconds; zero: never
+	rows, bytes, unserved atomic.Uint64 // rows written, statement bytes, and failures not caused by the client
+	lastUnserved          atomic.Int64  // Unix time in seconds; zero: never
 }
 
 func newTimedRunner(runner rest.Runner) *timedRunner {

@@ -65,28 +65,31 @@ type Node struct {
 	log       *slog.Logger
 	startTime time.Time
 
-	record      *record.Record
-	lineages    *record.Lineages
-	wal         *wal.Log
-	writer      *wal.Writer
-	disk        *disk.Monitor
-	limits      plan.Quota // without CatalogBytes
-	catalog     *catalogQuota
-	clock       *clock.Clock
-	guard       *clock.Guard
-	lastHolder  *lastHolder
+	// The data directory.
+	record   *record.Record   // this host's identity and list of replicas
+	lineages *record.Lineages // detects peers with stale data directories
+	wal      *wal.Log
+	writer   *wal.Writer // appends to wal for all groups
+	disk     *disk.Monitor
+
+	// The services and their limits.
+	limits      plan.Quota    // the most replicas and catalog memory that this host accepts
+	catalog     *catalogQuota // enforces the limit on catalog memory
+	clock       *clock.Clock  // the median of the cluster's clocks
+	guard       *clock.Guard  // clock, without unconfirmed jumps ahead
+	lastHolder  *lastHolder   // warns at shutdown if other hosts lack committed entries
 	scrubber    *disk.Scrubber
 	alarms      *alarmMonitor
 	notifier    *notifier
-	net         *peer.Net
+	net         *peer.Net // connections to other hosts and the arbitrator
 	addressBook *addressBook
-	groups      *consensus.Host
-	host        *host.Host
-	engine      *query.Engine
+	groups      *consensus.Host // runs Raft for all local replicas
+	host        *host.Host      // joins the cluster, and creates and removes those replicas
+	engine      *query.Engine   // executes SQL
 	splitter    *split.Splitter
-	streams     *pipes.Streams
+	streams     *pipes.Streams // replication to other clusters
 	server      *api.Server
-	components  *components
+	components  *components // starts and stops the goroutines of the above
 
 	retainedWALs atomic.Pointer[map[id.Group]retainedWAL] // written by watchRetainedWAL
 	lateDrops    atomic.Pointer[[]alarm.Finding]          // written by watchLateDrops
@@ -96,7 +99,7 @@ type Node struct {
 	acceptedBy  atomic.Pointer[id.UUID] // the arbitrator that last accepted a connection with this process
 	ignoredOnce sync.Once               // logs once that a later rejection by that arbitrator is ignored
 
-	peers, http  net.Listener
+	peers, http  net.Listener      // serverPort and httpPort
 	socket       *api.Socket       // nil if it could not be created
 	certificates *api.Certificates // nil if client connections do not use TLS
 	gossip       *gossip
@@ -291,6 +294,7 @@ func (n *Node) runHTTP(ctx context.Context) error {
 	return n.server.Run(ctx, n.http, n.socket)
 }
 
+// newHost creates n.host, and registers the calls of gossip and tnode doctor.
 func (n *Node) newHost() (err error) {
 	c := n.config
 	shared := map[string]string{}
@@ -318,6 +322,8 @@ func (n *Node) fillReport(r *plan.Report) {
 	r.Quota, r.Scrub, r.Findings = n.quotaReport(), n.scrubProgress(), n.localFindings()
 }
 
+// newHTTP creates the SQL engine, the pipes, the splitter and the HTTP server, and registers their
+// endpoints and their calls between hosts. n.host must exist.
 func (n *Node) newHTTP() (err error) {
 	c := n.config
 	memory := statementMemory(c.StatementMemory)

@@ -26,8 +26,12 @@ import (
 // grantUpdateTimeout bounds the update of grants after a delivery, which continues if the source disconnects.
 const grantUpdateTimeout = 30 * time.Second
 
-// watchGrants is called before a delivery to a group, and its result afterwards. The result ends
-// the grants on tables that the delivery has dropped, and restores those on tables that it has undropped.
+// watchGrants keeps grants in step with a delivery to vgroup g. Call it before the delivery, and
+// call update afterwards.
+//
+// It notes the creation time of each table that has a grant, and the contents of the trash. A table
+// whose creation time has changed was dropped, so update ends its grants. A table from the trash
+// that exists again was undropped, so update restores its grants.
 func (h pipeHost) watchGrants(g id.Group) (update func(context.Context)) {
 	view, created := h.View(), map[string]time.Time{}
 	group, _ := view.Group(g)
@@ -61,8 +65,8 @@ func (h pipeHost) watchGrants(g id.Group) (update func(context.Context)) {
 	}
 }
 
-// revokeGrants ends the grants on the tables that no longer have their creation times, and
-// saves the grants of those that are in the trash.
+// revokeGrants ends the grants on the tables that a delivery has dropped. created holds the
+// creation times from before the delivery. Grants on tables in the trash are saved for UNDROP.
 func (h pipeHost) revokeGrants(ctx context.Context, v *vnode.Vnode, database string, created map[string]time.Time) (err error) {
 	maps.DeleteFunc(created, func(name string, at time.Time) bool { return at.IsZero() || at.Equal(creationTime(v, name)) })
 	if len(created) == 0 {

@@ -65,17 +65,18 @@ func quotaLimits(c conf.Config, usable int64) plan.Quota {
 // Reservations are local. Hosts that admit statements at the same moment can together exceed a
 // limit by the size of the other hosts' statements in flight.
 type catalogQuota struct {
-	limit int64
+	limit int64        // this host's catalogMemory, in bytes
 	used  func() int64 // this host's catalog now
 	// reportDelay is how long a change on another host takes to show in its report.
 	reportDelay time.Duration
 
 	mu       sync.Mutex
 	peers    map[id.Host]peerCatalog
-	reserved map[id.Host]int64 // by statements in flight
+	reserved map[id.Host]int64 // bytes that statements in flight will add on each host
 }
 
-// peerCatalog is the catalog limit of another host, and its catalog minus this host's.
+// peerCatalog describes the catalog of another host, in bytes. Its estimated size is this host's
+// catalog size plus offset, and must stay within limit.
 type peerCatalog struct{ limit, offset int64 }
 
 // update derives the offsets from the reports of the hosts. own is this host's catalog by vgroup.
@@ -133,6 +134,8 @@ func (q *catalogQuota) reserve(self id.Host, groups []meta.Group, bytes int64) (
 	}, nil
 }
 
+// checkLocked returns an error if need more bytes do not fit on host n. Another host that has not
+// reported a limit passes.
 func (q *catalogQuota) checkLocked(self, n id.Host, need int64) error {
 	p, known := q.peers[n]
 	if n == self {

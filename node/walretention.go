@@ -31,10 +31,10 @@ const (
 
 // retainedWAL is a sample of the WAL that one replica retains for pipes.
 type retainedWAL struct {
-	applied        id.Index
-	bytes          uint64
-	samples        int // number of samples in bytesPerSecond
-	bytesPerSecond float64
+	applied        id.Index // the replica's applied index at the time of the sample
+	bytes          uint64   // WAL that its pipes pin
+	samples        int      // number of samples in bytesPerSecond
+	bytesPerSecond float64  // moving average of the growth if the pipes stalled
 }
 
 // next returns r updated with a new sample. newBytes is the WAL pinned by the entries since the

@@ -58,9 +58,9 @@ type auditLog struct {
 	mu          sync.Mutex
 	windowStart time.Time                    // start of the current window
 	changes     map[string]lastChange        // by object
-	keys        int                          // added to changes; at most maxAuditKeys
-	refusals    map[string]map[auditKey]bool // by account
-	buckets     map[string]rate.Bucket       // by account; full ones are removed
+	keys        int                          // client entries added to changes; at most maxAuditKeys
+	refusals    map[string]map[auditKey]bool // the requests denied in this window, by account
+	buckets     map[string]rate.Bucket       // the rate limit of each account; idle ones are removed
 }
 
 // lastChange is the last idempotent statement about an object, and the clients that have sent it.
@@ -76,6 +76,7 @@ func keyOfRequest(s Session, request string) auditKey {
 	return sha256.Sum256([]byte(strings.Join([]string{s.User, s.Address, s.Database, request}, "\x00")))
 }
 
+// advanceLocked starts a new window if the current one has ended.
 func (a *auditLog) advanceLocked() {
 	if a.changes == nil || time.Since(a.windowStart) >= auditWindow {
 		a.windowStart, a.changes, a.refusals = time.Now(), map[string]lastChange{}, map[string]map[auditKey]bool{}
@@ -110,9 +111,11 @@ func uniqueNames(objects []string) (list []string) {
 	return slices.Compact(list)
 }
 
-// logChange logs a change of some objects. If it is idempotent, it is left out when the client
-// has made it in this window, and neither another change of these objects nor any change that
-// is not idempotent has been logged since.
+// logChange logs a statement that has changed the given objects.
+//
+// Applications often send CREATE TABLE IF NOT EXISTS before every write, so an idempotent statement
+// is logged once for each client and window. It is logged again after another change of the same
+// objects, or after any change that is not idempotent, because it may then have an effect.
 func (a *auditLog) logChange(s Session, statement string, objects []string, idempotent bool) {
 	key, digest := keyOfRequest(s, statement), sha256.Sum256([]byte(statement))
 	objects = uniqueNames(objects)

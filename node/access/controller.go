@@ -34,9 +34,10 @@ type Controller struct {
 	audit       auditLog
 	lastRefresh atomic.Int64 // Unix nanoseconds of the last metadata refresh by recheckAfterRefresh
 
-	deliveries *memory.Gate // in requests of pipes, each of which decodes to at most 32 MiB
-	lists      *memory.Gate // in requests; see AdmitList
-	changing   *memory.Gate // in audited statements, so that no account fills the mnode's queue of definitions
+	// Each gate limits the number of concurrent requests of one kind.
+	deliveries *memory.Gate // requests of pipes, each of which decodes to at most 32 MiB
+	lists      *memory.Gate // transfers of user or database lists
+	changing   *memory.Gate // audited statements, so that no account fills the mnode's queue of schema changes
 }
 
 // New returns a Controller that writes its audit records to log. maxWait bounds the wait in
@@ -69,9 +70,11 @@ func (c *Controller) AdmitChange(ctx context.Context, s Session, q sql.Statement
 	}, nil
 }
 
-// Enter is Gate.Enter with the error that a client gets. description names the work of the gate, in
-// the plural. The text starts with "Sync write stall" even for a query, because that is TDengine's
-// text for memory.CodeBusy. The code means that nothing was run and that the client may retry.
+// Enter waits until g admits a request of the session's account. The caller must call leave when it
+// is done. A timeout becomes an error with memory.CodeBusy, which means that nothing was run and
+// that the client may retry. description names the gate's work in that error, as in "queries". The
+// text starts with "Sync write stall" even for a query, because that is TDengine's text for the
+// code.
 func Enter(ctx context.Context, g *memory.Gate, s Session, cost int64, description string) (leave func(), err error) {
 	if leave, err = g.Enter(ctx, s.Account(), cost); errors.Is(err, outcome.ErrWaitTimeout) {
 		err = &sql.Error{Code: memory.CodeBusy, Text: "Sync write stall: the host or the account has too many " + description + " in progress: try again"}
@@ -118,7 +121,8 @@ func (c *Controller) AdmitPipe(ctx context.Context, s Session) (leave func(), er
 	return c.EnterAudited(ctx, c.deliveries, s, "pipe requests")
 }
 
-// AdmitList is AdmitPipe for a list of users or databases, which can decode to 50 times its length.
+// AdmitList waits until a list of users or databases may be decoded, which can take 50 times its
+// length in memory. The caller must call leave when it is done.
 func (c *Controller) AdmitList(ctx context.Context, s Session) (leave func(), err error) {
 	return c.EnterAudited(ctx, c.lists, s, "transfers of user or database lists")
 }

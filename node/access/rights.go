@@ -55,6 +55,8 @@ func (c *Controller) recheckAfterRefresh(ctx context.Context, s Session, descrip
 	return err
 }
 
+// check authorizes a request against the current metadata. A super user needs no grants, but is
+// still bound by the read-only mode and the schema ownership of a database.
 func (c *Controller) check(ctx context.Context, s Session, description fmt.Stringer, needs []sql.Permission) error {
 	if q, ok := description.(*sql.AlterUser); ok && q.Password != "" && s.Token {
 		return &sql.Error{Code: CodeDenied, Text: "Permission denied: a token cannot change a password: send the statement with your user name and current password"}

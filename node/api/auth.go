@@ -99,12 +99,12 @@ type Authenticator struct {
 	// Lock order: mu, then throttle.mu.
 	mu struct {
 		sync.Mutex
-		logins   map[login]bool            // the known clients
-		verified map[fingerprint]time.Time // expiry times
-		refused  map[fingerprint]time.Time // expiry times
-		counted  map[login]time.Time       // until when a refusal is not counted or logged again
-		compared map[fingerprint]*comparison
-		unknown  int // comparisons for unknown clients
+		logins   map[login]bool              // the known clients
+		verified map[fingerprint]time.Time   // correct credentials, and when each cache entry expires
+		refused  map[fingerprint]time.Time   // wrong credentials, likewise
+		counted  map[login]time.Time         // until when a refusal is not counted or logged again
+		compared map[fingerprint]*comparison // credentials that are being hashed or wait for it
+		unknown  int                         // how many of those are from unknown clients; at most maxUnknown
 	}
 }
 
@@ -197,6 +197,8 @@ func (a *Authenticator) checkDefaultPassword(ctx context.Context, user string) e
 }
 
 // compare checks a password against the stored hash, using a cached result if there is one.
+// Otherwise the first request with this credential hashes it, and concurrent requests with the same
+// credential wait for that result.
 func (a *Authenticator) compare(ctx context.Context, user, password string) error {
 	hash, enabled := a.users.PasswordHash(user)
 	id, from := a.fingerprint(user, password, hash), clientAddress(ctx)

@@ -39,9 +39,9 @@ const (
 // clientConn is a client connection of any protocol.
 type clientConn struct {
 	net.Conn
-	*connlimit.Slot
-	from  netip.Prefix // address as counted by the limiter; invalid for a Unix socket
-	local bool         // the client is on this machine
+	*connlimit.Slot              // its place in the limiter; Busy, Wait and Pause change its state
+	from            netip.Prefix // address as counted by the limiter; invalid for a Unix socket
+	local           bool         // the client is on this machine
 
 	requests *budget // per-account request limit; nil if there is none
 	account  string  // account charged for the current request; used only by its handler

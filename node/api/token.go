@@ -39,6 +39,7 @@ func (a *Authenticator) Token(ctx context.Context, user string) (string, error) 
 	return base64.RawURLEncoding.EncodeToString(append(b, a.tokenMAC(b, hash)...)), nil
 }
 
+// tokenMAC signs the expiry, nonce and user in body, together with the user's password hash.
 func (a *Authenticator) tokenMAC(body []byte, hash string) []byte {
 	mac := hmac.New(sha256.New, a.secret())
 	mac.Write([]byte("login token"))
@@ -47,6 +48,12 @@ func (a *Authenticator) tokenMAC(body []byte, hash string) []byte {
 	return mac.Sum(nil)[:16]
 }
 
+// checkToken authenticates the token of an "Authorization: Taosd" header. It tries two formats: a
+// token that Token has issued, and then TDengine's format, which contains the password and is
+// checked like any password. Only the first sets Session.Token.
+//
+// An expired, revoked or forged token yields ErrAuthFailed. A string that fits neither format and
+// is not URL-safe base64 yields ErrAuthTaosd.
 func (a *Authenticator) checkToken(ctx context.Context, token string) (s access.Session, err error) {
 	var account string // the claimed user, if enabled; no other bytes of a token are logged
 	b, err := base64.RawURLEncoding.DecodeString(token)

@@ -80,6 +80,8 @@ func (b *Service) RestoreAuthorized(ctx context.Context, s access.Session, r Res
 	return rows, err
 }
 
+// restoreFrame makes one attempt: it sends the frame to each vgroup that holds one of its tables,
+// in turn. It first writes an audit record for the plain tables that it may create.
 func (b *Service) restoreFrame(ctx context.Context, s access.Session, r RestoreRequest) (rows int64, err error) {
 	db, err := b.router.Database(ctx, r.Database)
 	if err != nil {

@@ -46,7 +46,7 @@ type Service struct {
 	log     *slog.Logger
 
 	relays    sync.Map     // exports that other hosts read: the reader's random key to *relayedExport
-	transfers *memory.Gate // in requests of backups, restores and checksums
+	transfers *memory.Gate // limits the concurrent backup, restore and checksum requests
 }
 
 // New returns a Service. The caller must register its Handlers.

@@ -39,8 +39,8 @@ const (
 var fileMagic = checkfile.Magic{'T', 'A', 'R', 'C', 'L', 'C', 'K', '1'}
 
 // A Guard supplies the time for decisions that cannot be undone: HLC
-// timestamps, which never decrease, expiring rows, and purging the trash. It is the I/O shell
-// around hlc.Guard, and is safe for concurrent use.
+// timestamps, which never decrease, expiring rows, and purging the trash. It is safe for
+// concurrent use.
 //
 // The second clock that confirms a jump may be that of another host or of the
 // arbitrator, that of a pipe's sink, systemd-timesyncd, or the operator
@@ -48,13 +48,13 @@ var fileMagic = checkfile.Magic{'T', 'A', 'R', 'C', 'L', 'C', 'K', '1'}
 type Guard struct {
 	clock        *Clock
 	timesyncPath string
-	path         string
+	path         string // the file that holds the last trusted time
 	log          *slog.Logger
 
-	state    atomic.Pointer[hlc.Guard]
-	jump     atomic.Pointer[string] // describes the unconfirmed jump; nil if there is none
-	trustEnd atomic.Int64           // when JustTrusted ends, in nanoseconds since clock.start
-	sinkEnd  atomic.Int64           // until when a pipe's sink contradicts a jump; like trustEnd
+	state    atomic.Pointer[hlc.Guard] // the trusted time
+	jump     atomic.Pointer[string]    // describes the unconfirmed jump; nil if there is none
+	trustEnd atomic.Int64              // when JustTrusted ends, in nanoseconds since clock.start
+	sinkEnd  atomic.Int64              // until when Trust refuses a jump that a pipe's sink contradicts; same unit
 }
 
 // NewGuard loads the last trusted time from dir. Without one, the guard

@@ -106,11 +106,11 @@ type Monitor struct {
 
 // diskState is the last known state of a disk. It is zero until the first measurement.
 type diskState struct {
-	disk               balance.Disk
+	disk               balance.Disk // total and free bytes
 	marks              watermarks
-	measured           SpaceLevel
-	walFull            bool      // the WAL writer reports a full disk
-	snapshotRejectedAt time.Time // when a snapshot chunk was rejected; zero if the last one fitted
+	measured           SpaceLevel // the level that follows from disk and marks; walFull overrides it
+	walFull            bool       // the WAL writer reports a full disk
+	snapshotRejectedAt time.Time  // when a snapshot chunk was rejected; zero if the last one fitted
 }
 
 func (s diskState) level() SpaceLevel {

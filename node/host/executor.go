@@ -20,11 +20,10 @@ import (
 // actions are calls to the leader of the affected group, where the serve methods receive them. The
 // file has no state; mnode.Master calls it from its own goroutines.
 
-// masterExecutor is the mnode.Executor of this host's master. Propose, Read, Enroll and Retire
-// are those of Groups.
+// masterExecutor implements mnode.Executor, through which the mnode leader acts on the cluster.
 type masterExecutor struct {
-	*Host
-	Groups
+	*Host  // calls other hosts: try, Forward and net
+	Groups // supplies Propose, Read, Enroll and Retire
 }
 
 var _ mnode.Executor = masterExecutor{}
@@ -69,10 +68,12 @@ func (h *Host) serveTransfer(ctx context.Context, _ id.UUID, g id.Group, body []
 	return nil, h.groups.Transfer(ctx, g, id.Replica(binary.LittleEndian.Uint64(body)))
 }
 
-// MethodDefine asks a vgroup's leader to execute an plan.DefinitionRequest. The response is empty, or an
+// MethodDefine asks a vgroup's leader to execute a plan.DefinitionRequest. The response is empty, or an
 // error with a code.
 const MethodDefine = "vgroup.define"
 
+// Define applies a change of a super table in vgroup g. The first result is a final refusal by the
+// vgroup. The second is any other failure, after which the request may be repeated.
 func (m masterExecutor) Define(ctx context.Context, g id.Group, order plan.DefinitionRequest) (*meta.Error, error) {
 	body, err := json.Marshal(order)
 	if err != nil {
@@ -86,6 +87,7 @@ func (m masterExecutor) Define(ctx context.Context, g id.Group, order plan.Defin
 	return nil, err
 }
 
+// Push sends the metadata to another host.
 func (m masterExecutor) Push(ctx context.Context, to id.UUID, v *meta.View) error {
 	b, err := meta.EncodeView(v)
 	if err != nil {
@@ -95,6 +97,7 @@ func (m masterExecutor) Push(ctx context.Context, to id.UUID, v *meta.View) erro
 	return err
 }
 
+// ProbeArbitrator returns the identity of the arbitrator that answers at endPoint.
 func (m masterExecutor) ProbeArbitrator(ctx context.Context, endPoint string) (id.UUID, error) {
 	a, err := m.lookupArbitrator(ctx, endPoint)
 	if err != nil {

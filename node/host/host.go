@@ -147,19 +147,19 @@ type Spec struct {
 // Lock order: no two locks are held at once, and no external code is called under a lock.
 type Host struct {
 	cfg    Config
-	self   id.UUID // the UUID of the data directory, which never changes
-	record *record.Record
+	self   id.UUID        // the UUID of the data directory, which never changes
+	record *record.Record // the durable identity and list of replicas
 	net    Net
 	groups Groups
-	open   func(Spec) (Shard, error)
+	open   func(Spec) (Shard, error) // opens the state machine of a vgroup replica
 	log    *slog.Logger
 
 	// Local state.
-	readiness       readiness
+	readiness       readiness // whether this host may serve clients
 	replicas        replicas
 	reconciledIndex atomic.Uint64                      // View.Index of the last complete reconciliation
-	meters          atomic.Pointer[map[id.Group]meter] // written by measure
-	splits          sync.Map                           // plan.Shipped by id.Group
+	meters          atomic.Pointer[map[id.Group]meter] // size and write rate of each replica; written by measure
+	splits          sync.Map                           // progress of splits: id.Group to plan.Shipped
 
 	// The latest information from other machines.
 	view            atomic.Pointer[meta.View]                    // the newest View that this host has

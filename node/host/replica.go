@@ -64,10 +64,10 @@ func (e replicaEvent) String() string {
 // replica is the local state of one group. It is a value with pure methods: next returns the
 // action that is due, and step applies its result. Host.reconcile performs the actions.
 type replica struct {
-	record.Entry
-	state replicaState
-	fault string       // why it is not running, or why the last step failed
-	open  stateMachine // set in stateUnrecorded and stateRunning
+	record.Entry              // the durable part: Group, Replica, Epoch, Phase, Database and Options
+	state        replicaState // refines Phase; kept only in memory
+	fault        string       // why it is not running, or why the last step failed
+	open         stateMachine // set in stateUnrecorded and stateRunning
 }
 
 // initialReplica returns the initial state of a replica in the Record. inLog is whether the WAL has it.

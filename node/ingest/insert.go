@@ -48,7 +48,8 @@ func (w *Writer) run(ctx context.Context, s access.Session, read func(*insertion
 }
 
 // resolve authorizes the nth table of a write, finds its database and vgroup, and stores its schema
-// in work.tableRefs[n]. request describes the write in a permission error.
+// in work.tableRefs[n]. On a retry it keeps a schema that came from a leader during this statement.
+// request describes the write in a permission error.
 func (w *Writer) resolve(ctx context.Context, s access.Session, request fmt.Stringer, target *sql.Target, work *insertion, n int) (*destination, *vgroupRoute, error) {
 	if n == len(work.tableRefs) {
 		work.tableRefs = append(work.tableRefs, tableRef{target: *target})
@@ -68,6 +69,7 @@ func (w *Writer) resolve(ctx context.Context, s access.Session, request fmt.Stri
 			return nil, nil, err
 		}
 	}
+	// If the caller now fails to read the rows, this mark makes run check the schema with the leader.
 	p.stale = rowMismatch // cleared by insertion.add
 	return to, r, nil
 }

@@ -19,11 +19,15 @@ import (
 // pool (see forRetry).
 
 // insertion holds the state and buffers of one INSERT. It is pooled.
+//
+// Each table that the statement names has a tableRef, each database a destination, and each vgroup
+// of those databases a route. A route that receives rows gets a batch. Only tableRefs, stored and
+// refreshed carry over to the next attempt.
 type insertion struct {
-	rows sql.Batches
-	usingBuffers
+	rows         sql.Batches // the parsed values, to which the batches point
+	usingBuffers             // provides clauses and tags
 	batches      []batch
-	tableRefs    []tableRef
+	tableRefs    []tableRef        // in statement order
 	destinations []destination     // resolved in the current attempt
 	routes       []vgroupRoute     // of all destinations
 	stored       int64             // rows stored so far
@@ -71,7 +75,7 @@ type tableRef struct {
 	group   id.Group
 	shared  bool // schema was fetched for another table with the same stale schema
 	stale   staleReason
-	stored  bool
+	stored  bool // its rows are stored, so a retry skips them
 }
 
 // staleReason explains why the schema of a tableRef may be out of date.

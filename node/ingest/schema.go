@@ -57,6 +57,9 @@ func (w *Writer) fetchTargetSchema(ctx context.Context, db meta.Database, g id.G
 	return super, nil
 }
 
+// localSchema returns the schema of the target table in v or, if USING will create the table, that
+// of its super table. It returns false if v has neither, or if the table is not a child of the
+// super table in USING.
 func localSchema(v *vnode.Vnode, target *sql.Target) (route.Schema, bool) {
 	if t := v.Table(target.Table.Name); t != nil {
 		s := newTableSchema(t.Schema())
@@ -161,6 +164,10 @@ const schemaCheckTimeout = 2 * time.Second
 
 // refreshSchemas fetches the schemas that may be stale from the leaders. failed is the error of the
 // last attempt. It returns nil if the statement should be retried, or else the client's error.
+//
+// Rows that a leader has rejected are retried with the fetched schema. Rows that did not match the
+// local schema are retried only if the leader has a different one; otherwise the statement itself
+// is wrong.
 func (w *Writer) refreshSchemas(ctx context.Context, s access.Session, work *insertion, failed error) error {
 	anyStale := false
 	for i := range work.tableRefs {

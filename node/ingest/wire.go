@@ -78,11 +78,11 @@ const (
 // sql.Rows, as they did on the sender.
 type insertReader struct {
 	route.Reader
-	usingBuffers
-	names   strings.Builder // backing store for all table names
-	scratch sql.Values      // scratch column for a tag or the timestamps
-	next    *sql.Rows       // buffer for the current table; may be nil
-	last    *sql.Rows       // rows of the previous table
+	usingBuffers                 // provides tags and using
+	names        strings.Builder // backing store for all table names
+	scratch      sql.Values      // scratch column for a tag or the timestamps
+	next         *sql.Rows       // buffer for the current table; may be nil
+	last         *sql.Rows       // rows of the previous table
 }
 
 func decodeInsert(body []byte) (op.StatementID, *batch, error) {
@@ -105,6 +105,8 @@ func (r *insertReader) name() string {
 	return r.names.String()[first:]
 }
 
+// table decodes the name, USING clause and rows of one table. It decodes the rows into r.next. If
+// they have the columns of r.last, it appends them there and reuses r.next for the following table.
 func (r *insertReader) table() op.TableRows {
 	t := op.TableRows{Table: r.name(), SchemaHash: catalog.SchemaHash(r.UpTo(math.MaxUint64))}
 	stable, first := r.name(), len(r.tags)

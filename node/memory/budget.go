@@ -110,8 +110,8 @@ func (s *Share) Grow(ctx context.Context, want int64) error {
 	case s.held+want > b.total:
 		b.mu.Unlock()
 		return b.noMemoryError(fmt.Sprintf("this one needs more than %d MiB", b.total>>20))
-	// The holder of the turn and light accounts skip the queues. Any other request must not
-	// overtake one of the same or a higher priority.
+	// The holder of the turn skips the queues, and so does an account that holds little. Any other
+	// request must not overtake one of the same or a higher priority.
 	case (b.turn == s || b.isLightLocked(s, want) || b.growing.Len() == 0 && (s.held > 0 || b.beginning.Len() == 0)) && b.canGrowLocked(s, want):
 		b.grantLocked(s, want)
 		b.mu.Unlock()

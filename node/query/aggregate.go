@@ -127,10 +127,10 @@ type aggregatePlan struct {
 	src     *source
 	where   *where
 	scope   *rowScope
-	keys    []expr.Operand
-	perRow  bool         // a key can vary between the rows of a table
-	columns []sql.Column // aggregated columns, in the order of aggregatedRefs
-	window  func(ts int64) (start, end int64)
+	keys    []expr.Operand                    // the PARTITION BY and GROUP BY expressions
+	perRow  bool                              // a key can vary between the rows of a table
+	columns []sql.Column                      // aggregated columns, in the order of aggregatedRefs
+	window  func(ts int64) (start, end int64) // maps a timestamp to its window; nil without INTERVAL
 }
 
 // planAggregates compiles an aggregate query.
@@ -235,7 +235,9 @@ func sumType(t sql.Type) sql.Type {
 	return sql.TypeBigInt
 }
 
-// run computes the partial aggregates of one slice of a vgroup.
+// run scans the tables and the time range in subset, and returns one row of partial aggregates for
+// each partition and window. subset covers the whole vgroup, unless that result was too large for
+// one message.
 func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, subset route.Slice, reservation *memory.Reservation) (*route.Part, error) {
 	result := &route.Part{Super: p.src.table == nil, Columns: p.partColumns()}
 	if _, err := rowWidth(result.Columns); err != nil {
@@ -300,7 +302,7 @@ type partitions struct {
 	abort   func(error) // ends the query if reserve fails
 
 	mu     sync.Mutex
-	failed bool
+	failed bool                 // reserve has failed, so no more keys are stored
 	values map[string]partition // read without mu once all tables are done
 }
 

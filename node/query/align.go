@@ -30,12 +30,17 @@ type alignRequest struct {
 	Op   op.AlignStable
 }
 
-// alignStables makes the vgroups of o.Align agree about their super tables after tnode
-// recover; see apply.PlanAlignment. The mnode repeats the order until it succeeds, and holds
-// back all other definitions of the database until then.
+// alignStables makes the vgroups in o.Align agree about their super tables. It first sends each
+// vgroup a request without a state, which returns that vgroup's definitions. From these it computes
+// the corrections, and sends every correction to every vgroup.
+//
+// The mnode repeats the order until it succeeds, and delays other changes of the database's super
+// tables until then.
 func (e *Engine) alignStables(ctx context.Context, o plan.DefinitionRequest) error {
 	until := e.graceOf(cmp.Or(e.config.DropGrace, 24*time.Hour)).Until
 	grace := catalog.Grace{Dropped: o.Date.HLCTime.Time().UnixMilli(), Until: until} // the same trash id in every attempt
+
+	// states[i] holds the encoded super tables of vgroup o.Align[i].
 	states := make([][][]byte, len(o.Align))
 	send := func(state []byte) error {
 		change := op.AlignStable{State: state, Grace: grace, Numbered: op.Numbered{Number: o.Number, Floor: o.Floor}}
@@ -61,8 +66,8 @@ func (e *Engine) alignStables(ctx context.Context, o plan.DefinitionRequest) err
 	return err
 }
 
-// handleAlign applies an alignment to a group that this host leads. It answers one without a
-// state with vnode.StableStates, as JSON.
+// handleAlign applies one step of an alignment to a vgroup that this host leads. If the request has
+// no state, the response is a JSON list of the vgroup's encoded super tables.
 func (e *Engine) handleAlign(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
 	var a alignRequest
 	if err := json.Unmarshal(body, &a); err != nil {

@@ -46,7 +46,9 @@ func (e *Engine) runChange(ctx context.Context, s access.Session, table sql.Tabl
 	return &Result{}, e.reserveAndDefine(ctx, db, command.Define{Table: table.Name, Alter: true, Text: meta.SQL(r.Parsed.String())}, bytes)
 }
 
-// changePart is the vgroup side of runChange. v must be the leader.
+// changePart runs ALTER TABLE, SET TAG or DELETE on v, which must be the leader. A repeated request
+// gets the result of the first. For a super table it leaves the table unchanged: it checks the
+// statement, counts the rows of a DELETE and sets Part.Super.
 func changePart(ctx context.Context, v *vnode.Vnode, table sql.TableName, r *route.Request) (*route.Part, error) {
 	err := v.Read(ctx)
 	if first, repeated := v.Outcome(r.ID); repeated && (err == nil || route.IsSuperseded(err)) {
@@ -83,10 +85,12 @@ func wrongTableError(format string, args ...any) error {
 	return &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: " + fmt.Sprintf(format, args...)}
 }
 
+// alterOp returns the operation for an ALTER TABLE, or an error if it does not suit the kind of
+// table.
 func alterOp(src *source, q *sql.AlterTable) (op.Op, error) {
 	switch {
-	case src.table == nil:
-	case src.stable != nil:
+	case src.table == nil: // a super table
+	case src.stable != nil: // a child table
 		all := sql.AlterTable{Table: sql.TableName{Database: q.Table.Database, Name: src.stable.Name}, Stable: true, Alteration: q.Alteration}
 		return nil, wrongTableError("%s has the columns and tags of its super table. To change them for all its tables, run: %s", src.name, &all)
 	case q.Tag:

@@ -18,11 +18,11 @@ import (
 type collection struct {
 	query      *sql.Select
 	memory     memory.Reservation // released with the share
-	all        *route.Part
-	partitions *partitionLimits // nil if there are no per-partition limits
-	pruneAt    int              // row count above which the partition limits are applied again
-	seen       map[string]bool  // keys of the rows so far, for DISTINCT
-	seenBytes  int64            // size of seen in bytes
+	all        *route.Part        // the rows so far; nil before the first page
+	partitions *partitionLimits   // nil if there are no per-partition limits
+	pruneAt    int                // row count above which the partition limits are applied again
+	seen       map[string]bool    // keys of the rows so far, for DISTINCT
+	seenBytes  int64              // size of seen in bytes
 }
 
 // newCollection returns a collection for pages with the columns of layout.
@@ -58,6 +58,7 @@ func (c *collection) add(ctx context.Context, p *route.Part) error {
 		}
 	} else if limit := pushdownRowLimit(c.query); limit >= 0 && c.all.SortKeys > 0 && c.all.Rows/2 > limit {
 		c.sort()
+		// Only the first rows can be in the result. Waiting for twice the limit amortizes the sort.
 		sliceRows(c.all, 0, limit)
 	}
 	// The factor covers spare slice capacity and sorting, which copies one column at a time.

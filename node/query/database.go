@@ -36,8 +36,9 @@ func (e *Engine) createDatabase(ctx context.Context, s access.Session, q *sql.Cr
 	return err
 }
 
-// databaseOptions converts the options of a new database. all is q's options with the
-// defaults filled in. Of those without effect, only the ones that q gives are stored.
+// databaseOptions converts the options of a new database to their form in the metadata. all holds
+// q's options with the defaults filled in. Six options have their own fields. Any other option is
+// stored as text in Options.Others, and only if the statement names it.
 func databaseOptions(q *sql.CreateDatabase, all sql.DatabaseOptions) meta.Options {
 	o := meta.DefaultOptions()
 	o.Replica = int(all.Replica)
@@ -65,8 +66,10 @@ func settingText(s sql.Setting) string {
 	return strconv.FormatInt(s.Ints[0], 10)
 }
 
-// CheckOptions returns an error unless CREATE DATABASE can give o, whatever its number of
-// replicas. A backup stores options as SQL, so no others could be restored.
+// CheckOptions validates options that did not come from SQL, such as those that a pipe receives
+// from another cluster. It prints them as a CREATE DATABASE statement, and requires that parsing it
+// yields the same options. A backup stores options in that form, so a database that fails this
+// check could not be restored. The number of replicas is not checked.
 func CheckOptions(o meta.Options) error {
 	o.Replica, o.ImplicitReplica = meta.MaxReplica, false
 	parsed, err := sql.Parse("CREATE DATABASE d " + backup.OptionsText(o))
@@ -81,6 +84,8 @@ func CheckOptions(o meta.Options) error {
 	return &sql.Error{Code: sql.CodeDatabaseOpt, Text: "Invalid database option: CREATE DATABASE cannot set these options"}
 }
 
+// alterDatabase runs ALTER DATABASE, which changes one option at a time. Each vgroup enforces KEEP
+// itself, so the mnode applies that change in all vgroups.
 func (e *Engine) alterDatabase(ctx context.Context, q *sql.AlterDatabase) error {
 	if len(q.Given) == 1 && q.Given[0].Option == "replica" {
 		return e.cluster.Exec(ctx, command.AlterReplica{Name: q.Name, Replica: int(q.Given[0].Ints[0])})

@@ -71,7 +71,8 @@ type Config struct {
 	// Throttle is the rate limiter for backups: it blocks until the given number of bytes may be
 	// read. Default: no limit.
 	Throttle func(ctx context.Context, bytes int) error
-	// Reserve is vnode.Config.ReserveCatalog for any vgroup. Default: no limit.
+	// Reserve sets aside memory for table definitions in vgroup g, or in all vgroups of its database,
+	// until release is called. Default: no limit.
 	Reserve func(g id.Group, bytes int64, allGroups bool) (release func(), err error)
 	// Pipes serves the statements about replication streams, which require it.
 	Pipes Pipes
@@ -90,12 +91,14 @@ type Engine struct {
 	access  *access.Controller
 	writer  *ingest.Writer
 	backups *backup.Service
-	memory  *memory.Budget
+	memory  *memory.Budget // for the data that statements read and return
 
-	statements  *memory.Gate // in bytes; see reserve.go
-	hashing     *memory.Gate // in passwords, each of which costs a core and 19 MiB
-	describing  *memory.Gate // in statements that build the definition of a table, up to 2 MiB each
-	compiling   *memory.Gate // in cores; see withCompileGate
+	// Each gate limits one kind of concurrent work.
+	statements *memory.Gate // bytes of memory for parsing statements
+	hashing    *memory.Gate // password hashes, each of which costs a core and 19 MiB
+	describing *memory.Gate // statements that build the definition of a table, up to 2 MiB each
+	compiling  *memory.Gate // compilations of queries that need no grant; one for each core
+
 	deletePlans deletePlanCache
 }
 
@@ -191,6 +194,7 @@ func lowerASCII(name string) string {
 // new vgroups or for a change in all vgroups. The client then gets the mnode's own error.
 const ddlExtraWait = 5 * time.Second
 
+// run dispatches an authorized statement by its type.
 func (e *Engine) run(ctx context.Context, s access.Session, parsed sql.Statement, text string) (*Result, error) {
 	moment := sql.TimeContext{Now: time.Now(), Zone: s.Zone}
 	switch q := parsed.(type) {

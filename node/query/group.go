@@ -18,11 +18,11 @@ import (
 
 // group holds the aggregates of one window of one partition, merged from all vgroups.
 type group struct {
-	keys        []sql.Value
-	start, end  int64
+	keys        []sql.Value // the values of the partition keys
+	start, end  int64       // the window; both zero without INTERVAL
 	rows        int64
-	first, last int64 // timestamps of the first and last row
-	columns     []columnAggregates
+	first, last int64              // timestamps of the first and last row
+	columns     []columnAggregates // one for each aggregated column
 }
 
 // times returns the aggregates of the timestamp column. It has no sum.
@@ -42,11 +42,11 @@ func (g *group) add(o *group) {
 
 // columnAggregates holds the aggregates of one column of a group.
 type columnAggregates struct {
-	count               int64
+	count               int64 // values that are not NULL; if zero, the other fields are unused
 	sum                 sql.Value
-	sumOverflow         int64 // see vnode.Aggregate
+	sumOverflow         int64 // the high 64 bits of an integer sum; sum has the low ones
 	min, max            sql.Value
-	first, last         sql.Value
+	first, last         sql.Value // the values at firstTime and lastTime
 	firstTime, lastTime int64
 }
 
@@ -87,16 +87,19 @@ func overflows(sum sql.Value, over int64) bool {
 
 // groupScope resolves names in expressions over merged groups.
 type groupScope struct {
-	keys     []sql.Expr
+	keys     []sql.Expr   // the PARTITION BY and GROUP BY expressions
 	calls    []*sql.Call  // the aggregates of the query
 	columns  []sql.Values // columns of a part, for their names and types
-	windowed bool
-	current  *group // the group that operands are evaluated for
-	err      error  // set during evaluation if a sum overflows
+	windowed bool         // the query has an INTERVAL
+	current  *group       // the group that operands are evaluated for
+	err      error        // set during evaluation if a sum overflows
 }
 
+// base returns the index in s.columns at which the aggregates of the first column begin.
 func (s *groupScope) base() int { return len(s.keys) + partFixed }
 
+// Ref resolves a name outside an aggregate. It must be a partition key, or a window column such as
+// _wstart.
 func (s *groupScope) Ref(r *sql.Ref) (expr.Operand, error) {
 	if r.Table == "" && strings.HasPrefix(r.Name, "_w") {
 		return s.pseudo(r)
@@ -151,6 +154,8 @@ func (s *groupScope) pseudo(r *sql.Ref) (expr.Operand, error) {
 	return expr.Operand{}, noColumnError(r)
 }
 
+// Call resolves an aggregate, such as avg(voltage), to an operand that reads s.current. It also
+// accepts tbname and the window columns in call syntax, and returns false for other functions.
 func (s *groupScope) Call(c *sql.Call) (expr.Operand, bool, error) {
 	if c.Name == "tbname" || strings.HasPrefix(c.Name, "_w") {
 		o, err := s.Ref(&sql.Ref{Name: c.Name})
@@ -269,6 +274,7 @@ func compareGroups(a, b *group) int {
 	return int(min(1, max(-1, a.start-b.start)))
 }
 
+// groupAt decodes a row that aggregatePlan.add has written. keys is the number of partition keys.
 func groupAt(p *route.Part, keys, row int) *group {
 	at := 0
 	take := func() sql.Value {

@@ -12,7 +12,7 @@ import (
 )
 
 // This file implements SELECT from information_schema, whose tables have no time column.
-// The rows come either from a SHOW statement (showKinds) or from the vgroup leaders (catalogs).
+// The rows come either from a SHOW statement (showKinds) or from the vgroup leaders (systemTables).
 // In both cases, a listing on the coordinator filters, sorts and limits them.
 
 // showKinds maps information_schema tables to the SHOW statements that produce their rows.
@@ -36,6 +36,7 @@ func (e *Engine) selectList(ctx context.Context, s access.Session, pl *planner, 
 	})
 }
 
+// listFromShow adds to l the rows of the SHOW statement that corresponds to its table.
 func (e *Engine) listFromShow(ctx context.Context, l *listing) error {
 	show := &sql.Show{Kind: showKinds[l.query.From.Table.Name]}
 	if show.Kind == 0 {
@@ -55,6 +56,7 @@ func (e *Engine) listFromShow(ctx context.Context, l *listing) error {
 	return l.add(ctx, &route.Part{Columns: r.Columns, Rows: r.Rows}, func([]sql.Value) bool { return true })
 }
 
+// listCatalog adds to l the rows of c from every database that the user may see.
 func (e *Engine) listCatalog(ctx context.Context, c systemTable, r route.Request, l *listing) error {
 	var dbFilter *listRow
 	if err := e.withCompileGate(ctx, l.session, func() error {
@@ -78,10 +80,10 @@ func (e *Engine) listCatalog(ctx context.Context, c systemTable, r route.Request
 // listRow is the scope for expressions over an information_schema table. It holds the current row.
 type listRow struct {
 	columns    []sql.Column
-	values     []sql.Value
-	conditions []expr.Operand
-	noCalls    bool
-	at         expr.Cursor
+	values     []sql.Value    // the current row, one value for each column
+	conditions []expr.Operand // a row passes if all are true
+	noCalls    bool           // function calls fail to compile
+	at         expr.Cursor    // carries only the cancellation check
 }
 
 func (l *listRow) Ref(r *sql.Ref) (expr.Operand, error) {
@@ -120,15 +122,17 @@ func (pl *planner) pushdownFilter(q *sql.Select, columns []sql.Column) *listRow 
 
 // listing is the state of one information_schema query.
 type listing struct {
-	*planner
-	session access.Session
-	query   *sql.Select
-	row     listRow
-	out     []expr.Operand // select list, then sort keys; nil for COUNT(*)
-	found   collection
-	count   int64
+	*planner // provides Compile and its Scope
+	session  access.Session
+	query    *sql.Select
+	row      listRow        // the input row that out is evaluated for
+	out      []expr.Operand // select list, then sort keys; nil for COUNT(*)
+	found    collection     // the result rows so far
+	count    int64          // the matching rows so far, for COUNT(*)
 }
 
+// plan compiles the query for input rows with the given columns: WHERE into l.row, and the select
+// list and sort keys into l.out. The only supported aggregate is a single COUNT(*).
 func (l *listing) plan(columns []sql.Column) error {
 	q := l.query
 	l.row, l.Scope = listRow{columns: columns, at: expr.Cursor{Cancelled: l.Cancelled}}, &l.row

@@ -37,6 +37,7 @@ func (pl *planner) finishAggregates(q *sql.Select, parts []*route.Part, reserve 
 	scope := &groupScope{keys: keys, calls: calls, columns: parts[0].Columns, windowed: q.Window != nil}
 	pl.Scope = scope
 	counts := slices.ContainsFunc(calls, func(c *sql.Call) bool { return c.Name == "count" })
+	// Without partitions or windows, COUNT over no rows still returns one row.
 	groups := mergeGroups(parts, len(keys), counts && len(keys) == 0 && q.Window == nil)
 	if q.Having != nil {
 		having, err := pl.Compile(q.Having)
@@ -178,7 +179,8 @@ func limitGroups(groups []*group, q *sql.Select) []*group {
 	return kept
 }
 
-// aggregate runs a query with aggregates.
+// aggregate runs an aggregate query: it fetches the parts of the vgroups, reserves the memory for
+// merging them, and returns the whole result.
 func (e *Engine) aggregate(ctx context.Context, pl *planner, q *sql.Select, r *route.Request, groups []id.Group) (*Result, error) {
 	found, parts, err := e.firstParts(ctx, r, groups)
 	if err != nil {

@@ -46,7 +46,8 @@ func pushdownLimit(l *sql.Limit) sql.Limit {
 	return sql.Limit{Count: l.Count + l.Offset}
 }
 
-// limitPartitions adds the keys of q's partitions to the output.
+// limitPartitions appends q's partition keys to the output of p as hidden columns, and replaces p's
+// overall row limit with limits for each partition.
 func (pl *planner) limitPartitions(p *rowPlan, q *sql.Select) error {
 	c := newPartitionLimits(q, len(p.out))
 	p.scope.perRow = false
@@ -82,8 +83,9 @@ func (l *partitionLimits) finish(q *sql.Select, p *route.Part) {
 	p.Columns = append(p.Columns[:l.from:l.from], p.Columns[l.from+l.keys:]...)
 }
 
-// applyPartitionLimits sorts p by partition, then applies the limit partitions to the partitions and
-// the limit rows within each. The keys are in columns [from, from+keys).
+// applyPartitionLimits sorts p by the partition keys in columns [from, from+keys). The argument
+// partitions selects the partitions to keep, and rows selects the rows within each. A nil limit
+// keeps all.
 func applyPartitionLimits(p *route.Part, from, keys int, rows, partitions *sql.Limit) {
 	by := make([]sortKey, keys)
 	for i := range by {

@@ -34,7 +34,7 @@ const (
 	planFactor = 16
 )
 
-// parseShare returns the memory for any other statement of the given length.
+// parseShare returns the memory for parsing a statement, other than INSERT, of the given length.
 func parseShare(text int) int64 { return parseFactor * int64(text) }
 
 // firstShare returns the initial reservation for a query of the given length. It covers the

@@ -30,8 +30,8 @@ type rowPlan struct {
 	src           *source
 	where         *where
 	scope         *rowScope
-	out           []output
-	keys          []sortKey // positions in out
+	out           []output  // the selected columns, then hidden partition keys and sort keys
+	keys          []sortKey // the sort keys in out; empty if no sort is needed
 	distinct      bool
 	tags          bool             // SELECT TAGS
 	scanOrdered   bool             // the scan order is the requested order
@@ -202,6 +202,8 @@ func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *route.ScanPosi
 	if after != nil {
 		returned = after.Returned
 	}
+	// left is the number of rows that are still needed, or negative for all. With sort keys, earlier
+	// pages do not reduce it, because any later row may sort first.
 	left := p.limit
 	if len(p.keys) == 0 && left > 0 {
 		left -= int(min(returned, uint64(left)))
@@ -213,6 +215,8 @@ func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *route.ScanPosi
 	if err := reservation.Need(ctx, scanBytes); err != nil {
 		return nil, err
 	}
+	// take copies a scanned batch into result, at most a page at a time, and reserves memory for each
+	// step. It ends the scan at the row limit or when the page is full.
 	take := func(t *catalog.Table, rows *sql.Rows) error {
 		for from, step := 0, max(1, pageBytes/width); from < rows.Len(); from += step {
 			to := min(rows.Len(), from+step)

@@ -51,10 +51,10 @@ func (s *source) isTime(r *sql.Ref) bool {
 // rowScope resolves names in expressions over rows, and records the columns to scan.
 type rowScope struct {
 	src     *source
-	columns []string // columns to scan, in batch order
-	byName  map[string]int
-	live    map[string]sql.Column
-	perRow  bool // a resolved name can vary between the rows of a table
+	columns []string              // columns to scan, in batch order
+	byName  map[string]int        // index of each name in columns
+	live    map[string]sql.Column // all current columns of the table, except the timestamp
+	perRow  bool                  // set by Ref if a name varies between the rows of a table; callers reset it
 }
 
 func newRowScope(src *source) *rowScope {
@@ -78,6 +78,8 @@ func (s *rowScope) batchBytes() int64 {
 	return 2 * int64(min(width*scan.BatchRows, pageBytes))
 }
 
+// Ref resolves the timestamp, tbname, a column or a tag, in that order. It adds a column to the
+// scan.
 func (s *rowScope) Ref(r *sql.Ref) (expr.Operand, error) {
 	switch {
 	case !s.src.matchesQualifier(r.Table):

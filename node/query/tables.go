@@ -85,6 +85,7 @@ func (e *Engine) dropTables(ctx context.Context, t ddlTarget, q *sql.DropTable, 
 		if super[name] {
 			errs = append(errs, e.dropStable(ctx, t.db, name, true, r.Grace))
 		}
+		// done records that at least one table was dropped, so that a failure is only partial.
 		done = done || found[name] && (!super[name] || errs[len(errs)-1] == nil)
 	}
 	if err := route.FirstError(errs); err != nil {
@@ -161,8 +162,8 @@ func (d *ddl) run(ctx context.Context) (*route.Part, error) {
 
 // ddl is the state of a CREATE TABLE or DROP TABLE in one vgroup.
 type ddl struct {
-	v  *vnode.Vnode
-	db meta.Database // Groups holds the siblings of this vgroup
+	v  *vnode.Vnode  // the local replica, which must be the leader
+	db meta.Database // Groups is the list that contains this vgroup, even during a split
 	r  *route.Request
 
 	done bool // at least one operation has succeeded
@@ -228,6 +229,7 @@ func (d *ddl) drop(ctx context.Context, q *sql.DropTable) (*route.Part, error) {
 	return found, nil
 }
 
+// foundTable returns an empty response to DROP TABLE, which gets a row for each table found.
 func foundTable() *route.Part {
 	return route.NewPart(varchar("name", catalog.MaxNameBytes), column("super", sql.TypeBool))
 }

@@ -61,6 +61,8 @@ func ambiguousError(u sql.UndropOrPurge, list string, n int, last int64) error {
 		"Invalid parameters: %d dropped objects have that name; SHOW DROPPED %s lists their ids. For the most recent one, run: %s", n, list, &u)}
 }
 
+// untrash runs UNDROP or PURGE of a database or table. For a table, it then restores or discards
+// the grants that were saved at the drop.
 func (e *Engine) untrash(ctx context.Context, s access.Session, u sql.UndropOrPurge) error {
 	if u.Object.Name == "" {
 		return e.untrashDatabase(ctx, u)
@@ -145,8 +147,11 @@ const maxDisplaced = 1000
 var errNamesInUse = fmt.Errorf("%w: the names of more than 1,000 child tables of this super table are in use by other tables. "+
 	"DROP those tables or their super table, which keeps them in the trash, and then repeat the UNDROP", fault.ErrTableExists)
 
-// untrashPart runs the statement in the group that the name hashes to. The answer has the id in
-// affected. Nothing is changed if the statement has no id or names a super table.
+// untrashPart runs UNDROP or PURGE on the leader of the vgroup that the name hashes to.
+//
+// If u has no id or names a super table, it only looks the table up, and returns the id in
+// Part.Affected. For UNDROP ... AS it returns the next batch of rows to copy. Otherwise it undrops
+// or purges the table.
 func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, r *route.Request, u sql.UndropOrPurge) (*route.Part, error) {
 	err := v.Read(ctx)
 	if _, repeated := v.Outcome(r.ID); repeated && (err == nil || route.IsSuperseded(err)) {

@@ -15,6 +15,10 @@ import (
 
 // where is a WHERE clause split for pushdown into a time range, per-table conditions and
 // per-row conditions.
+// For example, if site is a tag:
+//
+//	WHERE ts >= '2024-01-01' AND site = 'a' AND voltage > 230
+//	      span                   tables         rows
 type where struct {
 	span      block.Range
 	tables    []expr.Operand

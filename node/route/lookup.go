@@ -111,7 +111,8 @@ func (r *Router) fetchSuperTable(ctx context.Context, db meta.Database, table st
 	return p.Columns[0].Value(0).Text, true, nil
 }
 
-// CurrentSuperTable is fetchSuperTable for a database that may be switching to new vgroups.
+// CurrentSuperTable asks the leader of the table's vgroup whether the table exists, and returns its
+// super table, if any. It retries if a split replaces that vgroup.
 func (r *Router) CurrentSuperTable(ctx context.Context, database, table string) (stable string, exists bool, err error) {
 	err = r.RetryOnReroute(ctx, func() error {
 		db, err := r.Database(ctx, database)

@@ -14,13 +14,13 @@ import (
 // slice, separately. The two halves never overlap, and together they cover the whole.
 
 // Slice is a subset of the input of an aggregate query: a time range, and the tables whose
-// name hash has number in its low depth bits. The zero slice covers everything. The partial
+// name hash ends in certain bits. The zero slice covers everything. The partial
 // aggregates of slices can be merged, so a result that is too large for one message is
 // fetched as several slices.
 type Slice struct {
-	span   block.Range
-	Depth  byte // number of hash bits
-	number uint64
+	span   block.Range // the zero value means all time
+	Depth  byte        // number of hash bits
+	number uint64      // the required value of those bits
 }
 
 // maxDepth bounds how often the set of tables is split in half.

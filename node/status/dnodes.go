@@ -51,10 +51,12 @@ type evidence struct {
 	probed    plan.Unready  // the result of probing its endpoint
 }
 
-// assess returns whether the other host is online, which makes its report current, and why it
-// is not ready. why is zero if it is ready. For an offline host it returns the most specific
-// reason. A probe result takes precedence over a problem without a specific cause, and a new
-// directory over a blocked removal. Then follow the leader's problem, a hint, and a generic timeout.
+// assess returns whether the other host is online, which makes its report current, and why it is
+// not ready. why is zero if it is ready.
+//
+// Several sources may explain why a host is offline, and the cases below prefer the most specific.
+// The leader's explanation normally wins. The probe's wins if the leader names no cause, or if the
+// leader reports only a blocked removal and the probe has found a new data directory.
 func (e evidence) assess(interval time.Duration) (online bool, why plan.Unready) {
 	// A late report is tolerated while the connection is up. Without an mnode leader no reports
 	// are relayed, so the connection is the only evidence.

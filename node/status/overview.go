@@ -42,11 +42,11 @@ type DnodeRow struct {
 	EndPoint     string
 	Vnodes       int
 	Cores        int
-	RefusesRows  bool // as in plan.DiskPressure
+	RefusesRows  bool // its disk is too full for rows, but still takes other log entries
 	Status       DnodeStatus
-	Role         string // any, arb
+	Role         string // "any" for a data host, "arb" for the arbitrator
 	Created      time.Time
-	plan.Unready // why it is offline
+	plan.Unready // why it is not ready: Cause, Reason and Detail
 	// RemovalBlocked explains why a host that has been offline for longer than offlineThreshold
 	// is still a member. It is empty for other hosts.
 	RemovalBlocked    string
@@ -109,7 +109,7 @@ type MemberRow struct {
 	Role     consensus.Role
 	Fault    string
 	Snapshot SnapshotProgress
-	// FailedEntry is as in plan.GroupReport.
+	// FailedEntry is the log entry that the replica failed to apply, or zero.
 	FailedEntry id.Index `json:",omitzero"`
 }
 

@@ -120,6 +120,8 @@ type pipeRequest string
 
 func (database pipeRequest) String() string { return "a pipe into " + string(database) }
 
+// checkReplicate requires that the account has the REPLICATE right, and that the database does not
+// have the option REPLICATE 0.
 func (h *handler) checkReplicate(ctx context.Context, s access.Session, database string) error {
 	if err := h.rights.Allow(ctx, s, pipeRequest(database), sql.Permission{Right: sql.RightReplicate, On: sql.TableName{Database: database}}); err != nil {
 		return err
@@ -173,8 +175,10 @@ const restoredAdvice = "database %[1]s holds data restored from a backup at %[2]
 	"To keep one cluster's data, on the other one stop writes, run tnode backup, DROP DATABASE %[1]s and CREATE it empty; then run tnode replica start -f KEPT_HOST -t EMPTY_HOST %[1]s. " +
 	"To merge both and let the restored values win, at %[2]s: ALTER DATABASE %[1]s REPLICATE 1. See docs/guides/backup.md"
 
-// checkRestored refuses a source whose restore mark does not match that of the sink. An empty,
-// unmarked sink first inherits the mark. A marked one does not: a restore may be about to fill it.
+// checkRestored keeps rows from an old backup from replacing newer rows in the other cluster. A
+// restored database carries a restore mark, and the handshake fails unless the marks of source and
+// sink match. An empty, unmarked sink first inherits the source's mark. A marked one does not: a
+// restore may be about to fill it.
 func (h *handler) checkRestored(ctx context.Context, s access.Session, hello replication.Hello, empty bool) error {
 	db, _ := h.host.View().Database(hello.Database)
 	if empty && !db.Restored && !db.Matches(hello.Mark) {
@@ -268,6 +272,7 @@ func (h *handler) createDatabase(ctx context.Context, s access.Session, hello *r
 	return err
 }
 
+// deliver authorizes one batch of a stream and applies it.
 func (h *handler) deliver(ctx context.Context, s access.Session, body []byte) (any, error) {
 	r, err := replication.DecodeRequest(body)
 	if err == nil {

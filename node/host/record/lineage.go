@@ -39,7 +39,8 @@ const (
 // Lineages records the last seen start and WAL sequence number of each peer's directory,
 // including the arbitrator's, in order to detect a stale directory when it connects (R30, R42).
 //
-// Verify, ObserveSequence and Stale are safe for concurrent use and do no disk I/O.
+// One goroutine calls Run, which writes the file. All other methods are safe for concurrent use and
+// do no disk I/O, so the network's callbacks may call them.
 type Lineages struct {
 	path string
 	log  *slog.Logger
@@ -135,7 +136,8 @@ func (ls *Lineages) ObserveSequence(from peer.Remote, sequence uint64) {
 	}
 }
 
-// ObserveGeneration records the arbitrator's generation, which all its responses carry (R30).
+// ObserveGeneration records the highest generation in the arbitrator's responses. The generation
+// serves as the arbitrator's WAL sequence number, and every response carries it (R30).
 func (ls *Lineages) ObserveGeneration(from peer.Remote, msgs []peer.Message) {
 	generation := uint64(0)
 	for i := range msgs {

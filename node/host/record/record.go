@@ -64,20 +64,20 @@ type Entry struct {
 type recordData struct {
 	Identity          Identity
 	Level             level.Level  `json:",omitzero"` // cluster feature level; older binaries refuse to start
-	Starts            peer.Lineage // this start and earlier ones (R42)
+	Starts            peer.Lineage // this start and earlier ones (R42); Starts.Boot counts them
 	StaleReason       string       `json:"OldCopy,omitempty"` // why this directory is stale, and which peer detected it
 	DetectedBy        id.UUID      `json:"Finder,omitzero"`   // the arbitrator that detected it; zero for a data host
 	IgnoredArbitrator id.UUID      `json:"Unheeded,omitzero"` // an arbitrator whose rejections are ignored
 	Replicas          []Entry      // sorted by Group
-	Recovery          *Recovery    `json:",omitempty"` // the last one (R35)
-	History           meta.History `json:",omitzero"`  // see Record.History
+	Recovery          *Recovery    `json:",omitempty"` // the last tnode recover on this host (R35); nil if none
+	History           meta.History `json:",omitzero"`  // identifies the cluster's last recovery, on any host
 }
 
 // A Record is the file that stores a host's identity and its list of replicas. The host must not
 // lose it. Every change is durable when the method returns. A Record is safe for concurrent use.
 type Record struct {
 	path string
-	boot uint64   // chosen at random for this start
+	boot uint64   // random; identifies this start
 	lock *os.File // held until Close: one process per directory
 
 	// writeMu serializes changes. Unlike other locks it is held during file I/O, but readers do
@@ -233,7 +233,8 @@ func decodeRecord(b []byte) (recordData, error) {
 	return c, nil
 }
 
-// Boot returns the random number of this start. With a counter, it forms statement IDs (R46).
+// Boot returns the nonce of this start: a random number that is the first half of every statement
+// ID (R46). It differs from Lineage().Boot, which counts the starts of this directory from 1.
 func (r *Record) Boot() uint64 { return r.boot }
 
 // update applies edit to a copy of the contents and replaces the file atomically. On error, the

@@ -10,8 +10,8 @@ import (
 )
 
 // This file compiles comparisons and BETWEEN, and defines the order of values. Predicates use SQL's
-// three-valued logic and return the pair (is, known). If known is false, the result is NULL and is
-// has no meaning.
+// three-valued logic and return the pair (is, known). If known is false, the result is NULL, and
+// the first value must be ignored.
 
 // compareFunc compares v, the value of an operand at c, with another operand. Taking a value lets
 // the caller evaluate an operand once for several comparisons.
@@ -78,6 +78,7 @@ func (comp *Compiler) between(e *sql.Between) (Operand, error) {
 		is, known = above(v, c)
 		if is || !known { // otherwise the upper bound cannot change the result
 			under, otherKnown := below(v, c)
+			// Three-valued AND: the result is known if both sides are, or if the upper test is false.
 			is, known = is && under, otherKnown && (known || !under)
 		}
 		return is != e.Not, known
@@ -85,6 +86,8 @@ func (comp *Compiler) between(e *sql.Between) (Operand, error) {
 }
 
 // convertConstant converts a constant that is to be compared with a value of type other.
+// For example, '2024-01-01' becomes a timestamp in ts > '2024-01-01', and '5' a number in n = '5'.
+// Text that is not constant can be compared only with text.
 func (comp *Compiler) convertConstant(e sql.Expr, x Operand, other sql.Type) (Operand, error) {
 	isText := x.Column.Type.Storage() == sql.StoreBytes
 	switch {
