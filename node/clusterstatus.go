@@ -30,7 +30,7 @@ func (src statusSource) Cluster(user string) client.Status {
 	s := buildStatus(src.host.Overview(), src.alarms.current(), client.Status{
 		EndPoint: src.config.EndPoint(), Version: version.Build(), At: time.Now(), Started: src.startTime,
 	})
-	s.Failovers, s.Replication = failovers(src.host.Failovers()), src.streams.CachedStatus().Replication
+	s.Failovers, s.Replication = failoverRows(src.host.Failovers()), src.streams.CachedStatus().Replication
 	return restrict(s, src.host.View(), user)
 }
 
@@ -83,7 +83,7 @@ func restrict(s client.Status, v *meta.View, user string) client.Status {
 // maxFailoversShown is the number of recent leader changes that the status shows.
 const maxFailoversShown = 5
 
-func failovers(all []meta.Failover) []client.Failover {
+func failoverRows(all []meta.Failover) []client.Failover {
 	list := []client.Failover{}
 	for _, f := range all[:min(len(all), maxFailoversShown)] {
 		c := client.Failover{
@@ -111,8 +111,8 @@ func buildStatus(o status.Overview, alarms alarmState, s client.Status) client.S
 	if alarms.mode == mode && !alarms.since.IsZero() {
 		s.ModeSince = alarms.since
 	}
-	s.Machines, s.Databases = machines(o), databases(o)
-	s.Tasks = tasks(o.Tasks)
+	s.Machines, s.Databases = machineRows(o), databaseRows(o)
+	s.Tasks = taskRows(o.Tasks)
 	s.Alarms = []client.Alarm{} // not null in JSON
 	for _, a := range alarms.alarms {
 		s.Alarms = append(s.Alarms, client.Alarm{
@@ -122,8 +122,8 @@ func buildStatus(o status.Overview, alarms alarmState, s client.Status) client.S
 	return s
 }
 
-// machines lists the data hosts and the arbitrator.
-func machines(o status.Overview) []client.Machine {
+// machineRows lists the data hosts and the arbitrator.
+func machineRows(o status.Overview) []client.Machine {
 	stops := map[id.Host][]string{}
 	for _, l := range o.Losses() {
 		stops[l.Dnode] = l.Stops
@@ -173,7 +173,7 @@ func diskReason(d status.DnodeRow) string {
 	return ""
 }
 
-func tasks(all []plan.Task) []client.Task {
+func taskRows(all []plan.Task) []client.Task {
 	list := []client.Task{}
 	for _, t := range all {
 		object := "cluster"
@@ -190,8 +190,8 @@ func tasks(all []plan.Task) []client.Task {
 	return list
 }
 
-// databases aggregates the groups of each database. The first row is the metadata group.
-func databases(o status.Overview) []client.Database {
+// databaseRows aggregates the groups of each database. The first row is the metadata group.
+func databaseRows(o status.Overview) []client.Database {
 	list, modes, states := []client.Database{}, map[string]consensus.Mode{}, map[string]consensus.ArbitratorState{}
 	for _, g := range append([]status.GroupRow{o.Metadata}, o.Groups...) {
 		i := slices.IndexFunc(list, func(d client.Database) bool { return d.Name == g.Database })

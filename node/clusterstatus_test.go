@@ -42,7 +42,7 @@ func TestBuildStatus(t *testing.T) {
 		{Finding: alarm.Finding{Code: alarm.Async, Object: "database plant", Description: "some are away", Action: "bring them back"}, Level: alarm.Warning, Since: at},
 	}}
 	built := buildStatus(o, state, client.Status{EndPoint: "a:6030", At: at, Started: at})
-	built.Failovers = failovers([]meta.Failover{{
+	built.Failovers = failoverRows([]meta.Failover{{
 		At: at, From: 2, To: 1, Cause: consensus.CauseKilled, Detection: 120 * time.Millisecond, Vote: 10 * time.Millisecond,
 	}})
 	got, err := json.MarshalIndent(built, "", " ")

@@ -19,7 +19,7 @@ import (
 )
 
 // This file exports the Prometheus metrics of the Raft groups and of statements. Other metrics are
-// next to the code that they describe, and Node.newHTTP registers them all. The code runs in the
+// next to the code that they describe, and Node.buildServices registers them all. The code runs in the
 // goroutines of HTTP requests. Its only state is the counters of timedRunner, which are safe for
 // concurrent use.
 

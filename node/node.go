@@ -241,10 +241,10 @@ func groupConfig(c conf.Config) consensus.Config {
 // start starts the components in dependency order. If the configuration is invalid, it starts
 // none and returns an error.
 func (n *Node) start() error {
-	if err := n.newHost(); err != nil {
+	if err := n.buildHost(); err != nil {
 		return fmt.Errorf("configuration: %w", err)
 	}
-	if err := n.newHTTP(); err != nil {
+	if err := n.buildServices(); err != nil {
 		return fmt.Errorf("configuration: %w", err)
 	}
 	if n.config.TrustDirectory {
@@ -294,8 +294,8 @@ func (n *Node) runHTTP(ctx context.Context) error {
 	return n.server.Run(ctx, n.http, n.socket)
 }
 
-// newHost creates n.host, and registers the calls of gossip and tnode doctor.
-func (n *Node) newHost() (err error) {
+// buildHost creates n.host, and registers the calls of gossip and tnode doctor.
+func (n *Node) buildHost() (err error) {
 	c := n.config
 	shared := map[string]string{}
 	for _, v := range c.Shared() {
@@ -322,9 +322,9 @@ func (n *Node) fillReport(r *plan.Report) {
 	r.Quota, r.Scrub, r.Findings = n.quotaReport(), n.scrubProgress(), n.localFindings()
 }
 
-// newHTTP creates the SQL engine, the pipes, the splitter and the HTTP server, and registers their
+// buildServices creates the SQL engine, the pipes, the splitter and the HTTP server, and registers their
 // endpoints and their calls between hosts. n.host must exist.
-func (n *Node) newHTTP() (err error) {
+func (n *Node) buildServices() (err error) {
 	c := n.config
 	memory := statementMemory(c.StatementMemory)
 	n.streams = pipes.New(pipeHost{queryCluster{Host: n.host}, n}, c.EndPoint(), n.log)

@@ -45,7 +45,7 @@ type backupHandler struct {
 //	POST /api/v1/restore/a[?overwrite]          restores one frame of tables
 func Backups(server *Server, auth *Authenticator, archiver Archiver, disk func() format.Disk) {
 	h := &backupHandler{server, archiver, disk}
-	server.Handle("/api/v1/backup", auth.guard(http.MethodGet, h.shards))
+	server.Handle("/api/v1/backup", auth.guard(http.MethodGet, h.listShards))
 	server.Handle("/api/v1/backup/done", auth.guard(http.MethodPost, h.withAck(h.recordBackup)))
 	server.Handle("/api/v1/backup/", auth.guard(http.MethodPost, h.exportVgroup))
 	server.Handle("/api/v1/restore-user", auth.guard(http.MethodPost, h.withAck(h.restoreUser)))
@@ -76,7 +76,7 @@ func (a *Authenticator) guard(method string, serve func(http.ResponseWriter, *ht
 	})
 }
 
-func (h *backupHandler) shards(w http.ResponseWriter, r *http.Request, s access.Session) error {
+func (h *backupHandler) listShards(w http.ResponseWriter, r *http.Request, s access.Session) error {
 	shards, err := h.archiver.Shards(r.Context(), s, r.URL.Query()["database"])
 	if err != nil {
 		return err

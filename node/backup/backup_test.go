@@ -66,7 +66,7 @@ func TestSlowExportSendsKeepalive(t *testing.T) {
 		sent.Reset()
 		x := &exporter{w: w, unthrottledBytes: throttleBytes, throttle: func(context.Context, int) error { time.Sleep(keepaliveInterval); return nil }}
 		err = s.vnodes[2].Export(t.Context(), func(ctx context.Context, from *scan.Export) error {
-			_, err := x.days(ctx, from)
+			_, err := x.scanDays(ctx, from)
 			return err
 		})
 		if err != nil || sent.Len() == 0 {
@@ -90,7 +90,7 @@ func TestIdleRelayDoesNotCloseReplacement(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(relayIdleTimeout * 3 / 4)
-		if _, err := abandoned.chunk(0); err == nil {
+		if _, err := abandoned.readChunk(0); err == nil {
 			t.Error("the abandoned export is still open")
 		}
 		_, err = e.handleRelay(t.Context(), id.UUID{}, 2, binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, 7), 0))

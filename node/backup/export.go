@@ -41,10 +41,10 @@ type exporter struct {
 // write is the callback for Vnode.Export.
 func (x *exporter) write(ctx context.Context, from *scan.Export) error {
 	defer context.AfterFunc(ctx, func() { x.interrupt(context.Cause(ctx)) })()
-	if err := x.definitions(ctx, from); err != nil {
+	if err := x.writeDefinitions(ctx, from); err != nil {
 		return err
 	}
-	days, err := x.days(ctx, from)
+	days, err := x.scanDays(ctx, from)
 	if err != nil {
 		return err
 	}
@@ -58,7 +58,7 @@ func (x *exporter) write(ctx context.Context, from *scan.Export) error {
 		if err := x.w.BeginDay(d); err != nil {
 			return err
 		}
-		err := from.Rows(ctx, d.Number, func(t *catalog.Table, rows *scan.VersionedRows) error { return x.table(ctx, t, rows) })
+		err := from.Rows(ctx, d.Number, func(t *catalog.Table, rows *scan.VersionedRows) error { return x.writeTable(ctx, t, rows) })
 		if err != nil {
 			return err
 		}
@@ -69,8 +69,8 @@ func (x *exporter) write(ctx context.Context, from *scan.Export) error {
 	return nil
 }
 
-// definitions begins the part of the vgroup, and writes all tables without their rows.
-func (x *exporter) definitions(ctx context.Context, from *scan.Export) (err error) {
+// writeDefinitions begins the part of the vgroup, and writes all tables without their rows.
+func (x *exporter) writeDefinitions(ctx context.Context, from *scan.Export) (err error) {
 	x.shard.Index, x.shard.HLCTime = from.Index, from.HLCTime
 	if x.w, err = format.NewWriter(x.to, x.shard); err != nil {
 		return err
@@ -81,16 +81,16 @@ func (x *exporter) definitions(ctx context.Context, from *scan.Export) (err erro
 		}
 	}
 	for _, t := range from.Tables {
-		if err := x.table(ctx, t, &scan.VersionedRows{Rows: sql.NewRows(t.Schema().Live(), 0)}); err != nil {
+		if err := x.writeTable(ctx, t, &scan.VersionedRows{Rows: sql.NewRows(t.Schema().Live(), 0)}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// days returns the days that have rows. The scan can exceed the reader's idle timeout, so it
+// scanDays returns the days that have rows. The scan can exceed the reader's idle timeout, so it
 // flushes the writer every keepaliveInterval.
-func (x *exporter) days(ctx context.Context, from *scan.Export) ([]format.Day, error) {
+func (x *exporter) scanDays(ctx context.Context, from *scan.Export) ([]format.Day, error) {
 	lastFlush := time.Now()
 	found, err := from.Days(ctx, func(bytes int) error {
 		if err := x.applyRateLimit(ctx, bytes); err != nil || time.Since(lastFlush) < keepaliveInterval {
@@ -106,7 +106,7 @@ func (x *exporter) days(ctx context.Context, from *scan.Export) ([]format.Day, e
 	return days, err
 }
 
-func (x *exporter) table(ctx context.Context, t *catalog.Table, v *scan.VersionedRows) error {
+func (x *exporter) writeTable(ctx context.Context, t *catalog.Table, v *scan.VersionedRows) error {
 	out := format.Table{Name: t.Name, Time: t.Schema().Time, Rows: v.Rows, HLCTimes: v.HLCTimes, Origins: v.Origins, Continued: v.Rows.Len() > 0}
 	if t.Stable != nil {
 		out.Stable, out.Tags, out.Values = t.Stable.Name, t.Schema().Tags(), t.Tags()

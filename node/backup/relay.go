@@ -93,7 +93,7 @@ func (b *Service) handleRelay(ctx context.Context, _ id.UUID, g id.Group, body [
 			return nil, err
 		}
 	}
-	chunk, err := x.chunk(number)
+	chunk, err := x.readChunk(number)
 	switch {
 	case err == nil:
 		return chunk, nil
@@ -142,8 +142,8 @@ func (b *Service) openRelay(ctx context.Context, g id.Group, key uint64, known f
 	return x, nil
 }
 
-// chunk returns the chunk with the given number, which must be the next or the previous one.
-func (x *relayedExport) chunk(number uint64) ([]byte, error) {
+// readChunk returns the chunk with the given number, which must be the next or the previous one.
+func (x *relayedExport) readChunk(number uint64) ([]byte, error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	switch {

@@ -94,22 +94,22 @@ func decodeInsert(body []byte) (op.StatementID, *batch, error) {
 		if r.Err() != nil {
 			break
 		}
-		b.tables = append(b.tables, r.table())
+		b.tables = append(b.tables, r.readTable())
 	}
 	return stmtID, b, r.Finish()
 }
 
-func (r *insertReader) name() string {
+func (r *insertReader) readName() string {
 	first := r.names.Len()
 	r.names.Write(r.Bytes(r.UpTo(route.MaxNameBytes)))
 	return r.names.String()[first:]
 }
 
-// table decodes the name, USING clause and rows of one table. It decodes the rows into r.next. If
+// readTable decodes the name, USING clause and rows of one table. It decodes the rows into r.next. If
 // they have the columns of r.last, it appends them there and reuses r.next for the following table.
-func (r *insertReader) table() op.TableRows {
-	t := op.TableRows{Table: r.name(), SchemaHash: catalog.SchemaHash(r.UpTo(math.MaxUint64))}
-	stable, first := r.name(), len(r.tags)
+func (r *insertReader) readTable() op.TableRows {
+	t := op.TableRows{Table: r.readName(), SchemaHash: catalog.SchemaHash(r.UpTo(math.MaxUint64))}
+	stable, first := r.readName(), len(r.tags)
 	for range r.UpTo(catalog.MaxTags) {
 		if r.ColumnInto(&r.scratch, 1); r.Err() != nil {
 			return t

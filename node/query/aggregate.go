@@ -158,7 +158,7 @@ func (pl *planner) planAggregates(src *source, q *sql.Select) (*aggregatePlan, e
 		}
 		p.columns = append(p.columns, o.Column)
 	}
-	if p.where, err = pl.where(scope, q.Where); err != nil {
+	if p.where, err = pl.compileWhere(scope, q.Where); err != nil {
 		return nil, err
 	}
 	scope.perRow = false
@@ -243,7 +243,7 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, subset route.Sl
 	if _, err := rowWidth(result.Columns); err != nil {
 		return nil, err
 	}
-	if p.where.empty() || (p.src.table != nil && !p.where.table(p.src.table)) {
+	if p.where.empty() || (p.src.table != nil && !p.where.matchesTable(p.src.table)) {
 		return result, nil
 	}
 	request := scan.AggregateRequest{
@@ -252,11 +252,11 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, subset route.Sl
 	if request.Range.From >= request.Range.To {
 		return result, nil
 	}
-	if p.src.table == nil && (!p.where.anyTable() || subset.Depth > 0) {
-		request.Tables = func(t *catalog.Table) bool { return subset.Has(t.Name) && p.where.table(t) }
+	if p.src.table == nil && (!p.where.matchesAllTables() || subset.Depth > 0) {
+		request.Tables = func(t *catalog.Table) bool { return subset.Has(t.Name) && p.where.matchesTable(t) }
 	}
 	if len(p.where.rows) > 0 {
-		request.Filter = p.where.keep
+		request.Filter = p.where.filterRows
 	}
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)

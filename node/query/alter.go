@@ -29,7 +29,7 @@ func (e *Engine) runChange(ctx context.Context, s access.Session, table sql.Tabl
 	}
 	r.Group, r.ID, r.Database = route.ShardOf(table.Name, db.Groups), e.router.AllocateIDs(1), db.Name
 	r.Piped = e.cluster.View().Piped(db.Name)
-	p, err := e.part(ctx, r)
+	p, err := e.fetchPart(ctx, r)
 	if err != nil {
 		return nil, err
 	}

@@ -32,7 +32,7 @@ import (
 // Nothing is deleted unless all other vgroups also return a count.
 func (e *Engine) deleteInAll(ctx context.Context, db meta.Database, name string, r route.Request, rows int64) (*Result, error) {
 	r.ID = op.StatementID{} // counting needs no statement id
-	others, err := e.parts(ctx, &r, slices.DeleteFunc(slices.Clone(db.Groups), func(g id.Group) bool { return g == r.Group }))
+	others, err := e.fetchParts(ctx, &r, slices.DeleteFunc(slices.Clone(db.Groups), func(g id.Group) bool { return g == r.Group }))
 	if err != nil {
 		return nil, err
 	}
@@ -53,7 +53,7 @@ func compileDelete(ctx context.Context, src *source, q *sql.Delete, r *route.Req
 	if err := pl.checkBoolean(q.Where); err != nil {
 		return op.Delete{}, err
 	}
-	w, err := pl.where(scope, q.Where)
+	w, err := pl.compileWhere(scope, q.Where)
 	if err != nil {
 		return op.Delete{}, err
 	}
@@ -63,8 +63,8 @@ func compileDelete(ctx context.Context, src *source, q *sql.Delete, r *route.Req
 				"find the timestamps with SELECT, and delete each range separately", src.schema.Time.Name)}
 	}
 	op := op.Delete{Table: src.name, Stable: src.table == nil, SchemaHash: src.schema.Hash(), Range: w.span}
-	if !w.anyTable() {
-		op.Tables = w.table
+	if !w.matchesAllTables() {
+		op.Tables = w.matchesTable
 	}
 	return op, nil
 }

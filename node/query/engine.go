@@ -202,7 +202,7 @@ func (e *Engine) run(ctx context.Context, s access.Session, parsed sql.Statement
 		rows, err := e.writer.Insert(ctx, s, q, moment)
 		return &Result{Affected: rows}, err
 	case *sql.Select:
-		return e.query(ctx, s, q, moment, text)
+		return e.runSelect(ctx, s, q, moment, text)
 	case *sql.Use:
 		if _, ok := e.cluster.View().Database(q.Database); !ok {
 			if _, err := e.router.Database(ctx, q.Database); err != nil {
@@ -215,7 +215,7 @@ func (e *Engine) run(ctx context.Context, s access.Session, parsed sql.Statement
 	case *sql.Describe:
 		return e.describe(ctx, s, q)
 	case *sql.CreateTable, *sql.CreateChildTables, *sql.DropTable:
-		return e.tables(ctx, s, parsed, moment, text)
+		return e.createOrDropTables(ctx, s, parsed, moment, text)
 	case *sql.UndropOrPurge:
 		return &Result{}, e.untrash(ctx, s, *q)
 	case sql.Change:

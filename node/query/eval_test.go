@@ -89,7 +89,7 @@ func TestFilterStopsWhenCancelled(t *testing.T) {
 	for i := range keep {
 		keep[i] = true
 	}
-	w.keep(nil, nil, keep)
+	w.filterRows(nil, nil, keep)
 	if evaluated > stop+rowsPerCancelCheck || keep[rows-1] {
 		t.Errorf("evaluated %d rows with cancellation after %d; last row kept: %v", evaluated, stop, keep[rows-1])
 	}

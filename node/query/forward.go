@@ -16,7 +16,7 @@ import (
 
 // This file sends a statement from the coordinator, the host that received it, to the leaders of
 // vgroups, and serves it there. Each leader returns its share of the result, called a part.
-// Engine.part tries the local replica, and forwards the request if another host leads the vgroup or
+// Engine.fetchPart tries the local replica, and forwards the request if another host leads the vgroup or
 // the outcome is unknown.
 //
 // A write keeps its statement ID when it is resent, so it is applied at most once. If any attempt
@@ -63,8 +63,8 @@ func (e *Engine) runForwardedPart(ctx context.Context, r *route.Request) (*route
 	return p, err
 }
 
-// part runs r on the leader of its vgroup. It tries the local replica first.
-func (e *Engine) part(ctx context.Context, r *route.Request) (*route.Part, error) {
+// fetchPart runs r on the leader of its vgroup. It tries the local replica first.
+func (e *Engine) fetchPart(ctx context.Context, r *route.Request) (*route.Part, error) {
 	p, err := e.runPart(ctx, r)
 	if err == nil || !route.Forwardable(err) {
 		return p, err
@@ -91,15 +91,15 @@ func retainPart(ctx context.Context, reservation *memory.Reservation, p *route.P
 	return nil
 }
 
-// parts runs the same statement on several groups and returns their answers in
+// fetchParts runs the same statement on several groups and returns their answers in
 // order, or the first error.
-func (e *Engine) parts(ctx context.Context, r *route.Request, groups []id.Group) ([]*route.Part, error) {
+func (e *Engine) fetchParts(ctx context.Context, r *route.Request, groups []id.Group) ([]*route.Part, error) {
 	responses := make([]*route.Part, len(groups))
 	errs := make([]error, len(groups))
 	route.FanOut(len(groups), func(i int) {
 		one := *r
 		one.Group = groups[i]
-		responses[i], errs[i] = e.part(ctx, &one)
+		responses[i], errs[i] = e.fetchPart(ctx, &one)
 	})
 	if err := route.FirstError(errs); err != nil {
 		return nil, partialWriteError(r, responses, err)

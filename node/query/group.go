@@ -102,7 +102,7 @@ func (s *groupScope) base() int { return len(s.keys) + partFixed }
 // _wstart.
 func (s *groupScope) Ref(r *sql.Ref) (expr.Operand, error) {
 	if r.Table == "" && strings.HasPrefix(r.Name, "_w") {
-		return s.pseudo(r)
+		return s.windowColumn(r)
 	}
 	for i, k := range s.keys {
 		if keyRef, ok := k.(*sql.Ref); (ok && keyRef.Name == r.Name) || (r.Name == "tbname" && isTbname(k)) {
@@ -139,7 +139,7 @@ func isWindowName(name string) bool {
 	return name == "_wstart" || name == "_wend" || name == "_wduration"
 }
 
-func (s *groupScope) pseudo(r *sql.Ref) (expr.Operand, error) {
+func (s *groupScope) windowColumn(r *sql.Ref) (expr.Operand, error) {
 	if !s.windowed {
 		return expr.Operand{}, noWindowError(r)
 	}
@@ -170,21 +170,21 @@ func (s *groupScope) Call(c *sql.Call) (expr.Operand, bool, error) {
 	}
 	i := -1
 	if r != nil {
-		i = s.column(r.Name)
+		i = s.columnIndex(r.Name)
 	}
 	if i < 0 && c.Name == "count" {
 		return expr.Operand{Column: column("", sql.TypeBigInt), Eval: func(*expr.Cursor) sql.Value { return integer(s.current.rows) }}, true, nil
 	}
 	if i < 0 { // the timestamp column; the vgroups have already rejected other names
-		return s.aggregate(c.Name, column("", sql.TypeTimestamp), sql.Column{}, (*group).times), true, nil
+		return s.compileAggregate(c.Name, column("", sql.TypeTimestamp), sql.Column{}, (*group).times), true, nil
 	}
 	at := s.base() + i*aggWidth
 	input, sum := s.columns[at+aggMin].Column, s.columns[at+aggSum].Column
-	return s.aggregate(c.Name, input, sum, func(g *group) *columnAggregates { return &g.columns[i] }), true, nil
+	return s.compileAggregate(c.Name, input, sum, func(g *group) *columnAggregates { return &g.columns[i] }), true, nil
 }
 
-// column returns the index of an aggregated column, or -1.
-func (s *groupScope) column(name string) int {
+// columnIndex returns the index of an aggregated column, or -1.
+func (s *groupScope) columnIndex(name string) int {
 	for i, at := 0, s.base(); at < len(s.columns); i, at = i+1, at+aggWidth {
 		if s.columns[at+aggMin].Name == name {
 			return i
@@ -193,9 +193,9 @@ func (s *groupScope) column(name string) int {
 	return -1
 }
 
-// aggregate compiles the function name over the column input. pick selects that column's
+// compileAggregate compiles the function name over the column input. pick selects that column's
 // aggregates from a group, and sum gives the type of SUM.
-func (s *groupScope) aggregate(name string, input, sum sql.Column, pick func(*group) *columnAggregates) expr.Operand {
+func (s *groupScope) compileAggregate(name string, input, sum sql.Column, pick func(*group) *columnAggregates) expr.Operand {
 	of := func(c sql.Column, f func(*columnAggregates) sql.Value) expr.Operand {
 		return expr.Operand{Column: c, Eval: func(*expr.Cursor) sql.Value {
 			m := pick(s.current)

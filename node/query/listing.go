@@ -151,7 +151,7 @@ func (l *listing) plan(columns []sql.Column) error {
 		return sql.Unsupported("grouping in information_schema, or any aggregate other than a single COUNT(*),")
 	}
 	items := expandStars(q.Items, columns)
-	out, order, err := l.outputs(items, q.OrderBy)
+	out, order, err := l.compileOutputs(items, q.OrderBy)
 	if err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func (l *listing) plan(columns []sql.Column) error {
 	for _, key := range order { // a collection expects every key in a column of its own
 		l.out = append(l.out, out[key.column])
 	}
-	l.found.all = tableFor(l.out)
+	l.found.all = newPartFor(l.out)
 	l.found.all.SortKeys = len(order)
 	_, err = rowWidth(l.found.all.Columns)
 	return err

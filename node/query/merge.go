@@ -14,7 +14,7 @@ import (
 )
 
 // This file runs an aggregate query on the coordinator, the host that received the statement. It
-// starts at Engine.aggregate, fetches the partial results (parts) of all vgroups, merges them
+// starts at Engine.selectAggregates, fetches the partial results (parts) of all vgroups, merges them
 // (group.go), and applies HAVING, the select list, ORDER BY, DISTINCT and the limits. A part that
 // is too large for one message is requested again in smaller subsets, called slices. All state
 // belongs to the goroutine of the statement.
@@ -51,11 +51,11 @@ func (pl *planner) finishAggregates(q *sql.Select, parts []*route.Part, reserve 
 	}
 	groups = limitGroups(groups, q)
 
-	out, order, err := pl.outputs(q.Items, q.OrderBy)
+	out, order, err := pl.compileOutputs(q.Items, q.OrderBy)
 	if err != nil {
 		return nil, err
 	}
-	p := tableFor(out)
+	p := newPartFor(out)
 	p.Precision = pl.Precision
 	if err := cmp.Or(pl.evalGroups(p, out, scope, groups, reserve), scope.err); err != nil {
 		return nil, err
@@ -99,9 +99,9 @@ func (pl *planner) evalGroups(t *route.Part, out []expr.Operand, scope *groupSco
 	return nil
 }
 
-// outputs compiles a select list and its sort keys. A key that is not selected becomes
+// compileOutputs compiles a select list and its sort keys. A key that is not selected becomes
 // an extra column after the selected ones.
-func (pl *planner) outputs(items []sql.Item, orderBy []sql.Order) (out []expr.Operand, order []sortKey, err error) {
+func (pl *planner) compileOutputs(items []sql.Item, orderBy []sql.Order) (out []expr.Operand, order []sortKey, err error) {
 	names := make([]string, 0, len(items))
 	for _, item := range items {
 		o, err := pl.Compile(item.Expr)
@@ -126,8 +126,8 @@ func (pl *planner) outputs(items []sql.Item, orderBy []sql.Order) (out []expr.Op
 	return out, order, nil
 }
 
-// tableFor returns an empty part with a column for each operand.
-func tableFor(out []expr.Operand) *route.Part {
+// newPartFor returns an empty part with a column for each operand.
+func newPartFor(out []expr.Operand) *route.Part {
 	p := &route.Part{Columns: make([]sql.Values, len(out))}
 	for i, o := range out {
 		p.Columns[i].Column = o.Column
@@ -179,9 +179,9 @@ func limitGroups(groups []*group, q *sql.Select) []*group {
 	return kept
 }
 
-// aggregate runs an aggregate query: it fetches the parts of the vgroups, reserves the memory for
+// selectAggregates runs an aggregate query: it fetches the parts of the vgroups, reserves the memory for
 // merging them, and returns the whole result.
-func (e *Engine) aggregate(ctx context.Context, pl *planner, q *sql.Select, r *route.Request, groups []id.Group) (*Result, error) {
+func (e *Engine) selectAggregates(ctx context.Context, pl *planner, q *sql.Select, r *route.Request, groups []id.Group) (*Result, error) {
 	found, parts, err := e.firstParts(ctx, r, groups)
 	if err != nil {
 		return nil, err
@@ -222,7 +222,7 @@ func (e *Engine) fetchSlices(ctx context.Context, r *route.Request, p *route.Par
 	for _, half := range []route.Slice{a, b} {
 		one := *r
 		one.Slice = half
-		p, err := e.part(ctx, &one)
+		p, err := e.fetchPart(ctx, &one)
 		if err == nil {
 			to, err = e.fetchSlices(ctx, &one, p, to)
 		}

@@ -13,7 +13,7 @@ import (
 )
 
 // This file runs a non-aggregate SELECT on the coordinator, the host that received the statement.
-// It starts at Engine.rows, and fetches pages of rows from the vgroups' leaders (rows.go). A
+// It starts at Engine.selectRows, and fetches pages of rows from the vgroups' leaders (rows.go). A
 // pageStream is used by one goroutine at a time. At most one other goroutine prefetches the next
 // page and delivers it over a channel; Result.Close waits for it.
 
@@ -60,7 +60,7 @@ func (e *Engine) openPages(ctx context.Context, w *memory.Work, q *sql.Select, r
 // firstParts runs r on r.group and, if it names a super table, on all other groups. It returns the
 // groups that it queried and their parts.
 func (e *Engine) firstParts(ctx context.Context, r *route.Request, groups []id.Group) ([]id.Group, []*route.Part, error) {
-	p, err := e.part(ctx, r)
+	p, err := e.fetchPart(ctx, r)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -69,7 +69,7 @@ func (e *Engine) firstParts(ctx context.Context, r *route.Request, groups []id.G
 		return queried, parts, nil
 	}
 	others := slices.DeleteFunc(slices.Clone(groups), func(g id.Group) bool { return g == r.Group })
-	more, err := e.parts(ctx, r, others)
+	more, err := e.fetchParts(ctx, r, others)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -88,9 +88,9 @@ func sameLayout(a, b *route.Part) bool {
 	return slices.EqualFunc(a.Columns, b.Columns, func(a, b sql.Values) bool { return a.Type == b.Type && a.Name == b.Name }) && a.SortKeys == b.SortKeys
 }
 
-// page returns the next page, ignoring limits, or nil after the last. ctx is also used to
+// readPage returns the next page, ignoring limits, or nil after the last. ctx is also used to
 // prefetch the following page, and must stay valid until that has arrived.
-func (s *pageStream) page(ctx context.Context) (*route.Part, error) {
+func (s *pageStream) readPage(ctx context.Context) (*route.Part, error) {
 	if len(s.groups) == 0 {
 		return nil, nil
 	}
@@ -128,7 +128,7 @@ func (s *pageStream) fetch(ctx context.Context, r *route.Request) page {
 	defer cancel()
 	ctx, done := s.work.ChildContext(ctx)
 	defer done()
-	p, err := s.engine.part(ctx, r)
+	p, err := s.engine.fetchPart(ctx, r)
 	if err == nil && !sameLayout(s.layout, p) {
 		err = errAltered
 	}
@@ -138,7 +138,7 @@ func (s *pageStream) fetch(ctx context.Context, r *route.Request) page {
 // next returns the next non-empty page after applying OFFSET and LIMIT, or nil after the last.
 func (s *pageStream) next(ctx context.Context) (*route.Part, error) {
 	for s.left > 0 {
-		p, err := s.page(ctx)
+		p, err := s.readPage(ctx)
 		if p == nil || err != nil {
 			return nil, err
 		}
@@ -163,7 +163,7 @@ func (s *pageStream) collect(ctx context.Context, q *sql.Select) (*Result, error
 		return nil, err
 	}
 	for {
-		p, err := s.page(ctx)
+		p, err := s.readPage(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -177,9 +177,9 @@ func (s *pageStream) collect(ctx context.Context, q *sql.Select) (*Result, error
 	return resultOf(c.finish()), nil
 }
 
-// rows runs a non-aggregate query. Rows in storage order are streamed page by page. Rows that
+// selectRows runs a non-aggregate query. Rows in storage order are streamed page by page. Rows that
 // need sorting, deduplication or per-partition limits are collected first.
-func (e *Engine) rows(ctx context.Context, w *memory.Work, q *sql.Select, r *route.Request, groups []id.Group) (*Result, error) {
+func (e *Engine) selectRows(ctx context.Context, w *memory.Work, q *sql.Select, r *route.Request, groups []id.Group) (*Result, error) {
 	s, err := e.openPages(ctx, w, q, r, groups)
 	if err != nil {
 		return nil, err

@@ -59,12 +59,12 @@ func (pl *planner) planRows(src *source, q *sql.Select) (*rowPlan, error) {
 	pl.Scope = scope
 	p := &rowPlan{src: src, scope: scope, limit: pushdownRowLimit(q), distinct: q.Distinct, tags: q.Tags, cancelled: pl.Cancelled}
 	var err error
-	if p.where, err = pl.where(scope, q.Where); err != nil {
+	if p.where, err = pl.compileWhere(scope, q.Where); err != nil {
 		return nil, err
 	}
 	names := make([]string, 0, len(q.Items))
 	for _, item := range q.Items {
-		if err := pl.output(p, item, &names); err != nil {
+		if err := pl.compileItem(p, item, &names); err != nil {
 			return nil, err
 		}
 		if len(p.out) > sql.MaxColumns+catalog.MaxTags { // the most that SELECT * from a super table can yield
@@ -91,8 +91,8 @@ func pushdownRowLimit(q *sql.Select) int {
 	return int(q.Limit.Count + q.Limit.Offset)
 }
 
-// output compiles one item of the select list, expanding * to all columns.
-func (pl *planner) output(p *rowPlan, item sql.Item, names *[]string) error {
+// compileItem compiles one item of the select list, expanding * to all columns.
+func (pl *planner) compileItem(p *rowPlan, item sql.Item, names *[]string) error {
 	if star, ok := item.Expr.(*sql.Star); ok {
 		if !p.src.matchesQualifier(star.Table) {
 			return noColumnError(&sql.Ref{Name: star.Table + ".*"})
@@ -106,7 +106,7 @@ func (pl *planner) output(p *rowPlan, item sql.Item, names *[]string) error {
 		}
 		for _, c := range all {
 			one := sql.Item{Expr: &sql.Ref{Name: c.Name}, Text: c.Name}
-			if err := pl.output(p, one, names); err != nil {
+			if err := pl.compileItem(p, one, names); err != nil {
 				return err
 			}
 		}
@@ -208,7 +208,7 @@ func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *route.ScanPosi
 	if len(p.keys) == 0 && left > 0 {
 		left -= int(min(returned, uint64(left)))
 	}
-	if p.where.empty() || left == 0 || (p.src.table != nil && !p.where.table(p.src.table)) {
+	if p.where.empty() || left == 0 || (p.src.table != nil && !p.where.matchesTable(p.src.table)) {
 		return result, nil
 	}
 	scanBytes := p.scope.batchBytes()
@@ -271,11 +271,11 @@ func (p *rowPlan) requests(after *route.ScanPosition) []scan.Request {
 	if all.Columns == nil {
 		all.Columns = []string{} // nil would mean all
 	}
-	if p.src.table == nil && !p.where.anyTable() {
-		all.Tables = p.where.table
+	if p.src.table == nil && !p.where.matchesAllTables() {
+		all.Tables = p.where.matchesTable
 	}
 	if len(p.where.rows) > 0 {
-		all.Filter = p.where.keep
+		all.Filter = p.where.filterRows
 	}
 	if after == nil {
 		return []scan.Request{all}
@@ -288,8 +288,8 @@ func (p *rowPlan) requests(after *route.ScanPosition) []scan.Request {
 		rest.Range.From = nextTimestamp(after.Time)
 	}
 	if p.src.table == nil {
-		rest.Tables = func(t *catalog.Table) bool { return t.Name == after.Table && p.where.table(t) }
-		all.Tables = func(t *catalog.Table) bool { return t.Name > after.Table && p.where.table(t) }
+		rest.Tables = func(t *catalog.Table) bool { return t.Name == after.Table && p.where.matchesTable(t) }
+		all.Tables = func(t *catalog.Table) bool { return t.Name > after.Table && p.where.matchesTable(t) }
 	}
 	if rest.Range.From < rest.Range.To {
 		wanted = append(wanted, rest)

@@ -11,7 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// This file has the two entry points of a SELECT. query runs on the host that received the
+// This file has the two entry points of a SELECT. runSelect runs on the host that received the
 // statement. selectPart runs on the leader of each vgroup, after it has confirmed that it still
 // leads, and returns that vgroup's part of the result. Aggregate queries continue in merge.go and
 // aggregate.go respectively, and other queries in pages.go and rows.go.
@@ -19,8 +19,8 @@ import (
 // planner compiles the clauses of one statement into a plan. It is used by one goroutine.
 type planner struct{ expr.Compiler }
 
-// query runs a SELECT.
-func (e *Engine) query(ctx context.Context, s access.Session, q *sql.Select, m sql.TimeContext, text string) (*Result, error) {
+// runSelect runs a SELECT.
+func (e *Engine) runSelect(ctx context.Context, s access.Session, q *sql.Select, m sql.TimeContext, text string) (*Result, error) {
 	pl := &planner{expr.Compiler{Time: m, User: s.User, Database: s.Database, Cancelled: cancelCheck(ctx)}}
 	if q.From == nil {
 		var r *Result
@@ -49,9 +49,9 @@ func (e *Engine) query(ctx context.Context, s access.Session, q *sql.Select, m s
 		// super table, the other groups are asked too.
 		r := &route.Request{Group: route.ShardOf(q.From.Table.Name, db.Groups), Database: name, Time: m, Text: text, Parsed: q, Share: w.Share}
 		if isAggregateQuery(q) {
-			return e.aggregate(ctx, pl, q, r, db.Groups)
+			return e.selectAggregates(ctx, pl, q, r, db.Groups)
 		}
-		return e.rows(ctx, w, q, r, db.Groups)
+		return e.selectRows(ctx, w, q, r, db.Groups)
 	}
 	return retryOnAlter(ctx, func() (*Result, error) { return e.withWork(ctx, s, len(text), run) })
 }
@@ -127,7 +127,7 @@ func (pl *planner) selectConstants(q *sql.Select) (*Result, error) {
 	if q.Where != nil || q.Window != nil || len(q.GroupBy)+len(q.PartitionBy)+len(q.OrderBy) > 0 {
 		return nil, &sql.Error{Code: sql.CodeSyntax, Text: "syntax error near \"SELECT\": FROM is missing"}
 	}
-	out, _, err := pl.outputs(q.Items, nil)
+	out, _, err := pl.compileOutputs(q.Items, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -135,7 +135,7 @@ func (pl *planner) selectConstants(q *sql.Select) (*Result, error) {
 	for _, o := range out {
 		row = append(row, o.Eval(&expr.Cursor{}))
 	}
-	p := tableFor(out)
+	p := newPartFor(out)
 	p.AddRow(row...)
 	limitPart(p, q.Limit)
 	return resultOf(p), nil

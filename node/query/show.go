@@ -171,7 +171,7 @@ func (e *Engine) showTables(ctx context.Context, s access.Session, q *sql.Show, 
 	if q.Kind == sql.ShowStables {
 		groups = groups[:1] // every group has all of them
 	}
-	responses, err := e.parts(ctx, r, groups)
+	responses, err := e.fetchParts(ctx, r, groups)
 	if err != nil {
 		return nil, err
 	}

@@ -53,7 +53,7 @@ func (e *Engine) showTable(ctx context.Context, s access.Session, q *sql.Show) (
 		return nil, err
 	}
 	q.Table.Database = db.Name
-	p, err := e.part(ctx, &route.Request{Group: route.ShardOf(q.Table.Name, db.Groups), Database: db.Name, Time: sql.TimeContext{Zone: s.Zone}, Text: q.String(), Parsed: q})
+	p, err := e.fetchPart(ctx, &route.Request{Group: route.ShardOf(q.Table.Name, db.Groups), Database: db.Name, Time: sql.TimeContext{Zone: s.Zone}, Text: q.String(), Parsed: q})
 	if err != nil {
 		return nil, err
 	}

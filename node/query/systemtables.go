@@ -143,7 +143,7 @@ func (e *Engine) readCatalog(ctx context.Context, c systemTable, db meta.Databas
 	r.Database = db.Name
 	for groups := db.Groups; len(groups) > 0; {
 		r.Group = groups[0]
-		p, err := e.part(ctx, &r)
+		p, err := e.fetchPart(ctx, &r)
 		if err != nil {
 			return err
 		}

@@ -23,9 +23,9 @@ import (
 //
 // If a split has replaced the vgroup, its leader passes the remaining tables on to the new vgroups.
 
-// tables runs CREATE TABLE and DROP TABLE. A table lives in the vgroup that its name hashes
+// createOrDropTables runs CREATE TABLE and DROP TABLE. A table lives in the vgroup that its name hashes
 // to. A super table lives in every vgroup of its database; see define.
-func (e *Engine) tables(ctx context.Context, s access.Session, parsed sql.Statement, m sql.TimeContext, text string) (*Result, error) {
+func (e *Engine) createOrDropTables(ctx context.Context, s access.Session, parsed sql.Statement, m sql.TimeContext, text string) (*Result, error) {
 	if q, ok := parsed.(*sql.CreateTable); ok && len(q.Tags) > 0 {
 		return &Result{}, e.createStable(ctx, s, q)
 	}
@@ -48,7 +48,7 @@ func (e *Engine) tables(ctx context.Context, s access.Session, parsed sql.Statem
 		if drop, ok := parsed.(*sql.DropTable); ok {
 			err = e.dropTables(ctx, t, drop, r)
 		} else {
-			_, err = e.parts(ctx, r, t.groups)
+			_, err = e.fetchParts(ctx, r, t.groups)
 		}
 		if err != nil {
 			return nil, route.UnknownIfPartial(i > 0, err)
@@ -73,7 +73,7 @@ func (e *Engine) dropTables(ctx context.Context, t ddlTarget, q *sql.DropTable, 
 	if err := e.dropGrants(ctx, t.db, q, r.Grace); err != nil {
 		return err
 	}
-	responses, err := e.parts(ctx, r, t.groups)
+	responses, err := e.fetchParts(ctx, r, t.groups)
 	if err != nil {
 		return err
 	}
@@ -206,7 +206,7 @@ func (d *ddl) drop(ctx context.Context, q *sql.DropTable) (*route.Part, error) {
 	if err := d.v.ShareRemovals(ctx, d.r.Piped); err != nil {
 		return nil, err
 	}
-	found := foundTable()
+	found := newFoundPart()
 	for i, t := range q.Tables {
 		name := t.Table.Name
 		switch {
@@ -229,8 +229,8 @@ func (d *ddl) drop(ctx context.Context, q *sql.DropTable) (*route.Part, error) {
 	return found, nil
 }
 
-// foundTable returns an empty response to DROP TABLE, which gets a row for each table found.
-func foundTable() *route.Part {
+// newFoundPart returns an empty response to DROP TABLE, which gets a row for each table found.
+func newFoundPart() *route.Part {
 	return route.NewPart(varchar("name", catalog.MaxNameBytes), column("super", sql.TypeBool))
 }
 
@@ -338,7 +338,7 @@ func (e *Engine) forwardToSuccessors(ctx context.Context, d *ddl) (*route.Part, 
 	if err != nil {
 		return nil, err
 	}
-	found := foundTable()
+	found := newFoundPart()
 	var groups []id.Group
 	rest := *d.r
 	rest.Parsed = tablesWhere(d.r.Parsed, func(position int, t sql.TableName) bool {
@@ -357,7 +357,7 @@ func (e *Engine) forwardToSuccessors(ctx context.Context, d *ddl) (*route.Part, 
 	if len(groups) > 0 {
 		rest.Text = rest.Parsed.String()
 	}
-	responses, err := e.parts(ctx, &rest, groups)
+	responses, err := e.fetchParts(ctx, &rest, groups)
 	if err != nil {
 		return nil, route.UnknownIfPartial(found.Rows > 0, err)
 	}

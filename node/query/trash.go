@@ -94,7 +94,7 @@ func unfinishedError(cause error, state string) error {
 // the id first, because a vgroup no longer knows it when the statement is retried.
 func (e *Engine) untrashTable(ctx context.Context, s access.Session, db meta.Database, u sql.UndropOrPurge) (int64, error) {
 	if u.ID == 0 {
-		p, err := e.part(ctx, e.trashRequest(db, u))
+		p, err := e.fetchPart(ctx, e.trashRequest(db, u))
 		if err != nil {
 			return 0, err
 		}
@@ -103,7 +103,7 @@ func (e *Engine) untrashTable(ctx context.Context, s access.Session, db meta.Dat
 	if u.As != "" {
 		return u.ID, e.undropAs(ctx, s, db, u)
 	}
-	p, err := e.part(ctx, e.trashRequest(db, u))
+	p, err := e.fetchPart(ctx, e.trashRequest(db, u))
 	if err == nil && p.Super {
 		err = e.define(ctx, db, command.Define{Table: u.Object.Name, InTrash: true, Text: meta.SQL(u.String())})
 	}
@@ -207,7 +207,7 @@ func (e *Engine) showDroppedTables(ctx context.Context, s access.Session, q *sql
 		return nil, err
 	}
 	all := route.NewPart(droppedColumns...)
-	responses, err := e.parts(ctx, &route.Request{Database: db.Name, Text: q.String(), Parsed: q, Time: sql.TimeContext{Zone: s.Zone}}, db.Groups)
+	responses, err := e.fetchParts(ctx, &route.Request{Database: db.Name, Text: q.String(), Parsed: q, Time: sql.TimeContext{Zone: s.Zone}}, db.Groups)
 	if err != nil {
 		return nil, err
 	}

@@ -68,7 +68,7 @@ func (e *Engine) nextBatch(ctx context.Context, database string, u sql.UndropOrP
 		if err == nil {
 			r := e.trashRequest(db, u)
 			r.After = after
-			p, err = e.part(ctx, r)
+			p, err = e.fetchPart(ctx, r)
 		}
 		return err
 	})

@@ -32,16 +32,16 @@ const rowsPerCancelCheck = 16
 // empty reports whether no timestamp can satisfy the condition.
 func (w *where) empty() bool { return w.span.From >= w.span.To }
 
-// anyTable reports whether there are no per-table conditions.
-func (w *where) anyTable() bool { return len(w.tables) == 0 }
+// matchesAllTables reports whether there are no per-table conditions.
+func (w *where) matchesAllTables() bool { return len(w.tables) == 0 }
 
-// table reports whether t satisfies the per-table conditions.
-func (w *where) table(t *catalog.Table) bool {
+// matchesTable reports whether t satisfies the per-table conditions.
+func (w *where) matchesTable(t *catalog.Table) bool {
 	return expr.AllTrue(w.tables, &expr.Cursor{Table: t, Cancelled: w.cancelled})
 }
 
-// keep clears keep[i] for each row that fails the per-row conditions.
-func (w *where) keep(t *catalog.Table, rows *sql.Rows, keep []bool) {
+// filterRows clears keep[i] for each row that fails the per-row conditions.
+func (w *where) filterRows(t *catalog.Table, rows *sql.Rows, keep []bool) {
 	c := &expr.Cursor{Table: t, Rows: rows, Cancelled: w.cancelled}
 	for c.Row = range keep {
 		if c.Row%rowsPerCancelCheck == 0 && c.IsCancelled() {
@@ -52,8 +52,8 @@ func (w *where) keep(t *catalog.Table, rows *sql.Rows, keep []bool) {
 	}
 }
 
-// where compiles and splits a WHERE clause. It adds the columns of per-row conditions to s.
-func (pl *planner) where(s *rowScope, e sql.Expr) (*where, error) {
+// compileWhere compiles and splits a WHERE clause. It adds the columns of per-row conditions to s.
+func (pl *planner) compileWhere(s *rowScope, e sql.Expr) (*where, error) {
 	w := &where{span: block.Range{From: math.MinInt64, To: math.MaxInt64}, cancelled: pl.Cancelled}
 	for _, c := range conjuncts(e, nil) {
 		bounded, err := pl.narrowRange(s.src, c, &w.span)

@@ -135,13 +135,13 @@ func (r *Reader) ColumnInto(v *sql.Values, rows int) {
 			}
 		}
 	default:
-		r.texts(v, rows)
+		r.readTexts(v, rows)
 	}
 }
 
-// texts decodes the values of a variable-length column. Columns of type NULL use this encoding
+// readTexts decodes the values of a variable-length column. Columns of type NULL use this encoding
 // too, so that they have a length.
-func (r *Reader) texts(v *sql.Values, rows int) {
+func (r *Reader) readTexts(v *sql.Values, rows int) {
 	b := r.Bytes(4 * uint64(rows))
 	if r.Err() != nil {
 		return

@@ -42,14 +42,14 @@ type Handler struct {
 // New registers the handler's paths on a server.
 func New(config Config, server *api.Server, auth *api.Authenticator, runner Runner) *Handler {
 	h := &Handler{config: config, server: server, auth: auth, runner: runner}
-	server.Handle("/rest/sql", http.HandlerFunc(h.sql))
-	server.Handle("/rest/sql/", http.HandlerFunc(h.sql))
-	server.Handle("/rest/login/", http.HandlerFunc(h.login))
+	server.Handle("/rest/sql", http.HandlerFunc(h.serveSQL))
+	server.Handle("/rest/sql/", http.HandlerFunc(h.serveSQL))
+	server.Handle("/rest/login/", http.HandlerFunc(h.serveLogin))
 	return h
 }
 
-// sql serves POST /rest/sql, /rest/sql/ and /rest/sql/{db}.
-func (h *Handler) sql(w http.ResponseWriter, r *http.Request) {
+// serveSQL serves POST /rest/sql, /rest/sql/ and /rest/sql/{db}.
+func (h *Handler) serveSQL(w http.ResponseWriter, r *http.Request) {
 	start := time.Now()
 	if r.Method != http.MethodPost {
 		w.Header().Set("Allow", http.MethodPost)
@@ -102,8 +102,8 @@ func (h *Handler) sql(w http.ResponseWriter, r *http.Request) {
 	e.write(w, r, result, p.timing, start)
 }
 
-// login serves GET /rest/login/{user}/{password}. Both segments are URL-escaped.
-func (h *Handler) login(w http.ResponseWriter, r *http.Request) {
+// serveLogin serves GET /rest/login/{user}/{password}. Both segments are URL-escaped.
+func (h *Handler) serveLogin(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodGet {
 		w.Header().Set("Allow", http.MethodGet)
 		http.Error(w, "send a GET", http.StatusMethodNotAllowed)

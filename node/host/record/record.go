@@ -76,9 +76,9 @@ type recordData struct {
 // A Record is the file that stores a host's identity and its list of replicas. The host must not
 // lose it. Every change is durable when the method returns. A Record is safe for concurrent use.
 type Record struct {
-	path string
-	boot uint64   // random; identifies this start
-	lock *os.File // held until Close: one process per directory
+	path  string
+	nonce uint64   // random; identifies this start
+	lock  *os.File // held until Close: one process per directory
 
 	// writeMu serializes changes. Unlike other locks it is held during file I/O, but readers do
 	// not take it.
@@ -105,7 +105,7 @@ func Open(dir string) (*Record, error) {
 	if err != nil {
 		return nil, explainPermission(dir, err)
 	}
-	r := &Record{path: filepath.Join(dir, recordName), boot: randomUint64(), lock: lock}
+	r := &Record{path: filepath.Join(dir, recordName), nonce: randomUint64(), lock: lock}
 	if err := r.read(dir); err != nil {
 		return nil, errors.Join(explainPermission(dir, err), r.Close())
 	}
@@ -235,7 +235,7 @@ func decodeRecord(b []byte) (recordData, error) {
 
 // Boot returns the nonce of this start: a random number that is the first half of every statement
 // ID (R46). It differs from Lineage().Boot, which counts the starts of this directory from 1.
-func (r *Record) Boot() uint64 { return r.boot }
+func (r *Record) Boot() uint64 { return r.nonce }
 
 // update applies edit to a copy of the contents and replaces the file atomically. On error, the
 // contents are unchanged.

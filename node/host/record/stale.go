@@ -21,7 +21,7 @@ func (r *Record) Begin(sequence uint64) error {
 		return fmt.Errorf("the WAL ends at batch %d, but start %d of this host found batch %d: part of the data directory is stale; restore the complete current directory. Only if it is permanently lost, move the contents of dataDir aside, start tnode and run RESTORE DNODE with this host's ID on another host",
 			sequence, last.Boot, last.Sequence)
 	}
-	return r.update(func(c *recordData) { c.Starts = c.Starts.Next(r.boot, sequence) })
+	return r.update(func(c *recordData) { c.Starts = c.Starts.Next(r.nonce, sequence) })
 }
 
 // Lineage returns the history of this directory's starts.

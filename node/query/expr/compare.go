@@ -47,14 +47,14 @@ func (comp *Compiler) compileTest(op sql.Op, ex sql.Expr, x Operand, ey sql.Expr
 	}, nil
 }
 
-// comparison compiles x op y.
-func (comp *Compiler) comparison(e *sql.Binary, x, y Operand) (Operand, error) {
+// compileComparison compiles x op y.
+func (comp *Compiler) compileComparison(e *sql.Binary, x, y Operand) (Operand, error) {
 	compare, err := comp.compileTest(e.Op, e.X, x, e.Y, y)
 	return boolean(func(c *Cursor) (bool, bool) { return compare(x.Eval(c), c) }, x.isConstant && y.isConstant), err
 }
 
-// between compiles BETWEEN. It evaluates X only once, because X may contain another BETWEEN.
-func (comp *Compiler) between(e *sql.Between) (Operand, error) {
+// compileBetween compiles BETWEEN. It evaluates X only once, because X may contain another BETWEEN.
+func (comp *Compiler) compileBetween(e *sql.Between) (Operand, error) {
 	x, err := comp.Compile(e.X)
 	if err != nil {
 		return Operand{}, err

@@ -88,27 +88,27 @@ func (comp *Compiler) Compile(e sql.Expr) (Operand, error) {
 	if l, ok := e.(*sql.Literal); ok {
 		return constant(l.Value, literalColumn(l.Value)), nil
 	}
-	o, err := comp.operator(e)
+	o, err := comp.compileOperator(e)
 	if err == nil && o.isConstant {
 		o = constant(comp.value(o), o.Column)
 	}
 	return o, err
 }
 
-func (comp *Compiler) operator(e sql.Expr) (Operand, error) {
+func (comp *Compiler) compileOperator(e sql.Expr) (Operand, error) {
 	switch e := e.(type) {
 	case *sql.Ref:
 		return comp.Scope.Ref(e)
 	case *sql.Call:
-		return comp.call(e)
+		return comp.compileCall(e)
 	case *sql.Unary:
-		return comp.unary(e)
+		return comp.compileUnary(e)
 	case *sql.Binary:
-		return comp.binary(e)
+		return comp.compileBinary(e)
 	case *sql.Between:
-		return comp.between(e)
+		return comp.compileBetween(e)
 	case *sql.In:
-		return comp.in(e)
+		return comp.compileIn(e)
 	case *sql.IsNull:
 		x, err := comp.Compile(e.X)
 		return boolean(func(c *Cursor) (bool, bool) { return x.Eval(c).IsNull() != e.Not, true }, x.isConstant), err
@@ -124,7 +124,7 @@ func literalColumn(v sql.Value) sql.Column {
 	return c
 }
 
-func (comp *Compiler) unary(e *sql.Unary) (Operand, error) {
+func (comp *Compiler) compileUnary(e *sql.Unary) (Operand, error) {
 	x, err := comp.Compile(e.X)
 	if err != nil {
 		return Operand{}, err
@@ -139,7 +139,7 @@ func (comp *Compiler) unary(e *sql.Unary) (Operand, error) {
 	return arithmetic(func(a, _ float64) (float64, bool) { return -a, true }, x.Coerce(sql.TypeDouble), constant(integer(0), fixedType(sql.TypeBigInt))), nil
 }
 
-func (comp *Compiler) binary(e *sql.Binary) (Operand, error) {
+func (comp *Compiler) compileBinary(e *sql.Binary) (Operand, error) {
 	if e.Op == sql.OpAdd || e.Op == sql.OpSub {
 		if d, ok := e.Y.(sql.Duration); ok {
 			return comp.addDuration(e, d)
@@ -166,7 +166,7 @@ func (comp *Compiler) binary(e *sql.Binary) (Operand, error) {
 	case sql.OpAnd, sql.OpOr:
 		return boolean(func(c *Cursor) (bool, bool) { return logical(e.Op == sql.OpOr, x, y, c) }, isConstant), nil
 	case sql.OpEq, sql.OpNe, sql.OpLt, sql.OpLe, sql.OpGt, sql.OpGe:
-		return comp.comparison(e, x, y)
+		return comp.compileComparison(e, x, y)
 	case sql.OpLike, sql.OpNotLike:
 		return compileLike(e, x, y)
 	case sql.OpAdd, sql.OpSub, sql.OpMul, sql.OpDiv, sql.OpMod:

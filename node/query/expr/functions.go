@@ -14,8 +14,8 @@ import (
 // server generation.
 const ServerVersion = "3.3.6.0-tarbitrator"
 
-// call resolves a function call, first in the scope and then among the global functions.
-func (comp *Compiler) call(e *sql.Call) (Operand, error) {
+// compileCall resolves a function call, first in the scope and then among the global functions.
+func (comp *Compiler) compileCall(e *sql.Call) (Operand, error) {
 	if o, ok, err := comp.Scope.Call(e); ok || err != nil {
 		return o, err
 	}

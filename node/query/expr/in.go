@@ -5,9 +5,9 @@ import "github.com/tarbitrator/tarbitrator/internal/sql"
 // This file compiles IN and NOT IN. The set of constants is built during compilation and is
 // read-only afterwards. A lookup in it must agree with the = operator.
 
-// in compiles X [NOT] IN (list). Constant items go into a hash set, because a list may have
+// compileIn compiles X [NOT] IN (list). Constant items go into a hash set, because a list may have
 // hundreds of thousands of items and is evaluated for every row.
-func (comp *Compiler) in(e *sql.In) (Operand, error) {
+func (comp *Compiler) compileIn(e *sql.In) (Operand, error) {
 	x, err := comp.Compile(e.X)
 	if err != nil {
 		return Operand{}, err
