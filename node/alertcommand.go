@@ -114,7 +114,11 @@ func (c alertCommand) exec(ctx context.Context, m alertMessage, timeout time.Dur
 	defer cancel()
 	var output tailWriter
 	cmd := exec.CommandContext(ctx, string(c))
-	cmd.Env, cmd.Dir, cmd.Stdin, cmd.Stdout, cmd.Stderr = m.environment(), "/", strings.NewReader(m.String()), &output, &output
+	cmd.Env = m.environment()
+	cmd.Dir = "/"
+	cmd.Stdin = strings.NewReader(m.String())
+	cmd.Stdout = &output
+	cmd.Stderr = &output
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = time.Second // a child process may keep the output pipe open

@@ -192,7 +192,9 @@ func taskRows(all []plan.Task) []client.Task {
 
 // databaseRows aggregates the groups of each database. The first row is the metadata group.
 func databaseRows(o status.Overview) []client.Database {
-	list, modes, states := []client.Database{}, map[string]consensus.Mode{}, map[string]consensus.ArbitratorState{}
+	list := []client.Database{}
+	modes := map[string]consensus.Mode{}
+	states := map[string]consensus.ArbitratorState{}
 	for _, g := range append([]status.GroupRow{o.Metadata}, o.Groups...) {
 		i := slices.IndexFunc(list, func(d client.Database) bool { return d.Name == g.Database })
 		if i < 0 {

@@ -73,7 +73,9 @@ type gossipReply struct {
 
 func newGossip(c conf.Config, ports *membership.Ports, log *slog.Logger) *gossip {
 	g := &gossip{config: c, ports: ports, log: log, wake: loop.NewWaker()}
-	g.mu.refused, g.mu.replies, g.mu.starts = map[id.UUID]time.Time{}, map[id.UUID]gossipReply{}, map[id.UUID]uint64{}
+	g.mu.refused = map[id.UUID]time.Time{}
+	g.mu.replies = map[id.UUID]gossipReply{}
+	g.mu.starts = map[id.UUID]uint64{}
 	return g
 }
 
@@ -118,7 +120,8 @@ func (g *gossip) goneReason(h membership.Host) string {
 // onLinkChange handles a change of a connection's state. It does not block.
 func (g *gossip) onLinkChange(r peer.Remote, s peer.LinkState) {
 	g.mu.Lock()
-	if delete(g.mu.starts, r.UUID); s == peer.LinkUp {
+	delete(g.mu.starts, r.UUID)
+	if s == peer.LinkUp {
 		g.mu.starts[r.UUID] = r.Start.Boot
 	}
 	if s == peer.LinkRefused {

@@ -101,7 +101,9 @@ func (n *Node) watchLateDrops(ctx context.Context) error {
 	var known map[*catalog.Trashed]bool
 	for loop.Pause(ctx, alarmInterval) == nil {
 		var found []alarm.Finding
-		view, next, reported := n.host.View(), map[*catalog.Trashed]bool{}, map[string]bool{}
+		view := n.host.View()
+		next := map[*catalog.Trashed]bool{}
+		reported := map[string]bool{}
 		for _, g := range view.Vgroups("") {
 			v, ok := queryCluster{Host: n.host}.Vnode(g.ID)
 			if !ok || !view.Serves(g) {
@@ -115,8 +117,10 @@ func (n *Node) watchLateDrops(ctx context.Context) error {
 						continue
 					}
 				}
-				if next[t] = late; late && !reported[g.Database] {
-					found, reported[g.Database] = append(found, lateDropFinding(g.Database, t)), true
+				next[t] = late
+				if late && !reported[g.Database] {
+					found = append(found, lateDropFinding(g.Database, t))
+					reported[g.Database] = true
 				}
 			}
 		}

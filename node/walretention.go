@@ -42,7 +42,9 @@ type retainedWAL struct {
 // newBytes if the stream stalled.
 func (r retainedWAL) next(applied id.Index, bytes, newBytes uint64, elapsed time.Duration) retainedWAL {
 	grown := max(newBytes, bytes-min(bytes, r.bytes))
-	r.applied, r.bytes, r.samples = applied, bytes, min(r.samples+1, growthSamples)
+	r.applied = applied
+	r.bytes = bytes
+	r.samples = min(r.samples+1, growthSamples)
 	r.bytesPerSecond += (float64(grown)/elapsed.Seconds() - r.bytesPerSecond) / float64(r.samples)
 	return r
 }

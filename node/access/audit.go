@@ -79,7 +79,9 @@ func keyOfRequest(s Session, request string) auditKey {
 // advanceLocked starts a new window if the current one has ended.
 func (a *auditLog) advanceLocked() {
 	if a.changes == nil || time.Since(a.windowStart) >= auditWindow {
-		a.windowStart, a.changes, a.refusals = time.Now(), map[string]lastChange{}, map[string]map[auditKey]bool{}
+		a.windowStart = time.Now()
+		a.changes = map[string]lastChange{}
+		a.refusals = map[string]map[auditKey]bool{}
 		a.keys = 0
 		maps.DeleteFunc(a.buckets, func(_ string, b rate.Bucket) bool { return b.Debt(a.windowStart) == 0 })
 	}

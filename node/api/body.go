@@ -140,7 +140,8 @@ func (b *Body) grow(capacity int) bool {
 	if next == nil {
 		next = new(make([]byte, 0, capacity))
 	}
-	if *next = (*next)[:0]; b.buffer != nil {
+	*next = (*next)[:0]
+	if b.buffer != nil {
 		*next = append(*next, *b.buffer...)
 	}
 	b.Release()

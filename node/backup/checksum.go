@@ -77,7 +77,8 @@ func (b *Service) Checksum(ctx context.Context, s access.Session, r ChecksumRequ
 		return page, fmt.Errorf("read the checksum of vgroup %d: %w", r.From.Group, err)
 	}
 	if page.Next.Cursor.End {
-		if page.Next = (ChecksumPosition{}); groupIndex+1 < len(db.Groups) {
+		page.Next = ChecksumPosition{}
+		if groupIndex+1 < len(db.Groups) {
 			page.Next.Group = db.Groups[groupIndex+1]
 		}
 	}

@@ -156,7 +156,8 @@ func (x *relayedExport) readChunk(number uint64) ([]byte, error) {
 	chunk, n, started := make([]byte, 1+relayChunkBytes), 0, time.Now()
 	for n < relayChunkBytes && time.Since(started) < relayChunkDuration {
 		more, err := x.from.Read(chunk[1+n:])
-		if n += more; errors.Is(err, io.EOF) {
+		n += more
+		if errors.Is(err, io.EOF) {
 			chunk[0] = 1
 			break
 		}

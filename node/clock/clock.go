@@ -102,7 +102,8 @@ func (c *Clock) Run(ctx context.Context) error {
 		c.needArbitrator.Store(!hlc.Confirmed(own, hosts))
 		others := slices.Concat(hosts, arbitrator)
 		// The first median waits until this clock is confirmed, all others have answered, or the deadline.
-		if waiting = waiting && !hlc.Confirmed(own, others) && len(others) < len(c.hosts())+len(c.arbitrator()); !waiting {
+		waiting = waiting && !hlc.Confirmed(own, others) && len(others) < len(c.hosts())+len(c.arbitrator())
+		if !waiting {
 			c.step(others, time.Since(last))
 		}
 	}
@@ -132,7 +133,8 @@ func (c *Clock) step(others []hlc.Reading, elapsed time.Duration) {
 func (c *Clock) pollHosts(ctx context.Context, out chan<- []hlc.Reading) {
 	for pause := time.Duration(0); loop.Pause(ctx, pause) == nil; {
 		c.poll(ctx, c.hosts(), out)
-		if pause = hostClockInterval; c.median.Load() == nil {
+		pause = hostClockInterval
+		if c.median.Load() == nil {
 			pause = initialClockInterval
 		}
 	}

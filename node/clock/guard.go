@@ -100,7 +100,8 @@ func (g *Guard) Observe(t time.Time) {
 // ObserveSink is Observe for the clock of a pipe's sink. If that clock is far behind, Trust
 // refuses a jump for the next minute.
 func (g *Guard) ObserveSink(t time.Time) {
-	if g.Observe(t); g.clock.Now().Sub(t) > hlc.MaxJump {
+	g.Observe(t)
+	if g.clock.Now().Sub(t) > hlc.MaxJump {
 		g.sinkEnd.Store(int64(time.Since(g.clock.start) + time.Minute))
 	}
 }

@@ -158,7 +158,9 @@ func (m *Monitor) record(free, size uint64) {
 	}
 	marks := watermarksFor(size, m.segment, m.stores.Needed())
 	m.update(func(st *diskState) {
-		st.disk, st.marks, st.measured = balance.Disk{DiskBytes: size, FreeBytes: free}, marks, marks.level(free, st.measured)
+		st.disk = balance.Disk{DiskBytes: size, FreeBytes: free}
+		st.marks = marks
+		st.measured = marks.level(free, st.measured)
 	})
 }
 

@@ -89,7 +89,8 @@ func (p *Purger) purgeDue(ctx context.Context, now time.Time, elapsed time.Durat
 			return false
 		}
 		err := p.Purge(ctx, item.Dropped)
-		if failed[item.Object.Database] = err != nil; err == nil {
+		failed[item.Object.Database] = err != nil
+		if err == nil {
 			p.Log.Log(ctx, level, "dropped data purged", "object", item.Dropped, "reason", why)
 		} else if !p.failing[item.Object.Database] && ctx.Err() == nil {
 			p.Log.Warn("purging dropped data failed", "object", item.Dropped, "err", err)
@@ -102,8 +103,10 @@ func (p *Purger) purgeDue(ctx context.Context, now time.Time, elapsed time.Durat
 		// The wait counts down, but stays at purgeDelay or more until the grace period has ended.
 		if wait, seen := p.waits[item.Dropped]; !seen {
 			waits[item.Dropped] = max(item.purgeDelay(), min(p.DropGrace, apply.MinGrace))
-		} else if waits[item.Dropped] = wait - elapsed; now.UnixMilli() < item.Until {
+		} else if now.UnixMilli() < item.Until {
 			waits[item.Dropped] = max(item.purgeDelay(), wait-elapsed)
+		} else {
+			waits[item.Dropped] = wait - elapsed
 		}
 		switch {
 		case item.IsLeader && waits[item.Dropped] < 0:
@@ -131,7 +134,8 @@ func (p *Purger) purgeDue(ctx context.Context, now time.Time, elapsed time.Durat
 func (p *Purger) countForSpace(elapsed time.Duration, local int) int {
 	const escalation = 30 // on a full disk, the rounds purge 1, 31 and 961 items
 	level := p.SpaceLevel()
-	if p.lowFor += elapsed; level < SpaceTight || level == SpaceNone { // at SpaceNone the WAL could not take a PURGE
+	p.lowFor += elapsed
+	if level < SpaceTight || level == SpaceNone { // at SpaceNone the WAL could not take a PURGE
 		p.lowFor = 0
 	}
 	if level < SpaceTight || local == 0 {

@@ -71,7 +71,8 @@ func (s *Scrubber) scrub(ctx context.Context) {
 		}
 	}
 	s.update(func(p *plan.Scrub) {
-		if p.Done, p.Bytes = 0, 0; complete {
+		p.Done, p.Bytes = 0, 0
+		if complete {
 			p.Ended = time.Now()
 		}
 	})

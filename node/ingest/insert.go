@@ -34,7 +34,8 @@ func (w *Writer) run(ctx context.Context, s access.Session, read func(*insertion
 			w.inserts.put(work)
 			return affected, nil
 		}
-		if work = work.forRetry(); tries < route.MaxAttempts && !route.IsSuperseded(err) {
+		work = work.forRetry()
+		if tries < route.MaxAttempts && !route.IsSuperseded(err) {
 			err = w.refreshSchemas(ctx, s, work, err)
 		}
 		if tries < route.MaxAttempts && w.router.ShouldReroute(ctx, view, err) {
@@ -60,7 +61,8 @@ func (w *Writer) resolve(ctx context.Context, s access.Session, request fmt.Stri
 		return nil, nil, err
 	}
 	r := w.routeOf(work, to, target.Table.Name)
-	if p.group = r.group; !p.fetched && !p.shared && !p.stored {
+	p.group = r.group
+	if !p.fetched && !p.shared && !p.stored {
 		p.schema, err = w.targetSchema(ctx, &to.db, r, target)
 		if err == nil && work.refreshed != nil { // another table's schema was stale, so this one may be too
 			err = w.replaceSchema(ctx, s, work, p, notStale)

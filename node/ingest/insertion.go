@@ -125,7 +125,8 @@ func resetSlice[T any](list []T) []T {
 // route, unless an earlier attempt has stored them.
 func (i *insertion) add(r *vgroupRoute, t op.TableRows, n int) {
 	p := &i.tableRefs[n]
-	if p.stale = notStale; p.stored {
+	p.stale = notStale
+	if p.stored {
 		return
 	}
 	if r.batch == noBatch {

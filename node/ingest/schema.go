@@ -211,7 +211,9 @@ func (w *Writer) replaceSchema(ctx context.Context, s access.Session, work *inse
 	if work.refreshed == nil {
 		work.refreshed = map[schemaVersion]route.Schema{}
 	}
-	p.schema, p.fetched, work.refreshed[old] = fresh, true, fresh
+	p.schema = fresh
+	p.fetched = true
+	work.refreshed[old] = fresh
 	return nil
 }
 

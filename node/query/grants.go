@@ -83,7 +83,8 @@ func (e *Engine) releaseGrants(ctx context.Context, db meta.Database, u sql.Undr
 		if !s.EndedBy(db, c.Table, c.Dropped) {
 			continue
 		}
-		if found = true; u.Purge || s.Table == c.Table {
+		found = true
+		if u.Purge || s.Table == c.Table {
 			continue
 		}
 		// A child table stays in the trash if another table has its name.

@@ -291,8 +291,15 @@ func groupAt(p *route.Part, keys, row int) *group {
 	g.columns = make([]columnAggregates, (len(p.Columns)-at)/aggWidth)
 	for i := range g.columns {
 		m := &g.columns[i]
-		m.count, m.sum, m.sumOverflow, m.min, m.max = take().Int, take(), take().Int, take(), take()
-		m.first, m.firstTime, m.last, m.lastTime = take(), take().Int, take(), take().Int
+		m.count = take().Int
+		m.sum = take()
+		m.sumOverflow = take().Int
+		m.min = take()
+		m.max = take()
+		m.first = take()
+		m.firstTime = take().Int
+		m.last = take()
+		m.lastTime = take().Int
 	}
 	return g
 }

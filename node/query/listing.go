@@ -135,7 +135,8 @@ type listing struct {
 // list and sort keys into l.out. The only supported aggregate is a single COUNT(*).
 func (l *listing) plan(columns []sql.Column) error {
 	q := l.query
-	l.row, l.Scope = listRow{columns: columns, at: expr.Cursor{Cancelled: l.Cancelled}}, &l.row
+	l.row = listRow{columns: columns, at: expr.Cursor{Cancelled: l.Cancelled}}
+	l.Scope = &l.row
 	if q.Where != nil {
 		o, err := l.Compile(q.Where)
 		if err != nil {
@@ -189,7 +190,8 @@ func (l *listing) add(ctx context.Context, p *route.Part, visible func([]sql.Val
 		if !visible(values) || !l.row.passes(values...) {
 			continue
 		}
-		if l.count++; l.out == nil {
+		l.count++
+		if l.out == nil {
 			continue
 		}
 		one := l.found.all.EmptyClone()

@@ -223,7 +223,8 @@ func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *route.ScanPosi
 			if err := reservation.Need(ctx, scanBytes+2*int64(result.Bytes()+(to-from)*width)); err != nil { // twice, to cover the encoded response
 				return err
 			}
-			if p.collect(result, t, rows, from, to); left > 0 && len(p.keys) == 0 && result.Rows >= left {
+			p.collect(result, t, rows, from, to)
+			if left > 0 && len(p.keys) == 0 && result.Rows >= left {
 				return errLimitReached
 			}
 			if p.fillsPage(result) {

@@ -156,7 +156,8 @@ func (e *Engine) readCatalog(ctx context.Context, c systemTable, db meta.Databas
 		if err != nil {
 			return err
 		}
-		if r.After = p.More; p.More == nil {
+		r.After = p.More
+		if p.More == nil {
 			groups = groups[1:]
 		}
 	}

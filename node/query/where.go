@@ -68,7 +68,8 @@ func (pl *planner) compileWhere(s *rowScope, e sql.Expr) (*where, error) {
 		if err != nil {
 			return nil, err
 		}
-		if o = o.Coerce(sql.TypeBool); s.perRow {
+		o = o.Coerce(sql.TypeBool)
+		if s.perRow {
 			w.rows = append(w.rows, o)
 		} else {
 			w.tables = append(w.tables, o)

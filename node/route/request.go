@@ -57,7 +57,8 @@ func (r *Request) Encode() []byte {
 	b = appendRange(b, r.Slice.span)
 	b = append(b, r.Slice.Depth)
 	b = binary.AppendUvarint(b, r.Slice.number)
-	if b = append(b, Flag(r.After != nil, 1)|Flag(r.Piped, 2)); r.After != nil {
+	b = append(b, Flag(r.After != nil, 1)|Flag(r.Piped, 2))
+	if r.After != nil {
 		b = r.After.append(b)
 	}
 	return b
@@ -73,7 +74,8 @@ func DecodeRequest(b []byte) (*Request, error) {
 	q.Grace = meta.Grace{Dropped: int64(r.Uint64()), Until: int64(r.Uint64())}
 	q.Slice = Slice{span: r.span(), Depth: r.Byte(), number: r.UpTo(1<<maxDepth - 1)}
 	flags := r.Byte()
-	if q.Piped = flags&2 != 0; flags&1 != 0 {
+	q.Piped = flags&2 != 0
+	if flags&1 != 0 {
 		q.After = r.position()
 	}
 	err := r.Finish()
