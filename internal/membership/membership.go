@@ -146,7 +146,7 @@ func (g *Gossip) UseKeys(newest Key, others ...Key) error {
 	if err := g.keys.UseKey(newest[:]); err != nil {
 		return fmt.Errorf("gossip: %w", err)
 	}
-	for _, old := range g.keys.GetKeys() {
+	for _, old := range slices.Clone(g.keys.GetKeys()) { // RemoveKey modifies the original
 		if !slices.Contains(valid, Key(old)) {
 			if err := g.keys.RemoveKey(old); err != nil {
 				return fmt.Errorf("gossip: %w", err)
