@@ -169,7 +169,10 @@ func sealRisk(v *meta.View, db meta.Database) string {
 
 // existingGroup returns group n, which the caller knows to exist in v.
 func existingGroup(v *meta.View, n id.Group) meta.Group {
-	g, _ := v.Group(n)
+	g, ok := v.Group(n)
+	if !ok {
+		panic(fmt.Sprintf("plan: group %d is not in the metadata", n))
+	}
 	return g
 }
 

@@ -43,8 +43,9 @@ func FuzzOrder(f *testing.F) {
 	})
 }
 
+// Every column may be both a group key and aggregated.
 func TestPartWithAggregatesOfTheWidestTable(t *testing.T) {
-	widest := route.NewPart(slices.Repeat([]sql.Column{column("x", sql.TypeBigInt)}, partFixed+aggWidth*catalog.MaxColumns)...)
+	widest := route.NewPart(slices.Repeat([]sql.Column{column("x", sql.TypeBigInt)}, partFixed+(1+aggWidth)*catalog.MaxColumns)...)
 	if _, err := route.DecodePart(widest.Encode()); err != nil {
 		t.Error(err)
 	}
