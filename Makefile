@@ -15,6 +15,11 @@ WITH_PROGRAMS := test e2e upgrade faults failovers doctors
 $(WITH_PROGRAMS): export TEST_BIN := $(CURDIR)/bin
 $(WITH_PROGRAMS): build
 
+# The tests start hundreds of hosts, and each fills its WAL files with zeros. Their files therefore
+# go to memory if 8 GiB are free there. The fault, chaos and power cut tests always use the disk.
+MEMORY_DIR := $(shell findmnt -bnfo AVAIL,OPTIONS /dev/shm 2>/dev/null | awk '$$1 > 2^33 && !/noexec/ {print "/dev/shm"}')
+test e2e race: export TMPDIR ?= $(or $(MEMORY_DIR),/tmp)
+
 help: ## list targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
 

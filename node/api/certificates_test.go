@@ -130,6 +130,11 @@ func TestCertificateReload(t *testing.T) {
 // A client gets a TLS error that names the cause if only one side uses TLS, if it does not trust
 // the server's CA, or if it lacks a required client certificate.
 func TestTLSVerification(t *testing.T) {
+	// The first use of the system's CA certificates reads hundreds of files. On a busy
+	// machine, that takes longer than a ping may.
+	if _, err := x509.SystemCertPool(); err != nil {
+		t.Fatal(err)
+	}
 	dir, clients := t.TempDir(), t.TempDir()
 	cert, key := writeCertificate(t, dir, 1, time.Hour)
 	clientCert, clientKey := writeCertificate(t, clients, 2, time.Hour)

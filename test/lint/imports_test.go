@@ -1,6 +1,7 @@
 package lint
 
 import (
+	"bytes"
 	"encoding/json"
 	"io"
 	"os"
@@ -9,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -73,19 +75,17 @@ type pkg struct {
 	Imports, Deps         []string
 }
 
+// goList returns the output of go list, which runs once for all tests.
+var goList = sync.OnceValues(exec.Command("go", "list", "-C", "../..", "-json=ImportPath,Name,Doc,Imports,Deps", "./...").Output)
+
 func listPackages(t *testing.T) []pkg {
 	t.Helper()
-	cmd := exec.Command("go", "list", "-json=ImportPath,Name,Doc,Imports,Deps", "./...")
-	cmd.Dir = "../.."
-	out, err := cmd.StdoutPipe()
+	out, err := goList()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
 	var pkgs []pkg
-	for dec := json.NewDecoder(out); ; {
+	for dec := json.NewDecoder(bytes.NewReader(out)); ; {
 		var p pkg
 		if err := dec.Decode(&p); err == io.EOF {
 			break
@@ -94,9 +94,6 @@ func listPackages(t *testing.T) []pkg {
 		}
 		p.ImportPath = strings.TrimPrefix(p.ImportPath, module)
 		pkgs = append(pkgs, p)
-	}
-	if err := cmd.Wait(); err != nil {
-		t.Fatal(err)
 	}
 	return pkgs
 }
