@@ -84,7 +84,7 @@ func initCommand() *cli.Command {
 	}
 }
 
-// askHosts prompts for the data hosts and the arbitrator.
+// askHosts prompts for the data hosts, and for the arbitrator unless a flag names it.
 func askHosts(c *cli.Context) (hosts []string, arbitrator string, err error) {
 	in := bufio.NewReader(os.Stdin)
 	ask := func(question string) string {
@@ -100,7 +100,9 @@ func askHosts(c *cli.Context) (hosts []string, arbitrator string, err error) {
 	if err == nil && len(hosts) == 0 {
 		return nil, "", errors.New("nothing was written: at least one data host is required")
 	}
-	arbitrator = ask("Arbitrator host (without one, the cluster is unavailable when a host fails)")
+	if arbitrator = c.String("arbitrator"); arbitrator == "" {
+		arbitrator = ask("Arbitrator host (without one, the cluster is unavailable when a host fails)")
+	}
 	return hosts, arbitrator, err
 }
 

@@ -6,6 +6,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -138,5 +139,21 @@ func TestPrompt(t *testing.T) {
 	defer late.Stop()
 	if err := tool.Wait(); err != nil {
 		t.Errorf("the shell did not exit cleanly: %v", err)
+	}
+}
+
+func TestInitKeepsArbitratorFlagWhenItPrompts(t *testing.T) {
+	user, program := tty.Open(t)
+	if _, err := user.WriteString("a b\n\n"); err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(t.TempDir(), "tnode.cfg")
+	tool := exec.Command(os.Args[0], "init", "-c", file, "--set", "fqdn=a", "--arbitrator", "witness.test")
+	tool.Env, tool.Stdin = append(os.Environ(), "RUN_AS_TNODE=1"), program
+	if out, err := tool.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	if text, err := os.ReadFile(file); err != nil || !strings.Contains(string(text), "witness.test") {
+		t.Errorf("the configuration lacks the arbitrator: %v\n%s", err, text)
 	}
 }
