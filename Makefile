@@ -37,11 +37,11 @@ demo-pair: build ## two pairs joined by pipes, both take writes, one is killed; 
 
 # The tests skip go vet, because "make lint" runs it. They often wait, so more run at once than two cores suggest.
 test: ## quick tests: unit tests with a tenth of their long loops, the tree's checks, one real failover; no root
-	$(GO) test -vet=off -short -p 4 -parallel 4 -skip PowerCut $(PRODUCT) ./test/lint
+	$(GO) test -vet=off -short -p 4 -parallel 4 -skip PowerCut $(SLOWEST) $(PRODUCT) ./test/lint
 	$(GO) test -vet=off ./test/e2e -run '^TestPairSurvivesEachOfThree$$'
 
 e2e: ## all tests that need no root, with real processes and whole loops; about seven minutes on two cores
-	$(GO) test -vet=off -timeout 20m -p 3 -parallel 6 -skip PowerCut ./test/e2e ./...
+	$(GO) test -vet=off -timeout 20m -p 3 -parallel 6 -skip PowerCut ./test/e2e ./test/seeds ./test/model $(SLOWEST) ./...
 
 # Tests of whole clusters mostly wait. Targets that only compute, and have no deadline, use the
 # idle time. Tests that measure durations have the machine to themselves.
@@ -62,11 +62,13 @@ timed-%:
 # AS_ROOT precedes a command that needs root. Without root the target is skipped, except in CI.
 AS_ROOT = @[ "$$(id -u)" = 0 ] || { echo "$@: skipped, it needs root"; [ -z "$$CI" ]; exit; };
 
-# The packages of the product. Those below test/ run the programs as users have them, or one thread.
+# The packages of the product. Those below test/ run real processes or simulations.
 PRODUCT = $$($(GO) list ./... | grep -v /test/)
+# These start first, so that none of them runs alone at the end.
+SLOWEST = ./vnode ./node/query ./node/host
 
 race: ## the unit tests of "make test" under the race detector
-	CGO_ENABLED=1 $(GO) test -race -short -vet=off -skip PowerCut $(PRODUCT)
+	CGO_ENABLED=1 $(GO) test -race -short -vet=off -skip PowerCut $(SLOWEST) $(PRODUCT)
 
 lint: $(LINTER) ## golangci-lint and the tree's own checks
 	$(LINTER) run ./...

@@ -16,6 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
 	"github.com/tarbitrator/tarbitrator/test/golden"
+	"github.com/tarbitrator/tarbitrator/test/sample"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -451,6 +452,7 @@ func TestRemovalsFromBeforeAPipeStayLocal(t *testing.T) {
 
 // A sender can invent stream ids. Their checkpoints must stay few, and must not slow down Apply.
 func TestInventedStreams(t *testing.T) {
+	sample.SkipBulk(t)
 	_, b := newSites(t)
 	var pipe uint64
 	deliver := func() {

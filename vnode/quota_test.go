@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/sample"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -51,6 +52,7 @@ func liveHeap() int64 {
 // The estimate covers the real heap without wasting half of the limit. The reservations
 // cover the estimate, and a restart arrives at the same estimate.
 func TestCatalogBytesMatchHeap(t *testing.T) {
+	sample.SkipBulk(t)
 	wide := tableColumns(columnsOfType("column", 1000, sql.TypeInt, 4)...)
 	for _, c := range []struct {
 		name         string

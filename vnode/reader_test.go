@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/sample"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -30,6 +31,7 @@ func addColumns(t *testing.T, v *Vnode, columns []sql.Column) (names []string) {
 // The validator bounds a block with the columns that its table has at that time. Columns that
 // are added later must not multiply the memory that is needed to read it.
 func TestAddedColumnsDoNotInflateOldBlocks(t *testing.T) {
+	sample.SkipBulk(t)
 	wide := widestColumns()[:1024]
 	for name, c := range map[string]struct{ blocks, rows int64 }{
 		"one block":          {1, block.TargetRows},
@@ -86,6 +88,7 @@ var errSampled = errors.New("heap sampled")
 
 // Blocks of many widths overlap, overwrite each other, are partly deleted, and are folded.
 func TestBlocksOfDifferentWidthsMerge(t *testing.T) {
+	sample.SkipBulk(t)
 	v, _ := leader(t, testConfig(t.TempDir()))
 	columns, random := widestColumns()[1:40], rand.New(rand.NewPCG(1, 2))
 	write(t, v, op.CreateTable{Name: "t", Columns: tableColumns(columns[0])})

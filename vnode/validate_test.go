@@ -295,6 +295,7 @@ func compressibleTables(s *site) {
 }
 
 func TestSendersStayWithinTheDecodedLimit(t *testing.T) {
+	sample.SkipBulk(t)
 	t.Parallel()
 	a, b := newSites(t)
 	a.must(exchange(a, b))
@@ -366,6 +367,7 @@ func TestDefinitionsAreBoundedWhileDecoding(t *testing.T) {
 
 // Each mention of a wide table costs Apply a merge of the whole schema, however short it is.
 func TestMergeOfOneEntryIsBounded(t *testing.T) {
+	sample.SkipBulk(t)
 	_, sink := newSites(t)
 	const mentions = 40
 	_, err := sink.deliver(delta.Delivery{Payload: describedAs(retiredSchema(widestColumns()[:catalog.MaxColumns-2*mentions], catalog.MaxRetirements))})

@@ -19,6 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
 // newAuditedEngine returns a leader of the database d with the account joe, and its audit log.
@@ -50,6 +51,7 @@ type acceptingMnode struct{ testHost }
 func (*acceptingMnode) Exec(context.Context, command.Command) error { return nil }
 
 func TestAuditBytesOfAnAccountAreLimited(t *testing.T) {
+	sample.SkipBulk(t)
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		joe := meta.User{Name: "joe", Enabled: true, CreateDB: true, Grants: []meta.Grant{{Read: true, Write: true, Replicate: true}}}

@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/test/sample"
 )
 
 // leaveUnread starts a statement count times and reads no result. It returns the number of
@@ -68,6 +69,7 @@ func TestLongDatabaseOfSessionIsRefused(t *testing.T) {
 }
 
 func TestEveryLargeResultHoldsMemory(t *testing.T) {
+	sample.SkipBulk(t)
 	const total, minBytes = 16 << 20, 250_000 // each result below has at least minBytes
 	var columns strings.Builder
 	for i := range 4000 {
