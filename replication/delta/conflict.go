@@ -20,6 +20,9 @@ import (
 // and counts the conflict when the older value arrives (P9 in docs/internals/pipes.md). Detection does
 // not affect which value is stored.
 //
+// For example, A writes 1 to a row, and B writes 2 to it a moment later. Both end up with 2. B counts
+// a conflict when the 1 arrives, and can save that value for the operator.
+//
 // Detection requires a read. catalog.Table.Written avoids that read unless this cluster has written to
 // the table later than the other cluster.
 
@@ -47,8 +50,8 @@ const maxConflictBufferBytes = 1 << 20
 func (x *translation) countConflicts(ctx context.Context, c *scan.Cursor, to *apply.Destination) error {
 	times, tombstones := c.Values.Timestamps, catalog.RangeTombstonesOf(x.records, to.Table.Series)
 	next := 0 // the first row that has not been checked
-	// checkUpTo checks the delivered rows from next to end-1. If own is not nil, it is a local block,
-	// and at is the index of its row with the same timestamp as row end-1.
+	// checkUpTo checks the delivered rows from next to end-1. If local is not nil, it is a local block,
+	// and localRow is the index of its row with the same timestamp as row end-1.
 	checkUpTo := func(end int, own *scan.Cursor, at int) (err error) {
 		for ; next < end && err == nil; next++ {
 			switch {
@@ -77,8 +80,8 @@ func (x *translation) countConflicts(ctx context.Context, c *scan.Cursor, to *ap
 
 // checkConflict counts one delivered row as a conflict if any of its values loses, and buffers those
 // values. A value loses to a newer DELETE, or to a newer and different value, unless the same cluster
-// wrote both. If a local row has the same timestamp, own is its block and at is its index there.
-// Otherwise own is nil.
+// wrote both. If a local row has the same timestamp, local is its block and localRow its index.
+// Otherwise local is nil.
 func (x *translation) checkConflict(c *scan.Cursor, row int, to *apply.Destination, tombstones catalog.RangeTombstones, own *scan.Cursor, at int) error {
 	ts := c.Values.Timestamps[row]
 	deleted, lost := tombstones.Overlapping(ts, ts).Newest(), Conflict{Table: to.Table.Name, Written: c.Version(row).HLCTime.Time()}

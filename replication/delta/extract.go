@@ -130,11 +130,11 @@ func (x *extraction) tryAddSingleRow(d *unpack.Reader, row *op.PipedBlock) bool 
 		return false
 	}
 	at := x.Cache.find(table)
-	if at == nil || x.entry <= x.Applied[at.vgroup] {
+	if at == nil || x.entry <= x.Applied[at.vgroup] { // not cached, or the sink already has this entry
 		return false
 	}
 	p := x.writerFor(at.vgroup)
-	if at.payload != p.serial {
+	if at.payload != p.serial { // the current payload does not list the table yet
 		if x.Describe || at.stable == nil {
 			return false
 		}
@@ -150,6 +150,14 @@ func (x *extraction) tryAddSingleRow(d *unpack.Reader, row *op.PipedBlock) bool 
 // forward adds rows that arrived through a pipe, unless the sink already has them or receives them
 // from their origin. A block's path grows with each hop and contains no cluster twice, so
 // forwarding terminates (P5).
+//
+// The first row that matches decides:
+//
+//	the sink sent the block and may have lost it    fail with fault.ErrGap, which starts a resync
+//	the pipe sends only local writes (OwnOnly)      leave the block out
+//	the block has passed through the sink           leave it out
+//	its origin has no pipe to the sink              send it, with this cluster added to its path
+//	its origin has such a pipe (Direct)             leave it out, and list the origin in Omitted
 func (x *extraction) forward(d *unpack.Reader) {
 	op.DecodeDeliveryHeader(d)
 	for read := (op.PipedBlock{}); op.DecodePipedBlock(d, &read); {

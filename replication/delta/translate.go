@@ -52,7 +52,13 @@ const (
 	maxTranslatedBytes = 32 * op.MaxStatementBytes
 )
 
-// translate converts the blocks of the delivery into statement bodies, and saves its conflicts.
+// translate converts the blocks of the delivery into statement bodies:
+//
+//  1. It finds the local table for each delivered one, and opens the local rows if they are needed.
+//  2. In a resync, it compares the delivered checksums with those rows.
+//  3. It validates each block and selects the rows to store. A block is encoded again if it loses
+//     rows, has other columns than the local table, or spans too much time for one file.
+//  4. It saves the delivered values that have lost to newer local ones.
 func (in *deliveryState) translate(ctx context.Context) (*translation, error) {
 	x := &translation{deliveryState: in, statements: [][]byte{make([]byte, 0, len(in.Blocks)*5/4)}, accepted: block.Range{From: in.leader.Oldest(0), To: catalog.MaxTimestamp(in.view.Config().Precision) + 1}}
 	x.build.MaxSpan = in.view.Config().Window(in.view.Applied())
@@ -225,7 +231,7 @@ func (x *translation) freeReaders() {
 }
 
 // skipKnownRows clears x.take for the rows that add nothing. A row is kept only if it has a version at
-// or before the cut that wins over the local value and the local range tombstones.
+// or before the resync start (x.Cut) that wins over the local value and the local range tombstones.
 func (x *translation) skipKnownRows(ctx context.Context, c *scan.Cursor, to *apply.Destination) error {
 	times, tombstones := c.Values.Timestamps, catalog.RangeTombstonesOf(x.records, to.Table.Series)
 	checkRow := func(row int, own *scan.Cursor, at int) {

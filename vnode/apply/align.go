@@ -10,15 +10,19 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file makes the super tables of a database equal in all its vgroups again. The caller
-// collects StableStates from each vgroup, passes them to PlanAlignment, and writes each state of
-// the plan to every vgroup as an op.AlignStable. A serial identifies a super table in all vgroups, and
-// a revision identifies its last change. Both are statement numbers (see Numbered).
-
-// After tnode recover, the logs of a database's vgroups may end at different statements about a
-// super table. All vgroups apply those in one order, so a vgroup that is behind has an earlier
-// revision of the same schema, with the same column IDs and tag slots. It can adopt the newest
-// revision as it is. A statement that left no record, such as PURGE, counts as lost.
+// This file makes the super tables of a database equal in all its vgroups again. After tnode recover,
+// some vgroups may have lost the last statements about a super table. The caller repairs that:
+//
+//  1. It collects StableStates from each vgroup.
+//  2. PlanAlignment, a pure function, picks the newest state of each super table.
+//  3. It proposes each picked state to every vgroup, where alignStable runs under the store's lock.
+//
+// The mnode numbers all statements about super tables. A super table's Serial is the number of its
+// CREATE, and its Revision that of its last change. For example, statement 7 creates s and 9 adds a
+// column. A vgroup that has lost 9 reports serial 7 at revision 7, and adopts revision 9.
+//
+// All vgroups apply these statements in one order, so column IDs and tag slots agree, and no row needs
+// rewriting. A statement that leaves no record, such as PURGE, is undone if any vgroup has lost it.
 
 // StableStates returns the records of all super tables, live or in the trash, and of their shared drops.
 func (v *View) StableStates() (states [][]byte) {
@@ -61,7 +65,7 @@ func PlanAlignment(groups [][][]byte, grace catalog.Grace) (plan [][]byte, err e
 		if err != nil {
 			return nil, err
 		}
-		if o.Name == "" {
+		if o.Name == "" { // the state is a drop record
 			r.Index = 0 // the index differs among vgroups
 			drops[r.Name] = drops[r.Name].Merge(r)
 			holders[r]++
@@ -73,6 +77,7 @@ func PlanAlignment(groups [][][]byte, grace catalog.Grace) (plan [][]byte, err e
 		revisions[o.Name] = max(revisions[o.Name], o.Schema.Revision)
 		holders[[2]uint64{o.Serial, o.Schema.Revision}]++
 	}
+	// Plan the drop records that some vgroup lacks, and then the super tables.
 	for _, name := range slices.Sorted(maps.Keys(drops)) {
 		if r := drops[name]; holders[r] < len(groups) {
 			plan = append(plan, append(r.Key(), r.Value()...))
@@ -89,7 +94,7 @@ func PlanAlignment(groups [][][]byte, grace catalog.Grace) (plan [][]byte, err e
 			o.Schema.Revision++
 		}
 		switch state := (catalog.Item{Stable: catalog.NewStable(0, o), Schema: o.Schema, StableDrop: o.Trashed}).Record(0); {
-		case holders[[2]uint64{serial, o.Schema.Revision}] == len(groups):
+		case holders[[2]uint64{serial, o.Schema.Revision}] == len(groups): // every vgroup is up to date
 		case o.Trashed == nil:
 			live = append(live, state)
 		default:
@@ -102,9 +107,10 @@ func PlanAlignment(groups [][][]byte, grace catalog.Grace) (plan [][]byte, err e
 // alignStable adopts one state of PlanAlignment, unless this vgroup already has that revision or a
 // later one.
 func (a *applier) alignStable(cmd op.AlignStable) Outcome {
-	// Record the Number and follow the statement's Date. The work is done outside runOnce,
+	// Mark the Number as executed, and update PipeState.On. The work is done outside runOnce,
 	// because all states of an alignment have the same Number.
 	a.runOnce(cmd.Numbered, func() Outcome { return Outcome{} })
+	// A state is obsolete once a later statement has run.
 	if len(cmd.State) == 0 || slices.ContainsFunc(a.state.executed, func(x executed) bool { return x.Number > cmd.Number }) {
 		return Outcome{}
 	}
@@ -113,7 +119,7 @@ func (a *applier) alignStable(cmd op.AlignStable) Outcome {
 		return Outcome{Fault: fault.BadStatement}
 	}
 	a.forceResync()
-	if o.Name == "" {
+	if o.Name == "" { // the state is a drop record
 		a.mergeDropRecord(r)
 		return Outcome{}
 	}
@@ -136,7 +142,7 @@ func (a *applier) alignStable(cmd op.AlignStable) Outcome {
 	return Outcome{}
 }
 
-// adoptStable gives a super table the schema of o, and moves it to or from the trash. If own is nil it creates one.
+// adoptStable gives a super table the schema of o, and moves it to or from the trash. If local is nil it creates one.
 func (a *applier) adoptStable(own *catalog.Stable, o *catalog.Object) {
 	if own == nil {
 		a.adopt(a.pos, o, nil)

@@ -12,10 +12,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file applies DELETE, under the store's lock (see apply.go). It removes no rows: it adds a range
-// tombstone to each series of a table, and compaction discards the rows later. A series is the store's
-// unit of rows. A tombstone is shared if pipes ship it to other clusters. A table escapes its other
-// tombstones by starting a new series (vnode/catalog/series.go).
+// This file applies DELETE, under the store's lock. It removes no rows: it adds a range tombstone that
+// hides them, and compaction discards them later. Rows and tombstones belong to a series, the key
+// under which the store keeps a table's data. A table normally has one series.
+//
+// A DELETE that pipes replicate to other clusters is shared, and its tombstone is also kept in a list
+// for them to send. Any other DELETE must not hide rows that a pipe delivers later. Such rows go to
+// a new series of the table, which starts with only the shared tombstones (newSeries).
 
 // delete adds a range tombstone to each table that a DELETE covers.
 func (a *applier) delete(cmd op.Delete) Outcome {
@@ -53,6 +56,9 @@ func (a *applier) addRangeTombstones(t *catalog.Table, more catalog.RangeTombsto
 
 // putRangeTombstones stores the union of two lists under a key, without the ranges that are older than KEEP.
 // It takes linear time, and overwrites list.
+//
+// Both lists are sorted by time. Where ranges overlap, the newer DELETE wins: [0,10) at version 1 and
+// [4,6) at version 2 give [0,4) at 1, [4,6) at 2 and [6,10) at 1.
 func (a *applier) putRangeTombstones(key []byte, list, more catalog.RangeTombstones) {
 	var done catalog.RangeTombstones // the result so far; it precedes list and the rest of more
 	for _, e := range more {
@@ -68,7 +74,8 @@ func (a *applier) putRangeTombstones(key []byte, list, more catalog.RangeTombsto
 	a.state.store.Set(key, append(done, list...).Overlapping(a.at.Retained().From, math.MaxInt64).Append(nil))
 }
 
-// newSeries applies op.KindNewSeries. It is a barrier, because each new series uses the next log position as its id.
+// newSeries applies op.KindNewSeries, which starts a new series for each listed table. The statement
+// must be alone in its entry, because the series take the following log positions as their IDs.
 func (a *applier) newSeries(d *unpack.Reader) (Outcome, error) {
 	for s := a.state.store; len(d.Rest()) > 0; {
 		t := a.state.catalog.TableByID(catalog.ObjectID(d.Uvarint()))

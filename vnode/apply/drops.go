@@ -6,12 +6,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file maintains the drop records, which keep a pipe from bringing a dropped table back. A drop is
-// shared if pipes ship it to other clusters, and only shared drops are recorded. An incarnation
-// identifies one use of a name, and a retirement records the DROP or RENAME of a column; package
-// catalog explains both. The methods of applier run in Apply, under the store's lock.
+// This file maintains the drop records, which keep a pipe from bringing a dropped table back. For
+// example, this cluster drops t at time 20, while another cluster still sends rows of the t that was
+// created at 10. The record {Of: 10, At: 20} shows that those rows must be discarded. A t that is
+// created at 30 has a later incarnation (the time at which it got its name), and is not affected.
+//
+// Only shared drops are recorded: those that pipes replicate. A record outlives PURGE, and updates
+// only merge into it. The methods of applier run in Apply, under the store's lock.
 
-// recordRetirements adds the retirements of a plain or super table to the record of its shared drop.
+// recordRetirements saves the retirements of a dropped table, which are the DROPs and RENAMEs of its
+// columns, in its drop record. withRetirements needs them if the table returns after a PURGE.
 func (a *applier) recordRetirements(ident catalog.Identity, schema *catalog.Schema, of catalog.Incarnation) {
 	var retired []byte
 	for _, r := range schema.Naming.Retired {
@@ -22,8 +26,10 @@ func (a *applier) recordRetirements(ident catalog.Identity, schema *catalog.Sche
 	}
 }
 
-// withRetirements returns the schema of an undropped table that this cluster has purged, with the
-// retirements that its own copy had. It returns the schema unchanged if they cannot be applied.
+// withRetirements applies the saved DROPs and RENAMEs of columns to a delivered schema. For example,
+// this cluster drops column c, and then drops and purges the table. Another cluster, which still has
+// c, undrops the table. It must return here without c. If nothing was saved, or the merge conflicts,
+// the schema is returned unchanged.
 func (a *applier) withRetirements(ident catalog.Identity, schema *catalog.Schema, undrop catalog.Incarnation) *catalog.Schema {
 	known := *schema
 	known.Naming.Retired = nil
@@ -82,6 +88,7 @@ func (a *applier) recordDrop(ident catalog.Identity, since hlc.Timestamp) hlc.Ti
 	if !now.Piped {
 		return 0
 	}
+	// Even if the clock is behind, the drop must follow the creation and every recorded DROP or UNDROP.
 	l := catalog.TableTombstone{Of: since, At: max(now.HLCTime, since+1, a.state.tableTombstoneLocked(ident).Newest()+1)}
 	a.mergeDrop(ident, l)
 	return l.At

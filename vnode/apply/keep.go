@@ -12,15 +12,20 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file implements retention (KEEP): rows that are older than the retention period are hidden, and
-// then deleted. The horizon holds the two bounds, and only Apply moves it, under the store's lock.
+// This file implements retention (KEEP). Old rows are first hidden and later deleted, according to two
+// bounds in catalog.Horizon. Only Apply moves them, under the store's lock.
 //
-// Expiry depends only on the log, so all replicas agree. op.SetKeep sets the retention period, and the
-// leader periodically writes the time to the log (Age). HLC timestamps cannot serve as that time,
-// because they never decrease after a clock jump.
+//	deleted     |     hidden, but on disk     |     visible
+//	  Retained = now - Retain        Oldest = now - Keep
 //
-// "The log's time" is catalog.Applied.RetentionTime. A leader accepts any time up to it without delay. It
-// decreases only if it came from a clock that was ahead; see lowerRetentionTime.
+// Retain equals Keep except during a grace period, which lets an operator undo a mistake. For example,
+// after KEEP is cut from 30 days to 7, Keep is 7 days at once, but Retain stays 30 until GraceEnd.
+//
+// All replicas must agree on "now", so the leader periodically writes its time to the log (op.KindAge).
+// It is kept in catalog.Applied.RetentionTime, called the log's time below. HLC timestamps cannot
+// serve as that time, because they never decrease after a clock jump.
+//
+// Invariant: a row that has fallen below Retained never becomes visible again.
 
 // noteRow records that a row with timestamp ts is stored.
 func (a *applier) noteRow(ts int64) {
@@ -54,7 +59,8 @@ func (a *applier) setKeep(cmd op.SetKeep) Outcome {
 	return Outcome{}
 }
 
-// reopen makes the timestamps before retained writable again. Some of their old rows may still be
+// reopen makes the timestamps before Retained writable again, for a longer KEEP.
+// Some of their old rows may still be
 // on disk, while the tombstones of DELETEs in that range are gone. So it adds a range tombstone for
 // every version up to now in that range. Later writes have larger versions and are not affected.
 func (a *applier) reopen() {
@@ -86,7 +92,12 @@ func (a *applier) lowerRetentionTime() {
 	}
 }
 
-// age applies the time that Age proposed.
+// age applies op.KindAge: it expires rows by the time that the leader has logged. The mode decides
+// what happens to the grace period:
+//
+//	op.AgeSteady    it ends if GraceEnd has passed
+//	op.AgeLowDisk   it ends at once, to free space
+//	op.AgeJump      it starts or grows, because an operator has confirmed a forward clock jump
 func (a *applier) age(d *unpack.Reader) (Outcome, error) {
 	now, mode := hlc.Timestamp(d.BigUint64()), d.Byte()
 	if err := d.End(); err != nil {
@@ -95,6 +106,7 @@ func (a *applier) age(d *unpack.Reader) (Outcome, error) {
 	keep, retain := a.state.cfg.Keep(a.at), a.state.cfg.Retain(a.at)
 	h, gap := &a.at.Horizon, now-min(now, a.at.RetentionTime)
 	// A running leader logs the time more often, so such a gap is an outage or a clock jump.
+	// Keep what was left of the grace period before the gap, up to MinGrace.
 	if gap > hlc.Timestamp(hlc.MaxJump) && h.GraceEnd > a.at.RetentionTime {
 		h.GraceEnd = max(h.GraceEnd, now+min(h.GraceEnd-a.at.RetentionTime, hlc.Timestamp(MinGrace)))
 	}
@@ -115,6 +127,9 @@ func (a *applier) age(d *unpack.Reader) (Outcome, error) {
 }
 
 // moveHorizon sets both retention periods and recomputes the bounds for the time now.
+//
+// A bound that would expire no stored row is set to the old Retained instead. A clock that is ahead
+// therefore does not make an empty vgroup refuse current rows.
 func (a *applier) moveHorizon(keep, retain time.Duration, now hlc.Timestamp) {
 	h, floor := &a.at.Horizon, a.at.Retained().From
 	bound := func(age time.Duration) int64 {

@@ -11,11 +11,25 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file merges the tables and super tables that a pipe delivers into the local catalog. It runs in
-// Apply, under the store's lock, and performs the steps that merge_plan.go computes. To hide a table is
-// to move it to the trash, and to show it is to restore it.
+// This file merges the tables and super tables that a pipe delivers from another cluster into the
+// local catalog. It runs in Apply, under the store's lock.
 //
-// The result must not depend on the order or repetition of deliveries (P2 in docs/internals/pipes.md).
+// A pipe delivers the state of a table, not the statements that led to it. A name can be dropped and
+// reused, so that state includes two times: when the table got its name (its incarnation), and when
+// the name was last dropped (its table tombstone). A drop covers, or applies to, the tables that got
+// the name before it; catalog.TableTombstone.Covers has the one exception.
+//
+// A merge has up to three steps, and merge_plan.go selects the next one that is needed:
+//
+//  1. StepDrop: record a drop that is new here. If it covers the local table, move that to the trash.
+//  2. StepCreate: create the table if it is missing, or restore it from the trash after an UNDROP.
+//  3. StepMerge: add the remote columns, tag values and deleted ranges to the local table.
+//
+// For example, both clusters have t, created at time 10. The other cluster drops t at 20, creates it
+// again at 30, and delivers "t since 30, dropped at 20". Step 1 moves the local t to the trash, and
+// step 2 creates the new t. A late delivery of "t since 10" is ignored, because the drop covers it.
+//
+// Invariant: the result does not depend on the order or repetition of deliveries.
 
 // mergeTables merges the table definitions of a delivery. It must be alone in its
 // log entry, because the tables that it creates use the object ids after its own.
@@ -25,9 +39,10 @@ func (a *applier) mergeTables(d *unpack.Reader) (Outcome, error) {
 	if err := d.End(); err != nil {
 		return Outcome{}, err
 	}
+	// Advance the clock, so that later local changes win over the delivered ones.
 	a.state.pipes.Used, a.at.HLCTime = true, max(a.at.HLCTime, in.Newest())
 	for i, work := 0, 0; i < len(in.Tables) && work < MaxMergeBytes; i++ {
-		if in.Tables[i].Described {
+		if in.Tables[i].Described { // otherwise the batch only names the table
 			work += a.mergeTable(&in.Tables[i], grace)
 		}
 	}
@@ -55,16 +70,17 @@ func (a *applier) mergeTable(in *op.TableState, grace catalog.Grace) (work int) 
 	return work
 }
 
-// applyRemoteDrop records a drop of another cluster, and hides the table that it covers.
+// applyRemoteDrop performs StepDrop: it records a DROP or UNDROP of another cluster, and moves the
+// local table to the trash if the drop covers it.
 func (a *applier) applyRemoteDrop(in *op.TableState, p TablePlan, grace catalog.Grace) {
 	a.mergeDrop(in.Identity(), p.last)
 	switch {
-	case p.own == nil:
+	case p.own == nil: // nothing to drop, but the tombstone may also report an UNDROP
 		a.showUndroppedChild(in.Identity(), p.last)
-	case !p.last.Covers(p.own.Incarnation):
-		a.forceResync() // the table may have received rows that the other cluster has hidden since
+	case !p.last.Covers(p.own.Incarnation): // an earlier table of this name was dropped
+		a.forceResync() // the local table may have received rows of the dropped one
 	case a.state.liveLocked(in, p.last, p.own) && in.Revives(p.own.Incarnation):
-		a.showTable(p.own, in.Incarnation) // DROP and UNDROP arrive together
+		a.showTable(p.own, in.Incarnation) // dropped and already undropped: keep the table
 	default:
 		a.hideTable(p.own, grace, p.last.At)
 	}
@@ -78,7 +94,7 @@ func (a *applier) createRemoteTable(in *op.TableState) {
 		a.showTable(old.Table, as)
 		return
 	}
-	a.pos++
+	a.pos++ // allocate the table's ID
 	schema := *a.withRetirements(in.Identity(), in.Def.Schema, as)
 	schema.Changed = a.pos
 	o := catalog.Object{Name: in.Name, Created: in.Created.HLCTime, Schema: &schema, History: catalog.History{Origin: in.Created.Origin, Incarnation: in.Incarnation}}
@@ -125,8 +141,9 @@ func (a *applier) applyMerge(in *op.TableState, p TablePlan) {
 	}
 }
 
-// mergeStable runs each merge step at most once. The leader reports a conflict when the delivery
-// is repeated.
+// mergeStable merges a delivered super table, by the same three steps as mergeTable. A conflict that
+// appears after the first step ends the merge without a fault, unless a table has the name. The
+// leader finds that conflict when it plans again.
 func (a *applier) mergeStable(cmd op.MergeStable) Outcome {
 	in, _ := cmd.Parse() // the decoder has checked it
 	for done := StepNone; ; {
@@ -136,7 +153,7 @@ func (a *applier) mergeStable(cmd op.MergeStable) Outcome {
 			return Outcome{Fault: fault.TableExists}
 		case err != nil && done == StepNone:
 			return Outcome{Fault: fault.StaleDelivery}
-		case p.Step <= done:
+		case p.Step <= done: // no step is left
 			return Outcome{}
 		}
 		switch done = p.Step; done {
@@ -154,16 +171,16 @@ func (a *applier) mergeStable(cmd op.MergeStable) Outcome {
 	}
 }
 
-// applyRemoteStableDrop records another cluster's drop of a super table, and hides the local super
-// table if the drop covers it.
+// applyRemoteStableDrop records another cluster's drop of a super table, and moves the local
+// one to the trash if the drop covers it.
 func (a *applier) applyRemoteStableDrop(in *op.Definition, p StablePlan, grace catalog.Grace) {
 	a.mergeDrop(in.Identity(), p.last)
 	switch {
-	case p.own == nil:
-	case !p.last.Covers(p.own.Schema().Incarnation):
+	case p.own == nil: // nothing to drop
+	case !p.last.Covers(p.own.Schema().Incarnation): // an earlier super table of this name was dropped
 		a.forceResync()
 	case in.Live(p.last, p.own) && in.Schema.Incarnation.Revives(p.own.Schema().Incarnation):
-		a.setIncarnation(p.own, in.Schema.Incarnation)
+		a.setIncarnation(p.own, in.Schema.Incarnation) // dropped and already undropped: keep it
 	default:
 		a.hide(&catalog.Trashed{Name: in.Name, Stable: p.own, Grace: grace, Shared: p.last.At})
 	}
@@ -184,6 +201,7 @@ func (a *applier) createRemoteStable(in *op.Definition, grace catalog.Grace) {
 	for _, child := range a.showStable(old.Stable, as) {
 		a.hideTable(child, old.Grace, old.Shared)
 	}
+	// Apply the DROPs and UNDROPs of children that arrived while the super table was in the trash.
 	drops := a.dropsUnder(old.Stable)
 	for _, child := range a.childrenCoveredByDrops(old.Stable, drops) {
 		a.hideTable(child, cmp.Or(grace, old.Grace), a.state.tableTombstoneLocked(child.Identity()).At)

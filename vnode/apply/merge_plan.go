@@ -8,14 +8,20 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file plans how a table or super table that a pipe delivers is merged into the local catalog. It
-// changes nothing; merge.go performs the steps. The suffix Locked means that the caller holds the
-// store's lock. vnode/catalog/incarnation.go explains incarnations and table tombstones.
-
-// The leader plans the merge to decide whether to propose an entry. Apply plans it again, because the
-// state may have changed.
+// This file compares a table or super table that a pipe delivers from another cluster with the local
+// catalog, and selects the next step of merging it. The first row that matches decides:
 //
-// Invariant: the catalog.TableTombstone of a name never covers the visible table of that name.
+//	the delivery has a DROP or UNDROP that is new here     StepDrop
+//	the remote table is dropped, there or here             StepNone
+//	both clusters have the table                           StepMerge, or StepNone if nothing is new
+//	another kind of table has the name here                a *catalog.ConflictError
+//	the name is free                                       StepCreate
+//
+// Planning changes nothing; merge.go performs the steps. The leader plans to decide whether to propose
+// an entry. Apply plans again, because the state may have changed. The suffix Locked means that the
+// caller holds the store's lock.
+//
+// Invariant: the recorded drops of a name (its table tombstone) never apply to its visible table.
 
 // MergeStep is one step of a merge. The steps are taken in this order.
 type MergeStep uint8
@@ -23,7 +29,7 @@ type MergeStep uint8
 // The steps of a merge.
 const (
 	StepNone   MergeStep = iota // the local table is up to date
-	StepDrop                    // record a table tombstone, and hide the table that it covers
+	StepDrop                    // record a drop, and move the dropped table to the trash
 	StepCreate                  // create the table, or restore it from the trash
 	StepMerge                   // merge incarnations, columns, tags and range tombstones
 )
@@ -32,15 +38,15 @@ const (
 type TablePlan struct {
 	Step MergeStep
 	own  *catalog.Table         // the local table with the same identity, or nil
-	last catalog.TableTombstone // the merged table tombstone
+	last catalog.TableTombstone // the drops of the name that either cluster has recorded
 	// Work estimates the cost of the step, as the decoded size of its inputs. A short definition
 	// can refer to a wide table, so the size of a delivery does not bound it.
 	Work int
 
 	// For StepMerge:
-	catalog.SchemaMerge
-	tags       []op.TagState           // nil if they do not change
-	Tombstones catalog.RangeTombstones // the new range tombstones
+	catalog.SchemaMerge                         // provides Next, the new schema or nil, and Resync
+	tags                []op.TagState           // nil if they do not change
+	Tombstones          catalog.RangeTombstones // the new range tombstones
 }
 
 // hasStableLocked reports whether the super table of a definition is visible here. It
@@ -51,7 +57,7 @@ func (v *View) hasStableLocked(f *op.Definition) bool {
 }
 
 // liveLocked reports whether a delivered table should be visible here: it exists at the source,
-// last admits it, and its super table is visible. own is the local table, or nil.
+// lastDrop does not remove it, and its super table is visible. local is the local table, or nil.
 func (v *View) liveLocked(in *op.TableState, last catalog.TableTombstone, own *catalog.Table) bool {
 	var here catalog.Incarnation
 	if own != nil {
@@ -67,7 +73,7 @@ func (v *View) PlanTable(in *op.TableState) (TablePlan, error) {
 	return v.planTableLocked(in, v.Applied())
 }
 
-// planTableLocked returns the next step for merging in. It returns a *catalog.ConflictError if the name
+// planTableLocked returns the next step for merging remote. It returns a *catalog.ConflictError if the name
 // belongs to another kind of table or the schemas conflict.
 func (v *View) planTableLocked(in *op.TableState, at catalog.Applied) (TablePlan, error) {
 	known, sameName := v.tableTombstoneLocked(in.Identity()), v.catalog.Table(in.Name)
@@ -75,6 +81,7 @@ func (v *View) planTableLocked(in *op.TableState, at catalog.Applied) (TablePlan
 	if sameName != nil && sameName.Identity() == in.Identity() {
 		p.own = sameName
 	}
+	// Add the cost of matching the two schemas. For children, SourcesOf shows whether that is cached.
 	if parent := v.catalog.Stable(in.Def.Name); parent != nil && in.Def.SourcesOf != parent.Schema() {
 		p.Work += parent.Schema().DecodedBytes() + in.Def.Schema.DecodedBytes() // see op.TableState.MergeTags
 	} else if p.own != nil && parent == nil {
@@ -96,9 +103,10 @@ func (v *View) planTableLocked(in *op.TableState, at catalog.Applied) (TablePlan
 	return p, nil
 }
 
-// planMergeLocked completes the plan for a table that both clusters have. The step stays StepNone if in
+// planMergeLocked completes the plan for a table that both clusters have. The step stays StepNone if remote
 // has nothing new.
 func (v *View) planMergeLocked(p TablePlan, in *op.TableState, at catalog.Applied) (_ TablePlan, err error) {
+	// A plain table has its own schema to merge, and a child has tag values.
 	if schema := p.own.Schema(); p.own.Stable == nil {
 		if p.SchemaMerge, err = schema.Merge(in.Name, in.Def.Schema); err != nil {
 			return p, err
@@ -121,7 +129,7 @@ func (v *View) planMergeLocked(p TablePlan, in *op.TableState, at catalog.Applie
 	return p, nil
 }
 
-// Growth returns by how much the catalog grows when the plan merges in, the state of a table
+// Growth returns by how much the catalog grows when the plan merges remote, the state of a table
 // that a pipe has delivered, into the local table. stable is nil for a plain table.
 func (p TablePlan) Growth(in *op.TableState, stable *catalog.Stable) (bytes int64) {
 	switch {
@@ -157,7 +165,7 @@ func tagStateBytes(slots int, tags []op.TagState) int64 {
 type StablePlan struct {
 	Step                MergeStep
 	own                 *catalog.Stable        // the local super table, or nil
-	last                catalog.TableTombstone // the merged table tombstone
+	last                catalog.TableTombstone // the drops of the name that either cluster has recorded
 	catalog.SchemaMerge                        // for StepMerge
 }
 
@@ -168,7 +176,7 @@ func (v *View) PlanStable(in *op.Definition) (StablePlan, error) {
 	return v.planStableLocked(in)
 }
 
-// planStableLocked returns the next step for merging in. It returns a *catalog.ConflictError if the name
+// planStableLocked returns the next step for merging remote. It returns a *catalog.ConflictError if the name
 // belongs to a table or the schemas conflict.
 func (v *View) planStableLocked(in *op.Definition) (p StablePlan, err error) {
 	known := v.tableTombstoneLocked(in.Identity())
@@ -189,7 +197,7 @@ func (v *View) planStableLocked(in *op.Definition) (p StablePlan, err error) {
 	return p, err
 }
 
-// Growth returns by how much the catalog of each vgroup grows when the plan merges in, the
+// Growth returns by how much the catalog of each vgroup grows when the plan merges remote, the
 // definition of a super table that a pipe has delivered, into the local one.
 func (p StablePlan) Growth(in *op.Definition) int64 {
 	switch {

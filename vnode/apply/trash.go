@@ -7,13 +7,17 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file applies DROP, UNDROP and PURGE of tables. DROP and UNDROP change no row, tag or
-// range tombstone. PURGE deletes all records of a table, and compaction then discards its rows.
+// This file applies DROP, UNDROP and PURGE of tables, under the store's lock. DROP moves a table to
+// the trash and UNDROP restores it; neither changes a row, tag or range tombstone. PURGE deletes all
+// records of a table, and compaction then discards its rows.
 //
-// The code runs under the store's lock (see apply.go). To hide a table is to move it to the trash, and
-// to show it is to restore it. A drop is shared if pipes ship it to other clusters. An incarnation
-// identifies one use of a name, and a drop record holds the shared drops of a name
-// (vnode/catalog/incarnation.go).
+// If pipes replicate a DROP to other clusters, it is called shared, and leaves a drop record. That
+// record covers (applies to) the tables that got the name earlier, and UNDROP does not remove it.
+// Instead, UNDROP advances the table's incarnation, the time at which it got its name. For example:
+//
+//	time 10  CREATE t   incarnation 10
+//	time 20  DROP t     the drop at 20 covers incarnation 10, so each cluster moves t to its trash
+//	time 30  UNDROP t   incarnation 30 is not covered, so each cluster restores its own copy
 
 // trash applies DROP TABLE and DROP STABLE. With a zero Grace nothing is kept.
 func (a *applier) trash(cmd op.Trash) Outcome {
@@ -45,6 +49,8 @@ func (a *applier) hide(t *catalog.Trashed) {
 		a.putStable(t.Stable, t.Stable.Schema()) // advances the revision
 	}
 	a.putTrashed(t)
+	// Save the history of dropped and renamed columns. Another cluster may undrop the table after
+	// this one has purged it.
 	if t.Shared != 0 && t.Stable != nil {
 		a.recordRetirements(t.Stable.Identity(), t.Stable.Schema(), t.Stable.Schema().Incarnation)
 	} else if t.Shared != 0 && t.Table.Stable == nil {
@@ -128,8 +134,12 @@ func (a *applier) undrop(cmd op.Undrop) Outcome {
 	return Outcome{}
 }
 
-// undropStable restores a super table and its children with the incarnation as. It drops the
-// children whose names are in use, and those that another cluster has dropped meanwhile.
+// undropStable restores a super table with its children, and gives it a new incarnation. It then
+// handles what has happened while the super table was in the trash:
+//
+//  1. A child whose name another table has taken moves to the trash.
+//  2. So does a child that another cluster has dropped.
+//  3. A child that another cluster has undropped is restored.
 func (a *applier) undropStable(t *catalog.Trashed, as catalog.Incarnation) {
 	s := t.Stable
 	// A child that got its name after this time is not one of the children in the trash.
@@ -187,7 +197,7 @@ func (a *applier) undropIncarnation(ident catalog.Identity, under *catalog.Stabl
 	return next
 }
 
-// showTable makes t visible with the incarnation as. Pipes skip tables in the trash, so it
+// showTable makes t visible with a new incarnation. Pipes skip tables in the trash, so it
 // also forces a full resync.
 func (a *applier) showTable(t *catalog.Table, as catalog.Incarnation) {
 	t = t.Clone()

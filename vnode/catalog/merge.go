@@ -9,10 +9,17 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
-// This file merges a schema that a pipe delivers from another cluster into a local one. A field is the
-// timestamp, a column or a tag, and a retirement records its DROP or RENAME (naming.go). The functions
-// are pure. The result must not depend on the order or repetition of deliveries (P2 in
-// docs/internals/pipes.md).
+// This file merges a schema that a pipe delivers from another cluster into a local one. It treats the
+// timestamp, the columns and the tags alike, as fields. Each schema lists the DROPs and RENAMEs of
+// its fields (Naming.Retired). A merge applies both lists to both schemas, and then unites the fields
+// by name. For example, both clusters start with (ts, a, b):
+//
+//	local    RENAME a TO x     (ts, x, b)
+//	remote   DROP b, ADD c     (ts, a, c)
+//	merged                     (ts, x, c)
+//
+// During a merge, a dropped field keeps its place in the list and has an empty name. The functions are
+// pure. The result must not depend on the order or repetition of deliveries.
 
 // ConflictError reports that two clusters have definitions of one name that cannot be merged.
 type ConflictError struct {
@@ -71,6 +78,8 @@ func (s *Schema) Merge(table string, remote *Schema) (SchemaMerge, error) {
 	case !next.withinLimits():
 		reason = "the merged schema exceeds the table limits; " + fault.ErrTableLimit.Error()
 	default:
+		// Rows in transit may have reached the wrong column after any new change but a simple DROP, or
+		// if a RENAME was not applied because its new name is taken.
 		resync := newlyRetired && !s.Naming.Retired.onlyDropsFollow(remote.Naming.Retired, kept)
 		return SchemaMerge{next, resync || slices.ContainsFunc(incoming, retired.withheld)}, nil
 	}
@@ -78,12 +87,12 @@ func (s *Schema) Merge(table string, remote *Schema) (SchemaMerge, error) {
 }
 
 // mergeFields returns the local fields, followed by the remote ones with new names. If the two
-// lists conflict, it returns own and the reason.
+// lists conflict, it returns local and the reason.
 func mergeFields(own, incoming []Field) (all []Field, reason string) {
 	all, places := slices.Clone(own), indexByName(own)
 	for _, f := range incoming {
 		switch i, known := places[f.Name]; {
-		case f.Name == "":
+		case f.Name == "": // dropped
 		case !known && f.Role == RoleTime:
 			return own, "the timestamp columns have different names; use RENAME COLUMN on one side (the schema owner) to make them match"
 		case !known:
@@ -124,13 +133,14 @@ func (s *Schema) withFields(fields []Field) *Schema {
 			next.droppedSlots = append(next.droppedSlots, s.Slot(i-len(s.all)))
 		case f.Role == RoleTag:
 			next.tags = append(next.tags, f.Column)
-		case i >= len(s.all):
+		case i >= len(s.all): // a new column
 			next.Version = s.Version + 1
 			next.Columns = append(next.Columns, Column{Column: f.Column, ID: uint16(len(next.Columns) + 1), Added: next.Version})
-		case f.Name == "":
+		case f.Name == "": // a dropped column
 			next.Version = s.Version + 1
 			next.Columns[live[i-1].ID-1].Dropped = next.Version
 		default:
+			// The column may be renamed or wider. live omits the timestamp, and IDs start at 1.
 			next.Columns[live[i-1].ID-1].Column = f.Column
 		}
 	}

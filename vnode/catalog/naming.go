@@ -12,13 +12,19 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// This file tracks the names of columns and tags over time, so that clusters that are connected by
-// a pipe can match them although each may add, drop and rename them.
+// This file tracks the names of columns and tags (fields) over time, so that clusters that are
+// connected by a pipe can match them although each may add, drop and rename them.
 //
-// Clusters identify a column or tag by its name, its type and its incarnation (incarnation.go). A
-// DROP or RENAME that pipes ship leaves a record, called a retirement. It applies to the columns
-// that it covers, by the same rule as a table tombstone. A schema therefore describes all its
-// changes, and two schemas can be merged in any order. See Schema.Merge.
+// Each field has an incarnation, which records when it got its name. A replicated DROP or RENAME
+// leaves a record in the schema, called a retirement. It covers (applies to) a field of the same name
+// and type that got the name earlier. For example:
+//
+//	time 10  CREATE with column a   field "a since 10"
+//	time 20  RENAME a TO b          retirement "a since 10 becomes b since 20"
+//	time 30  ADD a                  field "a since 30", which the retirement does not cover
+//
+// If another cluster still sends values of "a since 10", resolve maps them to b and not to the new a.
+// A published Naming is never modified; an alteration builds a new one.
 
 // Naming records when the columns and tags of a schema got their names. It is immutable.
 // See docs/internals/format/pipe.md.
@@ -116,6 +122,7 @@ func (s *Schema) NamingAfter(x sql.Alteration, now hlc.Timestamp, shared bool) N
 		newName = x.Column.Name
 	}
 	next := Incarnation{Since: max(now, s.Naming.Newest()+1)}
+	// If the new name was used before, its last retirement becomes the generation.
 	for _, r := range n.Retired {
 		if r.Name == newName {
 			next.Generation = r.Next.Since
@@ -161,10 +168,13 @@ func (list Retirements) follow(f Field, byName map[string][]int) (_ Field, steps
 	}
 }
 
-// resolve applies the retirements to all fields of one table. If a RENAME would give two fields
-// the same name, it is withheld: the field keeps its name, and counts as named at the time of
-// the RENAME. That can cause further collisions. After maxRounds or maxSteps, which bound the
-// work for a crafted list, all fields keep their names.
+// resolve returns the fields of one table, in the same order, with the retirements applied.
+//
+// Two RENAMEs can collide: one cluster renames a to c, and another renames b to c. Such a RENAME is
+// withheld, so a and b keep their names. resolve does that by advancing the field's Since to the time
+// of the RENAME, which then no longer covers it. The kept name may collide in turn, so it repeats
+// until no collision is left. After maxRounds or maxSteps, which bound the work for a crafted list,
+// all fields keep their names.
 func (list Retirements) resolve(fields []Field) []Field {
 	const maxRounds, maxSteps = 16, 1 << 18
 	byName := map[string][]int{}
@@ -216,6 +226,8 @@ func (list Retirements) onlyDropsFollow(remote Retirements, kept []Field) bool {
 }
 
 // withheld reports whether resolve has withheld a RENAME of a field, here or in another cluster.
+//
+// Such a field has the time of a RENAME as its Since, but does not have that RENAME's new name.
 func (list Retirements) withheld(f Field) bool {
 	first := sort.Search(len(list), func(i int) bool { return list[i].Next.Since >= f.Since })
 	end := sort.Search(len(list), func(i int) bool { return list[i].Next.Since > f.Since })

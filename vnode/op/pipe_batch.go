@@ -163,6 +163,9 @@ func decodeTableState(d *unpack.Reader, def *Definition) TableState {
 
 // DecodePipeBatch decodes a batch from the rest of the input. It validates everything except the contents
 // of the blocks.
+//
+// A batch is a version byte, three counted lists (definitions, tables and checksums), and then blocks
+// up to the end. A table refers to its definition by index, as checksums and blocks do to their table.
 func DecodePipeBatch(d *unpack.Reader) *PipeBatch {
 	p := &PipeBatch{}
 	if v := d.Byte(); d.Err() == nil {
@@ -324,7 +327,7 @@ func (w *PipeBatchWriter) Append(dst []byte) []byte {
 }
 
 // Live reports whether a delivered super table should be visible here: it exists at the source,
-// and last admits it. own is the local super table, or nil.
+// and lastDrop does not remove it. local is the local super table, or nil.
 func (def *Definition) Live(last catalog.TableTombstone, own *catalog.Stable) bool {
 	var here catalog.Incarnation
 	if own != nil {
@@ -339,6 +342,7 @@ func (t *TableState) MergeTags(schema *catalog.Schema, tags []TagState) (changed
 	if t.Def.SourcesOf != schema {
 		t.Def.SourcesOf, t.Def.sources = schema, schema.Sources(t.Def.Schema)
 	}
+	// Both sides of sources count the columns first and then the tags, so skip the columns.
 	for i, from := range t.Def.sources[len(schema.All()):] {
 		if from < 0 {
 			continue

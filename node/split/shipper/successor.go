@@ -30,9 +30,13 @@ type successor struct {
 	dropsUpTo id.Index                          // table tombstones up to this entry were sent
 }
 
-// pass brings the successor up to date with its share of the snapshot m. It first determines the
-// obsolete tables (surplus) and the rows to send (due). The first pass asks the successor for its
-// tables and compares checksums. Later passes use s.ids and the changes that the replica has tracked.
+// pass brings the successor up to date with its share of a snapshot:
+//
+//  1. It finds the obsolete tables and the rows to send. The first pass asks the successor for its
+//     tables and compares checksums. Later passes use s.ids and the changes tracked by the replica.
+//  2. It removes the obsolete tables. An altered table counts as obsolete, and is sent again in full.
+//  3. It sends the missing definitions, the records of DROPs and DELETEs, and then the rows.
+//  4. The final pass tells the successor to reject any further batch of this round.
 func (s *successor) pass(ctx context.Context, m *apply.SplitSnapshot, stables, tables []catalog.Item) (err error) {
 	rows := s.newRowSender(m)
 	defer rows.from.Close()
@@ -85,7 +89,7 @@ func (s *successor) pass(ctx context.Context, m *apply.SplitSnapshot, stables, t
 }
 
 // pendingWork returns the rows to ship for each table: everything for a table that the successor lacks,
-// and the changes in due for the others.
+// and the changed rows for the others.
 func (s *successor) pendingWork(tables []catalog.Item, due apply.Changes) map[catalog.Item]*apply.TableChanges {
 	work, everything := map[catalog.Item]*apply.TableChanges{}, &apply.TableChanges{Spans: []block.Range{block.Range{}.Whole()}, HasTombstones: true}
 	for _, it := range tables {
@@ -176,6 +180,8 @@ func (s *successor) shipItems(ctx context.Context, m *apply.SplitSnapshot, items
 }
 
 // sendCatalogBatch sends a batch of catalog changes, and returns its position in the successor's log.
+//
+// Even an empty batch has an effect: it updates the successor's fencing token, clock and KEEP bounds.
 func (s *successor) sendCatalogBatch(ctx context.Context, m *apply.SplitSnapshot, out op.CatalogBatch) (catalog.ObjectID, error) {
 	out.FencingToken, out.HLCTime, out.RetentionTime, out.Horizon = s.nextToken(m), m.HLCTime, m.RetentionTime, m.Horizon
 	s.retained = m.Retained().From
