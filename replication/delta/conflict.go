@@ -52,12 +52,12 @@ func (x *translation) countConflicts(ctx context.Context, c *scan.Cursor, to *ap
 	next := 0 // the first row that has not been checked
 	// checkUpTo checks the delivered rows from next to end-1. If local is not nil, it is a local block,
 	// and localRow is the index of its row with the same timestamp as row end-1.
-	checkUpTo := func(end int, own *scan.Cursor, at int) (err error) {
+	checkUpTo := func(end int, local *scan.Cursor, localRow int) (err error) {
 		for ; next < end && err == nil; next++ {
 			switch {
 			case !x.take[next]:
-			case own != nil && next == end-1:
-				err = x.checkConflict(c, next, to, tombstones, own, at)
+			case local != nil && next == end-1:
+				err = x.checkConflict(c, next, to, tombstones, local, localRow)
 			case len(tombstones) > 0:
 				err = x.checkConflict(c, next, to, tombstones, nil, 0)
 			}
@@ -65,9 +65,9 @@ func (x *translation) countConflicts(ctx context.Context, c *scan.Cursor, to *ap
 		return err
 	}
 	err := x.local.ReadRows(ctx, to.Frozen(), block.Range{From: c.Header.First, To: c.Header.Last + 1}, func(r scan.Run) (err error) {
-		for at := r.Lo; at < r.Hi && err == nil; at++ {
-			if row, both := slices.BinarySearch(times, r.Block.Values.Timestamps[at]); both {
-				err = checkUpTo(row+1, r.Block, at)
+		for localRow := r.Lo; localRow < r.Hi && err == nil; localRow++ {
+			if row, found := slices.BinarySearch(times, r.Block.Values.Timestamps[localRow]); found {
+				err = checkUpTo(row+1, r.Block, localRow)
 			}
 		}
 		return err
@@ -82,14 +82,14 @@ func (x *translation) countConflicts(ctx context.Context, c *scan.Cursor, to *ap
 // values. A value loses to a newer DELETE, or to a newer and different value, unless the same cluster
 // wrote both. If a local row has the same timestamp, local is its block and localRow its index.
 // Otherwise local is nil.
-func (x *translation) checkConflict(c *scan.Cursor, row int, to *apply.Destination, tombstones catalog.RangeTombstones, own *scan.Cursor, at int) error {
+func (x *translation) checkConflict(c *scan.Cursor, row int, to *apply.Destination, tombstones catalog.RangeTombstones, local *scan.Cursor, localRow int) error {
 	ts := c.Values.Timestamps[row]
 	deleted, lost := tombstones.Overlapping(ts, ts).Newest(), Conflict{Table: to.Table.Name, Written: c.Version(row).HLCTime.Time()}
 	for j := range c.Values.Columns {
 		v, winner := c.Versions.Cell(j, row), deleted
-		if own != nil && own.Versions.Cell(j, at) != block.Absent {
-			winner = own.Versions.Cell(j, at)
-			if own.ValueHash(j, at) == c.ValueHash(j, row) { // for example, a client retried its INSERT here
+		if local != nil && local.Versions.Cell(j, localRow) != block.Absent {
+			winner = local.Versions.Cell(j, localRow)
+			if local.ValueHash(j, localRow) == c.ValueHash(j, row) { // for example, a client retried its INSERT here
 				continue
 			}
 		}

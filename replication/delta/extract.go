@@ -100,8 +100,8 @@ func (x *extraction) add(e consensus.Entry) error {
 }
 
 // addInsert adds the rows of an insert. end is the first log position after the statement.
-func (x *extraction) addInsert(d *unpack.Reader, own block.Version, end catalog.ObjectID) {
-	row := op.PipedBlock{ShippedBlock: op.ShippedBlock{Newest: own}, Path: x.localPath}
+func (x *extraction) addInsert(d *unpack.Reader, version block.Version, end catalog.ObjectID) {
+	row := op.PipedBlock{ShippedBlock: op.ShippedBlock{Newest: version}, Path: x.localPath}
 	for n := d.ListLen(3); n > 0 && d.Err() == nil; n-- {
 		if x.Skips == nil && x.tryAddSingleRow(d, &row) {
 			continue
@@ -115,7 +115,7 @@ func (x *extraction) addInsert(d *unpack.Reader, own block.Version, end catalog.
 			}
 		}
 		for ; in.Blocks > 0 && d.Err() == nil; in.Blocks-- {
-			b := op.PipedBlock{ShippedBlock: op.ShippedBlock{Newest: cmp.Or(in.Version, own), Block: d.Prefixed()}, Path: x.localPath}
+			b := op.PipedBlock{ShippedBlock: op.ShippedBlock{Newest: cmp.Or(in.Version, version), Block: d.Prefixed()}, Path: x.localPath}
 			d.Fail(b.Header.Parse(b.Block))
 			x.addBlockIfNeeded(t, b)
 		}
@@ -129,19 +129,19 @@ func (x *extraction) tryAddSingleRow(d *unpack.Reader, row *op.PipedBlock) bool 
 	if encoded == nil || !block.IsOneRow(encoded) {
 		return false
 	}
-	at := x.Cache.find(table)
-	if at == nil || x.entry <= x.Applied[at.vgroup] { // not cached, or the sink already has this entry
+	cached := x.Cache.find(table)
+	if cached == nil || x.entry <= x.Applied[cached.vgroup] { // not cached, or the sink already has this entry
 		return false
 	}
-	p := x.writerFor(at.vgroup)
-	if at.payload != p.serial { // the current payload does not list the table yet
-		if x.Describe || at.stable == nil {
+	writer := x.writerFor(cached.vgroup)
+	if cached.payload != writer.serial { // the current payload does not list the table yet
+		if x.Describe || cached.stable == nil {
 			return false
 		}
-		x.addChildByName(p, at, at.stable.Schema())
+		x.addChildByName(writer, cached, cached.stable.Schema())
 	}
 	row.Block = encoded
-	p.AddBlock(at.number, row)
+	writer.AddBlock(cached.number, row)
 	d.SkipTo(rest)
 	x.Rows++
 	return true
@@ -213,8 +213,8 @@ func (x *extraction) addBlockIfNeeded(t *catalog.Table, b op.PipedBlock) {
 		x.omittedRows = true
 		return
 	}
-	switch vgroup, due := x.needsEntry(t.Name); {
-	case !due:
+	switch vgroup, needed := x.needsEntry(t.Name); {
+	case !needed:
 	case x.skips(t.Identity()):
 		x.Skipped += int64(b.Header.Rows)
 	default:

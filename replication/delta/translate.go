@@ -89,9 +89,9 @@ func (in *deliveryState) translate(ctx context.Context) (*translation, error) {
 	return x, x.flushConflicts()
 }
 
-// reader returns the reader that decodes blocks of c's remote schema into its local schema. To bound
+// readerFor returns the reader that decodes blocks of c's remote schema into its local schema. To bound
 // memory, it first frees all readers if they have decoded several full blocks.
-func (x *translation) reader(c *apply.Conversion) *scan.Reader {
+func (x *translation) readerFor(c *apply.Conversion) *scan.Reader {
 	if x.decoded > 4*maxBlockValues {
 		x.freeReaders()
 	}
@@ -148,7 +148,7 @@ func (x *translation) translateBlock(ctx context.Context, b *op.PipedBlock) erro
 		x.emit(to, path, b.Newest, block.WithSchema(b.Block, to.Schema.Version), 1)
 		return nil
 	}
-	r := x.reader(to.From)
+	r := x.readerFor(to.From)
 	c, err := r.DecodeReceived(&b.Header, b.Newest)
 	defer r.Release(c)
 	if err != nil {
@@ -158,7 +158,7 @@ func (x *translation) translateBlock(ctx context.Context, b *op.PipedBlock) erro
 	if err := scan.CheckBlock(c, to.Schema, x.accepted.To-1); err != nil {
 		return err
 	}
-	return x.store(ctx, b, c, path, mayConflict)
+	return x.emitNeededRows(ctx, b, c, path, mayConflict)
 }
 
 // translateInChunks translates a block in chunks of the given number of rows. The local table has more
@@ -185,8 +185,8 @@ func (x *translation) translateInChunks(ctx context.Context, b *op.PipedBlock, r
 	return err
 }
 
-// store emits the rows of a checked block that are within KEEP and, in a resync, missing here.
-func (x *translation) store(ctx context.Context, b *op.PipedBlock, c *scan.Cursor, path []id.Cluster, mayConflict bool) error {
+// emitNeededRows emits the rows of a checked block that are within KEEP and, in a resync, missing here.
+func (x *translation) emitNeededRows(ctx context.Context, b *op.PipedBlock, c *scan.Cursor, path []id.Cluster, mayConflict bool) error {
 	to := &x.targets[b.Table]
 	x.take = x.take[:0]
 	for _, ts := range c.Values.Timestamps {
@@ -217,7 +217,7 @@ func (x *translation) canCopyRow(b *op.PipedBlock, to *apply.Destination) bool {
 	if !block.IsPlainRow(b.Block) || x.Cut != 0 || b.Header.First < x.accepted.From || b.Header.First >= x.accepted.To {
 		return false
 	}
-	return x.reader(to.From).NeedsNoConversion(b.Header.SchemaVersion) && block.ValidPlainRow(b.Header.Body, to.Schema.Live())
+	return x.readerFor(to.From).NeedsNoConversion(b.Header.SchemaVersion) && block.ValidPlainRow(b.Header.Body, to.Schema.Live())
 }
 
 // freeReaders drops all readers to free their buffers.
@@ -234,14 +234,14 @@ func (x *translation) freeReaders() {
 // or before the resync start (x.Cut) that wins over the local value and the local range tombstones.
 func (x *translation) skipKnownRows(ctx context.Context, c *scan.Cursor, to *apply.Destination) error {
 	times, tombstones := c.Values.Timestamps, catalog.RangeTombstonesOf(x.records, to.Table.Series)
-	checkRow := func(row int, own *scan.Cursor, at int) {
-		floor := tombstones.Overlapping(times[row], times[row]).Newest()
-		lacks := func(v, here block.Version) bool { return v.HLCTime <= x.Cut && v.NewerThan(here.Max(floor)) }
-		isNew := lacks(c.Version(row), own.Version(at))
+	checkRow := func(row int, local *scan.Cursor, localRow int) {
+		deletedUpTo := tombstones.Overlapping(times[row], times[row]).Newest()
+		wins := func(v, stored block.Version) bool { return v.HLCTime <= x.Cut && v.NewerThan(stored.Max(deletedUpTo)) }
+		isNew := wins(c.Version(row), local.Version(localRow))
 		for j := range c.Values.Columns {
-			v, here := c.Versions.Cell(j, row), own.Versions.Cell(j, at)
+			v, stored := c.Versions.Cell(j, row), local.Versions.Cell(j, localRow)
 			// If the versions are equal, the value with the larger hash wins.
-			isNew = isNew || lacks(v, here) || v == here && lacks(v, block.Absent) && c.ValueHash(j, row) > own.ValueHash(j, at)
+			isNew = isNew || wins(v, stored) || v == stored && wins(v, block.Absent) && c.ValueHash(j, row) > local.ValueHash(j, localRow)
 		}
 		x.take[row] = x.take[row] && isNew
 	}
@@ -251,9 +251,9 @@ func (x *translation) skipKnownRows(ctx context.Context, c *scan.Cursor, to *app
 		checkRow(row, empty, 0)
 	}
 	return x.local.ReadRows(ctx, to.Frozen(), block.Range{From: c.Header.First, To: c.Header.Last + 1}, func(r scan.Run) error {
-		for at := r.Lo; at < r.Hi; at++ {
-			if row, both := slices.BinarySearch(times, r.Block.Values.Timestamps[at]); both {
-				checkRow(row, r.Block, at)
+		for localRow := r.Lo; localRow < r.Hi; localRow++ {
+			if row, found := slices.BinarySearch(times, r.Block.Values.Timestamps[localRow]); found {
+				checkRow(row, r.Block, localRow)
 			}
 		}
 		return nil

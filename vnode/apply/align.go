@@ -28,8 +28,8 @@ import (
 func (v *View) StableStates() (states [][]byte) {
 	v.store.Lock()
 	defer v.store.Unlock()
-	for _, r := range v.pipes.SharedDrops(v.store.Records(), catalog.AllDrops, func(r catalog.DropRecord) bool { return r.Stable }) {
-		states = append(states, append(r.Key(), r.Value()...))
+	for _, drop := range v.pipes.SharedDrops(v.store.Records(), catalog.AllDrops, func(drop catalog.DropRecord) bool { return drop.Stable }) {
+		states = append(states, append(drop.Key(), drop.Value()...))
 	}
 	for _, it := range v.catalog.StableItems() {
 		states = append(states, it.Record(0))
@@ -38,15 +38,15 @@ func (v *View) StableStates() (states [][]byte) {
 }
 
 // parseStableState decodes one of StableStates. It returns a drop record or a super table; the other result is zero.
-func parseStableState(src []byte) (r catalog.DropRecord, o catalog.Object, err error) {
+func parseStableState(src []byte) (drop catalog.DropRecord, o catalog.Object, err error) {
 	if d := unpack.Checked(src); len(src) > 0 && src[0] == catalog.KeyTableTombstone {
-		r = catalog.DecodeDropRecord(&d)
-		return r, o, d.End()
+		drop = catalog.DecodeDropRecord(&d)
+		return drop, o, d.End()
 	}
 	if o, err = catalog.ParseObject(src); err == nil && o.Kind != catalog.ObjectStable {
 		err = unpack.Corruptf("record of %s is not a super table record", o.Name)
 	}
-	return r, o, err
+	return drop, o, err
 }
 
 // PlanAlignment takes the StableStates of all vgroups of a database, and returns the states that
@@ -55,46 +55,46 @@ func parseStableState(src []byte) (r catalog.DropRecord, o catalog.Object, err e
 // also in the trash, so that UNDROP and PURGE succeed everywhere.
 func PlanAlignment(groups [][][]byte, grace catalog.Grace) (plan [][]byte, err error) {
 	var (
-		newest    = map[uint64]*catalog.Object{} // by serial
-		revisions = map[string]uint64{}          // the largest revision of each name
-		drops     = map[string]catalog.DropRecord{}
-		holders   = map[any]int{} // how many vgroups have a drop record, or a serial and revision
+		newest      = map[uint64]*catalog.Object{} // by serial
+		revisions   = map[string]uint64{}          // the largest revision of each name
+		drops       = map[string]catalog.DropRecord{}
+		vgroupsWith = map[any]int{} // how many vgroups have a drop record, or a serial and revision
 	)
 	for _, state := range slices.Concat(groups...) {
-		r, o, err := parseStableState(state)
+		drop, o, err := parseStableState(state)
 		if err != nil {
 			return nil, err
 		}
 		if o.Name == "" { // the state is a drop record
-			r.Index = 0 // the index differs among vgroups
-			drops[r.Name] = drops[r.Name].Merge(r)
-			holders[r]++
+			drop.Index = 0 // the index differs among vgroups
+			drops[drop.Name] = drops[drop.Name].Merge(drop)
+			vgroupsWith[drop]++
 			continue
 		}
 		if old := newest[o.Serial]; old == nil || o.Schema.Revision > old.Schema.Revision {
 			newest[o.Serial] = &o
 		}
 		revisions[o.Name] = max(revisions[o.Name], o.Schema.Revision)
-		holders[[2]uint64{o.Serial, o.Schema.Revision}]++
+		vgroupsWith[[2]uint64{o.Serial, o.Schema.Revision}]++
 	}
 	// Plan the drop records that some vgroup lacks, and then the super tables.
 	for _, name := range slices.Sorted(maps.Keys(drops)) {
-		if r := drops[name]; holders[r] < len(groups) {
-			plan = append(plan, append(r.Key(), r.Value()...))
+		if drop := drops[name]; vgroupsWith[drop] < len(groups) {
+			plan = append(plan, append(drop.Key(), drop.Value()...))
 		}
 	}
 	var live [][]byte // planned last, when their names are free
 	for i, serial := range slices.Sorted(maps.Keys(newest)) {
 		o := newest[serial]
-		if last := drops[o.Name]; o.Trashed == nil && (o.Schema.Revision < revisions[o.Name] || last.Covers(o.Schema.Incarnation)) {
+		if lastDrop := drops[o.Name]; o.Trashed == nil && (o.Schema.Revision < revisions[o.Name] || lastDrop.Covers(o.Schema.Incarnation)) {
 			o.Trashed = &catalog.Trashed{Grace: catalog.Grace{Dropped: grace.Dropped + 1 + int64(i), Until: grace.Until}} // tables of the same name need distinct ids
-			if last.Covers(o.Schema.Incarnation) {
-				o.Trashed.Shared = last.At
+			if lastDrop.Covers(o.Schema.Incarnation) {
+				o.Trashed.Shared = lastDrop.At
 			}
 			o.Schema.Revision++
 		}
 		switch state := (catalog.Item{Stable: catalog.NewStable(0, o), Schema: o.Schema, StableDrop: o.Trashed}).Record(0); {
-		case holders[[2]uint64{serial, o.Schema.Revision}] == len(groups): // every vgroup is up to date
+		case vgroupsWith[[2]uint64{serial, o.Schema.Revision}] == len(groups): // every vgroup is up to date
 		case o.Trashed == nil:
 			live = append(live, state)
 		default:
@@ -114,46 +114,46 @@ func (a *applier) alignStable(cmd op.AlignStable) Outcome {
 	if len(cmd.State) == 0 || slices.ContainsFunc(a.state.executed, func(x executed) bool { return x.Number > cmd.Number }) {
 		return Outcome{}
 	}
-	r, o, err := parseStableState(cmd.State)
+	drop, o, err := parseStableState(cmd.State)
 	if err != nil {
 		return Outcome{Fault: fault.BadStatement}
 	}
 	a.forceResync()
 	if o.Name == "" { // the state is a drop record
-		a.mergeDropRecord(r)
+		a.mergeDropRecord(drop)
 		return Outcome{}
 	}
-	var own *catalog.Stable
+	var local *catalog.Stable
 	for _, s := range a.state.catalog.StablesByID() {
 		if s.Serial == o.Serial {
-			own = s
+			local = s
 		}
 	}
-	if own != nil && own.Schema().Revision >= o.Schema.Revision {
+	if local != nil && local.Schema().Revision >= o.Schema.Revision {
 		return Outcome{}
 	}
-	if s := a.stable(o.Name); o.Trashed == nil && s != nil && s != own {
+	if s := a.stable(o.Name); o.Trashed == nil && s != nil && s != local {
 		return Outcome{Fault: fault.NameTaken} // not expected: the plan moves that one to the trash first
 	}
 	if t := a.table(o.Name); o.Trashed == nil && t != nil {
-		a.hideTable(t, cmd.Grace, 0)
+		a.trashTable(t, cmd.Grace, 0)
 	}
-	a.adoptStable(own, &o)
+	a.adoptStable(local, &o)
 	return Outcome{}
 }
 
 // adoptStable gives a super table the schema of o, and moves it to or from the trash. If local is nil it creates one.
-func (a *applier) adoptStable(own *catalog.Stable, o *catalog.Object) {
-	if own == nil {
+func (a *applier) adoptStable(local *catalog.Stable, o *catalog.Object) {
+	if local == nil {
 		a.adopt(a.pos, o, nil)
 		return
 	}
 	a.number, o.Schema.Changed = o.Schema.Revision, a.pos
-	a.putStable(own, o.Schema)
+	a.putStable(local, o.Schema)
 	if o.Trashed != nil {
-		o.Trashed.Stable = own
-		a.hide(o.Trashed)
-	} else if t := a.state.editor.TrashedByID(own.ID); t != nil {
+		o.Trashed.Stable = local
+		a.moveToTrash(o.Trashed)
+	} else if t := a.state.editor.TrashedByID(local.ID); t != nil {
 		a.undropStable(t, o.Schema.Incarnation)
 	}
 }

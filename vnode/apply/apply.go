@@ -206,7 +206,7 @@ func (a *applier) applyStatement(kind op.Kind, body []byte) (Outcome, error) {
 	case kind == op.KindInsert:
 		return a.insert(&d)
 	case kind == op.KindAge:
-		return a.age(&d)
+		return a.applyAge(&d)
 	case kind == op.KindAdoptTables:
 		return a.adoptTables(&d)
 	case kind == op.KindAdoptRows:

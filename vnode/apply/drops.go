@@ -16,10 +16,10 @@ import (
 
 // recordRetirements saves the retirements of a dropped table, which are the DROPs and RENAMEs of its
 // columns, in its drop record. withRetirements needs them if the table returns after a PURGE.
-func (a *applier) recordRetirements(ident catalog.Identity, schema *catalog.Schema, of catalog.Incarnation) {
+func (a *applier) recordRetirements(ident catalog.Identity, schema *catalog.Schema, incarnation catalog.Incarnation) {
 	var retired []byte
 	for _, r := range schema.Naming.Retired {
-		retired = r.Append(of.Append(retired))
+		retired = r.Append(incarnation.Append(retired))
 	}
 	if retired != nil {
 		a.mergeDropRecord(catalog.DropRecord{Identity: ident, Retired: string(retired)})
@@ -31,15 +31,15 @@ func (a *applier) recordRetirements(ident catalog.Identity, schema *catalog.Sche
 // c, undrops the table. It must return here without c. If nothing was saved, or the merge conflicts,
 // the schema is returned unchanged.
 func (a *applier) withRetirements(ident catalog.Identity, schema *catalog.Schema, undrop catalog.Incarnation) *catalog.Schema {
-	known := *schema
-	known.Naming.Retired = nil
+	saved := *schema
+	saved.Naming.Retired = nil
 	for _, x := range catalog.ParseRetired(a.state.dropRecordLocked(ident).Retired) {
 		if undrop.Revives(x.Table) {
-			known.Naming.Retired = append(known.Naming.Retired, x.Retirement)
+			saved.Naming.Retired = append(saved.Naming.Retired, x.Retirement)
 		}
 	}
-	if len(known.Naming.Retired) > 0 {
-		if merged, _ := schema.Merge(ident.Name, &known); merged.Next != nil {
+	if len(saved.Naming.Retired) > 0 {
+		if merged, _ := schema.Merge(ident.Name, &saved); merged.Next != nil {
 			a.forceResync() // the other clusters need them
 			return merged.Next
 		}
@@ -59,8 +59,8 @@ func (p *PipeState) SharedDrops(records store.Records, prefix []byte, wanted fun
 }
 
 // mergeDrop adds a drop to the record of an identity.
-func (a *applier) mergeDrop(ident catalog.Identity, l catalog.TableTombstone) {
-	a.mergeDropRecord(catalog.DropRecord{Identity: ident, TableTombstone: l})
+func (a *applier) mergeDrop(ident catalog.Identity, drop catalog.TableTombstone) {
+	a.mergeDropRecord(catalog.DropRecord{Identity: ident, TableTombstone: drop})
 }
 
 // mergeDropRecord merges r into the stored record of its identity, and marks that as written by the
@@ -89,18 +89,18 @@ func (a *applier) recordDrop(ident catalog.Identity, since hlc.Timestamp) hlc.Ti
 		return 0
 	}
 	// Even if the clock is behind, the drop must follow the creation and every recorded DROP or UNDROP.
-	l := catalog.TableTombstone{Of: since, At: max(now.HLCTime, since+1, a.state.tableTombstoneLocked(ident).Newest()+1)}
-	a.mergeDrop(ident, l)
-	return l.At
+	drop := catalog.TableTombstone{Of: since, At: max(now.HLCTime, since+1, a.state.tableTombstoneLocked(ident).Newest()+1)}
+	a.mergeDrop(ident, drop)
+	return drop.At
 }
 
 // newIncarnation returns the incarnation for a table that the current statement creates.
 // stable is its super table, or nil. A child is never of an earlier generation than its super
 // table, so a drop in an earlier super table of that name does not cover it.
 func (a *applier) newIncarnation(ident catalog.Identity, stable *catalog.Stable) catalog.Incarnation {
-	last := catalog.DropRecordOf(a.state.store.Records(), ident).TableTombstone // even if it is no longer shared: generations do not repeat
+	lastDrop := catalog.DropRecordOf(a.state.store.Records(), ident).TableTombstone // even if it is no longer shared: generations do not repeat
 	if stable != nil {
-		last.At = max(last.At, stable.Schema().Incarnation.Generation)
+		lastDrop.At = max(lastDrop.At, stable.Schema().Incarnation.Generation)
 	}
-	return last.Next(a.now().HLCTime)
+	return lastDrop.Next(a.now().HLCTime)
 }

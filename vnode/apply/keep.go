@@ -52,18 +52,18 @@ func (a *applier) setKeep(cmd op.SetKeep) Outcome {
 	// Use the earlier of the log's and the leader's time, so one wrong clock cannot expire rows.
 	now := min(cmp.Or(a.at.RetentionTime, cmd.Wall), cmd.Wall)
 	if cfg.Precision.Of(now.Time().Add(-retain)) < a.at.Retained().From {
-		a.reopen()
+		a.reopenExpiredRange()
 	}
 	a.moveHorizon(cmd.Keep, retain, now)
 	a.state.store.MarkGarbage()
 	return Outcome{}
 }
 
-// reopen makes the timestamps before Retained writable again, for a longer KEEP.
+// reopenExpiredRange makes the timestamps before Retained writable again, for a longer KEEP.
 // Some of their old rows may still be
 // on disk, while the tombstones of DELETEs in that range are gone. So it adds a range tombstone for
 // every version up to now in that range. Later writes have larger versions and are not affected.
-func (a *applier) reopen() {
+func (a *applier) reopenExpiredRange() {
 	h := &a.at.Horizon
 	upTo := block.Version{HLCTime: max(a.at.HLCTime, a.version.HLCTime), Origin: math.MaxUint64}
 	h.Expired = h.Expired.With(catalog.RangeTombstone{Range: block.Range{From: math.MinInt64, To: h.Retained}, UpTo: upTo, Index: a.index()})
@@ -92,13 +92,13 @@ func (a *applier) lowerRetentionTime() {
 	}
 }
 
-// age applies op.KindAge: it expires rows by the time that the leader has logged. The mode decides
+// applyAge applies op.KindAge: it expires rows by the time that the leader has logged. The mode decides
 // what happens to the grace period:
 //
 //	op.AgeSteady    it ends if GraceEnd has passed
 //	op.AgeLowDisk   it ends at once, to free space
 //	op.AgeJump      it starts or grows, because an operator has confirmed a forward clock jump
-func (a *applier) age(d *unpack.Reader) (Outcome, error) {
+func (a *applier) applyAge(d *unpack.Reader) (Outcome, error) {
 	now, mode := hlc.Timestamp(d.BigUint64()), d.Byte()
 	if err := d.End(); err != nil {
 		return Outcome{}, err

@@ -35,15 +35,15 @@ import (
 // log entry, because the tables that it creates use the object ids after its own.
 // It stops after MaxMergeBytes of work; the leader proposes the rest again.
 func (a *applier) mergeTables(d *unpack.Reader) (Outcome, error) {
-	grace, in := catalog.DecodeGrace(d), op.DecodePipeBatch(d)
+	grace, batch := catalog.DecodeGrace(d), op.DecodePipeBatch(d)
 	if err := d.End(); err != nil {
 		return Outcome{}, err
 	}
 	// Advance the clock, so that later local changes win over the delivered ones.
-	a.state.pipes.Used, a.at.HLCTime = true, max(a.at.HLCTime, in.Newest())
-	for i, work := 0, 0; i < len(in.Tables) && work < MaxMergeBytes; i++ {
-		if in.Tables[i].Described { // otherwise the batch only names the table
-			work += a.mergeTable(&in.Tables[i], grace)
+	a.state.pipes.Used, a.at.HLCTime = true, max(a.at.HLCTime, batch.Newest())
+	for i, work := 0, 0; i < len(batch.Tables) && work < MaxMergeBytes; i++ {
+		if batch.Tables[i].Described { // otherwise the batch only names the table
+			work += a.mergeTable(&batch.Tables[i], grace)
 		}
 	}
 	return Outcome{}, nil
@@ -51,20 +51,20 @@ func (a *applier) mergeTables(d *unpack.Reader) (Outcome, error) {
 
 // mergeTable runs each merge step at most once, in order. It ignores conflicts: the leader detects
 // them, and any remaining work, when it plans again. It returns the work of the largest step.
-func (a *applier) mergeTable(in *op.TableState, grace catalog.Grace) (work int) {
+func (a *applier) mergeTable(remote *op.TableState, grace catalog.Grace) (work int) {
 	for done := StepNone; done < StepMerge; {
-		p, err := a.state.planTableLocked(in, a.at)
-		work = max(work, p.Work)
-		if err != nil || p.Step <= done {
+		plan, err := a.state.planTableLocked(remote, a.at)
+		work = max(work, plan.Work)
+		if err != nil || plan.Step <= done {
 			break
 		}
-		switch done = p.Step; done {
+		switch done = plan.Step; done {
 		case StepDrop:
-			a.applyRemoteDrop(in, p, grace)
+			a.applyRemoteDrop(remote, plan, grace)
 		case StepCreate:
-			a.createRemoteTable(in)
+			a.createRemoteTable(remote)
 		default:
-			a.applyMerge(in, p)
+			a.applyMerge(remote, plan)
 		}
 	}
 	return work
@@ -72,36 +72,36 @@ func (a *applier) mergeTable(in *op.TableState, grace catalog.Grace) (work int) 
 
 // applyRemoteDrop performs StepDrop: it records a DROP or UNDROP of another cluster, and moves the
 // local table to the trash if the drop covers it.
-func (a *applier) applyRemoteDrop(in *op.TableState, p TablePlan, grace catalog.Grace) {
-	a.mergeDrop(in.Identity(), p.last)
+func (a *applier) applyRemoteDrop(remote *op.TableState, plan TablePlan, grace catalog.Grace) {
+	a.mergeDrop(remote.Identity(), plan.lastDrop)
 	switch {
-	case p.own == nil: // nothing to drop, but the tombstone may also report an UNDROP
-		a.showUndroppedChild(in.Identity(), p.last)
-	case !p.last.Covers(p.own.Incarnation): // an earlier table of this name was dropped
+	case plan.local == nil: // nothing to drop, but the tombstone may also report an UNDROP
+		a.restoreUndroppedChild(remote.Identity(), plan.lastDrop)
+	case !plan.lastDrop.Covers(plan.local.Incarnation): // an earlier table of this name was dropped
 		a.forceResync() // the local table may have received rows of the dropped one
-	case a.state.liveLocked(in, p.last, p.own) && in.Revives(p.own.Incarnation):
-		a.showTable(p.own, in.Incarnation) // dropped and already undropped: keep the table
+	case a.state.liveLocked(remote, plan.lastDrop, plan.local) && remote.Revives(plan.local.Incarnation):
+		a.restoreTable(plan.local, remote.Incarnation) // dropped and already undropped: keep the table
 	default:
-		a.hideTable(p.own, grace, p.last.At)
+		a.trashTable(plan.local, grace, plan.lastDrop.At)
 	}
 }
 
 // createRemoteTable creates a table of another cluster. If that cluster has undropped the table,
 // this cluster's own copy leaves the trash instead.
-func (a *applier) createRemoteTable(in *op.TableState) {
-	stable, as := a.stable(in.Def.Name), a.state.tableTombstoneLocked(in.Identity()).WithUndrop(in.Incarnation)
-	if old := a.state.catalog.RevivedBy(in.Identity(), stable, as); old != nil {
-		a.showTable(old.Table, as)
+func (a *applier) createRemoteTable(remote *op.TableState) {
+	stable, incarnation := a.stable(remote.Def.Name), a.state.tableTombstoneLocked(remote.Identity()).WithUndrop(remote.Incarnation)
+	if trashed := a.state.catalog.RevivedBy(remote.Identity(), stable, incarnation); trashed != nil {
+		a.restoreTable(trashed.Table, incarnation)
 		return
 	}
 	a.pos++ // allocate the table's ID
-	schema := *a.withRetirements(in.Identity(), in.Def.Schema, as)
+	schema := *a.withRetirements(remote.Identity(), remote.Def.Schema, incarnation)
 	schema.Changed = a.pos
-	o := catalog.Object{Name: in.Name, Created: in.Created.HLCTime, Schema: &schema, History: catalog.History{Origin: in.Created.Origin, Incarnation: in.Incarnation}}
+	o := catalog.Object{Name: remote.Name, Created: remote.Created.HLCTime, Schema: &schema, History: catalog.History{Origin: remote.Created.Origin, Incarnation: remote.Incarnation}}
 	t := catalog.NewTable(a.pos, &o, stable)
 	if stable != nil {
 		tags := make([]op.TagState, len(stable.Schema().Tags()))
-		in.MergeTags(stable.Schema(), tags)
+		remote.MergeTags(stable.Schema(), tags)
 		a.storeTags(t, tags)
 	}
 	a.putTable(t)
@@ -119,24 +119,24 @@ func (a *applier) storeTags(t *catalog.Table, tags []op.TagState) {
 
 // applyMerge updates a table that both clusters have with the incarnation, schema, tags and range
 // tombstones that the delivery adds.
-func (a *applier) applyMerge(in *op.TableState, p TablePlan) {
-	t := p.own
-	if merged := t.Incarnation.Merge(in.Incarnation); merged != t.Incarnation || p.Next != nil || p.tags != nil {
+func (a *applier) applyMerge(remote *op.TableState, plan TablePlan) {
+	t := plan.local
+	if merged := t.Incarnation.Merge(remote.Incarnation); merged != t.Incarnation || plan.Next != nil || plan.tags != nil {
 		t = t.Clone()
 		t.Incarnation = merged
-		if p.Next != nil {
-			p.Next.Changed = a.pos
-			t.SetSchema(p.Next)
+		if plan.Next != nil {
+			plan.Next.Changed = a.pos
+			t.SetSchema(plan.Next)
 		}
-		if p.tags != nil {
-			a.storeTags(t, p.tags)
+		if plan.tags != nil {
+			a.storeTags(t, plan.tags)
 		}
 		a.putTable(t)
 	}
-	if p.Tombstones != nil {
-		a.addRangeTombstones(t, p.Tombstones, true)
+	if plan.Tombstones != nil {
+		a.addRangeTombstones(t, plan.Tombstones, true)
 	}
-	if p.Resync {
+	if plan.Resync {
 		a.forceResync()
 	}
 }
@@ -145,26 +145,26 @@ func (a *applier) applyMerge(in *op.TableState, p TablePlan) {
 // appears after the first step ends the merge without a fault, unless a table has the name. The
 // leader finds that conflict when it plans again.
 func (a *applier) mergeStable(cmd op.MergeStable) Outcome {
-	in, _ := cmd.Parse() // the decoder has checked it
+	remote, _ := cmd.Parse() // the decoder has checked it
 	for done := StepNone; ; {
-		p, err := a.state.planStableLocked(in)
+		plan, err := a.state.planStableLocked(remote)
 		switch {
-		case err != nil && a.table(in.Name) != nil:
+		case err != nil && a.table(remote.Name) != nil:
 			return Outcome{Fault: fault.TableExists}
 		case err != nil && done == StepNone:
 			return Outcome{Fault: fault.StaleDelivery}
-		case p.Step <= done: // no step is left
+		case plan.Step <= done: // no step is left
 			return Outcome{}
 		}
-		switch done = p.Step; done {
+		switch done = plan.Step; done {
 		case StepDrop:
-			a.applyRemoteStableDrop(in, p, cmd.Grace)
+			a.applyRemoteStableDrop(remote, plan, cmd.Grace)
 		case StepCreate:
-			a.createRemoteStable(in, cmd.Grace)
+			a.createRemoteStable(remote, cmd.Grace)
 		default:
-			p.Next.Changed = a.pos
-			a.putStable(p.own, p.Next)
-			if p.Resync {
+			plan.Next.Changed = a.pos
+			a.putStable(plan.local, plan.Next)
+			if plan.Resync {
 				a.forceResync()
 			}
 		}
@@ -173,38 +173,38 @@ func (a *applier) mergeStable(cmd op.MergeStable) Outcome {
 
 // applyRemoteStableDrop records another cluster's drop of a super table, and moves the local
 // one to the trash if the drop covers it.
-func (a *applier) applyRemoteStableDrop(in *op.Definition, p StablePlan, grace catalog.Grace) {
-	a.mergeDrop(in.Identity(), p.last)
+func (a *applier) applyRemoteStableDrop(remote *op.Definition, plan StablePlan, grace catalog.Grace) {
+	a.mergeDrop(remote.Identity(), plan.lastDrop)
 	switch {
-	case p.own == nil: // nothing to drop
-	case !p.last.Covers(p.own.Schema().Incarnation): // an earlier super table of this name was dropped
+	case plan.local == nil: // nothing to drop
+	case !plan.lastDrop.Covers(plan.local.Schema().Incarnation): // an earlier super table of this name was dropped
 		a.forceResync()
-	case in.Live(p.last, p.own) && in.Schema.Incarnation.Revives(p.own.Schema().Incarnation):
-		a.setIncarnation(p.own, in.Schema.Incarnation) // dropped and already undropped: keep it
+	case remote.Live(plan.lastDrop, plan.local) && remote.Schema.Incarnation.Revives(plan.local.Schema().Incarnation):
+		a.setIncarnation(plan.local, remote.Schema.Incarnation) // dropped and already undropped: keep it
 	default:
-		a.hide(&catalog.Trashed{Name: in.Name, Stable: p.own, Grace: grace, Shared: p.last.At})
+		a.moveToTrash(&catalog.Trashed{Name: remote.Name, Stable: plan.local, Grace: grace, Shared: plan.lastDrop.At})
 	}
 }
 
 // createRemoteStable creates a super table of another cluster. If that cluster has undropped it, the
 // local copy leaves the trash instead, without the children that were dropped or lost their names
 // meanwhile.
-func (a *applier) createRemoteStable(in *op.Definition, grace catalog.Grace) {
-	as := a.state.tableTombstoneLocked(in.Identity()).WithUndrop(in.Schema.Incarnation)
-	old := a.state.catalog.RevivedBy(in.Identity(), nil, as)
-	if old == nil {
-		schema := *a.withRetirements(in.Identity(), in.Schema, as)
+func (a *applier) createRemoteStable(remote *op.Definition, grace catalog.Grace) {
+	incarnation := a.state.tableTombstoneLocked(remote.Identity()).WithUndrop(remote.Schema.Incarnation)
+	trashed := a.state.catalog.RevivedBy(remote.Identity(), nil, incarnation)
+	if trashed == nil {
+		schema := *a.withRetirements(remote.Identity(), remote.Schema, incarnation)
 		schema.Changed = a.pos
-		a.newStable(in.Name, &schema)
+		a.newStable(remote.Name, &schema)
 		return
 	}
-	for _, child := range a.showStable(old.Stable, as) {
-		a.hideTable(child, old.Grace, old.Shared)
+	for _, child := range a.restoreStable(trashed.Stable, incarnation) {
+		a.trashTable(child, trashed.Grace, trashed.Shared)
 	}
 	// Apply the DROPs and UNDROPs of children that arrived while the super table was in the trash.
-	drops := a.dropsUnder(old.Stable)
-	for _, child := range a.childrenCoveredByDrops(old.Stable, drops) {
-		a.hideTable(child, cmp.Or(grace, old.Grace), a.state.tableTombstoneLocked(child.Identity()).At)
+	drops := a.dropsUnder(trashed.Stable)
+	for _, child := range a.childrenCoveredByDrops(trashed.Stable, drops) {
+		a.trashTable(child, cmp.Or(grace, trashed.Grace), a.state.tableTombstoneLocked(child.Identity()).At)
 	}
-	a.showUndroppedChildren(drops)
+	a.restoreUndroppedChildren(drops)
 }

@@ -36,9 +36,9 @@ const (
 
 // TablePlan is the next step for one table.
 type TablePlan struct {
-	Step MergeStep
-	own  *catalog.Table         // the local table with the same identity, or nil
-	last catalog.TableTombstone // the drops of the name that either cluster has recorded
+	Step     MergeStep
+	local    *catalog.Table         // the local table with the same identity, or nil
+	lastDrop catalog.TableTombstone // the drops of the name that either cluster has recorded
 	// Work estimates the cost of the step, as the decoded size of its inputs. A short definition
 	// can refer to a wide table, so the size of a delivery does not bound it.
 	Work int
@@ -51,52 +51,52 @@ type TablePlan struct {
 
 // hasStableLocked reports whether the super table of a definition is visible here. It
 // returns true for the definition of a plain table.
-func (v *View) hasStableLocked(f *op.Definition) bool {
-	own := v.catalog.Stable(f.Name)
-	return f.Name == "" || own != nil && f.Live(v.tableTombstoneLocked(f.Identity()), own)
+func (v *View) hasStableLocked(def *op.Definition) bool {
+	local := v.catalog.Stable(def.Name)
+	return def.Name == "" || local != nil && def.Live(v.tableTombstoneLocked(def.Identity()), local)
 }
 
 // liveLocked reports whether a delivered table should be visible here: it exists at the source,
 // lastDrop does not remove it, and its super table is visible. local is the local table, or nil.
-func (v *View) liveLocked(in *op.TableState, last catalog.TableTombstone, own *catalog.Table) bool {
+func (v *View) liveLocked(remote *op.TableState, lastDrop catalog.TableTombstone, local *catalog.Table) bool {
 	var here catalog.Incarnation
-	if own != nil {
-		here = own.Incarnation
+	if local != nil {
+		here = local.Incarnation
 	}
-	return in.Def.Schema != nil && last.Admits(in.Incarnation, here) && v.hasStableLocked(in.Def)
+	return remote.Def.Schema != nil && lastDrop.Admits(remote.Incarnation, here) && v.hasStableLocked(remote.Def)
 }
 
 // PlanTable returns the next step for merging a delivered table. It fails with a *catalog.ConflictError or fault.ErrTooLarge.
-func (v *View) PlanTable(in *op.TableState) (TablePlan, error) {
+func (v *View) PlanTable(remote *op.TableState) (TablePlan, error) {
 	v.store.Lock()
 	defer v.store.Unlock()
-	return v.planTableLocked(in, v.Applied())
+	return v.planTableLocked(remote, v.Applied())
 }
 
 // planTableLocked returns the next step for merging remote. It returns a *catalog.ConflictError if the name
 // belongs to another kind of table or the schemas conflict.
-func (v *View) planTableLocked(in *op.TableState, at catalog.Applied) (TablePlan, error) {
-	known, sameName := v.tableTombstoneLocked(in.Identity()), v.catalog.Table(in.Name)
-	p := TablePlan{last: known.Merge(in.TableTombstone), Work: in.DecodedBytes()}
-	if sameName != nil && sameName.Identity() == in.Identity() {
-		p.own = sameName
+func (v *View) planTableLocked(remote *op.TableState, at catalog.Applied) (TablePlan, error) {
+	known, sameName := v.tableTombstoneLocked(remote.Identity()), v.catalog.Table(remote.Name)
+	p := TablePlan{lastDrop: known.Merge(remote.TableTombstone), Work: remote.DecodedBytes()}
+	if sameName != nil && sameName.Identity() == remote.Identity() {
+		p.local = sameName
 	}
 	// Add the cost of matching the two schemas. For children, SourcesOf shows whether that is cached.
-	if parent := v.catalog.Stable(in.Def.Name); parent != nil && in.Def.SourcesOf != parent.Schema() {
-		p.Work += parent.Schema().DecodedBytes() + in.Def.Schema.DecodedBytes() // see op.TableState.MergeTags
-	} else if p.own != nil && parent == nil {
-		p.Work += p.own.Schema().DecodedBytes()
+	if parent := v.catalog.Stable(remote.Def.Name); parent != nil && remote.Def.SourcesOf != parent.Schema() {
+		p.Work += parent.Schema().DecodedBytes() + remote.Def.Schema.DecodedBytes() // see op.TableState.MergeTags
+	} else if p.local != nil && parent == nil {
+		p.Work += p.local.Schema().DecodedBytes()
 	}
-	switch stable := v.catalog.Stable(in.Name); {
-	case p.last != known:
+	switch stable := v.catalog.Stable(remote.Name); {
+	case p.lastDrop != known:
 		p.Step = StepDrop
-	case !v.liveLocked(in, p.last, p.own):
-	case p.own != nil:
-		return v.planMergeLocked(p, in, at)
+	case !v.liveLocked(remote, p.lastDrop, p.local):
+	case p.local != nil:
+		return v.planMergeLocked(p, remote, at)
 	case sameName != nil:
-		return p, KindConflict(in.Identity(), sameName.Identity().Kind())
+		return p, KindConflict(remote.Identity(), sameName.Identity().Kind())
 	case stable != nil:
-		return p, KindConflict(in.Identity(), stable.Identity().Kind())
+		return p, KindConflict(remote.Identity(), stable.Identity().Kind())
 	default:
 		p.Step = StepCreate
 	}
@@ -105,25 +105,25 @@ func (v *View) planTableLocked(in *op.TableState, at catalog.Applied) (TablePlan
 
 // planMergeLocked completes the plan for a table that both clusters have. The step stays StepNone if remote
 // has nothing new.
-func (v *View) planMergeLocked(p TablePlan, in *op.TableState, at catalog.Applied) (_ TablePlan, err error) {
+func (v *View) planMergeLocked(p TablePlan, remote *op.TableState, at catalog.Applied) (_ TablePlan, err error) {
 	// A plain table has its own schema to merge, and a child has tag values.
-	if schema := p.own.Schema(); p.own.Stable == nil {
-		if p.SchemaMerge, err = schema.Merge(in.Name, in.Def.Schema); err != nil {
+	if schema := p.local.Schema(); p.local.Stable == nil {
+		if p.SchemaMerge, err = schema.Merge(remote.Name, remote.Def.Schema); err != nil {
 			return p, err
 		}
-	} else if tags := v.tagStates(p.own, schema); in.MergeTags(schema, tags) {
+	} else if tags := v.tagStates(p.local, schema); remote.MergeTags(schema, tags) {
 		p.tags = tags
 	}
-	tombstones := v.pipes.SharedRangeTombstones(v.store.Records(), p.own.ID)
-	for _, e := range in.Tombstones {
+	tombstones := v.pipes.SharedRangeTombstones(v.store.Records(), p.local.ID)
+	for _, e := range remote.Tombstones {
 		if tombstones.Missing(e, at.Retained().From) {
 			p.Tombstones = append(p.Tombstones, e)
 		}
 	}
 	if p.Work += op.ValueBytes * len(tombstones); p.Tombstones != nil && len(tombstones)+len(p.Tombstones) > MaxDeliveredTombstones {
-		return p, fmt.Errorf("%w: table %s would have more than %d deleted ranges; DELETE one range that covers many of them", fault.ErrTooLarge, in.Name, MaxDeliveredTombstones)
+		return p, fmt.Errorf("%w: table %s would have more than %d deleted ranges; DELETE one range that covers many of them", fault.ErrTooLarge, remote.Name, MaxDeliveredTombstones)
 	}
-	if p.Next != nil || p.tags != nil || p.Tombstones != nil || p.own.Incarnation.Merge(in.Incarnation) != p.own.Incarnation {
+	if p.Next != nil || p.tags != nil || p.Tombstones != nil || p.local.Incarnation.Merge(remote.Incarnation) != p.local.Incarnation {
 		p.Step = StepMerge
 	}
 	return p, nil
@@ -131,24 +131,24 @@ func (v *View) planMergeLocked(p TablePlan, in *op.TableState, at catalog.Applie
 
 // Growth returns by how much the catalog grows when the plan merges remote, the state of a table
 // that a pipe has delivered, into the local table. stable is nil for a plain table.
-func (p TablePlan) Growth(in *op.TableState, stable *catalog.Stable) (bytes int64) {
+func (p TablePlan) Growth(remote *op.TableState, stable *catalog.Stable) (bytes int64) {
 	switch {
 	case p.Step == StepNone: // the local table is up to date
 	case p.Step == StepMerge:
 		if bytes = int64(len(p.Tombstones)) * catalog.TombstoneBytes; p.Next != nil {
-			bytes += max(0, p.Next.MemoryBytes()-p.own.Schema().MemoryBytes())
+			bytes += max(0, p.Next.MemoryBytes()-p.local.Schema().MemoryBytes())
 		}
 		if p.tags != nil {
-			old := p.own.TagValues().Values
-			bytes += max(0, tagStateBytes(p.own.Schema().Slots(), p.tags)-catalog.TagBytes(len(old), old))
+			old := p.local.TagValues().Values
+			bytes += max(0, tagStateBytes(p.local.Schema().Slots(), p.tags)-catalog.TagBytes(len(old), old))
 		}
-	case in.Def.Schema == nil && p.own == nil: // only the record of a drop
-		bytes = catalog.RecordOverhead + catalog.TextBytes(len(in.Name)+len(in.Def.Name))
-	case in.Def.Schema == nil: // the drop of a table that is already counted
+	case remote.Def.Schema == nil && p.local == nil: // only the record of a drop
+		bytes = catalog.RecordOverhead + catalog.TextBytes(len(remote.Name)+len(remote.Def.Name))
+	case remote.Def.Schema == nil: // the drop of a table that is already counted
 	case stable == nil:
-		bytes = catalog.TableBytes(in.Name) + in.Def.Schema.MemoryBytes() + int64(len(in.Tombstones))*catalog.TombstoneBytes
+		bytes = catalog.TableBytes(remote.Name) + remote.Def.Schema.MemoryBytes() + int64(len(remote.Tombstones))*catalog.TombstoneBytes
 	default:
-		bytes = catalog.TableBytes(in.Name) + tagStateBytes(stable.Schema().Slots(), in.Tags) + int64(len(in.Tombstones))*catalog.TombstoneBytes
+		bytes = catalog.TableBytes(remote.Name) + tagStateBytes(stable.Schema().Slots(), remote.Tags) + int64(len(remote.Tombstones))*catalog.TombstoneBytes
 	}
 	return bytes
 }
@@ -164,33 +164,33 @@ func tagStateBytes(slots int, tags []op.TagState) int64 {
 // StablePlan is the next step in merging another cluster's state of a super table.
 type StablePlan struct {
 	Step                MergeStep
-	own                 *catalog.Stable        // the local super table, or nil
-	last                catalog.TableTombstone // the drops of the name that either cluster has recorded
+	local               *catalog.Stable        // the local super table, or nil
+	lastDrop            catalog.TableTombstone // the drops of the name that either cluster has recorded
 	catalog.SchemaMerge                        // for StepMerge
 }
 
 // PlanStable returns the next step for merging a delivered super table, or a *catalog.ConflictError.
-func (v *View) PlanStable(in *op.Definition) (StablePlan, error) {
+func (v *View) PlanStable(remote *op.Definition) (StablePlan, error) {
 	v.store.Lock()
 	defer v.store.Unlock()
-	return v.planStableLocked(in)
+	return v.planStableLocked(remote)
 }
 
 // planStableLocked returns the next step for merging remote. It returns a *catalog.ConflictError if the name
 // belongs to a table or the schemas conflict.
-func (v *View) planStableLocked(in *op.Definition) (p StablePlan, err error) {
-	known := v.tableTombstoneLocked(in.Identity())
-	p.own, p.last = v.catalog.Stable(in.Name), known.Merge(in.TableTombstone)
-	switch t := v.catalog.Table(in.Name); {
-	case t != nil && in.Live(p.last, p.own): // check first: only one vgroup sees the table, and it must refuse all steps
-		err = KindConflict(in.Identity(), t.Identity().Kind())
-	case p.last != known:
+func (v *View) planStableLocked(remote *op.Definition) (p StablePlan, err error) {
+	known := v.tableTombstoneLocked(remote.Identity())
+	p.local, p.lastDrop = v.catalog.Stable(remote.Name), known.Merge(remote.TableTombstone)
+	switch t := v.catalog.Table(remote.Name); {
+	case t != nil && remote.Live(p.lastDrop, p.local): // check first: only one vgroup sees the table, and it must refuse all steps
+		err = KindConflict(remote.Identity(), t.Identity().Kind())
+	case p.lastDrop != known:
 		p.Step = StepDrop
-	case !in.Live(p.last, p.own):
-	case p.own == nil:
+	case !remote.Live(p.lastDrop, p.local):
+	case p.local == nil:
 		p.Step = StepCreate
 	default:
-		if p.SchemaMerge, err = p.own.Schema().Merge(in.Name, in.Schema); p.Next != nil {
+		if p.SchemaMerge, err = p.local.Schema().Merge(remote.Name, remote.Schema); p.Next != nil {
 			p.Step = StepMerge
 		}
 	}
@@ -199,14 +199,14 @@ func (v *View) planStableLocked(in *op.Definition) (p StablePlan, err error) {
 
 // Growth returns by how much the catalog of each vgroup grows when the plan merges remote, the
 // definition of a super table that a pipe has delivered, into the local one.
-func (p StablePlan) Growth(in *op.Definition) int64 {
+func (p StablePlan) Growth(remote *op.Definition) int64 {
 	switch {
 	case p.Step == StepMerge:
-		return p.Next.MemoryBytes() - p.own.Schema().MemoryBytes()
-	case in.Schema != nil:
-		return catalog.TableBytes(in.Name) + in.Schema.MemoryBytes()
-	case p.own == nil: // only the record of a drop
-		return catalog.RecordOverhead + catalog.TextBytes(len(in.Name))
+		return p.Next.MemoryBytes() - p.local.Schema().MemoryBytes()
+	case remote.Schema != nil:
+		return catalog.TableBytes(remote.Name) + remote.Schema.MemoryBytes()
+	case p.local == nil: // only the record of a drop
+		return catalog.RecordOverhead + catalog.TextBytes(len(remote.Name))
 	}
 	return 0
 }

@@ -133,7 +133,7 @@ func (a *applier) removeAdopted(of catalog.ObjectID) {
 		}
 		gone.Name = gone.Stable.Name
 	}
-	a.hide(gone)
+	a.moveToTrash(gone)
 }
 
 // adopt adds the object of a shipped record under the id as.

@@ -24,9 +24,9 @@ func (a *applier) trash(cmd op.Trash) Outcome {
 	s, t := a.stable(cmd.Name), a.table(cmd.Name)
 	switch {
 	case cmd.Stable && s != nil:
-		a.hide(&catalog.Trashed{Name: cmd.Name, Stable: s, Grace: cmd.Grace, Shared: a.recordDrop(s.Identity(), s.Schema().Incarnation.Since)})
+		a.moveToTrash(&catalog.Trashed{Name: cmd.Name, Stable: s, Grace: cmd.Grace, Shared: a.recordDrop(s.Identity(), s.Schema().Incarnation.Since)})
 	case !cmd.Stable && t != nil:
-		a.hideTable(t, cmd.Grace, a.recordDrop(t.Identity(), a.visibleSince(t)))
+		a.trashTable(t, cmd.Grace, a.recordDrop(t.Identity(), a.visibleSince(t)))
 	case cmd.IfExists:
 		return Outcome{Result: op.Result{Existed: true}}
 	case cmd.Stable:
@@ -37,13 +37,13 @@ func (a *applier) trash(cmd op.Trash) Outcome {
 	return Outcome{}
 }
 
-// hideTable moves a table to the trash. sharedAt is the time of its drop, or zero if that is local.
-func (a *applier) hideTable(t *catalog.Table, grace catalog.Grace, sharedAt hlc.Timestamp) {
-	a.hide(&catalog.Trashed{Name: t.Name, Table: t, Grace: grace, Shared: sharedAt})
+// trashTable moves a table to the trash. sharedAt is the time of its drop, or zero if that is local.
+func (a *applier) trashTable(t *catalog.Table, grace catalog.Grace, sharedAt hlc.Timestamp) {
+	a.moveToTrash(&catalog.Trashed{Name: t.Name, Table: t, Grace: grace, Shared: sharedAt})
 }
 
-// hide moves a table or super table to the trash, and purges it if it has no grace period.
-func (a *applier) hide(t *catalog.Trashed) {
+// moveToTrash moves a table or super table to the trash, and purges it if it has no grace period.
+func (a *applier) moveToTrash(t *catalog.Trashed) {
 	t.Pos = a.pos
 	if t.Stable != nil {
 		a.putStable(t.Stable, t.Stable.Schema()) // advances the revision
@@ -127,7 +127,7 @@ func (a *applier) undrop(cmd op.Undrop) Outcome {
 	case a.checkNameFree(t.Name) != fault.None:
 		return Outcome{Fault: fault.NameTaken}
 	case t.Table != nil:
-		a.showTable(t.Table, a.undropIncarnation(t.Table.Identity(), t.Table.Stable, t.Table.Incarnation, t.Shared != 0))
+		a.restoreTable(t.Table, a.undropIncarnation(t.Table.Identity(), t.Table.Stable, t.Table.Incarnation, t.Shared != 0))
 	default:
 		a.undropStable(t, a.undropIncarnation(t.Stable.Identity(), nil, t.Stable.Schema().Incarnation, t.Shared != 0))
 	}
@@ -140,45 +140,45 @@ func (a *applier) undrop(cmd op.Undrop) Outcome {
 //  1. A child whose name another table has taken moves to the trash.
 //  2. So does a child that another cluster has dropped.
 //  3. A child that another cluster has undropped is restored.
-func (a *applier) undropStable(t *catalog.Trashed, as catalog.Incarnation) {
+func (a *applier) undropStable(t *catalog.Trashed, incarnation catalog.Incarnation) {
 	s := t.Stable
 	// A child that got its name after this time is not one of the children in the trash.
-	hidden := max(a.state.tableTombstoneLocked(s.Identity()).WithUndrop(s.Schema().Incarnation).Since, t.Shared)
-	if as.Undropped {
-		a.mergeDrop(s.Identity(), catalog.TableTombstone{Undrop: as})
+	trashedAt := max(a.state.tableTombstoneLocked(s.Identity()).WithUndrop(s.Schema().Incarnation).Since, t.Shared)
+	if incarnation.Undropped {
+		a.mergeDrop(s.Identity(), catalog.TableTombstone{Undrop: incarnation})
 	}
-	for _, child := range a.showStable(s, as) {
-		a.hideTable(child, t.Grace, a.recordDrop(child.Identity(), child.Since))
+	for _, child := range a.restoreStable(s, incarnation) {
+		a.trashTable(child, t.Grace, a.recordDrop(child.Identity(), child.Since))
 	}
 	drops := a.dropsUnder(s)
 	for _, child := range a.childrenCoveredByDrops(s, drops) {
-		if last := a.state.tableTombstoneLocked(child.Identity()); last.Of > max(child.Since, hidden) { // a later table of that name was dropped
-			a.showTable(child, a.undropIncarnation(child.Identity(), s, child.Incarnation, true))
+		if lastDrop := a.state.tableTombstoneLocked(child.Identity()); lastDrop.Of > max(child.Since, trashedAt) { // a later table of that name was dropped
+			a.restoreTable(child, a.undropIncarnation(child.Identity(), s, child.Incarnation, true))
 		} else {
-			a.hideTable(child, t.Grace, last.At)
+			a.trashTable(child, t.Grace, lastDrop.At)
 		}
 	}
-	a.showUndroppedChildren(drops)
+	a.restoreUndroppedChildren(drops)
 }
 
-// showUndroppedChildren applies the UNDROPs of children that arrived while their super table
+// restoreUndroppedChildren applies the UNDROPs of children that arrived while their super table
 // was in the trash.
-func (a *applier) showUndroppedChildren(drops []catalog.DropRecord) {
+func (a *applier) restoreUndroppedChildren(drops []catalog.DropRecord) {
 	for _, r := range drops {
-		a.showUndroppedChild(r.Identity, r.TableTombstone)
+		a.restoreUndroppedChild(r.Identity, r.TableTombstone)
 	}
 }
 
-// showUndroppedChild takes a child out of the trash if its drop record ends with an UNDROP and
+// restoreUndroppedChild takes a child out of the trash if its drop record ends with an UNDROP and
 // its name is free. The cluster that undropped the child may never ship the table itself,
 // because the super table may be in the trash there by now.
-func (a *applier) showUndroppedChild(ident catalog.Identity, last catalog.TableTombstone) {
+func (a *applier) restoreUndroppedChild(ident catalog.Identity, lastDrop catalog.TableTombstone) {
 	stable := a.stable(ident.Under)
-	if stable == nil || last.Covers(last.Undrop) || a.checkNameFree(ident.Name) != fault.None {
+	if stable == nil || lastDrop.Covers(lastDrop.Undrop) || a.checkNameFree(ident.Name) != fault.None {
 		return
 	}
-	if old := a.state.catalog.RevivedBy(ident, stable, last.Undrop); old != nil {
-		a.showTable(old.Table, last.Undrop)
+	if old := a.state.catalog.RevivedBy(ident, stable, lastDrop.Undrop); old != nil {
+		a.restoreTable(old.Table, lastDrop.Undrop)
 	}
 }
 
@@ -197,26 +197,26 @@ func (a *applier) undropIncarnation(ident catalog.Identity, under *catalog.Stabl
 	return next
 }
 
-// showTable makes t visible with a new incarnation. Pipes skip tables in the trash, so it
+// restoreTable makes t visible with a new incarnation. Pipes skip tables in the trash, so it
 // also forces a full resync.
-func (a *applier) showTable(t *catalog.Table, as catalog.Incarnation) {
+func (a *applier) restoreTable(t *catalog.Table, incarnation catalog.Incarnation) {
 	t = t.Clone()
-	t.Incarnation = t.Incarnation.After(as)
+	t.Incarnation = t.Incarnation.After(incarnation)
 	a.putTable(t)
 	a.forceResync()
 }
 
-// showStable is showTable for a super table in the trash. It returns the children whose
+// restoreStable is restoreTable for a super table in the trash. It returns the children whose
 // names other tables have taken meanwhile; the caller moves them to the trash.
-func (a *applier) showStable(s *catalog.Stable, as catalog.Incarnation) (displaced []*catalog.Table) {
-	a.setIncarnation(s, as)
+func (a *applier) restoreStable(s *catalog.Stable, incarnation catalog.Incarnation) (displaced []*catalog.Table) {
+	a.setIncarnation(s, incarnation)
 	return a.state.editor.AddStable(s)
 }
 
 // setIncarnation gives a super table the incarnation of an UNDROP, and forces a full resync.
-func (a *applier) setIncarnation(s *catalog.Stable, as catalog.Incarnation) {
+func (a *applier) setIncarnation(s *catalog.Stable, incarnation catalog.Incarnation) {
 	schema := *s.Schema()
-	schema.Incarnation = schema.Incarnation.After(as)
+	schema.Incarnation = schema.Incarnation.After(incarnation)
 	a.putStable(s, &schema)
 	a.forceResync()
 }

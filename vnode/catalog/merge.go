@@ -61,44 +61,44 @@ type SchemaMerge struct {
 // Invariant: the set of fields does not depend on the order in which schemas are merged. Only
 // their positions in the table do.
 func (s *Schema) Merge(table string, remote *Schema) (SchemaMerge, error) {
-	own, retired := s.fields(), s.Naming.Retired.with(remote.Naming.Retired)
-	kept, incoming := retired.resolve(own), retired.resolve(remote.fields())
-	all, reason := mergeFields(kept, incoming)
+	local, retired := s.fields(), s.Naming.Retired.with(remote.Naming.Retired)
+	kept, incoming := retired.resolve(local), retired.resolve(remote.fields())
+	all, conflict := mergeFields(kept, incoming)
 	newlyRetired := len(retired) > len(s.Naming.Retired)
-	merged := s.Incarnation.Merge(remote.Incarnation)
-	if reason == "" && slices.Equal(all, own) && !newlyRetired && merged == s.Incarnation {
+	incarnation := s.Incarnation.Merge(remote.Incarnation)
+	if conflict == "" && slices.Equal(all, local) && !newlyRetired && incarnation == s.Incarnation {
 		return SchemaMerge{}, nil
 	}
 	next := s.withFields(all)
-	next.Incarnation, next.Naming.Retired = merged, retired
+	next.Incarnation, next.Naming.Retired = incarnation, retired
 	switch {
-	case reason != "":
+	case conflict != "":
 	case len(next.Live()) == 0, len(next.tags) == 0 && len(s.tags) > 0:
-		reason = "each side has dropped the columns or tags that remain on the other; ADD a column or tag on either side"
+		conflict = "each side has dropped the columns or tags that remain on the other; ADD a column or tag on either side"
 	case !next.withinLimits():
-		reason = "the merged schema exceeds the table limits; " + fault.ErrTableLimit.Error()
+		conflict = "the merged schema exceeds the table limits; " + fault.ErrTableLimit.Error()
 	default:
 		// Rows in transit may have reached the wrong column after any new change but a simple DROP, or
 		// if a RENAME was not applied because its new name is taken.
 		resync := newlyRetired && !s.Naming.Retired.onlyDropsFollow(remote.Naming.Retired, kept)
 		return SchemaMerge{next, resync || slices.ContainsFunc(incoming, retired.withheld)}, nil
 	}
-	return SchemaMerge{}, &ConflictError{Table: table, Reason: reason, Source: remote.createText(), Sink: s.createText()}
+	return SchemaMerge{}, &ConflictError{Table: table, Reason: conflict, Source: remote.createText(), Sink: s.createText()}
 }
 
 // mergeFields returns the local fields, followed by the remote ones with new names. If the two
 // lists conflict, it returns local and the reason.
-func mergeFields(own, incoming []Field) (all []Field, reason string) {
-	all, places := slices.Clone(own), indexByName(own)
+func mergeFields(local, incoming []Field) (all []Field, reason string) {
+	all, indexes := slices.Clone(local), indexByName(local)
 	for _, f := range incoming {
-		switch i, known := places[f.Name]; {
+		switch i, known := indexes[f.Name]; {
 		case f.Name == "": // dropped
 		case !known && f.Role == RoleTime:
-			return own, "the timestamp columns have different names; use RENAME COLUMN on one side (the schema owner) to make them match"
+			return local, "the timestamp columns have different names; use RENAME COLUMN on one side (the schema owner) to make them match"
 		case !known:
 			all = append(all, f)
 		case !all[i].sameDefinition(f):
-			return own, f.Name + " has conflicting types; RENAME it on one side (the schema owner) to keep both"
+			return local, f.Name + " has conflicting types; RENAME it on one side (the schema owner) to keep both"
 		default:
 			all[i].Incarnation = all[i].Merge(f.Incarnation)
 			all[i].Span = 0 // only UNDROP needs it, and a field cannot be undropped
@@ -111,11 +111,11 @@ func mergeFields(own, incoming []Field) (all []Field, reason string) {
 }
 
 func indexByName(fields []Field) map[string]int {
-	places := make(map[string]int, len(fields))
+	indexes := make(map[string]int, len(fields))
 	for i, f := range fields {
-		places[f.Name] = i
+		indexes[f.Name] = i
 	}
-	return places
+	return indexes
 }
 
 // withFields returns a copy of s with other fields. The first of them replace the existing
@@ -152,10 +152,10 @@ func (s *Schema) withFields(fields []Field) *Schema {
 // schema, or -1 if that schema lacks it.
 func (s *Schema) Sources(remote *Schema) []int {
 	incoming := s.Naming.Retired.resolve(remote.fields())
-	own, places := s.fields(), indexByName(incoming)
-	from := slices.Repeat([]int{-1}, len(own))
-	for i, f := range own {
-		if j, known := places[f.Name]; known && f.sameDefinition(incoming[j]) {
+	local, indexes := s.fields(), indexByName(incoming)
+	from := slices.Repeat([]int{-1}, len(local))
+	for i, f := range local {
+		if j, known := indexes[f.Name]; known && f.sameDefinition(incoming[j]) {
 			from[i] = j
 		}
 	}

@@ -171,7 +171,7 @@ func DecodePipeBatch(d *unpack.Reader) *PipeBatch {
 	if v := d.Byte(); d.Err() == nil {
 		d.Fail(unpack.CheckVersion("batch", v, pipeBatchVersion))
 	}
-	below := func(n uint64, limit int) int {
+	checkBelow := func(n uint64, limit int) int {
 		if n >= uint64(limit) {
 			d.Invalid("count or index out of range in a batch")
 			return 0
@@ -179,26 +179,26 @@ func DecodePipeBatch(d *unpack.Reader) *PipeBatch {
 		return int(n)
 	}
 	checkHasSchema := func(table uint64) {
-		n := below(table, len(p.Tables))
+		n := checkBelow(table, len(p.Tables))
 		if d.Err() == nil && p.Tables[n].Def.Schema == nil {
 			d.Invalid("rows of a table without a schema")
 		}
 	}
-	count := func(bytes int) {
+	addDecodedBytes := func(bytes int) {
 		p.DecodedBytes += bytes
 		d.Fail(CheckDecoded(p.DecodedBytes))
 	}
-	for n := below(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
+	for n := checkBelow(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
 		p.Definitions = append(p.Definitions, decodeDefinition(d))
-		count(p.Definitions[len(p.Definitions)-1].Schema.DecodedBytes())
+		addDecodedBytes(p.Definitions[len(p.Definitions)-1].Schema.DecodedBytes())
 	}
-	for n := below(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
-		if def := below(d.Uvarint(), len(p.Definitions)); d.Err() == nil {
+	for n := checkBelow(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
+		if def := checkBelow(d.Uvarint(), len(p.Definitions)); d.Err() == nil {
 			p.Tables = append(slices.Grow(p.Tables, min(n, len(d.Rest()))), decodeTableState(d, p.Definitions[def]))
-			count(p.Tables[len(p.Tables)-1].DecodedBytes())
+			addDecodedBytes(p.Tables[len(p.Tables)-1].DecodedBytes())
 		}
 	}
-	for n := below(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
+	for n := checkBelow(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
 		c := DecodeRangeChecksum(d)
 		checkHasSchema(c.Table)
 		p.Checksums = append(p.Checksums, c)
@@ -328,12 +328,12 @@ func (w *PipeBatchWriter) Append(dst []byte) []byte {
 
 // Live reports whether a delivered super table should be visible here: it exists at the source,
 // and lastDrop does not remove it. local is the local super table, or nil.
-func (def *Definition) Live(last catalog.TableTombstone, own *catalog.Stable) bool {
+func (def *Definition) Live(lastDrop catalog.TableTombstone, local *catalog.Stable) bool {
 	var here catalog.Incarnation
-	if own != nil {
-		here = own.Schema().Incarnation
+	if local != nil {
+		here = local.Schema().Incarnation
 	}
-	return def.Schema != nil && last.Admits(def.Schema.Incarnation, here)
+	return def.Schema != nil && lastDrop.Admits(def.Schema.Incarnation, here)
 }
 
 // MergeTags overwrites each element of tags for which t has a newer, valid value. It reports

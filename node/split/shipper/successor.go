@@ -37,43 +37,43 @@ type successor struct {
 //  2. It removes the obsolete tables. An altered table counts as obsolete, and is sent again in full.
 //  3. It sends the missing definitions, the records of DROPs and DELETEs, and then the rows.
 //  4. The final pass tells the successor to reject any further batch of this round.
-func (s *successor) pass(ctx context.Context, m *apply.SplitSnapshot, stables, tables []catalog.Item) (err error) {
-	rows := s.newRowSender(m)
+func (s *successor) pass(ctx context.Context, snapshot *apply.SplitSnapshot, stables, tables []catalog.Item) (err error) {
+	rows := s.newRowSender(snapshot)
 	defer rows.from.Close()
-	due, all := m.Changes, slices.Concat(stables, tables)
-	var surplus []catalog.ObjectID
+	changed, all := snapshot.Changes, slices.Concat(stables, tables)
+	var obsolete []catalog.ObjectID
 	if s.ids != nil {
-		surplus = s.retainOnly(all)
-	} else if surplus, err = s.handshake(ctx, m, all); err != nil {
+		obsolete = s.retainOnly(all)
+	} else if obsolete, err = s.handshake(ctx, snapshot, all); err != nil {
 		return err
-	} else if err = s.shipTombstones(ctx, m, tables); err != nil {
+	} else if err = s.shipTombstones(ctx, snapshot, tables); err != nil {
 		return err
-	} else if due, err = rows.findMissingRows(ctx, tables); err != nil {
+	} else if changed, err = rows.findMissingRows(ctx, tables); err != nil {
 		return err
 	}
-	if m.Retained().From < s.retained { // KEEP is longer now; the successor must not discard older rows
-		if _, err := s.sendCatalogBatch(ctx, m, op.CatalogBatch{}); err != nil {
+	if snapshot.Retained().From < s.retained { // KEEP is longer now; the successor must not discard older rows
+		if _, err := s.sendCatalogBatch(ctx, snapshot, op.CatalogBatch{}); err != nil {
 			return err
 		}
 	}
-	for chunk := range slices.Chunk(surplus, batchItems) {
-		if _, err := s.sendCatalogBatch(ctx, m, op.CatalogBatch{Remove: chunk}); err != nil {
+	for chunk := range slices.Chunk(obsolete, batchItems) {
+		if _, err := s.sendCatalogBatch(ctx, snapshot, op.CatalogBatch{Remove: chunk}); err != nil {
 			return err
 		}
 	}
-	work := s.pendingWork(tables, due)
+	work := s.pendingWork(tables, changed)
 	s.done.Add(int64(len(tables) - len(work)))
 	tables = slices.Collect(maps.Keys(work))
 	catalog.SortItems(tables)
 	for _, items := range [][]catalog.Item{stables, tables} { // a child needs the id of its super table
-		if err := s.shipItems(ctx, m, items); err != nil {
+		if err := s.shipItems(ctx, snapshot, items); err != nil {
 			return err
 		}
 	}
-	if err := s.shipTableTombstones(ctx, m); err != nil {
+	if err := s.shipTableTombstones(ctx, snapshot); err != nil {
 		return err
 	}
-	if err := s.shipTombstones(ctx, m, slices.DeleteFunc(slices.Clone(tables), func(it catalog.Item) bool { return !work[it].HasTombstones })); err != nil {
+	if err := s.shipTombstones(ctx, snapshot, slices.DeleteFunc(slices.Clone(tables), func(it catalog.Item) bool { return !work[it].HasTombstones })); err != nil {
 		return err
 	}
 	for _, it := range tables {
@@ -82,20 +82,20 @@ func (s *successor) pass(ctx context.Context, m *apply.SplitSnapshot, stables, t
 		}
 		s.done.Add(1)
 	}
-	if err = rows.send(ctx); err == nil && m.Final {
-		_, err = s.sendCatalogBatch(ctx, m, op.CatalogBatch{Closes: true})
+	if err = rows.send(ctx); err == nil && snapshot.Final {
+		_, err = s.sendCatalogBatch(ctx, snapshot, op.CatalogBatch{Closes: true})
 	}
 	return err
 }
 
 // pendingWork returns the rows to ship for each table: everything for a table that the successor lacks,
 // and the changed rows for the others.
-func (s *successor) pendingWork(tables []catalog.Item, due apply.Changes) map[catalog.Item]*apply.TableChanges {
+func (s *successor) pendingWork(tables []catalog.Item, changed apply.Changes) map[catalog.Item]*apply.TableChanges {
 	work, everything := map[catalog.Item]*apply.TableChanges{}, &apply.TableChanges{Spans: []block.Range{block.Range{}.Whole()}, HasTombstones: true}
 	for _, it := range tables {
 		if s.ids[it] == 0 {
 			work[it] = everything
-		} else if x := due[it.ID()]; x != nil {
+		} else if x := changed[it.ID()]; x != nil {
 			work[it] = x
 		}
 	}
@@ -104,8 +104,8 @@ func (s *successor) pendingWork(tables []catalog.Item, due apply.Changes) map[ca
 
 // handshake fences off former Shippers, and sets s.ids to the items that the successor already has.
 // It returns the ids of the successor's other objects, which must be removed.
-func (s *successor) handshake(ctx context.Context, m *apply.SplitSnapshot, items []catalog.Item) ([]catalog.ObjectID, error) {
-	if _, err := s.sendCatalogBatch(ctx, m, op.CatalogBatch{}); err != nil {
+func (s *successor) handshake(ctx context.Context, snapshot *apply.SplitSnapshot, items []catalog.Item) ([]catalog.ObjectID, error) {
+	if _, err := s.sendCatalogBatch(ctx, snapshot, op.CatalogBatch{}); err != nil {
 		return nil, err
 	}
 	remote := map[catalog.Fingerprint]catalog.ObjectID{}
@@ -136,27 +136,27 @@ func (s *successor) handshake(ctx context.Context, m *apply.SplitSnapshot, items
 
 // retainOnly removes everything except items from s.ids, and returns the removed ids.
 func (s *successor) retainOnly(items []catalog.Item) []catalog.ObjectID {
-	was, kept := s.ids, 0
+	oldIDs, kept := s.ids, 0
 	for _, it := range items {
-		if was[it] != 0 {
+		if oldIDs[it] != 0 {
 			kept++
 		}
 	}
-	if kept == len(was) { // fast path for the usual case; clients are blocked during the final pass
+	if kept == len(oldIDs) { // fast path for the usual case; clients are blocked during the final pass
 		return nil
 	}
 	s.ids = make(map[catalog.Item]catalog.ObjectID, len(items))
 	for _, it := range items {
-		if as, ok := was[it]; ok {
-			s.ids[it] = as
-			delete(was, it)
+		if remoteID, ok := oldIDs[it]; ok {
+			s.ids[it] = remoteID
+			delete(oldIDs, it)
 		}
 	}
-	return slices.Sorted(maps.Values(was))
+	return slices.Sorted(maps.Values(oldIDs))
 }
 
 // shipItems ships the items that the successor lacks, without their rows.
-func (s *successor) shipItems(ctx context.Context, m *apply.SplitSnapshot, items []catalog.Item) error {
+func (s *successor) shipItems(ctx context.Context, snapshot *apply.SplitSnapshot, items []catalog.Item) error {
 	items = slices.DeleteFunc(slices.Clone(items), func(it catalog.Item) bool { return s.ids[it] != 0 })
 	catalog.SortItems(items)
 	for len(items) > 0 {
@@ -166,13 +166,13 @@ func (s *successor) shipItems(ctx context.Context, m *apply.SplitSnapshot, items
 			record := it.Record(s.ids[it.Parent()])
 			records, size = append(records, record), size+len(record)
 		}
-		place, err := s.sendCatalogBatch(ctx, m, op.CatalogBatch{Add: records})
+		batchPos, err := s.sendCatalogBatch(ctx, snapshot, op.CatalogBatch{Add: records})
 		if err != nil {
 			return err
 		}
 		// The successor numbers the new items consecutively after the batch's log position.
 		for i := range records {
-			s.ids[items[i]] = place + 1 + catalog.ObjectID(i)
+			s.ids[items[i]] = batchPos + 1 + catalog.ObjectID(i)
 		}
 		items = items[len(records):]
 	}
@@ -182,9 +182,9 @@ func (s *successor) shipItems(ctx context.Context, m *apply.SplitSnapshot, items
 // sendCatalogBatch sends a batch of catalog changes, and returns its position in the successor's log.
 //
 // Even an empty batch has an effect: it updates the successor's fencing token, clock and KEEP bounds.
-func (s *successor) sendCatalogBatch(ctx context.Context, m *apply.SplitSnapshot, out op.CatalogBatch) (catalog.ObjectID, error) {
-	out.FencingToken, out.HLCTime, out.RetentionTime, out.Horizon = s.nextToken(m), m.HLCTime, m.RetentionTime, m.Horizon
-	s.retained = m.Retained().From
+func (s *successor) sendCatalogBatch(ctx context.Context, snapshot *apply.SplitSnapshot, out op.CatalogBatch) (catalog.ObjectID, error) {
+	out.FencingToken, out.HLCTime, out.RetentionTime, out.Horizon = s.nextToken(snapshot), snapshot.HLCTime, snapshot.RetentionTime, snapshot.Horizon
+	s.retained = snapshot.Retained().From
 	response, err := s.route.Send(ctx, s.number, out.Append([]byte{byte(op.KindAdoptTables)}))
 	if err != nil {
 		return 0, err
@@ -195,28 +195,28 @@ func (s *successor) sendCatalogBatch(ctx context.Context, m *apply.SplitSnapshot
 
 // nextToken returns a new fencing token, by which the successor rejects delayed requests and those of
 // a former leader.
-func (s *successor) nextToken(m *apply.SplitSnapshot) op.FencingToken {
-	return op.FencingToken{Round: m.Round, Term: s.term, Sequence: s.replica.NextSplitSequence()}
+func (s *successor) nextToken(snapshot *apply.SplitSnapshot) op.FencingToken {
+	return op.FencingToken{Round: snapshot.Round, Term: s.term, Sequence: s.replica.NextSplitSequence()}
 }
 
 // shipTombstones ships the range tombstones of those tables that the successor already has. The
 // successor keeps all rows of a table in one series, so it gets those of the newest series. Range
 // tombstones only accumulate, and applying one is idempotent. So the first pass sends all of them, and
 // later passes send those of the tables that have changed.
-func (s *successor) shipTombstones(ctx context.Context, m *apply.SplitSnapshot, tables []catalog.Item) error {
+func (s *successor) shipTombstones(ctx context.Context, snapshot *apply.SplitSnapshot, tables []catalog.Item) error {
 	var out []op.ShippedTombstone
 	for _, it := range tables {
 		if s.ids[it] == 0 {
 			continue
 		}
-		for _, e := range catalog.RangeTombstonesOf(m.View.Records, it.Table.Series) {
+		for _, e := range catalog.RangeTombstonesOf(snapshot.View.Records, it.Table.Series) {
 			out = append(out, op.ShippedTombstone{Table: s.ids[it], Range: e.Range, UpTo: e.UpTo, Shared: false})
 		}
-		for _, e := range m.Pipes.SharedRangeTombstones(m.View.Records, it.ID()) {
+		for _, e := range snapshot.Pipes.SharedRangeTombstones(snapshot.View.Records, it.ID()) {
 			out = append(out, op.ShippedTombstone{Table: s.ids[it], Range: e.Range, UpTo: e.UpTo, Shared: true})
 		}
 		for ; len(out) >= batchItems; out = out[batchItems:] {
-			if err := s.sendTombstones(ctx, m, op.TombstoneBatch{Tombstones: out[:batchItems]}); err != nil {
+			if err := s.sendTombstones(ctx, snapshot, op.TombstoneBatch{Tombstones: out[:batchItems]}); err != nil {
 				return err
 			}
 		}
@@ -224,23 +224,23 @@ func (s *successor) shipTombstones(ctx context.Context, m *apply.SplitSnapshot, 
 	if len(out) == 0 {
 		return nil
 	}
-	return s.sendTombstones(ctx, m, op.TombstoneBatch{Tombstones: out})
+	return s.sendTombstones(ctx, snapshot, op.TombstoneBatch{Tombstones: out})
 }
 
-func (s *successor) sendTombstones(ctx context.Context, m *apply.SplitSnapshot, out op.TombstoneBatch) error {
-	out.FencingToken = s.nextToken(m)
+func (s *successor) sendTombstones(ctx context.Context, snapshot *apply.SplitSnapshot, out op.TombstoneBatch) error {
+	out.FencingToken = s.nextToken(snapshot)
 	_, err := s.route.Send(ctx, s.number, out.Append([]byte{byte(op.KindAdoptTombstones)}))
 	return err
 }
 
 // shipTableTombstones sends the successor of a split the drop records that it lacks, and whether the
 // database has outgoing pipes.
-func (s *successor) shipTableTombstones(ctx context.Context, m *apply.SplitSnapshot) error {
-	list := m.Pipes.SharedDrops(m.View.Records, catalog.AllDrops, func(r catalog.DropRecord) bool {
+func (s *successor) shipTableTombstones(ctx context.Context, snapshot *apply.SplitSnapshot) error {
+	list := snapshot.Pipes.SharedDrops(snapshot.View.Records, catalog.AllDrops, func(r catalog.DropRecord) bool {
 		return r.Index > s.dropsUpTo && (r.Stable || s.route.Of(r.Name) == s.number)
 	})
-	for more := m.Pipes.Used || len(list) > 0; more; more = len(list) > 0 {
-		request := unpack.AppendBool(s.nextToken(m).Append([]byte{byte(op.KindAdoptDrops)}), m.Pipes.On)
+	for more := snapshot.Pipes.Used || len(list) > 0; more; more = len(list) > 0 {
+		request := unpack.AppendBool(s.nextToken(snapshot).Append([]byte{byte(op.KindAdoptDrops)}), snapshot.Pipes.On)
 		for ; len(list) > 0 && len(request) < batchBytes; list = list[1:] {
 			request = append(append(request, list[0].Key()...), list[0].Value()...)
 		}
@@ -248,6 +248,6 @@ func (s *successor) shipTableTombstones(ctx context.Context, m *apply.SplitSnaps
 			return err
 		}
 	}
-	s.dropsUpTo = m.Index
+	s.dropsUpTo = snapshot.Index
 	return nil
 }
