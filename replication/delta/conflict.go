@@ -84,7 +84,8 @@ func (x *translation) countConflicts(ctx context.Context, c *scan.Cursor, to *ap
 // Otherwise local is nil.
 func (x *translation) checkConflict(c *scan.Cursor, row int, to *apply.Destination, tombstones catalog.RangeTombstones, local *scan.Cursor, localRow int) error {
 	ts := c.Values.Timestamps[row]
-	deleted, lost := tombstones.Overlapping(ts, ts).Newest(), Conflict{Table: to.Table.Name, Written: c.Version(row).HLCTime.Time()}
+	deleted := tombstones.Overlapping(ts, ts).Newest()
+	lost := Conflict{Table: to.Table.Name, Written: c.Version(row).HLCTime.Time()}
 	for j := range c.Values.Columns {
 		v, winner := c.Versions.Cell(j, row), deleted
 		if local != nil && local.Versions.Cell(j, localRow) != block.Absent {
@@ -94,7 +95,8 @@ func (x *translation) checkConflict(c *scan.Cursor, row int, to *apply.Destinati
 			}
 		}
 		if v != block.Absent && winner.NewerThan(v) && winner.Origin != v.Origin {
-			lost.Columns, lost.Values = append(lost.Columns, c.Values.Columns[j].Name), append(lost.Values, c.Values.Columns[j].Value(row))
+			lost.Columns = append(lost.Columns, c.Values.Columns[j].Name)
+			lost.Values = append(lost.Values, c.Values.Columns[j].Value(row))
 		}
 	}
 	if len(lost.Values) == 0 {

@@ -72,10 +72,13 @@ func (x *extraction) add(e consensus.Entry) error {
 	head, next := op.DecodeEntryHeader(&d), catalog.ObjectID(e.Index)<<catalog.PositionBits
 	for i := 0; i < head.Count && d.Err() == nil; i++ {
 		kind, _, body := op.DecodeStatement(&d)
-		if next += op.PositionCount(kind, body); d.Err() != nil || !op.HasPipeData(kind, body) {
+		next += op.PositionCount(kind, body)
+		if d.Err() != nil || !op.HasPipeData(kind, body) {
 			continue
 		}
-		x.entry, x.Upto, x.Since = e.Index, op.Position{Index: e.Index, HLCTime: head.First}, cmp.Or(x.Since, head.First)
+		x.entry = e.Index
+		x.Upto = op.Position{Index: e.Index, HLCTime: head.First}
+		x.Since = cmp.Or(x.Since, head.First)
 		if x.unstored != nil && x.unstored.Get(apply.UnstoredKey(e.Index, i)) != nil {
 			continue
 		}

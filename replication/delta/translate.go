@@ -285,7 +285,9 @@ func (x *translation) emit(to *apply.Destination, path []id.Cluster, newest bloc
 	last := &x.statements[len(x.statements)-1]
 	before := len(*last)
 	*last = x.chain.Append(*last, to.Table.ID, newest, path, encoded)
-	x.count, x.Stored, x.bytes = x.count+1, x.Stored+int64(rows), x.bytes+len(*last)-before
+	x.count++
+	x.Stored += int64(rows)
+	x.bytes += len(*last) - before
 	x.lastDecodedBytes += x.dec.SizeOf(encoded, to.Schema).Bytes
 	if to.From.Partial {
 		x.Partial += int64(rows)

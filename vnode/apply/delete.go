@@ -66,7 +66,8 @@ func (a *applier) putRangeTombstones(key []byte, list, more catalog.RangeTombsto
 		overlapping := list.Overlapping(e.From, e.To-1)
 		e.Index = a.index()
 		done = append(append(done, list[:first]...), overlapping.With(e)...)
-		if list = list[first:]; len(overlapping) > 0 { // the last one may overlap the next element of more
+		list = list[first:]
+		if len(overlapping) > 0 { // the last one may overlap the next element of more
 			list = list[len(overlapping)-1:]
 			list[0], done = done[len(done)-1], done[:len(done)-1]
 		}

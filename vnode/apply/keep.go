@@ -31,7 +31,9 @@ import (
 func (a *applier) noteRow(ts int64) {
 	h := &a.at.Horizon
 	if !h.Written { // no row can expire yet, so it is safe to accept a forward clock jump
-		h.Written, h.First, a.at.RetentionTime = true, ts, max(a.at.RetentionTime, a.version.HLCTime)
+		h.Written = true
+		h.First = ts
+		a.at.RetentionTime = max(a.at.RetentionTime, a.version.HLCTime)
 	}
 	h.First = min(h.First, ts)
 }
@@ -87,8 +89,8 @@ const CatchUpFactor = 10
 // that clock is corrected.
 func (a *applier) lowerRetentionTime() {
 	h, precision := &a.at.Horizon, a.state.cfg.Precision
-	if first := max(h.First, h.Retained); h.Written && h.Keep != 0 && first < precision.Of(a.at.RetentionTime.Time().Add(-hlc.MaxJump).Add(-h.Retain)) {
-		a.at.RetentionTime = max(1, hlc.At(precision.Time(max(0, first)))) // zero would mean an empty log
+	if oldestRow := max(h.First, h.Retained); h.Written && h.Keep != 0 && oldestRow < precision.Of(a.at.RetentionTime.Time().Add(-hlc.MaxJump).Add(-h.Retain)) {
+		a.at.RetentionTime = max(1, hlc.At(precision.Time(max(0, oldestRow)))) // zero would mean an empty log
 	}
 }
 
@@ -120,7 +122,8 @@ func (a *applier) applyAge(d *unpack.Reader) (Outcome, error) {
 		a.state.store.MarkGarbage()
 	}
 	before := a.state.cfg.Oldest(a.at)
-	if a.moveHorizon(keep, retain, now); h.Oldest < before {
+	a.moveHorizon(keep, retain, now)
+	if h.Oldest < before {
 		a.forceResync() // the clock was ahead, so pipes have skipped current rows as too old
 	}
 	return Outcome{}, nil

@@ -39,8 +39,9 @@ func (a *applier) mergeTables(d *unpack.Reader) (Outcome, error) {
 	if err := d.End(); err != nil {
 		return Outcome{}, err
 	}
+	a.state.pipes.Used = true
 	// Advance the clock, so that later local changes win over the delivered ones.
-	a.state.pipes.Used, a.at.HLCTime = true, max(a.at.HLCTime, batch.Newest())
+	a.at.HLCTime = max(a.at.HLCTime, batch.Newest())
 	for i, work := 0, 0; i < len(batch.Tables) && work < MaxMergeBytes; i++ {
 		if batch.Tables[i].Described { // otherwise the batch only names the table
 			work += a.mergeTable(&batch.Tables[i], grace)
@@ -58,7 +59,8 @@ func (a *applier) mergeTable(remote *op.TableState, grace catalog.Grace) (work i
 		if err != nil || plan.Step <= done {
 			break
 		}
-		switch done = plan.Step; done {
+		done = plan.Step
+		switch plan.Step {
 		case StepDrop:
 			a.applyRemoteDrop(remote, plan, grace)
 		case StepCreate:
@@ -89,7 +91,8 @@ func (a *applier) applyRemoteDrop(remote *op.TableState, plan TablePlan, grace c
 // createRemoteTable creates a table of another cluster. If that cluster has undropped the table,
 // this cluster's own copy leaves the trash instead.
 func (a *applier) createRemoteTable(remote *op.TableState) {
-	stable, incarnation := a.stable(remote.Def.Name), a.state.tableTombstoneLocked(remote.Identity()).WithUndrop(remote.Incarnation)
+	stable := a.stable(remote.Def.Name)
+	incarnation := a.state.tableTombstoneLocked(remote.Identity()).WithUndrop(remote.Incarnation)
 	if trashed := a.state.catalog.RevivedBy(remote.Identity(), stable, incarnation); trashed != nil {
 		a.restoreTable(trashed.Table, incarnation)
 		return
@@ -156,7 +159,8 @@ func (a *applier) mergeStable(cmd op.MergeStable) Outcome {
 		case plan.Step <= done: // no step is left
 			return Outcome{}
 		}
-		switch done = plan.Step; done {
+		done = plan.Step
+		switch plan.Step {
 		case StepDrop:
 			a.applyRemoteStableDrop(remote, plan, cmd.Grace)
 		case StepCreate:

@@ -120,7 +120,8 @@ func (v *View) planMergeLocked(p TablePlan, remote *op.TableState, at catalog.Ap
 			p.Tombstones = append(p.Tombstones, e)
 		}
 	}
-	if p.Work += op.ValueBytes * len(tombstones); p.Tombstones != nil && len(tombstones)+len(p.Tombstones) > MaxDeliveredTombstones {
+	p.Work += op.ValueBytes * len(tombstones)
+	if p.Tombstones != nil && len(tombstones)+len(p.Tombstones) > MaxDeliveredTombstones {
 		return p, fmt.Errorf("%w: table %s would have more than %d deleted ranges; DELETE one range that covers many of them", fault.ErrTooLarge, remote.Name, MaxDeliveredTombstones)
 	}
 	if p.Next != nil || p.tags != nil || p.Tombstones != nil || p.local.Incarnation.Merge(remote.Incarnation) != p.local.Incarnation {
@@ -135,7 +136,8 @@ func (p TablePlan) Growth(remote *op.TableState, stable *catalog.Stable) (bytes 
 	switch {
 	case p.Step == StepNone: // the local table is up to date
 	case p.Step == StepMerge:
-		if bytes = int64(len(p.Tombstones)) * catalog.TombstoneBytes; p.Next != nil {
+		bytes = int64(len(p.Tombstones)) * catalog.TombstoneBytes
+		if p.Next != nil {
 			bytes += max(0, p.Next.MemoryBytes()-p.local.Schema().MemoryBytes())
 		}
 		if p.tags != nil {

@@ -122,7 +122,10 @@ func indexByName(fields []Field) map[string]int {
 // fields, in order, and one without a name drops its field. The rest are added.
 func (s *Schema) withFields(fields []Field) *Schema {
 	next := *s
-	next.Time, next.Columns, next.tags, next.droppedSlots = fields[0].Column, slices.Clone(s.Columns), nil, slices.Clone(s.droppedSlots)
+	next.Time = fields[0].Column
+	next.Columns = slices.Clone(s.Columns)
+	next.tags = nil
+	next.droppedSlots = slices.Clone(s.droppedSlots)
 	next.Naming.later = nil
 	live := s.LiveColumns()
 	for i, f := range fields {

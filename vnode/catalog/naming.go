@@ -164,7 +164,10 @@ func (list Retirements) follow(f Field, byName map[string][]int) (_ Field, steps
 			return f, steps + len(candidates) - first
 		}
 		i := candidates[first+n]
-		f.Name, f.Incarnation, from, steps = list[i].To, list[i].Next, i+1, steps+n+1
+		f.Name = list[i].To
+		f.Incarnation = list[i].Next
+		from = i + 1
+		steps += n + 1
 	}
 }
 
@@ -188,7 +191,8 @@ func (list Retirements) resolve(fields []Field) []Field {
 		for i, f := range fields {
 			var steps int
 			next[i], steps = list.follow(f, byName)
-			if total += steps; round == maxRounds || total > maxSteps {
+			total += steps
+			if round == maxRounds || total > maxSteps {
 				return list.withholdAll(fields)
 			}
 			nameCounts[next[i].Name]++

@@ -109,7 +109,8 @@ func DecodeRangeChecksum(d *unpack.Reader) RangeChecksum {
 
 // Append appends the definition in the form that a batch and MergeStable carry.
 func (def *Definition) Append(dst []byte) []byte {
-	if dst = unpack.AppendBool(def.TableTombstone.Append(unpack.AppendPrefixed(dst, def.Name)), def.Schema != nil); def.Schema == nil {
+	dst = unpack.AppendBool(def.TableTombstone.Append(unpack.AppendPrefixed(dst, def.Name)), def.Schema != nil)
+	if def.Schema == nil {
 		return dst
 	}
 	schema := *def.Schema
@@ -132,7 +133,8 @@ func decodeDefinition(d *unpack.Reader) *Definition {
 
 // append encodes the table without its definition.
 func (t *TableState) append(dst []byte) []byte {
-	if dst = unpack.AppendBool(t.TableTombstone.Append(t.Incarnation.Append(unpack.AppendPrefixed(dst, t.Name))), t.Described); !t.Described {
+	dst = unpack.AppendBool(t.TableTombstone.Append(t.Incarnation.Append(unpack.AppendPrefixed(dst, t.Name))), t.Described)
+	if !t.Described {
 		return dst
 	}
 	dst = block.AppendVersion(dst, t.Created)
@@ -205,7 +207,8 @@ func DecodePipeBatch(d *unpack.Reader) *PipeBatch {
 	}
 	p.Blocks, p.Oldest = d.Rest(), math.MaxUint64
 	for b := (PipedBlock{}); DecodePipedBytes(d, &b); {
-		if checkHasSchema(uint64(b.Table)); d.Err() == nil {
+		checkHasSchema(uint64(b.Table))
+		if d.Err() == nil {
 			p.newestRow, p.Oldest = max(p.newestRow, b.Newest.HLCTime), min(p.Oldest, b.Earliest())
 		}
 	}
@@ -216,7 +219,8 @@ func DecodePipeBatch(d *unpack.Reader) *PipeBatch {
 func (p *PipeBatch) Newest() hlc.Timestamp {
 	newest := p.newestRow
 	for _, f := range p.Definitions {
-		if newest = max(newest, f.TableTombstone.Newest()); f.Schema != nil {
+		newest = max(newest, f.TableTombstone.Newest())
+		if f.Schema != nil {
 			newest = max(newest, f.Schema.Naming.Newest(), f.Schema.Incarnation.Since, f.Schema.Incarnation.Generation)
 		}
 	}
