@@ -51,8 +51,17 @@ func (s *retryState) attemptTimeout() time.Duration {
 	return max(s.config.TryTimeout, time.Since(s.began)/3)
 }
 
-// recordFailure records a failed attempt on host. If the statement must not be retried, it returns the final
-// error and true.
+// recordFailure records a failed attempt on host. If the statement must not be retried, it returns
+// the final error and true. The first matching row applies:
+//
+//	failure                                    result
+//	the host belongs to no cluster             retry; fail if all say so after noClusterRetryTime
+//	an INSERT is rejected, but an earlier      ErrUnknownOutcome
+//	  attempt may have stored its rows
+//	any other rejection that is permanent      that error
+//	it may have run, and is not Repeatable     ErrUnknownOutcome
+//	a second host went down while running it   fail, so that it cannot crash further hosts
+//	anything else                              retry until the attempts are exhausted
 func (s *retryState) recordFailure(ctx context.Context, host string, err error) (_ error, done bool) {
 	if !s.hostSlow { // otherwise the attempt is repeated and does not count
 		s.failed++

@@ -14,7 +14,8 @@ import (
 
 // route selects the host for the next request. It stays on a host until that host fails. It stays on
 // a cluster until all of its hosts have failed in a row, because the other cluster may not have the
-// newest rows yet.
+// newest rows yet. With the clusters {a1, a2} and {b1, b2}, a failure of a1 leads to a2. If a2
+// responds, its next failure leads back to a1. If a2 fails at once, the route moves to b1.
 type route struct {
 	clusters [][]string               // the end points of each cluster, the primary first
 	hosts    int                      // total number of end points

@@ -56,6 +56,7 @@ func (c *Client) Stream(ctx context.Context, statement string) (*Stream, error) 
 		cancel(nil)
 		return nil, err
 	}
+	// From here on, the timeout applies to each read, and Close must also release limited.
 	s.exchange.idleTimeout = c.config.Timeout
 	end := s.exchange.cancel
 	s.exchange.cancel = func() {

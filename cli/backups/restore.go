@@ -19,11 +19,11 @@ import (
 )
 
 // This file implements tnode restore. It walks the frames of a backup (source.go), creates the
-// databases and super tables with SQL, and posts the frames that hold rows to the cluster. Here a
-// part is all the data of one vgroup, and a "stable" is a super table.
+// databases and super tables with SQL, and posts the frames that hold rows to the cluster. It
+// restores one vgroup at a time. As in SQL, a "stable" is a super table.
 //
 // The goroutine of Restore owns the restoreState. Up to maxInFlight other goroutines send frames and
-// change only restoreState.stored. They all finish before the next part begins.
+// change only restoreState.stored. They all finish before the next vgroup begins.
 
 // Restore restores a backup. If the backup lacks some of the chosen data or has damaged files, or
 // a database cannot be created, Restore restores the rest and returns an error that lists the
@@ -45,7 +45,7 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 		}
 		return err
 	}
-	if in.stream == nil {
+	if in.stream == nil { // only a directory lists its vgroups in advance
 		if err := r.check(ctx, in.parts); err != nil {
 			return errors.Join(err, missingErr())
 		}
@@ -100,19 +100,19 @@ type restoreState struct {
 	created   map[string]bool                  // those of ready that this restore has created
 	failed    map[string]error                 // databases that could not be created, by their name in the backup
 	defined   map[sql.TableName]*backup.Stable // super tables known to exist in the cluster
-	parts     []backup.Part                    // restored parts
+	parts     []backup.Part                    // restored vgroups
 	found     map[string]bool                  // names in Selection.Tables found so far
 
 	tables, rows uint64        // totals sent to the cluster
 	stored       atomic.Uint64 // the sent rows that the cluster stored; it skips those older than KEEP
 
-	// State of the current part.
+	// State of the current vgroup.
 	skip      bool                     // its database is not selected, or could not be created
 	stables   map[string]backup.Stable // super tables as the backup defines them, by name
 	database  string                   // target database
 	apiPath   string                   // where frames are posted
 	precision sql.Precision            // of the target database
-	senders   *errgroup.Group          // the goroutines that post frames; nil between parts
+	senders   *errgroup.Group          // the goroutines that post frames; nil between vgroups
 	sendCtx   context.Context          //nolint:containedctx // the context of senders
 }
 
@@ -138,7 +138,7 @@ func (r *restoreState) restoreFrame(ctx context.Context, f backup.Frame, part ba
 		}
 		return r.ensureStable(ctx, s)
 	case backup.KindTables:
-		if r.sendCtx.Err() != nil {
+		if r.sendCtx.Err() != nil { // an earlier frame has failed, or ctx has ended
 			return r.wait()
 		}
 		if r.selection.filters() {
@@ -225,8 +225,8 @@ func (r *restoreState) wait() error {
 	return err
 }
 
-// beginVgroup starts a part and creates its database if necessary. If the database cannot be
-// created, all its parts are skipped.
+// beginVgroup starts a vgroup and creates its database if necessary. If the database cannot be
+// created, all its vgroups are skipped.
 func (r *restoreState) beginVgroup(ctx context.Context, s backup.Shard) error {
 	if r.skip = !r.selection.includes(s.Database) || r.failed[s.Database] != nil; r.skip {
 		return nil
@@ -253,7 +253,7 @@ func (r *restoreState) beginVgroup(ctx context.Context, s backup.Shard) error {
 	return nil
 }
 
-// ensureStable creates a super table if necessary. Every part repeats all super tables of its database.
+// ensureStable creates a super table if necessary. Every vgroup repeats all super tables of its database.
 func (r *restoreState) ensureStable(ctx context.Context, s backup.Stable) error {
 	name := sql.TableName{Database: r.database, Name: s.Name}
 	if r.defined[name] != nil {
@@ -267,7 +267,7 @@ func (r *restoreState) ensureStable(ctx context.Context, s backup.Stable) error 
 	return nil
 }
 
-// mergeSchema merges s, the definition in a later part, into an existing super table. The two
+// mergeSchema merges s, the definition in a later vgroup, into an existing super table. The two
 // differ if the table was altered during the backup. It changes nothing in a database that existed
 // before the restore, because its writers rely on the columns.
 func (r *restoreState) mergeSchema(ctx context.Context, name sql.TableName, s backup.Stable) error {
@@ -284,7 +284,7 @@ func (r *restoreState) mergeSchema(ctx context.Context, name sql.TableName, s ba
 	return nil
 }
 
-// check detects, before anything is written, errors that would abort the restore of parts.
+// check detects, before anything is written, errors that would abort the restore of vgroups.
 func (r *restoreState) check(ctx context.Context, parts []backup.Part) error {
 	if err := r.selection.validate(parts); err != nil {
 		return err

@@ -16,8 +16,18 @@ import (
 )
 
 // This file reads a backup for restore and verify. It presents a directory and a stream as the same
-// sequence of frames. In a directory, it skips damaged data, records the loss in source.missing,
-// and continues. In a stream, damage ends the read. directory.go describes the files.
+// sequence of frames (checksummed records), one vgroup after another.
+//
+// In a stream, damage ends the read. In a directory, the reader skips the damage, records the loss
+// in source.missing, and continues:
+//
+//	file                  contents                       if it is damaged
+//	whole                 manifest: vgroups and users    findParts looks for vgroup files
+//	vgroup-7              tables, and the list of days   salvage reads every day file of vgroup 7
+//	vgroup-7.2026-12-22   rows of one or more days       only the rest of the damaged day is lost
+//
+// A backup.Part holds no rows. It is a summary (counts and a checksum) of either a vgroup or a day,
+// and the variables are named accordingly. Visitors only see summaries of vgroups.
 
 // source is a backup that is being read: a directory or a stream.
 type source struct {
@@ -59,7 +69,7 @@ func (t *Tool) open(from string, sel Selection) (*source, error) {
 		t.printf("Using the newest backup, %s.", s.dir)
 	}
 	manifest, err := readManifest(s.dir)
-	if err != nil { // salvage the readable parts; the caller reports s.missing and fails
+	if err != nil { // salvage the readable vgroups; the caller reports s.missing and fails
 		if manifest.Parts = findParts(s.dir); len(manifest.Parts) > 0 {
 			s.missing, err = []string{fmt.Sprintf("the users, and the list of vgroups, so some may be missing: %v", err)}, nil
 		}
@@ -197,7 +207,10 @@ func (g *groupReader) recordLoss(what string, cause error) {
 
 var errNoFile = errors.New("the file is missing")
 
-// readAll reads the vgroup's own file, which holds head, and the days that it lists.
+// readAll visits the vgroup's own file, and then the files of the selected days in vgroup.Days.
+// Both the days and the files are sorted by date, so one pass finds the days that have no file.
+// For example, if days 1 to 5 are listed and the only file covers 2 to 3, day 1 is recorded as lost
+// before that file is read, and days 4 and 5 after it.
 func (g *groupReader) readAll(head backup.Part) error {
 	g.read.Days, g.read.Tables = head.Days, head.Tables
 	if err := g.visitFile(partName(head.Shard.Group), nil, g.visit); err != nil {
@@ -220,8 +233,8 @@ func (g *groupReader) readAll(head backup.Part) error {
 	return nil
 }
 
-// recordLostDays records the chosen days that were not read to their end, and reports whether there
-// are any. read holds the parts as far as they were read.
+// recordLostDays records the selected days that were not read to their end, and reports whether
+// there are any. progress tells how much of each day was read; Sum is set only for a complete day.
 func (g *groupReader) recordLostDays(days []backup.Day, read map[backup.Day]backup.Part, cause error) bool {
 	days = slices.DeleteFunc(slices.Clone(days), func(d backup.Day) bool { return read[d].Sum != nil || !g.selection.includesDay(d) })
 	var lost, all uint64
@@ -241,7 +254,7 @@ func (g *groupReader) salvage() error {
 	if err != nil {
 		g.recordLoss("all rows", err)
 	}
-	defined := map[string]bool{"": true}
+	defined := map[string]bool{"": true} // super tables visited so far; a normal table needs none
 	define := func(f backup.Frame, p backup.Part) error {
 		tables, err := f.Tables()
 		if err != nil {
@@ -267,15 +280,18 @@ func (g *groupReader) salvage() error {
 	return nil
 }
 
-// visitFile visits the super tables and tables of one file. Every frame has its own checksum, so
-// no damaged row is visited. want is the days that the file must hold, or nil to take any part.
+// visitFile visits the super tables and tables of one file, and adds its counts to g.totals. Every
+// frame has its own checksum, so no damaged row is visited.
+//
+// wantDays lists the days that the file must hold. Only the selected ones among them are visited.
+// If wantDays is nil, as for the vgroup's own file and during salvage, the whole file is visited.
 func (g *groupReader) visitFile(name string, want []backup.Day, visit visitor) error {
 	read := map[backup.Day]backup.Part{}
 	damage, err := scanFile(filepath.Join(g.dir, name), func(f backup.Frame, p backup.Part, _ int64) error {
 		if want != nil && (!slices.Contains(want, p.Day) || !g.selection.includesDay(p.Day)) {
 			return nil
 		}
-		was := read[p.Day]
+		was := read[p.Day] // the counts are cumulative, so add only the increase
 		read[p.Day] = p
 		g.read = g.read.AddDay(backup.Part{Rows: p.Rows - was.Rows, Bytes: p.Bytes - was.Bytes})
 		if f.Kind != backup.KindStable && f.Kind != backup.KindTables {

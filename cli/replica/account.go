@@ -14,7 +14,7 @@ import (
 // to.
 //
 // A pipe never stores the password of root. If the tool logs in to the sink as root, it
-// creates a dedicated account there, with a random password that only the source keeps.
+// generates an account there for that pipe, with a random password that only the source keeps.
 //
 // A new password always comes with a new account: the tool creates it, switches the pipe
 // to it, and then drops the older ones. A running pipe therefore never sends a wrong password,
@@ -31,7 +31,7 @@ func (opts StartOptions) needsMorePrivileges(p pipe) bool {
 	return opts.Users && !p.copiesUsers || !p.shipsAll() && (opts.All || len(opts.Databases) > 0)
 }
 
-// accountsAt lists the dedicated accounts of the pipe at its sink.
+// accountsAt lists the generated accounts of the pipe at its sink.
 func (p pipe) accountsAt(ctx context.Context, sink *cluster) ([]string, error) {
 	names, err := sink.queryNames(ctx, "SHOW USERS")
 	return slices.DeleteFunc(names, func(name string) bool {
@@ -50,10 +50,18 @@ func (c *cluster) queryNames(ctx context.Context, statement string) (names []str
 
 // planAccount chooses the account with which the pipe of s logs in to sink. It returns the
 // sink.user and sink.password options for the pipe, or none if its credentials do not change.
+// The first matching row applies:
 //
-// If the tool is logged in as an ordinary user, a new pipe gets that user's credentials. As root,
-// it adds statements to s that create or update a dedicated account and drop the older ones; renew
-// forces a new one. An account that the operator chose earlier is replaced only with --sink-user.
+//	tool's login   condition                                the pipe uses
+//	not root       new pipe, or --sink-user                 the tool's own credentials
+//	not root       otherwise                                its current account
+//	root           operator's own account, no --sink-user   its current account
+//	root           renew, --sink-user, or its account is    a newly generated account
+//	               not a generated one that the sink has
+//	root           otherwise                                its current generated account
+//
+// In the last two cases, planAccount adds statements to s that grant the privileges and drop the
+// pipe's other generated accounts.
 func (opts StartOptions) planAccount(ctx context.Context, s *step, sink *cluster, renew bool) (keys []string, _ error) {
 	isNew := s.user == ""
 	switch {
@@ -94,7 +102,7 @@ func (opts StartOptions) grantStatements(p pipe, account string, existing []stri
 	}
 	creates, users := opts.All || p.shipsAll(), opts.Users || p.copiesUsers
 	if creates {
-		grant("")
+		grant("") // on all databases
 	} else {
 		for _, name := range union(strings.FieldsFunc(p.databases, func(r rune) bool { return r == ',' }), opts.Databases) {
 			if slices.Contains(existing, name) {
@@ -107,7 +115,7 @@ func (opts StartOptions) grantStatements(p pipe, account string, existing []stri
 	return append(statements, (&sql.AlterUser{Name: account, Account: sql.Account{CreateDB: &creates, ImportUsers: &users}}).String())
 }
 
-// planAccountRemoval drops the dedicated accounts of a pipe that is removed, if the command
+// planAccountRemoval drops the generated accounts of a pipe that is removed, if the command
 // has logged in to its sink. Otherwise runSteps prints the statement: the sink may be gone.
 func (t *Tool) planAccountRemoval(ctx context.Context, s *step) error {
 	if sink := t.openedSink(s.pipe); sink != nil && sink.Config.User == superUser {
@@ -134,7 +142,7 @@ func dropUsers(names []string) (statements []string) {
 	return statements
 }
 
-// credentials returns the sink keys of an account. sql.PipeSink would not print the password.
+// credentials returns the pipe options for an account. sql.PipeSink would not print the password.
 func credentials(user, password string) []string {
 	return []string{key("sink.user", user), key("sink.password", password)}
 }

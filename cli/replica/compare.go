@@ -18,7 +18,7 @@ import (
 // This file has the rules of tnode replica check: which differences between two clusters matter,
 // and which statement fixes each. It compares settings, users, databases, table definitions and
 // finally the checksums of the rows. In every array of two, side 0 is the source and side 1 is the
-// sink.
+// sink, so 1-side is the other cluster. Likewise, a is the source's value and b is the sink's.
 
 // A Verdict is the result of a comparison. The overall verdict is the maximum of all findings.
 type Verdict uint8
@@ -192,8 +192,13 @@ func (c *comparison) compareOptions(name string, a, b database) {
 // maxTables limits how many differing tables of a database are listed. The checksums cover all.
 const maxTables = 10
 
-// compareTables compares table definitions. pending is the verdict for differences that a pipe may
-// still deliver.
+// compareTables adds a finding for each table whose definitions differ:
+//
+//   - A column or tag has two types. Only a rename resolves that, and it must run on the side that
+//     owns the schema of the database.
+//   - Only the order differs. No statement can fix that.
+//   - Anything else, such as a missing column, may still be delivered by a pipe. It gets the
+//     verdict pending, and at most maxTables such tables are listed.
 func (c *comparison) compareTables(db string, sides [2]definitions, pending Verdict) {
 	named, owner := 0, 1 // owner is the side that may rename a column
 	if c.sides[1].notOwned[db] {

@@ -76,7 +76,7 @@ func (c *comparison) explainTables(db string, sides [2]tableSet, pipes [2]string
 		b, inSink := sides[1].tables[name]
 		table, missingSide := quoted(db)+"."+quoted(name), slices.Index([]bool{inSource, inSink}, false)
 		r, why := remedy{}, ""
-		defined := cmp.Or(a.stable, name)
+		defined := cmp.Or(a.stable, name) // a child table has the fields of its super table
 		// dropped is the index of a column or tag that the sink lacks despite a pipe to it, or -1.
 		dropped := slices.IndexFunc(sides[0].tables[defined].fields, func(f field) bool {
 			return pipes[0] != "" && !slices.ContainsFunc(sides[1].tables[defined].fields, func(g field) bool { return f.name == g.name })

@@ -15,13 +15,23 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// This file implements tnode replica start. It first plans one step per pipe, which only reads from
-// the clusters. It then runs the steps and waits for the initial sync. The command has two forms:
+// This file implements tnode replica start, which makes a pipe replicate databases from a source
+// cluster to a sink cluster. The arguments select the planner:
 //
-//	tnode replica start -f a -t b db    planJoin creates or updates the pipe from a to b
-//	tnode replica start -i maple db     planAddition adds db to the existing pipe maple
+//	start -f a -t b db          planJoin creates or updates the pipe from a to b
+//	start -f a -t b --both db   planJoin does the same for the pipe from b to a as well
+//	start -i maple db           planAddition adds db to the existing pipe maple
+//	start -i maple --both db    planAddition adds db to its reverse pipe as well
 //
-// A key is an option of CREATE PIPE or ALTER PIPE, such as 'sink.user'='name'.
+// Start then proceeds in three stages:
+//
+//  1. Plan one step, a list of SQL statements, for each pipe. Planning only reads from the
+//     clusters, so an error at this stage changes nothing.
+//  2. Run the steps.
+//  3. Unless --no-wait is given, wait until the sink has the rows, and the users if they are copied.
+//
+// A step also sets up the account with which the pipe logs in to the sink. Unless the operator
+// names an ordinary user, the tool generates an account for that pipe alone (account.go).
 
 // StartOptions holds the options of Start.
 type StartOptions struct {
@@ -67,9 +77,12 @@ func (t *Tool) Start(ctx context.Context, opts StartOptions) error {
 // usersTimeout lets a pipe send its users twice. It sends them every 5 s.
 const usersTimeout = 12 * time.Second
 
-// awaitUsers reports whether sink gets the users and grants that p copies within usersTimeout. A
-// grant arrives only when the users are next sent after its database was created at the sink. One
-// that was revoked there never arrives. Grants on *.* are copied only if p ships all databases.
+// awaitUsers polls sink until it has the users and grants that p copies. It returns false after
+// usersTimeout, or if a cluster cannot be read. shipsAll is true if p ships all databases; only
+// then are grants on *.* copied.
+//
+// A grant can arrive later than the rows: its database must first be created at the sink, and the
+// pipe must then send its users again. A grant that was revoked at the sink never arrives.
 func (p pipe) awaitUsers(ctx context.Context, sink *cluster, all bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, usersTimeout)
 	defer cancel()
@@ -90,7 +103,7 @@ func (p pipe) awaitUsers(ctx context.Context, sink *cluster, all bool) bool {
 }
 
 // planAddition plans the changes to a pipe that is named only by its ID. The sink may be
-// unreachable, unless the pipe's dedicated account needs more privileges.
+// unreachable, unless the pipe's generated account must be replaced or needs more privileges.
 func (t *Tool) planAddition(ctx context.Context, opts StartOptions) (steps []step, _ error) {
 	pipes, err := t.choose(ctx, []string{opts.ID})
 	if err != nil {
@@ -111,8 +124,15 @@ func (t *Tool) planAddition(ctx context.Context, opts StartOptions) (steps []ste
 	return steps, opts.findDatabases(ctx, clusters...)
 }
 
-// additionKeys returns the sink keys that an addition changes. explicitUser is true if the operator
-// has named an account. It logs in to the sink only if a dedicated account has to change.
+// additionKeys plans the account of a pipe that is named by its ID. explicitUser is true if
+// --sink-user applies to this pipe. There are three cases:
+//
+//   - --sink-user names an ordinary user: the pipe switches to that user.
+//   - --sink-user is root, or the pipe's generated account needs more privileges: the tool logs in
+//     to the sink, and planAccount adds the statements for the sink to s.
+//   - Otherwise nothing changes, and the sink is not contacted.
+//
+// It returns the options for ALTER PIPE ... MODIFY SINK, or none if the credentials stay the same.
 func (t *Tool) additionKeys(ctx context.Context, opts StartOptions, s *step, explicitUser bool) (keys []string, err error) {
 	if explicitUser && t.Sink.Config.User != superUser {
 		s.abandonsAccount = s.user != t.Sink.Config.User
@@ -163,7 +183,7 @@ func (t *Tool) planJoin(ctx context.Context, opts StartOptions) ([]step, error) 
 		return []step{forward}, opts.findDatabases(ctx, source)
 	}
 	if !slices.Contains(namesOf(sinkPipes), forward.name) {
-		newName = forward.name
+		newName = forward.name // give both directions the same name
 	}
 	reverse, err := opts.planDirection(ctx, sink, t.discoverAndLog(ctx, source), sinkPipes, newName)
 	return []step{forward, reverse}, cmp.Or(err, opts.findDatabases(ctx, source, sink))
@@ -178,8 +198,8 @@ func (t *Tool) discoverAndLog(ctx context.Context, c *cluster) *cluster {
 	return c
 }
 
-// planDirection plans the pipe for one direction. have lists the existing pipes of from. newName is the name
-// of a new pipe if opts.ID is empty.
+// planDirection plans the pipe for one direction. existing lists the pipes that from already has.
+// newName is the name of a new pipe if opts.ID is empty.
 //
 // It updates the pipe named opts.ID, or else an existing pipe to the same sink. If there is
 // neither, it creates one.
@@ -204,13 +224,14 @@ func (opts StartOptions) planDirection(ctx context.Context, from, to *cluster, h
 	// changes nothing.
 	stale := func(url string) bool { return !slices.Contains(to.pipeURLs, url) }
 	s.urls = union(slices.DeleteFunc(slices.Clone(s.urls), stale), to.pipeURLs)
-	// Other hosts or another CA need the password again, and the tool does not know the old one.
+	// ALTER PIPE requires the password again if the hosts or the CA change. The tool does not keep
+	// generated passwords, so it must then generate a new account.
 	keys, err := opts.planAccount(ctx, &s, to, to.CA != "" || !slices.Equal(s.urls, have[i].urls))
 	s.statements = append([]string{modifySink(s.name, to.withCA(append(keys, urlsKey(s.urls)))...)}, opts.additions(s.name)...)
 	return s, err
 }
 
-// planNewPipe plans a new pipe.
+// planNewPipe returns the step that creates p and, if necessary, its account at the sink to.
 func (opts StartOptions) planNewPipe(ctx context.Context, p pipe, to *cluster) (step, error) {
 	s := step{pipe: p, result: "created"}
 	opts.All = len(opts.Databases) == 0
@@ -257,7 +278,7 @@ func literal(text string) string { return sql.Value{Type: sql.TypeVarchar, Text:
 
 func urlsKey(urls []string) string { return key("sink.node-urls", strings.Join(urls, ",")) }
 
-// withCA adds the key for the certificate authorities, if there are any.
+// withCA appends the option sink.ssl.ca to options, if the operator gave CA certificates.
 func (a Access) withCA(keys []string) []string {
 	if a.CA != "" {
 		keys = append(keys, key("sink.ssl.ca", a.CA))

@@ -71,9 +71,9 @@ func recoverCommand() *cli.Command {
 
 // confirmations holds the confirmations given as flags, and the reader for interactive ones.
 type confirmations struct {
-	loss          bool
-	overrides     recovery.Overrides
-	otherSurvivor bool // any other survivor is confirmed lost
+	loss          bool               // --yes-i-accept-the-loss: do not prompt
+	overrides     recovery.Overrides // the safety checks that the operator has waived so far
+	otherSurvivor bool               // --other-survivor-is-lost: a host that continued without this one is lost too
 	in            *bufio.Reader
 }
 
@@ -100,7 +100,7 @@ func (c confirmations) confirm(ctx context.Context, phrase string, out io.Writer
 }
 
 // recoverHost prints the losses, and changes the data directory only after the operator has
-// confirmed them and fence has succeeded.
+// confirmed them and the arbitrator has agreed, or was declared lost.
 func recoverHost(ctx context.Context, r *recovery.StoppedHost, confirmed confirmations, out io.Writer) error {
 	var names []string
 	for _, d := range r.Lost() {
