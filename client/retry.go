@@ -33,7 +33,7 @@ type retryState struct {
 	crashedHosts   int             // number of hosts that went down while running the statement
 	timedOut       map[string]bool // hosts that received the statement and timed out
 	noClusterCount int             // consecutive responses with CodeNoDnode
-	last           error           // the most informative error so far
+	bestErr        error           // the most informative error so far
 }
 
 // attemptTimeout returns the timeout for the next attempt, or zero if only the statement timeout applies.
@@ -83,11 +83,11 @@ func (s *retryState) recordFailure(ctx context.Context, host string, err error) 
 		return err, true
 	case !Repeatable(s.statement) && (mayHaveRun(err) || isServerErr && hasMultipleTables(s.statement)):
 		return fmt.Errorf("%w: %w", ErrUnknownOutcome, err), true
-	case s.hostCrashed(host, err) && s.crashedHosts > maxCrashedHosts:
+	case s.recordIfCrashed(host, err) && s.crashedHosts > maxCrashedHosts:
 		return fmt.Errorf("not retried: %d hosts became unreachable while running this statement, which may be crashing them; check their logs before running it again: %w", s.crashedHosts, err), true
 	}
-	if s.last == nil || ctx.Err() == nil {
-		s.last = err // prefer an earlier error to the expiry of ctx
+	if s.bestErr == nil || ctx.Err() == nil {
+		s.bestErr = err // prefer an earlier error to the expiry of ctx
 	}
 	s.reached, s.mayHaveRun = s.reached || !dialFailed(err), s.mayHaveRun || mayHaveRun(err)
 	if s.exhausted() {
@@ -133,10 +133,10 @@ func backoff(rounds int) time.Duration {
 // suspected of crashing them. One retry is allowed because a host can fail for unrelated reasons.
 const maxCrashedHosts = 1
 
-// hostCrashed reports whether host went down while running the statement, and if so increments
+// recordIfCrashed reports whether host went down while running the statement, and if so increments
 // s.crashedHosts. A host counts as down if it broke the connection, or if it timed out earlier and
 // now cannot be dialed.
-func (s *retryState) hostCrashed(host string, err error) bool {
+func (s *retryState) recordIfCrashed(host string, err error) bool {
 	var netErr net.Error
 	switch {
 	case errors.As(err, new(*Error)):
@@ -157,13 +157,13 @@ func (s *retryState) hostCrashed(host string, err error) bool {
 
 // finalError returns the error for a statement that has run out of time or retries.
 func (s *retryState) finalError() error {
-	if errors.Is(s.last, ErrTLS) { // the host did answer
-		return s.last
+	if errors.Is(s.bestErr, ErrTLS) { // the host did answer
+		return s.bestErr
 	}
-	if errors.As(s.last, new(*Error)) {
-		return fmt.Errorf("no host could run the statement in time: %w", s.last)
+	if errors.As(s.bestErr, new(*Error)) {
+		return fmt.Errorf("no host could run the statement in time: %w", s.bestErr)
 	}
-	return fmt.Errorf("no host responded in time: %w", s.last)
+	return fmt.Errorf("no host responded in time: %w", s.bestErr)
 }
 
 // mayHaveRun reports whether an attempt that failed with err may have started to run the statement.

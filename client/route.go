@@ -37,35 +37,35 @@ func newRoute(clusters ...[]string) *route {
 }
 
 // current returns the current host and its position. It does not advance the route.
-func (r *route) current() (endPoint string, at *position) {
-	at = r.at.Load()
-	return r.clusters[at.cluster][at.host], at
+func (r *route) current() (endPoint string, pos *position) {
+	pos = r.at.Load()
+	return r.clusters[pos.cluster][pos.host], pos
 }
 
-// after returns the position that follows a failure at at. If that position is in the other cluster
+// after returns the position that follows a failure at pos. If that position is in the other cluster
 // and a host of this one only timed out, it also returns that host, to be pinged before the switch.
-func (r *route) after(at *position, timedOut bool) (_ *position, suspect string) {
-	hosts := r.clusters[at.cluster]
-	to := &position{at.cluster, (at.host + 1) % len(hosts), at.failed + 1, at.timedOutHost}
+func (r *route) after(pos *position, timedOut bool) (_ *position, suspect string) {
+	hosts := r.clusters[pos.cluster]
+	next := &position{pos.cluster, (pos.host + 1) % len(hosts), pos.failed + 1, pos.timedOutHost}
 	if timedOut {
-		to.timedOutHost = hosts[at.host]
+		next.timedOutHost = hosts[pos.host]
 	}
-	if to.failed == len(hosts) && len(r.clusters) > 1 {
-		return &position{cluster: (at.cluster + 1) % len(r.clusters)}, to.timedOutHost
+	if next.failed == len(hosts) && len(r.clusters) > 1 {
+		return &position{cluster: (pos.cluster + 1) % len(r.clusters)}, next.timedOutHost
 	}
-	return to, ""
+	return next, ""
 }
 
-// advanceRoute advances r after a failure at at, unless another statement has already done so. It reports
+// advanceRoute advances r after a failure at pos, unless another statement has already done so. It reports
 // whether r stays on a host that timed out but responds to a ping.
 //
 // A timeout may only mean that the statement is slow, which is no reason to switch clusters. So
 // before a switch, advanceRoute pings the last host that timed out, and stays there if it responds.
-func (c *Client) advanceRoute(ctx context.Context, r *route, at *position, err error) (slow bool) {
+func (c *Client) advanceRoute(ctx context.Context, r *route, pos *position, err error) (slow bool) {
 	timedOut := ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) && mayHaveRun(err)
-	to, suspect := r.after(at, timedOut)
+	next, suspect := r.after(pos, timedOut)
 	if suspect == "" {
-		r.at.CompareAndSwap(at, to)
+		r.at.CompareAndSwap(pos, next)
 		return false
 	}
 	alive := make(chan bool, 1)
@@ -73,11 +73,11 @@ func (c *Client) advanceRoute(ctx context.Context, r *route, at *position, err e
 	// never fail over from a frozen cluster.
 	go func() {
 		unresponsive := c.Ping(context.WithoutCancel(ctx), suspect) != nil
-		stay := position{at.cluster, slices.Index(r.clusters[at.cluster], suspect), at.failed, ""}
+		stay := position{pos.cluster, slices.Index(r.clusters[pos.cluster], suspect), pos.failed, ""}
 		if unresponsive {
-			r.at.CompareAndSwap(at, to)
-		} else if stay != *at {
-			r.at.CompareAndSwap(at, &stay)
+			r.at.CompareAndSwap(pos, next)
+		} else if stay != *pos {
+			r.at.CompareAndSwap(pos, &stay)
 		}
 		alive <- !unresponsive
 	}()
@@ -88,10 +88,10 @@ func (c *Client) advanceRoute(ctx context.Context, r *route, at *position, err e
 	return slow
 }
 
-// resetFailures resets the failure count after a response from the host at at.
-func (r *route) resetFailures(at *position) {
-	if at.failed > 0 {
-		r.at.CompareAndSwap(at, &position{cluster: at.cluster, host: at.host})
+// resetFailures resets the failure count after a response from the host at pos.
+func (r *route) resetFailures(pos *position) {
+	if pos.failed > 0 {
+		r.at.CompareAndSwap(pos, &position{cluster: pos.cluster, host: pos.host})
 	}
 }
 

@@ -50,7 +50,7 @@ func splitDays(days []backup.Day, width int64) (files [][]backup.Day) {
 
 // dayFileName returns the name of the file that holds days.
 func dayFileName(g id.Group, days []backup.Day) string {
-	return partName(g) + "." + dayRange(days, ".")
+	return vgroupFileName(g) + "." + dayRange(days, ".")
 }
 
 // dayRange returns the date of a single day, or the first and last date joined by sep.
@@ -65,7 +65,7 @@ func dayRange(days []backup.Day, sep string) string {
 func dayFiles(dir string, g id.Group) (names []string, err error) {
 	files, err := os.ReadDir(dir)
 	for _, f := range files {
-		if name := f.Name(); strings.HasPrefix(name, partName(g)+".") && backupFileRE.MatchString(name) && !strings.HasSuffix(name, tempSuffix) {
+		if name := f.Name(); strings.HasPrefix(name, vgroupFileName(g)+".") && backupFileRE.MatchString(name) && !strings.HasSuffix(name, tempSuffix) {
 			names = append(names, name)
 		}
 	}

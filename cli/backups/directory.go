@@ -26,16 +26,16 @@ import (
 // its day files, and the manifest (manifestName). Each file is renamed into place once it is
 // complete and durable. The manifest is written last.
 const (
-	manifestName = "whole"
-	partPrefix   = "vgroup-"
-	tempSuffix   = ".unfinished"
+	manifestName     = "whole"
+	vgroupFilePrefix = "vgroup-"
+	tempSuffix       = ".unfinished"
 )
 
-func partName(g id.Group) string { return fmt.Sprint(partPrefix, g) }
+func vgroupFileName(g id.Group) string { return fmt.Sprint(vgroupFilePrefix, g) }
 
 // fileNames returns the names of a vgroup's file and its day files, in stream order.
 func fileNames(p backup.Part) []string {
-	names := []string{partName(p.Shard.Group)}
+	names := []string{vgroupFileName(p.Shard.Group)}
 	for _, days := range splitDays(p.Days, maxFileDays) {
 		names = append(names, dayFileName(p.Shard.Group, days))
 	}

@@ -46,7 +46,7 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 		return err
 	}
 	if in.stream == nil { // only a directory lists its vgroups in advance
-		if err := r.check(ctx, in.parts); err != nil {
+		if err := r.check(ctx, in.vgroups); err != nil {
 			return errors.Join(err, missingErr())
 		}
 	}
@@ -78,7 +78,7 @@ func (r *restoreState) restoreAll(ctx context.Context, in *source) error {
 	if err != nil || len(r.failed) > 0 { // the chosen tables may be in a skipped database
 		return err
 	}
-	if err := r.selection.validate(r.parts); err != nil {
+	if err := r.selection.validate(r.vgroups); err != nil {
 		return err
 	}
 	for _, name := range r.selection.Tables {
@@ -100,7 +100,7 @@ type restoreState struct {
 	created   map[string]bool                  // those of ready that this restore has created
 	failed    map[string]error                 // databases that could not be created, by their name in the backup
 	defined   map[sql.TableName]*backup.Stable // super tables known to exist in the cluster
-	parts     []backup.Part                    // restored vgroups
+	vgroups   []backup.Part                    // restored vgroups
 	found     map[string]bool                  // names in Selection.Tables found so far
 
 	tables, rows uint64        // totals sent to the cluster
@@ -119,9 +119,9 @@ type restoreState struct {
 // restoreFrame handles the next frame of the backup. The first frame of a vgroup creates the
 // database, and a super table is created at once. Rows are sent in the background, and the vgroup's
 // last frame waits for them.
-func (r *restoreState) restoreFrame(ctx context.Context, f backup.Frame, part backup.Part) error {
+func (r *restoreState) restoreFrame(ctx context.Context, f backup.Frame, vgroup backup.Part) error {
 	if f.Kind == backup.KindShard {
-		return r.beginVgroup(ctx, part.Shard)
+		return r.beginVgroup(ctx, vgroup.Shard)
 	}
 	if r.skip {
 		return nil
@@ -133,7 +133,7 @@ func (r *restoreState) restoreFrame(ctx context.Context, f backup.Frame, part ba
 			return err
 		}
 		r.stables[s.Name] = s
-		if len(r.selection.Tables) > 0 && !r.wants(s.Name) {
+		if len(r.selection.Tables) > 0 && !r.markIfSelected(s.Name) {
 			return nil
 		}
 		return r.ensureStable(ctx, s)
@@ -153,14 +153,14 @@ func (r *restoreState) restoreFrame(ctx context.Context, f backup.Frame, part ba
 		}
 		r.tables, r.rows = r.tables+tables, r.rows+rows
 		r.senders.Go(func() error { return r.send(r.sendCtx, f) })
-		r.tool.progress(part)
+		r.tool.progress(vgroup)
 	case backup.KindEnd:
 		if err := r.wait(); err != nil {
 			return err
 		}
-		r.parts = append(r.parts, part)
+		r.vgroups = append(r.vgroups, vgroup)
 		if !r.selection.filters() {
-			r.tool.printf("%s", partSummary(part))
+			r.tool.printf("%s", partSummary(vgroup))
 		}
 	}
 	return nil
@@ -183,8 +183,8 @@ func (r *restoreState) send(ctx context.Context, f backup.Frame) error {
 	return nil
 }
 
-// wants reports whether name is in Selection.Tables, and records it as found if so.
-func (r *restoreState) wants(name string) bool {
+// markIfSelected reports whether name is in Selection.Tables, and records it as found if so.
+func (r *restoreState) markIfSelected(name string) bool {
 	wanted := slices.Contains(r.selection.Tables, name)
 	r.found[name] = r.found[name] || wanted
 	return wanted
@@ -198,7 +198,7 @@ func (r *restoreState) filterFrame(ctx context.Context, f backup.Frame) (backup.
 		return f, err
 	}
 	if len(r.selection.Tables) > 0 {
-		tables = slices.DeleteFunc(tables, func(t backup.Table) bool { return !r.wants(t.Name) && !r.wants(t.Stable) })
+		tables = slices.DeleteFunc(tables, func(t backup.Table) bool { return !r.markIfSelected(t.Name) && !r.markIfSelected(t.Stable) })
 	}
 	for i := range tables {
 		t := &tables[i]
@@ -232,7 +232,7 @@ func (r *restoreState) beginVgroup(ctx context.Context, s backup.Shard) error {
 		return nil
 	}
 	// --as allows only one database. In a stream, a second one is not known until it arrives.
-	if r.selection.As != "" && (len(r.failed) > 0 || len(r.parts) > 0 && r.parts[0].Shard.Database != s.Database) {
+	if r.selection.As != "" && (len(r.failed) > 0 || len(r.vgroups) > 0 && r.vgroups[0].Shard.Database != s.Database) {
 		return errMultipleDatabases
 	}
 	q, err := r.selection.target(s)
@@ -285,24 +285,24 @@ func (r *restoreState) mergeSchema(ctx context.Context, name sql.TableName, s ba
 }
 
 // check detects, before anything is written, errors that would abort the restore of vgroups.
-func (r *restoreState) check(ctx context.Context, parts []backup.Part) error {
-	if err := r.selection.validate(parts); err != nil {
+func (r *restoreState) check(ctx context.Context, vgroups []backup.Part) error {
+	if err := r.selection.validate(vgroups); err != nil {
 		return err
 	}
-	for _, p := range parts {
+	for _, p := range vgroups {
 		q, err := r.selection.target(p.Shard)
 		if err != nil {
 			continue // beginVgroup skips this database
 		}
-		if _, err := r.exists(ctx, q); err != nil {
+		if _, err := r.checkTarget(ctx, q); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// exists reports whether a database exists. It fails if the restore may not use or create it.
-func (r *restoreState) exists(ctx context.Context, q *sql.CreateDatabase) (bool, error) {
+// checkTarget reports whether a database exists. It fails if the restore may not use or create it.
+func (r *restoreState) checkTarget(ctx context.Context, q *sql.CreateDatabase) (bool, error) {
 	names, err := r.tool.client.Query(ctx, "SHOW DATABASES")
 	if err != nil {
 		return false, err
@@ -371,10 +371,10 @@ const codeFewDnodes = 0x0334
 
 // create creates a database, unless it exists and the restore may use it.
 func (r *restoreState) create(ctx context.Context, q *sql.CreateDatabase) error {
-	if found, err := r.exists(ctx, q); found || err != nil {
+	if found, err := r.checkTarget(ctx, q); found || err != nil {
 		return err
 	}
-	q.Restored = true // set late: errors from exists print q as the statement for an empty database
+	q.Restored = true // set late: errors from checkTarget print q as the statement for an empty database
 	_, err := r.tool.client.Exec(ctx, q.String())
 	r.created[q.Name] = err == nil
 	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == codeFewDnodes {

@@ -223,7 +223,7 @@ func (t *Tool) saveGroup(ctx context.Context, s backup.Shard, dir string, bases 
 func (t *Tool) linkFromBase(ctx context.Context, dir string, bases []string, g id.Group) error {
 	base := ""
 	for _, b := range bases {
-		if exists(filepath.Join(b, partName(g))) {
+		if exists(filepath.Join(b, vgroupFileName(g))) {
 			base = b
 		}
 	}
@@ -348,7 +348,7 @@ func (t *Tool) fetch(ctx context.Context, s backup.Shard, existing dayIndex, put
 	}
 	defer resp.Close()
 	d := &download{from: bufio.NewReaderSize(resp, 64<<10), existing: existing, known: known, progress: t.progress}
-	err = put(partName(s.Group), func(to io.Writer) (err error) {
+	err = put(vgroupFileName(s.Group), func(to io.Writer) (err error) {
 		d.group, err = copyPart(to, d.from, t.progress)
 		return err
 	})

@@ -22,7 +22,7 @@ import (
 // in source.missing, and continues:
 //
 //	file                  contents                       if it is damaged
-//	whole                 manifest: vgroups and users    findParts looks for vgroup files
+//	whole                 manifest: vgroups and users    findVgroups looks for vgroup files
 //	vgroup-7              tables, and the list of days   salvage reads every day file of vgroup 7
 //	vgroup-7.2026-12-22   rows of one or more days       only the rest of the damaged day is lost
 //
@@ -34,7 +34,7 @@ type source struct {
 	selection Selection
 	stream    io.ReadCloser // nil for a directory
 	dir       string
-	parts     []backup.Part // the wanted vgroups of a directory; nil for a stream
+	vgroups   []backup.Part // the wanted vgroups of a directory; nil for a stream
 	users     []backup.User // of a stream, known only once it has been read
 	missing   []string      // data found missing from the chosen databases so far
 }
@@ -70,12 +70,12 @@ func (t *Tool) open(from string, sel Selection) (*source, error) {
 	}
 	manifest, err := readManifest(s.dir)
 	if err != nil { // salvage the readable vgroups; the caller reports s.missing and fails
-		if manifest.Parts = findParts(s.dir); len(manifest.Parts) > 0 {
+		if manifest.Parts = findVgroups(s.dir); len(manifest.Parts) > 0 {
 			s.missing, err = []string{fmt.Sprintf("the users, and the list of vgroups, so some may be missing: %v", err)}, nil
 		}
 	}
 	s.users = manifest.Users
-	s.parts = slices.DeleteFunc(manifest.Parts, func(p backup.Part) bool { return !sel.includes(p.Shard.Database) })
+	s.vgroups = slices.DeleteFunc(manifest.Parts, func(vgroup backup.Part) bool { return !sel.includes(vgroup.Shard.Database) })
 	s.missing = append(s.missing, missingLines(manifest.Missing, sel)...)
 	return s, err
 }
@@ -87,17 +87,17 @@ func (s *source) close() {
 	}
 }
 
-// findParts returns the vgroups whose files in dir can be read.
-func findParts(dir string) (parts []backup.Part) {
+// findVgroups returns the vgroups whose files in dir can be read.
+func findVgroups(dir string) (vgroups []backup.Part) {
 	files, _ := os.ReadDir(dir) // the caller has an error to report already
 	for _, f := range files {
-		if strings.HasPrefix(f.Name(), partPrefix) && !strings.Contains(f.Name(), ".") {
-			if p, err := readVgroupFile(filepath.Join(dir, f.Name())); err == nil {
-				parts = append(parts, p)
+		if strings.HasPrefix(f.Name(), vgroupFilePrefix) && !strings.Contains(f.Name(), ".") {
+			if vgroup, err := readVgroupFile(filepath.Join(dir, f.Name())); err == nil {
+				vgroups = append(vgroups, vgroup)
 			}
 		}
 	}
-	return parts
+	return vgroups
 }
 
 // readManifest reads the manifest of the backup in dir.
@@ -121,10 +121,10 @@ func readManifest(dir string) (backup.Manifest, error) {
 // KindEnd frame. In a directory it continues past damaged files and adds them to s.missing.
 // In a stream, damage is an error. Small frames of rows are merged.
 func (s *source) walk(visit visitor) error {
-	var part backup.Part
-	joiner := backup.NewJoiner(func(f backup.Frame) error { return visit(f, part) })
-	err := s.walkFrames(func(f backup.Frame, p backup.Part) error {
-		part = p
+	var current backup.Part
+	joiner := backup.NewJoiner(func(f backup.Frame) error { return visit(f, current) })
+	err := s.walkFrames(func(f backup.Frame, vgroup backup.Part) error {
+		current = vgroup
 		return joiner.Add(f)
 	})
 	return cmp.Or(err, joiner.Flush()) // rows before the damage in a stream are visited, too
@@ -134,8 +134,8 @@ func (s *source) walkFrames(visit visitor) error {
 	if s.stream != nil {
 		return s.walkStream(visit)
 	}
-	for _, p := range s.parts {
-		if err := s.walkGroup(p, visit); err != nil {
+	for _, vgroup := range s.vgroups {
+		if err := s.walkGroup(vgroup, visit); err != nil {
 			return err
 		}
 	}
@@ -171,25 +171,25 @@ var errWrongBackup = fmt.Errorf("%w: the file belongs to another backup", backup
 // walkGroup visits one vgroup of a backup directory. listed is its entry in the manifest. If the
 // vgroup's own file is damaged or does not match that entry, it salvages the day files.
 func (s *source) walkGroup(listed backup.Part, visit visitor) error {
-	g := &groupReader{source: s, visit: visit, read: backup.Part{Shard: listed.Shard}}
-	if err := visit(backup.Frame{Kind: backup.KindShard}, g.read); err != nil {
+	g := &groupReader{source: s, visit: visit, totals: backup.Part{Shard: listed.Shard}}
+	if err := visit(backup.Frame{Kind: backup.KindShard}, g.totals); err != nil {
 		return err
 	}
-	name := partName(listed.Shard.Group)
-	head, err := readVgroupFile(filepath.Join(s.dir, name))
-	if err == nil && !bytes.Equal(head.Sum, listed.Sum) {
+	name := vgroupFileName(listed.Shard.Group)
+	stored, err := readVgroupFile(filepath.Join(s.dir, name))
+	if err == nil && !bytes.Equal(stored.Sum, listed.Sum) {
 		err = fmt.Errorf("%s: %w", filepath.Join(s.dir, name), errWrongBackup)
 	}
 	if err != nil {
 		g.recordLoss("the tables without rows, and the list of days", err)
 		err = g.salvage()
 	} else {
-		err = g.readAll(head)
+		err = g.readAll(stored)
 	}
 	if err != nil {
 		return err
 	}
-	return visit(backup.Frame{Kind: backup.KindEnd}, g.read)
+	return visit(backup.Frame{Kind: backup.KindEnd}, g.totals)
 }
 
 // groupReader reads the files of one vgroup. Its methods return the visitor's errors, and
@@ -197,12 +197,12 @@ func (s *source) walkGroup(listed backup.Part, visit visitor) error {
 type groupReader struct {
 	*source // provides dir and selection, and collects the losses in missing
 	visit   visitor
-	read    backup.Part // totals of the files that have been read
+	totals  backup.Part // totals of the files that have been read
 }
 
 // recordLoss records data that could not be read.
 func (g *groupReader) recordLoss(what string, cause error) {
-	g.missing = append(g.missing, fmt.Sprintf("%s, vgroup %d: %s: %v", g.read.Shard.Database, g.read.Shard.Group, what, cause))
+	g.missing = append(g.missing, fmt.Sprintf("%s, vgroup %d: %s: %v", g.totals.Shard.Database, g.totals.Shard.Group, what, cause))
 }
 
 var errNoFile = errors.New("the file is missing")
@@ -211,38 +211,38 @@ var errNoFile = errors.New("the file is missing")
 // Both the days and the files are sorted by date, so one pass finds the days that have no file.
 // For example, if days 1 to 5 are listed and the only file covers 2 to 3, day 1 is recorded as lost
 // before that file is read, and days 4 and 5 after it.
-func (g *groupReader) readAll(head backup.Part) error {
-	g.read.Days, g.read.Tables = head.Days, head.Tables
-	if err := g.visitFile(partName(head.Shard.Group), nil, g.visit); err != nil {
+func (g *groupReader) readAll(vgroup backup.Part) error {
+	g.totals.Days, g.totals.Tables = vgroup.Days, vgroup.Tables
+	if err := g.visitFile(vgroupFileName(vgroup.Shard.Group), nil, g.visit); err != nil {
 		return err
 	}
-	names, err := dayFiles(g.dir, head.Shard.Group)
-	missing, days := cmp.Or(err, errNoFile), head.Days
+	names, err := dayFiles(g.dir, vgroup.Shard.Group)
+	cause, remaining := cmp.Or(err, errNoFile), vgroup.Days
 	for _, name := range names {
-		var before, within []backup.Day
-		before, within, days = cutDays(days, name)
-		g.recordLostDays(before, nil, missing)
-		if !slices.ContainsFunc(within, g.selection.includesDay) {
+		var withoutFile, inFile []backup.Day
+		withoutFile, inFile, remaining = cutDays(remaining, name)
+		g.recordLostDays(withoutFile, nil, cause)
+		if !slices.ContainsFunc(inFile, g.selection.includesDay) {
 			continue
 		}
-		if err := g.visitFile(name, within, g.visit); err != nil {
+		if err := g.visitFile(name, inFile, g.visit); err != nil {
 			return err
 		}
 	}
-	g.recordLostDays(days, nil, missing)
+	g.recordLostDays(remaining, nil, cause)
 	return nil
 }
 
 // recordLostDays records the selected days that were not read to their end, and reports whether
 // there are any. progress tells how much of each day was read; Sum is set only for a complete day.
-func (g *groupReader) recordLostDays(days []backup.Day, read map[backup.Day]backup.Part, cause error) bool {
-	days = slices.DeleteFunc(slices.Clone(days), func(d backup.Day) bool { return read[d].Sum != nil || !g.selection.includesDay(d) })
-	var lost, all uint64
+func (g *groupReader) recordLostDays(days []backup.Day, progress map[backup.Day]backup.Part, cause error) bool {
+	days = slices.DeleteFunc(slices.Clone(days), func(d backup.Day) bool { return progress[d].Sum != nil || !g.selection.includesDay(d) })
+	var lostRows, totalRows uint64
 	for _, d := range days {
-		lost, all = lost+d.Rows-min(read[d].Rows, d.Rows), all+d.Rows
+		lostRows, totalRows = lostRows+d.Rows-min(progress[d].Rows, d.Rows), totalRows+d.Rows
 	}
 	if len(days) > 0 {
-		g.recordLoss(fmt.Sprintf("lost %s of %s rows of %s", formatCount(lost), formatCount(all), dayRange(days, " to ")), cause)
+		g.recordLoss(fmt.Sprintf("lost %s of %s rows of %s", formatCount(lostRows), formatCount(totalRows), dayRange(days, " to ")), cause)
 	}
 	return len(days) > 0
 }
@@ -250,12 +250,12 @@ func (g *groupReader) recordLostDays(days []backup.Day, read map[backup.Day]back
 // salvage reads the days of a vgroup whose own file is damaged. Each table in a day carries
 // its columns and tags, which define its super table.
 func (g *groupReader) salvage() error {
-	names, err := dayFiles(g.dir, g.read.Shard.Group)
+	names, err := dayFiles(g.dir, g.totals.Shard.Group)
 	if err != nil {
 		g.recordLoss("all rows", err)
 	}
 	defined := map[string]bool{"": true} // super tables visited so far; a normal table needs none
-	define := func(f backup.Frame, p backup.Part) error {
+	defineAndVisit := func(f backup.Frame, vgroup backup.Part) error {
 		tables, err := f.Tables()
 		if err != nil {
 			return err
@@ -266,14 +266,14 @@ func (g *groupReader) salvage() error {
 			}
 			defined[t.Stable] = true
 			stable := backup.Stable{Name: t.Stable, Columns: t.Columns(), Tags: t.Tags}
-			if err := g.visit(stable.Frame(), p); err != nil {
+			if err := g.visit(stable.Frame(), vgroup); err != nil {
 				return err
 			}
 		}
-		return g.visit(f, p)
+		return g.visit(f, vgroup)
 	}
 	for _, name := range names {
-		if err := g.visitFile(name, nil, define); err != nil {
+		if err := g.visitFile(name, nil, defineAndVisit); err != nil {
 			return err
 		}
 	}
@@ -285,28 +285,28 @@ func (g *groupReader) salvage() error {
 //
 // wantDays lists the days that the file must hold. Only the selected ones among them are visited.
 // If wantDays is nil, as for the vgroup's own file and during salvage, the whole file is visited.
-func (g *groupReader) visitFile(name string, want []backup.Day, visit visitor) error {
-	read := map[backup.Day]backup.Part{}
-	damage, err := scanFile(filepath.Join(g.dir, name), func(f backup.Frame, p backup.Part, _ int64) error {
-		if want != nil && (!slices.Contains(want, p.Day) || !g.selection.includesDay(p.Day)) {
+func (g *groupReader) visitFile(name string, wantDays []backup.Day, visit visitor) error {
+	progress := map[backup.Day]backup.Part{}
+	damage, err := scanFile(filepath.Join(g.dir, name), func(f backup.Frame, day backup.Part, _ int64) error {
+		if wantDays != nil && (!slices.Contains(wantDays, day.Day) || !g.selection.includesDay(day.Day)) {
 			return nil
 		}
-		was := read[p.Day] // the counts are cumulative, so add only the increase
-		read[p.Day] = p
-		g.read = g.read.AddDay(backup.Part{Rows: p.Rows - was.Rows, Bytes: p.Bytes - was.Bytes})
+		previous := progress[day.Day] // the counts are cumulative, so add only the increase
+		progress[day.Day] = day
+		g.totals = g.totals.AddDay(backup.Part{Rows: day.Rows - previous.Rows, Bytes: day.Bytes - previous.Bytes})
 		if f.Kind != backup.KindStable && f.Kind != backup.KindTables {
 			return nil
 		}
-		return visit(f, g.read)
+		return visit(f, g.totals)
 	})
 	if err != nil {
 		return err
 	}
-	lost := g.recordLostDays(want, read, cmp.Or(damage, fmt.Errorf("%s: %w", name, errWrongBackup)))
-	unchosen := func(d backup.Day) bool { return !g.selection.includesDay(d) }
+	lost := g.recordLostDays(wantDays, progress, cmp.Or(damage, fmt.Errorf("%s: %w", name, errWrongBackup)))
+	unselected := func(d backup.Day) bool { return !g.selection.includesDay(d) }
 	// Report damage that no lost day accounts for, unless it may lie in a day that was not
 	// selected.
-	if damage != nil && !lost && !slices.ContainsFunc(want, unchosen) {
+	if damage != nil && !lost && !slices.ContainsFunc(wantDays, unselected) {
 		g.recordLoss("a part of a file", damage)
 	}
 	return nil

@@ -62,7 +62,7 @@ func (c *cluster) queryNames(ctx context.Context, statement string) (names []str
 //
 // In the last two cases, planAccount adds statements to s that grant the privileges and drop the
 // pipe's other generated accounts.
-func (opts StartOptions) planAccount(ctx context.Context, s *step, sink *cluster, renew bool) (keys []string, _ error) {
+func (opts StartOptions) planAccount(ctx context.Context, s *step, sink *cluster, renew bool) (options []string, _ error) {
 	isNew := s.user == ""
 	switch {
 	case sink.Config.User != superUser && (isNew || sink.ExplicitUser):
@@ -85,12 +85,12 @@ func (opts StartOptions) planAccount(ctx context.Context, s *step, sink *cluster
 		rand.Read(suffix[:]) // never fails
 		password := rand.Text()
 		name = fmt.Sprintf("%s%x", sql.PipeAccountPrefix(s.source.id, s.name), suffix)
-		keys = credentials(name, password)
+		options = credentials(name, password)
 		s.before = []string{"CREATE USER " + quoted(name) + " PASS " + literal(password) + " SYSINFO 0"}
 	}
 	s.sink, s.before = sink, append(s.before, opts.grantStatements(s.pipe, name, databases)...)
 	s.after = dropUsers(slices.DeleteFunc(accounts, func(old string) bool { return old == name }))
-	return keys, nil
+	return options, nil
 }
 
 // grantStatements returns the statements that grant account the privileges that p needs once opts
@@ -100,19 +100,19 @@ func (opts StartOptions) grantStatements(p pipe, account string, existing []stri
 	grant := func(database string) {
 		statements = append(statements, (&sql.Grant{Privilege: sql.Replication, On: sql.Scope{Database: database}, User: account}).String())
 	}
-	creates, users := opts.All || p.shipsAll(), opts.Users || p.copiesUsers
-	if creates {
+	createsDatabases, importsUsers := opts.All || p.shipsAll(), opts.Users || p.copiesUsers
+	if createsDatabases {
 		grant("") // on all databases
 	} else {
 		for _, name := range union(strings.FieldsFunc(p.databases, func(r rune) bool { return r == ',' }), opts.Databases) {
 			if slices.Contains(existing, name) {
 				grant(name)
 			} else {
-				creates = true
+				createsDatabases = true
 			}
 		}
 	}
-	return append(statements, (&sql.AlterUser{Name: account, Account: sql.Account{CreateDB: &creates, ImportUsers: &users}}).String())
+	return append(statements, (&sql.AlterUser{Name: account, Account: sql.Account{CreateDB: &createsDatabases, ImportUsers: &importsUsers}}).String())
 }
 
 // planAccountRemoval drops the generated accounts of a pipe that is removed, if the command
@@ -144,5 +144,5 @@ func dropUsers(names []string) (statements []string) {
 
 // credentials returns the pipe options for an account. sql.PipeSink would not print the password.
 func credentials(user, password string) []string {
-	return []string{key("sink.user", user), key("sink.password", password)}
+	return []string{pipeOption("sink.user", user), pipeOption("sink.password", password)}
 }

@@ -103,7 +103,7 @@ func (t *Tool) openPairs(ctx context.Context, ids, databases []string) (pairs []
 		}
 		forward, failed := source.pipesTo(ctx, sink)
 		reverse, err := sink.pipesTo(ctx, source)
-		if err = cmp.Or(failed, err, StartOptions{Databases: databases}.findDatabases(ctx, source, sink)); err != nil {
+		if err = cmp.Or(failed, err, StartOptions{Databases: databases}.checkDatabasesExist(ctx, source, sink)); err != nil {
 			return nil, err
 		}
 		pairs = append(pairs, pair{[2]*cluster{source, sink}, slices.Concat(forward, reverse), databases, t.AnyOrder})

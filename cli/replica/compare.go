@@ -134,7 +134,7 @@ func (c *comparison) compareUsers() {
 // wanted[i] is true if the database of side i should also exist on the other side.
 func (c *comparison) compareDatabase(name string, wanted [2]bool) bool {
 	a, b, subject := c.sides[0].databases[name], c.sides[1].databases[name], "database "+name
-	keepApart := "ALTER DATABASE " + quoted(name) + " REPLICATE 0"
+	stopReplicating := "ALTER DATABASE " + quoted(name) + " REPLICATE 0"
 	// Every database has a precision, so an empty one marks the side that lacks the database.
 	switch missingSide := slices.Index([]string{a.precision, b.precision}, ""); {
 	case missingSide >= 0 && c.sides[missingSide].trash[name]:
@@ -143,12 +143,12 @@ func (c *comparison) compareDatabase(name string, wanted [2]bool) bool {
 			verdict = Differs
 		}
 		c.add(verdict, subject, remedy{side: missingSide, statement: "UNDROP DATABASE " + quoted(name)}, "dropped at %s only: dropping a database is not replicated", c.sides[missingSide].host)
-		c.addAlternative(keepApart)
+		c.addAlternative(stopReplicating)
 	case missingSide >= 0 && wanted[1-missingSide]:
 		create := c.sides[1-missingSide].databases[name].createStatement(name, c.sides[missingSide].replicas)
 		// A pipe creates the database itself, unless it was dropped or the account lacks the privilege.
 		c.add(Differs, subject, remedy{missingSide, create, !c.joined}, "missing at %s", c.sides[missingSide].host)
-		c.addAlternative(keepApart)
+		c.addAlternative(stopReplicating)
 	case missingSide >= 0:
 		c.add(Note, subject, remedy{}, "only at %s, and not replicated", c.sides[1-missingSide].host)
 	case wanted == [2]bool{}:
@@ -200,7 +200,7 @@ const maxTables = 10
 //   - Anything else, such as a missing column, may still be delivered by a pipe. It gets the
 //     verdict pending, and at most maxTables such tables are listed.
 func (c *comparison) compareTables(db string, sides [2]definitions, pending Verdict) {
-	named, owner := 0, 1 // owner is the side that may rename a column
+	listed, owner := 0, 1 // owner is the side that may rename a column
 	if c.sides[1].notOwned[db] {
 		owner = 0
 	}
@@ -210,22 +210,22 @@ func (c *comparison) compareTables(db string, sides [2]definitions, pending Verd
 			continue
 		}
 		texts := c.formatBoth(describe(a), describe(b))
-		own := sides[owner][name]
-		clash := slices.IndexFunc(own, func(f field) bool {
+		ownerFields := sides[owner][name]
+		conflictAt := slices.IndexFunc(ownerFields, func(f field) bool {
 			return slices.ContainsFunc(sides[1-owner][name], func(g field) bool { return f.name == g.name && f.kind != g.kind })
 		})
 		switch {
-		case clash >= 0:
+		case conflictAt >= 0:
 			c.conflict = true
-			c.add(Differs, subject, remedy{side: owner, statement: renameStatement(db, name, own[clash])}, "%s: %s has two types", texts, own[clash].name)
+			c.add(Differs, subject, remedy{side: owner, statement: renameStatement(db, name, ownerFields[conflictAt])}, "%s: %s has two types", texts, ownerFields[conflictAt].name)
 		case len(a) == len(b) && !slices.ContainsFunc(a, func(f field) bool { return !slices.Contains(b, f) }):
 			verdict := c.clientVisible()
 			if c.anyOrder {
 				verdict = Note
 			}
 			c.add(verdict, subject, remedy{}, "%s: the order differs, so clients must name their columns; pass --any-order if they do", texts)
-		case named < maxTables:
-			named++
+		case listed < maxTables:
+			listed++
 			c.add(pending, subject, remedy{}, "%s", texts)
 		}
 	}
@@ -316,11 +316,11 @@ func (t traffic) isIdle() bool {
 //
 // A difference is Undecided if the pipes may be about to remove it: a resync is running, or writes
 // were in transit. A resync is proposed only if all pipes are running and idle.
-func (c *comparison) compareContents(db string, has [2]contents, t traffic) (resyncFailed bool) {
-	a, b, subject := has[0], has[1], "rows of "+db
-	f, halted := t.halted()
+func (c *comparison) compareContents(db string, sides [2]contents, t traffic) (resyncFailed bool) {
+	a, b, subject := sides[0], sides[1], "rows of "+db
+	haltedFlow, halted := t.halted()
 	verdict := Differs
-	if halted && f.worst()["status"] == resyncing || !halted && !t.isIdle() {
+	if halted && haltedFlow.worst()["status"] == resyncing || !halted && !t.isIdle() {
 		verdict = Undecided
 	}
 	c.compareTables(db, [2]definitions{a.tables, b.tables}, verdict)
@@ -338,10 +338,10 @@ func (c *comparison) compareContents(db string, has [2]contents, t traffic) (res
 	case a.settled == b.settled && a.recent == b.recent:
 		c.add(Equal, subject, remedy{}, "%s", size(a))
 		if halted {
-			c.add(Note, "pipe "+f.name, remedy{}, "%s", f.describe())
+			c.add(Note, "pipe "+haltedFlow.name, remedy{}, "%s", haltedFlow.describe())
 		}
 	case halted:
-		c.add(verdict, subject, remedy{}, "%s; %s", sizes, f.describe())
+		c.add(verdict, subject, remedy{}, "%s; %s", sizes, haltedFlow.describe())
 	case verdict == Undecided && a.settled == b.settled:
 		c.add(verdict, subject, remedy{}, "the same %d rows up to a minute ago; later ones differ, and may be in transit: check again with writers paused", a.settled.Rows)
 	case verdict == Undecided:

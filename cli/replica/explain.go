@@ -70,45 +70,45 @@ func (p pair) explain(ctx context.Context, c *comparison, db string, pipes [2]st
 // column or rows, a newer DROP or DELETE there must be hiding them. If no pipe leads to the side
 // that lacks them, they were never sent.
 func (c *comparison) explainTables(db string, sides [2]tableSet, pipes [2]string) {
-	own, before := c.ownDataRemedy(db, pipes), len(c.findings)
+	sinkOnlyAdvice, earlierFindings := c.adviceForSinkOnlyData(db, pipes), len(c.findings)
 	for _, name := range keysOf(sides[0].tables, sides[1].tables) {
-		a, inSource := sides[0].tables[name]
-		b, inSink := sides[1].tables[name]
+		source, inSource := sides[0].tables[name]
+		sink, inSink := sides[1].tables[name]
 		table, missingSide := quoted(db)+"."+quoted(name), slices.Index([]bool{inSource, inSink}, false)
-		r, why := remedy{}, ""
-		defined := cmp.Or(a.stable, name) // a child table has the fields of its super table
-		// dropped is the index of a column or tag that the sink lacks despite a pipe to it, or -1.
-		dropped := slices.IndexFunc(sides[0].tables[defined].fields, func(f field) bool {
-			return pipes[0] != "" && !slices.ContainsFunc(sides[1].tables[defined].fields, func(g field) bool { return f.name == g.name })
+		fix, why := remedy{}, ""
+		schemaTable := cmp.Or(source.stable, name) // a child table has the fields of its super table
+		// droppedField is the index of a column or tag that the sink lacks despite a pipe to it, or -1.
+		droppedField := slices.IndexFunc(sides[0].tables[schemaTable].fields, func(f field) bool {
+			return pipes[0] != "" && !slices.ContainsFunc(sides[1].tables[schemaTable].fields, func(g field) bool { return f.name == g.name })
 		})
 		switch {
-		case missingSide >= 0 && a.stable+b.stable != "" && !sides[missingSide].has(a.stable+b.stable): // its super table is reported
+		case missingSide >= 0 && source.stable+sink.stable != "" && !sides[missingSide].has(source.stable+sink.stable): // its super table is reported
 		case missingSide >= 0:
-			r, why = c.explainMissing(table, missingSide, sides[missingSide].trash[name], pipes[1-missingSide] != "", own)
-		case dropped >= 0 && a.stable != "": // its super table is reported
-		case dropped >= 0:
-			why = "the sink has a replicated DROP or RENAME of " + a.fields[dropped].name + " that the source lacks. To clear it, run at the source " +
-				renameStatement(db, name, a.fields[dropped]) + ", and rename it back"
-		case a.rows > b.rows && pipes[0] != "" || b.rows > a.rows && pipes[1] != "":
-			why = c.formatBoth(fmt.Sprint(a.rows, " rows"), fmt.Sprint(b.rows, " rows")) + ": the side with fewer rows has a replicated DELETE that is newer than the missing rows. " +
+			fix, why = c.explainMissing(table, missingSide, sides[missingSide].trash[name], pipes[1-missingSide] != "", sinkOnlyAdvice)
+		case droppedField >= 0 && source.stable != "": // its super table is reported
+		case droppedField >= 0:
+			why = "the sink has a replicated DROP or RENAME of " + source.fields[droppedField].name + " that the source lacks. To clear it, run at the source " +
+				renameStatement(db, name, source.fields[droppedField]) + ", and rename it back"
+		case source.rows > sink.rows && pipes[0] != "" || sink.rows > source.rows && pipes[1] != "":
+			why = c.formatBoth(fmt.Sprint(source.rows, " rows"), fmt.Sprint(sink.rows, " rows")) + ": the side with fewer rows has a replicated DELETE that is newer than the missing rows. " +
 				"Export the missing rows and insert them again"
-		case a.rows != b.rows:
-			why = c.formatBoth(fmt.Sprint(a.rows, " rows"), fmt.Sprint(b.rows, " rows")) + ": the sink has rows that the source lacks; " + own
-		case a.tags != b.tags:
-			why = c.formatBoth("tags ("+a.tags+")", "("+b.tags+")") + ": the sink's tags are newer. Set the right values at the source with ALTER TABLE " + table + " SET TAG"
+		case source.rows != sink.rows:
+			why = c.formatBoth(fmt.Sprint(source.rows, " rows"), fmt.Sprint(sink.rows, " rows")) + ": the sink has rows that the source lacks; " + sinkOnlyAdvice
+		case source.tags != sink.tags:
+			why = c.formatBoth("tags ("+source.tags+")", "("+sink.tags+")") + ": the sink's tags are newer. Set the right values at the source with ALTER TABLE " + table + " SET TAG"
 		}
-		if why != "" && len(c.findings) < before+maxTables {
-			c.add(Differs, "table "+db+"."+name, r, "%s", why)
+		if why != "" && len(c.findings) < earlierFindings+maxTables {
+			c.add(Differs, "table "+db+"."+name, fix, "%s", why)
 		}
 	}
-	if len(c.findings) == before {
+	if len(c.findings) == earlierFindings {
 		c.add(Differs, "rows of "+db, remedy{}, "all tables have the same tags and numbers of rows, so the sink has newer values or columns of its own, "+
-			"or a replicated DROP COLUMN that the source lacks (checksums do not identify the table); %s", own)
+			"or a replicated DROP COLUMN that the source lacks (checksums do not identify the table); %s", sinkOnlyAdvice)
 	}
 }
 
-// ownDataRemedy returns advice for data that only the sink has.
-func (c *comparison) ownDataRemedy(db string, pipes [2]string) string {
+// adviceForSinkOnlyData returns advice for data that only the sink has.
+func (c *comparison) adviceForSinkOnlyData(db string, pipes [2]string) string {
 	const merge = "there is no reverse pipe, and --fix removes nothing. If the sink is right, merge both sides with tnode replica start --both. If the source is right, "
 	switch {
 	case pipes[1] != "":
@@ -124,13 +124,13 @@ func (s tableSet) has(table string) bool {
 	return ok
 }
 
-// explainMissing explains why a side lacks a table. shipped is true if a pipe leads to that side.
-// own is the advice to give if none does.
-func (c *comparison) explainMissing(table string, side int, inTrash, shipped bool, own string) (remedy, string) {
+// explainMissing explains why a side lacks a table. hasPipe is true if a pipe leads to that side.
+// sinkOnlyAdvice is the advice to give if none does.
+func (c *comparison) explainMissing(table string, side int, inTrash, hasPipe bool, sinkOnlyAdvice string) (remedy, string) {
 	here, other := c.sides[side].host, c.sides[1-side].host
 	switch {
-	case !shipped:
-		return remedy{}, "only at " + other + ": " + own
+	case !hasPipe:
+		return remedy{}, "only at " + other + ": " + sinkOnlyAdvice
 	case inTrash:
 		return remedy{side: side, statement: "UNDROP TABLE " + table}, "in the trash at " + here + ", and a resync does not undo a replicated DROP"
 	}

@@ -18,10 +18,10 @@ import (
 // This file implements tnode replica start, which makes a pipe replicate databases from a source
 // cluster to a sink cluster. The arguments select the planner:
 //
-//	start -f a -t b db          planJoin creates or updates the pipe from a to b
-//	start -f a -t b --both db   planJoin does the same for the pipe from b to a as well
-//	start -i maple db           planAddition adds db to the existing pipe maple
-//	start -i maple --both db    planAddition adds db to its reverse pipe as well
+//	start -f a -t b db          planBySink creates or updates the pipe from a to b
+//	start -f a -t b --both db   planBySink does the same for the pipe from b to a as well
+//	start -i maple db           planByID adds db to the existing pipe maple
+//	start -i maple --both db    planByID adds db to its reverse pipe as well
 //
 // Start then proceeds in three stages:
 //
@@ -44,9 +44,9 @@ type StartOptions struct {
 
 // Start creates a pipe or extends the existing one. It is idempotent.
 func (t *Tool) Start(ctx context.Context, opts StartOptions) error {
-	plan := t.planJoin
+	plan := t.planBySink
 	if len(t.Sink.Hosts) == 0 {
-		plan = t.planAddition
+		plan = t.planByID
 	}
 	steps, err := plan(ctx, opts)
 	if err != nil {
@@ -66,8 +66,8 @@ func (t *Tool) Start(ctx context.Context, opts StartOptions) error {
 		return err
 	}
 	for _, p := range pipes {
-		all := opts.All || p.shipsAll() || p.databases == "" && len(opts.Databases) == 0
-		if sink := t.openedSink(p); sink != nil && (opts.Users || p.copiesUsers) && !p.awaitUsers(ctx, sink, all) {
+		shipsAll := opts.All || p.shipsAll() || p.databases == "" && len(opts.Databases) == 0
+		if sink := t.openedSink(p); sink != nil && (opts.Users || p.copiesUsers) && !p.awaitUsers(ctx, sink, shipsAll) {
 			fmt.Fprintf(t.Log, "%s still lacks some users or grants, or they could not be compared: tnode replica check lists them.\n", sink.name)
 		}
 	}
@@ -83,48 +83,50 @@ const usersTimeout = 12 * time.Second
 //
 // A grant can arrive later than the rows: its database must first be created at the sink, and the
 // pipe must then send its users again. A grant that was revoked at the sink never arrives.
-func (p pipe) awaitUsers(ctx context.Context, sink *cluster, all bool) bool {
+func (p pipe) awaitUsers(ctx context.Context, sink *cluster, shipsAll bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, usersTimeout)
 	defer cancel()
-	want, err := p.source.readInventory(ctx)
-	maps.DeleteFunc(want.grants, func(g grant, _ bool) bool { return !want.shipped[g.on.Database] && (g.on.Database != "" || !all) })
+	awaited, err := p.source.readInventory(ctx)
+	maps.DeleteFunc(awaited.grants, func(g grant, _ bool) bool {
+		return !awaited.shipped[g.on.Database] && (g.on.Database != "" || !shipsAll)
+	})
 	for ; err == nil; err = loop.Pause(ctx, pollInterval) {
-		have, err := sink.readInventory(ctx)
+		atSink, err := sink.readInventory(ctx)
 		if err != nil {
 			return false
 		}
-		maps.DeleteFunc(want.users, func(name, _ string) bool { return have.users[name] != "" })
-		maps.DeleteFunc(want.grants, func(g grant, _ bool) bool { return have.hasGrant(g) })
-		if len(want.users)+len(want.grants) == 0 {
+		maps.DeleteFunc(awaited.users, func(name, _ string) bool { return atSink.users[name] != "" })
+		maps.DeleteFunc(awaited.grants, func(g grant, _ bool) bool { return atSink.hasGrant(g) })
+		if len(awaited.users)+len(awaited.grants) == 0 {
 			return true
 		}
 	}
 	return false
 }
 
-// planAddition plans the changes to a pipe that is named only by its ID. The sink may be
+// planByID plans the changes to a pipe that is named only by its ID. The sink may be
 // unreachable, unless the pipe's generated account must be replaced or needs more privileges.
-func (t *Tool) planAddition(ctx context.Context, opts StartOptions) (steps []step, _ error) {
+func (t *Tool) planByID(ctx context.Context, opts StartOptions) (steps []step, _ error) {
 	pipes, err := t.choose(ctx, []string{opts.ID})
 	if err != nil {
 		return nil, err
 	}
 	var clusters []*cluster
 	for i, p := range pipes {
-		s := step{pipe: p, result: "started", statements: opts.additions(p.name)}
-		keys, err := t.additionKeys(ctx, opts, &s, i == 0 && t.Sink.ExplicitUser)
+		s := step{pipe: p, result: "started", statements: opts.extendStatements(p.name)}
+		options, err := t.planAccountChange(ctx, opts, &s, i == 0 && t.Sink.ExplicitUser)
 		if err != nil {
 			return nil, err
 		}
-		if len(keys) > 0 {
-			s.statements = slices.Insert(s.statements, 0, modifySink(p.name, keys...))
+		if len(options) > 0 {
+			s.statements = slices.Insert(s.statements, 0, modifySink(p.name, options...))
 		}
 		steps, clusters = append(steps, s), append(clusters, p.source)
 	}
-	return steps, opts.findDatabases(ctx, clusters...)
+	return steps, opts.checkDatabasesExist(ctx, clusters...)
 }
 
-// additionKeys plans the account of a pipe that is named by its ID. explicitUser is true if
+// planAccountChange plans the account of a pipe that is named by its ID. explicitUser is true if
 // --sink-user applies to this pipe. There are three cases:
 //
 //   - --sink-user names an ordinary user: the pipe switches to that user.
@@ -133,7 +135,7 @@ func (t *Tool) planAddition(ctx context.Context, opts StartOptions) (steps []ste
 //   - Otherwise nothing changes, and the sink is not contacted.
 //
 // It returns the options for ALTER PIPE ... MODIFY SINK, or none if the credentials stay the same.
-func (t *Tool) additionKeys(ctx context.Context, opts StartOptions, s *step, explicitUser bool) (keys []string, err error) {
+func (t *Tool) planAccountChange(ctx context.Context, opts StartOptions, s *step, explicitUser bool) (options []string, err error) {
 	if explicitUser && t.Sink.Config.User != superUser {
 		s.abandonsAccount = s.user != t.Sink.Config.User
 		access, err := t.Sink.forPipe(s.pipe)
@@ -148,15 +150,15 @@ func (t *Tool) additionKeys(ctx context.Context, opts StartOptions, s *step, exp
 			return nil, fmt.Errorf("change the account of pipe %s: %w", s.name, err)
 		}
 	}
-	if keys, err = opts.planAccount(ctx, s, sink, false); len(keys) > 0 {
-		keys = sink.withCA(keys)
+	if options, err = opts.planAccount(ctx, s, sink, false); len(options) > 0 {
+		options = sink.withCA(options)
 	}
-	return keys, err
+	return options, err
 }
 
-// planJoin plans the pipes between the source and the named sink. It queries both clusters and
+// planBySink plans the pipes between the source and the named sink. It queries both clusters and
 // changes nothing.
-func (t *Tool) planJoin(ctx context.Context, opts StartOptions) ([]step, error) {
+func (t *Tool) planBySink(ctx context.Context, opts StartOptions) ([]step, error) {
 	source, sourcePipes, err := t.outgoingPipes(ctx)
 	if err != nil {
 		return nil, err
@@ -180,13 +182,13 @@ func (t *Tool) planJoin(ctx context.Context, opts StartOptions) ([]step, error) 
 		return nil, err
 	}
 	if !t.Both {
-		return []step{forward}, opts.findDatabases(ctx, source)
+		return []step{forward}, opts.checkDatabasesExist(ctx, source)
 	}
 	if !slices.Contains(namesOf(sinkPipes), forward.name) {
 		newName = forward.name // give both directions the same name
 	}
 	reverse, err := opts.planDirection(ctx, sink, t.discoverAndLog(ctx, source), sinkPipes, newName)
-	return []step{forward, reverse}, cmp.Or(err, opts.findDatabases(ctx, source, sink))
+	return []step{forward, reverse}, cmp.Or(err, opts.checkDatabasesExist(ctx, source, sink))
 }
 
 // discoverAndLog calls c.discoverHosts, logs the hosts that did not respond, and returns c.
@@ -203,22 +205,22 @@ func (t *Tool) discoverAndLog(ctx context.Context, c *cluster) *cluster {
 //
 // It updates the pipe named opts.ID, or else an existing pipe to the same sink. If there is
 // neither, it creates one.
-func (opts StartOptions) planDirection(ctx context.Context, from, to *cluster, have []pipe, newName string) (step, error) {
-	i := slices.IndexFunc(have, func(p pipe) bool { return p.name == opts.ID })
+func (opts StartOptions) planDirection(ctx context.Context, from, to *cluster, existing []pipe, newName string) (step, error) {
+	i := slices.IndexFunc(existing, func(p pipe) bool { return p.name == opts.ID })
 	// A sink that was reinstalled at a new address is indistinguishable from another cluster.
 	// So a pipe moves to an unknown sink only with --sink-user, and only while it is not
 	// replicating.
-	if i >= 0 && !have[i].hasSink(to) && (!to.ExplicitUser || have[i].status == running || have[i].status == resyncing) {
+	if i >= 0 && !existing[i].hasSink(to) && (!to.ExplicitUser || existing[i].status == running || existing[i].status == resyncing) {
 		return step{}, fmt.Errorf("pipe %s at %s already has the sink %s: choose another id. If this cluster replaces that one, add --sink-user root; the pipe must be interrupted or stopped",
-			opts.ID, from.name, strings.Join(have[i].urls, ","))
+			opts.ID, from.name, strings.Join(existing[i].urls, ","))
 	}
 	if i < 0 {
-		i = slices.IndexFunc(have, func(p pipe) bool { return p.hasSink(to) })
+		i = slices.IndexFunc(existing, func(p pipe) bool { return p.hasSink(to) })
 	}
 	if i < 0 {
 		return opts.planNewPipe(ctx, pipe{source: from, name: cmp.Or(opts.ID, newName), urls: to.pipeURLs}, to)
 	}
-	s := step{pipe: have[i], result: "started"}
+	s := step{pipe: existing[i], result: "started"}
 	// Remove the addresses that are not known to belong to the sink: another machine may have them
 	// by now, and must not get a password. The rest keep their order, so that a repeated command
 	// changes nothing.
@@ -226,8 +228,8 @@ func (opts StartOptions) planDirection(ctx context.Context, from, to *cluster, h
 	s.urls = union(slices.DeleteFunc(slices.Clone(s.urls), stale), to.pipeURLs)
 	// ALTER PIPE requires the password again if the hosts or the CA change. The tool does not keep
 	// generated passwords, so it must then generate a new account.
-	keys, err := opts.planAccount(ctx, &s, to, to.CA != "" || !slices.Equal(s.urls, have[i].urls))
-	s.statements = append([]string{modifySink(s.name, to.withCA(append(keys, urlsKey(s.urls)))...)}, opts.additions(s.name)...)
+	options, err := opts.planAccount(ctx, &s, to, to.CA != "" || !slices.Equal(s.urls, existing[i].urls))
+	s.statements = append([]string{modifySink(s.name, to.withCA(append(options, urlsOption(s.urls)))...)}, opts.extendStatements(s.name)...)
 	return s, err
 }
 
@@ -235,15 +237,15 @@ func (opts StartOptions) planDirection(ctx context.Context, from, to *cluster, h
 func (opts StartOptions) planNewPipe(ctx context.Context, p pipe, to *cluster) (step, error) {
 	s := step{pipe: p, result: "created"}
 	opts.All = len(opts.Databases) == 0
-	keys, err := opts.planAccount(ctx, &s, to, true)
-	source := key("source.databases", cmp.Or(quoted(opts.Databases...), "*")) + ", " + key("source.users", fmt.Sprint(opts.Users))
-	sink := strings.Join(to.withCA(append(keys, urlsKey(p.urls))), ", ")
+	options, err := opts.planAccount(ctx, &s, to, true)
+	source := pipeOption("source.databases", cmp.Or(quoted(opts.Databases...), "*")) + ", " + pipeOption("source.users", fmt.Sprint(opts.Users))
+	sink := strings.Join(to.withCA(append(options, urlsOption(p.urls))), ", ")
 	s.statements = []string{fmt.Sprintf("CREATE PIPE %s WITH SOURCE (%s) WITH SINK (%s)", quoted(p.name), source, sink)}
 	return s, err
 }
 
-// additions returns the statements that extend and start an existing pipe.
-func (opts StartOptions) additions(name string) (statements []string) {
+// extendStatements returns the statements that extend and start an existing pipe.
+func (opts StartOptions) extendStatements(name string) (statements []string) {
 	if len(opts.Databases) > 0 || opts.All {
 		statements = append(statements, (&sql.AlterPipe{Name: name, Add: append([]string(nil), opts.Databases...), AddAll: len(opts.Databases) == 0}).String())
 	}
@@ -253,9 +255,9 @@ func (opts StartOptions) additions(name string) (statements []string) {
 	return append(statements, (&sql.SwitchPipe{Name: name, Databases: opts.Databases}).String())
 }
 
-// findDatabases returns an error if a database in opts exists in none of the clusters. A mistyped
+// checkDatabasesExist returns an error if a database in opts exists in none of the clusters. A mistyped
 // name would otherwise create a pipe that ships nothing.
-func (opts StartOptions) findDatabases(ctx context.Context, in ...*cluster) error {
+func (opts StartOptions) checkDatabasesExist(ctx context.Context, in ...*cluster) error {
 	missing := slices.Clone(opts.Databases)
 	for _, c := range in {
 		existing, err := c.queryNames(ctx, "SHOW DATABASES")
@@ -270,24 +272,24 @@ func (opts StartOptions) findDatabases(ctx context.Context, in ...*cluster) erro
 	return nil
 }
 
-// key formats a pipe option as 'name'='value'.
-func key(name, value string) string { return "'" + name + "'=" + literal(value) }
+// pipeOption formats a pipe option as 'name'='value'.
+func pipeOption(name, value string) string { return "'" + name + "'=" + literal(value) }
 
 // literal returns text as an SQL string literal.
 func literal(text string) string { return sql.Value{Type: sql.TypeVarchar, Text: text}.SQL() }
 
-func urlsKey(urls []string) string { return key("sink.node-urls", strings.Join(urls, ",")) }
+func urlsOption(urls []string) string { return pipeOption("sink.node-urls", strings.Join(urls, ",")) }
 
 // withCA appends the option sink.ssl.ca to options, if the operator gave CA certificates.
-func (a Access) withCA(keys []string) []string {
+func (a Access) withCA(options []string) []string {
 	if a.CA != "" {
-		keys = append(keys, key("sink.ssl.ca", a.CA))
+		options = append(options, pipeOption("sink.ssl.ca", a.CA))
 	}
-	return keys
+	return options
 }
 
-func modifySink(name string, keys ...string) string {
-	return "ALTER PIPE " + quoted(name) + " MODIFY SINK (" + strings.Join(keys, ", ") + ")"
+func modifySink(name string, options ...string) string {
+	return "ALTER PIPE " + quoted(name) + " MODIFY SINK (" + strings.Join(options, ", ") + ")"
 }
 
 // pipeNames are the generated pipe names. They outnumber the pipes that two clusters can have, and

@@ -109,19 +109,19 @@ func recoverHost(ctx context.Context, r *recovery.StoppedHost, confirmed confirm
 	if len(names) == 0 {
 		return errors.New("this is the only data host, so no recovery is needed; start it")
 	}
-	lost := strings.Join(names, ", ")
+	lostHosts := strings.Join(names, ", ")
 	losses, err := r.Losses(ctx)
 	if errors.Is(err, recovery.ErrNoArbitrator) && !confirmed.overrides.ArbitratorLost {
-		return noArbitrator(err, lost)
+		return noArbitrator(err, lostHosts)
 	} else if err != nil && !errors.Is(err, recovery.ErrNoArbitrator) {
 		return err
 	}
-	fmt.Fprintf(out, "dnode %d will continue alone. To be abandoned permanently: %s.\n\n", r.Dnode(), lost)
+	fmt.Fprintf(out, "dnode %d will continue alone. To be abandoned permanently: %s.\n\n", r.Dnode(), lostHosts)
 	printLosses(out, losses)
-	if err := confirmed.confirm(ctx, "abandon "+lost, out); err != nil {
+	if err := confirmed.confirm(ctx, "abandon "+lostHosts, out); err != nil {
 		return err
 	}
-	if err := fence(ctx, r, confirmed, lost, out); err != nil {
+	if err := requestPermission(ctx, r, confirmed, lostHosts, out); err != nil {
 		return err
 	}
 	if err := r.Rewrite(time.Now()); err != nil {
@@ -138,9 +138,9 @@ The arbitrator rejoins automatically once there are two data hosts.
 	return nil
 }
 
-// fence obtains the arbitrator's permission to serve alone. If another host has continued without
-// this one, the operator must explicitly confirm that it is lost too.
-func fence(ctx context.Context, r *recovery.StoppedHost, confirmed confirmations, lost string, out io.Writer) error {
+// requestPermission obtains the arbitrator's permission to serve alone. If another host has
+// continued without this one, the operator must explicitly confirm that it is lost too.
+func requestPermission(ctx context.Context, r *recovery.StoppedHost, confirmed confirmations, lost string, out io.Writer) error {
 	fmt.Fprintln(out, "\nRequesting the arbitrator's permission to continue alone. It checks for other hosts for a few seconds.")
 	err := r.Fence(ctx, confirmed.overrides)
 	switch superseded := errors.Is(err, recovery.ErrSuperseded); {
