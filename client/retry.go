@@ -89,7 +89,8 @@ func (s *retryState) recordFailure(ctx context.Context, host string, err error) 
 	if s.bestErr == nil || ctx.Err() == nil {
 		s.bestErr = err // prefer an earlier error to the expiry of ctx
 	}
-	s.reached, s.mayHaveRun = s.reached || !dialFailed(err), s.mayHaveRun || mayHaveRun(err)
+	s.reached = s.reached || !dialFailed(err)
+	s.mayHaveRun = s.mayHaveRun || mayHaveRun(err)
 	if s.exhausted() {
 		return s.finalError(), true
 	}

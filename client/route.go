@@ -46,7 +46,7 @@ func (r *route) current() (endPoint string, pos *position) {
 // and a host of this one only timed out, it also returns that host, to be pinged before the switch.
 func (r *route) after(pos *position, timedOut bool) (_ *position, suspect string) {
 	hosts := r.clusters[pos.cluster]
-	next := &position{pos.cluster, (pos.host + 1) % len(hosts), pos.failed + 1, pos.timedOutHost}
+	next := &position{cluster: pos.cluster, host: (pos.host + 1) % len(hosts), failed: pos.failed + 1, timedOutHost: pos.timedOutHost}
 	if timedOut {
 		next.timedOutHost = hosts[pos.host]
 	}
@@ -73,7 +73,7 @@ func (c *Client) advanceRoute(ctx context.Context, r *route, pos *position, err 
 	// never fail over from a frozen cluster.
 	go func() {
 		unresponsive := c.Ping(context.WithoutCancel(ctx), suspect) != nil
-		stay := position{pos.cluster, slices.Index(r.clusters[pos.cluster], suspect), pos.failed, ""}
+		stay := position{cluster: pos.cluster, host: slices.Index(r.clusters[pos.cluster], suspect), failed: pos.failed}
 		if unresponsive {
 			r.at.CompareAndSwap(pos, next)
 		} else if stay != *pos {

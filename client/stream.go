@@ -159,13 +159,15 @@ func (c *Client) transfer(ctx context.Context, method, path string, body []byte,
 		if isServerErr {
 			refusal = err
 		}
-		switch elapsed := time.Since(began); {
-		case ctx.Err() != nil, isServerErr && !serverErr.Temporary() && (serverErr.Code != codeNoVgroup || endOfRound):
-			// The error is final. A missing vgroup is final only once every host has been asked.
+		elapsed := time.Since(began)
+		// Another host may have a missing vgroup, so that error is final only once all were asked.
+		final := isServerErr && !serverErr.Temporary() && (serverErr.Code != codeNoVgroup || endOfRound)
+		staysUnreachable := endOfRound && elapsed > c.config.Unreachable && dialFailed(err)
+		postOnceRefused := endOfRound && !keepRetrying && refusal != nil
+		switch {
+		case ctx.Err() != nil, final:
 			return nil, err
-		case elapsed > c.config.Timeout, endOfRound && elapsed > c.config.Unreachable && dialFailed(err), endOfRound && !keepRetrying && refusal != nil:
-			// Give up: the time is over, the hosts stay unreachable, or PostOnce has tried them
-			// all.
+		case elapsed > c.config.Timeout, staysUnreachable, postOnceRefused:
 			return nil, cmp.Or(refusal, err)
 		}
 		c.advanceRoute(ctx, c.primary, at, err)

@@ -52,7 +52,8 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 	}
 	err = errors.Join(r.restoreAll(ctx, in), r.wait())
 	stored := r.stored.Load()
-	if err != nil || len(r.failed) > 0 && len(r.ready) == 0 {
+	allDatabasesFailed := len(r.failed) > 0 && len(r.ready) == 0
+	if err != nil || allDatabasesFailed {
 		if len(r.ready) > 0 {
 			flag := "--merge"
 			if sel.Overwrite {
@@ -228,11 +229,13 @@ func (r *restoreState) wait() error {
 // beginVgroup starts a vgroup and creates its database if necessary. If the database cannot be
 // created, all its vgroups are skipped.
 func (r *restoreState) beginVgroup(ctx context.Context, s backup.Shard) error {
-	if r.skip = !r.selection.includes(s.Database) || r.failed[s.Database] != nil; r.skip {
+	r.skip = !r.selection.includes(s.Database) || r.failed[s.Database] != nil
+	if r.skip {
 		return nil
 	}
 	// --as allows only one database. In a stream, a second one is not known until it arrives.
-	if r.selection.As != "" && (len(r.failed) > 0 || len(r.vgroups) > 0 && r.vgroups[0].Shard.Database != s.Database) {
+	isSecondDatabase := len(r.failed) > 0 || len(r.vgroups) > 0 && r.vgroups[0].Shard.Database != s.Database
+	if r.selection.As != "" && isSecondDatabase {
 		return errMultipleDatabases
 	}
 	q, err := r.selection.target(s)

@@ -70,7 +70,8 @@ func (t *Tool) open(from string, sel Selection) (*source, error) {
 	}
 	manifest, err := readManifest(s.dir)
 	if err != nil { // salvage the readable vgroups; the caller reports s.missing and fails
-		if manifest.Parts = findVgroups(s.dir); len(manifest.Parts) > 0 {
+		manifest.Parts = findVgroups(s.dir)
+		if len(manifest.Parts) > 0 {
 			s.missing, err = []string{fmt.Sprintf("the users, and the list of vgroups, so some may be missing: %v", err)}, nil
 		}
 	}
@@ -239,7 +240,8 @@ func (g *groupReader) recordLostDays(days []backup.Day, progress map[backup.Day]
 	days = slices.DeleteFunc(slices.Clone(days), func(d backup.Day) bool { return progress[d].Sum != nil || !g.selection.includesDay(d) })
 	var lostRows, totalRows uint64
 	for _, d := range days {
-		lostRows, totalRows = lostRows+d.Rows-min(progress[d].Rows, d.Rows), totalRows+d.Rows
+		lostRows += d.Rows - min(progress[d].Rows, d.Rows)
+		totalRows += d.Rows
 	}
 	if len(days) > 0 {
 		g.recordLoss(fmt.Sprintf("lost %s of %s rows of %s", formatCount(lostRows), formatCount(totalRows), dayRange(days, " to ")), cause)

@@ -28,7 +28,9 @@ func (p pipe) shipsAll() bool { return strings.HasPrefix(p.databases, "*") }
 
 // needsMorePrivileges reports whether opts may need privileges that the account of p lacks.
 func (opts StartOptions) needsMorePrivileges(p pipe) bool {
-	return opts.Users && !p.copiesUsers || !p.shipsAll() && (opts.All || len(opts.Databases) > 0)
+	addsUsers := opts.Users && !p.copiesUsers
+	addsDatabases := !p.shipsAll() && (opts.All || len(opts.Databases) > 0)
+	return addsUsers || addsDatabases
 }
 
 // accountsAt lists the generated accounts of the pipe at its sink.
@@ -64,11 +66,13 @@ func (c *cluster) queryNames(ctx context.Context, statement string) (names []str
 // pipe's other generated accounts.
 func (opts StartOptions) planAccount(ctx context.Context, s *step, sink *cluster, renew bool) (options []string, _ error) {
 	isNew := s.user == ""
+	asRoot := sink.Config.User == superUser
+	chosenByOperator := !isNew && s.user != superUser && !sql.IsPipeAccount(s.user)
 	switch {
-	case sink.Config.User != superUser && (isNew || sink.ExplicitUser):
+	case !asRoot && (isNew || sink.ExplicitUser):
 		s.abandonsAccount = s.user != sink.Config.User
 		return credentials(sink.Config.User, sink.Config.Password), nil
-	case sink.Config.User != superUser, !isNew && !sink.ExplicitUser && s.user != superUser && !sql.IsPipeAccount(s.user):
+	case !asRoot, chosenByOperator && !sink.ExplicitUser:
 		return nil, nil // the tool cannot manage accounts, or the operator chose this one
 	}
 	accounts, err := s.accountsAt(ctx, sink)

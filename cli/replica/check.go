@@ -130,7 +130,8 @@ func (p pair) compare(ctx context.Context, done []remedy) ([]finding, error) {
 	}
 	// The forward pipes come first, so the first and the last pipe have different sources exactly
 	// if replication runs in both directions.
-	c := &comparison{sides: sides, done: done, joined: len(p.pipes) > 0, anyOrder: p.anyOrder, mirror: len(p.pipes) == 0 || p.pipes[0].source != p.pipes[len(p.pipes)-1].source}
+	bothDirections := len(p.pipes) > 0 && p.pipes[0].source != p.pipes[len(p.pipes)-1].source
+	c := &comparison{sides: sides, done: done, joined: len(p.pipes) > 0, anyOrder: p.anyOrder, mirror: len(p.pipes) == 0 || bothDirections}
 	names := p.databases
 	if len(names) == 0 {
 		names = keysOf(sides[0].databases, sides[1].databases)
@@ -162,7 +163,10 @@ func (p pair) compareDatabase(ctx context.Context, c *comparison, db string) (er
 	for _, f := range t.before {
 		t.pipes[slices.Index(p.sides[:], f.source)] = f.name
 	}
-	if !c.compareDatabase(db, [2]bool{t.pipes[0] != "" || len(p.pipes) == 0, t.pipes[1] != ""}) {
+	// A side's database should exist on the other side if a pipe ships it. Without any pipe, the
+	// sink is expected to have all databases of the source.
+	wanted := [2]bool{t.pipes[0] != "" || len(p.pipes) == 0, t.pipes[1] != ""}
+	if !c.compareDatabase(db, wanted) {
 		return nil
 	}
 	oldest, recent := bounds(time.Now(), c.sides[0].databases[db], c.sides[1].databases[db])

@@ -107,7 +107,7 @@ func (c *comparison) compareUsers() {
 	a, b, before := c.sides[0].users, c.sides[1].users, len(c.findings)
 	for _, name := range keysOf(a, b) {
 		if side := slices.Index([]string{a[name], b[name]}, ""); side >= 0 {
-			create := fmt.Sprintf("CREATE USER %s PASS <password> %s", quoted(name), a[name]+b[name])
+			create := fmt.Sprintf("CREATE USER %s PASS <password> %s", quoted(name), cmp.Or(a[name], b[name]))
 			c.add(c.clientVisible(), "user "+name, remedy{side: side, statement: create}, "missing at %s", c.sides[side].host)
 			c.addAlternative("DROP USER " + quoted(name))
 		} else if a[name] != b[name] {
@@ -147,11 +147,11 @@ func (c *comparison) compareDatabase(name string, wanted [2]bool) bool {
 	case missingSide >= 0 && wanted[1-missingSide]:
 		create := c.sides[1-missingSide].databases[name].createStatement(name, c.sides[missingSide].replicas)
 		// A pipe creates the database itself, unless it was dropped or the account lacks the privilege.
-		c.add(Differs, subject, remedy{missingSide, create, !c.joined}, "missing at %s", c.sides[missingSide].host)
+		c.add(Differs, subject, remedy{side: missingSide, statement: create, safe: !c.joined}, "missing at %s", c.sides[missingSide].host)
 		c.addAlternative(stopReplicating)
 	case missingSide >= 0:
 		c.add(Note, subject, remedy{}, "only at %s, and not replicated", c.sides[1-missingSide].host)
-	case wanted == [2]bool{}:
+	case !wanted[0] && !wanted[1]:
 		c.add(Note, subject, remedy{}, "on both sides, but not replicated, so not compared")
 	case a.precision != b.precision:
 		c.add(Differs, subject, remedy{}, "%s: databases with different precisions cannot be replicated", c.formatBoth(a.options["precision"], b.options["precision"]))
@@ -214,11 +214,12 @@ func (c *comparison) compareTables(db string, sides [2]definitions, pending Verd
 		conflictAt := slices.IndexFunc(ownerFields, func(f field) bool {
 			return slices.ContainsFunc(sides[1-owner][name], func(g field) bool { return f.name == g.name && f.kind != g.kind })
 		})
+		onlyOrderDiffers := len(a) == len(b) && !slices.ContainsFunc(a, func(f field) bool { return !slices.Contains(b, f) })
 		switch {
 		case conflictAt >= 0:
 			c.conflict = true
 			c.add(Differs, subject, remedy{side: owner, statement: renameStatement(db, name, ownerFields[conflictAt])}, "%s: %s has two types", texts, ownerFields[conflictAt].name)
-		case len(a) == len(b) && !slices.ContainsFunc(a, func(f field) bool { return !slices.Contains(b, f) }):
+		case onlyOrderDiffers:
 			verdict := c.clientVisible()
 			if c.anyOrder {
 				verdict = Note
@@ -320,7 +321,9 @@ func (c *comparison) compareContents(db string, sides [2]contents, t traffic) (r
 	a, b, subject := sides[0], sides[1], "rows of "+db
 	haltedFlow, halted := t.halted()
 	verdict := Differs
-	if halted && haltedFlow.worst()["status"] == resyncing || !halted && !t.isIdle() {
+	resyncRunning := halted && haltedFlow.worst()["status"] == resyncing
+	writesInTransit := !halted && !t.isIdle()
+	if resyncRunning || writesInTransit {
 		verdict = Undecided
 	}
 	c.compareTables(db, [2]definitions{a.tables, b.tables}, verdict)
@@ -346,7 +349,7 @@ func (c *comparison) compareContents(db string, sides [2]contents, t traffic) (r
 		c.add(verdict, subject, remedy{}, "the same %d rows up to a minute ago; later ones differ, and may be in transit: check again with writers paused", a.settled.Rows)
 	case verdict == Undecided:
 		c.add(verdict, subject, remedy{}, "%s, while writes were in progress: check again, with writers paused if necessary", sizes)
-	case cmp.Or(t.pipes[:]...) == "":
+	case t.pipes[0] == "" && t.pipes[1] == "":
 		c.add(Note, subject, remedy{}, "%s: tnode replica start --both merges them", sizes)
 	default:
 		return c.proposeResyncs(subject, sizes, t.pipes)
@@ -362,7 +365,8 @@ func (c *comparison) proposeResyncs(subject, sizes string, pipes [2]string) (all
 	}
 	allDone = true
 	for side, name := range pipes {
-		if r := (remedy{side, resyncPrefix + quoted(name), true}); name != "" && !slices.Contains(c.done, r) {
+		r := remedy{side: side, statement: resyncPrefix + quoted(name), safe: true}
+		if name != "" && !slices.Contains(c.done, r) {
 			allDone = false
 			c.add(Differs, subject, r, "%s", sizes)
 		}

@@ -74,22 +74,25 @@ func (c *comparison) explainTables(db string, sides [2]tableSet, pipes [2]string
 	for _, name := range keysOf(sides[0].tables, sides[1].tables) {
 		source, inSource := sides[0].tables[name]
 		sink, inSink := sides[1].tables[name]
-		table, missingSide := quoted(db)+"."+quoted(name), slices.Index([]bool{inSource, inSink}, false)
+		table := quoted(db) + "." + quoted(name)
+		missingSide := slices.Index([]bool{inSource, inSink}, false) // -1 if both sides have the table
 		fix, why := remedy{}, ""
 		schemaTable := cmp.Or(source.stable, name) // a child table has the fields of its super table
 		// droppedField is the index of a column or tag that the sink lacks despite a pipe to it, or -1.
 		droppedField := slices.IndexFunc(sides[0].tables[schemaTable].fields, func(f field) bool {
 			return pipes[0] != "" && !slices.ContainsFunc(sides[1].tables[schemaTable].fields, func(g field) bool { return f.name == g.name })
 		})
+		superTable := cmp.Or(source.stable, sink.stable)
+		lacksRowsDespitePipe := source.rows > sink.rows && pipes[0] != "" || sink.rows > source.rows && pipes[1] != ""
 		switch {
-		case missingSide >= 0 && source.stable+sink.stable != "" && !sides[missingSide].has(source.stable+sink.stable): // its super table is reported
+		case missingSide >= 0 && superTable != "" && !sides[missingSide].has(superTable): // its super table is reported
 		case missingSide >= 0:
 			fix, why = c.explainMissing(table, missingSide, sides[missingSide].trash[name], pipes[1-missingSide] != "", sinkOnlyAdvice)
 		case droppedField >= 0 && source.stable != "": // its super table is reported
 		case droppedField >= 0:
 			why = "the sink has a replicated DROP or RENAME of " + source.fields[droppedField].name + " that the source lacks. To clear it, run at the source " +
 				renameStatement(db, name, source.fields[droppedField]) + ", and rename it back"
-		case source.rows > sink.rows && pipes[0] != "" || sink.rows > source.rows && pipes[1] != "":
+		case lacksRowsDespitePipe:
 			why = c.formatBoth(fmt.Sprint(source.rows, " rows"), fmt.Sprint(sink.rows, " rows")) + ": the side with fewer rows has a replicated DELETE that is newer than the missing rows. " +
 				"Export the missing rows and insert them again"
 		case source.rows != sink.rows:

@@ -55,7 +55,9 @@ func (t *Tool) Start(ctx context.Context, opts StartOptions) error {
 	var pipes []pipe
 	for _, s := range steps {
 		pipes = append(pipes, s.pipe)
-		if len(opts.Databases) == 0 && !opts.All && s.databases != "" && !s.shipsAll() {
+		addsDatabases := len(opts.Databases) > 0 || opts.All
+		hasFixedList := s.databases != "" && !s.shipsAll() // databases is empty for a new pipe
+		if hasFixedList && !addsDatabases {
 			fmt.Fprintf(t.Log, "Pipe %s at %s replicates only %s, as before: --all adds all other databases.\n", s.name, s.source.name, s.databases)
 		}
 	}
@@ -66,8 +68,15 @@ func (t *Tool) Start(ctx context.Context, opts StartOptions) error {
 		return err
 	}
 	for _, p := range pipes {
-		shipsAll := opts.All || p.shipsAll() || p.databases == "" && len(opts.Databases) == 0
-		if sink := t.openedSink(p); sink != nil && (opts.Users || p.copiesUsers) && !p.awaitUsers(ctx, sink, shipsAll) {
+		// p describes the pipe as it was before the steps ran, so combine it with opts.
+		createdForAll := p.databases == "" && len(opts.Databases) == 0
+		shipsAll := opts.All || p.shipsAll() || createdForAll
+		copiesUsers := opts.Users || p.copiesUsers
+		sink := t.openedSink(p)
+		if sink == nil || !copiesUsers {
+			continue
+		}
+		if !p.awaitUsers(ctx, sink, shipsAll) {
 			fmt.Fprintf(t.Log, "%s still lacks some users or grants, or they could not be compared: tnode replica check lists them.\n", sink.name)
 		}
 	}
@@ -88,7 +97,8 @@ func (p pipe) awaitUsers(ctx context.Context, sink *cluster, shipsAll bool) bool
 	defer cancel()
 	awaited, err := p.source.readInventory(ctx)
 	maps.DeleteFunc(awaited.grants, func(g grant, _ bool) bool {
-		return !awaited.shipped[g.on.Database] && (g.on.Database != "" || !shipsAll)
+		copied := awaited.shipped[g.on.Database] || g.on.Database == "" && shipsAll
+		return !copied
 	})
 	for ; err == nil; err = loop.Pause(ctx, pollInterval) {
 		atSink, err := sink.readInventory(ctx)
@@ -114,7 +124,8 @@ func (t *Tool) planByID(ctx context.Context, opts StartOptions) (steps []step, _
 	var clusters []*cluster
 	for i, p := range pipes {
 		s := step{pipe: p, result: "started", statements: opts.extendStatements(p.name)}
-		options, err := t.planAccountChange(ctx, opts, &s, i == 0 && t.Sink.ExplicitUser)
+		explicitUser := i == 0 && t.Sink.ExplicitUser // the later pipes are the reverse ones
+		options, err := t.planAccountChange(ctx, opts, &s, explicitUser)
 		if err != nil {
 			return nil, err
 		}
@@ -141,7 +152,8 @@ func (t *Tool) planAccountChange(ctx context.Context, opts StartOptions, s *step
 		access, err := t.Sink.forPipe(s.pipe)
 		return access.withCA(credentials(access.Config.User, access.Config.Password)), err
 	}
-	if !explicitUser && (!sql.IsPipeAccount(s.user) || !opts.needsMorePrivileges(s.pipe)) {
+	needsGrants := sql.IsPipeAccount(s.user) && opts.needsMorePrivileges(s.pipe)
+	if !explicitUser && !needsGrants {
 		return nil, nil
 	}
 	sink := t.openedSink(s.pipe)
@@ -150,7 +162,8 @@ func (t *Tool) planAccountChange(ctx context.Context, opts StartOptions, s *step
 			return nil, fmt.Errorf("change the account of pipe %s: %w", s.name, err)
 		}
 	}
-	if options, err = opts.planAccount(ctx, s, sink, false); len(options) > 0 {
+	options, err = opts.planAccount(ctx, s, sink, false)
+	if len(options) > 0 {
 		options = sink.withCA(options)
 	}
 	return options, err
@@ -177,7 +190,8 @@ func (t *Tool) planBySink(ctx context.Context, opts StartOptions) ([]step, error
 		}
 	}
 	newName := newPipeName(source.id+sink.id, namesOf(slices.Concat(sourcePipes, sinkPipes)))
-	forward, err := opts.planDirection(ctx, source, t.discoverAndLog(ctx, sink), sourcePipes, newName)
+	t.discoverAndLog(ctx, sink)
+	forward, err := opts.planDirection(ctx, source, sink, sourcePipes, newName)
 	if err != nil {
 		return nil, err
 	}
@@ -187,17 +201,17 @@ func (t *Tool) planBySink(ctx context.Context, opts StartOptions) ([]step, error
 	if !slices.Contains(namesOf(sinkPipes), forward.name) {
 		newName = forward.name // give both directions the same name
 	}
-	reverse, err := opts.planDirection(ctx, sink, t.discoverAndLog(ctx, source), sinkPipes, newName)
+	t.discoverAndLog(ctx, source)
+	reverse, err := opts.planDirection(ctx, sink, source, sinkPipes, newName)
 	return []step{forward, reverse}, cmp.Or(err, opts.checkDatabasesExist(ctx, source, sink))
 }
 
-// discoverAndLog calls c.discoverHosts, logs the hosts that did not respond, and returns c.
-func (t *Tool) discoverAndLog(ctx context.Context, c *cluster) *cluster {
+// discoverAndLog adds the cluster's other hosts to c.pipeURLs, and logs those that did not respond.
+func (t *Tool) discoverAndLog(ctx context.Context, c *cluster) {
 	c.discoverHosts(ctx)
 	for _, host := range c.skippedHosts {
 		fmt.Fprintf(t.Log, "%s is unreachable and was skipped: run this command again when it is reachable.\n", host)
 	}
-	return c
 }
 
 // planDirection plans the pipe for one direction. existing lists the pipes that from already has.
@@ -210,7 +224,9 @@ func (opts StartOptions) planDirection(ctx context.Context, from, to *cluster, e
 	// A sink that was reinstalled at a new address is indistinguishable from another cluster.
 	// So a pipe moves to an unknown sink only with --sink-user, and only while it is not
 	// replicating.
-	if i >= 0 && !existing[i].hasSink(to) && (!to.ExplicitUser || existing[i].status == running || existing[i].status == resyncing) {
+	changesSink := i >= 0 && !existing[i].hasSink(to)
+	replicating := i >= 0 && (existing[i].status == running || existing[i].status == resyncing)
+	if changesSink && (!to.ExplicitUser || replicating) {
 		return step{}, fmt.Errorf("pipe %s at %s already has the sink %s: choose another id. If this cluster replaces that one, add --sink-user root; the pipe must be interrupted or stopped",
 			opts.ID, from.name, strings.Join(existing[i].urls, ","))
 	}
@@ -228,16 +244,20 @@ func (opts StartOptions) planDirection(ctx context.Context, from, to *cluster, e
 	s.urls = union(slices.DeleteFunc(slices.Clone(s.urls), stale), to.pipeURLs)
 	// ALTER PIPE requires the password again if the hosts or the CA change. The tool does not keep
 	// generated passwords, so it must then generate a new account.
-	options, err := opts.planAccount(ctx, &s, to, to.CA != "" || !slices.Equal(s.urls, existing[i].urls))
-	s.statements = append([]string{modifySink(s.name, to.withCA(append(options, urlsOption(s.urls)))...)}, opts.extendStatements(s.name)...)
+	renew := to.CA != "" || !slices.Equal(s.urls, existing[i].urls)
+	options, err := opts.planAccount(ctx, &s, to, renew)
+	options = to.withCA(append(options, urlsOption(s.urls)))
+	s.statements = append([]string{modifySink(s.name, options...)}, opts.extendStatements(s.name)...)
 	return s, err
 }
 
 // planNewPipe returns the step that creates p and, if necessary, its account at the sink to.
 func (opts StartOptions) planNewPipe(ctx context.Context, p pipe, to *cluster) (step, error) {
 	s := step{pipe: p, result: "created"}
-	opts.All = len(opts.Databases) == 0
-	options, err := opts.planAccount(ctx, &s, to, true)
+	// A new pipe without a list of databases ships all, so its account needs the grants of --all.
+	accountOpts := opts
+	accountOpts.All = len(opts.Databases) == 0
+	options, err := accountOpts.planAccount(ctx, &s, to, true)
 	source := pipeOption("source.databases", cmp.Or(quoted(opts.Databases...), "*")) + ", " + pipeOption("source.users", fmt.Sprint(opts.Users))
 	sink := strings.Join(to.withCA(append(options, urlsOption(p.urls))), ", ")
 	s.statements = []string{fmt.Sprintf("CREATE PIPE %s WITH SOURCE (%s) WITH SINK (%s)", quoted(p.name), source, sink)}
