@@ -63,7 +63,14 @@ func (n *notifier) run(ctx context.Context) error {
 }
 
 // sendPending sends the most urgent pending notification of each ledger, and reports whether there
-// was one.
+// was one. It blocks while the command runs. The steps are:
+//
+//  1. Note since when this host has led the mnode.
+//  2. Adopt another leader's list of sent alerts, so as not to repeat them after a failover.
+//  3. If this host has led for alertLeaderDelay, send the next alert of ledger.
+//  4. Send the next alert of leaderlessLedger. While there is a leader, that ledger is given no
+//     alarms, so it only announces that its earlier ones have cleared.
+//  5. Publish ledger for the other hosts.
 func (n *notifier) sendPending(ctx context.Context) bool {
 	now, duty, list := time.Now(), n.duty(), n.alarms()
 	switch leads := duty.Master != 0 && duty.Master == duty.Self; {

@@ -41,16 +41,22 @@ type retainedWAL struct {
 // previous sample. While a stream keeps up the retained WAL does not grow, but it would grow by
 // newBytes if the stream stalled.
 func (r retainedWAL) next(applied id.Index, bytes, newBytes uint64, elapsed time.Duration) retainedWAL {
-	grown := max(newBytes, bytes-min(bytes, r.bytes))
+	grown := max(newBytes, bytes-min(bytes, r.bytes)) // the actual growth, if that is larger
 	r.applied = applied
 	r.bytes = bytes
 	r.samples = min(r.samples+1, growthSamples)
+	// This is the mean of the first growthSamples rates, and an exponential average afterwards.
 	r.bytesPerSecond += (float64(grown)/elapsed.Seconds() - r.bytesPerSecond) / float64(r.samples)
 	return r
 }
 
-// watchRetainedWAL keeps the retention budgets and n.retainedWALs up to date. It does not set the
-// retention pins; the groups get those from their vnodes.
+// watchRetainedWAL runs until ctx ends. Every retentionInterval, it does three things for each
+// replica whose log is pinned by a pipe:
+//
+//  1. It passes the budget to the Raft group, which enforces it by compacting the log.
+//  2. It requests a flush if the pinned entries that are not yet flushed exceed the budget on their
+//     own, because the log can be compacted only up to the last flush.
+//  3. It samples the pinned bytes for n.retainedWALs.
 func (n *Node) watchRetainedWAL(ctx context.Context) error {
 	var before map[id.Group]retainedWAL
 	for last := time.Now(); loop.Pause(ctx, retentionInterval) == nil; last = time.Now() {
@@ -87,6 +93,10 @@ func (n *Node) walBudget(g id.Group) (bytes uint64, known bool) {
 
 // RetentionBudget returns the retention budget that remains on this host for a stream that needs the
 // entries after the given index. It does not block.
+//
+// For example, with a budget of 1,000 MiB, 400 MiB pinned and a growth of 1 MiB/s, LeftBytes is
+// 600 MiB and Time is ten minutes. Time is zero if nothing is written or the budget is unlimited.
+// Both are zero if the entries have already been compacted.
 func (h pipeHost) RetentionBudget(g id.Group, after id.Index) (r pipes.RetentionBudget) {
 	n := h.node
 	r.BudgetBytes, _ = n.walBudget(g)

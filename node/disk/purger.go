@@ -82,6 +82,14 @@ func (p *Purger) Run(ctx context.Context) error {
 
 // purgeDue purges the items that are due. now is the wall clock time, and elapsed is the monotonic
 // time since the previous call.
+//
+// Each item has a countdown, and its leader purges it when that falls below zero. For example, with
+// a dropGrace of three days the countdown starts at apply.MinGrace (24 hours), and runs down to
+// purgeDelay (10 minutes). It stays there until the wall clock reaches item.Until, so the purge
+// comes three days and ten minutes after the DROP. A restart resets the countdown.
+//
+// If disk space is low, purgeDue then purges local items early, even if this host is not their
+// leader: databases before tables, and the oldest first.
 func (p *Purger) purgeDue(ctx context.Context, now time.Time, elapsed time.Duration) {
 	failed := map[string]bool{}
 	purge := func(item TrashItem, level slog.Level, why string) bool {
@@ -128,9 +136,10 @@ func (p *Purger) purgeDue(ctx context.Context, now time.Time, elapsed time.Durat
 	p.waits, p.failing = waits, failed
 }
 
-// countForSpace returns how many items to purge now for disk space; local is the number of candidates. It
-// starts with one and escalates while that does not help. It escalates faster while rows are being
-// rejected, as there is no time for many rounds.
+// countForSpace updates lowFor and purged, and returns how many items to purge now for disk space.
+// It returns zero until space has been low for lowSpaceDelay since the last such purge. The rounds
+// of one shortage purge 1, 2, 4, ... items. They grow faster while rows are being rejected, as there
+// is no time for many rounds.
 func (p *Purger) countForSpace(elapsed time.Duration, local int) int {
 	const escalation = 30 // on a full disk, the rounds purge 1, 31 and 961 items
 	level := p.SpaceLevel()

@@ -60,7 +60,7 @@ func (h *Host) askSecondEP(ctx context.Context) (seeds []string, err error) {
 		case a.Known:
 			h.logLostDirectory(a, h.cfg.SecondEP)
 			return []string{h.cfg.SecondEP}, nil
-		case a.Cluster != 0: // this dnode was dropped
+		case a.Cluster != 0: // secondEp is in a cluster without this endpoint, as after DROP DNODE
 			return []string{h.cfg.SecondEP}, nil
 		case text == "" || h.cfg.NewCluster:
 			return nil, nil
@@ -126,6 +126,13 @@ func (h *Host) finishBootstrap(ctx context.Context) error {
 // awaitArbitrator blocks until the arbitrator has no conflicting cluster, the operator forces a
 // new cluster, or secondEp is in a cluster that this host can join. If waited is true, the caller
 // must check secondEp again.
+//
+// Each round asks the arbitrator about this host's endpoint. The first matching case decides:
+//
+//	no cluster has the endpoint                      bootstrap
+//	--new-cluster is set                             bootstrap
+//	the host that registered it is still running     bootstrap: that host is at another site
+//	that host is silent, or the request has failed   wait: this host may have lost its disk
 func (h *Host) awaitArbitrator(ctx context.Context) (waited bool, err error) {
 	log := loglimit.New(h.log)
 	logged, owner, since := "", lookupResponse{}, time.Time{}
@@ -226,7 +233,7 @@ func (h *Host) awaitOwnName(ctx context.Context) error {
 	for logged := ""; ; {
 		a, err := h.lookup(ctx, h.cfg.EndPoint)
 		switch {
-		case errors.Is(err, peer.ErrSelf), err != nil && logged == "":
+		case errors.Is(err, peer.ErrSelf), err != nil && logged == "": // no other machine has ever answered
 			return nil
 		case err == nil:
 			text := fmt.Sprintf("this host's endpoint %s (fqdn and serverPort) leads to another machine, which runs %s: set fqdn here to this machine's own name, and restart tnode",

@@ -17,8 +17,15 @@ import (
 // startup, and reconcileLoop afterwards. Each creation and removal is saved in the host's identity
 // file (the Record) before it begins, so that it can be resumed after a crash.
 //
-// A new group is "formed" once its initial members have been created. Its replicas take part in
-// Raft only from then on.
+// For example, CREATE DATABASE assigns a replica of a new group to this host:
+//
+//  1. create saves the intent in the Record, and creates the replica's directory and log.
+//  2. markCreated saves the completion. Status reports now list the replica.
+//  3. Once the initial members exist, the mnode leader marks the group as formed in the View.
+//  4. form lets the replica take part in Raft.
+//
+// From then on the replica may have voted. If it is lost, an empty one with the same ID could vote
+// twice, so the host only reports the loss (R40 in docs/internals/quorum.md).
 
 // reconcileRetryDelay is the delay before a failed reconciliation is retried.
 const reconcileRetryDelay = time.Second
@@ -104,7 +111,10 @@ func (h *Host) fail(ctx context.Context, r replica, reason string) {
 	h.replicas.put(r.failed(reason))
 }
 
-// reconcileLoop reconciles this host with each new View, and retries after failures.
+// reconcileLoop runs a round whenever the View or a peer's address may have changed. A round
+// caches the View on disk, updates the peers to dial, and saves the cluster's secrets, feature
+// level and recovery history in the Record. It then reconciles the replicas. If the Record cannot
+// be written or reconcile fails, the round is repeated after reconcileRetryDelay.
 func (h *Host) reconcileLoop(ctx context.Context) error {
 	saved, activeArbitrator := &meta.View{}, h.cfg.Arbitrator // the first View may not be from the cache
 	retry := time.NewTimer(0)
@@ -126,9 +136,10 @@ func (h *Host) reconcileLoop(ctx context.Context) error {
 			}
 		}
 		h.groups.DataHosts(v.DataHosts())
-		h.applyPeers(v) // the hints may be all that has changed
+		h.applyPeers(v) // even if v is unchanged: gossip or the arbitrator may know a new address
 		complete := h.persistSecrets(v) && h.persistLevel(v)
 		activeArbitrator = h.logArbitratorMismatch(v, activeArbitrator)
+		// The history must be durable first: it holds the origin that new replicas put in timestamps.
 		if h.persistHistory(v) && h.reconcile(ctx, v) {
 			h.reconciledIndex.Store(uint64(v.Index))
 		} else {
@@ -155,8 +166,9 @@ func (h *Host) logArbitratorMismatch(v *meta.View, was string) string {
 	return now
 }
 
-// reconcile removes, forms and creates local replicas to match v. It reports whether all steps
-// succeeded.
+// reconcile removes, forms and creates local replicas to match v. It continues after a failed step,
+// and then returns false so that the caller retries. A lost replica gets a fault for the status
+// report, but does not affect the result: no retry helps, because the mnode must replace it.
 func (h *Host) reconcile(ctx context.Context, v *meta.View) (ok bool) {
 	if v.Cluster.ID == 0 {
 		v = h.bootstrapView()

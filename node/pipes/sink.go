@@ -39,6 +39,7 @@ func (s *Streams) clientOf(view *meta.View, p meta.Pipe) *Client {
 		if known.Equal(c.known()) {
 			return
 		}
+		// All streams of the pipe get the same response, so one update at a time is enough.
 		if _, busy := s.learning.LoadOrStore(p.Number, true); busy {
 			return
 		}
@@ -77,8 +78,10 @@ func (s streamSink) Greet(ctx context.Context, h replication.Hello) (replication
 	return w, err
 }
 
-// Deliver blocks while the stream is not in the View, usually until Run cancels ctx. Run only polls
-// the View, and a DELETE that immediately follows DROP PIPE must not reach the sink.
+// Deliver sends a batch, unless the pipe has been dropped, stopped or changed. Streams.Run notices
+// such a change only at its next poll, but a DELETE that immediately follows DROP PIPE must not
+// reach the sink. Deliver therefore checks the View itself, and blocks while the stream is not in
+// it, usually until Streams.Run cancels ctx.
 //
 // Invariant: a batch is sent only if its stream was in the View after the batch was built.
 func (s streamSink) Deliver(ctx context.Context, r replication.Request) (delta.DeliveryResult, error) {
@@ -98,10 +101,16 @@ func (s *Streams) hasStream(key jobKey, database string) bool {
 	})
 }
 
-// discoverHosts returns the sink's hosts as advertised in w. It ignores hosts with weaker
-// encryption than configured, and loopback addresses of another machine. If no configured port
-// matches a port of the sink, it assumes a proxy or tunnel and returns no hosts, so that the pipe
-// does not bypass it.
+// discoverHosts returns the hosts of the sink to which p may fail over, given the sink's response
+// to a handshake. For example, if the sink advertises http://a:6041 and http://b:6041:
+//
+//	configured URL   result
+//	http://a:6041    both hosts
+//	http://lb:8080   none: no port matches, so lb is a proxy or tunnel that must not be bypassed
+//	https://a:6041   none: the pipe must not fall back to an unencrypted connection
+//
+// Loopback addresses count only if a configured URL is one too. A host that is advertised without
+// a URL keeps its previous one.
 func discoverHosts(p meta.Pipe, w replication.Welcome) meta.KnownSink {
 	// direct is set if the sink is reached without a proxy, and local if it runs on this machine.
 	next, direct, local := meta.KnownSink{Cluster: w.Cluster, URLs: map[id.Host]string{}}, false, false

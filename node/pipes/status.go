@@ -20,6 +20,10 @@ import (
 // display, with advice for the operator. A pipe replicates databases to another cluster, the sink.
 // A stream is the part of a pipe for one vgroup, and a task is one batch of a stream. The functions
 // change no shared state.
+//
+// Each stream shows two values. Its state says whether it is meant to run: enabled, disabled by an
+// operator, or stopped after repeated refusals by the sink. Its status says what it is doing:
+// running, resyncing, interrupted or paused. A pipe shows the values of its worst stream.
 
 // clusterStatus derives the status shown to operators from the View and the hosts' reports. It is pure.
 //
@@ -43,7 +47,8 @@ func newClusterStatus(view *meta.View, reports []report) clusterStatus {
 	return s
 }
 
-// streamsOf iterates over all streams that p should have, with their database names.
+// streamsOf iterates over all streams that p should have, with their database names. A stream that
+// no leader has reported has only its Group set.
 func (s clusterStatus) streamsOf(p meta.Pipe) iter.Seq2[string, stream] {
 	return func(yield func(string, stream) bool) {
 		for _, db := range s.view.Databases {
@@ -107,8 +112,9 @@ func (s clusterStatus) progress(p meta.Pipe) (all progress) {
 	return all
 }
 
-// severity ranks states and statuses; higher is worse. A pipe is paused only if all its streams
-// are.
+// severity ranks a stream by the sum of the values for its state and its status; unlisted ones
+// count as zero. From best to worst: paused (0), running (1), resyncing (2), interrupted (3), and
+// stopped and interrupted (4). A pipe is therefore paused only if all its streams are.
 var severity = map[string]int{client.PipeRunning: 1, client.PipeResyncing: 2, client.PipeInterrupted: 3, client.PipeStopped: 1}
 
 // worstHealth returns the health of a pipe: the state of its worst stream, the total backlog, and
@@ -197,9 +203,9 @@ func (x *stream) classify(p meta.Pipe, database string) (state, status, note str
 		return client.PipeEnabled, client.PipeInterrupted, x.Failure.Text + "; " + x.advice(p, database)
 	case x.Resync.Pass > 0:
 		return client.PipeEnabled, client.PipeResyncing, fmt.Sprintf("resyncing, %d %% of pass %d: %s", x.Percent, x.Resync.Pass, x.Resync.Why)
-	case !x.Joined:
+	case !x.Joined: // the sink has not yet responded to any leader
 		return client.PipeEnabled, client.PipeResyncing, "connecting to the sink for the initial sync"
-	case x.Sink == 0:
+	case x.Sink == 0: // this leader has had no response from the sink yet
 		return client.PipeEnabled, client.PipeInterrupted, "connecting to the sink"
 	}
 	return client.PipeEnabled, client.PipeRunning, ""
@@ -240,7 +246,8 @@ func (x *stream) advice(p meta.Pipe, database string) string {
 const clockAdvice = "check time synchronization (NTP) on both clusters: if both write the same row, the cluster whose clock is ahead wins"
 
 // reconnectCommand returns the command that gives a pipe new credentials and, if its sink has moved,
-// a new address. ALTER PIPE cannot do that: the password of a dedicated account is not known.
+// a new address. ALTER PIPE cannot do that: tnode replica start may have created the pipe's account,
+// with a password that the operator does not know.
 func reconnectCommand(p meta.Pipe, moved bool) string {
 	command, user := "tnode replica start -i "+p.Name, p.Sink.User
 	if moved && p.Sink.Secure() {

@@ -45,9 +45,9 @@ type evidence struct {
 	linked    bool          // it is connected to this host
 	noMaster  bool          // this host's own reports go unanswered
 	stale     bool          // its directory is rejected as stale
-	gone      string        // why a hint considers it gone since its report; empty if none does
-	objection plan.Unready  // the leader's objection to its report
-	problem   plan.Unready  // additional information from the leader
+	gone      string        // why gossip or a refused connection suggests that it stopped after its report
+	objection plan.Unready  // why the leader found its report incompatible, such as differing settings
+	problem   plan.Unready  // the leader's explanation of why it is offline
 	probed    plan.Unready  // the result of probing its endpoint
 }
 
@@ -93,12 +93,15 @@ func (in *Inputs) hostStatuses() map[id.Host]hostStatus {
 		e.probed = in.Probed(d)
 		e.stale = !e.linked && in.Stale(d.UUID) // a connected directory has passed verification
 
-		if e.reported && (!e.linked || !e.noMaster) { // otherwise no new report could refute the hint
+		// Only a newer report can refute a hint that the host is gone. Without an mnode leader none
+		// arrives, so in that case a working connection overrules the hint.
+		if e.reported && (!e.linked || !e.noMaster) {
 			e.gone = in.Gone(d.UUID, in.Now.Add(-host.age))
 		}
 		host.online, host.unready = e.assess(in.Interval)
 		host.stale = e.stale
 		if clock := host.report.Clock; host.ready() && !clock.IsZero() {
+			// The time in its report plus the age of the report is what its clock shows now.
 			host.clockOffset = clock.Add(host.age).Sub(in.Now)
 		}
 		if d.ID == in.Self {
@@ -171,6 +174,7 @@ func (in *Inputs) arbitratorRow(hosts map[id.Host]hostStatus) *DnodeRow {
 		row.Unready = in.unresolvedArbitrator(arb.UUID)
 	}
 	if row.Status == DnodeOffline && !row.Stale {
+		// An arbitrator that is needed, has its directory and answers should be connected too.
 		row.Rejection = in.arbitratorRejection(arb.UUID, answers && !row.Emptied && v.NeedsArbitrator())
 	}
 	if row.Rejection != nil {

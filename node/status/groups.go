@@ -27,8 +27,13 @@ func displayedMembers(g meta.Group) []meta.Member {
 	return out
 }
 
-// groupRow returns the status of g. It prefers the local replica's status to reports, so that
-// a leader change shows at once.
+// groupRow returns the status of g. It has two sources: this host's replica of g, if there is one,
+// and the members' reports, which can be seconds old. It prefers the local replica, so that a
+// leader change shows at once. For example, this host has just won an election, and the last report
+// of dnode 2 still claims the role of master. The row shows only this host as master.
+//
+// A member is shown as offline unless its host is online and reports a replica that has no fault
+// and takes part in Raft. Tables is the largest reported count, and Age that of the newest report.
 func (in *Inputs) groupRow(g meta.Group, hosts map[id.Host]hostStatus) GroupRow {
 	row := GroupRow{Group: g.ID, Database: g.Database, Status: g.State, Age: -1}
 	own, local := in.LocalStatus(g.ID)
@@ -37,8 +42,9 @@ func (in *Inputs) groupRow(g meta.Group, hosts map[id.Host]hostStatus) GroupRow 
 	for _, m := range displayedMembers(g) {
 		host := hosts[m.Dnode]
 		report, has := host.report.Group(g.ID)
-		has = has && report.Self == m.Replica
+		has = has && report.Self == m.Replica // not an earlier replica on the same host
 		member := MemberRow{Dnode: m.Dnode, Fault: report.Fault, FailedEntry: report.FailedEntry, Snapshot: snapshotProgress(m.Replica, own.Members)}
+		// If this host knows of no snapshot transfer to m, another host may have reported one.
 		for _, x := range hosts {
 			if other, has := x.report.Group(g.ID); has && x.online && member.Snapshot.Bytes == 0 {
 				member.Snapshot = snapshotProgress(m.Replica, other.Members)

@@ -101,7 +101,11 @@ func (o Overview) loss(lost id.Host) Loss {
 // survives reports whether a group that has a leader now would have one after losing a machine.
 // That needs a majority of voters, including a replica with all acknowledged entries. While the
 // arbitrator is engaged (it stands in for a follower), only the leader is sure to have them. The
-// arbitrator's vote counts only if such a replica can reach it.
+// arbitrator's vote counts only if such a replica can reach it. lost is zero for the arbitrator.
+//
+// For example, two hosts in sync and an arbitrator survive the loss of any one of the three. While
+// the follower is catching up, they do not survive the loss of the leader: two of three votes
+// remain, but no replica that could be elected.
 func (o Overview) survives(g GroupRow, lost id.Host) bool {
 	record, _ := o.View.Group(g.Group)
 	voters, alive, upToDate, hasVote := 0, 0, false, false
@@ -167,7 +171,11 @@ func (o Overview) Refusals() map[id.Host][]string {
 	return out
 }
 
-// clusterAlive returns the result of SHOW CLUSTER ALIVE; see Overview.Alive.
+// clusterAlive returns the result of SHOW CLUSTER ALIVE:
+//
+//	0  no vgroup has a leader; in a cluster without vgroups, the mnode has none
+//	1  all groups have leaders, all hosts and required replicas are online, and no disk blocks writes
+//	2  anything in between
 func clusterAlive(o Overview) int {
 	masters, full := 0, len(o.Refusals()) == 0
 	for _, g := range o.Groups {

@@ -69,9 +69,16 @@ func FindMachine(v *meta.View, name string) (meta.Dnode, error) {
 	}
 }
 
-// CheckSafety applies R48 to every group of which machine is a member, and adds the obstacles that
-// only the metadata shows. current is whether the mnode leader has confirmed v. leaderSearch is the
-// longest time that a host without a replica of a group needs to find its new leader.
+// CheckSafety decides whether machine can be switched off. That requires all of the following:
+//
+//   - The mnode leader has confirmed that v is up to date (viewConfirmed).
+//   - No other machine is drained for maintenance.
+//   - No database is switching to its new vgroups at the end of a split.
+//   - According to the reports, each of the machine's groups can commit without it.
+//   - None of those groups is about to change its voters.
+//
+// leaderSearch is the longest time that a host without a replica of a group needs to find its new
+// leader.
 func CheckSafety(v *meta.View, current bool, reports core.HealthReports, machine meta.Dnode, leaderSearch time.Duration) Verdict {
 	out := Verdict{Dnode: machine.ID, EndPoint: machine.EndPoint, Drained: v.Drained(machine.ID)}
 	addReason := func(reason string) {
@@ -102,6 +109,7 @@ func CheckSafety(v *meta.View, current bool, reports core.HealthReports, machine
 		if verdict.Leads && len(g.Data()) < len(v.Live()) {
 			verdict.Stall += leaderSearch // a host without a replica sees no election, and has to find the new leader
 		}
+		// A planned change replaces any other obstacle, except that of a missing majority.
 		if changePlanned(v, g, machine.UUID) && verdict.Obstacle != core.ObstacleMinority {
 			verdict.Obstacle = core.ObstacleChanging
 		}
