@@ -72,7 +72,7 @@ func (n *notifier) run(ctx context.Context) error {
 //     alarms, so it only announces that its earlier ones have cleared.
 //  5. Publish ledger for the other hosts.
 func (n *notifier) sendPending(ctx context.Context) bool {
-	now, duty, list := time.Now(), n.duty(), n.alarms()
+	now, duty, active := time.Now(), n.duty(), n.alarms()
 	switch leads := duty.Master != 0 && duty.Master == duty.Self; {
 	case leads && n.leaderSince.IsZero():
 		n.leaderSince = now
@@ -83,22 +83,22 @@ func (n *notifier) sendPending(ctx context.Context) bool {
 		n.ledger.Adopt(duty.Notified)
 		n.adoptedAt = duty.NotifiedAt
 	}
-	busy := false
+	attempted := false
 	if n.command != "" {
 		if !n.leaderSince.IsZero() && now.Sub(n.leaderSince) >= alertLeaderDelay {
-			busy = n.send(ctx, &n.ledger, slices.DeleteFunc(slices.Clone(list), func(a alarm.Alarm) bool {
+			attempted = n.send(ctx, &n.ledger, slices.DeleteFunc(slices.Clone(active), func(a alarm.Alarm) bool {
 				return a.Code == alarm.AlertFails && a.Object == dnodeName(duty.Self) // a successful send would disprove this alarm
 			}))
 		}
 		// Without a leader, each host sends only the alarms that explain why it has none.
-		busy = n.send(ctx, &n.leaderlessLedger, slices.DeleteFunc(slices.Clone(list), func(a alarm.Alarm) bool {
+		attempted = n.send(ctx, &n.leaderlessLedger, slices.DeleteFunc(slices.Clone(active), func(a alarm.Alarm) bool {
 			return duty.Master != 0 || a.Code != alarm.NoMaster && a.Code != alarm.CutOff && a.Code != alarm.StaleDirectory
-		})) || busy
-		n.check()
+		})) || attempted
+		n.updateFailure()
 	}
 	notified := n.ledger.Notified()
 	n.notified.Store(&notified)
-	return busy
+	return attempted
 }
 
 // send sends the most urgent pending notification of l, and reports whether there was one.
@@ -124,9 +124,9 @@ func (n *notifier) send(ctx context.Context, l *alarm.Ledger, raised []alarm.Ala
 	return true
 }
 
-// check updates n.failure. Every host verifies that the command is executable, so that a
+// updateFailure updates n.failure. Every host verifies that the command is executable, so that a
 // problem shows before the host has to send an alert.
-func (n *notifier) check() {
+func (n *notifier) updateFailure() {
 	if err := unix.Access(string(n.command), unix.X_OK); err != nil {
 		why := "cannot be run: " + err.Error()
 		if prev := n.failure.Swap(&why); prev == nil {

@@ -58,26 +58,26 @@ func (r retainedWAL) next(applied id.Index, bytes, newBytes uint64, elapsed time
 //     own, because the log can be compacted only up to the last flush.
 //  3. It samples the pinned bytes for n.retainedWALs.
 func (n *Node) watchRetainedWAL(ctx context.Context) error {
-	var before map[id.Group]retainedWAL
+	var previous map[id.Group]retainedWAL
 	for last := time.Now(); loop.Pause(ctx, retentionInterval) == nil; last = time.Now() {
-		logs := map[id.Group]retainedWAL{}
+		samples := map[id.Group]retainedWAL{}
 		for g, shard := range n.host.Shards() {
 			v := shard.(*vnode.Vnode) // openShard returns no other type
-			after, held := v.Retained()
+			pinnedAfter, pinned := v.Retained()
 			budget, known := n.walBudget(g)
-			if !held || !known {
+			if !pinned || !known {
 				continue
 			}
 			n.groups.RetainAtMost(g, budget)
-			v.FlushIf(func(flushed id.Index) bool { return n.wal.Pinned(g, max(after, flushed)) > budget })
-			now := retainedWAL{applied: v.Applied(), bytes: n.wal.Pinned(g, after)}
-			if was, ok := before[g]; ok {
-				now = was.next(now.applied, now.bytes, n.wal.Pinned(g, was.applied), time.Since(last))
+			v.FlushIf(func(flushed id.Index) bool { return n.wal.Pinned(g, max(pinnedAfter, flushed)) > budget })
+			sample := retainedWAL{applied: v.Applied(), bytes: n.wal.Pinned(g, pinnedAfter)}
+			if prev, ok := previous[g]; ok {
+				sample = prev.next(sample.applied, sample.bytes, n.wal.Pinned(g, prev.applied), time.Since(last))
 			}
-			logs[g] = now
+			samples[g] = sample
 		}
-		before = logs
-		n.retainedWALs.Store(&logs)
+		previous = samples
+		n.retainedWALs.Store(&samples)
 	}
 	return nil
 }
@@ -104,8 +104,8 @@ func (h pipeHost) RetentionBudget(g id.Group, after id.Index) (r pipes.Retention
 		return r
 	}
 	r.LeftBytes = r.BudgetBytes - min(r.BudgetBytes, n.wal.Pinned(g, after))
-	if logs := n.retainedWALs.Load(); logs != nil && (*logs)[g].bytesPerSecond > 0 && r.BudgetBytes != math.MaxInt64 {
-		r.Time = time.Duration(min(float64(r.LeftBytes)/(*logs)[g].bytesPerSecond, maxRetentionEstimate.Seconds()) * float64(time.Second))
+	if samples := n.retainedWALs.Load(); samples != nil && (*samples)[g].bytesPerSecond > 0 && r.BudgetBytes != math.MaxInt64 {
+		r.Time = time.Duration(min(float64(r.LeftBytes)/(*samples)[g].bytesPerSecond, maxRetentionEstimate.Seconds()) * float64(time.Second))
 	}
 	return r
 }

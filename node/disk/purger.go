@@ -43,10 +43,10 @@ type Purger struct {
 	DropGrace time.Duration // the configured grace period
 
 	// ---- owned by Run ----
-	waits   map[sql.Dropped]time.Duration // how much longer each item must be observed
-	lowFor  time.Duration                 // how long disk space has been low since the last purge
-	purged  int                           // items purged for space during this shortage
-	failing map[string]bool               // databases in which a purge failed in the last check
+	countdowns map[sql.Dropped]time.Duration // how much longer each item must be observed
+	lowFor     time.Duration                 // how long disk space has been low since the last purge
+	purged     int                           // items purged for space during this shortage
+	failing    map[string]bool               // databases in which a purge failed in the last check
 }
 
 // TrashItem is a database or table in the trash, as seen from this host.
@@ -106,18 +106,18 @@ func (p *Purger) purgeDue(ctx context.Context, now time.Time, elapsed time.Durat
 		return err == nil
 	}
 	var databases, tables []TrashItem // items that remain and use space on this host
-	waits := map[sql.Dropped]time.Duration{}
+	countdowns := map[sql.Dropped]time.Duration{}
 	for _, item := range p.Trash() {
-		// The wait counts down, but stays at purgeDelay or more until the grace period has ended.
-		if wait, seen := p.waits[item.Dropped]; !seen {
-			waits[item.Dropped] = max(item.purgeDelay(), min(p.DropGrace, apply.MinGrace))
+		// The countdown runs, but stays at purgeDelay or more until the grace period has ended.
+		if left, seen := p.countdowns[item.Dropped]; !seen {
+			countdowns[item.Dropped] = max(item.purgeDelay(), min(p.DropGrace, apply.MinGrace))
 		} else if now.UnixMilli() < item.Until {
-			waits[item.Dropped] = max(item.purgeDelay(), wait-elapsed)
+			countdowns[item.Dropped] = max(item.purgeDelay(), left-elapsed)
 		} else {
-			waits[item.Dropped] = wait - elapsed
+			countdowns[item.Dropped] = left - elapsed
 		}
 		switch {
-		case item.IsLeader && waits[item.Dropped] < 0:
+		case item.IsLeader && countdowns[item.Dropped] < 0:
 			purge(item, slog.LevelInfo, "dropGrace expired")
 		case item.Local && item.Object.Name == "":
 			databases = append(databases, item)
@@ -125,29 +125,29 @@ func (p *Purger) purgeDue(ctx context.Context, now time.Time, elapsed time.Durat
 			tables = append(tables, item)
 		}
 	}
-	local := slices.Concat(databases, tables) // databases free their space soonest
-	due := p.countForSpace(elapsed, len(local))
-	for _, item := range local {
-		if due > 0 && purge(item, slog.LevelWarn, "low disk space") {
-			due--
+	candidates := slices.Concat(databases, tables) // databases free their space soonest
+	toPurge := p.updateShortage(elapsed, len(candidates))
+	for _, item := range candidates {
+		if toPurge > 0 && purge(item, slog.LevelWarn, "low disk space") {
+			toPurge--
 			p.lowFor, p.purged = 0, p.purged+1
 		}
 	}
-	p.waits, p.failing = waits, failed
+	p.countdowns, p.failing = countdowns, failed
 }
 
-// countForSpace updates lowFor and purged, and returns how many items to purge now for disk space.
+// updateShortage updates lowFor and purged, and returns how many items to purge now for disk space.
 // It returns zero until space has been low for lowSpaceDelay since the last such purge. The rounds
 // of one shortage purge 1, 2, 4, ... items. They grow faster while rows are being rejected, as there
 // is no time for many rounds.
-func (p *Purger) countForSpace(elapsed time.Duration, local int) int {
+func (p *Purger) updateShortage(elapsed time.Duration, candidates int) int {
 	const escalation = 30 // on a full disk, the rounds purge 1, 31 and 961 items
 	level := p.SpaceLevel()
 	p.lowFor += elapsed
 	if level < SpaceTight || level == SpaceNone { // at SpaceNone the WAL could not take a PURGE
 		p.lowFor = 0
 	}
-	if level < SpaceTight || local == 0 {
+	if level < SpaceTight || candidates == 0 {
 		p.purged = 0
 	}
 	switch {

@@ -27,12 +27,12 @@ func TestShutdownIsNotReplicaFault(t *testing.T) {
 	stored := func(g id.Group) replica {
 		return initialReplica(record.Entry{Group: g, Replica: 1, Phase: record.PhaseCreated}, true)
 	}
-	h.fail(ctx, stored(2), "open: no such file")
+	h.recordFault(ctx, stored(2), "open: no such file")
 	if r := h.replicas.get(2); r.fault == "" {
 		t.Error("the fault was not recorded")
 	}
 	stop()
-	h.fail(ctx, stored(3), "open: context canceled")
+	h.recordFault(ctx, stored(3), "open: context canceled")
 	if r := h.replicas.get(3); r.fault != "" {
 		t.Errorf("got fault %q during shutdown, want none", r.fault)
 	}

@@ -53,14 +53,14 @@ func (h *Host) askSecondEP(ctx context.Context) (seeds []string, err error) {
 		return nil, nil
 	}
 	for logged := false; ; logged = true {
-		a, err := h.lookup(ctx, h.cfg.SecondEP)
-		switch text := h.bootstrapConflict(a); {
+		answer, err := h.lookup(ctx, h.cfg.SecondEP)
+		switch text := h.bootstrapConflict(answer); {
 		case err != nil:
 			return nil, nil //nolint:nilerr // secondEp is unreachable
-		case a.Known:
-			h.logLostDirectory(a, h.cfg.SecondEP)
+		case answer.Known:
+			h.logLostDirectory(answer, h.cfg.SecondEP)
 			return []string{h.cfg.SecondEP}, nil
-		case a.Cluster != 0: // secondEp is in a cluster without this endpoint, as after DROP DNODE
+		case answer.Cluster != 0: // secondEp is in a cluster without this endpoint, as after DROP DNODE
 			return []string{h.cfg.SecondEP}, nil
 		case text == "" || h.cfg.NewCluster:
 			return nil, nil
@@ -88,18 +88,18 @@ func (h *Host) logLostDirectory(a lookupResponse, seed string) {
 // finishBootstrap proposes the cluster's first command once this host leads the mnode.
 func (h *Host) finishBootstrap(ctx context.Context) error {
 	self := h.record.Identity()
-	first := command.BootstrapCluster{
+	cmd := command.BootstrapCluster{
 		Cluster: self.Cluster, Secret: self.Secret,
 		EndPoint: h.cfg.EndPoint, UUID: self.UUID, Arbitrator: h.cfg.Arbitrator,
 	}
 	if h.cfg.Arbitrator != "" {
 		if a, err := h.lookupArbitrator(ctx, h.cfg.Arbitrator); err == nil {
-			first.Witness, _ = id.ParseUUID(a.Witness) // if zero, it is learned from a later response
+			cmd.Witness, _ = id.ParseUUID(a.Witness) // if zero, it is learned from a later response
 		}
 	}
 	for logged := ""; ; {
 		changed := h.groups.Changed()
-		err := mnode.Bootstrap(ctx, h.groups, first)
+		err := mnode.Bootstrap(ctx, h.groups, cmd)
 		if err == nil {
 			return h.record.EndBootstrap()
 		}
@@ -135,30 +135,30 @@ func (h *Host) finishBootstrap(ctx context.Context) error {
 //	that host is silent, or the request has failed   wait: this host may have lost its disk
 func (h *Host) awaitArbitrator(ctx context.Context) (waited bool, err error) {
 	log := loglimit.New(h.log)
-	logged, owner, since := "", lookupResponse{}, time.Time{}
+	lastLogKey, registered, firstSeen := "", lookupResponse{}, time.Time{}
 	for ; h.cfg.Arbitrator != ""; waited = true {
-		a, err := h.lookupArbitrator(ctx, h.cfg.Arbitrator)
-		if err == nil && (a.Cluster != owner.Cluster || a.Dnode != owner.Dnode) {
-			owner, since = a, time.Now()
+		answer, err := h.lookupArbitrator(ctx, h.cfg.Arbitrator)
+		if err == nil && (answer.Cluster != registered.Cluster || answer.Dnode != registered.Dnode) {
+			registered, firstSeen = answer, time.Now()
 		}
 		switch {
-		case err == nil && !a.Known:
+		case err == nil && !answer.Known:
 			return waited, nil
 		case h.cfg.NewCluster:
-			h.log.Warn("skipping the arbitrator check because of the new-cluster flag", "arbitrator", h.cfg.Arbitrator, "known", a.Known, "err", err)
+			h.log.Warn("skipping the arbitrator check because of the new-cluster flag", "arbitrator", h.cfg.Arbitrator, "known", answer.Known, "err", err)
 			return false, nil
-		case err == nil && a.isOtherMachine(time.Since(since)):
-			h.log.Info("another running machine has the same endpoint; assuming that it belongs to another site", "end_point", h.cfg.EndPoint, "cluster", a.Cluster)
+		case err == nil && answer.isOtherMachine(time.Since(firstSeen)):
+			h.log.Info("another running machine has the same endpoint; assuming that it belongs to another site", "end_point", h.cfg.EndPoint, "cluster", answer.Cluster)
 			return false, nil
 		}
-		state, text := h.explainBootstrapWait(a, err)
+		state, text := h.explainBootstrapWait(answer, err)
 		h.setWaiting(state, text)
-		about := text
+		logKey := text
 		if state == Outside {
-			about = "silence" // the error text varies between attempts
+			logKey = "silence" // the error text varies between attempts
 		}
-		if about != logged {
-			logged = about
+		if logKey != lastLogKey {
+			lastLogKey = logKey
 			log.Warn("waiting for the arbitrator before bootstrapping a cluster", "text", text)
 		}
 		if h.secondIsMember(ctx) {

@@ -41,14 +41,14 @@ func (h *Host) attachStored(ctx context.Context) error {
 	for _, s := range stored {
 		checkpoints[s.Group] = s.Checkpoint
 	}
-	for _, x := range h.record.Replicas() {
-		checkpointed, inLog := checkpoints[x.Group]
-		delete(checkpoints, x.Group)
-		switch r := initialReplica(x, inLog); r.state {
+	for _, entry := range h.record.Replicas() {
+		checkpointed, inWAL := checkpoints[entry.Group]
+		delete(checkpoints, entry.Group)
+		switch r := initialReplica(entry, inWAL); r.state {
 		case stateStored:
 			h.attach(ctx, r, checkpointed)
 		case stateFaulty:
-			h.fail(ctx, r, r.fault)
+			h.recordFault(ctx, r, r.fault)
 		default:
 			h.replicas.put(r)
 		}
@@ -73,7 +73,7 @@ func (h *Host) attach(ctx context.Context, r replica, checkpointed id.Index) {
 		}
 	}
 	if err != nil {
-		h.fail(ctx, r, fmt.Sprintf("open: %v", err))
+		h.recordFault(ctx, r, fmt.Sprintf("open: %v", err))
 		return
 	}
 	r.open = sm
@@ -99,13 +99,13 @@ func (h *Host) advance(ctx context.Context, r replica) {
 	})
 }
 
-// fail stores r with the reason for a failed step, which status reports then include. If ctx has
+// recordFault stores r with the reason for a failed step, which status reports then include. If ctx has
 // ended, the failure is due to shutdown and the reason is ignored.
-func (h *Host) fail(ctx context.Context, r replica, reason string) {
-	was := h.replicas.get(r.Group).fault
+func (h *Host) recordFault(ctx context.Context, r replica, reason string) {
+	previous := h.replicas.get(r.Group).fault
 	if ctx.Err() != nil {
-		reason = was
-	} else if was != reason {
+		reason = previous
+	} else if previous != reason {
 		h.log.Error("replica failed to start", "group", r.Group, "reason", reason)
 	}
 	h.replicas.put(r.failed(reason))
@@ -116,7 +116,7 @@ func (h *Host) fail(ctx context.Context, r replica, reason string) {
 // level and recovery history in the Record. It then reconciles the replicas. If the Record cannot
 // be written or reconcile fails, the round is repeated after reconcileRetryDelay.
 func (h *Host) reconcileLoop(ctx context.Context) error {
-	saved, activeArbitrator := &meta.View{}, h.cfg.Arbitrator // the first View may not be from the cache
+	cached, activeArbitrator := &meta.View{}, h.cfg.Arbitrator // the first View may not be from the cache
 	retry := time.NewTimer(0)
 	defer retry.Stop()
 	for {
@@ -127,12 +127,12 @@ func (h *Host) reconcileLoop(ctx context.Context) error {
 		case <-retry.C:
 		}
 		v := h.View()
-		if v.After(saved) {
+		if v.After(cached) {
 			// The cache is not needed for safety, so a write error is only logged.
 			if err := record.SaveView(h.cfg.DataDir, v); err != nil {
 				h.log.Warn("caching the view failed", "err", err)
 			} else {
-				saved = v
+				cached = v
 			}
 		}
 		h.groups.DataHosts(v.DataHosts())
@@ -182,7 +182,7 @@ func (h *Host) reconcile(ctx context.Context, v *meta.View) (ok bool) {
 		ok = h.form(ctx, r) && ok
 	}
 	for _, r := range h.replicas.due(doWait, v, h.Self()) {
-		h.fail(ctx, r, "this replica was lost after the group was formed: it must be replaced, not recreated (R40)")
+		h.recordFault(ctx, r, "this replica was lost after the group was formed: it must be replaced, not recreated (R40)")
 	}
 	ok = h.create(ctx, v, h.replicas.due(doCreate, v, h.Self())) && ok
 	return h.markCreated(ctx, h.replicas.due(doMarkCreated, v, h.Self())) && ok
@@ -201,7 +201,7 @@ func (h *Host) bootstrapView() *meta.View {
 
 // create creates the listed replicas from the initial membership of their groups, and reports
 // whether all succeeded. Status reports omit them until markCreated has recorded them.
-func (h *Host) create(ctx context.Context, v *meta.View, list []replica) (done bool) {
+func (h *Host) create(ctx context.Context, v *meta.View, list []replica) (ok bool) {
 	records := make([]record.Entry, len(list))
 	for i, r := range list {
 		list[i] = r.assignedBy(v, h.Self()).step(eventBegun)
@@ -211,23 +211,23 @@ func (h *Host) create(ctx context.Context, v *meta.View, list []replica) (done b
 		h.log.Error("creating replicas failed", "err", err)
 		return false
 	}
-	done = true
+	ok = true
 	for _, r := range list {
 		g, _ := v.Group(r.Group)
 		var err error
 		if r.open, err = h.createMachine(ctx, r.Entry, g); err != nil {
-			h.fail(ctx, r, fmt.Sprintf("create: %v", err))
-			done = false
+			h.recordFault(ctx, r, fmt.Sprintf("create: %v", err))
+			ok = false
 			continue
 		}
 		h.advance(ctx, r.step(eventOpened))
 	}
-	return done
+	return ok
 }
 
 // markCreated marks the replicas as created in one write of the Record, and starts them. If the write
 // fails they stay open, because a store can be opened only once.
-func (h *Host) markCreated(ctx context.Context, created []replica) (done bool) {
+func (h *Host) markCreated(ctx context.Context, created []replica) (ok bool) {
 	running, records := slices.Clone(created), make([]record.Entry, len(created))
 	for i, r := range created {
 		running[i] = r.step(eventRecorded)
@@ -235,7 +235,7 @@ func (h *Host) markCreated(ctx context.Context, created []replica) (done bool) {
 	}
 	if err := h.record.PutReplicas(records...); err != nil {
 		for _, r := range created {
-			h.fail(ctx, r, fmt.Sprintf("create: %v", err))
+			h.recordFault(ctx, r, fmt.Sprintf("create: %v", err))
 		}
 		return false
 	}
@@ -247,8 +247,8 @@ func (h *Host) markCreated(ctx context.Context, created []replica) (done bool) {
 }
 
 // form lets a replica participate in Raft once its group is formed.
-func (h *Host) form(ctx context.Context, r replica) (done bool) {
-	if s, ok := h.groups.Status(r.Group); !ok || s.Formed {
+func (h *Host) form(ctx context.Context, r replica) (ok bool) {
+	if s, attached := h.groups.Status(r.Group); !attached || s.Formed {
 		return true
 	}
 	if err := h.groups.Form(ctx, r.Group); err != nil {
@@ -261,7 +261,7 @@ func (h *Host) form(ctx context.Context, r replica) (done bool) {
 
 // remove permanently deletes a replica: its log, its directory and its entry in the Record. It
 // resumes a removal that a crash has interrupted.
-func (h *Host) remove(ctx context.Context, r replica) (done bool) {
+func (h *Host) remove(ctx context.Context, r replica) (ok bool) {
 	var err error
 	if r.state != stateRemoving {
 		if r.open.meta != nil {

@@ -26,17 +26,17 @@ const mnodeUpdateTimeout = time.Second
 
 // clientOf returns a Client for p that stores discovered hosts in the metadata. p must be from view.
 func (s *Streams) clientOf(view *meta.View, p meta.Pipe) *Client {
-	newest := func() meta.Pipe {
-		if now, err := s.host.View().Pipe(p.Name); err == nil && slices.Equal(now.Sink.URLs, p.Sink.URLs) {
-			return now
+	currentPipe := func() meta.Pipe {
+		if current, err := s.host.View().Pipe(p.Name); err == nil && slices.Equal(current.Sink.URLs, p.Sink.URLs) {
+			return current
 		}
 		return p // the pipe has changed, so its streams are about to stop
 	}
 	c := NewClient(view.SinkOf(p))
-	c.known = func() meta.KnownSink { return newest().Known }
+	c.known = func() meta.KnownSink { return currentPipe().Known }
 	c.onWelcome = func(ctx context.Context, w replication.Welcome) {
-		known := discoverHosts(newest(), w)
-		if known.Equal(c.known()) {
+		discovered := discoverHosts(currentPipe(), w)
+		if discovered.Equal(c.known()) {
 			return
 		}
 		// All streams of the pipe get the same response, so one update at a time is enough.
@@ -46,11 +46,11 @@ func (s *Streams) clientOf(view *meta.View, p meta.Pipe) *Client {
 		defer s.learning.Delete(p.Number)
 		ctx, cancel := context.WithTimeout(ctx, mnodeUpdateTimeout)
 		defer cancel()
-		if err := s.host.Exec(ctx, command.LearnSink{Name: p.Name, Given: p.Sink.URLs, Known: known}); err != nil {
+		if err := s.host.Exec(ctx, command.LearnSink{Name: p.Name, Given: p.Sink.URLs, Known: discovered}); err != nil {
 			s.log.Debug("recording the sink's hosts failed, will retry", "pipe", p.Name, "err", err)
 			return
 		}
-		s.log.Info("sink hosts updated", "pipe", p.Name, "cluster", known.Cluster, "hosts", c.hosts())
+		s.log.Info("sink hosts updated", "pipe", p.Name, "cluster", discovered.Cluster, "hosts", c.hosts())
 	}
 	return c
 }
@@ -113,26 +113,26 @@ func (s *Streams) hasStream(key jobKey, database string) bool {
 // a URL keeps its previous one.
 func discoverHosts(p meta.Pipe, w replication.Welcome) meta.KnownSink {
 	// direct is set if the sink is reached without a proxy, and local if it runs on this machine.
-	next, direct, local := meta.KnownSink{Cluster: w.Cluster, URLs: map[id.Host]string{}}, false, false
+	found, direct, local := meta.KnownSink{Cluster: w.Cluster, URLs: map[id.Host]string{}}, false, false
 	var ports []string
 	for _, configured := range p.Sink.URLs {
 		u := parseURL(configured)
 		ports, local = append(ports, u.Port()), local || isLoopback(u)
 	}
-	var before map[id.Host]string
+	var previous map[id.Host]string
 	if p.Known.Cluster == w.Cluster {
-		before, direct = p.Known.URLs, len(p.Known.URLs) > 0
+		previous, direct = p.Known.URLs, len(p.Known.URLs) > 0
 	}
-	for n, advertised := range w.Hosts {
-		u := parseURL(cmp.Or(advertised, before[n]))
+	for dnode, advertised := range w.Hosts {
+		u := parseURL(cmp.Or(advertised, previous[dnode]))
 		if (u.Scheme == "https" || u.Scheme == "http" && !p.Sink.Secure()) && (local || !isLoopback(u)) {
-			next.URLs[n], direct = u.Scheme+"://"+u.Host, direct || slices.Contains(ports, u.Port())
+			found.URLs[dnode], direct = u.Scheme+"://"+u.Host, direct || slices.Contains(ports, u.Port())
 		}
 	}
-	if !direct || len(w.Hosts) == 1 && len(before) == 0 { // a single host must be the configured one
-		next.URLs = nil
+	if !direct || len(w.Hosts) == 1 && len(previous) == 0 { // a single host must be the configured one
+		found.URLs = nil
 	}
-	return next.Bounded()
+	return found.Bounded()
 }
 
 // parseURL parses text. It returns an empty URL if text is invalid.

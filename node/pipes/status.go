@@ -69,34 +69,34 @@ func (s clusterStatus) streamsOf(p meta.Pipe) iter.Seq2[string, stream] {
 func (s clusterStatus) replication(now time.Time) client.Replication {
 	all := client.Replication{Sources: s.sources(now)}
 	for _, p := range s.view.Pipes {
-		all.Pipes = append(all.Pipes, s.pipe(p))
+		all.Pipes = append(all.Pipes, s.pipeRow(p))
 	}
 	return all
 }
 
-// pipe returns the status of one outgoing pipe, with its streams and tasks.
-func (s clusterStatus) pipe(p meta.Pipe) client.Pipe {
+// pipeRow returns the status of one outgoing pipe, with its streams and tasks.
+func (s clusterStatus) pipeRow(p meta.Pipe) client.Pipe {
 	row := client.Pipe{Name: p.Name, Sink: p.Sink.URLs, SinkCluster: clusterName(p.Known.Cluster), Databases: p.Databases, Created: p.Created}
 	if p.All {
 		row.Databases = append([]string{"*"}, p.Databases...)
 	}
-	refused := 0
+	mostRefusals := 0
 	for database, x := range s.streamsOf(p) {
-		line := x.row(p, database)
+		streamRow := x.row(p, database)
 		if p.Runs(database) && waitsForSchemaChange(s.view, database) {
-			line.Note = "waiting for a super table statement to finish before starting: see SHOW TRANSACTIONS"
+			streamRow.Note = "waiting for a super table statement to finish before starting: see SHOW TRANSACTIONS"
 		}
-		row.Streams, row.Tasks, refused = append(row.Streams, line), append(row.Tasks, x.unfinishedTasks(line)...), max(refused, x.Refusals)
+		row.Streams, row.Tasks, mostRefusals = append(row.Streams, streamRow), append(row.Tasks, x.unfinishedTasks(streamRow)...), max(mostRefusals, x.Refusals)
 		row.SinkCluster = cmp.Or(row.SinkCluster, clusterName(x.Sink))
 	}
-	for _, k := range s.view.Skips {
-		if k.Number == p.Number {
+	for _, skip := range s.view.Skips {
+		if skip.Number == p.Number {
 			row.Skips++
 		}
 	}
-	done := s.progress(p)
-	row.PipeHealth, row.Metrics, row.Tasks = worstHealth(p, row.Streams), done.Totals.metrics(), append(row.Tasks, done.Tasks...)
-	row.Refusals, row.MaxRefusals, row.Note = refused, replication.MaxRefusals, s.note(p, &row, done.Users)
+	stats := s.progress(p)
+	row.PipeHealth, row.Metrics, row.Tasks = worstHealth(p, row.Streams), stats.Totals.metrics(), append(row.Tasks, stats.Tasks...)
+	row.Refusals, row.MaxRefusals, row.Note = mostRefusals, replication.MaxRefusals, s.pipeNote(p, &row, stats.Users)
 	return row
 }
 
@@ -142,11 +142,11 @@ func worstHealth(p meta.Pipe, streams []client.PipeStream) client.PipeHealth {
 	return h
 }
 
-// note returns the note of a pipe's worst stream, followed by any other data that is not replicated.
-func (s clusterStatus) note(p meta.Pipe, row *client.Pipe, users string) string {
+// pipeNote returns the note of a pipe's worst stream, followed by any other data that is not replicated.
+func (s clusterStatus) pipeNote(p meta.Pipe, row *client.Pipe, usersErr string) string {
 	var notes, paused, missing []string
-	add := func(is bool, note string) {
-		if is {
+	addIf := func(applies bool, note string) {
+		if applies {
 			notes = append(notes, note)
 		}
 	}
@@ -160,11 +160,11 @@ func (s clusterStatus) note(p meta.Pipe, row *client.Pipe, users string) string 
 			missing = append(missing, name)
 		}
 	}
-	add(row.Note != "", row.Note)
-	add(paused != nil, "partly stopped: run "+startStatement(p, slices.Compact(paused)...))
-	add(missing != nil, "databases that do not exist in this cluster or have REPLICATE 0: "+strings.Join(missing, ", "))
-	add(users != "" && row.Status != client.PipeInterrupted, "users are not copied: "+users)
-	add(row.Skips > 0, fmt.Sprintf("tasks SKIPPED: %d, see SHOW REPLICATION SKIPS", row.Skips))
+	addIf(row.Note != "", row.Note)
+	addIf(paused != nil, "partly stopped: run "+startStatement(p, slices.Compact(paused)...))
+	addIf(missing != nil, "databases that do not exist in this cluster or have REPLICATE 0: "+strings.Join(missing, ", "))
+	addIf(usersErr != "" && row.Status != client.PipeInterrupted, "users are not copied: "+usersErr)
+	addIf(row.Skips > 0, fmt.Sprintf("tasks SKIPPED: %d, see SHOW REPLICATION SKIPS", row.Skips))
 	return strings.Join(notes, "; ")
 }
 
@@ -269,13 +269,13 @@ func (x *stream) unfinishedTasks(row client.PipeStream) []client.PipeTask {
 	t := client.PipeTask{
 		Task: row.Task, Database: row.Database, Vgroup: row.Vgroup, Kind: replication.Ship.String(), State: "PENDING", Last: row.Latest, Details: row.Note,
 	}
-	compares := x.Resync.Pass > 0 || !x.Joined
-	if compares {
+	resyncing := x.Resync.Pass > 0 || !x.Joined
+	if resyncing {
 		t.Kind = replication.Compare.String()
 	}
 	if x.Refusals > 0 {
 		t.State = "FAILED"
-	} else if x.Term == 0 || row.Diff == 0 && !compares {
+	} else if x.Term == 0 || row.Diff == 0 && !resyncing {
 		return nil
 	}
 	return []client.PipeTask{t}

@@ -42,7 +42,7 @@ func (h hostStatus) reachesArbitrator(arb meta.Arbitrator) bool {
 type evidence struct {
 	reported  bool          // the mnode leader has a report from it
 	age       time.Duration // age of that report
-	linked    bool          // it is connected to this host
+	connected bool          // it is connected to this host
 	noMaster  bool          // this host's own reports go unanswered
 	stale     bool          // its directory is rejected as stale
 	gone      string        // why gossip or a refused connection suggests that it stopped after its report
@@ -60,7 +60,7 @@ type evidence struct {
 func (e evidence) assess(interval time.Duration) (online bool, why plan.Unready) {
 	// A late report is tolerated while the connection is up. Without an mnode leader no reports
 	// are relayed, so the connection is the only evidence.
-	online = e.linked && (e.reported || e.noMaster) || e.reported && e.age <= interval
+	online = e.connected && (e.reported || e.noMaster) || e.reported && e.age <= interval
 	online = online && e.gone == "" && !e.stale
 	switch {
 	case e.stale:
@@ -89,13 +89,13 @@ func (in *Inputs) hostStatuses() map[id.Host]hostStatus {
 	for _, d := range in.View.Live() {
 		host := out[d.ID]
 		host.problem = in.Problems[d.ID]
-		e := evidence{reported: host.hasReport, age: host.age, linked: links.Connected(d.UUID), noMaster: in.NoMaster, objection: host.unready, problem: host.problem.Unready}
+		e := evidence{reported: host.hasReport, age: host.age, connected: links.Connected(d.UUID), noMaster: in.NoMaster, objection: host.unready, problem: host.problem.Unready}
 		e.probed = in.Probed(d)
-		e.stale = !e.linked && in.Stale(d.UUID) // a connected directory has passed verification
+		e.stale = !e.connected && in.Stale(d.UUID) // a connected directory has passed verification
 
 		// Only a newer report can refute a hint that the host is gone. Without an mnode leader none
 		// arrives, so in that case a working connection overrules the hint.
-		if e.reported && (!e.linked || !e.noMaster) {
+		if e.reported && (!e.connected || !e.noMaster) {
 			e.gone = in.Gone(d.UUID, in.Now.Add(-host.age))
 		}
 		host.online, host.unready = e.assess(in.Interval)
@@ -152,10 +152,10 @@ func (in *Inputs) arbitratorRow(hosts map[id.Host]hostStatus) *DnodeRow {
 	if !arb.UUID.IsZero() {
 		reach = NewLinks(in.Links)[arb.UUID]
 	}
-	answers, serves := row.Age >= 0 && row.Age <= 3*in.Interval, false
+	answeredRecently, connected := row.Age >= 0 && row.Age <= 3*in.Interval, false
 	for _, host := range hosts {
 		if host.reachesArbitrator(arb) {
-			serves, row.Age = true, min(max(row.Age, 0), host.age)
+			connected, row.Age = true, min(max(row.Age, 0), host.age)
 		}
 	}
 	switch {
@@ -163,7 +163,7 @@ func (in *Inputs) arbitratorRow(hosts map[id.Host]hostStatus) *DnodeRow {
 		row.Stale, row.Reason = true, "stale data directory: it resets itself, or must be emptied"
 	case reach == reachOtherDirectory:
 		row.Emptied, row.Reason = true, "different data directory: it cannot vote yet"
-	case serves:
+	case connected:
 		row.Status = DnodeReady
 		if in.outdated(arb.UUID) {
 			row.Reason = "older version: upgrade it"
@@ -171,11 +171,11 @@ func (in *Inputs) arbitratorRow(hosts map[id.Host]hostStatus) *DnodeRow {
 	case !v.NeedsArbitrator():
 		row.Reason = "not in use: no group has an even number of replicas"
 	default:
-		row.Unready = in.unresolvedArbitrator(arb.UUID)
+		row.Unready = in.arbitratorDNSFailure(arb.UUID)
 	}
 	if row.Status == DnodeOffline && !row.Stale {
 		// An arbitrator that is needed, has its directory and answers should be connected too.
-		row.Rejection = in.arbitratorRejection(arb.UUID, answers && !row.Emptied && v.NeedsArbitrator())
+		row.Rejection = in.arbitratorRejection(arb.UUID, answeredRecently && !row.Emptied && v.NeedsArbitrator())
 	}
 	if row.Rejection != nil {
 		row.Reason = "it does not serve this cluster: " + row.Rejection.Error()
@@ -183,9 +183,9 @@ func (in *Inputs) arbitratorRow(hosts map[id.Host]hostStatus) *DnodeRow {
 	return row
 }
 
-// unresolvedArbitrator returns a reason if the last attempt to reach the arbitrator failed in
+// arbitratorDNSFailure returns a reason if the last attempt to reach the arbitrator failed in
 // DNS. The arbitrator is not probed, because it must not be contacted unless it is needed.
-func (in *Inputs) unresolvedArbitrator(u id.UUID) plan.Unready {
+func (in *Inputs) arbitratorDNSFailure(u id.UUID) plan.Unready {
 	for _, l := range in.Links {
 		if l.Remote.UUID == u {
 			return DNSFailure(l.Cause)

@@ -23,13 +23,13 @@ func TestOtherHostIsAssessed(t *testing.T) {
 		online   bool
 		why      plan.Unready
 	}{
-		{"it reports", evidence{linked: true, reported: true}, true, plan.Unready{}},
-		{"it reports late", evidence{linked: true, reported: true, age: 2 * interval}, true, plan.Unready{}},
+		{"it reports", evidence{connected: true, reported: true}, true, plan.Unready{}},
+		{"it reports late", evidence{connected: true, reported: true, age: 2 * interval}, true, plan.Unready{}},
 		{"it reports late, and is not connected", evidence{reported: true, age: 2 * interval}, false, reason("status msg timeout")},
 		{"it reports, and only the master is connected with it", evidence{reported: true, age: interval}, true, plan.Unready{}},
-		{"it has never reported", evidence{linked: true}, false, reason("status not received")},
-		{"never reported, and there is no leader", evidence{linked: true, noMaster: true}, true, plan.Unready{}},
-		{"it is incompatible with the cluster", evidence{linked: true, reported: true, objection: misfit}, true, misfit},
+		{"it has never reported", evidence{connected: true}, false, reason("status not received")},
+		{"never reported, and there is no leader", evidence{connected: true, noMaster: true}, true, plan.Unready{}},
+		{"it is incompatible with the cluster", evidence{connected: true, reported: true, objection: misfit}, true, misfit},
 		{"it was emptied", evidence{reported: true, age: time.Minute, problem: emptied}, false, emptied},
 		{"it has stopped a moment ago", evidence{reported: true, gone: "stopped"}, false, reason("stopped")},
 		{"it has stopped, and the leader has a remark", evidence{reported: true, gone: "stopped", problem: emptied}, false, emptied},

@@ -36,47 +36,47 @@ func displayedMembers(g meta.Group) []meta.Member {
 // and takes part in Raft. Tables is the largest reported count, and Age that of the newest report.
 func (in *Inputs) groupRow(g meta.Group, hosts map[id.Host]hostStatus) GroupRow {
 	row := GroupRow{Group: g.ID, Database: g.Database, Status: g.State, Age: -1}
-	own, local := in.LocalStatus(g.ID)
-	leader := own.Leader
-	var master consensus.Status // the leader's own status
+	local, hasLocal := in.LocalStatus(g.ID)
+	leader := local.Leader
+	var leaderStatus consensus.Status // the leader's own status
 	for _, m := range displayedMembers(g) {
 		host := hosts[m.Dnode]
-		report, has := host.report.Group(g.ID)
-		has = has && report.Self == m.Replica // not an earlier replica on the same host
-		member := MemberRow{Dnode: m.Dnode, Fault: report.Fault, FailedEntry: report.FailedEntry, Snapshot: snapshotProgress(m.Replica, own.Members)}
+		report, reported := host.report.Group(g.ID)
+		reported = reported && report.Self == m.Replica // not an earlier replica on the same host
+		member := MemberRow{Dnode: m.Dnode, Fault: report.Fault, FailedEntry: report.FailedEntry, Snapshot: snapshotProgress(m.Replica, local.Members)}
 		// If this host knows of no snapshot transfer to m, another host may have reported one.
-		for _, x := range hosts {
-			if other, has := x.report.Group(g.ID); has && x.online && member.Snapshot.Bytes == 0 {
+		for _, otherHost := range hosts {
+			if other, ok := otherHost.report.Group(g.ID); ok && otherHost.online && member.Snapshot.Bytes == 0 {
 				member.Snapshot = snapshotProgress(m.Replica, other.Members)
 			}
 		}
 		switch {
-		case !host.online, !has, report.Fault != "", !report.Formed: // shown as offline
-		case local && m.UUID == in.Directory:
-			member.Role = own.Role
-		case local && !leader.IsZero():
-			member.Role = observedRole(own, m, report)
+		case !host.online, !reported, report.Fault != "", !report.Formed: // shown as offline
+		case hasLocal && m.UUID == in.Directory:
+			member.Role = local.Role
+		case hasLocal && !leader.IsZero():
+			member.Role = observedRole(local, m, report)
 		default:
 			member.Role = report.Role
 		}
 		if member.Role == consensus.RoleMaster || member.Role == consensus.RoleSlave {
 			row.Onlines++
 		}
-		if has {
+		if reported {
 			row.Tables = max(row.Tables, report.Tables)
 			if row.Age < 0 || host.age < row.Age {
 				row.Age = host.age
 			}
 		}
 		if member.Role == consensus.RoleMaster {
-			master = report.Status
+			leaderStatus = report.Status
 		}
 		row.Members = append(row.Members, member)
 	}
-	if local && own.Role == consensus.RoleMaster {
-		master = own
+	if hasLocal && local.Role == consensus.RoleMaster {
+		leaderStatus = local
 	}
-	row.Mode, row.Arbitrator, row.Refusal, row.Unanswered = master.Mode, master.Arbitrator, master.Refusal, master.Unanswered
+	row.Mode, row.Arbitrator, row.Refusal, row.Unanswered = leaderStatus.Mode, leaderStatus.Arbitrator, leaderStatus.Refusal, leaderStatus.Unanswered
 	row.Missing, row.Joining = missingReplicas(g, in.View)
 	if leader.IsZero() && !row.hasLeader() {
 		row.WaitingFor = NewLinks(in.Links).WaitingFor(g, in.View, in.Directory)
@@ -97,13 +97,13 @@ func snapshotProgress(r id.Replica, members []consensus.MemberStatus) SnapshotPr
 
 // observedRole returns another member's role as seen by the local replica. After a leader change,
 // that is more recent than the member's report.
-func observedRole(own consensus.Status, m meta.Member, report plan.GroupReport) consensus.Role {
-	if m.UUID == own.Leader {
+func observedRole(local consensus.Status, m meta.Member, report plan.GroupReport) consensus.Role {
+	if m.UUID == local.Leader {
 		return consensus.RoleMaster
 	}
-	i := slices.IndexFunc(own.Members, func(x consensus.MemberStatus) bool { return x.Replica == m.Replica })
-	if i >= 0 && own.Role == consensus.RoleMaster {
-		return own.Members[i].Role
+	i := slices.IndexFunc(local.Members, func(x consensus.MemberStatus) bool { return x.Replica == m.Replica })
+	if i >= 0 && local.Role == consensus.RoleMaster {
+		return local.Members[i].Role
 	}
 	if report.Role == consensus.RoleMaster {
 		return consensus.RoleUnsynced // it has just lost leadership

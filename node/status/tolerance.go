@@ -16,21 +16,21 @@ import (
 // a planned shutdown uses fresh information instead; see verdict.go.
 
 // missingReplicas returns how many voting data replicas vgroup g lacks, and how many replicas are being added.
-func missingReplicas(g meta.Group, v *meta.View) (lacks, joining int) {
+func missingReplicas(g meta.Group, v *meta.View) (missing, joining int) {
 	db, known := v.Database(g.Database)
 	if !known {
 		return 0, 0
 	}
-	lacks = db.Options.Replica
+	missing = db.Options.Replica
 	for _, m := range g.Data() {
 		switch {
 		case m.Joining:
 			joining++
 		case !m.Leaving:
-			lacks--
+			missing--
 		}
 	}
-	return max(lacks, 0), joining
+	return max(missing, 0), joining
 }
 
 // Safety returns the group's replication mode relative to its configured number of replicas.
@@ -107,11 +107,11 @@ func (o Overview) loss(lost id.Host) Loss {
 // the follower is catching up, they do not survive the loss of the leader: two of three votes
 // remain, but no replica that could be elected.
 func (o Overview) survives(g GroupRow, lost id.Host) bool {
-	record, _ := o.View.Group(g.Group)
-	voters, alive, upToDate, hasVote := 0, 0, false, false
-	w, hasWitness := record.Witness()
-	hasWitness = hasWitness && !w.Joining
-	learners := learners(record)
+	group, _ := o.View.Group(g.Group)
+	voters, votesLeft, hasCandidate, candidateReachesArbitrator := 0, 0, false, false
+	witness, hasWitness := group.Witness()
+	hasWitness = hasWitness && !witness.Joining
+	learners := learners(group)
 	for _, m := range g.Members {
 		if learners[m.Dnode] {
 			continue
@@ -120,18 +120,18 @@ func (o Overview) survives(g GroupRow, lost id.Host) bool {
 		if m.Dnode == lost || m.Role == consensus.RoleOffline {
 			continue
 		}
-		alive++
+		votesLeft++
 		if m.Role == consensus.RoleMaster || m.Role == consensus.RoleSlave && (g.Mode == consensus.ModeSync || !hasWitness) {
-			upToDate, hasVote = true, hasVote || o.reachesArbitrator(m.Dnode)
+			hasCandidate, candidateReachesArbitrator = true, candidateReachesArbitrator || o.reachesArbitrator(m.Dnode)
 		}
 	}
 	if hasWitness {
 		voters++
-		if lost != 0 && hasVote && o.arbitratorVotes() && g.Refusal == 0 {
-			alive++
+		if lost != 0 && candidateReachesArbitrator && o.arbitratorVotes() && g.Refusal == 0 {
+			votesLeft++
 		}
 	}
-	return upToDate && alive > voters/2
+	return hasCandidate && votesLeft > voters/2
 }
 
 // reachesArbitrator reports whether a host can get the arbitrator's vote in time.
@@ -177,25 +177,25 @@ func (o Overview) Refusals() map[id.Host][]string {
 //	1  all groups have leaders, all hosts and required replicas are online, and no disk blocks writes
 //	2  anything in between
 func clusterAlive(o Overview) int {
-	masters, full := 0, len(o.Refusals()) == 0
+	ledGroups, healthy := 0, len(o.Refusals()) == 0
 	for _, g := range o.Groups {
 		if g.hasLeader() {
-			masters++
+			ledGroups++
 		}
 		extra := max(g.Joining-g.Missing, 0) // replicas being added for a move are not required
 		if !g.hasLeader() || g.Onlines < len(g.Members)-extra {
-			full = false
+			healthy = false
 		}
 	}
 	for _, d := range o.Dnodes {
 		if d.Status == DnodeOffline {
-			full = false
+			healthy = false
 		}
 	}
 	switch {
-	case o.Master == 0 && masters == 0, len(o.Groups) > 0 && masters == 0:
+	case o.Master == 0 && ledGroups == 0, len(o.Groups) > 0 && ledGroups == 0:
 		return 0
-	case full && o.Master != 0:
+	case healthy && o.Master != 0:
 		return 1
 	}
 	return 2

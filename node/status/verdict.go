@@ -79,17 +79,17 @@ func FindMachine(v *meta.View, name string) (meta.Dnode, error) {
 //
 // leaderSearch is the longest time that a host without a replica of a group needs to find its new
 // leader.
-func CheckSafety(v *meta.View, current bool, reports core.HealthReports, machine meta.Dnode, leaderSearch time.Duration) Verdict {
-	out := Verdict{Dnode: machine.ID, EndPoint: machine.EndPoint, Drained: v.Drained(machine.ID)}
+func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, machine meta.Dnode, leaderSearch time.Duration) Verdict {
+	verdict := Verdict{Dnode: machine.ID, EndPoint: machine.EndPoint, Drained: v.Drained(machine.ID)}
 	addReason := func(reason string) {
-		if !slices.Contains(out.Reasons, reason) {
-			out.Reasons = append(out.Reasons, reason)
+		if !slices.Contains(verdict.Reasons, reason) {
+			verdict.Reasons = append(verdict.Reasons, reason)
 		}
 	}
-	if !current {
+	if !viewConfirmed {
 		addReason("this host cannot reach the mnode master: run tnode status, or try another host")
 	}
-	if v.Drain != (meta.Drain{}) && !out.Drained {
+	if v.Drain != (meta.Drain{}) && !verdict.Drained {
 		addReason(v.Drain.ConflictMessage())
 	}
 	for _, db := range v.Databases {
@@ -98,49 +98,49 @@ func CheckSafety(v *meta.View, current bool, reports core.HealthReports, machine
 		}
 	}
 	for _, g := range v.Groups {
-		member := slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.UUID == machine.UUID && !m.Leaving })
-		if !member || g.State == meta.Dropping || v.InTrash(g.ID) { // no client waits for these, and their data stays on disk
+		isMember := slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.UUID == machine.UUID && !m.Leaving })
+		if !isMember || g.State == meta.Dropping || v.InTrash(g.ID) { // no client waits for these, and their data stays on disk
 			continue
 		}
-		verdict := reports.Without(machine.UUID, g.ID)
-		if verdict.Leads {
-			out.Leads++
+		groupResult := reports.Without(machine.UUID, g.ID)
+		if groupResult.Leads {
+			verdict.Leads++
 		}
-		if verdict.Leads && len(g.Data()) < len(v.Live()) {
-			verdict.Stall += leaderSearch // a host without a replica sees no election, and has to find the new leader
+		if groupResult.Leads && len(g.Data()) < len(v.Live()) {
+			groupResult.Stall += leaderSearch // a host without a replica sees no election, and has to find the new leader
 		}
 		// A planned change replaces any other obstacle, except that of a missing majority.
-		if changePlanned(v, g, machine.UUID) && verdict.Obstacle != core.ObstacleMinority {
-			verdict.Obstacle = core.ObstacleChanging
+		if changePlanned(v, g, machine.UUID) && groupResult.Obstacle != core.ObstacleMinority {
+			groupResult.Obstacle = core.ObstacleChanging
 		}
-		if verdict.Obstacle != core.ObstacleNone {
-			addReason(explainObstacle(v, g, reports, verdict))
+		if groupResult.Obstacle != core.ObstacleNone {
+			addReason(explainObstacle(v, g, reports, groupResult))
 		}
-		out.Stall = max(out.Stall, verdict.Stall)
+		verdict.Stall = max(verdict.Stall, groupResult.Stall)
 	}
-	if len(out.Reasons) > 0 {
-		out.Stall = 0
+	if len(verdict.Reasons) > 0 {
+		verdict.Stall = 0
 	}
-	return out
+	return verdict
 }
 
 // changePlanned reports whether the metadata plans a change of g's voters. A health check covers
 // only the current voters, and the change may be proposed just after machine is switched off.
 func changePlanned(v *meta.View, g meta.Group, machine id.UUID) bool {
-	joins := g.IsMoving() || slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Joining })
+	memberJoins := g.IsMoving() || slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Joining })
 	voters := slices.DeleteFunc(g.Data(), func(m meta.Member) bool { return m.Joining })
 	db, known := v.DatabaseOf(g)
-	leaves := slices.ContainsFunc(g.Members, func(m meta.Member) bool {
+	otherWillLeave := slices.ContainsFunc(g.Members, func(m meta.Member) bool {
 		d, _ := v.Dnode(m.Dnode)
 		return m.UUID != machine && !m.Leaving && (d.Dropping || m.Witness && m.UUID != v.Arbitrator.UUID)
 	})
-	return g.State == meta.Creating || joins || leaves || known && len(voters) > db.Options.Replica
+	return g.State == meta.Creating || memberJoins || otherWillLeave || known && len(voters) > db.Options.Replica
 }
 
 // explainObstacle returns a description of an obstacle, with a remedy.
-func explainObstacle(v *meta.View, g meta.Group, reports core.HealthReports, verdict core.Verdict) string {
+func explainObstacle(v *meta.View, g meta.Group, reports core.HealthReports, result core.Verdict) string {
 	name := func(u id.UUID) string {
-		if m, data := g.On(u); data {
+		if m, isDataHost := g.On(u); isDataHost {
 			return meta.MachineName(m.Dnode)
 		}
 		return meta.MachineName(0)
@@ -149,7 +149,7 @@ func explainObstacle(v *meta.View, g meta.Group, reports core.HealthReports, ver
 	if g.ID != id.Mnode {
 		object, addReplica = "database "+g.Database, "run ALTER DATABASE "+g.Database+" REPLICA 2, which needs a second host"
 	}
-	switch verdict.Obstacle {
+	switch result.Obstacle {
 	case core.ObstacleChanging:
 		return object + " is changing its members or its master: wait; run SHOW TRANSACTIONS for details"
 	case core.ObstacleOnlyVoter:
@@ -160,17 +160,17 @@ func explainObstacle(v *meta.View, g meta.Group, reports core.HealthReports, ver
 		}
 		return object + " has no majority without it: start tarbitrator on a third machine and run ALTER CLUSTER ARBITRATOR 'HOST:6042'"
 	case core.ObstacleSilent:
-		return name(verdict.Host) + " is unreachable: bring it back first"
+		return name(result.Host) + " is unreachable: bring it back first"
 	case core.ObstacleUnfit:
-		return fmt.Sprintf("%s %s: run tnode status there", name(verdict.Host), reports[verdict.Host].Unfit)
+		return fmt.Sprintf("%s %s: run tnode status there", name(result.Host), reports[result.Host].Unfit)
 	case core.ObstacleStopped:
-		return fmt.Sprintf("a replica of %s is not running on %s: run tnode status there", object, name(verdict.Host))
+		return fmt.Sprintf("a replica of %s is not running on %s: run tnode status there", object, name(result.Host))
 	case core.ObstacleBehind:
-		return fmt.Sprintf("%s is not in sync on %s yet: wait until it has caught up", object, name(verdict.Host))
+		return fmt.Sprintf("%s is not in sync on %s yet: wait until it has caught up", object, name(result.Host))
 	case core.ObstacleSlow:
-		return fmt.Sprintf("%s gets responses from %s too slowly for electionTimeout: try again; if this persists, check their disks and the network", name(verdict.Host), name(verdict.Peer))
+		return fmt.Sprintf("%s gets responses from %s too slowly for electionTimeout: try again; if this persists, check their disks and the network", name(result.Host), name(result.Peer))
 	case core.ObstacleUnreachable:
-		return fmt.Sprintf("%s gets no response from %s: check that it is running this version, and check its disk and the network between them", name(verdict.Host), name(verdict.Peer))
+		return fmt.Sprintf("%s gets no response from %s: check that it is running this version, and check its disk and the network between them", name(result.Host), name(result.Peer))
 	}
 	return object + " has no master right now: if this persists, run tnode status"
 }
