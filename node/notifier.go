@@ -72,7 +72,9 @@ func (n *notifier) run(ctx context.Context) error {
 //     alarms, so it only announces that its earlier ones have cleared.
 //  5. Publish ledger for the other hosts.
 func (n *notifier) sendPending(ctx context.Context) bool {
-	now, duty, active := time.Now(), n.duty(), n.alarms()
+	now := time.Now()
+	duty := n.duty()
+	active := n.alarms()
 	switch leads := duty.Master != 0 && duty.Master == duty.Self; {
 	case leads && n.leaderSince.IsZero():
 		n.leaderSince = now
@@ -86,14 +88,17 @@ func (n *notifier) sendPending(ctx context.Context) bool {
 	attempted := false
 	if n.command != "" {
 		if !n.leaderSince.IsZero() && now.Sub(n.leaderSince) >= alertLeaderDelay {
-			attempted = n.send(ctx, &n.ledger, slices.DeleteFunc(slices.Clone(active), func(a alarm.Alarm) bool {
+			raised := slices.DeleteFunc(slices.Clone(active), func(a alarm.Alarm) bool {
 				return a.Code == alarm.AlertFails && a.Object == dnodeName(duty.Self) // a successful send would disprove this alarm
-			}))
+			})
+			attempted = n.send(ctx, &n.ledger, raised)
 		}
 		// Without a leader, each host sends only the alarms that explain why it has none.
-		attempted = n.send(ctx, &n.leaderlessLedger, slices.DeleteFunc(slices.Clone(active), func(a alarm.Alarm) bool {
-			return duty.Master != 0 || a.Code != alarm.NoMaster && a.Code != alarm.CutOff && a.Code != alarm.StaleDirectory
-		})) || attempted
+		leaderless := slices.DeleteFunc(slices.Clone(active), func(a alarm.Alarm) bool {
+			explainsNoLeader := a.Code == alarm.NoMaster || a.Code == alarm.CutOff || a.Code == alarm.StaleDirectory
+			return duty.Master != 0 || !explainsNoLeader
+		})
+		attempted = n.send(ctx, &n.leaderlessLedger, leaderless) || attempted
 		n.updateFailure()
 	}
 	notified := n.ledger.Notified()
@@ -134,7 +139,11 @@ func (n *notifier) updateFailure() {
 		}
 		return
 	}
-	if !n.ledger.RetryPending() && !n.leaderlessLedger.RetryPending() && n.failure.Swap(nil) != nil {
+	if n.ledger.RetryPending() || n.leaderlessLedger.RetryPending() {
+		return // the failure lasts until the retry
+	}
+	prev := n.failure.Swap(nil)
+	if prev != nil {
 		n.log.Info("alertCommand problem cleared; no alerts are pending", "command", n.command)
 	}
 }

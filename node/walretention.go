@@ -105,7 +105,8 @@ func (h pipeHost) RetentionBudget(g id.Group, after id.Index) (r pipes.Retention
 	}
 	r.LeftBytes = r.BudgetBytes - min(r.BudgetBytes, n.wal.Pinned(g, after))
 	if samples := n.retainedWALs.Load(); samples != nil && (*samples)[g].bytesPerSecond > 0 && r.BudgetBytes != math.MaxInt64 {
-		r.Time = time.Duration(min(float64(r.LeftBytes)/(*samples)[g].bytesPerSecond, maxRetentionEstimate.Seconds()) * float64(time.Second))
+		secondsLeft := float64(r.LeftBytes) / (*samples)[g].bytesPerSecond
+		r.Time = time.Duration(min(secondsLeft, maxRetentionEstimate.Seconds()) * float64(time.Second))
 	}
 	return r
 }

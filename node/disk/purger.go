@@ -130,7 +130,8 @@ func (p *Purger) purgeDue(ctx context.Context, now time.Time, elapsed time.Durat
 	for _, item := range candidates {
 		if toPurge > 0 && purge(item, slog.LevelWarn, "low disk space") {
 			toPurge--
-			p.lowFor, p.purged = 0, p.purged+1
+			p.lowFor = 0
+			p.purged++
 		}
 	}
 	p.countdowns, p.failing = countdowns, failed

@@ -135,7 +135,9 @@ func (h *Host) finishBootstrap(ctx context.Context) error {
 //	that host is silent, or the request has failed   wait: this host may have lost its disk
 func (h *Host) awaitArbitrator(ctx context.Context) (waited bool, err error) {
 	log := loglimit.New(h.log)
-	lastLogKey, registered, firstSeen := "", lookupResponse{}, time.Time{}
+	lastLogKey := ""              // suppresses repeats of the same warning
+	var registered lookupResponse // the cluster and dnode that have this endpoint
+	var firstSeen time.Time       // when the arbitrator first named them
 	for ; h.cfg.Arbitrator != ""; waited = true {
 		answer, err := h.lookupArbitrator(ctx, h.cfg.Arbitrator)
 		if err == nil && (answer.Cluster != registered.Cluster || answer.Dnode != registered.Dnode) {

@@ -116,7 +116,8 @@ func (h *Host) recordFault(ctx context.Context, r replica, reason string) {
 // level and recovery history in the Record. It then reconciles the replicas. If the Record cannot
 // be written or reconcile fails, the round is repeated after reconcileRetryDelay.
 func (h *Host) reconcileLoop(ctx context.Context) error {
-	cached, activeArbitrator := &meta.View{}, h.cfg.Arbitrator // the first View may not be from the cache
+	cached := &meta.View{} // the last View written; the one at startup may not be on disk yet
+	activeArbitrator := h.cfg.Arbitrator
 	retry := time.NewTimer(0)
 	defer retry.Stop()
 	for {
@@ -137,15 +138,14 @@ func (h *Host) reconcileLoop(ctx context.Context) error {
 		}
 		h.groups.DataHosts(v.DataHosts())
 		h.applyPeers(v) // even if v is unchanged: gossip or the arbitrator may know a new address
-		complete := h.persistSecrets(v) && h.persistLevel(v)
+		persisted := h.persistSecrets(v) && h.persistLevel(v)
 		activeArbitrator = h.logArbitratorMismatch(v, activeArbitrator)
 		// The history must be durable first: it holds the origin that new replicas put in timestamps.
-		if h.persistHistory(v) && h.reconcile(ctx, v) {
+		reconciled := h.persistHistory(v) && h.reconcile(ctx, v)
+		if reconciled {
 			h.reconciledIndex.Store(uint64(v.Index))
-		} else {
-			complete = false
 		}
-		if !complete {
+		if !persisted || !reconciled {
 			retry.Reset(reconcileRetryDelay)
 		}
 		h.wakeReport.Wake()

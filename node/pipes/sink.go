@@ -70,7 +70,8 @@ func (s streamSink) Greet(ctx context.Context, h replication.Hello) (replication
 	db, _ := host.View().Database(h.Database)
 	h.SchemaOwner, h.Mark = host.View().SchemaOwner(h.Database), db.RestoreMark
 	w, err := s.client.Greet(ctx, h)
-	if err == nil && w.OneWay && w.Cluster == h.SchemaOwner.Cluster && w.Cluster != h.Cluster {
+	sinkOwnsSchema := w.Cluster == h.SchemaOwner.Cluster && w.Cluster != h.Cluster
+	if err == nil && sinkOwnsSchema && w.OneWay {
 		ctx, cancel := context.WithTimeout(ctx, mnodeUpdateTimeout)
 		defer cancel()
 		_ = host.Exec(ctx, command.SetSchemaOwner{Database: h.Database}) // the next handshake retries
@@ -112,24 +113,31 @@ func (s *Streams) hasStream(key jobKey, database string) bool {
 // Loopback addresses count only if a configured URL is one too. A host that is advertised without
 // a URL keeps its previous one.
 func discoverHosts(p meta.Pipe, w replication.Welcome) meta.KnownSink {
-	// direct is set if the sink is reached without a proxy, and local if it runs on this machine.
-	found, direct, local := meta.KnownSink{Cluster: w.Cluster, URLs: map[id.Host]string{}}, false, false
+	found := meta.KnownSink{Cluster: w.Cluster, URLs: map[id.Host]string{}}
+	direct := false // the sink is reached without a proxy
+	local := false  // the sink runs on this machine
 	var ports []string
 	for _, configured := range p.Sink.URLs {
 		u := parseURL(configured)
-		ports, local = append(ports, u.Port()), local || isLoopback(u)
+		ports = append(ports, u.Port())
+		local = local || isLoopback(u)
 	}
 	var previous map[id.Host]string
 	if p.Known.Cluster == w.Cluster {
-		previous, direct = p.Known.URLs, len(p.Known.URLs) > 0
+		previous = p.Known.URLs
+		direct = len(previous) > 0 // an earlier handshake found no proxy
 	}
 	for dnode, advertised := range w.Hosts {
 		u := parseURL(cmp.Or(advertised, previous[dnode]))
-		if (u.Scheme == "https" || u.Scheme == "http" && !p.Sink.Secure()) && (local || !isLoopback(u)) {
-			found.URLs[dnode], direct = u.Scheme+"://"+u.Host, direct || slices.Contains(ports, u.Port())
+		secureEnough := u.Scheme == "https" || u.Scheme == "http" && !p.Sink.Secure()
+		reachable := local || !isLoopback(u)
+		if secureEnough && reachable {
+			found.URLs[dnode] = u.Scheme + "://" + u.Host
+			direct = direct || slices.Contains(ports, u.Port())
 		}
 	}
-	if !direct || len(w.Hosts) == 1 && len(previous) == 0 { // a single host must be the configured one
+	onlyConfiguredHost := len(w.Hosts) == 1 && len(previous) == 0
+	if !direct || onlyConfiguredHost {
 		found.URLs = nil
 	}
 	return found.Bounded()

@@ -57,7 +57,8 @@ func (s clusterStatus) streamsOf(p meta.Pipe) iter.Seq2[string, stream] {
 			}
 			for _, g := range db.Groups {
 				x := s.streams[Key{p.Number, g}]
-				if x.Group = g; !yield(db.Name, x) {
+				x.Group = g
+				if !yield(db.Name, x) {
 					return
 				}
 			}
@@ -86,7 +87,9 @@ func (s clusterStatus) pipeRow(p meta.Pipe) client.Pipe {
 		if p.Runs(database) && waitsForSchemaChange(s.view, database) {
 			streamRow.Note = "waiting for a super table statement to finish before starting: see SHOW TRANSACTIONS"
 		}
-		row.Streams, row.Tasks, mostRefusals = append(row.Streams, streamRow), append(row.Tasks, x.unfinishedTasks(streamRow)...), max(mostRefusals, x.Refusals)
+		row.Streams = append(row.Streams, streamRow)
+		row.Tasks = append(row.Tasks, x.unfinishedTasks(streamRow)...)
+		mostRefusals = max(mostRefusals, x.Refusals)
 		row.SinkCluster = cmp.Or(row.SinkCluster, clusterName(x.Sink))
 	}
 	for _, skip := range s.view.Skips {
@@ -95,8 +98,12 @@ func (s clusterStatus) pipeRow(p meta.Pipe) client.Pipe {
 		}
 	}
 	stats := s.progress(p)
-	row.PipeHealth, row.Metrics, row.Tasks = worstHealth(p, row.Streams), stats.Totals.metrics(), append(row.Tasks, stats.Tasks...)
-	row.Refusals, row.MaxRefusals, row.Note = mostRefusals, replication.MaxRefusals, s.pipeNote(p, &row, stats.Users)
+	row.PipeHealth = worstHealth(p, row.Streams)
+	row.Metrics = stats.Totals.metrics()
+	row.Tasks = append(row.Tasks, stats.Tasks...)
+	row.Refusals = mostRefusals
+	row.MaxRefusals = replication.MaxRefusals
+	row.Note = s.pipeNote(p, &row, stats.Users)
 	return row
 }
 
@@ -105,7 +112,8 @@ func (s clusterStatus) progress(p meta.Pipe) (all progress) {
 	for _, r := range s.reports {
 		part := r.Pipes[p.Number]
 		all.Totals.add(part.Totals)
-		all.Tasks, all.Users = append(all.Tasks, part.Tasks...), cmp.Or(all.Users, part.Users)
+		all.Tasks = append(all.Tasks, part.Tasks...)
+		all.Users = cmp.Or(all.Users, part.Users)
 	}
 	slices.SortStableFunc(all.Tasks, func(a, b client.PipeTask) int { return b.Ended.Compare(a.Ended) })
 	all.Tasks = all.Tasks[:min(len(all.Tasks), maxTasks)]
@@ -130,12 +138,14 @@ func worstHealth(p meta.Pipe, streams []client.PipeStream) client.PipeHealth {
 		return severity[a.State] + severity[a.Status] - severity[b.State] - severity[b.Status]
 	})
 	h := worst.PipeHealth
-	if slices.ContainsFunc(streams, func(x client.PipeStream) bool { return x.Note != h.Note }) && h.Note != "" {
+	notesDiffer := slices.ContainsFunc(streams, func(x client.PipeStream) bool { return x.Note != h.Note })
+	if notesDiffer && h.Note != "" { // say which stream the note is about
 		h.Note = fmt.Sprintf("database %s, vgroup %d: %s", worst.Database, worst.Vgroup, h.Note)
 	}
 	h.Diff = 0
 	for _, x := range streams {
-		if h.Diff += x.Diff; h.RunwaySeconds == nil || x.RunwaySeconds != nil && *x.RunwaySeconds < *h.RunwaySeconds {
+		h.Diff += x.Diff
+		if h.RunwaySeconds == nil || x.RunwaySeconds != nil && *x.RunwaySeconds < *h.RunwaySeconds {
 			h.RunwaySeconds = x.RunwaySeconds
 		}
 	}
@@ -180,7 +190,9 @@ func (x *stream) row(p meta.Pipe, database string) client.PipeStream {
 		Current: uint64(x.Current), Latest: uint64(x.Latest), ResyncedRows: x.Resync.RepairedRows,
 	}
 	row.State, row.Status, row.Note = x.classify(p, database)
-	row.Refusals, row.MaxRefusals, row.Diff = x.Refusals, replication.MaxRefusals, uint64(x.Latest-x.Current)
+	row.Refusals = x.Refusals
+	row.MaxRefusals = replication.MaxRefusals
+	row.Diff = uint64(x.Latest - x.Current)
 	if x.Resync.Pass > 0 {
 		row.ResyncPercent = new(int64(x.Percent))
 	}

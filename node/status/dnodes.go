@@ -60,8 +60,9 @@ type evidence struct {
 func (e evidence) assess(interval time.Duration) (online bool, why plan.Unready) {
 	// A late report is tolerated while the connection is up. Without an mnode leader no reports
 	// are relayed, so the connection is the only evidence.
-	online = e.connected && (e.reported || e.noMaster) || e.reported && e.age <= interval
-	online = online && e.gone == "" && !e.stale
+	reportFresh := e.reported && e.age <= interval
+	connectionSuffices := e.connected && (e.reported || e.noMaster)
+	online = (reportFresh || connectionSuffices) && e.gone == "" && !e.stale
 	switch {
 	case e.stale:
 		return online, plan.Unready{Reason: "stale data directory, see SHOW ALARMS"}
@@ -152,10 +153,12 @@ func (in *Inputs) arbitratorRow(hosts map[id.Host]hostStatus) *DnodeRow {
 	if !arb.UUID.IsZero() {
 		reach = NewLinks(in.Links)[arb.UUID]
 	}
-	answeredRecently, connected := row.Age >= 0 && row.Age <= 3*in.Interval, false
+	answeredRecently := row.Age >= 0 && row.Age <= 3*in.Interval
+	connected := false
 	for _, host := range hosts {
 		if host.reachesArbitrator(arb) {
-			connected, row.Age = true, min(max(row.Age, 0), host.age)
+			connected = true
+			row.Age = min(max(row.Age, 0), host.age)
 		}
 	}
 	switch {

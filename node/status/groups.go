@@ -76,7 +76,10 @@ func (in *Inputs) groupRow(g meta.Group, hosts map[id.Host]hostStatus) GroupRow 
 	if hasLocal && local.Role == consensus.RoleMaster {
 		leaderStatus = local
 	}
-	row.Mode, row.Arbitrator, row.Refusal, row.Unanswered = leaderStatus.Mode, leaderStatus.Arbitrator, leaderStatus.Refusal, leaderStatus.Unanswered
+	row.Mode = leaderStatus.Mode
+	row.Arbitrator = leaderStatus.Arbitrator
+	row.Refusal = leaderStatus.Refusal
+	row.Unanswered = leaderStatus.Unanswered
 	row.Missing, row.Joining = missingReplicas(g, in.View)
 	if leader.IsZero() && !row.hasLeader() {
 		row.WaitingFor = NewLinks(in.Links).WaitingFor(g, in.View, in.Directory)

@@ -108,7 +108,8 @@ func (o Overview) loss(lost id.Host) Loss {
 // remain, but no replica that could be elected.
 func (o Overview) survives(g GroupRow, lost id.Host) bool {
 	group, _ := o.View.Group(g.Group)
-	voters, votesLeft, hasCandidate, candidateReachesArbitrator := 0, 0, false, false
+	var voters, votesLeft int
+	var hasCandidate, candidateReachesArbitrator bool // a candidate has all acknowledged entries
 	witness, hasWitness := group.Witness()
 	hasWitness = hasWitness && !witness.Joining
 	learners := learners(group)
@@ -121,8 +122,10 @@ func (o Overview) survives(g GroupRow, lost id.Host) bool {
 			continue
 		}
 		votesLeft++
-		if m.Role == consensus.RoleMaster || m.Role == consensus.RoleSlave && (g.Mode == consensus.ModeSync || !hasWitness) {
-			hasCandidate, candidateReachesArbitrator = true, candidateReachesArbitrator || o.reachesArbitrator(m.Dnode)
+		followerUpToDate := m.Role == consensus.RoleSlave && (g.Mode == consensus.ModeSync || !hasWitness)
+		if m.Role == consensus.RoleMaster || followerUpToDate {
+			hasCandidate = true
+			candidateReachesArbitrator = candidateReachesArbitrator || o.reachesArbitrator(m.Dnode)
 		}
 	}
 	if hasWitness {

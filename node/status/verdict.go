@@ -132,9 +132,12 @@ func changePlanned(v *meta.View, g meta.Group, machine id.UUID) bool {
 	db, known := v.DatabaseOf(g)
 	otherWillLeave := slices.ContainsFunc(g.Members, func(m meta.Member) bool {
 		d, _ := v.Dnode(m.Dnode)
-		return m.UUID != machine && !m.Leaving && (d.Dropping || m.Witness && m.UUID != v.Arbitrator.UUID)
+		onReplacedArbitrator := m.Witness && m.UUID != v.Arbitrator.UUID
+		mustLeave := d.Dropping || onReplacedArbitrator
+		return m.UUID != machine && mustLeave && !m.Leaving // its removal has yet to begin
 	})
-	return g.State == meta.Creating || memberJoins || otherWillLeave || known && len(voters) > db.Options.Replica
+	tooManyVoters := known && len(voters) > db.Options.Replica // as after REPLICA was lowered
+	return g.State == meta.Creating || memberJoins || otherWillLeave || tooManyVoters
 }
 
 // explainObstacle returns a description of an obstacle, with a remedy.
