@@ -182,7 +182,7 @@ func (h *Host) reconcile(ctx context.Context, v *meta.View) (ok bool) {
 		ok = h.form(ctx, r) && ok
 	}
 	for _, r := range h.replicas.due(doWait, v, h.Self()) {
-		h.recordFault(ctx, r, "this replica was lost after the group was formed: it must be replaced, not recreated (R40)")
+		h.recordFault(ctx, r, "this replica was lost after the group was formed: it must be replaced, not recreated")
 	}
 	ok = h.create(ctx, v, h.replicas.due(doCreate, v, h.Self())) && ok
 	return h.markCreated(ctx, h.replicas.due(doMarkCreated, v, h.Self())) && ok

@@ -79,7 +79,7 @@ func initialReplica(x record.Entry, inLog bool) replica {
 	case inLog:
 		r.state = stateStored
 	case x.Phase == record.PhaseCreated:
-		r.state, r.fault = stateFaulty, "this replica is missing from the WAL: it must be replaced, not recreated (R40)"
+		r.state, r.fault = stateFaulty, "this replica is missing from the WAL: it must be replaced, not recreated"
 	}
 	return r
 }
