@@ -12,12 +12,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file is the leader's part of retention (KEEP). It computes which timestamps Write accepts, and
-// periodically proposes the time by which rows expire. Only Apply expires rows (vnode/apply/keep.go).
-// "The log's time" is the last such time that was applied, catalog.Applied.RetentionTime.
+// This file is the leader's part of retention: rows expire once they are older than KEEP. It computes
+// which timestamps Write accepts, and tells the replicas what time it is.
+//
+// All replicas must expire the same rows, so they do not use their own clocks. The leader periodically
+// writes the time to the log, and Apply expires rows by that logged time (Applied.RetentionTime).
+// An expired row is first hidden and then deleted. After KEEP is shortened, the deletion waits for a
+// grace period, so that a mistake can be undone.
 
-// Oldest returns the smallest timestamp that Write will accept after the duration
-// in. It is the later of catalog.Horizon.Oldest and the trusted time, plus in, minus KEEP.
+// Oldest returns the smallest timestamp that Write will still accept when the given duration has
+// passed: the time then, minus KEEP. The result is never in the range that has already expired.
 func (v *Vnode) Oldest(in time.Duration) int64 {
 	at := v.position()
 	return max(v.cfg.Precision.Of(v.trustedTime().Add(in-v.cfg.retention().Keep(at))), v.cfg.retention().Oldest(at))
@@ -32,9 +36,15 @@ func (v *Vnode) diskFull() bool {
 	return v.cfg.CheckWriteSpace != nil && v.cfg.CheckWriteSpace() != nil
 }
 
-// Age advances the time by which rows expire. elapsed is the monotonic time since the last call.
-// The leader proposes a new time if the log's time is behind, a grace period is over, or a clock
-// that was ahead has hidden rows. Age must not be called concurrently.
+// Age writes the current time to the log if this replica leads and one of these holds:
+//
+//   - The log has not recorded KEEP yet.
+//   - The logged time is due for its periodic update.
+//   - A clock that was ahead has hidden rows that are still within KEEP and on disk.
+//   - A grace period is over, or must end early because disk space is low.
+//
+// It waits until the entry is applied. elapsed is the monotonic time since the last call. Age must
+// not be called concurrently.
 func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
 	term, at := v.LeaderTerm(), v.position()
 	if term == 0 || at.RetentionTime == 0 || v.Sealed() != 0 {
@@ -56,10 +66,11 @@ func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
 	} else if c.lowDiskFor >= lowDiskDelay {
 		mode = op.AgeLowDisk
 	}
+	// Start the update interval now if this is the first call of the term, or the clock went back.
 	c.proposed = min(cmp.Or(c.proposed, now), now)
 	// A clock that was ahead has hidden rows that KEEP covers. Show them again without delay.
 	hidesTooMuch := at.Horizon.Oldest > max(at.Horizon.Retained, v.cfg.Precision.Of(now.Time().Add(-at.Horizon.Keep)))
-	// Propose nothing if the log has a recent time, and no rows must be shown again or deleted.
+	// Propose nothing if the logged time is recent, and no rows must be shown again or deleted.
 	if at.Horizon.Keep != 0 && now < c.due(at) && !hidesTooMuch && !at.Horizon.GraceEnds(now, mode == op.AgeLowDisk) {
 		return nil
 	}
@@ -68,24 +79,24 @@ func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
 	return err
 }
 
-// ageStep returns the maximum lag of the log's time. Rows may outlive KEEP by that much.
+// ageStep returns the interval between updates of the logged time. Rows may outlive KEEP by that much.
 func ageStep(keep time.Duration) time.Duration {
 	return min(max(keep/1000, 5*time.Second), 10*time.Minute)
 }
 
-// steadyClock is the time by which a leader expires rows. It continues from the
-// log's time at the rate of the monotonic clock, and is never ahead of the wall clock.
+// steadyClock keeps a wall clock that jumps forward from expiring rows early. It continues from the
+// logged time at the rate of the monotonic clock, and is never ahead of the wall clock. The caller
+// of Age owns it.
 //
-// A wall clock that is further ahead has either jumped, or the group had no
-// leader for that long. It is accepted once it has stayed ahead for a tenth of
-// the gap: at once after an election, in six hours after a weekend, and in five
-// weeks after a year. Only the operator can skip that wait (op.AgeJump): node's clock
-// guard also accepts two wrong clocks that agree. The caller of Age owns it.
+// If the wall clock is ahead of it, either the wall clock is wrong or the group had no leader for
+// that long. The leader cannot tell which, so it waits for a tenth of the gap before it follows the
+// wall clock: six hours after a weekend, and five weeks after a jump of a year. Only the operator
+// can skip the wait. Agreement between hosts is not enough, because two clocks can both be wrong.
 type steadyClock struct {
 	term       id.Term       // the term in which this host leads
 	now        hlc.Timestamp // the result of the last step
 	aheadFor   time.Duration // how long the wall clock has been ahead of now without being accepted
-	proposed   hlc.Timestamp // the time of the last proposal; the log's time may be far ahead of it
+	proposed   hlc.Timestamp // the time of the last proposal; the logged time may be far ahead of it
 	lowDiskFor time.Duration // how long disk space has been low
 }
 
@@ -94,7 +105,7 @@ func (c *steadyClock) due(at catalog.Applied) hlc.Timestamp {
 	return min(at.RetentionTime, c.proposed) + hlc.Timestamp(ageStep(at.Horizon.Keep))
 }
 
-// step advances the clock by elapsed and returns the new time. logged is the log's time.
+// step advances the clock by elapsed and returns the new time.
 func (c *steadyClock) step(wall, logged hlc.Timestamp, elapsed time.Duration) hlc.Timestamp {
 	c.now = max(c.now+hlc.Timestamp(elapsed), logged)
 	if wall <= c.now+hlc.Timestamp(c.aheadFor*apply.CatchUpFactor) {

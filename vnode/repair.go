@@ -51,6 +51,8 @@ func (l LostRows) String() string {
 func (v *Vnode) Damage() (d Damage) {
 	s := v.current.Load()
 	reason := s.repairs.failure.Load()
+	// Report the first file whose rows cannot be fetched, or else the first damaged file. The loop runs
+	// backwards, so that an earlier file overwrites a later one.
 	for _, file := range slices.Backward(s.store.Damage()) {
 		if len(file.Ranges) > 0 && reason != nil {
 			d = Damage{Problem: file.Reason, Reason: *reason, First: s.describe(file.Ranges[0]), Ranges: d.Ranges + len(file.Ranges)}
@@ -98,6 +100,8 @@ func (s *state) assessDamage() (open []store.Damage, err error) {
 		}
 	}
 	for _, d := range s.store.Damage() {
+		// Keep only the ranges worth fetching: the table still exists, and the rows have neither expired
+		// nor been deleted. Fill without blocks just records the shorter list.
 		var left []store.DamagedRange
 		for _, g := range d.Ranges {
 			if _, exists := slices.BinarySearch(series, g.Series); exists && g.To > at.Retained().From {
@@ -197,6 +201,10 @@ func (s *state) tryRepair(ctx context.Context, err error) (bool, error) {
 }
 
 // repair fills damaged ranges until none is left, it makes no more progress, or ctx ends.
+//
+// Each round assesses the damage and requests the lost rows from the other replicas. If that fails,
+// it rereads the local files, in case the disk has recovered. It gives up after repairTimeout
+// without progress, or at once if there is no other replica, and records the reason for Damage.
 func (s *state) repair(ctx context.Context) {
 	r := &s.repairs
 	select {
@@ -269,6 +277,7 @@ func (s *state) fetchFrom(ctx context.Context, peer Peer, d *store.Damage) error
 		if err != nil {
 			return err
 		}
+		// The response is limited in size. Request the ranges that did not fit again.
 		lost, todo = append(lost, p.Lost...), slices.Concat(p.Rest, todo[p.Answered:])
 		if smaller, err := s.store.Fill(d, p.Blocks, slices.Concat(lost, todo)); err != nil {
 			return err

@@ -38,6 +38,9 @@ func (v *Vnode) write(ctx context.Context, s op.Statement) (out apply.Outcome, e
 	if err := v.batcher.notLeader(); err != nil {
 		return out, err
 	}
+	// A split moves this vgroup's data to new vgroups. While the last changes are copied, this one is
+	// sealed: it refuses writes, but may reopen. Once the new ones have taken over, it is superseded
+	// for good, and only answers retries of statements that it has already executed.
 	if v.superseded.Load() {
 		return v.dedupResult(ctx, s.ID, fault.ErrSuperseded)
 	}
@@ -45,6 +48,7 @@ func (v *Vnode) write(ctx context.Context, s op.Statement) (out apply.Outcome, e
 		return out, fault.ErrSealed
 	}
 	body, err := v.selectAndPrepare(ctx, s.Op)
+	// These errors can also hit the retry of a statement whose first attempt succeeded.
 	if errors.Is(err, fault.ErrSchemaChanged) || errors.Is(err, fault.ErrOtherStable) || errors.Is(err, fault.ErrDiskSpace) {
 		return v.dedupResult(ctx, s.ID, err)
 	}

@@ -12,12 +12,18 @@ import (
 // does this I/O, without the lock. The reserve is the spare segments that entries may not use on a
 // full disk, so that other records, such as votes and compactions, can still be written.
 
-// pool holds the segments that are not part of the log.
+// pool holds the segments that are not part of the log. A segment cycles through these states:
 //
-//	made ──▶ spares ──▶ active ──▶ older ──▶ retiring ──▶ dead ──▶ spares
+//	spare     zero-filled or recycled, and synced with its header; ready for use
+//	active    receives new records (Log.mu.active)
+//	older     no longer written; had needed entries at the last rollover (Log.mu.older)
+//	retiring  has no needed entries, but recovery could still look for it
+//	dead      recovery no longer needs it; Maintain makes it a spare, or deletes it
 //
-// A spare is zero-filled or recycled, has its header, and is durable. Writing to it changes no
-// metadata, which halves the cost of a sync.
+// A rollover makes a spare the active segment, and starts it with a summary that lists the older
+// segments. Those that it omits are retiring until that summary is durable.
+//
+// Writing to a spare changes no file metadata, which halves the cost of a sync.
 type pool struct {
 	spares    []*segment // in the order of use
 	retiring  []*segment // obsolete once batch retireSeq is durable
@@ -66,7 +72,9 @@ func (l *Log) hasSpaceLocked(ops []Op) bool {
 	if !entries || l.fitsLocked(size+commitSize) {
 		return true
 	}
-	// The records may leave unused space at the end of every segment.
+	// The entries need further segments. Each loses space to its summary, and up to about one record at
+	// its end. Enough spares must be ready now, and those left over, together with the segments that
+	// are about to be freed, must still make up the reserve.
 	perSegment := max(l.opt.SegmentBytes-l.mu.tail.ready-recordTarget, l.opt.SegmentBytes/4)
 	rolls := int(size/perSegment) + 1
 	spares := len(l.mu.pool.spares)
@@ -83,6 +91,7 @@ func (l *Log) Maintain() (did bool, err error) {
 	l.mu.Lock()
 	err = l.mu.err
 	p := &l.mu.pool
+	// The goal is Reserve+1 spares: the reserve, and one for the next rollover.
 	short := len(p.spares) <= l.opt.Reserve                               // an obsolete segment should be recycled, not deleted
 	missing := len(p.spares)+len(p.retiring)+len(p.dead) <= l.opt.Reserve // recycling will not be enough: create a spare
 	dead := p.takeDead()
@@ -301,8 +310,8 @@ func (l *Log) rollToFree() bool {
 	return true
 }
 
-// Pinned returns the number of log bytes kept on disk by a group's entries with an index above
-// after. The result never increases with after. Pinned does no I/O.
+// Pinned returns how many bytes of the log cannot be freed as long as group g keeps its entries from
+// index after+1 on. A higher index never gives a larger result. Pinned does no I/O.
 //
 // Groups share segments, and a segment is freed as a whole. Each segment therefore counts from the
 // first such entry to its end, including the records of other groups. In a nearly empty segment
@@ -320,6 +329,7 @@ func (l *Log) Pinned(g id.Group, after id.Index) uint64 {
 	}
 	pinned := map[*segment]int64{} // copied entries can create several runs in one segment
 	for _, r := range state.index.runs[first:] {
+		// r locates consecutive entries in one segment. Only the first r can have earlier ones to skip.
 		extents := r.extents[skip:]
 		if skip = 0; r.seg.live > l.opt.SegmentBytes/nearlyEmptyDivisor {
 			pinned[r.seg] = max(pinned[r.seg], r.seg.end-extents[0].offset())

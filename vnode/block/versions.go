@@ -46,6 +46,13 @@ func VersionOf(b *store.Block) Version { return Version{b.HLCTime, b.Origin} }
 //
 // Versions are stored only in as much detail as needed: one for the batch (All), one for each row
 // (hlcTimes and origins), or also one for each value of a column (Cells).
+//
+// For example, a write at version 10 sets columns 0 and 1 in two rows. A write at version 20 then
+// sets only column 0 of the second row:
+//
+//	hlcTimes  10 20
+//	Cells[0]  empty   each value has the version of its row
+//	Cells[1]  10 10   the second value is older than its row
 type RowVersions struct {
 	All      Version // the version of every row, if hlcTimes is empty
 	hlcTimes []int64 // Version.HLCTime of each row, as int64 for the integer codecs
@@ -138,12 +145,14 @@ func (rv *RowVersions) Append(src *RowVersions, lo, hi int) {
 // of them, and oldest is a lower bound of the values' HLC timestamps.
 func (rv *RowVersions) Slice(lo, hi int) (part RowVersions, oldest hlc.Timestamp) {
 	part.All, oldest = rv.At(lo), rv.At(lo).HLCTime
+	// Keep a version for each row only if the rows differ.
 	for row := lo + 1; row < hi; row++ {
 		if v := rv.At(row); v != part.All {
 			part.hlcTimes, part.origins, oldest = rv.hlcTimes[lo:hi], rv.origins[lo:hi], min(oldest, v.HLCTime)
 			part.All = part.All.Max(v)
 		}
 	}
+	// Keep the versions of a column only if some value differs from its row.
 	for j, own := range rv.Cells {
 		for row := lo; row < min(hi, len(own)); row++ {
 			if own[row] == rv.At(row) {
@@ -160,8 +169,14 @@ func (rv *RowVersions) Slice(lo, hi int) (part RowVersions, oldest hlc.Timestamp
 	return part, oldest
 }
 
-// appendCells encodes the version of each value of a column as a delta from the version of its
-// row. See docs/internals/format/block.md.
+// appendCells encodes the version of each value of column j relative to that of its row. It splits
+// HLC timestamps at HLCShift into a clock part and a counter, and writes three packed lists:
+//
+//	ages     0 if the value is absent; otherwise 1 + the row's clock part - the value's
+//	counts   the XOR of the two counters
+//	origins  the XOR of the two origins
+//
+// A value with the version of its row becomes 1, 0, 0, which packs into almost no space.
 func (e *Encoder) appendCells(dst []byte, s *RowVersions, j int) []byte {
 	own := s.Column(j)
 	e.ints = Resize(e.ints, 3*len(own))
@@ -177,8 +192,8 @@ func (e *Encoder) appendCells(dst []byte, s *RowVersions, j int) []byte {
 	return appendInts(appendInts(appendInts(dst, ages), counts), origins)
 }
 
-// decodeCells decodes the output of appendCells. It replaces the row versions in own with those of the
-// values.
+// decodeCells decodes the output of appendCells in place: the slice holds the versions of the rows on
+// entry, and those of the values on return.
 func (dec *Decoder) decodeCells(d *unpack.Reader, own []Version) {
 	dec.ints = Resize(dec.ints, 3*len(own))
 	ages, counts, origins := thirds(dec.ints)

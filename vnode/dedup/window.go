@@ -4,7 +4,7 @@
 // adds them again after a restart.
 //
 // Deduplication must give the same result on every replica and in every replay. The leader
-// therefore records in each entry the first index whose IDs count, that is, have not expired
+// therefore records in each entry the first index whose IDs have not expired
 // ([Window.From]). A replay may find stored IDs from later in the log, so an ID is a duplicate only
 // of one at an earlier position ([Window.Seen]).
 package dedup
@@ -44,17 +44,24 @@ type Outcome interface{ Place() Position }
 
 // A Window holds the recent statement IDs of one replica. It is safe for concurrent use: the
 // apply loop adds to it, and the leader's proposer calls From.
+//
+// An ID goes through two steps. From expires it, by age or because there are more than MaxIDs. Evict
+// frees it later, when no replay of the log can need it.
+//
+//	entries:  [ expired, not yet evicted | live ]
+//
+// The age of an entry is the sum of the gaps between the entries from it on, each capped at maxStep.
+// With entries at 0 s, 0.5 s and 60 s, the first is 1.5 s old at the third. Every method keeps the
+// totals below up to date, so that From visits each expired entry only once.
 type Window[K comparable, O Outcome] struct {
 	mu   sync.Mutex
 	byID map[K]O
-	// entries lists the log entries that have IDs, by index. An entry is dropped once it is
-	// older than the checkpoint and no longer counts for any entry after the checkpoint.
-	entries []entry[K]
-	count   int // number of IDs in entries
-	// start is the first element of entries that counted at the last call of From, and before is
-	// the number of IDs ahead of it. They let From visit each expired entry only once.
-	start, before int
-	span          time.Duration // from entries[start] to the last entry, with capped steps
+
+	entries []entry[K]    // the log entries that have IDs, by index
+	count   int           // number of IDs in entries
+	start   int           // position of the first live entry, as of the last call of From
+	before  int           // number of IDs in the expired entries
+	span    time.Duration // sum of the capped gaps between the live entries
 }
 
 type entry[K comparable] struct {
@@ -105,6 +112,7 @@ func (w *Window[K, O]) Add(timestamp hlc.Timestamp, key K, o O) {
 
 // insert inserts e at the position returned by find. The caller holds mu.
 func (w *Window[K, O]) insert(at int, e entry[K]) {
+	// Between two live entries, e replaces one gap with two.
 	if w.start < at && at < len(w.entries) {
 		w.span -= w.step(at - 1)
 	}
@@ -131,7 +139,7 @@ func cappedStep(a, b hlc.Timestamp) time.Duration {
 	return time.Duration(min(max(b, a)-a, hlc.Timestamp(maxStep)))
 }
 
-// From returns the first index whose IDs count for the next entry. timestamp is the HLC timestamp
+// From returns the first index whose IDs are still live for the next entry. timestamp is the HLC timestamp
 // of that entry. It never decreases, so neither does the result.
 func (w *Window[K, O]) From(timestamp hlc.Timestamp) id.Index {
 	w.mu.Lock()
@@ -184,7 +192,7 @@ func (w *Window[K, O]) Evict(from id.Index, limit int) (evicted []id.Index) {
 			w.span -= w.step(n)
 		}
 		for _, key := range e.ids {
-			if w.byID[key].Place().Index() == e.index {
+			if w.byID[key].Place().Index() == e.index { // otherwise a later entry has reused the ID
 				delete(w.byID, key)
 			}
 		}

@@ -25,9 +25,13 @@ import (
 // loaded, and the rows decoded, on demand.
 //
 // A block may have been written when its table had 2 columns, and be read when it has 2,000. Padding
-// it with NULLs would multiply its memory. The cursor of such a block is therefore narrow: it holds
-// only the wanted columns with the lowest IDs, which include all that the block has. decodeRun adds
-// the others, a chunk of rows at a time.
+// it with NULLs would multiply its memory. So Values has one of two layouts:
+//
+//   - Full: all wanted columns, in the caller's order.
+//   - Narrow: only the first few wanted columns in order of ID. A column that is added later gets a
+//     higher ID, so these include all that the block has.
+//
+// decodeRun converts narrow rows to full ones, a chunk at a time.
 type Cursor struct {
 	store.Block                         // the index entry (First, Last, Rows), and Data once it is loaded
 	source      *store.Reader           // loads Data
@@ -112,6 +116,12 @@ func (r *Reader) planOf(version uint32) (*plan, error) {
 
 // narrowed returns the projection for cursors of blocks that lack some wanted columns. Its width
 // is rounded up to a power of two, so that a reader has cursors of only a few widths.
+//
+// For example, the caller wants the columns with IDs 9, 2, 7, 1, 8, and the block has only 1 and 2:
+//
+//	r.byID  1 2 7 8 9   the wanted columns, sorted by ID
+//	r.rank  4 1 2 0 3   the position in r.byID of 9, 2, 7, 1, 8
+//	result  1 2         the prefix of r.byID that covers the block
 func (r *Reader) narrowed(want block.Projection) block.Projection {
 	if r.rank == nil {
 		order := make([]int, len(r.ids))
@@ -128,7 +138,7 @@ func (r *Reader) narrowed(want block.Projection) block.Projection {
 	for j, place := range want.From {
 		from[r.rank[j]] = place
 		if place >= 0 {
-			width = max(width, 1<<bits.Len(uint(r.rank[j])))
+			width = max(width, 1<<bits.Len(uint(r.rank[j]))) // the smallest power of two above the rank
 		}
 	}
 	if 2*width >= len(from) { // the saving is not worth the copy in decodeRun
@@ -256,7 +266,7 @@ func (r *Reader) decodeRun(x Run, take func(Run) error) error {
 			k, ok := r.columnIndex(c, src, j)
 			if !ok {
 				c.Values.Columns[j].AppendNulls(n)
-				clear(c.Versions.EnsureCells(j, n))
+				clear(c.Versions.EnsureCells(j, n)) // the zero version is block.Absent
 				continue
 			}
 			c.Values.Columns[j].Append(&src.Values.Columns[k], x.Lo, x.Lo+n)
@@ -272,6 +282,10 @@ func (r *Reader) decodeRun(x Run, take func(Run) error) error {
 }
 
 // applyTombstones removes from a decoded block the rows and values that its range tombstones cover.
+//
+// A tombstone deletes what was written in its time range up to the version UpTo. Rows outside the
+// ranges are copied unchanged. A row inside one survives only if it was written again later, and
+// then keeps only the later values.
 func (r *Reader) applyTombstones(c *Cursor) {
 	left, times, row := r.scratch(c.width()), c.Values.Timestamps, 0
 	keep := func(end int) {
@@ -293,9 +307,13 @@ func (r *Reader) applyTombstones(c *Cursor) {
 	r.Release(left)
 }
 
-// combine appends to c the current row of newest, which is one of sources. Each column gets the
-// newest value that any source has in its current row. Values up to the version deletedUpTo are
-// absent.
+// combine merges the current rows of sources, which have the same timestamp, and appends the result
+// to its first argument. newest is the source with the newest row. Each column gets its newest
+// value, or none if that is not newer than deletedUpTo. For example, with value@version:
+//
+//	source 1  a=1@10  b=2@10
+//	source 2  a=5@20  b omitted
+//	result    a=5@20  b=2@10
 func (r *Reader) combine(c, newest *Cursor, sources []*Cursor, deletedUpTo block.Version) {
 	row, whole := c.Values.Len(), newest.Version(newest.at)
 	c.Values.Timestamps = append(c.Values.Timestamps, newest.time())

@@ -18,15 +18,18 @@ import (
 // series is the store's unit of rows, and a table has one or more. The operations on single blocks are
 // in cursor.go.
 
-// Reader returns the live rows of one table at a time, in ascending time order. It reads blocks
-// in order of their first timestamp, and keeps only overlapping blocks in memory. Queries, flushes
-// and compactions all use it, so they agree on which values exist.
+// Reader returns the live rows of one table at a time, in ascending time order. Queries, flushes
+// and compactions all use it, so they agree on which values exist. It is not safe for concurrent use.
 //
-// A block moves from its feed to ahead. If it overlaps nothing and all its rows are wanted, it is
-// returned as one run without being decoded. Otherwise it is decoded and joins the heap active, from
-// which runs are cut in time order. If too many blocks overlap, fold merges them to save memory.
+// It is a k-way merge over blocks, which it reads in order of their first timestamp. For example:
 //
-// A reader is not safe for concurrent use.
+//	timestamps  A: 1 2 3    B: 5 6 7 9    C: 7 8
+//	runs        A[1 2 3]  B[5 6]  the newer values of 7  C[8]  B[9]
+//
+// A overlaps nothing, so it is returned whole, without being decoded. B and C are decoded and wait in
+// a min-heap (active). Each run starts at the earliest row in the heap, and ends before the next row
+// of another block. Only overlapping blocks are in memory together. If there are too many, fold
+// merges them early, which discards their overwritten rows.
 type Reader struct {
 	selection                            // the schema and the wanted columns; set by Want
 	view         *store.View             // nil if only readSeries is used
@@ -217,11 +220,13 @@ func (r *Reader) advance() (err error) {
 // Use decodeRun to read its rows.
 func (r *Reader) next() (_ Run, ok bool, err error) {
 	r.requeueTaken()
+	// A row can be returned only after every block that starts at or before it has been considered.
 	for r.ahead != nil && (len(r.active) == 0 || r.ahead.First <= r.active[0].time()) {
 		c := r.ahead
 		if err := r.advance(); err != nil {
 			return Run{}, false, err
 		}
+		// Skip decoding if no row is deleted, outside the range, or interleaved with another block.
 		if c.tombstones == nil && c.First >= r.span.From && c.Last < r.limit() {
 			c.at, c.end, r.taken = 0, 0, append(r.taken, c)
 			return Run{Block: c, Hi: c.Rows, whole: true}, true, nil
@@ -279,18 +284,22 @@ const (
 // HeldBlocks returns the number of decoded blocks that the reader is merging, which fold bounds.
 func (r *Reader) HeldBlocks() int { return len(r.active) + len(r.taken) }
 
-// values returns the size of a decoded block, in values. Each column has an overhead of eight.
+// values estimates the memory of a decoded block as a number of values: rows times columns, including
+// the timestamp. The fixed overhead of a column counts as eight more rows.
 func (r *Reader) values(c *Cursor) int { return (c.Values.Len() + 8) * (1 + c.width()) }
 
-// fold merges the active blocks into one block for each width, so narrow rows stay narrow. The
-// next fold happens only after as many values were decoded as this one kept. That avoids repeated
-// copying of rows that overwrite nothing.
+// fold frees the memory of overwritten rows by merging the active blocks. It merges only blocks with
+// the same number of decoded columns (width), so that no row is padded with NULLs.
+//
+// If the result has n values, n more must be decoded before the next fold. Otherwise blocks that
+// interleave without overwriting each other would be copied again for every new block.
 func (r *Reader) fold() {
 	byWidth, ahead := map[int]byTime{}, r.ahead
 	for _, c := range r.active {
 		byWidth[c.width()] = append(byWidth[c.width()], c)
 	}
 	var folded byTime
+	// takeEarliest does the merging. Give it one width at a time, and no next block to stop at.
 	r.ahead, r.credit = nil, 0
 	for _, width := range slices.Sorted(maps.Keys(byWidth)) {
 		r.active = byWidth[width]

@@ -12,10 +12,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file implements compaction. It removes expired files, merges the files of one time window,
-// and rewrites a single file that has much garbage: rows that were deleted or dropped, or have
-// expired. It decides by the records (the catalog and the tombstones) of the last flush,
-// Store.saved, and never by newer ones. policy.go holds the thresholds.
+// This file implements compaction. Each step does the first of these that applies:
+//
+//  1. Remove the files in which all rows have expired.
+//  2. Rewrite a file that has much garbage: rows that were deleted or dropped, or have expired. An
+//     occasional scan of the files' indexes estimates the garbage.
+//  3. Merge files of one time window, so that reads open fewer files.
+//
+// policy.go holds the thresholds. Compaction uses the tables and tombstones of the last flush
+// (Store.saved), never newer ones, because a restart returns to that state.
 //
 // Each step holds the Disk.compacting token, which also guards Store.garbageScan. It takes the
 // store's lock only to read and to replace the list of files.
@@ -38,8 +43,8 @@ const (
 	// scanPauseFactor is the minimum pause after a scan, as a multiple of its duration. A scan reads
 	// every index, which is a thousandth of the store or more.
 	scanPauseFactor = 10
-	// mergeHeadroom is the size of a WAL segment. A merge that reclaims no space must leave this
-	// much free in addition to twice Disk.Needed.
+	// mergeHeadroom is the size of a WAL segment. A large merge must leave room for one, on top of
+	// twice the space that flushes and rewrites need (Disk.Needed).
 	mergeHeadroom = 64 << 20
 )
 
@@ -74,6 +79,7 @@ func (s *Store) compactOnce(t *throttle) (did bool, err error) {
 	s.Unlock()
 	lowSpace := s.cfg.Disk.lowSpace.Load()
 	scanDue := s.garbageScan.isDue(saved, lowSpace)
+	// If the last step found no work, only a flush or a new scan can change that.
 	if len(files) == 0 || s.garbageScan.idle == saved && !scanDue {
 		return false, nil
 	}
@@ -147,8 +153,10 @@ func (s *Store) chooseCompaction(all []*file, saved *generation, lowSpace bool) 
 		s.garbageScan.idle = saved
 	}
 	for _, j := range jobs {
+		// The inputs are not freed while a reader holds them, possibly for hours. If readers already
+		// hold other replaced files, require headroom, so that the copies cannot fill the disk.
 		if d.obsoleteInUse.Load() > 0 && slices.ContainsFunc(j.files, func(f *file) bool { return f.refs.Load() > 1 }) {
-			j.spare = headroom // a reader may hold the files for hours, and nothing is freed until then
+			j.spare = headroom
 		}
 		if release, err := d.reserve(sizeOf(j.files)-j.garbage+overhead, j.spare); err == nil {
 			return j.files, release
@@ -164,13 +172,16 @@ func (g *garbageScan) isDue(saved *generation, lowSpace bool) bool {
 	case g.garbage == nil, lowSpace && !g.lowSpace:
 		return true
 	case saved.garbage > g.index:
+		// Rows were deleted since the last scan. Pause first only if that scan took 100 ms or more.
 		return lowSpace || g.took < time.Second/scanPauseFactor || sinceScan >= scanPauseFactor*g.took
 	default:
+		// Rows expire only through log entries, so nothing has changed unless there was a flush.
 		return saved.index > g.index && (sinceScan >= scanInterval || lowSpace && sinceScan >= lowSpaceScanInterval)
 	}
 }
 
-// run scans the indexes of all files and estimates their garbage.
+// run estimates the garbage of each file from its index alone. If 30% of the bytes in a file's blocks
+// are deleted or expired, 30% of the file's size counts as garbage.
 func (g *garbageScan) run(files []*file, catalog Catalog, index id.Index, lowSpace bool, t *throttle) error {
 	found, began := map[*file]int64{}, time.Now()
 	oldest, width := catalog.Retention()
@@ -178,7 +189,9 @@ func (g *garbageScan) run(files []*file, catalog Catalog, index id.Index, lowSpa
 	defer r.Close()
 	for i, f := range files {
 		expired := Span{From: math.MinInt64, To: oldest}
-		if f.last-2*width < oldest && !lowSpace { // the whole file expires soon
+		// If the whole file expires within two windows, removing it then is cheaper than rewriting it now.
+		// Do not count its expired rows.
+		if f.last-2*width < oldest && !lowSpace {
 			expired.To = math.MinInt64
 		}
 		var all, dead float64

@@ -12,12 +12,17 @@ import (
 )
 
 // This file implements the head, which holds unflushed rows in memory. The store's lock guards the
-// current head. A frozen head and a view's copy never change, so they are read without the lock.
+// current head. A head that is being flushed and a view's copy never change, and need no lock.
 //
-// Each series has a list of blocks and a tail, a byte buffer of short blocks in arrival order. To
-// pack a tail is to combine its rows into larger blocks, which join the list. The weight of a head
-// estimates its cost in bytes: log space, replay, and the memory needed to decode it. The weight
-// determines when the head is flushed.
+// Most inserts add one row to a table (a series), and a Block for each row would waste memory and
+// slow reads. Short blocks therefore collect in a byte buffer, the tail. About every 256 rows the
+// tail is packed, that is, encoded again as larger blocks:
+//
+//	Add ─┬─ under 64 rows and 4 KiB ──▶ tail ── pack ──┐
+//	     └─ any other block ───────────────────────────┴──▶ blocks
+//
+// Add also increases the weight of the head, an estimate in bytes of what it costs in log space,
+// replay and memory. The weight determines when the head is flushed.
 
 // head holds the blocks that have not been flushed.
 type head map[Series]*memSeries
@@ -95,7 +100,7 @@ func (s *Store) packTail(series Series, x *memSeries, pack Packer) error {
 		return nil
 	})
 	if errors.Is(err, ErrKeepTail) {
-		x.due = math.MaxInt32
+		x.due = math.MaxInt32 // do not try again in this head
 		return nil
 	}
 	if x.tail.bytes, x.due = x.tail.bytes[:0], tailRows; x.shared {
@@ -106,6 +111,8 @@ func (s *Store) packTail(series Series, x *memSeries, pack Packer) error {
 
 // add stores an unchanged copy of b and returns its extra weight for overlapping other blocks.
 func (x *memSeries) add(b *Block) (weight int64) {
+	// To take constant time, compare b with each recent block, but with only one span for all older
+	// ones. A false overlap merely makes the flush come sooner.
 	n := len(x.blocks)
 	overlaps := n > overlapLookback && x.older.overlaps(b.First, b.Last)
 	for i := max(0, n-overlapLookback); i < n; i++ {
@@ -115,6 +122,7 @@ func (x *memSeries) add(b *Block) (weight int64) {
 	if overlaps {
 		weight = int64(max(overlapWeight*b.Rows, b.Decoded.Bytes))
 	}
+	// b displaces the oldest of the recent blocks. Extend the span to cover that block.
 	if n == overlapLookback {
 		x.older = Span{x.blocks[0].First, x.blocks[0].Last + 1}
 	} else if n > overlapLookback {
@@ -151,10 +159,10 @@ func (x *memSeries) appendBlocks(list []Block, span Span) []Block {
 //	uint16 0    │ entry, delta-encoded from base │ data       any other block
 type tail struct {
 	bytes []byte
-	base  base
+	base  base // series, timestamp and version of the first block in bytes
 }
 
-const rowHeadBytes = 2 + 8 + 8
+const rowHeadBytes = 2 + 8 + 8 // size, timestamp and HLCTime
 
 // A Row is a block of a single row whose values share one HLC timestamp.
 type Row struct {

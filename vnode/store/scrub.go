@@ -40,8 +40,9 @@ func (s *Store) probeReader(f *file) *Reader {
 	return newReader(nil, []*file{newFile(s.cfg.Dir, f.fileInfo)})
 }
 
-// scrubFile marks f if it is damaged, but marks none of its parts as lost: the data may still be
-// cached in memory.
+// scrubFile verifies f on disk. It reads through a private copy of the file's state, and passes on
+// to f only the fact that it is damaged, not which parts failed. The page cache may still hold those
+// parts intact, and compaction can then rewrite the file without help from another replica.
 func (s *Store) scrubFile(f *file, pause func(bytes int) error) error {
 	r := s.probeReader(f)
 	defer r.Close()
@@ -68,7 +69,9 @@ func (s *Store) scrubFile(f *file, pause func(bytes int) error) error {
 	return err
 }
 
-// verify reads the whole file. It marks lost parts and does not return them as errors.
+// verify checks the file's magic, its list of index pages, and then each page with its blocks. It
+// records a damaged part in c.file, and continues with the parts that it can still locate. Damage
+// is not returned as an error. pause receives the bytes covered since its last call.
 func (c *fileCursor) verify(pause func(bytes int) error) error {
 	magic := part{size: len(fileMagic), sum: checksum([]byte(fileMagic))}
 	_, err := c.read(magic, nil)
