@@ -22,9 +22,9 @@ import (
 
 // Oldest returns the smallest timestamp that Write will still accept when the given duration has
 // passed: the time then, minus KEEP. The result is never in the range that has already expired.
-func (v *Vnode) Oldest(in time.Duration) int64 {
-	at := v.position()
-	return max(v.cfg.Precision.Of(v.trustedTime().Add(in-v.cfg.retention().Keep(at))), v.cfg.retention().Oldest(at))
+func (v *Vnode) Oldest(after time.Duration) int64 {
+	applied := v.position()
+	return max(v.cfg.Precision.Of(v.trustedTime().Add(after-v.cfg.retention().Keep(applied))), v.cfg.retention().Oldest(applied))
 }
 
 // lowDiskDelay is how long disk space must stay low before a grace period ends early. It is long
@@ -46,41 +46,41 @@ func (v *Vnode) diskFull() bool {
 // It waits until the entry is applied. elapsed is the monotonic time since the last call. Age must
 // not be called concurrently.
 func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
-	term, at := v.LeaderTerm(), v.position()
-	if term == 0 || at.RetentionTime == 0 || v.Sealed() != 0 {
+	term, applied := v.LeaderTerm(), v.position()
+	if term == 0 || applied.RetentionTime == 0 || v.Sealed() != 0 {
 		return nil
 	}
-	c := &v.steady
-	if c.term != term {
-		*c, elapsed = steadyClock{term: term}, 0
+	clock := &v.steady
+	if clock.term != term {
+		*clock, elapsed = steadyClock{term: term}, 0
 	}
-	c.lowDiskFor += elapsed
+	clock.lowDiskFor += elapsed
 	if !v.cfg.Disk.LowSpace() && !v.diskFull() {
-		c.lowDiskFor = 0
+		clock.lowDiskFor = 0
 	}
 	wall, mode := hlc.At(v.trustedTime()), op.AgeSteady
-	now := c.step(wall, at.RetentionTime, elapsed)
+	now := clock.step(wall, applied.RetentionTime, elapsed)
 	// Follow a wall clock that is far ahead at once if the operator has confirmed it.
-	if now+hlc.Timestamp(ageStep(at.Horizon.Keep)) < wall && v.cfg.ClockConfirmed != nil && v.cfg.ClockConfirmed() {
+	if now+hlc.Timestamp(timeUpdateInterval(applied.Horizon.Keep)) < wall && v.cfg.ClockConfirmed != nil && v.cfg.ClockConfirmed() {
 		now, mode = wall, op.AgeJump
-	} else if c.lowDiskFor >= lowDiskDelay {
+	} else if clock.lowDiskFor >= lowDiskDelay {
 		mode = op.AgeLowDisk
 	}
 	// Start the update interval now if this is the first call of the term, or the clock went back.
-	c.proposed = min(cmp.Or(c.proposed, now), now)
+	clock.proposed = min(cmp.Or(clock.proposed, now), now)
 	// A clock that was ahead has hidden rows that KEEP covers. Show them again without delay.
-	hidesTooMuch := at.Horizon.Oldest > max(at.Horizon.Retained, v.cfg.Precision.Of(now.Time().Add(-at.Horizon.Keep)))
+	hidesTooMuch := applied.Horizon.Oldest > max(applied.Horizon.Retained, v.cfg.Precision.Of(now.Time().Add(-applied.Horizon.Keep)))
 	// Propose nothing if the logged time is recent, and no rows must be shown again or deleted.
-	if at.Horizon.Keep != 0 && now < c.due(at) && !hidesTooMuch && !at.Horizon.GraceEnds(now, mode == op.AgeLowDisk) {
+	if applied.Horizon.Keep != 0 && now < clock.nextUpdate(applied) && !hidesTooMuch && !applied.Horizon.GraceEnds(now, mode == op.AgeLowDisk) {
 		return nil
 	}
-	c.proposed = now
+	clock.proposed = now
 	_, err := v.Propose(ctx, op.KindAge, op.AppendAge(now, mode))
 	return err
 }
 
-// ageStep returns the interval between updates of the logged time. Rows may outlive KEEP by that much.
-func ageStep(keep time.Duration) time.Duration {
+// timeUpdateInterval returns the interval between updates of the logged time. Rows may outlive KEEP by that much.
+func timeUpdateInterval(keep time.Duration) time.Duration {
 	return min(max(keep/1000, 5*time.Second), 10*time.Minute)
 }
 
@@ -100,9 +100,9 @@ type steadyClock struct {
 	lowDiskFor time.Duration // how long disk space has been low
 }
 
-// due returns when the time must be written to the log again.
-func (c *steadyClock) due(at catalog.Applied) hlc.Timestamp {
-	return min(at.RetentionTime, c.proposed) + hlc.Timestamp(ageStep(at.Horizon.Keep))
+// nextUpdate returns when the time must be written to the log again.
+func (c *steadyClock) nextUpdate(applied catalog.Applied) hlc.Timestamp {
+	return min(applied.RetentionTime, c.proposed) + hlc.Timestamp(timeUpdateInterval(applied.Horizon.Keep))
 }
 
 // step advances the clock by elapsed and returns the new time.

@@ -65,11 +65,11 @@ func (v *Vnode) Damage() (d Damage) {
 }
 
 // describe converts a damaged range to the form that is shown to users.
-func (s *state) describe(g store.DamagedRange) LostRows {
+func (s *state) describe(lost store.DamagedRange) LostRows {
 	text := func(ts int64) string { return s.cfg.Precision.Time(ts).UTC().Format(time.RFC3339Nano) }
-	l := LostRows{First: text(g.From), Last: text(g.To - 1), Dropped: true}
+	l := LostRows{First: text(lost.From), Last: text(lost.To - 1), Dropped: true}
 	owners, _ := catalog.ReadSeriesOwners(s.Records()) // apply.Load has checked all records
-	if t := s.Catalog().Stored(owners.Table(g.Series)); t != nil {
+	if t := s.Catalog().Stored(owners.Table(lost.Series)); t != nil {
 		live := s.Catalog().Table(t.Name)
 		l.Table, l.Time, l.Dropped = t.Name, t.Schema().All()[0].Name, live == nil || live.ID != t.ID
 	}
@@ -79,13 +79,13 @@ func (s *state) describe(g store.DamagedRange) LostRows {
 // assessDamage converts the corruption that readers have found into damaged ranges, and drops the ranges
 // whose rows were deleted or have expired. It returns the files that still have damaged ranges.
 // The caller holds repairs.sem.
-func (s *state) assessDamage() (open []store.Damage, err error) {
+func (s *state) assessDamage() (unrepaired []store.Damage, err error) {
 	damage := s.store.Damage()
 	if len(damage) == 0 {
 		return nil, nil
 	}
 	records := s.Records() // read after the files, so the records cover all their series
-	at, err := catalog.ReadApplied(records)
+	applied, err := catalog.ReadApplied(records)
 	if err != nil {
 		return nil, err
 	}
@@ -95,27 +95,27 @@ func (s *state) assessDamage() (open []store.Damage, err error) {
 	}
 	for _, d := range damage {
 		if d.More {
-			s.store.RegisterDamage(d, series, at.HLCTime)
+			s.store.RegisterDamage(d, series, applied.HLCTime)
 			s.repairs.lastProgress = time.Now()
 		}
 	}
 	for _, d := range s.store.Damage() {
 		// Keep only the ranges worth fetching: the table still exists, and the rows have neither expired
 		// nor been deleted. Fill without blocks just records the shorter list.
-		var left []store.DamagedRange
-		for _, g := range d.Ranges {
-			if _, exists := slices.BinarySearch(series, g.Series); exists && g.To > at.Retained().From {
-				left = catalog.RangeTombstonesOf(records, g.Series).Union(at.Horizon.Expired.ForSeries(g.Series)).AppendUncovered(left, g)
+		var needed []store.DamagedRange
+		for _, lost := range d.Ranges {
+			if _, exists := slices.BinarySearch(series, lost.Series); exists && lost.To > applied.Retained().From {
+				needed = catalog.RangeTombstonesOf(records, lost.Series).Union(applied.Horizon.Expired.ForSeries(lost.Series)).AppendUncovered(needed, lost)
 			}
 		}
-		if _, err := s.store.Fill(&d, nil, left); err != nil {
+		if _, err := s.store.Fill(&d, nil, needed); err != nil {
 			return nil, err
 		}
 		if len(d.Ranges) > 0 {
-			open = append(open, d)
+			unrepaired = append(unrepaired, d)
 		}
 	}
-	return open, nil
+	return unrepaired, nil
 }
 
 // Lost rows are fetched from another replica (see store/damage.go). That replica must have applied
@@ -214,12 +214,12 @@ func (s *state) repair(ctx context.Context) {
 		return
 	}
 	for {
-		open, err := s.assessDamage()
+		unrepaired, err := s.assessDamage()
 		// Back off if the last repair has just given up and nothing has changed since.
-		if len(open) > 0 && !r.lastProgress.After(r.lastFailure) && time.Since(r.lastFailure) < repairBackoff {
+		if len(unrepaired) > 0 && !r.lastProgress.After(r.lastFailure) && time.Since(r.lastFailure) < repairBackoff {
 			return
 		}
-		for _, d := range open {
+		for _, d := range unrepaired {
 			err = cmp.Or(err, s.fetch(ctx, &d))
 		}
 		if err != nil && s.reread() {
@@ -273,13 +273,13 @@ func (s *state) fetch(ctx context.Context, d *store.Damage) error {
 func (s *state) fetchFrom(ctx context.Context, peer Peer, d *store.Damage) error {
 	var lost []store.DamagedRange
 	for todo := d.Ranges; len(todo) > 0; {
-		p, err := s.requestRepairData(ctx, peer, store.RepairRequest{Applied: min(d.MinApplied, s.LastEntry()), Ranges: todo[:min(len(todo), maxRangesPerRequest)]})
+		response, err := s.requestRepairData(ctx, peer, store.RepairRequest{Applied: min(d.MinApplied, s.LastEntry()), Ranges: todo[:min(len(todo), maxRangesPerRequest)]})
 		if err != nil {
 			return err
 		}
 		// The response is limited in size. Request the ranges that did not fit again.
-		lost, todo = append(lost, p.Lost...), slices.Concat(p.Rest, todo[p.Answered:])
-		if smaller, err := s.store.Fill(d, p.Blocks, slices.Concat(lost, todo)); err != nil {
+		lost, todo = append(lost, response.Lost...), slices.Concat(response.Rest, todo[response.Answered:])
+		if smaller, err := s.store.Fill(d, response.Blocks, slices.Concat(lost, todo)); err != nil {
 			return err
 		} else if smaller {
 			s.repairs.lastProgress = time.Now()

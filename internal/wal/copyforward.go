@@ -102,6 +102,6 @@ func (l *Log) copyForwardLocked(from *segment, w *groupExtent, entries []Entry) 
 	c := change{flags: hasEntries, entries: b}
 	dst, p := l.allocInActiveLocked(recordSize(c.size()))
 	sealRecord(c.append(dst), p.seg.salt, p.off, kindCopied, c.flags, g.id)
-	l.mu.tail.open = true
+	l.mu.tail.hasRecords = true
 	g.index.relocate(p.seg, &b, p.off, p.bytes)
 }

@@ -60,25 +60,25 @@ func (l *Log) hasSpaceLocked(ops []Op) bool {
 		return true
 	}
 	var size int64
-	entries := false
+	anyEntries := false
 	for i := range ops {
 		for first, j := true, 0; first || j < len(ops[i].Entries); first = false {
 			var c change
 			c, j = nextPart(&ops[i], j)
 			size += int64(recordSize(c.size()))
-			entries = entries || c.flags&hasEntries != 0
+			anyEntries = anyEntries || c.flags&hasEntries != 0
 		}
 	}
-	if !entries || l.fitsLocked(size+commitSize) {
+	if !anyEntries || l.fitsLocked(size+commitSize) {
 		return true
 	}
 	// The entries need further segments. Each loses space to its summary, and up to about one record at
 	// its end. Enough spares must be ready now, and those left over, together with the segments that
 	// are about to be freed, must still make up the reserve.
-	perSegment := max(l.opt.SegmentBytes-l.mu.tail.ready-recordTarget, l.opt.SegmentBytes/4)
-	rolls := int(size/perSegment) + 1
+	perSegment := max(l.opt.SegmentBytes-l.mu.tail.summaryEnd-recordTarget, l.opt.SegmentBytes/4)
+	segmentsNeeded := int(size/perSegment) + 1
 	spares := len(l.mu.pool.spares)
-	return rolls <= spares && spares-rolls+l.freeableLocked() >= l.opt.Reserve
+	return segmentsNeeded <= spares && spares-segmentsNeeded+l.freeableLocked() >= l.opt.Reserve
 }
 
 // Maintain performs one step of background work: it creates a spare segment, recycles or removes
@@ -92,20 +92,20 @@ func (l *Log) Maintain() (did bool, err error) {
 	err = l.mu.err
 	p := &l.mu.pool
 	// The goal is Reserve+1 spares: the reserve, and one for the next rollover.
-	short := len(p.spares) <= l.opt.Reserve                               // an obsolete segment should be recycled, not deleted
-	missing := len(p.spares)+len(p.retiring)+len(p.dead) <= l.opt.Reserve // recycling will not be enough: create a spare
+	needsSpare := len(p.spares) <= l.opt.Reserve                               // an obsolete segment should be recycled, not deleted
+	needsNewFile := len(p.spares)+len(p.retiring)+len(p.dead) <= l.opt.Reserve // recycling will not be enough: create a spare
 	dead := p.takeDead()
 	l.mu.Unlock()
 	switch {
 	case err != nil:
 		return false, err
-	case dead != nil && short && l.reusable(dead):
+	case dead != nil && needsSpare && l.reusable(dead):
 		return true, l.recycle(dead)
 	case dead != nil:
 		return true, l.remove(dead)
-	case missing && l.newSpare == nil && !l.hasSpaceForSpare():
+	case needsNewFile && l.newSpare == nil && !l.hasSpaceForSpare():
 		l.noteNoSpace()
-	case missing:
+	case needsNewFile:
 		if did, err = l.makeSpare(); did || err != nil {
 			return did, err
 		}

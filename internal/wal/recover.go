@@ -85,7 +85,7 @@ func (r *recovery) run() error {
 		}
 		r.start = seq - 2 // the last complete batch; replay skips one number for a torn batch
 	}
-	r.mu.tail.filled, r.mu.tail.changed = r.start, r.start
+	r.mu.tail.lastNonEmpty, r.mu.tail.changed = r.start, r.start
 	if err := r.collectSpares(); err != nil {
 		return err
 	}

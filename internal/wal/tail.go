@@ -28,29 +28,29 @@ type slab struct {
 //
 // Appends go into batch seq. Flush advances written, and Sync then advances durable to it.
 type tail struct {
-	slabs  []*slab // in the order of the log, across segments
-	open   bool    // records follow the last commit mark
-	wanted bool    // a batch was requested, even if it is empty
+	slabs      []*slab // in the order of the log, across segments
+	hasRecords bool    // records follow the last commit mark
+	wanted     bool    // a batch was requested, even if it is empty
 
-	ready   int64    // end offset of the active segment's summary
-	seq     uint64   // number of the current batch
-	first   uint64   // number of the first batch in the active segment
-	written uint64   // last batch written to the file
-	durable uint64   // last batch that is durable
-	filled  uint64   // last non-empty batch
-	changed uint64   // all durable batches after this one are empty
-	dirty   *segment // segment written since its last sync, or nil
+	summaryEnd   int64    // end offset of the active segment's summary
+	seq          uint64   // number of the current batch
+	first        uint64   // number of the first batch in the active segment
+	written      uint64   // last batch written to the file
+	durable      uint64   // last batch that is durable
+	lastNonEmpty uint64   // last non-empty batch
+	changed      uint64   // all durable batches after this one are empty
+	dirty        *segment // segment written since its last sync, or nil
 }
 
 // allocLocked allocates a record of size bytes, in the next segment if the active one is full. The
 // returned slice has the length of the header; the caller appends the body. entries is true if the
 // operation has log entries, which may not take the last spare segment.
 func (l *Log) allocLocked(size int, entries bool) ([]byte, location) {
-	fresh := l.mu.active.end == l.mu.tail.ready // a record that does not fit in a fresh segment fits in none
+	fresh := l.mu.active.end == l.mu.tail.summaryEnd // a record that does not fit in a fresh segment fits in none
 	if !fresh && !l.fitsLocked(int64(size)+commitSize) && l.mayRollLocked(entries) {
 		l.rollLocked()
 	}
-	l.mu.tail.open = true
+	l.mu.tail.hasRecords = true
 	return l.allocInActiveLocked(size)
 }
 
@@ -78,17 +78,17 @@ func (l *Log) commitLocked() {
 	b, p := l.allocInActiveLocked(commitSize)
 	b = appendCommit(b, commitMark{seq: t.seq, durable: t.durable, first: t.first})
 	sealRecord(b, p.seg.salt, p.off, kindCommit, 0, 0)
-	if t.open {
-		t.filled = t.seq
+	if t.hasRecords {
+		t.lastNonEmpty = t.seq
 	}
 	t.seq++
-	t.open, t.wanted = false, false
+	t.hasRecords, t.wanted = false, false
 }
 
 // fitsLocked reports whether size more bytes fit in the active segment. The limit is at least twice
 // the size of the summary, in case the summary alone fills a segment.
 func (l *Log) fitsLocked(size int64) bool {
-	return l.mu.active.end+size <= max(l.opt.SegmentBytes, 2*l.mu.tail.ready)
+	return l.mu.active.end+size <= max(l.opt.SegmentBytes, 2*l.mu.tail.summaryEnd)
 }
 
 // mayRollLocked reports whether a spare may become the active segment. If not, the active segment
@@ -103,7 +103,7 @@ func (l *Log) mayRollLocked(entries bool) bool {
 
 // rollLocked ends the current batch and switches to the next segment.
 func (l *Log) rollLocked() {
-	if l.mu.tail.open {
+	if l.mu.tail.hasRecords {
 		l.commitLocked()
 	}
 	next := l.mu.pool.spares[0]
@@ -153,8 +153,8 @@ func (l *Log) summarizeLocked() {
 	b, p = l.allocInActiveLocked(recordSize(readyBody))
 	b = appendReady(b, readyMark{first: t.first, groups: uint64(len(groups))})
 	sealRecord(b, a.salt, p.off, kindReady, 0, 0)
-	t.open = true
-	t.ready = a.end
+	t.hasRecords = true
+	t.summaryEnd = a.end
 }
 
 // chunk is the data of one write call.
@@ -176,8 +176,8 @@ func (l *Log) Flush() error {
 		return err
 	}
 	t := &l.mu.tail
-	if t.open || t.wanted {
-		if !t.open && !l.fitsLocked(commitSize) && l.mayRollLocked(false) {
+	if t.hasRecords || t.wanted {
+		if !t.hasRecords && !l.fitsLocked(commitSize) && l.mayRollLocked(false) {
 			l.rollLocked()
 		}
 		l.commitLocked()
@@ -240,7 +240,7 @@ func (l *Log) Sync() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t := &l.mu.tail
-	t.durable, t.changed = seq, min(seq, t.filled)
+	t.durable, t.changed = seq, min(seq, t.lastNonEmpty)
 	t.trim(l.opt.CacheBytes)
 	if p := &l.mu.pool; len(p.retiring) > 0 && p.retireSeq <= t.durable {
 		p.dead = append(p.dead, p.retiring...)

@@ -85,16 +85,16 @@ func (rv *RowVersions) Column(j int) []Version {
 
 // Cell returns the version of a value.
 func (rv *RowVersions) Cell(j, row int) Version {
-	if own := rv.Column(j); len(own) > 0 {
-		return own[row]
+	if cells := rv.Column(j); len(cells) > 0 {
+		return cells[row]
 	}
 	return rv.At(row)
 }
 
 // Complete reports whether a row was last written as a whole.
 func (rv *RowVersions) Complete(row int) bool {
-	for _, own := range rv.Cells {
-		if len(own) > 0 && own[row] != rv.At(row) {
+	for _, cells := range rv.Cells {
+		if len(cells) > 0 && cells[row] != rv.At(row) {
 			return false
 		}
 	}
@@ -117,9 +117,9 @@ func (rv *RowVersions) EnsureCells(j, rows int) []Version {
 // Add appends a row that was written as a whole.
 func (rv *RowVersions) Add(v Version) {
 	rv.hlcTimes, rv.origins = append(rv.hlcTimes, int64(v.HLCTime)), append(rv.origins, int64(v.Origin))
-	for j, own := range rv.Cells {
-		if len(own) > 0 {
-			rv.Cells[j] = append(own, v)
+	for j, cells := range rv.Cells {
+		if len(cells) > 0 {
+			rv.Cells[j] = append(cells, v)
 		}
 	}
 }
@@ -134,9 +134,9 @@ func (rv *RowVersions) Append(src *RowVersions, lo, hi int) {
 			rv.Add(src.At(row))
 		}
 	}
-	for j, own := range src.Cells {
-		if len(own) > 0 {
-			copy(rv.EnsureCells(j, len(rv.hlcTimes))[at:], own[lo:hi])
+	for j, cells := range src.Cells {
+		if len(cells) > 0 {
+			copy(rv.EnsureCells(j, len(rv.hlcTimes))[at:], cells[lo:hi])
 		}
 	}
 }
@@ -153,16 +153,16 @@ func (rv *RowVersions) Slice(lo, hi int) (part RowVersions, oldest hlc.Timestamp
 		}
 	}
 	// Keep the versions of a column only if some value differs from its row.
-	for j, own := range rv.Cells {
-		for row := lo; row < min(hi, len(own)); row++ {
-			if own[row] == rv.At(row) {
+	for j, cells := range rv.Cells {
+		for row := lo; row < min(hi, len(cells)); row++ {
+			if cells[row] == rv.At(row) {
 				continue
 			}
 			if part.Cells == nil {
 				part.Cells = make([][]Version, len(rv.Cells))
 			}
-			if part.Cells[j] = own[lo:hi]; own[row] != Absent {
-				oldest = min(oldest, own[row].HLCTime)
+			if part.Cells[j] = cells[lo:hi]; cells[row] != Absent {
+				oldest = min(oldest, cells[row].HLCTime)
 			}
 		}
 	}
@@ -178,15 +178,15 @@ func (rv *RowVersions) Slice(lo, hi int) (part RowVersions, oldest hlc.Timestamp
 //
 // A value with the version of its row becomes 1, 0, 0, which packs into almost no space.
 func (e *Encoder) appendCells(dst []byte, s *RowVersions, j int) []byte {
-	own := s.Column(j)
-	e.ints = Resize(e.ints, 3*len(own))
+	cells := s.Column(j)
+	e.ints = Resize(e.ints, 3*len(cells))
 	clear(e.ints)
 	ages, counts, origins := thirds(e.ints)
-	for row, v := range own {
-		if of := s.At(row); v != Absent {
-			ages[row] = 1 + int64(of.HLCTime>>HLCShift-v.HLCTime>>HLCShift)
-			counts[row] = int64((v.HLCTime ^ of.HLCTime) & (1<<HLCShift - 1))
-			origins[row] = int64(v.Origin ^ of.Origin)
+	for row, v := range cells {
+		if rowVersion := s.At(row); v != Absent {
+			ages[row] = 1 + int64(rowVersion.HLCTime>>HLCShift-v.HLCTime>>HLCShift)
+			counts[row] = int64((v.HLCTime ^ rowVersion.HLCTime) & (1<<HLCShift - 1))
+			origins[row] = int64(v.Origin ^ rowVersion.Origin)
 		}
 	}
 	return appendInts(appendInts(appendInts(dst, ages), counts), origins)
@@ -194,16 +194,16 @@ func (e *Encoder) appendCells(dst []byte, s *RowVersions, j int) []byte {
 
 // decodeCells decodes the output of appendCells in place: the slice holds the versions of the rows on
 // entry, and those of the values on return.
-func (dec *Decoder) decodeCells(d *unpack.Reader, own []Version) {
-	dec.ints = Resize(dec.ints, 3*len(own))
+func (dec *Decoder) decodeCells(d *unpack.Reader, cells []Version) {
+	dec.ints = Resize(dec.ints, 3*len(cells))
 	ages, counts, origins := thirds(dec.ints)
 	decodeInts(d, ages)
 	decodeInts(d, counts)
 	decodeInts(d, origins)
-	for row, of := range own {
-		if own[row] = Absent; ages[row] != 0 {
-			hlcTime := of.HLCTime - hlc.Timestamp(ages[row]-1)<<HLCShift
-			own[row] = Version{hlcTime ^ hlc.Timestamp(counts[row]), of.Origin ^ id.Cluster(origins[row])}
+	for row, rowVersion := range cells {
+		if cells[row] = Absent; ages[row] != 0 {
+			hlcTime := rowVersion.HLCTime - hlc.Timestamp(ages[row]-1)<<HLCShift
+			cells[row] = Version{hlcTime ^ hlc.Timestamp(counts[row]), rowVersion.Origin ^ id.Cluster(origins[row])}
 		}
 	}
 }

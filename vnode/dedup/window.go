@@ -57,11 +57,11 @@ type Window[K comparable, O Outcome] struct {
 	mu   sync.Mutex
 	byID map[K]O
 
-	entries []entry[K]    // the log entries that have IDs, by index
-	count   int           // number of IDs in entries
-	start   int           // position of the first live entry, as of the last call of From
-	before  int           // number of IDs in the expired entries
-	span    time.Duration // sum of the capped gaps between the live entries
+	entries    []entry[K]    // the log entries that have IDs, by index
+	count      int           // number of IDs in entries
+	firstLive  int           // position of the first live entry, as of the last call of From
+	expiredIDs int           // number of IDs in the expired entries
+	liveSpan   time.Duration // sum of the capped gaps between the live entries
 }
 
 type entry[K comparable] struct {
@@ -105,30 +105,30 @@ func (w *Window[K, O]) Add(timestamp hlc.Timestamp, key K, o O) {
 	w.byID[key] = o
 	w.entries[at].ids = append(w.entries[at].ids, key)
 	w.count++
-	if at < w.start {
-		w.before++
+	if at < w.firstLive {
+		w.expiredIDs++
 	}
 }
 
 // insert inserts e at the position returned by find. The caller holds mu.
 func (w *Window[K, O]) insert(at int, e entry[K]) {
 	// Between two live entries, e replaces one gap with two.
-	if w.start < at && at < len(w.entries) {
-		w.span -= w.step(at - 1)
+	if w.firstLive < at && at < len(w.entries) {
+		w.liveSpan -= w.gapAfter(at - 1)
 	}
 	w.entries = slices.Insert(w.entries, at, e)
-	if at < w.start {
-		w.start++
+	if at < w.firstLive {
+		w.firstLive++
 		return
 	}
-	w.span += w.step(at)
-	if w.start < at {
-		w.span += w.step(at - 1)
+	w.liveSpan += w.gapAfter(at)
+	if w.firstLive < at {
+		w.liveSpan += w.gapAfter(at - 1)
 	}
 }
 
-// step returns the capped time between entries i and i+1. The caller holds mu.
-func (w *Window[K, O]) step(i int) time.Duration {
+// gapAfter returns the capped time between entries i and i+1. The caller holds mu.
+func (w *Window[K, O]) gapAfter(i int) time.Duration {
 	if i+1 >= len(w.entries) {
 		return 0
 	}
@@ -149,12 +149,12 @@ func (w *Window[K, O]) From(timestamp hlc.Timestamp) id.Index {
 		return 0
 	}
 	since := cappedStep(w.entries[n-1].timestamp, timestamp)
-	for ; w.start < n; w.start++ {
-		if w.count-w.before <= MaxIDs && w.span+since <= TTL {
-			return w.entries[w.start].index
+	for ; w.firstLive < n; w.firstLive++ {
+		if w.count-w.expiredIDs <= MaxIDs && w.liveSpan+since <= TTL {
+			return w.entries[w.firstLive].index
 		}
-		w.before += len(w.entries[w.start].ids)
-		w.span -= w.step(w.start)
+		w.expiredIDs += len(w.entries[w.firstLive].ids)
+		w.liveSpan -= w.gapAfter(w.firstLive)
 	}
 	return w.entries[n-1].index + 1
 }
@@ -186,10 +186,10 @@ func (w *Window[K, O]) Evict(from id.Index, limit int) (evicted []id.Index) {
 		e := w.entries[n]
 		evicted = append(evicted, e.index)
 		w.count -= len(e.ids)
-		if n < w.start {
-			w.before -= len(e.ids)
+		if n < w.firstLive {
+			w.expiredIDs -= len(e.ids)
 		} else {
-			w.span -= w.step(n)
+			w.liveSpan -= w.gapAfter(n)
 		}
 		for _, key := range e.ids {
 			if w.byID[key].Place().Index() == e.index { // otherwise a later entry has reused the ID
@@ -199,6 +199,6 @@ func (w *Window[K, O]) Evict(from id.Index, limit int) (evicted []id.Index) {
 	}
 	clear(w.entries[:n])
 	w.entries = w.entries[n:]
-	w.start = max(0, w.start-n)
+	w.firstLive = max(0, w.firstLive-n)
 	return evicted
 }

@@ -76,8 +76,8 @@ func TestFrom(t *testing.T) {
 				t.Fatalf("seed %d, step %d: got %d, want %d", seed, step, got, want)
 			}
 		}
-		if w.start > len(w.entries) || w.before > w.count {
-			t.Fatalf("seed %d: start %d of %d, before %d of %d", seed, w.start, len(w.entries), w.before, w.count)
+		if w.firstLive > len(w.entries) || w.expiredIDs > w.count {
+			t.Fatalf("seed %d: start %d of %d, before %d of %d", seed, w.firstLive, len(w.entries), w.expiredIDs, w.count)
 		}
 	}
 }

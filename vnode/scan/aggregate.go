@@ -204,11 +204,11 @@ func (a *aggregation) addFromHeader(c *Cursor) (done bool, err error) {
 	if err := a.r.load(c); err != nil || c.Header.OneRow {
 		return false, err
 	}
-	columns, err := a.r.dec.ParseDirectory(&c.Header, c.from.columns)
+	columns, err := a.r.dec.ParseDirectory(&c.Header, c.plan.columns)
 	if err != nil {
-		return false, c.failed(err)
+		return false, c.wrapError(err)
 	}
-	for j, place := range c.from.want.From {
+	for j, place := range c.plan.want.From {
 		if place < 0 || columns[place].Nulls == c.Rows {
 			continue
 		}
@@ -222,7 +222,7 @@ func (a *aggregation) addFromHeader(c *Cursor) (done bool, err error) {
 		}
 	}
 	a.current.add(int64(c.Rows), c.First, c.Last)
-	for j, place := range c.from.want.From {
+	for j, place := range c.plan.want.From {
 		if place < 0 || columns[place].Nulls == c.Rows {
 			continue
 		}

@@ -39,7 +39,7 @@ type Cursor struct {
 
 	raw    []byte // buffer for the block's bytes
 	Header block.Header
-	from   *plan // maps the block's columns to the wanted ones; nil until it is loaded
+	plan   *plan // maps the block's columns to the wanted ones; nil until it is loaded
 
 	Values   *sql.Rows         // the wanted columns, or fewer if narrow; nil until decoded
 	Versions block.RowVersions // the version of each row and value in Values
@@ -105,7 +105,7 @@ func (r *Reader) planOf(version uint32) (*plan, error) {
 	p.want, p.missingColumns = block.Project(from, len(p.columns)), slices.Contains(from, -1)
 	p.held = p.want
 	if p.missingColumns {
-		p.held = r.narrowed(p.want)
+		p.held = r.narrowProjection(p.want)
 	}
 	if len(r.plans) == maxFree {
 		r.plans = nil
@@ -114,7 +114,7 @@ func (r *Reader) planOf(version uint32) (*plan, error) {
 	return p, nil
 }
 
-// narrowed returns the projection for cursors of blocks that lack some wanted columns. Its width
+// narrowProjection returns the projection for cursors of blocks that lack some wanted columns. Its width
 // is rounded up to a power of two, so that a reader has cursors of only a few widths.
 //
 // For example, the caller wants the columns with IDs 9, 2, 7, 1, 8, and the block has only 1 and 2:
@@ -122,7 +122,7 @@ func (r *Reader) planOf(version uint32) (*plan, error) {
 //	r.byID  1 2 7 8 9   the wanted columns, sorted by ID
 //	r.rank  4 1 2 0 3   the position in r.byID of 9, 2, 7, 1, 8
 //	result  1 2         the prefix of r.byID that covers the block
-func (r *Reader) narrowed(want block.Projection) block.Projection {
+func (r *Reader) narrowProjection(want block.Projection) block.Projection {
 	if r.rank == nil {
 		order := make([]int, len(r.ids))
 		for j := range order {
@@ -162,7 +162,7 @@ const maxFree = 64
 func (r *Reader) acquire() *Cursor {
 	if n := len(r.free); n > 0 {
 		c := r.free[n-1]
-		r.free, c.from, c.tombstones = r.free[:n-1], nil, nil
+		r.free, c.plan, c.tombstones = r.free[:n-1], nil, nil
 		return c
 	}
 	return &Cursor{}
@@ -184,8 +184,8 @@ func (r *Reader) acquireRows(c *Cursor, width int) {
 	c.Values = sql.NewRows(columns, 0)
 }
 
-// scratch returns a cursor without a block, for assembling rows.
-func (r *Reader) scratch(width int) *Cursor {
+// acquireScratch returns a cursor without a block, for assembling rows.
+func (r *Reader) acquireScratch(width int) *Cursor {
 	c := r.acquire()
 	r.acquireRows(c, width)
 	c.Versions.Reset()
@@ -205,7 +205,7 @@ func (r *Reader) Release(c *Cursor) {
 
 // load reads and checks the bytes of a block, unless they are already loaded.
 func (r *Reader) load(c *Cursor) error {
-	if c.from != nil {
+	if c.plan != nil {
 		return nil
 	}
 	err := c.source.Load(&c.Block, &c.raw)
@@ -216,13 +216,13 @@ func (r *Reader) load(c *Cursor) error {
 		err = unpack.Corruptf("block has %d rows, but the index lists %d", c.Header.Rows, c.Rows)
 	}
 	if err == nil {
-		c.from, err = r.planOf(c.Header.SchemaVersion)
+		c.plan, err = r.planOf(c.Header.SchemaVersion)
 	}
-	return c.failed(err)
+	return c.wrapError(err)
 }
 
-// failed wraps err with the identity of the block. It returns nil if err is nil.
-func (c *Cursor) failed(err error) error {
+// wrapError wraps err with the identity of the block. It returns nil if err is nil.
+func (c *Cursor) wrapError(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -237,46 +237,46 @@ func (r *Reader) decode(c *Cursor) error {
 	if err := r.load(c); err != nil {
 		return err
 	}
-	return r.decodeAs(c, c.from.held)
+	return r.decodeAs(c, c.plan.held)
 }
 
 // decodeAs decodes a loaded block with one of the projections of its plan.
 func (r *Reader) decodeAs(c *Cursor, p block.Projection) error {
 	r.acquireRows(c, len(p.From))
 	c.Versions.All = block.VersionOf(&c.Block)
-	return c.failed(r.dec.Decode(c.Values, &c.Versions, &c.Header, c.from.columns, p))
+	return c.wrapError(r.dec.Decode(c.Values, &c.Versions, &c.Header, c.plan.columns, p))
 }
 
 // decodeRun passes the rows of a run to take, with all wanted columns. It widens the rows of a
 // narrow cursor in chunks of about foldValues values. Each chunk is valid until take returns.
-func (r *Reader) decodeRun(x Run, take func(Run) error) error {
-	src := x.Block
+func (r *Reader) decodeRun(run Run, take func(Run) error) error {
+	src := run.Block
 	err := r.decode(src)
 	if err == nil && src.width() == len(r.wanted) {
-		return take(x)
+		return take(run)
 	}
-	for x.Lo < x.Hi && err == nil {
-		n := min(x.Hi-x.Lo, 1+foldValues/len(r.wanted))
-		c := r.scratch(len(r.wanted))
-		c.Block, c.Values.Timestamps = src.Block, append(c.Values.Timestamps, src.Values.Timestamps[x.Lo:x.Lo+n]...)
+	for run.Lo < run.Hi && err == nil {
+		n := min(run.Hi-run.Lo, 1+foldValues/len(r.wanted))
+		full := r.acquireScratch(len(r.wanted))
+		full.Block, full.Values.Timestamps = src.Block, append(full.Values.Timestamps, src.Values.Timestamps[run.Lo:run.Lo+n]...)
 		for i := range n {
-			c.Versions.Add(src.Version(x.Lo + i))
+			full.Versions.Add(src.Version(run.Lo + i))
 		}
-		for j := range c.Values.Columns {
-			k, ok := r.columnIndex(c, src, j)
+		for j := range full.Values.Columns {
+			k, ok := r.columnIndex(full, src, j)
 			if !ok {
-				c.Values.Columns[j].AppendNulls(n)
-				clear(c.Versions.EnsureCells(j, n)) // the zero version is block.Absent
+				full.Values.Columns[j].AppendNulls(n)
+				clear(full.Versions.EnsureCells(j, n)) // the zero version is block.Absent
 				continue
 			}
-			c.Values.Columns[j].Append(&src.Values.Columns[k], x.Lo, x.Lo+n)
-			if own := src.Versions.Column(k); len(own) > 0 {
-				copy(c.Versions.EnsureCells(j, n), own[x.Lo:])
+			full.Values.Columns[j].Append(&src.Values.Columns[k], run.Lo, run.Lo+n)
+			if cells := src.Versions.Column(k); len(cells) > 0 {
+				copy(full.Versions.EnsureCells(j, n), cells[run.Lo:])
 			}
 		}
-		err = take(Run{Block: c, Hi: n})
-		r.Release(c)
-		x.Lo += n
+		err = take(Run{Block: full, Hi: n})
+		r.Release(full)
+		run.Lo += n
 	}
 	return err
 }
@@ -287,56 +287,56 @@ func (r *Reader) decodeRun(x Run, take func(Run) error) error {
 // ranges are copied unchanged. A row inside one survives only if it was written again later, and
 // then keeps only the later values.
 func (r *Reader) applyTombstones(c *Cursor) {
-	left, times, row := r.scratch(c.width()), c.Values.Timestamps, 0
-	keep := func(end int) {
-		left.Values.Append(c.Values, row, end)
-		left.Versions.Append(&c.Versions, row, end)
+	kept, times, row := r.acquireScratch(c.width()), c.Values.Timestamps, 0
+	keepUntil := func(end int) {
+		kept.Values.Append(c.Values, row, end)
+		kept.Versions.Append(&c.Versions, row, end)
 		row = end
 	}
-	for _, e := range c.tombstones {
-		n, _ := slices.BinarySearch(times[row:], e.From)
-		for keep(row + n); row < len(times) && times[row] < e.To; row++ {
+	for _, tombstone := range c.tombstones {
+		n, _ := slices.BinarySearch(times[row:], tombstone.From)
+		for keepUntil(row + n); row < len(times) && times[row] < tombstone.To; row++ {
 			c.at = row
-			if c.Version(row).NewerThan(e.UpTo) {
-				r.combine(left, c, []*Cursor{c}, e.UpTo)
+			if c.Version(row).NewerThan(tombstone.UpTo) {
+				r.combine(kept, c, []*Cursor{c}, tombstone.UpTo)
 			}
 		}
 	}
-	keep(len(times))
-	c.Values, c.Versions, left.Values, left.Versions = left.Values, left.Versions, c.Values, c.Versions
-	r.Release(left)
+	keepUntil(len(times))
+	c.Values, c.Versions, kept.Values, kept.Versions = kept.Values, kept.Versions, c.Values, c.Versions
+	r.Release(kept)
 }
 
 // combine merges the current rows of sources, which have the same timestamp, and appends the result
-// to its first argument. newest is the source with the newest row. Each column gets its newest
+// to dst. newest is the source with the newest row. Each column gets its newest
 // value, or none if that is not newer than deletedUpTo. For example, with value@version:
 //
 //	source 1  a=1@10  b=2@10
 //	source 2  a=5@20  b omitted
 //	result    a=5@20  b=2@10
-func (r *Reader) combine(c, newest *Cursor, sources []*Cursor, deletedUpTo block.Version) {
-	row, whole := c.Values.Len(), newest.Version(newest.at)
-	c.Values.Timestamps = append(c.Values.Timestamps, newest.time())
-	c.Versions.Add(whole)
-	for j := range c.Values.Columns {
-		from, column, v := newest, 0, block.Absent
-		for _, o := range sources {
-			k, ok := r.columnIndex(c, o, j)
+func (r *Reader) combine(dst, newest *Cursor, sources []*Cursor, deletedUpTo block.Version) {
+	row, rowVersion := dst.Values.Len(), newest.Version(newest.at)
+	dst.Values.Timestamps = append(dst.Values.Timestamps, newest.time())
+	dst.Versions.Add(rowVersion)
+	for j := range dst.Values.Columns {
+		best, bestColumn, bestVersion := newest, 0, block.Absent
+		for _, src := range sources {
+			k, ok := r.columnIndex(dst, src, j)
 			if !ok {
 				continue
 			}
-			if x := o.Versions.Cell(k, o.at); x.NewerThan(v) || x == v && v != block.Absent && o.ValueHash(k, o.at) > from.ValueHash(column, from.at) {
-				from, column, v = o, k, x
+			if version := src.Versions.Cell(k, src.at); version.NewerThan(bestVersion) || version == bestVersion && bestVersion != block.Absent && src.ValueHash(k, src.at) > best.ValueHash(bestColumn, best.at) {
+				best, bestColumn, bestVersion = src, k, version
 			}
 		}
-		if v.NewerThan(deletedUpTo) {
-			c.Values.Columns[j].Append(&from.Values.Columns[column], from.at, from.at+1)
+		if bestVersion.NewerThan(deletedUpTo) {
+			dst.Values.Columns[j].Append(&best.Values.Columns[bestColumn], best.at, best.at+1)
 		} else {
-			v = block.Absent
-			c.Values.Columns[j].AppendNull()
+			bestVersion = block.Absent
+			dst.Values.Columns[j].AppendNull()
 		}
-		if v != whole {
-			c.Versions.EnsureCells(j, row+1)[row] = v
+		if bestVersion != rowVersion {
+			dst.Versions.EnsureCells(j, row+1)[row] = bestVersion
 		}
 	}
 }

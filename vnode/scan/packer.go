@@ -167,10 +167,10 @@ func (p *Packer) add(r Run) error {
 			return err
 		}
 		return p.b.emit(&c.Block)
-	case c.Header.OneRow && !c.Header.Partial && !c.from.missingColumns: // decode directly into the builder
+	case c.Header.OneRow && !c.Header.Partial && !c.plan.missingColumns: // decode directly into the builder
 		p.b.versions.Add(block.VersionOf(&c.Block))
-		if err := block.DecodeOneRow(p.b.rows, nil, &c.Header, c.from.columns, c.from.want); err != nil {
-			return c.failed(err)
+		if err := block.DecodeOneRow(p.b.rows, nil, &c.Header, c.plan.columns, c.plan.want); err != nil {
+			return c.wrapError(err)
 		}
 		return p.b.flushIfFull()
 	}

@@ -41,12 +41,12 @@ type Reader struct {
 	Cut hlc.Timestamp
 
 	// The current table:
-	span   block.Range
-	feeds  []seriesFeed // one for each series of the table
-	ahead  *Cursor      // the next block, not yet decoded
-	active byTime       // decoded blocks with rows left
-	taken  []*Cursor    // the blocks of the last run; not in active
-	credit int          // values that may still be decoded before the next fold
+	span       block.Range
+	feeds      []seriesFeed // one for each series of the table
+	ahead      *Cursor      // the next block, not yet decoded
+	active     byTime       // decoded blocks with rows left
+	taken      []*Cursor    // the blocks of the last run; not in active
+	foldBudget int          // values that may still be decoded before the next fold
 }
 
 // selection holds the columns that a reader returns, and the buffers for them.
@@ -227,7 +227,7 @@ func (r *Reader) next() (_ Run, ok bool, err error) {
 			return Run{}, false, err
 		}
 		// Skip decoding if no row is deleted, outside the range, or interleaved with another block.
-		if c.tombstones == nil && c.First >= r.span.From && c.Last < r.limit() {
+		if c.tombstones == nil && c.First >= r.span.From && c.Last < r.runLimit() {
 			c.at, c.end, r.taken = 0, 0, append(r.taken, c)
 			return Run{Block: c, Hi: c.Rows, whole: true}, true, nil
 		}
@@ -241,9 +241,9 @@ func (r *Reader) next() (_ Run, ok bool, err error) {
 	return r.takeEarliest(len(r.wanted)), true, nil
 }
 
-// limit returns the earliest timestamp of r.ahead and the active blocks, or the end of the range
+// runLimit returns the earliest timestamp of r.ahead and the active blocks, or the end of the range
 // if that is earlier.
-func (r *Reader) limit() int64 {
+func (r *Reader) runLimit() int64 {
 	limit := r.span.To
 	if r.ahead != nil {
 		limit = min(limit, r.ahead.First)
@@ -259,7 +259,7 @@ func (r *Reader) activate(c *Cursor) error {
 	if err := r.decode(c); err != nil {
 		return err
 	}
-	c.from = nil // a plan can be much larger than a narrow cursor
+	c.plan = nil // a plan can be much larger than a narrow cursor
 	if c.tombstones != nil {
 		r.applyTombstones(c)
 	}
@@ -267,8 +267,8 @@ func (r *Reader) activate(c *Cursor) error {
 	c.end, _ = slices.BinarySearch(c.Values.Timestamps, r.span.To)
 	r.requeue(c)
 	if len(r.active) < FoldBlocks {
-		r.credit = max(r.credit, foldValues)
-	} else if r.credit -= r.values(c); r.credit < 0 {
+		r.foldBudget = max(r.foldBudget, foldValues)
+	} else if r.foldBudget -= r.sizeInValues(c); r.foldBudget < 0 {
 		r.fold()
 	}
 	return nil
@@ -284,9 +284,9 @@ const (
 // HeldBlocks returns the number of decoded blocks that the reader is merging, which fold bounds.
 func (r *Reader) HeldBlocks() int { return len(r.active) + len(r.taken) }
 
-// values estimates the memory of a decoded block as a number of values: rows times columns, including
+// sizeInValues estimates the memory of a decoded block as a number of values: rows times columns, including
 // the timestamp. The fixed overhead of a column counts as eight more rows.
-func (r *Reader) values(c *Cursor) int { return (c.Values.Len() + 8) * (1 + c.width()) }
+func (r *Reader) sizeInValues(c *Cursor) int { return (c.Values.Len() + 8) * (1 + c.width()) }
 
 // fold frees the memory of overwritten rows by merging the active blocks. It merges only blocks with
 // the same number of decoded columns (width), so that no row is padded with NULLs.
@@ -300,20 +300,20 @@ func (r *Reader) fold() {
 	}
 	var folded byTime
 	// takeEarliest does the merging. Give it one width at a time, and no next block to stop at.
-	r.ahead, r.credit = nil, 0
+	r.ahead, r.foldBudget = nil, 0
 	for _, width := range slices.Sorted(maps.Keys(byWidth)) {
 		r.active = byWidth[width]
 		heap.Init(&r.active)
-		all := r.scratch(width)
-		all.Block = r.active[0].Block
+		merged := r.acquireScratch(width)
+		merged.Block = r.active[0].Block
 		for len(r.active) > 0 {
-			x := r.takeEarliest(width)
-			all.Values.Append(x.Block.Values, x.Lo, x.Hi)
-			all.Versions.Append(&x.Block.Versions, x.Lo, x.Hi)
+			run := r.takeEarliest(width)
+			merged.Values.Append(run.Block.Values, run.Lo, run.Hi)
+			merged.Versions.Append(&run.Block.Versions, run.Lo, run.Hi)
 			r.requeueTaken()
 		}
-		all.at, all.end, r.credit = 0, all.Values.Len(), r.credit+r.values(all)
-		heap.Push(&folded, all)
+		merged.at, merged.end, r.foldBudget = 0, merged.Values.Len(), r.foldBudget+r.sizeInValues(merged)
+		heap.Push(&folded, merged)
 	}
 	r.active, r.ahead = folded, ahead
 }
@@ -347,18 +347,18 @@ func (r *Reader) takeEarliest(width int) Run {
 		}
 	}
 	if lo := newest.at; len(r.taken) == 1 { // the run extends to the next row of another block
-		more, _ := slices.BinarySearch(newest.Values.Timestamps[lo+1:min(newest.end, lo+block.MaxRows)], r.limit())
+		more, _ := slices.BinarySearch(newest.Values.Timestamps[lo+1:min(newest.end, lo+block.MaxRows)], r.runLimit())
 		newest.at += 1 + more
 		return Run{Block: newest, Lo: lo, Hi: newest.at}
 	}
 	// Several blocks have this timestamp. The newest row wins as a whole, unless it omits a column or
 	// another row has the same version. Then the rows are combined column by column.
 	row := Run{Block: newest, Lo: newest.at, Hi: newest.at + 1}
-	mayAdd := func(c *Cursor) bool {
+	mayContribute := func(c *Cursor) bool {
 		return c.width() > newest.width() || c != newest && c.Version(c.at) == newest.Version(newest.at)
 	}
-	if !newest.Versions.Complete(newest.at) || slices.ContainsFunc(r.taken, mayAdd) {
-		c := r.scratch(width)
+	if !newest.Versions.Complete(newest.at) || slices.ContainsFunc(r.taken, mayContribute) {
+		c := r.acquireScratch(width)
 		r.combine(c, newest, r.taken, block.Absent)
 		c.Block, c.at, c.end = newest.Block, 0, 1
 		row, r.taken = Run{Block: c, Hi: 1}, append(r.taken, c)

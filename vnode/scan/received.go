@@ -34,13 +34,13 @@ func NewConvertingReader(remote, own *catalog.Schema) *Reader {
 func (r *Reader) DecodeReceived(h *block.Header, newest block.Version) (c *Cursor, err error) {
 	c = r.acquire()
 	c.Block, c.Header = store.Block{First: h.First, HLCTime: newest.HLCTime, Origin: newest.Origin}, *h
-	if c.from, err = r.planOf(h.SchemaVersion); err != nil {
+	if c.plan, err = r.planOf(h.SchemaVersion); err != nil {
 		return c, err
 	}
-	if err := r.decodeAs(c, c.from.want); err != nil || h.OneRow {
+	if err := r.decodeAs(c, c.plan.want); err != nil || h.OneRow {
 		return c, err
 	}
-	for j, place := range c.from.want.From {
+	for j, place := range c.plan.want.From {
 		if place >= 0 && !r.dec.AggregatesMatch(place, &c.Values.Columns[j]) {
 			return c, unpack.Corruptf("aggregates of column %s differ from its values", c.Values.Columns[j].Name)
 		}
@@ -51,7 +51,7 @@ func (r *Reader) DecodeReceived(h *block.Header, newest block.Version) (c *Curso
 // ReceivedValues estimates the memory, in values, that the last DecodeReceived has used. c is its
 // result, and size is the length of the block.
 func (r *Reader) ReceivedValues(c *Cursor, size int) int {
-	return r.values(c) + (r.dec.ExpandedBytes()+size)/8 + 16*len(c.from.columns)
+	return r.sizeInValues(c) + (r.dec.ExpandedBytes()+size)/8 + 16*len(c.plan.columns)
 }
 
 // NeedsNoConversion reports whether the blocks of a schema version have exactly the wanted columns, in their order.
@@ -61,7 +61,7 @@ func (r *Reader) NeedsNoConversion(schema uint32) bool {
 }
 
 // NeedsNoConversion reports whether a result of DecodeReceived was encoded with exactly the wanted columns, in their order.
-func (c *Cursor) NeedsNoConversion() bool { return c.from.plain() }
+func (c *Cursor) NeedsNoConversion() bool { return c.plan.plain() }
 
 // plain reports whether a block has the wanted columns, in their order, and no others.
 func (p *plan) plain() bool {

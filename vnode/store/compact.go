@@ -32,7 +32,7 @@ type garbageScan struct {
 	lowSpace bool            // disk space was low during the scan
 	ended    time.Time
 	took     time.Duration
-	idle     *generation // Store.saved when no work was left; compaction rests until a flush or scan
+	noWorkAt *generation // Store.saved when no work was left; compaction rests until a flush or scan
 }
 
 const (
@@ -80,10 +80,10 @@ func (s *Store) compactOnce(t *throttle) (did bool, err error) {
 	lowSpace := s.cfg.Disk.lowSpace.Load()
 	scanDue := s.garbageScan.isDue(saved, lowSpace)
 	// If the last step found no work, only a flush or a new scan can change that.
-	if len(files) == 0 || s.garbageScan.idle == saved && !scanDue {
+	if len(files) == 0 || s.garbageScan.noWorkAt == saved && !scanDue {
 		return false, nil
 	}
-	s.garbageScan.idle = nil
+	s.garbageScan.noWorkAt = nil
 	catalog, err := s.cfg.Catalog(saved.records)
 	if err != nil {
 		return false, err
@@ -138,27 +138,27 @@ func (s *Store) chooseCompaction(all []*file, saved *generation, lowSpace bool) 
 		files          []*file
 		garbage, spare int64 // bytes that the output omits, and bytes that must stay free
 	}
-	d := s.cfg.Disk
-	headroom := 2*int64(d.Needed()) + mergeHeadroom
+	disk := s.cfg.Disk
+	headroom := 2*int64(disk.Needed()) + mergeHeadroom
 	var rewrite job
 	if f := s.garbageScan.dirtiest(all, lowSpace); f != nil {
 		rewrite = job{files: []*file{f}, garbage: s.garbageScan.garbage[f]}
 	}
 	jobs := []job{
 		rewrite,
-		{files: chooseMerge(all, d.fileBytes(), s.number.Load()), spare: headroom},
-		{files: chooseMerge(all, min(d.fileBytes(), maxMergeFiles*smallFile), s.number.Load())}, // low disk space causes many small files
+		{files: chooseMerge(all, disk.fileBytes(), s.number.Load()), spare: headroom},
+		{files: chooseMerge(all, min(disk.fileBytes(), maxMergeFiles*smallFile), s.number.Load())}, // low disk space causes many small files
 	}
 	if jobs = slices.DeleteFunc(jobs, func(j job) bool { return j.files == nil }); len(jobs) == 0 {
-		s.garbageScan.idle = saved
+		s.garbageScan.noWorkAt = saved
 	}
 	for _, j := range jobs {
 		// The inputs are not freed while a reader holds them, possibly for hours. If readers already
 		// hold other replaced files, require headroom, so that the copies cannot fill the disk.
-		if d.obsoleteInUse.Load() > 0 && slices.ContainsFunc(j.files, func(f *file) bool { return f.refs.Load() > 1 }) {
+		if disk.obsoleteInUse.Load() > 0 && slices.ContainsFunc(j.files, func(f *file) bool { return f.refs.Load() > 1 }) {
 			j.spare = headroom
 		}
-		if release, err := d.reserve(sizeOf(j.files)-j.garbage+overhead, j.spare); err == nil {
+		if release, err := disk.reserve(sizeOf(j.files)-j.garbage+overhead, j.spare); err == nil {
 			return j.files, release
 		}
 	}
@@ -171,7 +171,7 @@ func (g *garbageScan) isDue(saved *generation, lowSpace bool) bool {
 	switch sinceScan := time.Since(g.ended); {
 	case g.garbage == nil, lowSpace && !g.lowSpace:
 		return true
-	case saved.garbage > g.index:
+	case saved.lastDeletion > g.index:
 		// Rows were deleted since the last scan. Pause first only if that scan took 100 ms or more.
 		return lowSpace || g.took < time.Second/scanPauseFactor || sinceScan >= scanPauseFactor*g.took
 	default:
@@ -184,27 +184,27 @@ func (g *garbageScan) isDue(saved *generation, lowSpace bool) bool {
 // are deleted or expired, 30% of the file's size counts as garbage.
 func (g *garbageScan) run(files []*file, catalog Catalog, index id.Index, lowSpace bool, t *throttle) error {
 	found, began := map[*file]int64{}, time.Now()
-	oldest, width := catalog.Retention()
+	oldest, windowWidth := catalog.Retention()
 	r := newReader(nil, files)
 	defer r.Close()
 	for i, f := range files {
 		expired := Span{From: math.MinInt64, To: oldest}
 		// If the whole file expires within two windows, removing it then is cheaper than rewriting it now.
 		// Do not count its expired rows.
-		if f.last-2*width < oldest && !lowSpace {
+		if f.last-2*windowWidth < oldest && !lowSpace {
 			expired.To = math.MinInt64
 		}
-		var all, dead float64
+		var blockBytes, garbageBytes float64
 		err := r.files[i].eachBlock(0, func(_ int, b *Block) error {
 			garbage, err := catalog.Garbage(b, f.asOf)
-			all, dead = all+float64(b.Size), dead+float64(max(garbage, b.BytesIn(expired)))
+			blockBytes, garbageBytes = blockBytes+float64(b.Size), garbageBytes+float64(max(garbage, b.BytesIn(expired)))
 			return cmp.Or(err, t.step())
 		})
 		if err != nil && !errors.Is(err, ErrDamaged) { // a damaged file is already marked; continue with the others
 			return err
 		}
-		if err == nil && dead > 0 {
-			found[f] = int64(float64(f.size) * (dead / all))
+		if err == nil && garbageBytes > 0 {
+			found[f] = int64(float64(f.size) * (garbageBytes / blockBytes))
 		}
 	}
 	*g = garbageScan{garbage: found, index: index, lowSpace: lowSpace, ended: time.Now(), took: time.Since(began)}

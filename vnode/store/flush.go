@@ -24,13 +24,13 @@ import (
 
 // generation is a frozen head together with the records as of its last entry.
 type generation struct {
-	index   id.Index // last log entry that it contains
-	garbage id.Index // last log entry that deleted or dropped rows
-	head    head     // nil in Store.saved, whose rows are in files
-	records Records
-	losses  losses // the known disk damage when the head was frozen
-	weight  int64  // of the head, in bytes
-	number  uint64 // number of the records file
+	index        id.Index // last log entry that it contains
+	lastDeletion id.Index // last log entry that deleted or dropped rows
+	head         head     // nil in Store.saved, whose rows are in files
+	records      Records
+	losses       losses // the known disk damage when the head was frozen
+	weight       int64  // of the head, in bytes
+	number       uint64 // number of the records file
 }
 
 const (
@@ -60,7 +60,7 @@ func (s *Store) flushIsDue() bool {
 	case age >= garbageFlushDelay:
 		// Flush early if that frees disk space: rows were deleted, the head retains too much log, or a whole
 		// file has expired.
-		return p.garbage > s.saved.index || d.LogBytes > 0 && uint64(p.weight) >= d.LogBytes ||
+		return p.lastDeletion > s.saved.index || d.LogBytes > 0 && uint64(p.weight) >= d.LogBytes ||
 			slices.ContainsFunc(s.files, func(f *file) bool { return f.last < p.oldest })
 	}
 	return false
@@ -142,7 +142,7 @@ func (s *Store) freeze() *generation {
 	s.Lock()
 	defer s.Unlock()
 	if p := &s.pending; s.frozen == nil && p.weight > 0 && !p.uncommitted {
-		s.frozen = &generation{index: p.index, garbage: p.garbage, head: s.head, records: s.records.clone(), losses: s.losses, weight: p.weight}
+		s.frozen = &generation{index: p.index, lastDeletion: p.lastDeletion, head: s.head, records: s.records.clone(), losses: s.losses, weight: p.weight}
 		s.head, p.weight, p.decoded, p.urgent = head{}, 0, 0, false
 	}
 	return s.frozen

@@ -30,11 +30,11 @@ type head map[Series]*memSeries
 // memSeries holds the unflushed blocks of one series. A shallow copy is a snapshot, because blocks
 // and tail are append-only while they are shared.
 type memSeries struct {
-	blocks []Block
-	tail   tail
-	older  Span  // covers all blocks but the last overlapLookback
-	due    int32 // rows until the tail is packed
-	shared bool  // a view references the tail
+	blocks        []Block
+	tail          tail
+	olderSpan     Span  // covers all blocks but the last overlapLookback
+	rowsUntilPack int32 // rows until the tail is packed
+	shared        bool  // a view references the tail
 }
 
 const (
@@ -44,15 +44,15 @@ const (
 	// Blocks weigh more than their bytes in the log. Each block adds blockWeight for its entry. A
 	// block that overlaps others also adds its decoded size, at least overlapWeight per row,
 	// because a reader holds all overlapping blocks decoded.
-	blockWeight   = rowHeadBytes
+	blockWeight   = rowHeaderBytes
 	overlapWeight = 32
 	// overlapLookback is the number of recent blocks that are checked individually for overlap.
 	overlapLookback = 16
 )
 
-// firstTail returns the number of rows after which a series first packs its tail. It varies by
+// firstTailRows returns the number of rows after which a series first packs its tail. It varies by
 // series; otherwise tables written at the same rate would all be packed in the same entry.
-func firstTail(series Series) int32 {
+func firstTailRows(series Series) int32 {
 	const golden = 0x9e3779b97f4a7c15 // 2^64 divided by the golden ratio; spreads consecutive numbers
 	return tailRows/4 + int32(uint64(series)*golden>>32%tailRows)
 }
@@ -68,7 +68,7 @@ func (s *Store) Add(b *Block, pack Packer) error {
 	s.pending.extra += blockWeight
 	x := s.head[b.Series]
 	if x == nil {
-		x = &memSeries{due: firstTail(b.Series)}
+		x = &memSeries{rowsUntilPack: firstTailRows(b.Series)}
 		s.head[b.Series] = x
 	}
 	if !b.Large() { // a flush combines it with other blocks, possibly without a dictionary
@@ -79,7 +79,7 @@ func (s *Store) Add(b *Block, pack Packer) error {
 		return nil
 	}
 	x.tail.add(b)
-	if x.due -= int32(b.Rows); x.due > 0 {
+	if x.rowsUntilPack -= int32(b.Rows); x.rowsUntilPack > 0 {
 		return nil
 	}
 	return s.packTail(b.Series, x, pack)
@@ -100,10 +100,10 @@ func (s *Store) packTail(series Series, x *memSeries, pack Packer) error {
 		return nil
 	})
 	if errors.Is(err, ErrKeepTail) {
-		x.due = math.MaxInt32 // do not try again in this head
+		x.rowsUntilPack = math.MaxInt32 // do not try again in this head
 		return nil
 	}
-	if x.tail.bytes, x.due = x.tail.bytes[:0], tailRows; x.shared {
+	if x.tail.bytes, x.rowsUntilPack = x.tail.bytes[:0], tailRows; x.shared {
 		x.tail.bytes, x.shared = make([]byte, 0, cap(x.tail.bytes)), false
 	}
 	return err
@@ -114,7 +114,7 @@ func (x *memSeries) add(b *Block) (weight int64) {
 	// To take constant time, compare b with each recent block, but with only one span for all older
 	// ones. A false overlap merely makes the flush come sooner.
 	n := len(x.blocks)
-	overlaps := n > overlapLookback && x.older.overlaps(b.First, b.Last)
+	overlaps := n > overlapLookback && x.olderSpan.overlaps(b.First, b.Last)
 	for i := max(0, n-overlapLookback); i < n; i++ {
 		o := &x.blocks[i]
 		overlaps = overlaps || o.First <= b.Last && b.First <= o.Last
@@ -124,10 +124,10 @@ func (x *memSeries) add(b *Block) (weight int64) {
 	}
 	// b displaces the oldest of the recent blocks. Extend the span to cover that block.
 	if n == overlapLookback {
-		x.older = Span{x.blocks[0].First, x.blocks[0].Last + 1}
+		x.olderSpan = Span{x.blocks[0].First, x.blocks[0].Last + 1}
 	} else if n > overlapLookback {
 		o := &x.blocks[n-overlapLookback]
-		x.older = Span{min(x.older.From, o.First), max(x.older.To, o.Last+1)}
+		x.olderSpan = Span{min(x.olderSpan.From, o.First), max(x.olderSpan.To, o.Last+1)}
 	}
 	x.blocks = append(x.blocks, b.clone())
 	return weight
@@ -162,7 +162,7 @@ type tail struct {
 	base  base // series, timestamp and version of the first block in bytes
 }
 
-const rowHeadBytes = 2 + 8 + 8 // size, timestamp and HLCTime
+const rowHeaderBytes = 2 + 8 + 8 // size, timestamp and HLCTime
 
 // A Row is a block of a single row whose values share one HLC timestamp.
 type Row struct {
@@ -188,11 +188,11 @@ func (t *tail) add(b *Block) {
 // cutRow decodes the row at the start of rest and returns the remaining bytes. If the row's Data
 // is nil, they start with a block in the general layout.
 func cutRow(rest []byte) (Row, []byte) {
-	end := rowHeadBytes + int(binary.LittleEndian.Uint16(rest))
-	if end == rowHeadBytes {
+	end := rowHeaderBytes + int(binary.LittleEndian.Uint16(rest))
+	if end == rowHeaderBytes {
 		return Row{}, rest[2:]
 	}
-	return Row{int64(binary.LittleEndian.Uint64(rest[2:])), hlc.Timestamp(binary.LittleEndian.Uint64(rest[10:])), rest[rowHeadBytes:end]}, rest[end:]
+	return Row{int64(binary.LittleEndian.Uint64(rest[2:])), hlc.Timestamp(binary.LittleEndian.Uint64(rest[10:])), rest[rowHeaderBytes:end]}, rest[end:]
 }
 
 // appendBlocks appends the blocks that overlap span.

@@ -64,8 +64,8 @@ func TestMergesAreBounded(t *testing.T) {
 func TestTailsAreNotPackedAtOnce(t *testing.T) {
 	due := map[int32]int{}
 	for i := range Series(1024) {
-		if due[firstTail(i<<24)]++; due[firstTail(i<<24)] > 16 {
-			t.Fatalf("%d of %d tails are packed in one entry", due[firstTail(i<<24)], i)
+		if due[firstTailRows(i<<24)]++; due[firstTailRows(i<<24)] > 16 {
+			t.Fatalf("%d of %d tails are packed in one entry", due[firstTailRows(i<<24)], i)
 		}
 	}
 }

@@ -129,7 +129,7 @@ func (s *Store) Fill(d *Damage, blocks []Block, left []DamagedRange) (smaller bo
 	for i := range blocks {
 		b := &blocks[i]
 		if s.head[b.Series] == nil {
-			s.head[b.Series] = &memSeries{due: firstTail(b.Series)}
+			s.head[b.Series] = &memSeries{rowsUntilPack: firstTailRows(b.Series)}
 		}
 		weight += s.head[b.Series].add(b) + int64(b.Size) + entryBytes
 	}

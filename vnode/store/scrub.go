@@ -22,17 +22,17 @@ func (s *Store) Scrub(pause func(bytes int) error) error {
 	s.Lock()
 	files := s.files
 	s.Unlock()
-	var ended, failed error
+	var pauseErr, firstErr error
 	step := func(bytes int) error {
-		ended = pause(bytes)
-		return ended
+		pauseErr = pause(bytes)
+		return pauseErr
 	}
 	for _, f := range files {
-		if failed = cmp.Or(failed, s.scrubFile(f, step)); ended != nil {
-			return ended
+		if firstErr = cmp.Or(firstErr, s.scrubFile(f, step)); pauseErr != nil {
+			return pauseErr
 		}
 	}
-	return cmp.Or(s.scrubManifest(pause), failed)
+	return cmp.Or(s.scrubManifest(pause), firstErr)
 }
 
 // probeReader returns a reader of f that uses no cached state and does not record damage in f.
@@ -47,20 +47,20 @@ func (s *Store) scrubFile(f *file, pause func(bytes int) error) error {
 	r := s.probeReader(f)
 	defer r.Close()
 	r.uncached = true
-	c := &r.files[0]
-	report := func() {
-		if c.damaged.Swap(false) {
-			f.mark(c.found.first)
+	probe := &r.files[0]
+	forwardDamage := func() {
+		if probe.damaged.Swap(false) {
+			f.mark(probe.found.first)
 		}
 	}
-	defer report()
-	err := c.verify(func(bytes int) error {
-		if report(); f.refs.Load() == 0 {
+	defer forwardDamage()
+	err := probe.verify(func(bytes int) error {
+		if forwardDamage(); f.refs.Load() == 0 {
 			return errFileReplaced
 		}
 		return pause(bytes)
 	})
-	if c.found.first != nil && err == nil && len(s.lossOf(f).ranges) > 0 {
+	if probe.found.first != nil && err == nil && len(s.lossOf(f).ranges) > 0 {
 		f.examined.Store(false) // the file is awaiting repair and may have lost more parts
 	}
 	if errors.Is(err, errFileReplaced) {
@@ -79,37 +79,37 @@ func (c *fileCursor) verify(pause func(bytes int) error) error {
 		return unlessDamage(err)
 	}
 	var done int64
-	upTo := func(offset int64) error {
+	pauseAt := func(offset int64) error {
 		n := offset - done
 		done = offset
 		return pause(int(n))
 	}
 	for ; c.page < len(c.list) && err == nil; c.page++ {
 		if err = c.load(); err == nil {
-			err = c.verifyBlocks(upTo)
+			err = c.verifyBlocks(pauseAt)
 		} else if err = unlessDamage(err); err == nil {
-			err = upTo(c.list[c.page].offset)
+			err = pauseAt(c.list[c.page].offset)
 		}
 	}
 	if err != nil {
 		return err
 	}
-	return upTo(c.size)
+	return pauseAt(c.size)
 }
 
-// verifyBlocks verifies the blocks of the current page in large reads. It calls upTo with the
+// verifyBlocks verifies the blocks of the current page in large reads. It calls pauseAt with the
 // offset of each read.
-func (c *fileCursor) verifyBlocks(upTo func(offset int64) error) (err error) {
+func (c *fileCursor) verifyBlocks(pauseAt func(offset int64) error) (err error) {
 	var memory []byte
-	var fetched int64
+	var bufferedEnd int64
 	for i := range c.blocks {
 		p := c.blocks[i].part()
-		if p.offset+int64(p.size) > fetched {
-			if err := upTo(p.offset); err != nil {
+		if p.offset+int64(p.size) > bufferedEnd {
+			if err := pauseAt(p.offset); err != nil {
 				return err
 			}
-			fetched = min(p.offset+int64(max(p.size, scrubChunkBytes)), c.list[c.page].offset)
-			c.fetch(p.offset, int(fetched-p.offset))
+			bufferedEnd = min(p.offset+int64(max(p.size, scrubChunkBytes)), c.list[c.page].offset)
+			c.fetch(p.offset, int(bufferedEnd-p.offset))
 		}
 		if memory, err = c.read(p, memory); unlessDamage(err) != nil {
 			return err

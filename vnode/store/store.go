@@ -73,7 +73,7 @@ type contents struct {
 type pending struct {
 	index          id.Index  // last committed log entry
 	oldest         int64     // oldest retained timestamp
-	garbage        id.Index  // last entry that created garbage
+	lastDeletion   id.Index  // last entry that created garbage
 	weight         int64     // in bytes; zero if there is nothing to flush
 	decoded        int64     // part of weight that is memory for decoded blocks
 	appliedAtStart int64     // Disk.appliedWeight at the head's first Commit
@@ -130,7 +130,7 @@ func (s *Store) Commit(index id.Index, weight, oldest int64) {
 		p.appliedAtStart, p.since = d.appliedWeight.Load(), time.Now()
 	}
 	if p.hasGarbage {
-		p.garbage = index
+		p.lastDeletion = index
 	}
 	weight += p.extra
 	d.unflushedWeight.Add(weight)
