@@ -52,7 +52,8 @@ func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
 	}
 	clock := &v.steady
 	if clock.term != term {
-		*clock, elapsed = steadyClock{term: term}, 0
+		*clock = steadyClock{term: term}
+		elapsed = 0
 	}
 	clock.lowDiskFor += elapsed
 	if !v.cfg.Disk.LowSpace() && !v.diskFull() {
@@ -61,7 +62,8 @@ func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
 	wall, mode := hlc.At(v.trustedTime()), op.AgeSteady
 	now := clock.step(wall, applied.RetentionTime, elapsed)
 	// Follow a wall clock that is far ahead at once if the operator has confirmed it.
-	if now+hlc.Timestamp(timeUpdateInterval(applied.Horizon.Keep)) < wall && v.cfg.ClockConfirmed != nil && v.cfg.ClockConfirmed() {
+	wallFarAhead := now+hlc.Timestamp(timeUpdateInterval(applied.Horizon.Keep)) < wall
+	if wallFarAhead && v.cfg.ClockConfirmed != nil && v.cfg.ClockConfirmed() {
 		now, mode = wall, op.AgeJump
 	} else if clock.lowDiskFor >= lowDiskDelay {
 		mode = op.AgeLowDisk

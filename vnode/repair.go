@@ -186,7 +186,8 @@ func (s *state) tryRepair(ctx context.Context, err error) (bool, error) {
 	}
 	what := "some rows"
 	if damage, ok := errors.AsType[*store.DamageError](err); ok {
-		if s.repair(ctx); ctx.Err() != nil {
+		s.repair(ctx)
+		if ctx.Err() != nil {
 			return false, context.Cause(ctx)
 		}
 		if s.store.Outdated(damage) {
@@ -234,7 +235,8 @@ func (s *state) repair(ctx context.Context) {
 			return
 		case time.Since(r.lastProgress) >= repairTimeout, errors.Is(err, errNoPeer):
 			reason := err.Error()
-			if r.lastFailure = time.Now(); r.failure.Swap(&reason) == nil {
+			r.lastFailure = time.Now()
+			if r.failure.Swap(&reason) == nil {
 				s.log.Error("fetching damaged rows from another host failed: see SHOW ALARMS", "err", err)
 			}
 			return
@@ -278,7 +280,8 @@ func (s *state) fetchFrom(ctx context.Context, peer Peer, d *store.Damage) error
 			return err
 		}
 		// The response is limited in size. Request the ranges that did not fit again.
-		lost, todo = append(lost, response.Lost...), slices.Concat(response.Rest, todo[response.Answered:])
+		todo = slices.Concat(response.Rest, todo[response.Answered:])
+		lost = append(lost, response.Lost...)
 		if smaller, err := s.store.Fill(d, response.Blocks, slices.Concat(lost, todo)); err != nil {
 			return err
 		} else if smaller {

@@ -135,7 +135,8 @@ func (v *Vnode) prepare(cmd op.Op) ([]byte, error) {
 	case op.Alter:
 		return op.Append(nil, cmd), cmd.Check()
 	case op.SetKeep:
-		if cmd.Wall = hlc.At(v.trustedTime()); v.diskFull() {
+		cmd.Wall = hlc.At(v.trustedTime())
+		if v.diskFull() {
 			cmd.Grace = 0
 		}
 		return op.Append(nil, cmd), nil

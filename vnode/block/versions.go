@@ -148,7 +148,8 @@ func (rv *RowVersions) Slice(lo, hi int) (part RowVersions, oldest hlc.Timestamp
 	// Keep a version for each row only if the rows differ.
 	for row := lo + 1; row < hi; row++ {
 		if v := rv.At(row); v != part.All {
-			part.hlcTimes, part.origins, oldest = rv.hlcTimes[lo:hi], rv.origins[lo:hi], min(oldest, v.HLCTime)
+			part.hlcTimes, part.origins = rv.hlcTimes[lo:hi], rv.origins[lo:hi]
+			oldest = min(oldest, v.HLCTime)
 			part.All = part.All.Max(v)
 		}
 	}
@@ -161,7 +162,8 @@ func (rv *RowVersions) Slice(lo, hi int) (part RowVersions, oldest hlc.Timestamp
 			if part.Cells == nil {
 				part.Cells = make([][]Version, len(rv.Cells))
 			}
-			if part.Cells[j] = cells[lo:hi]; cells[row] != Absent {
+			part.Cells[j] = cells[lo:hi]
+			if cells[row] != Absent {
 				oldest = min(oldest, cells[row].HLCTime)
 			}
 		}
@@ -201,7 +203,8 @@ func (dec *Decoder) decodeCells(d *unpack.Reader, cells []Version) {
 	decodeInts(d, counts)
 	decodeInts(d, origins)
 	for row, rowVersion := range cells {
-		if cells[row] = Absent; ages[row] != 0 {
+		cells[row] = Absent
+		if ages[row] != 0 {
 			hlcTime := rowVersion.HLCTime - hlc.Timestamp(ages[row]-1)<<HLCShift
 			cells[row] = Version{hlcTime ^ hlc.Timestamp(counts[row]), rowVersion.Origin ^ id.Cluster(origins[row])}
 		}

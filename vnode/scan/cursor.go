@@ -295,7 +295,8 @@ func (r *Reader) applyTombstones(c *Cursor) {
 	}
 	for _, tombstone := range c.tombstones {
 		n, _ := slices.BinarySearch(times[row:], tombstone.From)
-		for keepUntil(row + n); row < len(times) && times[row] < tombstone.To; row++ {
+		keepUntil(row + n)
+		for ; row < len(times) && times[row] < tombstone.To; row++ {
 			c.at = row
 			if c.Version(row).NewerThan(tombstone.UpTo) {
 				r.combine(kept, c, []*Cursor{c}, tombstone.UpTo)
@@ -303,7 +304,8 @@ func (r *Reader) applyTombstones(c *Cursor) {
 		}
 	}
 	keepUntil(len(times))
-	c.Values, c.Versions, kept.Values, kept.Versions = kept.Values, kept.Versions, c.Values, c.Versions
+	c.Values, kept.Values = kept.Values, c.Values
+	c.Versions, kept.Versions = kept.Versions, c.Versions
 	r.Release(kept)
 }
 
@@ -325,7 +327,9 @@ func (r *Reader) combine(dst, newest *Cursor, sources []*Cursor, deletedUpTo blo
 			if !ok {
 				continue
 			}
-			if version := src.Versions.Cell(k, src.at); version.NewerThan(bestVersion) || version == bestVersion && bestVersion != block.Absent && src.ValueHash(k, src.at) > best.ValueHash(bestColumn, best.at) {
+			version := src.Versions.Cell(k, src.at)
+			tied := version == bestVersion && bestVersion != block.Absent
+			if version.NewerThan(bestVersion) || tied && src.ValueHash(k, src.at) > best.ValueHash(bestColumn, best.at) {
 				best, bestColumn, bestVersion = src, k, version
 			}
 		}

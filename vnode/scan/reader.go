@@ -228,7 +228,8 @@ func (r *Reader) next() (_ Run, ok bool, err error) {
 		}
 		// Skip decoding if no row is deleted, outside the range, or interleaved with another block.
 		if c.tombstones == nil && c.First >= r.span.From && c.Last < r.runLimit() {
-			c.at, c.end, r.taken = 0, 0, append(r.taken, c)
+			c.at, c.end = 0, 0 // no rows are left, so the next call releases it
+			r.taken = append(r.taken, c)
 			return Run{Block: c, Hi: c.Rows, whole: true}, true, nil
 		}
 		if err := r.activate(c); err != nil {
@@ -312,7 +313,8 @@ func (r *Reader) fold() {
 			merged.Versions.Append(&run.Block.Versions, run.Lo, run.Hi)
 			r.requeueTaken()
 		}
-		merged.at, merged.end, r.foldBudget = 0, merged.Values.Len(), r.foldBudget+r.sizeInValues(merged)
+		merged.at, merged.end = 0, merged.Values.Len()
+		r.foldBudget += r.sizeInValues(merged)
 		heap.Push(&folded, merged)
 	}
 	r.active, r.ahead = folded, ahead

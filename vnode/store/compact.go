@@ -197,7 +197,8 @@ func (g *garbageScan) run(files []*file, catalog Catalog, index id.Index, lowSpa
 		var blockBytes, garbageBytes float64
 		err := r.files[i].eachBlock(0, func(_ int, b *Block) error {
 			garbage, err := catalog.Garbage(b, f.asOf)
-			blockBytes, garbageBytes = blockBytes+float64(b.Size), garbageBytes+float64(max(garbage, b.BytesIn(expired)))
+			blockBytes += float64(b.Size)
+			garbageBytes += float64(max(garbage, b.BytesIn(expired)))
 			return cmp.Or(err, t.step())
 		})
 		if err != nil && !errors.Is(err, ErrDamaged) { // a damaged file is already marked; continue with the others

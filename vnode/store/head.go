@@ -103,7 +103,9 @@ func (s *Store) packTail(series Series, x *memSeries, pack Packer) error {
 		x.rowsUntilPack = math.MaxInt32 // do not try again in this head
 		return nil
 	}
-	if x.tail.bytes, x.rowsUntilPack = x.tail.bytes[:0], tailRows; x.shared {
+	x.tail.bytes = x.tail.bytes[:0]
+	x.rowsUntilPack = tailRows
+	if x.shared {
 		x.tail.bytes, x.shared = make([]byte, 0, cap(x.tail.bytes)), false
 	}
 	return err
@@ -203,7 +205,9 @@ func (t *tail) appendBlocks(list []Block, span Span) []Block {
 			var b Block
 			r := unpack.From(rest)
 			b.readEntry(&r, t.base) // written by add, so it is valid
-			if b.Data, rest = r.Bytes(uint64(b.Size)), r.Rest(); span.overlaps(b.First, b.Last) {
+			b.Data = r.Bytes(uint64(b.Size))
+			rest = r.Rest()
+			if span.overlaps(b.First, b.Last) {
 				list = append(list, b)
 			}
 		} else if span.overlaps(row.Time, row.Time) {
@@ -228,7 +232,8 @@ func (r *Reader) SingleRows(series Series) ([]Row, id.Cluster) {
 		var row Row
 		row, rest = cutRow(rest)
 		at := len(rows)
-		for rows = append(rows, row); at > 0 && rows[at-1].Time > row.Time; at-- { // insertion sort: few rows are out of order
+		rows = append(rows, row)
+		for ; at > 0 && rows[at-1].Time > row.Time; at-- { // insertion sort: few rows are out of order
 			rows[at], rows[at-1] = rows[at-1], row
 		}
 		if row.Data == nil || at > 0 && rows[at-1].Time == row.Time {

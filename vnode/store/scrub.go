@@ -28,7 +28,8 @@ func (s *Store) Scrub(pause func(bytes int) error) error {
 		return pauseErr
 	}
 	for _, f := range files {
-		if firstErr = cmp.Or(firstErr, s.scrubFile(f, step)); pauseErr != nil {
+		firstErr = cmp.Or(firstErr, s.scrubFile(f, step))
+		if pauseErr != nil {
 			return pauseErr
 		}
 	}
@@ -55,7 +56,8 @@ func (s *Store) scrubFile(f *file, pause func(bytes int) error) error {
 	}
 	defer forwardDamage()
 	err := probe.verify(func(bytes int) error {
-		if forwardDamage(); f.refs.Load() == 0 {
+		forwardDamage()
+		if f.refs.Load() == 0 {
 			return errFileReplaced
 		}
 		return pause(bytes)
