@@ -10,8 +10,8 @@ import (
 
 // This file defines the interface between Machine and its shell (Server or the simulator): the
 // configuration, the persistent Record, the events that Step takes and the effects that it returns.
-// A directory is the UUID of a data directory, which identifies a host or this arbitrator. Rules
-// such as R25 are in docs/internals/quorum.md.
+// Hosts and arbitrators are identified by the UUIDs of their data directories. Rules such as R25
+// are in docs/internals/quorum.md.
 
 // Config holds the machine's timeouts and limits. It is fixed after NewMachine.
 type Config struct {

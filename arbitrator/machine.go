@@ -11,8 +11,9 @@ import (
 
 // This file has the Machine and its Step, which dispatches messages to the vote records and
 // collects their changes into at most one Write. A feed is a message with a leader's log positions.
-// A lease is a short time after a leader's message in which other candidates get no vote. A
-// directory is the UUID of a data directory. Rules such as R26 are in docs/internals/quorum.md.
+// A lease is a short time after a leader's message in which other candidates get no vote. Hosts and
+// arbitrators are identified by the UUIDs of their data directories. Rules such as R26 are in
+// docs/internals/quorum.md.
 
 // Machine decides which state the arbitrator stores and how it responds. It reads no clock, starts
 // no goroutine and does no I/O. Its owner calls Step and performs the effects in order. It is not

@@ -17,6 +17,14 @@ import (
 // followed by runs, which are ranges of entries with the same term. Only the newest runs are
 // stored; the comment above termDiscarded explains why that is safe. A feed is the message in which
 // a leader sends its own runs. Records belong to Machine.
+//
+// For example, a record with Commit 10, Runs {First: 14, Term: 5}, {First: 17, Term: 6} and Last 18
+// describes this log:
+//
+//	up to 10   committed; entry 10 has CommitTerm
+//	11 to 13   terms discarded; each is at least CommitTerm and at most 5
+//	14 to 16   term 5
+//	17 to 18   term 6
 
 // Check returns an error for the first invariant that r violates. The store checks every record
 // that it reads, so the machine can assume valid records.
@@ -97,7 +105,8 @@ func (r *Record) termAt(i id.Index) id.Term {
 	return r.CommitTerm
 }
 
-// holds reports whether entry i of that term is in the record's log.
+// holds reports whether the log may contain entry i with the given term. The answer is exact unless
+// the term of entry i was discarded; then it is true for every term that the entry could have had.
 func (r *Record) holds(i id.Index, term id.Term) bool {
 	if r.termDiscarded(i) {
 		return r.CommitTerm <= term && term <= r.Runs[0].Term
@@ -105,7 +114,7 @@ func (r *Record) holds(i id.Index, term id.Term) bool {
 	return r.Commit <= i && i <= r.Last && r.termAt(i) == term
 }
 
-// jump makes the log start after a committed entry that it does not hold.
+// jump discards the log and restarts it after the committed entry to, as a Raft snapshot does.
 func (r *Record) jump(to id.Index, term id.Term) {
 	r.Commit, r.CommitTerm, r.Last, r.Runs = to, term, to, nil
 }
@@ -130,6 +139,8 @@ func (r *Record) replace(entries []*raftpb.Entry) {
 // compact advances Commit to entry i, which must be in the log and have the given term, and
 // discards the runs below it.
 func (r *Record) compact(i id.Index, term id.Term) {
+	// There are three cases. If the term of entry i+1 was discarded, all runs start later and are
+	// kept. If i is the last entry, no run remains. Otherwise the runs are rebuilt to start at i+1.
 	runs := r.Runs
 	if !r.termDiscarded(i + 1) {
 		runs = nil
@@ -215,9 +226,9 @@ func (s storage) Snapshot() (*raftpb.Snapshot, error) {
 
 // slab builds any number of entries without data in three allocations.
 type slab struct {
-	entries []*raftpb.Entry
+	entries []*raftpb.Entry // the result; points into values
 	values  []raftpb.Entry
-	numbers []uint64
+	numbers []uint64 // targets of the Index and Term pointers, two per entry
 }
 
 func newSlab(n int) *slab {

@@ -13,6 +13,16 @@ import (
 // the others (R35 in docs/internals/quorum.md). Hosts are identified by the UUIDs of their data
 // directories. Permission is refused while another host is connected. It is durable before it is
 // granted, and a cluster has at most one survivor at a time.
+//
+// The danger is a split brain, in which hosts A and B both continue alone. It is prevented as
+// follows:
+//
+//  1. A requests a recovery, and lists the arbitrator's replicas that its WAL names as members.
+//  2. The arbitrator stores A as the survivor, retires all vote records of the cluster and grants
+//     the request.
+//  3. If B requests a recovery too, it lists replicas that are now retired, and is refused.
+//  4. A new host C joins A, and the cluster enrols new replicas. That expires A's permission.
+//     Either A or C can list the new replicas in a later request, but B still cannot.
 
 // A Survivor is the host of a cluster that was last granted a forced recovery, that is, permission
 // to continue without the other hosts (R35).
@@ -35,16 +45,15 @@ type ConnectedHost struct {
 	Dnode     id.Host
 }
 
-// maxRecoveryRequestGap is the longest gap between repeated forced recovery requests. The requesting host must
-// wait for Config.RecoveryWait, because other hosts may be about to connect after a lost connection or a
-// restart of this process. It repeats its request several times per maxRecoveryRequestGap. A longer gap restarts
-// the wait, because connections are checked only on a request.
+// maxRecoveryRequestGap is the longest gap between two requests that does not restart a
+// recoveryWait. Connections are checked only on a request, so a longer gap could hide another host.
 const maxRecoveryRequestGap = time.Second
 
-// recoveryWait tracks how long one host has requested a forced recovery with no other host connected.
+// recoveryWait tracks how long one host has repeated its request with no other host connected. It
+// must do so for Config.RecoveryWait, because a healthy host may just be reconnecting.
 type recoveryWait struct {
-	by          id.UUID
-	since, last time.Duration
+	by          id.UUID       // the requesting host
+	since, last time.Duration // its first and its latest request
 }
 
 // elapsed records a request from by and reports whether its requests have spanned wait.
@@ -56,16 +65,18 @@ func (w *recoveryWait) elapsed(now time.Duration, by id.UUID, wait time.Duration
 	return now-w.since >= wait
 }
 
-// handleRecovery handles a forced recovery request (R35). It makes the permission durable before granting
-// it. The same Write retires all replicas of the cluster, so a returning host gets no vote and no
-// other host can present a live replica.
+// handleRecovery responds to a forced recovery request (R35). If it grants the request, one Write
+// stores the survivor and retires all vote records of the cluster, and the response waits until
+// that Write is durable.
 func (m *Machine) handleRecovery(now time.Duration, r *Received, req *peer.Survive) {
 	if r.To != m.self || req.Witness != m.self {
 		return // the handshake already rules this out
 	}
 	c := m.cluster(r.Cluster)
 	answer, group := m.permit(now, c, r, req)
-	if answer.Permission == peer.Permitted && (!c.permitted(r.From) || c.live > 0) { // a crash can leave a prefix of the Write
+	// A repeated request needs no Write, unless a crash cut the first one short and left records that
+	// are not retired.
+	if answer.Permission == peer.Permitted && (!c.permitted(r.From) || c.live > 0) {
 		m.setSurvivor(c, c.survivor.next(r, req))
 		m.retireAll(c)
 		m.reports = append(m.reports, Report{Message: "forced recovery of a host permitted", Args: []any{
@@ -78,12 +89,20 @@ func (m *Machine) handleRecovery(now time.Duration, r *Received, req *peer.Survi
 	m.sendWhenDurable(&c.pendingResponses, c.id, r.From, peer.Message{Kind: peer.KindSurvivor, Group: group, Survivor: &answer})
 }
 
-// permit decides a forced recovery request. It returns the permission or the reason for refusal
-// and, for LeftBehind, the group concerned.
+// permit returns the response to a forced recovery request, and updates c.recoveryWait. The first
+// row that matches applies:
 //
-// A host that presents live replicas belongs to the current cluster. An earlier survivor whose
-// cluster has grown again therefore does not block a later recovery, while a host that an earlier
-// recovery excluded stays excluded.
+//	another host is connected                            OtherAlive
+//	the sender has not waited for Config.RecoveryWait    RetryLater
+//	an operator has declared the other hosts lost        Permitted
+//	the sender has a permission that has not expired     Permitted
+//	it lists replicas, and all of them can still vote    Permitted
+//	it lists none, and there has never been a survivor   Permitted
+//	the last survivor is another host                    OtherContinued
+//	it lists none, and its own permission has expired    LeftBehind
+//	it lists a replica that cannot vote                  LeftBehind
+//
+// The second result is the group of that replica in the last row, and zero otherwise.
 func (m *Machine) permit(now time.Duration, c *cluster, r *Received, req *peer.Survive) (peer.Survivor, id.Group) {
 	if len(r.Others) > 0 {
 		c.recoveryWait = recoveryWait{}
@@ -95,8 +114,8 @@ func (m *Machine) permit(now time.Duration, c *cluster, r *Received, req *peer.S
 	if req.OthersLost || c.permitted(r.From) {
 		return peer.Survivor{Permission: peer.Permitted}, 0
 	}
-	// A seat is a replica that the arbitrator has according to the host's log. If one can no longer
-	// vote here, the cluster may have continued without that host.
+	// Find the first listed replica that cannot vote, or -1. If there is one, the cluster may have
+	// continued without the sender.
 	dead := slices.IndexFunc(req.Seats, func(s peer.Seat) bool {
 		rep := c.groups[s.Group][s.Replica]
 		return rep == nil || rep.Retired || rep.Tainted // a tainted record may have missed a forced recovery
@@ -177,9 +196,9 @@ func (m *Machine) noteRecoverProcess(r *Received) {
 	c.recoverProcesses[r.From] = r.Process
 }
 
-// isRecoverProcess reports whether the sender is tnode recover. Versions that predate KindSurvive retired the
-// replicas and treated success as permission, so its retirements are refused. A serving host may
-// retire replicas.
+// isRecoverProcess reports whether the sender is tnode recover rather than a serving host. enroll
+// refuses to retire replicas for it: old versions of the tool took a successful retirement as their
+// permission, which would bypass the checks in this file.
 func (m *Machine) isRecoverProcess(r *Received) bool {
 	c := m.clusters[r.Cluster]
 	if c == nil {

@@ -178,7 +178,7 @@ func (s *Server) loop(ctx context.Context) (reinitialize bool) {
 	for ctx.Err() == nil {
 		ready := s.intake.ready
 		if len(s.pending) >= maxOutstanding {
-			ready = nil
+			ready = nil // take no frames until a sync finishes
 		}
 		var events []Event
 		select {
@@ -227,8 +227,16 @@ func (s *Server) collectSynced(events []Event) []Event {
 	return append(events, Synced{Seq: seq})
 }
 
-// receive turns queued frames into events. A cluster becomes known with its first enrolment. Before
-// that it has no records to use; afterwards its hosts must prove the cluster's secret.
+// receive takes frames from the intake and appends them to events. For each frame, it:
+//
+//  1. Registers the sender's cluster, if it is new and the frame would create state for it. Other
+//     frames of an unknown cluster go straight to the machine, which has no records for them.
+//  2. Disconnects the sender and drops the frame if the key that it proved in its handshake is not
+//     among the cluster's stored keys.
+//  3. Stores changes of the host's address and of the cluster's keys. New keys take effect only
+//     when they are durable, in collectSynced.
+//  4. Appends a Received event. A frame without messages gets none: Run queues such frames only to
+//     trigger step 3.
 func (s *Server) receive(events []Event) []Event {
 	now := time.Now()
 	links := sync.OnceValue(s.net.Links) // lists all clusters, so compute it at most once per batch

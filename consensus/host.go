@@ -22,9 +22,8 @@ import (
 // This file has the Host and its loop, which takes events from the inbox, steps the machine and
 // performs the effects. State machines apply entries on workers (replica.go), and snapshots are
 // transferred on other goroutines (snapshot_receive.go, snapshot_send.go). Other goroutines read
-// only the status that the loop publishes in Host.shared. A directory is the UUID of a data
-// directory, which identifies a host or an arbitrator. Rules such as R40 are in
-// docs/internals/quorum.md.
+// only the status that the loop publishes in Host.shared. Hosts and arbitrators are identified by
+// the UUIDs of their data directories. Rules such as R40 are in docs/internals/quorum.md.
 
 // Log is the WAL as a Host uses it: a *wal.Log for reading and a *wal.Writer for appending.
 type Log struct {

@@ -8,8 +8,8 @@ import (
 
 // This file defines the interface between Machine and its shell: the events that Step takes and the
 // effects that it returns. A ticket is a request ID that the shell chooses and the response
-// repeats. A directory is the UUID of a data directory, which identifies a host or an arbitrator.
-// Rules such as R40 are in docs/internals/quorum.md.
+// repeats. Hosts and arbitrators are identified by the UUIDs of their data directories. Rules such
+// as R40 are in docs/internals/quorum.md.
 
 // An Event is an input to the machine. The shell passes events to Machine.Step in the order in
 // which they happened.

@@ -17,6 +17,18 @@ import (
 // the trigger of the election and its duration, but no cause if the old leader just went silent.
 // The old leader, if it is alive, can determine whether it was paused, had a hung disk or was
 // partitioned. Both hosts report their observations, and the mnode merges them.
+//
+// A host failure moves many groups, but operators should see one event. The new leader builds it in
+// these steps:
+//
+//  1. When a group loses its leader, recordEnd saves the time and the likely cause in the group.
+//  2. When this host wins the group, recordElection adds it to the pendingFailover for the old
+//     leader. The first such group creates that record.
+//  3. recordWrite adds the time of the first committed write, which ends the outage for clients.
+//  4. reportLeaderChanges emits FailedOver a second after the first election, and again whenever
+//     the record has changed. Once the record is complete, it is logged and deleted.
+//
+// The old leader collects its lost groups in the same way (recordLoss), and emits one Deposed.
 
 // A Leadership is one term of one group. At most one host leads in a term (I1), so it identifies a
 // leader change.
@@ -181,7 +193,7 @@ func (m *Machine) recordCause(u id.UUID, cause Cause) {
 func (m *Machine) recordElection(g *group) {
 	p := g.election.previous
 	if p.leader.IsZero() {
-		if g.log.last.Index <= 1 {
+		if g.log.last.Index <= 1 { // only the initial record: the group is new
 			return
 		}
 		p.cause = CauseStart
@@ -198,7 +210,7 @@ func (m *Machine) recordElection(g *group) {
 		}
 		m.failovers.recent = append(m.failovers.recent, c)
 	}
-	if c.Cause == CauseSilent {
+	if c.Cause == CauseSilent { // this group may have a more specific cause
 		c.Cause = p.cause
 	}
 	c.Groups++
@@ -231,7 +243,9 @@ func insertLeadership(list []Leadership, l Leadership) []Leadership {
 	return list[:min(len(list), maxEnded)]
 }
 
-// recordWrite records a write that g has committed after a leader change.
+// recordWrite sets FirstWrite of g's failover, unless another group has done so. Writes of the
+// mnode do not count. The value is at least 1 ns, because zero means no write. Once it is set, g
+// drops its reference to the failover.
 func (m *Machine) recordWrite(g *group) {
 	if c := g.failover; c.FirstWrite == 0 && g.id != id.Mnode {
 		c.FirstWrite, c.Mode, c.dirty = max(m.now-c.heardAt, 1), m.mode(g), true

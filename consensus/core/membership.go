@@ -16,8 +16,8 @@ import (
 // This file tracks the members of a group, and proposes and applies membership changes; the
 // timeouts are in config.go. A change of voters passes through a joint configuration, which needs a
 // majority of both halves: the incoming voters and the outgoing ones. endJoint (lead.go) leaves it.
-// A directory is the UUID of a member's data directory. Rules such as R29 are in
-// docs/internals/quorum.md.
+// Each replica id is bound to the UUID of the data directory that stores the replica. Rules such as
+// R29 are in docs/internals/quorum.md.
 
 // configuration is the membership of a group as of one log entry.
 //

@@ -8,9 +8,9 @@ import (
 )
 
 // This file dispatches incoming messages inside Machine.Step, and filters Raft messages before the
-// library sees them. A message for a group is dropped if its sender's replica id is bound to
-// another directory (the UUID of a data directory). A witness is an arbitrator. Rules such as R29
-// are in docs/internals/quorum.md.
+// library sees them. A message for a group is dropped if its sender's replica id is bound to a data
+// directory other than the one that sent it. A witness is an arbitrator. Rules such as R29 are in
+// docs/internals/quorum.md.
 
 // receive handles the messages of one frame.
 func (m *Machine) receive(e Received) {

@@ -76,6 +76,8 @@ func ReadRecoveryStates(log LogReader) ([]RecoveryState, error) {
 }
 
 // confAt returns the configuration of rec after applying the membership changes in (from, last].
+//
+// The Raft library computes the result, in a temporary node with an empty log.
 func confAt(log LogReader, g id.Group, rec record, from, last id.Index) (cs *raftpb.ConfState, err error) {
 	defer func() {
 		if p := recover(); p != nil { // the library panics on an invalid change
@@ -115,6 +117,14 @@ func confAt(log LogReader, g id.Group, rec record, from, last id.Index) (cs *raf
 // Two logs that share an entry's index and term are identical up to that entry. If record is in
 // this log's last term, the difference is therefore exact. If it is in a later term, only the
 // committed entries are known to be common.
+//
+// For example, if this log ends at entry 100 of term 5 and is committed up to 90:
+//
+//	record        least  most
+//	120, term 4   0      0     this log is newer
+//	120, term 5   20     20
+//	120, term 6   20     30    entries 91 to 100 may have been replaced
+//	95, term 6    1      5     entry 95 certainly differs
 func (r RecoveryState) Missing(record wal.Position) (least, most id.Index) {
 	switch {
 	case record.Term < r.Last.Term, record.Index <= r.Commit:
@@ -127,7 +137,7 @@ func (r RecoveryState) Missing(record wal.Position) (least, most id.Index) {
 }
 
 // ForceSingleMember returns the WAL operation that makes this replica the only member of its group,
-// under the new replica id as. The replica keeps its whole log and no longer receives messages for
+// under the new replica id newID. The replica keeps its whole log and no longer receives messages for
 // the old id. The change is also appended as log entries, so that members that join later replay
 // it. Each element of data is appended after it as a normal entry.
 //
@@ -143,10 +153,10 @@ func (r RecoveryState) ForceSingleMember(as id.Replica, directory id.UUID, data 
 	}
 	member := Member{Replica: as, UUID: directory}
 	if len(r.conf.GetVotersOutgoing()) > 0 {
-		add(raftpb.EntryConfChangeV2, nil) // ends a joint change
+		add(raftpb.EntryConfChangeV2, nil) // an empty change leaves the unfinished joint configuration
 	}
-	add(raftpb.EntryConfChangeV2, r.change(member))
-	add(raftpb.EntryConfChangeV2, nil)
+	add(raftpb.EntryConfChangeV2, r.change(member)) // enter a joint configuration
+	add(raftpb.EntryConfChangeV2, nil)              // leave it
 	for _, d := range data {
 		add(raftpb.EntryNormal, d)
 	}

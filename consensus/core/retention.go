@@ -14,6 +14,11 @@ import (
 // back: the local checkpoint, members that lag or catch up after a snapshot, snapshots that are
 // being sent (snapshot_send.go), and the pin for pipes (P6 in docs/internals/pipes.md). When disk
 // space is low, all but the checkpoint give way.
+//
+// The decision has two stages. Once a second, the leader computes an index that suits all members
+// (compactLimit) and sends it to them. Each replica then lowers that index to what it needs itself
+// (compactTo). For example, if the slowest member has entry 900, the leader allows 900. A replica
+// with a checkpoint at 800 and a pipe that has read up to 700 drops the entries up to 700.
 
 // retention determines how far a replica may compact its log.
 //
@@ -68,8 +73,12 @@ func (m *Machine) compactForSpace(g *group) {
 	}
 }
 
-// compactLimit returns the index up to which a leader allows compaction: the entries that every data
-// member has, and any others beyond KeepForReplicaBytes, unless a snapshot's receiver needs them.
+// compactLimit returns the index up to which a leader allows compaction:
+//
+//  1. It starts with the last committed entry that every data member has.
+//  2. It raises that index if more than KeepForReplicaBytes of log would remain, so that an offline
+//     member cannot fill the disk. That member will need a snapshot.
+//  3. It lowers the index again for members that are receiving a snapshot or catching up after one.
 func (m *Machine) compactLimit(g *group) id.Index {
 	to := g.commitSeen
 	for _, r := range g.conf.dataMembers() {
@@ -92,21 +101,23 @@ func (g *group) trackCatchUp(r id.Replica) {
 	}
 }
 
-// catchUpLimit returns the highest compaction index that lets members catch up after a snapshot.
-// compactable is the limit for an absent replica. More than that may be written during a snapshot
-// transfer, and without these entries the member would need one snapshot after another.
-//
-// A new leader has no record of snapshots served by its predecessor. At first it therefore retains
-// all entries that such a snapshot may need.
+// catchUpLimit returns the highest compaction index that lets members catch up after a snapshot,
+// and updates g.catchingUp. sizeLimit is the index that would leave KeepForReplicaBytes of log.
+// More than that may be written during a snapshot transfer, so with sizeLimit alone a member could
+// need one snapshot after another.
 func (m *Machine) catchUpLimit(g *group, compactable id.Index) id.Index {
 	to := g.commitSeen
 	for _, r := range g.conf.dataMembers() {
 		b, known := g.catchingUp[r]
 		match := min(g.match(r), g.commitSeen)
-		if match == 0 && !m.lowOnDisk() && m.now-g.leaderSince < m.conf.CatchUpTimeout { // no acknowledgement yet
+		// If r has not responded to this new leader yet, it may be installing a snapshot from the
+		// previous leader, at an unknown index. Keep the whole log for now.
+		if match == 0 && !m.lowOnDisk() && m.now-g.leaderSince < m.conf.CatchUpTimeout {
 			to = min(to, g.log.start.Index)
 		}
-		if !known || match < g.log.start.Index { // a snapshot served by this host has a pin
+		// Skip r if it was offered no snapshot, or has not installed it yet. During the transfer, a
+		// snapshotPin retains the log.
+		if !known || match < g.log.start.Index {
 			continue
 		}
 		if lag := g.commitSeen - match; lag < b.lag {
@@ -134,7 +145,9 @@ type retentionPin struct {
 	budgetBytes uint64   // zero: there is no bound
 }
 
-// retentionPinLimit returns the compaction index to, lowered as far as the retention pin of g requires.
+// retentionPinLimit lowers the compaction index to, so that the entries pinned for pipes are kept.
+// If disk space is low or those entries exceed the pin's budget, it gives up as few of the oldest
+// as necessary, and logs that the first time.
 func (m *Machine) retentionPinLimit(g *group, to id.Index) id.Index {
 	pin := g.retention.pin
 	from := max(pin.after, g.log.start.Index)

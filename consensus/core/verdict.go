@@ -11,6 +11,11 @@ import (
 // of availability, and for how long writes would stall. It keeps no state: HealthReports.Without is
 // a pure function of the reports of all data hosts (healthcheck.go). Rules such as R48 are in
 // docs/internals/quorum.md.
+//
+// For example, a group has leader A, follower B and an arbitrator. B may be stopped if A is healthy
+// and reaches the arbitrator; writes then stall until A engages the arbitrator. A may be stopped if
+// B is healthy, has every acknowledged entry and reaches both others; writes then stall for an
+// election.
 
 // HealthReports holds the results of one round of health checks, started together, for each data
 // host that responded.
@@ -61,7 +66,7 @@ func (reports HealthReports) Without(machine id.UUID, g id.Group) Verdict {
 	switch {
 	case lead.Changing:
 		v.Obstacle = ObstacleChanging
-	case len(rest) == len(voters):
+	case len(rest) == len(voters): // the machine has no vote in this group
 	case len(rest) == 0:
 		v.Obstacle = ObstacleOnlyVoter
 	case len(rest) <= len(voters)/2:
@@ -87,15 +92,18 @@ func (reports HealthReports) leader(g id.Group) (lead GroupHealth, led bool) {
 	return lead, lead.Role == RoleMaster && lead.Term == newest
 }
 
-// checkRemaining returns the first obstacle among the remaining voters, rest, or else the expected
-// write stall. elect is true if they must elect a new leader. Each data voter must be healthy and
-// up to date, and must reach the others quickly enough: as a leader, it has to detect a silent
-// replica and then get a response within one election timeout, or it would step down.
+// checkRemaining returns the first obstacle among the remaining voters, or else the longest write
+// stall. elect is true if they must elect a new leader. It makes two passes over the remaining data
+// voters:
+//
+//  1. Each must be healthy and up to date.
+//  2. Each must have had a timely response from the other remaining voters and from the leader.
 func (reports HealthReports) checkRemaining(rest []MemberStatus, lead GroupHealth, elect bool) Verdict {
 	data := slices.DeleteFunc(slices.Clone(rest), func(m MemberStatus) bool { return m.Witness })
 	arbitrated := len(data) < len(rest)
-	// Unless the arbitrator is idle, acknowledged entries are only guaranteed to be on the
-	// majority formed by the leader and the arbitrator (I5, I7).
+	// While the arbitrator is engaged or releasing, an acknowledged entry may have reached its
+	// majority only through the leader and the arbitrator (I5, I7). If either of them is to be
+	// stopped, the followers count as behind.
 	lacking := lead.Arbitrator > ArbitratorIdle && (elect || !arbitrated)
 	t := timing{resend: lead.Resend}
 	for _, m := range data {
@@ -117,6 +125,8 @@ func (reports HealthReports) checkRemaining(rest []MemberStatus, lead GroupHealt
 			if !answered {
 				return Verdict{Obstacle: ObstacleUnreachable, Host: m.UUID, Peer: other.UUID}
 			}
+			// As leader, m would have to detect the silent replica and then get this response, all within
+			// one election timeout. Otherwise it would step down.
 			if report.Silence+took > report.Election+own.ElectionExtension {
 				return Verdict{Obstacle: ObstacleSlow, Host: m.UUID, Peer: other.UUID}
 			}
@@ -126,7 +136,9 @@ func (reports HealthReports) checkRemaining(rest []MemberStatus, lead GroupHealt
 	return Verdict{Obstacle: ObstacleNone, Stall: t.stall(elect, arbitrated, len(data))}
 }
 
-// obstacle returns the reason why data voter m, as reported by its leader, cannot be relied on.
+// obstacle returns the reason why data voter m cannot be relied on, or ObstacleNone. It consults
+// both the leader's view, m, and the report of the voter's own host. If mayLackEntries is set,
+// every follower counts as behind.
 func (reports HealthReports) obstacle(m MemberStatus, lead GroupHealth, lacking bool) Obstacle {
 	report, answered := reports[m.UUID]
 	own := report.Groups[lead.Group]

@@ -14,9 +14,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// This file defines the configuration, callbacks, status and errors of a Net (net.go). A directory
-// is a peer's data directory, identified by its UUID. The credentials are described in key.go.
-// Rules such as R42 are in docs/internals/quorum.md.
+// This file defines the configuration, callbacks, status and errors of a Net (net.go). A peer is
+// identified by the UUID of its data directory. The credentials are described in key.go. Rules such
+// as R42 are in docs/internals/quorum.md.
 
 // An Identity is the cluster membership of this process. The zero Identity is unauthenticated, and
 // may only call methods registered with HandleAll.

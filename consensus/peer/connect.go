@@ -24,6 +24,13 @@ import (
 //
 // Each accepted connection has its own goroutine. Net.mu guards the links and the connection
 // counts, and is not held during a handshake.
+//
+// An incoming connection passes through accept, handleConn and handshakeAccepted, and is then
+// served by serve or serveUnauthenticated. Three tests recur in this file:
+//
+//	n.cfg.Keys != nil   this process is an arbitrator
+//	c.addr == ""        the connection was accepted, not dialled
+//	cluster == 0        the peer claims no cluster, and stays unauthenticated
 
 // dial connects to addr and performs the handshake as self. If p.UUID is zero, it accepts any
 // directory. The caller must serve the connection.
@@ -223,7 +230,10 @@ func (n *Net) decide(h *hello, self Identity) decision {
 	return decision{verdict: verdictMember, secret: secret, number: number}
 }
 
-// decideCluster returns an arbitrator's decision on a host's hello.
+// decideCluster returns an arbitrator's decision on a host's hello. The host of an unknown cluster
+// must prove the key that it presents. The host of a known cluster must prove the newest key that
+// both sides have, which is its previous one if the arbitrator has not learned of a rotation yet.
+// Without a common key, the host is rejected.
 func (n *Net) decideCluster(h *hello) decision {
 	known, ok := n.cfg.Keys.VotesKeys(h.cluster)
 	if !ok && h.votes.Newest != (VotesKey{}) {
@@ -376,8 +386,13 @@ func (n *Net) authorizedLocked(self *Identity, c *conn) bool {
 	return self.Cluster == c.remote.Cluster && (c.arbitrator || n.secretAdmitsLocked(self, c.secretVersion, c.remote.UUID))
 }
 
-// register makes c the link's connection for its class, and reports whether c was accepted. It
-// closes the previous connection of that class, and all connections of an earlier start.
+// register makes c the link's connection for its class, and closes the connection that it replaces.
+// If the peer has restarted, it closes all connections to the earlier process. It returns false if
+// the Net has stopped or the credentials of c are no longer valid; the caller must then close c.
+//
+// An arbitrator learns a rotated secret's key only from a handshake, which still proves the
+// previous secret. After such a handshake, register sets link.renew, so that the link dials again
+// to prove the new secret.
 func (n *Net) register(c *conn) bool {
 	n.mu.Lock()
 	self := n.mu.self
@@ -417,6 +432,9 @@ func (n *Net) register(c *conn) bool {
 }
 
 // unregister removes c, which has ended, from its link.
+//
+// The loss of the current Beats connection is left in link.lost for the link's goroutine to report.
+// A link without a goroutine, as on an arbitrator, is deleted here once it is unused.
 func (n *Net) unregister(c *conn, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -137,12 +137,23 @@ type credentials struct {
 	admissionKey Secret // proved by both sides between non-members; zero means none
 }
 
-// shared returns the secret and the additional key agreement that the acceptor's verdict requires.
+// shared returns the inputs that the dialler adds to the key derivation, beyond the three key
+// agreements of every handshake. They depend on the acceptor's verdict:
+//
+//	verdict                  acceptor     secret                  extra key agreement
+//	verdictMember            host         the cluster's secret    none
+//	verdictMember            arbitrator   none                    the cluster's VotesKey
+//	verdictIntroduce         arbitrator   admission key, if any   the cluster's VotesKey
+//	verdictUnauthenticated   either       admission key, if any   none
+//
+// During a secret rotation, the acceptor's hello selects the version of the secret. It is an error
+// if the verdict is a rejection or does not fit the dialler's hello, if an unexpected peer
+// answered, or if only the dialler has an admission key where one applies.
 func (c *credentials) shared(own, theirs *hello) (secret Secret, further []pair, err error) {
 	refuse := &refusedError{theirs.verdict, theirs.uuid()}
 	toArbitrator := own.votes.Newest != VotesKey{}
 	switch v := theirs.verdict; {
-	case v >= verdictVersion:
+	case v >= verdictVersion: // any rejection
 		return secret, nil, refuse
 	case own.expected != (id.UUID{}) && theirs.uuid() != own.expected:
 		return secret, nil, &refusedError{verdictOtherUUID, theirs.uuid()}
@@ -257,12 +268,14 @@ func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, de
 	copy(own.key[:], ephemeral.PublicKey().Bytes())
 	own.verdict, own.number, own.keyed = r.verdict, r.number, r.keyed
 	answer := own.append(nil)
-	if r.verdict >= verdictVersion {
+	if r.verdict >= verdictVersion { // any rejection
 		if _, err := rw.Write(answer); err != nil {
 			return s, err
 		}
 		return s, &refusedError{r.verdict, h.uuid()}
 	}
+	// These mirror the key agreements of dialHandshake, in the same order, so both sides get the same
+	// secrets.
 	pairs := []pair{{ephemeral, h.key}, {directory, h.key}, {ephemeral, h.directory}}
 	if r.votes != (VotesKey{}) {
 		pairs = append(pairs, pair{ephemeral, r.votes})

@@ -36,12 +36,14 @@ const (
 // link holds a Net's state for one directory and the connections to it. On a host, each link has
 // a goroutine that dials and calls OnLink. On an arbitrator it has none.
 //
-//	        Beats connected
-//	down ────────────────────▶ up
-//	 ▲ │                       │ Beats lost: redial its own endpoint
-//	 │ └─ redial refused ──┐   │
-//	 │                     ▼   ▼
-//	 └───── otherwise ── refused: the process has exited (R32)
+// The state follows the Beats connection, which carries heartbeats and votes:
+//
+//	down, refused ──▶ up        Beats is connected
+//	up            ──▶ refused   Beats is lost, and the peer's port refuses a connection
+//	up            ──▶ down      Beats is lost otherwise
+//	down          ──▶ refused   the link was up before, and a later probe or dial is refused
+//
+// A refused connection shows that the peer's process has exited (R32).
 type link struct {
 	net    *Net
 	key    linkKey
@@ -117,6 +119,7 @@ func (l *link) view() view {
 		return v
 	}
 	for _, class := range []Class{Beats, classCalls, Bulk} {
+		// Dial a connection that is absent or must be renewed. An arbitrator needs only Beats.
 		if (l.conns[class] == nil || class == Beats && l.renew) && (class == Beats || !l.peer.Arbitrator) {
 			v.missing = append(v.missing, class)
 		}
@@ -139,6 +142,10 @@ type dialler struct {
 }
 
 // run maintains the link's connections until ctx ends or the link is no longer needed.
+//
+// Each iteration copies the link's state, reports changes to OnLink, and then does one thing: it
+// dials one missing connection, probes whether the peer has exited, or sleeps until one of these is
+// due or the state changes.
 func (l *link) run(ctx context.Context) {
 	d := dialler{link: l, loggedErrors: map[string]string{}}
 	v := l.view()
@@ -200,6 +207,7 @@ func (d *dialler) reportChanges(ctx context.Context, v view) {
 	if v.lost != nil && d.link.state == LinkUp {
 		d.net.log.Info("link lost", "peer", d.key.uuid.Short(), "err", v.lostErr)
 		state := LinkDown
+		// Probe the dialled address or, if the peer had dialled, the one that it advertised.
 		if d.lostAt = v.lost.addr; d.lostAt == "" {
 			d.lostAt = v.lost.remote.Addr
 		}
@@ -245,7 +253,7 @@ func (d *dialler) resetBackoff(v view) {
 		was := d.due
 		d.due = now
 		d.waitForPeerDial(v)
-		if d.due.After(was) {
+		if d.due.After(was) { // a hint never postpones an attempt
 			d.due = was
 		}
 	}
@@ -311,7 +319,13 @@ func (d *dialler) drain() {
 	}
 }
 
-// attempt dials the first missing class at the next address.
+// attempt dials the first missing class at one address, and schedules the next attempt:
+//
+//	connected to a host           at once, for the next missing class
+//	connected to an arbitrator    after maxRedialDelay, if one is needed
+//	either side is stale          after staleRedialDelay
+//	failed, more addresses left   at once, at the next address
+//	failed at the last address    after a jittered backoff, at the first address
 func (d *dialler) attempt(ctx context.Context, v view) {
 	addrs := v.addrs()
 	if len(addrs) == 0 {

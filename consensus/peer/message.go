@@ -11,9 +11,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file defines the messages between data hosts and the arbitrator; codec.go encodes them. A
-// directory is the UUID of a data directory, which identifies a host or an arbitrator. A witness is
-// an arbitrator, and a feed carries a leader's log positions to it. Rules such as R11 are in
+// This file defines the messages between data hosts and the arbitrator; codec.go encodes them.
+// Hosts and arbitrators are identified by the UUIDs of their data directories. A witness is an
+// arbitrator, and a feed carries a leader's log positions to it. Rules such as R11 are in
 // docs/internals/quorum.md.
 
 // A Class selects which of the two message connections between two hosts carries a message.
