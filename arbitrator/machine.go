@@ -159,9 +159,9 @@ func (m *Machine) receive(now time.Duration, r *Received, msg *peer.Message) {
 		if msg.Enroll != nil && msg.Group != 0 && isValidReplicaID(msg.To) {
 			m.enroll(r, msg)
 		}
-	case peer.KindSurvive:
-		if msg.Survive != nil && !r.ClusterLimit {
-			m.handleRecovery(now, r, msg.Survive)
+	case peer.KindRecoveryRequest:
+		if msg.RecoveryRequest != nil && !r.ClusterLimit {
+			m.handleRecovery(now, r, msg.RecoveryRequest)
 		}
 	case peer.KindPosition:
 		m.noteRecoverProcess(r)

@@ -66,7 +66,7 @@ func (d *checkedDisk) handleEffects(effects []Effect) {
 			d.pending = append(d.pending, e)
 		case Send:
 			for _, m := range e.Messages {
-				if m.Kind == peer.KindSurvivor && m.Survivor.Permission == peer.Permitted && d.survivor.Directory != e.To {
+				if m.Kind == peer.KindRecoveryResponse && m.RecoveryResponse.Permission == peer.Permitted && d.survivor.Directory != e.To {
 					d.t.Fatalf("%v was granted a forced recovery, but the durable survivor is %+v", e.To.Short(), d.survivor)
 				}
 				d.checkResponse(Key{e.Cluster, m.Group, m.From}, m)
@@ -127,7 +127,7 @@ func (o messageGen) message() peer.Message {
 		case 0, 1:
 			m.Kind, m.Enroll = peer.KindRetire, &peer.Enroll{Witness: selfUUID}
 		case 2:
-			return peer.Message{Kind: peer.KindSurvive, Survive: &peer.Survive{Witness: selfUUID, OthersLost: o.IntN(2) == 0, Seats: []peer.Seat{{Group: m.Group, Replica: m.To}}}}
+			return peer.Message{Kind: peer.KindRecoveryRequest, RecoveryRequest: &peer.RecoveryRequest{Witness: selfUUID, OthersLost: o.IntN(2) == 0, Replicas: []peer.WitnessReplica{{Group: m.Group, Replica: m.To}}}}
 		}
 	case 2, 3, 4, 5:
 		m.Kind = peer.KindRaft

@@ -113,7 +113,7 @@ func (m *Machine) handleFeed(now time.Duration, rep *replica, from id.UUID, msg 
 func (r *replica) fromFeed(f *peer.Feed, leader id.Replica) []*raftpb.Message {
 	var in []*raftpb.Message
 	from, to, term := new(uint64(leader)), new(uint64(r.Replica)), new(uint64(f.Term))
-	if f.BaseCommitted && f.Base > r.Commit && !r.holds(f.Base, f.BaseTerm) {
+	if f.BaseCommitted && f.Base > r.Commit && !r.mayContain(f.Base, f.BaseTerm) {
 		in = append(in, &raftpb.Message{
 			Type: raftpb.MsgSnap.Enum(), From: from, To: to, Term: term,
 			Snapshot: &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{

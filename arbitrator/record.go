@@ -105,9 +105,9 @@ func (r *Record) termAt(i id.Index) id.Term {
 	return r.CommitTerm
 }
 
-// holds reports whether the log may contain entry i with the given term. The answer is exact unless
+// mayContain reports whether the log may contain entry i with the given term. The answer is exact unless
 // the term of entry i was discarded; then it is true for every term that the entry could have had.
-func (r *Record) holds(i id.Index, term id.Term) bool {
+func (r *Record) mayContain(i id.Index, term id.Term) bool {
 	if r.termDiscarded(i) {
 		return r.CommitTerm <= term && term <= r.Runs[0].Term
 	}

@@ -31,9 +31,9 @@ type Survivor struct {
 	Directory id.UUID
 	Dnode     id.Host // the dnode of Directory; for messages only
 	At        uint64  // Unix seconds by that host's clock; for messages only
-	// Grown is true if a replica has been enrolled since. The cluster then has a leader
+	// Expired is true if a replica has been enrolled since. The cluster then has a leader
 	// again, and the permission has expired.
-	Grown bool
+	Expired bool
 	// Superseded is the previous survivor if an operator declared it lost, and zero otherwise. It
 	// is refused if it serves again.
 	Superseded id.UUID
@@ -68,12 +68,12 @@ func (w *recoveryWait) elapsed(now time.Duration, by id.UUID, wait time.Duration
 // handleRecovery responds to a forced recovery request (R35). If it grants the request, one Write
 // stores the survivor and retires all vote records of the cluster, and the response waits until
 // that Write is durable.
-func (m *Machine) handleRecovery(now time.Duration, r *Received, req *peer.Survive) {
+func (m *Machine) handleRecovery(now time.Duration, r *Received, req *peer.RecoveryRequest) {
 	if r.To != m.self || req.Witness != m.self {
 		return // the handshake already rules this out
 	}
 	c := m.cluster(r.Cluster)
-	answer, group := m.permit(now, c, r, req)
+	answer, group := m.decideRecovery(now, c, r, req)
 	// A repeated request needs no Write, unless a crash cut the first one short and left records that
 	// are not retired.
 	if answer.Permission == peer.Permitted && (!c.permitted(r.From) || c.live > 0) {
@@ -86,10 +86,10 @@ func (m *Machine) handleRecovery(now time.Duration, r *Received, req *peer.Survi
 	if answer.Permission == peer.Permitted {
 		answer.Directory = c.survivor.Superseded // also for a repeated request
 	}
-	m.sendWhenDurable(&c.pendingResponses, c.id, r.From, peer.Message{Kind: peer.KindSurvivor, Group: group, Survivor: &answer})
+	m.sendWhenDurable(&c.pendingResponses, c.id, r.From, peer.Message{Kind: peer.KindRecoveryResponse, Group: group, RecoveryResponse: &answer})
 }
 
-// permit returns the response to a forced recovery request, and updates c.recoveryWait. The first
+// decideRecovery returns the response to a forced recovery request, and updates c.recoveryWait. The first
 // row that matches applies:
 //
 //	another host is connected                            OtherAlive
@@ -103,37 +103,37 @@ func (m *Machine) handleRecovery(now time.Duration, r *Received, req *peer.Survi
 //	it lists a replica that cannot vote                  LeftBehind
 //
 // The second result is the group of that replica in the last row, and zero otherwise.
-func (m *Machine) permit(now time.Duration, c *cluster, r *Received, req *peer.Survive) (peer.Survivor, id.Group) {
+func (m *Machine) decideRecovery(now time.Duration, c *cluster, r *Received, req *peer.RecoveryRequest) (peer.RecoveryResponse, id.Group) {
 	if len(r.Others) > 0 {
 		c.recoveryWait = recoveryWait{}
-		return peer.Survivor{Permission: peer.OtherAlive, Directory: r.Others[0].Directory, Dnode: r.Others[0].Dnode}, 0
+		return peer.RecoveryResponse{Permission: peer.OtherAlive, Directory: r.Others[0].Directory, Dnode: r.Others[0].Dnode}, 0
 	}
 	if !c.recoveryWait.elapsed(now, r.From, m.cfg.RecoveryWait) {
-		return peer.Survivor{Permission: peer.RetryLater}, 0
+		return peer.RecoveryResponse{Permission: peer.RetryLater}, 0
 	}
 	if req.OthersLost || c.permitted(r.From) {
-		return peer.Survivor{Permission: peer.Permitted}, 0
+		return peer.RecoveryResponse{Permission: peer.Permitted}, 0
 	}
 	// Find the first listed replica that cannot vote, or -1. If there is one, the cluster may have
 	// continued without the sender.
-	dead := slices.IndexFunc(req.Seats, func(s peer.Seat) bool {
+	firstInvalid := slices.IndexFunc(req.Replicas, func(s peer.WitnessReplica) bool {
 		rep := c.groups[s.Group][s.Replica]
 		return rep == nil || rep.Retired || rep.Tainted // a tainted record may have missed a forced recovery
 	})
 	s := c.survivor
 	switch {
-	case dead < 0 && (len(req.Seats) > 0 || s.Directory.IsZero()):
-		return peer.Survivor{Permission: peer.Permitted}, 0
+	case firstInvalid < 0 && (len(req.Replicas) > 0 || s.Directory.IsZero()):
+		return peer.RecoveryResponse{Permission: peer.Permitted}, 0
 	case !s.Directory.IsZero() && s.Directory != r.From:
-		return peer.Survivor{Permission: peer.OtherContinued, Directory: s.Directory, Dnode: s.Dnode, At: s.At}, 0
-	case dead < 0: // this host was the survivor, and others have joined it since
-		return peer.Survivor{Permission: peer.LeftBehind}, 0
+		return peer.RecoveryResponse{Permission: peer.OtherContinued, Directory: s.Directory, Dnode: s.Dnode, At: s.At}, 0
+	case firstInvalid < 0: // this host was the survivor, and others have joined it since
+		return peer.RecoveryResponse{Permission: peer.LeftBehind}, 0
 	}
-	return peer.Survivor{Permission: peer.LeftBehind}, req.Seats[dead].Group
+	return peer.RecoveryResponse{Permission: peer.LeftBehind}, req.Replicas[firstInvalid].Group
 }
 
 // next returns the Survivor that succeeds s when r.From is granted permission, possibly again.
-func (s Survivor) next(r *Received, req *peer.Survive) Survivor {
+func (s Survivor) next(r *Received, req *peer.RecoveryRequest) Survivor {
 	n := Survivor{Cluster: r.Cluster, Directory: r.From, Dnode: req.Dnode, At: req.At}
 	switch {
 	case s.Directory == r.From:
@@ -147,7 +147,7 @@ func (s Survivor) next(r *Received, req *peer.Survive) Survivor {
 // permitted reports whether directory already has permission. A host asks again if it was
 // interrupted or the response was lost.
 func (c *cluster) permitted(directory id.UUID) bool {
-	return c.survivor.Directory == directory && !c.survivor.Grown
+	return c.survivor.Directory == directory && !c.survivor.Expired
 }
 
 // setSurvivor adds survivor s to this Step's Write. It drops pending responses, which may grant permission
@@ -162,8 +162,8 @@ func (m *Machine) setSurvivor(c *cluster, s Survivor) {
 // expirePermission marks the survivor's permission as expired, because the cluster's leader has enrolled a
 // replica.
 func (m *Machine) expirePermission(c *cluster) {
-	if s := c.survivor; !s.Directory.IsZero() && !s.Grown {
-		s.Grown = true
+	if s := c.survivor; !s.Directory.IsZero() && !s.Expired {
+		s.Expired = true
 		m.setSurvivor(c, s)
 	}
 }

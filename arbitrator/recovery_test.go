@@ -19,16 +19,16 @@ func TestRecoveryRefusedWhileOtherHostConnected(t *testing.T) {
 	uuid := s.store.UUID()
 	a := connect(t, s.addr, uuid, hostOne)
 	a.enroll(t, 7, 3)
-	ask := peer.Message{Kind: peer.KindSurvive, Survive: &peer.Survive{Witness: uuid, OthersLost: true, Seats: []peer.Seat{{Group: 7, Replica: 3}}}}
-	if got := a.roundTrip(t, ask); got.Kind != peer.KindSurvivor || got.Survivor.Permission != peer.RetryLater {
+	ask := peer.Message{Kind: peer.KindRecoveryRequest, RecoveryRequest: &peer.RecoveryRequest{Witness: uuid, OthersLost: true, Replicas: []peer.WitnessReplica{{Group: 7, Replica: 3}}}}
+	if got := a.roundTrip(t, ask); got.Kind != peer.KindRecoveryResponse || got.RecoveryResponse.Permission != peer.RetryLater {
 		t.Errorf("alone: %+v", got)
 	}
 	b := connect(t, s.addr, uuid, hostTwo)
 	b.roundTrip(t, peer.Message{Kind: peer.KindPing}) // the response proves that the server has registered the connection
-	if got := a.roundTrip(t, ask).Survivor; got == nil || *got != (peer.Survivor{Permission: peer.OtherAlive, Directory: peer.Key{8: 2}.UUID(), Dnode: 2}) {
+	if got := a.roundTrip(t, ask).RecoveryResponse; got == nil || *got != (peer.RecoveryResponse{Permission: peer.OtherAlive, Directory: peer.Key{8: 2}.UUID(), Dnode: 2}) {
 		t.Errorf("with dnode 2 connected: %+v", got)
 	}
-	if got := b.roundTrip(t, ask).Survivor; got == nil || got.Permission != peer.OtherAlive || got.Dnode != 1 {
+	if got := b.roundTrip(t, ask).RecoveryResponse; got == nil || got.Permission != peer.OtherAlive || got.Dnode != 1 {
 		t.Errorf("with dnode 1 connected: %+v", got)
 	}
 }
@@ -38,8 +38,8 @@ func TestRecoveryRefusedWhileOtherHostConnected(t *testing.T) {
 func TestRecoveryRequestRegistersCluster(t *testing.T) {
 	s := serve(t, waltest.NewDisk(1))
 	a := connect(t, s.addr, s.store.UUID(), hostOne)
-	got := a.roundTrip(t, peer.Message{Kind: peer.KindSurvive, Survive: &peer.Survive{Witness: s.store.UUID()}})
-	if _, known := s.store.VotesKeys(testCluster); !known || got.Kind != peer.KindSurvivor {
+	got := a.roundTrip(t, peer.Message{Kind: peer.KindRecoveryRequest, RecoveryRequest: &peer.RecoveryRequest{Witness: s.store.UUID()}})
+	if _, known := s.store.VotesKeys(testCluster); !known || got.Kind != peer.KindRecoveryResponse {
 		t.Errorf("known: %t, answer %+v", known, got)
 	}
 }
@@ -86,14 +86,14 @@ func TestRecoveryResumesAfterPartialWrite(t *testing.T) {
 		{Key: Key{testCluster, 7, 3}, Retired: true}, {Key: Key{testCluster, 8, 3}},
 	}, Survivor{Cluster: testCluster, Directory: hostA})
 	ask := func(from id.UUID) (last peer.Permission) {
-		r := Received{Cluster: testCluster, From: from, To: selfUUID, Messages: []peer.Message{{Kind: peer.KindSurvive, Survive: &peer.Survive{
-			Witness: selfUUID, Seats: []peer.Seat{{Group: 7, Replica: 3}, {Group: 8, Replica: 3}},
+		r := Received{Cluster: testCluster, From: from, To: selfUUID, Messages: []peer.Message{{Kind: peer.KindRecoveryRequest, RecoveryRequest: &peer.RecoveryRequest{
+			Witness: selfUUID, Replicas: []peer.WitnessReplica{{Group: 7, Replica: 3}, {Group: 8, Replica: 3}},
 		}}}}
 		for now := m.cfg.RecoveryWait; now <= 3*m.cfg.RecoveryWait; now += maxRecoveryRequestGap / 2 {
 			for _, effects := range [][]Effect{m.Step(now, []Event{r}), m.Step(now, []Event{Synced{Seq: m.lastWrite}})} {
 				for _, e := range effects {
 					if s, ok := e.(Send); ok {
-						last = s.Messages[0].Survivor.Permission
+						last = s.Messages[0].RecoveryResponse.Permission
 					}
 				}
 			}
@@ -116,7 +116,7 @@ func TestSurvivorsPersist(t *testing.T) {
 	disk := waltest.NewDisk(1)
 	s := openStore(t, disk)
 	first := Survivor{Cluster: testCluster, Directory: hostA, Dnode: 1, At: 9}
-	second := Survivor{Cluster: testCluster, Directory: hostB, Dnode: 2, At: 10, Superseded: hostA, Grown: true}
+	second := Survivor{Cluster: testCluster, Directory: hostB, Dnode: 2, At: 10, Superseded: hostA, Expired: true}
 	write(t, s, s.Ops(Write{Seq: 1, Survivors: []Survivor{first, {Cluster: 8, Directory: hostC}}})...)
 	write(t, s, s.Ops(Write{Seq: 2, Survivors: []Survivor{second}})...)
 	disk.PowerOff()

@@ -53,7 +53,7 @@ type Server struct {
 	log      *slog.Logger
 	started  time.Time
 
-	done           atomic.Uint64 // number of the last batch that is durable
+	durableBatch   atomic.Uint64 // number of the last batch that is durable
 	synced         loop.Waker    // done has changed
 	diskMon        diskMonitor
 	statusRequests chan chan<- Status
@@ -61,12 +61,12 @@ type Server struct {
 
 	// ---- owned by Run's loop ----
 	machine       *Machine
-	number        uint64                   // of the last batch
+	lastBatch     uint64                   // number of the last batch appended
 	pending       []pendingBatch           // batches that are not durable yet, oldest first
 	seen          map[id.Cluster]time.Time // when each cluster's last frame arrived
 	refused       staleRefusals            // hosts that have rejected this directory as stale
 	lastBroadcast uint64                   // last generation sent to all hosts
-	full          bool                     // reaching MaxClusters has been logged
+	limitLogged   bool                     // reaching MaxClusters has been logged
 }
 
 // pendingBatch is an append to the WAL that is not yet durable. Batches are numbered separately
@@ -93,7 +93,7 @@ func NewServer(store *Store, records []Record, addr string, enrolKey peer.Secret
 	s.diskMon.disk, s.diskMon.log = store.disk, log
 	s.machine = NewMachine(DefaultConfig(), store.UUID(), store.Generation(), records, store.Survivors()...)
 	s.writer = wal.NewWriter(store.Log(), wal.WriterConfig{Log: log, Full: s.diskMon.reserve.Store, Done: func(n uint64) {
-		s.done.Store(n)
+		s.durableBatch.Store(n)
 		s.synced.Wake()
 	}})
 	return s
@@ -215,7 +215,7 @@ func (s *Server) loop(ctx context.Context) (reinitialize bool) {
 // collectSynced removes the durable batches from s.pending and appends a Synced event if they include a
 // Write.
 func (s *Server) collectSynced(events []Event) []Event {
-	done, seq := s.done.Load(), uint64(0)
+	done, seq := s.durableBatch.Load(), uint64(0)
 	for len(s.pending) > 0 && s.pending[0].number <= done {
 		seq = s.pending[0].seq
 		s.store.Confirm(s.pending[0].keys)
@@ -241,13 +241,13 @@ func (s *Server) receive(events []Event) []Event {
 	now := time.Now()
 	links := sync.OnceValue(s.net.Links) // lists all clusters, so compute it at most once per batch
 	for _, f := range s.intake.take() {
-		votes, known := s.store.VotesKeys(f.remote.Cluster)
+		clusterKeys, known := s.store.VotesKeys(f.remote.Cluster)
 		atLimit := false
-		if !known && s.enrols(f.messages) {
+		if !known && s.createsState(f.messages) {
 			known = s.registerCluster(f.remote)
-			votes, atLimit = f.remote.Votes, !known
+			clusterKeys, atLimit = f.remote.Votes, !known
 		}
-		if known && !votes.Has(f.remote.Proved) {
+		if known && !clusterKeys.Has(f.remote.Proved) {
 			s.log.Warn("host disconnected: its secret is no longer valid, or another cluster has the same ID", "cluster", uint64(f.remote.Cluster), "addr", f.remote.Source)
 			s.net.Close(f.remote)
 			continue
@@ -267,7 +267,7 @@ func (s *Server) receive(events []Event) []Event {
 			continue
 		}
 		r := Received{Cluster: f.remote.Cluster, From: f.remote.UUID, To: s.store.UUID(), Messages: f.messages, Process: f.remote.Start.Nonce, ClusterLimit: atLimit}
-		if slices.ContainsFunc(f.messages, func(m peer.Message) bool { return m.Kind == peer.KindSurvive }) {
+		if slices.ContainsFunc(f.messages, func(m peer.Message) bool { return m.Kind == peer.KindRecoveryRequest }) {
 			r.Others = otherHosts(links(), f.remote)
 		}
 		events = append(events, r)
@@ -285,12 +285,12 @@ func otherHosts(links []peer.Link, except peer.Remote) (list []ConnectedHost) {
 	return list
 }
 
-// enrols reports whether messages include a request that creates state on this arbitrator: an
+// createsState reports whether messages include a request that creates state on this arbitrator: an
 // enrolment or a forced recovery.
-func (s *Server) enrols(messages []peer.Message) bool {
+func (s *Server) createsState(messages []peer.Message) bool {
 	return slices.ContainsFunc(messages, func(m peer.Message) bool {
 		return m.Kind == peer.KindEnroll && m.Enroll.Witness == s.store.UUID() ||
-			m.Kind == peer.KindSurvive && m.Survive.Witness == s.store.UUID()
+			m.Kind == peer.KindRecoveryRequest && m.RecoveryRequest.Witness == s.store.UUID()
 	})
 }
 
@@ -299,10 +299,10 @@ func (s *Server) enrols(messages []peer.Message) bool {
 func (s *Server) registerCluster(r peer.Remote) bool {
 	op, ok := s.store.RegisterCluster(r.Cluster, r.Votes)
 	if !ok {
-		if !s.full {
+		if !s.limitLogged {
 			s.log.Error("cluster limit reached, enrolment refused: see tarbitrator status", "cluster", uint64(r.Cluster), "addr", r.Source, "limit", MaxClusters)
 		}
-		s.full = true
+		s.limitLogged = true
 		return false
 	}
 	s.append([]wal.Op{op}, 0)
@@ -356,12 +356,12 @@ func (s *Server) saveHosts() {
 
 // append sends a batch to the disk. seq is that of the Write in it; zero: none.
 func (s *Server) append(ops []wal.Op, seq uint64) {
-	s.number++
+	s.lastBatch++
 	if seq == 0 && len(s.pending) > 0 {
 		seq = s.pending[len(s.pending)-1].seq
 	}
-	s.pending = append(s.pending, pendingBatch{number: s.number, seq: seq, since: time.Now()})
-	s.writer.Append(s.number, ops)
+	s.pending = append(s.pending, pendingBatch{number: s.lastBatch, seq: seq, since: time.Now()})
+	s.writer.Append(s.lastBatch, ops)
 }
 
 // applyEffects carries out the machine's effects.

@@ -64,8 +64,8 @@ func appendStarts(b []byte, l *peer.Lineage) []byte {
 
 func appendSurvivor(b []byte, x *Survivor) []byte {
 	flags := byte(0)
-	if x.Grown {
-		flags |= survivorGrown
+	if x.Expired {
+		flags |= survivorExpired
 	}
 	b = binary.LittleEndian.AppendUint64(append(b, slotSurvivor, flags), uint64(x.Cluster))
 	b = append(append(b, x.Directory[:]...), x.Superseded[:]...)
@@ -73,7 +73,7 @@ func appendSurvivor(b []byte, x *Survivor) []byte {
 }
 
 // Flags of a survivor.
-const survivorGrown = 1
+const survivorExpired = 1
 
 // Flags of a record.
 const (
@@ -169,7 +169,7 @@ func (d *metaReader) cluster() (id.Cluster, *knownCluster) {
 }
 
 func (d *metaReader) survivor() Survivor {
-	s := Survivor{Grown: d.Flags(1)&survivorGrown != 0, Cluster: id.Cluster(d.Uint64())}
+	s := Survivor{Expired: d.Flags(1)&survivorExpired != 0, Cluster: id.Cluster(d.Uint64())}
 	d.Fill(s.Directory[:])
 	d.Fill(s.Superseded[:])
 	s.Dnode, s.At = id.Host(d.Uvarint()), d.Uvarint()

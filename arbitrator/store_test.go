@@ -149,7 +149,7 @@ func samples() (names []string, metas [][]byte) {
 	}))
 	add("tainted", appendRecord(nil, &Record{Key: Key{77, 2, 3}, Term: 5, Tainted: true}))
 	add("retired", appendRecord(nil, &Record{Key: Key{77, 2, 3}, Retired: true}))
-	add("survivor", appendSurvivor(nil, &Survivor{Cluster: 77, Directory: id.UUID{0xa}, Dnode: 1, At: 1_800_000_000, Grown: true, Superseded: id.UUID{0xb}}))
+	add("survivor", appendSurvivor(nil, &Survivor{Cluster: 77, Directory: id.UUID{0xa}, Dnode: 1, At: 1_800_000_000, Expired: true, Superseded: id.UUID{0xb}}))
 	return names, metas
 }
 

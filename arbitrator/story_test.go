@@ -165,7 +165,7 @@ func (s *scriptRunner) show(effects []Effect) string {
 		case Write:
 			s.pending = append(s.pending, e)
 			for _, x := range e.Survivors {
-				fmt.Fprintf(&b, "write %d: %s went on alone, grown since: %t\n", e.Seq, hostName(x.Directory), x.Grown)
+				fmt.Fprintf(&b, "write %d: %s went on alone, grown since: %t\n", e.Seq, hostName(x.Directory), x.Expired)
 			}
 			for _, rec := range e.Records {
 				fmt.Fprintf(&b, "write %d: %s\n", e.Seq, showRecord(rec))
@@ -240,16 +240,16 @@ func showMessage(m peer.Message) string {
 		return head + "retired"
 	case peer.KindPong:
 		return "pong"
-	case peer.KindSurvivor:
-		switch m.Survivor.Permission {
+	case peer.KindRecoveryResponse:
+		switch m.RecoveryResponse.Permission {
 		case peer.Permitted:
 			return "go on alone"
 		case peer.RetryLater:
 			return "ask again"
 		case peer.OtherAlive:
-			return hostName(m.Survivor.Directory) + " lives"
+			return hostName(m.RecoveryResponse.Directory) + " lives"
 		case peer.OtherContinued:
-			return hostName(m.Survivor.Directory) + " went on alone"
+			return hostName(m.RecoveryResponse.Directory) + " went on alone"
 		case peer.LeftBehind:
 			return fmt.Sprintf("group %d has gone on without you", m.Group)
 		}
@@ -318,11 +318,11 @@ func parseMessage(t *testing.T, line string) peer.Message {
 	case "retire":
 		m.Kind, m.Enroll = peer.KindRetire, &peer.Enroll{Witness: witness}
 	case "survive": // the arguments are the arbitrator's replicas that the host knows of
-		m = peer.Message{Kind: peer.KindSurvive, Survive: &peer.Survive{Witness: witness, OthersLost: flag["others-lost"]}}
+		m = peer.Message{Kind: peer.KindRecoveryRequest, RecoveryRequest: &peer.RecoveryRequest{Witness: witness, OthersLost: flag["others-lost"]}}
 		for _, w := range words[1:] {
-			var x peer.Seat
+			var x peer.WitnessReplica
 			if n, _ := fmt.Sscanf(w, "%d/%d", &x.Group, &x.Replica); n == 2 {
-				m.Survive.Seats = append(m.Survive.Seats, x)
+				m.RecoveryRequest.Replicas = append(m.RecoveryRequest.Replicas, x)
 			}
 		}
 	case "position":

@@ -115,7 +115,7 @@ type pendingFailover struct {
 	Failover // the report so far; At and Heard stay zero until the shell sets them
 	// The times of the old leader's last message, the first campaign and the first election won.
 	heardAt, campaignAt, electedAt time.Duration
-	data                           bool // includes a group other than the mnode
+	hasVgroup                      bool // includes a group other than the mnode
 	reported                       bool // reported at least once as FailedOver
 	dirty                          bool // changed since it was last reported
 }
@@ -191,33 +191,33 @@ func (m *Machine) recordCause(u id.UUID, cause Cause) {
 // recordElection adds g, which this host has just won, to a change. The first election of a new
 // group is not a change.
 func (m *Machine) recordElection(g *group) {
-	p := g.election.previous
-	if p.leader.IsZero() {
+	prev := g.election.previous
+	if prev.leader.IsZero() {
 		if g.log.last.Index <= 1 { // only the initial record: the group is new
 			return
 		}
-		p.cause = CauseStart
+		prev.cause = CauseStart
 	}
-	if p.campaignAt == 0 {
-		p.campaignAt = m.now
+	if prev.campaignAt == 0 {
+		prev.campaignAt = m.now
 	}
-	c := m.openChange(p.leader)
+	c := m.findOpenFailover(prev.leader)
 	if c == nil {
 		c = &pendingFailover{
-			Failover:  Failover{Leadership: Leadership{g.id, g.term}, From: p.leader, Cause: p.cause},
-			heardAt:   p.heardAt,
-			electedAt: m.now, campaignAt: p.campaignAt,
+			Failover:  Failover{Leadership: Leadership{g.id, g.term}, From: prev.leader, Cause: prev.cause},
+			heardAt:   prev.heardAt,
+			electedAt: m.now, campaignAt: prev.campaignAt,
 		}
 		m.failovers.recent = append(m.failovers.recent, c)
 	}
 	if c.Cause == CauseSilent { // this group may have a more specific cause
-		c.Cause = p.cause
+		c.Cause = prev.cause
 	}
 	c.Groups++
-	c.Ended = insertLeadership(c.Ended, Leadership{g.id, p.term})
-	c.campaignAt = min(c.campaignAt, p.campaignAt)
+	c.Ended = insertLeadership(c.Ended, Leadership{g.id, prev.term})
+	c.campaignAt = min(c.campaignAt, prev.campaignAt)
 	c.Detection, c.Vote = max(c.campaignAt-c.heardAt, 0), m.now-c.campaignAt
-	c.data = c.data || g.id != id.Mnode
+	c.hasVgroup = c.hasVgroup || g.id != id.Mnode
 	c.dirty = true
 	g.failover = c
 }
@@ -226,8 +226,8 @@ func (m *Machine) recordElection(g *group) {
 // the same failure fall within it.
 func (m *Machine) changeWindow() time.Duration { return max(coalesceWindow, 2*m.conf.election()) }
 
-// openChange returns the change away from the given host that still accepts groups, or nil.
-func (m *Machine) openChange(from id.UUID) *pendingFailover {
+// findOpenFailover returns the change away from the given host that still accepts groups, or nil.
+func (m *Machine) findOpenFailover(from id.UUID) *pendingFailover {
 	for _, c := range m.failovers.recent {
 		if c.From == from && m.now-c.electedAt < m.changeWindow() {
 			return c
@@ -266,12 +266,12 @@ func (g *group) withCause(msg *raftpb.Message) *raftpb.Message {
 
 // recordLoss adds g, which this host no longer leads, to the pending Deposition.
 func (m *Machine) recordLoss(g *group) {
-	all := &m.failovers
-	if all.lost == nil {
-		all.lost, all.lostAt = &Deposition{}, m.now
-		all.lost.Cause, all.lost.StalledFor = m.lossCause(g)
+	tracker := &m.failovers
+	if tracker.lost == nil {
+		tracker.lost, tracker.lostAt = &Deposition{}, m.now
+		tracker.lost.Cause, tracker.lost.StalledFor = m.lossCause(g)
 	}
-	all.lost.Ended = insertLeadership(all.lost.Ended, Leadership{g.id, g.election.previous.term})
+	tracker.lost.Ended = insertLeadership(tracker.lost.Ended, Leadership{g.id, g.election.previous.term})
 }
 
 // lossCause infers why this host has lost leadership of g.
@@ -285,13 +285,13 @@ func (m *Machine) lossCause(g *group) (why Cause, stalledFor time.Duration) {
 	}
 	// A pause slightly shorter than the election timeout is enough to cause an election,
 	// because the heartbeat interval and the network latency add to it.
-	all := &m.failovers
+	tracker := &m.failovers
 	minPause := election * 4 / 5
-	if pause := m.now - all.tickedAt; pause >= minPause { // just resumed, no tick yet
+	if pause := m.now - tracker.tickedAt; pause >= minPause { // just resumed, no tick yet
 		return CauseFrozen, pause
 	}
-	if all.lastPause >= minPause && m.now-all.pauseEnd <= 2*election {
-		return CauseFrozen, all.lastPause
+	if tracker.lastPause >= minPause && m.now-tracker.pauseEnd <= 2*election {
+		return CauseFrozen, tracker.lastPause
 	}
 	return CausePartitioned, 0
 }
@@ -301,16 +301,16 @@ func (m *Machine) lossCause(g *group) (why Cause, stalledFor time.Duration) {
 // reportLeaderChanges runs every tick. It detects process pauses from gaps between ticks and emits
 // the FailedOver and Deposed effects that are due.
 func (m *Machine) reportLeaderChanges() {
-	all := &m.failovers
-	if gap := m.now - all.tickedAt; gap > 2*m.conf.Tick && all.tickedAt > 0 {
-		all.lastPause, all.pauseEnd = gap, m.now
+	tracker := &m.failovers
+	if gap := m.now - tracker.tickedAt; gap > 2*m.conf.Tick && tracker.tickedAt > 0 {
+		tracker.lastPause, tracker.pauseEnd = gap, m.now
 	}
-	all.tickedAt = m.now
-	if all.lost != nil && m.now-all.lostAt >= m.changeWindow() {
-		m.out.reports = append(m.out.reports, Deposed{*all.lost})
-		all.lost = nil
+	tracker.tickedAt = m.now
+	if tracker.lost != nil && m.now-tracker.lostAt >= m.changeWindow() {
+		m.out.reports = append(m.out.reports, Deposed{*tracker.lost})
+		tracker.lost = nil
 	}
-	all.recent = slices.DeleteFunc(all.recent, func(c *pendingFailover) bool {
+	tracker.recent = slices.DeleteFunc(tracker.recent, func(c *pendingFailover) bool {
 		age := m.now - c.electedAt
 		if age < coalesceWindow {
 			return false
@@ -319,17 +319,17 @@ func (m *Machine) reportLeaderChanges() {
 			m.updateMode(c)
 		}
 		if c.dirty {
-			known := c.Failover
-			known.Ended = slices.Clone(c.Ended)
-			m.out.reports = append(m.out.reports, FailedOver{Failover: known, ElectedAt: c.electedAt, HeardAt: c.heardAt})
+			report := c.Failover
+			report.Ended = slices.Clone(c.Ended)
+			m.out.reports = append(m.out.reports, FailedOver{Failover: report, ElectedAt: c.electedAt, HeardAt: c.heardAt})
 			c.reported, c.dirty = true, false
 		}
 		// A change is complete when no further group can join it and no first write is awaited.
-		over := age >= m.changeWindow() && (c.FirstWrite > 0 || !c.data || age >= firstWriteTimeout)
-		if over {
-			m.reportChange(c)
+		complete := age >= m.changeWindow() && (c.FirstWrite > 0 || !c.hasVgroup || age >= firstWriteTimeout)
+		if complete {
+			m.logFailover(c)
 		}
-		return over
+		return complete
 	})
 }
 
@@ -348,8 +348,8 @@ func (m *Machine) updateMode(c *pendingFailover) {
 	}
 }
 
-// reportChange logs a summary of a completed change.
-func (m *Machine) reportChange(c *pendingFailover) {
+// logFailover logs a summary of a completed change.
+func (m *Machine) logFailover(c *pendingFailover) {
 	from, write := c.From.Short(), "none"
 	if c.From.IsZero() {
 		from = "unknown"

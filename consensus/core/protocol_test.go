@@ -64,8 +64,8 @@ var kindScenarios = map[peer.Kind]scenario{
 	peer.KindPosition: func(cl *cluster, a, _ *host) bool {
 		return arbitratorAnswers(cl, a, peer.Message{Kind: peer.KindPosition, Group: 2, To: 3}, peer.KindPosition)
 	},
-	peer.KindSurvive:  asksToSurvive,
-	peer.KindSurvivor: asksToSurvive,
+	peer.KindRecoveryRequest:  asksToSurvive,
+	peer.KindRecoveryResponse: asksToSurvive,
 }
 
 var refusalScenarios = map[peer.Refusal][]scenario{
@@ -232,7 +232,7 @@ func wipedArbitratorRefuses(why peer.Refusal) scenario {
 }
 
 func asksToSurvive(cl *cluster, a, _ *host) bool {
-	return arbitratorAnswers(cl, a, peer.Message{Kind: peer.KindSurvive, Survive: &peer.Survive{Witness: arbUUID, Dnode: 1}}, peer.KindSurvivor)
+	return arbitratorAnswers(cl, a, peer.Message{Kind: peer.KindRecoveryRequest, RecoveryRequest: &peer.RecoveryRequest{Witness: arbUUID, Dnode: 1}}, peer.KindRecoveryResponse)
 }
 
 func arbitratorAnswers(cl *cluster, a *host, request peer.Message, want peer.Kind) bool {

@@ -143,7 +143,7 @@ func (r RecoveryState) Missing(record wal.Position) (least, most id.Index) {
 //
 // The caller must use an id that was never assigned, and must make the operation durable before
 // the host sends any message.
-func (r RecoveryState) ForceSingleMember(as id.Replica, directory id.UUID, data ...[]byte) wal.Op {
+func (r RecoveryState) ForceSingleMember(newID id.Replica, directory id.UUID, data ...[]byte) wal.Op {
 	term := r.Term + 1 // a term in which the new id has never been seen
 	op := wal.Op{Group: r.Group}
 	last := r.Last.Index
@@ -151,25 +151,25 @@ func (r RecoveryState) ForceSingleMember(as id.Replica, directory id.UUID, data 
 		last++
 		op.Entries = append(op.Entries, wal.Entry{Index: last, Term: term, Type: uint8(kind), Data: data})
 	}
-	member := Member{Replica: as, UUID: directory}
+	member := Member{Replica: newID, UUID: directory}
 	if len(r.conf.GetVotersOutgoing()) > 0 {
 		add(raftpb.EntryConfChangeV2, nil) // an empty change leaves the unfinished joint configuration
 	}
-	add(raftpb.EntryConfChangeV2, r.change(member)) // enter a joint configuration
-	add(raftpb.EntryConfChangeV2, nil)              // leave it
+	add(raftpb.EntryConfChangeV2, r.encodeReplacement(member)) // enter a joint configuration
+	add(raftpb.EntryConfChangeV2, nil)                         // leave it
 	for _, d := range data {
 		add(raftpb.EntryNormal, d)
 	}
 	// Store the final configuration at index last, so that replay skips the changes above.
 	conf := newConfiguration(last, member)
-	conf.set(&raftpb.ConfState{Voters: []uint64{uint64(as)}})
-	op.Meta = record{self: as, formed: true, conf: conf}.encode()
-	op.Hard = &wal.HardState{Term: term, Vote: as, Commit: last}
+	conf.set(&raftpb.ConfState{Voters: []uint64{uint64(newID)}})
+	op.Meta = record{self: newID, formed: true, conf: conf}.encode()
+	op.Hard = &wal.HardState{Term: term, Vote: newID, Commit: last}
 	return op
 }
 
-// change encodes a joint change that replaces all current members with to.
-func (r RecoveryState) change(to Member) []byte {
+// encodeReplacement encodes a joint change that replaces all current members with to.
+func (r RecoveryState) encodeReplacement(to Member) []byte {
 	cc := &raftpb.ConfChangeV2{
 		Transition: raftpb.ConfChangeTransitionJointExplicit.Enum(), Context: encodeMembers(nil, []Member{to}),
 		Changes: []*raftpb.ConfChangeSingle{{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: proto.Uint64(uint64(to.Replica))}},

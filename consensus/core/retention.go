@@ -84,8 +84,8 @@ func (m *Machine) compactLimit(g *group) id.Index {
 	for _, r := range g.conf.dataMembers() {
 		to = min(to, g.match(r))
 	}
-	compactable := m.reader.CompactableIndex(g.id, m.conf.KeepForReplicaBytes)
-	return m.snapshotPinLimit(g, min(max(to, compactable), g.commitSeen, m.catchUpLimit(g, compactable)))
+	sizeLimit := m.reader.CompactableIndex(g.id, m.conf.KeepForReplicaBytes)
+	return m.snapshotPinLimit(g, min(max(to, sizeLimit), g.commitSeen, m.catchUpLimit(g, sizeLimit)))
 }
 
 // catchUp tracks a member that catches up after a snapshot.
@@ -105,10 +105,10 @@ func (g *group) trackCatchUp(r id.Replica) {
 // and updates g.catchingUp. sizeLimit is the index that would leave KeepForReplicaBytes of log.
 // More than that may be written during a snapshot transfer, so with sizeLimit alone a member could
 // need one snapshot after another.
-func (m *Machine) catchUpLimit(g *group, compactable id.Index) id.Index {
+func (m *Machine) catchUpLimit(g *group, sizeLimit id.Index) id.Index {
 	to := g.commitSeen
 	for _, r := range g.conf.dataMembers() {
-		b, known := g.catchingUp[r]
+		best, offered := g.catchingUp[r]
 		match := min(g.match(r), g.commitSeen)
 		// If r has not responded to this new leader yet, it may be installing a snapshot from the
 		// previous leader, at an unknown index. Keep the whole log for now.
@@ -117,16 +117,16 @@ func (m *Machine) catchUpLimit(g *group, compactable id.Index) id.Index {
 		}
 		// Skip r if it was offered no snapshot, or has not installed it yet. During the transfer, a
 		// snapshotPin retains the log.
-		if !known || match < g.log.start.Index {
+		if !offered || match < g.log.start.Index {
 			continue
 		}
-		if lag := g.commitSeen - match; lag < b.lag {
-			b = catchUp{lag: lag, since: m.now}
-			g.catchingUp[r] = b
+		if lag := g.commitSeen - match; lag < best.lag {
+			best = catchUp{lag: lag, since: m.now}
+			g.catchingUp[r] = best
 		}
 		// Stop retaining the log for r if it has caught up, space is low, or its lag has stopped
 		// shrinking.
-		if match >= max(compactable, g.commitBefore) || m.lowOnDisk() || m.now-b.since >= m.conf.CatchUpTimeout {
+		if match >= max(sizeLimit, g.commitBefore) || m.lowOnDisk() || m.now-best.since >= m.conf.CatchUpTimeout {
 			delete(g.catchingUp, r)
 			continue
 		}

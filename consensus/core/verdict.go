@@ -61,18 +61,18 @@ func (reports HealthReports) Without(machine id.UUID, g id.Group) Verdict {
 		return Verdict{Obstacle: ObstacleNoLeader}
 	}
 	voters := slices.DeleteFunc(slices.Clone(lead.Members), func(m MemberStatus) bool { return m.Learner })
-	rest := slices.DeleteFunc(slices.Clone(voters), func(m MemberStatus) bool { return m.UUID == machine })
+	remaining := slices.DeleteFunc(slices.Clone(voters), func(m MemberStatus) bool { return m.UUID == machine })
 	v := Verdict{Obstacle: ObstacleNone}
 	switch {
 	case lead.Changing:
 		v.Obstacle = ObstacleChanging
-	case len(rest) == len(voters): // the machine has no vote in this group
-	case len(rest) == 0:
+	case len(remaining) == len(voters): // the machine has no vote in this group
+	case len(remaining) == 0:
 		v.Obstacle = ObstacleOnlyVoter
-	case len(rest) <= len(voters)/2:
+	case len(remaining) <= len(voters)/2:
 		v.Obstacle = ObstacleMinority
 	default:
-		v = reports.checkRemaining(rest, lead, lead.Leader == machine)
+		v = reports.checkRemaining(remaining, lead, lead.Leader == machine)
 	}
 	v.Leads = lead.Leader == machine
 	return v
@@ -98,25 +98,25 @@ func (reports HealthReports) leader(g id.Group) (lead GroupHealth, led bool) {
 //
 //  1. Each must be healthy and up to date.
 //  2. Each must have had a timely response from the other remaining voters and from the leader.
-func (reports HealthReports) checkRemaining(rest []MemberStatus, lead GroupHealth, elect bool) Verdict {
-	data := slices.DeleteFunc(slices.Clone(rest), func(m MemberStatus) bool { return m.Witness })
-	arbitrated := len(data) < len(rest)
+func (reports HealthReports) checkRemaining(remaining []MemberStatus, lead GroupHealth, elect bool) Verdict {
+	dataVoters := slices.DeleteFunc(slices.Clone(remaining), func(m MemberStatus) bool { return m.Witness })
+	arbitratorRemains := len(dataVoters) < len(remaining)
 	// While the arbitrator is engaged or releasing, an acknowledged entry may have reached its
 	// majority only through the leader and the arbitrator (I5, I7). If either of them is to be
 	// stopped, the followers count as behind.
-	lacking := lead.Arbitrator > ArbitratorIdle && (elect || !arbitrated)
+	mayLackEntries := lead.Arbitrator > ArbitratorIdle && (elect || !arbitratorRemains)
 	t := timing{resend: lead.Resend}
-	for _, m := range data {
-		if o := reports.obstacle(m, lead, lacking); o != ObstacleNone {
+	for _, m := range dataVoters {
+		if o := reports.obstacle(m, lead, mayLackEntries); o != ObstacleNone {
 			return Verdict{Obstacle: o, Host: m.UUID}
 		}
 		t.election, t.silence = max(t.election, reports[m.UUID].Election), max(t.silence, reports[m.UUID].Silence)
 	}
-	for _, m := range data {
+	for _, m := range dataVoters {
 		report := reports[m.UUID]
 		own := report.Groups[lead.Group]
 		for _, other := range lead.Members {
-			if other.Replica == m.Replica || other.Replica != lead.Self && !slices.Contains(rest, other) {
+			if other.Replica == m.Replica || other.Replica != lead.Self && !slices.Contains(remaining, other) {
 				// The leader must be reachable even if it is the machine to be stopped, because it
 				// is about to commit without any replica that it cannot reach.
 				continue
@@ -133,13 +133,13 @@ func (reports HealthReports) checkRemaining(rest []MemberStatus, lead GroupHealt
 			t.exchange = max(t.exchange, took)
 		}
 	}
-	return Verdict{Obstacle: ObstacleNone, Stall: t.stall(elect, arbitrated, len(data))}
+	return Verdict{Obstacle: ObstacleNone, Stall: t.stall(elect, arbitratorRemains, len(dataVoters))}
 }
 
 // obstacle returns the reason why data voter m cannot be relied on, or ObstacleNone. It consults
 // both the leader's view, m, and the report of the voter's own host. If mayLackEntries is set,
 // every follower counts as behind.
-func (reports HealthReports) obstacle(m MemberStatus, lead GroupHealth, lacking bool) Obstacle {
+func (reports HealthReports) obstacle(m MemberStatus, lead GroupHealth, mayLackEntries bool) Obstacle {
 	report, answered := reports[m.UUID]
 	own := report.Groups[lead.Group]
 	switch {
@@ -153,7 +153,7 @@ func (reports HealthReports) obstacle(m MemberStatus, lead GroupHealth, lacking 
 		return ObstacleNone
 	case own.Changing:
 		return ObstacleChanging
-	case lacking, own.Behind, own.Term != lead.Term, own.Role != RoleSlave, m.Role != RoleSlave:
+	case mayLackEntries, own.Behind, own.Term != lead.Term, own.Role != RoleSlave, m.Role != RoleSlave:
 		return ObstacleBehind
 	}
 	return ObstacleNone

@@ -91,10 +91,10 @@ func appendMessage(dst []byte, m *Message) []byte {
 		return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(m.Term)), uint64(m.Index))
 	case KindEnroll, KindEnrolled, KindRetire, KindRetired:
 		return append(dst, m.Enroll.Witness[:]...)
-	case KindSurvive:
-		return appendSurvive(dst, m.Survive)
-	case KindSurvivor:
-		a := m.Survivor
+	case KindRecoveryRequest:
+		return appendRecoveryRequest(dst, m.RecoveryRequest)
+	case KindRecoveryResponse:
+		a := m.RecoveryResponse
 		dst = append(append(dst, byte(a.Permission)), a.Directory[:]...)
 		return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(a.Dnode)), a.At)
 	case KindPing, KindPong:
@@ -118,11 +118,11 @@ func appendFeed(dst []byte, f *Feed) []byte {
 	return dst
 }
 
-func appendSurvive(dst []byte, s *Survive) []byte {
+func appendRecoveryRequest(dst []byte, s *RecoveryRequest) []byte {
 	dst = append(append(dst, bits(s.OthersLost)), s.Witness[:]...)
 	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(s.Dnode)), s.At)
-	dst = binary.AppendUvarint(dst, uint64(len(s.Seats)))
-	for _, x := range s.Seats {
+	dst = binary.AppendUvarint(dst, uint64(len(s.Replicas)))
+	for _, x := range s.Replicas {
 		dst = binary.AppendUvarint(dst, uint64(x.Group))
 		dst = binary.AppendUvarint(dst, uint64(x.Replica))
 	}
@@ -169,10 +169,10 @@ func (d *decoder) message(m *Message) {
 	case KindEnroll, KindEnrolled, KindRetire, KindRetired:
 		m.Enroll = new(Enroll)
 		m.Enroll.Witness = d.uuid()
-	case KindSurvive:
-		m.Survive = d.survive()
-	case KindSurvivor:
-		m.Survivor = &Survivor{Permission: Permission(d.Byte()), Directory: d.uuid(), Dnode: d.host(), At: d.Uvarint()}
+	case KindRecoveryRequest:
+		m.RecoveryRequest = d.recoveryRequest()
+	case KindRecoveryResponse:
+		m.RecoveryResponse = &RecoveryResponse{Permission: Permission(d.Byte()), Directory: d.uuid(), Dnode: d.host(), At: d.Uvarint()}
 	case KindPing, KindPong:
 		m.Ping = Ping{At: d.duration(), Election: d.duration()}
 	case KindGoodbye:
@@ -199,12 +199,12 @@ func (d *decoder) uuid() (u id.UUID) {
 	return u
 }
 
-func (d *decoder) survive() *Survive {
-	s := &Survive{OthersLost: d.Flags(1) != 0, Witness: d.uuid(), Dnode: d.host(), At: d.Uvarint()}
+func (d *decoder) recoveryRequest() *RecoveryRequest {
+	s := &RecoveryRequest{OthersLost: d.Flags(1) != 0, Witness: d.uuid(), Dnode: d.host(), At: d.Uvarint()}
 	if n := d.Count(maxMessages, 2); n > 0 {
-		s.Seats = make([]Seat, n)
-		for i := range s.Seats {
-			s.Seats[i] = Seat{Group: d.group(), Replica: id.Replica(d.Uvarint())}
+		s.Replicas = make([]WitnessReplica, n)
+		for i := range s.Replicas {
+			s.Replicas[i] = WitnessReplica{Group: d.group(), Replica: id.Replica(d.Uvarint())}
 		}
 	}
 	return s

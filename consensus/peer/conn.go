@@ -219,8 +219,8 @@ func estimate(msgs []Message) int {
 			n += len(r.GetSnapshot().GetData()) + len(r.GetContext())
 		} else if f := msgs[i].Feed; f != nil {
 			n += 8 * len(f.Runs)
-		} else if s := msgs[i].Survive; s != nil {
-			n += 8 * len(s.Seats)
+		} else if s := msgs[i].RecoveryRequest; s != nil {
+			n += 8 * len(s.Replicas)
 		}
 	}
 	return n

@@ -98,7 +98,7 @@ func (e *refusedError) Is(target error) bool {
 
 func (n *Net) hello(class Class, self Identity, expected id.UUID) hello {
 	return hello{
-		class: class, cluster: self.Cluster, host: self.Host, number: self.Number, expected: expected, addr: n.cfg.Addr, level: level.Newest,
+		class: class, cluster: self.Cluster, host: self.Host, secretVersion: self.Number, expected: expected, addr: n.cfg.Addr, level: level.Newest,
 		directory: [32]byte(n.key.PublicKey().Bytes()),
 	}
 }
@@ -206,20 +206,20 @@ func (n *Net) decide(h *hello, self Identity) decision {
 		return refuse(verdictVersion)
 	case !h.expected.IsZero() && h.expected != n.uuid:
 		return refuse(verdictOtherUUID)
-	case n.full(h):
+	case n.atConnLimit(h):
 		return refuse(verdictFull)
 	case h.cluster == 0 && h.class == classCalls:
-		return n.admit(h, decision{verdict: verdictUnauthenticated})
+		return n.requireAdmissionKey(h, decision{verdict: verdictUnauthenticated})
 	case h.cluster == 0:
 		return refuse(verdictNoCluster)
 	case n.cfg.Keys != nil:
-		return n.decideCluster(h)
+		return n.decideAsArbitrator(h)
 	case self.Cluster == 0:
 		return refuse(verdictNoCluster)
 	case self.Cluster != h.cluster:
 		return refuse(verdictOtherCluster)
 	}
-	number := min(h.number, self.Number)
+	number := min(h.secretVersion, self.Number)
 	n.mu.Lock()
 	admitted := n.secretAdmitsLocked(&self, number, h.uuid())
 	n.mu.Unlock()
@@ -227,31 +227,31 @@ func (n *Net) decide(h *hello, self Identity) decision {
 		return refuse(verdictOldSecret)
 	}
 	secret, _ := self.secret(number)
-	return decision{verdict: verdictMember, secret: secret, number: number}
+	return decision{verdict: verdictMember, secret: secret, secretVersion: number}
 }
 
-// decideCluster returns an arbitrator's decision on a host's hello. The host of an unknown cluster
+// decideAsArbitrator returns an arbitrator's decision on a host's hello. The host of an unknown cluster
 // must prove the key that it presents. The host of a known cluster must prove the newest key that
 // both sides have, which is its previous one if the arbitrator has not learned of a rotation yet.
 // Without a common key, the host is rejected.
-func (n *Net) decideCluster(h *hello) decision {
+func (n *Net) decideAsArbitrator(h *hello) decision {
 	known, ok := n.cfg.Keys.VotesKeys(h.cluster)
 	if !ok && h.votes.Newest != (VotesKey{}) {
-		return n.admit(h, decision{verdict: verdictIntroduce, number: h.number, votes: h.votes.Newest})
+		return n.requireAdmissionKey(h, decision{verdict: verdictIntroduce, secretVersion: h.secretVersion, votes: h.votes.Newest})
 	}
 	key, former := h.votes.common(known)
 	switch {
 	case key == VotesKey{}:
 		return decision{verdict: verdictOtherSecret}
 	case former:
-		return decision{verdict: verdictMember, number: h.number - 1, votes: key}
+		return decision{verdict: verdictMember, secretVersion: h.secretVersion - 1, votes: key}
 	}
-	return decision{verdict: verdictMember, number: h.number, votes: key}
+	return decision{verdict: verdictMember, secretVersion: h.secretVersion, votes: key}
 }
 
-// admit adds the admission key to the decision for a non-member if both sides have one. An
+// requireAdmissionKey adds the admission key to the decision for a non-member if both sides have one. An
 // arbitrator that has a key rejects a peer without one.
-func (n *Net) admit(h *hello, r decision) decision {
+func (n *Net) requireAdmissionKey(h *hello, r decision) decision {
 	switch {
 	case n.cfg.AdmissionKey == Secret{}:
 	case h.keyed:
@@ -262,8 +262,8 @@ func (n *Net) admit(h *hello, r decision) decision {
 	return r
 }
 
-// full reports whether a connection limit prevents admitting the sender of h.
-func (n *Net) full(h *hello) bool {
+// atConnLimit reports whether a connection limit prevents admitting the sender of h.
+func (n *Net) atConnLimit(h *hello) bool {
 	if n.unknownCluster(h.cluster) && n.unknownClusterConns() >= n.cfg.MaxConns/unknownClusterShare {
 		return true
 	}

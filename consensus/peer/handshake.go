@@ -137,7 +137,7 @@ type credentials struct {
 	admissionKey Secret // proved by both sides between non-members; zero means none
 }
 
-// shared returns the inputs that the dialler adds to the key derivation, beyond the three key
+// keyInputs returns the inputs that the dialler adds to the key derivation, beyond the three key
 // agreements of every handshake. They depend on the acceptor's verdict:
 //
 //	verdict                  acceptor     secret                  extra key agreement
@@ -149,7 +149,7 @@ type credentials struct {
 // During a secret rotation, the acceptor's hello selects the version of the secret. It is an error
 // if the verdict is a rejection or does not fit the dialler's hello, if an unexpected peer
 // answered, or if only the dialler has an admission key where one applies.
-func (c *credentials) shared(own, theirs *hello) (secret Secret, further []pair, err error) {
+func (c *credentials) keyInputs(own, theirs *hello) (secret Secret, extra []pair, err error) {
 	refuse := &refusedError{theirs.verdict, theirs.uuid()}
 	toArbitrator := own.votes.Newest != VotesKey{}
 	switch v := theirs.verdict; {
@@ -159,19 +159,19 @@ func (c *credentials) shared(own, theirs *hello) (secret Secret, further []pair,
 		return secret, nil, &refusedError{verdictOtherUUID, theirs.uuid()}
 	case v == verdictUnauthenticated && own.cluster == 0:
 	case v == verdictMember && own.cluster != 0 && !toArbitrator:
-		secret, known := c.self.secret(theirs.number)
+		secret, known := c.self.secret(theirs.secretVersion)
 		if !known {
 			return secret, nil, &refusedError{verdictOldSecret, theirs.uuid()}
 		}
 		return secret, nil, nil
 	case (v == verdictMember || v == verdictIntroduce) && toArbitrator:
-		proves := c.self.Secret
-		if theirs.number != own.number {
-			proves = c.self.Former
+		clusterSecret := c.self.Secret
+		if theirs.secretVersion != own.secretVersion {
+			clusterSecret = c.self.Former
 		}
-		further = []pair{{proves.votesKey(), theirs.key}}
+		extra = []pair{{clusterSecret.votesKey(), theirs.ephemeral}}
 		if v == verdictMember {
-			return secret, further, nil
+			return secret, extra, nil
 		}
 	default:
 		return secret, nil, refuse
@@ -183,33 +183,33 @@ func (c *credentials) shared(own, theirs *hello) (secret Secret, further []pair,
 	if theirs.keyed {
 		secret = c.admissionKey
 	}
-	return secret, further, nil
+	return secret, extra, nil
 }
 
 // dialHandshake sends own, derives the keys from the acceptor's hello, and verifies the acceptor's
 // proof before it sends its own. Members then exchange lineages. The session is valid only if err
 // is nil.
-func dialHandshake(rw io.ReadWriter, own hello, c credentials, a lineageExchange) (s session, err error) {
+func dialHandshake(rw io.ReadWriter, own hello, c credentials, lineages lineageExchange) (s session, err error) {
 	ephemeral, err := ecdh.X25519().GenerateKey(rand.Reader)
 	if err != nil {
 		return s, fmt.Errorf("generate key: %w", err)
 	}
-	copy(own.key[:], ephemeral.PublicKey().Bytes())
+	copy(own.ephemeral[:], ephemeral.PublicKey().Bytes())
 	own.keyed = c.admissionKey != (Secret{})
-	first := own.append(nil)
-	if _, err := rw.Write(first); err != nil {
+	ownBytes := own.append(nil)
+	if _, err := rw.Write(ownBytes); err != nil {
 		return s, err
 	}
-	h, raw, err := readHello(rw)
+	theirs, theirBytes, err := readHello(rw)
 	if err != nil {
 		return s, err
 	}
-	secret, further, err := c.shared(&own, &h)
+	secret, extra, err := c.keyInputs(&own, &theirs)
 	if err != nil {
 		return s, err
 	}
-	pairs := append([]pair{{ephemeral, h.key}, {ephemeral, h.directory}, {c.directory, h.key}}, further...)
-	k, err := deriveKeys(pairs, secret, first, raw)
+	pairs := append([]pair{{ephemeral, theirs.ephemeral}, {ephemeral, theirs.directory}, {c.directory, theirs.ephemeral}}, extra...)
+	k, err := deriveKeys(pairs, secret, ownBytes, theirBytes)
 	if err != nil {
 		return s, err
 	}
@@ -218,7 +218,7 @@ func dialHandshake(rw io.ReadWriter, own hello, c credentials, a lineageExchange
 		return s, err
 	}
 	if !hmac.Equal(proof[:], k.acceptorProof) {
-		if own.keyed && h.keyed {
+		if own.keyed && theirs.keyed {
 			return s, errOtherAdmission
 		}
 		return s, errSecret
@@ -226,38 +226,38 @@ func dialHandshake(rw io.ReadWriter, own hello, c credentials, a lineageExchange
 	if s.seal, s.open, err = k.newSealers(true); err != nil {
 		return s, err
 	}
-	s.class, s.secretVersion = own.class, h.number
+	s.class, s.secretVersion = own.class, theirs.secretVersion
 	s.remote = Remote{
-		Cluster: own.cluster, UUID: h.uuid(), Host: h.host, Addr: h.addr, Level: h.level,
-		Introduced: h.verdict == verdictIntroduce, Keyed: own.keyed && h.keyed,
+		Cluster: own.cluster, UUID: theirs.uuid(), Host: theirs.host, Addr: theirs.addr, Level: theirs.level,
+		Introduced: theirs.verdict == verdictIntroduce, Keyed: own.keyed && theirs.keyed,
 	}
-	if h.verdict == verdictUnauthenticated {
+	if theirs.verdict == verdictUnauthenticated {
 		_, err := rw.Write(k.diallerProof)
 		return s, err
 	}
-	return s, a.dial(rw, &s, append([]byte(nil), k.diallerProof...))
+	return s, lineages.dial(rw, &s, append([]byte(nil), k.diallerProof...))
 }
 
 // decision is the acceptor's response to a hello: the verdict and the credentials to be proved.
 type decision struct {
-	verdict verdict
-	secret  Secret   // zero means none
-	number  uint32   // version of secret, or of the secret that votes is derived from
-	votes   VotesKey // zero means none
-	keyed   bool     // secret is the admission key
+	verdict       verdict
+	secret        Secret   // zero means none
+	secretVersion uint32   // version of secret, or of the secret that votes is derived from
+	votes         VotesKey // zero means none
+	keyed         bool     // secret is the admission key
 }
 
 // acceptHandshake reads the dialler's hello and responds with the verdict of decide. A rejection is
 // sent too, so that the dialler can report the reason. Otherwise it sends its proof and verifies
 // the dialler's. Members also exchange lineages. The session is valid only if err is nil.
-func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, decide func(*hello) decision, a lineageExchange) (s session, err error) {
-	h, first, err := readHello(rw)
-	var r decision
+func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, decide func(*hello) decision, lineages lineageExchange) (s session, err error) {
+	theirs, theirBytes, err := readHello(rw)
+	var decided decision
 	switch {
 	case err == nil:
-		r = decide(&h)
+		decided = decide(&theirs)
 	case errors.Is(err, errVersion):
-		r.verdict = verdictVersion
+		decided.verdict = verdictVersion
 	default:
 		return s, err
 	}
@@ -265,32 +265,32 @@ func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, de
 	if err != nil {
 		return s, fmt.Errorf("generate key: %w", err)
 	}
-	copy(own.key[:], ephemeral.PublicKey().Bytes())
-	own.verdict, own.number, own.keyed = r.verdict, r.number, r.keyed
+	copy(own.ephemeral[:], ephemeral.PublicKey().Bytes())
+	own.verdict, own.secretVersion, own.keyed = decided.verdict, decided.secretVersion, decided.keyed
 	answer := own.append(nil)
-	if r.verdict >= verdictVersion { // any rejection
+	if decided.verdict >= verdictVersion { // any rejection
 		if _, err := rw.Write(answer); err != nil {
 			return s, err
 		}
-		return s, &refusedError{r.verdict, h.uuid()}
+		return s, &refusedError{decided.verdict, theirs.uuid()}
 	}
 	// These mirror the key agreements of dialHandshake, in the same order, so both sides get the same
 	// secrets.
-	pairs := []pair{{ephemeral, h.key}, {directory, h.key}, {ephemeral, h.directory}}
-	if r.votes != (VotesKey{}) {
-		pairs = append(pairs, pair{ephemeral, r.votes})
+	pairs := []pair{{ephemeral, theirs.ephemeral}, {directory, theirs.ephemeral}, {ephemeral, theirs.directory}}
+	if decided.votes != (VotesKey{}) {
+		pairs = append(pairs, pair{ephemeral, decided.votes})
 	}
-	k, err := deriveKeys(pairs, r.secret, first, answer)
+	k, err := deriveKeys(pairs, decided.secret, theirBytes, answer)
 	if err != nil {
 		return s, err
 	}
 	if s.seal, s.open, err = k.newSealers(false); err != nil {
 		return s, err
 	}
-	unauthenticated := r.verdict == verdictUnauthenticated
+	unauthenticated := decided.verdict == verdictUnauthenticated
 	answer = append(answer, k.acceptorProof...)
 	if !unauthenticated {
-		answer = a.appendLineage(answer, s.seal)
+		answer = lineages.appendLineage(answer, s.seal)
 	}
 	if _, err := rw.Write(answer); err != nil {
 		return s, err
@@ -302,15 +302,15 @@ func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, de
 	if !hmac.Equal(proof[:], k.diallerProof) {
 		return s, errSecret
 	}
-	s.class, s.secretVersion = h.class, r.number
+	s.class, s.secretVersion = theirs.class, decided.secretVersion
 	s.remote = Remote{
-		Cluster: h.cluster, UUID: h.uuid(), Host: h.host, Addr: h.addr, Level: h.level, Votes: h.votes, Proved: r.votes,
-		Introduced: r.verdict == verdictIntroduce, Keyed: r.keyed,
+		Cluster: theirs.cluster, UUID: theirs.uuid(), Host: theirs.host, Addr: theirs.addr, Level: theirs.level, Votes: theirs.votes, Proved: decided.votes,
+		Introduced: decided.verdict == verdictIntroduce, Keyed: decided.keyed,
 	}
 	if unauthenticated {
 		return s, nil
 	}
-	return s, a.accept(rw, &s)
+	return s, lineages.accept(rw, &s)
 }
 
 var (
@@ -371,16 +371,16 @@ type hello struct {
 	class   Class   // dialler only
 	// keyed means, from the dialler, that it can prove an admission key. From the acceptor, it
 	// means that both sides must prove it.
-	keyed     bool
-	level     level.Level // the program's feature level
-	cluster   id.Cluster
-	expected  id.UUID // the expected peer, or zero for any; dialler only
-	host      id.Host
-	number    uint32    // secret version: the dialler's newest, or the one that the acceptor chose
-	directory [32]byte  // public half of the directory's Key
-	key       [32]byte  // ephemeral X25519 key
-	votes     VotesKeys // dialler only, to an arbitrator; Number equals number
-	addr      string
+	keyed         bool
+	level         level.Level // the program's feature level
+	cluster       id.Cluster
+	expected      id.UUID // the expected peer, or zero for any; dialler only
+	host          id.Host
+	secretVersion uint32    // the dialler's newest, or the one that the acceptor chose
+	directory     [32]byte  // public half of the directory's Key
+	ephemeral     [32]byte  // X25519 public key for this connection only
+	votes         VotesKeys // dialler only, to an arbitrator; Number equals secretVersion
+	addr          string
 }
 
 // uuid returns the directory that h claims to come from.
@@ -396,8 +396,8 @@ func (h *hello) append(dst []byte) []byte {
 	body = binary.LittleEndian.AppendUint64(body, uint64(h.cluster))
 	body = append(body, h.expected[:]...)
 	body = binary.LittleEndian.AppendUint32(body, uint32(h.host))
-	body = binary.LittleEndian.AppendUint32(body, h.number)
-	body = append(append(body, h.directory[:]...), h.key[:]...)
+	body = binary.LittleEndian.AppendUint32(body, h.secretVersion)
+	body = append(append(body, h.directory[:]...), h.ephemeral[:]...)
 	body = append(append(body, h.votes.Newest[:]...), h.votes.Former[:]...)
 	body = append(body, h.addr[:min(len(h.addr), maxAddr)]...)
 	dst = append(dst, magic[:]...)
@@ -443,10 +443,10 @@ func parseHello(b []byte) (h hello) {
 	h.cluster = id.Cluster(binary.LittleEndian.Uint64(b[3:]))
 	copy(h.expected[:], b[11:])
 	h.host = id.Host(binary.LittleEndian.Uint32(b[27:]))
-	h.number = binary.LittleEndian.Uint32(b[31:])
+	h.secretVersion = binary.LittleEndian.Uint32(b[31:])
 	copy(h.directory[:], b[35:])
-	copy(h.key[:], b[67:])
-	h.votes.Number = h.number
+	copy(h.ephemeral[:], b[67:])
+	h.votes.Number = h.secretVersion
 	copy(h.votes.Newest[:], b[99:])
 	copy(h.votes.Former[:], b[131:])
 	h.addr = string(b[helloFixed:])

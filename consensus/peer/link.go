@@ -104,8 +104,8 @@ type view struct {
 	hint    bool    // the peer was seen elsewhere, so skip the backoff
 }
 
-// view returns the current state, and clears lost and hint.
-func (l *link) view() view {
+// takeView returns the current state, and clears lost and hint.
+func (l *link) takeView() view {
 	n := l.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -132,9 +132,9 @@ type dialler struct {
 	*link                          // provides net, key and state; its mutable fields are written under Net.mu
 	reported     Remote            // the peer as last passed to OnLink
 	wasUp        bool              // the link has been up
-	due          time.Time         // time of the next attempt
+	nextDial     time.Time         // time of the next attempt
 	backoff      time.Duration     // delay after a round in which no address answered
-	next         int               // index of the next address to try
+	nextAddr     int               // index of the next address to try
 	loggedErrors map[string]string // the logged errors, by address
 	lostAt       string            // peer address of the last lost connection
 	probeUntil   time.Time         // until when to probe whether the process has exited
@@ -148,15 +148,15 @@ type dialler struct {
 // due or the state changes.
 func (l *link) run(ctx context.Context) {
 	d := dialler{link: l, loggedErrors: map[string]string{}}
-	v := l.view()
+	v := l.takeView()
 	d.waitForPeerDial(v)
-	for ; ctx.Err() == nil; v = l.view() {
+	for ; ctx.Err() == nil; v = l.takeView() {
 		d.reportChanges(ctx, v)
-		if v.peer == nil && l.finish() {
+		if v.peer == nil && l.removeIfUnused() {
 			return
 		}
 		if v.up && len(v.missing) == 0 {
-			d.succeed(v)
+			d.clearFailures(v)
 		}
 		if v.hint {
 			d.resetBackoff(v)
@@ -181,7 +181,7 @@ func (l *link) run(ctx context.Context) {
 // plan returns the next action and its time. act is nil if there is nothing to do.
 func (d *dialler) plan(v view) (act func(context.Context, view), at time.Time) {
 	if len(v.missing) > 0 {
-		act, at = d.attempt, d.due
+		act, at = d.attempt, d.nextDial
 	}
 	if d.shouldProbe(v) && (act == nil || d.nextProbe.Before(at)) {
 		act, at = d.probeExit, d.nextProbe
@@ -189,8 +189,8 @@ func (d *dialler) plan(v view) (act func(context.Context, view), at time.Time) {
 	return act, at
 }
 
-// finish removes the link if it is unneeded and has no connections, and reports whether it did.
-func (l *link) finish() bool {
+// removeIfUnused removes the link if it is unneeded and has no connections, and reports whether it did.
+func (l *link) removeIfUnused() bool {
 	l.net.mu.Lock()
 	defer l.net.mu.Unlock()
 	if l.peer != nil && l.key.cluster == l.net.mu.self.Cluster || len(l.served) > 0 {
@@ -241,20 +241,20 @@ func (d *dialler) reportChanges(ctx context.Context, v view) {
 func (d *dialler) waitForPeerDial(v view) {
 	larger := bytes.Compare(d.net.uuid[:], d.key.uuid[:]) > 0
 	if larger && (v.peer == nil || !v.peer.Arbitrator) {
-		d.due = time.Now().Add(peerDialDelay)
+		d.nextDial = time.Now().Add(peerDialDelay)
 	}
 }
 
 // resetBackoff makes the next attempt due after a hint that the directory is reachable. The side
 // with the larger UUID still yields to the other.
 func (d *dialler) resetBackoff(v view) {
-	d.backoff, d.next = 0, 0
-	if now := time.Now(); d.due.After(now) {
-		was := d.due
-		d.due = now
+	d.backoff, d.nextAddr = 0, 0
+	if now := time.Now(); d.nextDial.After(now) {
+		was := d.nextDial
+		d.nextDial = now
 		d.waitForPeerDial(v)
-		if d.due.After(was) { // a hint never postpones an attempt
-			d.due = was
+		if d.nextDial.After(was) { // a hint never postpones an attempt
+			d.nextDial = was
 		}
 	}
 }
@@ -329,13 +329,13 @@ func (d *dialler) drain() {
 func (d *dialler) attempt(ctx context.Context, v view) {
 	addrs := v.addrs()
 	if len(addrs) == 0 {
-		d.due = time.Now().Add(maxRedialDelay)
+		d.nextDial = time.Now().Add(maxRedialDelay)
 		return
 	}
-	if d.next >= len(addrs) {
-		d.next = 0
+	if d.nextAddr >= len(addrs) {
+		d.nextAddr = 0
 	}
-	addr := addrs[d.next]
+	addr := addrs[d.nextAddr]
 	c, err := d.net.dial(ctx, addr, v.missing[0], v.self, *v.peer)
 	if err == nil {
 		if d.net.register(c) {
@@ -344,7 +344,7 @@ func (d *dialler) attempt(ctx context.Context, v view) {
 			c.Close()
 		}
 		if c.arbitrator {
-			d.due = time.Now().Add(maxRedialDelay) // in case it must be renewed again
+			d.nextDial = time.Now().Add(maxRedialDelay) // in case it must be renewed again
 		}
 		return
 	}
@@ -354,14 +354,14 @@ func (d *dialler) attempt(ctx context.Context, v view) {
 	if d.wasUp && d.state == LinkDown && addr == d.reported.Addr && errors.Is(err, syscall.ECONNREFUSED) {
 		d.setState(d.reported, LinkRefused)
 	}
-	d.failed(addr, err)
+	d.recordFailure(addr, err)
 	if errors.As(err, new(*staleError)) {
-		d.due = time.Now().Add(staleRedialDelay)
+		d.nextDial = time.Now().Add(staleRedialDelay)
 		return
 	}
-	if d.next++; d.next >= len(addrs) {
+	if d.nextAddr++; d.nextAddr >= len(addrs) {
 		d.backoff = rate.Backoff{Min: minRedialDelay, Max: maxRedialDelay}.Next(d.backoff)
-		d.due = time.Now().Add(d.backoff/2 + rand.N(d.backoff/2))
+		d.nextDial = time.Now().Add(d.backoff/2 + rand.N(d.backoff/2))
 	}
 }
 
@@ -376,8 +376,8 @@ func (v *view) addrs() []string {
 	return out
 }
 
-// failed records the error of an attempt, and logs it if its kind has changed for addr.
-func (d *dialler) failed(addr string, err error) {
+// recordFailure records the error of an attempt, and logs it if its kind has changed for addr.
+func (d *dialler) recordFailure(addr string, err error) {
 	kind := "not reachable"
 	var refused *refusedError
 	var stale *staleError
@@ -408,8 +408,8 @@ func (d *dialler) failed(addr string, err error) {
 	}
 }
 
-// succeed resets the backoff and clears the recorded errors.
-func (d *dialler) succeed(v view) {
+// clearFailures resets the backoff and clears the recorded errors.
+func (d *dialler) clearFailures(v view) {
 	d.backoff = 0
 	if len(d.loggedErrors) > 0 {
 		d.net.log.Info("peer connected again", "peer", d.key.uuid.Short(), "addr", v.remote.Addr)

@@ -33,23 +33,23 @@ type Kind uint8
 // The message kinds. Each comment starts with the Message field that holds the payload, if any.
 // The values are part of the wire format.
 const (
-	KindRaft     Kind = 1  // Raft: a Raft library message between two replicas
-	KindFeed     Kind = 2  // Feed: leader to arbitrator (R11)
-	KindAnswer   Kind = 3  // Answer: arbitrator to leader, at most one per feed (R12)
-	KindRefusal  Kind = 4  // Refusal: arbitrator to host, instead of a Raft response (R25)
-	KindHung     Kind = 5  // Term: the leader's disk hangs; the receiver should take over (R43)
-	KindGoodbye  Kind = 6  // the sender is shutting down; its groups may campaign at once (R32)
-	KindPing     Kind = 7  // liveness probe to the arbitrator (R19); with a Group, a health check of any voter (R48)
-	KindPong     Kind = 8  // response to KindPing
-	KindEnroll   Kind = 9  // Enroll: mnode leader to arbitrator (R25)
-	KindEnrolled Kind = 10 // Enroll, echoed: the record is durable
-	KindRetire   Kind = 11 // Enroll: remove this replica permanently (R24)
-	KindRetired  Kind = 12 // Enroll, echoed: the replica is retired
-	KindCompact  Kind = 13 // Index: the leader allows compaction of the log up to here
-	KindPosition Kind = 14 // Term, Index: host's query of the arbitrator's log position, and the response (R35)
-	KindUnready  Kind = 15 // Term: the target of a leader transfer cannot serve yet; the leader stays (R33)
-	KindSurvive  Kind = 16 // Survive: a stopped host asks the arbitrator for permission to run alone (R35)
-	KindSurvivor Kind = 17 // Survivor: response to KindSurvive
+	KindRaft             Kind = 1  // Raft: a Raft library message between two replicas
+	KindFeed             Kind = 2  // Feed: leader to arbitrator (R11)
+	KindAnswer           Kind = 3  // Answer: arbitrator to leader, at most one per feed (R12)
+	KindRefusal          Kind = 4  // Refusal: arbitrator to host, instead of a Raft response (R25)
+	KindHung             Kind = 5  // Term: the leader's disk hangs; the receiver should take over (R43)
+	KindGoodbye          Kind = 6  // the sender is shutting down; its groups may campaign at once (R32)
+	KindPing             Kind = 7  // liveness probe to the arbitrator (R19); with a Group, a health check of any voter (R48)
+	KindPong             Kind = 8  // response to KindPing
+	KindEnroll           Kind = 9  // Enroll: mnode leader to arbitrator (R25)
+	KindEnrolled         Kind = 10 // Enroll, echoed: the record is durable
+	KindRetire           Kind = 11 // Enroll: remove this replica permanently (R24)
+	KindRetired          Kind = 12 // Enroll, echoed: the replica is retired
+	KindCompact          Kind = 13 // Index: the leader allows compaction of the log up to here
+	KindPosition         Kind = 14 // Term, Index: host's query of the arbitrator's log position, and the response (R35)
+	KindUnready          Kind = 15 // Term: the target of a leader transfer cannot serve yet; the leader stays (R33)
+	KindRecoveryRequest  Kind = 16 // RecoveryRequest: a stopped host asks the arbitrator for permission to run alone (R35)
+	KindRecoveryResponse Kind = 17 // RecoveryResponse: response to KindRecoveryRequest
 )
 
 // A Message is sent from one member of a group to another. From and To are replica IDs in that
@@ -71,8 +71,8 @@ type Message struct {
 	Index   id.Index // KindCompact, KindPosition
 	Ping    Ping     // KindPing; echoed in KindPong
 
-	Survive  *Survive  // KindSurvive
-	Survivor *Survivor // KindSurvivor
+	RecoveryRequest  *RecoveryRequest  // KindRecoveryRequest
+	RecoveryResponse *RecoveryResponse // KindRecoveryResponse
 }
 
 // Ping is the payload of a host's liveness probe to the arbitrator.
@@ -204,25 +204,25 @@ type Enroll struct {
 	Witness id.UUID // the directory that is to vote
 }
 
-// Survive asks the arbitrator whether the sender may continue as the only host of its cluster
+// RecoveryRequest asks the arbitrator whether the sender may continue as the only host of its cluster
 // (R35).
-type Survive struct {
+type RecoveryRequest struct {
 	Witness id.UUID // the arbitrator's directory
 	Dnode   id.Host // the sender's dnode ID; informational only
 	At      uint64  // the sender's clock, in Unix seconds; informational only
 	// OthersLost is an operator's assertion that any host that continued without the sender is lost.
 	OthersLost bool
-	Seats      []Seat // the seats of Witness, according to the sender's log
+	Replicas   []WitnessReplica // the replicas of Witness, according to the sender's log
 }
 
-// A Seat is an arbitrator's voting replica in one group.
-type Seat struct {
+// A WitnessReplica is an arbitrator's voting replica in one group.
+type WitnessReplica struct {
 	Group   id.Group
 	Replica id.Replica
 }
 
-// Survivor is the arbitrator's response to Survive.
-type Survivor struct {
+// RecoveryResponse is the arbitrator's response to RecoveryRequest.
+type RecoveryResponse struct {
 	Permission Permission
 	Directory  id.UUID // the host that is alive or has continued alone
 	Dnode      id.Host // dnode ID of Directory
@@ -233,7 +233,7 @@ type Survivor struct {
 // wire format.
 type Permission uint8
 
-// The responses to Survive.
+// The responses to RecoveryRequest.
 const (
 	Permitted      Permission = 1 // the sender, and no other host, may continue alone
 	RetryLater     Permission = 2 // retry; the arbitrator is still checking for another host

@@ -25,9 +25,9 @@ var ErrSuperseded = errors.New("other hosts continued without this host")
 // arbitrator is an arbitrator whose permission the recovery needs.
 type arbitrator struct {
 	uuid  id.UUID
-	addr  string      // last known endpoint; may be empty
-	seats []peer.Seat // its replicas, according to this host's WAL
-	rank  int         // request order; 1 if it was found at another arbitrator's address
+	addr  string                // last known endpoint; may be empty
+	seats []peer.WitnessReplica // its replicas, according to this host's WAL
+	rank  int                   // request order; 1 if it was found at another arbitrator's address
 }
 
 // findArbitrators returns the arbitrators to ask for permission: those that vote in a local group,
@@ -79,11 +79,11 @@ func (h *StoppedHost) identifyArbitrator(ctx context.Context, addr string) id.UU
 }
 
 // seats returns an arbitrator's replicas in the groups that have been formed.
-func (h *StoppedHost) seats(witness id.UUID) (list []peer.Seat) {
+func (h *StoppedHost) seats(witness id.UUID) (list []peer.WitnessReplica) {
 	for _, g := range h.groups {
 		for _, m := range g.Members {
 			if g.Formed && m.Witness && m.UUID == witness {
-				list = append(list, peer.Seat{Group: g.Group, Replica: m.Replica})
+				list = append(list, peer.WitnessReplica{Group: g.Group, Replica: m.Replica})
 			}
 		}
 	}
@@ -119,8 +119,8 @@ func (h *StoppedHost) Fence(ctx context.Context, o Overrides) error {
 // askPermission polls one arbitrator until it grants or denies permission, or times out.
 func (h *StoppedHost) askPermission(ctx context.Context, a arbitrator, othersLost bool) error {
 	identity := h.record.Identity()
-	ask := peer.Message{Kind: peer.KindSurvive, Survive: &peer.Survive{
-		Witness: a.uuid, Dnode: identity.Dnode, At: uint64(time.Now().Unix()), OthersLost: othersLost, Seats: a.seats,
+	ask := peer.Message{Kind: peer.KindRecoveryRequest, RecoveryRequest: &peer.RecoveryRequest{
+		Witness: a.uuid, Dnode: identity.Dnode, At: uint64(time.Now().Unix()), OthersLost: othersLost, Replicas: a.seats,
 	}}
 	retry, timeout := time.NewTicker(retryInterval), time.NewTimer(arbitratorTimeout)
 	defer retry.Stop()
@@ -137,12 +137,12 @@ func (h *StoppedHost) askPermission(ctx context.Context, a arbitrator, othersLos
 			h.net.Send(a.uuid, peer.Beats, []peer.Message{m})
 		case f := <-h.frames:
 			h.responded[f.from] = true
-			i := slices.IndexFunc(f.messages, func(m peer.Message) bool { return m.Kind == peer.KindSurvivor })
+			i := slices.IndexFunc(f.messages, func(m peer.Message) bool { return m.Kind == peer.KindRecoveryResponse })
 			if i < 0 || f.from != a.uuid {
 				continue
 			}
 			switch err := h.permissionError(a, f.messages[i]); {
-			case f.messages[i].Survivor.Permission == peer.RetryLater:
+			case f.messages[i].RecoveryResponse.Permission == peer.RetryLater:
 				timeout.Reset(arbitratorTimeout)
 			case othersLost && errors.Is(err, ErrSuperseded): // a late response to an earlier request
 			default:
@@ -171,7 +171,7 @@ func (h *StoppedHost) linkError(u id.UUID) string {
 
 // permissionError converts an arbitrator's response to an error. It returns nil if permission is granted.
 func (h *StoppedHost) permissionError(a arbitrator, m peer.Message) error {
-	s := m.Survivor
+	s := m.RecoveryResponse
 	other := fmt.Sprintf("dnode %d", s.Dnode)
 	if s.Dnode == h.Dnode() {
 		other += fmt.Sprintf(" with a different data directory (%s)", s.Directory.Short())

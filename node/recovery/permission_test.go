@@ -38,17 +38,17 @@ func runNet(t *testing.T, n *peer.Net) (addr string) {
 
 // newArbitrator starts an arbitrator that sends reply to every permission request. If reply is nil,
 // it closes the connection, like a version that predates the request.
-func newArbitrator(t *testing.T, k peer.Key, reply *peer.Survivor) arbitrator {
+func newArbitrator(t *testing.T, k peer.Key, reply *peer.RecoveryResponse) arbitrator {
 	t.Helper()
 	var n *peer.Net
 	n = peer.NewNet(peer.Config{Key: k, Keys: keyring(testIdentity.VotesKeys()), OnFrame: func(from peer.Remote, _ peer.Class, msgs []peer.Message) {
 		answer := peer.Message{Kind: peer.KindPong}
-		if msgs[0].Kind == peer.KindSurvive {
+		if msgs[0].Kind == peer.KindRecoveryRequest {
 			if reply == nil {
 				n.Close(from)
 				return
 			}
-			answer = peer.Message{Kind: peer.KindSurvivor, Group: 5, Survivor: reply}
+			answer = peer.Message{Kind: peer.KindRecoveryResponse, Group: 5, RecoveryResponse: reply}
 		}
 		n.SendTo(from.Cluster, from.UUID, peer.Beats, []peer.Message{answer})
 	}}, peer.Identity{}, slog.New(slog.DiscardHandler))
@@ -78,7 +78,7 @@ func newTestRecovery(t *testing.T, list ...arbitrator) *StoppedHost {
 
 // Every arbitrator must give permission. ArbitratorLost applies only to those that do not respond.
 func TestFenceNeedsEveryArbitrator(t *testing.T) {
-	yes, w1, w2 := &peer.Survivor{Permission: peer.Permitted}, peer.Key{8: 1}, peer.Key{8: 2}
+	yes, w1, w2 := &peer.RecoveryResponse{Permission: peer.Permitted}, peer.Key{8: 1}, peer.Key{8: 2}
 	gone := arbitrator{uuid: w1.UUID(), addr: "127.0.0.1:1"}
 	for name, c := range map[string]struct {
 		list     []arbitrator
@@ -87,13 +87,13 @@ func TestFenceNeedsEveryArbitrator(t *testing.T) {
 		wantText string // part of its text; if both are empty, permission is expected
 	}{
 		"both agree":                     {list: []arbitrator{newArbitrator(t, w1, yes), newArbitrator(t, w2, yes)}},
-		"the second one refuses":         {[]arbitrator{newArbitrator(t, w1, yes), newArbitrator(t, w2, &peer.Survivor{Permission: peer.OtherContinued, Dnode: 2})}, true, ErrSuperseded, "dnode 2 to continue alone"},
-		"one is lost, one refuses":       {[]arbitrator{gone, newArbitrator(t, w2, &peer.Survivor{Permission: peer.OtherAlive, Dnode: 2})}, true, nil, "dnode 2 is connected"},
+		"the second one refuses":         {[]arbitrator{newArbitrator(t, w1, yes), newArbitrator(t, w2, &peer.RecoveryResponse{Permission: peer.OtherContinued, Dnode: 2})}, true, ErrSuperseded, "dnode 2 to continue alone"},
+		"one is lost, one refuses":       {[]arbitrator{gone, newArbitrator(t, w2, &peer.RecoveryResponse{Permission: peer.OtherAlive, Dnode: 2})}, true, nil, "dnode 2 is connected"},
 		"one is lost, one agrees":        {list: []arbitrator{gone, newArbitrator(t, w2, yes)}, lost: true},
 		"one does not answer":            {[]arbitrator{gone, newArbitrator(t, w2, yes)}, false, ErrNoArbitrator, ""},
-		"a group has other members":      {[]arbitrator{newArbitrator(t, w1, &peer.Survivor{Permission: peer.LeftBehind})}, true, ErrSuperseded, "group 5"},
+		"a group has other members":      {[]arbitrator{newArbitrator(t, w1, &peer.RecoveryResponse{Permission: peer.LeftBehind})}, true, ErrSuperseded, "group 5"},
 		"one predates the request":       {[]arbitrator{newArbitrator(t, w1, nil)}, true, nil, "upgrade it"},
-		"one is newer than this program": {[]arbitrator{newArbitrator(t, w1, &peer.Survivor{Permission: 99})}, true, nil, "99"},
+		"one is newer than this program": {[]arbitrator{newArbitrator(t, w1, &peer.RecoveryResponse{Permission: 99})}, true, nil, "99"},
 		"no arbitrator":                  {},
 	} {
 		r := newTestRecovery(t, c.list...)

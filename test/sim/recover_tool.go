@@ -21,8 +21,8 @@ type recoverTool struct {
 func (cl *cluster) recover(h *host, a *witness, g *group) *recoverTool {
 	t := &recoverTool{host: h}
 	a.tools[h.uuid] = t
-	ask := []peer.Message{{Kind: peer.KindSurvive, Survive: &peer.Survive{
-		Witness: a.uuid, Dnode: h.number, Seats: []peer.Seat{{Group: g.id, Replica: g.witnessID()}},
+	ask := []peer.Message{{Kind: peer.KindRecoveryRequest, RecoveryRequest: &peer.RecoveryRequest{
+		Witness: a.uuid, Dnode: h.number, Replicas: []peer.WitnessReplica{{Group: g.id, Replica: g.witnessID()}},
 	}}}
 	var again func()
 	again = func() {
@@ -45,7 +45,7 @@ func (a *witness) end(t *recoverTool, answer peer.Permission) {
 }
 
 // answered passes an answer to the tool that is running for a directory, if any.
-func (a *witness) answered(to id.UUID, s peer.Survivor) {
+func (a *witness) answered(to id.UUID, s peer.RecoveryResponse) {
 	a.cluster.tracef("%s answers %d to tnode recover for %s", a.name, s.Permission, to.Short())
 	if t := a.tools[to]; t != nil && s.Permission != peer.RetryLater {
 		a.end(t, s.Permission)

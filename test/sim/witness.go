@@ -361,7 +361,7 @@ func (all records) holds(g id.Group, r id.Replica, i id.Index, term id.Term) boo
 func (a *witness) send(e arbitrator.Send) {
 	to := a.cluster.net.locate(&a.box, e.To)
 	for i := range e.Messages {
-		if s := e.Messages[i].Survivor; s != nil {
+		if s := e.Messages[i].RecoveryResponse; s != nil {
 			a.answered(e.To, *s)
 		}
 		a.checkSent(&e.Messages[i])
