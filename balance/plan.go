@@ -29,6 +29,7 @@ const MinHosts = 3
 func Plan(c Cluster) []Move {
 	p := newPlanner(c)
 	p.planAll(p.moveLeader)
+	// Move single replicas until none is useful. Then try one exchange, which may allow further moves.
 	for again := true; again; again = p.planOne(p.exchange, moveLoads.useful) {
 		p.planAll(p.moveReplica)
 	}
@@ -67,6 +68,9 @@ type moveLoads struct {
 const moveCostFraction = 0.1
 
 // useful is the criterion of Plan: the target ends well below the source's previous load.
+//
+// For example, moving a load of 0.3 to a host at 0.7 is useful if the source has at least
+// 0.7 + 0.3 + 0.03 (the cost) + 0.1 (the margin) = 1.13.
 func (m moveLoads) useful() bool {
 	return !less(m.from, m.to+m.added+moveCostFraction*m.removed+loadMargin)
 }
@@ -83,6 +87,8 @@ const loadFluctuation = 1.2 / 0.8
 
 // robust is the criterion of Due: the move would be useful even if loadFluctuation had inflated
 // the difference between the hosts. No move is therefore robust after a plan has been executed.
+//
+// For the move in the example of useful, the source needs 0.3 + 1.5 * (0.7 + 0.03 + 0.1) = 1.545.
 func (m moveLoads) robust() bool {
 	// This is the inequality of useful, with m.removed subtracted from both sides and the target's
 	// side scaled up. extra can be negative if the target has the larger disk; it is then not scaled.
@@ -132,6 +138,7 @@ func newPlanner(c Cluster) *planner {
 		g := &group{Group: &c.Groups[i], pinned: slices.Clip(c.Groups[i].Pinned)}
 		g.hosts, g.order = p.lookup(g.Hosts), p.weight(g.Group, p.hosts[0])
 		if g.ID != id.Mnode {
+			// Both shares are multiplied by the number of hosts, so that each is at most 1 on an average host.
 			g.leaderLoad = n/float64(len(c.Groups)) + n*float64(g.WrittenPerSecond)/written
 			p.fairLeaderLoad += g.leaderLoad / n
 		}
@@ -197,6 +204,9 @@ func (g *group) setLeader(h *host) {
 
 // exchange relieves a host with a few large replicas, each of which would overload any other host.
 // It moves the replica of g anyway and moves smaller replicas back in return.
+//
+// For example, A holds two replicas of weight 0.7, and B three of weight 0.2. Moving one from A would
+// only turn the loads 1.4 and 0.6 into 0.7 and 1.3. Moving a small one back gives 0.9 and 1.1.
 func (p *planner) exchange(g *group, accept func(moveLoads) bool) bool {
 	for _, source := range g.hosts {
 		// An exchange pays only if the source is well above its fair share and the replica is large.
@@ -228,8 +238,9 @@ func (p *planner) exchangeSet(g *group, source, target *host, accept func(moveLo
 		return nil
 	}
 	loads := p.route(g, source, target).moveLoads
-	load, bytes := moveCostFraction*loads.removed, uint64(0) // totals moving to source
+	load, bytes := moveCostFraction*loads.removed, uint64(0) // totals moving to source; the cost of the move counts as load
 	for _, small := range p.groups {
+		// Skip a replica that would give the source back almost as much load as it loses with g.
 		more := p.weight(small.Group, source)
 		if !small.canMove(target, source) || !accept(loadGap(loads.removed, load+more)) || !source.HasSpace(bytes+small.Bytes) {
 			continue
@@ -262,8 +273,8 @@ func (p *planner) route(g *group, source, target *host) route {
 	}
 }
 
-// better reports whether r is preferable to than: by M1 first, then by the busiest source, then by
-// the least loaded target.
+// better reports whether r is preferable to than, which may be zero. It prefers the larger reduction in
+// crowding, then the busier source, then the less loaded target.
 func (r *route) better(than *route) bool {
 	switch {
 	case than.source == nil:

@@ -11,6 +11,9 @@ import (
 
 // An Offset is the offset of a wall clock: its time since the Unix epoch minus this process's
 // monotonic clock. It is constant unless the wall clock jumps.
+//
+// For example, if a wall clock is set one hour ahead, its Offset grows by one hour. Offsets that were
+// measured at different moments can therefore be compared directly.
 type Offset = time.Duration
 
 const (
@@ -41,13 +44,19 @@ func Confirmed(own Offset, others []Reading) bool {
 // A Median tracks the median Offset of a cluster's clocks. A single other clock does not override
 // the local one, unless it shows that the local one has jumped. The zero value has no samples.
 type Median struct {
-	known         bool
-	offset        Offset
+	known         bool          // Step has been called
+	offset        Offset        // the median as of the last Step
 	distrustedFor time.Duration // how long an unconfirmed jump ahead has been ignored
 }
 
 // Step returns m updated with the readings of all reachable clocks. elapsed is the time since the
 // previous Step.
+//
+// own is the offset of the local clock. The new median depends on the number of other clocks:
+//
+//	none  own; but after a jump ahead, the previous median is kept for distrustJumpFor
+//	one   own; but the other clock if only that one agrees with the previous median
+//	more  the median of all clocks
 func (m Median) Step(own Offset, others []Reading, elapsed time.Duration) Median {
 	// The local clock has jumped ahead, and no other clock can confirm it.
 	if len(others) == 0 && m.known && own > m.offset+tolerance && m.distrustedFor < distrustJumpFor {
@@ -109,9 +118,15 @@ func Trusting(offset Offset) Guard { return Guard{known: true, trusted: offset} 
 // Trusted returns the trusted offset. It is valid after the first Step.
 func (g Guard) Trusted() Offset { return g.trusted }
 
-// Step returns the Guard after it has seen the current offset and the readings
-// of other clocks. An unconfirmed offset in the past does not lower the trusted
-// one, so the later correction of that clock is no jump.
+// Step returns the Guard after it has seen the current offset and the readings of other clocks. It
+// trusts the current offset in three cases:
+//
+//   - It is the first offset.
+//   - Another clock is within confirmWithin of it.
+//   - It is ahead of the trusted offset by at most MaxJump.
+//
+// An unconfirmed step back is not trusted. If a clock is set back by a day and later corrected, the
+// correction therefore does not count as a jump.
 func (g Guard) Step(now Offset, others []Reading) Guard {
 	confirms := func(r Reading) bool { return (r.nearest(now) - now).Abs() <= confirmWithin }
 	if !g.known || slices.ContainsFunc(others, confirms) || now > g.trusted && g.Excess(now) == 0 {

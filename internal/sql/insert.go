@@ -6,6 +6,16 @@ import (
 	"strings"
 )
 
+// This file parses INSERT directly into columns, without a syntax tree. For each table, Next parses
+// the header and Read parses the value groups, one for each row:
+//
+//	INSERT INTO t1 USING st TAGS (1) VALUES (NOW, 1.5) (NOW + 1s, 2.5) t2 ...
+//	            └──────── header ─────────┘ └───── value groups ─────┘
+//
+// Both have a fast path that reads the bytes of the statement, p.src, without making tokens, so p.tok
+// is stale meanwhile. Setting p.pos and calling p.advance returns to the ordinary parser. A fast path
+// leaves all unusual or invalid text to that parser. An Insert is not safe for concurrent use.
+
 // Insert is an INSERT statement that is parsed incrementally, one table at a time:
 //
 //	for insert.Next() {
@@ -340,6 +350,7 @@ func (s *Insert) parseHeader() {
 	if p.err != nil {
 		return
 	}
+	// Find where the table name starts and ends, to save the text around it in s.header.
 	rest := p.last
 	name := rest - len(s.target.Table.Name)
 	if p.src[rest-1] == '`' {
@@ -369,6 +380,7 @@ func (s *Insert) reuseHeader() bool {
 	if p.pos = p.tok.pos; p.skipText(s.header.before) {
 		p.advance()
 		s.target.Table.Name = p.peekIdent(maxTableName)
+		// The last test rejects a longer word that only begins with VALUES.
 		if s.reuseUsing() && p.skipText(s.header.toValues) && p.skipWord(p.pos) == p.pos {
 			return true
 		}

@@ -88,6 +88,9 @@ func date(year int, month time.Month, day, hour, minute, second, nanos int, zone
 // reading, the result is the instant of the change; if they show it twice, it is the
 // first of the two.
 func FirstInstant(wall time.Time, zone *time.Location) time.Time {
+	// Try the UTC offset of the day before. If the offset has changed by then, use the new one. For
+	// example, if clocks go from 00:00 to 01:00, then 00:30 by the new offset precedes the change, so
+	// that reading was skipped.
 	_, before := wall.Add(-24 * time.Hour).In(zone).Zone()
 	t := wall.Add(-time.Duration(before) * time.Second).In(zone)
 	_, after := t.Zone()
@@ -327,6 +330,8 @@ func parseDuration(s string) (Duration, bool) {
 		months, _ := d.Months()
 		return d, fraction == "" && d.N <= 12*292 && months <= 12*292 // an int64 holds 292 years of nanoseconds
 	}
+	// d.N holds the digits without the decimal point. For 1.5h it is 15 and the divisor is 10. The
+	// result is not a whole number of hours, so it becomes 90m.
 	divisor := int64(1)
 	for range fraction {
 		if divisor *= 10; divisor > 1e9 {

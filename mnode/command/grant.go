@@ -9,10 +9,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file holds GRANT and REVOKE, and saves and restores the grants of a dropped database or
-// table that UNDROP can still restore. User.Grants stays sorted and has at most one Grant per
-// database and table. Removing a privilege records a GrantTombstone, so that replication from
-// another cluster (a pipe) does not import it again.
+// This file holds GRANT and REVOKE, and the effect of DROP, UNDROP and PURGE on grants. The commands
+// keep three lists in the View:
+//
+//   - User.Grants holds the grants in force. It is sorted, with one Grant per scope. A scope is all
+//     databases (*.*), one database (db.*), or one table or super table (db.t).
+//   - View.SavedGrants holds the grants on dropped objects that are still in the trash. They allow
+//     nothing, so a new table with the same name does not inherit them.
+//   - View.GrantTombstones records removed privileges, so that replication from another cluster
+//     does not import them again.
+//
+// For example, DROP TABLE db.t moves a grant on db.t to SavedGrants and adds a tombstone
+// (ForgetTables). UNDROP moves the grant back, and PURGE deletes it (both ReleaseGrants).
 
 // maxGrants limits the total number of grants, because they are sent to every host on every change.
 const maxGrants = 16384
@@ -20,6 +28,7 @@ const maxGrants = 16384
 // GrantRights adds privileges to an account.
 type GrantRights struct {
 	User string
+	// Grant gives the privileges and the scope: Database, Table, and Of, the super table of Table.
 	meta.Grant
 }
 
@@ -59,11 +68,15 @@ func countGrants(v *meta.View) int {
 // RevokeRights removes privileges from an account.
 type RevokeRights struct {
 	User string
+	// Grant gives the privileges and the scope: Database, Table, and Of, the super table of Table.
 	meta.Grant
 }
 
 // apply removes the privileges from all grants in the scope. It fails if the account would keep one
 // through a wider grant, so a successful REVOKE always takes effect.
+//
+// For example, REVOKE READ ON db.* also removes READ on db.t. REVOKE READ ON db.t fails if the
+// account has READ on db.*.
 func (c RevokeRights) apply(v *meta.View, now time.Time) meta.Result {
 	u := mutableUser(v, c.User)
 	switch {
@@ -82,6 +95,7 @@ func (c RevokeRights) apply(v *meta.View, now time.Time) meta.Result {
 	for i := range u.Grants {
 		if g := &u.Grants[i]; g.Within(from) {
 			rest := g.Without(c.Privileges())
+			// Allows includes implied privileges: REPLICATE implies READ and WRITE.
 			if lost := g.Allows() &^ rest.Allows(); lost != 0 {
 				addGrantTombstone(v, *u, g.With(lost), now)
 			}
@@ -110,9 +124,11 @@ func (c ForgetTables) apply(v *meta.View, now time.Time) meta.Result {
 	return meta.Result{}
 }
 
-// removeGrants removes the grants in db that match selects, and saves them if the drop has a grace
-// period. It also discards saved grants whose grace period has ended, and the oldest ones
-// beyond maxGrants: the mnode does not see every purge of a table.
+// removeGrants removes from every account the grants that match selects, because db (if withDatabase
+// is set) or some of its tables are being dropped. It saves them for UNDROP, unless grace is zero.
+//
+// The mnode does not see every purge of a table, so removeGrants also cleans up View.SavedGrants. It
+// discards the grants whose grace period ended before this drop, and the oldest beyond maxGrants.
 func removeGrants(v *meta.View, db meta.Database, grace meta.Grace, withDatabase bool, now time.Time, match func(meta.Grant) bool) {
 	saved := slices.DeleteFunc(v.SavedGrants, func(s meta.SavedGrant) bool { return s.Until < grace.Dropped })
 	for i, u := range v.Users {
@@ -130,8 +146,9 @@ func removeGrants(v *meta.View, db meta.Database, grace meta.Grace, withDatabase
 	v.SavedGrants = saved[max(0, len(saved)-maxGrants):]
 }
 
-// restoreDatabaseGrants restores the grants that ended with t, which is live again under the
-// name as. The grants of the tables in its own trash stay saved, under that name.
+// restoreDatabaseGrants handles the saved grants of t after UNDROP DATABASE, which may have renamed it.
+// Those that DROP DATABASE saved take effect again. Those that an earlier DROP TABLE saved only get
+// the new database name, because their table is still in the trash.
 func restoreDatabaseGrants(v *meta.View, t meta.Trashed, as string, now time.Time) {
 	var rest []meta.SavedGrant
 	for _, s := range v.SavedGrants {
@@ -157,6 +174,11 @@ type ReleaseGrants struct {
 	Except   []string `json:",omitempty"` // tables that were not restored; their grants stay saved
 }
 
+// apply handles each grant that was saved at the drop, according to the statement:
+//
+//	UNDROP TABLE t       grant it on t, and delete the saved grant
+//	UNDROP TABLE t AS u  grant it on u, and keep the saved grant, because t stays in the trash
+//	PURGE TABLE t        delete the saved grant
 func (c ReleaseGrants) apply(v *meta.View, now time.Time) meta.Result {
 	db, _ := v.Database(c.Database)
 	v.SavedGrants = slices.DeleteFunc(v.SavedGrants, func(s meta.SavedGrant) bool {
@@ -185,14 +207,19 @@ func revokeSaved(v *meta.View, c RevokeRights) {
 // maxGrantTombstones bounds View.GrantTombstones.
 const maxGrantTombstones = 4096
 
-// addGrantTombstone records a tombstone for grant g of u, or for u itself if g is zero.
+// addGrantTombstone records that u has lost grant g, or that u was dropped if g is zero. It replaces
+// the tombstone for the same grant, or all tombstones of a dropped user.
+//
+// A tombstone applies only to accounts created at or before its time. Its time is therefore at least
+// u.Created, which may come from another cluster whose clock is ahead.
 func addGrantTombstone(v *meta.View, u meta.User, g meta.Grant, now time.Time) {
 	list := slices.DeleteFunc(v.GrantTombstones, func(t meta.GrantTombstone) bool { return t.User == u.Name && (t.Grant == g || g == meta.Grant{}) })
-	// If the list is full, merge the two oldest tombstones into one that applies to all users.
+	// Discarding a tombstone could let a revoked privilege return. A full list instead merges its two
+	// oldest into one without a user, which blocks imports for all accounts created up to then.
 	if len(list) >= maxGrantTombstones {
 		list = slices.Replace(list, 0, 2, meta.GrantTombstone{At: later(list[0].At, list[1].At)})
 	}
-	list = append(list, meta.GrantTombstone{User: u.Name, Grant: g, At: later(now, u.Created)}) // u.Created may come from another cluster's clock
+	list = append(list, meta.GrantTombstone{User: u.Name, Grant: g, At: later(now, u.Created)})
 	v.GrantTombstones = list
 }
 

@@ -20,7 +20,7 @@ import (
 type Recover struct {
 	Survivor id.Host
 	Replicas []Renumbered // the survivor's replicas, by group
-	History  meta.History `json:",omitzero"` // the new history
+	History  meta.History `json:",omitzero"` // the number of this recovery, and the origin ID of later writes
 }
 
 // Renumbered gives a surviving replica a new ID, so that abandoned peers, which use the old ID,
@@ -31,6 +31,13 @@ type Renumbered struct {
 	To    id.Replica
 }
 
+// apply checks the command, and then takes these steps:
+//
+//  1. In each listed group, the survivor's replica gets its new ID and becomes the only voter. The
+//     other data members are deleted, and the arbitrator's member (the witness) is marked as leaving.
+//  2. Splits that have not switched to their new vgroups are cancelled, as are a drain and a pending
+//     drop of the survivor.
+//  3. The vgroups of each database are made to agree on their super tables (alignDatabases).
 func (c Recover) apply(v *meta.View, now time.Time) meta.Result {
 	if d, ok := v.Dnode(c.Survivor); !ok || d.Dropped {
 		return Reject(meta.CodeNoDnode, "Dnode does not exist: %d", c.Survivor)
@@ -73,12 +80,16 @@ func (c Recover) apply(v *meta.View, now time.Time) meta.Result {
 // numbers that it has already applied, and may be ahead of the metadata by a whole outage.
 const definitionNumberGap = 1 << 32
 
-// alignDatabases adds an Align definition to every database of which several vgroups
-// survive, also in the trash. Each vgroup's log may end at another definition.
+// alignDatabases makes the surviving vgroups of each database agree on their super tables. A super
+// table statement (a definition) is applied by each vgroup separately, and each log may have lost a
+// different tail. For example, vgroup 2 may have applied an ADD COLUMN that vgroup 3 has lost.
 //
-// The alignment replaces the unfinished statements that change a super table. If any
-// vgroup has applied one, the others adopt its effect; otherwise it is lost. It
-// must not run afterwards, since the adopted state may already hold later statements.
+// Every database with several surviving vgroups, even in the trash, therefore gets an Align
+// definition, which copies the newest state of each super table to all of them.
+//
+// Unfinished statements that change a super table are removed, because the newest state may already
+// include later statements. If any vgroup has applied one, the others get its effect from the copy.
+// Otherwise it is lost. An Align from an earlier recovery is removed too. DELETE and KEEP remain.
 func (c Recover) alignDatabases(v *meta.View, now time.Time) {
 	align := func(list []meta.Definition, db meta.Database, piped bool) []meta.Definition {
 		groups := slices.DeleteFunc(slices.Clone(db.Groups), func(g id.Group) bool {
@@ -95,7 +106,7 @@ func (c Recover) alignDatabases(v *meta.View, now time.Time) {
 		return append(list, meta.Definition{Number: v.LastDefinition, Database: db.Name, Created: now, Date: meta.Date{HLCTime: hlc.At(now), Piped: piped}, Align: groups})
 	}
 	for _, d := range v.Definitions {
-		if d.Drop { // as in EndDefinition, which may never come
+		if d.Drop { // remove the table's grants now, because align may discard the statement
 			ForgetTables{Database: d.Database, Tables: []string{d.Table}}.apply(v, now)
 		}
 	}

@@ -100,8 +100,15 @@ const maxGrantsPerImport = 256
 
 // MissingUser returns a user offered by another cluster, reduced to the grants that this cluster
 // should import. It returns false if there is nothing to import.
+//
+// It never imports a super user, a pipe's own account, or an account that was dropped here. From each
+// offered grant it removes the privileges that the local account already has, and those that were
+// revoked here on an overlapping scope and not granted again. It omits grants on databases that are
+// missing here or have REPLICATE 0.
+//
+// For example, if WRITE on db.t was revoked here, an offer of READ and WRITE on db.* imports only READ.
 func (v *View) MissingUser(offered User) (User, bool) {
-	var revoked []Grant
+	var revoked []Grant // a zero Grant means that the whole account was dropped
 	for _, t := range v.GrantTombstones {
 		if (t.User == "" || t.User == offered.Name) && !offered.Created.After(t.At) {
 			revoked = append(revoked, t.Grant)

@@ -89,9 +89,16 @@ func (b *BalanceFacts) inMovePause(now time.Time) bool {
 	return now.Sub(b.movedAt) < b.Interval/movePauseDivisor
 }
 
-// UpdateBalance updates f.Balance. It calls balance.Due at most once per status interval.
-// An imbalance is timed only while all hosts are available and no round is running. The time starts
-// over when a replica move becomes due instead of a cheaper leader transfer.
+// UpdateBalance records in f.Balance when a move was last in progress, and since when the load has been
+// uneven. planner.nextRound starts a round once that has lasted long enough. Since changes as follows:
+//
+//	fewer than three hosts, one is unavailable, or a round is running  cleared
+//	balance.Due finds no move                                          cleared
+//	it finds a move, and Since is zero                                 set to now
+//	it finds a replica move after a leader transfer                    set to now
+//
+// The last rule makes an expensive copy wait for the full delay. balance.Due is called at most once per
+// status interval.
 func (f *Facts) UpdateBalance(now time.Time, v *meta.View) {
 	b := &f.Balance
 	if v.AnyGroupMoving() || f.evacuating(now, v) {
@@ -104,6 +111,7 @@ func (f *Facts) UpdateBalance(now time.Time, v *meta.View) {
 	if now.Sub(b.checkedAt) < f.Interval {
 		return
 	}
+	// Evaluate an automatic round that would start now. Any Reason marks a round as automatic.
 	move, due := balance.Due(f.balanceInput(now, v, meta.Round{Since: now, Reason: "it is due"}))
 	if !due {
 		b.Since = time.Time{}
@@ -124,8 +132,16 @@ func (f *Facts) evacuating(now time.Time, v *meta.View) bool {
 	})
 }
 
-// balanceInput returns the input to package balance for round r, including the leaders and the
-// pins that keep replicas and leaders in place.
+// balanceInput returns the input to package balance for round r. A moving group appears on its target
+// hosts. Some leaders and replicas are pinned, which means that they must not move to even out the load.
+//
+// A leader is pinned if its group is outside the round's scope, or if a recent request to transfer it
+// has had no effect. A replica is pinned in these cases:
+//
+//   - It is the target of a move and does not exist yet.
+//   - Its database is in the trash.
+//   - It was added during this round. This makes every round end.
+//   - It was added within the cooldown, and the round is automatic.
 func (f *Facts) balanceInput(now time.Time, v *meta.View, r meta.Round) balance.Cluster {
 	c := f.balanceCluster(v)
 	for i := range c.Groups {
@@ -134,13 +150,11 @@ func (f *Facts) balanceInput(now time.Time, v *meta.View, r meta.Round) balance.
 		report, leader, _ := f.leader(now, v, g)
 		out.Leader, out.LeaderPinned = leader.ID, !r.Includes(g) || f.Balance.inCooldown(now, f.Balance.transferRequestedAt(report))
 		if g.IsMoving() && !slices.Contains(out.Hosts, out.Leader) {
-			out.Leader = out.Hosts[0]
+			out.Leader = out.Hosts[0] // the leader is moving away: assume that this host takes over
 		}
 		for _, n := range out.Hosts {
 			m, there := g.MemberOnDnode(n)
 			added := int(m.Replica) > len(g.Founders) // the initial members have the lowest IDs
-			// Pin a replica that is still to be added, is in the trash, or was added during this
-			// round. An automatic round, which has a Reason, also pins recently added replicas.
 			if !there || v.InTrash(g.ID) || added && (!m.Created.Before(r.Since) || r.Reason != "" && f.Balance.inCooldown(now, m.Created)) {
 				out.Pinned = append(out.Pinned, n)
 			}

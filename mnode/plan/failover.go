@@ -14,8 +14,14 @@ import (
 // into one record. The history is for operators; elections belong to package consensus.
 
 // recordFailovers merges the leader changes reported by hosts and proposes new or changed records.
+//
+// The cause often becomes known late. For example, B takes over from A and can report only that A fell
+// silent (CauseSilent). When A is back, it reports that it was paused, and the cause becomes
+// CauseFrozen. If A instead returns with a higher start count (Boot) and no explanation, its process
+// must have died, and the cause becomes CauseKilled.
 func (p *planner) recordFailovers() {
 	list := slices.Clone(p.view.Failovers)
+	// Add the reports of the new leaders.
 	for _, d := range p.view.Dnodes {
 		r, ok := p.facts.Fresh(p.now, d.ID)
 		if !ok {
@@ -25,6 +31,7 @@ func (p *planner) recordFailovers() {
 			list = p.mergeFailover(list, d, f)
 		}
 	}
+	// Complete each record with the report of its former leader.
 	for i, f := range list {
 		r, ok := p.facts.Fresh(p.now, f.From)
 		if !ok {
@@ -74,8 +81,8 @@ func withNewLeaderReport(f meta.Failover, c consensus.Failover) meta.Failover {
 	return f
 }
 
-// withOldLeaderReport returns f updated with the former leader's report. That report explains a
-// silence and rules out a crash. A cause that was announced before the change is kept.
+// withOldLeaderReport returns f updated with the former leader's report. Its cause replaces one that was
+// only a guess (silent, killed or unknown). A definite cause, such as a requested transfer, is kept.
 func withOldLeaderReport(f meta.Failover, d consensus.Deposition) meta.Failover {
 	f.OldLeaderReported = true
 	if f.From == f.To {
@@ -89,7 +96,8 @@ func withOldLeaderReport(f meta.Failover, d consensus.Deposition) meta.Failover 
 	return f
 }
 
-// matchesDeposition reports whether d, reported by the host from, describes this failover.
+// matchesDeposition reports whether d, in which the host from reports lost leadership, describes f. That
+// is the case if from is the former leader, and both name the same ended term of some group.
 func matchesDeposition(f meta.Failover, from id.Host, d consensus.Deposition) bool {
 	return f.From == from && slices.ContainsFunc(d.Ended, func(l consensus.Leadership) bool { return slices.Contains(f.Ended, l) })
 }

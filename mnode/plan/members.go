@@ -19,10 +19,19 @@ import (
 // The parameter report is the status from the group's leader, and target is the wanted number of
 // data replicas. voters.go chooses the voters.
 
-// reconcileMembers reconciles the voters of a formed group. They should be the data replicas in the
-// View, plus the witness if their number is even (R7 in docs/internals/quorum.md). All differences
-// are applied in one joint consensus change (R22). It waits until learners have caught up (R23),
-// the witness is enrolled (R39) and the leader is a member that stays (R21).
+// reconcileMembers plans the next step towards the wanted voters of a running group: the data replicas
+// in the View, plus the witness if their number is even (R7 in docs/internals/quorum.md). It stops at
+// the first of these steps that has work to do:
+//
+//  1. Record in the View the voters that Raft has applied.
+//  2. Cancel a join that is no longer wanted.
+//  3. Delete from the View a member that Raft has removed.
+//  4. Add a joining member to the View if a replica is missing.
+//  5. Choose the voters. This may first need a leader transfer (R21) or an enrolled witness (R39).
+//  6. Ask the leader to switch to those voters in one joint consensus change (R22).
+//
+// For example, replacing a replica takes step 4, step 5 until the new replica has caught up (R23),
+// and then steps 6, 1 and 3.
 func (p *planner) reconcileMembers(g meta.Group) {
 	report, host, led := p.facts.leader(p.now, p.view, g)
 	if !led {
@@ -130,11 +139,9 @@ func (p *planner) syncVoters(g meta.Group, report GroupReport) bool {
 	return true
 }
 
-// cancelJoin cancels a join that is no longer wanted, and reports whether it found one. That is
-// the case if the dnode is being dropped or has lost its directory again, the arbitrator was
-// replaced, the replica count was lowered, the move was cancelled, or the host is offline and
-// another is available. It first waits until no pending change can still promote the member (see
-// noChangeInFlight).
+// cancelJoin cancels a join that is no longer wanted, and reports whether it found one. It waits until
+// no pending change can still promote the member. It then removes the member from Raft, and in a later
+// plan from the View.
 func (p *planner) cancelJoin(g meta.Group, report GroupReport, leader meta.Dnode, target int) bool {
 	extra := len(p.staying(g)) - target
 	for i := len(g.Members) - 1; i >= 0; i-- { // the newest first
@@ -143,9 +150,11 @@ func (p *planner) cancelJoin(g meta.Group, report GroupReport, leader meta.Dnode
 		case !m.Joining:
 			continue
 		case m.Witness && m.UUID != p.view.Arbitrator.UUID, p.view.MustLeave(m):
+			// Cancel: the arbitrator was replaced, or the dnode is being dropped or has lost its data.
 		case m.Witness, g.Move.HasTarget(m):
-			continue
+			continue // removeUnneededWitness and moveFailure decide about these
 		case extra > 0, p.replaceable(g, m):
+			// Cancel: REPLICA was lowered, the move was cancelled, or the host stays offline.
 		default:
 			continue
 		}
@@ -195,7 +204,7 @@ func (p *planner) deleteLeavingMembers(g meta.Group) bool {
 	return false
 }
 
-// appliedRemoval reports whether the configuration applied by member at no longer contains removed.
+// appliedRemoval reports whether a remaining member has applied a Raft configuration without removed.
 func (p *planner) appliedRemoval(g meta.Group, at, removed meta.Member) bool {
 	r, ok := p.facts.Fresh(p.now, at.Dnode)
 	if !ok || r.UUID != at.UUID {
@@ -257,9 +266,9 @@ func (p *planner) enroll(g meta.Group, what string, e Enrollment) {
 	p.addAction(Enroll{Enrollment: e})
 }
 
-// ensureRetired reports whether witness m is permanently retired, and requests that if it is not. A wiped
-// arbitrator counts as retired because it has no records. So does an unreachable former arbitrator,
-// whose record is never used again.
+// ensureRetired asks the arbitrator to retire witness m, so that this replica ID can never vote again.
+// It returns true once the arbitrator has confirmed that, or if there is no arbitrator to ask: it never
+// responded, it was wiped, or it was replaced and is unreachable.
 func (p *planner) ensureRetired(g meta.Group, m meta.Member) bool {
 	e := Enrollment{g.ID, m.Replica, m.UUID}
 	reached := m.UUID == p.view.Arbitrator.UUID ||

@@ -33,6 +33,10 @@ func PlaceDatabase(c command.CreateDatabase, v *meta.View, f *Facts, hosts []id.
 // PlaceSplit chooses the hosts of the new vgroups of a split, as if the old vgroups were gone. It
 // fails if a host is not ready or lacks disk space or catalog memory. During a split, the database
 // occupies twice its disk space.
+//
+// New vgroup i gets its tables from old vgroup i modulo the old count, and is assumed to get an equal
+// share. In a split from 2 to 6 vgroups, old vgroup 0 with 9 GiB gives 3 GiB each to new vgroups 0, 2
+// and 4. A host that gets two of them needs 1.5 * 6 GiB of free space, plus splitReserve.
 func PlaceSplit(c command.SplitDatabase, v *meta.View, f *Facts, hosts []id.Host) ([][]id.Host, error) {
 	db, _ := v.Database(c.Name)
 	why := sealRisk(v, db)

@@ -25,8 +25,9 @@ func (p *planner) staying(g meta.Group) []meta.Member {
 	return slices.DeleteFunc(g.Data(), p.view.MustLeave)
 }
 
-// targetReplicas returns the number of data replicas that g should have now. The mnode group grows to
-// NumOfMnodes, limited by the available hosts.
+// targetReplicas returns the number of data replicas that g should have now. For a vgroup that is its
+// database's REPLICA. The mnode group grows to NumOfMnodes, limited by the available hosts, but does
+// not shrink if NumOfMnodes is lowered.
 func (p *planner) targetReplicas(g meta.Group) int {
 	if g.ID != id.Mnode {
 		return p.view.DesiredReplicas(g)
@@ -114,6 +115,15 @@ func (p *planner) addMissingReplica(g meta.Group, target int) bool {
 
 // chooseVoters returns the members that should vote in g now. If ready is false, some of them are not
 // prepared yet, and chooseVoters has planned the steps that prepare them.
+//
+// For example, a group has the target 2 and replicas on A and B. Its leader A is being dropped, and C
+// is joining. Successive plans return:
+//
+//	C is still copying data  A, B and the witness: A stays, to keep two data voters
+//	C has caught up          not ready: A is asked to transfer leadership to B
+//	B leads                  B, C and the witness
+//
+// The witness is the arbitrator's vote, which an even number of data voters needs.
 func (p *planner) chooseVoters(g meta.Group, report GroupReport, leader meta.Dnode, target int) (want []meta.Member, ready bool) {
 	keep, leave := p.partitionMembers(g, report, leader, target)
 	// Departing members stay until enough replacements have caught up (R23).
@@ -129,7 +139,7 @@ func (p *planner) chooseVoters(g meta.Group, report GroupReport, leader meta.Dno
 			p.addAction(Transfer{Group: g.ID, Leader: leader.UUID, To: to.Replica})
 			return nil, false
 		}
-		keep = append(keep, leave[i])
+		keep = append(keep, leave[i]) // no voter can take over yet
 	}
 	if len(keep)%2 == 1 || p.view.Arbitrator.EndPoint == "" {
 		return keep, len(keep) > 0
@@ -141,10 +151,15 @@ func (p *planner) chooseVoters(g meta.Group, report GroupReport, leader meta.Dno
 	return append(keep, w), ok
 }
 
-// partitionMembers divides the data members of g into those that should vote and the voters that
-// may leave. leave starts with the members whose dnode is being dropped or has lost its directory,
-// ordered leader first and then reachable ones. Surplus voters follow. A joining member is in
-// neither list until it has caught up.
+// partitionMembers divides the data members of g into those that should vote and those that may leave:
+//
+//	joining, caught up                                         keep
+//	joining, still behind or no longer wanted                  neither
+//	voter whose dnode is being dropped or has lost its data    leave
+//	other voter                                                keep, or leave if beyond the target
+//
+// If keep is too short, the caller fills it from the front of leave. The voters that must leave are
+// therefore sorted with the most useful first: the leader, then reachable members.
 func (p *planner) partitionMembers(g meta.Group, report GroupReport, leader meta.Dnode, target int) (keep, leave []meta.Member) {
 	var joined []meta.Member
 	for _, m := range g.Data() {
@@ -163,6 +178,7 @@ func (p *planner) partitionMembers(g meta.Group, report GroupReport, leader meta
 	slices.SortStableFunc(leave, func(a, b meta.Member) int {
 		return cmp.Or(-compareBool(a.UUID == leader.UUID, b.UUID == leader.UUID), -compareBool(p.reachable(a), p.reachable(b)))
 	})
+	// New members displace current voters, but at least one current voter stays.
 	if n := max(target-len(joined), 1); len(keep) > n {
 		var others []meta.Member
 		keep, others = p.trimVoters(g, keep, n, report, leader)
@@ -178,12 +194,14 @@ func (p *planner) trimVoters(g meta.Group, list []meta.Member, n int, report Gro
 		return cmp.Or(-compareBool(a.UUID == leader.UUID, b.UUID == leader.UUID), cmp.Compare(a.Replica, b.Replica))
 	})
 	among := candidates(meta.HostsOf(order))
-	// Each flaw is one bit of the rank, and Place prefers the lowest rank.
+	// Place prefers the lowest rank. A member gets 4 if it is not a move target, plus 2 if it is
+	// unreachable, plus 1 if it is not in sync.
 	for i, m := range order {
 		for _, flaw := range []bool{!g.Move.HasTarget(m), !p.reachable(m), !inSync(report, m)} { // most significant first
 			among[i].Rank = 2*among[i].Rank + compareBool(flaw, false)
 		}
 	}
+	// Take the group out of the layout, and place n replicas as if they were new.
 	group := p.facts.balanceGroup(p.view, g)
 	p.layout().Remove(group)
 	group.Hosts = nil
