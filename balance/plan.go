@@ -96,8 +96,8 @@ func (m moveLoads) robust() bool {
 	return loadFluctuation*(m.to+moveCostFraction*m.removed)+max(extra, loadFluctuation*extra) <= m.from-m.removed
 }
 
-// loads returns the change in the load of both hosts, relative to the fair share.
-func (m moveLoads) loads() (from, to Change) {
+// relativeChanges returns the change in the load of both hosts, relative to the fair share.
+func (m moveLoads) relativeChanges() (from, to Change) {
 	return Change{m.from / m.fair, (m.from - m.removed) / m.fair}, Change{m.to / m.fair, (m.to + m.added) / m.fair}
 }
 
@@ -130,7 +130,7 @@ func newPlanner(c Cluster) *planner {
 	if len(c.Hosts) < MinHosts {
 		return p
 	}
-	n, written := float64(len(c.Hosts)), float64(halfWeightWriteRate)
+	hostCount, written := float64(len(c.Hosts)), float64(halfWeightWriteRate)
 	for _, g := range c.Groups {
 		written += float64(g.WrittenPerSecond)
 	}
@@ -139,8 +139,8 @@ func newPlanner(c Cluster) *planner {
 		g.hosts, g.order = p.lookup(g.Hosts), p.weight(g.Group, p.hosts[0])
 		if g.ID != id.Mnode {
 			// Both shares are multiplied by the number of hosts, so that each is at most 1 on an average host.
-			g.leaderLoad = n/float64(len(c.Groups)) + n*float64(g.WrittenPerSecond)/written
-			p.fairLeaderLoad += g.leaderLoad / n
+			g.leaderLoad = hostCount/float64(len(c.Groups)) + hostCount*float64(g.WrittenPerSecond)/written
+			p.fairLeaderLoad += g.leaderLoad / hostCount
 		}
 		g.setLeader(p.byID[g.Leader])
 		p.groups = append(p.groups, g)
@@ -184,7 +184,7 @@ func (p *planner) moveLeader(g *group, accept func(moveLoads) bool) bool {
 		return false
 	}
 	m := Move{Kind: Leader, Reason: LeadsMore, Group: g.ID, From: g.leader.ID, To: to.ID}
-	m.FromLoad, m.ToLoad = loads.loads()
+	m.FromLoad, m.ToLoad = loads.relativeChanges()
 	p.moves = append(p.moves, m)
 	g.setLeader(to)
 	return true
@@ -218,9 +218,9 @@ func (p *planner) exchange(g *group, accept func(moveLoads) bool) bool {
 			if back == nil {
 				continue
 			}
-			p.addMove(g, p.route(g, source, target), imbalanceReason(source, target))
+			p.addMove(g, p.newReplicaMove(g, source, target), imbalanceReason(source, target))
 			for _, small := range back {
-				p.addMove(small, p.route(small, target, source), Exchange)
+				p.addMove(small, p.newReplicaMove(small, target, source), Exchange)
 			}
 			return true
 		}
@@ -237,15 +237,15 @@ func (p *planner) exchangeSet(g *group, source, target *host, accept func(moveLo
 	if !g.canMove(source, target) {
 		return nil
 	}
-	loads := p.route(g, source, target).moveLoads
-	load, bytes := moveCostFraction*loads.removed, uint64(0) // totals moving to source; the cost of the move counts as load
+	loads := p.newReplicaMove(g, source, target).moveLoads
+	backLoad, backBytes := moveCostFraction*loads.removed, uint64(0) // totals moving to source; the cost of the move counts as load
 	for _, small := range p.groups {
 		// Skip a replica that would give the source back almost as much load as it loses with g.
-		more := p.weight(small.Group, source)
-		if !small.canMove(target, source) || !accept(loadGap(loads.removed, load+more)) || !source.HasSpace(bytes+small.Bytes) {
+		weight := p.weight(small.Group, source)
+		if !small.canMove(target, source) || !accept(loadGap(loads.removed, backLoad+weight)) || !source.HasSpace(backBytes+small.Bytes) {
 			continue
 		}
-		back, load, bytes = append(back, small), load+more, bytes+small.Bytes
+		back, backLoad, backBytes = append(back, small), backLoad+weight, backBytes+small.Bytes
 		if loads.to -= p.weight(small.Group, target); accept(loads) {
 			return back
 		}
@@ -259,15 +259,15 @@ func (g *group) canMove(source, target *host) bool {
 		target.accepts(g.Group) && target.crowding(g.hosts, source) <= source.crowding(g.hosts, source)
 }
 
-// route is a candidate move of one replica.
-type route struct {
+// replicaMove is a candidate move of one replica.
+type replicaMove struct {
 	source, target *host
 	moveLoads
 	crowdingGain int // reduction in crowding
 }
 
-func (p *planner) route(g *group, source, target *host) route {
-	return route{
+func (p *planner) newReplicaMove(g *group, source, target *host) replicaMove {
+	return replicaMove{
 		source: source, target: target, crowdingGain: source.crowding(g.hosts, source) - target.crowding(g.hosts, source),
 		moveLoads: moveLoads{from: source.load(), to: target.load(), removed: p.weight(g.Group, source), added: p.weight(g.Group, target), fair: p.fairLoad},
 	}
@@ -275,7 +275,7 @@ func (p *planner) route(g *group, source, target *host) route {
 
 // better reports whether r is preferable to than, which may be zero. It prefers the larger reduction in
 // crowding, then the busier source, then the less loaded target.
-func (r *route) better(than *route) bool {
+func (r *replicaMove) better(than *replicaMove) bool {
 	switch {
 	case than.source == nil:
 		return true
@@ -289,14 +289,14 @@ func (r *route) better(than *route) bool {
 
 // moveReplica tries every pair of source and target for g, and plans the best justified move, if any.
 func (p *planner) moveReplica(g *group, accept func(moveLoads) bool) bool {
-	var best route
+	var best replicaMove
 	var why Reason
 	for _, target := range p.hosts {
 		if slices.Contains(g.hosts, target) || !target.accepts(g.Group) {
 			continue
 		}
 		for _, source := range g.hosts {
-			r := p.route(g, source, target)
+			r := p.newReplicaMove(g, source, target)
 			if reason, ok := p.reasonFor(g, &r, accept); ok && r.better(&best) {
 				best, why = r, reason
 			}
@@ -309,7 +309,7 @@ func (p *planner) moveReplica(g *group, accept func(moveLoads) bool) bool {
 }
 
 // reasonFor reports whether a replica of g should move along r, and why.
-func (p *planner) reasonFor(g *group, r *route, accept func(moveLoads) bool) (Reason, bool) {
+func (p *planner) reasonFor(g *group, r *replicaMove, accept func(moveLoads) bool) (Reason, bool) {
 	switch {
 	case r.crowdingGain < 0:
 		return 0, false
@@ -339,9 +339,9 @@ func imbalanceReason(source, target *host) Reason {
 }
 
 // addMove adds a move to the plan. If the leader moves, the oldest replica takes over (R21).
-func (p *planner) addMove(g *group, r route, why Reason) {
+func (p *planner) addMove(g *group, r replicaMove, why Reason) {
 	m := Move{Kind: Replica, Reason: why, Group: g.ID, From: r.source.ID, To: r.target.ID, Bytes: g.Bytes}
-	m.FromLoad, m.ToLoad = r.loads()
+	m.FromLoad, m.ToLoad = r.relativeChanges()
 	p.moves = append(p.moves, m)
 	p.remove(g.Group, r.source)
 	p.add(g.Group, r.target)

@@ -140,37 +140,37 @@ func (r *reader) parseGroups() {
 // the offset after the group, or a negative number on error.
 func (r *reader) parseGroup(s string, i int) int {
 	for k := range r.plan {
-		c := &r.plan[k]
+		dst := &r.plan[k]
 		for i < len(s) && s[i] == ' ' {
 			i++
 		}
-		switch c.storage {
+		switch dst.storage {
 		case StoreInts:
-			n, j := fastInt(s, i)
-			if j > i && j < len(s) && s[j] == c.delim && n >= c.min && n <= c.max {
-				*c.ints = append(*c.ints, n)
-				i = j + 1
+			n, stop := fastInt(s, i)
+			if stop > i && stop < len(s) && s[stop] == dst.delim && n >= dst.min && n <= dst.max {
+				*dst.ints = append(*dst.ints, n)
+				i = stop + 1
 				continue
 			}
 		case StoreFloats:
-			f, j := fastFloat(s, i)
-			if j > i && j < len(s) && s[j] == c.delim {
-				if c.isFloat32 {
+			f, stop := fastFloat(s, i)
+			if stop > i && stop < len(s) && s[stop] == dst.delim {
+				if dst.isFloat32 {
 					f = float64(float32(f))
 				}
-				c.values.Floats = append(c.values.Floats, f)
-				i = j + 1
+				dst.values.Floats = append(dst.values.Floats, f)
+				i = stop + 1
 				continue
 			}
 		case StoreBytes:
-			j := plainString(s, i)
-			if j < len(s) && s[j] == c.delim && j-i-2 <= c.limit { // the length without the two quotes
-				c.values.AppendText(s[i+1 : j-1])
-				i = j + 1
+			stop := plainString(s, i)
+			if stop < len(s) && s[stop] == dst.delim && stop-i-2 <= dst.limit { // the length without the two quotes
+				dst.values.AppendText(s[i+1 : stop-1])
+				i = stop + 1
 				continue
 			}
 		}
-		if i = r.parseValue(c, i); i < 0 {
+		if i = r.parseValue(dst, i); i < 0 {
 			return i
 		}
 	}
@@ -197,10 +197,10 @@ func plainString(s string, i int) int {
 
 // parseValue is the slow path of parseGroup. It parses one value of any kind at offset i, and its delimiter.
 // It returns the offset after the delimiter, or -1 on error.
-func (r *reader) parseValue(c *slot, i int) int {
+func (r *reader) parseValue(dst *slot, i int) int {
 	p := r.p
-	if c.values != nil && isNull(p.src[i:], c.delim) {
-		c.values.AppendNull()
+	if dst.values != nil && isNull(p.src[i:], dst.delim) {
+		dst.values.AppendNull()
 		return i + len("null,")
 	}
 	p.pos = i
@@ -209,12 +209,12 @@ func (r *reader) parseValue(c *slot, i int) int {
 	v := r.parseConstant()
 	if p.err != nil {
 		if code := codeOf(p.err); code != CodeSyntax && code != CodeIncomplete {
-			p.err = r.annotate(p.err, c)
+			p.err = r.annotate(p.err, dst)
 		}
 		return -1
 	}
-	v, err := r.timeCtx.coerce(constant{v, p.src[first.pos:max(first.pos, p.last)]}, c.column, r.precision)
-	if err == nil && c.values == nil && v.IsNull() {
+	v, err := r.timeCtx.coerce(constant{v, p.src[first.pos:max(first.pos, p.last)]}, dst.column, r.precision)
+	if err == nil && dst.values == nil && v.IsNull() {
 		err = errorf(CodeValueType, "Invalid value type: the timestamp cannot be NULL")
 	}
 	for err == nil && v.Type == TypeTimestamp && (p.isSymbol("+") || p.isSymbol("-")) {
@@ -226,17 +226,17 @@ func (r *reader) parseValue(c *slot, i int) int {
 		}
 	}
 	if err != nil {
-		p.fail(r.annotate(err, c))
+		p.fail(r.annotate(err, dst))
 		return -1
 	}
-	if p.tok.kind != symbol || p.tok.text[0] != c.delim {
+	if p.tok.kind != symbol || p.tok.text[0] != dst.delim {
 		r.badDelimiter(first)
 		return -1
 	}
-	if c.values == nil {
+	if dst.values == nil {
 		r.rows.Timestamps = append(r.rows.Timestamps, v.Int)
 	} else {
-		c.values.AppendValue(v)
+		dst.values.AppendValue(v)
 	}
 	return p.pos
 }
@@ -351,25 +351,25 @@ func (s *Insert) parseHeader() {
 		return
 	}
 	// Find where the table name starts and ends, to save the text around it in s.header.
-	rest := p.last
-	name := rest - len(s.target.Table.Name)
-	if p.src[rest-1] == '`' {
-		name -= len("``")
+	suffixStart := p.last
+	nameStart := suffixStart - len(s.target.Table.Name)
+	if p.src[suffixStart-1] == '`' {
+		nameStart -= len("``")
 	}
-	s.header = tableHeader{before: p.src[start:name]}
+	s.header = tableHeader{before: p.src[start:nameStart]}
 	for p.err == nil && !p.is("values") {
 		switch {
 		case p.isSymbol("(") && s.target.Columns == nil:
 			s.target.Columns = p.idents(maxColumnName)
 		case p.is("using") && s.target.Using == nil:
-			u, values := p.usingAt()
-			s.target.Using, s.header.toTags, rest = &u, p.src[rest:values], p.last
+			u, tagValuesStart := p.usingAt()
+			s.target.Using, s.header.toTags, suffixStart = &u, p.src[suffixStart:tagValuesStart], p.last
 		default:
 			p.unsupported("INSERT ... ", []string{"select", "file"})
 			p.unexpected()
 		}
 	}
-	s.header.toValues = p.src[rest:p.pos]
+	s.header.toValues = p.src[suffixStart:p.pos]
 }
 
 // reuseHeader is an allocation-free fast path of parseHeader for a clause that matches s.header. If

@@ -91,14 +91,14 @@ func FirstInstant(wall time.Time, zone *time.Location) time.Time {
 	// Try the UTC offset of the day before. If the offset has changed by then, use the new one. For
 	// example, if clocks go from 00:00 to 01:00, then 00:30 by the new offset precedes the change, so
 	// that reading was skipped.
-	_, before := wall.Add(-24 * time.Hour).In(zone).Zone()
-	t := wall.Add(-time.Duration(before) * time.Second).In(zone)
-	_, after := t.Zone()
-	if after == before {
+	_, oldOffset := wall.Add(-24 * time.Hour).In(zone).Zone()
+	t := wall.Add(-time.Duration(oldOffset) * time.Second).In(zone)
+	_, newOffset := t.Zone()
+	if newOffset == oldOffset {
 		return t
 	}
 	change, _ := t.ZoneBounds()
-	if t = t.Add(time.Duration(before-after) * time.Second); t.Before(change) {
+	if t = t.Add(time.Duration(oldOffset-newOffset) * time.Second); t.Before(change) {
 		return change
 	}
 	return t

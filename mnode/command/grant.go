@@ -34,26 +34,26 @@ type GrantRights struct {
 
 func (c GrantRights) apply(v *meta.View, _ time.Time) meta.Result {
 	u := mutableUser(v, c.User)
-	_, known := v.Database(c.Database)
-	at := meta.Grant{Database: c.Database, Table: c.Table, Of: c.Of}
+	_, databaseExists := v.Database(c.Database)
+	scope := meta.Grant{Database: c.Database, Table: c.Table, Of: c.Of}
 	switch {
 	case u == nil:
 		return Reject(meta.CodeInvalidUser, "Invalid user: %s", c.User)
-	case c.Privileges() == 0, at.Table != "" && (at.Database == "" || c.Replicate), strings.ContainsRune(c.Database+c.Table, 0):
-		return Reject(meta.CodeParameter, "Invalid parameters: the grant has no privileges, or is not valid on %s", at)
-	case c.Database != "" && !known:
+	case c.Privileges() == 0, scope.Table != "" && (scope.Database == "" || c.Replicate), strings.ContainsRune(c.Database+c.Table, 0):
+		return Reject(meta.CodeParameter, "Invalid parameters: the grant has no privileges, or is not valid on %s", scope)
+	case c.Database != "" && !databaseExists:
 		return Reject(meta.CodeNoDatabase, "Database not exist: %s", c.Database)
 	case u.Super:
 		return meta.Result{} // a superuser already has all privileges
 	}
-	i, found := slices.BinarySearchFunc(u.Grants, at, meta.CompareGrants)
+	i, found := slices.BinarySearchFunc(u.Grants, scope, meta.CompareGrants)
 	if !found {
 		if countGrants(v) >= maxGrants {
 			return Reject(meta.CodeInvalidUser, "too many grants: there are %d; grant whole databases instead of tables", maxGrants)
 		}
-		u.Grants = slices.Insert(u.Grants, i, at)
+		u.Grants = slices.Insert(u.Grants, i, scope)
 	}
-	u.Grants[i] = at.With(u.Grants[i].Privileges() | c.Privileges())
+	u.Grants[i] = scope.With(u.Grants[i].Privileges() | c.Privileges())
 	return meta.Result{}
 }
 
@@ -85,21 +85,21 @@ func (c RevokeRights) apply(v *meta.View, now time.Time) meta.Result {
 	case u.Super:
 		return Reject(meta.CodeInvalidUser, "Invalid user: %s is a super user and always has all privileges", c.User)
 	}
-	from := meta.Grant{Database: c.Database, Table: c.Table}
+	scope := meta.Grant{Database: c.Database, Table: c.Table}
 	for _, g := range u.Grants {
-		wider := !g.Within(from) && g.Covers(c.Database, c.Table, c.Of)
+		wider := !g.Within(scope) && g.Covers(c.Database, c.Table, c.Of)
 		if wider && g.Allows()&c.Privileges() != 0 {
 			return Reject(meta.CodeConflict, "user %s would keep the privilege through the grant on %s: revoke that grant, then grant the privileges to keep", c.User, g)
 		}
 	}
 	for i := range u.Grants {
-		if g := &u.Grants[i]; g.Within(from) {
-			rest := g.Without(c.Privileges())
+		if g := &u.Grants[i]; g.Within(scope) {
+			remaining := g.Without(c.Privileges())
 			// Allows includes implied privileges: REPLICATE implies READ and WRITE.
-			if lost := g.Allows() &^ rest.Allows(); lost != 0 {
+			if lost := g.Allows() &^ remaining.Allows(); lost != 0 {
 				addGrantTombstone(v, *u, g.With(lost), now)
 			}
-			*g = rest
+			*g = remaining
 		}
 	}
 	u.Grants = slices.DeleteFunc(u.Grants, func(g meta.Grant) bool { return g.Privileges() == 0 })
@@ -149,18 +149,18 @@ func removeGrants(v *meta.View, db meta.Database, grace meta.Grace, withDatabase
 // restoreDatabaseGrants handles the saved grants of t after UNDROP DATABASE, which may have renamed it.
 // Those that DROP DATABASE saved take effect again. Those that an earlier DROP TABLE saved only get
 // the new database name, because their table is still in the trash.
-func restoreDatabaseGrants(v *meta.View, t meta.Trashed, as string, now time.Time) {
-	var rest []meta.SavedGrant
+func restoreDatabaseGrants(v *meta.View, t meta.Trashed, newName string, now time.Time) {
+	var stillSaved []meta.SavedGrant
 	for _, s := range v.SavedGrants {
 		if s.In(t.Database) && (!s.WithDatabase || s.Dropped == t.Dropped) {
-			if s.Database = as; s.WithDatabase {
+			if s.Database = newName; s.WithDatabase {
 				GrantRights{s.User, s.Grant}.apply(v, now) // beyond maxGrants the grant is lost
 				continue
 			}
 		}
-		rest = append(rest, s)
+		stillSaved = append(stillSaved, s)
 	}
-	v.SavedGrants = rest
+	v.SavedGrants = stillSaved
 }
 
 // ReleaseGrants follows UNDROP or PURGE of a table or super table. It restores the grants that

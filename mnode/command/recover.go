@@ -91,19 +91,19 @@ const definitionNumberGap = 1 << 32
 // include later statements. If any vgroup has applied one, the others get its effect from the copy.
 // Otherwise it is lost. An Align from an earlier recovery is removed too. DELETE and KEEP remain.
 func (c Recover) alignDatabases(v *meta.View, now time.Time) {
-	align := func(list []meta.Definition, db meta.Database, piped bool) []meta.Definition {
-		groups := slices.DeleteFunc(slices.Clone(db.Groups), func(g id.Group) bool {
+	align := func(pending []meta.Definition, db meta.Database, piped bool) []meta.Definition {
+		surviving := slices.DeleteFunc(slices.Clone(db.Groups), func(g id.Group) bool {
 			return !slices.ContainsFunc(c.Replicas, func(r Renumbered) bool { return r.Group == g })
 		})
-		list = slices.DeleteFunc(slices.Clone(list), func(d meta.Definition) bool {
-			changesStable := d.Table != "" && d.Delete == meta.Moment{}
-			return d.Database == db.Name && (len(d.Align) > 0 || changesStable && len(groups) > 1)
+		pending = slices.DeleteFunc(slices.Clone(pending), func(d meta.Definition) bool {
+			changesSuperTable := d.Table != "" && d.Delete == meta.Moment{}
+			return d.Database == db.Name && (len(d.Align) > 0 || changesSuperTable && len(surviving) > 1)
 		})
-		if len(groups) < 2 {
-			return list
+		if len(surviving) < 2 {
+			return pending
 		}
 		v.LastDefinition++
-		return append(list, meta.Definition{Number: v.LastDefinition, Database: db.Name, Created: now, Date: meta.Date{HLCTime: hlc.At(now), Piped: piped}, Align: groups})
+		return append(pending, meta.Definition{Number: v.LastDefinition, Database: db.Name, Created: now, Date: meta.Date{HLCTime: hlc.At(now), Piped: piped}, Align: surviving})
 	}
 	for _, d := range v.Definitions {
 		if d.Drop { // remove the table's grants now, because align may discard the statement

@@ -153,9 +153,9 @@ func (f *Facts) balanceInput(now time.Time, v *meta.View, r meta.Round) balance.
 			out.Leader = out.Hosts[0] // the leader is moving away: assume that this host takes over
 		}
 		for _, n := range out.Hosts {
-			m, there := g.MemberOnDnode(n)
+			m, exists := g.MemberOnDnode(n)
 			added := int(m.Replica) > len(g.Founders) // the initial members have the lowest IDs
-			if !there || v.InTrash(g.ID) || added && (!m.Created.Before(r.Since) || r.Reason != "" && f.Balance.inCooldown(now, m.Created)) {
+			if !exists || v.InTrash(g.ID) || added && (!m.Created.Before(r.Since) || r.Reason != "" && f.Balance.inCooldown(now, m.Created)) {
 				out.Pinned = append(out.Pinned, n)
 			}
 		}

@@ -33,16 +33,16 @@ import (
 // For example, replacing a replica takes step 4, step 5 until the new replica has caught up (R23),
 // and then steps 6, 1 and 3.
 func (p *planner) reconcileMembers(g meta.Group) {
-	report, host, led := p.facts.leader(p.now, p.view, g)
-	if !led {
+	report, leader, hasLeader := p.facts.leader(p.now, p.view, g)
+	if !hasLeader {
 		p.reportLeaderless(g)
 		return
 	}
 	target := p.targetReplicas(g)
-	if p.syncVoters(g, report) || p.cancelJoin(g, report, host, target) || p.deleteLeavingMembers(g) || p.addMissingReplica(g, target) {
+	if p.syncVoters(g, report) || p.cancelJoin(g, report, leader, target) || p.deleteLeavingMembers(g) || p.addMissingReplica(g, target) {
 		return
 	}
-	want, ready := p.chooseVoters(g, report, host, target)
+	want, ready := p.chooseVoters(g, report, leader, target)
 	if !ready {
 		return
 	}
@@ -55,7 +55,7 @@ func (p *planner) reconcileMembers(g meta.Group) {
 		p.addTask(g, "change members", "too few voters of the new configuration are reachable")
 	default:
 		p.addTask(g, "change members", "")
-		p.addAction(Change{Group: g.ID, Leader: host.UUID, Change: change})
+		p.addAction(Change{Group: g.ID, Leader: leader.UUID, Change: change})
 	}
 }
 
@@ -65,7 +65,7 @@ func (p *planner) removeUnneededWitness(g meta.Group, report GroupReport) {
 		return
 	}
 	for _, m := range g.Members {
-		if _, known := report.member(m.Replica); !m.Witness || !m.Joining || known {
+		if _, inRaft := report.member(m.Replica); !m.Witness || !m.Joining || inRaft {
 			continue
 		}
 		if !p.noChangeInFlight(g) || !p.ensureRetired(g, m) {
@@ -143,7 +143,7 @@ func (p *planner) syncVoters(g meta.Group, report GroupReport) bool {
 // no pending change can still promote the member. It then removes the member from Raft, and in a later
 // plan from the View.
 func (p *planner) cancelJoin(g meta.Group, report GroupReport, leader meta.Dnode, target int) bool {
-	extra := len(p.staying(g)) - target
+	surplus := len(p.stayingMembers(g)) - target
 	for i := len(g.Members) - 1; i >= 0; i-- { // the newest first
 		m := g.Members[i]
 		switch {
@@ -153,7 +153,7 @@ func (p *planner) cancelJoin(g meta.Group, report GroupReport, leader meta.Dnode
 			// Cancel: the arbitrator was replaced, or the dnode is being dropped or has lost its data.
 		case m.Witness, g.Move.HasTarget(m):
 			continue // removeUnneededWitness and moveFailure decide about these
-		case extra > 0, p.replaceable(g, m):
+		case surplus > 0, p.replaceable(g, m):
 			// Cancel: REPLICA was lowered, the move was cancelled, or the host stays offline.
 		default:
 			continue
@@ -162,7 +162,7 @@ func (p *planner) cancelJoin(g meta.Group, report GroupReport, leader meta.Dnode
 			p.addTask(g, "remove replica", "canceling the addition of replica %d", m.Replica)
 			return true
 		}
-		if _, known := report.member(m.Replica); known {
+		if _, inRaft := report.member(m.Replica); inRaft {
 			p.addAction(Change{Group: g.ID, Leader: leader.UUID, Change: consensus.Change{Remove: []id.Replica{m.Replica}, Voters: report.voters()}})
 		} else if !m.Witness || p.ensureRetired(g, m) {
 			p.addAction(Propose{command.ForgetMember{Group: g.ID, Replica: m.Replica}})
@@ -188,7 +188,7 @@ func (p *planner) deleteLeavingMembers(g meta.Group) bool {
 		if !m.Leaving {
 			continue
 		}
-		for _, other := range p.staying(g) {
+		for _, other := range p.stayingMembers(g) {
 			if !other.Joining && !p.appliedRemoval(g, other, m) {
 				p.addTask(g, "remove replica", "waiting for dnode %d to apply the change", other.Dnode)
 				return true
@@ -205,14 +205,14 @@ func (p *planner) deleteLeavingMembers(g meta.Group) bool {
 }
 
 // appliedRemoval reports whether a remaining member has applied a Raft configuration without removed.
-func (p *planner) appliedRemoval(g meta.Group, at, removed meta.Member) bool {
-	r, ok := p.facts.Fresh(p.now, at.Dnode)
-	if !ok || r.UUID != at.UUID {
+func (p *planner) appliedRemoval(g meta.Group, remaining, removed meta.Member) bool {
+	r, ok := p.facts.Fresh(p.now, remaining.Dnode)
+	if !ok || r.UUID != remaining.UUID {
 		return false
 	}
 	report, has := r.Group(g.ID)
-	_, still := report.member(removed.Replica)
-	return has && !still && len(report.Members) > 0
+	_, stillMember := report.member(removed.Replica)
+	return has && !stillMember && len(report.Members) > 0
 }
 
 // voterChange returns the joint change from the current voters to want, and whether they differ.
@@ -271,9 +271,9 @@ func (p *planner) enroll(g meta.Group, what string, e Enrollment) {
 // responded, it was wiped, or it was replaced and is unreachable.
 func (p *planner) ensureRetired(g meta.Group, m meta.Member) bool {
 	e := Enrollment{g.ID, m.Replica, m.UUID}
-	reached := m.UUID == p.view.Arbitrator.UUID ||
+	canAsk := m.UUID == p.view.Arbitrator.UUID ||
 		p.facts.Linked[m.UUID] && slices.ContainsFunc(p.view.Former, func(a meta.Arbitrator) bool { return a.UUID == m.UUID })
-	if m.UUID.IsZero() || p.facts.Retired[e] || !reached {
+	if m.UUID.IsZero() || p.facts.Retired[e] || !canAsk {
 		return true
 	}
 	p.addAction(Enroll{Enrollment: e, Retire: true})

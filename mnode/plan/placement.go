@@ -48,14 +48,14 @@ func PlaceSplit(c command.SplitDatabase, v *meta.View, f *Facts, hosts []id.Host
 	if why != "" {
 		return nil, meta.Errorf(meta.CodeConflict, "Conflict transaction not completed: %s cannot be split now: %s", c.Name, why)
 	}
-	p, parts := f.placer(v, hosts), uint64(c.Vgroups/len(db.Groups))
+	p, splitFactor := f.placer(v, hosts), uint64(c.Vgroups/len(db.Groups))
 	var shares []balance.Size
 	for _, n := range db.Groups {
 		old := f.balanceGroup(v, existingGroup(v, n))
 		p.layout.Remove(old)
-		shares = append(shares, balance.Size{Bytes: old.Bytes / parts, WrittenPerSecond: old.WrittenPerSecond / parts})
+		shares = append(shares, balance.Size{Bytes: old.Bytes / splitFactor, WrittenPerSecond: old.WrittenPerSecond / splitFactor})
 	}
-	places, bytes := make([][]id.Host, c.Vgroups), map[id.Host]uint64{}
+	places, addedBytes := make([][]id.Host, c.Vgroups), map[id.Host]uint64{}
 	for i := range places {
 		share := shares[i%len(shares)]
 		var err error
@@ -63,13 +63,13 @@ func PlaceSplit(c command.SplitDatabase, v *meta.View, f *Facts, hosts []id.Host
 			return nil, err
 		}
 		for _, n := range places[i] {
-			bytes[n] += share.Bytes
+			addedBytes[n] += share.Bytes
 		}
 	}
 	for _, n := range hosts {
-		share, gets := bytes[n]
+		share, getsVgroup := addedBytes[n]
 		need := share*3/2 + splitReserve(f.Hosts[n].Report.DiskPressure, p.load[n]) // headroom for uneven tables and compaction
-		if free := f.Hosts[n].Report.FreeBytes; gets && free > 0 && free < need {
+		if free := f.Hosts[n].Report.FreeBytes; getsVgroup && free > 0 && free < need {
 			return nil, meta.Errorf(meta.CodeConflict, "not enough disk space to split %s: dnode %d needs %d MiB for the new vgroups and has %d MiB free: free up disk space there or add a host, then retry",
 				c.Name, n, need>>20, free>>20)
 		}
@@ -87,14 +87,14 @@ func splitReserve(r DiskPressure, replicas int) uint64 {
 // checkSplitCatalog refuses a split of db into places if a host cannot hold the tables of its
 // new vgroups beside those of the old ones.
 func (f *Facts) checkSplitCatalog(db meta.Database, places [][]id.Host) error {
-	added, parts := map[id.Host]int64{}, int64(len(places)/len(db.Groups))
+	added, splitFactor := map[id.Host]int64{}, int64(len(places)/len(db.Groups))
 	for i, hosts := range places {
-		var old int64
+		var oldBytes int64
 		for n := range f.Hosts {
-			old = max(old, f.quota(n).CatalogBytes[db.Groups[i%len(db.Groups)]])
+			oldBytes = max(oldBytes, f.quota(n).CatalogBytes[db.Groups[i%len(db.Groups)]])
 		}
 		for _, n := range hosts {
-			added[n] += old / parts
+			added[n] += oldBytes / splitFactor
 		}
 	}
 	for _, n := range slices.Sorted(maps.Keys(added)) {

@@ -20,8 +20,8 @@ import (
 // docs/internals/quorum.md).
 const caughtUpEntries = 50
 
-// staying returns the data members that will remain in g, including joining ones.
-func (p *planner) staying(g meta.Group) []meta.Member {
+// stayingMembers returns the data members that will remain in g, including joining ones.
+func (p *planner) stayingMembers(g meta.Group) []meta.Member {
 	return slices.DeleteFunc(g.Data(), p.view.MustLeave)
 }
 
@@ -35,13 +35,13 @@ func (p *planner) targetReplicas(g meta.Group) int {
 	if g.IsMoving() {
 		return len(g.Move.Hosts)
 	}
-	available := len(p.staying(g))
+	available := len(p.stayingMembers(g))
 	for _, d := range p.view.Live() {
 		if p.canAddReplica(g, d) || p.needsRebuild(g, d) {
 			available++
 		}
 	}
-	voting := slices.DeleteFunc(p.staying(g), func(m meta.Member) bool { return m.Joining })
+	voting := slices.DeleteFunc(p.stayingMembers(g), func(m meta.Member) bool { return m.Joining })
 	return min(max(p.facts.NumOfMnodes, len(voting)), available)
 }
 
@@ -75,7 +75,7 @@ func (p *planner) needsRebuild(g meta.Group, d meta.Dnode) bool {
 // addMissingReplica adds one member to a group with fewer than target replicas, and reports whether it did. It
 // prefers a dnode that has lost its replica; otherwise package balance chooses the host.
 func (p *planner) addMissingReplica(g meta.Group, target int) bool {
-	if len(p.staying(g)) >= target {
+	if len(p.stayingMembers(g)) >= target {
 		return false
 	}
 	var hosts []id.Host
@@ -107,7 +107,7 @@ func (p *planner) addMissingReplica(g meta.Group, target int) bool {
 		return false
 	}
 	group := p.facts.balanceGroup(p.view, g)
-	group.Hosts = meta.HostsOf(p.staying(g))
+	group.Hosts = meta.HostsOf(p.stayingMembers(g))
 	d, _ := p.view.Dnode(p.layout().Place(group, 1, candidates(hosts))[0])
 	p.addAction(Propose{command.AddMember{Group: g.ID, Dnode: d.ID, UUID: d.UUID, As: g.NextReplica}})
 	return true
@@ -127,13 +127,13 @@ func (p *planner) addMissingReplica(g meta.Group, target int) bool {
 func (p *planner) chooseVoters(g meta.Group, report GroupReport, leader meta.Dnode, target int) (want []meta.Member, ready bool) {
 	keep, leave := p.partitionMembers(g, report, leader, target)
 	// Departing members stay until enough replacements have caught up (R23).
-	n := min(max(target-len(keep), 0), len(leave))
-	keep, leave = append(keep, leave[:n]...), leave[n:]
+	stillNeeded := min(max(target-len(keep), 0), len(leave))
+	keep, leave = append(keep, leave[:stillNeeded]...), leave[stillNeeded:]
 	if g.IsMoving() && len(leave) > 0 && !p.remainingInSync(g, report, keep) {
 		return nil, false
 	}
-	led := func(m meta.Member) bool { return m.UUID == leader.UUID }
-	if i := slices.IndexFunc(leave, led); i >= 0 { // R21: never remove the leader
+	isLeader := func(m meta.Member) bool { return m.UUID == leader.UUID }
+	if i := slices.IndexFunc(leave, isLeader); i >= 0 { // R21: never remove the leader
 		if to, ok := p.successor(keep, report); ok {
 			p.addTask(g, "remove replica", "waiting for dnode %d to transfer leadership of group %d", leader.ID, g.ID)
 			p.addAction(Transfer{Group: g.ID, Leader: leader.UUID, To: to.Replica})
@@ -144,11 +144,11 @@ func (p *planner) chooseVoters(g meta.Group, report GroupReport, leader meta.Dno
 	if len(keep)%2 == 1 || p.view.Arbitrator.EndPoint == "" {
 		return keep, len(keep) > 0
 	}
-	w, ok := p.ensureWitness(g)
-	if _, votes := report.member(w.Replica); ok && votes && (report.Refusal == peer.Retired || report.Refusal == peer.Tainted) {
+	witness, ok := p.ensureWitness(g)
+	if _, inRaft := report.member(witness.Replica); ok && inRaft && (report.Refusal == peer.Retired || report.Refusal == peer.Tainted) {
 		return keep, true // this ID cannot vote again: remove it, then add a new one (R23)
 	}
-	return append(keep, w), ok
+	return append(keep, witness), ok
 }
 
 // partitionMembers divides the data members of g into those that should vote and those that may leave:
@@ -166,7 +166,7 @@ func (p *planner) partitionMembers(g meta.Group, report GroupReport, leader meta
 		switch {
 		case m.Joining && p.view.MustLeave(m):
 		case m.Joining:
-			if p.caughtUp(g, report, leader, m) {
+			if p.ensureCaughtUp(g, report, leader, m) {
 				joined = append(joined, m)
 			}
 		case p.view.MustLeave(m):
@@ -190,22 +190,22 @@ func (p *planner) partitionMembers(g meta.Group, report GroupReport, leader meta
 // trimVoters selects n voters of list to keep. It prefers, in this order, move targets, reachable
 // members, members in sync, the choice of package balance, and the leader.
 func (p *planner) trimVoters(g meta.Group, list []meta.Member, n int, report GroupReport, leader meta.Dnode) (keep, others []meta.Member) {
-	order := slices.SortedFunc(slices.Values(list), func(a, b meta.Member) int {
+	leaderFirst := slices.SortedFunc(slices.Values(list), func(a, b meta.Member) int {
 		return cmp.Or(-compareBool(a.UUID == leader.UUID, b.UUID == leader.UUID), cmp.Compare(a.Replica, b.Replica))
 	})
-	among := candidates(meta.HostsOf(order))
+	ranked := candidates(meta.HostsOf(leaderFirst))
 	// Place prefers the lowest rank. A member gets 4 if it is not a move target, plus 2 if it is
 	// unreachable, plus 1 if it is not in sync.
-	for i, m := range order {
+	for i, m := range leaderFirst {
 		for _, flaw := range []bool{!g.Move.HasTarget(m), !p.reachable(m), !inSync(report, m)} { // most significant first
-			among[i].Rank = 2*among[i].Rank + compareBool(flaw, false)
+			ranked[i].Rank = 2*ranked[i].Rank + compareBool(flaw, false)
 		}
 	}
 	// Take the group out of the layout, and place n replicas as if they were new.
 	group := p.facts.balanceGroup(p.view, g)
 	p.layout().Remove(group)
 	group.Hosts = nil
-	stay := p.layout().Place(group, n, among)
+	stay := p.layout().Place(group, n, ranked)
 	for _, m := range list {
 		if slices.Contains(stay, m.Dnode) {
 			keep = append(keep, m)
@@ -247,14 +247,14 @@ func (p *planner) successor(keep []meta.Member, report GroupReport) (meta.Member
 	return meta.Member{}, false
 }
 
-// caughtUp reports whether a joining data replica is ready for promotion. If not, it plans the next
+// ensureCaughtUp reports whether a joining data replica is ready for promotion. If not, it plans the next
 // step.
-func (p *planner) caughtUp(g meta.Group, report GroupReport, leader meta.Dnode, m meta.Member) bool {
-	status, known := report.member(m.Replica)
+func (p *planner) ensureCaughtUp(g meta.Group, report GroupReport, leader meta.Dnode, m meta.Member) bool {
+	status, inRaft := report.member(m.Replica)
 	switch {
 	case !p.confirmed(g, m):
 		p.addTask(g, "add replica", "waiting for dnode %d to create its replica", m.Dnode)
-	case !known:
+	case !inRaft:
 		learner := consensus.Member{Replica: m.Replica, UUID: m.UUID, Learner: true}
 		p.addTask(g, "add replica", "waiting for dnode %d to become a learner", m.Dnode)
 		p.addAction(Change{Group: g.ID, Leader: leader.UUID, Change: consensus.Change{AddLearner: []consensus.Member{learner}}})
