@@ -197,7 +197,8 @@ func (g *group) setLeader(h *host) {
 	if g.leader != nil {
 		g.leader.leaderLoad -= g.leaderLoad
 	}
-	if g.leader = h; h != nil {
+	g.leader = h
+	if h != nil {
 		h.leaderLoad += g.leaderLoad
 	}
 }
@@ -245,8 +246,11 @@ func (p *planner) exchangeSet(g *group, source, target *host, accept func(moveLo
 		if !small.canMove(target, source) || !accept(loadGap(loads.removed, backLoad+weight)) || !source.HasSpace(backBytes+small.Bytes) {
 			continue
 		}
-		back, backLoad, backBytes = append(back, small), backLoad+weight, backBytes+small.Bytes
-		if loads.to -= p.weight(small.Group, target); accept(loads) {
+		back = append(back, small)
+		backLoad += weight
+		backBytes += small.Bytes
+		loads.to -= p.weight(small.Group, target)
+		if accept(loads) {
 			return back
 		}
 	}

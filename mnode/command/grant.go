@@ -36,10 +36,12 @@ func (c GrantRights) apply(v *meta.View, _ time.Time) meta.Result {
 	u := mutableUser(v, c.User)
 	_, databaseExists := v.Database(c.Database)
 	scope := meta.Grant{Database: c.Database, Table: c.Table, Of: c.Of}
+	// A table needs a database, and REPLICATE applies only to whole databases.
+	invalidOnTable := scope.Table != "" && (scope.Database == "" || c.Replicate)
 	switch {
 	case u == nil:
 		return Reject(meta.CodeInvalidUser, "Invalid user: %s", c.User)
-	case c.Privileges() == 0, scope.Table != "" && (scope.Database == "" || c.Replicate), strings.ContainsRune(c.Database+c.Table, 0):
+	case c.Privileges() == 0, invalidOnTable, strings.ContainsRune(c.Database+c.Table, 0):
 		return Reject(meta.CodeParameter, "Invalid parameters: the grant has no privileges, or is not valid on %s", scope)
 	case c.Database != "" && !databaseExists:
 		return Reject(meta.CodeNoDatabase, "Database not exist: %s", c.Database)
@@ -153,7 +155,8 @@ func restoreDatabaseGrants(v *meta.View, t meta.Trashed, newName string, now tim
 	var stillSaved []meta.SavedGrant
 	for _, s := range v.SavedGrants {
 		if s.In(t.Database) && (!s.WithDatabase || s.Dropped == t.Dropped) {
-			if s.Database = newName; s.WithDatabase {
+			s.Database = newName
+			if s.WithDatabase {
 				GrantRights{s.User, s.Grant}.apply(v, now) // beyond maxGrants the grant is lost
 				continue
 			}
@@ -185,7 +188,8 @@ func (c ReleaseGrants) apply(v *meta.View, now time.Time) meta.Result {
 		if !s.EndedBy(db, c.Table, c.Dropped) || slices.Contains(c.Except, s.Table) {
 			return false
 		}
-		if s.Table = cmp.Or(c.As, s.Table); !c.Purge {
+		s.Table = cmp.Or(c.As, s.Table) // s is a copy
+		if !c.Purge {
 			GrantRights{s.User, s.Grant}.apply(v, now) // beyond maxGrants the grant is lost
 		}
 		return c.As == ""

@@ -87,7 +87,8 @@ func (v *View) ExportedUsers(pipe string) (users []User) {
 		return g.Database != "" && !slices.ContainsFunc(v.PipesOf(g.Database), func(p Pipe) bool { return p.Name == pipe })
 	}
 	for _, u := range v.Users {
-		if u.Grants = slices.DeleteFunc(slices.Clone(u.Grants), foreign); !u.Super && !sql.IsPipeAccount(u.Name) {
+		u.Grants = slices.DeleteFunc(slices.Clone(u.Grants), foreign)
+		if !u.Super && !sql.IsPipeAccount(u.Name) {
 			users = append(users, u)
 		}
 	}
@@ -126,7 +127,9 @@ func (v *View) MissingUser(offered User) (User, bool) {
 				g = g.Without(local.missingPrivileges(t).Privileges()) // it may have been granted again
 			}
 		}
-		if db, known := v.Database(g.Database); g.Privileges() != 0 && (known && !db.NoReplicate || g.Database == "") && len(grants) < maxGrantsPerImport {
+		db, known := v.Database(g.Database)
+		replicated := known && !db.NoReplicate || g.Database == ""
+		if g.Privileges() != 0 && replicated && len(grants) < maxGrantsPerImport {
 			grants = append(grants, g)
 		}
 	}

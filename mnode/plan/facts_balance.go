@@ -148,14 +148,18 @@ func (f *Facts) balanceInput(now time.Time, v *meta.View, r meta.Round) balance.
 		out := &c.Groups[i]
 		g, _ := v.Group(out.ID)
 		report, leader, _ := f.leader(now, v, g)
-		out.Leader, out.LeaderPinned = leader.ID, !r.Includes(g) || f.Balance.inCooldown(now, f.Balance.transferRequestedAt(report))
+		out.Leader = leader.ID
+		out.LeaderPinned = !r.Includes(g) || f.Balance.inCooldown(now, f.Balance.transferRequestedAt(report))
 		if g.IsMoving() && !slices.Contains(out.Hosts, out.Leader) {
 			out.Leader = out.Hosts[0] // the leader is moving away: assume that this host takes over
 		}
 		for _, n := range out.Hosts {
 			m, exists := g.MemberOnDnode(n)
 			added := int(m.Replica) > len(g.Founders) // the initial members have the lowest IDs
-			if !exists || v.InTrash(g.ID) || added && (!m.Created.Before(r.Since) || r.Reason != "" && f.Balance.inCooldown(now, m.Created)) {
+			addedInRound := added && !m.Created.Before(r.Since)
+			addedRecently := added && f.Balance.inCooldown(now, m.Created)
+			automatic := r.Reason != ""
+			if !exists || v.InTrash(g.ID) || addedInRound || automatic && addedRecently {
 				out.Pinned = append(out.Pinned, n)
 			}
 		}
