@@ -153,18 +153,22 @@ func Granted(u *meta.User, r sql.Right, database, table, stable string) bool {
 // hasTableRight checks a right on a database or table. It looks up the table's super table only if
 // that can affect the result.
 //
-// USING must name a super table that the account may write, or the one that the table belongs
-// to. Any other could reveal its columns in an error, or get a new child.
+// A grant on the database, on the table or on its actual super table gives the right. For a
+// statement such as INSERT INTO t USING st, n.Stable is st, and there are two more rules:
+//
+//   - If t does not exist, the statement creates it, which requires a grant that covers st.
+//   - If t exists, st must be covered by a grant or be the super table of t. Otherwise an error
+//     message could reveal the columns of st.
 func (c *Controller) hasTableRight(ctx context.Context, s Session, u *meta.User, n sql.Permission) (bool, error) {
 	database, table := s.DatabaseOf(n.On), n.On.Name
 	mayUse := n.Stable == "" || Granted(u, n.Right, database, n.Stable, "")
 	switch {
-	case database == "":
+	case database == "": // the router returns "Database not specified"
 		_, err := c.router.Database(ctx, "")
 		return false, err
 	case mayUse && Granted(u, n.Right, database, table, ""):
 		return true, nil
-	case table == "" || !u.ByTable(database):
+	case table == "" || !u.ByTable(database): // no grant on a super table can apply
 		return false, nil
 	}
 	stable, exists, err := c.router.LookupSuperTable(ctx, database, table)

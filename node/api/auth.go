@@ -119,7 +119,7 @@ type login struct {
 
 // comparison is a running check of a password. All requests with that credential wait for it.
 type comparison struct {
-	known   bool
+	known   bool // a known client began it
 	done    chan struct{}
 	correct bool // valid once done is closed
 }
@@ -196,9 +196,12 @@ func (a *Authenticator) checkDefaultPassword(ctx context.Context, user string) e
 	return nil
 }
 
-// compare checks a password against the stored hash, using a cached result if there is one.
-// Otherwise the first request with this credential hashes it, and concurrent requests with the same
-// credential wait for that result.
+// compare checks a password against the stored hash, in these steps:
+//
+//  1. lookupOrBegin applies the throttle and consults the caches. Most requests end here.
+//  2. On a cache miss, the first request with this credential hashes the password, reports the
+//     result to the throttle and caches it.
+//  3. Concurrent requests with the same credential wait for that result.
 func (a *Authenticator) compare(ctx context.Context, user, password string) error {
 	hash, enabled := a.users.PasswordHash(user)
 	id, from := a.fingerprint(user, password, hash), clientAddress(ctx)
@@ -248,8 +251,18 @@ func (a *Authenticator) refuseLocked(l login, user string) error {
 	return ErrAuthFailed
 }
 
-// lookup returns the cached result for a credential, or the comparison to wait for.
-// If isOwner is true, the caller must run that comparison and call finish.
+// lookup decides a login without hashing if it can, and otherwise joins or begins a comparison. The
+// first matching line applies:
+//
+//	case                                      c         mustHash   err
+//	unknown client, throttled                 nil       false      *TooManyGuessesError
+//	unknown client, too many others waiting   nil       false      ErrOverloaded
+//	cached as correct                         nil       false      nil
+//	cached as wrong                           nil       false      ErrAuthFailed
+//	another request is hashing it             running   false      nil
+//	otherwise                                 new       true       nil
+//
+// If mustHash is true, the caller must verify the password and call finish.
 func (a *Authenticator) lookup(l login, user string) (c *comparison, isOwner bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -180,7 +180,7 @@ type budget struct {
 
 const (
 	bodyRatio    = 1 // one account gets half of the bytes
-	requestRatio = 7 // one account gets 7/8 of the connections, because many hosts have only one writer
+	requestRatio = 7 // one account gets 7/8 of the requests, because many hosts have only one writer
 )
 
 func newBudget(total, ratio int64) *budget {

@@ -17,10 +17,15 @@ import (
 // retry skips the tables that are already stored, and a failure reports them in a PartialError. The
 // state of a write is an insertion, which belongs to the calling goroutine.
 
-// run calls read to fill the batches of an insertion, stores them, and returns the number of rows.
-// The locally known schema of a table may be stale. If the rows do not match it, or a leader
-// rejects them because of it, run fetches the schema from the leader and calls read again. read
-// must yield the same tables in the same order each time.
+// run performs a write and returns the number of rows stored. Each attempt has these steps:
+//
+//  1. read parses the input into one batch for each vgroup, using schemas that may be stale. It
+//     must yield the same tables in the same order in every attempt.
+//  2. writeAll sends the batches to their leaders. If all succeed, the write is complete.
+//  3. If a stale schema explains the failure, refreshSchemas replaces it and clears the error.
+//  4. If a vgroup was split or dropped and newer metadata exists, the error is cleared too.
+//
+// An error that remains is returned. Otherwise run tries again, up to route.MaxAttempts in total.
 func (w *Writer) run(ctx context.Context, s access.Session, read func(*insertion) error) (int64, error) {
 	work := w.inserts.get()
 	for tries := 1; ; tries++ {

@@ -38,9 +38,12 @@ func (w *Writer) targetSchema(ctx context.Context, db *meta.Database, r *vgroupR
 	return w.fetchTargetSchema(ctx, *db, r.group, target)
 }
 
-// fetchTargetSchema fetches from the leader of group g the schema of a table or, with USING,
-// that of the super table. It refuses a table that belongs to another super table, so that the
-// statement fails before any group has stored rows.
+// fetchTargetSchema fetches from the leader of group g the schema of a table or, with USING, that
+// of the super table. It refuses a table that belongs to another super table, so that the statement
+// fails before any group has stored rows.
+//
+// With USING, an error for the table itself is ignored, because the write may be about to create
+// it.
 func (w *Writer) fetchTargetSchema(ctx context.Context, db meta.Database, g id.Group, target *sql.Target) (route.Schema, error) {
 	own, ownErr := w.router.FetchSchema(ctx, db, g, target.Table.Name)
 	if target.Using == nil {
@@ -51,6 +54,7 @@ func (w *Writer) fetchTargetSchema(ctx context.Context, db meta.Database, g id.G
 		return super, err
 	}
 	// A child has the schema of its super table, unless an ALTER ran between the two requests.
+	// Fetch the table's schema again: if it is unchanged, no ALTER explains the difference.
 	if again, err := w.router.FetchSchema(ctx, db, g, target.Table.Name); err == nil && again.Hash == own.Hash {
 		return route.Schema{}, fault.OtherStableError(target.Table.Name, target.Using.Table.Name)
 	}
@@ -162,12 +166,22 @@ func (w *Writer) cachedTargetSchema(ctx context.Context, db meta.Database, g id.
 // After the timeout, the client gets the original parse error.
 const schemaCheckTimeout = 2 * time.Second
 
-// refreshSchemas fetches the schemas that may be stale from the leaders. failed is the error of the
+// refreshSchemas fetches the schemas that may be stale from the leaders. attemptErr is the error of the
 // last attempt. It returns nil if the statement should be retried, or else the client's error.
 //
-// Rows that a leader has rejected are retried with the fetched schema. Rows that did not match the
-// local schema are retried only if the leader has a different one; otherwise the statement itself
-// is wrong.
+// Each table that is marked as stale is handled as follows. Without such a table, there is no
+// retry.
+//
+//	mark             the leader's response          result
+//	leaderRejected   a schema                       retry
+//	leaderRejected   an error                       that error
+//	rowMismatch      a different schema             retry
+//	rowMismatch      the same schema                attemptErr: the statement itself is wrong
+//	rowMismatch      an error of isStaleError       that error, such as a missing table
+//	rowMismatch      a timeout or any other error   attemptErr
+//
+// If the rows mismatch a schema that was already refetched for this table, the result is attemptErr
+// without another request.
 func (w *Writer) refreshSchemas(ctx context.Context, s access.Session, work *insertion, failed error) error {
 	anyStale := false
 	for i := range work.tableRefs {
@@ -195,8 +209,12 @@ func (w *Writer) refreshSchemas(ctx context.Context, s access.Session, work *ins
 	return nil
 }
 
-// replaceSchema updates the schema of p. After an ALTER, a statement may name thousands of
-// tables with the same stale schema, so it first tries one already fetched for another table.
+// replaceSchema gives ref a newer schema.
+//
+// After an ALTER of a super table, a statement may name thousands of child tables with the same
+// stale schema. The first of them fetches the new schema and stores it in work.refreshed. The
+// others in its vgroup borrow it from there, without a request. A borrowed schema is only a guess,
+// so a table that needs a second replacement, or whose rows do not match, fetches its own.
 func (w *Writer) replaceSchema(ctx context.Context, s access.Session, work *insertion, p *tableRef, reason staleReason) error {
 	old := schemaVersion{p.group, p.schema.Hash}
 	if fresh, ok := work.refreshed[old]; ok && !p.shared && !p.fetched && reason != rowMismatch {
@@ -217,7 +235,7 @@ func (w *Writer) replaceSchema(ctx context.Context, s access.Session, work *inse
 	return nil
 }
 
-// refetchSchema evicts the cached schema of p and fetches it from the vgroup leader.
+// refetchSchema evicts the cached schema of ref and fetches it from the vgroup leader.
 func (w *Writer) refetchSchema(ctx context.Context, s access.Session, p *tableRef, reason staleReason) (route.Schema, error) {
 	if reason == rowMismatch {
 		var cancel context.CancelFunc

@@ -22,19 +22,28 @@ import (
 // it ends. If there is not enough, it waits. Running statements have priority over new ones, because
 // only a statement that makes progress releases memory.
 //
-// Only one large query at a time, the holder of the turn, may use the second half of the budget.
-// Otherwise several queries could each hold a part and deadlock waiting for more. A query that needs
-// less than half therefore completes when its turn comes.
+// Several large queries could each hold a part of the memory and deadlock waiting for more. To
+// prevent that, only one large query at a time may grow into the second half of the budget. This
+// exclusive right is called the turn. A query keeps it until its result is ready or it ends.
 //
-// Every wait is bounded. If no memory becomes available for a while, one query is aborted: the one
-// that holds the most among those that are blocked on memory or on a slow client. Neither a deadlock
-// nor an unread result can thus block other statements, and queries that make progress are never
-// aborted. An INSERT is never aborted either, as it is small and short-lived.
+// Every wait is bounded. A statement is stalled if it is waiting for memory, or if its client has
+// stopped reading the result. When a request has waited for stallTimeout, the largest stalled
+// statement is aborted. A statement that makes progress, or has no abort function, is never
+// aborted.
 //
 // A sixteenth of the total is headroom, which keeps one account from delaying the others.
-// An account with several statements must leave the headroom free; only a statement that is
-// alone in its account may take everything. An account that holds no more than half of the
-// headroom gets free memory at once, without queueing and without the turn.
+//
+// For example, with a total of 1,024 MiB the headroom is 64 MiB. The first matching line decides a
+// request (canGrowLocked):
+//
+//	if the request were granted                                   decision
+//	more than the total would be in use                           wait
+//	the account would hold at most 32 MiB (half the headroom)     grant, ahead of the queues
+//	under 64 MiB would be free, and the account has other shares  wait
+//	the share would be at most FirstShare, or cannot be aborted   grant
+//	at least 576 MiB (half the total, plus headroom) stay free    grant
+//	the share has the turn, or can take it                        grant
+//	otherwise                                                     wait
 type Budget struct {
 	total, headroom int64
 
@@ -166,7 +175,7 @@ func (b *Budget) wait(ctx context.Context, w *request, queue *list.List, elem *l
 
 // abortStalled aborts the stalled query that holds the most memory. It does nothing if a query was
 // aborted recently and may still release memory, if the holder of the turn is not blocked, or if
-// patient is set and a client is reading a result. It returns an error if the victim is caller.
+// waitForReaders is set and a client is reading a result. It returns an error if the victim is caller.
 func (b *Budget) abortStalled(caller *Share, patient bool) error {
 	b.mu.Lock()
 	largest, read := b.largestStalledLocked()

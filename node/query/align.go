@@ -16,29 +16,34 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file aligns super tables ("stables"): it makes all vgroups of a database agree on their
-// definitions again after tnode recover, which may leave some vgroups with an older state. The
-// mnode starts this with a numbered request, called an order. One vgroup's leader then collects the
-// definitions of all, and sends each the same corrections. Every step may be repeated.
+// This file repairs the super tables ("stables") of a database after tnode recover. Every vgroup
+// has its own copy of their definitions, and a recovered vgroup may have missed a CREATE, ALTER or
+// DROP. Making the copies equal again is called alignment. At the request of the mnode, the
+// metadata service, one vgroup's leader runs these steps:
+//
+//  1. It reads the definitions of every vgroup, by sending an op.AlignStable whose State is nil.
+//  2. apply.PlanAlignment compares them and returns corrections, each an encoded super table.
+//  3. It sends every correction to every vgroup, as the State of an op.AlignStable.
+//
+// No progress is stored here. After a failure the mnode repeats its request, so every step must be
+// idempotent.
 
 // MethodAlign is the RPC method for one step in aligning the super tables of a vgroup.
 const MethodAlign = "query.align"
 
 // alignRequest is the request of MethodAlign.
 type alignRequest struct {
-	Date op.Date
+	Date op.Date // the mnode's timestamp for the change, the same in all vgroups
 	Op   op.AlignStable
 }
 
-// alignStables makes the vgroups in o.Align agree about their super tables. It first sends each
-// vgroup a request without a state, which returns that vgroup's definitions. From these it computes
-// the corrections, and sends every correction to every vgroup.
-//
-// The mnode repeats the order until it succeeds, and delays other changes of the database's super
-// tables until then.
+// alignStables runs the three steps for the vgroups in request.Align. The mnode delays other
+// changes of the database's super tables until it succeeds.
 func (e *Engine) alignStables(ctx context.Context, o plan.DefinitionRequest) error {
+	// A super table that a correction drops goes to the trash, for a day if DropGrace is zero. Its drop
+	// time is its ID there, so that time comes from the request and is equal in all attempts.
 	until := e.graceOf(cmp.Or(e.config.DropGrace, 24*time.Hour)).Until
-	grace := catalog.Grace{Dropped: o.Date.HLCTime.Time().UnixMilli(), Until: until} // the same trash id in every attempt
+	grace := catalog.Grace{Dropped: o.Date.HLCTime.Time().UnixMilli(), Until: until}
 
 	// states[i] holds the encoded super tables of vgroup o.Align[i].
 	states := make([][][]byte, len(o.Align))
@@ -50,7 +55,7 @@ func (e *Engine) alignStables(ctx context.Context, o plan.DefinitionRequest) err
 			if err == nil && state == nil {
 				err = json.Unmarshal(reply, &states[i])
 			}
-			if err != nil { // not wrapped: a refusal would end the definition
+			if err != nil { // always report ErrNotRun: the mnode would not retry after a refusal
 				return fmt.Errorf("%w: align the super tables of vgroup %d: %s", outcome.ErrNotRun, g, err.Error())
 			}
 		}

@@ -21,20 +21,25 @@ import (
 // This file is the vgroup leader's side of a non-aggregate SELECT: it compiles a rowPlan and scans
 // one page of rows. The leader keeps no state between pages. Each request compiles the plan again
 // and resumes after a ScanPosition, so tables must be scanned in name order.
+//
+// For example, SELECT v FROM meters ORDER BY w LIMIT 10 returns the columns v and w. Column w is
+// hidden: the coordinator, the host that received the statement, sorts by it and then removes it.
+// The leader drops all but the 10 first-sorting rows of a page, because no other row can be in the
+// result. The coordinator applies the final order and limits to the pages of all vgroups.
 
 // pageBytes is the approximate size of one page of rows from a vgroup.
 const pageBytes = 1 << 20
 
 // rowPlan is a compiled non-aggregate query for one vgroup.
 type rowPlan struct {
-	src           *source
+	src           *source // the FROM clause; src.table is nil for a super table
 	where         *where
-	scope         *rowScope
+	scope         *rowScope // the table columns that the scan must read
 	out           []output  // the selected columns, then hidden partition keys and sort keys
 	keys          []sortKey // the sort keys in out; empty if no sort is needed
 	distinct      bool
-	tags          bool             // SELECT TAGS
-	scanOrdered   bool             // the scan order is the requested order
+	tags          bool             // SELECT TAGS, which returns one row for each table
+	scanOrdered   bool             // within each table, the scan yields the requested order
 	descending    bool             // scan direction
 	limit         int              // maximum rows needed from this vgroup; negative means all
 	perTableLimit int              // maximum rows needed from each table; zero means all
@@ -131,8 +136,16 @@ func (pl *planner) compileItem(p *rowPlan, item sql.Item, names *[]string) error
 	return nil
 }
 
-// orderRows plans ORDER BY. A single table ordered by time needs no sort, because the scan
-// returns that order. Otherwise the sort keys become hidden columns.
+// orderRows plans ORDER BY. names lists the selected columns. A scan yields one table after
+// another, each in ascending or descending time order, which may make a sort unnecessary:
+//
+//	ORDER BY    source        scanOrdered   sort needed
+//	none        any           yes           no
+//	ts [, x]    one table     yes           only with per-partition limits
+//	ts          super table   yes           yes, to interleave the tables
+//	all other cases           no            yes
+//
+// If a sort is needed, each sort key is appended to p.out as a hidden column.
 func (pl *planner) orderRows(p *rowPlan, q *sql.Select, names []string) error {
 	if len(q.OrderBy) > 0 {
 		r, ok := q.OrderBy[0].Expr.(*sql.Ref)
@@ -171,6 +184,8 @@ func (pl *planner) outputIndex(e sql.Expr, names []string) int {
 	return slices.IndexFunc(names, func(n string) bool { return n == name || strings.EqualFold(n, printed) })
 }
 
+// refName returns the name of e if it is a plain reference to a column or tag, and otherwise
+// noName.
 func refName(e sql.Expr) string {
 	if r, ok := e.(*sql.Ref); ok {
 		return r.Name
@@ -256,7 +271,9 @@ func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *route.ScanPosi
 	return result, causeOr(ctx, nil)
 }
 
-// fillsPage reports whether a result is a full page even after it is pruned.
+// fillsPage prunes result once it has reached pageBytes, and reports whether the page should be
+// sent. Half a page after pruning counts as full, so that a nearly full page is not pruned again
+// after every batch.
 func (p *rowPlan) fillsPage(result *route.Part) bool {
 	if result.Bytes() < pageBytes {
 		return false

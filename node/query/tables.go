@@ -16,12 +16,20 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file runs CREATE TABLE and DROP TABLE. The coordinator sends the whole statement to each
-// vgroup involved, and the leader (see ddl) executes it for the tables that hash to that vgroup.
-// The ID of each operation derives from the table's position in the statement, so a resent request
-// repeats no operation. A statement with several tables is not atomic.
+// This file runs CREATE TABLE and DROP TABLE, which may name many tables:
 //
-// If a split has replaced the vgroup, its leader passes the remaining tables on to the new vgroups.
+//  1. The coordinator, the host that received the statement, allocates one statement ID for each
+//     table. It sends the whole statement and the first ID to each vgroup involved
+//     (createOrDropTables).
+//  2. Each vgroup's leader writes one operation for each table that hashes to it (vgroupDDL).
+//  3. If a split has replaced the vgroup, its leader passes the remaining tables on to the new
+//     vgroups (forwardToSuccessors).
+//
+// For example, DROP TABLE a, b, c gets the IDs 10 to 12. A vgroup that holds a and c drops them
+// under the IDs 10 and 12. It remembers recent IDs, so a resent request repeats no operation.
+//
+// A statement with several tables is not atomic. Once any table has changed, an error must not
+// claim that nothing was run; route.UnknownIfPartial ensures that. No state outlives a request.
 
 // createOrDropTables runs CREATE TABLE and DROP TABLE. A table lives in the vgroup that its name hashes
 // to. A super table lives in every vgroup of its database; see define.
@@ -67,7 +75,8 @@ func qualify(s access.Session, parsed sql.Statement) string {
 }
 
 // dropTables runs DROP TABLE in one database. The vgroups drop the ordinary tables and report
-// which names are super tables. It then attempts to drop each of those, even if one is pending.
+// which names are super tables. It then attempts to drop each of those, even if one fails.
+// Grants are removed before the drop, and again afterwards in case of a concurrent GRANT.
 func (e *Engine) dropTables(ctx context.Context, t ddlTarget, q *sql.DropTable, r *route.Request) error {
 	r.Grace, r.Piped = e.Grace(), e.cluster.View().Piped(t.db.Name)
 	if err := e.dropGrants(ctx, t.db, q, r.Grace); err != nil {
@@ -85,7 +94,6 @@ func (e *Engine) dropTables(ctx context.Context, t ddlTarget, q *sql.DropTable, 
 		if super[name] {
 			errs = append(errs, e.dropStable(ctx, t.db, name, true, r.Grace))
 		}
-		// done records that at least one table was dropped, so that a failure is only partial.
 		done = done || found[name] && (!super[name] || errs[len(errs)-1] == nil)
 	}
 	if err := route.FirstError(errs); err != nil {
@@ -143,6 +151,7 @@ func (e *Engine) tablesPart(ctx context.Context, v *vnode.Vnode, r *route.Reques
 	return p, err
 }
 
+// run executes the statement for the tables of this vgroup. Only DROP TABLE returns rows.
 func (d *ddl) run(ctx context.Context) (*route.Part, error) {
 	// The read barrier makes all previously created tables visible.
 	err := d.v.Read(ctx)
@@ -203,6 +212,7 @@ func (d *ddl) createTable(ctx context.Context, q *sql.CreateTable) error {
 // drop drops the named tables that belong to this vgroup, except super tables. It returns one
 // row for each name that it found, with a flag for super tables.
 func (d *ddl) drop(ctx context.Context, q *sql.DropTable) (*route.Part, error) {
+	// If the database has a pipe to another cluster, the drops must be replicated through it.
 	if err := d.v.ShareRemovals(ctx, d.r.Piped); err != nil {
 		return nil, err
 	}
@@ -210,7 +220,7 @@ func (d *ddl) drop(ctx context.Context, q *sql.DropTable) (*route.Part, error) {
 	for i, t := range q.Tables {
 		name := t.Table.Name
 		switch {
-		case !d.owns(t.Table):
+		case !d.owns(t.Table): // another vgroup handles it
 		case d.v.Stable(name) != nil:
 			found.AddRow(text(name), sql.Bool(true))
 		case d.v.Table(name) != nil:
@@ -220,7 +230,7 @@ func (d *ddl) drop(ctx context.Context, q *sql.DropTable) (*route.Part, error) {
 			}
 			found.AddRow(text(name), sql.Bool(false))
 		default:
-			// This may be a retry of a drop whose response was lost.
+			// The table is missing. It counts as found if an earlier attempt of this request dropped it.
 			if first, ok := d.v.Outcome(d.id(i)); ok && !first.Existed {
 				found.AddRow(text(name), sql.Bool(false))
 			}
@@ -260,9 +270,13 @@ func checkAllFound(q *sql.DropTable, t ddlTarget, found map[string]bool) error {
 // maxChildrenPerBatch bounds the tables created in one batch, which delays the vgroup's inserts.
 const maxChildrenPerBatch = 1024
 
-// createChildren creates the tables that belong to this vgroup, many per log entry, and stops
-// at the first failure. To ensure that, a batch ends at any table whose name is in use. Tables
-// after a failure are created only if another client takes a name concurrently.
+// createChildren creates the child tables that belong to this vgroup, and stops at the first
+// failure.
+//
+// For speed, it proposes many tables in one batch. A failed operation does not stop the rest of its
+// batch, so a table that is expected to fail must be the last in its batch. For example, if b
+// already exists, then a, b, c yields the batch [a, b], and c is never proposed. Tables after a
+// failure are created only if another client takes a name concurrently.
 func (d *ddl) createChildren(ctx context.Context, tables []sql.ChildTable) error {
 	var pending []op.Statement
 	named := map[string]string{} // the super table of each table named so far
@@ -291,6 +305,8 @@ func (d *ddl) createChildren(ctx context.Context, tables []sql.ChildTable) error
 	return d.writeAll(ctx, pending)
 }
 
+// childOp returns the operation that creates t. IF NOT EXISTS tolerates an existing table only if
+// it is a child of the same super table.
 func (d *ddl) childOp(t *sql.ChildTable) (op.Op, error) {
 	st := d.v.Stable(t.Using.Table.Name)
 	if st == nil {
@@ -331,8 +347,13 @@ func (d *ddl) writeAll(ctx context.Context, statements []op.Statement) error {
 	return nil
 }
 
-// forwardToSuccessors sends the operations that a superseded vgroup has not executed to its successors.
-// That remainder is the same for every retry, so its ids still identify duplicates.
+// forwardToSuccessors completes a statement whose vgroup has been replaced in a split. It removes
+// the tables that the old vgroup has already handled, and sends the shorter statement to the new
+// vgroups. The response lists the tables that the old vgroup changed and those that the new ones
+// found.
+//
+// Removing tables shifts the positions, and thus the IDs, of the others. That is safe: the old
+// vgroup accepts no more writes, so every retry yields the same shorter statement.
 func (e *Engine) forwardToSuccessors(ctx context.Context, d *ddl) (*route.Part, error) {
 	db, err := e.router.Database(ctx, d.db.Name)
 	if err != nil {

@@ -38,9 +38,15 @@ const (
 const maxPartColumns = (1+9)*4096 + 64
 
 // Part is the partial result of a statement from one vgroup.
+//
+// Three requests reuse the field Affected for a number that is not a row count:
+//
+//	DESCRIBE           the number of tags
+//	UNDROP and PURGE   the table's ID in the trash
+//	query.newest       the leader's latest HLC timestamp, for a backup
 type Part struct {
 	Super      bool               // the table is a super table, so the other vgroups also hold data
-	Affected   int64              // rows written or deleted; some requests return another number here
+	Affected   int64              // rows written or deleted, except as listed above
 	schemaHash catalog.SchemaHash // schema version of the described table
 	Precision  sql.Precision
 	Columns    []sql.Values

@@ -223,8 +223,13 @@ func (h *handler) checkClusterID(to id.Cluster) error {
 	return nil
 }
 
-// createDatabase creates the source's database, with the replica count adapted to this cluster.
-// An account without REPLICATE and CREATEDB gets the same error as for an existing database.
+// createDatabase handles a handshake for a database that is missing from this host's metadata:
+//
+//  1. It gives an unauthorized account the same error as for an existing database, so that the
+//     account cannot probe for names.
+//  2. It refreshes the metadata, in case the database was just created through another host.
+//  3. It refuses to recreate a database that was dropped in this cluster.
+//  4. It creates the database with the source's options, which requires the CREATEDB right.
 func (h *handler) createDatabase(ctx context.Context, s access.Session, hello *replication.Hello) error {
 	name, o := hello.Database, hello.Options
 	view := h.host.View()
@@ -254,6 +259,8 @@ func (h *handler) createDatabase(ctx context.Context, s access.Session, hello *r
 	if err := cmp.Or(sql.CheckDatabaseName(name), query.CheckOptions(o)); err != nil {
 		return err
 	}
+	// Adapt the replica count: at least two with an arbitrator, but at most one for each data host. A
+	// single replica is marked as implicit unless the source has explicitly chosen it.
 	if view.Arbitrator.EndPoint != "" {
 		o.Replica = max(o.Replica, 2)
 	}
