@@ -161,21 +161,21 @@ func Granted(u *meta.User, r sql.Right, database, table, stable string) bool {
 //     message could reveal the columns of st.
 func (c *Controller) hasTableRight(ctx context.Context, s Session, u *meta.User, n sql.Permission) (bool, error) {
 	database, table := s.DatabaseOf(n.On), n.On.Name
-	mayUse := n.Stable == "" || Granted(u, n.Right, database, n.Stable, "")
+	usingAllowed := n.Stable == "" || Granted(u, n.Right, database, n.Stable, "")
 	switch {
 	case database == "": // the router returns "Database not specified"
 		_, err := c.router.Database(ctx, "")
 		return false, err
-	case mayUse && Granted(u, n.Right, database, table, ""):
+	case usingAllowed && Granted(u, n.Right, database, table, ""):
 		return true, nil
 	case table == "" || !u.ByTable(database): // no grant on a super table can apply
 		return false, nil
 	}
-	stable, exists, err := c.router.LookupSuperTable(ctx, database, table)
+	actualSuper, exists, err := c.router.LookupSuperTable(ctx, database, table)
 	if !exists {
-		return err == nil && n.Stable != "" && mayUse, err
+		return err == nil && n.Stable != "" && usingAllowed, err
 	}
-	return err == nil && (mayUse || stable == n.Stable) && Granted(u, n.Right, database, table, stable), err
+	return err == nil && (usingAllowed || actualSuper == n.Stable) && Granted(u, n.Right, database, table, actualSuper), err
 }
 
 // deniedError returns a permission error that names the user, the missing right and how to grant it.

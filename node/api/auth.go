@@ -99,12 +99,12 @@ type Authenticator struct {
 	// Lock order: mu, then throttle.mu.
 	mu struct {
 		sync.Mutex
-		logins   map[login]bool              // the known clients
-		verified map[fingerprint]time.Time   // correct credentials, and when each cache entry expires
-		refused  map[fingerprint]time.Time   // wrong credentials, likewise
-		counted  map[login]time.Time         // until when a refusal is not counted or logged again
-		compared map[fingerprint]*comparison // credentials that are being hashed or wait for it
-		unknown  int                         // how many of those are from unknown clients; at most maxUnknown
+		logins    map[login]bool              // the known clients
+		verified  map[fingerprint]time.Time   // correct credentials, and when each cache entry expires
+		refused   map[fingerprint]time.Time   // wrong credentials, likewise
+		counted   map[login]time.Time         // until when a refusal is not counted or logged again
+		comparing map[fingerprint]*comparison // credentials that are being hashed or wait for it
+		unknown   int                         // how many of those are from unknown clients; at most maxUnknown
 	}
 }
 
@@ -130,7 +130,7 @@ type comparison struct {
 func NewAuthenticator(users Users, clusterSecret func() []byte, log *slog.Logger) *Authenticator {
 	a := &Authenticator{users: users, secret: clusterSecret, log: loglimit.New(log), throttle: loginThrottle{log: log, counts: map[throttleKey]*failureCount{}}}
 	a.mu.verified, a.mu.refused = map[fingerprint]time.Time{}, map[fingerprint]time.Time{}
-	a.mu.compared, a.mu.logins = map[fingerprint]*comparison{}, map[login]bool{}
+	a.mu.comparing, a.mu.logins = map[fingerprint]*comparison{}, map[login]bool{}
 	a.mu.counted = map[login]time.Time{}
 	rand.Read(a.key[:]) // never fails (crypto/rand, Go 1.24)
 	a.macs.New = func() any { return &fingerprinter{mac: hmac.New(sha256.New, a.key[:])} }
@@ -205,11 +205,11 @@ func (a *Authenticator) checkDefaultPassword(ctx context.Context, user string) e
 func (a *Authenticator) compare(ctx context.Context, user, password string) error {
 	hash, enabled := a.users.PasswordHash(user)
 	id, from := a.fingerprint(user, password, hash), clientAddress(ctx)
-	c, isOwner, err := a.lookup(login{id, from}, user)
+	c, mustHash, err := a.lookupOrBegin(login{id, from}, user)
 	if c == nil {
 		return err
 	}
-	if isOwner {
+	if mustHash {
 		hashMu := &a.unknownMu
 		if c.known {
 			hashMu = &a.knownMu
@@ -251,7 +251,7 @@ func (a *Authenticator) refuseLocked(l login, user string) error {
 	return ErrAuthFailed
 }
 
-// lookup decides a login without hashing if it can, and otherwise joins or begins a comparison. The
+// lookupOrBegin decides a login without hashing if it can, and otherwise joins or begins a comparison. The
 // first matching line applies:
 //
 //	case                                      c         mustHash   err
@@ -263,11 +263,11 @@ func (a *Authenticator) refuseLocked(l login, user string) error {
 //	otherwise                                 new       true       nil
 //
 // If mustHash is true, the caller must verify the password and call finish.
-func (a *Authenticator) lookup(l login, user string) (c *comparison, isOwner bool, err error) {
+func (a *Authenticator) lookupOrBegin(l login, user string) (c *comparison, mustHash bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	now, known := time.Now(), a.mu.logins[l]
-	c = a.mu.compared[l.id]
+	c = a.mu.comparing[l.id]
 	if !known {
 		if err := a.throttle.throttled(user, l.from); err != nil {
 			return nil, false, err
@@ -290,7 +290,7 @@ func (a *Authenticator) lookup(l login, user string) (c *comparison, isOwner boo
 		a.mu.unknown++
 	}
 	c = &comparison{known: known, done: make(chan struct{})}
-	a.mu.compared[l.id] = c
+	a.mu.comparing[l.id] = c
 	return c, true, nil
 }
 
@@ -298,7 +298,7 @@ func (a *Authenticator) lookup(l login, user string) (c *comparison, isOwner boo
 func (a *Authenticator) finish(l login, c *comparison, correct bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	delete(a.mu.compared, l.id)
+	delete(a.mu.comparing, l.id)
 	if !c.known {
 		a.mu.unknown--
 	}

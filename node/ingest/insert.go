@@ -60,34 +60,34 @@ func (w *Writer) resolve(ctx context.Context, s access.Session, request fmt.Stri
 	if n == len(work.tableRefs) {
 		work.tableRefs = append(work.tableRefs, tableRef{target: *target})
 	}
-	p := &work.tableRefs[n]
-	to, err := w.destinationOf(ctx, s, request, target, work)
+	ref := &work.tableRefs[n]
+	dest, err := w.destinationOf(ctx, s, request, target, work)
 	if err != nil {
 		return nil, nil, err
 	}
-	r := w.routeOf(work, to, target.Table.Name)
-	p.group = r.group
-	if !p.fetched && !p.shared && !p.stored {
-		p.schema, err = w.targetSchema(ctx, &to.db, r, target)
+	vgroup := w.routeOf(work, dest, target.Table.Name)
+	ref.group = vgroup.group
+	if !ref.fetched && !ref.borrowed && !ref.stored {
+		ref.schema, err = w.targetSchema(ctx, &dest.db, vgroup, target)
 		if err == nil && work.refreshed != nil { // another table's schema was stale, so this one may be too
-			err = w.replaceSchema(ctx, s, work, p, notStale)
+			err = w.replaceSchema(ctx, s, work, ref, notStale)
 		}
 		if err != nil {
 			return nil, nil, err
 		}
 	}
 	// If the caller now fails to read the rows, this mark makes run check the schema with the leader.
-	p.stale = rowMismatch // cleared by insertion.add
-	return to, r, nil
+	ref.stale = rowMismatch // cleared by insertion.add
+	return dest, vgroup, nil
 }
 
 // destination is a database that receives rows. It is resolved once per attempt, so
 // that a table named twice goes to one vgroup even during a split.
 type destination struct {
-	db        meta.Database
-	precision sql.Precision
-	allowed   bool // the session may write to all its tables
-	routes    int  // index of its first entry in insertion.routes
+	db         meta.Database
+	precision  sql.Precision
+	allowed    bool // the session may write to all its tables
+	firstRoute int  // index of its first entry in insertion.routes
 }
 
 // vgroupRoute caches the local replica and the batch of one vgroup. It is zero until first used.
@@ -103,20 +103,20 @@ const noBatch = -1
 // returns the table's database. The pointer is valid until the next call.
 func (w *Writer) destinationOf(ctx context.Context, s access.Session, request fmt.Stringer, target *sql.Target, work *insertion) (*destination, error) {
 	name := s.DatabaseOf(target.Table)
-	var to *destination
+	var dest *destination
 	for i := range work.destinations {
 		if work.destinations[i].db.Name == name {
-			to = &work.destinations[i]
+			dest = &work.destinations[i]
 		}
 	}
-	if to == nil || !to.allowed {
+	if dest == nil || !dest.allowed {
 		work.needs[0] = target.Permission()
 		if err := w.access.Allow(ctx, s, request, work.needs[:]...); err != nil {
 			return nil, err
 		}
 	}
-	if to != nil {
-		return to, nil
+	if dest != nil {
+		return dest, nil
 	}
 	db, err := w.router.Database(ctx, name)
 	if err != nil {
@@ -128,11 +128,11 @@ func (w *Writer) destinationOf(ctx context.Context, s access.Session, request fm
 }
 
 // routeOf returns the route to the vgroup that ShardOf selects for the table.
-func (w *Writer) routeOf(work *insertion, to *destination, table string) *vgroupRoute {
-	shard := meta.Shard(table, len(to.db.Groups))
-	r := &work.routes[to.routes+shard]
+func (w *Writer) routeOf(work *insertion, dest *destination, table string) *vgroupRoute {
+	shard := meta.Shard(table, len(dest.db.Groups))
+	r := &work.routes[dest.firstRoute+shard]
 	if r.group == 0 {
-		*r = vgroupRoute{group: to.db.Groups[shard], batch: noBatch}
+		*r = vgroupRoute{group: dest.db.Groups[shard], batch: noBatch}
 		if v, ok := w.cluster.Vnode(r.group); ok {
 			r.replica = v
 		}

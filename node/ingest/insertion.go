@@ -69,13 +69,13 @@ type batch struct {
 
 // tableRef is one occurrence of a table in an INSERT.
 type tableRef struct {
-	target  sql.Target
-	schema  route.Schema // schema used to parse the values
-	fetched bool         // schema was fetched from the leader during this statement
-	group   id.Group
-	shared  bool // schema was fetched for another table with the same stale schema
-	stale   staleReason
-	stored  bool // its rows are stored, so a retry skips them
+	target   sql.Target
+	schema   route.Schema // schema used to parse the values
+	fetched  bool         // schema was fetched from the leader during this statement
+	group    id.Group
+	borrowed bool // schema was fetched for another table with the same stale schema
+	stale    staleReason
+	stored   bool // its rows are stored, so a retry skips them
 }
 
 // staleReason explains why the schema of a tableRef may be out of date.
@@ -148,7 +148,7 @@ func (i *insertion) forRetry() *insertion {
 func (i *insertion) resetSchemas() {
 	i.refreshed = nil
 	for n := range i.tableRefs {
-		i.tableRefs[n].fetched, i.tableRefs[n].shared, i.tableRefs[n].stale = false, false, notStale
+		i.tableRefs[n].fetched, i.tableRefs[n].borrowed, i.tableRefs[n].stale = false, false, notStale
 	}
 }
 

@@ -48,11 +48,11 @@ const (
 	tagBytes   = 256
 )
 
-// cover reserves the memory by which the tables and tags parsed so far exceed
+// growToFit reserves the memory by which the tables and tags parsed so far exceed
 // InsertCost(textBytes). If the budget is exhausted, it blocks until other statements release
 // memory. It fails if ctx ends, if the write needs more than the whole budget, or if the budget
 // aborts it.
-func (r *tableReserve) cover(ctx context.Context, budget *memory.Budget, s access.Session, in *insertion, textBytes int) (err error) {
+func (r *tableReserve) growToFit(ctx context.Context, budget *memory.Budget, s access.Session, in *insertion, textBytes int) (err error) {
 	excess := int64(len(in.tableRefs)*tableBytes+len(in.tags)*tagBytes) - InsertCost(textBytes)
 	if excess <= r.reservation.Held() {
 		return nil

@@ -45,17 +45,17 @@ func (w *Writer) targetSchema(ctx context.Context, db *meta.Database, r *vgroupR
 // With USING, an error for the table itself is ignored, because the write may be about to create
 // it.
 func (w *Writer) fetchTargetSchema(ctx context.Context, db meta.Database, g id.Group, target *sql.Target) (route.Schema, error) {
-	own, ownErr := w.router.FetchSchema(ctx, db, g, target.Table.Name)
+	table, tableErr := w.router.FetchSchema(ctx, db, g, target.Table.Name)
 	if target.Using == nil {
-		return own, ownErr
+		return table, tableErr
 	}
 	super, err := w.router.FetchSchema(ctx, db, g, target.Using.Table.Name)
-	if err != nil || ownErr != nil || own.Hash == super.Hash {
+	if err != nil || tableErr != nil || table.Hash == super.Hash {
 		return super, err
 	}
 	// A child has the schema of its super table, unless an ALTER ran between the two requests.
 	// Fetch the table's schema again: if it is unchanged, no ALTER explains the difference.
-	if again, err := w.router.FetchSchema(ctx, db, g, target.Table.Name); err == nil && again.Hash == own.Hash {
+	if again, err := w.router.FetchSchema(ctx, db, g, target.Table.Name); err == nil && again.Hash == table.Hash {
 		return route.Schema{}, fault.OtherStableError(target.Table.Name, target.Using.Table.Name)
 	}
 	return super, nil
@@ -182,29 +182,29 @@ const schemaCheckTimeout = 2 * time.Second
 //
 // If the rows mismatch a schema that was already refetched for this table, the result is attemptErr
 // without another request.
-func (w *Writer) refreshSchemas(ctx context.Context, s access.Session, work *insertion, failed error) error {
+func (w *Writer) refreshSchemas(ctx context.Context, s access.Session, work *insertion, attemptErr error) error {
 	anyStale := false
 	for i := range work.tableRefs {
-		p := &work.tableRefs[i]
-		reason := p.stale
+		ref := &work.tableRefs[i]
+		reason := ref.stale
 		if reason == notStale {
 			continue
 		}
-		anyStale, p.stale = true, notStale
-		if reason == rowMismatch && p.fetched {
-			return failed
+		anyStale, ref.stale = true, notStale
+		if reason == rowMismatch && ref.fetched {
+			return attemptErr
 		}
-		old := p.schema.Hash
-		err := w.replaceSchema(ctx, s, work, p, reason)
+		oldHash := ref.schema.Hash
+		err := w.replaceSchema(ctx, s, work, ref, reason)
 		switch {
 		case err != nil && (reason == leaderRejected || isStaleError(err)):
 			return err
-		case reason == rowMismatch && (err != nil || p.schema.Hash == old):
-			return failed
+		case reason == rowMismatch && (err != nil || ref.schema.Hash == oldHash):
+			return attemptErr
 		}
 	}
 	if !anyStale {
-		return failed
+		return attemptErr
 	}
 	return nil
 }
@@ -215,48 +215,48 @@ func (w *Writer) refreshSchemas(ctx context.Context, s access.Session, work *ins
 // stale schema. The first of them fetches the new schema and stores it in work.refreshed. The
 // others in its vgroup borrow it from there, without a request. A borrowed schema is only a guess,
 // so a table that needs a second replacement, or whose rows do not match, fetches its own.
-func (w *Writer) replaceSchema(ctx context.Context, s access.Session, work *insertion, p *tableRef, reason staleReason) error {
-	old := schemaVersion{p.group, p.schema.Hash}
-	if fresh, ok := work.refreshed[old]; ok && !p.shared && !p.fetched && reason != rowMismatch {
-		p.schema, p.shared = fresh, true
-		w.schemas.replace(schemaKeyOf(p.group, &p.target), fresh)
+func (w *Writer) replaceSchema(ctx context.Context, s access.Session, work *insertion, ref *tableRef, reason staleReason) error {
+	old := schemaVersion{ref.group, ref.schema.Hash}
+	if fresh, ok := work.refreshed[old]; ok && !ref.borrowed && !ref.fetched && reason != rowMismatch {
+		ref.schema, ref.borrowed = fresh, true
+		w.schemas.replace(schemaKeyOf(ref.group, &ref.target), fresh)
 		return nil
 	}
-	fresh, err := w.refetchSchema(ctx, s, p, reason)
+	fresh, err := w.refetchSchema(ctx, s, ref, reason)
 	if err != nil {
 		return err
 	}
 	if work.refreshed == nil {
 		work.refreshed = map[schemaVersion]route.Schema{}
 	}
-	p.schema = fresh
-	p.fetched = true
+	ref.schema = fresh
+	ref.fetched = true
 	work.refreshed[old] = fresh
 	return nil
 }
 
 // refetchSchema evicts the cached schema of ref and fetches it from the vgroup leader.
-func (w *Writer) refetchSchema(ctx context.Context, s access.Session, p *tableRef, reason staleReason) (route.Schema, error) {
+func (w *Writer) refetchSchema(ctx context.Context, s access.Session, ref *tableRef, reason staleReason) (route.Schema, error) {
 	if reason == rowMismatch {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, schemaCheckTimeout)
 		defer cancel()
 	}
-	db, err := w.router.Database(ctx, s.DatabaseOf(p.target.Table))
+	db, err := w.router.Database(ctx, s.DatabaseOf(ref.target.Table))
 	if err != nil {
 		return route.Schema{}, err
 	}
-	g := route.ShardOf(p.target.Table.Name, db.Groups)
-	w.schemas.evict(schemaKeyOf(g, &p.target))
-	return w.fetchTargetSchema(ctx, db, g, &p.target)
+	g := route.ShardOf(ref.target.Table.Name, db.Groups)
+	w.schemas.evict(schemaKeyOf(g, &ref.target))
+	return w.fetchTargetSchema(ctx, db, g, &ref.target)
 }
 
 // isStaleError reports whether a leader rejected a whole batch because its table or database
 // differs from the one that the rows were encoded for.
 func isStaleError(err error) bool {
 	code, _ := outcome.Describe(err) // errors from other hosts can only be compared by code
-	return slices.ContainsFunc([]error{fault.ErrSchemaChanged, fault.ErrNoTable, fault.ErrNoStable, fault.ErrSuperseded, outcome.ErrDropped}, func(known error) bool {
-		of, _ := outcome.Describe(known)
-		return code == of
+	return slices.ContainsFunc([]error{fault.ErrSchemaChanged, fault.ErrNoTable, fault.ErrNoStable, fault.ErrSuperseded, outcome.ErrDropped}, func(stale error) bool {
+		staleCode, _ := outcome.Describe(stale)
+		return code == staleCode
 	})
 }

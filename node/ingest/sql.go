@@ -38,7 +38,7 @@ func (w *Writer) readAll(ctx context.Context, s access.Session, q *sql.Insert, m
 		if err := w.readTable(ctx, s, q, m, work, n); err != nil {
 			return err
 		}
-		if err := reserve.cover(ctx, w.memory, s, work, len(q.String())); err != nil {
+		if err := reserve.growToFit(ctx, w.memory, s, work, len(q.String())); err != nil {
 			return err
 		}
 	}

@@ -86,7 +86,7 @@ func (w *Writer) Write(ctx context.Context, s access.Session, database string, t
 			if err := w.copyTable(ctx, s, &target, &tables[n], work, n); err != nil {
 				return err
 			}
-			if err := reserve.cover(ctx, w.memory, s, work, bytes); err != nil {
+			if err := reserve.growToFit(ctx, w.memory, s, work, bytes); err != nil {
 				return err
 			}
 		}

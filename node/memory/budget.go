@@ -121,7 +121,7 @@ func (s *Share) Grow(ctx context.Context, want int64) error {
 		return b.noMemoryError(fmt.Sprintf("this one needs more than %d MiB", b.total>>20))
 	// The holder of the turn skips the queues, and so does an account that holds little. Any other
 	// request must not overtake one of the same or a higher priority.
-	case (b.turn == s || b.isLightLocked(s, want) || b.growing.Len() == 0 && (s.held > 0 || b.beginning.Len() == 0)) && b.canGrowLocked(s, want):
+	case (b.turn == s || b.isSmallAccountLocked(s, want) || b.growing.Len() == 0 && (s.held > 0 || b.beginning.Len() == 0)) && b.canGrowLocked(s, want):
 		b.grantLocked(s, want)
 		b.mu.Unlock()
 		return nil
@@ -176,10 +176,10 @@ func (b *Budget) wait(ctx context.Context, w *request, queue *list.List, elem *l
 // abortStalled aborts the stalled query that holds the most memory. It does nothing if a query was
 // aborted recently and may still release memory, if the holder of the turn is not blocked, or if
 // waitForReaders is set and a client is reading a result. It returns an error if the victim is caller.
-func (b *Budget) abortStalled(caller *Share, patient bool) error {
+func (b *Budget) abortStalled(caller *Share, waitForReaders bool) error {
 	b.mu.Lock()
-	largest, read := b.largestStalledLocked()
-	if time.Since(b.lastAbort) < stallTimeout || b.turn != nil && b.turn.waiters == 0 || patient && read || largest == nil {
+	largest, anyReading := b.largestStalledLocked()
+	if time.Since(b.lastAbort) < stallTimeout || b.turn != nil && b.turn.waiters == 0 || waitForReaders && anyReading || largest == nil {
 		b.mu.Unlock()
 		return nil
 	}
@@ -194,19 +194,19 @@ func (b *Budget) abortStalled(caller *Share, patient bool) error {
 
 // largestStalledLocked returns the stalled query that holds the most memory, or nil, and whether any
 // client is reading a result.
-func (b *Budget) largestStalledLocked() (largest *Share, read bool) {
+func (b *Budget) largestStalledLocked() (largest *Share, anyReading bool) {
 	for s := range b.shares {
 		slow := time.Since(s.lastRead) >= stallTimeout
-		read = read || s.ready && !slow
+		anyReading = anyReading || s.ready && !slow
 		if !s.aborted && (s.waiters > 0 || s.ready && slow) && (largest == nil || s.held > largest.held) {
 			largest = s
 		}
 	}
-	return largest, read
+	return largest, anyReading
 }
 
-// isLightLocked reports whether the account of s holds little, even with want more bytes.
-func (b *Budget) isLightLocked(s *Share, want int64) bool {
+// isSmallAccountLocked reports whether the account of s holds little, even with want more bytes.
+func (b *Budget) isSmallAccountLocked(s *Share, want int64) bool {
 	return b.held[s.account]+want <= b.headroom/2
 }
 
@@ -216,7 +216,7 @@ func (b *Budget) canGrowLocked(s *Share, want int64) bool {
 	switch {
 	case want > b.free:
 		return false
-	case b.isLightLocked(s, want):
+	case b.isSmallAccountLocked(s, want):
 		return true
 	case b.free-want < b.headroom && b.held[s.account] > s.held: // the account has other statements
 		return false

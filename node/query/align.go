@@ -39,18 +39,18 @@ type alignRequest struct {
 
 // alignStables runs the three steps for the vgroups in request.Align. The mnode delays other
 // changes of the database's super tables until it succeeds.
-func (e *Engine) alignStables(ctx context.Context, o plan.DefinitionRequest) error {
+func (e *Engine) alignStables(ctx context.Context, request plan.DefinitionRequest) error {
 	// A super table that a correction drops goes to the trash, for a day if DropGrace is zero. Its drop
 	// time is its ID there, so that time comes from the request and is equal in all attempts.
 	until := e.graceOf(cmp.Or(e.config.DropGrace, 24*time.Hour)).Until
-	grace := catalog.Grace{Dropped: o.Date.HLCTime.Time().UnixMilli(), Until: until}
+	grace := catalog.Grace{Dropped: request.Date.HLCTime.Time().UnixMilli(), Until: until}
 
-	// states[i] holds the encoded super tables of vgroup o.Align[i].
-	states := make([][][]byte, len(o.Align))
-	send := func(state []byte) error {
-		change := op.AlignStable{State: state, Grace: grace, Numbered: op.Numbered{Number: o.Number, Floor: o.Floor}}
-		body, _ := json.Marshal(alignRequest{op.Date(o.Date), change}) // numbers and bytes always encode
-		for i, g := range o.Align {
+	// states[i] holds the encoded super tables of vgroup request.Align[i].
+	states := make([][][]byte, len(request.Align))
+	sendToAll := func(state []byte) error {
+		change := op.AlignStable{State: state, Grace: grace, Numbered: op.Numbered{Number: request.Number, Floor: request.Floor}}
+		body, _ := json.Marshal(alignRequest{op.Date(request.Date), change}) // numbers and bytes always encode
+		for i, g := range request.Align {
 			reply, err := e.cluster.Forward(ctx, g, MethodAlign, body)
 			if err == nil && state == nil {
 				err = json.Unmarshal(reply, &states[i])
@@ -61,12 +61,12 @@ func (e *Engine) alignStables(ctx context.Context, o plan.DefinitionRequest) err
 		}
 		return nil
 	}
-	if err := send(nil); err != nil {
+	if err := sendToAll(nil); err != nil {
 		return err
 	}
-	plan, err := apply.PlanAlignment(states, grace)
-	for ; err == nil && len(plan) > 0; plan = plan[1:] {
-		err = send(plan[0])
+	corrections, err := apply.PlanAlignment(states, grace)
+	for ; err == nil && len(corrections) > 0; corrections = corrections[1:] {
+		err = sendToAll(corrections[0])
 	}
 	return err
 }

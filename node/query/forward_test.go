@@ -96,7 +96,7 @@ func TestRetriedDropFindsTable(t *testing.T) {
 	drop := &sql.DropTable{Tables: []sql.DroppedTable{{Table: sql.TableName{Name: "t"}}}}
 	for i, want := range []int{1, 1, 0} {
 		stmtID := op.StatementID{Boot: 2, Seq: 1 + uint64(i)/2}
-		d := &ddl{v: l.v, db: meta.Database{Name: "d", Groups: []id.Group{2}}, r: &route.Request{Group: 2, ID: stmtID}}
+		d := &vgroupDDL{v: l.v, db: meta.Database{Name: "d", Groups: []id.Group{2}}, r: &route.Request{Group: 2, ID: stmtID}}
 		p, err := d.drop(t.Context(), drop)
 		if err != nil || p.Rows != want {
 			t.Errorf("try %d: found %d tables, %v, want %d", i+1, p.Rows, err, want)
@@ -115,7 +115,7 @@ func TestPartialDropIsUnknownOutcome(t *testing.T) {
 	}
 	drop := &sql.DropTable{Tables: []sql.DroppedTable{{Table: sql.TableName{Name: "t"}}, {Table: sql.TableName{Name: "u"}}}}
 	for _, want := range []bool{true, false} { // the second statement names only u, which is not dropped
-		d := &ddl{v: l.v, db: meta.Database{Name: "d", Groups: []id.Group{2}}, r: &route.Request{Group: 2, ID: op.StatementID{Boot: 2, Seq: 1}}}
+		d := &vgroupDDL{v: l.v, db: meta.Database{Name: "d", Groups: []id.Group{2}}, r: &route.Request{Group: 2, ID: op.StatementID{Boot: 2, Seq: 1}}}
 		if !want {
 			drop.Tables = drop.Tables[1:]
 		}

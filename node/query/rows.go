@@ -36,9 +36,9 @@ type rowPlan struct {
 	where         *where
 	scope         *rowScope // the table columns that the scan must read
 	out           []output  // the selected columns, then hidden partition keys and sort keys
-	keys          []sortKey // the sort keys in out; empty if no sort is needed
+	sortKeys      []sortKey // the sort keys in out; empty if no sort is needed
 	distinct      bool
-	tags          bool             // SELECT TAGS, which returns one row for each table
+	tagsOnly      bool             // SELECT TAGS, which returns one row for each table
 	scanOrdered   bool             // within each table, the scan yields the requested order
 	descending    bool             // scan direction
 	limit         int              // maximum rows needed from this vgroup; negative means all
@@ -62,7 +62,7 @@ const (
 func (pl *planner) planRows(src *source, q *sql.Select) (*rowPlan, error) {
 	scope := newRowScope(src)
 	pl.Scope = scope
-	p := &rowPlan{src: src, scope: scope, limit: pushdownRowLimit(q), distinct: q.Distinct, tags: q.Tags, cancelled: pl.Cancelled}
+	p := &rowPlan{src: src, scope: scope, limit: pushdownRowLimit(q), distinct: q.Distinct, tagsOnly: q.Tags, cancelled: pl.Cancelled}
 	var err error
 	if p.where, err = pl.compileWhere(scope, q.Where); err != nil {
 		return nil, err
@@ -81,7 +81,7 @@ func (pl *planner) planRows(src *source, q *sql.Select) (*rowPlan, error) {
 			return nil, err
 		}
 	}
-	if err := pl.orderRows(p, q, names); err != nil || !p.tags {
+	if err := pl.orderRows(p, q, names); err != nil || !p.tagsOnly {
 		return p, err
 	}
 	return p, p.checkTags()
@@ -103,10 +103,10 @@ func (pl *planner) compileItem(p *rowPlan, item sql.Item, names *[]string) error
 			return noColumnError(&sql.Ref{Name: star.Table + ".*"})
 		}
 		all := append([]sql.Column{p.src.schema.Time}, p.src.schema.Live()...)
-		if p.tags {
+		if p.tagsOnly {
 			all = []sql.Column{{Name: "tbname"}}
 		}
-		if p.src.table == nil || p.tags {
+		if p.src.table == nil || p.tagsOnly {
 			all = append(all, p.src.tags()...)
 		}
 		for _, c := range all {
@@ -170,7 +170,7 @@ func (pl *planner) orderRows(p *rowPlan, q *sql.Select, names []string) error {
 		} else {
 			p.out = append(p.out, p.out[at])
 		}
-		p.keys = append(p.keys, sortKey{column: len(p.out) - 1, order: o})
+		p.sortKeys = append(p.sortKeys, sortKey{column: len(p.out) - 1, order: o})
 	}
 	return nil
 }
@@ -205,7 +205,7 @@ var (
 // run returns one page of a vgroup's rows, starting after the given position. Across pages,
 // every row that exists for the whole query is returned exactly once.
 func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *route.ScanPosition, reservation *memory.Reservation) (*route.Part, error) {
-	result := &route.Part{Super: p.src.table == nil, Columns: make([]sql.Values, len(p.out)), SortKeys: len(p.keys)}
+	result := &route.Part{Super: p.src.table == nil, Columns: make([]sql.Values, len(p.out)), SortKeys: len(p.sortKeys)}
 	for i := range p.out {
 		result.Columns[i].Column = p.out[i].Column
 	}
@@ -217,13 +217,13 @@ func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *route.ScanPosi
 	if after != nil {
 		returned = after.Returned
 	}
-	// left is the number of rows that are still needed, or negative for all. With sort keys, earlier
+	// rowsNeeded is the number of rows that are still needed, or negative for all. With sort keys, earlier
 	// pages do not reduce it, because any later row may sort first.
-	left := p.limit
-	if len(p.keys) == 0 && left > 0 {
-		left -= int(min(returned, uint64(left)))
+	rowsNeeded := p.limit
+	if len(p.sortKeys) == 0 && rowsNeeded > 0 {
+		rowsNeeded -= int(min(returned, uint64(rowsNeeded)))
 	}
-	if p.where.empty() || left == 0 || (p.src.table != nil && !p.where.matchesTable(p.src.table)) {
+	if p.where.empty() || rowsNeeded == 0 || (p.src.table != nil && !p.where.matchesTable(p.src.table)) {
 		return result, nil
 	}
 	scanBytes := p.scope.batchBytes()
@@ -238,20 +238,20 @@ func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *route.ScanPosi
 			if err := reservation.Need(ctx, scanBytes+2*int64(result.Bytes()+(to-from)*width)); err != nil { // twice, to cover the encoded response
 				return err
 			}
-			p.collect(result, t, rows, from, to)
-			if left > 0 && len(p.keys) == 0 && result.Rows >= left {
+			p.appendRows(result, t, rows, from, to)
+			if rowsNeeded > 0 && len(p.sortKeys) == 0 && result.Rows >= rowsNeeded {
 				return errLimitReached
 			}
-			if p.fillsPage(result) {
+			if p.pruneAndCheckFull(result) {
 				result.More = &route.ScanPosition{Table: t.Name, Time: rows.Timestamps[to-1], Returned: returned + uint64(result.Rows)}
 				return errPageFull
 			}
 		}
 		return nil
 	}
-	for _, request := range p.requests(after) {
-		if left > 0 && (p.scanOrdered || len(p.keys) == 0) {
-			request.Limit = left
+	for _, request := range p.planScans(after) {
+		if rowsNeeded > 0 && (p.scanOrdered || len(p.sortKeys) == 0) {
+			request.Limit = rowsNeeded
 		}
 		if p.perTableLimit > 0 {
 			request.Limit = p.perTableLimit
@@ -265,16 +265,16 @@ func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *route.ScanPosi
 		}
 	}
 	p.prune(result)
-	if left >= 0 && result.Rows > left {
-		sliceRows(result, 0, left)
+	if rowsNeeded >= 0 && result.Rows > rowsNeeded {
+		sliceRows(result, 0, rowsNeeded)
 	}
 	return result, causeOr(ctx, nil)
 }
 
-// fillsPage prunes result once it has reached pageBytes, and reports whether the page should be
+// pruneAndCheckFull prunes result once it has reached pageBytes, and reports whether the page should be
 // sent. Half a page after pruning counts as full, so that a nearly full page is not pruned again
 // after every batch.
-func (p *rowPlan) fillsPage(result *route.Part) bool {
+func (p *rowPlan) pruneAndCheckFull(result *route.Part) bool {
 	if result.Bytes() < pageBytes {
 		return false
 	}
@@ -282,9 +282,9 @@ func (p *rowPlan) fillsPage(result *route.Part) bool {
 	return result.Bytes() >= pageBytes/2
 }
 
-// requests returns the scans that resume after the given position: one for the rest of that
+// planScans returns the scans that resume after the given position: one for the rest of that
 // table and, for a super table, one for the following tables.
-func (p *rowPlan) requests(after *route.ScanPosition) []scan.Request {
+func (p *rowPlan) planScans(after *route.ScanPosition) []scan.Request {
 	all := scan.Request{Table: p.src.name, SchemaHash: p.src.schema.Hash(), Range: p.where.span, Columns: p.scope.columns, Descending: p.descending}
 	if all.Columns == nil {
 		all.Columns = []string{} // nil would mean all
@@ -298,24 +298,24 @@ func (p *rowPlan) requests(after *route.ScanPosition) []scan.Request {
 	if after == nil {
 		return []scan.Request{all}
 	}
-	var wanted []scan.Request
-	rest := all
+	var scans []scan.Request
+	current := all
 	if p.descending {
-		rest.Range.To = after.Time
+		current.Range.To = after.Time
 	} else {
-		rest.Range.From = nextTimestamp(after.Time)
+		current.Range.From = nextTimestamp(after.Time)
 	}
 	if p.src.table == nil {
-		rest.Tables = func(t *catalog.Table) bool { return t.Name == after.Table && p.where.matchesTable(t) }
+		current.Tables = func(t *catalog.Table) bool { return t.Name == after.Table && p.where.matchesTable(t) }
 		all.Tables = func(t *catalog.Table) bool { return t.Name > after.Table && p.where.matchesTable(t) }
 	}
-	if rest.Range.From < rest.Range.To {
-		wanted = append(wanted, rest)
+	if current.Range.From < current.Range.To {
+		scans = append(scans, current)
 	}
 	if p.src.table == nil {
-		wanted = append(wanted, all)
+		scans = append(scans, all)
 	}
-	return wanted
+	return scans
 }
 
 // prune drops the rows that can no longer be in the final result.
@@ -326,14 +326,14 @@ func (p *rowPlan) prune(r *route.Part) {
 	if p.partitions != nil {
 		p.partitions.prune(r)
 	}
-	if len(p.keys) > 0 && p.limit >= 0 && r.Rows > p.limit {
-		sortPart(r, p.keys)
+	if len(p.sortKeys) > 0 && p.limit >= 0 && r.Rows > p.limit {
+		sortPart(r, p.sortKeys)
 		sliceRows(r, 0, p.limit)
 	}
 }
 
-// collect appends the rows [from, to) of a batch to a result.
-func (p *rowPlan) collect(result *route.Part, t *catalog.Table, rows *sql.Rows, from, to int) {
+// appendRows appends the rows [from, to) of a batch to a result.
+func (p *rowPlan) appendRows(result *route.Part, t *catalog.Table, rows *sql.Rows, from, to int) {
 	c := &expr.Cursor{Table: t, Rows: rows, Cancelled: p.cancelled}
 	for i := range p.out {
 		dst := &result.Columns[i]
@@ -365,7 +365,7 @@ func (p *rowPlan) checkTags() error {
 
 // scan calls Vnode.Scan. For SELECT TAGS it instead yields one row per table, at time zero.
 func (p *rowPlan) scan(ctx context.Context, v *vnode.Vnode, r scan.Request, take scan.Yield) error {
-	if !p.tags {
+	if !p.tagsOnly {
 		return v.Scan(ctx, r, take)
 	}
 	if r.Range.From > 0 || r.Range.To <= 0 { // the previous page already returned this table's row

@@ -40,7 +40,7 @@ func (e *Engine) createOrDropTables(ctx context.Context, s access.Session, parse
 	if q, ok := parsed.(*sql.DropTable); ok && q.Stable {
 		return &Result{}, e.dropStables(ctx, s, q)
 	}
-	byDatabase, err := e.targets(ctx, s, parsed)
+	byDatabase, err := e.findTargets(ctx, s, parsed)
 	if err != nil {
 		return nil, err
 	}
@@ -77,32 +77,32 @@ func qualify(s access.Session, parsed sql.Statement) string {
 // dropTables runs DROP TABLE in one database. The vgroups drop the ordinary tables and report
 // which names are super tables. It then attempts to drop each of those, even if one fails.
 // Grants are removed before the drop, and again afterwards in case of a concurrent GRANT.
-func (e *Engine) dropTables(ctx context.Context, t ddlTarget, q *sql.DropTable, r *route.Request) error {
-	r.Grace, r.Piped = e.Grace(), e.cluster.View().Piped(t.db.Name)
-	if err := e.dropGrants(ctx, t.db, q, r.Grace); err != nil {
+func (e *Engine) dropTables(ctx context.Context, target ddlTarget, q *sql.DropTable, r *route.Request) error {
+	r.Grace, r.Piped = e.Grace(), e.cluster.View().Piped(target.db.Name)
+	if err := e.dropGrants(ctx, target.db, q, r.Grace); err != nil {
 		return err
 	}
-	responses, err := e.fetchParts(ctx, r, t.groups)
+	responses, err := e.fetchParts(ctx, r, target.groups)
 	if err != nil {
 		return err
 	}
 	found, super := foundIn(responses)
 	var errs []error
-	done := false
-	for _, d := range q.Tables {
-		name := d.Table.Name
+	anyDropped := false
+	for _, table := range q.Tables {
+		name := table.Table.Name
 		if super[name] {
-			errs = append(errs, e.dropStable(ctx, t.db, name, true, r.Grace))
+			errs = append(errs, e.dropStable(ctx, target.db, name, true, r.Grace))
 		}
-		done = done || found[name] && (!super[name] || errs[len(errs)-1] == nil)
+		anyDropped = anyDropped || found[name] && (!super[name] || errs[len(errs)-1] == nil)
 	}
 	if err := route.FirstError(errs); err != nil {
-		return route.UnknownIfPartial(done, err)
+		return route.UnknownIfPartial(anyDropped, err)
 	}
-	if err := e.dropGrants(ctx, t.db, q, r.Grace); err != nil {
-		return route.UnknownIfPartial(done, err)
+	if err := e.dropGrants(ctx, target.db, q, r.Grace); err != nil {
+		return route.UnknownIfPartial(anyDropped, err)
 	}
-	return checkAllFound(q, t, found)
+	return checkAllFound(q, target, found)
 }
 
 // ddlTarget holds the vgroups of one database that a statement affects.
@@ -112,8 +112,8 @@ type ddlTarget struct {
 	tables int // number of tables named in this database
 }
 
-// targets returns the vgroups that a statement affects, by database.
-func (e *Engine) targets(ctx context.Context, s access.Session, parsed sql.Statement) ([]ddlTarget, error) {
+// findTargets returns the vgroups that a statement affects, by database.
+func (e *Engine) findTargets(ctx context.Context, s access.Session, parsed sql.Statement) ([]ddlTarget, error) {
 	var found []ddlTarget
 	for _, t := range sql.TableNames(parsed) {
 		db, err := e.router.Database(ctx, s.DatabaseOf(*t))
@@ -140,7 +140,7 @@ func (e *Engine) tablesPart(ctx context.Context, v *vnode.Vnode, r *route.Reques
 	if err != nil {
 		return nil, err
 	}
-	d := &ddl{v: v, db: db, r: r}
+	d := &vgroupDDL{v: v, db: db, r: r}
 	if d.db.Groups, err = route.Siblings(db, r.Group); err != nil {
 		return nil, err
 	}
@@ -152,7 +152,7 @@ func (e *Engine) tablesPart(ctx context.Context, v *vnode.Vnode, r *route.Reques
 }
 
 // run executes the statement for the tables of this vgroup. Only DROP TABLE returns rows.
-func (d *ddl) run(ctx context.Context) (*route.Part, error) {
+func (d *vgroupDDL) run(ctx context.Context) (*route.Part, error) {
 	// The read barrier makes all previously created tables visible.
 	err := d.v.Read(ctx)
 	if err != nil {
@@ -169,37 +169,37 @@ func (d *ddl) run(ctx context.Context) (*route.Part, error) {
 	return &route.Part{}, err
 }
 
-// ddl is the state of a CREATE TABLE or DROP TABLE in one vgroup.
-type ddl struct {
+// vgroupDDL is the state of a CREATE TABLE or DROP TABLE in one vgroup.
+type vgroupDDL struct {
 	v  *vnode.Vnode  // the local replica, which must be the leader
 	db meta.Database // Groups is the list that contains this vgroup, even during a split
 	r  *route.Request
 
-	done bool // at least one operation has succeeded
+	anySucceeded bool // at least one operation has succeeded
 }
 
 // write proposes one operation.
-func (d *ddl) write(ctx context.Context, change op.Op, position int) error {
-	_, err := d.v.Write(ctx, op.Statement{ID: d.id(position), Op: change})
-	err = route.UnknownIfPartial(d.done, err)
-	d.done = d.done || err == nil
+func (d *vgroupDDL) write(ctx context.Context, change op.Op, position int) error {
+	_, err := d.v.Write(ctx, op.Statement{ID: d.statementID(position), Op: change})
+	err = route.UnknownIfPartial(d.anySucceeded, err)
+	d.anySucceeded = d.anySucceeded || err == nil
 	return err
 }
 
-// id derives an operation's id from its position in the statement, so that a retry is
+// statementID derives an operation's id from its position in the statement, so that a retry is
 // deduplicated against the first attempt.
-func (d *ddl) id(position int) op.StatementID {
+func (d *vgroupDDL) statementID(position int) op.StatementID {
 	stmtID := d.r.ID
 	stmtID.Seq += uint64(position)
 	return stmtID
 }
 
 // owns reports whether t belongs to this vgroup.
-func (d *ddl) owns(t sql.TableName) bool {
+func (d *vgroupDDL) owns(t sql.TableName) bool {
 	return (t.Database == "" || t.Database == d.db.Name) && route.ShardOf(t.Name, d.db.Groups) == d.r.Group
 }
 
-func (d *ddl) createTable(ctx context.Context, q *sql.CreateTable) error {
+func (d *vgroupDDL) createTable(ctx context.Context, q *sql.CreateTable) error {
 	if !d.owns(q.Table) {
 		return nil
 	}
@@ -211,7 +211,7 @@ func (d *ddl) createTable(ctx context.Context, q *sql.CreateTable) error {
 
 // drop drops the named tables that belong to this vgroup, except super tables. It returns one
 // row for each name that it found, with a flag for super tables.
-func (d *ddl) drop(ctx context.Context, q *sql.DropTable) (*route.Part, error) {
+func (d *vgroupDDL) drop(ctx context.Context, q *sql.DropTable) (*route.Part, error) {
 	// If the database has a pipe to another cluster, the drops must be replicated through it.
 	if err := d.v.ShareRemovals(ctx, d.r.Piped); err != nil {
 		return nil, err
@@ -231,7 +231,7 @@ func (d *ddl) drop(ctx context.Context, q *sql.DropTable) (*route.Part, error) {
 			found.AddRow(text(name), sql.Bool(false))
 		default:
 			// The table is missing. It counts as found if an earlier attempt of this request dropped it.
-			if first, ok := d.v.Outcome(d.id(i)); ok && !first.Existed {
+			if first, ok := d.v.Outcome(d.statementID(i)); ok && !first.Existed {
 				found.AddRow(text(name), sql.Bool(false))
 			}
 		}
@@ -277,37 +277,37 @@ const maxChildrenPerBatch = 1024
 // batch, so a table that is expected to fail must be the last in its batch. For example, if b
 // already exists, then a, b, c yields the batch [a, b], and c is never proposed. Tables after a
 // failure are created only if another client takes a name concurrently.
-func (d *ddl) createChildren(ctx context.Context, tables []sql.ChildTable) error {
+func (d *vgroupDDL) createChildren(ctx context.Context, tables []sql.ChildTable) error {
 	var pending []op.Statement
-	named := map[string]string{} // the super table of each table named so far
+	superTableOf := map[string]string{} // the super table of each table named so far
 	for position := range tables {
 		t := &tables[position]
 		if !d.owns(t.Table) {
 			continue
 		}
-		earlier, duplicate := named[t.Table.Name]
+		earlierSuper, duplicate := superTableOf[t.Table.Name]
 		change, err := d.childOp(t)
-		if duplicate && t.IfNotExists && earlier != t.Using.Table.Name {
+		if duplicate && t.IfNotExists && earlierSuper != t.Using.Table.Name {
 			err = fault.OtherStableError(t.Table.Name, t.Using.Table.Name)
 		}
 		if err != nil {
 			return cmp.Or(d.writeAll(ctx, pending), err)
 		}
-		pending = append(pending, op.Statement{ID: d.id(position), Op: change})
+		pending = append(pending, op.Statement{ID: d.statementID(position), Op: change})
 		if len(pending) == maxChildrenPerBatch || d.nameInUse(t, position, duplicate) {
 			if err := d.writeAll(ctx, pending); err != nil {
 				return err
 			}
 			pending = pending[:0]
 		}
-		named[t.Table.Name] = t.Using.Table.Name
+		superTableOf[t.Table.Name] = t.Using.Table.Name
 	}
 	return d.writeAll(ctx, pending)
 }
 
 // childOp returns the operation that creates t. IF NOT EXISTS tolerates an existing table only if
 // it is a child of the same super table.
-func (d *ddl) childOp(t *sql.ChildTable) (op.Op, error) {
+func (d *vgroupDDL) childOp(t *sql.ChildTable) (op.Op, error) {
 	st := d.v.Stable(t.Using.Table.Name)
 	if st == nil {
 		return nil, fault.ErrNoStable
@@ -327,20 +327,20 @@ func (d *ddl) childOp(t *sql.ChildTable) (op.Op, error) {
 
 // nameInUse reports whether creating t will fail because its name is taken. duplicate is true if
 // the statement has already named it.
-func (d *ddl) nameInUse(t *sql.ChildTable, position int, duplicate bool) bool {
-	if _, done := d.v.Outcome(d.id(position)); done { // created by an earlier attempt
+func (d *vgroupDDL) nameInUse(t *sql.ChildTable, position int, duplicate bool) bool {
+	if _, done := d.v.Outcome(d.statementID(position)); done { // created by an earlier attempt
 		return false
 	}
 	return d.v.Stable(t.Table.Name) != nil || !t.IfNotExists && (duplicate || d.v.Table(t.Table.Name) != nil)
 }
 
 // writeAll proposes statements in batches and stops after the first batch with an error.
-func (d *ddl) writeAll(ctx context.Context, statements []op.Statement) error {
+func (d *vgroupDDL) writeAll(ctx context.Context, statements []op.Statement) error {
 	for len(statements) > 0 {
 		errs := d.v.WriteMany(ctx, statements)
-		d.done = d.done || slices.Contains(errs, nil)
+		d.anySucceeded = d.anySucceeded || slices.Contains(errs, nil)
 		if err := route.FirstError(errs); err != nil {
-			return route.UnknownIfPartial(d.done, err)
+			return route.UnknownIfPartial(d.anySucceeded, err)
 		}
 		statements = statements[len(errs):]
 	}
@@ -354,31 +354,31 @@ func (d *ddl) writeAll(ctx context.Context, statements []op.Statement) error {
 //
 // Removing tables shifts the positions, and thus the IDs, of the others. That is safe: the old
 // vgroup accepts no more writes, so every retry yields the same shorter statement.
-func (e *Engine) forwardToSuccessors(ctx context.Context, d *ddl) (*route.Part, error) {
+func (e *Engine) forwardToSuccessors(ctx context.Context, d *vgroupDDL) (*route.Part, error) {
 	db, err := e.router.Database(ctx, d.db.Name)
 	if err != nil {
 		return nil, err
 	}
 	found := newFoundPart()
-	var groups []id.Group
+	var successors []id.Group
 	rest := *d.r
 	rest.Parsed = tablesWhere(d.r.Parsed, func(position int, t sql.TableName) bool {
 		if !d.owns(t) {
 			return false
 		}
-		first, done := d.v.Outcome(d.id(position))
-		if g := route.ShardOf(t.Name, db.Groups); !done && !slices.Contains(groups, g) {
-			groups = append(groups, g)
+		first, applied := d.v.Outcome(d.statementID(position))
+		if g := route.ShardOf(t.Name, db.Groups); !applied && !slices.Contains(successors, g) {
+			successors = append(successors, g)
 		}
-		if done && !first.Existed {
+		if applied && !first.Existed {
 			found.AddRow(text(t.Name), sql.Bool(false))
 		}
-		return !done
+		return !applied
 	})
-	if len(groups) > 0 {
+	if len(successors) > 0 {
 		rest.Text = rest.Parsed.String()
 	}
-	responses, err := e.fetchParts(ctx, &rest, groups)
+	responses, err := e.fetchParts(ctx, &rest, successors)
 	if err != nil {
 		return nil, route.UnknownIfPartial(found.Rows > 0, err)
 	}
