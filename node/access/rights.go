@@ -172,10 +172,14 @@ func (c *Controller) hasTableRight(ctx context.Context, s Session, u *meta.User,
 		return false, nil
 	}
 	actualSuper, exists, err := c.router.LookupSuperTable(ctx, database, table)
-	if !exists {
-		return err == nil && n.Stable != "" && usingAllowed, err
+	if err != nil {
+		return false, err
 	}
-	return err == nil && (usingAllowed || actualSuper == n.Stable) && Granted(u, n.Right, database, table, actualSuper), err
+	if !exists {
+		return n.Stable != "" && usingAllowed, nil
+	}
+	usingAllowed = usingAllowed || actualSuper == n.Stable
+	return usingAllowed && Granted(u, n.Right, database, table, actualSuper), nil
 }
 
 // deniedError returns a permission error that names the user, the missing right and how to grant it.

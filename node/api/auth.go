@@ -141,7 +141,8 @@ func NewAuthenticator(users Users, clusterSecret func() []byte, log *slog.Logger
 // credentials on the host's Unix socket is authenticated as root.
 func (a *Authenticator) Authenticate(r *http.Request) (access.Session, error) {
 	s, err := a.authenticate(r.Context(), r.Header.Get("Authorization"))
-	if s.Address, _, _ = net.SplitHostPort(r.RemoteAddr); s.Address == "" {
+	s.Address, _, _ = net.SplitHostPort(r.RemoteAddr)
+	if s.Address == "" {
 		s.Address = access.SocketAddress
 	}
 	if err == nil {
@@ -320,7 +321,8 @@ func (a *Authenticator) rememberLocked(l login) {
 
 // putBounded stores a value. If m then has more than limit entries, it deletes another one at random.
 func putBounded[K comparable, V any](m map[K]V, limit int, key K, value V) {
-	if m[key] = value; len(m) <= limit {
+	m[key] = value
+	if len(m) <= limit {
 		return
 	}
 	for other := range m {

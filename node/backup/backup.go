@@ -180,7 +180,8 @@ func (b *Service) catchUp(ctx context.Context, v *vnode.Vnode) error {
 	if err != nil {
 		return err
 	}
-	for v.Newest() < hlc.Timestamp(p.Affected) {
+	leaderNewest := hlc.Timestamp(p.Affected) // handleNewest returns a timestamp here, not a row count
+	for v.Newest() < leaderNewest {
 		if loop.Pause(ctx, 10*time.Millisecond) != nil {
 			return context.Cause(ctx)
 		}

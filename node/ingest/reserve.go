@@ -53,7 +53,8 @@ const (
 // memory. It fails if ctx ends, if the write needs more than the whole budget, or if the budget
 // aborts it.
 func (r *tableReserve) growToFit(ctx context.Context, budget *memory.Budget, s access.Session, in *insertion, textBytes int) (err error) {
-	excess := int64(len(in.tableRefs)*tableBytes+len(in.tags)*tagBytes) - InsertCost(textBytes)
+	needed := int64(len(in.tableRefs)*tableBytes + len(in.tags)*tagBytes)
+	excess := needed - InsertCost(textBytes)
 	if excess <= r.reservation.Held() {
 		return nil
 	}

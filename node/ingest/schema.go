@@ -217,7 +217,8 @@ func (w *Writer) refreshSchemas(ctx context.Context, s access.Session, work *ins
 // so a table that needs a second replacement, or whose rows do not match, fetches its own.
 func (w *Writer) replaceSchema(ctx context.Context, s access.Session, work *insertion, ref *tableRef, reason staleReason) error {
 	old := schemaVersion{ref.group, ref.schema.Hash}
-	if fresh, ok := work.refreshed[old]; ok && !ref.borrowed && !ref.fetched && reason != rowMismatch {
+	mayBorrow := !ref.borrowed && !ref.fetched && reason != rowMismatch
+	if fresh, ok := work.refreshed[old]; ok && mayBorrow {
 		ref.schema, ref.borrowed = fresh, true
 		w.schemas.replace(schemaKeyOf(ref.group, &ref.target), fresh)
 		return nil

@@ -112,6 +112,10 @@ const minGrowBytes = 1 << 20
 func (s *Share) Grow(ctx context.Context, want int64) error {
 	b := s.budget
 	b.mu.Lock()
+	// The holder of the turn skips the queues, and so does an account that holds little. Any other
+	// request must not overtake one of the same or a higher priority.
+	skipsQueues := b.turn == s || b.isSmallAccountLocked(s, want)
+	firstInLine := b.growing.Len() == 0 && (s.held > 0 || b.beginning.Len() == 0)
 	switch {
 	case s.aborted:
 		b.mu.Unlock()
@@ -119,9 +123,7 @@ func (s *Share) Grow(ctx context.Context, want int64) error {
 	case s.held+want > b.total:
 		b.mu.Unlock()
 		return b.noMemoryError(fmt.Sprintf("this one needs more than %d MiB", b.total>>20))
-	// The holder of the turn skips the queues, and so does an account that holds little. Any other
-	// request must not overtake one of the same or a higher priority.
-	case (b.turn == s || b.isSmallAccountLocked(s, want) || b.growing.Len() == 0 && (s.held > 0 || b.beginning.Len() == 0)) && b.canGrowLocked(s, want):
+	case (skipsQueues || firstInLine) && b.canGrowLocked(s, want):
 		b.grantLocked(s, want)
 		b.mu.Unlock()
 		return nil
@@ -179,7 +181,9 @@ func (b *Budget) wait(ctx context.Context, w *request, queue *list.List, elem *l
 func (b *Budget) abortStalled(caller *Share, waitForReaders bool) error {
 	b.mu.Lock()
 	largest, anyReading := b.largestStalledLocked()
-	if time.Since(b.lastAbort) < stallTimeout || b.turn != nil && b.turn.waiters == 0 || waitForReaders && anyReading || largest == nil {
+	abortedRecently := time.Since(b.lastAbort) < stallTimeout
+	turnHolderRuns := b.turn != nil && b.turn.waiters == 0
+	if abortedRecently || turnHolderRuns || waitForReaders && anyReading || largest == nil {
 		b.mu.Unlock()
 		return nil
 	}
@@ -198,7 +202,8 @@ func (b *Budget) largestStalledLocked() (largest *Share, anyReading bool) {
 	for s := range b.shares {
 		slow := time.Since(s.lastRead) >= stallTimeout
 		anyReading = anyReading || s.ready && !slow
-		if !s.aborted && (s.waiters > 0 || s.ready && slow) && (largest == nil || s.held > largest.held) {
+		stalled := s.waiters > 0 || s.ready && slow
+		if !s.aborted && stalled && (largest == nil || s.held > largest.held) {
 			largest = s
 		}
 	}

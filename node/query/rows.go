@@ -156,7 +156,8 @@ func (pl *planner) orderRows(p *rowPlan, q *sql.Select, names []string) error {
 	} else {
 		p.scanOrdered = true
 	}
-	if p.scanOrdered && (p.src.table != nil && p.partitions == nil || len(q.OrderBy) == 0) {
+	alreadySorted := p.scanOrdered && p.src.table != nil && p.partitions == nil
+	if len(q.OrderBy) == 0 || alreadySorted {
 		return nil
 	}
 	for _, o := range q.OrderBy {

@@ -91,10 +91,13 @@ func (e *Engine) dropTables(ctx context.Context, target ddlTarget, q *sql.DropTa
 	anyDropped := false
 	for _, table := range q.Tables {
 		name := table.Table.Name
+		dropped := found[name]
 		if super[name] {
-			errs = append(errs, e.dropStable(ctx, target.db, name, true, r.Grace))
+			err := e.dropStable(ctx, target.db, name, true, r.Grace)
+			errs = append(errs, err)
+			dropped = err == nil
 		}
-		anyDropped = anyDropped || found[name] && (!super[name] || errs[len(errs)-1] == nil)
+		anyDropped = anyDropped || dropped
 	}
 	if err := route.FirstError(errs); err != nil {
 		return route.UnknownIfPartial(anyDropped, err)
@@ -194,6 +197,14 @@ func (d *vgroupDDL) statementID(position int) op.StatementID {
 	return stmtID
 }
 
+// earlierAttempt reports whether this vgroup has already applied the operation at position, and
+// whether that created or dropped a table.
+func (d *vgroupDDL) earlierAttempt(position int) (applied, changed bool) {
+	result, applied := d.v.Outcome(d.statementID(position))
+	noOp := result.Existed // also set by DROP IF EXISTS of a missing table
+	return applied, applied && !noOp
+}
+
 // owns reports whether t belongs to this vgroup.
 func (d *vgroupDDL) owns(t sql.TableName) bool {
 	return (t.Database == "" || t.Database == d.db.Name) && route.ShardOf(t.Name, d.db.Groups) == d.r.Group
@@ -231,7 +242,7 @@ func (d *vgroupDDL) drop(ctx context.Context, q *sql.DropTable) (*route.Part, er
 			found.AddRow(text(name), sql.Bool(false))
 		default:
 			// The table is missing. It counts as found if an earlier attempt of this request dropped it.
-			if first, ok := d.v.Outcome(d.statementID(i)); ok && !first.Existed {
+			if _, changed := d.earlierAttempt(i); changed {
 				found.AddRow(text(name), sql.Bool(false))
 			}
 		}
@@ -328,10 +339,16 @@ func (d *vgroupDDL) childOp(t *sql.ChildTable) (op.Op, error) {
 // nameInUse reports whether creating t will fail because its name is taken. duplicate is true if
 // the statement has already named it.
 func (d *vgroupDDL) nameInUse(t *sql.ChildTable, position int, duplicate bool) bool {
-	if _, done := d.v.Outcome(d.statementID(position)); done { // created by an earlier attempt
+	if applied, _ := d.earlierAttempt(position); applied { // a repetition gets the same successful result
 		return false
 	}
-	return d.v.Stable(t.Table.Name) != nil || !t.IfNotExists && (duplicate || d.v.Table(t.Table.Name) != nil)
+	switch {
+	case d.v.Stable(t.Table.Name) != nil: // a super table's name is refused even with IF NOT EXISTS
+		return true
+	case t.IfNotExists:
+		return false
+	}
+	return duplicate || d.v.Table(t.Table.Name) != nil
 }
 
 // writeAll proposes statements in batches and stops after the first batch with an error.
@@ -366,11 +383,11 @@ func (e *Engine) forwardToSuccessors(ctx context.Context, d *vgroupDDL) (*route.
 		if !d.owns(t) {
 			return false
 		}
-		first, applied := d.v.Outcome(d.statementID(position))
+		applied, changed := d.earlierAttempt(position)
 		if g := route.ShardOf(t.Name, db.Groups); !applied && !slices.Contains(successors, g) {
 			successors = append(successors, g)
 		}
-		if applied && !first.Existed {
+		if changed {
 			found.AddRow(text(t.Name), sql.Bool(false))
 		}
 		return !applied
