@@ -44,7 +44,7 @@ func (p *page) printSummary(s *client.Status) {
 	p.Printf("seen by   dnode %d (%s) at %s\n\n", s.Dnode, s.EndPoint, s.At.Format(time.DateTime))
 	service := map[string]string{
 		"full":     p.Paint.Good("fully available"),
-		"degraded": p.Paint.Bad("degraded") + ": a host or replica is offline, or a master is missing",
+		"degraded": p.Paint.Bad("degraded") + ": " + degradedReason(s),
 		"none":     p.Paint.Bad("not available") + ": no master",
 	}[s.Service]
 	refused := refusals(s.Machines)
@@ -67,6 +67,27 @@ func (p *page) printSummary(s *client.Status) {
 				m.Name, screen.FormatDuration(s.At.Sub(m.DrainedSince)), strings.TrimPrefix(m.Name, "dnode ")))
 		}
 	}
+}
+
+// degradedReason names the offline machines, and states whether every group has a master.
+func degradedReason(s *client.Status) string {
+	var offline []string
+	for _, m := range s.Machines {
+		if m.State == "offline" {
+			offline = append(offline, m.Name)
+		}
+	}
+	masters := "all databases have a master"
+	if slices.ContainsFunc(s.Databases, func(d client.Database) bool { return d.Led < d.Vgroups }) {
+		masters = "some groups have no master"
+	}
+	switch len(offline) {
+	case 0:
+		return "a replica is not ready; " + masters
+	case 1:
+		return offline[0] + " is offline; " + masters
+	}
+	return fmt.Sprintf("%d machines are offline; %s", len(offline), masters)
 }
 
 // printBackups shows the age of the least recently saved database, once any has been saved.
