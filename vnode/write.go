@@ -40,7 +40,7 @@ func (v *Vnode) write(ctx context.Context, s op.Statement) (out apply.Outcome, e
 	}
 	// A split moves this vgroup's data to new vgroups. While the last changes are copied, this one is
 	// sealed: it refuses writes, but may reopen. Once the new ones have taken over, it is superseded
-	// for good, and only answers retries of statements that it has already executed.
+	// permanently, and only answers retries of statements that it has already executed.
 	if v.superseded.Load() {
 		return v.dedupResult(ctx, s.ID, fault.ErrSuperseded)
 	}

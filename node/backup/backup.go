@@ -134,7 +134,7 @@ func (b *Service) Backup(ctx context.Context, s access.Session, g id.Group, know
 	}
 	waitCtx, cancel := context.WithTimeoutCause(ctx, b.config.MaxWait, outcome.ErrWaitTimeout)
 	defer cancel()
-	leave, err := access.Enter(waitCtx, b.transfers, s, 1, "backups and restores")
+	leave, err := access.Enter(waitCtx, b.transfers, s, 1, transferKinds)
 	if err != nil {
 		return err
 	}

@@ -52,7 +52,7 @@ func (b *Service) Checksum(ctx context.Context, s access.Session, r ChecksumRequ
 	if err := b.access.Allow(ctx, s, access.RequestName("checksum of "+r.Database), need); err != nil {
 		return page, err
 	}
-	leave, err := access.Enter(ctx, b.transfers, s, 1, "backups and checksum requests")
+	leave, err := access.Enter(ctx, b.transfers, s, 1, transferKinds)
 	if err != nil {
 		return page, err
 	}

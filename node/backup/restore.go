@@ -59,7 +59,7 @@ func (b *Service) Restore(ctx context.Context, s access.Session, r RestoreReques
 func (b *Service) RestoreAuthorized(ctx context.Context, s access.Session, r RestoreRequest) (rows int64, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, b.config.MaxWait, outcome.ErrWaitTimeout)
 	defer cancel()
-	leave, err := b.access.EnterAudited(ctx, b.transfers, s, "backups and restores")
+	leave, err := b.access.EnterAudited(ctx, b.transfers, s, transferKinds)
 	if err != nil {
 		return 0, err
 	}

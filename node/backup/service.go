@@ -49,6 +49,9 @@ type Service struct {
 	transfers *memory.Gate // limits the concurrent backup, restore and checksum requests
 }
 
+// transferKinds names the requests that share Service.transfers, for the error of one that times out.
+const transferKinds = "backups, restores and checksum requests"
+
 // New returns a Service. The caller must register its Handlers.
 func New(config Config, cluster Cluster, router *route.Router, rights *access.Controller, log *slog.Logger) *Service {
 	return &Service{config: config, cluster: cluster, router: router, access: rights, log: log, transfers: memory.NewGate(16)}

@@ -24,10 +24,10 @@ var ErrSuperseded = errors.New("other hosts continued without this host")
 
 // arbitrator is an arbitrator whose permission the recovery needs.
 type arbitrator struct {
-	uuid  id.UUID
-	addr  string                // last known endpoint; may be empty
-	seats []peer.WitnessReplica // its replicas, according to this host's WAL
-	rank  int                   // request order; 1 if it was found at another arbitrator's address
+	uuid     id.UUID
+	addr     string                // last known endpoint; may be empty
+	replicas []peer.WitnessReplica // its replicas, according to this host's WAL
+	rank     int                   // request order; 1 if it was found at another arbitrator's address
 }
 
 // findArbitrators returns the arbitrators to ask for permission: those that vote in a local group,
@@ -45,7 +45,7 @@ func (h *StoppedHost) findArbitrators(ctx context.Context) []arbitrator {
 		}
 	}
 	for u := range h.witnesses() {
-		add(arbitrator{uuid: u, addr: h.addressOf(u), seats: h.seats(u)})
+		add(arbitrator{uuid: u, addr: h.addressOf(u), replicas: h.witnessReplicas(u)})
 	}
 	add(arbitrator{uuid: h.view.Arbitrator.UUID, addr: h.view.Arbitrator.EndPoint})
 	for _, a := range slices.Clone(list) {
@@ -78,8 +78,8 @@ func (h *StoppedHost) identifyArbitrator(ctx context.Context, addr string) id.UU
 	return u
 }
 
-// seats returns an arbitrator's replicas in the groups that have been formed.
-func (h *StoppedHost) seats(witness id.UUID) (list []peer.WitnessReplica) {
+// witnessReplicas returns an arbitrator's replicas in the groups that have been formed.
+func (h *StoppedHost) witnessReplicas(witness id.UUID) (list []peer.WitnessReplica) {
 	for _, g := range h.groups {
 		for _, m := range g.Members {
 			if g.Formed && m.Witness && m.UUID == witness {
@@ -120,7 +120,7 @@ func (h *StoppedHost) Fence(ctx context.Context, o Overrides) error {
 func (h *StoppedHost) askPermission(ctx context.Context, a arbitrator, othersLost bool) error {
 	identity := h.record.Identity()
 	ask := peer.Message{Kind: peer.KindRecoveryRequest, RecoveryRequest: &peer.RecoveryRequest{
-		Witness: a.uuid, Dnode: identity.Dnode, At: uint64(time.Now().Unix()), OthersLost: othersLost, Replicas: a.seats,
+		Witness: a.uuid, Dnode: identity.Dnode, At: uint64(time.Now().Unix()), OthersLost: othersLost, Replicas: a.replicas,
 	}}
 	retry, timeout := time.NewTicker(retryInterval), time.NewTimer(arbitratorTimeout)
 	defer retry.Stop()

@@ -11,7 +11,7 @@ import (
 
 // This file merges a schema that a pipe delivers from another cluster into a local one. It treats the
 // timestamp, the columns and the tags alike, as fields. Each schema lists the DROPs and RENAMEs of
-// its fields (Naming.Retired). A merge applies both lists to both schemas, and then unites the fields
+// its fields (Naming.Retired). A merge applies both lists to both schemas, and then matches the fields
 // by name. For example, both clusters start with (ts, a, b):
 //
 //	local    RENAME a TO x     (ts, x, b)

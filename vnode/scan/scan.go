@@ -200,7 +200,7 @@ func (s *Scanner) scanBackward(ctx context.Context, t *catalog.Table) error {
 	return nil
 }
 
-// readWindow replaces s.window with the rows of a table in a range, in order of time.
+// readWindow replaces s.windowRows with the rows of a table in a range, in order of time.
 func (s *Scanner) readWindow(ctx context.Context, t *catalog.Table, span block.Range) error {
 	s.windowRows.Init(s.r.wanted)
 	return s.r.readDecoded(ctx, t, span, func(r Run) error {

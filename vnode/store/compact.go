@@ -43,7 +43,7 @@ const (
 	// scanPauseFactor is the minimum pause after a scan, as a multiple of its duration. A scan reads
 	// every index, which is a thousandth of the store or more.
 	scanPauseFactor = 10
-	// mergeHeadroom is the size of a WAL segment. A large merge must leave room for one, on top of
+	// mergeHeadroom is the size of a WAL segment. A large merge must leave space for one, on top of
 	// twice the space that flushes and rewrites need (Disk.Needed).
 	mergeHeadroom = 64 << 20
 )
