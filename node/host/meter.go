@@ -19,7 +19,8 @@ import (
 // Invariant: entries that are applied while catching up are not counted, as they were written earlier.
 type meter struct {
 	last sample
-	// Both sums decay at the same rate, so their ratio is unbiased from the first reading.
+	// The rate is bytes written divided by seconds measured. Both sums decay by the same factor, so
+	// the rate is unbiased from the first interval.
 	bytes, seconds float64
 	watched        time.Duration // total time that has been measured
 }
@@ -27,12 +28,15 @@ type meter struct {
 // sample is one sample of a replica's size.
 type sample struct {
 	at              time.Time
-	stored, applied uint64 // as Shard.Size
-	upToDate        bool
+	stored, applied uint64 // the replica's size, and a running total of the bytes applied to it
+	upToDate        bool   // the replica is not catching up
 }
 
-// update returns m updated with r. The average is exponentially weighted, with the same mean sample
-// age as a simple average over window.
+// update returns m with the interval from m.last to r added. It skips the interval if the replica
+// was catching up at either end, or if the total of applied bytes was reset.
+//
+// A sample of age t has the weight exp(-2t/window). The factor 2 makes the mean age window/2, as in
+// a simple average over window.
 func (m meter) update(r sample, window time.Duration) meter {
 	if span := r.at.Sub(m.last.at); m.last.upToDate && r.upToDate && r.applied >= m.last.applied && span > 0 {
 		decay := math.Exp(-2 * span.Seconds() / window.Seconds())

@@ -13,14 +13,23 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
-// An aggregate query runs in two phases. Each vgroup returns one row of partial aggregates
-// per window and partition. The coordinator merges these rows and evaluates the select list.
-// This file implements the first phase, on a vgroup's leader; the second is in merge.go and
-// group.go. The rows of one vgroup are called a part. Tables are aggregated in parallel, so a
-// compiled plan is read-only.
+// This file runs the first phase of an aggregate query, on the leader of each vgroup:
+// planAggregates compiles the query, and aggregatePlan.run scans the rows. In the second phase
+// (merge.go), the host that received the statement merges the results of all vgroups. Take
 //
-//	columns of a part: partition keys | start end rows first last | per aggregated column:
-//	count sum sum_over min max first first_time last last_time
+//	SELECT AVG(v) FROM meters PARTITION BY city INTERVAL(1h)
+//
+// Each city is a partition and each hour is a window; GROUP BY forms partitions in the same way.
+// The vgroup's result, called a part, has one row for each city and hour. Averages cannot be
+// merged, so the row holds partial aggregates that can, such as the sum and the count of v.
+// The columns of a part are the same whichever functions the query calls:
+//
+//	the partition keys           city
+//	five for the window          start end rows first last
+//	nine per aggregated column   count sum sum_over min max first first_time last last_time
+//
+// All state belongs to one request. Tables are scanned in parallel, so the plan is read-only once
+// compiled. The scanning goroutines share one partitions value, which has its own lock.
 
 // isAggregate reports whether c calls a supported aggregate function.
 func isAggregate(c *sql.Call) bool {
@@ -100,12 +109,12 @@ func partitionKeys(q *sql.Select) []sql.Expr {
 
 // Offsets of the fixed columns of a part, which follow the partition keys.
 const (
-	partStart = iota
-	partEnd
-	partRows
-	partFirst // time of the first row
-	partLast
-	partFixed
+	partStart = iota // start of the window, inclusive
+	partEnd          // end of the window, exclusive
+	partRows         // number of rows in the window
+	partFirst        // time of the first row
+	partLast         // time of the last row
+	partFixed        // number of fixed columns
 )
 
 // Offsets of the partial aggregates of one column.
@@ -119,21 +128,23 @@ const (
 	aggFirstTime
 	aggLast
 	aggLastTime
-	aggWidth
+	aggWidth // number of partial aggregates per column
 )
 
 // aggregatePlan is a compiled aggregate query for one vgroup.
 type aggregatePlan struct {
-	src     *source
-	where   *where
-	scope   *rowScope
+	src     *source                           // the table or super table in FROM
+	where   *where                            // the conditions on time, tables and rows
+	scope   *rowScope                         // lists the columns to scan
 	keys    []expr.Operand                    // the PARTITION BY and GROUP BY expressions
 	perRow  bool                              // a key can vary between the rows of a table
 	columns []sql.Column                      // aggregated columns, in the order of aggregatedRefs
 	window  func(ts int64) (start, end int64) // maps a timestamp to its window; nil without INTERVAL
 }
 
-// planAggregates compiles an aggregate query.
+// planAggregates compiles the arguments of the aggregates, then WHERE, the partition keys and
+// INTERVAL. Resolving a column name adds that column to the scan, so the order matters: the
+// aggregated columns must come first, because add reads p.columns[i] from scanned column i.
 func (pl *planner) planAggregates(src *source, q *sql.Select) (*aggregatePlan, error) {
 	scope := newRowScope(src)
 	pl.Scope = scope
@@ -161,6 +172,8 @@ func (pl *planner) planAggregates(src *source, q *sql.Select) (*aggregatePlan, e
 	if p.where, err = pl.compileWhere(scope, q.Where); err != nil {
 		return nil, err
 	}
+	// Compile sets scope.perRow when a key reads a column, as opposed to a tag. That key and all
+	// later ones must be plain names.
 	scope.perRow = false
 	for _, e := range partitionKeys(q) {
 		key, err := pl.Compile(e)
@@ -225,6 +238,7 @@ func (p *aggregatePlan) partColumns() []sql.Values {
 	return route.NewPart(columns...).Columns
 }
 
+// sumType returns the 64-bit type in which values of type t are summed.
 func sumType(t sql.Type) sql.Type {
 	switch {
 	case t.Storage() == sql.StoreFloats:
@@ -238,9 +252,12 @@ func sumType(t sql.Type) sql.Type {
 // run scans the tables and the time range in subset, and returns one row of partial aggregates for
 // each partition and window. subset covers the whole vgroup, unless that result was too large for
 // one message.
+//
+// run reserves memory for the scan's buffers, for partitions and windows as they appear, and for
+// the result. The caller owns reservation and releases it.
 func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, subset route.Slice, reservation *memory.Reservation) (*route.Part, error) {
 	result := &route.Part{Super: p.src.table == nil, Columns: p.partColumns()}
-	if _, err := rowWidth(result.Columns); err != nil {
+	if _, err := rowWidth(result.Columns); err != nil { // rejects rows wider than maxRowWidth
 		return nil, err
 	}
 	if p.where.empty() || (p.src.table != nil && !p.where.matchesTable(p.src.table)) {
@@ -252,6 +269,7 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, subset route.Sl
 	if request.Range.From >= request.Range.To {
 		return result, nil
 	}
+	// Of a super table, scan only the child tables that both WHERE and subset select.
 	if p.src.table == nil && (!p.where.matchesAllTables() || subset.Depth > 0) {
 		request.Tables = func(t *catalog.Table) bool { return subset.Has(t.Name) && p.where.matchesTable(t) }
 	}
@@ -260,6 +278,8 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, subset route.Sl
 	}
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
+	// Package scan calls a partition a group, and identifies it by a string. Keys that depend only
+	// on tags or the table name are evaluated once per table, and others once per row.
 	keys := newPartitions(p.keys, request.Memory, abort)
 	switch {
 	case p.perRow:
@@ -278,7 +298,8 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, subset route.Sl
 	if err := causeOr(ctx, err); err != nil {
 		return nil, err
 	}
-	const value = 16 // bytes per value: once in the part and once encoded
+	// The result is held twice, as a part and encoded. The length of g.Key covers the text of keys.
+	const value = 16 // two copies of an 8-byte value
 	bytes := 0
 	for _, g := range groups {
 		bytes += len(g.Windows) * (len(result.Columns)*value + 2*len(g.Key))
@@ -295,7 +316,8 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, subset route.Sl
 	return result, nil
 }
 
-// partitions maps encoded partition keys to their values.
+// partitions records the partitions that one call of run has seen. The scan returns only their
+// encoded keys, and run looks up the original values here to fill the key columns.
 type partitions struct {
 	keys    []expr.Operand
 	reserve func(bytes int64) error
@@ -307,16 +329,17 @@ type partitions struct {
 }
 
 type partition struct {
-	name   string
-	values []sql.Value
+	name   string      // the encoded key
+	values []sql.Value // one for each key expression
 }
 
 func newPartitions(keys []expr.Operand, reserve func(int64) error, abort func(error)) *partitions {
 	return &partitions{keys: keys, reserve: reserve, abort: abort, values: map[string]partition{}}
 }
 
-// encodeKey returns the encoded partition key of a table or row. Keys are interned. It is safe for
-// concurrent use, because tables are aggregated in parallel.
+// encodeKey returns the encoded partition key of the table or row at c. For a new key, it records
+// the partition and reserves memory. The scan's callbacks cannot return an error, so a failed
+// reservation cancels the query, and later new keys yield "". It is safe for concurrent use.
 func (p *partitions) encodeKey(c *expr.Cursor) string {
 	values := make([]sql.Value, len(p.keys))
 	for i, key := range p.keys {
@@ -332,7 +355,9 @@ func (p *partitions) encodeKey(c *expr.Cursor) string {
 	if ok {
 		return known.name
 	}
-	const entryBytes = 400 // in this map and in those of the aggregation
+	// The cost is an estimate: a fixed overhead for the entries in this map and in the scan's maps,
+	// and room for three copies of the key.
+	const entryBytes = 400
 	if err := p.reserve(int64(entryBytes + 3*len(name))); err != nil {
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -342,7 +367,7 @@ func (p *partitions) encodeKey(c *expr.Cursor) string {
 	return name
 }
 
-// add appends one window of one partition.
+// add appends the row for one window of one partition, in the order of partColumns.
 func (p *aggregatePlan) add(to *route.Part, keys []sql.Value, w *scan.Window) {
 	at := 0
 	put := func(v sql.Value) {
@@ -353,7 +378,7 @@ func (p *aggregatePlan) add(to *route.Part, keys []sql.Value, w *scan.Window) {
 		put(v)
 	}
 	start, end := w.Start, w.End
-	if p.window == nil { // all rows are one window, whatever range each group has seen
+	if p.window == nil { // all rows are one window, which must be the same in every vgroup
 		start, end = 0, 0
 	}
 	put(timestampValue(start))

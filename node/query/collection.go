@@ -11,13 +11,20 @@ import (
 
 // This file buffers the rows of a non-aggregate query that cannot return any row until it has read
 // them all. It runs on the coordinator, the host that received the statement. A collection belongs
-// to one goroutine, and reserves memory for its rows after every page.
+// to one goroutine, and reserves memory for its rows after every page. A page is one batch of rows
+// from a vgroup. Both a page and the buffer are a route.Part, which stores rows by column:
+//
+//	selected columns | PARTITION BY keys, if a limit needs them | ORDER BY keys
+//
+// The keys are hidden columns, which finish removes. The limits are LIMIT, on rows, and SLIMIT, on
+// partitions. To save memory, add drops rows early, but only those that cannot be in the result
+// whatever later pages contain.
 
 // collection buffers the rows of a query that cannot be streamed because it sorts,
-// deduplicates or limits by partition. Hidden sort key columns follow the selected columns.
+// deduplicates or limits by partition.
 type collection struct {
 	query      *sql.Select
-	memory     memory.Reservation // released with the share
+	memory     memory.Reservation // released when the statement releases its memory
 	all        *route.Part        // the rows so far; nil before the first page
 	partitions *partitionLimits   // nil if there are no per-partition limits
 	pruneAt    int                // row count above which the partition limits are applied again
@@ -29,7 +36,7 @@ type collection struct {
 func newCollection(q *sql.Select, layout *route.Part, from *memory.Share) (*collection, error) {
 	c := &collection{query: q, memory: memory.Reservation{Share: from}}
 	if hasPartitionColumns(q) {
-		keys := len(layout.Columns) - layout.SortKeys - len(q.PartitionBy)
+		keys := len(layout.Columns) - layout.SortKeys - len(q.PartitionBy) // index of the first partition key
 		if keys < 0 {
 			return nil, route.ErrBadResponse
 		}
@@ -54,14 +61,15 @@ func (c *collection) add(ctx context.Context, p *route.Part) error {
 	if c.partitions != nil {
 		if c.all.Rows > c.pruneAt {
 			c.partitions.prune(c.all)
-			c.pruneAt = 2*c.all.Rows + scan.BatchRows
+			c.pruneAt = 2*c.all.Rows + scan.BatchRows // pruning sorts, so wait until the rows have doubled
 		}
 	} else if limit := pushdownRowLimit(c.query); limit >= 0 && c.all.SortKeys > 0 && c.all.Rows/2 > limit {
 		c.sort()
 		// Only the first rows can be in the result. Waiting for twice the limit amortizes the sort.
 		sliceRows(c.all, 0, limit)
 	}
-	// The factor covers spare slice capacity and sorting, which copies one column at a time.
+	// The values count twice, to cover spare slice capacity and sorting, which copies one column at
+	// a time. The 16 bytes per row leave room for two lists of row indexes, to sort and to prune.
 	return c.memory.Need(ctx, int64(2*c.all.Bytes()+16*c.all.Rows)+c.seenBytes)
 }
 

@@ -13,11 +13,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
-// This file runs an aggregate query on the coordinator, the host that received the statement. It
-// starts at Engine.selectAggregates, fetches the partial results (parts) of all vgroups, merges them
-// (group.go), and applies HAVING, the select list, ORDER BY, DISTINCT and the limits. A part that
-// is too large for one message is requested again in smaller subsets, called slices. All state
-// belongs to the goroutine of the statement.
+// This file runs an aggregate query on the coordinator, the host that received the statement. All
+// state belongs to the goroutine of the statement. Engine.selectAggregates takes these steps:
+//
+//  1. Fetch each vgroup's result, called a part: rows of partial aggregates such as sums and counts.
+//     A part that is too large for one message is requested again in halves, called slices.
+//  2. Merge the rows that have the same partition keys and time window into one group (group.go).
+//     A *group is thus a future row of the result, whereas an id.Group identifies a vgroup.
+//  3. Drop the groups that HAVING, SLIMIT or a per-partition LIMIT excludes.
+//  4. Evaluate the select list for each group.
+//  5. Apply ORDER BY, DISTINCT and an overall LIMIT.
 
 // errAltered reports that a super table was altered while a query was running.
 var errAltered = &sql.Error{Code: sql.CodeInvalid, Text: "the table was altered while the query ran; retry the query"}
@@ -27,6 +32,7 @@ var errAltered = &sql.Error{Code: sql.CodeInvalid, Text: "the table was altered 
 func (pl *planner) finishAggregates(q *sql.Select, parts []*route.Part, reserve func(bytes int64) error) (*Result, error) {
 	keys := partitionKeys(q)
 	for _, p := range parts {
+		// After the keys and the fixed columns, a part has aggWidth columns per aggregated column.
 		n := len(p.Columns) - len(keys) - partFixed
 		if n < 0 || n%aggWidth != 0 || len(p.Columns) != len(parts[0].Columns) {
 			return nil, errAltered
@@ -73,7 +79,9 @@ func (pl *planner) finishAggregates(q *sql.Select, parts []*route.Part, reserve 
 	return resultOf(p), nil
 }
 
-// evalGroups adds a row to t for each group.
+// evalGroups evaluates the expressions out for each group, and adds the row to t. It counts 8 bytes
+// per value plus any text, and reserves memory in batches: whenever the count reaches a quarter of
+// the memory that every query starts with.
 func (pl *planner) evalGroups(t *route.Part, out []expr.Operand, scope *groupScope, groups []*group, reserve func(bytes int64) error) error {
 	if _, err := rowWidth(t.Columns); err != nil {
 		return err

@@ -11,6 +11,11 @@ import (
 // With PARTITION BY, SLIMIT selects partitions in key order. LIMIT applies to each partition,
 // or to the whole result if there is an ORDER BY. If such a limit needs them, the rows of a
 // non-aggregate query carry their partition keys in hidden columns after the selected ones.
+//
+// For example, PARTITION BY city SLIMIT 2 LIMIT 3 OFFSET 1 returns rows 2 to 4 of each of the first
+// two cities. Each vgroup keeps 3+1 rows of its own first two cities (prune). The coordinator, the
+// host that merges the rows, then picks the two cities and skips the offset (finish). Both steps
+// modify the caller's batch of rows, a route.Part, in place.
 
 // limitsPerPartition reports whether LIMIT applies to each partition.
 func limitsPerPartition(q *sql.Select) bool { return len(q.PartitionBy) > 0 && len(q.OrderBy) == 0 }
@@ -30,7 +35,7 @@ type partitionLimits struct {
 // newPartitionLimits returns the limits of q for rows whose partition keys start at column from.
 func newPartitionLimits(q *sql.Select, from int) *partitionLimits {
 	c := &partitionLimits{from: from, keys: len(q.PartitionBy), rows: pushdownLimit(nil), count: pushdownLimit(q.SLimit)}
-	if limitsPerPartition(q) && !q.Distinct {
+	if limitsPerPartition(q) && !q.Distinct { // duplicates must not count towards LIMIT
 		c.rows = pushdownLimit(q.Limit)
 	}
 	return c
@@ -39,7 +44,7 @@ func newPartitionLimits(q *sql.Select, from int) *partitionLimits {
 // pushdownLimit returns the limit to push down to a vgroup: count plus offset, because the rows
 // that the offset skips may be in any vgroup.
 func pushdownLimit(l *sql.Limit) sql.Limit {
-	const all = 1 << 62
+	const all = 1 << 62 // stands for no limit; the sum below cannot overflow
 	if l == nil || l.Count > all || l.Offset > all {
 		return sql.Limit{Count: all}
 	}
@@ -58,10 +63,12 @@ func (pl *planner) limitPartitions(p *rowPlan, q *sql.Select) error {
 		}
 		p.out = append(p.out, output{Operand: key, copyFrom: copyNever})
 	}
-	if !p.scope.perRow && c.rows.Count < 1<<30 { // each table belongs to a single partition
+	// If no key varies between the rows of a table, each table lies in one partition, so its scan can
+	// stop at the row limit. A limit of 2^30 or more is treated as none.
+	if !p.scope.perRow && c.rows.Count < 1<<30 {
 		p.perTableLimit = int(c.rows.Count)
 	}
-	p.partitions, p.limit = c, -1
+	p.partitions, p.limit = c, -1 // -1 means no overall limit
 	if c.rows.Count == 0 || c.count.Count == 0 {
 		p.limit = 0
 	}
@@ -92,7 +99,7 @@ func applyPartitionLimits(p *route.Part, from, keys int, rows, partitions *sql.L
 		by[i].column = from + i
 	}
 	sortPart(p, by)
-	var starts []int
+	var starts []int // first row of each partition
 	for i := range p.Rows {
 		if i == 0 || compareRows(p, by, i-1, i) != 0 {
 			starts = append(starts, i)

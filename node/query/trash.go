@@ -18,12 +18,20 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file implements UNDROP, PURGE and SHOW DROPPED. A dropped object stays in the trash for a
-// grace period, and its drop time is its id there. To "untrash" it is to take it out, by either
-// UNDROP or PURGE.
+// This file implements UNDROP, PURGE and SHOW DROPPED. A dropped database or table stays in the
+// trash for a grace period. UNDROP restores it and PURGE deletes it permanently; the functions named
+// untrash serve both. A name can be dropped repeatedly, so each object in the trash has an id: its
+// drop time in Unix milliseconds. In a statement, id 0 means that the user gave none.
 //
-// The mnode keeps dropped databases, and each vgroup keeps its dropped tables. A super table is
-// dropped, undropped or purged in all vgroups or in none.
+// The file keeps no state. The mnode (the metadata group) owns the dropped databases, and each
+// vgroup owns its dropped tables. The host that received the statement proceeds as follows:
+//
+//	database          send one command to the mnode
+//	table             send the statement to the vgroup that the name hashes to
+//	table, with AS    copy the rows to a new table (undropas.go)
+//	super table       have the mnode apply the statement in all vgroups, or in none
+//
+// untrashPart and droppedPart run on a vgroup's leader, and return its response, a route.Part.
 
 // Grace returns the grace period of a drop that happens now, or zero if nothing is to be kept.
 func (e *Engine) Grace() meta.Grace {
@@ -33,14 +41,16 @@ func (e *Engine) Grace() meta.Grace {
 	return e.graceOf(e.config.DropGrace)
 }
 
-// graceOf returns a grace period that begins now. An unconfirmed clock jump extends it, so
-// that it does not end early if the jump is confirmed.
+// graceOf returns a grace period that begins at the last trusted time, which is normally now.
+// If the clock has jumped ahead and the jump is not yet confirmed, the period is longer by the
+// jump. Otherwise, confirming a jump of a week would end a period of one day at once.
 func (e *Engine) graceOf(length time.Duration) meta.Grace {
 	jump, start := e.config.GraceClock()
 	return meta.Grace{Dropped: start.UnixMilli(), Until: start.Add(jump + length).UnixMilli()}
 }
 
-// untrashOp returns the operation that carries out u in a vgroup.
+// untrashOp returns the operation that carries out u in a vgroup. For a super table, n is the
+// mnode's number for the statement, by which a vgroup detects duplicates. Otherwise it is zero.
 func untrashOp(u sql.UndropOrPurge, n op.Numbered) op.Op {
 	change := op.Undrop{Name: u.Object.Name, Dropped: u.ID, Numbered: n}
 	if u.Purge {
@@ -79,7 +89,8 @@ func (e *Engine) untrash(ctx context.Context, s access.Session, u sql.UndropOrPu
 	if u.ID, err = e.untrashTable(ctx, s, db, u); err != nil {
 		return err
 	}
-	if err := e.releaseGrants(ctx, db, u); err != nil && !u.Purge { // after PURGE they can never be restored
+	// After PURGE, a failure is harmless: the leftover grants can never be restored.
+	if err := e.releaseGrants(ctx, db, u); err != nil && !u.Purge {
 		return unfinishedError(err, "the table was restored, but its grants may be missing: check SHOW GRANTS")
 	}
 	return nil
@@ -90,15 +101,18 @@ func unfinishedError(cause error, state string) error {
 	return &meta.Error{Code: meta.CodeConflict, Text: fmt.Sprintf("Conflict transaction not completed: %v; %s", cause, state)}
 }
 
-// untrashTable runs the statement in the vgroups, and returns the id of the table. It finds
-// the id first, because a vgroup no longer knows it when the statement is retried.
+// untrashTable undrops or purges a table or super table, and returns its id.
+//
+// If u has no id, a first request only looks it up. One request could not do both: if its response
+// were lost, the retry would find the table gone from the trash, and could not return the id.
+// The next request changes the table, or reports a super table, which is then left to the mnode.
 func (e *Engine) untrashTable(ctx context.Context, s access.Session, db meta.Database, u sql.UndropOrPurge) (int64, error) {
 	if u.ID == 0 {
 		p, err := e.fetchPart(ctx, e.trashRequest(db, u))
 		if err != nil {
 			return 0, err
 		}
-		u.ID = p.Affected
+		u.ID = p.Affected // the id, not a row count
 	}
 	if u.As != "" {
 		return u.ID, e.undropAs(ctx, s, db, u)
@@ -117,6 +131,7 @@ func (e *Engine) trashRequest(db meta.Database, u sql.UndropOrPurge) *route.Requ
 	}
 }
 
+// untrashDatabase undrops or purges a database. u must match exactly one in the trash.
 func (e *Engine) untrashDatabase(ctx context.Context, u sql.UndropOrPurge) error {
 	v, err := e.cluster.Refresh(ctx)
 	if err != nil {
@@ -140,20 +155,25 @@ func (e *Engine) untrashDatabase(ctx context.Context, u sql.UndropOrPurge) error
 	}
 }
 
-// maxDisplaced bounds the children that UNDROP STABLE moves to the trash in one vgroup, at about
-// 20 µs each. Only one vgroup checks it: names are hashed, so the others have about as many.
+// maxDisplaced bounds the name conflicts of UNDROP STABLE in one vgroup. A child table whose name
+// has been reused since the drop is moved to the trash by itself. That takes about 20 µs, so 1,000
+// block the vgroup for 20 ms. Only one vgroup checks the limit: names are hashed, so the others
+// have about as many conflicts.
 const maxDisplaced = 1000
 
 var errNamesInUse = fmt.Errorf("%w: the names of more than 1,000 child tables of this super table are in use by other tables. "+
 	"DROP those tables or their super table, which keeps them in the trash, and then repeat the UNDROP", fault.ErrTableExists)
 
-// untrashPart runs UNDROP or PURGE on the leader of the vgroup that the name hashes to.
+// untrashPart runs UNDROP or PURGE on the leader of the vgroup that the name hashes to. It finds
+// the table in the trash, and then takes the first case that applies:
 //
-// If u has no id or names a super table, it only looks the table up, and returns the id in
-// Part.Affected. For UNDROP ... AS it returns the next batch of rows to copy. Otherwise it undrops
-// or purges the table.
+//	a super table   check the statement; return the id in Part.Affected, and set Part.Super
+//	u has no id     return the id in Part.Affected
+//	UNDROP ... AS   return the next batch of rows to copy
+//	otherwise       undrop or purge the table; only this case writes
 func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, r *route.Request, u sql.UndropOrPurge) (*route.Part, error) {
-	err := v.Read(ctx)
+	err := v.Read(ctx) // waits until all acknowledged writes are applied
+	// A resent request that was already applied succeeds, even if a split has since replaced v.
 	if _, repeated := v.Outcome(r.ID); repeated && (err == nil || route.IsSuperseded(err)) {
 		return &route.Part{Affected: u.ID}, nil
 	}
@@ -174,7 +194,7 @@ func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, r *route.Reque
 		return nil, errUndropStableAs
 	case p.Super && !u.Purge && v.Stable(u.Object.Name) == nil && v.NamesInUse(last.Stable) > maxDisplaced:
 		return nil, errNamesInUse
-	case p.Super || u.ID == 0:
+	case p.Super || u.ID == 0: // lookup only
 	case u.As != "":
 		return batchPart(ctx, v, u, r.After)
 	default:
@@ -216,16 +236,17 @@ func (e *Engine) showDroppedTables(ctx context.Context, s access.Session, q *sql
 			return nil, route.ErrBadResponse
 		}
 		for _, row := range p.AllRows() {
-			if route.ShardOf(row[0].Text, db.Groups) == db.Groups[g] { // every group has the super tables
+			// Every vgroup lists a dropped super table. Keep only the row of the one that it hashes to.
+			if route.ShardOf(row[0].Text, db.Groups) == db.Groups[g] {
 				all.AddRow(row...)
 			}
 		}
 	}
-	sortPart(all, []sortKey{{}})
+	sortPart(all, []sortKey{{}}) // by column 0, the name
 	return resultOf(all), nil
 }
 
-// droppedPart lists the trash of one group.
+// droppedPart lists the trash of one vgroup.
 func droppedPart(v *vnode.Vnode) *route.Part {
 	list := route.NewPart(droppedColumns...)
 	for _, t := range v.Trashed() {

@@ -28,13 +28,15 @@ import (
 var errUndropStableAs = &sql.Error{Code: sql.CodeNotSupported, Text: "UNDROP of a super table does not take AS. " +
 	"To keep the rows of both, follow the steps in docs/guides/undo.md"}
 
-// undropAs copies the dropped table with the id u.ID to the new table u.As.
+// undropAs copies the dropped table with the id u.ID to the new table u.As. Writing the first batch
+// creates that table. In the loop, after is the position of the last row copied, and begun is true
+// once the new table may exist. From then on, an error tells the user to drop the partial copy.
 func (e *Engine) undropAs(ctx context.Context, s access.Session, db meta.Database, u sql.UndropOrPurge) error {
 	for after, begun := (*route.ScanPosition)(nil), false; ; {
 		p, err := e.nextBatch(ctx, db.Name, u, after)
 		if err == nil {
 			_, err = e.backups.RestoreAuthorized(ctx, s, backup.RestoreRequest{Database: db.Name, Frame: p.Columns[0].Bytes(0)})
-			// At the catalog limit, the first batch creates nothing.
+			// Even a failed write may have created the table, unless there was no memory for new tables.
 			begun = begun || err == nil || outcome.Coded(err).Code != meta.CodeOutOfMemory
 		}
 		if err != nil && begun {
@@ -48,7 +50,12 @@ func (e *Engine) undropAs(ctx context.Context, s access.Session, db meta.Databas
 	}
 }
 
-// nextBatch checks that the copy may continue, and returns a backup frame with the rows that follow after.
+// nextBatch fetches the rows that follow the position after, which is nil for the first batch.
+// The response p has a single value, the rows encoded as a frame of the backup format. p.More is
+// the next position, or nil after the last batch.
+//
+// It fails if a disk is nearly full, if the new name is taken before the first batch, or if the new
+// table has been dropped since.
 func (e *Engine) nextBatch(ctx context.Context, database string, u sql.UndropOrPurge, after *route.ScanPosition) (p *route.Part, err error) {
 	// On a fuller disk, the host would purge the table that is being copied.
 	if d := e.cluster.Overview().ShortOfSpace(database); d != 0 {
@@ -78,7 +85,7 @@ func (e *Engine) nextBatch(ctx context.Context, database string, u sql.UndropOrP
 	return p, err
 }
 
-// batchPart answers nextBatch in the vgroup of the dropped table.
+// batchPart builds the response for nextBatch, on the leader of the dropped table's vgroup.
 func batchPart(ctx context.Context, v *vnode.Vnode, u sql.UndropOrPurge, after *route.ScanPosition) (*route.Part, error) {
 	from := int64(math.MinInt64)
 	if after != nil {

@@ -56,7 +56,9 @@ func floor(n, width int64) int64 {
 	return n - rest
 }
 
-// dayWindows aligns windows to local days, which need not be 24 hours long.
+// dayWindows aligns windows to local days, which need not be 24 hours long. It rounds in wall-clock
+// time (the timestamp plus the zone's UTC offset), where all days are equally long. It then converts
+// each boundary back to the first instant at which the local clock reaches it.
 func (pl *planner) dayWindows(width, offset int64) func(int64) (int64, int64) {
 	return func(ts int64) (int64, int64) {
 		return localWindow(ts, floor(ts-offset+pl.zoneShift(ts), width), width, func(wall int64) int64 {
@@ -65,8 +67,12 @@ func (pl *planner) dayWindows(width, offset int64) func(int64) (int64, int64) {
 	}
 }
 
-// localWindow returns the window that contains ts. Windows begin at boundary(n),
-// boundary(n+step) and so on, and the local clock reading at ts lies in window n.
+// localWindow returns the window that contains ts. n is the local calendar position of ts, rounded
+// down to a window start, and step is the window's width. Both are in months or in wall-clock time.
+// boundary converts such a position to a timestamp.
+//
+// The result is normally [boundary(n), boundary(n+step)). But if clocks go back from 00:01 to 23:01,
+// the repeated hour shows the old date after the new day has begun. It belongs to the next window.
 func localWindow(ts, n, step int64, boundary func(int64) int64) (start, end int64) {
 	start, end = boundary(n), boundary(n+step)
 	if ts >= end { // the clocks were set back across the boundary
@@ -81,6 +87,8 @@ func (pl *planner) zoneShift(ts int64) int64 {
 	return int64(time.Duration(seconds) * time.Second / pl.Precision.Unit())
 }
 
+// monthWindows aligns windows to local calendar months, which it numbers from 0 for January 1970.
+// A window starts at a multiple of months, so a width of 3 yields the quarters of the year.
 func (pl *planner) monthWindows(months, offset int64) (func(int64) (int64, int64), error) {
 	if months <= 0 {
 		return nil, &sql.Error{Code: sql.CodeOutOfRange, Text: "Value out of range: INTERVAL must be at least one month"}

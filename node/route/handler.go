@@ -10,24 +10,34 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
-// This file is the leader's side of a forwarded request: it turns a Part or an error into a
-// response that fits into one message. It keeps no state.
+// This file builds the response of a vgroup's leader to a request that another host has forwarded.
+// A vgroup is one shard of a database, and a Part is its share of a statement's result: rows,
+// partial aggregates, or a count of the rows written. The file keeps no state.
+//
+// Invariant: an encoded Part is sent only if it fits into one message. It is never truncated.
 
 // MaxResponseBytes bounds a handler's response, leaving 1 KiB of the message for the forwarding layer.
 const MaxResponseBytes = peer.MaxBody - 1<<10
 
+// errResponseTooLarge suggests more vgroups because each then holds fewer tables and returns less.
 var errResponseTooLarge = &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: the result of one vgroup exceeds 32 MiB: " +
 	"narrow the statement with LIKE or WHERE, or split the database with ALTER DATABASE ... VGROUPS"}
 
-// PartHandler adapts run to a host.Handler. It encodes the part, replaces an oversized aggregate
-// with a request to split it, and gives rejections their client error codes.
+// PartHandler returns an RPC handler that calls run with the vgroup and the body of a request.
+// The response depends on what run returns:
+//
+//	a Part within MaxResponseBytes   the encoded Part
+//	a larger Part of aggregates      a Part without rows that asks for the query in two halves
+//	any other larger Part            errResponseTooLarge
+//	an error that no retry can fix   the error code and text for the client
+//	any other error                  that error, which tells the sender how it may retry
 func PartHandler(run func(context.Context, id.Group, []byte) (*Part, error)) host.Handler {
 	return func(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
 		p, err := run(ctx, g, body)
 		var response []byte
 		if err == nil {
 			if response = p.Encode(); len(response) > MaxResponseBytes && p.HasAggregates {
-				response = p.splitRequest().Encode()
+				response = p.splitRequest().Encode() // divides the query; the vgroup does not change
 			} else if len(response) > MaxResponseBytes {
 				return nil, errResponseTooLarge
 			}

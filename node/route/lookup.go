@@ -13,9 +13,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
-// This file looks up the schema and the super table of a table. Only the vgroups record them, so
-// each lookup has a calling side and a side that runs on the vgroup's leader. Nothing is cached
-// here. In identifiers, "stable" means super table.
+// This file looks up the schema and the super table ("stable") of a table. Only the vgroups record
+// them, so each lookup has a calling side and a side that runs on the vgroup's leader:
+//
+//	caller              leader             result
+//	FetchSchema         DescribePart       the current columns and tags
+//	CurrentSuperTable   HandleSuperTable   the current super table
+//	LookupSuperTable    HandleSuperTable   the super table, possibly about a second out of date
+//
+// The leader answers with a Part, the set of columns and rows that also carries query results.
+// Nothing is cached here.
 
 // Schema is a version of a table's schema: its columns, with the timestamp first, and the tags
 // of its super table.
@@ -28,7 +35,7 @@ type Schema struct {
 // FetchSchema fetches a table's schema from the leader of g.
 func (r *Router) FetchSchema(ctx context.Context, db meta.Database, g id.Group, table string) (Schema, error) {
 	var p *Part
-	err := consensus.ErrNoGroup
+	err := consensus.ErrNoGroup // without a local replica, this error causes forwarding
 	if v, ok := r.cluster.Vnode(g); ok {
 		p, err = DescribePart(ctx, v, table)
 	}

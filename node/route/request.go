@@ -15,20 +15,23 @@ import (
 
 // This file defines Request, which the coordinator (the host that received a statement from its
 // client) sends to a vgroup's leader, and its wire format. It carries the SQL text, which the
-// leader parses again, and the coordinator's time, so that NOW() is the same in every vgroup.
+// leader parses again, and the coordinator's time, so that NOW() is the same in every vgroup. The
+// leader answers with a Part, its vgroup's share of the result.
+//
+// A Request is not safe for concurrent use. The coordinator makes a copy for each vgroup.
 
 // MethodPart is the RPC method that carries a Request and returns a Part.
 const MethodPart = "query.part"
 
 // Request is a statement to be run by the leader of one vgroup, on that vgroup's data only.
 type Request struct {
-	Group    id.Group
+	Group    id.Group       // the vgroup that runs the statement
 	ID       op.StatementID // id of the first operation; further operations use the following ids
 	Database string
-	Time     sql.TimeContext
-	Text     string
-	Grace    meta.Grace // grace period for dropped tables
-	Piped    bool       // the database has an outgoing pipe in the coordinator's metadata
+	Time     sql.TimeContext // the value of NOW() and the time zone
+	Text     string          // the SQL statement
+	Grace    meta.Grace      // for DROP: how long the tables stay in the trash
+	Piped    bool            // the database replicates to another cluster, as far as the coordinator knows
 
 	After *ScanPosition // position to resume from; nil for the first page
 	Slice Slice         // subset of the data to aggregate
@@ -44,6 +47,9 @@ const RequestVersion = 2
 // Encode returns the wire format of r:
 //
 //	version:1 boot:8 seq:8 database now:8 zone text dropped:8 until:8 slice flags:1 [position]
+//
+// Numbers are sizes in bytes. boot and seq are the ID, and dropped and until are the Grace.
+// Flag 1 means that a position (After) follows, and flag 2 is Piped.
 func (r *Request) Encode() []byte {
 	b := make([]byte, 0, 64+len(r.Text)+len(r.Database))
 	b = append(b, RequestVersion)

@@ -9,9 +9,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
 
-// This file divides an aggregate query whose result in one vgroup is too large for one message. The
-// leader answers with a time at which to divide it, and the caller requests each half, called a
-// slice, separately. The two halves never overlap, and together they cover the whole.
+// This file divides an aggregate query whose result in one vgroup (a Part) is too large for one
+// message. Only the query is divided; this is unrelated to splitting a database into more vgroups.
+//
+//  1. The leader discards the result, and answers with a point at which to divide (splitRequest).
+//  2. The caller computes the two halves, called slices (Slice.Split), and requests each.
+//  3. A half that is still too large is divided again.
+//
+// A result with several INTERVAL windows is divided by time, and any other by table. The halves
+// never overlap, and together they cover the whole. A Slice is a plain value.
 
 // Slice is a subset of the input of an aggregate query: a time range, and the tables whose
 // name hash ends in certain bits. The zero slice covers everything. The partial
@@ -19,7 +25,7 @@ import (
 // fetched as several slices.
 type Slice struct {
 	span   block.Range // the zero value means all time
-	Depth  byte        // number of hash bits
+	Depth  byte        // number of low bits of the hash that are tested; 0 selects all tables
 	number uint64      // the required value of those bits
 }
 
@@ -39,8 +45,9 @@ func (s Slice) Has(table string) bool {
 	return s.Depth == 0 || xxhash.Sum64String(table)&(1<<s.Depth-1) == s.number
 }
 
-// Split halves s at the time SplitAt, or by table hash for noSplitTime. ok is false if s
-// cannot be split.
+// Split divides s into the rows before the time splitAt and the rest. For noSplitTime it divides the
+// tables by one more hash bit instead: hashes that end in binary 1 become those that end in 01 and
+// those that end in 11. ok is false if a time range would be empty, or s has reached maxDepth.
 func (s Slice) Split(splitAt int64) (a, b Slice, ok bool) {
 	a, b = s, s
 	if splitAt != noSplitTime {
@@ -58,7 +65,8 @@ func (s Slice) Split(splitAt int64) (a, b Slice, ok bool) {
 const noSplitTime = math.MinInt64
 
 // splitRequest returns the response that replaces an oversized aggregate part. It has no rows, only
-// the time at which to split the request.
+// the time at which to split the request. That is the median window start of p's rows, but no
+// earlier than the second window, so that both halves have rows. p must not be empty.
 func (p *Part) splitRequest() *Part {
 	starts := slices.Clone(p.Columns[p.StartAt].Ints)
 	slices.Sort(starts)

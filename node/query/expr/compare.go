@@ -9,12 +9,22 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// This file compiles comparisons and BETWEEN, and defines the order of values. Predicates use SQL's
-// three-valued logic and return the pair (is, known). If known is false, the result is NULL, and
-// the first value must be ignored.
+// This file compiles comparisons and BETWEEN into closures, and defines the order of values
+// (Compare). It has no mutable state. An Operand is a compiled expression, and a Cursor is the row
+// at which it is evaluated.
+//
+// Text is compared only with text, and numbers with numbers; timestamps and booleans count as
+// numbers. convertConstant enforces that during compilation, so evaluation cannot fail.
+//
+// A comparison with NULL is NULL, so a predicate returns the pair (is, known):
+//
+//	TRUE    (true, true)
+//	FALSE   (false, true)
+//	NULL    (either, false)
 
-// compareFunc compares v, the value of an operand at c, with another operand. Taking a value lets
-// the caller evaluate an operand once for several comparisons.
+// compareFunc evaluates one comparison at row c. The operator and the right side are built in, and
+// v is the value of the left side. BETWEEN and IN can thus evaluate their left side once and use
+// it in several comparisons.
 type compareFunc func(v sql.Value, c *Cursor) (is, known bool)
 
 // comparisons maps each operator to a predicate on the result of Compare.
@@ -24,10 +34,10 @@ var comparisons = map[sql.Op]func(order int) bool{
 	sql.OpGt: func(c int) bool { return c > 0 }, sql.OpGe: func(c int) bool { return c >= 0 },
 }
 
-// compileTest compiles the comparison of x with y, whose source expressions are ex and ey.
-// A string constant that is compared with a timestamp or number is converted to that type.
+// compileTest compiles "x op y" into a compareFunc, after converting a constant on either side to
+// suit the other side. ex and ey are the syntax trees of x and y, used only in error messages.
 func (comp *Compiler) compileTest(op sql.Op, ex sql.Expr, x Operand, ey sql.Expr, y Operand) (compareFunc, error) {
-	as, err := comp.convertConstant(ex, x, y.Column.Type)
+	as, err := comp.convertConstant(ex, x, y.Column.Type) // as is x after conversion
 	if err != nil {
 		return nil, err
 	}
@@ -37,7 +47,7 @@ func (comp *Compiler) compileTest(op sql.Op, ex sql.Expr, x Operand, ey sql.Expr
 	predicate := comparisons[op]
 	return func(v sql.Value, c *Cursor) (bool, bool) {
 		if as.isConstant {
-			v = as.Eval(c)
+			v = as.Eval(c) // the caller passed the unconverted constant
 		}
 		other := y.Eval(c)
 		if v.IsNull() || other.IsNull() {
@@ -53,7 +63,8 @@ func (comp *Compiler) compileComparison(e *sql.Binary, x, y Operand) (Operand, e
 	return boolean(func(c *Cursor) (bool, bool) { return compare(x.Eval(c), c) }, x.isConstant && y.isConstant), err
 }
 
-// compileBetween compiles BETWEEN. It evaluates X only once, because X may contain another BETWEEN.
+// compileBetween compiles X [NOT] BETWEEN Low AND High as [NOT] (X >= Low AND X <= High). It
+// evaluates X only once, or else each BETWEEN nested in X would double the cost.
 func (comp *Compiler) compileBetween(e *sql.Between) (Operand, error) {
 	x, err := comp.Compile(e.X)
 	if err != nil {
@@ -67,7 +78,7 @@ func (comp *Compiler) compileBetween(e *sql.Between) (Operand, error) {
 	if err != nil {
 		return Operand{}, err
 	}
-	x = x.Coerce(low.Column.Type)
+	x = x.Coerce(low.Column.Type) // affects only a member of a JSON tag
 	above, err := comp.compileTest(sql.OpGe, e.X, x, e.Low, low)
 	if err != nil {
 		return Operand{}, err
@@ -81,13 +92,20 @@ func (comp *Compiler) compileBetween(e *sql.Between) (Operand, error) {
 			// Three-valued AND: the result is known if both sides are, or if the upper test is false.
 			is, known = is && under, otherKnown && (known || !under)
 		}
-		return is != e.Not, known
+		return is != e.Not, known // NOT BETWEEN inverts the result
 	}, x.isConstant && low.isConstant && high.isConstant), err
 }
 
-// convertConstant converts a constant that is to be compared with a value of type other.
-// For example, '2024-01-01' becomes a timestamp in ts > '2024-01-01', and '5' a number in n = '5'.
-// Text that is not constant can be compared only with text.
+// convertConstant prepares x, compiled from e, for comparison with a value of type other:
+//
+//	x                   other                 result
+//	numeric constant    FLOAT                 adjusted by adjustForFloat
+//	text constant       TIMESTAMP             parsed as a time: ts > '2024-01-01'
+//	text constant       FLOAT                 parsed as a number, then adjusted
+//	text constant       another number        parsed as a BIGINT, or else a DOUBLE: n = '5'
+//	non-constant text   number or TIMESTAMP   an error
+//
+// In all other cases, and if x is a NULL constant, it returns x unchanged.
 func (comp *Compiler) convertConstant(e sql.Expr, x Operand, other sql.Type) (Operand, error) {
 	isText := x.Column.Type.Storage() == sql.StoreBytes
 	switch {
@@ -116,7 +134,7 @@ func (comp *Compiler) convertConstant(e sql.Expr, x Operand, other sql.Type) (Op
 		return constant(integer(n), fixedType(sql.TypeBigInt)), nil
 	}
 	f, err := strconv.ParseFloat(v.Text, 64)
-	if err != nil || math.IsNaN(f) { // it would equal every number
+	if err != nil || math.IsNaN(f) { // Compare would find NaN equal to every number
 		return Operand{}, wrongTypeError(e, "not a number")
 	}
 	if other == sql.TypeFloat {
@@ -125,16 +143,23 @@ func (comp *Compiler) convertConstant(e sql.Expr, x Operand, other sql.Type) (Op
 	return double(f), nil
 }
 
+// double returns f as a constant of type DOUBLE.
 func double(f float64) Operand {
 	return constant(sql.Value{Type: sql.TypeDouble, Float: f}, fixedType(sql.TypeDouble))
 }
 
-// adjustForFloat adjusts f for comparison with FLOAT values. The result compares with any float32
-// as f compares with that float32's shortest decimal form. The literal 2.4 therefore equals
-// a FLOAT inserted as 2.4, although the stored value is slightly larger.
+// adjustForFloat returns the number to use in place of the constant f in a comparison with a FLOAT
+// (32-bit) column. A FLOAT inserted as 2.4 is stored as 2.4000000953..., so an exact test for
+// v = 2.4 would fail. The adjustment makes a FLOAT compare like its shortest decimal form.
+//
+// near is the float32 nearest to f, and written is its shortest decimal form, here 2.4:
+//
+//	f = 2.4          near itself, so v = f
+//	f = 2.40000001   the float64 just above near, so v < f
+//	f = 2.39999999   the float64 just below near, so v > f
 func adjustForFloat(f float64) float64 {
 	near := float32(f)
-	if math.IsInf(float64(near), 0) || near != near {
+	if math.IsInf(float64(near), 0) || near != near { // beyond the range of FLOAT, or NaN
 		return f
 	}
 	written, _ := strconv.ParseFloat(strconv.FormatFloat(float64(near), 'g', -1, 32), 64)
@@ -147,7 +172,8 @@ func adjustForFloat(f float64) float64 {
 	return float64(near)
 }
 
-// Compare orders two values, which must both be text or both be non-text. Integers are
+// Compare returns a negative number if a < b, zero if a = b, and a positive number if a > b. The
+// values must both be text or both be non-text, and the caller handles NULL. Two integers are
 // compared exactly, because a float64 cannot represent every BIGINT.
 func Compare(a, b sql.Value) int {
 	switch {
@@ -169,6 +195,8 @@ func Compare(a, b sql.Value) int {
 	return 0
 }
 
+// compareInts compares signed or unsigned integers. A BIGINT UNSIGNED of 2^63 or more is stored as
+// a negative int64. Such large values exceed all others, and keep their order among themselves.
 func compareInts(a, b sql.Value) int {
 	largeA, largeB := a.Type == sql.TypeUBigInt && a.Int < 0, b.Type == sql.TypeUBigInt && b.Int < 0
 	switch {
