@@ -52,6 +52,9 @@ func (m *Machine) hasCapacity(c *cluster, g id.Group) bool {
 }
 
 // charge adds bytes, which may be negative, to the budget usage of c.
+//
+// Invariant: m.common is the sum of the bytes by which each cluster exceeds its share. charge
+// therefore subtracts the old excess of c and adds the new one.
 func (m *Machine) charge(c *cluster, bytes int) {
 	m.common -= max(0, c.bytes-m.cfg.Share)
 	c.bytes += bytes
@@ -65,7 +68,8 @@ func (m *Machine) fits(c *cluster, bytes int) bool {
 		return true // even if the budget is already exceeded
 	}
 	m.trim(c, bytes)
-	// more is the amount that c would take from the common pool, in place of what it takes now.
+	// more is the new excess of c over its share, and replaces the old excess in m.common. With a
+	// share of 100, growing from 90 to 120 takes 20 from the pool, and from 110 to 120 takes 10.
 	more := c.bytes + bytes - m.cfg.Share
 	return more <= 0 || m.common+more-max(0, c.bytes-m.cfg.Share) <= m.cfg.Common
 }
@@ -108,7 +112,8 @@ func (m *Machine) remove(c *cluster, rep *replica) {
 	m.write = true
 }
 
-// noteDropped updates c.dropped after a change to group g.
+// noteDropped updates c.dropped, the sorted list of groups that have only tombstones, after a
+// change to group g.
 func (c *cluster) noteDropped(g id.Group) {
 	dropped := len(c.groups[g]) > 0
 	for _, rep := range c.groups[g] {
@@ -122,7 +127,7 @@ func (c *cluster) noteDropped(g id.Group) {
 	}
 }
 
-// pruneTombstones removes the older tombstones that tombstone by makes redundant. Replica ids increase
+// pruneTombstones removes the tombstones in by's group that have lower ids. Replica ids increase
 // within a group, so no id below a retired one is ever enrolled again (R38).
 func (m *Machine) pruneTombstones(c *cluster, by *replica) {
 	for _, rep := range c.groups[by.Group] {

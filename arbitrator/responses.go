@@ -9,9 +9,14 @@ import (
 
 // This file delays the machine's responses until the Write that they depend on is durable, so that
 // a crash cannot lose a vote or a position that a host has been promised. That includes the
-// response to a health check ping. The queue belongs to Machine.
+// response to a health check ping. The queue, Machine.waiting, is used only inside Step.
+//
+// A Write is a numbered batch of changes to the vote records, and Writes become durable in order.
+// For example, a vote stored by Write 7 is queued with due = 7. Once the disk has synced that Write,
+// synced(7) raises Machine.durable to 7 and sends the vote.
 
-// pendingResponses tracks the responses of one record or cluster that wait for the disk.
+// pendingResponses tracks the responses of one vote record (type replica) or cluster that wait for
+// the disk. Each queuedResponse points to it as its owner.
 type pendingResponses struct {
 	due        uint64 // Seq of the Write that they wait for
 	numPending int    // number of them in Machine.waiting
@@ -55,7 +60,7 @@ func (m *Machine) dropResponses(owner *pendingResponses) {
 	owner.numPending = 0
 }
 
-// synced releases the answers that waited for Writes up to seq.
+// synced marks the Writes up to seq as durable and sends the responses that waited for them.
 func (m *Machine) synced(seq uint64) {
 	m.durable = max(m.durable, min(seq, m.lastWrite))
 	m.waiting = slices.DeleteFunc(m.waiting, func(a queuedResponse) bool {
@@ -68,7 +73,9 @@ func (m *Machine) synced(seq uint64) {
 	})
 }
 
-// send adds msg to the frame for a host.
+// send adds msg to this Step's frame for a host. A response to log positions (msg.Answer) also
+// carries the number of the last durable Write. If that number ever decreases, the host knows that
+// the arbitrator was restored from an old copy (R30 in docs/internals/quorum.md).
 func (m *Machine) send(c id.Cluster, to id.UUID, msg peer.Message) {
 	if msg.Answer != nil {
 		msg.Answer.Generation = m.durable

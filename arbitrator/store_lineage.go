@@ -17,10 +17,17 @@ import (
 //
 // The transport's goroutines update the hosts' state under Store.mu and do no I/O. The server's
 // loop writes the changes later (UnsavedHosts), so a crash can lose the newest observations.
+//
+// A second check concerns forced recovery. Suppose that host A was recovered to run alone, and an
+// operator then recovers B with --other-survivor-is-lost. A must not serve again:
+//
+//  1. markLost records A's directory.
+//  2. If A serves anyway, DeclaredLost records the nonce that identifies its process.
+//  3. Verify refuses the handshakes of that process.
 
-// Begin durably records this start of the directory, with the current generation, which hosts
-// receive in responses (R30). It must be called exactly once, before any message is sent (R42) and
-// before anything else is appended to the WAL.
+// Begin durably adds this start to the arbitrator's lineage, with a random nonce and the number of
+// Writes so far (the generation, R30). It must be called exactly once, before any message is sent
+// (R42) and before anything else is appended to the WAL.
 func (s *Store) Begin(nonce uint64) error {
 	if s.startsSlot == 0 {
 		s.startsSlot = s.allocSlot()

@@ -25,6 +25,9 @@ const maxFrameTables = 512
 
 // Writer writes the part of one vgroup (header, super tables, tables, end frame), followed by the
 // parts of its days. It is not safe for concurrent use.
+//
+// After any error, the caller must discard the Writer. It does not remember errors, so later calls
+// may succeed although the output lacks a frame.
 type Writer struct {
 	to     io.Writer
 	sum    hash.Hash // SHA-256 of the current part so far

@@ -101,7 +101,8 @@ func (m moveLoads) relativeChanges() (from, to Change) {
 	return Change{m.from / m.fair, (m.from - m.removed) / m.fair}, Change{m.to / m.fair, (m.to + m.added) / m.fair}
 }
 
-// A mover plans the best move of g that satisfies accept, and reports whether there was one.
+// A mover plans a move of g that satisfies accept, and reports whether it found one. The move need
+// not be the best: exchange takes the first that fits.
 type mover func(g *group, accept func(moveLoads) bool) bool
 
 // planner simulates moves on a cluster.

@@ -89,6 +89,7 @@ func (l *rateLimiter) take(n int, profile rateProfile) time.Duration {
 	if profile == urgentProfile {
 		l.mu.urgentAt = now
 	}
+	// Transfers share one rate, so the urgent profile wins until baselineDelay after its last use.
 	if profile == urgentProfile || now.Sub(l.mu.urgentAt) >= baselineDelay {
 		l.mu.profile = profile
 	}
@@ -96,6 +97,8 @@ func (l *rateLimiter) take(n int, profile rateProfile) time.Duration {
 		l.mu.rate, l.mu.bucket = l.initialRate(l.mu.profile), rate.Bucket{}
 		l.mu.bucket.Take(now, rateCredit) // a new transfer has no time to make up for
 	}
+	// The bucket counts time: n bytes cost n/rate seconds, so 1 MB at 10 MB/s costs 100 ms. The
+	// caller waits for the remaining cost of earlier chunks. Its own chunk delays the next caller.
 	delay := l.mu.bucket.Debt(now) - rateCredit
 	l.mu.bucket.Take(now, time.Duration(float64(n)/l.mu.rate*float64(time.Second)))
 	l.mu.sent = now.Add(delay)
@@ -145,6 +148,8 @@ func (l *rateLimiter) adjustLocked(now time.Time) {
 	if now.Sub(w.since) < rateWindow {
 		return
 	}
+	// wait is the latency measure of rateLimiter, in seconds. Writes of 2 ms each give 1 ms. Fifty
+	// of them and one stall of 100 ms give (50·2² + 100²) / (2·200) = 25.5 ms.
 	var wait float64
 	if w.sum > 0 {
 		wait = w.squares / 2 / w.sum
@@ -152,6 +157,7 @@ func (l *rateLimiter) adjustLocked(now time.Time) {
 	w.since, w.sum, w.squares = now, 0, 0
 	switch {
 	case now.Sub(l.mu.sent) >= baselineDelay:
+		// No transfer is running, so this window shows the normal write latency.
 		l.mu.rate = 0
 		if wait > 0 {
 			baseline.waits[baseline.windows%baselineWindows] = wait

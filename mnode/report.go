@@ -181,8 +181,8 @@ func (m *Master) Join(ctx context.Context, endPoint string, u id.UUID, vouched b
 		return meta.Dnode{}, nil, err
 	}
 	admit := command.AdmitDnode{EndPoint: endPoint, UUID: u, Vouched: vouched}
-	// Try the command on a copy first, so that a host that retries twice a second does not fill
-	// the log with rejected commands.
+	// Check the command against the current View before proposing it, so that a host that retries
+	// twice a second does not fill the log with rejected commands.
 	v := m.mnode.View()
 	d, taken := v.DnodeAt(endPoint)
 	if taken && !d.UUID.IsZero() && d.UUID != u {

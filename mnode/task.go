@@ -10,6 +10,9 @@ import (
 // This file publishes and logs the tasks of the last plan, which SHOW TRANSACTIONS displays. Tasks
 // only describe work, and every plan computes them again. Master.mu guards the published list. The
 // goroutine of Master.Run replaces it, and owns Master.taskLogs.
+//
+// A task is an unfinished cluster change, such as "add replica", with the reason it is waiting.
+// DnodeProblems uses the tasks and the rejected joins to explain why a dnode is not ready.
 
 // Tasks returns the unfinished tasks of the last plan. The caller must not modify the slice.
 func (m *Master) Tasks() []plan.Task {
@@ -40,6 +43,8 @@ func (m *Master) storeTasks(now time.Time, tasks []plan.Task) {
 		open[key] = true
 		was, known := m.taskLogs[key]
 		if !known {
+			// Backdate the last log time, so that the task can first be logged one second from now.
+			// A task that began under the previous master keeps its start time.
 			was = taskLogState{at: now.Add(-taskLogInterval + time.Second), since: now} // most are over within a second
 			if earlier, ok := began[key]; ok {
 				was.since = earlier
@@ -83,6 +88,8 @@ type DnodeProblem struct {
 const refusedJoinTTL = 5 * time.Second
 
 // DnodeProblems returns the problems that the master has detected, ordered by dnode.
+// Each dnode gets one reason. An outdated binary takes precedence over a join by a dropped
+// directory, and that over a pending removal or restore.
 func (m *Master) DnodeProblems() []DnodeProblem {
 	now, v := time.Now(), m.mnode.View()
 	m.mu.Lock()

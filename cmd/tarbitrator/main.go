@@ -1,7 +1,8 @@
 // Command tarbitrator provides the third vote for clusters with two data hosts. It stores votes
 // and log positions, never data.
 //
-// The command handles only flags and signals. The voting rules are in package arbitrator.
+// Without a subcommand it runs the server, whose voting rules are in package arbitrator. The status
+// and doctor subcommands inspect an arbitrator, and key generates an enrolment key.
 package main
 
 import (

@@ -15,6 +15,14 @@ import (
 // share, and Writes become durable in order. A Raft message that depends on a Write is held until
 // then. If the oldest pending Write is older than Config.HungAfter, the disk counts as
 // hung and other replicas are asked to take over (R43 in docs/internals/quorum.md).
+//
+// The state belongs to the Machine. Machine.seq numbers the last Write emitted. The next one,
+// m.seq+1, goes through these steps:
+//
+//  1. write collects its operations, and deliverAfter the messages that must wait for it.
+//  2. At the end of the Step, gatherLazy adds the deferred (lazy) updates, which need no sync of
+//     their own. flush then emits the Write.
+//  3. In a later Step, written learns that it is durable and delivers the messages.
 
 // disk tracks pending writes and whether the disk hangs (R43).
 type disk struct {
@@ -45,7 +53,7 @@ const (
 	hungReportInterval = 100 * time.Millisecond // between requests that another replica take over (R43)
 )
 
-// begin notes the Write of this Step.
+// begin records that Write seq is being emitted, with entries or votes of the given groups.
 func (d *disk) begin(seq uint64, now time.Duration, groups []*group) {
 	d.at(seq, now).groups = groups
 }
@@ -176,6 +184,7 @@ func (m *Machine) reportHung() {
 			continue
 		}
 		for _, p := range g.conf.dataVoters() {
+			// The arbitrator may refuse its vote to a replica that lacks a position sent to it.
 			if p != g.self && m.responsive(g, p) && g.match(p) >= g.maxFeedSent() {
 				to := g.conf.members[p]
 				m.out.send(to.UUID, peer.Beats, peer.Message{

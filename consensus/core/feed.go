@@ -43,7 +43,8 @@ type feeder struct {
 	refusal peer.Refusal // why the arbitrator refuses feeds; zero if it accepts them
 }
 
-// resendAfter returns the timeout for an unanswered feed (R12). It doubles with every resend, so
+// resendAfter returns the timeout for an unanswered feed (R12). It starts at twice the response
+// time, plus 20 ms so that jitter on a fast link causes no resend. It doubles with every resend, so
 // that a slow arbitrator is not flooded before its first response updates the response time.
 func (f *feeder) resendAfter() time.Duration {
 	first := 20*time.Millisecond + 2*f.responseTime
@@ -74,6 +75,7 @@ func (f *feeder) discountPause(pause time.Duration) {
 // feeds, because a slow arbitrator responds to those first.
 func (f *feeder) observeResponse(seq uint64, now time.Duration) {
 	if seq <= f.seq && f.seq-seq < uint64(len(f.sentAt)) {
+		// Exponential moving average, in which the new sample has a weight of 1/4.
 		f.responseTime += (now - f.sentAt[seq%uint64(len(f.sentAt))] - f.responseTime) / 4
 		f.resends = 0
 	}
@@ -153,8 +155,15 @@ func (m *Machine) feedWitnesses(g *group) {
 	}
 }
 
-// sendFeed sends one feed (R11). It starts at the commit index or at the arbitrator's last
-// acknowledged index, and ends at limit at the latest. A pulse carries only the commit index.
+// sendFeed sends one feed (R11), which describes the entries in (base, last]. For example, with
+// commit index 10, f.match 12 and limit 15:
+//
+//	normal feed        (12, 15]  continues after the acknowledged entries
+//	after a rejection  (10, 15]  the arbitrator may jump to a committed base
+//	pulse              (10, 10]  only the commit index
+//
+// Except in a pulse, a leader with a working disk also requests a lease, during which the
+// arbitrator refuses other candidates (R26).
 func (m *Machine) sendFeed(g *group, f *feeder, limit id.Index, pulse bool) {
 	commit := g.commit()
 	base := max(commit, f.match)
@@ -208,7 +217,9 @@ func (g *group) runs(base, last id.Index) ([]peer.Run, error) {
 	return runs, nil
 }
 
-// handleFeedAnswer handles the witness's answer to a feed (R12, R13).
+// handleFeedAnswer handles the arbitrator's response to a feed (R12, R13). A higher term makes this
+// leader step down. An acknowledgement counts towards commits even if it is for an older feed. Only
+// the response to the newest feed ends the wait and, if it is a rejection, sets f.rebase.
 func (m *Machine) handleFeedAnswer(g *group, from Member, a *peer.Answer) {
 	if a.Term > g.hardTerm() {
 		m.stepAppResp(g, from.Replica, a.Term, 0)
@@ -273,6 +284,7 @@ func (m *Machine) pulse() {
 			continue
 		}
 		commit := g.commit()
+		// Send only an index that a quorum of data replicas has, so that each can still win the vote.
 		held := g.conf.quorum(func(mem Member) bool { return !mem.Witness && g.match(mem.Replica) >= commit })
 		for _, f := range g.feeders {
 			if held && commit > f.match {

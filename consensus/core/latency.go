@@ -72,7 +72,7 @@ func (m *Machine) WitnessTooFar() bool {
 	return false
 }
 
-// noteWitnesses marks the links to g's arbitrators.
+// noteWitnesses marks the links to g's arbitrators, so that pingWitnesses pings them.
 func (m *Machine) noteWitnesses(g *group) {
 	for _, mem := range g.conf.members {
 		if mem.Witness {
@@ -82,6 +82,13 @@ func (m *Machine) noteWitnesses(g *group) {
 }
 
 // pingWitnesses checks that the arbitrators are alive and measures their round-trip times (R19).
+// Leaders also send an idle arbitrator new commit indexes (a pulse) every Config.PulseInterval, so
+// few pings are needed. The first matching line gives the interval between them:
+//
+//	a data host is silent, so a vote may be needed soon        fastPingInterval
+//	no pong on this connection, or not known to be near        fastPingInterval
+//	nothing has arrived from the arbitrator for PulseInterval  PulseInterval
+//	otherwise                                                  3 * PulseInterval
 func (m *Machine) pingWitnesses() {
 	var witnesses []id.UUID
 	silent := false // some data host is silent

@@ -58,7 +58,8 @@ func (o *effects) report(g id.Group, isError bool, msg string, args ...any) {
 	o.reports = append(o.reports, Report{Group: g, Message: msg, Args: args, IsError: isError})
 }
 
-// flush finishes this Step's Write and returns all effects in order.
+// flush finishes this Step's Write and returns all effects in order. The result is valid only until
+// the next flush, which reuses the slice (Machine.list).
 func (m *Machine) flush() []Effect {
 	m.gatherLazy()
 	o := &m.out

@@ -60,6 +60,10 @@ func (m *Machine) onceDurable(g *group, msgs []*raftpb.Message) {
 
 // append writes entries and hard state to the WAL. Responses that depend on them, local or remote,
 // are queued in m.disk until the write is durable (R4).
+//
+// The hard state is the term, the vote and the commit index. New entries, a new term or a new vote
+// need a sync in this Step. A new commit index alone does not, because Raft recovers it after a
+// crash. It waits in g.writes.hard for the next Write.
 func (m *Machine) append(g *group, msg *raftpb.Message) {
 	hard := g.log.hard
 	if msg.Term != nil || msg.Vote != nil || msg.Commit != nil {
@@ -118,6 +122,7 @@ func (m *Machine) noteTermStart(g *group, es []*raftpb.Entry) {
 func (g *group) hardTerm() id.Term { return id.Term(g.node.BasicStatus().GetTerm()) }
 
 // apply passes committed entries to the state machine. It applies membership changes itself.
+// The library's responses wait in g.batches until handleApplied confirms the entries.
 func (m *Machine) apply(g *group, msg *raftpb.Message) {
 	es := msg.GetEntries()
 	last := id.Index(es[len(es)-1].GetIndex())
@@ -173,7 +178,7 @@ func (m *Machine) handleApplied(g *group, i id.Index) {
 	m.announce(g)
 }
 
-// softChanged notes a change of role or leader.
+// softChanged handles a change of Raft's soft state: this replica's role and the known leader.
 func (m *Machine) softChanged(g *group, s raft.SoftState) {
 	wasLeading := g.leading()
 	lead := id.Replica(s.Lead)
@@ -203,6 +208,7 @@ func (m *Machine) elected(g *group) {
 		if l := m.peer(mem.UUID); l.heard && m.now-l.heardAt <= m.conf.SilentAfter {
 			g.heard[r] = m.now
 		} else {
+			// Any time more than SilentAfter ago marks the replica as silent.
 			g.heard[r] = m.now - 2*m.conf.SilentAfter
 		}
 	}

@@ -15,8 +15,15 @@ import (
 // docs/internals/quorum.md.
 
 // lineageExchange is the last phase of a handshake. Each side sends its lineage, verifies the peer's,
-// and sends its verdict (R42). It follows the proofs, so that an attacker without the cluster's
-// secret cannot make one member reject another.
+// and sends its verdict (R42):
+//
+//	acceptor  its lineage
+//	dialler   verdict on the acceptor, its lineage
+//	acceptor  verdict on the dialler
+//
+// The exchange continues after a rejection, because both sides may be stale. Its frames are
+// authenticated with the session's keys, so that an attacker without the cluster's secret cannot
+// make one member reject another.
 type lineageExchange struct {
 	own    Lineage
 	verify func(Remote, Lineage) error // nil accepts every peer
@@ -24,6 +31,8 @@ type lineageExchange struct {
 
 // Size limits in bytes for the lineage and the verdict that a peer sends.
 const (
+	// A lineage has a varint of up to 10 bytes for Boot and one byte for the length and Stale. Each
+	// start, including the current one, adds an 8-byte nonce and a varint.
 	maxLineage      = 10 + 1 + (MaxHistory+1)*(8+10)
 	maxVerdictBytes = 512
 )
@@ -109,7 +118,8 @@ func (a lineageExchange) accept(rw io.ReadWriter, s *session) error {
 	return verdictError(s, refusal, verdict)
 }
 
-// verifyNext reads the other side's lineage and verifies it.
+// verifyNext reads the peer's lineage and verifies it. refusal is this side's verdict, and nil
+// accepts the peer. err is set if the lineage could not be read.
 func (a lineageExchange) verifyNext(r io.Reader, s *session) (refusal, err error) {
 	kind, payload, err := s.open.readFrame(r, maxLineage)
 	if err != nil {
@@ -140,7 +150,8 @@ func readVerdict(r io.Reader, s *session) (string, error) {
 	return printable.Replace(string(payload), ' '), nil
 }
 
-// verdictError combines both verdicts into one error. It returns nil if both sides were accepted.
+// verdictError combines this side's verdict on the peer (peerErr) with the verdict that the peer
+// sent. It returns nil if both sides were accepted.
 func verdictError(s *session, peerErr error, verdict string) error {
 	if peerErr == nil && verdict == "" {
 		return nil

@@ -4,7 +4,7 @@ import "fmt"
 
 // RaftLogger is the raft.Logger of data hosts and of the arbitrator. It discards the library's
 // output, which is of no use to operators. It keeps the panics, which indicate a broken invariant
-// and stop only the affected group (R5).
+// and stop only the affected group (R5 in docs/internals/quorum.md).
 type RaftLogger struct{}
 
 // Debug discards the message.

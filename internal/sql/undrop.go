@@ -16,8 +16,10 @@ type Dropped struct {
 	Stable bool // the statement uses STABLE; either keyword matches either kind of table
 }
 
-// UndropOrPurge takes a database or table out of the trash. It is
-// UNDROP {DATABASE | TABLE} name [ID n] [AS name] or PURGE {DATABASE | TABLE} name [ID n].
+// UndropOrPurge takes a database or table out of the trash:
+//
+//	UNDROP {DATABASE | TABLE | STABLE} name [ID n] [AS name]
+//	PURGE {DATABASE | TABLE | STABLE} name [ID n]
 type UndropOrPurge struct {
 	Dropped
 	Purge bool
@@ -77,8 +79,9 @@ func (s *UndropOrPurge) String() string {
 	return "UNDROP " + s.Dropped.String()
 }
 
-// Permissions implements Statement. Only a super user may purge. UNDROP of a table also needs
-// READ on the database, or a grant on a new table of that name would expose the old rows.
+// Permissions implements Statement. PURGE and UNDROP DATABASE need a super user. UNDROP of a table
+// needs WRITE and READ on the database. Without the READ check, a grant on a new table of that name
+// would expose the old rows.
 func (s *UndropOrPurge) Permissions() []Permission {
 	if s.Purge || s.Object.Name == "" {
 		return superUserOnly

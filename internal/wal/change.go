@@ -12,8 +12,19 @@ import (
 // This file encodes and decodes the body of a change record, the on-disk form of an Op; record.go
 // adds the header and the checksum. An Op takes several records if its entries are large or span
 // several terms. The code keeps no state.
+//
+// An Op is one update to a group's log. The record's flags select the fields of the body, which
+// appear in this order. Sizes are in bytes:
+//
+//	hasDrop        0     the flag alone removes the group
+//	hasStart       16    the position (index and term) after which the log restarts
+//	hasHard        24    Raft's term, vote and commit index
+//	hasMeta        4+n   the length of the group's metadata, and its bytes
+//	hasCheckpoint  8     the index up to which the state is durable without the log
+//	hasCompact     16    the position up to which entries are discarded
+//	hasEntries     20+n  first index (8), term (8) and count (4), then the entries
 
-// Flags for the parts of a change record. The parts are encoded in this order.
+// Flags for the fields of a change record.
 const (
 	hasDrop uint8 = 1 << iota
 	hasStart
@@ -49,6 +60,7 @@ type change struct {
 
 // entryBlock is a sequence of entries of one term. Each is encoded as its type, the length of its
 // data as a varint, and the data.
+// A block that is being written uses list, and a block that was read uses bytes.
 type entryBlock struct {
 	first id.Index
 	term  id.Term
@@ -141,6 +153,7 @@ func (c *change) size() int {
 	return n
 }
 
+// uvarintLen returns the encoded length of v: 7 bits per byte, rounded up, and one byte for zero.
 func uvarintLen(v uint64) int { return (bits.Len64(v|1) + 6) / 7 }
 
 // append appends the encoded body of c to b.

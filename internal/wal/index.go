@@ -11,6 +11,12 @@ import (
 // segments. An extent covers neighbouring entries of one term, and a run lists consecutive extents
 // in one segment. Log.mu guards the index of each group. Recovery rebuilds the indexes from the
 // segments, using one localIndex for each.
+//
+// For example, a group whose term changed at entry 6, and whose log continues in a second segment
+// (WAL file) at entry 10, has two runs and three extents:
+//
+//	run in segment 3: [1..5, term 1] [6..9, term 2]
+//	run in segment 4: [10..12, term 2]
 
 // spanTarget limits the byte range that one extent covers. It is a trade-off: reading one entry
 // reads the whole range, and each extent takes 32 bytes of memory.
@@ -75,7 +81,10 @@ func (x *entryIndex) compactableIndex(keep int64) id.Index {
 }
 
 // add appends the entries of b, whose record has the given offset and size in seg. It extends the
-// last extent only if that begins at or after slabStart.
+// last extent if b continues it in the same term and the span stays within spanTarget.
+//
+// slabStart is the segment offset of the memory buffer (slab) that holds the record. An extent that
+// begins before it is not extended, so that a cached extent can be read from a single buffer.
 func (x *entryIndex) add(seg *segment, b *entryBlock, off, bytes, slabStart int64) {
 	x.charge(seg, bytes)
 	if n := len(x.runs); n > 0 && x.runs[n-1].seg == seg {
@@ -174,7 +183,8 @@ func (x *entryIndex) at(index id.Index) (*segment, *extent) {
 	return x.runs[r].seg, &x.runs[r].extents[e]
 }
 
-// part returns e restricted to the entries in [lo, hi).
+// part returns e restricted to the entries in [lo, hi). The index does not know the sizes of single
+// entries, so off and span stay the same, and bytes is estimated in proportion to the count.
 func (e *extent) part(lo, hi id.Index) extent {
 	p := *e
 	p.first, p.count = lo, uint32(hi-lo)
@@ -273,7 +283,9 @@ func (x *localIndex) of(g id.Group) *entryIndex {
 	return x.groups[g]
 }
 
-// note updates the index with the record at p.
+// note replays the record at p. A drop or a restart of the log clears the group's index. Entries
+// copied from an older segment change only their location. Appended entries replace all entries
+// from their first index on, as in Raft.
 func (x *localIndex) note(rec record, p location) error {
 	if rec.kind != kindChange && rec.kind != kindCopied {
 		return nil

@@ -41,7 +41,9 @@ type readyMark struct {
 	groups uint64
 }
 
-// commitMark ends a batch.
+// commitMark ends a batch, the records that are written to the file together. It is unrelated to
+// Raft's commit index. Recovery uses durable to tell a torn write from corruption: an unreadable
+// batch is corrupt if a later mark shows that it had been synced.
 type commitMark struct {
 	seq     uint64 // number of the batch
 	durable uint64 // batches up to here were durable when this one was written
@@ -49,11 +51,13 @@ type commitMark struct {
 }
 
 const (
+	// Sizes in bytes. Each field of a mark takes 8.
 	readyBody  = 16
 	commitBody = 24
 	commitSize = recordHeader + commitBody
 )
 
+// segmentsSize returns the encoded size of n segmentEnd values, each of two 8-byte fields.
 func segmentsSize(n int) int { return 16 * n }
 
 func appendSegments(b []byte, list []segmentEnd) []byte {
@@ -80,8 +84,11 @@ func parseSegments(body []byte) ([]segmentEnd, error) {
 
 const groupFixed = 24 + 16 + 16 + 8 + 4 // hard state, start, last, checkpoint, number of runs
 
+// groupSize returns the number of bytes that appendGroup adds. A runRange has three 8-byte fields.
 func groupSize(runs int, meta []byte) int { return groupFixed + 24*runs + len(meta) }
 
+// appendGroup encodes the summary of g: the fixed fields, a runRange for each run of consecutive
+// entries in one segment, and the metadata, which takes the rest of the record.
 func appendGroup(b []byte, g *group) []byte {
 	b = appendHard(b, g.hard)
 	b = appendPosition(b, g.start)

@@ -59,6 +59,8 @@ func (c BootstrapCluster) apply(v *meta.View, now time.Time) meta.Result {
 //
 // Invariant: View.Level never decreases and never exceeds the level of any member's binary. An
 // offline member blocks the increase, because it must be able to read the data when it returns.
+// SetLevel enforces only that the level never decreases. The master enforces the rest: raiseLevel
+// in mnode/plan proposes the lowest reported level, and Master.Join rejects older binaries.
 
 // SetLevel raises the feature level of the cluster. It never lowers it.
 type SetLevel struct{ Level level.Level }
@@ -102,7 +104,9 @@ func RequiredLevel(c Command) level.Level {
 // ChangeSecret starts a rotation of the cluster secret, which locks out former members.
 type ChangeSecret struct{ Secret peer.Secret }
 
-// EndSecret invalidates the previous secret once all members have the secret with this number.
+// EndSecret completes the rotation to secret Number and invalidates the previous secret. It does
+// not check that all members have the new one: finishSecretChange in mnode/plan waits for that
+// before it proposes the command.
 type EndSecret struct{ Number uint32 }
 
 func (c ChangeSecret) apply(v *meta.View, _ time.Time) meta.Result {

@@ -13,8 +13,8 @@ import (
 )
 
 // This file encodes a View as JSON, for checkpoints, for snapshots and for hosts without a metadata
-// replica (docs/internals/format/mnode.md). Decoding rejects unknown fields and violated
-// invariants, so other code can rely on the order of slices and on references between records.
+// replica (docs/internals/format/mnode.md). Decoding rejects unknown fields and runs View.Check, so
+// other code can rely on the invariants listed there.
 
 // ErrNewer indicates that a command or a View was written by a newer version. The replica stops,
 // because skipping unknown data would make it silently diverge.
@@ -45,8 +45,13 @@ func DecodeView(b []byte) (*View, error) {
 	return v, nil
 }
 
-// Check returns the first violated invariant of v, such as an unsorted slice or an ID that is not
-// below its allocation counter.
+// Check returns an error for the first invariant that v violates. The main ones are:
+//
+//   - Dnodes, users, grants, databases, groups, pipes and definitions are sorted and unique.
+//   - Dnode, group and replica IDs are nonzero and below their allocation counters.
+//   - The database of each definition exists, and so do the vgroups of each database.
+//
+// Check does not verify that the dnode of a member exists.
 func (v *View) Check() error {
 	if !strictlySorted(v.Dnodes, func(a, b Dnode) int { return cmp.Compare(a.ID, b.ID) }) ||
 		!strictlySorted(v.Users, func(a, b User) int { return cmp.Compare(a.Name, b.Name) }) ||

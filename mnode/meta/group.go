@@ -9,8 +9,8 @@ import (
 
 // This file defines the record of a Raft group, of its members, and of a move of its replicas to
 // other hosts. A member is a data replica or a witness, which is the arbitrator's vote in the
-// group. A "directory" is the UUID of a member's data directory. Group IDs, and the replica IDs of
-// a group, are never reused. mnode/command/group.go shows the life cycles.
+// group. Each member is tied to one data directory, which a UUID identifies. Group IDs, and the
+// replica IDs of a group, are never reused. mnode/command/group.go shows the life cycles.
 
 // GroupState is the stage of a group's life cycle (R40 in docs/internals/quorum.md).
 type GroupState uint8

@@ -48,8 +48,11 @@ func (p *planner) balance() {
 }
 
 // nextRound returns the round that is due, if any, and the remaining delay before it may start.
-// Three periods must have passed: since this host became master, since the imbalance appeared (a
-// shorter one for an empty or drained host), and since the last round was cancelled.
+// Three periods must have passed. With the default Interval of 5 minutes, they are:
+//
+//   - 10 minutes since this host became master;
+//   - 10 minutes since the imbalance appeared, or 1 minute for an empty or drained host;
+//   - 1 hour since the last round was cancelled.
 func (p *planner) nextRound() (begin command.BeginRound, wait time.Duration, due bool) {
 	b := &p.facts.Balance
 	if b.Since.IsZero() {
@@ -84,7 +87,8 @@ func (p *planner) nextMove(round meta.Round) Action {
 	return Propose{command.MoveGroup{Group: g.ID, Hosts: append(stay, m.To), Reason: m.Why(), Round: round.Number, As: g.NextReplica}}
 }
 
-// balanceDisabledReason returns the reason automatic balancing is disabled (M5), or "" if it is enabled.
+// balanceDisabledReason returns the reason automatic balancing is disabled, or "" if it is enabled.
+// ALTER CLUSTER BALANCE takes precedence. Without it, one host's configuration can disable balancing.
 func (p *planner) balanceDisabledReason() string {
 	switch p.view.Balance.Switch {
 	case meta.BalanceOff:
@@ -152,6 +156,9 @@ const taskMove = "move vgroup"
 // move plans the next step of the move of g. It cancels a move that cannot finish. Otherwise it adds
 // the next target host once the members are stable, and lets reconcileMembers swap the replicas. It
 // reports all steps as a single task.
+//
+// For example, a move from hosts {1, 2} to {3, 4} adds a member on host 3, waits until that has
+// replaced an old member, and only then adds one on host 4.
 func (p *planner) move(g meta.Group) {
 	before := len(p.tasks)
 	if failure, lasting := p.moveFailure(g); failure != "" {
@@ -213,7 +220,7 @@ func (p *planner) moveFailure(g meta.Group) (failure string, lasting bool) {
 }
 
 // remainingInSync reports whether the remaining voters are in sync. A move must not remove a
-// healthy replica while another one lags (M2).
+// healthy replica while another one lags (invariant M2 of [meta.Move]).
 func (p *planner) remainingInSync(g meta.Group, report GroupReport, keep []meta.Member) bool {
 	i := slices.IndexFunc(keep, func(m meta.Member) bool { return !m.Joining && (!p.reachable(m) || !inSync(report, m)) })
 	if i >= 0 {
@@ -273,7 +280,8 @@ func (p *planner) movingRows(g meta.Group) (rows []BalanceRow) {
 	return rows
 }
 
-// displayedRound returns the round whose plan is shown, and its status text.
+// displayedRound returns the round whose plan is shown, and its status text. That is the round in
+// progress, or else the automatic round that is due, or else the one that BALANCE VGROUP would start.
 func (p *planner) displayedRound() (meta.Round, string) {
 	round, blocker := p.view.Balance.Round, p.balanceBlocker()
 	begin, wait, due := p.nextRound()

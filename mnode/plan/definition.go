@@ -34,8 +34,13 @@ func (p *planner) planDefinitions() {
 	}
 }
 
-// define sends d to its first vgroup, which may reject it, and then to all others. A DELETE goes to
-// all vgroups at once. The definition ends when it is rejected or every vgroup has applied it.
+// define plans the next step of d:
+//
+//  1. Send d to vgroup d.First alone, which decides for all. If it rejects d, end with that error.
+//  2. Send d to every vgroup that has not applied it.
+//  3. When none is left, end the definition.
+//
+// A DELETE (d.Delete is set) starts at step 2. Nothing is sent while a split has sealed the vgroups.
 func (p *planner) define(d meta.Definition) {
 	db, _ := p.view.Database(d.Database)
 	if db.Split.Phase == meta.Sealed {
@@ -52,6 +57,7 @@ func (p *planner) define(d meta.Definition) {
 		p.addAction(Propose{command.EndDefinition{Number: d.Number, Refusal: refusal}})
 		return
 	}
+	// From here on, first serves as a flag: zero means that some vgroup has not applied d yet.
 	for _, g := range db.Groups {
 		if _, done := p.facts.Defined[DefinitionStep{d.Number, g}]; !done {
 			p.sendDefinition(d, g, false)
@@ -72,7 +78,8 @@ func (p *planner) align(d meta.Definition) {
 	}
 }
 
-// sendDefinition sends d to vgroup n if that has a leader.
+// sendDefinition sends d to vgroup n if that has a leader. first is true for the vgroup that decides
+// the outcome. The others apply d leniently, as if it had IF EXISTS or IF NOT EXISTS.
 func (p *planner) sendDefinition(d meta.Definition, n id.Group, first bool) {
 	g, _ := p.view.Group(n)
 	if _, _, led := p.facts.leader(p.now, p.view, g); !led {
