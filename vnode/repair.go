@@ -15,12 +15,26 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file repairs rows that the local disk has lost, by fetching them from another replica. It
-// also serves such requests (RepairData), and reports the damage that remains. A damaged range is a
-// time range of one series in which rows may be missing.
+// This file finds and repairs rows that the local disk has lost. A damaged range is a time range of
+// one series in which rows may be missing.
 //
-// Repairs do not pass through the log, and must change nothing except the lost rows. A background
-// goroutine and any read that encounters damage may start one; repairs.sem admits one at a time.
+//   - Scrub reads all files, to find corruption before a query does.
+//   - repair fetches the damaged ranges from a peer, another replica of the group.
+//   - RepairData answers such a request on the peer.
+//   - Damage reports what is still unrepaired.
+//
+// A repair bypasses the log, so it must change nothing except the lost rows. Two checks ensure that:
+//
+//  1. The peer must have applied every entry whose rows were in the damaged file, or RepairData
+//     refuses. The peer then has each lost value, or the write that replaced or deleted it.
+//  2. This replica must have applied every entry that the peer had applied when it answered;
+//     requestRepairData waits for that. Otherwise the fetched blocks could reveal later writes early.
+//
+// For example, if the file had rows up to entry 100 and the peer answers at entry 120, this replica
+// stores the answer once it has applied entry 120 itself.
+//
+// The store owns the list of damaged ranges (store/damage.go). A background goroutine and any read
+// that encounters damage may start a repair; repairs.sem admits one at a time.
 
 // Damage describes the unrepaired corruption in the files of a replica.
 type Damage struct {
@@ -117,11 +131,6 @@ func (s *state) assessDamage() (unrepaired []store.Damage, err error) {
 	}
 	return unrepaired, nil
 }
-
-// Lost rows are fetched from another replica (see store/damage.go). That replica must have applied
-// every entry that the damaged file contained. It then has each lost value, or the write that
-// replaced or deleted it. This replica must in turn catch up with the other before it stores the
-// repair data, so that the data changes nothing except the lost rows.
 
 // Peer calls Vnode.RepairData on another replica of the group.
 type Peer func(ctx context.Context, request []byte) ([]byte, error)
@@ -275,6 +284,7 @@ func (s *state) fetch(ctx context.Context, d *store.Damage) error {
 func (s *state) fetchFrom(ctx context.Context, peer Peer, d *store.Damage) error {
 	var lost []store.DamagedRange
 	for todo := d.Ranges; len(todo) > 0; {
+		// MinApplied may be an election entry, which no peer reports as applied, so LastEntry caps it.
 		response, err := s.requestRepairData(ctx, peer, store.RepairRequest{Applied: min(d.MinApplied, s.LastEntry()), Ranges: todo[:min(len(todo), maxRangesPerRequest)]})
 		if err != nil {
 			return err

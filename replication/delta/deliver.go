@@ -16,12 +16,24 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file applies a batch from another cluster to one vgroup. Deliver runs on the leader, in the
-// caller's goroutine, and changes the replica only by proposing statements. It validates the batch,
-// merges its super tables and tables into the local ones, and stores its rows. The stream checkpoint,
-// which records how much of the source's log has arrived, is stored with the last rows.
+// This file is the receiving end of a pipe. A stream sends the changes of one vgroup of the source
+// cluster as batches of table definitions and rows. A delivery is the request that carries one batch
+// to one vgroup of this cluster, the sink. Deliver applies it in five steps:
 //
-// Every step is safe to repeat, and the checkpoint is never ahead of the stored rows.
+//  1. admit rejects a stale or malformed delivery.
+//  2. mergeStables creates, alters and drops super tables, in all vgroups of the database.
+//  3. mergeTables does the same for the tables of this vgroup, and applies the source's DELETEs.
+//  4. bypassLocalDeletes keeps DELETEs that apply only to this cluster from hiding the new rows.
+//  5. storeRows stores the rows and the stream checkpoint, which records how much of the source's log
+//     has arrived.
+//
+// Deliver runs on the leader, in the caller's goroutine. It keeps no state between calls, and changes
+// the replica only by proposing statements. A delivery is not atomic, but every step is safe to repeat,
+// and the checkpoint is never ahead of the stored rows.
+//
+// Two kinds of conflict occur. A schema conflict (catalog.ConflictError) means that two definitions
+// cannot be merged, and fails the delivery. A row conflict (Conflict) means that a delivered value
+// loses to a newer one, and is only counted and saved.
 
 // Leader is the replica that receives a delivery. *vnode.Vnode implements it, and documents the methods.
 type Leader interface {
@@ -48,14 +60,15 @@ type Delivery struct {
 	// In the stream checkpoint, Count is the value that the source expects the vgroup to have.
 	// Position, Horizon and Omitted are the new values to store.
 	op.StreamCheckpoint
-	// Cut is set during a resync. Only versions up to this HLC timestamp are compared, and only
+	// Cut is set during a resync, in which the source compares checksums of its rows with the sink
+	// instead of shipping its log. Only versions up to this HLC timestamp are compared, and only
 	// missing rows are stored.
 	Cut hlc.Timestamp `json:",omitzero"`
 	// LaterPass is set in the later passes of a resync. The first pass has counted the conflicts.
 	LaterPass bool `json:"Again,omitzero"`
-	// SourceLost reports that the source may have lost rows that it has delivered. If the pipes
-	// form a cycle, their origin may have lost them too, and only this vgroup's streams can
-	// restore them.
+	// SourceLost reports that the source may have lost rows that it delivered earlier. This vgroup
+	// may now have the only copy, so its outgoing streams resync. If the pipes form a cycle, that
+	// returns the rows to the clusters that lost them.
 	SourceLost bool   `json:",omitzero"`
 	Payload    []byte `json:"-"` // if empty, only the checkpoint changes
 }
@@ -73,7 +86,7 @@ type RowCounts struct {
 	TooOld  int64 `json:",omitzero"` // older than the sink's KEEP
 	Dropped int64 `json:",omitzero"` // their table was dropped
 	Partial int64 `json:",omitzero"` // stored without a column that was dropped here but not at the source
-	// Conflicts counts conflicts: rows that lost to a newer value or DELETE of another cluster.
+	// Conflicts counts the rows that lost to a newer value or DELETE of another cluster.
 	// Rows shipped from the log are also counted in Stored.
 	Conflicts int64 `json:"Overruled,omitzero"`
 }
@@ -87,7 +100,7 @@ func (c *RowCounts) Add(o RowCounts) {
 // DeliverOptions connects Deliver to the cluster of the receiving vgroup.
 type DeliverOptions struct {
 	Piped bool                    // the database has an outgoing pipe
-	Grace catalog.Grace           // for tables that the delivery drops
+	Grace catalog.Grace           // how long the tables that the delivery drops stay in the trash
 	Owns  func(table string) bool // reports whether the name hashes to this vgroup
 	// Define returns once all vgroups of the database have applied an op.MergeStable.
 	// It returns fault.ErrTableExists if a table has the name.
@@ -142,7 +155,7 @@ type deliveryState struct {
 	Delivery                      // the request: Stream, Count, Position, Cut and so on
 	DeliverOptions                // Piped, Grace and the callbacks
 	*op.PipeBatch                 // the decoded payload: Definitions, Tables, Blocks and Checksums
-	conflict       error          // a super table conflict; a drop in this delivery may resolve it
+	conflict       error          // the first schema conflict of a super table; a drop in this batch may resolve it
 	done           DeliveryResult // filled in by the steps
 }
 
@@ -157,7 +170,10 @@ func (in *deliveryState) run(ctx context.Context, view *apply.View) error {
 	return nil
 }
 
-// admit validates the delivery, and updates the group's pipe state for it.
+// admit checks the delivery and decodes its batch. The delivery is stale if a split has replaced this
+// vgroup, or if the checkpoint's Count is not the expected one, as when a delivery arrives twice.
+// If this database has an outgoing pipe, admit also makes sure that the log records that, so that
+// later DROPs and DELETEs are shared, that is, shipped to other clusters.
 func (in *deliveryState) admit(ctx context.Context) (err error) {
 	if in.leader.Superseded() {
 		return fault.ErrStaleDelivery
@@ -179,10 +195,11 @@ func (in *deliveryState) admit(ctx context.Context) (err error) {
 	return in.leader.ShareRemovals(ctx, in.Piped) // a DROP of a table that arrives now must be shared
 }
 
-// mergeStables asks the mnode to apply changed definitions of super tables in all vgroups.
+// mergeStables asks the mnode to apply changed definitions of super tables in all vgroups. It saves a
+// schema conflict in in.conflict instead of returning it, so that mergeTables can still apply drops.
 func (in *deliveryState) mergeStables(ctx context.Context) error {
 	for _, f := range in.Definitions {
-		if f.Name == "" {
+		if f.Name == "" { // the schema of a plain table
 			continue
 		}
 		p, err := in.view.PlanStable(f)
@@ -226,6 +243,8 @@ const maxMergeRounds = 16
 // proposed.
 func (in *deliveryState) mergeTables(ctx context.Context) error {
 	for range maxMergeRounds {
+		// changes holds the tables to propose, growth the catalog memory that they need, and changed
+		// their names for the audit log. work bounds the cost of applying one proposal.
 		changes, conflict, growth := &op.PipeBatchWriter{}, in.conflict, int64(0)
 		changed := changedTables{}
 		for i, work := 0, 0; i < len(in.Tables) && work < apply.MaxMergeBytes; i++ {
@@ -269,7 +288,8 @@ func (in *deliveryState) proposeTables(ctx context.Context, changes *op.PipeBatc
 	return in.propose(ctx, op.KindMergeTables, changes.Append(catalog.AppendGrace(nil, in.Grace)))
 }
 
-// plan returns the next step for a table.
+// plan returns the next merge step for a table. It fails if the table must be created and the disk
+// is too full for that.
 func (in *deliveryState) plan(t *op.TableState) (apply.TablePlan, error) {
 	p, err := in.view.PlanTable(t)
 	if p.Step == apply.StepCreate {
@@ -283,8 +303,9 @@ func (in *deliveryState) propose(ctx context.Context, kind op.Kind, body []byte)
 	return err
 }
 
-// storeRows stores the rows and advances the stream checkpoint. This is atomic if the rows fit into one
-// statement. Otherwise a failure may leave some rows stored, and the source sends them again.
+// storeRows converts the rows to the local tables and schemas, and proposes them as one or more
+// statements. Each statement increments the checkpoint's Count, but only the last advances its
+// Position. A failure in between leaves some rows stored, and the source sends them again.
 func (in *deliveryState) storeRows(ctx context.Context) error {
 	var x *translation
 	err := in.leader.WithRepair(ctx, func(ctx context.Context, view *apply.View) (err error) {
@@ -313,9 +334,9 @@ func (in *deliveryState) storeRows(ctx context.Context) error {
 	return nil
 }
 
-// bypassLocalDeletes keeps a DELETE that is not replicated from hiding delivered rows. Tombstones
-// belong to a series, the key under which a table's rows are stored, so it starts a new series for
-// each affected table (vnode/catalog/series.go).
+// bypassLocalDeletes keeps a local DELETE, one that pipes do not ship, from hiding delivered rows.
+// Tombstones belong to a series, the key under which a table's rows are stored, so it starts a new
+// series for each affected table (vnode/catalog/series.go).
 func (in *deliveryState) bypassLocalDeletes(ctx context.Context) error {
 	local := in.view.LocalRangeTombstones(in.PipeBatch)
 	var tables []byte

@@ -6,7 +6,9 @@ import (
 )
 
 // This file speeds up log shipping for the common insert with one row for each of many tables. The
-// sender of a stream owns the cache, and passes it to each call of Extract.
+// sender of a stream owns the cache, and passes it to each call of Extract. Extract turns log entries
+// into a batch, which is divided into payloads, each for one sink vgroup. A payload lists each of
+// its tables once, and its blocks refer to them by their index in that list.
 
 // TableCache caches a stream's tables between batches, so that a row needs no catalog lookup and no
 // hash of its table name. The zero value is an empty cache. It is not safe for concurrent use.
@@ -29,8 +31,8 @@ type tableCacheKey struct {
 	vgroups  int    // of the sink
 }
 
-// cachedTable is an entry of a TableCache. It includes the table's number in the last payload that
-// contained it.
+// cachedTable is an entry of a TableCache. Its last three fields let further rows of the table reuse
+// its index in a payload. They apply only while that payload is being built.
 type cachedTable struct {
 	table       catalog.ObjectID
 	name        string

@@ -16,19 +16,29 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file holds a vgroup's replicated state as the source of pipes: whether its database has
-// outgoing pipes, which log entries they still need (RetentionPin), and which streams must resync.
-// docs/internals/pipes.md describes the protocol.
+// This file holds a vgroup's replicated state as the source of pipes. A pipe replicates a database to
+// another cluster, the sink, and a stream is its part for one source vgroup. A stream starts with a
+// resync, which compares all data with the sink and sends what is missing. It then ships log entries.
+// The state answers four questions:
 //
-// Only Apply changes View.pipes, under the store's lock. It then publishes an immutable copy, which
-// readers use without the lock.
+//   - Does the database have an outgoing pipe? setPiped records that.
+//   - Which log entries must be kept? Each pipe has a RetentionPin, which pin and advancePins move.
+//   - Which statements in the log stored no rows, and must not be shipped? markUnstored records them.
+//   - Which streams cannot continue from the log? Those behind ResyncBefore must resync.
+//
+// Invariant: a pin releases an entry only if the sink has confirmed it, it has nothing to ship, or a
+// resync replaces it. docs/internals/pipes.md describes the protocol.
+//
+// Only Apply changes the state, View.pipes, under the store's lock. It then publishes an immutable
+// copy, which readers use without the lock.
 
 // PipeState is a replica's state of the outgoing pipes of its database.
 //
-// A DROP, RENAME or DELETE is shared if there was an outgoing pipe when it was applied, or if a
-// pipe delivered it. It is local otherwise, and becomes local when the first pipe is created or
-// the last one is removed. Pipes ship only shared removals, and a local removal never hides data
-// that a pipe delivers later. Joining two clusters therefore removes no data from either.
+// A removal is a DROP, RENAME or DELETE. It is shared if there was an outgoing pipe when it was
+// applied, or if a pipe delivered it, and local otherwise. All earlier removals become local when the
+// first pipe is created or the last one is removed. Pipes ship only shared removals, and a local
+// removal never hides data that a pipe delivers later. Joining two clusters therefore removes no data
+// from either.
 type PipeState struct {
 	Used  bool     // there has ever been an outgoing or incoming pipe, so the record is stored
 	On    bool     // there is an outgoing pipe now
@@ -37,10 +47,12 @@ type PipeState struct {
 	Changed      id.Index       // the last entry that may have data for a pipe
 	ResyncBefore id.Index       // streams behind this index need a full resync
 	Unstored     int            // number of statements that pipes must not ship; see markUnstored
-	Pins         []RetentionPin // retention pins, without their notes
-	// initialCount is the initial delivery count of a new stream. Values are never reused.
+	Pins         []RetentionPin // at most one per pipe; each Note is in a separate record, and unset here
+	// initialCount is the op.StreamCheckpoint.Count of an incoming stream that has no checkpoint yet.
+	// A reset of the checkpoints sets it to the current HLC timestamp, so that a delivery that was
+	// prepared before the reset has the wrong count and is rejected.
 	initialCount uint64
-	Lost         hlc.Timestamp // rows written before this time may be lost; see vnode.Vnode.LostBefore
+	Lost         hlc.Timestamp // when a resync last reported possible data loss here; older writes may be missing
 }
 
 // shares reports whether a removal that was shared at the given entry is still shared.
@@ -96,7 +108,11 @@ func (s *State) publishPipeState() {
 	}
 }
 
-// setPipes applies op.KindSetPipes, which records the outgoing pipes of the database.
+// setPipes applies op.KindSetPipes, which has three modes:
+//
+//	PipesSet      lists all outgoing pipes, possibly none; the pins of other pipes are released
+//	PipesExist    there is at least one outgoing pipe
+//	PipesResync   like PipesExist, and all outgoing streams must resync
 func (a *applier) setPipes(d *unpack.Reader) (Outcome, error) {
 	mode := d.Byte()
 	var pipes []uint64
@@ -146,8 +162,13 @@ func (a *applier) forceResync() {
 	}
 }
 
-// advancePins is called after each entry. If the entry has nothing to ship, it advances the retention
-// pins of the pipes that have caught up, so that an idle group retains no log.
+// advancePins is called after each entry; hasData reports whether the entry may have data to ship.
+// It moves the pins that have caught up (At.Index >= Changed) past entries without data, so that an
+// idle group retains no log. For example, with At.Index and Changed both at 10:
+//
+//	entry 11, no data   After = 11
+//	entry 12, data      After = 11, Changed = 12
+//	entry 13, no data   After = 11, because the sink has not confirmed entry 12
 func (p *PipeState) advancePins(index id.Index, hasData bool) {
 	if !p.On {
 		return
@@ -174,7 +195,8 @@ func UnstoredKey(index id.Index, statement int) []byte {
 }
 
 // markUnstored records that the rows of a statement in the current entry were not stored, because it was
-// rejected or a duplicate. The log does not show that, and pipes must not ship those rows.
+// rejected or a duplicate. The log does not show that, and pipes must not ship those rows. Beyond
+// maxUnstored records it deletes them all and forces a resync, which reads only stored rows.
 func (a *applier) markUnstored(kind op.Kind, statement int) {
 	p := &a.state.pipes
 	if len(p.Pins) == 0 || kind != op.KindInsert && kind != op.KindDeliver {
@@ -205,6 +227,8 @@ func (a *applier) deleteUnstored(upTo id.Index) {
 
 // RetentionPin keeps the log entries that an outgoing pipe still needs. It is replicated, so every
 // replica retains the same entries and a new leader can resume from it.
+//
+// Invariant: ResyncStart.Index <= At.Index <= After.
 type RetentionPin struct {
 	Pipe uint64
 	// ResyncStart is the entry at which log shipping starts. No earlier row has a larger HLC timestamp.
@@ -231,9 +255,15 @@ func (p *PipeState) Retained() id.Index {
 	return after
 }
 
-// pin applies op.KindPin, which advances the retention pin of a pipe to a position. A zero position
-// starts a resync instead: the pin is replaced by one at the current entry. The statement is alone
-// in its entry, so its HLC timestamp is larger than that of every earlier statement.
+// pin applies op.KindPin, which has two forms:
+//
+//   - With a position, it advances the pipe's pin to that position and stores the sender's note. It
+//     does nothing if the pipe has no pin, or the pin is already further.
+//   - With a zero position, it starts a resync: the pipe gets a new pin at the current entry. If this
+//     vgroup may have lost rows (mayHaveLost), its incoming streams resync too, to bring them back.
+//
+// The statement is alone in its entry, so its HLC timestamp is larger than that of every earlier
+// statement.
 func (a *applier) pin(d *unpack.Reader) (Outcome, error) {
 	pipe, at, mayHaveLost, note := d.Uvarint(), op.DecodePosition(d), d.Byte() != 0, d.Prefixed()
 	if err := d.End(); err != nil {
@@ -269,8 +299,10 @@ func (a *applier) releasePins(keep []uint64) {
 	a.deleteUnstored(p.Retained())
 }
 
-// followDate updates PipeState.On if the date of the current statement disagrees with it. All vgroups
-// must make that change between the same two statements about a super table.
+// followDate makes PipeState.On agree with the mnode. A statement about a super table carries an
+// op.Date: when the mnode accepted it, and whether the database had an outgoing pipe then. Each vgroup
+// learns of a pipe at a different moment, but all must agree on whether that statement is shared, so
+// the mnode's answer wins. Other statements have a zero date and change nothing.
 func (a *applier) followDate() {
 	if a.date.HLCTime != 0 && a.date.Piped != a.state.pipes.On {
 		a.releasePins(nil)

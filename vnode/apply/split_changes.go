@@ -16,15 +16,15 @@ import (
 // is not part of the replicated state. The store's lock guards it until a snapshot hands it to the
 // caller.
 
-// SplitSnapshot is a snapshot of a replica between two entries.
+// SplitSnapshot is the input of one pass: the state of a replica between two entries.
 type SplitSnapshot struct {
 	catalog.Applied
-	View    *store.View
-	Items   []catalog.Item
-	Changes Changes // since the previous snapshot
+	View    *store.View    // all rows and records
+	Items   []catalog.Item // the definitions of all tables and super tables
+	Changes Changes        // since the previous snapshot
 	Pipes   PipeState
-	Round   uint64
-	Final   bool // the group is sealed for round
+	Round   uint64 // the step of the split, as numbered by the mnode
+	Final   bool   // the group is sealed for Round: it accepts no writes, so this pass is the last
 }
 
 // SplitSnapshot takes a snapshot and restarts the tracking of changes. The caller closes the view.
@@ -47,8 +47,8 @@ func (v *View) StopTracking() {
 	v.changes = nil
 }
 
-// Changes records, by table, where rows were written since a Shipper's last pass. It is not
-// persisted, and is nil unless a Shipper is active.
+// Changes records, by table, where rows were written since the last pass. It is not persisted. It is
+// nil, and records nothing, before the first SplitSnapshot and after StopTracking.
 type Changes map[catalog.ObjectID]*TableChanges
 
 // TableChanges describes a superset of the changed rows of one table.

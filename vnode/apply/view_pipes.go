@@ -16,9 +16,20 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file has the reads of a View that pipes need, at both the source and the sink. None changes the
-// state. A DROP or DELETE is shared if pipes ship it to other clusters, and local otherwise (see
-// PipeState). The suffix Locked means that the caller holds the store's lock.
+// This file has the reads that a pipe makes of a replica, through its read-only View. A pipe ships
+// batches of tables and rows from a source cluster to a sink.
+//
+//   - The source asks whether it can continue from the log (CanShip, RetentionPin), and describes
+//     its tables for a batch (TableState, TableTombstone, SharedDropsOf).
+//   - The sink asks how much has arrived (StreamCheckpoint), which of its own DELETEs could hide the
+//     rows of a batch (LocalRangeTombstones), and which tables receive them (FindDestinations).
+//
+// A DROP leaves a table tombstone, and a DELETE leaves a range tombstone. Either is shared if pipes
+// ship it to other clusters, and local otherwise.
+//
+// Apply owns the state, and nothing here changes it. Each exported method of View except Pipes takes
+// the store's lock, so it never sees half an entry, but entries may be applied between two calls. The
+// suffix Locked means that the caller holds that lock.
 
 // Pipes returns the state of the outgoing pipes. It never blocks. The caller must not modify the result.
 func (v *View) Pipes() *PipeStateView { return v.pipesView.Load() }
@@ -32,21 +43,24 @@ func (v *View) CanShip(pipe uint64, after id.Index) (last id.Index, ok bool) {
 	return v.pipes.Changed, after >= v.pipes.ResyncBefore && v.pipes.pinOf(pipe) != nil
 }
 
-// TableTombstone returns the shared drops of an identity.
+// TableTombstone returns the tombstone that shared DROPs have left for ident, which is a table's name,
+// kind and super table. It is zero if there is none.
 func (v *View) TableTombstone(ident catalog.Identity) catalog.TableTombstone {
 	v.store.Lock()
 	defer v.store.Unlock()
 	return v.tableTombstoneLocked(ident)
 }
 
-// SharedDropsOf returns the wanted records of the shared drops of a name. wanted must not call the View.
+// SharedDropsOf returns the records of the shared DROPs of a name for which wanted returns true.
+// wanted runs under the store's lock, so it must not call the View.
 func (v *View) SharedDropsOf(name string, wanted func(catalog.DropRecord) bool) []catalog.DropRecord {
 	v.store.Lock()
 	defer v.store.Unlock()
 	return v.pipes.SharedDrops(v.store.Records(), catalog.DropsOf(name), wanted)
 }
 
-// dropRecordLocked returns the record of the shared drops of an identity, or zero.
+// dropRecordLocked returns the record that stores the table tombstone of ident. It returns zero if
+// there is none, or if the DROP has since become local.
 func (v *View) dropRecordLocked(ident catalog.Identity) catalog.DropRecord {
 	if r := catalog.DropRecordOf(v.store.Records(), ident); v.pipes.shares(r.Index) {
 		return r
@@ -54,7 +68,7 @@ func (v *View) dropRecordLocked(ident catalog.Identity) catalog.DropRecord {
 	return catalog.DropRecord{}
 }
 
-// tableTombstoneLocked returns the shared drops of an identity.
+// tableTombstoneLocked is TableTombstone for a caller that holds the store's lock.
 func (v *View) tableTombstoneLocked(ident catalog.Identity) catalog.TableTombstone {
 	return v.dropRecordLocked(ident).TableTombstone
 }
@@ -107,7 +121,8 @@ func (v *View) TableState(t *catalog.Table, def *op.Definition) op.TableState {
 	}
 }
 
-// tagStates returns the values of a table's tags with their versions, in the order of a schema.
+// tagStates returns the values of a table's tags with their versions, in the order of schema. A value
+// that is not NULL and has no version of its own was set by CREATE, and gets that statement's version.
 func (v *View) tagStates(t *catalog.Table, schema *catalog.Schema) (tags []op.TagState) {
 	for i := range schema.Tags() {
 		tag := op.TagState{Value: schema.Tag(t, i)}
@@ -133,7 +148,12 @@ type TableWithTombstones struct {
 	Tombstones catalog.RangeTombstones
 }
 
-// LocalRangeTombstones returns the local range tombstones of the delivery's tables, by their numbers in the delivery.
+// LocalRangeTombstones returns the local range tombstones that could hide rows of the batch. The key
+// is the table's index in in.Tables; tables without such tombstones are left out.
+//
+// A tombstone has no flag that marks it as local. The result is therefore the tombstones of the table's
+// current series that its shared ones do not cover, plus those for rows that expired under an earlier,
+// shorter KEEP.
 func (v *View) LocalRangeTombstones(in *op.PipeBatch) map[int]TableWithTombstones {
 	v.store.Lock()
 	defer v.store.Unlock()
@@ -157,12 +177,13 @@ func (v *View) LocalRangeTombstones(in *op.PipeBatch) map[int]TableWithTombstone
 
 // Destination is the local table that receives the rows of one table of a batch.
 type Destination struct {
-	Table  *catalog.Table // nil if the table was dropped
-	Schema *catalog.Schema
-	From   *Conversion
+	Table  *catalog.Table  // nil if the table was dropped; its rows are then discarded
+	Schema *catalog.Schema // the schema of Table when FindDestinations ran
+	From   *Conversion     // from the source's schema to Schema; one for all children of a super table
 	// DropUnseen is true if the source has not seen the last drop of the table or its super table.
 	DropUnseen bool
-	// Written is catalog.Table.Written if local rows may conflict with rows of the batch, or else zero.
+	// Written is an upper bound of the HLC timestamps of the table's rows and range tombstones. It is
+	// zero if the caller need not look for conflicts, that is, for delivered values that lose to them.
 	Written hlc.Timestamp
 }
 
@@ -178,19 +199,26 @@ func (d *Destination) Frozen() *catalog.Table {
 	return catalog.TableWithSchema{Table: d.Table, ReadSchema: d.Schema}.Frozen()
 }
 
-// FindDestinations returns the local table for each table of a batch, whose definitions must have been
-// merged. It also opens the local rows that the caller must read: all in a resync, and those that may
-// conflict if detectConflicts is set. The caller closes that view, which is nil if none is needed.
-// The errors are fault.ErrStaleDelivery and fault.ErrUndescribed.
+// FindDestinations returns one Destination for each element of batch.Tables. The caller must already
+// have merged the batch's definitions into the catalog. Clients may have changed the catalog since,
+// so it checks the super tables again, and then each table:
+//
+//	the table or its super table is dropped, on either side   a zero Destination
+//	the table is missing, or its incarnation is not merged    fault.ErrUndescribed
+//	a super table or plain table needs another merge          fault.ErrStaleDelivery
+//
+// It also returns a snapshot of the rows that the caller must compare with the batch. In a resync that
+// covers all destinations. Otherwise it covers those that may have conflicts, if detectConflicts is
+// set. The caller closes the snapshot, which is nil if none is needed.
 func (v *View) FindDestinations(batch *op.PipeBatch, resync, detectConflicts bool) ([]Destination, *store.View, error) {
 	v.store.Lock()
 	defer v.store.Unlock()
 	targets := make([]Destination, len(batch.Tables))
-	var found []*catalog.Table
+	var found []*catalog.Table // the tables that the snapshot must cover
 	anyDrops := catalog.HasRecords(v.store.Records(), catalog.KeyTableTombstone)
 	conversions, dropUnseen := map[*op.Definition]*Conversion{}, map[*op.Definition]bool{}
 	for _, f := range batch.Definitions {
-		if f.Name == "" {
+		if f.Name == "" { // the schema of a plain table, which the next loop checks
 			continue
 		}
 		if p, err := v.planStableLocked(f); err != nil || p.Step != StepNone { // a client has changed the super table since the merge
@@ -227,13 +255,14 @@ func (v *View) FindDestinations(batch *op.PipeBatch, resync, detectConflicts boo
 				return nil, nil, fault.ErrUndescribed
 			}
 		}
-		if from == nil {
+		if from == nil { // a plain table
 			if p, err := v.planTableLocked(in, v.Applied()); err != nil || p.Step != StepNone {
 				return nil, nil, fault.ErrStaleDelivery
 			}
 			from = &Conversion{Remote: in.Def.Schema, Local: t.Schema()}
 		}
 		to := &targets[i]
+		// If the tombstone here adds anything to the source's, the source has not seen a DROP or UNDROP.
 		*to = Destination{Table: t, Schema: t.Schema(), From: from, DropUnseen: dropUnseen[in.Def] || last.Merge(in.TableTombstone) != in.TableTombstone}
 		// A conflict needs a local write that is as new as some delivered row. Zero means unknown.
 		if written := cmp.Or(t.Written, math.MaxUint64); written >= batch.Oldest && detectConflicts {

@@ -10,10 +10,25 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// A block of a few bytes can decode to megabytes: a constant or absent column takes no space per row,
-// and a dictionary stores a long text once. This file computes the decoded size of a block without
-// decoding its values, so that memory can be bounded first. It also divides rows into blocks that stay
-// within the limits.
+// This file bounds the memory that a block needs when it is decoded. A block of a few bytes can decode
+// to megabytes: a constant or absent column takes no space per row, and a dictionary stores a long
+// text once.
+//
+// A writer calls Boundaries to divide rows into blocks. The receiver of an untrusted block calls
+// Measure before it decodes the values. Their limits for one block are:
+//
+//	            Boundaries (writer)      Measure (receiver)
+//	rows        TargetRows, 4,096        MaxRows, 8,192; checked by ParseHeader
+//	raw size    TargetBytes, 256 KiB     MaxBytes, 512 KiB
+//	time span   the caller's maxSpan     not checked
+//
+// The raw size estimates the rows before compression. Measure counts only a lower bound of what
+// Boundaries counts, and allows twice as much, so it accepts the blocks that Boundaries produces.
+// The decoded size, which Measure and SizeOf return, is a different number: it estimates the memory
+// that decoding takes.
+//
+// Measure and SizeOf overwrite the scratch buffers of their Decoder (dir, ints and texts). The caller
+// owns the Decoder, and must not use it for another block at the same time.
 
 const (
 	decodedValueBytes = 8  // a number, or the offset of a text
@@ -28,9 +43,11 @@ type Schema interface {
 	ColumnsAt(version uint32) ([]sql.Column, error)
 }
 
-// Measure returns the decoded size of an untrusted block. It returns fault.ErrTooLarge for a block
-// that is more than twice as large as Boundaries allows. A block of the one-row form has the
-// size zero: it does not repeat anything.
+// Measure returns the decoded size of an untrusted block. It returns fault.ErrTooLarge if minRowBytes
+// for each row plus the expanded dictionary texts exceed MaxBytes.
+//
+// It returns zero for a block in the one-row form. That form stores each value in full, so its
+// encoded length, which the caller knows, already reflects its size.
 func (dec *Decoder) Measure(h *Header, s Schema) (size store.DecodedSize, err error) {
 	if h.OneRow {
 		return size, nil
@@ -50,6 +67,7 @@ func (dec *Decoder) Measure(h *Header, s Schema) (size store.DecodedSize, err er
 	budget := MaxBytes - h.Rows*minRowBytes(len(columns))
 	for i := 0; i < len(columns) && text <= budget; i++ {
 		c := &dec.dir.columns[i]
+		// Such a column is decoded with a version for each value. Only a partial block may have one.
 		if c.cells || c.codec == codecAbsent {
 			total += h.Rows * decodedCellBytes
 			if !h.Partial {
@@ -70,14 +88,18 @@ func (dec *Decoder) Measure(h *Header, s Schema) (size store.DecodedSize, err er
 	return store.DecodedSize{Bytes: total + text, TextBytes: text}, nil
 }
 
-// minRowBytes returns the size that Boundaries counts for a row in which all columns are
-// absent.
+// minRowBytes returns the raw size of a row in which all columns are absent: 8 bytes for the
+// timestamp, and a nominal 2 for each column, so that a wide table gets fewer rows per block.
 func minRowBytes(columns int) int { return 8 + 2*columns }
 
-// plainSize returns the decoded size of a block without dictionaries and absent values.
+// plainSize returns the decoded size of a block without dictionaries and absent values. That is the
+// encoded block, which contains the texts, plus one value per row for the timestamp and each column.
 func plainSize(h *Header, columns int) int { return h.size + h.Rows*(1+columns)*decodedValueBytes }
 
-// dictionaryBytes returns the total length of the texts of a dictionary column.
+// dictionaryBytes returns the total length of the texts of a dictionary column, counting a text once
+// for each row that has it. The body of the column is:
+//
+//	value versions, if any │ NULL bitmap, if any │ distinct texts │ an index for each non-NULL row
 func (dec *Decoder) dictionaryBytes(c *ColumnHeader, rows int) (total int, err error) {
 	if rows < aggregateRows {
 		return 0, unpack.Corruptf("dictionary in a block of %d rows", rows)
@@ -85,12 +107,12 @@ func (dec *Decoder) dictionaryBytes(c *ColumnHeader, rows int) (total int, err e
 	d := unpack.Checked(c.body)
 	dec.ints = Resize(dec.ints, rows)
 	if c.cells {
-		for range 3 { // see appendCells
+		for range 3 { // skip the versions, which appendCells writes as three lists
 			decodeInts(&d, dec.ints)
 		}
 	}
 	if c.Nulls > 0 {
-		d.Next((rows + 7) / 8)
+		d.Next((rows + 7) / 8) // skip the bitmap, one bit per row
 	}
 	dec.texts = Resize(dec.texts, d.ListLen(1))
 	for i := range dec.texts {
@@ -119,6 +141,7 @@ func (dec *Decoder) SizeOf(block []byte, s Schema) store.DecodedSize {
 		return store.DecodedSize{}
 	}
 	isText := func(c sql.Column) bool { return c.Type.Storage() == sql.StoreBytes }
+	// Only a text column with at least aggregateRows rows can have a dictionary.
 	if latest, live := s.Latest(); h.SchemaVersion == latest && !h.Partial && (h.Rows < aggregateRows || !slices.ContainsFunc(live, isText)) {
 		return store.DecodedSize{Bytes: plainSize(&h, len(live))}
 	}
@@ -126,12 +149,13 @@ func (dec *Decoder) SizeOf(block []byte, s Schema) store.DecodedSize {
 	return size
 }
 
-// TargetBytes is the target size of the raw values in one block. The encoded block is rarely
+// TargetBytes is the raw size at which Boundaries starts a new block. The encoded block is rarely
 // larger.
 const TargetBytes = MaxBytes / 2
 
-// Boundaries returns the boundaries at which rows are divided into blocks. The first is 0 and the last
-// is the number of rows. No block spans more time than maxSpan.
+// Boundaries returns the row indexes at which rows are divided into blocks. The first is 0 and the last
+// is the number of rows: 10,000 narrow rows yield [0, 4096, 8192, 10000]. A block ends before the row
+// that would take it beyond TargetRows, TargetBytes or maxSpan, but has at least one row.
 //
 // columns is the number of columns of the table, which may be more than rows has. Missing columns
 // count toward the size: they take little space in a block, but need memory once it is decoded.
@@ -140,13 +164,13 @@ func Boundaries(rows *sql.Rows, columns int, maxSpan int64) []int {
 	if rows.Len() == 0 {
 		return boundaries
 	}
-	fixed := minRowBytes(columns - len(rows.Columns))
+	fixed := minRowBytes(columns - len(rows.Columns)) // the raw size of a row without its texts
 	var texts []*sql.Values
 	for i := range rows.Columns {
 		if c := &rows.Columns[i]; c.Type.Storage() == sql.StoreBytes {
 			texts = append(texts, c)
 		} else {
-			fixed += 9
+			fixed += 9 // 8 bytes for the number, and 1 for its NULL flag
 		}
 	}
 	if n := rows.Len(); len(texts) == 0 && n <= TargetRows && n*fixed <= TargetBytes && rows.Timestamps[n-1]-rows.Timestamps[0] <= maxSpan {
@@ -156,7 +180,7 @@ func Boundaries(rows *sql.Rows, columns int, maxSpan int64) []int {
 	for i, ts := range rows.Timestamps {
 		more := fixed
 		for _, c := range texts {
-			more += len(c.Bytes(i)) + 4
+			more += len(c.Bytes(i)) + 4 // the text, and 4 bytes for its length
 		}
 		if i > start && (i-start == TargetRows || ts-rows.Timestamps[start] > maxSpan || size+more > TargetBytes) {
 			boundaries = append(boundaries, i)

@@ -15,15 +15,24 @@ import (
 // This file tracks the names of columns and tags (fields) over time, so that clusters that are
 // connected by a pipe can match them although each may add, drop and rename them.
 //
-// Each field has an incarnation, which records when it got its name. A replicated DROP or RENAME
-// leaves a record in the schema, called a retirement. It covers (applies to) a field of the same name
-// and type that got the name earlier. For example:
+// A DROP or RENAME is shared if pipes ship it to other clusters. A shared one leaves a record in the
+// schema, called a retirement. A name can be reused, so each field has an Incarnation with two times,
+// which decide whether a retirement covers (applies to) it. Since is when the field got its name.
+// Generation is when that name was last retired before, or zero. For example:
 //
-//	time 10  CREATE with column a   field "a since 10"
+//	time 10  CREATE with column a   field "a since 10", generation 0
 //	time 20  RENAME a TO b          retirement "a since 10 becomes b since 20"
-//	time 30  ADD a                  field "a since 30", which the retirement does not cover
+//	time 30  ADD a                  field "a since 30", generation 20, which is not covered
 //
 // If another cluster still sends values of "a since 10", resolve maps them to b and not to the new a.
+//
+// Since has a second use. If a RENAME would give two fields the same name, resolve withholds it: the
+// field keeps its old name, and its Since becomes the time of that RENAME.
+//
+// Invariant: clusters that have received the same retirements hold the same list, whatever the order
+// or repetition of deliveries, because a merge takes the union and sorts it in a total order. resolve
+// depends only on that list and the fields, so those clusters give the same fields the same names.
+//
 // A published Naming is never modified; an alteration builds a new one.
 
 // Naming records when the columns and tags of a schema got their names. It is immutable.
@@ -31,7 +40,7 @@ import (
 type Naming struct {
 	created hlc.Timestamp          // when the schema was created
 	later   map[string]Incarnation // columns and tags that were added or renamed since
-	Retired Retirements
+	Retired Retirements            // the shared DROPs and RENAMEs, of this cluster and of others
 }
 
 // Role distinguishes the timestamp, columns and tags.
@@ -63,6 +72,12 @@ type Retirement struct {
 	Next  Incarnation // under the new name; Next.Since is the time of the retirement
 }
 
+// covers reports whether r drops or renames f. The rule is the same as for a dropped table. f must
+// have the name, role and type of the retired field, and both of these must hold:
+//
+//   - f.Since < r.Next.Since: f got its name before the DROP or RENAME.
+//   - f.Generation < r.Since: the cluster that named f had not already retired the same field.
+//     So if two clusters each run DROP a and ADD a, neither DROP removes the other's new column.
 func (r Retirement) covers(f Field) bool {
 	return r.sameDefinition(f) && TableTombstone{Of: r.Since, At: r.Next.Since}.Covers(f.Incarnation)
 }
@@ -139,6 +154,7 @@ func (s *Schema) NamingAfter(x sql.Alteration, now hlc.Timestamp, shared bool) N
 	return n
 }
 
+// byRetirement orders retirements by time. The encoding breaks ties, so all clusters sort alike.
 func byRetirement(a, b Retirement) int {
 	if a.Next.Since != b.Next.Since {
 		return cmp.Compare(a.Next.Since, b.Next.Since)
@@ -153,8 +169,9 @@ func (list Retirements) with(more Retirements) Retirements {
 	return slices.Compact(all)
 }
 
-// follow applies the retirements to a field. The result has no name if the field was dropped.
-// byName has the indexes of the retirements of each name. steps is the number that were examined.
+// follow applies the retirements to a field in order of time, for example a to b and then b to c.
+// The result has no name if the field was dropped. byName maps a name to the ascending indexes of its
+// retirements in list. steps is the number of retirements that were examined.
 func (list Retirements) follow(f Field, byName map[string][]int) (_ Field, steps int) {
 	for from := 0; ; {
 		candidates := byName[f.Name]
@@ -198,6 +215,7 @@ func (list Retirements) resolve(fields []Field) []Field {
 			nameCounts[next[i].Name]++
 		}
 		for i, f := range next {
+			// The field was renamed, and another field ends up with the same name: withhold the RENAME.
 			if f.Name != "" && f.Name != fields[i].Name && nameCounts[f.Name] > 1 {
 				fields[i].Since, again = f.Since, true
 			}

@@ -25,6 +25,9 @@ type PipedBlock struct {
 }
 
 // Earliest returns a lower bound of the HLC timestamps in the block. It does not need b.Header.
+//
+// A block from a single write has only the version Newest. A block may combine several writes if it
+// has row versions, or if it is partial and a resync has sent it. The bound is then zero.
 func (b *PipedBlock) Earliest() hlc.Timestamp {
 	merged := b.Path[0] >= ResyncPathFlag
 	if block.HasRowVersions(b.Block) || merged && block.IsPartial(b.Block) {
@@ -33,12 +36,17 @@ func (b *PipedBlock) Earliest() hlc.Timestamp {
 	return b.Newest.HLCTime
 }
 
-// ResyncPathFlag is larger than every origin. The path of a block that a resync sends starts with ResyncPathFlag
-// combined with the HLC timestamp of that moment.
+// ResyncPathFlag marks a first element of Path that is a time and not a cluster; no cluster ID has
+// this bit. A resync sends stored rows, whose versions do not show when they were sent, so it puts the
+// HLC timestamp of sending first:
+//
+//	[A, B]                    written in cluster A, and forwarded by B
+//	[ResyncPathFlag | t, A]   sent by a resync of A at the time t
 const ResyncPathFlag id.Cluster = 1 << 63
 
-// BlockChain encodes a sequence of PipedBlocks. It omits the version and path if they equal those
-// of the previous block, and delta-encodes the table.
+// BlockChain encodes a sequence of PipedBlocks. Its fields describe the previous block, and the zero
+// value starts a sequence. It omits the version and path if they equal those of the previous block,
+// and delta-encodes the table.
 type BlockChain struct {
 	table  catalog.ObjectID
 	newest block.Version

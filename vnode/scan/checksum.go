@@ -21,10 +21,10 @@ import (
 // The hashes cover the table name, timestamp, column name, version and value. The checksum
 // detects accidents, not forgeries. docs/internals/format/pipe.md has the formula.
 type RowHasher struct {
-	block.RowSum
-	cut     hlc.Timestamp // newer versions are excluded
-	table   uint64        // hash of the name
-	columns []uint64      // hashes of the names
+	block.RowSum               // the result so far: Rows and Sum
+	cut          hlc.Timestamp // newer versions are excluded
+	table        uint64        // hash of the name
+	columns      []uint64      // hashes of the names
 }
 
 // AllVersions is the cut that excludes no version.
@@ -61,7 +61,8 @@ func NewRowHasher(table string, s *catalog.Schema, cut hlc.Timestamp) *RowHasher
 	return x
 }
 
-// Add adds the rows of a decoded run to the checksum.
+// Add adds the rows [r.Lo, r.Hi) of a decoded block to the checksum. The hashes are summed, so the
+// order of the calls does not matter.
 func (h *RowHasher) Add(r Run) {
 	for row, versions := r.Lo, &r.Block.Versions; row < r.Hi; row++ {
 		place := Mix(h.table + uint64(r.Block.Values.Timestamps[row]))
@@ -87,6 +88,6 @@ func Mix(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// ChecksumRows is the approximate number of rows per checksum. All of them are sent again if
-// one is missing.
+// ChecksumRows is the approximate number of rows that one checksum covers when two copies of a table
+// are compared. If the checksums differ, all those rows are sent again.
 const ChecksumRows = block.TargetRows

@@ -14,7 +14,7 @@ import (
 
 // windowOf returns the time window that contains ts.
 func windowOf(ts, width int64) Span {
-	from := ts - (ts%width+width)%width
+	from := ts - (ts%width+width)%width // rounds down for a negative ts too
 	return Span{From: from, To: min(from, math.MaxInt64-width) + width}
 }
 
@@ -23,7 +23,9 @@ func windowOf(ts, width int64) Span {
 // file instead of removing it.
 const maxFilesPerFlush = 8
 
-// intoWindows groups blocks by the window of their last timestamp, preserving their order.
+// intoWindows groups blocks by the window of their last timestamp, preserving their order. Each run
+// of the result becomes one file. If there are more than maxFilesPerFlush windows, the last run takes
+// all the smallest ones, and its window is the zero Span.
 func intoWindows(blocks []*Block, width int64) []*run {
 	sizes := map[Span]int{}
 	for _, b := range blocks {
@@ -56,8 +58,8 @@ const (
 	maxMergeFiles = 32
 	// smallFile is the size assumed for smaller files, which are not worth tiering.
 	smallFile = 256 << 10
-	// coldAfter is the number of newer files, all for other windows, after which a window is
-	// considered complete.
+	// coldAfter is the number of newer files, all for other windows, after which a window is cold:
+	// no more writes to it are expected.
 	coldAfter = 64
 )
 
@@ -88,9 +90,9 @@ func byAge(a, b *file) int {
 	return cmp.Or(cmp.Compare(a.firstNumber, b.firstNumber), cmp.Compare(a.number, b.number))
 }
 
-// worthMerging returns the longest prefix of files that is worth merging. The output must be four
-// times as large as the largest input, which bounds write amplification. In a complete (cold)
-// window this is the last merge, so a third larger is enough.
+// worthMerging returns the longest prefix of files that is worth merging. It stops at a damaged file,
+// or at limit bytes. The inputs together must be four times as large as the largest of them, which
+// bounds write amplification. In a cold window this is the last merge, so 4/3 as large is enough.
 func worthMerging(files []*file, limit int64, cold bool) (some []*file) {
 	var bytes, sum, largest int64
 	for i, f := range files {
@@ -105,7 +107,8 @@ func worthMerging(files []*file, limit int64, cold bool) (some []*file) {
 	return some
 }
 
-// worthRewriting reports whether a file has enough garbage to be rewritten.
+// worthRewriting reports whether a file has enough garbage to be rewritten: 25% of its size, or 1% if
+// disk space is low.
 func worthRewriting(size, garbage int64, lowSpace bool) bool {
 	return 4*garbage >= size || lowSpace && 100*garbage >= size
 }
