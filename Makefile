@@ -40,21 +40,20 @@ test: ## quick tests: unit tests with a tenth of their long loops, the tree's ch
 	$(GO) test -vet=off -short -p 4 -parallel 4 -skip PowerCut $(SLOWEST) $(PRODUCT) ./test/lint
 	$(GO) test -vet=off ./test/e2e -run '^TestPairSurvivesEachOfThree$$'
 
-e2e: ## all tests that need no root, with real processes and whole loops; about seven minutes on two cores
+e2e: ## all tests that need no root, with real processes and whole loops; about eight minutes on two cores
 	$(GO) test -vet=off -timeout 20m -p 3 -parallel 6 -skip PowerCut ./test/e2e ./test/seeds ./test/model $(SLOWEST) ./...
 
-# Tests of whole clusters mostly wait. Targets that only compute, and have no deadline, use the
-# idle time. Tests that measure durations have the machine to themselves.
+# The first three targets keep both cores busy. The tests of faults mostly wait, so the linter and
+# the simulators run beside them. Those get only idle CPU time, and do not delay a failover.
 check: build ## the targets that CI runs; prints the time of each target
+	$(MAKE) -j1 $(addprefix timed-,test e2e race)
 	$(MAKE) -j2 check-waiting check-computing
-	$(MAKE) -j1 $(addprefix timed-,race powercut faults doctors chaos chaos-grow chaos-pair stale)
 
 check-waiting:
-	$(MAKE) -j1 $(addprefix timed-,test e2e demo demo-pair upgrade test-packages)
+	$(MAKE) -j1 $(addprefix timed-,demo demo-pair upgrade test-packages powercut faults doctors chaos chaos-grow chaos-pair stale)
 
 check-computing:
-	nice -n 19 $(MAKE) -j1 timed-lint timed-sim
-	CGO_ENABLED=1 nice -n 19 $(GO) list -race -test -export $(PRODUCT) >/dev/null # compiles for "race"
+	chrt --idle 0 $(MAKE) -j1 timed-lint timed-sim
 
 timed-%:
 	@start=$$(date +%s); $(MAKE) $* && echo "make $*: $$(($$(date +%s) - start)) s"
@@ -72,7 +71,7 @@ race: ## the unit tests of "make test" under the race detector
 
 lint: $(LINTER) ## golangci-lint and the tree's own checks
 	$(LINTER) run ./...
-	$(GO) test -count=1 ./test/lint
+	$(GO) test -vet=off -count=1 ./test/lint
 
 sim: ## seeded simulations of quorum and pipes: FROM= SEEDS= for a range, else 200 s of fresh seeds and every seed that ever failed
 	$(GO) run ./test/sim $(if $(SEEDS),-from $(or $(FROM),1) -seeds $(SEEDS),-for 160s)
@@ -86,10 +85,10 @@ fuzz: ## every fuzz test for TIME=10s, JOBS= at a time (default: one for each co
 		echo "ok   $$0 $$1: $$(echo "$$out" | grep execs: | tail -1)" || { echo "FAIL $$0 $$1"; echo "$$out" | tail -40; exit 1; }'
 
 powercut: ## cut the power of a real file system under the log and the stores (root)
-	$(AS_ROOT) $(GO) test -count=1 -run PowerCut ./internal/wal/... ./vnode/...
+	$(AS_ROOT) $(GO) test -vet=off -count=1 -run PowerCut ./internal/wal/... ./vnode/...
 
 failovers: ## inject every fault into the master, and check the recorded cause of the failover: ROUNDS= (root)
-	$(GO) test -count=1 -run TestCauses ./test/faults -rig -rounds $(or $(ROUNDS),1)
+	$(GO) test -vet=off -count=1 -run TestCauses ./test/faults -rig -rounds $(or $(ROUNDS),1)
 
 chaos: build ## break real processes under load; histories, rows and digests are checked: DURATION= (or ROUNDS=) SEED= (root)
 	$(AS_ROOT) $(GO) run ./test/chaos $(if $(ROUNDS),-rounds $(ROUNDS),-for $(or $(DURATION),60s)) $(if $(SEED),-seed $(SEED))
@@ -107,13 +106,13 @@ stale: build ## plant stale reads into a copy of the programs: chaos must find t
 	$(AS_ROOT) $(GO) run ./test/chaos -plant=test/sim/planted/local-read.patch -fault=sleep -for=60s
 
 faults: ## every row of docs/reference/faults.md on real programs (root)
-	$(GO) test -count=1 ./test/faults -rig -parallel 3
+	$(GO) test -vet=off -count=1 ./test/faults -rig -parallel 3
 
 doctors: ## tnode doctor must find each mistake in a set-up (root, strace)
-	$(GO) test -count=1 ./test/doctor -rig -parallel 4
+	$(GO) test -vet=off -count=1 ./test/doctor -rig -parallel 4
 
 upgrade: ## a pair and its arbitrator from the version before to this one, under load
-	$(GO) test -count=1 ./test/upgrade -long
+	$(GO) test -vet=off -count=1 ./test/upgrade -long
 
 record-version: ## keep a version for "make upgrade" to begin with: REV= (else the last commit)
 	test/upgrade/record $(REV)
@@ -147,7 +146,7 @@ bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, s
 	bin/bench/copy -grow -state 90 -vgroups 6 -window 30s
 	bin/bench/backup
 	bin/bench/pipe
-	$(GO) test -count=1 -run PowerCut ./internal/wal -cycles 300
+	$(GO) test -vet=off -count=1 -run PowerCut ./internal/wal -cycles 300
 	$(GO) run ./test/sim/plant
 
 $(LINTER): tools/go.mod
