@@ -46,7 +46,7 @@ func (n *Node) collectRisk(t *api.Scrape) {
 	if n.isStale() {
 		return // it has no information about the other hosts
 	}
-	t.Gauge("tnode_next_failure_stops_service", "1 if a failure of this machine, which is up, would leave a group without a master.")
+	t.Gauge("tnode_next_failure_stops_service", "1 if the machine is online and its failure would leave a group without a master.")
 	for _, l := range n.host.Overview().Losses() {
 		t.Sample(oneIf(len(l.Stops) > 0), "machine", l.Name())
 	}

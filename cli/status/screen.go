@@ -227,7 +227,7 @@ func (p *page) printDatabases(databases []client.Database) {
 	for _, d := range databases[:min(len(databases), maxShownDatabases)] {
 		name, master := cmp.Or(d.Name, "(metadata)"), strings.Join(d.Masters, ", ")
 		if missing := d.Vgroups - d.Led; missing > 0 {
-			master = strings.TrimPrefix(fmt.Sprintf("%s, none for %d", master, missing), ", ")
+			master = strings.TrimPrefix(fmt.Sprintf("%s, %d without a master", master, missing), ", ")
 		}
 		rows = append(rows, []string{name, fmt.Sprint(d.Replicas), fmt.Sprint(d.Vgroups), master, d.Mode})
 	}

@@ -87,7 +87,7 @@ func restoreCommand() *cli.Command {
 		Description: "Flags must come before DIR. An existing database is changed only with --merge or --overwrite.",
 		Flags: append(hostFlags(),
 			databaseFlag("restore only this `DATABASE`; can be repeated"),
-			&cli.StringSliceFlag{Name: "table", Usage: "restore only this `TABLE`, or all subtables if it is a super table; can be repeated"},
+			&cli.StringSliceFlag{Name: "table", Usage: "restore only this `TABLE`, or all child tables if it is a super table; can be repeated"},
 			&cli.BoolFlag{Name: "users", Usage: "restore missing users with their passwords and grants, instead of rows; existing users are not changed"},
 			&cli.StringFlag{Name: "from", Usage: "restore only rows at or after `TIME`, such as '2026-12-22 08:00:00'; local time unless it has an offset"},
 			&cli.StringFlag{Name: "to", Usage: "restore only rows before `TIME`"},

@@ -23,7 +23,7 @@ import (
 // hostFlags returns the flags that select a host and the credentials for it.
 func hostFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Value: conf.DefaultFile, Usage: "configuration `FILE` of the host on this machine, or the directory that contains " + conf.FileName + "; that host is used without -h and -P, and needs no password from root or the user that runs it"},
+		&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Value: conf.DefaultFile, Usage: "configuration `FILE` of the host on this machine, or the directory that contains " + conf.FileName + "; that host is used unless -h or -P is given, and needs no password from root or the user that runs it"},
 		&cli.StringFlag{Name: "host", Aliases: []string{"h"}, Value: "127.0.0.1", Usage: "`HOST` to connect to, or a comma-separated list; if one is unreachable, the next is tried"},
 		&cli.UintFlag{Name: "port", Aliases: []string{"P"}, Value: conf.DefaultHTTPPort, Usage: "HTTP `PORT` of the host"},
 		&cli.BoolFlag{Name: "tls", Usage: "use TLS with the system CA certificates"},

@@ -27,7 +27,7 @@ import (
 // passwordCommand returns the command that resets a lost password.
 func passwordCommand() *cli.Command {
 	return &cli.Command{
-		Name: "password", Usage: "reset the lost password of root or another user",
+		Name: "password", Usage: "set or reset the password of root or another user",
 		Description: "Run it on a running data host, as root or as the user that runs tnode. Access to the data directory replaces the old password.\nThe new password is read from a prompt, or from the first line of standard input.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},

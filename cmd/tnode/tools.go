@@ -24,7 +24,7 @@ func sqlCommand() *cli.Command {
 		Flags: append(hostFlags(),
 			&cli.StringFlag{Name: "statement", Aliases: []string{"s"}, Usage: "run this `SQL` and exit; separate statements with semicolons"},
 			&cli.StringFlag{Name: "database", Aliases: []string{"d"}, Usage: "`DATABASE` for unqualified table names"},
-			&cli.StringFlag{Name: "reconnect", Usage: "`KEYS` for failover to a second cluster, separated by &: slaveClusterHost=HOSTS, slaveClusterPort=6041, enableAutoReconnect=true, reconnectIntervalMs=2000, reconnectRetryCount=3"},
+			&cli.StringFlag{Name: "reconnect", Usage: "`OPTIONS` for failover to a second cluster, separated by &: slaveClusterHost=HOSTS, slaveClusterPort=6041, enableAutoReconnect=true, reconnectIntervalMs=2000, reconnectRetryCount=3"},
 		),
 		OnUsageError: hostUsage,
 		Action: func(c *cli.Context) error {

@@ -232,7 +232,7 @@ func (c Config) variables(wanted func(key) bool) []Variable {
 			}
 			if d, ok := k.field.(*time.Duration); ok && *d%k.unit == 0 {
 				v.Value = strconv.FormatInt(int64(*d/k.unit), 10)
-				v.Info += ", in " + unitNames[k.unit]
+				v.Info += " (unit: " + unitNames[k.unit] + ")"
 			}
 			list = append(list, v)
 		}

@@ -322,7 +322,7 @@ func (g *Gossip) handleEvent(e serf.Event) {
 			continue
 		}
 		changed = true
-		g.log.Info("gossip", "host", host.Dnode, "state", host.State, "end_point", host.EndPoint, "start", host.Start)
+		g.log.Info("gossip state changed", "host", host.Dnode, "state", host.State, "end_point", host.EndPoint, "start", host.Start)
 	}
 	if changed {
 		g.publish()

@@ -57,8 +57,8 @@ func (t *TableRows) Bytes() int {
 }
 
 // Write stores rows in tables of a database, and returns the number of rows. A table may appear
-// more than once. Write creates no super table and adds no column. It does not modify tables, and
-// the caller may reuse the slices after it returns.
+// more than once. Write creates no super table and adds no column. It does not modify its
+// arguments, and the caller may reuse them after it returns.
 //
 // Write waits for memory and for leaders for up to Config.MaxWait. Its errors have the codes of the
 // equivalent INSERT. If a right is missing or a value does not fit its column, nothing is stored.
@@ -122,7 +122,7 @@ type typedTarget struct{ sql.Target }
 // String describes the write in a permission error and in the audit log.
 func (t *typedTarget) String() string { return "write into " + t.Table.String() }
 
-// set advances to the table of rows. It replaces Using instead of modifying it, because the
+// set makes rows.Table the current table. It replaces Using instead of modifying it, because the
 // tableRefs of earlier tables point to it.
 func (t *typedTarget) set(rows *TableRows) {
 	t.Table.Name = rows.Table

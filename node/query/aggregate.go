@@ -356,7 +356,7 @@ func (p *partitions) encodeKey(c *expr.Cursor) string {
 		return known.name
 	}
 	// The cost is an estimate: a fixed overhead for the entries in this map and in the scan's maps,
-	// and room for three copies of the key.
+	// and space for three copies of the key.
 	const entryBytes = 400
 	if err := p.reserve(int64(entryBytes + 3*len(name))); err != nil {
 		p.mu.Lock()

@@ -69,7 +69,7 @@ func (c *collection) add(ctx context.Context, p *route.Part) error {
 		sliceRows(c.all, 0, limit)
 	}
 	// The values count twice, to cover spare slice capacity and sorting, which copies one column at
-	// a time. The 16 bytes per row leave room for two lists of row indexes, to sort and to prune.
+	// a time. The 16 bytes per row leave space for two lists of row indexes, to sort and to prune.
 	return c.memory.Need(ctx, int64(2*c.all.Bytes()+16*c.all.Rows)+c.seenBytes)
 }
 

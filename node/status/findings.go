@@ -39,7 +39,7 @@ func (o Overview) Findings() []alarm.Finding {
 	o.findSingleReplicas(add)
 	for _, u := range o.View.Users {
 		if u.Default {
-			add(alarm.DefaultPassword, "user "+u.Name, "it still has the default password",
+			add(alarm.DefaultPassword, "user "+u.Name, u.Name+" still has the default password",
 				fmt.Sprintf("run ALTER USER %s PASS '...'", u.Name))
 		}
 	}

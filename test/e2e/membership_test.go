@@ -99,7 +99,7 @@ func TestGossipDetectsOfflineHost(t *testing.T) {
 	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 1")
 	onA := dial(t, a)
 	await(t, "gossip has found both", func() bool {
-		return a.CountLog("msg=gossip host=2 state=alive") == 1 && b.CountLog("msg=gossip host=1 state=alive") == 1
+		return a.CountLog("msg=\"gossip state changed\" host=2 state=alive") == 1 && b.CountLog("msg=\"gossip state changed\" host=1 state=alive") == 1
 	})
 	b.StopWith(syscall.SIGKILL)
 	await(t, "the other host reports that the process has exited", func() bool {
@@ -133,7 +133,7 @@ func TestGossipKeyMismatch(t *testing.T) {
 	await(t, "both hosts log the key mismatch", func() bool { return a.CountLog(words) == 1 && b.CountLog(words) == 1 })
 	restart(a, "gossipKey "+key)
 	await(t, "gossip works again", func() bool {
-		return a.CountLog("msg=gossip host=2 state=alive") >= 1 && b.CountLog("msg=gossip host=1 state=alive") >= 1
+		return a.CountLog("msg=\"gossip state changed\" host=2 state=alive") >= 1 && b.CountLog("msg=\"gossip state changed\" host=1 state=alive") >= 1
 	})
 	for _, h := range []*process{a, b} {
 		if h.CountLog(key) > 0 {

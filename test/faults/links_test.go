@@ -134,7 +134,7 @@ func TestGossipPortBlocked(t *testing.T) {
 	awaitGossipState := func(state string, times int) {
 		t.Helper()
 		cl.await("gossip has the other host as "+state, func() bool {
-			return cl.countInLog(rig.A, "msg=gossip host=2 state="+state) == times && cl.countInLog(rig.B, "msg=gossip host=1 state="+state) == times
+			return cl.countInLog(rig.A, "msg=\"gossip state changed\" host=2 state="+state) == times && cl.countInLog(rig.B, "msg=\"gossip state changed\" host=1 state="+state) == times
 		})
 	}
 	awaitGossipState("alive", 1)
@@ -168,7 +168,7 @@ func TestGossipPortBlocked(t *testing.T) {
 	cl.checkIntact()
 	cl.must(cl.Heal())
 	cl.await("gossip works again", func() bool {
-		return cl.countInLog(other, "msg=gossip") > 2 && cl.countInLog(master, "state=alive") > 1
+		return cl.countInLog(other, "msg=\"gossip state changed\"") > 2 && cl.countInLog(master, "state=alive") > 1
 	})
 	cl.write(master, other)
 	cl.checkIntact()

@@ -26,7 +26,7 @@ import (
 // thing that it changes is the local tracking of a split (see SplitSnapshot).
 //
 // A View follows the log, so two calls may see different entries. Each call that returns rows, or
-// combines tables with records, holds the store's lock and sees exactly one entry.
+// combines tables with records, holds the store's lock and sees the state at one log index.
 type View struct {
 	cfg   Config
 	store *store.Store
@@ -187,7 +187,7 @@ type Page struct {
 	Rows   *store.View                         // the caller closes it
 }
 
-// OpenPage opens up to limit objects from the ID first on, leaving out those created after the entry upTo.
+// OpenPage opens up to limit objects starting at the ID first, leaving out those created after the entry upTo.
 func (v *View) OpenPage(first catalog.ObjectID, limit int, upTo id.Index, span block.Range) (p Page) {
 	v.store.Lock()
 	defer v.store.Unlock()

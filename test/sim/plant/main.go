@@ -96,7 +96,8 @@ as a patch from test/sim/planted, and run the unmodified simulator until it fail
   and P numbers in [pipes](../internals/pipes.md#invariants).
 - **Seeds until found** counts simulated runs. Each seed is one reproducible run of a scenario with random faults.
 - **Found by** names the failed check and the scenario, or a Go test if the simulator does not cover that code. The check is a rule or
-  an [invariant](../internals/quorum.md#invariants), or *gap* (writes paused too long), or *changes* (too many elections).
+  an [invariant](../internals/quorum.md#invariants), or one of these: *gap* (writes paused too long), *changes* (too many elections),
+  *promise* (a response preceded its sync), *register* (reads were not linearizable), *disk* (recovery after a crash failed).
 
 To regenerate this page, run:
 
