@@ -11,7 +11,7 @@ export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
 export CGO_ENABLED := 0
 
 # These targets share the programs in bin, instead of building them once for each test package.
-WITH_PROGRAMS := test e2e upgrade faults failovers doctors
+WITH_PROGRAMS := test e2e race upgrade faults failovers doctors
 $(WITH_PROGRAMS): export TEST_BIN := $(CURDIR)/bin
 $(WITH_PROGRAMS): build
 
@@ -43,14 +43,15 @@ test: ## quick tests: unit tests with a tenth of their long loops, the tree's ch
 e2e: ## all tests that need no root, with real processes and whole loops; about eight minutes on two cores
 	$(GO) test -vet=off -timeout 20m -p 3 -parallel 6 -skip PowerCut ./test/e2e ./test/seeds ./test/model $(SLOWEST) ./...
 
-# The first three targets keep both cores busy. The tests of faults mostly wait, so the linter and
+# test, e2e and race keep both cores busy. The tests of faults mostly wait, so the linter and
 # the simulators run beside them. Those get only idle CPU time, and do not delay a failover.
 check: build ## the targets that CI runs; prints the time of each target
-	$(MAKE) -j1 $(addprefix timed-,test e2e race)
+	$(MAKE) -j1 $(addprefix timed-,test e2e)
+	$(MAKE) -j2 $(addprefix timed-,race demo demo-pair)
 	$(MAKE) -j2 check-waiting check-computing
 
 check-waiting:
-	$(MAKE) -j1 $(addprefix timed-,demo demo-pair upgrade test-packages powercut faults doctors chaos chaos-grow chaos-pair stale)
+	$(MAKE) -j1 $(addprefix timed-,upgrade test-packages powercut faults doctors chaos chaos-grow chaos-pair stale)
 
 check-computing:
 	chrt --idle 0 $(MAKE) -j1 timed-lint timed-sim
@@ -67,7 +68,7 @@ PRODUCT = $$($(GO) list ./... | grep -v /test/)
 SLOWEST = ./vnode ./node/query ./node/host
 
 race: ## the unit tests of "make test" under the race detector
-	CGO_ENABLED=1 $(GO) test -race -short -vet=off -skip PowerCut $(SLOWEST) $(PRODUCT)
+	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GO) test -race -short -vet=off -p 3 -skip PowerCut $(SLOWEST) $(PRODUCT)
 
 lint: $(LINTER) ## golangci-lint and the tree's own checks
 	$(LINTER) run ./...

@@ -344,6 +344,7 @@ func describedAs(schemas ...*catalog.Schema) []byte {
 }
 
 func TestDefinitionsAreBoundedWhileDecoding(t *testing.T) {
+	sample.SkipBulk(t)
 	var many op.PipeBatchWriter
 	for range 200 {
 		many.Define(&op.Definition{Schema: retiredSchema(widestColumns()[:2], catalog.MaxRetirements)})

@@ -161,6 +161,7 @@ func TestSingleRows(t *testing.T) {
 
 // Reading a wide table that was written column by column does not hold all its blocks at once.
 func TestManyPartsInLittleMemory(t *testing.T) {
+	sample.SkipBulk(t)
 	v, _ := leader(t, testConfig(t.TempDir()))
 	columns, want := make([]sql.Column, 200), make([]string, 100)
 	for j := range columns {
