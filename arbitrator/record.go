@@ -60,7 +60,8 @@ func isValidReplicaID(r id.Replica) bool { return r != 0 && r < math.MaxUint64-1
 
 // The uncommitted tail of a log may span any number of terms: each election that is not followed by
 // a commit adds one. A record stores only the newest terms. For the older entries, between Commit
-// and Runs[0], it only bounds the term by that of Runs[0], and otherwise trusts the current leader.
+// and Runs[0], it knows only that the term is at least CommitTerm and at most that of Runs[0].
+// Within those bounds it trusts the current leader.
 //
 // This is as safe as storing all terms. A vote depends on the last entry, whose term is always
 // stored. A leader uses an acknowledgement only to commit entries of its own term, which is higher

@@ -20,7 +20,7 @@ type DatabaseOptions struct {
 	Replica         int64     // default 1
 	Quorum          int64     // default 1
 	Strict          string    // default on
-	DurationMinutes int64     // time span of one data file; default 10 days
+	DurationMinutes int64     // no effect on storage, only shown and checked against KEEP; default 10 days
 	KeepMinutes     [3]int64  // default 3650 days each
 	Precision       Precision // default ms
 	VGroups         int64     // default 2

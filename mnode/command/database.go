@@ -18,8 +18,9 @@ import (
 type CreateDatabase struct {
 	Name    string
 	Options meta.Options
-	// Hosts lists the hosts of each vgroup. If fewer hosts are available than the replica
-	// count, a vgroup starts with one replica on each of them.
+	// Hosts lists the hosts of each vgroup. Check requires Options.Replica eligible hosts: those that
+	// may hold replicas, even if they are offline. If fewer are available, that is, ready for a new
+	// replica now, a vgroup starts with one replica on each available host.
 	Hosts [][]id.Host `json:",omitempty"`
 	// Owner gets READ, WRITE and REPLICATE on it; if empty, no grant is made.
 	Owner string `json:",omitempty"`

@@ -15,12 +15,19 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file builds the batches that a stream sends to the sink of a pipe. Log shipping (extract.go) and
-// resync (resync.go) select the tables and rows. A batchBuilder routes them to the sink's vgroups by
-// table name, and divides them into payloads of bounded size (op.PipeBatch).
+// The cluster that receives a pipe's rows, the sink, has its own table IDs and may have another number
+// of vgroups. The rows of one local vgroup must therefore be regrouped and labelled with table names.
+// A batchBuilder does that for the rows that extract.go or resync.go selects. It produces a Batch,
+// which has a list of payloads for each sink vgroup. A payload is one request of bounded size:
 //
-// A batchBuilder belongs to one call, and only reads the replica. A table is added to a payload before
-// its rows: either described, with its tags and range tombstones, or by name only.
+//	sink vgroup 0   payload {tables t1, t3; their rows}, payload {table t3; more rows}
+//	sink vgroup 1   payload {table t2; its rows}
+//
+// Invariant: a payload lists every table that it has rows of, so the sink can decode it alone. To
+// describe a table is to list it with its tags and DELETEs (range tombstones). A child table that only
+// receives rows is normally listed without them, to save space.
+//
+// A batchBuilder belongs to one call, and only reads the replica.
 
 // Source is the replica that a pipe reads. *vnode.Vnode implements it, and documents the methods.
 type Source interface {
@@ -42,8 +49,8 @@ type Sink struct {
 	OwnOnly bool
 	// Oldest is the smallest timestamp that the sink retains.
 	Oldest int64
-	// Lost holds a time for each vgroup of the sink. That vgroup may have lost rows that it sent
-	// earlier.
+	// Lost holds, for each vgroup of the sink, when it last reported a possible loss of data. Rows
+	// that it sent before that time may have to be returned to it.
 	Lost []hlc.Timestamp
 	// Describe includes the full state of every table that has rows in the batch, and of every
 	// dropped super table.
@@ -62,8 +69,9 @@ type Batch struct {
 	Since   hlc.Timestamp
 	Upto    op.Position
 	Omitted []id.Cluster // the origins in Sink.Direct whose rows were omitted
-	// Horizon is zero unless the rows of a dropped table were left out. It is then an entry at
-	// or after the DROP, which may be later than Upto.
+	// Horizon is zero unless the rows of a dropped table were left out. It is then an entry at or
+	// after the DROP, which may be later than Upto. The sink stores it, so that the rows are sent
+	// after all if the source loses that part of its log.
 	Horizon id.Index
 	// Rows counts the rows in Payloads. Filtered counts rows that the sink already has or receives
 	// from their origin, or that Sink.OwnOnly omits. Skipped counts rows that Sink.Skips excludes.
@@ -80,8 +88,8 @@ type Payload struct {
 // is dropped a moment later. It reads the table tombstone after the table, so a table is never
 // sent without the drops of its name that preceded it.
 type batchBuilder struct {
-	Sink  // input: routing and filters
-	Batch // output so far
+	Sink  // input: provides Stream, Applied, VgroupOf, Describe, Skips and Cache
+	Batch // output so far: provides Payloads, Horizon and the row counts
 	view  *apply.View
 	entry id.Index // the current entry; during a resync, the resync start
 	// tombstonesAfter excludes range tombstones up to this index, which earlier batches have sent.
@@ -125,7 +133,9 @@ func (x *batchBuilder) writerFor(vgroup int) *payloadWriter {
 	x.finishPayload(vgroup)
 	x.Cache.payloads++
 	x.open[vgroup] = newPayloadWriter(x.Cache.payloads)
-	if p == nil && x.Describe { // a child of a dropped super table may block a new table of its name
+	// With Describe, a vgroup's first payload starts with the drops of all super tables. The sink may
+	// still have a child of one, which would block a new table of the child's name.
+	if p == nil && x.Describe {
 		for _, r := range x.view.Pipes().SharedDrops(x.view.Records(), catalog.AllDrops, func(r catalog.DropRecord) bool { return r.Stable && !x.skips(r.Identity) }) {
 			x.writerFor(vgroup).Define(&op.Definition{Name: r.Name, TableTombstone: r.TableTombstone})
 		}
@@ -141,8 +151,8 @@ func (x *batchBuilder) finishPayload(vgroup int) {
 	}
 }
 
-// end finishes the batch and returns it. It returns fault.ErrGap if changes that follow the entry
-// after may be missing from it.
+// end finishes the batch and returns it. after is the log index from which the batch continues. end
+// returns fault.ErrGap if later changes may be missing from the batch, so that a resync is needed.
 func (x *batchBuilder) end(after id.Index) (*Batch, error) {
 	for vgroup := range x.open {
 		x.finishPayload(vgroup)
@@ -249,9 +259,9 @@ func (x *batchBuilder) addName(name string) {
 // payloadWriter builds one Payload.
 type payloadWriter struct {
 	op.PipeBatchWriter
-	ranges []RowRange
-	serial uint64   // unique among the writers of a TableCache
-	child  struct { // cache for the last child that was added by name only
+	ranges []RowRange // the row range of each checksum in the payload
+	serial uint64     // unique among the writers of a TableCache
+	child  struct {   // cache for the last child that was added by name only
 		schema     *catalog.Schema
 		definition int
 	}

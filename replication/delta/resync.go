@@ -17,14 +17,20 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// When the log cannot bring the sink of a pipe up to date, as for a new pipe or after a gap, the source
-// compares its stored data with the sink's and sends the difference. That is a resync, and this file is
-// its source side. The resync start is a log entry (see vnode.Vnode.StartResync): the resync covers the
-// versions up to that entry, and log shipping (extract.go) covers the later ones.
+// A pipe normally sends the source cluster's log to the sink cluster. That is not enough for a new
+// pipe, or after a long outage, because the old entries are gone. Sending all rows would be wasteful
+// if the sink has most of them. A resync sends only the difference, and this file is its source side.
+// The caller repeats these steps:
 //
-// A resync visits the table tombstones and then the tables in order of id, in bounded steps.
-// ResyncStep returns the state of each table and a checksum for each row range. Fetch returns the
-// rows of the ranges that differ at the sink. Both only read; the caller keeps the Cursor.
+//  1. ResyncStep reads the next tables, and returns their definitions and a checksum for about every
+//     4,096 rows. The first steps return the records of dropped tables (table tombstones).
+//  2. The sink replies with the row ranges whose checksums differ from its own.
+//  3. Fetch returns the rows of those ranges.
+//
+// Writes continue meanwhile, so one log entry, resyncStart, divides the work. The resync covers the
+// writes up to that entry, and later ones are sent from the log (extract.go).
+//
+// Both functions only read the replica. The caller owns the Cursor, which holds the progress.
 
 // Cursor is the position of an incremental scan of a vgroup. It is valid on any replica of the
 // vgroup. The zero value is the start.
@@ -66,6 +72,8 @@ func ResyncStep(ctx context.Context, v Source, at *Cursor, resyncStart op.Positi
 	return b, read, err
 }
 
+// addRangeChecksum adds the checksum of a row range to the batch, unless an operator has excluded the
+// table. It also records the range, which Fetch needs if the sink reports a difference.
 func (x *batchBuilder) addRangeChecksum(t catalog.TableWithSchema, span block.Range, sum block.RowSum) {
 	if x.skips(t.Identity()) {
 		x.Skipped += int64(sum.Rows)
@@ -81,6 +89,7 @@ func (x *batchBuilder) addRangeChecksum(t catalog.TableWithSchema, span block.Ra
 func Fetch(ctx context.Context, v Source, ranges []RowRange, resyncStart op.Position, to Sink) (b *Batch, err error) {
 	err = v.WithRepair(ctx, func(ctx context.Context, s *apply.View) (err error) {
 		x := newBatchBuilder(s, to)
+		// MaxUint64 leaves out the range tombstones (DELETEs), which ResyncStep has already sent.
 		x.isResync, x.entry, x.tombstonesAfter = true, resyncStart.Index, math.MaxUint64
 		ids := make([]catalog.ObjectID, len(ranges))
 		for i := range ranges {
@@ -104,8 +113,8 @@ func Fetch(ctx context.Context, v Source, ranges []RowRange, resyncStart op.Posi
 	return b, err
 }
 
-// fetch adds the rows in span that have a version at or before cut. Newer rows are shipped from
-// the log.
+// fetch adds the rows in span that have a value written at or before cut, the HLC timestamp of
+// resyncStart. Newer rows are sent from the log.
 func (x *batchBuilder) fetch(ctx context.Context, from *scan.Reader, build *scan.Builder, t catalog.TableWithSchema, span block.Range, cut hlc.Timestamp) error {
 	// A path lists the clusters that a block has passed through. A resync prefixes it with the send
 	// time, because the versions of old rows do not show when they were sent.
@@ -122,11 +131,11 @@ func (x *batchBuilder) fetch(ctx context.Context, from *scan.Reader, build *scan
 
 // catalogScan is one bounded step of a scan of the data that a vgroup had at resyncStart.
 type catalogScan struct {
-	Cursor      // advances with the scan
+	Cursor      // provides Drop, Table, Begun, Time, Tables and End, which the scan advances
 	view        *apply.View
 	span        block.Range // timestamps of the rows to visit
 	resyncStart op.Position
-	budget      int // remaining budget in bytes
+	budget      int // bytes that this step may still read
 
 	// The scan reports each super table, table and checksummed row range to these callbacks.
 	onStable   func(*catalog.Stable)
@@ -169,6 +178,7 @@ func (scanner *catalogScan) step(ctx context.Context) error {
 	defer from.Close()
 
 	for _, of := range page.IDs {
+		// Resume within a table only if the last step stopped in this one; that table may be gone.
 		scanner.Begun = scanner.Begun && scanner.Table == uint64(of)
 		scanner.Table = uint64(of)
 		scanner.Drop = nil
@@ -203,6 +213,7 @@ func (scanner *catalogScan) scanRows(ctx context.Context, from *scan.Reader, t c
 		scanner.onTable(t)
 	}
 	sum, rowRange := scan.NewRowHasher(t.Name, t.ReadSchema, scanner.resyncStart.HLCTime), block.Range{}
+	// end reports the current row range, unless it is empty, and starts the next.
 	end := func() {
 		if sum.RowSum != (block.RowSum{}) {
 			scanner.onRowRange(t, rowRange, sum.RowSum)

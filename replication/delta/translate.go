@@ -16,16 +16,23 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file converts the rows that another cluster has delivered into local log statements. It maps
-// the source's tables and columns to the local ones by name, and leaves out rows that are older
-// than KEEP or whose table was dropped. In a resync it also compares checksums, and leaves out rows
-// that are already here. A translation belongs to one call, and does not change the replica.
+// Rows from another cluster cannot be stored as they arrive. Here their table has another ID, and it
+// may have other columns, have a shorter KEEP, or be dropped. This file converts the delivered blocks
+// of rows into local log statements. It matches tables and columns by name, and leaves out the rows
+// that are too old or whose table was dropped.
+//
+// Most deliveries come from the source's log. The others belong to a resync, in which the source
+// compares its stored rows with the local ones, and only missing rows are stored. Delivery.Cut is both
+// a flag and a time: it is zero outside a resync, and otherwise the HLC timestamp at which the resync
+// started. The resync does not compare later writes, because they arrive from the log.
+//
+// A translation belongs to one call, and does not change the replica.
 
 // translation converts the blocks of a delivered batch into blocks of this vgroup. Every block is
 // validated, because one that Apply cannot read would stop all replicas. Most blocks are then
 // stored unchanged.
 type translation struct {
-	*deliveryState          // input: Tables, Blocks, Checksums, and Cut, which is nonzero in a resync
+	*deliveryState          // input: Tables, Blocks, Checksums and Cut
 	RowCounts               // output: Stored, TooOld, Dropped, Partial and Conflicts
 	statements     [][]byte // the encoded blocks of each statement; never empty
 	differ         []int    // indexes of the Checksums that differ from the local rows
@@ -46,7 +53,9 @@ type translation struct {
 }
 
 const (
-	// maxBlockValues is twice the number of values that block.Boundaries allows in a block.
+	// maxBlockValues limits rows times columns in a block that is decoded at once. block.Boundaries
+	// counts at least 2 bytes for a value and ends a block at TargetBytes, so a local block has at
+	// most TargetBytes/2 values. The limit is twice that, which makes it TargetBytes.
 	maxBlockValues = block.TargetBytes
 	// maxTranslatedBytes bounds the size of a delivery after its blocks are encoded again.
 	maxTranslatedBytes = 32 * op.MaxStatementBytes
@@ -70,12 +79,13 @@ func (in *deliveryState) translate(ctx context.Context) (*translation, error) {
 	if view != nil {
 		defer view.Close()
 		x.local = scan.NewReader(view)
+		// For the checksums, the reader may skip blocks that were written after the resync started.
 		x.local.Cut, x.records = in.Cut, view.Records
 		defer x.local.Close()
 		if err := x.compare(ctx); err != nil {
 			return nil, err
 		}
-		x.local.Cut = 0 // a newer local row makes an older delivered row unnecessary
+		x.local.Cut = 0 // read all blocks again: a newer local row makes a delivered row unnecessary
 	}
 	d := unpack.Checked(in.Blocks)
 	for b := (op.PipedBlock{}); op.DecodePipedBlock(&d, &b); {
@@ -136,9 +146,13 @@ func (x *translation) translateBlock(ctx context.Context, b *op.PipedBlock) erro
 		return x.translateInChunks(ctx, b, to.From.Remote, limit/2)
 	}
 	path := b.Path
-	// The source has kept these rows, but has not yet seen a drop of a table or column of this name.
-	// That drop may remove them from the cluster that wrote them. Backdate their send time, so that a
-	// resync can return them there (see extraction.mayHaveLost).
+	// A block's path lists the clusters that it has passed through, and may start with the time at
+	// which it was sent. In the ring A → B → C → A, rows from A reach C with the path [A, B]. C
+	// returns them to A only if A reports a possible loss of data after that send time.
+	//
+	// Suppose that this is C, and it knows of a DROP of this table name, or of a column, that B had
+	// not seen. The rows survive here, but that DROP may have removed them from A. Backdate the send
+	// time to zero, which is before any loss, so that a resync can return them to A.
 	if to.DropUnseen || len(to.Schema.Naming.Retired) > len(to.From.Remote.Naming.Retired) {
 		path = withEarliestSendTime(path)
 	}
@@ -200,7 +214,7 @@ func (x *translation) emitNeededRows(ctx context.Context, b *op.PipedBlock, c *s
 			return err
 		}
 	}
-	if x.Cut != 0 {
+	if x.Cut != 0 { // in a resync
 		if err := x.skipKnownRows(ctx, c, to); err != nil {
 			return err
 		}

@@ -14,9 +14,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file holds a vgroup's replicated state as the sink of pipes: one checkpoint for each incoming
-// stream. Only Apply writes the checkpoints, under the store's lock. A delivery is applied only if its
-// count follows the stored one, so it takes effect at most once (P3 in docs/internals/pipes.md).
+// This file stores the rows that another cluster delivers through a pipe. A delivery can arrive twice,
+// for example after a lost reply, or arrive late from a former leader. It must take effect at most
+// once.
+//
+// The vgroup therefore keeps a checkpoint for each stream, that is, each remote vgroup that sends to
+// it. The checkpoint counts the deliveries: at count 7, only delivery 8 is accepted. It also holds the
+// position reached in the sender's log. Clearing that position makes the sender resync: it compares
+// all rows and sends the missing ones.
+//
+// Only Apply writes the checkpoints, under the store's lock and atomically with the rows.
 
 // maxStreamCheckpoints limits the stream checkpoints of a vgroup. At the limit all are deleted, and
 // the streams that still exist resync. It allows four sources of 1,024 vgroups, the most that
@@ -33,8 +40,12 @@ func readStreamCheckpoints(records store.Records) (map[op.StreamID]op.StreamChec
 	})
 }
 
-// resetStreamCheckpoints forces a full resync of the incoming streams of this vgroup. It leaves out
-// those from the cluster except, which may be zero.
+// resetStreamCheckpoints makes the incoming streams resync by clearing their positions. It spares the
+// streams from the cluster except, which may be zero. At maxStreamCheckpoints it deletes all
+// checkpoints instead, including that cluster's.
+//
+// The counts jump to the current HLC timestamp, so that deliveries prepared before the reset are
+// rejected. The old position is kept as Horizon, so the sender can still check that it has that entry.
 func (a *applier) resetStreamCheckpoints(except id.Cluster) {
 	s, exceptPrefix := a.state.store, binary.AppendUvarint([]byte{catalog.KeyStreamCheckpoint}, uint64(except))
 	var keys [][]byte
@@ -54,7 +65,10 @@ func (a *applier) resetStreamCheckpoints(except id.Cluster) {
 	}
 }
 
-// deliver atomically stores the rows of a delivery and the stream's new checkpoint.
+// deliver atomically stores the rows of a delivery and the stream's new checkpoint. It reads the
+// blocks twice, first to check them and then to store them. It stores nothing and reports
+// fault.StaleDelivery if the count is not the next one, or a block's table or schema version does not
+// exist here.
 func (a *applier) deliver(d *unpack.Reader) (Outcome, error) {
 	stream, next := op.DecodeDeliveryHeader(d)
 	blocks, last := *d, a.state.streamCheckpointLocked(stream)
@@ -77,8 +91,9 @@ func (a *applier) deliver(d *unpack.Reader) (Outcome, error) {
 	if blocks.Err() != nil {
 		return Outcome{}, blocks.Err()
 	}
-	// Other clusters omit the rows of an origin that has its own stream. A new stream may lack rows
-	// that its source has shipped to them and removed since, so they must compare theirs.
+	// The first delivery of a stream makes the streams of all other clusters resync. Suppose that it
+	// comes from A. B does not forward A's rows if A sends here directly. But A may have removed rows
+	// since it sent them to B, and then only B can supply them.
 	if a.state.store.Records().Get(stream.Key()) == nil {
 		a.resetStreamCheckpoints(stream.Source)
 	}

@@ -50,10 +50,12 @@ const (
 	codecAllNull    = 7 // all NULL
 	codecAbsent     = 8 // all absent
 
+	// A column's directory entry starts with one byte: the codec in the bits of codecMask, and these
+	// flags.
 	codecMask      = 0x0f
-	codecCells     = 0x20 // the versions of the values come first
-	codecAggregate = 0x40
-	codecNulls     = 0x80
+	codecCells     = 0x20 // the column's body starts with the versions of its values
+	codecAggregate = 0x40 // the entry has aggregates, such as the minimum and maximum
+	codecNulls     = 0x80 // the entry has a count of NULLs
 )
 
 // Header is the decoded header of a block. A block has one of two forms:

@@ -11,15 +11,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file encodes drop records. A drop record stores the table tombstone of a name (incarnation.go),
-// so that a pipe cannot bring a dropped table back. Only Apply writes the records. They outlive PURGE,
-// and merging two of them never loses a drop.
+// This file keeps replication from bringing a dropped table back. If this cluster drops table t while
+// another cluster is still sending rows of t, those rows would create it again. A replicated DROP
+// therefore leaves a DropRecord in the store, which says which t was dropped and when.
+//
+// Only Apply writes the records. They stay after PURGE has deleted the table's data, because the other
+// cluster may reconnect at any time. Merging two records never loses the drop of a table.
 
 // Identity is the key of a drop record: the name, the kind of table and, for a child, its
 // super table. A drop does not affect a table of the same name with another identity.
 type Identity struct {
 	Name   string
-	Stable bool
+	Stable bool   // it is a super table
 	Under  string // the super table of a child
 }
 
@@ -56,18 +59,20 @@ func (ident Identity) Key() []byte {
 	return unpack.AppendPrefixed(unpack.AppendBool(DropsOf(ident.Name), ident.Stable), ident.Under)
 }
 
-// DropRecord is a TableTombstone in the store. See docs/internals/format/pipe.md.
+// DropRecord is the stored summary of all replicated drops of one Identity.
+// docs/internals/format/pipe.md has its encoding.
 type DropRecord struct {
-	Identity
-	TableTombstone
-	Index id.Index // of the entry that wrote it
-	// Retired holds encoded DroppedRetirement values; a string keeps records comparable. Pipes do not ship
-	// it.
+	Identity                // the key
+	TableTombstone          // when the dropped table got its name (Of), and when it was dropped (At)
+	Index          id.Index // the log entry that last wrote the record
+	// Retired lists the columns and tags that were dropped or renamed before their table was dropped,
+	// as encoded DroppedRetirement values. It is a string so that records can be compared with ==. It
+	// is not sent to other clusters.
 	Retired string
 }
 
-// retiredMarker prefixes the value of a DropRecord that has retirements. Like undropMarker, it is
-// not a valid TableTombstone.
+// retiredMarker starts the value of a DropRecord whose Retired is not empty. As a TableTombstone it
+// would decode to Of 0 and At 2, which is invalid, so it is unambiguous.
 var retiredMarker = []byte{0, 2}
 
 // Value returns the bytes that are stored under r.Key().
@@ -103,7 +108,8 @@ func DropRecordOf(records store.Records, ident Identity) DropRecord {
 	return decodeDropValue(&d, ident)
 }
 
-// Merge returns r with the drops and the retirements of o added.
+// Merge combines the tombstones of r and o, and keeps the newest maxDroppedRetirements distinct
+// elements of their Retired lists. The result has the Identity and Index of o, so r may be zero.
 func (r DropRecord) Merge(o DropRecord) DropRecord {
 	list := ParseRetired(r.Retired + o.Retired)
 	slices.SortFunc(list, func(a, b DroppedRetirement) int {
@@ -117,12 +123,13 @@ func (r DropRecord) Merge(o DropRecord) DropRecord {
 	return DropRecord{o.Identity, r.TableTombstone.Merge(o.TableTombstone), o.Index, string(retired)}
 }
 
-// DroppedRetirement is a retirement (naming.go) of a dropped table, which outlives PURGE.
+// DroppedRetirement is the DROP or RENAME of a column or tag, kept after its table was dropped.
 //
-// Another cluster may undrop the table before it has received the retirement. A one-way sink that
-// has received it would then discard that column permanently, unless this cluster still knows it.
+// For example, A drops column c, and then drops and purges the table. B has not received the DROP of
+// c, and undrops the table. Without this record the table would return to A with c. A third cluster
+// that only receives from A, and has already dropped c, would then discard its values forever.
 type DroppedRetirement struct {
-	Table Incarnation
+	Table Incarnation // which table of that name had the column
 	Retirement
 }
 

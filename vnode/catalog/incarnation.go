@@ -9,35 +9,37 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// A name can be dropped and reused, so it may refer to several tables over time. Clusters must
-// agree on which table a DROP refers to, although their statements have no common order.
+// This file decides which table a DROP from another cluster applies to. The name is not enough,
+// because names can be reused. Suppose that clusters A and B replicate table t to each other, and the
+// link fails after time 10:
 //
-// Each table has an incarnation, and each name has a TableTombstone. Both only grow when two
-// clusters merge them, so the result does not depend on the order of deliveries. A table is visible
-// unless the tombstone of its name covers its incarnation. UNDROP does not remove the tombstone. It
-// gives the table a new incarnation of the same generation, and every cluster that receives it
-// restores its own copy of that generation.
+//	time 10  both have t    Incarnation{Since: 10, Generation: 0}
+//	time 20  A drops t      TableTombstone{Of: 10, At: 20}
+//	time 30  A creates t    Incarnation{Since: 30, Generation: 20}
+//	time 40  B drops t      TableTombstone{Of: 10, At: 40}
 //
-//	time 10  A creates t   incarnation {generation 0, since 10}, shipped to B
-//	time 20  A drops t     tombstone {of 10, at 20} covers it
-//	time 30  A creates t   incarnation {generation 20, since 30}
-//	time 40  B drops t     tombstone {of 10, at 40} does not cover A's new table
+// B's DROP is the latest statement, but it must not remove A's new table. Each table therefore has an
+// Incarnation: when it got its name, and which DROP it followed. Each DROP leaves a TableTombstone:
+// which table it dropped, and when. TableTombstone.Covers compares the two. Here it spares A's new
+// table, whose Generation shows that A had already dropped the table of time 10.
 //
-// Only shared drops are recorded: those made while the database had an outgoing pipe, and those
-// that a pipe delivered. Other drops are local. See apply.PipeState.
+// UNDROP leaves the tombstone in place, and gives the table a Since after the DROP. Generation stays
+// the same, so the other clusters can find their own copy in the trash and restore it.
 //
-// The tombstones are stored as drop records (drop_record.go). The types here are immutable values.
+// Both types are immutable values. Invariant: their Merge methods give the same result in any order,
+// so clusters that have received the same changes agree.
 
 // Incarnation identifies a table, column or tag from its CREATE, ADD, RENAME or
 // UNDROP until the next DROP or RENAME.
 type Incarnation struct {
-	// Generation is the time of the last shared drop of the name that the creating cluster had
+	// Generation is the time of the last replicated drop of the name that the creating cluster had
 	// recorded, or zero. Tables that two clusters create concurrently are one table.
 	Generation hlc.Timestamp
-	Since      hlc.Timestamp // when it got the name; always after generation
+	Since      hlc.Timestamp // when it got the name; always after Generation
 	Undropped  bool          // it got the name from UNDROP
-	// Span is zero unless tables of different generations were merged. generation is then
-	// the newest of them, and generation-span the oldest.
+	// Span is zero unless tables of different generations were merged. Generation is then the newest
+	// of them, and Generation-Span the oldest: 20 and 50 merge into Generation 50, Span 30. An UNDROP
+	// of either table can then restore the merged one.
 	Span hlc.Timestamp
 }
 
@@ -61,8 +63,9 @@ func (i Incarnation) Revives(old Incarnation) bool {
 	return i.Undropped && (old.includes(i.Generation) || old.includes(i.oldestGeneration()))
 }
 
-// After returns the incarnation of a table in the trash after an UNDROP. If undrop revives i,
-// the two are merged. Otherwise the drop was local, and the table returns as a new one.
+// After returns the new incarnation of a table that is in the trash as i, and that an UNDROP restores
+// as undrop. If undrop revives i, the two are merged. Otherwise the drop was not replicated, and the
+// table returns as a new one.
 func (i Incarnation) After(undrop Incarnation) Incarnation {
 	if undrop.Revives(i) {
 		return i.Merge(undrop)
@@ -108,13 +111,14 @@ func DecodeIncarnation(d *unpack.Reader) Incarnation {
 	return i
 }
 
-// TableTombstone summarises all shared drops of a name. The zero value covers nothing. After concurrent
+// TableTombstone summarises all replicated drops of a name. The zero value covers nothing. After concurrent
 // drops, Of and At may come from different drops; see Limits in docs/internals/pipes.md.
 type TableTombstone struct {
 	Of hlc.Timestamp // Incarnation.Since of the dropped table
 	At hlc.Timestamp // when it was dropped
-	// Undrop is the incarnation of the last UNDROP of a child or a super table, or zero. The record
-	// has to carry it, because neither is shipped once the super table is in the trash again.
+	// Undrop is the incarnation from the last UNDROP of a child or a super table, or zero. If the
+	// super table is dropped again, neither is replicated any more, so only the tombstone can tell
+	// other clusters of that UNDROP.
 	Undrop Incarnation
 }
 
@@ -129,9 +133,10 @@ func (t TableTombstone) WithUndrop(i Incarnation) Incarnation {
 // Newest returns the time of the last DROP or UNDROP.
 func (t TableTombstone) Newest() hlc.Timestamp { return max(t.At, t.Undrop.Since) }
 
-// Covers reports whether the drop hides a table. It spares a table that got its name
-// after the drop. It also spares one whose creator had already dropped the same table:
-// if both clusters run DROP and CREATE, neither DROP hides the other's new table.
+// Covers reports whether the drop applies to the table with incarnation i. Both of these must hold:
+//
+//   - Since < t.At: the table got its name, by CREATE or UNDROP, before the drop.
+//   - Generation < t.Of: the cluster that created it had not already dropped the same table.
 func (t TableTombstone) Covers(i Incarnation) bool {
 	return t.WithUndrop(i).Since < t.At && i.Generation < t.Of
 }

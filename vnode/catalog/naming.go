@@ -12,35 +12,33 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// This file tracks the names of columns and tags (fields) over time, so that clusters that are
-// connected by a pipe can match them although each may add, drop and rename them.
+// This file decides which column a DROP or RENAME from another cluster applies to. The name is not
+// enough, because names can be reused. Suppose that clusters A and B replicate a table to each other,
+// and both replace its column c while the link is down:
 //
-// A DROP or RENAME is shared if pipes ship it to other clusters. A shared one leaves a record in the
-// schema, called a retirement. A name can be reused, so each field has an Incarnation with two times,
-// which decide whether a retirement covers (applies to) it. Since is when the field got its name.
-// Generation is when that name was last retired before, or zero. For example:
+//	time 10  both have c    Since 10, Generation 0
+//	time 20  A: DROP c
+//	time 30  A: ADD c       Since 30, Generation 20
+//	time 40  B: DROP c      meant for the c of time 10
+//	time 50  B: ADD c       Since 50, Generation 40
 //
-//	time 10  CREATE with column a   field "a since 10", generation 0
-//	time 20  RENAME a TO b          retirement "a since 10 becomes b since 20"
-//	time 30  ADD a                  field "a since 30", generation 20, which is not covered
+// When the link returns, both new columns must survive. Each column therefore carries two times. Since
+// is when it got its name, which shows that B's new c is later than A's DROP. But A's new c is earlier
+// than B's DROP, so Since cannot protect it. Generation is when its cluster had last dropped or
+// renamed a column of that name. It shows that A's new c has replaced the c of time 10.
 //
-// If another cluster still sends values of "a since 10", resolve maps them to b and not to the new a.
+// A schema keeps each replicated DROP or RENAME as a Retirement. Tags work like columns, and Field
+// stands for either. A published Naming is never modified; ALTER builds a new one.
 //
-// Since has a second use. If a RENAME would give two fields the same name, resolve withholds it: the
-// field keeps its old name, and its Since becomes the time of that RENAME.
-//
-// Invariant: clusters that have received the same retirements hold the same list, whatever the order
-// or repetition of deliveries, because a merge takes the union and sorts it in a total order. resolve
-// depends only on that list and the fields, so those clusters give the same fields the same names.
-//
-// A published Naming is never modified; an alteration builds a new one.
+// Invariant: clusters that have received the same retirements give the same fields the same names,
+// whatever the order of arrival, because each applies them in the same sorted order.
 
 // Naming records when the columns and tags of a schema got their names. It is immutable.
 // See docs/internals/format/pipe.md.
 type Naming struct {
 	created hlc.Timestamp          // when the schema was created
 	later   map[string]Incarnation // columns and tags that were added or renamed since
-	Retired Retirements            // the shared DROPs and RENAMEs, of this cluster and of others
+	Retired Retirements            // the replicated DROPs and RENAMEs, of this cluster and of others
 }
 
 // Role distinguishes the timestamp, columns and tags.
@@ -55,9 +53,9 @@ const (
 
 // Field is the timestamp, a column or a tag. A field without a name was dropped.
 type Field struct {
-	sql.Column
-	Role Role
-	Incarnation
+	sql.Column  // provides Name and Type
+	Role        Role
+	Incarnation // provides Since and Generation
 }
 
 // sameDefinition reports whether two fields differ at most in their incarnation and their text length.
@@ -65,11 +63,13 @@ func (f Field) sameDefinition(o Field) bool {
 	return f.Name == o.Name && f.Role == o.Role && f.Type == o.Type && f.Scale == o.Scale && (f.Type != sql.TypeDecimal || f.Length == o.Length)
 }
 
-// Retirement records a shared DROP or RENAME of a field.
+// Retirement records a replicated DROP or RENAME of a field. For a Retirement r, r.Name and r.Since
+// are promoted from Field: they are the old name, and when the field got it. The time of the DROP or
+// RENAME itself is r.Next.Since.
 type Retirement struct {
 	Field             // as it was before
 	To    string      // the new name; empty if it was dropped
-	Next  Incarnation // under the new name; Next.Since is the time of the retirement
+	Next  Incarnation // Since and Generation under the new name
 }
 
 // covers reports whether r drops or renames f. The rule is the same as for a dropped table. f must
@@ -77,7 +77,7 @@ type Retirement struct {
 //
 //   - f.Since < r.Next.Since: f got its name before the DROP or RENAME.
 //   - f.Generation < r.Since: the cluster that named f had not already retired the same field.
-//     So if two clusters each run DROP a and ADD a, neither DROP removes the other's new column.
+//     In the example above, B's DROP has r.Since 10, so it spares A's new c of Generation 20.
 func (r Retirement) covers(f Field) bool {
 	return r.sameDefinition(f) && TableTombstone{Of: r.Since, At: r.Next.Since}.Covers(f.Incarnation)
 }
@@ -126,8 +126,9 @@ func (n *Naming) set(name string, i Incarnation) {
 	n.later[name] = i
 }
 
-// NamingAfter returns the naming of a schema after a valid alteration at the time now. If shared is
-// true, a DROP or RENAME leaves a retirement.
+// NamingAfter returns the naming of a schema after a valid alteration at the time now. shared says
+// whether the alteration is replicated to other clusters. Only then does a DROP or RENAME leave a
+// retirement.
 func (s *Schema) NamingAfter(x sql.Alteration, now hlc.Timestamp, shared bool) Naming {
 	if x.Action == sql.AlterModify {
 		return s.Naming
@@ -232,10 +233,10 @@ func (list Retirements) withholdAll(fields []Field) []Field {
 	return fields
 }
 
-// onlyDropsFollow reports whether remote, the list of another cluster, can be adopted without a
-// resync. It must consist of list followed by more DROPs, and contain no RENAME. None of the newly
-// dropped fields may be in kept, the local fields that remain. Such a DROP removes the same values
-// in every cluster, whatever rows were in transit.
+// onlyDropsFollow reports whether remote, the list of another cluster, can be adopted without
+// comparing all rows again (a resync). It must consist of list followed by more DROPs, and contain no
+// RENAME. None of the newly dropped fields may be in kept, the local fields that remain. Such a DROP
+// removes the same values in every cluster, whatever rows were in transit.
 func (list Retirements) onlyDropsFollow(remote Retirements, kept []Field) bool {
 	isRename := func(r Retirement) bool { return r.To != "" }
 	places := indexByName(kept)

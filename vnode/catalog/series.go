@@ -9,18 +9,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file maps tables to series. A series is the store's unit of rows, and has its own range
-// tombstones. The mapping is kept in records, which only Apply writes.
-
-// A table starts with one series, whose id is the table's. It gets another when a pipe
-// delivers rows that a local DELETE, or a former KEEP, would hide.
+// This file lets replication restore rows that were deleted only in this cluster. Suppose that A
+// replicates to B, and an operator runs DELETE on B by mistake. The DELETE leaves a range tombstone,
+// which hides all older values in its range, even if A sends them again. B cannot remove the
+// tombstone: its replicas compact at different times, so different rows would reappear on each.
 //
-// A DELETE is shared if pipes ship it to other clusters, and local otherwise. A range tombstone hides
-// all older values of its series, whenever they arrive. That is right for a shared DELETE. A local
-// DELETE must remove only the rows that this cluster had, or the cluster could never become equal to
-// its source again. Its tombstone cannot be removed either, because replicas compact at different
-// times. The table therefore continues in a new series that has only the shared tombstones. Readers
-// merge all series.
+// The store keeps rows and tombstones under an ID called a series. B therefore gives the table a
+// second series, which inherits only the tombstones of replicated DELETEs, and stores further rows
+// there. Readers merge all series of a table. The same happens if a former, shorter KEEP would hide
+// the rows that arrive.
+//
+// The first series of a table has the table's ID and needs no record. Each additional series has one
+// record, which only Apply writes.
 
 // SeriesKey returns the key of the record that assigns an additional series to a table.
 func SeriesKey(table, series ObjectID) []byte {
@@ -75,6 +75,7 @@ func SeriesOf(records store.Records, tables []*Table) []store.Series {
 func AllSeries(records store.Records) (list []store.Series, err error) {
 	err = WalkObjects(records, []byte{KeyObject}, func(of ObjectID, record []byte) error {
 		o, err := ParseObject(record)
+		// A super table has no rows. A child counts only while the record of its super table exists.
 		if err == nil && (o.Kind == ObjectPlain || o.Kind == ObjectChild && records.Get(ObjectKey(KeyObject, o.Stable)) != nil) {
 			list = AppendSeries(list, records, of)
 		}

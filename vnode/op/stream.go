@@ -10,34 +10,47 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
-// This file encodes the progress of pipes in log statements and records. A pipe replicates a database
-// from a source cluster to a sink, and a stream is its part for one source vgroup. The types also
-// travel as JSON, so field names are part of the wire format. P3 is a property in
-// docs/internals/pipes.md.
+// A pipe copies a database from a source cluster to a sink cluster. After a crash or a lost reply, it
+// must resume without skipping or repeating a log entry. This file encodes the progress that both
+// sides store for that purpose.
+//
+// Each vgroup of the source sends its own log, as one stream. The sink stores how far it has applied
+// the stream (StreamCheckpoint), and the source stores how much log it must keep (AppendPin). If the
+// two no longer fit together, the stream resyncs: it compares all rows and sends the missing ones.
+//
+// The types are plain values. They also travel as JSON, so field names are part of the wire format.
 
-// StreamID identifies a stream: one pipe at one vgroup of its source. Clusters are identified by
-// their origins, so tnode recover on either side starts a new stream without a checkpoint.
+// StreamID identifies a stream: one pipe at one vgroup of its source.
 type StreamID struct {
+	// Source and Sink are the IDs that the clusters use in replication, called origins. tnode recover
+	// gives a cluster a new origin, so that checkpoints from before the recovery no longer match.
 	Source, Sink id.Cluster
-	Group        id.Group
-	Pipe         uint64
+	Group        id.Group // the vgroup of the source
+	Pipe         uint64   // the number of the pipe at the source
 }
 
 // StreamCheckpoint is a vgroup's progress in an incoming stream. It is stored atomically with the
 // rows.
 type StreamCheckpoint struct {
 	// Count increases by one with each delivery. A delivery takes effect only if it is based on
-	// the current count (P3). That makes retries and deliveries from a former leader harmless,
+	// the current count. That makes retries and deliveries from a former leader harmless,
 	// and detects a sink that was restored to an earlier state.
 	Count uint64
 	// Position is the last entry applied from the source's log. Zero means that the stream needs
 	// a full resync.
 	Position
-	// Horizon is an entry after Position that the source must still have, or zero. It is the
-	// end of the source's log when a batch left out the rows of a dropped table, or the
-	// position before this vgroup requested a resync.
+	// Horizon helps to detect a source that has lost the end of its log, for example because its
+	// directories were replaced with older copies. Normally the source checks that it still has the
+	// entry at Position. In two cases the sink depends on a later entry, which Horizon holds:
+	//
+	//   - The source left out rows because their table is dropped later in its log. If it loses that DROP,
+	//     the sink needs the rows. Horizon is the end of the source's log at that time.
+	//   - The sink cleared Position to request a resync. Horizon is what Furthest returned before.
+	//
+	// Otherwise it is zero.
 	Horizon Position `json:",omitzero"`
-	// Omitted lists the origins whose rows the source left out because they have their own pipes.
+	// Omitted lists the clusters whose rows the source did not forward, because they have their own
+	// pipes to the sink.
 	Omitted      []id.Cluster  `json:",omitempty"`
 	LastDelivery hlc.Timestamp `json:"Heard"` // time of the last delivery
 }
@@ -123,15 +136,28 @@ func DecodePosition(d *unpack.Reader) Position {
 	return Position{id.Index(d.Uvarint()), hlc.Timestamp(d.Uvarint())}
 }
 
-// The first byte of KindSetPipes.
+// The modes of a KindSetPipes statement, stored in its first byte. The statement tells a vgroup
+// whether its database has outgoing pipes, and so whether DROP, RENAME and DELETE are replicated.
 const (
-	PipesSet    = 1 // the numbers of all outgoing pipes follow
-	PipesExist  = 2 // there is at least one outgoing pipe
-	PipesResync = 3 // like PipesExist, and the outgoing streams resync
+	// PipesSet is followed by the numbers of all outgoing pipes, possibly none. The vgroup stops
+	// keeping log for any other pipe.
+	PipesSet = 1
+	// PipesExist says only that there is at least one, and releases no log. It is used if a DROP,
+	// RENAME or DELETE reaches the leader before the full list does.
+	PipesExist = 2
+	// PipesResync is like PipesExist, and also makes all outgoing streams resync.
+	PipesResync = 3
 )
 
-// AppendPin returns the body of a KindPin statement. It advances the retention pin of a pipe to at or,
-// if at is zero, starts a resync.
+// AppendPin returns the body of a KindPin statement, which makes the replicas of a source vgroup keep
+// the log that a pipe has yet to send.
+//
+//   - pipe is the number of the pipe.
+//   - at is the last entry that the sink has confirmed; later entries are kept. Zero starts a resync,
+//     and keeps the entries after this statement.
+//   - mayHaveLost matters only if at is zero. It says that this vgroup may have lost rows, so its
+//     incoming streams must resync too, to bring them back.
+//   - note is the sender's own state, stored unread so that a new leader can resume from it.
 func AppendPin(pipe uint64, at Position, mayHaveLost bool, note []byte) []byte {
 	return unpack.AppendPrefixed(unpack.AppendBool(at.Append(binary.AppendUvarint(nil, pipe)), mayHaveLost), note)
 }

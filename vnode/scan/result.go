@@ -51,7 +51,7 @@ type Aggregate struct {
 	Type      sql.Type
 	Count     int64
 	SumInt    int64   // sum of integers modulo 2^64, like BIGINT (UNSIGNED); true counts as 1
-	SumOver   int64   // overflow of SumInt, in units of 2^64
+	SumOver   int64   // upper 64 bits of the 128-bit sum whose lower 64 bits are SumInt
 	SumFloat  float64 // sum of FLOAT or DOUBLE values
 	FirstTime int64   // timestamp of First; if several tables have it, First is from any of them
 	LastTime  int64

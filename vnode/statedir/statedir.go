@@ -21,7 +21,7 @@ import (
 
 // This file manages the subdirectories of a replica: its states, each a complete store, and the
 // snapshot that is being received. Each transition is one rename, so a crash leaves no incomplete
-// state.  Dirs documents the invariant.
+// state. Dirs documents the invariant.
 //
 //	copy (partial) ──▶ state-N (finished, then current) ──▶ gone-* (discarded)
 
@@ -40,8 +40,9 @@ const (
 // its index. The current state is removed only after another has become current.
 type Dirs struct {
 	Root string
-	// sem is a semaphore that serializes changes to the set of states. It holds a token while it
-	// is free. It is not a mutex because its holder waits for the disk.
+	// sem is a semaphore that guards the fields below, and the renames that must agree with them.
+	// Discard and DiscardPartial do not acquire it. It holds a token while it is free. It is not a
+	// mutex because its holder waits for the disk.
 	sem       chan struct{}
 	Discarded loop.Waker // signals that there may be directories to delete
 
@@ -170,7 +171,8 @@ func (d *Dirs) ClosePartial() error {
 	return d.discardStale()
 }
 
-// DiscardPartial discards the partial snapshot, if there is one.
+// DiscardPartial discards the partial snapshot, if there is one. It does not acquire d.sem. The caller
+// either holds d.sem, or owns the partial snapshot because it is between Receive and ClosePartial.
 func (d *Dirs) DiscardPartial() error {
 	err := d.Discard(d.PartialPath())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -265,6 +267,9 @@ func (d *Dirs) adoptFinished(index id.Index) error {
 // Discard renames a directory for later deletion, so that a partly deleted one is not mistaken for
 // a state after a crash. It uses a single rename: with two steps, RemoveDiscarded could run between
 // them.
+//
+// Discard uses no guarded field, so it may be called with or without d.sem. The caller must ensure
+// that no other goroutine uses dir.
 func (d *Dirs) Discard(dir string) error {
 	if err := os.Rename(dir, filepath.Join(d.Root, DiscardedPrefix+rand.Text())); err != nil {
 		return err

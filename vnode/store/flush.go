@@ -15,8 +15,17 @@ import (
 
 // This file decides when to flush and performs the flush. It freezes the head, which holds the
 // unflushed rows, under the store's lock. Without the lock, it then packs the rows, that is,
-// combines them into large blocks, and writes the row files, the records and the manifest. A flush
-// becomes due by age or by weight, which is the cost of the unflushed data in bytes.
+// combines them into large blocks, and writes the row files, the records and the manifest.
+//
+// The weight of data is its cost in bytes while it is unflushed. A flush becomes due when:
+//
+//   - the head is flushInterval old;
+//   - all stores of the host together have applied Disk.flushBytes of weight since the head began;
+//   - disk space is low, FlushSoon or a repair has requested it, or the last flush failed;
+//   - the head is garbageFlushDelay old, and a flush lets deleted rows, an expired file or too much
+//     retained log be reclaimed.
+//
+// Throttle also flushes a head that has reached maxHeadDecoded, and Flush does so on demand.
 //
 // The Store.flushing token allows one flush at a time. It runs in Run, Flush or Throttle. Views
 // read the frozen head until the manifest is replaced. After a failure the head stays frozen, and

@@ -56,10 +56,11 @@ const (
 	// maxMergeFiles is the maximum number of files in any merge.
 	minMergeFiles = 6
 	maxMergeFiles = 32
-	// smallFile is the size assumed for smaller files, which are not worth tiering.
+	// smallFile is the least size that worthMerging counts for a file when it compares sizes. All
+	// smaller files thus count as equal, and are merged however much their real sizes differ.
 	smallFile = 256 << 10
-	// coldAfter is the number of newer files, all for other windows, after which a window is cold:
-	// no more writes to it are expected.
+	// coldAfter is how far the store's file numbers must advance past a window's newest file before
+	// the window is cold: no more writes to it are expected. Records files use up numbers too.
 	coldAfter = 64
 )
 
