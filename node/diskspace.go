@@ -21,7 +21,9 @@ import (
 // tables) for the purger. Its only state is Node.fullMembers, which watchPeerDisks publishes as an
 // immutable map.
 
-// spaceChanged passes a new level on to the groups and the other hosts.
+// spaceChanged passes a new level of free space on to the Raft groups and the other hosts. From
+// SpaceTight on, each group keeps only keepBytes of its log for replicas that are behind. At
+// SpaceNone, the groups accept no entries on this host.
 func (n *Node) spaceChanged(now disk.SpaceLevel) {
 	var keepBytes uint64
 	if now >= disk.SpaceTight { // half a segment in total, which the WAL occupies anyway
@@ -105,6 +107,7 @@ func (n *Node) trash() []disk.TrashItem {
 			list = append(list, disk.TrashItem{Dropped: d, Until: t.Until, IsLeader: led, Local: true})
 		}
 	}
+	// tnode recover may have lost the UNDROP of an item that was dropped before this start.
 	_, survived := n.record.Recovery()
 	for i := range list {
 		list[i].ExtraGrace = survived && list[i].ID < n.startTime.UnixMilli()

@@ -18,10 +18,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
-// This file handles two effects of a DROP that arrives from another cluster through a pipe. The
-// grants on the table end, as they do after a local DROP; watchGrants does that in the goroutine of
-// the delivery. And if the DROP arrives late and moves newer rows to the trash, an alarm is raised
-// while UNDROP can still restore them. Only watchLateDrops writes those findings.
+// This file runs in the sink of a pipe. A pipe delivers the source cluster's DROP TABLE directly to
+// a vgroup, which moves the table to the trash. That leaves two problems for the host:
+//
+//  1. Grants are in the cluster metadata and refer to tables by name, so they would apply to the
+//     next table of that name. watchGrants revokes them after the delivery of a batch, and restores
+//     them after an UNDROP. Its state belongs to the goroutine of that delivery.
+//  2. The DROP may arrive late. Suppose that the source drops a table at 10:00, the pipe is down
+//     until 11:00, and clients of the sink write to the table meanwhile. Their rows go to the trash
+//     too. watchLateDrops reports that for the alarm DROP_HID_NEWER_ROWS, so that an operator can
+//     UNDROP the table before it is purged. Only its goroutine writes Node.lateDrops.
 
 // grantUpdateTimeout bounds the update of grants after a delivery, which continues if the source disconnects.
 const grantUpdateTimeout = 30 * time.Second
@@ -42,6 +48,7 @@ func (h pipeHost) watchGrants(g id.Group) (update func(context.Context)) {
 	for _, u := range view.Users {
 		for _, grant := range u.Grants {
 			if grant.Database == group.Database && grant.Table != "" {
+				// grant.Of is the super table of grant.Table, if it has one.
 				created[grant.Table], created[grant.Of] = creationTime(v, grant.Table), creationTime(v, grant.Of)
 			}
 		}
@@ -98,7 +105,7 @@ const lateDropMargin = time.Minute
 // watchLateDrops maintains n.lateDrops: one finding for each database whose trash has rows
 // that are newer than their DROP. It reads each trash entry once, and again only after an error.
 func (n *Node) watchLateDrops(ctx context.Context) error {
-	var known map[*catalog.Trashed]bool
+	var known map[*catalog.Trashed]bool // the entries already read; true if one has newer rows
 	for loop.Pause(ctx, alarmInterval) == nil {
 		var found []alarm.Finding
 		view := n.host.View()

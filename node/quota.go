@@ -18,10 +18,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
-// This file enforces catalogMemory, and reports the use of that limit and of supportVnodes. The
-// catalog of a host is the memory that its replicas use for table definitions, including those in
-// the trash. Statements reserve catalog memory from their own goroutines, and watchQuotas refreshes
-// the estimates for the other hosts. catalogQuota.mu guards the reservations and the estimates.
+// This file keeps a host from running out of memory because clients create too many tables or
+// databases. Two settings limit them, and each raises an alarm at 80%:
+//
+//   - catalogMemory limits the catalog: the memory for the table definitions of all local replicas,
+//     including those in the trash. catalogQuota refuses a statement that would exceed it.
+//   - supportVnodes limits the number of local replicas. This file only reports that limit.
+//
+// Statements reserve catalog memory from their own goroutines, and watchQuotas refreshes the
+// estimates of the other hosts' catalogs. catalogQuota.mu guards both.
 
 const (
 	// catalogShare is the part of the usable memory that the catalog gets by default. The garbage

@@ -13,11 +13,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// This file limits the WAL that a host retains for pipes, which replicate databases to another
-// cluster. A pipe has one stream per vgroup. The stream pins the entries that it has not yet
-// delivered, up to a budget (WAL_RETENTION_SIZE). The file also estimates how long the rest of a
-// budget will last. Only watchRetainedWAL writes the samples, and it publishes them as an immutable
-// map.
+// This file keeps a stalled pipe from filling the disk. A pipe replicates each vgroup's log to
+// another cluster, and pins the entries that it has not yet delivered: the WAL keeps them. Each
+// vgroup has a budget for pinned bytes (WAL_RETENTION_SIZE). Beyond it the log is compacted anyway,
+// and the pipe must resync, that is, compare the stored rows of both clusters.
+//
+// watchRetainedWAL applies the budgets and samples the growth of each log. From the samples,
+// RetentionBudget estimates how long an operator has to repair the pipe. Only the goroutine of
+// watchRetainedWAL writes them, and it publishes them as an immutable map, Node.retainedWALs.
 
 const (
 	// retentionInterval is the interval at which the WAL retained for pipes is measured and its budgets

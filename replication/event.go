@@ -15,10 +15,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file declares the messages between a Stream, the pure state machine of a pipe at one vgroup, and
-// the Sender that runs it. The Stream returns an Effect, and the Sender answers with one Event: the
-// result, or a Failure. Progress and Failure are also encoded as JSON, so their field names must not
-// change.
+// This file declares the messages between the two halves that replicate a vgroup to another cluster,
+// the sink. The Stream (stream.go) decides what to do and returns an Effect. The Sender (sender.go) does
+// the I/O and answers with one Event: the result, or a Failure. Both run in one goroutine.
+//
+//   - A checkpoint is stored by each vgroup of the sink, and says how much of this log it has.
+//   - The retention pin is stored by this vgroup, and keeps the log that the sink still needs.
+//   - A resync compares the stored rows and sends the missing ones, when the log is not enough.
+//
+// Progress and Failure are also encoded as JSON, so their field names must not change.
 
 // An Action is an operation that a Stream asks its Sender to perform.
 type Action uint8

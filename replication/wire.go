@@ -17,9 +17,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file defines the messages from a source to a sink, the handshake and the delivery, with
-// their responses and encoding. Field names and JSON tags are part of the wire format; see
-// docs/internals/format/pipe.md.
+// This file defines the two calls that the source cluster of a pipe makes to the sink cluster:
+//
+//	call        request   response               purpose
+//	handshake   Hello     Welcome                ask how much of a source vgroup's log the sink has
+//	delivery    Request   delta.DeliveryResult   send tables and rows to one vgroup of the sink
+//
+// Each vgroup of the sink stores its answer to the handshake, called the stream checkpoint. The
+// messages are plain values. Their field names and JSON tags are the wire format, and must not change;
+// see docs/internals/format/pipe.md.
 
 // A Sink is the receiving cluster. Both methods are safe to retry. FailureOf classifies their errors.
 type Sink interface {
@@ -35,7 +41,7 @@ type Hello struct {
 	Stream   op.StreamID // Stream.Sink is not set
 	Database string
 	Options  meta.Options // used to create the database if it is missing
-	// SchemaOwner is the owner of the database according to the source.
+	// SchemaOwner is the cluster that may drop and rename columns, according to the source.
 	SchemaOwner meta.SchemaOwner `json:",omitzero"`
 	// To, if not zero, is the only cluster that may answer. It is set for addresses that were
 	// discovered rather than configured.

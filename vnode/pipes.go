@@ -15,10 +15,22 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file is a replica's interface to pipes, which replicate a database to another cluster (package
-// replication). A retention pin keeps the log entries that an outgoing pipe still needs. A removal
-// (DROP, RENAME or DELETE) is shared if pipes ship it. That state is replicated: the methods read it or
-// propose a change, and are safe for concurrent use.
+// This file has the methods that pipes call on a replica. A pipe replicates a database from a source
+// cluster to a sink (package replication), and a vgroup can have both roles at once.
+//
+// The source must keep its log until the sink has received it. Each pipe therefore has a retention
+// pin, a position after which the log is not compacted:
+//
+//  1. SetPipes records which pipes exist.
+//  2. StartResync sets the pin at a new entry. Older rows reach the sink by a resync, which compares
+//     the stored rows of both clusters.
+//  3. AdvancePin moves the pin as the sink confirms entries. Package consensus reads it with Retained.
+//
+// The sink validates each incoming batch (AdmitBatch), and stores how much of each source vgroup's
+// log has arrived (StreamCheckpoint).
+//
+// Package apply owns the pins and checkpoints. They change only through the log, so a new leader can
+// resume from them. All methods are safe for concurrent use.
 
 // LastPipeEntry returns the index of the last entry that may have data for a pipe. The channel is closed
 // when that index may have changed.
@@ -48,8 +60,9 @@ func (v *Vnode) SetPipes(ctx context.Context, pipes []uint64) error {
 	return err
 }
 
-// ShareRemovals makes later removals shared if piped is true, that is, if the caller knows of
-// an outgoing pipe. A new leader may get a removal before SetPipes has been called on it.
+// ShareRemovals ensures that pipes replicate any later DROP, RENAME or DELETE. They do so only if the
+// log already records an outgoing pipe, and a new leader may get such a statement before SetPipes is
+// called on it. piped says whether the caller knows of an outgoing pipe; if not, nothing is proposed.
 func (v *Vnode) ShareRemovals(ctx context.Context, piped bool) (err error) {
 	if on, _ := v.Piped(); piped && !on {
 		_, err = v.Propose(ctx, op.KindSetPipes, []byte{op.PipesExist})

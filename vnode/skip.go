@@ -14,8 +14,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// An entry that Apply fails on stops the replica, and again after each restart. Apply saves the
-// entry to a file. SkipEntry renames that file, and the next replay treats the entry as empty.
+// This file implements tnode skip-entry, the operator's remedy for a log entry that cannot be applied.
+// Such an entry stops the replica, and again after each restart. Files in the replica's directory
+// record the steps:
+//
+//  1. Apply fails on entry N, and saveFailed writes it to failed-entry-N.
+//  2. The operator's command calls SkipEntry, which renames the file to skipped-entry-N.
+//  3. At the next start, loadSkips finds that file, and the replay treats entry N as empty.
 //
 // An operator skips an entry host by host, so one replica may skip what another has applied.
 // The log detects that. The state has a checksum of the skipped indexes, and the leader copies its

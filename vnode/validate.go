@@ -15,25 +15,31 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
-// The validator checks statements before they reach the log. An entry that Apply or a flush cannot
-// handle stops every replica of the group, and again after each restart, so it must never be
-// proposed.
+// This file is the leader's last check of a statement before it enters the log. An entry that Apply
+// or a flush cannot handle stops every replica of the group, and again after each restart.
 //
-// Every statement becomes a waiter of the batcher, and only newWaiter creates one. It checks the
-// encoded statement, regardless of its source:
+// Invariant: every proposed statement has passed newWaiter, which runs in the writer's goroutine and
+// only reads the replica. It always limits the encoded size. The other checks depend on the op.Kind,
+// because some contents were already checked when they were encoded:
 //
-//   - The decoder that Apply uses accepts it.
-//   - Its names, columns and values follow the rules of package sql.
-//   - It decodes to at most op.MaxDecodedBytes (see block/size.go). An insert may be larger. Its
-//     blocks do not overlap, so no reader holds more than one of them.
+//	kind              purpose                     checked here                   checked earlier
+//	Insert            a client's rows             nothing; only measured         values (insert.go)
+//	Deliver           rows from a pipe            decoded size                   values (package delta)
+//	MergeTables       tables from a pipe          format, schemas, decoded size
+//	AdoptTables       tables from a split         format, names, schemas, tags
+//	AdoptRows         rows from a split           format, values, decoded size
+//	other Adopt*      tombstones from a split     format
+//	Seal, Age, ...    numbers from this process   nothing
+//	all others        CREATE, ALTER, DELETE, ...  format, new names and columns  tags (write.go)
 //
-// Blocks of the one-row form are left out of the decoded size. They have no constant columns or
-// dictionaries that could expand, so the limit on encoded bytes already bounds them.
+// In a split, the old vgroup ships its data and a new vgroup adopts it, so the checkShipped methods
+// check the Adopt kinds.
 //
-// Each value is checked once, where it is in decoded form anyway. The inserter calls CheckValues before
-// it encodes rows, and package delta calls scan.CheckBlock for the blocks of a pipe.
+// The decoded size is the memory that a statement needs once it is decompressed. Its limit is
+// op.MaxDecodedBytes. An insert is exempt, because readers decode its blocks of rows one at a time.
 
-// newWaiter validates a statement and encodes it for the batcher.
+// newWaiter validates a statement and returns it as a waiter, an element of the queue from which
+// batcher.go builds log entries. The batcher uses the decoded size to decide when an entry is full.
 func (v *Vnode) newWaiter(ctx context.Context, kind op.Kind, id op.StatementID, body []byte) (*waiter, error) {
 	statement := op.AppendStatement(make([]byte, 0, len(body)+32), kind, id, body)
 	if len(statement) > op.MaxStatementBytes {
@@ -47,7 +53,8 @@ func (v *Vnode) newWaiter(ctx context.Context, kind op.Kind, id op.StatementID, 
 	return &waiter{statement: statement, decodedBytes: x.decodedBytes, ctx: ctx, done: make(chan writeResult, 1)}, nil
 }
 
-// validator checks one statement or delivery. Validators are pooled for their decoder's buffers.
+// validator checks one statement, or one batch that a pipe has delivered (see AdmitBatch).
+// Validators are pooled for their decoder's buffers.
 // The goroutine that calls newValidator owns the result, and must call release when it is done.
 type validator struct {
 	catalog      *catalog.Catalog
@@ -116,7 +123,10 @@ func (v *validator) checkStatement(kind op.Kind, body []byte) error {
 	return d.End()
 }
 
-// measureInsert sums the decoded sizes of the blocks that the inserter has encoded.
+// measureInsert sums the decoded sizes of the blocks of an insert, without limiting them.
+//
+// Here and for pipes, a block in the single-row encoding (block.IsOneRow) is not counted. It has no
+// constant columns or dictionaries that could expand, so the limit on encoded bytes bounds it.
 func (v *validator) measureInsert(d *unpack.Reader) {
 	for n := d.ListLen(3); n > 0 && d.Err() == nil; n-- {
 		if _, encoded, rest := op.CutSingleBlock(d.Rest()); encoded != nil && block.IsOneRow(encoded) {
@@ -138,7 +148,7 @@ func (v *validator) measureInsert(d *unpack.Reader) {
 	}
 }
 
-// measureDelivery sums the decoded sizes of the blocks that package delta has checked.
+// measureDelivery counts the blocks of an op.KindDeliver against the limit on the decoded size.
 func (v *validator) measureDelivery(d *unpack.Reader) {
 	op.DecodeDeliveryHeader(d)
 	for b := (op.PipedBlock{}); op.DecodePipedBytes(d, &b); {
@@ -166,7 +176,7 @@ func (v *validator) decodePipeBatch(d *unpack.Reader) *op.PipeBatch {
 	return p
 }
 
-// checkShippedTables checks the tables that a split adds to a successor.
+// checkShippedTables checks an op.KindAdoptTables: the tables that a split copies to this vgroup.
 func (v *validator) checkShippedTables(d *unpack.Reader) {
 	_, added := op.DecodeCatalogBatch(d)
 	stables, visible := v.catalog.StablesByID(), map[string]bool{}
@@ -201,7 +211,8 @@ func checkObject(o *catalog.Object, parent *catalog.Stable) error {
 	return catalog.CheckName(o.Name)
 }
 
-// checkShippedRows decodes and checks the blocks that a split adds to a successor.
+// checkShippedRows checks an op.KindAdoptRows: the rows that a split copies to this vgroup. It also
+// rejects a batch that has arrived too late (see op.FencingToken).
 func (v *validator) checkShippedRows(d *unpack.Reader) {
 	token, blocks := op.DecodeRowBatch(d)
 	if !v.view.AdmitsSplitBatch(token) {

@@ -14,10 +14,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file groups the days of a vgroup into files, and reads such files despite damage. A part is
-// the checksummed sequence of frames with the rows of one day. An incremental backup shares
-// unchanged files with an earlier backup, its base, so the grouping must change little between
-// backups.
+// This file decides which days of a vgroup's rows share a file in a backup directory (splitDays),
+// and reads such files despite damage (scanFile). It keeps no state.
+//
+// An incremental backup reuses the unchanged files of an earlier backup, its base. With one file
+// for all days, any new row would prevent that. With one file for each day, years of sparse data
+// would need thousands of tiny files. So only days with few rows share a file. Within a file, each
+// day is a part: a sequence of checksummed records (frames) that can be read on its own.
 
 // A day file holds the parts of one or more consecutive days of a vgroup. Its name gives the
 // range: vgroup-7.2026-12-22, or vgroup-7.2025-01-01.2025-12-31. Readers rely only on the

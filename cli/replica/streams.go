@@ -13,9 +13,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// This file implements tnode replica status and diff, and the wait for pipes to catch up. All three
-// read SHOW REPLICATION STREAMS, which has one row per pipe and vgroup. A flow groups the rows of
-// one database in one pipe.
+// This file shows how far pipes have replicated. It implements tnode replica status (Status) and
+// tnode replica diff (Diff), and waits for pipes to catch up (awaitCaughtUp). It changes nothing in
+// either cluster, and keeps no state between calls.
+//
+// All three read SHOW REPLICATION STREAMS at the source. That has one row, a record, for each
+// stream: one vgroup in one pipe. Its column "latest" is the end of the vgroup's log, "current" is
+// the last entry delivered, and "diff" counts the entries that the sink lacks. A flow groups the
+// streams of one database in one pipe, and shows the status of the worst one.
 
 // readFlows returns the rows of SHOW REPLICATION STREAMS, grouped by pipe and database. Empty
 // databases means all.

@@ -14,6 +14,9 @@ import (
 // create or permanently remove its vote record. The pending requests belong to the Machine. Each is
 // idempotent, and is resent until it is answered or its caller cancels it (R24 and R25 in
 // docs/internals/quorum.md).
+//
+// Enrolment is explicit because an arbitrator with a wiped disk has forgotten its votes. If it created
+// records on demand, it could vote twice in one term.
 
 // enrolment is an EnrollWitness that the arbitrator has not answered.
 type enrolment struct {

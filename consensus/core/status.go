@@ -11,6 +11,14 @@ import (
 // This file derives roles and modes from the machine's state on demand; they are never stored (R20
 // in docs/internals/quorum.md). Like Step, these methods may be called only by the owner of the
 // Machine.
+//
+// A [Role] describes one member for operators: master (the leader), slave (a follower that is up to
+// date), unsynced (reachable, but not up to date) or offline. A [Mode] describes a whole group, and
+// only the leader computes it:
+//
+//	ModeSync          in sync: commits do not need the arbitrator (see inSync)
+//	ModeSyncRecover   not in sync yet, but all data voters respond
+//	ModeAsync         not in sync, and a data voter does not respond
 
 // Status returns every group as this host sees it, ordered by group.
 func (m *Machine) Status() []Status {
@@ -21,7 +29,8 @@ func (m *Machine) Status() []Status {
 	return list
 }
 
-// View is the subset of a group's Status that is cheap to compute.
+// View is the subset of a group's Status that is cheap to compute. It is unrelated to the mnode's
+// metadata view.
 type View struct {
 	Term       id.Term
 	Leader     id.UUID // zero: none known

@@ -35,12 +35,20 @@ type LogReader interface {
 // groupLog is one group's log as the Raft library reads it: the newest entries
 // from memory, older ones from the disk. It implements raft.Storage.
 //
-// Invariants:
+// It belongs to its group, and so to the Machine. It has no lock.
 //
-//	start.Index <= index of recent[0] - 1, recent is contiguous up to last
-//	everything from start+1 to last can be read, from recent or from reader
-//	durable <= last; an entry above durable may be lost in a power cut, and so
-//	may a start above it
+// For example, with start at 10, last at 20, durable 18 and five entries in recent:
+//
+//	up to 10   compacted
+//	11 to 15   read from the WAL
+//	16 to 18   read from recent; also durable in the WAL
+//	19 to 20   read from recent; a power failure may lose them
+//
+// Invariants:
+//   - recent has no gaps. Unless it is empty, it begins after start and ends at last.
+//   - Every entry after start, up to last, can be read from recent or from reader.
+//   - durable <= last.Index. After restart replaces the log for a snapshot, durable is zero until
+//     that Write is synced, because a power failure could still bring back the old log.
 type groupLog struct {
 	group  id.Group
 	reader LogReader
@@ -48,14 +56,14 @@ type groupLog struct {
 	start    wal.Position                     // the log starts after it
 	last     wal.Position                     // the last entry, durable or not
 	durable  id.Index                         // the last entry that is synced
-	hard     wal.HardState                    // as last handed to the log
+	hard     wal.HardState                    // term, vote and commit index, durable or not
 	initial  *raftpb.ConfState                // the members with which the Raft node starts
 	snapshot func() (*raftpb.Snapshot, error) // implements Snapshot
 
 	recent      []*raftpb.Entry // the newest entries, including all that are not durable
 	recentBytes uint64          // sum of entryBytes over recent
 
-	// unsynced lists the appends that were handed to the log and are not
+	// unsynced lists the appends that were handed to the WAL and are not
 	// durable yet, oldest first.
 	unsynced []appended
 }

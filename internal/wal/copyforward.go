@@ -2,13 +2,18 @@ package wal
 
 import "github.com/tarbitrator/tarbitrator/internal/id"
 
-// This file copies the few live (still needed) entries of an old segment into the active one, so
-// that the old one can be freed. It works on extents, which are ranges of one group's entries
-// (index.go). Maintain and Open call it. Log.mu is released for each read, so an extent is looked
-// up again before it is rewritten.
+// All groups share the segments (WAL files), so a few entries of an idle group can keep a whole
+// segment on disk. This file copies such live (still needed) entries into the active segment, so that
+// Maintain can free the old one. Open uses the same code to rewrite entries that may not be durable.
+//
+// The unit of copying is an extent, a range of one group's entries (index.go). Log.mu guards the
+// index, and is released while an extent is read.
+//
+// Invariant: a copy changes only the location of entries. Each extent is looked up again before it
+// is rewritten, so entries that were compacted or replaced during the read do not reappear.
 
-// nearlyEmptyDivisor is a divisor: the entries of a segment are copied forward if they take at most
-// 1/nearlyEmptyDivisor of it. This bounds the bytes copied per byte freed.
+// nearlyEmptyDivisor bounds the bytes copied per byte freed: the entries of a segment are copied
+// forward only if they take at most 1/nearlyEmptyDivisor of it.
 const nearlyEmptyDivisor = 8
 
 // copyOldForward copies the entries of a nearly empty older segment forward, so that idle groups do not

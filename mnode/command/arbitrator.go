@@ -8,10 +8,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file holds SetArbitrator. The arbitrator's membership in a group is called a witness. The
-// command records the arbitrator, but changes the witnesses only of groups that are still being
-// created. Package plan replaces those of the other groups. Until then, an arbitrator at a previous
-// end point stays in View.Former.
+// This file holds SetArbitrator, which adds, replaces or removes the cluster's arbitrator in an
+// unpublished View that the caller owns. An arbitrator is identified by the UUID of its data
+// directory, and not by its address (end point). Its membership in a group is called a witness.
+//
+// Replacing the witness of a running group needs a Raft membership change, which package plan
+// arranges later. Until then the group may need the old arbitrator's vote, so an arbitrator at a
+// previous end point stays in View.Former, and the hosts stay connected to it. The command itself
+// changes only the witnesses of groups that have no replicas yet (bindWitnesses).
 
 // SetArbitrator records the end point and the directory of the current arbitrator.
 type SetArbitrator struct {

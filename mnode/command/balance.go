@@ -11,7 +11,17 @@ import (
 
 // This file holds the commands that start, end and cancel moves and balancing rounds. A move
 // transfers the replicas of one group to other hosts, and a round is a series of moves that evens
-// out the load. [meta.Move] and [meta.Balance] show their states and invariants.
+// out the load. [meta.Move] and [meta.Balance] show their states.
+//
+// The commands only record the goal, in View.Balance and Group.Move of an unpublished View that the
+// caller owns. The planner on the mnode master (mnode/plan/balance.go) then moves the replicas.
+// A round is automatic if it has a Reason. Otherwise an operator started it with BALANCE VGROUP.
+//
+// Invariants:
+//   - The cluster has at most one round, and a group has at most one move.
+//   - A round starts a move only while no group is moving.
+//   - The Number of a round or move is the log index of the command that started it. A delayed
+//     EndRound or EndMove therefore cannot end a later one.
 
 // TooFewHosts explains why a cluster of two hosts is not balanced (invariant M6 of package
 // balance).
@@ -23,7 +33,7 @@ type SetBalance struct{ Switch meta.Switch }
 
 func (c SetBalance) apply(v *meta.View, _ time.Time) meta.Result {
 	v.Balance = meta.Balance{Switch: c.Switch, Round: v.Balance.Round}
-	if c.Switch == meta.BalanceOff && v.Balance.Round.Reason != "" {
+	if c.Switch == meta.BalanceOff && v.Balance.Round.Reason != "" { // an automatic round
 		v.Balance.Round = meta.Round{}
 	}
 	return meta.Result{}
@@ -70,14 +80,15 @@ func stopRound(b *meta.Balance, round uint64, now time.Time, why string) bool {
 	return true
 }
 
-// MoveGroup starts a move. The balancer sets Round, and sets As to the group's NextReplica, so
-// that a move planned from a stale View is rejected.
+// MoveGroup starts a move, either for a round or for an operator's REDISTRIBUTE VGROUP.
 type MoveGroup struct {
 	Group  id.Group
 	Hosts  []id.Host // all hosts of the group after the move
-	Reason string
-	Round  uint64     `json:",omitzero"`
-	As     id.Replica `json:",omitzero"`
+	Reason string    // shown to operators
+	Round  uint64    `json:",omitzero"` // Number of its round; zero for an operator's move
+	// As is the replica ID that the planner expects the new member to get (Group.NextReplica). If a
+	// member has been added since, the plan is stale and is rejected. As is ignored if Round is zero.
+	As id.Replica `json:",omitzero"`
 }
 
 // Check returns an error if the View does not allow the move.
@@ -137,7 +148,8 @@ func (c EndMove) apply(v *meta.View, now time.Time) meta.Result {
 	return meta.Result{}
 }
 
-// Kill cancels a move, a round or a split. A round and its move are cancelled together.
+// Kill implements KILL TRANSACTION. It cancels the move, round or split with this number. A round and
+// its move are cancelled together.
 type Kill struct{ Number uint64 }
 
 func (c Kill) apply(v *meta.View, now time.Time) meta.Result {

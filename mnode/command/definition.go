@@ -22,7 +22,7 @@ const (
 
 // Define starts a super table statement on every vgroup of a database. Its Result holds the number of
 // the definition. Drop, InTrash, Alter, Delete, Merge and KeepMinutes give the kind of statement. If
-// none is set, it is a CREATE.
+// none is set, it is a CREATE. [meta.Definition] has a table of the kinds.
 type Define struct {
 	Database string
 	Table    string

@@ -14,6 +14,7 @@ import (
 // stays sorted by name.
 
 // Account holds the account settings to change. A nil field leaves the setting unchanged.
+// [meta.User] describes the settings.
 type Account struct {
 	Enable   *bool `json:",omitempty"`
 	Sysinfo  *bool `json:",omitempty"`
@@ -105,8 +106,9 @@ func (c DropUser) apply(v *meta.View, now time.Time) meta.Result {
 	return meta.Result{}
 }
 
-// AdoptUser imports the parts of a user that View.MissingUser returns. A new account keeps its original
-// creation time.
+// AdoptUser imports an account that a pipe has copied from another cluster. It adds only the account
+// and the grants that View.MissingUser reports as missing, so it never changes an existing password.
+// A new account keeps its original creation time.
 type AdoptUser struct{ User meta.User }
 
 func (c AdoptUser) apply(v *meta.View, _ time.Time) meta.Result {
@@ -124,7 +126,7 @@ func (c AdoptUser) apply(v *meta.View, _ time.Time) meta.Result {
 	return applyToUsers(v, steps, u.Created.UTC())
 }
 
-// RestoreUser creates a user with its grants, or fails and changes nothing.
+// RestoreUser creates a user from a backup with its grants, or fails and changes nothing.
 type RestoreUser struct {
 	User   CreateUser
 	Grants []meta.Grant `json:",omitempty"`

@@ -7,21 +7,23 @@ import (
 )
 
 // This file defines the replicated state of load balancing. Package balance chooses the moves, and
-// mnode/plan/balance.go starts them one at a time.
+// mnode/plan/balance.go starts them one at a time. The state is part of the View, and the commands
+// in mnode/command/balance.go change it.
 
 // Balance is the replicated state of load balancing, which runs in rounds. A round starts only at a
 // large imbalance (balance.Due) and continues until little is left (balance.Plan).
 //
-//	        due for long enough; BALANCE VGROUP
-//	idle ───────────────────────────────────────▶ round ─┐ the first move
-//	 ▲ ▲                                           │ │ ▲──┘ of the plan
-//	 │ └──────── the plan is empty; balance 0 ─────┘ │
-//	 └── an hour ── stopped ◀── Kill; a move fails ──┘
+//	from     to       when
+//	idle     round    an imbalance lasts long enough, or an operator runs BALANCE VGROUP
+//	round    idle     no move is left, or the round is automatic and balancing is turned off
+//	round    stopped  KILL TRANSACTION, or a move fails in a way that a retry would repeat
+//	stopped  idle     an hour has passed (by default), or ALTER CLUSTER BALANCE
+//	stopped  round    BALANCE VGROUP
 //
-// Invariant M5: with balance 0, no round starts automatically.
+// Invariant M5: while balancing is turned off (see Switch), no round starts automatically.
 //
 // Invariant: a round terminates even if the load changes, because a replica that moved during the
-// round is pinned.
+// round is pinned: the round does not move it for load again.
 type Balance struct {
 	Switch Switch `json:",omitzero"`
 	Round  Round  `json:",omitzero"`

@@ -17,7 +17,7 @@ type Database struct {
 	Name        string
 	Options     Options
 	Created     time.Time
-	Ready       bool       // every vgroup has been formed once
+	Ready       bool       // creation has finished: every vgroup has reached Formed
 	Groups      []id.Group // vgroups in shard order; see Shard
 	Split       Split      `json:",omitzero"`
 	Grown       bool       `json:",omitempty"`        // the database has been split
@@ -67,6 +67,9 @@ func (db Database) Siblings(g id.Group) []id.Group {
 //	                     │  ▲        │ │
 //	                     │  └────────┘ │ not done in time
 //	                     └─────────────┴─────────────────▶ over: the new vgroups are dropped
+//
+// To seal the old vgroups is to block their clients while the last changes are copied. A round is one
+// stay in a phase, and is unrelated to a balancing round.
 //
 // Invariant: every step starts a new round and is rejected unless it names the previous round. A
 // seal may therefore be lifted once a later round is visible and no switch has happened.

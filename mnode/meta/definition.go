@@ -12,6 +12,8 @@ import (
 
 // This file defines the record of an unfinished statement on a super table. A super table is the
 // schema that many tables share, and each shard (vgroup) of a database has its own copy of it.
+// The copies must stay equal, but each vgroup has its own Raft log, so the mnode orders the
+// statements. The records live in View.Definitions. Only package command modifies them.
 
 // A Definition is a super table statement that every vgroup of its database must apply. It stays in
 // the View until they have, so it takes effect in all vgroups or in none, even if hosts fail.
@@ -25,7 +27,17 @@ import (
 // that the name is free. Statements on the same table run in order; statements on different tables
 // run concurrently.
 //
-// The mnode does not parse the statement text. The vgroups do.
+// Only the vgroups parse Text. The mnode derives the kind of statement from the other fields:
+//
+//	statement               marked by    notes
+//	CREATE STABLE           no marker
+//	ALTER STABLE            Alter
+//	DROP STABLE             Drop
+//	UNDROP, PURGE           InTrash
+//	DELETE                  Delete       sent to all vgroups at once
+//	ALTER DATABASE KEEP     empty Table  changes how long rows are retained
+//	schema from a pipe      Merge        no Text
+//	repair after recovery   Align        no Text or Table; sent only to Align[0]
 type Definition struct {
 	Number   uint64 // never reused; a vgroup applies each number once
 	Database string
@@ -35,12 +47,12 @@ type Definition struct {
 	Text     SQL
 	First    int // index of the first vgroup in Database.Groups
 	Created  time.Time
-	Grace    Grace  `json:",omitzero"`  // of a drop or a shorter KEEP
+	Grace    Grace  `json:",omitzero"`  // how long a DROP or a shorter KEEP can be undone
 	InTrash  bool   `json:",omitempty"` // UNDROP or PURGE
 	Alter    bool   `json:",omitempty"`
 	Delete   Moment `json:",omitzero"`       // zero unless the statement is a DELETE
 	Merge    []byte `json:"Unite,omitempty"` // replaces Text: another cluster's version of the table, to merge
-	Date     Date   `json:",omitzero"`
+	Date     Date   `json:",omitzero"`       // set for every kind of statement
 	// Align replaces Text after tnode recover: these vgroups adopt the newest state of
 	// each super table. Every other definition of the database waits for that.
 	Align []id.Group `json:",omitempty"`
@@ -72,10 +84,12 @@ func (s *SQL) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Date orders a definition relative to those of other clusters. It mirrors op.Date.
+// Date records when the mnode accepted a definition, and whether the database was replicated to
+// another cluster then. The vgroups apply the statement at different times, so they use these values
+// instead of their own clock and pipe state. Date mirrors the type of that name in vnode/op.
 type Date struct {
-	HLCTime hlc.Timestamp `json:"Stamp"`
-	Piped   bool          `json:",omitzero"`
+	HLCTime hlc.Timestamp `json:"Stamp"`     // orders the statement relative to those of other clusters
+	Piped   bool          `json:",omitzero"` // View.Piped at that time; if false, a DROP stays local
 }
 
 // Moment fixes the current time and time zone of a statement, so that all vgroups evaluate it

@@ -10,13 +10,13 @@ import (
 // A Request identifies one request of one host, so that a retry returns the original result
 // instead of running again (R46 in docs/internals/quorum.md). The zero Request is not deduplicated.
 type Request struct {
-	Boot uint64
-	Seq  uint64
+	Boot uint64 // random; identifies one start of the host
+	Seq  uint64 // increases with each request since that start
 }
 
 // Result is the outcome of a command: an error, or the ID that the command allocated.
 type Result struct {
-	Number uint64 `json:",omitempty"` // dnode, replica or group; 0 if none
+	Number uint64 `json:",omitempty"` // for example a dnode, group, move or definition; 0 if none
 	Err    *Error `json:",omitempty"`
 }
 

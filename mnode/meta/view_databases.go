@@ -10,6 +10,14 @@ import (
 // This file holds the queries of a View about databases: their shards (vgroups), their unfinished
 // super table statements (definitions), and the pipes that replicate them to other clusters. The
 // queries only read the View, so they are safe for concurrent use.
+//
+// Not every vgroup in View.Groups serves clients. The queries distinguish these cases:
+//
+//	the vgroup is               in Vgroups  Serves  InTrash
+//	a current shard             yes         yes     no
+//	hidden by a [Split]         yes         no      no
+//	dropped, but restorable     no          no      yes
+//	being removed (Dropping)    no          no      no
 
 // Vgroups returns the vgroups of one database, or of all with an empty name,
 // ordered by group; those of dropped databases are left out.
@@ -45,15 +53,17 @@ func (v *View) DatabaseOf(g Group) (Database, bool) {
 	return v.Database(g.Database)
 }
 
-// Serves reports whether a vgroup serves clients.
+// Serves reports whether g is a current shard of its database, so that clients are routed to it.
 func (v *View) Serves(g Group) bool {
 	db, _ := v.Database(g.Database)
 	return slices.Contains(db.Groups, g.ID)
 }
 
-// SealExpired reports whether a vgroup of db that was sealed (closed to clients) in this round of a
-// split may serve again. Rounds are numbered from LastDefinition, so a larger number means that v is
-// too old to know the round.
+// SealExpired reports whether the split of db has left the given round, in which a vgroup was sealed
+// (closed to clients). Unless the split has replaced that vgroup, it may then serve again.
+//
+// Each step of a [Split] takes a new round number from the counter v.LastDefinition. A round above
+// the counter means that v is older than the seal, so the seal must stay.
 func (v *View) SealExpired(db Database, round uint64) bool {
 	return round <= v.LastDefinition && round != db.Split.Round
 }
@@ -108,9 +118,11 @@ func (v *View) PipesOf(database string) (pipes []Pipe) {
 	return pipes
 }
 
-// Piped reports whether the vgroups of a database should treat it as having outgoing pipes, which
-// determines whether their drops are replicated. The result does not change while a definition is in
-// progress, because all vgroups must treat that statement alike.
+// Piped reports whether a database counts as having outgoing pipes. If so, its vgroups record each
+// dropped table, so that the pipes can replicate the drop.
+//
+// While the database has an unfinished definition, Piped returns the value stored in it. Otherwise a
+// pipe created during a DROP STABLE would make only some of the vgroups record the drop.
 func (v *View) Piped(database string) bool {
 	for i := range v.Definitions {
 		if d := &v.Definitions[i]; d.Database == database {
@@ -144,6 +156,7 @@ func (v *View) OwnsSchema(database string) bool {
 }
 
 // LocalOwner returns the record that names this cluster as the schema owner of db in a term.
+// The term orders the claims to ownership (see [SchemaOwner]). It is not a Raft term.
 func (v *View) LocalOwner(db Database, term uint64) SchemaOwner {
 	o := SchemaOwner{Term: term, Created: db.Created.UnixMilli(), Cluster: v.Cluster.ID}
 	if live := v.Live(); len(live) > 0 {

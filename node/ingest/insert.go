@@ -12,10 +12,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// This file has the steps that SQL and typed rows share: it authorizes each table, finds its vgroup
-// and schema, and retries the write if either was stale. A write is not atomic across vgroups: a
-// retry skips the tables that are already stored, and a failure reports them in a PartialError. The
-// state of a write is an insertion, which belongs to the calling goroutine.
+// This file has the retry loop of a write (run), and the lookups for each table in it (resolve). An
+// SQL INSERT (sql.go) and rows from other protocols (typed.go) both use them.
+//
+// To save requests to leaders, a write uses this host's copies of the schemas and of the list of
+// vgroups. An ALTER or a split can make those stale. For example, an INSERT names tables a and b in
+// different vgroups, and b has just been altered. The rows of a are stored, but the leader of b
+// rejects its rows. run then fetches the schema of b, parses the input again, and sends only b.
+//
+// Invariant: a retry never resends a table that is already stored. If the write fails in the end, a
+// PartialError lists those tables.
+//
+// All state is in an insertion (insertion.go), named work here. The calling goroutine owns it.
 
 // run performs a write and returns the number of rows stored. Each attempt has these steps:
 //
@@ -53,9 +61,12 @@ func (w *Writer) run(ctx context.Context, s access.Session, read func(*insertion
 	}
 }
 
-// resolve authorizes the nth table of a write, finds its database and vgroup, and stores its schema
-// in work.tableRefs[n]. On a retry it keeps a schema that came from a leader during this statement.
-// request describes the write in a permission error.
+// resolve prepares the nth table of a write, before the caller parses its rows. It checks the
+// session's rights, returns the table's database and vgroup, and stores its schema in
+// work.tableRefs[n]. request describes the write in a permission error.
+//
+// A retry keeps a schema that a leader has supplied during this write, either for this table
+// (ref.fetched) or for another table that had the same stale schema (ref.borrowed).
 func (w *Writer) resolve(ctx context.Context, s access.Session, request fmt.Stringer, target *sql.Target, work *insertion, n int) (*destination, *vgroupRoute, error) {
 	if n == len(work.tableRefs) {
 		work.tableRefs = append(work.tableRefs, tableRef{target: *target})
@@ -127,7 +138,7 @@ func (w *Writer) destinationOf(ctx context.Context, s access.Session, request fm
 	return &work.destinations[len(work.destinations)-1], nil
 }
 
-// routeOf returns the route to the vgroup that ShardOf selects for the table.
+// routeOf returns the route to the vgroup that the table's name hashes to.
 func (w *Writer) routeOf(work *insertion, dest *destination, table string) *vgroupRoute {
 	shard := meta.Shard(table, len(dest.db.Groups))
 	r := &work.routes[dest.firstRoute+shard]

@@ -1,4 +1,10 @@
-// Package pipes runs the replication streams of the vgroups that a host leads, connects them to
-// their sinks over HTTP, and reports their status to operators. It contains no replication logic:
-// package mnode/meta defines the pipes, and package replication decides the actions of a stream.
+// Package pipes runs a host's share of the pipes, which replicate databases from a source cluster
+// to a sink cluster. A pipe has one stream for each vgroup, which runs on that vgroup's leader.
+//
+// A host has one [Streams], whose state is in memory only. It starts and stops the streams
+// (streams.go), connects them to their sinks over HTTP (client.go, sink.go), and reports their
+// status to operators (report.go, status.go).
+//
+// Package mnode/meta defines the pipes, package replication decides what a stream sends, and
+// package node/api/pipe receives it at the sink.
 package pipes

@@ -13,9 +13,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file provides the status of incoming streams. Each replicates one vgroup of another cluster
-// into this one. Its progress comes from the checkpoints that the receiving vgroups store. Its name
-// and address come from its periodic handshakes, which each host keeps in memory under Streams.mu.
+// This file builds the rows of SHOW REPLICATION SOURCES, which lists the streams that other
+// clusters send to this one. A stream replicates one vgroup of the source cluster. Pipes are
+// defined only at their source, so clusterStatus.sources derives the list from two records:
+//
+//	record       contents                                  kept by
+//	checkpoint   last entry received of the source's log   each receiving vgroup, durably
+//	handshake    name of the pipe, and the sending host    the receiving host, in memory
+//
+// A stream repeats its handshake periodically, so a recent one means that it is connected.
+// Streams.mu guards the handshakes. No delivery depends on them, so they may be discarded.
 
 const (
 	// maxHandshakes limits the handshakes that a host remembers. At the limit it discards all of
@@ -23,9 +30,10 @@ const (
 	maxHandshakes = 4096
 	// connectedTimeout is how long a stream counts as connected after a handshake: several intervals.
 	connectedTimeout = 20 * time.Second
-	// waitingTimeout is longer than the pause of a stream that the sink keeps refusing.
+	// waitingTimeout is how long a stream stays listed after a handshake for a database that was
+	// dropped here. It is longer than the pause between the retries of such a stream.
 	waitingTimeout = 3 * time.Minute
-	maxEndPoint    = 134
+	maxEndPoint    = 134 // characters that are kept of the sender's endpoint
 )
 
 // incomingCheckpoint is the checkpoint of an incoming stream at one vgroup.

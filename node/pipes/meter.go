@@ -11,9 +11,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/replication"
 )
 
-// This file keeps this host's statistics about a pipe to another cluster: totals over sliding time
-// windows, and the most recent tasks. A task is one batch that a vgroup sends. The statistics are
-// in memory only and bounded in size. A meter has no lock of its own: Streams.mu guards it.
+// This file keeps this host's statistics for SHOW REPLICATION METRICS and SHOW REPLICATION TASKS. A
+// task is one batch that a vgroup sends through a pipe to another cluster, the sink. It is either
+// shipped, which means read from the log, or part of a resync, which compares the stored rows.
+//
+// Each pipe has one meter, with its most recent tasks and with totals in time buckets. The totals
+// of a window, such as the last five minutes, are the sum of its buckets. A meter is in memory only
+// and bounded in size. Streams.mu guards it.
 
 const (
 	// Windows up to maxFineWindow have a resolution of one second, and longer ones of one minute. That

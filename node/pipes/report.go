@@ -19,10 +19,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// This file collects the data for a pipe's status. A stream is the part of a pipe for one vgroup,
-// and a report describes the streams of the vgroups that one host leads. gather fetches the reports
-// of all hosts, and status.go merges them. Requests run concurrently, and copy this host's
-// statistics under Streams.mu.
+// This file collects the data for SHOW PIPES and SHOW REPLICATION. No single host has it all,
+// because a pipe runs one stream for each vgroup, on that vgroup's leader.
+//
+//  1. The host that needs the status sends a reportRequest to all hosts, in parallel (gather).
+//  2. Each host responds with a report on the vgroups that it leads (Streams.report).
+//  3. status.go merges the reports. If a host does not respond, its streams show as interrupted.
+//
+// A report is a copy that belongs to its request; the statistics in it are read under Streams.mu.
+// Only Announce changes a vgroup: it uses the same request to make all hosts act on a changed pipe.
 
 // MethodReport is the RPC method that returns a host's pipe status. The request is a reportRequest
 // and the response a report, both in JSON.

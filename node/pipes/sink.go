@@ -16,10 +16,17 @@ import (
 	"github.com/tarbitrator/tarbitrator/replication/delta"
 )
 
-// This file ties the connection to a sink, the cluster that a pipe replicates to, to this cluster's
-// metadata. It stores the hosts that the sink advertises in a handshake, and checks before each
-// delivery that the pipe still runs. The code runs in the goroutine of the job that makes the
-// request, and reads only immutable Views.
+// This file wraps the HTTP Client (client.go) with which a stream sends to its sink, the cluster
+// that the pipe replicates to. It adds the two tasks that need this cluster's metadata:
+//
+//   - The operator may have configured only one host of the sink, which can fail. The sink lists
+//     its hosts in response to each handshake, and clientOf saves the usable ones in the metadata,
+//     so that every stream of the pipe can fail over to them.
+//   - A write that follows STOP PIPE or DROP PIPE must not be sent, although the stream may run a
+//     moment longer. streamSink therefore checks the metadata before each delivery.
+//
+// The mnode owns the saved hosts (meta.Pipe.Known). The code runs in the goroutine that makes the
+// request. Streams.learning limits this host to one update at a time for each pipe.
 
 // mnodeUpdateTimeout is how long a stream waits for an mnode update. The next handshake retries it.
 const mnodeUpdateTimeout = time.Second

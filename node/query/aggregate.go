@@ -117,18 +117,21 @@ const (
 	partFixed        // number of fixed columns
 )
 
-// Offsets of the partial aggregates of one column.
+// Offsets of the partial aggregates of one aggregated column, from the first of them.
+//
+// An integer sum has 128 bits, so that AVG is correct even if SUM overflows a BIGINT. It takes two
+// columns, and its value is sum_over*2^64 + uint64(sum).
 const (
-	aggCount = iota
-	aggSum
-	aggSumOverflow // overflow of an integer sum, in units of 2^64
-	aggMin
-	aggMax
-	aggFirst
-	aggFirstTime
-	aggLast
-	aggLastTime
-	aggWidth // number of partial aggregates per column
+	aggCount       = iota // number of values that are not NULL
+	aggSum                // their sum; for integers, its lower 64 bits
+	aggSumOverflow        // sum_over: the upper 64 bits of an integer sum
+	aggMin                // the smallest value
+	aggMax                // the largest value
+	aggFirst              // the earliest value
+	aggFirstTime          // its timestamp, which decides between the values of two vgroups
+	aggLast               // the latest value
+	aggLastTime           // its timestamp
+	aggWidth              // number of partial aggregates per column
 )
 
 // aggregatePlan is a compiled aggregate query for one vgroup.

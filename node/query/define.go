@@ -21,12 +21,17 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// A super table exists in every vgroup of its database. The mnode leader coordinates changes
-// to it (see meta.Definition). This file submits such changes and applies them in a vgroup.
+// This file runs the statements that change a super table ("stable" in identifiers), the schema
+// that many child tables share. Every vgroup of the database has a copy of it, and all copies must
+// change even if a host fails midway. Such a statement therefore goes through the mnode:
 //
-// An order is the mnode leader's request to one vgroup to apply such a change
-// (plan.DefinitionRequest). The mnode may repeat an order, so the vgroup's operation carries the
-// order's number (op.Numbered). In identifiers, "stable" means super table.
+//  1. The host that received the statement submits it to the mnode (define).
+//  2. The mnode stores it as a meta.Definition. Its leader sends each vgroup a request, called an
+//     order (plan.DefinitionRequest), and repeats it if necessary.
+//  3. Each vgroup's leader turns the order into an operation in its log (handleDefine).
+//
+// The mnode owns the progress, and this file keeps no state. The operation carries the order's
+// number (op.Numbered), so a vgroup applies a repeated order only once.
 
 // createStable creates a super table.
 func (e *Engine) createStable(ctx context.Context, s access.Session, q *sql.CreateTable) error {

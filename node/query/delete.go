@@ -20,13 +20,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file compiles a DELETE into a time range and a set of tables, on each vgroup's leader. The
-// statement starts at runChange. For a super table, the mnode sends every vgroup a numbered
-// request, called an order, and repeats it until it succeeds. The only shared state is
-// deletePlanCache.
+// This file compiles a DELETE into a time range and a set of tables (op.Delete), and rejects
+// conditions that could match every table by mistake. The statement starts at runChange (alter.go).
 //
-// DELETE counts its rows before it deletes them, because Apply reads no rows. Rows written
-// between the two steps are deleted but not counted.
+// For a single table, its vgroup's leader counts the rows and then deletes them. A super table has
+// rows in every vgroup, so it takes two steps:
+//
+//  1. Every vgroup's leader checks the statement and counts its rows (deleteInAll).
+//  2. The mnode sends every vgroup a request to delete them, called an order (define.go), and
+//     repeats it until it succeeds. Each leader compiles the statement again (deleteOpForOrder).
+//
+// Counting is separate because applying a DELETE reads no rows. Rows written in between are deleted
+// but not counted. The only shared state is deletePlanCache, which is safe for concurrent use.
 
 // deleteInAll completes a DELETE on a super table after the first vgroup has counted its rows.
 // Nothing is deleted unless all other vgroups also return a count.

@@ -15,10 +15,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 )
 
-// This file supports the statements that change a pipe, which replicates databases to another
-// cluster, the sink. A stream is the part of a pipe for one vgroup, and a task is a range of its
-// log entries. The mnode owns the settings of pipes, and node/pipes runs them. No state is kept
-// here.
+// This file has the helpers of admin.go for CREATE, ALTER, START, STOP, DROP and SKIP PIPE. A pipe
+// replicates databases to another cluster, the sink, with one stream for each vgroup.
+//
+// The mnode owns the settings of pipes, and no state is kept here. But streams run on all hosts,
+// whose metadata may lag. execEverywhere therefore waits for the reachable hosts, so that they do
+// not send a row that is written after STOP PIPE has returned.
 
 // Pipes queries all hosts about their streams. It skips hosts that do not respond promptly.
 type Pipes interface {
@@ -42,6 +44,7 @@ func (e *Engine) execEverywhere(ctx context.Context, c command.Command) error {
 	return nil
 }
 
+// pipeChange converts the options of CREATE PIPE or ALTER PIPE for the mnode.
 func pipeChange(source sql.PipeSource, sink sql.PipeSink) (command.PipeChange, error) {
 	if ca := sink.CA; ca != nil && *ca != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(*ca)) {
 		return command.PipeChange{}, &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: 'sink.ssl.ca' contains no certificate: give the contents of the PEM file, not its name"}
@@ -52,8 +55,11 @@ func pipeChange(source sql.PipeSource, sink sql.PipeSink) (command.PipeChange, e
 	}, nil
 }
 
-// skipPipeTask skips the entries of a task only if the sink currently rejects them. A mistyped or
-// already delivered task therefore loses no rows.
+// skipPipeTask runs SKIP PIPE, which unblocks a stream by omitting a task: a range of log entries.
+// For example, task '2-938' begins at entry 938 of vgroup 2.
+//
+// The task is skipped only if the sink currently rejects it, so a mistyped or already delivered
+// task loses no rows. Repeating the statement succeeds and has no effect.
 func (e *Engine) skipPipeTask(ctx context.Context, s access.Session, q *sql.SkipPipe) error {
 	view, err := e.cluster.Refresh(ctx)
 	if err != nil {

@@ -18,12 +18,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
-// This file recovers a dropped table from the trash under a new name. The host that received the
-// statement, the coordinator, holds the only record of the progress.
+// This file runs UNDROP TABLE old AS new, which recovers a dropped table from the trash under
+// another name. The new name may hash to another vgroup, so the table is copied, not renamed. The
+// host that received the statement repeats two steps:
 //
-// UNDROP TABLE ... AS copies a dropped table, because the new name may hash to another vgroup.
-// The coordinator reads one batch at a time and writes it as a restore does,
-// so every step can be retried and no live value is overwritten. The dropped table is not changed.
+//  1. nextBatch reads a batch of rows from the old name's vgroup, encoded in the backup format.
+//  2. The code that restores backups writes the batch to the new table. It fills only absent cells,
+//     so it can be retried, and never overwrites a value that a client has written.
+//
+// The dropped table stays in the trash, unchanged. Only the statement's goroutine knows the
+// progress, so an interrupted copy cannot resume: the user must drop it and start again.
 
 var errUndropStableAs = &sql.Error{Code: sql.CodeNotSupported, Text: "UNDROP of a super table does not take AS. " +
 	"To keep the rows of both, follow the steps in docs/guides/undo.md"}

@@ -13,10 +13,21 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file implements Fence, step 2 of a recovery (see StoppedHost). An arbitrator permits only
-// one host, the survivor, to continue alone, so that two recoveries cannot create two leaders. A
-// seat is an arbitrator's voting replica in one group. All requests run in the caller's goroutine,
-// which reads the responses from StoppedHost.frames.
+// This file asks the arbitrator for permission to run tnode recover, which lets a stopped host
+// continue alone after the other hosts are lost. If two hosts that cannot reach each other were
+// both recovered, each would lead every group. An arbitrator therefore permits only one host.
+//
+// The entry point is Fence, step 2 of a recovery (see StoppedHost). It handles these responses:
+//
+//	Permitted        go on to the next arbitrator, if there is one
+//	RetryLater       keep asking: the arbitrator is still checking for other hosts
+//	OtherAlive       fail: another host is connected to the arbitrator
+//	OtherContinued   ErrSuperseded: another host was recovered first
+//	LeftBehind       ErrSuperseded: a group has changed its members without this host
+//	unreachable      ErrNoArbitrator
+//
+// The operator can override the last three (Overrides). All requests run in the caller's goroutine,
+// which owns the StoppedHost and reads the responses from StoppedHost.frames.
 
 // ErrSuperseded means that other hosts may have continued without this one. Recovering this host
 // too would create two leaders.
@@ -27,7 +38,7 @@ type arbitrator struct {
 	uuid     id.UUID
 	addr     string                // last known endpoint; may be empty
 	replicas []peer.WitnessReplica // its replicas, according to this host's WAL
-	rank     int                   // request order; 1 if it was found at another arbitrator's address
+	rank     int                   // 0 is asked first; 1 if it was found at another arbitrator's address
 }
 
 // findArbitrators returns the arbitrators to ask for permission: those that vote in a local group,

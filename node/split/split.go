@@ -21,14 +21,21 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// This file starts and stops the jobs that copy and unseal vgroups.
+// A split must copy a vgroup while clients keep writing to it, and may block them only briefly. It
+// therefore copies in passes: the first sends all data, and each later one sends the changes since
+// the previous one. The mnode owns the phase of the split (meta.Split), and this host follows it:
 //
-// A copy runs in passes. While clients still write, the passes repeat until one is short enough.
-// The mnode then starts a new round in which the old vgroups are sealed: they block clients, and a
-// final pass completes the copy. If that round ends without a switch to the successors, they are
-// unsealed. An epoch identifies one split. See docs/internals/decisions/0015-split.md.
+//	Shipping   repeat passes and report their duration; the mnode waits for a short one
+//	Sealed     seal the old vgroup, which blocks its clients, and run one final pass
+//	Switched   mark the old vgroup as superseded; the new vgroups serve its tables
 //
-// Each job runs in its own goroutine. A copy job ends when its leader's term or its split ends.
+// If the final pass takes too long, the mnode returns to Shipping or gives up, and this host
+// unseals the vgroup. An epoch identifies the whole split. Each change of phase gets a new number,
+// its round, which is unrelated to a round of load balancing.
+//
+// Splitter.Run owns the set of jobs, and each job has its own goroutine. A replica has at most one
+// copy job, which ends with its leader's term or with the split. See
+// docs/internals/decisions/0015-split.md.
 
 // Method is the call that delivers a batch of data to the leader of a new vgroup.
 const Method = "vgroup.adopt"
@@ -164,7 +171,8 @@ func (j *copyJob) run(ctx context.Context) {
 }
 
 // route returns the mapping from tables to successors. With n old vgroups, the one at index p has
-// the successors at p, p+n, p+2n and so on.
+// the successors at p, p+n, p+2n and so on. In a split from 2 to 6, the tables of old index 1 hash
+// to the new indexes 1, 3 and 5, which the shipper numbers 0, 1 and 2.
 func (j *copyJob) route() shipper.Route {
 	n, next := len(j.db.Groups), j.db.Split.Groups
 	return shipper.Route{

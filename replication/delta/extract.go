@@ -17,10 +17,17 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file is the source side of log shipping for a pipe: it turns applied log entries into a
-// Batch (batch_builder.go). Rows are copied from the entries. For any other statement, the batch
-// carries the current state of the tables that it names. Extract runs in the caller's goroutine,
-// concurrently with Apply, and does not change the replica.
+// This file turns a vgroup's log entries into a Batch (batch_builder.go), which a pipe sends to another
+// cluster, the sink. The sink may have writes of its own, so it cannot replay the statements. It gets
+// data that it can merge in any order:
+//
+//	statement in the log                what the batch gets
+//	INSERT                              its blocks of rows, unchanged (addInsert)
+//	rows from an incoming pipe          the same, unless the sink gets them elsewhere (forward)
+//	either, if refused or a duplicate   nothing, because the rows were not stored here
+//	CREATE, ALTER, DROP, DELETE         the current state of the tables (addNamedTables)
+//
+// Extract runs in the caller's goroutine, concurrently with Apply, and does not change the replica.
 //
 // The path of a block lists the clusters that it has passed through. Extract never sends it to a
 // cluster on its path (P5 in docs/internals/pipes.md).

@@ -16,11 +16,17 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file has the two mechanisms that keep a retried statement from running twice. Statement IDs
-// cover a client's retries for DedupTTL (R46 in docs/internals/quorum.md). Statement numbers
-// (Numbered) cover the statements that all vgroups of a database must execute, and do not expire
-// with time. Only Apply adds to either, and it stores their records together with the effects of
-// the statement.
+// A sender that gets no reply sends its statement again, so the log can hold it twice. This file
+// records the first outcome, which Apply returns instead of running the statement again. There are two
+// mechanisms:
+//
+//	           op.StatementID              op.Numbered
+//	used for   a client's statement        a statement that the mnode sends to all vgroups
+//	record     firstOutcome                executed
+//	kept       for DedupTTL, 30 seconds    until a later statement's Floor exceeds its number
+//
+// A Floor says that all smaller numbers have finished in every vgroup. Only Apply writes the records,
+// atomically with the effects of the statement. R46 is the rule in docs/internals/quorum.md.
 
 // DedupTTL is how long a statement id is remembered, measured by the log's HLC timestamps (R46).
 const DedupTTL = dedup.TTL

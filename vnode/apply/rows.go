@@ -12,9 +12,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file applies inserts, under the store's lock (see apply.go). Blocks go from the log into the
-// store without being re-encoded. The tail of a series is its newest small blocks in memory. When the
-// store requests it, packTail combines them into large blocks. A series is the store's unit of rows.
+// This file applies INSERT. The leader has already encoded each table's rows as blocks, and they go
+// from the log into the store unchanged. There are two paths with the same result:
+//
+//   - Fast: every table exists and gets one complete row (decodeSingleRows, then insertSingle).
+//   - General: checkInsert checks all tables first, because an earlier entry may have dropped one.
+//     insert then creates the missing child tables and stores the blocks.
+//
+// Many small blocks would slow reads. The store collects those of a table in a buffer, the tail, and
+// calls packTail to combine them. It identifies a table's rows by a store.Series.
+//
+// Only Apply calls these methods, under the store's lock. Invariant: a refused insert stores no row
+// and creates no table.
 
 // insert stores all blocks of an insert or none, so the caller can retry a refused statement
 // unchanged.
@@ -205,7 +214,8 @@ func (a *applier) insertSingle(rows []singleRow) (Outcome, error) {
 	return Outcome{Result: op.Result{Rows: int64(len(rows))}}, nil
 }
 
-// noteWrite updates t.Written for a row or range tombstone with the version v.
+// noteWrite updates t.Written for a row or range tombstone with the version v. A pipe uses that bound
+// to skip the search for conflicts when its rows are newer.
 func (a *applier) noteWrite(t *catalog.Table, v block.Version) {
 	t.Written = max(cmp.Or(t.Written, max(a.at.HLCTime, a.version.HLCTime)), v.HLCTime)
 }

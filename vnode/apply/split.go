@@ -12,13 +12,21 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// A split copies a vgroup to new vgroups, its successors. This file applies its statements: the seal,
-// which blocks clients of the old vgroup during the last pass, and the batches that a successor adopts.
-// The mnode numbers the steps of a split, called rounds. Only Apply writes splitState, under the
-// store's lock, and it publishes an immutable copy.
+// This file applies the statements of a split, which copies a vgroup to new vgroups, its successors.
+//
+//   - The old vgroup applies seal. It then refuses clients, so that its last changes can be copied.
+//   - A successor adopts (stores) the copied data, in batches of tables, rows or tombstones.
+//
+// These statements can arrive twice, or late from a former leader, and must not undo newer ones. Each
+// therefore carries its round, a number that the mnode increases with each step of the split. A seal of
+// an earlier round is ignored. A batch also carries its sender's term and a sequence number
+// (op.FencingToken). It is refused if a newer batch of tables was applied, or if the final batch of
+// its round has closed that round.
+//
+// Only Apply writes splitState, under the store's lock. Readers get an immutable copy.
 
-// splitState is a replica's persistent state of splits. Only barriers change it, so a replay never
-// sees a state from after the statement that it applies.
+// splitState is a replica's persistent state of splits. Only barriers, statements that are alone in
+// their log entry, change it.
 type splitState struct {
 	// As the source of a split:
 	round  uint64 // the round of the last Seal or Unseal

@@ -10,9 +10,23 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file applies the statements that create and alter tables, under the store's lock (see
-// apply.go). Each change updates both the in-memory catalog and the table's record in the store,
-// from which a restart rebuilds the catalog. Tables and super tables share one namespace.
+// This file applies CREATE and ALTER to the three kinds of table:
+//
+//	super table (Stable)   defines columns and tags; has no rows   createStable, alter
+//	child table            has rows and tag values, and uses the   createTable, setTags
+//	                       schema of its super table
+//	plain table            has rows and its own schema; no tags    createTable, alter
+//
+// Only Apply calls these methods, under the store's lock. The applier (apply.go) describes the current
+// statement: for example, its log position a.pos becomes the ID of a new table. A new table also gets
+// an incarnation, by which pipes distinguish it from dropped tables of the same name.
+//
+// Invariants:
+//
+//   - A name belongs to at most one visible table of any kind.
+//   - Each change updates both the in-memory catalog and the table's record in the store, from which
+//     a restart rebuilds the catalog.
+//   - A refused statement changes neither, and returns the reason as a fault.Code.
 
 // checkParent reports why a child table cannot be created under s, the current
 // super table of the requested name. want is the id of the super table that the
@@ -42,6 +56,7 @@ func (a *applier) checkNameFree(name string) fault.Code {
 	return fault.None
 }
 
+// putObject writes the record of a table or super table. The caller updates the in-memory catalog.
 func (a *applier) putObject(of catalog.ObjectID, record []byte) {
 	a.catalogChanged = true
 	a.state.store.Set(catalog.ObjectKey(catalog.KeyObject, of), record)
@@ -73,7 +88,8 @@ func (a *applier) newStable(name string, schema *catalog.Schema) {
 	a.state.editor.AddStable(s)
 }
 
-// putStable stores a super table with a copy of schema, as the revision of the current statement.
+// putStable stores a super table with a copy of schema. Its Revision is the number that the mnode gave
+// the current statement, by which align.go finds the newest schema among the vgroups.
 func (a *applier) putStable(s *catalog.Stable, schema *catalog.Schema) {
 	next := *schema
 	next.Revision = a.number
@@ -109,7 +125,8 @@ func (a *applier) newTable(o *catalog.Object, stable *catalog.Stable) *catalog.T
 	return t
 }
 
-// alter applies ALTER to a plain table or a super table.
+// alter applies ALTER to a plain table or a super table. If the database has an outgoing pipe, the
+// schema also lists each DROP or RENAME (Naming.Retired), so that other clusters can repeat it.
 func (a *applier) alter(cmd op.Alter) Outcome {
 	s, t := a.state.catalog.Stable(cmd.Name), a.state.catalog.Table(cmd.Name)
 	var current *catalog.Schema

@@ -6,8 +6,10 @@ import (
 	"slices"
 )
 
-// This file describes tables in a form that other vgroups can compare and adopt. A split uses it to
-// copy a vgroup to its successors, the new vgroups. Items are immutable and comparable with ==.
+// A split copies a vgroup to new vgroups, its successors, in several passes while clients still change
+// tables. This file lets a pass find the definitions that it must send. An Item captures one definition,
+// and is immutable. Within a replica, == shows whether it has changed since the last pass. Between
+// vgroups, whose table IDs differ, Fingerprint shows whether a successor already has it.
 
 // Item is a snapshot of the definition of a table or super table, live or in the trash. Any
 // change other than to its rows produces a different item, which is shipped again.

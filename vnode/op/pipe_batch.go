@@ -13,17 +13,28 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
-// This file defines the wire format of the payload that a pipe delivers. The source encodes it with a
-// PipeBatchWriter, which one goroutine owns, and the sink decodes it into a PipeBatch. The payload
-// comes from another cluster, so the decoder checks every count and index. P2 is a property in
-// docs/internals/pipes.md.
+// This file defines the payload that a pipe sends from a source cluster to one vgroup of the sink
+// cluster. The clusters do not share table IDs, so a payload lists its own schemas and tables, and
+// refers to them by index. For example, with rows for two children of the super table meters:
+//
+//	Definitions   0: meters, with its columns and tags
+//	Tables        0: d1, definition 0    1: d2, definition 0
+//	Checksums     none; only a resync, which searches for rows that the sink lacks, sends them
+//	Blocks        rows of table 0, rows of table 1
+//
+// A name can be dropped and reused. Each table therefore carries when it got its name (Incarnation)
+// and when that name was last dropped (TableTombstone).
+//
+// The source encodes with a PipeBatchWriter, which one goroutine owns. The sink calls DecodePipeBatch,
+// which does not trust its input: if it succeeds, every index is in range and every table with rows has
+// a schema.
 
 // PipeBatch is a batch of changes that a stream delivers to one vgroup of the sink. It refers to
 // tables and columns by name, so ids need not match between clusters. See docs/internals/format/pipe.md.
 //
 // Rows are sent as they appear in the log. For definitions, tags, drops and range tombstones, a
 // batch carries the current state and not the statements. Applying a batch twice, late or out of
-// order is therefore harmless (P2).
+// order is therefore harmless (P2 in docs/internals/pipes.md).
 type PipeBatch struct {
 	Definitions []*Definition   // the schemas that Tables refer to
 	Tables      []TableState    // Checksums and Blocks refer to these by index

@@ -11,9 +11,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
-// This file encodes the blocks of rows that a pipe carries between clusters. The same encoding is used
-// on the wire and in the sink's log (docs/internals/format/pipe.md). Each block is encoded relative to
-// the previous one, so a sequence must be decoded from its start.
+// This file encodes the blocks of rows that a pipe carries between clusters, both on the wire and in
+// the receiver's log (docs/internals/format/pipe.md). It labels each block with:
+//
+//   - its table;
+//   - its version, the time and cluster of the write, so that the newer value wins in every cluster;
+//   - its path, the clusters that it has passed through, so that it does not circle a ring of pipes.
+//
+// Most blocks come from the sender's log. The others come from a resync, which sends stored rows that
+// the receiver lacks.
+//
+// Labels are encoded relative to the previous block, so a sequence must be decoded from its start. The
+// caller owns that state: a BlockChain to encode, and the previous PipedBlock to decode.
 
 // PipedBlock is a block that is sent between clusters. In a PipeBatch, its table is an index into
 // PipeBatch.Tables.

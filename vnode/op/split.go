@@ -10,12 +10,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
-// A split copies a vgroup to new vgroups, its successors. This file encodes the batches of tables, rows
-// and tombstones that it sends. Each becomes the body of one statement in a successor's log, and starts
-// with a fencing token. See docs/internals/format/split.md.
+// A split copies a vgroup to new vgroups, its successors. The old vgroup ships batches, and a successor
+// adopts each as one statement in its own log. This file encodes them (docs/internals/format/split.md):
+//
+//	KindAdoptTables       CatalogBatch          tables to add and remove
+//	KindAdoptRows         ShippedBlocks         rows, with their original versions
+//	KindAdoptTombstones   TombstoneBatch        the time ranges that DELETE has removed
+//	KindAdoptDrops        catalog.DropRecords   the DROPs that pipes replicate
+//
+// Every batch starts with a FencingToken. The types are plain values that belong to the caller.
 
-// FencingToken orders the batches of all leaders of a group. A successor rejects batches with a
-// stale token.
+// FencingToken orders the batches of all leaders of the old vgroup, so that a successor can reject a
+// delayed batch that would undo newer ones. Round is the step of the split, as numbered by the mnode.
 type FencingToken struct {
 	Round    uint64
 	Term     id.Term // the term of the sending leader

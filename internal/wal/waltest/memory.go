@@ -10,13 +10,16 @@ import (
 
 // A MemoryLog applies Ops immediately and in memory, for tests of packages that use a log. The real
 // log is tested in internal/wal and test/sim.
+//
+// It implements LogReader of consensus/core. It does not validate Ops, and is not safe for
+// concurrent use.
 type MemoryLog struct {
 	groups map[id.Group]*memoryGroup
 }
 
 type memoryGroup struct {
 	state   wal.GroupState
-	entries []wal.Entry
+	entries []wal.Entry // those after state.Start, up to state.Last, without gaps
 }
 
 // NewMemoryLog returns a log without groups.

@@ -14,9 +14,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
-// This file handles the requests of a Shipper on the leader of a successor, one of the new vgroups of a
-// split. A request either queries the successor's data, or is proposed to its log unchanged. The
-// handlers keep no state. An item is the definition of a table or super table.
+// This file is the receiving side of a split. A Shipper on the old vgroup's leader sends requests
+// to each new vgroup, called a successor, and Adopt handles them on that vgroup's leader:
+//
+//	request          purpose                           response
+//	op.KindAdopt...  store tables, rows or tombstones  the position of the batch in the log
+//	queryObjects     list the tables already copied    an ID and a fingerprint for each item
+//	queryRows        find the rows already copied      for each checksum, whether it matches
+//
+// The queries let a new Shipper resume an interrupted copy. An item is the definition of a table or
+// super table, and its fingerprint is a hash that is equal in the old vgroup and the successor.
+//
+// The handlers keep no state. They change the successor only by proposing a request to its log.
 
 // Target is the leader of a successor. *vnode.Vnode implements it, and documents the methods.
 type Target interface {

@@ -13,9 +13,17 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file sends the rows of one pass of a split to one successor, a new vgroup. In a Shipper's first
-// pass it also compares checksums, to find the rows that an earlier Shipper has not sent. The goroutine
-// of that successor owns all state. Rows keep their versions, so sending one twice is harmless.
+// This file copies rows from a vgroup that is being split to one successor, a new vgroup. It runs
+// on the old vgroup's leader. A pass (successor.pass) copies one snapshot, and calls two methods
+// here:
+//
+//   - findMissingRows, in the first pass only. After an error or a leader change, the successor may
+//     already have most rows. Comparing checksums finds the time ranges that still differ.
+//   - shipTable, for each table with missing or changed rows. It encodes them into blocks, and
+//     sends those in batches under a rate limit.
+//
+// A rowSender lasts for one pass, and belongs to the goroutine that serves its successor. Rows keep
+// their HLC timestamps, so sending one twice is harmless.
 
 // rowSender batches and sends the rows of one pass to one successor.
 type rowSender struct {
@@ -121,7 +129,7 @@ func (rs *rowSender) findMissingRows(ctx context.Context, tables []catalog.Item)
 	x := &comparison{to: rs.to, missing: apply.Changes{}}
 	catalog.SortItems(tables) // the order in the store
 	for _, it := range tables {
-		if rs.to.ids[it] == 0 {
+		if rs.to.ids[it] == 0 { // the successor lacks the table, so all its rows will be sent
 			continue
 		}
 		s, span := scan.NewRowHasher(it.Table.Name, it.Schema, scan.AllVersions), block.Range{}

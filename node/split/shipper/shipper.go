@@ -13,10 +13,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
-// A split copies a vgroup to new vgroups, its successors, while it keeps serving clients. This file has
-// the Shipper, which drives the copy on the old vgroup's leader. Each pass reads one snapshot, and
-// serves the successors in parallel (successor.go). The mnode numbers the steps of a split, called
-// rounds. In the last round the old vgroup is sealed: it refuses clients.
+// This file has the Shipper, which copies a vgroup to its successors, the new vgroups of a split.
+// It runs on the old vgroup's leader while clients keep writing, so one copy is not enough. The
+// caller repeats Pass, which takes a snapshot and sends each successor the data that it lacks. For
+// the final pass, the caller first seals the old vgroup, so that it accepts no more writes.
+//
+// A round is the number that the mnode gives to each phase of a split (meta.Split). It tells one
+// attempt to seal from the next.
+//
+// Calls of Pass must not overlap. Within a pass, each successor has its own goroutine
+// (successor.go). Those goroutines change only their own successor and the atomic counters.
 
 // Source is the replica that a Shipper copies. *vnode.Vnode implements it, and documents the methods.
 type Source interface {

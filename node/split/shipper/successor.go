@@ -14,12 +14,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file performs one pass of a Shipper (shipper.go) for one successor, a new vgroup of a split. It
-// runs on the old vgroup's leader. During a pass, one goroutine owns each successor value.
+// A split copies a vgroup to new vgroups, its successors, while clients keep changing it. This file
+// performs one pass of that copy for one successor: it makes the successor match its share of a
+// snapshot of the old vgroup. It runs on the old vgroup's leader. Start at successor.pass.
 //
-// A pass removes the tables that are obsolete there, and then sends super tables, tables,
-// tombstones and rows, in that order. Rows keep their versions, so sending one twice is harmless.
-// An item is the definition of a table or super table as of the pass.
+// An item (catalog.Item) is one version of the definition of a table or super table ("stable").
+// successor.ids records the items already copied. An item that is only in the snapshot must be
+// sent. One that is only in ids is obsolete, for example after an ALTER, and must be removed.
+//
+// Invariant: a super table is sent before its children, and a table before its rows, because each
+// refers to the ID that the successor has assigned to the former.
+//
+// During a pass, one goroutine owns each successor value.
 
 // successor is a Shipper's state for one of the new vgroups of a split.
 type successor struct {
