@@ -2,8 +2,8 @@
 // the tree and runs the unmodified checks until they find it.
 //
 // Neither plant nor the simulations know the bugs. Each bug is a patch in test/sim/planted whose
-// first line names the rule that it breaks. If no simulation covers that code, the patch names the
-// Go test that must find it.
+// first line describes it and names the rule that it breaks. If no simulation covers that code, the
+// patch names the Go test that must find it.
 //
 //	go run ./test/sim/plant                  every patch
 //	go run ./test/sim/plant -only jump-lost  one of them
@@ -89,19 +89,53 @@ func run(only string, from, seeds int, record string) error {
 
 const title = `# Planted bugs
 
-A simulation that passes is useful only if it would fail on a real bug. To check that, we plant one deliberate bug at a time,
-as a patch from test/sim/planted, and run the unmodified simulator until it fails. This page shows how quickly each bug was found.
+This page shows whether the [simulators](sim.md) detect real bugs, and how quickly. The method is mutation testing: we plant one
+deliberate bug, a patch from test/sim/planted, and run the unmodified checks until one fails. A bug that they miss is marked NOT FOUND.
 
-- **Bug** begins with the rule that the patch breaks. R and I numbers are in the [quorum protocol](../internals/quorum.md),
-  and P numbers in [pipes](../internals/pipes.md#invariants).
-- **Seeds until found** counts simulated runs. Each seed is one reproducible run of a scenario with random faults.
-- **Found by** names the failed check and the scenario, or a Go test if the simulator does not cover that code. The check is a rule or
-  an [invariant](../internals/quorum.md#invariants), or one of these: *gap* (writes paused too long), *changes* (too many elections),
-  *promise* (a response preceded its sync), *register* (reads were not linearizable), *disk* (recovery after a crash failed).
+To try one patch, or to run all of them and regenerate this page:
 
-To regenerate this page, run:
-
+    go run ./test/sim/plant -only local-read
     go run ./test/sim/plant -record docs/benchmarks/planted.md
+
+## Terms
+
+Most of the bugs are in Raft replication between two data hosts, a leader and a follower, which each have a write-ahead log (WAL).
+
+| term | meaning |
+| --- | --- |
+| arbitrator, witness | A third voter, which stores votes and log positions but no data. |
+| idle, engaged | The arbitrator is normally idle. If the follower fails, the leader engages it to acknowledge writes instead. |
+| statement ID | Identifies a client's statement, so that a retry is not executed twice. |
+| stale data directory | A directory that was restored from an older copy. It has forgotten votes and writes, so it must be refused. |
+| forced recovery | An operator makes one data host continue alone. |
+| scenario | A simulated cluster and its faults. The *chaos* scenarios choose faults at random. |
+| seed | One reproducible run of a scenario. The fewer seeds a bug needs, the easier it is to find. |
+
+## Checks
+
+The column *found by* names the check that failed and the scenario. For example, "I8 in chaos-members" means that a read missed a write
+in the scenario chaos-members. If no simulator covers the patched code, the column names a Go test and its package.
+
+| check | fails when |
+| --- | --- |
+| I1 | a term has two leaders, or a replica votes twice in it |
+| I2 | replicas apply different entries, or skip one |
+| I3 | a new leader lacks an applied entry |
+| I4 | an acknowledged write is not durable on a majority |
+| I7 | a healthy replica could not win the vote of an idle arbitrator |
+| I8 | a read misses an acknowledged write |
+| I9 | the cluster does not recover within seconds after the faults end |
+| I10 | the arbitrator responds for a replica that is not registered in its data directory |
+| changes | there are too many elections |
+| disk | a crash loses data that the WAL reported as durable |
+| gap | writes pause for too long |
+| promise | a member reports a vote or an entry before syncing it |
+| register | reads are not linearizable |
+| other numbers | that rule of the [quorum protocol](../internals/quorum.md) (I, R) or of [replication between clusters](../internals/pipes.md#invariants) (P) is broken |
+
+## Results
+
+Each description ends with the number of the rule that the bug breaks. The time includes the build.
 
 `
 
