@@ -49,7 +49,7 @@ func (t *Tool) progress(p backup.Part) {
 		return
 	}
 	t.lastProgress = time.Now()
-	text, all := formatCount(p.Rows)+" rows", uint64(0)
+	text, all := formatRows(p.Rows), uint64(0)
 	for _, d := range p.Days {
 		all += d.Rows
 	}
@@ -71,12 +71,22 @@ func (t *Tool) printf(format string, args ...any) {
 
 // partSummary returns a one-line summary of a part.
 func partSummary(p backup.Part) string {
-	return fmt.Sprintf("%s, vgroup %d: %s, %s MB, as of %s", p.Shard.Database, p.Shard.Group,
-		rowsOfTables(p.Rows, p.Tables), formatCount(p.Bytes/1e6), p.Shard.Taken.Local().Format(time.DateTime))
+	return fmt.Sprintf("%s, vgroup %d: %s, %s, as of %s", p.Shard.Database, p.Shard.Group,
+		rowsOfTables(p.Rows, p.Tables), formatSize(p.Bytes), p.Shard.Taken.Local().Format(time.DateTime))
 }
 
 func rowsOfTables(rows, tables uint64) string {
-	return screen.Count(formatCount(rows), "row") + " of " + screen.Count(formatCount(tables), "table")
+	return formatRows(rows) + " of " + screen.Count(formatCount(tables), "table")
+}
+
+func formatRows(n uint64) string { return screen.Count(formatCount(n), "row") }
+
+// formatSize formats a size in MB. Sizes below 1 MB are rounded up to whole kB.
+func formatSize(bytes uint64) string {
+	if bytes < 1e6 {
+		return formatCount((bytes+999)/1000) + " kB"
+	}
+	return formatCount(bytes/1e6) + " MB"
 }
 
 // formatCount formats n with thousands separators: 1,234,567.
@@ -145,5 +155,9 @@ func (t *Tool) Verify(from string) error {
 	if err != nil {
 		return err
 	}
-	return t.report(parts, in.missing, "Everything else can be restored. Take a new backup.")
+	if err := t.report(parts, in.missing, "Everything else can be restored. Take a new backup."); err != nil {
+		return err
+	}
+	t.printf("The backup was verified: no damage was found.")
+	return nil
 }

@@ -59,7 +59,7 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 			if sel.Overwrite {
 				flag = "--overwrite"
 			}
-			err = fmt.Errorf("%w\nThe restore stopped after %s rows, which are kept. Fix the cause, then run it again with %s to restore the remaining rows", err, formatCount(stored), flag)
+			err = fmt.Errorf("%w\nThe restore stopped after %s. The restored data is kept. Fix the cause, then run it again with %s to restore the remaining rows", err, formatRows(stored), flag)
 		}
 		return errors.Join(err, missingErr())
 	}
@@ -68,7 +68,7 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 		t.printf("The count includes rows that already existed; their values were kept.")
 	}
 	if stored < r.rows {
-		t.printf("%s rows are older than KEEP and were skipped: to get them, lengthen it with ALTER DATABASE ... KEEP, and restore again with --merge.", formatCount(r.rows-stored))
+		t.printf("Skipped %s older than KEEP: to get all rows, lengthen it with ALTER DATABASE ... KEEP, and restore again with --merge.", formatRows(r.rows-stored))
 	}
 	return missingErr()
 }

@@ -361,7 +361,7 @@ func (t *Tool) fetch(ctx context.Context, s backup.Shard, existing dayIndex, put
 		}
 	}
 	if d.unchanged > 0 {
-		t.printf("%s (%s rows unchanged)", partSummary(d.group), formatCount(d.unchanged))
+		t.printf("%s (%s unchanged)", partSummary(d.group), formatRows(d.unchanged))
 	} else {
 		t.printf("%s", partSummary(d.group))
 	}

@@ -244,7 +244,7 @@ func (g *groupReader) recordLostDays(days []backup.Day, progress map[backup.Day]
 		totalRows += d.Rows
 	}
 	if len(days) > 0 {
-		g.recordLoss(fmt.Sprintf("lost %s of %s rows of %s", formatCount(lostRows), formatCount(totalRows), dayRange(days, " to ")), cause)
+		g.recordLoss(fmt.Sprintf("lost %s of %s of %s", formatCount(lostRows), formatRows(totalRows), dayRange(days, " to ")), cause)
 	}
 	return len(days) > 0
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
@@ -245,7 +246,7 @@ func progress(flows []flow) (line string, finished bool) {
 	case 0:
 		return "There is no database to replicate yet.", true
 	case done:
-		return fmt.Sprintf("Running: the last resync copied %d rows, and new rows are replicated as they are written.", rows), true
+		return fmt.Sprintf("Running: the last resync copied %s, and new rows are replicated as they are written.", screen.Count(rows, "row")), true
 	}
-	return fmt.Sprintf("Comparing: %d %% of this pass, %d rows copied, %d of %d vgroups done.", percent/streams, rows, done, streams), false
+	return fmt.Sprintf("Comparing: %d %% of this pass, %s copied, %d of %s done.", percent/streams, screen.Count(rows, "row"), done, screen.Count(streams, "vgroup")), false
 }

@@ -16,6 +16,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/tarbitrator/tarbitrator/cli/edit"
+	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -201,14 +202,14 @@ func (s *Shell) run(ctx context.Context, statement string) error {
 		}
 	}
 	if c := rows.Columns(); len(c) == 1 && c[0].Name == "affected_rows" && rows.Next() {
-		fmt.Fprintf(s.out, "Query OK, %s rows affected (%.3f s)\n", client.Text(rows.Row()[0]), time.Since(start).Seconds())
+		fmt.Fprintf(s.out, "Query OK, %s affected (%.3f s)\n", screen.Count(client.Text(rows.Row()[0]), "row"), time.Since(start).Seconds())
 		return rows.Err()
 	}
 	count := Table(s.out, rows)
 	if err := rows.Err(); err != nil {
 		return fmt.Errorf("the result is incomplete: %w", err)
 	}
-	fmt.Fprintf(s.out, "%d rows (%.3f s)\n", count, time.Since(start).Seconds())
+	fmt.Fprintf(s.out, "%s (%.3f s)\n", screen.Count(count, "row"), time.Since(start).Seconds())
 	return nil
 }
 

@@ -58,7 +58,7 @@ func run(ctx context.Context, args []string) int {
 }
 
 func app() *cli.App {
-	cli.VersionFlag = &cli.BoolFlag{Name: "version", Aliases: []string{"V"}, Usage: "print the version"}
+	cli.VersionFlag = &cli.BoolFlag{Name: "version", Aliases: []string{"V"}, Usage: "print the version", DisableDefaultText: true}
 	cli.VersionPrinter = func(c *cli.Context) {
 		fmt.Fprintf(c.App.Writer, "tarbitrator %s %s/%s\n", version.Build(), runtime.GOOS, runtime.GOARCH)
 	}

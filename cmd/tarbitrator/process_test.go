@@ -124,7 +124,7 @@ func TestVoteOutlivesKill(t *testing.T) {
 	if !requestVote(t, p.Peer, 1, 2) {
 		t.Fatal("the first vote of a term was refused")
 	}
-	if code, out := runCommand(t, "status", "-p", port(p)); code != 0 || !strings.Contains(out, "cluster 5: 1 replicas") || !strings.Contains(out, "a:6030") {
+	if code, out := runCommand(t, "status", "-p", port(p)); code != 0 || !strings.Contains(out, "cluster 5: 1 replica,") || !strings.Contains(out, "a:6030") {
 		t.Errorf("status: %d\n%s", code, out)
 	}
 	p.StopWith(syscall.SIGKILL)

@@ -84,7 +84,7 @@ func statusScreen(st arbitrator.Status, now time.Time, paint screen.Paint) strin
 		printCluster(p, c, now)
 	}
 	if more := len(st.Clusters) - maxShownClusters; more > 0 {
-		p.Printf("\nand %d more clusters, see /status\n", more)
+		p.Printf("\nand %s, see /status\n", screen.Count(more, "more cluster"))
 	}
 	printFindings(p, st.Findings())
 	return p.String()
@@ -102,10 +102,10 @@ func printCluster(p *screen.Page, c arbitrator.ClusterStatus, now time.Time) {
 		lastSeen = fmt.Sprintf("last seen %s ago", screen.FormatDuration(now.Sub(*c.LastContact)))
 	}
 	if c.Replicas == 0 {
-		p.Printf("\ncluster %d: moved to another arbitrator (%d retired replicas)\n", c.Cluster, c.Retired)
+		p.Printf("\ncluster %d: moved to another arbitrator (%s)\n", c.Cluster, screen.Count(c.Retired, "retired replica"))
 		return
 	}
-	p.Printf("\ncluster %d: %d replicas, %s", c.Cluster, c.Replicas, lastSeen)
+	p.Printf("\ncluster %d: %s, %s", c.Cluster, screen.Count(c.Replicas, "replica"), lastSeen)
 	rows := [][]string{}
 	for _, h := range c.Hosts {
 		state := "connected"

@@ -92,7 +92,7 @@ func restoreCommand() *cli.Command {
 			&cli.StringFlag{Name: "from", Usage: "restore only rows at or after `TIME`, such as '2026-12-22 08:00:00'; local time unless it has an offset"},
 			&cli.StringFlag{Name: "to", Usage: "restore only rows before `TIME`"},
 			&cli.StringFlag{Name: "as", Usage: "restore the database as `NAME`, with REPLICATE 0 so that no pipe replicates it"},
-			&cli.IntFlag{Name: "replica", Usage: "create databases with `N` replicas instead of their original number"},
+			&cli.IntFlag{Name: "replica", DefaultText: "as in the backup", Usage: "create databases with `N` replicas"},
 			&cli.BoolFlag{Name: "merge", Usage: "add missing data to an existing database; existing values are not changed"},
 			&cli.BoolFlag{Name: "overwrite", Usage: "like --merge, but the values and tags of the backup replace existing ones"},
 		),

@@ -61,8 +61,11 @@ func app() *cli.App {
 		ExitErrHandler: func(*cli.Context, error) {}, // run chooses the exit code
 		OnUsageError:   usage,
 		Action: func(c *cli.Context) error {
-			if c.Args().Present() {
+			if c.Args().Present() && c.Args().First() != "help" {
 				return usage(c, fmt.Errorf("unknown command: %s", c.Args().First()), false)
+			}
+			if topic := c.Args().Get(1); topic != "" {
+				return cli.ShowCommandHelp(c, topic)
 			}
 			return cli.ShowAppHelp(c)
 		},

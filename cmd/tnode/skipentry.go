@@ -24,8 +24,8 @@ func skipEntryCommand() *cli.Command {
 			"The statements in the entry are not executed. The entry is saved to a file.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
-			&cli.Uint64Flag{Name: "vgroup", Usage: "`NUMBER` of the vgroup, as in the alarm"},
-			&cli.Uint64Flag{Name: "entry", Usage: "`INDEX` of the entry, as in the alarm"},
+			&cli.Uint64Flag{Name: "vgroup", DefaultText: "none; required", Usage: "`NUMBER` of the vgroup, as in the alarm"},
+			&cli.Uint64Flag{Name: "entry", DefaultText: "none; required", Usage: "`INDEX` of the entry, as in the alarm"},
 		},
 		Action: withoutArguments(func(c *cli.Context) error {
 			group, index := c.Uint64("vgroup"), id.Index(c.Uint64("entry"))

@@ -26,7 +26,7 @@ import (
 
 // The messages of the audit log. See docs/reference/security.md.
 const (
-	msgChanged    = "changed by a client"
+	msgChanged    = "client change applied"
 	msgRefused    = "permission denied"
 	msgSuppressed = "too many denied requests: further ones of this account are not logged this minute"
 )

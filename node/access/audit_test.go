@@ -44,7 +44,7 @@ func TestAudit(t *testing.T) {
 			err       error
 			want      string // in the line; empty: no line
 		}{
-			{"CREATE USER ann PASS 'a secret'", nil, `msg="changed by a client" user=joe from=10.0.0.7 statement="CREATE USER ann PASS '********'"`},
+			{"CREATE USER ann PASS 'a secret'", nil, `msg="client change applied" user=joe from=10.0.0.7 statement="CREATE USER ann PASS '********'"`},
 			{"DROP DATABASE plant", errDenied, `msg="permission denied" user=joe from=10.0.0.7`},
 			{"DROP DATABASE plant", errDenied, ""},
 			{"DROP DATABASE ship", errDenied, "DROP DATABASE ship"},

@@ -99,7 +99,7 @@ func (h *Host) ensureMember(ctx context.Context) error {
 	}
 	h.readiness.step(Readiness.admitted)
 	h.net.SetIdentity(self.Peer())
-	h.log.Info("member of a cluster", "cluster", self.Cluster, "dnode", self.Dnode, "uuid", self.UUID, "start", h.record.Lineage().Boot)
+	h.log.Info("host starting as cluster member", "cluster", self.Cluster, "dnode", self.Dnode, "uuid", self.UUID, "start", h.record.Lineage().Boot)
 	return nil
 }
 

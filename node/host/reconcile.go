@@ -252,10 +252,10 @@ func (h *Host) form(ctx context.Context, r replica) (ok bool) {
 		return true
 	}
 	if err := h.groups.Form(ctx, r.Group); err != nil {
-		h.log.Error("forming replica failed", "group", r.Group, "err", err)
+		h.log.Error("activating replica failed", "group", r.Group, "err", err)
 		return false
 	}
-	h.log.Info("replica formed", "group", r.Group)
+	h.log.Info("replica activated in Raft group", "group", r.Group)
 	return true
 }
 

@@ -73,7 +73,7 @@ func (pl *planner) planRows(src *source, q *sql.Select) (*rowPlan, error) {
 			return nil, err
 		}
 		if len(p.out) > sql.MaxColumns+catalog.MaxTags { // the most that SELECT * from a super table can yield
-			return nil, &sql.Error{Code: sql.CodeInvalid, Text: fmt.Sprintf("Invalid parameters: more than %d columns in a result", sql.MaxColumns)}
+			return nil, &sql.Error{Code: sql.CodeInvalid, Text: fmt.Sprintf("Invalid parameters: more than %d columns in a result", sql.MaxColumns+catalog.MaxTags)}
 		}
 	}
 	if hasPartitionColumns(q) {

@@ -217,10 +217,12 @@ func TestCommandLine(t *testing.T) {
 		want string
 	}{
 		{"version", []string{"-V"}, 0, "3.3.6.0"},
+		{"help", []string{"help"}, 0, "COMMANDS"},
+		{"help for a command", []string{"help", "restore"}, 0, "--merge"},
 		{"no such command", []string{"begin"}, 2, "unknown command"},
 		{"no such flag", []string{"sql", "--nosuch"}, 2, "nosuch"},
-		{"a statement", []string{"sql", "-h", host, "-P", port, "-s", "show databases; select 1"}, 0, "1 rows"},
-		{"a password file", []string{"sql", "-h", host, "-P", port, "--password-file", password, "-s", "select 1"}, 0, "1 rows"},
+		{"a statement", []string{"sql", "-h", host, "-P", port, "-s", "show databases; select 1"}, 0, "1 row ("},
+		{"a password file", []string{"sql", "-h", host, "-P", port, "--password-file", password, "-s", "select 1"}, 0, "1 row ("},
 		{"a password in the command", []string{"sql", "-p", "taosdata", "-s", "select 1"}, 2, "--password-file"},
 		{"a password attached to its flag", []string{"sql", "-ptaosdata"}, 2, "--password-file"},
 		{"a refused statement", []string{"sql", "-h", host, "-P", port, "-s", "selec"}, 1, "0x2600"},

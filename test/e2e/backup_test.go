@@ -139,7 +139,7 @@ func TestBackupResumes(t *testing.T) {
 	query(t, c, "DROP DATABASE half")
 	query(t, c, "INSERT INTO d.p1 VALUES (1700200000000, 3, 'meanwhile')")
 	want := dumpRows(t, c, "d")
-	if out := mustRunTnode(t, "backup", "-h", h.HTTP, dir); !strings.Contains(out, "(1 rows unchanged") {
+	if out := mustRunTnode(t, "backup", "-h", h.HTTP, dir); !strings.Contains(out, "(1 row unchanged") {
 		t.Errorf("the backup restarted instead of resuming: %s", out)
 	}
 	mustRunTnode(t, "restore", "-h", h.HTTP, "--as", "e", dir)
@@ -162,7 +162,7 @@ func TestBackupOfBothHosts(t *testing.T) {
 	want := dumpRows(t, c, "d")
 	dir := t.TempDir()
 	for i, h := range []*process{a, b} {
-		if out := mustRunTnode(t, "backup", "-h", h.HTTP, "-d", "d", "--keep", "1", dir); strings.Count(out, "rows unchanged") != 4*i {
+		if out := mustRunTnode(t, "backup", "-h", h.HTTP, "-d", "d", "--keep", "1", dir); strings.Count(out, " unchanged)") != 4*i {
 			t.Errorf("backup %d, want %d vgroups from its base: %s", i, 4*i, out)
 		}
 		as := fmt.Sprint("e", i)

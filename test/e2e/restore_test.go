@@ -63,7 +63,7 @@ func TestRestoreTargetsAndReports(t *testing.T) {
 	t.Run("rows older than KEEP", func(t *testing.T) {
 		query(t, c, "CREATE DATABASE brief VGROUPS 1 KEEP 10")
 		out := mustRunTnode(t, restore("-d", "a", "--as", "brief", "--merge")...)
-		if !strings.Contains(out, "Restored: 1 row of 1 table.") || !strings.Contains(out, "2 rows are older than KEEP") {
+		if !strings.Contains(out, "Restored: 1 row of 1 table.") || !strings.Contains(out, "Skipped 2 rows older than KEEP") {
 			t.Errorf("want one of three rows reported as restored: %s", out)
 		}
 	})
@@ -92,8 +92,8 @@ func TestRestorePastDamage(t *testing.T) {
 		lost  string
 		rows  int64
 	}{
-		{func(dir string) { corruptFile(t, dayFile(dir, 1)) }, "1 of 1 rows of 2026-01-01", 2},
-		{func(dir string) { os.Remove(dayFile(dir, 2)) }, "1 of 1 rows of 2026-01-02", 2},
+		{func(dir string) { corruptFile(t, dayFile(dir, 1)) }, "1 of 1 row of 2026-01-01", 2},
+		{func(dir string) { os.Remove(dayFile(dir, 2)) }, "1 of 1 row of 2026-01-02", 2},
 		{func(dir string) { os.Rename(dayFile(dir, 1), dayFile(dir, 2)) }, "belongs to another backup", 1},
 		{func(dir string) { corruptFile(t, filepath.Join(dir, "vgroup-2")) }, "tables without rows", 3},
 		{func(dir string) { corruptFile(t, filepath.Join(dir, "whole")) }, "list of vgroups", 3},

@@ -16,7 +16,7 @@ func TestPipeAndRestoreAreAudited(t *testing.T) {
 	a.replica(t, 0, "start -i p -t "+b.Peer)
 	a.run(t, "DROP TABLE d.m3", "CREATE TABLE d.plain (ts TIMESTAMP, v INT)")
 	tnode(t, 0, "restore -h "+b.HTTP+" --as copy "+backup)
-	by := `msg="changed by a client" user=` + a.show(t, "SHOW PIPES").cell("sink_user") + " from=127.0.0.1 "
+	by := `msg="client change applied" user=` + a.show(t, "SHOW PIPES").cell("sink_user") + " from=127.0.0.1 "
 	for _, line := range []string{
 		by + `statement="pipe: create database`,
 		by + `statement="pipe: define" objects=d.meters`,

@@ -139,11 +139,11 @@ func (app *application) whileOneFails(t *testing.T) {
 	})
 	step(t, "B18 the current database survives failover, also after USE", func(t *testing.T) {
 		listingOf(programs.Query(t, c, "SELECT DATABASE() AS db")).want(t, 1, "db=plant")
-		app.shell(t, 0, "USE plant; "+app.insert(), "1 rows affected")
+		app.shell(t, 0, "USE plant; "+app.insert(), "1 row affected")
 	})
 	step(t, "DROP DATABASE does not fail over to the second cluster", func(t *testing.T) {
 		checkCommand(t, command(t, programs.Path("tnode"), "sql", "-h", a.HTTP, "--reconnect", "reconnectRetryCount=0&slaveClusterHost="+b.HTTP,
-			"-d", "plant", "-s", app.insert()+"; DROP DATABASE plant"), 3, "1 rows affected")
+			"-d", "plant", "-s", app.insert()+"; DROP DATABASE plant"), 3, "1 row affected")
 	})
 	step(t, "C4 the client reads and writes on either cluster, and both have each row once", func(t *testing.T) {
 		a.boot(t)
