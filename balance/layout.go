@@ -22,6 +22,10 @@ type Host struct {
 	Site, Rack string
 	Disk
 	Drained bool // it is about to be switched off
+	// Unlabeled marks a host without a site in a cluster of two sites. Place chooses it last.
+	Unlabeled bool
+	// LeaderRank restricts leader transfers, which stay among hosts of the same rank.
+	LeaderRank int
 }
 
 // Disk is the disk space of a host. The zero value means unknown and is treated as sufficient.

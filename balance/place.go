@@ -57,7 +57,12 @@ func (l *Layout) choose(g *Group, existing []*host, candidates []Candidate) *hos
 		candidates = slices.DeleteFunc(candidates, func(c Candidate) bool { return cost(c.Rank, l.byID[c.ID]) > low+tolerance })
 	}
 	keepCheapest(0, func(rank int, _ *host) float64 { return float64(rank) })
-	keepCheapest(0, func(_ int, h *host) float64 { return float64(h.crowding(existing, nil)) })
+	keepCheapest(0, func(_ int, h *host) float64 {
+		if h.Unlabeled {
+			return math.Inf(1)
+		}
+		return float64(h.crowding(existing, nil))
+	})
 	keepCheapest(0, func(_ int, h *host) float64 {
 		if h.accepts(g) {
 			return 0

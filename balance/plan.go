@@ -176,7 +176,7 @@ func (p *planner) moveLeader(g *group, accept func(moveLoads) bool) bool {
 	}
 	to := g.leader
 	for _, h := range g.hosts {
-		if less(h.leaderLoad, to.leaderLoad) {
+		if h.LeaderRank == to.LeaderRank && less(h.leaderLoad, to.leaderLoad) {
 			to = h
 		}
 	}

@@ -19,6 +19,8 @@ type (
 	Member       = core.Member
 	GroupSpec    = core.GroupSpec
 	Change       = core.Change
+	Placement    = core.Placement
+	PlacedHost   = core.PlacedHost
 	Entry        = core.Entry
 	SnapshotMeta = core.SnapshotMeta
 
@@ -126,6 +128,7 @@ var (
 	ErrStopped     = core.ErrStopped
 	ErrNoGroup     = core.ErrNoGroup
 	ErrBusy        = core.ErrBusy
+	ErrOneCopy     = core.ErrOneCopy
 	ErrDiskFull    = core.ErrDiskFull
 	ErrChanging    = core.ErrChanging
 	ErrRetired     = core.ErrRetired

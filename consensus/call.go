@@ -117,11 +117,26 @@ func (h *Host) Propose(ctx context.Context, g id.Group, data []byte) (any, error
 	case o := <-out:
 		if o.err == nil {
 			h.limiter.observeWrite(time.Since(start))
+			o.err = h.ConfirmCopies(ctx, g)
 		}
 		return o.result, o.err
 	case <-ctx.Done():
 		return nil, ErrUnknownOutcome
 	}
+}
+
+// ConfirmCopies returns nil once the committed entries of g have the copies that its Placement
+// requires. Propose includes this step. Any error wraps ErrUnknownOutcome: the entries are stored,
+// but must not be acknowledged.
+func (h *Host) ConfirmCopies(ctx context.Context, g id.Group) error {
+	if p := h.placement.Load(); p == nil || p.DegradeAfter[g] == 0 {
+		return nil
+	}
+	err := h.request(ctx, g, func(ticket uint64) core.Event { return core.ConfirmCopies{Group: g, Ticket: ticket} })
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
+	}
+	return nil
 }
 
 // Read blocks until a read of the local state is linearizable. It succeeds only on the group's

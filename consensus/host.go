@@ -56,15 +56,16 @@ type Host struct {
 	wal       Log
 	net       Transport
 	log       *slog.Logger
-	start     time.Time       // origin of the machine's clock
-	inbox     inbox           // events for the next step
-	replies   replies         // callers that wait for a response from the machine
-	workers   []*worker       // applyWorkers for the vgroups, then one for the mnode
-	toFetch   chan core.Fetch // from the loop to the fetchers; never closed
-	transfers progressTracker // bytes transferred of each running snapshot
-	limiter   rateLimiter     // rate limit for outgoing snapshots
-	lowOnDisk atomic.Bool     // disk space is low
-	changed   loop.Signal     // notified when a role, a leader or an arbitrator state changes
+	start     time.Time                 // origin of the machine's clock
+	inbox     inbox                     // events for the next step
+	replies   replies                   // callers that wait for a response from the machine
+	workers   []*worker                 // applyWorkers for the vgroups, then one for the mnode
+	toFetch   chan core.Fetch           // from the loop to the fetchers; never closed
+	transfers progressTracker           // bytes transferred of each running snapshot
+	limiter   rateLimiter               // rate limit for outgoing snapshots
+	lowOnDisk atomic.Bool               // disk space is low
+	placement atomic.Pointer[Placement] // nil until Place is called
+	changed   loop.Signal               // notified when a role, a leader or an arbitrator state changes
 
 	shared struct {
 		sync.Mutex
@@ -123,9 +124,15 @@ func (h *Host) DiskTight(keepBytes uint64) {
 	h.inbox.put(core.DiskTight{KeepBytes: keepBytes})
 }
 
-// DataHosts sets the number of data hosts in the cluster. With two, one host leads all groups
-// (R44). It does not block.
-func (h *Host) DataHosts(n int) { h.inbox.put(core.DataHosts{Count: n}) }
+// Place sets the sites and ranks of the data hosts, and the groups that need two copies. It does not
+// block. Calls must not overlap.
+func (h *Host) Place(p Placement) {
+	h.inbox.put(p)
+	h.placement.Store(&p)
+}
+
+// DiskDamaged records whether this host has data that it cannot read. See [core.DiskDamaged].
+func (h *Host) DiskDamaged(damaged bool) { h.inbox.put(core.DiskDamaged{Damaged: damaged}) }
 
 // Receive accepts one frame from a directory that the transport has authenticated. It blocks while
 // too many frames are queued, which applies backpressure to the sender and bounds memory use.
@@ -221,6 +228,8 @@ func (h *Host) step(events []core.Event, after []chan struct{}, ticked bool) {
 			h.replies.accepted(e)
 		case core.Refused:
 			h.replies.refused(e)
+		case core.CopiesConfirmed:
+			h.replies.done(e.Ticket)
 		case core.Enrolled:
 			h.replies.done(e.Ticket)
 		case core.HealthChecked:

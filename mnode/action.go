@@ -184,6 +184,12 @@ func (m *Master) logCommand(c command.Command) {
 		if c.Failure != "" {
 			m.log.Warn("vgroup move canceled", "group", c.Group, "reason", c.Failure)
 		}
+	case command.EndSwitchover:
+		if c.Failure != "" {
+			m.log.Error("switchover rolled back", "reason", c.Failure)
+		} else {
+			m.log.Info("switchover finished")
+		}
 	case command.DropDnode:
 		m.log.Error("dnode removed: offline for longer than offlineThreshold; its replicas will be rebuilt on other hosts", "host", c.Dnode)
 	}

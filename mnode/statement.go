@@ -51,9 +51,18 @@ func (m *Master) Exec(ctx context.Context, request meta.Request, c command.Comma
 				return command.RejectWith(err), nil
 			}
 		}
+	case command.BeginSwitchover:
+		if _, err := m.awaitReports(ctx); err != nil {
+			return meta.Result{}, err
+		}
+		if v := m.mnode.View(); !v.HasResult(request) {
+			if err := plan.CheckSwitchover(x, time.Now(), v, new(m.Facts())); err != nil {
+				return command.RejectWith(err), nil
+			}
+		}
 	case command.SetArbitrator:
 		return m.setArbitrator(ctx, request, x.EndPoint)
-	case command.BootstrapCluster, command.AddMember, command.SetVoters, command.ForgetMember, command.FormGroup, command.PlaceGroup, command.EndDefinition, command.StepSplit, command.RemoveGroup, command.RemoveDnode, command.KeepDnode, command.MarkOffline, command.NoteFailover, command.Recover, command.EndSecret, command.SetLevel, command.EndMove, command.EndRound:
+	case command.BootstrapCluster, command.AddMember, command.SetVoters, command.ForgetMember, command.FormGroup, command.PlaceGroup, command.EndDefinition, command.StepSplit, command.RemoveGroup, command.RemoveDnode, command.KeepDnode, command.MarkOffline, command.NoteFailover, command.Recover, command.EndSecret, command.SetLevel, command.EndMove, command.EndRound, command.EndSwitchover:
 		return command.Reject(meta.CodeParameter, "Invalid parameters: %T is an internal command", c), nil
 	}
 	return m.propose(ctx, request, command.EncryptPipePassword(m.mnode.View().Cluster, c))

@@ -22,6 +22,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/api/rest"
@@ -301,12 +302,16 @@ func (n *Node) buildHost() (err error) {
 	for _, v := range c.Shared() {
 		shared[v.Name] = v.Value
 	}
+	labels, err := meta.ParseLabels(c.Labels)
+	if err != nil {
+		return err
+	}
 	n.host, err = host.New(host.Config{
 		DataDir: c.DataDir, EndPoint: c.EndPoint(), URL: n.url(), FirstEP: c.FirstEp, SecondEP: c.SecondEp, Arbitrator: c.Arbitrator,
 		NumOfMnodes: c.NumOfMnodes, Interval: c.StatusInterval, OfflineThreshold: c.OfflineThreshold, NewCluster: c.NewCluster,
 		JoinKey: n.config.Secrets.Join, EnrolKey: n.config.Secrets.Enrol, Version: version.Build(),
 		Cores: runtime.NumCPU(), Settings: shared, Stale: n.lineages.Stale, Hints: n.gossip, Now: n.guard.Now,
-		FillReport: n.fillReport, Notified: n.notifier.Notified,
+		FillReport: n.fillReport, Notified: n.notifier.Notified, Labels: labels,
 		Balance: plan.BalanceConfig{On: c.Balance, Interval: c.BalanceInterval},
 	}, n.record, n.net, n.groups, n.openShard, n.log)
 	n.net.Handle(callGossip, n.gossip.serveInfo)

@@ -125,6 +125,7 @@ const transferInterval = 5 * time.Second
 func (n *Node) transferDamaged(ctx context.Context) error {
 	for loop.Pause(ctx, transferInterval) == nil {
 		damaged := n.damagedGroups()
+		n.groups.DiskDamaged(len(damaged) > 0)
 		if len(damaged) == 0 {
 			continue
 		}

@@ -51,6 +51,9 @@ type Config struct {
 	// QueueBytes limits the size of the statements that wait to be proposed. Further statements
 	// fail with consensus.ErrBusy. Default 64 MiB.
 	QueueBytes int
+	// ConfirmCopies returns an error unless the applied entries have the copies that the database
+	// requires. Nil means that a commit is always enough.
+	ConfirmCopies func(context.Context) error
 	// CheckSnapshotSpace returns an error if the disk has no space for more of an incoming snapshot. It is
 	// called for every chunk. Nil means no limit.
 	CheckSnapshotSpace func() error

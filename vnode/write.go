@@ -101,7 +101,7 @@ func (v *Vnode) dedupResult(ctx context.Context, stmtID op.StatementID, err erro
 		return apply.Outcome{}, readErr
 	}
 	if first, ok := v.Outcome(stmtID); ok {
-		return apply.Outcome{Result: first}, nil
+		return apply.Outcome{Result: first}, v.ConfirmCopies(ctx)
 	}
 	return apply.Outcome{}, err
 }
@@ -252,6 +252,16 @@ func (v *Vnode) CheckLeader() error { return v.batcher.notLeader() }
 // returns false if the statement is not in the dedup window or was refused.
 func (v *Vnode) Outcome(stmtID op.StatementID) (op.Result, bool) {
 	return v.current.Load().FirstResult(stmtID)
+}
+
+// ConfirmCopies returns nil if the changes applied so far may be acknowledged. Write includes this
+// check. A caller needs it if it answers a retry from Outcome or from the tables, because the first
+// attempt may have been stored with fewer copies than the option DEGRADE requires.
+func (v *Vnode) ConfirmCopies(ctx context.Context) error {
+	if v.cfg.ConfirmCopies == nil {
+		return nil
+	}
+	return v.cfg.ConfirmCopies(ctx)
 }
 
 // arrangeTags validates the tag values of a USING clause and returns them indexed by slot.

@@ -147,6 +147,8 @@ type Status struct {
 	// Unanswered is how long a response from the arbitrator has been overdue. It is zero
 	// unless this host leads. An arbitrator with a hung disk stays connected but does not respond.
 	Unanswered time.Duration `json:",omitzero"`
+	// Blocked is set if this host leads and refuses writes with ErrOneCopy.
+	Blocked bool `json:",omitzero"`
 }
 
 // NotLeaderError reports that this host cannot serve the request as the group's leader. It names
@@ -209,7 +211,8 @@ const (
 	CauseMembers     Cause = 10 // it was being removed from the group (R21)
 	CauseStart       Cause = 11 // the new leader had just started and had seen no leader
 	CauseNoQuorum    Cause = 12 // the same host was re-elected after losing its quorum
-	numCauses              = 13
+	CausePreferred   Cause = 13 // moved to the primary site, or away from a follower
+	numCauses              = 14
 )
 
 // String returns the name that users see.
@@ -219,6 +222,6 @@ func (c Cause) String() string {
 	}
 	return [numCauses]string{
 		"unknown", "silent", "killed", "stopped", "frozen", "cut off", "disk hung", "disk full", "moved back", "requested",
-		"members changed", "start", "no quorum",
+		"members changed", "start", "no quorum", "placement",
 	}[c]
 }

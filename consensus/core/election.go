@@ -26,6 +26,7 @@ import (
 //	its leader's process has exited                      peerExited (R32)
 //	its leader's disk hangs                              handleHung (R43)
 //	two candidates have split the vote                   breakTie (R32)
+//	its turn has come, in a cluster with sites           scheduleCampaign (S4)
 //
 // Invariants: only a formed voter that has not failed campaigns (canLead), and never while it
 // installs a snapshot (route). This file does not influence which candidate may win, so a needless
@@ -37,7 +38,9 @@ type election struct {
 	partOfTick time.Duration  // fraction of a tick not yet passed to the library (tickRaft)
 	tie        tie            // a split vote that this replica will retry early
 	takeover   takeover       // an attempt to replace a leader whose disk hangs
-	lastMove   lastMove       // backoff for moving the group to the mnode's leader
+	lastMove   lastMove       // backoff for moving the group to a better host
+
+	scheduled scheduledCampaign // this replica's turn to campaign
 }
 
 // canLead reports whether this replica may campaign.
@@ -91,9 +94,12 @@ func (m *Machine) peerExited(u id.UUID, cause Cause) {
 			continue
 		}
 		m.guard(g, func() {
-			if g.firstAlive(m) == g.self {
+			switch {
+			case m.sites.several:
+				m.replaceLeader(g)
+			case g.firstAlive(m) == g.self:
 				g.campaign()
-			} else {
+			default:
 				_ = g.node.ForgetLeader()
 			}
 		})

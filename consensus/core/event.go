@@ -134,10 +134,6 @@ type (
 	// replicas and pipes, and nothing for snapshots (R3). A zero KeepBytes ends this state.
 	DiskTight struct{ KeepBytes uint64 }
 
-	// DataHosts reports the number of data hosts in the cluster; the default is two. With more
-	// than two, leadership does not follow the mnode's leader (R44).
-	DataHosts struct{ Count int }
-
 	// RequestSnapshot requests, for directory For, a snapshot of the group that is newer than entry
 	// Above. The ticket gets exactly one Capture or Refused.
 	RequestSnapshot struct {
@@ -207,7 +203,6 @@ func (EnrollWitness) event()   {}
 func (Forget) event()          {}
 func (DiskSpace) event()       {}
 func (DiskTight) event()       {}
-func (DataHosts) event()       {}
 func (RequestSnapshot) event() {}
 func (Release) event()         {}
 func (Opened) event()          {}

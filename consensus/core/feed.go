@@ -254,6 +254,9 @@ func (m *Machine) stepAppResp(g *group, from id.Replica, term id.Term, index id.
 
 // toWitness forwards a message from the Raft library to an arbitrator, or drops it (R6, R9).
 func (m *Machine) toWitness(g *group, to Member, msg *raftpb.Message) {
+	if g.engagement.state != ArbitratorEngaged && m.awaitsMnode(g) {
+		return
+	}
 	switch msg.GetType() {
 	case raftpb.MsgVote, raftpb.MsgPreVote:
 		if u := g.election.previous.leader; !u.IsZero() && m.peer(u).exited && len(msg.GetContext()) == 0 {

@@ -38,6 +38,8 @@ type group struct {
 	inbound    inbound       // the snapshot that it is receiving
 	reads      reads         // reads that wait for confirmation of the leadership
 	writes     writes        // its last WAL write, and updates deferred to the next
+
+	copyWaiters []copyWaiter // writes that wait for a second copy; empty unless it leads
 }
 
 // raftState holds the Raft library's node and a cache of its state, which drain updates.

@@ -35,6 +35,9 @@ type leadership struct {
 	notReady   map[id.Replica]time.Duration    // when each replica last refused a transfer
 	catchingUp map[id.Replica]catchUp          // members that were offered a snapshot
 	failover   *pendingFailover                // the failover that elected this leader, until its first write
+
+	unpreferredAt time.Duration // start of the quiet period of preferLeader
+	twoCopiesAt   time.Duration // when two copies last kept up (copies.go)
 }
 
 // waitingEntry records when the entries up to last became durable on this host.
@@ -70,6 +73,7 @@ func (m *Machine) lead(g *group) {
 		}
 		m.feedWitnesses(g)
 	}
+	m.checkCopies(g)
 	m.endJoint(g)
 }
 
@@ -81,6 +85,7 @@ func (m *Machine) quorumView(g *group, commit id.Index) quorumView {
 	caughtUp := answering && held >= commit
 	return quorumView{
 		now:       m.now,
+		deferred:  m.awaitsMnode(g),
 		answering: answering,
 		stalled:   len(g.waiting) > 0 && m.now-g.waiting[0].since >= m.conf.StallAfter-m.conf.Tick,
 		keepsUp:   caughtUp || answering && held >= g.commitBefore,

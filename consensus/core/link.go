@@ -26,6 +26,8 @@ type link struct {
 	ponged    bool          // it has answered a ping since it was connected
 	rtt       rttSamples    // round-trip time; arbitrators only
 	goodbye   bool          // it sent a goodbye and has not reconnected since
+
+	silentTicks int // ticks since the last arrival; counted only in a cluster with several sites
 }
 
 // peer returns the link to directory u, creating it if needed.

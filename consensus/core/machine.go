@@ -46,7 +46,7 @@ type Machine struct {
 	secondAt     time.Duration // next once-a-second work
 	stopping     bool          // the host is shutting down: it refuses proposals and transfers its groups
 	moves        int           // groups transferred to the mnode's leader in this second (R44)
-	manyHosts    bool          // more than two data hosts, so groups do not follow the mnode's leader
+	sites        sites         // the placement of the data hosts
 	enrolments   []enrolment   // requests that an arbitrator has not answered
 	healthChecks []*pendingCheck
 	attempts     uint64          // number of Fetch effects emitted
@@ -157,8 +157,12 @@ func (m *Machine) handle(e Event) {
 		m.setDiskFull(e.Full)
 	case DiskTight:
 		m.tight = e
-	case DataHosts:
-		m.manyHosts = e.Count > 2
+	case DiskDamaged:
+		m.sites.damaged = e.Damaged
+	case Placement:
+		m.place(e)
+	case ConfirmCopies:
+		m.confirmCopies(e)
 	case RequestSnapshot:
 		m.requestSnapshot(e)
 	case Release:
@@ -220,6 +224,7 @@ func (m *Machine) fail(g *group, err error) {
 // tick advances all groups by one tick. Their messages share one frame per host (R34).
 func (m *Machine) tick() {
 	m.watchDisk()
+	m.tickSites()
 	if m.stopping { // retry: a replica that refused the transfer may be ready now
 		m.transferAll(anyGroup, CauseStopped)
 	}
@@ -233,7 +238,9 @@ func (m *Machine) tick() {
 			m.breakTie(g)
 			m.expireTransfer(g)
 			m.drain(g)
+			m.watchLeader(g)
 			m.lead(g)
+			m.preferLeader(g)
 		})
 	}
 	m.reportHung()

@@ -71,6 +71,9 @@ func (m *Machine) proposeTo(g *group, e Propose) error {
 	if !g.ready() {
 		return g.notLeader()
 	}
+	if m.lacksCopy(g) {
+		return ErrOneCopy
+	}
 	entries := make([]*raftpb.Entry, len(e.Data))
 	var bytes uint64
 	for i, data := range e.Data {
@@ -110,11 +113,15 @@ func proposalError(g *group, err error) error {
 	return ErrBusy
 }
 
-// refuseAll fails every pending read of g with err.
+// refuseAll fails every pending read and ConfirmCopies of g with err.
 func (m *Machine) refuseAll(g *group, err error) {
 	for _, t := range g.reads.take() {
 		m.out.refuse(t, err)
 	}
+	for _, w := range g.copyWaiters {
+		m.out.refuse(w.ticket, err)
+	}
+	g.copyWaiters = nil
 }
 
 // reads holds a leader's pending linearizable reads. One heartbeat round runs at a time and serves

@@ -15,7 +15,7 @@ import (
 // receive handles the messages of one frame.
 func (m *Machine) receive(e Received) {
 	l := m.peer(e.From)
-	l.heard, l.heardAt = true, m.now
+	l.heard, l.heardAt, l.silentTicks = true, m.now, 0
 	for i := range e.Messages {
 		msg := &e.Messages[i]
 		switch msg.Kind {
@@ -25,6 +25,8 @@ func (m *Machine) receive(e Received) {
 			} else {
 				m.recordPong(e.From, msg)
 			}
+		case peer.KindBeacon:
+			m.heardBeacon()
 		case peer.KindGoodbye:
 			m.peerExited(e.From, CauseStopped)
 		case peer.KindEnrolled, peer.KindRetired:
@@ -136,7 +138,7 @@ func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 		m.noteSplitVote(g, r)
 	case raftpb.MsgPreVote, raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
 	case raftpb.MsgTimeoutNow:
-		if !g.servesSoon() {
+		if !g.servesSoon() || m.declinesPreference(r.GetContext()) {
 			m.out.send(from, peer.Beats, peer.Message{
 				Kind: peer.KindUnready, Group: g.id, From: g.self, To: msg.From, Term: id.Term(r.GetTerm()),
 			})

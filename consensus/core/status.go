@@ -73,7 +73,7 @@ func (m *Machine) status(g *group) Status {
 	s.Commit = g.commit()
 	s.Role = g.roleOf(m, g.self)
 	if g.leading() {
-		s.Mode = m.mode(g)
+		s.Mode, s.Blocked = m.mode(g), g.ready() && m.lacksCopy(g)
 		for _, f := range g.feeders { // two while one replaces another
 			s.Refusal = max(s.Refusal, f.refusal)
 			s.Unanswered = max(s.Unanswered, f.unanswered(m.now)-m.peer(f.to.UUID).rtt.min())

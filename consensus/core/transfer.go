@@ -16,11 +16,22 @@ import (
 // (endJoint), and to follow the mnode's leader (collocate, R44). The target refuses if it could not
 // serve at once (servesSoon). The rules are in docs/internals/quorum.md.
 
-// lastMove records when collocate last moved a group, and how long leadership must be stable before
-// the next move (R44).
+// lastMove records when collocate or preferLeader last moved a group, and how long leadership must
+// be stable before the next move (R44).
 type lastMove struct {
-	at        time.Duration
-	stableFor time.Duration
+	at          time.Duration
+	stableFor   time.Duration
+	promptUntil time.Duration // until then, preferLeader may make one move without waiting
+}
+
+// record notes a move. The stable time doubles if the previous move was recent, and otherwise
+// returns to initial.
+func (l *lastMove) record(now, initial time.Duration) {
+	stableFor := initial
+	if l.at > 0 && now-l.at < flapWindow {
+		stableFor = min(2*max(l.stableFor, initial), maxStableFor)
+	}
+	*l = lastMove{at: now, stableFor: stableFor}
 }
 
 const (
@@ -43,7 +54,7 @@ func (m *Machine) collocate(g *group) {
 	host := mn.conf.members[mn.leader].UUID
 	voters := g.conf.dataVoters()
 	at := slices.IndexFunc(voters, func(r id.Replica) bool { return g.conf.members[r].UUID == host })
-	if m.manyHosts || len(voters) != 2 || at < 0 || m.moves >= movesPerSecond {
+	if len(m.sites.Hosts) > 2 || m.sites.ranked || len(voters) != 2 || at < 0 || m.moves >= movesPerSecond {
 		return
 	}
 	to, stableFor := voters[at], max(g.election.lastMove.stableFor, m.conf.StableFor)
@@ -51,12 +62,7 @@ func (m *Machine) collocate(g *group) {
 	if !safe || m.now-max(g.leaderSince, mn.leaderSince) < stableFor {
 		return
 	}
-	if g.election.lastMove.at > 0 && m.now-g.election.lastMove.at < flapWindow {
-		g.election.lastMove.stableFor = min(2*stableFor, maxStableFor)
-	} else {
-		g.election.lastMove.stableFor = m.conf.StableFor
-	}
-	g.election.lastMove.at = m.now
+	g.election.lastMove.record(m.now, m.conf.StableFor)
 	m.moves++
 	m.out.report(g.id, false, "transferring leadership to the mnode master", "to", host.Short())
 	m.transfer(g, to, CauseMoved)
@@ -70,11 +76,20 @@ func (m *Machine) transferTarget(g *group) id.Replica {
 		if r == g.self || g.conf.members[r].Witness || !m.responsive(g, r) || g.progress[r].State == tracker.StateSnapshot || m.refusedRecently(g, r) {
 			continue
 		}
-		if best == 0 || g.match(r) > g.match(best) {
+		if best == 0 || m.betterTarget(g, r, best) {
 			best = r
 		}
 	}
 	return best
+}
+
+// betterTarget reports whether r should take over rather than other. The rank decides between
+// replicas that both keep up, and otherwise the longer log.
+func (m *Machine) betterTarget(g *group, r, other id.Replica) bool {
+	if a, b := m.hostOf(g, r).Rank, m.hostOf(g, other).Rank; a != b && m.keepsUp(g, r) && m.keepsUp(g, other) {
+		return a < b
+	}
+	return g.match(r) > g.match(other)
 }
 
 // setDiskFull records whether the disk is full. A leader with a full disk refuses every write, so it

@@ -99,7 +99,7 @@ func appendMessage(dst []byte, m *Message) []byte {
 		return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(a.Dnode)), a.At)
 	case KindPing, KindPong:
 		return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(m.Ping.At)), uint64(m.Ping.Election))
-	case KindGoodbye:
+	case KindGoodbye, KindBeacon:
 		return dst
 	}
 	panic(fmt.Sprintf("message of kind %d has no wire encoding", m.Kind))
@@ -175,7 +175,7 @@ func (d *decoder) message(m *Message) {
 		m.RecoveryResponse = &RecoveryResponse{Permission: Permission(d.Byte()), Directory: d.uuid(), Dnode: d.host(), At: d.Uvarint()}
 	case KindPing, KindPong:
 		m.Ping = Ping{At: d.duration(), Election: d.duration()}
-	case KindGoodbye:
+	case KindGoodbye, KindBeacon:
 	default:
 		d.Fail(fmt.Errorf("unknown kind %d", m.Kind))
 	}

@@ -50,6 +50,7 @@ const (
 	KindUnready          Kind = 15 // Term: the target of a leader transfer cannot serve yet; the leader stays (R33)
 	KindRecoveryRequest  Kind = 16 // RecoveryRequest: a stopped host asks the arbitrator for permission to run alone (R35)
 	KindRecoveryResponse Kind = 17 // RecoveryResponse: response to KindRecoveryRequest
+	KindBeacon           Kind = 18 // the sender leads the mnode; sent only in a cluster with several sites (S7)
 )
 
 // A Message is sent from one member of a group to another. From and To are replica IDs in that

@@ -75,6 +75,8 @@ func keysOf(c *Config) []key {
 			doc: "maximum number of metadata replicas; limited by the number of hosts"},
 		{name: "offlineThreshold", field: &c.OfflineThreshold, defaultValue: "864000", unit: time.Second, min: 5, max: maxOffline, shared: true,
 			doc: "a host that is offline for longer is dropped and its replicas are rebuilt on other hosts"},
+		{name: "labels", field: &c.Labels, kind: kindLabels,
+			doc: "site (dc) and rack of this host; adopted when the host joins and whenever the value changes; ALTER DNODE LABELS overrides it until then"},
 		{name: "balance", field: &c.Balance, defaultValue: "1", max: 1,
 			doc: "1: with three or more data hosts, replicas and masters are balanced automatically; 0 on any host disables this; ALTER CLUSTER BALANCE overrides both"},
 		{name: "balanceInterval", field: &c.BalanceInterval, defaultValue: "300", unit: time.Second, min: 1, max: 30_000,
@@ -213,6 +215,8 @@ func (k *key) limits() string {
 		return "name or address"
 	case kindZone:
 		return "IANA name, or an offset with the POSIX sign: UTC-8 is 8 hours east of Greenwich"
+	case kindLabels:
+		return "dc=name,rack=name"
 	case kindKey:
 		return "32 bytes in base64 or hexadecimal"
 	}

@@ -8,6 +8,7 @@ import (
 	"math"
 	"net"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -25,6 +26,7 @@ const (
 	kindPath
 	kindZone
 	kindKey
+	kindLabels
 )
 
 // keyBytes is the length of a secret key after decoding.
@@ -127,6 +129,9 @@ func (k *key) text(value string) (string, error) {
 			return "", fmt.Errorf("%q is not an absolute path", value)
 		}
 		return filepath.Clean(value), nil
+	case kindLabels:
+		_, _, err := ParseLabels(value)
+		return value, err
 	case kindKey:
 		_, err := ParseKey(value)
 		return value, err
@@ -253,4 +258,20 @@ func formatBytes(n uint64) string {
 		}
 	}
 	return "0MiB"
+}
+
+var labelPattern = regexp.MustCompile(`^\s*(dc|rack)\s*=\s*([a-z0-9._-]{1,32})\s*$`)
+
+// ParseLabels parses a case-insensitive list such as "rack=7,dc=b". Both keys are optional. Any
+// other key is an error, because a mistyped label would give no protection.
+func ParseLabels(text string) (site, rack string, err error) {
+	values := map[string]string{}
+	for part := range strings.FieldsFuncSeq(strings.ToLower(text), func(r rune) bool { return r == ',' }) {
+		m := labelPattern.FindStringSubmatch(part)
+		if m == nil || values[m[1]] != "" {
+			return "", "", fmt.Errorf("label %.40q: want 'rack=7,dc=b', each key once, with up to 32 letters, digits, dots and dashes", part)
+		}
+		values[m[1]] = m[2]
+	}
+	return values["dc"], values["rack"], nil
 }

@@ -92,6 +92,9 @@ func (p *parser) alterDnode() Statement {
 	if p.accept("labels") {
 		return &AlterLabels{Dnode: n, Labels: p.utf8Lit()}
 	}
+	if p.accept("role") {
+		return p.alterRole(n)
+	}
 	if p.is("drain") || p.is("undrain") {
 		if n == 0 {
 			p.fail(errorf(CodeOutOfRange, "Value out of range: dnodes are numbered from 1; for the arbitrator, run ALTER ARBITRATOR"))
@@ -99,7 +102,7 @@ func (p *parser) alterDnode() Statement {
 		return p.drain(n)
 	}
 	if p.err == nil {
-		p.fail(errorf(CodeNotSupported, "ALTER DNODE of anything but LABELS, DRAIN and UNDRAIN is not supported in this version"))
+		p.fail(errorf(CodeNotSupported, "ALTER DNODE of anything but LABELS, ROLE, DRAIN and UNDRAIN is not supported in this version"))
 	}
 	return nil
 }

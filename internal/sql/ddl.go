@@ -86,6 +86,9 @@ func (p *parser) alter() Statement {
 		if p.accept("replicate") {
 			return &Replicate{Database: s.Name, On: p.uint(1) == 1}
 		}
+		if p.accept("degrade") {
+			return p.degrade(s.Name)
+		}
 		if p.accept("readonly") {
 			return &ReadOnly{Database: s.Name, On: p.uint(1) == 1}
 		}
@@ -115,6 +118,14 @@ func (p *parser) alter() Statement {
 		return p.alterArbitrator()
 	case p.accept("cluster", "balance"):
 		return p.alterBalance()
+	case p.accept("cluster", "primary", "site"):
+		return &AlterPrimarySite{Site: fold(p.utf8Lit())}
+	case p.accept("cluster", "switchover", "to"):
+		return &Switchover{To: fold(p.utf8Lit())}
+	case p.accept("cluster", "placement"):
+		return &AlterPlacement{JSON: p.utf8Lit()}
+	case p.accept("site"):
+		return p.alterSite()
 	case p.accept("all", "dnodes"):
 		return p.alterAllDnodes()
 	case p.accept("dnode"):

@@ -238,6 +238,12 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 		"Pipes still write into it, and queries, backups, ALTER DATABASE and DROP DATABASE still work. The setting is not replicated.",
 	Examples: []string{"ALTER DATABASE plant READONLY 0"},
 }, {
+	Name:   "DEGRADE",
+	Syntax: "ALTER DATABASE db DEGRADE {NEVER | DEFAULT | duration}",
+	Text: "Sets how long writes wait for a second copy before they are acknowledged without it. The second copy must be in another site, or on another host if there are no sites. " +
+		"With DEFAULT they wait for waitReplicaTimeout only. Queries never wait. Pipes and backups do not copy the setting.",
+	Examples: []string{"ALTER DATABASE plant DEGRADE DEFAULT"},
+}, {
 	Name:   "SCHEMA OWNER",
 	Syntax: "ALTER DATABASE db SCHEMA OWNER LOCAL",
 	Text: "Among clusters that replicate a database to each other, only the schema owner accepts DROP and RENAME of columns and tags. " +
@@ -275,6 +281,31 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Syntax:   "ALTER DNODE id LABELS 'rack=name,dc=name'",
 	Text:     "Sets the location of a host. The replicas of a vgroup are kept in different sites (dc) and racks where that is possible. '' removes the labels.",
 	Examples: []string{"ALTER DNODE 1 LABELS 'rack=7,dc=b'"},
+}, {
+	Name:     "ALTER CLUSTER PRIMARY SITE",
+	Syntax:   "ALTER CLUSTER PRIMARY SITE 'site'",
+	Text:     "Names the site (the label dc) in which the masters belong. They move there as soon as its replicas are in sync. '' means no site.",
+	Examples: []string{"ALTER CLUSTER PRIMARY SITE ''"},
+}, {
+	Name:     "ALTER CLUSTER SWITCHOVER",
+	Syntax:   "ALTER CLUSTER SWITCHOVER TO 'site'",
+	Text:     "Starts a change of the primary site, if every group can move now. It is rolled back if a host fails, after 30 seconds, or by KILL TRANSACTION. tnode switchover runs it and shows its progress.",
+	Examples: []string{"ALTER CLUSTER SWITCHOVER TO 'b'"},
+}, {
+	Name:     "ALTER DNODE ROLE",
+	Syntax:   "ALTER DNODE id ROLE {VOTER | FOLLOWER | LEARNER | DEFAULT}",
+	Text:     "A follower votes, but is master only while no voter can be. A learner holds an additional copy of all data, and never votes. By default, hosts outside the primary site are followers, and all others are voters.",
+	Examples: []string{"ALTER DNODE 1 ROLE DEFAULT"},
+}, {
+	Name:     "ALTER CLUSTER PLACEMENT",
+	Syntax:   "ALTER CLUSTER PLACEMENT 'json'",
+	Text:     "Replaces the primary site and all roles at once. tnode placement apply runs it with the contents of a file.",
+	Examples: []string{"ALTER CLUSTER PLACEMENT '{}'"},
+}, {
+	Name:     "ALTER SITE",
+	Syntax:   "ALTER SITE 'site' {DRAIN | UNDRAIN}",
+	Text:     "Takes all hosts of a site out of service for maintenance, or returns them. Prefer tnode drain --site, which first checks that this is safe.",
+	Examples: []string{"ALTER SITE 'b' UNDRAIN"},
 }, {
 	Name:     "BALANCE VGROUP",
 	Syntax:   "BALANCE VGROUP [LEADER [ON vgroup | DATABASE db]]",

@@ -111,7 +111,7 @@ func (c MoveGroup) Check(v *meta.View) error {
 		case !ok || d.Dropped:
 			return meta.Errorf(meta.CodeNoDnode, "Dnode does not exist: %d", n)
 		case !d.CanHoldReplicas():
-			return meta.Errorf(meta.CodeConflict, "dnode %d is being dropped or has never joined: choose another dnode", n)
+			return meta.Errorf(meta.CodeConflict, "dnode %d is a learner, is being dropped or has never joined: choose another dnode", n)
 		case slices.Contains(c.Hosts[:i], n):
 			return meta.Errorf(meta.CodeParameter, "Invalid parameters: dnode %d is listed twice, but can hold only one replica of a vgroup", n)
 		}
@@ -148,13 +148,13 @@ func (c EndMove) apply(v *meta.View, now time.Time) meta.Result {
 	return meta.Result{}
 }
 
-// Kill implements KILL TRANSACTION. It cancels the move, round or split with this number. A round and
-// its move are cancelled together.
+// Kill implements KILL TRANSACTION. It cancels the move, round, split or switchover with this number.
+// A round and its move are cancelled together.
 type Kill struct{ Number uint64 }
 
 func (c Kill) apply(v *meta.View, now time.Time) meta.Result {
 	const why = "KILL TRANSACTION was typed"
-	killed := stopRound(&v.Balance, c.Number, now, why) || killSplit(v, c.Number)
+	killed := stopRound(&v.Balance, c.Number, now, why) || killSplit(v, c.Number) || endSwitchover(v, c.Number, why)
 	for i := range v.Groups {
 		if m := &v.Groups[i].Move; c.Number != 0 && (m.Number == c.Number || m.Round == c.Number) {
 			stopRound(&v.Balance, m.Round, now, why)

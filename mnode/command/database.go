@@ -113,6 +113,9 @@ func (c AlterReplica) apply(v *meta.View, _ time.Time) meta.Result {
 	if err := checkHostCount(v, c.Replica); err != nil {
 		return RejectWith(err)
 	}
+	if c.Replica < 2 && db.DegradeAfter != 0 {
+		return Reject(meta.CodeReplica, "Invalid replica: %s requires two copies of each write: run ALTER DATABASE %[1]s DEGRADE DEFAULT first", c.Name)
+	}
 	db.Options = options
 	return meta.Result{}
 }

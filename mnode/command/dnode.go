@@ -290,15 +290,29 @@ func acknowledgeRemovalAt(v *meta.View, endPoint string) {
 
 // SetLabels replaces the labels of a dnode.
 type SetLabels struct {
-	Dnode  id.Host
-	Labels meta.Labels
+	Dnode      id.Host
+	Labels     meta.Labels
+	Configured bool `json:",omitzero"` // the labels come from the host's configuration file
 }
+
+// Check returns the error with which v would reject c, or nil. It does not modify v.
+func (c SetLabels) Check(v *meta.View) error { return c.apply(v.Clone(), time.Time{}).Error() }
 
 func (c SetLabels) apply(v *meta.View, _ time.Time) meta.Result {
 	if d, ok := v.Dnode(c.Dnode); !ok || d.Dropped {
 		return Reject(meta.CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
 	}
-	mutableDnode(v, c.Dnode).Labels = c.Labels
+	after := v.Clone()
+	d := mutableDnode(after, c.Dnode)
+	d.Labels = c.Labels
+	if c.Configured {
+		d.Configured = c.Labels
+	}
+	markLearners(after)
+	if err := checkVoterHosts(v, after); err != nil {
+		return RejectWith(err)
+	}
+	*v = *after
 	return meta.Result{}
 }
 
@@ -325,13 +339,16 @@ func (c UndrainMachine) apply(v *meta.View, _ time.Time) meta.Result {
 	if err := checkMachine(v, c.Dnode); err != nil {
 		return RejectWith(err)
 	}
+	if site := v.Drain.Site; site != "" && v.Drained(c.Dnode) {
+		return Reject(meta.CodeConflict, "dnode %d is drained with its whole site: run tnode undrain --site %s", c.Dnode, site)
+	}
 	undrain(v, c.Dnode)
 	return meta.Result{Number: uint64(c.Dnode)}
 }
 
 // undrain ends the drain of dnode n, or of the arbitrator if n is zero, if it is drained.
 func undrain(v *meta.View, n id.Host) {
-	if v.Drained(n) {
+	if v.Drained(n) && v.Drain.Site == "" {
 		v.Drain = meta.Drain{}
 	}
 }

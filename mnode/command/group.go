@@ -160,7 +160,7 @@ func (c AddMember) apply(v *meta.View, now time.Time) meta.Result {
 	case !witness && slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Dnode == c.Dnode && !v.DirectoryLost(m) }):
 		return Reject(meta.CodeConflict, "dnode %d has a replica of group %d", c.Dnode, c.Group)
 	}
-	m := meta.Member{Replica: g.NextReplica, Dnode: c.Dnode, UUID: c.UUID, Witness: witness, Joining: true, Created: now}
+	m := meta.Member{Replica: g.NextReplica, Dnode: c.Dnode, UUID: c.UUID, Witness: witness, Joining: true, Learner: d.Learner, Created: now}
 	g.NextReplica++
 	g.Members = append(g.Members, m)
 	return meta.Result{Number: uint64(m.Replica)}
@@ -190,7 +190,7 @@ func (c SetVoters) apply(v *meta.View, _ time.Time) meta.Result {
 		m := &g.Members[i]
 		switch votes := slices.Contains(c.Voters, m.Replica); {
 		case votes:
-			m.Joining = false
+			m.Joining, m.Learner = false, false
 		case !m.Joining:
 			m.Leaving = true
 		}

@@ -26,6 +26,10 @@ type Database struct {
 	ReadOnly    bool        `json:",omitzero"` // READONLY 1: only pipes write into it
 	SchemaOwner SchemaOwner `json:",omitzero"` // zero: this cluster; see View.SchemaOwner
 
+	// DegradeAfter is how long writes are refused before they are acknowledged with one copy.
+	// Zero is the default, which never refuses them.
+	DegradeAfter time.Duration `json:",omitzero"`
+
 	BackedUp time.Time `json:",omitzero"` // when its last complete backup finished
 	RestoreMark
 }

@@ -2,10 +2,10 @@ package meta
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
@@ -33,14 +33,21 @@ type Dnode struct {
 	// dnode is online or only briefly silent.
 	OfflineSince time.Time `json:",omitzero"`
 	Labels       Labels    `json:",omitzero"`
+	// Configured is the configuration key labels at the time the cluster last adopted it. It
+	// differs from Labels after ALTER DNODE.
+	Configured Labels `json:",omitzero"`
+	// Learner is set if View.Placement gives the dnode that role.
+	Learner bool `json:",omitzero"`
 }
 
 // MaxEndPoint is the maximum length of an end point in bytes: a DNS name, a colon and a port.
 const MaxEndPoint = 255 + 6
 
-// CanHoldReplicas reports whether a dnode may hold replicas: it has joined and is neither dropped nor being
-// dropped.
-func (d Dnode) CanHoldReplicas() bool { return !d.Dropped && !d.Dropping && !d.UUID.IsZero() }
+// CanHoldReplicas reports whether a dnode may hold voting replicas: it has joined, and is not
+// dropped, being dropped or a learner.
+func (d Dnode) CanHoldReplicas() bool {
+	return !d.Dropped && !d.Dropping && !d.Learner && !d.UUID.IsZero()
+}
 
 // Removal records whether a dnode was dropped automatically after offlineThreshold, and
 // whether an operator has acknowledged that. It is stored in the tombstone, so every host raises
@@ -81,20 +88,13 @@ type Labels struct {
 	Rack string `json:",omitempty"`
 }
 
-var labelPattern = regexp.MustCompile(`^\s*(dc|rack)\s*=\s*([a-z0-9._-]{1,32})\s*$`)
-
-// ParseLabels parses a case-insensitive list such as "rack=7,dc=b". Both keys are optional. Any
-// other key yields an *Error, because a mistyped label would give no protection.
+// ParseLabels is like [conf.ParseLabels], but its error is an *Error.
 func ParseLabels(text string) (Labels, error) {
-	values := map[string]string{}
-	for part := range strings.FieldsFuncSeq(strings.ToLower(text), func(r rune) bool { return r == ',' }) {
-		m := labelPattern.FindStringSubmatch(part)
-		if m == nil || values[m[1]] != "" {
-			return Labels{}, Errorf(CodeParameter, "Invalid parameters: label %.40q: want 'rack=7,dc=b', each key once, with up to 32 letters, digits, dots and dashes", part)
-		}
-		values[m[1]] = m[2]
+	site, rack, err := conf.ParseLabels(text)
+	if err != nil {
+		return Labels{}, Errorf(CodeParameter, "Invalid parameters: %v", err)
 	}
-	return Labels{Site: values["dc"], Rack: values["rack"]}, nil
+	return Labels{Site: site, Rack: rack}, nil
 }
 
 // String returns l in the format that ParseLabels accepts.
@@ -109,9 +109,10 @@ func (l Labels) String() string {
 	return strings.Join(parts, ",")
 }
 
-// Drain identifies a machine that is out of service for maintenance. The zero value means none.
+// Drain identifies a machine or site that is out of service for maintenance. The zero value means none.
 type Drain struct {
-	Dnode id.Host `json:",omitzero"` // zero: the arbitrator
+	Dnode id.Host `json:",omitzero"` // zero: the arbitrator, unless Site is set
+	Site  string  `json:",omitempty"`
 	Since time.Time
 }
 
@@ -125,10 +126,12 @@ func MachineName(n id.Host) string {
 
 // ConflictMessage returns the error message for an attempt to drain a second machine.
 func (d Drain) ConflictMessage() string {
-	argument := "arbitrator"
-	if d.Dnode != 0 {
+	name, argument := MachineName(d.Dnode), "arbitrator"
+	if d.Site != "" {
+		name, argument = "site "+d.Site, "--site "+d.Site
+	} else if d.Dnode != 0 {
 		argument = fmt.Sprint(d.Dnode)
 	}
 	return fmt.Sprintf("%s has been drained since %s UTC, and only one machine can be drained at a time: when its maintenance is done, run tnode undrain %s",
-		MachineName(d.Dnode), d.Since.UTC().Format(time.DateTime), argument)
+		name, d.Since.UTC().Format(time.DateTime), argument)
 }

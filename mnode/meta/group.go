@@ -51,11 +51,16 @@ type Member struct {
 	Joining bool      `json:",omitzero"` // allocated, not yet a voter
 	Leaving bool      `json:",omitzero"` // no longer a voter; awaiting cleanup
 	Created time.Time `json:",omitzero"`
+	// Learner marks the replica of a learner host. It stays Joining, and is never promoted.
+	Learner bool `json:",omitzero"`
 }
 
-// Data returns the members that hold data, without those that are leaving.
+// Changing reports whether m is about to become a voter, or has just ceased to be one.
+func (m Member) Changing() bool { return m.Joining && !m.Learner || m.Leaving }
+
+// Data returns the members that hold data, without learners and those that are leaving.
 func (g Group) Data() []Member {
-	return slices.DeleteFunc(slices.Clone(g.Members), func(m Member) bool { return m.Witness || m.Leaving })
+	return slices.DeleteFunc(slices.Clone(g.Members), func(m Member) bool { return m.Witness || m.Leaving || m.Learner })
 }
 
 // HostsOf returns the dnodes of data members.

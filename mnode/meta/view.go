@@ -48,11 +48,14 @@ type View struct {
 	Trash []Trashed `json:",omitempty"`
 	// SavedGrants are the grants on databases and tables in the trash, oldest first.
 	SavedGrants []SavedGrant `json:",omitempty"`
-	// Drain identifies the one machine that is out of service for maintenance, if any.
+	// Drain identifies the one machine or site that is out of service for maintenance, if any.
 	Drain   Drain   `json:",omitzero"`
 	Balance Balance `json:",omitzero"`
 
 	History History `json:",omitzero"`
+
+	Placement  Placement  `json:",omitzero"`
+	Switchover Switchover `json:",omitzero"`
 
 	Pipes []Pipe `json:",omitempty"` // by Name
 	Skips []Skip `json:",omitempty"` // oldest first

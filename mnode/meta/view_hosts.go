@@ -27,7 +27,12 @@ func (v *View) EligibleHosts() []id.Host {
 }
 
 // Drained reports whether dnode n, or the arbitrator if n is zero, is drained.
-func (v *View) Drained(n id.Host) bool { return v.Drain != Drain{} && v.Drain.Dnode == n }
+func (v *View) Drained(n id.Host) bool {
+	if v.Drain.Site != "" {
+		return v.SiteOf(n) == v.Drain.Site
+	}
+	return v.Drain != Drain{} && v.Drain.Dnode == n
+}
 
 // GroupOn returns a group that has a member on dnode n.
 func (v *View) GroupOn(n id.Host) (id.Group, bool) {
@@ -74,7 +79,7 @@ func (v *View) DirectoryLost(m Member) bool {
 // MustLeave reports whether a data member must leave its group once it has been replaced.
 func (v *View) MustLeave(m Member) bool {
 	d, _ := v.Dnode(m.Dnode)
-	return !m.Witness && (d.Dropping || v.DirectoryLost(m))
+	return !m.Witness && (d.Dropping || d.Learner && !m.Learner || v.DirectoryLost(m))
 }
 
 // DesiredReplicas returns the REPLICA option of the database of g. It returns zero for the mnode
@@ -87,7 +92,7 @@ func (v *View) DesiredReplicas(g Group) int {
 // MembersStable reports whether g has the desired number of replicas and no pending membership changes.
 func (v *View) MembersStable(g Group) bool {
 	return g.State == Formed && (g.ID == id.Mnode || len(g.Data()) == v.DesiredReplicas(g)) &&
-		!slices.ContainsFunc(g.Members, func(m Member) bool { return m.Joining || m.Leaving || v.MustLeave(m) })
+		!slices.ContainsFunc(g.Members, func(m Member) bool { return m.Changing() || v.MustLeave(m) })
 }
 
 // AnyGroupMoving reports whether any group moves.

@@ -110,9 +110,15 @@ func (p *planner) balanceBlocker() string {
 	if slices.ContainsFunc(p.view.Databases, func(d meta.Database) bool { return d.Split.Phase != meta.NoSplit }) {
 		return "a database is being split"
 	}
+	if d, ok := p.view.Unlabeled(); ok {
+		return fmt.Sprintf("dnode %d is in neither site: set its dc with ALTER DNODE %[1]d LABELS", d.ID)
+	}
+	if site := p.view.Drain.Site; site != "" {
+		return "site " + site + " is drained"
+	}
 	for _, d := range p.view.Live() {
 		switch {
-		case d.UUID.IsZero():
+		case d.UUID.IsZero(), d.Learner:
 		case d.Dropping:
 			return fmt.Sprintf("dnode %d is being dropped", d.ID)
 		case !p.facts.usable(p.now, d):
@@ -204,6 +210,8 @@ func (p *planner) moveFailure(g meta.Group) (failure string, lasting bool) {
 		r := p.facts.Hosts[n].Report
 		report, _ := r.Group(g.ID)
 		switch {
+		case d.Learner:
+			return fmt.Sprintf("dnode %d has become a learner", n), false
 		case !d.CanHoldReplicas():
 			return fmt.Sprintf("dnode %d is being dropped", n), false
 		case p.view.Drained(n) && (!there || m.Joining):

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -150,7 +151,7 @@ const (
 // drain transfers leadership away from a drained dnode, regardless of the balance setting. The
 // dnode remains a voter, so it can still take over from a failed host.
 func (p *planner) drain() {
-	if p.view.Drain.Dnode == 0 {
+	if p.view.Drain.Dnode == 0 && p.view.Drain.Site == "" {
 		return
 	}
 	leads := map[id.Host]int{}
@@ -181,7 +182,9 @@ func (p *planner) transferFromDrained(g meta.Group, leads map[id.Host]int) (wait
 	if len(eligible) == 0 || report.Arbitrator > consensus.ArbitratorIdle {
 		return fmt.Sprintf("no other replica is in sync on a healthy host: run tnode safe %d for details", from.ID)
 	}
-	to := slices.MinFunc(eligible, func(a, b meta.Member) int { return leads[a.Dnode] - leads[b.Dnode] })
+	to := slices.MinFunc(eligible, func(a, b meta.Member) int {
+		return cmp.Or(p.leaderRank(a)-p.leaderRank(b), leads[a.Dnode]-leads[b.Dnode])
+	})
 	leads[to.Dnode]++
 	if p.now.Sub(p.facts.Transferred[g.ID]) >= drainRetryInterval {
 		p.addAction(Transfer{Group: g.ID, Leader: from.UUID, To: to.Replica})
@@ -189,11 +192,16 @@ func (p *planner) transferFromDrained(g meta.Group, leads map[id.Host]int) (wait
 	return fmt.Sprintf("waiting for dnode %d to become master", to.Dnode)
 }
 
+func (p *planner) leaderRank(m meta.Member) int {
+	d, _ := p.view.Dnode(m.Dnode)
+	return p.view.LeaderRank(d)
+}
+
 // canTakeOver reports whether m can take over leadership and keep it.
 func (p *planner) canTakeOver(report GroupReport, m meta.Member) bool {
 	d, _ := p.view.Dnode(m.Dnode)
 	badDisk := slices.ContainsFunc(p.facts.Hosts[d.ID].Report.Findings, alarm.Finding.IsDiskFailure)
-	return inSync(report, m) && p.reachable(m) && p.facts.usable(p.now, d) && !badDisk
+	return inSync(report, m) && p.reachable(m) && p.facts.usable(p.now, d) && !badDisk && !p.view.Drained(d.ID)
 }
 
 // A healthy dnode that is being dropped is evacuated at the same throttled rate as balancing. The

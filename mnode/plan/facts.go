@@ -58,11 +58,12 @@ type Facts struct {
 	ArbitratorFull map[Enrollment]bool
 	// Defined holds the completed steps of definitions, with an error if the vgroup rejected
 	// one. A new master repeats them; a vgroup applies each number only once.
-	Defined map[DefinitionStep]*meta.Error
-	Balance BalanceFacts
+	Defined    map[DefinitionStep]*meta.Error
+	Balance    BalanceFacts
+	Switchover SwitchoverFacts
 }
 
-// Prune updates Known, and deletes the facts about groups, dnodes and definitions that
+// Prune updates Known and Switchover, and deletes the facts about groups, dnodes and definitions that
 // no longer exist. It replaces Known, because snapshots of the facts share that map.
 func (f *Facts) Prune(now time.Time, v *meta.View) {
 	removed := func(n id.Group) bool { _, ok := v.Group(n); return !ok }
@@ -83,6 +84,9 @@ func (f *Facts) Prune(now time.Time, v *meta.View) {
 		}
 	}
 	f.Known = known
+	if n := v.Switchover.Number; n != f.Switchover.Number {
+		f.Switchover = SwitchoverFacts{Number: n, Since: now}
+	}
 	unfinished := func(s DefinitionStep) bool { is, _ := v.DefinitionState(s.Number); return is }
 	maps.DeleteFunc(f.Defined, func(s DefinitionStep, _ *meta.Error) bool { return !unfinished(s) })
 }
@@ -122,10 +126,13 @@ func (f *Facts) ConfirmedAt(now time.Time, v *meta.View, endPoint string) (meta.
 	return d, ok && r.UUID == d.UUID && r.EndPoint == endPoint
 }
 
-// usable reports whether d is ready to receive new replicas.
-func (f *Facts) usable(now time.Time, d meta.Dnode) bool {
+// usable reports whether d is ready to receive new voters.
+func (f *Facts) usable(now time.Time, d meta.Dnode) bool { return !d.Learner && f.ready(now, d) }
+
+// ready reports whether d is ready to receive new replicas of any role.
+func (f *Facts) ready(now time.Time, d meta.Dnode) bool {
 	r, ok := f.Fresh(now, d.ID)
-	return ok && !d.Dropped && !d.Dropping && r.UUID == d.UUID && f.Hosts[d.ID].Reason == ""
+	return ok && !d.Dropped && !d.Dropping && r.UUID == d.UUID && f.Hosts[d.ID].Reason == "" && !labelsPending(d, r)
 }
 
 // AvailableHosts returns the hosts that are ready to receive new replicas. known is false while
@@ -135,7 +142,7 @@ func (f *Facts) AvailableHosts(now time.Time, v *meta.View) (hosts []id.Host, kn
 	for _, d := range v.Live() {
 		_, reports := f.Fresh(now, d.ID)
 		switch {
-		case d.Dropping || d.UUID.IsZero():
+		case !d.CanHoldReplicas():
 		case f.usable(now, d):
 			hosts = append(hosts, d.ID)
 		case !reports && f.silenceOf(now, d) <= maxMissedReports*f.Interval:

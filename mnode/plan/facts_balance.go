@@ -104,7 +104,7 @@ func (f *Facts) UpdateBalance(now time.Time, v *meta.View) {
 	if v.AnyGroupMoving() || f.evacuating(now, v) {
 		b.movedAt = now
 	}
-	if hosts, _ := f.AvailableHosts(now, v); len(hosts) < max(v.DataHosts(), balance.MinHosts) || v.Balance.Round.Number != 0 {
+	if hosts, _ := f.AvailableHosts(now, v); len(hosts) < max(len(v.EligibleHosts()), balance.MinHosts) || v.Balance.Round.Number != 0 {
 		b.Since = time.Time{}
 		return
 	}
@@ -124,7 +124,7 @@ func (f *Facts) UpdateBalance(now time.Time, v *meta.View) {
 // evacuating reports whether a replica on a dnode that is being dropped is being replaced.
 func (f *Facts) evacuating(now time.Time, v *meta.View) bool {
 	return slices.ContainsFunc(v.Groups, func(g meta.Group) bool {
-		if !slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Joining && !m.Witness }) || !needsEvacuation(v, g) {
+		if !slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Joining && !m.Witness && !m.Learner }) || !needsEvacuation(v, g) {
 			return false
 		}
 		_, _, led := f.leader(now, v, g)
@@ -180,9 +180,10 @@ func (f *Facts) layout(v *meta.View) *balance.Layout { return balance.NewLayout(
 // balanceCluster converts the remaining dnodes and their groups to the input of package balance. Sizes
 // change slowly, so it uses the last report regardless of its age.
 func (f *Facts) balanceCluster(v *meta.View) (c balance.Cluster) {
+	twoSites := len(v.Sites()) == 2
 	for _, d := range v.Dnodes {
 		if d.CanHoldReplicas() {
-			c.Hosts = append(c.Hosts, balance.Host{ID: d.ID, Site: d.Labels.Site, Rack: d.Labels.Rack, Disk: f.disk(d.ID), Drained: v.Drained(d.ID)})
+			c.Hosts = append(c.Hosts, balance.Host{ID: d.ID, Site: d.Labels.Site, Rack: d.Labels.Rack, Disk: f.disk(d.ID), Drained: v.Drained(d.ID), LeaderRank: v.LeaderRank(d), Unlabeled: twoSites && d.Labels.Site == ""})
 		}
 	}
 	for _, g := range v.Groups {

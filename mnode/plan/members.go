@@ -47,6 +47,9 @@ func (p *planner) reconcileMembers(g meta.Group) {
 		return
 	}
 	change, differs := voterChange(report, want)
+	if !differs {
+		p.maintainLearners(g, report, leader)
+	}
 	switch {
 	case !differs && len(want)%2 == 1:
 		p.removeUnneededWitness(g, report)
@@ -106,7 +109,7 @@ func (p *planner) reportLeaderless(g meta.Group) {
 	switch {
 	case !p.view.InTrash(g.ID) && !slices.ContainsFunc(data, func(m meta.Member) bool { return !m.Joining && !p.view.DirectoryLost(m) }):
 		p.addTask(g, "change members", "every replica of vgroup %d was in an abandoned data directory: keep that directory, it has the only copy of the rows. The other vgroups of %s are still available: copy their rows before you run DROP DATABASE", g.ID, g.Database)
-	case slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Joining || m.Leaving || p.view.MustLeave(m) }):
+	case slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Changing() || p.view.MustLeave(m) }):
 		p.addTask(g, "change members", "%s", noLeaderMessage(p.view, g.ID))
 	}
 }
@@ -147,7 +150,7 @@ func (p *planner) cancelJoin(g meta.Group, report GroupReport, leader meta.Dnode
 	for i := len(g.Members) - 1; i >= 0; i-- { // the newest first
 		m := g.Members[i]
 		switch {
-		case !m.Joining:
+		case !m.Joining, m.Learner && !p.view.MustLeave(m):
 			continue
 		case m.Witness && m.UUID != p.view.Arbitrator.UUID, p.view.MustLeave(m):
 			// Cancel: the arbitrator was replaced, or the dnode is being dropped or has lost its data.

@@ -35,6 +35,7 @@ func Next(now time.Time, v *meta.View, f *Facts) ([]Action, []Task) {
 	p.updateArbitrator()
 	p.moveDnodes()
 	p.restoreDnodes()
+	p.adoptLabels()
 	for _, g := range v.Groups {
 		switch g.State {
 		case meta.Creating:
@@ -53,6 +54,8 @@ func Next(now time.Time, v *meta.View, f *Facts) ([]Action, []Task) {
 	p.planSplits()
 	p.dropDnodes()
 	p.drain()
+	p.spread()
+	p.switchover()
 	p.recordFailovers()
 	p.watchDnodes()
 	p.finishSecretChange()

@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file defines the status report that each host sends to the mnode master. Reports travel as
@@ -27,9 +28,10 @@ type Report struct {
 	Version   string
 	Level     level.Level `json:",omitzero"` // feature level of its binary
 	Cores     int
-	FreeBytes uint64 `json:",omitzero"` // free space on the disk of dataDir; zero if unknown
-	DiskBytes uint64 `json:",omitzero"` // total size of that disk
-	Balance   bool   `json:",omitzero"` // the configuration key balance
+	FreeBytes uint64      `json:",omitzero"` // free space on the disk of dataDir; zero if unknown
+	DiskBytes uint64      `json:",omitzero"` // total size of that disk
+	Balance   bool        `json:",omitzero"` // the configuration key balance
+	Labels    meta.Labels `json:",omitzero"` // the configuration key labels
 	Started   time.Time
 	// Settings are the configuration keys that must be equal on all hosts.
 	Settings map[string]string

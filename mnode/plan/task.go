@@ -51,6 +51,9 @@ func WithRecordedTasks(v *meta.View, now time.Time, reported []Task) []Task {
 			add(splitTask(db, now))
 		}
 	}
+	if v.Switchover.Moving {
+		add(Task{ID: v.Switchover.Number, What: TaskSwitchover, Since: now})
+	}
 	add(Task{ID: v.Balance.Round.Number, What: taskBalance, Since: now})
 	return tasks
 }

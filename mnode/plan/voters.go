@@ -27,13 +27,16 @@ func (p *planner) stayingMembers(g meta.Group) []meta.Member {
 
 // targetReplicas returns the number of data replicas that g should have now. For a vgroup that is its
 // database's REPLICA. The mnode group grows to NumOfMnodes, limited by the available hosts, but does
-// not shrink if NumOfMnodes is lowered.
+// not shrink if NumOfMnodes is lowered. With two sites, mnodesPerSite decides.
 func (p *planner) targetReplicas(g meta.Group) int {
 	if g.ID != id.Mnode {
 		return p.view.DesiredReplicas(g)
 	}
 	if g.IsMoving() {
 		return len(g.Move.Hosts)
+	}
+	if n := p.mnodesPerSite(g); n > 0 {
+		return 2 * n
 	}
 	available := len(p.stayingMembers(g))
 	for _, d := range p.view.Live() {
@@ -54,7 +57,7 @@ func (p *planner) canAddReplica(g meta.Group, d meta.Dnode) bool {
 // eligibleWhenReady reports whether d could take a replica of g if it were ready.
 func (p *planner) eligibleWhenReady(g meta.Group, d meta.Dnode) bool {
 	taken := slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Dnode == d.ID })
-	return !taken && !d.Dropping && !d.Restoring && !d.UUID.IsZero() && !p.facts.usable(p.now, d)
+	return !taken && d.CanHoldReplicas() && !d.Restoring && !p.facts.usable(p.now, d)
 }
 
 // needsRebuild reports whether d has lost its replica of g and has no replacement member yet.
@@ -69,7 +72,7 @@ func (p *planner) needsRebuild(g meta.Group, d meta.Dnode) bool {
 			lost = true
 		}
 	}
-	return lost && !d.Dropping
+	return lost && !d.Dropping && !d.Learner
 }
 
 // addMissingReplica adds one member to a group with fewer than target replicas, and reports whether it did. It

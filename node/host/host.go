@@ -59,6 +59,8 @@ type Config struct {
 	FillReport func(r *plan.Report)
 	// Balance holds this host's load balancing settings.
 	Balance plan.BalanceConfig
+	// Labels is the location of this host according to its configuration.
+	Labels meta.Labels
 	// Notified returns the alarms for which notifications were sent, for the mnode leader's responses
 	// to reports. It may be nil.
 	Notified func() []alarm.Notified
@@ -116,7 +118,7 @@ type Groups interface {
 	Statuses() []consensus.Status
 	Changed() <-chan struct{}
 	History() consensus.History
-	DataHosts(n int)
+	Place(p consensus.Placement)
 }
 
 // A Shard is the state machine of one vgroup replica. *vnode.Vnode implements it.
@@ -283,6 +285,7 @@ func (h *Host) adopt(v *meta.View) {
 	h.viewMu.Lock()
 	newer := v != nil && v.After(h.view.Load())
 	if newer {
+		h.groups.Place(placementOf(v)) // first, so that DEGRADE is in force once v is visible
 		h.view.Store(v)
 	}
 	h.viewMu.Unlock()

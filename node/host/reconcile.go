@@ -33,6 +33,9 @@ const reconcileRetryDelay = time.Second
 // attachStored starts every replica in the Record, without contacting other hosts. A replica that
 // cannot be opened is marked faulty and does not affect the others.
 func (h *Host) attachStored(ctx context.Context) error {
+	h.viewMu.Lock()
+	h.groups.Place(placementOf(h.View())) // the cached View; adopt passes on the later ones
+	h.viewMu.Unlock()
 	stored, err := h.groups.Stored()
 	if err != nil {
 		return fmt.Errorf("start replicas: %w", err)
@@ -136,7 +139,6 @@ func (h *Host) reconcileLoop(ctx context.Context) error {
 				cached = v
 			}
 		}
-		h.groups.DataHosts(v.DataHosts())
 		h.applyPeers(v) // even if v is unchanged: gossip or the arbitrator may know a new address
 		persisted := h.persistSecrets(v) && h.persistLevel(v)
 		activeArbitrator = h.logArbitratorMismatch(v, activeArbitrator)

@@ -78,7 +78,7 @@ func (h *Host) updateReadiness(err error) {
 // groupsChanging reports whether any group in v is being created, dropped or reconfigured.
 func groupsChanging(v *meta.View) bool {
 	return slices.ContainsFunc(v.Groups, func(g meta.Group) bool {
-		return g.State != meta.Formed || slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Joining || m.Leaving })
+		return g.State != meta.Formed || slices.ContainsFunc(g.Members, meta.Member.Changing)
 	})
 }
 
@@ -141,7 +141,7 @@ func (h *Host) Report() plan.Report {
 		Dnode: self.Dnode, UUID: self.UUID, EndPoint: h.cfg.EndPoint, Boot: h.record.Lineage().Boot,
 		Version: h.cfg.Version, Level: level.Newest, Cores: h.cfg.Cores, Settings: h.cfg.Settings, Secret: self.SecretNumber,
 		History: plan.UnrecordedHistory(h.View(), self.Dnode, h.groups.History()), Done: id.Index(h.reconciledIndex.Load()), Seen: h.View().Index, Clock: time.Now(),
-		Balance: h.cfg.Balance.On, URL: h.cfg.URL,
+		Balance: h.cfg.Balance.On, URL: h.cfg.URL, Labels: h.cfg.Labels,
 	}
 	if h.cfg.FillReport != nil {
 		h.cfg.FillReport(&r)

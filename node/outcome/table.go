@@ -48,6 +48,7 @@ const (
 // matching row wins, so an unknown outcome takes precedence over the errors that give its cause.
 var table = []row{
 	{err: consensus.ErrUnknownOutcome, outcome: Unknown, reply: replyUnknown, code: 0x0903, text: "outcome unknown: the statement may or may not have been stored, retry it"},
+	{err: consensus.ErrOneCopy, outcome: Elsewhere, reply: replyOneCopy, code: 0x0020, text: unavailable + consensus.ErrOneCopy.Error()},
 	{as: cutOff, outcome: Elsewhere, reply: replyNotRun, code: 0x000B, text: "Unable to establish connection: %v"},
 	{as: typed[*NoMasterError], outcome: Elsewhere, reply: replyNotRun, code: 0x0020, text: unavailable + "%v"},
 	{as: typed[*sql.Error], text: "%v"}, // this row and the next take the outcome from the error's code

@@ -27,6 +27,7 @@ const (
 	replyCoded     reply = 6 // a code comes before the text
 	replyText      reply = 7 // an error without a code
 	replyFull      reply = 8
+	replyOneCopy   reply = 9
 )
 
 // sentinels maps each reply that carries only a text to the error that Decode wraps.
@@ -36,6 +37,7 @@ var sentinels = map[reply]error{
 	replyBusy:    consensus.ErrBusy,
 	replyNotRun:  ErrNotRun,
 	replyFull:    consensus.ErrDiskFull,
+	replyOneCopy: consensus.ErrOneCopy,
 }
 
 // Encode encodes a handler's result as the response to a call.

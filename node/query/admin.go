@@ -95,6 +95,20 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 		}
 		return e.cluster.Exec(ctx, c)
 
+	// Sites and roles.
+	case *sql.AlterPrimarySite:
+		return e.cluster.Exec(ctx, command.SetPrimarySite(*q))
+	case *sql.Switchover:
+		return e.cluster.Exec(ctx, command.BeginSwitchover(*q))
+	case *sql.AlterPlacement:
+		return e.alterPlacement(ctx, q)
+	case *sql.AlterRole:
+		return e.cluster.Exec(ctx, command.SetRole{Dnode: id.Host(q.Dnode), Role: meta.Role(q.Role)})
+	case *sql.DrainSite:
+		return e.cluster.Exec(ctx, command.DrainSite(*q))
+	case *sql.Degrade:
+		return e.execEverywhere(ctx, command.SetDegrade(*q))
+
 	// Pipes.
 	case *sql.CreatePipe:
 		c, err := pipeChange(q.Source, q.Sink)
@@ -126,6 +140,14 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 		return e.cluster.Exec(ctx, command.SetSchemaOwner{Database: q.Database})
 	}
 	return sql.Unsupported(parsed.String())
+}
+
+func (e *Engine) alterPlacement(ctx context.Context, q *sql.AlterPlacement) error {
+	var c command.SetPlacement
+	if err := meta.DecodeStrict([]byte(q.JSON), &c.Placement); err != nil {
+		return meta.Errorf(meta.CodeParameter, "Invalid parameters: placement: %.200s; tnode placement show prints the expected format", err)
+	}
+	return e.cluster.Exec(ctx, c)
 }
 
 // endPoint formats e as host:port, the form in which hosts record their own endpoints.

@@ -52,7 +52,7 @@ func (e *Engine) runChange(ctx context.Context, s access.Session, table sql.Tabl
 func changePart(ctx context.Context, v *vnode.Vnode, table sql.TableName, r *route.Request) (*route.Part, error) {
 	err := v.Read(ctx)
 	if first, repeated := v.Outcome(r.ID); repeated && (err == nil || route.IsSuperseded(err)) {
-		return &route.Part{Affected: first.Rows}, nil
+		return &route.Part{Affected: first.Rows}, v.ConfirmCopies(ctx)
 	}
 	if err == nil {
 		err = v.ShareRemovals(ctx, r.Piped)

@@ -151,6 +151,9 @@ func (e *Engine) tablesPart(ctx context.Context, v *vnode.Vnode, r *route.Reques
 	if route.IsSuperseded(err) {
 		return e.forwardToSuccessors(ctx, d)
 	}
+	if err == nil { // a retry may have proposed nothing
+		err = v.ConfirmCopies(ctx)
+	}
 	return p, err
 }
 

@@ -175,7 +175,7 @@ func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, r *route.Reque
 	err := v.Read(ctx) // waits until all acknowledged writes are applied
 	// A resent request that was already applied succeeds, even if a split has since replaced v.
 	if _, repeated := v.Outcome(r.ID); repeated && (err == nil || route.IsSuperseded(err)) {
-		return &route.Part{Affected: u.ID}, nil
+		return &route.Part{Affected: u.ID}, v.ConfirmCopies(ctx)
 	}
 	if err != nil {
 		return nil, err

@@ -127,7 +127,7 @@ func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, m
 // changePlanned reports whether the metadata plans a change of g's voters. A health check covers
 // only the current voters, and the change may be proposed just after machine is switched off.
 func changePlanned(v *meta.View, g meta.Group, machine id.UUID) bool {
-	memberJoins := g.IsMoving() || slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Joining })
+	memberJoins := g.IsMoving() || slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Joining && !m.Learner })
 	voters := slices.DeleteFunc(g.Data(), func(m meta.Member) bool { return m.Joining })
 	db, known := v.DatabaseOf(g)
 	otherWillLeave := slices.ContainsFunc(g.Members, func(m meta.Member) bool {

@@ -80,8 +80,8 @@ func spread(cl *cluster) {
 	cl.setUp(2, 3)
 	cl.load.interval = 100 * ms
 	f, g := cl.follower(), cl.groups[1]
-	cl.leader().post(core.DataHosts{Count: 3})
-	f.post(core.DataHosts{Count: 3})
+	cl.leader().post(core.Placement{Hosts: make([]core.PlacedHost, 3)})
+	f.post(core.Placement{Hosts: make([]core.PlacedHost, 3)})
 	cl.run(2 * sec)
 	g.leader().post(core.Transfer{Group: g.id, To: f.replicas[g.id].id})
 	cl.run(20 * sec)

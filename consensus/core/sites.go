@@ -1,0 +1,257 @@
+package core
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// This file decides where the groups of a cluster with several sites are led. Its state belongs to
+// the Machine. It only starts campaigns and transfers, and withholds messages for a limited time,
+// so it cannot affect Raft's safety. The invariants S1 to S7 are in docs/internals/sites.md.
+//
+//	problem                                      solution
+//	a cut link would leave leaders in each site  awaitsMnode (S7)
+//	a site takes several candidates with it      scheduleCampaign (S4)
+//	leaders belong in the primary site           preferLeader (S6)
+
+// Placement is the event that describes the cluster's data hosts. It replaces the previous one, and
+// must not be modified afterwards. The zero value describes a pair without sites.
+type Placement struct {
+	Hosts []PlacedHost
+	// DegradeAfter lists the groups whose writes need two copies, and how long each refuses
+	// writes before it accepts a single copy. See copies.go.
+	DegradeAfter map[id.Group]time.Duration
+}
+
+// PlacedHost is one data host of a Placement.
+type PlacedHost struct {
+	UUID id.UUID
+	Site string // empty unless the cluster has several sites
+	Rank int    // leaders prefer the hosts with the lowest rank
+}
+
+// DiskDamaged is the event that reports whether this host has data that it cannot read. If so, it
+// declines leadership that is offered only because of its rank.
+type DiskDamaged struct{ Damaged bool }
+
+func (Placement) event()   {}
+func (DiskDamaged) event() {}
+
+// sites is the current Placement, and this host's contact with the mnode's leader.
+type sites struct {
+	Placement
+	byUUID  map[id.UUID]PlacedHost
+	several bool // the hosts are in more than one site
+	ranked  bool // the hosts differ in rank
+	damaged bool // the last DiskDamaged
+	// beaconAge is the time since the mnode's leader was last heard. It advances by ticks, so a
+	// pause of this process does not count.
+	beaconAge time.Duration
+	transfers int // transfers that preferLeader has started in this tick
+}
+
+// place adopts p. A change of rank is an operator's decision, so leaders follow it without waiting
+// for a quiet period.
+func (m *Machine) place(p Placement) {
+	s, reranked := &m.sites, false
+	previous := s.byUUID
+	s.Placement, s.byUUID, s.several, s.ranked = p, make(map[id.UUID]PlacedHost, len(p.Hosts)), false, false
+	for _, h := range p.Hosts {
+		s.byUUID[h.UUID] = h
+		s.several = s.several || h.Site != ""
+		s.ranked = s.ranked || h.Rank != p.Hosts[0].Rank
+		if was, known := previous[h.UUID]; known && was.Rank != h.Rank {
+			reranked = true
+		}
+	}
+	if reranked {
+		for _, g := range m.groups {
+			g.election.lastMove = lastMove{promptUntil: m.now + promptWindow}
+		}
+	}
+}
+
+// hostOf returns the site and rank of member r.
+func (m *Machine) hostOf(g *group, r id.Replica) PlacedHost {
+	return m.sites.byUUID[g.conf.members[r].UUID]
+}
+
+// tickSites runs at the start of each tick. The mnode's leader sends a beacon to all data hosts,
+// because those without an mnode replica receive none of its heartbeats.
+func (m *Machine) tickSites() {
+	m.sites.transfers = 0
+	if !m.sites.several {
+		return
+	}
+	m.sites.beaconAge += m.conf.Tick
+	mn := m.groups[id.Mnode]
+	leads := mn != nil && mn.fault == nil && mn.leading()
+	if leads {
+		m.heardBeacon()
+	}
+	for _, h := range m.sites.Hosts {
+		if h.UUID == m.self {
+			continue
+		}
+		m.peer(h.UUID).silentTicks++
+		if leads {
+			m.out.send(h.UUID, peer.Beats, peer.Message{Kind: peer.KindBeacon})
+		}
+	}
+}
+
+// heardBeacon records contact with the mnode's leader, and repeats the campaigns that awaitsMnode
+// may have held up.
+func (m *Machine) heardBeacon() {
+	if m.beaconOverdue() {
+		for _, g := range m.sorted() {
+			if g.leader == 0 && g.canLead() {
+				m.scheduleCampaign(g)
+			}
+		}
+	}
+	m.sites.beaconAge = 0
+}
+
+// beaconOverdue reports whether contact with the mnode's leader is lost. After a cut, this happens
+// before a leader would engage the arbitrator.
+func (m *Machine) beaconOverdue() bool { return m.sites.beaconAge > m.conf.SilentAfter/2 }
+
+// mnodeWaitElections limits awaitsMnode, in election timeouts. It covers an election of the mnode
+// and then one of a vgroup, each of which can take two timeouts.
+const mnodeWaitElections = 4
+
+// awaitsMnode reports whether vgroup g must neither engage the arbitrator nor ask for its vote,
+// because this host has just lost contact with the mnode's leader.
+//
+// A site cannot distinguish a cut link from the loss of the other site, so the mnode's election
+// decides. If the other site is lost, the mnode elects a leader here, which ends the wait. If the
+// link is cut, the mnode keeps its leader, and that site takes over g in the meantime (S7). The
+// wait is limited, so that vgroups still fail over when the mnode cannot.
+func (m *Machine) awaitsMnode(g *group) bool {
+	return m.sites.several && g.id != id.Mnode && m.beaconOverdue() &&
+		m.sites.beaconAge < mnodeWaitElections*(m.conf.election()+m.witnessRTT(g))
+}
+
+// scheduledCampaign is a campaign that is due at a given time, unless the term has changed by then.
+type scheduledCampaign struct {
+	term id.Term // zero: none
+	at   time.Duration
+}
+
+// scheduleCampaign makes the voters of a leaderless group campaign in turn, by rank and then by id.
+// A single candidate is not enough: it may have failed together with the leader, or lack entries.
+// The library's election timer keeps running, so a rank never delays an election (S4).
+func (m *Machine) scheduleCampaign(g *group) {
+	var turn time.Duration
+	for _, r := range g.conf.dataVoters() {
+		u := g.conf.members[r].UUID
+		earlier := cmp.Or(cmp.Compare(m.hostOf(g, r).Rank, m.hostOf(g, g.self).Rank), cmp.Compare(r, g.self)) < 0
+		if earlier && u != g.election.previous.leader && !m.peer(u).exited {
+			turn++
+		}
+	}
+	g.election.scheduled = scheduledCampaign{term: g.term, at: m.now + turn*(m.conf.Tick+m.witnessRTT(g))}
+	m.withGroup(g.id, m.campaignIfDue)
+}
+
+// campaignIfDue starts the scheduled campaign, unless another election has made it unnecessary.
+func (m *Machine) campaignIfDue(g *group) {
+	due := g.election.scheduled
+	if due.term == 0 || m.now < due.at {
+		return
+	}
+	g.election.scheduled = scheduledCampaign{}
+	if s := g.node.BasicStatus(); s.Lead == raft.None && s.RaftState != raft.StateCandidate && id.Term(s.GetTerm()) == due.term {
+		g.campaign()
+	}
+}
+
+// replaceLeader gives up on the leader of g, and schedules a campaign.
+func (m *Machine) replaceLeader(g *group) {
+	_ = g.node.ForgetLeader() // cannot fail; this replica may now vote for another
+	m.drain(g)
+	m.scheduleCampaign(g)
+}
+
+// watchLeader runs on each tick. It replaces a leader whose host has been silent for the election
+// timeout. The library waits up to twice as long, which is too slow for two elections in a row.
+func (m *Machine) watchLeader(g *group) {
+	if !m.sites.several {
+		return
+	}
+	if g.leader != 0 && g.canLead() && m.peer(g.conf.members[g.leader].UUID).silentTicks > m.conf.ElectionTick {
+		m.replaceLeader(g)
+	}
+	m.campaignIfDue(g)
+}
+
+const (
+	// transfersPerTick limits preferLeader to 320 groups per second on each host, at the default tick.
+	transfersPerTick = 16
+	// promptWindow is how long after a change of rank a group may move without a quiet period.
+	promptWindow = 10 * time.Second
+)
+
+// preferLeader runs on each tick, and transfers leadership of g to a host with a lower rank. Such a
+// host must have been in sync for a whole quiet period, so a flapping link does not move leaders
+// back and forth (S6).
+func (m *Machine) preferLeader(g *group) {
+	if !m.sites.ranked || !g.ready() {
+		return
+	}
+	to := m.preferredVoter(g)
+	if to == 0 || m.stopping || g.transferring() {
+		g.unpreferredAt = m.now
+		return
+	}
+	move := &g.election.lastMove
+	quiet := m.now-max(g.unpreferredAt, g.leaderSince) >= max(move.stableFor, m.conf.StableFor)
+	if m.sites.transfers < transfersPerTick && (quiet || m.now < move.promptUntil) {
+		m.sites.transfers++
+		move.record(m.now, m.conf.StableFor)
+		g.unpreferredAt = m.now
+		m.transfer(g, to, CausePreferred)
+	}
+}
+
+// preferredVoter returns a voter that ranks before this leader and could take over now, or zero.
+// Among equals the group's id decides, which spreads the groups over the hosts of a site.
+func (m *Machine) preferredVoter(g *group) id.Replica {
+	if g.conf.joint() || len(g.feeders) > 0 && !m.inSync(g) {
+		return 0
+	}
+	var best []id.Replica
+	bestRank := m.hostOf(g, g.self).Rank - 1
+	for _, r := range g.conf.voters[0] {
+		h, placed := m.sites.byUUID[g.conf.members[r].UUID]
+		if !placed || h.Rank > bestRank || !m.keepsUp(g, r) || m.now-m.peer(h.UUID).hungAt < hungCooldown {
+			continue
+		}
+		if h.Rank < bestRank {
+			best, bestRank = nil, h.Rank
+		}
+		best = append(best, r)
+	}
+	if len(best) == 0 {
+		return 0
+	}
+	return best[int(g.id)%len(best)]
+}
+
+// keepsUp reports whether data replica r responds, has confirmed an entry of this leader, and has
+// the entries that were committed a second ago.
+func (m *Machine) keepsUp(g *group, r id.Replica) bool {
+	return m.responsive(g, r) && g.match(r) >= max(g.commitBefore, g.termStart)
+}
+
+// declinesPreference reports whether to refuse a leader transfer with the given message context.
+func (m *Machine) declinesPreference(context []byte) bool {
+	return (m.full || m.sites.damaged) && slices.Equal(context, []byte{byte(CausePreferred)})
+}

@@ -1,0 +1,151 @@
+package plan
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/balance"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file places replicas according to sites and roles. It adopts the labels that hosts have in
+// their configuration, gives each of two sites half of every group (S1 in docs/internals/sites.md),
+// and maintains the replicas of learner hosts. These steps protect data, so they run even if
+// balancing is off. The planner only reads the View and the Facts.
+
+// labelsPending reports whether the host's configuration has labels that the cluster has not adopted.
+// They are adopted only when they change, so that a restart does not undo an ALTER DNODE.
+func labelsPending(d meta.Dnode, r *Report) bool {
+	return r.Labels != meta.Labels{} && r.Labels != d.Configured
+}
+
+// adoptLabels records configured labels. A host gets no replica until then; see Facts.ready.
+func (p *planner) adoptLabels() {
+	for _, d := range p.view.Live() {
+		r, ok := p.facts.Fresh(p.now, d.ID)
+		if !ok || r.UUID != d.UUID || !labelsPending(d, r) {
+			continue
+		}
+		set := command.SetLabels{Dnode: d.ID, Labels: r.Labels, Configured: true}
+		if err := set.Check(p.view); err != nil {
+			p.tasks = append(p.tasks, Task{Dnode: d.ID, What: "set labels", Waiting: err.Error()})
+			continue
+		}
+		p.addAction(Propose{set})
+	}
+}
+
+// twoSites returns the sites, and whether there are exactly two and every host is in one of them.
+func (p *planner) twoSites() ([]string, bool) {
+	_, unlabeled := p.view.Unlabeled()
+	sites := p.view.Sites()
+	return sites, len(sites) == 2 && !unlabeled
+}
+
+// mnodesPerSite returns how many replicas of the mnode group g each of two sites should hold: half
+// of NumOfMnodes rounded up, as far as both sites have hosts for them. It returns zero if the cluster
+// does not have two sites and an arbitrator.
+func (p *planner) mnodesPerSite(g meta.Group) int {
+	sites := p.view.Sites()
+	_, unlabeled := p.view.Unlabeled()
+	if len(sites) != 2 || p.view.Arbitrator.EndPoint == "" || unlabeled && p.view.Uneven(g) {
+		return 0
+	}
+	available, staying := map[string]int{}, meta.HostsOf(p.stayingMembers(g))
+	for _, d := range p.view.Live() {
+		if slices.Contains(staying, d.ID) || p.canAddReplica(g, d) || p.needsRebuild(g, d) {
+			available[d.Labels.Site]++
+		}
+	}
+	return min((p.facts.NumOfMnodes+1)/2, available[sites[0]], available[sites[1]])
+}
+
+// maxSpreadMoves limits the concurrent moves of spread. Their snapshots share one rate limit.
+const maxSpreadMoves = 4
+
+// spread starts moves for the groups that have at least two more replicas in one site than in the
+// other. Groups that cannot be spread are left to the alarms.
+func (p *planner) spread() {
+	sites, ok := p.twoSites()
+	if !ok {
+		return
+	}
+	moves := 0
+	for _, g := range p.view.Groups {
+		if g.IsMoving() && g.State == meta.Formed {
+			moves++
+		}
+	}
+	for _, g := range p.view.Groups {
+		if !p.view.Uneven(g) || g.IsMoving() || !p.view.MembersStable(g) || len(g.Data()) != p.targetReplicas(g) {
+			continue
+		}
+		hosts := p.spreadHosts(g, sites)
+		if hosts == nil {
+			continue
+		}
+		if moves++; moves > maxSpreadMoves {
+			p.addTask(g, taskMove, "waiting for other vgroups to be spread over the sites")
+			continue
+		}
+		p.addTask(g, taskMove, "")
+		p.addAction(Propose{command.MoveGroup{Group: g.ID, Hosts: hosts, Reason: "each site must hold half of the replicas"}})
+	}
+}
+
+// spreadHosts returns the hosts of g after one replica has moved to the site that has fewer, or nil
+// if that is useless or impossible now.
+func (p *planner) spreadHosts(g meta.Group, sites []string) []id.Host {
+	members := map[string][]meta.Member{}
+	for _, m := range g.Data() {
+		members[p.view.SiteOf(m.Dnode)] = append(members[p.view.SiteOf(m.Dnode)], m)
+	}
+	from, to := sites[0], sites[1]
+	if len(members[from]) < len(members[to]) {
+		from, to = to, from
+	}
+	group := p.facts.balanceGroup(p.view, g)
+	var targets []id.Host
+	for _, d := range p.view.Live() {
+		if d.Labels.Site == to && p.canAddReplica(g, d) && !p.view.Drained(d.ID) && !p.facts.disk(d.ID).Full(group.Bytes) {
+			targets = append(targets, d.ID)
+		}
+	}
+	_, _, led := p.facts.leader(p.now, p.view, g)
+	if !led || len(targets) == 0 || len(members[from]) < len(members[to])+2 {
+		return nil
+	}
+	// The replica that leaves is an unreachable one, or else the one on the busiest host.
+	leaves := slices.MaxFunc(members[from], func(a, b meta.Member) int {
+		return cmp.Or(compareBool(!p.reachable(a), !p.reachable(b)), cmp.Compare(p.layout().Load(a.Dnode), p.layout().Load(b.Dnode)), cmp.Compare(a.Replica, b.Replica))
+	})
+	stay := slices.DeleteFunc(g.Data(), func(m meta.Member) bool { return m.Replica == leaves.Replica })
+	if slices.ContainsFunc(stay, func(m meta.Member) bool { return !p.reachable(m) }) {
+		return nil // the move could not finish (M2)
+	}
+	p.layout().Remove(balance.Group{ID: g.ID, Size: group.Size, Hosts: []id.Host{leaves.Dnode}})
+	group.Hosts = meta.HostsOf(stay)
+	return append(group.Hosts, p.layout().Place(group, 1, candidates(targets))...)
+}
+
+// maintainLearners plans the next step towards a replica of g on every learner host. It waits while
+// the voters change, because a group makes one change at a time. cancelJoin removes learners.
+func (p *planner) maintainLearners(g meta.Group, report GroupReport, leader meta.Dnode) {
+	for _, d := range p.view.Dnodes {
+		if !d.Learner || !p.facts.ready(p.now, d) || !p.view.MembersStable(g) {
+			continue
+		}
+		m, exists := g.On(d.UUID)
+		if !exists {
+			p.addTask(g, "add replica", "")
+			p.addAction(Propose{command.AddMember{Group: g.ID, Dnode: d.ID, UUID: d.UUID, As: g.NextReplica}})
+			return
+		}
+		// Match stays zero until the learner has its first copy. Later lag is not a task.
+		if s, _ := report.member(m.Replica); s.Match == 0 {
+			p.ensureCaughtUp(g, report, leader, m)
+		}
+	}
+}

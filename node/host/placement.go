@@ -1,0 +1,40 @@
+package host
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// placementOf returns the part of the metadata that the Raft groups need: the site and rank of each
+// data host, and the vgroups whose writes need two copies.
+func placementOf(v *meta.View) consensus.Placement {
+	p := consensus.Placement{DegradeAfter: map[id.Group]time.Duration{}}
+	severalSites := len(v.Sites()) > 1
+	for _, d := range v.Live() {
+		if d.UUID.IsZero() {
+			continue
+		}
+		h := consensus.PlacedHost{UUID: d.UUID, Rank: v.LeaderRank(d)}
+		if severalSites {
+			h.Site = d.Labels.Site
+		}
+		p.Hosts = append(p.Hosts, h)
+	}
+	databases := slices.Clone(v.Databases)
+	for _, t := range v.Trash { // another host may learn of an UNDROP first, and forward a write
+		databases = append(databases, t.Database)
+	}
+	for _, db := range databases {
+		if db.DegradeAfter == 0 {
+			continue
+		}
+		for _, g := range slices.Concat(db.Groups, db.Split.Groups) {
+			p.DegradeAfter[g] = db.DegradeAfter
+		}
+	}
+	return p
+}
