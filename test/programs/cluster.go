@@ -1,6 +1,7 @@
 package programs
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -20,6 +21,7 @@ type Cluster struct {
 	Client     *client.Client // connected to all hosts by Start; a test may replace it
 
 	config []string
+	mnodes int // expected replicas of the metadata; zero: according to config
 }
 
 // NewCluster configures a cluster but does not start it. config holds additional configuration
@@ -33,6 +35,28 @@ func NewCluster(t *testing.T, hosts int, config ...string) *Cluster {
 	for range hosts {
 		c.AddHost()
 	}
+	return c
+}
+
+// NewSites is like NewCluster, with one host for each element of sites, which is "a" or "b". It
+// uses the default numOfMnodes, so a cluster of 2 + 2 hosts has four replicas of the metadata.
+func NewSites(t *testing.T, sites []string, config ...string) *Cluster {
+	t.Helper()
+	c := NewCluster(t, len(sites), append([]string{"numOfMnodes 3"}, config...)...)
+	hosts := map[string]int{}
+	for i, site := range sites {
+		c.Hosts[i].Configure("labels dc=" + site)
+		hosts[site]++
+	}
+	c.mnodes = 2 * min(2, hosts["a"], hosts["b"])
+	return c
+}
+
+// StartSites starts the cluster that NewSites configures, and waits until it is healthy.
+func StartSites(t *testing.T, sites ...string) *Cluster {
+	t.Helper()
+	c := NewSites(t, sites).Start()
+	c.AwaitHealthy()
 	return c
 }
 
@@ -100,7 +124,7 @@ func (c *Cluster) Ready() bool {
 		want = 3
 	}
 	mnodes, err := c.Client.Query(context.Background(), "SHOW MNODES")
-	if err != nil || len(mnodes.Data) != min(want, len(c.Hosts)) || !ColumnHasOnly(c.T, c.Client, "SHOW MNODES", "role", "master", "slave") {
+	if err != nil || len(mnodes.Data) != cmp.Or(c.mnodes, min(want, len(c.Hosts))) || !ColumnHasOnly(c.T, c.Client, "SHOW MNODES", "role", "master", "slave") {
 		return false
 	}
 	dnodes, err := c.Client.Query(context.Background(), "SHOW DNODES")
