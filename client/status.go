@@ -27,7 +27,8 @@ type Status struct {
 	// unknown if there is no master. The host tracks it only since its own start.
 	Mode        string     `json:"mode"`
 	ModeSince   time.Time  `json:"mode_since"`
-	Machines    []Machine  `json:"machines"`  // data hosts, then the arbitrator
+	Machines    []Machine  `json:"machines"` // data hosts, then the arbitrator
+	Sites       []Site     `json:"sites,omitempty"`
 	Databases   []Database `json:"databases"` // the metadata first
 	Alarms      []Alarm    `json:"alarms"`    // the most urgent first
 	Tasks       []Task     `json:"tasks"`     // cluster changes in progress
@@ -184,9 +185,10 @@ func (c *Client) Ping(ctx context.Context, host string) error {
 // CodeNoMachine is the error code for a name that matches no machine of the cluster, or several.
 const CodeNoMachine = 0x0118
 
-// Verdict is the result of checking whether a machine can safely be shut down now.
+// Verdict is the result of checking whether a machine or a site can safely be shut down now.
 type Verdict struct {
-	Dnode    uint32   `json:"dnode"` // zero for the arbitrator
+	Site     string   `json:"site,omitempty"` // if set, Dnode and EndPoint are unused
+	Dnode    uint32   `json:"dnode"`          // zero for the arbitrator
 	EndPoint string   `json:"end_point"`
 	Safe     bool     `json:"safe"`
 	Reasons  []string `json:"reasons"` // why a shutdown is unsafe, each with the recommended action
@@ -201,8 +203,12 @@ type Verdict struct {
 // name or "arbitrator". The host queries all other machines, which takes several seconds if one is
 // unresponsive.
 func (c *Client) Safe(ctx context.Context, host, machine string) (*Verdict, error) {
+	return c.verdict(ctx, host, url.Values{"host": {machine}})
+}
+
+func (c *Client) verdict(ctx context.Context, host string, query url.Values) (*Verdict, error) {
 	var v Verdict
-	if err := c.getJSON(ctx, host, "/api/v1/safe?host="+url.QueryEscape(machine), c.config.Timeout, "verdict", &v); err != nil {
+	if err := c.getJSON(ctx, host, "/api/v1/safe?"+query.Encode(), c.config.Timeout, "verdict", &v); err != nil {
 		return nil, err
 	}
 	return &v, nil

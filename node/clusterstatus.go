@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strconv"
@@ -34,9 +35,43 @@ func (src statusSource) Cluster(user string) client.Status {
 	return restrict(s, src.host.View(), user)
 }
 
+// ReplicationMode implements api.StatusSource.
+func (src statusSource) ReplicationMode(user string) client.ReplicationMode {
+	o := src.host.Overview()
+	r, mask := o.Replication(), o.View.Masker(user)
+	m := client.ReplicationMode{
+		State: r.Mode.String(), Progress: r.Progress, SlowestGroup: uint32(r.Slowest), Groups: r.Groups,
+		PrimarySite: o.View.Placement.Primary, Sites: siteRows(o), Switchover: client.Switchover(o.View.Switchover),
+	}
+	m.Placement, _ = json.Marshal(o.View.Placement) // strings and numbers cannot fail
+	m.Switchover.Failure = mask(m.Switchover.Failure)
+	maskSites(m.Sites, mask)
+	return m
+}
+
+func siteRows(o status.Overview) []client.Site {
+	list := []client.Site{}
+	for _, s := range o.Sites() {
+		site := client.Site{
+			Name: s.Name, Primary: s.Name == o.View.Placement.Primary, Masters: s.Masters, MayFail: len(s.Stops) == 0, Stops: s.Stops,
+		}
+		for _, d := range s.Dnodes {
+			site.Dnodes = append(site.Dnodes, uint32(d))
+		}
+		list = append(list, site)
+	}
+	return list
+}
+
+func maskSites(sites []client.Site, mask func(string) string) {
+	for i := range sites {
+		sites[i].Stops = maskAll(sites[i].Stops, mask)
+	}
+}
+
 // Safe implements api.SafetyChecker.
-func (src statusSource) Safe(ctx context.Context, user, machine string) (status.Verdict, error) {
-	v, err := src.host.Safe(ctx, machine)
+func (src statusSource) Safe(ctx context.Context, user, machine, site string) (status.Verdict, error) {
+	v, err := src.host.Safe(ctx, machine, site)
 	v.Reasons = maskAll(v.Reasons, src.host.View().Masker(user))
 	return v, err
 }
@@ -59,6 +94,7 @@ func restrict(s client.Status, v *meta.View, user string) client.Status {
 		m := &s.Machines[i]
 		m.Stops, m.Refuses = maskAll(m.Stops, mask), maskAll(m.Refuses, mask)
 	}
+	maskSites(s.Sites, mask)
 	for i := range s.Alarms {
 		a := &s.Alarms[i]
 		a.Object, a.Description, a.Action = mask(a.Object), mask(a.Description), mask(a.Action)
@@ -111,7 +147,7 @@ func buildStatus(o status.Overview, alarms alarmState, s client.Status) client.S
 	if alarms.mode == mode && !alarms.since.IsZero() {
 		s.ModeSince = alarms.since
 	}
-	s.Machines, s.Databases = machineRows(o), databaseRows(o)
+	s.Machines, s.Sites, s.Databases = machineRows(o), siteRows(o), databaseRows(o)
 	s.Tasks = taskRows(o.Tasks)
 	s.Alarms = []client.Alarm{} // not null in JSON
 	for _, a := range alarms.alarms {
@@ -129,12 +165,17 @@ func machineRows(o status.Overview) []client.Machine {
 		stops[l.Dnode] = l.Stops
 	}
 	refuses := o.Refusals()
-	drained := map[id.Host]time.Time{o.View.Drain.Dnode: o.View.Drain.Since}
+	drainedSince := func(n id.Host) time.Time {
+		if o.View.Drained(n) {
+			return o.View.Drain.Since
+		}
+		return time.Time{}
+	}
 	list := []client.Machine{}
 	for _, d := range o.Dnodes {
 		m := client.Machine{
 			Name: dnodeName(d.ID), EndPoint: d.EndPoint, State: d.Status.String(), Reason: cmp.Or(d.Reason, diskReason(d)), Version: d.Version,
-			Stops: stops[d.ID], Refuses: refuses[d.ID], SeenSeconds: d.Age.Seconds(), DrainedSince: drained[d.ID],
+			Stops: stops[d.ID], Refuses: refuses[d.ID], SeenSeconds: d.Age.Seconds(), DrainedSince: drainedSince(d.ID),
 			Scrub: client.Scrub(d.Scrub),
 		}
 		for _, g := range o.Groups {
@@ -152,7 +193,7 @@ func machineRows(o status.Overview) []client.Machine {
 	if a := o.Arbitrator; a != nil {
 		list = append(list, client.Machine{
 			Name: "arbitrator", EndPoint: a.EndPoint, State: a.Status.String(), Reason: a.Reason, Stops: stops[0], SeenSeconds: a.Age.Seconds(),
-			DrainedSince: drained[0],
+			DrainedSince: drainedSince(0),
 		})
 	}
 	return list

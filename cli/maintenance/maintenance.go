@@ -26,11 +26,12 @@ var ErrUnsafe = errors.New("the machine must not be switched off")
 // pollInterval is the polling interval of Drain.
 const pollInterval = 500 * time.Millisecond
 
-// A Tool runs maintenance commands for one machine of a cluster.
+// A Tool runs maintenance commands for one machine or one site of a cluster.
 type Tool struct {
 	Client  *client.Client
 	Hosts   []string // hosts to query, in order
 	Machine string   // the machine, as given on the command line
+	Site    string   // if set, the commands apply to all hosts of this site instead
 	Out     io.Writer
 }
 
@@ -62,11 +63,11 @@ func (t Tool) Drain(ctx context.Context) error {
 		v, err := t.queryVerdict(ctx)
 		switch {
 		case ctx.Err() != nil:
-			return fmt.Errorf("do not switch off the machine yet; it remains drained: run tnode drain %s to resume waiting, or tnode undrain %[1]s to cancel", t.Machine)
+			return fmt.Errorf("do not switch off the %s yet; it remains drained: run tnode drain %s to resume waiting, or tnode undrain %[2]s to cancel", t.noun(), t.argument())
 		case err != nil:
-			return fmt.Errorf("the machine remains drained; run tnode drain %s to resume waiting: %w", t.Machine, err)
+			return fmt.Errorf("the %s remains drained; run tnode drain %s to resume waiting: %w", t.noun(), t.argument(), err)
 		case !v.Drained:
-			return errors.New("the machine was undrained by another command: do not switch it off")
+			return fmt.Errorf("the %s was undrained by another command: do not switch it off", t.noun())
 		case v.Safe && v.Leads == 0:
 			_, err := io.WriteString(t.Out, t.formatVerdict(v))
 			return err
@@ -95,7 +96,11 @@ func (t Tool) Undrain(ctx context.Context) error {
 // alter drains or undrains the machine, and returns its previous state.
 func (t Tool) alter(ctx context.Context, undo bool) (*client.Verdict, error) {
 	v, err := t.queryVerdict(ctx)
-	if err == nil {
+	switch {
+	case err != nil:
+	case t.Site != "":
+		_, err = t.Client.Exec(ctx, (&sql.DrainSite{Site: t.Site, Undo: undo}).String())
+	default:
 		_, err = t.Client.Exec(ctx, (&sql.Drain{Dnode: v.Dnode, Undo: undo}).String())
 	}
 	return v, err
@@ -104,9 +109,13 @@ func (t Tool) alter(ctx context.Context, undo bool) (*client.Verdict, error) {
 // queryVerdict returns the verdict of the first host that provides one. If all hosts fail, it prefers an
 // error response to a connection error.
 func (t Tool) queryVerdict(ctx context.Context) (*client.Verdict, error) {
+	check, target := t.Client.Safe, t.Machine
+	if t.Site != "" {
+		check, target = t.Client.SafeSite, t.Site
+	}
 	var best error
 	for _, host := range t.Hosts {
-		v, err := t.Client.Safe(ctx, host, t.Machine)
+		v, err := check(ctx, host, target)
 		if err == nil {
 			return v, nil
 		}
@@ -117,7 +126,25 @@ func (t Tool) queryVerdict(ctx context.Context) (*client.Verdict, error) {
 	return nil, best
 }
 
+// argument returns the machine or the site as it is written on a command line.
+func (t Tool) argument() string {
+	if t.Site != "" {
+		return "--site " + t.Site
+	}
+	return t.Machine
+}
+
+func (t Tool) noun() string {
+	if t.Site != "" {
+		return "site"
+	}
+	return "machine"
+}
+
 func name(v *client.Verdict) string {
+	if v.Site != "" {
+		return "site " + v.Site
+	}
 	return fmt.Sprintf("%s (%s)", meta.MachineName(id.Host(v.Dnode)), v.EndPoint)
 }
 
@@ -134,11 +161,11 @@ func (t Tool) formatVerdict(v *client.Verdict) string {
 	p.Field("stall", fmt.Sprintf("writes wait up to %d ms if it loses power", v.StallMilliseconds))
 	switch {
 	case v.Drained:
-		p.Field("next", "when it is back, run tnode undrain "+t.Machine)
+		p.Field("next", "when it is back, run tnode undrain "+t.argument())
 	case v.Leads > 0:
-		p.Field("next", "tnode drain "+t.Machine+" shortens the stall and is visible to other operators")
+		p.Field("next", "tnode drain "+t.argument()+" shortens the stall and is visible to other operators")
 	default:
-		p.Field("next", "tnode drain "+t.Machine+" makes the work visible to other operators")
+		p.Field("next", "tnode drain "+t.argument()+" makes the work visible to other operators")
 	}
 	return p.String()
 }

@@ -16,11 +16,15 @@ import (
 
 const machineHelp = "MACHINE is a dnode number, an endpoint, a host name, or arbitrator. Flags must come before it.\n"
 
+func maintenanceFlags() []cli.Flag {
+	return append(hostFlags(), &cli.StringFlag{Name: "site", Usage: "instead of MACHINE, all data hosts of this `SITE`"})
+}
+
 func safeCommand() *cli.Command {
 	return &cli.Command{
 		Name: "safe", Usage: "report whether a machine can be shut down safely now, and how long writes would wait",
 		ArgsUsage: "MACHINE", Description: machineHelp + "The exit code is 0 for yes and 1 for no.",
-		Flags:        append(hostFlags(), &cli.BoolFlag{Name: "json", Usage: "print the output as JSON"}),
+		Flags:        append(maintenanceFlags(), &cli.BoolFlag{Name: "json", Usage: "print the output as JSON"}),
 		OnUsageError: hostUsage,
 		Action:       onMachine(func(c *cli.Context, t maintenance.Tool) error { return t.Safe(c.Context, c.Bool("json")) }),
 	}
@@ -30,7 +34,7 @@ func drainCommand() *cli.Command {
 	return &cli.Command{
 		Name: "drain", Usage: "take a machine out of service for maintenance, and wait until it can be shut down",
 		ArgsUsage: "MACHINE", Description: machineHelp + "If the command is interrupted, the machine stays drained; run it again to resume waiting.",
-		Flags:        append(hostFlags(), &cli.DurationFlag{Name: "timeout", DefaultText: "none", Usage: "fail after this `TIME`, such as 10m"}),
+		Flags:        append(maintenanceFlags(), &cli.DurationFlag{Name: "timeout", DefaultText: "none", Usage: "fail after this `TIME`, such as 10m"}),
 		OnUsageError: hostUsage,
 		Action: onMachine(func(c *cli.Context, t maintenance.Tool) error {
 			if c.Duration("timeout") <= 0 {
@@ -47,15 +51,19 @@ func undrainCommand() *cli.Command {
 	return &cli.Command{
 		Name: "undrain", Usage: "return a machine to service after maintenance",
 		ArgsUsage: "MACHINE", Description: machineHelp + "Another machine can be drained afterwards.",
-		Flags: hostFlags(), OnUsageError: hostUsage,
+		Flags: maintenanceFlags(), OnUsageError: hostUsage,
 		Action: onMachine(func(c *cli.Context, t maintenance.Tool) error { return t.Undrain(c.Context) }),
 	}
 }
 
-// onMachine returns the action of a command whose single argument is a machine.
+// onMachine returns the action of a command whose single argument is a machine, or --site.
 func onMachine(act func(*cli.Context, maintenance.Tool) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
-		if c.NArg() != 1 {
+		site := c.String("site")
+		if site != "" && c.NArg() > 0 {
+			return usage(c, errors.New("expected either a machine or --site, not both"), false)
+		}
+		if site == "" && c.NArg() != 1 {
 			return usage(c, errors.New("expected one machine: a dnode number, a host name, or arbitrator; flags must come first"), false)
 		}
 		config, err := connectionConfig(c)
@@ -67,7 +75,7 @@ func onMachine(act func(*cli.Context, maintenance.Tool) error) cli.ActionFunc {
 			return err
 		}
 		defer cluster.Close()
-		err = act(c, maintenance.Tool{Client: cluster, Hosts: config.EndPoints, Machine: c.Args().First(), Out: os.Stdout})
+		err = act(c, maintenance.Tool{Client: cluster, Hosts: config.EndPoints, Machine: c.Args().First(), Site: site, Out: os.Stdout})
 		var refused *client.Error
 		switch {
 		case errors.Is(err, maintenance.ErrUnsafe):

@@ -56,25 +56,31 @@ type Verdict struct {
 // all its other voters together form a majority, are healthy, have all acknowledged entries and
 // reach each other. Five voters could tolerate two losses, but that margin is reserved for faults.
 func (reports HealthReports) Without(machine id.UUID, g id.Group) Verdict {
+	return reports.WithoutAll([]id.UUID{machine}, g)
+}
+
+// WithoutAll is like Without, for machines that are lost together, such as the hosts of a site.
+func (reports HealthReports) WithoutAll(machines []id.UUID, g id.Group) Verdict {
 	lead, led := reports.leader(g)
 	if !led {
 		return Verdict{Obstacle: ObstacleNoLeader}
 	}
 	voters := slices.DeleteFunc(slices.Clone(lead.Members), func(m MemberStatus) bool { return m.Learner })
-	remaining := slices.DeleteFunc(slices.Clone(voters), func(m MemberStatus) bool { return m.UUID == machine })
+	remaining := slices.DeleteFunc(slices.Clone(voters), func(m MemberStatus) bool { return slices.Contains(machines, m.UUID) })
+	leads := slices.Contains(machines, lead.Leader)
 	v := Verdict{Obstacle: ObstacleNone}
 	switch {
 	case lead.Changing:
 		v.Obstacle = ObstacleChanging
-	case len(remaining) == len(voters): // the machine has no vote in this group
+	case len(remaining) == len(voters): // the machines have no vote in this group
 	case len(remaining) == 0:
 		v.Obstacle = ObstacleOnlyVoter
 	case len(remaining) <= len(voters)/2:
 		v.Obstacle = ObstacleMinority
 	default:
-		v = reports.checkRemaining(remaining, lead, lead.Leader == machine)
+		v = reports.checkRemaining(remaining, lead, leads)
 	}
-	v.Leads = lead.Leader == machine
+	v.Leads = leads
 	return v
 }
 

@@ -239,7 +239,7 @@ func (s *Server) waitReady(w http.ResponseWriter, r *http.Request) (body *Body, 
 	}
 	// Pings and status requests want the current state, and a pipe tries the next host, so
 	// none of them waits.
-	if r.URL.Path != "/-/ping" && r.URL.Path != statusPath && !strings.HasPrefix(r.URL.Path, "/pipe/") {
+	if r.URL.Path != "/-/ping" && r.URL.Path != statusPath && r.URL.Path != modePath && !strings.HasPrefix(r.URL.Path, "/pipe/") {
 		if body, err = s.bufferBody(r); err != nil {
 			writeFailure(w, Describe(err))
 			return nil, false

@@ -31,6 +31,8 @@ type Vnodes interface {
 type StatusSource interface {
 	// Cluster returns the status without blocking. It names only databases that the user may see.
 	Cluster(user string) client.Status
+	// ReplicationMode is like Cluster, for the replication between the sites.
+	ReplicationMode(user string) client.ReplicationMode
 }
 
 // Rights authorizes requests. *access.Controller implements it.
@@ -64,14 +66,17 @@ func withSysinfo(auth *Authenticator, rights Rights, serve func(w http.ResponseW
 	}
 }
 
-// statusPath never waits for readiness. A host that is not ready responds with the reason.
-const statusPath = "/api/v1/status"
+// These paths never wait for readiness. A host that is not ready responds with the reason.
+const (
+	statusPath = "/api/v1/status"
+	modePath   = "/api/v1/replication_mode/status"
+)
 
 // profilesPath is the path of the Go profiles. Like /metrics, it does not wait until the host is ready.
 const profilesPath = "/debug/pprof/"
 
 // Status registers the endpoints that are served from local state: /-/ping, /metrics,
-// /debug/pprof/, /api/v1/vnodes and /api/v1/status.
+// /debug/pprof/, /api/v1/vnodes, /api/v1/status and /api/v1/replication_mode/status.
 func Status(server *Server, auth *Authenticator, rights Rights, metrics http.Handler, vnodes Vnodes, source StatusSource, dnode func() uint32) {
 	server.Handle("/-/ping", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusOK)
@@ -80,6 +85,9 @@ func Status(server *Server, auth *Authenticator, rights Rights, metrics http.Han
 	server.Handle(profilesPath, http.HandlerFunc(serveProfile))
 	server.Handle(statusPath, withSysinfo(auth, rights, func(w http.ResponseWriter, _ *http.Request, user string) {
 		writeJSON(w, source.Cluster(user))
+	}))
+	server.Handle(modePath, withSysinfo(auth, rights, func(w http.ResponseWriter, _ *http.Request, user string) {
+		writeJSON(w, source.ReplicationMode(user))
 	}))
 	// Computing digests reads all data, so only one such request runs at a time.
 	busy := make(chan struct{}, 1)
@@ -108,17 +116,17 @@ func writeJSON(w http.ResponseWriter, v any) {
 	json.NewEncoder(w).Encode(v) //nolint:errcheck // the client has gone
 }
 
-// SafetyChecker decides whether a machine can be shut down safely. A verdict names only databases
-// that the user may see.
+// SafetyChecker decides whether a machine or a site can be shut down safely. A verdict names only
+// databases that the user may see.
 type SafetyChecker interface {
-	Safe(ctx context.Context, user, machine string) (status.Verdict, error)
+	Safe(ctx context.Context, user, machine, site string) (status.Verdict, error)
 }
 
 // maxSafetyChecks limits concurrent safety checks; further requests wait. Each check causes
 // several disk syncs on every machine.
 const maxSafetyChecks = 2
 
-// Safe registers /api/v1/safe?host=NAME on server.
+// Safe registers /api/v1/safe?host=NAME and /api/v1/safe?site=NAME on server.
 func Safe(server *Server, auth *Authenticator, rights Rights, checker SafetyChecker) {
 	busy := make(chan struct{}, maxSafetyChecks)
 	server.Handle("/api/v1/safe", withSysinfo(auth, rights, func(w http.ResponseWriter, r *http.Request, user string) {
@@ -128,7 +136,7 @@ func Safe(server *Server, auth *Authenticator, rights Rights, checker SafetyChec
 		case <-r.Context().Done():
 			return
 		}
-		v, err := checker.Safe(r.Context(), user, r.URL.Query().Get("host"))
+		v, err := checker.Safe(r.Context(), user, r.URL.Query().Get("host"), r.URL.Query().Get("site"))
 		if err != nil {
 			writeFailure(w, Failure{Code: client.CodeNoMachine, Text: err.Error(), Status: http.StatusBadRequest})
 			return
@@ -136,7 +144,7 @@ func Safe(server *Server, auth *Authenticator, rights Rights, checker SafetyChec
 		w.Header().Set("Cache-Control", "no-store")
 		writeJSON(w, client.Verdict{
 			Dnode: uint32(v.Dnode), EndPoint: v.EndPoint, Safe: len(v.Reasons) == 0, Reasons: append([]string{}, v.Reasons...),
-			StallMilliseconds: v.Stall.Milliseconds(), Leads: v.Leads, Drained: v.Drained,
+			StallMilliseconds: v.Stall.Milliseconds(), Leads: v.Leads, Drained: v.Drained, Site: v.Site,
 		})
 	}))
 }

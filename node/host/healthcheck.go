@@ -25,12 +25,12 @@ const (
 	safetyCallTimeout = core.HealthCheckTimeout + time.Second
 )
 
-// Safe checks whether the named machine can be switched off now. A positive verdict relies only on
-// information gathered during the call. Safe returns an error only if name does not identify exactly
-// one machine.
-func (h *Host) Safe(ctx context.Context, name string) (status.Verdict, error) {
+// Safe checks whether a machine, or a site if one is named, can be switched off now. A positive
+// verdict relies only on information gathered during the call. The only errors are those of
+// status.FindTarget.
+func (h *Host) Safe(ctx context.Context, machine, site string) (status.Verdict, error) {
 	v, current := h.refreshView(ctx)
-	machine, err := status.FindMachine(v, name)
+	target, err := status.FindTarget(v, machine, site)
 	if err != nil {
 		return status.Verdict{}, err
 	}
@@ -41,7 +41,7 @@ func (h *Host) Safe(ctx context.Context, name string) (status.Verdict, error) {
 			v, current = h.refreshView(ctx)
 		}
 		before := verdict.Stall
-		if verdict = status.CheckSafety(v, current, reports, machine, slowCallThreshold+maxForwardBackoff); len(verdict.Reasons) > 0 {
+		if verdict = status.CheckSafety(v, current, reports, target, slowCallThreshold+maxForwardBackoff); len(verdict.Reasons) > 0 {
 			break
 		}
 		verdict.Stall = max(verdict.Stall, before)

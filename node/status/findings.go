@@ -263,7 +263,7 @@ func (o Overview) findReplicas(add addFinding) {
 			}
 		}
 		object := objectOf(g)
-		mode := g.Safety()
+		mode := g.replicaSafety() // an uneven group needs another remedy
 		if mode == consensus.ModeUnknown {
 			continue // no leader
 		}

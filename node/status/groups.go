@@ -81,10 +81,21 @@ func (in *Inputs) groupRow(g meta.Group, hosts map[id.Host]hostStatus) GroupRow 
 	row.Refusal = leaderStatus.Refusal
 	row.Unanswered = leaderStatus.Unanswered
 	row.Missing, row.Joining = missingReplicas(g, in.View)
+	row.Uneven = in.View.Uneven(g)
+	row.readProgress(g, leaderStatus)
 	if leader.IsZero() && !row.hasLeader() {
 		row.WaitingFor = NewLinks(in.Links).WaitingFor(g, in.View, in.Directory)
 	}
 	return row
+}
+
+// readProgress sets Lag from the status of the leader of group.
+func (g *GroupRow) readProgress(group meta.Group, leader consensus.Status) {
+	for _, s := range leader.Members {
+		if m, isData := group.On(s.UUID); isData && !m.Learner {
+			g.Lag = max(g.Lag, leader.Last-min(s.Match, leader.Last))
+		}
+	}
 }
 
 // snapshotProgress returns the progress of a snapshot transfer to replica r, given one host's member

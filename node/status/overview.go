@@ -95,6 +95,8 @@ type GroupRow struct {
 	Mode       consensus.Mode // considers only voting replicas; see Safety
 	Missing    int            // configured data replicas that are absent or do not vote
 	Joining    int            // data replicas that are being added
+	Uneven     bool           // the two sites do not each hold half of its voters
+	Lag        id.Index       // log entries that its slowest member lacks
 	Arbitrator consensus.ArbitratorState
 	Refusal    peer.Refusal // why the arbitrator no longer votes in this group
 	// Unanswered is how long the leader has been waiting for a response from the arbitrator.

@@ -33,9 +33,21 @@ func missingReplicas(g meta.Group, v *meta.View) (missing, joining int) {
 	return max(missing, 0), joining
 }
 
-// Safety returns the group's replication mode relative to its configured number of replicas.
-// Mode, in contrast, considers only the current Raft voters.
+// Safety returns the replication mode that users see. An uneven group is never in sync, because it
+// can acknowledge a write that only one site has (S2).
 func (g GroupRow) Safety() consensus.Mode {
+	switch {
+	case !g.Uneven:
+		return g.replicaSafety()
+	case g.Joining > 0:
+		return min(g.replicaSafety(), consensus.ModeSyncRecover)
+	}
+	return min(g.replicaSafety(), consensus.ModeAsync)
+}
+
+// replicaSafety returns the group's replication mode relative to its configured number of replicas.
+// Mode, in contrast, considers only the current Raft voters.
+func (g GroupRow) replicaSafety() consensus.Mode {
 	switch {
 	case g.Missing == 0:
 		return g.Mode
@@ -49,7 +61,7 @@ func (g GroupRow) Safety() consensus.Mode {
 // no vgroups.
 func (o Overview) Mode() consensus.Mode {
 	if len(o.Groups) == 0 {
-		return o.Metadata.Mode
+		return o.Metadata.Safety()
 	}
 	mode := consensus.ModeSync
 	for _, g := range o.Groups {
@@ -98,15 +110,15 @@ func (o Overview) loss(lost id.Host) Loss {
 	return Loss{Dnode: lost, Stops: o.objects(stops)}
 }
 
-// survives reports whether a group that has a leader now would have one after losing a machine.
+// survives reports whether a group that has a leader now would have one after losing some machines.
 // That needs a majority of voters, including a replica with all acknowledged entries. While the
 // arbitrator is engaged (it stands in for a follower), only the leader is sure to have them. The
-// arbitrator's vote counts only if such a replica can reach it. lost is zero for the arbitrator.
+// arbitrator's vote counts only if such a replica can reach it. In lost, zero is the arbitrator.
 //
 // For example, two hosts in sync and an arbitrator survive the loss of any one of the three. While
 // the follower is catching up, they do not survive the loss of the leader: two of three votes
 // remain, but no replica that could be elected.
-func (o Overview) survives(g GroupRow, lost id.Host) bool {
+func (o Overview) survives(g GroupRow, lost ...id.Host) bool {
 	group, _ := o.View.Group(g.Group)
 	var voters, votesLeft int
 	var hasCandidate, candidateReachesArbitrator bool // a candidate has all acknowledged entries
@@ -118,7 +130,7 @@ func (o Overview) survives(g GroupRow, lost id.Host) bool {
 			continue
 		}
 		voters++
-		if m.Dnode == lost || m.Role == consensus.RoleOffline {
+		if slices.Contains(lost, m.Dnode) || m.Role == consensus.RoleOffline {
 			continue
 		}
 		votesLeft++
@@ -130,7 +142,7 @@ func (o Overview) survives(g GroupRow, lost id.Host) bool {
 	}
 	if hasWitness {
 		voters++
-		if lost != 0 && candidateReachesArbitrator && o.arbitratorVotes() && g.Refusal == 0 {
+		if !slices.Contains(lost, 0) && candidateReachesArbitrator && o.arbitratorVotes() && g.Refusal == 0 {
 			votesLeft++
 		}
 	}

@@ -17,8 +17,9 @@ import (
 // report from every data host, and CheckSafety combines the reports with the cluster metadata. All
 // functions are pure.
 
-// A Verdict is the result of checking whether a machine can be switched off safely.
+// A Verdict is the result of checking whether a Target can be switched off safely.
 type Verdict struct {
+	Site     string  // if set, Dnode and EndPoint are unused
 	Dnode    id.Host // zero for the arbitrator
 	EndPoint string
 	Reasons  []string      // why the machine must stay on, each with a remedy; empty if it is safe
@@ -69,18 +70,50 @@ func FindMachine(v *meta.View, name string) (meta.Dnode, error) {
 	}
 }
 
-// CheckSafety decides whether machine can be switched off. That requires all of the following:
+// A Target is what an operator wants to switch off: one machine, or all data hosts of a site.
+type Target struct {
+	Machine meta.Dnode
+	Site    string // if set, Machine is unused
+}
+
+// FindTarget returns the named site or, if site is empty, the result of FindMachine.
+func FindTarget(v *meta.View, machine, site string) (Target, error) {
+	if site == "" {
+		d, err := FindMachine(v, machine)
+		return Target{Machine: d}, err
+	}
+	if site = strings.ToLower(site); !slices.Contains(v.Sites(), site) {
+		return Target{}, fmt.Errorf("this cluster has no site %q with a host that can vote: see SHOW PLACEMENT", site)
+	}
+	return Target{Site: site}, nil
+}
+
+// resolve returns the directories of t's machines, and whether t is drained.
+func (t Target) resolve(v *meta.View) (directories []id.UUID, drained bool) {
+	if t.Site == "" {
+		return []id.UUID{t.Machine.UUID}, v.Drained(t.Machine.ID)
+	}
+	for _, d := range v.Live() {
+		if d.Labels.Site == t.Site && !d.UUID.IsZero() {
+			directories = append(directories, d.UUID)
+		}
+	}
+	return directories, v.Drain.Site == t.Site
+}
+
+// CheckSafety decides whether target can be switched off. That requires all of the following:
 //
 //   - The mnode leader has confirmed that v is up to date (viewConfirmed).
 //   - No other machine is drained for maintenance.
 //   - No database is switching to its new vgroups at the end of a split.
-//   - According to the reports, each of the machine's groups can commit without it.
+//   - According to the reports, each of the target's groups can commit without it.
 //   - None of those groups is about to change its voters.
 //
 // leaderSearch is the longest time that a host without a replica of a group needs to find its new
 // leader.
-func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, machine meta.Dnode, leaderSearch time.Duration) Verdict {
-	verdict := Verdict{Dnode: machine.ID, EndPoint: machine.EndPoint, Drained: v.Drained(machine.ID)}
+func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, target Target, leaderSearch time.Duration) Verdict {
+	absent, drained := target.resolve(v)
+	verdict := Verdict{Site: target.Site, Dnode: target.Machine.ID, EndPoint: target.Machine.EndPoint, Drained: drained}
 	addReason := func(reason string) {
 		if !slices.Contains(verdict.Reasons, reason) {
 			verdict.Reasons = append(verdict.Reasons, reason)
@@ -98,11 +131,11 @@ func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, m
 		}
 	}
 	for _, g := range v.Groups {
-		isMember := slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.UUID == machine.UUID && !m.Leaving })
+		isMember := slices.ContainsFunc(g.Members, func(m meta.Member) bool { return slices.Contains(absent, m.UUID) && !m.Leaving && !m.Learner })
 		if !isMember || g.State == meta.Dropping || v.InTrash(g.ID) { // no client waits for these, and their data stays on disk
 			continue
 		}
-		groupResult := reports.Without(machine.UUID, g.ID)
+		groupResult := reports.WithoutAll(absent, g.ID)
 		if groupResult.Leads {
 			verdict.Leads++
 		}
@@ -110,10 +143,13 @@ func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, m
 			groupResult.Stall += leaderSearch // a host without a replica sees no election, and has to find the new leader
 		}
 		// A planned change replaces any other obstacle, except that of a missing majority.
-		if changePlanned(v, g, machine.UUID) && groupResult.Obstacle != core.ObstacleMinority {
+		if changePlanned(v, g, absent) && groupResult.Obstacle != core.ObstacleMinority {
 			groupResult.Obstacle = core.ObstacleChanging
 		}
-		if groupResult.Obstacle != core.ObstacleNone {
+		switch {
+		case groupResult.Obstacle == core.ObstacleMinority && target.Site != "" && v.Uneven(g):
+			addReason(objectOf(GroupRow{Database: g.Database}) + " has most of its replicas there: run tnode status for the remedy")
+		case groupResult.Obstacle != core.ObstacleNone:
 			addReason(explainObstacle(v, g, reports, groupResult))
 		}
 		verdict.Stall = max(verdict.Stall, groupResult.Stall)
@@ -125,16 +161,17 @@ func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, m
 }
 
 // changePlanned reports whether the metadata plans a change of g's voters. A health check covers
-// only the current voters, and the change may be proposed just after machine is switched off.
-func changePlanned(v *meta.View, g meta.Group, machine id.UUID) bool {
+// only the current voters, and the change may be proposed just after the absent machines are
+// switched off.
+func changePlanned(v *meta.View, g meta.Group, absent []id.UUID) bool {
 	memberJoins := g.IsMoving() || slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Joining && !m.Learner })
 	voters := slices.DeleteFunc(g.Data(), func(m meta.Member) bool { return m.Joining })
 	db, known := v.DatabaseOf(g)
 	otherWillLeave := slices.ContainsFunc(g.Members, func(m meta.Member) bool {
 		d, _ := v.Dnode(m.Dnode)
 		onReplacedArbitrator := m.Witness && m.UUID != v.Arbitrator.UUID
-		mustLeave := d.Dropping || onReplacedArbitrator
-		return m.UUID != machine && mustLeave && !m.Leaving // its removal has yet to begin
+		mustLeave := (d.Dropping || d.Learner) && !m.Learner || onReplacedArbitrator
+		return !slices.Contains(absent, m.UUID) && mustLeave && !m.Leaving // its removal has yet to begin
 	})
 	tooManyVoters := known && len(voters) > db.Options.Replica // as after REPLICA was lowered
 	return g.State == meta.Creating || memberJoins || otherWillLeave || tooManyVoters

@@ -87,7 +87,7 @@ func TestCheckSafety(t *testing.T) {
 			return core.HealthReport{Unfit: unfit, Election: 500 * time.Millisecond, Silence: 250 * time.Millisecond, Groups: map[id.Group]core.GroupHealth{2: g}}
 		}
 		machine, _ := FindMachine(q.View, c.machine)
-		v := CheckSafety(q.View, !q.stale, core.HealthReports{{1}: report(q.lead, ""), {2}: report(q.follow, q.unfit)}, machine, 250*time.Millisecond)
+		v := CheckSafety(q.View, !q.stale, core.HealthReports{{1}: report(q.lead, ""), {2}: report(q.follow, q.unfit)}, Target{Machine: machine}, 250*time.Millisecond)
 		got := strings.Join(v.Reasons, "; ")
 		if got == "" {
 			got = fmt.Sprint("yes ", v.Stall)

@@ -1,0 +1,63 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"net/url"
+)
+
+// This file defines the JSON form of the status of a cluster's sites, which the server also uses,
+// and the requests for it. Each request goes to the host that the caller names, without retry.
+
+// ReplicationMode is one host's view of the replication between the sites. It can be a few seconds
+// old. It covers all formed groups outside the trash, including the metadata.
+type ReplicationMode struct {
+	// State is the mode of the least safe group: sync, sync-recover, async, or unknown if a group has
+	// no master.
+	State string `json:"state"`
+	// Progress is the share of groups that are in sync, from 0 to 1. A group that is copying a
+	// snapshot counts in part.
+	Progress     float64 `json:"progress"`
+	SlowestGroup uint32  `json:"slowest_group,omitzero"` // zero in state sync; 1 is the metadata
+	Groups       int     `json:"groups"`
+	PrimarySite  string  `json:"primary_site"` // empty if there is none
+	Sites        []Site  `json:"sites"`        // sorted by name; sites with only learners are omitted
+	// Switchover is the latest planned change of the primary site, or zero.
+	Switchover Switchover `json:"switchover,omitzero"`
+	// Placement has the form that ALTER CLUSTER PLACEMENT accepts.
+	Placement json.RawMessage `json:"placement"`
+}
+
+// Site is the set of data hosts with the same label "dc".
+type Site struct {
+	Name    string   `json:"name"`
+	Primary bool     `json:"primary"`
+	Dnodes  []uint32 `json:"dnodes"`
+	Masters int      `json:"masters"`         // number of groups that it leads, including the metadata
+	MayFail bool     `json:"may_fail"`        // Stops is empty
+	Stops   []string `json:"stops,omitempty"` // the data that has no master without this site
+}
+
+// Switchover is a planned change of the primary site. It has succeeded if neither Moving nor
+// Failure is set.
+type Switchover struct {
+	Number  uint64 `json:"number"` // a later switchover has a larger number
+	From    string `json:"from"`
+	To      string `json:"to"`
+	Moving  bool   `json:"moving"`
+	Failure string `json:"failure,omitempty"` // why it was rolled back
+}
+
+// ReplicationMode returns the state of replication as seen from host.
+func (c *Client) ReplicationMode(ctx context.Context, host string) (*ReplicationMode, error) {
+	var m ReplicationMode
+	if err := c.getJSON(ctx, host, "/api/v1/replication_mode/status", c.config.TryTimeout, "replication mode", &m); err != nil {
+		return nil, err
+	}
+	return &m, nil
+}
+
+// SafeSite is like Safe, for all data hosts of a site together.
+func (c *Client) SafeSite(ctx context.Context, host, site string) (*Verdict, error) {
+	return c.verdict(ctx, host, url.Values{"site": {site}})
+}
