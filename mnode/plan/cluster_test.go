@@ -47,8 +47,9 @@ type testHost struct {
 	up       bool
 	seen     *meta.View
 	held     map[id.Group]id.Replica
-	config   string // its own arbitrator setting; empty: testCluster.config
-	behind   int    // number of feature levels that its binary is behind the newest
+	config   string      // its own arbitrator setting; empty: testCluster.config
+	labels   meta.Labels // its configuration key labels
+	behind   int         // number of feature levels that its binary is behind the newest
 }
 
 type testArbitrator struct {
@@ -200,7 +201,7 @@ func (w *testCluster) reconcileHost(h *testHost) {
 func (w *testCluster) report(n id.Host, h *testHost) Report {
 	r := Report{
 		Dnode: n, UUID: h.uuid, EndPoint: h.endPoint, Level: level.Newest - level.Level(h.behind), Version: fmt.Sprint("version ", -h.behind), Done: h.seen.Index, Seen: h.seen.Index,
-		Settings: map[string]string{SettingArbitrator: cmp.Or(h.config, w.config)}, Secret: h.seen.Cluster.SecretNumber,
+		Settings: map[string]string{SettingArbitrator: cmp.Or(h.config, w.config)}, Secret: h.seen.Cluster.SecretNumber, Labels: h.labels,
 	}
 	if arb := h.seen.Arbitrator.UUID; w.arbitratorUp(arb) {
 		r.Arbitrator, r.ArbitratorSecret = arb, h.seen.Cluster.SecretNumber

@@ -1,0 +1,247 @@
+package plan
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/test/sample"
+)
+
+// newSites returns a settled cluster with one host for each letter of sites, and a database d.
+func newSites(t *testing.T, sites string, replica int) *testCluster {
+	w := newTestCluster(t, true)
+	w.hosts[1].labels.Site = sites[:1]
+	for _, site := range sites[1:] {
+		w.joinSite(string(site))
+		w.settle(nil)
+	}
+	w.createNow("d", replica)
+	w.settle(nil)
+	return w
+}
+
+func (w *testCluster) joinSite(site string) {
+	n := w.v.NextDnode
+	at := fmt.Sprintf("h%d:6030", n)
+	w.commit(command.CreateDnode{EndPoint: at})
+	w.addHost(n, id.UUID{byte(n), 0x51}, at)
+	w.hosts[n].labels.Site = site
+}
+
+// createNow creates a database on the hosts that are available.
+func (w *testCluster) createNow(name string, replica int) {
+	o := meta.DefaultOptions()
+	o.Replica = replica
+	w.reconcile()
+	hosts, _ := w.facts.AvailableHosts(w.now, w.v)
+	w.create(name, o, hosts)
+}
+
+// setSiteUp starts or stops all hosts of a site, and lets their reports expire.
+func (w *testCluster) setSiteUp(site string, up bool) {
+	for n, h := range w.hosts {
+		if w.v.SiteOf(n) == site {
+			h.up = up
+		}
+	}
+	w.now = w.now.Add(2 * maxMissedReports * w.facts.Interval)
+}
+
+// layouts describes the Raft configuration of each group: the site of each voter, w for the
+// arbitrator, and the site in upper case for a learner.
+func (w *testCluster) layouts() (list []string) {
+	for _, g := range w.v.Groups {
+		var names []string
+		for _, m := range w.rafts[g.ID].members {
+			switch d, _ := w.v.DnodeOf(m.UUID); {
+			case m.Witness:
+				names = append(names, "w")
+			case m.Learner:
+				names = append(names, strings.ToUpper(d.Labels.Site))
+			default:
+				names = append(names, d.Labels.Site)
+			}
+		}
+		slices.Sort(names)
+		list = append(list, strings.Join(names, ""))
+	}
+	return list
+}
+
+func (w *testCluster) checkLayouts(want string) {
+	w.t.Helper()
+	w.settle(nil)
+	_, tasks := Next(w.now, w.v, &w.facts)
+	if got := strings.Join(w.layouts(), " "); got != want || len(tasks) > 0 {
+		w.t.Fatalf("layouts are %q, want %q and no task:\n%s", got, want, w)
+	}
+}
+
+func TestEachSiteHoldsHalfOfEveryGroup(t *testing.T) {
+	for sites, mnode := range map[string]string{"ab": "abw", "aab": "abw", "abb": "abw", "aaab": "abw", "aabb": "aabbw", "aaabbb": "aabbw"} {
+		t.Run(sites, func(t *testing.T) { newSites(t, sites, 2).checkLayouts(mnode + " abw abw") })
+	}
+}
+
+func TestDatabaseIsSpreadWhenSiteReturns(t *testing.T) {
+	w := newSites(t, "aabb", 4)
+	w.commit(command.SetBalance{Switch: meta.BalanceOff})
+	w.setSiteUp("b", false)
+	w.createNow("late", 2)
+	w.checkLayouts("aabbw aabbw aabbw aaw aaw")
+	if !w.v.Uneven(w.v.Groups[3]) {
+		t.Error("a group in one site is not reported as uneven")
+	}
+	w.setSiteUp("b", true)
+	w.checkLayouts("aabbw aabbw aabbw abw abw")
+}
+
+func TestUnlabeledHostGetsNoReplica(t *testing.T) {
+	w := newSites(t, "ab", 2)
+	w.joinSite("")
+	w.createNow("late", 2)
+	w.checkLayouts("abw abw abw abw abw")
+}
+
+func TestConfiguredLabelsAreAdoptedWhenTheyChange(t *testing.T) {
+	w := newSites(t, "aab", 2)
+	w.commit(command.SetLabels{Dnode: 2, Labels: meta.Labels{Site: "b"}})
+	w.newMaster()
+	w.checkLayouts("abw abw abw")
+	if got := w.v.SiteOf(2); got != "b" {
+		t.Errorf("site is %q after ALTER DNODE, want b", got)
+	}
+	w.hosts[2].labels.Rack = "7"
+	w.checkLayouts("abw abw abw")
+	if got := w.v.SiteOf(2); got != "a" {
+		t.Errorf("site is %q after a change of the configuration, want a", got)
+	}
+}
+
+func TestLearnerHosts(t *testing.T) {
+	w := newSites(t, "aabb", 2)
+	w.commit(command.SetPlacement{Placement: meta.Placement{Rules: []meta.Rule{{Site: "c", Role: meta.Learner}}}})
+	w.joinSite("c")
+	w.checkLayouts("Caabbw Cabw Cabw")
+	w.commit(command.SetRole{Dnode: 4, Role: meta.Learner})
+	w.checkLayouts("BCabw BCabw BCabw")
+	w.commit(command.SetRole{Dnode: 4})
+	w.commit(command.DropDnode{Dnode: 5})
+	w.checkLayouts("aabbw abw abw")
+}
+
+func TestImpossiblePlacementChangesNothing(t *testing.T) {
+	w := newSites(t, "aab", 2)
+	rules := func(primary string, r ...meta.Rule) command.Command {
+		return command.SetPlacement{Placement: meta.Placement{Primary: primary, Rules: r}}
+	}
+	w.commit(rules("", meta.Rule{Site: "c", Role: meta.Learner}))
+	w.commit(command.SetDegrade{Database: "d", After: 1})
+	w.createNow("single", 1)
+	for reason, c := range map[string]command.Command{
+		"no host that can vote":     rules("c"),
+		"voter outside":             rules("a", meta.Rule{Dnode: 3, Role: meta.Voter}),
+		"no host would have":        rules("a", meta.Rule{Site: "a", Role: meta.Follower}),
+		"needs 2 that are not":      rules("", meta.Rule{Site: "a", Role: meta.Learner}),
+		"needs 1 in site b":         command.SetRole{Dnode: 3, Role: meta.Learner},
+		"and 0 would remain":        command.SetLabels{Dnode: 3, Labels: meta.Labels{Site: "c"}},
+		"want voter, follower":      rules("", meta.Rule{Site: "a", Role: "leader"}),
+		"needs a dnode, dc or rack": rules("", meta.Rule{Role: meta.Voter}),
+		"lower-case":                rules("", meta.Rule{Site: "A", Role: meta.Voter}),
+		"Dnode does not exist":      rules("", meta.Rule{Dnode: 9, Role: meta.Voter}),
+		"at most 256":               rules("", make([]meta.Rule, 257)...),
+		"no primary site":           command.BeginSwitchover{To: "b"},
+		"DEGRADE DEFAULT first":     command.AlterReplica{Name: "d", Replica: 1},
+		"REPLICA 2 first":           command.SetDegrade{Database: "single", After: 1},
+	} {
+		before := w.v.Clone()
+		got := formatResult(w.commit(c))
+		before.Index = w.v.Index
+		if !strings.Contains(got, reason) || !reflect.DeepEqual(before, w.v) {
+			t.Errorf("got %q, want a refusal with %q that changes nothing", got, reason)
+		}
+	}
+}
+
+// A switchover leaves the new site as the primary site only if all leaders are there (S5).
+func TestSwitchoverEndsOrRollsBack(t *testing.T) {
+	for _, c := range []struct {
+		primary, failure string
+		then             func(*testCluster)
+	}{
+		{"b", "", func(w *testCluster) { w.rafts[3].leader = w.hosts[2].uuid }},
+		{"a", "timed out", func(w *testCluster) { w.now = w.now.Add(switchoverTimeout) }},
+		{"a", "dnode 2 is offline", func(w *testCluster) { w.setSiteUp("b", false) }},
+		{"a", "KILL", func(w *testCluster) { w.commit(command.Kill{Number: w.v.Switchover.Number}) }},
+	} {
+		w := newSites(t, "ab", 2)
+		w.commit(command.SetPrimarySite{Site: "a"})
+		w.commit(command.BeginSwitchover{To: "b"})
+		w.rafts[1].leader, w.rafts[2].leader = w.hosts[2].uuid, w.hosts[2].uuid
+		w.newMaster()
+		if w.settle(nil); !w.v.Switchover.Moving {
+			t.Fatalf("ended while a leader was in the old site: %+v", w.v.Switchover)
+		}
+		c.then(w)
+		w.settle(nil)
+		if s := w.v.Switchover; s.Moving || w.v.Placement.Primary != c.primary || !strings.Contains(s.Failure, c.failure) {
+			t.Errorf("got %+v and primary site %s, want failure %q and site %s", s, w.v.Placement.Primary, c.failure, c.primary)
+		}
+	}
+}
+
+// After any sequence of site failures and changes, each site holds half of every group (S1), and
+// each learner host has a replica of it.
+func TestRandomSiteOperationsConverge(t *testing.T) {
+	for _, seed := range sample.Of(t, 0, 200) {
+		rng := rand.New(rand.NewPCG(seed, 3))
+		w := newSites(t, "aabbab", 2)
+		for step := range 25 {
+			site, spare := []string{"a", "b"}[rng.IntN(2)], id.Host(5+rng.IntN(2))
+			switch rng.IntN(7) {
+			case 0:
+				w.setSiteUp("a", true)
+				w.setSiteUp("b", true)
+				w.setSiteUp(site, rng.IntN(2) == 0)
+			case 1:
+				w.createNow(fmt.Sprint("d", step), 2+2*rng.IntN(2))
+			case 2:
+				w.commit(command.AlterReplica{Name: "d", Replica: 2 + 2*rng.IntN(2)})
+			case 3:
+				w.commit(command.SetLabels{Dnode: spare, Labels: meta.Labels{Site: site}})
+			case 4, 5:
+				w.commit(command.SetRole{Dnode: spare, Role: []meta.Role{"", meta.Learner}[rng.IntN(2)]})
+			case 6:
+				w.newMaster()
+			}
+			w.rounds(rng.IntN(8), nil)
+		}
+		w.setSiteUp("a", true)
+		w.setSiteUp("b", true)
+		var learners []string
+		for _, d := range w.v.Dnodes {
+			if w.v.Placement.Role(d) == meta.Learner {
+				learners = append(learners, strings.ToUpper(d.Labels.Site))
+			}
+		}
+		slices.Sort(learners)
+		w.settle(nil)
+		var want []string
+		for _, g := range w.v.Groups {
+			voters := "aabbw"
+			if w.v.DesiredReplicas(g) == 2 {
+				voters = "abw"
+			}
+			want = append(want, strings.Join(learners, "")+voters)
+		}
+		t.Log("seed", seed)
+		w.checkLayouts(strings.Join(want, " "))
+	}
+}
