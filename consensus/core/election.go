@@ -198,7 +198,14 @@ func (m *Machine) electionExtension(g *group) time.Duration {
 
 // tickRaft advances the library's clock by one tick. For a leader or candidate with a distant
 // arbitrator it skips some ticks, but a leader still sends a heartbeat on each.
+//
+// A leader that may not engage the arbitrator yet skips all ticks. Otherwise its quorum check could
+// depose it just as the wait ends.
 func (m *Machine) tickRaft(g *group) {
+	if g.leading() && len(g.feeders) > 0 && m.avoidsWitness(g) {
+		m.sendHeartbeats(g)
+		return
+	}
 	if g.role != raft.StateFollower {
 		election := m.conf.election()
 		// Pass on the fraction election/whole of the ticks. With a timeout of 500 ms and an

@@ -254,7 +254,7 @@ func (m *Machine) stepAppResp(g *group, from id.Replica, term id.Term, index id.
 
 // toWitness forwards a message from the Raft library to an arbitrator, or drops it (R6, R9).
 func (m *Machine) toWitness(g *group, to Member, msg *raftpb.Message) {
-	if g.engagement.state != ArbitratorEngaged && m.awaitsMnode(g) {
+	if m.avoidsWitness(g) {
 		return
 	}
 	switch msg.GetType() {

@@ -137,6 +137,11 @@ func (m *Machine) responsive(g *group, r id.Replica) bool {
 // every data voter must be responsive and have all committed entries.
 func (m *Machine) inSync(g *group) bool {
 	if len(g.feeders) > 0 {
+		if m.awaitsMnode(g) { // the arbitrator then stays idle even without a data quorum (S2)
+			if _, answering := m.heldByQuorum(g); !answering {
+				return false
+			}
+		}
 		return g.engagement.state == ArbitratorIdle
 	}
 	commit := g.commit()

@@ -60,6 +60,13 @@ var kindScenarios = map[peer.Kind]scenario{
 		cl.settle()
 		return a.m.refusedRecently(a.m.groups[2], 2)
 	},
+	peer.KindBeacon: func(cl *cluster, a, b *host) bool {
+		cl.form(id.Mnode, []string{"a"})
+		p := Placement{Hosts: []PlacedHost{{UUID: a.uuid, Site: "east"}, {UUID: b.uuid, Site: "west"}}}
+		a.inbox, b.inbox = append(a.inbox, p), append(b.inbox, p)
+		cl.run(time.Second)
+		return !b.m.awaitsMnode(b.m.groups[2])
+	},
 	// The host's side of these three kinds is in node/recovery, which this package cannot import.
 	peer.KindPosition: func(cl *cluster, a, _ *host) bool {
 		return arbitratorAnswers(cl, a, peer.Message{Kind: peer.KindPosition, Group: 2, To: 3}, peer.KindPosition)

@@ -139,6 +139,12 @@ func (m *Machine) awaitsMnode(g *group) bool {
 		m.sites.beaconAge < mnodeWaitElections*(m.conf.election()+m.witnessRTT(g))
 }
 
+// avoidsWitness reports whether Raft messages to the arbitrator are withheld. A leader that has
+// already engaged it continues, because the other site may lack entries and could not take over.
+func (m *Machine) avoidsWitness(g *group) bool {
+	return g.engagement.state != ArbitratorEngaged && m.awaitsMnode(g)
+}
+
 // scheduledCampaign is a campaign that is due at a given time, unless the term has changed by then.
 type scheduledCampaign struct {
 	term id.Term // zero: none

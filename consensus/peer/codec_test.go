@@ -89,6 +89,7 @@ func samples() (names []string, msgs []Message) {
 		Witness: id.UUID{1, 2, 3}, Dnode: 2, At: 1_800_000_000, OthersLost: true, Replicas: []WitnessReplica{{1, 3}, {300, 4}},
 	}})
 	add("survivor", Message{Kind: KindRecoveryResponse, RecoveryResponse: &RecoveryResponse{Permission: OtherContinued, Directory: id.UUID{0xa}, Dnode: 1, At: 1_800_000_000}})
+	add("beacon", Message{Kind: KindBeacon})
 	return names, msgs
 }
 
@@ -266,7 +267,7 @@ func TestBeatsAreSmall(t *testing.T) {
 // A message of an unknown kind closes the connection. A new kind therefore needs a feature level
 // (internal/level), and may be sent only to peers whose Remote.Level includes it.
 func TestKindsOfLevelZero(t *testing.T) {
-	for kind := int(KindRecoveryResponse) + 1; kind < 256; kind++ {
+	for kind := int(KindBeacon) + 1; kind < 256; kind++ {
 		frame := append([]byte{1, byte(kind)}, make([]byte, 64)...)
 		if _, err := DecodeMessages(frame); err == nil || !strings.Contains(err.Error(), "unknown kind") {
 			t.Errorf("programs of level 0 do not know kind %d; this one: %v", kind, err)

@@ -57,7 +57,7 @@ const (
 // group. The identities of the two directories belong to the connection, which has verified them.
 type Message struct {
 	Kind     Kind
-	Group    id.Group   // zero for KindGoodbye, and for KindPing and KindPong outside a health check
+	Group    id.Group   // zero for KindGoodbye and KindBeacon, and for KindPing and KindPong outside a health check
 	From, To id.Replica // zero for kinds that concern hosts
 
 	Raft *raftpb.Message // KindRaft
