@@ -60,7 +60,9 @@ func (m *Machine) confirmCopies(e ConfirmCopies) {
 // checkCopies runs whenever a leader may have made progress, and responds to ConfirmCopies.
 func (m *Machine) checkCopies(g *group) {
 	if m.sites.DegradeAfter[g.id] == 0 || m.twoKeepUp(g) {
-		g.twoCopiesAt = m.now
+		g.oneCopySince = 0
+	} else if g.oneCopySince == 0 {
+		g.oneCopySince = m.now
 	}
 	g.copyWaiters = slices.DeleteFunc(g.copyWaiters, func(w copyWaiter) bool {
 		switch {
@@ -80,7 +82,8 @@ func (m *Machine) lacksCopy(g *group) bool { return !m.acceptsOneCopy(g) && !m.t
 
 // acceptsOneCopy reports whether g has no DEGRADE option, or has waited for as long as it requires.
 func (m *Machine) acceptsOneCopy(g *group) bool {
-	return m.now-max(g.twoCopiesAt, g.leaderSince) >= m.sites.DegradeAfter[g.id]
+	wait := m.sites.DegradeAfter[g.id]
+	return wait == 0 || g.oneCopySince != 0 && m.now-g.oneCopySince >= wait
 }
 
 func (m *Machine) twoKeepUp(g *group) bool {

@@ -140,7 +140,14 @@ func (m *Machine) noteSplitVote(g *group, r *raftpb.Message) {
 
 // breakTie retries a split election, unless a slow arbitrator has decided it in the meantime.
 func (m *Machine) breakTie(g *group) {
-	if g.election.tie.term == 0 || m.now-g.election.tie.at < m.conf.SilentAfter+2*m.witnessRTT(g) {
+	if g.election.tie.term == 0 {
+		return
+	}
+	wait := m.conf.SilentAfter
+	if m.sites.several { // the loss of a site can take two elections in a row
+		wait = m.conf.Tick / 2
+	}
+	if m.now-g.election.tie.at < wait+2*m.witnessRTT(g) {
 		return
 	}
 	if own := g.node.BasicStatus(); own.RaftState == raft.StateCandidate && id.Term(own.GetTerm()) == g.election.tie.term {

@@ -66,7 +66,8 @@ type quorumView struct {
 	// drained is true if, in addition, all entries ever sent to the arbitrator are
 	// committed and on such a quorum (R17).
 	drained bool
-	// deferred is true if the arbitrator must not be engaged yet (see awaitsMnode).
+	// deferred is true if the arbitrator must not be engaged yet (see awaitsMnode). It waits in
+	// releasing instead, because idle would report the group as in sync (I7, S2).
 	deferred bool
 }
 
@@ -107,8 +108,11 @@ func (e *engagement) step(conf Config, s quorumView) ArbitratorState {
 	case e.state == ArbitratorReleasing && s.now-e.since >= conf.ReleaseTimeout:
 		next = ArbitratorEngaged
 	}
-	if next == e.state || next == ArbitratorEngaged && s.deferred {
-		return e.state
+	if s.deferred && next == ArbitratorEngaged && e.state != ArbitratorEngaged {
+		next = ArbitratorReleasing
+	}
+	if next == e.state {
+		return next
 	}
 	if e.state == ArbitratorIdle { // a failed release does not count as a new engagement
 		if e.engagedAt >= 0 && s.now-e.engagedAt < flapWindow {

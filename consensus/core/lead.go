@@ -37,7 +37,7 @@ type leadership struct {
 	failover   *pendingFailover                // the failover that elected this leader, until its first write
 
 	unpreferredAt time.Duration // start of the quiet period of preferLeader
-	twoCopiesAt   time.Duration // when two copies last kept up (copies.go)
+	oneCopySince  time.Duration // start of the wait of DEGRADE (copies.go); zero: no wait
 }
 
 // waitingEntry records when the entries up to last became durable on this host.
@@ -137,11 +137,6 @@ func (m *Machine) responsive(g *group, r id.Replica) bool {
 // every data voter must be responsive and have all committed entries.
 func (m *Machine) inSync(g *group) bool {
 	if len(g.feeders) > 0 {
-		if m.awaitsMnode(g) { // the arbitrator then stays idle even without a data quorum (S2)
-			if _, answering := m.heldByQuorum(g); !answering {
-				return false
-			}
-		}
 		return g.engagement.state == ArbitratorIdle
 	}
 	commit := g.commit()

@@ -26,7 +26,7 @@ func (m *Machine) receive(e Received) {
 				m.recordPong(e.From, msg)
 			}
 		case peer.KindBeacon:
-			m.heardBeacon()
+			m.heardBeacon(e.From)
 		case peer.KindGoodbye:
 			m.peerExited(e.From, CauseStopped)
 		case peer.KindEnrolled, peer.KindRetired:

@@ -53,7 +53,8 @@ type sites struct {
 	// beaconAge is the time since the mnode's leader was last heard. It advances by ticks, so a
 	// pause of this process does not count.
 	beaconAge time.Duration
-	transfers int // transfers that preferLeader has started in this tick
+	mnodeSite string // the site of the last beacon's sender
+	transfers int    // transfers that preferLeader has started in this tick
 }
 
 // place adopts p. A change of rank is an operator's decision, so leaders follow it without waiting
@@ -83,7 +84,8 @@ func (m *Machine) hostOf(g *group, r id.Replica) PlacedHost {
 }
 
 // tickSites runs at the start of each tick. The mnode's leader sends a beacon to all data hosts,
-// because those without an mnode replica receive none of its heartbeats.
+// because those without an mnode replica receive none of its heartbeats. It sends none during a
+// transfer, because after a cut it would not learn that the other site has taken over.
 func (m *Machine) tickSites() {
 	m.sites.transfers = 0
 	if !m.sites.several {
@@ -91,9 +93,9 @@ func (m *Machine) tickSites() {
 	}
 	m.sites.beaconAge += m.conf.Tick
 	mn := m.groups[id.Mnode]
-	leads := mn != nil && mn.fault == nil && mn.leading()
+	leads := mn != nil && mn.fault == nil && mn.leading() && !mn.transferring()
 	if leads {
-		m.heardBeacon()
+		m.heardBeacon(m.self)
 	}
 	for _, h := range m.sites.Hosts {
 		if h.UUID == m.self {
@@ -108,7 +110,8 @@ func (m *Machine) tickSites() {
 
 // heardBeacon records contact with the mnode's leader, and repeats the campaigns that awaitsMnode
 // may have held up.
-func (m *Machine) heardBeacon() {
+func (m *Machine) heardBeacon(from id.UUID) {
+	m.sites.mnodeSite = m.sites.byUUID[from].Site
 	if m.beaconOverdue() {
 		for _, g := range m.sorted() {
 			if g.leader == 0 && g.canLead() {
@@ -149,22 +152,35 @@ func (m *Machine) avoidsWitness(g *group) bool {
 type scheduledCampaign struct {
 	term id.Term // zero: none
 	at   time.Duration
+	// retryAfter is the delay of one more attempt, or zero. A voter ignores the first attempt if it
+	// has not given up on the leader yet.
+	retryAfter time.Duration
 }
 
-// scheduleCampaign makes the voters of a leaderless group campaign in turn, by rank and then by id.
+// scheduleCampaign makes the voters of a leaderless group campaign in turn (see campaignsBefore).
 // A single candidate is not enough: it may have failed together with the leader, or lack entries.
 // The library's election timer keeps running, so a rank never delays an election (S4).
 func (m *Machine) scheduleCampaign(g *group) {
 	var turn time.Duration
-	for _, r := range g.conf.dataVoters() {
+	voters, turnLength := g.conf.dataVoters(), m.conf.Tick+m.witnessRTT(g)
+	for _, r := range voters {
 		u := g.conf.members[r].UUID
-		earlier := cmp.Or(cmp.Compare(m.hostOf(g, r).Rank, m.hostOf(g, g.self).Rank), cmp.Compare(r, g.self)) < 0
-		if earlier && u != g.election.previous.leader && !m.peer(u).exited {
+		if m.campaignsBefore(g, r) && u != g.election.previous.leader && !m.peer(u).exited {
 			turn++
 		}
 	}
-	g.election.scheduled = scheduledCampaign{term: g.term, at: m.now + turn*(m.conf.Tick+m.witnessRTT(g))}
+	g.election.scheduled = scheduledCampaign{term: g.term, at: m.now + turn*turnLength, retryAfter: time.Duration(len(voters)) * turnLength}
 	m.withGroup(g.id, m.campaignIfDue)
+}
+
+// campaignsBefore reports whether voter r has an earlier turn than this replica. In a vgroup, the
+// site that leads the mnode is first, because the other one may be lost. Then rank and id decide.
+func (m *Machine) campaignsBefore(g *group, r id.Replica) bool {
+	other, self, first := m.hostOf(g, r), m.hostOf(g, g.self), m.sites.mnodeSite
+	if g.id != id.Mnode && (other.Site == first) != (self.Site == first) {
+		return other.Site == first
+	}
+	return cmp.Or(cmp.Compare(other.Rank, self.Rank), cmp.Compare(r, g.self)) < 0
 }
 
 // campaignIfDue starts the scheduled campaign, unless another election has made it unnecessary.
@@ -176,6 +192,9 @@ func (m *Machine) campaignIfDue(g *group) {
 	g.election.scheduled = scheduledCampaign{}
 	if s := g.node.BasicStatus(); s.Lead == raft.None && s.RaftState != raft.StateCandidate && id.Term(s.GetTerm()) == due.term {
 		g.campaign()
+		if due.retryAfter > 0 {
+			g.election.scheduled = scheduledCampaign{term: due.term, at: m.now + due.retryAfter}
+		}
 	}
 }
 
