@@ -163,8 +163,18 @@ func (g *group) recordOutcome(r *replica, q *request, x core.Entry, before id.In
 		return
 	}
 	g.checkAck(r, x, before)
+	g.recordAck(r.host, x.Index)
+}
+
+// recordAck records that h acknowledges entry i to a client, and checks S3.
+func (g *group) recordAck(h *host, i id.Index) {
+	if g.degradeAfter == degradeNever && !g.inBothSites(i) {
+		g.cluster.fail("S3", "%s acknowledges entry %d of group %d, which only one site has", h.name, i, g.id)
+	}
 	g.acks++
-	g.acked = max(g.acked, x.Index)
+	if i > g.acked {
+		g.acked, g.ackedIn = i, h.site
+	}
 	now := g.cluster.now
 	g.gap = max(g.gap, now-max(g.ackedAt, g.gapSince))
 	g.ackedAt = now

@@ -30,6 +30,7 @@ type group struct {
 	votes         map[ballot]id.Replica
 	acked         id.Index // highest acknowledged entry
 	ackedAt       time.Duration
+	ackedIn       site // of the host that acknowledged that entry
 	acks          int
 	reads         int
 	leaderChanges int           // counted as the terms in which a leader served
@@ -37,6 +38,7 @@ type group struct {
 	gapSince      time.Duration // gaps are measured from here
 	gap           time.Duration // longest time without an acknowledgement
 	dropped       bool
+	degradeAfter  time.Duration // its DEGRADE option; zero is the default
 
 	initial              []core.Member   // members of the initial record
 	enrolling            int             // unanswered enrollments

@@ -26,6 +26,10 @@ type host struct {
 	mayFail     bool          // its disk was tampered with, so groups may halt
 	removed     bool          // wiped or retired: never started again
 
+	site            site
+	placement       core.Placement // survives a restart, like the cached View
+	placementIssued time.Duration  // zero if it has no placement
+
 	pins pinState
 	dir  directory
 	seen map[id.UUID]peer.LastSeen // in-memory state of peers; see saveLastSeen
@@ -84,6 +88,9 @@ func (h *host) start() {
 	h.pins = pinState{applied: map[id.Group]id.Index{}, mayCompactTo: map[id.Group]id.Index{}}
 	h.machine = core.NewMachine(h.cluster.conf, h.uuid, h.store.log)
 	h.cluster.tracef("%s starts", h.name)
+	if h.placementIssued != 0 {
+		h.post(h.placement)
+	}
 	for _, s := range h.store.log.Groups() {
 		r := h.replicas[s.Group]
 		if r == nil {
@@ -196,6 +203,8 @@ func (h *host) performEffect(e core.Effect) {
 		h.resolveTicket(e.Ticket, func(q *request) { h.readReady(q, e) })
 	case core.Enrolled:
 		h.resolveTicket(e.Ticket, func(q *request) { q.done() })
+	case core.CopiesConfirmed:
+		h.resolveTicket(e.Ticket, func(q *request) { q.done() })
 	case core.HealthChecked:
 		h.resolveTicket(e.Ticket, func(q *request) { q.onHealth(e.Report) })
 	case core.LeaderChange:
@@ -222,7 +231,8 @@ func (h *host) arbitratorChanged(e core.ArbitratorChange) {
 		return
 	}
 	s, _ := h.view(e.Group)
-	if r.prevIdleTerm == s.Term && s.Arbitrator == core.ArbitratorEngaged {
+	deferred := h.site != "" && s.Arbitrator == core.ArbitratorReleasing // it waits for the mnode (S7)
+	if r.prevIdleTerm == s.Term && (s.Arbitrator == core.ArbitratorEngaged || deferred) {
 		r.group.engagements[s.Term]++
 	}
 	if r.prevIdleTerm = 0; s.Arbitrator == core.ArbitratorIdle {

@@ -9,6 +9,7 @@
 //	go run ./test/sim -for 200s                  a time budget, from a random seed
 //	go run ./test/sim -seed 4711 -trace          one seed, with a trace
 //	go run ./test/sim -scenario leader-killed    one scenario over a range of seeds
+//	go run ./test/sim -scenario sites            all scenarios with two sites, in turn
 //	go run ./test/sim -rules                     the table of rules and their tests
 package main
 

@@ -147,6 +147,11 @@ func (r *replica) apply(e core.Apply) {
 		result := r.run(x)
 		if q := r.pending[x.Index]; q != nil {
 			delete(r.pending, x.Index)
+			if x.Term == q.term && r.host.placement.DegradeAfter[r.group.id] != 0 {
+				r.group.checkAck(r, x, before)
+				r.host.confirmCopies(q, result.previous)
+				continue
+			}
 			r.group.recordOutcome(r, q, x, before)
 			if q.answer != nil {
 				q.answer(x.Term == q.term, result.previous)

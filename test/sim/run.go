@@ -10,14 +10,15 @@ import (
 	"os/exec"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"time"
 )
 
-// allScenarios returns the chaos scenarios and the scripted ones.
-func allScenarios() []scenario { return append(chaosScenarios(), scenarios()...) }
+// allScenarios returns the chaos scenarios, the scripted ones and those for two sites.
+func allScenarios() []scenario { return slices.Concat(chaosScenarios(), scenarios(), siteScenarios()) }
 
 func chaosScenarios() []scenario {
 	return []scenario{
@@ -27,13 +28,16 @@ func chaosScenarios() []scenario {
 	}
 }
 
-// plan returns the scenario for a seed. Of ten seeds, five run chaos on a pair, one chaos with
-// membership changes, one chaos on four hosts, and three the scripted scenarios in turn.
+// plan returns the scenario for a seed. Of ten seeds, four run chaos on a pair, one chaos with
+// membership changes, one chaos on four hosts, one the site scenarios in turn, and three the
+// scripted scenarios in turn.
 func plan(seed uint64) scenario {
 	s := chaosScenarios()
 	switch n := seed % 10; n {
-	case 0, 1, 2, 3, 4:
+	case 0, 1, 2, 3:
 		return s[0]
+	case 4:
+		return siteScenario(seed / 10)
 	case 5:
 		return s[1]
 	case 6:
@@ -100,10 +104,13 @@ func (r *result) String() string {
 }
 
 func pick(o options, seed uint64) (scenario, error) {
-	if o.only != "" {
-		return find(o.only)
+	switch o.only {
+	case "":
+		return plan(seed), nil
+	case "sites":
+		return siteScenario(seed), nil
 	}
-	return plan(seed), nil
+	return find(o.only)
 }
 
 // runOne runs one seed, with a trace if requested.

@@ -231,7 +231,7 @@ func (h *host) status(g id.Group) core.Status {
 	return core.Status{}
 }
 
-// checkAfterStep is called after each step of a host. It checks I7 at most every 10 ms.
+// checkAfterStep is called after each step of a host. It checks I7 and S2 at most every 10 ms.
 func (cl *cluster) checkAfterStep(h *host) {
 	if cl.now < h.nextCheckAt {
 		return
@@ -239,6 +239,9 @@ func (cl *cluster) checkAfterStep(h *host) {
 	h.nextCheckAt = cl.now + 10*time.Millisecond
 	for _, g := range cl.groups {
 		cl.checkIfIdle(h, g)
+		if r := h.replicas[g.id]; r != nil && g.leaders[g.newestTerm] == r.id {
+			g.checkMode(h)
+		}
 	}
 }
 
