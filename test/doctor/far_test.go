@@ -2,12 +2,11 @@ package doctor
 
 import (
 	"fmt"
-	"os"
 	"os/exec"
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
 // farAddress reaches a machine's own ports through a high-latency link.
@@ -37,13 +36,8 @@ func TestFarArbitrator(t *testing.T) {
 // swapped, which keeps the checksums valid. It avoids netem, which not every kernel has.
 func (s site) addSlowLink(name string, roundTrip time.Duration) {
 	device := fmt.Sprint("far", roundTrip.Milliseconds())
-	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	line, err := rig.OpenTUN(device)
 	s.must(err)
-	request, err := unix.NewIfreq(device)
-	s.must(err)
-	request.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI)
-	s.must(unix.IoctlIfreq(fd, unix.TUNSETIFF, request))
-	line := os.NewFile(uintptr(fd), device)
 	s.t.Cleanup(func() { line.Close() })
 	s.must(exec.Command("ip", "link", "set", device, "netns", s.Namespace(name)).Run())
 	s.sh(name, "ip address add 10.79.0.1/24 dev "+device+"; ip link set "+device+" up")

@@ -26,7 +26,8 @@ type network struct {
 	links  map[link]bool
 	ports  map[int]bool // blocked destination ports
 
-	unrouted []string // machines whose packets to other rigs are dropped
+	unrouted []string   // machines whose packets to other rigs are dropped
+	tuns     []*os.File // the devices of Delay
 }
 
 // link is one direction of the traffic between two machines.
@@ -80,7 +81,12 @@ func (r *Rig) Namespace(name string) string { return r.net.namespace(name) }
 // Address returns the IP address of a machine.
 func (r *Rig) Address(name string) string { return r.net.address(name) }
 
-func (n *network) remove() { removeNamespaces(n.prefix + "-") }
+func (n *network) remove() {
+	for _, tun := range n.tuns {
+		_ = tun.Close() // it holds no data
+	}
+	removeNamespaces(n.prefix + "-")
+}
 
 // removeNamespaces removes the network namespaces whose names begin with prefix.
 func removeNamespaces(prefix string) {

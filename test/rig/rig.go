@@ -33,6 +33,7 @@ type Rig struct {
 	isolated   string
 	config     []string
 	flags      []string
+	sites      map[string][]string
 	net        *network
 	procs      map[string]*process
 	disks      map[string]*disk
@@ -53,6 +54,8 @@ type Options struct {
 	LogsOnDisk bool     // put logDir on the machine's own file system, next to the data
 	Config     []string // additional configuration lines for all data hosts
 	Flags      []string // additional flags for the arbitrator
+	// Sites lists the data hosts of each site. Their configuration gets the label dc.
+	Sites map[string][]string
 }
 
 // rigCount is the number of rigs that this process has created. Each has its own subnet.
@@ -71,7 +74,7 @@ func New(dir string, o Options) (*Rig, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find binaries: %w", err)
 	}
-	r := &Rig{dir: dir, bin: bin, logsOnDisk: o.LogsOnDisk, diskMB: o.DiskMB, memory: o.Memory, isolated: o.Isolated, config: o.Config, flags: o.Flags, procs: map[string]*process{}, disks: map[string]*disk{}}
+	r := &Rig{dir: dir, bin: bin, logsOnDisk: o.LogsOnDisk, diskMB: o.DiskMB, memory: o.Memory, isolated: o.Isolated, config: o.Config, flags: o.Flags, sites: o.Sites, procs: map[string]*process{}, disks: map[string]*disk{}}
 	if r.isolated != "" {
 		if err := avoidLastProcessor(); err != nil {
 			return nil, err
@@ -120,6 +123,11 @@ func (r *Rig) Configure(name, first, second string) error {
 		"dataDir " + filepath.Join(r.data(name), dataName), "logDir " + r.LogDir(name),
 		"arbitrator " + r.net.address(Arbitrator) + ":6042",
 	}, r.config...)
+	for site, hosts := range r.sites {
+		if slices.Contains(hosts, name) {
+			lines = append(lines, "labels dc="+site)
+		}
+	}
 	if second != "" {
 		lines = slices.Insert(lines, 1, "secondEp "+r.PeerEndPoint(second))
 	}

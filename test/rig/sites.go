@@ -1,0 +1,105 @@
+package rig
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// This file models the link between two sites: its latency, and a cut of all its traffic at once.
+//
+// Not every kernel has netem, so this process delays the packets. A machine routes its packets for
+// the other site into a TUN device. They are written back to that device after the delay, and the
+// machine then forwards them to the bridge. All other network faults therefore still apply to them.
+// The network owns the devices and their goroutines.
+//
+// Invariant: packets stay in order, because TCP would treat reordering as loss.
+
+// CutBetween atomically drops all packets between two sets of machines, until Heal is called.
+func (r *Rig) CutBetween(one, other []string) error {
+	for _, x := range one {
+		for _, y := range other {
+			r.net.links[link{x, y}], r.net.links[link{y, x}] = true, true
+		}
+	}
+	return r.net.filter()
+}
+
+// Delay delays all packets from one machine to the given others, until the rig is closed. It may be
+// called once for each machine.
+func (r *Rig) Delay(from string, to []string, delay time.Duration) error {
+	device, ns := fmt.Sprintf("delay%d%s", r.net.number, from), r.Namespace(from)
+	tun, err := OpenTUN(device)
+	if err != nil {
+		return err
+	}
+	r.net.tuns = append(r.net.tuns, tun)
+	lines := []string{
+		fmt.Sprintf("ip link set %s netns %s", device, ns),
+		fmt.Sprintf("ip -n %s link set %s up", ns, device),
+		fmt.Sprintf("ip -n %s route add default dev %s src %s table 100", ns, device, r.Address(from)),
+		// The packets come back with the machine's own source address, and replies arrive on eth0.
+		fmt.Sprintf("ip netns exec %s sysctl net.ipv4.ip_forward=1 net.ipv4.conf.all.accept_local=1 "+
+			"net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.eth0.rp_filter=0 net.ipv4.conf.%s.rp_filter=0", ns, device),
+	}
+	for _, name := range to { // "iif lo" matches local packets, but not forwarded ones
+		lines = append(lines, fmt.Sprintf("ip -n %s rule add iif lo to %s lookup 100", ns, r.Address(name)))
+	}
+	if err := runAll(lines...); err != nil {
+		return fmt.Errorf("delay the packets of %s: %w", from, err)
+	}
+	go echoDelayed(tun, delay)
+	return nil
+}
+
+// OpenTUN creates a TUN device in the caller's namespace. Each read or write of the file is one IP
+// packet. Closing the file removes the device.
+func OpenTUN(device string) (*os.File, error) {
+	request, err := unix.NewIfreq(device)
+	if err != nil {
+		return nil, fmt.Errorf("name device %s: %w", device, err)
+	}
+	request.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI)
+	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, fmt.Errorf("open /dev/net/tun: %w", err)
+	}
+	if err := unix.IoctlIfreq(fd, unix.TUNSETIFF, request); err != nil {
+		return nil, fmt.Errorf("create device %s: %w", device, errors.Join(err, unix.Close(fd)))
+	}
+	return os.NewFile(uintptr(fd), device), nil
+}
+
+const (
+	mtuBytes = 1500
+	// maxDelayedPackets bounds the queue of a device. If it is full, the kernel queues and then drops packets.
+	maxDelayedPackets = 4096
+)
+
+// echoDelayed writes each packet back to tun after delay. It returns when tun is closed.
+func echoDelayed(tun *os.File, delay time.Duration) {
+	type packet struct {
+		data []byte
+		due  time.Time
+	}
+	queue := make(chan packet, maxDelayedPackets)
+	defer close(queue)
+	go func() {
+		for p := range queue {
+			time.Sleep(time.Until(p.due))
+			_, _ = tun.Write(p.data) // a failure is a lost packet
+		}
+	}()
+	buffer := make([]byte, mtuBytes)
+	for {
+		n, err := tun.Read(buffer)
+		if err != nil {
+			return
+		}
+		queue <- packet{slices.Clone(buffer[:n]), time.Now().Add(delay)}
+	}
+}
