@@ -100,6 +100,9 @@ chaos-grow: build ## the same with four hosts that are added, dropped and uneven
 chaos-pair: build ## the same with two pairs that are joined by pipes, and must end equal: DURATION= (else one short round) SEED= (root)
 	$(AS_ROOT) $(GO) run ./test/chaos -pair $(if $(DURATION),-for $(DURATION) -faults-per-round 10,-rounds 1 -faults-per-round 2) $(if $(SEED),-seed $(SEED))
 
+chaos-sites: build ## the same with 2 + 2 hosts in two sites, which fail and switch over: DURATION= (else one short round) SEED= (root)
+	$(AS_ROOT) $(GO) run ./test/chaos -sites -writers 8 $(if $(DURATION),-for $(DURATION) -faults-per-round 12,-rounds 1 -faults-per-round 3) $(if $(SEED),-seed $(SEED))
+
 chaos-space: build ## the same with small disks and a KEEP of a minute; disk usage must stay constant: DURATION= SEED= (root)
 	$(AS_ROOT) $(GO) run ./test/chaos -space -for $(or $(DURATION),4m) $(if $(SEED),-seed $(SEED))
 
@@ -154,5 +157,5 @@ $(LINTER): tools/go.mod
 	cd tools && $(GO) build -trimpath -o bin/ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 	touch $@
 
-.PHONY: help build demo demo-grow demo-pair test e2e check race lint sim fuzz powercut faults doctors upgrade record-version failovers chaos chaos-grow chaos-pair chaos-space stale bench deb rpm install test-packages
+.PHONY: help build demo demo-grow demo-pair test e2e check race lint sim fuzz powercut faults doctors upgrade record-version failovers chaos chaos-grow chaos-pair chaos-sites chaos-space stale bench deb rpm install test-packages
 .PHONY: check-waiting check-computing

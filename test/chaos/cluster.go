@@ -49,6 +49,9 @@ type setup struct {
 	diskMB      int      // zero: more than a run fills
 	statements  []string // create what the scenario needs besides the common tables
 	newScenario func(*cluster) scenario
+
+	sites   map[string][]string                   // see rig.Options
+	prepare func(context.Context, *rig.Rig) error // optional; runs before any database exists
 }
 
 // shortWALRetention makes a host that was briefly offline need a snapshot instead of the WAL.
@@ -71,15 +74,20 @@ func run(ctx context.Context) (err error) {
 		return runTwoPairs(ctx, workDir)
 	}
 	set := pairSetup
-	if *smallDisks {
+	switch {
+	case *smallDisks:
 		set = spaceSetup
-	} else if *grow {
-		if set, err = growSetup(workDir); err != nil {
-			return err
-		}
+	case *grow:
+		set, err = growSetup(workDir)
+	case *twoSites:
+		set, err = sitesSetup(workDir)
+	}
+	if err != nil {
+		return err
 	}
 	r, err := rig.New(workDir, rig.Options{
-		Bin: *bin, Disks: true, DiskMB: set.diskMB, Spares: *grow, Config: append([]string{shortWALRetention, "dropGrace 1s"}, set.config...),
+		Bin: *bin, Disks: true, DiskMB: set.diskMB, Spares: len(set.hosts) > 2, Sites: set.sites,
+		Config: append([]string{shortWALRetention, "dropGrace 1s"}, set.config...),
 	})
 	if err != nil {
 		return err
@@ -99,7 +107,21 @@ func run(ctx context.Context) (err error) {
 
 const createReplicated = "CREATE DATABASE %s REPLICA 2 VGROUPS %d"
 
+// replicasOf returns the number of replicas of a database. With -sites the registers have four, so
+// that a run has vgroups of both 1 + 1 and 2 + 2 replicas.
+func replicasOf(database string) int {
+	if *twoSites && database == registerDatabase {
+		return 4
+	}
+	return 2
+}
+
 func newCluster(ctx context.Context, r *rig.Rig, workDir string, set setup) (*cluster, error) {
+	if set.prepare != nil {
+		if err := set.prepare(ctx, r); err != nil {
+			return nil, err
+		}
+	}
 	cl := &cluster{Rig: r, workDir: workDir, random: rand.New(rand.NewPCG(*seed, 0)), kinds: map[string]int{}}
 	hosts := cl.endPoints(set.hosts)
 	cl.load = newLoad(hosts, *writers, set.delays)

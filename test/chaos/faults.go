@@ -135,17 +135,20 @@ func stopping(names ...string) func(*cluster) (func() error, error) {
 	}
 }
 
-func (cl *cluster) startAll(names []string) error {
+func (cl *cluster) startAll(names []string) error { return forEach(names, cl.Start) }
+
+// forEach calls do for each machine, and joins the errors.
+func forEach(names []string, do func(string) error) error {
 	var errs []error
 	for _, n := range names {
-		errs = append(errs, cl.Start(n))
+		errs = append(errs, do(n))
 	}
 	return errors.Join(errs...)
 }
 
-func freezing(name string) func(*cluster) (func() error, error) {
+func freezing(names ...string) func(*cluster) (func() error, error) {
 	return func(cl *cluster) (func() error, error) {
-		return func() error { return cl.Thaw(name) }, cl.Freeze(name)
+		return func() error { return forEach(names, cl.Thaw) }, forEach(names, cl.Freeze)
 	}
 }
 

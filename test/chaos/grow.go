@@ -176,7 +176,7 @@ func (g *growScenario) awaitLayout(ctx context.Context, timeout time.Duration, c
 // rebalanceTimeout is how long a healed cluster may keep moving replicas, one at a time.
 const rebalanceTimeout = 2 * time.Minute
 
-// check waits until no task is running and every vgroup is on exactly two members, with exactly
+// check waits until no task is running and every vgroup has exactly its replicas, with exactly
 // the acknowledged rows.
 func (g *growScenario) check(ctx context.Context) error {
 	err := g.awaitLayout(ctx, rebalanceTimeout, func(l layout) (err error) {

@@ -30,10 +30,10 @@ type group struct {
 	database string
 	hosts    []string // the most recently added is last
 	master   string   // empty if there is none
-	healthy  bool     // two replicas, in sync
+	healthy  bool     // all replicas exist and are in sync
 }
 
-func (g group) moving() bool { return len(g.hosts) > 2 }
+func (g group) moving() bool { return len(g.hosts) > replicasOf(g.database) }
 
 // isPermanent reports whether g belongs to a database whose rows are checked, as opposed to one
 // that is repeatedly created and dropped.
@@ -57,7 +57,10 @@ func (l layout) checkReady(hosts []string) error {
 // checkSettled returns an error unless the dnodes are exactly hosts, every group is healthy, and no
 // task is running.
 func (l layout) checkSettled(hosts []string) error {
-	const maxMnodes = 3
+	maxMnodes := 3
+	if *twoSites {
+		maxMnodes = 4 // two in each site
+	}
 	broken := l.where(func(g group) bool { return !g.healthy })
 	switch {
 	case len(l.tasks) > 0:
@@ -73,7 +76,8 @@ func (l layout) checkSettled(hosts []string) error {
 }
 
 // splitReplicas sorts the replicas on all hosts into the first and the second replica of each
-// vgroup. It returns an error if a replica is missing or was left behind on a former host.
+// vgroup. It returns an error if a replica is missing or was left behind on a former host, or if
+// a further replica differs from the first.
 func (l layout) splitReplicas(held map[string]map[uint32]replica) (a, b map[uint32]replica, err error) {
 	a, b = map[uint32]replica{}, map[uint32]replica{}
 	places := map[uint32][]string{}
@@ -87,13 +91,20 @@ func (l layout) splitReplicas(held map[string]map[uint32]replica) (a, b map[uint
 				a[id] = x
 			case 1:
 				b[id] = x
-			default:
+			case -1:
 				return nil, nil, fmt.Errorf("%s still holds vgroup %d, which is on %v", name, id, places[id])
 			}
 		}
 	}
 	if len(a) != len(places) || len(b) != len(places) {
 		return nil, nil, fmt.Errorf("the hosts hold %d replicas of %d vgroups", len(a)+len(b), len(places))
+	}
+	for id, hosts := range places {
+		for _, name := range hosts[2:] {
+			if x, first := held[name][id], a[id]; x.Applied != first.Applied || x.Digest != first.Digest || x.Fault != "" {
+				return nil, nil, fmt.Errorf("vgroup %d: %s has %+v, but %s has %+v", id, name, x, hosts[0], first)
+			}
+		}
 	}
 	return a, b, nil
 }
@@ -141,7 +152,8 @@ func groupOf(r row, names map[string]string) group {
 			g.master = name
 		}
 	}
-	g.healthy = len(g.hosts) == 2 && g.master != "" && r["onlines"] == "2" && r["mode"] == "sync" && r["arbitrator"] == "idle"
+	want := replicasOf(g.database)
+	g.healthy = len(g.hosts) == want && g.master != "" && r["onlines"] == strconv.Itoa(want) && r["mode"] == "sync" && r["arbitrator"] == "idle"
 	return g
 }
 

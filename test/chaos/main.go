@@ -14,6 +14,9 @@
 // With -grow there are four data hosts, and an operator adds and drops them and moves replicas.
 // The faults target the hosts that take part in a move.
 //
+// With -sites there are two sites of two data hosts each. Whole sites and the link between them
+// fail, and an operator switches the primary site.
+//
 // With -space the disks are small, and many times their size is written with a short KEEP.
 //
 // With -pair there are two clusters with pipes in both directions, which must converge. See
@@ -37,6 +40,7 @@ import (
 var (
 	bin            = flag.String("bin", "bin", "directory of tnode and tarbitrator")
 	grow           = flag.Bool("grow", false, "add, drop and rebalance up to four data hosts, under a lighter load")
+	twoSites       = flag.Bool("sites", false, "two sites of two data hosts each, with faults of whole sites and switchovers")
 	smallDisks     = flag.Bool("space", false, "use small disks and rows that expire; disk usage must not grow")
 	twoPairs       = flag.Bool("pair", false, "two pairs that are joined by pipes, with writers and DDL on both sides")
 	length         = flag.Duration("for", 0, "duration of the run; it fails if it has exercised too little")

@@ -74,7 +74,8 @@ func newRegisters(hosts []string, keys, clients int, random *rand.Rand, load *lo
 
 // prepare creates the database and the tables of the registers.
 func (r *registers) prepare(ctx context.Context, on *rig.Rig, vgroups int) error {
-	if err := on.SQL(ctx, rig.A, fmt.Sprintf(createReplicated, registerDatabase, vgroups)); err != nil {
+	create := fmt.Sprintf("CREATE DATABASE %s REPLICA %d VGROUPS %d", registerDatabase, replicasOf(registerDatabase), vgroups)
+	if err := on.SQL(ctx, rig.A, create); err != nil {
 		return err
 	}
 	for key := range r.keys {
