@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"net/url"
+	"time"
 )
 
 // This file defines the JSON form of the status of a cluster's sites, which the server also uses,
@@ -36,6 +37,8 @@ type Site struct {
 	Masters int      `json:"masters"`         // number of groups that it leads, including the metadata
 	MayFail bool     `json:"may_fail"`        // Stops is empty
 	Stops   []string `json:"stops,omitempty"` // the data that has no master without this site
+	// DrainedSince is when the whole site was drained, or zero if it is not.
+	DrainedSince time.Time `json:"drained_since,omitzero"`
 }
 
 // Switchover is a planned change of the primary site. It has succeeded if neither Moving nor
@@ -60,4 +63,20 @@ func (c *Client) ReplicationMode(ctx context.Context, host string) (*Replication
 // SafeSite is like Safe, for all data hosts of a site together.
 func (c *Client) SafeSite(ctx context.Context, host, site string) (*Verdict, error) {
 	return c.verdict(ctx, host, url.Values{"site": {site}})
+}
+
+// SiteLink is a measurement of the connection to a host of another site.
+type SiteLink struct {
+	EndPoint      string        `json:"end_point"`
+	Site          string        `json:"site"`
+	RoundTrip     time.Duration `json:"round_trip_ns"`
+	BitsPerSecond int64         `json:"bits_per_second"` // a lower bound, towards that host
+	Error         string        `json:"error,omitempty"` // why the measurement is incomplete
+}
+
+// SiteLinks makes host measure its connections to other sites. It requires a super user.
+func (c *Client) SiteLinks(ctx context.Context, host string) ([]SiteLink, error) {
+	var links []SiteLink
+	err := c.getJSON(ctx, host, "/api/v1/site_links", c.config.Timeout, "site links", &links)
+	return links, err
 }

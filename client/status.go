@@ -43,8 +43,9 @@ type Machine struct {
 	State    string `json:"state"`            // ready, offline, dropping
 	Reason   string `json:"reason,omitempty"` // why the machine is unhealthy
 	Version  string `json:"version,omitempty"`
-	Leads    int    `json:"leads"`  // number of groups with their master on this machine
-	Groups   int    `json:"groups"` // number of groups with a replica on this machine
+	Leads    int    `json:"leads"`            // number of groups with their master on this machine
+	Groups   int    `json:"groups"`           // number of groups with a replica on this machine
+	Learner  bool   `json:"learner,omitzero"` // its replicas never vote or lead, and Groups omits them
 	// Stops lists the data that would have no master if this machine failed next. It is set only
 	// for machines that are online.
 	Stops []string `json:"stops,omitempty"`
@@ -78,6 +79,8 @@ type Database struct {
 	// Arbitrator is the arbitrator's state in the group where it is most involved: idle, releasing
 	// or engaged. It is empty if there is no master or if no group has an arbitrator.
 	Arbitrator string `json:"arbitrator,omitempty"`
+	// Blocked is set if some group rejects writes because of the option DEGRADE.
+	Blocked bool `json:"blocked,omitzero"`
 	// BackedUp is when its last complete backup finished; zero if there was none.
 	BackedUp time.Time `json:"backed_up,omitzero"`
 }

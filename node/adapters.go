@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // This file adapts a Node to the interfaces of the HTTP server (node/api): account lookup for
@@ -67,7 +68,7 @@ func (n vnodes) Vnodes(ctx context.Context, user string, digest bool) ([]api.Vno
 			row.Tables, _ = v.Counts()
 		}
 		if s.Mode != consensus.ModeUnknown {
-			row.Mode = s.Mode.String()
+			row.Mode = status.GroupRow{Mode: s.Mode, Uneven: view.Uneven(g)}.Safety().String()
 		}
 		if s.Faulty != nil {
 			row.Fault = s.Faulty.Error()

@@ -130,7 +130,7 @@ func (n *Node) localFindings() []alarm.Finding {
 			Action: "check dmesg and the underlying storage; if the disk does not recover and the other host is healthy, kill this one: the other continues to serve",
 		})
 	}
-	if n.groups.WitnessTooFar() {
+	if self, _ := n.host.View().Dnode(n.host.Dnode()); !self.Learner && n.groups.WitnessTooFar() {
 		found = append(found, alarm.Finding{
 			Code: alarm.ArbitratorFar, Object: "arbitrator",
 			Description: "its responses take more than a second to reach " + n.name() + ": failover to that host is unreliable",

@@ -55,6 +55,9 @@ func siteRows(o status.Overview) []client.Site {
 		site := client.Site{
 			Name: s.Name, Primary: s.Name == o.View.Placement.Primary, Masters: s.Masters, MayFail: len(s.Stops) == 0, Stops: s.Stops,
 		}
+		if o.View.Drain.Site == s.Name {
+			site.DrainedSince = o.View.Drain.Since
+		}
 		for _, d := range s.Dnodes {
 			site.Dnodes = append(site.Dnodes, uint32(d))
 		}
@@ -176,7 +179,7 @@ func machineRows(o status.Overview) []client.Machine {
 		m := client.Machine{
 			Name: dnodeName(d.ID), EndPoint: d.EndPoint, State: d.Status.String(), Reason: cmp.Or(d.Reason, diskReason(d)), Version: d.Version,
 			Stops: stops[d.ID], Refuses: refuses[d.ID], SeenSeconds: d.Age.Seconds(), DrainedSince: drainedSince(d.ID),
-			Scrub: client.Scrub(d.Scrub),
+			Scrub: client.Scrub(d.Scrub), Learner: d.Learner,
 		}
 		for _, g := range o.Groups {
 			for _, member := range g.Members {
@@ -246,6 +249,7 @@ func databaseRows(o status.Overview) []client.Database {
 		}
 		d := &list[i]
 		d.Vgroups++
+		d.Blocked = d.Blocked || g.Blocked
 		states[g.Database] = max(states[g.Database], g.Arbitrator) // the group that involves the arbitrator most
 		d.Arbitrator = states[g.Database].String()
 		d.Replicas = max(d.Replicas, len(g.Members))

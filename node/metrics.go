@@ -3,6 +3,7 @@ package node
 import (
 	"bytes"
 	"context"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api/rest"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // This file exports the Prometheus metrics of the Raft groups and of statements. Other metrics are
@@ -46,15 +48,38 @@ func (n *Node) collectRisk(t *api.Scrape) {
 	if n.isStale() {
 		return // it has no information about the other hosts
 	}
+	o := n.host.Overview()
+	collectSites(t, o)
 	t.Gauge("tnode_next_failure_stops_service", "1 if the machine is online and its failure would leave a group without a master.")
-	for _, l := range n.host.Overview().Losses() {
+	for _, l := range o.Losses() {
 		t.Sample(oneIf(len(l.Stops) > 0), "machine", l.Name())
 	}
 	t.Gauge("tnode_group_lag_entries", "Committed entries that the most lagging replica lacks, for groups that this host leads.")
 	for _, s := range n.groups.Statuses() {
 		if s.Role == consensus.RoleMaster {
+			s.Members = slices.DeleteFunc(slices.Clone(s.Members), func(m consensus.MemberStatus) bool {
+				d, _ := o.View.DnodeOf(m.UUID)
+				return d.Learner // its lag is no risk
+			})
 			t.Sample(float64(lag(s)), "group", groupLabel(s.Group))
 		}
+	}
+}
+
+// collectSites writes the metrics of the sites and of the replication between them.
+func collectSites(t *api.Scrape, o status.Overview) {
+	r, sites := o.Replication(), o.Sites()
+	t.Gauge("tnode_replication_mode", "Mode of the least safe group: 0 unknown, 1 async, 2 sync-recover, 3 sync.").Sample(float64(r.Mode))
+	t.Gauge("tnode_replication_progress", "Share of the groups that are in sync, from 0 to 1.").Sample(r.Progress)
+	t.Gauge("tnode_mnode_is_leader", "1 if this host is the master of the metadata.").Sample(oneIf(o.Self != 0 && o.Master == o.Self))
+	t.Gauge("tnode_masters_outside_primary_site", "Groups that are led outside the primary site; 0 if there is none.").Sample(float64(o.MastersOutside()))
+	t.Gauge("tnode_site_masters", "Groups that the site leads, including the metadata.")
+	for _, s := range sites {
+		t.Sample(float64(s.Masters), "site", s.Name)
+	}
+	t.Gauge("tnode_site_may_fail", "1 if every group would have a master without the site.")
+	for _, s := range sites {
+		t.Sample(oneIf(len(s.Stops) == 0), "site", s.Name)
 	}
 }
 

@@ -375,6 +375,7 @@ func (n *Node) buildServices() (err error) {
 	rest.New(rest.Config{RowLimit: int(c.RestfulRowLimit), StrictStatus: c.HTTPCodeServerError}, n.server, auth, statements)
 	api.Status(n.server, auth, n.engine.Access(), metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
 	api.Safe(n.server, auth, n.engine.Access(), statusSource{n})
+	api.SiteLinks(n.server, auth, n.engine.Access(), n.host.MeasureSiteLinks)
 	api.Backups(n.server, auth, backupService{n.engine.Backups(), n.host.Overview}, n.disk.BackupDisk)
 	n.servePipes(auth)
 	api.Checksums(n.server, auth, n.engine.Backups())

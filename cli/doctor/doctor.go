@@ -101,6 +101,8 @@ type Host struct {
 	PID     int        // zero if the host is not running
 	// Status returns the host's view of its cluster. It is called only if PID is not zero.
 	Status func(context.Context) (*client.Status, error)
+	// SiteLinks measures the connections to other sites. It is called only if Status has several sites.
+	SiteLinks func(context.Context) ([]client.SiteLink, error)
 }
 
 // Examine runs all checks of a data host.
@@ -112,6 +114,9 @@ func (h Host) Examine(ctx context.Context) []Finding {
 		service = []Finding{critical("cluster", "", "%v", err)}
 	} else {
 		service = clusterFindings(s)
+		if len(s.Sites) > 1 {
+			service = append(h.checkSiteLinks(ctx), service...)
+		}
 		for _, m := range s.Machines {
 			if m.Name == "arbitrator" { // ALTER CLUSTER may have overridden the configuration file
 				h.Config.Arbitrator = m.EndPoint

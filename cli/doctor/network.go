@@ -259,6 +259,28 @@ func (h Host) checkLatency(name string, took time.Duration) Finding {
 	return f
 }
 
+// checkSiteLinks reports the round trip and the bandwidth to the hosts of other sites. It judges only
+// the round trip, because the bandwidth that a cluster needs depends on its write rate.
+func (h Host) checkSiteLinks(ctx context.Context) (list []Finding) {
+	const check = "other site"
+	links, err := h.SiteLinks(ctx)
+	if err != nil {
+		return []Finding{warning(check, "run tnode status for details", "the network between the sites was not measured: %v", err)}
+	}
+	for _, link := range links {
+		name := link.EndPoint + " in site " + link.Site
+		if link.Error != "" {
+			list = append(list, warning(check, "check that host and the network between the sites", "the link to %s was not measured: %s", name, link.Error))
+			continue
+		}
+		f := h.checkLatency(name, link.RoundTrip)
+		f.Check = check
+		f.Description += fmt.Sprintf("; bandwidth at least %.1f Mbit/s", float64(link.BitsPerSecond)/1e6)
+		list = append(list, f)
+	}
+	return list
+}
+
 // maxSkew is the clock skew at which users notice differences in NOW. A larger skew breaks nothing.
 const maxSkew = 2 * time.Second
 

@@ -47,7 +47,7 @@ func (p *page) printSummary(s *client.Status) {
 		"degraded": p.Paint.Bad("degraded") + ": " + degradedReason(s),
 		"none":     p.Paint.Bad("not available") + ": no master",
 	}[s.Service]
-	refused := refusals(s.Machines)
+	refused := refusals(s)
 	if len(refused) > 0 && s.Service == "degraded" {
 		service = p.Paint.Bad("degraded") + ": reads continue, but some writes are rejected"
 	}
@@ -59,12 +59,45 @@ func (p *page) printSummary(s *client.Status) {
 	if s.Service != "none" {
 		p.Field("may fail", mayFail(s.Machines))
 	}
+	p.printSites(s.Sites)
 	p.printScrubs(s.Machines)
 	p.printBackups(s.Databases)
+	p.printDrained(s)
+}
+
+// printSites prints a line for each site, if there are several.
+func (p *page) printSites(sites []client.Site) {
+	if len(sites) < 2 {
+		return
+	}
+	label := "sites"
+	for _, site := range sites {
+		name, verdict := site.Name, "may fail"
+		if site.Primary {
+			name += " (primary)"
+		}
+		if !site.MayFail {
+			verdict = "must not fail (stops " + joinFirst(site.Stops, 2) + ")"
+		}
+		p.Field(label, fmt.Sprintf("%s: masters %d; %s", name, site.Masters, verdict))
+		label = ""
+	}
+}
+
+// printDrained prints the site or the machine that is drained, if any.
+func (p *page) printDrained(s *client.Status) {
+	field := func(name string, since time.Time, argument string) {
+		p.Field("drained", fmt.Sprintf("%s for %s: when the work is done, run tnode undrain %s", name, screen.FormatDuration(s.At.Sub(since)), argument))
+	}
+	for _, site := range s.Sites {
+		if !site.DrainedSince.IsZero() {
+			field("site "+site.Name, site.DrainedSince, "--site "+site.Name)
+			return
+		}
+	}
 	for _, m := range s.Machines {
 		if !m.DrainedSince.IsZero() {
-			p.Field("drained", fmt.Sprintf("%s for %s: when the work is done, run tnode undrain %s",
-				m.Name, screen.FormatDuration(s.At.Sub(m.DrainedSince)), strings.TrimPrefix(m.Name, "dnode ")))
+			field(m.Name, m.DrainedSince, strings.TrimPrefix(m.Name, "dnode "))
 		}
 	}
 }
@@ -139,9 +172,18 @@ func (p *page) printScrubs(machines []client.Machine) {
 }
 
 // refusals returns a line for each machine that rejects writes, with the affected data and the
-// reason.
-func refusals(machines []client.Machine) (list []string) {
-	for _, m := range machines {
+// reason, and one for the databases that DEGRADE blocks.
+func refusals(s *client.Status) (list []string) {
+	var blocked []string
+	for _, d := range s.Databases {
+		if d.Blocked {
+			blocked = append(blocked, d.Name)
+		}
+	}
+	if len(blocked) > 0 {
+		list = append(list, "no second copy can be stored for "+joinFirst(blocked, 3)+" (DEGRADE)")
+	}
+	for _, m := range s.Machines {
 		if len(m.Refuses) > 0 {
 			list = append(list, fmt.Sprintf("%s rejects writes to %s (%s)", m.Name, joinFirst(m.Refuses, 3), m.Reason))
 		}
@@ -155,11 +197,17 @@ func (p *page) safety(s *client.Status) string {
 	if s.ModeSince.Sub(s.Started) < 2*time.Second {
 		since = "at least " + since // the mode may predate the start of this host
 	}
+	stored, missing := "all its replicas", "offline replicas are missing new rows"
+	if len(s.Sites) == 2 {
+		stored, missing = "a disk in each site", "new rows may be in one site only"
+	} else if slices.ContainsFunc(s.Machines, func(m client.Machine) bool { return m.Learner }) {
+		stored = "all voting replicas"
+	}
 	switch s.Mode {
 	case "sync":
-		return p.Paint.Good("sync") + " for " + since + ": every acknowledged row is on all its replicas"
+		return p.Paint.Good("sync") + " for " + since + ": every acknowledged row is on " + stored
 	case "async":
-		return p.Paint.Bad("async") + " for " + since + ": offline replicas are missing new rows"
+		return p.Paint.Bad("async") + " for " + since + ": " + missing
 	case "sync-recover":
 		return p.Paint.Bad("sync-recover") + " for " + since + ": a replica is catching up"
 	}
@@ -208,6 +256,8 @@ func (p *page) printMachines(machines []client.Machine) {
 		leads := fmt.Sprintf("%d of %d", m.Leads, m.Groups)
 		if m.Name == "arbitrator" {
 			leads = "votes"
+		} else if m.Learner && m.Groups == 0 {
+			leads = "learner"
 		}
 		note := m.Reason
 		if note == "" && m.SeenSeconds >= staleSeconds {

@@ -39,10 +39,16 @@ func doctorCommand() *cli.Command {
 			if err != nil {
 				return err
 			}
+			local, err := localClient(config)
+			if err != nil {
+				return err
+			}
+			defer local.Close()
 			identity, err := record.ReadIdentity(config.DataDir)
 			list := doctor.Host{
 				Config: config, Cluster: identity.Cluster, PID: pid,
-				Status: func(ctx context.Context) (*client.Status, error) { return localStatus(ctx, config) },
+				Status:    func(ctx context.Context) (*client.Status, error) { return local.Status(ctx, config.EndPoint()) },
+				SiteLinks: func(ctx context.Context) ([]client.SiteLink, error) { return local.SiteLinks(ctx, config.EndPoint()) },
 			}.Examine(c.Context)
 			if err != nil && !errors.Is(err, fs.ErrNotExist) {
 				list = append(list, doctor.Finding{Check: "disk", Level: doctor.Critical, Description: err.Error(), Action: "run tnode start for instructions"})
@@ -85,15 +91,10 @@ func servingPID(ctx context.Context, dataDir string) (pid int, err error) {
 	return int(peer.Pid), nil
 }
 
-// localStatus requests the status of the local host over its Unix socket, which needs no password.
-func localStatus(ctx context.Context, hostConfig conf.Config) (*client.Status, error) {
+// localClient returns a client for the local host's Unix socket, which needs no password.
+func localClient(hostConfig conf.Config) (*client.Client, error) {
 	config := client.DefaultConfig()
 	config.User, config.EndPoints = "", []string{hostConfig.EndPoint()}
 	config.Dial = func(ctx context.Context, _ string) (net.Conn, error) { return api.DialSocket(ctx, hostConfig.DataDir) }
-	c, err := client.New(config)
-	if err != nil {
-		return nil, err
-	}
-	defer c.Close()
-	return c.Status(ctx, hostConfig.EndPoint())
+	return client.New(config)
 }

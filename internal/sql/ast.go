@@ -170,6 +170,8 @@ const (
 	ShowReplicationSkips
 	ShowReplicationDatabases
 	ShowReplicationSources
+	ShowReplicationMode
+	ShowPlacement
 )
 
 // Show is a SHOW statement. Kind determines which of the other fields apply.

@@ -37,6 +37,8 @@ var shows = []struct {
 	{"alarms", ShowAlarms, RightSysinfo, "", "active alarms"},
 	{"transactions", ShowTransactions, RightSysinfo, "", "cluster changes in progress"},
 	{"balance plan", ShowBalancePlan, RightSysinfo, "", "planned moves, with reasons and times"},
+	{"placement", ShowPlacement, RightSysinfo, "", "the site and role of each data host"},
+	{"replication mode", ShowReplicationMode, RightSysinfo, "", "whether each database is in sync"},
 	{"replications", ShowPipes, RightSysinfo, "", "pipes to other clusters, with status"},
 	{"pipes", ShowPipes, RightSysinfo, "", "pipes to other clusters, with status"},
 	{"replication streams", ShowReplicationStreams, RightSysinfo, "", "progress of each pipe at each vgroup"},

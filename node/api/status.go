@@ -15,7 +15,7 @@ import (
 
 // This file serves the monitoring endpoints (see Status) and the check whether a machine can be
 // shut down (see Safe). /-/ping and /metrics need no authentication. The others need the SYSINFO
-// right.
+// right, and SiteLinks needs a super user.
 
 // Vnode is one replica of this host, as GET /api/v1/vnodes shows it.
 type Vnode = client.Vnode
@@ -47,6 +47,11 @@ func (s statusRequest) String() string { return "GET " + s.path }
 
 // withSysinfo calls serve only for authenticated users who may see the state of the cluster.
 func withSysinfo(auth *Authenticator, rights Rights, serve func(w http.ResponseWriter, r *http.Request, user string)) http.HandlerFunc {
+	return withRight(auth, rights, sql.RightSysinfo, serve)
+}
+
+// withRight calls serve only for authenticated users who have the given right.
+func withRight(auth *Authenticator, rights Rights, right sql.Right, serve func(w http.ResponseWriter, r *http.Request, user string)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		s, err := auth.Authenticate(r)
 		switch {
@@ -58,7 +63,7 @@ func withSysinfo(auth *Authenticator, rights Rights, serve func(w http.ResponseW
 			http.Error(w, err.Error(), http.StatusUnauthorized)
 			return
 		}
-		if err := rights.Allow(r.Context(), s, statusRequest{r.URL.Path}, sql.Permission{Right: sql.RightSysinfo}); err != nil {
+		if err := rights.Allow(r.Context(), s, statusRequest{r.URL.Path}, sql.Permission{Right: right}); err != nil {
 			http.Error(w, err.Error(), http.StatusForbidden)
 			return
 		}
@@ -146,5 +151,19 @@ func Safe(server *Server, auth *Authenticator, rights Rights, checker SafetyChec
 			Dnode: uint32(v.Dnode), EndPoint: v.EndPoint, Safe: len(v.Reasons) == 0, Reasons: append([]string{}, v.Reasons...),
 			StallMilliseconds: v.Stall.Milliseconds(), Leads: v.Leads, Drained: v.Drained, Site: v.Site,
 		})
+	}))
+}
+
+// SiteLinks registers /api/v1/site_links on server. A measurement loads the network between the
+// sites, so only one runs at a time; further requests wait.
+func SiteLinks(server *Server, auth *Authenticator, rights Rights, measure func(context.Context) []client.SiteLink) {
+	busy := make(chan struct{}, 1)
+	server.Handle("/api/v1/site_links", withRight(auth, rights, sql.RightSuper, func(w http.ResponseWriter, r *http.Request, _ string) {
+		select {
+		case busy <- struct{}{}:
+			defer func() { <-busy }()
+			writeJSON(w, measure(r.Context()))
+		case <-r.Context().Done():
+		}
 	}))
 }

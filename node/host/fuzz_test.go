@@ -49,7 +49,8 @@ func isolatedHost(rec *record.Record, v *meta.View) (*Host, fakeNet) {
 }
 
 // FuzzCalls checks that a host without replicas rejects every call from members and unauthenticated
-// peers, except for a pushed newer View, a member's request for its cached View, and a lookup.
+// peers, except for a pushed newer View, a member's request for its cached View, a lookup, and the
+// call that discards its body.
 func FuzzCalls(f *testing.F) {
 	add := func(v any) {
 		b, err := json.Marshal(v)
@@ -88,7 +89,8 @@ func FuzzCalls(f *testing.F) {
 			if forwarded && err == nil {
 				answer, err = outcome.Decode(id.Mnode, answer)
 			}
-			if err == nil && method != callLookup && method != callPrefix+methodCachedView {
+			discarded := method == callPrefix+methodDiscard && len(answer) == 0
+			if err == nil && !discarded && method != callLookup && method != callPrefix+methodCachedView {
 				t.Errorf("%s of %q: got %q", method, body, answer)
 			}
 		}

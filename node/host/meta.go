@@ -57,6 +57,7 @@ func (h *Host) registerCalls() {
 	h.Handle(methodTransfer, h.serveTransfer)
 	h.Handle(methodLeads, h.serveLeads)
 	h.Handle(methodHealthCheck, h.serveHealthCheck)
+	h.Handle(methodDiscard, serveDiscard)
 }
 
 // exec runs a command on the mnode leader and returns once the local View includes its effect.

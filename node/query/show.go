@@ -54,6 +54,10 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 		return e.showBalancePlan(ctx, s)
 	case sql.ShowCluster:
 		return e.showCluster(), nil
+	case sql.ShowReplicationMode:
+		return e.showReplicationMode(s), nil
+	case sql.ShowPlacement:
+		return e.showPlacement(), nil
 	case sql.ShowFailovers:
 		return e.showFailovers(), nil
 	case sql.ShowPipes, sql.ShowReplicationStreams, sql.ShowReplicationTasks, sql.ShowReplicationMetrics,

@@ -37,6 +37,9 @@ func (o Overview) Findings() []alarm.Finding {
 	o.findLeaderless(add)
 	o.findReplicas(add)
 	o.findSingleReplicas(add)
+	o.findBlocked(add)
+	o.findUnsafeSites(add)
+	o.findMastersOutside(add)
 	for _, u := range o.View.Users {
 		if u.Default {
 			add(alarm.DefaultPassword, "user "+u.Name, u.Name+" still has the default password",
@@ -104,7 +107,7 @@ func (o Overview) findArbitrator(add addFinding) {
 	if o.View.Arbitrator.EndPoint == "" {
 		even := o.objects(func(g GroupRow) bool { return len(g.Members) > 0 && len(g.Members)%2 == 0 })
 		if len(even) > 0 {
-			add(alarm.NoArbitrator, "cluster", "no arbitrator is configured and "+even[0]+" has an even number of replicas: a single host failure makes it unavailable",
+			add(alarm.NoArbitrator, "cluster", "no arbitrator is configured and "+even[0]+" has an even number of replicas: losing half of them makes it unavailable",
 				"start tarbitrator on a third machine, run ALTER CLUSTER ARBITRATOR 'HOST:6042', and set arbitrator in the configuration of all hosts")
 		}
 		return
@@ -126,7 +129,7 @@ func (o Overview) findArbitrator(add addFinding) {
 		add(alarm.WrongArbitrator, object, at+" runs with a different data directory than the enrolled one: it cannot vote", action)
 	case arb.Status != DnodeReady && o.View.NeedsArbitrator():
 		description := at + " is unreachable: no effect now, but the next failure stops service"
-		if slices.ContainsFunc(o.Dnodes, func(d DnodeRow) bool { return d.Status == DnodeOffline }) {
+		if len(o.offlineHosts()) > 0 {
 			description = at + " is unreachable, and a data host is offline"
 		}
 		action := "start tarbitrator there; if it is running, check the network path to its port"
@@ -140,7 +143,7 @@ func (o Overview) findArbitrator(add addFinding) {
 	}
 	if arb := o.Arbitrator; arb != nil && arb.Status == DnodeReady && o.View.NeedsArbitrator() {
 		for _, d := range o.Dnodes {
-			if d.Status == DnodeReady && !d.ReachesArbitrator {
+			if d.Status == DnodeReady && !d.Learner && !d.ReachesArbitrator {
 				add(alarm.ArbitratorUnreachable, fmt.Sprintf("dnode %d", d.ID), "it cannot reach the arbitrator at "+at+": it cannot take over if the other data host fails",
 					"check that host's log and the network path from it to the arbitrator's port")
 			}
@@ -187,8 +190,8 @@ func (o Overview) findLeaderless(add addFinding) {
 	}
 	offline := append(o.neededDroppingHosts(), o.offlineMachines()...)
 	action := "two of three are enough: bring back " + strings.Join(offline, " or ")
-	if len(offline) == 1 {
-		action = "bring back " + offline[0]
+	if len(offline) == 1 || len(o.View.Sites()) > 1 && len(o.View.EligibleHosts()) > 2 {
+		action = "bring back " + strings.Join(offline, " and ")
 	}
 	switch {
 	case o.isCutOff():
@@ -239,10 +242,11 @@ func (o Overview) isCutOff() bool {
 }
 
 // offlineMachines returns the names of the offline hosts, and of the arbitrator if it is not ready.
+// It omits learners, whose return helps no group.
 func (o Overview) offlineMachines() []string {
 	var names []string
 	for _, d := range o.Dnodes {
-		if d.Status == DnodeOffline {
+		if d.Status == DnodeOffline && !d.Learner {
 			names = append(names, fmt.Sprintf("dnode %d (%s)", d.ID, d.EndPoint))
 		}
 	}
@@ -257,15 +261,15 @@ func (o Overview) findReplicas(add addFinding) {
 	modes, lacks := map[string]consensus.Mode{}, map[string]bool{}
 	var objects []string
 	for _, g := range o.allGroups() {
-		for _, m := range g.Members {
+		for _, m := range slices.Concat(g.Members, g.Learners) {
 			if m.Fault != "" {
 				add(alarm.Faulty, fmt.Sprintf("vgroup %d on dnode %d", g.Group, m.Dnode), "this replica is stopped: "+m.Fault, adviseFaulty(g, m))
 			}
 		}
 		object := objectOf(g)
-		mode := g.replicaSafety() // an uneven group needs another remedy
-		if mode == consensus.ModeUnknown {
-			continue // no leader
+		mode := g.replicaSafety() // findUnsafeSites reports uneven groups
+		if mode == consensus.ModeUnknown || g.Blocked {
+			continue // no write is acknowledged
 		}
 		if was, ok := modes[object]; !ok {
 			objects = append(objects, object)
@@ -309,7 +313,7 @@ func adviseFaulty(g GroupRow, m MemberRow) string {
 // findSingleReplicas reports the databases that have one replica by default
 // although the cluster has hosts for more.
 func (o Overview) findSingleReplicas(add addFinding) {
-	if o.View.DataHosts() < 2 {
+	if len(o.View.EligibleHosts()) < 2 {
 		return
 	}
 	for _, db := range o.View.Databases {

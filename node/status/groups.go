@@ -82,18 +82,33 @@ func (in *Inputs) groupRow(g meta.Group, hosts map[id.Host]hostStatus) GroupRow 
 	row.Unanswered = leaderStatus.Unanswered
 	row.Missing, row.Joining = missingReplicas(g, in.View)
 	row.Uneven = in.View.Uneven(g)
-	row.readProgress(g, leaderStatus)
+	row.Blocked = leaderStatus.Blocked
+	row.readProgress(g, leaderStatus, hosts)
 	if leader.IsZero() && !row.hasLeader() {
 		row.WaitingFor = NewLinks(in.Links).WaitingFor(g, in.View, in.Directory)
 	}
 	return row
 }
 
-// readProgress sets Lag from the status of the leader of group.
-func (g *GroupRow) readProgress(group meta.Group, leader consensus.Status) {
+// maxLearnerLag is the number of entries that a learner may lack and still count as up to date. No
+// commit waits for a learner, so under load it always lacks a few.
+const maxLearnerLag = 50
+
+// readProgress sets Lag and Learners from the status of the leader of group.
+func (g *GroupRow) readProgress(group meta.Group, leader consensus.Status, hosts map[id.Host]hostStatus) {
 	for _, s := range leader.Members {
-		if m, isData := group.On(s.UUID); isData && !m.Learner {
-			g.Lag = max(g.Lag, leader.Last-min(s.Match, leader.Last))
+		lag := leader.Last - min(s.Match, leader.Last)
+		switch m, isData := group.On(s.UUID); {
+		case isData && m.Learner:
+			host := hosts[m.Dnode]
+			report, _ := host.report.Group(group.ID)
+			learner := MemberRow{Dnode: m.Dnode, Role: s.Role, Fault: report.Fault, FailedEntry: report.FailedEntry}
+			if s.Role != consensus.RoleOffline && report.Fault == "" && s.Match > 0 && lag <= maxLearnerLag {
+				learner.Role = consensus.RoleSlave
+			}
+			g.Learners = append(g.Learners, learner)
+		case isData:
+			g.Lag = max(g.Lag, lag)
 		}
 	}
 }

@@ -52,6 +52,7 @@ type DnodeRow struct {
 	RemovalBlocked    string
 	Version           string
 	Labels            meta.Labels
+	Learner           bool            // it has the role learner, so no group needs it
 	Stale             bool            // its directory is rejected as stale
 	Emptied           bool            // arbitrator only: another directory answers at its address
 	Rejection         error           // arbitrator only: why it answers but does not serve this cluster
@@ -92,6 +93,8 @@ type GroupRow struct {
 	Tables     int64
 	Onlines    int // members that are master or slave
 	Members    []MemberRow
+	Learners   []MemberRow    // the replicas on learner hosts; RoleSlave means up to date
+	Blocked    bool           // the leader refuses writes because of the option DEGRADE
 	Mode       consensus.Mode // considers only voting replicas; see Safety
 	Missing    int            // configured data replicas that are absent or do not vote
 	Joining    int            // data replicas that are being added
@@ -162,6 +165,7 @@ func Build(in *Inputs) Overview {
 	for _, d := range v.Live() {
 		row := dnodeRow(d, hosts[d.ID])
 		row.ReachesArbitrator = hosts[d.ID].reachesArbitrator(v.Arbitrator)
+		row.Learner = d.Learner
 		row.RefusesRows = hosts[d.ID].online && hosts[d.ID].report.RejectsRows
 		o.Dnodes = append(o.Dnodes, row)
 	}

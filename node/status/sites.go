@@ -2,15 +2,17 @@ package status
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file derives the state of the sites, and of the replication between them, from an Overview.
-// It keeps no state. The invariants S1 and S2 are in docs/internals/sites.md.
+// This file derives the state of the sites, the replication between them and their alarms from an
+// Overview. It keeps no state. The invariants S1 and S2 are in docs/internals/sites.md.
 
 // Replication summarizes the modes of a set of groups.
 type Replication struct {
@@ -24,6 +26,19 @@ type Replication struct {
 
 // Replication summarizes all formed groups, including the metadata.
 func (o Overview) Replication() Replication { return summarize(o.formedGroups()) }
+
+// ReplicationByDatabase summarizes the formed groups of each database. The metadata has the key "".
+func (o Overview) ReplicationByDatabase() map[string]Replication {
+	groups := map[string][]GroupRow{}
+	for _, g := range o.formedGroups() {
+		groups[g.Database] = append(groups[g.Database], g)
+	}
+	summaries := map[string]Replication{}
+	for name, list := range groups {
+		summaries[name] = summarize(list)
+	}
+	return summaries
+}
 
 func (o Overview) formedGroups() []GroupRow {
 	return slices.DeleteFunc(slices.Clone(o.allGroups()), func(g GroupRow) bool { return g.Status != meta.Formed })
@@ -101,4 +116,73 @@ func (o Overview) Masters() map[id.Host]int {
 		}
 	}
 	return masters
+}
+
+// MastersOutside returns the number of groups that are led outside the primary site, if there is one.
+func (o Overview) MastersOutside() (groups int) {
+	for n, masters := range o.Masters() {
+		if d, _ := o.View.Dnode(n); o.View.Placement.Outside(d) {
+			groups += masters
+		}
+	}
+	return groups
+}
+
+// LearnerProgress returns the number of up-to-date replicas on learner n, and the number of groups.
+func (o Overview) LearnerProgress(n id.Host) (upToDate, groups int) {
+	for _, g := range o.formedGroups() {
+		groups++
+		if slices.ContainsFunc(g.Learners, func(m MemberRow) bool { return m.Dnode == n && m.Role == consensus.RoleSlave }) {
+			upToDate++
+		}
+	}
+	return upToDate, groups
+}
+
+// findBlocked checks for databases that refuse writes because of their DEGRADE option.
+func (o Overview) findBlocked(add addFinding) {
+	for _, object := range o.objects(func(g GroupRow) bool { return g.Blocked }) {
+		add(alarm.WritesBlocked, object, "writes are rejected: its DEGRADE option requires a second copy, which cannot be stored now",
+			"bring back the other site or host, and wait until it has caught up; to accept a single copy, run ALTER DATABASE name DEGRADE DEFAULT")
+	}
+}
+
+// findUnsafeSites checks that the layout of a cluster with two sites survives the loss of either (S1).
+// Machines that are offline have their own alarms.
+func (o Overview) findUnsafeSites(add addFinding) {
+	if len(o.View.Sites()) != 2 {
+		return
+	}
+	if o.View.Arbitrator.EndPoint == "" {
+		add(alarm.SiteUnsafe, "cluster", "it has two sites and no arbitrator: the loss of a site can stop service",
+			"start tarbitrator in a third location, and run ALTER CLUSTER ARBITRATOR 'HOST:6042'")
+	}
+	action := "replicas move automatically once each site has enough online hosts and disk capacity, and the cluster has an arbitrator: see SHOW PLACEMENT and SHOW TRANSACTIONS"
+	if d, found := o.View.Unlabeled(); found {
+		action = fmt.Sprintf("run ALTER DNODE %d LABELS 'dc=SITE'", d.ID)
+		add(alarm.SiteUnsafe, meta.MachineName(d.ID), "it is in neither site, so no replica is moved between the sites", action)
+	}
+	odd := func(g GroupRow) bool {
+		db, _ := o.View.Database(g.Database)
+		return db.Options.Replica%2 == 1
+	}
+	const risk = ": the loss of a site can make it unavailable and lose acknowledged writes"
+	for _, object := range o.objects(func(g GroupRow) bool { return g.Uneven && odd(g) }) {
+		add(alarm.SiteUnsafe, object, "it has an odd number of replicas"+risk, "run ALTER DATABASE name REPLICA 2, or REPLICA 4 if each site has two hosts")
+	}
+	for _, object := range o.objects(func(g GroupRow) bool { return g.Uneven && !odd(g) }) {
+		add(alarm.SiteUnsafe, object, "the sites do not each hold half of its replicas"+risk, action)
+	}
+}
+
+// findMastersOutside checks for leaders outside the primary site. They are expected during a
+// switchover, and while that site or one of its hosts is drained.
+func (o Overview) findMastersOutside(add addFinding) {
+	v := o.View
+	drained := cmp.Or(v.Drain.Site, v.SiteOf(v.Drain.Dnode)) == v.Placement.Primary
+	if drained || v.Switchover.Moving || o.MastersOutside() == 0 {
+		return
+	}
+	add(alarm.MastersOutside, "site "+v.Placement.Primary, "it is the primary site, but some masters are elsewhere: see SHOW PLACEMENT",
+		"masters return once that site has a replica in sync, so resolve the other alarms first; to keep them where they are, run ALTER CLUSTER PRIMARY SITE 'SITE'")
 }

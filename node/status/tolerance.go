@@ -189,7 +189,7 @@ func (o Overview) Refusals() map[id.Host][]string {
 // clusterAlive returns the result of SHOW CLUSTER ALIVE:
 //
 //	0  no vgroup has a leader; in a cluster without vgroups, the mnode has none
-//	1  all groups have leaders, all hosts and required replicas are online, and no disk blocks writes
+//	1  all groups have leaders, all hosts and required replicas are online, and nothing blocks writes
 //	2  anything in between
 func clusterAlive(o Overview) int {
 	ledGroups, healthy := 0, len(o.Refusals()) == 0
@@ -198,7 +198,7 @@ func clusterAlive(o Overview) int {
 			ledGroups++
 		}
 		extra := max(g.Joining-g.Missing, 0) // replicas being added for a move are not required
-		if !g.hasLeader() || g.Onlines < len(g.Members)-extra {
+		if !g.hasLeader() || g.Blocked || g.Onlines < len(g.Members)-extra {
 			healthy = false
 		}
 	}

@@ -113,3 +113,17 @@ func TestFindMachine(t *testing.T) {
 		}
 	}
 }
+
+// Either host may stop alone, but not a site that holds both.
+func TestCheckSafetyOfSite(t *testing.T) {
+	for secondSite, want := range map[string]string{"b": "", "a": "database d has most of its replicas there"} {
+		q := healthySafetyInput()
+		q.Dnodes[0].Labels.Site, q.Dnodes[1].Labels.Site = "a", secondSite
+		q.Dnodes = append(q.Dnodes, meta.Dnode{ID: 3, UUID: id.UUID{4}, Labels: meta.Labels{Site: "b"}})
+		reports := core.HealthReports{{1}: {Groups: map[id.Group]core.GroupHealth{2: q.lead}}, {2}: {Groups: map[id.Group]core.GroupHealth{2: q.follow}}}
+		v := CheckSafety(q.View, true, reports, Target{Site: "a"}, 0)
+		if got, _, _ := strings.Cut(strings.Join(v.Reasons, ";"), ":"); got != want || v.Leads != 1 {
+			t.Errorf("dnode 2 in site %s: got %+v, want one leader and reason %q", secondSite, v, want)
+		}
+	}
+}

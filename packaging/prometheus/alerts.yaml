@@ -27,6 +27,10 @@ groups:
         expr: max without (instance) (tnode_alarm{code=~"DISK_FULL|DISK_HUNG"}) == 1
         labels: {severity: critical}
         annotations: *alarm
+      - alert: DatabaseRejectsWrites
+        expr: max without (instance) (tnode_alarm{code="WRITES_BLOCKED"}) == 1
+        labels: {severity: critical}
+        annotations: *alarm
       - alert: DataIntegrityAtRisk
         expr: max without (instance) (tnode_alarm{code=~"DISK_DAMAGED|FAULTY|STALE_DIRECTORY|TWO_CLUSTERS"}) == 1
         labels: {severity: critical}
@@ -42,7 +46,7 @@ groups:
       - alert: StatementsFail
         expr: >-
           sum without (instance) (increase(tnode_statements_unserved_total[5m])) > 0
-          unless on (job, cluster) tnode_alarm{code=~"NO_MASTER|CUT_OFF|DISK_FULL|DISK_HUNG"}
+          unless on (job, cluster) tnode_alarm{code=~"NO_MASTER|CUT_OFF|DISK_FULL|DISK_HUNG|WRITES_BLOCKED"}
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -58,6 +62,14 @@ groups:
       - alert: NextFailureStopsService
         expr: >-
           max without (instance) (tnode_alarm{code=~"ARBITRATOR_UNREACHABLE|ARBITRATOR_FAR|ARBITRATOR_REFUSES|ARBITRATOR_FULL|TAINTED|WRONG_ARBITRATOR|NO_ARBITRATOR"}) == 1
+        labels: {severity: warning}
+        annotations: *alarm
+      - alert: SiteFailureStopsService
+        expr: max without (instance) (tnode_alarm{code="SITE_UNSAFE"}) == 1
+        labels: {severity: warning}
+        annotations: *alarm
+      - alert: MastersOutsidePrimarySite
+        expr: max without (instance) (tnode_alarm{code="MASTERS_OUTSIDE"}) == 1
         labels: {severity: warning}
         annotations: *alarm
       - alert: PipeLagging

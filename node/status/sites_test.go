@@ -1,0 +1,100 @@
+package status
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// twoSites is like healthy, with dnode 1 in the primary site a, dnode 2 in site b, and a learner
+// that does not reach the arbitrator.
+func twoSites() *Overview {
+	o := healthy()
+	for i, site := range []string{"a", "b", "c"} {
+		o.View.Dnodes = append(o.View.Dnodes, meta.Dnode{ID: id.Host(i + 1), UUID: id.UUID{byte(i + 1)}, Labels: meta.Labels{Site: site}, Learner: site == "c"})
+	}
+	o.Dnodes = append(o.Dnodes, DnodeRow{ID: 3, EndPoint: "c:6030", Status: DnodeReady, Learner: true})
+	o.View.Placement.Primary = "a"
+	o.View.Databases = []meta.Database{{Name: "plant", Options: meta.Options{Replica: 2}}}
+	return o
+}
+
+func TestSiteFindings(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		mutate func(*Overview)
+		want   string // the code and object of each finding, in order
+		action string // a substring of the last finding's remedy
+	}{
+		{"healthy", func(*Overview) {}, "", ""},
+		{"uneven", func(o *Overview) { o.Groups[0].Uneven = true }, "SITE_UNSAFE database plant", "SHOW TRANSACTIONS"},
+		{"odd", func(o *Overview) { o.Groups[0].Uneven, o.View.Databases[0].Options.Replica = true, 3 }, "SITE_UNSAFE database plant", "REPLICA 2"},
+		{"unlabeled", func(o *Overview) {
+			o.Groups[0].Uneven, o.View.Dnodes[2] = true, meta.Dnode{ID: 3, UUID: id.UUID{3}}
+		}, "SITE_UNSAFE dnode 3, SITE_UNSAFE database plant", "ALTER DNODE 3 LABELS"},
+		{"no arbitrator", func(o *Overview) { o.View.Arbitrator, o.Arbitrator = meta.Arbitrator{}, nil }, "NO_ARBITRATOR cluster, SITE_UNSAFE cluster", "third location"},
+		{"outside", func(o *Overview) { o.View.Placement.Primary = "b" }, "MASTERS_OUTSIDE site b", "PRIMARY SITE"},
+		{"outside, site drained", func(o *Overview) { o.View.Placement.Primary, o.View.Drain.Site = "b", "b" }, "", ""},
+		{"outside, host drained", func(o *Overview) { o.View.Placement.Primary, o.View.Drain.Dnode = "b", 2 }, "", ""},
+		{"outside, learner drained", func(o *Overview) { o.View.Placement.Primary, o.View.Drain.Dnode = "b", 3 }, "MASTERS_OUTSIDE site b", ""},
+		{"outside, switching", func(o *Overview) { o.View.Placement.Primary, o.View.Switchover.Moving = "b", true }, "", ""},
+		{"blocked", func(o *Overview) {
+			o.otherDies()
+			o.Groups[0].Blocked = true
+		}, "HOST_OFFLINE dnode 2, ASYNC metadata, WRITES_BLOCKED database plant", "DEGRADE DEFAULT"},
+		{"an offline learner is no remedy", func(o *Overview) {
+			o.otherDies()
+			o.Dnodes[2].Status = DnodeOffline
+		}, "HOST_OFFLINE dnode 2, HOST_OFFLINE dnode 3, ASYNC metadata, ASYNC database plant", "bring back dnode 2 (b:6030);"},
+		{"faulty learner", func(o *Overview) { o.Groups[0].Learners = []MemberRow{{Dnode: 3, Fault: "x"}} }, "FAULTY vgroup 2 on dnode 3", ""},
+	} {
+		o := twoSites()
+		c.mutate(o)
+		var got []string
+		var action string
+		for _, f := range o.Findings() {
+			got, action = append(got, fmt.Sprintf("%s %s", f.Code, f.Object)), f.Action
+		}
+		if strings.Join(got, ", ") != c.want || !strings.Contains(action, c.action) {
+			t.Errorf("%s: got %q with remedy %q, want %q with %q", c.name, got, action, c.want, c.action)
+		}
+	}
+}
+
+func TestReplication(t *testing.T) {
+	recovering := func(done uint64) func(*Overview) {
+		return func(o *Overview) {
+			o.Groups[0].Mode, o.Groups[0].Members[1].Snapshot = consensus.ModeSyncRecover, SnapshotProgress{done, 100}
+		}
+	}
+	for _, c := range []struct {
+		name   string
+		mutate func(*Overview)
+		want   string // mode, progress, slowest group, and what the loss of each site stops
+	}{
+		{"healthy", func(*Overview) {}, "sync 1 0 [] []"},
+		{"half a snapshot", recovering(50), "sync-recover 0.75 2 [database plant] []"},
+		{"a snapshot exceeds its estimate", recovering(120), "sync-recover 0.995 2 [database plant] []"},
+		{"only the metadata is behind", func(o *Overview) { o.Metadata.Mode = consensus.ModeAsync }, "async 0.5 1 [metadata] []"},
+		{"site b is lost", func(o *Overview) {
+			o.otherDies()
+			o.Groups[0].Lag = 7
+		}, "async 0 2 [metadata database plant] []"},
+		{"all replicas in site a", func(o *Overview) {
+			o.View.Dnodes[1].Labels.Site, o.View.Dnodes[2].Learner = "a", false
+			o.groups(func(g *GroupRow) { g.Uneven = true })
+		}, "async 0 1 [metadata database plant] []"},
+		{"no master", (*Overview).noMaster, "unknown 0 1 [metadata database plant] [metadata database plant]"},
+	} {
+		o := twoSites()
+		c.mutate(o)
+		r, sites := o.Replication(), o.Sites()
+		if got := fmt.Sprintf("%v %v %d %v %v", r.Mode, r.Progress, r.Slowest, sites[0].Stops, sites[1].Stops); got != c.want {
+			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+}
