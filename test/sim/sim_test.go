@@ -56,18 +56,21 @@ func TestEveryPlantedBugHasARule(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	named, err := os.ReadFile("../../docs/internals/pipes.md")
-	if err != nil {
-		t.Fatal(err)
+	var named []byte
+	for _, page := range []string{"pipes.md", "sites.md"} {
+		text, err := os.ReadFile("../../docs/internals/" + page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		named = append(named, bytes.ReplaceAll(text, []byte(" |"), []byte(", "))...)
 	}
-	named = bytes.ReplaceAll(named, []byte(" |"), []byte(", "))
 	for _, g := range guards {
 		named = append(named, g+", "...)
 	}
 	for _, f := range files {
 		name := "planted/" + f[len("planted/"):len(f)-len(".patch")] + ", "
 		if !bytes.Contains(named, []byte(name)) {
-			t.Errorf("%s guards no rule in %s or docs/internals/pipes.md", f, rulesFile)
+			t.Errorf("%s guards no rule in %s, pipes.md or sites.md", f, rulesFile)
 		}
 	}
 }

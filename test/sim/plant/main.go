@@ -131,7 +131,7 @@ in the scenario chaos-members. If no simulator covers the patched code, the colu
 | gap | writes pause for too long |
 | promise | a member reports a vote or an entry before syncing it |
 | register | reads are not linearizable |
-| other numbers | that rule of the [quorum protocol](../internals/quorum.md) (I, R) or of [replication between clusters](../internals/pipes.md#invariants) (P) is broken |
+| other numbers | that rule of the [quorum protocol](../internals/quorum.md) (I, R), of [sites](../internals/sites.md#invariants) (S) or of [replication between clusters](../internals/pipes.md#invariants) (P) is broken |
 
 ## Results
 
