@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -17,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/membership"
 	"github.com/tarbitrator/tarbitrator/internal/probe"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -32,10 +34,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/recovery"
 	"github.com/tarbitrator/tarbitrator/node/split"
 )
 
-// This file is the life cycle of a data host. Run calls open (ports, data directory and WAL),
+// This file is the life cycle of a data host. runNode calls open (ports, data directory and WAL),
 // build, start, serve and shutDown, in that order. Components stop in the reverse of the order in
 // start.
 //
@@ -100,6 +103,8 @@ type Node struct {
 	acceptedBy  atomic.Pointer[id.UUID] // the arbitrator that last accepted a connection with this process
 	ignoredOnce sync.Once               // logs once that a later rejection by that arbitrator is ignored
 
+	pause loop.Waker // tnode recover on another host needs this one to stop
+
 	peers, http  net.Listener      // serverPort and httpPort
 	socket       *api.Socket       // nil if it could not be created
 	certificates *api.Certificates // nil if client connections do not use TLS
@@ -109,9 +114,25 @@ type Node struct {
 // Run runs a host until ctx ends, then transfers leadership of its groups and stops. It
 // returns an error early if the host cannot start or a component fails.
 func Run(ctx context.Context, config Config, log *slog.Logger) error {
-	n := &Node{config: config, log: log, startTime: time.Now(), components: newComponents(log, config.Flush), rejections: make(chan staleRejection, 1)}
+	config.Ready = sync.OnceFunc(config.Ready)
+	for {
+		if err := runNode(ctx, config, log); !errors.Is(err, recovery.ErrMustPause) {
+			return err
+		}
+		if err := awaitRecovery(ctx, config, log); err != nil || ctx.Err() != nil {
+			return err
+		}
+		config.TrustDirectory = false // it applies to one start
+	}
+}
+
+// runNode runs one Node. If it returns recovery.ErrMustPause, the data directory is closed.
+func runNode(ctx context.Context, config Config, log *slog.Logger) error {
+	n := &Node{config: config, log: log, startTime: time.Now(), components: newComponents(log, config.Flush), rejections: make(chan staleRejection, 1), pause: loop.NewWaker()}
 	if err := n.open(); err != nil {
-		log.Error("startup failed", "err", err)
+		if !errors.Is(err, recovery.ErrMustPause) {
+			log.Error("startup failed", "err", err)
+		}
 		n.close()
 		return err
 	}
@@ -122,11 +143,15 @@ func Run(ctx context.Context, config Config, log *slog.Logger) error {
 	if err == nil {
 		err = n.serve(ctx)
 	}
-	if err != nil {
+	pausing := errors.Is(err, recovery.ErrMustPause)
+	if err != nil && !pausing {
 		log.Error("stopping after an error", "err", err)
 	}
 	if !runWithTimeout(shutdownTimeout, func() { n.shutDown(ctx) }) {
 		log.Error("shutdown timed out; exiting with components still running; no acknowledged write is lost", "waited", shutdownTimeout)
+		if pausing {
+			return errors.New("pause for tnode recover: shutdown timed out; start tnode again")
+		}
 	}
 	return err
 }
@@ -154,6 +179,9 @@ func (n *Node) open() error {
 	n.gossip = newGossip(c.Config, ports, n.log)
 	if n.record, err = record.Open(c.DataDir); err != nil {
 		return err
+	}
+	if plan, pending := n.record.PendingRecovery(); pending && len(plan.Survivors) > 1 && !plan.PlannedHere() {
+		return recovery.ErrMustPause
 	}
 	if err := n.record.CheckRecovered(); err != nil {
 		return err
@@ -295,7 +323,7 @@ func (n *Node) runHTTP(ctx context.Context) error {
 	return n.server.Run(ctx, n.http, n.socket)
 }
 
-// buildHost creates n.host, and registers the calls of gossip and tnode doctor.
+// buildHost creates n.host, and registers the calls of gossip, tnode recover and tnode doctor.
 func (n *Node) buildHost() (err error) {
 	c := n.config
 	shared := map[string]string{}
@@ -315,6 +343,7 @@ func (n *Node) buildHost() (err error) {
 		Balance: plan.BalanceConfig{On: c.Balance, Interval: c.BalanceInterval},
 	}, n.record, n.net, n.groups, n.openShard, n.log)
 	n.net.Handle(callGossip, n.gossip.serveInfo)
+	n.net.Handle(recovery.Method, n.serveRecover)
 	cluster := func() id.Cluster { return n.record.Identity().Cluster }
 	n.net.HandleAll(probe.Method, probe.Host{Config: c.Config, Cluster: cluster, Now: time.Now}.Answer)
 	return err
@@ -388,24 +417,25 @@ func (n *Node) serve(ctx context.Context) error {
 	started := n.host.Started()
 	heartbeat := time.NewTicker(heartbeatInterval)
 	defer heartbeat.Stop()
-	ready := sync.OnceFunc(n.config.Ready)
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-heartbeat.C:
 			if n.host.Readiness().State <= host.Unadmitted { // joining may take indefinitely
-				ready()
+				n.config.Ready()
 			}
 			n.heartbeat()
 		case err := <-n.components.failed:
 			return err
+		case <-n.pause:
+			return recovery.ErrMustPause
 		case why := <-n.rejections:
 			n.markStale(why)
 		case <-started:
 			started = nil
 			n.log.Info("serving", "dnode", n.host.Dnode(), "cluster", n.record.Identity().Cluster, "http", n.http.Addr())
-			ready()
+			n.config.Ready()
 			n.heartbeat()
 		}
 	}

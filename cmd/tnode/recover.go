@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/internal/owner"
 	"github.com/tarbitrator/tarbitrator/internal/printable"
@@ -25,15 +27,16 @@ import (
 // confirmation, and runs the steps of node/recovery on a stopped host (rule R35 of
 // docs/internals/quorum.md).
 
-// recoverCommand returns the command that lets the last surviving host serve alone (R35).
+// recoverCommand returns the command that lets the surviving hosts serve without the others (R35).
 func recoverCommand() *cli.Command {
 	return &cli.Command{
-		Name: "recover", Usage: "make this stopped host the only data host when the other data hosts are permanently lost",
-		Description: "Shows which data is kept and which is lost, and asks for confirmation before changing anything.",
+		Name: "recover", Usage: "continue with the surviving data hosts when the others are permanently lost",
+		Description: "Run it on one stopped host, while all other surviving hosts are running. Shows which data is kept and which is lost, and asks for confirmation before changing anything.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
 			&cli.BoolFlag{Name: "yes-i-accept-the-loss", Usage: "do not ask for confirmation; for scripts"},
 			&cli.BoolFlag{Name: "arbitrator-is-lost", Usage: "the arbitrator's directory is also permanently lost: continue even though it cannot be notified"},
+			&cli.UintSliceFlag{Name: "dnode-is-lost", Usage: "dnode `NUMBER` is permanently lost, although its site survives"},
 			&cli.BoolFlag{Name: "other-survivor-is-lost", Usage: "any host that has since continued without this one is also permanently lost, along with the writes that it accepted"},
 		},
 		Action: withoutArguments(func(c *cli.Context) error {
@@ -52,8 +55,12 @@ func recoverCommand() *cli.Command {
 			if err != nil {
 				return err
 			}
+			var declaredLost []id.Host
+			for _, n := range c.UintSlice("dnode-is-lost") {
+				declaredLost = append(declaredLost, id.Host(n))
+			}
 			ctx, cancel := context.WithCancel(c.Context)
-			done, err := r.Connect(ctx)
+			done, err := r.Connect(ctx, declaredLost)
 			if err == nil {
 				err = recoverHost(ctx, r, confirmations{
 					loss: c.Bool("yes-i-accept-the-loss"), in: bufio.NewReader(os.Stdin),
@@ -102,21 +109,21 @@ func (c confirmations) confirm(ctx context.Context, phrase string, out io.Writer
 // recoverHost prints the losses, and changes the data directory only after the operator has
 // confirmed them and the arbitrator has agreed, or was declared lost.
 func recoverHost(ctx context.Context, r *recovery.StoppedHost, confirmed confirmations, out io.Writer) error {
-	var names []string
+	var lost []id.Host
 	for _, d := range r.Lost() {
-		names = append(names, fmt.Sprintf("dnode %d", d.ID))
+		lost = append(lost, d.ID)
 	}
-	if len(names) == 0 {
+	if len(lost) == 0 {
 		return errors.New("this is the only data host, so no recovery is needed; start it")
 	}
-	lostHosts := strings.Join(names, ", ")
+	lostHosts := dnodeNames(lost)
 	losses, err := r.Losses(ctx)
 	if errors.Is(err, recovery.ErrNoArbitrator) && !confirmed.overrides.ArbitratorLost {
 		return noArbitrator(err, lostHosts)
 	} else if err != nil && !errors.Is(err, recovery.ErrNoArbitrator) {
 		return err
 	}
-	fmt.Fprintf(out, "dnode %d will continue alone. To be abandoned permanently: %s.\n\n", r.Dnode(), lostHosts)
+	fmt.Fprintf(out, "To continue: %s. To be abandoned permanently: %s.\n\n", dnodeNames(r.Survivors()), lostHosts)
 	printLosses(out, losses)
 	if err := confirmed.confirm(ctx, "abandon "+lostHosts, out); err != nil {
 		return err
@@ -124,24 +131,45 @@ func recoverHost(ctx context.Context, r *recovery.StoppedHost, confirmed confirm
 	if err := requestPermission(ctx, r, confirmed, lostHosts, out); err != nil {
 		return err
 	}
-	if err := r.Rewrite(time.Now()); err != nil {
+	if err := r.Rewrite(ctx, time.Now()); err != nil {
 		return err
 	}
 	fmt.Fprintf(out, `
 Done. Next steps:
-  1. Start tnode here. It serves alone and rejects the abandoned data directories.
+  1. Start tnode here. The survivors reject the abandoned data directories.
   2. On each abandoned host, move the contents of dataDir aside and start tnode.
      Delete nothing until you are sure that the data is not needed.
   3. For each of those hosts, run here: RESTORE DNODE <number>
 The arbitrator rejoins automatically once there are two data hosts.
+If it is lost, start one with an empty directory at the same address.
 `)
+	printBlocked(out, losses)
 	return nil
+}
+
+func dnodeNames(hosts []id.Host) string {
+	var names []string
+	for _, n := range slices.Sorted(slices.Values(hosts)) {
+		names = append(names, fmt.Sprintf("dnode %d", n))
+	}
+	return strings.Join(names, ", ")
+}
+
+// printBlocked explains how to write to the databases that require two copies.
+func printBlocked(out io.Writer, losses []recovery.Loss) {
+	printed := map[string]bool{}
+	for _, l := range losses {
+		if l.Degrade && !l.Dropped && !printed[l.Database] {
+			printed[l.Database] = true
+			fmt.Fprintf(out, "\nThe DEGRADE option of %s still blocks writes that have no second copy.\nTo accept one copy: ALTER DATABASE %[1]s DEGRADE DEFAULT\n", l.Database)
+		}
+	}
 }
 
 // requestPermission obtains the arbitrator's permission to serve alone. If another host has
 // continued without this one, the operator must explicitly confirm that it is lost too.
 func requestPermission(ctx context.Context, r *recovery.StoppedHost, confirmed confirmations, lost string, out io.Writer) error {
-	fmt.Fprintln(out, "\nRequesting the arbitrator's permission to continue alone. It checks for other hosts for a few seconds.")
+	fmt.Fprintln(out, "\nRequesting the arbitrator's permission to continue. It checks for other hosts for a few seconds.")
 	err := r.Fence(ctx, confirmed.overrides)
 	switch superseded := errors.Is(err, recovery.ErrSuperseded); {
 	case superseded && !confirmed.otherSurvivor:
@@ -169,7 +197,7 @@ func noArbitrator(err error, lost string) error {
 
 func printLosses(out io.Writer, losses []recovery.Loss) {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "group\tdatabase\tkept up to entry\tlost")
+	fmt.Fprintln(w, "group\tdatabase\tkept on dnode\tup to entry\tlost")
 	uncounted := false
 	for _, l := range losses {
 		name := l.Database
@@ -180,10 +208,16 @@ func printLosses(out io.Writer, losses []recovery.Loss) {
 		}
 		lost := "nothing that was acknowledged"
 		switch {
-		case l.Absent:
+		case l.Copy == recovery.Unlisted:
+			lost = "ALL ITS ROWS: the surviving metadata predates this vgroup"
+		case l.Copy == recovery.Absent:
 			lost = "ALL ITS ROWS: they are on other hosts only"
-		case l.Unfinished:
-			lost = "POSSIBLY ALL ITS ROWS: they were still being copied to this host"
+		case l.Copy == recovery.Unfinished:
+			lost = "POSSIBLY ALL ITS ROWS: they were still being copied"
+		case l.Copy == recovery.Learner:
+			lost = "POSSIBLY THE NEWEST WRITES: a learner has an asynchronous copy"
+		case l.Copy == recovery.Minority:
+			lost = "POSSIBLY THE NEWEST WRITES: the lost hosts were a majority"
 		case !l.Counted:
 			uncounted = true
 			lost = "unknown: " + l.Reason
@@ -193,11 +227,15 @@ func printLosses(out io.Writer, losses []recovery.Loss) {
 		default:
 			lost = fmt.Sprintf("%d to %d entries", l.MinLost, l.MaxLost)
 		}
-		fmt.Fprintf(w, "%d\t%s\t%d\t%s\n", l.Group, name, l.Kept, lost)
+		kept := "-\t-"
+		if l.Dnode != 0 {
+			kept = fmt.Sprintf("%d\t%d", l.Dnode, l.Kept)
+		}
+		fmt.Fprintf(w, "%d\t%s\t%s\t%s\n", l.Group, name, kept, lost)
 	}
 	w.Flush() //nolint:errcheck // it writes to a terminal
-	fmt.Fprintln(out, "\nAn entry contains one or more statements. Writes acknowledged while both hosts\nwere online are kept.")
+	fmt.Fprintln(out, "\nAn entry contains one or more statements.")
 	if uncounted {
-		fmt.Fprintln(out, "Where the loss is unknown, writes acknowledged while this host was offline\nare lost.")
+		fmt.Fprintln(out, "Where the loss is unknown, all writes up to the last moment in mode sync are kept.\nLater writes, in mode async or sync-recover, may be lost.")
 	}
 }

@@ -278,11 +278,7 @@ func TestPipePasswordIsEncrypted(t *testing.T) {
 	c.mustReject(late, "retry the statement")
 
 	c.mustApply(ChangeSecret{peer.Secret{3}}, EndSecret{2})
-	recovery, err := NewRecover(c.View, uuidA)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.mustApply(recovery)
+	c.mustApply(Recover{Survivor: 1})
 	want("second password")
 }
 

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -10,70 +11,90 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file holds the metadata part of tnode recover, with which one host resumes service after the
-// cluster has permanently lost its quorum. The survivor may lack the tail of every log, so the
+// This file holds the metadata part of tnode recover, with which some hosts resume service after the
+// cluster has permanently lost its quorum. The survivors may lack the tail of every log, so the
 // command skips all replica IDs and definition numbers that the lost entries may have used.
 
-// Recover makes one dnode the sole survivor after an operator has abandoned all others (R35 in
-// docs/internals/quorum.md). It is never proposed. `tnode recover` appends it to the log of the
-// stopped survivor, together with the matching membership change in each group.
+// Recover gives each group one surviving replica as its only voter, after an operator has abandoned
+// the other hosts (R35 in docs/internals/quorum.md). It is never proposed. `tnode recover` appends it
+// to the log of a stopped survivor, once the others have made the matching membership changes.
 type Recover struct {
-	Survivor id.Host
-	Replicas []Renumbered // the survivor's replicas, by group
-	History  meta.History `json:",omitzero"` // the number of this recovery, and the origin ID of later writes
+	Survivor  id.Host      // the host that keeps the metadata
+	Survivors []id.Host    `json:",omitempty"` // all hosts that continue; may omit Survivor
+	Replicas  []Renumbered // the chosen replicas, by group
+	History   meta.History `json:",omitzero"` // the number of this recovery, and the origin ID of later writes
 }
 
 // Renumbered gives a surviving replica a new ID, so that abandoned peers, which use the old ID,
 // cannot reach it.
 type Renumbered struct {
 	Group id.Group
-	From  id.Replica
+	Dnode id.Host    `json:",omitzero"` // its host; zero means Recover.Survivor
+	From  id.Replica // zero if the entry that added the replica is lost
 	To    id.Replica
 }
 
 // apply checks the command, and then takes these steps:
 //
-//  1. In each listed group, the survivor's replica gets its new ID and becomes the only voter. The
-//     other data members are deleted, and the arbitrator's member (the witness) is marked as leaving.
-//  2. Splits that have not switched to their new vgroups are cancelled, as are a drain and a pending
-//     drop of the survivor.
+//  1. In each listed group, the chosen replica gets its new ID and becomes the only voter (keepOnly).
+//  2. Splits that have not switched to their new vgroups are cancelled, as are a drain and a
+//     switchover. A primary site without a survivor is cleared.
 //  3. The vgroups of each database are made to agree on their super tables (alignDatabases).
 func (c Recover) apply(v *meta.View, now time.Time) meta.Result {
 	if d, ok := v.Dnode(c.Survivor); !ok || d.Dropped {
 		return Reject(meta.CodeNoDnode, "Dnode does not exist: %d", c.Survivor)
 	}
 	for _, r := range c.Replicas {
-		if err := checkRenumber(v, c.Survivor, r); err != nil {
+		if err := checkRenumber(v, cmp.Or(r.Dnode, c.Survivor), r); err != nil {
 			return RejectWith(err)
 		}
 	}
 	for _, r := range c.Replicas {
-		g := mutableGroup(v, r.Group)
-		members := slices.Clone(g.Members)
-		g.Members = nil
-		for _, m := range members {
-			switch {
-			case m.Replica == r.From:
-				m.Replica, m.Joining, m.Leaving = r.To, false, false
-				g.Members = append(g.Members, m)
-			case m.Witness && !m.UUID.IsZero(): // retire the witness, again if necessary
-				m.Joining, m.Leaving = false, true
-				g.Members = append(g.Members, m)
-			}
-		}
-		g.NextReplica = r.To + 1
+		c.keepOnly(v, r)
 	}
+	markLearners(v)
 	for i := range v.Databases { // old and new vgroups may have lost different entries
 		if db := &v.Databases[i]; db.Split.Filling() {
 			endSplit(v, db)
 		}
 	}
-	mutableDnode(v, c.Survivor).Dropping = false
+	endSwitchover(v, v.Switchover.Number, "tnode recover was run")
+	if !slices.ContainsFunc(v.Dnodes, func(d meta.Dnode) bool { return c.survives(d.ID) && !v.Placement.Outside(d) }) {
+		v.Placement.Primary = ""
+	}
 	v.Drain = meta.Drain{}
 	v.History = v.History.Later(c.History)
 	v.LastDefinition += definitionNumberGap
 	c.alignDatabases(v, now)
 	return meta.Result{}
+}
+
+func (c Recover) survives(n id.Host) bool { return n == c.Survivor || slices.Contains(c.Survivors, n) }
+
+// keepOnly makes r the only voter of its group, and deletes the members on abandoned hosts. Those on
+// other survivors and on the arbitrator are marked as leaving, so they are removed only once r leads.
+// The host of r is no longer being dropped, and the rules that make it a learner are deleted.
+func (c Recover) keepOnly(v *meta.View, r Renumbered) {
+	g, d := mutableGroup(v, r.Group), mutableDnode(v, cmp.Or(r.Dnode, c.Survivor))
+	old, _ := g.On(d.UUID)
+	members := []meta.Member{{Replica: r.To, Dnode: d.ID, UUID: d.UUID, Created: old.Created}}
+	for _, m := range g.Members {
+		if m.Witness && !m.UUID.IsZero() || m.Dnode != d.ID && c.survives(m.Dnode) {
+			m.Joining, m.Leaving = false, true
+			members = append(members, m)
+		}
+	}
+	g.Members, g.NextReplica = members, r.To+1
+	d.Dropping = false
+	if d.Learner {
+		var rules []meta.Rule
+		for _, rule := range v.Placement.Rules {
+			if (meta.Placement{Rules: []meta.Rule{rule}}).Role(*d) != meta.Learner {
+				rules = append(rules, rule)
+			}
+		}
+		v.Placement.Rules = rules
+	}
 }
 
 // definitionNumberGap is the number of definition numbers that a recovery skips. A vgroup ignores
@@ -124,8 +145,8 @@ func checkRenumber(v *meta.View, survivor id.Host, r Renumbered) error {
 	if g == nil {
 		return fmt.Errorf("unknown group %d", r.Group)
 	}
-	mine := slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Replica == r.From && m.Dnode == survivor && !m.Witness })
-	if !mine || r.To < g.NextReplica {
+	d, known := v.Dnode(survivor)
+	if m, _ := g.On(d.UUID); !known || m.Replica != r.From || r.To < g.NextReplica {
 		return fmt.Errorf("replica %d of group %d cannot become replica %d, next is %d", r.From, r.Group, r.To, g.NextReplica)
 	}
 	return nil
@@ -135,18 +156,9 @@ func checkRenumber(v *meta.View, survivor id.Host, r Renumbered) error {
 // number of IDs that the lost part of the log can have allocated.
 const replicaIDGap = 1000
 
-// NewRecover returns the command that makes the dnode with this directory the sole survivor. It
-// includes only formed groups, because a group that was being created holds no data.
-func NewRecover(v *meta.View, directory id.UUID) (Recover, error) {
-	d, ok := v.DnodeOf(directory)
-	if !ok || d.Dropped {
-		return Recover{}, fmt.Errorf("the metadata has no dnode with this data directory (%s)", directory.Short())
-	}
-	c := Recover{Survivor: d.ID}
-	for _, g := range v.Groups {
-		if m, mine := g.On(directory); mine && g.State == meta.Formed && !m.Leaving {
-			c.Replicas = append(c.Replicas, Renumbered{Group: g.ID, From: m.Replica, To: g.NextReplica + replicaIDGap})
-		}
-	}
-	return c, nil
+// Renumber chooses the new ID for the replica of g on d. stored is its ID in the WAL of d, which
+// may be ahead of the metadata.
+func Renumber(g meta.Group, d meta.Dnode, stored id.Replica) Renumbered {
+	m, _ := g.On(d.UUID)
+	return Renumbered{Group: g.ID, Dnode: d.ID, From: m.Replica, To: max(g.NextReplica, stored) + replicaIDGap}
 }

@@ -36,16 +36,45 @@ func pairView() *meta.View {
 	}
 }
 
+// recoverAlone returns the command that makes directory u the only survivor.
+func recoverAlone(v *meta.View, u id.UUID) command.Recover {
+	d, _ := v.DnodeOf(u)
+	c := command.Recover{Survivor: d.ID}
+	for _, g := range v.Groups {
+		if m, ok := g.On(u); ok && g.State == meta.Formed {
+			c.Replicas = append(c.Replicas, command.Renumber(g, d, m.Replica))
+		}
+	}
+	return c
+}
+
+// Dnodes 1 and 2 of site b survive during a switchover from site a.
+func TestRecoverSite(t *testing.T) {
+	v := pairView()
+	v.Dnodes[0].Labels.Site, v.Dnodes[1].Labels.Site = "b", "b"
+	v.Placement.Primary, v.Switchover = "b", meta.Switchover{Number: 9, From: "a", To: "b", Moving: true}
+	v.Databases = v.Databases[:2]
+	v.Databases[0].Groups, v.Groups[3].Database = []id.Group{2, 4}, "d"
+	c := recoverAlone(v, uuidB)
+	c.Survivors, c.Replicas = []id.Host{2, 1}, append(c.Replicas, command.Renumber(v.Groups[3], v.Dnodes[0], 1))
+	if err := errors.Join(applyCommand(c, v, t0).Error(), v.Check()); err != nil {
+		t.Fatal(err)
+	}
+	if m, _ := v.Groups[1].On(uuidA); !m.Leaving {
+		t.Errorf("the replica that was not chosen is %+v, want it kept as leaving", m)
+	}
+	if v.Switchover.Moving || v.Placement.Primary != "" {
+		t.Errorf("got %+v and %+v, want no switchover and no primary site", v.Switchover, v.Placement)
+	}
+	if len(v.Definitions) != 1 || !slices.Equal(v.Definitions[0].Align, []id.Group{2, 4}) {
+		t.Errorf("got %+v, want the vgroups of both hosts aligned", v.Definitions)
+	}
+}
+
 func TestRecoverLeavesSoleSurvivor(t *testing.T) {
 	const replicaIDGap = 1000 // as in package command
 	v := pairView()
-	c, err := command.NewRecover(v, uuidB)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if len(c.Replicas) != 2 || c.Survivor != 2 {
-		t.Fatalf("got %+v, want two groups of dnode 2", c)
-	}
+	c := recoverAlone(v, uuidB)
 	if r := (command.Envelope{At: t0, Command: c}).Apply(v, 21, 9); r.Err != nil {
 		t.Fatal(r.Err)
 	}
@@ -112,9 +141,6 @@ func TestInvalidRecoverIsRejected(t *testing.T) {
 			t.Errorf("%s: rejected, but partly applied: %+v", name, g.Members)
 		}
 	}
-	if _, err := command.NewRecover(pairView(), uuidC); err == nil {
-		t.Error("a directory that is not a member was accepted as the survivor")
-	}
 }
 
 // After a recovery the vgroups of a database align their super tables before any other
@@ -132,10 +158,7 @@ func TestRecoverAlignsSuperTables(t *testing.T) {
 	v.Trash = []meta.Trashed{{Database: meta.Database{Name: "old", Groups: []id.Group{7, 8}}}}
 	applyCommand(command.Define{Database: "d", Table: "st", Alter: true, Text: "ALTER"}, v, t0)
 	applyCommand(command.Define{Database: "d", Table: "st", Delete: meta.Moment{Now: 1}, Text: "DELETE"}, v, t0)
-	c, err := command.NewRecover(v, uuidB)
-	if err != nil {
-		t.Fatal(err)
-	}
+	c := recoverAlone(v, uuidB)
 	if err := errors.Join(applyCommand(c, v, t0).Error(), v.Check()); err != nil {
 		t.Fatal(err)
 	}

@@ -105,7 +105,7 @@ func TestAbortedSealExpires(t *testing.T) {
 			w.commit(command.UndropDatabase{Name: "d", Dropped: 1, As: "d"})
 		},
 		"kill":    func(w *testCluster) { w.commit(command.Kill{Number: WithRecordedTasks(w.v, w.now, nil)[0].ID}) },
-		"recover": func(w *testCluster) { c, _ := command.NewRecover(w.v, uuidA); w.commit(c) },
+		"recover": func(w *testCluster) { w.commit(recoverAlone(w.v, uuidA)) },
 		"a disk fills": func(w *testCluster) {
 			w.setFreeBytes(2, 100<<20)
 			actions, _ := Next(w.now, w.v, &w.facts)

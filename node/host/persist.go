@@ -35,7 +35,7 @@ func (h *Host) persistLevel(v *meta.View) bool {
 // cluster ID, until tnode recover assigns a new one. Origin does not block.
 //
 // Invariant: no local replica runs with an origin from before the last tnode recover. The View may
-// be older than that, or lost, so the Record also stores the origin. The survivor stores it during
+// be older than that, or lost, so the Record also stores the origin. Each survivor stores it during
 // the recovery, and a joining host before it creates its first replica. The recovery abandoned all
 // other hosts.
 func (h *Host) Origin() id.Cluster {

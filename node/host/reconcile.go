@@ -47,10 +47,12 @@ func (h *Host) attachStored(ctx context.Context) error {
 	for _, entry := range h.record.Replicas() {
 		checkpointed, inWAL := checkpoints[entry.Group]
 		delete(checkpoints, entry.Group)
-		switch r := initialReplica(entry, inWAL); r.state {
-		case stateStored:
+		switch r := initialReplica(entry, inWAL); {
+		case r.state == stateStored && h.record.Superseded(entry):
+			h.replicas.put(r.failed("tnode recover chose the replica on another host: this one is removed once that one serves"))
+		case r.state == stateStored:
 			h.attach(ctx, r, checkpointed)
-		case stateFaulty:
+		case r.state == stateFaulty:
 			h.recordFault(ctx, r, r.fault)
 		default:
 			h.replicas.put(r)

@@ -143,6 +143,9 @@ func (h *Host) Report() plan.Report {
 		History: plan.UnrecordedHistory(h.View(), self.Dnode, h.groups.History()), Done: id.Index(h.reconciledIndex.Load()), Seen: h.View().Index, Clock: time.Now(),
 		Balance: h.cfg.Balance.On, URL: h.cfg.URL, Labels: h.cfg.Labels,
 	}
+	if h.View().History.Number < h.record.History().Number {
+		r.Seen, r.Done = 0, 0 // these indexes may be in a part of the log that a recovery has lost
+	}
 	if h.cfg.FillReport != nil {
 		h.cfg.FillReport(&r)
 	}

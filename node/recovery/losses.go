@@ -2,7 +2,9 @@ package recovery
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -15,29 +17,44 @@ import (
 
 // This file estimates how many log entries a recovery loses, so that the operator can decide before
 // confirming it. The arbitrator has a replica, or witness, in each group that it votes in, which
-// records a log position. Comparing that position with this host's WAL bounds the loss.
+// records a log position. Comparing that position with the newest surviving log bounds
+// the loss.
 
 // A Loss describes which entries of one group a recovery keeps and which it may lose.
 type Loss struct {
 	Group    id.Group
 	Database string
 	Dropped  bool     // the database is in the trash, according to this host's metadata
-	Kept     id.Index // index of this host's last entry
-	// Absent means that this host has no replica of the group, and Unfinished that its replica was
-	// still being added.
-	Absent, Unfinished bool
-	// Counted means that the arbitrator has reported its log position. MinLost and MaxLost then bound
-	// the number of lost entries.
+	Degrade  bool     // the database has the option DEGRADE, so one copy may not accept writes
+	Dnode    id.Host  // the survivor with the newest log
+	Kept     id.Index // index of its last entry
+	Copy     Copy
+	// Counted means that MinLost and MaxLost bound the number of lost entries.
 	Counted          bool
 	MinLost, MaxLost id.Index
 	Reason           string // why the loss could not be counted
 }
 
-// witnesses maps each arbitrator that is a member of a local group to one addressed message for
+// Copy classifies what the survivors have of a group.
+type Copy uint8
+
+// The kinds of copies, from the safest to the least safe.
+const (
+	Majority    Copy = iota // a majority of the voters, so every committed entry
+	Synchronous             // a voter of every commit that did not use the arbitrator
+	Minority                // voters without which the lost hosts could commit
+	Learner                 // only learners, which may lag by any amount
+	Unfinished              // only replicas that were being added or removed
+	Absent                  // no replica
+	Unlisted                // a replica of a group whose creation the surviving metadata lacks
+)
+
+// witnesses maps each arbitrator that is a member of a surviving group to one addressed message for
 // each of its replicas.
 func (h *StoppedHost) witnesses() map[id.UUID][]peer.Message {
 	list := map[id.UUID][]peer.Message{}
-	for _, g := range h.groups {
+	for _, known := range h.view.Groups {
+		g, _, _ := h.newest(known)
 		for _, m := range g.Members {
 			if m.Witness && !m.UUID.IsZero() {
 				list[m.UUID] = append(list[m.UUID], peer.Message{Group: g.Group, To: m.Replica})
@@ -102,41 +119,94 @@ func (h *StoppedHost) queryWitnesses(ctx context.Context, kind peer.Kind, accept
 }
 
 // Losses returns a Loss for every group. If an arbitrator does not respond, it returns the list
-// together with an error.
+// together with ErrNoArbitrator. It fails if several survivors can serve without a recovery.
 func (h *StoppedHost) Losses(ctx context.Context) ([]Loss, error) {
 	positions, err := h.queryWitnesses(ctx, peer.KindPosition, func(m peer.Message) bool {
 		return m.Kind == peer.KindPosition || m.Kind == peer.KindRefusal
 	})
-	var list []Loss
-	for _, g := range h.groups {
-		known, _ := h.view.Group(g.Group)
-		l := Loss{Group: g.Group, Database: known.Database, Dropped: h.view.InTrash(g.Group), Kept: g.Last.Index}
-		l.count(g, positions)
-		list = append(list, l)
+	// A group that still serves may have grown since Connect, which would look like a loss.
+	if err := h.callOthers(ctx, request{Step: stepInspect}); err != nil {
+		return nil, err
 	}
-	return addRemoteGroups(list, h.view, h.record.Identity().UUID), err
+	list := h.losses(positions)
+	if _, interrupted := h.record.PendingRecovery(); len(h.others()) > 0 && !interrupted && !slices.ContainsFunc(list, Loss.needsRecovery) {
+		return nil, errors.New("the reachable hosts can serve without a recovery: start this host, and run tnode status")
+	}
+	return list, err
 }
 
-// addRemoteGroups adds and marks the groups that have no complete replica on this host, as happens
-// with more than two hosts. It also marks the loss of a database that was being split as unknown.
-func addRemoteGroups(list []Loss, v *meta.View, self id.UUID) []Loss {
-	for _, g := range v.Groups {
-		m, mine := g.On(self)
-		i := slices.IndexFunc(list, func(l Loss) bool { return l.Group == g.ID })
-		db, _ := v.Database(g.Database)
+// needsRecovery reports whether the survivors have a replica of the group but cannot elect a leader.
+func (l Loss) needsRecovery() bool {
+	return l.Copy > Majority && l.Copy < Absent && (!l.Counted || l.MaxLost > 0)
+}
+
+// losses compares the survivors' logs with the arbitrator's positions.
+func (h *StoppedHost) losses(positions map[witness]peer.Message) (list []Loss) {
+	for _, g := range h.view.Groups {
+		db, _ := h.view.DatabaseOf(g)
 		if g.State != meta.Formed || slices.Contains(db.Split.Groups, g.ID) {
 			continue
 		}
-		if i < 0 {
-			i, mine = len(list), false
-			list = append(list, Loss{Group: g.ID, Database: g.Database, Dropped: v.InTrash(g.ID)})
+		l := Loss{Group: g.ID, Database: g.Database, Dropped: h.view.InTrash(g.ID), Degrade: db.DegradeAfter != 0, Copy: Absent}
+		r, on, found := h.newest(g)
+		if found {
+			l.Dnode, l.Kept, l.Copy = on.ID, r.Last.Index, h.classify(g, r, on)
 		}
-		list[i].Absent, list[i].Unfinished = !mine || m.Leaving, m.Joining
-		if db.Split.Filling() {
-			list[i].Counted, list[i].Reason = false, "it was being split; if the new vgroups took over without this host, all writes since then"
+		switch _, interrupted := h.record.PendingRecovery(); {
+		case l.Copy > Synchronous:
+		case db.Split.Filling():
+			l.Reason = "it was being split; if the new vgroups took over without the survivors, all writes since then"
+		case l.Copy == Synchronous:
+			l.count(r.RecoveryState, positions)
+		case interrupted: // the majority may be the result of that run
+			l.Reason = "see the output of the interrupted run"
+		default:
+			l.Counted = true
+		}
+		list = append(list, l)
+	}
+	unlisted := map[id.Group]bool{}
+	for _, s := range h.survivors {
+		for n, r := range s.Replicas {
+			if g, known := h.view.Group(n); r.Formed && (n >= h.view.NextGroup || known && g.State == meta.Creating) {
+				unlisted[n] = true
+			}
 		}
 	}
+	for _, n := range slices.Sorted(maps.Keys(unlisted)) {
+		list = append(list, Loss{Group: n, Database: "(unknown)", Copy: Unlisted})
+	}
 	return list
+}
+
+// classify returns what the survivors have of g. r is their newest replica, and on is its host.
+func (h *StoppedHost) classify(g meta.Group, r replica, on meta.Dnode) Copy {
+	if !slices.ContainsFunc(h.survivors, func(s survivor) bool { return votes(g, s.UUID) }) {
+		// A learner has its first copy once it has applied its own addition.
+		if on.Learner && slices.ContainsFunc(r.Members, func(m consensus.Member) bool { return m.Replica == r.Replica }) {
+			return Learner
+		}
+		return Unfinished
+	}
+	var voters, surviving, lost int
+	for _, m := range r.Members {
+		if m.Learner {
+			continue
+		}
+		voters++
+		if slices.ContainsFunc(h.survivors, func(s survivor) bool { return s.Replicas[g.ID].Replica == m.Replica }) {
+			surviving++
+		} else if !m.Witness {
+			lost++
+		}
+	}
+	switch {
+	case 2*surviving > voters:
+		return Majority
+	case 2*lost > voters:
+		return Minority
+	}
+	return Synchronous
 }
 
 // count computes the loss from the arbitrator's log positions. While the arbitrator's replica is

@@ -1,21 +1,53 @@
 package recovery
 
 import (
-	"slices"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
-// The losses include the vgroups that exist only on the abandoned hosts.
-func TestLossesOnOtherHosts(t *testing.T) {
-	self, v := id.UUID{1}, &meta.View{}
-	for i, m := range []meta.Member{{UUID: self}, {UUID: self, Joining: true}, {UUID: id.UUID{2}}} {
-		v.Groups = append(v.Groups, meta.Group{ID: id.Group(i + 2), Database: "d", State: meta.Formed, Members: []meta.Member{m}})
-	}
-	got := addRemoteGroups([]Loss{{Group: 2}, {Group: 3}}, v, self)
-	if want := []Loss{{Group: 2}, {Group: 3, Unfinished: true}, {Group: 4, Database: "d", Absent: true}}; !slices.Equal(got, want) {
-		t.Errorf("got %+v, want %+v", got, want)
+func TestLossesChooseTheNewestLog(t *testing.T) {
+	short, long, laterTerm := wal.Position{Index: 8, Term: 2}, wal.Position{Index: 9, Term: 2}, wal.Position{Index: 7, Term: 3}
+	for _, c := range []struct {
+		members string         // by dnode: voter, joining, learner, witness or none
+		logs    []wal.Position // of the survivors, which are the first dnodes
+		dnode   id.Host
+		copy    Copy
+	}{
+		{"vvvvw", []wal.Position{short, long}, 2, Synchronous},
+		{"vvvvw", []wal.Position{long, short}, 1, Synchronous},
+		{"vvvvw", []wal.Position{long, laterTerm}, 2, Synchronous},
+		{"vvvvw", []wal.Position{long}, 1, Minority},
+		{"vvv", []wal.Position{long}, 1, Minority},
+		{"vvv", []wal.Position{long, long}, 1, Majority},
+		{"lvvw", []wal.Position{long, long}, 2, Synchronous},
+		{"lvvw", []wal.Position{long, short}, 1, Synchronous},
+		{"lvvw", []wal.Position{long}, 1, Learner},
+		{"jv", []wal.Position{long}, 1, Unfinished},
+		{"-v", []wal.Position{{}}, 0, Absent},
+	} {
+		g, state := meta.Group{ID: 2, State: meta.Formed}, consensus.RecoveryState{}
+		for i, kind := range c.members {
+			if kind != '-' {
+				m := meta.Member{Replica: id.Replica(i + 1), UUID: id.UUID{byte(i + 1)}, Joining: kind == 'j' || kind == 'l', Witness: kind == 'w'}
+				g.Members = append(g.Members, m)
+				state.Members = append(state.Members, consensus.Member{Replica: m.Replica, Learner: m.Joining, Witness: m.Witness})
+			}
+		}
+		h := &StoppedHost{record: &record.Record{}, view: &meta.View{Groups: []meta.Group{g}}}
+		for i, last := range c.logs {
+			s := survivor{Dnode: meta.Dnode{ID: id.Host(i + 1), UUID: id.UUID{byte(i + 1)}, Learner: c.members[i] == 'l'}}
+			if state.Replica, state.Last = id.Replica(i+1), last; c.members[i] != '-' {
+				s.Replicas = map[id.Group]replica{2: {RecoveryState: state}}
+			}
+			h.survivors = append(h.survivors, s)
+		}
+		if got := h.losses(nil)[0]; got.Dnode != c.dnode || got.Copy != c.copy || got.Counted != (c.copy == Majority) {
+			t.Errorf("%+v: got %+v", c, got)
+		}
 	}
 }

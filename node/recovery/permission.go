@@ -15,7 +15,8 @@ import (
 
 // This file asks the arbitrator for permission to run tnode recover, which lets a stopped host
 // continue alone after the other hosts are lost. If two hosts that cannot reach each other were
-// both recovered, each would lead every group. An arbitrator therefore permits only one host.
+// both recovered, each would lead every group. An arbitrator therefore permits only one host,
+// which acts for all survivors.
 //
 // The entry point is Fence, step 2 of a recovery (see StoppedHost). It handles these responses:
 //
@@ -41,7 +42,7 @@ type arbitrator struct {
 	rank     int                   // 0 is asked first; 1 if it was found at another arbitrator's address
 }
 
-// findArbitrators returns the arbitrators to ask for permission: those that vote in a local group,
+// findArbitrators returns the arbitrators to ask for permission: those that vote in a surviving group,
 // the cluster's arbitrator even if no group needs its vote, and any that now answer at their
 // addresses. An arbitrator with a new, empty directory can prevent two recoveries as well as its
 // predecessor.
@@ -115,6 +116,10 @@ func (h *StoppedHost) Fence(ctx context.Context, o Overrides) error {
 		return fmt.Errorf("%w: this directory was %s", ErrSuperseded, why)
 	}
 	h.overrides = h.overrides || o.OthersLost
+	// The arbitrator refuses while any other host is connected to it.
+	if err := h.callOthers(ctx, request{Step: stepPause}); err != nil {
+		return err
+	}
 	for _, a := range h.arbitrators {
 		err := h.askPermission(ctx, a, o.OthersLost)
 		if o.ArbitratorLost && errors.Is(err, ErrNoArbitrator) {

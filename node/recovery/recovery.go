@@ -1,7 +1,7 @@
-// Package recovery implements tnode recover. It modifies the data directory of a stopped host to
-// make it the only member of its cluster, after the other hosts are permanently lost.
+// Package recovery implements tnode recover. It modifies the data directories of the surviving
+// hosts so that they can serve again, after the other hosts are permanently lost.
 //
-// It never runs while the host is serving, and acts only on an operator's explicit decisions.
+// It never modifies a host that is serving, and acts only on an operator's explicit decisions.
 // R30 and R35 are rules of docs/internals/quorum.md.
 package recovery
 
@@ -34,30 +34,34 @@ import (
 // the host can continue without the others. StoppedHost lists the steps. One goroutine calls its
 // methods; the transport's goroutines only send to StoppedHost.frames.
 
-// A StoppedHost is a data host that can be made the only member of its cluster (R35). Writes that
-// the lost hosts accepted without it are lost. It locks the data directory from Open to Close.
+// A StoppedHost is a data host that recovers its cluster (R35), alone or with the other hosts that
+// it can reach. Writes that the lost hosts accepted without these survivors are lost. It locks the
+// data directory from Open to Close.
 //
 // The following steps, in this order, ensure that there are never two leaders:
 //
-//  1. Connect checks that no other data host answers.
-//  2. Fence gets the arbitrator's permission. The arbitrator grants it to one host only and retires
-//     its replicas of every group, so a host that returns gets no vote.
-//  3. Rewrite updates the WAL in one write. Every group gets this host as its only member, under a
-//     new replica ID, so messages to the old replica are ignored.
-//  4. Rewrite saves the recovery in the host's Record, which then rejects the abandoned directories.
+//  1. Connect finds the survivors.
+//  2. Fence pauses them, and gets the arbitrator's permission. The arbitrator grants it to one host
+//     only and retires its replicas of every group, so a host that returns gets no vote.
+//  3. Rewrite saves the decision in the Record of every survivor. None of them runs a replica again
+//     before step 4. Rewrite then chooses one replica of each group, and saves that plan.
+//  4. Each survivor updates its WAL in one write, this host last. A chosen replica becomes the only
+//     member of its group, under a new ID, so messages to the old replica are ignored. The Record
+//     then rejects the abandoned directories.
 //
 // A crash after step 2 leaves the cluster without a leader; the operator must run the tool again.
 type StoppedHost struct {
 	config conf.Config
 	record *record.Record // the host's identity on disk; holds the directory lock
 	wal    *wal.Log
-	view   *meta.View                // as of the end of the log
+	view   *meta.View                // as of the end of the log; the cached View in Participate
 	groups []consensus.RecoveryState // members and last entry of each group in the WAL
 	net    *peer.Net                 // nil until Connect
 	frames chan frame                // responses of the arbitrators
 	log    *slog.Logger
 	enrol  peer.Secret // contents of the enrolKey file; zero if none is configured
 
+	survivors   []survivor       // this host, followed by those that Connect has found
 	arbitrators []arbitrator     // found by Connect, in the order in which Fence asks them
 	responded   map[id.UUID]bool // directories that have responded during this run
 	overrides   bool             // this recovery replaces that of another host, which is now lost too
@@ -81,33 +85,47 @@ func Open(config conf.Config, enrol peer.Secret, log *slog.Logger) (h *StoppedHo
 			err = errors.Join(err, h.Close())
 		}
 	}()
-	if _, err = os.Stat(config.DataDir); errors.Is(err, fs.ErrNotExist) { // do not create it, especially as root
-		return h, fmt.Errorf("there is no data directory %s: this host has never been in a cluster", config.DataDir)
-	}
-	if h.record, err = record.Open(config.DataDir); err != nil {
+	if err = h.open(); err != nil {
 		return h, err
+	}
+	if h.view, err = h.readView(); err != nil {
+		return h, err
+	}
+	self, ok := h.view.DnodeOf(h.record.Identity().UUID)
+	if !ok || self.Dropped {
+		return h, fmt.Errorf("the metadata has no dnode with this data directory (%s)", h.record.Identity().UUID.Short())
+	}
+	h.survivors = []survivor{{self, newInventory(h.record, h.groups)}}
+	return h, nil
+}
+
+// open opens the Record and the WAL. The caller must call Close, even after an error.
+func (h *StoppedHost) open() (err error) {
+	dir := h.config.DataDir
+	if _, err = os.Stat(dir); errors.Is(err, fs.ErrNotExist) { // do not create it, especially as root
+		return fmt.Errorf("there is no data directory %s: this host has never been in a cluster", dir)
+	}
+	if h.record, err = record.Open(dir); err != nil {
+		return err
 	}
 	if err = h.record.CheckRecoverable(); err != nil {
-		return h, err
+		return err
 	}
 	if h.record.Identity().Cluster == 0 {
-		return h, errors.New("this host has never been in a cluster: there is nothing to recover")
+		return errors.New("this host has never been in a cluster: there is nothing to recover")
 	}
-	files, err := wal.DirFS(filepath.Join(config.DataDir, "wal"))
+	files, err := wal.DirFS(filepath.Join(dir, "wal"))
 	if err != nil {
-		return h, err
+		return err
 	}
-	if h.wal, err = wal.Open(files, wal.OptionsFor(config.DataDir)); err != nil {
-		return h, fmt.Errorf("open WAL: %w", err)
+	if h.wal, err = wal.Open(files, wal.OptionsFor(dir)); err != nil {
+		return fmt.Errorf("open WAL: %w", err)
 	}
 	if err = h.record.Begin(h.wal.StartSequence()); err != nil {
-		return h, err
+		return err
 	}
-	if h.groups, err = consensus.ReadRecoveryStates(h.wal); err != nil {
-		return h, err
-	}
-	h.view, err = h.readView()
-	return h, err
+	h.groups, err = consensus.ReadRecoveryStates(h.wal)
+	return err
 }
 
 // Close closes the WAL and unlocks the data directory.
@@ -124,9 +142,9 @@ func (h *StoppedHost) Close() error {
 
 // readView returns the metadata after applying all mnode entries in the WAL.
 func (h *StoppedHost) readView() (*meta.View, error) {
-	g, ok := h.groupState(id.Mnode)
+	g, ok := newInventory(h.record, h.groups).Replicas[id.Mnode]
 	if !ok {
-		return nil, errors.New("this host has no replica of the metadata, so it cannot continue alone")
+		return nil, errors.New("this host has no replica of the metadata: start tnode here, and run tnode recover on a host that has one")
 	}
 	m, err := mnode.Open(filepath.Join(h.config.DataDir, "mnode"), g.Checkpoint)
 	if err != nil {
@@ -161,15 +179,45 @@ func (h *StoppedHost) groupState(g id.Group) (consensus.RecoveryState, bool) {
 
 // Lost returns the data hosts that the recovery abandons.
 func (h *StoppedHost) Lost() []meta.Dnode {
-	return slices.DeleteFunc(h.view.Live(), func(d meta.Dnode) bool { return d.UUID == h.record.Identity().UUID })
+	return slices.DeleteFunc(h.view.Live(), func(d meta.Dnode) bool { return h.survives(d.UUID) })
 }
 
 // Dnode returns this host's dnode ID.
 func (h *StoppedHost) Dnode() id.Host { return h.record.Identity().Dnode }
 
-// Connect connects to the arbitrators and stays connected until ctx ends. It returns an error if
-// another data host answers. If done is not nil, the caller must wait for it after ctx ends.
-func (h *StoppedHost) Connect(ctx context.Context) (done <-chan struct{}, err error) {
+// Connect connects to the other survivors and the arbitrators, and stays connected until ctx ends.
+// declaredLost lists hosts that may be abandoned although their site survives. If done is not nil,
+// the caller must wait for it after ctx ends.
+func (h *StoppedHost) Connect(ctx context.Context, declaredLost []id.Host) (done <-chan struct{}, err error) {
+	done, err = h.listen(ctx, func(context.Context, id.UUID, []byte) ([]byte, error) {
+		return nil, errors.New("tnode recover is running there too: run it on one host only")
+	})
+	if err != nil {
+		return nil, err
+	}
+	if err := h.findSurvivors(ctx, declaredLost); err != nil {
+		return done, err
+	}
+	var peers []peer.Peer
+	for _, s := range h.others() {
+		peers = append(peers, peer.Peer{UUID: s.UUID, Addrs: []string{s.EndPoint}})
+	}
+	h.net.SetPeers(slices.Clone(peers))
+	if err := h.callOthers(ctx, request{Step: stepInspect}); err != nil {
+		return done, err
+	}
+	h.arbitrators = h.findArbitrators(ctx)
+	for _, a := range h.arbitrators {
+		if a.addr != "" {
+			peers = append(peers, peer.Peer{UUID: a.uuid, Addrs: []string{a.addr}, Arbitrator: true, AdmissionKey: h.enrol})
+		}
+	}
+	h.net.SetPeers(peers)
+	return done, nil
+}
+
+// listen runs h.net, with handler for Method, until ctx ends. It then closes done.
+func (h *StoppedHost) listen(ctx context.Context, handler peer.Handler) (done <-chan struct{}, err error) {
 	identity := h.record.Identity()
 	seen := record.OpenLineages(h.config.DataDir, h.log)
 	h.net = peer.NewNet(peer.Config{
@@ -177,20 +225,16 @@ func (h *StoppedHost) Connect(ctx context.Context) (done <-chan struct{}, err er
 		// An arbitrator with a stale directory may have forgotten an earlier permission (R30).
 		Verify: seen.Verify, OnSequence: seen.ObserveSequence,
 		OnFrame: func(from peer.Remote, _ peer.Class, msgs []peer.Message) {
+			if from.Host != 0 {
+				return // Raft messages of a running data host
+			}
 			select {
 			case h.frames <- frame{from.UUID, msgs}:
 			case <-ctx.Done():
 			}
 		},
 	}, identity.Peer(), h.log)
-	h.arbitrators = h.findArbitrators(ctx)
-	var peers []peer.Peer
-	for _, a := range h.arbitrators {
-		if a.addr != "" {
-			peers = append(peers, peer.Peer{UUID: a.uuid, Addrs: []string{a.addr}, Arbitrator: true, AdmissionKey: h.enrol})
-		}
-	}
-	h.net.SetPeers(peers)
+	h.net.Handle(Method, handler)
 	l, err := net.Listen("tcp", h.config.Listen(h.config.ServerPort))
 	if err != nil {
 		return nil, fmt.Errorf("listen on this host's port (is tnode still running?): %w", err)
@@ -203,11 +247,6 @@ func (h *StoppedHost) Connect(ctx context.Context) (done <-chan struct{}, err er
 		running.Wait()
 		close(ended)
 	}()
-	for _, d := range h.Lost() {
-		if h.isReachable(ctx, d) {
-			return ended, fmt.Errorf("dnode %d is reachable at %s: it is not lost; start this host, and run tnode status", d.ID, d.EndPoint)
-		}
-	}
 	return ended, nil
 }
 
@@ -215,7 +254,7 @@ func (h *StoppedHost) Connect(ctx context.Context) (done <-chan struct{}, err er
 // may have a latency of a second, and connecting takes several trips.
 const hostTimeout, arbitratorTimeout = 3 * time.Second, 8 * time.Second
 
-// retryInterval is the retry interval for requests to an arbitrator.
+// retryInterval is the retry interval for requests to an arbitrator or a survivor.
 const retryInterval = 300 * time.Millisecond
 
 // isReachable reports whether a process responds at d's endpoint.
@@ -224,38 +263,35 @@ func (h *StoppedHost) isReachable(ctx context.Context, d meta.Dnode) bool {
 	defer cancel()
 	body, _ := json.Marshal(map[string]string{"end_point": h.config.EndPoint()}) // cannot fail for a map of strings
 	_, err := h.net.CallAddr(ctx, d.EndPoint, peer.Secret{}, "cluster.lookup", body)
-	return err == nil || errors.As(err, new(*peer.CallError))
+	return err == nil || errors.As(err, new(*peer.CallError)) || errors.Is(err, peer.ErrNoMethod) // a paused host lacks this call
 }
 
-// Rewrite makes this host the only member of its groups. If an earlier run was interrupted, it
-// completes that run's plan.
-func (h *StoppedHost) Rewrite(now time.Time) error {
-	plan, begun := h.record.Recovery()
-	if !begun || plan.Done {
-		cmd, err := command.NewRecover(h.view, h.record.Identity().UUID)
-		if err != nil {
-			return err
-		}
-		plan = record.Recovery{At: now.UTC(), On: h.config.EndPoint(), Survivor: cmd.Survivor, Replicas: cmd.Replicas, History: h.view.NextHistory()}
-		for _, d := range h.Lost() {
-			if !d.UUID.IsZero() {
-				plan.Abandoned = append(plan.Abandoned, d.UUID)
-			}
-		}
-		if err := h.record.BeginRecovery(plan); err != nil {
-			return err
-		}
+// Rewrite makes one survivor the only member of each group. If an earlier run was interrupted, it
+// completes that run's plan. Call Fence first.
+func (h *StoppedHost) Rewrite(ctx context.Context, now time.Time) error {
+	plan, err := h.decide(ctx, now)
+	if err != nil {
+		return err
 	}
+	plan.Overrides = h.overrides
+	if err := h.callOthers(ctx, request{Step: stepExecute, Plan: plan}); err != nil {
+		return err
+	}
+	return h.execute(plan)
+}
+
+// execute performs this host's share of a plan that it has saved. It is idempotent.
+func (h *StoppedHost) execute(plan record.Recovery) error {
 	if err := h.rewriteLog(plan); err != nil {
 		return err
 	}
-	return h.record.EndRecovery(h.overrides)
+	return h.record.EndRecovery(plan.Overrides)
 }
 
 // rewriteLog applies plan to the WAL in one write. It is idempotent.
 func (h *StoppedHost) rewriteLog(plan record.Recovery) error {
 	last, err := command.Envelope{
-		At: plan.At, Command: command.Recover{Survivor: plan.Survivor, Replicas: plan.Replicas, History: plan.History},
+		At: plan.At, Command: command.Recover{Survivor: plan.Survivor, Survivors: plan.Survivors, Replicas: plan.Replicas, History: plan.History},
 	}.Encode()
 	if err != nil {
 		return err
@@ -264,6 +300,7 @@ func (h *StoppedHost) rewriteLog(plan record.Recovery) error {
 	for _, n := range plan.Replicas {
 		g, ok := h.groupState(n.Group)
 		switch {
+		case !plan.Local(n):
 		case !ok:
 			return fmt.Errorf("cannot recover group %d: its replica is missing from the WAL", n.Group)
 		case g.Replica == n.To:

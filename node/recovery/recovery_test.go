@@ -28,6 +28,7 @@ func newStoppedHost(t *testing.T) *stoppedHost {
 			op := consensus.RecoveryState{Group: g, Term: 3, Last: wal.Position{Index: 9, Term: 3}}.ForceSingleMember(2, r.record.Identity().UUID, []byte("x"), []byte("y"))
 			op.Start = &wal.Position{Index: 9, Term: 3}
 			ops = append(ops, op)
+			must(t, r.record.PutReplicas(record.Entry{Group: g, Replica: 2, Phase: record.PhaseCreated}))
 		}
 		s.write(r, ops)
 	})
@@ -62,6 +63,7 @@ func (s *stoppedHost) open(use func(*StoppedHost)) {
 		return meta.Group{ID: g, State: meta.Formed, NextReplica: 4, Members: []meta.Member{{Replica: 1, Dnode: 1, UUID: lost}, {Replica: 2, Dnode: 2, UUID: me}}}
 	}
 	r.view = &meta.View{Dnodes: []meta.Dnode{{ID: 1, UUID: lost}, {ID: 2, UUID: me}}, Groups: []meta.Group{group(1), group(5)}}
+	r.survivors = []survivor{{r.view.Dnodes[1], newInventory(r.record, r.groups)}}
 	use(r)
 }
 
@@ -86,14 +88,9 @@ func TestRecoveryResumesAfterCrash(t *testing.T) {
 			s := newStoppedHost(t)
 			var plan record.Recovery
 			s.open(func(r *StoppedHost) {
-				c, err := command.NewRecover(r.view, r.record.Identity().UUID)
-				if err != nil {
-					t.Fatal(err)
-				}
-				plan = record.Recovery{At: time.Unix(1e9, 0).UTC(), On: "b:6030", Survivor: 2, Replicas: c.Replicas, Abandoned: []id.UUID{{0xa}}}
-				if err := r.record.BeginRecovery(plan); err != nil {
-					t.Fatal(err)
-				}
+				var err error
+				plan, err = r.decide(t.Context(), time.Now())
+				must(t, err)
 				part := plan
 				part.Replicas = plan.Replicas[:groupsDone]
 				if err := r.rewriteLog(part); err != nil {
@@ -104,7 +101,7 @@ func TestRecoveryResumesAfterCrash(t *testing.T) {
 				if err := r.record.CheckRecovered(); err == nil {
 					t.Error("the host can start after an interrupted recovery")
 				}
-				if err := r.Rewrite(time.Now()); err != nil {
+				if err := r.Rewrite(t.Context(), time.Now()); err != nil {
 					t.Fatal(err)
 				}
 			})
@@ -129,7 +126,7 @@ func TestRecoveryResumesAfterCrash(t *testing.T) {
 // The WAL and the Record get the same new origin.
 func TestRecoveryBeginsAHistory(t *testing.T) {
 	newStoppedHost(t).open(func(r *StoppedHost) {
-		if err := r.Rewrite(time.Now()); err != nil {
+		if err := r.Rewrite(t.Context(), time.Now()); err != nil {
 			t.Fatal(err)
 		}
 		last, err := r.wal.Entries(id.Mnode, 16, 17, 0)

@@ -45,6 +45,7 @@ var notFuzzed = map[string]string{
 	"cli/demo.process.traffic":                     plainJSON,
 	"node.Node.fetchGossipInfo":                    plainJSON,
 	"node/recovery.StoppedHost.identifyArbitrator": plainJSON,
+	"node/recovery.StoppedHost.call":               plainJSON,
 	"node/host.Host.checkHealth":                   plainJSON,
 	"node/host.Host.BalancePlan":                   plainJSON,
 	"client.Client.ChecksumBetween":                plainJSON,

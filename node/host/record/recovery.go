@@ -1,6 +1,7 @@
 package record
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -11,26 +12,36 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file holds the part of the Record that concerns tnode recover, with which one surviving host
-// continues without the others (R35 in docs/internals/quorum.md). The tool saves its plan with
-// BeginRecovery, rewrites the WAL and calls EndRecovery. The host refuses to start in between, so a
+// This file holds the part of the Record that concerns tnode recover, with which the surviving hosts
+// continue without the others (R35 in docs/internals/quorum.md). The tool saves its plan with
+// BeginRecovery, rewrites the WAL and calls EndRecovery. The host runs no replica in between, so a
 // recovery takes effect completely or not at all.
 
-// A Recovery records an operator's decision that this host continues alone and abandons the other
+// A Recovery records an operator's decision that the survivors continue and abandon the other
 // data hosts (R35). Their directories are never admitted again.
 type Recovery struct {
 	At        time.Time
-	On        string // this host's end point
-	Survivor  id.Host
-	Replicas  []command.Renumbered
-	Abandoned []id.UUID    `json:"GivenUp"`
-	History   meta.History `json:",omitzero"` // the history that this recovery starts
+	On        string               // the end point of the host on which tnode recover ran
+	Survivor  id.Host              // this host
+	Survivors []id.Host            `json:",omitempty"` // all hosts that continue
+	Replicas  []command.Renumbered // the replica from which each group continues; empty until chosen
+	Abandoned []id.UUID            `json:"GivenUp"`
+	History   meta.History         `json:",omitzero"` // the history that this recovery starts
 	// Overrides means that another host had been recovered earlier, and an operator declared it lost.
 	// That host has abandoned this one too, so its rejections are ignored if it returns.
 	Overrides bool `json:"Over,omitempty"`
 	// Done is false while the WAL is being rewritten. The host must not start from a partly
 	// recovered directory.
 	Done bool
+}
+
+// Local reports whether n is a replica on this host.
+func (p Recovery) Local(n command.Renumbered) bool { return cmp.Or(n.Dnode, p.Survivor) == p.Survivor }
+
+// PlannedHere reports whether tnode recover has chosen the replicas on this host, which therefore
+// keeps the metadata.
+func (p Recovery) PlannedHere() bool {
+	return slices.ContainsFunc(p.Replicas, func(n command.Renumbered) bool { return n.Group == id.Mnode && p.Local(n) })
 }
 
 // maxAbandoned limits the number of abandoned directories that are stored. The newest are kept.
@@ -45,12 +56,28 @@ func (r *Record) Recovery() (Recovery, bool) {
 	return *last, true
 }
 
+// PendingRecovery returns the recovery that has begun and not ended, or zero and false.
+func (r *Record) PendingRecovery() (Recovery, bool) {
+	if plan, was := r.Recovery(); was && !plan.Done {
+		return plan, true
+	}
+	return Recovery{}, false
+}
+
+// Superseded reports whether the last recovery chose another replica instead of e. Then e must not
+// run, because such replicas could form a majority of the group's old members.
+func (r *Record) Superseded(e Entry) bool {
+	plan, _ := r.Recovery()
+	return slices.ContainsFunc(plan.Replicas, func(n command.Renumbered) bool { return n.Group == e.Group && e.Replica < n.To })
+}
+
 // BeginRecovery saves the plan for rewriting the WAL. The host cannot start again until
 // EndRecovery has returned.
 func (r *Record) BeginRecovery(plan Recovery) error {
 	return r.update(func(c *recordData) {
 		if c.Recovery != nil {
-			plan.Abandoned = append(plan.Abandoned, c.Recovery.Abandoned...)
+			earlier := slices.DeleteFunc(slices.Clone(c.Recovery.Abandoned), func(u id.UUID) bool { return slices.Contains(plan.Abandoned, u) })
+			plan.Abandoned = slices.Concat(plan.Abandoned, earlier)
 		}
 		plan.Abandoned = plan.Abandoned[:min(len(plan.Abandoned), maxAbandoned)]
 		plan.Done = false
@@ -67,7 +94,7 @@ func (r *Record) EndRecovery(overrides bool) error {
 		c.Recovery, c.History = &done, c.History.Later(done.History)
 		c.StaleReason = "" // CheckRecoverable allows this mark only on an abandoned directory
 		for i, x := range c.Replicas {
-			at := slices.IndexFunc(done.Replicas, func(n command.Renumbered) bool { return n.Group == x.Group && n.From == x.Replica })
+			at := slices.IndexFunc(done.Replicas, func(n command.Renumbered) bool { return n.Group == x.Group && done.Local(n) })
 			if at >= 0 {
 				c.Replicas[i].Replica = done.Replicas[at].To
 			}
@@ -86,7 +113,7 @@ func (r *Record) CheckRecoverable() error {
 
 // CheckRecovered returns an error if a recovery of this directory was interrupted.
 func (r *Record) CheckRecovered() error {
-	if plan, was := r.Recovery(); was && !plan.Done {
+	if plan, pending := r.PendingRecovery(); pending {
 		return fmt.Errorf("tnode recover was interrupted on %s: run it again to finish the recovery", plan.At.Format(time.RFC3339))
 	}
 	return nil
