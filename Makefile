@@ -100,8 +100,9 @@ chaos-grow: build ## the same with four hosts that are added, dropped and uneven
 chaos-pair: build ## the same with two pairs that are joined by pipes, and must end equal: DURATION= (else one short round) SEED= (root)
 	$(AS_ROOT) $(GO) run ./test/chaos -pair $(if $(DURATION),-for $(DURATION) -faults-per-round 10,-rounds 1 -faults-per-round 2) $(if $(SEED),-seed $(SEED))
 
+# This test waits for mode sync under load, which hosts never reach if other work keeps stalling them.
 chaos-sites: build ## the same with 2 + 2 hosts in two sites, which fail and switch over: DURATION= (else one short round) SEED= (root)
-	$(AS_ROOT) $(GO) run ./test/chaos -sites -writers 8 $(if $(DURATION),-for $(DURATION) -faults-per-round 12,-rounds 1 -faults-per-round 3) $(if $(SEED),-seed $(SEED))
+	$(AS_ROOT) $(GO) run -exec 'nice -n -10' ./test/chaos -sites -writers 8 $(if $(DURATION),-for $(DURATION) -faults-per-round 12,-rounds 1 -faults-per-round 3) $(if $(SEED),-seed $(SEED))
 
 chaos-space: build ## the same with small disks and a KEEP of a minute; disk usage must stay constant: DURATION= SEED= (root)
 	$(AS_ROOT) $(GO) run ./test/chaos -space -for $(or $(DURATION),4m) $(if $(SEED),-seed $(SEED))

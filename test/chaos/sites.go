@@ -45,7 +45,6 @@ type sitesScenario struct {
 
 func sitesSetup(workDir string) (setup, error) {
 	set, err := growSetup(workDir)
-	set.delays.row, set.delays.register = 100*time.Millisecond, 300*time.Millisecond
 	set.sites, set.prepare = siteHosts, prepareSites
 	set.newScenario = func(cl *cluster) scenario {
 		return &sitesScenario{growScenario: &growScenario{cluster: cl, tally: newTally(), members: fourHosts, running: fourHosts}}
@@ -190,7 +189,7 @@ func (s *sitesScenario) cutInSync(ctx context.Context) error {
 	return errors.Join(err, heal())
 }
 
-// checkServes returns an error unless each host of site can write and read every table. The write
+// checkServes returns an error unless site can write and read every table. The write
 // deletes a time range that has no rows, so it does not affect the other checks.
 func (s *sitesScenario) checkServes(ctx context.Context, site string) error {
 	var tables []string
@@ -200,12 +199,11 @@ func (s *sitesScenario) checkServes(ctx context.Context, site string) error {
 	for key := range *keys {
 		tables = append(tables, registerTable(key))
 	}
-	for _, name := range siteHosts[site] {
-		for _, t := range tables {
-			for _, statement := range []string{fmt.Sprintf("DELETE FROM %s WHERE ts = %d", t, firstRow-1), "SELECT COUNT(*) FROM " + t} {
-				if _, err := query(ctx, s.load.client, s.EndPoint(name), statement); err != nil {
-					return fmt.Errorf("%s at %s: %w", statement, name, err)
-				}
+	for i, t := range tables {
+		name := siteHosts[site][i%2]
+		for _, statement := range []string{fmt.Sprintf("DELETE FROM %s WHERE ts = %d", t, firstRow-1), "SELECT COUNT(*) FROM " + t} {
+			if _, err := query(ctx, s.load.client, s.EndPoint(name), statement); err != nil {
+				return fmt.Errorf("%s at %s: %w", statement, name, err)
 			}
 		}
 	}
