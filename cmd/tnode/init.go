@@ -31,12 +31,13 @@ import (
 func initCommand() *cli.Command {
 	return &cli.Command{
 		Name: "init", Usage: "write the configuration of this host", ArgsUsage: "HOST [HOST]",
-		Description: "Run the same command on both data hosts. List the host that bootstraps the cluster first.\n" +
+		Description: "Run the same command on both data hosts, except for --labels. List the host that bootstraps the cluster first.\n" +
 			"The command detects which host this machine is. Without arguments, it prompts for the hosts.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "arbitrator", Aliases: []string{"a"}, Usage: "`HOST` that runs tarbitrator"},
 			&cli.StringFlag{Name: "enrol-key", Usage: "`FILE` with the enrolment key that the arbitrator requires (see tarbitrator key)"},
 			&cli.StringFlag{Name: "join-key", Usage: "`FILE` with a key shared by both data hosts, which then admit each other automatically"},
+			&cli.StringFlag{Name: "labels", Usage: "`LABELS` of this host, such as dc=a,rack=1; dc names its site"},
 			&cli.StringSliceFlag{Name: "set", Usage: "set any other configuration key, as `KEY=VALUE`"},
 			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE`, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
 		},
@@ -61,7 +62,7 @@ func initCommand() *cli.Command {
 			if len(hosts) == 2 {
 				settings = append(settings, conf.Setting{Key: "secondEp", Value: hosts[1]})
 			}
-			for _, s := range []conf.Setting{{Key: "arbitrator", Value: arbitrator}, {Key: "enrolKey", Value: c.String("enrol-key")}, {Key: "joinKey", Value: c.String("join-key")}} {
+			for _, s := range []conf.Setting{{Key: "arbitrator", Value: arbitrator}, {Key: "enrolKey", Value: c.String("enrol-key")}, {Key: "joinKey", Value: c.String("join-key")}, {Key: "labels", Value: c.String("labels")}} {
 				if s.Value != "" {
 					settings = append(settings, s)
 				}

@@ -26,7 +26,7 @@ func TestInit(t *testing.T) {
 	if code := run(t.Context(), []string{"tnode", "init", "-c", path, "-a", "w.invalid", "203.0.113.1", machine, "--set", "dataDir=/srv/rows"}); code != exitUsage {
 		t.Errorf("flag after the hosts: exit code %d, want %d", code, exitUsage)
 	}
-	if code := run(t.Context(), []string{"tnode", "init", "-c", path, "-a", "w.invalid", "--set", "dataDir=/srv/rows", "203.0.113.1", machine}); code != 0 {
+	if code := run(t.Context(), []string{"tnode", "init", "-c", path, "-a", "w.invalid", "--labels", "dc=a,rack=1", "--set", "dataDir=/srv/rows", "203.0.113.1", machine}); code != 0 {
 		t.Fatalf("exit code %d", code)
 	}
 	b, err := os.ReadFile(path)
@@ -40,7 +40,7 @@ func TestInit(t *testing.T) {
 	want := conf.Default()
 	want.FirstEp, want.SecondEp, want.FQDN = "203.0.113.1:6030", machine+":6030", machine
 	want.Arbitrator, want.DataDir, want.DebugFlag = "w.invalid:6042", "/srv/rows", 135
-	want.Replica = 2
+	want.Replica, want.Labels = 2, "dc=a,rack=1"
 	if got != want || !strings.HasPrefix(string(b), "# ours\n") {
 		t.Errorf("got\n%s", b)
 	}
