@@ -1,0 +1,113 @@
+package sites
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file holds the pre-checks of a switchover. They change nothing. The master makes its own
+// checks when the switchover starts, which include the placement rules.
+
+// A check is the result of one pre-check.
+type check struct {
+	name     string
+	problems []string // empty if it passed
+}
+
+func (c check) failed() bool { return len(c.problems) > 0 }
+
+// Check prints the pre-checks of a switchover to a site, and returns an error if one fails.
+func (t *Tool) Check(ctx context.Context, to string) error {
+	checks, err := t.runChecks(ctx, to)
+	if err != nil {
+		return err
+	}
+	return t.printChecks(checks)
+}
+
+// AwaitReady waits until the pre-checks pass. If they do not within waitTimeout, it prints them and
+// returns an error.
+func (t *Tool) AwaitReady(ctx context.Context, to string) error {
+	deadline := time.Now().Add(waitTimeout)
+	for range loop.NowAndEvery(ctx, 5*pollInterval) {
+		checks, err := t.runChecks(ctx, to)
+		if err != nil || !slices.ContainsFunc(checks, check.failed) {
+			return err
+		}
+		if time.Now().After(deadline) {
+			return t.printChecks(checks)
+		}
+	}
+	return ctx.Err()
+}
+
+func (t *Tool) printChecks(checks []check) (err error) {
+	for _, c := range checks {
+		result := "pass"
+		if c.failed() {
+			result, err = "fail", errors.New("a pre-check failed, so the switchover was not started")
+		}
+		t.print(result, c.name)
+		for _, problem := range c.problems {
+			t.print("  because", problem)
+		}
+	}
+	return err
+}
+
+var errNoPrimary = errors.New("the cluster has no primary site: set one with ALTER CLUSTER PRIMARY SITE")
+
+func (t *Tool) runChecks(ctx context.Context, to string) ([]check, error) {
+	m, err := t.mode(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if m.PrimarySite == "" {
+		return nil, errNoPrimary
+	}
+	verdict, err := ask(ctx, t, func(ctx context.Context, host string) (*client.Verdict, error) {
+		return t.Client.SafeSite(ctx, host, m.PrimarySite)
+	})
+	if err != nil {
+		return nil, err
+	}
+	status, err := ask(ctx, t, t.Client.Status)
+	if err != nil {
+		return nil, err
+	}
+	var sites, unready []string
+	inSite := map[string]bool{} // by machine name; a learner in a third location may be offline
+	for _, s := range m.Sites {
+		sites = append(sites, s.Name)
+		for _, n := range s.Dnodes {
+			inSite[meta.MachineName(id.Host(n))] = true
+		}
+	}
+	for _, machine := range status.Machines {
+		if inSite[machine.Name] && machine.State != "ready" {
+			unready = append(unready, fmt.Sprintf("%s (%s) is %s", machine.Name, machine.EndPoint, machine.State))
+		}
+	}
+	unless := func(ok bool, format string, args ...any) []string {
+		if ok {
+			return nil
+		}
+		return []string{fmt.Sprintf(format, args...)}
+	}
+	return []check{
+		{"site " + to + " has hosts that can vote", unless(slices.Contains(sites, to), "the sites are %s", strings.Join(sites, ", "))},
+		{"no switchover is running", unless(!m.Switchover.Moving, "switchover %d to site %s has not ended", m.Switchover.Number, m.Switchover.To)},
+		{"all hosts of both sites are ready", unready},
+		{"every group is in sync in both sites", unless(m.State == "sync", "group %d is in mode %s: see tnode status", m.SlowestGroup, m.State)},
+		{"every group can commit without site " + m.PrimarySite, verdict.Reasons},
+	}, nil
+}
