@@ -35,6 +35,9 @@ demo-grow: build ## a pair under load becomes four hosts: the plan, the spread, 
 demo-pair: build ## two pairs joined by pipes, both take writes, one is killed; half a minute: SINGLE=1 for two single hosts
 	bin/tnode demo --pair $(if $(SINGLE),--single)
 
+demo-sites: build ## two sites of two hosts: the primary site is killed, then a switchover; under a minute
+	bin/tnode demo --sites
+
 # The tests skip go vet, because "make lint" runs it. They often wait, so more run at once than two cores suggest.
 test: ## quick tests: unit tests with a tenth of their long loops, the tree's checks, one real failover; no root
 	$(GO) test -vet=off -short -p 4 -parallel 4 -skip PowerCut $(SLOWEST) $(PRODUCT) ./test/lint
@@ -158,5 +161,5 @@ $(LINTER): tools/go.mod
 	cd tools && $(GO) build -trimpath -o bin/ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 	touch $@
 
-.PHONY: help build demo demo-grow demo-pair test e2e check race lint sim fuzz powercut faults doctors upgrade record-version failovers chaos chaos-grow chaos-pair chaos-sites chaos-space stale bench deb rpm install test-packages
+.PHONY: help build demo demo-grow demo-pair demo-sites test e2e check race lint sim fuzz powercut faults doctors upgrade record-version failovers chaos chaos-grow chaos-pair chaos-sites chaos-space stale bench deb rpm install test-packages
 .PHONY: check-waiting check-computing

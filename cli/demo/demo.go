@@ -1,9 +1,10 @@
-// Package demo implements tnode demo, which runs one of three scenarios on this machine:
+// Package demo implements tnode demo, which runs one of four scenarios on this machine:
 //
 //   - By default it writes to two data hosts with an arbitrator, kills each process in turn, and
 //     verifies that no acknowledged row is lost.
 //   - With Config.Grow it adds two hosts under load and shows how the data is rebalanced.
 //   - With Config.Pair it joins two clusters by pipes and kills one of them.
+//   - With Config.Sites it kills one of two sites of a cluster, and then switches over.
 //
 // The demo observes the clusters only through their client interfaces.
 package demo
@@ -29,6 +30,7 @@ type Config struct {
 	Grow   bool // add two hosts instead of killing any; no live view
 	Pair   bool // join two clusters by pipes and kill one of them; no live view
 	Single bool // with Pair, run each cluster as a single host
+	Sites  bool // run two sites, kill one and switch over; no live view
 	Keep   bool // leave the cluster running after a successful demo
 	// Out receives one line per event. If it is a terminal, the demo shows a live view and prints
 	// the lines when the view ends.
@@ -68,12 +70,19 @@ func Run(ctx context.Context, config Config) (err error) {
 	if config.Grow {
 		hosts, more = grownHosts, growConfig
 	}
-	if s.rig, err = newRig(dir, hosts, more, config.Keep); err != nil {
+	var sites []string
+	if config.Sites {
+		hosts, more, sites = len(hostSites), "", hostSites
+	}
+	if s.rig, err = newRig(dir, hosts, more, config.Keep, sites...); err != nil {
 		return errors.Join(err, os.RemoveAll(dir))
 	}
 	defer func() { err = errors.Join(err, s.cleanup(ctx, dir, err)) }()
 	c := client.DefaultConfig()
 	c.EndPoints = []string{s.rig.hosts[0].http, s.rig.hosts[1].http}
+	if config.Sites {
+		c.EndPoints[1] = s.rig.hosts[2].http // one host in each site
+	}
 	c.TryTimeout = time.Second
 	if config.Grow { // no process is killed, so retrying a slow write would only add load
 		c.TryTimeout, c.Timeout = progressTimeout, progressTimeout
@@ -82,9 +91,12 @@ func Run(ctx context.Context, config Config) (err error) {
 		return err
 	}
 	defer s.client.Close()
-	if config.Grow {
+	switch {
+	case config.Grow:
 		err = s.grow(ctx)
-	} else {
+	case config.Sites:
+		err = s.twoSites(ctx)
+	default:
 		stopView := s.startLiveView(ctx)
 		err = s.run(ctx)
 		stopView()
@@ -103,6 +115,8 @@ func (s *scenario) cleanup(ctx context.Context, dir string, err error) error {
 		query := "SELECT COUNT(*), AVG(cpu_percent) FROM demo.machine"
 		if s.config.Grow {
 			query = "SHOW BALANCE PLAN"
+		} else if s.config.Sites {
+			query = "SHOW REPLICATION MODE"
 		}
 		fmt.Fprint(s.config.Out, s.rig.keptHelp(query))
 		return nil
@@ -144,7 +158,18 @@ func (s *scenario) bootstrap(ctx context.Context, schema ...string) error {
 	if err := s.start(s.rig.arbitrator, s.rig.hosts[0], s.rig.hosts[1]); err != nil {
 		return err
 	}
-	a, b := s.rig.hosts[0], s.rig.hosts[1]
+	if err := s.admit(ctx, s.rig.hosts[1]); err != nil {
+		return err
+	}
+	if err := s.awaitPaired(ctx); err != nil {
+		return s.withLog(err, s.rig.hosts[1])
+	}
+	return s.exec(ctx, schema...)
+}
+
+// admit waits until host A has bootstrapped the cluster, and runs CREATE DNODE for other hosts.
+func (s *scenario) admit(ctx context.Context, others ...*process) error {
+	a := s.rig.hosts[0]
 	err := await(ctx, "host A bootstraps a cluster", startTimeout, func(ctx context.Context) (bool, error) {
 		err := s.client.Ping(ctx, a.http)
 		return err == nil, err
@@ -152,16 +177,15 @@ func (s *scenario) bootstrap(ctx context.Context, schema ...string) error {
 	if err != nil {
 		return s.withLog(err, a)
 	}
-	if err := s.exec(ctx, "CREATE DNODE '"+b.listen+"'"); err != nil {
-		return err
+	for _, h := range others {
+		if err := s.exec(ctx, "CREATE DNODE '"+h.listen+"'"); err != nil {
+			return err
+		}
 	}
-	if err := s.awaitPaired(ctx); err != nil {
-		return s.withLog(err, b)
-	}
-	return s.exec(ctx, schema...)
+	return nil
 }
 
-// start starts processes for the first time.
+// start starts processes, and prints their addresses.
 func (s *scenario) start(processes ...*process) error {
 	for _, p := range processes {
 		if err := p.start(); err != nil {

@@ -3,6 +3,7 @@ package demo
 import (
 	"fmt"
 	"io"
+	"strings"
 	"sync"
 	"time"
 )
@@ -57,6 +58,14 @@ func (j *journal) logf(format string, args ...any) {
 	if !live {
 		fmt.Fprintln(j.out, e.line())
 	}
+}
+
+// Write records each line of a command's output as an indented event. p must hold whole lines.
+func (j *journal) Write(p []byte) (int, error) {
+	for line := range strings.Lines(string(p)) {
+		j.logf("  %s", strings.TrimSuffix(line, "\n"))
+	}
+	return len(p), nil
 }
 
 // started records that p was started.

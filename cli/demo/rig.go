@@ -46,7 +46,8 @@ type process struct {
 
 // newRig chooses ports and writes the configuration files, but starts no process. config holds
 // extra configuration lines for every host. The processes end with the demo unless keep is true.
-func newRig(dir string, hosts int, config string, keep bool) (*rig, error) {
+// sites is empty, or names the site of each host.
+func newRig(dir string, hosts int, config string, keep bool, sites ...string) (*rig, error) {
 	tnode, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("find tnode: %w", err)
@@ -78,6 +79,9 @@ func newRig(dir string, hosts int, config string, keep bool) (*rig, error) {
 		r.hosts[i] = h
 		text := fmt.Sprintf("firstEp %s\nfqdn 127.0.0.1\nbind 127.0.0.1\nserverPort %d\nhttpPort %d\ngossipPort %d\ndataDir %s\nlogDir %s\n",
 			r.hosts[0].listen, ports[2+3*i], ports[3+3*i], ports[4+3*i], filepath.Join(dir, name), filepath.Join(dir, name+"-log"))
+		if len(sites) > 0 {
+			text += "labels dc=" + sites[i] + "\n"
+		}
 		if err := os.WriteFile(file, []byte(text+config), 0o600); err != nil {
 			return nil, fmt.Errorf("write configuration of %s: %w", h.name, err)
 		}

@@ -103,12 +103,13 @@ func demoCommand() *cli.Command {
 			&cli.BoolFlag{Name: "grow", Usage: "instead of killing hosts, add two under load and show how the data is rebalanced"},
 			&cli.BoolFlag{Name: "pair", Usage: "connect two such clusters with pipes, write to both, and kill one temporarily"},
 			&cli.BoolFlag{Name: "single", Usage: "with --pair: each cluster is a single host"},
+			&cli.BoolFlag{Name: "sites", Usage: "run two hosts in each of two sites, kill the primary site, and then switch over"},
 			&cli.BoolFlag{Name: "keep", Usage: "leave the cluster running, and suggest commands to try"},
 		},
 		Action: withoutArguments(func(c *cli.Context) error {
-			config := demo.Config{Grow: c.Bool("grow"), Pair: c.Bool("pair"), Single: c.Bool("single"), Keep: c.Bool("keep"), Out: os.Stdout}
-			if config.Pair && config.Grow || config.Single && !config.Pair {
-				return usage(c, errors.New("choose one of --grow, --pair and --pair --single"), false)
+			config := demo.Config{Grow: c.Bool("grow"), Pair: c.Bool("pair"), Single: c.Bool("single"), Sites: c.Bool("sites"), Keep: c.Bool("keep"), Out: os.Stdout}
+			if config.Pair && config.Grow || config.Single && !config.Pair || config.Sites && (config.Pair || config.Grow) {
+				return usage(c, errors.New("choose one of --grow, --sites, --pair and --pair --single"), false)
 			}
 			err := demo.Run(c.Context, config)
 			if c.Context.Err() != nil {
