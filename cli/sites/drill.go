@@ -38,9 +38,10 @@ func (t *Tool) Drill(ctx context.Context, maxStall time.Duration) (err error) {
 		return err
 	}
 
-	database := "drill_" + strings.ToLower(rand.Text()[:12])
+	suffix := strings.ToLower(rand.Text()[:12])
+	database := "drill_" + suffix
 	err = t.exec(detached, fmt.Sprintf("CREATE DATABASE IF NOT EXISTS %s REPLICA 2 VGROUPS %d REPLICATE 0", database, drillVgroups))
-	defer func() { err = errors.Join(err, t.removeDatabase(detached, database)) }()
+	defer func() { err = errors.Join(err, t.removeDatabase(detached, suffix)) }()
 	if err != nil {
 		return fmt.Errorf("create database %s: %w", database, err)
 	}
@@ -108,9 +109,9 @@ func (t *Tool) restorePrimary(ctx context.Context, site string) error {
 	return (&countdown{tool: t}).await(ctx, site)
 }
 
-// removeDatabase drops a database, if it exists, and deletes it from the trash.
-func (t *Tool) removeDatabase(ctx context.Context, name string) error {
-	for _, statement := range []string{"DROP DATABASE " + name, "PURGE DATABASE " + name} {
+// removeDatabase drops the drill's database, if it exists, and deletes it from the trash.
+func (t *Tool) removeDatabase(ctx context.Context, suffix string) error {
+	for _, statement := range []string{"DROP DATABASE drill_" + suffix, "PURGE DATABASE drill_" + suffix} {
 		if err := t.exec(ctx, statement); err != nil && !hasCode(err, int(meta.CodeNoDatabase)) {
 			return fmt.Errorf("remove the drill's database: %w; run %s", err, statement)
 		}
