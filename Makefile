@@ -149,6 +149,7 @@ bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, s
 	bin/bench/store
 	bin/bench/arbitrator
 	bin/bench/faults
+	bin/bench/sites
 	bin/bench/copy
 	bin/bench/copy -move -state 450 -vgroups 3 -rate 100
 	bin/bench/copy -grow -state 90 -vgroups 6 -window 30s
