@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"testing"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
@@ -25,10 +24,9 @@ type cluster struct {
 	backedUp *database // content at the last backup; nil before the first
 }
 
-// startCluster starts the given number of data hosts, and an arbitrator if
-// there are several.
-func startCluster(t *testing.T, name string, hosts int, config ...string) *cluster {
-	c := &cluster{Cluster: programs.NewCluster(t, hosts, config...), name: name, backups: t.TempDir()}
+// startCluster starts the processes, and waits until the cluster is healthy.
+func startCluster(name string, processes *programs.Cluster) *cluster {
+	c := &cluster{Cluster: processes, name: name, backups: processes.T.TempDir()}
 	c.Start()
 	c.connect(c.Hosts[0])
 	c.AwaitHealthy()

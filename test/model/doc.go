@@ -8,7 +8,8 @@
 //	go test ./test/model -for 20m -timeout 0
 //
 // The layouts are one host, a pair with and without a trash, three hosts, and two
-// clusters that are joined by a one-way pipe or by pipes in both directions.
+// clusters that are joined by a one-way pipe or by pipes in both directions. In the
+// layout "sites", the source of a one-way pipe has three hosts in two sites.
 //
 // A new statement or feature joins the test as an entry in a table of steps.
 // Not covered: conflicting writes on two clusters (see test/sim/pipes), and

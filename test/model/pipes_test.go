@@ -8,7 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
-// With pipes, a run has two single-host clusters and one model. The steps send
+// With pipes, a run has two clusters and one model. The steps send
 // their statements to run.cluster, which must equal the model after each step.
 // The remote cluster must become equal to it, except during an outage.
 
@@ -43,7 +43,7 @@ var twoWaySteps = []step{
 
 // join starts the remote cluster and creates the pipes.
 func (r *run) join(twoWay bool) {
-	r.remote = startCluster(r.T, "b", 1)
+	r.remote = startCluster("b", programs.NewCluster(r.T, 1))
 	connect := func(source, sink *cluster) {
 		source.exec("CREATE PIPE p WITH SOURCE ('source.databases'='d') WITH SINK ('sink.node-urls'='%s')", sink.gateway.HTTP)
 		r.sources = append(r.sources, source)

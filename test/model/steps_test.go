@@ -29,9 +29,10 @@ func TestMain(m *testing.M) { os.Exit(programs.Main(m, "../..")) }
 type layout struct {
 	name  string
 	hosts int
-	grace bool   // if false, dropGrace is 0: DROP and a shorter KEEP are final
-	pipes int    // 1 for a pipe to a second cluster, 2 for a pipe back as well
-	steps []step // in addition to commonSteps
+	grace bool     // if false, dropGrace is 0: DROP and a shorter KEEP are final
+	pipes int      // 1 for a pipe to a second cluster, 2 for a pipe back as well
+	sites []string // the initial site of each host, if there are sites
+	steps []step   // in addition to commonSteps
 }
 
 var layouts = []layout{
@@ -41,6 +42,7 @@ var layouts = []layout{
 	{name: "nograce", hosts: 2},
 	{name: "one-way", hosts: 1, grace: true, pipes: 1, steps: oneWaySteps},
 	{name: "two-way", hosts: 1, grace: true, pipes: 2, steps: twoWaySteps},
+	{name: "sites", hosts: 3, sites: []string{"a", "b", "a"}, grace: true, pipes: 1, steps: slices.Concat(oneWaySteps, siteSteps)},
 }
 
 // TestModel runs all layouts at once. They mostly wait for elections and pipes,
@@ -106,6 +108,7 @@ type run struct {
 	*cluster // receives the statements
 	*rand.Rand
 	pipes
+	placement
 	db     database
 	newest time.Time   // the latest timestamp in the pool
 	grace  bool        // see layout
@@ -141,6 +144,7 @@ func runSteps(t *testing.T, l layout) {
 			c.check("d", r.db.lines())
 		}
 	}
+	r.unblockWrites()
 	r.settle()
 }
 
@@ -150,14 +154,24 @@ func startRun(t *testing.T, l layout, seed uint64) *run {
 	if !l.grace {
 		config = []string{"dropGrace 0"}
 	}
+	var processes *programs.Cluster
+	if l.sites != nil {
+		processes = programs.NewSites(t, l.sites, config...)
+	} else {
+		processes = programs.NewCluster(t, l.hosts, config...)
+	}
 	r := &run{
-		cluster: startCluster(t, "a", l.hosts, config...), grace: l.grace, Rand: rand.New(rand.NewPCG(seed, 0)),
+		cluster: startCluster("a", processes), grace: l.grace, Rand: rand.New(rand.NewPCG(seed, 0)),
 		pipes:  pipes{droppedInOutage: map[*table]*cluster{}},
 		db:     database{super: &schema{[]string{"a", "b"}}, tables: map[string]*table{}, trash: map[string]*table{}},
 		newest: time.Now().Add(-12 * time.Hour),
 	}
 	r.exec("CREATE DATABASE d VGROUPS 2 REPLICA %d", min(l.hosts, 2))
 	r.exec("CREATE STABLE d.%s (ts TIMESTAMP, a INT, b INT) TAGS (site INT)", superTable)
+	if l.sites != nil {
+		r.placement = placement{primary: "a", thirdSite: l.sites[2], thirdRole: "DEFAULT"}
+		r.exec("ALTER CLUSTER PRIMARY SITE 'a'")
+	}
 	if l.pipes > 0 {
 		r.join(l.pipes == 2)
 	}
@@ -175,6 +189,7 @@ func (r *run) clusters() []*cluster {
 func (r *run) verify() {
 	r.check("d", r.db.lines())
 	r.checkTrash()
+	r.unblockWrites()
 	if r.connected() {
 		r.remote.await("d", r.db.lines())
 	}
