@@ -17,7 +17,8 @@ import (
 // depends on it. Server.disk combines the age of the oldest pending batch, which the server's loop
 // owns, with the atomic fields of diskMonitor.
 
-// hungSyncThreshold is how long a sync may take before the disk is considered hung (R43).
+// hungSyncThreshold is how long a sync may take before the disk is considered hung (R43 in
+// docs/internals/quorum.md).
 const hungSyncThreshold = 500 * time.Millisecond
 
 // DiskState describes whether the arbitrator's disk accepts writes.
@@ -71,7 +72,8 @@ func (d *Disk) UnmarshalText(text []byte) (err error) {
 	return err
 }
 
-// disk returns the condition of the disk. Only the loop may call it.
+// disk returns the condition of the disk. Only the server's loop may call it. An overdue write means
+// a stuck disk if the WAL is out of space (diskMon.reserve), and a hung disk otherwise.
 func (s *Server) disk() Disk {
 	if len(s.pending) > 0 {
 		if age := time.Since(s.pending[0].since); age > hungSyncThreshold {

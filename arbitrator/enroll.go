@@ -11,6 +11,9 @@ import (
 // explicit request from the cluster, creates a record that can vote. Retiring it leaves a
 // tombstone, which rejects a delayed enrolment. A tainted record may have lost state and no longer
 // votes. Rules such as R25 are in docs/internals/quorum.md.
+//
+// The Machine owns the records. Each is a value of type replica, stored at
+// m.clusters[cluster].groups[group][replica id].
 
 // lookup returns the record for k. If there is none, it returns the group's newest tombstone with a
 // higher replica id, which covers all earlier ids, or else nil.
@@ -41,7 +44,7 @@ func (m *Machine) cluster(c id.Cluster) *cluster {
 	return cl
 }
 
-// add puts a record that is not there yet into its cluster.
+// add puts a new record into its cluster, counts it and charges it to the memory budget.
 func (m *Machine) add(c *cluster, rep *replica) {
 	replicas := c.groups[rep.Group]
 	if replicas == nil {

@@ -19,6 +19,10 @@ import (
 //
 // A leader's heartbeat or feed may request a lease, during which requests for a vote in a later
 // term are ignored. Rules such as R26 are in docs/internals/quorum.md.
+//
+// In the handlers, rep is the vote record that the message addresses, and from is the sending host.
+// A record is tainted if it has evidently lost state, for example if a heartbeat commits an entry
+// that it lacks. It then never votes again. queueChanges schedules a changed record for the disk.
 
 // campaignTransfer is the Context that the library sets on the vote requests of a leader transfer.
 // Such requests bypass the lease.

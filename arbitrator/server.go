@@ -53,8 +53,9 @@ type Server struct {
 	log      *slog.Logger
 	started  time.Time
 
+	// ---- input to the loop from other goroutines ----
 	durableBatch   atomic.Uint64 // number of the last batch that is durable
-	synced         loop.Waker    // done has changed
+	synced         loop.Waker    // signals a change of durableBatch
 	diskMon        diskMonitor
 	statusRequests chan chan<- Status
 	staleReports   chan peer.Remote // hosts that report this directory as stale; dropped if full, as they retry
@@ -69,13 +70,14 @@ type Server struct {
 	limitLogged   bool                     // reaching MaxClusters has been logged
 }
 
-// pendingBatch is an append to the WAL that is not yet durable. Batches are numbered separately
-// from the machine's Writes, because the server also appends changes to clusters, hosts and keys.
+// pendingBatch is an append to the WAL that is not yet durable. It may hold a Write, which is the
+// machine's set of changed vote records. Batches are numbered separately from Writes, because the
+// server also appends changes to clusters, hosts and keys.
 type pendingBatch struct {
 	number uint64
-	seq    uint64 // of the machine's Write in it, or of the last one before
-	since  time.Time
-	keys   announced // keys stored by this batch; zero if none
+	seq    uint64    // of the machine's Write in it, or of the last one before
+	since  time.Time // when it was appended
+	keys   keyUpdate // keys stored by this batch; zero if none
 }
 
 // NewServer returns a server for a store from OpenStore and its records. addr is the listen
@@ -260,7 +262,7 @@ func (s *Server) receive(events []Event) []Event {
 			s.store.MarkAlive(f.remote, now)
 			if op, isNew := s.store.Announce(f.remote); isNew {
 				s.append([]wal.Op{op}, 0)
-				s.pending[len(s.pending)-1].keys = announced{f.remote.Cluster, f.remote.Votes}
+				s.pending[len(s.pending)-1].keys = keyUpdate{f.remote.Cluster, f.remote.Votes}
 			}
 		}
 		if len(f.messages) == 0 {

@@ -18,14 +18,16 @@ import (
 // This file builds the arbitrator's Status, serves it over HTTP and derives alarms from it
 // (Findings). Only the server's loop reads the machine, so other goroutines request a copy through
 // Server.statusRequests. Everything else here works on that copy.
+//
+// A stale data directory is one that was restored from an old copy or cloned.
 
 // Status is the arbitrator's state for operators. /status serves it as JSON.
 type Status struct {
 	Identity   string          `json:"uuid"`
 	Address    string          `json:"address"`
 	Started    time.Time       `json:"started"`
-	Generation uint64          `json:"generation"`
-	Open       bool            `json:"open"` // no enrolment key is set: any cluster may enrol
+	Generation uint64          `json:"generation"` // number of durable writes of vote records
+	Open       bool            `json:"open"`       // no enrolment key is set: any cluster may enrol
 	Disk       Disk            `json:"disk"`
 	Free       uint64          `json:"disk_free_bytes"`
 	Counts     Counts          `json:"counts"`
@@ -37,10 +39,10 @@ type Status struct {
 
 // ClusterStatus is the status of one cluster that the arbitrator serves.
 type ClusterStatus struct {
-	Cluster     id.Cluster   `json:"cluster,string"` // JSON readers lose digits above 2^53
-	Replicas    int          `json:"replicas"`
-	Retired     int          `json:"retired"`
-	Tainted     int          `json:"tainted"`
+	Cluster     id.Cluster   `json:"cluster,string"`         // JSON readers lose digits above 2^53
+	Replicas    int          `json:"replicas"`               // vote records that are not retired
+	Retired     int          `json:"retired"`                // tombstones of removed records
+	Tainted     int          `json:"tainted"`                // records that may have lost state and no longer vote
 	LastContact *time.Time   `json:"last_contact,omitempty"` // last frame; nil if none since this process started
 	Data        DataStatus   `json:"data"`
 	Stale       bool         `json:"stale_directory,omitempty"` // a host has reported this arbitrator's directory as stale

@@ -54,8 +54,8 @@ type Store struct {
 // knownCluster is a cluster that has enrolled a replica here.
 type knownCluster struct {
 	slot          id.Group
-	votes         peer.VotesKeys // authenticate its hosts
-	announced     peer.VotesKeys // last announced; newer than votes until they are durable
+	votes         peer.VotesKeys // the public keys that authenticate its hosts
+	announced     peer.VotesKeys // rotated keys, which replace votes once they are durable
 	hosts         map[id.Host]Member
 	lostDirectory id.UUID // a survivor declared lost (R35); stored in its successor's Survivor.Superseded
 	lostNonce     uint64  // nonce of the process that was found serving from lostDirectory
@@ -65,8 +65,8 @@ type knownCluster struct {
 type Member struct {
 	UUID        id.UUID
 	Addr        string        // host:port
-	Seen        peer.LastSeen // of its directory (R42)
-	Stale       bool          // a stale version of its directory was refused; not stored
+	Seen        peer.LastSeen // its newest start and WAL position, to detect a restored copy (R42)
+	Stale       bool          // it was refused as restored or cloned; not stored
 	lastContact time.Time     // not stored
 }
 

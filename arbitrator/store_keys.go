@@ -13,9 +13,13 @@ import (
 // host with the new one. New keys must therefore be durable before they take effect:
 //
 //	received from a host ── Announce ──▶ being written ── Confirm ──▶ in force
+//
+// knownCluster.votes holds the keys in force, and knownCluster.announced those being written. Each
+// is a pair: the key of the newest secret and, until it is revoked, that of the previous one.
+// a.Follows(b) means that pair a is a later stage of rotation than pair b.
 
-// announced holds a cluster's new keys while they are being written.
-type announced struct {
+// keyUpdate holds a cluster's new keys while they are being written.
+type keyUpdate struct {
 	cluster id.Cluster
 	votes   peer.VotesKeys
 }
@@ -28,9 +32,10 @@ func (k *knownCluster) newest() peer.VotesKeys {
 	return k.votes
 }
 
-// follows reports whether r presents newer keys and is authorized to. It must have proved the
-// current secret, because a host with only the previous one may have been dropped from the cluster.
-func (k *knownCluster) follows(r *peer.Remote) bool {
+// acceptsKeysOf reports whether host r presents newer keys and is authorized to. Its handshake must
+// have proved the current secret, because a host with only the previous one may have been dropped
+// from the cluster.
+func (k *knownCluster) acceptsKeysOf(r *peer.Remote) bool {
 	return r.Votes.Follows(k.newest()) && r.Proved == k.votes.Newest
 }
 
@@ -39,7 +44,7 @@ func (s *Store) HasNewerKeys(r peer.Remote) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	k := s.mu.clusters[r.Cluster]
-	return k != nil && k.follows(&r)
+	return k != nil && k.acceptsKeysOf(&r)
 }
 
 // Announce accepts newer keys from host r and returns the operation that stores them, or false if
@@ -48,7 +53,7 @@ func (s *Store) Announce(r peer.Remote) (wal.Op, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	k := s.mu.clusters[r.Cluster]
-	if k == nil || !k.follows(&r) {
+	if k == nil || !k.acceptsKeysOf(&r) {
 		return wal.Op{}, false
 	}
 	k.announced = r.Votes
@@ -56,7 +61,7 @@ func (s *Store) Announce(r peer.Remote) (wal.Op, bool) {
 }
 
 // Confirm puts announced keys into force.
-func (s *Store) Confirm(a announced) {
+func (s *Store) Confirm(a keyUpdate) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if k := s.mu.clusters[a.cluster]; k != nil && a.votes.Follows(k.votes) {

@@ -41,7 +41,7 @@ func TestKeysTakeEffectOnceDurable(t *testing.T) {
 	if _, again := announce(second, first.Newest); again {
 		t.Error("the same keys were written twice")
 	}
-	s.Confirm(announced{testCluster, second})
+	s.Confirm(keyUpdate{testCluster, second})
 	if now, _ := s.VotesKeys(testCluster); now != second {
 		t.Errorf("keys in force after the sync: %+v", now)
 	}

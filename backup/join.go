@@ -18,7 +18,7 @@ const smallFrameBytes = 8 << 10
 // after the last one. It is not safe for concurrent use.
 type Joiner struct {
 	emit    func(Frame) error
-	pending *packer
+	pending *packer // collects the buffered rows into one compressed frame
 }
 
 // NewJoiner returns a Joiner that passes frames on to emit.
@@ -27,6 +27,7 @@ func NewJoiner(emit func(Frame) error) *Joiner { return &Joiner{emit, newPacker(
 // Add buffers or emits the next frame, which may be of any kind.
 // It buffers only small KindTables frames that continue earlier tables and begin no new one.
 func (j *Joiner) Add(f Frame) error {
+	// A KindTables payload starts with two counts: the tables that begin in it, and its rows.
 	packed := newPayloadReader(f.Payload)
 	tables, rows := packed.UpTo(maxUncompressedBytes), packed.UpTo(maxUncompressedBytes)
 	if f.Kind != KindTables || len(f.Payload) >= smallFrameBytes || tables > 0 || packed.Err() != nil {

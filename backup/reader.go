@@ -12,6 +12,11 @@ import (
 // This file reads a backup as one stream and checks the order of its parts: each vgroup is followed
 // by exactly the days that it lists, and the manifest comes last and matches the vgroups before it.
 // part.go verifies each single part.
+//
+// A frame is one checksummed record. A part is a sequence of frames that holds the tables of a
+// vgroup, one day of its rows, or the manifest. The type Part is only its summary. For example:
+//
+//	vgroup 2 (lists days 1 and 2), day 1, day 2, vgroup 3 (lists day 2), day 2, manifest
 
 // ErrTruncated means that a backup, or one of its parts, is truncated.
 var ErrTruncated = errors.New("the backup is truncated")
@@ -26,7 +31,7 @@ func asTruncated(err error) error {
 
 // Reader reads a backup frame by frame and verifies its checksums and structure. It presents a vgroup
 // and its days as a single part: it omits KindDay frames and returns one KindEnd frame after the
-// vgroup's last rows.
+// vgroup's last rows. It is not safe for concurrent use, and does not close its input.
 type Reader struct {
 	from        *bufio.Reader
 	current     *partReader // the part being read; nil between parts

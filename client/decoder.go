@@ -21,17 +21,24 @@ import (
 //
 // encoding/json decodes everything except the rows. Rows make up most of a long response, so
 // splitRows and appendCells parse them without reflection.
+//
+// The caller calls open once, and then next for each row. A decoder belongs to one attempt of a
+// statement (exchange in stream.go) and is not safe for concurrent use. It never closes its input;
+// the owner of the exchange does.
 type resultDecoder struct {
-	from  io.Reader
-	start bytes.Buffer // the bytes that open has read, for error messages
+	from   io.Reader    // the response body
+	prefix bytes.Buffer // the bytes that open has read, for error messages
 
-	rows    *bufio.Scanner // nil if no more rows follow
-	partial scanner        // the state within a row that has not fully arrived
-	scanned int            // how many bytes of that row partial has seen
+	// The decoded output.
+	columns  []Column // set by open
+	row      []any    // the cells of the current row; each call of next overwrites them
+	rowsRead int
 
-	columns []Column
-	row     []any
-	count   int // number of rows read so far
+	// splitter cuts the input into the JSON text of single rows. It is nil if no more rows follow.
+	splitter *bufio.Scanner
+	// A row may arrive in several reads. These fields let the search for its end resume.
+	rowEnd       scanner // the bracket depth and quoting state reached so far
+	scannedBytes int     // the bytes of the row that have been searched
 }
 
 // outcome holds the status fields of a response. Code 0 means success.
@@ -51,13 +58,13 @@ var errMalformedResponse = errors.New("malformed statement response")
 // open reads everything before the first row. It returns an error from the server as an *Error.
 func (r *resultDecoder) open(status int) error {
 	o, err := r.readHeader()
-	if r.rows == nil {
+	if r.splitter == nil {
 		// Reach the end of a short response, so that its connection is reused.
-		_, _ = io.CopyN(&r.start, r.from, maxQuotedBytes) // the outcome is already known
+		_, _ = io.CopyN(&r.prefix, r.from, maxQuotedBytes) // the outcome is already known
 	}
 	switch {
 	case err != nil && status != http.StatusOK:
-		return fmt.Errorf("HTTP status %d: %s", status, bytes.TrimSpace(r.start.Bytes()[:min(r.start.Len(), maxQuotedBytes)]))
+		return fmt.Errorf("HTTP status %d: %s", status, bytes.TrimSpace(r.prefix.Bytes()[:min(r.prefix.Len(), maxQuotedBytes)]))
 	case errors.Is(err, io.EOF):
 		return fmt.Errorf("read response: %w", io.ErrUnexpectedEOF)
 	case err != nil:
@@ -72,7 +79,7 @@ func (r *resultDecoder) open(status int) error {
 
 // readHeader reads the response up to its first row, or to its end if it has no "data".
 func (r *resultDecoder) readHeader() (o outcome, err error) {
-	d := json.NewDecoder(io.TeeReader(io.LimitReader(r.from, maxValueBytes), &r.start))
+	d := json.NewDecoder(io.TeeReader(io.LimitReader(r.from, maxValueBytes), &r.prefix))
 	d.UseNumber()
 	if err := expect(d, '{'); err != nil {
 		return o, err
@@ -127,14 +134,14 @@ func readColumns(d *json.Decoder) ([]Column, error) {
 	return columns, nil
 }
 
-// beginRows consumes the bracket that opens the rows and passes the remaining input from d to r.rows.
+// beginRows consumes the bracket that opens the rows and passes the remaining input from d to r.splitter.
 func (r *resultDecoder) beginRows(d *json.Decoder) error {
 	if err := expect(d, '['); err != nil {
 		return err
 	}
-	r.rows = bufio.NewScanner(io.MultiReader(d.Buffered(), r.from))
-	r.rows.Buffer(make([]byte, 64<<10), maxValueBytes)
-	r.rows.Split(r.splitRows)
+	r.splitter = bufio.NewScanner(io.MultiReader(d.Buffered(), r.from))
+	r.splitter.Buffer(make([]byte, 64<<10), maxValueBytes)
+	r.splitter.Split(r.splitRows)
 	return nil
 }
 
@@ -146,49 +153,49 @@ func (r *resultDecoder) splitRows(data []byte, atEOF bool) (advance int, token [
 	switch {
 	case len(rest) == 0, rest[0] == ']' && !atEOF:
 		return 0, nil, nil
-	case hasComma != (rest[0] == '[' && r.count > 0): // commas are valid only between rows
+	case hasComma != (rest[0] == '[' && r.rowsRead > 0): // commas are valid only between rows
 		return 0, nil, errMalformedResponse
 	case rest[0] == ']':
 		return len(data), rest, nil
 	}
-	n, complete := r.partial.scan(rest[r.scanned:])
-	r.scanned += n
+	n, complete := r.rowEnd.scan(rest[r.scannedBytes:])
+	r.scannedBytes += n
 	if !complete {
 		return 0, nil, nil
 	}
-	token = rest[:r.scanned]
-	r.partial, r.scanned = scanner{}, 0
+	token = rest[:r.scannedBytes]
+	r.rowEnd, r.scannedBytes = scanner{}, 0
 	return len(data) - len(rest) + len(token), token, nil
 }
 
 // next reads one row into r.row. It returns false and a nil error at the end of a complete result.
 func (r *resultDecoder) next() (bool, error) {
-	if r.rows == nil {
+	if r.splitter == nil {
 		return false, nil
 	}
 	ok, err := r.nextRow()
 	if !ok {
-		r.rows = nil
+		r.splitter = nil
 	}
 	if err != nil && !errors.As(err, new(*Error)) {
-		err = fmt.Errorf("read row %d of the response: %w", r.count+1, err)
+		err = fmt.Errorf("read row %d of the response: %w", r.rowsRead+1, err)
 	}
 	return ok, err
 }
 
 func (r *resultDecoder) nextRow() (ok bool, err error) {
-	if !r.rows.Scan() {
-		if errors.Is(r.rows.Err(), bufio.ErrTooLong) {
+	if !r.splitter.Scan() {
+		if errors.Is(r.splitter.Err(), bufio.ErrTooLong) {
 			return false, fmt.Errorf("value exceeds %d bytes", maxValueBytes)
 		}
-		return false, cmp.Or(r.rows.Err(), io.ErrUnexpectedEOF)
+		return false, cmp.Or(r.splitter.Err(), io.ErrUnexpectedEOF)
 	}
-	token := r.rows.Bytes()
+	token := r.splitter.Bytes()
 	switch {
 	case bytes.HasPrefix(token, []byte("]")): // the result is complete only if this closes the JSON object
 		object := append([]byte(`{"data":[`), token...)
 		if err := unmarshalUseNumber(object, new(struct{})); err != nil {
-			return false, cmp.Or(r.rows.Err(), err)
+			return false, cmp.Or(r.splitter.Err(), err)
 		}
 		return false, nil
 	case bytes.HasPrefix(token, []byte("{")):
@@ -196,9 +203,9 @@ func (r *resultDecoder) nextRow() (ok bool, err error) {
 		if json.Unmarshal(token, &o) != nil || o.Code == 0 {
 			return false, errMalformedResponse
 		}
-		return false, &Error{Code: o.Code, Text: fmt.Sprintf("result truncated after %d rows: %s", r.count, o.Desc)}
+		return false, &Error{Code: o.Code, Text: fmt.Sprintf("result truncated after %d rows: %s", r.rowsRead, o.Desc)}
 	}
-	r.count++
+	r.rowsRead++
 	r.row, err = appendCells(r.row[:0], token)
 	return err == nil, err
 }

@@ -14,7 +14,8 @@ import (
 // This file is the retry policy for statements: whether to retry after an error, after which delay,
 // and with which timeout. Each call of Client.run owns one retryState.
 //
-// Invariant: a statement that may already have run is sent again only if it is Repeatable.
+// Invariant: a statement that may already have run is sent again only if it is Repeatable: it
+// is read-only, or an INSERT without NOW or TODAY, which writes the same rows again.
 
 // noClusterRetryTime is how long to retry while all hosts report that they belong to no cluster. A host that
 // is being admitted needs about a second.

@@ -27,15 +27,18 @@ import (
 //	err := s.Err()
 //
 // The result is complete only if Err returns nil after the loop.
+// A Stream is not safe for concurrent use. It holds a connection until Close is called.
 type Stream struct {
-	exchange *exchange
-	first    bool // the first row was read ahead and has not been returned yet
+	exchange *exchange // the open HTTP response and its decoder
+	first    bool      // the first row was read ahead and has not been returned yet
 	err      error
 }
 
 // Stream runs any statement and returns an iterator over its result. Until the first row arrives, it
 // fails over like Query. A later error ends the stream. The caller must close the stream.
 func (c *Client) Stream(ctx context.Context, statement string) (*Stream, error) {
+	// The statement timeout must end with the first row, but the request lives on. A context
+	// deadline cannot be lifted, so a timer cancels the context instead.
 	limited, cancel := context.WithCancelCause(ctx)
 	timer := time.AfterFunc(c.config.statementTimeout(), func() { cancel(context.DeadlineExceeded) })
 	s := &Stream{}
@@ -117,7 +120,7 @@ func (c *Client) startExchange(ctx context.Context, host, statement string, idle
 	x := &exchange{resultDecoder{from: r}, r}
 	if err := x.open(r.status); err != nil {
 		r.close()
-		return nil, cmp.Or(r.checkTLS(x.start.Bytes()), r.translateError(err))
+		return nil, cmp.Or(r.checkTLS(x.prefix.Bytes()), r.translateError(err))
 	}
 	return x, nil
 }

@@ -17,6 +17,8 @@ import (
 // entry must be applied first, hands the channel to the replica (replica.go). Each channel has a
 // buffer and receives at most one outcome, so a caller that has left never blocks the sender. Rules
 // such as R24 are in docs/internals/quorum.md.
+//
+// "The machine" is core.Machine, which makes the Raft decisions. An outcome is a result or an error.
 
 // replies routes the machine's responses to the waiting callers. A ticket is a request ID.
 type replies struct {

@@ -19,6 +19,10 @@ import (
 // stay readable, Committed reads them from the local WAL, and CommittedAnywhere falls back to the
 // other members. Reads run on the caller's goroutine. The group's worker (replica.go) reports
 // changes of the pin.
+//
+// The pin is an index: compaction keeps the entries after it, unless they exceed RetainAtMost or
+// disk space is low. The group's StateMachine owns the pin. "The machine" is core.Machine, which
+// compacts the log and receives the pin as an event.
 
 // ErrLogCompacted means that the requested entries precede the start of this replica's log.
 var ErrLogCompacted = errors.New("the entries were removed from the WAL")

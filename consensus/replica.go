@@ -14,9 +14,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// This file calls the state machines outside the goroutine of Run. A group always uses the same
-// worker, so its Apply, Capture and Install effects run in the order in which the machine emitted
-// them. One further goroutine checkpoints all groups. Both report back through the inbox.
+// This file calls each group's StateMachine (a vnode or the mnode) on worker goroutines, so that a
+// slow Apply does not block Raft. "The machine" is something else: core.Machine, the Raft logic in
+// the goroutine of Host.Run. Its effects tell a worker to Apply entries, or to Capture or Install a
+// snapshot. A group always uses the same worker, so its effects run in order. One further goroutine
+// checkpoints all groups. Both report back through Host.inbox, the machine's event queue.
 
 // replica holds a group's state machine on this host and the callers that wait for it.
 type replica struct {
@@ -37,7 +39,7 @@ type replica struct {
 		ended     bool                          // closed, or Apply failed; nothing more is applied
 	}
 	checkpointed id.Index // entries up to here need no further checkpoint; owned by Host.runCheckpoints
-	retained     id.Index // last value reported to the machine; owned by the worker
+	retained     id.Index // sm pins the log after this index, as last reported; owned by the worker
 }
 
 // proposal is a caller that waits for its entry to be applied.

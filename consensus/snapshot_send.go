@@ -47,8 +47,8 @@ type outgoingSnapshot struct {
 	openResponse // provides snapshot (its ID), meta and bytes
 	replica      *replica
 	receiver     id.UUID
-	progress     *progress
-	pinner       SpacePinner // snap, if it implements SpacePinner
+	progress     *progress   // byte count for status output
+	pinner       SpacePinner // snap, if it can keep deleted data on disk; otherwise nil
 
 	// sem is a cancellable lock for snap. It holds a token while snap is unused.
 	sem chan struct{}
@@ -56,7 +56,7 @@ type outgoingSnapshot struct {
 	// ---- guarded by sem ----
 	snap      Snapshot // nil once closed
 	after     []byte   // the furthest position read
-	restarted bool     // the receiver started over, so a new snapshot would serve as well
+	restarted bool     // the receiver has requested the first chunk again
 
 	mu struct {
 		sync.Mutex
@@ -87,8 +87,8 @@ func (s *outgoingSnapshot) use(ctx context.Context, f func(context.Context, Snap
 	return f(ctx, s.snap)
 }
 
-// markProgress records that the receiver made progress, unless it has started over. The caller must
-// hold sem.
+// markProgress restarts the idle timeout. It does nothing once the receiver has started over, so
+// repeated attempts cannot keep an old snapshot open. The caller must hold sem.
 func (s *outgoingSnapshot) markProgress() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -18,6 +18,9 @@ import (
 // at most one runs per key. That goroutine changes the Master's state only through updateFacts. It
 // sends its result to the goroutine of Master.Run, which owns the running, retry and failed maps. A
 // failed action runs again only if a later plan still returns it.
+//
+// An action is one idempotent step of a cluster change. Its key is a description, such as "change
+// members of group 3". Facts are the master's observations, which the next plan reads.
 
 // actionResult is the result of one action.
 type actionResult struct {
@@ -36,6 +39,7 @@ type actionFailure struct {
 
 // startAction runs an action in a new goroutine, unless it is already running, its retry delay has not
 // elapsed, or maxActions are running.
+// act does the I/O. The function that it returns becomes actionResult.after.
 func (m *Master) startAction(ctx context.Context, now time.Time, key string, act func(context.Context) (func(), error)) {
 	if m.running[key] || len(m.running) >= maxActions {
 		return // the loop plans again when any action finishes

@@ -20,6 +20,9 @@ import (
 // This file holds the Master and its loop, which calls plan.Next and starts the resulting actions.
 // The loop is the goroutine of Run. Statements (statement.go) and reports (report.go) run in their
 // callers' goroutines, and share the Facts and the tasks with the loop under Master.mu.
+//
+// Facts are the master's unreplicated observations, such as the hosts' reports. An action is one
+// idempotent step of a cluster change. A task describes such a change for SHOW TRANSACTIONS.
 
 // An Executor performs the I/O of a Master. Every call is bounded by its ctx and may be retried.
 type Executor interface {
@@ -35,13 +38,13 @@ type Executor interface {
 	// Transfer asks the leader of a group to transfer leadership to another voter. Later reports
 	// show whether the transfer succeeded.
 	Transfer(ctx context.Context, leader id.UUID, group id.Group, to id.Replica) error
-	// Define asks a vgroup to apply a definition. refusal is set if the vgroup rejected it.
+	// Define asks a vgroup to apply a super table statement. refusal is set if the vgroup rejected it.
 	Define(ctx context.Context, group id.Group, o plan.DefinitionRequest) (refusal *meta.Error, err error)
 	// Push sends a View to a host.
 	Push(ctx context.Context, to id.UUID, v *meta.View) error
 	// ProbeArbitrator returns the UUID of the arbitrator at endPoint.
 	ProbeArbitrator(ctx context.Context, endPoint string) (id.UUID, error)
-	// Linked reports whether a directory is connected to this host.
+	// Linked reports whether the host or arbitrator with this UUID is connected to this host.
 	Linked(u id.UUID) bool
 }
 
@@ -71,7 +74,7 @@ const (
 	// maxActions limits the number of concurrent actions. The rest wait for the next plan.
 	maxActions    = 64
 	createTimeout = 20 * time.Second // timeout of CREATE DATABASE
-	pushKey       = "push view to "
+	pushKey       = "push view to "  // prefix of the key of an action that sends a View
 )
 
 // A Master collects host reports and executes the actions of plan.Next while this host leads the mnode

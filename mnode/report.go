@@ -26,12 +26,12 @@ import (
 type ReportResponse struct {
 	Master       id.UUID
 	View         []byte    // encoded View, if newer than the host's
-	plan.Unready           // why the host does not count as ready
+	plan.Unready           // set if the host's settings fail checkSettings
 	Others       []Relayed // the reports of the other hosts
 	// ArbitratorSilence is the time since the arbitrator last responded to the master. It is negative if
 	// the arbitrator never has.
 	ArbitratorSilence time.Duration  `json:"AnswersAgo"`
-	DnodeProblems     []DnodeProblem `json:"Remarks"` // by dnode
+	DnodeProblems     []DnodeProblem `json:"Remarks"` // problems that a dnode cannot report itself, by dnode
 	Tasks             []plan.Task    // the first maxTasks unfinished tasks
 	// Notified lists the alarms for which notifications were sent, so that the next master does not
 	// send them again. The master's host fills it in. It is nil if the master is an older version.
@@ -57,6 +57,8 @@ func (m *Master) Report(r plan.Report) (ReportResponse, error) {
 	now, v := time.Now(), m.mnode.View()
 	d, ok := v.DnodeOf(r.UUID)
 	if !ok || d.Dropped || d.ID != r.Dnode {
+		// An operator has created a new dnode at this end point, but the host still runs on its dropped
+		// data directory. Record that, so that DnodeProblems can explain why it does not join.
 		if next, waits := v.DnodeAt(r.EndPoint); waits && next.UUID.IsZero() && !next.Restoring && d.Dropped {
 			m.updateFacts(func(f *plan.Facts) { f.RefusedJoins[next.ID] = now })
 		}

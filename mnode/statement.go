@@ -23,6 +23,7 @@ import (
 //
 // A *consensus.NotLeaderError or consensus.ErrLost means that the statement was not applied. After
 // consensus.ErrUnknownOutcome, which takes precedence, retry with the same Request.
+// A statement that is invalid returns a nil error, with the reason in Result.Err.
 func (m *Master) Exec(ctx context.Context, request meta.Request, c command.Command) (meta.Result, error) {
 	if err := m.checkLeader(); err != nil {
 		return meta.Result{}, err
@@ -46,6 +47,7 @@ func (m *Master) Exec(ctx context.Context, request meta.Request, c command.Comma
 			return meta.Result{Err: err}, nil
 		}
 	case command.MoveGroup:
+		// A retried request skips the check, so that it gets its original result.
 		if f := m.Facts(); !m.mnode.View().HasResult(request) {
 			if err := plan.CheckMoveFeasible(x, time.Now(), m.mnode.View(), &f); err != nil {
 				return command.RejectWith(err), nil

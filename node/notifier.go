@@ -32,8 +32,8 @@ const alertLeaderDelay = 5 * time.Second
 type notifier struct {
 	command alertCommand // empty disables notifications
 	log     *slog.Logger
-	alarms  func() []alarm.Alarm
-	duty    func() host.AlertDuty
+	alarms  func() []alarm.Alarm  // returns the active alarms
+	duty    func() host.AlertDuty // returns the mnode leader, and its last known list of sent alerts
 
 	notified atomic.Pointer[[]alarm.Notified] // snapshot of ledger, for the other hosts
 	failure  atomic.Pointer[string]           // why alerts cannot be sent; nil if they can
@@ -42,7 +42,7 @@ type notifier struct {
 	ledger           alarm.Ledger // alerts that the mnode leader sends
 	leaderlessLedger alarm.Ledger // alerts that this host sends while there is no leader
 	leaderSince      time.Time    // when this host became the mnode leader; zero if it is not
-	adoptedAt        time.Time    // AlertDuty.NotifiedAt of the state that ledger last adopted
+	adoptedAt        time.Time    // time of the last list of another leader that was copied into ledger
 }
 
 // Notified returns the notified alarms in this host's copy of the mnode leader's ledger.

@@ -25,14 +25,15 @@ import (
 // pipe metrics. It keeps no state.
 
 // servePipes registers the handlers for incoming streams from other clusters, and for other
-// hosts' requests for the status of this host's streams.
+// hosts' requests for the status of this host's streams. A batch arrives over HTTP at any host
+// (pipe.Serve), which forwards it to the leaders of the receiving vgroups (receiver.Serve).
 func (n *Node) servePipes(auth *api.Authenticator) {
 	h := pipeHost{queryCluster{Host: n.host}, n}
 	receiver := replication.Receiver{Host: h, Conflicts: replication.NewConflictFile(n.config.ConflictFile), Audit: n.auditPipe}
 	n.host.Handle(pipes.MethodReport, n.streams.Serve)
 	for _, method := range []string{replication.MethodCheckpoint, replication.MethodDeliver} {
 		n.host.Handle(method, func(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
-			updateGrants := h.watchGrants(g)
+			updateGrants := h.watchGrants(g) // a batch may drop tables; see pipedrops.go
 			defer updateGrants(ctx)
 			return receiver.Serve(ctx, g, method, body)
 		})
@@ -40,6 +41,7 @@ func (n *Node) servePipes(auth *api.Authenticator) {
 	pipe.Serve(n.server, auth, n.engine.Access(), h, n.log)
 }
 
+// auditPipe writes an audit record for a change of tables that an incoming pipe has made.
 func (n *Node) auditPipe(by replication.Client, database, action string, tables []string) {
 	objects := make([]string, len(tables))
 	for i, name := range tables {
@@ -58,10 +60,14 @@ func (h pipeHost) Now() time.Time { return h.node.clock.Now() }
 
 // ObserveClock implements pipes.Host.
 func (h pipeHost) ObserveClock(t time.Time) { h.node.guard.ObserveSink(t) }
-func (h pipeHost) Grace() meta.Grace        { return h.node.engine.Grace() }
+
+// Grace returns the period for which a table that is dropped now stays in the trash.
+func (h pipeHost) Grace() meta.Grace { return h.node.engine.Grace() }
 
 func (h pipeHost) Throttle(ctx context.Context, n int) error { return h.node.groups.Throttle(ctx, n) }
 
+// Committed returns the committed entries of g that follow after. It returns fault.ErrGap if they
+// are no longer available.
 func (h pipeHost) Committed(ctx context.Context, g id.Group, after id.Index, bytes int) ([]consensus.Entry, error) {
 	entries, err := h.node.groups.CommittedAnywhere(ctx, g, after, bytes)
 	if errors.Is(err, consensus.ErrLogCompacted) {

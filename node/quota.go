@@ -85,6 +85,9 @@ type catalogQuota struct {
 type peerCatalog struct{ limit, offset int64 }
 
 // update derives the offsets from the reports of the hosts. own is this host's catalog by vgroup.
+//
+// For example, this host has vgroups of 10 and 5 MiB. A peer has the first, and another of 20 MiB.
+// Its offset is (10+20) - (10+5) = 15 MiB, which stays correct while the shared vgroup grows.
 func (q *catalogQuota) update(groups []meta.Group, own map[id.Group]int64, reports map[id.Host]plan.Quota) {
 	sums := map[id.Host]int64{}
 	for _, g := range groups {

@@ -28,18 +28,21 @@ import (
 // An Action is an operation that a Stream asks its Sender to perform.
 type Action uint8
 
-// The actions, each with the event that reports its success. Any may result in a *Failure instead.
+// The actions. The name after each semicolon is the Event that reports success. Any action may result
+// in a *Failure instead. Stream.Read is the last entry that was shipped or passed over, and Stream.At
+// is the last of those that had data to replicate.
 const (
 	Wait         Action = iota // wait until Effect.Until or for a new entry; nil
 	Greet                      // fetch the sink's checkpoints; Greeted
 	StartResync                // pin the log at a new entry; ResyncStarted
 	Ship                       // send the entries after Stream.Read; Shipped
 	Compare                    // run the next step of the resync; Compared
-	Confirm                    // advance the positions of Effect.Vgroups to Stream.At; Confirmed
+	Confirm                    // advance the checkpoints of Effect.Vgroups to Stream.At; Confirmed
 	SaveProgress               // store Stream.Progress in the retention pin; ProgressSaved
 )
 
-// String returns the name of the action in status output.
+// String returns the name of the action in status output. There, StartResync is "anchor" and
+// SaveProgress is "note".
 func (a Action) String() string {
 	return [...]string{"wait", "greet", "anchor", "ship", "compare", "confirm", "note"}[a]
 }
@@ -66,7 +69,7 @@ type (
 		Resyncs     uint32   // number of resyncs requested by an operator
 		Checkpoints []op.StreamCheckpoint
 		Direct      []id.Cluster // clusters that replicate to both the source and the sink
-		Unknown     bool         // a position of the sink is not in this log
+		Unknown     bool         // a checkpoint names an entry that is not in this log
 	}
 	// ResyncStarted holds the new retention pin.
 	ResyncStarted struct{ Pin apply.RetentionPin }

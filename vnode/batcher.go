@@ -31,10 +31,10 @@ type batcher struct {
 	mu struct {
 		sync.Mutex
 		isLeader bool
-		leader   id.UUID // zero if unknown
-		queue    []*waiter
-		bytes    int
-		floor    hlc.Timestamp // lower bound for new HLC timestamps; see raiseFloor
+		leader   id.UUID       // zero if unknown
+		queue    []*waiter     // statements that are not proposed yet, oldest first
+		bytes    int           // their encoded size, which Config.QueueBytes limits
+		floor    hlc.Timestamp // newest time received from another cluster; new entries get later ones
 	}
 	wake loop.Waker // signals that the queue may be non-empty
 
@@ -44,10 +44,10 @@ type batcher struct {
 
 // waiter is a validated statement that is queued or in flight.
 type waiter struct {
-	statement    []byte
-	decodedBytes int
+	statement    []byte           // encoded for the log
+	decodedBytes int              // its size once decompressed, which limits the statements per entry
 	ctx          context.Context  //nolint:containedctx // the waiting caller's; see nextEntry
-	proposed     bool             // guarded by batcher.mu; once set, withdraw fails
+	proposed     bool             // guarded by batcher.mu; once set, cancelling ctx no longer stops the statement
 	done         chan writeResult // receives one answer; the send never blocks
 }
 

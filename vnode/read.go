@@ -21,6 +21,9 @@ import (
 // This file has the reads of a replica: its tables, its rows and its trash. They see the entries that
 // this replica has applied; call Read first for a linearizable result. All are safe for concurrent use.
 // Rows are read by package scan, in the caller's goroutine and without blocking Apply.
+//
+// A split moves this vgroup's tables to new vgroups. This one is sealed (paused) while the last changes
+// are copied, and superseded once the new ones have taken over; see seal.go.
 
 // Read is the barrier for linearizable reads. It returns once this replica has applied every write
 // that was acknowledged before the call. Scan, Aggregate and the catalog then reflect those writes.
@@ -76,7 +79,7 @@ func (v *Vnode) NamesInUse(s *catalog.Stable) (n int) {
 	return v.current.Load().Catalog().NamesInUse(s)
 }
 
-// StableStates returns the records of all super tables, live or in the trash, and of their shared drops.
+// StableStates returns the encoded state of all super tables ("stables"), for apply.PlanAlignment.
 func (v *Vnode) StableStates() (states [][]byte) { return v.current.Load().StableStates() }
 
 // Scan passes the requested rows to yield. It reads the state that this replica has applied; call

@@ -33,16 +33,20 @@ var (
 // snapshot is a point-in-time view of the store. Apply, flushes and compactions run concurrently
 // and do not change its contents.
 //
-// A snapshot does not keep its state open. Reads fail after the state has ended.
+// The state (state.go) is the replica's open store. A snapshot holds a reference to it only during a
+// call, between enter and leave. Reads therefore fail once the replica is closed or its state replaced.
+//
+// Package consensus owns the snapshot and closes it. Only PinsSpace may be called concurrently.
 type snapshot struct {
 	state *state
-	index id.Index
-	dump  *store.Dump
-	sum   runningDigest
-	size  uint64 // the store's size when the snapshot was opened
+	index id.Index      // the last log entry that it includes
+	dump  *store.Dump   // yields the key-value pairs
+	sum   runningDigest // SHA-256 of the pairs read so far, for the receiver to verify
+	size  uint64        // the store's size when the snapshot was opened
 }
 
-// Snapshot implements consensus.Snapshotter.
+// Snapshot implements consensus.Snapshotter. It fails while rows are lost to disk damage, because the
+// receiver would get an incomplete copy.
 func (v *Vnode) Snapshot() (consensus.Snapshot, error) {
 	s, err := v.enter()
 	if err != nil {
@@ -87,8 +91,8 @@ func (s *snapshot) PinsSpace() bool {
 	return s.state.store.Size()+slack < s.size
 }
 
-// Read implements consensus.Snapshot. A position is the key of the last record
-// before it.
+// Read implements consensus.Snapshot. It returns the chunk that follows the key after, or the first chunk
+// if after is empty. next is the last key in the chunk. At the end it returns io.EOF.
 func (s *snapshot) Read(after []byte) (chunk, next []byte, err error) {
 	if err := s.enter(); err != nil {
 		return nil, nil, err

@@ -40,7 +40,7 @@ type Replicator interface {
 type Config struct {
 	Dir       string        // used only by this replica; removing it drops the replica
 	Group     id.Group      // the group whose log it applies
-	Cluster   id.Cluster    // the initial origin
+	Cluster   id.Cluster    // this cluster's ID; the default for Origin
 	Precision sql.Precision // unit of all timestamps; default milliseconds
 	// Keep is the retention period until the log sets another (op.SetKeep). Older rows are rejected
 	// and deleted. It must be equal on all replicas, and never change. Default 3650 days.
@@ -70,7 +70,8 @@ type Config struct {
 	TrustedTime func() time.Time
 	// ClockConfirmed, if set, reports whether the operator has just confirmed TrustedTime.
 	ClockConfirmed func() bool
-	// Origin returns the origin for new local writes. It must not block. Nil means Cluster.
+	// Origin returns the cluster ID that marks new local writes, so that pipes can tell where a row was
+	// written. It changes with each tnode recover. It must not block. Nil means Cluster.
 	Origin func() id.Cluster
 }
 

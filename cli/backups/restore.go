@@ -25,6 +25,30 @@ import (
 // The goroutine of Restore owns the restoreState. Up to maxInFlight other goroutines send frames and
 // change only restoreState.stored. They all finish before the next vgroup begins.
 
+// restoreState is the state of one call of Restore.
+type restoreState struct {
+	tool      *Tool
+	selection Selection
+	ready     map[string]bool                  // target databases known to exist, by their name in the cluster
+	created   map[string]bool                  // those of ready that this restore has created
+	failed    map[string]error                 // databases that could not be created, by their name in the backup
+	defined   map[sql.TableName]*backup.Stable // super tables known to exist in the cluster
+	vgroups   []backup.Part                    // restored vgroups
+	found     map[string]bool                  // names in Selection.Tables found so far
+
+	tables, rows uint64        // totals sent to the cluster
+	stored       atomic.Uint64 // the sent rows that the cluster stored; it skips those older than KEEP
+
+	// State of the current vgroup.
+	skip      bool                     // its database is not selected, or could not be created
+	stables   map[string]backup.Stable // super tables as the backup defines them, by name
+	database  string                   // target database
+	apiPath   string                   // where frames are posted
+	precision sql.Precision            // of the target database
+	senders   *errgroup.Group          // the goroutines that post frames; nil between vgroups
+	sendCtx   context.Context          //nolint:containedctx // the context of senders
+}
+
 // Restore restores a backup. If the backup lacks some of the chosen data or has damaged files, or
 // a database cannot be created, Restore restores the rest and returns an error that lists the
 // missing data.
@@ -92,30 +116,6 @@ func (r *restoreState) restoreAll(ctx context.Context, in *source) error {
 
 // maxInFlight is the maximum number of frames in flight to the cluster.
 const maxInFlight = 4
-
-// restoreState is the state of one call of Restore.
-type restoreState struct {
-	tool      *Tool
-	selection Selection
-	ready     map[string]bool                  // target databases known to exist, by their name in the cluster
-	created   map[string]bool                  // those of ready that this restore has created
-	failed    map[string]error                 // databases that could not be created, by their name in the backup
-	defined   map[sql.TableName]*backup.Stable // super tables known to exist in the cluster
-	vgroups   []backup.Part                    // restored vgroups
-	found     map[string]bool                  // names in Selection.Tables found so far
-
-	tables, rows uint64        // totals sent to the cluster
-	stored       atomic.Uint64 // the sent rows that the cluster stored; it skips those older than KEEP
-
-	// State of the current vgroup.
-	skip      bool                     // its database is not selected, or could not be created
-	stables   map[string]backup.Stable // super tables as the backup defines them, by name
-	database  string                   // target database
-	apiPath   string                   // where frames are posted
-	precision sql.Precision            // of the target database
-	senders   *errgroup.Group          // the goroutines that post frames; nil between vgroups
-	sendCtx   context.Context          //nolint:containedctx // the context of senders
-}
 
 // restoreFrame handles the next frame of the backup. The first frame of a vgroup creates the
 // database, and a super table is created at once. Rows are sent in the background, and the vgroup's

@@ -25,6 +25,9 @@ import (
 // last, so a backup without a manifest is unfinished. Rows are stored by day. The request for a
 // vgroup lists the digests of the days that are already on disk, and the host omits those days.
 // This one mechanism serves both resumed and incremental backups. dayfile.go describes the files.
+//
+// A backup.Shard names one vgroup to download, and a backup.Part summarizes what was saved of it.
+// The manifest lists these summaries and the vgroups that were skipped.
 
 // Save writes a backup of databases to dir. An empty list means all databases. If base is not
 // empty, it names an earlier backup, whose unchanged days the new one shares.
@@ -55,7 +58,7 @@ func (t *Tool) save(ctx context.Context, databases []string, dir string, bases [
 	if err := checkUnused(dir); err != nil {
 		return err
 	}
-	manifest, err := t.saveEach(shards, func(s backup.Shard) (backup.Part, bool, error) {
+	manifest, err := t.saveEach(shards, func(s backup.Shard) (_ backup.Part, skippable bool, _ error) {
 		p, err := t.saveGroup(ctx, s, dir, bases)
 		return p, isServerError(err) || errors.Is(err, errTruncated), err
 	})
@@ -79,7 +82,7 @@ func (t *Tool) Stream(ctx context.Context, databases []string, file *os.File) er
 		return err
 	}
 	to := t.guard(file)
-	manifest, err := t.saveEach(shards, func(s backup.Shard) (backup.Part, bool, error) {
+	manifest, err := t.saveEach(shards, func(s backup.Shard) (_ backup.Part, skippable bool, _ error) {
 		p, err := t.fetch(ctx, s, dayIndex{}, func(_ string, write func(io.Writer) error) error { return write(to) })
 		return p, isServerError(err), err
 	})

@@ -24,8 +24,8 @@ import (
 // crash never leaves a partial backup in the series.
 const (
 	seriesLayout = "2006-01-02T150405Z"
-	nextName     = ".tnode-next"
-	removedName  = ".tnode-removed"
+	nextName     = ".tnode-next"    // the backup that is being written
+	removedName  = ".tnode-removed" // the backup that is being deleted
 )
 
 var seriesNameRE = regexp.MustCompile(`^(\d{6,18})-\d{4}-\d\d-\d\dT\d{6}Z$`)

@@ -18,11 +18,11 @@ type view struct {
 	now             time.Time
 	elapsed         time.Duration
 	processes       []shownProcess
-	service         string // full, degraded or none; empty if no host responds
-	mode            string // sync, async, ...
-	arbitratorState string // idle, engaged or releasing
-	rows            int64  // acknowledged so far
-	stall           time.Duration
+	service         string        // full, degraded or none; empty if no host responds
+	mode            string        // sync, async, ...
+	arbitratorState string        // idle, engaged or releasing
+	rows            int64         // acknowledged so far
+	stall           time.Duration // longest interval without an acknowledged write
 	stallSinceKill  time.Duration // longest stall since the last kill; negative before the first
 	arbBytes        float64       // arbitrator traffic per second; negative if unknown
 	columns         []int64       // rows acknowledged per columnSpan, newest last

@@ -62,8 +62,10 @@ func (c *cluster) queryNames(ctx context.Context, statement string) (names []str
 //	               not a generated one that the sink has
 //	root           otherwise                                its current generated account
 //
-// In the last two cases, planAccount adds statements to s that grant the privileges and drop the
-// pipe's other generated accounts.
+// s is the planned change to the pipe, and s.user is the pipe's current account. renew forces a new
+// password. In the last two cases, planAccount adds statements for the sink to s: s.before sets up
+// the account and its privileges, and s.after drops the pipe's other generated accounts. It runs
+// none of them.
 func (opts StartOptions) planAccount(ctx context.Context, s *step, sink *cluster, renew bool) (options []string, _ error) {
 	isNew := s.user == ""
 	asRoot := sink.Config.User == superUser

@@ -12,6 +12,9 @@ import (
 // This file explains why a database still differs after tnode replica check --fix has resynced it.
 // Checksums do not identify the table, so it compares the tables one by one to find a cause and a
 // remedy. In every array of two, side 0 is the source cluster and side 1 is the sink.
+//
+// A resync sends the other cluster the data that it lacks. This file only reads from the clusters,
+// and appends findings to the caller's comparison (compare.go).
 
 // tableSet describes the tables of a database on one side.
 type tableSet struct {
@@ -54,23 +57,23 @@ func (c *cluster) readTables(ctx context.Context, db string, oldest int64) (tabl
 }
 
 // explain adds the reasons why a database still differs after a resync.
-func (p pair) explain(ctx context.Context, c *comparison, db string, pipes [2]string) error {
+func (p pair) explain(ctx context.Context, c *comparison, db string, pipeFrom [2]string) error {
 	oldest, _ := bounds(time.Now(), c.sides[0].databases[db], c.sides[1].databases[db])
 	sides, err := onBoth(p, func(side *cluster) (tableSet, error) { return side.readTables(ctx, db, oldest) })
 	if err == nil {
-		c.explainTables(db, sides, pipes)
+		c.explainTables(db, sides, pipeFrom)
 	}
 	return err
 }
 
-// explainTables adds a finding for each table that differs, up to maxTables. pipes names the outgoing
-// pipe of each side.
+// explainTables adds a finding for each table that differs, up to maxTables. pipeFrom[side] is the
+// name of the pipe that leaves that side, or empty if there is none.
 //
 // A resync has just sent all data through each pipe. If the receiving side still lacks a table, a
 // column or rows, a newer DROP or DELETE there must be hiding them. If no pipe leads to the side
 // that lacks them, they were never sent.
-func (c *comparison) explainTables(db string, sides [2]tableSet, pipes [2]string) {
-	sinkOnlyAdvice, earlierFindings := c.adviceForSinkOnlyData(db, pipes), len(c.findings)
+func (c *comparison) explainTables(db string, sides [2]tableSet, pipeFrom [2]string) {
+	sinkOnlyAdvice, earlierFindings := c.adviceForSinkOnlyData(db, pipeFrom), len(c.findings)
 	for _, name := range keysOf(sides[0].tables, sides[1].tables) {
 		source, inSource := sides[0].tables[name]
 		sink, inSink := sides[1].tables[name]
@@ -80,14 +83,14 @@ func (c *comparison) explainTables(db string, sides [2]tableSet, pipes [2]string
 		schemaTable := cmp.Or(source.stable, name) // a child table has the fields of its super table
 		// droppedField is the index of a column or tag that the sink lacks despite a pipe to it, or -1.
 		droppedField := slices.IndexFunc(sides[0].tables[schemaTable].fields, func(f field) bool {
-			return pipes[0] != "" && !slices.ContainsFunc(sides[1].tables[schemaTable].fields, func(g field) bool { return f.name == g.name })
+			return pipeFrom[0] != "" && !slices.ContainsFunc(sides[1].tables[schemaTable].fields, func(g field) bool { return f.name == g.name })
 		})
 		superTable := cmp.Or(source.stable, sink.stable)
-		lacksRowsDespitePipe := source.rows > sink.rows && pipes[0] != "" || sink.rows > source.rows && pipes[1] != ""
+		lacksRowsDespitePipe := source.rows > sink.rows && pipeFrom[0] != "" || sink.rows > source.rows && pipeFrom[1] != ""
 		switch {
 		case missingSide >= 0 && superTable != "" && !sides[missingSide].has(superTable): // its super table is reported
 		case missingSide >= 0:
-			fix, why = c.explainMissing(table, missingSide, sides[missingSide].trash[name], pipes[1-missingSide] != "", sinkOnlyAdvice)
+			fix, why = c.explainMissing(table, missingSide, sides[missingSide].trash[name], pipeFrom[1-missingSide] != "", sinkOnlyAdvice)
 		case droppedField >= 0 && source.stable != "": // its super table is reported
 		case droppedField >= 0:
 			why = "the sink has a replicated DROP or RENAME of " + source.fields[droppedField].name + " that the source lacks. To clear it, run at the source " +
@@ -111,10 +114,10 @@ func (c *comparison) explainTables(db string, sides [2]tableSet, pipes [2]string
 }
 
 // adviceForSinkOnlyData returns advice for data that only the sink has.
-func (c *comparison) adviceForSinkOnlyData(db string, pipes [2]string) string {
+func (c *comparison) adviceForSinkOnlyData(db string, pipeFrom [2]string) string {
 	const merge = "there is no reverse pipe, and --fix removes nothing. If the sink is right, merge both sides with tnode replica start --both. If the source is right, "
 	switch {
-	case pipes[1] != "":
+	case pipeFrom[1] != "":
 		return "check again; if the difference remains, write the right data again"
 	case c.sides[1].shipped[db]: // a DROP there would be replicated, and hide the source's table
 		return merge + "write its values again, and back up and DELETE the rows that only the sink has"

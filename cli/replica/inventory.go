@@ -42,7 +42,8 @@ type grant struct {
 
 func (g grant) right() string { return fmt.Sprintf("%s ON %s", g.privilege, g.on) }
 
-// hasGrant reports whether a side has a grant, or a wider one.
+// hasGrant reports whether the cluster has grant g or a wider one: on the whole database, on all
+// databases, or with the replication privilege.
 func (inv inventory) hasGrant(g grant) bool {
 	return slices.ContainsFunc([]sql.Scope{g.on, {Database: g.on.Database}, {}}, func(on sql.Scope) bool {
 		return inv.grants[grant{g.user, g.privilege, on}] || inv.grants[grant{g.user, sql.Replication.String(), on}]

@@ -30,6 +30,9 @@ import (
 // Invariants: only a formed voter that has not failed campaigns (canLead), and never while it
 // installs a snapshot (route). This file does not influence which candidate may win, so a needless
 // campaign costs time but never an entry.
+//
+// A group is formed once the mnode has confirmed that all its members exist. A lease is a short
+// time after a leader's message in which the arbitrator votes for no other candidate.
 
 // election is a replica's election state.
 type election struct {
@@ -40,7 +43,8 @@ type election struct {
 	lastMove   lastMove       // backoff for moving the group to the mnode's leader
 }
 
-// canLead reports whether this replica may campaign.
+// canLead reports whether this replica may campaign. During a membership change, both the incoming
+// voters (voters[0]) and the outgoing ones (voters[1]) may.
 func (g *group) canLead() bool {
 	return g.formed && g.fault == nil && !g.leading() && (in(g.conf.voters[0], g.self) || in(g.conf.voters[1], g.self))
 }

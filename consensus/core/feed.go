@@ -24,7 +24,8 @@ import (
 // was last engaged. A feed conveys the same information in one message, whatever the lag.
 //
 // Invariant: sent never exceeds the index that was durable on this host at the time of sending
-// (R10), nor the limit for a leader that is being removed (R10b).
+// (R10). Otherwise a crash could leave the arbitrator ahead of every data replica, and it would vote
+// for none. A leader that is being removed has a further limit (R10b).
 type feeder struct {
 	to Member
 

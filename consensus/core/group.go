@@ -27,7 +27,7 @@ type group struct {
 	self   id.Replica
 	formed bool  // all members are known to exist, so it may vote and campaign (R40)
 	fault  error // if not nil, the group is stopped permanently (R5)
-	dirty  bool  // to be drained before this Step ends
+	dirty  bool  // its Raft output must be collected before this Step ends
 
 	raftState                // node, log, role, term, leader
 	applying                 // applied, replayTo, batches
@@ -63,8 +63,8 @@ type raftState struct {
 // decreases and never exceeds the index that the state machine has confirmed.
 type applying struct {
 	applied  id.Index // all entries up to this index are applied
-	replayTo id.Index // its index at startup; earlier entries may be missing until replayed
-	batches  []batch  // passed to it and not yet applied, oldest first
+	replayTo id.Index // the state machine's index at startup; replay fills any gaps below it
+	batches  []batch  // passed to the state machine and not yet applied, oldest first
 }
 
 // batch is a run of committed entries, with the messages to step into the Raft library once they

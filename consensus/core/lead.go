@@ -75,6 +75,10 @@ func (m *Machine) lead(g *group) {
 
 // quorumView summarizes whether the data replicas can commit without the arbitrator. StallAfter is
 // reduced by one tick, because the next check may be a tick away.
+//
+// It compares three indexes: held is stored on a quorum of data replicas, commit is committed, and
+// sent is the highest that the arbitrator may have received. The arbitrator can become idle
+// (drained) only when held >= commit >= sent.
 func (m *Machine) quorumView(g *group, commit id.Index) quorumView {
 	sent := g.maxFeedSent()
 	held, answering := m.heldByQuorum(g)

@@ -14,10 +14,14 @@ import (
 // Raft library's messages into sends. flush then returns everything in the order that the shell
 // relies on: at most one Write, then sends, applies, responses, leader changes and reports. Rules
 // such as R34 are in docs/internals/quorum.md.
+//
+// An effect is an instruction to the shell (package consensus), which performs all I/O. A Write is
+// a batch of WAL operations to sync, and a ticket is the ID of a caller's request. event.go describes
+// the effects. Machine.out is empty between Steps.
 
 // effects collects the effects of one Step, grouped by kind so that flush can order them.
 type effects struct {
-	sends     []Send   // one per directory and class
+	sends     []Send   // one per recipient and connection (peer.Class)
 	applies   []Effect // Apply, Capture and Install, in the order in which they must run
 	responses []Effect // responses to tickets, and Fetch, AbortFetch, Dismiss and Halt
 	leaders   []Effect // LeaderChange

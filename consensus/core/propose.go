@@ -15,6 +15,11 @@ import (
 // entry of its own term serves them (group.ready). A proposal is accepted or refused immediately,
 // and the shell waits for its entry to be applied. A read waits here until a heartbeat round
 // confirms the leadership. Rules such as R39 are in docs/internals/quorum.md.
+//
+// The shell (package consensus) identifies each request by a ticket, and every ticket gets exactly
+// one response in m.out. The Machine owns all the state. guard makes a panic stop only one group,
+// and stores the reason in g.fault. drain collects a group's Raft output now, and touch has it
+// collected before Step returns.
 
 // ErrDiskFull means that this host's WAL has no disk space. Nothing was proposed.
 var ErrDiskFull = errors.New("no disk space for the WAL: free space on the disk of dataDir, but delete nothing in dataDir itself")

@@ -16,6 +16,9 @@ import (
 // so it requests appends and applies as messages with responses attached. Those responses are
 // delivered only once the write is durable or the entries are applied. Rules such as R4 are in
 // docs/internals/quorum.md.
+//
+// The Machine owns all the state. A Write is the numbered batch of WAL operations of one Step, and
+// g.writes.seq is the last Write with changes of group g. disk.go holds the waiting messages.
 
 // drain turns all pending Ready values of the Raft library into effects.
 //

@@ -7,12 +7,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file dispatches incoming messages inside Machine.Step, and filters Raft messages before the
-// library sees them. A message for a group is dropped if its sender's replica id is bound to a data
-// directory other than the one that sent it. A witness is an arbitrator. Rules such as R29 are in
-// docs/internals/quorum.md.
+// This file dispatches incoming messages, and filters Raft messages before the library sees them.
+// It runs inside Machine.Step, which owns all the state. A witness is an arbitrator.
+//
+// A message names its sender by replica id, but the transport authenticates only the UUID of the
+// sending data directory. The group's configuration binds each member's id to one directory.
+//
+// Invariant: a member's messages are accepted only from that directory. A host with a wiped disk
+// has a new UUID, so it cannot vote or acknowledge in the name of the replica that it lost.
 
-// receive handles the messages of one frame.
+// receive records that the sender is alive, and handles the messages of one network frame. A pong
+// answers a latency probe or, if it names a group, a health check. An enrolment asks the arbitrator
+// to create a vote record (enrolment.go).
 func (m *Machine) receive(e Received) {
 	l := m.peer(e.From)
 	l.heard, l.heardAt = true, m.now
@@ -41,9 +47,14 @@ func (m *Machine) receive(e Received) {
 	}
 }
 
-// receiveForGroup handles a message if it is addressed to this replica and comes from the directory
-// that its sender's id is bound to (R29, R31). A replica that is not formed ignores all messages
-// (R40).
+// receiveForGroup passes a message to its handler. It drops the message if:
+//
+//   - this host does not have the addressed replica, or the replica has failed;
+//   - the group is not formed, that is, the mnode has not yet confirmed that all members exist;
+//   - the sender's replica id is bound to another directory.
+//
+// guard makes a panic in the handler stop only this group. touch makes Step collect the group's
+// Raft output before it returns. See also R29, R31 and R40 in docs/internals/quorum.md.
 func (m *Machine) receiveForGroup(from id.UUID, msg *peer.Message) {
 	g := m.groups[msg.Group]
 	if g == nil || g.fault != nil || !g.formed || msg.To != g.self {
@@ -61,15 +72,15 @@ func (m *Machine) receiveForGroup(from id.UUID, msg *peer.Message) {
 		switch msg.Kind {
 		case peer.KindRaft:
 			m.receiveRaft(g, from, msg)
-		case peer.KindAnswer:
+		case peer.KindAnswer: // the arbitrator responds to log positions
 			if known && sender.Witness && msg.Answer != nil {
 				m.handleFeedAnswer(g, sender, msg.Answer)
 			}
 		case peer.KindRefusal:
 			m.handleRefusal(g, sender, msg)
-		case peer.KindHung:
+		case peer.KindHung: // the leader's disk hangs
 			m.handleHung(g, msg)
-		case peer.KindUnready:
+		case peer.KindUnready: // the target declines a leader transfer
 			m.handleUnready(g, msg)
 		case peer.KindPing:
 			m.answerHealthCheck(g, from, msg)

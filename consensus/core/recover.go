@@ -23,8 +23,8 @@ type Stored struct {
 	Group      id.Group
 	Replica    id.Replica
 	Members    []Member
-	Formed     bool
-	Checkpoint id.Index
+	Formed     bool     // the mnode has confirmed that all members exist
+	Checkpoint id.Index // the state machine is durable up to this index
 }
 
 // ReadStored lists the groups that a log holds, ordered by group.

@@ -20,12 +20,16 @@ import (
 // inbound is the state of a snapshot that this replica receives because its leader has compacted
 // the entries that it needs.
 //
-//	       the leader's log      it is complete,      this term's leader      the record
-//	       begins too late       durable, checked     offered, all applied    is durable
-//	none ─────────────────▶ fetching ──────────▶ fetched ────────▶ recorded ─────────▶ installing
-//	 ▲                          │ failed, or        │ not needed, or                       │
-//	 │                          │ log was compacted │ log was compacted                    │
-//	 └──────────────────────────┴───────────────────┴──────────────────────────────────────┘
+//	state        meaning                                     advances when
+//	none         no transfer                                 the leader offers a needed snapshot
+//	fetching     the shell downloads it (a Fetch effect)     it is complete, durable and verified
+//	fetched      it is stored beside the current state       the leader of this term has offered
+//	                                                         one, and no entry is being applied
+//	recorded     a WAL Write restarts the log after it       that Write is durable
+//	installing   the state machine switches to it            that is done; the state is none again
+//
+// fetching and fetched return to none if the transfer fails or the leader compacts its log beyond
+// the snapshot. fetched also does so if the replica has caught up from the log.
 //
 // A process that exits before the recorded state restarts in none. The next Fetch reuses the data
 // on disk, and completes immediately if the snapshot is whole.
@@ -41,7 +45,7 @@ import (
 // that Write is durable (R3, R4). Vote and term are preserved.
 type inbound struct {
 	state    inboundState
-	attempt  uint64          // of the Fetch
+	attempt  uint64          // number of the current Fetch; results of other attempts are ignored
 	meta     SnapshotMeta    // while fetching, at most Index is set; complete once fetched
 	conf     configuration   // members at the snapshot, decoded from meta.Record
 	offer    *raftpb.Message // the newest offer, or nil

@@ -16,13 +16,17 @@ import (
 // pin per group and receiver, which is identified by the UUID of its data directory. The shell
 // sends the data, and snapshot_receive.go has the other side. Rules such as R3 are in
 // docs/internals/quorum.md.
+//
+// The Machine owns the pins (Machine.pins). It grants a request with a Capture effect, which tells
+// the shell (package consensus) to take a snapshot of the group's state machine. guard makes a
+// panic stop only that group. touch and drain collect the group's pending Raft output.
 
 // snapshotPin prevents log compaction above a snapshot that another host is reading, so that the entries
 // after the snapshot can still be sent.
 type snapshotPin struct {
 	group *group
-	by    id.UUID
-	index id.Index
+	by    id.UUID  // the receiver
+	index id.Index // the last entry in the snapshot
 }
 
 // Errors specific to snapshot transfers.

@@ -35,7 +35,7 @@ type View struct {
 	Term       id.Term
 	Leader     id.UUID // zero: none known
 	Arbitrator ArbitratorState
-	Formed     bool
+	Formed     bool // the mnode has confirmed that all members exist, so the replica is active
 }
 
 // View returns this host's view of a group, and false if the host has no replica of it.
@@ -58,6 +58,8 @@ func (g *group) view() View {
 	return v
 }
 
+// status returns the Status of g. Only a leader has feeders, which send log positions to the
+// arbitrator, so only a leader reports whether the arbitrator refuses them or responds late.
 func (m *Machine) status(g *group) Status {
 	v := g.view()
 	s := Status{

@@ -15,6 +15,9 @@ import (
 // when its host stops (R33), when its disk is full (transferWhileFull), when it is being removed
 // (endJoint), and to follow the mnode's leader (collocate, R44). The target refuses if it could not
 // serve at once (servesSoon). The rules are in docs/internals/quorum.md.
+//
+// The Machine owns all the state. A data voter is a voting member other than the arbitrator
+// (witness), and g.match(r) is the last entry known to be durable on member r.
 
 // lastMove records when collocate last moved a group, and how long leadership must be stable before
 // the next move (R44).

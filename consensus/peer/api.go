@@ -17,6 +17,9 @@ import (
 // This file defines the configuration, callbacks, status and errors of a Net (net.go). A peer is
 // identified by the UUID of its data directory. The credentials are described in key.go. Rules such
 // as R42 are in docs/internals/quorum.md.
+//
+// A stale directory was restored from an old copy or cloned. Beats is the connection that carries
+// votes and heartbeats. To prove a key is to show possession of it in the handshake.
 
 // An Identity is the cluster membership of this process. The zero Identity is unauthenticated, and
 // may only call methods registered with HandleAll.
@@ -79,7 +82,7 @@ type Remote struct {
 	Addr       string      // its advertised endpoint
 	Level      level.Level // its feature level; an arbitrator is sent nothing above it
 	Start      Start       // the start of its current process
-	Votes      VotesKeys   // the keys that a host presented to an arbitrator
+	Votes      VotesKeys   // the cluster's public keys, as a host presented them to an arbitrator
 	Proved     VotesKey    // the key in Votes that the host proved
 	Introduced bool        // the arbitrator did not know the cluster
 	Keyed      bool        // both sides proved the admission key

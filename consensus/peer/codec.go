@@ -15,6 +15,8 @@ import (
 // This file encodes and decodes the messages in a frame (docs/internals/format/wire.md); frame.go
 // adds the frame header and the encryption. The payload is a count followed by the messages. Each
 // starts with its kind, group, sender and recipient. The decoder treats its input as untrusted.
+//
+// The limits depend on the connection: Beats carries votes and heartbeats, and Bulk log entries.
 
 // Limits for the messages in one frame. Senders split frames far below them (conn.go). A receiver
 // closes the connection if they are exceeded.

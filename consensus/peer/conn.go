@@ -19,6 +19,9 @@ import (
 // only queue data under conn.mu, so a send never waits for the network. The reader calls
 // Config.OnFrame and decrypts with session.open; the writer encrypts with session.seal. An error in
 // either closes the connection. The frame format and its encryption are in frame.go.
+//
+// A connection has one of three classes: Beats carries urgent messages such as votes and heartbeats,
+// Bulk carries Raft appends, and classCalls carries remote calls (call.go).
 
 // Size limits for writes. Frames are split well below the receiver's limits. Frames that are
 // queued during a write are sent together in the next one.

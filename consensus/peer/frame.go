@@ -11,6 +11,8 @@ import (
 // This file defines the frames of a connection and encrypts them with AES-GCM
 // (docs/internals/format/wire.md). Each direction has its own key and its own sealer, which only
 // one goroutine uses at a time: first the handshake, then the connection's reader or writer.
+//
+// The limits depend on the connection: Beats carries votes and heartbeats, and Bulk log entries.
 
 // frameType is the type of a frame. The values are part of the wire format.
 type frameType uint8

@@ -16,9 +16,13 @@ import (
 )
 
 // This file keeps a host connected to one peer, which is identified by its data directory. The
-// link's goroutine dials missing connections with backoff, probes whether a lost peer's process has
-// exited, and reports changes to Config.OnLink. It owns the dialler, and works on a view that it
-// copies from the link under Net.mu. Rules such as R32 are in docs/internals/quorum.md.
+// link's goroutine (run) dials missing connections with backoff, probes whether a lost peer's process
+// has exited, and reports changes to Config.OnLink. Rules such as R32 are in docs/internals/quorum.md.
+//
+//	link      the state that run shares with the Net and its connections, under Net.mu
+//	view      a copy of that state, so that run can dial without the lock
+//	dialler   the backoff and the timers, private to run
+//	Link      the exported status
 
 // Timing of a link.
 const (
@@ -52,16 +56,16 @@ type link struct {
 	// Guarded by Net.mu.
 	peer           *Peer              // nil if this side does not dial
 	remote         Remote             // from the last handshake
-	conns          [3]*conn           // the current connection of each class, or nil
+	conns          [3]*conn           // the current Beats, Bulk and calls connections; nil if absent
 	served         map[*conn]struct{} // conns, and replaced connections that have not ended yet
 	lost           *conn              // the Beats connection that ended, until run has seen it
 	lostErr        error              // why lost ended
 	fault          error              // error of the last attempt, or nil
-	answered       id.UUID            // the unexpected directory that answered
+	answered       id.UUID            // another directory that was found at the peer's address
 	state          LinkState          // as last reported to OnLink
 	sent, received uint64             // bytes on connections that have ended
 	started        bool               // run has been started
-	hint           bool               // Hint was called since the last view
+	hint           bool               // Net.Hint reported the peer alive: dial without backoff
 	renew          bool               // replace the Beats connection, to send an arbitrator the newest VotesKey
 }
 

@@ -45,8 +45,9 @@ const (
 const classCalls Class = 2
 
 // A Net manages the connections of one process. A host keeps three connections to each data host
-// passed to SetPeers: Beats, Bulk and one for calls. An arbitrator only accepts connections. The
-// methods are safe for concurrent use.
+// passed to SetPeers, one of each class: Beats for votes and heartbeats, Bulk for Raft appends, and
+// one for calls (RPCs). An arbitrator only accepts connections. The methods are safe for
+// concurrent use.
 //
 // Of two hosts, the one with the smaller UUID dials. The other also dials if no connection arrives
 // within 300 ms, so one working direction is enough. A new connection replaces an older one of the
@@ -56,7 +57,7 @@ type Net struct {
 	key     *ecdh.PrivateKey // cfg.Key
 	uuid    id.UUID          // the local directory, derived from key
 	log     *slog.Logger
-	methods map[string]method // fixed before Run
+	methods map[string]method // call handlers by name; fixed before Run
 	queued  atomic.Int64      // estimated bytes queued on all connections
 	kick    loop.Waker        // signals that a link needs its goroutine
 	// handshaking limits the connections in the handshake, and unauth those of unauthenticated
@@ -69,7 +70,7 @@ type Net struct {
 		sync.Mutex
 		self        Identity
 		lineage     Lineage
-		sequence    uint64 // from the last AnnounceSequence, or zero
+		sequence    uint64 // durable WAL sequence number, from AnnounceSequence
 		peers       []Peer // from the last SetPeers
 		links       map[linkKey]*link
 		handshaking map[net.Conn]struct{} // connections in the handshake, for stop to close
@@ -83,6 +84,7 @@ type Net struct {
 	}
 }
 
+// linkKey identifies a remote data directory.
 type linkKey struct {
 	cluster id.Cluster
 	uuid    id.UUID
@@ -90,8 +92,8 @@ type linkKey struct {
 
 // method is a registered handler. Exactly one field is set.
 type method struct {
-	members Handler
-	all     OpenHandler
+	members Handler     // serves only members of the cluster
+	all     OpenHandler // also serves unauthenticated peers
 }
 
 // NewNet returns a Net that neither listens nor dials until Run.

@@ -8,6 +8,8 @@ import (
 )
 
 // A Ledger records which alarms have been notified, and selects the next notification.
+// Operators get one notification when an alarm is raised and one when it clears. The owner
+// (node/notifier.go) calls Next, sends the result, and then calls Done or Failed.
 //
 //	not notified ── raised ──▶ notified ── cleared for clearDelay() ──▶ not notified
 //
@@ -57,8 +59,8 @@ func (l *Ledger) Next(now time.Time, raised []Alarm) []Change {
 	l.update(now, raised)
 	var list []Change
 	for _, x := range l.entries {
-		// Skip an alarm if its state is already notified, if it cleared too recently, or during
-		// backoff.
+		// An alarm is up to date if it is notified and active, or neither. Skip those, the alarms
+		// that cleared too recently, and the alarms in backoff.
 		if x.notified == x.clearedAt.IsZero() || x.notified && now.Sub(x.clearedAt) < l.clearDelay() || now.Before(x.due) {
 			continue
 		}

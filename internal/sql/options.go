@@ -18,10 +18,10 @@ import (
 // Setting.
 type DatabaseOptions struct {
 	Replica         int64     // default 1
-	Quorum          int64     // default 1
-	Strict          string    // default on
+	Quorum          int64     // no effect, only checked against Replica; default 1
+	Strict          string    // no effect, only shown; default on
 	DurationMinutes int64     // no effect on storage, only shown and checked against KEEP; default 10 days
-	KeepMinutes     [3]int64  // default 3650 days each
+	KeepMinutes     [3]int64  // KEEP a,b,c; only the last sets the retention; default 3650 days each
 	Precision       Precision // default ms
 	VGroups         int64     // default 2
 }
@@ -42,6 +42,7 @@ func (d *DatabaseOptions) set(s Setting) {
 			d.KeepMinutes[i] = s.Ints[min(i, len(s.Ints)-1)]
 		}
 	case "precision":
+		// The offsets 0, 3 and 6 give the three Precision values.
 		d.Precision = Precision(strings.Index("ms us ns", s.Text) / 3)
 	case "vgroups":
 		d.VGroups = s.Ints[0]

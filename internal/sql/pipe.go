@@ -51,28 +51,29 @@ type (
 		IfExists bool
 	}
 
-	// RepairPipe is REPAIR PIPE name.
+	// RepairPipe is REPAIR PIPE name. It compares all rows and sends those that the sink lacks.
 	RepairPipe struct{ Name string }
 
-	// SkipPipe is SKIP PIPE name TASK 'vgroup-index'.
+	// SkipPipe is SKIP PIPE name TASK 'vgroup-index'. It omits log entries that the sink refused.
 	SkipPipe struct {
 		Name          string
 		Vgroup, Index uint64
 	}
 
-	// Replicate is ALTER DATABASE db REPLICATE {0 | 1}.
+	// Replicate is ALTER DATABASE db REPLICATE {0 | 1}. With 0, no pipe reads or writes db.
 	Replicate struct {
 		Database string
 		On       bool
 	}
 
-	// ReadOnly is ALTER DATABASE db READONLY {0 | 1}.
+	// ReadOnly is ALTER DATABASE db READONLY {0 | 1}. With 1, only pipes write to db.
 	ReadOnly struct {
 		Database string
 		On       bool
 	}
 
-	// SetSchemaOwner is ALTER DATABASE db SCHEMA OWNER LOCAL.
+	// SetSchemaOwner is ALTER DATABASE db SCHEMA OWNER LOCAL. It makes this cluster the one that
+	// may drop and rename the columns and tags of a replicated database.
 	SetSchemaOwner struct{ Database string }
 )
 

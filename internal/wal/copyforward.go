@@ -18,6 +18,8 @@ const nearlyEmptyDivisor = 8
 
 // copyOldForward copies the entries of a nearly empty older segment forward, so that idle groups do not
 // pin segments. It does nothing while there are fewer than two older segments.
+// It reports whether it processed a segment. It picks the one with the fewest live bytes, and
+// starts only if the active segment has room for twice that amount.
 func (l *Log) copyOldForward() (bool, error) {
 	l.mu.Lock()
 	var from *segment
@@ -67,7 +69,7 @@ func (l *Log) extentsInLocked(s *segment, after int64) []groupExtent {
 }
 
 // copyForward copies the listed extents that are still live from the segment from to the active one.
-// Unless all is set, it skips those that do not fit.
+// If all is false (Maintain), it skips those that do not fit there. Open sets all.
 func (l *Log) copyForward(from *segment, list []groupExtent, all bool) error {
 	for _, w := range list {
 		l.mu.Lock()

@@ -52,8 +52,8 @@ func (r *run) end() id.Index   { return r.extents[len(r.extents)-1].end() }
 type entryIndex struct {
 	runs  []run
 	bytes int64 // total of all extents
-	// sealed prevents the last extent from growing, because its last record may hold obsolete
-	// entries.
+	// sealed makes add start a new extent instead of growing the last one. It is set by truncation,
+	// relocation and recovery, after which the last extent's record may hold obsolete entries.
 	sealed bool
 }
 

@@ -16,6 +16,9 @@ import (
 // (summary.go), rebuilds the groups from it, indexes the older segments that it lists, and replays
 // the records after it. Writing then continues in a fresh segment, never in the recovered one. All
 // of this runs in the caller's goroutine.
+//
+// A segment is one WAL file, and its summary is the state of all groups at its start. A batch is a
+// numbered set of records that are written together. A torn tail is a write that a crash cut short.
 
 // Open opens the log in fs, or creates one. It returns once all data in the log is durable.
 //
@@ -54,7 +57,7 @@ type recovery struct {
 	free       [][]byte   // reusable scanner buffers
 }
 
-// scan returns a scanner of s. Pass it to done to reuse its buffer.
+// scan returns a scanner of the records of s. Pass it to releaseScanner to reuse its buffer.
 func (r *recovery) scan(s *segment, limit int64) *scanner {
 	sc := newScanner(s, limit)
 	if n := len(r.free); n > 0 {
@@ -63,7 +66,7 @@ func (r *recovery) scan(s *segment, limit int64) *scanner {
 	return sc
 }
 
-func (r *recovery) done(sc *scanner) { r.free = append(r.free, sc.buf) }
+func (r *recovery) releaseScanner(sc *scanner) { r.free = append(r.free, sc.buf) }
 
 // run rebuilds the groups from the newest segment, if there is one, turns unused segments into
 // spares, and makes the recovered state durable in a fresh segment.
@@ -169,7 +172,7 @@ func (r *recovery) findNewest(segments []*segment) error {
 		case sc.err == nil:
 			err = r.checkMissingSummary(sc, segments[:i], err)
 		}
-		r.done(sc)
+		r.releaseScanner(sc)
 		if err != nil || r.newest != nil {
 			return err
 		}
@@ -185,7 +188,7 @@ func (r *recovery) checkMissingSummary(sc *scanner, below []*segment, reason err
 		// Only the first segment without a summary can have been in use.
 		before := r.scan(below[n-1], below[n-1].size)
 		_, err := readSummary(before)
-		r.done(before)
+		r.releaseScanner(before)
 		if err != nil && before.err == nil {
 			return nil
 		}
@@ -267,7 +270,7 @@ func (r *recovery) loadOlder(want segmentEnd) (*segment, *localIndex, error) {
 	}
 	local := &localIndex{}
 	sc := r.scan(s, want.end)
-	defer r.done(sc)
+	defer r.releaseScanner(sc)
 	for sc.off < want.end {
 		rec, p, err := sc.next()
 		if err == nil {
@@ -289,7 +292,7 @@ func (r *recovery) loadOlder(want segmentEnd) (*segment, *localIndex, error) {
 func (r *recovery) replay() (uint64, error) {
 	s := r.newest
 	sc := r.scan(s, s.size)
-	defer r.done(sc)
+	defer r.releaseScanner(sc)
 	sc.off, sc.base = r.summary.end, r.summary.end
 	seq := r.summary.ready.first
 	var ends []int64 // end offsets of the batches, starting with ready.first

@@ -27,18 +27,21 @@ type slab struct {
 // durable data.
 //
 // Appends go into batch seq. Flush advances written, and Sync then advances durable to it.
+// An empty batch is a commit mark alone; an idle host writes one to check that its disk responds.
+//
+// Invariant after Open: changed <= durable <= written < seq.
 type tail struct {
 	slabs      []*slab // in the order of the log, across segments
 	hasRecords bool    // records follow the last commit mark
-	wanted     bool    // a batch was requested, even if it is empty
+	wanted     bool    // Append was called, so Flush must end a batch even if it is empty
 
-	summaryEnd   int64    // end offset of the active segment's summary
+	summaryEnd   int64    // end offset of the summary (the state of all groups) that starts the active segment
 	seq          uint64   // number of the current batch
 	first        uint64   // number of the first batch in the active segment
 	written      uint64   // last batch written to the file
 	durable      uint64   // last batch that is durable
-	lastNonEmpty uint64   // last non-empty batch
-	changed      uint64   // all durable batches after this one are empty
+	lastNonEmpty uint64   // last batch with records, durable or not
+	changed      uint64   // min(durable, lastNonEmpty) as of the last Sync; see Log.Changed
 	dirty        *segment // segment written since its last sync, or nil
 }
 

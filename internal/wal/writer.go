@@ -30,6 +30,8 @@ type WriterConfig struct {
 // A Writer runs the background goroutines of a Log. One writes and syncs all appended data as a
 // batch while the next batch accumulates. The other preallocates and reclaims segments.
 //
+// A seq is the number that the caller gives to an Append. It is not a batch number of the Log.
+//
 // Lock order: Writer.mu, then Log.mu. Neither is held during I/O.
 type Writer struct {
 	log         *Log
@@ -39,8 +41,8 @@ type Writer struct {
 
 	mu struct {
 		sync.Mutex
-		seq     uint64     // seq of the last Append accepted by the log
-		waiting []appended // Appends waiting for disk space, in order
+		seq     uint64         // seq of the last Append accepted by the log
+		waiting []queuedAppend // Appends waiting for disk space, in order
 	}
 
 	// ---- owned by Run ----
@@ -50,7 +52,8 @@ type Writer struct {
 	active uint64 // number of the active segment at the last check
 }
 
-type appended struct {
+// queuedAppend holds the arguments of an Append that waits for disk space.
+type queuedAppend struct {
 	seq uint64
 	ops []Op
 }
@@ -75,7 +78,7 @@ func NewWriter(log *Log, cfg WriterConfig) *Writer {
 func (w *Writer) Append(seq uint64, ops []Op) {
 	w.mu.Lock()
 	if len(w.mu.waiting) > 0 || errors.Is(w.log.Append(ops), ErrFull) {
-		w.mu.waiting = append(w.mu.waiting, appended{seq: seq, ops: ops})
+		w.mu.waiting = append(w.mu.waiting, queuedAppend{seq: seq, ops: ops})
 	} else {
 		w.mu.seq = seq
 	}
@@ -154,7 +157,7 @@ func (w *Writer) admit() uint64 {
 			break
 		}
 		w.mu.seq = next.seq
-		w.mu.waiting[0] = appended{}
+		w.mu.waiting[0] = queuedAppend{}
 		w.mu.waiting = w.mu.waiting[1:]
 	}
 	return w.mu.seq

@@ -25,11 +25,11 @@ type Command interface {
 }
 
 const (
-	// maxRecentResults is the number of results cached to deduplicate retried requests. Metadata
-	// changes about once a second at most and a host retries for 20 s, so this is far more
-	// than R46 requires.
+	// maxRecentResults is the number of results cached to deduplicate retried requests (R46).
+	// Metadata changes about once a second at most and a host retries for 20 s, so a result
+	// outlasts all retries.
 	maxRecentResults = 256
-	maxUser          = 23
+	maxUser          = 23 // bytes in a user name
 	maxDnodes        = 4096
 	maxDatabases     = 4096
 	maxGroups        = 65536
@@ -38,8 +38,8 @@ const (
 )
 
 // Apply applies the log entry at index and term to v, which must be unpublished. A retried request
-// returns its cached result. ErrStalePlacement is not cached, because the master retries it with
-// the same Request.
+// returns its cached result. ErrStalePlacement (a chosen host is no longer eligible) is not cached,
+// because the master chooses other hosts and retries with the same Request.
 func (e Envelope) Apply(v *meta.View, index id.Index, term id.Term) meta.Result {
 	v.Index, v.Term = index, term
 	if e.Request != (meta.Request{}) {

@@ -18,15 +18,16 @@ import (
 type CreateDatabase struct {
 	Name    string
 	Options meta.Options
-	// Hosts lists the hosts of each vgroup. Check requires Options.Replica eligible hosts: those that
-	// may hold replicas, even if they are offline. If fewer are available, that is, ready for a new
-	// replica now, a vgroup starts with one replica on each available host.
+	// Hosts[i] lists the hosts of vgroup i, which the master chooses before it proposes the command.
+	// A list is shorter than Options.Replica if too few hosts are ready; the missing replicas are
+	// added later. Check still requires that many hosts in the cluster, online or not.
 	Hosts [][]id.Host `json:",omitempty"`
 	// Owner gets READ, WRITE and REPLICATE on it; if empty, no grant is made.
 	Owner string `json:",omitempty"`
 	// NoReplicate creates it with REPLICATE 0, so that no pipe ever sees it.
 	NoReplicate bool `json:"Unpiped,omitempty"`
-	// Restored gives it a new RestoreMark.
+	// Restored is set by tnode restore. The database gets a new meta.RestoreMark, which keeps pipes
+	// from overwriting newer rows in other clusters with the restored ones.
 	Restored bool `json:",omitempty"`
 }
 

@@ -12,6 +12,9 @@ import (
 // This file holds the commands that start and end a definition: a super table statement that every
 // shard (vgroup) of a database must apply. [meta.Definition] shows the steps in between.
 // View.Definitions stays sorted by number, and numbers are never reused.
+//
+// Each vgroup has its own copy of a super table (the schema that many tables share) and its own
+// log. Queuing the statement here makes it reach all copies in the same order, even if hosts fail.
 
 // Limits on the definitions in a View.
 const (
@@ -61,6 +64,7 @@ func (c Define) apply(v *meta.View, now time.Time) meta.Result {
 			continue
 		}
 		// A second DELETE has a different Moment and is no duplicate: it also deletes newer rows.
+		// With IF [NOT] EXISTS, a statement of the same kind is a duplicate even if its text differs.
 		if d.Drop == c.Drop && d.InTrash == c.InTrash && d.Alter == c.Alter && d.Delete == c.Delete && bytes.Equal(d.Merge, c.Merge) && (c.Lenient || d.Text == c.Text) {
 			return meta.Result{Number: d.Number} // duplicate of a pending statement: wait for that one
 		}
@@ -69,6 +73,7 @@ func (c Define) apply(v *meta.View, now time.Time) meta.Result {
 	if len(v.Definitions) >= maxDefinitions || size > maxDefinitionBytes {
 		return Reject(meta.CodeConflict, "Conflict transaction not completed: %d super table statements are waiting for vgroups without a master, see SHOW TRANSACTIONS", len(v.Definitions))
 	}
+	// The database's KEEP option changes now; the vgroups follow when they apply the definition.
 	if c.KeepMinutes != 0 {
 		if err := alterKeep(v, c.Database, c.KeepMinutes); err != nil {
 			return RejectWith(err)

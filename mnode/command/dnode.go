@@ -19,6 +19,9 @@ import (
 //
 // A "directory" is a host's identity: the UUID of its data directory. AdmitDnode binds one to a
 // dnode, and replaces it only after RestoreDnode. Dnode IDs are never reused.
+//
+// A joining host receives the cluster secret, so it must be identified. A proof is a prefix of its
+// UUID, which the operator copies from the new host into CREATE DNODE.
 
 // CheckEndPoint checks that endPoint has the form host:port. It does not resolve the name.
 func CheckEndPoint(endPoint string) error {
@@ -33,7 +36,7 @@ func CheckEndPoint(endPoint string) error {
 // command may be repeated with a different Proof.
 type CreateDnode struct {
 	EndPoint string
-	Proof    string `json:",omitempty"` // as entered; empty: see AdmitDnode.Vouched
+	Proof    string `json:",omitempty"` // as entered; if empty, admission needs AdmitDnode.Vouched
 }
 
 func (c CreateDnode) apply(v *meta.View, now time.Time) meta.Result {

@@ -16,6 +16,8 @@ import (
 // ForgetMember deletes a member that is joining or leaving. These commands change only the View;
 // the Raft configuration is changed separately (mnode/plan/members.go). Group IDs, and the replica
 // IDs of a group, are never reused. A witness is the arbitrator's membership in a group.
+// A group is formed once every member has created its replica; until then it accepts no writes. Its
+// Epoch is the log index of its creation, and its Founders are its initial members.
 
 // Placement is decided before a command is proposed. A command that creates vgroups lists their
 // hosts, which the master chooses with package balance. apply only checks that those hosts are

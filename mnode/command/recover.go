@@ -11,8 +11,9 @@ import (
 )
 
 // This file holds the metadata part of tnode recover, with which one host resumes service after the
-// cluster has permanently lost its quorum. The survivor may lack the tail of every log, so the
-// command skips all replica IDs and definition numbers that the lost entries may have used.
+// cluster has permanently lost its quorum. The survivor may lack the tail of every log. The lost
+// entries may have allocated replica IDs and numbers of super table statements (definitions), so
+// the command advances both counters to avoid reusing any.
 
 // Recover makes one dnode the sole survivor after an operator has abandoned all others (R35 in
 // docs/internals/quorum.md). It is never proposed. `tnode recover` appends it to the log of the

@@ -12,6 +12,10 @@ import (
 // [meta.Split] shows the phases and their invariant. mnode/plan/split.go decides when to change the
 // phase, and package node/split copies the data. To seal the old vgroups is to block their clients
 // while the last changes are copied.
+//
+//	NoSplit ──▶ Shipping (copying) ◀──▶ Sealed ──▶ Switched (new vgroups serve) ──▶ NoSplit
+//
+// Split.Filling means Shipping or Sealed. The commands modify an unpublished View.
 
 // SplitDatabase starts a split and creates the new vgroups.
 type SplitDatabase struct {
@@ -62,7 +66,9 @@ func (c SplitDatabase) apply(v *meta.View, now time.Time) meta.Result {
 	return meta.Result{}
 }
 
-// StepSplit moves a split from round Round to phase To.
+// StepSplit moves a split to phase To. Each phase change assigns a new Split.Round, and Round must
+// be the current one, so a delayed or repeated step is rejected. A step to NoSplit before the switch
+// cancels the split.
 type StepSplit struct {
 	Name  string
 	Round uint64
@@ -81,7 +87,7 @@ func (c StepSplit) apply(v *meta.View, now time.Time) meta.Result {
 		return meta.Result{}
 	case from == meta.Shipping && c.To == meta.Sealed && !v.HasPendingDefinition(c.Name):
 		db.Split.Seals++
-	case from == meta.Sealed && c.To == meta.Shipping:
+	case from == meta.Sealed && c.To == meta.Shipping: // lift the seal
 	case from == meta.Sealed && c.To == meta.Switched:
 		db.Groups, db.Split.Groups = db.Split.Groups, db.Groups
 		db.Options.Vgroups, db.Grown = len(db.Groups), true

@@ -17,8 +17,9 @@ import (
 //	  ▲                               │
 //	  └─────── UndropDatabase ────────┘
 
-// The trash is bounded, because a vgroup in it uses as much memory as a live one. When it is full,
-// the shortest-lived database is purged, so that scratch databases do not evict real ones.
+// The trash is bounded, because a vgroup in it uses as much memory as a live one. It holds at most
+// maxTrashed databases, of which maxScratch may be temporary (isScratch). At either limit, the
+// shortest-lived database is purged, so that temporary databases do not evict real ones.
 const (
 	maxTrashed = 16
 	maxScratch = 3 // a script may create and drop one every second
@@ -30,7 +31,9 @@ func lifetime(t meta.Trashed) time.Duration { return time.UnixMilli(t.Dropped).S
 // isScratch reports whether a database lived so briefly that it was probably temporary.
 func isScratch(t meta.Trashed) bool { return lifetime(t) < time.Hour }
 
-// moveToTrash moves db to the trash. It returns g with Dropped made unique for the name.
+// moveToTrash moves db to the trash, with its unfinished super table statements (Definitions).
+// g holds the time of the drop (Dropped) and the end of the undo period, in Unix milliseconds. The
+// name and Dropped identify an entry of the trash, so it returns g with Dropped made unique.
 func moveToTrash(v *meta.View, db meta.Database, g meta.Grace) meta.Grace {
 	for trashIndex(v, db.Name, g.Dropped) >= 0 { // the clocks of hosts differ
 		g.Dropped++

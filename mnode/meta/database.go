@@ -30,12 +30,14 @@ type Database struct {
 	RestoreMark
 }
 
-// RestoreMark identifies the restore that a database descends from. Restored rows are new writes,
-// so in any other copy of the database they would replace newer values and undo deletions.
+// RestoreMark keeps a pipe from connecting a database that was restored from a backup to an
+// unrelated copy. Restored rows are new writes, so there they would replace newer values and undo
+// deletions. An operator accepts that with ALTER DATABASE ... REPLICATE 1.
 type RestoreMark struct {
 	// Restored is set by tnode restore, or inherited through a pipe. REPLICATE 1 clears it.
 	Restored bool `json:",omitzero"`
-	// RestoreID outlives Restored, so that REPLICATE 1 never separates two databases that matched.
+	// RestoreID identifies the restore. It stays when Restored is cleared, so that two databases
+	// that descend from the same restore still match.
 	RestoreID uint64 `json:",omitzero"`
 }
 
@@ -71,13 +73,14 @@ func (db Database) Siblings(g id.Group) []id.Group {
 // To seal the old vgroups is to block their clients while the last changes are copied. A round is one
 // stay in a phase, and is unrelated to a balancing round.
 //
-// Invariant: every step starts a new round and is rejected unless it names the previous round. A
-// seal may therefore be lifted once a later round is visible and no switch has happened.
+// Invariant: every phase change assigns a new Round, and is rejected unless it names the current
+// one. A sealed vgroup that sees a later Round without a switch may therefore serve clients again:
+// a delayed switch from the round of its seal can no longer succeed.
 type Split struct {
 	Phase  SplitPhase
 	Groups []id.Group // hidden vgroups: the new ones, or the old ones after the switch
 	Epoch  uint64     // log index of its start
-	Round  uint64     // allocated from View.LastDefinition
+	Round  uint64     // number of the current round; shares the counter View.LastDefinition
 	Since  time.Time  // start of the round
 	Seals  int        `json:",omitempty"` // switch attempts so far
 }

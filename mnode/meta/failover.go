@@ -16,20 +16,23 @@ import (
 // A Failover is one leader change, covering all groups that moved from one host to another within a
 // second. It merges the observations of both hosts. The former leader reports once it is back.
 type Failover struct {
-	Name        consensus.Leadership // the first group's new leadership; unique key
-	Groups      int
+	Name        consensus.Leadership   // unique key: the first group that moved, and its new term
+	Groups      int                    // number of groups that moved
 	Ended       []consensus.Leadership // the former leader's terms, for the lowest groups only
 	From        id.Host                // zero if the new leader knew of no former leader
 	To          id.Host
 	At          time.Time // when the first group had its new leader, by that leader's clock
 	LastContact time.Time `json:"Heard"` // last message from the former leader, by the same clock
 	Cause       consensus.Cause
-	Mode        consensus.Mode // mode at the time
-	// The phases of the change, as in consensus.Failover.
+	Mode        consensus.Mode // replication mode at the time, such as sync or async
+	// Detection is the time from LastContact to the first election campaign, and Vote the time from
+	// then until all groups had a leader. FirstWrite is the time from LastContact to the first
+	// committed client write, or zero if there was none yet.
 	Detection, Vote, FirstWrite time.Duration
 	// StalledFor is how long the former leader's process or disk was unresponsive.
 	StalledFor time.Duration `json:"Stood"`
-	// Boot is the Report.Boot of the former leader, or zero if unknown.
+	// Boot is the former leader's start count, or zero if unknown. A higher count in a later report
+	// shows that it has restarted.
 	Boot uint64
 	// OldLeaderReported is set once the former leader has reported its observations.
 	OldLeaderReported bool `json:"Told"`

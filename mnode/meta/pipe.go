@@ -24,7 +24,7 @@ type Pipe struct {
 	Number  uint64
 	Created time.Time
 	Sink    PipeSink
-	Known   KnownSink `json:",omitzero"`
+	Known   KnownSink `json:",omitzero"` // the cluster ID and hosts that the sink has advertised
 	// All selects every current and future database except those named log or audit. The
 	// databases listed in Databases are always selected.
 	All       bool     `json:",omitzero"`
@@ -34,8 +34,9 @@ type Pipe struct {
 	// Users makes the sink create the users and grants that it lacks.
 	Users bool `json:",omitzero"`
 
-	// Stopped is set if an operator has stopped the pipe. It is inverted for the databases in
-	// Except. A stopped pipe keeps its positions and its WAL retention pins.
+	// Stopped is set if an operator has stopped the pipe. Except lists the databases in the opposite
+	// state: running although Stopped is set, or stopped although it is not. A stopped pipe keeps
+	// its positions and the WAL that it has not sent.
 	Stopped bool     `json:",omitzero"`
 	Except  []string `json:",omitempty"`
 	// Starts counts start commands; an increment makes failed streams retry immediately. Resyncs
@@ -45,10 +46,12 @@ type Pipe struct {
 }
 
 // PipeSink holds the connection settings for the sink cluster.
+// A password that an operator sets is stored in Encrypted. View.SinkOf returns a copy with the
+// plain text in Password.
 type PipeSink struct {
 	URLs     []string // interchangeable sink hosts, such as http://b1:6041
 	User     string
-	Password string `json:",omitempty"` // plain text: from View.SinkOf, the default, or from an old entry
+	Password string `json:",omitempty"` // stored only if it is the default or predates encryption
 	CA       string `json:",omitempty"` // PEM, for https; empty: the system CA certificates
 
 	Encrypted []byte `json:",omitempty"` // the password as it is stored; see Cluster.EncryptPassword

@@ -14,9 +14,10 @@ import (
 // hosts can read), the secret with which members authenticate, and the arbitrator. A change that
 // concerns every host waits until their reports show that they are ready for it.
 
-// raiseLevel raises the cluster's feature level to the lowest level of its members. It ignores dnodes
-// that are waiting for a directory, because Join checks their version, and offline dnodes that are
-// being dropped.
+// raiseLevel raises the cluster's feature level to the lowest level that its dnodes report. A dnode
+// without a recent report (Facts.Fresh) blocks that. Two kinds of dnode are ignored: one that has
+// yet to join or rejoin, because Master.Join checks its version, and an offline one that is being
+// dropped.
 func (p *planner) raiseLevel() {
 	next, waitReason := level.Newest, ""
 	for _, d := range p.view.Live() {
@@ -45,7 +46,7 @@ func (p *planner) raiseLevel() {
 // finishSecretChange completes a rotation once all dnodes and the arbitrator have the new secret.
 func (p *planner) finishSecretChange() {
 	c := &p.view.Cluster
-	if c.Former == (peer.Secret{}) {
+	if c.Former == (peer.Secret{}) { // no previous secret is valid, so no rotation is in progress
 		return
 	}
 	wait := func(format string, args ...any) {

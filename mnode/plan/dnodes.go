@@ -17,6 +17,9 @@ import (
 // moves the replicas off a dnode that is being dropped; this file throttles it, and
 // reconcileMembers replaces the replicas. A "directory" is a host's identity, the UUID of its data
 // directory. The planner only reads the View and the Facts.
+//
+// View.Live lists the dnodes that are not dropped, even offline ones. Facts.Fresh returns a dnode's
+// report if it is recent. A task tells operators what a change is waiting for.
 
 // moveDnodes records address changes. A dnode is identified by its directory, not by its address
 // (R31). An address that another member still reports from is not reassigned.
@@ -71,9 +74,9 @@ const (
 const (
 	// offlineTimeout is the silence after which a dnode is marked offline. It outlasts a restart.
 	offlineTimeout = time.Minute
-	// minSilence is the silence that a master must observe itself, on the monotonic clock, before
-	// it removes a dnode. It is capped at a tenth of offlineThreshold, because otherwise a master
-	// change would restart a short threshold.
+	// minSilence is how long the current master must itself have had no report from a dnode before it
+	// removes it. Unlike Dnode.OfflineSince, this uses the monotonic clock, so a clock jump cannot
+	// shorten it. Each new master waits again, so it is capped at a tenth of offlineThreshold.
 	minSilence = time.Hour
 )
 

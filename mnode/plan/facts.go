@@ -21,25 +21,29 @@ type ReceivedReport struct {
 	// Relayed is set if the report was received by a previous master. It may be displayed, but
 	// does not show that the host is alive.
 	Relayed bool
-	// Unready is the reason the host is not ready although it reports.
+	// Unready is set if the master's check of the host's settings failed. The host then gets no new
+	// replicas.
 	Unready
 }
 
 // Facts is the master's unreplicated state. With the View, it is the input to Next.
+// mnode.Master writes it, from the hosts' reports and the results of actions. Next only reads it.
+// A "directory" is the identity of a host or arbitrator: the UUID of its data directory.
 type Facts struct {
-	NumOfMnodes int
+	NumOfMnodes int           // desired number of metadata replicas
 	Interval    time.Duration // status report interval
 	// OfflineThreshold is how long a dnode may be offline before it is removed. Zero disables
 	// removal.
 	OfflineThreshold time.Duration
-	Began            time.Time // when this host became master
-	Hosts            map[id.Host]ReceivedReport
-	// RefusedJoins is when a dropped dnode last reported from the end point of a dnode
-	// that has not joined yet.
+	Began            time.Time                  // when this host became master
+	Hosts            map[id.Host]ReceivedReport // the last report of each dnode
+	// RefusedJoins explains why a newly created dnode does not join: its host still runs on the
+	// directory of a dropped dnode. The value is the time of the last such report.
 	RefusedJoins map[id.Host]time.Time
-	// Probed holds the responses of prospective arbitrators, by end point.
+	// Probed holds the response of an arbitrator that the cluster has not adopted yet, by end point.
 	Probed map[string]ArbitratorResponse
 	// Known is when this master first saw each dnode's directory in the View.
+	// The silence of a host that has not reported yet counts from then.
 	Known map[id.UUID]time.Time
 	// Changing is when this master last requested a membership change of each group.
 	Changing map[id.Group]time.Time
@@ -50,14 +54,14 @@ type Facts struct {
 	Linked map[id.UUID]bool
 	// Arbitrator is the last response of the arbitrator. It is valid only for its EndPoint.
 	Arbitrator ArbitratorResponse
-	// Enrolled and Retired hold the requests that the arbitrator has confirmed to this master.
-	// They are idempotent, so a new master repeats them.
+	// Enrolled and Retired hold the witnesses whose record the arbitrator has created or permanently
+	// retired for this master. Both requests are idempotent, so a new master repeats them.
 	Enrolled map[Enrollment]bool
 	Retired  map[Enrollment]bool
 	// ArbitratorFull marks the enrollments that last failed because the arbitrator was full.
 	ArbitratorFull map[Enrollment]bool
-	// Defined holds the completed steps of definitions, with an error if the vgroup rejected
-	// one. A new master repeats them; a vgroup applies each number only once.
+	// Defined records which vgroups have answered each unfinished super table statement (a
+	// definition): nil if the vgroup applied it, or its rejection. A new master sends them again.
 	Defined map[DefinitionStep]*meta.Error
 	Balance BalanceFacts
 }

@@ -41,13 +41,14 @@ func (c BalanceConfig) Window() time.Duration { return averagingIntervals * c.In
 // only delays balancing.
 type BalanceFacts struct {
 	Interval time.Duration // BalanceConfig.Interval
-	// Due is the last result of balance.Due. Since is the time from which a move of that kind
-	// has been due continuously, with all hosts available. It is zero if nothing is due.
+	// Due is the move, of a replica or of a leader, that the current imbalance calls for (balance.Due).
+	// Since is the time from which that kind of move has been needed continuously, with all hosts
+	// available. It is zero if no move is needed.
 	Due       balance.Move
 	Since     time.Time
 	checkedAt time.Time                   // when balance.Due was last called
 	movedAt   time.Time                   // when a move was last seen in progress
-	transfers map[id.Group]leaderTransfer // from the last cooldownIntervals; copied on write
+	transfers map[id.Group]leaderTransfer // recent requests; replaced on write, as copies of Facts share it
 }
 
 // leaderTransfer records a requested BalanceLeader action.
@@ -56,8 +57,8 @@ type leaderTransfer struct {
 	at   time.Time
 }
 
-// RecordTransfer records that the master has requested a, so that it is not planned again in the
-// same term during the cooldown.
+// RecordTransfer records that the master has requested the leader transfer a. A failed transfer
+// stalls writes briefly, so it is not planned again in the same Raft term during the cooldown.
 func (b *BalanceFacts) RecordTransfer(now time.Time, a BalanceLeader) {
 	all := map[id.Group]leaderTransfer{}
 	maps.Copy(all, b.transfers)

@@ -14,10 +14,10 @@ import (
 // reports, enrolls or retires the witness (the arbitrator's membership in the group), and then
 // proposes the next state.
 
-// createGroup advances a group from Creating to Formed (R40 in docs/internals/quorum.md). That
-// requires a passive replica on every data host and the witness record at the arbitrator. If a
-// member is unreachable, the group is placed again without it. The group is still empty, and
-// missing members are added later as usual.
+// createGroup advances a group from Creating to Formed, the state in which its replicas start to run
+// Raft (R40 in docs/internals/quorum.md). First, every data host must report its replica, and the
+// arbitrator must have a record of the witness. If a member is unreachable, the group is still
+// empty and is replaced by one on the available hosts. reconcileMembers adds missing members later.
 func (p *planner) createGroup(g meta.Group) {
 	if slices.ContainsFunc(g.Members, p.unavailable) {
 		hosts, _ := p.facts.AvailableHosts(p.now, p.view)

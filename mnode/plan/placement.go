@@ -17,8 +17,9 @@ import (
 // space and memory limits that the hosts report, which are not replicated. They modify neither the
 // View nor the Facts.
 
-// PlaceDatabase chooses the hosts of each vgroup of a new database among hosts, the result of
-// Facts.AvailableHosts. It fails if that would exceed supportVnodes.
+// PlaceDatabase chooses the hosts of a new database among hosts, the result of Facts.AvailableHosts.
+// places[i] lists the hosts of vgroup i. It fails if a host would exceed its limit on replicas,
+// the configuration key supportVnodes.
 func PlaceDatabase(c command.CreateDatabase, v *meta.View, f *Facts, hosts []id.Host) (places [][]id.Host, err error) {
 	p := f.placer(v, hosts)
 	places = make([][]id.Host, c.Options.Vgroups)
@@ -39,7 +40,7 @@ func PlaceDatabase(c command.CreateDatabase, v *meta.View, f *Facts, hosts []id.
 // and 4. A host that gets two of them needs 1.5 * 6 GiB of free space, plus splitReserve.
 func PlaceSplit(c command.SplitDatabase, v *meta.View, f *Facts, hosts []id.Host) ([][]id.Host, error) {
 	db, _ := v.Database(c.Name)
-	why := sealRisk(v, db)
+	why := sealRisk(v, db) // set if one host failure during the split could block clients indefinitely
 	for _, n := range v.EligibleHosts() {
 		if !slices.Contains(hosts, n) { // its free space is unknown, and it would get no share
 			why = fmt.Sprintf("dnode %d is not ready, see SHOW DNODES", n)

@@ -33,7 +33,7 @@ type Report struct {
 	Started   time.Time
 	// Settings are the configuration keys that must be equal on all hosts.
 	Settings map[string]string
-	// Done is the index of the View that the host has reconciled its replicas with.
+	// Done is the index of the last View for which the host has created and removed its replicas.
 	Done id.Index
 	// Seen is the index of the newest View that the host has.
 	Seen   id.Index
@@ -51,7 +51,7 @@ type Report struct {
 	// Findings are local problems that only the host itself can detect.
 	Findings []alarm.Finding `json:"Found,omitempty"`
 	Scrub    Scrub           `json:",omitzero"`
-	Quota    Quota           `json:",omitzero"`
+	Quota    Quota           `json:",omitzero"` // limits on replicas and catalog memory
 	DiskPressure
 }
 
@@ -76,14 +76,14 @@ type DiskPressure struct {
 // GroupReport is the status of one replica, as reported by its host.
 type GroupReport struct {
 	consensus.Status
-	Epoch  uint64
+	Epoch  uint64 // meta.Group.Epoch, the log index of the group's creation
 	Tables int64
 	Fault  string // why the replica is stopped; empty if it is running
 	// FailedEntry is the index of the log entry that the replica cannot apply, if that is the
 	// reason.
 	FailedEntry id.Index `json:",omitzero"`
 	Usage
-	// Shipped is set by the leader of a vgroup that is being split.
+	// Shipped is the progress of copying data in a split. Only the leader of an old vgroup sets it.
 	Shipped Shipped `json:",omitzero"`
 }
 

@@ -15,6 +15,10 @@ import (
 // learners to promote and the voters to remove. A departing voter stays until its replacement has
 // caught up, and the leader is never removed. The parameter report is the status from the group's
 // leader, and target is the wanted number of data replicas.
+//
+// A learner is a joining member: it receives the log but does not vote yet. A member's directory is
+// lost if its dnode was dropped or now has another data directory, as after a disk replacement.
+// Like all of the planner, this code only reads the View and the Facts.
 
 // caughtUpEntries is the maximum lag, in entries, at which a learner is promoted (R23 in
 // docs/internals/quorum.md).
@@ -45,13 +49,14 @@ func (p *planner) targetReplicas(g meta.Group) int {
 	return min(max(p.facts.NumOfMnodes, len(voting)), available)
 }
 
-// canAddReplica reports whether a dnode may be given a replica of g now.
+// canAddReplica reports whether d may be given a replica of g now: it has none, or only a lost one,
+// and it is ready (Facts.usable: it reports, has valid settings and is not being dropped).
 func (p *planner) canAddReplica(g meta.Group, d meta.Dnode) bool {
 	taken := slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Dnode == d.ID && !p.view.DirectoryLost(m) })
 	return !taken && p.facts.usable(p.now, d)
 }
 
-// eligibleWhenReady reports whether d could take a replica of g if it were ready.
+// eligibleWhenReady reports whether d is not ready now, but could take a replica of g once it is.
 func (p *planner) eligibleWhenReady(g meta.Group, d meta.Dnode) bool {
 	taken := slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Dnode == d.ID })
 	return !taken && !d.Dropping && !d.Restoring && !d.UUID.IsZero() && !p.facts.usable(p.now, d)

@@ -57,8 +57,8 @@ type auditLog struct {
 
 	mu          sync.Mutex
 	windowStart time.Time                    // start of the current window
-	changes     map[string]lastChange        // by object
-	keys        int                          // client entries added to changes; at most maxAuditKeys
+	changes     map[string]lastChange        // by name of the changed object, such as a table
+	keys        int                          // keys added to any lastChange.clients in this window; at most maxAuditKeys
 	refusals    map[string]map[auditKey]bool // the requests denied in this window, by account
 	buckets     map[string]rate.Bucket       // the rate limit of each account; idle ones are removed
 }
@@ -87,8 +87,8 @@ func (a *auditLog) advanceLocked() {
 	}
 }
 
-// charge counts bytes against an account, or returns them if negative. It reports how long
-// the account must wait to be within its rate.
+// charge counts bytes of log output against an account. A negative number is a refund. It returns
+// how long the account must wait to be within its rate.
 func (a *auditLog) charge(user string, bytes int) time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()

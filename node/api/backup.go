@@ -17,6 +17,10 @@ import (
 
 // This file serves the HTTP endpoints for backup and restore. The handlers keep no state, and only
 // authenticate, decode and encode. node/backup checks the rights and does the work.
+//
+// A backup has one shard for each vgroup, whose rows are grouped by day. The client sends the
+// digests of the days that it already has, and the export omits those days. A restore uploads one
+// frame, a batch of tables with their rows, in each request.
 
 // Archiver creates and restores backups. *backup.Service implements it.
 type Archiver interface {
@@ -76,6 +80,7 @@ func (a *Authenticator) guard(method string, serve func(http.ResponseWriter, *ht
 	})
 }
 
+// listShards responds with the plan of a backup: the vgroups that the client must fetch.
 func (h *backupHandler) listShards(w http.ResponseWriter, r *http.Request, s access.Session) error {
 	shards, err := h.archiver.Shards(r.Context(), s, r.URL.Query()["database"])
 	if err != nil {

@@ -35,9 +35,10 @@ const (
 //  2. count, which assumes that the password is wrong;
 //  3. succeeded or failed, once the password has been compared.
 //
-// It holds its own lock across steps 1 and 2. Parallel attempts therefore gain nothing: each
-// sees the counts of the earlier ones, even if their comparisons have not finished. An attempt
-// that reuses the comparison of another address is counted only once it is known to be wrong.
+// Authenticator.mu is held across steps 1 and 2. Parallel attempts therefore gain nothing: each
+// sees the counts of the earlier ones, even if their comparisons have not finished. If two addresses
+// send the same credential, they can share one comparison. The second attempt is then counted only
+// once the password is known to be wrong.
 //
 // A loginThrottle is safe for concurrent use.
 type loginThrottle struct {

@@ -27,18 +27,21 @@ const (
 
 // exporter writes a replica's export in the backup format: first the vgroup's part with the
 // table definitions, then one part for each day.
+//
+// The vgroup's part ends with a list of all days and their digests. An incremental backup omits
+// the rows of the days whose digests the client already has.
 type exporter struct {
-	shard     format.Shard
-	known     format.DigestSet // days to omit
+	shard     format.Shard     // the header: database, vgroup and log index
+	known     format.DigestSet // digests of the days that the client has
 	to        io.Writer
 	throttle  func(ctx context.Context, bytes int) error
 	interrupt func(cause error) // interrupts a blocked write
 
-	w                *format.Writer
-	unthrottledBytes int // bytes since the last call of throttle
+	w                *format.Writer // encodes the output; created by writeDefinitions
+	unthrottledBytes int            // bytes since the last call of throttle
 }
 
-// write is the callback for Vnode.Export.
+// write encodes the whole snapshot. It is the callback for Vnode.Export.
 func (x *exporter) write(ctx context.Context, from *scan.Export) error {
 	defer context.AfterFunc(ctx, func() { x.interrupt(context.Cause(ctx)) })()
 	if err := x.writeDefinitions(ctx, from); err != nil {

@@ -46,7 +46,11 @@ type relayedExport struct {
 
 var errRelay = &sql.Error{Code: outcome.Uncoded, Text: "the master of the vgroup changed or timed out: the backup of this vgroup must start again"}
 
-// relay copies the backup of g from its leader to the writer.
+// relay copies the backup of g from its leader to the writer. A random key identifies the export
+// at the leader. The messages, with sizes in bytes, are:
+//
+//	request  = key:8 chunkNumber:8 known   (digests of the days that the client already has)
+//	response = isLast:1 data
 func (b *Service) relay(ctx context.Context, g id.Group, known format.DigestSet, to io.Writer) error {
 	body := binary.LittleEndian.AppendUint64(nil, rand.Uint64())
 	for number := uint64(0); ; number++ {

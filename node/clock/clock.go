@@ -33,18 +33,21 @@ type Remote func(context.Context) ([]byte, error)
 // Clock is the median of the wall clocks of this host, the other hosts and the arbitrator. HLC
 // timestamps follow it through a Guard. Elections, commits and the order within a log do not
 // depend on it.
+//
+// Clocks are read at different moments, so they are compared as offsets (hlc.Offset) from this
+// process's monotonic clock. The correction is the amount that Now adds to the local wall clock.
 type Clock struct {
 	wall       func() time.Time
 	hosts      func() []Remote
 	arbitrator func() []Remote // returns at most one
 	log        *slog.Logger
-	start      time.Time
+	start      time.Time                                     // zero point of the monotonic time
 	onStep     func(median hlc.Offset, others []hlc.Reading) // called by Run before it publishes a median
 
 	median         atomic.Pointer[hlc.Median] // nil until settled
 	settled        chan struct{}              // closed once there is a median
 	needArbitrator atomic.Bool                // the other hosts do not confirm this clock, so ask the arbitrator
-	correcting     bool                       // a correction was last logged as active; owned by Run
+	correcting     bool                       // the last log message said that a correction applies; owned by Run
 }
 
 // New returns a Clock. wall reads the local wall clock. hosts and arbitrator return the remote

@@ -51,10 +51,12 @@ type Guard struct {
 	path         string // the file that holds the last trusted time
 	log          *slog.Logger
 
-	state    atomic.Pointer[hlc.Guard] // the trusted time
-	jump     atomic.Pointer[string]    // describes the unconfirmed jump; nil if there is none
-	trustEnd atomic.Int64              // when JustTrusted ends, in nanoseconds since clock.start
-	sinkEnd  atomic.Int64              // until when Trust refuses a jump that a pipe's sink contradicts; same unit
+	state atomic.Pointer[hlc.Guard] // the trusted time
+	jump  atomic.Pointer[string]    // describes the unconfirmed jump; nil if there is none
+
+	// Two deadlines for the operator's confirmation (Trust), in nanoseconds since clock.start.
+	justTrustedUntil atomic.Int64 // a minute after the last confirmation
+	refuseTrustUntil atomic.Int64 // a minute after a pipe's sink showed a much earlier time
 }
 
 // NewGuard loads the last trusted time from dir. Without one, the guard
@@ -102,26 +104,28 @@ func (g *Guard) Observe(t time.Time) {
 func (g *Guard) ObserveSink(t time.Time) {
 	g.Observe(t)
 	if g.clock.Now().Sub(t) > hlc.MaxJump {
-		g.sinkEnd.Store(int64(time.Since(g.clock.start) + time.Minute))
+		g.refuseTrustUntil.Store(int64(time.Since(g.clock.start) + time.Minute))
 	}
 }
 
 // Trust confirms the current time; Run saves it within checkInterval. It implements ALTER CLUSTER TRUST CLOCK.
 // It also lowers a trusted time that is ahead, which undoes the confirmation of a wrong clock.
 func (g *Guard) Trust() error {
-	if g.Excess() > 0 && int64(time.Since(g.clock.start)) < g.sinkEnd.Load() {
+	if g.Excess() > 0 && int64(time.Since(g.clock.start)) < g.refuseTrustUntil.Load() {
 		// HLC timestamps never decrease, so a wrong confirmation would stop the pipe for the length of the jump.
 		return &sql.Error{Code: sql.CodeOutOfRange, Text: "TRUST CLOCK refused: the sink of a pipe shows a much earlier time than this host; " +
 			"correct the wrong clock, or run STOP PIPE and try again after a minute"}
 	}
 	g.Observe(g.clock.Now())
-	g.trustEnd.Store(int64(time.Since(g.clock.start) + time.Minute))
+	g.justTrustedUntil.Store(int64(time.Since(g.clock.start) + time.Minute))
 	return nil
 }
 
 // JustTrusted reports whether Trust was called within the last minute. The minute lets a
 // leader that is elected just afterwards see the confirmation.
-func (g *Guard) JustTrusted() bool { return int64(time.Since(g.clock.start)) < g.trustEnd.Load() }
+func (g *Guard) JustTrusted() bool {
+	return int64(time.Since(g.clock.start)) < g.justTrustedUntil.Load()
+}
 
 // step advances the guard with the cluster's median clock and the readings of other clocks.
 func (g *Guard) step(median hlc.Offset, others []hlc.Reading) {

@@ -21,6 +21,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
+// This file creates a new cluster. The settings firstEp and secondEp name the hosts that a new host
+// contacts first.
+//
 // A host whose firstEp is its own endpoint bootstraps a new cluster. An empty data directory may
 // also mean a lost or unmounted disk, so the host first asks secondEp and the arbitrator whether it
 // already belongs to a cluster. These checks run in the goroutine of Host.Run, before any replica
@@ -54,19 +57,19 @@ func (h *Host) askSecondEP(ctx context.Context) (seeds []string, err error) {
 	}
 	for logged := false; ; logged = true {
 		answer, err := h.lookup(ctx, h.cfg.SecondEP)
-		switch text := h.bootstrapConflict(answer); {
+		switch conflict := h.bootstrapConflict(answer); {
 		case err != nil:
 			return nil, nil //nolint:nilerr // secondEp is unreachable
-		case answer.Known:
+		case answer.Known: // secondEp's cluster already has a member with this host's endpoint
 			h.logLostDirectory(answer, h.cfg.SecondEP)
 			return []string{h.cfg.SecondEP}, nil
 		case answer.Cluster != 0: // secondEp is in a cluster without this endpoint, as after DROP DNODE
 			return []string{h.cfg.SecondEP}, nil
-		case text == "" || h.cfg.NewCluster:
+		case conflict == "" || h.cfg.NewCluster:
 			return nil, nil
 		case !logged:
-			h.setWaiting(Unadmitted, text)
-			h.log.Error("not bootstrapping a cluster: another host is also configured to bootstrap one", "text", text)
+			h.setWaiting(Unadmitted, conflict)
+			h.log.Error("not bootstrapping a cluster: another host is also configured to bootstrap one", "text", conflict)
 		}
 		if err := loop.Pause(ctx, bootstrapRetryInterval); err != nil {
 			return nil, err

@@ -28,8 +28,11 @@ const (
 // Safe checks whether the named machine can be switched off now. A positive verdict relies only on
 // information gathered during the call. Safe returns an error only if name does not identify exactly
 // one machine.
+//
+// Every round of checks must pass, because a fault during one round can go unseen in it. The
+// verdict's Stall, the pause of writes that the shutdown may cause, is the longest of all rounds.
 func (h *Host) Safe(ctx context.Context, name string) (status.Verdict, error) {
-	v, current := h.refreshView(ctx)
+	v, viewConfirmed := h.refreshView(ctx)
 	machine, err := status.FindMachine(v, name)
 	if err != nil {
 		return status.Verdict{}, err
@@ -37,14 +40,14 @@ func (h *Host) Safe(ctx context.Context, name string) (status.Verdict, error) {
 	var verdict status.Verdict
 	for range core.SafeRounds {
 		reports := h.checkHealth(ctx, v)
-		if current { // refresh afterwards, as another operator may have drained a machine meanwhile
-			v, current = h.refreshView(ctx)
+		if viewConfirmed { // refresh afterwards, as another operator may have drained a machine meanwhile
+			v, viewConfirmed = h.refreshView(ctx)
 		}
-		before := verdict.Stall
-		if verdict = status.CheckSafety(v, current, reports, machine, slowCallThreshold+maxForwardBackoff); len(verdict.Reasons) > 0 {
+		longestStall := verdict.Stall
+		if verdict = status.CheckSafety(v, viewConfirmed, reports, machine, slowCallThreshold+maxForwardBackoff); len(verdict.Reasons) > 0 {
 			break
 		}
-		verdict.Stall = max(verdict.Stall, before)
+		verdict.Stall = max(verdict.Stall, longestStall)
 	}
 	return verdict, nil
 }

@@ -67,10 +67,11 @@ type joinRequest struct {
 type joinForward struct {
 	EndPoint string
 	UUID     id.UUID
-	Vouched  bool        // as in command.AdmitDnode
+	Vouched  bool        // the joining host has the joinKey, or is on the same machine
 	Level    level.Level `json:",omitzero"`
 }
 
+// joinResponse admits a host: it carries the host's dnode ID and the encoded metadata.
 type joinResponse struct {
 	Dnode id.Host
 	View  json.RawMessage // includes the cluster secret

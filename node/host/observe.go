@@ -16,8 +16,16 @@ import (
 // package node/status. All hosts send status reports to the leader of the metadata group (the
 // mnode). If this host is that leader, the methods read its memory; otherwise they read its last
 // response. They change nothing and make no network calls, so their results can be seconds old.
+// reportLoop publishes that response in Host.lastReply.
 
-// Overview returns the cluster's status as seen from this host. It does not block.
+// Overview returns the cluster's status as seen from this host. It does not block. Besides the
+// reports, it passes on this evidence about hosts that are in trouble:
+//
+//	Problems               found by the mnode leader; the affected host cannot report them itself
+//	Stale                  a peer's data directory was restored or cloned
+//	Gone                   gossip has lost a peer, or its port refuses connections (peers.go)
+//	Probed                 what answers at the address of a disconnected peer (probe.go)
+//	UnknownHosts, Claims   signs of a second cluster (otherclusters.go)
 func (h *Host) Overview() status.Overview {
 	now, v := time.Now(), h.View()
 	in := status.Inputs{

@@ -22,6 +22,10 @@ import (
 //
 // Only a response from a configured address raises TWO_CLUSTERS. Any machine can send the request,
 // so the host that receives it shows only a notice with the source address.
+//
+//	map                 contents                                        reported as
+//	Host.unknownHosts   configured hosts that are in another cluster    TWO_CLUSTERS
+//	Host.claims         callers that claim to be in another cluster     UNVERIFIED_CLAIM
 
 const (
 	// unknownHostsInterval is the polling interval. A response remains valid for unknownHostsTTL,
@@ -72,7 +76,8 @@ func (m *ttlMap[K, V]) expireLocked() {
 }
 
 // watchUnknownHosts polls firstEp and secondEp, unless they are connected members. It records
-// hosts of other clusters. If this host has no View, it uses the members that it finds as seeds.
+// hosts of other clusters. If this host has no View, it does not know its peers, so the members of
+// its own cluster that respond become seeds: the peers that applyPeers dials.
 func (h *Host) watchUnknownHosts(ctx context.Context) error {
 	for {
 		var seeds []peer.Peer
@@ -82,7 +87,7 @@ func (h *Host) watchUnknownHosts(ctx context.Context) error {
 				continue
 			}
 			a, err := h.lookup(ctx, addr)
-			if err != nil || a.Witness != "" || a.Cluster == 0 {
+			if err != nil || a.Witness != "" || a.Cluster == 0 { // unreachable, an arbitrator, or in no cluster
 				continue
 			}
 			if a.Cluster != h.record.Identity().Cluster {

@@ -19,7 +19,11 @@ import (
 // is harmless, because the handshake verifies the peer's identity.
 //
 // After startup only reconcileLoop calls applyPeers; other goroutines wake it with HintsChanged.
-// R35 is a rule of docs/internals/quorum.md.
+// Two atomic fields of Host supply further addresses. Each has one writer:
+//
+//	field             writer              contents
+//	memberEndPoints   locateLostMembers   the other hosts' endpoints, according to the arbitrator
+//	seeds             watchUnknownHosts   members found at firstEp or secondEp while there is no View
 
 // Hints supplies information about other hosts from outside reports and the log, such as gossip.
 // Hints may be late, wrong or missing. They speed up status updates and reconnection, and
@@ -47,10 +51,13 @@ func (h *Host) goneReason(u id.UUID, lastContact time.Time) string {
 	return why
 }
 
-// Addrs returns the addresses at which d may be dialled: its advertised endpoint, its endpoint in
-// the View, and any endpoints from the configuration or the arbitrator that belong to no other
-// member. The last let hosts find each other after they have all moved; the handshake verifies
-// the peer's identity.
+// Addrs returns the addresses at which d may be dialled, in this order:
+//
+//  1. The endpoint that d advertises in gossip.
+//  2. Its endpoint in the View.
+//  3. firstEp, secondEp and memberEndPoints, unless the View assigns them to another host.
+//
+// The addresses in 3 are guesses. They let hosts find each other after all of them have moved.
 func (h *Host) Addrs(d meta.Dnode) []string {
 	var list []string
 	add := func(ep string) {
@@ -62,23 +69,26 @@ func (h *Host) Addrs(d meta.Dnode) []string {
 		add(h.cfg.Hints.EndPoint(d.UUID))
 	}
 	add(d.EndPoint)
-	elsewhere := []string{h.cfg.FirstEP, h.cfg.SecondEP}
+	guesses := []string{h.cfg.FirstEP, h.cfg.SecondEP}
 	if others := h.memberEndPoints.Load(); others != nil {
-		elsewhere = append(elsewhere, *others...)
+		guesses = append(guesses, *others...)
 	}
-	for _, ep := range elsewhere {
-		of, taken := h.View().DnodeAt(ep)
-		if !taken || of.ID == h.Dnode() { // another host may now have this host's old address
+	for _, ep := range guesses {
+		owner, taken := h.View().DnodeAt(ep)
+		if !taken || owner.ID == h.Dnode() { // another host may now have this host's old address
 			add(ep)
 		}
 	}
 	return list
 }
 
-// applyPeers sets the peers that the network stays connected to. They are all other members, and
-// the arbitrator while it is a member of any group or must learn a new secret. The survivor
-// of a recovery always connects to the arbitrator, so that no other host gets permission to recover
-// while it runs (R35). Without a View, the host dials the members that its configuration names.
+// applyPeers sets the peers that the network stays connected to. They are all other data hosts, or
+// the seeds if there is no View yet. The arbitrator is a peer in three cases:
+//
+//   - It is a member of a group.
+//   - The cluster secret is being rotated (Cluster.Former is set), so it must learn the new one.
+//   - tnode recover was run on this host. While this host is connected, the arbitrator permits no
+//     other host to recover (R35 in docs/internals/quorum.md).
 func (h *Host) applyPeers(v *meta.View) {
 	var peers []peer.Peer
 	if seeds := h.seeds.Load(); seeds != nil && v.Cluster.ID == 0 {

@@ -54,8 +54,8 @@ func (h *Host) probeDisconnected(ctx context.Context) error {
 	return nil
 }
 
-// probe identifies the process at d's endpoint. The request names no cluster, so that a mistyped
-// CREATE DNODE does not raise an alarm in another cluster.
+// probe calls d's endpoint, and returns why d is offline, or zero if it finds no cause. The request
+// names no cluster, so that a mistyped CREATE DNODE does not raise an alarm in another cluster.
 //
 // The advice for an absent dnode depends only on this answer. A request to join that names
 // the same end point is no evidence, because any machine can send one.
@@ -65,12 +65,12 @@ func (h *Host) probe(ctx context.Context, d meta.Dnode) plan.Unready {
 	var a lookupResponse
 	err := h.callUnauthenticated(ctx, d.EndPoint, peer.Secret{}, callLookup, lookupRequest{EndPoint: h.cfg.EndPoint}, &a)
 	switch {
-	case err != nil || a.Witness != "":
+	case err != nil || a.Witness != "": // no data host answered
 		return status.DNSFailure(err)
 	case a.Cluster != 0 && a.Cluster != h.record.Identity().Cluster:
 		return otherClusterReason(a.Cluster, a.First == d.EndPoint)
 	case a.Cluster == 0 && !d.UUID.IsZero() && !d.Restoring && a.Host != d.UUID.String():
-		return plan.FoundNewDirectory()
+		return plan.FoundNewDirectory() // the dnode now runs on a new data directory
 	}
 	return plan.Unready{}
 }

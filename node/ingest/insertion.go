@@ -44,7 +44,8 @@ type schemaVersion struct {
 	hash  catalog.SchemaHash
 }
 
-// usingBuffers holds the buffers for the USING clauses of a statement.
+// usingBuffers holds the buffers for the USING clauses of a statement. Such a clause gives the
+// super table and the tag values with which a missing child table is created.
 type usingBuffers struct {
 	clauses []op.Using
 	tags    []sql.Value
@@ -67,7 +68,9 @@ type batch struct {
 	err    error
 }
 
-// tableRef is one occurrence of a table in an INSERT.
+// tableRef is one occurrence of a table in an INSERT. Its schema normally comes from this host's
+// replica or cache. If an attempt fails, stale marks the schemas that may be the cause. fetched and
+// borrowed mark their replacements, which the next attempt must keep.
 type tableRef struct {
 	target   sql.Target
 	schema   route.Schema // schema used to parse the values

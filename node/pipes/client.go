@@ -38,7 +38,8 @@ const (
 const (
 	// The timeout of a delivery is callTimeout plus its transfer time at minBytesPerSecond. The sink may
 	// need longer to apply it, so each slow failure adds another callTimeout, up to maxOverruns
-	// times. The extension ends after overrunResetDelay without such a failure.
+	// times. The extension ends after overrunResetDelay without such a failure. An overrun is one
+	// slow failure: a delivery that failed after callTimeout or longer.
 	callTimeout       = 5 * time.Second
 	minBytesPerSecond = 32 << 10
 	maxOverruns       = 24
@@ -58,7 +59,7 @@ type Client struct {
 	onWelcome func(context.Context, replication.Welcome)
 
 	current     atomic.Pointer[string]    // URL of the host in use
-	overruns    atomic.Int64              // recent deliveries that failed after callTimeout or longer
+	overruns    atomic.Int64              // number of recent overruns
 	lastOverrun atomic.Pointer[time.Time] // start time of the last overrun
 }
 

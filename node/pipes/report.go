@@ -68,10 +68,11 @@ type stream struct {
 	Budget             RetentionBudget `json:"Runway"`
 }
 
-// RetentionBudget is the remaining log retention budget of a stream. The zero value means unknown.
+// RetentionBudget says how much further a stream may fall behind before the WAL entries that it
+// needs are discarded, which forces a resync. The zero value means unknown.
 type RetentionBudget struct {
-	LeftBytes, BudgetBytes uint64
-	Time                   time.Duration // at the current write rate; zero if nothing is written
+	LeftBytes, BudgetBytes uint64        // the unused part of the limit, and the whole limit
+	Time                   time.Duration // how long LeftBytes lasts at the current write rate; zero if nothing is written
 }
 
 // progress is one host's statistics for a pipe.

@@ -39,10 +39,10 @@ type Host interface {
 	LeadsMetadata() bool
 	// ObserveClock reports the time that a sink's clock shows now.
 	ObserveClock(time.Time)
-	// Committed and Throttle implement the fields of the same name in replication.Config.
+	// Committed reads g's committed log entries, and Throttle is a rate limit. See replication.Config.
 	Committed(ctx context.Context, g id.Group, after id.Index, bytes int) ([]consensus.Entry, error)
 	Throttle(ctx context.Context, bytes int) error
-	// RetentionBudget returns the remaining retention budget of a stream that needs g's entries above after.
+	// RetentionBudget returns how much more WAL may be kept for a stream that needs g's entries above after.
 	RetentionBudget(g id.Group, after id.Index) RetentionBudget
 	// Others returns the other hosts that are not known to be offline. Ask calls a method on one.
 	Others() []id.UUID
@@ -64,9 +64,9 @@ type Streams struct {
 	log      *slog.Logger
 	began    time.Time // zero point of the times in the statistics
 
-	senders      sync.Map // jobKey to *replication.Sender, for running streams
-	learning     sync.Map // numbers of the pipes with a LearnSink command in progress
-	cachedStatus atomic.Pointer[CachedStatus]
+	senders      sync.Map                     // jobKey to *replication.Sender, for running streams
+	learning     sync.Map                     // numbers of the pipes whose sink's hosts are being saved in the metadata (sink.go)
+	cachedStatus atomic.Pointer[CachedStatus] // replaced by watch
 	mu           struct {
 		sync.Mutex
 		stats      map[uint64]*pipeStats     // by pipe number; removed when the pipe is dropped

@@ -50,6 +50,7 @@ func (s *Streams) watch(ctx context.Context) {
 			continue
 		}
 		reports, now := s.gather(ctx, reportRequest{}), s.host.Now()
+		// reports[0] is this host's. The status uses all reports; findings and totals use only that one.
 		next := &CachedStatus{newClusterStatus(view, reports).replication(now), map[string]Totals{}, newClusterStatus(view, reports[:1]).findings(now, was.Findings)}
 		for _, p := range view.Pipes {
 			next.Totals[p.Name] = reports[0].Pipes[p.Number].Totals
@@ -58,8 +59,9 @@ func (s *Streams) watch(ctx context.Context) {
 	}
 }
 
-// findings returns at most one finding per pipe and alarm code. A CLOCK_SKEW finding keeps the times
-// from when it was first raised.
+// findings returns at most one finding per pipe and alarm code. A finding is a problem that becomes
+// an alarm if it lasts. before is the previous result: a CLOCK_SKEW finding is reused from it, so
+// that the clock readings in its text do not change with every refresh.
 func (s clusterStatus) findings(now time.Time, before []alarm.Finding) (found []alarm.Finding) {
 	for _, p := range s.view.Pipes {
 		add := func(code alarm.Code, description, action string) {

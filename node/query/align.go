@@ -45,8 +45,9 @@ func (e *Engine) alignStables(ctx context.Context, request plan.DefinitionReques
 	until := e.graceOf(cmp.Or(e.config.DropGrace, 24*time.Hour)).Until
 	grace := catalog.Grace{Dropped: request.Date.HLCTime.Time().UnixMilli(), Until: until}
 
-	// states[i] holds the encoded super tables of vgroup request.Align[i].
+	// states[i][j] is the encoding of the jth super table of vgroup request.Align[i].
 	states := make([][][]byte, len(request.Align))
+	// sendToAll(nil) is step 1, and fills states. With a correction it is step 3.
 	sendToAll := func(state []byte) error {
 		change := op.AlignStable{State: state, Grace: grace, Numbered: op.Numbered{Number: request.Number, Floor: request.Floor}}
 		body, _ := json.Marshal(alignRequest{op.Date(request.Date), change}) // numbers and bytes always encode

@@ -39,7 +39,7 @@ func (e *Engine) runChange(ctx context.Context, s access.Session, table sql.Tabl
 	if _, ok := r.Parsed.(*sql.Delete); ok {
 		return e.deleteInAll(ctx, db, table.Name, *r, p.Affected)
 	}
-	var bytes int64
+	var bytes int64 // memory that the change adds to each vgroup's table definitions
 	if q, ok := r.Parsed.(*sql.AlterTable); ok {
 		bytes = catalog.AlterationBytes(q.Alteration)
 	}
@@ -50,12 +50,13 @@ func (e *Engine) runChange(ctx context.Context, s access.Session, table sql.Tabl
 // gets the result of the first. For a super table it leaves the table unchanged: it checks the
 // statement, counts the rows of a DELETE and sets Part.Super.
 func changePart(ctx context.Context, v *vnode.Vnode, table sql.TableName, r *route.Request) (*route.Part, error) {
-	err := v.Read(ctx)
+	err := v.Read(ctx) // confirms leadership and waits for all acknowledged writes
+	// A vgroup that a split has superseded still answers for the statements that it has applied.
 	if first, repeated := v.Outcome(r.ID); repeated && (err == nil || route.IsSuperseded(err)) {
 		return &route.Part{Affected: first.Rows}, nil
 	}
 	if err == nil {
-		err = v.ShareRemovals(ctx, r.Piped)
+		err = v.ShareRemovals(ctx, r.Piped) // makes outgoing pipes replicate a DROP, RENAME or DELETE
 	}
 	if err != nil {
 		return nil, err

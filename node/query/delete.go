@@ -34,7 +34,8 @@ import (
 // but not counted. The only shared state is deletePlanCache, which is safe for concurrent use.
 
 // deleteInAll completes a DELETE on a super table after the first vgroup has counted its rows.
-// Nothing is deleted unless all other vgroups also return a count.
+// Nothing is deleted unless all other vgroups also return a count. r is the request that the first
+// vgroup ran, and rows is its count.
 func (e *Engine) deleteInAll(ctx context.Context, db meta.Database, name string, r route.Request, rows int64) (*Result, error) {
 	r.ID = op.StatementID{} // counting needs no statement id
 	others, err := e.fetchParts(ctx, &r, slices.DeleteFunc(slices.Clone(db.Groups), func(g id.Group) bool { return g == r.Group }))
@@ -44,6 +45,7 @@ func (e *Engine) deleteInAll(ctx context.Context, db meta.Database, name string,
 	for _, p := range others {
 		rows += p.Affected
 	}
+	// Every vgroup must evaluate NOW() and time literals alike, however late its order arrives.
 	at := meta.Moment{Now: r.Time.Now.UnixNano(), Zone: r.Time.Zone.String()}
 	return &Result{Affected: rows}, e.define(ctx, db, command.Define{Table: name, Delete: at, Text: meta.SQL(r.Text)})
 }
@@ -62,7 +64,7 @@ func compileDelete(ctx context.Context, src *source, q *sql.Delete, r *route.Req
 	if err != nil {
 		return op.Delete{}, err
 	}
-	if len(w.rows) > 0 {
+	if len(w.rows) > 0 { // a condition that would have to be tested on each row
 		return op.Delete{}, &sql.Error{Code: sql.CodeDeleteWhere, Text: fmt.Sprintf(
 			"DELETE takes one time range (%s with <, <=, =, >=, > or BETWEEN) and conditions on tags, joined by AND: "+
 				"find the timestamps with SELECT, and delete each range separately", src.schema.Time.Name)}

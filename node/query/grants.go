@@ -14,6 +14,9 @@ import (
 // This file runs GRANT, REVOKE and SHOW GRANTS, and keeps grants in step with DROP TABLE, UNDROP
 // and PURGE. The mnode owns the grants, and node/access enforces them. Grants refer to tables by
 // name, so they must not outlive the table (see dropGrants).
+//
+// While a table is in the trash, the mnode keeps its grants as saved grants, which give no rights.
+// UNDROP restores them, and PURGE discards them.
 
 // grant runs GRANT. The table must exist; otherwise a mistyped name would grant access to
 // a table that is created later.
@@ -57,7 +60,8 @@ func (e *Engine) dropGrants(ctx context.Context, db meta.Database, q *sql.DropTa
 		if cmp.Or(t.Table.Database, db.Name) != db.Name || !e.cluster.View().Granted(db.Name, []string{name}) {
 			continue
 		}
-		// A drop that is going to fail for lack of a master must leave the grants alone.
+		// The lookup only tests that the vgroup has a leader. Without one the drop would fail, and
+		// the grants must stay.
 		if _, _, err := e.router.CurrentSuperTable(ctx, db.Name, name); err != nil {
 			return err
 		}

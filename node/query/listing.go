@@ -13,7 +13,10 @@ import (
 
 // This file implements SELECT from information_schema, whose tables have no time column.
 // The rows come either from a SHOW statement (showKinds) or from the vgroup leaders (systemTables).
-// In both cases, a listing on the coordinator filters, sorts and limits them.
+// In both cases, the host that received the statement filters, sorts and limits them.
+//
+// A listing is the state of one such query, and belongs to the statement's goroutine. listing.plan
+// compiles the query, listing.add takes each batch of input rows, and listing.finish returns the result.
 
 // showKinds maps information_schema tables to the SHOW statements that produce their rows.
 var showKinds = map[string]sql.ShowKind{

@@ -23,7 +23,7 @@ import (
 type pageStream struct {
 	engine   *Engine
 	request  *route.Request
-	work     *memory.Work
+	work     *memory.Work  // the query's reserved memory and its prefetching goroutine
 	layout   *route.Part   // the columns of every page, without rows
 	groups   []id.Group    // unfinished vgroups; the current one is first
 	parts    []*route.Part // next page of each vgroup; nil while it is being fetched
@@ -32,6 +32,7 @@ type pageStream struct {
 	left     uint64        // remaining LIMIT
 }
 
+// page is the result of a prefetch.
 type page struct {
 	part *route.Part
 	err  error
@@ -58,7 +59,8 @@ func (e *Engine) openPages(ctx context.Context, w *memory.Work, q *sql.Select, r
 }
 
 // firstParts runs r on r.group and, if it names a super table, on all other groups. It returns the
-// groups that it queried and their parts.
+// groups that it queried and their parts, or errAltered if the parts have different columns. A part
+// with SplitAt set is not compared: it only says that an aggregate result was too large to send.
 func (e *Engine) firstParts(ctx context.Context, r *route.Request, groups []id.Group) ([]id.Group, []*route.Part, error) {
 	p, err := e.fetchPart(ctx, r)
 	if err != nil {

@@ -28,15 +28,17 @@ func hasPartitionColumns(q *sql.Select) bool {
 // partitionLimits drops rows that LIMIT and SLIMIT exclude regardless of later rows. Both the
 // vgroups and the coordinator use it.
 type partitionLimits struct {
-	from, keys  int       // index and number of the partition key columns
-	rows, count sql.Limit // upper bounds on rows per partition and on partitions
+	firstKey      int       // index of the first partition key column
+	numKeys       int       // number of partition key columns
+	maxRows       sql.Limit // rows to keep in each partition, from LIMIT
+	maxPartitions sql.Limit // partitions to keep, from SLIMIT
 }
 
 // newPartitionLimits returns the limits of q for rows whose partition keys start at column from.
 func newPartitionLimits(q *sql.Select, from int) *partitionLimits {
-	c := &partitionLimits{from: from, keys: len(q.PartitionBy), rows: pushdownLimit(nil), count: pushdownLimit(q.SLimit)}
+	c := &partitionLimits{firstKey: from, numKeys: len(q.PartitionBy), maxRows: pushdownLimit(nil), maxPartitions: pushdownLimit(q.SLimit)}
 	if limitsPerPartition(q) && !q.Distinct { // duplicates must not count towards LIMIT
-		c.rows = pushdownLimit(q.Limit)
+		c.maxRows = pushdownLimit(q.Limit)
 	}
 	return c
 }
@@ -55,7 +57,7 @@ func pushdownLimit(l *sql.Limit) sql.Limit {
 // overall row limit with limits for each partition.
 func (pl *planner) limitPartitions(p *rowPlan, q *sql.Select) error {
 	c := newPartitionLimits(q, len(p.out))
-	p.scope.perRow = false
+	p.scope.perRow = false // Compile sets it if a key varies between the rows of a table
 	for _, e := range q.PartitionBy {
 		key, err := pl.Compile(e)
 		if err != nil {
@@ -65,11 +67,11 @@ func (pl *planner) limitPartitions(p *rowPlan, q *sql.Select) error {
 	}
 	// If no key varies between the rows of a table, each table lies in one partition, so its scan can
 	// stop at the row limit. A limit of 2^30 or more is treated as none.
-	if !p.scope.perRow && c.rows.Count < 1<<30 {
-		p.perTableLimit = int(c.rows.Count)
+	if !p.scope.perRow && c.maxRows.Count < 1<<30 {
+		p.perTableLimit = int(c.maxRows.Count)
 	}
 	p.partitions, p.limit = c, -1 // -1 means no overall limit
-	if c.rows.Count == 0 || c.count.Count == 0 {
+	if c.maxRows.Count == 0 || c.maxPartitions.Count == 0 {
 		p.limit = 0
 	}
 	return nil
@@ -77,7 +79,7 @@ func (pl *planner) limitPartitions(p *rowPlan, q *sql.Select) error {
 
 // prune drops the rows that cannot be in the final result.
 func (l *partitionLimits) prune(p *route.Part) {
-	applyPartitionLimits(p, l.from, l.keys, &l.rows, &l.count)
+	applyPartitionLimits(p, l.firstKey, l.numKeys, &l.maxRows, &l.maxPartitions)
 }
 
 // finish applies the limits of q to the complete result and removes the partition keys.
@@ -86,8 +88,8 @@ func (l *partitionLimits) finish(q *sql.Select, p *route.Part) {
 	if !limitsPerPartition(q) {
 		rows = nil
 	}
-	applyPartitionLimits(p, l.from, l.keys, rows, q.SLimit)
-	p.Columns = append(p.Columns[:l.from:l.from], p.Columns[l.from+l.keys:]...)
+	applyPartitionLimits(p, l.firstKey, l.numKeys, rows, q.SLimit)
+	p.Columns = append(p.Columns[:l.firstKey:l.firstKey], p.Columns[l.firstKey+l.numKeys:]...)
 }
 
 // applyPartitionLimits sorts p by the partition keys in columns [from, from+keys). The argument

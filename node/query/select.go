@@ -70,8 +70,9 @@ func cancelCheck(ctx context.Context) func() bool { return func() bool { return 
 
 // selectPart runs a SELECT on this host's replica, which must lead its group.
 func (e *Engine) selectPart(ctx context.Context, v *vnode.Vnode, r *route.Request, q *sql.Select) (*route.Part, error) {
+	// Both forms of read confirm leadership and wait for all acknowledged writes.
 	read := v.Read
-	if r.After != nil { // a running query finishes on its original vgroups, even after a split
+	if r.After != nil { // not the first page: a query finishes on its original vgroups, even after a split
 		read = v.ReadIgnoringSeal
 	}
 	if err := read(ctx); err != nil {

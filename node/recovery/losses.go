@@ -16,6 +16,7 @@ import (
 // This file estimates how many log entries a recovery loses, so that the operator can decide before
 // confirming it. The arbitrator has a replica, or witness, in each group that it votes in, which
 // records a log position. Comparing that position with this host's WAL bounds the loss.
+// The code runs in the goroutine that owns the StoppedHost.
 
 // A Loss describes which entries of one group a recovery keeps and which it may lose.
 type Loss struct {
@@ -33,8 +34,9 @@ type Loss struct {
 	Reason           string // why the loss could not be counted
 }
 
-// witnesses maps each arbitrator that is a member of a local group to one addressed message for
-// each of its replicas.
+// witnesses lists the witnesses of this host's groups, by the UUID of their arbitrator. Each is a
+// message with only Group and To set, which queryWitnesses completes and sends. There can be
+// several arbitrators while one is replacing another.
 func (h *StoppedHost) witnesses() map[id.UUID][]peer.Message {
 	list := map[id.UUID][]peer.Message{}
 	for _, g := range h.groups {

@@ -39,6 +39,10 @@ const maxPartColumns = (1+9)*4096 + 64
 
 // Part is the partial result of a statement from one vgroup.
 //
+// A result that is too large for one message continues in one of two ways. Rows come in pages, and
+// More says where the next one starts. Aggregates cannot be paged, so the leader sends no rows and
+// sets SplitAt, and the caller repeats the query in two halves. That is unrelated to a vgroup split.
+//
 // Three requests reuse the field Affected for a number that is not a row count:
 //
 //	DESCRIBE           the number of tags

@@ -12,22 +12,23 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
 
-// This file computes the Overview's row for each data host (dnode) and for the arbitrator: whether
-// it is online, and if not, why. The sources can disagree. They are the status reports that the
-// metadata (mnode) leader relays, the problems that the leader has found, this host's connections,
-// hints from gossip, and calls to the endpoints of disconnected hosts (probes). The functions only
-// read their Inputs.
+// This file computes the Overview's row for each data host (dnode) and for the arbitrator. A host is
+// online if it is known to be running, and ready if it is also compatible with the cluster.
+//
+// Every host sends status reports to the metadata (mnode) leader, which relays them. Other sources can
+// contradict a report, so hostStatuses collects them all (evidence), and assess reduces them to one
+// conclusion (hostStatus). The functions only read their Inputs.
 
-// hostStatus is this host's combined information about one data host.
+// hostStatus is the conclusion about one data host.
 type hostStatus struct {
-	report      plan.Report
+	report      plan.Report // its last status report, if hasReport
 	hasReport   bool
 	online      bool               // it is online, so its report is current
-	unready     plan.Unready       // why it is not ready; may be set even if it is online
+	unready     plan.Unready       // the one reason that assess chose to show; zero if it is ready
 	stale       bool               // its directory is rejected as stale
 	clockOffset time.Duration      // its clock minus this host's
-	problem     mnode.DnodeProblem // from the mnode leader
-	age         time.Duration
+	problem     mnode.DnodeProblem // as sent by the mnode leader; kept for DnodeRow.RemovalBlocked
+	age         time.Duration      // of report
 }
 
 // ready reports whether the host is online and compatible with the cluster.
@@ -45,18 +46,23 @@ type evidence struct {
 	connected bool          // it is connected to this host
 	noMaster  bool          // this host's own reports go unanswered
 	stale     bool          // its directory is rejected as stale
-	gone      string        // why gossip or a refused connection suggests that it stopped after its report
-	objection plan.Unready  // why the leader found its report incompatible, such as differing settings
-	problem   plan.Unready  // the leader's explanation of why it is offline
-	probed    plan.Unready  // the result of probing its endpoint
+
+	// The candidate reasons why it is not ready, one from each source. Each may be empty.
+	gone      string       // from gossip or a refused connection: it has stopped since its report
+	objection plan.Unready // from the leader's check of its report: it runs, but is incompatible
+	problem   plan.Unready // from the leader, about an offline host: for example, it awaits a restore
+	probed    plan.Unready // from this host's call to its address: for example, another cluster answers
 }
 
-// assess returns whether the other host is online, which makes its report current, and why it is
-// not ready. why is zero if it is ready.
+// assess returns whether the other host is online, and why it is not ready. why is zero if it is ready.
+// A report counts as fresh for interval.
 //
-// Several sources may explain why a host is offline, and the cases below prefer the most specific.
-// The leader's explanation normally wins. The probe's wins if the leader names no cause, or if the
-// leader reports only a blocked removal and the probe has found a new data directory.
+// A stale directory overrides all other reasons. Otherwise an online host shows objection, and an
+// offline host shows problem, or else gone. probed replaces those two when it is more specific:
+//
+//   - problem is empty, or has no specific Cause.
+//   - problem says only that the host is overdue for automatic removal but cannot be removed
+//     (RemovalBlocked), and the probe found it running with a new data directory.
 func (e evidence) assess(interval time.Duration) (online bool, why plan.Unready) {
 	// A late report is tolerated while the connection is up. Without an mnode leader no reports
 	// are relayed, so the connection is the only evidence.

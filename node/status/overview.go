@@ -28,10 +28,10 @@ type Overview struct {
 	Dnodes       []DnodeRow
 	Arbitrator   *DnodeRow // nil if none is configured
 	Mnodes       []MnodeRow
-	Metadata     GroupRow   // the mnode's own group
-	Groups       []GroupRow // the vgroups, sorted by ID
-	Tasks        []plan.Task
-	UnknownHosts []UnknownHost // hosts of other clusters that answer at firstEp or secondEp
+	Metadata     GroupRow      // the mnode's own group
+	Groups       []GroupRow    // the vgroups, sorted by ID
+	Tasks        []plan.Task   // cluster changes in progress, such as the removal of a dnode
+	UnknownHosts []UnknownHost // hosts of other clusters that answer at the join addresses, firstEp or secondEp
 	Claims       []netip.Addr  // sources of unverified calls that name another cluster
 	Alive        int           // SHOW CLUSTER ALIVE: 0 no, 1 fully, 2 partly
 }
@@ -58,8 +58,8 @@ type DnodeRow struct {
 	ReachesArbitrator bool            // it has an authenticated connection to the arbitrator
 	ClockOffset       time.Duration   // its clock minus this host's, from its report; zero for this host
 	Findings          []alarm.Finding // the problems that it reports about itself
-	Scrub             plan.Scrub
-	Age               time.Duration // age of the information; negative if there is none
+	Scrub             plan.Scrub      // the state of its background check of stored checksums
+	Age               time.Duration   // age of the information; negative if there is none
 }
 
 // A DnodeStatus is the availability of a machine.

@@ -34,7 +34,9 @@ func missingReplicas(g meta.Group, v *meta.View) (missing, joining int) {
 }
 
 // Safety returns the group's replication mode relative to its configured number of replicas.
-// Mode, in contrast, considers only the current Raft voters.
+// Mode, in contrast, considers only the current Raft voters. Modes are ordered from least to most safe,
+// so min caps the result: a group that lacks a replica is at best ModeAsync, or ModeSyncRecover while
+// all replacements are joining.
 func (g GroupRow) Safety() consensus.Mode {
 	switch {
 	case g.Missing == 0:

@@ -10,9 +10,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file computes the checksum by which an operator compares a database on two clusters. It uses the
-// incremental scan of a resync (resync.go), and only reads. The caller keeps the Cursor and adds up the
-// results.
+// This file computes the checksum by which an operator compares a database on two clusters. A vgroup
+// can be large, so each call of Summarize reads only the next part of it, with a catalogScan (resync.go).
+// The caller owns the Cursor, repeats the call until Cursor.End, and adds up the results. Nothing here
+// changes tables or rows.
 
 // Summary is a checksum of table definitions and rows. It is additive, so two clusters with
 // the same data have the same total, however their tables are spread over vgroups.
@@ -33,7 +34,8 @@ func (s *Summary) Add(o Summary) {
 // every super table, so it counts only those for which owns returns true.
 func Summarize(ctx context.Context, v Source, at *Cursor, span block.Range, bytes int, owns func(name string) bool) (sum Summary, err error) {
 	err = v.WithRepair(ctx, func(ctx context.Context, s *apply.View) error {
-		sum = Summary{}
+		sum = Summary{} // WithRepair calls this function again after it has repaired a damaged block
+		// The scan ignores writes after resyncStart, so the largest position includes them all.
 		w := catalogScan{Cursor: *at, view: s, span: span, resyncStart: op.Position{Index: math.MaxUint64, HLCTime: math.MaxUint64}, budget: bytes}
 		w.onStable = func(s *catalog.Stable) {
 			if owns(s.Name) {

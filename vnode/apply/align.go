@@ -11,9 +11,9 @@ import (
 )
 
 // This file makes the super tables of a database equal in all its vgroups again. After tnode recover,
-// some vgroups may have lost the last statements about a super table. The caller repairs that:
+// some vgroups may have lost the last statements about a super table. node/query repairs that:
 //
-//  1. It collects StableStates from each vgroup.
+//  1. It collects StableStates from each vgroup. "Stable" means super table, as in CREATE STABLE.
 //  2. PlanAlignment, a pure function, picks the newest state of each super table.
 //  3. It proposes each picked state to every vgroup, where alignStable runs under the store's lock.
 //
@@ -24,8 +24,15 @@ import (
 // All vgroups apply these statements in one order, so column IDs and tag slots agree, and no row needs
 // rewriting. A statement that leaves no record, such as PURGE, is undone if any vgroup has lost it.
 
-// StableStates returns the records of all super tables, live or in the trash, and of their shared drops.
-func (v *View) StableStates() (states [][]byte) {
+// An encodedState is one of two records:
+//
+//   - the definition of a super table, live or in the trash (catalog.Object);
+//   - a drop record, which says when a super table's name was last dropped (catalog.DropRecord).
+//     Only a shared DROP, one that pipes replicate between clusters, leaves such a record.
+type encodedState = []byte
+
+// StableStates returns the definitions and drop records of all super tables of this vgroup.
+func (v *View) StableStates() (states []encodedState) {
 	v.store.Lock()
 	defer v.store.Unlock()
 	for _, drop := range v.pipes.SharedDrops(v.store.Records(), catalog.AllDrops, func(drop catalog.DropRecord) bool { return drop.Stable }) {
@@ -38,7 +45,7 @@ func (v *View) StableStates() (states [][]byte) {
 }
 
 // parseStableState decodes one of StableStates. It returns a drop record or a super table; the other result is zero.
-func parseStableState(src []byte) (drop catalog.DropRecord, o catalog.Object, err error) {
+func parseStableState(src encodedState) (drop catalog.DropRecord, o catalog.Object, err error) {
 	if d := unpack.Checked(src); len(src) > 0 && src[0] == catalog.KeyTableTombstone {
 		drop = catalog.DecodeDropRecord(&d)
 		return drop, o, d.End()
@@ -49,16 +56,23 @@ func parseStableState(src []byte) (drop catalog.DropRecord, o catalog.Object, er
 	return drop, o, err
 }
 
-// PlanAlignment takes the StableStates of all vgroups of a database, and returns the states that
-// each must adopt, in order. A live super table goes to the trash with grace if a newer one has
-// had its name, or a shared drop covers it. A vgroup that lacks a super table gets an empty one,
-// also in the trash, so that UNDROP and PURGE succeed everywhere.
-func PlanAlignment(groups [][][]byte, grace catalog.Grace) (plan [][]byte, err error) {
+// PlanAlignment returns the states that every vgroup of a database must adopt, in order. groups has
+// the result of StableStates for each vgroup.
+//
+// A super table that is still live has missed its DROP if a newer one has had its name, or if a
+// drop record applies to it (Covers). The plan moves it to the trash; grace gives the time of that
+// drop and how long UNDROP stays possible. A vgroup that lacks a super table gets an empty one, even
+// if that is in the trash, so that UNDROP and PURGE succeed everywhere.
+func PlanAlignment(groups [][]encodedState, grace catalog.Grace) (plan []encodedState, err error) {
+	type stableRevision struct{ serial, revision uint64 }
 	var (
-		newest      = map[uint64]*catalog.Object{} // by serial
-		revisions   = map[string]uint64{}          // the largest revision of each name
-		drops       = map[string]catalog.DropRecord{}
-		vgroupsWith = map[any]int{} // how many vgroups have a drop record, or a serial and revision
+		newest    = map[uint64]*catalog.Object{}    // by serial
+		revisions = map[string]uint64{}             // the largest revision of each name
+		drops     = map[string]catalog.DropRecord{} // by name, merged from all vgroups
+
+		// How many vgroups have each state. One that all have is left out of the plan.
+		vgroupsWithDrop     = map[catalog.DropRecord]int{}
+		vgroupsWithRevision = map[stableRevision]int{}
 	)
 	for _, state := range slices.Concat(groups...) {
 		drop, o, err := parseStableState(state)
@@ -68,22 +82,22 @@ func PlanAlignment(groups [][][]byte, grace catalog.Grace) (plan [][]byte, err e
 		if o.Name == "" { // the state is a drop record
 			drop.Index = 0 // the index differs among vgroups
 			drops[drop.Name] = drops[drop.Name].Merge(drop)
-			vgroupsWith[drop]++
+			vgroupsWithDrop[drop]++
 			continue
 		}
 		if old := newest[o.Serial]; old == nil || o.Schema.Revision > old.Schema.Revision {
 			newest[o.Serial] = &o
 		}
 		revisions[o.Name] = max(revisions[o.Name], o.Schema.Revision)
-		vgroupsWith[[2]uint64{o.Serial, o.Schema.Revision}]++
+		vgroupsWithRevision[stableRevision{o.Serial, o.Schema.Revision}]++
 	}
 	// Plan the drop records that some vgroup lacks, and then the super tables.
 	for _, name := range slices.Sorted(maps.Keys(drops)) {
-		if drop := drops[name]; vgroupsWith[drop] < len(groups) {
+		if drop := drops[name]; vgroupsWithDrop[drop] < len(groups) {
 			plan = append(plan, append(drop.Key(), drop.Value()...))
 		}
 	}
-	var live [][]byte // planned last, when their names are free
+	var live []encodedState // planned last, when their names are free
 	for i, serial := range slices.Sorted(maps.Keys(newest)) {
 		o := newest[serial]
 		if lastDrop := drops[o.Name]; o.Trashed == nil && (o.Schema.Revision < revisions[o.Name] || lastDrop.Covers(o.Schema.Incarnation)) {
@@ -94,7 +108,7 @@ func PlanAlignment(groups [][][]byte, grace catalog.Grace) (plan [][]byte, err e
 			o.Schema.Revision++
 		}
 		switch state := (catalog.Item{Stable: catalog.NewStable(0, o), Schema: o.Schema, StableDrop: o.Trashed}).Record(0); {
-		case vgroupsWith[[2]uint64{serial, o.Schema.Revision}] == len(groups): // every vgroup is up to date
+		case vgroupsWithRevision[stableRevision{serial, o.Schema.Revision}] == len(groups): // every vgroup is up to date
 		case o.Trashed == nil:
 			live = append(live, state)
 		default:

@@ -26,12 +26,12 @@ import (
 //	kept       for DedupTTL, 30 seconds    until a later statement's Floor exceeds its number
 //
 // A Floor says that all smaller numbers have finished in every vgroup. Only Apply writes the records,
-// atomically with the effects of the statement. R46 is the rule in docs/internals/quorum.md.
+// atomically with the effects of the statement. This implements R46 in docs/internals/quorum.md.
 
-// DedupTTL is how long a statement id is remembered, measured by the log's HLC timestamps (R46).
+// DedupTTL is how long a statement id is remembered, measured by the log's HLC timestamps.
 const DedupTTL = dedup.TTL
 
-// dedupWindow holds the statements of the last 30 seconds of the log by id (R46), so that a
+// dedupWindow holds the statements of the last 30 seconds of the log by id, so that a
 // retried statement returns its first result. The store has a record for each entry with ids,
 // from which the window is rebuilt after a restart.
 type dedupWindow = dedup.Window[op.StatementID, firstOutcome]
@@ -53,6 +53,12 @@ func (o firstOutcome) result() op.Result { return op.Result{Rows: int64(o.rows),
 
 // appendFirstOutcome appends one statement to the record of its entry. before is
 // the statement appended before it, zero for the first.
+//
+//	byte     fault<<2 | existed<<1 | 1 if Boot differs from before.Boot
+//	uint64   Boot, only if it differs
+//	varint   Seq minus before.Seq
+//	uvarint  position within the entry
+//	uvarint  rows
 func appendFirstOutcome(dst []byte, before, stmtID op.StatementID, r firstOutcome) []byte {
 	flags := byte(r.fault) << 2
 	if r.existed {

@@ -17,12 +17,15 @@ import (
 
 // This file defines the state machine, and rebuilds it from a store. Everything in memory derives from
 // the store's records. Loading checks that all records decode, so later reads may ignore those errors.
+//
+// The records are key-value pairs that hold everything but rows, such as table definitions. A series is
+// the ID under which the store keeps rows; a table normally has one, equal to its own ID.
 
 // Config holds the settings that Apply depends on. They must be equal on all replicas of a group.
 type Config struct {
-	Group   id.Group
-	Cluster id.Cluster // the origin of tables that record no other
-	catalog.Retention
+	Group             id.Group
+	Cluster           id.Cluster // counts as the creator of tables whose Origin is zero
+	catalog.Retention            // the timestamp precision and the initial KEEP
 }
 
 // State is the replicated state machine of a vgroup: a View, and the means to change it. One

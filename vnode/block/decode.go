@@ -21,6 +21,8 @@ type Decoder struct {
 }
 
 // Projection maps the columns of a block to the columns of the decoded rows.
+// For example, a block has the columns (a, b, c). The caller wants (c, d), and d was added after the
+// block was written. Then From is [2, -1] and To is [-1, -1, 0].
 type Projection struct {
 	// From[j] is the index of output column j in the block's schema version, or -1 if that
 	// version lacks the column.
@@ -34,17 +36,20 @@ func Project(from []int, n int) Projection {
 	for i := range p.To {
 		p.To[i] = -1
 	}
-	for j, place := range from {
-		if place >= 0 {
-			p.To[place] = j
+	for j, blockColumn := range from {
+		if blockColumn >= 0 {
+			p.To[blockColumn] = j
 		}
 	}
 	return p
 }
 
-// Decode replaces the contents of dst with the rows of a block. dst must have the projected
-// columns, and columns must be those of the block's schema version. On entry, versions holds the
-// version of the block. Decode adds the versions of rows and values that have their own.
+// Decode replaces the contents of dst with the rows of a block. columns lists the columns that the
+// block was written with, and dst must have the output columns of want. A column that the block lacks
+// reads as NULL.
+//
+// versions receives the Version (time and cluster) of the write behind each row and value, which is
+// unrelated to the schema version. The caller sets versions.All, the default for the whole block.
 func (dec *Decoder) Decode(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql.Column, want Projection) error {
 	dst.Reset()
 	versions.Reset()
@@ -66,19 +71,19 @@ func (dec *Decoder) Decode(dst *sql.Rows, versions *RowVersions, h *Header, colu
 			return err
 		}
 	}
-	for j, place := range want.From {
+	for j, blockColumn := range want.From {
 		v := &dst.Columns[j]
-		if place < 0 || dec.dir.columns[place].codec == codecAbsent {
+		if blockColumn < 0 || dec.dir.columns[blockColumn].codec == codecAbsent {
 			v.AppendNulls(h.Rows)
 			clear(versions.EnsureCells(j, h.Rows))
 			continue
 		}
-		c := &dec.dir.columns[place]
+		c := &dec.dir.columns[blockColumn]
 		d := unpack.Checked(c.body)
 		if c.cells {
 			dec.decodeCells(&d, versions.EnsureCells(j, h.Rows))
 		}
-		if err := dec.decodeColumn(v, d, c, columns[place].Type, h.Rows); err != nil {
+		if err := dec.decodeColumn(v, d, c, columns[blockColumn].Type, h.Rows); err != nil {
 			return err
 		}
 	}
@@ -282,18 +287,18 @@ func DecodeOneRow(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql
 	if h.nulls {
 		nulls = d.Next((len(columns) + 7) / 8)
 	}
-	for j, place := range want.From {
-		if place < 0 || hasBit(missing, place) {
+	for j, blockColumn := range want.From {
+		if blockColumn < 0 || hasBit(missing, blockColumn) {
 			dst.Columns[j].AppendNull()
 			clear(versions.EnsureCells(j, 1))
 		}
 	}
-	for place, c := range columns {
-		into := want.To[place]
-		if hasBit(missing, place) {
+	for blockColumn, c := range columns {
+		into := want.To[blockColumn]
+		if hasBit(missing, blockColumn) {
 			continue
 		}
-		if hasBit(nulls, place) {
+		if hasBit(nulls, blockColumn) {
 			if into >= 0 {
 				dst.Columns[into].AppendNull()
 			}

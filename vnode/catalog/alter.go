@@ -8,7 +8,12 @@ import (
 )
 
 // This file computes the schema that results from ALTER TABLE or ALTER STABLE. It changes only a copy
-// of the schema. Column IDs and tag slots are never reused, so stored rows and tags need no rewriting.
+// of the schema, and stored rows and tags need no rewriting:
+//
+//   - Adding or dropping a column starts a new schema version. A dropped column stays in Schema.Columns,
+//     so that older blocks can be decoded. The other columns are called live.
+//   - A child table stores each tag value at a fixed index, the tag's slot. A dropped tag's slot stays
+//     unused.
 
 // WithAlteration returns the schema after an alteration, or the fault that refuses it. The fault depends
 // only on s and x, so all vgroups of a super table reach the same result.
@@ -33,7 +38,7 @@ func (s *Schema) WithAlteration(x sql.Alteration) (*Schema, fault.Code) {
 		refusal = next.drop(c.Name, x.Tag)
 	case x.Action == sql.AlterRename:
 		c.Name = x.NewName
-	case *c == x.Column, widens(*c, x.Column):
+	case *c == x.Column, widens(*c, x.Column): // MODIFY
 		*c = x.Column
 	default:
 		refusal = fault.NotWider

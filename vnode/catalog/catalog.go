@@ -8,9 +8,16 @@ import (
 	"sync/atomic"
 )
 
-// This file has the in-memory index of a vgroup's tables, and its lookups. A table is hidden while its
-// super table is in the trash. An orphan is a child of a purged super table whose records are not yet
-// deleted. The suffix Locked means that the caller holds Catalog.mu, or is Apply.
+// This file has the in-memory index of a vgroup's tables, and its lookups. A table is in one of four
+// states. Table and TableByID find only the first, and Stored finds the first three:
+//
+//	visible       clients can use it
+//	in the trash  it was dropped, and UNDROP can restore it
+//	hidden        its super table (Stable) is in the trash
+//	orphan        its super table was purged, and its own records are not yet deleted
+//
+// Apply is the goroutine that applies the log (package apply). The suffix Locked means that the caller
+// holds Catalog.mu, or is Apply.
 
 // Catalog holds the tables of a vgroup in memory. Only Apply modifies it, so Apply may read it
 // without the lock. The tables that it points to are modified only through atomics.
@@ -19,11 +26,11 @@ import (
 // lookups, so that DROP and UNDROP of a super table do not visit them.
 type Catalog struct {
 	mu       sync.RWMutex
-	tables   map[string]*Table                // a visible table takes precedence over a hidden child
+	tables   map[string]*Table                // by name; a visible table takes precedence over a hidden child
 	byID     map[ObjectID]*Table              // all tables that are not in the trash themselves
 	children map[ObjectID]map[ObjectID]*Table // the same, by super table
 	plain    int                              // the number of plain tables in byID
-	stables  map[string]*Stable               // excludes those in the trash
+	stables  map[string]*Stable               // super tables by name, except those in the trash
 	trash    map[ObjectID]*Trashed
 	// removals changes whenever a table is hidden or replaced. See delta.TableCache.
 	removals atomic.Uint64

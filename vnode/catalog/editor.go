@@ -11,6 +11,10 @@ import (
 //
 // Invariant: a name belongs to at most one visible table or super table. The children of a super table
 // in the trash are hidden, and other tables may take their names.
+//
+// For example, super table s is dropped, and a new table takes the name of its child t. The child
+// leaves the name index (Catalog.tables), and is listed in s.unnamed. UNDROP of s gives each listed
+// child its name back if that is free. Otherwise the child is displaced: it goes to the trash itself.
 
 // Editor is a Catalog with the methods that change it. Only Apply uses one.
 type Editor struct{ *Catalog }
@@ -31,14 +35,14 @@ func (c Editor) AddStable(s *Stable) (displaced []*Table) {
 	defer c.mu.Unlock()
 	delete(c.trash, s.ID)
 	c.stables[s.Name] = s
-	c.claimLocked(s.Name)
+	c.freeNameLocked(s.Name)
 	for _, of := range s.unnamed {
 		switch t := c.children[s.ID][of]; {
 		case t == nil:
 		case c.inUseLocked(t.Name):
 			displaced = append(displaced, t)
 		default:
-			c.claimLocked(t.Name)
+			c.freeNameLocked(t.Name)
 			c.tables[t.Name] = t
 		}
 	}
@@ -58,7 +62,7 @@ func (c Editor) PutTable(t *Table) {
 	if t.Hidden() && (c.tables[t.Name] != nil || c.stables[t.Name] != nil) {
 		t.Stable.unnamed = append(t.Stable.unnamed, t.ID)
 	} else {
-		c.claimLocked(t.Name)
+		c.freeNameLocked(t.Name)
 		c.tables[t.Name] = t
 	}
 	if t.Stable == nil {
@@ -72,8 +76,8 @@ func (c Editor) PutTable(t *Table) {
 	t.Stable.children.Add(1)
 }
 
-// claimLocked removes a name from the hidden child that holds it, if any.
-func (c *Catalog) claimLocked(name string) {
+// freeNameLocked removes a name from the hidden child that holds it, if any.
+func (c *Catalog) freeNameLocked(name string) {
 	if t := c.tables[name]; t != nil && t.Hidden() {
 		delete(c.tables, name)
 		t.Stable.unnamed = append(t.Stable.unnamed, t.ID)

@@ -13,10 +13,14 @@ import (
 
 // The key prefixes of the records. docs/internals/format/vnode.md describes the keys and their values.
 // Numbers in keys are big-endian, so keys sort in numeric order.
+//
+// Each comment has the form "rest of the key: value". Without a colon, the prefix is the whole key.
+// A series is the ID under which a table's rows are stored. A range tombstone records a DELETE, and a
+// table tombstone a DROP.
 const (
 	KeyApplied         = 'a' // the applied log position
 	KeyObject          = 'c' // id: a table or super table
-	KeyExecuted        = 'e' // number: a numbered statement that was executed
+	KeyExecuted        = 'e' // number: the outcome of a statement that the mnode sends to all vgroups
 	KeySeries          = 'j' // id, series: an additional series of a table
 	KeySkips           = 'k' // the checksum of the skipped entries (see vnode/skip.go)
 	KeyDedup           = 'r' // index: the statement ids of an entry (see vnode/apply/dedup.go)
@@ -24,12 +28,12 @@ const (
 	KeyRangeTombstones = 'z' // series: its range tombstones
 
 	// Records of replication between clusters.
-	KeyTableTombstone        = 'h' // identity: its table tombstone
-	KeyStreamCheckpoint      = 'i' // stream: its checkpoint
+	KeyTableTombstone        = 'h' // name and kind of a table: its table tombstone
+	KeyStreamCheckpoint      = 'i' // incoming stream: how much of its log has arrived
 	KeyPipeState             = 'p' // the outgoing pipes of the database
-	KeyPinNote               = 'q' // pipe: the note of its retention pin
+	KeyPinNote               = 'q' // pipe: the progress that its sender has saved
 	KeyUnstored              = 'v' // entry and statement: its rows were not stored
-	KeySharedRangeTombstones = 'y' // id: the shared range tombstones of a table
+	KeySharedRangeTombstones = 'y' // id: the range tombstones of a table that pipes replicate
 )
 
 // objectKeyBytes is the length of a key with one number.

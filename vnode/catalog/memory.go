@@ -16,10 +16,10 @@ const (
 	tableOverhead   = 720 // a table with its record, its map entries and its entry in the head
 	schemaOverhead  = 400
 	columnOverhead  = 150
-	renameOverhead  = 110 // an entry of Naming.later
-	retiredOverhead = 180
-	tagOverhead     = 88 // one slot of a child table, with its version
-	TombstoneBytes  = 90 // a range tombstone, and its shared copy
+	renameOverhead  = 110 // the naming time of a column or tag that was added or renamed
+	retiredOverhead = 180 // a DROP or RENAME of a column or tag, kept for pipes
+	tagOverhead     = 88  // one tag value (slot) of a child table, with its version
+	TombstoneBytes  = 90  // a range tombstone, and its copy for pipes
 )
 
 // TextBytes is the cost of a string of n bytes. The catalog and the record each hold a copy, and

@@ -12,25 +12,24 @@ import (
 )
 
 // This file defines the record of how far a replica has applied its log. Apply stores it atomically
-// with the effects of the entries, so a restart replays exactly the later ones. Readers get copies. R46
-// is a rule in docs/internals/quorum.md.
+// with the effects of the entries, so a restart replays exactly the later ones. Readers get copies.
 
 // Applied describes how far the log has been applied.
 type Applied struct {
-	Index         id.Index
+	Index         id.Index      // the last applied entry
 	HLCTime       hlc.Timestamp // the largest HLC timestamp applied so far
-	DedupFrom     id.Index      // statement ids in older entries have expired (R46)
-	RetentionTime hlc.Timestamp // the reference time for KEEP; see AdvanceRetentionTime
-	Horizon       Horizon
-	Skips         uint64 // checksum of the skipped entries; stored in a separate record
+	DedupFrom     id.Index      // retries are recognized only for statements from this entry on
+	RetentionTime hlc.Timestamp // the "now" from which all replicas subtract KEEP to expire rows
+	Horizon       Horizon       // the current KEEP, and the timestamps below which rows have expired
+	Skips         uint64        // checksum of the entries that an operator has skipped; stored in a separate record
 }
 
 // maxRetentionStep caps the time between two consecutive entries that counts towards retention.
 const maxRetentionStep = 6 * time.Hour
 
 // AdvanceRetentionTime advances a.RetentionTime towards a.HLCTime. before is the value of a.HLCTime
-// before the current entry. This drives retention until the log has a horizon, which then supplies
-// the time (retention.go).
+// before the current entry. It does nothing once the log has recorded KEEP (Horizon.Keep is set),
+// because the leader then logs the time explicitly (vnode/keep.go).
 //
 // HLC timestamps jump if the leader's clock is wrong, for example if it starts years ahead and is
 // corrected a second later. If retention followed the jump, it would delete all rows. One entry

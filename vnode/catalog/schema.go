@@ -16,6 +16,9 @@ import (
 // This file defines the Schema of a table: its columns and tags. Queries read schemas concurrently with
 // Apply, so a published Schema is never modified. A schema keeps its dropped columns, so it can decode
 // the blocks of every earlier version.
+//
+// For example, CREATE (ts, a, b), ADD c and DROP a give versions 1, 2 and 3. Column a has Added 1 and
+// Dropped 3, so a block of version 2 holds (a, b, c). The live columns are b and c.
 
 // Column is one column of a table other than the timestamp.
 type Column struct {
@@ -37,15 +40,16 @@ type Schema struct {
 	Time    sql.Column // the timestamp column
 	Columns []Column   // in order of ID, including dropped columns
 
-	Changed      ObjectID     // the statement that created this version
+	Changed      ObjectID     // log position of the statement that created this version
 	all          []sql.Column // cache of Time followed by the live Columns
 	layout       uint64       // hash of all and tags; see Hash
 	tags         []sql.Column // super tables only
-	droppedSlots []int        // the slots of dropped tags, in ascending order; see MaxTagSlots
+	droppedSlots []int        // the indexes in TagValues.Values of dropped tags, ascending
 	Naming       Naming       // when the columns and tags got their names, for merging between clusters
-	// Incarnation is set only for a super table. Other tables keep theirs in Table.History.
+	// Incarnation distinguishes a super table from dropped ones of the same name. Other tables keep
+	// theirs in Table.History.
 	Incarnation Incarnation
-	// Revision is the op.Numbered.Number of the last statement that changed, dropped or undropped
+	// Revision is the number that the mnode gave the last statement that changed, dropped or undropped
 	// a super table. It never leaves the cluster.
 	Revision uint64
 }

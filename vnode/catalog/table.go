@@ -32,11 +32,11 @@ type Stable struct {
 	Created time.Time
 
 	ID      ObjectID
-	Serial  uint64                 // the op.Numbered.Number of its creation, which identifies it in all vgroups
+	Serial  uint64                 // the number that the mnode gave its CREATE; unlike ID, equal in all vgroups
 	schema  atomic.Pointer[Schema] // written by Apply only
 	dropped atomic.Bool            // it is in the trash, or purged
-	unnamed []ObjectID             // its hidden children that are missing from Catalog.tables; guarded by the catalog's lock
-	purged  bool                   // guarded by the catalog's lock
+	unnamed []ObjectID             // children whose names were taken after its DROP; guarded by the catalog's lock
+	purged  bool                   // it was removed from the trash permanently; guarded by the catalog's lock
 	// children is the number of its child tables in this shard.
 	children atomic.Int64
 }
@@ -53,7 +53,8 @@ func (s *Stable) SetSchema(next *Schema) { s.schema.Store(next) }
 // IsDropped reports whether the super table is in the trash, or purged.
 func (s *Stable) IsDropped() bool { return s.dropped.Load() }
 
-// ClearRetirements removes the retirements of the schema, and reports whether it had any. Only Apply may call it.
+// ClearRetirements discards the history of dropped and renamed columns that the schema keeps for pipes,
+// and reports whether there was any. Only Apply may call it.
 func (s *Stable) ClearRetirements() bool { return clearRetirements(&s.schema) }
 
 // Table is a table that holds rows: a plain table or a child of a super table.
@@ -62,11 +63,11 @@ type Table struct {
 	Stable  *Stable // nil for a plain table
 	Created time.Time
 
-	ID     ObjectID
-	Series store.Series              // the series that receives new rows; see SeriesKey
-	schema atomic.Pointer[Schema]    // plain tables only; written by Apply only
-	tags   atomic.Pointer[TagValues] // child tables only; written by Apply only
-	History
+	ID      ObjectID
+	Series  store.Series              // the key of its new rows in the store; normally equal to ID (series.go)
+	schema  atomic.Pointer[Schema]    // plain tables only; written by Apply only
+	tags    atomic.Pointer[TagValues] // child tables only; written by Apply only
+	History                           // where it was created and when it got its name, for pipes and splits
 	// Written is an upper bound of the HLC timestamps of the table's rows and range tombstones,
 	// or zero if unknown. It is not persisted, and is guarded by the store's lock.
 	Written hlc.Timestamp

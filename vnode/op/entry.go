@@ -12,7 +12,7 @@ import (
 )
 
 // This file encodes and decodes the frame of a log entry: its header and the headers of its statements.
-// The functions keep no state. R46 is a rule in docs/internals/quorum.md.
+// The functions keep no state.
 
 // A log entry is a batch of statements, to which the leader has assigned HLC timestamps. See
 // docs/internals/format/log-entry.md.
@@ -21,13 +21,13 @@ import (
 //	[uint64  checksum of the entries that the leader has skipped]
 //	uint64   HLC timestamp of the first statement; statement i has this plus i
 //	uint64   origin: the cluster that the statements were first written in
-//	uvarint  dedupFrom: ids in entries from this index on are deduplicated (R46)
+//	uvarint  dedupFrom: retries are recognized for statements from this entry on
 //	uvarint  number of statements, and for each of them:
 //	         byte kind | hasID, [uint64 boot, uvarint sequence], bytes body
 const (
 	entryVersion = 3
-	hasSkips     = 0x80
-	hasID        = 0x80
+	hasSkips     = 0x80 // in the version byte: EntryHeader.Skips follows
+	hasID        = 0x80 // in the kind byte: a StatementID (boot, sequence) follows
 )
 
 // EntryHeader is the header of a log entry. It applies to all statements in the entry.
@@ -36,7 +36,7 @@ type EntryHeader struct {
 	Origin    id.Cluster    // the cluster in which the statements were written
 	DedupFrom id.Index      // statement IDs in earlier entries have expired
 	Count     int           // number of statements
-	Skips     uint64        // checksum of the entries that the leader has skipped; see vnode/skip.go
+	Skips     uint64        // checksum of the entries that tnode skip-entry has excluded on the leader
 }
 
 // The bounds of one entry.

@@ -13,18 +13,21 @@ import (
 
 // This file declares the statements that a vnode's Write accepts. They are plain values; codec.go
 // encodes them, and package apply executes them. Hosts forward some as JSON, so field names are part of
-// the wire format. R46 is a rule in docs/internals/quorum.md.
+// the wire format.
+//
+// Every vgroup of a database has a copy of each super table ("stable"). A statement that can affect one
+// embeds Numbered, a number from the mnode by which each vgroup executes it exactly once.
 
 // MaxStatementBytes limits one encoded statement. SQL text is at most 1 MiB, and a block is
 // never larger than its source text, except for a few bytes per table.
 const MaxStatementBytes = 2 << 20
 
-// StatementID identifies a statement by the boot of its gateway host and a sequence number. A
-// statement that is proposed twice with the same id within apply.DedupTTL takes effect once (R46). The
-// zero value means no id.
+// StatementID makes retries safe: a statement that is proposed twice with the same ID within
+// apply.DedupTTL takes effect once (R46 in docs/internals/quorum.md). The host that receives the
+// statement from the client assigns it. The zero value means no ID.
 type StatementID struct {
-	Boot uint64
-	Seq  uint64
+	Boot uint64 // identifies one run of that host's process
+	Seq  uint64 // counts the statements of that run
 }
 
 // IsZero reports whether the statement has no id.
@@ -70,10 +73,10 @@ type (
 	// Trash drops a table, or a super table with its children. Undrop can restore it until it is
 	// purged. With a zero Grace it is purged immediately.
 	Trash struct {
-		Name     string
-		Stable   bool
-		IfExists bool
-		catalog.Grace
+		Name          string
+		Stable        bool
+		IfExists      bool
+		catalog.Grace // when it is dropped, and until when the trash keeps it
 		Numbered
 	}
 

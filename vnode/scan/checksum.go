@@ -22,9 +22,9 @@ import (
 // detects accidents, not forgeries. docs/internals/format/pipe.md has the formula.
 type RowHasher struct {
 	block.RowSum               // the result so far: Rows and Sum
-	cut          hlc.Timestamp // newer versions are excluded
-	table        uint64        // hash of the name
-	columns      []uint64      // hashes of the names
+	cut          hlc.Timestamp // cutoff time: later writes are excluded, so a changing table can be compared
+	table        uint64        // hash of the table name
+	columns      []uint64      // hashes of the column names
 }
 
 // AllVersions is the cut that excludes no version.
@@ -65,13 +65,13 @@ func NewRowHasher(table string, s *catalog.Schema, cut hlc.Timestamp) *RowHasher
 // order of the calls does not matter.
 func (h *RowHasher) Add(r Run) {
 	for row, versions := r.Lo, &r.Block.Versions; row < r.Hi; row++ {
-		place := Mix(h.table + uint64(r.Block.Values.Timestamps[row]))
+		rowKey := Mix(h.table + uint64(r.Block.Values.Timestamps[row]))
 		if v := versions.At(row); v.HLCTime <= h.cut {
-			h.Rows, h.Sum = h.Rows+1, h.Sum+hashVersion(v, place)
+			h.Rows, h.Sum = h.Rows+1, h.Sum+hashVersion(v, rowKey)
 		}
 		for j, column := range h.columns {
 			if v := versions.Cell(j, row); v != block.Absent && v.HLCTime <= h.cut {
-				h.Sum += hashVersion(v, place+column+r.Block.ValueHash(j, row))
+				h.Sum += hashVersion(v, rowKey+column+r.Block.ValueHash(j, row))
 			}
 		}
 	}

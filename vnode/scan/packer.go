@@ -12,13 +12,15 @@ import (
 )
 
 // This file packs rows: it rewrites many small or overlapping blocks as a few large ones, without
-// changing any live value or its version. A builder encodes the blocks, and a packer feeds it from
-// a reader (reader.go). Apply uses a packer for the rows in memory. Flushes and compactions use a
-// storeCatalog, which also identifies garbage: rows that were deleted or whose table was purged.
-// None of these types is safe for concurrent use.
+// changing any live value or its version. It has three layers, none safe for concurrent use:
+//
+//   - A Builder buffers rows and encodes them as blocks.
+//   - A Packer feeds a Builder from a Reader (reader.go). Apply uses one for the rows in memory.
+//   - A storeCatalog packs for flushes and compactions. It also identifies garbage: rows that were
+//     deleted or whose table was purged.
 
-// Builder combines runs, given in ascending time order, into large blocks. Every value keeps its
-// version.
+// Builder combines runs (consecutive rows of a decoded block) into large blocks. For each table, call
+// Begin, add the runs in ascending time order, and call Flush. Every value keeps its version.
 type Builder struct {
 	MaxSpan  int64 // the longest time span of a block
 	schema   *catalog.Schema
@@ -31,7 +33,8 @@ type Builder struct {
 	dec      block.Decoder // measures the blocks
 }
 
-// Begin starts a series. Its runs must have all live columns of the schema.
+// Begin starts the blocks of a series, the ID under which the store keeps a table's rows. The runs must
+// have all current columns of schema. emit must copy a block that it wants to keep.
 func (b *Builder) Begin(of store.Series, schema *catalog.Schema, emit func(*store.Block) error) {
 	if schema != b.schema {
 		b.schema, b.rows = schema, sql.NewRows(schema.Live(), 0)

@@ -10,11 +10,17 @@ import (
 )
 
 // This file decodes and checks blocks that a pipe or a split has received from another process. A block
-// that readers cannot handle would stop every replica, so it must pass these checks before it is
-// proposed. The wanted columns are those that the reader's caller selected. A reader is not safe for
-// concurrent use.
+// that readers cannot handle would stop every replica, so the leader checks it before it is proposed:
+//
+//  1. block.Decoder.Measure rejects a block that would decode to too much memory.
+//  2. Reader.DecodeReceived decodes it into a Cursor, which holds its rows and their versions.
+//  3. CheckBlock or CheckRows validates those rows.
+//
+// The Reader serves only as a decoder here, and belongs to one goroutine. Its output columns are called
+// the wanted columns, and a plan (cursor.go) maps the columns of a block to them.
 
-// NewConvertingReader returns a reader that decodes blocks of the remote schema into the columns of own.
+// NewConvertingReader returns a reader that decodes blocks written with another cluster's schema, remote,
+// into the columns of the local schema, own.
 func NewConvertingReader(remote, own *catalog.Schema) *Reader {
 	columns, incoming := own.LiveColumns(), remote.LiveColumns()
 	// Give each local column the ID that it has in remote. ID 0 matches no column, so it reads as
@@ -40,15 +46,15 @@ func (r *Reader) DecodeReceived(h *block.Header, newest block.Version) (c *Curso
 	if err := r.decodeAs(c, c.plan.want); err != nil || h.OneRow {
 		return c, err
 	}
-	for j, place := range c.plan.want.From {
-		if place >= 0 && !r.dec.AggregatesMatch(place, &c.Values.Columns[j]) {
+	for j, blockColumn := range c.plan.want.From {
+		if blockColumn >= 0 && !r.dec.AggregatesMatch(blockColumn, &c.Values.Columns[j]) {
 			return c, unpack.Corruptf("aggregates of column %s differ from its values", c.Values.Columns[j].Name)
 		}
 	}
 	return c, nil
 }
 
-// ReceivedValues estimates the memory, in values, that the last DecodeReceived has used. c is its
+// ReceivedValues estimates the memory that the last DecodeReceived has used, in 8-byte values. c is its
 // result, and size is the length of the block.
 func (r *Reader) ReceivedValues(c *Cursor, size int) int {
 	return r.sizeInValues(c) + (r.dec.ExpandedBytes()+size)/8 + 16*len(c.plan.columns)

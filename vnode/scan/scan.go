@@ -11,54 +11,63 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
-// This file implements scans. A scan batches, filters, limits and, if requested, reverses the runs of a
-// reader; a run is a sequence of live rows of one block (reader.go). It works in the caller's goroutine
-// on an immutable snapshot. After a repair it continues on a new snapshot, and yields no row twice.
+// This file returns the rows of a query. A Reader (reader.go) supplies the rows of one table in time
+// order, in pieces of type Run: consecutive rows of one block. A Scanner collects them into batches,
+// applies the filter, limit and order of the Request, and passes each batch to a callback, yield.
+//
+// A scan can hit a damaged block after it has yielded some rows. Vnode.Scan then repairs the block
+// from another replica, opens a new Snapshot, and passes it to the same Scanner, which resumes.
+//
+// Invariant: no row is yielded twice.
 
 // ErrStop stops a scan or walk early. It does not indicate a failure.
 var ErrStop = errors.New("enough rows")
 
-// Scanner is the state of one Scan call.
+// Scanner is the state of one call of Vnode.Scan, and belongs to that goroutine.
 type Scanner struct {
 	req   *Request
-	r     *Reader
-	batch int         // the maximum number of rows in a batch
-	span  block.Range // the range being read: rest, as it was when Run began or resumed table
 	yield Yield
 
-	table      *catalog.Table // the current table; with left and rest, the point at which Run resumes
-	left       int            // rows that table may still yield; zero if there is no req.Limit
-	rest       block.Range    // the part of span that was not yielded yet
-	out        *sql.Rows      // rows buffered for yield
-	windowRows sql.Rows       // the current window of a backward scan
-	filter     rowFilter
-	limited    sql.Rows // the part of the last batch that is within req.Limit
+	// The resume point. Tables are scanned in order of name, so those before table are done. For
+	// example, an ascending scan of [0, 100) with Limit 10 has yielded 4 rows of table, the last at
+	// time 30. Then remaining is [31, 100) and limitLeft is 6.
+	table     *catalog.Table // the current table; nil before the first
+	remaining block.Range    // its time range that is still to be yielded
+	limitLeft int            // rows that it may still yield; zero if there is no req.Limit
+
+	// Working state, which a resumed scan does not depend on:
+	reader       *Reader     // reads the current snapshot
+	span         block.Range // the time range to read of table in this snapshot
+	maxBatchRows int
+	out          *sql.Rows // rows buffered for yield
+	windowRows   sql.Rows  // the current window of a backward scan
+	filter       rowFilter
+	limited      sql.Rows // the part of the last batch that is within req.Limit
 }
 
-// NewScanner returns a Scanner that passes the requested rows to yield. Run sets req.SchemaHash, so that
-// a later snapshot for req has the same schema.
+// NewScanner returns a Scanner that passes the requested rows to yield.
 func NewScanner(req *Request, yield Yield) *Scanner { return &Scanner{req: req, yield: yield} }
 
-// Run yields the rows of a snapshot. When it is called again after a repair, it resumes after
-// the last row that it yielded.
+// Run executes the scan on a snapshot, from the resume point on. (The method is unrelated to the type
+// Run.) It sets req.SchemaHash, so that opening another snapshot for req fails if the schema changes.
 func (s *Scanner) Run(ctx context.Context, in *Snapshot) (err error) {
 	req := s.req
 	slices.SortFunc(in.Tables, func(a, b *catalog.Table) int { return cmp.Compare(a.Name, b.Name) })
-	s.r, req.SchemaHash = in.reader(), in.Schema.Hash()
-	defer s.r.Close()
-	s.out = sql.NewRows(s.r.wanted, 0)
-	s.batch = batchRows(s.r.wanted)
+	s.reader, req.SchemaHash = in.reader(), in.Schema.Hash()
+	defer s.reader.Close()
+	s.out = sql.NewRows(s.reader.wanted, 0)
+	s.maxBatchRows = batchRows(s.reader.wanted)
 	for _, t := range in.Tables {
 		switch {
-		case s.table == nil || t.Name > s.table.Name:
-			s.left, s.rest = req.Limit, in.Span
-		case t.Name < s.table.Name:
+		case s.table == nil || t.Name > s.table.Name: // not started yet
+			s.limitLeft, s.remaining = req.Limit, in.Span
+		case t.Name < s.table.Name: // finished before the repair
 			continue
 		}
-		s.table, s.span = t, s.rest
+		s.table, s.span = t, s.remaining
 		if req.Descending {
 			err = s.scanBackward(ctx, t)
-		} else if err = s.r.readDecoded(ctx, t, s.span, s.add); err == nil {
+		} else if err = s.reader.readDecoded(ctx, t, s.span, s.add); err == nil {
 			err = s.flush()
 		}
 		if err != nil && !errors.Is(err, ErrStop) {
@@ -85,16 +94,16 @@ func batchRows(columns []sql.Column) int {
 
 // add buffers a run, and flushes the buffer when it is full or reaches the limit.
 func (s *Scanner) add(r Run) error {
-	if r.whole && s.out.Len() == 0 && r.Hi >= s.batch/8 && r.Hi <= BatchRows && s.req.Filter == nil &&
-		(s.left == 0 || r.Hi < s.left) {
+	if r.whole && s.out.Len() == 0 && r.Hi >= s.maxBatchRows/8 && r.Hi <= BatchRows && s.req.Filter == nil &&
+		(s.limitLeft == 0 || r.Hi < s.limitLeft) {
 		// Yield a large block directly, without copying it.
 		return s.emit(r.Block.Values)
 	}
 	for r.Lo < r.Hi {
-		n := min(r.Hi-r.Lo, s.batch-s.out.Len())
+		n := min(r.Hi-r.Lo, s.maxBatchRows-s.out.Len())
 		s.out.Append(r.Block.Values, r.Lo, r.Lo+n)
 		r.Lo += n
-		if s.out.Len() == s.batch || s.left > 0 && s.req.Filter == nil && s.out.Len() >= s.left {
+		if s.out.Len() == s.maxBatchRows || s.limitLeft > 0 && s.req.Filter == nil && s.out.Len() >= s.limitLeft {
 			if err := s.flush(); err != nil {
 				return err
 			}
@@ -135,20 +144,20 @@ func (s *Scanner) emit(rows *sql.Rows) error {
 		return nil
 	}
 	if last := rows.Timestamps[rows.Len()-1]; s.req.Descending {
-		s.rest.To = last
+		s.remaining.To = last
 	} else {
-		s.rest.From = last + 1
+		s.remaining.From = last + 1
 	}
 	if s.req.Limit <= 0 {
 		return s.yield(s.table, rows)
 	}
-	if rows.Len() > s.left {
-		s.limited.Init(s.r.wanted)
-		s.limited.Append(rows, 0, s.left)
+	if rows.Len() > s.limitLeft {
+		s.limited.Init(s.reader.wanted)
+		s.limited.Append(rows, 0, s.limitLeft)
 		rows = &s.limited
 	}
-	s.left -= rows.Len()
-	if err := s.yield(s.table, rows); err != nil || s.left > 0 {
+	s.limitLeft -= rows.Len()
+	if err := s.yield(s.table, rows); err != nil || s.limitLeft > 0 {
 		return err
 	}
 	return ErrStop
@@ -170,7 +179,7 @@ func (s *Scanner) scanBackward(ctx context.Context, t *catalog.Table) error {
 	// window is the length of time to try next. shrunk means that the last try had too many rows.
 	window, shrunk := uint64(0), false
 	for to > s.span.From {
-		first, ok, err := s.r.latest(t, block.Range{From: s.span.From, To: to})
+		first, ok, err := s.reader.latest(t, block.Range{From: s.span.From, To: to})
 		if err != nil || !ok {
 			return err
 		}
@@ -189,7 +198,7 @@ func (s *Scanner) scanBackward(ctx context.Context, t *catalog.Table) error {
 		if err != nil {
 			return err
 		}
-		if s.windowRows.Len() < s.batch/4 {
+		if s.windowRows.Len() < s.maxBatchRows/4 {
 			window = min(max(window, uint64(to)-uint64(from))*2, 1<<62)
 		}
 		if err := s.emitReversed(&s.windowRows); err != nil {
@@ -202,10 +211,10 @@ func (s *Scanner) scanBackward(ctx context.Context, t *catalog.Table) error {
 
 // readWindow replaces s.windowRows with the rows of a table in a range, in order of time.
 func (s *Scanner) readWindow(ctx context.Context, t *catalog.Table, span block.Range) error {
-	s.windowRows.Init(s.r.wanted)
-	return s.r.readDecoded(ctx, t, span, func(r Run) error {
+	s.windowRows.Init(s.reader.wanted)
+	return s.reader.readDecoded(ctx, t, span, func(r Run) error {
 		s.windowRows.Append(r.Block.Values, r.Lo, r.Hi)
-		if s.windowRows.Len() > maxWindowBatches*s.batch {
+		if s.windowRows.Len() > maxWindowBatches*s.maxBatchRows {
 			return errWindowTooLarge
 		}
 		return nil
@@ -216,9 +225,9 @@ func (s *Scanner) readWindow(ctx context.Context, t *catalog.Table, span block.R
 func (s *Scanner) emitReversed(rows *sql.Rows) error {
 	s.filter.apply(s.req.Filter, s.table, rows)
 	for end := rows.Len(); end > 0; {
-		n := min(end, s.batch)
-		if s.left > 0 {
-			n = min(n, s.left)
+		n := min(end, s.maxBatchRows)
+		if s.limitLeft > 0 {
+			n = min(n, s.limitLeft)
 		}
 		copyReversed(s.out, rows, end-n, end)
 		end -= n

@@ -18,6 +18,7 @@ import (
 // the lock.
 
 // Snapshot is a query's snapshot of tables, columns and rows, as of one log entry.
+// It is unrelated to the Raft snapshots that replicas send each other.
 type Snapshot struct {
 	View    *store.View // the query closes it
 	Span    block.Range // excludes expired timestamps
@@ -79,8 +80,9 @@ func (s *Snapshot) FirstBatch(ctx context.Context) (rows *sql.Rows, more bool, e
 	return rows, false, err
 }
 
-// SubtractFrom returns rows without the cells that are already stored.
-// The snapshot must have the columns of rows.
+// SubtractFrom returns the part of rows that a restore may write without overwriting anything. A value
+// that the table already has becomes NULL, and an existing row that would gain no value is left out.
+// rows must be sorted by time, and the snapshot must have the same columns.
 func (s *Snapshot) SubtractFrom(ctx context.Context, rows *sql.Rows) (*sql.Rows, error) {
 	if len(s.Tables) != 1 {
 		return nil, fault.ErrNoTable // a super table has taken the name

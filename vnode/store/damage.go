@@ -33,7 +33,9 @@ import (
 //	intact ────────────▶ found ────────────▶ damaged ───────▶ filled ───────────────▶ file replaced
 //	                                         ranges
 //
-// Fill adds the blocks of another replica to the head.
+// The type health holds a file's found parts, and the type loss its registered ones. Registering
+// translates the lost bytes into damaged ranges: the tables and times whose rows may be missing.
+// Fill adds another replica's blocks for those ranges to the head.
 //
 // After RegisterDamage, readers skip the part and fail only in its ranges (see DamagedRange). Views
 // and flushes capture the damage state together with the head, so each has either the damaged range
@@ -48,7 +50,7 @@ type health struct {
 	examined atomic.Bool // the whole file was read after the damage was found
 	found    struct {
 		sync.Mutex
-		first error          // nil if the damage was found before the last restart
+		first error          // the first read error; nil if the damage was found before the last restart
 		parts map[int64]part // by offset; cleared by RegisterDamage
 	}
 }
@@ -90,7 +92,7 @@ type loss struct {
 	parts      map[int64]part // by offset
 	all        bool           // the page list is lost, so the whole file is unreadable
 	ranges     []DamagedRange // sorted and merged
-	minApplied id.Index       // the file has no data from entries after this index
+	minApplied id.Index       // a replica that has applied this entry can supply the lost rows
 }
 
 // losses is the registered damage of all files. It is copy-on-write.

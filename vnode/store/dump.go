@@ -19,9 +19,12 @@ import (
 //
 // A snapshot of a store is transferred as key-value pairs, in key order:
 //
-//	1                 ──▶ version
-//	2 run, number     ──▶ window, entry, data: a block of a file or of the head
-//	a letter, ...     ──▶ a record
+//	key                           value
+//	dumpStart                     dumpVersion
+//	dumpBlock, run, block number  the run's time window, the block's index entry, and its data
+//	the key of a record           its value, such as a table definition
+//
+// Record keys start with a letter, so they sort last. The last key received is enough to resume.
 const (
 	dumpStart     = 1
 	dumpBlock     = 2
@@ -34,7 +37,7 @@ const (
 type Dump struct {
 	view       *View
 	reader     *Reader  // reads the files, oldest first
-	recent     *packing // packs the heads; nil until the walk reaches them
+	recent     *packing // combines the unflushed rows into blocks; nil until Walk reaches them
 	data       []byte   // reused buffer
 	key, value []byte   // reused buffers
 }
@@ -73,7 +76,7 @@ func (d *Dump) Walk(ctx context.Context, after []byte, do func(key, value []byte
 	if err := d.view.Complete(); err != nil {
 		return err
 	}
-	var run, n int
+	var run, n int // resume at block n of this run
 	switch {
 	case len(after) == 0:
 		if err := do([]byte{dumpStart}, []byte{dumpVersion}); err != nil {

@@ -37,10 +37,10 @@ type fileInfo struct {
 	number      uint64
 	firstNumber uint64 // number of the oldest file merged into this one
 	size        int64
-	window      Span  // window in which the blocks end; zero if there are several
-	first, last int64 // timestamps
-	// asOf is the log index as of which the file was written, or zero if unknown. The file has
-	// no rows deleted up to this index and no data from later entries.
+	window      Span  // time window that has each block's last timestamp; zero if windows are mixed
+	first, last int64 // smallest and largest timestamp of its rows
+	// asOf is the last log entry that was taken into account when the file was written, or zero if
+	// unknown. The rows come from entries up to it, and the DELETEs up to it have been applied to them.
 	asOf id.Index
 }
 

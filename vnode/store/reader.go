@@ -10,6 +10,7 @@ import (
 // This file implements reads. A View is taken under the store's lock and used without it. A Reader
 // merges the blocks of the view's heads (unflushed rows) and files by first timestamp. Blocks may
 // overlap and may contain deleted rows; the caller decodes them and resolves the versions.
+// A series is the rows of one table.
 
 // A View is a snapshot of a store as of one log entry. It is safe for concurrent reads. Its files
 // stay on disk until it is closed.
@@ -31,22 +32,23 @@ func (s *Store) View(series []Series, span Span) *View {
 	if series != nil {
 		n = min(n, len(series))
 	}
-	seen, copies := make(head, n), make([]memSeries, 0, n)
-	see := func(key Series, x *memSeries) {
+	// Copy the head shallowly. The flag shared keeps the writer from reusing a buffer that the view reads.
+	headCopy, copies := make(head, n), make([]memSeries, 0, n)
+	share := func(key Series, x *memSeries) {
 		x.shared, copies = true, append(copies, *x)
-		seen[key] = &copies[len(copies)-1]
+		headCopy[key] = &copies[len(copies)-1]
 	}
 	if series == nil {
 		for key, x := range s.head {
-			see(key, x)
+			share(key, x)
 		}
 	}
 	for _, key := range series {
 		if x := s.head[key]; x != nil {
-			see(key, x)
+			share(key, x)
 		}
 	}
-	v.heads = []head{seen}
+	v.heads = []head{headCopy}
 	if s.frozen != nil {
 		v.heads = append(v.heads, s.frozen.head)
 	}

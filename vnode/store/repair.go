@@ -18,7 +18,7 @@ import (
 )
 
 // This file repairs damaged row files; damage.go shows the order of the steps. A lost part is a
-// byte range that fails its checksum or cannot be read. The caller registers the lost parts,
+// byte range that fails its checksum or cannot be read. Package vnode registers the lost parts,
 // fetches their rows from another replica (repair_wire.go), and passes them to Fill. After the next
 // flush, Compact rewrites the file without the lost parts.
 //
@@ -53,7 +53,8 @@ func (s *Store) Damage() (list []Damage) {
 	return list
 }
 
-// lossOf returns a copy of the registered damage of f.
+// lossOf returns a copy of the registered damage of f: its lost parts, and the time ranges still to be
+// fetched. If none is registered, only minApplied is set.
 func (s *Store) lossOf(f *file) loss {
 	s.Lock()
 	defer s.Unlock()
@@ -68,7 +69,7 @@ func (s *Store) setLossLocked(f *file, l loss) {
 	next := losses{}
 	maps.Copy(next, s.losses)
 	next[f], s.losses = &l, next
-	if len(l.ranges) == 0 {
+	if len(l.ranges) == 0 { // nothing is left to fetch; after a flush, Compact can rewrite f
 		s.flushSoonLocked()
 	}
 }
@@ -78,7 +79,7 @@ func (s *Store) flushSoonLocked() {
 	p := &s.pending
 	p.urgent = true
 	if !p.uncommitted {
-		s.Commit(p.index, 1, p.oldest)
+		s.Commit(p.index, 1, p.oldest) // count one unflushed byte, because a store with none is not flushed
 	}
 	s.flushDue.Wake()
 }

@@ -20,11 +20,13 @@ type RepairRequest struct {
 }
 
 // RepairData holds the blocks for the first ranges of a RepairRequest.
+// For example, a request has five ranges, and the size limit is reached within the third. Answered is
+// then 3, and Rest is the remainder of the third. Rest and the last two ranges need another request.
 type RepairData struct {
 	Applied  id.Index       // applied index of the responding replica
-	Answered int            // number of ranges answered, except for Lost and Rest
-	Lost     []DamagedRange // ranges that are damaged on the responding replica too
-	Rest     []DamagedRange // ranges that did not fit
+	Answered int            // how many ranges of the request were processed
+	Lost     []DamagedRange // parts of those that are damaged on the responding replica too
+	Rest     []DamagedRange // the part of the last one that did not fit
 	Blocks   []Block        // with Data set
 }
 

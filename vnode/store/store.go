@@ -20,12 +20,16 @@ import (
 // This file holds the state of a Store and its two background loops, flush and compaction. New rows
 // are in memory, in the head, until a flush writes them to files. The manifest lists those files
 // (manifest.go). An obsolete file is removed after the last view that uses it is closed.
+//
+// Besides rows, a store has records: key-value pairs such as table definitions. A generation is the head
+// and the records that one flush writes. Weight is the cost of unflushed data in log space, replay time
+// and memory, and decides when to flush (disk.go).
 
 // Config configures a store. All fields but RecordMemory are required.
 type Config struct {
 	Dir     string // must exist; unrelated files in it are ignored
 	Disk    *Disk
-	Catalog func(Records) (Catalog, error)
+	Catalog func(Records) (Catalog, error) // interprets blocks and records for flushes and compactions
 	Log     *slog.Logger
 	// RecordMemory estimates the heap bytes of a record, including any data that the caller
 	// derives from it. It must depend only on its arguments. If nil, nothing is counted.
@@ -36,8 +40,8 @@ type Config struct {
 // the store's lock from the first change of a batch until Commit, so views and flushes never see
 // a partly applied entry.
 //
-// Lock order: flushing or Disk.compacting, manifestToken, the embedded mutex, obsolete. No mutex is
-// held during I/O.
+// A channel that "holds a token" is a lock that may be held during I/O; no mutex is. The lock order is
+// flushing or Disk.compacting, then manifestToken, then the embedded mutex, then obsolete.
 type Store struct {
 	sync.Mutex
 	contents // guarded by the embedded mutex
@@ -71,9 +75,9 @@ type contents struct {
 
 // pending describes the changes applied since the current head was created.
 type pending struct {
-	index          id.Index  // last committed log entry
+	index          id.Index  // last log entry passed to Commit
 	oldest         int64     // oldest retained timestamp
-	lastDeletion   id.Index  // last entry that created garbage
+	lastDeletion   id.Index  // last entry that deleted or dropped rows
 	weight         int64     // in bytes; zero if there is nothing to flush
 	decoded        int64     // part of weight that is memory for decoded blocks
 	appliedAtStart int64     // Disk.appliedWeight at the head's first Commit

@@ -32,14 +32,14 @@ type Disk struct {
 	files      map[string]*inode // the directory as processes see it
 	durable    map[string]*inode // the durable directory
 	names      []nameChange      // unsynced changes from durable to files
-	generation int               // number of crashes
-	dead       bool
-	locked     bool
+	generation int               // number of crashes; invalidates older handles
+	dead       bool              // DieAfter has crashed the process; see ErrDead
+	locked     bool              // the directory lock is held
 
 	opsUntilCrash int   // if positive, operations left until the process crashes
-	capacity      int64 // 0: no limit
+	capacity      int64 // in bytes; zero means no limit
 	failSyncs     int   // number of upcoming syncs that fail
-	ops           int
+	ops           int   // modifying operations so far
 }
 
 // inode is one file. Its visible content equals its durable content with writes applied, unless a
@@ -51,6 +51,7 @@ type inode struct {
 	data    []byte  // concatenated data of writes
 }
 
+// write is the file range of one unsynced write. Its content is in inode.data.
 type write struct {
 	off   int64
 	bytes int

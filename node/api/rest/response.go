@@ -35,16 +35,18 @@ func (e *encoder) write(w http.ResponseWriter, r *http.Request, result *query.Re
 			buffers.Put(pooled)
 		}
 	}()
-	if result.Changed() {
+	if result.Changed() { // the statement returns a row count, not rows
 		b = e.appendAffected(b, result.Affected)
 		b = appendTail(b, -1, timing, time.Since(start))
 		w.Write(b) //nolint:errcheck // the client has disconnected
 		return
 	}
 	control := http.NewResponseController(w)
+	// If the query is aborted to free memory, a deadline in the past interrupts a blocked write.
 	// Ignore the error: connections without deadlines, as in tests, have no slow clients.
 	stopOnEnd := result.OnEnd(func() { _ = control.SetWriteDeadline(time.Unix(1, 0)) })
 	defer stopOnEnd()
+	// to is w, or a gzip writer around it. finish ends the compressed stream.
 	to, finish, release := maybeCompress(w, r, result)
 	defer release()
 	flush := func(chunk []byte) ([]byte, error) {

@@ -20,11 +20,11 @@ import (
 // data hosts (R35). Their directories are never admitted again.
 type Recovery struct {
 	At        time.Time
-	On        string // this host's end point
-	Survivor  id.Host
-	Replicas  []command.Renumbered
-	Abandoned []id.UUID    `json:"GivenUp"`
-	History   meta.History `json:",omitzero"` // the history that this recovery starts
+	On        string               // this host's end point
+	Survivor  id.Host              // this host's dnode ID
+	Replicas  []command.Renumbered // old and new replica IDs; messages to the old ones are ignored
+	Abandoned []id.UUID            `json:"GivenUp"`   // the data directories of the other hosts
+	History   meta.History         `json:",omitzero"` // this recovery's number, and the cluster's new origin for HLC timestamps
 	// Overrides means that another host had been recovered earlier, and an operator declared it lost.
 	// That host has abandoned this one too, so its rejections are ignored if it returns.
 	Overrides bool `json:"Over,omitempty"`

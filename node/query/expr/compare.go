@@ -37,17 +37,17 @@ var comparisons = map[sql.Op]func(order int) bool{
 // compileTest compiles "x op y" into a compareFunc, after converting a constant on either side to
 // suit the other side. ex and ey are the syntax trees of x and y, used only in error messages.
 func (comp *Compiler) compileTest(op sql.Op, ex sql.Expr, x Operand, ey sql.Expr, y Operand) (compareFunc, error) {
-	as, err := comp.convertConstant(ex, x, y.Column.Type) // as is x after conversion
+	left, err := comp.convertConstant(ex, x, y.Column.Type)
 	if err != nil {
 		return nil, err
 	}
-	if y, err = comp.convertConstant(ey, y, as.Column.Type); err != nil {
+	if y, err = comp.convertConstant(ey, y, left.Column.Type); err != nil {
 		return nil, err
 	}
 	predicate := comparisons[op]
 	return func(v sql.Value, c *Cursor) (bool, bool) {
-		if as.isConstant {
-			v = as.Eval(c) // the caller passed the unconverted constant
+		if left.isConstant {
+			v = left.Eval(c) // the caller passed the unconverted constant
 		}
 		other := y.Eval(c)
 		if v.IsNull() || other.IsNull() {

@@ -27,64 +27,64 @@ func compileLike(e *sql.Binary, x, y Operand) (Operand, error) {
 	}, x.isConstant && y.isConstant), nil
 }
 
-// stepsPerCancelCheck is the number of steps between cancellation checks in like, about 0.1 ms.
+// stepsPerCancelCheck is the number of steps between cancellation checks in Like, about 0.1 ms.
 const stepsPerCancelCheck = 1 << 15
 
 // Like reports whether s matches a LIKE pattern: % matches any text, _ matches one character,
 // and a backslash escapes the next character. It backtracks only to the last %, so it takes
 // O(len(s) * len(pattern)) time at worst. It returns false early if cancelled returns true.
 func Like(s, pattern string, cancelled func() bool) bool {
-	at, from := 0, 0             // positions in s and pattern
-	retryAt, retryFrom := -1, -1 // backtracking positions, after the last %
-	for steps := 1; at < len(s) || from < len(pattern); steps++ {
+	textPos, patternPos := 0, 0       // positions in s and pattern
+	retryText, retryPattern := -1, -1 // backtracking positions, after the last %
+	for steps := 1; textPos < len(s) || patternPos < len(pattern); steps++ {
 		if steps%stepsPerCancelCheck == 0 && cancelled() {
 			return false
 		}
-		if from < len(pattern) && pattern[from] == '%' {
-			from++
-			if from == len(pattern) {
+		if patternPos < len(pattern) && pattern[patternPos] == '%' {
+			patternPos++
+			if patternPos == len(pattern) {
 				return true
 			}
-			retryAt, retryFrom = at, from
+			retryText, retryPattern = textPos, patternPos
 			continue
 		}
-		if size, width := matchOne(s[at:], pattern[from:]); width > 0 {
-			at += size
-			from += width
+		if textBytes, patternBytes := matchOne(s[textPos:], pattern[patternPos:]); patternBytes > 0 {
+			textPos += textBytes
+			patternPos += patternBytes
 			continue
 		}
-		if retryAt < 0 || retryAt >= len(s) {
+		if retryText < 0 || retryText >= len(s) {
 			return false
 		}
 		// % consumes more text, then skips to the next possible match. A literal cannot match
 		// inside a character, but _ could, so before _ it must consume a whole character.
-		size := 1
-		if pattern[retryFrom] == '_' {
-			_, size = utf8.DecodeRuneInString(s[retryAt:])
+		textBytes := 1
+		if pattern[retryPattern] == '_' {
+			_, textBytes = utf8.DecodeRuneInString(s[retryText:])
 		}
-		retryAt += size
-		if b := pattern[retryFrom]; b != '_' && b != '\\' {
-			skip := strings.IndexByte(s[retryAt:], b)
+		retryText += textBytes
+		if b := pattern[retryPattern]; b != '_' && b != '\\' {
+			skip := strings.IndexByte(s[retryText:], b)
 			if skip < 0 {
 				return false
 			}
-			retryAt += skip
+			retryText += skip
 		}
-		at, from = retryAt, retryFrom
+		textPos, patternPos = retryText, retryPattern
 	}
 	return true
 }
 
 // matchOne matches the start of s against one pattern element other than %. It returns the
-// bytes consumed from s and from pattern; width is zero if there is no match.
-func matchOne(s, pattern string) (size, width int) {
+// bytes consumed from s and from pattern; patternBytes is zero if there is no match.
+func matchOne(s, pattern string) (textBytes, patternBytes int) {
 	if s == "" || pattern == "" {
 		return 0, 0
 	}
 	switch {
 	case pattern[0] == '_':
-		_, size = utf8.DecodeRuneInString(s)
-		return size, 1
+		_, textBytes = utf8.DecodeRuneInString(s)
+		return textBytes, 1
 	case pattern[0] == '\\' && len(pattern) > 1:
 		if s[0] == pattern[1] {
 			return 1, 2
