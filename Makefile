@@ -43,18 +43,22 @@ test: ## quick tests: unit tests with a tenth of their long loops, the tree's ch
 e2e: ## all tests that need no root, with real processes and whole loops; about eight minutes on two cores
 	$(GO) test -vet=off -timeout 20m -p 3 -parallel 6 -skip PowerCut ./test/e2e ./test/seeds ./test/model $(SLOWEST) ./...
 
-# test, e2e and race keep both cores busy. The tests of faults mostly wait, so the linter and
-# the simulators run beside them. Those get only idle CPU time, and do not delay a failover.
+# Each line runs its targets side by side, so that tests which wait share the cores with work that
+# computes. Beside the tests of faults, that work gets only idle CPU time and delays no failover.
 check: build ## the targets that CI runs; prints the time of each target
-	$(MAKE) -j1 $(addprefix timed-,test e2e)
-	$(MAKE) -j2 $(addprefix timed-,race demo demo-pair)
-	$(MAKE) -j2 check-waiting check-computing
+	$(MAKE) timed-test
+	$(MAKE) -j2 timed-e2e timed-powercut
+	$(MAKE) -j3 timed-race timed-test-packages check-demos
+	$(MAKE) -j3 check-faults idle-lint idle-sim
 
-check-waiting:
-	$(MAKE) -j1 $(addprefix timed-,upgrade test-packages powercut faults doctors chaos chaos-grow chaos-pair stale)
+check-demos:
+	$(MAKE) -j1 $(addprefix timed-,demo demo-pair upgrade)
 
-check-computing:
-	chrt --idle 0 $(MAKE) -j1 timed-lint timed-sim
+check-faults:
+	$(MAKE) -j1 $(addprefix timed-,faults doctors chaos chaos-grow chaos-pair stale)
+
+idle-%:
+	chrt --idle 0 $(MAKE) timed-$*
 
 timed-%:
 	@start=$$(date +%s); $(MAKE) $* && echo "make $*: $$(($$(date +%s) - start)) s"
@@ -64,11 +68,13 @@ AS_ROOT = @[ "$$(id -u)" = 0 ] || { echo "$@: skipped, it needs root"; [ -z "$$C
 
 # The packages of the product. Those below test/ run real processes or simulations.
 PRODUCT = $$($(GO) list ./... | grep -v /test/)
+# Those of them that use goroutines or synchronization, in their code or their tests.
+CONCURRENT = $$(git grep -lE '^\s*go |\.Go\(|"sync|httptest|AfterFunc' -- '*.go' ':!test' | xargs dirname | sort -u | sed 's|^|./|')
 # These start first, so that none of them runs alone at the end.
 SLOWEST = ./vnode ./node/query ./node/host
 
-race: ## the unit tests of "make test" under the race detector
-	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GO) test -race -short -vet=off -p 3 -skip PowerCut $(SLOWEST) $(PRODUCT)
+race: ## the unit tests of "make test" under the race detector, for packages with concurrency
+	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GO) test -race -short -vet=off -p 3 -skip PowerCut $(SLOWEST) $(CONCURRENT)
 
 lint: $(LINTER) ## golangci-lint and the tree's own checks
 	$(LINTER) run ./...
@@ -155,4 +161,4 @@ $(LINTER): tools/go.mod
 	touch $@
 
 .PHONY: help build demo demo-grow demo-pair test e2e check race lint sim fuzz powercut faults doctors upgrade record-version failovers chaos chaos-grow chaos-pair chaos-space stale bench deb rpm install test-packages
-.PHONY: check-waiting check-computing
+.PHONY: check-demos check-faults
