@@ -86,7 +86,8 @@ type dirFS string
 func (d dirFS) Path(name string) string { return filepath.Join(string(d), name) }
 
 // OptionsFor returns the options for a host's log in dir. Even an empty log takes about six
-// segments, so on a disk below 2 GiB a segment is reduced to about 1/64 of the disk.
+// segments, so on a disk below 2 GiB a segment is reduced to about 1/64 of the disk. On tmpfs
+// the segments take memory, so they get the minimum size.
 func OptionsFor(dir string) Options {
 	o := Options{}.withDefaults()
 	var fs syscall.Statfs_t
@@ -94,6 +95,10 @@ func OptionsFor(dir string) Options {
 		return o
 	}
 	const minSize = 4 << 20
+	const tmpfsMagic = 0x01021994 // statfs(2)
+	if fs.Type == tmpfsMagic {
+		o.SegmentBytes = minSize
+	}
 	for o.SegmentBytes > minSize && uint64(o.SegmentBytes) >= fs.Blocks*uint64(fs.Bsize)/32 {
 		o.SegmentBytes /= 2
 	}
