@@ -14,6 +14,12 @@ import (
 // A lease is a short time after a leader's message in which other candidates get no vote. Hosts and
 // arbitrators are identified by the UUIDs of their data directories. Rules such as R26 are in
 // docs/internals/quorum.md.
+//
+// A vote record is all that the arbitrator stores as a member of one Raft group: its term, its vote
+// and the last log position. The group counts it as a replica, hence the name of its type.
+//
+//	enrolled ──▶ votes ── evidently lost state ──▶ tainted: never votes again
+//	               └───── removed from its group ──▶ retired: only a tombstone remains
 
 // Machine decides which state the arbitrator stores and how it responds. It reads no clock, starts
 // no goroutine and does no I/O. Its owner calls Step and performs the effects in order. It is not
@@ -30,7 +36,7 @@ type Machine struct {
 	common   int    // bytes used of the shared budget (budget.go)
 
 	lastWrite uint64           // Seq of the last Write emitted
-	durable   uint64           // Seq of the last Write known to be durable: the generation (R30)
+	durable   uint64           // Seq of the last Write known to be durable; hosts use it to detect a restored disk
 	waiting   []queuedResponse // responses that wait for a Write, oldest first
 
 	// Changes for the next Write.
@@ -38,7 +44,7 @@ type Machine struct {
 	removed []Key      // records to delete
 	write   bool       // this Step must emit a Write
 
-	survivors []Survivor // permissions for forced recovery, to be written
+	survivors []Survivor // hosts that were just allowed to continue alone (tnode recover)
 	stale     bool       // a known cluster has reported this directory as stale
 	sends     []Send
 	reports   []Report

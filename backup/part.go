@@ -14,10 +14,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file describes the parts of a backup, and reads and verifies a single part; reader.go checks
-// their sequence. After its magic string, a part has one of three forms. The part of a vgroup has a
-// KindShard frame, super tables, tables, the list of its days and a KindEnd frame. The part of a
-// day has a KindDay frame, tables and a KindEnd frame. The last part is one KindManifest frame.
+// This file defines the plain values that describe a backup, and reads and verifies one part of it.
+// A frame is a checksummed record. A part is a magic string and a sequence of frames, and can be
+// verified on its own. reader.go checks the order of the parts. There are three kinds:
+//
+//	part       contents                           frames
+//	vgroup     the tables of one shard            KindShard, super tables, tables, list of days, KindEnd
+//	day        its rows with timestamps in a day  KindDay, tables, KindEnd
+//	manifest   the list of vgroups; always last   KindManifest
 
 // Shard identifies the source of a part: one vgroup of a database at one log index.
 type Shard struct {

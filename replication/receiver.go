@@ -21,8 +21,12 @@ import (
 )
 
 // This file is the sink's side of a pipe. The host that receives a request forwards it to the leader of
-// each vgroup concerned (Greet and Deliver), and the leader runs it on its vnode (Serve). The stream's
-// checkpoints are stored in the vgroups, so any host can take the next request.
+// each vgroup concerned (Greet and Deliver), and the leader runs it on its vnode (Serve). Each vgroup
+// stores a stream checkpoint, which says how much of the source's log it has. Any host can therefore
+// take the next request.
+//
+// Invariant: rows keep their original versions, so a batch that arrives twice or late cannot replace
+// a newer value. The source may repeat any request whose outcome it does not know.
 
 // The RPC methods that a Receiver calls on the leaders of its cluster's vgroups.
 const (
@@ -59,13 +63,13 @@ type Receiver struct {
 	Audit func(by Client, database, action string, tables []string)
 }
 
-// vgroupStatus is one vgroup's contribution to a Welcome.
+// vgroupStatus is one vgroup's contribution to a Welcome, the response to a handshake.
 type vgroupStatus struct {
 	Checkpoint op.StreamCheckpoint `json:"Receipt"`
 	Direct     []id.Cluster        // clusters that have delivered within directTimeout
 	Oldest     int64               // oldest timestamp within KEEP
 	Newest     id.Group            `json:",omitzero"` // highest vgroup ID of the source that has a checkpoint here
-	Lost       hlc.Timestamp       `json:",omitzero"` // the vgroup may have lost rows that it sent before this time
+	Lost       hlc.Timestamp       `json:",omitzero"` // see Welcome.Lost
 	Empty      bool                `json:",omitzero"` // it has no tables or super tables
 }
 

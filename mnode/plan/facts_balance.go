@@ -11,8 +11,9 @@ import (
 )
 
 // This file converts the View and the hosts' reports to the input of package balance, and tracks
-// how long the load has been uneven. A round is a series of moves that evens it out. Like the rest
-// of Facts, this state is not replicated and has no lock of its own.
+// how long the load has been uneven. A round is a series of moves that evens it out. The state is
+// part of Facts, the mnode master's unreplicated observations. The master's loop updates a private
+// copy, and stores it back under the lock of mnode.Master.
 
 // BalanceConfig holds the configuration keys balance and balanceInterval of one host.
 type BalanceConfig struct {
@@ -27,7 +28,7 @@ const (
 	imbalanceIntervals = 2  // 10 min of imbalance, under one master, before a round starts
 	averagingIntervals = 6  // 30 min over which writes are averaged
 	cooldownIntervals  = 12 // 1 h before a moved replica moves again or a stopped round restarts
-	emptyHostDivisor   = 5  // 1 min for an empty or drained host: time to label it or add another
+	emptyHostDivisor   = 5  // 1 min for an empty or drained host, so that the operator can finish related changes
 	// movePauseDivisor gives 30 s between the moves of a round or an evacuation. Only the snapshot
 	// transfer is rate limited. Membership and leader changes cause a burst of work, and the rate
 	// limiter needs a quiet period as its baseline.

@@ -21,10 +21,13 @@ import (
 // createDatabase runs CREATE DATABASE and waits until the database is usable. With IF NOT
 // EXISTS it also waits if another client has just created it.
 func (e *Engine) createDatabase(ctx context.Context, s access.Session, q *sql.CreateDatabase) error {
+	// Of KEEP a,b,c only the last value counts. "6m" is easily meant as six months, so a KEEP below
+	// a day must be confirmed by naming DURATION too.
 	if keep := q.Options.KeepMinutes[2]; keep < 24*60 && !q.HasOption("duration") {
 		return &sql.Error{Code: sql.CodeDatabaseOpt, Text: fmt.Sprintf(
 			"Invalid database option: KEEP is only %d minutes (m is minutes, not months); if that is intended, add DURATION 1m", keep)}
 	}
+	// The options in the statement (q.Given) override this host's configured defaults.
 	all, err := sql.Apply(sql.DefaultOptions(), slices.Concat(e.config.DatabaseDefaults, q.Given))
 	if err != nil {
 		return err
