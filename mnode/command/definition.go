@@ -57,10 +57,13 @@ func (c Define) apply(v *meta.View, now time.Time) meta.Result {
 		return Reject(meta.CodeParameter, "Invalid parameters: database %s has no vgroup %d", c.Database, c.First)
 	}
 	size := len(c.Text) + len(c.Merge)
+	for _, d := range v.Definitions {
+		size += len(d.Text) + len(d.Merge)
+	}
 	// Only the newest pending statement on the same table can be a duplicate.
 	for i := len(v.Definitions) - 1; i >= 0; i-- {
 		d := v.Definitions[i]
-		if size += len(d.Text) + len(d.Merge); d.Database != c.Database || d.Table != c.Table {
+		if d.Database != c.Database || d.Table != c.Table {
 			continue
 		}
 		// A second DELETE has a different Moment and is no duplicate: it also deletes newer rows.
