@@ -158,7 +158,7 @@ func sampleBackup(t testing.TB) (b []byte, tables []Table) {
 			t.Fatal(err)
 		}
 	}
-	b, err := Manifest{Parts: read.parts, Taken: time.Unix(1_700_000_100, 0).UTC()}.Append(b)
+	b, err := Manifest{Parts: read.finished, Taken: time.Unix(1_700_000_100, 0).UTC()}.Append(b)
 	if err != nil {
 		t.Fatal(err)
 	}

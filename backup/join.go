@@ -1,13 +1,5 @@
 package backup
 
-import (
-	"bytes"
-	"compress/flate"
-	"errors"
-	"fmt"
-	"io"
-)
-
 // This file merges small frames of rows into larger ones during a restore. A backup has at least
 // one frame for each day, and a restore sends one request for each frame.
 
@@ -56,16 +48,4 @@ func (j *Joiner) Flush() error {
 		return err
 	}
 	return j.emit(f)
-}
-
-// inflate decompresses the tables of a frame.
-func inflate(packed []byte) ([]byte, error) {
-	raw, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(packed)), maxUncompressedBytes+1))
-	if len(raw) > maxUncompressedBytes {
-		err = errors.New("too long")
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%w: decompression failed after %d bytes: %w", ErrCorrupt, len(raw), unexpectedEOF(err))
-	}
-	return raw, nil
 }

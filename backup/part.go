@@ -19,7 +19,7 @@ import (
 // verified on its own. reader.go checks the order of the parts. There are three kinds:
 //
 //	part       contents                           frames
-//	vgroup     the tables of one shard            KindShard, super tables, tables, list of days, KindEnd
+//	vgroup     the tables of one vgroup           KindShard, super tables, tables, list of days, KindEnd
 //	day        its rows with timestamps in a day  KindDay, tables, KindEnd
 //	manifest   the list of vgroups; always last   KindManifest
 

@@ -35,9 +35,9 @@ func asTruncated(err error) error {
 type Reader struct {
 	from        *bufio.Reader
 	current     *partReader // the part being read; nil between parts
-	group       Part        // the current vgroup, including the days already read
+	vgroup      Part        // the current vgroup, including the days already read
 	pendingDays []Day       // its remaining days
-	parts       []Part      // the vgroups read completely, to compare with the manifest
+	finished    []Part      // the vgroups read completely, to compare with the manifest
 	ended       bool        // the manifest has been read
 }
 
@@ -49,9 +49,9 @@ func NewReader(from io.Reader) *Reader { return &Reader{from: bufio.NewReaderSiz
 func (r *Reader) Part() Part {
 	switch {
 	case r.current == nil:
-		return r.group
+		return r.vgroup
 	case len(r.pendingDays) > 0:
-		return r.group.AddDay(r.current.part)
+		return r.vgroup.AddDay(r.current.part)
 	}
 	return r.current.part
 }
@@ -80,7 +80,7 @@ func (r *Reader) where() string {
 	case r.current != nil && s.Group != 0:
 		return fmt.Sprintf("vgroup %d of database %s", s.Group, s.Database)
 	}
-	return fmt.Sprintf("after %d complete vgroups", len(r.parts))
+	return fmt.Sprintf("after %d complete vgroups", len(r.finished))
 }
 
 // next reads one frame, including those that Next omits, and checks the order of the parts. While
@@ -109,14 +109,14 @@ func (r *Reader) next() (f Frame, err error) {
 
 // endPart adds the finished part to its vgroup, and records the vgroup after its last day.
 func (r *Reader) endPart() {
-	r.group, r.current = r.Part(), nil
+	r.vgroup, r.current = r.Part(), nil
 	if len(r.pendingDays) > 0 {
 		r.pendingDays = r.pendingDays[1:]
 	} else {
-		r.pendingDays = r.group.Days
+		r.pendingDays = r.vgroup.Days
 	}
 	if len(r.pendingDays) == 0 {
-		r.parts = append(r.parts, r.group)
+		r.finished = append(r.finished, r.vgroup)
 	}
 }
 
@@ -127,7 +127,7 @@ func (r *Reader) checkManifest(f Frame) error {
 		return err
 	}
 	same := func(a, b Part) bool { return a.Shard.Group == b.Shard.Group && bytes.Equal(a.Sum, b.Sum) }
-	if !slices.EqualFunc(m.Parts, r.parts, same) {
+	if !slices.EqualFunc(m.Parts, r.finished, same) {
 		return fmt.Errorf("%w: parts do not match the manifest", ErrCorrupt)
 	}
 	r.current, r.ended = nil, true

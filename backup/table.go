@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"compress/flate"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -17,7 +18,7 @@ import (
 // This file encodes and decodes the payloads of KindStable and KindTables frames. A KindTables
 // payload has the counts of its tables and rows, followed by the tables, compressed with DEFLATE.
 // Each table carries its own columns and tags, so a frame can be decoded without any other.
-// values.go encodes the columns.
+// values.go encodes the columns. Table.Clip and Stable.Merge adjust the decoded values.
 
 // Stable is the definition of a super table.
 type Stable struct {
@@ -29,7 +30,7 @@ type Stable struct {
 // Table is a table's definition with some or all of its rows.
 type Table struct {
 	Name   string
-	Stable string       // name of the super table; empty for a normal table
+	Stable string       // name of the super table; empty for a plain table
 	Tags   []sql.Column // tag columns of the super table
 	Values []sql.Value  // one value per tag
 	Time   sql.Column   // the timestamp column
@@ -215,6 +216,18 @@ func (f Frame) Tables() ([]Table, error) {
 		return nil, fmt.Errorf("%w: table or row count does not match the frame header", ErrCorrupt)
 	}
 	return list, nil
+}
+
+// inflate decompresses the tables of a frame.
+func inflate(packed []byte) ([]byte, error) {
+	raw, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(packed)), maxUncompressedBytes+1))
+	if len(raw) > maxUncompressedBytes {
+		err = errors.New("too long")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: decompression failed after %d bytes: %w", ErrCorrupt, len(raw), unexpectedEOF(err))
+	}
+	return raw, nil
 }
 
 // Merge merges the schema of o into s. It adds the columns and tags that s lacks, and widens those

@@ -22,7 +22,8 @@ import (
 // payload. The vgroups are served in parallel, and the payloads of each in order.
 //
 // An action works on a copy of the stream's checkpoints, and returns it in its event. After a
-// failure the copy is discarded, and the next handshake fetches the checkpoints again.
+// failure the copy is discarded, and the next handshake fetches the checkpoints again. Each
+// delivered batch is reported to Config.Done as a Task.
 
 // A Task describes one batch, for status and metrics.
 type Task struct {
@@ -143,7 +144,7 @@ func (s *Sender) compare(ctx context.Context) (e Compared, _ error) {
 	t.cut = resyncStart.HLCTime
 	e.Cursor = s.stream.Resync.Cursor
 	s.batch = Task{Action: Compare, First: resyncStart.Index, Upto: resyncStart}
-	b, read, err := delta.ResyncStep(ctx, v, &e.Cursor, resyncStart, s.stream.BatchBytes(), t.sink)
+	b, bytesRead, err := delta.ResyncStep(ctx, v, &e.Cursor, resyncStart, s.stream.BatchBytes(), t.sink)
 	if err != nil {
 		return e, err
 	}
@@ -159,7 +160,7 @@ func (s *Sender) compare(ctx context.Context) (e Compared, _ error) {
 	}
 	t.finish(0)
 	e.RepairedRows, e.Checkpoints = t.counts.Stored, t.checkpoints
-	return e, s.cfg.Throttle(ctx, read+int(t.counts.Bytes))
+	return e, s.cfg.Throttle(ctx, bytesRead+int(t.counts.Bytes))
 }
 
 // confirm sends an empty delivery to the given vgroups of the sink, which moves their checkpoints to
@@ -236,7 +237,7 @@ func (t *transfer) deliver(ctx context.Context, b *delta.Batch) (differ []delta.
 func (t *transfer) deliverTo(ctx context.Context, vgroup int, b *delta.Batch) (result vgroupResult) {
 	for i, p := range b.Payloads[vgroup] {
 		d := delta.Delivery{Stream: t.sink.Stream, StreamCheckpoint: t.checkpoints[vgroup], Cut: t.cut, LaterPass: t.cut != 0 && t.stream.Resync.Pass > 1, Payload: p.Bytes}
-		d.SourceLost = t.stream.Phase == Resetting && t.stream.sourceLost
+		d.SourceLost = t.stream.Phase == Resetting && t.stream.reportLossToSink
 		d.Omitted = union(t.stream.Omitted, b.Omitted)
 		if i == len(b.Payloads[vgroup])-1 && b.Upto.Index > d.Index {
 			d.Position = b.Upto

@@ -184,8 +184,8 @@ func (s *Sender) handshake(ctx context.Context) (g Greeted, _ error) {
 
 // progressOf decodes the progress stored in a retention pin. If that fails it returns the zero value,
 // which triggers a resync.
-func progressOf(h apply.RetentionPin) (p Progress) {
-	if json.Unmarshal(h.Note, &p) != nil {
+func progressOf(pin apply.RetentionPin) (p Progress) {
+	if json.Unmarshal(pin.Note, &p) != nil {
 		return Progress{}
 	}
 	return p
@@ -269,28 +269,28 @@ func (s Status) refreshed(v *vnode.Vnode) Status {
 // publishStatus derives a new Status from the stream, makes it visible to other goroutines, and logs what
 // has changed.
 func (s *Sender) publishStatus(now time.Duration) {
-	m, t := &s.stream, &s.stream.Retry
-	next := Status{Current: m.Read, Joined: true, Resync: m.Resync}
-	if m.ResyncStart.Index == 0 { // the stream has not loaded its pin yet
+	stream, retry := &s.stream, &s.stream.Retry
+	next := Status{Current: stream.Read, Joined: true, Resync: stream.Resync}
+	if stream.ResyncStart.Index == 0 { // the stream has not loaded its pin yet
 		next = StatusOf(s.cfg.Vnode, s.cfg.Pipe.Number)
 	}
-	if m.Phase == StartingResync {
-		next.Resync = Resync{Pass: 1, Why: m.resyncCause}
+	if stream.Phase == StartingResync {
+		next.Resync = Resync{Pass: 1, Why: stream.resyncCause}
 	}
 	next.Sink, next.Skew = s.welcome.Cluster, s.skew
 	// Stale and UnknownTable normally resolve on the next attempt, so report them only if they
 	// persist.
-	if t.Tries > 2 || t.Tries > 0 && t.Cause != Stale && t.Cause != UnknownTable {
-		next.Failure, next.Failing, next.Refusals = t.Failure, now-t.Since, t.Refusals
+	if retry.Tries > 2 || retry.Tries > 0 && retry.Cause != Stale && retry.Cause != UnknownTable {
+		next.Failure, next.Failing, next.Refusals = retry.Failure, now-retry.Since, retry.Refusals
 	}
 	// Suggest entries to exclude only if the sink refused the last batch. In a resync, only a single
 	// table can be excluded.
-	if t.Cause == Refused && t.Action == s.batch.Action && (t.Action == Ship || t.Table != "") {
+	if retry.Cause == Refused && retry.Action == s.batch.Action && (retry.Action == Ship || retry.Table != "") {
 		next.Skip = meta.Skip{
 			Pipe: s.cfg.Pipe.Name, Number: s.cfg.Pipe.Number, Database: s.cfg.Hello.Database, Group: s.cfg.Vnode.Group(),
-			Table: t.Table, First: s.batch.First, Last: s.batch.Upto.Index, Reason: t.Text,
+			Table: retry.Table, First: s.batch.First, Last: s.batch.Upto.Index, Reason: retry.Text,
 		}
-		if t.Table != "" { // later rows of the table would stop the stream again
+		if retry.Table != "" { // later rows of the table would stop the stream again
 			next.Skip.Last = s.cfg.Vnode.Applied()
 		}
 	}
@@ -302,23 +302,23 @@ func (s *Sender) publishStatus(now time.Duration) {
 const failureLogDelay = 3 * time.Second
 
 // logChanges logs changes of the status.
-func (s *Sender) logChanges(now Status) {
-	if now.Failing < failureLogDelay {
-		now.Failure = Failure{}
+func (s *Sender) logChanges(status Status) {
+	if status.Failing < failureLogDelay {
+		status.Failure = Failure{}
 	}
 	switch was := s.lastLogged; {
-	case now.Stopped() && !was.Stopped():
-		s.cfg.Log.Error("stream stopped, retrying once a minute: see SHOW PIPES", "refusals", now.Refusals, "err", now.Failure.Text)
-	case now.Failure.Cause != "" && now.Failure.Cause != was.Failure.Cause:
-		s.cfg.Log.Warn("stream interrupted", "index", now.Current, "err", now.Failure.Text)
-	case now.Failure.Cause == "" && was.Failure.Cause != "":
-		s.cfg.Log.Info("stream resumed", "index", now.Current)
+	case status.Stopped() && !was.Stopped():
+		s.cfg.Log.Error("stream stopped, retrying once a minute: see SHOW PIPES", "refusals", status.Refusals, "err", status.Failure.Text)
+	case status.Failure.Cause != "" && status.Failure.Cause != was.Failure.Cause:
+		s.cfg.Log.Warn("stream interrupted", "index", status.Current, "err", status.Failure.Text)
+	case status.Failure.Cause == "" && was.Failure.Cause != "":
+		s.cfg.Log.Info("stream resumed", "index", status.Current)
 	}
 	switch was := s.lastLogged.Resync; {
-	case now.Resync.Pass > 0 && was.Pass == 0:
-		s.cfg.Log.Info("stream resync started", "reason", now.Resync.Why)
-	case now.Resync.Pass == 0 && was.Pass > 0:
-		s.cfg.Log.Info("stream resync finished", "resynced_rows", now.Resync.RepairedRows)
+	case status.Resync.Pass > 0 && was.Pass == 0:
+		s.cfg.Log.Info("stream resync started", "reason", status.Resync.Why)
+	case status.Resync.Pass == 0 && was.Pass > 0:
+		s.cfg.Log.Info("stream resync finished", "resynced_rows", status.Resync.RepairedRows)
 	}
-	s.lastLogged = now
+	s.lastLogged = status
 }

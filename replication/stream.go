@@ -34,11 +34,18 @@ import (
 // Stream is pure, and its zero value is the initial state. The caller performs one Effect at a time
 // and may read the fields.
 //
-// Progress is recorded in three places. Read and At are in memory. Each vgroup of the sink stores a
-// checkpoint. This vgroup stores a retention pin, which keeps the log from being compacted and lets
-// the next leader resume. For example, a batch covers entries 11 to 20, and the last one with data
-// is 18. Ship sets Read to 20, and sets At and the checkpoints of the vgroups that got data to 18.
-// Confirm later advances the other checkpoints to 18. Only then does SaveProgress move the pin there.
+// A stream tracks these positions in its vgroup's log. Here a batch has covered entries 11 to 20, and
+// the last of them with data to replicate was 18:
+//
+//	───── 5 ────────────── 10 ─────────── 18 ─────── 20 ──────── 25 ──▶ log index
+//	 ResyncStart     retention pin        At        Read       latest
+//
+// The retention pin keeps the later entries from being compacted, and lets the next leader resume. It
+// follows At in three steps:
+//
+//  1. Ship delivers the batch. Each vgroup of the sink that gets data stores 18 as its checkpoint.
+//  2. Confirm moves the checkpoints of the other vgroups to 18.
+//  3. SaveProgress moves the pin to 18.
 //
 // Invariant: ResyncStart <= At <= Read.
 //
@@ -58,15 +65,17 @@ type Stream struct {
 	Omitted []id.Cluster
 	Retry   RetryState
 
-	last               Effect        // the effect whose result the next Step receives
-	began              time.Duration // start time of the last effect
-	lastHandshake      Greeted       // result of the last handshake
-	resyncCause        string        // reason for the resync
-	mayHaveLostEntries bool          // this log may have lost entries; passed to StartResync
-	sourceLost         bool          // the sink must still be told that the source may have lost rows
-	halvings           int           // how many times the batch size is halved for a slow link
-	pending            pendingActions
-	due                dueTimes
+	last          Effect        // the effect whose result the next Step receives
+	began         time.Duration // start time of the last effect
+	lastHandshake Greeted       // result of the last handshake
+	resyncCause   string        // reason for the resync
+	halvings      int           // how many times the batch size is halved for a slow link
+	pending       pendingActions
+	due           dueTimes
+
+	// If this vgroup may have lost rows, the stream asks for them back in two ways.
+	resyncIncoming   bool // the next StartResync also makes the streams into this vgroup resync
+	reportLossToSink bool // the Confirm after it makes the sink resync its outgoing streams
 }
 
 // Phase is a state in the diagram of Stream.
@@ -80,6 +89,25 @@ const (
 	Shipping                    // log entries are sent, and a resync may be running
 )
 
+// Progress is the state that the next leader needs to resume the stream. It is stored as JSON in the
+// retention pin, so its field names must not change.
+type Progress struct {
+	Sink    string   // Greeted.Sink as of the last Confirm; empty until a resync start is confirmed
+	Resyncs uint32   `json:",omitzero"` // Greeted.Resyncs at that time; a change of either starts a resync
+	Counts  []uint64 // lower bounds of the sink's StreamCheckpoint.Count values
+	Resync  Resync   `json:"Repair,omitzero"`
+}
+
+// Resync is the state of a resync, which compares all data older than Stream.ResyncStart with the
+// sink. It repeats until a full pass over the vgroup finds nothing missing.
+type Resync struct {
+	Pass         int // starts at 1; zero when finished
+	Why          string
+	Cursor       delta.Cursor `json:",omitzero"`
+	Found        bool         `json:",omitzero"`       // the current pass found missing rows
+	RepairedRows int64        `json:"Mended,omitzero"` // rows repaired in all passes
+}
+
 // pendingActions lists the actions that a Stream still has to perform.
 type pendingActions struct {
 	confirm      bool // the stream is ahead of its retention pin
@@ -87,8 +115,8 @@ type pendingActions struct {
 	compare      bool // a resync step goes before the next Ship
 }
 
-// dueTimes holds the earliest time for each action. any is the end of a backoff, and delays them all.
-type dueTimes struct{ any, handshake, ship, confirm, heartbeat time.Duration }
+// dueTimes holds the earliest time for each action. backoffEnd delays them all.
+type dueTimes struct{ backoffEnd, handshake, ship, confirm, heartbeat time.Duration }
 
 // RetryState describes an action that failed and has not succeeded since. It is zero if there is none.
 type RetryState struct {
@@ -143,7 +171,7 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 		s.Read = e.Pin.At.Index
 		s.Omitted = nil
 		s.Progress = Progress{Resync: Resync{Pass: 1, Why: s.resyncCause}}
-		s.mayHaveLostEntries, s.pending.compare = false, true // compare first: rows may fail with Gap until the drops are sent
+		s.resyncIncoming, s.pending.compare = false, true // compare first: rows may fail with Gap until the drops are sent
 	case Shipped:
 		s.onShipped(now, e)
 	case Compared:
@@ -157,7 +185,7 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 		s.Sink = s.lastHandshake.Sink
 		s.Resyncs = s.lastHandshake.Resyncs
 		s.pending.saveProgress = true
-		s.sourceLost = false
+		s.reportLossToSink = false
 	case ProgressSaved:
 		s.pending.confirm, s.pending.saveProgress, s.due.confirm = false, false, now+confirmInterval
 	case *Failure:
@@ -183,15 +211,15 @@ func (s *Stream) onHandshake(now time.Duration, g Greeted) {
 		s.Omitted = nil
 		s.pending = pendingActions{}
 	}
-	for _, r := range g.Checkpoints {
-		s.Omitted = union(s.Omitted, r.Omitted)
+	for _, checkpoint := range g.Checkpoints {
+		s.Omitted = union(s.Omitted, checkpoint.Omitted)
 	}
 	s.lastHandshake, s.Checkpoints, s.due.handshake = g, g.Checkpoints, now+handshakeInterval
 	// The sink may have rows that this vgroup has lost if a checkpoint is not in this log, or if
 	// either side has changed its identity, as in a recovery.
-	s.sourceLost = s.sourceLost || g.Unknown || s.Sink != "" && s.Sink != g.Sink
-	s.mayHaveLostEntries = s.sourceLost || g.Pin.ResyncStart.Index == 0 // no checkpoint confirms this log
-	s.resyncCause = s.resyncReason(&g)
+	s.reportLossToSink = s.reportLossToSink || g.Unknown || s.Sink != "" && s.Sink != g.Sink
+	s.resyncIncoming = s.reportLossToSink || g.Pin.ResyncStart.Index == 0 // without a pin, a loss cannot be ruled out
+	s.resyncCause = s.findResyncCause(&g)
 	if s.resyncCause != "" {
 		s.Phase = StartingResync
 		return
@@ -205,8 +233,8 @@ func (s *Stream) onHandshake(now time.Duration, g Greeted) {
 	}
 }
 
-// resyncReason returns the reason why a resync is needed, or "" if shipping the log is sufficient.
-func (s *Stream) resyncReason(g *Greeted) string {
+// findResyncCause returns the reason why a resync is needed, or "" if shipping the log is sufficient.
+func (s *Stream) findResyncCause(g *Greeted) string {
 	switch {
 	case g.Unknown:
 		return "the sink's position is not in the WAL: the WAL was truncated at its retention limit, or lost its newest entries"
@@ -217,11 +245,11 @@ func (s *Stream) resyncReason(g *Greeted) string {
 	case s.Resyncs != g.Resyncs:
 		return "requested by an operator"
 	}
-	for i, r := range g.Checkpoints {
-		if r.Index == 0 {
+	for i, checkpoint := range g.Checkpoints {
+		if checkpoint.Index == 0 {
 			return "requested by the sink"
 		}
-		if r.Count < s.Counts[i] || r.Index < g.Pin.At.Index {
+		if checkpoint.Count < s.Counts[i] || checkpoint.Index < g.Pin.At.Index {
 			return "the sink has lost data that it had received"
 		}
 	}
@@ -233,8 +261,8 @@ func (s *Stream) resyncReason(g *Greeted) string {
 
 func (s *Stream) setCheckpoints(checkpoints []op.StreamCheckpoint) {
 	s.Checkpoints, s.Counts = checkpoints, make([]uint64, len(checkpoints))
-	for i, r := range checkpoints {
-		s.Counts[i] = r.Count
+	for i, checkpoint := range checkpoints {
+		s.Counts[i] = checkpoint.Count
 	}
 }
 
@@ -284,37 +312,37 @@ func (s *Stream) onCompared(now time.Duration, e Compared) {
 // is retried at once, with them. A refusal has a fixed backoff. An unavailable sink also reduces the
 // batch size, in case the link is slow.
 func (s *Stream) onFailure(now time.Duration, f *Failure) {
-	t := &s.Retry
-	if t.Tries == 0 {
-		t.Since = now
+	retry := &s.Retry
+	if retry.Tries == 0 {
+		retry.Since = now
 	}
-	described := t.Describe
-	t.Failure = *f
-	t.Action = s.last.Action
-	t.Tries++
-	t.Describe = described || f.Cause == UnknownTable || f.Table != ""
+	described := retry.Describe
+	retry.Failure = *f
+	retry.Action = s.last.Action
+	retry.Tries++
+	retry.Describe = described || f.Cause == UnknownTable || f.Table != ""
 	s.pending.compare = false // keep shipping the log even if the resync fails
 	s.Phase = Greeting        // some deliveries may have been applied
-	pause := rate.Backoff{Min: minBackoff, Max: maxBackoff}.Delay(t.Tries - 1)
+	pause := rate.Backoff{Min: minBackoff, Max: maxBackoff}.Delay(retry.Tries - 1)
 	switch {
-	case f.Cause == Gap && (t.Action == Ship || t.Action == Compare):
+	case f.Cause == Gap && (retry.Action == Ship || retry.Action == Compare):
 		s.Phase = StartingResync
 		s.resyncCause = f.Text
 		s.lastHandshake.Unknown = false
-		*t = RetryState{}
+		*retry = RetryState{}
 		pause = minBackoff
-	case t.Describe && !described:
+	case retry.Describe && !described:
 		pause = 0
 	case f.Cause == Refused:
-		t.Refusals = min(t.Refusals+1, MaxRefusals)
+		retry.Refusals = min(retry.Refusals+1, MaxRefusals)
 		pause = refusedBackoff
-		if t.Refusals == MaxRefusals {
+		if retry.Refusals == MaxRefusals {
 			pause = stoppedBackoff
 		}
-	case f.Cause == Unavailable && (t.Action == Ship || t.Action == Compare):
+	case f.Cause == Unavailable && (retry.Action == Ship || retry.Action == Compare):
 		s.halvings = min(s.halvings+2, maxHalvings)
 	}
-	s.due.any = now + pause
+	s.due.backoffEnd = now + pause
 }
 
 // next returns the most urgent action that is due. The cases are in order of priority: backoff,
@@ -323,12 +351,12 @@ func (s *Stream) onFailure(now time.Duration, f *Failure) {
 func (s *Stream) next(now time.Duration, latest id.Index) Effect {
 	ships := s.Read < latest && now >= s.due.ship
 	switch {
-	case now < s.due.any:
-		return Effect{Action: Wait, Until: s.due.any}
+	case now < s.due.backoffEnd:
+		return Effect{Action: Wait, Until: s.due.backoffEnd}
 	case s.Phase == Greeting, s.Phase == Shipping && now >= s.due.handshake:
 		return Effect{Action: Greet}
 	case s.Phase == StartingResync:
-		return Effect{Action: StartResync, MayHaveLostEntries: s.mayHaveLostEntries}
+		return Effect{Action: StartResync, MayHaveLostEntries: s.resyncIncoming}
 	case s.Phase == Resetting, now >= s.due.heartbeat:
 		return s.confirm(math.MaxUint64)
 	case s.pending.saveProgress:
@@ -351,8 +379,8 @@ func (s *Stream) next(now time.Duration, latest id.Index) Effect {
 // no rows in recent batches, and would otherwise pin the log forever.
 func (s *Stream) confirm(below id.Index) Effect {
 	e := Effect{Action: Confirm}
-	for i, r := range s.Checkpoints {
-		if r.Index < below {
+	for i, checkpoint := range s.Checkpoints {
+		if checkpoint.Index < below {
 			e.Vgroups = append(e.Vgroups, i)
 		}
 	}

@@ -23,8 +23,10 @@ import (
 //	handshake   Hello     Welcome                ask how much of a source vgroup's log the sink has
 //	delivery    Request   delta.DeliveryResult   send tables and rows to one vgroup of the sink
 //
-// Each vgroup of the sink stores its answer to the handshake, called the stream checkpoint. The
-// messages are plain values. Their field names and JSON tags are the wire format, and must not change;
+// Each vgroup of the sink stores how much it has as a stream checkpoint. The messages are plain
+// values, and their encoding and compression follow below.
+//
+// Their field names and JSON tags are the wire format, and must not change;
 // see docs/internals/format/pipe.md.
 
 // A Sink is the receiving cluster. Both methods are safe to retry. FailureOf classifies their errors.
@@ -51,6 +53,10 @@ type Hello struct {
 }
 
 // Welcome is the handshake response: the sink's state for a stream.
+//
+// Lost matters if pipes form a ring, such as A → B → C → A. The source C normally does not send A's own
+// rows back to the sink A. If A sent them before the time in Lost, it may no longer have them, so C
+// returns them in a resync.
 type Welcome struct {
 	Cluster     id.Cluster            // permanent ID of the sink
 	Origin      id.Cluster            // ID that marks the sink's writes; changes with each tnode recover
@@ -58,7 +64,7 @@ type Welcome struct {
 	Checkpoints []op.StreamCheckpoint `json:"Receipts"`   // stream checkpoint of each vgroup
 	Direct      []id.Cluster          `json:",omitempty"` // origins that recently delivered to every vgroup
 	Oldest      int64                 // oldest timestamp that every vgroup retains
-	Lost        []hlc.Timestamp       `json:",omitempty"` // each vgroup may have lost rows that it sent before this time
+	Lost        []hlc.Timestamp       `json:",omitempty"` // when each vgroup last suspected that it had lost data; see above
 	Newest      id.Group              `json:",omitzero"`  // highest source vgroup that has a checkpoint
 	OneWay      bool                  `json:",omitzero"`  // the sink has no outgoing pipe for the database
 	Empty       bool                  `json:"-"`          // the database has no tables or super tables; used only at the sink
@@ -83,7 +89,7 @@ type Client struct{ User, Address string }
 // MaxRequestBytes limits the size of a request, both compressed and uncompressed.
 const MaxRequestBytes = 4 << 20
 
-// Encode returns the wire encoding of r: a line of JSON followed by the batch data. See
+// Encode returns the wire encoding of r: a line of JSON followed by the payload. See
 // docs/internals/format/pipe.md.
 func (r *Request) Encode() ([]byte, error) {
 	header, err := json.Marshal(r)
@@ -92,11 +98,11 @@ func (r *Request) Encode() ([]byte, error) {
 
 // DecodeRequest decodes the output of Request.Encode. r.Payload aliases b and is not validated.
 func DecodeRequest(b []byte) (r Request, err error) {
-	header, batch, _ := bytes.Cut(b, []byte{'\n'})
+	header, payload, _ := bytes.Cut(b, []byte{'\n'})
 	if err := decodeHeader(header, &r); err != nil {
 		return Request{}, fmt.Errorf("decode delivery: %w", err)
 	}
-	r.Payload = batch
+	r.Payload = payload
 	return r, nil
 }
 

@@ -16,7 +16,7 @@ import (
 )
 
 // This file turns the leader's statements into log entries. Writers add to a queue under batcher.mu and
-// wait. One goroutine, started by Run, empties the queue in order and assigns the HLC timestamps.
+// wait. One goroutine, started by Vnode.Run, empties the queue in order and assigns the HLC timestamps.
 
 // batcher packs queued statements into log entries (group commit). One entry is in flight at a
 // time, and statements that arrive meanwhile go into the next one. The busier the group, the
@@ -34,7 +34,7 @@ type batcher struct {
 		leader   id.UUID       // zero if unknown
 		queue    []*waiter     // statements that are not proposed yet, oldest first
 		bytes    int           // their encoded size, which Config.QueueBytes limits
-		floor    hlc.Timestamp // newest time received from another cluster; new entries get later ones
+		floor    hlc.Timestamp // newest time applied here or received from another cluster; new entries get later ones
 	}
 	wake loop.Waker // signals that the queue may be non-empty
 
@@ -96,7 +96,7 @@ func (b *batcher) await(ctx context.Context, w *waiter) (apply.Outcome, error) {
 		return a.out, a.err
 	case <-ctx.Done():
 	}
-	if b.withdraw(w) {
+	if b.notProposed(w) {
 		return apply.Outcome{}, fmt.Errorf("statement not proposed: %w", context.Cause(ctx))
 	}
 	select { // the answer may have arrived at the same time
@@ -127,9 +127,8 @@ func (b *batcher) push(waiters ...*waiter) error {
 	return nil
 }
 
-// raiseFloor makes the HLC timestamps of all later entries larger than floor, which comes from another
-// cluster. This includes statements that share an entry with the one that carries floor. It
-// returns the largest floor so far.
+// raiseFloor makes the HLC timestamps of all entries that are proposed from now on larger than floor.
+// It returns the largest floor so far.
 func (b *batcher) raiseFloor(floor hlc.Timestamp) hlc.Timestamp {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -137,9 +136,9 @@ func (b *batcher) raiseFloor(floor hlc.Timestamp) hlc.Timestamp {
 	return b.mu.floor
 }
 
-// withdraw reports whether w has not been proposed yet. The context of w must be done. The
+// notProposed reports whether w has not been proposed yet. The context of w must be done. The
 // statement stays in the queue, and nextEntry skips it.
-func (b *batcher) withdraw(w *waiter) bool {
+func (b *batcher) notProposed(w *waiter) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return !w.proposed
@@ -170,10 +169,10 @@ func (b *batcher) nextEntry() []*waiter {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	var entry []*waiter
-	size, decoded, n := op.EntryHeaderBytes, 0, 0
+	size, decoded, dequeued := op.EntryHeaderBytes, 0, 0
 	for _, w := range b.mu.queue {
 		if w.ctx.Err() != nil {
-			n++
+			dequeued++
 			b.mu.bytes -= len(w.statement)
 			continue
 		}
@@ -184,14 +183,14 @@ func (b *batcher) nextEntry() []*waiter {
 		if len(entry) > 0 && (op.IsBarrier(w.statement) || op.IsBarrier(entry[0].statement)) {
 			break
 		}
-		n++
+		dequeued++
 		b.mu.bytes -= len(w.statement)
 		size, decoded = size+len(w.statement), decoded+w.decodedBytes
 		w.proposed = true
 		entry = append(entry, w)
 	}
-	clear(b.mu.queue[:n])
-	if b.mu.queue = b.mu.queue[n:]; len(b.mu.queue) == 0 {
+	clear(b.mu.queue[:dequeued])
+	if b.mu.queue = b.mu.queue[dequeued:]; len(b.mu.queue) == 0 {
 		b.mu.queue = nil
 	}
 	return entry
@@ -199,25 +198,25 @@ func (b *batcher) nextEntry() []*waiter {
 
 // propose proposes the statements of waiters as one entry, and sends each waiter its result.
 func (b *batcher) propose(ctx context.Context, waiters []*waiter) {
-	at := b.v.position()
+	applied := b.v.position()
 	// Round the clock down and count from there. HLC timestamps with small low bits compress
 	// well in compacted blocks.
 	wall := b.v.trustedTime().UnixNano() &^ (1<<block.HLCShift - 1)
-	head := op.EntryHeader{
-		First:     b.clock.Next(wall, b.raiseFloor(at.HLCTime)),
+	header := op.EntryHeader{
+		First:     b.clock.Next(wall, b.raiseFloor(applied.HLCTime)),
 		Origin:    b.v.cfg.Origin(),
 		Count:     len(waiters),
-		DedupFrom: at.DedupFrom,
-		Skips:     at.Skips,
+		DedupFrom: applied.DedupFrom,
+		Skips:     applied.Skips,
 	}
-	head.DedupFrom = max(head.DedupFrom, b.v.current.Load().DedupFrom(head.First))
-	b.clock.Next(0, head.First+hlc.Timestamp(len(waiters)-1))
+	header.DedupFrom = max(header.DedupFrom, b.v.current.Load().DedupFrom(header.First))
+	b.clock.Next(0, header.First+hlc.Timestamp(len(waiters)-1)) // reserve one timestamp for each statement
 	size := op.EntryHeaderBytes
 	for _, w := range waiters {
 		size += len(w.statement)
 	}
 	// The log may retain the bytes, so each entry gets a new buffer.
-	entry := op.AppendEntryHeader(make([]byte, 0, size), head)
+	entry := op.AppendEntryHeader(make([]byte, 0, size), header)
 	for _, w := range waiters {
 		entry = append(entry, w.statement...)
 	}
@@ -237,7 +236,7 @@ func (b *batcher) propose(ctx context.Context, waiters []*waiter) {
 			continue
 		}
 		out := outcomes[i]
-		out.Version = block.Version{HLCTime: head.First + hlc.Timestamp(i), Origin: head.Origin}
+		out.Version = block.Version{HLCTime: header.First + hlc.Timestamp(i), Origin: header.Origin}
 		w.done <- writeResult{out: out}
 	}
 }

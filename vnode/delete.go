@@ -63,11 +63,11 @@ func (v *Vnode) SelectTables(ctx context.Context, cmd op.Delete) (op.Delete, err
 	return cmd, catalog.CheckName(cmd.Table)
 }
 
-// deleteInParts selects the tables of a DELETE. If there are more than deleteTablesPerEntry, it
-// proposes all parts but the last as separate entries, so that other writes can run between them.
-// It returns the last part. After an error the caller retries the whole statement; the mnode does
+// deleteInBatches selects the tables of a DELETE. If there are more than deleteTablesPerEntry, it
+// proposes all batches but the last as separate entries, so that other writes can run between them.
+// It returns the last batch. After an error the caller retries the whole statement; the mnode does
 // that for a super table.
-func (v *Vnode) deleteInParts(ctx context.Context, cmd op.Delete) (rest op.Delete, err error) {
+func (v *Vnode) deleteInBatches(ctx context.Context, cmd op.Delete) (rest op.Delete, err error) {
 	if s := v.Stable(cmd.Table); cmd.Tables == nil && s != nil && s.Children() > deleteTablesPerEntry {
 		cmd.Tables = func(*catalog.Table) bool { return true }
 	}
@@ -75,9 +75,9 @@ func (v *Vnode) deleteInParts(ctx context.Context, cmd op.Delete) (rest op.Delet
 		return cmd, err
 	}
 	for ; len(cmd.TableIDs) > deleteTablesPerEntry && err == nil; cmd.TableIDs = cmd.TableIDs[deleteTablesPerEntry:] {
-		part := cmd
-		part.TableIDs, part.More = cmd.TableIDs[:deleteTablesPerEntry], true
-		_, err = v.Propose(ctx, op.KindDelete, op.Append(nil, part))
+		batch := cmd
+		batch.TableIDs, batch.More = cmd.TableIDs[:deleteTablesPerEntry], true
+		_, err = v.Propose(ctx, op.KindDelete, op.Append(nil, batch))
 	}
 	return cmd, err
 }

@@ -48,7 +48,7 @@ type insertBuffers struct {
 	block       []byte         // the block that is being encoded
 	lastMention map[string]int // index of the latest mention of each table name
 	mentions    []mention      // parallel to inserter.tables
-	own         sql.Rows       // scratch copy for a table that shares its Rows with others
+	tableRows   sql.Rows       // scratch copy for a table that shares its Rows with others
 }
 
 // mention is one occurrence of a table in an insert. The mentions of a table form a linked list.
@@ -113,16 +113,16 @@ func (in *inserter) linkMentions() (tables int) {
 
 // appendTable appends the table whose first mention is at index first, with the rows of all its mentions.
 func (in *inserter) appendTable(first int) error {
-	var p target
+	var dest target
 	t := &in.tables[first]
-	err := in.v.findTarget(&p, t)
+	err := in.v.findTarget(&dest, t)
 	if err != nil {
 		return err
 	}
 	if in.mentions[first].next == 0 {
-		err = in.appendSingleMention(&p, t)
+		err = in.appendSingleMention(&dest, t)
 	} else {
-		err = in.appendMultipleMentions(&p, first)
+		err = in.appendMultipleMentions(&dest, first)
 	}
 	if err != nil {
 		return fmt.Errorf("table %s: %w", t.Table, err)
@@ -131,41 +131,41 @@ func (in *inserter) appendTable(first int) error {
 }
 
 // appendSingleMention appends a table that has one mention.
-func (in *inserter) appendSingleMention(p *target, t *op.TableRows) error {
-	rows, err := in.arrange(p.schema, t)
+func (in *inserter) appendSingleMention(dest *target, t *op.TableRows) error {
+	rows, err := in.arrange(dest.schema, t)
 	if err != nil {
 		return err
 	}
 	from, to := t.Span()
-	if to-from == 1 && !p.skipNulls {
-		return in.appendBlocks(p, rows, []int{from, to})
+	if to-from == 1 && !dest.skipNulls {
+		return in.appendBlocks(dest, rows, []int{from, to})
 	}
-	return in.sortAndAppend(p, rows.Slice(from, to, &in.own))
+	return in.sortAndAppend(dest, rows.Slice(from, to, &in.tableRows))
 }
 
 // appendMultipleMentions appends a table that has several mentions.
-func (in *inserter) appendMultipleMentions(p *target, first int) error {
+func (in *inserter) appendMultipleMentions(dest *target, first int) error {
 	var list []block.SparseRows
 	for i := first; i != 0 || list == nil; i = in.mentions[i].next {
 		t := &in.tables[i]
-		if p.Version != (block.Version{HLCTime: t.HLCTime, Origin: t.Origin}) {
+		if dest.Version != (block.Version{HLCTime: t.HLCTime, Origin: t.Origin}) {
 			return fmt.Errorf("appears twice in one statement with different versions: %w", fault.ErrBadStatement)
 		}
-		if err := p.checkUsing(t); err != nil {
+		if err := dest.checkUsing(t); err != nil {
 			return err
 		}
-		rows, err := in.arrange(p.schema, t)
+		rows, err := in.arrange(dest.schema, t)
 		if err != nil {
 			return err
 		}
 		from, to := t.Span()
 		list = append(list, rows.Slice(from, to, &sql.Rows{}))
 	}
-	all, err := block.ConcatRows(list, p.schema.Live())
+	all, err := block.ConcatRows(list, dest.schema.Live())
 	if err != nil {
 		return err
 	}
-	return in.sortAndAppend(p, all)
+	return in.sortAndAppend(dest, all)
 }
 
 // arrange checks the rows of a mention against a schema. It returns the whole of t.Rows, including
@@ -186,28 +186,28 @@ func (in *inserter) arrange(s *catalog.Schema, t *op.TableRows) (*block.SparseRo
 }
 
 // sortAndAppend sorts the rows of a table and appends them.
-func (in *inserter) sortAndAppend(p *target, all block.SparseRows) error {
-	if p.skipNulls {
+func (in *inserter) sortAndAppend(dest *target, all block.SparseRows) error {
+	if dest.skipNulls {
 		all.OmitNulls()
 	}
 	all.SortByTime()
-	return in.appendBlocks(p, &all, block.Boundaries(all.Rows, len(p.schema.Live()), in.window))
+	return in.appendBlocks(dest, &all, block.Boundaries(all.Rows, len(dest.schema.Live()), in.window))
 }
 
 // appendBlocks appends a table whose rows are in ascending order, with one block between each pair of
 // adjacent boundaries.
-func (in *inserter) appendBlocks(p *target, all *block.SparseRows, boundaries []int) error {
-	p.Blocks = len(boundaries) - 1
-	if p.Blocks > 0 {
-		first, last := all.Rows.Timestamps[boundaries[0]], all.Rows.Timestamps[boundaries[p.Blocks]-1]
+func (in *inserter) appendBlocks(dest *target, all *block.SparseRows, boundaries []int) error {
+	dest.Blocks = len(boundaries) - 1
+	if dest.Blocks > 0 {
+		first, last := all.Rows.Timestamps[boundaries[0]], all.Rows.Timestamps[boundaries[dest.Blocks]-1]
 		if first < in.oldestAllowed || last > in.newestAllowed {
 			return in.outOfRange(first, last)
 		}
 	}
-	in.body = op.AppendInsertTable(in.body, &p.InsertTable)
-	for i := range p.Blocks {
+	in.body = op.AppendInsertTable(in.body, &dest.InsertTable)
+	for i := range dest.Blocks {
 		from, to := boundaries[i], boundaries[i+1]
-		in.block = in.AppendSparseRows(in.block[:0], all, len(p.schema.Live()), from, to, p.schema.Version, all.AbsentVersions(from, to))
+		in.block = in.AppendSparseRows(in.block[:0], all, len(dest.schema.Live()), from, to, dest.schema.Version, all.AbsentVersions(from, to))
 		if len(in.block) > block.MaxBytes {
 			return fmt.Errorf("%d rows of %d bytes: %w", to-from, len(in.block), fault.ErrTooLarge)
 		}
@@ -225,17 +225,17 @@ type target struct {
 
 // findTarget sets p to the table that receives the rows. If the table does not exist, p describes
 // the child table to create.
-func (v *Vnode) findTarget(p *target, in *op.TableRows) error {
-	p.Name = in.Table
-	p.Version = block.Version{HLCTime: in.HLCTime, Origin: in.Origin}
-	p.Foreign = in.Origin != 0
-	p.skipNulls = in.SkipNulls
+func (v *Vnode) findTarget(dest *target, in *op.TableRows) error {
+	dest.Name = in.Table
+	dest.Version = block.Version{HLCTime: in.HLCTime, Origin: in.Origin}
+	dest.Foreign = in.Origin != 0
+	dest.skipNulls = in.SkipNulls
 	if t := v.Table(in.Table); t != nil {
-		p.ID, p.schema = t.ID, t.Schema()
+		dest.ID, dest.schema = t.ID, t.Schema()
 		if t.Stable != nil {
-			p.Stable = t.Stable.Name
+			dest.Stable = t.Stable.Name
 		}
-		return p.checkUsing(in)
+		return dest.checkUsing(in)
 	}
 	if in.Using == nil {
 		return fmt.Errorf("%w: %s", fault.ErrNoTable, in.Table)
@@ -243,7 +243,7 @@ func (v *Vnode) findTarget(p *target, in *op.TableRows) error {
 	if err := catalog.CheckName(in.Table); err != nil {
 		return err
 	}
-	return v.findParent(p, in.Using, in.SchemaHash)
+	return v.findParent(dest, in.Using, in.SchemaHash)
 }
 
 // checkUsing refuses rows whose USING clause names a super table other than the target's.

@@ -15,10 +15,15 @@ import (
 // This file is the leader's part of retention: rows expire once they are older than KEEP. It computes
 // which timestamps Write accepts, and tells the replicas what time it is.
 //
-// All replicas must expire the same rows, so they do not use their own clocks. The leader periodically
-// writes the time to the log, and Apply expires rows by that logged time (Applied.RetentionTime).
-// An expired row is first hidden and then deleted. After KEEP is shortened, the deletion waits for a
-// grace period, so that a mistake can be undone.
+// All replicas must expire the same rows, so they do not use their own clocks. Time reaches them in
+// two steps:
+//
+//	wall clock ─────────▶ steady clock ─────────────▶ logged time
+//	Config.TrustedTime    in the leader's memory;     Applied.RetentionTime, on every
+//	                      delays forward jumps        replica; Age updates it periodically
+//
+// An expired row is first hidden (below Horizon.Oldest) and then deleted (below Horizon.Retained).
+// After KEEP is shortened, the deletion waits for a grace period, so that a mistake can be undone.
 
 // Oldest returns the smallest timestamp that Write will still accept when the given duration has
 // passed: the time then, minus KEEP. The result is never in the range that has already expired.
@@ -69,14 +74,14 @@ func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
 		mode = op.AgeLowDisk
 	}
 	// Start the update interval now if this is the first call of the term, or the clock went back.
-	clock.proposed = min(cmp.Or(clock.proposed, now), now)
+	clock.lastProposed = min(cmp.Or(clock.lastProposed, now), now)
 	// A clock that was ahead has hidden rows that KEEP covers. Show them again without delay.
 	hidesTooMuch := applied.Horizon.Oldest > max(applied.Horizon.Retained, v.cfg.Precision.Of(now.Time().Add(-applied.Horizon.Keep)))
 	// Propose nothing if the logged time is recent, and no rows must be shown again or deleted.
 	if applied.Horizon.Keep != 0 && now < clock.nextUpdate(applied) && !hidesTooMuch && !applied.Horizon.GraceEnds(now, mode == op.AgeLowDisk) {
 		return nil
 	}
-	clock.proposed = now
+	clock.lastProposed = now
 	_, err := v.Propose(ctx, op.KindAge, op.AppendAge(now, mode))
 	return err
 }
@@ -95,16 +100,16 @@ func timeUpdateInterval(keep time.Duration) time.Duration {
 // wall clock: six hours after a weekend, and five weeks after a jump of a year. Only the operator
 // can skip the wait. Agreement between hosts is not enough, because two clocks can both be wrong.
 type steadyClock struct {
-	term       id.Term       // the term in which this host leads
-	now        hlc.Timestamp // the result of the last step
-	aheadFor   time.Duration // how long the wall clock has been ahead of now without being accepted
-	proposed   hlc.Timestamp // the time of the last proposal; the logged time may be far ahead of it
-	lowDiskFor time.Duration // how long disk space has been low
+	term         id.Term       // the term in which this host leads
+	now          hlc.Timestamp // the result of the last step
+	aheadFor     time.Duration // how long the wall clock has been ahead of now without being accepted
+	lastProposed hlc.Timestamp // the time of the last proposal; the logged time may be far ahead of it
+	lowDiskFor   time.Duration // how long disk space has been low
 }
 
 // nextUpdate returns when the time must be written to the log again.
 func (c *steadyClock) nextUpdate(applied catalog.Applied) hlc.Timestamp {
-	return min(applied.RetentionTime, c.proposed) + hlc.Timestamp(timeUpdateInterval(applied.Horizon.Keep))
+	return min(applied.RetentionTime, c.lastProposed) + hlc.Timestamp(timeUpdateInterval(applied.Horizon.Keep))
 }
 
 // step advances the clock by elapsed and returns the new time.

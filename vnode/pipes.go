@@ -29,6 +29,9 @@ import (
 // The sink validates each incoming batch (AdmitBatch), and stores how much of each source vgroup's
 // log has arrived (StreamCheckpoint).
 //
+// A vgroup with both roles can recover rows. If it may have lost entries, StartResync also makes
+// the incoming streams resync, and LostBefore returns when that happened.
+//
 // Package apply owns the pins and checkpoints. They change only through the log, so a new leader can
 // resume from them. All methods are safe for concurrent use.
 

@@ -14,7 +14,8 @@ import (
 )
 
 // The catalog stays in memory, so a host limits its size. This file reserves the growth of a statement
-// before the statement is proposed, using the estimates in catalog/memory.go.
+// before the statement is proposed, using the estimates in catalog/memory.go. It also limits the
+// tombstones of DELETE (CheckDelete), and frees the children of purged super tables (DeleteOrphans).
 //
 // A Vnode holds no quota state. The host owns the limit and the reservations of all its vgroups
 // (catalogQuota in package node), and a Vnode reaches them through Config.ReserveCatalog. The
@@ -25,7 +26,7 @@ import (
 // replica over its limit must still replay its log.
 
 // CatalogBytes estimates the memory of this replica's tables and super tables, including the
-// trash, range tombstones and the records of shared drops.
+// trash, range tombstones and the records of replicated DROPs.
 func (v *Vnode) CatalogBytes() int64 { return v.current.Load().store.RecordMemory() }
 
 // ReserveCatalog calls Config.ReserveCatalog if bytes is positive. release is never nil. allGroups
@@ -98,7 +99,7 @@ func (v *Vnode) tagGrowth(cmd op.SetTags) int64 {
 // resultAtCatalogLimit answers a statement whose reservation was refused. A duplicate gets its original
 // result, and a CREATE of an existing table gets the answer that Apply would give.
 func (v *Vnode) resultAtCatalogLimit(ctx context.Context, s op.Statement, refusal error) (apply.Outcome, error) {
-	if out, err := v.dedupResult(ctx, s.ID, refusal); !errors.Is(err, fault.ErrCatalogFull) {
+	if out, err := v.duplicateOrRefusal(ctx, s.ID, refusal); !errors.Is(err, fault.ErrCatalogFull) {
 		return out, err
 	}
 	var name string

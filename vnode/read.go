@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"slices"
 	"time"
@@ -18,8 +19,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file has the reads of a replica: its tables, its rows and its trash. They see the entries that
-// this replica has applied; call Read first for a linearizable result. All are safe for concurrent use.
+// This file has the reads of a replica: table lookups, queries (Scan, Aggregate), reads of all rows
+// (Export, Digest), and reads of the trash. They see the entries that this replica has applied; call
+// the barrier Read first for a linearizable result. All are safe for concurrent use.
 // Rows are read by package scan, in the caller's goroutine and without blocking Apply.
 //
 // A split moves this vgroup's tables to new vgroups. This one is sealed (paused) while the last changes
@@ -40,6 +42,15 @@ func (v *Vnode) Read(ctx context.Context) error {
 		return fault.ErrSuperseded
 	case v.Sealed() != 0:
 		return fault.ErrSealed
+	}
+	return nil
+}
+
+// ReadIgnoringSeal is like Read, but also succeeds on a sealed or superseded group. It is for callers that
+// continue an operation that is already in progress.
+func (v *Vnode) ReadIgnoringSeal(ctx context.Context) error {
+	if err := v.rep.Read(ctx, v.cfg.Group); err != nil {
+		return fmt.Errorf("read group %d: %w", v.cfg.Group, err)
 	}
 	return nil
 }
@@ -153,7 +164,7 @@ func (s *state) export(ctx context.Context, read func(context.Context, *scan.Exp
 	return err
 }
 
-// Digest reads a snapshot of the replica and hashes the name, columns, tags and row checksum
+// Digest reads an Export of the replica and hashes the name, columns, tags and row checksum
 // (see scan.RowHasher) of each table. The result does not depend on how rows are laid out in blocks.
 // If Digest encounters damage that is then repaired, it starts again.
 func (v *Vnode) Digest(ctx context.Context) (scan.Digest, error) {

@@ -19,6 +19,7 @@ import (
 // one series in which rows may be missing.
 //
 //   - Scrub reads all files, to find corruption before a query does.
+//   - retryAfterRepair runs a read again once the damage that it encountered is repaired.
 //   - repair fetches the damaged ranges from a peer, another replica of the group.
 //   - RepairData answers such a request on the peer.
 //   - Damage reports what is still unrepaired.
@@ -212,7 +213,7 @@ func (s *state) tryRepair(ctx context.Context, err error) (bool, error) {
 
 // repair fills damaged ranges until none is left, it makes no more progress, or ctx ends.
 //
-// Each round assesses the damage and requests the lost rows from the other replicas. If that fails,
+// Each attempt assesses the damage and requests the lost rows from the other replicas. If that fails,
 // it rereads the local files, in case the disk has recovered. It gives up after repairTimeout
 // without progress, or at once if there is no other replica, and records the reason for Damage.
 func (s *state) repair(ctx context.Context) {

@@ -13,17 +13,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
-	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file sends and installs snapshots, which bring a replica up to date when the log cannot.
-// snapshot_receive.go receives them, and docs/internals/snapshots.md describes the protocol.
+// This file sends snapshots, which bring a replica up to date when the log cannot. The other replica
+// uses snapshot_receive.go and snapshot_install.go. docs/internals/snapshots.md describes the protocol.
 //
 // A snapshot is a sequence of key-value pairs in strictly ascending key order (store.Dump), split
-// into chunks. A transfer can therefore resume after any key. Install makes a received snapshot the
-// current state, and a goroutine of Run removes the old state once its last user has left.
+// into chunks. A transfer can therefore resume after any key.
 
 var (
 	_ consensus.Snapshotter = (*Vnode)(nil)
@@ -104,7 +102,7 @@ func (s *snapshot) Read(after []byte) (chunk, next []byte, err error) {
 		if at > 0 && at+len(key)+len(value)+2*binary.MaxVarintLen32 > chunkBytes {
 			return scan.ErrStop
 		}
-		chunk = appendRecord(chunk, key, value)
+		chunk = appendPair(chunk, key, value)
 		s.sum.add(next, key, chunk[at:])
 		next = append(next[:0], key...)
 		return nil
@@ -113,38 +111,38 @@ func (s *snapshot) Read(after []byte) (chunk, next []byte, err error) {
 	case err != nil && !errors.Is(err, scan.ErrStop):
 		return nil, nil, fmt.Errorf("read snapshot: %w", err)
 	case len(chunk) == 0:
-		s.sum.complete = s.sum.complete || bytes.Equal(after, s.sum.after)
+		s.sum.complete = s.sum.complete || bytes.Equal(after, s.sum.lastKey)
 		return nil, nil, io.EOF
 	}
 	return chunk, next, nil
 }
 
-// Digest implements consensus.Snapshot. It returns the SHA-256 of all encoded records, which does
+// Digest implements consensus.Snapshot. It returns the SHA-256 of all encoded pairs, which does
 // not depend on the chunk boundaries.
 func (s *snapshot) Digest(ctx context.Context) ([]byte, error) {
 	for !s.sum.complete {
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
-		if _, _, err := s.Read(bytes.Clone(s.sum.after)); err != nil && !errors.Is(err, io.EOF) {
+		if _, _, err := s.Read(bytes.Clone(s.sum.lastKey)); err != nil && !errors.Is(err, io.EOF) {
 			return nil, err
 		}
 	}
 	return s.sum.hash.Sum(nil), nil
 }
 
-// runningDigest hashes the records that were read in order.
+// runningDigest hashes the pairs that were read in order.
 type runningDigest struct {
 	hash     hash.Hash
-	after    []byte // the key of the last hashed record
-	complete bool   // all records were hashed
+	lastKey  []byte // the key of the last hashed pair
+	complete bool   // all pairs were hashed
 }
 
-// add hashes a record if it directly follows the last hashed one. after is the preceding key.
-func (s *runningDigest) add(after, key, record []byte) {
-	if bytes.Equal(after, s.after) {
-		s.hash.Write(record)
-		s.after = append(s.after[:0], key...)
+// add hashes a pair if it directly follows the last hashed one. after is the preceding key.
+func (s *runningDigest) add(after, key, pair []byte) {
+	if bytes.Equal(after, s.lastKey) {
+		s.hash.Write(pair)
+		s.lastKey = append(s.lastKey[:0], key...)
 	}
 }
 
@@ -164,13 +162,13 @@ func (s *snapshot) Close() error {
 // chunkBytes limits the size of a snapshot chunk. A single larger pair exceeds it.
 const chunkBytes = 64 << 10
 
-func appendRecord(dst, key, value []byte) []byte {
+func appendPair(dst, key, value []byte) []byte {
 	return unpack.AppendPrefixed(unpack.AppendPrefixed(dst, key), value)
 }
 
-// eachRecord calls do with every pair of a chunk and its encoded bytes. Keys must be greater than
+// eachPair calls do with every pair of a chunk and its encoded bytes. Keys must be greater than
 // after, and strictly ascending.
-func eachRecord(chunk, after []byte, do func(key, value, whole []byte) error) error {
+func eachPair(chunk, after []byte, do func(key, value, whole []byte) error) error {
 	for len(chunk) > 0 {
 		d := unpack.Checked(chunk)
 		key, value := d.Prefixed(), d.Prefixed()
@@ -186,76 +184,4 @@ func eachRecord(chunk, after []byte, do func(key, value, whole []byte) error) er
 		chunk, after = d.Rest(), key
 	}
 	return nil
-}
-
-// Install implements consensus.Snapshotter. Readers of the old state fail with fault.ErrReplaced. Run
-// closes and removes the old state in the background.
-func (v *Vnode) Install(index id.Index) error {
-	old := v.current.Load()
-	if old.start == index { // Open has already installed it
-		return nil
-	}
-	next, err := v.openInstalled(index)
-	if err != nil {
-		return fmt.Errorf("install snapshot of group %d at entry %d: %w (the WAL already depends on it: restart this host; if that does not help, replace the replica)",
-			v.cfg.Group, index, err)
-	}
-	v.mu.Lock()
-	v.mu.ended = append(v.mu.ended, old)
-	v.mu.Unlock()
-	v.current.Store(next)
-	old.end(fault.ErrReplaced)
-	v.dirs.Discarded.Wake()
-	return nil
-}
-
-func (v *Vnode) openInstalled(index id.Index) (*state, error) {
-	if err := v.dirs.Install(index); err != nil {
-		return nil, err
-	}
-	return v.openState(v.dirs.StatePath(index), index)
-}
-
-// removeOldStates closes replaced states and deletes discarded directories, until ctx ends. Any that
-// remain are deleted after the next start.
-func (v *Vnode) removeOldStates(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-v.dirs.Discarded:
-		}
-		for s := v.nextEnded(); s != nil; s = v.nextEnded() {
-			select {
-			case <-ctx.Done():
-				return // Close closes the remaining states
-			case <-s.idle:
-			}
-			if err := v.removeState(s); err != nil {
-				v.log.Warn("removing old replica state failed, will retry at the next start", "dir", s.dir, "err", err)
-			}
-		}
-		if err := v.dirs.RemoveDiscarded(ctx); err != nil && ctx.Err() == nil {
-			v.log.Warn("removing discarded directories failed, will retry at the next start", "dir", v.cfg.Dir, "err", err)
-		}
-	}
-}
-
-// nextEnded returns the oldest replaced state that is still open, or nil.
-func (v *Vnode) nextEnded() *state {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	if len(v.mu.ended) == 0 {
-		return nil
-	}
-	return v.mu.ended[0]
-}
-
-// removeState closes s, which must be the result of nextEnded, and discards its directory.
-func (v *Vnode) removeState(s *state) error {
-	v.mu.Lock()
-	v.mu.ended = v.mu.ended[1:]
-	v.mu.Unlock()
-	s.close()
-	return v.dirs.Discard(s.dir)
 }

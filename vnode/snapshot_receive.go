@@ -31,8 +31,8 @@ type snapshotReceiver struct {
 	v                 *Vnode
 	dir               string
 	statedir.Progress               // the snapshot's Meta and the LastKey received; sync saves it
-	hash              resumableHash // of every record up to LastKey
-	load              *store.Loader // nil once closed
+	hash              resumableHash // of every key-value pair up to LastKey
+	loader            *store.Loader // nil once closed
 	syncedKey         []byte        // the value of LastKey in the progress file
 	failed            error         // sticky error; a new Receive may resume from syncedKey
 }
@@ -73,7 +73,7 @@ func (r *snapshotReceiver) resume() error {
 	if p.Snapshot != r.Snapshot || p.Meta.Index != r.Meta.Index {
 		return statedir.ErrNoPartialSnapshot
 	}
-	r.load, err = store.NewLoader(r.dir, r.v.cfg.Disk, p.Files)
+	r.loader, err = store.NewLoader(r.dir, r.v.cfg.Disk, p.Files)
 	if err = errors.Join(err, r.hash.UnmarshalBinary(p.HashState)); err != nil { // not worth repairing: fetch it again
 		r.v.log.Warn("resuming snapshot transfer failed, restarting it", "index", r.Meta.Index, "err", err)
 		return statedir.ErrNoPartialSnapshot
@@ -91,7 +91,7 @@ func (r *snapshotReceiver) begin() (err error) {
 		return err
 	}
 	r.hash.Reset()
-	r.load, err = store.NewLoader(r.dir, r.v.cfg.Disk, nil)
+	r.loader, err = store.NewLoader(r.dir, r.v.cfg.Disk, nil)
 	return err
 }
 
@@ -108,19 +108,19 @@ func (r *snapshotReceiver) Write(chunk, _ []byte) error {
 			return r.fail(err)
 		}
 	}
-	return r.fail(eachRecord(chunk, r.LastKey, r.add))
+	return r.fail(eachPair(chunk, r.LastKey, r.add))
 }
 
-// add loads one record. It saves the progress after each file.
+// add loads one key-value pair. It saves the progress after each file.
 func (r *snapshotReceiver) add(key, value, whole []byte) error {
-	if r.load.EndsFile(key) || r.syncedKey == nil {
+	if r.loader.EndsFile(key) || r.syncedKey == nil {
 		if err := r.sync(); err != nil {
 			return err
 		}
 	}
 	r.hash.Write(whole)
 	r.LastKey = append(r.LastKey[:0], key...)
-	return r.load.Add(key, value)
+	return r.loader.Add(key, value)
 }
 
 // fail marks the transfer as failed if err is not nil, and returns the wrapped error.
@@ -134,7 +134,7 @@ func (r *snapshotReceiver) fail(err error) error {
 
 // sync makes the blocks written so far durable, and updates the progress file.
 func (r *snapshotReceiver) sync() (err error) {
-	if r.Files, err = r.load.Checkpoint(); r.Files == nil || bytes.Equal(r.LastKey, r.syncedKey) {
+	if r.Files, err = r.loader.Checkpoint(); r.Files == nil || bytes.Equal(r.LastKey, r.syncedKey) {
 		return err
 	}
 	if r.HashState, err = r.hash.MarshalBinary(); err != nil {
@@ -154,7 +154,7 @@ func (r *snapshotReceiver) Finish(ctx context.Context, digest []byte) error {
 		err = r.fail(r.complete(ctx, digest))
 	}
 	if ctx.Err() == nil && errors.Is(err, fault.ErrCorrupt) {
-		err = errors.Join(err, r.end(), r.v.dirs.DiscardPartial())
+		err = errors.Join(err, r.closeLoader(), r.v.dirs.DiscardPartial())
 	}
 	return err // after any error but fault.ErrCorrupt, Receive resumes the partial snapshot
 }
@@ -168,7 +168,7 @@ func (r *snapshotReceiver) complete(ctx context.Context, digest []byte) error {
 	if err := r.sync(); err != nil { // the progress file identifies a finished snapshot too
 		return err
 	}
-	err := errors.Join(r.load.Finish(ctx, r.Meta.Index), r.end())
+	err := errors.Join(r.loader.Finish(ctx, r.Meta.Index), r.closeLoader())
 	if err == nil {
 		err = r.check()
 	}
@@ -197,19 +197,19 @@ func (r *snapshotReceiver) check() error {
 // Close implements consensus.IncomingSnapshot.
 func (r *snapshotReceiver) Close() error {
 	var err error
-	if r.load != nil && r.failed == nil {
+	if r.loader != nil && r.failed == nil {
 		err = r.sync()
 	}
-	if err = errors.Join(err, r.end(), r.v.dirs.ClosePartial()); err != nil {
+	if err = errors.Join(err, r.closeLoader(), r.v.dirs.ClosePartial()); err != nil {
 		return fmt.Errorf("close snapshot of group %d: %w", r.v.cfg.Group, err)
 	}
 	return nil
 }
 
-// end closes the loader and discards unsynced data.
-func (r *snapshotReceiver) end() (err error) {
-	if r.load != nil {
-		err, r.load = r.load.Close(), nil
+// closeLoader closes the loader and discards unsynced data.
+func (r *snapshotReceiver) closeLoader() (err error) {
+	if r.loader != nil {
+		err, r.loader = r.loader.Close(), nil
 	}
 	return err
 }

@@ -22,30 +22,30 @@ import (
 
 // TestSnapshotGolden pins the format of a snapshot chunk.
 func TestSnapshotGolden(t *testing.T) {
-	golden.CheckFormat(t, "piece.golden", appendRecord(appendRecord(nil, []byte("a"), []byte("position")), []byte("w-key"), nil))
+	golden.CheckFormat(t, "piece.golden", appendPair(appendPair(nil, []byte("a"), []byte("position")), []byte("w-key"), nil))
 }
 
 // FuzzPiece checks that an accepted snapshot chunk has ascending keys, and that its records survive
 // a round trip.
 func FuzzPiece(f *testing.F) {
-	f.Add(appendRecord(appendRecord(nil, []byte("a"), []byte("1")), []byte("b"), nil), []byte(nil))
+	f.Add(appendPair(appendPair(nil, []byte("a"), []byte("1")), []byte("b"), nil), []byte(nil))
 	f.Fuzz(func(t *testing.T, chunk, after []byte) {
 		var again []byte
 		last := after
-		err := eachRecord(chunk, after, func(key, value, _ []byte) error {
+		err := eachPair(chunk, after, func(key, value, _ []byte) error {
 			if bytes.Compare(key, last) <= 0 {
 				t.Fatalf("key %x follows %x", key, last)
 			}
 			last = key
-			again = appendRecord(again, key, value)
+			again = appendPair(again, key, value)
 			return nil
 		})
 		if err != nil {
 			return
 		}
 		var third []byte
-		err = eachRecord(again, after, func(key, value, _ []byte) error {
-			third = appendRecord(third, key, value)
+		err = eachPair(again, after, func(key, value, _ []byte) error {
+			third = appendPair(third, key, value)
 			return nil
 		})
 		if err != nil || !bytes.Equal(again, third) {

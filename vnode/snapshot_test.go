@@ -265,8 +265,8 @@ func TestCorruptSnapshot(t *testing.T) {
 	}
 	for name, bad := range map[string][]byte{
 		"cut":       chunk[:len(chunk)-1],
-		"backwards": append(appendRecord(nil, []byte("b"), nil), appendRecord(nil, []byte("a"), nil)...),
-		"no block":  appendRecord(appendRecord(nil, []byte{1}, []byte{1}), []byte{2, 0, 0, 0, 0, 0, 0, 0, 0}, nil),
+		"backwards": append(appendPair(nil, []byte("b"), nil), appendPair(nil, []byte("a"), nil)...),
+		"no block":  appendPair(appendPair(nil, []byte{1}, []byte{1}), []byte{2, 0, 0, 0, 0, 0, 0, 0, 0}, nil),
 	} {
 		c := mustReceive(t, to, 2, 60)
 		if err := c.Write(bad, next); !errors.Is(err, fault.ErrCorrupt) {

@@ -21,8 +21,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file has the life cycle of a replica: Open, Run and Close, and the methods by which package
-// consensus drives it. The Vnode type documents the ownership of its state and the lock order.
+// This file has the Config and life cycle of a replica: Open, Run and Close, and the methods by which
+// package consensus drives it. The Vnode type documents the ownership of its state and the lock order.
 
 var _ consensus.StateMachine = (*Vnode)(nil)
 
@@ -99,8 +99,8 @@ func (c Config) Check() error {
 // Vnode is one replica of one shard. Its owner calls Run while the consensus host applies its log.
 // After consensus has stopped, the owner or the host calls Close.
 //
-// All data is in a state. A snapshot from another replica (Receive, Install) replaces the state as
-// a whole. A reader never switches states: it fails when its state ends.
+// All data is in current: the open store and its tables (state.go). A snapshot from another replica
+// replaces that state as a whole, and reads that began on the old one fail with fault.ErrReplaced.
 //
 // Lock order: the store's lock comes first. No other lock is held while another is acquired.
 type Vnode struct {
@@ -118,7 +118,7 @@ type Vnode struct {
 	leaderTerm    atomic.Uint64 // the term in which it leads, or zero
 	splitSequence atomic.Uint64 // number of the last batch sent for a split
 	superseded    atomic.Bool   // a split has replaced this vgroup with new ones
-	steady        steadyClock   // owned by the caller of Age
+	steady        steadyClock   // the clock for KEEP (keep.go); owned by the caller of Age
 	abandoned     atomic.Bool   // the replica is about to be removed, so Close does not flush
 
 	stop    context.CancelFunc // cancels stopped, which ends Run
@@ -230,15 +230,6 @@ func (v *Vnode) runStore(ctx context.Context) {
 		done()
 		s.leave()
 	}
-}
-
-// ReadIgnoringSeal is like Read, but also succeeds on a sealed or superseded group. It is for callers that
-// continue an operation that is already in progress.
-func (v *Vnode) ReadIgnoringSeal(ctx context.Context) error {
-	if err := v.rep.Read(ctx, v.cfg.Group); err != nil {
-		return fmt.Errorf("read group %d: %w", v.cfg.Group, err)
-	}
-	return nil
 }
 
 // Checkpoint implements consensus.StateMachine. It returns the index of the last flush. It does not

@@ -18,6 +18,9 @@ import (
 // checked against the catalog and encoded (prepare), reserves catalog memory (quota.go), and is
 // validated (validate.go). It then waits for the batcher (batcher.go) to propose it. Nothing here
 // changes tables or rows; only Apply does.
+//
+// Write takes one statement and WriteMany several. Propose takes an encoded internal statement, and
+// starts at the validation.
 
 // Write executes a statement on the group's leader, and returns once it is committed and applied
 // there. If ctx ends before the statement is proposed, it is never executed.
@@ -42,7 +45,7 @@ func (v *Vnode) write(ctx context.Context, s op.Statement) (out apply.Outcome, e
 	// sealed: it refuses writes, but may reopen. Once the new ones have taken over, it is superseded
 	// permanently, and only answers retries of statements that it has already executed.
 	if v.superseded.Load() {
-		return v.dedupResult(ctx, s.ID, fault.ErrSuperseded)
+		return v.duplicateOrRefusal(ctx, s.ID, fault.ErrSuperseded)
 	}
 	if v.Sealed() != 0 {
 		return out, fault.ErrSealed
@@ -50,7 +53,7 @@ func (v *Vnode) write(ctx context.Context, s op.Statement) (out apply.Outcome, e
 	body, err := v.selectAndPrepare(ctx, s.Op)
 	// These errors can also hit the retry of a statement whose first attempt succeeded.
 	if errors.Is(err, fault.ErrSchemaChanged) || errors.Is(err, fault.ErrOtherStable) || errors.Is(err, fault.ErrDiskSpace) {
-		return v.dedupResult(ctx, s.ID, err)
+		return v.duplicateOrRefusal(ctx, s.ID, err)
 	}
 	if err != nil {
 		return out, err
@@ -90,10 +93,10 @@ func (v *Vnode) CheckSpace(cmd op.Op) error {
 	return nil
 }
 
-// dedupResult returns the original result if a rejected statement is a duplicate, and err otherwise.
+// duplicateOrRefusal returns the original result if a rejected statement is a duplicate, and err otherwise.
 // Since the first attempt, the table may have been altered, the disk may have filled up, or the
 // group may have been superseded.
-func (v *Vnode) dedupResult(ctx context.Context, stmtID op.StatementID, err error) (apply.Outcome, error) {
+func (v *Vnode) duplicateOrRefusal(ctx context.Context, stmtID op.StatementID, err error) (apply.Outcome, error) {
 	if stmtID.IsZero() {
 		return apply.Outcome{}, err
 	}
@@ -109,7 +112,7 @@ func (v *Vnode) dedupResult(ctx context.Context, stmtID op.StatementID, err erro
 // selectAndPrepare is like prepare, but also accepts a Delete whose tables are not selected yet.
 func (v *Vnode) selectAndPrepare(ctx context.Context, cmd op.Op) (body []byte, err error) {
 	if d, ok := cmd.(op.Delete); ok {
-		if cmd, err = v.deleteInParts(ctx, d); err != nil {
+		if cmd, err = v.deleteInBatches(ctx, d); err != nil {
 			return nil, err
 		}
 	}

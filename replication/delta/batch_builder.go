@@ -95,7 +95,7 @@ type batchBuilder struct {
 	// tombstonesAfter excludes range tombstones up to this index, which earlier batches have sent.
 	tombstonesAfter id.Index
 	isResync        bool
-	omittedRows     bool // the rows of a dropped table were omitted
+	sawDroppedTable bool // the rows of a dropped table were omitted
 
 	open        []*payloadWriter                   // the unfinished payload of each sink vgroup, or nil
 	definitions map[*catalog.Schema]*op.Definition // cache of stableDefinition
@@ -103,11 +103,11 @@ type batchBuilder struct {
 	dec         block.Decoder                      // measures the decoded size of blocks
 }
 
-func newBatchBuilder(s *apply.View, to Sink) *batchBuilder {
+func newBatchBuilder(view *apply.View, to Sink) *batchBuilder {
 	to.Cache = cmp.Or(to.Cache, &TableCache{})
-	to.Cache.begin(s.Catalog(), len(to.Applied))
+	to.Cache.begin(view.Catalog(), len(to.Applied))
 	return &batchBuilder{
-		Sink: to, Batch: Batch{Payloads: make([][]Payload, len(to.Applied))}, view: s,
+		Sink: to, Batch: Batch{Payloads: make([][]Payload, len(to.Applied))}, view: view,
 		open: make([]*payloadWriter, len(to.Applied)), definitions: map[*catalog.Schema]*op.Definition{}, added: map[string]bool{},
 	}
 }
@@ -161,7 +161,7 @@ func (x *batchBuilder) end(after id.Index) (*Batch, error) {
 	if !ok {
 		return nil, fault.ErrGap
 	}
-	if x.omittedRows {
+	if x.sawDroppedTable {
 		x.Horizon = last
 	}
 	return &x.Batch, nil
@@ -201,17 +201,17 @@ func (x *batchBuilder) describe(vgroup int, t catalog.TableWithSchema, tombstone
 // writerForTable returns the writer for the rows of a table, and the table's number in that payload. It
 // adds the table to the payload if necessary.
 func (x *batchBuilder) writerForTable(vgroup int, t catalog.TableWithSchema) (*payloadWriter, int) {
-	p, at := x.writerFor(vgroup), x.Cache.findOrAdd(x.view, t.Table, vgroup)
+	p, cached := x.writerFor(vgroup), x.Cache.findOrAdd(x.view, t.Table, vgroup)
 	switch {
-	case at.payload == p.serial && at.schema == t.ReadSchema: // already in this payload
+	case cached.payload == p.serial && cached.schema == t.ReadSchema: // already in this payload
 	case x.Describe:
 		x.describe(vgroup, t, 0)
 	case t.Stable == nil:
 		x.describe(vgroup, t, x.tombstonesAfter)
 	default:
-		x.addChildByName(p, at, t.ReadSchema)
+		x.addChildByName(p, cached, t.ReadSchema)
 	}
-	return x.open[vgroup], at.number
+	return x.open[vgroup], cached.number
 }
 
 // addChildByName adds a child table to a payload by name, without its full state.
@@ -231,9 +231,9 @@ func (x *batchBuilder) addBlock(vgroup int, t catalog.TableWithSchema, b op.Pipe
 
 // addName adds the current state of a name: its table tombstones, and its table or super table.
 func (x *batchBuilder) addName(name string) {
-	vgroup, due := x.needsEntry(name)
+	vgroup, needed := x.needsEntry(name)
 	t, s := x.view.Catalog().Table(name), x.view.Catalog().Stable(name)
-	if !due || x.added[name] || x.skips(catalog.Identity{Name: name}) || t != nil && x.skips(t.Identity()) {
+	if !needed || x.added[name] || x.skips(catalog.Identity{Name: name}) || t != nil && x.skips(t.Identity()) {
 		return
 	}
 	x.added[name] = true

@@ -17,8 +17,8 @@ import (
 )
 
 // This file is the receiving end of a pipe. A stream sends the changes of one vgroup of the source
-// cluster as batches of table definitions and rows. A delivery is the request that carries one batch
-// to one vgroup of this cluster, the sink. Deliver applies it in five steps:
+// cluster as batches of table definitions and rows. A delivery is the request that carries one payload
+// of a batch to one vgroup of this cluster, the sink. Deliver applies it in five steps:
 //
 //  1. admit rejects a stale or malformed delivery.
 //  2. mergeStables creates, alters and drops super tables, in all vgroups of the database.
@@ -54,7 +54,7 @@ type Leader interface {
 	Now() time.Time
 }
 
-// Delivery is a request that carries one batch of a stream's changes to one vgroup of the sink.
+// Delivery is a request that carries one payload of a Batch to one vgroup of the sink.
 type Delivery struct {
 	Stream op.StreamID
 	// In the stream checkpoint, Count is the value that the source expects the vgroup to have.
@@ -113,11 +113,11 @@ type DeliverOptions struct {
 	Audit func(action string, tables []string)
 }
 
-// changedTables collects the names of tables for DeliverOptions.Audit, by action.
-type changedTables map[string][]string
+// auditLists collects the names of tables for DeliverOptions.Audit, by action.
+type auditLists map[string][]string
 
 // add records the step of a merge. redefines is true if a step other than a drop changes a schema.
-func (c changedTables) add(name string, step apply.MergeStep, redefines bool) {
+func (c auditLists) add(name string, step apply.MergeStep, redefines bool) {
 	if step == apply.StepDrop {
 		c["drop"] = append(c["drop"], name)
 	} else if redefines {
@@ -125,7 +125,7 @@ func (c changedTables) add(name string, step apply.MergeStep, redefines bool) {
 	}
 }
 
-func (c changedTables) report(audit func(action string, tables []string)) {
+func (c auditLists) report(audit func(action string, tables []string)) {
 	for _, action := range []string{"drop", "define", "delete from"} {
 		if audit != nil && len(c[action]) > 0 {
 			audit(action, c[action])
@@ -155,7 +155,7 @@ type deliveryState struct {
 	Delivery                      // the request: Stream, Count, Position, Cut and so on
 	DeliverOptions                // Piped, Grace and the callbacks
 	*op.PipeBatch                 // the decoded payload: Definitions, Tables, Blocks and Checksums
-	conflict       error          // the first schema conflict of a super table; a drop in this batch may resolve it
+	stableConflict error          // the first schema conflict of a super table; a drop in this batch may resolve it
 	done           DeliveryResult // filled in by the steps
 }
 
@@ -196,40 +196,40 @@ func (in *deliveryState) admit(ctx context.Context) (err error) {
 }
 
 // mergeStables asks the mnode to apply changed definitions of super tables in all vgroups. It saves a
-// schema conflict in in.conflict instead of returning it, so that mergeTables can still apply drops.
+// schema conflict in in.stableConflict instead of returning it, so that mergeTables can still apply drops.
 func (in *deliveryState) mergeStables(ctx context.Context) error {
-	for _, f := range in.Definitions {
-		if f.Name == "" { // the schema of a plain table
+	for _, def := range in.Definitions {
+		if def.Name == "" { // the schema of a plain table
 			continue
 		}
-		p, err := in.view.PlanStable(f)
+		p, err := in.view.PlanStable(def)
 		if err == nil && p.Step != apply.StepNone {
-			switch err = in.define(ctx, f, p); {
+			switch err = in.define(ctx, def, p); {
 			case errors.Is(err, fault.ErrTableExists): // in another vgroup
-				err = apply.KindConflict(f.Identity(), "a table")
+				err = apply.KindConflict(def.Identity(), "a table")
 			case err != nil:
 				return err
 			default:
-				_, err = in.view.PlanStable(f) // a later step may be a conflict
+				_, err = in.view.PlanStable(def) // a later step may be a conflict
 			}
 		}
-		in.conflict = cmp.Or(in.conflict, err)
+		in.stableConflict = cmp.Or(in.stableConflict, err)
 	}
 	return nil
 }
 
 // define reserves catalog memory for a super table in all vgroups, and asks the mnode to apply
 // its definition.
-func (in *deliveryState) define(ctx context.Context, f *op.Definition, p apply.StablePlan) error {
-	release, err := in.leader.ReserveCatalog(p.Growth(f), true)
+func (in *deliveryState) define(ctx context.Context, def *op.Definition, p apply.StablePlan) error {
+	release, err := in.leader.ReserveCatalog(p.Growth(def), true)
 	if err != nil {
 		return err
 	}
 	defer release()
-	changed := changedTables{}
-	changed.add(f.Name, p.Step, true)
-	changed.report(in.Audit)
-	return in.Define(ctx, f.Name, f.Append(nil))
+	audited := auditLists{}
+	audited.add(def.Name, p.Step, true)
+	audited.report(in.Audit)
+	return in.Define(ctx, def.Name, def.Append(nil))
 }
 
 // maxMergeRounds bounds how often the tables of a delivery are proposed. One round is enough unless
@@ -243,10 +243,10 @@ const maxMergeRounds = 16
 // proposed.
 func (in *deliveryState) mergeTables(ctx context.Context) error {
 	for range maxMergeRounds {
-		// changes holds the tables to propose, growth the catalog memory that they need, and changed
+		// changes holds the tables to propose, growth the catalog memory that they need, and audited
 		// their names for the audit log. work bounds the cost of applying one proposal.
-		changes, conflict, growth := &op.PipeBatchWriter{}, in.conflict, int64(0)
-		changed := changedTables{}
+		changes, conflict, growth := &op.PipeBatchWriter{}, in.stableConflict, int64(0)
+		audited := auditLists{}
 		for i, work := 0, 0; i < len(in.Tables) && work < apply.MaxMergeBytes; i++ {
 			t := &in.Tables[i]
 			if !t.Described {
@@ -257,20 +257,20 @@ func (in *deliveryState) mergeTables(ctx context.Context) error {
 				conflict = cmp.Or(conflict, err)
 			} else if err != nil {
 				return err
-			} else if p.Step == apply.StepDrop || p.Step != apply.StepNone && in.conflict == nil {
+			} else if p.Step == apply.StepDrop || p.Step != apply.StepNone && in.stableConflict == nil {
 				changes.Add(t)
 				work, growth = work+p.Work, growth+p.Growth(t, in.view.Catalog().Stable(t.Def.Name))
 				// Only a plain table, which has no super table name, has a schema of its own to audit.
-				changed.add(t.Name, p.Step, t.Def.Name == "" && (p.Step != apply.StepMerge || p.Next != nil))
+				audited.add(t.Name, p.Step, t.Def.Name == "" && (p.Step != apply.StepMerge || p.Next != nil))
 				if p.Tombstones != nil || p.Step == apply.StepCreate && t.Tombstones != nil {
-					changed["delete from"] = append(changed["delete from"], t.Name)
+					audited["delete from"] = append(audited["delete from"], t.Name)
 				}
 			}
 		}
 		if changes.TableCount() == 0 {
 			return conflict
 		}
-		if err := in.proposeTables(ctx, changes, growth, changed); err != nil {
+		if err := in.proposeTables(ctx, changes, growth, audited); err != nil {
 			return err
 		}
 	}
@@ -278,13 +278,13 @@ func (in *deliveryState) mergeTables(ctx context.Context) error {
 }
 
 // proposeTables reserves the growth of the catalog, and proposes the states of tables.
-func (in *deliveryState) proposeTables(ctx context.Context, changes *op.PipeBatchWriter, growth int64, changed changedTables) error {
+func (in *deliveryState) proposeTables(ctx context.Context, changes *op.PipeBatchWriter, growth int64, audited auditLists) error {
 	release, err := in.leader.ReserveCatalog(growth, false)
 	if err != nil {
 		return err
 	}
 	defer release()
-	changed.report(in.Audit)
+	audited.report(in.Audit)
 	return in.propose(ctx, op.KindMergeTables, changes.Append(catalog.AppendGrace(nil, in.Grace)))
 }
 

@@ -37,25 +37,25 @@ import (
 // since been dropped are omitted; the DROP follows them in the log. Extract returns fault.ErrGap if the
 // log does not record all changes since after.
 func Extract(v Source, after id.Index, entries []consensus.Entry, to Sink) (*Batch, error) {
-	s, release, err := v.View()
+	view, release, err := v.View()
 	if err != nil {
 		return nil, err
 	}
 	defer release()
-	if after < s.Pipes().ResyncBefore { // check first: Apply may have skipped one of the entries
+	if after < view.Pipes().ResyncBefore { // check first: Apply may have skipped one of the entries
 		return nil, fault.ErrGap
 	}
-	x := &extraction{batchBuilder: newBatchBuilder(s, to), localPath: []id.Cluster{to.Stream.Source}}
+	x := &extraction{batchBuilder: newBatchBuilder(view, to), localPath: []id.Cluster{to.Stream.Source}}
 	if !to.Describe {
 		x.tombstonesAfter = after
 	}
-	if s.Pipes().Unstored > 0 {
-		records := s.Records()
+	if view.Pipes().Unstored > 0 {
+		records := view.Records()
 		x.unstored = &records
 	}
 	for _, e := range entries {
 		if err := x.add(e); err != nil {
-			return nil, fmt.Errorf("read entry %d of group %d: %w", e.Index, s.Config().Group, err)
+			return nil, fmt.Errorf("read entry %d of group %d: %w", e.Index, view.Config().Group, err)
 		}
 	}
 	return x.end(after)
@@ -76,23 +76,23 @@ func (x *extraction) add(e consensus.Entry) error {
 	d := unpack.Checked(e.Data)
 	// A table's ID is the log position of its creation. next tracks the position after each statement,
 	// so that a table can be told from a later one of the same name.
-	head, next := op.DecodeEntryHeader(&d), catalog.ObjectID(e.Index)<<catalog.PositionBits
-	for i := 0; i < head.Count && d.Err() == nil; i++ {
+	header, next := op.DecodeEntryHeader(&d), catalog.ObjectID(e.Index)<<catalog.PositionBits
+	for i := 0; i < header.Count && d.Err() == nil; i++ {
 		kind, _, body := op.DecodeStatement(&d)
 		next += op.PositionCount(kind, body)
 		if d.Err() != nil || !op.HasPipeData(kind, body) {
 			continue
 		}
 		x.entry = e.Index
-		x.Upto = op.Position{Index: e.Index, HLCTime: head.First}
-		x.Since = cmp.Or(x.Since, head.First)
+		x.Upto = op.Position{Index: e.Index, HLCTime: header.First}
+		x.Since = cmp.Or(x.Since, header.First)
 		if x.unstored != nil && x.unstored.Get(apply.UnstoredKey(e.Index, i)) != nil {
 			continue
 		}
 		statement := unpack.Checked(body)
 		switch kind {
 		case op.KindInsert:
-			x.addInsert(&statement, block.Version{HLCTime: head.First + hlc.Timestamp(i), Origin: head.Origin}, next)
+			x.addInsert(&statement, block.Version{HLCTime: header.First + hlc.Timestamp(i), Origin: header.Origin}, next)
 		case op.KindDeliver:
 			x.forward(&statement)
 		case op.KindMergeTables:
@@ -161,7 +161,7 @@ func (x *extraction) tryAddSingleRow(d *unpack.Reader, row *op.PipedBlock) bool 
 // from their origin. A block's path grows with each hop and contains no cluster twice, so
 // forwarding terminates (P5).
 //
-// The first row that matches decides:
+// The first case that matches decides:
 //
 //	the sink sent the block and may have lost it    fail with fault.ErrGap, which starts a resync
 //	the pipe sends only local writes (OwnOnly)      leave the block out
@@ -172,7 +172,7 @@ func (x *extraction) forward(d *unpack.Reader) {
 	op.DecodeDeliveryHeader(d)
 	for read := (op.PipedBlock{}); op.DecodePipedBlock(d, &read); {
 		b := read
-		if x.mayHaveLost(&b) {
+		if x.sinkMayHaveLost(&b) {
 			d.Fail(fault.ErrGap) // the sink wrote these rows and may have lost them; only a resync returns them
 			return
 		}
@@ -189,10 +189,10 @@ func (x *extraction) forward(d *unpack.Reader) {
 	}
 }
 
-// mayHaveLost reports whether the sink may have lost a block that it sent itself, and that arrived
+// sinkMayHaveLost reports whether the sink may have lost a block that it sent itself, and that arrived
 // here through another cluster. For example, in the ring A → B → C → A, cluster C normally does not
 // return A's rows. It must return them if A has lost data since it sent them.
-func (x *extraction) mayHaveLost(b *op.PipedBlock) bool {
+func (x *extraction) sinkMayHaveLost(b *op.PipedBlock) bool {
 	path, sent := b.Path, b.Newest.HLCTime
 	if path[0] >= op.ResyncPathFlag { // not a cluster, but the time at which a resync sent the block
 		path, sent = path[1:], hlc.Timestamp(path[0]-op.ResyncPathFlag)
@@ -204,7 +204,7 @@ func (x *extraction) mayHaveLost(b *op.PipedBlock) bool {
 	return t != nil && sent < x.Lost[x.VgroupOf(t.Name)]
 }
 
-// withEarliestSendTime returns path with the earliest possible send time, so that mayHaveLost treats the
+// withEarliestSendTime returns path with the earliest possible send time, so that sinkMayHaveLost treats the
 // block as sent before any data loss in the path's first cluster.
 func withEarliestSendTime(path []id.Cluster) []id.Cluster {
 	if path[0] >= op.ResyncPathFlag {
@@ -220,7 +220,7 @@ func withEarliestSendTime(path []id.Cluster) []id.Cluster {
 // dropped.
 func (x *extraction) addBlockIfNeeded(t *catalog.Table, b op.PipedBlock) {
 	if t == nil {
-		x.omittedRows = true
+		x.sawDroppedTable = true
 		return
 	}
 	switch vgroup, needed := x.needsEntry(t.Name); {

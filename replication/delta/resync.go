@@ -30,7 +30,8 @@ import (
 // Writes continue meanwhile, so one log entry, resyncStart, divides the work. The resync covers the
 // writes up to that entry, and later ones are sent from the log (extract.go).
 //
-// Both functions only read the replica. The caller owns the Cursor, which holds the progress.
+// Both functions only read the replica. The caller owns the Cursor, which holds the progress. The
+// scan behind step 1, catalogScan, also serves Summarize.
 
 // Cursor is the position of an incremental scan of a vgroup. It is valid on any replica of the
 // vgroup. The zero value is the start.
@@ -52,20 +53,20 @@ type RowRange struct {
 // ResyncStep returns the batch for the next step of a resync, and advances the cursor. It stops after
 // reading approximately the given number of bytes, and returns the amount read. It returns fault.ErrGap
 // if the resync must restart.
-func ResyncStep(ctx context.Context, v Source, at *Cursor, resyncStart op.Position, bytes int, to Sink) (b *Batch, read int, err error) {
-	err = v.WithRepair(ctx, func(ctx context.Context, s *apply.View) (err error) {
-		x := newBatchBuilder(s, to)
+func ResyncStep(ctx context.Context, v Source, cursor *Cursor, resyncStart op.Position, bytes int, to Sink) (b *Batch, read int, err error) {
+	err = v.WithRepair(ctx, func(ctx context.Context, view *apply.View) (err error) {
+		x := newBatchBuilder(view, to)
 		x.isResync, x.entry = true, resyncStart.Index
-		w := catalogScan{Cursor: *at, view: s, span: block.Range{From: to.Oldest, To: math.MaxInt64}, resyncStart: resyncStart, budget: bytes, onRowRange: x.addRangeChecksum}
-		w.onStable = func(s *catalog.Stable) { x.addName(s.Name) }
-		w.onTable = func(t catalog.TableWithSchema) { x.addName(t.Name) }
-		if w.Table > 0 || w.scanDrops(x.addName) { // tables follow once all table tombstones are done
-			if err := w.step(ctx); err != nil {
+		scanner := catalogScan{Cursor: *cursor, view: view, span: block.Range{From: to.Oldest, To: math.MaxInt64}, resyncStart: resyncStart, budget: bytes, onRowRange: x.addRangeChecksum}
+		scanner.onStable = func(s *catalog.Stable) { x.addName(s.Name) }
+		scanner.onTable = func(t catalog.TableWithSchema) { x.addName(t.Name) }
+		if scanner.Table > 0 || scanner.scanDrops(x.addName) { // tables follow once all table tombstones are done
+			if err := scanner.step(ctx); err != nil {
 				return err
 			}
 		}
 		if b, err = x.end(resyncStart.Index); err == nil {
-			*at, read = w.Cursor, bytes-w.budget
+			*cursor, read = scanner.Cursor, bytes-scanner.budget
 		}
 		return err
 	})
@@ -87,17 +88,17 @@ func (x *batchBuilder) addRangeChecksum(t catalog.TableWithSchema, span block.Ra
 // Fetch returns a batch with the rows in the given ranges, as of resyncStart. It returns fault.ErrGap if
 // the resync must restart.
 func Fetch(ctx context.Context, v Source, ranges []RowRange, resyncStart op.Position, to Sink) (b *Batch, err error) {
-	err = v.WithRepair(ctx, func(ctx context.Context, s *apply.View) (err error) {
-		x := newBatchBuilder(s, to)
+	err = v.WithRepair(ctx, func(ctx context.Context, view *apply.View) (err error) {
+		x := newBatchBuilder(view, to)
 		// MaxUint64 leaves out the range tombstones (DELETEs), which ResyncStep has already sent.
 		x.isResync, x.entry, x.tombstonesAfter = true, resyncStart.Index, math.MaxUint64
 		ids := make([]catalog.ObjectID, len(ranges))
 		for i := range ranges {
 			ids[i] = ranges[i].table
 		}
-		tables, view := s.OpenTables(ids)
-		defer view.Close()
-		from, build := scan.NewReader(view), &scan.Builder{MaxSpan: s.Config().Window(s.Applied())}
+		tables, rows := view.OpenTables(ids)
+		defer rows.Close()
+		from, build := scan.NewReader(rows), &scan.Builder{MaxSpan: view.Config().Window(view.Applied())}
 		from.Cut = resyncStart.HLCTime
 		defer from.Close()
 		for _, rowRange := range ranges {
@@ -177,15 +178,15 @@ func (scanner *catalogScan) step(ctx context.Context) error {
 	from.Cut = scanner.resyncStart.HLCTime
 	defer from.Close()
 
-	for _, of := range page.IDs {
+	for _, objectID := range page.IDs {
 		// Resume within a table only if the last step stopped in this one; that table may be gone.
-		scanner.Begun = scanner.Begun && scanner.Table == uint64(of)
-		scanner.Table = uint64(of)
+		scanner.Begun = scanner.Begun && scanner.Table == uint64(objectID)
+		scanner.Table = uint64(objectID)
 		scanner.Drop = nil
 		if scanner.budget <= 0 {
 			return nil
 		}
-		if t := page.Tables[of]; t != nil {
+		if t := page.Tables[objectID]; t != nil {
 			if err := scanner.scanRows(ctx, from, catalog.WithCurrentSchema(t), page.Span); err != nil || scanner.Begun {
 				return err
 			}
@@ -193,7 +194,7 @@ func (scanner *catalogScan) step(ctx context.Context) error {
 			if t.Stable == nil {
 				scanner.budget -= columnCost * len(t.Schema().Columns)
 			}
-		} else if stable := stables[of]; stable != nil && s.Catalog().Stable(stable.Name) == stable {
+		} else if stable := stables[objectID]; stable != nil && s.Catalog().Stable(stable.Name) == stable {
 			scanner.onStable(stable)
 		}
 		scanner.Table++

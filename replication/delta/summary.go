@@ -32,24 +32,24 @@ func (s *Summary) Add(o Summary) {
 // Summarize returns the summary of the next rows in a range of time. It reads about the given
 // number of bytes and advances the cursor, which starts as the zero value. Every vgroup has
 // every super table, so it counts only those for which owns returns true.
-func Summarize(ctx context.Context, v Source, at *Cursor, span block.Range, bytes int, owns func(name string) bool) (sum Summary, err error) {
-	err = v.WithRepair(ctx, func(ctx context.Context, s *apply.View) error {
+func Summarize(ctx context.Context, v Source, cursor *Cursor, span block.Range, bytes int, owns func(name string) bool) (sum Summary, err error) {
+	err = v.WithRepair(ctx, func(ctx context.Context, view *apply.View) error {
 		sum = Summary{} // WithRepair calls this function again after it has repaired a damaged block
 		// The scan ignores writes after resyncStart, so the largest position includes them all.
-		w := catalogScan{Cursor: *at, view: s, span: span, resyncStart: op.Position{Index: math.MaxUint64, HLCTime: math.MaxUint64}, budget: bytes}
-		w.onStable = func(s *catalog.Stable) {
+		scanner := catalogScan{Cursor: *cursor, view: view, span: span, resyncStart: op.Position{Index: math.MaxUint64, HLCTime: math.MaxUint64}, budget: bytes}
+		scanner.onStable = func(s *catalog.Stable) {
 			if owns(s.Name) {
 				sum.Add(summaryOf(s.Identity(), s.Schema(), nil))
 			}
 		}
-		w.onTable = func(t catalog.TableWithSchema) { sum.Add(summaryOf(t.Identity(), t.ReadSchema, t.Table)) }
-		w.onRowRange = func(_ catalog.TableWithSchema, _ block.Range, rows block.RowSum) {
+		scanner.onTable = func(t catalog.TableWithSchema) { sum.Add(summaryOf(t.Identity(), t.ReadSchema, t.Table)) }
+		scanner.onRowRange = func(_ catalog.TableWithSchema, _ block.Range, rows block.RowSum) {
 			sum.Add(Summary{Rows: rows.Rows, Sum: rows.Sum})
 		}
-		if err := w.step(ctx); err != nil {
+		if err := scanner.step(ctx); err != nil {
 			return err
 		}
-		*at = w.Cursor
+		*cursor = scanner.Cursor
 		return nil
 	})
 	return sum, err

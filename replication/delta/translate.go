@@ -37,19 +37,21 @@ type translation struct {
 	statements     [][]byte // the encoded blocks of each statement; never empty
 	differ         []int    // indexes of the Checksums that differ from the local rows
 
-	targets   []apply.Destination // the local table for each of Tables
-	local     *scan.Reader        // local rows, for a resync or for conflict detection
-	records   store.Records       // range tombstones, from the same snapshot as local
-	conflicts conflictBuffer
-	accepted  block.Range   // valid timestamps; earlier ones are older than KEEP
-	build     scan.Builder  // encodes the blocks that cannot be stored unchanged
-	chain     op.BlockChain // encoder state of the last statement
-	count     int           // number of blocks in the last statement
-	decoded   int           // values decoded since freeReaders
-	dec       block.Decoder // measures the decoded size of blocks
-	// lastDecodedBytes is the decoded size of the last statement, and bytes the length of all.
-	lastDecodedBytes, bytes int
-	take                    []bool // which rows of the current block to store
+	targets       []apply.Destination // the local table for each of Tables
+	local         *scan.Reader        // local rows, for a resync or for conflict detection
+	records       store.Records       // range tombstones, from the same snapshot as local
+	conflicts     conflictBuffer
+	accepted      block.Range   // valid timestamps; earlier ones are older than KEEP
+	build         scan.Builder  // encodes the blocks that cannot be stored unchanged
+	dec           block.Decoder // measures the decoded size of blocks
+	take          []bool        // which rows of the current block to store
+	decodedValues int           // since freeReaders
+	totalBytes    int           // length of all statements
+
+	// The last statement, to which emit appends:
+	chain            op.BlockChain // its encoder state
+	lastBlocks       int
+	lastDecodedBytes int
 }
 
 const (
@@ -102,13 +104,13 @@ func (in *deliveryState) translate(ctx context.Context) (*translation, error) {
 // readerFor returns the reader that decodes blocks of c's remote schema into its local schema. To bound
 // memory, it first frees all readers if they have decoded several full blocks.
 func (x *translation) readerFor(c *apply.Conversion) *scan.Reader {
-	if x.decoded > 4*maxBlockValues {
+	if x.decodedValues > 4*maxBlockValues {
 		x.freeReaders()
 	}
 	if c.Reader == nil {
 		c.Reader = scan.NewConvertingReader(c.Remote, c.Local)
 		c.Partial = c.Local.HasDroppedColumnOf(c.Remote)
-		x.decoded += 16 * len(c.Local.All()) // a reader's memory for a column, in values
+		x.decodedValues += 16 * len(c.Local.All()) // a reader's memory for a column, in values
 	}
 	return c.Reader
 }
@@ -139,7 +141,7 @@ func (x *translation) translateBlock(ctx context.Context, b *op.PipedBlock) erro
 		x.Dropped += int64(b.Header.Rows)
 		return nil
 	}
-	if x.bytes > maxTranslatedBytes {
+	if x.totalBytes > maxTranslatedBytes {
 		return fmt.Errorf("%w: the rows of one delivery exceed %d MiB when converted to the sink's schema", fault.ErrTooLarge, maxTranslatedBytes>>20)
 	}
 	if limit := maxBlockValues / len(to.Schema.All()); b.Header.Rows > limit {
@@ -168,7 +170,7 @@ func (x *translation) translateBlock(ctx context.Context, b *op.PipedBlock) erro
 	if err != nil {
 		return err
 	}
-	x.decoded += r.ReceivedValues(c, len(b.Block))
+	x.decodedValues += r.ReceivedValues(c, len(b.Block))
 	if err := scan.CheckBlock(c, to.Schema, x.accepted.To-1); err != nil {
 		return err
 	}
@@ -236,7 +238,7 @@ func (x *translation) canCopyRow(b *op.PipedBlock, to *apply.Destination) bool {
 
 // freeReaders drops all readers to free their buffers.
 func (x *translation) freeReaders() {
-	x.decoded = 0
+	x.decodedValues = 0
 	for _, to := range x.targets {
 		if to.From != nil {
 			to.From.Reader = nil
@@ -290,18 +292,18 @@ func (x *translation) rebuild(c *scan.Cursor, to *apply.Destination, path []id.C
 // emit appends a block to the last statement, or starts a new statement if that one is full.
 func (x *translation) emit(to *apply.Destination, path []id.Cluster, newest block.Version, encoded []byte, rows int) {
 	const headerBytes = 16 << 10 // space for the statement and block headers, with their cluster lists
-	if len(x.statements[len(x.statements)-1])+len(encoded)+headerBytes > op.MaxStatementBytes || x.count == op.MaxPipeBatchBlocks || x.lastDecodedBytes >= op.FullDecodedBytes {
+	if len(x.statements[len(x.statements)-1])+len(encoded)+headerBytes > op.MaxStatementBytes || x.lastBlocks == op.MaxPipeBatchBlocks || x.lastDecodedBytes >= op.FullDecodedBytes {
 		x.statements = append(x.statements, nil)
 		x.chain = op.BlockChain{}
-		x.count = 0
+		x.lastBlocks = 0
 		x.lastDecodedBytes = 0
 	}
 	last := &x.statements[len(x.statements)-1]
 	before := len(*last)
 	*last = x.chain.Append(*last, to.Table.ID, newest, path, encoded)
-	x.count++
+	x.lastBlocks++
 	x.Stored += int64(rows)
-	x.bytes += len(*last) - before
+	x.totalBytes += len(*last) - before
 	x.lastDecodedBytes += x.dec.SizeOf(encoded, to.Schema).Bytes
 	if to.From.Partial {
 		x.Partial += int64(rows)

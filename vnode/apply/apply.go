@@ -37,14 +37,14 @@ type Outcome struct {
 // applier holds the state of one call of Apply.
 type applier struct {
 	state          *State
-	at             catalog.Applied // the position so far; commit publishes it
+	at             catalog.Applied // how far the log is applied; commit publishes it
 	header         op.EntryHeader  // of the current entry
-	ids            []byte          // encoded IDs and outcomes of its statements, stored to answer retries
-	last           op.StatementID  // the last statement in ids
+	dedupRecord    []byte          // encoded IDs and outcomes of its statements, stored to answer retries
+	lastDedupID    op.StatementID  // the last statement in dedupRecord
 	catalogChanged bool            // a table was created, changed or removed in this call
 
 	// The current statement:
-	pos     catalog.ObjectID // its log position, which becomes the ID of a table that it creates
+	pos     catalog.ObjectID // its log position (entry index and offset); also the ID of a table that it creates
 	version block.Version    // of the values that it writes; the larger version wins
 	// Some statements, such as ALTER STABLE, run in every vgroup of a database. The mnode gives each
 	// a number (op.Numbered), so that a vgroup runs it once. A change of a super table also gets a
@@ -128,17 +128,17 @@ func (a *applier) applyEntry(e consensus.Entry) ([]Outcome, error) {
 	// An entry built before a leader change may refer to statement ids that have since expired.
 	a.header.DedupFrom = max(a.header.DedupFrom, a.at.DedupFrom)
 	outcomes := make([]Outcome, a.header.Count)
-	a.ids, a.last = nil, op.StatementID{}
-	before, hasData := a.at.HLCTime, false
+	a.dedupRecord, a.lastDedupID = nil, op.StatementID{}
+	prevHLCTime, hasData := a.at.HLCTime, false
 	next := catalog.ObjectID(e.Index) << catalog.PositionBits
 	for i := range outcomes {
 		kind, stmtID, body := op.DecodeStatement(&d)
 		if d.Err() != nil {
 			return nil, d.Err()
 		}
-		place := next
+		pos := next
 		next += op.PositionCount(kind, body)
-		a.pos, a.date, a.number = place, op.Date{}, 0
+		a.pos, a.date, a.number = pos, op.Date{}, 0
 		hasData = hasData || a.state.pipes.On && op.HasPipeData(kind, body)
 		a.version = block.Version{HLCTime: a.header.First + hlc.Timestamp(i), Origin: a.header.Origin}
 		if !stmtID.IsZero() {
@@ -159,7 +159,7 @@ func (a *applier) applyEntry(e consensus.Entry) ([]Outcome, error) {
 		// fault.Sealed is temporary: a split is blocking writes. It is not recorded, so that a retry with
 		// the same ID can succeed.
 		if !stmtID.IsZero() && out.Fault != fault.Sealed {
-			a.recordOutcome(place, stmtID, out)
+			a.recordOutcome(pos, stmtID, out)
 		}
 	}
 	if err := d.End(); err != nil {
@@ -168,24 +168,24 @@ func (a *applier) applyEntry(e consensus.Entry) ([]Outcome, error) {
 	a.deleteOrphans()
 	a.at.Index = max(a.at.Index, e.Index)
 	a.at.HLCTime = max(a.at.HLCTime, a.header.First+hlc.Timestamp(a.header.Count-1))
-	a.at.AdvanceRetentionTime(before)
+	a.at.AdvanceRetentionTime(prevHLCTime)
 	a.lowerRetentionTime()
 	a.state.pipes.advancePins(e.Index, hasData)
 	a.at.DedupFrom = max(a.at.DedupFrom, a.header.DedupFrom)
-	if len(a.ids) > 0 {
-		a.state.store.Set(catalog.ObjectKey(catalog.KeyDedup, catalog.ObjectID(e.Index)), a.ids)
+	if len(a.dedupRecord) > 0 {
+		a.state.store.Set(catalog.ObjectKey(catalog.KeyDedup, catalog.ObjectID(e.Index)), a.dedupRecord)
 	}
 	return outcomes, nil
 }
 
 // recordOutcome adds a statement's outcome to the dedup record of its entry and to the dedup window.
-func (a *applier) recordOutcome(place catalog.ObjectID, stmtID op.StatementID, out Outcome) {
-	if a.ids == nil {
-		a.ids = binary.BigEndian.AppendUint64(nil, uint64(a.header.First))
+func (a *applier) recordOutcome(pos catalog.ObjectID, stmtID op.StatementID, out Outcome) {
+	if a.dedupRecord == nil {
+		a.dedupRecord = binary.BigEndian.AppendUint64(nil, uint64(a.header.First))
 	}
-	r := firstOutcome{pos: place, rows: uint32(min(out.Result.Rows, math.MaxUint32)), fault: out.Fault, existed: out.Result.Existed}
-	a.ids = appendFirstOutcome(a.ids, a.last, stmtID, r)
-	a.last = stmtID
+	r := firstOutcome{pos: pos, rows: uint32(min(out.Result.Rows, math.MaxUint32)), fault: out.Fault, existed: out.Result.Existed}
+	a.dedupRecord = appendFirstOutcome(a.dedupRecord, a.lastDedupID, stmtID, r)
+	a.lastDedupID = stmtID
 	a.state.dedup.Add(a.header.First, stmtID, r)
 }
 

@@ -51,27 +51,27 @@ func (o firstOutcome) Place() dedup.Position { return dedup.Position(o.pos) }
 
 func (o firstOutcome) result() op.Result { return op.Result{Rows: int64(o.rows), Existed: o.existed} }
 
-// appendFirstOutcome appends one statement to the record of its entry. before is
+// appendFirstOutcome appends one statement to the record of its entry. prev is
 // the statement appended before it, zero for the first.
 //
-//	byte     fault<<2 | existed<<1 | 1 if Boot differs from before.Boot
+//	byte     fault<<2 | existed<<1 | 1 if Boot differs from prev.Boot
 //	uint64   Boot, only if it differs
-//	varint   Seq minus before.Seq
+//	varint   Seq minus prev.Seq
 //	uvarint  position within the entry
 //	uvarint  rows
-func appendFirstOutcome(dst []byte, before, stmtID op.StatementID, r firstOutcome) []byte {
+func appendFirstOutcome(dst []byte, prev, stmtID op.StatementID, r firstOutcome) []byte {
 	flags := byte(r.fault) << 2
 	if r.existed {
 		flags |= 2
 	}
-	if stmtID.Boot != before.Boot {
+	if stmtID.Boot != prev.Boot {
 		flags |= 1
 	}
 	dst = append(dst, flags)
-	if stmtID.Boot != before.Boot {
+	if stmtID.Boot != prev.Boot {
 		dst = binary.BigEndian.AppendUint64(dst, stmtID.Boot)
 	}
-	dst = binary.AppendVarint(dst, int64(stmtID.Seq-before.Seq))
+	dst = binary.AppendVarint(dst, int64(stmtID.Seq-prev.Seq))
 	dst = binary.AppendUvarint(dst, uint64(r.pos&(1<<catalog.PositionBits-1)))
 	return binary.AppendUvarint(dst, uint64(r.rows))
 }
@@ -129,11 +129,11 @@ func parseExecuted(number uint64, src []byte) (executed, error) {
 
 func loadExecuted(records store.Records) (list []executed, err error) {
 	err = catalog.WalkObjects(records, []byte{catalog.KeyExecuted}, func(number catalog.ObjectID, value []byte) error {
-		d, err := parseExecuted(uint64(number), value)
+		stmt, err := parseExecuted(uint64(number), value)
 		if err != nil {
 			return fmt.Errorf("read numbered statement: %w", err)
 		}
-		list = append(list, d)
+		list = append(list, stmt)
 		return nil
 	})
 	return list, err
@@ -142,12 +142,12 @@ func loadExecuted(records store.Records) (list []executed, err error) {
 // executedBefore returns the outcome of a numbered statement that was applied earlier in the log,
 // or is below a floor. done is false if the statement has yet to run.
 func (a *applier) executedBefore(n op.Numbered) (_ Outcome, done bool) {
-	for _, d := range a.state.executed {
+	for _, stmt := range a.state.executed {
 		switch {
 		case n.Number == 0:
-		case d.Number == n.Number:
-			return d.Outcome, true
-		case d.Floor > n.Number:
+		case stmt.Number == n.Number:
+			return stmt.Outcome, true
+		case stmt.Floor > n.Number:
 			return Outcome{Result: op.Result{Existed: true}}, true
 		}
 	}
@@ -170,14 +170,14 @@ func (a *applier) runOnce(n op.Numbered, run func() Outcome) Outcome {
 }
 
 // addExecuted records an executed statement, and deletes the records below its floor.
-func (a *applier) addExecuted(d executed) {
+func (a *applier) addExecuted(stmt executed) {
 	a.state.executed = slices.DeleteFunc(a.state.executed, func(x executed) bool {
-		gone := x.Number == d.Number || x.Number < d.Floor
+		gone := x.Number == stmt.Number || x.Number < stmt.Floor
 		if gone {
 			a.state.store.Delete(catalog.ObjectKey(catalog.KeyExecuted, catalog.ObjectID(x.Number)))
 		}
 		return gone
 	})
-	a.state.executed = append(a.state.executed, d)
-	a.state.store.Set(catalog.ObjectKey(catalog.KeyExecuted, catalog.ObjectID(d.Number)), d.append(nil))
+	a.state.executed = append(a.state.executed, stmt)
+	a.state.store.Set(catalog.ObjectKey(catalog.KeyExecuted, catalog.ObjectID(stmt.Number)), stmt.append(nil))
 }

@@ -43,8 +43,8 @@ func (p *PipeState) SharedRangeTombstones(records store.Records, table catalog.O
 // addRangeTombstones adds range tombstones to all series of a table and, if they are shared, to those that pipes ship.
 func (a *applier) addRangeTombstones(t *catalog.Table, more catalog.RangeTombstones, shared bool) {
 	s := a.state.store
-	for _, of := range catalog.AppendSeries(nil, s.Records(), t.ID) {
-		a.putRangeTombstones(catalog.ObjectKey(catalog.KeyRangeTombstones, catalog.ObjectID(of)), catalog.RangeTombstonesOf(s.Records(), of), more)
+	for _, series := range catalog.AppendSeries(nil, s.Records(), t.ID) {
+		a.putRangeTombstones(catalog.ObjectKey(catalog.KeyRangeTombstones, catalog.ObjectID(series)), catalog.RangeTombstonesOf(s.Records(), series), more)
 	}
 	if shared {
 		a.putRangeTombstones(catalog.ObjectKey(catalog.KeySharedRangeTombstones, t.ID), a.state.pipes.SharedRangeTombstones(s.Records(), t.ID), more)

@@ -12,22 +12,25 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file implements retention (KEEP). Old rows are first hidden and later deleted, according to two
-// bounds in catalog.Horizon. Only Apply moves them, under the store's lock.
+// This file implements retention (KEEP). Old rows are first hidden and later deleted. For each stage,
+// catalog.Horizon has a duration and the row timestamp that results from it. Only Apply changes them,
+// under the store's lock.
 //
-//	deleted     |     hidden, but on disk     |     visible
-//	  Retained = now - Retain        Oldest = now - Keep
+//	rows are   if older than   that is, before
+//	hidden     Keep            Oldest   = now - Keep
+//	deleted    Retain          Retained = now - Retain
 //
 // Retain equals Keep except during a grace period, which lets an operator undo a mistake. For example,
 // after KEEP is cut from 30 days to 7, Keep is 7 days at once, but Retain stays 30 until GraceEnd.
 //
-// All replicas must agree on "now", so the leader periodically writes its time to the log (op.KindAge).
-// It is kept in catalog.Applied.RetentionTime, called the log's time below. HLC timestamps cannot
-// serve as that time, because they never decrease after a clock jump.
+// All replicas must agree on "now", so the leader periodically writes its wall clock time to the log
+// (op.KindAge). catalog.Applied.RetentionTime remembers the largest such time. The HLC timestamps of
+// entries only give it a starting value, because they stay ahead after a wrong clock is corrected.
 //
 // Invariant: a row that has fallen below Retained never becomes visible again.
 
-// noteRow records that a row with timestamp ts is stored.
+// noteRow keeps Horizon.First at or below ts, the timestamp of a stored row. The vgroup's first row
+// also gives RetentionTime its starting value.
 func (a *applier) noteRow(ts int64) {
 	h := &a.at.Horizon
 	if !h.Written { // no row can expire yet, so it is safe to accept a forward clock jump
@@ -43,15 +46,15 @@ func (a *applier) noteRow(ts int64) {
 func (a *applier) setKeep(cmd op.SetKeep) Outcome {
 	cfg, h := a.state.cfg, &a.at.Horizon
 	retain := max(cfg.Retain(a.at), cmd.Keep)
-	switch before := cfg.Keep(a.at); {
-	case cmd.Keep > before:
+	switch oldKeep := cfg.Keep(a.at); {
+	case cmd.Keep > oldKeep:
 		a.forceResync() // make pipes resync: they have skipped the rows that were too old
 	case cmd.Grace == 0:
 		retain = cmd.Keep
-	case cmd.Keep < before:
+	case cmd.Keep < oldKeep:
 		h.GraceEnd = max(h.GraceEnd, max(cmd.Wall, a.at.RetentionTime)+hlc.Timestamp(cmd.Grace)) // the leader's clock may be behind
 	}
-	// Use the earlier of the log's and the leader's time, so one wrong clock cannot expire rows.
+	// Use the earlier of RetentionTime and the leader's clock, so one wrong clock cannot expire rows.
 	now := min(cmp.Or(a.at.RetentionTime, cmd.Wall), cmd.Wall)
 	if cfg.Precision.Of(now.Time().Add(-retain)) < a.at.Retained().From {
 		a.reopenExpiredRange()
@@ -62,9 +65,9 @@ func (a *applier) setKeep(cmd op.SetKeep) Outcome {
 }
 
 // reopenExpiredRange makes the timestamps before Retained writable again, for a longer KEEP.
-// Some of their old rows may still be
-// on disk, while the tombstones of DELETEs in that range are gone. So it adds a range tombstone for
-// every version up to now in that range. Later writes have larger versions and are not affected.
+// Some of their old rows may still be on disk, while the tombstones of DELETEs in that range are gone.
+// So it adds a range tombstone for every version up to now in that range. Later writes
+// have larger versions and are not affected.
 func (a *applier) reopenExpiredRange() {
 	h := &a.at.Horizon
 	upTo := block.Version{HLCTime: max(a.at.HLCTime, a.version.HLCTime), Origin: math.MaxUint64}
@@ -81,11 +84,11 @@ const MinGrace = 24 * time.Hour
 // it expires rows by the new time (vnode/keep.go).
 const CatchUpFactor = 10
 
-// lowerRetentionTime runs after each entry. If the log's time would have expired a stored row long
-// ago, that row was accepted after a clock had been set back. The log's time then falls to that of
+// lowerRetentionTime runs after each entry. If RetentionTime would have expired a stored row long
+// ago, that row was accepted after a clock had been set back. RetentionTime then falls to that of
 // the row, or the next jump of a clock would delete the row at once.
 //
-// A clock that is merely behind leaves the log's time alone, so that expiry resumes as soon as
+// A clock that is merely behind leaves RetentionTime alone, so that expiry resumes as soon as
 // that clock is corrected.
 func (a *applier) lowerRetentionTime() {
 	h, precision := &a.at.Horizon, a.state.cfg.Precision
@@ -121,9 +124,9 @@ func (a *applier) applyAge(d *unpack.Reader) (Outcome, error) {
 		retain = keep
 		a.state.store.MarkGarbage()
 	}
-	before := a.state.cfg.Oldest(a.at)
+	wasOldest := a.state.cfg.Oldest(a.at)
 	a.moveHorizon(keep, retain, now)
-	if h.Oldest < before {
+	if h.Oldest < wasOldest {
 		a.forceResync() // the clock was ahead, so pipes have skipped current rows as too old
 	}
 	return Outcome{}, nil

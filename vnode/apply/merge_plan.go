@@ -9,7 +9,7 @@ import (
 )
 
 // This file compares a table or super table that a pipe delivers from another cluster with the local
-// catalog, and selects the next step of merging it. The first row that matches decides:
+// catalog, and selects the next step of merging it. The first case that matches decides:
 //
 //	the delivery has a DROP or UNDROP that is new here     StepDrop
 //	the remote table is dropped, there or here             StepNone
@@ -21,7 +21,12 @@ import (
 // an entry. Apply plans again, because the state may have changed. The suffix Locked means that the
 // caller holds the store's lock.
 //
-// Invariant: the recorded drops of a name (its table tombstone) never apply to its visible table.
+// Both clusters have a table if its identity is equal: the name, the kind of table and, for a child,
+// the super table. Its incarnation says when it got that name, and so tells it from a dropped
+// predecessor. StepDrop comes first, so that a new table is not merged into such a predecessor.
+//
+// A plan also has two cost estimates. Work limits how many tables one log entry merges. Growth is the
+// catalog memory that the leader reserves before it proposes the entry.
 
 // MergeStep is one step of a merge. The steps are taken in this order.
 type MergeStep uint8
@@ -76,8 +81,8 @@ func (v *View) PlanTable(remote *op.TableState) (TablePlan, error) {
 // planTableLocked returns the next step for merging remote. It returns a *catalog.ConflictError if the name
 // belongs to another kind of table or the schemas conflict.
 func (v *View) planTableLocked(remote *op.TableState, at catalog.Applied) (TablePlan, error) {
-	known, sameName := v.tableTombstoneLocked(remote.Identity()), v.catalog.Table(remote.Name)
-	p := TablePlan{lastDrop: known.Merge(remote.TableTombstone), Work: remote.DecodedBytes()}
+	localDrop, sameName := v.tableTombstoneLocked(remote.Identity()), v.catalog.Table(remote.Name)
+	p := TablePlan{lastDrop: localDrop.Merge(remote.TableTombstone), Work: remote.DecodedBytes()}
 	if sameName != nil && sameName.Identity() == remote.Identity() {
 		p.local = sameName
 	}
@@ -88,9 +93,9 @@ func (v *View) planTableLocked(remote *op.TableState, at catalog.Applied) (Table
 		p.Work += p.local.Schema().DecodedBytes()
 	}
 	switch stable := v.catalog.Stable(remote.Name); {
-	case p.lastDrop != known:
+	case p.lastDrop != localDrop:
 		p.Step = StepDrop
-	case !v.liveLocked(remote, p.lastDrop, p.local):
+	case !v.liveLocked(remote, p.lastDrop, p.local): // dropped: StepNone
 	case p.local != nil:
 		return v.planMergeLocked(p, remote, at)
 	case sameName != nil:
@@ -181,14 +186,14 @@ func (v *View) PlanStable(remote *op.Definition) (StablePlan, error) {
 // planStableLocked returns the next step for merging remote. It returns a *catalog.ConflictError if the name
 // belongs to a table or the schemas conflict.
 func (v *View) planStableLocked(remote *op.Definition) (p StablePlan, err error) {
-	known := v.tableTombstoneLocked(remote.Identity())
-	p.local, p.lastDrop = v.catalog.Stable(remote.Name), known.Merge(remote.TableTombstone)
+	localDrop := v.tableTombstoneLocked(remote.Identity())
+	p.local, p.lastDrop = v.catalog.Stable(remote.Name), localDrop.Merge(remote.TableTombstone)
 	switch t := v.catalog.Table(remote.Name); {
 	case t != nil && remote.Live(p.lastDrop, p.local): // check first: only one vgroup sees the table, and it must refuse all steps
 		err = KindConflict(remote.Identity(), t.Identity().Kind())
-	case p.lastDrop != known:
+	case p.lastDrop != localDrop:
 		p.Step = StepDrop
-	case !remote.Live(p.lastDrop, p.local):
+	case !remote.Live(p.lastDrop, p.local): // dropped: StepNone
 	case p.local == nil:
 		p.Step = StepCreate
 	default:

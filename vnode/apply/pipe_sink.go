@@ -18,8 +18,8 @@ import (
 // for example after a lost reply, or arrive late from a former leader. It must take effect at most
 // once.
 //
-// The vgroup therefore keeps a checkpoint for each stream, that is, each remote vgroup that sends to
-// it. The checkpoint counts the deliveries: at count 7, only delivery 8 is accepted. It also holds the
+// The vgroup therefore keeps a stream checkpoint for each stream, that is, each remote vgroup that sends
+// to it. That record counts the deliveries: at count 7, only delivery 8 is accepted. It also holds the
 // position reached in the sender's log. Clearing that position makes the sender resync: it compares
 // all rows and sends the missing ones.
 //
@@ -91,9 +91,9 @@ func (a *applier) deliver(d *unpack.Reader) (Outcome, error) {
 	if blocks.Err() != nil {
 		return Outcome{}, blocks.Err()
 	}
-	// The first delivery of a stream makes the streams of all other clusters resync. Suppose that it
-	// comes from A. B does not forward A's rows if A sends here directly. But A may have removed rows
-	// since it sent them to B, and then only B can supply them.
+	// The first delivery of a stream makes the streams of all other clusters resync. Suppose that
+	// cluster A sends to B, and both send here. B does not forward A's rows, because A sends them itself.
+	// But A may have removed rows since it sent them to B, and only a resync with B supplies those.
 	if a.state.store.Records().Get(stream.Key()) == nil {
 		a.resetStreamCheckpoints(stream.Source)
 	}

@@ -136,13 +136,13 @@ func (a *applier) putRows(t *catalog.Table, v block.Version, oldest hlc.Timestam
 }
 
 // packTail is the store.Packer for a table that has just received rows.
-func (a *applier) packTail(r *store.Reader, of store.Series, emit func(*store.Block) error) error {
+func (a *applier) packTail(r *store.Reader, series store.Series, emit func(*store.Block) error) error {
 	s := a.state
-	schema := s.catalog.Stored(s.owners.Table(of)).Schema()
-	if err := checkTailWidth(r, of, schema); err != nil {
+	schema := s.catalog.Stored(s.owners.Table(series)).Schema()
+	if err := checkTailWidth(r, series, schema); err != nil {
 		return err
 	}
-	return s.tails.PackAll(r, of, schema, s.cfg.Window(a.at), emit)
+	return s.tails.PackAll(r, series, schema, s.cfg.Window(a.at), emit)
 }
 
 // maxTailWidening is the number of columns that packing may add to the rows of a tail.
@@ -150,13 +150,13 @@ const maxTailWidening = 64
 
 // checkTailWidth returns store.ErrKeepTail if many columns were added since a block of the tail
 // was written. Packing would take time and memory that the size of the log does not bound.
-func checkTailWidth(r *store.Reader, of store.Series, s *catalog.Schema) error {
+func checkTailWidth(r *store.Reader, series store.Series, s *catalog.Schema) error {
 	if len(s.Live()) <= maxTailWidening || s.Version == 1 {
 		return nil
 	}
 	live := s.LiveColumns()
 	added := uint64(live[len(live)-1-maxTailWidening].Added) // columns are in the order of their addition
-	r.Begin(of, store.Always)
+	r.Begin(series, store.Always)
 	for {
 		b, err := r.Next()
 		if b == nil || err != nil {
@@ -179,14 +179,14 @@ type singleRow struct {
 // one plain row (see block.IsPlainRow) of its current schema version.
 func (a *applier) decodeSingleRows(d unpack.Reader, n int) (rows []singleRow) {
 	rows = a.state.single[:0]
-	var head block.Header
+	var header block.Header
 	for range n {
 		table, encoded, rest := op.CutSingleBlock(d.Rest())
 		t := a.state.editor.Lookup(table)
-		if t == nil || encoded == nil || !block.IsPlainRow(encoded) || head.Parse(encoded) != nil || head.SchemaVersion != t.Schema().Version {
+		if t == nil || encoded == nil || !block.IsPlainRow(encoded) || header.Parse(encoded) != nil || header.SchemaVersion != t.Schema().Version {
 			return nil
 		}
-		rows = append(rows, singleRow{t, head.First, encoded})
+		rows = append(rows, singleRow{t, header.First, encoded})
 		d.SkipTo(rest)
 	}
 	a.state.single = rows

@@ -15,7 +15,8 @@ import (
 // This file applies the statements of a split, which copies a vgroup to new vgroups, its successors.
 //
 //   - The old vgroup applies seal. It then refuses clients, so that its last changes can be copied.
-//   - A successor adopts (stores) the copied data, in batches of tables, rows or tombstones.
+//   - A successor adopts (stores) the copied data, in batches of tables, rows, range tombstones or
+//     drop records.
 //
 // These statements can arrive twice, or late from a former leader, and must not undo newer ones. Each
 // therefore carries its round, a number that the mnode increases with each step of the split. A seal of
@@ -28,22 +29,22 @@ import (
 // splitState is a replica's persistent state of splits. Only barriers, statements that are alone in
 // their log entry, change it.
 type splitState struct {
-	// As the source of a split:
-	round  uint64 // the round of the last Seal or Unseal
-	sealed bool
+	// As the old vgroup:
+	sealRound uint64 // the round of the last Seal or Unseal
+	sealed    bool
 
 	// As a successor:
-	last   op.FencingToken  // fencing token of the last catalog change
-	pos    catalog.ObjectID // log position of that change
-	closed uint64           // batches of this and earlier rounds are rejected
+	catalogToken op.FencingToken  // of the last batch of tables (op.CatalogBatch)
+	catalogPos   catalog.ObjectID // log position of that batch
+	closedRound  uint64           // batches of this and earlier rounds are rejected
 }
 
 const splitVersion = 1
 
 // append encodes the record. See docs/internals/format/vnode.md.
 func (s *splitState) append(dst []byte) []byte {
-	dst = unpack.AppendBool(binary.AppendUvarint(append(dst, splitVersion), s.round), s.sealed)
-	return binary.AppendUvarint(binary.AppendUvarint(s.last.Append(dst), uint64(s.pos)), s.closed)
+	dst = unpack.AppendBool(binary.AppendUvarint(append(dst, splitVersion), s.sealRound), s.sealed)
+	return binary.AppendUvarint(binary.AppendUvarint(s.catalogToken.Append(dst), uint64(s.catalogPos)), s.closedRound)
 }
 
 func loadSplit(records store.Records) (*splitState, error) {
@@ -51,7 +52,7 @@ func loadSplit(records store.Records) (*splitState, error) {
 	return s, records.Walk([]byte{catalog.KeySplit}, func(_, record []byte) error {
 		d := unpack.Checked(record)
 		d.Fail(unpack.CheckVersion("split record", d.Byte(), splitVersion))
-		*s = splitState{round: d.Uvarint(), sealed: d.Byte() != 0, last: op.DecodeFencingToken(&d), pos: catalog.ObjectID(d.Uvarint()), closed: d.Uvarint()}
+		*s = splitState{sealRound: d.Uvarint(), sealed: d.Byte() != 0, catalogToken: op.DecodeFencingToken(&d), catalogPos: catalog.ObjectID(d.Uvarint()), closedRound: d.Uvarint()}
 		return d.End()
 	})
 }
@@ -61,14 +62,14 @@ func (a *applier) putSplit(s splitState) {
 	a.state.store.Set([]byte{catalog.KeySplit}, s.append(nil))
 }
 
-// seal applies Seal and Unseal, which may be repeated or reordered.
+// seal applies Seal and Unseal, which may be repeated or reordered. Within a round, Unseal wins.
 func (a *applier) seal(d *unpack.Reader) (Outcome, error) {
 	round, sealed := d.Uvarint(), d.Byte() != 0
 	s := *a.state.split.Load()
-	if err := d.End(); err != nil || round < s.round || round == s.round && sealed {
+	if err := d.End(); err != nil || round < s.sealRound || round == s.sealRound && sealed {
 		return Outcome{}, err
 	}
-	s.round, s.sealed = round, sealed
+	s.sealRound, s.sealed = round, sealed
 	a.putSplit(s)
 	return Outcome{}, nil
 }
@@ -76,19 +77,21 @@ func (a *applier) seal(d *unpack.Reader) (Outcome, error) {
 // Sealed returns the round for which the vgroup is sealed, or zero.
 func (v *View) Sealed() uint64 {
 	if split := v.split.Load(); split.sealed {
-		return split.round
+		return split.sealRound
 	}
 	return 0
 }
 
 // The rest of the file runs on a successor.
 //
-// Invariant: no batch is applied once the successor serves clients. It takes over only in a round
-// that a batch has closed, and that round is the last.
+// Invariant: no batch is applied once the successor serves clients. It starts to serve only after
+// the last round of the split is closed, and admits refuses the batches of closed rounds.
 
 // admits reports whether a batch with fencing token t is acceptable: its round is open, and no
-// later catalog change was applied.
-func (s *splitState) admits(t op.FencingToken) bool { return t.Round > s.closed && !t.Before(s.last) }
+// later batch of tables was applied.
+func (s *splitState) admits(t op.FencingToken) bool {
+	return t.Round > s.closedRound && !t.Before(s.catalogToken)
+}
 
 // adoptTables applies an op.CatalogBatch. It is a barrier: the added objects take the ids that
 // follow its own log position, which it returns in the outcome.
@@ -99,8 +102,8 @@ func (a *applier) adoptTables(d *unpack.Reader) (Outcome, error) {
 	}
 	s := *a.state.split.Load()
 	switch {
-	case in.FencingToken == s.last: // a duplicate
-		return Outcome{Pos: s.pos}, nil
+	case in.FencingToken == s.catalogToken: // a duplicate
+		return Outcome{Pos: s.catalogPos}, nil
 	case !s.admits(in.FencingToken):
 		return Outcome{Fault: fault.StaleBatch}, nil
 	}
@@ -124,8 +127,8 @@ func (a *applier) adoptTables(d *unpack.Reader) (Outcome, error) {
 		}
 	}
 	a.at.Horizon = in.Horizon
-	if s.last, s.pos = in.FencingToken, a.pos; in.Closes {
-		s.closed = in.Round
+	if s.catalogToken, s.catalogPos = in.FencingToken, a.pos; in.Closes {
+		s.closedRound = in.Round
 	}
 	a.putSplit(s)
 	return Outcome{Pos: a.pos}, nil
@@ -144,21 +147,21 @@ func (a *applier) removeAdopted(of catalog.ObjectID) {
 	a.moveToTrash(gone)
 }
 
-// adopt adds the object of a shipped record under the id as.
-func (a *applier) adopt(as catalog.ObjectID, o *catalog.Object, under *catalog.Stable) {
-	if o.Values.Set = as; o.Schema != nil {
-		o.Schema.Changed = as
+// adopt adds the object of a shipped record with the ID newID. parent is the super table of a child.
+func (a *applier) adopt(newID catalog.ObjectID, o *catalog.Object, parent *catalog.Stable) {
+	if o.Values.Set = newID; o.Schema != nil {
+		o.Schema.Changed = newID
 	}
 	if o.Trashed != nil {
-		o.Trashed.Pos = as
+		o.Trashed.Pos = newID
 	}
-	switch s, t := a.state.editor.AddObject(as, o, under); {
+	switch s, t := a.state.editor.AddObject(newID, o, parent); {
 	case o.Trashed != nil:
-		a.putObject(as, o.Trashed.Record())
+		a.putObject(newID, o.Trashed.Record())
 	case s != nil:
-		a.putObject(as, catalog.AppendStable(nil, s))
+		a.putObject(newID, catalog.AppendStable(nil, s))
 	default:
-		a.putObject(as, catalog.AppendTable(nil, t))
+		a.putObject(newID, catalog.AppendTable(nil, t))
 	}
 }
 
@@ -228,10 +231,3 @@ func (a *applier) adoptDrops(d *unpack.Reader) (Outcome, error) {
 
 // AdmitsSplitBatch reports whether this successor would now accept a batch with the fencing token t.
 func (v *View) AdmitsSplitBatch(t op.FencingToken) bool { return v.split.Load().admits(t) }
-
-// Items lists all tables and super tables, live or in the trash, in no particular order.
-func (v *View) Items() []catalog.Item {
-	v.store.Lock()
-	defer v.store.Unlock()
-	return v.catalog.Items()
-}

@@ -11,10 +11,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// A split copies a vgroup in passes while clients still write. This file tracks which rows have changed
-// since the last pass, so that the next one reads only those. The tracking is local to the leader and
-// is not part of the replicated state. The store's lock guards it until a snapshot hands it to the
-// caller.
+// A split copies a vgroup in passes while clients still write. This file captures the input of a pass:
+// the tables, their rows, and where rows have changed since the last pass, so that only those are read.
+// Changes are tracked only on the leader, and are not replicated. The store's lock guards them until
+// SplitSnapshot hands them to the caller.
 
 // SplitSnapshot is the input of one pass: the state of a replica between two entries.
 type SplitSnapshot struct {
@@ -27,17 +27,24 @@ type SplitSnapshot struct {
 	Final   bool   // the group is sealed for Round: it accepts no writes, so this pass is the last
 }
 
-// SplitSnapshot takes a snapshot and restarts the tracking of changes. The caller closes the view.
+// SplitSnapshot takes a snapshot and restarts the tracking of changes. The caller closes its View.
 func (v *View) SplitSnapshot(round uint64) *SplitSnapshot {
 	v.store.Lock()
 	defer v.store.Unlock()
 	split := v.split.Load()
 	m := &SplitSnapshot{
 		Applied: v.Applied(), View: v.store.View(nil, store.Always), Items: v.catalog.Items(), Changes: v.changes,
-		Pipes: v.pipes, Round: round, Final: split.sealed && split.round == round,
+		Pipes: v.pipes, Round: round, Final: split.sealed && split.sealRound == round,
 	}
 	v.changes = Changes{}
 	return m
+}
+
+// Items lists all tables and super tables, live or in the trash, in no particular order.
+func (v *View) Items() []catalog.Item {
+	v.store.Lock()
+	defer v.store.Unlock()
+	return v.catalog.Items()
 }
 
 // StopTracking ends the tracking of changes that SplitSnapshot has started.

@@ -44,32 +44,32 @@ type State struct {
 	single []singleRow   // the rows of an insert that has one row per table
 }
 
-// Load returns the State that a newly opened store holds. start is the index of the snapshot that
+// Load returns the State that a newly opened store holds. snapshotIndex is that of the snapshot that
 // the store was created from, or zero. The caller runs and closes the store.
-func Load(cfg Config, from *store.Store, start id.Index, log *slog.Logger) (*State, error) {
+func Load(cfg Config, from *store.Store, snapshotIndex id.Index, log *slog.Logger) (*State, error) {
 	s := &State{View: View{cfg: cfg, store: from, dedup: newDedupWindow()}, log: log}
-	if err := s.load(from.Records(), start); err != nil {
+	if err := s.load(from.Records(), snapshotIndex); err != nil {
 		return nil, err
 	}
 	return s, nil
 }
 
 // load builds the in-memory state from the records, and checks that the other records decode.
-func (s *State) load(records store.Records, start id.Index) error {
-	p, err := catalog.ReadApplied(records)
+func (s *State) load(records store.Records, snapshotIndex id.Index) error {
+	applied, err := catalog.ReadApplied(records)
 	if err != nil {
 		return err
 	}
-	if durable, err := s.store.Durable(); err != nil || durable < start {
+	if durable, err := s.store.Durable(); err != nil || durable < snapshotIndex {
 		return cmp.Or(err, fmt.Errorf("%w: the manifest is missing", fault.ErrDamaged))
 	}
-	if p.Skips, err = readSkips(records); err != nil {
+	if applied.Skips, err = readSkips(records); err != nil {
 		return err
 	}
-	s.openedAt = p.Index
+	s.openedAt = applied.Index
 	// The snapshot's index may be that of a later entry without data for the state machine.
-	p.Index = max(p.Index, start)
-	s.setPosition(p)
+	applied.Index = max(applied.Index, snapshotIndex)
+	s.setPosition(applied)
 	split, err := loadSplit(records)
 	if err != nil {
 		return err
@@ -79,7 +79,7 @@ func (s *State) load(records store.Records, start id.Index) error {
 		return err
 	}
 	s.catalog = s.editor.Catalog
-	s.editor.InitWritten(p.HLCTime)
+	s.editor.InitWritten(applied.HLCTime)
 	if s.executed, err = loadExecuted(records); err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func (s *State) load(records store.Records, start id.Index) error {
 
 func (s *State) setPosition(p catalog.Applied) { s.applied.Store(&p) }
 
-// readSkips returns the checksum of the skipped entries, or zero if there are none.
+// readSkips returns the checksum of the entries that an operator has skipped (vnode/skip.go), or zero.
 func readSkips(records store.Records) (uint64, error) {
 	d := unpack.Checked(records.Get([]byte{catalog.KeySkips}))
 	if len(d.Rest()) == 0 {

@@ -18,6 +18,9 @@ import (
 //	time 10  CREATE t   incarnation 10
 //	time 20  DROP t     the drop at 20 covers incarnation 10, so each cluster moves t to its trash
 //	time 30  UNDROP t   incarnation 30 is not covered, so each cluster restores its own copy
+//
+// The children of a super table are hidden and restored with it. When it is purged they become orphans,
+// whose records later entries delete a few at a time.
 
 // trash applies DROP TABLE and DROP STABLE. With a zero Grace nothing is kept.
 func (a *applier) trash(cmd op.Trash) Outcome {
@@ -185,12 +188,12 @@ func (a *applier) restoreUndroppedChild(ident catalog.Identity, lastDrop catalog
 // undropIncarnation returns the incarnation that UNDROP gives a table. After a local drop no other
 // cluster has a copy in its trash, so for them the table is a new one. After the shared drop of a
 // child, it also adds the UNDROP to the drop record.
-func (a *applier) undropIncarnation(ident catalog.Identity, under *catalog.Stable, old catalog.Incarnation, shared bool) catalog.Incarnation {
-	next := a.newIncarnation(ident, under)
+func (a *applier) undropIncarnation(ident catalog.Identity, parent *catalog.Stable, old catalog.Incarnation, shared bool) catalog.Incarnation {
+	next := a.newIncarnation(ident, parent)
 	next.Since = max(next.Since, old.Since) // a later DROP must cover the copies of a cluster whose clock is ahead
 	if shared {
 		next.Generation, next.Span, next.Undropped = old.Generation, old.Span, true
-		if under != nil {
+		if parent != nil {
 			a.mergeDrop(ident, catalog.TableTombstone{Undrop: next})
 		}
 	}

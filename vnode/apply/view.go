@@ -18,9 +18,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file defines the View, and its methods that open rows. They hold the store's lock only while
-// they pair the tables with an immutable store.View; the caller then reads without it. A series is the
-// store's unit of rows. The suffix Locked means that the caller holds the store's lock.
+// This file defines View, its accessors, and the Open methods that read rows. Two types share the name:
+//
+//	View         the current state of the replica, which changes as entries are applied
+//	store.View   an immutable snapshot of rows and records, which the caller must close
+//
+// An Open method holds the store's lock only while it pairs the tables with a store.View; the caller
+// then reads without it. A series is the ID under which the store keeps a table's rows. The suffix
+// Locked means that the caller holds the store's lock.
 
 // View is read-only access to a State. It is safe for concurrent use, also during Apply. The only
 // thing that it changes is the local tracking of a split (see SplitSnapshot).
@@ -53,9 +58,9 @@ func (v *View) Catalog() *catalog.Catalog { return v.catalog }
 // Applied returns the applied log position.
 func (v *View) Applied() catalog.Applied { return *v.applied.Load() }
 
-// LastEntry returns the index of the last entry that was passed to Apply. It can be below the
-// index of a snapshot, which may be that of an election entry. Other replicas never report such
-// an entry as applied.
+// LastEntry returns the index of the last entry that was passed to Apply. Unlike Applied, it is
+// comparable between replicas: after a Raft snapshot is installed, Applied may be at a later entry,
+// such as that of an election, which other replicas never report as applied.
 func (v *View) LastEntry() id.Index {
 	at, _ := catalog.ReadApplied(v.Records()) // Load has read it, or Apply has written it
 	return at.Index
@@ -94,11 +99,11 @@ func (v *View) HasOrphans() bool {
 	return v.catalog.HasOrphans()
 }
 
-// OpenAll opens all series as of one entry. The caller closes the view.
+// OpenAll opens all series as of one entry. The caller closes the store.View.
 func (v *View) OpenAll() *store.View { return v.OpenSeries(nil, store.Always) }
 
 // OpenSeries opens the rows of the given series in span, or of all series if series is nil. The
-// caller closes the view.
+// caller closes the store.View.
 func (v *View) OpenSeries(series []store.Series, span store.Span) *store.View {
 	v.store.Lock()
 	defer v.store.Unlock()
@@ -106,7 +111,7 @@ func (v *View) OpenSeries(series []store.Series, span store.Span) *store.View {
 }
 
 // OpenQuery opens a table, or the children of a super table for which pick returns true. Nil columns
-// selects all columns. The caller closes the view.
+// selects all columns. The caller closes the store.View.
 func (v *View) OpenQuery(name string, schemaHash catalog.SchemaHash, pick func(*catalog.Table) bool, columns []string, span block.Range) (*scan.Snapshot, error) {
 	// pick may be slow, so it runs without the store's lock. If Apply changes the catalog in the
 	// meantime, all children are opened and pick runs again.
@@ -114,14 +119,14 @@ func (v *View) OpenQuery(name string, schemaHash catalog.SchemaHash, pick func(*
 	r.Tables, r.Schema = v.catalog.Targets(name)
 	r.FilterTables(pick)
 	v.store.Lock()
-	again := v.catalogChanges.Load() != before
-	if again {
+	changed := v.catalogChanges.Load() != before
+	if changed {
 		r.Tables, r.Schema = v.catalog.Targets(name)
 	}
 	r.Span = v.cfg.VisibleRange(v.Applied(), span)
 	r.View = v.store.View(catalog.SeriesOf(v.store.Records(), r.Tables), store.Span(r.Span))
 	v.store.Unlock()
-	if again {
+	if changed {
 		r.FilterTables(pick)
 	}
 	slices.SortFunc(r.Tables, catalog.CompareIDs) // the order in the files
@@ -132,7 +137,7 @@ func (v *View) OpenQuery(name string, schemaHash catalog.SchemaHash, pick func(*
 	return r, nil
 }
 
-// OpenTrashed is OpenQuery for a table in the trash. The caller closes the view.
+// OpenTrashed is OpenQuery for a table in the trash. The caller closes the store.View.
 func (v *View) OpenTrashed(name string, dropped int64, span block.Range) (*scan.Snapshot, error) {
 	v.store.Lock()
 	defer v.store.Unlock()
@@ -150,7 +155,7 @@ func (v *View) OpenTrashed(name string, dropped int64, span block.Range) (*scan.
 }
 
 // OpenWrittenAfter opens the series of t that may have an HLC timestamp above limit. The caller
-// closes the view.
+// closes the store.View.
 func (v *View) OpenWrittenAfter(t *catalog.Trashed, limit hlc.Timestamp) (*store.View, []store.Series) {
 	v.store.Lock()
 	defer v.store.Unlock()

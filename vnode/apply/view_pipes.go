@@ -31,7 +31,7 @@ import (
 // the store's lock, so it never sees half an entry, but entries may be applied between two calls. The
 // suffix Locked means that the caller holds that lock.
 
-// Pipes returns the state of the outgoing pipes. It never blocks. The caller must not modify the result.
+// Pipes returns the published PipeState. It never blocks. The caller must not modify the result.
 func (v *View) Pipes() *PipeStateView { return v.pipesView.Load() }
 
 // CanShip reports whether a pipe has a retention pin and needs no resync after the given entry. It also
@@ -213,8 +213,8 @@ func (d *Destination) Frozen() *catalog.Table {
 func (v *View) FindDestinations(batch *op.PipeBatch, resync, detectConflicts bool) ([]Destination, *store.View, error) {
 	v.store.Lock()
 	defer v.store.Unlock()
-	targets := make([]Destination, len(batch.Tables))
-	var found []*catalog.Table // the tables that the snapshot must cover
+	destinations := make([]Destination, len(batch.Tables))
+	var toCompare []*catalog.Table // the tables that the snapshot must cover
 	anyDrops := catalog.HasRecords(v.store.Records(), catalog.KeyTableTombstone)
 	conversions, dropUnseen := map[*op.Definition]*Conversion{}, map[*op.Definition]bool{}
 	for _, f := range batch.Definitions {
@@ -232,48 +232,48 @@ func (v *View) FindDestinations(batch *op.PipeBatch, resync, detectConflicts boo
 		}
 	}
 	for i := range batch.Tables {
-		in := &batch.Tables[i]
-		t, from := v.catalog.Table(in.Name), conversions[in.Def]
+		remote := &batch.Tables[i]
+		t, conversion := v.catalog.Table(remote.Name), conversions[remote.Def]
 		// Skip a table that the source has dropped, or whose super table is not visible here.
-		if in.Def.Schema == nil || in.Def.Name != "" && from == nil {
+		if remote.Def.Schema == nil || remote.Def.Name != "" && conversion == nil {
 			continue
 		}
-		if t == nil || t.Identity() != in.Identity() {
+		if t == nil || t.Identity() != remote.Identity() {
 			t = nil
 		}
-		var last catalog.TableTombstone
+		var lastDrop catalog.TableTombstone
 		if anyDrops {
-			last = v.tableTombstoneLocked(in.Identity())
+			lastDrop = v.tableTombstoneLocked(remote.Identity())
 		}
 		// The table is missing here, or was created at another time. Skip it if a DROP covers it. Otherwise
 		// its definition must have been merged, or the source has to send it.
-		if t == nil || t.Incarnation != in.Incarnation {
-			if !v.liveLocked(in, last, t) {
+		if t == nil || t.Incarnation != remote.Incarnation {
+			if !v.liveLocked(remote, lastDrop, t) {
 				continue
 			}
-			if t == nil || t.Incarnation.Merge(in.Incarnation) != t.Incarnation {
+			if t == nil || t.Incarnation.Merge(remote.Incarnation) != t.Incarnation {
 				return nil, nil, fault.ErrUndescribed
 			}
 		}
-		if from == nil { // a plain table
-			if p, err := v.planTableLocked(in, v.Applied()); err != nil || p.Step != StepNone {
+		if conversion == nil { // a plain table
+			if p, err := v.planTableLocked(remote, v.Applied()); err != nil || p.Step != StepNone {
 				return nil, nil, fault.ErrStaleDelivery
 			}
-			from = &Conversion{Remote: in.Def.Schema, Local: t.Schema()}
+			conversion = &Conversion{Remote: remote.Def.Schema, Local: t.Schema()}
 		}
-		to := &targets[i]
+		dest := &destinations[i]
 		// If the tombstone here adds anything to the source's, the source has not seen a DROP or UNDROP.
-		*to = Destination{Table: t, Schema: t.Schema(), From: from, DropUnseen: dropUnseen[in.Def] || last.Merge(in.TableTombstone) != in.TableTombstone}
+		*dest = Destination{Table: t, Schema: t.Schema(), From: conversion, DropUnseen: dropUnseen[remote.Def] || lastDrop.Merge(remote.TableTombstone) != remote.TableTombstone}
 		// A conflict needs a local write that is as new as some delivered row. Zero means unknown.
 		if written := cmp.Or(t.Written, math.MaxUint64); written >= batch.Oldest && detectConflicts {
-			to.Written = written
+			dest.Written = written
 		}
-		if to.Written != 0 || resync {
-			found = append(found, t)
+		if dest.Written != 0 || resync {
+			toCompare = append(toCompare, t)
 		}
 	}
-	if len(found) == 0 && !resync {
-		return targets, nil, nil
+	if len(toCompare) == 0 && !resync {
+		return destinations, nil, nil
 	}
-	return targets, v.store.View(catalog.SeriesOf(v.store.Records(), found), store.Always), nil
+	return destinations, v.store.View(catalog.SeriesOf(v.store.Records(), toCompare), store.Always), nil
 }

@@ -14,14 +14,18 @@ import (
 // For a forged block it only returns rows in the wrong order.
 //
 // This file parses the header of a block and its directory, which has the codec, size and
-// aggregates of each column. encode.go and decode.go encode and decode the values. A value
-// is absent if its write omitted the column; unlike NULL, it does not overwrite an older value.
+// aggregates of each column. It also computes those aggregates. encode.go and decode.go handle the
+// values. The functions are pure, and their results point into the caller's bytes.
+//
+// A value is absent if its write omitted the column; unlike NULL, it does not overwrite an older value.
+// The Version of a row or value identifies its write (versions.go). The schema version is unrelated:
+// it determines the columns of the block.
 
 const (
-	blockVersion = 1
-	// partialVersion marks a block with absent values, or with values older than their row.
-	partialVersion = 2
-	versionMask    = 0x0f
+	// The first byte of a block has the format number in the bits of formatMask, and the flags below.
+	formatComplete = 1 // every row was written as a whole
+	formatPartial  = 2 // values may be absent, or older than their row
+	formatMask     = 0x0f
 
 	flagOneRow      = 0x10 // a single row, without directory
 	flagRowVersions = 0x20 // each row has its own version: a compacted block
@@ -35,7 +39,8 @@ const (
 	// TargetRows is the number of rows at which writes and compactions start a new block.
 	TargetRows = 4096
 
-	// aggregateRows is the minimum number of values for which the directory stores aggregates.
+	// aggregateRows is the minimum number of values for which the directory stores aggregates,
+	// and for which a text column may use a dictionary.
 	aggregateRows = 16
 )
 
@@ -52,10 +57,10 @@ const (
 
 	// A column's directory entry starts with one byte: the codec in the bits of codecMask, and these
 	// flags.
-	codecMask      = 0x0f
-	codecCells     = 0x20 // the column's body starts with the versions of its values
-	codecAggregate = 0x40 // the entry has aggregates, such as the minimum and maximum
-	codecNulls     = 0x80 // the entry has a count of NULLs
+	codecMask             = 0x0f
+	columnHasCellVersions = 0x20 // the column's body starts with the versions of its values
+	columnHasAggregates   = 0x40 // the entry has aggregates, such as the minimum and maximum
+	columnHasNulls        = 0x80 // the entry has a count of NULLs
 )
 
 // Header is the decoded header of a block. A block has one of two forms:
@@ -81,8 +86,8 @@ type Header struct {
 func ParseHeader(src []byte) (Header, error) {
 	d := unpack.Checked(src)
 	flags := d.Byte()
-	if d.Err() == nil && flags&versionMask != blockVersion {
-		if err := unpack.CheckVersion("block", flags&versionMask, partialVersion); err != nil {
+	if d.Err() == nil && flags&formatMask != formatComplete {
+		if err := unpack.CheckVersion("block", flags&formatMask, formatPartial); err != nil {
 			return Header{}, err
 		}
 	}
@@ -90,7 +95,7 @@ func ParseHeader(src []byte) (Header, error) {
 		Rows:           1,
 		OneRow:         flags&flagOneRow != 0,
 		HasRowVersions: flags&flagRowVersions != 0,
-		Partial:        flags&versionMask == partialVersion,
+		Partial:        flags&formatMask == formatPartial,
 		nulls:          flags&flagNulls != 0,
 	}
 	if h.OneRow && h.HasRowVersions { // never written: the format has no field for the version
@@ -123,24 +128,24 @@ func ParseHeader(src []byte) (Header, error) {
 
 // ColumnHeader is the entry of one column in a block's directory.
 type ColumnHeader struct {
-	codec         uint8
-	Nulls         int  // how many values are NULL
-	HasAggregates bool // the aggregates below are set
-	cells         bool // values have their own versions
-	Min, Max      Scalar
-	First         Scalar
-	Last          Scalar
-	Sum           Scalar
-	size          int    // length of body
-	body          []byte // the encoded values; nil until the sections are located
+	codec           uint8
+	Nulls           int  // how many values are NULL
+	HasAggregates   bool // the aggregates below are set
+	hasCellVersions bool // each value (cell) has its own Version
+	Min, Max        Scalar
+	First           Scalar
+	Last            Scalar
+	Sum             Scalar
+	size            int    // length of body
+	body            []byte // the encoded values; nil until the sections are located
 }
 
-// directory describes the columns of a block that is not in the single-row form.
+// directory describes the columns of a block that is not in the one-row form.
 type directory struct {
 	columns []ColumnHeader
 	rest    []byte // the encoded data after the directory
 
-	// Set by find.
+	// Set by locateSections.
 	times    []byte
 	versions []byte
 }
@@ -159,8 +164,8 @@ func (dir *directory) parse(h *Header, columns []sql.Column) error {
 	for i := range dir.columns {
 		c := &dir.columns[i]
 		flags := d.Byte()
-		*c = ColumnHeader{codec: flags & codecMask, HasAggregates: flags&codecAggregate != 0, cells: flags&codecCells != 0, size: decodeSize(&d)}
-		if flags&codecNulls != 0 {
+		*c = ColumnHeader{codec: flags & codecMask, HasAggregates: flags&columnHasAggregates != 0, hasCellVersions: flags&columnHasCellVersions != 0, size: decodeSize(&d)}
+		if flags&columnHasNulls != 0 {
 			c.Nulls = int(min(d.Uvarint(), MaxRows+1))
 			if c.Nulls > h.Rows {
 				d.Invalid("more NULLs than rows")
@@ -174,8 +179,8 @@ func (dir *directory) parse(h *Header, columns []sql.Column) error {
 	return d.Err()
 }
 
-// find locates the timestamps, versions and column bodies of the block. Call parse first.
-func (dir *directory) find(h *Header) error {
+// locateSections finds the timestamps, versions and column bodies of the block. Call parse first.
+func (dir *directory) locateSections(h *Header) error {
 	d := unpack.Checked(dir.rest)
 	dir.times = d.Next(h.timesBytes)
 	dir.versions = d.Next(h.versionsBytes)
@@ -195,9 +200,9 @@ func decodeAggregate(d *unpack.Reader, c *ColumnHeader, t sql.Type) {
 		c.Last.Int = c.Min.Int + int64(d.Uvarint())
 		c.Sum.Int = d.Varint()
 	case sql.StoreFloats:
-		c.Min.Float, c.Max.Float = decodeNumber(d), decodeNumber(d)
-		c.First.Float, c.Last.Float = decodeNumber(d), decodeNumber(d)
-		c.Sum.Float = decodeNumber(d)
+		c.Min.Float, c.Max.Float = decodeDouble(d), decodeDouble(d)
+		c.First.Float, c.Last.Float = decodeDouble(d), decodeDouble(d)
+		c.Sum.Float = decodeDouble(d)
 	default:
 		d.Invalid("unexpected aggregates for a text column")
 	}
@@ -223,7 +228,7 @@ func appendFloatAggregate(dst []byte, values []float64) (_ []byte, ok bool) {
 		return dst, false
 	}
 	for _, v := range [...]float64{low, high, values[0], values[len(values)-1], sum} {
-		dst = appendNumber(dst, v)
+		dst = appendDouble(dst, v)
 	}
 	return dst, true
 }
@@ -251,7 +256,7 @@ func IsOneRow(block []byte) bool { return block[0]&flagOneRow != 0 }
 func HasRowVersions(block []byte) bool { return block[0]&flagRowVersions != 0 }
 
 // IsPartial reports whether a non-empty block may have absent values, or values older than their row.
-func IsPartial(block []byte) bool { return block[0]&versionMask == partialVersion }
+func IsPartial(block []byte) bool { return block[0]&formatMask == formatPartial }
 
 // decodeSize reads the length of a section of a block.
 func decodeSize(d *unpack.Reader) int {

@@ -284,7 +284,7 @@ func identityProjection(n int) Projection {
 }
 
 func TestCountOfNullsIsBounded(t *testing.T) {
-	h := Header{Rows: 2, Body: binary.AppendUvarint([]byte{1, codecInts | codecNulls, 0}, math.MaxUint64)}
+	h := Header{Rows: 2, Body: binary.AppendUvarint([]byte{1, codecInts | columnHasNulls, 0}, math.MaxUint64)}
 	if err := new(directory).parse(&h, testrows.SensorColumns[1:]); !errors.Is(err, fault.ErrCorrupt) {
 		t.Errorf("got %v", err)
 	}
@@ -330,7 +330,7 @@ func TestPartialRowGolden(t *testing.T) {
 }
 
 func TestNewerBlockReturnsErrNewer(t *testing.T) {
-	if _, err := ParseHeader([]byte{partialVersion + 1, 1}); !errors.Is(err, fault.ErrNewer) || errors.Is(err, fault.ErrCorrupt) {
+	if _, err := ParseHeader([]byte{formatPartial + 1, 1}); !errors.Is(err, fault.ErrNewer) || errors.Is(err, fault.ErrCorrupt) {
 		t.Errorf("got %v, want ErrNewer", err)
 	}
 }

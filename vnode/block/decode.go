@@ -13,11 +13,11 @@ import (
 
 // Decoder decodes blocks into rows. It holds only scratch memory.
 type Decoder struct {
-	dir      directory // the column directory of the current block
-	ints     []int64
-	floats   []float64
-	texts    [][]byte
-	unpacked int // bytes of text expanded from dictionaries in the current block
+	dir           directory // the column directory of the current block
+	ints          []int64
+	floats        []float64
+	texts         [][]byte
+	expandedBytes int // bytes of text expanded from dictionaries in the current block
 }
 
 // Projection maps the columns of a block to the columns of the decoded rows.
@@ -53,13 +53,13 @@ func Project(from []int, n int) Projection {
 func (dec *Decoder) Decode(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql.Column, want Projection) error {
 	dst.Reset()
 	versions.Reset()
-	if dec.unpacked = 0; h.OneRow {
+	if dec.expandedBytes = 0; h.OneRow {
 		return DecodeOneRow(dst, versions, h, columns, want)
 	}
 	if err := dec.dir.parse(h, columns); err != nil {
 		return err
 	}
-	if err := dec.dir.find(h); err != nil {
+	if err := dec.dir.locateSections(h); err != nil {
 		return err
 	}
 	dst.Timestamps = Resize(dst.Timestamps, h.Rows)
@@ -80,8 +80,8 @@ func (dec *Decoder) Decode(dst *sql.Rows, versions *RowVersions, h *Header, colu
 		}
 		c := &dec.dir.columns[blockColumn]
 		d := unpack.Checked(c.body)
-		if c.cells {
-			dec.decodeCells(&d, versions.EnsureCells(j, h.Rows))
+		if c.hasCellVersions {
+			dec.decodeCellVersions(&d, versions.EnsureCells(j, h.Rows))
 		}
 		if err := dec.decodeColumn(v, d, c, columns[blockColumn].Type, h.Rows); err != nil {
 			return err
@@ -135,22 +135,22 @@ func (dec *Decoder) decodeColumn(v *sql.Values, d unpack.Reader, c *ColumnHeader
 			d.Invalid("NULL count does not match the column directory")
 		}
 	}
-	present := rows - c.Nulls
-	if present == 0 || d.Err() != nil {
+	nonNull := rows - c.Nulls
+	if nonNull == 0 || d.Err() != nil {
 		d.Invalid("no values")
 		return d.Err()
 	}
 	switch stored.Storage() {
 	case sql.StoreInts:
 		v.Ints = Resize(v.Ints, rows)
-		decodeIntColumn(&d, v.Ints[:present], c.codec)
-		spreadOverNulls(v.Ints, present, v.Nulls)
+		decodeIntColumn(&d, v.Ints[:nonNull], c.codec)
+		spreadOverNulls(v.Ints, nonNull, v.Nulls)
 	case sql.StoreFloats:
 		v.Floats = Resize(v.Floats, rows)
-		dec.decodeFloatColumn(&d, v.Floats[:present], c.codec, stored)
-		spreadOverNulls(v.Floats, present, v.Nulls)
+		dec.decodeFloatColumn(&d, v.Floats[:nonNull], c.codec, stored)
+		spreadOverNulls(v.Floats, nonNull, v.Nulls)
 	default:
-		dec.decodeTextColumn(&d, v, c.codec, rows, present)
+		dec.decodeTextColumn(&d, v, c.codec, rows, nonNull)
 	}
 	return d.End()
 }
@@ -179,8 +179,8 @@ func (dec *Decoder) decodeFloatColumn(d *unpack.Reader, dst []float64, codec uin
 	}
 }
 
-// decodeDecimals decodes the output of appendDecimals. single is true for a FLOAT column.
-func (dec *Decoder) decodeDecimals(d *unpack.Reader, dst []float64, single bool) {
+// decodeDecimals decodes the output of appendDecimals. isFloat32 is true for a FLOAT column.
+func (dec *Decoder) decodeDecimals(d *unpack.Reader, dst []float64, isFloat32 bool) {
 	flags := d.Byte()
 	digits := int(flags &^ (hasExceptions | decimalDeltas))
 	if digits >= len(powersOfTen) {
@@ -199,7 +199,7 @@ func (dec *Decoder) decodeDecimals(d *unpack.Reader, dst []float64, single bool)
 	}
 	p := powersOfTen[digits]
 	switch {
-	case single:
+	case isFloat32:
 		for i, n := range scaled {
 			dst[i] = float64(float32(float64(n) / p))
 		}
@@ -232,9 +232,9 @@ func (dec *Decoder) decodeDecimals(d *unpack.Reader, dst []float64, single bool)
 const maxTextBytes = 64 << 20
 
 // decodeTextColumn appends rows texts to v, whose NULL bitmap is already set. d holds the texts of the
-// rows that are not NULL, and present is their number.
-func (dec *Decoder) decodeTextColumn(d *unpack.Reader, v *sql.Values, codec uint8, rows, present int) {
-	dec.ints = Resize(dec.ints, present)
+// rows that are not NULL, and nonNull is their number.
+func (dec *Decoder) decodeTextColumn(d *unpack.Reader, v *sql.Values, codec uint8, rows, nonNull int) {
+	dec.ints = Resize(dec.ints, nonNull)
 	dec.texts = dec.texts[:0]
 	switch codec {
 	case codecTexts:
@@ -253,12 +253,12 @@ func (dec *Decoder) decodeTextColumn(d *unpack.Reader, v *sql.Values, codec uint
 		}
 		decodeInts(d, dec.ints)
 		for _, n := range dec.ints {
-			if n < 0 || n >= int64(len(distinct)) || dec.unpacked > maxTextBytes {
+			if n < 0 || n >= int64(len(distinct)) || dec.expandedBytes > maxTextBytes {
 				d.Invalid("dictionary index out of range, or decoded text too large")
 				return
 			}
 			dec.texts = append(dec.texts, distinct[n])
-			dec.unpacked += len(distinct[n])
+			dec.expandedBytes += len(distinct[n])
 		}
 	default:
 		d.Invalid("unknown text codec")
@@ -275,27 +275,27 @@ func (dec *Decoder) decodeTextColumn(d *unpack.Reader, v *sql.Values, codec uint
 	}
 }
 
-// DecodeOneRow appends the row of a single-row block to dst. If a wanted value may be absent,
+// DecodeOneRow appends the row of a one-row block to dst. If a wanted value may be absent,
 // versions must be non-nil and describe only this row.
 func DecodeOneRow(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql.Column, want Projection) error {
 	d := unpack.Checked(h.Body)
 	dst.Timestamps = append(dst.Timestamps, h.First)
-	var nulls, missing []byte
+	var nulls, absent []byte
 	if h.Partial {
-		missing = d.Next((len(columns) + 7) / 8)
+		absent = d.Next((len(columns) + 7) / 8)
 	}
 	if h.nulls {
 		nulls = d.Next((len(columns) + 7) / 8)
 	}
 	for j, blockColumn := range want.From {
-		if blockColumn < 0 || hasBit(missing, blockColumn) {
+		if blockColumn < 0 || hasBit(absent, blockColumn) {
 			dst.Columns[j].AppendNull()
 			clear(versions.EnsureCells(j, 1))
 		}
 	}
 	for blockColumn, c := range columns {
 		into := want.To[blockColumn]
-		if hasBit(missing, blockColumn) {
+		if hasBit(absent, blockColumn) {
 			continue
 		}
 		if hasBit(nulls, blockColumn) {
@@ -310,7 +310,7 @@ func DecodeOneRow(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql
 				dst.Columns[into].Ints = append(dst.Columns[into].Ints, n)
 			}
 		case sql.StoreFloats:
-			if x := decodeNumber(&d); into >= 0 {
+			if x := decodeDouble(&d); into >= 0 {
 				dst.Columns[into].Floats = append(dst.Columns[into].Floats, x)
 			}
 		default:
@@ -345,8 +345,9 @@ func Resize[T any](s []T, n int) []T {
 	return s[:n]
 }
 
-// AggregatesMatch reports whether column i of the last decoded block stores the aggregates of v,
-// or none. Queries use either, depending on how a replica has merged its blocks.
+// AggregatesMatch reports whether the aggregates stored for column i of the last decoded block, if any,
+// are those of its values v. They must agree, because a query may read the aggregates on one replica
+// and the values on another.
 func (dec *Decoder) AggregatesMatch(i int, v *sql.Values) bool {
 	c := &dec.dir.columns[i]
 	if !c.HasAggregates {
@@ -379,4 +380,4 @@ func (dec *Decoder) ParseDirectory(h *Header, columns []sql.Column) ([]ColumnHea
 }
 
 // ExpandedBytes returns the length of the texts that the dictionaries of the last decoded block expanded to.
-func (dec *Decoder) ExpandedBytes() int { return dec.unpacked }
+func (dec *Decoder) ExpandedBytes() int { return dec.expandedBytes }

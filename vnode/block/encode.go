@@ -59,9 +59,9 @@ func (e *Encoder) AppendSparseRows(dst []byte, p *SparseRows, columns, from, to 
 		e.appendValues(&rows.Columns[i], from, to, versions, i)
 	}
 	e.appendAbsent(columns-next, n)
-	flags := byte(blockVersion)
+	flags := byte(formatComplete)
 	if p.isPartial(columns) || len(versions.Cells) > 0 {
-		flags = partialVersion
+		flags = formatPartial
 	}
 	if hasRowVersions {
 		flags |= flagRowVersions
@@ -109,13 +109,13 @@ func (e *Encoder) appendRowVersions(dst []byte, s *RowVersions) []byte {
 // flags, the length of the body, and any NULL count and aggregates.
 func (e *Encoder) appendValues(v *sql.Values, from, to int, versions *RowVersions, j int) {
 	nulls := countNulls(v.Nulls, from, to)
-	at, own := len(e.bodies), versions.Column(j)
-	if len(own) > 0 && !slices.ContainsFunc(own, func(v Version) bool { return v != Absent }) {
+	bodyStart, cellVersions := len(e.bodies), versions.Column(j)
+	if len(cellVersions) > 0 && !slices.ContainsFunc(cellVersions, func(v Version) bool { return v != Absent }) {
 		e.appendAbsent(1, nulls)
 		return
 	}
-	if len(own) > 0 {
-		e.bodies = e.appendCells(e.bodies, versions, j)
+	if len(cellVersions) > 0 {
+		e.bodies = e.appendCellVersions(e.bodies, versions, j)
 	}
 	if nulls > 0 && nulls < to-from {
 		e.bodies = appendNulls(e.bodies, v.Nulls, from, to)
@@ -123,48 +123,48 @@ func (e *Encoder) appendValues(v *sql.Values, from, to int, versions *RowVersion
 	codecAt := len(e.directory)
 	e.directory = append(e.directory, 0)
 	var codec byte
-	var tail [80]byte // aggregates, which follow the length in the directory
-	extra := tail[:0]
+	var scratch [80]byte // aggregates, which follow the length in the directory
+	aggregates := scratch[:0]
 	switch storage := v.Type.Storage(); {
 	case nulls == to-from:
 		codec = codecAllNull
 	case storage == sql.StoreInts:
-		codec, extra = e.appendIntColumn(nonNullValues(&e.ints, v.Ints, v.Nulls, from, to, nulls), extra, v.Type)
+		codec, aggregates = e.appendIntColumn(nonNullValues(&e.ints, v.Ints, v.Nulls, from, to, nulls), aggregates, v.Type)
 	case storage == sql.StoreFloats:
-		single := v.Type == sql.TypeFloat
-		codec, extra = e.appendFloatColumn(nonNullValues(&e.floats, v.Floats, v.Nulls, from, to, nulls), extra, single)
+		isFloat32 := v.Type == sql.TypeFloat
+		codec, aggregates = e.appendFloatColumn(nonNullValues(&e.floats, v.Floats, v.Nulls, from, to, nulls), aggregates, isFloat32)
 	default:
 		codec = e.appendTextColumn(v, from, to)
 	}
-	if len(own) > 0 {
-		codec |= codecCells
+	if len(cellVersions) > 0 {
+		codec |= columnHasCellVersions
 	}
-	if len(extra) > 0 {
-		codec |= codecAggregate
+	if len(aggregates) > 0 {
+		codec |= columnHasAggregates
 	}
 	if nulls > 0 {
-		codec |= codecNulls
+		codec |= columnHasNulls
 	}
 	e.directory[codecAt] = codec
-	e.directory = binary.AppendUvarint(e.directory, uint64(len(e.bodies)-at))
+	e.directory = binary.AppendUvarint(e.directory, uint64(len(e.bodies)-bodyStart))
 	if nulls > 0 {
 		e.directory = binary.AppendUvarint(e.directory, uint64(nulls))
 	}
-	e.directory = append(e.directory, extra...)
+	e.directory = append(e.directory, aggregates...)
 }
 
 // appendAbsent appends directory entries for columns that are absent in all rows.
 func (e *Encoder) appendAbsent(columns, rows int) {
 	for range columns {
-		e.directory = append(e.directory, codecAbsent|codecNulls, 0)
+		e.directory = append(e.directory, codecAbsent|columnHasNulls, 0)
 		e.directory = binary.AppendUvarint(e.directory, uint64(rows))
 	}
 }
 
-// nonNullValues returns the non-NULL values of rows [from, to). missing is the number of NULLs. If it
+// nonNullValues returns the non-NULL values of rows [from, to). nullCount is the number of NULLs. If it
 // is zero, the result is a subslice of values. Otherwise it is a copy in scratch.
-func nonNullValues[T int64 | float64](scratch *[]T, values []T, nulls sql.Bitmap, from, to, missing int) []T {
-	if missing == 0 {
+func nonNullValues[T int64 | float64](scratch *[]T, values []T, nulls sql.Bitmap, from, to, nullCount int) []T {
+	if nullCount == 0 {
 		return values[from:to]
 	}
 	kept := (*scratch)[:0]
@@ -177,16 +177,16 @@ func nonNullValues[T int64 | float64](scratch *[]T, values []T, nulls sql.Bitmap
 	return kept
 }
 
-// appendIntColumn appends values to e.bodies. It returns the codec, and extra with any aggregates
-// for the directory appended.
-func (e *Encoder) appendIntColumn(values []int64, extra []byte, t sql.Type) (codec byte, _ []byte) {
+// appendIntColumn appends values to e.bodies, and their aggregates, if any, to the given slice. It
+// returns the codec and that slice.
+func (e *Encoder) appendIntColumn(values []int64, aggregates []byte, t sql.Type) (codec byte, _ []byte) {
 	low, high := minMax(values)
 	// BIGINT UNSIGNED values sort correctly as int64 only if all have the same top bit.
 	sorted := t != sql.TypeUBigInt || low >= 0 || high < 0
 	if len(values) >= aggregateRows && sorted {
-		extra = appendIntAggregate(extra, values, low, high)
+		aggregates = appendIntAggregate(aggregates, values, low, high)
 	}
-	return e.appendIntsOrDeltas(values, low, high), extra
+	return e.appendIntsOrDeltas(values, low, high), aggregates
 }
 
 // appendIntsOrDeltas appends values, which lie in [low, high], directly or as deltas, whichever
@@ -206,24 +206,24 @@ func (e *Encoder) appendIntsOrDeltas(values []int64, low, high int64) (codec byt
 }
 
 // appendFloatColumn is like appendIntColumn for floats. It uses scaled decimals if they take less
-// than 8 bytes per value, and Gorilla otherwise. single is true for a 32-bit FLOAT column.
-func (e *Encoder) appendFloatColumn(values []float64, extra []byte, single bool) (codec byte, _ []byte) {
+// than 8 bytes per value, and Gorilla otherwise. isFloat32 is true for a 32-bit FLOAT column.
+func (e *Encoder) appendFloatColumn(values []float64, aggregates []byte, isFloat32 bool) (codec byte, _ []byte) {
 	if len(values) >= aggregateRows {
-		extra, _ = appendFloatAggregate(extra, values)
+		aggregates, _ = appendFloatAggregate(aggregates, values)
 	}
 	at := len(e.bodies)
-	if e.appendDecimals(values, single) && len(e.bodies)-at < len(values)*8 {
-		return codecDecimals, extra
+	if e.appendDecimals(values, isFloat32) && len(e.bodies)-at < len(values)*8 {
+		return codecDecimals, aggregates
 	}
 	e.bodies = appendGorilla(e.bodies[:at], values)
-	return codecGorilla, extra
+	return codecGorilla, aggregates
 }
 
 // digitsOf returns the smallest number of decimal places, not less than minDigits, that represents
 // v exactly. ok is false if there is none.
-func digitsOf(v float64, minDigits int, single bool) (digits int, ok bool) {
+func digitsOf(v float64, minDigits int, isFloat32 bool) (digits int, ok bool) {
 	for digits = minDigits; digits < len(powersOfTen); digits++ {
-		if single {
+		if isFloat32 {
 			_, ok = scaleSingle(v, digits)
 		} else {
 			_, ok = scale(v, digits)
@@ -243,11 +243,11 @@ const decimalDeltas = 0x40
 //
 // For example, 1.5 and 2.25 become 150 and 225 with two digits. If a value needs more digits before
 // any exception was found, the scaling restarts. One value in 16 may be an exception.
-func (e *Encoder) appendDecimals(values []float64, single bool) bool {
+func (e *Encoder) appendDecimals(values []float64, isFloat32 bool) bool {
 	digits := 0
 	// A few samples almost always determine the number of digits.
 	for i := 0; i < len(values); i += len(values)/8 + 1 {
-		if n, ok := digitsOf(values[i], digits, single); ok {
+		if n, ok := digitsOf(values[i], digits, isFloat32); ok {
 			digits = n
 		}
 	}
@@ -259,11 +259,11 @@ func (e *Encoder) appendDecimals(values []float64, single bool) bool {
 		exceptions = exceptions[:0]
 		at := 0
 		for at < len(values) {
-			at += scaleAll(scaled[at:], values[at:], digits, single)
+			at += scaleAll(scaled[at:], values[at:], digits, isFloat32)
 			if at == len(values) {
 				break
 			}
-			if n, ok := digitsOf(values[at], digits+1, single); ok && len(exceptions) == 0 {
+			if n, ok := digitsOf(values[at], digits+1, isFloat32); ok && len(exceptions) == 0 {
 				digits, restart = n, true
 				break
 			}
@@ -277,14 +277,14 @@ func (e *Encoder) appendDecimals(values []float64, single bool) bool {
 			at++
 		}
 	}
-	at := len(e.bodies)
+	flagsAt := len(e.bodies)
 	e.bodies = append(e.bodies, byte(digits))
 	low, high := minMax(scaled)
 	if e.appendIntsOrDeltas(scaled, low, high) == codecDeltas {
-		e.bodies[at] |= decimalDeltas
+		e.bodies[flagsAt] |= decimalDeltas
 	}
 	if len(exceptions) > 0 {
-		e.bodies[at] |= hasExceptions
+		e.bodies[flagsAt] |= hasExceptions
 	} else {
 		return true
 	}
@@ -300,10 +300,10 @@ func (e *Encoder) appendDecimals(values []float64, single bool) bool {
 
 // scaleAll scales values into dst and returns how many it has scaled. It stops at the first
 // value that is not a decimal with that many digits.
-func scaleAll(dst []int64, values []float64, digits int, single bool) int {
+func scaleAll(dst []int64, values []float64, digits int, isFloat32 bool) int {
 	for i, v := range values {
 		var ok bool
-		if single {
+		if isFloat32 {
 			dst[i], ok = scaleSingle(v, digits)
 		} else {
 			dst[i], ok = scale(v, digits)
@@ -380,12 +380,12 @@ func (e *Encoder) appendDictionary(v *sql.Values, from, to int) bool {
 // AppendOneRow appends a block of a single row.
 func AppendOneRow(dst []byte, p *SparseRows, columns, row int, schema uint32) []byte {
 	rows, start := p.Rows, len(dst)
-	dst = append(dst, blockVersion|flagOneRow)
+	dst = append(dst, formatComplete|flagOneRow)
 	dst = binary.AppendUvarint(dst, uint64(schema))
 	dst = binary.AppendVarint(dst, rows.Timestamps[row])
 	if p.isPartial(columns) {
-		dst[start] = partialVersion | flagOneRow
-		dst = p.appendUnless(dst, columns, func(*sql.Values) bool { return true })
+		dst[start] = formatPartial | flagOneRow
+		dst = p.appendColumnBitmap(dst, columns, func(*sql.Values) bool { return true }) // the absent columns
 	}
 	nulls := false
 	for i := range rows.Columns {
@@ -393,7 +393,7 @@ func AppendOneRow(dst []byte, p *SparseRows, columns, row int, schema uint32) []
 	}
 	if nulls {
 		dst[start] |= flagNulls
-		dst = p.appendUnless(dst, columns, func(c *sql.Values) bool { return !c.Nulls.Get(row) })
+		dst = p.appendColumnBitmap(dst, columns, func(c *sql.Values) bool { return !c.Nulls.Get(row) })
 	}
 	for i := range rows.Columns {
 		c := &rows.Columns[i]
@@ -404,7 +404,7 @@ func AppendOneRow(dst []byte, p *SparseRows, columns, row int, schema uint32) []
 		case sql.StoreInts:
 			dst = binary.AppendVarint(dst, c.Ints[row])
 		case sql.StoreFloats:
-			dst = appendNumber(dst, c.Floats[row])
+			dst = appendDouble(dst, c.Floats[row])
 		default:
 			dst = unpack.AppendPrefixed(dst, c.Bytes(row))
 		}

@@ -60,7 +60,7 @@ func appendPackedInts(dst []byte, values []int64, base int64, spread uint64) []b
 	}
 	dst = append(dst, flags)
 	dst = binary.AppendVarint(dst, base)
-	dst = appendPacked(dst, values, base, width)
+	dst = appendLowBits(dst, values, base, width)
 	if exceptions == 0 {
 		return dst
 	}
@@ -185,26 +185,26 @@ func scaleSingle(v float64, digits int) (int64, bool) {
 	return n, math.Float64bits(float64(float32(float64(n)/p))) == math.Float64bits(v)
 }
 
-// rawNumber replaces the digit count of a number that is not a short decimal.
-const rawNumber = 0x7f
+// rawDouble replaces the digit count of a number that is not a short decimal.
+const rawDouble = 0x7f
 
-// appendNumber appends one double. A short decimal takes only a few bytes.
-func appendNumber(dst []byte, v float64) []byte {
+// appendDouble appends one double. A short decimal takes only a few bytes.
+func appendDouble(dst []byte, v float64) []byte {
 	for digits := range powersOfTen {
 		if n, ok := scale(v, digits); ok {
 			dst = append(dst, byte(digits))
 			return binary.AppendVarint(dst, n)
 		}
 	}
-	dst = append(dst, rawNumber)
+	dst = append(dst, rawDouble)
 	return binary.BigEndian.AppendUint64(dst, math.Float64bits(v))
 }
 
-// decodeNumber decodes the output of appendNumber.
-func decodeNumber(d *unpack.Reader) float64 {
+// decodeDouble decodes the output of appendDouble.
+func decodeDouble(d *unpack.Reader) float64 {
 	digits := int(d.Byte())
 	switch {
-	case digits == rawNumber:
+	case digits == rawDouble:
 		return math.Float64frombits(d.BigUint64())
 	case digits >= len(powersOfTen):
 		d.Invalid("bad decimal")
@@ -221,8 +221,8 @@ const maxPackedWidth = 56
 // packedBytes returns the size in bytes of n packed values of width bits.
 func packedBytes(n, width int) int { return (n*width + 7) / 8 }
 
-// appendPacked subtracts base from each value and appends the low width bits.
-func appendPacked(dst []byte, values []int64, base int64, width int) []byte {
+// appendLowBits subtracts base from each value and appends the low width bits.
+func appendLowBits(dst []byte, values []int64, base int64, width int) []byte {
 	if width == 0 {
 		return dst
 	}

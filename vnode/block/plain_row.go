@@ -15,7 +15,7 @@ import (
 // give the same results as the general decoder (decode.go), and keep no state.
 
 // plainRow is the first byte of a single-row block without NULL or absent values.
-const plainRow = blockVersion | flagOneRow
+const plainRow = formatComplete | flagOneRow
 
 // IsPlainRow reports whether a non-empty block is one row without NULL or absent values.
 func IsPlainRow(block []byte) bool { return block[0] == plainRow }
@@ -46,7 +46,7 @@ func ValidPlainRow(body []byte, columns []sql.Column) bool {
 				return false
 			}
 		case sql.StoreFloats:
-			if !c.Type.HoldsFloat(decodeNumber(&d)) {
+			if !c.Type.HoldsFloat(decodeDouble(&d)) {
 				return false
 			}
 		default:
@@ -75,7 +75,7 @@ func DecodePlainRows(dst *sql.Rows, versions *RowVersions, rows []store.Row, sch
 			case sql.StoreInts:
 				c.Ints = append(c.Ints, d.Varint())
 			case sql.StoreFloats:
-				c.Floats = append(c.Floats, decodeNumber(&d))
+				c.Floats = append(c.Floats, decodeDouble(&d))
 			default:
 				c.AppendBytes(d.Prefixed())
 			}

@@ -59,19 +59,19 @@ func (dec *Decoder) Measure(h *Header, s Schema) (size store.DecodedSize, err er
 	if err := dec.dir.parse(h, columns); err != nil {
 		return size, err
 	}
-	if err := dec.dir.find(h); err != nil {
+	if err := dec.dir.locateSections(h); err != nil {
 		return size, err
 	}
-	total, text := plainSize(h, len(columns)), 0
+	total, text := baseDecodedSize(h, len(columns)), 0
 	// Dictionary texts may expand to what remains of MaxBytes after the minimum size of the rows.
 	budget := MaxBytes - h.Rows*minRowBytes(len(columns))
 	for i := 0; i < len(columns) && text <= budget; i++ {
 		c := &dec.dir.columns[i]
 		// Such a column is decoded with a version for each value. Only a partial block may have one.
-		if c.cells || c.codec == codecAbsent {
+		if c.hasCellVersions || c.codec == codecAbsent {
 			total += h.Rows * decodedCellBytes
 			if !h.Partial {
-				return size, unpack.Corruptf("absent values in a block of version %d", blockVersion)
+				return size, unpack.Corruptf("absent values in a block of version %d", formatComplete)
 			}
 		}
 		if c.codec == codecDictionary {
@@ -92,9 +92,11 @@ func (dec *Decoder) Measure(h *Header, s Schema) (size store.DecodedSize, err er
 // timestamp, and a nominal 2 for each column, so that a wide table gets fewer rows per block.
 func minRowBytes(columns int) int { return 8 + 2*columns }
 
-// plainSize returns the decoded size of a block without dictionaries and absent values. That is the
+// baseDecodedSize returns the decoded size of a block without dictionaries and absent values. That is the
 // encoded block, which contains the texts, plus one value per row for the timestamp and each column.
-func plainSize(h *Header, columns int) int { return h.size + h.Rows*(1+columns)*decodedValueBytes }
+func baseDecodedSize(h *Header, columns int) int {
+	return h.size + h.Rows*(1+columns)*decodedValueBytes
+}
 
 // dictionaryBytes returns the total length of the texts of a dictionary column, counting a text once
 // for each row that has it. The body of the column is:
@@ -106,8 +108,8 @@ func (dec *Decoder) dictionaryBytes(c *ColumnHeader, rows int) (total int, err e
 	}
 	d := unpack.Checked(c.body)
 	dec.ints = Resize(dec.ints, rows)
-	if c.cells {
-		for range 3 { // skip the versions, which appendCells writes as three lists
+	if c.hasCellVersions {
+		for range 3 { // skip the versions, which appendCellVersions writes as three lists
 			decodeInts(&d, dec.ints)
 		}
 	}
@@ -143,7 +145,7 @@ func (dec *Decoder) SizeOf(block []byte, s Schema) store.DecodedSize {
 	isText := func(c sql.Column) bool { return c.Type.Storage() == sql.StoreBytes }
 	// Only a text column with at least aggregateRows rows can have a dictionary.
 	if latest, live := s.Latest(); h.SchemaVersion == latest && !h.Partial && (h.Rows < aggregateRows || !slices.ContainsFunc(live, isText)) {
-		return store.DecodedSize{Bytes: plainSize(&h, len(live))}
+		return store.DecodedSize{Bytes: baseDecodedSize(&h, len(live))}
 	}
 	size, _ := dec.Measure(&h, s) // a reader of the block reports the error
 	return size

@@ -10,7 +10,8 @@ import (
 )
 
 // This file prepares the rows of an insert for the encoder. It matches their columns to those of the
-// table, checks the values, and sorts the rows by time. It never modifies the caller's rows.
+// table, checks the values, concatenates batches with different columns, and sorts the rows by time.
+// It never modifies the caller's rows.
 
 // SparseRows is a batch of rows with a subset of a schema's columns, in schema order. The other
 // columns use no memory, so the cost of a statement does not depend on the width of the table. A
@@ -18,26 +19,26 @@ import (
 type SparseRows struct {
 	Rows    *sql.Rows
 	Indexes []int // ascending schema index of each column of rows; nil if all are present
-	// omitted marks, for each column, the rows that omit it. It is nil if no row omits one.
-	omitted []sql.Bitmap
+	// absent marks, for each column, the rows that omit it. It is nil if no row omits one.
+	absent []sql.Bitmap
 }
 
-// ArrangeRows sorts the columns of rows into the order of want, the columns of their table, and checks
+// ArrangeRows sorts the columns of rows into the order of schema, the columns of their table, and checks
 // their types and lengths. If rows already has all columns in order, it is used unchanged.
-func ArrangeRows(want []sql.Column, rows *sql.Rows) (SparseRows, error) {
-	same := len(want) == len(rows.Columns)
+func ArrangeRows(schema []sql.Column, rows *sql.Rows) (SparseRows, error) {
+	same := len(schema) == len(rows.Columns)
 	for i := range rows.Columns {
-		same = same && rows.Columns[i].Name == want[i].Name && rows.Columns[i].Len() == rows.Len()
+		same = same && rows.Columns[i].Name == schema[i].Name && rows.Columns[i].Len() == rows.Len()
 	}
 	p := SparseRows{Rows: rows}
 	if !same {
 		var err error
-		if p, err = selectColumns(want, rows); err != nil {
+		if p, err = selectColumns(schema, rows); err != nil {
 			return p, err
 		}
 	}
 	for i := range p.Rows.Columns {
-		if err := checkColumnValues(want[p.schemaIndex(i)], &p.Rows.Columns[i], rows.Len()); err != nil {
+		if err := checkColumnValues(schema[p.schemaIndex(i)], &p.Rows.Columns[i], rows.Len()); err != nil {
 			return p, err
 		}
 	}
@@ -45,17 +46,17 @@ func ArrangeRows(want []sql.Column, rows *sql.Rows) (SparseRows, error) {
 }
 
 // selectColumns finds the schema index of each column that has values.
-func selectColumns(want []sql.Column, rows *sql.Rows) (SparseRows, error) {
-	type found struct{ place, column int }
+func selectColumns(schema []sql.Column, rows *sql.Rows) (SparseRows, error) {
+	type found struct{ schemaIndex, column int }
 	all := make([]found, 0, len(rows.Columns))
 	next, seen := 0, sql.Bitmap(nil) // columns usually arrive in schema order
 	for i := range rows.Columns {
 		c := &rows.Columns[i]
 		named := func(w sql.Column) bool { return w.Name == c.Name }
-		at := slices.IndexFunc(want[next:], named)
+		at := slices.IndexFunc(schema[next:], named)
 		if at >= 0 {
 			at += next
-		} else if at = slices.IndexFunc(want[:next], named); at < 0 {
+		} else if at = slices.IndexFunc(schema[:next], named); at < 0 {
 			return SparseRows{}, fmt.Errorf("%w: %s", fault.ErrNoColumn, c.Name)
 		}
 		if next = at + 1; seen.Get(at) {
@@ -66,13 +67,13 @@ func selectColumns(want []sql.Column, rows *sql.Rows) (SparseRows, error) {
 			all = append(all, found{at, i})
 		}
 	}
-	slices.SortFunc(all, func(a, b found) int { return a.place - b.place })
+	slices.SortFunc(all, func(a, b found) int { return a.schemaIndex - b.schemaIndex })
 	p := SparseRows{
 		Rows:    &sql.Rows{Timestamps: rows.Timestamps, Columns: make([]sql.Values, len(all))},
 		Indexes: make([]int, len(all)),
 	}
 	for i, f := range all {
-		p.Indexes[i], p.Rows.Columns[i] = f.place, rows.Columns[f.column]
+		p.Indexes[i], p.Rows.Columns[i] = f.schemaIndex, rows.Columns[f.column]
 	}
 	return p, nil
 }
@@ -86,10 +87,10 @@ func (s *SparseRows) schemaIndex(i int) int {
 }
 
 // column returns the values of the column with a schema index, or nil if s lacks it.
-func (s *SparseRows) column(place int) *sql.Values {
-	i, ok := place, true
+func (s *SparseRows) column(schemaIndex int) *sql.Values {
+	i, ok := schemaIndex, true
 	if s.Indexes != nil {
-		i, ok = slices.BinarySearch(s.Indexes, place)
+		i, ok = slices.BinarySearch(s.Indexes, schemaIndex)
 	}
 	if !ok {
 		return nil
@@ -117,32 +118,32 @@ func (s *SparseRows) isPartial(columns int) bool { return len(s.Rows.Columns) < 
 
 // isAbsent reports whether a row omits column i of s.Rows.
 func (s *SparseRows) isAbsent(i, row int) bool {
-	return s.omitted != nil && s.omitted[i].Get(row)
+	return s.absent != nil && s.absent[i].Get(row)
 }
 
-// appendUnless appends a bitmap with one bit for each of the schema's columns. A bit is clear if s
-// has the column and is returns true for it, and set otherwise.
-func (s *SparseRows) appendUnless(dst []byte, columns int, is func(*sql.Values) bool) []byte {
+// appendColumnBitmap appends a bitmap with one bit for each of the schema's columns. A bit is clear if s
+// has the column and clearIf returns true for it, and set otherwise.
+func (s *SparseRows) appendColumnBitmap(dst []byte, columns int, clearIf func(*sql.Values) bool) []byte {
 	at := len(dst)
 	for i := 0; i < columns; i += 8 {
 		dst = append(dst, byte(1<<min(8, columns-i)-1))
 	}
 	for i := range s.Rows.Columns {
-		if place := s.schemaIndex(i); is(&s.Rows.Columns[i]) {
-			dst[at+place/8] &^= 1 << (place & 7)
+		if schemaIndex := s.schemaIndex(i); clearIf(&s.Rows.Columns[i]) {
+			dst[at+schemaIndex/8] &^= 1 << (schemaIndex & 7)
 		}
 	}
 	return dst
 }
 
 // AbsentVersions returns versions that mark the absent values of rows [from, to). It returns nil if
-// s.omitted is nil.
+// s.absent is nil.
 func (s *SparseRows) AbsentVersions(from, to int) *RowVersions {
-	if s.omitted == nil {
+	if s.absent == nil {
 		return nil
 	}
 	versions := &RowVersions{All: Version{HLCTime: 1}} // arbitrary: a block stores only the differences from it
-	for i := range s.omitted {
+	for i := range s.absent {
 		for row := from; row < to; row++ {
 			if s.isAbsent(i, row) {
 				versions.EnsureCells(i, to-from)[row-from] = Absent
@@ -171,7 +172,7 @@ func (s *SparseRows) SortByTime() {
 	for j := range sorted.Columns {
 		c, from := &sorted.Columns[j], &s.Rows.Columns[j]
 		c.Column = from.Column
-		var omitted sql.Bitmap
+		var absent sql.Bitmap
 		for lo, hi := 0, 0; lo < len(order); lo = hi {
 			row := order[lo]
 			for ; hi < len(order) && times[order[hi]] == times[row]; hi++ {
@@ -180,12 +181,12 @@ func (s *SparseRows) SortByTime() {
 				}
 			}
 			if s.isAbsent(j, row) {
-				omitted.Set(c.Len())
+				absent.Set(c.Len())
 			}
 			c.Append(from, row, row+1)
 		}
-		if s.omitted != nil {
-			s.omitted[j] = omitted
+		if s.absent != nil {
+			s.absent[j] = absent
 		}
 	}
 	s.Rows = sorted
@@ -200,11 +201,11 @@ const (
 
 // ConcatRows concatenates the rows of list, using the union of their columns. It returns fault.ErrTooLarge
 // if that needs too many NULLs.
-func ConcatRows(list []SparseRows, live []sql.Column) (SparseRows, error) {
+func ConcatRows(list []SparseRows, schema []sql.Column) (SparseRows, error) {
 	if len(list) == 1 {
 		return list[0], nil
 	}
-	named := make([]bool, len(live))
+	named := make([]bool, len(schema))
 	rows, values := 0, 0
 	for i := range list {
 		for c := range list[i].Rows.Columns {
@@ -213,40 +214,40 @@ func ConcatRows(list []SparseRows, live []sql.Column) (SparseRows, error) {
 		rows += list[i].Rows.Len()
 		values += list[i].Rows.Len() * len(list[i].Rows.Columns)
 	}
-	var places []int
+	var schemaIndexes []int
 	var columns []sql.Column
-	for at, is := range named {
-		if is {
-			places, columns = append(places, at), append(columns, live[at])
+	for at, isNamed := range named {
+		if isNamed {
+			schemaIndexes, columns = append(schemaIndexes, at), append(columns, schema[at])
 		}
 	}
-	if nulls := rows*len(places) - values; nulls > freeNulls+nullsPerValue*values {
-		return SparseRows{}, fmt.Errorf("%w: %d rows use different column lists, with %d columns in total; send them in several statements", fault.ErrTooLarge, rows, len(places))
+	if nulls := rows*len(schemaIndexes) - values; nulls > freeNulls+nullsPerValue*values {
+		return SparseRows{}, fmt.Errorf("%w: %d rows use different column lists, with %d columns in total; send them in several statements", fault.ErrTooLarge, rows, len(schemaIndexes))
 	}
-	all, omitted := sql.NewRows(columns, rows), make([]sql.Bitmap, len(columns))
+	all, absent := sql.NewRows(columns, rows), make([]sql.Bitmap, len(columns))
 	for p := range list {
 		from := &list[p]
 		n := from.Rows.Len()
 		all.Timestamps = append(all.Timestamps, from.Rows.Timestamps...)
-		for i, at := range places {
+		for i, at := range schemaIndexes {
 			if c := from.column(at); c != nil {
 				all.Columns[i].Append(c, 0, n)
 				continue
 			}
 			all.Columns[i].AppendNulls(n)
 			for row := all.Len() - n; row < all.Len(); row++ {
-				omitted[i].Set(row)
+				absent[i].Set(row)
 			}
 		}
 	}
-	return SparseRows{Rows: all, Indexes: places, omitted: omitted}, nil
+	return SparseRows{Rows: all, Indexes: schemaIndexes, absent: absent}, nil
 }
 
 // OmitNulls makes every NULL absent, so that it overwrites nothing.
 func (s *SparseRows) OmitNulls() {
-	s.omitted = make([]sql.Bitmap, len(s.Rows.Columns))
-	for i := range s.omitted {
-		s.omitted[i] = s.Rows.Columns[i].Nulls
+	s.absent = make([]sql.Bitmap, len(s.Rows.Columns))
+	for i := range s.absent {
+		s.absent[i] = s.Rows.Columns[i].Nulls
 	}
 }
 
@@ -262,9 +263,9 @@ func checkColumnValues(want sql.Column, c *sql.Values, rows int) error {
 }
 
 // CheckValues refuses values in rows [from, to) that do not fit their columns.
-func (s *SparseRows) CheckValues(live []sql.Column, from, to int) error {
+func (s *SparseRows) CheckValues(schema []sql.Column, from, to int) error {
 	for i := range s.Rows.Columns {
-		c := &live[s.schemaIndex(i)]
+		c := &schema[s.schemaIndex(i)]
 		if row, err := c.CheckValues(&s.Rows.Columns[i], from, to); err != nil {
 			return fmt.Errorf("column %s, row %d: %w", c.Name, row-from+1, fault.ValueError(err))
 		}

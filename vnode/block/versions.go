@@ -171,42 +171,42 @@ func (rv *RowVersions) Slice(lo, hi int) (part RowVersions, oldest hlc.Timestamp
 	return part, oldest
 }
 
-// appendCells encodes the version of each value of column j relative to that of its row. It splits
+// appendCellVersions encodes the version of each value of column j relative to that of its row. It splits
 // HLC timestamps at HLCShift into a clock part and a counter, and writes three packed lists:
 //
 //	ages     0 if the value is absent; otherwise 1 + the row's clock part - the value's
-//	counts   the XOR of the two counters
+//	counters the XOR of the two counters
 //	origins  the XOR of the two origins
 //
 // A value with the version of its row becomes 1, 0, 0, which packs into almost no space.
-func (e *Encoder) appendCells(dst []byte, s *RowVersions, j int) []byte {
+func (e *Encoder) appendCellVersions(dst []byte, s *RowVersions, j int) []byte {
 	cells := s.Column(j)
 	e.ints = Resize(e.ints, 3*len(cells))
 	clear(e.ints)
-	ages, counts, origins := thirds(e.ints)
+	ages, counters, origins := thirds(e.ints)
 	for row, v := range cells {
 		if rowVersion := s.At(row); v != Absent {
 			ages[row] = 1 + int64(rowVersion.HLCTime>>HLCShift-v.HLCTime>>HLCShift)
-			counts[row] = int64((v.HLCTime ^ rowVersion.HLCTime) & (1<<HLCShift - 1))
+			counters[row] = int64((v.HLCTime ^ rowVersion.HLCTime) & (1<<HLCShift - 1))
 			origins[row] = int64(v.Origin ^ rowVersion.Origin)
 		}
 	}
-	return appendInts(appendInts(appendInts(dst, ages), counts), origins)
+	return appendInts(appendInts(appendInts(dst, ages), counters), origins)
 }
 
-// decodeCells decodes the output of appendCells in place: the slice holds the versions of the rows on
+// decodeCellVersions decodes the output of appendCellVersions in place: the slice holds the versions of the rows on
 // entry, and those of the values on return.
-func (dec *Decoder) decodeCells(d *unpack.Reader, cells []Version) {
+func (dec *Decoder) decodeCellVersions(d *unpack.Reader, cells []Version) {
 	dec.ints = Resize(dec.ints, 3*len(cells))
-	ages, counts, origins := thirds(dec.ints)
+	ages, counters, origins := thirds(dec.ints)
 	decodeInts(d, ages)
-	decodeInts(d, counts)
+	decodeInts(d, counters)
 	decodeInts(d, origins)
 	for row, rowVersion := range cells {
 		cells[row] = Absent
 		if ages[row] != 0 {
 			hlcTime := rowVersion.HLCTime - hlc.Timestamp(ages[row]-1)<<HLCShift
-			cells[row] = Version{hlcTime ^ hlc.Timestamp(counts[row]), rowVersion.Origin ^ id.Cluster(origins[row])}
+			cells[row] = Version{hlcTime ^ hlc.Timestamp(counters[row]), rowVersion.Origin ^ id.Cluster(origins[row])}
 		}
 	}
 }

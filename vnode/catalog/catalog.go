@@ -17,10 +17,11 @@ import (
 //	orphan        its super table was purged, and its own records are not yet deleted
 //
 // Apply is the goroutine that applies the log (package apply). The suffix Locked means that the caller
-// holds Catalog.mu, or is Apply.
+// holds Catalog.mu, or is Apply. Apply also holds the store's lock for every change, so either lock
+// suffices for reading. The store's lock is acquired first.
 
 // Catalog holds the tables of a vgroup in memory. Only Apply modifies it, so Apply may read it
-// without the lock. The tables that it points to are modified only through atomics.
+// without mu. The tables that it points to are modified only through atomics.
 //
 // The children of a super table in the trash stay in the maps and are skipped by
 // lookups, so that DROP and UNDROP of a super table do not visit them.
@@ -32,7 +33,7 @@ type Catalog struct {
 	plain    int                              // the number of plain tables in byID
 	stables  map[string]*Stable               // super tables by name, except those in the trash
 	trash    map[ObjectID]*Trashed
-	// removals changes whenever a table is hidden or replaced. See delta.TableCache.
+	// removals is the value of RemovalCount. A change invalidates each delta.TableCache.
 	removals atomic.Uint64
 
 	// orphans holds sets of children of purged super tables that still have records.
@@ -105,7 +106,7 @@ func (c *Catalog) AllStored(yield func(*Table) bool) {
 	}
 }
 
-// Stable returns the live super table with the given name, or nil.
+// Stable returns the visible super table with the given name, or nil.
 func (c *Catalog) Stable(name string) *Stable {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -149,7 +150,7 @@ func (c *Catalog) All() []*Table {
 	return list
 }
 
-// Stables returns all super tables, sorted by name.
+// Stables returns the visible super tables, sorted by name.
 func (c *Catalog) Stables() []*Stable {
 	c.mu.RLock()
 	list := slices.Collect(maps.Values(c.stables))

@@ -10,8 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
-// This file has the limits of a table, and checks names, columns and tags against them. The functions
-// are pure, and apply the same rules to clients, restores, splits and pipes.
+// This file has the limits of tables, timestamps and clusters, and checks names, columns, tags and
+// schemas. The functions are pure, and apply the same rules to clients, restores, splits and pipes.
 
 // The limits of a table.
 const (
@@ -24,6 +24,9 @@ const (
 	// MaxTagBytes limits the total size of the tag values of one table.
 	MaxTagBytes = 16 << 10
 )
+
+// MaxClusters limits the clusters that pipes connect, and so every list of clusters in a delivery.
+const MaxClusters = 256
 
 // CheckName returns a fault.ErrBadStatement if SQL does not allow the name for a table.
 func CheckName(name string) error {

@@ -141,11 +141,11 @@ func (t TableTombstone) Covers(i Incarnation) bool {
 	return t.WithUndrop(i).Since < t.At && i.Generation < t.Of
 }
 
-// Admits reports whether to accept a remote table with the incarnation in. own is the local
-// table's incarnation, or zero. A covered table is still accepted if this cluster has undropped
+// Admits reports whether to accept another cluster's table with the incarnation remote. local is
+// that of the table here, or zero. A covered table is still accepted if this cluster has undropped
 // it: with a one-way pipe, the source never receives the DROP or the UNDROP.
-func (t TableTombstone) Admits(in, own Incarnation) bool {
-	return !t.Covers(in) || own.Revives(in) && !t.Covers(own)
+func (t TableTombstone) Admits(remote, local Incarnation) bool {
+	return !t.Covers(remote) || local.Revives(remote) && !t.Covers(local)
 }
 
 // Merge combines two tombstones of a name. It keeps the latest times and the latest UNDROP.
@@ -174,14 +174,14 @@ func (t TableTombstone) Append(dst []byte) []byte {
 }
 
 // DecodeTableTombstone reads the output of TableTombstone.Append.
-func DecodeTableTombstone(d *unpack.Reader) (l TableTombstone) {
+func DecodeTableTombstone(d *unpack.Reader) (t TableTombstone) {
 	if rest, ok := bytes.CutPrefix(d.Rest(), undropMarker); ok {
 		d.SkipTo(rest)
-		l.Undrop = DecodeIncarnation(d)
+		t.Undrop = DecodeIncarnation(d)
 	}
-	l.Of, l.At = hlc.Timestamp(d.Uvarint()), hlc.Timestamp(d.Uvarint())
-	if l.Of > l.At || l.Of == 0 && l.At != 0 || l.Undrop.Generation > l.Undrop.Since {
+	t.Of, t.At = hlc.Timestamp(d.Uvarint()), hlc.Timestamp(d.Uvarint())
+	if t.Of > t.At || t.Of == 0 && t.At != 0 || t.Undrop.Generation > t.Undrop.Since {
 		d.Invalid("invalid timestamps in a table tombstone")
 	}
-	return l
+	return t
 }

@@ -56,13 +56,13 @@ func (it Item) trashed() *Trashed {
 
 // SortItems sorts items by the log position of their creation or, if in the trash, of their drop.
 func SortItems(list []Item) {
-	place := func(it Item) ObjectID {
+	position := func(it Item) ObjectID {
 		if t := it.trashed(); t != nil {
 			return t.Pos
 		}
 		return it.ID()
 	}
-	slices.SortFunc(list, func(a, b Item) int { return cmp.Compare(place(a), place(b)) })
+	slices.SortFunc(list, func(a, b Item) int { return cmp.Compare(position(a), position(b)) })
 }
 
 // Record encodes the item without log positions, which differ between vgroups. A child table
@@ -70,7 +70,7 @@ func SortItems(list []Item) {
 func (it Item) Record(parent ObjectID) []byte {
 	schema := *it.Schema
 	schema.Changed = 0
-	t := Trashed{Pos: 1}
+	t := Trashed{Pos: 1} // holds the copy, even if the item is not in the trash
 	if it.Table == nil {
 		t.Stable = &Stable{Name: it.Stable.Name, Created: it.Stable.Created, Serial: it.Stable.Serial}
 		t.Stable.schema.Store(&schema)

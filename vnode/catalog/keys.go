@@ -9,7 +9,7 @@ import (
 )
 
 // Besides rows, a replica's store holds key-value records. This file assigns the first byte of every
-// key, including those of the records that package apply encodes. The values must never change.
+// key, including those of the records that package apply encodes. These bytes must never change.
 
 // The key prefixes of the records. docs/internals/format/vnode.md describes the keys and their values.
 // Numbers in keys are big-endian, so keys sort in numeric order.
@@ -28,9 +28,9 @@ const (
 	KeyRangeTombstones = 'z' // series: its range tombstones
 
 	// Records of replication between clusters.
-	KeyTableTombstone        = 'h' // name and kind of a table: its table tombstone
+	KeyTableTombstone        = 'h' // name and kind of a table: its DropRecord, with the table tombstone
 	KeyStreamCheckpoint      = 'i' // incoming stream: how much of its log has arrived
-	KeyPipeState             = 'p' // the outgoing pipes of the database
+	KeyPipeState             = 'p' // the state of pipes (see vnode/apply/pipe_state.go)
 	KeyPinNote               = 'q' // pipe: the progress that its sender has saved
 	KeyUnstored              = 'v' // entry and statement: its rows were not stored
 	KeySharedRangeTombstones = 'y' // id: the range tombstones of a table that pipes replicate

@@ -96,7 +96,8 @@ func RecordMemory(key, value []byte) int64 {
 // fieldBytes estimates the memory of a decoded column, tag or retirement.
 const fieldBytes = 128
 
-// DecodedBytes estimates the memory of a schema, which may be nil.
+// DecodedBytes roughly estimates the memory needed to decode s, which may be nil. It serves to limit a
+// pipe's batches, whereas MemoryBytes counts toward the limit of the catalog.
 func (s *Schema) DecodedBytes() int {
 	if s == nil {
 		return 0

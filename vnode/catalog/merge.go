@@ -63,13 +63,13 @@ type SchemaMerge struct {
 func (s *Schema) Merge(table string, remote *Schema) (SchemaMerge, error) {
 	local, retired := s.fields(), s.Naming.Retired.with(remote.Naming.Retired)
 	kept, incoming := retired.resolve(local), retired.resolve(remote.fields())
-	all, conflict := mergeFields(kept, incoming)
+	merged, conflict := mergeFields(kept, incoming)
 	newlyRetired := len(retired) > len(s.Naming.Retired)
 	incarnation := s.Incarnation.Merge(remote.Incarnation)
-	if conflict == "" && slices.Equal(all, local) && !newlyRetired && incarnation == s.Incarnation {
+	if conflict == "" && slices.Equal(merged, local) && !newlyRetired && incarnation == s.Incarnation {
 		return SchemaMerge{}, nil
 	}
-	next := s.withFields(all)
+	next := s.withFields(merged)
 	next.Incarnation, next.Naming.Retired = incarnation, retired
 	switch {
 	case conflict != "":
@@ -88,26 +88,26 @@ func (s *Schema) Merge(table string, remote *Schema) (SchemaMerge, error) {
 
 // mergeFields returns the local fields, followed by the remote ones with new names. If the two
 // lists conflict, it returns local and the reason.
-func mergeFields(local, incoming []Field) (all []Field, reason string) {
-	all, indexes := slices.Clone(local), indexByName(local)
+func mergeFields(local, incoming []Field) (merged []Field, reason string) {
+	merged, indexes := slices.Clone(local), indexByName(local)
 	for _, f := range incoming {
 		switch i, known := indexes[f.Name]; {
 		case f.Name == "": // dropped
 		case !known && f.Role == RoleTime:
 			return local, "the timestamp columns have different names; use RENAME COLUMN on one side (the schema owner) to make them match"
 		case !known:
-			all = append(all, f)
-		case !all[i].sameDefinition(f):
+			merged = append(merged, f)
+		case !merged[i].sameDefinition(f):
 			return local, f.Name + " has conflicting types; RENAME it on one side (the schema owner) to keep both"
 		default:
-			all[i].Incarnation = all[i].Merge(f.Incarnation)
-			all[i].Span = 0 // only UNDROP needs it, and a field cannot be undropped
-			if widens(all[i].Column, f.Column) {
-				all[i].Column = f.Column
+			merged[i].Incarnation = merged[i].Merge(f.Incarnation)
+			merged[i].Span = 0 // only UNDROP needs it, and a field cannot be undropped
+			if widens(merged[i].Column, f.Column) {
+				merged[i].Column = f.Column
 			}
 		}
 	}
-	return all, ""
+	return merged, ""
 }
 
 func indexByName(fields []Field) map[string]int {
@@ -118,8 +118,8 @@ func indexByName(fields []Field) map[string]int {
 	return indexes
 }
 
-// withFields returns a copy of s with other fields. The first of them replace the existing
-// fields, in order, and one without a name drops its field. The rest are added.
+// withFields returns a copy of s with other fields. The list starts with one element for each of
+// s.fields(), which replaces that field, or drops it if the name is empty. The rest are added.
 func (s *Schema) withFields(fields []Field) *Schema {
 	next := *s
 	next.Time = fields[0].Column

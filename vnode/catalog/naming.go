@@ -28,7 +28,10 @@ import (
 // renamed a column of that name. It shows that A's new c has replaced the c of time 10.
 //
 // A schema keeps each replicated DROP or RENAME as a Retirement. Tags work like columns, and Field
-// stands for either. A published Naming is never modified; ALTER builds a new one.
+// stands for either. NamingAfter records a local ALTER, resolve applies retirements during a merge
+// (merge.go), and the end of the file has the encoding.
+//
+// A published Naming is never modified; ALTER builds a new one.
 //
 // Invariant: clusters that have received the same retirements give the same fields the same names,
 // whatever the order of arrival, because each applies them in the same sorted order.
@@ -194,35 +197,35 @@ func (list Retirements) follow(f Field, byName map[string][]int) (_ Field, steps
 // Two RENAMEs can collide: one cluster renames a to c, and another renames b to c. Such a RENAME is
 // withheld, so a and b keep their names. resolve does that by advancing the field's Since to the time
 // of the RENAME, which then no longer covers it. The kept name may collide in turn, so it repeats
-// until no collision is left. After maxRounds or maxSteps, which bound the work for a crafted list,
+// until no collision is left. After maxPasses or maxSteps, which bound the work for a crafted list,
 // all fields keep their names.
 func (list Retirements) resolve(fields []Field) []Field {
-	const maxRounds, maxSteps = 16, 1 << 18
+	const maxPasses, maxSteps = 16, 1 << 18
 	byName := map[string][]int{}
 	for i := range list {
 		byName[list[i].Name] = append(byName[list[i].Name], i)
 	}
-	fields, next := slices.Clone(fields), slices.Clone(fields)
-	for round, total, again := 0, 0, len(list) > 0; again; round++ {
+	fields, resolved := slices.Clone(fields), slices.Clone(fields)
+	for pass, totalSteps, again := 0, 0, len(list) > 0; again; pass++ {
 		again = false
 		nameCounts := map[string]int{}
 		for i, f := range fields {
 			var steps int
-			next[i], steps = list.follow(f, byName)
-			total += steps
-			if round == maxRounds || total > maxSteps {
+			resolved[i], steps = list.follow(f, byName)
+			totalSteps += steps
+			if pass == maxPasses || totalSteps > maxSteps {
 				return list.withholdAll(fields)
 			}
-			nameCounts[next[i].Name]++
+			nameCounts[resolved[i].Name]++
 		}
-		for i, f := range next {
+		for i, f := range resolved {
 			// The field was renamed, and another field ends up with the same name: withhold the RENAME.
 			if f.Name != "" && f.Name != fields[i].Name && nameCounts[f.Name] > 1 {
 				fields[i].Since, again = f.Since, true
 			}
 		}
 	}
-	return next
+	return resolved
 }
 
 // withholdAll changes fields so that no retirement covers them, and returns them.
@@ -297,6 +300,3 @@ func decodeNaming(d *unpack.Reader, s *Schema) {
 	n.Retired = slices.Compact(n.Retired)
 	s.Naming = n
 }
-
-// MaxClusters limits the clusters that pipes connect, and so every list of clusters in a delivery.
-const MaxClusters = 256

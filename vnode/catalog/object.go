@@ -18,7 +18,6 @@ import (
 const (
 	objectVersion  = 1
 	trashedVersion = 2 // version of a record in the trash
-
 )
 
 // The values of Object.Kind.
@@ -103,7 +102,7 @@ type Object struct {
 	History History   // zero for a super table
 	Stable  ObjectID  // parent; child tables only
 	Values  TagValues // child tables only
-	Trashed *Trashed  // nil unless in the trash; Table and Stable are not set
+	Trashed *Trashed  // nil unless in the trash; Trashed.Table and Trashed.Stable stay nil
 }
 
 // ParseObject decodes the record of a table or super table, live or in the trash.

@@ -2,12 +2,10 @@ package catalog
 
 import (
 	"encoding/binary"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
-	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -22,28 +20,6 @@ type Applied struct {
 	RetentionTime hlc.Timestamp // the "now" from which all replicas subtract KEEP to expire rows
 	Horizon       Horizon       // the current KEEP, and the timestamps below which rows have expired
 	Skips         uint64        // checksum of the entries that an operator has skipped; stored in a separate record
-}
-
-// maxRetentionStep caps the time between two consecutive entries that counts towards retention.
-const maxRetentionStep = 6 * time.Hour
-
-// AdvanceRetentionTime advances a.RetentionTime towards a.HLCTime. before is the value of a.HLCTime
-// before the current entry. It does nothing once the log has recorded KEEP (Horizon.Keep is set),
-// because the leader then logs the time explicitly (vnode/keep.go).
-//
-// HLC timestamps jump if the leader's clock is wrong, for example if it starts years ahead and is
-// corrected a second later. If retention followed the jump, it would delete all rows. One entry
-// therefore advances a.RetentionTime by at most twice maxRetentionStep. A log that was idle for
-// longer catches up at twice the speed of the clock.
-func (a *Applied) AdvanceRetentionTime(before hlc.Timestamp) {
-	if a.Horizon.Keep != 0 {
-		return
-	}
-	if before == 0 && a.RetentionTime == 0 { // the successor of a split receives a.RetentionTime in its first entry
-		a.RetentionTime = a.HLCTime
-		return
-	}
-	a.RetentionTime = min(a.HLCTime, a.RetentionTime+2*min(a.HLCTime-before, hlc.Timestamp(maxRetentionStep)))
 }
 
 // Append appends the record of the position, which does not include Skips.
@@ -68,14 +44,4 @@ func ReadApplied(records store.Records) (Applied, error) {
 		return parseApplied(record)
 	}
 	return Applied{}, nil
-}
-
-// Retained returns the range of timestamps that are visible or may become visible again. Flushes,
-// compactions, repairs and splits must preserve its rows and its range tombstones.
-func (a Applied) Retained() block.Range {
-	r := block.Range{}.Whole()
-	if a.Horizon.Keep != 0 {
-		r.From = a.Horizon.Retained
-	}
-	return r
 }

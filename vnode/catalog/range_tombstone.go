@@ -17,6 +17,10 @@ import (
 // This file defines range tombstones, which record DELETEs. Each series, the store's unit of rows
 // (series.go), has one record with its list of tombstones, which only Apply writes. Readers hide the
 // covered values, and compaction discards them. No method here modifies its list.
+//
+// A tombstone has two bounds: Range is about the timestamps of rows, and UpTo about their version, the
+// time and cluster of the write. Deleting Monday's rows on Friday gives Range Monday and UpTo Friday,
+// so a row for Monday that is written on Saturday is visible.
 
 // RangeTombstone records a DELETE. It hides the values of a series in a time range whose version is
 // UpTo or older, whenever they arrive. It hides a whole row if all writes to the row are that old.

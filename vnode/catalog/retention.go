@@ -16,17 +16,19 @@ import (
 // only on the applied log position, and not on a clock, so all replicas agree. Only Apply moves the
 // bounds (vnode/apply/keep.go).
 
-// Horizon is the replicated state of KEEP. It divides timestamps into three ranges:
+// Horizon is the replicated state of KEEP. Two periods give two bounds on the timestamps of rows:
 //
-//	deleted | hidden, but on disk | visible
-//	     Retained               Oldest
+//	deleted     |     hidden, but on disk     |     visible
+//	  Retained = now - Retain        Oldest = now - Keep
 //
-// Each replica deletes the rows before Retained at a different moment, so they must never become
-// visible again. Oldest may therefore decrease, but not below Retained. Retained decreases only for a
-// longer KEEP, and Apply then first covers those rows with a range tombstone.
+// "now" is a time that the leader writes to the log. Retain equals Keep except during a grace period:
+// after KEEP is cut from 30 days to 7, Retain stays 30 days until GraceEnd, so the cut can be undone.
+//
+// Invariant: a row that has fallen below Retained never becomes visible again, because some replicas
+// may have deleted it. If a longer KEEP lowers Retained, a tombstone in Expired keeps such rows hidden.
 //
 // A bound advances only if a stored row is older than its new value. So a vgroup in which no row has
-// expired accepts any older rows after a longer KEEP, and is not harmed by a clock that was ahead.
+// expired is not harmed by a clock that was ahead.
 type Horizon struct {
 	Keep     time.Duration // zero until the first op.SetKeep or Age; the next four fields are then unset
 	Retain   time.Duration // the KEEP for deletion: longer than Keep during a grace period
@@ -37,9 +39,9 @@ type Horizon struct {
 	Written bool  // a row has been stored
 	First   int64 // a lower bound of all stored timestamps, except those that Expired covers
 
-	// Expired holds the range tombstones that were added when Retained decreased. They are local, and
-	// apply to every series that existed then. Copies of a horizon share the slice, so it is never
-	// modified.
+	// Expired holds the range tombstones that were added when Retained decreased. Pipes do not
+	// replicate them. They apply to every series that existed then. Copies of a horizon share the
+	// slice, so it is never modified.
 	Expired RangeTombstones
 }
 
@@ -113,4 +115,36 @@ func (r Retention) VisibleRange(at Applied, span block.Range) block.Range {
 // windows.
 func (r Retention) Window(at Applied) int64 {
 	return max(1, int64(min(r.Retain(at)/16, 10*24*time.Hour)/r.Precision.Unit()))
+}
+
+// Retained returns the range of timestamps that are visible or may become visible again. Flushes,
+// compactions, repairs and splits must preserve its rows and its range tombstones.
+func (a Applied) Retained() block.Range {
+	r := block.Range{}.Whole()
+	if a.Horizon.Keep != 0 {
+		r.From = a.Horizon.Retained
+	}
+	return r
+}
+
+// maxRetentionStep caps the time between two consecutive entries that counts towards retention.
+const maxRetentionStep = 6 * time.Hour
+
+// AdvanceRetentionTime advances a.RetentionTime towards a.HLCTime. before is the value of a.HLCTime
+// before the current entry. It does nothing once the log has recorded KEEP (Horizon.Keep is set),
+// because the leader then logs the time explicitly (vnode/keep.go).
+//
+// HLC timestamps jump if the leader's clock is wrong, for example if it starts years ahead and is
+// corrected a second later. If retention followed the jump, it would delete all rows. One entry
+// therefore advances a.RetentionTime by at most twice maxRetentionStep. A log that was idle for
+// longer catches up at twice the speed of the clock.
+func (a *Applied) AdvanceRetentionTime(before hlc.Timestamp) {
+	if a.Horizon.Keep != 0 {
+		return
+	}
+	if before == 0 && a.RetentionTime == 0 { // the successor of a split receives a.RetentionTime in its first entry
+		a.RetentionTime = a.HLCTime
+		return
+	}
+	a.RetentionTime = min(a.HLCTime, a.RetentionTime+2*min(a.HLCTime-before, hlc.Timestamp(maxRetentionStep)))
 }

@@ -19,6 +19,9 @@ import (
 //
 // For example, CREATE (ts, a, b), ADD c and DROP a give versions 1, 2 and 3. Column a has Added 1 and
 // Dropped 3, so a block of version 2 holds (a, b, c). The live columns are b and c.
+//
+// The file also has the tag values of a child table (TagValues), and two hashes. Hash detects an ALTER
+// that overtakes a statement. DefinitionSum compares copies of a table, whatever their column order.
 
 // Column is one column of a table other than the timestamp.
 type Column struct {
@@ -129,8 +132,8 @@ const MaxTagSlots = 1024
 type TagValues struct {
 	Values []sql.Value // by slot
 	Set    ObjectID    // the last statement that set a tag
-	// Versions holds the version of each value, by slot. A zero or missing element means that the
-	// value was set when the table was created.
+	// Versions holds the time and cluster of each write, by slot. A zero or missing element means that
+	// the value was set when the table was created.
 	Versions []block.Version
 }
 

@@ -122,7 +122,7 @@ func (t *Table) SetTags(next *TagValues) { t.tags.Store(next) }
 // ClearRetirements is like that of Stable. It has no effect on a child table.
 func (t *Table) ClearRetirements() bool { return clearRetirements(&t.schema) }
 
-// clearRetirements removes the retirements of a schema, and reports whether it had any.
+// clearRetirements implements ClearRetirements, by replacing the schema with a copy.
 func clearRetirements(of *atomic.Pointer[Schema]) bool {
 	s := of.Load()
 	if s == nil || len(s.Naming.Retired) == 0 {
@@ -139,7 +139,7 @@ type History struct {
 	Origin id.Cluster // the cluster that created the table; zero means this one
 	Incarnation
 	// SeriesSince is when the table last started a new series, or zero. When it changes, a
-	// split ships the table again, without the former local range tombstones.
+	// split ships the table again, because rows that a DELETE had hidden may be back (series.go).
 	SeriesSince hlc.Timestamp
 }
 

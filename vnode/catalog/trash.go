@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
+// This file defines the entries of the trash, their records, and the lookups on them.
 // A table in the trash releases its name, but keeps its record and its rows.
 //
 //	        Trash             Purge
@@ -21,9 +22,10 @@ import (
 // The children of a super table in the trash are hidden with it; their records do not change.
 // Nothing here reads a clock: the node proposes Purge when the grace period has ended.
 //
-// The trash is part of the catalog. Only Apply changes it; other goroutines read it under
-// Catalog.mu. An orphan is a child of a purged super table whose records are not yet deleted. Only
-// Apply uses the list of orphans.
+// The trash is part of the catalog. Only Apply changes it; other goroutines read it under Catalog.mu.
+//
+// A drop is shared if pipes replicate it between clusters, and local otherwise. An UNDROP in another
+// cluster can undo only a shared drop (RevivedBy).
 
 // Grace holds when an object was dropped and until when it is kept, in Unix milliseconds. Dropped
 // distinguishes objects with the same name in the trash. The zero Grace purges the object at once.

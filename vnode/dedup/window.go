@@ -59,7 +59,7 @@ type Window[K comparable, O Outcome] struct {
 
 	entries    []entry[K]    // the log entries that have IDs, by index
 	count      int           // number of IDs in entries
-	firstLive  int           // position of the first live entry, as of the last call of From
+	firstLive  int           // entries[firstLive:] are live, as of the last call of From
 	expiredIDs int           // number of IDs in the expired entries
 	liveSpan   time.Duration // sum of the capped gaps between the live entries
 }
@@ -110,7 +110,7 @@ func (w *Window[K, O]) Add(timestamp hlc.Timestamp, key K, o O) {
 	}
 }
 
-// insert inserts e at the position returned by find. The caller holds mu.
+// insert inserts e at the offset returned by find. The caller holds mu.
 func (w *Window[K, O]) insert(at int, e entry[K]) {
 	// Between two live entries, e replaces one gap with two.
 	if w.firstLive < at && at < len(w.entries) {
@@ -167,7 +167,7 @@ func (w *Window[K, O]) Contains(index id.Index) bool {
 	return known
 }
 
-// find returns the position of the entry, or its insertion point. The caller holds mu.
+// find returns the offset of the entry in w.entries, or its insertion point. The caller holds mu.
 func (w *Window[K, O]) find(index id.Index) (at int, known bool) {
 	if n := len(w.entries); n == 0 || w.entries[n-1].index < index { // the common case
 		return n, false

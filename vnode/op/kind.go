@@ -102,6 +102,7 @@ func IsBarrier(statement []byte) bool {
 	return len(statement) > 0 && Kind(statement[0]&^hasID).Barrier()
 }
 
+// datable reports whether a Dated statement may wrap this kind.
 func (k Kind) datable() bool {
 	return k == KindCreateStable || k == KindAlter || k == KindTrash || k == KindUndrop || k == KindMergeStable || k == KindAlignStable
 }
@@ -119,7 +120,8 @@ func HasPipeData(kind Kind, body []byte) bool {
 	return true
 }
 
-// PositionCount returns the number of log positions that a statement occupies.
+// PositionCount returns how many positions a statement occupies within its entry. A position becomes
+// the ID of a table that the statement creates; see catalog.ObjectID.
 func PositionCount(kind Kind, body []byte) catalog.ObjectID {
 	if kind == KindAdoptRows {
 		return 1 + catalog.ObjectID(len(body)) // an upper bound on its number of blocks

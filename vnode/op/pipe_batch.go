@@ -13,8 +13,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
-// This file defines the payload that a pipe sends from a source cluster to one vgroup of the sink
-// cluster. The clusters do not share table IDs, so a payload lists its own schemas and tables, and
+// This file defines the batch that a pipe sends from a source cluster to one vgroup of the sink
+// cluster. The clusters do not share table IDs, so a batch lists its own schemas and tables, and
 // refers to them by index. For example, with rows for two children of the super table meters:
 //
 //	Definitions   0: meters, with its columns and tags
@@ -25,9 +25,9 @@ import (
 // A name can be dropped and reused. Each table therefore carries when it got its name (Incarnation)
 // and when that name was last dropped (TableTombstone).
 //
-// The source encodes with a PipeBatchWriter, which one goroutine owns. The sink calls DecodePipeBatch,
+// The source encodes a batch in pipe_batch_writer.go. The sink calls DecodePipeBatch,
 // which does not trust its input: if it succeeds, every index is in range and every table with rows has
-// a schema.
+// a schema. Live and MergeTags then compare the decoded tables with those of the sink.
 
 // PipeBatch is a batch of changes that a stream delivers to one vgroup of the sink. It refers to
 // tables and columns by name, so ids need not match between clusters. See docs/internals/format/pipe.md.
@@ -82,7 +82,7 @@ type TableState struct {
 	Described  bool
 	Created    block.Version
 	Tags       []TagState              // in the order of the schema
-	Tombstones catalog.RangeTombstones // a subset of the shared range tombstones
+	Tombstones catalog.RangeTombstones // some of its replicated DELETEs
 }
 
 // Identity returns the identity under which drops of the table are recorded.
@@ -243,102 +243,6 @@ func (p *PipeBatch) Newest() hlc.Timestamp {
 		}
 	}
 	return newest
-}
-
-// PipeBatchWriter encodes a PipeBatch. The zero value is an empty batch.
-type PipeBatchWriter struct {
-	definitions, tables, checksums, blocks section
-
-	numbers      map[*Definition]int // the index of each definition added so far
-	last         BlockChain          // encodes each block relative to the previous one
-	DecodedBytes int                 // as counted by the sink's validator
-
-}
-
-// Reset empties the writer, and keeps its largest buffers.
-func (w *PipeBatchWriter) Reset() {
-	*w = PipeBatchWriter{tables: section{bytes: w.tables.bytes[:0]}, blocks: section{bytes: w.blocks.bytes[:0]}}
-}
-
-// TableCount returns the number of tables that were added.
-func (w *PipeBatchWriter) TableCount() int { return w.tables.count }
-
-// section is one encoded list of a PipeBatch.
-type section struct {
-	count int
-	bytes []byte
-}
-
-// grow returns s.bytes with spare capacity for at least more bytes. It doubles the buffer,
-// because append would grow it in small steps.
-func (s *section) grow(more int) []byte {
-	if cap(s.bytes)-len(s.bytes) < 2*more {
-		s.bytes = slices.Grow(s.bytes, len(s.bytes)+2*more)
-	}
-	return s.bytes
-}
-
-// added stores bytes, which is s.bytes with one element appended, and returns the element's index.
-func (s *section) added(bytes []byte) int {
-	s.bytes = bytes
-	s.count++
-	return s.count - 1
-}
-
-func (w *PipeBatchWriter) size() int {
-	return len(w.definitions.bytes) + len(w.tables.bytes) + len(w.checksums.bytes) + len(w.blocks.bytes)
-}
-
-// Full reports whether the batch has reached a limit, so that the caller must start another.
-func (w *PipeBatchWriter) Full() bool {
-	return w.size() >= fullPipeBatchBytes || w.DecodedBytes >= FullDecodedBytes || w.blocks.count >= MaxPipeBatchBlocks ||
-		max(w.definitions.count, w.tables.count, w.checksums.count) >= maxPipeBatchItems
-}
-
-// Define adds a definition if it is new, and returns its index.
-func (w *PipeBatchWriter) Define(f *Definition) int {
-	n, known := w.numbers[f]
-	if !known {
-		if w.numbers == nil {
-			w.numbers = map[*Definition]int{}
-		}
-		n = w.definitions.added(f.Append(w.definitions.bytes))
-		w.numbers[f] = n
-		w.DecodedBytes += f.Schema.DecodedBytes()
-	}
-	return n
-}
-
-// Add adds a table and returns its index.
-func (w *PipeBatchWriter) Add(t *TableState) int {
-	w.DecodedBytes += t.DecodedBytes()
-	return w.tables.added(t.append(binary.AppendUvarint(w.tables.grow(len(t.Name)), uint64(w.Define(t.Def)))))
-}
-
-// AddName is like Add for a child table that is not described. See TableState.Described.
-func (w *PipeBatchWriter) AddName(definition int, name string, i catalog.Incarnation, last catalog.TableTombstone) int {
-	t := TableState{Name: name, Incarnation: i, TableTombstone: last}
-	return w.tables.added(t.append(binary.AppendUvarint(w.tables.grow(len(t.Name)), uint64(definition))))
-}
-
-// AddChecksum adds a checksum for the sink to compare.
-func (w *PipeBatchWriter) AddChecksum(c RangeChecksum) {
-	w.checksums.added(c.Append(w.checksums.bytes))
-}
-
-// AddBlock adds a block of the table with the given index. The caller adds its decoded size to
-// DecodedBytes.
-func (w *PipeBatchWriter) AddBlock(table int, b *PipedBlock) {
-	w.blocks.added(w.last.Append(w.blocks.grow(len(b.Block)), catalog.ObjectID(table), b.Newest, b.Path, b.Block))
-}
-
-// Append appends the encoded batch to dst.
-func (w *PipeBatchWriter) Append(dst []byte) []byte {
-	dst = append(slices.Grow(dst, w.size()+3*binary.MaxVarintLen32), pipeBatchVersion)
-	for _, s := range []section{w.definitions, w.tables, w.checksums} {
-		dst = append(binary.AppendUvarint(dst, uint64(s.count)), s.bytes...)
-	}
-	return append(dst, w.blocks.bytes...)
 }
 
 // Live reports whether a delivered super table should be visible here: it exists at the source,

@@ -36,10 +36,10 @@ type PipedBlock struct {
 // Earliest returns a lower bound of the HLC timestamps in the block. It does not need b.Header.
 //
 // A block from a single write has only the version Newest. A block may combine several writes if it
-// has row versions, or if it is partial and a resync has sent it. The bound is then zero.
+// has row versions, or if it omits columns and a resync has sent it. The bound is then zero.
 func (b *PipedBlock) Earliest() hlc.Timestamp {
-	merged := b.Path[0] >= ResyncPathFlag
-	if block.HasRowVersions(b.Block) || merged && block.IsPartial(b.Block) {
+	fromResync := b.Path[0] >= ResyncPathFlag
+	if block.HasRowVersions(b.Block) || fromResync && block.IsPartial(b.Block) {
 		return 0
 	}
 	return b.Newest.HLCTime

@@ -222,13 +222,14 @@ func (d Date) On(op Op) Op {
 
 // MergeStable merges another cluster's state of a super table into the local one.
 type MergeStable struct {
-	Definition    []byte // as passed to delta.DeliverOptions.Define
+	Definition    []byte // the output of Definition.Append
 	catalog.Grace        // applies if the merge drops the super table; zero purges it
 	Numbered
 }
 
-// AlignStable adopts one state of apply.PlanAlignment. It is idempotent, and does nothing after a
-// statement with a larger Number. All states of an alignment have the same Number.
+// AlignStable repairs this vgroup's copy of a super table when the vgroups of a database disagree.
+// State is one element of the result of apply.PlanAlignment, and all statements of one plan have the
+// same Number. It is idempotent, and does nothing after a statement with a larger Number.
 type AlignStable struct {
 	State         []byte // if empty, the statement only updates whether the database has outgoing pipes
 	catalog.Grace        // for a table that is dropped because it has the name of a live super table

@@ -10,13 +10,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
-// A pipe copies a database from a source cluster to a sink cluster. After a crash or a lost reply, it
-// must resume without skipping or repeating a log entry. This file encodes the progress that both
-// sides store for that purpose.
+// This file defines and encodes the progress that the sink of a pipe stores, so that the pipe can resume
+// without skipping or repeating a log entry. Each vgroup of the source cluster sends its own log, as one
+// stream (StreamID). Each vgroup of the sink has a StreamCheckpoint for it. For example:
 //
-// Each vgroup of the source sends its own log, as one stream. The sink stores how far it has applied
-// the stream (StreamCheckpoint), and the source stores how much log it must keep (AppendPin). If the
-// two no longer fit together, the stream resyncs: it compares all rows and sends the missing ones.
+//	Count 7         this vgroup has applied seven deliveries of the stream
+//	Position 120    they covered the source's log up to entry 120
+//	Horizon 150     they left out rows of a table that the source has dropped by entry 150
+//
+// If the source's log no longer matches, the stream resyncs: it compares all rows and sends the
+// missing ones.
 //
 // The types are plain values. They also travel as JSON, so field names are part of the wire format.
 
@@ -134,30 +137,4 @@ func (p Position) Append(dst []byte) []byte {
 // DecodePosition reads the output of Position.Append.
 func DecodePosition(d *unpack.Reader) Position {
 	return Position{id.Index(d.Uvarint()), hlc.Timestamp(d.Uvarint())}
-}
-
-// The modes of a KindSetPipes statement, stored in its first byte. The statement tells a vgroup
-// whether its database has outgoing pipes, and so whether DROP, RENAME and DELETE are replicated.
-const (
-	// PipesSet is followed by the numbers of all outgoing pipes, possibly none. The vgroup stops
-	// keeping log for any other pipe.
-	PipesSet = 1
-	// PipesExist says only that there is at least one, and releases no log. It is used if a DROP,
-	// RENAME or DELETE reaches the leader before the full list does.
-	PipesExist = 2
-	// PipesResync is like PipesExist, and also makes all outgoing streams resync.
-	PipesResync = 3
-)
-
-// AppendPin returns the body of a KindPin statement, which makes the replicas of a source vgroup keep
-// the log that a pipe has yet to send.
-//
-//   - pipe is the number of the pipe.
-//   - at is the last entry that the sink has confirmed; later entries are kept. Zero starts a resync,
-//     and keeps the entries after this statement.
-//   - mayHaveLost matters only if at is zero. It says that this vgroup may have lost rows, so its
-//     incoming streams must resync too, to bring them back.
-//   - note is the sender's own state, stored unread so that a new leader can resume from it.
-func AppendPin(pipe uint64, at Position, mayHaveLost bool, note []byte) []byte {
-	return unpack.AppendPrefixed(unpack.AppendBool(at.Append(binary.AppendUvarint(nil, pipe)), mayHaveLost), note)
 }

@@ -57,11 +57,11 @@ func (s *Snapshot) Aggregate(ctx context.Context, req AggregateRequest) ([]Group
 
 // aggregation is the state of one worker goroutine of Aggregate.
 type aggregation struct {
-	req    *AggregateRequest
-	r      *Reader
-	span   block.Range
-	groups map[string]map[int64]*Window // the result so far, by group key and window start
-	total  int                          // number of windows in all groups
+	req         *AggregateRequest
+	r           *Reader
+	span        block.Range
+	groups      map[string]map[int64]*Window // the result so far, by group key and window start
+	windowCount int                          // number of windows in all groups
 	// textBytes is the growth of the windows' text values that reserveTexts has not yet reserved.
 	textBytes int
 
@@ -166,7 +166,7 @@ func (a *aggregation) selectWindow(ts int64) error {
 	if a.current = a.windows[start]; a.current != nil {
 		return nil
 	}
-	if a.total++; a.total > maxWindows {
+	if a.windowCount++; a.windowCount > maxWindows {
 		return fmt.Errorf("%w: more than %d windows", fault.ErrTooLarge, maxWindows)
 	}
 	if a.req.Memory != nil {
@@ -185,7 +185,7 @@ func (a *aggregation) selectWindow(ts int64) error {
 // reserveWindow reserves the memory of a new window, for up to 64 KiB of windows at a time.
 func (a *aggregation) reserveWindow() error {
 	size := windowBytes + aggregateBytes*len(a.r.wanted)
-	if windowsPerStep := max(1, 64<<10/size); (a.total-1)%windowsPerStep == 0 {
+	if windowsPerStep := max(1, 64<<10/size); (a.windowCount-1)%windowsPerStep == 0 {
 		return a.req.Memory(int64(windowsPerStep * size))
 	}
 	return nil
@@ -208,7 +208,7 @@ func (a *aggregation) addFromHeader(c *Cursor) (done bool, err error) {
 	if err != nil {
 		return false, c.wrapError(err)
 	}
-	for j, place := range c.plan.want.From {
+	for j, place := range c.plan.full.From {
 		if place < 0 || columns[place].Nulls == c.Rows {
 			continue
 		}
@@ -222,7 +222,7 @@ func (a *aggregation) addFromHeader(c *Cursor) (done bool, err error) {
 		}
 	}
 	a.current.add(int64(c.Rows), c.First, c.Last)
-	for j, place := range c.plan.want.From {
+	for j, place := range c.plan.full.From {
 		if place < 0 || columns[place].Nulls == c.Rows {
 			continue
 		}

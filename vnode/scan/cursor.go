@@ -16,10 +16,17 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file holds the part of a reader (reader.go) that works on single blocks: it loads and
-// decodes them, maps their schema version to the wanted columns, applies range tombstones, and
-// combines rows with equal timestamps. The wanted columns are those that the reader's caller
-// selected. A cursor belongs to one reader, which reuses it after release.
+// This file holds the part of a Reader (reader.go) that works on single blocks. A Cursor belongs to one
+// Reader, and takes a block through these steps:
+//
+//	acquire           takes a cursor from the Reader's pool; Release returns it
+//	load              reads the bytes, and finds the plan for the block's schema
+//	decode            decodes the wanted columns, those that the Reader's caller selected
+//	applyTombstones   removes deleted values
+//	combine           merges a row with those of other blocks that have its timestamp
+//
+// The version of a row or value is the time and cluster of its write. A schema version is unrelated:
+// it determines which columns a block has.
 
 // Cursor is a reader's handle on one block. It starts with the block's index entry. The bytes are
 // loaded, and the rows decoded, on demand.
@@ -41,9 +48,9 @@ type Cursor struct {
 	Header block.Header
 	plan   *plan // maps the block's columns to the wanted ones; nil until it is loaded
 
-	Values   *sql.Rows         // the wanted columns, or fewer if narrow; nil until decoded
-	Versions block.RowVersions // the version of each row and value in Values
-	at, end  int               // rows [at, end) have not been returned yet
+	Values          *sql.Rows         // the wanted columns, or fewer if narrow; nil until decoded
+	Versions        block.RowVersions // the version of each row and value in Values
+	nextRow, endRow int               // rows [nextRow, endRow) have not been returned yet
 }
 
 // width returns the number of columns of a decoded block.
@@ -71,14 +78,14 @@ func (c *Cursor) ValueHash(column, row int) uint64 {
 const notNull = 0x9e3779b97f4a7c15
 
 // time returns the timestamp of the next row.
-func (c *Cursor) time() int64 { return c.Values.Timestamps[c.at] }
+func (c *Cursor) time() int64 { return c.Values.Timestamps[c.nextRow] }
 
 // plan maps the columns of one schema version to the wanted columns.
 type plan struct {
 	version        uint32
 	columns        []sql.Column     // the columns of that version
-	want           block.Projection // the position in columns of each wanted column
-	held           block.Projection // the columns that cursors hold; equals want unless they are narrow
+	full           block.Projection // the position in columns of each wanted column
+	narrow         block.Projection // the same for the narrow layout; equals full if that would save little
 	missingColumns bool             // the schema version lacks some wanted column
 }
 
@@ -102,10 +109,10 @@ func (r *Reader) planOf(version uint32) (*plan, error) {
 			from[j] = place
 		}
 	}
-	p.want, p.missingColumns = block.Project(from, len(p.columns)), slices.Contains(from, -1)
-	p.held = p.want
+	p.full, p.missingColumns = block.Project(from, len(p.columns)), slices.Contains(from, -1)
+	p.narrow = p.full
 	if p.missingColumns {
-		p.held = r.narrowProjection(p.want)
+		p.narrow = r.narrowProjection(p.full)
 	}
 	if len(r.plans) == maxFree {
 		r.plans = nil
@@ -122,7 +129,7 @@ func (r *Reader) planOf(version uint32) (*plan, error) {
 //	r.byID  1 2 7 8 9   the wanted columns, sorted by ID
 //	r.rank  4 1 2 0 3   the position in r.byID of 9, 2, 7, 1, 8
 //	result  1 2         the prefix of r.byID that covers the block
-func (r *Reader) narrowProjection(want block.Projection) block.Projection {
+func (r *Reader) narrowProjection(full block.Projection) block.Projection {
 	if r.rank == nil {
 		order := make([]int, len(r.ids))
 		for j := range order {
@@ -135,16 +142,16 @@ func (r *Reader) narrowProjection(want block.Projection) block.Projection {
 		}
 	}
 	from, width := make([]int, len(r.ids)), 0
-	for j, place := range want.From {
+	for j, place := range full.From {
 		from[r.rank[j]] = place
 		if place >= 0 {
 			width = max(width, 1<<bits.Len(uint(r.rank[j]))) // the smallest power of two above the rank
 		}
 	}
 	if 2*width >= len(from) { // the saving is not worth the copy in decodeRun
-		return want
+		return full
 	}
-	return block.Project(from[:width], len(want.To))
+	return block.Project(from[:width], len(full.To))
 }
 
 // columnIndex returns the index in src of column j of dst, and whether src has that column. Either dst
@@ -160,9 +167,9 @@ func (r *Reader) columnIndex(dst, src *Cursor, j int) (int, bool) {
 const maxFree = 64
 
 func (r *Reader) acquire() *Cursor {
-	if n := len(r.free); n > 0 {
-		c := r.free[n-1]
-		r.free, c.plan, c.tombstones = r.free[:n-1], nil, nil
+	if n := len(r.freeCursors); n > 0 {
+		c := r.freeCursors[n-1]
+		r.freeCursors, c.plan, c.tombstones = r.freeCursors[:n-1], nil, nil
 		return c
 	}
 	return &Cursor{}
@@ -174,9 +181,9 @@ func (r *Reader) acquireRows(c *Cursor, width int) {
 	if width < len(columns) {
 		columns, c.Versions.Cells = r.byID[:width], nil // do not keep the memory of a wider cursor
 	}
-	for i, rows := range slices.Backward(r.unused) {
+	for i, rows := range slices.Backward(r.freeRows) {
 		if len(rows.Columns) == width {
-			c.Values, r.unused = rows, slices.Delete(r.unused, i, i+1)
+			c.Values, r.freeRows = rows, slices.Delete(r.freeRows, i, i+1)
 			rows.Reset()
 			return
 		}
@@ -194,12 +201,12 @@ func (r *Reader) acquireScratch(width int) *Cursor {
 
 // Release recycles a cursor. The caller must not use it or its rows afterwards.
 func (r *Reader) Release(c *Cursor) {
-	if c.Values != nil && len(r.unused) < maxFree {
-		r.unused = append(r.unused, c.Values)
+	if c.Values != nil && len(r.freeRows) < maxFree {
+		r.freeRows = append(r.freeRows, c.Values)
 	}
 	c.Values = nil
-	if len(r.free) < maxFree {
-		r.free = append(r.free, c)
+	if len(r.freeCursors) < maxFree {
+		r.freeCursors = append(r.freeCursors, c)
 	}
 }
 
@@ -237,7 +244,7 @@ func (r *Reader) decode(c *Cursor) error {
 	if err := r.load(c); err != nil {
 		return err
 	}
-	return r.decodeAs(c, c.plan.held)
+	return r.decodeAs(c, c.plan.narrow)
 }
 
 // decodeAs decodes a loaded block with one of the projections of its plan.
@@ -297,7 +304,7 @@ func (r *Reader) applyTombstones(c *Cursor) {
 		n, _ := slices.BinarySearch(times[row:], tombstone.From)
 		keepUntil(row + n)
 		for ; row < len(times) && times[row] < tombstone.To; row++ {
-			c.at = row
+			c.nextRow = row
 			if c.Version(row).NewerThan(tombstone.UpTo) {
 				r.combine(kept, c, []*Cursor{c}, tombstone.UpTo)
 			}
@@ -317,7 +324,7 @@ func (r *Reader) applyTombstones(c *Cursor) {
 //	source 2  a=5@20  b omitted
 //	result    a=5@20  b=2@10
 func (r *Reader) combine(dst, newest *Cursor, sources []*Cursor, deletedUpTo block.Version) {
-	row, rowVersion := dst.Values.Len(), newest.Version(newest.at)
+	row, rowVersion := dst.Values.Len(), newest.Version(newest.nextRow)
 	dst.Values.Timestamps = append(dst.Values.Timestamps, newest.time())
 	dst.Versions.Add(rowVersion)
 	for j := range dst.Values.Columns {
@@ -327,14 +334,14 @@ func (r *Reader) combine(dst, newest *Cursor, sources []*Cursor, deletedUpTo blo
 			if !ok {
 				continue
 			}
-			version := src.Versions.Cell(k, src.at)
+			version := src.Versions.Cell(k, src.nextRow)
 			tied := version == bestVersion && bestVersion != block.Absent
-			if version.NewerThan(bestVersion) || tied && src.ValueHash(k, src.at) > best.ValueHash(bestColumn, best.at) {
+			if version.NewerThan(bestVersion) || tied && src.ValueHash(k, src.nextRow) > best.ValueHash(bestColumn, best.nextRow) {
 				best, bestColumn, bestVersion = src, k, version
 			}
 		}
 		if bestVersion.NewerThan(deletedUpTo) {
-			dst.Values.Columns[j].Append(&best.Values.Columns[bestColumn], best.at, best.at+1)
+			dst.Values.Columns[j].Append(&best.Values.Columns[bestColumn], best.nextRow, best.nextRow+1)
 		} else {
 			bestVersion = block.Absent
 			dst.Values.Columns[j].AppendNull()

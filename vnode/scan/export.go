@@ -20,8 +20,8 @@ import (
 )
 
 // This file reads a whole replica as of one log entry, for backups and digests. A backup calls Days to
-// get a checksum for each day, and then Rows for the days that it needs. A run is a sequence of live
-// rows of one block (reader.go).
+// get a checksum for each day, and then Rows for the days that it needs. Digest returns one checksum
+// for everything, to compare replicas. A run is a sequence of live rows of one block (reader.go).
 
 // Export is a consistent view of a replica's tables and rows at one log index. Later writes are
 // not visible. Its memory use does not grow with the number of rows. It is not safe for
@@ -32,12 +32,12 @@ type Export struct {
 	Stables []*catalog.Stable // by name
 	Tables  []*catalog.Table  // oldest first
 
-	r     *Reader
-	local id.Cluster
-	group id.Group
-	day   int64         // the length of a day, in the database's precision
-	span  block.Range   // the time range within KEEP
-	spans []block.Range // the time range with rows for each of Tables; set by Days
+	r          *Reader
+	cluster    id.Cluster
+	group      id.Group
+	dayLength  int64         // the length of a day, in the database's precision
+	visible    block.Range   // the time range within KEEP
+	tableSpans []block.Range // the time range with rows for each of Tables; set by Days
 }
 
 // NewExport returns an Export of a view that has all series of a replica. The caller closes both.
@@ -53,7 +53,7 @@ func NewExport(view *store.View, cluster id.Cluster, group id.Group, keep catalo
 	}
 	return &Export{
 		Index: at.Index, HLCTime: at.HLCTime, Tables: tables.All(), Stables: tables.Stables(),
-		r: NewReader(view), local: cluster, group: group, day: int64(24 * time.Hour / keep.Precision.Unit()), span: keep.VisibleRange(at, block.Range{}),
+		r: NewReader(view), cluster: cluster, group: group, dayLength: int64(24 * time.Hour / keep.Precision.Unit()), visible: keep.VisibleRange(at, block.Range{}),
 	}, nil
 }
 
@@ -70,10 +70,10 @@ type VersionedRows struct {
 // Rows passes the rows of one day to take, table by table and in timestamp order. Days must be
 // called first. The rows are valid until take returns.
 func (e *Export) Rows(ctx context.Context, day int64, take func(*catalog.Table, *VersionedRows) error) error {
-	span := block.Range{From: max(day*e.day, e.span.From), To: (day + 1) * e.day}
+	span := block.Range{From: max(day*e.dayLength, e.visible.From), To: (day + 1) * e.dayLength}
 	b := &exportBatch{take: take}
 	for i, t := range e.Tables {
-		if has := e.spans[i]; has.To <= span.From || has.From >= span.To {
+		if has := e.tableSpans[i]; has.To <= span.From || has.From >= span.To {
 			continue
 		}
 		b.begin(t)
@@ -144,10 +144,10 @@ type Day struct {
 // with the approximate cost in bytes of each step.
 func (e *Export) Days(ctx context.Context, read func(bytes int) error) ([]Day, error) {
 	s := &dayScan{export: e, days: map[int64]*daySum{}}
-	e.spans = make([]block.Range, len(e.Tables))
+	e.tableSpans = make([]block.Range, len(e.Tables))
 	for i, t := range e.Tables {
-		s.begin(t, &e.spans[i])
-		err := e.r.ReadRows(ctx, t, e.span, func(r Run) error {
+		s.begin(t, &e.tableSpans[i])
+		err := e.r.ReadRows(ctx, t, e.visible, func(r Run) error {
 			s.add(r)
 			return read(ReadCost(r))
 		})
@@ -179,10 +179,10 @@ type dayScan struct {
 	days   map[int64]*daySum
 
 	// The current table:
-	table []byte       // its identity and definition
-	span  *block.Range // the days in which it has rows, so far
-	day   int64        // the day of its latest row
-	sum   *RowHasher   // its rows in that day
+	definition []byte       // its identity and definition
+	tableSpan  *block.Range // the days in which it has rows, so far
+	day        int64        // the day of its latest row
+	sum        *RowHasher   // its rows in that day
 }
 
 type daySum struct {
@@ -192,21 +192,21 @@ type daySum struct {
 
 // begin starts the next table.
 func (s *dayScan) begin(t *catalog.Table, span *block.Range) {
-	b := s.table[:0]
-	for _, n := range []uint64{uint64(s.export.local), uint64(s.export.group), uint64(t.ID), uint64(t.Schema().Hash())} {
+	b := s.definition[:0]
+	for _, n := range []uint64{uint64(s.export.cluster), uint64(s.export.group), uint64(t.ID), uint64(t.Schema().Hash())} {
 		b = binary.AppendUvarint(b, n)
 	}
-	s.table, s.span, s.sum = appendDefinition(b, t, t.Schema()), span, NewRowHasher(t.Name, t.Schema(), AllVersions)
+	s.definition, s.tableSpan, s.sum = appendDefinition(b, t, t.Schema()), span, NewRowHasher(t.Name, t.Schema(), AllVersions)
 }
 
 // add splits a run at day boundaries and adds each part to the checksum of its day.
 func (s *dayScan) add(r Run) {
 	times := r.Block.Values.Timestamps[:r.Hi]
 	for r.Lo < len(times) {
-		if s.sum.Rows == 0 || times[r.Lo] >= s.span.To {
+		if s.sum.Rows == 0 || times[r.Lo] >= s.tableSpan.To {
 			s.startDay(times[r.Lo])
 		}
-		n, _ := slices.BinarySearch(times[r.Lo:], s.span.To)
+		n, _ := slices.BinarySearch(times[r.Lo:], s.tableSpan.To)
 		r.Hi = r.Lo + max(n, 1) // progress even if span.To has overflowed
 		s.sum.Add(r)
 		r.Lo = r.Hi
@@ -217,13 +217,13 @@ func (s *dayScan) add(r Run) {
 func (s *dayScan) startDay(ts int64) {
 	first := s.sum.Rows == 0
 	s.flush()
-	if s.day = ts / s.export.day; ts%s.export.day < 0 {
+	if s.day = ts / s.export.dayLength; ts%s.export.dayLength < 0 {
 		s.day--
 	}
 	if first {
-		s.span.From = s.day * s.export.day
+		s.tableSpan.From = s.day * s.export.dayLength
 	}
-	s.span.To = (s.day + 1) * s.export.day
+	s.tableSpan.To = (s.day + 1) * s.export.dayLength
 }
 
 // flush adds the current table's rows in the current day to that day's digest.
@@ -236,7 +236,7 @@ func (s *dayScan) flush() {
 		d = &daySum{hash: sha256.New()}
 		s.days[s.day] = d
 	}
-	d.hash.Write(s.sum.RowSum.Append(binary.AppendVarint(s.table, s.day)))
+	d.hash.Write(s.sum.RowSum.Append(binary.AppendVarint(s.definition, s.day)))
 	d.rows += s.sum.Rows
 	s.sum.RowSum = block.RowSum{}
 }
@@ -255,7 +255,7 @@ func (e *Export) Digest(ctx context.Context) (sum Digest, _ error) {
 	hash := sha256.New()
 	slices.SortFunc(e.Tables, func(a, b *catalog.Table) int { return cmp.Compare(a.Name, b.Name) })
 	for _, t := range e.Tables {
-		rows, err := e.r.Checksum(ctx, t, e.span)
+		rows, err := e.r.Checksum(ctx, t, e.visible)
 		if err != nil {
 			return sum, fmt.Errorf("checksum of group %d: %w", e.group, err)
 		}

@@ -142,10 +142,10 @@ type Packer struct {
 // pack emits the live rows of a series in a range.
 func (p *Packer) pack(from seriesFeed, schema *catalog.Schema, span block.Range, emit func(*store.Block) error) error {
 	p.r.WantAll(schema)
-	p.b.Begin(from.of, schema, emit)
+	p.b.Begin(from.series, schema, emit)
 	// Fast path: the series has only one-row blocks, all in span and none deleted. They need no merging,
 	// and are decoded directly into the builder.
-	single, origin := from.source.SingleRows(from.of)
+	single, origin := from.source.SingleRows(from.series)
 	if n := len(single); n > 0 && single[0].Time >= span.From && single[n-1].Time < span.To &&
 		len(from.tombstones.Overlapping(single[0].Time, single[n-1].Time)) == 0 && block.DecodePlainRows(p.b.rows, &p.b.versions, single, schema.Version, origin) {
 		return p.b.Flush()
@@ -172,7 +172,7 @@ func (p *Packer) add(r Run) error {
 		return p.b.emit(&c.Block)
 	case c.Header.OneRow && !c.Header.Partial && !c.plan.missingColumns: // decode directly into the builder
 		p.b.versions.Add(block.VersionOf(&c.Block))
-		if err := block.DecodeOneRow(p.b.rows, nil, &c.Header, c.plan.columns, c.plan.want); err != nil {
+		if err := block.DecodeOneRow(p.b.rows, nil, &c.Header, c.plan.columns, c.plan.full); err != nil {
 			return c.wrapError(err)
 		}
 		return p.b.flushIfFull()
@@ -191,8 +191,8 @@ type storeCatalog struct {
 	stables  map[catalog.ObjectID]*catalog.Schema // cache of super table schemas
 
 	// The current series:
-	of         store.Series
-	schema     *catalog.Schema // nil if the table was dropped
+	series     store.Series
+	schema     *catalog.Schema // nil if the table was purged
 	tombstones catalog.RangeTombstones
 }
 
@@ -213,11 +213,11 @@ func (s *storeCatalog) Retention() (oldest, window int64) { return s.retained.Fr
 
 // setSeries sets the current series, and loads its schema and range tombstones.
 func (s *storeCatalog) setSeries(of store.Series) (err error) {
-	if of != s.of {
+	if of != s.series {
 		if s.schema, err = s.schemaOf(s.owners.Table(of)); err != nil {
 			return fmt.Errorf("read table %d: %w", of, err)
 		}
-		s.of, s.tombstones = of, catalog.RangeTombstonesOf(s.records, of).Union(s.expired.ForSeries(of))
+		s.series, s.tombstones = of, catalog.RangeTombstonesOf(s.records, of).Union(s.expired.ForSeries(of))
 	}
 	return nil
 }
@@ -256,11 +256,11 @@ func (s *storeCatalog) Pack(r *store.Reader, of store.Series, emit func(*store.B
 	if err := s.setSeries(of); err != nil || s.schema == nil {
 		return err
 	}
-	return s.pack(seriesFeed{source: r, of: of, tombstones: s.tombstones}, s.schema, s.retained, emit)
+	return s.pack(seriesFeed{source: r, series: of, tombstones: s.tombstones}, s.schema, s.retained, emit)
 }
 
 // PackAll emits all rows that r has of a series, in blocks that span at most width. It ignores tombstones.
 func (p *Packer) PackAll(r *store.Reader, of store.Series, schema *catalog.Schema, width int64, emit func(*store.Block) error) error {
 	p.b.MaxSpan = width
-	return p.pack(seriesFeed{source: r, of: of}, schema, block.Range{}.Whole(), emit)
+	return p.pack(seriesFeed{source: r, series: of}, schema, block.Range{}.Whole(), emit)
 }

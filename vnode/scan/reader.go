@@ -31,11 +31,11 @@ import (
 // of another block. Only overlapping blocks are in memory together. If there are too many, fold
 // merges them early, which discards their overwritten rows.
 type Reader struct {
-	selection                            // the schema and the wanted columns; set by Want
-	view         *store.View             // nil if only readSeries is used
-	noTombstones bool                    // the view has no range tombstones and no table with several series
-	expired      catalog.RangeTombstones // hide rows that had expired before KEEP was extended
-	sources      []*store.Reader         // readers of the view, one for each feed
+	selection                          // the schema and the wanted columns; set by Want
+	view       *store.View             // nil if only readSeries is used
+	simpleView bool                    // the view has no range tombstones and no table with several series
+	expired    catalog.RangeTombstones // hide rows that had expired before KEEP was extended
+	sources    []*store.Reader         // readers of the view, one for each feed
 
 	// Cut, if not zero, lets ReadRows skip blocks in which every value is newer than it.
 	Cut hlc.Timestamp
@@ -51,21 +51,21 @@ type Reader struct {
 
 // selection holds the columns that a reader returns, and the buffers for them.
 type selection struct {
-	schema *catalog.Schema
-	wanted []sql.Column // the columns that the caller selected, in its order
-	ids    []uint16     // IDs of the wanted columns
-	byID   []sql.Column // wanted, in order of ID; nil until a block lacks a column
-	rank   []int        // the index in byID of each wanted column
-	plans  []*plan      // cached column mappings, one for each schema version read
-	dec    block.Decoder
-	free   []*Cursor   // released cursors, for reuse
-	unused []*sql.Rows // row buffers of released cursors
+	schema      *catalog.Schema
+	wanted      []sql.Column // the columns that the caller selected, in its order
+	ids         []uint16     // IDs of the wanted columns
+	byID        []sql.Column // wanted, in order of ID; nil until a block lacks a column
+	rank        []int        // the index in byID of each wanted column
+	plans       []*plan      // cached column mappings, one for each schema version read
+	dec         block.Decoder
+	freeCursors []*Cursor   // released cursors, for reuse
+	freeRows    []*sql.Rows // row buffers of released cursors
 }
 
 // seriesFeed iterates over the blocks of one series of a table.
 type seriesFeed struct {
 	source     *store.Reader
-	of         store.Series
+	series     store.Series
 	tombstones catalog.RangeTombstones
 	next       *store.Block // nil at the end
 }
@@ -81,7 +81,7 @@ type Run struct {
 // NewReader returns a Reader of a view. The caller closes the Reader, and then the view.
 func NewReader(view *store.View) *Reader {
 	at, _ := catalog.ReadApplied(view.Records) // apply.Load has read it, or Apply has written it
-	return &Reader{view: view, expired: at.Horizon.Expired, noTombstones: !catalog.HasRecords(view.Records, catalog.KeyRangeTombstones) && !catalog.HasRecords(view.Records, catalog.KeySeries)}
+	return &Reader{view: view, expired: at.Horizon.Expired, simpleView: !catalog.HasRecords(view.Records, catalog.KeyRangeTombstones) && !catalog.HasRecords(view.Records, catalog.KeySeries)}
 }
 
 // Close releases the readers of the store. It does not close the view.
@@ -145,15 +145,15 @@ func (r *Reader) readFeeds(ctx context.Context, span block.Range, take func(Run)
 func (r *Reader) feedFrom(t *catalog.Table) {
 	series := []store.Series{store.Series(t.ID)}
 	r.feeds = r.feeds[:0]
-	if !r.noTombstones {
+	if !r.simpleView {
 		series = catalog.AppendSeries(nil, r.view.Records, t.ID)
 	}
 	for i, of := range series {
 		if i == len(r.sources) {
 			r.sources = append(r.sources, r.view.Reader())
 		}
-		r.feeds = append(r.feeds, seriesFeed{source: r.sources[i], of: of})
-		if !r.noTombstones {
+		r.feeds = append(r.feeds, seriesFeed{source: r.sources[i], series: of})
+		if !r.simpleView {
 			r.feeds[i].tombstones = catalog.RangeTombstonesOf(r.view.Records, of)
 		}
 		r.feeds[i].tombstones = r.feeds[i].tombstones.Union(r.expired.ForSeries(of))
@@ -168,7 +168,7 @@ func (r *Reader) start(span block.Range) (err error) {
 	r.span, r.active, r.taken = span, r.active[:0], r.taken[:0]
 	for i := range r.feeds {
 		f := &r.feeds[i]
-		f.source.Begin(f.of, store.Span(span))
+		f.source.Begin(f.series, store.Span(span))
 		if f.next, err = f.source.Next(); err != nil {
 			return err
 		}
@@ -181,7 +181,7 @@ func (r *Reader) start(span block.Range) (err error) {
 func (r *Reader) latest(t *catalog.Table, span block.Range) (first int64, ok bool, err error) {
 	r.feedFrom(t)
 	for _, f := range r.feeds {
-		at, found, err := f.source.Latest(f.of, store.Span(span))
+		at, found, err := f.source.Latest(f.series, store.Span(span))
 		if err != nil {
 			return 0, false, err
 		}
@@ -228,7 +228,7 @@ func (r *Reader) next() (_ Run, ok bool, err error) {
 		}
 		// Skip decoding if no row is deleted, outside the range, or interleaved with another block.
 		if c.tombstones == nil && c.First >= r.span.From && c.Last < r.runLimit() {
-			c.at, c.end = 0, 0 // no rows are left, so the next call releases it
+			c.nextRow, c.endRow = 0, 0 // no rows are left, so the next call releases it
 			r.taken = append(r.taken, c)
 			return Run{Block: c, Hi: c.Rows, whole: true}, true, nil
 		}
@@ -264,8 +264,8 @@ func (r *Reader) activate(c *Cursor) error {
 	if c.tombstones != nil {
 		r.applyTombstones(c)
 	}
-	c.at, _ = slices.BinarySearch(c.Values.Timestamps, r.span.From)
-	c.end, _ = slices.BinarySearch(c.Values.Timestamps, r.span.To)
+	c.nextRow, _ = slices.BinarySearch(c.Values.Timestamps, r.span.From)
+	c.endRow, _ = slices.BinarySearch(c.Values.Timestamps, r.span.To)
 	r.requeue(c)
 	if len(r.active) < FoldBlocks {
 		r.foldBudget = max(r.foldBudget, foldValues)
@@ -313,7 +313,7 @@ func (r *Reader) fold() {
 			merged.Versions.Append(&run.Block.Versions, run.Lo, run.Hi)
 			r.requeueTaken()
 		}
-		merged.at, merged.end = 0, merged.Values.Len()
+		merged.nextRow, merged.endRow = 0, merged.Values.Len()
 		r.foldBudget += r.sizeInValues(merged)
 		heap.Push(&folded, merged)
 	}
@@ -329,7 +329,7 @@ func (r *Reader) requeueTaken() {
 
 // requeue returns a block to the active heap if it has rows left, and releases it otherwise.
 func (r *Reader) requeue(c *Cursor) {
-	if c.at < c.end {
+	if c.nextRow < c.endRow {
 		heap.Push(&r.active, c)
 	} else {
 		r.Release(c)
@@ -344,29 +344,29 @@ func (r *Reader) takeEarliest(width int) Run {
 		c := r.active[0]
 		heap.Pop(&r.active)
 		r.taken = append(r.taken, c)
-		if c.Version(c.at).NewerThan(newest.Version(newest.at)) {
+		if c.Version(c.nextRow).NewerThan(newest.Version(newest.nextRow)) {
 			newest = c
 		}
 	}
-	if lo := newest.at; len(r.taken) == 1 { // the run extends to the next row of another block
-		more, _ := slices.BinarySearch(newest.Values.Timestamps[lo+1:min(newest.end, lo+block.MaxRows)], r.runLimit())
-		newest.at += 1 + more
-		return Run{Block: newest, Lo: lo, Hi: newest.at}
+	if lo := newest.nextRow; len(r.taken) == 1 { // the run extends to the next row of another block
+		more, _ := slices.BinarySearch(newest.Values.Timestamps[lo+1:min(newest.endRow, lo+block.MaxRows)], r.runLimit())
+		newest.nextRow += 1 + more
+		return Run{Block: newest, Lo: lo, Hi: newest.nextRow}
 	}
 	// Several blocks have this timestamp. The newest row wins as a whole, unless it omits a column or
 	// another row has the same version. Then the rows are combined column by column.
-	row := Run{Block: newest, Lo: newest.at, Hi: newest.at + 1}
+	row := Run{Block: newest, Lo: newest.nextRow, Hi: newest.nextRow + 1}
 	mayContribute := func(c *Cursor) bool {
-		return c.width() > newest.width() || c != newest && c.Version(c.at) == newest.Version(newest.at)
+		return c.width() > newest.width() || c != newest && c.Version(c.nextRow) == newest.Version(newest.nextRow)
 	}
-	if !newest.Versions.Complete(newest.at) || slices.ContainsFunc(r.taken, mayContribute) {
+	if !newest.Versions.Complete(newest.nextRow) || slices.ContainsFunc(r.taken, mayContribute) {
 		c := r.acquireScratch(width)
 		r.combine(c, newest, r.taken, block.Absent)
-		c.Block, c.at, c.end = newest.Block, 0, 1
+		c.Block, c.nextRow, c.endRow = newest.Block, 0, 1
 		row, r.taken = Run{Block: c, Hi: 1}, append(r.taken, c)
 	}
 	for _, c := range r.taken {
-		c.at++
+		c.nextRow++
 	}
 	return row
 }

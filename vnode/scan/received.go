@@ -43,10 +43,10 @@ func (r *Reader) DecodeReceived(h *block.Header, newest block.Version) (c *Curso
 	if c.plan, err = r.planOf(h.SchemaVersion); err != nil {
 		return c, err
 	}
-	if err := r.decodeAs(c, c.plan.want); err != nil || h.OneRow {
+	if err := r.decodeAs(c, c.plan.full); err != nil || h.OneRow {
 		return c, err
 	}
-	for j, blockColumn := range c.plan.want.From {
+	for j, blockColumn := range c.plan.full.From {
 		if blockColumn >= 0 && !r.dec.AggregatesMatch(blockColumn, &c.Values.Columns[j]) {
 			return c, unpack.Corruptf("aggregates of column %s differ from its values", c.Values.Columns[j].Name)
 		}
@@ -63,15 +63,15 @@ func (r *Reader) ReceivedValues(c *Cursor, size int) int {
 // NeedsNoConversion reports whether the blocks of a schema version have exactly the wanted columns, in their order.
 func (r *Reader) NeedsNoConversion(schema uint32) bool {
 	p, err := r.planOf(schema)
-	return err == nil && p.plain()
+	return err == nil && p.needsNoConversion()
 }
 
 // NeedsNoConversion reports whether a result of DecodeReceived was encoded with exactly the wanted columns, in their order.
-func (c *Cursor) NeedsNoConversion() bool { return c.plan.plain() }
+func (c *Cursor) NeedsNoConversion() bool { return c.plan.needsNoConversion() }
 
-// plain reports whether a block has the wanted columns, in their order, and no others.
-func (p *plan) plain() bool {
-	return !p.missingColumns && len(p.columns) == len(p.want.From) && slices.IsSorted(p.want.From)
+// needsNoConversion reports whether a block has the wanted columns, in their order, and no others.
+func (p *plan) needsNoConversion() bool {
+	return !p.missingColumns && len(p.columns) == len(p.full.From) && slices.IsSorted(p.full.From)
 }
 
 // CheckBlock checks a block from another process, which is decoded into the columns of s.

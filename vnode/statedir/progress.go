@@ -29,7 +29,7 @@ type Progress struct {
 	Meta      consensus.SnapshotMeta
 	Files     []byte // the files written so far; see store.Loader.Checkpoint
 	HashState []byte // the marshaled state of the hash
-	LastKey   []byte // the key of the last record received
+	LastKey   []byte // the key of the last pair received
 }
 
 func (p Progress) append(dst []byte) []byte {

@@ -36,8 +36,11 @@ const (
 // obsolete, or are fully received snapshots that the log has not installed yet.
 //
 // Invariant: the current state is the newest one whose index is at or below the log's checkpoint.
-// So a finished snapshot that is not installed must be discarded before the checkpoint may reach
-// its index. The current state is removed only after another has become current.
+// With state-0 and state-500 on disk, Open selects state-0 at checkpoint 300, and state-500 at 500.
+// If the replica reaches entry 500 from the log instead, state-0 has the current data, so state-500
+// must be discarded before the checkpoint advances that far (DiscardObsolete).
+//
+// The current state is removed only after another has become current.
 type Dirs struct {
 	Root string
 	// sem is a semaphore that guards the fields below, and the renames that must agree with them.
@@ -50,7 +53,7 @@ type Dirs struct {
 	maxCheckpoint id.Index               // the highest checkpoint that the log may have
 	finished      consensus.SnapshotMeta // the finished snapshot that is not known to be installed; zero if none
 	partialIndex  id.Index               // index of the partial snapshot, open or not; zero if none
-	open          bool                   // the partial snapshot is being written
+	receiving     bool                   // the partial snapshot is being written
 }
 
 // Open creates dir if necessary, and selects the current state by the log's checkpoint. It
@@ -96,7 +99,7 @@ func Open(dir string, checkpointed id.Index) (d *Dirs, current id.Index, err err
 	if p, err := ReadProgress(d.PartialPath()); err == nil {
 		d.partialIndex = p.Meta.Index
 	}
-	if err := d.discardStale(); err != nil {
+	if err := d.discardObsoletePartial(); err != nil {
 		return nil, 0, err
 	}
 	return d, current, errors.Join(checkfile.SyncDir(dir), checkfile.SyncDir(filepath.Dir(dir)))
@@ -152,7 +155,7 @@ func (d *Dirs) FinishedSnapshot() (consensus.SnapshotMeta, bool) {
 func (d *Dirs) Receive(index id.Index) error {
 	defer d.lock()()
 	switch {
-	case d.open:
+	case d.receiving:
 		return errors.New("another snapshot is being received")
 	case index <= d.maxCheckpoint:
 		return ErrSnapshotObsolete
@@ -160,15 +163,15 @@ func (d *Dirs) Receive(index id.Index) error {
 	if err := d.discardFinished(); err != nil {
 		return err
 	}
-	d.open, d.partialIndex = true, index
+	d.receiving, d.partialIndex = true, index
 	return nil
 }
 
 // ClosePartial marks the partial snapshot as closed, and discards it if it is obsolete.
 func (d *Dirs) ClosePartial() error {
 	defer d.lock()()
-	d.open = false
-	return d.discardStale()
+	d.receiving = false
+	return d.discardObsoletePartial()
 }
 
 // DiscardPartial discards the partial snapshot, if there is one. It does not acquire d.sem. The caller
@@ -181,9 +184,9 @@ func (d *Dirs) DiscardPartial() error {
 	return err
 }
 
-// discardStale discards the partial snapshot if it is closed and obsolete. The caller holds d.sem.
-func (d *Dirs) discardStale() error {
-	if d.open || d.partialIndex > d.maxCheckpoint {
+// discardObsoletePartial discards the partial snapshot if it is closed and obsolete. The caller holds d.sem.
+func (d *Dirs) discardObsoletePartial() error {
+	if d.receiving || d.partialIndex > d.maxCheckpoint {
 		return nil
 	}
 	d.partialIndex = 0
@@ -216,7 +219,7 @@ func (d *Dirs) DiscardObsolete(index id.Index) error {
 			return err
 		}
 	}
-	return d.discardStale()
+	return d.discardObsoletePartial()
 }
 
 // Install is called once the log has recorded the snapshot at index. It checks that this is the
@@ -228,7 +231,7 @@ func (d *Dirs) Install(index id.Index) error {
 	}
 	d.finished = consensus.SnapshotMeta{}
 	d.maxCheckpoint = max(d.maxCheckpoint, index)
-	return d.discardStale()
+	return d.discardObsoletePartial()
 }
 
 // discardFinished durably discards the finished snapshot, if there is one. The caller holds d.sem.

@@ -12,7 +12,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file implements compaction. Each step does the first of these that applies:
+// This file implements compaction. Each step first attends to one damaged file, if there is one
+// (repair.go), and then does the first of these that applies:
 //
 //  1. Remove the files in which all rows have expired.
 //  2. Rewrite a file that has much garbage: rows that were deleted or dropped, or have expired. An
@@ -22,7 +23,7 @@ import (
 // policy.go holds the thresholds. Compaction uses the tables and tombstones of the last flush
 // (Store.saved), never newer ones, because a restart returns to that state.
 //
-// Each step holds the Disk.compacting token, which also guards Store.garbageScan. It takes the
+// Each step holds Disk.compactionToken, which also guards Store.garbageScan. It takes the
 // store's lock only to read and to replace the list of files.
 
 // garbageScan is the result of the last scan for garbage in the files.
@@ -54,7 +55,7 @@ func (s *Store) Compact(ctx context.Context) error {
 	d := s.cfg.Disk
 	for more := true; more; {
 		select {
-		case d.compacting <- struct{}{}:
+		case d.compactionToken <- struct{}{}:
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
@@ -63,7 +64,7 @@ func (s *Store) Compact(ctx context.Context) error {
 		compacted, err := s.compactOnce(t)
 		more = repaired || compacted
 		err = errors.Join(failed, err, s.removeObsolete(ctx)) // the next step may need the disk space
-		<-d.compacting
+		<-d.compactionToken
 		if err != nil {
 			return err
 		}
@@ -97,12 +98,12 @@ func (s *Store) compactOnce(t *throttle) (did bool, err error) {
 			return false, fmt.Errorf("scan for garbage: %w", err)
 		}
 	}
-	files, release := s.chooseCompaction(files, saved, lowSpace)
-	if files == nil {
+	inputs, release := s.chooseCompaction(files, saved, lowSpace)
+	if inputs == nil {
 		return false, nil
 	}
 	defer release()
-	return true, s.merge(files, catalog, saved, t)
+	return true, s.merge(inputs, catalog, saved, t)
 }
 
 // merge rewrites the live rows of files into one file. The files must belong to one window and be
@@ -146,8 +147,8 @@ func (s *Store) chooseCompaction(all []*file, saved *generation, lowSpace bool) 
 	}
 	jobs := []job{
 		rewrite,
-		{files: chooseMerge(all, disk.fileBytes(), s.number.Load()), spare: headroom},
-		{files: chooseMerge(all, min(disk.fileBytes(), maxMergeFiles*smallFile), s.number.Load())}, // low disk space causes many small files
+		{files: chooseMerge(all, disk.maxFileBytes(), s.lastFileNumber.Load()), spare: headroom},
+		{files: chooseMerge(all, min(disk.maxFileBytes(), maxMergeFiles*smallFile), s.lastFileNumber.Load())}, // low disk space causes many small files
 	}
 	if jobs = slices.DeleteFunc(jobs, func(j job) bool { return j.files == nil }); len(jobs) == 0 {
 		s.garbageScan.noWorkAt = saved

@@ -20,11 +20,11 @@ type fileCursor struct {
 	ahead       []byte // read-ahead buffer; not yet verified
 	aheadOffset int64  // file offset of ahead
 
-	list   []page  // all pages of the file; set by seek
-	page   int     // current index in list
-	loaded int     // page that blocks belongs to, if blocks is not empty
-	blocks []Block // index entries only, without Data
-	next   int     // next index in blocks
+	pageList   []page  // all pages of the file; set by seek
+	pageIndex  int     // current index in pageList
+	loadedPage int     // page that blocks belongs to, if blocks is not empty
+	blocks     []Block // index entries only, without Data
+	nextBlock  int     // next index in blocks
 }
 
 // readAhead is the size of a read during a sequential scan, in bytes.
@@ -89,57 +89,57 @@ func (c *fileCursor) readList() ([]page, error) {
 
 // seek moves to the first page that may contain the given series or a later one.
 func (c *fileCursor) seek(series Series) error {
-	if c.lost != nil && c.lost.all {
-		c.page = 0 // c.list is empty
+	if c.lost != nil && c.lost.wholeFile {
+		c.pageIndex = 0 // c.pageList is empty
 		return nil
 	}
-	if c.pages.Load() == nil {
+	if c.cachedPages.Load() == nil {
 		list, err := c.readList()
 		if err != nil {
 			return err
 		}
-		c.pages.Store(&list)
+		c.cachedPages.Store(&list)
 	}
-	c.list = *c.pages.Load()
-	c.page, c.next = sort.Search(len(c.list), func(i int) bool { return c.list[i].high >= series }), 0
+	c.pageList = *c.cachedPages.Load()
+	c.pageIndex, c.nextBlock = sort.Search(len(c.pageList), func(i int) bool { return c.pageList[i].maxSeries >= series }), 0
 	return nil
 }
 
-// load reads the index entries of the current page into c.blocks.
-func (c *fileCursor) load() (err error) {
-	if len(c.blocks) > 0 && c.loaded == c.page {
+// loadPage reads the index entries of the current page into c.blocks.
+func (c *fileCursor) loadPage() (err error) {
+	if len(c.blocks) > 0 && c.loadedPage == c.pageIndex {
 		return nil
 	}
-	p, r := c.list[c.page], c.reader
+	p, r := c.pageList[c.pageIndex], c.reader
 	if c.lost.has(p.offset) {
 		c.blocks = nil
 		return nil
 	}
-	if r.page, err = c.read(p, r.page); err != nil {
+	if r.pageBuffer, err = c.read(p, r.pageBuffer); err != nil {
 		return err
 	}
-	c.blocks, err = parsePage(c.blocks, r.page, p.offset)
+	c.blocks, err = parsePage(c.blocks, r.pageBuffer, p.offset)
 	if c.lost != nil {
 		c.blocks = slices.DeleteFunc(c.blocks, func(b Block) bool { return c.lost.has(b.offset) })
 	}
 	for i := range c.blocks {
 		c.blocks[i].cursor = c
 	}
-	c.loaded = c.page
+	c.loadedPage = c.pageIndex
 	return err
 }
 
 // peek advances to the next block of the series that overlaps span and returns it, or nil.
 func (c *fileCursor) peek(series Series, span Span) (*Block, error) {
-	for ; c.page < len(c.list) && c.list[c.page].low <= series; c.page, c.next = c.page+1, 0 {
-		if p := &c.list[c.page]; !span.overlaps(p.first, p.last) {
+	for ; c.pageIndex < len(c.pageList) && c.pageList[c.pageIndex].minSeries <= series; c.pageIndex, c.nextBlock = c.pageIndex+1, 0 {
+		if p := &c.pageList[c.pageIndex]; !span.overlaps(p.first, p.last) {
 			continue
 		}
-		if err := c.load(); err != nil {
+		if err := c.loadPage(); err != nil {
 			return nil, err
 		}
-		for ; c.next < len(c.blocks) && c.blocks[c.next].Series <= series; c.next++ {
-			if b := &c.blocks[c.next]; b.Series == series && span.overlaps(b.First, b.Last) {
+		for ; c.nextBlock < len(c.blocks) && c.blocks[c.nextBlock].Series <= series; c.nextBlock++ {
+			if b := &c.blocks[c.nextBlock]; b.Series == series && span.overlaps(b.First, b.Last) {
 				return b, nil
 			}
 		}
@@ -152,11 +152,11 @@ func (c *fileCursor) latest(series Series, span Span) (*Block, error) {
 	if err := c.seek(series + 1); err != nil {
 		return nil, err
 	}
-	for c.page = min(c.page, len(c.list)-1); c.page >= 0 && c.list[c.page].high >= series; c.page-- {
-		if p := &c.list[c.page]; p.low > series || !span.overlaps(p.first, p.last) {
+	for c.pageIndex = min(c.pageIndex, len(c.pageList)-1); c.pageIndex >= 0 && c.pageList[c.pageIndex].maxSeries >= series; c.pageIndex-- {
+		if p := &c.pageList[c.pageIndex]; p.minSeries > series || !span.overlaps(p.first, p.last) {
 			continue
 		}
-		if err := c.load(); err != nil {
+		if err := c.loadPage(); err != nil {
 			return nil, err
 		}
 		for i := len(c.blocks) - 1; i >= 0; i-- {
@@ -173,8 +173,8 @@ func (c *fileCursor) nextSeries(series Series) (Series, error) {
 	if err := c.seek(series + 1); err != nil {
 		return 0, err
 	}
-	for ; c.page < len(c.list); c.page++ {
-		if err := c.load(); err != nil {
+	for ; c.pageIndex < len(c.pageList); c.pageIndex++ {
+		if err := c.loadPage(); err != nil {
 			return 0, err
 		}
 		for i := range c.blocks {
@@ -191,13 +191,13 @@ func (c *fileCursor) eachBlock(n int, do func(n int, b *Block) error) error {
 	if err := c.seek(0); err != nil {
 		return err
 	}
-	for c.page, c.next = n/pageBlocks, n%pageBlocks; c.page < len(c.list); c.page, c.next = c.page+1, 0 {
-		if err := c.load(); err != nil {
+	for c.pageIndex, c.nextBlock = n/pageBlocks, n%pageBlocks; c.pageIndex < len(c.pageList); c.pageIndex, c.nextBlock = c.pageIndex+1, 0 {
+		if err := c.loadPage(); err != nil {
 			return err
 		}
-		for ; c.next < len(c.blocks); c.next++ {
-			b := c.blocks[c.next]
-			if err := do(c.page*pageBlocks+c.next, &b); err != nil {
+		for ; c.nextBlock < len(c.blocks); c.nextBlock++ {
+			b := c.blocks[c.nextBlock]
+			if err := do(c.pageIndex*pageBlocks+c.nextBlock, &b); err != nil {
 				return err
 			}
 		}

@@ -2,14 +2,12 @@ package store
 
 import (
 	"cmp"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"maps"
 	"math"
-	"os"
 	"slices"
 	"sort"
 	"sync"
@@ -19,30 +17,24 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// This file tracks the data that the disk has lost; repair.go restores it. A part is a byte range
-// of a row file with one checksum: a block, an index page or the page list. Any reader may mark a
-// part as found, under the file's own mutex. The store's lock guards the registered damage,
-// Store.losses.
+// This file tracks the data that the disk has lost, and makes reads of it fail; repair.go restores it.
+// The unit of loss is a part: a byte range of a row file with one checksum, such as a block.
 //
-// A damaged part goes through these states:
+//  1. Found. A read of the part fails. The reader notes the part in the file's health, which has its
+//     own mutex.
+//  2. Registered. RegisterDamage moves the part to the file's loss, under the store's lock, and
+//     computes its damaged ranges: the series and times whose rows may be missing. Readers now skip
+//     the part, and fail only in those ranges.
+//  3. Filled. Fill adds another replica's rows to the head, and removes the damaged ranges.
+//  4. Removed. Compact rewrites the file without the part.
 //
-//	       a read fails     RegisterDamage            Fill            flush, Compact
-//	intact ────────────▶ found ────────────▶ damaged ───────▶ filled ───────────────▶ file replaced
-//	                                         ranges
+// Invariant: step 4 waits until the rows of step 3 are flushed. This state is in memory only, so after
+// a crash the bad part must still be there to be found again.
 //
-// The type health holds a file's found parts, and the type loss its registered ones. Registering
-// translates the lost bytes into damaged ranges: the tables and times whose rows may be missing.
-// Fill adds another replica's blocks for those ranges to the head.
-//
-// After RegisterDamage, readers skip the part and fail only in its ranges (see DamagedRange). Views
-// and flushes capture the damage state together with the head, so each has either the damaged range
-// or the blocks that repair it. This state is in memory only and is rediscovered after a restart.
-//
-// Invariant: a part is dropped from a file only after the manifest includes the data that
-// repaired its ranges.
+// A View or a flush captures the losses together with the head, so it has either a damaged range or the
+// rows that filled it.
 
 // health records the damage that readers have found in a file.
 type health struct {
@@ -90,7 +82,7 @@ func (f *file) finding() (reason string, more bool) {
 // loss is the damage of one file, as recorded by RegisterDamage. It is copy-on-write.
 type loss struct {
 	parts      map[int64]part // by offset
-	all        bool           // the page list is lost, so the whole file is unreadable
+	wholeFile  bool           // the page list is lost, so the whole file is unreadable
 	ranges     []DamagedRange // sorted and merged
 	minApplied id.Index       // a replica that has applied this entry can supply the lost rows
 }
@@ -145,8 +137,11 @@ func provesDamage(err error) bool {
 
 // trailer returns the file's trailer as a part on which all rows of the file depend.
 func (f *file) trailer() part {
-	return part{high: math.MaxUint64, first: f.first, last: f.last, offset: f.size - trailerBytes, size: trailerBytes}
+	return part{maxSeries: math.MaxUint64, first: f.first, last: f.last, offset: f.size - trailerBytes, size: trailerBytes}
 }
+
+// isPageList reports whether p is the page list or the trailer, without which no block can be located.
+func (p *part) isPageList() bool { return p.maxSeries == math.MaxUint64 }
 
 // readError returns the error for a failed read of p. If cause proves damage, it also marks the file.
 func (c *fileCursor) readError(p part, cause error) error {
@@ -225,77 +220,8 @@ func rangesOf(ranges []DamagedRange, series Series) []DamagedRange {
 // appendRanges appends the damaged ranges caused by the loss of p. series must be sorted.
 func (p *part) appendRanges(ranges []DamagedRange, series []Series, newest hlc.Timestamp) []DamagedRange {
 	newest = cmp.Or(p.hlcTime, newest)
-	for i, _ := slices.BinarySearch(series, p.low); i < len(series) && series[i] <= p.high; i++ {
+	for i, _ := slices.BinarySearch(series, p.minSeries); i < len(series) && series[i] <= p.maxSeries; i++ {
 		ranges = append(ranges, DamagedRange{series[i], Span{p.first, p.last + 1}, newest})
 	}
 	return ranges
-}
-
-func encodeRanges(dst []byte, ranges []DamagedRange) []byte {
-	dst = binary.AppendUvarint(dst, uint64(len(ranges)))
-	for _, dr := range ranges {
-		dst = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(dst, uint64(dr.Series)), dr.From), dr.To)
-		dst = binary.AppendUvarint(dst, uint64(dr.HLCTime))
-	}
-	return dst
-}
-
-func decodeRanges(r *unpack.Reader) (ranges []DamagedRange) {
-	const minBytes = 4
-	for range r.Count(uint64(len(r.Rest())), minBytes) {
-		dr := DamagedRange{Series(r.Uvarint()), Span{r.Varint(), r.Varint()}, hlc.Timestamp(r.Uvarint())}
-		if ranges = append(ranges, dr); dr.Series == 0 || dr.From >= dr.To {
-			r.Fail(ErrCorrupt)
-		}
-	}
-	return ranges
-}
-
-// markerSuffix is the suffix of a marker file. It records across restarts that the row file with
-// the same number is damaged.
-const markerSuffix = ".damaged"
-
-var markerMagic = checkfile.Magic{'T', 'A', 'R', 'L', 'O', 'S', 'S', '1'}
-
-// parseMarker decodes the content of a marker file; see firstDamageHLCTime.
-func parseMarker(src []byte) (_ hlc.Timestamp, ok bool) {
-	if len(src) != 8 {
-		return 0, false
-	}
-	return hlc.Timestamp(binary.BigEndian.Uint64(src)), true
-}
-
-// createMarker creates an empty marker file for f unless one exists.
-func (s *Store) createMarker(f *file) error {
-	mark, err := os.OpenFile(numberedPath(s.cfg.Dir, f.number, markerSuffix), os.O_WRONLY|os.O_CREATE, 0o600)
-	if err != nil {
-		return err
-	}
-	return mark.Close()
-}
-
-// firstDamageHLCTime returns the value that newest had when damage in f was first registered, even before
-// a restart. A later HLC timestamp would also bound the lost rows, but it would reopen damaged
-// ranges that a DELETE has closed since.
-func (s *Store) firstDamageHLCTime(f *file, newest hlc.Timestamp) hlc.Timestamp {
-	path := numberedPath(s.cfg.Dir, f.number, markerSuffix)
-	if kept, err := checkfile.Read(path, markerMagic); err == nil {
-		if hlcTime, ok := parseMarker(kept); ok {
-			return hlcTime
-		}
-	}
-	if err := checkfile.Write(path, markerMagic, binary.BigEndian.AppendUint64(nil, uint64(newest))); err != nil {
-		s.cfg.Log.Warn("writing damage marker failed: after a restart, the alarm may list deleted ranges again", "err", err)
-	}
-	return newest
-}
-
-// loadMarkers flags the files that have a marker file, are missing or are truncated, so that they
-// are examined.
-func (s *Store) loadMarkers() {
-	for _, f := range s.files {
-		_, err := os.Stat(numberedPath(s.cfg.Dir, f.number, markerSuffix))
-		info, statErr := os.Stat(f.path)
-		f.damaged.Store(err == nil || provesDamage(statErr) || statErr == nil && info.Size() < f.size)
-	}
 }

@@ -21,8 +21,8 @@ import (
 // A Disk holds the resources shared by the stores of one host: disk space, the memory budget of
 // the heads, and the compaction token. It is safe for concurrent use.
 type Disk struct {
-	space      func() (free, size uint64)
-	compacting chan struct{} // holds a token while a store compacts
+	space           func() (free, size uint64)
+	compactionToken chan struct{} // holds a token while a store compacts
 	// LogBytes, if not zero, limits the log that a store retains: above it, the store flushes
 	// within seconds. It must be set before the first store is opened.
 	LogBytes uint64
@@ -47,7 +47,7 @@ type Disk struct {
 // NewDisk returns a Disk. space returns the free and total bytes. If space is nil or returns a
 // size of zero, the disk is unlimited.
 func NewDisk(space func() (free, size uint64)) *Disk {
-	d := &Disk{space: space, compacting: make(chan struct{}, 1)}
+	d := &Disk{space: space, compactionToken: make(chan struct{}, 1)}
 	d.free()
 	return d
 }
@@ -65,20 +65,20 @@ func (d *Disk) free() int64 {
 	return int64(min(free, math.MaxInt64))
 }
 
-// fileBytes returns the size limit of a row file: 1/64 of the disk, and at most 512 MiB. Deleted
+// maxFileBytes returns the size limit of a row file: 1/64 of the disk, and at most 512 MiB. Deleted
 // rows are removed by copying their file, so this bounds the free space and the time that it takes.
-func (d *Disk) fileBytes() int64 { return int64(min(d.size.Load()/64, 512<<20)) }
+func (d *Disk) maxFileBytes() int64 { return int64(min(d.size.Load()/64, 512<<20)) }
 
-// flushBytes returns the weight that the whole host may apply after the first write to a head,
+// flushWeight returns the weight that the whole host may apply after the first write to a head,
 // before that head is due for a flush. Writes to other stores count too, so that an idle store does
 // not keep the shared WAL from being truncated. Replaying 64 MiB takes about a second.
-func (d *Disk) flushBytes() int64 { return min(d.fileBytes(), 64<<20) }
+func (d *Disk) flushWeight() int64 { return min(d.maxFileBytes(), 64<<20) }
 
 // Needed returns the number of bytes that must stay free. It allows all stores to flush their heads
 // and records, and one file to be copied without its deleted rows. The heads count as at least two
 // flushes, because new rows arrive while one flush runs.
 func (d *Disk) Needed() uint64 {
-	return uint64(max(d.unflushedWeight.Load(), 2*d.flushBytes()) + d.recordDiskBytes.Load() + d.fileBytes())
+	return uint64(max(d.unflushedWeight.Load(), 2*d.flushWeight()) + d.recordDiskBytes.Load() + d.maxFileBytes())
 }
 
 // RecordMemory returns the estimated heap bytes of the key-value records of all open stores.

@@ -35,11 +35,11 @@ const (
 // A Dump serializes a view of all series for transfer to another host. It is not safe for
 // concurrent use.
 type Dump struct {
-	view       *View
-	reader     *Reader  // reads the files, oldest first
-	recent     *packing // combines the unflushed rows into blocks; nil until Walk reaches them
-	data       []byte   // reused buffer
-	key, value []byte   // reused buffers
+	view        *View
+	reader      *Reader  // reads the files, oldest first
+	packedHeads *packing // combines the unflushed rows into blocks; nil until Walk reaches them
+	data        []byte   // reused buffer
+	key, value  []byte   // reused buffers
 }
 
 // Dump returns a Dump of v. Closing the Dump closes v.
@@ -57,7 +57,7 @@ func (d *Dump) Close() {
 
 // Bytes returns the approximate size of the dump.
 func (d *Dump) Bytes() uint64 {
-	all := sizeOf(d.view.files) + d.view.bytes
+	all := sizeOf(d.view.files) + d.view.diskBytes
 	for _, h := range d.view.heads {
 		for _, x := range h {
 			all += int64(len(x.tail.bytes) / 2)
@@ -105,21 +105,21 @@ func (d *Dump) Walk(ctx context.Context, after []byte, do func(key, value []byte
 // the speed of the transfer.
 func (d *Dump) walkHeads(ctx context.Context, run, n int, do func(key, value []byte) error) (err error) {
 	s := d.view.store
-	if d.recent == nil {
-		if d.recent, err = s.beginPacking(d.view.heads, d.view.Records); err != nil {
+	if d.packedHeads == nil {
+		if d.packedHeads, err = s.beginPacking(d.view.heads, d.view.Records); err != nil {
 			return err
 		}
-		d.recent.tailsOnly = true
+		d.packedHeads.tailsOnly = true
 	}
 	for t := newThrottle(ctx, s.cfg.Disk.lowSpace.Load); err == nil; n++ {
-		if err := d.recent.packUntil(n+1, t); err != nil {
-			d.recent = nil
+		if err := d.packedHeads.packUntil(n+1, t); err != nil {
+			d.packedHeads = nil
 			return err
 		}
-		if n >= len(d.recent.blocks) {
+		if n >= len(d.packedHeads.blocks) {
 			break
 		}
-		err = d.emit(run, n, Span{}, d.recent.blocks[n], do)
+		err = d.emit(run, n, Span{}, d.packedHeads.blocks[n], do)
 	}
 	return err
 }
@@ -158,7 +158,7 @@ func NewLoader(dir string, disk *Disk, checkpoint []byte) (*Loader, error) {
 	for _, path := range orphans {
 		err = errors.Join(err, os.Remove(path))
 	}
-	w := &writer{dir: dir, limit: disk.fileBytes(), done: m.open(dir), number: func() uint64 { highest++; return highest }}
+	w := &writer{dir: dir, limit: disk.maxFileBytes(), done: m.open(dir), nextNumber: func() uint64 { highest++; return highest }}
 	for _, f := range w.done {
 		_, missing := os.Stat(f.path)
 		err = errors.Join(err, missing)
@@ -202,7 +202,7 @@ func (l *Loader) Add(key, value []byte) error {
 // Checkpoint syncs the added data, but not the directory, and returns the state that NewLoader needs to
 // resume from this point. It returns nil once records have been added; they are fetched again.
 func (l *Loader) Checkpoint() (checkpoint []byte, err error) {
-	if !l.begun || l.records.bytes > 0 {
+	if !l.begun || l.records.diskBytes > 0 {
 		return nil, nil
 	}
 	if err := l.w.finishFile(); err != nil {
@@ -225,8 +225,8 @@ func (l *Loader) Finish(ctx context.Context, index id.Index) error {
 			return f.found.first
 		}
 	}
-	m := manifest{index: index, records: l.w.number(), files: infos(l.w.done)}
-	if err := l.records.write(numberedPath(l.w.dir, m.records, recordsSuffix), t); err != nil {
+	m := manifest{index: index, recordsFile: l.w.nextNumber(), files: infos(l.w.done)}
+	if err := l.records.write(numberedPath(l.w.dir, m.recordsFile, recordsSuffix), t); err != nil {
 		return err
 	}
 	return m.write(l.w.dir)

@@ -47,10 +47,10 @@ type fileInfo struct {
 // file is a reference-counted row file. Views may still use it after the store has replaced it.
 type file struct {
 	fileInfo
-	path   string
-	refs   atomic.Int32           // references from the manifest and views; removed at zero
-	pages  atomic.Pointer[[]page] // nil until first read
-	health                        // the damage that readers have found in it
+	path        string
+	refs        atomic.Int32           // references from the manifest and views; removed at zero
+	cachedPages atomic.Pointer[[]page] // nil until first read
+	health                             // the damage that readers have found in it
 }
 
 func newFile(dir string, info fileInfo) *file {
@@ -65,12 +65,12 @@ func numberedPath(dir string, number uint64, suffix string) string {
 
 // part is a byte range of a file covered by one checksum, with the range of rows that depend on it.
 type part struct {
-	low, high   Series // first and last series of those rows
-	first, last int64  // their smallest and largest timestamp
-	offset      int64
-	size        int
-	sum         uint32        // CRC-32C of the bytes
-	hlcTime     hlc.Timestamp // HLC timestamp of the newest value; zero if unknown
+	minSeries, maxSeries Series // first and last series of those rows
+	first, last          int64  // their smallest and largest timestamp
+	offset               int64
+	size                 int
+	sum                  uint32        // CRC-32C of the bytes
+	hlcTime              hlc.Timestamp // HLC timestamp of the newest value; zero if unknown
 }
 
 // page is a part that holds the index entries of the blocks directly before it.
@@ -81,7 +81,7 @@ func (b *Block) part() part {
 }
 
 func (p *part) append(dst []byte) []byte {
-	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(p.low)), uint64(p.high-p.low))
+	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(p.minSeries)), uint64(p.maxSeries-p.minSeries))
 	dst = binary.AppendUvarint(binary.AppendVarint(dst, p.first), uint64(p.last-p.first))
 	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(p.offset)), uint64(p.size))
 	return binary.LittleEndian.AppendUint32(dst, p.sum)
@@ -90,8 +90,8 @@ func (p *part) append(dst []byte) []byte {
 // parsePages reads the list of pages.
 func parsePages(src []byte) (pages []page, err error) {
 	for r := unpack.From(src); len(r.Rest()) > 0; {
-		p := page{low: Series(r.Uvarint())}
-		p.high, p.first = p.low+Series(r.Uvarint()), r.Varint()
+		p := page{minSeries: Series(r.Uvarint())}
+		p.maxSeries, p.first = p.minSeries+Series(r.Uvarint()), r.Varint()
 		p.last, p.offset, p.size, p.sum = p.first+int64(r.Uvarint()), int64(r.Uvarint()), int(r.Uvarint()), r.Uint32()
 		if r.Err() != nil || p.offset < 0 || p.size <= 0 || p.size > pageBlocks*entryBytes {
 			return nil, fmt.Errorf("%w: invalid page list", ErrCorrupt)
@@ -132,20 +132,20 @@ func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 
 // writer writes blocks to row files. After an error, only discard may be called.
 type writer struct {
-	dir      string
-	number   func() uint64 // allocates the next file number
-	limit    int64         // size in bytes at which a file is finished
-	template fileInfo      // supplies window, asOf and firstNumber (zero: the file's own number)
-	done     []*file       // the finished files
+	dir        string
+	nextNumber func() uint64 // allocates the next file number
+	limit      int64         // size in bytes at which a file is finished
+	template   fileInfo      // supplies window, asOf and firstNumber (zero: the file's own number)
+	done       []*file       // the finished files
 
 	// The current file:
-	out     *output // nil if no file is open
-	info    fileInfo
-	list    []byte // encoded list of its finished pages
-	page    page   // the page that is being filled
-	entries []byte // encoded index entries of that page
-	count   int    // number of index entries in entries
-	last    base   // the previous block, against which the next entry is delta-encoded
+	out      *output // nil if no file is open
+	info     fileInfo
+	list     []byte // encoded list of its finished pages
+	page     page   // the page that is being filled
+	entries  []byte // encoded index entries of that page
+	count    int    // number of index entries in entries
+	previous base   // the previous block, against which the next entry is delta-encoded
 }
 
 // add writes b, whose Data must be set. b must not sort before the last block of the current file.
@@ -155,16 +155,16 @@ func (w *writer) add(b *Block) error {
 			return err
 		}
 	}
-	if b.Series < w.last.series || b.Series == w.last.series && b.First < w.last.first {
-		return fmt.Errorf("%w: blocks out of order: block %d of series %d follows block %d of series %d", ErrCorrupt, b.First, b.Series, w.last.first, w.last.series)
+	if b.Series < w.previous.series || b.Series == w.previous.series && b.First < w.previous.first {
+		return fmt.Errorf("%w: blocks out of order: block %d of series %d follows block %d of series %d", ErrCorrupt, b.First, b.Series, w.previous.first, w.previous.series)
 	}
 	if w.count == 0 {
-		w.page, w.last = b.part(), base{}
+		w.page, w.previous = b.part(), base{}
 	}
-	w.page.high, w.page.first, w.page.last = b.Series, min(w.page.first, b.First), max(w.page.last, b.Last)
+	w.page.maxSeries, w.page.first, w.page.last = b.Series, min(w.page.first, b.First), max(w.page.last, b.Last)
 	w.info.first, w.info.last = min(w.info.first, b.First), max(w.info.last, b.Last)
-	w.entries = binary.LittleEndian.AppendUint32(b.appendEntry(w.entries, w.last), checksum(b.Data))
-	w.last, w.count = b.base(), w.count+1
+	w.entries = binary.LittleEndian.AppendUint32(b.appendEntry(w.entries, w.previous), checksum(b.Data))
+	w.previous, w.count = b.base(), w.count+1
 	switch err := w.out.write(b.Data); {
 	case err != nil:
 		return err
@@ -177,8 +177,8 @@ func (w *writer) add(b *Block) error {
 }
 
 func (w *writer) begin(b *Block) (err error) {
-	w.info, w.list, w.last = w.template, w.list[:0], base{}
-	w.info.number, w.info.first, w.info.last = w.number(), b.First, b.Last
+	w.info, w.list, w.previous = w.template, w.list[:0], base{}
+	w.info.number, w.info.first, w.info.last = w.nextNumber(), b.First, b.Last
 	if w.info.firstNumber == 0 {
 		w.info.firstNumber = w.info.number
 	}

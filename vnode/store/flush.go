@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
 	"slices"
 	"time"
@@ -15,19 +14,21 @@ import (
 
 // This file decides when to flush and performs the flush. It freezes the head, which holds the
 // unflushed rows, under the store's lock. Without the lock, it then packs the rows, that is,
-// combines them into large blocks, and writes the row files, the records and the manifest.
+// combines them into large blocks (pack.go), and writes the row files, the records and the manifest.
 //
-// The weight of data is its cost in bytes while it is unflushed. A flush becomes due when:
+// The weight of a batch is its size in the log, plus an allowance for replay (disk.go).
+// A flush becomes due when:
 //
 //   - the head is flushInterval old;
-//   - all stores of the host together have applied Disk.flushBytes of weight since the head began;
+//   - all stores of the host together have applied Disk.flushWeight of weight since the head began;
 //   - disk space is low, FlushSoon or a repair has requested it, or the last flush failed;
 //   - the head is garbageFlushDelay old, and a flush lets deleted rows, an expired file or too much
 //     retained log be reclaimed.
 //
-// Throttle also flushes a head that has reached maxHeadDecoded, and Flush does so on demand.
+// Store.Throttle holds back the writer when flushes fall behind, and flushes a full head itself.
+// The type throttle does the opposite: it slows a background flush in favour of the writer.
 //
-// The Store.flushing token allows one flush at a time. It runs in Run, Flush or Throttle. Views
+// Store.flushToken allows one flush at a time. It runs in Run, Flush or Throttle. Views
 // read the frozen head until the manifest is replaced. After a failure the head stays frozen, and
 // the next flush retries it.
 
@@ -39,7 +40,7 @@ type generation struct {
 	records      Records
 	losses       losses // the known disk damage when the head was frozen
 	weight       int64  // of the head, in bytes
-	number       uint64 // number of the records file
+	recordsFile  uint64 // number of the records file
 }
 
 const (
@@ -64,13 +65,13 @@ func (s *Store) flushIsDue() bool {
 		return true
 	case p.weight == 0:
 		return false
-	case age >= flushInterval, p.urgent, d.lowSpace.Load(), d.appliedWeight.Load()-p.appliedAtStart >= d.flushBytes():
+	case age >= flushInterval, p.urgent, d.lowSpace.Load(), d.appliedWeight.Load()-p.hostWeightAtStart >= d.flushWeight():
 		return true
 	case age >= garbageFlushDelay:
 		// Flush early if that frees disk space: rows were deleted, the head retains too much log, or a whole
 		// file has expired.
 		return p.lastDeletion > s.saved.index || d.LogBytes > 0 && uint64(p.weight) >= d.LogBytes ||
-			slices.ContainsFunc(s.files, func(f *file) bool { return f.last < p.oldest })
+			slices.ContainsFunc(s.files, func(f *file) bool { return f.last < p.oldestRetained })
 	}
 	return false
 }
@@ -90,7 +91,7 @@ func (s *Store) flushIfDue(ctx context.Context) error {
 	}
 	d := s.cfg.Disk
 	began := d.appliedWeight.Load()
-	return s.flush(newThrottle(ctx, func() bool { return d.lowSpace.Load() || d.appliedWeight.Load()-began > d.flushBytes()/2 }))
+	return s.flush(newThrottle(ctx, func() bool { return d.lowSpace.Load() || d.appliedWeight.Load()-began > d.flushWeight()/2 }))
 }
 
 // Flush makes all committed changes durable, without throttling.
@@ -104,28 +105,28 @@ func (s *Store) Flush(ctx context.Context) error {
 
 // HeadFull reports whether the caller must Commit and Throttle before it applies another entry.
 // A few kilobytes of log can fill a head faster than a flush begins. The caller holds the lock.
-func (s *Store) HeadFull() bool { return s.pending.decoded >= maxHeadDecoded && s.failed == nil }
+func (s *Store) HeadFull() bool { return s.pending.decodedBytes >= maxHeadDecoded && s.flushErr == nil }
 
 // Throttle flushes a full head. Otherwise it waits for the running flush if the host has too much
 // unflushed data. It does not wait while flushes are failing, because a statement that frees
 // disk space must still be applied.
 func (s *Store) Throttle() {
 	s.Lock()
-	behind := s.failed == nil && s.cfg.Disk.unflushedWeight.Load() >= maxFlushBacklog*s.cfg.Disk.flushBytes()
+	behind := s.flushErr == nil && s.cfg.Disk.unflushedWeight.Load() >= maxFlushBacklog*s.cfg.Disk.flushWeight()
 	full := s.HeadFull()
 	s.Unlock()
 	if full {
 		_ = s.flush(newThrottle(context.Background(), always)) // Durable reports the error
 	} else if behind {
-		s.flushing <- struct{}{}
-		<-s.flushing
+		s.flushToken <- struct{}{}
+		<-s.flushToken
 	}
 }
 
 // flush writes one generation.
 func (s *Store) flush(t *throttle) error {
-	s.flushing <- struct{}{}
-	defer func() { <-s.flushing }()
+	s.flushToken <- struct{}{}
+	defer func() { <-s.flushToken }()
 	g := s.freeze()
 	if g == nil {
 		return nil
@@ -139,7 +140,7 @@ func (s *Store) flush(t *throttle) error {
 	}
 	if t.ctx.Err() == nil {
 		s.Lock()
-		s.failed = err
+		s.flushErr = err
 		s.Unlock()
 	}
 	return err
@@ -152,7 +153,7 @@ func (s *Store) freeze() *generation {
 	defer s.Unlock()
 	if p := &s.pending; s.frozen == nil && p.weight > 0 && !p.uncommitted {
 		s.frozen = &generation{index: p.index, lastDeletion: p.lastDeletion, head: s.head, records: s.records.clone(), losses: s.losses, weight: p.weight}
-		s.head, p.weight, p.decoded, p.urgent = head{}, 0, 0, false
+		s.head, p.weight, p.decodedBytes, p.urgent = head{}, 0, 0, false
 	}
 	return s.frozen
 }
@@ -171,9 +172,9 @@ func (s *Store) save(g *generation, t *throttle) error {
 		return err
 	}
 	_, width := packed.catalog.Retention()
-	runs, need := intoWindows(packed.blocks, width), g.records.bytes+overhead
-	for _, r := range runs {
-		need += r.bytes
+	planned, need := intoWindows(packed.blocks, width), g.records.diskBytes+overhead
+	for _, f := range planned {
+		need += f.bytes
 	}
 	release, err := s.cfg.Disk.reserve(need, 0)
 	if err != nil {
@@ -181,95 +182,36 @@ func (s *Store) save(g *generation, t *throttle) error {
 	}
 	defer release()
 	w := s.newWriter(fileInfo{asOf: g.index})
-	for _, r := range runs {
-		if err := r.write(w, t); err != nil {
+	for _, f := range planned {
+		if err := f.write(w, t); err != nil {
 			return errors.Join(err, w.discard())
 		}
 	}
-	g.number = s.number.Add(1)
-	path := numberedPath(s.cfg.Dir, g.number, recordsSuffix)
+	g.recordsFile = s.lastFileNumber.Add(1)
+	path := numberedPath(s.cfg.Dir, g.recordsFile, recordsSuffix)
 	if err := g.records.write(path, t); err != nil {
 		return errors.Join(err, w.discard())
 	}
-	s.cfg.Disk.written.Add(g.records.bytes)
+	s.cfg.Disk.written.Add(g.records.diskBytes)
 	if err = s.replace(nil, w, g); err != nil && !errors.Is(err, errInDoubt) {
 		s.removeLater(path)
 	}
 	return err
 }
 
-// run is the content of one file: the sorted blocks of one window.
-type run struct {
+// plannedFile is the content of one file: the sorted blocks of one window.
+type plannedFile struct {
 	window Span
 	blocks []*Block
 	bytes  int64 // including index entries
 }
 
-func (r *run) write(w *writer, t *throttle) error {
-	w.template.window = r.window
-	for _, b := range r.blocks {
+func (f *plannedFile) write(w *writer, t *throttle) error {
+	w.template.window = f.window
+	for _, b := range f.blocks {
 		if err := cmp.Or(w.add(b), t.step()); err != nil {
 			return err
 		}
 	}
 	return w.finishFile()
-}
-
-// packing packs the rows of one or more heads into large blocks, one series at a time.
-type packing struct {
-	catalog Catalog
-	reader  *Reader
-	left    []Series // series that are not packed yet, ascending
-	blocks  []*Block // output so far
-	// tailsOnly packs only the tails and leaves other blocks unchanged, which bounds the work per
-	// series.
-	tailsOnly bool
-}
-
-func (s *Store) beginPacking(heads []head, records Records) (*packing, error) {
-	catalog, err := s.cfg.Catalog(records)
-	if err != nil {
-		return nil, err
-	}
-	var series []Series
-	for _, h := range heads {
-		series = slices.AppendSeq(series, maps.Keys(h))
-	}
-	slices.Sort(series)
-	return &packing{catalog: catalog, reader: newReader(heads, nil), left: slices.Compact(series)}, nil
-}
-
-// packUntil packs until there are at least n blocks or no series is left. After an error, p must not
-// be used.
-func (p *packing) packUntil(n int, t *throttle) (err error) {
-	keep := func(b *Block) error {
-		own := b.clone()
-		p.blocks = append(p.blocks, &own)
-		return t.step()
-	}
-	for ; len(p.blocks) < n && len(p.left) > 0 && err == nil; p.left = p.left[1:] {
-		if p.tailsOnly {
-			err = p.packTails(p.left[0], keep)
-		} else {
-			err = p.catalog.Pack(p.reader, p.left[0], keep)
-		}
-	}
-	return err
-}
-
-// packTails packs the tails of a series, and adds its other blocks to the output unchanged.
-func (p *packing) packTails(series Series, keep func(*Block) error) error {
-	at := len(p.blocks)
-	var tails []head
-	for _, h := range p.reader.heads {
-		if x := h[series]; x != nil {
-			tails = append(tails, head{series: {tail: x.tail}})
-			for i := range x.blocks {
-				p.blocks = append(p.blocks, &x.blocks[i])
-			}
-		}
-	}
-	err := p.catalog.Pack(newReader(tails, nil), series, keep)
-	slices.SortStableFunc(p.blocks[at:], func(a, b *Block) int { return cmp.Compare(a.First, b.First) })
-	return err
 }

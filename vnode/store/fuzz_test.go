@@ -22,7 +22,7 @@ func FuzzIndexes(f *testing.F) {
 	p := someBlock.part()
 	f.Add(p.append(nil))
 	f.Add(append(someBlock.appendEntry(nil, base{}), 1, 2, 3, 4))
-	f.Add((&manifest{index: 9, records: 2, files: []fileInfo{{number: 1, size: 99, first: -1}}}).append(nil))
+	f.Add((&manifest{index: 9, recordsFile: 2, files: []fileInfo{{number: 1, size: 99, first: -1}}}).append(nil))
 	f.Fuzz(func(t *testing.T, src []byte) {
 		if m, err := parseManifest(src); err == nil {
 			if again, err := parseManifest(m.append(nil)); err != nil || !reflect.DeepEqual(again, m) {
@@ -44,7 +44,7 @@ func FuzzIndexes(f *testing.F) {
 
 // FuzzFile checks that verify detects every change to a file.
 func FuzzFile(f *testing.F) {
-	w := &writer{dir: f.TempDir(), limit: math.MaxInt64, number: func() uint64 { return 1 }}
+	w := &writer{dir: f.TempDir(), limit: math.MaxInt64, nextNumber: func() uint64 { return 1 }}
 	if w.add(&someBlock) != nil || w.finishFile() != nil {
 		f.Fatal("no file")
 	}

@@ -65,7 +65,7 @@ var ErrKeepTail = errors.New("tail is not packed")
 // The caller holds the lock.
 func (s *Store) Add(b *Block, pack Packer) error {
 	s.pending.uncommitted = true
-	s.pending.extra += blockWeight
+	s.pending.extraWeight += blockWeight
 	x := s.head[b.Series]
 	if x == nil {
 		x = &memSeries{rowsUntilPack: firstTailRows(b.Series)}
@@ -87,15 +87,15 @@ func (s *Store) Add(b *Block, pack Packer) error {
 
 // addDecoded adds memory that the flush of the head will need to its weight.
 func (s *Store) addDecoded(bytes int64) {
-	s.pending.extra += bytes
-	s.pending.decoded += bytes
+	s.pending.extraWeight += bytes
+	s.pending.decodedBytes += bytes
 }
 
 // packTail combines the short blocks in the tail of x and empties the tail. It reuses the buffer
 // unless a view shares it.
 func (s *Store) packTail(series Series, x *memSeries, pack Packer) error {
-	s.tails.heads = append(s.tails.heads[:0], head{series: {tail: x.tail}})
-	err := pack(&s.tails, series, func(b *Block) error {
+	s.tailReader.heads = append(s.tailReader.heads[:0], head{series: {tail: x.tail}})
+	err := pack(&s.tailReader, series, func(b *Block) error {
 		s.addDecoded(x.add(b))
 		return nil
 	})

@@ -31,13 +31,13 @@ var manifestMagic = checkfile.Magic{'T', 'A', 'R', 'S', 'T', 'O', 'R', '1'}
 
 // manifest lists the files that make up the store.
 type manifest struct {
-	index   id.Index // the files contain exactly the entries up to this index
-	records uint64   // number of the records file; zero before the first flush
-	files   []fileInfo
+	index       id.Index // the files contain exactly the entries up to this index
+	recordsFile uint64   // number of the records file; zero before the first flush
+	files       []fileInfo
 }
 
 func (m *manifest) append(dst []byte) []byte {
-	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(m.index)), m.records)
+	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(m.index)), m.recordsFile)
 	for _, f := range m.files {
 		for _, n := range [...]uint64{f.number, f.firstNumber, uint64(f.size), uint64(f.asOf)} {
 			dst = binary.AppendUvarint(dst, n)
@@ -51,7 +51,7 @@ func (m *manifest) append(dst []byte) []byte {
 
 func parseManifest(src []byte) (manifest, error) {
 	r := unpack.From(src)
-	m := manifest{index: id.Index(r.Uvarint()), records: r.Uvarint()}
+	m := manifest{index: id.Index(r.Uvarint()), recordsFile: r.Uvarint()}
 	for len(r.Rest()) > 0 && r.Err() == nil {
 		m.files = append(m.files, fileInfo{
 			number: r.Uvarint(), firstNumber: r.Uvarint(), size: int64(r.Uvarint()), asOf: id.Index(r.Uvarint()),
@@ -119,7 +119,7 @@ func infos(files []*file) []fileInfo {
 
 // orphans returns the store files in dir that m does not list, and the highest file number in use.
 func (m *manifest) orphans(dir string) (paths []string, highest uint64, err error) {
-	named, highest := map[uint64]bool{m.records: true}, m.records
+	named, highest := map[uint64]bool{m.recordsFile: true}, m.recordsFile
 	for _, f := range m.files {
 		named[f.number], highest = true, max(highest, f.number)
 	}
@@ -140,12 +140,12 @@ func (s *Store) replace(obsolete []*file, w *writer, flushed *generation) error 
 	s.manifestToken <- struct{}{}
 	defer func() { <-s.manifestToken }()
 	s.Lock()
-	files, was := slices.Concat(s.files, w.done), s.saved
+	files, previous := slices.Concat(s.files, w.done), s.saved
 	s.Unlock()
 	files = slices.DeleteFunc(files, func(f *file) bool { return slices.Contains(obsolete, f) })
 	slices.SortFunc(files, byFirst)
-	now := cmp.Or(flushed, was)
-	m := manifest{index: now.index, records: now.number, files: infos(files)}
+	next := cmp.Or(flushed, previous)
+	m := manifest{index: next.index, recordsFile: next.recordsFile, files: infos(files)}
 	if err := m.write(s.cfg.Dir); errors.Is(err, errInDoubt) {
 		return err // the next Open finds the orphans
 	} else if err != nil {
@@ -161,8 +161,8 @@ func (s *Store) replace(obsolete []*file, w *writer, flushed *generation) error 
 		s.saved, s.frozen = &saved, nil
 	}
 	s.Unlock()
-	if s.release(obsolete); now.number != was.number && was.number != 0 {
-		s.removeLater(numberedPath(s.cfg.Dir, was.number, recordsSuffix))
+	if s.release(obsolete); next.recordsFile != previous.recordsFile && previous.recordsFile != 0 {
+		s.removeLater(numberedPath(s.cfg.Dir, previous.recordsFile, recordsSuffix))
 	}
 	return nil
 }

@@ -23,10 +23,10 @@ func windowOf(ts, width int64) Span {
 // file instead of removing it.
 const maxFilesPerFlush = 8
 
-// intoWindows groups blocks by the window of their last timestamp, preserving their order. Each run
-// of the result becomes one file. If there are more than maxFilesPerFlush windows, the last run takes
-// all the smallest ones, and its window is the zero Span.
-func intoWindows(blocks []*Block, width int64) []*run {
+// intoWindows assigns blocks to files by the window of their last timestamp, preserving their order.
+// If there are more than maxFilesPerFlush windows, the last file takes all the smallest ones, and its
+// window is the zero Span.
+func intoWindows(blocks []*Block, width int64) []*plannedFile {
 	sizes := map[Span]int{}
 	for _, b := range blocks {
 		sizes[windowOf(b.Last, width)] += b.Size
@@ -34,21 +34,21 @@ func intoWindows(blocks []*Block, width int64) []*run {
 	largest := slices.SortedFunc(maps.Keys(sizes), func(a, b Span) int {
 		return cmp.Or(cmp.Compare(sizes[b], sizes[a]), cmp.Compare(a.From, b.From))
 	})
-	runs := make([]*run, min(len(largest), maxFilesPerFlush))
-	for i := range runs {
-		runs[i] = &run{window: largest[i]}
+	planned := make([]*plannedFile, min(len(largest), maxFilesPerFlush))
+	for i := range planned {
+		planned[i] = &plannedFile{window: largest[i]}
 	}
-	if len(largest) > len(runs) {
-		runs[len(runs)-1].window = Span{}
+	if len(largest) > len(planned) {
+		planned[len(planned)-1].window = Span{}
 	}
 	for _, b := range blocks {
-		r := runs[len(runs)-1]
-		if i := slices.Index(largest[:len(runs)], windowOf(b.Last, width)); i >= 0 {
-			r = runs[i]
+		r := planned[len(planned)-1]
+		if i := slices.Index(largest[:len(planned)], windowOf(b.Last, width)); i >= 0 {
+			r = planned[i]
 		}
 		r.blocks, r.bytes = append(r.blocks, b), r.bytes+int64(b.Size)+entryBytes
 	}
-	return runs
+	return planned
 }
 
 const (

@@ -76,24 +76,24 @@ type Reader struct {
 	opened     []*fileCursor // those that hold a file descriptor; at most maxOpen
 	sequential bool          // most blocks will be read, so read ahead
 	uncached   bool          // bypass the page cache
-	ranges     losses        // damaged ranges at which Next fails
-	page       []byte        // reused buffer
+	failAt     losses        // damaged ranges at which Next fails
+	pageBuffer []byte        // reused buffer
 	rows       []Row         // reused buffer
 
 	// The current iteration, which Begin resets:
-	series   Series
-	span     Span
-	recent   []Block       // blocks from the heads
-	returned int           // number of blocks in recent already returned
-	begun    int           // number of files already considered
-	active   []*fileCursor // those of them that may have more blocks of the series
+	series        Series
+	span          Span
+	headBlocks    []Block       // blocks from the heads
+	nextHeadBlock int           // index of the first one not yet returned
+	nextFile      int           // index of the first file not yet considered
+	active        []*fileCursor // the earlier files that may have more blocks of the series
 }
 
 // Reader returns a new reader of v. The caller must close it.
 func (v *View) Reader() *Reader {
 	r := newReader(v.heads, v.files).skipping(v.losses)
 	if !v.skipDamage {
-		r.ranges = v.losses
+		r.failAt = v.losses
 	}
 	return r
 }
@@ -134,19 +134,19 @@ func (r *Reader) Close() {
 func (r *Reader) Begin(series Series, span Span) {
 	r.series = series
 	r.span = span
-	r.recent = r.recent[:0]
-	r.returned = 0
-	r.begun = 0
+	r.headBlocks = r.headBlocks[:0]
+	r.nextHeadBlock = 0
+	r.nextFile = 0
 	r.active = r.active[:0]
 	for _, h := range slices.Backward(r.heads) { // older head first, because most blocks arrive in order
 		if x := h[series]; x != nil {
-			r.recent = x.appendBlocks(r.recent, span)
+			r.headBlocks = x.appendBlocks(r.headBlocks, span)
 		}
 	}
-	r.recent = r.ranges.appendPlaceholders(r.recent, series, span)
-	for i := 1; i < len(r.recent); i++ {
-		if r.recent[i].First < r.recent[i-1].First {
-			slices.SortFunc(r.recent, func(a, b Block) int { return cmp.Compare(a.First, b.First) })
+	r.headBlocks = r.failAt.appendPlaceholders(r.headBlocks, series, span)
+	for i := 1; i < len(r.headBlocks); i++ {
+		if r.headBlocks[i].First < r.headBlocks[i-1].First {
+			slices.SortFunc(r.headBlocks, func(a, b Block) int { return cmp.Compare(a.First, b.First) })
 			break
 		}
 	}
@@ -156,8 +156,8 @@ func (r *Reader) Begin(series Series, span Span) {
 // of the Block is valid as long as the reader. At a damaged range, Next returns a *DamageError, and
 // the following call continues after it.
 func (r *Reader) Next() (next *Block, err error) {
-	if r.returned < len(r.recent) {
-		next = &r.recent[r.returned]
+	if r.nextHeadBlock < len(r.headBlocks) {
+		next = &r.headBlocks[r.nextHeadBlock]
 	}
 	// Look for an earlier block in the files. They are sorted by first timestamp, so a file becomes
 	// active only when it starts before the best block so far.
@@ -185,9 +185,9 @@ func (r *Reader) Next() (next *Block, err error) {
 	}
 	switch {
 	case from != nil:
-		from.next++
+		from.nextBlock++
 	case next != nil:
-		r.returned++
+		r.nextHeadBlock++
 		if next.damage != nil {
 			return nil, next.damage
 		}
@@ -197,9 +197,9 @@ func (r *Reader) Next() (next *Block, err error) {
 
 // beginFile activates one more file if it may have a block that precedes next.
 func (r *Reader) beginFile(next *Block) error {
-	for r.begun < len(r.files) && (next == nil || r.files[r.begun].first < next.First) {
-		c := &r.files[r.begun]
-		r.begun++
+	for r.nextFile < len(r.files) && (next == nil || r.files[r.nextFile].first < next.First) {
+		c := &r.files[r.nextFile]
+		r.nextFile++
 		if r.span.overlaps(c.first, c.last) {
 			r.active = append(r.active, c)
 			return c.seek(r.series)
@@ -222,8 +222,8 @@ func (r *Reader) Load(b *Block, memory *[]byte) (err error) {
 // be called again before Next.
 func (r *Reader) Latest(series Series, span Span) (first int64, ok bool, err error) {
 	first = math.MinInt64
-	if r.Begin(series, span); len(r.recent) > 0 {
-		first, ok = max(first, r.recent[len(r.recent)-1].First), true
+	if r.Begin(series, span); len(r.headBlocks) > 0 {
+		first, ok = max(first, r.headBlocks[len(r.headBlocks)-1].First), true
 	}
 	for i := len(r.files) - 1; i >= 0; i-- {
 		if c := &r.files[i]; c.last >= first && span.overlaps(c.first, c.last) {

@@ -23,8 +23,8 @@ import (
 // Records is an in-memory ordered map of small values: the catalog, statement IDs and range
 // tombstones. Every key begins with a letter. Returned keys and values must not be modified.
 type Records struct {
-	tree  *btree.BTreeG[record]
-	bytes int64 // upper bound of the size on disk
+	tree      *btree.BTreeG[record]
+	diskBytes int64 // upper bound of the size on disk
 }
 
 // record is a key and its value in one allocation.
@@ -33,8 +33,8 @@ type record struct {
 	keyLen int
 }
 
-// recordBytes is the overhead of a record in an on-disk table.
-const recordBytes = 24
+// recordOverhead is the overhead of a record in the records file.
+const recordOverhead = 24
 
 func newRecords() Records {
 	const degree = 16 // small, because a change copies one node per level while a view shares the tree
@@ -42,7 +42,7 @@ func newRecords() Records {
 }
 
 // clone returns a snapshot in constant time.
-func (r Records) clone() Records { return Records{r.tree.Clone(), r.bytes} }
+func (r Records) clone() Records { return Records{r.tree.Clone(), r.diskBytes} }
 
 // Get returns the value of key, or nil.
 func (r Records) Get(key []byte) []byte {
@@ -71,14 +71,14 @@ func (r Records) WalkFrom(from, prefix []byte, do func(key, value []byte) error)
 // set returns the new record and the replaced one, which is zero if the key is new.
 func (r *Records) set(key, value []byte) (x, old record) {
 	x = record{append(append(make([]byte, 0, len(key)+len(value)), key...), value...), len(key)}
-	r.bytes += int64(len(x.data)) + recordBytes
+	r.diskBytes += int64(len(x.data)) + recordOverhead
 	return x, r.subtractSize(r.tree.ReplaceOrInsert(x))
 }
 
 // subtractSize accounts for the removal of old, if it was in the tree, and returns old.
 func (r *Records) subtractSize(old record, was bool) record {
 	if was {
-		r.bytes -= int64(len(old.data)) + recordBytes
+		r.diskBytes -= int64(len(old.data)) + recordOverhead
 	}
 	return old
 }
@@ -98,7 +98,7 @@ func (s *Store) Delete(key []byte) {
 }
 
 // RecordMemory returns the sum of Config.RecordMemory over all records. It needs no lock.
-func (s *Store) RecordMemory() int64 { return s.memory.Load() }
+func (s *Store) RecordMemory() int64 { return s.recordHeapBytes.Load() }
 
 func (s *Store) memoryOf(x record) int64 {
 	if x.keyLen == 0 || s.cfg.RecordMemory == nil {
@@ -109,7 +109,7 @@ func (s *Store) memoryOf(x record) int64 {
 
 func (s *Store) addMemory(bytes int64) {
 	if bytes != 0 {
-		s.memory.Add(bytes)
+		s.recordHeapBytes.Add(bytes)
 		s.cfg.Disk.recordHeapBytes.Add(bytes)
 	}
 }
@@ -117,11 +117,12 @@ func (s *Store) addMemory(bytes int64) {
 // Records returns the current records. They are valid only while the caller holds the lock.
 func (s *Store) Records() Records { return s.records }
 
-// On disk, the records are a sequence of Badger tables, each in a checksummed frame, followed by
+// On disk, the records are a sequence of sorted string tables (SSTables) in the format of the
+// key-value database Badger. Each is in a checksummed frame, and the file ends with
 // an empty frame. Badger's engine is not used because it writes through a memory mapping.
 const (
 	recordsSuffix = ".records"
-	tableBytes    = 256 << 10
+	sstableBytes  = 256 << 10
 )
 
 var (
@@ -135,9 +136,9 @@ func (r Records) write(path string, t *throttle) error {
 	if err != nil {
 		return err
 	}
-	for from, more := []byte(nil), r.bytes > 0; more && err == nil; more = from != nil {
+	for from, more := []byte(nil), r.diskBytes > 0; more && err == nil; more = from != nil {
 		var content []byte
-		content, from = r.encodeTable(from)
+		content, from = r.encodeSSTable(from)
 		err = cmp.Or(out.write(checkfile.Encode(recordsMagic, content)), t.step())
 	}
 	if err == nil {
@@ -149,21 +150,21 @@ func (r Records) write(path string, t *throttle) error {
 	return nil
 }
 
-// encodeTable encodes one table of records starting at the key from. next is the first key that did not
+// encodeSSTable encodes one SSTable of records starting at the key from. next is the first key that did not
 // fit, or nil.
-func (r Records) encodeTable(from []byte) (content, next []byte) {
+func (r Records) encodeSSTable(from []byte) (content, next []byte) {
 	b := table.NewTableBuilder(tableOptions)
 	defer b.Close()
 	var key []byte
 	size := 0
 	r.tree.AscendGreaterOrEqual(record{from, len(from)}, func(x record) bool {
-		if size >= tableBytes {
+		if size >= sstableBytes {
 			next = x.data[:x.keyLen]
 			return false
 		}
 		key = binary.BigEndian.AppendUint64(append(key[:0], x.data[:x.keyLen]...), 0) // Badger's keys end in a version
 		b.Add(key, y.ValueStruct{Value: x.data[x.keyLen:]}, 0)
-		size += len(x.data) + recordBytes
+		size += len(x.data) + recordOverhead
 		return true
 	})
 	return b.Finish(), next
@@ -179,7 +180,7 @@ func readRecords(path string) (Records, error) {
 		if content, rest, err = checkfile.Cut(recordsMagic, rest); err == nil && len(content) == 0 {
 			return r, nil
 		} else if err == nil {
-			err = r.addTable(bytes.Clone(content)) // the copy is aligned; Badger reads numbers in place
+			err = r.addSSTable(bytes.Clone(content)) // the copy is aligned; Badger reads numbers in place
 		}
 	}
 	if errors.Is(err, checkfile.ErrCorrupt) || errors.Is(err, fs.ErrNotExist) {
@@ -188,7 +189,7 @@ func readRecords(path string) (Records, error) {
 	return r, fmt.Errorf("%s: %w", path, err)
 }
 
-func (r *Records) addTable(content []byte) error {
+func (r *Records) addSSTable(content []byte) error {
 	t, err := table.OpenInMemoryTable(content, 1, &tableOptions)
 	if err != nil {
 		return err

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -79,7 +78,7 @@ func (s *Store) flushSoonLocked() {
 	p := &s.pending
 	p.urgent = true
 	if !p.uncommitted {
-		s.Commit(p.index, 1, p.oldest) // count one unflushed byte, because a store with none is not flushed
+		s.Commit(p.index, 1, p.oldestRetained) // count one unflushed byte, because a store with none is not flushed
 	}
 	s.flushDue.Wake()
 }
@@ -91,10 +90,10 @@ func (s *Store) RegisterDamage(d Damage, series []Series, newest hlc.Timestamp) 
 	l, parts := s.lossOf(d.file), map[int64]part{}
 	ranges := slices.Clone(l.ranges)
 	for _, p := range d.file.takeFound() {
-		if !l.all && !l.has(p.offset) { // older views may report a part again
+		if !l.wholeFile && !l.has(p.offset) { // older views may report a part again
 			parts[p.offset] = p
 			ranges = p.appendRanges(ranges, series, newest)
-			l.all = p.high == math.MaxUint64
+			l.wholeFile = p.isPageList()
 		}
 	}
 	if len(parts) == 0 {
@@ -123,8 +122,8 @@ func (s *Store) Fill(d *Damage, blocks []Block, left []DamagedRange) (smaller bo
 	if p.uncommitted {
 		return false, errors.New("this replica has not applied its log yet")
 	}
-	if len(blocks) > 0 && s.failed != nil && p.weight >= maxFlushBacklog*s.cfg.Disk.flushBytes() {
-		return false, s.failed
+	if len(blocks) > 0 && s.flushErr != nil && p.weight >= maxFlushBacklog*s.cfg.Disk.flushWeight() {
+		return false, s.flushErr
 	}
 	var weight int64
 	for i := range blocks {
@@ -134,7 +133,7 @@ func (s *Store) Fill(d *Damage, blocks []Block, left []DamagedRange) (smaller bo
 		}
 		weight += s.head[b.Series].add(b) + int64(b.Size) + entryBytes
 	}
-	s.Commit(p.index, weight, p.oldest)
+	s.Commit(p.index, weight, p.oldestRetained)
 	d.Ranges, l.ranges = left, left
 	s.setLossLocked(d.file, l)
 	return true, nil
@@ -173,7 +172,7 @@ func (s *Store) Reread(d Damage) bool {
 	defer r.Close()
 	for _, p := range l.parts {
 		var err error
-		if p.high == math.MaxUint64 {
+		if p.isPageList() {
 			_, err = r.files[0].readList()
 		} else {
 			_, err = r.files[0].read(p, nil)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
@@ -117,4 +118,24 @@ func (d *RepairData) add(r *Reader, dr DamagedRange, remaining *int) error {
 		}
 		d.Blocks, *remaining = append(d.Blocks, b), *remaining-b.Size-entryBytes
 	}
+}
+
+func encodeRanges(dst []byte, ranges []DamagedRange) []byte {
+	dst = binary.AppendUvarint(dst, uint64(len(ranges)))
+	for _, dr := range ranges {
+		dst = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(dst, uint64(dr.Series)), dr.From), dr.To)
+		dst = binary.AppendUvarint(dst, uint64(dr.HLCTime))
+	}
+	return dst
+}
+
+func decodeRanges(r *unpack.Reader) (ranges []DamagedRange) {
+	const minBytes = 4
+	for range r.Count(uint64(len(r.Rest())), minBytes) {
+		dr := DamagedRange{Series(r.Uvarint()), Span{r.Varint(), r.Varint()}, hlc.Timestamp(r.Uvarint())}
+		if ranges = append(ranges, dr); dr.Series == 0 || dr.From >= dr.To {
+			r.Fail(ErrCorrupt)
+		}
+	}
+	return ranges
 }

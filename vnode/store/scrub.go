@@ -86,11 +86,11 @@ func (c *fileCursor) verify(pause func(bytes int) error) error {
 		done = offset
 		return pause(int(n))
 	}
-	for ; c.page < len(c.list) && err == nil; c.page++ {
-		if err = c.load(); err == nil {
+	for ; c.pageIndex < len(c.pageList) && err == nil; c.pageIndex++ {
+		if err = c.loadPage(); err == nil {
 			err = c.verifyBlocks(pauseAt)
 		} else if err = unlessDamage(err); err == nil {
-			err = pauseAt(c.list[c.page].offset)
+			err = pauseAt(c.pageList[c.pageIndex].offset)
 		}
 	}
 	if err != nil {
@@ -110,7 +110,7 @@ func (c *fileCursor) verifyBlocks(pauseAt func(offset int64) error) (err error) 
 			if err := pauseAt(p.offset); err != nil {
 				return err
 			}
-			bufferedEnd = min(p.offset+int64(max(p.size, scrubChunkBytes)), c.list[c.page].offset)
+			bufferedEnd = min(p.offset+int64(max(p.size, scrubChunkBytes)), c.pageList[c.pageIndex].offset)
 			c.fetch(p.offset, int(bufferedEnd-p.offset))
 		}
 		if memory, err = c.read(p, memory); unlessDamage(err) != nil {
@@ -136,7 +136,7 @@ func (s *Store) scrubManifest(pause func(bytes int) error) error {
 	s.Lock()
 	saved := s.saved
 	s.Unlock()
-	if saved.number == 0 {
+	if saved.recordsFile == 0 {
 		return nil
 	}
 	path := filepath.Join(s.cfg.Dir, manifestName)
@@ -145,7 +145,7 @@ func (s *Store) scrubManifest(pause func(bytes int) error) error {
 		_, err = checkfile.Decode(manifestMagic, content)
 	}
 	if err == nil {
-		path = numberedPath(s.cfg.Dir, saved.number, recordsSuffix)
+		path = numberedPath(s.cfg.Dir, saved.recordsFile, recordsSuffix)
 		content, err = readUncached(path, pause)
 	}
 	for table := []byte{0}; err == nil && len(table) > 0; { // an empty frame ends the file

@@ -17,13 +17,21 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// This file holds the state of a Store and its two background loops, flush and compaction. New rows
-// are in memory, in the head, until a flush writes them to files. The manifest lists those files
-// (manifest.go). An obsolete file is removed after the last view that uses it is closed.
+// This file defines the Store: its state, Open and Close, the Commit that ends a batch of changes, and
+// the background loops. A store holds rows, and key-value pairs such as table definitions (Records).
+// New rows pass through three fields:
 //
-// Besides rows, a store has records: key-value pairs such as table definitions. A generation is the head
-// and the records that one flush writes. Weight is the cost of unflushed data in log space, replay time
-// and memory, and decides when to flush (disk.go).
+//	     a flush starts            the flush ends
+//	head ─────────────▶ frozen ─────────────────▶ files
+//	in memory           in memory, immutable      on disk, listed in the manifest
+//
+// The records always stay in memory, and each flush writes all of them.
+//
+// A flush is due when enough weight has accumulated. The weight of a batch is a number of bytes: the
+// size of its log entries, plus an allowance for replaying and decoding them (disk.go).
+//
+// Readers use a View, a point-in-time copy of this state (reader.go). A file that compaction has
+// replaced stays on disk until the last View that uses it is closed.
 
 // Config configures a store. All fields but RecordMemory are required.
 type Config struct {
@@ -40,21 +48,21 @@ type Config struct {
 // the store's lock from the first change of a batch until Commit, so views and flushes never see
 // a partly applied entry.
 //
-// A channel that "holds a token" is a lock that may be held during I/O; no mutex is. The lock order is
-// flushing or Disk.compacting, then manifestToken, then the embedded mutex, then obsolete.
+// A token is a channel that serves as a lock, and may be held during I/O. The lock order is
+// flushToken or Disk.compactionToken, then manifestToken, then the embedded mutex, then obsolete.
 type Store struct {
 	sync.Mutex
 	contents // guarded by the embedded mutex
 
-	cfg           Config
-	number        atomic.Uint64 // most recently allocated file number
-	memory        atomic.Int64  // estimated heap bytes of the records
-	flushing      chan struct{} // holds a token during a flush
-	manifestToken chan struct{} // holds a token while the manifest is replaced
-	flushDue      loop.Waker
-	compactionDue loop.Waker
-	garbageScan   garbageScan // guarded by the Disk.compacting token
-	obsolete      struct {
+	cfg             Config
+	lastFileNumber  atomic.Uint64 // most recently allocated file number
+	recordHeapBytes atomic.Int64  // estimated heap bytes of the records
+	flushToken      chan struct{} // held during a flush
+	manifestToken   chan struct{} // held while the manifest is replaced
+	flushDue        loop.Waker
+	compactionDue   loop.Waker
+	garbageScan     garbageScan // guarded by Disk.compactionToken
+	obsolete        struct {
 		sync.Mutex
 		paths []string // obsolete files waiting for removal
 	}
@@ -62,44 +70,44 @@ type Store struct {
 
 // contents is the part of a Store that its mutex guards.
 type contents struct {
-	records Records // the current key-value records
-	head    head    // the rows added since a flush last froze the head
-	pending pending
-	frozen  *generation // being flushed, or nil
-	saved   *generation // the generation in the manifest
-	files   []*file     // the files in the manifest, by first timestamp; copy-on-write
-	losses  losses      // registered damage in files
-	failed  error       // error of the last flush
-	tails   Reader      // reused by packTail
+	records    Records // the current key-value records
+	head       head    // the rows added since a flush last froze the head
+	pending    pending
+	frozen     *generation // the head and records that are being flushed, or nil
+	saved      *generation // the log index and records of the last successful flush
+	files      []*file     // the files in the manifest, by first timestamp; copy-on-write
+	losses     losses      // the known disk damage in files (damage.go)
+	flushErr   error       // error of the last flush
+	tailReader Reader      // scratch memory for combining short blocks (head.go)
 }
 
-// pending describes the changes applied since the current head was created.
+// pending is the bookkeeping that Commit updates for the next flush.
 type pending struct {
-	index          id.Index  // last log entry passed to Commit
-	oldest         int64     // oldest retained timestamp
-	lastDeletion   id.Index  // last entry that deleted or dropped rows
-	weight         int64     // in bytes; zero if there is nothing to flush
-	decoded        int64     // part of weight that is memory for decoded blocks
-	appliedAtStart int64     // Disk.appliedWeight at the head's first Commit
-	since          time.Time // time of the head's first Commit
-	records        int64     // record bytes already counted in Disk.recordDiskBytes
-	urgent         bool      // a repair or an over-budget log is waiting for the flush
+	index               id.Index  // last log entry passed to Commit
+	oldestRetained      int64     // rows before this timestamp have expired
+	lastDeletion        id.Index  // last entry that deleted or dropped rows
+	weight              int64     // of the batches in the head; zero if there is nothing to flush
+	decodedBytes        int64     // part of weight that is memory for decoded blocks
+	hostWeightAtStart   int64     // Disk.appliedWeight at the head's first Commit
+	since               time.Time // time of the head's first Commit
+	reportedRecordBytes int64     // this store's share of Disk.recordDiskBytes
+	urgent              bool      // FlushSoon or a repair has requested a flush
 
 	// State since the last Commit:
 	uncommitted bool  // there are uncommitted changes
 	hasGarbage  bool  // MarkGarbage was called
-	extra       int64 // weight of the added blocks, beyond their size in the log
+	extraWeight int64 // weight of the added blocks, beyond their size in the log
 }
 
 // Open opens the store in cfg.Dir, or starts an empty one. It writes nothing and reads no rows.
 func Open(cfg Config) (*Store, error) {
 	s := &Store{
-		cfg: cfg, flushing: make(chan struct{}, 1), manifestToken: make(chan struct{}, 1),
+		cfg: cfg, flushToken: make(chan struct{}, 1), manifestToken: make(chan struct{}, 1),
 		flushDue: loop.NewWaker(), compactionDue: loop.NewWaker(), contents: contents{records: newRecords(), head: head{}},
 	}
 	m, err := readManifest(cfg.Dir)
-	if err == nil && m.records != 0 {
-		s.records, err = readRecords(numberedPath(cfg.Dir, m.records, recordsSuffix))
+	if err == nil && m.recordsFile != 0 {
+		s.records, err = readRecords(numberedPath(cfg.Dir, m.recordsFile, recordsSuffix))
 		err = errors.Join(err, checkfile.SyncDir(cfg.Dir)) // the manifest's writer may have crashed before this sync
 	}
 	var highest uint64
@@ -109,11 +117,11 @@ func Open(cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open store: %w", err) // err includes the path
 	}
-	s.number.Store(highest)
-	s.files, s.pending = m.open(cfg.Dir), pending{index: m.index, oldest: math.MinInt64, records: s.records.bytes}
-	s.saved = &generation{index: m.index, records: s.records.clone(), number: m.records}
+	s.lastFileNumber.Store(highest)
+	s.files, s.pending = m.open(cfg.Dir), pending{index: m.index, oldestRetained: math.MinInt64, reportedRecordBytes: s.records.diskBytes}
+	s.saved = &generation{index: m.index, records: s.records.clone(), recordsFile: m.recordsFile}
 	s.loadMarkers()
-	cfg.Disk.recordDiskBytes.Add(s.records.bytes)
+	cfg.Disk.recordDiskBytes.Add(s.records.diskBytes)
 	s.records.tree.Ascend(func(x record) bool {
 		s.addMemory(s.memoryOf(x))
 		return true
@@ -125,23 +133,23 @@ func Open(cfg Config) (*Store, error) {
 // reclaimed soon. The caller holds the lock.
 func (s *Store) MarkGarbage() { s.pending.hasGarbage = true }
 
-// Commit ends a batch: the store now contains the entries up to index. weight is their cost in
-// log space and replay, in bytes. oldest is the oldest retained timestamp. Uncommitted changes
+// Commit ends a batch: the store now contains the log entries up to index. entriesWeight is their cost
+// in log space and replay, in bytes. Rows before oldestRetained have expired. Uncommitted changes
 // are never flushed. The caller holds the lock.
-func (s *Store) Commit(index id.Index, weight, oldest int64) {
+func (s *Store) Commit(index id.Index, entriesWeight, oldestRetained int64) {
 	p, d := &s.pending, s.cfg.Disk
 	if p.weight == 0 {
-		p.appliedAtStart, p.since = d.appliedWeight.Load(), time.Now()
+		p.hostWeightAtStart, p.since = d.appliedWeight.Load(), time.Now()
 	}
 	if p.hasGarbage {
 		p.lastDeletion = index
 	}
-	weight += p.extra
+	weight := entriesWeight + p.extraWeight
 	d.unflushedWeight.Add(weight)
-	d.recordDiskBytes.Add(s.records.bytes - p.records)
-	p.index, p.oldest, p.weight, p.records = index, oldest, p.weight+weight, s.records.bytes
-	p.uncommitted, p.hasGarbage, p.extra = false, false, 0
-	if d.appliedWeight.Add(weight)-p.appliedAtStart >= d.flushBytes() && s.failed == nil {
+	d.recordDiskBytes.Add(s.records.diskBytes - p.reportedRecordBytes)
+	p.index, p.oldestRetained, p.weight, p.reportedRecordBytes = index, oldestRetained, p.weight+weight, s.records.diskBytes
+	p.uncommitted, p.hasGarbage, p.extraWeight = false, false, 0
+	if d.appliedWeight.Add(weight)-p.hostWeightAtStart >= d.flushWeight() && s.flushErr == nil {
 		s.flushDue.Wake()
 	}
 }
@@ -151,10 +159,10 @@ func (s *Store) Commit(index id.Index, weight, oldest int64) {
 func (s *Store) Durable() (id.Index, error) {
 	s.Lock()
 	defer s.Unlock()
-	if IsShortage(s.failed) {
+	if IsShortage(s.flushErr) {
 		return s.saved.index, nil
 	}
-	return s.saved.index, s.failed
+	return s.saved.index, s.flushErr
 }
 
 // Size returns the size of the files plus an estimate for unflushed data, in bytes.
@@ -209,13 +217,13 @@ func (s *Store) Close() {
 	s.Lock()
 	defer s.Unlock()
 	s.cfg.Disk.unflushedWeight.Add(-s.unflushedLocked())
-	s.cfg.Disk.recordDiskBytes.Add(-s.pending.records)
-	s.addMemory(-s.memory.Load())
+	s.cfg.Disk.recordDiskBytes.Add(-s.pending.reportedRecordBytes)
+	s.addMemory(-s.recordHeapBytes.Load())
 	s.head, s.frozen, s.pending = nil, nil, pending{}
 }
 
 func (s *Store) newWriter(template fileInfo) *writer {
-	return &writer{dir: s.cfg.Dir, template: template, limit: s.cfg.Disk.fileBytes(), number: func() uint64 { return s.number.Add(1) }}
+	return &writer{dir: s.cfg.Dir, template: template, limit: s.cfg.Disk.maxFileBytes(), nextNumber: func() uint64 { return s.lastFileNumber.Add(1) }}
 }
 
 // release drops one reference to each file and schedules unreferenced files for removal.

@@ -1,0 +1,164 @@
+package apply
+
+import (
+	"encoding/binary"
+	"errors"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file defines, encodes and publishes PipeState, and records whether the database has an outgoing
+// pipe. A pipe replicates a database to another cluster, and a stream is its part for one source vgroup.
+// In a resync, a stream compares all data with the other cluster and sends what is missing.
+//
+// Having an outgoing pipe decides how far a removal (DROP, RENAME or DELETE) reaches:
+//
+//	shared   applied while there was an outgoing pipe, or delivered by a pipe; pipes ship it
+//	local    any other; it is not shipped, and never hides data that a pipe delivers later
+//
+// All earlier removals become local when the first outgoing pipe is created or the last one is dropped.
+// Joining two clusters therefore removes no data from either.
+//
+// Only Apply changes the state, View.pipes, under the store's lock. It then publishes an immutable
+// copy, which readers use without the lock.
+
+// PipeState is a vgroup's replicated state of outgoing and incoming pipes.
+type PipeState struct {
+	Used bool // there has ever been an outgoing or incoming pipe; only then is the state stored
+
+	// Outgoing pipes (pipe_source.go):
+	On           bool           // there is one now
+	sharedFrom   id.Index       // the entry that last changed On; earlier removals are local
+	Changed      id.Index       // the last entry that may have data to ship
+	ResyncBefore id.Index       // streams behind this index need a full resync
+	Unstored     int            // number of statements that pipes must not ship; see markUnstored
+	Pins         []RetentionPin // at most one per pipe; each Note is in a separate record, and unset here
+
+	// Incoming pipes (pipe_sink.go):
+	initialCount uint64        // the delivery count of a stream without a checkpoint; see resetStreamCheckpoints
+	Lost         hlc.Timestamp // when a resync last reported possible data loss here; older writes may be missing
+}
+
+// shares reports whether a removal that was shared at the given entry is still shared.
+func (p *PipeState) shares(entry id.Index) bool { return entry >= p.sharedFrom }
+
+const pipeStateVersion = 2
+
+func (p *PipeState) append(dst []byte) []byte {
+	dst = unpack.AppendBool(append(dst, pipeStateVersion), p.On)
+	for _, n := range [...]uint64{uint64(p.sharedFrom), uint64(p.Changed), uint64(p.ResyncBefore), uint64(p.Unstored), p.initialCount, uint64(p.Lost)} {
+		dst = binary.AppendUvarint(dst, n)
+	}
+	for _, pin := range p.Pins {
+		dst = binary.AppendUvarint(pin.At.Append(pin.ResyncStart.Append(binary.AppendUvarint(dst, pin.Pipe))), uint64(pin.After))
+	}
+	return dst
+}
+
+func parsePipeState(src []byte) (PipeState, error) {
+	if len(src) == 0 {
+		return PipeState{}, nil
+	}
+	d := unpack.Checked(src)
+	d.Fail(unpack.CheckVersion("pipe state record", d.Byte(), pipeStateVersion))
+	p := PipeState{Used: true, On: d.Byte() != 0, sharedFrom: id.Index(d.Uvarint()), Changed: id.Index(d.Uvarint()), ResyncBefore: id.Index(d.Uvarint())}
+	p.Unstored, p.initialCount, p.Lost = int(d.Uvarint()), d.Uvarint(), hlc.Timestamp(d.Uvarint())
+	for len(d.Rest()) > 0 {
+		p.Pins = append(p.Pins, RetentionPin{Pipe: d.Uvarint(), ResyncStart: op.DecodePosition(&d), At: op.DecodePosition(&d), After: id.Index(d.Uvarint())})
+	}
+	return p, d.End()
+}
+
+// loadPipeState loads the state of pipes, and checks the stream checkpoints and table tombstones.
+func (s *State) loadPipeState(records store.Records) (err error) {
+	s.pipes, err = parsePipeState(records.Get([]byte{catalog.KeyPipeState}))
+	s.publishPipeState()
+	_, checkpointErr := readStreamCheckpoints(records)
+	return errors.Join(err, checkpointErr, catalog.WalkDrops(records, catalog.AllDrops, catalog.AllDrops, func(catalog.DropRecord) error { return nil }))
+}
+
+// PipeStateView is an immutable copy of a PipeState, for readers that do not hold the store's lock.
+type PipeStateView struct {
+	PipeState
+	Outdated chan struct{} // closed when a newer view is published
+}
+
+// publishPipeState publishes a copy of s.pipes, and wakes the streams that wait for a change.
+func (s *State) publishPipeState() {
+	next := &PipeStateView{s.pipes, make(chan struct{})}
+	next.Pins = slices.Clone(next.Pins)
+	if old := s.pipesView.Swap(next); old != nil {
+		close(old.Outdated)
+	}
+}
+
+// setPipes applies op.KindSetPipes, which has three modes:
+//
+//	PipesSet      lists all outgoing pipes, possibly none; the pins of other pipes are released
+//	PipesExist    there is at least one outgoing pipe
+//	PipesResync   like PipesExist, and all outgoing streams must resync
+func (a *applier) setPipes(d *unpack.Reader) (Outcome, error) {
+	mode := d.Byte()
+	var pipes []uint64
+	for len(d.Rest()) > 0 {
+		pipes = append(pipes, d.Uvarint())
+	}
+	if err := d.End(); err != nil {
+		return Outcome{}, err
+	}
+	if mode == op.PipesSet {
+		a.releasePins(pipes)
+	}
+	a.setPiped(mode != op.PipesSet || len(pipes) > 0)
+	if mode == op.PipesResync {
+		a.state.pipes.ResyncBefore = a.index()
+	}
+	return Outcome{}, nil
+}
+
+// setPiped records whether the database has outgoing pipes. A change makes all earlier removals
+// local. The incoming streams of this vgroup then resync, and so deliver their own shared
+// removals again.
+func (a *applier) setPiped(on bool) {
+	p, c := &a.state.pipes, a.state.catalog
+	if p.Used = true; p.On == on {
+		return
+	}
+	p.On, p.sharedFrom = on, a.index()
+	a.forceResync()
+	for _, s := range c.StablesByID() {
+		if s.ClearRetirements() {
+			a.putChanged(s.ID, catalog.AppendStable(nil, s))
+		}
+	}
+	for t := range c.AllStored { // only Apply changes the catalog
+		if t.ClearRetirements() {
+			a.putChanged(t.ID, catalog.AppendTable(nil, t))
+		}
+	}
+}
+
+// forceResync forces a full resync of all incoming and outgoing streams of this vgroup.
+func (a *applier) forceResync() {
+	if p := &a.state.pipes; p.Used {
+		p.ResyncBefore = a.index()
+		a.resetStreamCheckpoints(0)
+	}
+}
+
+// followDate makes PipeState.On agree with the mnode. A statement about a super table carries an
+// op.Date: when the mnode accepted it, and whether the database had an outgoing pipe then. Each vgroup
+// learns of a pipe at a different moment, but all must agree on whether that statement is shared, so
+// the mnode's answer wins. Other statements have a zero date and change nothing.
+func (a *applier) followDate() {
+	if a.date.HLCTime != 0 && a.date.Piped != a.state.pipes.On {
+		a.releasePins(nil)
+		a.setPiped(a.date.Piped)
+	}
+}

@@ -1,0 +1,71 @@
+package store
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+)
+
+// This file packs unflushed rows for a flush or a Dump: it combines them into large blocks, sorted by
+// series and time. The input is immutable heads, so no lock is needed. In a head, each series has a
+// list of blocks and a tail, the buffer of its latest short blocks (head.go). A packing belongs to one
+// goroutine.
+
+// packing packs the rows of one or more heads into large blocks, one series at a time.
+type packing struct {
+	catalog Catalog
+	reader  *Reader
+	left    []Series // series that are not packed yet, ascending
+	blocks  []*Block // output so far
+	// tailsOnly packs only the tails and leaves other blocks unchanged, which bounds the work per
+	// series.
+	tailsOnly bool
+}
+
+func (s *Store) beginPacking(heads []head, records Records) (*packing, error) {
+	catalog, err := s.cfg.Catalog(records)
+	if err != nil {
+		return nil, err
+	}
+	var series []Series
+	for _, h := range heads {
+		series = slices.AppendSeq(series, maps.Keys(h))
+	}
+	slices.Sort(series)
+	return &packing{catalog: catalog, reader: newReader(heads, nil), left: slices.Compact(series)}, nil
+}
+
+// packUntil packs until there are at least n blocks or no series is left. After an error, p must not
+// be used.
+func (p *packing) packUntil(n int, t *throttle) (err error) {
+	keep := func(b *Block) error {
+		own := b.clone()
+		p.blocks = append(p.blocks, &own)
+		return t.step()
+	}
+	for ; len(p.blocks) < n && len(p.left) > 0 && err == nil; p.left = p.left[1:] {
+		if p.tailsOnly {
+			err = p.packTails(p.left[0], keep)
+		} else {
+			err = p.catalog.Pack(p.reader, p.left[0], keep)
+		}
+	}
+	return err
+}
+
+// packTails packs the tails of a series, and adds its other blocks to the output unchanged.
+func (p *packing) packTails(series Series, keep func(*Block) error) error {
+	at := len(p.blocks)
+	var tails []head
+	for _, h := range p.reader.heads {
+		if x := h[series]; x != nil {
+			tails = append(tails, head{series: {tail: x.tail}})
+			for i := range x.blocks {
+				p.blocks = append(p.blocks, &x.blocks[i])
+			}
+		}
+	}
+	err := p.catalog.Pack(newReader(tails, nil), series, keep)
+	slices.SortStableFunc(p.blocks[at:], func(a, b *Block) int { return cmp.Compare(a.First, b.First) })
+	return err
+}
