@@ -1,13 +1,5 @@
 package backup
 
-import (
-	"bytes"
-	"compress/flate"
-	"errors"
-	"fmt"
-	"io"
-)
-
 // This file merges small frames of rows into larger ones during a restore. A backup has at least
 // one frame for each day, and a restore sends one request for each frame.
 
@@ -18,7 +10,7 @@ const smallFrameBytes = 8 << 10
 // after the last one. It is not safe for concurrent use.
 type Joiner struct {
 	emit    func(Frame) error
-	pending *packer
+	pending *packer // collects the buffered rows into one compressed frame
 }
 
 // NewJoiner returns a Joiner that passes frames on to emit.
@@ -27,6 +19,7 @@ func NewJoiner(emit func(Frame) error) *Joiner { return &Joiner{emit, newPacker(
 // Add buffers or emits the next frame, which may be of any kind.
 // It buffers only small KindTables frames that continue earlier tables and begin no new one.
 func (j *Joiner) Add(f Frame) error {
+	// A KindTables payload starts with two counts: the tables that begin in it, and its rows.
 	packed := newPayloadReader(f.Payload)
 	tables, rows := packed.UpTo(maxUncompressedBytes), packed.UpTo(maxUncompressedBytes)
 	if f.Kind != KindTables || len(f.Payload) >= smallFrameBytes || tables > 0 || packed.Err() != nil {
@@ -55,16 +48,4 @@ func (j *Joiner) Flush() error {
 		return err
 	}
 	return j.emit(f)
-}
-
-// inflate decompresses the tables of a frame.
-func inflate(packed []byte) ([]byte, error) {
-	raw, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(packed)), maxUncompressedBytes+1))
-	if len(raw) > maxUncompressedBytes {
-		err = errors.New("too long")
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%w: decompression failed after %d bytes: %w", ErrCorrupt, len(raw), unexpectedEOF(err))
-	}
-	return raw, nil
 }

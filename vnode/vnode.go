@@ -21,8 +21,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file has the life cycle of a replica: Open, Run and Close, and the methods by which package
-// consensus drives it. The Vnode type documents the ownership of its state and the lock order.
+// This file has the Config and life cycle of a replica: Open, Run and Close, and the methods by which
+// package consensus drives it. The Vnode type documents the ownership of its state and the lock order.
 
 var _ consensus.StateMachine = (*Vnode)(nil)
 
@@ -40,7 +40,7 @@ type Replicator interface {
 type Config struct {
 	Dir       string        // used only by this replica; removing it drops the replica
 	Group     id.Group      // the group whose log it applies
-	Cluster   id.Cluster    // the initial origin
+	Cluster   id.Cluster    // this cluster's ID; the default for Origin
 	Precision sql.Precision // unit of all timestamps; default milliseconds
 	// Keep is the retention period until the log sets another (op.SetKeep). Older rows are rejected
 	// and deleted. It must be equal on all replicas, and never change. Default 3650 days.
@@ -73,7 +73,8 @@ type Config struct {
 	TrustedTime func() time.Time
 	// ClockConfirmed, if set, reports whether the operator has just confirmed TrustedTime.
 	ClockConfirmed func() bool
-	// Origin returns the origin for new local writes. It must not block. Nil means Cluster.
+	// Origin returns the cluster ID that marks new local writes, so that pipes can tell where a row was
+	// written. It changes with each tnode recover. It must not block. Nil means Cluster.
 	Origin func() id.Cluster
 }
 
@@ -101,8 +102,8 @@ func (c Config) Check() error {
 // Vnode is one replica of one shard. Its owner calls Run while the consensus host applies its log.
 // After consensus has stopped, the owner or the host calls Close.
 //
-// All data is in a state. A snapshot from another replica (Receive, Install) replaces the state as
-// a whole. A reader never switches states: it fails when its state ends.
+// All data is in current: the open store and its tables (state.go). A snapshot from another replica
+// replaces that state as a whole, and reads that began on the old one fail with fault.ErrReplaced.
 //
 // Lock order: the store's lock comes first. No other lock is held while another is acquired.
 type Vnode struct {
@@ -120,7 +121,7 @@ type Vnode struct {
 	leaderTerm    atomic.Uint64 // the term in which it leads, or zero
 	splitSequence atomic.Uint64 // number of the last batch sent for a split
 	superseded    atomic.Bool   // a split has replaced this vgroup with new ones
-	steady        steadyClock   // owned by the caller of Age
+	steady        steadyClock   // the clock for KEEP (keep.go); owned by the caller of Age
 	abandoned     atomic.Bool   // the replica is about to be removed, so Close does not flush
 
 	stop    context.CancelFunc // cancels stopped, which ends Run
@@ -232,15 +233,6 @@ func (v *Vnode) runStore(ctx context.Context) {
 		done()
 		s.leave()
 	}
-}
-
-// ReadIgnoringSeal is like Read, but also succeeds on a sealed or superseded group. It is for callers that
-// continue an operation that is already in progress.
-func (v *Vnode) ReadIgnoringSeal(ctx context.Context) error {
-	if err := v.rep.Read(ctx, v.cfg.Group); err != nil {
-		return fmt.Errorf("read group %d: %w", v.cfg.Group, err)
-	}
-	return nil
 }
 
 // Checkpoint implements consensus.StateMachine. It returns the index of the last flush. It does not

@@ -11,8 +11,9 @@ import (
 )
 
 // This file converts the View and the hosts' reports to the input of package balance, and tracks
-// how long the load has been uneven. A round is a series of moves that evens it out. Like the rest
-// of Facts, this state is not replicated and has no lock of its own.
+// how long the load has been uneven. A round is a series of moves that evens it out. The state is
+// part of Facts, the mnode master's unreplicated observations. The master's loop updates a private
+// copy, and stores it back under the lock of mnode.Master.
 
 // BalanceConfig holds the configuration keys balance and balanceInterval of one host.
 type BalanceConfig struct {
@@ -27,7 +28,7 @@ const (
 	imbalanceIntervals = 2  // 10 min of imbalance, under one master, before a round starts
 	averagingIntervals = 6  // 30 min over which writes are averaged
 	cooldownIntervals  = 12 // 1 h before a moved replica moves again or a stopped round restarts
-	emptyHostDivisor   = 5  // 1 min for an empty or drained host: time to label it or add another
+	emptyHostDivisor   = 5  // 1 min for an empty or drained host, so that the operator can finish related changes
 	// movePauseDivisor gives 30 s between the moves of a round or an evacuation. Only the snapshot
 	// transfer is rate limited. Membership and leader changes cause a burst of work, and the rate
 	// limiter needs a quiet period as its baseline.
@@ -41,13 +42,14 @@ func (c BalanceConfig) Window() time.Duration { return averagingIntervals * c.In
 // only delays balancing.
 type BalanceFacts struct {
 	Interval time.Duration // BalanceConfig.Interval
-	// Due is the last result of balance.Due. Since is the time from which a move of that kind
-	// has been due continuously, with all hosts available. It is zero if nothing is due.
+	// Due is the move, of a replica or of a leader, that the current imbalance calls for (balance.Due).
+	// Since is the time from which that kind of move has been needed continuously, with all hosts
+	// available. It is zero if no move is needed.
 	Due       balance.Move
 	Since     time.Time
 	checkedAt time.Time                   // when balance.Due was last called
 	movedAt   time.Time                   // when a move was last seen in progress
-	transfers map[id.Group]leaderTransfer // from the last cooldownIntervals; copied on write
+	transfers map[id.Group]leaderTransfer // recent requests; replaced on write, as copies of Facts share it
 }
 
 // leaderTransfer records a requested BalanceLeader action.
@@ -56,8 +58,8 @@ type leaderTransfer struct {
 	at   time.Time
 }
 
-// RecordTransfer records that the master has requested a, so that it is not planned again in the
-// same term during the cooldown.
+// RecordTransfer records that the master has requested the leader transfer a. A failed transfer
+// stalls writes briefly, so it is not planned again in the same Raft term during the cooldown.
 func (b *BalanceFacts) RecordTransfer(now time.Time, a BalanceLeader) {
 	all := map[id.Group]leaderTransfer{}
 	maps.Copy(all, b.transfers)

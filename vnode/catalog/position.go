@@ -2,49 +2,24 @@ package catalog
 
 import (
 	"encoding/binary"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
-	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // This file defines the record of how far a replica has applied its log. Apply stores it atomically
-// with the effects of the entries, so a restart replays exactly the later ones. Readers get copies. R46
-// is a rule in docs/internals/quorum.md.
+// with the effects of the entries, so a restart replays exactly the later ones. Readers get copies.
 
 // Applied describes how far the log has been applied.
 type Applied struct {
-	Index         id.Index
+	Index         id.Index      // the last applied entry
 	HLCTime       hlc.Timestamp // the largest HLC timestamp applied so far
-	DedupFrom     id.Index      // statement ids in older entries have expired (R46)
-	RetentionTime hlc.Timestamp // the reference time for KEEP; see AdvanceRetentionTime
-	Horizon       Horizon
-	Skips         uint64 // checksum of the skipped entries; stored in a separate record
-}
-
-// maxRetentionStep caps the time between two consecutive entries that counts towards retention.
-const maxRetentionStep = 6 * time.Hour
-
-// AdvanceRetentionTime advances a.RetentionTime towards a.HLCTime. before is the value of a.HLCTime
-// before the current entry. This drives retention until the log has a horizon, which then supplies
-// the time (retention.go).
-//
-// HLC timestamps jump if the leader's clock is wrong, for example if it starts years ahead and is
-// corrected a second later. If retention followed the jump, it would delete all rows. One entry
-// therefore advances a.RetentionTime by at most twice maxRetentionStep. A log that was idle for
-// longer catches up at twice the speed of the clock.
-func (a *Applied) AdvanceRetentionTime(before hlc.Timestamp) {
-	if a.Horizon.Keep != 0 {
-		return
-	}
-	if before == 0 && a.RetentionTime == 0 { // the successor of a split receives a.RetentionTime in its first entry
-		a.RetentionTime = a.HLCTime
-		return
-	}
-	a.RetentionTime = min(a.HLCTime, a.RetentionTime+2*min(a.HLCTime-before, hlc.Timestamp(maxRetentionStep)))
+	DedupFrom     id.Index      // retries are recognized only for statements from this entry on
+	RetentionTime hlc.Timestamp // the "now" from which all replicas subtract KEEP to expire rows
+	Horizon       Horizon       // the current KEEP, and the timestamps below which rows have expired
+	Skips         uint64        // checksum of the entries that an operator has skipped; stored in a separate record
 }
 
 // Append appends the record of the position, which does not include Skips.
@@ -69,14 +44,4 @@ func ReadApplied(records store.Records) (Applied, error) {
 		return parseApplied(record)
 	}
 	return Applied{}, nil
-}
-
-// Retained returns the range of timestamps that are visible or may become visible again. Flushes,
-// compactions, repairs and splits must preserve its rows and its range tombstones.
-func (a Applied) Retained() block.Range {
-	r := block.Range{}.Whole()
-	if a.Horizon.Keep != 0 {
-		r.From = a.Horizon.Retained
-	}
-	return r
 }

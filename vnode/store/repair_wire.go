@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
@@ -20,11 +21,13 @@ type RepairRequest struct {
 }
 
 // RepairData holds the blocks for the first ranges of a RepairRequest.
+// For example, a request has five ranges, and the size limit is reached within the third. Answered is
+// then 3, and Rest is the remainder of the third. Rest and the last two ranges need another request.
 type RepairData struct {
 	Applied  id.Index       // applied index of the responding replica
-	Answered int            // number of ranges answered, except for Lost and Rest
-	Lost     []DamagedRange // ranges that are damaged on the responding replica too
-	Rest     []DamagedRange // ranges that did not fit
+	Answered int            // how many ranges of the request were processed
+	Lost     []DamagedRange // parts of those that are damaged on the responding replica too
+	Rest     []DamagedRange // the part of the last one that did not fit
 	Blocks   []Block        // with Data set
 }
 
@@ -115,4 +118,24 @@ func (d *RepairData) add(r *Reader, dr DamagedRange, remaining *int) error {
 		}
 		d.Blocks, *remaining = append(d.Blocks, b), *remaining-b.Size-entryBytes
 	}
+}
+
+func encodeRanges(dst []byte, ranges []DamagedRange) []byte {
+	dst = binary.AppendUvarint(dst, uint64(len(ranges)))
+	for _, dr := range ranges {
+		dst = binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(dst, uint64(dr.Series)), dr.From), dr.To)
+		dst = binary.AppendUvarint(dst, uint64(dr.HLCTime))
+	}
+	return dst
+}
+
+func decodeRanges(r *unpack.Reader) (ranges []DamagedRange) {
+	const minBytes = 4
+	for range r.Count(uint64(len(r.Rest())), minBytes) {
+		dr := DamagedRange{Series(r.Uvarint()), Span{r.Varint(), r.Varint()}, hlc.Timestamp(r.Uvarint())}
+		if ranges = append(ranges, dr); dr.Series == 0 || dr.From >= dr.To {
+			r.Fail(ErrCorrupt)
+		}
+	}
+	return ranges
 }

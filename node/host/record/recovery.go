@@ -26,7 +26,7 @@ type Recovery struct {
 	Survivors []id.Host            `json:",omitempty"` // all hosts that continue
 	Replicas  []command.Renumbered // the replica from which each group continues; empty until chosen
 	Abandoned []id.UUID            `json:"GivenUp"`
-	History   meta.History         `json:",omitzero"` // the history that this recovery starts
+	History   meta.History         `json:",omitzero"` // this recovery's number, and the cluster's new origin for HLC timestamps
 	// Overrides means that another host had been recovered earlier, and an operator declared it lost.
 	// That host has abandoned this one too, so its rejections are ignored if it returns.
 	Overrides bool `json:"Over,omitempty"`
