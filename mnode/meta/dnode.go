@@ -126,12 +126,21 @@ func MachineName(n id.Host) string {
 
 // ConflictMessage returns the error message for an attempt to drain a second machine.
 func (d Drain) ConflictMessage() string {
-	name, argument := MachineName(d.Dnode), "arbitrator"
+	name := MachineName(d.Dnode)
 	if d.Site != "" {
-		name, argument = "site "+d.Site, "--site "+d.Site
-	} else if d.Dnode != 0 {
-		argument = fmt.Sprint(d.Dnode)
+		name = "site " + d.Site
 	}
 	return fmt.Sprintf("%s has been drained since %s UTC, and only one machine can be drained at a time: when its maintenance is done, run tnode undrain %s",
-		name, d.Since.UTC().Format(time.DateTime), argument)
+		name, d.Since.UTC().Format(time.DateTime), d.Argument())
+}
+
+// Argument returns the words that name the drained machine or site in a tnode command.
+func (d Drain) Argument() string {
+	switch {
+	case d.Site != "":
+		return "--site " + d.Site
+	case d.Dnode != 0:
+		return fmt.Sprint(d.Dnode)
+	}
+	return "arbitrator"
 }

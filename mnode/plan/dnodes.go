@@ -183,7 +183,7 @@ func (p *planner) transferFromDrained(g meta.Group, leads map[id.Host]int) (wait
 	report, from, _ := p.facts.leader(p.now, p.view, g)
 	eligible := slices.DeleteFunc(g.Data(), func(m meta.Member) bool { return m.Dnode == from.ID || !p.canTakeOver(report, m) })
 	if len(eligible) == 0 || report.Arbitrator > consensus.ArbitratorIdle {
-		return fmt.Sprintf("no other replica is in sync on a healthy host: run tnode safe %d for details", from.ID)
+		return fmt.Sprintf("no other replica is in sync on a healthy host: run tnode safe %s for details", p.view.Drain.Argument())
 	}
 	to := slices.MinFunc(eligible, func(a, b meta.Member) int {
 		return cmp.Or(p.leaderRank(a)-p.leaderRank(b), leads[a.Dnode]-leads[b.Dnode])
