@@ -15,13 +15,13 @@ import (
 
 // Limits on the frames queued for the machine.
 const (
-	maxFrames   = 64   // frames per cluster; more block the connection (R11b)
-	maxQueued   = 8192 // messages per cluster; a single frame may exceed this
-	maxMessages = 1024 // most messages per cluster in one Step
-	minMessages = 16   // lower bound of that quota, however many clusters there are
-	// maxWaiting limits the queued messages of all clusters. Beyond it, each cluster may queue
+	maxFrames        = 64   // frames per cluster; more block the connection (R11b)
+	maxClusterQueued = 8192 // messages per cluster; a single frame may exceed this
+	maxQuota         = 1024 // most messages of one cluster that a take returns
+	minQuota         = 16   // lower bound of that quota, however many clusters there are
+	// maxTotalQueued limits the queued messages of all clusters. Beyond it, each cluster may queue
 	// only one frame.
-	maxWaiting = 16384
+	maxTotalQueued = 16384
 )
 
 // frame holds the sender and the messages of one received frame.
@@ -37,9 +37,9 @@ type intake struct {
 
 	mu struct {
 		sync.Mutex
-		queues  map[id.Cluster]*queue
-		order   []*queue // non-empty queues, least recently served first
-		waiting int      // messages in all of them
+		queues      map[id.Cluster]*queue
+		order       []*queue // non-empty queues, least recently served first
+		totalQueued int      // messages in all of them
 	}
 }
 
@@ -83,24 +83,24 @@ func (in *intake) offer(f frame) (space <-chan struct{}) {
 		in.mu.queues[q.cluster] = q
 		in.mu.order = append(in.mu.order, q)
 	}
-	if len(q.frames) >= maxFrames || q.queued > 0 && (q.queued+len(f.messages) > maxQueued || in.mu.waiting > maxWaiting) {
+	if len(q.frames) >= maxFrames || q.queued > 0 && (q.queued+len(f.messages) > maxClusterQueued || in.mu.totalQueued > maxTotalQueued) {
 		return q.space.Watch()
 	}
 	q.frames = append(q.frames, f)
 	q.queued += len(f.messages)
-	in.mu.waiting += len(f.messages)
+	in.mu.totalQueued += len(f.messages)
 	in.ready.Wake()
 	return nil
 }
 
-// take returns some messages of every cluster, up to maxMessages of each and about
-// maxWaiting in all, in the order in which the cluster sent them.
+// take returns some messages of every cluster, up to maxQuota of each and about
+// maxTotalQueued in all, in the order in which the cluster sent them.
 func (in *intake) take() []frame {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	var out []frame
 	var rest []*queue
-	quota := min(maxMessages, max(minMessages, maxWaiting/max(1, len(in.mu.order))))
+	quota := min(maxQuota, max(minQuota, maxTotalQueued/max(1, len(in.mu.order))))
 	for _, q := range in.mu.order {
 		out = q.take(out, quota)
 		q.space.Notify()
@@ -112,7 +112,7 @@ func (in *intake) take() []frame {
 	}
 	in.mu.order = rest
 	for i := range out {
-		in.mu.waiting -= len(out[i].messages)
+		in.mu.totalQueued -= len(out[i].messages)
 	}
 	if len(rest) > 0 {
 		in.ready.Wake()

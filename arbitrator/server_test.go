@@ -494,7 +494,7 @@ func TestIntakeIsFair(t *testing.T) {
 	for _, f := range in.take() {
 		count[f.remote.Cluster] += len(f.messages)
 	}
-	if count[1] != maxMessages || count[2] != 1 {
+	if count[1] != maxQuota || count[2] != 1 {
 		t.Errorf("one step takes %v", count)
 	}
 	total := count[1]

@@ -54,14 +54,14 @@ type Store struct {
 // knownCluster is a cluster that has enrolled a replica here.
 type knownCluster struct {
 	slot          id.Group
-	votes         peer.VotesKeys // the public keys that authenticate its hosts
-	announced     peer.VotesKeys // rotated keys, which replace votes once they are durable
+	keys          peer.VotesKeys // the public keys that authenticate its hosts
+	announced     peer.VotesKeys // rotated keys, which take effect once they are durable
 	hosts         map[id.Host]Member
-	lostDirectory id.UUID // a survivor declared lost (R35); stored in its successor's Survivor.Superseded
+	lostDirectory id.UUID // a former survivor that must not serve again (store_lineage.go)
 	lostNonce     uint64  // nonce of the process that was found serving from lostDirectory
 }
 
-// A Member is the last known state of one host of a cluster.
+// A Member is the last known state of one host of a cluster. It is not a member of a Raft group.
 type Member struct {
 	UUID        id.UUID
 	Addr        string        // host:port
@@ -249,7 +249,7 @@ func (s *Store) VotesKeys(c id.Cluster) (peer.VotesKeys, bool) {
 	if k == nil {
 		return peer.VotesKeys{}, false
 	}
-	return k.votes, true
+	return k.keys, true
 }
 
 // A HostInfo describes the host that is registered at an endpoint.
@@ -313,13 +313,13 @@ func (s *Store) Clusters() map[id.Cluster]map[id.Host]Member {
 
 // RegisterCluster registers a new cluster and returns the operation that makes it durable. It returns false
 // if MaxClusters is reached.
-func (s *Store) RegisterCluster(c id.Cluster, votes peer.VotesKeys) (wal.Op, bool) {
+func (s *Store) RegisterCluster(c id.Cluster, keys peer.VotesKeys) (wal.Op, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.mu.clusters) >= MaxClusters {
 		return wal.Op{}, false
 	}
-	k := &knownCluster{slot: s.allocSlot(), votes: votes, hosts: make(map[id.Host]Member)}
+	k := &knownCluster{slot: s.allocSlot(), keys: keys, hosts: make(map[id.Host]Member)}
 	s.mu.clusters[c] = k
 	return wal.Op{Group: k.slot, Meta: appendCluster(nil, c, k)}, true
 }

@@ -40,9 +40,9 @@ func (s *Store) identityOp() wal.Op {
 func appendCluster(b []byte, c id.Cluster, k *knownCluster) []byte {
 	b = append(b, slotCluster)
 	b = binary.LittleEndian.AppendUint64(b, uint64(c))
-	votes := k.newest()
-	b = binary.AppendUvarint(b, uint64(votes.Number))
-	b = append(append(b, votes.Newest[:]...), votes.Former[:]...)
+	keys := k.newest()
+	b = binary.AppendUvarint(b, uint64(keys.Number))
+	b = append(append(b, keys.Newest[:]...), keys.Former[:]...)
 	b = binary.AppendUvarint(b, uint64(len(k.hosts)))
 	for _, host := range slices.Sorted(maps.Keys(k.hosts)) {
 		m := k.hosts[host]
@@ -153,9 +153,9 @@ type metaReader struct{ unpack.Reader }
 func (d *metaReader) cluster() (id.Cluster, *knownCluster) {
 	c := id.Cluster(d.Uint64())
 	k := &knownCluster{hosts: make(map[id.Host]Member)}
-	k.votes.Number = uint32(min(d.Uvarint(), math.MaxUint32))
-	d.Fill(k.votes.Newest[:])
-	d.Fill(k.votes.Former[:])
+	k.keys.Number = uint32(min(d.Uvarint(), math.MaxUint32))
+	d.Fill(k.keys.Newest[:])
+	d.Fill(k.keys.Former[:])
 	for range d.Count(maxMembers, 29) {
 		host := id.Host(d.Uvarint())
 		var m Member

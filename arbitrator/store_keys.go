@@ -14,29 +14,29 @@ import (
 //
 //	received from a host ── Announce ──▶ being written ── Confirm ──▶ in force
 //
-// knownCluster.votes holds the keys in force, and knownCluster.announced those being written. Each
+// knownCluster.keys holds the keys in force, and knownCluster.announced those being written. Each
 // is a pair: the key of the newest secret and, until it is revoked, that of the previous one.
 // a.Follows(b) means that pair a is a later stage of rotation than pair b.
 
 // keyUpdate holds a cluster's new keys while they are being written.
 type keyUpdate struct {
 	cluster id.Cluster
-	votes   peer.VotesKeys
+	keys    peer.VotesKeys
 }
 
 // newest returns the latest keys of k, including announced keys that are not yet durable.
 func (k *knownCluster) newest() peer.VotesKeys {
-	if k.announced.Newest != (peer.VotesKey{}) && k.announced.Follows(k.votes) {
+	if k.announced.Newest != (peer.VotesKey{}) && k.announced.Follows(k.keys) {
 		return k.announced
 	}
-	return k.votes
+	return k.keys
 }
 
 // acceptsKeysOf reports whether host r presents newer keys and is authorized to. Its handshake must
 // have proved the current secret, because a host with only the previous one may have been dropped
 // from the cluster.
 func (k *knownCluster) acceptsKeysOf(r *peer.Remote) bool {
-	return r.Votes.Follows(k.newest()) && r.Proved == k.votes.Newest
+	return r.Votes.Follows(k.newest()) && r.Proved == k.keys.Newest
 }
 
 // HasNewerKeys reports whether host r presents newer keys that Announce would accept.
@@ -64,7 +64,7 @@ func (s *Store) Announce(r peer.Remote) (wal.Op, bool) {
 func (s *Store) Confirm(a keyUpdate) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if k := s.mu.clusters[a.cluster]; k != nil && a.votes.Follows(k.votes) {
-		k.votes = a.votes
+	if k := s.mu.clusters[a.cluster]; k != nil && a.keys.Follows(k.keys) {
+		k.keys = a.keys
 	}
 }

@@ -9,11 +9,14 @@
 // All three use the same measure. The load of a host is its share of the cluster's bytes, relative
 // to its disk size, plus its share of the write rate. See docs/internals/decisions/0014-balance.md.
 //
-// The package keeps these invariants; package mnode/plan keeps the others:
+// A pinned replica (Group.Pinned) is not moved to balance load. The caller pins a replica for some
+// time after it has moved, so that it is not copied again at once.
+//
+// The package keeps three invariants. M2, M3 and M5 concern execution; see package mnode/meta.
 //
 //	M1  Two replicas of a group never share a host, nor a site or rack if that is avoidable.
-//	M4  After a plan has been executed, the next plan is empty, and nothing becomes due if the
-//	    write rate of each group changes by up to 20%. Once its pins expire, another plan may
-//	    improve on it, but no earlier layout recurs.
+//	M4  Balancing does not oscillate. After a plan has been executed and its replicas are pinned,
+//	    Plan returns no moves. Due finds none either, even if each group's write rate changes by up
+//	    to 20%. Without the pins, Plan may find more moves, but never returns to an earlier layout.
 //	M6  With two hosts the plan is empty.
 package balance

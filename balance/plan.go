@@ -14,6 +14,10 @@ import (
 //
 // No move increases crowding, the penalty for replicas of a group that share a site or rack. A pinned
 // replica is not moved for load. Tags such as M4 name the invariants in doc.go.
+//
+// Replica moves even out a host's load, the sum of the weights of its replicas (layout.go). Leader
+// transfers even out its leader load, which counts only the groups that it leads. Both are judged by
+// the same criteria: Plan takes direct moves and then useful ones, and Due only robust ones.
 
 // MinHosts is the minimum number of hosts for balancing (M6). With two hosts, one leads all groups
 // (R44 in docs/internals/quorum.md).

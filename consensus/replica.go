@@ -19,6 +19,9 @@ import (
 // the goroutine of Host.Run. Its effects tell a worker to Apply entries, or to Capture or Install a
 // snapshot. A group always uses the same worker, so its effects run in order. One further goroutine
 // checkpoints all groups. Both report back through Host.inbox, the machine's event queue.
+//
+// The file also tracks the proposals and reads that wait for an entry to be applied. The worker
+// answers them after each batch.
 
 // replica holds a group's state machine on this host and the callers that wait for it.
 type replica struct {
@@ -34,7 +37,7 @@ type replica struct {
 		applied   id.Index                      // last index that the worker has applied; zero before its first batch
 		proposals map[id.Index]proposal         // callers that wait for the result of their own entry
 		readers   []reader                      // callers that wait until an index is applied
-		transfers map[id.UUID]*outgoingSnapshot // open snapshots, by receiving host
+		outgoing  map[id.UUID]*outgoingSnapshot // open snapshots, by receiving host
 		stopFetch context.CancelCauseFunc       // cancels the running Fetch; may be nil
 		ended     bool                          // closed, or Apply failed; nothing more is applied
 	}
@@ -62,7 +65,7 @@ type reader struct {
 
 func newReplica(g id.Group, sm StateMachine) *replica {
 	r := &replica{group: g, sm: sm, attached: sm.Applied(), retained: retainedBy(sm)}
-	r.mu.proposals, r.mu.transfers = map[id.Index]proposal{}, map[id.UUID]*outgoingSnapshot{}
+	r.mu.proposals, r.mu.outgoing = map[id.Index]proposal{}, map[id.UUID]*outgoingSnapshot{}
 	return r
 }
 

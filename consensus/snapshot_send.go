@@ -25,6 +25,9 @@ import (
 // the transport's goroutines, but the group's worker opens the snapshot, between two applied
 // batches. A replica has at most one open snapshot per receiver, registered under replica.mu. The
 // encoding of the three calls is in snapshot_codec.go.
+//
+// A transfer stops in two steps. end fails its reads without blocking, so Host.Run may call it.
+// close waits for a running read and frees the snapshot; closeIdleSnapshots usually calls it.
 
 const (
 	// snapshotIdleTimeout is how long an unused snapshot, and the log after it, are kept for the receiver.
@@ -55,14 +58,14 @@ type outgoingSnapshot struct {
 
 	// ---- guarded by sem ----
 	snap      Snapshot // nil once closed
-	after     []byte   // the furthest position read
+	furthest  []byte   // position after the furthest chunk read
 	restarted bool     // the receiver has requested the first chunk again
 
 	mu struct {
 		sync.Mutex
-		used   time.Time               // time of the last progress
-		cancel context.CancelCauseFunc // cancels the holder of sem
-		ended  error                   // why the transfer ended; nil while it may continue
+		idleSince time.Time               // when the transfer last advanced
+		cancel    context.CancelCauseFunc // cancels the holder of sem
+		ended     error                   // why the transfer ended; nil while it may continue
 	}
 }
 
@@ -87,13 +90,13 @@ func (s *outgoingSnapshot) use(ctx context.Context, f func(context.Context, Snap
 	return f(ctx, s.snap)
 }
 
-// markProgress restarts the idle timeout. It does nothing once the receiver has started over, so
+// resetIdleTimeout restarts the idle timeout. It does nothing once the receiver has started over, so
 // repeated attempts cannot keep an old snapshot open. The caller must hold sem.
-func (s *outgoingSnapshot) markProgress() {
+func (s *outgoingSnapshot) resetIdleTimeout() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.restarted {
-		s.mu.used = time.Now()
+		s.mu.idleSince = time.Now()
 	}
 }
 
@@ -131,11 +134,11 @@ func (s *outgoingSnapshot) close() error {
 	return err
 }
 
-// state reports whether the transfer has ended, and the time since its last progress.
+// state reports whether the transfer has ended, and the time since it last advanced.
 func (s *outgoingSnapshot) state() (ended bool, idle time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.mu.ended != nil, time.Since(s.mu.used)
+	return s.mu.ended != nil, time.Since(s.mu.idleSince)
 }
 
 // Methods returns the handlers with which other hosts fetch snapshots and log entries from this
@@ -212,7 +215,7 @@ func (w *worker) open(c core.Capture) (*outgoingSnapshot, error) {
 	s.meta, s.bytes = c.Meta, snap.Bytes()
 	s.pinner, _ = snap.(SpacePinner)
 	rand.Read(s.snapshot[:]) // never fails (crypto/rand, Go 1.24)
-	s.mu.used = time.Now()
+	s.mu.idleSince = time.Now()
 	s.progress = w.host.transfers.begin(c.Group, c.For, s.bytes)
 	s.sem <- struct{}{}
 	old, ok := r.addOutgoing(s)
@@ -256,12 +259,12 @@ func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte,
 	status, _ := h.Status(a.group)
 	err = s.use(ctx, func(ctx context.Context, snap Snapshot) error {
 		// A request for the first chunk after earlier reads means that the receiver started over.
-		s.restarted = s.restarted || len(a.after) == 0 && s.after != nil
+		s.restarted = s.restarted || len(a.after) == 0 && s.furthest != nil
 		wait := time.Duration(0)
 		for n := 0; n < maxResponseBytes && wait <= 0; {
-			advancing := bytes.Equal(a.after, s.after) // false if the receiver rereads chunks that it lost
+			advancing := bytes.Equal(a.after, s.furthest) // false if the receiver rereads chunks that it lost
 			if advancing {
-				s.markProgress()
+				s.resetIdleTimeout()
 			}
 			data, next, err := snap.Read(a.after)
 			if errors.Is(err, io.EOF) {
@@ -272,7 +275,7 @@ func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte,
 				return s.failed(fmt.Errorf("read a snapshot of group %d: %w", a.group, err))
 			}
 			if advancing {
-				s.after = next
+				s.furthest = next
 			}
 			p.list = append(p.list, chunk{data: data, next: next})
 			n, a.after = n+len(data), next
@@ -294,7 +297,7 @@ func (h *Host) serveDigest(ctx context.Context, from id.UUID, req []byte) (diges
 	}
 	err = s.use(ctx, func(ctx context.Context, snap Snapshot) error {
 		digest, err = snap.Digest(ctx)
-		s.markProgress()
+		s.resetIdleTimeout()
 		return err
 	})
 	return digest, toCallError(err)
@@ -361,8 +364,8 @@ func (r *replica) addOutgoing(s *outgoingSnapshot) (before *outgoingSnapshot, ok
 	if r.mu.ended {
 		return nil, false
 	}
-	before = r.mu.transfers[s.receiver]
-	r.mu.transfers[s.receiver] = s
+	before = r.mu.outgoing[s.receiver]
+	r.mu.outgoing[s.receiver] = s
 	return before, true
 }
 
@@ -370,10 +373,10 @@ func (r *replica) addOutgoing(s *outgoingSnapshot) (before *outgoingSnapshot, ok
 func (r *replica) removeOutgoing(s *outgoingSnapshot) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.mu.transfers[s.receiver] != s {
+	if r.mu.outgoing[s.receiver] != s {
 		return false
 	}
-	delete(r.mu.transfers, s.receiver)
+	delete(r.mu.outgoing, s.receiver)
 	return true
 }
 
@@ -381,11 +384,11 @@ func (r *replica) removeOutgoing(s *outgoingSnapshot) bool {
 func (r *replica) outgoingFor(u id.UUID) *outgoingSnapshot {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.mu.transfers[u]
+	return r.mu.outgoing[u]
 }
 
 func (r *replica) outgoingSnapshots() []*outgoingSnapshot {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.Collect(maps.Values(r.mu.transfers))
+	return slices.Collect(maps.Values(r.mu.outgoing))
 }

@@ -20,7 +20,10 @@ import (
 // This file handles the two requests that hosts send to the master about themselves: status reports
 // and joins. The handlers run concurrently in their callers' goroutines. Reports are stored in the
 // Facts under Master.mu and are not replicated. Each response relays the reports of the other
-// hosts, so that every host can display the cluster's status.
+// hosts, so that every host can display the cluster's status. SeedReports stores those relayed
+// reports, in case this host becomes the master.
+//
+// A "directory" is a host's identity: the UUID of its data directory.
 
 // A ReportResponse is the master's response to a Report.
 type ReportResponse struct {
@@ -59,8 +62,8 @@ func (m *Master) Report(r plan.Report) (ReportResponse, error) {
 	if !ok || d.Dropped || d.ID != r.Dnode {
 		// An operator has created a new dnode at this end point, but the host still runs on its dropped
 		// data directory. Record that, so that DnodeProblems can explain why it does not join.
-		if next, waits := v.DnodeAt(r.EndPoint); waits && next.UUID.IsZero() && !next.Restoring && d.Dropped {
-			m.updateFacts(func(f *plan.Facts) { f.RefusedJoins[next.ID] = now })
+		if created, found := v.DnodeAt(r.EndPoint); found && created.UUID.IsZero() && !created.Restoring && d.Dropped {
+			m.updateFacts(func(f *plan.Facts) { f.RefusedJoins[created.ID] = now })
 		}
 		return ReportResponse{}, meta.Errorf(meta.CodeRefused, "dnode %d with directory %s is not a member: it was %s", r.Dnode, r.UUID.Short(), nonMemberReason(v, r))
 	}
@@ -98,7 +101,7 @@ func (m *Master) Report(r plan.Report) (ReportResponse, error) {
 
 // storeReport stores a report and wakes the master loop if the report contains a relevant change.
 // It reports whether the host's Unready reason has changed.
-func (m *Master) storeReport(d meta.Dnode, h plan.ReceivedReport) (changed bool) {
+func (m *Master) storeReport(d meta.Dnode, h plan.ReceivedReport) (reasonChanged bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	was, known := m.mu.facts.Hosts[d.ID]
@@ -188,7 +191,7 @@ func (m *Master) Join(ctx context.Context, endPoint string, u id.UUID, vouched b
 	v := m.mnode.View()
 	d, taken := v.DnodeAt(endPoint)
 	if taken && !d.UUID.IsZero() && d.UUID != u {
-		if d, there := m.dnodeRunning(d.ID); there {
+		if d, running := m.dnodeRunning(d.ID); running {
 			return meta.Dnode{}, nil, meta.Errorf(meta.CodeRefused, "%s", EndPointTakenMessage(d.ID, d.EndPoint))
 		}
 	}

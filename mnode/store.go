@@ -23,8 +23,8 @@ import (
 )
 
 // This file stores the metadata of an Mnode on disk and transfers it to other replicas. The
-// checkpoint is one file that holds the whole View. A Raft snapshot has the same encoding. A
-// received snapshot is saved under its own name, and is renamed over the checkpoint only after the
+// state file holds the whole View as of the last checkpoint. A Raft snapshot has the same encoding.
+// A received snapshot is saved under its own name, and is renamed over the state file only after the
 // WAL has recorded it. Open completes a rename that a crash has prevented.
 
 // fileMagic is the magic number of the state file; see docs/internals/format/mnode.md.
@@ -32,7 +32,7 @@ var fileMagic = checkfile.Magic{'T', 'A', 'R', 'M', 'N', 'O', 'D', '1'}
 
 const fileName = "state"
 
-// load reads the last checkpoint in dir. It returns an empty View if there is none.
+// load reads the state file in dir. It returns an empty View if there is none.
 func load(dir string) (*meta.View, error) {
 	b, err := checkfile.Read(filepath.Join(dir, fileName), fileMagic)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -44,7 +44,7 @@ func load(dir string) (*meta.View, error) {
 	return meta.DecodeView(b)
 }
 
-// save writes v to path, as a checkpoint or a received snapshot.
+// save writes v to path, as the state file or a received snapshot.
 func save(path string, v *meta.View) error {
 	b, err := meta.EncodeView(v)
 	if err != nil {
@@ -182,27 +182,27 @@ func (m *Mnode) promoteSnapshot(index id.Index) error {
 	return errors.Join(checkfile.SyncDir(m.dir), m.removeSnapshots(index))
 }
 
-// recoverSnapshot completes a snapshot installation that was interrupted by a restart. index is
-// that of the state file, and checkpointed is the WAL's checkpoint. It adopts the newest snapshot
-// in (index, checkpointed], reports whether there was one, and removes all others.
+// recoverSnapshot completes a snapshot installation that was interrupted by a restart. saved is
+// the index of the state file, and checkpointed is the WAL's checkpoint. It promotes the newest snapshot
+// in (saved, checkpointed], reports whether there was one, and removes all others.
 //
 // An ordinary checkpoint writes the state file before it advances the WAL's checkpoint. A snapshot
 // in that range must therefore have been recorded in the WAL for installation.
-func (m *Mnode) recoverSnapshot(index, checkpointed id.Index) (adopted bool, err error) {
+func (m *Mnode) recoverSnapshot(saved, checkpointed id.Index) (promoted bool, err error) {
 	indexes, err := m.snapshotIndexes()
 	if err != nil {
 		return false, err
 	}
 	for _, i := range slices.Backward(indexes) {
-		if i > index && i <= checkpointed {
+		if i > saved && i <= checkpointed {
 			if err := m.promoteSnapshot(i); err != nil {
 				return false, err
 			}
-			adopted = true
+			promoted = true
 			break
 		}
 	}
-	return adopted, m.removeSnapshots(math.MaxUint64)
+	return promoted, m.removeSnapshots(math.MaxUint64)
 }
 
 func (m *Mnode) snapshotPath(index id.Index) string {

@@ -16,6 +16,7 @@ import (
 // This file adapts a Node to the interfaces of the HTTP server (node/api): account lookup for
 // authentication, and the list of local replicas. The adapters have no state and run in the
 // goroutines of HTTP requests. They read this host's copy of the metadata, which may lag slightly.
+// Node.url gives the server's address.
 
 // users looks up accounts in this host's View.
 type users struct{ host *host.Host }

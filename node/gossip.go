@@ -25,6 +25,8 @@ import (
 // depend on it. The callbacks of the network and the goroutines of runGossip share the maps under
 // gossip.mu.
 //
+// The file also selects the gossip keys, and asks each connected host for its gossip port.
+//
 // A "directory" is a host, identified by the UUID of its data directory. A "start" is one run of a
 // process on that directory.
 
@@ -314,13 +316,13 @@ func (g *gossip) expectedHosts(v *meta.View, self id.UUID, links []peer.Link, en
 		}
 		x := membership.ExpectedHost{UUID: d.UUID, Dnode: d.ID}
 		remote, linked := up[d.UUID]
-		info := replies[d.UUID]
-		x.Connected = linked && !info.keyMismatch
+		reply := replies[d.UUID]
+		x.Connected = linked && !reply.keyMismatch
 		if linked && remote.Addr != "" {
-			x.Addrs = g.candidateAddrs(remote.Addr, info.info.Port)
+			x.Addrs = g.candidateAddrs(remote.Addr, reply.info.Port)
 		}
 		for _, ep := range endPoints(d) {
-			x.Addrs = append(x.Addrs, g.candidateAddrs(ep, info.info.Port)...)
+			x.Addrs = append(x.Addrs, g.candidateAddrs(ep, reply.info.Port)...)
 		}
 		list = append(list, x)
 	}

@@ -99,7 +99,7 @@ func (l *lastHolder) warn(log *slog.Logger, name func(id.UUID) string) {
 		"others", strings.Join(names, ", "), "groups", groups)
 }
 
-// nameOf returns the display name of a directory.
+// nameOf returns the display name of the host with UUID u.
 func (n *Node) nameOf(u id.UUID) string {
 	if d, ok := n.host.View().DnodeOf(u); ok {
 		return fmt.Sprintf("dnode %d (%s)", d.ID, d.EndPoint)

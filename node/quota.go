@@ -29,9 +29,9 @@ import (
 // estimates of the other hosts' catalogs. catalogQuota.mu guards both.
 
 const (
-	// catalogShare is the part of the usable memory that the catalog gets by default. The garbage
+	// catalogDivisor gives the catalog an eighth of the usable memory by default. The garbage
 	// collector lets the heap grow to twice its live size, so an eighth costs a quarter.
-	catalogShare = 8
+	catalogDivisor = 8
 	// memoryPerVnode is the usable memory that the default of supportVnodes requires for each
 	// replica. An idle replica takes about 0.4 MiB; a busy one also needs buffers.
 	memoryPerVnode = 8 << 20
@@ -54,7 +54,7 @@ func quotaLimits(c conf.Config, usable int64) plan.Quota {
 		q.MaxVnodes = int(min(max(usable/memoryPerVnode, minDefaultVnodes), maxDefaultVnodes))
 	}
 	if q.MaxCatalogBytes == 0 {
-		q.MaxCatalogBytes = usable / catalogShare
+		q.MaxCatalogBytes = usable / catalogDivisor
 	}
 	q.MaxCatalogBytes = max(q.MaxCatalogBytes, minCatalogBytes)
 	return q
@@ -113,11 +113,12 @@ func (q *catalogQuota) update(groups []meta.Group, own map[id.Group]int64, repor
 // reserve sets bytes aside on each replica of the groups, until release is called. It returns
 // a fault.ErrCatalogFull if a host would exceed its limit.
 func (q *catalogQuota) reserve(self id.Host, groups []meta.Group, bytes int64) (release func(), err error) {
-	local, remote := map[id.Host]int64{}, map[id.Host]int64{} // by whether this host has the group too
+	// The bytes that each host needs: for groups that this host has too, and for the other groups.
+	shared, unshared := map[id.Host]int64{}, map[id.Host]int64{}
 	for _, g := range groups {
-		members, need := g.Data(), remote
+		members, need := g.Data(), unshared
 		if slices.ContainsFunc(members, func(m meta.Member) bool { return m.Dnode == self }) {
-			need = local
+			need = shared
 		}
 		for _, m := range members {
 			need[m.Dnode] += bytes
@@ -125,19 +126,19 @@ func (q *catalogQuota) reserve(self id.Host, groups []meta.Group, bytes int64) (
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for _, need := range []map[id.Host]int64{local, remote} {
+	for _, need := range []map[id.Host]int64{shared, unshared} {
 		for n := range need {
-			if err := q.checkLocked(self, n, local[n]+remote[n]); err != nil {
+			if err := q.checkLocked(self, n, shared[n]+unshared[n]); err != nil {
 				return nil, err
 			}
 		}
 	}
-	q.addLocked(local, 1)
-	q.addLocked(remote, 1)
+	q.addLocked(shared, 1)
+	q.addLocked(unshared, 1)
 	return func() {
-		q.release(local)
-		if len(remote) > 0 { // only a later report shows that growth
-			time.AfterFunc(q.reportDelay, func() { q.release(remote) })
+		q.release(shared)
+		if len(unshared) > 0 { // only a later report shows that growth
+			time.AfterFunc(q.reportDelay, func() { q.release(unshared) })
 		}
 	}, nil
 }

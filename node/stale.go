@@ -23,10 +23,12 @@ import (
 // A directory can be replaced only while no process uses it. Once an arbitrator has accepted this
 // process, its later rejections are therefore ignored, unless they report that another host was
 // recovered without this one. This keeps a compromised arbitrator from stopping serving hosts. At
-// startup its rejection counts: if the other host was down, the arbitrator may be the only witness
-// of writes that this directory lacks.
+// startup its rejection counts: if the other host was down, the arbitrator may be the only machine
+// with a record of writes that this directory lacks.
 //
-// The network's callbacks only queue a rejection. The goroutine of Run makes the transition.
+// This file also has the network's callbacks. onRejected only queues a rejection, and the goroutine
+// of Run makes the transition. receive and onLinkChange pass nothing to Raft on a stale host.
+// verify is the other direction: it rejects stale peers. A peer whose Host is zero is an arbitrator.
 
 // onRejected is called when a peer rejects this directory as stale. It does not block; only
 // the first rejection is needed.

@@ -63,9 +63,9 @@ type quorumView struct {
 	keepsUp bool
 	// caughtUp is true if such a quorum has all committed entries (R17).
 	caughtUp bool
-	// drained is true if, in addition, all entries ever sent to the arbitrator are
+	// hasAllFed is true if, in addition, all entries ever sent to the arbitrator are
 	// committed and on such a quorum (R17).
-	drained bool
+	hasAllFed bool
 	// deferred is true if the arbitrator must not be engaged yet (see awaitsMnode). It waits in
 	// releasing instead, because idle would report the group as in sync (I7, S2).
 	deferred bool
@@ -103,7 +103,7 @@ func (e *engagement) step(conf Config, s quorumView) ArbitratorState {
 		if healthy && s.caughtUp && s.now-e.since >= conf.MinEngaged {
 			next = ArbitratorReleasing
 		}
-	case e.state == ArbitratorReleasing && s.drained:
+	case e.state == ArbitratorReleasing && s.hasAllFed:
 		next = ArbitratorIdle
 	case e.state == ArbitratorReleasing && s.now-e.since >= conf.ReleaseTimeout:
 		next = ArbitratorEngaged

@@ -165,7 +165,7 @@ func (m *Machine) attach(e Attach) {
 func (m *Machine) open(g *group) {
 	m.add(g)
 	g.leaderSince = m.now
-	g.log.snapshot = g.snapshotMetadata
+	g.log.snapshot = g.raftSnapshot
 	m.guard(g, func() {
 		node, err := raft.NewRawNode(m.raftConfig(g))
 		if err != nil {

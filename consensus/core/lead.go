@@ -68,8 +68,8 @@ func (m *Machine) lead(g *group) {
 	g.waiting = g.waiting[n:]
 	if len(g.feeders) > 0 {
 		was := g.engagement.state
-		if now := g.engagement.step(m.conf, m.quorumView(g, commit)); now != was {
-			m.out.reports = append(m.out.reports, ArbitratorChange{Group: g.id, From: was, To: now, Index: commit})
+		if next := g.engagement.step(m.conf, m.quorumView(g, commit)); next != was {
+			m.out.reports = append(m.out.reports, ArbitratorChange{Group: g.id, From: was, To: next, Index: commit})
 		}
 		m.feedWitnesses(g)
 	}
@@ -82,7 +82,7 @@ func (m *Machine) lead(g *group) {
 //
 // It compares three indexes: held is stored on a quorum of data replicas, commit is committed, and
 // sent is the highest that the arbitrator may have received. The arbitrator can become idle
-// (drained) only when held >= commit >= sent.
+// (hasAllFed) only when held >= commit >= sent.
 func (m *Machine) quorumView(g *group, commit id.Index) quorumView {
 	sent := g.maxFeedSent()
 	held, answering := m.heldByQuorum(g)
@@ -94,7 +94,7 @@ func (m *Machine) quorumView(g *group, commit id.Index) quorumView {
 		stalled:   len(g.waiting) > 0 && m.now-g.waiting[0].since >= m.conf.StallAfter-m.conf.Tick,
 		keepsUp:   caughtUp || answering && held >= g.commitBefore,
 		caughtUp:  caughtUp,
-		drained:   caughtUp && commit >= sent && held >= sent,
+		hasAllFed: caughtUp && commit >= sent && held >= sent,
 	}
 }
 

@@ -138,10 +138,10 @@ func (m *Machine) catchUpLimit(g *group, sizeLimit id.Index) id.Index {
 // retentionPin keeps log entries for readers outside the group. Every replica maintains its own,
 // regardless of leadership.
 //
-// Invariant (P6): an entry above after is dropped only if retaining it would exceed the budget, if
+// Invariant (P6): a pinned entry is dropped only if retaining it would exceed the budget, if
 // disk space is low, or if a snapshot replaces the whole log.
 type retentionPin struct {
-	after       id.Index // zero: nothing is pinned
+	after       id.Index // later entries are pinned; zero: nothing is pinned
 	budgetBytes uint64   // zero: there is no bound
 }
 
@@ -150,20 +150,20 @@ type retentionPin struct {
 // as necessary, and logs that the first time.
 func (m *Machine) retentionPinLimit(g *group, to id.Index) id.Index {
 	pin := g.retention.pin
-	from := max(pin.after, g.log.start.Index)
-	if pin.after == 0 || to <= from {
+	keepAfter := max(pin.after, g.log.start.Index)
+	if pin.after == 0 || to <= keepAfter {
 		return to
 	}
 	if m.lowOnDisk() {
-		from = min(to, max(from, m.reader.CompactableIndex(g.id, m.tight.KeepBytes)))
+		keepAfter = min(to, max(keepAfter, m.reader.CompactableIndex(g.id, m.tight.KeepBytes)))
 	}
-	fits := func(n int) bool { return m.reader.Pinned(g.id, from+id.Index(n)) <= pin.budgetBytes }
+	fits := func(n int) bool { return m.reader.Pinned(g.id, keepAfter+id.Index(n)) <= pin.budgetBytes }
 	if pin.budgetBytes > 0 && !fits(0) { // drop only the excess: faster readers may use the rest
-		from += id.Index(sort.Search(int(to-from), fits))
+		keepAfter += id.Index(sort.Search(int(to-keepAfter), fits))
 	}
-	if g.log.start.Index <= pin.after && pin.after < from {
+	if g.log.start.Index <= pin.after && pin.after < keepAfter {
 		m.out.report(g.id, false, "WAL retained for pipes was truncated: pipes that still need it will resync",
 			"retained_after", pin.after, "budget_bytes", pin.budgetBytes, "low_disk_space", m.lowOnDisk())
 	}
-	return from
+	return keepAfter
 }

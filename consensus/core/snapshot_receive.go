@@ -70,8 +70,6 @@ const (
 const MaxFetches = 2
 
 const (
-	maxPins = 4 // snapshots served concurrently; further requesters must retry
-
 	minFetchBackoff = time.Second      // initial backoff; doubles with each consecutive failure
 	maxFetchBackoff = 30 * time.Second // shorter than the time that the sender keeps a snapshot open
 )
@@ -94,46 +92,6 @@ func (s SnapshotMeta) Check() error {
 		return fmt.Errorf("invalid snapshot position: entry %d of term %d", s.Index, s.Term)
 	}
 	return nil
-}
-
-// withLogStart returns the wire form of a snapshot offer: the library's message, with the start
-// of the sender's log in the otherwise unused Index and LogTerm fields. A follower that has that
-// entry needs no snapshot.
-func (g *group) withLogStart(msg *raftpb.Message) *raftpb.Message {
-	index, term := uint64(g.log.start.Index), uint64(g.log.start.Term)
-	return &raftpb.Message{
-		Type: msg.Type, From: msg.From, To: msg.To, Term: msg.Term, Snapshot: msg.Snapshot,
-		Index: &index, LogTerm: &term,
-	}
-}
-
-// snapshotMeta describes the state machine's state once all entries passed to it are applied. It returns
-// false during a snapshot installation, and while replay has not yet reached the configuration's
-// index or the state machine's index at startup.
-func (g *group) snapshotMeta() (SnapshotMeta, bool) {
-	handed := g.applied
-	if n := len(g.batches); n > 0 {
-		handed = g.batches[n-1].last
-	}
-	if handed < max(g.conf.index, g.replayTo) || g.installingSnapshot() {
-		return SnapshotMeta{}, false
-	}
-	term, err := g.log.term(handed)
-	if err != nil {
-		return SnapshotMeta{}, false
-	}
-	return SnapshotMeta{Index: handed, Term: term, Record: g.conf.encode(nil)}, true
-}
-
-// snapshotMetadata implements raft.Storage.Snapshot. It returns a position and a configuration,
-// never data (R3).
-func (g *group) snapshotMetadata() (*raftpb.Snapshot, error) {
-	meta, ok := g.snapshotMeta()
-	if !ok {
-		return nil, raft.ErrSnapshotTemporarilyUnavailable
-	}
-	index, term := uint64(meta.Index), uint64(meta.Term)
-	return &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: &index, Term: &term, ConfState: g.conf.state}}, nil
 }
 
 // handleOffer handles a leader's offer of a snapshot. If a fetched snapshot is still needed, it is

@@ -6,13 +6,15 @@ import (
 	"slices"
 
 	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file is the leader's side of a snapshot transfer, inside Machine.Step. It grants requests,
-// and pins the log after each snapshot until the receiver has installed it. There is at most one
+// This file is the leader's side of a snapshot transfer, inside Machine.Step. It builds offers,
+// which tell a follower that it needs a snapshot, and grants the follower's request for one.
+// It pins the log after each snapshot until the receiver has installed it. There is at most one
 // pin per group and receiver, which is identified by the UUID of its data directory. The shell
 // sends the data, and snapshot_receive.go has the other side. Rules such as R3 are in
 // docs/internals/quorum.md.
@@ -29,6 +31,9 @@ type snapshotPin struct {
 	index id.Index // the last entry in the snapshot
 }
 
+// maxPins limits the snapshots that are served concurrently. Further requesters must retry.
+const maxPins = 4
+
 // Errors specific to snapshot transfers.
 var (
 	// ErrNotMember means that the requesting directory has no data replica of the group.
@@ -39,6 +44,46 @@ var (
 	// snapshot is needed.
 	ErrCompacted = errors.New("the WAL entries after the snapshot were compacted")
 )
+
+// withLogStart returns the wire form of a snapshot offer: the library's message, with the start
+// of the sender's log in the otherwise unused Index and LogTerm fields. A follower that has that
+// entry needs no snapshot.
+func (g *group) withLogStart(msg *raftpb.Message) *raftpb.Message {
+	index, term := uint64(g.log.start.Index), uint64(g.log.start.Term)
+	return &raftpb.Message{
+		Type: msg.Type, From: msg.From, To: msg.To, Term: msg.Term, Snapshot: msg.Snapshot,
+		Index: &index, LogTerm: &term,
+	}
+}
+
+// snapshotMeta describes the state machine's state once all entries passed to it are applied. It returns
+// false during a snapshot installation, and while replay has not yet reached the configuration's
+// index or the state machine's index at startup.
+func (g *group) snapshotMeta() (SnapshotMeta, bool) {
+	handed := g.applied
+	if n := len(g.batches); n > 0 {
+		handed = g.batches[n-1].last
+	}
+	if handed < max(g.conf.index, g.replayTo) || g.installingSnapshot() {
+		return SnapshotMeta{}, false
+	}
+	term, err := g.log.term(handed)
+	if err != nil {
+		return SnapshotMeta{}, false
+	}
+	return SnapshotMeta{Index: handed, Term: term, Record: g.conf.encode(nil)}, true
+}
+
+// raftSnapshot implements raft.Storage.Snapshot. It returns a position and a configuration,
+// never data (R3).
+func (g *group) raftSnapshot() (*raftpb.Snapshot, error) {
+	meta, ok := g.snapshotMeta()
+	if !ok {
+		return nil, raft.ErrSnapshotTemporarilyUnavailable
+	}
+	index, term := uint64(meta.Index), uint64(meta.Term)
+	return &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: &index, Term: &term, ConfState: g.conf.state}}, nil
+}
 
 // requestSnapshot handles a snapshot request: it pins the log and emits Capture, or refuses.
 func (m *Machine) requestSnapshot(e RequestSnapshot) {

@@ -13,8 +13,10 @@ import (
 
 // This file starts and cancels leader transfers inside Step. A leader transfers a group on request,
 // when its host stops (R33), when its disk is full (transferWhileFull), when it is being removed
-// (endJoint), and to follow the mnode's leader (collocate, R44). The target refuses if it could not
-// serve at once (servesSoon). The rules are in docs/internals/quorum.md.
+// (endJoint), to follow the mnode's leader (collocate, R44), and to reach a preferred host, one with
+// a lower rank (preferLeader in sites.go). The last two are optional and are called moves here,
+// although no replica changes its host. The target refuses if it could not serve at once
+// (servesSoon). The rules are in docs/internals/quorum.md.
 //
 // The Machine owns all the state. A data voter is a voting member other than the arbitrator
 // (witness), and g.match(r) is the last entry known to be durable on member r.

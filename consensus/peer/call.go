@@ -71,7 +71,7 @@ type partialBody struct {
 	method string
 	fail   failure
 	code   uint16
-	want   int // total size that the first chunk announced
+	size   int // total size that the first chunk announced
 	body   []byte
 }
 
@@ -84,13 +84,13 @@ type outcome struct {
 // calls is the state of the calls on one connection.
 type calls struct {
 	// ---- owned by the reader ----
-	requests map[uint64]*partialBody // by the peer's call number
-	replies  map[uint64]*partialBody // by this side's call number
-	bytes    int                     // total announced size of requests and replies
+	requests     map[uint64]*partialBody // by the peer's call number
+	replies      map[uint64]*partialBody // by this side's call number
+	partialBytes int                     // total announced size of requests and replies
 
-	running sync.WaitGroup // handlers
-	next    chan request   // passes requests to idle handler goroutines
-	done    chan struct{}  // closed by end
+	handlers sync.WaitGroup // handler goroutines, busy or idle
+	next     chan request   // passes requests to idle handler goroutines
+	done     chan struct{}  // closed by end
 
 	mu struct {
 		sync.Mutex
@@ -132,7 +132,7 @@ func (s *calls) end() {
 	for _, answer := range pending {
 		answer <- outcome{err: ErrBroken}
 	}
-	s.running.Wait()
+	s.handlers.Wait()
 }
 
 // do runs one call over the connection.
@@ -179,7 +179,7 @@ func (c *conn) do(ctx context.Context, method string, req []byte) ([]byte, error
 
 func (c *conn) queueBody(o *outgoing) {
 	c.mu.Lock()
-	c.mu.chunks = append(c.mu.chunks, o)
+	c.mu.bodies = append(c.mu.bodies, o)
 	c.mu.Unlock()
 	c.wake.Wake()
 }
@@ -225,7 +225,7 @@ func (c *conn) appendChunk(buf []byte, o *outgoing) []byte {
 func (c *conn) unread() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.mu.controls) + len(c.mu.chunks)
+	return len(c.mu.controls) + len(c.mu.bodies)
 }
 
 // handleCallFrame handles a frame of a call.
@@ -245,16 +245,16 @@ func (c *conn) handleCallFrame(kind frameType, payload []byte) error {
 	if kind == frameReply {
 		bodies = c.calls.replies
 	}
-	a, last, err := c.addChunk(&d, kind, bodies, number)
+	in, last, err := c.addChunk(&d, kind, bodies, number)
 	if err != nil || !last {
 		return err
 	}
 	delete(bodies, number)
-	c.calls.bytes -= a.want
+	c.calls.partialBytes -= in.size
 	if kind == frameReply {
-		c.deliverReply(number, a)
+		c.deliverReply(number, in)
 	} else {
-		c.start(number, a)
+		c.start(number, in)
 	}
 	return nil
 }
@@ -263,54 +263,54 @@ func (c *conn) handleCallFrame(kind frameType, payload []byte) error {
 //
 // The first chunk carries the method or the failure, and the total size. That size is checked
 // against the limits before the body is allocated. An error closes the connection.
-func (c *conn) addChunk(d *unpack.Reader, kind frameType, bodies map[uint64]*partialBody, number uint64) (a *partialBody, last bool, err error) {
+func (c *conn) addChunk(d *unpack.Reader, kind frameType, bodies map[uint64]*partialBody, number uint64) (in *partialBody, last bool, err error) {
 	flags := d.Flags(2)
-	a = bodies[number]
-	if (flags&chunkFirst != 0) != (a == nil) {
+	in = bodies[number]
+	if (flags&chunkFirst != 0) != (in == nil) {
 		return nil, false, fmt.Errorf("chunk of call %d is out of order", number)
 	}
-	if a == nil {
-		a = new(partialBody)
+	if in == nil {
+		in = new(partialBody)
 		if kind == frameRequest {
-			a.method = string(d.Bytes(min(uint64(d.Byte()), maxMethod)))
-		} else if a.fail = failure(d.Byte()); a.fail == failHandler {
-			a.code = uint16(d.Byte()) | uint16(d.Byte())<<8
+			in.method = string(d.Bytes(min(uint64(d.Byte()), maxMethod)))
+		} else if in.fail = failure(d.Byte()); in.fail == failHandler {
+			in.code = uint16(d.Byte()) | uint16(d.Byte())<<8
 		}
-		want := d.Uvarint()
+		size := d.Uvarint()
 		bounds := c.bounds()
-		if want > bounds.body {
-			return nil, false, fmt.Errorf("body of %d bytes: at most %d", want, bounds.body)
+		if size > bounds.body {
+			return nil, false, fmt.Errorf("body of %d bytes: at most %d", size, bounds.body)
 		}
-		a.want = int(want)
-		if c.calls.bytes += a.want; c.calls.bytes > bounds.partialBytes || len(bodies) >= bounds.pending {
-			return nil, false, fmt.Errorf("%d bytes in %d partly received bodies exceed the limit", c.calls.bytes, len(bodies))
+		in.size = int(size)
+		if c.calls.partialBytes += in.size; c.calls.partialBytes > bounds.partialBytes || len(bodies) >= bounds.partialBodies {
+			return nil, false, fmt.Errorf("%d bytes in %d partly received bodies exceed the limit", c.calls.partialBytes, len(bodies))
 		}
-		bodies[number] = a
+		bodies[number] = in
 	}
 	if d.Err() != nil {
 		return nil, false, d.Err()
 	}
 	last = flags&chunkLast != 0
-	if n := len(a.body) + len(d.Rest()); n > a.want || last != (n == a.want) {
-		return nil, false, fmt.Errorf("body of call %d has %d bytes of %d", number, n, a.want)
+	if n := len(in.body) + len(d.Rest()); n > in.size || last != (n == in.size) {
+		return nil, false, fmt.Errorf("body of call %d has %d bytes of %d", number, n, in.size)
 	}
-	if last && a.body == nil {
-		a.body = d.Rest() // a single chunk needs no copy
+	if last && in.body == nil {
+		in.body = d.Rest() // a single chunk needs no copy
 	} else {
-		if a.body == nil {
-			a.body = make([]byte, 0, a.want) // within bounds.partialBytes
+		if in.body == nil {
+			in.body = make([]byte, 0, in.size) // within bounds.partialBytes
 		}
-		a.body = append(a.body, d.Rest()...)
+		in.body = append(in.body, d.Rest()...)
 	}
-	return a, last, nil
+	return in, last, nil
 }
 
 // bounds limits the memory that the peer can make this side hold.
 type bounds struct {
-	body         uint64 // bytes in one body
-	partialBytes int    // bytes in all partly received bodies
-	pending      int    // number of partly received bodies
-	unread       int    // number of unsent responses
+	body          uint64 // bytes in one body
+	partialBytes  int    // bytes in all partly received bodies
+	partialBodies int    // number of partly received bodies
+	unread        int    // number of unsent responses
 }
 
 func (c *conn) bounds() bounds {
@@ -321,10 +321,10 @@ func (c *conn) bounds() bounds {
 }
 
 // unauthenticated reports whether c was accepted from an unauthenticated peer.
-func (c *conn) unauthenticated() bool { return c.remote.Cluster == 0 && c.addr == "" }
+func (c *conn) unauthenticated() bool { return c.remote.Cluster == 0 && c.accepted() }
 
 // deliverReply delivers a response to its caller, if the caller is still waiting.
-func (c *conn) deliverReply(number uint64, a *partialBody) {
+func (c *conn) deliverReply(number uint64, in *partialBody) {
 	s := &c.calls
 	s.mu.Lock()
 	answer := s.mu.pending[number]
@@ -334,15 +334,15 @@ func (c *conn) deliverReply(number uint64, a *partialBody) {
 		return
 	}
 	var o outcome
-	switch a.fail {
+	switch in.fail {
 	case failNone:
-		o.body = a.body
+		o.body = in.body
 	case failHandler:
-		text := string(a.body)
+		text := string(in.body)
 		if c.remote.Cluster == 0 { // the peer is not an authenticated member
 			text = printable.Line(text, maxUnauthError)
 		}
-		o.err = &CallError{Code: a.code, Text: text}
+		o.err = &CallError{Code: in.code, Text: text}
 	case failBusy:
 		o.err = ErrBusy
 	case failNoMethod:
@@ -350,20 +350,20 @@ func (c *conn) deliverReply(number uint64, a *partialBody) {
 	case failTooLarge:
 		o.err = ErrTooLarge
 	default:
-		o.err = fmt.Errorf("%w (unknown failure %d)", ErrBroken, a.fail)
+		o.err = fmt.Errorf("%w (unknown failure %d)", ErrBroken, in.fail)
 	}
 	answer <- o
 }
 
 // start runs the handler for a received call in another goroutine. The connection waits for that
 // goroutine before it ends.
-func (c *conn) start(number uint64, a *partialBody) {
-	h, ok := c.owner.methods[a.method]
-	limit, unauthenticated := maxRunning, c.remote.Cluster == 0 // whichever side dialled
-	if unauthenticated {
+func (c *conn) start(number uint64, in *partialBody) {
+	h, ok := c.owner.methods[in.method]
+	limit, nonMember := maxRunning, c.remote.Cluster == 0 // whichever side dialled
+	if nonMember {
 		limit = maxUnauthRunning
 	}
-	if !ok || unauthenticated && h.all == nil {
+	if !ok || nonMember && h.all == nil {
 		c.queueControl(control{frameReply, number, failNoMethod})
 		return
 	}
@@ -381,11 +381,11 @@ func (c *conn) start(number uint64, a *partialBody) {
 		c.queueControl(control{frameReply, number, failBusy})
 		return
 	}
-	r := request{number, h, a.body, ctx, cancel}
+	r := request{number, h, in.body, ctx, cancel}
 	select {
 	case s.next <- r: // reuse an idle goroutine, whose stack has already grown
 	default:
-		s.running.Go(func() { c.handle(r) })
+		s.handlers.Go(func() { c.handle(r) })
 	}
 }
 

@@ -22,6 +22,12 @@ import (
 //
 // A connection has one of three classes: Beats carries urgent messages such as votes and heartbeats,
 // Bulk carries Raft appends, and classCalls carries remote calls (call.go).
+//
+// The writer encodes a batch from three queues, and writes it in slices that each have a deadline:
+//
+//	controls   frames without a body, which go first
+//	queue      frames of messages, on Beats and Bulk
+//	bodies     requests and responses of calls, one chunk per frame
 
 // Size limits for writes. Frames are split well below the receiver's limits. Frames that are
 // queued during a write are sent together in the next one.
@@ -82,8 +88,8 @@ type conn struct {
 		sync.Mutex
 		queue    []queued    // message frames, oldest first
 		bytes    int         // estimated size of queue
-		chunks   []*outgoing // call bodies, sent round-robin
-		controls []control   // sent before queue and chunks
+		bodies   []*outgoing // call bodies, sent round-robin
+		controls []control   // sent before queue and bodies
 		err      error       // why the connection ended
 		// probes holds the pending liveness probes, by number.
 		probes    map[uint64]chan struct{}
@@ -126,6 +132,9 @@ func newConn(n *Net, nc net.Conn, s session, addr string, arbitrator bool) *conn
 	}
 	return c
 }
+
+// accepted reports whether the peer dialled c.
+func (c *conn) accepted() bool { return c.addr == "" }
 
 // fail closes the connection. Only the first error is recorded.
 func (c *conn) fail(err error) {
@@ -175,7 +184,7 @@ func (c *conn) push(msgs []Message) bool {
 	c.mu.Lock()
 	// An arbitrator also limits the total of all its queues. An empty queue accepts any size, so
 	// that every connection makes progress.
-	congested := c.owner.cfg.Keys != nil && c.owner.queued.Load() > maxArbitratorQueueBytes
+	congested := c.owner.isArbitrator() && c.owner.queued.Load() > maxArbitratorQueueBytes
 	ok := c.mu.err == nil && (c.mu.bytes+size <= limit && !congested || c.mu.bytes == 0)
 	if ok {
 		c.mu.queue = append(c.mu.queue, frames...)
@@ -344,8 +353,8 @@ func (c *conn) write() error {
 			buf, _ = beginFrame(buf, frameNop)
 			buf = c.seal.end(buf, 0)
 		}
-		for chunk := range slices.Chunk(buf, writeSliceBytes) {
-			if err := c.writeWithDeadline(chunk); err != nil {
+		for slice := range slices.Chunk(buf, writeSliceBytes) {
+			if err := c.writeWithDeadline(slice); err != nil {
 				return fmt.Errorf("write: %w", err)
 			}
 		}
@@ -358,7 +367,7 @@ func (c *conn) write() error {
 // writeWithDeadline writes up to writeSliceBytes with a deadline, so that a peer that stops reading
 // is dropped like one that stops writing. The deadline does not cover a whole frame, which may take
 // much longer on a slow link.
-func (c *conn) writeWithDeadline(chunk []byte) error {
+func (c *conn) writeWithDeadline(slice []byte) error {
 	// Setting a deadline has a cost, so it is done once per keep-alive interval.
 	if now := time.Now(); c.deadline.Sub(now) < (maxSilentIntervals-1)*c.keepAliveInterval {
 		c.deadline = now.Add(maxSilentIntervals * c.keepAliveInterval)
@@ -366,7 +375,7 @@ func (c *conn) writeWithDeadline(chunk []byte) error {
 			return err
 		}
 	}
-	n, err := c.Write(chunk)
+	n, err := c.Write(slice)
 	c.sent.Add(uint64(n))
 	return err
 }
@@ -374,7 +383,7 @@ func (c *conn) writeWithDeadline(chunk []byte) error {
 // fill appends about one batch of queued frames to buf. Call bodies are added round-robin, one
 // chunk at a time.
 func (c *conn) fill(buf []byte) ([]byte, error) {
-	queue, controls, chunks := c.takeBatch()
+	queue, controls, bodies := c.takeBatch()
 	for _, s := range controls {
 		buf = c.appendControl(buf, s)
 	}
@@ -385,8 +394,8 @@ func (c *conn) fill(buf []byte) ([]byte, error) {
 		}
 	}
 	finished := 0
-	for len(buf) < batchBytes && finished < len(chunks) {
-		for _, o := range chunks {
+	for len(buf) < batchBytes && finished < len(bodies) {
+		for _, o := range bodies {
 			if o.sent < len(o.body) || !o.begun {
 				if buf = c.appendChunk(buf, o); o.sent == len(o.body) {
 					finished++
@@ -402,7 +411,7 @@ func (c *conn) fill(buf []byte) ([]byte, error) {
 
 // takeBatch dequeues about batchBytes of message frames and all control frames. It also returns
 // the pending call bodies, which stay queued.
-func (c *conn) takeBatch() (queue []queued, controls []control, chunks []*outgoing) {
+func (c *conn) takeBatch() (queue []queued, controls []control, bodies []*outgoing) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	n, size := 0, 0
@@ -417,7 +426,7 @@ func (c *conn) takeBatch() (queue []queued, controls []control, chunks []*outgoi
 	c.mu.bytes -= size
 	c.owner.queued.Add(-int64(size))
 	controls, c.mu.controls = c.mu.controls, nil
-	return queue, controls, c.mu.chunks
+	return queue, controls, c.mu.bodies
 }
 
 // forgetFinished removes the fully sent bodies and keeps the order of the others, including any
@@ -426,12 +435,12 @@ func (c *conn) forgetFinished() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var rest []*outgoing
-	for _, o := range c.mu.chunks {
+	for _, o := range c.mu.bodies {
 		if !o.begun || o.sent < len(o.body) {
 			rest = append(rest, o)
 		}
 	}
-	c.mu.chunks = rest
+	c.mu.bodies = rest
 }
 
 // appendMessages appends msgs as one frame.

@@ -26,11 +26,8 @@ import (
 // counts, and is not held during a handshake.
 //
 // An incoming connection passes through accept, handleConn and handshakeAccepted, and is then
-// served by serve or serveUnauthenticated. Three tests recur in this file:
-//
-//	n.cfg.Keys != nil   this process is an arbitrator
-//	c.addr == ""        the connection was accepted, not dialled
-//	cluster == 0        the peer claims no cluster, and stays unauthenticated
+// served by serve. A peer whose cluster ID is zero claims no membership, and is served by
+// serveUnauthenticated instead.
 
 // dial connects to addr and performs the handshake as self. If p.UUID is zero, it accepts any
 // directory. The caller must serve the connection.
@@ -182,7 +179,7 @@ func (n *Net) handshakeAccepted(nc net.Conn, slot *connlimit.Slot) (*conn, error
 	if err := nc.SetDeadline(time.Time{}); err != nil {
 		return nil, fmt.Errorf("set deadline: %w", err)
 	}
-	c := newConn(n, nc, s, "", n.cfg.Keys != nil)
+	c := newConn(n, nc, s, "", n.isArbitrator())
 	setSocketOptions(nc, maxSilentIntervals*c.keepAliveInterval)
 	return c, nil
 }
@@ -194,8 +191,8 @@ func ipOf(a net.Addr) netip.Addr {
 }
 
 // decide rejects the sender of a hello, or selects the credentials that it must prove. Nothing in h
-// is authenticated yet. A peer without a cluster may only make calls. An arbitrator (cfg.Keys is
-// set) checks a cluster's public key. Two hosts prove the older of their newest secrets, so that
+// is authenticated yet. A peer without a cluster may only make calls. An arbitrator
+// checks a cluster's public key. Two hosts prove the older of their newest secrets, so that
 // they can connect during a rotation.
 func (n *Net) decide(h *hello, self Identity) decision {
 	refuse := func(v verdict) decision { return decision{verdict: v} }
@@ -212,22 +209,22 @@ func (n *Net) decide(h *hello, self Identity) decision {
 		return n.requireAdmissionKey(h, decision{verdict: verdictUnauthenticated})
 	case h.cluster == 0:
 		return refuse(verdictNoCluster)
-	case n.cfg.Keys != nil:
+	case n.isArbitrator():
 		return n.decideAsArbitrator(h)
 	case self.Cluster == 0:
 		return refuse(verdictNoCluster)
 	case self.Cluster != h.cluster:
 		return refuse(verdictOtherCluster)
 	}
-	number := min(h.secretVersion, self.Number)
+	version := min(h.secretVersion, self.Number)
 	n.mu.Lock()
-	admitted := n.secretAdmitsLocked(&self, number, h.uuid())
+	admitted := n.secretAdmitsLocked(&self, version, h.uuid())
 	n.mu.Unlock()
 	if !admitted {
 		return refuse(verdictOldSecret)
 	}
-	secret, _ := self.secret(number)
-	return decision{verdict: verdictMember, secret: secret, secretVersion: number}
+	secret, _ := self.secret(version)
+	return decision{verdict: verdictMember, secret: secret, secretVersion: version}
 }
 
 // decideAsArbitrator returns an arbitrator's decision on a host's hello. The host of an unknown cluster
@@ -256,7 +253,7 @@ func (n *Net) requireAdmissionKey(h *hello, r decision) decision {
 	case n.cfg.AdmissionKey == Secret{}:
 	case h.keyed:
 		r.secret, r.keyed = n.cfg.AdmissionKey, true
-	case n.cfg.Keys != nil:
+	case n.isArbitrator():
 		return decision{verdict: verdictNeedsKey}
 	}
 	return r
@@ -288,7 +285,7 @@ func (n *Net) atConnLimit(h *hello) bool {
 // unknownCluster reports whether this is an arbitrator that does not know cluster c. Any client can
 // make up such a cluster.
 func (n *Net) unknownCluster(c id.Cluster) bool {
-	if n.cfg.Keys == nil || c == 0 {
+	if !n.isArbitrator() || c == 0 {
 		return false
 	}
 	_, known := n.cfg.Keys.VotesKeys(c)
@@ -375,9 +372,9 @@ func (n *Net) serveUnauthenticated(c *conn) {
 // previous secret admits only current peers, because a dropped host also knows it and must not
 // learn the newest one. A host that has the newest secret also knows every peer that may have
 // missed it, because both are stored in one record.
-func (n *Net) secretAdmitsLocked(self *Identity, number uint32, u id.UUID) bool {
-	_, valid := self.secret(number)
-	return valid && (number == self.Number || slices.ContainsFunc(n.mu.peers, func(p Peer) bool { return p.UUID == u }))
+func (n *Net) secretAdmitsLocked(self *Identity, version uint32, u id.UUID) bool {
+	_, valid := self.secret(version)
+	return valid && (version == self.Number || slices.ContainsFunc(n.mu.peers, func(p Peer) bool { return p.UUID == u }))
 }
 
 // authorizedLocked reports whether c belongs to the cluster of self and its credentials are still
@@ -396,7 +393,7 @@ func (n *Net) authorizedLocked(self *Identity, c *conn) bool {
 func (n *Net) register(c *conn) bool {
 	n.mu.Lock()
 	self := n.mu.self
-	if n.mu.stopped || n.cfg.Keys == nil && !n.authorizedLocked(&self, c) {
+	if n.mu.stopped || !n.isArbitrator() && !n.authorizedLocked(&self, c) {
 		n.mu.Unlock()
 		return false // stopped, or SetIdentity was called during the handshake
 	}
@@ -412,10 +409,10 @@ func (n *Net) register(c *conn) bool {
 	}
 	l.conns[c.class], l.remote = c, c.remote
 	if c.class == Beats {
-		l.renew = c.addr != "" && c.arbitrator && c.secretVersion != self.Number // this handshake still proved the previous secret
+		l.renew = !c.accepted() && c.arbitrator && c.secretVersion != self.Number // this handshake still proved the previous secret
 	}
 	l.served[c] = struct{}{}
-	if c.addr == "" {
+	if c.accepted() {
 		n.mu.accepted++
 	}
 	l.notice.Wake()
@@ -443,7 +440,7 @@ func (n *Net) unregister(c *conn, err error) {
 	delete(l.served, c)
 	l.sent += c.sent.Load()
 	l.received += c.received.Load()
-	if c.addr == "" {
+	if c.accepted() {
 		n.mu.accepted--
 	}
 	if l.conns[c.class] == c {

@@ -41,29 +41,29 @@ const (
 type staleError struct {
 	remote         Remote // the peer
 	rejectedByPeer bool   // the peer rejected this side
-	reason         string // the peer's reason; empty unless rejectedByPeer is set
-	peerErr        error  // why this side rejected the peer, or nil
+	peerVerdict    string // why the peer rejected this side; empty unless rejectedByPeer is set
+	ownVerdict     error  // why this side rejected the peer, or nil
 }
 
 func (e *staleError) Error() string {
 	switch {
-	case e.peerErr == nil:
-		return fmt.Sprintf("%s refuses this data directory: %s", e.remote.UUID.Short(), e.reason)
+	case e.ownVerdict == nil:
+		return fmt.Sprintf("%s refuses this data directory: %s", e.remote.UUID.Short(), e.peerVerdict)
 	case e.rejectedByPeer:
-		return fmt.Sprintf("%v; and it refuses this data directory: %s", e.peerErr, e.reason)
+		return fmt.Sprintf("%v; and it refuses this data directory: %s", e.ownVerdict, e.peerVerdict)
 	}
-	return e.peerErr.Error()
+	return e.ownVerdict.Error()
 }
 
-func (e *staleError) Unwrap() error { return e.peerErr }
+func (e *staleError) Unwrap() error { return e.ownVerdict }
 
 // kind returns a description of e that is stable across attempts.
 func (e *staleError) kind() string {
 	var clone *cloneError
 	switch {
-	case e.peerErr == nil:
+	case e.ownVerdict == nil:
 		return "the peer refuses this data directory as stale"
-	case errors.As(e.peerErr, &clone):
+	case errors.As(e.ownVerdict, &clone):
 		return "a clone of the peer's data directory is running at this address"
 	}
 	return "the peer's data directory is stale"
@@ -75,11 +75,11 @@ func (a lineageExchange) appendLineage(b []byte, seal *sealer) []byte {
 	return seal.end(AppendLineage(b, &a.own), start)
 }
 
-// appendVerdict appends a frame with the text of refusal. An empty frame accepts the peer.
-func appendVerdict(b []byte, seal *sealer, refusal error) []byte {
+// appendVerdict appends a frame with the text of ownVerdict. An empty frame accepts the peer.
+func appendVerdict(b []byte, seal *sealer, ownVerdict error) []byte {
 	b, start := beginFrame(b, frameVerdict)
-	if refusal != nil {
-		text := refusal.Error()
+	if ownVerdict != nil {
+		text := ownVerdict.Error()
 		b = append(b, text[:min(len(text), maxVerdictBytes)]...)
 	}
 	return seal.end(b, start)
@@ -87,40 +87,40 @@ func appendVerdict(b []byte, seal *sealer, refusal error) []byte {
 
 // dial runs the dialler's side. unsent holds earlier handshake bytes, which are written first.
 func (a lineageExchange) dial(rw io.ReadWriter, s *session, unsent []byte) error {
-	refusal, err := a.verifyNext(rw, s)
+	ownVerdict, err := a.verifyNext(rw, s)
 	if err != nil {
 		return err
 	}
-	unsent = appendVerdict(unsent, s.seal, refusal)
+	unsent = appendVerdict(unsent, s.seal, ownVerdict)
 	if _, err := rw.Write(a.appendLineage(unsent, s.seal)); err != nil {
 		return err
 	}
-	verdict, err := readVerdict(rw, s)
+	peerVerdict, err := readVerdict(rw, s)
 	if err != nil {
-		return errors.Join(verdictError(s, refusal, ""), err)
+		return errors.Join(verdictError(s, ownVerdict, ""), err)
 	}
-	return verdictError(s, refusal, verdict)
+	return verdictError(s, ownVerdict, peerVerdict)
 }
 
 // accept runs the acceptor's side, after the acceptor has sent its lineage.
 func (a lineageExchange) accept(rw io.ReadWriter, s *session) error {
-	verdict, err := readVerdict(rw, s)
+	peerVerdict, err := readVerdict(rw, s)
 	if err != nil {
 		return err
 	}
-	refusal, err := a.verifyNext(rw, s)
+	ownVerdict, err := a.verifyNext(rw, s)
 	if err != nil {
-		return errors.Join(verdictError(s, nil, verdict), err)
+		return errors.Join(verdictError(s, nil, peerVerdict), err)
 	}
-	if _, err := rw.Write(appendVerdict(nil, s.seal, refusal)); err != nil {
-		return errors.Join(verdictError(s, refusal, verdict), err)
+	if _, err := rw.Write(appendVerdict(nil, s.seal, ownVerdict)); err != nil {
+		return errors.Join(verdictError(s, ownVerdict, peerVerdict), err)
 	}
-	return verdictError(s, refusal, verdict)
+	return verdictError(s, ownVerdict, peerVerdict)
 }
 
-// verifyNext reads the peer's lineage and verifies it. refusal is this side's verdict, and nil
-// accepts the peer. err is set if the lineage could not be read.
-func (a lineageExchange) verifyNext(r io.Reader, s *session) (refusal, err error) {
+// verifyNext reads the peer's lineage and verifies it. A nil ownVerdict accepts the peer.
+// err is set if the lineage could not be read.
+func (a lineageExchange) verifyNext(r io.Reader, s *session) (ownVerdict, err error) {
 	kind, payload, err := s.open.readFrame(r, maxLineage)
 	if err != nil {
 		return nil, err
@@ -150,19 +150,19 @@ func readVerdict(r io.Reader, s *session) (string, error) {
 	return printable.Replace(string(payload), ' '), nil
 }
 
-// verdictError combines this side's verdict on the peer (peerErr) with the verdict that the peer
+// verdictError combines this side's verdict on the peer with the verdict that the peer
 // sent. It returns nil if both sides were accepted.
-func verdictError(s *session, peerErr error, verdict string) error {
-	if peerErr == nil && verdict == "" {
+func verdictError(s *session, ownVerdict error, peerVerdict string) error {
+	if ownVerdict == nil && peerVerdict == "" {
 		return nil
 	}
-	return &staleError{remote: s.remote, rejectedByPeer: verdict != "", reason: verdict, peerErr: peerErr}
+	return &staleError{remote: s.remote, rejectedByPeer: peerVerdict != "", peerVerdict: peerVerdict, ownVerdict: ownVerdict}
 }
 
 // notifyIfStale calls OnRejectedAsStale if err shows that the peer rejected this directory as stale. It
 // ignores a peer that has not proved the secret, as is the case in an introduction.
 func (n *Net) notifyIfStale(err error) {
 	if stale, ok := errors.AsType[*staleError](err); ok && stale.rejectedByPeer && !stale.remote.Introduced && n.cfg.OnRejectedAsStale != nil {
-		n.cfg.OnRejectedAsStale(stale.remote, stale.reason)
+		n.cfg.OnRejectedAsStale(stale.remote, stale.peerVerdict)
 	}
 }

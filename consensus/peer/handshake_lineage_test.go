@@ -188,9 +188,9 @@ func TestRefusalWithoutProof(t *testing.T) {
 	calls := 0
 	n := NewNet(Config{Key: keyOf(1), OnRejectedAsStale: func(Remote, string) { calls++ }}, Identity{}, quiet())
 	for _, introduced := range []bool{true, false} {
-		n.notifyIfStale(fmt.Errorf("shake hands: %w", &staleError{remote: Remote{Introduced: introduced}, rejectedByPeer: true, reason: "old"}))
+		n.notifyIfStale(fmt.Errorf("shake hands: %w", &staleError{remote: Remote{Introduced: introduced}, rejectedByPeer: true, peerVerdict: "old"}))
 	}
-	n.notifyIfStale(&staleError{peerErr: errors.New("old")})
+	n.notifyIfStale(&staleError{ownVerdict: errors.New("old")})
 	n.notifyIfStale(errSecret)
 	if calls != 1 {
 		t.Errorf("OnRejectedAsStale was called %d times, want once", calls)

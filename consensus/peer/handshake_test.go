@@ -216,8 +216,8 @@ func FuzzCallFrame(f *testing.F) {
 				break
 			}
 		}
-		if c.calls.bytes > maxPartialBytes {
-			t.Errorf("%d bytes are held", c.calls.bytes)
+		if c.calls.partialBytes > maxPartialBytes {
+			t.Errorf("%d bytes are held", c.calls.partialBytes)
 		}
 	})
 }

@@ -20,7 +20,7 @@ import (
 // has exited, and reports changes to Config.OnLink. Rules such as R32 are in docs/internals/quorum.md.
 //
 //	link      the state that run shares with the Net and its connections, under Net.mu
-//	view      a copy of that state, so that run can dial without the lock
+//	linkCopy  a copy of that state, so that run can dial without the lock
 //	dialler   the backoff and the timers, private to run
 //	Link      the exported status
 
@@ -60,7 +60,7 @@ type link struct {
 	served         map[*conn]struct{} // conns, and replaced connections that have not ended yet
 	lost           *conn              // the Beats connection that ended, until run has seen it
 	lostErr        error              // why lost ended
-	fault          error              // error of the last attempt, or nil
+	dialErr        error              // error of the last attempt, or nil
 	answered       id.UUID            // another directory that was found at the peer's address
 	state          LinkState          // as last reported to OnLink
 	sent, received uint64             // bytes on connections that have ended
@@ -75,9 +75,9 @@ func (l *link) all() []*conn {
 }
 
 func (l *link) statusLocked() Link {
-	s := Link{Remote: l.remote, State: l.state, Cause: l.fault, Answered: l.answered, Sent: l.sent, Received: l.received}
-	if l.fault != nil {
-		s.Err = l.fault.Error()
+	s := Link{Remote: l.remote, State: l.state, Cause: l.dialErr, Answered: l.answered, Sent: l.sent, Received: l.received}
+	if l.dialErr != nil {
+		s.Err = l.dialErr.Error()
 	}
 	s.Remote.Cluster, s.Remote.UUID = l.key.cluster, l.key.uuid
 	for class, c := range l.conns {
@@ -90,30 +90,30 @@ func (l *link) statusLocked() Link {
 		s.Sent += c.sent.Load()
 		s.Received += c.received.Load()
 	}
-	if l.net.cfg.Keys != nil && l.conns[Beats] != nil {
+	if l.net.isArbitrator() && l.conns[Beats] != nil {
 		s.State = LinkUp
 	}
 	return s
 }
 
-// view is a consistent copy of the link state for one iteration of run.
-type view struct {
+// linkCopy is a consistent copy of the link state for one iteration of run.
+type linkCopy struct {
 	peer    *Peer // nil if this side does not dial
 	self    Identity
 	remote  Remote
 	up      bool  // the Beats connection exists
-	lost    *conn // a Beats connection that ended since the last view
+	lost    *conn // a Beats connection that ended since the last copy
 	lostErr error
 	missing []Class // classes to dial, most urgent first
 	hint    bool    // the peer was seen elsewhere, so skip the backoff
 }
 
-// takeView returns the current state, and clears lost and hint.
-func (l *link) takeView() view {
+// takeCopy returns the current state, and clears lost and hint.
+func (l *link) takeCopy() linkCopy {
 	n := l.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	v := view{
+	v := linkCopy{
 		peer: l.peer, self: n.mu.self, remote: l.remote, up: l.conns[Beats] != nil, lost: l.lost, lostErr: l.lostErr,
 		hint: l.hint,
 	}
@@ -140,7 +140,7 @@ type dialler struct {
 	backoff      time.Duration     // delay after a round in which no address answered
 	nextAddr     int               // index of the next address to try
 	loggedErrors map[string]string // the logged errors, by address
-	lostAt       string            // peer address of the last lost connection
+	lostAddr     string            // peer address of the last lost connection
 	probeUntil   time.Time         // until when to probe whether the process has exited
 	nextProbe    time.Time         // time of the next probe
 }
@@ -152,9 +152,9 @@ type dialler struct {
 // due or the state changes.
 func (l *link) run(ctx context.Context) {
 	d := dialler{link: l, loggedErrors: map[string]string{}}
-	v := l.takeView()
+	v := l.takeCopy()
 	d.waitForPeerDial(v)
-	for ; ctx.Err() == nil; v = l.takeView() {
+	for ; ctx.Err() == nil; v = l.takeCopy() {
 		d.reportChanges(ctx, v)
 		if v.peer == nil && l.removeIfUnused() {
 			return
@@ -183,7 +183,7 @@ func (l *link) run(ctx context.Context) {
 }
 
 // plan returns the next action and its time. act is nil if there is nothing to do.
-func (d *dialler) plan(v view) (act func(context.Context, view), at time.Time) {
+func (d *dialler) plan(v linkCopy) (act func(context.Context, linkCopy), at time.Time) {
 	if len(v.missing) > 0 {
 		act, at = d.attempt, d.nextDial
 	}
@@ -207,13 +207,13 @@ func (l *link) removeIfUnused() bool {
 // reportChanges reports changes of the Beats connection to OnLink. After a loss it first probes the
 // peer's port: a refusal is reported as LinkRefused, which lets groups elect a leader without a
 // timeout. A restart of the peer is reported as a loss followed by LinkUp.
-func (d *dialler) reportChanges(ctx context.Context, v view) {
+func (d *dialler) reportChanges(ctx context.Context, v linkCopy) {
 	if v.lost != nil && d.link.state == LinkUp {
 		d.net.log.Info("link lost", "peer", d.key.uuid.Short(), "err", v.lostErr)
 		state := LinkDown
 		// Probe the dialled address or, if the peer had dialled, the one that it advertised.
-		if d.lostAt = v.lost.addr; d.lostAt == "" {
-			d.lostAt = v.lost.remote.Addr
+		if d.lostAddr = v.lost.addr; d.lostAddr == "" {
+			d.lostAddr = v.lost.remote.Addr
 		}
 		if !v.up && d.exited(ctx, probeTimeout) {
 			state = LinkRefused
@@ -227,13 +227,13 @@ func (d *dialler) reportChanges(ctx context.Context, v view) {
 		return
 	}
 	if d.state == LinkUp && d.reported.Start != v.remote.Start {
-		d.setState(d.reported, LinkDown) // the peer restarted between two views
+		d.setState(d.reported, LinkDown) // the peer restarted between two iterations of run
 	}
 	if d.state != LinkUp {
 		d.wasUp, d.reported = true, v.remote
 		d.setState(v.remote, LinkUp)
 		addr := v.remote.Addr
-		if d.net.cfg.Keys != nil { // an arbitrator's clients can advertise any endpoint
+		if d.net.isArbitrator() { // an arbitrator's clients can advertise any endpoint
 			addr = v.remote.Source.String()
 		}
 		d.net.log.Info("link up", "peer", d.key.uuid.Short(), "host", v.remote.Host, "addr", addr)
@@ -242,7 +242,7 @@ func (d *dialler) reportChanges(ctx context.Context, v view) {
 
 // waitForPeerDial delays the next attempt if the peer should dial first. Two simultaneous connections would
 // replace each other.
-func (d *dialler) waitForPeerDial(v view) {
+func (d *dialler) waitForPeerDial(v linkCopy) {
 	larger := bytes.Compare(d.net.uuid[:], d.key.uuid[:]) > 0
 	if larger && (v.peer == nil || !v.peer.Arbitrator) {
 		d.nextDial = time.Now().Add(peerDialDelay)
@@ -251,7 +251,7 @@ func (d *dialler) waitForPeerDial(v view) {
 
 // resetBackoff makes the next attempt due after a hint that the directory is reachable. The side
 // with the larger UUID still yields to the other.
-func (d *dialler) resetBackoff(v view) {
+func (d *dialler) resetBackoff(v linkCopy) {
 	d.backoff, d.nextAddr = 0, 0
 	if now := time.Now(); d.nextDial.After(now) {
 		was := d.nextDial
@@ -280,7 +280,7 @@ func (d *dialler) setState(r Remote, s LinkState) {
 func (d *dialler) exited(ctx context.Context, timeout time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	nc, err := d.net.cfg.Dial(ctx, d.lostAt)
+	nc, err := d.net.cfg.Dial(ctx, d.lostAddr)
 	if err == nil {
 		nc.Close()
 	}
@@ -289,13 +289,13 @@ func (d *dialler) exited(ctx context.Context, timeout time.Duration) bool {
 
 // shouldProbe reports whether the connection was lost recently and it is still unknown whether the
 // process has exited.
-func (d *dialler) shouldProbe(v view) bool {
+func (d *dialler) shouldProbe(v linkCopy) bool {
 	return !v.up && d.state == LinkDown && time.Now().Before(d.probeUntil)
 }
 
 // probeExit repeats the probe. The kernel closes the sockets of a dead process one by one, and the
 // listening socket may be the last.
-func (d *dialler) probeExit(ctx context.Context, _ view) {
+func (d *dialler) probeExit(ctx context.Context, _ linkCopy) {
 	if d.exited(ctx, exitProbeTimeout) {
 		d.drain()
 		d.setState(d.reported, LinkRefused)
@@ -330,7 +330,7 @@ func (d *dialler) drain() {
 //	either side is stale          after staleRedialDelay
 //	failed, more addresses left   at once, at the next address
 //	failed at the last address    after a jittered backoff, at the first address
-func (d *dialler) attempt(ctx context.Context, v view) {
+func (d *dialler) attempt(ctx context.Context, v linkCopy) {
 	addrs := v.addrs()
 	if len(addrs) == 0 {
 		d.nextDial = time.Now().Add(maxRedialDelay)
@@ -370,7 +370,7 @@ func (d *dialler) attempt(ctx context.Context, v view) {
 }
 
 // addrs returns the endpoints to try: the last advertised one, then those of the Peer.
-func (v *view) addrs() []string {
+func (v *linkCopy) addrs() []string {
 	var out []string
 	for _, addr := range append([]string{v.remote.Addr}, v.peer.Addrs...) {
 		if addr != "" && !slices.Contains(out, addr) {
@@ -397,7 +397,7 @@ func (d *dialler) recordFailure(addr string, err error) {
 	}
 	n := d.net
 	n.mu.Lock()
-	d.fault = err
+	d.dialErr = err
 	d.answered = id.UUID{}
 	if refused != nil && refused.verdict == verdictOtherUUID {
 		d.answered = refused.uuid
@@ -413,13 +413,13 @@ func (d *dialler) recordFailure(addr string, err error) {
 }
 
 // clearFailures resets the backoff and clears the recorded errors.
-func (d *dialler) clearFailures(v view) {
+func (d *dialler) clearFailures(v linkCopy) {
 	d.backoff = 0
 	if len(d.loggedErrors) > 0 {
 		d.net.log.Info("peer connected again", "peer", d.key.uuid.Short(), "addr", v.remote.Addr)
 		clear(d.loggedErrors)
 	}
 	d.net.mu.Lock()
-	d.fault, d.answered = nil, id.UUID{}
+	d.dialErr, d.answered = nil, id.UUID{}
 	d.net.mu.Unlock()
 }

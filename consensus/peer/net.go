@@ -118,6 +118,9 @@ func NewNet(cfg Config, self Identity, log *slog.Logger) *Net {
 	return n
 }
 
+// isArbitrator reports whether this process is an arbitrator rather than a data host.
+func (n *Net) isArbitrator() bool { return n.cfg.Keys != nil }
+
 // Run accepts connections on l and dials the peers until ctx ends. It closes l, and waits for all
 // its goroutines before it returns. Run may be called only once.
 func (n *Net) Run(ctx context.Context, l net.Listener) error {
@@ -174,7 +177,7 @@ func (n *Net) startLinks(ctx context.Context) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, l := range n.mu.links {
-		if !l.started && n.cfg.Keys == nil {
+		if !l.started && !n.isArbitrator() {
 			l.started = true
 			n.wg.Go(func() { l.run(ctx) })
 		}
@@ -238,7 +241,7 @@ func (n *Net) Hint(u id.UUID) {
 // syncLinksLocked ensures that every peer has a link in the local cluster, and returns the connections
 // of links that are no longer needed.
 func (n *Net) syncLinksLocked() (closing []*conn) {
-	if n.cfg.Keys != nil {
+	if n.isArbitrator() {
 		return nil // an arbitrator has no list of peers
 	}
 	wanted := make(map[linkKey]bool, len(n.mu.peers))

@@ -9,8 +9,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file holds the commands about data hosts (dnodes): their life cycle, their location labels,
-// and drains, which take a machine out of service for maintenance.
+// This file holds the commands about data hosts (dnodes): their life cycle and their location
+// labels. They change only an unpublished View that the caller owns.
 //
 //	CreateDnode ──▶ created ── AdmitDnode ──▶ joined ── DropDnode ──▶ dropping
 //	                                                                     │ RemoveDnode
@@ -317,52 +317,4 @@ func (c SetLabels) apply(v *meta.View, _ time.Time) meta.Result {
 	}
 	*v = *after
 	return meta.Result{}
-}
-
-// DrainMachine drains a dnode, or the arbitrator if Dnode is zero. It is idempotent, and
-// fails if another machine is drained.
-type DrainMachine struct{ Dnode id.Host }
-
-func (c DrainMachine) apply(v *meta.View, now time.Time) meta.Result {
-	switch err := checkMachine(v, c.Dnode); {
-	case err != nil:
-		return RejectWith(err)
-	case v.Drain == meta.Drain{}:
-		v.Drain = meta.Drain{Dnode: c.Dnode, Since: now}
-	case !v.Drained(c.Dnode):
-		return Reject(meta.CodeConflict, "%s", v.Drain.ConflictMessage())
-	}
-	return meta.Result{Number: uint64(c.Dnode)}
-}
-
-// UndrainMachine ends a drain. It is idempotent and does not affect other machines.
-type UndrainMachine struct{ Dnode id.Host }
-
-func (c UndrainMachine) apply(v *meta.View, _ time.Time) meta.Result {
-	if err := checkMachine(v, c.Dnode); err != nil {
-		return RejectWith(err)
-	}
-	if site := v.Drain.Site; site != "" && v.Drained(c.Dnode) {
-		return Reject(meta.CodeConflict, "dnode %d is drained with its whole site: run tnode undrain --site %s", c.Dnode, site)
-	}
-	undrain(v, c.Dnode)
-	return meta.Result{Number: uint64(c.Dnode)}
-}
-
-// undrain ends the drain of dnode n, or of the arbitrator if n is zero, if it is drained.
-func undrain(v *meta.View, n id.Host) {
-	if v.Drained(n) && v.Drain.Site == "" {
-		v.Drain = meta.Drain{}
-	}
-}
-
-// checkMachine returns an error if the cluster has no dnode n, or no arbitrator if n is zero.
-func checkMachine(v *meta.View, n id.Host) error {
-	switch d, known := v.Dnode(n); {
-	case n == 0 && v.Arbitrator.EndPoint == "":
-		return meta.Errorf(meta.CodeNoDnode, "this cluster has no arbitrator: SHOW DNODES lists its machines")
-	case n != 0 && (!known || d.Dropped):
-		return meta.Errorf(meta.CodeNoDnode, "Dnode does not exist: %d", n)
-	}
-	return nil
 }

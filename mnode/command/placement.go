@@ -13,6 +13,13 @@ import (
 // and those of a switchover. They change only an unpublished View that the caller owns. Leaders then
 // move by themselves (consensus/core/sites.go), and package plan moves the replicas.
 //
+// The primary site is where leaders belong, and a switchover is a supervised change of it. Rules give
+// each host a role, which is not the Raft state of the same name:
+//
+//	meta.Voter      votes, and is preferred as leader
+//	meta.Follower   also votes, but leads only while no meta.Voter can
+//	meta.Learner    holds additional replicas that never vote
+//
 // Invariant: Dnode.Learner and Member.Learner always agree with View.Placement; see markLearners.
 
 // maxRules limits Placement.Rules.
@@ -63,8 +70,8 @@ func (c SetRole) apply(v *meta.View, now time.Time) meta.Result {
 	return SetPlacement{p}.apply(v, now)
 }
 
-// markLearners updates the Learner flags after a change of rules or labels. A voter on a new learner
-// host is not marked: it must first be replaced (View.MustLeave).
+// markLearners updates the Learner flags after a change of rules or labels. A voting member on a new
+// learner host is not marked: it must first be replaced (View.MustLeave).
 func markLearners(v *meta.View) {
 	for i, d := range v.Dnodes {
 		v.Dnodes[i].Learner = v.Placement.Role(d) == meta.Learner
@@ -101,7 +108,7 @@ func checkRules(v *meta.View) error {
 }
 
 // checkVoterHosts returns an error if a change turns so many hosts into learners that the rest
-// cannot hold the voters of some group, or cannot keep half of them in each of two sites.
+// cannot hold the voting members of some group, or cannot keep half of them in each of two sites.
 func checkVoterHosts(before, after *meta.View) error {
 	hosts := after.EligibleHosts()
 	if !slices.ContainsFunc(before.EligibleHosts(), func(n id.Host) bool { return !slices.Contains(hosts, n) }) {
@@ -129,7 +136,8 @@ func checkVoterHosts(before, after *meta.View) error {
 	return nil
 }
 
-// checkLeaderHosts returns an error unless there is a voter, and all voters are in the primary site.
+// checkLeaderHosts returns an error unless some host has the role meta.Voter, and all such hosts
+// are in the primary site.
 func checkLeaderHosts(v *meta.View) error {
 	p, voters := v.Placement, 0
 	if p.Primary != "" && !slices.Contains(v.Sites(), p.Primary) {
@@ -198,29 +206,8 @@ func endSwitchover(v *meta.View, number uint64, failure string) bool {
 	return true
 }
 
-// DrainSite drains all hosts of a site, or ends that drain if Undo is set. It is idempotent, and
-// fails if anything else is drained.
-type DrainSite struct {
-	Site string
-	Undo bool `json:",omitzero"`
-}
-
-func (c DrainSite) apply(v *meta.View, now time.Time) meta.Result {
-	switch drained := c.Site != "" && v.Drain.Site == c.Site; {
-	case drained && c.Undo:
-		v.Drain = meta.Drain{}
-	case !slices.Contains(v.Sites(), c.Site):
-		return Reject(meta.CodeParameter, "Invalid parameters: site %.40q has no host that can vote: see SHOW PLACEMENT", c.Site)
-	case drained || c.Undo:
-	case v.Drain != meta.Drain{}:
-		return Reject(meta.CodeConflict, "%s", v.Drain.ConflictMessage())
-	default:
-		v.Drain = meta.Drain{Site: c.Site, Since: now}
-	}
-	return meta.Result{}
-}
-
-// SetDegrade sets Database.DegradeAfter.
+// SetDegrade sets the option DEGRADE: how long a database refuses writes before it acknowledges
+// them with one copy. Zero never refuses them.
 type SetDegrade struct {
 	Database string
 	After    time.Duration

@@ -12,8 +12,9 @@ import (
 )
 
 // This file defines the records of pipes, which replicate databases to other clusters
-// (docs/internals/pipes.md). The records hold only settings. The progress of a pipe is stored in
-// the vgroups, and package node/pipes runs it.
+// (docs/internals/pipes.md). They are a pipe's settings (Pipe), the log entries that it omits
+// (Skip), and the cluster that may drop and rename the columns of a database (SchemaOwner). They are
+// part of the View. The progress of a pipe is stored in the vgroups, and package node/pipes runs it.
 
 // A Pipe replicates databases of this cluster to another cluster, the sink (package replication).
 // Its slices are shared between Views and must be replaced, not modified.
@@ -129,7 +130,7 @@ func (k KnownSink) Bounded() KnownSink {
 // Until the handshakes arrive, two clusters can both act as the owner. That is safe, because the
 // vgroups still merge concurrent changes; ownership only keeps the results predictable.
 type SchemaOwner struct {
-	Term    uint64 // rises with each claim: see command.SetSchemaOwner
+	Term    uint64 // not a Raft term; rises with each claim: see command.SetSchemaOwner
 	Created int64  // when the owner created the database, in Unix milliseconds
 	Cluster id.Cluster
 	Host    string // an end point of the owner, for messages

@@ -37,11 +37,11 @@ type View struct {
 	Recent    []Recent     // results of recent requests, oldest first (R46)
 	// Definitions are the unfinished super table statements, by Number.
 	Definitions    []Definition        `json:",omitempty"`
-	LastDefinition uint64              `json:",omitempty"` // last allocated number
-	Refused        []RefusedDefinition `json:",omitempty"` // the most recent rejections
+	LastDefinition uint64              `json:",omitempty"` // last allocated Definition.Number or Split.Round
+	Refused        []RefusedDefinition `json:",omitempty"` // the most recently rejected definitions
 	// Failovers are the most recent leader changes, in the order in which they were reported.
 	Failovers []Failover `json:",omitempty"`
-	// Level is the feature level that all members support. Check it before writing anything
+	// Level is the feature level that all hosts support. Check it before writing anything
 	// that older versions cannot read.
 	Level level.Level `json:",omitzero"`
 	// Trash holds the dropped databases that can still be restored, oldest drop first.
@@ -52,7 +52,7 @@ type View struct {
 	Drain   Drain   `json:",omitzero"`
 	Balance Balance `json:",omitzero"`
 
-	History History `json:",omitzero"`
+	History History `json:",omitzero"` // changes with each tnode recover
 
 	Placement  Placement  `json:",omitzero"`
 	Switchover Switchover `json:",omitzero"`
@@ -91,7 +91,7 @@ type Arbitrator struct {
 // docs/internals/pipes.md).
 type History struct {
 	Number uint32     // counts the recoveries
-	Origin id.Cluster // below 2^63; zero: the cluster's ID
+	Origin id.Cluster // marks this cluster's writes in pipes; below 2^63; zero: Cluster.ID
 }
 
 // Later returns the more recent of h and o.
@@ -113,22 +113,22 @@ func (v *View) After(o *View) bool {
 	return cmp.Or(cmp.Compare(v.History.Number, o.History.Number), cmp.Compare(v.Index, o.Index)) > 0
 }
 
-// Dnode returns the data host with this number, tombstones included.
+// Dnode returns the dnode with this number, tombstones included.
 func (v *View) Dnode(n id.Host) (Dnode, bool) {
 	return search(v.Dnodes, func(i int) int { return cmp.Compare(n, v.Dnodes[i].ID) })
 }
 
-// DnodeAt returns the member with this end point.
+// DnodeAt returns the dnode with this end point, unless it was dropped.
 func (v *View) DnodeAt(endPoint string) (Dnode, bool) {
 	return find(v.Dnodes, func(d Dnode) bool { return !d.Dropped && d.EndPoint == endPoint })
 }
 
-// DnodeOf returns the data host whose directory this is, tombstones included.
+// DnodeOf returns the dnode whose data directory has the UUID u, tombstones included.
 func (v *View) DnodeOf(u id.UUID) (Dnode, bool) {
 	return find(v.Dnodes, func(d Dnode) bool { return !u.IsZero() && d.UUID == u })
 }
 
-// Live returns the members that have not been dropped.
+// Live returns the dnodes that have not been dropped, including offline ones.
 func (v *View) Live() []Dnode {
 	return slices.DeleteFunc(slices.Clone(v.Dnodes), func(d Dnode) bool { return d.Dropped })
 }

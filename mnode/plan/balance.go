@@ -15,15 +15,19 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file plans moves and balancing rounds. A move transfers the replicas of one group to other
-// hosts, and a round is a series of moves that evens out the load. [meta.Move] and [meta.Balance]
-// show their states and invariants. A round starts one move at a time, and only while the cluster
-// is healthy. The end of the file computes SHOW BALANCE PLAN from the same rules.
+// This file plans moves and balancing rounds. It has three parts, which only read the View and the
+// Facts:
+//
+//   - planner.balance runs a round ([meta.Balance]), which evens out the load one step at a time
+//     while the cluster is healthy. A step ([balance.Move]) transfers a leader or starts a move.
+//   - planner.move runs a move ([meta.Move]), which takes the replicas of one group to other hosts.
+//     Operators and planner.spread also start moves.
+//   - BalanceRows computes SHOW BALANCE PLAN from the same rules.
 
 const taskBalance = "balance"
 
-// balance starts a round when one is due and runs its moves one at a time. It plans again after
-// each move.
+// balance starts a round when one is due and runs its steps one at a time. It plans again after
+// each step.
 //
 // A round with a Reason started automatically. Unlike an operator's round, it pauses between moves and
 // ends if balancing is disabled.
@@ -43,7 +47,7 @@ func (p *planner) balance() {
 	if len(p.view.EligibleHosts()) < balance.MinHosts || round.Reason != "" && p.balanceDisabledReason() != "" {
 		p.addAction(Propose{command.EndRound{Number: round.Number}})
 	} else if task.Waiting == "" {
-		p.addAction(p.nextMove(round))
+		p.addAction(p.nextRoundStep(round))
 	}
 }
 
@@ -70,8 +74,8 @@ func (p *planner) nextRound() (begin command.BeginRound, wait time.Duration, due
 	return command.BeginRound{Scope: meta.Scope{Leaders: b.Due.Kind == balance.Leader}, Reason: b.Due.Why()}, wait, true
 }
 
-// nextMove returns the action for the first planned move, or EndRound if none is left.
-func (p *planner) nextMove(round meta.Round) Action {
+// nextRoundStep returns the action for the first planned step, or EndRound if none is left.
+func (p *planner) nextRoundStep(round meta.Round) Action {
 	moves := p.facts.remainingMoves(p.now, p.view, round)
 	if len(moves) == 0 {
 		return Propose{command.EndRound{Number: round.Number}}
@@ -121,7 +125,7 @@ func (p *planner) balanceBlocker() string {
 		case d.UUID.IsZero(), d.Learner:
 		case d.Dropping:
 			return fmt.Sprintf("dnode %d is being dropped", d.ID)
-		case !p.facts.usable(p.now, d):
+		case !p.facts.readyForVoters(p.now, d):
 			return fmt.Sprintf("dnode %d is not ready", d.ID)
 		case slices.ContainsFunc(p.facts.Hosts[d.ID].Report.Findings, alarm.Finding.IsDiskFailure):
 			return fmt.Sprintf("the disk of dnode %d is failing: see SHOW ALARMS", d.ID)

@@ -36,40 +36,41 @@ func (p *planner) planDefinitions() {
 
 // define plans the next step of d:
 //
-//  1. Send d to vgroup d.First alone, which decides for all. If it rejects d, end with that error.
+//  1. Send d only to the deciding vgroup, db.Groups[d.First]. If it rejects d, end with that error.
 //  2. Send d to every vgroup that has not applied it.
 //  3. When none is left, end the definition.
 //
-// A DELETE (d.Delete is set) starts at step 2. Nothing is sent while a split has sealed the vgroups.
+// A DELETE (d.Delete is set) skips step 1: if it waited for one vgroup, it would remove rows that
+// the others accept meanwhile. Nothing is sent while a split has sealed (blocked) the vgroups.
 func (p *planner) define(d meta.Definition) {
 	db, _ := p.view.Database(d.Database)
 	if db.Split.Phase == meta.Sealed {
 		p.addDefinitionTask(d, 0, "the database is switching to new vgroups")
 		return
 	}
-	first := db.Groups[d.First]
-	refusal, done := p.facts.Defined[DefinitionStep{d.Number, first}]
+	decider := db.Groups[d.First]
+	refusal, done := p.facts.Defined[DefinitionStep{d.Number, decider}]
 	switch {
-	case !done && d.Delete == (meta.Moment{}): // a delayed DELETE would remove rows that other vgroups accept meanwhile
-		p.sendDefinition(d, first, true)
+	case !done && d.Delete == (meta.Moment{}):
+		p.sendDefinition(d, decider, true)
 		return
 	case refusal != nil:
 		p.addAction(Propose{command.EndDefinition{Number: d.Number, Refusal: refusal}})
 		return
 	}
-	// From here on, first serves as a flag: zero means that some vgroup has not applied d yet.
+	allDone := true
 	for _, g := range db.Groups {
 		if _, done := p.facts.Defined[DefinitionStep{d.Number, g}]; !done {
 			p.sendDefinition(d, g, false)
-			first = 0
+			allDone = false
 		}
 	}
-	if first != 0 {
+	if allDone {
 		p.addAction(Propose{command.EndDefinition{Number: d.Number}})
 	}
 }
 
-// align asks the first vgroup of an Align definition to execute it for all of them.
+// align asks vgroup d.Align[0] to execute an Align definition for all vgroups in d.Align.
 func (p *planner) align(d meta.Definition) {
 	if _, done := p.facts.Defined[DefinitionStep{d.Number, d.Align[0]}]; done {
 		p.addAction(Propose{command.EndDefinition{Number: d.Number}})
@@ -78,9 +79,9 @@ func (p *planner) align(d meta.Definition) {
 	}
 }
 
-// sendDefinition sends d to vgroup n if that has a leader. first is true for the vgroup that decides
-// the outcome. The others apply d leniently, as if it had IF EXISTS or IF NOT EXISTS.
-func (p *planner) sendDefinition(d meta.Definition, n id.Group, first bool) {
+// sendDefinition sends d to vgroup n if that has a leader. Unless n decides the outcome, it
+// applies d leniently, as if it had IF EXISTS or IF NOT EXISTS.
+func (p *planner) sendDefinition(d meta.Definition, n id.Group, decides bool) {
 	g, _ := p.view.Group(n)
 	if _, _, led := p.facts.leader(p.now, p.view, g); !led {
 		p.addDefinitionTask(d, n, "vgroup %d has no master; the statement resumes automatically once it has one", n)
@@ -88,7 +89,7 @@ func (p *planner) sendDefinition(d meta.Definition, n id.Group, first bool) {
 	}
 	p.addDefinitionTask(d, n, "")
 	p.addAction(ApplyDefinition{Group: n, Request: DefinitionRequest{
-		Number: d.Number, Floor: p.view.Definitions[0].Number, Lenient: d.Lenient || !first, Text: d.Text, Grace: d.Grace, Moment: d.Delete,
+		Number: d.Number, Floor: p.view.Definitions[0].Number, Lenient: d.Lenient || !decides, Text: d.Text, Grace: d.Grace, Moment: d.Delete,
 		Merge: d.Merge, Date: d.Date, Align: d.Align,
 	}})
 }

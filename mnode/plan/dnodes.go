@@ -22,15 +22,15 @@ import (
 // View.Live lists the dnodes that are not dropped, even offline ones. Facts.Fresh returns a dnode's
 // report if it is recent. A task tells operators what a change is waiting for.
 
-// moveDnodes records address changes. A dnode is identified by its directory, not by its address
+// updateEndPoints records address changes. A dnode is identified by its directory, not by its address
 // (R31). An address that another member still reports from is not reassigned.
-func (p *planner) moveDnodes() {
+func (p *planner) updateEndPoints() {
 	for _, d := range p.view.Dnodes {
 		r, ok := p.facts.Fresh(p.now, d.ID)
 		if !ok || d.Dropped || r.UUID != d.UUID || r.EndPoint == "" || r.EndPoint == d.EndPoint {
 			continue
 		}
-		if _, there := p.facts.ConfirmedAt(p.now, p.view, r.EndPoint); !there {
+		if _, taken := p.facts.ConfirmedAt(p.now, p.view, r.EndPoint); !taken {
 			p.addAction(Propose{command.MoveDnode{UUID: d.UUID, EndPoint: r.EndPoint}})
 		}
 	}
@@ -81,20 +81,23 @@ const (
 	minSilence = time.Hour
 )
 
-// watchDnodes records when dnodes go offline and removes those that stay offline for longer than
-// offlineThreshold.
-func (p *planner) watchDnodes() {
+// trackOfflineDnodes records when dnodes go offline and removes those that stay offline:
+//
+//  1. After offlineTimeout without a report, it sets Dnode.OfflineSince. A report clears it.
+//  2. Once OfflineSince is older than offlineThreshold, the dnode is due for removal.
+//  3. removeOverdue drops it once this master has itself had no report for minSilence.
+func (p *planner) trackOfflineDnodes() {
 	threshold := p.facts.OfflineThreshold
 	for _, d := range p.view.Live() {
 		if d.UUID.IsZero() || d.Dropping || threshold <= 0 {
 			continue
 		}
 		silent := p.facts.silenceOf(p.now, d)
-		_, there := p.facts.Fresh(p.now, d.ID)
+		_, fresh := p.facts.Fresh(p.now, d.ID)
 		switch {
-		case there && !d.OfflineSince.IsZero():
+		case fresh && !d.OfflineSince.IsZero():
 			p.addAction(Propose{command.MarkOffline{Dnode: d.ID}})
-		case there || silent <= min(offlineTimeout, threshold/2):
+		case fresh || silent <= min(offlineTimeout, threshold/2):
 		case d.OfflineSince.IsZero():
 			p.addAction(Propose{command.MarkOffline{Dnode: d.ID, Since: p.now.Add(-silent).UTC()}})
 		case p.now.Sub(d.OfflineSince) > threshold && !d.Restoring:
@@ -119,7 +122,7 @@ func (p *planner) removeOverdue(d meta.Dnode, silent time.Duration) {
 func (p *planner) removalBlocker(d meta.Dnode) string {
 	others := 0
 	for _, x := range p.view.Live() {
-		if x.ID != d.ID && p.facts.usable(p.now, x) {
+		if x.ID != d.ID && p.facts.readyForVoters(p.now, x) {
 			others++
 		}
 	}
@@ -158,16 +161,16 @@ func (p *planner) drain() {
 		return
 	}
 	leads := map[id.Host]int{}
-	var drained []meta.Group
+	var ledByDrained []meta.Group
 	for _, g := range p.view.Groups {
 		if _, d, led := p.facts.leader(p.now, p.view, g); led && g.State == meta.Formed {
 			leads[d.ID]++
 			if p.view.Drained(d.ID) {
-				drained = append(drained, g)
+				ledByDrained = append(ledByDrained, g)
 			}
 		}
 	}
-	for _, g := range drained {
+	for _, g := range ledByDrained {
 		if len(g.Data()) > 1 {
 			p.tasks = append(p.tasks, Task{Group: g.ID, Dnode: p.view.Drain.Dnode, What: taskDrain, Waiting: p.transferFromDrained(g, leads)})
 		}
@@ -204,7 +207,7 @@ func (p *planner) leaderRank(m meta.Member) int {
 func (p *planner) canTakeOver(report GroupReport, m meta.Member) bool {
 	d, _ := p.view.Dnode(m.Dnode)
 	badDisk := slices.ContainsFunc(p.facts.Hosts[d.ID].Report.Findings, alarm.Finding.IsDiskFailure)
-	return inSync(report, m) && p.reachable(m) && p.facts.usable(p.now, d) && !badDisk && !p.view.Drained(d.ID)
+	return inSync(report, m) && p.reachable(m) && p.facts.readyForVoters(p.now, d) && !badDisk && !p.view.Drained(d.ID)
 }
 
 // A healthy dnode that is being dropped is evacuated at the same throttled rate as balancing. The

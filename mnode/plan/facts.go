@@ -13,6 +13,12 @@ import (
 // hosts are alive, which host leads a group, and whether the arbitrator responds. The master resets
 // its Facts in each term. Facts has no lock: mnode.Master calls the methods under its own lock, or
 // on a copy.
+//
+// A host is in one of three states, where the limit is maxMissedReports status intervals:
+//
+//	fresh      this master has received a report within the limit (Fresh)
+//	undecided  not fresh, but the master or the host is new: silenceOf is within the limit
+//	overdue    silenceOf exceeds the limit
 
 // ReceivedReport is a report with its arrival time.
 type ReceivedReport struct {
@@ -107,7 +113,7 @@ func (f *Facts) silenceOf(now time.Time, d meta.Dnode) time.Duration {
 	return now.Sub(last)
 }
 
-// maxMissedReports is the number of status intervals that a host may miss and still count as ready.
+// maxMissedReports is the number of status intervals that a host may miss and still be fresh.
 const maxMissedReports = 3
 
 // Fresh returns the report of dnode n if this master received it within the last maxMissedReports
@@ -130,30 +136,33 @@ func (f *Facts) ConfirmedAt(now time.Time, v *meta.View, endPoint string) (meta.
 	return d, ok && r.UUID == d.UUID && r.EndPoint == endPoint
 }
 
-// usable reports whether d is ready to receive new voters.
-func (f *Facts) usable(now time.Time, d meta.Dnode) bool { return !d.Learner && f.ready(now, d) }
+// readyForVoters reports whether d is ready and is not a learner host.
+func (f *Facts) readyForVoters(now time.Time, d meta.Dnode) bool {
+	return !d.Learner && f.ready(now, d)
+}
 
-// ready reports whether d is ready to receive new replicas of any role.
+// ready reports whether d may receive new replicas: it is fresh, its settings match the master's,
+// its labels are recorded, and it is not being dropped.
 func (f *Facts) ready(now time.Time, d meta.Dnode) bool {
 	r, ok := f.Fresh(now, d.ID)
 	return ok && !d.Dropped && !d.Dropping && r.UUID == d.UUID && f.Hosts[d.ID].Reason == "" && !labelsPending(d, r)
 }
 
-// AvailableHosts returns the hosts that are ready to receive new replicas. known is false while
-// the list may be incomplete, because a host's report is missing but not yet overdue.
-func (f *Facts) AvailableHosts(now time.Time, v *meta.View) (hosts []id.Host, known bool) {
-	known = true
+// AvailableHosts returns the hosts that are ready to receive new replicas. complete is false while
+// a host's report is missing but not yet overdue.
+func (f *Facts) AvailableHosts(now time.Time, v *meta.View) (hosts []id.Host, complete bool) {
+	complete = true
 	for _, d := range v.Live() {
-		_, reports := f.Fresh(now, d.ID)
+		_, fresh := f.Fresh(now, d.ID)
 		switch {
 		case !d.CanHoldReplicas():
-		case f.usable(now, d):
+		case f.readyForVoters(now, d):
 			hosts = append(hosts, d.ID)
-		case !reports && f.silenceOf(now, d) <= maxMissedReports*f.Interval:
-			known = false
+		case !fresh && f.silenceOf(now, d) <= maxMissedReports*f.Interval:
+			complete = false
 		}
 	}
-	return hosts, known
+	return hosts, complete
 }
 
 // leader returns the status and the dnode of the replica that reports leading g in the highest

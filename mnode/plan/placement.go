@@ -42,7 +42,7 @@ func PlaceSplit(c command.SplitDatabase, v *meta.View, f *Facts, hosts []id.Host
 	db, _ := v.Database(c.Name)
 	why := sealRisk(v, db) // set if one host failure during the split could block clients indefinitely
 	for _, n := range v.EligibleHosts() {
-		if !slices.Contains(hosts, n) { // its free space is unknown, and it would get no share
+		if !slices.Contains(hosts, n) { // its free space is unknown, and it would get no vgroup
 			why = fmt.Sprintf("dnode %d is not ready, see SHOW DNODES", n)
 		}
 	}
@@ -68,8 +68,8 @@ func PlaceSplit(c command.SplitDatabase, v *meta.View, f *Facts, hosts []id.Host
 		}
 	}
 	for _, n := range hosts {
-		share, getsVgroup := addedBytes[n]
-		need := share*3/2 + splitReserve(f.Hosts[n].Report.DiskPressure, p.load[n]) // headroom for uneven tables and compaction
+		added, getsVgroup := addedBytes[n]
+		need := added*3/2 + splitReserve(f.Hosts[n].Report.DiskPressure, p.replicaCounts[n]) // headroom for uneven tables and compaction
 		if free := f.Hosts[n].Report.FreeBytes; getsVgroup && free > 0 && free < need {
 			return nil, meta.Errorf(meta.CodeConflict, "not enough disk space to split %s: dnode %d needs %d MiB for the new vgroups and has %d MiB free: free up disk space there or add a host, then retry",
 				c.Name, n, need>>20, free>>20)
@@ -137,29 +137,29 @@ func CheckMoveFeasible(c command.MoveGroup, now time.Time, v *meta.View, f *Fact
 
 // placer chooses the hosts of new vgroups within their supportVnodes.
 type placer struct {
-	facts  *Facts
-	layout *balance.Layout
-	hosts  []id.Host       // available hosts
-	load   map[id.Host]int // replicas, including those placed so far
+	facts         *Facts
+	layout        *balance.Layout
+	hosts         []id.Host       // available hosts
+	replicaCounts map[id.Host]int // including those placed so far
 }
 
 func (f *Facts) placer(v *meta.View, hosts []id.Host) *placer {
-	return &placer{facts: f, layout: f.layout(v), hosts: hosts, load: v.ReplicaCounts()}
+	return &placer{facts: f, layout: f.layout(v), hosts: hosts, replicaCounts: v.ReplicaCounts()}
 }
 
 // place chooses the hosts of one vgroup. It skips full hosts, and fails if the vgroup would get
 // fewer replicas because of that.
 func (p *placer) place(g balance.Group, replicas int) ([]id.Host, error) {
-	full := func(n id.Host) bool { return !p.facts.quota(n).allowsVnodes(p.load[n] + 1) }
-	free := slices.DeleteFunc(slices.Clone(p.hosts), full)
-	if len(free) < min(replicas, len(p.hosts)) {
+	full := func(n id.Host) bool { return !p.facts.quota(n).allowsVnodes(p.replicaCounts[n] + 1) }
+	withRoom := slices.DeleteFunc(slices.Clone(p.hosts), full)
+	if len(withRoom) < min(replicas, len(p.hosts)) {
 		n := p.hosts[slices.IndexFunc(p.hosts, full)]
 		return nil, meta.Errorf(meta.CodeOutOfVnodes, "Vnodes exhausted: dnode %d would hold more than %d vgroups (supportVnodes), dropped databases included: "+
 			"use fewer VGROUPS, PURGE a dropped database, add a host, or raise supportVnodes on that dnode; see docs/reference/limitations.md#limits-on-tables-and-vgroups", n, p.facts.quota(n).MaxVnodes)
 	}
-	chosen := p.layout.Place(g, replicas, candidates(free))
+	chosen := p.layout.Place(g, replicas, candidates(withRoom))
 	for _, n := range chosen {
-		p.load[n]++
+		p.replicaCounts[n]++
 	}
 	return chosen, nil
 }

@@ -22,7 +22,7 @@ type planner struct {
 	actions []Action
 	tasks   []Task
 
-	evacuationTried bool // this plan has used its one attempt to move a replica off a dropped dnode
+	evacuationTried bool // this plan has used its one attempt to move a replica off a dnode being dropped
 }
 
 // Next returns the next actions for all unfinished work, and tasks that describe that work. It is a
@@ -33,7 +33,7 @@ func Next(now time.Time, v *meta.View, f *Facts) ([]Action, []Task) {
 	}
 	p := &planner{now: now, view: v, facts: f}
 	p.updateArbitrator()
-	p.moveDnodes()
+	p.updateEndPoints()
 	p.restoreDnodes()
 	p.adoptLabels()
 	for _, g := range v.Groups {
@@ -57,7 +57,7 @@ func Next(now time.Time, v *meta.View, f *Facts) ([]Action, []Task) {
 	p.spread()
 	p.switchover()
 	p.recordFailovers()
-	p.watchDnodes()
+	p.trackOfflineDnodes()
 	p.finishSecretChange()
 	p.raiseLevel()
 	p.balance()

@@ -12,15 +12,16 @@ import (
 )
 
 // This file chooses the members of a group for reconcileMembers: the host of a missing replica, the
-// learners to promote and the voters to remove. A departing voter stays until its replacement has
+// joining members to promote and the voters to remove. A departing voter stays until its replacement has
 // caught up, and the leader is never removed. The parameter report is the status from the group's
 // leader, and target is the wanted number of data replicas.
 //
-// A learner is a joining member: it receives the log but does not vote yet. A member's directory is
-// lost if its dnode was dropped or now has another data directory, as after a disk replacement.
+// A joining member is a Raft learner until it is promoted. A learner host (Dnode.Learner) is
+// different: its replicas are never promoted, and sites.go adds them. A member's directory is lost
+// if its dnode was dropped or now has another data directory, as after a disk replacement.
 // Like all of the planner, this code only reads the View and the Facts.
 
-// caughtUpEntries is the maximum lag, in entries, at which a learner is promoted (R23 in
+// caughtUpEntries is the maximum lag, in entries, at which a joining member is promoted (R23 in
 // docs/internals/quorum.md).
 const caughtUpEntries = 50
 
@@ -53,16 +54,16 @@ func (p *planner) targetReplicas(g meta.Group) int {
 }
 
 // canAddReplica reports whether d may be given a replica of g now: it has none, or only a lost one,
-// and it is ready (Facts.usable: it reports, has valid settings and is not being dropped).
+// and it is ready for voters.
 func (p *planner) canAddReplica(g meta.Group, d meta.Dnode) bool {
 	taken := slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Dnode == d.ID && !p.view.DirectoryLost(m) })
-	return !taken && p.facts.usable(p.now, d)
+	return !taken && p.facts.readyForVoters(p.now, d)
 }
 
 // eligibleWhenReady reports whether d is not ready now, but could take a replica of g once it is.
 func (p *planner) eligibleWhenReady(g meta.Group, d meta.Dnode) bool {
 	taken := slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Dnode == d.ID })
-	return !taken && d.CanHoldReplicas() && !d.Restoring && !p.facts.usable(p.now, d)
+	return !taken && d.CanHoldReplicas() && !d.Restoring && !p.facts.readyForVoters(p.now, d)
 }
 
 // needsRebuild reports whether d has lost its replica of g and has no replacement member yet.
@@ -169,13 +170,13 @@ func (p *planner) chooseVoters(g meta.Group, report GroupReport, leader meta.Dno
 // If keep is too short, the caller fills it from the front of leave. The voters that must leave are
 // therefore sorted with the most useful first: the leader, then reachable members.
 func (p *planner) partitionMembers(g meta.Group, report GroupReport, leader meta.Dnode, target int) (keep, leave []meta.Member) {
-	var joined []meta.Member
+	var caughtUp []meta.Member
 	for _, m := range g.Data() {
 		switch {
 		case m.Joining && p.view.MustLeave(m):
 		case m.Joining:
 			if p.ensureCaughtUp(g, report, leader, m) {
-				joined = append(joined, m)
+				caughtUp = append(caughtUp, m)
 			}
 		case p.view.MustLeave(m):
 			leave = append(leave, m)
@@ -187,12 +188,12 @@ func (p *planner) partitionMembers(g meta.Group, report GroupReport, leader meta
 		return cmp.Or(-compareBool(a.UUID == leader.UUID, b.UUID == leader.UUID), -compareBool(p.reachable(a), p.reachable(b)))
 	})
 	// New members displace current voters, but at least one current voter stays.
-	if n := max(target-len(joined), 1); len(keep) > n {
+	if n := max(target-len(caughtUp), 1); len(keep) > n {
 		var others []meta.Member
 		keep, others = p.trimVoters(g, keep, n, report, leader)
 		leave = append(leave, others...)
 	}
-	return append(keep, joined...), leave
+	return append(keep, caughtUp...), leave
 }
 
 // trimVoters selects n voters of list to keep. It prefers, in this order, move targets, reachable

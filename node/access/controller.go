@@ -35,9 +35,9 @@ type Controller struct {
 	lastRefresh atomic.Int64 // Unix nanoseconds of the last metadata refresh by recheckAfterRefresh
 
 	// Each gate limits the number of concurrent requests of one kind.
-	deliveries *memory.Gate // requests of pipes, each of which decodes to at most 32 MiB
-	lists      *memory.Gate // transfers of user or database lists
-	changing   *memory.Gate // audited statements, so that no account fills the mnode's queue of schema changes
+	pipeGate   *memory.Gate // requests of pipes, each of which decodes to at most 32 MiB
+	listGate   *memory.Gate // transfers of user or database lists
+	changeGate *memory.Gate // audited statements, so that no account fills the mnode's queue of schema changes
 }
 
 // New returns a Controller that writes its audit records to log. maxWait bounds the wait in
@@ -45,7 +45,7 @@ type Controller struct {
 func New(cluster Cluster, router *route.Router, maxWait time.Duration, log *slog.Logger) *Controller {
 	return &Controller{
 		cluster: cluster, router: router, maxWait: maxWait, audit: auditLog{log: log, buckets: map[string]rate.Bucket{}},
-		deliveries: memory.NewGate(16), lists: memory.NewGate(2), changing: memory.NewGate(64),
+		pipeGate: memory.NewGate(16), listGate: memory.NewGate(2), changeGate: memory.NewGate(64),
 	}
 }
 
@@ -55,7 +55,7 @@ func (c *Controller) AdmitChange(ctx context.Context, s Session, q sql.Statement
 	if !isAudited(q) || c.UserOf(s).Super {
 		return func() {}, nil
 	}
-	leave, err := Enter(ctx, c.changing, s, 1, "schema changes or deletions")
+	leave, err := Enter(ctx, c.changeGate, s, 1, "schema changes or deletions")
 	if err != nil {
 		return nil, err
 	}
@@ -82,8 +82,8 @@ func Enter(ctx context.Context, g *memory.Gate, s Session, cost int64, descripti
 	return leave, err
 }
 
-// awaitAudit waits until the account of s may log so many bytes. Root never waits. The bytes
-// stay reserved until release is called, so concurrent statements cannot exceed the rate.
+// awaitAudit waits until the account of s may add bytes to the audit log. A super user never waits.
+// The bytes stay reserved until release is called, so concurrent statements cannot exceed the rate.
 func (c *Controller) awaitAudit(ctx context.Context, s Session, bytes int) (release func(), err error) {
 	release = func() { c.audit.charge(s.User, -bytes) }
 	wait := c.audit.charge(s.User, bytes)
@@ -118,11 +118,11 @@ func (c *Controller) EnterAudited(ctx context.Context, g *memory.Gate, s Session
 
 // AdmitPipe waits until a request of a pipe may be unpacked. The caller must call leave when it is done.
 func (c *Controller) AdmitPipe(ctx context.Context, s Session) (leave func(), err error) {
-	return c.EnterAudited(ctx, c.deliveries, s, "pipe requests")
+	return c.EnterAudited(ctx, c.pipeGate, s, "pipe requests")
 }
 
 // AdmitList waits until a list of users or databases may be decoded, which can take 50 times its
 // length in memory. The caller must call leave when it is done.
 func (c *Controller) AdmitList(ctx context.Context, s Session) (leave func(), err error) {
-	return c.EnterAudited(ctx, c.lists, s, "transfers of user or database lists")
+	return c.EnterAudited(ctx, c.listGate, s, "transfers of user or database lists")
 }

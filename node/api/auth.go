@@ -25,6 +25,9 @@ import (
 // This file authenticates clients by password, by token (token.go), or by their use of the Unix
 // socket. Package access checks their rights. Password hashing is slow, so its results are cached.
 // The caches are in memory, local to this host, and guarded by Authenticator.mu.
+//
+// A credential is a user name with a password. A client is known if its address has logged in with
+// the same credential before. The throttle (throttle.go) limits the wrong guesses of unknown clients.
 
 // Authentication errors. The first four report a missing or malformed Authorization header.
 var (
@@ -61,9 +64,9 @@ const (
 	tokenLifetime = 24 * time.Hour
 
 	// A full cache evicts a random entry.
-	maxVerified = 4096
-	maxRefused  = 4096
-	maxLogins   = 1 << 16
+	maxVerified     = 4096
+	maxRefused      = 4096
+	maxKnownClients = 1 << 16
 
 	// verifiers is how many passwords are hashed at once, as each costs a core and 19 MiB:
 	// one for known clients, and one for all others.
@@ -81,11 +84,10 @@ const msgLoginRefused = "login refused"
 // fingerprint is looked up in a cache. The fingerprint covers the stored hash, so ALTER USER
 // and DROP USER take effect at once.
 //
-// A client is known if its address has logged in with the same credential before. Known
-// clients bypass the throttle, and do not queue behind the others.
+// Known clients bypass the throttle, and do not queue behind the others.
 //
-// Invariant: if an unknown client is throttled or its queue is full, the answer does not
-// depend on the password. Otherwise the cache would let it guess at the speed of the network.
+// Invariant: an unknown client that is throttled, or finds the queue full, is rejected even if its
+// password is cached as correct. Otherwise it could test guesses against the cache without limit.
 type Authenticator struct {
 	users    Users
 	throttle loginThrottle
@@ -99,12 +101,12 @@ type Authenticator struct {
 	// Lock order: mu, then throttle.mu.
 	mu struct {
 		sync.Mutex
-		logins    map[login]bool              // the known clients
-		verified  map[fingerprint]time.Time   // correct credentials, and when each cache entry expires
-		refused   map[fingerprint]time.Time   // wrong credentials, likewise
-		counted   map[login]time.Time         // until when a refusal is not counted or logged again
-		comparing map[fingerprint]*comparison // credentials that are being hashed or wait for it
-		unknown   int                         // how many of those are from unknown clients; at most maxUnknown
+		knownClients map[login]bool
+		verified     map[fingerprint]time.Time   // correct credentials, and when each cache entry expires
+		refused      map[fingerprint]time.Time   // wrong credentials, likewise
+		countedUntil map[login]time.Time         // until when a refusal is not counted or logged again
+		comparing    map[fingerprint]*comparison // credentials that are being hashed or wait for it
+		unknown      int                         // how many of those are from unknown clients; at most maxUnknown
 	}
 }
 
@@ -130,8 +132,8 @@ type comparison struct {
 func NewAuthenticator(users Users, clusterSecret func() []byte, log *slog.Logger) *Authenticator {
 	a := &Authenticator{users: users, secret: clusterSecret, log: loglimit.New(log), throttle: loginThrottle{log: log, counts: map[throttleKey]*failureCount{}}}
 	a.mu.verified, a.mu.refused = map[fingerprint]time.Time{}, map[fingerprint]time.Time{}
-	a.mu.comparing, a.mu.logins = map[fingerprint]*comparison{}, map[login]bool{}
-	a.mu.counted = map[login]time.Time{}
+	a.mu.comparing, a.mu.knownClients = map[fingerprint]*comparison{}, map[login]bool{}
+	a.mu.countedUntil = map[login]time.Time{}
 	rand.Read(a.key[:]) // never fails (crypto/rand, Go 1.24)
 	a.macs.New = func() any { return &fingerprinter{mac: hmac.New(sha256.New, a.key[:])} }
 	return a
@@ -149,6 +151,30 @@ func (a *Authenticator) Authenticate(r *http.Request) (access.Session, error) {
 		err = beginRequest(r, s.User)
 	}
 	return s, err
+}
+
+// guard returns a handler that checks the method, authenticates the request and calls serve.
+// It sends errors as JSON with their code.
+func (a *Authenticator) guard(method string, serve func(http.ResponseWriter, *http.Request, access.Session) error) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != method {
+			w.Header().Set("Allow", method)
+			http.Error(w, "send a "+method, http.StatusMethodNotAllowed)
+			return
+		}
+		s, err := a.Authenticate(r)
+		if err == nil {
+			err = serve(w, r, s)
+		}
+		if err == nil {
+			return
+		}
+		f := Describe(err)
+		if f.Status == http.StatusUnauthorized {
+			w.Header().Set("WWW-Authenticate", Challenge)
+		}
+		writeFailure(w, f)
+	})
 }
 
 func (a *Authenticator) authenticate(ctx context.Context, header string) (s access.Session, err error) {
@@ -243,12 +269,12 @@ func (a *Authenticator) compare(ctx context.Context, user, password string) erro
 // refuseLocked refuses a credential that is known to be wrong. Another address may have caused
 // the comparison, so it counts and logs the attempt unless that was already done for this address.
 func (a *Authenticator) refuseLocked(l login, user string) error {
-	if !time.Now().Before(a.mu.counted[l]) {
+	if !time.Now().Before(a.mu.countedUntil[l]) {
 		_, enabled := a.users.PasswordHash(user)
 		a.throttle.count(user, l.from)
 		a.throttle.failed(user, l.from, enabled)
 	}
-	putBounded(a.mu.counted, maxRefused, l, a.mu.refused[l.id])
+	putBounded(a.mu.countedUntil, maxRefused, l, a.mu.refused[l.id])
 	return ErrAuthFailed
 }
 
@@ -267,7 +293,7 @@ func (a *Authenticator) refuseLocked(l login, user string) error {
 func (a *Authenticator) lookupOrBegin(l login, user string) (c *comparison, mustHash bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	now, known := time.Now(), a.mu.logins[l]
+	now, known := time.Now(), a.mu.knownClients[l]
 	c = a.mu.comparing[l.id]
 	if !known {
 		if err := a.throttle.throttled(user, l.from); err != nil {
@@ -307,7 +333,7 @@ func (a *Authenticator) finish(l login, c *comparison, correct bool) {
 		a.rememberLocked(l)
 	} else {
 		putBounded(a.mu.refused, maxRefused, l.id, time.Now().Add(refusedTTL))
-		putBounded(a.mu.counted, maxRefused, l, a.mu.refused[l.id])
+		putBounded(a.mu.countedUntil, maxRefused, l, a.mu.refused[l.id])
 	}
 	c.correct = correct
 	close(c.done)
@@ -316,7 +342,7 @@ func (a *Authenticator) finish(l login, c *comparison, correct bool) {
 // rememberLocked records a successful login.
 func (a *Authenticator) rememberLocked(l login) {
 	putBounded(a.mu.verified, maxVerified, l.id, time.Now().Add(verifiedTTL))
-	putBounded(a.mu.logins, maxLogins, l, true)
+	putBounded(a.mu.knownClients, maxKnownClients, l, true)
 }
 
 // putBounded stores a value. If m then has more than limit entries, it deletes another one at random.

@@ -56,30 +56,6 @@ func Backups(server *Server, auth *Authenticator, archiver Archiver, disk func()
 	server.Handle("/api/v1/restore/", auth.guard(http.MethodPost, h.restore))
 }
 
-// guard returns a handler that checks the method, authenticates the request and calls serve.
-// It sends errors as JSON with their code.
-func (a *Authenticator) guard(method string, serve func(http.ResponseWriter, *http.Request, access.Session) error) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method != method {
-			w.Header().Set("Allow", method)
-			http.Error(w, "send a "+method, http.StatusMethodNotAllowed)
-			return
-		}
-		s, err := a.Authenticate(r)
-		if err == nil {
-			err = serve(w, r, s)
-		}
-		if err == nil {
-			return
-		}
-		f := Describe(err)
-		if f.Status == http.StatusUnauthorized {
-			w.Header().Set("WWW-Authenticate", Challenge)
-		}
-		writeFailure(w, f)
-	})
-}
-
 // listShards responds with the plan of a backup: the vgroups that the client must fetch.
 func (h *backupHandler) listShards(w http.ResponseWriter, r *http.Request, s access.Session) error {
 	shards, err := h.archiver.Shards(r.Context(), s, r.URL.Query()["database"])
@@ -185,9 +161,9 @@ func (h *backupHandler) restore(w http.ResponseWriter, r *http.Request, s access
 		return err
 	}
 	defer body.Release()
-	to := backup.RestoreRequest{Database: strings.TrimPrefix(r.URL.Path, "/api/v1/restore/"), Frame: body.Bytes()}
-	to.Overwrite = r.URL.Query().Has("overwrite")
-	rows, err := h.archiver.Restore(r.Context(), s, to)
+	request := backup.RestoreRequest{Database: strings.TrimPrefix(r.URL.Path, "/api/v1/restore/"), Frame: body.Bytes()}
+	request.Overwrite = r.URL.Query().Has("overwrite")
+	rows, err := h.archiver.Restore(r.Context(), s, request)
 	if err != nil {
 		return err
 	}

@@ -23,6 +23,12 @@ import (
 // advances with the monotonic clock and is saved across restarts. A large jump beyond it is
 // withheld, and raises an alarm, until a second clock confirms it. Any goroutine may update the
 // state by compare-and-swap; only Guard.Run writes the file and the alarm.
+//
+// For example, just after an unconfirmed jump of the median clock on 10 May:
+//
+//	jump    Clock.Now   Guard.Now   Guard.Trusted   Guard.Excess
+//	ahead   17 May      10 May      10 May          7 days
+//	back     3 May       3 May      10 May          0
 
 const (
 	// fileName holds the last trusted time, so that a restart can detect a jump.

@@ -40,18 +40,18 @@ const (
 // watermarks holds the thresholds of a disk: a level begins when the free bytes fall below its mark.
 type watermarks struct {
 	below [SpaceNone + 1]uint64
-	// step is how many bytes may still arrive until a level takes effect on all hosts.
-	step uint64
+	// inFlight is how many bytes may still arrive until a level takes effect on all hosts.
+	inFlight uint64
 }
 
 // watermarksFor returns the watermarks for a disk of the given size. segment is the WAL segment size,
 // and stores is the space that the stores need for their next flush and compaction, all in bytes.
 func watermarksFor(size, segment, stores uint64) watermarks {
 	const smallFiles = 16 << 20 // metadata, manifests
-	m := watermarks{step: min(max(size/32, 16<<20), 256<<20)}
+	m := watermarks{inFlight: min(max(size/32, 16<<20), 256<<20)}
 	m.below[SpaceNone] = smallFiles + 3*segment // one for the WAL, two to flush its contents
-	m.below[SpaceFull] = m.below[SpaceNone] + stores + m.step
-	m.below[SpaceTight] = m.below[SpaceFull] + 3*m.step // freeing the WAL takes a few seconds
+	m.below[SpaceFull] = m.below[SpaceNone] + stores + m.inFlight
+	m.below[SpaceTight] = m.below[SpaceFull] + 3*m.inFlight // freeing the WAL takes a few seconds
 	m.below[SpaceLow] = max(m.below[SpaceTight]*3/2, size/20)
 	return m
 }
@@ -72,7 +72,7 @@ func (w watermarks) level(free uint64, prev SpaceLevel) SpaceLevel {
 
 // snapshotReserve returns the bytes that an incoming snapshot must leave free, so that it does not cause
 // rows to be rejected.
-func (w watermarks) snapshotReserve() uint64 { return w.below[SpaceFull] + w.step }
+func (w watermarks) snapshotReserve() uint64 { return w.below[SpaceFull] + w.inFlight }
 
 const (
 	// checkInterval is the interval between disk measurements. Another program that writes 1 GB/s

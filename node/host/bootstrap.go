@@ -29,16 +29,18 @@ import (
 // already belongs to a cluster. These checks run in the goroutine of Host.Run, before any replica
 // starts. The new identity is then saved with Identity.Bootstrapping set, so that finishBootstrap
 // resumes after a crash.
+//
+// The file also holds awaitOwnName, which every new host runs before it bootstraps or joins.
 
 // beginBootstrap checks that no existing cluster has this endpoint, and then records this host
 // as the first member of a new cluster. If secondEp is in a cluster, it instead returns the
 // endpoints to send join requests to.
 func (h *Host) beginBootstrap(ctx context.Context) (seeds []string, err error) {
-	for waited := true; waited; { // secondEp may have come up during the wait
+	for recheck := true; recheck; { // secondEp may have come up during the wait
 		if seeds, err = h.askSecondEP(ctx); err != nil || len(seeds) > 0 {
 			return seeds, err
 		}
-		if waited, err = h.awaitArbitrator(ctx); err != nil {
+		if recheck, err = h.awaitArbitrator(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -127,7 +129,7 @@ func (h *Host) finishBootstrap(ctx context.Context) error {
 // have registered that endpoint, including one at another site with the same private addresses.
 
 // awaitArbitrator blocks until the arbitrator has no conflicting cluster, the operator forces a
-// new cluster, or secondEp is in a cluster that this host can join. If waited is true, the caller
+// new cluster, or secondEp is in a cluster that this host can join. If recheck is true, the caller
 // must check secondEp again.
 //
 // Each round asks the arbitrator about this host's endpoint. The first matching case decides:
@@ -136,19 +138,19 @@ func (h *Host) finishBootstrap(ctx context.Context) error {
 //	--new-cluster is set                             bootstrap
 //	the host that registered it is still running     bootstrap: that host is at another site
 //	that host is silent, or the request has failed   wait: this host may have lost its disk
-func (h *Host) awaitArbitrator(ctx context.Context) (waited bool, err error) {
+func (h *Host) awaitArbitrator(ctx context.Context) (recheck bool, err error) {
 	log := loglimit.New(h.log)
 	lastLogKey := ""              // suppresses repeats of the same warning
 	var registered lookupResponse // the cluster and dnode that have this endpoint
 	var firstSeen time.Time       // when the arbitrator first named them
-	for ; h.cfg.Arbitrator != ""; waited = true {
+	for ; h.cfg.Arbitrator != ""; recheck = true {
 		answer, err := h.lookupArbitrator(ctx, h.cfg.Arbitrator)
 		if err == nil && (answer.Cluster != registered.Cluster || answer.Dnode != registered.Dnode) {
 			registered, firstSeen = answer, time.Now()
 		}
 		switch {
 		case err == nil && !answer.Known:
-			return waited, nil
+			return recheck, nil
 		case h.cfg.NewCluster:
 			h.log.Warn("skipping the arbitrator check because of the new-cluster flag", "arbitrator", h.cfg.Arbitrator, "known", answer.Known, "err", err)
 			return false, nil

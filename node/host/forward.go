@@ -324,7 +324,7 @@ func (s *leaderSearch) retry(err error) bool {
 // so the error directs the client to another host.
 func (s *leaderSearch) finalError(method string, err error) error {
 	switch {
-	case method == methodReport, method == callJoin, !errors.Is(err, &outcome.CodedError{Code: meta.CodeRefused}):
+	case method == methodReport, method == methodJoin, !errors.Is(err, &outcome.CodedError{Code: meta.CodeRefused}):
 		return err
 	case s.mayHaveRun:
 		return fmt.Errorf("%w: %w", consensus.ErrUnknownOutcome, err)

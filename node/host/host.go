@@ -18,7 +18,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
@@ -29,9 +28,8 @@ import (
 // (bootstrap.go, join.go), then opens the stored replicas and starts the workers. One worker,
 // reconcileLoop, creates and removes replicas.
 //
-// A View is an immutable copy of the metadata, which the Raft group called mnode replicates. Views
-// arrive from the local mnode replica and from other hosts, in any order; adopt keeps only the
-// newest. R42 is a rule of docs/internals/quorum.md.
+// A View is an immutable copy of the metadata, which the Raft group called mnode replicates. view.go
+// keeps it current. R42 is a rule of docs/internals/quorum.md.
 
 // Config configures a Host. It must not change after New.
 type Config struct {
@@ -262,42 +260,6 @@ func (h *Host) serve(ctx context.Context) error {
 func (h *Host) startWorker(ctx context.Context, w worker) {
 	h.workers.Go(func() error { return w(ctx) })
 }
-
-// followMnode adopts each View that the local mnode replica produces.
-func (h *Host) followMnode(ctx context.Context, m *mnode.Mnode) error {
-	for {
-		changed := m.Watch()
-		h.adopt(m.View())
-		h.wakeReport.Wake()
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-changed:
-		}
-	}
-}
-
-// View returns the newest metadata that this host has. It does not block.
-func (h *Host) View() *meta.View { return h.view.Load() }
-
-// adopt replaces the current View with v if v is newer.
-func (h *Host) adopt(v *meta.View) {
-	h.viewMu.Lock()
-	newer := v != nil && v.After(h.view.Load())
-	if newer {
-		h.groups.Place(placementOf(v)) // first, so that DEGRADE is in force once v is visible
-		h.view.Store(v)
-	}
-	h.viewMu.Unlock()
-	if newer {
-		h.viewChanged.Notify()
-		h.readiness.step(func(r Readiness) Readiness { return r.withView(v) })
-		h.wakeReconcile.Wake()
-	}
-}
-
-// Watch returns a channel that is closed when the View next changes.
-func (h *Host) Watch() <-chan struct{} { return h.viewChanged.Watch() }
 
 // Started returns a channel that is closed once this host is a cluster member and its replicas
 // are running.

@@ -258,7 +258,7 @@ func (h *Host) handleJoin(ctx context.Context, from peer.Remote, body []byte) ([
 	if err != nil {
 		return nil, fmt.Errorf("forward join: %w", err)
 	}
-	reply, err := h.Forward(ctx, id.Mnode, callJoin, body)
+	reply, err := h.Forward(ctx, id.Mnode, methodJoin, body)
 	var refusal interface {
 		error
 		SQLCode() uint16

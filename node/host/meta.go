@@ -10,29 +10,16 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
 
-// This file holds both sides of the calls about metadata: the methods that run a command on the
-// leader of the metadata group (the mnode) or fetch a View, and their serve handlers. A View is an
-// immutable copy of the metadata. The file has no state of its own. Every View that it receives
-// goes through Host.adopt, so a caller of Exec sees its own change.
-
-// The methods for managing metadata and groups. Unless noted, the mnode leader serves them.
-const (
-	methodExec     = "mnode.exec"     // [index of the caller's View][envelope] -> execResponse
-	methodView     = "mnode.view"     // [index of the caller's View] -> View, empty if not newer
-	methodReport   = "mnode.report"   // plan.Report -> mnode.ReportResponse
-	methodPlan     = "mnode.plan"     // nothing -> list of plan.BalanceRow
-	methodChange   = "group.change"   // consensus.Change, to the leader of the group
-	methodTransfer = "group.transfer" // replica u64, to the leader of the group
-	methodLeads    = "group.leads"    // empty; any host but the group's leader rejects it
-	callPush       = "host.view"      // View, to any host
-)
+// This file sends commands to the leader of the metadata group (the mnode). exec is the sender, and
+// serveExec runs on the leader. The response carries the new metadata (the View), so a caller sees
+// its own change. The exported methods wrap exec for statements about dnodes, databases and users.
+// BalancePlan is the only read. The file keeps no state except the request counter Host.sequence.
 
 // execResponse is the result of a command, with a View that includes its effect.
 type execResponse struct {
@@ -40,24 +27,6 @@ type execResponse struct {
 	View   json.RawMessage `json:",omitempty"`
 	// Creating is set if the command succeeded but the database is not usable yet.
 	Creating *meta.Error `json:",omitempty"`
-}
-
-// registerCalls registers the handlers for calls from members and unauthenticated peers.
-func (h *Host) registerCalls() {
-	h.net.HandleAll(callLookup, h.handleLookup)
-	h.net.HandleAll(callJoin, h.handleJoin)
-	h.net.Handle(callPush, h.servePush)
-	h.Handle(callJoin, h.serveJoin)
-	h.Handle(methodExec, h.serveExec)
-	h.Handle(methodView, h.serveView)
-	h.Handle(methodCachedView, h.serveCachedView)
-	h.Handle(methodReport, h.serveReport)
-	h.Handle(methodPlan, h.servePlan)
-	h.Handle(methodChange, h.serveChange)
-	h.Handle(methodTransfer, h.serveTransfer)
-	h.Handle(methodLeads, h.serveLeads)
-	h.Handle(methodHealthCheck, h.serveHealthCheck)
-	h.Handle(methodDiscard, serveDiscard)
 }
 
 // exec runs a command on the mnode leader and returns once the local View includes its effect.
@@ -113,65 +82,6 @@ func (h *Host) serveExec(ctx context.Context, _ id.UUID, _ id.Group, body []byte
 		}
 	}
 	return json.Marshal(a)
-}
-
-// Refresh fetches the newest View from the mnode leader. The result includes every change that
-// was committed before the call.
-func (h *Host) Refresh(ctx context.Context) (*meta.View, error) {
-	body := binary.LittleEndian.AppendUint64(nil, uint64(h.View().Index))
-	reply, err := h.Forward(ctx, id.Mnode, methodView, body)
-	if err != nil {
-		return nil, err
-	}
-	if err := h.adoptEncoded(reply); err != nil {
-		return nil, err
-	}
-	return h.View(), nil
-}
-
-// adoptEncoded adopts the View in an answer of the mnode master. The answer has none if
-// this host's View is up to date.
-func (h *Host) adoptEncoded(view []byte) error {
-	if len(view) == 0 {
-		return nil
-	}
-	v, err := meta.DecodeView(view)
-	if err == nil {
-		h.adopt(v)
-	}
-	return err
-}
-
-func (h *Host) serveView(ctx context.Context, _ id.UUID, _ id.Group, body []byte) ([]byte, error) {
-	if len(body) != 8 {
-		return nil, errors.New("read request for the view: want 8 bytes")
-	}
-	m, err := h.requireMnode()
-	if err != nil {
-		return nil, err
-	}
-	v, err := m.Newest(ctx)
-	if err != nil || v.Index <= id.Index(binary.LittleEndian.Uint64(body)) {
-		return nil, err
-	}
-	return meta.EncodeView(v)
-}
-
-// servePush adopts a View pushed by the mnode leader. After a long outage the leader may be
-// missing from the local View, so only senders that are known to be dropped are rejected.
-func (h *Host) servePush(_ context.Context, from id.UUID, body []byte) ([]byte, error) {
-	if d, _ := h.View().DnodeOf(from); d.Dropped {
-		return nil, fmt.Errorf("dnode %d was dropped", d.ID)
-	}
-	v, err := meta.DecodeView(body)
-	if err != nil {
-		return nil, err
-	}
-	if v.Cluster.ID != h.record.Identity().Cluster {
-		return nil, fmt.Errorf("view belongs to another cluster (%d)", v.Cluster.ID)
-	}
-	h.adopt(v)
-	return nil, nil
 }
 
 // CreateDnode admits the host at endPoint whose directory matches proof. If no proof is required
@@ -249,42 +159,6 @@ func (h *Host) AlterUser(ctx context.Context, name, password string, a command.A
 		}
 	}
 	return h.Exec(ctx, c)
-}
-
-// methodCachedView returns the View of the host that is asked, whether or not it leads.
-const methodCachedView = "host.cachedview"
-
-// fetchView gets a View for a member that has none, because its cache is damaged or it was
-// killed between joining and writing the cache. Such a host knows neither its peers nor the
-// mnode, and the master does not push a View twice. So it asks every connected member: those
-// that dial it, and those that watchUnknownHosts finds at firstEp and secondEp. Any View
-// will do, since the answer to the first report brings the newest.
-func (h *Host) fetchView(ctx context.Context) error {
-	for round := 0; loop.Pause(ctx, joinRetryInterval) == nil && h.View().Cluster.ID == 0; round++ {
-		if round == 0 {
-			h.log.Info("no cached view; asking other members for one")
-		}
-		for _, l := range h.net.Links() {
-			if l.State == peer.LinkUp && h.View().Cluster.ID == 0 {
-				h.updateReadiness(h.fetchViewFrom(ctx, l.Remote.UUID))
-			}
-		}
-	}
-	return nil
-}
-
-func (h *Host) fetchViewFrom(ctx context.Context, member id.UUID) error {
-	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
-	defer cancel()
-	reply, err := h.Ask(ctx, member, id.Mnode, methodCachedView, nil)
-	if err == nil {
-		_, err = h.servePush(ctx, member, reply)
-	}
-	return err
-}
-
-func (h *Host) serveCachedView(context.Context, id.UUID, id.Group, []byte) ([]byte, error) {
-	return meta.EncodeView(h.View())
 }
 
 // BalancePlan returns the moves that the mnode leader plans for load balancing.

@@ -26,18 +26,20 @@ import (
 //	map                 contents                                        reported as
 //	Host.unknownHosts   configured hosts that are in another cluster    TWO_CLUSTERS
 //	Host.claims         callers that claim to be in another cluster     UNVERIFIED_CLAIM
+//
+// The same poll finds the peers of a host that has lost its cached metadata (Host.seeds).
 
 const (
 	// unknownHostsInterval is the polling interval. A response remains valid for unknownHostsTTL,
 	// which covers three polls.
 	unknownHostsInterval = 10 * time.Second
 	unknownHostsTTL      = 35 * time.Second
-	// maxClaims bounds the source addresses that UNVERIFIED_CLAIM names.
-	maxClaims = 4
+	// maxTTLEntries bounds a ttlMap, and thus the source addresses that UNVERIFIED_CLAIM names.
+	maxTTLEntries = 4
 )
 
 // ttlMap holds the last value of each key for unknownHostsTTL. It ignores new keys while it
-// has maxClaims. The zero value is empty, and it is safe for concurrent use.
+// has maxTTLEntries. The zero value is empty, and it is safe for concurrent use.
 type ttlMap[K comparable, V any] struct {
 	mu      sync.Mutex
 	entries map[K]ttlEntry[V]
@@ -55,7 +57,7 @@ func (m *ttlMap[K, V]) put(key K, value V) {
 	if m.entries == nil {
 		m.entries = map[K]ttlEntry[V]{}
 	}
-	if _, known := m.entries[key]; known || len(m.entries) < maxClaims {
+	if _, known := m.entries[key]; known || len(m.entries) < maxTTLEntries {
 		m.entries[key] = ttlEntry[V]{value, time.Now()}
 	}
 }

@@ -15,6 +15,9 @@ import (
 // (the Record): the feature level, the recovery history and the cluster secrets. The host needs
 // them at startup, when its cached View may be old or missing. Only reconcileLoop calls the persist
 // methods, and they never replace a value with an older one.
+//
+// Origin and Secrets read such values from whichever of the two is newer. ChangeSecret starts a
+// rotation of the secret.
 
 // persistLevel saves the cluster's feature level in the Record, so that an older binary that
 // cannot read the new formats stops before it modifies anything. It returns false if the caller

@@ -111,15 +111,15 @@ func (h *Host) createMachine(ctx context.Context, x record.Entry, g meta.Group) 
 // removeDir renames dir before deleting it, so that a crash cannot leave a partial store under
 // the original name.
 func removeDir(dir string) error {
-	trash := dir + ".removed"
-	if err := os.RemoveAll(trash); err != nil {
-		return fmt.Errorf("remove %s: %w", trash, err)
+	renamed := dir + ".removed"
+	if err := os.RemoveAll(renamed); err != nil {
+		return fmt.Errorf("remove %s: %w", renamed, err)
 	}
-	if err := os.Rename(dir, trash); err != nil && !os.IsNotExist(err) {
+	if err := os.Rename(dir, renamed); err != nil && !os.IsNotExist(err) {
 		return fmt.Errorf("remove %s: %w", dir, err)
 	}
-	if err := os.RemoveAll(trash); err != nil {
-		return fmt.Errorf("remove %s: %w", trash, err)
+	if err := os.RemoveAll(renamed); err != nil {
+		return fmt.Errorf("remove %s: %w", renamed, err)
 	}
 	return nil
 }

@@ -43,7 +43,7 @@ func (w *Writer) run(ctx context.Context, s access.Session, read func(*insertion
 			err = w.writeAll(ctx, work)
 		}
 		if err == nil {
-			affected := work.stored
+			affected := work.storedRows
 			w.inserts.put(work)
 			return affected, nil
 		}

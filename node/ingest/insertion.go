@@ -21,7 +21,7 @@ import (
 // insertion holds the state and buffers of one INSERT. It is pooled.
 //
 // Each table that the statement names has a tableRef, each database a destination, and each vgroup
-// of those databases a route. A route that receives rows gets a batch. Only tableRefs, stored and
+// of those databases a route. A route that receives rows gets a batch. Only tableRefs, storedRows and
 // refreshed carry over to the next attempt.
 type insertion struct {
 	rows         sql.Batches // the parsed values, to which the batches point
@@ -30,7 +30,7 @@ type insertion struct {
 	tableRefs    []tableRef        // in statement order
 	destinations []destination     // resolved in the current attempt
 	routes       []vgroupRoute     // of all destinations
-	stored       int64             // rows stored so far
+	storedRows   int64             // in all attempts so far
 	needs        [1]sql.Permission // permission needed for the current table
 	// refreshed maps stale schemas to the replacements fetched from leaders during this statement.
 	// It is nil until a schema has been fetched.
@@ -57,15 +57,15 @@ func (u *usingBuffers) using(stable string, first int) *op.Using {
 	return &u.clauses[len(u.clauses)-1]
 }
 
-// batch is the rows of one INSERT for one group.
+// batch is the rows of one INSERT for one vgroup.
 type batch struct {
 	group      id.Group
 	tables     []op.TableRows
 	refIndexes []int // indexes of the tables in insertion.tableRefs
 
 	// The result of the write.
-	stored int64 // rows
-	err    error
+	storedRows int64
+	err        error
 }
 
 // tableRef is one occurrence of a table in an INSERT. Its schema normally comes from this host's
@@ -144,7 +144,7 @@ func (i *insertion) add(r *vgroupRoute, t op.TableRows, n int) {
 // forRetry returns an insertion for a retry, with the schemas and progress of i. It has new
 // buffers, because after an error another goroutine may still be reading the rows.
 func (i *insertion) forRetry() *insertion {
-	return &insertion{tableRefs: i.tableRefs, stored: i.stored, refreshed: i.refreshed}
+	return &insertion{tableRefs: i.tableRefs, storedRows: i.storedRows, refreshed: i.refreshed}
 }
 
 // resetSchemas discards the schemas that were fetched from superseded vgroups.
@@ -166,5 +166,5 @@ func (i *insertion) partialError(err error) error {
 	if len(tables) == 0 {
 		return err
 	}
-	return &PartialError{Tables: tables, Rows: i.stored, Err: err}
+	return &PartialError{Tables: tables, Rows: i.storedRows, Err: err}
 }

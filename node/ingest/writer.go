@@ -100,11 +100,11 @@ func (w *Writer) HandleInsert(ctx context.Context, g id.Group, body []byte) (*ro
 func (w *Writer) writeAll(ctx context.Context, work *insertion) error {
 	if len(work.batches) == 1 {
 		b := &work.batches[0]
-		b.stored, b.err = w.writeBatch(ctx, b)
+		b.storedRows, b.err = w.writeBatch(ctx, b)
 	} else {
 		route.FanOut(len(work.batches), func(i int) {
 			b := &work.batches[i]
-			b.stored, b.err = w.writeBatch(ctx, b)
+			b.storedRows, b.err = w.writeBatch(ctx, b)
 		})
 	}
 	retryable := true
@@ -112,19 +112,19 @@ func (w *Writer) writeAll(ctx context.Context, work *insertion) error {
 		err := work.batches[i].err
 		retryable = retryable && (err == nil || isStaleError(err))
 	}
-	var first error
+	var worst error
 	for i := range work.batches {
 		b := &work.batches[i]
-		first = route.MoreSevere(first, b.err)
+		worst = route.MoreSevere(worst, b.err)
 		for _, n := range b.refIndexes {
 			work.tableRefs[n].stored = b.err == nil
 			if b.err != nil && retryable {
 				work.tableRefs[n].stale = leaderRejected
 			}
 		}
-		work.stored += b.stored
+		work.storedRows += b.storedRows
 	}
-	return first
+	return worst
 }
 
 // PartialError reports that an INSERT was stored in only some of its vgroups.

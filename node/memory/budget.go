@@ -1,7 +1,10 @@
 // Package memory provides admission control for statements: a Budget divides a fixed amount of
 // memory among them, and a Gate limits concurrent work.
 //
-// It counts the amounts that callers declare, and does not measure actual memory use.
+// A Budget belongs to a host, a Share of it to one statement, and a Reservation within that Share to
+// one goroutine. A Work ties a Share to the lifetime of the statement's goroutines.
+//
+// The package counts the amounts that callers declare, and does not measure actual memory use.
 package memory
 
 import (

@@ -27,7 +27,9 @@ import (
 //  3. status.go merges the reports. If a host does not respond, its streams show as interrupted.
 //
 // A report is a copy that belongs to its request; the statistics in it are read under Streams.mu.
-// Only Announce changes a vgroup: it uses the same request to make all hosts act on a changed pipe.
+//
+// Survey and Refused only read. Announce sends the same request for its side effect, which makes
+// all hosts act on a changed pipe.
 
 // MethodReport is the RPC method that returns a host's pipe status. The request is a reportRequest
 // and the response a report, both in JSON.
@@ -52,15 +54,15 @@ type reportRequest struct {
 
 // report is one host's pipe status.
 type report struct {
-	Streams    []stream             // outgoing streams of the vgroups that it leads, running or not
-	Pipes      map[uint64]progress  // by pipe number
-	Incoming   []incomingCheckpoint `json:"Arrivals"` // incoming streams of the vgroups that it leads
-	Handshakes []handshake          `json:"Greetings"`
+	Streams    []streamReport        // outgoing streams of the vgroups that it leads, running or not
+	Pipes      map[uint64]pipeReport // by pipe number
+	Incoming   []incomingCheckpoint  `json:"Arrivals"` // incoming streams of the vgroups that it leads
+	Handshakes []handshake           `json:"Greetings"`
 }
 
-// stream is the status of a pipe at one vgroup, as reported by its leader. Term is zero if no leader
+// streamReport is the status of a pipe at one vgroup, as reported by its leader. Term is zero if no leader
 // responded.
-type stream struct {
+type streamReport struct {
 	Key                // Pipe and Group
 	Term               id.Term
 	From               string          // the leader's endpoint
@@ -75,8 +77,11 @@ type RetentionBudget struct {
 	Time                   time.Duration // how long LeftBytes lasts at the current write rate; zero if nothing is written
 }
 
-// progress is one host's statistics for a pipe.
-type progress struct {
+func (r RetentionBudget) low() bool       { return r.BudgetBytes > 0 && r.LeftBytes <= r.BudgetBytes/4 }
+func (r RetentionBudget) exhausted() bool { return r.BudgetBytes > 0 && r.LeftBytes == 0 }
+
+// pipeReport is one host's statistics for a pipe.
+type pipeReport struct {
 	Totals Totals
 	Tasks  []client.PipeTask `json:",omitempty"`
 	Users  string            `json:",omitempty"` // why copying users failed
@@ -135,9 +140,9 @@ func (s *Streams) report(ctx context.Context, q reportRequest) report {
 func (s *Streams) memoryReport(q reportRequest) report {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r := report{Pipes: map[uint64]progress{}, Handshakes: slices.Collect(maps.Values(s.mu.handshakes))}
+	r := report{Pipes: map[uint64]pipeReport{}, Handshakes: slices.Collect(maps.Values(s.mu.handshakes))}
 	for number, stats := range s.mu.stats {
-		p := progress{Totals: stats.last(time.Since(s.began), q.Window), Users: stats.usersErr}
+		p := pipeReport{Totals: stats.last(time.Since(s.began), q.Window), Users: stats.usersErr}
 		if q.Tasks {
 			p.Tasks = slices.Clone(stats.tasks)
 		}
@@ -147,10 +152,10 @@ func (s *Streams) memoryReport(q reportRequest) report {
 }
 
 // streamsAt returns the status of each outgoing pipe at a vgroup that this host leads.
-func (s *Streams) streamsAt(view *meta.View, database string, v *vnode.Vnode) (list []stream) {
+func (s *Streams) streamsAt(view *meta.View, database string, v *vnode.Vnode) (list []streamReport) {
 	for _, p := range view.PipesOf(database) {
 		key := s.jobKeyOf(view, database, v, p)
-		x := stream{Key: key.Key, Term: key.term, From: s.endPoint}
+		x := streamReport{Key: key.Key, Term: key.term, From: s.endPoint}
 		// Ignore a sender that was started before the last change of its pipe.
 		if sender, runs := s.senders.Load(key); runs && p.Runs(database) {
 			x.Status = sender.(*replication.Sender).Status()

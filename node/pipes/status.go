@@ -27,16 +27,17 @@ import (
 
 // clusterStatus derives the status shown to operators from the View and the hosts' reports. It is pure.
 //
-// Invariant: a stream is RUNNING only if its current leader has had a response from the sink, and the
-// sink lacks only the entries counted in Diff.
+// Invariant: a stream is shown as running only if its current leader has had a response from the
+// sink, and no resync is in progress. Its Diff, the number of log entries that are not yet
+// delivered, is then all that the sink lacks.
 type clusterStatus struct {
 	view    *meta.View
 	reports []report
-	streams map[Key]stream // if two leaders report, the higher term wins
+	streams map[Key]streamReport // if two leaders report, the higher term wins
 }
 
 func newClusterStatus(view *meta.View, reports []report) clusterStatus {
-	s := clusterStatus{view, reports, map[Key]stream{}}
+	s := clusterStatus{view, reports, map[Key]streamReport{}}
 	for _, r := range reports {
 		for _, x := range r.Streams {
 			if x.Term > s.streams[x.Key].Term {
@@ -49,8 +50,8 @@ func newClusterStatus(view *meta.View, reports []report) clusterStatus {
 
 // streamsOf iterates over all streams that p should have, with their database names. A stream that
 // no leader has reported has only its Group set.
-func (s clusterStatus) streamsOf(p meta.Pipe) iter.Seq2[string, stream] {
-	return func(yield func(string, stream) bool) {
+func (s clusterStatus) streamsOf(p meta.Pipe) iter.Seq2[string, streamReport] {
+	return func(yield func(string, streamReport) bool) {
 		for _, db := range s.view.Databases {
 			if db.NoReplicate || !p.Selects(db.Name) {
 				continue
@@ -97,7 +98,7 @@ func (s clusterStatus) pipeRow(p meta.Pipe) client.Pipe {
 			row.Skips++
 		}
 	}
-	stats := s.progress(p)
+	stats := s.mergedStats(p)
 	row.PipeHealth = worstHealth(p, row.Streams)
 	row.Metrics = stats.Totals.metrics()
 	row.Tasks = append(row.Tasks, stats.Tasks...)
@@ -107,8 +108,8 @@ func (s clusterStatus) pipeRow(p meta.Pipe) client.Pipe {
 	return row
 }
 
-// progress sums the statistics of all hosts for p. The newest task is first.
-func (s clusterStatus) progress(p meta.Pipe) (all progress) {
+// mergedStats sums the statistics of all hosts for p. The newest task is first.
+func (s clusterStatus) mergedStats(p meta.Pipe) (all pipeReport) {
 	for _, r := range s.reports {
 		part := r.Pipes[p.Number]
 		all.Totals.add(part.Totals)
@@ -184,7 +185,7 @@ func startStatement(p meta.Pipe, databases ...string) string {
 }
 
 // row returns the stream's line in SHOW REPLICATION STREAMS.
-func (x *stream) row(p meta.Pipe, database string) client.PipeStream {
+func (x *streamReport) row(p meta.Pipe, database string) client.PipeStream {
 	row := client.PipeStream{
 		Database: database, Vgroup: uint32(x.Group), Task: taskName(x.Group, cmp.Or(x.Skip.First, x.Current+1)), Source: x.From,
 		Current: uint64(x.Current), Latest: uint64(x.Latest), ResyncedRows: x.Resync.RepairedRows,
@@ -203,7 +204,7 @@ func (x *stream) row(p meta.Pipe, database string) client.PipeStream {
 }
 
 // classify returns the state, status and note of the stream. The first matching case wins.
-func (x *stream) classify(p meta.Pipe, database string) (state, status, note string) {
+func (x *streamReport) classify(p meta.Pipe, database string) (state, status, note string) {
 	switch {
 	case !p.Runs(database):
 		return client.PipeDisabled, client.PipePaused, "stopped by an operator. " + x.retentionNote() + ": " + x.advice(p, database)
@@ -224,7 +225,7 @@ func (x *stream) classify(p meta.Pipe, database string) (state, status, note str
 }
 
 // retentionNote describes the log retention of a paused stream.
-func (x *stream) retentionNote() string {
+func (x *streamReport) retentionNote() string {
 	if x.Budget.exhausted() || x.Term != 0 && !x.Joined {
 		return "No WAL retention is left for it, so it may need a full resync"
 	}
@@ -232,7 +233,7 @@ func (x *stream) retentionNote() string {
 }
 
 // advice returns the action that an operator should take for the stream.
-func (x *stream) advice(p meta.Pipe, database string) string {
+func (x *streamReport) advice(p meta.Pipe, database string) string {
 	switch {
 	case !p.Runs(database) && p.Stopped:
 		return "run " + startStatement(p)
@@ -277,7 +278,7 @@ func reconnectCommand(p meta.Pipe, moved bool) string {
 }
 
 // unfinishedTasks returns the stream's pending or failed task, if it has one.
-func (x *stream) unfinishedTasks(row client.PipeStream) []client.PipeTask {
+func (x *streamReport) unfinishedTasks(row client.PipeStream) []client.PipeTask {
 	t := client.PipeTask{
 		Task: row.Task, Database: row.Database, Vgroup: row.Vgroup, Kind: replication.Ship.String(), State: "PENDING", Last: row.Latest, Details: row.Note,
 	}

@@ -23,11 +23,11 @@ func twoDatabases() *meta.View {
 	}
 }
 
-func inSync(g id.Group) stream {
-	return stream{Key: Key{1, g}, Term: 2, From: "a1:6030", Status: replication.Status{Current: 937, Latest: 937, Joined: true, Sink: 8}}
+func inSync(g id.Group) streamReport {
+	return streamReport{Key: Key{1, g}, Term: 2, From: "a1:6030", Status: replication.Status{Current: 937, Latest: 937, Joined: true, Sink: 8}}
 }
 
-func (x *stream) setFailure(cause replication.Cause, text string, refusals int) {
+func (x *streamReport) setFailure(cause replication.Cause, text string, refusals int) {
 	x.Latest, x.Failure, x.Refusals = 950, replication.Failure{Cause: cause, Text: text}, refusals
 }
 
@@ -36,42 +36,44 @@ func TestStatusAndAlarmTexts(t *testing.T) {
 	var b strings.Builder
 	for _, c := range []struct {
 		name   string
-		change func(*meta.Pipe, *stream)
+		change func(*meta.Pipe, *streamReport)
 	}{
-		{"in sync", func(_ *meta.Pipe, x *stream) { x.Budget, x.Skew = RetentionBudget{26, 100, time.Hour}, maxClockSkew }},
-		{"no master", func(_ *meta.Pipe, x *stream) { x.Term = 0 }},
-		{"new", func(_ *meta.Pipe, x *stream) { x.Status = replication.Status{} }},
-		{"new master", func(_ *meta.Pipe, x *stream) { x.Sink = 0 }},
-		{"repair", func(_ *meta.Pipe, x *stream) {
+		{"in sync", func(_ *meta.Pipe, x *streamReport) {
+			x.Budget, x.Skew = RetentionBudget{26, 100, time.Hour}, maxClockSkew
+		}},
+		{"no master", func(_ *meta.Pipe, x *streamReport) { x.Term = 0 }},
+		{"new", func(_ *meta.Pipe, x *streamReport) { x.Status = replication.Status{} }},
+		{"new master", func(_ *meta.Pipe, x *streamReport) { x.Sink = 0 }},
+		{"repair", func(_ *meta.Pipe, x *streamReport) {
 			x.Resync, x.Percent = replication.Resync{Pass: 1, Why: "initial sync"}, 12
 		}},
-		{"sink away", func(_ *meta.Pipe, x *stream) {
+		{"sink away", func(_ *meta.Pipe, x *streamReport) {
 			x.setFailure(replication.Unavailable, "no answer", 0)
 			x.Budget = RetentionBudget{25, 100, time.Minute}
 		}},
-		{"encrypted sink away", func(p *meta.Pipe, x *stream) {
+		{"encrypted sink away", func(p *meta.Pipe, x *streamReport) {
 			p.Sink = meta.PipeSink{URLs: []string{"https://b1:6041"}, User: "mirror", CA: "PEM"}
 			x.setFailure(replication.Unavailable, "no answer", 0)
 		}},
-		{"wrong account", func(_ *meta.Pipe, x *stream) {
+		{"wrong account", func(_ *meta.Pipe, x *streamReport) {
 			x.setFailure(replication.Refused, "not let in", 29)
 			x.Failure.Login, x.Skip.First = true, 938
 		}},
-		{"conflict", func(_ *meta.Pipe, x *stream) {
+		{"conflict", func(_ *meta.Pipe, x *streamReport) {
 			x.setFailure(replication.Refused, "two types", 30)
 			x.Skip.First = 938
 		}},
-		{"clocks", func(_ *meta.Pipe, x *stream) { x.Skew = -time.Minute }},
-		{"stamps ahead", func(_ *meta.Pipe, x *stream) { x.setFailure(replication.Ahead, "14:00 there, 12:00 here", 0) }},
-		{"stopped", func(p *meta.Pipe, _ *stream) { p.Stopped = true }},
-		{"stopped in part, for too long", func(p *meta.Pipe, x *stream) {
+		{"clocks", func(_ *meta.Pipe, x *streamReport) { x.Skew = -time.Minute }},
+		{"stamps ahead", func(_ *meta.Pipe, x *streamReport) { x.setFailure(replication.Ahead, "14:00 there, 12:00 here", 0) }},
+		{"stopped", func(p *meta.Pipe, _ *streamReport) { p.Stopped = true }},
+		{"stopped in part, for too long", func(p *meta.Pipe, x *streamReport) {
 			p.Except, x.Budget, x.Latest = []string{"e"}, RetentionBudget{0, 100, 0}, 950
 		}},
-		{"mistyped", func(p *meta.Pipe, _ *stream) { p.All, p.Databases = false, []string{"f"} }},
+		{"mistyped", func(p *meta.Pipe, _ *streamReport) { p.All, p.Databases = false, []string{"f"} }},
 	} {
 		view, x := twoDatabases(), inSync(3)
 		c.change(&view.Pipes[0], &x)
-		s := newClusterStatus(view, []report{{Streams: []stream{inSync(2), x}}})
+		s := newClusterStatus(view, []report{{Streams: []streamReport{inSync(2), x}}})
 		p := s.replication(noon).Pipes[0]
 		fmt.Fprintln(&b, strings.TrimSpace(fmt.Sprintf("%s: %s %s %s, diff %d\n  %s", c.name, p.State, p.Status, p.Refused(), p.Diff, p.Note)))
 		if p.RunwaySeconds != nil {
@@ -91,10 +93,10 @@ func twoReports() []report {
 	deposed, master, from := inSync(2), inSync(2), op.StreamID{Source: 8, Group: 5}
 	master.Term, master.Latest = 3, 940
 	return []report{{
-		Streams: []stream{master}, Pipes: map[uint64]progress{1: {Totals: Totals{Tasks: 1, Seconds: 1}}},
+		Streams: []streamReport{master}, Pipes: map[uint64]pipeReport{1: {Totals: Totals{Tasks: 1, Seconds: 1}}},
 		Incoming: []incomingCheckpoint{{from, "d", 9, noon}}, Handshakes: []handshake{{from, "ba", "b2:6030", 8, noon, "d"}},
 	}, {
-		Streams: []stream{deposed}, Pipes: map[uint64]progress{1: {Totals: Totals{Tasks: 3, Seconds: 1}}},
+		Streams: []streamReport{deposed}, Pipes: map[uint64]pipeReport{1: {Totals: Totals{Tasks: 3, Seconds: 1}}},
 		Incoming: []incomingCheckpoint{{from, "d", 7, noon}}, Handshakes: []handshake{{from, "ba", "b1:6030", 8, noon.Add(-time.Hour), "d"}},
 	}}
 }

@@ -77,7 +77,7 @@ func (s clusterStatus) findings(now time.Time, before []alarm.Finding) (found []
 		for database, x := range s.streamsOf(p) {
 			x.addFindings(now, p, database, add)
 		}
-		if why := s.progress(p).Users; why != "" {
+		if why := s.mergedStats(p).Users; why != "" {
 			add(alarm.StreamInterrupted, "users cannot be copied to the sink: "+why, "if the pipe's account is the cause, give it IMPORTUSERS 1 at the sink, or run "+reconnectCommand(p, false))
 		}
 	}
@@ -85,7 +85,7 @@ func (s clusterStatus) findings(now time.Time, before []alarm.Finding) (found []
 }
 
 // addFindings calls add for each alarm of the stream: delivery, clock skew and WAL retention.
-func (x *stream) addFindings(now time.Time, p meta.Pipe, database string, add func(code alarm.Code, description, action string)) {
+func (x *streamReport) addFindings(now time.Time, p meta.Pipe, database string, add func(code alarm.Code, description, action string)) {
 	switch {
 	case x.Stopped():
 		add(alarm.StreamStopped, fmt.Sprintf("the sink has refused database %s %d times: %s", database, x.Refusals, x.Failure.Text), x.advice(p, database))
@@ -107,6 +107,3 @@ func (x *stream) addFindings(now time.Time, p meta.Pipe, database string, add fu
 			x.advice(p, database))
 	}
 }
-
-func (r RetentionBudget) low() bool       { return r.BudgetBytes > 0 && r.LeftBytes <= r.BudgetBytes/4 }
-func (r RetentionBudget) exhausted() bool { return r.BudgetBytes > 0 && r.LeftBytes == 0 }

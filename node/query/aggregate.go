@@ -283,16 +283,16 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, subset route.Sl
 	defer abort(nil)
 	// Package scan calls a partition a group, and identifies it by a string. Keys that depend only
 	// on tags or the table name are evaluated once per table, and others once per row.
-	keys := newPartitions(p.keys, request.Memory, abort)
+	seen := newPartitions(p.keys, request.Memory, abort)
 	switch {
 	case p.perRow:
 		request.GroupRows = func(t *catalog.Table, rows *sql.Rows, names []string) {
 			for i := range names {
-				names[i] = keys.encodeKey(&expr.Cursor{Table: t, Rows: rows, Row: i})
+				names[i] = seen.encodeKey(&expr.Cursor{Table: t, Rows: rows, Row: i})
 			}
 		}
 	case len(p.keys) > 0:
-		request.Group = func(t *catalog.Table) string { return keys.encodeKey(&expr.Cursor{Table: t}) }
+		request.Group = func(t *catalog.Table) string { return seen.encodeKey(&expr.Cursor{Table: t}) }
 	}
 	if err := request.Memory(p.scope.batchBytes()); err != nil {
 		return nil, err
@@ -302,10 +302,10 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, subset route.Sl
 		return nil, err
 	}
 	// The result is held twice, as a part and encoded. The length of g.Key covers the text of keys.
-	const value = 16 // two copies of an 8-byte value
+	const valueBytes = 16 // two copies of an 8-byte value
 	bytes := 0
 	for _, g := range groups {
-		bytes += len(g.Windows) * (len(result.Columns)*value + 2*len(g.Key))
+		bytes += len(g.Windows) * (len(result.Columns)*valueBytes + 2*len(g.Key))
 	}
 	if err := request.Memory(int64(bytes)); err != nil {
 		return nil, err
@@ -313,7 +313,7 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, subset route.Sl
 	result.StartAt, result.HasAggregates = len(p.keys)+partStart, true
 	for _, g := range groups {
 		for i := range g.Windows {
-			p.add(result, keys.values[g.Key].values, &g.Windows[i])
+			p.add(result, seen.byKey[g.Key].values, &g.Windows[i])
 		}
 	}
 	return result, nil
@@ -328,16 +328,16 @@ type partitions struct {
 
 	mu     sync.Mutex
 	failed bool                 // reserve has failed, so no more keys are stored
-	values map[string]partition // read without mu once all tables are done
+	byKey  map[string]partition // read without mu once all tables are done
 }
 
 type partition struct {
-	name   string      // the encoded key
-	values []sql.Value // one for each key expression
+	encoded string      // its key in byKey
+	values  []sql.Value // one for each key expression
 }
 
 func newPartitions(keys []expr.Operand, reserve func(int64) error, abort func(error)) *partitions {
-	return &partitions{keys: keys, reserve: reserve, abort: abort, values: map[string]partition{}}
+	return &partitions{keys: keys, reserve: reserve, abort: abort, byKey: map[string]partition{}}
 }
 
 // encodeKey returns the encoded partition key of the table or row at c. For a new key, it records
@@ -348,26 +348,26 @@ func (p *partitions) encodeKey(c *expr.Cursor) string {
 	for i, key := range p.keys {
 		values[i] = key.Eval(c)
 	}
-	name := keyOf(values)
+	encoded := keyOf(values)
 	p.mu.Lock()
-	known, ok := p.values[name]
+	known, ok := p.byKey[encoded]
 	if ok = ok || p.failed; !ok {
-		p.values[name] = partition{name, values}
+		p.byKey[encoded] = partition{encoded, values}
 	}
 	p.mu.Unlock()
 	if ok {
-		return known.name
+		return known.encoded
 	}
 	// The cost is an estimate: a fixed overhead for the entries in this map and in the scan's maps,
 	// and space for three copies of the key.
 	const entryBytes = 400
-	if err := p.reserve(int64(entryBytes + 3*len(name))); err != nil {
+	if err := p.reserve(int64(entryBytes + 3*len(encoded))); err != nil {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.failed = true
 		p.abort(err)
 	}
-	return name
+	return encoded
 }
 
 // add appends the row for one window of one partition, in the order of partColumns.

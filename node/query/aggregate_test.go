@@ -24,11 +24,11 @@ func TestPartitionsConcurrentUse(t *testing.T) {
 		})
 	}
 	all.Wait()
-	if len(p.values) != tables {
-		t.Fatalf("%d partitions of %d tables", len(p.values), tables)
+	if len(p.byKey) != tables {
+		t.Fatalf("%d partitions of %d tables", len(p.byKey), tables)
 	}
 	name := p.encodeKey(&expr.Cursor{Table: &catalog.Table{Name: "7"}})
-	if got := p.values[name].values; len(got) != 1 || got[0].Text != "7" {
+	if got := p.byKey[name].values; len(got) != 1 || got[0].Text != "7" {
 		t.Errorf("the partition of table 7 has the values %v", got)
 	}
 }

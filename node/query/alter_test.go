@@ -124,7 +124,7 @@ func TestInvalidUTF8IsRefused(t *testing.T) {
 	}
 }
 
-// An order whose deadline passes while its condition is evaluated must leave the result to the
+// A request whose deadline passes while its condition is evaluated must leave the result to the
 // retry. The retry here has a condition that matches nothing, which shows that it is not evaluated.
 func TestSlowDeleteFinishesOnRetry(t *testing.T) {
 	l := newSampleLeader(t)

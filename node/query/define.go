@@ -26,12 +26,15 @@ import (
 // change even if a host fails midway. Such a statement therefore goes through the mnode:
 //
 //  1. The host that received the statement submits it to the mnode (define).
-//  2. The mnode stores it as a meta.Definition. Its leader sends each vgroup a request, called an
-//     order (plan.DefinitionRequest), and repeats it if necessary.
-//  3. Each vgroup's leader turns the order into an operation in its log (handleDefine).
+//  2. The mnode stores it as a meta.Definition. Its leader sends each vgroup a
+//     plan.DefinitionRequest, and repeats it if necessary.
+//  3. Each vgroup's leader turns the request into an operation in its log (handleDefine).
 //
-// The mnode owns the progress, and this file keeps no state. The operation carries the order's
-// number (op.Numbered), so a vgroup applies a repeated order only once.
+// Other changes that must reach every vgroup take the same path: a new KEEP, a DELETE on a super
+// table (delete.go), a super table that arrives through a pipe, and alignment (align.go).
+//
+// The mnode owns the progress, and this file keeps no state. The operation carries the request's
+// number (op.Numbered), so a vgroup applies a repeated request only once.
 
 // createStable creates a super table.
 func (e *Engine) createStable(ctx context.Context, s access.Session, q *sql.CreateTable) error {
@@ -58,7 +61,7 @@ func (e *Engine) stableExists(ctx context.Context, db meta.Database, name string
 	return err == nil && len(s.Tags) > 0
 }
 
-// reserveAndDefine is define for a statement that adds so many bytes to the catalog of every vgroup.
+// reserveAndDefine is define for a statement that adds the given bytes to the catalog of every vgroup.
 // It reserves them first, because a vgroup cannot refuse a change that the mnode has accepted.
 func (e *Engine) reserveAndDefine(ctx context.Context, db meta.Database, d command.Define, bytes int64) error {
 	if bytes > 0 && e.config.Reserve != nil {
@@ -95,14 +98,14 @@ func (e *Engine) define(ctx context.Context, db meta.Database, d command.Define)
 	return e.cluster.Define(ctx, d)
 }
 
-// handleDefine applies an order from the mnode leader to vgroup g. This host must lead g.
+// handleDefine applies a request from the mnode leader to vgroup g. This host must lead g.
 func (e *Engine) handleDefine(ctx context.Context, g id.Group, body []byte) (*route.Part, error) {
-	o, parsed, err := decodeOrder(body)
+	req, parsed, err := decodeDefinition(body)
 	if err != nil {
 		return nil, err
 	}
-	if len(o.Align) > 0 {
-		return &route.Part{}, e.alignStables(ctx, o)
+	if len(req.Align) > 0 {
+		return &route.Part{}, e.alignStables(ctx, req)
 	}
 	v, ok := e.cluster.Vnode(g)
 	if !ok {
@@ -110,49 +113,49 @@ func (e *Engine) handleDefine(ctx context.Context, g id.Group, body []byte) (*ro
 	}
 	var change op.Op
 	if q, ok := parsed.(*sql.Delete); ok {
-		change, err = e.deleteOpForOrder(ctx, v, o, q)
+		change, err = e.deleteOpForDefinition(ctx, v, req, q)
 	} else {
-		change, err = opForOrder(o, parsed)
+		change, err = opForDefinition(req, parsed)
 	}
 	if err != nil {
 		return nil, err
 	}
-	_, err = v.Write(ctx, op.Statement{Op: op.Date(o.Date).On(change)})
+	_, err = v.Write(ctx, op.Statement{Op: op.Date(req.Date).On(change)})
 	return &route.Part{}, err
 }
 
-// decodeOrder decodes an order and parses its statement, if it has one.
-func decodeOrder(body []byte) (o plan.DefinitionRequest, parsed sql.Statement, err error) {
-	if err := json.Unmarshal(body, &o); err != nil {
-		return o, nil, fmt.Errorf("decode request from the mnode: %w", err)
+// decodeDefinition decodes a request and parses its statement, if it has one.
+func decodeDefinition(body []byte) (req plan.DefinitionRequest, parsed sql.Statement, err error) {
+	if err := json.Unmarshal(body, &req); err != nil {
+		return req, nil, fmt.Errorf("decode request from the mnode: %w", err)
 	}
-	if len(o.Merge) == 0 && len(o.Align) == 0 {
-		parsed, err = sql.Parse(string(o.Text))
+	if len(req.Merge) == 0 && len(req.Align) == 0 {
+		parsed, err = sql.Parse(string(req.Text))
 	}
-	return o, parsed, err
+	return req, parsed, err
 }
 
-// opForOrder returns the operation for an order that is identical in all vgroups.
-func opForOrder(o plan.DefinitionRequest, parsed sql.Statement) (op.Op, error) {
-	n := op.Numbered{Number: o.Number, Floor: o.Floor}
+// opForDefinition returns the operation for a request that is identical in all vgroups.
+func opForDefinition(req plan.DefinitionRequest, parsed sql.Statement) (op.Op, error) {
+	n := op.Numbered{Number: req.Number, Floor: req.Floor}
 	switch q := parsed.(type) {
-	case nil:
-		return op.MergeStable{Definition: o.Merge, Grace: catalog.Grace(o.Grace), Numbered: n}, nil
+	case nil: // no SQL: another cluster's version of the super table
+		return op.MergeStable{Definition: req.Merge, Grace: catalog.Grace(req.Grace), Numbered: n}, nil
 	case *sql.CreateTable:
 		if len(q.Tags) == 0 {
 			break
 		}
-		return op.CreateStable{Name: q.Table.Name, Columns: q.Columns, Tags: q.Tags, IfNotExists: o.Lenient, Numbered: n}, nil
+		return op.CreateStable{Name: q.Table.Name, Columns: q.Columns, Tags: q.Tags, IfNotExists: req.Lenient, Numbered: n}, nil
 	case *sql.AlterDatabase:
 		if minutes := q.KeepMinutes(); minutes > 0 {
-			grace := time.Duration(o.Grace.Until-o.Grace.Dropped) * time.Millisecond
+			grace := time.Duration(req.Grace.Until-req.Grace.Dropped) * time.Millisecond
 			return op.SetKeep{Keep: meta.KeepOf(minutes), Grace: grace, Numbered: n}, nil
 		}
 	case *sql.DropTable:
 		if !q.Stable || len(q.Tables) != 1 {
 			break
 		}
-		return op.Trash{Name: q.Tables[0].Table.Name, Stable: true, IfExists: o.Lenient, Grace: catalog.Grace(o.Grace), Numbered: n}, nil
+		return op.Trash{Name: q.Tables[0].Table.Name, Stable: true, IfExists: req.Lenient, Grace: catalog.Grace(req.Grace), Numbered: n}, nil
 	case *sql.AlterTable:
 		return op.Alter{Name: q.Table.Name, Stable: true, Alteration: q.Alteration, Numbered: n}, nil
 	case *sql.UndropOrPurge:
@@ -160,5 +163,5 @@ func opForOrder(o plan.DefinitionRequest, parsed sql.Statement) (op.Op, error) {
 			return untrashOp(*q, n), nil
 		}
 	}
-	return nil, sql.Unsupported("order " + string(o.Text))
+	return nil, sql.Unsupported("order " + string(req.Text))
 }

@@ -27,8 +27,8 @@ import (
 // rows in every vgroup, so it takes two steps:
 //
 //  1. Every vgroup's leader checks the statement and counts its rows (deleteInAll).
-//  2. The mnode sends every vgroup a request to delete them, called an order (define.go), and
-//     repeats it until it succeeds. Each leader compiles the statement again (deleteOpForOrder).
+//  2. The mnode sends every vgroup a request to delete them (define.go), and repeats it until it
+//     succeeds. Each leader compiles the statement again (deleteOpForDefinition).
 //
 // Counting is separate because applying a DELETE reads no rows. Rows written in between are deleted
 // but not counted. The only shared state is deletePlanCache, which is safe for concurrent use.
@@ -45,7 +45,7 @@ func (e *Engine) deleteInAll(ctx context.Context, db meta.Database, name string,
 	for _, p := range others {
 		rows += p.Affected
 	}
-	// Every vgroup must evaluate NOW() and time literals alike, however late its order arrives.
+	// Every vgroup must evaluate NOW() and time literals alike, however late its request arrives.
 	at := meta.Moment{Now: r.Time.Now.UnixNano(), Zone: r.Time.Zone.String()}
 	return &Result{Affected: rows}, e.define(ctx, db, command.Define{Table: name, Delete: at, Text: meta.SQL(r.Text)})
 }
@@ -161,7 +161,7 @@ func compileAndCountDelete(ctx context.Context, v *vnode.Vnode, src *source, q *
 
 // deletePlanCache caches each vgroup's part of a DELETE on a super table.
 //
-// The mnode retries an order until it succeeds, and gives each attempt a few seconds. A condition
+// The mnode retries a request until it succeeds, and gives each attempt a few seconds. A condition
 // may take longer to evaluate. So the first attempt evaluates it to the end regardless of its
 // deadline, and the retries use the result. The work is bounded: the same evaluation has
 // finished within the statement's deadline when the rows were counted.
@@ -170,7 +170,7 @@ type deletePlanCache struct {
 }
 
 // get calls compile unless an earlier call for the same step has succeeded or is still running.
-// It forgets the plans of orders below floor, which have ended.
+// It forgets the plans of requests numbered below floor, which have ended.
 func (p *deletePlanCache) get(step plan.DefinitionStep, floor uint64, compile func() (op.Delete, error)) (op.Delete, error) {
 	for key := range p.plans.Range {
 		if key.(plan.DefinitionStep).Number < floor {
@@ -185,10 +185,9 @@ func (p *deletePlanCache) get(step plan.DefinitionStep, floor uint64, compile fu
 	return op, err
 }
 
-// deleteOpForOrder returns the operation for one vgroup of a DELETE on a super table.
-// See define.go for orders.
-func (e *Engine) deleteOpForOrder(ctx context.Context, v *vnode.Vnode, o plan.DefinitionRequest, q *sql.Delete) (op.Op, error) {
-	zone, err := time.LoadLocation(o.Moment.Zone)
+// deleteOpForDefinition returns the operation for one vgroup of a DELETE on a super table.
+func (e *Engine) deleteOpForDefinition(ctx context.Context, v *vnode.Vnode, req plan.DefinitionRequest, q *sql.Delete) (op.Op, error) {
+	zone, err := time.LoadLocation(req.Moment.Zone)
 	if err != nil {
 		return nil, fmt.Errorf("%w: time zone of a DELETE: %w", outcome.ErrNotRun, err)
 	}
@@ -200,14 +199,14 @@ func (e *Engine) deleteOpForOrder(ctx context.Context, v *vnode.Vnode, o plan.De
 		return nil, err
 	}
 	g, _ := e.cluster.View().Group(v.Group())
-	r := &route.Request{Database: g.Database, Time: sql.TimeContext{Now: time.Unix(0, o.Moment.Now), Zone: e.router.SenderZone(zone)}}
+	r := &route.Request{Database: g.Database, Time: sql.TimeContext{Now: time.Unix(0, req.Moment.Now), Zone: e.router.SenderZone(zone)}}
 	ctx = context.WithoutCancel(ctx)
-	return e.deletePlans.get(plan.DefinitionStep{Number: o.Number, Group: v.Group()}, o.Floor, func() (op.Delete, error) {
+	return e.deletePlans.get(plan.DefinitionStep{Number: req.Number, Group: v.Group()}, req.Floor, func() (op.Delete, error) {
 		change, err := compileDelete(ctx, src, q, r, v.Precision())
 		if err != nil {
 			return change, err
 		}
-		change.Stable, change.Numbered = true, op.Numbered{Number: o.Number, Floor: o.Floor}
+		change.Stable, change.Numbered = true, op.Numbered{Number: req.Number, Floor: req.Floor}
 		return v.SelectTables(ctx, change)
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"runtime"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/backup"
+	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
@@ -27,7 +29,8 @@ import (
 // This file defines the Engine, of which a host has one, and the path that every statement takes:
 // Run admits it (reserve.go), parses it, authorizes it, dispatches it by type (run) and writes its
 // audit record. The Engine has no lock of its own. Each mutable field synchronizes itself, and the
-// state of a statement is not shared with other statements.
+// state of a statement is not shared with other statements. Handlers lists the entry points for
+// requests from other hosts.
 
 // Cluster is the query layer's interface to its host. *host.Host implements all methods
 // except Vnode, which depends on the host's concrete shard type.
@@ -130,6 +133,27 @@ func (e *Engine) Writer() *ingest.Writer { return e.writer }
 
 // Backups returns the service for backups, restores and checksums.
 func (e *Engine) Backups() *backup.Service { return e.backups }
+
+// Handlers returns the handlers for RPCs from other hosts, by method name: those of the Engine, and
+// those of its writer, router and backup service.
+func (e *Engine) Handlers() map[string]host.Handler {
+	handlers := map[string]host.Handler{
+		route.MethodPart: route.PartHandler(func(ctx context.Context, g id.Group, body []byte) (*route.Part, error) {
+			r, err := route.DecodeRequest(body)
+			if err != nil {
+				return nil, err
+			}
+			r.Group, r.Time.Zone = g, e.router.SenderZone(r.Time.Zone)
+			return e.runForwardedPart(ctx, r)
+		}),
+		ingest.MethodInsert:    route.PartHandler(e.writer.HandleInsert),
+		host.MethodDefine:      route.PartHandler(e.handleDefine),
+		route.MethodSuperTable: route.PartHandler(e.router.HandleSuperTable),
+		MethodAlign:            e.handleAlign,
+	}
+	maps.Copy(handlers, e.backups.Handlers())
+	return handlers
+}
 
 // Run parses, authorizes and executes one statement. It waits for leaders for up to MaxWait,
 // and abandons the statement when ctx is done. The caller must close the result.

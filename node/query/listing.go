@@ -23,8 +23,8 @@ var showKinds = map[string]sql.ShowKind{
 	"ins_databases": sql.ShowClusterDatabases, "ins_users": sql.ShowUsers, "ins_user_privileges": sql.ShowGrants,
 }
 
-// selectList runs a SELECT from information_schema.
-func (e *Engine) selectList(ctx context.Context, s access.Session, pl *planner, q *sql.Select, text string) (*Result, error) {
+// selectInformationSchema runs a SELECT from information_schema.
+func (e *Engine) selectInformationSchema(ctx context.Context, s access.Session, pl *planner, q *sql.Select, text string) (*Result, error) {
 	return e.withWork(ctx, s, len(text), func(ctx context.Context, w *memory.Work) (_ *Result, err error) {
 		l := &listing{planner: pl, session: s, query: q, found: collection{query: q, memory: memory.Reservation{Share: w.Share}}}
 		if c, ok := systemTables[q.From.Table.Name]; ok {

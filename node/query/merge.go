@@ -27,6 +27,60 @@ import (
 // errAltered reports that a super table was altered while a query was running.
 var errAltered = &sql.Error{Code: sql.CodeInvalid, Text: "the table was altered while the query ran; retry the query"}
 
+// selectAggregates runs an aggregate query: it fetches the parts of the vgroups, reserves the memory for
+// merging them, and returns the whole result.
+func (e *Engine) selectAggregates(ctx context.Context, pl *planner, q *sql.Select, r *route.Request, vgroups []id.Group) (*Result, error) {
+	found, parts, err := e.firstParts(ctx, r, vgroups)
+	if err != nil {
+		return nil, err
+	}
+	var complete []*route.Part
+	for i, g := range found {
+		one := *r
+		one.Group = g
+		if complete, err = e.fetchSlices(ctx, &one, parts[i], complete); err != nil {
+			return nil, err
+		}
+	}
+	bytes := 0
+	for _, p := range complete {
+		bytes += p.Bytes()
+	}
+	const mergeFactor = 5 // merging takes five times the size of the parts: boxed values, maps and the result
+	if bytes *= mergeFactor; bytes > memory.FirstShare {
+		if err := r.Share.Grow(ctx, int64(bytes)); err != nil {
+			return nil, err
+		}
+	}
+	pl.Cancelled = cancelCheck(ctx)
+	result, err := pl.finishAggregates(q, complete, (&memory.Reservation{Share: r.Share}).More(ctx))
+	return result, causeOr(ctx, err)
+}
+
+// fetchSlices appends p to a list of parts. If p was too large for one message, it fetches both
+// halves recursively and appends those instead.
+func (e *Engine) fetchSlices(ctx context.Context, r *route.Request, p *route.Part, to []*route.Part) ([]*route.Part, error) {
+	if p.SplitAt == nil {
+		return append(to, p), nil
+	}
+	a, b, ok := r.Slice.Split(*p.SplitAt)
+	if !ok {
+		return nil, route.ErrBadResponse
+	}
+	for _, half := range []route.Slice{a, b} {
+		one := *r
+		one.Slice = half
+		p, err := e.fetchPart(ctx, &one)
+		if err == nil {
+			to, err = e.fetchSlices(ctx, &one, p, to)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return to, nil
+}
+
 // finishAggregates merges the parts of a query with aggregates and evaluates
 // its select list over the groups. It calls reserve for the bytes of the result.
 func (pl *planner) finishAggregates(q *sql.Select, parts []*route.Part, reserve func(bytes int64) error) (*Result, error) {
@@ -185,58 +239,4 @@ func limitGroups(groups []*group, q *sql.Select) []*group {
 		kept = append(kept, partition[first:end]...)
 	}
 	return kept
-}
-
-// selectAggregates runs an aggregate query: it fetches the parts of the vgroups, reserves the memory for
-// merging them, and returns the whole result.
-func (e *Engine) selectAggregates(ctx context.Context, pl *planner, q *sql.Select, r *route.Request, groups []id.Group) (*Result, error) {
-	found, parts, err := e.firstParts(ctx, r, groups)
-	if err != nil {
-		return nil, err
-	}
-	var complete []*route.Part
-	bytes := 0
-	for i, g := range found {
-		one := *r
-		one.Group = g
-		if complete, err = e.fetchSlices(ctx, &one, parts[i], complete); err != nil {
-			return nil, err
-		}
-	}
-	for _, p := range complete {
-		bytes += p.Bytes()
-	}
-	const mergeFactor = 5 // merging takes five times the size of the parts: boxed values, maps and the result
-	if bytes *= mergeFactor; bytes > memory.FirstShare {
-		if err := r.Share.Grow(ctx, int64(bytes)); err != nil {
-			return nil, err
-		}
-	}
-	pl.Cancelled = cancelCheck(ctx)
-	result, err := pl.finishAggregates(q, complete, (&memory.Reservation{Share: r.Share}).More(ctx))
-	return result, causeOr(ctx, err)
-}
-
-// fetchSlices appends p to a list of parts. If p was too large for one message, it fetches both
-// halves recursively and appends those instead.
-func (e *Engine) fetchSlices(ctx context.Context, r *route.Request, p *route.Part, to []*route.Part) ([]*route.Part, error) {
-	if p.SplitAt == nil {
-		return append(to, p), nil
-	}
-	a, b, ok := r.Slice.Split(*p.SplitAt)
-	if !ok {
-		return nil, route.ErrBadResponse
-	}
-	for _, half := range []route.Slice{a, b} {
-		one := *r
-		one.Slice = half
-		p, err := e.fetchPart(ctx, &one)
-		if err == nil {
-			to, err = e.fetchSlices(ctx, &one, p, to)
-		}
-		if err != nil {
-			return nil, err
-		}
-	}
-	return to, nil
 }

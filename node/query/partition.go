@@ -34,13 +34,13 @@ type partitionLimits struct {
 	maxPartitions sql.Limit // partitions to keep, from SLIMIT
 }
 
-// newPartitionLimits returns the limits of q for rows whose partition keys start at column from.
-func newPartitionLimits(q *sql.Select, from int) *partitionLimits {
-	c := &partitionLimits{firstKey: from, numKeys: len(q.PartitionBy), maxRows: pushdownLimit(nil), maxPartitions: pushdownLimit(q.SLimit)}
+// newPartitionLimits returns the limits of q for rows whose keys start at column firstKey.
+func newPartitionLimits(q *sql.Select, firstKey int) *partitionLimits {
+	l := &partitionLimits{firstKey: firstKey, numKeys: len(q.PartitionBy), maxRows: pushdownLimit(nil), maxPartitions: pushdownLimit(q.SLimit)}
 	if limitsPerPartition(q) && !q.Distinct { // duplicates must not count towards LIMIT
-		c.maxRows = pushdownLimit(q.Limit)
+		l.maxRows = pushdownLimit(q.Limit)
 	}
-	return c
+	return l
 }
 
 // pushdownLimit returns the limit to push down to a vgroup: count plus offset, because the rows
@@ -56,7 +56,7 @@ func pushdownLimit(l *sql.Limit) sql.Limit {
 // limitPartitions appends q's partition keys to the output of p as hidden columns, and replaces p's
 // overall row limit with limits for each partition.
 func (pl *planner) limitPartitions(p *rowPlan, q *sql.Select) error {
-	c := newPartitionLimits(q, len(p.out))
+	l := newPartitionLimits(q, len(p.out))
 	p.scope.perRow = false // Compile sets it if a key varies between the rows of a table
 	for _, e := range q.PartitionBy {
 		key, err := pl.Compile(e)
@@ -67,11 +67,11 @@ func (pl *planner) limitPartitions(p *rowPlan, q *sql.Select) error {
 	}
 	// If no key varies between the rows of a table, each table lies in one partition, so its scan can
 	// stop at the row limit. A limit of 2^30 or more is treated as none.
-	if !p.scope.perRow && c.maxRows.Count < 1<<30 {
-		p.perTableLimit = int(c.maxRows.Count)
+	if !p.scope.perRow && l.maxRows.Count < 1<<30 {
+		p.perTableLimit = int(l.maxRows.Count)
 	}
-	p.partitions, p.limit = c, -1 // -1 means no overall limit
-	if c.maxRows.Count == 0 || c.maxPartitions.Count == 0 {
+	p.partitions, p.limit = l, -1 // -1 means no overall limit
+	if l.maxRows.Count == 0 || l.maxPartitions.Count == 0 {
 		p.limit = 0
 	}
 	return nil
@@ -84,21 +84,21 @@ func (l *partitionLimits) prune(p *route.Part) {
 
 // finish applies the limits of q to the complete result and removes the partition keys.
 func (l *partitionLimits) finish(q *sql.Select, p *route.Part) {
-	rows := q.Limit
+	rowLimit := q.Limit
 	if !limitsPerPartition(q) {
-		rows = nil
+		rowLimit = nil
 	}
-	applyPartitionLimits(p, l.firstKey, l.numKeys, rows, q.SLimit)
+	applyPartitionLimits(p, l.firstKey, l.numKeys, rowLimit, q.SLimit)
 	p.Columns = append(p.Columns[:l.firstKey:l.firstKey], p.Columns[l.firstKey+l.numKeys:]...)
 }
 
-// applyPartitionLimits sorts p by the partition keys in columns [from, from+keys). The argument
-// partitions selects the partitions to keep, and rows selects the rows within each. A nil limit
-// keeps all.
-func applyPartitionLimits(p *route.Part, from, keys int, rows, partitions *sql.Limit) {
-	by := make([]sortKey, keys)
+// applyPartitionLimits sorts p by the partition keys in the numKeys columns that start at firstKey.
+// It keeps the partitions that partitionLimit selects, and in each the rows that rowLimit selects.
+// A nil limit keeps all.
+func applyPartitionLimits(p *route.Part, firstKey, numKeys int, rowLimit, partitionLimit *sql.Limit) {
+	by := make([]sortKey, numKeys)
 	for i := range by {
-		by[i].column = from + i
+		by[i].column = firstKey + i
 	}
 	sortPart(p, by)
 	var starts []int // first row of each partition
@@ -107,11 +107,11 @@ func applyPartitionLimits(p *route.Part, from, keys int, rows, partitions *sql.L
 			starts = append(starts, i)
 		}
 	}
-	first, last := bounds(partitions, len(starts))
+	first, last := bounds(partitionLimit, len(starts))
 	starts = append(starts, p.Rows)
 	var kept []int
 	for i := first; i < last; i++ {
-		lo, hi := bounds(rows, starts[i+1]-starts[i])
+		lo, hi := bounds(rowLimit, starts[i+1]-starts[i])
 		for row := starts[i] + lo; row < starts[i]+hi; row++ {
 			kept = append(kept, row)
 		}

@@ -20,11 +20,12 @@ import (
 //     for all statements of the host. A statement reserves width times rows before it reads a
 //     batch, and the actual size of the rows that it accumulates.
 //
-// A share is the number of bytes that one statement has reserved in either step. A statement
-// never waits at the first step while it holds memory of the second.
+// A statement's memory in the second step is its share (memory.Share). A memory.Work holds the
+// share until the result is closed. A statement never waits at the first step while it has a share.
 //
 // This file also computes the width of a row for the second step from the declared types of its
-// columns, and limits it to maxRowWidth.
+// columns, and limits it to maxRowWidth. withGate and withCompileGate use gates that count
+// statements instead of bytes.
 
 // Bytes of memory for each byte of a statement's text.
 const (
@@ -34,13 +35,13 @@ const (
 	planFactor = 16
 )
 
-// parseShare returns the memory for parsing a statement, other than INSERT, of the given length.
-func parseShare(text int) int64 { return parseFactor * int64(text) }
+// parseCost returns the memory for parsing a statement, other than INSERT, of the given length.
+func parseCost(textBytes int) int64 { return parseFactor * int64(textBytes) }
 
 // firstShare returns the initial reservation for a query of the given length. It covers the
 // syntax tree, which outlives Run until the response has been written.
-func (e *Engine) firstShare(text int) int64 {
-	return max(memory.FirstShare, min(parseShare(text), e.config.Memory/4))
+func (e *Engine) firstShare(textBytes int) int64 {
+	return max(memory.FirstShare, min(parseCost(textBytes), e.config.Memory/4))
 }
 
 // shortStatementBytes is the length up to which a statement other than INSERT is parsed at once. It takes
@@ -49,7 +50,7 @@ const shortStatementBytes = 1 << 10
 
 // admit waits for the memory that it takes to parse a statement.
 func (e *Engine) admit(ctx context.Context, s access.Session, statement []byte) (leave func(), err error) {
-	cost := parseShare(len(statement))
+	cost := parseCost(len(statement))
 	if sql.IsInsert(statement) {
 		cost = ingest.InsertCost(len(statement))
 	} else if len(statement) <= shortStatementBytes {
@@ -109,7 +110,7 @@ func (e *Engine) runReserved(ctx context.Context, s access.Session, parsed sql.S
 	}
 	// The rows count twice, to cover the encoded response. The columns and their names grow
 	// with the statement's length.
-	bytes := 2*int64((&route.Part{Columns: result.Columns}).Bytes()) + parseShare(len(text))
+	bytes := 2*int64((&route.Part{Columns: result.Columns}).Bytes()) + parseCost(len(text))
 	if bytes <= smallResultBytes {
 		return result, nil
 	}

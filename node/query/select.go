@@ -35,7 +35,7 @@ func (e *Engine) runSelect(ctx context.Context, s access.Session, q *sql.Select,
 		return nil, sql.Unsupported("SELECT TAGS with aggregates")
 	}
 	if q.From.Table.Database == sql.InformationSchema {
-		return e.selectList(ctx, s, pl, q, text)
+		return e.selectInformationSchema(ctx, s, pl, q, text)
 	}
 	if name == sql.InformationSchema || name == "performance_schema" {
 		return nil, sql.Unsupported("database " + name)

@@ -25,7 +25,7 @@ import (
 type systemTable struct {
 	columns []sql.Column
 	right   sql.Right // required on the table that a row describes
-	rows    func(of catalogEntry, add func(...sql.Value))
+	rows    func(t catalogEntry, add func(...sql.Value))
 }
 
 // catalogEntry is a table or super table with its database and vgroup.
@@ -58,12 +58,12 @@ var systemTables = map[string]systemTable{
 }
 
 // kind returns the table type and the name of the super table, or NULL if there is none.
-func (t catalogEntry) kind() (kind, of sql.Value) {
+func (t catalogEntry) kind() (kind, superTable sql.Value) {
 	switch {
 	case t.table == nil:
-		return text("SUPER_TABLE"), of
+		return text("SUPER_TABLE"), sql.Value{}
 	case t.stable == nil:
-		return text("NORMAL_TABLE"), of
+		return text("NORMAL_TABLE"), sql.Value{}
 	}
 	return text("CHILD_TABLE"), text(t.stable.Name)
 }
@@ -75,8 +75,8 @@ func listStable(t catalogEntry, add func(...sql.Value)) {
 }
 
 func listTable(t catalogEntry, add func(...sql.Value)) {
-	if kind, of := t.kind(); t.table != nil {
-		add(text(t.name), text(t.database), milliseconds(t.table.Created), integer(int64(len(t.schema.All()))), of, integer(int64(t.group)), kind)
+	if kind, superTable := t.kind(); t.table != nil {
+		add(text(t.name), text(t.database), milliseconds(t.table.Created), integer(int64(len(t.schema.All()))), superTable, integer(int64(t.group)), kind)
 	}
 }
 
@@ -116,17 +116,17 @@ func sourcesAfter(v *vnode.Vnode, name string) (list []source) {
 // catalogPart returns one page of a vgroup's catalog rows. An extra last column holds the name
 // of the super table, for the permission check.
 func catalogPart(ctx context.Context, v *vnode.Vnode, r *route.Request, q *sql.Select) (*route.Part, error) {
-	c, ok := systemTables[q.From.Table.Name]
+	system, ok := systemTables[q.From.Table.Name]
 	if !ok {
 		return nil, sql.Unsupported(q.From.Table.String())
 	}
 	pl := &planner{expr.Compiler{Time: r.Time, Cancelled: cancelCheck(ctx)}}
-	row, found := pl.pushdownFilter(q, c.columns), route.NewPart(append(slices.Clone(c.columns), stableName)...)
+	filter, found := pl.pushdownFilter(q, system.columns), route.NewPart(append(slices.Clone(system.columns), stableName)...)
 	for _, src := range sourcesAfter(v, cmp.Or(r.After, &route.ScanPosition{}).Table) {
 		t := catalogEntry{&src, r.Database, v.Group()}
-		c.rows(t, func(values ...sql.Value) {
-			if _, of := t.kind(); ctx.Err() == nil && row.passes(values...) {
-				found.AddRow(append(values, of)...)
+		system.rows(t, func(values ...sql.Value) {
+			if _, superTable := t.kind(); ctx.Err() == nil && filter.passes(values...) {
+				found.AddRow(append(values, superTable)...)
 			}
 		})
 		if found.Bytes() >= pageBytes {
@@ -138,7 +138,7 @@ func catalogPart(ctx context.Context, v *vnode.Vnode, r *route.Request, q *sql.S
 }
 
 // readCatalog adds to a listing the catalog rows of db that the user may see.
-func (e *Engine) readCatalog(ctx context.Context, c systemTable, db meta.Database, r route.Request, to *listing) error {
+func (e *Engine) readCatalog(ctx context.Context, system systemTable, db meta.Database, r route.Request, to *listing) error {
 	u := e.access.UserOf(to.session)
 	r.Database = db.Name
 	for groups := db.Groups; len(groups) > 0; {
@@ -147,11 +147,12 @@ func (e *Engine) readCatalog(ctx context.Context, c systemTable, db meta.Databas
 		if err != nil {
 			return err
 		}
-		if len(p.Columns) != len(c.columns)+1 {
+		if len(p.Columns) != len(system.columns)+1 {
 			return route.ErrBadResponse
 		}
-		err = to.add(ctx, p, func(row []sql.Value) bool { // every vgroup has the super tables
-			return route.ShardOf(row[0].Text, db.Groups) == r.Group && access.Granted(&u, c.right, db.Name, row[0].Text, row[len(c.columns)].Text)
+		err = to.add(ctx, p, func(row []sql.Value) bool {
+			// Every vgroup lists a super table. Keep only the rows of the one that it hashes to.
+			return route.ShardOf(row[0].Text, db.Groups) == r.Group && access.Granted(&u, system.right, db.Name, row[0].Text, row[len(system.columns)].Text)
 		})
 		if err != nil {
 			return err

@@ -179,7 +179,7 @@ func TestKeepGraceIncludesClockJump(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	change, err := opForOrder(plan.DefinitionRequest{Grace: e.Grace()}, parsed)
+	change, err := opForDefinition(plan.DefinitionRequest{Grace: e.Grace()}, parsed)
 	if set, _ := change.(op.SetKeep); err != nil || set.Grace != grace+jump {
 		t.Errorf("got %+v, %v, want a grace period of %v", change, err, grace+jump)
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// FuzzOrder checks that an order from the mnode is rejected or yields an operation. A create must
+// FuzzOrder checks that a request from the mnode is rejected or yields an operation. A create must
 // have a name, columns and tags, and a drop must have a name.
 func FuzzOrder(f *testing.F) {
 	for _, text := range []string{"CREATE STABLE m (ts TIMESTAMP, v INT) TAGS (place INT)", "DROP STABLE m", "DROP TABLE a, b", "SELECT 1"} {
@@ -27,11 +27,11 @@ func FuzzOrder(f *testing.F) {
 		f.Add(body)
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
-		o, parsed, err := decodeOrder(body)
+		o, parsed, err := decodeDefinition(body)
 		if err != nil {
 			return
 		}
-		cmd, err := opForOrder(o, parsed)
+		cmd, err := opForDefinition(o, parsed)
 		if err != nil {
 			return
 		}

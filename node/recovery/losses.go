@@ -17,18 +17,21 @@ import (
 
 // This file estimates how many log entries a recovery loses, so that the operator can decide before
 // confirming it. The arbitrator has a replica, or witness, in each group that it votes in, which
-// records a log position. Comparing that position with the newest surviving log bounds
-// the loss.
+// records a log position. Comparing that position with the newest surviving log bounds the loss.
+// The survivors are the hosts that continue after the recovery.
+//
+// The entry point is Losses. It changes nothing on disk, and runs in the goroutine that owns the
+// StoppedHost.
 
 // A Loss describes which entries of one group a recovery keeps and which it may lose.
 type Loss struct {
 	Group    id.Group
 	Database string
 	Dropped  bool     // the database is in the trash, according to this host's metadata
-	Degrade  bool     // the database has the option DEGRADE, so one copy may not accept writes
+	Degrade  bool     // the database has the option DEGRADE, so a single replica may refuse writes
 	Dnode    id.Host  // the survivor with the newest log
 	Kept     id.Index // index of its last entry
-	Copy     Copy
+	Copy     Copy     // which of the group's replicas survive
 	// Counted means that MinLost and MaxLost bound the number of lost entries.
 	Counted          bool
 	MinLost, MaxLost id.Index
@@ -41,8 +44,8 @@ type Copy uint8
 // The kinds of copies, from the safest to the least safe.
 const (
 	Majority    Copy = iota // a majority of the voters, so every committed entry
-	Synchronous             // a voter of every commit that did not use the arbitrator
-	Minority                // voters without which the lost hosts could commit
+	Synchronous             // enough voters that the lost hosts could commit only with the arbitrator
+	Minority                // so few voters that the lost hosts could commit on their own
 	Learner                 // only learners, which may lag by any amount
 	Unfinished              // only replicas that were being added or removed
 	Absent                  // no replica
@@ -153,14 +156,14 @@ func (h *StoppedHost) losses(positions map[witness]peer.Message) (list []Loss) {
 			l.Dnode, l.Kept, l.Copy = on.ID, r.Last.Index, h.classify(g, r, on)
 		}
 		switch _, interrupted := h.record.PendingRecovery(); {
-		case l.Copy > Synchronous:
+		case l.Copy > Synchronous: // the arbitrator's position does not bound the loss
 		case db.Split.Filling():
 			l.Reason = "it was being split; if the new vgroups took over without the survivors, all writes since then"
 		case l.Copy == Synchronous:
 			l.count(r.RecoveryState, positions)
 		case interrupted: // the majority may be the result of that run
 			l.Reason = "see the output of the interrupted run"
-		default:
+		default: // a majority survives, so nothing is lost
 			l.Counted = true
 		}
 		list = append(list, l)

@@ -91,10 +91,10 @@ func (h *StoppedHost) identifyArbitrator(ctx context.Context, addr string) id.UU
 }
 
 // witnessReplicas returns an arbitrator's replicas in the groups that have been formed.
-func (h *StoppedHost) witnessReplicas(witness id.UUID) (list []peer.WitnessReplica) {
+func (h *StoppedHost) witnessReplicas(u id.UUID) (list []peer.WitnessReplica) {
 	for _, g := range h.groups {
 		for _, m := range g.Members {
-			if g.Formed && m.Witness && m.UUID == witness {
+			if g.Formed && m.Witness && m.UUID == u {
 				list = append(list, peer.WitnessReplica{Group: g.Group, Replica: m.Replica})
 			}
 		}
@@ -115,7 +115,7 @@ func (h *StoppedHost) Fence(ctx context.Context, o Overrides) error {
 	if why := h.record.StaleReason(); why != "" && !o.OthersLost { // a peer rejected it while it was running
 		return fmt.Errorf("%w: this directory was %s", ErrSuperseded, why)
 	}
-	h.overrides = h.overrides || o.OthersLost
+	h.replacesEarlier = h.replacesEarlier || o.OthersLost
 	// The arbitrator refuses while any other host is connected to it.
 	if err := h.callOthers(ctx, request{Step: stepPause}); err != nil {
 		return err
@@ -194,7 +194,7 @@ func (h *StoppedHost) permissionError(a arbitrator, m peer.Message) error {
 	}
 	switch s.Permission {
 	case peer.Permitted:
-		h.overrides = h.overrides || !s.Directory.IsZero()
+		h.replacesEarlier = h.replacesEarlier || !s.Directory.IsZero()
 		return nil
 	case peer.OtherAlive:
 		return fmt.Errorf("%s is connected to the arbitrator at %s: it is not lost; start this host, and run tnode status (if the other host has just lost power, try again in half a minute)", other, a.addr)

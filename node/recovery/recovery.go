@@ -61,10 +61,10 @@ type StoppedHost struct {
 	log    *slog.Logger
 	enrol  peer.Secret // contents of the enrolKey file; zero if none is configured
 
-	survivors   []survivor       // this host, followed by those that Connect has found
-	arbitrators []arbitrator     // found by Connect, in the order in which Fence asks them
-	responded   map[id.UUID]bool // directories that have responded during this run
-	overrides   bool             // this recovery replaces that of another host, which is now lost too
+	survivors       []survivor       // this host, followed by those that Connect has found
+	arbitrators     []arbitrator     // found by Connect, in the order in which Fence asks them
+	responded       map[id.UUID]bool // directories that have responded during this run
+	replacesEarlier bool             // this recovery replaces that of another host, which is now lost too
 }
 
 // frame is a batch of messages from an arbitrator.
@@ -219,11 +219,11 @@ func (h *StoppedHost) Connect(ctx context.Context, declaredLost []id.Host) (done
 // listen runs h.net, with handler for Method, until ctx ends. It then closes done.
 func (h *StoppedHost) listen(ctx context.Context, handler peer.Handler) (done <-chan struct{}, err error) {
 	identity := h.record.Identity()
-	seen := record.OpenLineages(h.config.DataDir, h.log)
+	lineages := record.OpenLineages(h.config.DataDir, h.log)
 	h.net = peer.NewNet(peer.Config{
 		Key: identity.Key, Addr: h.config.EndPoint(), Lineage: h.record.Lineage(),
 		// An arbitrator with a stale directory may have forgotten an earlier permission (R30).
-		Verify: seen.Verify, OnSequence: seen.ObserveSequence,
+		Verify: lineages.Verify, OnSequence: lineages.ObserveSequence,
 		OnFrame: func(from peer.Remote, _ peer.Class, msgs []peer.Message) {
 			if from.Host != 0 {
 				return // Raft messages of a running data host
@@ -242,7 +242,7 @@ func (h *StoppedHost) listen(ctx context.Context, handler peer.Handler) (done <-
 	ended := make(chan struct{})
 	var running sync.WaitGroup
 	running.Go(func() { _ = h.net.Run(ctx, l) }) // both end with ctx
-	running.Go(func() { _ = seen.Run(ctx, func() uint64 { return 0 }, nil) })
+	running.Go(func() { _ = lineages.Run(ctx, func() uint64 { return 0 }, nil) })
 	go func() {
 		running.Wait()
 		close(ended)
@@ -273,7 +273,7 @@ func (h *StoppedHost) Rewrite(ctx context.Context, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	plan.Overrides = h.overrides
+	plan.Overrides = h.replacesEarlier
 	if err := h.callOthers(ctx, request{Step: stepExecute, Plan: plan}); err != nil {
 		return err
 	}
@@ -290,7 +290,7 @@ func (h *StoppedHost) execute(plan record.Recovery) error {
 
 // rewriteLog applies plan to the WAL in one write. It is idempotent.
 func (h *StoppedHost) rewriteLog(plan record.Recovery) error {
-	last, err := command.Envelope{
+	recoverEntry, err := command.Envelope{
 		At: plan.At, Command: command.Recover{Survivor: plan.Survivor, Survivors: plan.Survivors, Replicas: plan.Replicas, History: plan.History},
 	}.Encode()
 	if err != nil {
@@ -306,7 +306,7 @@ func (h *StoppedHost) rewriteLog(plan record.Recovery) error {
 		case g.Replica == n.To:
 			continue // the interrupted run has already rewritten it
 		case n.Group == id.Mnode:
-			ops = append(ops, g.ForceSingleMember(n.To, h.record.Identity().UUID, last))
+			ops = append(ops, g.ForceSingleMember(n.To, h.record.Identity().UUID, recoverEntry))
 		default:
 			ops = append(ops, g.ForceSingleMember(n.To, h.record.Identity().UUID))
 		}

@@ -62,12 +62,13 @@ type Splitter struct {
 	log      *slog.Logger
 }
 
-// job identifies a job that the View requires of a leader replica. Either ship or unseal is set.
+// job identifies a job that the View requires of a leader replica. Either copyEpoch or
+// unsealRound is set.
 type job struct {
-	v      *vnode.Vnode
-	term   id.Term
-	ship   uint64 // the epoch of the split to send data for
-	unseal uint64 // the round whose seal to remove
+	v           *vnode.Vnode
+	term        id.Term
+	copyEpoch   uint64 // the epoch of the split to send data for
+	unsealRound uint64 // the round whose seal to remove
 }
 
 // New returns a Splitter. throttle is a rate limiter: it blocks until the given bytes may be read.
@@ -104,10 +105,11 @@ func (s *Splitter) Run(ctx context.Context) error {
 // addJobs adds this host's jobs for db to wanted. After the switch, it marks the replaced vgroups
 // as superseded.
 func (s *Splitter) addJobs(view *meta.View, db meta.Database, wanted map[job]func(context.Context)) {
-	fills := db.Split.Filling()
+	mayCopy := db.Split.Filling() // the phase is Shipping or Sealed
+	// Split.Groups lists the new vgroups until the switch, and the replaced ones after it.
 	for _, n := range db.Split.Groups {
 		g, _ := view.Group(n)
-		fills = fills && g.State == meta.Formed // until it is formed, it may be replaced
+		mayCopy = mayCopy && g.State == meta.Formed // until it is formed, it may be replaced
 		if v, ok := s.cluster.Vnode(n); ok && db.Split.Phase == meta.Switched {
 			v.Supersede()
 		}
@@ -118,11 +120,11 @@ func (s *Splitter) addJobs(view *meta.View, db meta.Database, wanted map[job]fun
 			continue
 		}
 		if round := v.Sealed(); round != 0 && view.SealExpired(db, round) {
-			wanted[job{v: v, unseal: round}] = func(ctx context.Context) { unseal(ctx, v, round) }
+			wanted[job{v: v, unsealRound: round}] = func(ctx context.Context) { unseal(ctx, v, round) }
 		}
-		if fills {
+		if mayCopy {
 			x := &copyJob{Splitter: s, v: v, db: db, index: slices.Index(db.Groups, n)}
-			wanted[job{v: v, term: v.LeaderTerm(), ship: db.Split.Epoch}] = x.run
+			wanted[job{v: v, term: v.LeaderTerm(), copyEpoch: db.Split.Epoch}] = x.run
 		}
 	}
 }
@@ -206,19 +208,19 @@ func (j *copyJob) runPasses(ctx context.Context) error {
 	var ended time.Time
 	var unthrottled time.Duration
 	for loop.Pause(ctx, busyPollInterval) == nil {
-		now, last := j.split(), j.progress
+		split, last := j.split(), j.progress
 		// A new round starts a pass at once. Within a round, passes are passInterval apart, and none
 		// follows the final one.
-		if !now.Filling() || now.Round == last.Round && (last.Final || time.Since(ended) < passInterval) {
+		if !split.Filling() || split.Round == last.Round && (last.Final || time.Since(ended) < passInterval) {
 			continue
 		}
-		if now.Phase == meta.Sealed {
-			if err := j.v.Seal(ctx, now.Round); err != nil {
+		if split.Phase == meta.Sealed {
+			if err := j.v.Seal(ctx, split.Round); err != nil {
 				return err
 			}
 		}
 		j.unthrottledUntil = time.Now().Add(unthrottled)
-		if err := j.pass(ctx, shipper, now.Round); err != nil {
+		if err := j.pass(ctx, shipper, split.Round); err != nil {
 			return err
 		}
 		ended, unthrottled = time.Now(), unthrottledFor(last.Took, j.progress.Took, unthrottled)

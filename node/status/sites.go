@@ -12,12 +12,13 @@ import (
 )
 
 // This file derives the state of the sites, the replication between them and their alarms from an
-// Overview. It keeps no state. The invariants S1 and S2 are in docs/internals/sites.md.
+// Overview. It keeps no state. A site is the set of hosts with the same label dc. Replication here
+// means Raft replication within the cluster, not pipes. S1 is an invariant of docs/internals/sites.md.
 
 // Replication summarizes the modes of a set of groups.
 type Replication struct {
 	Mode consensus.Mode // of the least safe group
-	// Progress is the share of groups that are in sync. A group that is copying a snapshot counts
+	// Progress is the fraction of groups that are in sync. A group that is copying a snapshot counts
 	// in part. Invariant: it is 1 only in ModeSync.
 	Progress float64
 	Slowest  id.Group // of the least safe groups, the one that lags most; zero in ModeSync
@@ -65,7 +66,7 @@ func summarize(groups []GroupRow) Replication {
 // maxSnapshotProgress leaves room for the log entries that follow a snapshot.
 const maxSnapshotProgress = 0.99
 
-// progress returns 1 if g is in sync, and otherwise the copied share of its snapshots, if any.
+// progress returns 1 if g is in sync, and otherwise the copied fraction of its snapshots, if any.
 func (g GroupRow) progress() float64 {
 	if g.Safety() == consensus.ModeSync {
 		return 1

@@ -14,6 +14,13 @@ import (
 // effect of losing each machine, and the databases that reject writes because of a full or hung
 // disk. It keeps no state, and its results are only as recent as the last reports. The check before
 // a planned shutdown uses fresh information instead; see verdict.go.
+//
+// Modes are ordered unknown < async < sync-recover < sync, so min picks the less safe one. A
+// GroupRow has three, each at most as safe as the one before:
+//
+//	Mode            reported by the leader, for the current voters
+//	replicaSafety   lowered if the group has fewer voters than its database's REPLICA
+//	Safety          lowered if it is uneven: two sites do not each hold half of its voters
 
 // missingReplicas returns how many voting data replicas vgroup g lacks, and how many replicas are being added.
 func missingReplicas(g meta.Group, v *meta.View) (missing, joining int) {
@@ -34,7 +41,7 @@ func missingReplicas(g meta.Group, v *meta.View) (missing, joining int) {
 }
 
 // Safety returns the replication mode that users see. An uneven group is never in sync, because it
-// can acknowledge a write that only one site has (S2).
+// can acknowledge a write that only one site has (S2 in docs/internals/sites.md).
 func (g GroupRow) Safety() consensus.Mode {
 	switch {
 	case !g.Uneven:
@@ -46,7 +53,6 @@ func (g GroupRow) Safety() consensus.Mode {
 }
 
 // replicaSafety returns the group's replication mode relative to its configured number of replicas.
-// Mode, in contrast, considers only the current Raft voters.
 func (g GroupRow) replicaSafety() consensus.Mode {
 	switch {
 	case g.Missing == 0:
@@ -124,9 +130,9 @@ func (o Overview) survives(g GroupRow, lost ...id.Host) bool {
 	var hasCandidate, candidateReachesArbitrator bool // a candidate has all acknowledged entries
 	witness, hasWitness := group.Witness()
 	hasWitness = hasWitness && !witness.Joining
-	learners := learners(group)
+	joining := joiningHosts(group)
 	for _, m := range g.Members {
-		if learners[m.Dnode] {
+		if joining[m.Dnode] {
 			continue
 		}
 		voters++
@@ -157,8 +163,8 @@ func (o Overview) reachesArbitrator(host id.Host) bool {
 	})
 }
 
-// learners maps each data host of g to whether its replica is still a learner.
-func learners(g meta.Group) map[id.Host]bool {
+// joiningHosts maps each data host of g to whether its replica is being added and cannot vote yet.
+func joiningHosts(g meta.Group) map[id.Host]bool {
 	out := map[id.Host]bool{}
 	for _, m := range g.Data() {
 		out[m.Dnode] = m.Joining

@@ -109,11 +109,11 @@ var gzipWriters = sync.Pool{New: func() any {
 	return z
 }}
 
-// gzipSlots has an element for each answer that is being compressed. A gzip writer takes about
-// 1 MiB until its client has read the answer, so further answers are sent uncompressed.
+// gzipSlots has an element for each response that is being compressed. A gzip writer takes about
+// 1 MiB until its client has read the response, so further responses are sent uncompressed.
 var gzipSlots = make(chan struct{}, 32)
 
-// maybeCompress returns the writer for an answer. finish completes the answer. release must be
+// maybeCompress returns the writer for a response. finish completes the response. release must be
 // called in any case, once the writer is no longer used.
 func maybeCompress(w http.ResponseWriter, r *http.Request, result *query.Result) (to io.Writer, finish, release func()) {
 	if result.Rows*len(result.Columns) < minCompressedCells || !strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {

@@ -16,6 +16,12 @@ import (
 // continue without the others (R35 in docs/internals/quorum.md). The tool saves its plan with
 // BeginRecovery, rewrites the WAL and calls EndRecovery. The host runs no replica in between, so a
 // recovery takes effect completely or not at all.
+//
+// The Record stores two separate values:
+//
+//	Recovery   the plan of the last recovery that this host survived
+//	History    not a list, but the number of the cluster's last recovery and the origin ID that marks
+//	           the writes since then; hosts that join later store it too
 
 // A Recovery records an operator's decision that the survivors continue and abandon the other
 // data hosts (R35). Their directories are never admitted again.
@@ -26,9 +32,10 @@ type Recovery struct {
 	Survivors []id.Host            `json:",omitempty"` // all hosts that continue
 	Replicas  []command.Renumbered // the replica from which each group continues; empty until chosen
 	Abandoned []id.UUID            `json:"GivenUp"`
-	History   meta.History         `json:",omitzero"` // this recovery's number, and the cluster's new origin for HLC timestamps
-	// Overrides means that another host had been recovered earlier, and an operator declared it lost.
-	// That host has abandoned this one too, so its rejections are ignored if it returns.
+	History   meta.History         `json:",omitzero"` // the History that begins with this recovery
+	// Overrides means that this recovery replaces one on another host. For example, A is recovered
+	// and abandons B. Then A is lost, so B is recovered with Overrides set. If A returns, each host
+	// rejects the other, and B ignores A's rejection.
 	Overrides bool `json:"Over,omitempty"`
 	// Done is false while the WAL is being rewritten. The host must not start from a partly
 	// recovered directory.
@@ -58,14 +65,15 @@ func (r *Record) Recovery() (Recovery, bool) {
 
 // PendingRecovery returns the recovery that has begun and not ended, or zero and false.
 func (r *Record) PendingRecovery() (Recovery, bool) {
-	if plan, was := r.Recovery(); was && !plan.Done {
+	if plan, ok := r.Recovery(); ok && !plan.Done {
 		return plan, true
 	}
 	return Recovery{}, false
 }
 
 // Superseded reports whether the last recovery chose another replica instead of e. Then e must not
-// run, because such replicas could form a majority of the group's old members.
+// run, because such replicas could form a majority of the group's old members. The chosen replica
+// got a new ID above all old ones, so a lower ID identifies them.
 func (r *Record) Superseded(e Entry) bool {
 	plan, _ := r.Recovery()
 	return slices.ContainsFunc(plan.Replicas, func(n command.Renumbered) bool { return n.Group == e.Group && e.Replica < n.To })
@@ -119,8 +127,8 @@ func (r *Record) CheckRecovered() error {
 	return nil
 }
 
-// IgnoresRejection reports whether this host ignores a rejection by u. It does if u is an
-// arbitrator that the operator has overridden, or a directory abandoned by a recovery with
+// IgnoresRejection reports whether this host keeps serving if peer u rejects it as stale. It does if
+// u is the arbitrator whose stale mark Trust has cleared, or a host abandoned by a recovery with
 // Overrides set.
 func (r *Record) IgnoresRejection(u id.UUID) bool {
 	if !u.IsZero() && u == r.get().IgnoredArbitrator {
@@ -132,15 +140,14 @@ func (r *Record) IgnoresRejection(u id.UUID) bool {
 
 // CheckAbandoned returns an error if a recovery on this host abandoned directory u.
 func (r *Record) CheckAbandoned(u id.UUID) error {
-	plan, was := r.Recovery()
-	if !was || !plan.Done || !slices.Contains(plan.Abandoned, u) {
+	plan, ok := r.Recovery()
+	if !ok || !plan.Done || !slices.Contains(plan.Abandoned, u) {
 		return nil
 	}
 	return fmt.Errorf("%s on %s at %s", peer.AbandonedPrefix, plan.On, plan.At.UTC().Format(time.RFC3339))
 }
 
-// History returns the newest recovery history that this host has saved. Each recovery of the
-// cluster, on any host, starts a new one.
+// History returns the number and origin ID of the cluster's last recovery, or zero if none is known.
 func (r *Record) History() meta.History { return r.get().History }
 
 // SaveHistory stores the recovery history and the feature level of v. The caller must check that

@@ -19,7 +19,7 @@ import (
 //
 //	request          purpose                           response
 //	op.KindAdopt...  store tables, rows or tombstones  the position of the batch in the log
-//	queryObjects     list the tables already copied    an ID and a fingerprint for each item
+//	queryItems       list the tables already copied    an ID and a fingerprint for each item
 //	queryRows        find the rows already copied      for each checksum, whether it matches
 //
 // The queries let a new Shipper resume an interrupted copy. An item is the definition of a table or
@@ -39,8 +39,8 @@ type Target interface {
 // byte is one of these queries, or the kind of statement that the body becomes in the successor's
 // log: op.KindAdoptTables, op.KindAdoptRows, op.KindAdoptTombstones or op.KindAdoptDrops.
 const (
-	queryObjects = 1 // list the tables and super tables
-	queryRows    = 2 // compare the checksums of row ranges
+	queryItems = 1 // list the tables and super tables
+	queryRows  = 2 // compare the checksums of row ranges
 )
 
 // Adopt handles a request from a Shipper on the successor's leader. It is idempotent.
@@ -48,7 +48,7 @@ func Adopt(ctx context.Context, v Target, request []byte) ([]byte, error) {
 	d := unpack.Checked(request)
 	kind := op.Kind(d.Byte())
 	switch kind {
-	case queryObjects, queryRows:
+	case queryItems, queryRows:
 		return handleQuery(ctx, v, kind, &d)
 	case op.KindAdoptTables, op.KindAdoptRows, op.KindAdoptTombstones, op.KindAdoptDrops:
 	default:
@@ -70,13 +70,13 @@ func handleQuery(ctx context.Context, v Target, query op.Kind, d *unpack.Reader)
 		return nil, err
 	}
 	defer release()
-	if query == queryObjects {
+	if query == queryItems {
 		return listItems(s, catalog.ObjectID(d.Uvarint())), d.End()
 	}
 	return compareRows(ctx, s, d)
 }
 
-// maxListedItems limits one response to queryObjects to about 1.5 MB.
+// maxListedItems limits one response to queryItems to about 1.5 MB.
 const maxListedItems = 1 << 16
 
 // listItems returns the IDs and fingerprints of the items whose ID is greater than after.

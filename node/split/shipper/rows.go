@@ -27,14 +27,14 @@ import (
 
 // rowSender batches and sends the rows of one pass to one successor.
 type rowSender struct {
-	to           *successor
-	snapshot     *apply.SplitSnapshot
-	from         *scan.Reader // reads the rows of snapshot
-	builder      scan.Builder // encodes the selected rows into blocks
-	blocks       []byte       // the encoded blocks of the next batch
-	count        int          // number of blocks
-	decodedBytes int          // decoded size of the blocks
-	work         int          // bytes since the last call of Route.Throttle
+	to               *successor
+	snapshot         *apply.SplitSnapshot
+	reader           *scan.Reader // reads the rows of snapshot
+	builder          scan.Builder // encodes the selected rows into blocks
+	blocks           []byte       // the encoded blocks of the next batch
+	blockCount       int          // number of those blocks
+	decodedBytes     int          // decoded size of the blocks
+	unthrottledBytes int          // bytes since the last call of Route.Throttle
 }
 
 const (
@@ -45,33 +45,34 @@ const (
 	shippedCost = 2
 )
 
-func (s *successor) newRowSender(m *apply.SplitSnapshot) *rowSender {
-	return &rowSender{to: s, snapshot: m, from: scan.NewReader(m.View), builder: scan.Builder{MaxSpan: s.view.Config().Window(m.Applied)}}
+func (s *successor) newRowSender(snapshot *apply.SplitSnapshot) *rowSender {
+	return &rowSender{to: s, snapshot: snapshot, reader: scan.NewReader(snapshot.View), builder: scan.Builder{MaxSpan: s.view.Config().Window(snapshot.Applied)}}
 }
 
 // throttle counts bytes of work, and applies the rate limit after every throttleBytes so that client
 // writes are not starved.
 func (rs *rowSender) throttle(ctx context.Context, bytes int) error {
-	rs.work += bytes
-	if rs.work < throttleBytes {
+	rs.unthrottledBytes += bytes
+	if rs.unthrottledBytes < throttleBytes {
 		return nil
 	}
-	bytes, rs.work = rs.work, 0
+	bytes, rs.unthrottledBytes = rs.unthrottledBytes, 0
 	return rs.to.route.Throttle(ctx, bytes)
 }
 
-// shipTable ships the changed rows of a table: those in x.Spans that are within KEEP and were written at or
-// after x.Oldest. The last blocks stay buffered until the next send.
-func (rs *rowSender) shipTable(ctx context.Context, it catalog.Item, x *apply.TableChanges) error {
+// shipTable ships the changed rows of a table: those whose row timestamp is within changes.Spans
+// and KEEP, and whose HLC timestamp (the time of the write) is at least changes.Oldest. The last
+// blocks stay buffered until the next send.
+func (rs *rowSender) shipTable(ctx context.Context, it catalog.Item, changes *apply.TableChanges) error {
 	t := it.Frozen()
 	rs.builder.Begin(store.Series(rs.to.ids[it]), it.Schema, func(b *store.Block) error { return rs.pack(ctx, b) })
-	for _, span := range x.Spans {
+	for _, span := range changes.Spans {
 		span.From = max(span.From, rs.snapshot.Retained().From)
 		if span.From >= span.To {
 			continue
 		}
-		err := rs.from.ReadRows(ctx, t, span, func(r scan.Run) error {
-			isChanged := func(row int) bool { return r.Block.Version(row).HLCTime >= x.Oldest }
+		err := rs.reader.ReadRows(ctx, t, span, func(r scan.Run) error {
+			isChanged := func(row int) bool { return r.Block.Version(row).HLCTime >= changes.Oldest }
 			if err := rs.builder.AddIf(r, isChanged); err != nil {
 				return err
 			}
@@ -88,9 +89,9 @@ func (rs *rowSender) shipTable(ctx context.Context, it catalog.Item, x *apply.Ta
 func (rs *rowSender) pack(ctx context.Context, b *store.Block) error {
 	shipped := op.ShippedBlock{Table: catalog.ObjectID(b.Series), Newest: block.VersionOf(b), Block: b.Data}
 	rs.blocks = shipped.Append(rs.blocks)
-	rs.count++
+	rs.blockCount++
 	rs.decodedBytes += b.Decoded.Bytes
-	if len(rs.blocks) < batchBytes && rs.count < batchItems && rs.decodedBytes < op.FullDecodedBytes {
+	if len(rs.blocks) < batchBytes && rs.blockCount < batchItems && rs.decodedBytes < op.FullDecodedBytes {
 		return nil
 	}
 	return rs.send(ctx)
@@ -98,11 +99,11 @@ func (rs *rowSender) pack(ctx context.Context, b *store.Block) error {
 
 // send ships the buffered blocks.
 func (rs *rowSender) send(ctx context.Context) error {
-	if rs.count == 0 {
+	if rs.blockCount == 0 {
 		return nil
 	}
 	request := append(rs.to.nextToken(rs.snapshot).Append([]byte{byte(op.KindAdoptRows)}), rs.blocks...)
-	rs.blocks, rs.count, rs.decodedBytes = rs.blocks[:0], 0, 0
+	rs.blocks, rs.blockCount, rs.decodedBytes = rs.blocks[:0], 0, 0
 	if _, err := rs.to.route.Send(ctx, rs.to.number, request); err != nil {
 		return err
 	}
@@ -126,16 +127,16 @@ type comparison struct {
 // successor cannot have extra rows: a table loses rows only through KEEP and range tombstones, and
 // both were already sent.
 func (rs *rowSender) findMissingRows(ctx context.Context, tables []catalog.Item) (apply.Changes, error) {
-	x := &comparison{to: rs.to, missing: apply.Changes{}}
+	c := &comparison{to: rs.to, missing: apply.Changes{}}
 	catalog.SortItems(tables) // the order in the store
 	for _, it := range tables {
 		if rs.to.ids[it] == 0 { // the successor lacks the table, so all its rows will be sent
 			continue
 		}
 		s, span := scan.NewRowHasher(it.Table.Name, it.Schema, scan.AllVersions), block.Range{}
-		err := rs.from.ReadRows(ctx, it.Frozen(), rs.snapshot.Retained(), func(r scan.Run) error {
+		err := rs.reader.ReadRows(ctx, it.Frozen(), rs.snapshot.Retained(), func(r scan.Run) error {
 			if s.Rows >= scan.ChecksumRows {
-				if err := x.add(ctx, it, span, s); err != nil {
+				if err := c.add(ctx, it, span, s); err != nil {
 					return err
 				}
 			}
@@ -147,13 +148,13 @@ func (rs *rowSender) findMissingRows(ctx context.Context, tables []catalog.Item)
 			return rs.throttle(ctx, scan.ReadCost(r))
 		})
 		if err == nil && s.Rows > 0 {
-			err = x.add(ctx, it, span, s)
+			err = c.add(ctx, it, span, s)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("compare rows: %w", err)
 		}
 	}
-	return x.missing, x.send(ctx)
+	return c.missing, c.send(ctx)
 }
 
 // add appends the checksum of a range to the next request, and resets s.

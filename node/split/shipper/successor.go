@@ -22,6 +22,9 @@ import (
 // successor.ids records the items already copied. An item that is only in the snapshot must be
 // sent. One that is only in ids is obsolete, for example after an ALTER, and must be removed.
 //
+// A pass also sends tombstones. A range tombstone records a DELETE, and a table tombstone a DROP.
+// A shared tombstone is one that pipes replicate to other clusters.
+//
 // Invariant: a super table is sent before its children, and a table before its rows, because each
 // refers to the ID that the successor has assigned to the former.
 //
@@ -32,7 +35,7 @@ type successor struct {
 	*Shipper                                    // shared by all successors: route, replica, term and the progress counters
 	number    int                               // index of this successor in the Route
 	ids       map[catalog.Item]catalog.ObjectID // its items and their ids there; nil before the first pass
-	retained  int64                             // oldest timestamp within KEEP, as last sent to it
+	keepFrom  int64                             // oldest timestamp within KEEP, as last sent to it
 	dropsUpTo id.Index                          // table tombstones up to this entry were sent
 }
 
@@ -41,23 +44,23 @@ type successor struct {
 //  1. It finds the obsolete tables and the rows to send. The first pass asks the successor for its
 //     tables and compares checksums. Later passes use s.ids and the changes tracked by the replica.
 //  2. It removes the obsolete tables. An altered table counts as obsolete, and is sent again in full.
-//  3. It sends the missing definitions, the records of DROPs and DELETEs, and then the rows.
+//  3. It sends the missing definitions, the tombstones, and then the rows.
 //  4. The final pass tells the successor to reject any further batch of this round.
 func (s *successor) pass(ctx context.Context, snapshot *apply.SplitSnapshot, stables, tables []catalog.Item) (err error) {
 	rows := s.newRowSender(snapshot)
-	defer rows.from.Close()
+	defer rows.reader.Close()
 	changed, all := snapshot.Changes, slices.Concat(stables, tables)
 	var obsolete []catalog.ObjectID
 	if s.ids != nil {
 		obsolete = s.retainOnly(all)
 	} else if obsolete, err = s.handshake(ctx, snapshot, all); err != nil {
 		return err
-	} else if err = s.shipTombstones(ctx, snapshot, tables); err != nil {
+	} else if err = s.shipRangeTombstones(ctx, snapshot, tables); err != nil {
 		return err
 	} else if changed, err = rows.findMissingRows(ctx, tables); err != nil {
 		return err
 	}
-	if snapshot.Retained().From < s.retained { // KEEP is longer now; the successor must not discard older rows
+	if snapshot.Retained().From < s.keepFrom { // KEEP is longer now; the successor must not discard older rows
 		if _, err := s.sendCatalogBatch(ctx, snapshot, op.CatalogBatch{}); err != nil {
 			return err
 		}
@@ -69,9 +72,9 @@ func (s *successor) pass(ctx context.Context, snapshot *apply.SplitSnapshot, sta
 	}
 	work := s.pendingWork(tables, changed)
 	s.done.Add(int64(len(tables) - len(work)))
-	tables = slices.Collect(maps.Keys(work))
-	catalog.SortItems(tables)
-	for _, items := range [][]catalog.Item{stables, tables} { // a child needs the id of its super table
+	pending := slices.Collect(maps.Keys(work))
+	catalog.SortItems(pending)
+	for _, items := range [][]catalog.Item{stables, pending} { // a child needs the id of its super table
 		if err := s.shipItems(ctx, snapshot, items); err != nil {
 			return err
 		}
@@ -79,10 +82,10 @@ func (s *successor) pass(ctx context.Context, snapshot *apply.SplitSnapshot, sta
 	if err := s.shipTableTombstones(ctx, snapshot); err != nil {
 		return err
 	}
-	if err := s.shipTombstones(ctx, snapshot, slices.DeleteFunc(slices.Clone(tables), func(it catalog.Item) bool { return !work[it].HasTombstones })); err != nil {
+	if err := s.shipRangeTombstones(ctx, snapshot, slices.DeleteFunc(slices.Clone(pending), func(it catalog.Item) bool { return !work[it].HasTombstones })); err != nil {
 		return err
 	}
-	for _, it := range tables {
+	for _, it := range pending {
 		if err := rows.shipTable(ctx, it, work[it]); err != nil {
 			return err
 		}
@@ -109,14 +112,14 @@ func (s *successor) pendingWork(tables []catalog.Item, changed apply.Changes) ma
 }
 
 // handshake fences off former Shippers, and sets s.ids to the items that the successor already has.
-// It returns the ids of the successor's other objects, which must be removed.
+// It returns the ids of the successor's other items, which must be removed.
 func (s *successor) handshake(ctx context.Context, snapshot *apply.SplitSnapshot, items []catalog.Item) ([]catalog.ObjectID, error) {
 	if _, err := s.sendCatalogBatch(ctx, snapshot, op.CatalogBatch{}); err != nil {
 		return nil, err
 	}
 	remote := map[catalog.Fingerprint]catalog.ObjectID{}
 	for last, more := catalog.ObjectID(0), true; more; {
-		response, err := s.route.Send(ctx, s.number, binary.AppendUvarint([]byte{queryObjects}, uint64(last)))
+		response, err := s.route.Send(ctx, s.number, binary.AppendUvarint([]byte{queryItems}, uint64(last)))
 		if err != nil {
 			return nil, err
 		}
@@ -190,7 +193,7 @@ func (s *successor) shipItems(ctx context.Context, snapshot *apply.SplitSnapshot
 // Even an empty batch has an effect: it updates the successor's fencing token, clock and KEEP bounds.
 func (s *successor) sendCatalogBatch(ctx context.Context, snapshot *apply.SplitSnapshot, out op.CatalogBatch) (catalog.ObjectID, error) {
 	out.FencingToken, out.HLCTime, out.RetentionTime, out.Horizon = s.nextToken(snapshot), snapshot.HLCTime, snapshot.RetentionTime, snapshot.Horizon
-	s.retained = snapshot.Retained().From
+	s.keepFrom = snapshot.Retained().From
 	response, err := s.route.Send(ctx, s.number, out.Append([]byte{byte(op.KindAdoptTables)}))
 	if err != nil {
 		return 0, err
@@ -205,11 +208,11 @@ func (s *successor) nextToken(snapshot *apply.SplitSnapshot) op.FencingToken {
 	return op.FencingToken{Round: snapshot.Round, Term: s.term, Sequence: s.replica.NextSplitSequence()}
 }
 
-// shipTombstones ships the range tombstones of those tables that the successor already has. The
+// shipRangeTombstones ships the range tombstones of those tables that the successor already has. The
 // successor keeps all rows of a table in one series, so it gets those of the newest series. Range
 // tombstones only accumulate, and applying one is idempotent. So the first pass sends all of them, and
 // later passes send those of the tables that have changed.
-func (s *successor) shipTombstones(ctx context.Context, snapshot *apply.SplitSnapshot, tables []catalog.Item) error {
+func (s *successor) shipRangeTombstones(ctx context.Context, snapshot *apply.SplitSnapshot, tables []catalog.Item) error {
 	var out []op.ShippedTombstone
 	for _, it := range tables {
 		if s.ids[it] == 0 {
@@ -222,7 +225,7 @@ func (s *successor) shipTombstones(ctx context.Context, snapshot *apply.SplitSna
 			out = append(out, op.ShippedTombstone{Table: s.ids[it], Range: e.Range, UpTo: e.UpTo, Shared: true})
 		}
 		for ; len(out) >= batchItems; out = out[batchItems:] {
-			if err := s.sendTombstones(ctx, snapshot, op.TombstoneBatch{Tombstones: out[:batchItems]}); err != nil {
+			if err := s.sendTombstoneBatch(ctx, snapshot, op.TombstoneBatch{Tombstones: out[:batchItems]}); err != nil {
 				return err
 			}
 		}
@@ -230,16 +233,16 @@ func (s *successor) shipTombstones(ctx context.Context, snapshot *apply.SplitSna
 	if len(out) == 0 {
 		return nil
 	}
-	return s.sendTombstones(ctx, snapshot, op.TombstoneBatch{Tombstones: out})
+	return s.sendTombstoneBatch(ctx, snapshot, op.TombstoneBatch{Tombstones: out})
 }
 
-func (s *successor) sendTombstones(ctx context.Context, snapshot *apply.SplitSnapshot, out op.TombstoneBatch) error {
+func (s *successor) sendTombstoneBatch(ctx context.Context, snapshot *apply.SplitSnapshot, out op.TombstoneBatch) error {
 	out.FencingToken = s.nextToken(snapshot)
 	_, err := s.route.Send(ctx, s.number, out.Append([]byte{byte(op.KindAdoptTombstones)}))
 	return err
 }
 
-// shipTableTombstones sends the successor of a split the drop records that it lacks, and whether the
+// shipTableTombstones sends the shared table tombstones that the successor lacks, and whether the
 // database has outgoing pipes.
 func (s *successor) shipTableTombstones(ctx context.Context, snapshot *apply.SplitSnapshot) error {
 	list := snapshot.Pipes.SharedDrops(snapshot.View.Records, catalog.AllDrops, func(r catalog.DropRecord) bool {

@@ -1,0 +1,45 @@
+package host
+
+// This file registers the RPCs that a Host serves. Their names are part of the wire protocol. The
+// prefix of a constant shows its layer:
+//
+//	prefix   registered with          sent with                 addressed to
+//	call     Net.Handle, HandleAll    Net.Call, CallAddr        a machine
+//	method   Host.Handle              Host.Forward, Ask, try    a group; usually its leader
+//
+// A method is built on a call. It adds a group ID, a check that the sender is a member, and errors
+// that show whether the request took effect (forward.go).
+
+// The methods for managing metadata and groups. Unless noted, the mnode leader serves them.
+const (
+	methodExec       = "mnode.exec"      // [index of the caller's View][envelope] -> execResponse
+	methodView       = "mnode.view"      // [index of the caller's View] -> View, empty if not newer
+	methodReport     = "mnode.report"    // plan.Report -> mnode.ReportResponse
+	methodPlan       = "mnode.plan"      // nothing -> list of plan.BalanceRow
+	methodJoin       = "cluster.join"    // joinForward -> joinResponse
+	methodChange     = "group.change"    // consensus.Change, to the leader of the group
+	methodTransfer   = "group.transfer"  // replica u64, to the leader of the group
+	methodLeads      = "group.leads"     // empty; any host but the group's leader rejects it
+	methodCachedView = "host.cachedview" // nothing -> the receiver's View, to any host
+)
+
+// callPush carries a View from the mnode leader to any host.
+const callPush = "host.view"
+
+// registerCalls registers the handlers for calls from members and unauthenticated peers.
+func (h *Host) registerCalls() {
+	h.net.HandleAll(callLookup, h.handleLookup)
+	h.net.HandleAll(callJoin, h.handleJoin)
+	h.net.Handle(callPush, h.servePush)
+	h.Handle(methodJoin, h.serveJoin)
+	h.Handle(methodExec, h.serveExec)
+	h.Handle(methodView, h.serveView)
+	h.Handle(methodCachedView, h.serveCachedView)
+	h.Handle(methodReport, h.serveReport)
+	h.Handle(methodPlan, h.servePlan)
+	h.Handle(methodChange, h.serveChange)
+	h.Handle(methodTransfer, h.serveTransfer)
+	h.Handle(methodLeads, h.serveLeads)
+	h.Handle(methodHealthCheck, h.serveHealthCheck)
+	h.Handle(methodDiscard, serveDiscard)
+}
