@@ -190,6 +190,9 @@ const CodeNoMachine = 0x0118
 
 // Verdict is the result of checking whether a machine or a site can safely be shut down now.
 type Verdict struct {
+	// Blocks lists the databases that would refuse writes because of DEGRADE. If there are any, Safe
+	// is false even without Reasons.
+	Blocks   []string `json:"blocks,omitempty"`
 	Site     string   `json:"site,omitempty"` // if set, Dnode and EndPoint are unused
 	Dnode    uint32   `json:"dnode"`          // zero for the arbitrator
 	EndPoint string   `json:"end_point"`

@@ -75,6 +75,7 @@ func maskSites(sites []client.Site, mask func(string) string) {
 // Safe implements api.SafetyChecker.
 func (src statusSource) Safe(ctx context.Context, user, machine, site string) (status.Verdict, error) {
 	v, err := src.host.Safe(ctx, machine, site)
+	v.Blocks = maskAll(v.Blocks, src.host.View().Masker(user))
 	v.Reasons = maskAll(v.Reasons, src.host.View().Masker(user))
 	return v, err
 }

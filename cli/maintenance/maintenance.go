@@ -152,7 +152,7 @@ func (t Tool) formatVerdict(v *client.Verdict) string {
 	p := screen.Page{Paint: screen.PaintFor(t.Out)}
 	if !v.Safe {
 		p.Printf("%s: do not switch off %s\n", p.Paint.Bad("no"), name(v))
-		for _, reason := range v.Reasons {
+		for _, reason := range reasons(v) {
 			p.Field("because", reason)
 		}
 		return p.String()
@@ -176,8 +176,16 @@ func progress(v *client.Verdict) string {
 	if v.Leads > 0 {
 		p.Field("waiting", fmt.Sprintf("master roles to transfer: %d", v.Leads))
 	}
-	for _, reason := range v.Reasons {
+	for _, reason := range reasons(v) {
 		p.Field("waiting", reason)
 	}
 	return p.String()
+}
+
+// reasons explains a negative verdict.
+func reasons(v *client.Verdict) (list []string) {
+	for _, name := range v.Blocks {
+		list = append(list, fmt.Sprintf("database %s would refuse writes: to accept a single copy during the work, run ALTER DATABASE %[1]s DEGRADE DEFAULT", name))
+	}
+	return append(list, v.Reasons...)
 }

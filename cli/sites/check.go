@@ -2,6 +2,7 @@ package sites
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -84,6 +85,10 @@ func (t *Tool) runChecks(ctx context.Context, to string) ([]check, error) {
 	if err != nil {
 		return nil, err
 	}
+	obstacles, err := placementObstacles(m, to)
+	if err != nil {
+		return nil, err
+	}
 	var sites, unready []string
 	inSite := map[string]bool{} // by machine name; a learner in a third location may be offline
 	for _, s := range m.Sites {
@@ -104,10 +109,31 @@ func (t *Tool) runChecks(ctx context.Context, to string) ([]check, error) {
 		return []string{fmt.Sprintf(format, args...)}
 	}
 	return []check{
-		{"site " + to + " has hosts that can vote", unless(slices.Contains(sites, to), "the sites are %s", strings.Join(sites, ", "))},
+		{"site " + to + " has hosts that can take over", append(obstacles, unless(slices.Contains(sites, to), "the sites are %s", strings.Join(sites, ", "))...)},
 		{"no switchover is running", unless(!m.Switchover.Moving, "switchover %d to site %s has not ended", m.Switchover.Number, m.Switchover.To)},
 		{"all hosts of both sites are ready", unready},
 		{"every group is in sync in both sites", unless(m.State == "sync", "group %d is in mode %s: see tnode status", m.SlowestGroup, m.State)},
 		{"every group can commit without site " + m.PrimarySite, verdict.Reasons},
 	}, nil
+}
+
+// placementObstacles lists the drain and the rules that keep the masters out of site to. It does not
+// evaluate rules for a rack; the master does when the switchover starts.
+func placementObstacles(m *client.ReplicationMode, to string) (list []string, _ error) {
+	var placement meta.Placement
+	if err := json.Unmarshal(m.Placement, &placement); err != nil {
+		return nil, fmt.Errorf("read the placement: %w", err)
+	}
+	placement.Primary = to
+	for _, s := range m.Sites {
+		if s.Name == to && !s.DrainedSince.IsZero() {
+			list = append(list, "it is drained: run tnode undrain --site "+to)
+		}
+		for _, n := range s.Dnodes {
+			if d := (meta.Dnode{ID: id.Host(n), Labels: meta.Labels{Site: s.Name}}); s.Name != to && placement.Role(d) == meta.Voter {
+				list = append(list, fmt.Sprintf("a rule makes dnode %d in site %s a voter: see tnode placement show", n, s.Name))
+			}
+		}
+	}
+	return list, nil
 }

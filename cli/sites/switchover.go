@@ -68,7 +68,7 @@ func (t *Tool) follow(ctx context.Context, to string, minNumber uint64, began ti
 	for range loop.NowAndEvery(detached, pollInterval) {
 		var m *client.ReplicationMode
 		if m, err = t.mode(detached); err != nil && ctx.Err() != nil {
-			break // no host could take the rollback
+			break // interrupted, but no host is reachable to request a rollback
 		}
 		if err != nil || m.Switchover.Number < minNumber {
 			continue

@@ -137,7 +137,8 @@ func recoverHost(ctx context.Context, r *recovery.StoppedHost, confirmed confirm
 	fmt.Fprintf(out, `
 Done. Next steps:
   1. Start tnode here. The survivors reject the abandoned data directories.
-  2. On each abandoned host, move the contents of dataDir aside and start tnode.
+  2. On each abandoned host, check that firstEp or secondEp names a survivor.
+     Then move the contents of dataDir aside and start tnode.
      Delete nothing until you are sure that the data is not needed.
   3. For each of those hosts, run here: RESTORE DNODE <number>
 The arbitrator rejoins automatically once there are two data hosts.

@@ -96,7 +96,7 @@ func (m *Machine) twoCopies(g *group, ok func(id.Replica) bool) bool {
 	found := false
 	for _, r := range g.conf.dataVoters() {
 		switch site := m.hostOf(g, r).Site; {
-		case !ok(r), m.sites.several && site == "":
+		case !ok(r), m.sites.several && site == "": // a host in no site protects against no site's loss
 		case !found:
 			firstSite, found = site, true
 		case !m.sites.several || site != firstSite:

@@ -14,10 +14,11 @@ import (
 // This file decides where the groups of a cluster with several sites are led. Its state belongs to
 // the Machine. It only starts campaigns and transfers, and withholds messages for a limited time,
 // so it cannot affect Raft's safety. The invariants S1 to S7 are in docs/internals/sites.md.
+// In identifiers, witness means the arbitrator.
 //
 //	problem                                      solution
 //	a cut link would leave leaders in each site  awaitsMnode (S7)
-//	a site takes several candidates with it      scheduleCampaign (S4)
+//	the first candidate may have failed too      scheduleCampaign (S4)
 //	leaders belong in the primary site           preferLeader (S6)
 
 // Placement is the event that describes the cluster's data hosts. It replaces the previous one, and
@@ -73,7 +74,7 @@ func (m *Machine) place(p Placement) {
 	}
 	if reranked {
 		for _, g := range m.groups {
-			g.election.lastMove = lastMove{promptUntil: m.now + promptWindow}
+			g.election.lastMove = lastMove{noWaitUntil: m.now + noWaitWindow}
 		}
 	}
 }
@@ -220,8 +221,8 @@ func (m *Machine) watchLeader(g *group) {
 const (
 	// transfersPerTick limits preferLeader to 320 groups per second on each host, at the default tick.
 	transfersPerTick = 16
-	// promptWindow is how long after a change of rank a group may move without a quiet period.
-	promptWindow = 10 * time.Second
+	// noWaitWindow is how long after a change of rank a group may move without a quiet period.
+	noWaitWindow = 10 * time.Second
 )
 
 // preferLeader runs on each tick, and transfers leadership of g to a host with a lower rank. Such a
@@ -238,7 +239,7 @@ func (m *Machine) preferLeader(g *group) {
 	}
 	move := &g.election.lastMove
 	quiet := m.now-max(g.unpreferredAt, g.leaderSince) >= max(move.stableFor, m.conf.StableFor)
-	if m.sites.transfers < transfersPerTick && (quiet || m.now < move.promptUntil) {
+	if m.sites.transfers < transfersPerTick && (quiet || m.now < move.noWaitUntil) {
 		m.sites.transfers++
 		move.record(m.now, m.conf.StableFor)
 		g.unpreferredAt = m.now

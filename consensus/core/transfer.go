@@ -26,7 +26,7 @@ import (
 type lastMove struct {
 	at          time.Duration
 	stableFor   time.Duration
-	promptUntil time.Duration // until then, preferLeader may make one move without waiting
+	noWaitUntil time.Duration // until then, preferLeader may make one move without waiting
 }
 
 // record notes a move. The stable time doubles if the previous move was recent, and otherwise

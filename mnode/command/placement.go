@@ -129,7 +129,7 @@ func checkVoterHosts(before, after *meta.View) error {
 		}
 		for _, site := range sites {
 			if len(sites) == 2 && !before.Uneven(g) && inSite[site] < need/2 {
-				return meta.Errorf(meta.CodeOutOfDnodes, "more dnodes are needed: %s needs %d in site %s that are not learners, and %d would remain", name, need/2, site, inSite[site])
+				return meta.Errorf(meta.CodeOutOfDnodes, "more dnodes are needed: %s needs %d in site %s, not counting learners, and %d would remain", name, need/2, site, inSite[site])
 			}
 		}
 	}
@@ -148,7 +148,7 @@ func checkLeaderHosts(v *meta.View) error {
 			continue
 		}
 		if p.Outside(d) {
-			return meta.Errorf(meta.CodeConflict, "a rule makes dnode %d a voter outside the primary site %s: remove the rule, or make the dnode a follower", d.ID, p.Primary)
+			return meta.Errorf(meta.CodeConflict, "a rule makes dnode %d a voter outside the primary site %s: remove it with ALTER DNODE %[1]d ROLE DEFAULT or tnode placement apply", d.ID, p.Primary)
 		}
 		voters++
 	}

@@ -46,7 +46,8 @@ func (p *planner) twoSites() ([]string, bool) {
 
 // mnodesPerSite returns how many replicas of the mnode group g each of two sites should hold: half
 // of NumOfMnodes rounded up, as far as both sites have hosts for them. It returns zero if the cluster
-// does not have two sites and an arbitrator.
+// does not have two sites and an arbitrator. While a host has no site, an even group stays even, but
+// an uneven one is not reshaped yet.
 func (p *planner) mnodesPerSite(g meta.Group) int {
 	sites := p.view.Sites()
 	_, unlabeled := p.view.Unlabeled()
@@ -96,7 +97,7 @@ func (p *planner) spread() {
 }
 
 // spreadHosts returns the hosts of g after one replica has moved to the site that has fewer, or nil
-// if that is useless or impossible now.
+// if that is useless or impossible now. It adds the move to the planned load of the hosts.
 func (p *planner) spreadHosts(g meta.Group, sites []string) []id.Host {
 	members := map[string][]meta.Member{}
 	for _, m := range g.Data() {

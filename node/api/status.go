@@ -148,8 +148,8 @@ func Safe(server *Server, auth *Authenticator, rights Rights, checker SafetyChec
 		}
 		w.Header().Set("Cache-Control", "no-store")
 		writeJSON(w, client.Verdict{
-			Dnode: uint32(v.Dnode), EndPoint: v.EndPoint, Safe: len(v.Reasons) == 0, Reasons: append([]string{}, v.Reasons...),
-			StallMilliseconds: v.Stall.Milliseconds(), Leads: v.Leads, Drained: v.Drained, Site: v.Site,
+			Dnode: uint32(v.Dnode), EndPoint: v.EndPoint, Safe: len(v.Reasons)+len(v.Blocks) == 0, Reasons: append([]string{}, v.Reasons...),
+			StallMilliseconds: v.Stall.Milliseconds(), Leads: v.Leads, Drained: v.Drained, Site: v.Site, Blocks: v.Blocks,
 		})
 	}))
 }

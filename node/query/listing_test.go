@@ -18,6 +18,7 @@ func TestCatalogQueries(t *testing.T) {
 	l.script(t, `
 		SELECT TAGS * FROM st WHERE line > 1 ORDER BY tbname => empty 0 3, w mill 2
 		SELECT TAGS ts FROM st => 0x0118
+		SELECT TAGS ts FROM st PARTITION BY tbname SLIMIT 1 => 0x0118
 		SELECT TAGS line FROM st WHERE ts > 5 => 0x0118
 		SELECT TAGS line FROM st ORDER BY v => 0x0118
 		SHOW TAGS FROM t => t d st site VARCHAR(4) quay, t d st line INT 1

@@ -57,6 +57,7 @@ func pushdownLimit(l *sql.Limit) sql.Limit {
 // overall row limit with limits for each partition.
 func (pl *planner) limitPartitions(p *rowPlan, q *sql.Select) error {
 	l := newPartitionLimits(q, len(p.out))
+	outputsPerRow := p.scope.perRow
 	p.scope.perRow = false // Compile sets it if a key varies between the rows of a table
 	for _, e := range q.PartitionBy {
 		key, err := pl.Compile(e)
@@ -70,6 +71,7 @@ func (pl *planner) limitPartitions(p *rowPlan, q *sql.Select) error {
 	if !p.scope.perRow && l.maxRows.Count < 1<<30 {
 		p.perTableLimit = int(l.maxRows.Count)
 	}
+	p.scope.perRow = p.scope.perRow || outputsPerRow // checkTags needs both
 	p.partitions, p.limit = l, -1 // -1 means no overall limit
 	if l.maxRows.Count == 0 || l.maxPartitions.Count == 0 {
 		p.limit = 0

@@ -49,7 +49,8 @@ func (h *StoppedHost) survives(u id.UUID) bool {
 }
 
 // findSurvivors adds the reachable hosts to h.survivors, except those that an interrupted run has
-// abandoned. A host that is probably only stopped must be listed in declaredLost.
+// abandoned. A silent host of a surviving site may only be stopped, so it is an error unless the
+// operator has listed it in declaredLost.
 func (h *StoppedHost) findSurvivors(ctx context.Context, declaredLost []id.Host) error {
 	earlier, interrupted := h.record.PendingRecovery()
 	var missing []meta.Dnode
@@ -172,5 +173,5 @@ func (h *StoppedHost) decide(ctx context.Context, now time.Time) (record.Recover
 			plan.Replicas = append(plan.Replicas, command.Renumber(g, on, r.Replica))
 		}
 	}
-	return plan, h.record.BeginRecovery(plan)
+	return plan, h.record.BeginRecovery(plan) // save it again, now with the chosen replicas
 }

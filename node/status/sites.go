@@ -113,6 +113,7 @@ func (o Overview) Masters() map[id.Host]int {
 		for _, m := range g.Members {
 			if m.Role == consensus.RoleMaster {
 				masters[m.Dnode]++
+				break // during a transfer, the last reports of two hosts can claim the role
 			}
 		}
 	}

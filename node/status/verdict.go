@@ -19,6 +19,8 @@ import (
 
 // A Verdict is the result of checking whether a Target can be switched off safely.
 type Verdict struct {
+	// Blocks lists the databases that would keep their masters, but refuse writes because of DEGRADE.
+	Blocks   []string
 	Site     string  // if set, Dnode and EndPoint are unused
 	Dnode    id.Host // zero for the arbitrator
 	EndPoint string
@@ -135,6 +137,9 @@ func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, t
 		if !isMember || g.State == meta.Dropping || v.InTrash(g.ID) { // no client waits for these, and their data stays on disk
 			continue
 		}
+		if db, _ := v.DatabaseOf(g); db.DegradeAfter != 0 && !keepsTwoCopies(v, g, absent) && !slices.Contains(verdict.Blocks, db.Name) {
+			verdict.Blocks = append(verdict.Blocks, db.Name)
+		}
 		groupResult := reports.WithoutAll(absent, g.ID)
 		if groupResult.Leads {
 			verdict.Leads++
@@ -213,4 +218,14 @@ func explainObstacle(v *meta.View, g meta.Group, reports core.HealthReports, res
 		return fmt.Sprintf("%s gets no response from %s: check that it is running this version, and check its disk and the network between them", name(result.Host), name(result.Peer))
 	}
 	return object + " has no master right now: if this persists, run tnode status"
+}
+
+// keepsTwoCopies reports whether g has voters in two sites without the absent machines, or on two
+// hosts if the cluster has no sites.
+func keepsTwoCopies(v *meta.View, g meta.Group, absent []id.UUID) bool {
+	left := slices.DeleteFunc(g.Data(), func(m meta.Member) bool { return m.Joining || slices.Contains(absent, m.UUID) })
+	if len(v.Sites()) < 2 {
+		return len(left) > 1
+	}
+	return slices.ContainsFunc(left, func(m meta.Member) bool { return v.SiteOf(m.Dnode) != v.SiteOf(left[0].Dnode) })
 }

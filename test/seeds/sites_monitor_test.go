@@ -88,6 +88,9 @@ func TestSiteMonitoring(t *testing.T) {
 	})
 	step(t, "drain_a_site", func(t *testing.T) {
 		tnode(t, 2, "safe --site x"+at, `no site "x"`)
+		tnode(t, 1, "safe --site a"+at, "database strict would refuse writes")
+		b.run(t, "ALTER DATABASE strict DEGRADE DEFAULT")
+		defer b.run(t, "ALTER DATABASE strict DEGRADE NEVER")
 		tnode(t, 0, "drain --site a"+at, "yes: site a may be switched off")
 		tnode(t, 1, "safe --site b"+at, "site a has been drained")
 		tnode(t, 0, "status"+at, "tnode undrain --site a")
@@ -137,6 +140,7 @@ func TestSiteMonitoring(t *testing.T) {
 		learner.StopWith(syscall.SIGKILL)
 		b.awaitRows(t, "SHOW PLACEMENT", "role=learner", "up_to_date=0 of 2")
 		awaitOutput(t, "status"+at, "data sync.*; may fail b: .*; may fail.* offline learner")
+		b.run(t, "ALTER DATABASE strict DEGRADE DEFAULT")
 		awaitOutput(t, "safe --site a"+at, "^yes")
 	})
 }

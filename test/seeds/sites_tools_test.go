@@ -44,8 +44,11 @@ func TestSiteTools(t *testing.T) {
 	step(t, "E21_prechecks", func(t *testing.T) {
 		c.awaitPrimary(t, "a")
 		tnode(t, 1, "switchover --to c"+hosts, "fail      site c has hosts")
+		programs.Query(t, c.Client, "ALTER DNODE 1 ROLE VOTER")
+		tnode(t, 1, "switchover --to b --check"+hosts, "a rule makes dnode 1")
+		programs.Query(t, c.Client, "ALTER DNODE 1 ROLE DEFAULT")
 		programs.Query(t, c.Client, "ALTER SITE 'b' DRAIN")
-		tnode(t, 1, "switchover --to b --check"+hosts, "pass      site b has hosts", "fail      every group can commit without site a")
+		tnode(t, 1, "switchover --to b --check"+hosts, "it is drained", "fail      every group can commit without site a")
 		programs.Query(t, c.Client, "ALTER SITE 'b' UNDRAIN")
 		c.awaitPrimary(t, "a")
 	})
