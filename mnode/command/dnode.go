@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -152,7 +153,9 @@ func (c DropDnode) apply(v *meta.View, _ time.Time) meta.Result {
 	if !ok || d.Dropped {
 		return Reject(meta.CodeNoDnode, "Dnode does not exist: %d", c.Dnode)
 	}
-	if err := CheckDroppable(v, d); err != nil {
+	after := v.Clone()
+	mutableDnode(after, d.ID).Dropping = true
+	if err := cmp.Or(CheckDroppable(v, d), checkSitesRemain(v, after)); err != nil {
 		return RejectWith(err)
 	}
 	if c.Overdue && !d.Dropping {
@@ -312,7 +315,7 @@ func (c SetLabels) apply(v *meta.View, _ time.Time) meta.Result {
 		d.Configured = c.Labels
 	}
 	markLearners(after)
-	if err := checkVoterHosts(v, after); err != nil {
+	if err := cmp.Or(checkVoterHosts(v, after), checkSitesRemain(v, after)); err != nil {
 		return RejectWith(err)
 	}
 	*v = *after

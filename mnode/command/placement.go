@@ -36,7 +36,7 @@ func (c SetPlacement) apply(v *meta.View, _ time.Time) meta.Result {
 	after.Placement = c.Placement
 	after.Placement.Rules = append([]meta.Rule(nil), c.Placement.Rules...)
 	markLearners(after)
-	if err := cmp.Or(checkRules(after), checkVoterHosts(v, after), checkLeaderHosts(after)); err != nil {
+	if err := cmp.Or(checkRules(after), checkVoterHosts(v, after), checkLeaderHosts(after), checkSitesRemain(v, after)); err != nil {
 		return RejectWith(err)
 	}
 	*v = *after
@@ -154,6 +154,30 @@ func checkLeaderHosts(v *meta.View) error {
 	}
 	if voters == 0 {
 		return meta.Errorf(meta.CodeConflict, "no host would have the role voter: remove a follower or learner rule; see tnode placement show")
+	}
+	return nil
+}
+
+// checkSitesRemain returns an error if a change takes the last voting host from a site that is
+// primary or drained, or that a database needs for its second copy.
+func checkSitesRemain(before, after *meta.View) error {
+	sites := after.Sites()
+	for _, site := range before.Sites() {
+		remedy := ""
+		switch {
+		case slices.Contains(sites, site):
+		case site == after.Placement.Primary:
+			remedy = "choose another with ALTER CLUSTER PRIMARY SITE"
+		case site == after.Drain.Site:
+			remedy = "run tnode undrain --site " + site
+		case len(sites) < 2 && len(before.Sites()) > 1:
+			if needy := after.TwoCopyDatabases(); len(needy) > 0 {
+				remedy = "accept copies in one site with ALTER DATABASE " + needy[0].Name + " DEGRADE DEFAULT, after UNDROP if it was dropped"
+			}
+		}
+		if remedy != "" {
+			return meta.Errorf(meta.CodeConflict, "site %s is still needed, and would lose its last voting host: first add another host there, or %s", site, remedy)
+		}
 	}
 	return nil
 }

@@ -131,3 +131,13 @@ type Switchover struct {
 	Moving   bool   `json:",omitzero"`
 	Failure  string `json:",omitempty"` // why it was rolled back
 }
+
+// TwoCopyDatabases returns the databases that have the option DEGRADE. It includes those in the
+// trash, because UNDROP restores the option.
+func (v *View) TwoCopyDatabases() []Database {
+	databases := slices.Clone(v.Databases)
+	for _, t := range v.Trash {
+		databases = append(databases, t.Database)
+	}
+	return slices.DeleteFunc(databases, func(db Database) bool { return db.DegradeAfter == 0 })
+}

@@ -120,11 +120,15 @@ func (p *planner) removeOverdue(d meta.Dnode, silent time.Duration) {
 
 // removalBlocker returns the reason the replicas of d cannot be rebuilt elsewhere, or "" if they can.
 func (p *planner) removalBlocker(d meta.Dnode) string {
-	others := 0
+	others, inSite := 0, false
 	for _, x := range p.view.Live() {
 		if x.ID != d.ID && p.facts.readyForVoters(p.now, x) {
 			others++
+			inSite = inSite || x.Labels.Site == d.Labels.Site
 		}
+	}
+	if sites := p.view.Sites(); len(sites) == 2 && slices.Contains(sites, d.Labels.Site) && !inSite {
+		return "no other host of its site is available to hold its replicas"
 	}
 	if others < 2 {
 		return "fewer than two other hosts are available to hold its replicas"

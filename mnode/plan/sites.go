@@ -135,10 +135,13 @@ func (p *planner) spreadHosts(g meta.Group, sites []string) []id.Host {
 // the voters change, because a group makes one change at a time. cancelJoin removes learners.
 func (p *planner) maintainLearners(g meta.Group, report GroupReport, leader meta.Dnode) {
 	for _, d := range p.view.Dnodes {
-		if !d.Learner || !p.facts.ready(p.now, d) || !p.view.MembersStable(g) {
+		if !d.Learner || !p.facts.ready(p.now, d) || slices.ContainsFunc(g.Members, meta.Member.Changing) {
 			continue
 		}
 		m, exists := g.On(d.UUID)
+		if exists && !m.Learner {
+			continue // a voter that has yet to be replaced
+		}
 		if !exists {
 			p.addTask(g, "add replica", "")
 			p.addAction(Propose{command.AddMember{Group: g.ID, Dnode: d.ID, UUID: d.UUID, As: g.NextReplica}})

@@ -245,3 +245,41 @@ func TestRandomSiteOperationsConverge(t *testing.T) {
 		w.checkLayouts(strings.Join(want, " "))
 	}
 }
+
+// Without its last host a site ceases to exist, and two hosts in the other would satisfy DEGRADE.
+func TestSiteInUseKeepsItsLastHost(t *testing.T) {
+	for remedy, use := range map[string]command.Command{
+		"DEGRADE DEFAULT": command.SetDegrade{Database: "d", After: 1},
+		"PRIMARY SITE":    command.SetPrimarySite{Site: "b"},
+		"undrain":         command.DrainSite{Site: "b"},
+	} {
+		for _, c := range []command.Command{command.DropDnode{Dnode: 3}, command.SetLabels{Dnode: 3}} {
+			w := newSites(t, "aab", 2)
+			w.commit(use)
+			if got := formatResult(w.commit(c)); !strings.Contains(got, remedy) {
+				t.Errorf("%T after %T: got %q, want a refusal with %q", c, use, got, remedy)
+			}
+		}
+	}
+}
+
+func TestOfflineSiteIsNotRemovedAutomatically(t *testing.T) {
+	w := newSites(t, "aabb", 2)
+	w.setSiteUp("b", false)
+	w.now = w.now.Add(2 * w.facts.OfflineThreshold)
+	if w.settle(nil); len(w.v.EligibleHosts()) != 4 {
+		t.Errorf("only dnodes %v remain", w.v.EligibleHosts())
+	}
+}
+
+func TestLearnerCopiesGroupThatLacksVoters(t *testing.T) {
+	w := newSites(t, "aabb", 2)
+	w.commit(command.SetPlacement{Placement: meta.Placement{Rules: []meta.Rule{{Site: "c", Role: meta.Learner}}}})
+	w.joinSite("c")
+	w.setSiteUp("b", false)
+	w.settle(nil)
+	w.createNow("late", 4)
+	if w.settle(nil); w.layouts()[3] != "Caaw" {
+		t.Errorf("layouts are %v, want a learner in each", w.layouts())
+	}
+}

@@ -24,14 +24,7 @@ func placementOf(v *meta.View) consensus.Placement {
 		}
 		p.Hosts = append(p.Hosts, h)
 	}
-	databases := slices.Clone(v.Databases)
-	for _, t := range v.Trash { // another host may learn of an UNDROP first, and forward a write
-		databases = append(databases, t.Database)
-	}
-	for _, db := range databases {
-		if db.DegradeAfter == 0 {
-			continue
-		}
+	for _, db := range v.TwoCopyDatabases() {
 		for _, g := range slices.Concat(db.Groups, db.Split.Groups) {
 			p.DegradeAfter[g] = db.DegradeAfter
 		}

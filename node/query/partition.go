@@ -72,7 +72,7 @@ func (pl *planner) limitPartitions(p *rowPlan, q *sql.Select) error {
 		p.perTableLimit = int(l.maxRows.Count)
 	}
 	p.scope.perRow = p.scope.perRow || outputsPerRow // checkTags needs both
-	p.partitions, p.limit = l, -1 // -1 means no overall limit
+	p.partitions, p.limit = l, -1                    // -1 means no overall limit
 	if l.maxRows.Count == 0 || l.maxPartitions.Count == 0 {
 		p.limit = 0
 	}

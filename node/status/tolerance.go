@@ -43,11 +43,8 @@ func missingReplicas(g meta.Group, v *meta.View) (missing, joining int) {
 // Safety returns the replication mode that users see. An uneven group is never in sync, because it
 // can acknowledge a write that only one site has (S2 in docs/internals/sites.md).
 func (g GroupRow) Safety() consensus.Mode {
-	switch {
-	case !g.Uneven:
+	if !g.Uneven {
 		return g.replicaSafety()
-	case g.Joining > 0:
-		return min(g.replicaSafety(), consensus.ModeSyncRecover)
 	}
 	return min(g.replicaSafety(), consensus.ModeAsync)
 }
