@@ -146,7 +146,8 @@ func sitesDegrade(cl *cluster) {
 		cl.loseSite(cl.randomSite())
 	}
 	lifted := func() bool { return !timed.inBothSites(timed.acked) }
-	if cl.until(wait, lifted) {
+	// until polls, and can run past its limit, so the time of the acknowledgement decides.
+	if earliest := cl.now + wait; cl.until(wait, lifted) && timed.ackedAt < earliest {
 		cl.fail("S3", "group %d acknowledges a single copy before its DEGRADE time of %v", timed.id, wait)
 	}
 	if !cl.until(2*sec, lifted) {
