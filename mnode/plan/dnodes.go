@@ -20,7 +20,7 @@ import (
 // directory. The planner only reads the View and the Facts.
 //
 // View.Live lists the dnodes that are not dropped, even offline ones. Facts.Fresh returns a dnode's
-// report if it is recent. A task tells operators what a change is waiting for.
+// report if it is recent. A task shows operators why a change is waiting.
 
 // updateEndPoints records address changes. A dnode is identified by its directory, not by its address
 // (R31). An address that another member still reports from is not reassigned.

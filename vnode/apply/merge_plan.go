@@ -22,7 +22,7 @@ import (
 // caller holds the store's lock.
 //
 // Both clusters have a table if its identity is equal: the name, the kind of table and, for a child,
-// the super table. Its incarnation says when it got that name, and so tells it from a dropped
+// the super table. Its incarnation says when it got that name, which distinguishes it from a dropped
 // predecessor. StepDrop comes first, so that a new table is not merged into such a predecessor.
 //
 // A plan also has two cost estimates. Work limits how many tables one log entry merges. Growth is the
