@@ -36,8 +36,9 @@ type leadership struct {
 	catchingUp map[id.Replica]catchUp          // members that were offered a snapshot
 	failover   *pendingFailover                // the failover that elected this leader, until its first write
 
-	unpreferredAt time.Duration // start of the quiet period of preferLeader
-	oneCopySince  time.Duration // start of the wait of DEGRADE (copies.go); zero: no wait
+	unpreferredAt  time.Duration // start of the quiet period of preferLeader
+	preferredTries int           // transfers that preferLeader has started in this term
+	oneCopySince   time.Duration // start of the wait of DEGRADE (copies.go); zero: no wait
 }
 
 // waitingEntry records when the entries up to last became durable on this host.

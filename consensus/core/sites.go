@@ -218,12 +218,12 @@ func (m *Machine) watchLeader(g *group) {
 	m.campaignIfDue(g)
 }
 
-const (
-	// transfersPerTick limits preferLeader to 320 groups per second on each host, at the default tick.
-	transfersPerTick = 16
-	// noWaitWindow is how long after a change of rank a group may move without a quiet period.
-	noWaitWindow = 10 * time.Second
-)
+// noWaitWindow is how long after a change of rank a group may move without a quiet period.
+const noWaitWindow = 20 * time.Second
+
+// transfersPerTick limits preferLeader, because a burst of elections delays the writes of all groups.
+// A host still transfers all its groups within 128 ticks, which is at most 6.4 s.
+func (m *Machine) transfersPerTick() int { return max(4, len(m.groups)/128+1) }
 
 // preferLeader runs on each tick, and transfers leadership of g to a host with a lower rank. Such a
 // host must have been in sync for a whole quiet period, so a flapping link does not move leaders
@@ -239,8 +239,9 @@ func (m *Machine) preferLeader(g *group) {
 	}
 	move := &g.election.lastMove
 	quiet := m.now-max(g.unpreferredAt, g.leaderSince) >= max(move.stableFor, m.conf.StableFor)
-	if m.sites.transfers < transfersPerTick && (quiet || m.now < move.noWaitUntil) {
+	if m.sites.transfers < m.transfersPerTick() && (quiet || m.now < move.noWaitUntil) {
 		m.sites.transfers++
+		g.preferredTries++
 		move.record(m.now, m.conf.StableFor)
 		g.unpreferredAt = m.now
 		m.transfer(g, to, CausePreferred)
@@ -248,16 +249,17 @@ func (m *Machine) preferLeader(g *group) {
 }
 
 // preferredVoter returns a voter that ranks before this leader and could take over now, or zero.
-// Among equals the group's id decides, which spreads the groups over the hosts of a site.
+// Among equals the group's id decides, which spreads the groups over the hosts of a site. After a
+// failed transfer it returns the next one, because a host may keep declining.
 func (m *Machine) preferredVoter(g *group) id.Replica {
-	if g.conf.joint() || len(g.feeders) > 0 && !m.inSync(g) {
+	if g.conf.joint() {
 		return 0
 	}
 	var best []id.Replica
 	bestRank := m.hostOf(g, g.self).Rank - 1
 	for _, r := range g.conf.voters[0] {
 		h, placed := m.sites.byUUID[g.conf.members[r].UUID]
-		if !placed || h.Rank > bestRank || !m.keepsUp(g, r) || m.now-m.peer(h.UUID).hungAt < hungCooldown {
+		if !placed || h.Rank > bestRank || !m.canTakeOver(g, r) || m.now-m.peer(h.UUID).hungAt < hungCooldown {
 			continue
 		}
 		if h.Rank < bestRank {
@@ -268,7 +270,20 @@ func (m *Machine) preferredVoter(g *group) id.Replica {
 	if len(best) == 0 {
 		return 0
 	}
-	return best[int(g.id)%len(best)]
+	return best[(int(g.id)+g.preferredTries)%len(best)]
+}
+
+// canTakeOver reports whether voter r is current enough for preferLeader. Normally g must be in sync.
+// After a change of rank, it is enough that r has all committed entries: a short delay can keep the
+// arbitrator engaged for longer than a switchover may take (R18).
+func (m *Machine) canTakeOver(g *group, r id.Replica) bool {
+	switch {
+	case !m.keepsUp(g, r):
+		return false
+	case len(g.feeders) == 0 || m.inSync(g):
+		return true
+	}
+	return m.now < g.election.lastMove.noWaitUntil && g.match(r) >= g.commit()
 }
 
 // keepsUp reports whether data replica r responds, has confirmed an entry of this leader, and has

@@ -16,7 +16,9 @@ func siteScenarios() []scenario {
 		{"sites-cut", sitesCut},
 		{"sites-flapping", sitesFlapping},
 		{"sites-switchover", siteSwitchover},
+		{"sites-switchover-engaged", switchoverWhileEngaged},
 		{"sites-primary-behind", primaryBehind},
+		{"sites-damaged-host", primaryHostDamaged},
 		{"sites-degrade", sitesDegrade},
 		{"sites-without-mnode", siteLossWithoutMnode},
 		{"sites-chaos", sitesChaos},
@@ -110,6 +112,23 @@ func siteSwitchover(cl *cluster) {
 	cl.wantLeaderChanges(0)
 }
 
+// switchoverWhileEngaged changes the primary site just after a short cut. The leaders must move
+// although the backoff of R18 keeps the arbitrator engaged (S5).
+func switchoverWhileEngaged(cl *cluster) {
+	cl.conf.HealthyFor = 3 * sec
+	cl.setUpSites("", 0)
+	from := cl.randomSite()
+	cl.setPrimary(from)
+	cl.run(maxPlacementDelay)
+	cl.wantServedFrom("S5", from, sec)
+	cl.betweenSites(cl.net.cutBoth)
+	cl.run(cl.conf.SilentAfter + cl.conf.Tick)
+	cl.net.healAll()
+	cl.setPrimary(from.other())
+	cl.run(maxPlacementDelay)
+	cl.wantServedFrom("S5", from.other(), sec+quietPeriod)
+}
+
 // primaryBehind prefers a site whose hosts respond but store no entries. A transfer to them would
 // block writes until it times out, so none may start before they have caught up (S4).
 func primaryBehind(cl *cluster) {
@@ -132,6 +151,32 @@ func primaryBehind(cl *cluster) {
 	cl.wantLeaderChanges(0)
 	setFull(false)
 	cl.wantServedFrom("S5", behind, 6*sec)
+}
+
+// primaryHostDamaged prefers a site in which one host declines leadership. Each group that has another
+// voter in that site must still move there (S5).
+func primaryHostDamaged(cl *cluster) {
+	cl.setUpSites("", 0)
+	cl.setPrimary(siteB)
+	cl.run(maxPlacementDelay)
+	cl.wantServedFrom("S5", siteB, sec)
+	hosts := cl.hostsIn(siteA)
+	damaged := hosts[cl.pick(len(hosts))]
+	damaged.post(core.DiskDamaged{Damaged: true})
+	cl.setPrimary(siteA)
+	cl.load.interval = 200 * ms
+	cl.run(maxPlacementDelay + 2*quietPeriod + sec)
+	for _, g := range cl.groups {
+		leader := g.leader()
+		if leader == nil || leader == damaged {
+			cl.fail("S4", "group %d has no leader on a healthy host", g.id)
+		}
+		for _, h := range hosts {
+			if _, member := h.machine.View(g.id); member && h != damaged && h != leader {
+				cl.fail("S5", "group %d is not led by the healthy host of the primary site", g.id)
+			}
+		}
+	}
 }
 
 // sitesDegrade loses a site or the link. A vgroup with DEGRADE NEVER must serve reads, and writes
