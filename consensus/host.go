@@ -1,11 +1,13 @@
 package consensus
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
+	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -431,10 +433,9 @@ func (h *Host) Drop(ctx context.Context, g id.Group) error {
 
 // Status returns this host's view of a group, which is at most one tick old.
 func (h *Host) Status(g id.Group) (Status, bool) {
-	for _, s := range h.Statuses() {
-		if s.Group == g {
-			return s, true
-		}
+	statuses := h.Statuses()
+	if i, ok := sort.Find(len(statuses), func(i int) int { return cmp.Compare(g, statuses[i].Group) }); ok {
+		return statuses[i], true
 	}
 	return Status{}, false
 }

@@ -176,6 +176,10 @@ func (m *Master) lead(ctx context.Context, term id.Term) {
 		if current, leads := m.mnode.Leads(); !leads || current != term {
 			return
 		}
+		// A plan visits every group, so one plan for each finished action would take quadratic time.
+		for len(m.done) > 0 {
+			m.finishAction(<-m.done)
+		}
 		wait := m.reconcile(ctx)
 		select {
 		case <-ctx.Done():
@@ -239,8 +243,7 @@ func (m *Master) reconcile(ctx context.Context) time.Duration {
 	return m.nextPlanAt.Sub(now)
 }
 
-// push sends v to every other host that does not have it yet. Hosts with a metadata replica also
-// receive it through the log.
+// push sends v to every other host that does not have it yet, and will not receive it through the log.
 func (m *Master) push(ctx context.Context, now time.Time, v *meta.View, f *plan.Facts) {
 	for _, d := range v.Dnodes {
 		if d.Dropped || d.UUID.IsZero() || d.UUID == m.cfg.Self || m.pushed[d.ID] >= v.Index {
@@ -249,6 +252,9 @@ func (m *Master) push(ctx context.Context, now time.Time, v *meta.View, f *plan.
 		if h, ok := f.Hosts[d.ID]; ok && !h.Relayed && h.Report.Seen >= v.Index {
 			m.pushed[d.ID] = v.Index
 			continue
+		}
+		if f.FollowsMetadata(now, d.ID) {
+			continue // if its replica falls behind, the response to its next report carries v
 		}
 		m.startAction(ctx, now, pushKey+d.EndPoint, func(ctx context.Context) (func(), error) {
 			err := m.executor.Push(ctx, d.UUID, v)

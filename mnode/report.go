@@ -89,7 +89,7 @@ func (m *Master) Report(r plan.Report) (ReportResponse, error) {
 	f := m.Facts()
 	for n, other := range f.Hosts {
 		if n != d.ID {
-			response.Others = append(response.Others, Relayed{Report: other.Report, Unready: other.Unready, Ago: now.Sub(other.At)})
+			response.Others = append(response.Others, Relayed{Report: other.Report.ForDisplay(), Unready: other.Unready, Ago: now.Sub(other.At)})
 		}
 	}
 	slices.SortFunc(response.Others, func(a, b Relayed) int { return cmp.Compare(a.Report.Dnode, b.Report.Dnode) })

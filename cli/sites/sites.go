@@ -12,11 +12,13 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
 const (
-	pollInterval = 50 * time.Millisecond
+	pollInterval    = 50 * time.Millisecond
+	maxPollInterval = 500 * time.Millisecond
 	// cutOffPolls is how often in a row a host may report a group without a master before it seems
 	// to be cut off. A few such reports are normal during leader transfers.
 	cutOffPolls = 60
@@ -103,4 +105,21 @@ func (t *Tool) mode(ctx context.Context) (*client.ReplicationMode, error) {
 func hasCode(err error, code int) bool {
 	refused, ok := errors.AsType[*client.Error](err)
 	return ok && refused.Code == code
+}
+
+// polls yields at once, and then repeatedly until ctx ends. It pauses longer after a slow iteration,
+// because the status of a large cluster is expensive, and polling it would delay writes.
+func polls(ctx context.Context) func(yield func() bool) {
+	return func(yield func() bool) {
+		for {
+			began := time.Now()
+			if !yield() {
+				return
+			}
+			pause := min(max(10*time.Since(began), pollInterval), maxPollInterval)
+			if loop.Pause(ctx, pause) != nil {
+				return
+			}
+		}
+	}
 }

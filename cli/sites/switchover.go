@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -65,7 +64,7 @@ func (t *Tool) follow(ctx context.Context, to string, minNumber uint64, began ti
 	detached, cancel := context.WithTimeout(context.WithoutCancel(ctx), followTimeout)
 	defer cancel()
 	count := countdown{tool: t}
-	for range loop.NowAndEvery(detached, pollInterval) {
+	for range polls(detached) {
 		var m *client.ReplicationMode
 		if m, err = t.mode(detached); err != nil && ctx.Err() != nil {
 			break // interrupted, but no host is reachable to request a rollback
@@ -132,7 +131,7 @@ func (c *countdown) print(m *client.ReplicationMode) {
 func (c *countdown) await(ctx context.Context, primary string) error {
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
-	for range loop.NowAndEvery(ctx, pollInterval) {
+	for range polls(ctx) {
 		if m, err := c.tool.mode(ctx); err == nil && m.PrimarySite == primary {
 			if c.print(m); leadsAll(m, primary) {
 				return nil

@@ -19,8 +19,8 @@ import (
 type Member struct {
 	Replica id.Replica
 	UUID    id.UUID
-	Witness bool // the arbitrator: counts towards quorums, stores no data
-	Learner bool // receives the log, but does not count towards quorums
+	Witness bool `json:",omitzero"` // the arbitrator: counts towards quorums, stores no data
+	Learner bool `json:",omitzero"` // receives the log, but does not count towards quorums
 }
 
 // GroupSpec is the initial record of a group (R40): every data member creates
@@ -118,11 +118,11 @@ func (s *ArbitratorState) UnmarshalText(b []byte) error {
 type MemberStatus struct {
 	Member
 	Role  Role
-	Match id.Index // known on the leader only
+	Match id.Index `json:",omitzero"` // known on the leader only
 	// CopyBytes is the approximate size of the snapshot that this member is receiving, or
 	// zero if there is none. CopyDone is the number of bytes received so far. Both are
 	// available only on that member and on the sending host.
-	CopyBytes, CopyDone uint64
+	CopyBytes, CopyDone uint64 `json:",omitzero"`
 }
 
 // Status is the status of one group as seen by this host. Hosts exchange it as JSON, so the JSON

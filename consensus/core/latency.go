@@ -51,7 +51,7 @@ const maxWitnessRTT = 1500 * time.Millisecond
 // witnessRTT returns the round-trip time of g's slowest arbitrator, capped at maxWitnessRTT.
 func (m *Machine) witnessRTT(g *group) time.Duration {
 	rtt := time.Duration(0)
-	for _, mem := range g.conf.members {
+	for _, mem := range g.conf.ordered {
 		if mem.Witness {
 			rtt = max(rtt, m.peer(mem.UUID).rtt.min())
 		}
@@ -63,7 +63,7 @@ func (m *Machine) witnessRTT(g *group) time.Duration {
 // be relied on.
 func (m *Machine) WitnessTooFar() bool {
 	for _, g := range m.groups {
-		for _, mem := range g.conf.members {
+		for _, mem := range g.conf.ordered {
 			if mem.Witness && m.peer(mem.UUID).rtt.min() > maxWitnessRTT {
 				return true
 			}
@@ -74,7 +74,7 @@ func (m *Machine) WitnessTooFar() bool {
 
 // noteWitnesses marks the links to g's arbitrators, so that pingWitnesses pings them.
 func (m *Machine) noteWitnesses(g *group) {
-	for _, mem := range g.conf.members {
+	for _, mem := range g.conf.ordered {
 		if mem.Witness {
 			m.peer(mem.UUID).isWitness = true
 		}

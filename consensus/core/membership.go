@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -29,6 +30,7 @@ type configuration struct {
 	members  map[id.Replica]Member // includes outgoing members
 	voters   [2][]id.Replica       // incoming, and outgoing while joint
 	learners []id.Replica
+	ordered  []Member // the values of members by replica id, for the loops that run on every tick
 
 	proposed id.Index               // last change that was proposed here
 	unknown  map[id.Replica]id.UUID // directories of senders that are not in members
@@ -46,6 +48,12 @@ func (c *configuration) bind(members []Member) {
 		c.members[mem.Replica] = mem
 		delete(c.unknown, mem.Replica)
 	}
+	c.sortMembers()
+}
+
+// sortMembers updates c.ordered after a change of c.members.
+func (c *configuration) sortMembers() {
+	c.ordered = slices.SortedFunc(maps.Values(c.members), func(a, b Member) int { return cmp.Compare(a.Replica, b.Replica) })
 }
 
 // set adopts the voters and learners of cs, and returns the members that it removed.
@@ -66,6 +74,7 @@ func (c *configuration) set(cs *raftpb.ConfState) (removed []id.Replica) {
 			removed = append(removed, r)
 		}
 	}
+	c.sortMembers()
 	return removed
 }
 
@@ -107,12 +116,11 @@ func (c *configuration) dataVoters() []id.Replica {
 // dataMembers lists the members with data, learners too, in order.
 func (c *configuration) dataMembers() []id.Replica {
 	var list []id.Replica
-	for r, mem := range c.members {
+	for _, mem := range c.ordered {
 		if !mem.Witness {
-			list = append(list, r)
+			list = append(list, mem.Replica)
 		}
 	}
-	slices.Sort(list)
 	return list
 }
 

@@ -1,8 +1,6 @@
 package core
 
 import (
-	"slices"
-
 	"go.etcd.io/raft/v3"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -82,10 +80,9 @@ func (m *Machine) status(g *group) Status {
 		}
 	}
 	s.Members = make([]MemberStatus, 0, len(g.conf.members))
-	for _, mem := range g.conf.members {
+	for _, mem := range g.conf.ordered {
 		s.Members = append(s.Members, MemberStatus{Member: mem, Role: g.roleOf(m, mem.Replica), Match: g.match(mem.Replica)})
 	}
-	slices.SortFunc(s.Members, func(a, b MemberStatus) int { return int(a.Replica) - int(b.Replica) })
 	return s
 }
 

@@ -126,6 +126,16 @@ func (f *Facts) Fresh(now time.Time, n id.Host) (*Report, bool) {
 	return &h.Report, true
 }
 
+// FollowsMetadata reports whether dnode n has a fresh report of an up-to-date mnode replica.
+func (f *Facts) FollowsMetadata(now time.Time, n id.Host) bool {
+	r, fresh := f.Fresh(now, n)
+	if !fresh {
+		return false
+	}
+	replica, _ := r.Group(id.Mnode)
+	return replica.Role == consensus.RoleSlave
+}
+
 // ConfirmedAt returns the dnode recorded at endPoint, and whether a fresh report confirms that address.
 func (f *Facts) ConfirmedAt(now time.Time, v *meta.View, endPoint string) (meta.Dnode, bool) {
 	d, taken := v.DnodeAt(endPoint)

@@ -79,8 +79,8 @@ type DiskPressure struct {
 type GroupReport struct {
 	consensus.Status
 	Epoch  uint64 // meta.Group.Epoch, the log index of the group's creation
-	Tables int64
-	Fault  string // why the replica is stopped; empty if it is running
+	Tables int64  `json:",omitzero"`
+	Fault  string `json:",omitzero"` // why the replica is stopped; empty if it is running
 	// FailedEntry is the index of the log entry that the replica cannot apply, if that is the
 	// reason.
 	FailedEntry id.Index `json:",omitzero"`
@@ -102,6 +102,19 @@ func (r *Report) Group(g id.Group) (GroupReport, bool) {
 		return r.Groups[i], true
 	}
 	return GroupReport{}, false
+}
+
+// ForDisplay returns a smaller copy of r for hosts that only display it. A replica's list of members
+// is omitted unless the replica leads, or the list shows the progress of a snapshot.
+func (r Report) ForDisplay() Report {
+	copying := func(m consensus.MemberStatus) bool { return m.CopyBytes > 0 }
+	r.Groups = slices.Clone(r.Groups)
+	for i := range r.Groups {
+		if g := &r.Groups[i]; g.Leader != r.UUID && !slices.ContainsFunc(g.Members, copying) {
+			g.Members = nil
+		}
+	}
+	return r
 }
 
 // voters returns the replicas that vote in the configuration that the replica

@@ -27,9 +27,12 @@ import (
 // show a learner's progress.
 const busyInterval = 200 * time.Millisecond
 
-// reportDebounce is how long a report is delayed after a change, so that a burst of changes, such as the
-// creation of many groups, causes only one report.
-const reportDebounce = 5 * time.Millisecond
+// reportDebounce returns how long a report is delayed after a change, so that a burst of changes
+// causes only one report. Every response describes all groups, so the delay grows with their number.
+// That keeps the share of CPU time for reports constant.
+func reportDebounce(groups int) time.Duration {
+	return max(5*time.Millisecond, time.Duration(groups)*time.Millisecond/2)
+}
 
 // reportLoop sends a status report to the mnode leader every interval, and promptly after a local
 // replica changes.
@@ -48,18 +51,19 @@ func (h *Host) reportLoop(ctx context.Context) error {
 			}
 		}
 		interval := h.cfg.Interval
+		debounce := min(interval, reportDebounce(len(h.View().Groups)))
 		if groupsChanging(h.View()) {
-			interval = min(interval, busyInterval)
+			interval = min(interval, max(busyInterval, debounce))
 		}
+		due := time.Now().Add(interval)
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-time.After(interval):
 		case <-changed:
-			_ = loop.Pause(ctx, reportDebounce) // the next iteration checks ctx
 		case <-h.wakeReport:
-			_ = loop.Pause(ctx, reportDebounce)
 		}
+		_ = loop.Pause(ctx, min(debounce, time.Until(due))) // the next iteration checks ctx
 	}
 }
 

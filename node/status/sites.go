@@ -89,7 +89,7 @@ type SiteRow struct {
 // Sites returns a row for each site that can hold voters, sorted by name.
 func (o Overview) Sites() []SiteRow {
 	var rows []SiteRow
-	masters := o.Masters()
+	masters, arbitratorLeft := o.Masters(), o.arbitratorVotes()
 	for _, name := range o.View.Sites() {
 		row := SiteRow{Name: name}
 		for _, d := range o.View.Live() {
@@ -99,7 +99,7 @@ func (o Overview) Sites() []SiteRow {
 			}
 		}
 		row.Stops = o.objects(func(g GroupRow) bool {
-			return g.Status == meta.Formed && (!g.hasLeader() || !o.survives(g, row.Dnodes...))
+			return g.Status == meta.Formed && (!g.hasLeader() || !o.survives(g, arbitratorLeft, row.Dnodes...))
 		})
 		rows = append(rows, row)
 	}

@@ -103,25 +103,26 @@ func (o Overview) Losses() []Loss {
 	return out
 }
 
-// arbitratorVotes reports whether the arbitrator is ready and responding.
+// arbitratorVotes reports whether the arbitrator is ready and responding. It visits every group.
 func (o Overview) arbitratorVotes() bool {
 	return o.Arbitrator != nil && o.Arbitrator.Status == DnodeReady && !o.arbitratorSilent()
 }
 
 func (o Overview) loss(lost id.Host) Loss {
-	stops := func(g GroupRow) bool { return g.hasLeader() && !o.survives(g, lost) }
+	arbitratorLeft := lost != 0 && o.arbitratorVotes()
+	stops := func(g GroupRow) bool { return g.hasLeader() && !o.survives(g, arbitratorLeft, lost) }
 	return Loss{Dnode: lost, Stops: o.objects(stops)}
 }
 
-// survives reports whether a group that has a leader now would have one after losing some machines.
+// survives reports whether a group that has a leader now would have one after losing some hosts.
 // That needs a majority of voters, including a replica with all acknowledged entries. While the
 // arbitrator is engaged (it stands in for a follower), only the leader is sure to have them. The
-// arbitrator's vote counts only if such a replica can reach it. In lost, zero is the arbitrator.
+// arbitrator's vote counts only if arbitratorLeft is set and such a replica can reach it.
 //
 // For example, two hosts in sync and an arbitrator survive the loss of any one of the three. While
 // the follower is catching up, they do not survive the loss of the leader: two of three votes
 // remain, but no replica that could be elected.
-func (o Overview) survives(g GroupRow, lost ...id.Host) bool {
+func (o Overview) survives(g GroupRow, arbitratorLeft bool, lost ...id.Host) bool {
 	group, _ := o.View.Group(g.Group)
 	var voters, votesLeft int
 	var hasCandidate, candidateReachesArbitrator bool // a candidate has all acknowledged entries
@@ -145,7 +146,7 @@ func (o Overview) survives(g GroupRow, lost ...id.Host) bool {
 	}
 	if hasWitness {
 		voters++
-		if !slices.Contains(lost, 0) && candidateReachesArbitrator && o.arbitratorVotes() && g.Refusal == 0 {
+		if arbitratorLeft && candidateReachesArbitrator && g.Refusal == 0 {
 			votesLeft++
 		}
 	}

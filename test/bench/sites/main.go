@@ -26,11 +26,12 @@ import (
 )
 
 var (
-	bin     = flag.String("bin", "bin", "directory of tnode and tarbitrator")
-	vgroups = flag.Int("vgroups", 8, "vgroups of the database")
-	replica = flag.Int("replica", 4, "replicas of each vgroup: 2 or 4")
-	only    = flag.String("event", "", "measure only events whose name contains this")
-	window  = flag.Duration("window", 3*time.Second, "how long to watch before and after the event")
+	bin      = flag.String("bin", "bin", "directory of tnode and tarbitrator")
+	vgroups  = flag.Int("vgroups", 8, "vgroups of the database")
+	replica  = flag.Int("replica", 4, "replicas of each vgroup: 2 or 4")
+	only     = flag.String("event", "", "measure only events whose name contains this")
+	rowsOnly = flag.Bool("rows-only", false, "run no queries and no DDL, whose cost grows with -vgroups")
+	window   = flag.Duration("window", 3*time.Second, "how long to watch before and after the event")
 )
 
 const (
@@ -106,9 +107,11 @@ func measure(ctx context.Context, e event) (err error) {
 			fmt.Print(c.output.String())
 		}
 	}()
+	began := time.Now()
 	if err := c.prepare(ctx); err != nil {
 		return err
 	}
+	fmt.Printf("(ready after %.0f s)\n", time.Since(began).Seconds())
 	if err := c.watch(ctx, event{"none", func(context.Context, *cluster) error { return nil }}); err != nil {
 		return err
 	}
@@ -174,8 +177,10 @@ func (c *cluster) watch(ctx context.Context, e event) error {
 				return nil
 			})
 		}
-		probe(&queries, func() string { return "SELECT COUNT(*) FROM d.counted" })
-		probe(&ddl, func() string { return "CREATE STABLE ddl.s" + rand.Text() + " (ts TIMESTAMP, n INT) TAGS (t INT)" })
+		if !*rowsOnly {
+			probe(&queries, func() string { return "SELECT COUNT(*) FROM d.counted" })
+			probe(&ddl, func() string { return "CREATE STABLE ddl.s" + rand.Text() + " (ts TIMESTAMP, n INT) TAGS (t INT)" })
+		}
 		err := errors.Join(e.run(ctx, c), loop.Pause(ctx, *window))
 		stop()
 		return errors.Join(err, probes.Wait())
@@ -183,7 +188,11 @@ func (c *cluster) watch(ctx context.Context, e event) error {
 	if err != nil {
 		return err
 	}
-	fmt.Printf("%-12s %6d ms %6d ms %6d ms\n", e.name, rows.Milliseconds(), queries.Milliseconds(), ddl.Milliseconds())
+	fmt.Printf("%-12s %6d ms", e.name, rows.Milliseconds())
+	if !*rowsOnly {
+		fmt.Printf(" %6d ms %6d ms", queries.Milliseconds(), ddl.Milliseconds())
+	}
+	fmt.Println()
 	acked, lost, err := c.load.Count(ctx)
 	if lost != 0 {
 		return fmt.Errorf("%d of %d acknowledged rows were lost", lost, acked)
