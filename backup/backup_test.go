@@ -198,7 +198,7 @@ func TestRoundTrip(t *testing.T) {
 		t.Fatal(err)
 	}
 	checkTablesEqual(t, got, want)
-	if p := read.Part(); p.Tables != 3 || p.Rows != 20_001 || p.Shard != testShard(2) {
+	if p := read.Summary(); p.Tables != 3 || p.Rows != 20_001 || p.Shard != testShard(2) {
 		t.Errorf("the part is %+v", p)
 	}
 }
@@ -282,7 +282,7 @@ func FuzzRead(f *testing.F) {
 		_, _ = DecodeManifest(b)
 		_, _ = DecodeDigestSet(b)
 		_, _ = DecodeUser(b)
-		_, _ = ReadPart(bytes.NewReader(b), func(Frame, Part) error { return nil })
+		_, _ = ReadPart(bytes.NewReader(b), func(Frame, PartSummary) error { return nil })
 		frame := Frame{Kind(kind), b}
 		_, _ = frame.Shard()
 		_, _ = frame.Manifest()

@@ -10,11 +10,11 @@ const smallFrameBytes = 8 << 10
 // after the last one. It is not safe for concurrent use.
 type Joiner struct {
 	emit    func(Frame) error
-	pending *packer // collects the buffered rows into one compressed frame
+	pending *frameBuilder // collects the buffered rows into one compressed frame
 }
 
 // NewJoiner returns a Joiner that passes frames on to emit.
-func NewJoiner(emit func(Frame) error) *Joiner { return &Joiner{emit, newPacker()} }
+func NewJoiner(emit func(Frame) error) *Joiner { return &Joiner{emit, newFrameBuilder()} }
 
 // Add buffers or emits the next frame, which may be of any kind.
 // It buffers only small KindTables frames that continue earlier tables and begin no new one.

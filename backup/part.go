@@ -50,8 +50,8 @@ type Disk struct {
 	ReserveBytes uint64 `json:"reserve_bytes"`
 }
 
-// Part summarizes the contents of a part that has been read.
-type Part struct {
+// PartSummary summarizes the contents of a part that has been read.
+type PartSummary struct {
 	Shard  Shard  `json:"shard"`
 	Tables uint64 `json:"tables"`
 	Rows   uint64 `json:"rows"`
@@ -63,15 +63,15 @@ type Part struct {
 }
 
 // AddDay returns the vgroup part p with the row and byte counts of one of its days added.
-func (p Part) AddDay(day Part) Part {
+func (p PartSummary) AddDay(day PartSummary) PartSummary {
 	p.Rows, p.Bytes = p.Rows+day.Rows, p.Bytes+day.Bytes
 	return p
 }
 
 // Manifest is the last frame of a backup. A backup without it is invalid.
 type Manifest struct {
-	Parts []Part    `json:"parts"`
-	Taken time.Time `json:"taken"` // when the last part was finished
+	Parts []PartSummary `json:"parts"`
+	Taken time.Time     `json:"taken"` // when the last part was finished
 	// Missing lists the vgroups that could not be read. A backup is complete if there are none.
 	Missing []MissingVgroup `json:"missing,omitempty"`
 	// Users is set only in a super user's backup of all databases.
@@ -129,21 +129,21 @@ func DecodeManifest(b []byte) (Manifest, error) {
 
 // ReadPart reads and verifies one vgroup or day part, and does not read past its end. It calls visit
 // with each frame and the totals so far, and stops if visit returns an error.
-func ReadPart(from io.Reader, visit func(Frame, Part) error) (Part, error) {
+func ReadPart(from io.Reader, visit func(Frame, PartSummary) error) (PartSummary, error) {
 	r, err := beginPart(from)
 	if err != nil {
-		return Part{}, asTruncated(err)
+		return PartSummary{}, asTruncated(err)
 	}
 	for r.last != KindEnd {
 		f, err := r.next()
 		if err == nil {
-			err = visit(f, r.part)
+			err = visit(f, r.summary)
 		}
 		if err != nil {
-			return r.part, err
+			return r.summary, err
 		}
 	}
-	return r.part, nil
+	return r.summary, nil
 }
 
 // SkipToPart discards bytes up to the next place that looks like the start of a part, and
@@ -161,7 +161,7 @@ func SkipToPart(from *bufio.Reader) (skipped int64, found bool) {
 type partReader struct {
 	from        io.Reader
 	sum         hash.Hash
-	part        Part
+	summary     PartSummary
 	first, last Kind // kinds of the first and the latest frame; zero before the first
 }
 
@@ -176,7 +176,7 @@ func beginPart(from io.Reader) (*partReader, error) {
 	if err := checkMagic(word); err != nil {
 		return nil, err
 	}
-	r := &partReader{from: from, sum: sha256.New(), part: Part{Bytes: uint64(len(word))}}
+	r := &partReader{from: from, sum: sha256.New(), summary: PartSummary{Bytes: uint64(len(word))}}
 	r.sum.Write(word)
 	return r, nil
 }
@@ -195,7 +195,7 @@ func (r *partReader) next() (Frame, error) {
 	err = r.record(f)
 	r.sum.Write(f.header())
 	r.sum.Write(f.Payload)
-	r.part.Bytes += uint64(headerBytes + len(f.Payload))
+	r.summary.Bytes += uint64(headerBytes + len(f.Payload))
 	return f, err
 }
 
@@ -214,7 +214,7 @@ func (r *partReader) allows(k Kind) bool {
 
 // record adds the contents of f to r.part. For a KindEnd frame, it verifies the counts and checksum.
 func (r *partReader) record(f Frame) (err error) {
-	p := &r.part
+	p := &r.summary
 	switch f.Kind {
 	case KindShard:
 		p.Shard, err = f.Shard()

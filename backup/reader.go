@@ -34,26 +34,26 @@ func asTruncated(err error) error {
 // vgroup's last rows. It is not safe for concurrent use, and does not close its input.
 type Reader struct {
 	from        *bufio.Reader
-	current     *partReader // the part being read; nil between parts
-	vgroup      Part        // the current vgroup, including the days already read
-	pendingDays []Day       // its remaining days
-	finished    []Part      // the vgroups read completely, to compare with the manifest
-	ended       bool        // the manifest has been read
+	current     *partReader   // the part being read; nil between parts
+	vgroup      PartSummary   // the current vgroup, including the days already read
+	pendingDays []Day         // its remaining days
+	finished    []PartSummary // the vgroups read completely, to compare with the manifest
+	ended       bool          // the manifest has been read
 }
 
 // NewReader returns a Reader for a backup, or for a single vgroup of one.
 func NewReader(from io.Reader) *Reader { return &Reader{from: bufio.NewReaderSize(from, 64<<10)} }
 
-// Part returns the totals read so far for the current vgroup. Between vgroups and at the end of the
+// Summary returns the totals read so far for the current vgroup. Between vgroups and at the end of the
 // backup, it returns those of the last vgroup read.
-func (r *Reader) Part() Part {
+func (r *Reader) Summary() PartSummary {
 	switch {
 	case r.current == nil:
 		return r.vgroup
 	case len(r.pendingDays) > 0:
-		return r.vgroup.AddDay(r.current.part)
+		return r.vgroup.AddDay(r.current.summary)
 	}
-	return r.current.part
+	return r.current.summary
 }
 
 // Next returns the next frame. It returns io.EOF after the end of a complete backup, and also if the
@@ -74,7 +74,7 @@ func (r *Reader) Next() (Frame, error) {
 
 // where describes the current position for an error message.
 func (r *Reader) where() string {
-	switch s := r.Part().Shard; {
+	switch s := r.Summary().Shard; {
 	case len(r.pendingDays) > 0:
 		return fmt.Sprintf("vgroup %d of database %s, rows of %s", s.Group, s.Database, r.pendingDays[0])
 	case r.current != nil && s.Group != 0:
@@ -97,7 +97,7 @@ func (r *Reader) next() (f Frame, err error) {
 	switch day := r.current.first == KindDay; {
 	case r.ended:
 		return f, fmt.Errorf("%w: unexpected data after the manifest", ErrCorrupt)
-	case day != (len(r.pendingDays) > 0), day && r.current.part.Day != r.pendingDays[0]:
+	case day != (len(r.pendingDays) > 0), day && r.current.summary.Day != r.pendingDays[0]:
 		return f, fmt.Errorf("%w: days do not match the vgroup's list", ErrCorrupt)
 	case f.Kind == KindEnd:
 		r.endPart()
@@ -109,7 +109,7 @@ func (r *Reader) next() (f Frame, err error) {
 
 // endPart adds the finished part to its vgroup, and records the vgroup after its last day.
 func (r *Reader) endPart() {
-	r.vgroup, r.current = r.Part(), nil
+	r.vgroup, r.current = r.Summary(), nil
 	if len(r.pendingDays) > 0 {
 		r.pendingDays = r.pendingDays[1:]
 	} else {
@@ -126,7 +126,7 @@ func (r *Reader) checkManifest(f Frame) error {
 	if err != nil {
 		return err
 	}
-	same := func(a, b Part) bool { return a.Shard.Group == b.Shard.Group && bytes.Equal(a.Sum, b.Sum) }
+	same := func(a, b PartSummary) bool { return a.Shard.Group == b.Shard.Group && bytes.Equal(a.Sum, b.Sum) }
 	if !slices.EqualFunc(m.Parts, r.finished, same) {
 		return fmt.Errorf("%w: parts do not match the manifest", ErrCorrupt)
 	}

@@ -29,9 +29,9 @@ const maxFrameTables = 512
 // After any error, the caller must discard the Writer. It does not remember errors, so later calls
 // may succeed although the output lacks a frame.
 type Writer struct {
-	to     io.Writer
-	sum    hash.Hash // SHA-256 of the current part so far
-	packer *packer   // the tables of the next frame
+	to      io.Writer
+	sum     hash.Hash     // SHA-256 of the current part so far
+	builder *frameBuilder // the tables of the next frame
 
 	tables, rows uint64 // totals of the frames written in the current part
 }
@@ -42,7 +42,7 @@ func NewWriter(to io.Writer, s Shard) (*Writer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("write backup header: %w", err)
 	}
-	w := &Writer{to: to, sum: sha256.New(), packer: newPacker()}
+	w := &Writer{to: to, sum: sha256.New(), builder: newFrameBuilder()}
 	return w, w.write(Frame{KindShard, payload}.Append([]byte(magic)))
 }
 
@@ -66,12 +66,12 @@ func (w *Writer) Table(t *Table) (int, error) {
 	// The loop runs once for a table without rows, to write its definition.
 	for lo := 0; lo == 0 || lo < t.Rows.Len(); {
 		hi, size := t.nextChunk(lo)
-		if w.packer.rawBytes > 0 && w.packer.rawBytes+size > targetFrameBytes || w.packer.tables == maxFrameTables {
+		if w.builder.rawBytes > 0 && w.builder.rawBytes+size > targetFrameBytes || w.builder.tables == maxFrameTables {
 			if err := w.Flush(); err != nil {
 				return written, err
 			}
 		}
-		written += w.packer.add(t, lo, hi, continued)
+		written += w.builder.add(t, lo, hi, continued)
 		lo, continued = hi, true
 		if hi == 0 {
 			break
@@ -103,17 +103,17 @@ func (t *Table) nextChunk(lo int) (hi, size int) {
 
 // Flush writes the buffered tables as one frame. It writes a frame even if no tables are buffered.
 func (w *Writer) Flush() error {
-	w.tables, w.rows = w.tables+w.packer.tables, w.rows+w.packer.rows
-	f, err := w.packer.finishFrame()
+	w.tables, w.rows = w.tables+w.builder.tables, w.rows+w.builder.rows
+	f, err := w.builder.finishFrame()
 	if err != nil {
 		return err
 	}
 	return w.write(f.Append(nil))
 }
 
-// packer builds KindTables frames. It compresses each table as it is added, because compressing a
+// frameBuilder builds KindTables frames. It compresses each table as it is added, because compressing a
 // whole frame at once would take a CPU away from writes for milliseconds.
-type packer struct {
+type frameBuilder struct {
 	flate        *flate.Writer // compresses into packed
 	packed       bytes.Buffer
 	raw          []byte // reusable buffer for encoding one table
@@ -121,14 +121,14 @@ type packer struct {
 	tables, rows uint64 // tables that begin in the current frame, and its rows
 }
 
-func newPacker() *packer {
-	p := &packer{}
+func newFrameBuilder() *frameBuilder {
+	p := &frameBuilder{}
 	p.flate, _ = flate.NewWriter(&p.packed, flate.BestSpeed) // fails only for an invalid level
 	return p
 }
 
 // add adds rows [lo, hi) of a table and returns their uncompressed size.
-func (p *packer) add(t *Table, lo, hi int, continued bool) int {
+func (p *frameBuilder) add(t *Table, lo, hi int, continued bool) int {
 	p.raw = t.append(p.raw[:0], lo, hi, continued)
 	p.write(p.raw, uint64(hi-lo))
 	if !continued {
@@ -138,13 +138,13 @@ func (p *packer) add(t *Table, lo, hi int, continued bool) int {
 }
 
 // write adds already encoded tables that contain the given number of rows.
-func (p *packer) write(raw []byte, rows uint64) {
+func (p *frameBuilder) write(raw []byte, rows uint64) {
 	_, _ = p.flate.Write(raw) // errors are sticky, and Close returns them
 	p.rawBytes, p.rows = p.rawBytes+len(raw), p.rows+rows
 }
 
 // finishFrame returns a frame with everything added since the previous call, and resets p.
-func (p *packer) finishFrame() (Frame, error) {
+func (p *frameBuilder) finishFrame() (Frame, error) {
 	if err := p.flate.Close(); err != nil {
 		return Frame{}, fmt.Errorf("compress backup: %w", err)
 	}
@@ -157,7 +157,7 @@ func (p *packer) finishFrame() (Frame, error) {
 
 // Pack encodes tables, typically decoded from one or more frames, as a single KindTables frame.
 func Pack(list []Table) (Frame, error) {
-	p := newPacker()
+	p := newFrameBuilder()
 	for i := range list {
 		p.add(&list[i], 0, list[i].Rows.Len(), list[i].Continued)
 	}
@@ -174,7 +174,7 @@ func (w *Writer) BeginDay(d Day) error {
 // End finishes the current part. For the part of a vgroup, days lists the day parts that follow it.
 // Readers treat a part that was not ended as truncated.
 func (w *Writer) End(days ...Day) error {
-	if w.packer.rawBytes > 0 {
+	if w.builder.rawBytes > 0 {
 		if err := w.Flush(); err != nil {
 			return err
 		}

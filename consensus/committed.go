@@ -30,16 +30,16 @@ var ErrLogCompacted = errors.New("the entries were removed from the WAL")
 // A Retainer is a StateMachine that pins the log beyond its checkpoint, so that the entries can be
 // read with Committed.
 type Retainer interface {
-	// Retained returns the index after which entries must be kept; held is false if there is no
+	// LogPin returns the index after which entries must be kept; held is false if there is no
 	// pin. Only Apply and Install change the result. Apply must not pin entries before the one
 	// that it applies, unless they were already pinned. Retained must not block.
-	Retained() (after id.Index, held bool)
+	LogPin() (after id.Index, held bool)
 }
 
 // retainedBy returns the value of core.Retain.After for sm, which is zero if it has no pin.
 func retainedBy(sm StateMachine) id.Index {
 	if r, ok := sm.(Retainer); ok {
-		if after, held := r.Retained(); held {
+		if after, held := r.LogPin(); held {
 			return max(after, 1) // entry 1 is the initial record
 		}
 	}

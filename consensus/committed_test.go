@@ -16,7 +16,7 @@ import (
 )
 
 // Retained implements Retainer. The last value "hold n" sets the pin, and "hold 0" removes it.
-func (m *listMachine) Retained() (after id.Index, held bool) {
+func (m *listMachine) LogPin() (after id.Index, held bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, value := range slices.Backward(m.applied) {

@@ -87,10 +87,10 @@ func (m *Master) execute(ctx context.Context, a plan.Action) (after func(), err 
 		}
 		return func() { m.recordEnrollment(a) }, err
 	case plan.Change:
-		m.updateFacts(func(f *plan.Facts) { f.Changing[a.Group] = time.Now() })
+		m.updateFacts(func(f *plan.Facts) { f.ChangeRequestedAt[a.Group] = time.Now() })
 		return nil, m.executor.ChangeMembers(ctx, a.Leader, a.Group, a.Change)
 	case plan.Transfer:
-		m.updateFacts(func(f *plan.Facts) { f.Transferred[a.Group] = time.Now() })
+		m.updateFacts(func(f *plan.Facts) { f.TransferRequestedAt[a.Group] = time.Now() })
 		return nil, m.executor.Transfer(ctx, a.Leader, a.Group, a.To)
 	case plan.BalanceLeader:
 		m.updateFacts(func(f *plan.Facts) { f.Balance.RecordTransfer(time.Now(), a) })
@@ -164,7 +164,7 @@ func (m *Master) recordEnrollment(a plan.Enroll) {
 
 // recordDefinitionStep records that a vgroup has applied or rejected a definition.
 func (m *Master) recordDefinitionStep(step plan.DefinitionStep, refusal *meta.Error) {
-	m.updateFacts(func(f *plan.Facts) { f.Defined[step] = refusal })
+	m.updateFacts(func(f *plan.Facts) { f.DefinitionResults[step] = refusal })
 }
 
 // logCommand logs the notable commands that the master has proposed.

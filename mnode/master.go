@@ -57,10 +57,10 @@ type MasterConfig struct {
 	// OfflineThreshold is how long a dnode may be offline before it is removed, provided that
 	// other hosts can take its replicas. Zero disables removal.
 	OfflineThreshold time.Duration
-	// Survivor is set if this host was recovered with tnode recover. It must then contact the
+	// Recovered is set if this host was recovered with tnode recover. It must then contact the
 	// arbitrator, even one that was wiped and that no group needs (R35 in
 	// docs/internals/quorum.md).
-	Survivor        bool
+	Recovered       bool
 	BalanceInterval time.Duration // BalanceConfig.Interval
 	// Now returns the time for HLC timestamps. If it is nil, the wall clock is used.
 	Now func() time.Time
@@ -122,11 +122,11 @@ func NewMaster(cfg MasterConfig, replica *Mnode, executor Executor, log *slog.Lo
 
 func (m *Master) newFacts() plan.Facts {
 	return plan.Facts{
-		NumOfMnodes: m.cfg.NumOfMnodes, Interval: m.cfg.Interval, OfflineThreshold: m.cfg.OfflineThreshold, Began: time.Now(),
+		NumOfMnodes: m.cfg.NumOfMnodes, Interval: m.cfg.Interval, OfflineThreshold: m.cfg.OfflineThreshold, MasterSince: time.Now(),
 		Hosts: map[id.Host]plan.ReceivedReport{}, Enrolled: map[plan.Enrollment]bool{}, Retired: map[plan.Enrollment]bool{},
 		RefusedJoins: map[id.Host]time.Time{}, Probed: map[string]plan.ArbitratorResponse{}, Linked: map[id.UUID]bool{},
-		Changing: map[id.Group]time.Time{}, Balance: plan.BalanceFacts{Interval: m.cfg.BalanceInterval},
-		Transferred: map[id.Group]time.Time{}, ArbitratorFull: map[plan.Enrollment]bool{}, Defined: map[plan.DefinitionStep]*meta.Error{},
+		ChangeRequestedAt: map[id.Group]time.Time{}, Balance: plan.BalanceFacts{Interval: m.cfg.BalanceInterval},
+		TransferRequestedAt: map[id.Group]time.Time{}, ArbitratorFull: map[plan.Enrollment]bool{}, DefinitionResults: map[plan.DefinitionStep]*meta.Error{},
 	}
 }
 
@@ -222,7 +222,7 @@ func (m *Master) reconcile(ctx context.Context) time.Duration {
 	for _, a := range v.Former {
 		facts.Linked[a.UUID] = m.executor.Linked(a.UUID)
 	}
-	for _, d := range v.Live() {
+	for _, d := range v.CurrentDnodes() {
 		if d.Restoring {
 			facts.Linked[d.UUID] = m.executor.Linked(d.UUID)
 		}
@@ -269,8 +269,8 @@ func (m *Master) Facts() plan.Facts {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	f := m.mu.facts
-	f.Hosts, f.RefusedJoins, f.Changing = maps.Clone(f.Hosts), maps.Clone(f.RefusedJoins), maps.Clone(f.Changing)
-	f.Transferred, f.Defined = maps.Clone(f.Transferred), maps.Clone(f.Defined)
+	f.Hosts, f.RefusedJoins, f.ChangeRequestedAt = maps.Clone(f.Hosts), maps.Clone(f.RefusedJoins), maps.Clone(f.ChangeRequestedAt)
+	f.TransferRequestedAt, f.DefinitionResults = maps.Clone(f.TransferRequestedAt), maps.Clone(f.DefinitionResults)
 	f.Enrolled, f.Retired, f.ArbitratorFull = maps.Clone(f.Enrolled), maps.Clone(f.Retired), maps.Clone(f.ArbitratorFull)
 	f.Linked = map[id.UUID]bool{}
 	return f
@@ -297,7 +297,7 @@ func (m *Master) checkLeader() error {
 // warnEvenReplicas warns, once per term, if a group has an even number of replicas and the cluster has no
 // arbitrator.
 func (m *Master) warnEvenReplicas(v *meta.View) {
-	even := slices.ContainsFunc(v.Groups, func(g meta.Group) bool { return len(g.Data())%2 == 0 })
+	even := slices.ContainsFunc(v.Groups, func(g meta.Group) bool { return len(g.DataMembers())%2 == 0 })
 	if even && v.Arbitrator.EndPoint == "" && !m.warned {
 		m.warned = true
 		m.log.Warn("groups with an even number of replicas have no arbitrator: they become unavailable if half of their hosts are down; set arbitrator in every host's configuration")
@@ -316,8 +316,8 @@ func (m *Master) findArbitrator(ctx context.Context, now time.Time, v *meta.View
 		m.recordArbitrator(arb.EndPoint, arb.UUID, now)
 		return
 	}
-	unknown := arb.UUID.IsZero() && len(v.Live()) > 1
-	if !v.NeedsArbitrator() && !unknown && !m.cfg.Survivor {
+	unknown := arb.UUID.IsZero() && len(v.CurrentDnodes()) > 1
+	if !v.NeedsArbitrator() && !unknown && !m.cfg.Recovered {
 		return
 	}
 	const key = "contact the arbitrator"

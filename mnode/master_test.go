@@ -87,7 +87,7 @@ func TestSurvivorProbesArbitrator(t *testing.T) {
 			m := openTest(t, dir)
 			applyAll(t, m, 2, command.BootstrapCluster{Cluster: 7, Name: "plant", EndPoint: "a:6030", UUID: uuidA, RootHash: testHash, Arbitrator: "w:6042", Witness: uuidW})
 			out := &wipedArbitratorExecutor{}
-			s := NewMaster(MasterConfig{Self: uuidA, NumOfMnodes: 1, Interval: time.Second, Survivor: survivor}, m, out, slog.New(slog.DiscardHandler))
+			s := NewMaster(MasterConfig{Self: uuidA, NumOfMnodes: 1, Interval: time.Second, Recovered: survivor}, m, out, slog.New(slog.DiscardHandler))
 			ctx, cancel := context.WithCancel(t.Context())
 			ended := make(chan struct{})
 			go func() {

@@ -28,9 +28,9 @@ import (
 // A ReportResponse is the master's response to a Report.
 type ReportResponse struct {
 	Master       id.UUID
-	View         []byte    // encoded View, if newer than the host's
-	plan.Unready           // set if the host's settings fail checkSettings
-	Others       []Relayed // the reports of the other hosts
+	View         []byte          // encoded View, if newer than the host's
+	plan.Unready                 // set if the host's settings fail checkSettings
+	Others       []RelayedReport // the reports of the other hosts
 	// ArbitratorSilence is the time since the arbitrator last responded to the master. It is negative if
 	// the arbitrator never has.
 	ArbitratorSilence time.Duration  `json:"AnswersAgo"`
@@ -44,8 +44,8 @@ type ReportResponse struct {
 // maxTasks bounds ReportResponse.Tasks, which is sent to every host in response to every report.
 const maxTasks = 100
 
-// Relayed is another host's report, forwarded by the master, with its age.
-type Relayed struct {
+// RelayedReport is another host's report, forwarded by the master, with its age.
+type RelayedReport struct {
 	Report plan.Report
 	plan.Unready
 	Ago time.Duration
@@ -89,10 +89,10 @@ func (m *Master) Report(r plan.Report) (ReportResponse, error) {
 	f := m.Facts()
 	for n, other := range f.Hosts {
 		if n != d.ID {
-			response.Others = append(response.Others, Relayed{Report: other.Report.ForDisplay(), Unready: other.Unready, Ago: now.Sub(other.At)})
+			response.Others = append(response.Others, RelayedReport{Report: other.Report.ForDisplay(), Unready: other.Unready, Ago: now.Sub(other.At)})
 		}
 	}
-	slices.SortFunc(response.Others, func(a, b Relayed) int { return cmp.Compare(a.Report.Dnode, b.Report.Dnode) })
+	slices.SortFunc(response.Others, func(a, b RelayedReport) int { return cmp.Compare(a.Report.Dnode, b.Report.Dnode) })
 	if !f.Arbitrator.At.IsZero() {
 		response.ArbitratorSilence = now.Sub(f.Arbitrator.At)
 	}
@@ -163,7 +163,7 @@ func nonMemberReason(v *meta.View, r plan.Report) string {
 // SeedReports fills the facts with the reports and tasks last received from the master. If this
 // host takes over, it then neither shows all hosts as offline for a second nor loses task start
 // times.
-func (m *Master) SeedReports(relayed []Relayed, tasks []plan.Task, at time.Time) {
+func (m *Master) SeedReports(relayed []RelayedReport, tasks []plan.Task, at time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mu.taskStarts = make(map[string]time.Time, len(tasks))
@@ -219,7 +219,7 @@ func (m *Master) dnodeRunning(n id.Host) (meta.Dnode, bool) {
 	f, v := m.Facts(), m.mnode.View()
 	d, _ := v.Dnode(n)
 	linked := d.UUID == m.cfg.Self || m.executor.Linked(d.UUID)
-	r, fresh := f.Fresh(time.Now(), n)
+	r, fresh := f.FreshReport(time.Now(), n)
 	return d, fresh && linked && r.UUID == d.UUID
 }
 

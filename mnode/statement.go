@@ -287,7 +287,7 @@ func (m *Master) awaitDnodes(ctx context.Context, c command.CreateDatabase) erro
 // unjoinedDnodes returns the display names of the dnodes that were created but have never joined.
 func unjoinedDnodes(v *meta.View) []string {
 	var names []string
-	for _, d := range v.Live() {
+	for _, d := range v.CurrentDnodes() {
 		if d.UUID.IsZero() && !d.Dropping {
 			names = append(names, fmt.Sprintf("dnode %d (%s)", d.ID, d.EndPoint))
 		}

@@ -80,7 +80,7 @@ func testHostDroppedDuringPlacement(t *testing.T, dir string) {
 		}
 	}
 	g, _ := out.m.View().Group(firstVgroup)
-	if on := g.Data(); len(on) != 2 || on[0].Dnode != 1 || on[1].Dnode != 3 {
+	if on := g.DataMembers(); len(on) != 2 || on[0].Dnode != 1 || on[1].Dnode != 3 {
 		t.Errorf("the vgroup has %+v, want dnodes 1 and 3", on)
 	}
 }

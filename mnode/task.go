@@ -95,7 +95,7 @@ func (m *Master) DnodeProblems() []DnodeProblem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var list []DnodeProblem
-	for _, d := range v.Live() {
+	for _, d := range v.CurrentDnodes() {
 		r := DnodeProblem{Dnode: d.ID}
 		for _, t := range m.mu.tasks {
 			switch {

@@ -41,7 +41,7 @@ func (u users) HasDefaultPassword(name string) bool {
 
 // VerifyPassword compares a password with the stored one.
 func (u users) VerifyPassword(name, password string) bool {
-	_, err := u.host.View().Verify(name, password)
+	_, err := u.host.View().VerifyPassword(name, password)
 	return err == nil
 }
 
@@ -69,7 +69,7 @@ func (n vnodes) Vnodes(ctx context.Context, user string, digest bool) ([]api.Vno
 			row.Tables, _ = v.Counts()
 		}
 		if s.Mode != consensus.ModeUnknown {
-			row.Mode = status.GroupRow{Mode: s.Mode, Uneven: view.Uneven(g)}.Safety().String()
+			row.Mode = status.GroupRow{Mode: s.Mode, Uneven: view.UnevenAcrossSites(g)}.EffectiveMode().String()
 		}
 		if s.Faulty != nil {
 			row.Fault = s.Faulty.Error()

@@ -53,7 +53,7 @@ func (a *alarmMonitor) current() alarmState {
 
 // run checks for alarms every alarmInterval until ctx ends.
 func (a *alarmMonitor) run(ctx context.Context) error {
-	board := alarm.Board{Election: a.electionTime}
+	board := alarm.Board{MaxElectionTime: a.electionTime}
 	for range loop.NowAndEvery(ctx, alarmInterval) {
 		now := time.Now()
 		found, mode := a.check()
@@ -110,14 +110,14 @@ func (n *Node) findings() ([]alarm.Finding, consensus.Mode) {
 		return []alarm.Finding{{Code: alarm.HostRemoved, Object: n.name(), Description: r.Description, Action: "follow the instructions in the alarm text: until then this host does not serve clients"}}, consensus.ModeUnknown
 	}
 	o := n.host.Overview()
-	return append(o.Findings(), backupFindings(o.View.Databases, n.config.BackupMaxAge, time.Now())...), o.Mode()
+	return append(o.Findings(), backupFindings(o.View.Databases, n.config.BackupMaxAge, time.Now())...), o.WorstMode()
 }
 
 // localFindings returns the problems that only this host can detect. They reach the other hosts
 // in its status report.
 func (n *Node) localFindings() []alarm.Finding {
-	found := slices.Concat(n.disk.Findings(n.name()), n.damageFindings(), n.guard.Findings(n.name()), n.notifier.findings(n.name()), n.streams.CachedStatus().Findings)
-	found = append(found, quotaFindings(n.name(), n.limits, n.catalog.used(), n.vnodeCount())...)
+	found := slices.Concat(n.disk.Findings(n.name()), n.damageFindings(), n.clockGuard.Findings(n.name()), n.notifier.findings(n.name()), n.streams.CachedStatus().Findings)
+	found = append(found, quotaFindings(n.name(), n.limits, n.catalogQuota.used(), n.vnodeCount())...)
 	if late := n.lateDrops.Load(); late != nil {
 		found = append(found, *late...)
 	}

@@ -12,7 +12,7 @@ import (
 
 // hostClocks returns the clocks of the other data hosts that have joined.
 func (n *Node) hostClocks() (list []clock.Remote) {
-	for _, d := range n.host.View().Live() {
+	for _, d := range n.host.View().CurrentDnodes() {
 		if !d.UUID.IsZero() && d.UUID != n.host.Self() {
 			list = append(list, func(ctx context.Context) ([]byte, error) { return n.net.Call(ctx, d.UUID, peer.CallClock, nil) })
 		}

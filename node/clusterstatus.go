@@ -146,7 +146,7 @@ func buildStatus(o status.Overview, alarms alarmState, s client.Status) client.S
 	s.Level = int(o.View.Level)
 	s.Service = [...]string{"none", "full", "degraded"}[o.Alive]
 	// The last alarm check may be a second old. If it saw another mode, this one has just begun.
-	mode := o.Mode()
+	mode := o.WorstMode()
 	s.Mode, s.ModeSince = mode.String(), s.At
 	if alarms.mode == mode && !alarms.since.IsZero() {
 		s.ModeSince = alarms.since
@@ -168,7 +168,7 @@ func machineRows(o status.Overview) []client.Machine {
 	for _, l := range o.Losses() {
 		stops[l.Dnode] = l.Stops
 	}
-	refuses := o.Refusals()
+	refuses := o.BlockedByDisk()
 	drainedSince := func(n id.Host) time.Time {
 		if o.View.Drained(n) {
 			return o.View.Drain.Since
@@ -246,7 +246,7 @@ func databaseRows(o status.Overview) []client.Database {
 			i = len(list)
 			db, _ := o.View.Database(g.Database)
 			list = append(list, client.Database{Name: g.Database, Masters: []string{}, BackedUp: db.BackedUp})
-			modes[g.Database] = g.Safety()
+			modes[g.Database] = g.EffectiveMode()
 		}
 		d := &list[i]
 		d.Vgroups++
@@ -254,7 +254,7 @@ func databaseRows(o status.Overview) []client.Database {
 		states[g.Database] = max(states[g.Database], g.Arbitrator) // the group that involves the arbitrator most
 		d.Arbitrator = states[g.Database].String()
 		d.Replicas = max(d.Replicas, len(g.Members))
-		modes[g.Database] = min(modes[g.Database], g.Safety()) // the least safe group
+		modes[g.Database] = min(modes[g.Database], g.EffectiveMode()) // the least safe group
 		d.Mode = modes[g.Database].String()
 		for _, m := range g.Members {
 			if m.Role != consensus.RoleMaster {

@@ -18,7 +18,7 @@ import (
 
 // This file connects node/disk to the rest of the host. It passes changes of the free space on to
 // the Raft groups, rejects rows while a disk is full, and lists the trash (dropped databases and
-// tables) for the purger. Its only state is Node.fullMembers, which watchPeerDisks publishes as an
+// tables) for the purger. Its only state is Node.fullDiskPeers, which watchPeerDisks publishes as an
 // immutable map.
 
 // spaceChanged passes a new level of free space on to the Raft groups and the other hosts. From
@@ -37,12 +37,12 @@ func (n *Node) spaceChanged(now disk.SpaceLevel) {
 // peerDiskInterval is the interval between checks of the other hosts' reports.
 const peerDiskInterval = 100 * time.Millisecond
 
-// watchPeerDisks keeps n.fullMembers up to date, which maps each vgroup that rejects rows to the
+// watchPeerDisks keeps n.fullDiskPeers up to date, which maps each vgroup that rejects rows to the
 // other host whose disk is full.
 func (n *Node) watchPeerDisks(ctx context.Context) error {
 	for loop.Pause(ctx, peerDiskInterval) == nil {
 		full := n.host.FullMembers()
-		n.fullMembers.Store(&full)
+		n.fullDiskPeers.Store(&full)
 	}
 	return nil
 }
@@ -54,7 +54,7 @@ func (n *Node) admitRows(g id.Group) error {
 	var full id.Host
 	if n.disk.Level() == disk.SpaceFull {
 		full = n.host.Dnode()
-	} else if members := n.fullMembers.Load(); members != nil {
+	} else if members := n.fullDiskPeers.Load(); members != nil {
 		full = (*members)[g]
 	}
 	if full == 0 {

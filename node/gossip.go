@@ -310,7 +310,7 @@ func (g *gossip) expectedHosts(v *meta.View, self id.UUID, links []peer.Link, en
 	replies := maps.Clone(g.mu.replies)
 	g.mu.Unlock()
 	var list []membership.ExpectedHost
-	for _, d := range v.Live() {
+	for _, d := range v.CurrentDnodes() {
 		if d.UUID.IsZero() || d.UUID == self {
 			continue
 		}

@@ -16,14 +16,14 @@ import (
 
 // This file warns at shutdown if this host holds committed entries that other hosts lack, so that
 // the operator knows which host to start first. One goroutine samples the groups, and Node.shutDown
-// logs the warning; lastHolder.mu guards the samples.
+// logs the warning; lagTracker.mu guards the samples.
 
-// lastHolder records which replicas lacked committed entries when this host last led their
+// lagTracker records which replicas lacked committed entries when this host last led their
 // groups. If this host stops in that state, the others wait for it, so it must be started first.
 //
 // The information is kept after a group loses its quorum, which happens when the two hosts of a
 // pair are stopped one after the other.
-type lastHolder struct {
+type lagTracker struct {
 	groups func() []consensus.Status
 	mu     struct {
 		sync.Mutex
@@ -36,7 +36,7 @@ type lastHolder struct {
 const sampleInterval = 100 * time.Millisecond
 
 // run samples the groups until ctx ends.
-func (l *lastHolder) run(ctx context.Context) error {
+func (l *lagTracker) run(ctx context.Context) error {
 	for range loop.NowAndEvery(ctx, sampleInterval) {
 		l.update(l.groups())
 	}
@@ -44,7 +44,7 @@ func (l *lastHolder) run(ctx context.Context) error {
 }
 
 // update records the current status of the groups.
-func (l *lastHolder) update(groups []consensus.Status) {
+func (l *lagTracker) update(groups []consensus.Status) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.mu.behind == nil {
@@ -72,7 +72,7 @@ func laggingReplicas(s *consensus.Status) (behind []id.UUID) {
 
 // laggingNames returns the names of the replicas that lack entries, sorted, and the number of
 // groups in which one does.
-func (l *lastHolder) laggingNames(name func(id.UUID) string) (names []string, groups int) {
+func (l *lagTracker) laggingNames(name func(id.UUID) string) (names []string, groups int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, list := range l.mu.behind {
@@ -89,7 +89,7 @@ func (l *lastHolder) laggingNames(name func(id.UUID) string) (names []string, gr
 
 // warn logs a warning if this host must be started first. It is called at shutdown, after the
 // leader transfers.
-func (l *lastHolder) warn(log *slog.Logger, name func(id.UUID) string) {
+func (l *lagTracker) warn(log *slog.Logger, name func(id.UUID) string) {
 	l.update(l.groups())
 	names, groups := l.laggingNames(name)
 	if len(names) == 0 {

@@ -41,7 +41,7 @@ func TestStartThisHostFirst(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var now []consensus.Status
-			l := &lastHolder{groups: func() []consensus.Status { return now }}
+			l := &lagTracker{groups: func() []consensus.Status { return now }}
 			for _, s := range c.seen {
 				now = []consensus.Status{s}
 				l.update(now)

@@ -77,27 +77,27 @@ type Node struct {
 	disk     *disk.Monitor
 
 	// The services and their limits.
-	limits      plan.Quota    // the most replicas and catalog memory that this host accepts
-	catalog     *catalogQuota // enforces the limit on catalog memory
-	clock       *clock.Clock  // the median of the cluster's clocks
-	guard       *clock.Guard  // clock, without unconfirmed jumps ahead
-	lastHolder  *lastHolder   // warns at shutdown if other hosts lack committed entries
-	scrubber    *disk.Scrubber
-	alarms      *alarmMonitor
-	notifier    *notifier
-	net         *peer.Net // connections to other hosts and the arbitrator
-	addressBook *addressBook
-	groups      *consensus.Host // runs Raft for all local replicas
-	host        *host.Host      // joins the cluster, and creates and removes those replicas
-	engine      *query.Engine   // executes SQL
-	splitter    *split.Splitter
-	streams     *pipes.Streams // replication to other clusters
-	server      *api.Server
-	components  *components // starts and stops the goroutines of the above
+	limits       plan.Quota    // the most replicas and catalog memory that this host accepts
+	catalogQuota *catalogQuota // enforces the limit on catalog memory
+	clock        *clock.Clock  // the median of the cluster's clocks
+	clockGuard   *clock.Guard  // clock, without unconfirmed jumps ahead
+	lagTracker   *lagTracker   // warns at shutdown if other hosts lack committed entries
+	scrubber     *disk.Scrubber
+	alarms       *alarmMonitor
+	notifier     *notifier
+	net          *peer.Net // connections to other hosts and the arbitrator
+	addressBook  *addressBook
+	groups       *consensus.Host // runs Raft for all local replicas
+	host         *host.Host      // joins the cluster, and creates and removes those replicas
+	engine       *query.Engine   // executes SQL
+	splitter     *split.Splitter
+	streams      *pipes.Streams // replication to other clusters
+	server       *api.Server
+	components   *components // starts and stops the goroutines of the above
 
-	retainedWALs atomic.Pointer[map[id.Group]retainedWAL] // written by watchRetainedWAL
-	lateDrops    atomic.Pointer[[]alarm.Finding]          // written by watchLateDrops
-	fullMembers  atomic.Pointer[map[id.Group]id.Host]     // written by watchPeerDisks
+	retainedWALs  atomic.Pointer[map[id.Group]retainedWAL] // written by watchRetainedWAL
+	lateDrops     atomic.Pointer[[]alarm.Finding]          // written by watchLateDrops
+	fullDiskPeers atomic.Pointer[map[id.Group]id.Host]     // written by watchPeerDisks
 
 	rejections  chan staleRejection     // capacity 1; a peer has rejected the data directory as stale
 	acceptedBy  atomic.Pointer[id.UUID] // the arbitrator that last accepted a connection with this process
@@ -247,16 +247,16 @@ func (n *Node) build() {
 		OnFrame: n.receive, OnLink: n.onLinkChange, Dial: n.addressBook.dial,
 	}, identity.Peer(), log)
 	n.clock = clock.New(time.Now, n.hostClocks, n.arbitratorClock, log)
-	n.guard = clock.NewGuard(n.clock, c.DataDir, log)
+	n.clockGuard = clock.NewGuard(n.clock, c.DataDir, log)
 	n.net.HandleAll(peer.CallClock, peer.AnswerClock)
 	n.alarms = &alarmMonitor{check: n.findings, electionTime: 2*c.ElectionTimeout + alarmInterval, log: log}
 	n.notifier = &notifier{command: alertCommand(c.AlertCommand), log: log, alarms: n.alarms.Alarms, duty: n.alertDuty}
-	n.notifier.ledger.Election, n.notifier.leaderlessLedger.Election = n.alarms.electionTime, n.alarms.electionTime
+	n.notifier.ledger.MaxElectionTime, n.notifier.leaderlessLedger.MaxElectionTime = n.alarms.electionTime, n.alarms.electionTime
 	n.groups = consensus.New(groupConfig(c.Config), identity.UUID, consensus.Log{LogReader: n.wal, Appender: n.writer}, n.net, log)
 	for method, h := range n.groups.Methods() {
 		n.net.Handle(method, h)
 	}
-	n.lastHolder = &lastHolder{groups: n.groups.Statuses}
+	n.lagTracker = &lagTracker{groups: n.groups.Statuses}
 	n.scrubber = &disk.Scrubber{Interval: c.ScrubInterval, Replicas: n.localVnodes, Log: log}
 }
 
@@ -289,9 +289,11 @@ func (n *Node) start() error {
 	n.components.start("WAL", n.writer.Run)
 	n.components.start("address book", n.addressBook.run)
 	n.components.start("network", n.runNet)
-	n.components.start("lineages", func(ctx context.Context) error { return n.lineages.Run(ctx, n.wal.Changed, n.net.AnnounceSequence) })
+	n.components.start("lineages", func(ctx context.Context) error {
+		return n.lineages.Run(ctx, n.wal.LastDataSequence, n.net.AnnounceSequence)
+	})
 	n.components.start("clock", n.clock.Run)
-	n.components.start("clock guard", n.guard.Run)
+	n.components.start("clock guard", n.clockGuard.Run)
 	n.components.start("groups", n.groups.Run)
 	n.components.start("disk space", n.disk.Run)
 	n.components.start("host", n.host.Run)
@@ -299,12 +301,12 @@ func (n *Node) start() error {
 	n.components.start("quotas", n.watchQuotas)
 	n.components.start("orphans", n.deleteOrphans)
 	n.components.start("keep", n.expireRows)
-	n.components.start("last holder", n.lastHolder.run)
+	n.components.start("last holder", n.lagTracker.run)
 	n.components.start("scrub", n.scrubber.Run)
 	n.components.start("splitter", n.splitter.Run)
 	n.components.start("WAL retention", n.watchRetainedWAL)
 	n.components.start("pipes", n.streams.Run)
-	n.components.start("purger", (&disk.Purger{Now: n.guard.Now, Trash: n.trash, SpaceLevel: n.disk.Level, Purge: n.engine.Purge, Log: n.log, DropGrace: n.config.DropGrace}).Run)
+	n.components.start("purger", (&disk.Purger{Now: n.clockGuard.Now, Trash: n.trash, SpaceLevel: n.disk.Level, Purge: n.engine.Purge, Log: n.log, DropGrace: n.config.DropGrace}).Run)
 	n.components.start("late drops", n.watchLateDrops)
 	n.components.start("leader transfer", n.transferDamaged)
 	n.components.start("gossip", n.runGossip)
@@ -338,7 +340,7 @@ func (n *Node) buildHost() (err error) {
 		DataDir: c.DataDir, EndPoint: c.EndPoint(), URL: n.url(), FirstEP: c.FirstEp, SecondEP: c.SecondEp, Arbitrator: c.Arbitrator,
 		NumOfMnodes: c.NumOfMnodes, Interval: c.StatusInterval, OfflineThreshold: c.OfflineThreshold, NewCluster: c.NewCluster,
 		JoinKey: n.config.Secrets.Join, EnrolKey: n.config.Secrets.Enrol, Version: version.Build(),
-		Cores: runtime.NumCPU(), Settings: shared, Stale: n.lineages.Stale, Hints: n.gossip, Now: n.guard.Now,
+		Cores: runtime.NumCPU(), Settings: shared, Stale: n.lineages.Stale, Hints: n.gossip, Now: n.clockGuard.Now,
 		FillReport: n.fillReport, Notified: n.notifier.Notified, Labels: labels,
 		Balance: plan.BalanceConfig{On: c.Balance, Interval: c.BalanceInterval},
 	}, n.record, n.net, n.groups, n.openShard, n.log)
@@ -364,9 +366,9 @@ func (n *Node) buildServices() (err error) {
 	n.streams = pipes.New(pipeHost{queryCluster{Host: n.host}, n}, c.EndPoint(), n.log)
 	n.engine = query.New(query.Config{
 		Pipes:      n.streams,
-		TrustClock: n.guard.Trust,
+		TrustClock: n.clockGuard.Trust,
 		// Excess comes first, so that a confirmation between the two calls cannot shorten a grace period.
-		GraceClock: func() (time.Duration, time.Time) { return n.guard.Excess(), n.guard.Trusted() },
+		GraceClock: func() (time.Duration, time.Time) { return n.clockGuard.Excess(), n.clockGuard.Trusted() },
 		Memory:     memory,
 		DropGrace:  c.DropGrace,
 		Throttle:   n.groups.Throttle,
@@ -402,12 +404,12 @@ func (n *Node) buildServices() (err error) {
 		n.collectBackups, n.collectPipes, n.collectPipeTotals, auth.Collect,
 	})
 	rest.New(rest.Config{RowLimit: int(c.RestfulRowLimit), StrictStatus: c.HTTPCodeServerError}, n.server, auth, statements)
-	api.Status(n.server, auth, n.engine.Access(), metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
-	api.Safe(n.server, auth, n.engine.Access(), statusSource{n})
-	api.SiteLinks(n.server, auth, n.engine.Access(), n.host.MeasureSiteLinks)
-	api.Backups(n.server, auth, backupService{n.engine.Backups(), n.host.Overview}, n.disk.BackupDisk)
+	api.RegisterStatus(n.server, auth, n.engine.Access(), metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
+	api.RegisterSafetyCheck(n.server, auth, n.engine.Access(), statusSource{n})
+	api.RegisterSiteLinks(n.server, auth, n.engine.Access(), n.host.MeasureSiteLinks)
+	api.RegisterBackups(n.server, auth, backupService{n.engine.Backups(), n.host.Overview}, n.disk.BackupDisk)
 	n.servePipes(auth)
-	api.Checksums(n.server, auth, n.engine.Backups())
+	api.RegisterChecksums(n.server, auth, n.engine.Backups())
 	n.server.SetReady(func(ctx context.Context) error { return n.host.AwaitReady(ctx, c.MaxRetryWaitTime) })
 	return nil
 }
@@ -451,7 +453,7 @@ func (n *Node) shutDown(ctx context.Context) {
 		if err := n.groups.HandOver(context.WithoutCancel(ctx)); err != nil {
 			n.log.Info("leader transfer failed at shutdown; some groups have no master until another host is back", "err", err)
 		}
-		n.lastHolder.warn(n.log, n.nameOf)
+		n.lagTracker.warn(n.log, n.nameOf)
 	}
 	n.components.stop()
 	n.close()

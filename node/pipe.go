@@ -38,7 +38,7 @@ func (n *Node) servePipes(auth *api.Authenticator) {
 			return receiver.Serve(ctx, g, method, body)
 		})
 	}
-	pipe.Serve(n.server, auth, n.engine.Access(), h, n.log)
+	pipe.Register(n.server, auth, n.engine.Access(), h, n.log)
 }
 
 // auditPipe writes an audit record for a change of tables that an incoming pipe has made.
@@ -59,7 +59,7 @@ type pipeHost struct {
 func (h pipeHost) Now() time.Time { return h.node.clock.Now() }
 
 // ObserveClock implements pipes.Host.
-func (h pipeHost) ObserveClock(t time.Time) { h.node.guard.ObserveSink(t) }
+func (h pipeHost) ObserveClock(t time.Time) { h.node.clockGuard.ObserveSink(t) }
 
 // Grace returns the period for which a table that is dropped now stays in the trash.
 func (h pipeHost) Grace() meta.Grace { return h.node.engine.Grace() }
@@ -76,7 +76,9 @@ func (h pipeHost) Committed(ctx context.Context, g id.Group, after id.Index, byt
 	return entries, err
 }
 
-func (h pipeHost) RecordHandshake(hello replication.Hello) { h.node.streams.RecordHandshake(hello) }
+func (h pipeHost) RecordHandshake(hello replication.HandshakeRequest) {
+	h.node.streams.RecordHandshake(hello)
+}
 
 func (h pipeHost) LeadsMetadata() bool {
 	s, _ := h.node.groups.Status(id.Mnode)

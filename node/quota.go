@@ -91,7 +91,7 @@ type peerCatalog struct{ limit, offset int64 }
 func (q *catalogQuota) update(groups []meta.Group, own map[id.Group]int64, reports map[id.Host]plan.Quota) {
 	sums := map[id.Host]int64{}
 	for _, g := range groups {
-		for _, m := range g.Data() {
+		for _, m := range g.DataMembers() {
 			if bytes, ok := own[g.ID]; ok {
 				sums[m.Dnode] += bytes
 			} else {
@@ -116,7 +116,7 @@ func (q *catalogQuota) reserve(self id.Host, groups []meta.Group, bytes int64) (
 	// The bytes that each host needs: for groups that this host has too, and for the other groups.
 	shared, unshared := map[id.Host]int64{}, map[id.Host]int64{}
 	for _, g := range groups {
-		members, need := g.Data(), unshared
+		members, need := g.DataMembers(), unshared
 		if slices.ContainsFunc(members, func(m meta.Member) bool { return m.Dnode == self }) {
 			need = shared
 		}
@@ -190,7 +190,7 @@ func quotaFindings(host string, limits plan.Quota, catalogBytes int64, vnodes in
 // buildQuota sets the limits of this host.
 func (n *Node) buildQuota() {
 	n.limits = quotaLimits(n.config.Config, usableMemory("/"))
-	n.catalog = &catalogQuota{
+	n.catalogQuota = &catalogQuota{
 		limit: n.limits.MaxCatalogBytes, used: n.disk.Stores().RecordMemory, reserved: map[id.Host]int64{},
 		reportDelay: 2*n.config.StatusInterval + quotaInterval, // to the mnode master, and from there to this host
 	}
@@ -204,7 +204,7 @@ func (n *Node) reserveCatalog(group id.Group, bytes int64, allGroups bool) (rele
 	if ok && allGroups {
 		groups = view.Vgroups(g.Database)
 	}
-	return n.catalog.reserve(n.host.Dnode(), groups, bytes)
+	return n.catalogQuota.reserve(n.host.Dnode(), groups, bytes)
 }
 
 // quotaReport returns the limits of this host, and the catalog size of each of its replicas.
@@ -220,7 +220,7 @@ func (n *Node) quotaReport() plan.Quota {
 // watchQuotas keeps the estimates of the other hosts' catalogs up to date.
 func (n *Node) watchQuotas(ctx context.Context) error {
 	for range loop.NowAndEvery(ctx, quotaInterval) {
-		n.catalog.update(n.host.View().Groups, n.quotaReport().CatalogBytes, n.host.Quotas())
+		n.catalogQuota.update(n.host.View().Groups, n.quotaReport().CatalogBytes, n.host.Quotas())
 	}
 	return nil
 }
@@ -228,7 +228,7 @@ func (n *Node) watchQuotas(ctx context.Context) error {
 func (n *Node) vnodeCount() int { return n.host.View().Vnodes(n.host.Dnode()) }
 
 func (n *Node) collectQuota(t *api.Scrape) {
-	t.Gauge("tnode_catalog_bytes", "Estimated memory of the tables on this host, including the trash.").Sample(float64(n.catalog.used()))
+	t.Gauge("tnode_catalog_bytes", "Estimated memory of the tables on this host, including the trash.").Sample(float64(n.catalogQuota.used()))
 	t.Gauge("tnode_catalog_limit_bytes", "Limit of tnode_catalog_bytes (catalogMemory).").Sample(float64(n.limits.MaxCatalogBytes))
 	t.Gauge("tnode_vnodes", "Vgroup replicas on this host, including the trash.").Sample(float64(n.vnodeCount()))
 	t.Gauge("tnode_vnodes_limit", "Limit of tnode_vnodes (supportVnodes).").Sample(float64(n.limits.MaxVnodes))

@@ -22,7 +22,7 @@ import (
 func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 	v, err := vnode.Open(vnode.Config{
 		Dir: s.Dir, Group: s.Group, Cluster: s.Cluster, Origin: n.host.Origin, Precision: s.Options.TimeUnit(), Keep: s.Options.FirstKeep(),
-		Disk: n.disk.Stores(), CheckSnapshotSpace: n.disk.AdmitSnapshotChunk, TrustedTime: n.guard.Now, ClockConfirmed: n.guard.JustTrusted, MaxFuture: n.config.MaxFutureTime,
+		Disk: n.disk.Stores(), CheckSnapshotSpace: n.disk.AdmitSnapshotChunk, TrustedTime: n.clockGuard.Now, ClockConfirmed: n.clockGuard.JustTrusted, MaxFuture: n.config.MaxFutureTime,
 		Peers:           func() []vnode.Peer { return n.repairPeers(s.Group) },
 		CheckWriteSpace: func() error { return n.admitRows(s.Group) },
 		ConfirmCopies:   func(ctx context.Context) error { return n.groups.ConfirmCopies(ctx, s.Group) },
@@ -74,7 +74,7 @@ func (n *Node) expireRows(ctx context.Context) error {
 				continue
 			}
 			all.Go(func() {
-				if err := shard.(*vnode.Vnode).Age(round, elapsed); err != nil {
+				if err := shard.(*vnode.Vnode).AdvanceRetentionTime(round, elapsed); err != nil {
 					n.log.Debug("advancing the retention (KEEP) time failed; retrying in the next round", "group", number, "err", err)
 				}
 			})

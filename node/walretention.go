@@ -66,7 +66,7 @@ func (n *Node) watchRetainedWAL(ctx context.Context) error {
 		samples := map[id.Group]retainedWAL{}
 		for g, shard := range n.host.Shards() {
 			v := shard.(*vnode.Vnode) // openShard returns no other type
-			pinnedAfter, pinned := v.Retained()
+			pinnedAfter, pinned := v.LogPin()
 			budget, known := n.walBudget(g)
 			if !pinned || !known {
 				continue

@@ -29,7 +29,7 @@ import (
 type Task struct {
 	Action Action      // Ship or Compare
 	First  id.Index    // first entry; for Compare, the resync start
-	Upto   op.Position // last entry
+	Last   op.Position // last entry
 	Ended  time.Time
 	Took   time.Duration
 	Lag    time.Duration // from the first entry's HLC timestamp until the sink had the batch
@@ -67,10 +67,10 @@ type transfer struct {
 func (s *Sender) newTransfer() *transfer {
 	t := &transfer{Sender: s, began: s.cfg.Now(), checkpoints: slices.Clone(s.stream.Checkpoints)}
 	t.sink = delta.Sink{
-		Stream: s.cfg.Hello.Stream, Direct: s.welcome.Direct, OwnOnly: s.cfg.Pipe.OwnOnly, Oldest: s.welcome.Oldest, Lost: s.welcome.Lost,
-		VgroupOf: func(name string) int { return meta.Shard(name, len(t.checkpoints)) }, Describe: s.stream.Retry.Describe,
+		Stream: s.cfg.Handshake.Stream, Direct: s.sinkState.Direct, OwnOnly: s.cfg.Pipe.OwnOnly, Oldest: s.sinkState.Oldest, LostBefore: s.sinkState.Lost,
+		VgroupOf: func(name string) int { return meta.Shard(name, len(t.checkpoints)) }, Describe: s.stream.Retry.SendDefinitions,
 	}
-	t.sink.Stream.Sink = s.welcome.Origin
+	t.sink.Stream.Sink = s.sinkState.Origin
 	for _, r := range t.checkpoints {
 		t.sink.Applied = append(t.sink.Applied, r.Index)
 	}
@@ -86,7 +86,7 @@ func (s *Sender) newTransfer() *transfer {
 func (s *Sender) ship(ctx context.Context) (e Shipped, _ error) {
 	t, v := s.newTransfer(), s.cfg.Vnode
 	latest, _ := v.LastPipeEntry()
-	after := max(s.stream.Read, v.RetentionPin(s.cfg.Pipe.Number).After)
+	after := max(s.stream.ScannedIndex, v.RetentionPin(s.cfg.Pipe.Number).RetainAfter)
 	entries, err := s.cfg.Committed(ctx, after, s.stream.BatchBytes())
 	if err != nil {
 		return e, err
@@ -102,21 +102,21 @@ func (s *Sender) ship(ctx context.Context) (e Shipped, _ error) {
 	if err != nil {
 		return e, err
 	}
-	if b.Horizon > b.Upto.Index {
+	if b.Horizon > b.Last.Index {
 		if err := t.setHorizon(ctx, b); err != nil {
 			return e, err
 		}
 	}
-	s.batch = Task{Action: Ship, First: after + 1, Upto: b.Upto}
+	s.batch = Task{Action: Ship, First: after + 1, Last: b.Last}
 	if _, err := t.deliver(ctx, b); err != nil {
 		t.savePartialCounts()
 		return e, err
 	}
-	if b.Upto.Index != 0 {
-		t.finish(s.cfg.Now().Sub(b.Since.Time()))
+	if b.Last.Index != 0 {
+		t.finish(s.cfg.Now().Sub(b.FirstHLCTime.Time()))
 	}
 	read := entries[len(entries)-1].Index
-	return Shipped{Read: read, Upto: b.Upto, Omitted: b.Omitted, More: read < latest, Checkpoints: t.checkpoints}, nil
+	return Shipped{ScannedIndex: read, LastShipped: b.Last, Omitted: b.Omitted, More: read < latest, Checkpoints: t.checkpoints}, nil
 }
 
 // setHorizon sends the horizon of a batch to every vgroup of the sink. A batch has a horizon if it
@@ -143,14 +143,14 @@ func (s *Sender) compare(ctx context.Context) (e Compared, _ error) {
 	t, v, resyncStart := s.newTransfer(), s.cfg.Vnode, s.stream.ResyncStart
 	t.cut = resyncStart.HLCTime
 	e.Cursor = s.stream.Resync.Cursor
-	s.batch = Task{Action: Compare, First: resyncStart.Index, Upto: resyncStart}
+	s.batch = Task{Action: Compare, First: resyncStart.Index, Last: resyncStart}
 	b, bytesRead, err := delta.ResyncStep(ctx, v, &e.Cursor, resyncStart, s.stream.BatchBytes(), t.sink)
 	if err != nil {
 		return e, err
 	}
 	differ, err := t.deliver(ctx, b)
 	if err == nil && len(differ) > 0 {
-		if b, err = delta.Fetch(ctx, v, differ, resyncStart, t.sink); err == nil {
+		if b, err = delta.FetchRows(ctx, v, differ, resyncStart, t.sink); err == nil {
 			_, err = t.deliver(ctx, b)
 		}
 	}
@@ -167,7 +167,7 @@ func (s *Sender) compare(ctx context.Context) (e Compared, _ error) {
 // Stream.At.
 func (s *Sender) confirm(ctx context.Context, vgroups []int) (Confirmed, error) {
 	t := s.newTransfer()
-	b := &delta.Batch{Payloads: make([][]delta.Payload, len(t.checkpoints)), Upto: s.stream.At}
+	b := &delta.Batch{Payloads: make([][]delta.Payload, len(t.checkpoints)), Last: s.stream.LastShipped}
 	for _, i := range vgroups {
 		b.Payloads[i] = make([]delta.Payload, 1)
 		if s.stream.Phase == Resetting {
@@ -239,14 +239,14 @@ func (t *transfer) deliverTo(ctx context.Context, vgroup int, b *delta.Batch) (r
 		d := delta.Delivery{Stream: t.sink.Stream, StreamCheckpoint: t.checkpoints[vgroup], Cut: t.cut, LaterPass: t.cut != 0 && t.stream.Resync.Pass > 1, Payload: p.Bytes}
 		d.SourceLost = t.stream.Phase == Resetting && t.stream.reportLossToSink
 		d.Omitted = union(t.stream.Omitted, b.Omitted)
-		if i == len(b.Payloads[vgroup])-1 && b.Upto.Index > d.Index {
-			d.Position = b.Upto
+		if i == len(b.Payloads[vgroup])-1 && b.Last.Index > d.Index {
+			d.Position = b.Last
 		}
 		if d.Horizon.Index <= d.Index {
 			d.Horizon = op.Position{}
 		}
 		var done delta.DeliveryResult
-		if done, result.err = t.cfg.Sink.Deliver(ctx, Request{Database: t.cfg.Hello.Database, Group: t.welcome.Groups[vgroup], Delivery: d}); result.err != nil {
+		if done, result.err = t.cfg.Sink.Deliver(ctx, DeliveryRequest{Database: t.cfg.Handshake.Database, Group: t.sinkState.Groups[vgroup], Delivery: d}); result.err != nil {
 			break
 		}
 		t.checkpoints[vgroup] = done.Checkpoint

@@ -24,7 +24,7 @@ type Action uint8
 // in a *Failure instead. The comment of Stream has a picture of the positions Read and At.
 const (
 	Wait         Action = iota // wait until Effect.Until or for a new entry; nil
-	Greet                      // handshake: fetch the sink's checkpoints; Greeted
+	Handshake                  // handshake: fetch the sink's checkpoints; Greeted
 	StartResync                // pin the log at a new entry; ResyncStarted
 	Ship                       // send the entries after Stream.Read; Shipped
 	Compare                    // run the next step of the resync; Compared
@@ -42,7 +42,7 @@ func (a Action) String() string {
 type Effect struct {
 	Action
 	Until              time.Duration // for Wait: the deadline
-	ForLog             bool          // for Wait: a new entry ends the wait
+	WakeOnNewEntry     bool          // for Wait: a new entry ends the wait
 	MayHaveLostEntries bool          // for StartResync: this vgroup may have lost entries that the sink has
 	Vgroups            []int         // for Confirm: indexes into the sink's vgroups
 }
@@ -52,25 +52,25 @@ type Effect struct {
 type Event interface{ event() }
 
 type (
-	// Greeted holds the stream state stored at the source and at the sink.
-	Greeted struct {
-		Pin         apply.RetentionPin
-		Progress    Progress // decoded from Pin
-		Sink        string   // fingerprint of both clusters and the sink's vgroups
-		Resyncs     uint32   // number of resyncs requested by an operator
-		Checkpoints []op.StreamCheckpoint
-		Direct      []id.Cluster // clusters that replicate to both the source and the sink
-		Unknown     bool         // a checkpoint names an entry that is not in this log
+	// HandshakeDone holds the stream state stored at the source and at the sink.
+	HandshakeDone struct {
+		Pin                apply.RetentionPin
+		Progress           Progress // decoded from Pin
+		Fingerprint        string   // fingerprint of both clusters and the sink's vgroups
+		Resyncs            uint32   // number of resyncs requested by an operator
+		Checkpoints        []op.StreamCheckpoint
+		DirectSources      []id.Cluster // clusters that replicate to both the source and the sink
+		CheckpointNotInLog bool         // a checkpoint names an entry that is not in this log
 	}
 	// ResyncStarted holds the new retention pin.
 	ResyncStarted struct{ Pin apply.RetentionPin }
 	// Shipped reports that a batch of log entries was delivered.
 	Shipped struct {
-		Read        id.Index     // last entry of the batch; the new Stream.Read
-		Upto        op.Position  // last entry of the batch with data to replicate; the new Stream.At, unless zero
-		Omitted     []id.Cluster // clusters whose rows were left out, because they send them directly
-		More        bool         // more entries are waiting
-		Checkpoints []op.StreamCheckpoint
+		ScannedIndex id.Index     // last entry of the batch; the new Stream.Read
+		LastShipped  op.Position  // last entry of the batch with data to replicate; the new Stream.At, unless zero
+		Omitted      []id.Cluster // clusters whose rows were left out, because they send them directly
+		More         bool         // more entries are waiting
+		Checkpoints  []op.StreamCheckpoint
 	}
 	// Compared reports that the sink has all rows before Cursor.
 	Compared struct {
@@ -84,7 +84,7 @@ type (
 	ProgressSaved struct{}
 )
 
-func (Greeted) event()       {}
+func (HandshakeDone) event() {}
 func (ResyncStarted) event() {}
 func (Shipped) event()       {}
 func (Compared) event()      {}

@@ -22,7 +22,7 @@ const (
 	Stale        Cause = "stale"       // the sink has changed since the handshake
 	Gap          Cause = "gap"         // the log no longer has the next entries
 	UnknownTable Cause = "undescribed" // the sink lacks a table's definition
-	Ahead        Cause = "ahead"       // the sink is waiting for its clock to catch up
+	ClockAhead   Cause = "ahead"       // the sink is waiting for its clock to catch up
 	Refused      Cause = "refused"     // permission, disk or schema problem; may need an operator
 )
 
@@ -51,7 +51,7 @@ func FailureOf(err error) *Failure {
 	case errors.Is(err, fault.ErrUndescribed):
 		f.Cause = UnknownTable
 	case errors.Is(err, fault.ErrAhead):
-		f.Cause = Ahead
+		f.Cause = ClockAhead
 	case errors.Is(err, fault.ErrSuperseded), errors.Is(err, outcome.ErrDropped), code == meta.CodeConflict:
 		f.Cause = Stale
 	case code == meta.CodeOutOfMemory, code == meta.CodeOutOfVnodes: // the text names a dnode of the sink but is shown at the source

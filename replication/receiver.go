@@ -73,25 +73,25 @@ type vgroupStatus struct {
 	Empty      bool                `json:",omitzero"` // it has no tables or super tables
 }
 
-// Greet answers a handshake. It asks every vgroup of the database how much of the source's log it has,
+// Handshake answers a handshake. It asks every vgroup of the database how much of the source's log it has,
 // and merges the responses.
-func (r Receiver) Greet(ctx context.Context, h Hello) (Welcome, error) {
+func (r Receiver) Handshake(ctx context.Context, h HandshakeRequest) (HandshakeResponse, error) {
 	view := r.Host.View()
 	db, ok := view.Database(h.Database)
 	switch {
 	case !ok || len(db.Groups) == 0:
-		return Welcome{}, &Failure{Cause: Stale, Text: "the sink has no database " + h.Database}
+		return HandshakeResponse{}, &Failure{Cause: Stale, Text: "the sink has no database " + h.Database}
 	case db.Options.Precision != h.Options.Precision:
-		return Welcome{}, &Failure{Cause: Refused, Text: fmt.Sprintf(
+		return HandshakeResponse{}, &Failure{Cause: Refused, Text: fmt.Sprintf(
 			"database %s has PRECISION '%s' at the source and '%s' at the sink, so it cannot be replicated: to exclude it, run ALTER DATABASE %[1]s REPLICATE 0",
 			db.Name, h.Options.Precision, db.Options.Precision)}
 	}
-	w := Welcome{Cluster: view.Cluster.ID, Origin: r.Host.Origin(), Groups: db.Groups, Oldest: math.MinInt64, OneWay: len(view.PipesOf(db.Name)) == 0}
+	w := HandshakeResponse{Cluster: view.Cluster.ID, Origin: r.Host.Origin(), Groups: db.Groups, Oldest: math.MinInt64, OneWay: len(view.PipesOf(db.Name)) == 0}
 	h.Stream.Sink = w.Origin
 	for i, g := range db.Groups {
-		s, err := forward[vgroupStatus](ctx, r.Host, MethodCheckpoint, Request{Database: db.Name, Group: g, Delivery: delta.Delivery{Stream: h.Stream}})
+		s, err := forward[vgroupStatus](ctx, r.Host, MethodCheckpoint, DeliveryRequest{Database: db.Name, Group: g, Delivery: delta.Delivery{Stream: h.Stream}})
 		if err != nil {
-			return Welcome{}, err
+			return HandshakeResponse{}, err
 		}
 		// Keep only the clusters that every vgroup lists.
 		w.Direct = slices.DeleteFunc(s.Direct, func(c id.Cluster) bool { return i > 0 && !slices.Contains(w.Direct, c) })
@@ -106,14 +106,14 @@ func (r Receiver) Greet(ctx context.Context, h Hello) (Welcome, error) {
 
 // Deliver forwards a delivery to the leader of its vgroup. It returns fault.ErrStaleDelivery if that
 // vgroup was replaced, or this cluster was recovered, since the handshake.
-func (r Receiver) Deliver(ctx context.Context, req Request) (delta.DeliveryResult, error) {
+func (r Receiver) Deliver(ctx context.Context, req DeliveryRequest) (delta.DeliveryResult, error) {
 	if db, _ := r.Host.View().Database(req.Database); !slices.Contains(db.Groups, req.Group) || req.Stream.Sink != r.Host.Origin() {
 		return delta.DeliveryResult{}, fault.ErrStaleDelivery
 	}
 	return forward[delta.DeliveryResult](ctx, r.Host, MethodDeliver, req)
 }
 
-func forward[T any](ctx context.Context, h Host, method string, req Request) (result T, _ error) {
+func forward[T any](ctx context.Context, h Host, method string, req DeliveryRequest) (result T, _ error) {
 	body, err := req.Encode()
 	if err == nil {
 		body, err = h.Forward(ctx, req.Group, method, body)
@@ -127,7 +127,7 @@ func forward[T any](ctx context.Context, h Host, method string, req Request) (re
 // Serve runs a method on the leader of a group. A returned error means that the caller should try
 // another host; errors of the method itself are encoded in the response.
 func (r Receiver) Serve(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
-	req, err := DecodeRequest(body)
+	req, err := DecodeDeliveryRequest(body)
 	if err != nil {
 		return nil, err
 	}
@@ -153,7 +153,7 @@ func (r Receiver) status(ctx context.Context, v *vnode.Vnode, of op.StreamID) (v
 		return vgroupStatus{}, err
 	}
 	tables, stables := v.Counts()
-	s := vgroupStatus{Checkpoint: v.StreamCheckpoint(of), Oldest: v.Oldest(0), Lost: v.LostBefore(), Empty: tables+stables == 0}
+	s := vgroupStatus{Checkpoint: v.StreamCheckpoint(of), Oldest: v.OldestWritable(0), Lost: v.LostBefore(), Empty: tables+stables == 0}
 	checkpoints := v.StreamCheckpoints()
 	for stream := range checkpoints {
 		if stream.Source == of.Source {
@@ -176,7 +176,7 @@ func directSources(checkpoints map[op.StreamID]op.StreamCheckpoint, sink id.Clus
 
 // deliver applies a delivery on the leader v. Changes to super tables go through the mnode, because
 // all vgroups must apply them.
-func (r Receiver) deliver(ctx context.Context, v *vnode.Vnode, req Request) (delta.DeliveryResult, error) {
+func (r Receiver) deliver(ctx context.Context, v *vnode.Vnode, req DeliveryRequest) (delta.DeliveryResult, error) {
 	view, grace := r.Host.View(), r.Host.Grace()
 	db, _ := view.Database(req.Database)
 	shard := slices.Index(db.Groups, v.Group())

@@ -31,12 +31,12 @@ import (
 
 // Config configures a Sender. It is immutable after NewSender; a changed pipe needs a new Sender.
 type Config struct {
-	Hello  Hello // handshake request; names the stream and the database
-	Pipe   meta.Pipe
-	Skips  []meta.Skip  // ranges of this log that an operator has excluded from replication
-	Vnode  *vnode.Vnode // leader of the source vgroup
-	Groups []id.Group   // all vgroups of the source database
-	Sink   Sink         // connection to the sink
+	Handshake HandshakeRequest // handshake request; names the stream and the database
+	Pipe      meta.Pipe
+	Skips     []meta.Skip  // ranges of this log that an operator has excluded from replication
+	Vnode     *vnode.Vnode // leader of the source vgroup
+	Groups    []id.Group   // all vgroups of the source database
+	Sink      Sink         // connection to the sink
 	// Committed returns the group's committed entries that follow after: at least one, and up to
 	// about the given size. It returns fault.ErrGap if they have been compacted.
 	Committed func(ctx context.Context, after id.Index, bytes int) ([]consensus.Entry, error)
@@ -60,12 +60,12 @@ type Sender struct {
 
 	// ---- owned by the caller of Run, or of Next and Do ----
 	stream     Stream
-	event      Event            // result of the last effect
-	welcome    Welcome          // the sink's last handshake response
-	skew       time.Duration    // clock offset of the sink, measured in that handshake
-	batch      Task             // most recently started batch
-	lastLogged Status           // the status that logChanges saw last
-	tables     delta.TableCache // saves catalog lookups from one batch to the next
+	event      Event             // result of the last effect
+	sinkState  HandshakeResponse // the sink's last handshake response
+	skew       time.Duration     // clock offset of the sink, measured in that handshake
+	batch      Task              // most recently started batch
+	lastLogged Status            // the status that logChanges saw last
+	tables     delta.TableCache  // saves catalog lookups from one batch to the next
 	// uncounted holds the counts of failed batches that are not yet reported, indexed by Action.
 	uncounted [SaveProgress + 1]Counts
 }
@@ -87,7 +87,7 @@ func (s *Sender) Run(ctx context.Context) {
 			s.Do(ctx, effect)
 			continue
 		}
-		if !effect.ForLog {
+		if !effect.WakeOnNewEntry {
 			moved = nil
 		}
 		select {
@@ -112,7 +112,7 @@ func (s *Sender) Next(now time.Duration) Effect {
 func (s *Sender) Do(ctx context.Context, e Effect) {
 	var err error
 	switch e.Action {
-	case Greet:
+	case Handshake:
 		s.event, err = s.handshake(ctx)
 	case StartResync:
 		s.event, err = s.startResync(ctx, e.MayHaveLostEntries)
@@ -132,9 +132,9 @@ func (s *Sender) Do(ctx context.Context, e Effect) {
 
 // handshake fetches the checkpoints of the sink's vgroups, and returns them with the local retention pin.
 // It sets g.Unknown if a checkpoint names an entry that this log does not have.
-func (s *Sender) handshake(ctx context.Context) (g Greeted, _ error) {
+func (s *Sender) handshake(ctx context.Context) (g HandshakeDone, _ error) {
 	sentAt := s.cfg.Now()
-	w, err := s.cfg.Sink.Greet(ctx, s.cfg.Hello)
+	w, err := s.cfg.Sink.Handshake(ctx, s.cfg.Handshake)
 	if err != nil {
 		return g, err
 	}
@@ -155,27 +155,27 @@ func (s *Sender) handshake(ctx context.Context) (g Greeted, _ error) {
 	// w.Direct lists the clusters with their own pipes to the sink, whose rows need no forwarding.
 	// Such a cluster may lose rows before it has sent them there. Only its stream to this vgroup can
 	// detect that, so keep only the clusters that have such a stream.
-	own := directSources(s.cfg.Vnode.StreamCheckpoints(), s.cfg.Hello.Stream.Source, s.cfg.Now())
+	own := directSources(s.cfg.Vnode.StreamCheckpoints(), s.cfg.Handshake.Stream.Source, s.cfg.Now())
 	w.Direct = slices.DeleteFunc(w.Direct, func(c id.Cluster) bool { return !slices.Contains(own, c) })
-	s.welcome = w
+	s.sinkState = w
 	// g.Sink is a fingerprint of both clusters and the sink's vgroups. A change causes a resync.
-	g = Greeted{
-		Pin: s.cfg.Vnode.RetentionPin(s.cfg.Pipe.Number), Sink: fmt.Sprint(s.cfg.Hello.Stream.Source, w.Origin, w.Groups),
-		Resyncs: s.cfg.Pipe.Resyncs, Checkpoints: w.Checkpoints, Direct: w.Direct,
+	g = HandshakeDone{
+		Pin: s.cfg.Vnode.RetentionPin(s.cfg.Pipe.Number), Fingerprint: fmt.Sprint(s.cfg.Handshake.Stream.Source, w.Origin, w.Groups),
+		Resyncs: s.cfg.Pipe.Resyncs, Checkpoints: w.Checkpoints, DirectSources: w.Direct,
 	}
 	if len(s.cfg.Groups) > 0 && w.Newest > slices.Max(s.cfg.Groups) { // the source was restored to a point before a split
-		g.Sink += fmt.Sprint(" ", w.Newest)
+		g.Fingerprint += fmt.Sprint(" ", w.Newest)
 	}
 	g.Progress = progressOf(g.Pin)
 	for i, r := range w.Checkpoints {
 		at := r.Furthest()
 		// A position is valid if it is unchanged since it was verified, or if the last batch set it.
-		if known := s.stream.Checkpoints; i < len(known) && at == known[i].Furthest() && !s.stream.lastHandshake.Unknown || at == s.batch.Upto {
+		if known := s.stream.Checkpoints; i < len(known) && at == known[i].Furthest() && !s.stream.lastHandshake.CheckpointNotInLog || at == s.batch.Last {
 			continue // do not look it up: its entry may be compacted by now
 		}
 		found, err := s.hasPosition(ctx, at, g.Pin)
-		g.Unknown = !found
-		if g.Unknown {
+		g.CheckpointNotInLog = !found
+		if g.CheckpointNotInLog {
 			return g, err
 		}
 	}
@@ -185,7 +185,7 @@ func (s *Sender) handshake(ctx context.Context) (g Greeted, _ error) {
 // progressOf decodes the progress stored in a retention pin. If that fails it returns the zero value,
 // which triggers a resync.
 func progressOf(pin apply.RetentionPin) (p Progress) {
-	if json.Unmarshal(pin.Note, &p) != nil {
+	if json.Unmarshal(pin.SenderState, &p) != nil {
 		return Progress{}
 	}
 	return p
@@ -194,7 +194,7 @@ func progressOf(pin apply.RetentionPin) (p Progress) {
 // hasPosition reports whether the sink's position p is in this log or is too old to matter.
 func (s *Sender) hasPosition(ctx context.Context, p op.Position, h apply.RetentionPin) (bool, error) {
 	switch {
-	case p.Index == 0, p.Index < h.At.Index, p == h.At:
+	case p.Index == 0, p.Index < h.Confirmed.Index, p == h.Confirmed:
 		return true, nil
 	case p.Index > s.cfg.Vnode.Applied():
 		return false, nil
@@ -208,7 +208,7 @@ func (s *Sender) hasPosition(ctx context.Context, p op.Position, h apply.Retenti
 
 func (s *Sender) startResync(ctx context.Context, mayHaveLostEntries bool) (ResyncStarted, error) {
 	pin, err := s.cfg.Vnode.StartResync(ctx, s.cfg.Pipe.Number, mayHaveLostEntries)
-	if err == nil && pin.At.Index == 0 { // the pin was released concurrently
+	if err == nil && pin.Confirmed.Index == 0 { // the pin was released concurrently
 		err = fault.ErrGap
 	}
 	return ResyncStarted{pin}, err
@@ -220,7 +220,7 @@ func (s *Sender) saveProgress(ctx context.Context) (ProgressSaved, error) {
 	if err != nil {
 		return ProgressSaved{}, fmt.Errorf("encode stream progress: %w", err)
 	}
-	return ProgressSaved{}, s.cfg.Vnode.AdvancePin(ctx, s.cfg.Pipe.Number, s.stream.At, data)
+	return ProgressSaved{}, s.cfg.Vnode.AdvancePin(ctx, s.cfg.Pipe.Number, s.stream.LastShipped, data)
 }
 
 // Status is the state of a stream as shown to operators.
@@ -250,7 +250,7 @@ func (s *Status) Stopped() bool { return s.Refusals >= MaxRefusals }
 func StatusOf(v *vnode.Vnode, pipe uint64) Status {
 	pin := v.RetentionPin(pipe)
 	progress := progressOf(pin)
-	return Status{Current: pin.After, Joined: progress.Sink != "", Resync: progress.Resync}.refreshed(v)
+	return Status{Current: pin.RetainAfter, Joined: progress.Sink != "", Resync: progress.Resync}.refreshed(v)
 }
 
 // Status returns the status as of the stream's last step. It is safe for concurrent use.
@@ -270,14 +270,14 @@ func (s Status) refreshed(v *vnode.Vnode) Status {
 // has changed.
 func (s *Sender) publishStatus(now time.Duration) {
 	stream, retry := &s.stream, &s.stream.Retry
-	next := Status{Current: stream.Read, Joined: true, Resync: stream.Resync}
+	next := Status{Current: stream.ScannedIndex, Joined: true, Resync: stream.Resync}
 	if stream.ResyncStart.Index == 0 { // the stream has not loaded its pin yet
 		next = StatusOf(s.cfg.Vnode, s.cfg.Pipe.Number)
 	}
 	if stream.Phase == StartingResync {
 		next.Resync = Resync{Pass: 1, Why: stream.resyncCause}
 	}
-	next.Sink, next.Skew = s.welcome.Cluster, s.skew
+	next.Sink, next.Skew = s.sinkState.Cluster, s.skew
 	// Stale and UnknownTable normally resolve on the next attempt, so report them only if they
 	// persist.
 	if retry.Tries > 2 || retry.Tries > 0 && retry.Cause != Stale && retry.Cause != UnknownTable {
@@ -287,8 +287,8 @@ func (s *Sender) publishStatus(now time.Duration) {
 	// table can be excluded.
 	if retry.Cause == Refused && retry.Action == s.batch.Action && (retry.Action == Ship || retry.Table != "") {
 		next.Skip = meta.Skip{
-			Pipe: s.cfg.Pipe.Name, Number: s.cfg.Pipe.Number, Database: s.cfg.Hello.Database, Group: s.cfg.Vnode.Group(),
-			Table: retry.Table, First: s.batch.First, Last: s.batch.Upto.Index, Reason: retry.Text,
+			Pipe: s.cfg.Pipe.Name, Number: s.cfg.Pipe.Number, Database: s.cfg.Handshake.Database, Group: s.cfg.Vnode.Group(),
+			Table: retry.Table, First: s.batch.First, Last: s.batch.Last.Index, Reason: retry.Text,
 		}
 		if retry.Table != "" { // later rows of the table would stop the stream again
 			next.Skip.Last = s.cfg.Vnode.Applied()

@@ -56,10 +56,10 @@ type Stream struct {
 	// Progress is saved in the pin. Its fields Sink, Resyncs and Counts are what the next handshake is
 	// checked against, and Resync is the state of the current or last resync.
 	Progress
-	ResyncStart op.Position           // the resync covers data up to this entry, and shipping the rest
-	At          op.Position           // last entry up to Read that has data to replicate
-	Read        id.Index              // the next Ship starts after this entry
-	Checkpoints []op.StreamCheckpoint // last known checkpoint of each vgroup of the sink
+	ResyncStart  op.Position           // the resync covers data up to this entry, and shipping the rest
+	LastShipped  op.Position           // last entry up to Read that has data to replicate
+	ScannedIndex id.Index              // the next Ship starts after this entry
+	Checkpoints  []op.StreamCheckpoint // last known checkpoint of each vgroup of the sink
 	// Omitted lists third clusters whose rows were not forwarded, because those clusters have their
 	// own pipes to the sink. If such a pipe ends, the stream must resync.
 	Omitted []id.Cluster
@@ -67,7 +67,7 @@ type Stream struct {
 
 	last          Effect        // the effect whose result the next Step receives
 	began         time.Duration // start time of the last effect
-	lastHandshake Greeted       // result of the last handshake
+	lastHandshake HandshakeDone // result of the last handshake
 	resyncCause   string        // reason for the resync
 	halvings      int           // how many times the batch size is halved for a slow link
 	pending       pendingActions
@@ -83,7 +83,7 @@ type Phase uint8
 
 // The phases.
 const (
-	Greeting       Phase = iota // a handshake is needed
+	Handshaking    Phase = iota // a handshake is needed
 	StartingResync              // the log must be pinned at a new entry, the resync start
 	Resetting                   // the sink's checkpoints must be set to the resync start
 	Shipping                    // log entries are sent, and a resync may be running
@@ -120,12 +120,12 @@ type dueTimes struct{ backoffEnd, handshake, ship, confirm, heartbeat time.Durat
 
 // RetryState describes an action that failed and has not succeeded since. It is zero if there is none.
 type RetryState struct {
-	Failure  // Cause, Text and Table of the latest failure
-	Action   Action
-	Since    time.Duration // time of the first failure
-	Tries    int           // failed attempts since then
-	Refusals int           // attempts that the sink refused, up to MaxRefusals
-	Describe bool          // retry with the full definition of every table in the batch
+	Failure         // Cause, Text and Table of the latest failure
+	Action          Action
+	Since           time.Duration // time of the first failure
+	Tries           int           // failed attempts since then
+	Refusals        int           // attempts that the sink refused, up to MaxRefusals
+	SendDefinitions bool          // retry with the full definition of every table in the batch
 }
 
 // MaxRefusals is the number of consecutive refusals after which a stream counts as stopped.
@@ -162,13 +162,13 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 		s.Retry = RetryState{}
 	}
 	switch e := event.(type) {
-	case Greeted:
+	case HandshakeDone:
 		s.onHandshake(now, e)
 	case ResyncStarted:
 		s.Phase = Resetting
 		s.ResyncStart = e.Pin.ResyncStart
-		s.At = e.Pin.At
-		s.Read = e.Pin.At.Index
+		s.LastShipped = e.Pin.Confirmed
+		s.ScannedIndex = e.Pin.Confirmed.Index
 		s.Omitted = nil
 		s.Progress = Progress{Resync: Resync{Pass: 1, Why: s.resyncCause}}
 		s.resyncIncoming, s.pending.compare = false, true // compare first: rows may fail with Gap until the drops are sent
@@ -182,7 +182,7 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 			s.due.heartbeat = now + heartbeatInterval
 		}
 		s.Phase = Shipping
-		s.Sink = s.lastHandshake.Sink
+		s.Sink = s.lastHandshake.Fingerprint
 		s.Resyncs = s.lastHandshake.Resyncs
 		s.pending.saveProgress = true
 		s.reportLossToSink = false
@@ -193,21 +193,21 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 	}
 	s.last = s.next(now, latest)
 	s.began = now
-	if s.last.ForLog {
+	if s.last.WakeOnNewEntry {
 		s.Retry = RetryState{} // no work is left, so the failure is obsolete
 	}
 	return s.last
 }
 
 // onHandshake decides from the result of a handshake whether to ship the log or to start a resync.
-func (s *Stream) onHandshake(now time.Duration, g Greeted) {
+func (s *Stream) onHandshake(now time.Duration, g HandshakeDone) {
 	// Resume from the pin if the sink has confirmed nothing in memory, as on a new leader, or if the
 	// pin belongs to another resync.
 	if s.Sink == "" || s.ResyncStart != g.Pin.ResyncStart {
 		s.Progress = g.Progress
 		s.ResyncStart = g.Pin.ResyncStart
-		s.At = g.Pin.At
-		s.Read = g.Pin.At.Index
+		s.LastShipped = g.Pin.Confirmed
+		s.ScannedIndex = g.Pin.Confirmed.Index
 		s.Omitted = nil
 		s.pending = pendingActions{}
 	}
@@ -217,7 +217,7 @@ func (s *Stream) onHandshake(now time.Duration, g Greeted) {
 	s.lastHandshake, s.Checkpoints, s.due.handshake = g, g.Checkpoints, now+handshakeInterval
 	// The sink may have rows that this vgroup has lost if a checkpoint is not in this log, or if
 	// either side has changed its identity, as in a recovery.
-	s.reportLossToSink = s.reportLossToSink || g.Unknown || s.Sink != "" && s.Sink != g.Sink
+	s.reportLossToSink = s.reportLossToSink || g.CheckpointNotInLog || s.Sink != "" && s.Sink != g.Fingerprint
 	s.resyncIncoming = s.reportLossToSink || g.Pin.ResyncStart.Index == 0 // without a pin, a loss cannot be ruled out
 	s.resyncCause = s.findResyncCause(&g)
 	if s.resyncCause != "" {
@@ -228,19 +228,19 @@ func (s *Stream) onHandshake(now time.Duration, g Greeted) {
 	s.setCheckpoints(g.Checkpoints)
 	// Skip the entries that every vgroup of the sink already has, for example from a former leader.
 	least := slices.MinFunc(g.Checkpoints, func(a, b op.StreamCheckpoint) int { return cmp.Compare(a.Index, b.Index) })
-	if least.Index > s.Read {
-		s.At, s.Read, s.pending.confirm = least.Position, least.Index, true
+	if least.Index > s.ScannedIndex {
+		s.LastShipped, s.ScannedIndex, s.pending.confirm = least.Position, least.Index, true
 	}
 }
 
 // findResyncCause returns the reason why a resync is needed, or "" if shipping the log is sufficient.
-func (s *Stream) findResyncCause(g *Greeted) string {
+func (s *Stream) findResyncCause(g *HandshakeDone) string {
 	switch {
-	case g.Unknown:
+	case g.CheckpointNotInLog:
 		return "the sink's position is not in the WAL: the WAL was truncated at its retention limit, or lost its newest entries"
 	case s.Sink == "":
 		return cmp.Or(s.resyncCause, "initial sync")
-	case s.Sink != g.Sink || len(s.Counts) != len(g.Checkpoints):
+	case s.Sink != g.Fingerprint || len(s.Counts) != len(g.Checkpoints):
 		return "the source or the sink was recovered, or its vgroups changed"
 	case s.Resyncs != g.Resyncs:
 		return "requested by an operator"
@@ -249,11 +249,11 @@ func (s *Stream) findResyncCause(g *Greeted) string {
 		if checkpoint.Index == 0 {
 			return "requested by the sink"
 		}
-		if checkpoint.Count < s.Counts[i] || checkpoint.Index < g.Pin.At.Index {
+		if checkpoint.Count < s.Counts[i] || checkpoint.Index < g.Pin.Confirmed.Index {
 			return "the sink has lost data that it had received"
 		}
 	}
-	if slices.ContainsFunc(s.Omitted, func(c id.Cluster) bool { return !slices.Contains(g.Direct, c) }) {
+	if slices.ContainsFunc(s.Omitted, func(c id.Cluster) bool { return !slices.Contains(g.DirectSources, c) }) {
 		return "a third cluster no longer replicates directly to both the source and the sink"
 	}
 	return ""
@@ -269,9 +269,9 @@ func (s *Stream) setCheckpoints(checkpoints []op.StreamCheckpoint) {
 // onShipped advances Read and At past a delivered batch.
 func (s *Stream) onShipped(now time.Duration, e Shipped) {
 	s.setCheckpoints(e.Checkpoints)
-	s.Read, s.Omitted, s.pending.compare = e.Read, union(s.Omitted, e.Omitted), true
-	if e.Upto.Index > s.At.Index {
-		s.At, s.pending.confirm = e.Upto, true
+	s.ScannedIndex, s.Omitted, s.pending.compare = e.ScannedIndex, union(s.Omitted, e.Omitted), true
+	if e.LastShipped.Index > s.LastShipped.Index {
+		s.LastShipped, s.pending.confirm = e.LastShipped, true
 	}
 	s.growBatch(now)
 	if !e.More {
@@ -316,22 +316,22 @@ func (s *Stream) onFailure(now time.Duration, f *Failure) {
 	if retry.Tries == 0 {
 		retry.Since = now
 	}
-	described := retry.Describe
+	described := retry.SendDefinitions
 	retry.Failure = *f
 	retry.Action = s.last.Action
 	retry.Tries++
-	retry.Describe = described || f.Cause == UnknownTable || f.Table != ""
+	retry.SendDefinitions = described || f.Cause == UnknownTable || f.Table != ""
 	s.pending.compare = false // keep shipping the log even if the resync fails
-	s.Phase = Greeting        // some deliveries may have been applied
+	s.Phase = Handshaking     // some deliveries may have been applied
 	pause := rate.Backoff{Min: minBackoff, Max: maxBackoff}.Delay(retry.Tries - 1)
 	switch {
 	case f.Cause == Gap && (retry.Action == Ship || retry.Action == Compare):
 		s.Phase = StartingResync
 		s.resyncCause = f.Text
-		s.lastHandshake.Unknown = false
+		s.lastHandshake.CheckpointNotInLog = false
 		*retry = RetryState{}
 		pause = minBackoff
-	case retry.Describe && !described:
+	case retry.SendDefinitions && !described:
 		pause = 0
 	case f.Cause == Refused:
 		retry.Refusals = min(retry.Refusals+1, MaxRefusals)
@@ -349,12 +349,12 @@ func (s *Stream) onFailure(now time.Duration, f *Failure) {
 // handshake, starting a resync, confirming and saving progress, and then data. During a resync,
 // Compare and Ship alternate, so that neither starves the other.
 func (s *Stream) next(now time.Duration, latest id.Index) Effect {
-	ships := s.Read < latest && now >= s.due.ship
+	ships := s.ScannedIndex < latest && now >= s.due.ship
 	switch {
 	case now < s.due.backoffEnd:
 		return Effect{Action: Wait, Until: s.due.backoffEnd}
-	case s.Phase == Greeting, s.Phase == Shipping && now >= s.due.handshake:
-		return Effect{Action: Greet}
+	case s.Phase == Handshaking, s.Phase == Shipping && now >= s.due.handshake:
+		return Effect{Action: Handshake}
 	case s.Phase == StartingResync:
 		return Effect{Action: StartResync, MayHaveLostEntries: s.resyncIncoming}
 	case s.Phase == Resetting, now >= s.due.heartbeat:
@@ -362,17 +362,17 @@ func (s *Stream) next(now time.Duration, latest id.Index) Effect {
 	case s.pending.saveProgress:
 		return Effect{Action: SaveProgress}
 	case s.pending.confirm && now >= s.due.confirm:
-		return s.confirm(s.At.Index)
+		return s.confirm(s.LastShipped.Index)
 	case s.Resync.Pass > 0 && (s.pending.compare || !ships):
 		return Effect{Action: Compare}
 	case ships:
 		return Effect{Action: Ship}
-	case s.Read < latest:
+	case s.ScannedIndex < latest:
 		return Effect{Action: Wait, Until: s.due.ship}
 	case s.pending.confirm:
-		return Effect{Action: Wait, Until: min(s.due.handshake, s.due.confirm), ForLog: true}
+		return Effect{Action: Wait, Until: min(s.due.handshake, s.due.confirm), WakeOnNewEntry: true}
 	}
-	return Effect{Action: Wait, Until: s.due.handshake, ForLog: true}
+	return Effect{Action: Wait, Until: s.due.handshake, WakeOnNewEntry: true}
 }
 
 // confirm returns a Confirm effect for the vgroups whose position is less than below. They received

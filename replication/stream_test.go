@@ -27,8 +27,8 @@ type streamSim struct {
 	now         time.Duration
 	event       Event
 	latest      id.Index
-	stored      Greeted // persistent state of the source and the sink
-	missingRows int64   // rows from before the resync start
+	stored      HandshakeDone // persistent state of the source and the sink
+	missingRows int64         // rows from before the resync start
 	fails       map[Action]Cause
 	lines       []string
 }
@@ -41,7 +41,7 @@ type streamSim struct {
 // Consecutive equal lines are collapsed and counted.
 func TestStories(t *testing.T) {
 	datadriven.Walk(t, "testdata/stories", func(t *testing.T, path string) {
-		s := &streamSim{stored: Greeted{Sink: "b", Checkpoints: make([]op.StreamCheckpoint, 2)}, fails: map[Action]Cause{}}
+		s := &streamSim{stored: HandshakeDone{Fingerprint: "b", Checkpoints: make([]op.StreamCheckpoint, 2)}, fails: map[Action]Cause{}}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			s.change(t, d)
 			length := time.Second
@@ -71,7 +71,7 @@ func (s *streamSim) change(t *testing.T, d *datadriven.TestData) {
 	case "put-back":
 		s.stored.Checkpoints[1].Count--
 	case "other-history":
-		s.stored.Unknown = true
+		s.stored.CheckpointNotInLog = true
 	case "third-silent":
 		s.stored.Checkpoints[0].Omitted = []id.Cluster{3}
 	default:
@@ -95,7 +95,7 @@ func (s *streamSim) run(until time.Duration) string {
 		out.WriteString(strings.TrimSuffix(fmt.Sprintf("%s, %d times", s.lines[0], n), ", 1 times") + "\n")
 		s.lines = s.lines[n:]
 	}
-	return out.String() + fmt.Sprintf("=> %s at %d of %d, %d/30, batches of %d KiB", s.Phase, s.Read, s.latest, s.Retry.Refusals, s.BatchBytes()>>10)
+	return out.String() + fmt.Sprintf("=> %s at %d of %d, %d/30, batches of %d KiB", s.Phase, s.ScannedIndex, s.latest, s.Retry.Refusals, s.BatchBytes()>>10)
 }
 
 func (s *streamSim) logf(format string, args ...any) {
@@ -105,31 +105,31 @@ func (s *streamSim) logf(format string, args ...any) {
 func (s *streamSim) do(e Effect) Event {
 	end := op.Position{Index: s.latest}
 	switch e.Action {
-	case Greet:
+	case Handshake:
 		g := s.stored
 		g.Checkpoints = s.deliver(end)
 		return g
 	case StartResync:
 		s.latest++
 		end.Index++
-		s.stored.Pin, s.stored.Progress, s.stored.Unknown = apply.RetentionPin{ResyncStart: end, At: end}, Progress{}, false
+		s.stored.Pin, s.stored.Progress, s.stored.CheckpointNotInLog = apply.RetentionPin{ResyncStart: end, Confirmed: end}, Progress{}, false
 		s.logf("anchor at %d, doubt %t: %s", end.Index, e.MayHaveLostEntries, s.resyncCause)
 		return ResyncStarted{s.stored.Pin}
 	case Ship:
-		s.logf("ship %d to %d", s.Read+1, end.Index)
-		return Shipped{Read: end.Index, Upto: end, Checkpoints: s.deliver(end, 0)}
+		s.logf("ship %d to %d", s.ScannedIndex+1, end.Index)
+		return Shipped{ScannedIndex: end.Index, LastShipped: end, Checkpoints: s.deliver(end, 0)}
 	case Compare:
 		s.logf("compare, pass %d: %d rows lack", s.Resync.Pass, s.missingRows)
 		defer func() { s.missingRows = 0 }()
-		return Compared{Cursor: delta.Cursor{End: true}, RepairedRows: s.missingRows, Checkpoints: s.deliver(s.At, 0)}
+		return Compared{Cursor: delta.Cursor{End: true}, RepairedRows: s.missingRows, Checkpoints: s.deliver(s.LastShipped, 0)}
 	case Confirm:
 		if len(e.Vgroups) > 0 {
-			s.logf("confirm %d to %v", s.At.Index, e.Vgroups)
+			s.logf("confirm %d to %v", s.LastShipped.Index, e.Vgroups)
 		}
-		return Confirmed{s.deliver(s.At, e.Vgroups...)}
+		return Confirmed{s.deliver(s.LastShipped, e.Vgroups...)}
 	case SaveProgress:
-		s.logf("hold the log after %d", s.At.Index)
-		s.stored.Pin.At, s.stored.Progress = s.At, s.Progress
+		s.logf("hold the log after %d", s.LastShipped.Index)
+		s.stored.Pin.Confirmed, s.stored.Progress = s.LastShipped, s.Progress
 		return ProgressSaved{}
 	}
 	return nil
@@ -146,7 +146,7 @@ func (s *streamSim) deliver(upto op.Position, vgroups ...int) []op.StreamCheckpo
 }
 
 func TestLingerIncludesDeliveryTime(t *testing.T) {
-	s := &streamSim{stored: Greeted{Sink: "b", Checkpoints: make([]op.StreamCheckpoint, 2)}}
+	s := &streamSim{stored: HandshakeDone{Fingerprint: "b", Checkpoints: make([]op.StreamCheckpoint, 2)}}
 	s.run(time.Second)
 	s.latest++
 	shipped := s.do(s.Step(s.now, s.latest, nil))
@@ -158,7 +158,7 @@ func TestLingerIncludesDeliveryTime(t *testing.T) {
 // A resync must compare even if every batch fails with Gap, because only a comparison may deliver
 // the drops that end those failures.
 func TestResyncProgressesWhenEveryBatchHitsGap(t *testing.T) {
-	s := &streamSim{stored: Greeted{Sink: "b", Checkpoints: make([]op.StreamCheckpoint, 2)}}
+	s := &streamSim{stored: HandshakeDone{Fingerprint: "b", Checkpoints: make([]op.StreamCheckpoint, 2)}}
 	for range 50 {
 		s.latest++
 		e := s.Step(s.now, s.latest, s.event)

@@ -31,12 +31,12 @@ import (
 
 // A Sink is the receiving cluster. Both methods are safe to retry. FailureOf classifies their errors.
 type Sink interface {
-	Greet(ctx context.Context, h Hello) (Welcome, error)
-	Deliver(ctx context.Context, r Request) (delta.DeliveryResult, error)
+	Handshake(ctx context.Context, h HandshakeRequest) (HandshakeResponse, error)
+	Deliver(ctx context.Context, r DeliveryRequest) (delta.DeliveryResult, error)
 }
 
-// Hello is the handshake request. A stream sends it when it starts and then every few seconds.
-type Hello struct {
+// HandshakeRequest is the handshake request. A stream sends it when it starts and then every few seconds.
+type HandshakeRequest struct {
 	Pipe     string
 	Cluster  id.Cluster
 	From     string      // endpoint of the sending host
@@ -52,12 +52,12 @@ type Hello struct {
 	Mark meta.RestoreMark `json:",omitzero"`
 }
 
-// Welcome is the handshake response: the sink's state for a stream.
+// HandshakeResponse is the handshake response: the sink's state for a stream.
 //
 // Lost matters if pipes form a ring, such as A → B → C → A. The source C normally does not send A's own
 // rows back to the sink A. If A sent them before the time in Lost, it may no longer have them, so C
 // returns them in a resync.
-type Welcome struct {
+type HandshakeResponse struct {
 	Cluster     id.Cluster            // permanent ID of the sink
 	Origin      id.Cluster            // ID that marks the sink's writes; changes with each tnode recover
 	Groups      []id.Group            // vgroups of the database, in shard order
@@ -73,8 +73,8 @@ type Welcome struct {
 	Hosts map[id.Host]string `json:",omitempty"`
 }
 
-// A Request is a delivery with its destination.
-type Request struct {
+// A DeliveryRequest is a delivery with its destination.
+type DeliveryRequest struct {
 	Database string
 	Group    id.Group
 	// Client is set by the sink host that authenticated the request. It overwrites any value from
@@ -91,25 +91,25 @@ const MaxRequestBytes = 4 << 20
 
 // Encode returns the wire encoding of r: a line of JSON followed by the payload. See
 // docs/internals/format/pipe.md.
-func (r *Request) Encode() ([]byte, error) {
+func (r *DeliveryRequest) Encode() ([]byte, error) {
 	header, err := json.Marshal(r)
 	return slices.Concat(header, []byte{'\n'}, r.Payload), err
 }
 
-// DecodeRequest decodes the output of Request.Encode. r.Payload aliases b and is not validated.
-func DecodeRequest(b []byte) (r Request, err error) {
+// DecodeDeliveryRequest decodes the output of Request.Encode. r.Payload aliases b and is not validated.
+func DecodeDeliveryRequest(b []byte) (r DeliveryRequest, err error) {
 	header, payload, _ := bytes.Cut(b, []byte{'\n'})
 	if err := decodeHeader(header, &r); err != nil {
-		return Request{}, fmt.Errorf("decode delivery: %w", err)
+		return DeliveryRequest{}, fmt.Errorf("decode delivery: %w", err)
 	}
 	r.Payload = payload
 	return r, nil
 }
 
-// DecodeHello decodes a JSON-encoded Hello.
-func DecodeHello(b []byte) (h Hello, _ error) {
+// DecodeHandshakeRequest decodes a JSON-encoded Hello.
+func DecodeHandshakeRequest(b []byte) (h HandshakeRequest, _ error) {
 	if err := decodeHeader(b, &h); err != nil {
-		return Hello{}, fmt.Errorf("decode handshake: %w", err)
+		return HandshakeRequest{}, fmt.Errorf("decode handshake: %w", err)
 	}
 	return h, nil
 }

@@ -23,7 +23,7 @@ import (
 var (
 	someStream     = op.StreamID{Source: 11, Sink: 12, Group: 2, Pipe: 13}
 	someCheckpoint = op.StreamCheckpoint{Count: 5, Position: op.Position{Index: 6, HLCTime: 7}, Omitted: []id.Cluster{14}, LastDelivery: 8}
-	someRequest    = Request{Database: "d", Group: 3, Delivery: delta.Delivery{Stream: someStream, StreamCheckpoint: someCheckpoint, Cut: 9, Payload: []byte("a\nparcel")}}
+	someRequest    = DeliveryRequest{Database: "d", Group: 3, Delivery: delta.Delivery{Stream: someStream, StreamCheckpoint: someCheckpoint, Cut: 9, Payload: []byte("a\nparcel")}}
 )
 
 // bodies returns one encoding of each message that another version must be able to read.
@@ -33,8 +33,8 @@ func bodies(t testing.TB) (list [][]byte) {
 			t.Fatal(err)
 		}
 	}
-	add(json.Marshal(Hello{Pipe: "p", Cluster: 10, From: "a:6030", Stream: someStream, Database: "d", Options: meta.DefaultOptions()}))
-	add(EncodeResponse(Welcome{Cluster: 12, Origin: 12, Groups: []id.Group{3}, Checkpoints: []op.StreamCheckpoint{someCheckpoint}, Direct: []id.Cluster{14}, Oldest: -1, Clock: time.Unix(1, 0).UTC()}, nil))
+	add(json.Marshal(HandshakeRequest{Pipe: "p", Cluster: 10, From: "a:6030", Stream: someStream, Database: "d", Options: meta.DefaultOptions()}))
+	add(EncodeResponse(HandshakeResponse{Cluster: 12, Origin: 12, Groups: []id.Group{3}, Checkpoints: []op.StreamCheckpoint{someCheckpoint}, Direct: []id.Cluster{14}, Oldest: -1, Clock: time.Unix(1, 0).UTC()}, nil))
 	add(someRequest.Encode())
 	add(EncodeResponse(delta.DeliveryResult{Checkpoint: someCheckpoint, RowCounts: delta.RowCounts{Stored: 1, TooOld: 2, Dropped: 3}, Differ: []int{4}}, nil))
 	add(EncodeResponse(0, &Failure{Cause: Refused, Text: "no", Table: "t"}))
@@ -49,7 +49,7 @@ func TestWireGolden(t *testing.T) {
 func TestCauses(t *testing.T) {
 	for err, want := range map[error]Cause{
 		&catalog.ConflictError{}: Refused, fault.ErrDiskSpace: Refused, consensus.ErrDiskFull: Refused, fault.ErrCorrupt: Refused,
-		fault.ErrGap: Gap, fault.ErrAhead: Ahead, fault.ErrUndescribed: UnknownTable,
+		fault.ErrGap: Gap, fault.ErrAhead: ClockAhead, fault.ErrUndescribed: UnknownTable,
 		fault.ErrStaleDelivery: Stale, fault.ErrSuperseded: Stale, outcome.ErrDropped: Stale,
 		consensus.ErrUnknownOutcome: Unavailable, consensus.ErrBusy: Unavailable, &outcome.NoMasterError{}: Unavailable, context.Canceled: Unavailable,
 	} {
@@ -78,12 +78,12 @@ func FuzzWire(f *testing.F) {
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		progressOf(apply.RetentionPin{Note: b})
+		progressOf(apply.RetentionPin{SenderState: b})
 		_, _ = Decompress(b)
-		_, _ = DecodeResponse[Welcome](b)
-		if r, err := DecodeRequest(b); err == nil {
+		_, _ = DecodeResponse[HandshakeResponse](b)
+		if r, err := DecodeDeliveryRequest(b); err == nil {
 			b, _ = r.Encode()
-			if again, err := DecodeRequest(b); err != nil || !bytes.Equal(again.Payload, r.Payload) {
+			if again, err := DecodeDeliveryRequest(b); err != nil || !bytes.Equal(again.Payload, r.Payload) {
 				t.Errorf("got %+v, %v, want %+v", again, err, r)
 			}
 		}
@@ -93,7 +93,7 @@ func FuzzWire(f *testing.F) {
 func FuzzHello(f *testing.F) {
 	f.Add([]byte(`{"Pipe":"ab","Database":"d","To":9}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if h, err := DecodeHello(b); err != nil && h.Database != "" {
+		if h, err := DecodeHandshakeRequest(b); err != nil && h.Database != "" {
 			t.Errorf("got %+v together with the error %v", h, err)
 		}
 	})

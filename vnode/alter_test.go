@@ -56,7 +56,7 @@ func TestReaderKeepsItsTags(t *testing.T) {
 // A new leader of the mnode may send the same numbered statements again.
 func TestNumberedChangesRunOnce(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
-	remove, drop := op.Delete{Table: "st", Stable: true, Range: block.Range{}.Whole(), Numbered: op.Numbered{Number: 1, Floor: 1}}, alterPumps(sql.AlterDrop, false, "v")
+	remove, drop := op.Delete{Table: "st", Stable: true, Range: block.Range{}.OrAllTime(), Numbered: op.Numbered{Number: 1, Floor: 1}}, alterPumps(sql.AlterDrop, false, "v")
 	drop.Numbered = op.Numbered{Number: 2, Floor: 1}
 	writeEach(t, v, createPumps, pump(1, 1, 1), remove, pump(2, 2, 2), remove, drop, drop)
 	wantLines(t, scanText(t, v, scan.Request{Table: "p"}), "p 2 2")
@@ -108,7 +108,7 @@ func BenchmarkManyChildren(b *testing.B) {
 	}
 	for name, cmd := range map[string]op.Op{
 		"alter":  alterPumps(sql.AlterModify, true, "x"),
-		"delete": op.Delete{Table: "st", Stable: true, Range: block.Range{}.Whole(), Tables: func(*catalog.Table) bool { return true }},
+		"delete": op.Delete{Table: "st", Stable: true, Range: block.Range{}.OrAllTime(), Tables: func(*catalog.Table) bool { return true }},
 	} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
@@ -134,7 +134,7 @@ func TestDeleteOfManyTables(t *testing.T) {
 		in.Tables[i].Table = fmt.Sprint("p", i)
 	}
 	writeEach(t, v, createPumps, in)
-	cmd, before := op.Delete{Table: "st", Stable: true, Range: block.Range{}.Whole(), Numbered: op.Numbered{Number: 7}}, len(l.entries)
+	cmd, before := op.Delete{Table: "st", Stable: true, Range: block.Range{}.OrAllTime(), Numbered: op.Numbered{Number: 7}}, len(l.entries)
 	write(t, v, cmd)
 	if rows, entries := mustDigest(t, v).Rows, len(l.entries)-before; rows != 0 || entries != 3 {
 		t.Errorf("got %d rows after %d entries, want 0 after 3", rows, entries)

@@ -95,7 +95,7 @@ func TestGarbageIsRemovedWithinSeconds(t *testing.T) {
 		fillBlocks(t, v, 20)
 		all := rowBytesAfter(t, v, 10*time.Minute)
 		deleteBlocks := func(blocks int64) {
-			deleteUpTo(t, v, "d", block.Range{From: 1, To: testNow.UnixMilli() + 1000*(1+blocks)}, block.Version{HLCTime: v.Newest(), Origin: testCluster})
+			deleteUpTo(t, v, "d", block.Range{From: 1, To: testNow.UnixMilli() + 1000*(1+blocks)}, block.Version{HLCTime: v.AppliedHLCTime(), Origin: testCluster})
 		}
 		want := func(when string, blocks int64) {
 			t.Helper()
@@ -127,7 +127,7 @@ func TestLongReaderLimitsCompaction(t *testing.T) {
 		view := v.current.Load().OpenAll()
 		for encoded := range int64(102) {
 			from := testNow.UnixMilli() + 1000*encoded
-			deleteUpTo(t, v, "d", block.Range{From: from + 500, To: from + 1000}, block.Version{HLCTime: v.Newest(), Origin: testCluster})
+			deleteUpTo(t, v, "d", block.Range{From: from + 500, To: from + 1000}, block.Version{HLCTime: v.AppliedHLCTime(), Origin: testCluster})
 		}
 		if got := rowBytesAfter(t, v, time.Minute); got > all+50_000 {
 			t.Errorf("the files have grown from %d to %d bytes", all, got)

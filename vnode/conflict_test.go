@@ -105,7 +105,7 @@ func TestRowsOfOneWriterAreNotLookedUp(t *testing.T) {
 	b.must(err)
 	defer view.Close()
 	for _, to := range targets {
-		if read := to.Written != 0; read != (to.Table.Name == "own") {
+		if read := to.NewestWrite != 0; read != (to.Table.Name == "own") {
 			t.Errorf("table %s is read: %t", to.Table.Name, read)
 		}
 	}

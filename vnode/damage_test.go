@@ -13,7 +13,7 @@ import (
 // Restored rows are repaired even though an earlier DELETE covers their time range.
 func TestRestoredRowsAreFetched(t *testing.T) {
 	withReplicaPair(t, func(p *replicaPair) {
-		write(p, p.a, op.Delete{Table: "t1", Range: block.Range{}.Whole()})
+		write(p, p.a, op.Delete{Table: "t1", Range: block.Range{}.OrAllTime()})
 		restore(p, p.a, insertInto("t1", 1, 2, 3))
 		catchUp(p, p.b, p.log)
 		flushNow(p, p.a)
@@ -34,7 +34,7 @@ func TestDeletedDamageStaysClearedAfterRestart(t *testing.T) {
 				if err := p.read(table, block.Range{}); !errors.Is(err, fault.ErrDamaged) {
 					p.Fatalf("got %v, want ErrDamaged", err)
 				}
-				write(p, p.a, op.Delete{Table: table, Range: block.Range{}.Whole()})
+				write(p, p.a, op.Delete{Table: table, Range: block.Range{}.OrAllTime()})
 				must(p, p.read(table, block.Range{}))
 				for range 2 { // the DELETE is the last statement, and then it is not
 					flushAndCompact(p, p.a)

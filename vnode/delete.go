@@ -19,8 +19,8 @@ import (
 // deleteTablesPerEntry bounds how many tables one log entry of a DELETE covers, about 10 ms of Apply.
 const deleteTablesPerEntry = 2048
 
-// Count returns the number of rows that cmd would delete now.
-func (v *Vnode) Count(ctx context.Context, cmd op.Delete) (rows int64, err error) {
+// CountRowsToDelete returns the number of rows that cmd would delete now.
+func (v *Vnode) CountRowsToDelete(ctx context.Context, cmd op.Delete) (rows int64, err error) {
 	if cmd.Range.From >= cmd.Range.To {
 		return 0, nil
 	}

@@ -63,7 +63,7 @@ func TestOlderWriteDoesNotResurrectData(t *testing.T) {
 		{"recreated", []op.Op{trash, pump(2, 2, 2)}, "1 [p 2 2 2]"},
 		{"with its super table", []op.Op{op.Trash{Stable: true, Name: "st"}, createPumps}, "0 []"},
 		{"both recreated", []op.Op{trashAll, createPumps, pump(2, 2, 2)}, "1 [p 2 2 2]"},
-		{"deleted", []op.Op{op.Delete{Table: "st", Stable: true, Range: block.Range{}.Whole()}}, "1 []"},
+		{"deleted", []op.Op{op.Delete{Table: "st", Stable: true, Range: block.Range{}.OrAllTime()}}, "1 []"},
 		{"undropped", []op.Op{trash, op.Undrop{Name: "p", Dropped: 1}}, "1 [p 1 1 1 p 9 9 9]"},
 		{"undropped with its super table", []op.Op{trashAll, op.Undrop{Name: "st", Dropped: 1}}, "1 [p 1 1 1 p 9 9 9]"},
 		{"later table of that name undropped", []op.Op{op.Trash{Name: "p"}, pump(2, 2, 2), trash, op.Undrop{Name: "p", Dropped: 1}}, "1 [p 2 2 2]"},
@@ -91,7 +91,7 @@ func TestOlderWriteDoesNotResurrectData(t *testing.T) {
 
 func TestRestoreRecoversDeletedRows(t *testing.T) {
 	s := newTestSplit(t, 1)
-	v, all := s.old, op.Delete{Table: "p", Range: block.Range{}.Whole()}
+	v, all := s.old, op.Delete{Table: "p", Range: block.Range{}.OrAllTime()}
 	monday, tuesday := pump(1, 1, 1, 2, 1, 1, 3, 1, 1), pump(2, 2, 2)
 	want := func(lines ...string) {
 		t.Helper()

@@ -65,7 +65,7 @@ func (v *Vnode) newInserter(tables []op.TableRows) inserter {
 	memory.body = memory.body[:0]
 	return inserter{
 		v: v, tables: tables, insertBuffers: memory,
-		oldestAllowed: v.Oldest(0), newestAllowed: v.newestAllowed(), window: v.cfg.retention().Window(v.position()),
+		oldestAllowed: v.OldestWritable(0), newestAllowed: v.newestWritable(), window: v.cfg.retention().Window(v.position()),
 	}
 }
 

@@ -25,11 +25,11 @@ import (
 // An expired row is first hidden (below Horizon.Oldest) and then deleted (below Horizon.Retained).
 // After KEEP is shortened, the deletion waits for a grace period, so that a mistake can be undone.
 
-// Oldest returns the smallest timestamp that Write will still accept when the given duration has
+// OldestWritable returns the smallest timestamp that Write will still accept when the given duration has
 // passed: the time then, minus KEEP. The result is never in the range that has already expired.
-func (v *Vnode) Oldest(after time.Duration) int64 {
+func (v *Vnode) OldestWritable(after time.Duration) int64 {
 	applied := v.position()
-	return max(v.cfg.Precision.Of(v.trustedTime().Add(after-v.cfg.retention().Keep(applied))), v.cfg.retention().Oldest(applied))
+	return max(v.cfg.Precision.Of(v.trustedTime().Add(after-v.cfg.retention().Keep(applied))), v.cfg.retention().VisibleFrom(applied))
 }
 
 // lowDiskDelay is how long disk space must stay low before a grace period ends early. It is long
@@ -41,7 +41,7 @@ func (v *Vnode) diskFull() bool {
 	return v.cfg.CheckWriteSpace != nil && v.cfg.CheckWriteSpace() != nil
 }
 
-// Age writes the current time to the log if this replica leads and one of these holds:
+// AdvanceRetentionTime writes the current time to the log if this replica leads and one of these holds:
 //
 //   - The log has not recorded KEEP yet.
 //   - The logged time is due for its periodic update.
@@ -50,7 +50,7 @@ func (v *Vnode) diskFull() bool {
 //
 // It waits until the entry is applied. elapsed is the monotonic time since the last call. Age must
 // not be called concurrently.
-func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
+func (v *Vnode) AdvanceRetentionTime(ctx context.Context, elapsed time.Duration) error {
 	term, applied := v.LeaderTerm(), v.position()
 	if term == 0 || applied.RetentionTime == 0 || v.Sealed() != 0 {
 		return nil
@@ -67,7 +67,7 @@ func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
 	wall, mode := hlc.At(v.trustedTime()), op.AgeSteady
 	now := clock.step(wall, applied.RetentionTime, elapsed)
 	// Follow a wall clock that is far ahead at once if the operator has confirmed it.
-	wallFarAhead := now+hlc.Timestamp(timeUpdateInterval(applied.Horizon.Keep)) < wall
+	wallFarAhead := now+hlc.Timestamp(timeUpdateInterval(applied.Expiry.Keep)) < wall
 	if wallFarAhead && v.cfg.ClockConfirmed != nil && v.cfg.ClockConfirmed() {
 		now, mode = wall, op.AgeJump
 	} else if clock.lowDiskFor >= lowDiskDelay {
@@ -76,9 +76,9 @@ func (v *Vnode) Age(ctx context.Context, elapsed time.Duration) error {
 	// Start the update interval now if this is the first call of the term, or the clock went back.
 	clock.lastProposed = min(cmp.Or(clock.lastProposed, now), now)
 	// A clock that was ahead has hidden rows that KEEP covers. Show them again without delay.
-	hidesTooMuch := applied.Horizon.Oldest > max(applied.Horizon.Retained, v.cfg.Precision.Of(now.Time().Add(-applied.Horizon.Keep)))
+	hidesTooMuch := applied.Expiry.VisibleFrom > max(applied.Expiry.StoredFrom, v.cfg.Precision.Of(now.Time().Add(-applied.Expiry.Keep)))
 	// Propose nothing if the logged time is recent, and no rows must be shown again or deleted.
-	if applied.Horizon.Keep != 0 && now < clock.nextUpdate(applied) && !hidesTooMuch && !applied.Horizon.GraceEnds(now, mode == op.AgeLowDisk) {
+	if applied.Expiry.Keep != 0 && now < clock.nextUpdate(applied) && !hidesTooMuch && !applied.Expiry.GraceEnds(now, mode == op.AgeLowDisk) {
 		return nil
 	}
 	clock.lastProposed = now
@@ -109,7 +109,7 @@ type steadyClock struct {
 
 // nextUpdate returns when the time must be written to the log again.
 func (c *steadyClock) nextUpdate(applied catalog.Applied) hlc.Timestamp {
-	return min(applied.RetentionTime, c.lastProposed) + hlc.Timestamp(timeUpdateInterval(applied.Horizon.Keep))
+	return min(applied.RetentionTime, c.lastProposed) + hlc.Timestamp(timeUpdateInterval(applied.Expiry.Keep))
 }
 
 // step advances the clock by elapsed and returns the new time.
@@ -123,8 +123,8 @@ func (c *steadyClock) step(wall, logged hlc.Timestamp, elapsed time.Duration) hl
 	return c.now
 }
 
-// newestAllowed returns the largest timestamp that Write accepts now.
-func (v *Vnode) newestAllowed() int64 {
+// newestWritable returns the largest timestamp that Write accepts now.
+func (v *Vnode) newestWritable() int64 {
 	p := v.cfg.Precision
 	if v.cfg.MaxFuture == 0 {
 		return catalog.MaxTimestamp(p)

@@ -48,7 +48,7 @@ func (a *agingLeader) advance(d time.Duration) {
 	a.t.Helper()
 	for range d / time.Second {
 		a.wall = a.wall.Add(time.Second)
-		if err := a.Age(a.t.Context(), time.Second); err != nil {
+		if err := a.AdvanceRetentionTime(a.t.Context(), time.Second); err != nil {
 			a.t.Fatal(err)
 		}
 	}
@@ -69,16 +69,16 @@ func wantRowCount(t *testing.T, v *Vnode, want int) {
 }
 
 // wantHorizon ignores the log indexes of tombstones, which differ in a successor.
-func wantHorizon(t *testing.T, v *Vnode, want catalog.Horizon) {
+func wantHorizon(t *testing.T, v *Vnode, want catalog.Expiry) {
 	t.Helper()
-	text := func(h catalog.Horizon) string {
-		h.Expired = slices.Clone(h.Expired)
-		for i := range h.Expired {
-			h.Expired[i].Index = 0
+	text := func(h catalog.Expiry) string {
+		h.Tombstones = slices.Clone(h.Tombstones)
+		for i := range h.Tombstones {
+			h.Tombstones[i].Index = 0
 		}
 		return fmt.Sprintf("%+v", h)
 	}
-	if got, want := text(v.position().Horizon), text(want); got != want {
+	if got, want := text(v.position().Expiry), text(want); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
@@ -147,7 +147,7 @@ func TestKeepChanges(t *testing.T) {
 	next, _ := leader(t, hourKeepConfig(t))
 	s := &testSplit{old: a.Vnode, next: []*Vnode{next}, requests: make([][][]byte, 1)}
 	s.finish(t, s.shipper(), 1)
-	want := a.position().Horizon
+	want := a.position().Expiry
 	if err := a.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -173,7 +173,7 @@ func TestShorterKeepIsUndone(t *testing.T) {
 	next, _ := leader(t, hourKeepConfig(t))
 	s := &testSplit{old: a.Vnode, next: []*Vnode{next}, requests: make([][][]byte, 1)}
 	flushAndCompact(t, a.Vnode)
-	want := a.position().Horizon
+	want := a.position().Expiry
 	must(t, a.Close())
 	s.old = openTest(t, cfg, a.log)
 	a.log.v = s.old
@@ -328,7 +328,7 @@ func TestCorrectedClockAtSink(t *testing.T) {
 	a.run(pump(1, 2, 2))
 	a.must(exchange(a, b))
 	ahead = 0
-	must(t, b.Age(t.Context(), time.Second))
+	must(t, b.AdvanceRetentionTime(t.Context(), time.Second))
 	a.must(exchange(a, b))
 	wantLines(t, scanText(t, b.Vnode, scan.Request{Table: "p"}), "p 0 1 1", "p 1 2 2")
 }
@@ -470,11 +470,11 @@ func TestKeepGraceSurvivesWrongClock(t *testing.T) {
 			a.wall = a.wall.Add(2 * grace)
 			catchUp(a)
 			a.advance(grace - time.Minute)
-			if h := a.position().Horizon; h.Retain == h.Keep {
+			if h := a.position().Expiry; h.KeepOnDisk == h.Keep {
 				t.Error("the grace period ended early")
 			}
 			a.advance(10 * time.Minute)
-			if h := a.position().Horizon; h.Retain != h.Keep {
+			if h := a.position().Expiry; h.KeepOnDisk != h.Keep {
 				t.Error("the grace period did not end")
 			}
 		})
@@ -517,7 +517,7 @@ func TestKeepAfterFirstRowWithClockBehind(t *testing.T) {
 	for passed := time.Hour; passed <= 37*24*time.Hour; passed += hlc.MaxJump {
 		ageTo(t, a.Vnode, testNow.Add(passed))
 	}
-	if h := a.position().Horizon; h.Retained != h.Oldest {
+	if h := a.position().Expiry; h.StoredFrom != h.VisibleFrom {
 		t.Errorf("hidden rows are still retained after 37 days: %+v", h)
 	}
 }

@@ -96,7 +96,7 @@ func (g *generator) delete() {
 		cmd.Tables = func(t *catalog.Table) bool { return t.Tags()[0] != spared }
 		tables = slices.DeleteFunc(slices.Clone(tables), func(t string) bool { return g.details[t].tags[g.tags[name][0].Name] == spared })
 	}
-	counted, err := g.v.Count(g.t.Context(), cmd)
+	counted, err := g.v.CountRowsToDelete(g.t.Context(), cmd)
 	e := catalog.RangeTombstone{Range: cmd.Range, UpTo: rows[at].v}
 	if g.rng.IntN(3) > 0 {
 		write(g.t, g.v, cmd)
@@ -118,7 +118,7 @@ func (g *generator) deliverTombstone(tables []string, e catalog.RangeTombstone) 
 	var p op.PipeBatchWriter
 	for _, name := range tables {
 		table := g.v.Table(name)
-		def := &op.Definition{Schema: table.Schema()}
+		def := &op.SchemaDef{Schema: table.Schema()}
 		if table.Stable != nil {
 			def.Name, def.TableTombstone = table.Stable.Name, s.TableTombstone(table.Stable.Identity())
 		}

@@ -54,8 +54,8 @@ func (s *site) run(ops ...op.Op) {
 	s.t.Helper()
 	for _, cmd := range ops {
 		*s.clock = s.clock.Add(time.Second)
-		piped, _ := s.Piped()
-		write(s.t, s.Vnode, op.Date{HLCTime: hlc.At(*s.clock), Piped: piped}.On(cmd))
+		piped, _ := s.OutgoingPipes()
+		write(s.t, s.Vnode, op.Date{HLCTime: hlc.At(*s.clock), Piped: piped}.Wrap(cmd))
 	}
 }
 
@@ -101,7 +101,7 @@ func (s *site) send(to *site, b *delta.Batch, cut hlc.Timestamp) (differ []delta
 	for _, p := range append(b.Payloads[0], delta.Payload{}) {
 		d := delta.Delivery{Stream: stream, StreamCheckpoint: to.StreamCheckpoint(stream), Cut: cut, Payload: p.Bytes}
 		if p.Bytes == nil {
-			d.Position = cmp.Or(b.Upto, d.Position)
+			d.Position = cmp.Or(b.Last, d.Position)
 		}
 		done, err := to.deliver(d)
 		if err != nil {
@@ -124,15 +124,15 @@ func (s *site) ship(to *site) error {
 	}
 	pin, err := s.StartResync(ctx, 1, false)
 	s.must(err)
-	_, err = s.send(to, &delta.Batch{Payloads: make([][]delta.Payload, 1), Upto: pin.At}, 0)
+	_, err = s.send(to, &delta.Batch{Payloads: make([][]delta.Payload, 1), Last: pin.Confirmed}, 0)
 	for at := (delta.Cursor{}); !at.End && err == nil; {
-		b, _, err = delta.ResyncStep(ctx, s, &at, pin.At, 1, s.sink(to))
+		b, _, err = delta.ResyncStep(ctx, s, &at, pin.Confirmed, 1, s.sink(to))
 		s.must(err)
 		var differ []delta.RowRange
-		if differ, err = s.send(to, b, pin.At.HLCTime); err == nil {
-			b, err = delta.Fetch(ctx, s, differ, pin.At, s.sink(to))
+		if differ, err = s.send(to, b, pin.Confirmed.HLCTime); err == nil {
+			b, err = delta.FetchRows(ctx, s, differ, pin.Confirmed, s.sink(to))
 			s.must(err)
-			_, err = s.send(to, b, pin.At.HLCTime)
+			_, err = s.send(to, b, pin.Confirmed.HLCTime)
 		}
 	}
 	return err
@@ -148,7 +148,7 @@ func exchange(a, b *site) (err error) {
 
 func (s *site) summary() (sum delta.Summary) {
 	for at := (delta.Cursor{}); !at.End; {
-		part, err := delta.Summarize(s.t.Context(), s, &at, block.Range{}.Whole(), 1, ownsAll)
+		part, err := delta.Summarize(s.t.Context(), s, &at, block.Range{}.OrAllTime(), 1, ownsAll)
 		s.must(err)
 		sum.Add(part)
 	}
@@ -180,7 +180,7 @@ func renamePumps(from, to string) op.Op {
 // then A again.
 func TestSitesConverge(t *testing.T) {
 	trash, trashAll := op.Trash{Name: "p", Grace: catalog.Grace{Dropped: 1, Until: 2}}, op.Trash{Name: "st", Stable: true, Grace: catalog.Grace{Dropped: 1, Until: 2}}
-	all, two := op.Delete{Table: "st", Stable: true, Range: block.Range{}.Whole()}, []op.Op{pump(2, 2, 2)}
+	all, two := op.Delete{Table: "st", Stable: true, Range: block.Range{}.OrAllTime()}, []op.Op{pump(2, 2, 2)}
 	recreate := []op.Op{alterPumps(sql.AlterDrop, false, "v"), addColumn("st", true, sensorColumns[0])}
 	const tags = "[x=1 y=2]"
 	for _, c := range []struct {
@@ -233,7 +233,7 @@ func TestSitesConverge(t *testing.T) {
 }
 
 func TestJoiningRemovesNothing(t *testing.T) {
-	for _, removal := range []op.Op{op.Trash{Stable: true, Name: "st"}, op.Trash{Name: "p"}, op.Delete{Table: "p", Range: block.Range{}.Whole()}, alterPumps(sql.AlterDrop, false, "v")} {
+	for _, removal := range []op.Op{op.Trash{Stable: true, Name: "st"}, op.Trash{Name: "p"}, op.Delete{Table: "p", Range: block.Range{}.OrAllTime()}, alterPumps(sql.AlterDrop, false, "v")} {
 		a, b := newSites(t)
 		a.run(createPumps, pump(1, 1, 1))
 		want := a.text()
@@ -248,12 +248,12 @@ func TestJoiningRemovesNothing(t *testing.T) {
 // source and at the sink.
 func TestDeletePickedBeforeFirstPipe(t *testing.T) {
 	a, b := newSites(t)
-	cmd := op.Delete{Table: "st", Stable: true, Range: block.Range{}.Whole(), Tables: func(*catalog.Table) bool { return true }}
+	cmd := op.Delete{Table: "st", Stable: true, Range: block.Range{}.OrAllTime(), Tables: func(*catalog.Table) bool { return true }}
 	a.run(createPumps, pump(1, 1, 1), cmd, pump(2, 2, 2))
 	cmd, err := a.SelectTables(t.Context(), cmd)
 	a.must(err)
 	a.must(exchange(a, b))
-	if n, err := a.Count(t.Context(), cmd); n != 1 || err != nil {
+	if n, err := a.CountRowsToDelete(t.Context(), cmd); n != 1 || err != nil {
 		t.Errorf("Count: got %d, %v, want 1", n, err)
 	}
 	a.run(cmd)
@@ -298,7 +298,7 @@ func firstDelivery(t testing.TB) (a, b *site, d delta.Delivery) {
 	to := a.sink(b)
 	batch, err := delta.Extract(a, to.Applied[0], a.log.entries[to.Applied[0]:], to)
 	a.must(err)
-	return a, b, delta.Delivery{Stream: to.Stream, StreamCheckpoint: op.StreamCheckpoint{Count: b.StreamCheckpoint(to.Stream).Count, Position: batch.Upto}, Payload: batch.Payloads[0][0].Bytes}
+	return a, b, delta.Delivery{Stream: to.Stream, StreamCheckpoint: op.StreamCheckpoint{Count: b.StreamCheckpoint(to.Stream).Count, Position: batch.Last}, Payload: batch.Payloads[0][0].Bytes}
 }
 
 func TestDeliveryTakesEffectOnce(t *testing.T) {
@@ -346,7 +346,7 @@ func TestIdleGroupPinsNoLog(t *testing.T) {
 	a.run(op.SetKeep{Keep: time.Hour})
 	idle := a.Applied()
 	a.run(insertInto("d", 4, 4, 4), op.SetKeep{Keep: time.Hour})
-	if after, held := a.Retained(); !held || after != idle {
+	if after, held := a.LogPin(); !held || after != idle {
 		t.Errorf("the log is pinned after %d (%t), want %d", after, held, idle)
 	}
 }
@@ -418,7 +418,7 @@ func TestUndropStableLeavesDroppedChildInTrash(t *testing.T) {
 
 // A resync refills a one-way sink after a local removal. Rows that the source deleted stay deleted.
 func TestResyncRefillsSink(t *testing.T) {
-	for _, removal := range []op.Op{op.Trash{Stable: true, Name: "st"}, op.Trash{Name: "p"}, op.Delete{Table: "p", Range: block.Range{}.Whole()}, alterPumps(sql.AlterDrop, false, "v")} {
+	for _, removal := range []op.Op{op.Trash{Stable: true, Name: "st"}, op.Trash{Name: "p"}, op.Delete{Table: "p", Range: block.Range{}.OrAllTime()}, alterPumps(sql.AlterDrop, false, "v")} {
 		a, b := newSites(t)
 		a.run(createPumps, pump(1, 1, 1, 2, 2, 2))
 		a.must(a.ship(b))
@@ -437,7 +437,7 @@ func TestResyncRefillsSink(t *testing.T) {
 }
 
 func TestRemovalsFromBeforeAPipeStayLocal(t *testing.T) {
-	for _, removal := range []op.Op{op.Trash{Stable: true, Name: "st"}, op.Trash{Name: "p"}, op.Delete{Table: "p", Range: block.Range{}.Whole()}, alterPumps(sql.AlterDrop, false, "v")} {
+	for _, removal := range []op.Op{op.Trash{Stable: true, Name: "st"}, op.Trash{Name: "p"}, op.Delete{Table: "p", Range: block.Range{}.OrAllTime()}, alterPumps(sql.AlterDrop, false, "v")} {
 		a, b := newSites(t)
 		a.run(createPumps, pump(1, 1, 1))
 		a.must(exchange(a, b))

@@ -39,17 +39,17 @@ import (
 // when that index may have changed.
 func (v *Vnode) LastPipeEntry() (id.Index, <-chan struct{}) {
 	p := v.current.Load().Pipes()
-	return p.Changed, p.Outdated
+	return p.LastDataIndex, p.Outdated
 }
 
-// Piped reports whether the database has outgoing pipes according to the log, and returns the
+// OutgoingPipes reports whether the database has outgoing pipes according to the log, and returns the
 // pipes that have a retention pin.
-func (v *Vnode) Piped() (on bool, pipes []uint64) {
+func (v *Vnode) OutgoingPipes() (on bool, pipes []uint64) {
 	p := v.current.Load().Pipes()
 	for _, pin := range p.Pins {
 		pipes = append(pipes, pin.Pipe)
 	}
-	return p.On, pipes
+	return p.HasOutgoing, pipes
 }
 
 // SetPipes records the outgoing pipes of the database, and releases the retention pins of all
@@ -63,11 +63,11 @@ func (v *Vnode) SetPipes(ctx context.Context, pipes []uint64) error {
 	return err
 }
 
-// ShareRemovals ensures that pipes replicate any later DROP, RENAME or DELETE. They do so only if the
+// EnsureRemovalsReplicate ensures that pipes replicate any later DROP, RENAME or DELETE. They do so only if the
 // log already records an outgoing pipe, and a new leader may get such a statement before SetPipes is
 // called on it. piped says whether the caller knows of an outgoing pipe; if not, nothing is proposed.
-func (v *Vnode) ShareRemovals(ctx context.Context, piped bool) (err error) {
-	if on, _ := v.Piped(); piped && !on {
+func (v *Vnode) EnsureRemovalsReplicate(ctx context.Context, piped bool) (err error) {
+	if on, _ := v.OutgoingPipes(); piped && !on {
 		_, err = v.Propose(ctx, op.KindSetPipes, []byte{op.PipesExist})
 	}
 	return err
@@ -80,11 +80,11 @@ func (v *Vnode) RetentionPin(pipe uint64) apply.RetentionPin {
 
 var _ consensus.Retainer = (*Vnode)(nil)
 
-// Retained reports whether any pipe pins the log, and returns the index after which entries must
+// LogPin reports whether any pipe pins the log, and returns the index after which entries must
 // be kept. It never blocks.
-func (v *Vnode) Retained() (after id.Index, pinned bool) {
+func (v *Vnode) LogPin() (after id.Index, pinned bool) {
 	p := v.current.Load().Pipes()
-	return p.Retained(), len(p.Pins) > 0
+	return p.RetainAfter(), len(p.Pins) > 0
 }
 
 // StartResync proposes a new entry and pins the log for a pipe from that entry on. Set mayHaveLost
@@ -96,7 +96,7 @@ func (v *Vnode) StartResync(ctx context.Context, pipe uint64, mayHaveLost bool) 
 
 // LostBefore returns the HLC timestamp of the last StartResync with mayHaveLost set. Rows that were
 // written in this vgroup before that time may be missing from it.
-func (v *Vnode) LostBefore() hlc.Timestamp { return v.current.Load().Pipes().Lost }
+func (v *Vnode) LostBefore() hlc.Timestamp { return v.current.Load().Pipes().DataLossAt }
 
 // AdvancePin moves the retention pin of a pipe forward and stores note with it. It has no effect if
 // the pipe has no pin or the pin is already past to.
@@ -134,7 +134,7 @@ func (v *Vnode) AdmitBatch(payload []byte, owns func(table string) bool) (*op.Pi
 		}
 	}
 	newest, now := in.Newest(), v.now()
-	if newest > v.Newest() && newest.Ahead(now.UnixNano()) > maxAhead {
+	if newest > v.AppliedHLCTime() && newest.Ahead(now.UnixNano()) > maxAhead {
 		return nil, fmt.Errorf("%w: %s at the source, %s at the sink", fault.ErrAhead, newest.Time().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
 	}
 	v.batcher.raiseFloor(newest)

@@ -189,7 +189,7 @@ func TestPowerCutUnderAReader(t *testing.T) {
 	flushNow(t, v)
 	volume.Cut(powercut.NoLogFlush)
 	v.Abandon()
-	if _, err := v.Count(t.Context(), op.Delete{Table: "d", Range: block.Range{}.Whole()}); !errors.Is(err, fault.ErrDiskFailure) {
+	if _, err := v.CountRowsToDelete(t.Context(), op.Delete{Table: "d", Range: block.Range{}.OrAllTime()}); !errors.Is(err, fault.ErrDiskFailure) {
 		t.Errorf("got %v, want ErrDiskFailure", err)
 	}
 }

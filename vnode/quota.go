@@ -40,9 +40,9 @@ func (v *Vnode) ReserveCatalog(bytes int64, allGroups bool) (release func(), err
 	return func() {}, err
 }
 
-// growth returns by how much a prepared cmd grows the catalog. It is zero for statements about
+// catalogGrowth returns by how much a prepared cmd grows the catalog. It is zero for statements about
 // super tables: all vgroups must apply those, so the host that accepts one reserves for it.
-func (v *Vnode) growth(cmd op.Op) int64 {
+func (v *Vnode) catalogGrowth(cmd op.Op) int64 {
 	switch cmd := cmd.(type) {
 	case op.Insert:
 		return v.insertGrowth(cmd.Tables)
@@ -127,17 +127,17 @@ const freeTombstones = 4
 // tombstone to a table that already has freeTombstones. cmd must be a result of SelectTables, which
 // fixes the set of tables that it affects. CheckDelete reserves nothing.
 func (v *Vnode) CheckDelete(cmd op.Delete) error {
-	s, err := v.enter()
+	s, err := v.acquireState()
 	if err != nil {
 		return err
 	}
-	defer s.leave()
+	defer s.release()
 	tables, _ := cmd.Targets(s.Catalog())
 	release, refusal := v.ReserveCatalog(int64(len(tables))*catalog.TombstoneBytes, false)
 	if release(); refusal == nil {
 		return nil
 	}
-	view, newest := s.OpenAll(), catalog.RangeTombstone{Range: cmd.Range, UpTo: block.Version{HLCTime: v.Newest() + 1}}
+	view, newest := s.OpenAll(), catalog.RangeTombstone{Range: cmd.Range, UpTo: block.Version{HLCTime: v.AppliedHLCTime() + 1}}
 	defer view.Close()
 	for _, t := range tables {
 		// The first series of a table has all of its tombstones.

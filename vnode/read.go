@@ -90,20 +90,20 @@ func (v *Vnode) NamesInUse(s *catalog.Stable) (n int) {
 	return v.current.Load().Catalog().NamesInUse(s)
 }
 
-// StableStates returns the encoded state of all super tables ("stables"), for apply.PlanAlignment.
-func (v *Vnode) StableStates() (states [][]byte) { return v.current.Load().StableStates() }
+// SuperTableRecords returns the encoded state of all super tables ("stables"), for apply.PlanAlignment.
+func (v *Vnode) SuperTableRecords() (states [][]byte) { return v.current.Load().SuperTableRecords() }
 
 // Scan passes the requested rows to yield. It reads the state that this replica has applied; call
 // Read first for a linearizable read. Its memory use does not grow with the number of rows.
 func (v *Vnode) Scan(ctx context.Context, req scan.Request, yield scan.Yield) error {
 	scanner := scan.NewScanner(&req, yield)
-	return v.WithRepair(ctx, func(ctx context.Context, s *apply.View) error {
+	return v.WithRepair(ctx, func(ctx context.Context, s *apply.LiveView) error {
 		in, err := s.OpenQuery(req.Table, req.SchemaHash, req.Tables, req.Columns, req.Range)
 		if err != nil {
 			return err
 		}
 		defer in.View.Close()
-		return scanner.Run(ctx, in)
+		return scanner.Scan(ctx, in)
 	})
 }
 
@@ -121,7 +121,7 @@ func (v *Vnode) aggregate(ctx context.Context, req scan.AggregateRequest, skipDa
 		req.Columns = []string{}
 	}
 	var groups []scan.Group
-	err := v.WithRepair(ctx, func(ctx context.Context, s *apply.View) error {
+	err := v.WithRepair(ctx, func(ctx context.Context, s *apply.LiveView) error {
 		in, err := s.OpenQuery(req.Table, req.SchemaHash, req.Tables, req.Columns, req.Range)
 		if err != nil {
 			return err
@@ -196,7 +196,7 @@ type TrashedRows struct {
 // child table. A batch has at most scan.BatchRows rows and about 2 MiB. Like Scan, it reads the state
 // that this replica has applied. It returns fault.ErrNotInTrash or fault.ErrStableInTrash as Undrop does.
 func (v *Vnode) ReadTrashed(ctx context.Context, name string, dropped, from int64) (out TrashedRows, err error) {
-	err = v.WithRepair(ctx, func(ctx context.Context, st *apply.View) error {
+	err = v.WithRepair(ctx, func(ctx context.Context, st *apply.LiveView) error {
 		in, err := st.OpenTrashed(name, dropped, block.Range{From: from, To: math.MaxInt64})
 		if err != nil {
 			return err
@@ -212,22 +212,22 @@ func (v *Vnode) ReadTrashed(ctx context.Context, name string, dropped, from int6
 // HidesNewerRows reports whether t has rows that were written more than margin after its DROP.
 // That happens if the DROP came from another cluster and arrived late. It reads block indexes only.
 func (v *Vnode) HidesNewerRows(t *catalog.Trashed, margin time.Duration) (bool, error) {
-	st, err := v.enter()
+	st, err := v.acquireState()
 	if err != nil {
 		return false, err
 	}
-	defer st.leave()
-	if t.Shared == 0 {
+	defer st.release()
+	if t.SharedAt == 0 {
 		return false, nil
 	}
-	limit := t.Shared + hlc.Timestamp(margin)
+	limit := t.SharedAt + hlc.Timestamp(margin)
 	view, series := st.OpenWrittenAfter(t, limit)
 	defer view.Close()
 	view.SkipDamage()
 	r := view.Reader()
 	defer r.Close()
 	for _, of := range series {
-		r.Begin(of, store.Always)
+		r.Begin(of, store.AllTime)
 		for b, err := r.Next(); b != nil || err != nil; b, err = r.Next() {
 			if err != nil || b.HLCTime > limit {
 				return err == nil, err

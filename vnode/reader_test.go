@@ -35,7 +35,7 @@ func TestAddedColumnsDoNotInflateOldBlocks(t *testing.T) {
 	wide := widestColumns()[:1024]
 	for name, c := range map[string]struct{ blocks, rows int64 }{
 		"one block":          {1, block.TargetRows},
-		"overlapping blocks": {scan.FoldBlocks - 2, 512},
+		"overlapping blocks": {scan.MaxUnmergedBlocks - 2, 512},
 		"folded blocks":      {2000, 4},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -45,7 +45,7 @@ func TestAddedColumnsDoNotInflateOldBlocks(t *testing.T) {
 				write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: repeated(wide[1], sql.Value{Int: i}, int(c.rows), i, c.blocks)}}})
 			}
 			reversed := append(addColumns(t, v, wide[2:]), wide[1].Name)
-			for i := range int64(2 * scan.FoldBlocks) { // these are folded with the old blocks
+			for i := range int64(2 * scan.MaxUnmergedBlocks) { // these are folded with the old blocks
 				write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: repeated(wide[len(wide)-1], sql.Value{Int: i}, 2, c.blocks, 1+i)}}})
 			}
 			// Each reader calls sample with its results. sample stops it once all blocks are open.
@@ -73,7 +73,7 @@ func TestAddedColumnsDoNotInflateOldBlocks(t *testing.T) {
 			check("export", func(sample func(int64) error) error {
 				e := scan.NewReader(view)
 				defer e.Close()
-				return e.ReadRows(t.Context(), table, block.Range{}.Whole(), func(r scan.Run) error { return sample(r.Block.Values.Timestamps[r.Hi-1]) })
+				return e.ReadRows(t.Context(), table, block.Range{}.OrAllTime(), func(r scan.RowRun) error { return sample(r.Block.Values.Timestamps[r.Hi-1]) })
 			})
 			check("flush", func(sample func(int64) error) error {
 				source := view.Reader()
@@ -147,7 +147,7 @@ func TestAddedColumnsDoNotInflateTails(t *testing.T) {
 	defer view.Close()
 	source := view.Reader()
 	defer source.Close()
-	source.Begin(v.Table("t").Series, store.Always)
+	source.Begin(v.Table("t").Series, store.AllTime)
 	first, err := source.Next()
 	if err != nil {
 		t.Fatal(err)

@@ -27,7 +27,7 @@ func recordedStore(t *testing.T) *Vnode {
 	insert("d0", numbers(-3e9, 0.5, 5, 2, 2, 2, 3, 3, 3))
 	insert("d0", onlyColumn(1, numbers(2, 0, 22, 4, 0, 44)))
 	flushAndCompact(t, v)
-	deleteUpTo(t, v, "d0", block.Range{From: testNow.UnixMilli() + 3, To: testNow.UnixMilli() + 4}, block.Version{HLCTime: v.Newest(), Origin: testCluster})
+	deleteUpTo(t, v, "d0", block.Range{From: testNow.UnixMilli() + 3, To: testNow.UnixMilli() + 4}, block.Version{HLCTime: v.AppliedHLCTime(), Origin: testCluster})
 	_, err := v.Propose(t.Context(), op.KindNewSeries, binary.AppendUvarint(nil, uint64(v.Table("d0").ID)))
 	must(t, err)
 	insert("d0", onlyColumn(0, numbers(4, 4.5, 0)))

@@ -109,7 +109,7 @@ func (s *state) assessDamage() (unrepaired []store.Damage, err error) {
 		return nil, err
 	}
 	for _, d := range damage {
-		if d.More {
+		if d.HasUnregistered {
 			s.store.RegisterDamage(d, series, applied.HLCTime)
 			s.repairs.lastProgress = time.Now()
 		}
@@ -119,8 +119,8 @@ func (s *state) assessDamage() (unrepaired []store.Damage, err error) {
 		// nor been deleted. Fill without blocks just records the shorter list.
 		var needed []store.DamagedRange
 		for _, lost := range d.Ranges {
-			if _, exists := slices.BinarySearch(series, lost.Series); exists && lost.To > applied.Retained().From {
-				needed = catalog.RangeTombstonesOf(records, lost.Series).Union(applied.Horizon.Expired.ForSeries(lost.Series)).AppendUncovered(needed, lost)
+			if _, exists := slices.BinarySearch(series, lost.Series); exists && lost.To > applied.StoredRange().From {
+				needed = catalog.RangeTombstonesOf(records, lost.Series).Union(applied.Expiry.Tombstones.ForSeries(lost.Series)).AppendUncovered(needed, lost)
 			}
 		}
 		if _, err := s.store.Fill(&d, nil, needed); err != nil {
@@ -200,7 +200,7 @@ func (s *state) tryRepair(ctx context.Context, err error) (bool, error) {
 		if ctx.Err() != nil {
 			return false, context.Cause(ctx)
 		}
-		if s.store.Outdated(damage) {
+		if s.store.CanRetryRead(damage) {
 			return true, err
 		}
 		what = s.describe(damage.Range).String()
@@ -329,16 +329,16 @@ func (v *Vnode) RepairData(request []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	s, err := v.enter()
+	s, err := v.acquireState()
 	if err != nil {
 		return nil, err
 	}
-	defer s.leave()
+	defer s.release()
 	series := make([]store.Series, len(q.Ranges))
 	for i, g := range q.Ranges {
 		series[i] = g.Series
 	}
-	view := s.OpenSeries(slices.Compact(series), store.Always)
+	view := s.OpenSeries(slices.Compact(series), store.AllTime)
 	defer view.Close()
 	at, err := catalog.ReadApplied(view.Records)
 	if err != nil {

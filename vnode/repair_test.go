@@ -182,7 +182,7 @@ func TestReadersResumeAfterRepair(t *testing.T) {
 	}
 	withReplicaPair(t, func(p *replicaPair) {
 		p.corrupt("page")
-		if n, err := p.a.Count(p.Context(), op.Delete{Table: "st", Range: block.Range{}.Whole()}); err != nil || n != mustDigest(p, p.b).Rows {
+		if n, err := p.a.CountRowsToDelete(p.Context(), op.Delete{Table: "st", Range: block.Range{}.OrAllTime()}); err != nil || n != mustDigest(p, p.b).Rows {
 			p.Errorf("counted %d rows, %v", n, err)
 		}
 	})
@@ -298,7 +298,7 @@ func TestDamageWithoutPeer(t *testing.T) {
 		"DROP":                   func(p *replicaPair) { write(p, p.a, op.Trash{Name: "t0"}) },
 		"DELETE": func(p *replicaPair) {
 			cmd := op.Delete{Table: "t0", Range: first}
-			_, err := p.a.Count(p.Context(), cmd)
+			_, err := p.a.CountRowsToDelete(p.Context(), cmd)
 			must(p, err)
 			write(p, p.a, cmd)
 		},

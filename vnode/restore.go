@@ -56,7 +56,7 @@ func (v *Vnode) fill(ctx context.Context, tables []op.TableRows, at block.Versio
 		}
 		if n := rows.Len(); n > 0 {
 			// An expiry is not shipped, so a sink may have newer values of these cells.
-			if piped, _ := v.Piped(); piped && len(v.position().Horizon.Expired.Overlapping(rows.Timestamps[0], rows.Timestamps[n-1])) > 0 {
+			if piped, _ := v.OutgoingPipes(); piped && len(v.position().Expiry.Tombstones.Overlapping(rows.Timestamps[0], rows.Timestamps[n-1])) > 0 {
 				return fmt.Errorf("table %s: %w", t.Table, fault.ErrExpiredHere)
 			}
 			cmd.Tables = append(cmd.Tables, op.TableRows{Table: t.Table, Rows: rows, SchemaHash: schemaHash, HLCTime: at.HLCTime, Origin: at.Origin, SkipNulls: true})
@@ -83,7 +83,7 @@ func (v *Vnode) absentCells(ctx context.Context, table string, rows *sql.Rows) (
 	for j := range rows.Columns {
 		names = append(names, rows.Columns[j].Name)
 	}
-	err = v.WithRepair(ctx, func(ctx context.Context, st *apply.View) error {
+	err = v.WithRepair(ctx, func(ctx context.Context, st *apply.LiveView) error {
 		in, err := st.OpenQuery(table, 0, nil, names, block.Range{From: times[0], To: times[len(times)-1] + 1})
 		if err != nil {
 			return err

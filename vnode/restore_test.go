@@ -36,7 +36,7 @@ func wantOnBoth(t *testing.T, a, b *site, want string) {
 }
 
 func TestRestoreFillsOnlyAbsentCells(t *testing.T) {
-	all := op.Delete{Table: "p", Range: block.Range{}.Whole()}
+	all := op.Delete{Table: "p", Range: block.Range{}.OrAllTime()}
 	for name, c := range map[string]struct {
 		live   []op.Op
 		backup op.Insert

@@ -47,7 +47,7 @@ func TestSnapshotRefetchesUnrecordedFiles(t *testing.T) {
 	sendChunks(t, n, c, 1)
 	kept := fmt.Sprintf("%x", in.syncedKey)
 	// Sync the files without updating the progress file.
-	if _, err := in.loader.Checkpoint(); err != nil {
+	if _, err := in.loader.Sync(); err != nil {
 		t.Fatal(err)
 	}
 	withCrashCopy(t, v, 0, func(recovered *Vnode) {

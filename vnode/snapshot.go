@@ -46,11 +46,11 @@ type snapshot struct {
 // Snapshot implements consensus.Snapshotter. It fails while rows are lost to disk damage, because the
 // receiver would get an incomplete copy.
 func (v *Vnode) Snapshot() (consensus.Snapshot, error) {
-	s, err := v.enter()
+	s, err := v.acquireState()
 	if err != nil {
 		return nil, err
 	}
-	defer s.leave()
+	defer s.release()
 	if err := s.CheckComplete(); err != nil {
 		s.repairs.snapshotBlocked.Store(true)
 		return nil, err
@@ -62,9 +62,9 @@ func (v *Vnode) Snapshot() (consensus.Snapshot, error) {
 	return n, nil
 }
 
-// enter takes a reference to the state. The caller must call s.state.leave.
-func (s *snapshot) enter() error {
-	if !s.state.enter() {
+// acquireState takes a reference to the state. The caller must call s.state.leave.
+func (s *snapshot) acquireState() error {
+	if !s.state.acquire() {
 		return fmt.Errorf("read snapshot: %w", context.Cause(s.state.lifetime))
 	}
 	return nil
@@ -75,10 +75,10 @@ func (s *snapshot) Index() id.Index { return s.index }
 
 // Bytes implements consensus.Snapshot.
 func (s *snapshot) Bytes() uint64 {
-	if s.enter() != nil {
+	if s.acquireState() != nil {
 		return 0
 	}
-	defer s.state.leave()
+	defer s.state.release()
 	return s.dump.Bytes()
 }
 
@@ -92,10 +92,10 @@ func (s *snapshot) PinsSpace() bool {
 // Read implements consensus.Snapshot. It returns the chunk that follows the key after, or the first chunk
 // if after is empty. next is the last key in the chunk. At the end it returns io.EOF.
 func (s *snapshot) Read(after []byte) (chunk, next []byte, err error) {
-	if err := s.enter(); err != nil {
+	if err := s.acquireState(); err != nil {
 		return nil, nil, err
 	}
-	defer s.state.leave()
+	defer s.state.release()
 	chunk, next = make([]byte, 0, chunkBytes), bytes.Clone(after)
 	err = s.dump.Walk(s.state.lifetime, after, func(key, value []byte) error {
 		at := len(chunk)
@@ -148,10 +148,10 @@ func (s *runningDigest) add(after, key, pair []byte) {
 
 // Close implements consensus.Snapshot.
 func (s *snapshot) Close() error {
-	if s.enter() != nil {
+	if s.acquireState() != nil {
 		return nil // it is closed with its state
 	}
-	defer s.state.leave()
+	defer s.state.release()
 	s.dump.Close()
 	s.state.use.Lock()
 	defer s.state.use.Unlock()

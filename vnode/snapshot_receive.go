@@ -134,7 +134,7 @@ func (r *snapshotReceiver) fail(err error) error {
 
 // sync makes the blocks written so far durable, and updates the progress file.
 func (r *snapshotReceiver) sync() (err error) {
-	if r.Files, err = r.loader.Checkpoint(); r.Files == nil || bytes.Equal(r.LastKey, r.syncedKey) {
+	if r.Files, err = r.loader.Sync(); r.Files == nil || bytes.Equal(r.LastKey, r.syncedKey) {
 		return err
 	}
 	if r.HashState, err = r.hash.MarshalBinary(); err != nil {

@@ -49,7 +49,7 @@ func newTestSplit(t testing.TB, successors int) *testSplit {
 func (s *testSplit) of(table string) int { return int(table[len(table)-1]) % len(s.next) }
 
 func (s *testSplit) shipper() *shipper.Shipper {
-	return shipper.New(s.old, shipper.Route{Successors: len(s.next), Of: s.of, Send: s.send, Throttle: func(context.Context, int) error { return s.throttleErr }})
+	return shipper.New(s.old, shipper.Route{Successors: len(s.next), SuccessorOf: s.of, Send: s.send, Throttle: func(context.Context, int) error { return s.throttleErr }})
 }
 
 func (s *testSplit) send(ctx context.Context, to int, request []byte) ([]byte, error) {
@@ -98,7 +98,7 @@ func contents(t *testing.T, replicas ...*Vnode) map[string]string {
 			name, rows := fmt.Sprintf("%q", it.Record(0)), []byte{}
 			if it.Table != nil {
 				rows = fmt.Append(rows, v.Table(it.Table.Name) == it.Table)
-				err := e.ReadRows(t.Context(), it.Table, block.Range{}.Whole(), func(r scan.Run) error {
+				err := e.ReadRows(t.Context(), it.Table, block.Range{}.OrAllTime(), func(r scan.RowRun) error {
 					for i := r.Lo; i < r.Hi; i++ {
 						rows = fmt.Append(rows, r.Block.Values.Timestamps[i], r.Block.Version(i))
 						for c := range r.Block.Values.Columns {

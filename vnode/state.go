@@ -62,12 +62,12 @@ func (v *Vnode) openState(dir string, start id.Index) (_ *state, err error) {
 	return s, nil
 }
 
-// enter returns the current state with a reference, which the caller releases with leave. It
+// acquireState returns the current state with a reference, which the caller releases with leave. It
 // returns fault.ErrClosed after Close.
-func (v *Vnode) enter() (*state, error) {
+func (v *Vnode) acquireState() (*state, error) {
 	for {
 		s := v.current.Load()
-		if s.enter() {
+		if s.acquire() {
 			return s, nil
 		}
 		if v.current.Load() == s {
@@ -79,25 +79,25 @@ func (v *Vnode) enter() (*state, error) {
 // withState calls use with the current state. The context that it passes also ends when the
 // state is replaced or closed.
 func (v *Vnode) withState(ctx context.Context, use func(context.Context, *state) error) error {
-	s, err := v.enter()
+	s, err := v.acquireState()
 	if err != nil {
 		return err
 	}
-	defer s.leave()
+	defer s.release()
 	ctx, done := s.withLifetime(ctx)
 	defer done()
 	return use(ctx, s)
 }
 
 // WithRepair is like WithView, but if read encounters damage, it repairs it and calls read again.
-func (v *Vnode) WithRepair(ctx context.Context, read func(context.Context, *apply.View) error) error {
+func (v *Vnode) WithRepair(ctx context.Context, read func(context.Context, *apply.LiveView) error) error {
 	return v.withState(ctx, func(ctx context.Context, s *state) error {
-		return s.retryAfterRepair(ctx, func() error { return read(ctx, &s.View) })
+		return s.retryAfterRepair(ctx, func() error { return read(ctx, &s.LiveView) })
 	})
 }
 
-// enter takes a reference to the state. It returns false if the state has ended.
-func (s *state) enter() bool {
+// acquire takes a reference to the state. It returns false if the state has ended.
+func (s *state) acquire() bool {
 	s.use.Lock()
 	defer s.use.Unlock()
 	if s.use.ended {
@@ -107,7 +107,7 @@ func (s *state) enter() bool {
 	return true
 }
 
-func (s *state) leave() {
+func (s *state) release() {
 	s.use.Lock()
 	defer s.use.Unlock()
 	s.use.users--
@@ -152,8 +152,8 @@ func (s *state) close() {
 // Size returns the approximate disk size in bytes of the rows once they are flushed, and the bytes
 // of entries that were applied since Open.
 func (v *Vnode) Size() (stored, applied uint64) {
-	if s, err := v.enter(); err == nil { // a closed replica stores nothing
-		defer s.leave()
+	if s, err := v.acquireState(); err == nil { // a closed replica stores nothing
+		defer s.release()
 		stored = s.store.Size()
 	}
 	return stored, v.appliedBytes.Load()
@@ -161,16 +161,16 @@ func (v *Vnode) Size() (stored, applied uint64) {
 
 // View returns read-only access to the current state, and keeps the state open until release is
 // called. It returns fault.ErrClosed after Close. Long reads must use WithView.
-func (v *Vnode) View() (view *apply.View, release func(), err error) {
-	s, err := v.enter()
+func (v *Vnode) View() (view *apply.LiveView, release func(), err error) {
+	s, err := v.acquireState()
 	if err != nil {
 		return nil, nil, err
 	}
-	return &s.View, s.leave, nil
+	return &s.LiveView, s.release, nil
 }
 
 // WithView calls use with read-only access to the current state. The context that it passes also ends
 // when the state is replaced (fault.ErrReplaced) or closed (fault.ErrClosed).
-func (v *Vnode) WithView(ctx context.Context, use func(context.Context, *apply.View) error) error {
-	return v.withState(ctx, func(ctx context.Context, s *state) error { return use(ctx, &s.View) })
+func (v *Vnode) WithView(ctx context.Context, use func(context.Context, *apply.LiveView) error) error {
+	return v.withState(ctx, func(ctx context.Context, s *state) error { return use(ctx, &s.LiveView) })
 }

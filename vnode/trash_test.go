@@ -280,8 +280,8 @@ func TestTrashFormats(t *testing.T) {
 		}
 	}
 	table := catalog.NewTable(7, &catalog.Object{Name: "t", Schema: catalog.NewSchema(tableColumns(sensorColumns...), nil, 7, 0)}, nil)
-	o, err := catalog.ParseObject(golden.CheckFormat(t, "trashed.golden", (&catalog.Trashed{Table: table, Grace: grace, Pos: 9, Shared: 5}).Record()))
-	if err != nil || o.Name != "t" || o.Trashed.Pos != 9 || o.Trashed.Grace != grace || o.Trashed.Shared != 5 {
+	o, err := catalog.ParseObject(golden.CheckFormat(t, "trashed.golden", (&catalog.Trashed{Table: table, Grace: grace, Pos: 9, SharedAt: 5}).Record()))
+	if err != nil || o.Name != "t" || o.Trashed.Pos != 9 || o.Trashed.Grace != grace || o.Trashed.SharedAt != 5 {
 		t.Errorf("got %+v, %v", o, err)
 	}
 }

@@ -58,7 +58,7 @@ func (v *Vnode) newWaiter(ctx context.Context, kind op.Kind, id op.StatementID, 
 // The goroutine that calls newValidator owns the result, and must call release when it is done.
 type validator struct {
 	catalog      *catalog.Catalog
-	view         *apply.View
+	view         *apply.LiveView
 	maxTimestamp int64 // the largest timestamp that is accepted
 	decodedBytes int   // so far
 	dec          block.Decoder
@@ -69,7 +69,7 @@ var validatorPool = sync.Pool{New: func() any { return &validator{} }}
 func (v *Vnode) newValidator() *validator {
 	x, _ := validatorPool.Get().(*validator)
 	s := v.current.Load()
-	x.catalog, x.view, x.maxTimestamp, x.decodedBytes = s.Catalog(), &s.View, catalog.MaxTimestamp(v.cfg.Precision), 0
+	x.catalog, x.view, x.maxTimestamp, x.decodedBytes = s.Catalog(), &s.LiveView, catalog.MaxTimestamp(v.cfg.Precision), 0
 	return x
 }
 
@@ -234,7 +234,7 @@ func (v *validator) checkShippedBlock(r *scan.Reader, b *op.ShippedBlock) error 
 	if err := v.addBlock(&b.Header, s); err != nil {
 		return err
 	}
-	r.WantAll(s)
+	r.SelectAllColumns(s)
 	c, err := r.DecodeReceived(&b.Header, b.Newest)
 	defer r.Release(c)
 	if err != nil {

@@ -77,7 +77,7 @@ func blockOf(rows *sql.Rows, columns int) []byte {
 func craftedDelivery(columns []sql.Column, tables []string, blocks ...[]byte) delta.Delivery {
 	written := block.Version{HLCTime: hlc.At(testNow), Origin: testCluster + 5}
 	var p op.PipeBatchWriter
-	def := &op.Definition{Schema: catalog.NewSchema(columns, nil, 0, written.HLCTime)}
+	def := &op.SchemaDef{Schema: catalog.NewSchema(columns, nil, 0, written.HLCTime)}
 	for _, name := range tables {
 		p.Add(&op.TableState{Name: name, Def: def, Incarnation: catalog.Incarnation{Since: written.HLCTime}, Described: true, Created: written})
 	}
@@ -338,7 +338,7 @@ func retiredSchema(columns []sql.Column, n int) *catalog.Schema {
 func describedAs(schemas ...*catalog.Schema) []byte {
 	var p op.PipeBatchWriter
 	for _, s := range schemas {
-		p.Add(&op.TableState{Name: "t", Def: &op.Definition{Schema: s}, Incarnation: catalog.Incarnation{Since: hlc.At(testNow)}, Described: true})
+		p.Add(&op.TableState{Name: "t", Def: &op.SchemaDef{Schema: s}, Incarnation: catalog.Incarnation{Since: hlc.At(testNow)}, Described: true})
 	}
 	return p.Append(nil)
 }
@@ -347,7 +347,7 @@ func TestDefinitionsAreBoundedWhileDecoding(t *testing.T) {
 	sample.SkipBulk(t)
 	var many op.PipeBatchWriter
 	for range 200 {
-		many.Define(&op.Definition{Schema: retiredSchema(widestColumns()[:2], catalog.MaxRetirements)})
+		many.Define(&op.SchemaDef{Schema: retiredSchema(widestColumns()[:2], catalog.MaxRetirements)})
 	}
 	for name, batch := range map[string][]byte{
 		"retirements": describedAs(retiredSchema(widestColumns()[:2], 100*catalog.MaxRetirements)),
@@ -395,7 +395,7 @@ func TestDeliveredDeleteIsAudited(t *testing.T) {
 	var p op.PipeBatchWriter
 	now := block.Version{HLCTime: hlc.At(testNow), Origin: testCluster + 5}
 	p.Add(&op.TableState{
-		Name: "t", Def: &op.Definition{Schema: retiredSchema(widestColumns()[:2], 0)}, Incarnation: catalog.Incarnation{Since: now.HLCTime}, Described: true,
+		Name: "t", Def: &op.SchemaDef{Schema: retiredSchema(widestColumns()[:2], 0)}, Incarnation: catalog.Incarnation{Since: now.HLCTime}, Described: true,
 		Tombstones: catalog.RangeTombstones{{Range: block.Range{From: 0, To: testNow.UnixMilli()}, UpTo: now}},
 	})
 	var actions []string
@@ -422,7 +422,7 @@ func TestDeliveredTombstonesOfATableAreBounded(t *testing.T) {
 			list[i] = catalog.RangeTombstone{Range: block.Range{From: from, To: from + 1}, UpTo: now}
 		}
 		var p op.PipeBatchWriter
-		p.Add(&op.TableState{Name: "t", Def: &op.Definition{Schema: retiredSchema(columns, 0)}, Incarnation: catalog.Incarnation{Since: now.HLCTime}, Described: true, Tombstones: list})
+		p.Add(&op.TableState{Name: "t", Def: &op.SchemaDef{Schema: retiredSchema(columns, 0)}, Incarnation: catalog.Incarnation{Since: now.HLCTime}, Described: true, Tombstones: list})
 		deliveries++
 		_, err := sink.deliver(delta.Delivery{StreamCheckpoint: op.StreamCheckpoint{Count: deliveries}, Payload: p.Append(nil)})
 		return err

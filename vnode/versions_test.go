@@ -20,7 +20,7 @@ import (
 
 // deleteUpTo adds a range tombstone with the given version to a table, as a split would.
 func deleteUpTo(t *testing.T, v *Vnode, table string, span block.Range, upTo block.Version) {
-	batch := op.TombstoneBatch{FencingToken: op.FencingToken{Round: 1}, Tombstones: []op.ShippedTombstone{{Table: v.Table(table).ID, Range: span.Whole(), UpTo: upTo}}}
+	batch := op.TombstoneBatch{FencingToken: op.FencingToken{Round: 1}, Tombstones: []op.ShippedTombstone{{Table: v.Table(table).ID, Range: span.OrAllTime(), UpTo: upTo}}}
 	_, err := v.Propose(t.Context(), op.KindAdoptTombstones, batch.Append(nil))
 	must(t, err)
 }
@@ -180,7 +180,7 @@ func TestManyPartsInLittleMemory(t *testing.T) {
 	defer view.Close()
 	r := scan.NewReader(view)
 	defer r.Close()
-	must(t, r.ReadRows(t.Context(), v.Table("d"), block.Range{}.Whole(), func(scan.Run) error {
+	must(t, r.ReadRows(t.Context(), v.Table("d"), block.Range{}.OrAllTime(), func(scan.RowRun) error {
 		if held := r.HeldBlocks(); held > 32 {
 			return fmt.Errorf("the reader holds %d blocks", held)
 		}

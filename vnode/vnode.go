@@ -221,7 +221,7 @@ func (v *Vnode) Run(ctx context.Context) error {
 // Install.
 func (v *Vnode) runStore(ctx context.Context) {
 	for ctx.Err() == nil {
-		s, err := v.enter()
+		s, err := v.acquireState()
 		if err != nil {
 			return
 		}
@@ -231,7 +231,7 @@ func (v *Vnode) runStore(ctx context.Context) {
 		s.store.Run(stateCtx)
 		repairer.Wait()
 		done()
-		s.leave()
+		s.release()
 	}
 }
 
@@ -316,9 +316,9 @@ func (c *Config) retention() catalog.Retention {
 // Now returns the wall clock of this host.
 func (v *Vnode) Now() time.Time { return v.now() }
 
-// Newest returns the largest HLC timestamp that this replica has applied. Unlike Applied, it is
+// AppliedHLCTime returns the largest HLC timestamp that this replica has applied. Unlike Applied, it is
 // not advanced by the empty entries of elections, so it shows which of two replicas has newer data.
-func (v *Vnode) Newest() hlc.Timestamp { return v.position().HLCTime }
+func (v *Vnode) AppliedHLCTime() hlc.Timestamp { return v.position().HLCTime }
 
 // LeaderTerm returns the term in which this replica leads its group, or zero if it is not the leader.
 func (v *Vnode) LeaderTerm() id.Term { return id.Term(v.leaderTerm.Load()) }
@@ -329,7 +329,7 @@ func (v *Vnode) Apply(entries []consensus.Entry) ([]any, error) {
 	s := v.current.Load() // Install and Close are not called concurrently with Apply
 	results := make([]any, len(entries))
 	for done := 0; done < len(entries); {
-		s.store.Throttle()
+		s.store.ApplyBackpressure()
 		n, bytes, err := s.Apply(entries[done:], results[done:], v.mustSkip)
 		v.appliedBytes.Add(bytes)
 		if done += n; err != nil {

@@ -58,7 +58,7 @@ func (v *Vnode) write(ctx context.Context, s op.Statement) (out apply.Outcome, e
 	if err != nil {
 		return out, err
 	}
-	release, err := v.ReserveCatalog(v.growth(s.Op), false)
+	release, err := v.ReserveCatalog(v.catalogGrowth(s.Op), false)
 	if err != nil {
 		return v.resultAtCatalogLimit(ctx, s, err)
 	}
@@ -237,7 +237,7 @@ func (v *Vnode) prepareMany(ctx context.Context, statements []op.Statement) (wai
 		if size += len(w.statement); size > op.MaxEntryBytes {
 			break
 		}
-		waiters, growth = append(waiters, w), growth+v.growth(s.Op)
+		waiters, growth = append(waiters, w), growth+v.catalogGrowth(s.Op)
 	}
 	return waiters, growth
 }

@@ -44,7 +44,7 @@ func (t *Tool) isTerminal() bool { return term.IsTerminal(int(t.progressOut.Fd()
 const progressInterval = 200 * time.Millisecond
 
 // progress updates the progress line for p, if the output is a terminal.
-func (t *Tool) progress(p backup.Part) {
+func (t *Tool) progress(p backup.PartSummary) {
 	if !t.isTerminal() || time.Since(t.lastProgress) < progressInterval {
 		return
 	}
@@ -70,7 +70,7 @@ func (t *Tool) printf(format string, args ...any) {
 }
 
 // partSummary returns a one-line summary of a part.
-func partSummary(p backup.Part) string {
+func partSummary(p backup.PartSummary) string {
 	return fmt.Sprintf("%s, vgroup %d: %s, %s, as of %s", p.Shard.Database, p.Shard.Group,
 		rowsOfTables(p.Rows, p.Tables), formatSize(p.Bytes), p.Shard.Taken.Local().Format(time.DateTime))
 }
@@ -99,7 +99,7 @@ func formatCount(n uint64) string {
 }
 
 // sum returns the total numbers of tables and rows in parts.
-func sum(parts []backup.Part) (tables, rows uint64) {
+func sum(parts []backup.PartSummary) (tables, rows uint64) {
 	for _, p := range parts {
 		tables, rows = tables+p.Tables, rows+p.Rows
 	}
@@ -138,8 +138,8 @@ func (t *Tool) Verify(from string) error {
 		return err
 	}
 	defer in.close()
-	var parts []backup.Part
-	err = in.walk(func(f backup.Frame, p backup.Part) (err error) {
+	var parts []backup.PartSummary
+	err = in.walk(func(f backup.Frame, p backup.PartSummary) (err error) {
 		switch f.Kind {
 		case backup.KindStable:
 			_, err = f.Stable()

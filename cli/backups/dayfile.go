@@ -91,7 +91,7 @@ func cutDays(days []backup.Day, name string) (before, within, after []backup.Day
 // of that part. After damage it resumes at the next part, so damage costs only the rest of
 // one day. It returns the first damage, which includes a failure to open the file, and
 // separately the error of visit that ended the scan.
-func scanFile(name string, visit func(f backup.Frame, p backup.Part, offset int64) error) (damage, visitErr error) {
+func scanFile(name string, visit func(f backup.Frame, p backup.PartSummary, offset int64) error) (damage, visitErr error) {
 	file, err := os.Open(name)
 	if err != nil {
 		return err, nil
@@ -99,7 +99,7 @@ func scanFile(name string, visit func(f backup.Frame, p backup.Part, offset int6
 	defer file.Close()
 	from := bufio.NewReaderSize(file, 64<<10)
 	for offset := int64(0); ; {
-		p, err := backup.ReadPart(from, func(f backup.Frame, p backup.Part) error {
+		p, err := backup.ReadPart(from, func(f backup.Frame, p backup.PartSummary) error {
 			visitErr = visit(f, p, offset)
 			return visitErr
 		})

@@ -65,7 +65,7 @@ func readRows(t *testing.T, dir string) (rows, frames int, lacks []string) {
 	t.Helper()
 	in, err := New(nil, tempFile(t)).open(dir, Selection{})
 	if err == nil {
-		err = in.walk(func(f backup.Frame, _ backup.Part) error {
+		err = in.walk(func(f backup.Frame, _ backup.PartSummary) error {
 			if f.Kind != backup.KindTables {
 				return nil
 			}

@@ -34,7 +34,7 @@ const (
 func vgroupFileName(g id.Group) string { return fmt.Sprint(vgroupFilePrefix, g) }
 
 // fileNames returns the names of a vgroup's file and its day files, in stream order.
-func fileNames(p backup.Part) []string {
+func fileNames(p backup.PartSummary) []string {
 	names := []string{vgroupFileName(p.Shard.Group)}
 	for _, days := range splitDays(p.Days, maxFileDays) {
 		names = append(names, dayFileName(p.Shard.Group, days))
@@ -52,7 +52,7 @@ func (t *Tool) writeFile(dir, name string, write func(io.Writer) error) error {
 		return fmt.Errorf("write backup: %w", err)
 	}
 	defer os.Remove(f.Name()) // a no-op after the rename
-	to := bufio.NewWriterSize(t.guard(f), 64<<10)
+	to := bufio.NewWriterSize(t.protectDataDisk(f), 64<<10)
 	if err = write(to); err == nil {
 		err = to.Flush()
 	}
@@ -65,9 +65,9 @@ func (t *Tool) writeFile(dir, name string, write func(io.Writer) error) error {
 	return checkfile.Rename(f.Name(), filepath.Join(dir, name))
 }
 
-// guard returns a writer for f. If f is on the file system of the host's data directory, the
+// protectDataDisk returns a writer for f. If f is on the file system of the host's data directory, the
 // writer fails rather than use the space that the host needs.
-func (t *Tool) guard(f *os.File) io.Writer {
+func (t *Tool) protectDataDisk(f *os.File) io.Writer {
 	var file, data syscall.Stat_t
 	if syscall.Fstat(int(f.Fd()), &file) != nil || syscall.Stat(t.disk.DataDir, &data) != nil || file.Dev != data.Dev {
 		return f
@@ -137,7 +137,7 @@ func checkUnused(dir string) error {
 
 // prune removes files, left by an interrupted backup or inherited from the base, that parts do
 // not need.
-func prune(dir string, parts []backup.Part) error {
+func prune(dir string, parts []backup.PartSummary) error {
 	files, err := os.ReadDir(dir)
 	if err != nil {
 		return fmt.Errorf("write backup: %w", err)

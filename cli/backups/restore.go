@@ -33,7 +33,7 @@ type restoreState struct {
 	created   map[string]bool                  // those of ready that this restore has created
 	failed    map[string]error                 // databases that could not be created, by their name in the backup
 	defined   map[sql.TableName]*backup.Stable // super tables known to exist in the cluster
-	vgroups   []backup.Part                    // restored vgroups
+	vgroups   []backup.PartSummary             // restored vgroups
 	found     map[string]bool                  // names in Selection.Tables found so far
 
 	tables, rows uint64        // totals sent to the cluster
@@ -99,7 +99,7 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 
 // restoreAll restores the chosen data, and fails if a chosen database or table is not in the backup.
 func (r *restoreState) restoreAll(ctx context.Context, in *source) error {
-	err := in.walk(func(f backup.Frame, p backup.Part) error { return r.restoreFrame(ctx, f, p) })
+	err := in.walk(func(f backup.Frame, p backup.PartSummary) error { return r.restoreFrame(ctx, f, p) })
 	if err != nil || len(r.failed) > 0 { // the chosen tables may be in a skipped database
 		return err
 	}
@@ -120,7 +120,7 @@ const maxInFlight = 4
 // restoreFrame handles the next frame of the backup. The first frame of a vgroup creates the
 // database, and a super table is created at once. Rows are sent in the background, and the vgroup's
 // last frame waits for them.
-func (r *restoreState) restoreFrame(ctx context.Context, f backup.Frame, vgroup backup.Part) error {
+func (r *restoreState) restoreFrame(ctx context.Context, f backup.Frame, vgroup backup.PartSummary) error {
 	if f.Kind == backup.KindShard {
 		return r.beginVgroup(ctx, vgroup.Shard)
 	}
@@ -288,7 +288,7 @@ func (r *restoreState) mergeSchema(ctx context.Context, name sql.TableName, s ba
 }
 
 // check detects, before anything is written, errors that would abort the restore of vgroups.
-func (r *restoreState) check(ctx context.Context, vgroups []backup.Part) error {
+func (r *restoreState) check(ctx context.Context, vgroups []backup.PartSummary) error {
 	if err := r.selection.validate(vgroups); err != nil {
 		return err
 	}

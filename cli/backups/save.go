@@ -58,7 +58,7 @@ func (t *Tool) save(ctx context.Context, databases []string, dir string, bases [
 	if err := checkUnused(dir); err != nil {
 		return err
 	}
-	manifest, err := t.saveEach(shards, func(s backup.Shard) (_ backup.Part, skippable bool, _ error) {
+	manifest, err := t.saveEach(shards, func(s backup.Shard) (_ backup.PartSummary, skippable bool, _ error) {
 		p, err := t.saveGroup(ctx, s, dir, bases)
 		return p, isServerError(err) || errors.Is(err, errTruncated), err
 	})
@@ -81,8 +81,8 @@ func (t *Tool) Stream(ctx context.Context, databases []string, file *os.File) er
 	if err != nil {
 		return err
 	}
-	to := t.guard(file)
-	manifest, err := t.saveEach(shards, func(s backup.Shard) (_ backup.Part, skippable bool, _ error) {
+	to := t.protectDataDisk(file)
+	manifest, err := t.saveEach(shards, func(s backup.Shard) (_ backup.PartSummary, skippable bool, _ error) {
 		p, err := t.fetch(ctx, s, dayIndex{}, func(_ string, write func(io.Writer) error) error { return write(to) })
 		return p, isServerError(err), err
 	})
@@ -102,7 +102,7 @@ func isServerError(err error) bool {
 
 // saveEach calls save for each vgroup. A vgroup whose error is skippable is recorded as
 // missing. saveEach fails on any other error, and if no vgroup was saved.
-func (t *Tool) saveEach(shards []backup.Shard, save func(backup.Shard) (p backup.Part, skippable bool, err error)) (backup.Manifest, error) {
+func (t *Tool) saveEach(shards []backup.Shard, save func(backup.Shard) (p backup.PartSummary, skippable bool, err error)) (backup.Manifest, error) {
 	manifest := backup.Manifest{Users: t.users}
 	for _, s := range shards {
 		switch p, skippable, err := save(s); {
@@ -149,7 +149,7 @@ func (t *Tool) reportSaved(ctx context.Context, manifest backup.Manifest) error 
 }
 
 // report prints the totals of a backup, and returns an error if data is missing.
-func (t *Tool) report(parts []backup.Part, missing []string, remedy string) error {
+func (t *Tool) report(parts []backup.PartSummary, missing []string, remedy string) error {
 	tables, rows := sum(parts)
 	state := "is complete:"
 	if len(missing) > 0 {
@@ -195,14 +195,14 @@ const maxVgroupAttempts = 10
 
 // saveGroup saves the current state of a vgroup in dir. It downloads only the days that are in
 // neither dir nor the base.
-func (t *Tool) saveGroup(ctx context.Context, s backup.Shard, dir string, bases []string) (backup.Part, error) {
+func (t *Tool) saveGroup(ctx context.Context, s backup.Shard, dir string, bases []string) (backup.PartSummary, error) {
 	if err := t.linkFromBase(ctx, dir, bases, s.Group); err != nil {
-		return backup.Part{}, err
+		return backup.PartSummary{}, err
 	}
 	for try := 1; ; try++ {
 		existing, err := t.intactDays(ctx, dir, s.Group)
 		if err != nil {
-			return backup.Part{}, err
+			return backup.PartSummary{}, err
 		}
 		p, err := t.fetch(ctx, s, existing, func(name string, write func(io.Writer) error) error { return t.writeFile(dir, name, write) })
 		if ctx.Err() != nil {
@@ -274,7 +274,7 @@ type dayIndex struct {
 
 // storedDay is the part of one day and its location on disk.
 type storedDay struct {
-	backup.Part
+	backup.PartSummary
 	path   string
 	offset int64
 }
@@ -289,7 +289,7 @@ func (t *Tool) intactDays(ctx context.Context, dir string, g id.Group) (dayIndex
 	}
 	for _, name := range names {
 		path := filepath.Join(dir, name)
-		damage, err := scanFile(path, func(f backup.Frame, p backup.Part, offset int64) error {
+		damage, err := scanFile(path, func(f backup.Frame, p backup.PartSummary, offset int64) error {
 			if f.Kind == backup.KindEnd {
 				s.files[name] = append(s.files[name], p.Day)
 				if _, within, _ := cutDays([]backup.Day{p.Day}, name); len(within) > 0 {
@@ -310,14 +310,14 @@ func (t *Tool) intactDays(ctx context.Context, dir string, g id.Group) (dayIndex
 }
 
 // readVgroupFile verifies and returns the single part in a vgroup's own file.
-func readVgroupFile(name string) (backup.Part, error) {
+func readVgroupFile(name string) (backup.PartSummary, error) {
 	f, err := os.Open(name)
 	if err != nil {
-		return backup.Part{}, err
+		return backup.PartSummary{}, err
 	}
 	defer f.Close()
 	from := bufio.NewReaderSize(f, 64<<10)
-	p, err := backup.ReadPart(from, func(backup.Frame, backup.Part) error { return nil })
+	p, err := backup.ReadPart(from, func(backup.Frame, backup.PartSummary) error { return nil })
 	if err != nil {
 		return p, fmt.Errorf("%s: %w", name, err)
 	}
@@ -334,7 +334,7 @@ var errTruncated = errors.New("connection lost (if the host is running, see its 
 type storeFunc func(name string, write func(io.Writer) error) error
 
 // fetch downloads and verifies a vgroup. The host omits the days that are listed in existing.
-func (t *Tool) fetch(ctx context.Context, s backup.Shard, existing dayIndex, put storeFunc) (backup.Part, error) {
+func (t *Tool) fetch(ctx context.Context, s backup.Shard, existing dayIndex, put storeFunc) (backup.PartSummary, error) {
 	known := backup.DigestSet{}
 	for d := range existing.days {
 		if len(known) < backup.MaxDigests {
@@ -347,7 +347,7 @@ func (t *Tool) fetch(ctx context.Context, s backup.Shard, existing dayIndex, put
 	}
 	resp, err := post(ctx, fmt.Sprintf("/api/v1/backup/%d", s.Group), known.Append(nil))
 	if err != nil {
-		return backup.Part{}, err
+		return backup.PartSummary{}, err
 	}
 	defer resp.Close()
 	d := &download{from: bufio.NewReaderSize(resp, 64<<10), existing: existing, known: known, progress: t.progress}
@@ -376,10 +376,10 @@ type download struct {
 	from     io.Reader // the host's answer
 	existing dayIndex
 	known    backup.DigestSet // the days that the answer leaves out
-	progress func(backup.Part)
+	progress func(backup.PartSummary)
 
-	group     backup.Part // with the totals of the days so far
-	unchanged uint64      // rows that were not sent
+	group     backup.PartSummary // with the totals of the days so far
+	unchanged uint64             // rows that were not sent
 }
 
 // storeFile stores a day file, unless it already exists with exactly these days.
@@ -387,7 +387,7 @@ func (d *download) storeFile(name string, days []backup.Day, put storeFunc) erro
 	sent := func(day backup.Day) bool { return !d.known[day.Digest] }
 	if slices.Equal(d.existing.files[name], days) && !slices.ContainsFunc(days, sent) {
 		for _, day := range days {
-			d.group, d.unchanged = d.group.AddDay(d.existing.days[day].Part), d.unchanged+day.Rows
+			d.group, d.unchanged = d.group.AddDay(d.existing.days[day].PartSummary), d.unchanged+day.Rows
 		}
 		return nil
 	}
@@ -404,12 +404,12 @@ func (d *download) storeFile(name string, days []backup.Day, put storeFunc) erro
 // writeDay writes the part of a day, from the host's answer or from the file that has it.
 func (d *download) writeDay(to io.Writer, day backup.Day) (err error) {
 	old := d.existing.days[day]
-	p := old.Part
+	p := old.PartSummary
 	if d.known[day.Digest] && old.Day == day {
 		d.unchanged += day.Rows
 		err = copyRange(to, old.path, old.offset, int64(old.Bytes))
 	} else {
-		p, err = copyPart(to, d.from, func(p backup.Part) { d.progress(d.group.AddDay(p)) })
+		p, err = copyPart(to, d.from, func(p backup.PartSummary) { d.progress(d.group.AddDay(p)) })
 	}
 	if err == nil && p.Day != day {
 		err = fmt.Errorf("%w: the rows of %s do not match the host's list of days", backup.ErrCorrupt, day)
@@ -419,9 +419,9 @@ func (d *download) writeDay(to io.Writer, day backup.Day) (err error) {
 }
 
 // copyPart copies and checks the next part of a host's answer.
-func copyPart(to io.Writer, from io.Reader, progress func(backup.Part)) (backup.Part, error) {
+func copyPart(to io.Writer, from io.Reader, progress func(backup.PartSummary)) (backup.PartSummary, error) {
 	out := &errWriter{to: to}
-	p, err := backup.ReadPart(io.TeeReader(from, out), func(_ backup.Frame, p backup.Part) error {
+	p, err := backup.ReadPart(io.TeeReader(from, out), func(_ backup.Frame, p backup.PartSummary) error {
 		progress(p)
 		return nil
 	})

@@ -58,7 +58,7 @@ func (sel *Selection) filters() bool {
 var errMultipleDatabases = errors.New("--as applies to one database, but the backup has several: select one with --database")
 
 // validate returns an error if parts lack a chosen database, or span several databases while As is set.
-func (sel *Selection) validate(parts []backup.Part) error {
+func (sel *Selection) validate(parts []backup.PartSummary) error {
 	has := map[string]bool{}
 	for _, p := range parts {
 		has[p.Shard.Database] = true

@@ -34,13 +34,13 @@ type source struct {
 	selection Selection
 	stream    io.ReadCloser // nil for a directory
 	dir       string
-	vgroups   []backup.Part // the wanted vgroups of a directory; nil for a stream
-	users     []backup.User // of a stream, known only once it has been read
-	missing   []string      // data found missing from the chosen databases so far
+	vgroups   []backup.PartSummary // the wanted vgroups of a directory; nil for a stream
+	users     []backup.User        // of a stream, known only once it has been read
+	missing   []string             // data found missing from the chosen databases so far
 }
 
 // visitor receives a frame and the totals of its vgroup so far.
-type visitor func(backup.Frame, backup.Part) error
+type visitor func(backup.Frame, backup.PartSummary) error
 
 // open opens a backup. from is a backup directory, a series (whose newest backup is used), a
 // stream saved to a file, or "-" for standard input. In a directory, only the chosen databases and
@@ -76,7 +76,7 @@ func (t *Tool) open(from string, sel Selection) (*source, error) {
 		}
 	}
 	s.users = manifest.Users
-	s.vgroups = slices.DeleteFunc(manifest.Parts, func(vgroup backup.Part) bool { return !sel.includes(vgroup.Shard.Database) })
+	s.vgroups = slices.DeleteFunc(manifest.Parts, func(vgroup backup.PartSummary) bool { return !sel.includes(vgroup.Shard.Database) })
 	s.missing = append(s.missing, missingLines(manifest.Missing, sel)...)
 	return s, err
 }
@@ -89,7 +89,7 @@ func (s *source) close() {
 }
 
 // findVgroups returns the vgroups whose files in dir can be read.
-func findVgroups(dir string) (vgroups []backup.Part) {
+func findVgroups(dir string) (vgroups []backup.PartSummary) {
 	files, _ := os.ReadDir(dir) // the caller has an error to report already
 	for _, f := range files {
 		if strings.HasPrefix(f.Name(), vgroupFilePrefix) && !strings.Contains(f.Name(), ".") {
@@ -122,9 +122,9 @@ func readManifest(dir string) (backup.Manifest, error) {
 // KindEnd frame. In a directory it continues past damaged files and adds them to s.missing.
 // In a stream, damage is an error. Small frames of rows are merged.
 func (s *source) walk(visit visitor) error {
-	var current backup.Part
+	var current backup.PartSummary
 	joiner := backup.NewJoiner(func(f backup.Frame) error { return visit(f, current) })
-	err := s.walkFrames(func(f backup.Frame, vgroup backup.Part) error {
+	err := s.walkFrames(func(f backup.Frame, vgroup backup.PartSummary) error {
 		current = vgroup
 		return joiner.Add(f)
 	})
@@ -158,7 +158,7 @@ func (s *source) walkStream(visit visitor) error {
 			manifest, err = f.Manifest()
 			s.missing, s.users, ended = missingLines(manifest.Missing, s.selection), manifest.Users, true
 		default:
-			err = visit(f, r.Part())
+			err = visit(f, r.Summary())
 		}
 		if err != nil {
 			return err
@@ -171,8 +171,8 @@ var errWrongBackup = fmt.Errorf("%w: the file belongs to another backup", backup
 
 // walkGroup visits one vgroup of a backup directory. listed is its entry in the manifest. If the
 // vgroup's own file is damaged or does not match that entry, it salvages the day files.
-func (s *source) walkGroup(listed backup.Part, visit visitor) error {
-	g := &groupReader{source: s, visit: visit, totals: backup.Part{Shard: listed.Shard}}
+func (s *source) walkGroup(listed backup.PartSummary, visit visitor) error {
+	g := &groupReader{source: s, visit: visit, totals: backup.PartSummary{Shard: listed.Shard}}
 	if err := visit(backup.Frame{Kind: backup.KindShard}, g.totals); err != nil {
 		return err
 	}
@@ -198,7 +198,7 @@ func (s *source) walkGroup(listed backup.Part, visit visitor) error {
 type groupReader struct {
 	*source // provides dir and selection, and collects the losses in missing
 	visit   visitor
-	totals  backup.Part // totals of the files that have been read
+	totals  backup.PartSummary // totals of the files that have been read
 }
 
 // recordLoss records data that could not be read.
@@ -212,7 +212,7 @@ var errNoFile = errors.New("the file is missing")
 // Both the days and the files are sorted by date, so one pass finds the days that have no file.
 // For example, if days 1 to 5 are listed and the only file covers 2 to 3, day 1 is recorded as lost
 // before that file is read, and days 4 and 5 after it.
-func (g *groupReader) readAll(vgroup backup.Part) error {
+func (g *groupReader) readAll(vgroup backup.PartSummary) error {
 	g.totals.Days, g.totals.Tables = vgroup.Days, vgroup.Tables
 	if err := g.visitFile(vgroupFileName(vgroup.Shard.Group), nil, g.visit); err != nil {
 		return err
@@ -236,7 +236,7 @@ func (g *groupReader) readAll(vgroup backup.Part) error {
 
 // recordLostDays records the selected days that were not read to their end, and reports whether
 // there are any. progress tells how much of each day was read; Sum is set only for a complete day.
-func (g *groupReader) recordLostDays(days []backup.Day, progress map[backup.Day]backup.Part, cause error) bool {
+func (g *groupReader) recordLostDays(days []backup.Day, progress map[backup.Day]backup.PartSummary, cause error) bool {
 	days = slices.DeleteFunc(slices.Clone(days), func(d backup.Day) bool { return progress[d].Sum != nil || !g.selection.includesDay(d) })
 	var lostRows, totalRows uint64
 	for _, d := range days {
@@ -257,7 +257,7 @@ func (g *groupReader) salvage() error {
 		g.recordLoss("all rows", err)
 	}
 	defined := map[string]bool{"": true} // super tables visited so far; a normal table needs none
-	defineAndVisit := func(f backup.Frame, vgroup backup.Part) error {
+	defineAndVisit := func(f backup.Frame, vgroup backup.PartSummary) error {
 		tables, err := f.Tables()
 		if err != nil {
 			return err
@@ -288,14 +288,14 @@ func (g *groupReader) salvage() error {
 // wantDays lists the days that the file must hold. Only the selected ones among them are visited.
 // If wantDays is nil, as for the vgroup's own file and during salvage, the whole file is visited.
 func (g *groupReader) visitFile(name string, wantDays []backup.Day, visit visitor) error {
-	progress := map[backup.Day]backup.Part{}
-	damage, err := scanFile(filepath.Join(g.dir, name), func(f backup.Frame, day backup.Part, _ int64) error {
+	progress := map[backup.Day]backup.PartSummary{}
+	damage, err := scanFile(filepath.Join(g.dir, name), func(f backup.Frame, day backup.PartSummary, _ int64) error {
 		if wantDays != nil && (!slices.Contains(wantDays, day.Day) || !g.selection.includesDay(day.Day)) {
 			return nil
 		}
 		previous := progress[day.Day] // the counts are cumulative, so add only the increase
 		progress[day.Day] = day
-		g.totals = g.totals.AddDay(backup.Part{Rows: day.Rows - previous.Rows, Bytes: day.Bytes - previous.Bytes})
+		g.totals = g.totals.AddDay(backup.PartSummary{Rows: day.Rows - previous.Rows, Bytes: day.Bytes - previous.Bytes})
 		if f.Kind != backup.KindStable && f.Kind != backup.KindTables {
 			return nil
 		}

@@ -26,7 +26,7 @@ func (t *Tool) RestoreUsers(ctx context.Context, from string) error {
 	}
 	defer in.close()
 	if in.stream != nil { // the users are at the end of the stream
-		if err := in.walkStream(func(backup.Frame, backup.Part) error { return nil }); err != nil {
+		if err := in.walkStream(func(backup.Frame, backup.PartSummary) error { return nil }); err != nil {
 			return err
 		}
 	}

@@ -123,7 +123,7 @@ func (h Host) Examine(ctx context.Context) []Finding {
 			}
 		}
 	}
-	return slices.Concat(checkNames(ctx, h.Config), h.checkNetwork(ctx), Disk(h.Config.DataDir, minFreeBytes), []Finding{checkOpenFiles(h.PID)}, service)
+	return slices.Concat(checkNames(ctx, h.Config), h.checkNetwork(ctx), CheckDisk(h.Config.DataDir, minFreeBytes), []Finding{checkOpenFiles(h.PID)}, service)
 }
 
 // checkNetwork checks the ports of this host and the connections to the other machines.
@@ -181,9 +181,9 @@ const (
 	syncSamples = 11
 )
 
-// Disk checks that the disk of the data directory dir is mounted and has minFree bytes free, and
+// CheckDisk checks that the disk of the data directory dir is mounted and has minFree bytes free, and
 // measures its fsync latency.
-func Disk(dir string, minFree uint64) []Finding {
+func CheckDisk(dir string, minFree uint64) []Finding {
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) || isEmptyDir(dir) {
 		if at := mounts.Missing(dir); at != "" {
 			return []Finding{critical("disk", "mount "+at, "%s is empty, and %s is listed in /etc/fstab but is not mounted", dir, at)}

@@ -81,8 +81,8 @@ func checkPorts(c conf.Config, running bool) (list []Finding, release func()) {
 	}
 }
 
-// Listen checks that address is free to listen on. key names the setting that controls it.
-func Listen(address, key string) Finding {
+// CheckListen checks that address is free to listen on. key names the setting that controls it.
+func CheckListen(address, key string) Finding {
 	l, err := net.Listen("tcp", address)
 	if err != nil {
 		return portInUse(address, key, err)

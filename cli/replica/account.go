@@ -66,7 +66,7 @@ func (c *cluster) queryNames(ctx context.Context, statement string) (names []str
 // password. In the last two cases, planAccount adds statements for the sink to s: s.before sets up
 // the account and its privileges, and s.after drops the pipe's other generated accounts. It runs
 // none of them.
-func (opts StartOptions) planAccount(ctx context.Context, s *step, sink *cluster, renew bool) (options []string, _ error) {
+func (opts StartOptions) planAccount(ctx context.Context, s *pipeChange, sink *cluster, renew bool) (options []string, _ error) {
 	isNew := s.user == ""
 	asRoot := sink.Config.User == superUser
 	chosenByOperator := !isNew && s.user != superUser && !sql.IsPipeAccount(s.user)
@@ -92,10 +92,10 @@ func (opts StartOptions) planAccount(ctx context.Context, s *step, sink *cluster
 		password := rand.Text()
 		name = fmt.Sprintf("%s%x", sql.PipeAccountPrefix(s.source.id, s.name), suffix)
 		options = credentials(name, password)
-		s.before = []string{"CREATE USER " + quoted(name) + " PASS " + literal(password) + " SYSINFO 0"}
+		s.sinkSetup = []string{"CREATE USER " + quoted(name) + " PASS " + literal(password) + " SYSINFO 0"}
 	}
-	s.sink, s.before = sink, append(s.before, opts.grantStatements(s.pipe, name, databases)...)
-	s.after = dropUsers(slices.DeleteFunc(accounts, func(old string) bool { return old == name }))
+	s.sink, s.sinkSetup = sink, append(s.sinkSetup, opts.grantStatements(s.pipe, name, databases)...)
+	s.sinkCleanup = dropUsers(slices.DeleteFunc(accounts, func(old string) bool { return old == name }))
 	return options, nil
 }
 
@@ -123,10 +123,10 @@ func (opts StartOptions) grantStatements(p pipe, account string, existing []stri
 
 // planAccountRemoval drops the generated accounts of a pipe that is removed, if the command
 // has logged in to its sink. Otherwise runSteps prints the statement: the sink may be gone.
-func (t *Tool) planAccountRemoval(ctx context.Context, s *step) error {
+func (t *Tool) planAccountRemoval(ctx context.Context, s *pipeChange) error {
 	if sink := t.openedSink(s.pipe); sink != nil && sink.Config.User == superUser {
 		accounts, err := s.accountsAt(ctx, sink)
-		s.sink, s.after = sink, dropUsers(accounts)
+		s.sink, s.sinkCleanup = sink, dropUsers(accounts)
 		return err
 	}
 	s.abandonsAccount = true

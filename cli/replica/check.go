@@ -17,8 +17,8 @@ import (
 // A remedy is a statement that removes a difference. In every array of two, side 0 is the source
 // and side 1 is the sink.
 
-// pair is two clusters that are compared.
-type pair struct {
+// clusterPair is two clusters that are compared.
+type clusterPair struct {
 	sides     [2]*cluster
 	pipes     []pipe   // pipes between them, in both directions
 	databases []string // empty means all databases, users and settings
@@ -49,9 +49,9 @@ func (t *Tool) Check(ctx context.Context, ids, databases []string, fix bool) (Ve
 			if f.statement != "" {
 				at = p.sides[f.side].name
 			}
-			all.add(p.sides[0].name, p.sides[1].name, f.verdict.String(), f.subject, f.what, at, f.statement, f.alternative)
+			all.add(p.sides[0].name, p.sides[1].name, f.verdict.String(), f.subject, f.description, at, f.statement, f.alternative)
 			if !t.JSON {
-				t.printFinding(f, p, i > 0 && f.subject == findings[i-1].subject && f.what == findings[i-1].what)
+				t.printFinding(f, p, i > 0 && f.subject == findings[i-1].subject && f.description == findings[i-1].description)
 			}
 		}
 	}
@@ -63,9 +63,9 @@ func (t *Tool) Check(ctx context.Context, ids, databases []string, fix bool) (Ve
 
 // printFinding prints f with its remedies. If repeated is true, the previous finding had the same
 // text, and only the remedies are printed.
-func (t *Tool) printFinding(f finding, p pair, repeated bool) {
+func (t *Tool) printFinding(f finding, p clusterPair, repeated bool) {
 	if !repeated {
-		fmt.Fprintf(t.Out, "%-9s  %s: %s\n", f.verdict, f.subject, f.what)
+		fmt.Fprintf(t.Out, "%-9s  %s: %s\n", f.verdict, f.subject, f.description)
 	}
 	if label := "run manually"; f.statement != "" {
 		if f.safe {
@@ -79,7 +79,7 @@ func (t *Tool) printFinding(f finding, p pair, repeated bool) {
 }
 
 // openPairs connects to the clusters to compare, and returns one pair for each distinct sink.
-func (t *Tool) openPairs(ctx context.Context, ids, databases []string) (pairs []pair, _ error) {
+func (t *Tool) openPairs(ctx context.Context, ids, databases []string) (pairs []clusterPair, _ error) {
 	source, chosen, err := t.outgoingPipes(ctx)
 	if err == nil && (len(ids) > 0 || len(t.Sink.Hosts) == 0) {
 		chosen, err = pick(chosen, ids)
@@ -91,7 +91,7 @@ func (t *Tool) openPairs(ctx context.Context, ids, databases []string) (pairs []
 		chosen = []pipe{{urls: t.Sink.Hosts}}
 	}
 	for _, p := range chosen {
-		if slices.ContainsFunc(pairs, func(seen pair) bool { return p.hasSink(seen.sides[1]) }) {
+		if slices.ContainsFunc(pairs, func(seen clusterPair) bool { return p.hasSink(seen.sides[1]) }) {
 			continue
 		}
 		sink, err := t.openSink(ctx, p)
@@ -106,13 +106,13 @@ func (t *Tool) openPairs(ctx context.Context, ids, databases []string) (pairs []
 		if err = cmp.Or(failed, err, StartOptions{Databases: databases}.checkDatabasesExist(ctx, source, sink)); err != nil {
 			return nil, err
 		}
-		pairs = append(pairs, pair{[2]*cluster{source, sink}, slices.Concat(forward, reverse), databases, t.AnyOrder})
+		pairs = append(pairs, clusterPair{[2]*cluster{source, sink}, slices.Concat(forward, reverse), databases, t.AnyOrder})
 	}
 	return pairs, nil
 }
 
 // onBoth calls ask for both sides concurrently.
-func onBoth[T any](p pair, ask func(*cluster) (T, error)) (answers [2]T, _ error) {
+func onBoth[T any](p clusterPair, ask func(*cluster) (T, error)) (answers [2]T, _ error) {
 	var errs [2]error
 	var all sync.WaitGroup
 	for i, c := range p.sides {
@@ -123,7 +123,7 @@ func onBoth[T any](p pair, ask func(*cluster) (T, error)) (answers [2]T, _ error
 }
 
 // compare compares the two sides. done lists the remedies that --fix has just run.
-func (p pair) compare(ctx context.Context, done []remedy) ([]finding, error) {
+func (p clusterPair) compare(ctx context.Context, done []remedy) ([]finding, error) {
 	sides, err := onBoth(p, func(c *cluster) (inventory, error) { return c.readInventory(ctx) })
 	if err != nil {
 		return nil, err
@@ -131,7 +131,7 @@ func (p pair) compare(ctx context.Context, done []remedy) ([]finding, error) {
 	// The forward pipes come first, so the first and the last pipe have different sources exactly
 	// if replication runs in both directions.
 	bothDirections := len(p.pipes) > 0 && p.pipes[0].source != p.pipes[len(p.pipes)-1].source
-	c := &comparison{sides: sides, done: done, joined: len(p.pipes) > 0, anyOrder: p.anyOrder, mirror: len(p.pipes) == 0 || bothDirections}
+	c := &comparison{sides: sides, done: done, hasPipe: len(p.pipes) > 0, anyOrder: p.anyOrder, mirror: len(p.pipes) == 0 || bothDirections}
 	names := p.databases
 	if len(names) == 0 {
 		names = keysOf(sides[0].databases, sides[1].databases)
@@ -145,7 +145,7 @@ func (p pair) compare(ctx context.Context, done []remedy) ([]finding, error) {
 	}
 	for i, f := range c.findings {
 		// A resync would stop at a column with two types, so --fix must not start one.
-		if c.conflict && strings.HasPrefix(f.statement, resyncPrefix) {
+		if c.typeConflict && strings.HasPrefix(f.statement, resyncPrefix) {
 			c.findings[i].safe = false
 		}
 	}
@@ -155,9 +155,9 @@ func (p pair) compare(ctx context.Context, done []remedy) ([]finding, error) {
 
 // compareDatabase adds the findings about db to c. It samples the streams before and after it reads
 // the contents, to detect writes that were in transit meanwhile.
-func (p pair) compareDatabase(ctx context.Context, c *comparison, db string) (err error) {
-	var t traffic
-	if t.before, err = readFlows(ctx, p.pipes, []string{db}); err != nil {
+func (p clusterPair) compareDatabase(ctx context.Context, c *comparison, db string) (err error) {
+	var t streamSamples
+	if t.before, err = readStreams(ctx, p.pipes, []string{db}); err != nil {
 		return err
 	}
 	for _, f := range t.before {
@@ -169,12 +169,12 @@ func (p pair) compareDatabase(ctx context.Context, c *comparison, db string) (er
 	if !c.compareDatabase(db, wanted) {
 		return nil
 	}
-	oldest, recent := bounds(time.Now(), c.sides[0].databases[db], c.sides[1].databases[db])
+	oldest, recent := checksumBounds(time.Now(), c.sides[0].databases[db], c.sides[1].databases[db])
 	has, err := onBoth(p, func(side *cluster) (contents, error) { return side.readContents(ctx, db, oldest, recent) })
 	if err != nil {
 		return err
 	}
-	if t.after, err = readFlows(ctx, p.pipes, []string{db}); err != nil {
+	if t.after, err = readStreams(ctx, p.pipes, []string{db}); err != nil {
 		return err
 	}
 	if resyncFailed := c.compareContents(db, has, t); resyncFailed {
@@ -185,7 +185,7 @@ func (p pair) compareDatabase(ctx context.Context, c *comparison, db string) (er
 
 // listSkips adds a note for each skipped task. The checksums determine whether its rows are still
 // missing.
-func (p pair) listSkips(ctx context.Context, c *comparison, databases []string) error {
+func (p clusterPair) listSkips(ctx context.Context, c *comparison, databases []string) error {
 	for _, pipe := range p.pipes {
 		rows, err := pipe.source.query(ctx, "SHOW REPLICATION SKIPS")
 		if err != nil {
@@ -201,7 +201,7 @@ func (p pair) listSkips(ctx context.Context, c *comparison, databases []string) 
 }
 
 // fix runs the safe remedies, waits for the pipes, and returns the remaining findings.
-func (t *Tool) fix(ctx context.Context, p pair, findings []finding) ([]finding, error) {
+func (t *Tool) fix(ctx context.Context, p clusterPair, findings []finding) ([]finding, error) {
 	var done []remedy
 	for _, f := range findings {
 		if !f.safe || slices.Contains(done, f.remedy) {
@@ -216,7 +216,7 @@ func (t *Tool) fix(ctx context.Context, p pair, findings []finding) ([]finding, 
 	if len(done) == 0 {
 		return findings, nil
 	}
-	flows, err := readFlows(ctx, p.pipes, p.databases)
+	flows, err := readStreams(ctx, p.pipes, p.databases)
 	for _, f := range flows {
 		if f.worst()["status"] != paused { // restart it, or it finds a new database only at its next retry
 			err = cmp.Or(err, f.source.exec(ctx, (&sql.SwitchPipe{Name: f.name, Databases: []string{f.database}}).String()))

@@ -36,10 +36,10 @@ func (v Verdict) String() string { return [...]string{"", "equal", "note", "unde
 
 // finding is one line of a check.
 type finding struct {
-	verdict       Verdict
-	subject, what string // the object, such as "user bob", and how it differs
-	remedy               // provides side, statement and safe
-	alternative   string // a statement for the other side, if the difference is intentional
+	verdict              Verdict
+	subject, description string // the object, such as "user bob", and how it differs
+	remedy                      // provides side, statement and safe
+	alternative          string // a statement for the other side, if the difference is intentional
 }
 
 // remedy is a statement that fixes a finding. The zero value means that there is none.
@@ -54,12 +54,12 @@ type comparison struct {
 	sides [2]inventory // source and sink
 	// mirror is true if each cluster must be able to replace the other. A one-way sink may have
 	// its own users and KEEP.
-	mirror   bool
-	joined   bool     // a pipe connects the clusters
-	anyOrder bool     // a different column order is only a note
-	conflict bool     // a column or tag has different types on the two sides, which would stop a resync
-	done     []remedy // remedies that --fix ran before this comparison
-	findings []finding
+	mirror       bool
+	hasPipe      bool     // a pipe connects the clusters
+	anyOrder     bool     // a different column order is only a note
+	typeConflict bool     // a column or tag has different types on the two sides, which would stop a resync
+	done         []remedy // remedies that --fix ran before this comparison
+	findings     []finding
 }
 
 func (c *comparison) add(v Verdict, subject string, r remedy, format string, args ...any) {
@@ -147,7 +147,7 @@ func (c *comparison) compareDatabase(name string, wanted [2]bool) bool {
 	case missingSide >= 0 && wanted[1-missingSide]:
 		create := c.sides[1-missingSide].databases[name].createStatement(name, c.sides[missingSide].replicas)
 		// A pipe creates the database itself, unless it was dropped or the account lacks the privilege.
-		c.add(Differs, subject, remedy{side: missingSide, statement: create, safe: !c.joined}, "missing at %s", c.sides[missingSide].host)
+		c.add(Differs, subject, remedy{side: missingSide, statement: create, safe: !c.hasPipe}, "missing at %s", c.sides[missingSide].host)
 		c.addAlternative(stopReplicating)
 	case missingSide >= 0:
 		c.add(Note, subject, remedy{}, "only at %s, and not replicated", c.sides[1-missingSide].host)
@@ -217,7 +217,7 @@ func (c *comparison) compareTables(db string, sides [2]definitions, pending Verd
 		onlyOrderDiffers := len(a) == len(b) && !slices.ContainsFunc(a, func(f field) bool { return !slices.Contains(b, f) })
 		switch {
 		case conflictAt >= 0:
-			c.conflict = true
+			c.typeConflict = true
 			c.add(Differs, subject, remedy{side: owner, statement: renameStatement(db, name, ownerFields[conflictAt])}, "%s: %s has two types", texts, ownerFields[conflictAt].name)
 		case onlyOrderDiffers:
 			verdict := c.clientVisible()
@@ -266,9 +266,9 @@ type contents struct {
 
 func (c contents) rows() uint64 { return c.settled.Rows + c.recent.Rows }
 
-// bounds returns the first timestamps of the settled and the recent range. Rows expire while they
+// checksumBounds returns the first timestamps of the settled and the recent range. Rows expire while they
 // are read, so oldest leaves out the oldest 5% of the shorter KEEP, but at most one day.
-func bounds(now time.Time, a, b database) (oldest, recent int64) {
+func checksumBounds(now time.Time, a, b database) (oldest, recent int64) {
 	perSecond := map[string]int64{"ms": 1e3, "us": 1e6, "ns": 1e9}[a.precision]
 	keep := 60 * min(a.keepMinutes, b.keepMinutes)
 	seconds := now.Unix() - keep + min(keep/20, 24*60*60)
@@ -290,26 +290,26 @@ func (c *cluster) readContents(ctx context.Context, db string, oldest, recent in
 	return has, nil
 }
 
-// traffic holds the flows of a database (its streams, grouped by pipe), sampled before and after
+// streamSamples holds the flows of a database (its streams, grouped by pipe), sampled before and after
 // its contents were read.
-type traffic struct {
-	before, after []flow
+type streamSamples struct {
+	before, after []databaseStreams
 	pipes         [2]string // the outgoing pipe of each side, or ""
 }
 
 // halted returns a flow that is not running, if there is one.
-func (t traffic) halted() (flow, bool) {
+func (t streamSamples) halted() (databaseStreams, bool) {
 	for _, f := range slices.Concat(t.after, t.before) {
 		if f.worst()["status"] != running {
 			return f, true
 		}
 	}
-	return flow{}, false
+	return databaseStreams{}, false
 }
 
 // isIdle reports whether all entries had been shipped and none were written during the comparison.
-func (t traffic) isIdle() bool {
-	return slices.EqualFunc(t.before, t.after, func(a, b flow) bool { return a.sum("diff") == 0 && a.sum("latest") == b.sum("latest") })
+func (t streamSamples) isIdle() bool {
+	return slices.EqualFunc(t.before, t.after, func(a, b databaseStreams) bool { return a.sum("diff") == 0 && a.sum("latest") == b.sum("latest") })
 }
 
 // compareContents compares tables and rows. It reports whether they still differ after a resync by
@@ -317,7 +317,7 @@ func (t traffic) isIdle() bool {
 //
 // A difference is Undecided if the pipes may be about to remove it: a resync is running, or writes
 // were in transit. A resync is proposed only if all pipes are running and idle.
-func (c *comparison) compareContents(db string, sides [2]contents, t traffic) (resyncFailed bool) {
+func (c *comparison) compareContents(db string, sides [2]contents, t streamSamples) (resyncFailed bool) {
 	a, b, subject := sides[0], sides[1], "rows of "+db
 	haltedFlow, halted := t.halted()
 	verdict := Differs

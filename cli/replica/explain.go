@@ -57,8 +57,8 @@ func (c *cluster) readTables(ctx context.Context, db string, oldest int64) (tabl
 }
 
 // explain adds the reasons why a database still differs after a resync.
-func (p pair) explain(ctx context.Context, c *comparison, db string, pipeFrom [2]string) error {
-	oldest, _ := bounds(time.Now(), c.sides[0].databases[db], c.sides[1].databases[db])
+func (p clusterPair) explain(ctx context.Context, c *comparison, db string, pipeFrom [2]string) error {
+	oldest, _ := checksumBounds(time.Now(), c.sides[0].databases[db], c.sides[1].databases[db])
 	sides, err := onBoth(p, func(side *cluster) (tableSet, error) { return side.readTables(ctx, db, oldest) })
 	if err == nil {
 		c.explainTables(db, sides, pipeFrom)

@@ -160,31 +160,31 @@ func quoted(names ...string) string {
 	return strings.Join(list, ", ")
 }
 
-// step is the planned change to one pipe.
-type step struct {
+// pipeChange is the planned change to one pipe.
+type pipeChange struct {
 	pipe                // the pipe to change; provides source, name, urls and user
 	result     string   // result to print on success
 	statements []string // for the source
 
 	// before and after run at sink, before and after statements. They set up the pipe's account and
 	// drop its old ones. sink may be nil if both are empty.
-	sink            *cluster
-	before, after   []string
-	abandonsAccount bool // the pipe stops using its account, and the tool cannot drop it
+	sink                   *cluster
+	sinkSetup, sinkCleanup []string
+	abandonsAccount        bool // the pipe stops using its account, and the tool cannot drop it
 }
 
-func (s step) run(ctx context.Context) error {
-	if err := s.sink.exec(ctx, s.before...); err != nil {
+func (s pipeChange) run(ctx context.Context) error {
+	if err := s.sink.exec(ctx, s.sinkSetup...); err != nil {
 		return err
 	}
 	if err := s.source.exec(ctx, s.statements...); err != nil {
 		return err
 	}
-	return s.sink.exec(ctx, s.after...)
+	return s.sink.exec(ctx, s.sinkCleanup...)
 }
 
-// runSteps runs steps until one fails, and prints the result of each completed step.
-func (t *Tool) runSteps(ctx context.Context, steps []step) (err error) {
+// applyChanges runs steps until one fails, and prints the result of each completed step.
+func (t *Tool) applyChanges(ctx context.Context, steps []pipeChange) (err error) {
 	done := newTable("replica", "source", "sink", "result")
 	for _, s := range steps {
 		if err = s.run(ctx); err != nil {
@@ -228,12 +228,12 @@ func (t *Tool) switchPipes(ctx context.Context, ids []string, statement sql.Swit
 	if len(statement.Databases) > 0 {
 		done += " for " + strings.Join(statement.Databases, ", ")
 	}
-	var steps []step
+	var steps []pipeChange
 	for _, p := range pipes {
 		statement.Name = p.name
-		steps = append(steps, step{pipe: p, result: done, statements: []string{statement.String()}})
+		steps = append(steps, pipeChange{pipe: p, result: done, statements: []string{statement.String()}})
 	}
-	return t.runSteps(ctx, steps)
+	return t.applyChanges(ctx, steps)
 }
 
 // Remove drops a pipe, which must be stopped unless force is true. Both clusters keep their rows.
@@ -249,19 +249,19 @@ func (t *Tool) Remove(ctx context.Context, id string, force bool) error {
 	if pipes, err = t.withReverse(ctx, pipes); err != nil {
 		return err
 	}
-	var steps []step
+	var steps []pipeChange
 	for _, p := range slices.Backward(pipes) { // the forward pipe is needed to find the reverse one, so drop it last
 		if p.state != "DISABLED" && !force {
 			return fmt.Errorf("pipe %s at %s is not paused: run tnode replica stop %[1]s first, or add --force. tnode replica diff shows its backlog", p.name, p.source.name)
 		}
-		steps = append(steps, step{pipe: p, result: "removed", statements: []string{(&sql.DropPipe{Name: p.name, IfExists: true}).String()}})
+		steps = append(steps, pipeChange{pipe: p, result: "removed", statements: []string{(&sql.DropPipe{Name: p.name, IfExists: true}).String()}})
 	}
 	for i := range steps {
 		if err := t.planAccountRemoval(ctx, &steps[i]); err != nil {
 			return err
 		}
 	}
-	return t.runSteps(ctx, steps)
+	return t.applyChanges(ctx, steps)
 }
 
 // Skip makes a pipe skip a task that its sink rejects.
@@ -271,7 +271,7 @@ func (t *Tool) Skip(ctx context.Context, id, task string) error {
 		return err
 	}
 	statement := "SKIP PIPE " + quoted(id) + " TASK " + literal(task)
-	if err = t.runSteps(ctx, []step{{pipe: pipes[0], result: "skipped " + task, statements: []string{statement}}}); err == nil {
+	if err = t.applyChanges(ctx, []pipeChange{{pipe: pipes[0], result: "skipped " + task, statements: []string{statement}}}); err == nil {
 		fmt.Fprintln(t.Log, "The source keeps these rows, and SHOW REPLICATION SKIPS lists the task. Once the cause is fixed, tnode replica check --fix sends them.")
 	}
 	return err

@@ -15,14 +15,14 @@ import (
 // produce on demand in a real cluster.
 
 func TestCompareContents(t *testing.T) {
-	stream := func(status, latest, diff string) []flow {
-		return []flow{{pipe: pipe{source: &cluster{}}, streams: []record{{"status": running}, {"status": status, "latest": latest, "diff": diff}}}}
+	stream := func(status, latest, diff string) []databaseStreams {
+		return []databaseStreams{{pipe: pipe{source: &cluster{}}, streams: []record{{"status": running}, {"status": status, "latest": latest, "diff": diff}}}}
 	}
 	idle, one := stream(running, "5", "0"), client.Checksum{Rows: 1, Sum: 1}
 	for _, tc := range []struct {
 		name          string
 		extra         contents // data that only the source has
-		before, after []flow
+		before, after []databaseStreams
 		want          Verdict
 		repairs       int
 	}{
@@ -39,10 +39,10 @@ func TestCompareContents(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			var c comparison
-			c.compareContents("d", [2]contents{tc.extra}, traffic{tc.before, tc.after, [2]string{"ab", "ba"}})
+			c.compareContents("d", [2]contents{tc.extra}, streamSamples{tc.before, tc.after, [2]string{"ab", "ba"}})
 			got := c.findings[0]
 			if repairs := len(slices.DeleteFunc(c.findings, func(f finding) bool { return !f.safe })); got.verdict != tc.want || repairs != tc.repairs {
-				t.Errorf("got %v with %d resyncs, want %v with %d: %s", got.verdict, repairs, tc.want, tc.repairs, got.what)
+				t.Errorf("got %v with %d resyncs, want %v with %d: %s", got.verdict, repairs, tc.want, tc.repairs, got.description)
 			}
 		})
 	}
@@ -50,7 +50,7 @@ func TestCompareContents(t *testing.T) {
 
 func TestBoundsOfAThousandYearsInNanoseconds(t *testing.T) {
 	db := database{precision: "ns", keepMinutes: 365_000 * 24 * 60}
-	if oldest, recent := bounds(time.Unix(100, 0), db, db); oldest > math.MinInt64+1e9 || recent != 40e9 {
+	if oldest, recent := checksumBounds(time.Unix(100, 0), db, db); oldest > math.MinInt64+1e9 || recent != 40e9 {
 		t.Errorf("got %d and %d, want the earliest second and the 40th", oldest, recent)
 	}
 }
@@ -83,14 +83,14 @@ func TestBacklogIgnoresNewWrites(t *testing.T) {
 		current, latest string
 		left            int
 	}{{"3", "9", 6}, {"8", "20", 1}, {"19", "30", 0}} {
-		if got := waiting.left([]flow{{streams: []record{{"status": running, "current": c.current, "latest": c.latest}}}}); got != c.left {
+		if got := waiting.left([]databaseStreams{{streams: []record{{"status": running, "current": c.current, "latest": c.latest}}}}); got != c.left {
 			t.Errorf("%+v: got %d", c, got)
 		}
 	}
 }
 
 func TestProgress(t *testing.T) {
-	line, over := progress([]flow{{streams: []record{
+	line, over := progress([]databaseStreams{{streams: []record{
 		{"status": running, "resynced_rows": "7"}, {"status": resyncing, "resync_percent": "50", "resynced_rows": "3"}, {"status": paused},
 	}}})
 	if want := "Comparing: 75 % of this pass, 10 rows copied, 1 of 2 vgroups done."; line != want || over {
@@ -117,7 +117,7 @@ func FuzzTexts(f *testing.F) {
 }
 
 func TestMissingObjectOffersAlternative(t *testing.T) {
-	c := comparison{joined: true, sides: [2]inventory{{
+	c := comparison{hasPipe: true, sides: [2]inventory{{
 		users: map[string]string{"ann": "ENABLE 1"}, grants: map[grant]bool{{"ann", "READ", sql.Scope{Database: "d"}}: true},
 		databases: map[string]database{"d": {precision: "ms"}},
 	}}}
@@ -161,7 +161,7 @@ func TestDifferencesAfterResyncAreExplained(t *testing.T) {
 	} {
 		c := comparison{sides: [2]inventory{{host: "a"}, {host: "b"}}}
 		c.explainTables("d", [2]tableSet{source, tc.sink}, [2]string{"ab"})
-		if f := c.findings[0]; len(c.findings) != 1 || f.safe || f.statement != tc.statement || !strings.Contains(f.what, tc.what) {
+		if f := c.findings[0]; len(c.findings) != 1 || f.safe || f.statement != tc.statement || !strings.Contains(f.description, tc.what) {
 			t.Errorf("%s: got %+v, want one finding with %q and the statement %q", tc.name, c.findings, tc.what, tc.statement)
 		}
 	}
@@ -172,7 +172,7 @@ func TestDroppedTagIsReportedOnlyForTheSuperTable(t *testing.T) {
 	sink := tableSet{tables: map[string]tableInfo{"st": {}, "child": {stable: "st"}}}
 	var c comparison
 	c.explainTables("d", [2]tableSet{source, sink}, [2]string{"ab"})
-	if len(c.findings) != 1 || !strings.Contains(c.findings[0].what, "ALTER TABLE d.st RENAME TAG x x_2") {
+	if len(c.findings) != 1 || !strings.Contains(c.findings[0].description, "ALTER TABLE d.st RENAME TAG x x_2") {
 		t.Errorf("got %+v, want one finding that renames the tag", c.findings)
 	}
 }

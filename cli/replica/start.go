@@ -61,7 +61,7 @@ func (t *Tool) Start(ctx context.Context, opts StartOptions) error {
 			fmt.Fprintf(t.Log, "Pipe %s at %s replicates only %s, as before: --all adds all other databases.\n", s.name, s.source.name, s.databases)
 		}
 	}
-	if err := t.runSteps(ctx, steps); err != nil || !opts.Wait {
+	if err := t.applyChanges(ctx, steps); err != nil || !opts.Wait {
 		return err
 	}
 	if err := t.awaitCaughtUp(ctx, pipes, opts.Databases); err != nil {
@@ -116,14 +116,14 @@ func (p pipe) awaitUsers(ctx context.Context, sink *cluster, shipsAll bool) bool
 
 // planByID plans the changes to a pipe that is named only by its ID. The sink may be
 // unreachable, unless the pipe's generated account must be replaced or needs more privileges.
-func (t *Tool) planByID(ctx context.Context, opts StartOptions) (steps []step, _ error) {
+func (t *Tool) planByID(ctx context.Context, opts StartOptions) (steps []pipeChange, _ error) {
 	pipes, err := t.choose(ctx, []string{opts.ID})
 	if err != nil {
 		return nil, err
 	}
 	var clusters []*cluster
 	for i, p := range pipes {
-		s := step{pipe: p, result: "started", statements: opts.extendStatements(p.name)}
+		s := pipeChange{pipe: p, result: "started", statements: opts.extendStatements(p.name)}
 		explicitUser := i == 0 && t.Sink.ExplicitUser // the later pipes are the reverse ones
 		options, err := t.planAccountChange(ctx, opts, &s, explicitUser)
 		if err != nil {
@@ -146,7 +146,7 @@ func (t *Tool) planByID(ctx context.Context, opts StartOptions) (steps []step, _
 //   - Otherwise nothing changes, and the sink is not contacted.
 //
 // It returns the options for ALTER PIPE ... MODIFY SINK, or none if the credentials stay the same.
-func (t *Tool) planAccountChange(ctx context.Context, opts StartOptions, s *step, explicitUser bool) (options []string, err error) {
+func (t *Tool) planAccountChange(ctx context.Context, opts StartOptions, s *pipeChange, explicitUser bool) (options []string, err error) {
 	if explicitUser && t.Sink.Config.User != superUser {
 		s.abandonsAccount = s.user != t.Sink.Config.User
 		access, err := t.Sink.forPipe(s.pipe)
@@ -171,7 +171,7 @@ func (t *Tool) planAccountChange(ctx context.Context, opts StartOptions, s *step
 
 // planBySink plans the pipes between the source and the named sink. It queries both clusters and
 // changes nothing.
-func (t *Tool) planBySink(ctx context.Context, opts StartOptions) ([]step, error) {
+func (t *Tool) planBySink(ctx context.Context, opts StartOptions) ([]pipeChange, error) {
 	source, sourcePipes, err := t.outgoingPipes(ctx)
 	if err != nil {
 		return nil, err
@@ -196,14 +196,14 @@ func (t *Tool) planBySink(ctx context.Context, opts StartOptions) ([]step, error
 		return nil, err
 	}
 	if !t.Both {
-		return []step{forward}, opts.checkDatabasesExist(ctx, source)
+		return []pipeChange{forward}, opts.checkDatabasesExist(ctx, source)
 	}
 	if !slices.Contains(namesOf(sinkPipes), forward.name) {
 		newName = forward.name // give both directions the same name
 	}
 	t.discoverAndLog(ctx, source)
 	reverse, err := opts.planDirection(ctx, sink, source, sinkPipes, newName)
-	return []step{forward, reverse}, cmp.Or(err, opts.checkDatabasesExist(ctx, source, sink))
+	return []pipeChange{forward, reverse}, cmp.Or(err, opts.checkDatabasesExist(ctx, source, sink))
 }
 
 // discoverAndLog adds the cluster's other hosts to c.pipeURLs, and logs those that did not respond.
@@ -219,7 +219,7 @@ func (t *Tool) discoverAndLog(ctx context.Context, c *cluster) {
 //
 // It updates the pipe named opts.ID, or else an existing pipe to the same sink. If there is
 // neither, it creates one.
-func (opts StartOptions) planDirection(ctx context.Context, from, to *cluster, existing []pipe, newName string) (step, error) {
+func (opts StartOptions) planDirection(ctx context.Context, from, to *cluster, existing []pipe, newName string) (pipeChange, error) {
 	i := slices.IndexFunc(existing, func(p pipe) bool { return p.name == opts.ID })
 	// A sink that was reinstalled at a new address is indistinguishable from another cluster.
 	// So a pipe moves to an unknown sink only with --sink-user, and only while it is not
@@ -227,7 +227,7 @@ func (opts StartOptions) planDirection(ctx context.Context, from, to *cluster, e
 	changesSink := i >= 0 && !existing[i].hasSink(to)
 	replicating := i >= 0 && (existing[i].status == running || existing[i].status == resyncing)
 	if changesSink && (!to.ExplicitUser || replicating) {
-		return step{}, fmt.Errorf("pipe %s at %s already has the sink %s: choose another id. If this cluster replaces that one, add --sink-user root; the pipe must be interrupted or stopped",
+		return pipeChange{}, fmt.Errorf("pipe %s at %s already has the sink %s: choose another id. If this cluster replaces that one, add --sink-user root; the pipe must be interrupted or stopped",
 			opts.ID, from.name, strings.Join(existing[i].urls, ","))
 	}
 	if i < 0 {
@@ -236,7 +236,7 @@ func (opts StartOptions) planDirection(ctx context.Context, from, to *cluster, e
 	if i < 0 {
 		return opts.planNewPipe(ctx, pipe{source: from, name: cmp.Or(opts.ID, newName), urls: to.pipeURLs}, to)
 	}
-	s := step{pipe: existing[i], result: "started"}
+	s := pipeChange{pipe: existing[i], result: "started"}
 	// Remove the addresses that are not known to belong to the sink: another machine may have them
 	// by now, and must not get a password. The rest keep their order, so that a repeated command
 	// changes nothing.
@@ -252,8 +252,8 @@ func (opts StartOptions) planDirection(ctx context.Context, from, to *cluster, e
 }
 
 // planNewPipe returns the step that creates p and, if necessary, its account at the sink to.
-func (opts StartOptions) planNewPipe(ctx context.Context, p pipe, to *cluster) (step, error) {
-	s := step{pipe: p, result: "created"}
+func (opts StartOptions) planNewPipe(ctx context.Context, p pipe, to *cluster) (pipeChange, error) {
+	s := pipeChange{pipe: p, result: "created"}
 	// A new pipe without a list of databases ships all, so its account needs the grants of --all.
 	accountOpts := opts
 	accountOpts.All = len(opts.Databases) == 0

@@ -23,9 +23,9 @@ import (
 // the last entry delivered, and "diff" counts the entries that the sink lacks. A flow groups the
 // streams of one database in one pipe, and shows the status of the worst one.
 
-// readFlows returns the rows of SHOW REPLICATION STREAMS, grouped by pipe and database. Empty
+// readStreams returns the rows of SHOW REPLICATION STREAMS, grouped by pipe and database. Empty
 // databases means all.
-func readFlows(ctx context.Context, pipes []pipe, databases []string) (all []flow, _ error) {
+func readStreams(ctx context.Context, pipes []pipe, databases []string) (all []databaseStreams, _ error) {
 	for _, p := range pipes {
 		rows, err := p.source.query(ctx, "SHOW REPLICATION STREAMS")
 		if err != nil {
@@ -38,7 +38,7 @@ func readFlows(ctx context.Context, pipes []pipe, databases []string) (all []flo
 				continue
 			}
 			if _, ok := indexes[db]; !ok {
-				indexes[db], all = len(all), append(all, flow{pipe: p, database: db})
+				indexes[db], all = len(all), append(all, databaseStreams{pipe: p, database: db})
 			}
 			all[indexes[db]].streams = append(all[indexes[db]].streams, r)
 		}
@@ -46,8 +46,8 @@ func readFlows(ctx context.Context, pipes []pipe, databases []string) (all []flo
 	return all, nil
 }
 
-// flow holds the streams of one database in one pipe. There is at least one.
-type flow struct {
+// databaseStreams holds the streams of one database in one pipe. There is at least one.
+type databaseStreams struct {
 	pipe     // provides source, name and urls
 	database string
 	streams  []record // one row for each vgroup
@@ -70,7 +70,7 @@ func (r record) count(column string) int {
 
 // worst returns the stream that most needs an operator's attention: the one with the worst status,
 // then the most refusals, then the least resync progress, then the most unsent entries.
-func (f flow) worst() record {
+func (f databaseStreams) worst() record {
 	rank := func(r record) int {
 		return slices.Index([]string{running, resyncing, paused, interrupted}, r["status"])
 	}
@@ -79,7 +79,7 @@ func (f flow) worst() record {
 	})
 }
 
-func (f flow) sum(column string) (n int) {
+func (f databaseStreams) sum(column string) (n int) {
 	for _, r := range f.streams {
 		n += r.count(column)
 	}
@@ -94,7 +94,7 @@ func (t *Tool) Status(ctx context.Context, ids []string) error {
 	}
 	result := newTable("replica", "task", "source", "sink", "database", "status", "note")
 	for _, p := range pipes {
-		flows, err := readFlows(ctx, []pipe{p}, nil)
+		flows, err := readStreams(ctx, []pipe{p}, nil)
 		if err != nil {
 			return err
 		}
@@ -124,12 +124,12 @@ func (t *Tool) Diff(ctx context.Context, ids, databases []string) error {
 	if err != nil {
 		return err
 	}
-	flows, err := readFlows(ctx, pipes, databases)
+	flows, err := readStreams(ctx, pipes, databases)
 	if err != nil {
 		return err
 	}
 	for _, db := range databases {
-		if !slices.ContainsFunc(flows, func(f flow) bool { return f.database == db }) {
+		if !slices.ContainsFunc(flows, func(f databaseStreams) bool { return f.database == db }) {
 			return fmt.Errorf("pipe %s does not replicate database %s: tnode replica status lists its databases", pipes[0].name, db)
 		}
 	}
@@ -149,7 +149,7 @@ func (t *Tool) Diff(ctx context.Context, ids, databases []string) error {
 }
 
 // describe returns a sentence about a flow that is not running.
-func (f flow) describe() string {
+func (f databaseStreams) describe() string {
 	r := f.worst()
 	return fmt.Sprintf("%s from %s is %s: %s", f.database, f.source.name, strings.ToLower(r["status"]), r["note"])
 }
@@ -171,7 +171,7 @@ func (t *Tool) awaitCaughtUp(ctx context.Context, pipes []pipe, databases []stri
 	last := "" // the line printed at lastReport
 	waiting := backlog{}
 	for loop.Pause(ctx, pollInterval) == nil {
-		flows, err := readFlows(ctx, pipes, databases)
+		flows, err := readStreams(ctx, pipes, databases)
 		if err != nil && ctx.Err() == nil {
 			return err
 		} else if err != nil {
@@ -213,7 +213,7 @@ func (t *Tool) awaitCaughtUp(ctx context.Context, pipes []pipe, databases []stri
 type backlog map[[3]string]int
 
 // left returns the number of backlog entries not yet shipped. It adds new streams to b.
-func (b backlog) left(flows []flow) (entries int) {
+func (b backlog) left(flows []databaseStreams) (entries int) {
 	for _, f := range flows {
 		for _, r := range f.streams {
 			stream := [3]string{f.name, r["sink"], r["vgroup_id"]}
@@ -228,7 +228,7 @@ func (b backlog) left(flows []flow) (entries int) {
 
 // progress returns a summary line for the streams that are not paused, and reports whether all of
 // them are running.
-func progress(flows []flow) (line string, finished bool) {
+func progress(flows []databaseStreams) (line string, finished bool) {
 	var streams, done, percent, rows int
 	for _, f := range flows {
 		rows += f.sum("resynced_rows")

@@ -75,13 +75,13 @@ func (t *Tool) runChecks(ctx context.Context, to string) ([]check, error) {
 	if m.PrimarySite == "" {
 		return nil, errNoPrimary
 	}
-	verdict, err := ask(ctx, t, func(ctx context.Context, host string) (*client.Verdict, error) {
+	verdict, err := queryAnyHost(ctx, t, func(ctx context.Context, host string) (*client.Verdict, error) {
 		return t.Client.SafeSite(ctx, host, m.PrimarySite)
 	})
 	if err != nil {
 		return nil, err
 	}
-	status, err := ask(ctx, t, t.Client.Status)
+	status, err := queryAnyHost(ctx, t, t.Client.Status)
 	if err != nil {
 		return nil, err
 	}

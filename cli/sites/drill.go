@@ -106,7 +106,7 @@ func (t *Tool) restorePrimary(ctx context.Context, site string) error {
 		return fmt.Errorf("restore the primary site: %w; run %s", err, statement)
 	}
 	t.print("restored", "site "+site+" is primary")
-	return (&countdown{tool: t}).await(ctx, site)
+	return (&masterCountPrinter{tool: t}).await(ctx, site)
 }
 
 // removeDatabase drops the drill's database, if it exists, and deletes it from the trash.

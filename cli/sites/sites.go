@@ -71,9 +71,9 @@ func (t *Tool) exec(ctx context.Context, statement string) error {
 	return err
 }
 
-// ask sends a request to one host after another, until it succeeds. If all hosts fail, it prefers an
+// queryAnyHost sends a request to one host after another, until it succeeds. If all hosts fail, it prefers an
 // error response to a connection error.
-func ask[T any](ctx context.Context, t *Tool, request func(ctx context.Context, host string) (*T, error)) (_ *T, best error) {
+func queryAnyHost[T any](ctx context.Context, t *Tool, request func(ctx context.Context, host string) (*T, error)) (_ *T, best error) {
 	for range t.Hosts {
 		response, err := request(ctx, t.Hosts[t.current])
 		if err == nil {
@@ -92,7 +92,7 @@ func (t *Tool) nextHost() { t.current = (t.current + 1) % len(t.Hosts) }
 // mode returns one host's view of the sites. If the host seems to be cut off, the next request goes
 // to another one.
 func (t *Tool) mode(ctx context.Context) (*client.ReplicationMode, error) {
-	m, err := ask(ctx, t, t.Client.ReplicationMode)
+	m, err := queryAnyHost(ctx, t, t.Client.ReplicationMode)
 	if err != nil || m.State != "unknown" {
 		t.leaderless = 0
 	} else if t.leaderless++; t.leaderless%cutOffPolls == 0 {

@@ -63,7 +63,7 @@ func (t *Tool) switchTo(ctx context.Context, to string) (time.Duration, error) {
 func (t *Tool) follow(ctx context.Context, to string, minNumber uint64, began time.Time) (took time.Duration, err error) {
 	detached, cancel := context.WithTimeout(context.WithoutCancel(ctx), followTimeout)
 	defer cancel()
-	count := countdown{tool: t}
+	count := masterCountPrinter{tool: t}
 	for range polls(detached) {
 		var m *client.ReplicationMode
 		if m, err = t.mode(detached); err != nil && ctx.Err() != nil {
@@ -110,13 +110,13 @@ func leadsAll(m *client.ReplicationMode, site string) bool {
 	return false
 }
 
-// A countdown prints the number of masters in each site whenever it changes.
-type countdown struct {
+// A masterCountPrinter prints the number of masters in each site whenever it changes.
+type masterCountPrinter struct {
 	tool *Tool
 	last string
 }
 
-func (c *countdown) print(m *client.ReplicationMode) {
+func (c *masterCountPrinter) print(m *client.ReplicationMode) {
 	var counts []string
 	for _, s := range m.Sites {
 		counts = append(counts, fmt.Sprintf("%d in site %s", s.Masters, s.Name))
@@ -128,7 +128,7 @@ func (c *countdown) print(m *client.ReplicationMode) {
 }
 
 // await waits for up to waitTimeout until the primary site has all masters.
-func (c *countdown) await(ctx context.Context, primary string) error {
+func (c *masterCountPrinter) await(ctx context.Context, primary string) error {
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	for range polls(ctx) {

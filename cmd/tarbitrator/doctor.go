@@ -46,7 +46,7 @@ func runDoctor(ctx context.Context, w io.Writer, conf config, json bool) (int, e
 	var list []doctor.Finding
 	switch st, err := fetchStatus(ctx, conf.http); {
 	case err != nil: // not running, or another program has the port
-		list = append(list, doctor.Listen(conf.listen, "--port or --bind"), doctor.Finding{Check: "service", Level: doctor.Warning, Description: "tarbitrator is not running on this machine", Action: "systemctl enable --now tarbitratord"})
+		list = append(list, doctor.CheckListen(conf.listen, "--port or --bind"), doctor.Finding{Check: "service", Level: doctor.Warning, Description: "tarbitrator is not running on this machine", Action: "systemctl enable --now tarbitratord"})
 	default:
 		list = append(list, doctor.Finding{Check: "service", Description: statusLine(st)})
 		if st.Open {
@@ -54,7 +54,7 @@ func runDoctor(ctx context.Context, w io.Writer, conf config, json bool) (int, e
 		}
 		list = append(list, clusterFindings(ctx, st)...)
 	}
-	list = append(list, doctor.Disk(conf.dataDir, minFreeBytes)...)
+	list = append(list, doctor.CheckDisk(conf.dataDir, minFreeBytes)...)
 	return int(doctor.Worst(list)), doctor.Print(w, list, json)
 }
 

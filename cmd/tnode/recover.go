@@ -209,15 +209,15 @@ func printLosses(out io.Writer, losses []recovery.Loss) {
 		}
 		lost := "nothing that was acknowledged"
 		switch {
-		case l.Copy == recovery.Unlisted:
+		case l.Survival == recovery.Unlisted:
 			lost = "ALL ITS ROWS: the surviving metadata predates this vgroup"
-		case l.Copy == recovery.Absent:
+		case l.Survival == recovery.Absent:
 			lost = "ALL ITS ROWS: they are on other hosts only"
-		case l.Copy == recovery.Unfinished:
+		case l.Survival == recovery.Unfinished:
 			lost = "POSSIBLY ALL ITS ROWS: they were still being copied"
-		case l.Copy == recovery.Learner:
+		case l.Survival == recovery.Learner:
 			lost = "POSSIBLY THE NEWEST WRITES: a learner has an asynchronous copy"
-		case l.Copy == recovery.Minority:
+		case l.Survival == recovery.Minority:
 			lost = "POSSIBLY THE NEWEST WRITES: the lost hosts were a majority"
 		case !l.Counted:
 			uncounted = true
@@ -230,7 +230,7 @@ func printLosses(out io.Writer, losses []recovery.Loss) {
 		}
 		kept := "-\t-"
 		if l.Dnode != 0 {
-			kept = fmt.Sprintf("%d\t%d", l.Dnode, l.Kept)
+			kept = fmt.Sprintf("%d\t%d", l.Dnode, l.LastIndex)
 		}
 		fmt.Fprintf(w, "%d\t%s\t%s\t%s\n", l.Group, name, kept, lost)
 	}

@@ -167,7 +167,7 @@ func (n *Net) handshakeAccepted(nc net.Conn, slot *connlimit.Slot) (*conn, error
 	self := n.mu.self
 	n.mu.Unlock()
 	decide := func(h *hello) decision {
-		slot.Wait(rankHelloReceived)
+		slot.MarkWaiting(rankHelloReceived)
 		return n.decide(h, self)
 	}
 	s, err := acceptHandshake(nc, n.hello(0, self, id.UUID{}), n.key, decide, n.lineageExchange())

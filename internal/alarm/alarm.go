@@ -170,9 +170,9 @@ func (f Finding) IsDiskFailure() bool {
 //
 // A Board reads no clock. The zero value is ready to use. It is not safe for concurrent use.
 type Board struct {
-	// Election is the longest expected duration of an election. A shorter period without a master
+	// MaxElectionTime is the longest expected duration of an election. A shorter period without a master
 	// raises no alarm.
-	Election time.Duration
+	MaxElectionTime time.Duration
 
 	tracked map[alarmKey]*trackedFinding
 }
@@ -233,7 +233,7 @@ func (b *Board) Step(now time.Time, found []Finding) []Change {
 // raiseDelay returns how long a finding with code c must persist to raise an alarm.
 func (b *Board) raiseDelay(c Code) time.Duration {
 	if c == NoMaster || c == CutOff {
-		return max(c.kind().delay, b.Election)
+		return max(c.kind().delay, b.MaxElectionTime)
 	}
 	return c.kind().delay
 }

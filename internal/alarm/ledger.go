@@ -20,8 +20,8 @@ import (
 // A Ledger reads no clock and sends nothing. The zero value is ready to use. It is not safe for
 // concurrent use.
 type Ledger struct {
-	// Election is the longest expected duration of an election; see Board.
-	Election time.Duration
+	// MaxElectionTime is the longest expected duration of an election; see Board.
+	MaxElectionTime time.Duration
 
 	entries map[alarmKey]*ledgerEntry
 }
@@ -50,7 +50,7 @@ const (
 
 // clearDelay returns how long an alarm must stay cleared before that is notified. It is longer than a
 // new Board needs to raise the alarm again.
-func (l *Ledger) clearDelay() time.Duration { return 2*sustainedDelay + l.Election }
+func (l *Ledger) clearDelay() time.Duration { return 2*sustainedDelay + l.MaxElectionTime }
 
 // Next returns the changes for the next notification, or none if nothing is due. Changes with the
 // same code and texts are returned together. raised holds the active alarms that need attention,

@@ -115,8 +115,8 @@ func (l *Limiter) Waiting(rank int) (count int) {
 	return count
 }
 
-// Wait marks the connection as waiting for its client from now on, which makes it evictable.
-func (s *Slot) Wait(rank int) {
+// MarkWaiting marks the connection as waiting for its client from now on, which makes it evictable.
+func (s *Slot) MarkWaiting(rank int) {
 	s.limiter.mu.Lock()
 	defer s.limiter.mu.Unlock()
 	if s.source != nil {
@@ -124,9 +124,9 @@ func (s *Slot) Wait(rank int) {
 	}
 }
 
-// Pause is like Wait, but affects only a busy connection. It reports whether the connection was
+// MarkWaitingIfBusy is like Wait, but affects only a busy connection. It reports whether the connection was
 // busy.
-func (s *Slot) Pause(rank int) bool {
+func (s *Slot) MarkWaitingIfBusy(rank int) bool {
 	s.limiter.mu.Lock()
 	defer s.limiter.mu.Unlock()
 	if s.source == nil || s.waiting != nil {
@@ -136,8 +136,8 @@ func (s *Slot) Pause(rank int) bool {
 	return true
 }
 
-// Busy marks the connection as busy, which protects it from eviction.
-func (s *Slot) Busy() {
+// MarkBusy marks the connection as busy, which protects it from eviction.
+func (s *Slot) MarkBusy() {
 	s.limiter.mu.Lock()
 	defer s.limiter.mu.Unlock()
 	if s.source != nil {

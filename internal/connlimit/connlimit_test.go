@@ -53,9 +53,9 @@ func TestEviction(t *testing.T) {
 					t.Fatalf("%s: limit reached too early", s)
 				}
 				if strings.HasSuffix(s, "w") {
-					slot.Busy()
+					slot.MarkBusy()
 				} else if rank > 0 {
-					slot.Wait(rank)
+					slot.MarkWaiting(rank)
 				}
 			}
 			slot, evicted := limiter.Admit(&conn{from: address(c.incoming)})
@@ -109,13 +109,13 @@ func TestInvariants(t *testing.T) {
 			picked.Release()
 			delete(admitted, picked.conn)
 		case act == 4:
-			picked.Wait(r.IntN(Ranks))
+			picked.MarkWaiting(r.IntN(Ranks))
 		case act == 5:
-			if wasBusy := picked.waiting == nil; picked.Pause(0) != wasBusy {
+			if wasBusy := picked.waiting == nil; picked.MarkWaitingIfBusy(0) != wasBusy {
 				t.Fatal("Pause did not report whether the connection was busy")
 			}
 		default:
-			picked.Busy()
+			picked.MarkBusy()
 		}
 		busy = 0
 		for _, slot := range admitted {

@@ -114,8 +114,8 @@ type Gossip struct {
 	wake     loop.Waker                       // SetExpected was called
 
 	// ---- owned by Run ----
-	table  hostTable
-	seeker seeker
+	table     hostTable
+	scheduler joinScheduler
 }
 
 // New returns a Gossip that uses ports. Run closes the ports.
@@ -129,7 +129,7 @@ func New(cfg Config, ports *Ports, log *slog.Logger) (*Gossip, error) {
 	}
 	g := &Gossip{cfg: cfg, keys: keys, ports: ports, log: log, lookup: net.DefaultResolver.LookupNetIP, wake: loop.NewWaker()}
 	g.table = newHostTable(cfg.UUID)
-	g.seeker = newSeeker()
+	g.scheduler = newJoinScheduler()
 	g.publish()
 	return g, nil
 }
@@ -289,7 +289,7 @@ func (g *Gossip) eventLoop(ctx context.Context, s *serf.Serf, events <-chan serf
 		case e := <-events:
 			g.handleEvent(e)
 		case <-g.wake:
-			g.seeker.setExpected(time.Now(), *g.expected.Load())
+			g.scheduler.setExpected(time.Now(), *g.expected.Load())
 		case <-joined:
 			joining = false
 		case <-timer.C:
@@ -297,7 +297,7 @@ func (g *Gossip) eventLoop(ctx context.Context, s *serf.Serf, events <-chan serf
 		now := time.Now()
 		g.logBlockages(now)
 		if !joining {
-			if addrs := g.seeker.addrsToJoin(now, g.table.alive); len(addrs) > 0 {
+			if addrs := g.scheduler.addrsToJoin(now, g.table.alive); len(addrs) > 0 {
 				joining = true
 				joins.Go(func() {
 					join(ctx, s, addrs)
@@ -305,7 +305,7 @@ func (g *Gossip) eventLoop(ctx context.Context, s *serf.Serf, events <-chan serf
 				})
 			}
 		}
-		timer.Reset(g.seeker.nextDelay(now))
+		timer.Reset(g.scheduler.nextDelay(now))
 	}
 }
 
@@ -354,7 +354,7 @@ func (g *Gossip) hostFromMember(m *serf.Member, event serf.EventType) (Host, boo
 
 // logBlockages logs once when gossip with a connected host stays blocked, and once when it recovers.
 func (g *Gossip) logBlockages(now time.Time) {
-	for _, b := range g.seeker.blocked(now, g.table.alive) {
+	for _, b := range g.scheduler.blocked(now, g.table.alive) {
 		if b.recovered {
 			g.log.Info("gossip with host restored", "host", b.host.Dnode)
 			continue

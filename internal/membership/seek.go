@@ -29,9 +29,9 @@ const (
 	idleInterval = time.Minute
 )
 
-// seeker decides when and where to look for hosts that are missing from gossip. It performs no
+// joinScheduler decides when and where to look for hosts that are missing from gossip. It performs no
 // I/O; its owner passes in the time and acts on the results.
-type seeker struct {
+type joinScheduler struct {
 	expected []ExpectedHost      // the hosts that should be in gossip
 	due      time.Time           // earliest time for the next join attempt
 	backoff  time.Duration       // backoff after the next attempt
@@ -50,10 +50,12 @@ type blockage struct {
 	recovered bool
 }
 
-func newSeeker() seeker { return seeker{backoff: minJoinBackoff, silent: map[id.UUID]silence{}} }
+func newJoinScheduler() joinScheduler {
+	return joinScheduler{backoff: minJoinBackoff, silent: map[id.UUID]silence{}}
+}
 
 // setExpected sets the expected hosts. Any change resets the backoff.
-func (s *seeker) setExpected(now time.Time, list []ExpectedHost) {
+func (s *joinScheduler) setExpected(now time.Time, list []ExpectedHost) {
 	same := slices.EqualFunc(s.expected, list, func(a, b ExpectedHost) bool {
 		return a.UUID == b.UUID && a.Connected == b.Connected && slices.Equal(a.Addrs, b.Addrs)
 	})
@@ -70,7 +72,7 @@ func (s *seeker) setExpected(now time.Time, list []ExpectedHost) {
 
 // addrsToJoin returns the addresses to join now. The result is empty if no host is missing or the backoff
 // has not expired.
-func (s *seeker) addrsToJoin(now time.Time, alive func(id.UUID) bool) []string {
+func (s *joinScheduler) addrsToJoin(now time.Time, alive func(id.UUID) bool) []string {
 	var addrs []string
 	for _, x := range s.expected {
 		if alive(x.UUID) {
@@ -95,7 +97,7 @@ func (s *seeker) addrsToJoin(now time.Time, alive func(id.UUID) bool) []string {
 }
 
 // nextDelay returns the delay until the next scheduled check.
-func (s *seeker) nextDelay(now time.Time) time.Duration {
+func (s *joinScheduler) nextDelay(now time.Time) time.Duration {
 	next := idleInterval
 	if s.due.After(now) {
 		next = s.due.Sub(now)
@@ -109,7 +111,7 @@ func (s *seeker) nextDelay(now time.Time) time.Duration {
 }
 
 // blocked returns the blockages and recoveries that are due to be logged.
-func (s *seeker) blocked(now time.Time, alive func(id.UUID) bool) (changes []blockage) {
+func (s *joinScheduler) blocked(now time.Time, alive func(id.UUID) bool) (changes []blockage) {
 	for _, x := range s.expected {
 		prev, silent := s.silent[x.UUID]
 		switch {

@@ -48,7 +48,7 @@ func TestHostTable(t *testing.T) {
 }
 
 func TestSeeker(t *testing.T) {
-	s, now := newSeeker(), time.Unix(1, 0)
+	s, now := newJoinScheduler(), time.Unix(1, 0)
 	alive := map[id.UUID]bool{}
 	addrsToJoin := func() []string { return s.addrsToJoin(now, func(u id.UUID) bool { return alive[u] }) }
 	expect := func(what string, want ...string) {
@@ -90,7 +90,7 @@ func TestSeeker(t *testing.T) {
 
 // A connected host that is missing from gossip is reported once, and so is its recovery.
 func TestBlocked(t *testing.T) {
-	s, now := newSeeker(), time.Unix(1, 0)
+	s, now := newJoinScheduler(), time.Unix(1, 0)
 	alive := false
 	changes := func() []blockage { return s.blocked(now, func(id.UUID) bool { return alive }) }
 	host := ExpectedHost{UUID: uuid(2), Dnode: 2}

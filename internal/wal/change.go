@@ -69,10 +69,10 @@ type entryBlock struct {
 	list  []Entry
 }
 
-// nextPart returns the change for the next record of op, starting at op.Entries[i], and the
+// nextChange returns the change for the next record of op, starting at op.Entries[i], and the
 // position of the first entry that it leaves out. The other fields of op go into the first and the
 // last change.
-func nextPart(op *Op, i int) (change, int) {
+func nextChange(op *Op, i int) (change, int) {
 	var c change
 	if i == 0 {
 		if op.Drop {
@@ -92,7 +92,7 @@ func nextPart(op *Op, i int) (change, int) {
 		}
 	}
 	if i < len(op.Entries) {
-		j := partEnd(op.Entries, i)
+		j := changeEnd(op.Entries, i)
 		c.flags |= hasEntries
 		c.entries = entryBlock{
 			first: op.Entries[i].Index, term: op.Entries[i].Term,
@@ -113,9 +113,9 @@ func nextPart(op *Op, i int) (change, int) {
 	return c, i
 }
 
-// partEnd returns the end of the run of entries that starts at i, has one term, and holds at most
+// changeEnd returns the end of the run of entries that starts at i, has one term, and holds at most
 // about recordTarget bytes.
-func partEnd(entries []Entry, i int) int {
+func changeEnd(entries []Entry, i int) int {
 	bytes := len(entries[i].Data)
 	j := i + 1
 	for j < len(entries) && entries[j].Term == entries[i].Term && bytes < recordTarget {

@@ -10,7 +10,7 @@ import (
 // This file implements the in-memory index that maps a group's entries to their locations in the
 // segments. An extent covers neighbouring entries of one term, and a run lists consecutive extents
 // in one segment. Log.mu guards the index of each group. Recovery rebuilds the indexes from the
-// segments, using one localIndex for each.
+// segments, using one segmentIndex for each.
 //
 // For example, a group whose term changed at entry 6, and whose log continues in a second segment
 // (WAL file) at entry 10, has two runs and three extents:
@@ -57,8 +57,8 @@ type entryIndex struct {
 	sealed bool
 }
 
-// charge adds bytes, which may be negative, to the live bytes of seg and x.
-func (x *entryIndex) charge(seg *segment, bytes int64) {
+// addLiveBytes adds bytes, which may be negative, to the live bytes of seg and x.
+func (x *entryIndex) addLiveBytes(seg *segment, bytes int64) {
 	seg.live += bytes
 	x.bytes += bytes
 }
@@ -86,7 +86,7 @@ func (x *entryIndex) compactableIndex(keep int64) id.Index {
 // slabStart is the segment offset of the memory buffer (slab) that holds the record. An extent that
 // begins before it is not extended, so that a cached extent can be read from a single buffer.
 func (x *entryIndex) add(seg *segment, b *entryBlock, off, bytes, slabStart int64) {
-	x.charge(seg, bytes)
+	x.addLiveBytes(seg, bytes)
 	if n := len(x.runs); n > 0 && x.runs[n-1].seg == seg {
 		r := &x.runs[n-1]
 		e := &r.extents[len(r.extents)-1]
@@ -125,7 +125,7 @@ func (x *entryIndex) truncate(index id.Index) {
 				e.count = uint32(index - e.first)
 				return
 			}
-			x.charge(r.seg, -int64(e.bytes))
+			x.addLiveBytes(r.seg, -int64(e.bytes))
 			r.extents = r.extents[:m-1]
 		}
 		x.runs[n-1] = run{}
@@ -138,14 +138,14 @@ func (x *entryIndex) compact(index id.Index) {
 	for len(x.runs) > 0 {
 		r := &x.runs[0]
 		for len(r.extents) > 0 && r.extents[0].end() <= index+1 {
-			x.charge(r.seg, -int64(r.extents[0].bytes))
+			x.addLiveBytes(r.seg, -int64(r.extents[0].bytes))
 			r.extents = r.extents[1:]
 		}
 		if len(r.extents) > 0 {
 			if e := &r.extents[0]; e.first <= index {
-				x.charge(r.seg, -int64(e.bytes))
-				*e = e.part(index+1, e.end())
-				x.charge(r.seg, int64(e.bytes))
+				x.addLiveBytes(r.seg, -int64(e.bytes))
+				*e = e.slice(index+1, e.end())
+				x.addLiveBytes(r.seg, int64(e.bytes))
 			}
 			return
 		}
@@ -157,7 +157,7 @@ func (x *entryIndex) compact(index id.Index) {
 func (x *entryIndex) clear() {
 	for _, r := range x.runs {
 		for i := range r.extents {
-			x.charge(r.seg, -int64(r.extents[i].bytes))
+			x.addLiveBytes(r.seg, -int64(r.extents[i].bytes))
 		}
 	}
 	*x = entryIndex{}
@@ -183,9 +183,9 @@ func (x *entryIndex) at(index id.Index) (*segment, *extent) {
 	return x.runs[r].seg, &x.runs[r].extents[e]
 }
 
-// part returns e restricted to the entries in [lo, hi). The index does not know the sizes of single
+// slice returns e restricted to the entries in [lo, hi). The index does not know the sizes of single
 // entries, so off and span stay the same, and bytes is estimated in proportion to the count.
-func (e *extent) part(lo, hi id.Index) extent {
+func (e *extent) slice(lo, hi id.Index) extent {
 	p := *e
 	p.first, p.count = lo, uint32(hi-lo)
 	p.bytes = uint32(uint64(e.bytes) * uint64(p.count) / uint64(e.count))
@@ -215,15 +215,15 @@ func (x *entryIndex) relocate(seg *segment, b *entryBlock, off, bytes int64) {
 	for k < len(x.runs) && x.runs[k].extents[m].first < end {
 		r := &x.runs[k]
 		e := r.extents[m]
-		x.charge(r.seg, -int64(e.bytes))
+		x.addLiveBytes(r.seg, -int64(e.bytes))
 		if e.first < b.first {
-			p := e.part(e.first, b.first)
-			x.charge(r.seg, int64(p.bytes))
+			p := e.slice(e.first, b.first)
+			x.addLiveBytes(r.seg, int64(p.bytes))
 			left.extents = append(left.extents, p)
 		}
 		if e.end() > end {
-			p := e.part(end, e.end())
-			x.charge(r.seg, int64(p.bytes))
+			p := e.slice(end, e.end())
+			x.addLiveBytes(r.seg, int64(p.bytes))
 			right = run{seg: r.seg, extents: []extent{p}}
 		}
 		if m++; m == len(r.extents) {
@@ -235,7 +235,7 @@ func (x *entryIndex) relocate(seg *segment, b *entryBlock, off, bytes int64) {
 		right = run{seg: x.runs[k].seg, extents: append(right.extents, x.runs[k].extents[m:]...)}
 		k++
 	}
-	x.charge(seg, bytes)
+	x.addLiveBytes(seg, bytes)
 	middle = run{seg: seg, extents: []extent{newExtent(b, off, bytes)}}
 	// If the preceding run is already in seg, extend it instead of adding a run.
 	if i > 0 && len(left.extents) == 0 && x.runs[i-1].seg == seg {
@@ -260,20 +260,20 @@ func (x *entryIndex) between(lo, hi id.Index) ([]extent, bool) {
 			if first != lo {
 				return nil, false
 			}
-			out = append(out, e.part(first, end))
+			out = append(out, e.slice(first, end))
 			lo = end
 		}
 	}
 	return out, lo == hi+1
 }
 
-// localIndex locates the entries in one segment, ignoring all other segments.
-type localIndex struct {
+// segmentIndex locates the entries in one segment, ignoring all other segments.
+type segmentIndex struct {
 	scratch segment // placeholder, so that indexing does not change the real segment's live bytes
 	groups  map[id.Group]*entryIndex
 }
 
-func (x *localIndex) of(g id.Group) *entryIndex {
+func (x *segmentIndex) of(g id.Group) *entryIndex {
 	if x.groups == nil {
 		x.groups = make(map[id.Group]*entryIndex)
 	}
@@ -283,10 +283,10 @@ func (x *localIndex) of(g id.Group) *entryIndex {
 	return x.groups[g]
 }
 
-// note replays the record at p. A drop or a restart of the log clears the group's index. Entries
+// replay replays the record at p. A drop or a restart of the log clears the group's index. Entries
 // copied from an older segment change only their location. Appended entries replace all entries
 // from their first index on, as in Raft.
-func (x *localIndex) note(rec record, p location) error {
+func (x *segmentIndex) replay(rec record, p location) error {
 	if rec.kind != kindChange && rec.kind != kindCopied {
 		return nil
 	}

@@ -103,7 +103,7 @@ func (l *Log) Append(ops []Op) error {
 	if !l.hasSpaceLocked(ops) {
 		return ErrFull
 	}
-	l.mu.tail.wanted = true
+	l.mu.tail.batchRequested = true
 	for i := range ops {
 		l.appendOpLocked(&ops[i])
 	}
@@ -117,7 +117,7 @@ func (l *Log) appendOpLocked(op *Op) {
 	entries := len(op.Entries) > 0
 	for i, first := 0, true; first || i < len(op.Entries); first = false {
 		var c change
-		c, i = nextPart(op, i)
+		c, i = nextChange(op, i)
 		if c.flags == 0 {
 			return
 		}
@@ -232,12 +232,12 @@ func (l *Log) Sequence() uint64 {
 // It is used to detect a stale data directory.
 func (l *Log) StartSequence() uint64 { return l.start }
 
-// Changed returns the number of a durable batch after which all durable batches are empty. Unlike
+// LastDataSequence returns the number of a durable batch after which all durable batches are empty. Unlike
 // Sequence, it does not advance while an idle log only probes its disk.
-func (l *Log) Changed() uint64 {
+func (l *Log) LastDataSequence() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.mu.tail.changed
+	return l.mu.tail.lastDurableData
 }
 
 // Close makes all appended data durable, records that fact in the log, and unlocks the directory.

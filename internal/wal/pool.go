@@ -64,7 +64,7 @@ func (l *Log) hasSpaceLocked(ops []Op) bool {
 	for i := range ops {
 		for first, j := true, 0; first || j < len(ops[i].Entries); first = false {
 			var c change
-			c, j = nextPart(&ops[i], j)
+			c, j = nextChange(&ops[i], j)
 			size += int64(recordSize(c.size()))
 			anyEntries = anyEntries || c.flags&hasEntries != 0
 		}
@@ -104,7 +104,7 @@ func (l *Log) Maintain() (did bool, err error) {
 	case dead != nil:
 		return true, l.remove(dead)
 	case needsNewFile && l.newSpare == nil && !l.hasSpaceForSpare():
-		l.noteNoSpace()
+		l.markDiskFull()
 	case needsNewFile:
 		if did, err = l.makeSpare(); did || err != nil {
 			return did, err
@@ -210,11 +210,11 @@ func (l *Log) makeSpare() (bool, error) {
 	if err := l.discardNewSpare(); err != nil {
 		return false, l.poison(fmt.Errorf("remove incomplete segment after running out of disk space: %w", err))
 	}
-	l.noteNoSpace()
+	l.markDiskFull()
 	return false, nil
 }
 
-func (l *Log) noteNoSpace() {
+func (l *Log) markDiskFull() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.pool.noSpace = true
@@ -336,7 +336,7 @@ func (l *Log) Pinned(g id.Group, after id.Index) uint64 {
 			continue
 		}
 		for _, e := range extents {
-			pinned[r.seg] += int64(e.part(max(e.first, after+1), e.end()).bytes)
+			pinned[r.seg] += int64(e.slice(max(e.first, after+1), e.end()).bytes)
 		}
 	}
 	var bytes uint64

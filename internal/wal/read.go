@@ -71,7 +71,7 @@ func (l *Log) Entries(g id.Group, lo, hi id.Index, maxBytes uint64) ([]Entry, er
 // extent that holds lo.
 func (l *Log) readExtent(g id.Group, lo, hi id.Index, out []Entry) ([]Entry, error) {
 	l.mu.Lock()
-	if err := l.findErrorLocked(g, lo, hi); err != nil {
+	if err := l.checkRangeLocked(g, lo, hi); err != nil {
 		l.mu.Unlock()
 		return nil, err
 	}
@@ -96,7 +96,7 @@ func (l *Log) readExtent(g id.Group, lo, hi id.Index, out []Entry) ([]Entry, err
 	return out, nil
 }
 
-func (l *Log) findErrorLocked(g id.Group, lo, hi id.Index) error {
+func (l *Log) checkRangeLocked(g id.Group, lo, hi id.Index) error {
 	state := l.mu.groups[g]
 	switch {
 	case l.mu.err != nil:

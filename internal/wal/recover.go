@@ -88,7 +88,7 @@ func (r *recovery) run() error {
 		}
 		r.start = seq - 2 // the last complete batch; replay skips one number for a torn batch
 	}
-	r.mu.tail.lastNonEmpty, r.mu.tail.changed = r.start, r.start
+	r.mu.tail.lastNonEmpty, r.mu.tail.lastDurableData = r.start, r.start
 	if err := r.collectSpares(); err != nil {
 		return err
 	}
@@ -211,7 +211,7 @@ func (r *recovery) markUsed(s *segment) {
 
 // loadGroups rebuilds the groups from the summary and indexes their entries in older segments.
 func (r *recovery) loadGroups() error {
-	locals := map[uint64]*localIndex{r.newest.number: &r.summary.copied}
+	locals := map[uint64]*segmentIndex{r.newest.number: &r.summary.copied}
 	segments := map[uint64]*segment{r.newest.number: r.newest}
 	for _, want := range r.summary.segments {
 		s, local, err := r.loadOlder(want)
@@ -239,7 +239,7 @@ func (r *recovery) loadGroups() error {
 			}
 			s := segments[want.segment]
 			for j := range extents {
-				g.index.charge(s, int64(extents[j].bytes))
+				g.index.addLiveBytes(s, int64(extents[j].bytes))
 			}
 			g.index.runs = append(g.index.runs, run{seg: s, extents: extents})
 		}
@@ -258,7 +258,7 @@ func (r *recovery) missingEntriesError(g id.Group, want runRange) error {
 
 // loadOlder reads and indexes a segment older than the newest. All of it was durable before the
 // newest segment was started.
-func (r *recovery) loadOlder(want segmentEnd) (*segment, *localIndex, error) {
+func (r *recovery) loadOlder(want segmentEnd) (*segment, *segmentIndex, error) {
 	path := r.fs.Path(segmentName(want.number))
 	i := slices.IndexFunc(r.unused, func(s *segment) bool { return s.number == want.number })
 	if i < 0 {
@@ -268,13 +268,13 @@ func (r *recovery) loadOlder(want segmentEnd) (*segment, *localIndex, error) {
 	if want.end > s.size {
 		return nil, nil, &DamageError{Path: path, Offset: s.size, Reason: fmt.Sprintf("the file is truncated, expected %d bytes", want.end)}
 	}
-	local := &localIndex{}
+	local := &segmentIndex{}
 	sc := r.scan(s, want.end)
 	defer r.releaseScanner(sc)
 	for sc.off < want.end {
 		rec, p, err := sc.next()
 		if err == nil {
-			err = local.note(rec, p)
+			err = local.replay(rec, p)
 		}
 		if sc.err != nil {
 			return nil, nil, sc.err

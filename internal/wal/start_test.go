@@ -51,17 +51,17 @@ func TestStartSequenceCoversDurableBatches(t *testing.T) {
 func TestChangedIgnoresEmptyBatches(t *testing.T) {
 	l := open(t, waltest.NewDisk(1), wal.Options{})
 	put(t, l, wal.Op{Group: 1, Meta: []byte("x")})
-	changed := l.Changed()
+	changed := l.LastDataSequence()
 	if changed != l.Sequence() {
 		t.Errorf("Changed = %d, Sequence = %d", changed, l.Sequence())
 	}
 	put(t, l)
 	put(t, l)
-	if l.Changed() != changed || l.Sequence() != changed+2 {
-		t.Errorf("two empty batches after %d: Changed = %d, Sequence = %d", changed, l.Changed(), l.Sequence())
+	if l.LastDataSequence() != changed || l.Sequence() != changed+2 {
+		t.Errorf("two empty batches after %d: Changed = %d, Sequence = %d", changed, l.LastDataSequence(), l.Sequence())
 	}
 	put(t, l, wal.Op{Group: 1, Meta: []byte("y")})
-	if l.Changed() != changed+3 || l.Sequence() != changed+3 {
-		t.Errorf("after a non-empty third batch: Changed = %d, Sequence = %d", l.Changed(), l.Sequence())
+	if l.LastDataSequence() != changed+3 || l.Sequence() != changed+3 {
+		t.Errorf("after a non-empty third batch: Changed = %d, Sequence = %d", l.LastDataSequence(), l.Sequence())
 	}
 }

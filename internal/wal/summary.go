@@ -167,8 +167,8 @@ type summary struct {
 	segments []segmentEnd
 	groups   []groupSummary
 	ready    readyMark
-	end      int64      // offset of the first record after the summary
-	copied   localIndex // entries copied into the segment before the summary
+	end      int64        // offset of the first record after the summary
+	copied   segmentIndex // entries copied into the segment before the summary
 }
 
 // readSummary reads the summary at the start of a segment. It leaves sc after the last valid record.
@@ -179,7 +179,7 @@ func readSummary(sc *scanner) (*summary, error) {
 		if err != nil {
 			return nil, err
 		}
-		if err := s.note(rec, p); err != nil {
+		if err := s.addRecord(rec, p); err != nil {
 			sc.off = p.off
 			return nil, err
 		}
@@ -190,8 +190,8 @@ func readSummary(sc *scanner) (*summary, error) {
 	}
 }
 
-// note adds one record to the summary that is being read.
-func (s *summary) note(rec record, p location) (err error) {
+// addRecord adds one record to the summary that is being read.
+func (s *summary) addRecord(rec record, p location) (err error) {
 	switch rec.kind {
 	case kindSegments:
 		s.segments, err = parseSegments(rec.body)
@@ -206,7 +206,7 @@ func (s *summary) note(rec record, p location) (err error) {
 			err = fmt.Errorf("summary declares %d groups, found %d", s.ready.groups, len(s.groups))
 		}
 	case kindCopied:
-		err = s.copied.note(rec, p)
+		err = s.copied.replay(rec, p)
 	default:
 		err = fmt.Errorf("record of kind %d within a summary", rec.kind)
 	}

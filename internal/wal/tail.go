@@ -31,18 +31,18 @@ type slab struct {
 //
 // Invariant after Open: changed <= durable <= written < seq.
 type tail struct {
-	slabs      []*slab // in the order of the log, across segments
-	hasRecords bool    // records follow the last commit mark
-	wanted     bool    // Append was called, so Flush must end a batch even if it is empty
+	slabs          []*slab // in the order of the log, across segments
+	hasRecords     bool    // records follow the last commit mark
+	batchRequested bool    // Append was called, so Flush must end a batch even if it is empty
 
-	summaryEnd   int64    // end offset of the summary (the state of all groups) that starts the active segment
-	seq          uint64   // number of the current batch
-	first        uint64   // number of the first batch in the active segment
-	written      uint64   // last batch written to the file
-	durable      uint64   // last batch that is durable
-	lastNonEmpty uint64   // last batch with records, durable or not
-	changed      uint64   // min(durable, lastNonEmpty) as of the last Sync; see Log.Changed
-	dirty        *segment // segment written since its last sync, or nil
+	summaryEnd      int64    // end offset of the summary (the state of all groups) that starts the active segment
+	seq             uint64   // number of the current batch
+	first           uint64   // number of the first batch in the active segment
+	written         uint64   // last batch written to the file
+	durable         uint64   // last batch that is durable
+	lastNonEmpty    uint64   // last batch with records, durable or not
+	lastDurableData uint64   // min(durable, lastNonEmpty) as of the last Sync; see Log.Changed
+	dirty           *segment // segment written since its last sync, or nil
 }
 
 // allocLocked allocates a record of size bytes, in the next segment if the active one is full. The
@@ -85,7 +85,7 @@ func (l *Log) commitLocked() {
 		t.lastNonEmpty = t.seq
 	}
 	t.seq++
-	t.hasRecords, t.wanted = false, false
+	t.hasRecords, t.batchRequested = false, false
 }
 
 // fitsLocked reports whether size more bytes fit in the active segment. The limit is at least twice
@@ -179,7 +179,7 @@ func (l *Log) Flush() error {
 		return err
 	}
 	t := &l.mu.tail
-	if t.hasRecords || t.wanted {
+	if t.hasRecords || t.batchRequested {
 		if !t.hasRecords && !l.fitsLocked(commitSize) && l.mayRollLocked(false) {
 			l.rollLocked()
 		}
@@ -243,7 +243,7 @@ func (l *Log) Sync() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t := &l.mu.tail
-	t.durable, t.changed = seq, min(seq, t.lastNonEmpty)
+	t.durable, t.lastDurableData = seq, min(seq, t.lastNonEmpty)
 	t.trim(l.opt.CacheBytes)
 	if p := &l.mu.pool; len(p.retiring) > 0 && p.retireSeq <= t.durable {
 		p.dead = append(p.dead, p.retiring...)

@@ -29,12 +29,12 @@ const TooFewHosts = "there is nothing to balance with fewer than three data host
 
 // SetBalance turns automatic balancing on or off, and ends the pause after a cancelled round. Turning
 // it off also ends a round that started automatically.
-type SetBalance struct{ Switch meta.Switch }
+type SetBalance struct{ Switch meta.BalanceSetting }
 
 func (c SetBalance) apply(v *meta.View, _ time.Time) meta.Result {
 	v.Balance = meta.Balance{Switch: c.Switch, Round: v.Balance.Round}
 	if c.Switch == meta.BalanceOff && v.Balance.Round.Reason != "" { // an automatic round
-		v.Balance.Round = meta.Round{}
+		v.Balance.Round = meta.BalanceRound{}
 	}
 	return meta.Result{}
 }
@@ -57,7 +57,7 @@ func (c BeginRound) apply(v *meta.View, now time.Time) meta.Result {
 	case c.Reason != "" && (v.Balance.Round.Number != 0 || v.Balance.Switch == meta.BalanceOff):
 		return Reject(meta.CodeConflict, "balancing is already in progress or is disabled")
 	}
-	v.Balance = meta.Balance{Switch: v.Balance.Switch, Round: meta.Round{Number: uint64(v.Index), Since: now, Scope: c.Scope, Reason: c.Reason}}
+	v.Balance = meta.Balance{Switch: v.Balance.Switch, Round: meta.BalanceRound{Number: uint64(v.Index), Since: now, Scope: c.Scope, Reason: c.Reason}}
 	return meta.Result{Number: uint64(v.Index)}
 }
 
@@ -66,7 +66,7 @@ type EndRound struct{ Number uint64 }
 
 func (c EndRound) apply(v *meta.View, _ time.Time) meta.Result {
 	if v.Balance.Round.Number == c.Number {
-		v.Balance.Round = meta.Round{}
+		v.Balance.Round = meta.BalanceRound{}
 	}
 	return meta.Result{}
 }
@@ -101,8 +101,8 @@ func (c MoveGroup) Check(v *meta.View) error {
 		return meta.Errorf(meta.CodeConflict, "vgroup %d is being moved: wait for the move to finish, or run KILL TRANSACTION %d", g.ID, g.Move.Number)
 	case !v.MembersStable(g):
 		return meta.Errorf(meta.CodeConflict, "the members of vgroup %d are changing: wait until SHOW TRANSACTIONS no longer lists it", g.ID)
-	case len(c.Hosts) != len(g.Data()):
-		return meta.Errorf(meta.CodeReplica, "vgroup %d has %d replicas: specify a DNODE for each, including those that do not move", g.ID, len(g.Data()))
+	case len(c.Hosts) != len(g.DataMembers()):
+		return meta.Errorf(meta.CodeReplica, "vgroup %d has %d replicas: specify a DNODE for each, including those that do not move", g.ID, len(g.DataMembers()))
 	case c.Round != 0 && (c.Round != v.Balance.Round.Number || c.As != g.NextReplica || v.AnyGroupMoving()):
 		return meta.Errorf(meta.CodeConflict, "the plan for vgroup %d is out of date", g.ID)
 	}

@@ -56,7 +56,7 @@ func (e Envelope) Apply(v *meta.View, index id.Index, term id.Term) meta.Result 
 		result = e.Command.apply(v, e.At)
 	}
 	if e.Request != (meta.Request{}) && !errors.Is(result.Error(), ErrStalePlacement) {
-		v.Recent = append(v.Recent, meta.Recent{Request: e.Request, Result: result})
+		v.Recent = append(v.Recent, meta.CachedResult{Request: e.Request, Result: result})
 		if over := len(v.Recent) - maxRecentResults; over > 0 {
 			v.Recent = slices.Delete(v.Recent, 0, over)
 		}

@@ -43,7 +43,7 @@ func TestUsersAreBounded(t *testing.T) {
 // Only an identical statement is merged with a pending one. Any other gets its own number.
 func TestDefinitionDeduplication(t *testing.T) {
 	alter, create := Define{Alter: true, Text: "add a"}, Define{Lenient: true, Text: "create"}
-	remove := Define{Delete: meta.Moment{Now: 1}, Text: "delete"}
+	remove := Define{Delete: meta.EvalTime{Now: 1}, Text: "delete"}
 	for _, c := range []struct {
 		first, second Define
 		want          uint64
@@ -52,7 +52,7 @@ func TestDefinitionDeduplication(t *testing.T) {
 		{alter, Define{Alter: true, Text: "add b"}, 2},
 		{alter, create, 2},
 		{remove, create, 2},
-		{remove, Define{Delete: meta.Moment{Now: 2}, Text: "delete"}, 2},
+		{remove, Define{Delete: meta.EvalTime{Now: 2}, Text: "delete"}, 2},
 	} {
 		v := &meta.View{Databases: []meta.Database{{Groups: []id.Group{2}}}}
 		c.first.apply(v, time.Time{})

@@ -32,12 +32,12 @@ type Define struct {
 	Drop     bool
 	Lenient  bool `json:",omitempty"` // IF NOT EXISTS, IF EXISTS
 	Text     meta.SQL
-	First    int         // index of the vgroup that applies it first, and may reject it
-	Grace    meta.Grace  `json:",omitzero"`  // how long dropped data stays restorable
-	InTrash  bool        `json:",omitempty"` // UNDROP or PURGE
-	Alter    bool        `json:",omitempty"`
-	Delete   meta.Moment `json:",omitzero"`       // the time and time zone of a DELETE
-	Merge    []byte      `json:"Unite,omitempty"` // replaces Text: another cluster's version of the table
+	First    int           // index of the vgroup that applies it first, and may reject it
+	Grace    meta.Grace    `json:",omitzero"`  // how long dropped data stays restorable
+	InTrash  bool          `json:",omitempty"` // UNDROP or PURGE
+	Alter    bool          `json:",omitempty"`
+	Delete   meta.EvalTime `json:",omitzero"`       // the time and time zone of a DELETE
+	Merge    []byte        `json:"Unite,omitempty"` // replaces Text: another cluster's version of the table
 
 	// KeepMinutes is set for ALTER DATABASE ... KEEP, which has no table.
 	KeepMinutes int64 `json:",omitempty"`

@@ -171,7 +171,7 @@ func CheckDroppable(v *meta.View, d meta.Dnode) (trashErr error) {
 	all := v.EligibleHosts()
 	others := slices.DeleteFunc(slices.Clone(all), func(n id.Host) bool { return n == d.ID })
 	for _, g := range v.Groups {
-		here := slices.ContainsFunc(g.Data(), func(m meta.Member) bool { return m.Dnode == d.ID })
+		here := slices.ContainsFunc(g.DataMembers(), func(m meta.Member) bool { return m.Dnode == d.ID })
 		if g.State == meta.Dropping || !here && len(others) == len(all) {
 			continue
 		}
@@ -264,8 +264,8 @@ func (c MarkOffline) apply(v *meta.View, _ time.Time) meta.Result {
 func CheckRestorable(v *meta.View, n id.Host) (trashErr *meta.Error) {
 	d, _ := v.Dnode(n)
 	for _, g := range v.Groups {
-		here := slices.ContainsFunc(g.Data(), func(m meta.Member) bool { return m.UUID == d.UUID && !m.Joining })
-		elsewhere := slices.ContainsFunc(g.Data(), func(m meta.Member) bool { return m.UUID != d.UUID && !m.Joining && !v.DirectoryLost(m) })
+		here := slices.ContainsFunc(g.DataMembers(), func(m meta.Member) bool { return m.UUID == d.UUID && !m.Joining })
+		elsewhere := slices.ContainsFunc(g.DataMembers(), func(m meta.Member) bool { return m.UUID != d.UUID && !m.Joining && !v.DirectoryLost(m) })
 		switch {
 		case g.ID == id.Mnode || g.State != meta.Formed || !here || elsewhere:
 		case v.InTrash(g.ID):
@@ -280,7 +280,7 @@ func CheckRestorable(v *meta.View, n id.Host) (trashErr *meta.Error) {
 
 // dnodeNeededError returns the error for dropping or restoring a dnode that t depends on. The message includes
 // the ID of the drop, because a live database may have the same name.
-func dnodeNeededError(t *meta.Trashed, n id.Host) *meta.Error {
+func dnodeNeededError(t *meta.TrashedDatabase, n id.Host) *meta.Error {
 	return meta.Errorf(meta.CodeConflict, "dnode %d is needed for the dropped database %s, which is kept until %s: wait, or if it is no longer needed, run PURGE DATABASE %s ID %d",
 		n, t.Name, time.UnixMilli(t.Until).UTC().Format(time.RFC3339), t.Name, t.Dropped)
 }

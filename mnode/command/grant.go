@@ -151,7 +151,7 @@ func removeGrants(v *meta.View, db meta.Database, grace meta.Grace, withDatabase
 // restoreDatabaseGrants handles the saved grants of t after UNDROP DATABASE, which may have renamed it.
 // Those that DROP DATABASE saved take effect again. Those that an earlier DROP TABLE saved only get
 // the new database name, because their table is still in the trash.
-func restoreDatabaseGrants(v *meta.View, t meta.Trashed, newName string, now time.Time) {
+func restoreDatabaseGrants(v *meta.View, t meta.TrashedDatabase, newName string, now time.Time) {
 	var stillSaved []meta.SavedGrant
 	for _, s := range v.SavedGrants {
 		if s.In(t.Database) && (!s.WithDatabase || s.Dropped == t.Dropped) {

@@ -122,13 +122,13 @@ func checkVoterHosts(before, after *meta.View) error {
 	for _, g := range before.Groups {
 		name, need := "database "+g.Database, before.DesiredReplicas(g)
 		if g.ID == id.Mnode {
-			name, need = "the metadata", min(len(g.Data()), 2)
+			name, need = "the metadata", min(len(g.DataMembers()), 2)
 		}
 		if len(hosts) < need {
 			return meta.Errorf(meta.CodeOutOfDnodes, "more dnodes are needed: %s needs %d that are not learners, and %d would remain", name, need, len(hosts))
 		}
 		for _, site := range sites {
-			if len(sites) == 2 && !before.Uneven(g) && inSite[site] < need/2 {
+			if len(sites) == 2 && !before.UnevenAcrossSites(g) && inSite[site] < need/2 {
 				return meta.Errorf(meta.CodeOutOfDnodes, "more dnodes are needed: %s needs %d in site %s, not counting learners, and %d would remain", name, need/2, site, inSite[site])
 			}
 		}

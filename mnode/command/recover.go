@@ -54,7 +54,7 @@ func (c Recover) apply(v *meta.View, now time.Time) meta.Result {
 	}
 	markLearners(v)
 	for i := range v.Databases { // old and new vgroups may have lost different entries
-		if db := &v.Databases[i]; db.Split.Filling() {
+		if db := &v.Databases[i]; db.Split.BeforeSwitch() {
 			endSplit(v, db)
 		}
 	}
@@ -76,7 +76,7 @@ func (c Recover) survives(n id.Host) bool { return n == c.Survivor || slices.Con
 // The host of r is no longer being dropped, and the rules that make it a learner are deleted.
 func (c Recover) keepOnly(v *meta.View, r Renumbered) {
 	g, d := mutableGroup(v, r.Group), mutableDnode(v, cmp.Or(r.Dnode, c.Survivor))
-	old, _ := g.On(d.UUID)
+	old, _ := g.MemberByUUID(d.UUID)
 	members := []meta.Member{{Replica: r.To, Dnode: d.ID, UUID: d.UUID, Created: old.Created}}
 	for _, m := range g.Members {
 		if m.Witness && !m.UUID.IsZero() || m.Dnode != d.ID && c.survives(m.Dnode) {
@@ -117,7 +117,7 @@ func (c Recover) alignDatabases(v *meta.View, now time.Time) {
 			return !slices.ContainsFunc(c.Replicas, func(r Renumbered) bool { return r.Group == g })
 		})
 		pending = slices.DeleteFunc(slices.Clone(pending), func(d meta.Definition) bool {
-			changesSuperTable := d.Table != "" && d.Delete == meta.Moment{}
+			changesSuperTable := d.Table != "" && d.Delete == meta.EvalTime{}
 			return d.Database == db.Name && (len(d.Align) > 0 || changesSuperTable && len(surviving) > 1)
 		})
 		if len(surviving) < 2 {
@@ -146,7 +146,7 @@ func checkRenumber(v *meta.View, survivor id.Host, r Renumbered) error {
 		return fmt.Errorf("unknown group %d", r.Group)
 	}
 	d, known := v.Dnode(survivor)
-	if m, _ := g.On(d.UUID); !known || m.Replica != r.From || r.To < g.NextReplica {
+	if m, _ := g.MemberByUUID(d.UUID); !known || m.Replica != r.From || r.To < g.NextReplica {
 		return fmt.Errorf("replica %d of group %d cannot become replica %d, next is %d", r.From, r.Group, r.To, g.NextReplica)
 	}
 	return nil
@@ -159,6 +159,6 @@ const replicaIDGap = 1000
 // Renumber chooses the new ID for the replica of g on d. stored is its ID in the WAL of d, which
 // may be ahead of the metadata.
 func Renumber(g meta.Group, d meta.Dnode, stored id.Replica) Renumbered {
-	m, _ := g.On(d.UUID)
+	m, _ := g.MemberByUUID(d.UUID)
 	return Renumbered{Group: g.ID, Dnode: d.ID, From: m.Replica, To: max(g.NextReplica, stored) + replicaIDGap}
 }

@@ -31,9 +31,9 @@ func (c SplitDatabase) Check(v *meta.View) (needed bool, err *meta.Error) {
 	switch {
 	case !ok:
 		return false, meta.Errorf(meta.CodeNoDatabase, "Database not exist: %s", c.Name)
-	case db.Split.Filling() && c.Vgroups != len(db.Split.Groups):
+	case db.Split.BeforeSwitch() && c.Vgroups != len(db.Split.Groups):
 		return false, meta.Errorf(meta.CodeConflict, "Conflict transaction not completed: %s is being split into %d vgroups; see SHOW TRANSACTIONS, and wait or run KILL TRANSACTION", c.Name, len(db.Split.Groups))
-	case db.Split.Filling(), c.Vgroups == current:
+	case db.Split.BeforeSwitch(), c.Vgroups == current:
 		return false, nil
 	case c.Vgroups < current || c.Vgroups%current != 0 || c.Vgroups > meta.MaxVgroups:
 		return false, meta.Errorf(meta.CodeOptions, "Invalid database options: VGROUPS %d, want a multiple of the %d that %s has, up to %d", c.Vgroups, current, c.Name, meta.MaxVgroups)
@@ -44,7 +44,7 @@ func (c SplitDatabase) Check(v *meta.View) (needed bool, err *meta.Error) {
 	case len(v.Groups)+c.Vgroups > maxGroups:
 		return false, meta.Errorf(meta.CodeOptions, "Invalid database options: too many vgroups")
 	}
-	if i := slices.IndexFunc(v.Databases, func(d meta.Database) bool { return d.Split.Filling() }); i >= 0 { // two splits would count on the same disk space
+	if i := slices.IndexFunc(v.Databases, func(d meta.Database) bool { return d.Split.BeforeSwitch() }); i >= 0 { // two splits would count on the same disk space
 		return false, meta.Errorf(meta.CodeConflict, "Conflict transaction not completed: %s is being split, and only one database can be split at a time; see SHOW TRANSACTIONS", v.Databases[i].Name)
 	}
 	return true, nil
@@ -118,7 +118,7 @@ func endSplit(v *meta.View, db *meta.Database) {
 
 // killSplit cancels the split with this epoch and reports whether it did.
 func killSplit(v *meta.View, epoch uint64) bool {
-	i := slices.IndexFunc(v.Databases, func(d meta.Database) bool { return d.Split.Filling() && d.Split.Epoch == epoch })
+	i := slices.IndexFunc(v.Databases, func(d meta.Database) bool { return d.Split.BeforeSwitch() && d.Split.Epoch == epoch })
 	if i >= 0 {
 		endSplit(v, &v.Databases[i])
 	}

@@ -26,10 +26,10 @@ const (
 )
 
 // lifetime returns the time between the creation of the database and its drop.
-func lifetime(t meta.Trashed) time.Duration { return time.UnixMilli(t.Dropped).Sub(t.Created) }
+func lifetime(t meta.TrashedDatabase) time.Duration { return time.UnixMilli(t.Dropped).Sub(t.Created) }
 
 // isScratch reports whether a database lived so briefly that it was probably temporary.
-func isScratch(t meta.Trashed) bool { return lifetime(t) < time.Hour }
+func isScratch(t meta.TrashedDatabase) bool { return lifetime(t) < time.Hour }
 
 // moveToTrash moves db to the trash, with its unfinished super table statements (Definitions).
 // g holds the time of the drop (Dropped) and the end of the undo period, in Unix milliseconds. The
@@ -38,10 +38,10 @@ func moveToTrash(v *meta.View, db meta.Database, g meta.Grace) meta.Grace {
 	for trashIndex(v, db.Name, g.Dropped) >= 0 { // the clocks of hosts differ
 		g.Dropped++
 	}
-	t := meta.Trashed{Database: db, Grace: g}
+	t := meta.TrashedDatabase{Database: db, Grace: g}
 	scratch := len(v.Trash) - len(slices.DeleteFunc(slices.Clone(v.Trash), isScratch))
 	if len(v.Trash) >= maxTrashed || isScratch(t) && scratch >= maxScratch {
-		shortest := slices.MinFunc(v.Trash, func(a, b meta.Trashed) int { return cmp.Compare(lifetime(a), lifetime(b)) })
+		shortest := slices.MinFunc(v.Trash, func(a, b meta.TrashedDatabase) int { return cmp.Compare(lifetime(a), lifetime(b)) })
 		purge(v, trashIndex(v, shortest.Name, shortest.Dropped))
 	}
 	for _, d := range v.Definitions {
@@ -55,7 +55,7 @@ func moveToTrash(v *meta.View, db meta.Database, g meta.Grace) meta.Grace {
 
 // trashIndex returns the index of a database in v.Trash, or -1.
 func trashIndex(v *meta.View, name string, dropped int64) int {
-	return slices.IndexFunc(v.Trash, func(t meta.Trashed) bool { return t.Name == name && t.Dropped == dropped })
+	return slices.IndexFunc(v.Trash, func(t meta.TrashedDatabase) bool { return t.Name == name && t.Dropped == dropped })
 }
 
 // UndropDatabase restores the database identified by Name and Dropped under the name As.

@@ -25,25 +25,25 @@ import (
 // Invariant: a round terminates even if the load changes, because a replica that moved during the
 // round is pinned: the round does not move it for load again.
 type Balance struct {
-	Switch Switch `json:",omitzero"`
-	Round  Round  `json:",omitzero"`
+	Switch BalanceSetting `json:",omitzero"`
+	Round  BalanceRound   `json:",omitzero"`
 	// Stopped is when the last round was cancelled, or zero if it was not. Why is the reason.
 	Stopped time.Time `json:",omitzero"`
 	Why     string    `json:",omitempty"`
 }
 
-// Switch is the setting of ALTER CLUSTER BALANCE.
-type Switch uint8
+// BalanceSetting is the setting of ALTER CLUSTER BALANCE.
+type BalanceSetting uint8
 
 // The values of Switch. Their numbers are stored in the log.
 const (
-	BalanceAsConfigured Switch = iota // on, unless any host is configured with balance 0
+	BalanceAsConfigured BalanceSetting = iota // on, unless any host is configured with balance 0
 	BalanceOff
 	BalanceOn
 )
 
-// A Round is a balancing run in progress.
-type Round struct {
+// A BalanceRound is a balancing run in progress.
+type BalanceRound struct {
 	Number uint64 // log index of its BeginRound; zero if there is no round
 	Since  time.Time
 	Scope

@@ -103,15 +103,15 @@ const (
 // String returns the name of the phase for logs.
 func (p SplitPhase) String() string { return [...]string{"over", "shipping", "sealed", "switched"}[p] }
 
-// Filling reports whether there are new vgroups that have not taken over.
-func (s Split) Filling() bool { return s.Phase == Shipping || s.Phase == Sealed }
+// BeforeSwitch reports whether there are new vgroups that have not taken over.
+func (s Split) BeforeSwitch() bool { return s.Phase == Shipping || s.Phase == Sealed }
 
 // Grace is the grace period of a dropped object, in Unix milliseconds. Dropped also distinguishes
 // objects of the same name in the trash. The zero value means that the object is not kept.
 type Grace struct{ Dropped, Until int64 }
 
-// Trashed is a database in the trash.
-type Trashed struct {
+// TrashedDatabase is a database in the trash.
+type TrashedDatabase struct {
 	Database
 	Grace
 	Definitions []Definition `json:",omitempty"` // unfinished at the drop; resumed by UNDROP

@@ -47,12 +47,12 @@ type Definition struct {
 	Text     SQL
 	First    int // index of the first vgroup in Database.Groups
 	Created  time.Time
-	Grace    Grace  `json:",omitzero"`  // how long a DROP or a shorter KEEP can be undone
-	InTrash  bool   `json:",omitempty"` // UNDROP or PURGE
-	Alter    bool   `json:",omitempty"`
-	Delete   Moment `json:",omitzero"`       // zero unless the statement is a DELETE
-	Merge    []byte `json:"Unite,omitempty"` // replaces Text: another cluster's version of the table, to merge
-	Date     Date   `json:",omitzero"`       // set for every kind of statement
+	Grace    Grace    `json:",omitzero"`  // how long a DROP or a shorter KEEP can be undone
+	InTrash  bool     `json:",omitempty"` // UNDROP or PURGE
+	Alter    bool     `json:",omitempty"`
+	Delete   EvalTime `json:",omitzero"`       // zero unless the statement is a DELETE
+	Merge    []byte   `json:"Unite,omitempty"` // replaces Text: another cluster's version of the table, to merge
+	Date     Date     `json:",omitzero"`       // set for every kind of statement
 	// Align replaces Text after tnode recover: these vgroups adopt the newest state of
 	// each super table. Every other definition of the database waits for that.
 	Align []id.Group `json:",omitempty"`
@@ -92,9 +92,9 @@ type Date struct {
 	Piped   bool          `json:",omitzero"` // View.Piped at that time; if false, a DROP stays local
 }
 
-// Moment fixes the current time and time zone of a statement, so that all vgroups evaluate it
+// EvalTime fixes the current time and time zone of a statement, so that all vgroups evaluate it
 // identically whenever they apply it.
-type Moment struct {
+type EvalTime struct {
 	Now  int64 // nanoseconds since 1970
 	Zone string
 }

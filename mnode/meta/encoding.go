@@ -100,7 +100,7 @@ func (v *View) Check() error {
 		if len(db.Groups) == 0 {
 			return fmt.Errorf("database %s has no vgroup", db.Name)
 		}
-		if s := db.Split; s.Phase > Switched || (s.Phase == NoSplit) != (len(s.Groups) == 0) || s.Filling() && len(s.Groups)%len(db.Groups) != 0 {
+		if s := db.Split; s.Phase > Switched || (s.Phase == NoSplit) != (len(s.Groups) == 0) || s.BeforeSwitch() && len(s.Groups)%len(db.Groups) != 0 {
 			return fmt.Errorf("database %s: split in phase %d with %d vgroups", db.Name, s.Phase, len(s.Groups))
 		}
 		for _, n := range slices.Concat(db.Groups, db.Split.Groups) {

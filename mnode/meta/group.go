@@ -58,8 +58,8 @@ type Member struct {
 // Changing reports whether m is about to become a voter, or has just ceased to be one.
 func (m Member) Changing() bool { return m.Joining && !m.Learner || m.Leaving }
 
-// Data returns the members that hold data, without learners and those that are leaving.
-func (g Group) Data() []Member {
+// DataMembers returns the members that hold data, without learners and those that are leaving.
+func (g Group) DataMembers() []Member {
 	return slices.DeleteFunc(slices.Clone(g.Members), func(m Member) bool { return m.Witness || m.Leaving || m.Learner })
 }
 
@@ -82,8 +82,8 @@ func (g Group) Witness() (Member, bool) {
 	return Member{}, false
 }
 
-// On returns the data member whose directory is u.
-func (g Group) On(u id.UUID) (Member, bool) {
+// MemberByUUID returns the data member whose directory is u.
+func (g Group) MemberByUUID(u id.UUID) (Member, bool) {
 	return find(g.Members, func(m Member) bool { return !m.Witness && m.UUID == u })
 }
 

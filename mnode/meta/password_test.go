@@ -12,11 +12,11 @@ func TestPasswords(t *testing.T) {
 		t.Fatal(err)
 	}
 	v := &View{Users: []User{{Name: "root", Hash: h, Enabled: true}, {Name: "shut", Hash: h}}}
-	if _, err := v.Verify("root", "taosdata"); err != nil {
+	if _, err := v.VerifyPassword("root", "taosdata"); err != nil {
 		t.Errorf("right password: got %v", err)
 	}
 	for _, c := range [][2]string{{"root", "taosdatb"}, {"root", ""}, {"boot", "taosdata"}, {"shut", "taosdata"}, {"", ""}, {"root", strings.Repeat("x", 1000)}} {
-		if _, err := v.Verify(c[0], c[1]); !errors.Is(err, &Error{Code: CodeAuthFailure}) {
+		if _, err := v.VerifyPassword(c[0], c[1]); !errors.Is(err, &Error{Code: CodeAuthFailure}) {
 			t.Errorf("%q with %q: got %v, want an authentication failure", c[0], c[1], err)
 		}
 	}

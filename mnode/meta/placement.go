@@ -94,22 +94,22 @@ func (v *View) SiteOf(n id.Host) string {
 	return d.Labels.Site
 }
 
-// Unlabeled returns a host without a site in a cluster of two sites. No replica is moved between
+// DnodeWithoutSite returns a host without a site in a cluster of two sites. No replica is moved between
 // the sites while there is one, because the operator may still be labeling the hosts.
-func (v *View) Unlabeled() (Dnode, bool) {
+func (v *View) DnodeWithoutSite() (Dnode, bool) {
 	d, found := find(v.Dnodes, func(d Dnode) bool { return d.CanHoldReplicas() && d.Labels.Site == "" })
 	return d, found && len(v.Sites()) == 2
 }
 
-// Uneven reports whether the cluster has two sites and they do not each hold half of the data voters
+// UnevenAcrossSites reports whether the cluster has two sites and they do not each hold half of the data voters
 // of g. Such a group can acknowledge a write that only one site has (S1, S2).
-func (v *View) Uneven(g Group) bool {
+func (v *View) UnevenAcrossSites(g Group) bool {
 	sites := v.Sites()
 	if len(sites) != 2 {
 		return false
 	}
 	voters, inSite := 0, map[string]int{}
-	for _, m := range g.Data() {
+	for _, m := range g.DataMembers() {
 		if !m.Joining {
 			voters++
 			inSite[v.SiteOf(m.Dnode)]++

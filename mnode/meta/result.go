@@ -28,8 +28,8 @@ func (r Result) Error() error {
 	return r.Err
 }
 
-// Recent is the cached result of a Request.
-type Recent struct {
+// CachedResult is the cached result of a Request.
+type CachedResult struct {
 	Request Request
 	Result  Result
 }

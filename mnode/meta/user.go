@@ -72,9 +72,9 @@ func (u User) MaySee(database, table, stable string) bool {
 	})
 }
 
-// ByTable reports whether an account has table-level grants in a database. If so, access checks
+// HasTableGrants reports whether an account has table-level grants in a database. If so, access checks
 // need the super table of each table.
-func (u User) ByTable(database string) bool {
+func (u User) HasTableGrants(database string) bool {
 	return slices.ContainsFunc(u.Grants, func(g Grant) bool { return g.Database == database && g.Table != "" })
 }
 

@@ -27,14 +27,14 @@ type View struct {
 	Arbitrator Arbitrator
 	// Former lists replaced arbitrators that are still members of some group. Hosts stay
 	// connected to them until they have left all groups.
-	Former    []Arbitrator `json:",omitempty"`
-	Dnodes    []Dnode      // by ID; dropped ones stay as tombstones
-	Users     []User       // by Name
-	Databases []Database   // by Name
-	Groups    []Group      // by ID; the mnode group is first
-	NextDnode id.Host      // next unallocated dnode ID
-	NextGroup id.Group     // next unallocated group ID
-	Recent    []Recent     // results of recent requests, oldest first (R46)
+	Former    []Arbitrator   `json:",omitempty"`
+	Dnodes    []Dnode        // by ID; dropped ones stay as tombstones
+	Users     []User         // by Name
+	Databases []Database     // by Name
+	Groups    []Group        // by ID; the mnode group is first
+	NextDnode id.Host        // next unallocated dnode ID
+	NextGroup id.Group       // next unallocated group ID
+	Recent    []CachedResult // results of recent requests, oldest first (R46)
 	// Definitions are the unfinished super table statements, by Number.
 	Definitions    []Definition        `json:",omitempty"`
 	LastDefinition uint64              `json:",omitempty"` // last allocated Definition.Number or Split.Round
@@ -45,7 +45,7 @@ type View struct {
 	// that older versions cannot read.
 	Level level.Level `json:",omitzero"`
 	// Trash holds the dropped databases that can still be restored, oldest drop first.
-	Trash []Trashed `json:",omitempty"`
+	Trash []TrashedDatabase `json:",omitempty"`
 	// SavedGrants are the grants on databases and tables in the trash, oldest first.
 	SavedGrants []SavedGrant `json:",omitempty"`
 	// Drain identifies the one machine or site that is out of service for maintenance, if any.
@@ -128,8 +128,8 @@ func (v *View) DnodeOf(u id.UUID) (Dnode, bool) {
 	return find(v.Dnodes, func(d Dnode) bool { return !u.IsZero() && d.UUID == u })
 }
 
-// Live returns the dnodes that have not been dropped, including offline ones.
-func (v *View) Live() []Dnode {
+// CurrentDnodes returns the dnodes that have not been dropped, including offline ones.
+func (v *View) CurrentDnodes() []Dnode {
 	return slices.DeleteFunc(slices.Clone(v.Dnodes), func(d Dnode) bool { return d.Dropped })
 }
 
@@ -195,5 +195,5 @@ func search[T any](list []T, compare func(i int) int) (found T, ok bool) {
 // HasResult reports whether the result of request is cached, which makes it a retry (R46 in
 // docs/internals/quorum.md).
 func (v *View) HasResult(request Request) bool {
-	return slices.ContainsFunc(v.Recent, func(r Recent) bool { return r.Request == request })
+	return slices.ContainsFunc(v.Recent, func(r CachedResult) bool { return r.Request == request })
 }

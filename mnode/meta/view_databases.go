@@ -36,7 +36,7 @@ func (v *View) InTrash(g id.Group) bool { return v.TrashedWith(g) != nil }
 
 // TrashedWith returns the dropped database that vgroup g belongs to, or nil. The result points into
 // v and must not be modified.
-func (v *View) TrashedWith(g id.Group) *Trashed {
+func (v *View) TrashedWith(g id.Group) *TrashedDatabase {
 	for i := range v.Trash {
 		if slices.Contains(v.Trash[i].Groups, g) {
 			return &v.Trash[i]
@@ -159,7 +159,7 @@ func (v *View) OwnsSchema(database string) bool {
 // The term orders the claims to ownership (see [SchemaOwner]). It is not a Raft term.
 func (v *View) LocalOwner(db Database, term uint64) SchemaOwner {
 	o := SchemaOwner{Term: term, Created: db.Created.UnixMilli(), Cluster: v.Cluster.ID}
-	if live := v.Live(); len(live) > 0 {
+	if live := v.CurrentDnodes(); len(live) > 0 {
 		o.Host = live[0].EndPoint
 	}
 	return o

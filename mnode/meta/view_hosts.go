@@ -12,7 +12,7 @@ import (
 
 // DataHosts returns the number of dnodes that have joined and have not been dropped.
 func (v *View) DataHosts() int {
-	return len(slices.DeleteFunc(v.Live(), func(d Dnode) bool { return d.UUID.IsZero() }))
+	return len(slices.DeleteFunc(v.CurrentDnodes(), func(d Dnode) bool { return d.UUID.IsZero() }))
 }
 
 // EligibleHosts returns the dnodes that may hold replicas.
@@ -54,7 +54,7 @@ func (v *View) ReplicaCounts() map[id.Host]int {
 		if g.State == Dropping || g.ID == id.Mnode {
 			continue
 		}
-		for _, m := range g.Data() {
+		for _, m := range g.DataMembers() {
 			load[m.Dnode]++
 		}
 	}
@@ -91,7 +91,7 @@ func (v *View) DesiredReplicas(g Group) int {
 
 // MembersStable reports whether g has the desired number of replicas and no pending membership changes.
 func (v *View) MembersStable(g Group) bool {
-	return g.State == Formed && (g.ID == id.Mnode || len(g.Data()) == v.DesiredReplicas(g)) &&
+	return g.State == Formed && (g.ID == id.Mnode || len(g.DataMembers()) == v.DesiredReplicas(g)) &&
 		!slices.ContainsFunc(g.Members, func(m Member) bool { return m.Changing() || v.MustLeave(m) })
 }
 
@@ -105,7 +105,7 @@ func (v *View) AnyGroupMoving() bool {
 // would lose acknowledged writes.
 func (v *View) MissingDirectoryMessage(d Dnode, by id.UUID) string {
 	otherHost := "another host"
-	if other, ok := find(v.Live(), func(x Dnode) bool { return x.ID != d.ID && !x.UUID.IsZero() }); ok {
+	if other, ok := find(v.CurrentDnodes(), func(x Dnode) bool { return x.ID != d.ID && !x.UUID.IsZero() }); ok {
 		otherHost = other.EndPoint
 	}
 	return MissingDirectoryMessage(d.ID, v.Cluster.ID, ProofClause(d.EndPoint, by), otherHost)

@@ -14,9 +14,9 @@ import (
 // that a pipe copies from its source cluster to its sink cluster. The queries only read the View,
 // so they are safe for concurrent use.
 
-// Verify checks a password and returns the account. It takes about 20 ms of CPU even if the user
+// VerifyPassword checks a password and returns the account. It takes about 20 ms of CPU even if the user
 // does not exist, so that timing does not reveal valid names.
-func (v *View) Verify(user, password string) (User, error) {
+func (v *View) VerifyPassword(user, password string) (User, error) {
 	denied := Errorf(CodeAuthFailure, "Authentication failure")
 	u, known := v.User(user)
 	h, err := parseHash(u.Hash)

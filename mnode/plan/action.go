@@ -104,9 +104,9 @@ type DefinitionRequest struct {
 	// except for the first vgroup.
 	Lenient bool
 	Text    meta.SQL
-	Grace   meta.Grace  `json:",omitzero"`       // how long dropped data stays restorable
-	Moment  meta.Moment `json:",omitzero"`       // the time and time zone of a DELETE
-	Merge   []byte      `json:"Unite,omitempty"` // replaces Text: another cluster's version of the table
-	Date    meta.Date   `json:",omitzero"`       // orders the statement among those of other clusters
-	Align   []id.Group  `json:",omitempty"`      // replaces Text: vgroups that must agree on their super tables
+	Grace   meta.Grace    `json:",omitzero"`       // how long dropped data stays restorable
+	Moment  meta.EvalTime `json:",omitzero"`       // the time and time zone of a DELETE
+	Merge   []byte        `json:"Unite,omitempty"` // replaces Text: another cluster's version of the table
+	Date    meta.Date     `json:",omitzero"`       // orders the statement among those of other clusters
+	Align   []id.Group    `json:",omitempty"`      // replaces Text: vgroups that must agree on their super tables
 }

@@ -63,7 +63,7 @@ func (p *planner) nextRound() (begin command.BeginRound, wait time.Duration, due
 		return command.BeginRound{}, 0, false
 	}
 	delay := imbalanceIntervals * b.Interval
-	wait = delay - p.now.Sub(p.facts.Began)
+	wait = delay - p.now.Sub(p.facts.MasterSince)
 	if b.Due.Reason == balance.EmptyHost || b.Due.Reason == balance.DrainedHost {
 		delay = b.Interval / emptyHostDivisor
 	}
@@ -75,7 +75,7 @@ func (p *planner) nextRound() (begin command.BeginRound, wait time.Duration, due
 }
 
 // nextRoundStep returns the action for the first planned step, or EndRound if none is left.
-func (p *planner) nextRoundStep(round meta.Round) Action {
+func (p *planner) nextRoundStep(round meta.BalanceRound) Action {
 	moves := p.facts.remainingMoves(p.now, p.view, round)
 	if len(moves) == 0 {
 		return Propose{command.EndRound{Number: round.Number}}
@@ -87,7 +87,7 @@ func (p *planner) nextRoundStep(round meta.Round) Action {
 		to, _ := g.MemberOnDnode(m.To)
 		return BalanceLeader{Transfer{Group: g.ID, Leader: leader.UUID, To: to.Replica}, report.Term}
 	}
-	stay := slices.DeleteFunc(meta.HostsOf(g.Data()), func(n id.Host) bool { return n == m.From })
+	stay := slices.DeleteFunc(meta.HostsOf(g.DataMembers()), func(n id.Host) bool { return n == m.From })
 	return Propose{command.MoveGroup{Group: g.ID, Hosts: append(stay, m.To), Reason: m.Why(), Round: round.Number, As: g.NextReplica}}
 }
 
@@ -101,7 +101,7 @@ func (p *planner) balanceDisabledReason() string {
 		return ""
 	}
 	for _, n := range p.view.EligibleHosts() {
-		if r, ok := p.facts.Fresh(p.now, n); ok && !r.Balance {
+		if r, ok := p.facts.FreshReport(p.now, n); ok && !r.Balance {
 			return fmt.Sprintf("balance is 0 in the configuration of dnode %d", n)
 		}
 	}
@@ -114,13 +114,13 @@ func (p *planner) balanceBlocker() string {
 	if slices.ContainsFunc(p.view.Databases, func(d meta.Database) bool { return d.Split.Phase != meta.NoSplit }) {
 		return "a database is being split"
 	}
-	if d, ok := p.view.Unlabeled(); ok {
+	if d, ok := p.view.DnodeWithoutSite(); ok {
 		return fmt.Sprintf("dnode %d is in neither site: set its dc with ALTER DNODE %[1]d LABELS", d.ID)
 	}
 	if site := p.view.Drain.Site; site != "" {
 		return "site " + site + " is drained"
 	}
-	for _, d := range p.view.Live() {
+	for _, d := range p.view.CurrentDnodes() {
 		switch {
 		case d.UUID.IsZero(), d.Learner:
 		case d.Dropping:
@@ -152,7 +152,7 @@ func (p *planner) groupBalanceBlocker(g meta.Group) string {
 		return "is changing its master"
 	case arbitrated && (!p.arbitratorReachable(w) || p.view.Drained(0)):
 		return "has no available arbitrator"
-	case report.Arbitrator > consensus.ArbitratorIdle, slices.ContainsFunc(g.Data(), func(m meta.Member) bool { return !inSync(report, m) }):
+	case report.Arbitrator > consensus.ArbitratorIdle, slices.ContainsFunc(g.DataMembers(), func(m meta.Member) bool { return !inSync(report, m) }):
 		return "is not in sync"
 	}
 	return ""
@@ -173,7 +173,7 @@ func (p *planner) move(g meta.Group) {
 	before := len(p.tasks)
 	if failure, lasting := p.moveFailure(g); failure != "" {
 		p.addAction(Propose{command.EndMove{Group: g.ID, Number: g.Move.Number, Failure: failure, Lasting: lasting}})
-	} else if !p.view.MembersStable(g) || len(g.Data()) != len(g.Move.Hosts) || !p.addNextTarget(g) {
+	} else if !p.view.MembersStable(g) || len(g.DataMembers()) != len(g.Move.Hosts) || !p.addNextTarget(g) {
 		p.reconcileMembers(g)
 	}
 	task := Task{ID: g.Move.Number, Group: g.ID, What: taskMove}
@@ -210,7 +210,7 @@ func (p *planner) moveFailure(g meta.Group) (failure string, lasting bool) {
 	}
 	for _, n := range g.Move.Hosts {
 		d, _ := p.view.Dnode(n)
-		m, there := g.On(d.UUID)
+		m, there := g.MemberByUUID(d.UUID)
 		r := p.facts.Hosts[n].Report
 		report, _ := r.Group(g.ID)
 		switch {
@@ -224,7 +224,7 @@ func (p *planner) moveFailure(g meta.Group) (failure string, lasting bool) {
 			return fmt.Sprintf("dnode %d has been unreachable for a minute", n), false
 		case m.Joining && p.facts.disk(n).Full(0):
 			return fmt.Sprintf("the disk of dnode %d is more than %d%% full", n, balance.FullPercent), true
-		case m.Joining && p.reachable(m) && !p.confirmed(g, m) && p.now.Sub(m.Created).Abs() > newReplicaTimeout:
+		case m.Joining && p.reachable(m) && !p.replicaRunning(g, m) && p.now.Sub(m.Created).Abs() > newReplicaTimeout:
 			return fmt.Sprintf("the new replica on dnode %d is not running: %s", n, cmp.Or(report.Fault, "see the log of that host")), true
 		}
 	}
@@ -280,7 +280,7 @@ func (p *planner) planRows() (rows []BalanceRow) {
 
 // movingRows returns the remaining steps of the move of g, pairing each source host with a target.
 func (p *planner) movingRows(g meta.Group) (rows []BalanceRow) {
-	leaves := slices.DeleteFunc(g.Data(), g.Move.HasTarget)
+	leaves := slices.DeleteFunc(g.DataMembers(), g.Move.HasTarget)
 	for _, n := range g.Move.Hosts {
 		if m, there := g.MemberOnDnode(n); (!there || m.Joining) && len(rows) < len(leaves) {
 			rows = append(rows, BalanceRow{
@@ -294,19 +294,19 @@ func (p *planner) movingRows(g meta.Group) (rows []BalanceRow) {
 
 // displayedRound returns the round whose plan is shown, and its status text. That is the round in
 // progress, or else the automatic round that is due, or else the one that BALANCE VGROUP would start.
-func (p *planner) displayedRound() (meta.Round, string) {
+func (p *planner) displayedRound() (meta.BalanceRound, string) {
 	round, blocker := p.view.Balance.Round, p.balanceBlocker()
 	begin, wait, due := p.nextRound()
 	switch off := p.balanceDisabledReason(); {
 	case round.Number != 0:
 	case off != "":
-		return meta.Round{Since: p.now}, "only by BALANCE VGROUP: " + off
+		return meta.BalanceRound{Since: p.now}, "only by BALANCE VGROUP: " + off
 	case due:
-		round = meta.Round{Since: p.now, Scope: begin.Scope, Reason: begin.Reason}
+		round = meta.BalanceRound{Since: p.now, Scope: begin.Scope, Reason: begin.Reason}
 	case blocker != "":
-		round = meta.Round{Since: p.now}
+		round = meta.BalanceRound{Since: p.now}
 	default:
-		return meta.Round{Since: p.now}, "only by BALANCE VGROUP: the gain is small, or these replicas moved recently"
+		return meta.BalanceRound{Since: p.now}, "only by BALANCE VGROUP: the gain is small, or these replicas moved recently"
 	}
 	switch wait = wait.Round(time.Second); {
 	case blocker != "":

@@ -123,7 +123,7 @@ func (w *testCluster) runBalanceCommand(d *datadriven.TestData) string {
 	case "labels": // labels dnode=N rack=N
 		return formatResult(w.commit(command.SetLabels{Dnode: dnode, Labels: meta.Labels{Rack: strconv.FormatUint(number("rack"), 10)}}))
 	case "switch": // switch default|off|on
-		return formatResult(w.commit(command.SetBalance{Switch: meta.Switch(slices.Index([]string{"default", "off", "on"}, d.CmdArgs[0].Key))}))
+		return formatResult(w.commit(command.SetBalance{Switch: meta.BalanceSetting(slices.Index([]string{"default", "off", "on"}, d.CmdArgs[0].Key))}))
 	case "balance": // balance [leaders] [group=N]
 		return formatResult(w.commit(command.BeginRound{Scope: meta.Scope{Leaders: d.HasArg("leaders"), Group: group}}))
 	case "redistribute": // redistribute group=N on=(N,N)
@@ -163,7 +163,7 @@ func (w *testCluster) placementText() string {
 	var b strings.Builder
 	for _, g := range w.v.Groups {
 		fmt.Fprintf(&b, "[%d:", g.ID)
-		for _, m := range g.Data() {
+		for _, m := range g.DataMembers() {
 			fmt.Fprint(&b, " ", m.Dnode)
 			if m.Joining {
 				b.WriteString(" joining")
@@ -229,7 +229,7 @@ func (c *chaos) move() {
 	g, hosts := c.v.Groups[c.rng.IntN(len(c.v.Groups))], c.v.EligibleHosts()
 	c.rng.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
 	c.load.usage[g.ID] = Usage{Bytes: c.rng.Uint64N(1 << 32), WrittenPerSecond: c.rng.Uint64N(1 << 20)}
-	move := command.MoveGroup{Group: g.ID, Hosts: hosts[:min(len(hosts), len(g.Data()))]}
+	move := command.MoveGroup{Group: g.ID, Hosts: hosts[:min(len(hosts), len(g.DataMembers()))]}
 	commands := []command.Command{move, move, command.BeginRound{}, command.Kill{Number: cmp.Or(g.Move.Number, c.v.Balance.Round.Number)},
 		command.SetLabels{Dnode: hosts[0], Labels: meta.Labels{Rack: strconv.Itoa(c.rng.IntN(3))}}}
 	command := commands[c.rng.IntN(len(commands))]

@@ -34,7 +34,7 @@ func (c *chaos) uuid() id.UUID {
 
 // member returns a random dnode and its host.
 func (c *chaos) member() (meta.Dnode, *testHost) {
-	live := c.v.Live()
+	live := c.v.CurrentDnodes()
 	d := live[c.rng.IntN(len(live))]
 	return d, c.hosts[d.ID]
 }
@@ -43,7 +43,7 @@ func (c *chaos) member() (meta.Dnode, *testHost) {
 func (c *chaos) step() {
 	switch c.rng.IntN(18) {
 	case 0:
-		if len(c.v.Live()) < 5 {
+		if len(c.v.CurrentDnodes()) < 5 {
 			c.join()
 		}
 	case 1:
@@ -132,7 +132,7 @@ func (c *chaos) loseDirectory() {
 		return
 	}
 	d, h := c.member()
-	if len(c.v.Live()) < 2 || h == nil || c.hasOnlyReplica(d.ID) {
+	if len(c.v.CurrentDnodes()) < 2 || h == nil || c.hasOnlyReplica(d.ID) {
 		return
 	}
 	c.record("the directory of dnode %d is lost", d.ID)
@@ -147,14 +147,14 @@ func (c *chaos) loseDirectory() {
 
 // hasOnlyReplica reports whether a dnode has the only replica of a group.
 func (c *chaos) hasOnlyReplica(n id.Host) bool {
-	return slices.ContainsFunc(c.v.Groups, func(g meta.Group) bool { _, on := g.MemberOnDnode(n); return on && len(g.Data()) == 1 })
+	return slices.ContainsFunc(c.v.Groups, func(g meta.Group) bool { _, on := g.MemberOnDnode(n); return on && len(g.DataMembers()) == 1 })
 }
 
 // healthy reports whether all machines are up and no work is pending.
 func (c *chaos) healthy() bool {
 	c.reconcile()
 	actions, tasks := Next(c.now, c.v, &c.facts)
-	down := slices.ContainsFunc(c.v.Live(), func(d meta.Dnode) bool { return !c.alive(d.UUID) })
+	down := slices.ContainsFunc(c.v.CurrentDnodes(), func(d meta.Dnode) bool { return !c.alive(d.UUID) })
 	return len(actions) == 0 && len(tasks) == 0 && !down && c.arb.up
 }
 
@@ -205,7 +205,7 @@ func (c *chaos) violation() string {
 	}
 	for _, g := range c.v.Groups {
 		_, witness := g.Witness()
-		n := len(g.Data())
+		n := len(g.DataMembers())
 		switch {
 		case g.State != meta.Formed, slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Joining || m.Leaving || c.v.DirectoryLost(m) }):
 			return fmt.Sprintf("group %d is not done", g.ID)

@@ -20,11 +20,11 @@ import (
 // dropped.
 func (p *planner) raiseLevel() {
 	next, waitReason := level.Newest, ""
-	for _, d := range p.view.Live() {
+	for _, d := range p.view.CurrentDnodes() {
 		if d.UUID.IsZero() || d.Restoring {
 			continue
 		}
-		r, ok := p.facts.Fresh(p.now, d.ID)
+		r, ok := p.facts.FreshReport(p.now, d.ID)
 		offline := p.facts.silenceOf(p.now, d) > maxMissedReports*p.facts.Interval
 		switch {
 		case offline && d.Dropping:
@@ -52,11 +52,11 @@ func (p *planner) finishSecretChange() {
 	wait := func(format string, args ...any) {
 		p.tasks = append(p.tasks, Task{What: "change secret", Waiting: fmt.Sprintf(format, args...)})
 	}
-	for _, d := range p.view.Live() {
+	for _, d := range p.view.CurrentDnodes() {
 		if d.UUID.IsZero() {
 			continue // it receives the new secret when it joins
 		}
-		if r, ok := p.facts.Fresh(p.now, d.ID); !ok || r.UUID != d.UUID || r.Secret != c.SecretNumber {
+		if r, ok := p.facts.FreshReport(p.now, d.ID); !ok || r.UUID != d.UUID || r.Secret != c.SecretNumber {
 			wait("dnode %d has not received the new secret: bring it back online; if it is permanently lost, run RESTORE or DROP DNODE %d", d.ID, d.ID)
 			return
 		}
@@ -76,8 +76,8 @@ func (p *planner) finishSecretChange() {
 // arbitratorHasSecret reports whether a host has authenticated to the arbitrator with the newest
 // secret.
 func (p *planner) arbitratorHasSecret() bool {
-	return slices.ContainsFunc(p.view.Live(), func(d meta.Dnode) bool {
-		r, ok := p.facts.Fresh(p.now, d.ID)
+	return slices.ContainsFunc(p.view.CurrentDnodes(), func(d meta.Dnode) bool {
+		r, ok := p.facts.FreshReport(p.now, d.ID)
 		return ok && r.Arbitrator == p.view.Arbitrator.UUID && r.ArbitratorSecret == p.view.Cluster.SecretNumber
 	})
 }

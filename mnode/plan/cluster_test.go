@@ -92,10 +92,10 @@ func newTestCluster(t *testing.T, arbitrator bool) *testCluster {
 // newMaster simulates a master change by discarding all unreplicated state.
 func (w *testCluster) newMaster() {
 	w.facts = Facts{
-		NumOfMnodes: 3, Interval: time.Second, OfflineThreshold: 10 * 24 * time.Hour, Began: w.now,
+		NumOfMnodes: 3, Interval: time.Second, OfflineThreshold: 10 * 24 * time.Hour, MasterSince: w.now,
 		Hosts: map[id.Host]ReceivedReport{}, Enrolled: map[Enrollment]bool{}, Retired: map[Enrollment]bool{},
-		Probed: map[string]ArbitratorResponse{}, Linked: map[id.UUID]bool{}, Changing: map[id.Group]time.Time{},
-		Defined: map[DefinitionStep]*meta.Error{}, Balance: BalanceFacts{Interval: 5 * time.Minute},
+		Probed: map[string]ArbitratorResponse{}, Linked: map[id.UUID]bool{}, ChangeRequestedAt: map[id.Group]time.Time{},
+		DefinitionResults: map[DefinitionStep]*meta.Error{}, Balance: BalanceFacts{Interval: 5 * time.Minute},
 	}
 }
 
@@ -177,7 +177,7 @@ func (w *testCluster) canLead(raft *testRaft, u id.UUID) bool {
 
 func (w *testCluster) reconcileHost(h *testHost) {
 	for _, g := range h.seen.Groups {
-		m, mine := g.On(h.uuid)
+		m, mine := g.MemberByUUID(h.uuid)
 		replica, has := h.held[g.ID]
 		if has && (g.State == meta.Dropping || !mine || m.Replica != replica) {
 			delete(h.held, g.ID)
@@ -423,7 +423,7 @@ func sinceStart(at time.Time) string {
 // the planner enforces.
 func (w *testCluster) change(a Change) {
 	raft := w.rafts[a.Group]
-	w.facts.Changing[a.Group] = w.now
+	w.facts.ChangeRequestedAt[a.Group] = w.now
 	fmt.Fprintf(w.log, "change group %d:", a.Group)
 	for _, m := range a.Change.AddLearner {
 		fmt.Fprintf(w.log, " learner %d", m.Replica)
@@ -448,7 +448,7 @@ func (w *testCluster) change(a Change) {
 	if !w.quorum(raft) {
 		w.t.Fatalf("group %d lost its quorum: too few of its new voters are up", a.Group)
 	}
-	if slices.ContainsFunc(existingGroup(w.v, a.Group).Data(), func(m meta.Member) bool { return !m.Joining && slices.Contains(a.Change.Remove, m.Replica) }) {
+	if slices.ContainsFunc(existingGroup(w.v, a.Group).DataMembers(), func(m meta.Member) bool { return !m.Joining && slices.Contains(a.Change.Remove, m.Replica) }) {
 		w.checkMove(raft)
 	}
 	data, witnesses := 0, 0
@@ -591,7 +591,7 @@ func TestConvergesAcrossMasterChanges(t *testing.T) {
 		w.hosts[2].up = true
 		w.settle(crash)
 		for _, g := range w.v.Vgroups("third") {
-			if _, arbitrated := g.Witness(); g.State != meta.Formed || len(g.Data()) != 2 || !arbitrated {
+			if _, arbitrated := g.Witness(); g.State != meta.Formed || len(g.DataMembers()) != 2 || !arbitrated {
 				t.Fatalf("seed %d: group created with a host offline is now %+v\nafter\n%s", seed, g, w.log)
 			}
 		}

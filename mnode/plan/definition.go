@@ -22,19 +22,19 @@ func (p *planner) planDefinitions() {
 	for _, d := range p.view.Definitions {
 		switch name := [2]string{d.Database, d.Table}; {
 		case len(d.Align) > 0:
-			p.align(d)
+			p.planAlignment(d)
 		case aligning[d.Database]:
 			p.addDefinitionTask(d, 0, "the vgroups are aligning their super tables after tnode recover")
 		case busy[name]:
 			p.addDefinitionTask(d, 0, "an earlier statement on the table is still in progress")
 		default:
 			busy[name] = true
-			p.define(d)
+			p.planDefinition(d)
 		}
 	}
 }
 
-// define plans the next step of d:
+// planDefinition plans the next step of d:
 //
 //  1. Send d only to the deciding vgroup, db.Groups[d.First]. If it rejects d, end with that error.
 //  2. Send d to every vgroup that has not applied it.
@@ -42,16 +42,16 @@ func (p *planner) planDefinitions() {
 //
 // A DELETE (d.Delete is set) skips step 1: if it waited for one vgroup, it would remove rows that
 // the others accept meanwhile. Nothing is sent while a split has sealed (blocked) the vgroups.
-func (p *planner) define(d meta.Definition) {
+func (p *planner) planDefinition(d meta.Definition) {
 	db, _ := p.view.Database(d.Database)
 	if db.Split.Phase == meta.Sealed {
 		p.addDefinitionTask(d, 0, "the database is switching to new vgroups")
 		return
 	}
 	decider := db.Groups[d.First]
-	refusal, done := p.facts.Defined[DefinitionStep{d.Number, decider}]
+	refusal, done := p.facts.DefinitionResults[DefinitionStep{d.Number, decider}]
 	switch {
-	case !done && d.Delete == (meta.Moment{}):
+	case !done && d.Delete == (meta.EvalTime{}):
 		p.sendDefinition(d, decider, true)
 		return
 	case refusal != nil:
@@ -60,7 +60,7 @@ func (p *planner) define(d meta.Definition) {
 	}
 	allDone := true
 	for _, g := range db.Groups {
-		if _, done := p.facts.Defined[DefinitionStep{d.Number, g}]; !done {
+		if _, done := p.facts.DefinitionResults[DefinitionStep{d.Number, g}]; !done {
 			p.sendDefinition(d, g, false)
 			allDone = false
 		}
@@ -70,9 +70,9 @@ func (p *planner) define(d meta.Definition) {
 	}
 }
 
-// align asks vgroup d.Align[0] to execute an Align definition for all vgroups in d.Align.
-func (p *planner) align(d meta.Definition) {
-	if _, done := p.facts.Defined[DefinitionStep{d.Number, d.Align[0]}]; done {
+// planAlignment asks vgroup d.Align[0] to execute an Align definition for all vgroups in d.Align.
+func (p *planner) planAlignment(d meta.Definition) {
+	if _, done := p.facts.DefinitionResults[DefinitionStep{d.Number, d.Align[0]}]; done {
 		p.addAction(Propose{command.EndDefinition{Number: d.Number}})
 	} else {
 		p.sendDefinition(d, d.Align[0], true)
@@ -116,7 +116,7 @@ func definitionTaskName(d meta.Definition) string {
 		return "undrop or purge"
 	case d.Alter:
 		return "alter super table"
-	case d.Delete != meta.Moment{}:
+	case d.Delete != meta.EvalTime{}:
 		return "delete rows"
 	}
 	return "create super table"

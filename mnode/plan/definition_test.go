@@ -63,7 +63,7 @@ func (w *testCluster) applyDefinition(a ApplyDefinition) {
 		fmt.Fprintf(w.log, " refused: %s", refusal.Text)
 	}
 	fmt.Fprintln(w.log)
-	w.facts.Defined[DefinitionStep{o.Number, a.Group}] = refusal
+	w.facts.DefinitionResults[DefinitionStep{o.Number, a.Group}] = refusal
 }
 
 // define executes a script command about a super table.

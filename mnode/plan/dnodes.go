@@ -26,7 +26,7 @@ import (
 // (R31). An address that another member still reports from is not reassigned.
 func (p *planner) updateEndPoints() {
 	for _, d := range p.view.Dnodes {
-		r, ok := p.facts.Fresh(p.now, d.ID)
+		r, ok := p.facts.FreshReport(p.now, d.ID)
 		if !ok || d.Dropped || r.UUID != d.UUID || r.EndPoint == "" || r.EndPoint == d.EndPoint {
 			continue
 		}
@@ -39,11 +39,11 @@ func (p *planner) updateEndPoints() {
 // restoreDnodes adds a task for each dnode that is waiting for a new directory. If the old
 // directory returns, it cancels the restore, because that directory has the data.
 func (p *planner) restoreDnodes() {
-	for _, d := range p.view.Live() {
+	for _, d := range p.view.CurrentDnodes() {
 		if !d.Restoring {
 			continue
 		}
-		if r, ok := p.facts.Fresh(p.now, d.ID); ok && r.UUID == d.UUID && p.facts.Linked[d.UUID] {
+		if r, ok := p.facts.FreshReport(p.now, d.ID); ok && r.UUID == d.UUID && p.facts.Linked[d.UUID] {
 			p.addAction(Propose{command.KeepDnode{Dnode: d.ID}})
 			continue
 		}
@@ -88,12 +88,12 @@ const (
 //  3. removeOverdue drops it once this master has itself had no report for minSilence.
 func (p *planner) trackOfflineDnodes() {
 	threshold := p.facts.OfflineThreshold
-	for _, d := range p.view.Live() {
+	for _, d := range p.view.CurrentDnodes() {
 		if d.UUID.IsZero() || d.Dropping || threshold <= 0 {
 			continue
 		}
 		silent := p.facts.silenceOf(p.now, d)
-		_, fresh := p.facts.Fresh(p.now, d.ID)
+		_, fresh := p.facts.FreshReport(p.now, d.ID)
 		switch {
 		case fresh && !d.OfflineSince.IsZero():
 			p.addAction(Propose{command.MarkOffline{Dnode: d.ID}})
@@ -121,7 +121,7 @@ func (p *planner) removeOverdue(d meta.Dnode, silent time.Duration) {
 // removalBlocker returns the reason the replicas of d cannot be rebuilt elsewhere, or "" if they can.
 func (p *planner) removalBlocker(d meta.Dnode) string {
 	others, inSite := 0, false
-	for _, x := range p.view.Live() {
+	for _, x := range p.view.CurrentDnodes() {
 		if x.ID != d.ID && p.facts.readyForVoters(p.now, x) {
 			others++
 			inSite = inSite || x.Labels.Site == d.Labels.Site
@@ -175,10 +175,10 @@ func (p *planner) drain() {
 		}
 	}
 	for _, g := range ledByDrained {
-		if len(g.Data()) > 1 {
+		if len(g.DataMembers()) > 1 {
 			p.tasks = append(p.tasks, Task{Group: g.ID, Dnode: p.view.Drain.Dnode, What: taskDrain, Waiting: p.transferFromDrained(g, leads)})
 		}
-		if g.ID == id.Mnode && len(g.Data()) > 1 && len(p.view.EligibleHosts()) <= 2 {
+		if g.ID == id.Mnode && len(g.DataMembers()) > 1 && len(p.view.EligibleHosts()) <= 2 {
 			return // move the mnode first, or the other groups would return to its host (R44)
 		}
 	}
@@ -188,7 +188,7 @@ func (p *planner) drain() {
 // It returns the wait reason for the task.
 func (p *planner) transferFromDrained(g meta.Group, leads map[id.Host]int) (waiting string) {
 	report, from, _ := p.facts.leader(p.now, p.view, g)
-	eligible := slices.DeleteFunc(g.Data(), func(m meta.Member) bool { return m.Dnode == from.ID || !p.canTakeOver(report, m) })
+	eligible := slices.DeleteFunc(g.DataMembers(), func(m meta.Member) bool { return m.Dnode == from.ID || !p.canTakeOver(report, m) })
 	if len(eligible) == 0 || report.Arbitrator > consensus.ArbitratorIdle {
 		return fmt.Sprintf("no other replica is in sync on a healthy host: run tnode safe %s for details", p.view.Drain.Argument())
 	}
@@ -196,7 +196,7 @@ func (p *planner) transferFromDrained(g meta.Group, leads map[id.Host]int) (wait
 		return cmp.Or(p.leaderRank(a)-p.leaderRank(b), leads[a.Dnode]-leads[b.Dnode])
 	})
 	leads[to.Dnode]++
-	if p.now.Sub(p.facts.Transferred[g.ID]) >= drainRetryInterval {
+	if p.now.Sub(p.facts.TransferRequestedAt[g.ID]) >= drainRetryInterval {
 		p.addAction(Transfer{Group: g.ID, Leader: from.UUID, To: to.Replica})
 	}
 	return fmt.Sprintf("waiting for dnode %d to become master", to.Dnode)
@@ -223,7 +223,7 @@ const evacuationThrottledReason = "vgroups are moved off a healthy dnode one at 
 // dnode is being dropped.
 func (p *planner) throttledEvacuation(g meta.Group, target int) bool {
 	lacking := func(m meta.Member) bool { return m.Joining || p.view.DirectoryLost(m) || !p.reachable(m) }
-	return needsEvacuation(p.view, g) && len(g.Data()) >= target && !slices.ContainsFunc(g.Data(), lacking)
+	return needsEvacuation(p.view, g) && len(g.DataMembers()) >= target && !slices.ContainsFunc(g.DataMembers(), lacking)
 }
 
 // tryStartEvacuation reports whether a throttled evacuation may start its move now. Only the first
@@ -236,7 +236,7 @@ func (p *planner) tryStartEvacuation() bool {
 
 // needsEvacuation reports whether a vgroup has a replica on a dnode that is being dropped.
 func needsEvacuation(v *meta.View, g meta.Group) bool {
-	return g.ID != id.Mnode && g.State != meta.Dropping && slices.ContainsFunc(g.Data(), func(m meta.Member) bool {
+	return g.ID != id.Mnode && g.State != meta.Dropping && slices.ContainsFunc(g.DataMembers(), func(m meta.Member) bool {
 		d, _ := v.Dnode(m.Dnode)
 		return d.Dropping
 	})

@@ -35,7 +35,7 @@ func TestDrainSkipsHostThatCannotLead(t *testing.T) {
 		{"nearly full", time.Hour, alarm.DiskNearlyFull, 1},
 	} {
 		w := drainedPair(t, 1)
-		w.facts.Transferred = map[id.Group]time.Time{id.Mnode: w.now.Add(-c.asked)}
+		w.facts.TransferRequestedAt = map[id.Group]time.Time{id.Mnode: w.now.Add(-c.asked)}
 		other := w.facts.Hosts[2]
 		other.Report.Findings = []alarm.Finding{{Code: c.found}}
 		w.facts.Hosts[2] = other

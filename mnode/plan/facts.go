@@ -41,20 +41,20 @@ type Facts struct {
 	// OfflineThreshold is how long a dnode may be offline before it is removed. Zero disables
 	// removal.
 	OfflineThreshold time.Duration
-	Began            time.Time                  // when this host became master
+	MasterSince      time.Time                  // when this host became master
 	Hosts            map[id.Host]ReceivedReport // the last report of each dnode
 	// RefusedJoins explains why a newly created dnode does not join: its host still runs on the
 	// directory of a dropped dnode. The value is the time of the last such report.
 	RefusedJoins map[id.Host]time.Time
 	// Probed holds the response of an arbitrator that the cluster has not adopted yet, by end point.
 	Probed map[string]ArbitratorResponse
-	// Known is when this master first saw each dnode's directory in the View.
+	// FirstSeen is when this master first saw each dnode's directory in the View.
 	// The silence of a host that has not reported yet counts from then.
-	Known map[id.UUID]time.Time
-	// Changing is when this master last requested a membership change of each group.
-	Changing map[id.Group]time.Time
-	// Transferred is when this master last requested a leader transfer of each group.
-	Transferred map[id.Group]time.Time
+	FirstSeen map[id.UUID]time.Time
+	// ChangeRequestedAt is when this master last requested a membership change of each group.
+	ChangeRequestedAt map[id.Group]time.Time
+	// TransferRequestedAt is when this master last requested a leader transfer of each group.
+	TransferRequestedAt map[id.Group]time.Time
 	// Linked holds the connection state of former arbitrators and of the old directories of
 	// dnodes that are being restored.
 	Linked map[id.UUID]bool
@@ -66,11 +66,11 @@ type Facts struct {
 	Retired  map[Enrollment]bool
 	// ArbitratorFull marks the enrollments that last failed because the arbitrator was full.
 	ArbitratorFull map[Enrollment]bool
-	// Defined records which vgroups have answered each unfinished super table statement (a
+	// DefinitionResults records which vgroups have answered each unfinished super table statement (a
 	// definition): nil if the vgroup applied it, or its rejection. A new master sends them again.
-	Defined    map[DefinitionStep]*meta.Error
-	Balance    BalanceFacts
-	Switchover SwitchoverFacts
+	DefinitionResults map[DefinitionStep]*meta.Error
+	Balance           BalanceFacts
+	Switchover        SwitchoverFacts
 }
 
 // Prune updates Known and Switchover, and deletes the facts about groups, dnodes and definitions that
@@ -80,31 +80,31 @@ func (f *Facts) Prune(now time.Time, v *meta.View) {
 	for _, records := range []map[Enrollment]bool{f.Enrolled, f.Retired, f.ArbitratorFull} {
 		maps.DeleteFunc(records, func(e Enrollment, _ bool) bool { return removed(e.Group) })
 	}
-	maps.DeleteFunc(f.Changing, func(n id.Group, _ time.Time) bool { return removed(n) })
-	maps.DeleteFunc(f.Transferred, func(n id.Group, _ time.Time) bool { return removed(n) })
+	maps.DeleteFunc(f.ChangeRequestedAt, func(n id.Group, _ time.Time) bool { return removed(n) })
+	maps.DeleteFunc(f.TransferRequestedAt, func(n id.Group, _ time.Time) bool { return removed(n) })
 	gone := func(n id.Host) bool { d, ok := v.Dnode(n); return !ok || d.Dropped }
 	maps.DeleteFunc(f.Hosts, func(n id.Host, _ ReceivedReport) bool { return gone(n) })
 	maps.DeleteFunc(f.RefusedJoins, func(n id.Host, _ time.Time) bool { return gone(n) })
 	known := make(map[id.UUID]time.Time, len(v.Dnodes))
-	for _, d := range v.Live() {
-		if at, ok := f.Known[d.UUID]; ok {
+	for _, d := range v.CurrentDnodes() {
+		if at, ok := f.FirstSeen[d.UUID]; ok {
 			known[d.UUID] = at
 		} else if !d.UUID.IsZero() {
 			known[d.UUID] = now
 		}
 	}
-	f.Known = known
+	f.FirstSeen = known
 	if n := v.Switchover.Number; n != f.Switchover.Number {
 		f.Switchover = SwitchoverFacts{Number: n, Since: now}
 	}
 	unfinished := func(s DefinitionStep) bool { is, _ := v.DefinitionState(s.Number); return is }
-	maps.DeleteFunc(f.Defined, func(s DefinitionStep, _ *meta.Error) bool { return !unfinished(s) })
+	maps.DeleteFunc(f.DefinitionResults, func(s DefinitionStep, _ *meta.Error) bool { return !unfinished(s) })
 }
 
 // silenceOf returns how long this master has gone without a report from d.
 func (f *Facts) silenceOf(now time.Time, d meta.Dnode) time.Duration {
 	last := now
-	if at, ok := f.Known[d.UUID]; ok {
+	if at, ok := f.FirstSeen[d.UUID]; ok {
 		last = at
 	}
 	if h, ok := f.Hosts[d.ID]; ok && !h.Relayed && h.Report.UUID == d.UUID && h.At.After(last) {
@@ -116,9 +116,9 @@ func (f *Facts) silenceOf(now time.Time, d meta.Dnode) time.Duration {
 // maxMissedReports is the number of status intervals that a host may miss and still be fresh.
 const maxMissedReports = 3
 
-// Fresh returns the report of dnode n if this master received it within the last maxMissedReports
+// FreshReport returns the report of dnode n if this master received it within the last maxMissedReports
 // status intervals.
-func (f *Facts) Fresh(now time.Time, n id.Host) (*Report, bool) {
+func (f *Facts) FreshReport(now time.Time, n id.Host) (*Report, bool) {
 	h, ok := f.Hosts[n]
 	if !ok || h.Relayed || now.Sub(h.At) > maxMissedReports*f.Interval {
 		return nil, false
@@ -128,7 +128,7 @@ func (f *Facts) Fresh(now time.Time, n id.Host) (*Report, bool) {
 
 // FollowsMetadata reports whether dnode n has a fresh report of an up-to-date mnode replica.
 func (f *Facts) FollowsMetadata(now time.Time, n id.Host) bool {
-	r, fresh := f.Fresh(now, n)
+	r, fresh := f.FreshReport(now, n)
 	if !fresh {
 		return false
 	}
@@ -142,7 +142,7 @@ func (f *Facts) ConfirmedAt(now time.Time, v *meta.View, endPoint string) (meta.
 	if !taken {
 		return meta.Dnode{}, false
 	}
-	r, ok := f.Fresh(now, d.ID)
+	r, ok := f.FreshReport(now, d.ID)
 	return d, ok && r.UUID == d.UUID && r.EndPoint == endPoint
 }
 
@@ -154,7 +154,7 @@ func (f *Facts) readyForVoters(now time.Time, d meta.Dnode) bool {
 // ready reports whether d may receive new replicas: it is fresh, its settings match the master's,
 // its labels are recorded, and it is not being dropped.
 func (f *Facts) ready(now time.Time, d meta.Dnode) bool {
-	r, ok := f.Fresh(now, d.ID)
+	r, ok := f.FreshReport(now, d.ID)
 	return ok && !d.Dropped && !d.Dropping && r.UUID == d.UUID && f.Hosts[d.ID].Reason == "" && !labelsPending(d, r)
 }
 
@@ -162,8 +162,8 @@ func (f *Facts) ready(now time.Time, d meta.Dnode) bool {
 // a host's report is missing but not yet overdue.
 func (f *Facts) AvailableHosts(now time.Time, v *meta.View) (hosts []id.Host, complete bool) {
 	complete = true
-	for _, d := range v.Live() {
-		_, fresh := f.Fresh(now, d.ID)
+	for _, d := range v.CurrentDnodes() {
+		_, fresh := f.FreshReport(now, d.ID)
 		switch {
 		case !d.CanHoldReplicas():
 		case f.readyForVoters(now, d):
@@ -181,7 +181,7 @@ func (f *Facts) leader(now time.Time, v *meta.View, g meta.Group) (GroupReport, 
 	var best GroupReport
 	var host meta.Dnode
 	for _, m := range g.Members {
-		r, ok := f.Fresh(now, m.Dnode)
+		r, ok := f.FreshReport(now, m.Dnode)
 		if m.Witness || !ok || r.UUID != m.UUID {
 			continue
 		}
@@ -196,7 +196,7 @@ func (f *Facts) leader(now time.Time, v *meta.View, g meta.Group) (GroupReport, 
 // arbitratorSilent reports whether the arbitrator has not responded for more than maxMissedReports
 // status intervals, counting from needed at the earliest.
 func (f *Facts) arbitratorSilent(now time.Time, v *meta.View, needed time.Time) bool {
-	last := f.Began
+	last := f.MasterSince
 	for _, at := range []time.Time{needed, v.Arbitrator.Since} {
 		if at.After(last) && at.Sub(now) < f.Interval { // a later time is from a master whose clock was ahead
 			last = at
@@ -221,11 +221,11 @@ const SettingArbitrator = "arbitrator"
 // configuredArbitrator returns the arbitrator setting of the hosts. agreed is true only if every joined host
 // has a fresh report and all settings are equal.
 func (f *Facts) configuredArbitrator(now time.Time, v *meta.View) (endPoint string, agreed bool) {
-	for _, d := range v.Live() {
+	for _, d := range v.CurrentDnodes() {
 		if d.UUID.IsZero() {
 			continue
 		}
-		r, ok := f.Fresh(now, d.ID)
+		r, ok := f.FreshReport(now, d.ID)
 		if !ok || agreed && r.Settings[SettingArbitrator] != endPoint {
 			return "", false
 		}
@@ -257,8 +257,8 @@ func InService(now time.Time, v *meta.View, f *Facts, database string) bool {
 		if _, _, led := f.leader(now, v, g); !led {
 			return false
 		}
-		for _, m := range g.Data() {
-			r, ok := f.Fresh(now, m.Dnode)
+		for _, m := range g.DataMembers() {
+			r, ok := f.FreshReport(now, m.Dnode)
 			if !ok {
 				return false
 			}

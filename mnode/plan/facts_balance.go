@@ -114,7 +114,7 @@ func (f *Facts) UpdateBalance(now time.Time, v *meta.View) {
 		return
 	}
 	// Evaluate an automatic round that would start now. Any Reason marks a round as automatic.
-	move, due := balance.Due(f.balanceInput(now, v, meta.Round{Since: now, Reason: "it is due"}))
+	move, due := balance.Due(f.balanceInput(now, v, meta.BalanceRound{Since: now, Reason: "it is due"}))
 	if !due {
 		b.Since = time.Time{}
 	} else if b.Since.IsZero() || move.Kind > b.Due.Kind {
@@ -144,7 +144,7 @@ func (f *Facts) evacuating(now time.Time, v *meta.View) bool {
 //   - Its database is in the trash.
 //   - It was added during this round. This makes every round end.
 //   - It was added within the cooldown, and the round is automatic.
-func (f *Facts) balanceInput(now time.Time, v *meta.View, r meta.Round) balance.Cluster {
+func (f *Facts) balanceInput(now time.Time, v *meta.View, r meta.BalanceRound) balance.Cluster {
 	c := f.balanceCluster(v)
 	for i := range c.Groups {
 		out := &c.Groups[i]
@@ -170,7 +170,7 @@ func (f *Facts) balanceInput(now time.Time, v *meta.View, r meta.Round) balance.
 }
 
 // remainingMoves returns the remaining moves of round r.
-func (f *Facts) remainingMoves(now time.Time, v *meta.View, r meta.Round) []balance.Move {
+func (f *Facts) remainingMoves(now time.Time, v *meta.View, r meta.BalanceRound) []balance.Move {
 	if r.Leaders {
 		return balance.PlanLeaders(f.balanceInput(now, v, r))
 	}
@@ -205,7 +205,7 @@ func (f *Facts) disk(n id.Host) balance.Disk {
 // has been measured longest, because the figures of a new replica are unreliable.
 func (f *Facts) balanceGroup(v *meta.View, g meta.Group) balance.Group {
 	best := Usage{Watched: -1}
-	for _, m := range g.Data() {
+	for _, m := range g.DataMembers() {
 		r := f.Hosts[m.Dnode].Report
 		if report, has := r.Group(g.ID); has && !m.Joining && report.Self == m.Replica && report.Watched > best.Watched {
 			best = report.Usage
@@ -213,7 +213,7 @@ func (f *Facts) balanceGroup(v *meta.View, g meta.Group) balance.Group {
 	}
 	out := balance.Group{ID: g.ID, Hosts: g.Move.Hosts, Size: balance.Size{Bytes: best.Bytes, WrittenPerSecond: best.WrittenPerSecond}}
 	if !g.IsMoving() {
-		out.Hosts = meta.HostsOf(slices.DeleteFunc(g.Data(), v.MustLeave))
+		out.Hosts = meta.HostsOf(slices.DeleteFunc(g.DataMembers(), v.MustLeave))
 	}
 	return out
 }

@@ -13,7 +13,7 @@ import (
 // keep a dead arbitrator from counting as silent, or no database could be created without it.
 func TestArbitratorSilenceIgnoresFutureTimes(t *testing.T) {
 	began := time.Date(2026, 12, 26, 0, 0, 0, 0, time.UTC)
-	now, f := began.Add(time.Minute), Facts{Began: began, Interval: time.Second}
+	now, f := began.Add(time.Minute), Facts{MasterSince: began, Interval: time.Second}
 	for _, c := range []struct {
 		name          string
 		since, needed time.Time

@@ -23,7 +23,7 @@ func (p *planner) recordFailovers() {
 	list := slices.Clone(p.view.Failovers)
 	// Add the reports of the new leaders.
 	for _, d := range p.view.Dnodes {
-		r, ok := p.facts.Fresh(p.now, d.ID)
+		r, ok := p.facts.FreshReport(p.now, d.ID)
 		if !ok {
 			continue
 		}
@@ -33,7 +33,7 @@ func (p *planner) recordFailovers() {
 	}
 	// Complete each record with the report of its former leader.
 	for i, f := range list {
-		r, ok := p.facts.Fresh(p.now, f.From)
+		r, ok := p.facts.FreshReport(p.now, f.From)
 		if !ok {
 			continue
 		}

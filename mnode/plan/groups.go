@@ -37,7 +37,7 @@ func (p *planner) createGroup(g meta.Group) {
 		case m.Witness && !p.facts.Enrolled[Enrollment{g.ID, m.Replica, m.UUID}]:
 			p.enroll(g, "create vgroup", Enrollment{g.ID, m.Replica, m.UUID})
 			return
-		case !m.Witness && !p.confirmed(g, m):
+		case !m.Witness && !p.replicaRunning(g, m):
 			p.addTask(g, "create vgroup", "waiting for dnode %d to create its replica", m.Dnode)
 			return
 		}
@@ -70,10 +70,10 @@ func (p *planner) mustOmitWitness(g meta.Group) bool {
 	return has && p.facts.arbitratorSilent(p.now, p.view, w.Created)
 }
 
-// confirmed reports whether the host of m has reported a running replica with the expected ID and
+// replicaRunning reports whether the host of m has reported a running replica with the expected ID and
 // epoch.
-func (p *planner) confirmed(g meta.Group, m meta.Member) bool {
-	r, ok := p.facts.Fresh(p.now, m.Dnode)
+func (p *planner) replicaRunning(g meta.Group, m meta.Member) bool {
+	r, ok := p.facts.FreshReport(p.now, m.Dnode)
 	if !ok || r.UUID != m.UUID {
 		return false
 	}
@@ -109,7 +109,7 @@ func (p *planner) lost(m meta.Member) bool {
 
 // removed reports whether the host of m has processed the drop of g and no longer has the replica.
 func (p *planner) removed(g meta.Group, m meta.Member) bool {
-	r, ok := p.facts.Fresh(p.now, m.Dnode)
+	r, ok := p.facts.FreshReport(p.now, m.Dnode)
 	if !ok || r.UUID != m.UUID || uint64(r.Done) < g.DropIndex {
 		return false
 	}

@@ -64,7 +64,7 @@ func (p *planner) reconcileMembers(g meta.Group) {
 
 // removeUnneededWitness removes a joining witness from a group whose voter count is odd and will stay odd.
 func (p *planner) removeUnneededWitness(g meta.Group, report GroupReport) {
-	if slices.ContainsFunc(g.Data(), func(m meta.Member) bool { return m.Joining || p.view.MustLeave(m) }) {
+	if slices.ContainsFunc(g.DataMembers(), func(m meta.Member) bool { return m.Joining || p.view.MustLeave(m) }) {
 		return
 	}
 	for _, m := range g.Members {
@@ -82,7 +82,7 @@ func (p *planner) removeUnneededWitness(g meta.Group, report GroupReport) {
 // noChangeInFlight reports whether all membership changes of g that this master or its predecessor
 // requested have finished or timed out.
 func (p *planner) noChangeInFlight(g meta.Group) bool {
-	return p.now.Sub(p.facts.Began) > ActionTimeout && p.now.Sub(p.facts.Changing[g.ID]) > ActionTimeout
+	return p.now.Sub(p.facts.MasterSince) > ActionTimeout && p.now.Sub(p.facts.ChangeRequestedAt[g.ID]) > ActionTimeout
 }
 
 // quorumReachable reports whether a majority of want is reachable. Otherwise a change to want
@@ -105,7 +105,7 @@ func (p *planner) arbitratorReachable(m meta.Member) bool {
 
 // reportLeaderless adds a task for a leaderless group that has pending changes or has lost all replicas.
 func (p *planner) reportLeaderless(g meta.Group) {
-	data := g.Data()
+	data := g.DataMembers()
 	switch {
 	case !p.view.InTrash(g.ID) && !slices.ContainsFunc(data, func(m meta.Member) bool { return !m.Joining && !p.view.DirectoryLost(m) }):
 		p.addTask(g, "change members", "every replica of vgroup %d was in an abandoned data directory: keep that directory, it has the only copy of the rows. The other vgroups of %s are still available: copy their rows before you run DROP DATABASE", g.ID, g.Database)
@@ -179,8 +179,8 @@ func (p *planner) cancelJoin(g meta.Group, report GroupReport, leader meta.Dnode
 // another host is available. A member on a restored dnode is never replaced.
 func (p *planner) replaceable(g meta.Group, m meta.Member) bool {
 	d, _ := p.view.Dnode(m.Dnode)
-	restored := slices.ContainsFunc(g.Data(), func(x meta.Member) bool { return x.Dnode == d.ID && p.view.DirectoryLost(x) })
-	return !restored && p.facts.silenceOf(p.now, d) > newReplicaTimeout && slices.ContainsFunc(p.view.Live(), func(x meta.Dnode) bool { return p.canAddReplica(g, x) })
+	restored := slices.ContainsFunc(g.DataMembers(), func(x meta.Member) bool { return x.Dnode == d.ID && p.view.DirectoryLost(x) })
+	return !restored && p.facts.silenceOf(p.now, d) > newReplicaTimeout && slices.ContainsFunc(p.view.CurrentDnodes(), func(x meta.Dnode) bool { return p.canAddReplica(g, x) })
 }
 
 // deleteLeavingMembers deletes a former member once every remaining data replica has applied its
@@ -209,7 +209,7 @@ func (p *planner) deleteLeavingMembers(g meta.Group) bool {
 
 // appliedRemoval reports whether a remaining member has applied a Raft configuration without removed.
 func (p *planner) appliedRemoval(g meta.Group, remaining, removed meta.Member) bool {
-	r, ok := p.facts.Fresh(p.now, remaining.Dnode)
+	r, ok := p.facts.FreshReport(p.now, remaining.Dnode)
 	if !ok || r.UUID != remaining.UUID {
 		return false
 	}

@@ -56,7 +56,7 @@ func TestStalePlacementIsRejected(t *testing.T) {
 		}
 		for i, g := range v.Vgroups("demo") {
 			var on []id.Host
-			for _, m := range g.Data() {
+			for _, m := range g.DataMembers() {
 				on = append(on, m.Dnode)
 			}
 			if !reflect.DeepEqual(on, x.hosts[i]) {

@@ -41,7 +41,7 @@ func recoverAlone(v *meta.View, u id.UUID) command.Recover {
 	d, _ := v.DnodeOf(u)
 	c := command.Recover{Survivor: d.ID}
 	for _, g := range v.Groups {
-		if m, ok := g.On(u); ok && g.State == meta.Formed {
+		if m, ok := g.MemberByUUID(u); ok && g.State == meta.Formed {
 			c.Replicas = append(c.Replicas, command.Renumber(g, d, m.Replica))
 		}
 	}
@@ -60,7 +60,7 @@ func TestRecoverSite(t *testing.T) {
 	if err := errors.Join(applyCommand(c, v, t0).Error(), v.Check()); err != nil {
 		t.Fatal(err)
 	}
-	if m, _ := v.Groups[1].On(uuidA); !m.Leaving {
+	if m, _ := v.Groups[1].MemberByUUID(uuidA); !m.Leaving {
 		t.Errorf("the replica that was not chosen is %+v, want it kept as leaving", m)
 	}
 	if v.Switchover.Moving || v.Placement.Primary != "" {
@@ -83,7 +83,7 @@ func TestRecoverLeavesSoleSurvivor(t *testing.T) {
 	}
 	for _, n := range []id.Group{1, 2} {
 		g, _ := v.Group(n)
-		data := g.Data()
+		data := g.DataMembers()
 		if len(data) != 1 || data[0].UUID != uuidB || data[0].Replica != 4+replicaIDGap || g.NextReplica != 5+replicaIDGap {
 			t.Errorf("group %d: got %+v, next %d", n, data, g.NextReplica)
 		}
@@ -91,7 +91,7 @@ func TestRecoverLeavesSoleSurvivor(t *testing.T) {
 			t.Errorf("group %d: the arbitrator still votes", n)
 		}
 	}
-	if g, _ := v.Group(4); len(g.Data()) != 1 || g.Data()[0].UUID != uuidA {
+	if g, _ := v.Group(4); len(g.DataMembers()) != 1 || g.DataMembers()[0].UUID != uuidA {
 		t.Errorf("a group that the survivor never had has changed: %+v", g)
 	}
 
@@ -155,9 +155,9 @@ func TestRecoverAlignsSuperTables(t *testing.T) {
 	v.NextGroup = 9
 	v.Databases[0].Groups = []id.Group{2, 5, 6}
 	v.Groups[5].Members = existingGroup(v, 4).Members // group 6 is lost with the other host
-	v.Trash = []meta.Trashed{{Database: meta.Database{Name: "old", Groups: []id.Group{7, 8}}}}
+	v.Trash = []meta.TrashedDatabase{{Database: meta.Database{Name: "old", Groups: []id.Group{7, 8}}}}
 	applyCommand(command.Define{Database: "d", Table: "st", Alter: true, Text: "ALTER"}, v, t0)
-	applyCommand(command.Define{Database: "d", Table: "st", Delete: meta.Moment{Now: 1}, Text: "DELETE"}, v, t0)
+	applyCommand(command.Define{Database: "d", Table: "st", Delete: meta.EvalTime{Now: 1}, Text: "DELETE"}, v, t0)
 	c := recoverAlone(v, uuidB)
 	if err := errors.Join(applyCommand(c, v, t0).Error(), v.Check()); err != nil {
 		t.Fatal(err)
@@ -175,7 +175,7 @@ func TestRecoverAlignsSuperTables(t *testing.T) {
 			Group: r.Group, Self: r.To, Formed: true, Role: consensus.RoleMaster, Leader: uuidB, Term: 9,
 		}})
 	}
-	f := Facts{Interval: time.Second, Hosts: map[id.Host]ReceivedReport{2: {At: t0, Report: report}}, Defined: map[DefinitionStep]*meta.Error{}}
+	f := Facts{Interval: time.Second, Hosts: map[id.Host]ReceivedReport{2: {At: t0, Report: report}}, DefinitionResults: map[DefinitionStep]*meta.Error{}}
 	var orders []string
 	for range 3 {
 		p := &planner{now: t0, view: v, facts: &f}
@@ -184,7 +184,7 @@ func TestRecoverAlignsSuperTables(t *testing.T) {
 			switch a := a.(type) {
 			case ApplyDefinition:
 				orders = append(orders, fmt.Sprint(a.Request.Text, a.Request.Align, a.Group))
-				f.Defined[DefinitionStep{a.Request.Number, a.Group}] = nil
+				f.DefinitionResults[DefinitionStep{a.Request.Number, a.Group}] = nil
 			case Propose:
 				applyCommand(a.Command, v, t0)
 			}

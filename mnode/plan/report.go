@@ -86,7 +86,7 @@ type GroupReport struct {
 	FailedEntry id.Index `json:",omitzero"`
 	Usage
 	// Shipped is the progress of copying data in a split. Only the leader of an old vgroup sets it.
-	Shipped Shipped `json:",omitzero"`
+	Shipped SplitProgress `json:",omitzero"`
 }
 
 // Usage is the disk usage and write rate of a vgroup replica.
@@ -136,8 +136,8 @@ func (g GroupReport) member(r id.Replica) (consensus.MemberStatus, bool) {
 	return consensus.MemberStatus{}, false
 }
 
-// Shipped is the progress of a vgroup's leader in copying its data to the new vgroups of a split.
-type Shipped struct {
+// SplitProgress is the progress of a vgroup's leader in copying its data to the new vgroups of a split.
+type SplitProgress struct {
 	Pass         int           // current pass, starting at 1
 	Done, Tables int64         // tables copied and total tables in this pass
 	Bytes        int64         // total over all passes

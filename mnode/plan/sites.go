@@ -23,8 +23,8 @@ func labelsPending(d meta.Dnode, r *Report) bool {
 
 // adoptLabels records configured labels. A host gets no replica until then; see Facts.ready.
 func (p *planner) adoptLabels() {
-	for _, d := range p.view.Live() {
-		r, ok := p.facts.Fresh(p.now, d.ID)
+	for _, d := range p.view.CurrentDnodes() {
+		r, ok := p.facts.FreshReport(p.now, d.ID)
 		if !ok || r.UUID != d.UUID || !labelsPending(d, r) {
 			continue
 		}
@@ -39,7 +39,7 @@ func (p *planner) adoptLabels() {
 
 // twoSites returns the sites, and whether there are exactly two and every host is in one of them.
 func (p *planner) twoSites() ([]string, bool) {
-	_, unlabeled := p.view.Unlabeled()
+	_, unlabeled := p.view.DnodeWithoutSite()
 	sites := p.view.Sites()
 	return sites, len(sites) == 2 && !unlabeled
 }
@@ -50,12 +50,12 @@ func (p *planner) twoSites() ([]string, bool) {
 // an uneven one is not reshaped yet.
 func (p *planner) mnodesPerSite(g meta.Group) int {
 	sites := p.view.Sites()
-	_, unlabeled := p.view.Unlabeled()
-	if len(sites) != 2 || p.view.Arbitrator.EndPoint == "" || unlabeled && p.view.Uneven(g) {
+	_, unlabeled := p.view.DnodeWithoutSite()
+	if len(sites) != 2 || p.view.Arbitrator.EndPoint == "" || unlabeled && p.view.UnevenAcrossSites(g) {
 		return 0
 	}
 	available, staying := map[string]int{}, meta.HostsOf(p.stayingMembers(g))
-	for _, d := range p.view.Live() {
+	for _, d := range p.view.CurrentDnodes() {
 		if slices.Contains(staying, d.ID) || p.canAddReplica(g, d) || p.needsRebuild(g, d) {
 			available[d.Labels.Site]++
 		}
@@ -80,7 +80,7 @@ func (p *planner) spread() {
 		}
 	}
 	for _, g := range p.view.Groups {
-		if !p.view.Uneven(g) || g.IsMoving() || !p.view.MembersStable(g) || len(g.Data()) != p.targetReplicas(g) {
+		if !p.view.UnevenAcrossSites(g) || g.IsMoving() || !p.view.MembersStable(g) || len(g.DataMembers()) != p.targetReplicas(g) {
 			continue
 		}
 		hosts := p.spreadHosts(g, sites)
@@ -100,7 +100,7 @@ func (p *planner) spread() {
 // if that is useless or impossible now. It adds the move to the planned load of the hosts.
 func (p *planner) spreadHosts(g meta.Group, sites []string) []id.Host {
 	members := map[string][]meta.Member{}
-	for _, m := range g.Data() {
+	for _, m := range g.DataMembers() {
 		members[p.view.SiteOf(m.Dnode)] = append(members[p.view.SiteOf(m.Dnode)], m)
 	}
 	from, to := sites[0], sites[1]
@@ -109,7 +109,7 @@ func (p *planner) spreadHosts(g meta.Group, sites []string) []id.Host {
 	}
 	group := p.facts.balanceGroup(p.view, g)
 	var targets []id.Host
-	for _, d := range p.view.Live() {
+	for _, d := range p.view.CurrentDnodes() {
 		if d.Labels.Site == to && p.canAddReplica(g, d) && !p.view.Drained(d.ID) && !p.facts.disk(d.ID).Full(group.Bytes) {
 			targets = append(targets, d.ID)
 		}
@@ -122,7 +122,7 @@ func (p *planner) spreadHosts(g meta.Group, sites []string) []id.Host {
 	leaves := slices.MaxFunc(members[from], func(a, b meta.Member) int {
 		return cmp.Or(compareBool(!p.reachable(a), !p.reachable(b)), cmp.Compare(p.layout().Load(a.Dnode), p.layout().Load(b.Dnode)), cmp.Compare(a.Replica, b.Replica))
 	})
-	stay := slices.DeleteFunc(g.Data(), func(m meta.Member) bool { return m.Replica == leaves.Replica })
+	stay := slices.DeleteFunc(g.DataMembers(), func(m meta.Member) bool { return m.Replica == leaves.Replica })
 	if slices.ContainsFunc(stay, func(m meta.Member) bool { return !p.reachable(m) }) {
 		return nil // the move could not finish (M2)
 	}
@@ -138,7 +138,7 @@ func (p *planner) maintainLearners(g meta.Group, report GroupReport, leader meta
 		if !d.Learner || !p.facts.ready(p.now, d) || slices.ContainsFunc(g.Members, meta.Member.Changing) {
 			continue
 		}
-		m, exists := g.On(d.UUID)
+		m, exists := g.MemberByUUID(d.UUID)
 		if exists && !m.Learner {
 			continue // a voter that has yet to be replaced
 		}

@@ -96,7 +96,7 @@ func TestDatabaseIsSpreadWhenSiteReturns(t *testing.T) {
 	w.setSiteUp("b", false)
 	w.createNow("late", 2)
 	w.checkLayouts("aabbw aabbw aabbw aaw aaw")
-	if !w.v.Uneven(w.v.Groups[3]) {
+	if !w.v.UnevenAcrossSites(w.v.Groups[3]) {
 		t.Error("a group in one site is not reported as uneven")
 	}
 	w.setSiteUp("b", true)

@@ -47,7 +47,7 @@ func (p *planner) planSplits() {
 // splitTask returns the task for the split of db. It has an ID while the split can be cancelled.
 func splitTask(db meta.Database, since time.Time) Task {
 	t := Task{Group: db.Groups[0], What: taskSplit, Since: since}
-	if db.Split.Filling() {
+	if db.Split.BeforeSwitch() {
 		t.ID = db.Split.Epoch
 	}
 	return t
@@ -72,7 +72,7 @@ func (p *planner) planSplit(db meta.Database) (waitReason string) {
 				return fmt.Sprintf("the new vgroup %d has no master: the old vgroups are kept until it has one", n)
 			}
 		}
-		if min(lasted, p.now.Sub(p.facts.Began)) >= supersededRetention {
+		if min(lasted, p.now.Sub(p.facts.MasterSince)) >= supersededRetention {
 			step(meta.NoSplit, "")
 		}
 		return fmt.Sprintf("%d new vgroups are in service; the old ones are dropped after a minute", len(db.Groups))
@@ -142,13 +142,13 @@ func (p *planner) switchBlocker(db meta.Database) string {
 		if !led {
 			return fmt.Sprintf("vgroup %d has no master yet", n)
 		}
-		if len(g.Data()) < p.view.DesiredReplicas(g) {
+		if len(g.DataMembers()) < p.view.DesiredReplicas(g) {
 			return fmt.Sprintf("vgroup %d is missing a replica", n)
 		}
-		if w, has := g.Witness(); len(g.Data())%2 == 0 && p.view.Arbitrator.EndPoint != "" && (!has || w.Joining || !p.arbitratorReachable(w)) {
+		if w, has := g.Witness(); len(g.DataMembers())%2 == 0 && p.view.Arbitrator.EndPoint != "" && (!has || w.Joining || !p.arbitratorReachable(w)) {
 			return fmt.Sprintf("vgroup %d has no available arbitrator", n)
 		}
-		for _, m := range g.Data() {
+		for _, m := range g.DataMembers() {
 			if m.Joining || !inSync(report, m) {
 				return fmt.Sprintf("the replica of vgroup %d on dnode %d is not in sync", n, m.Dnode)
 			}
@@ -180,8 +180,8 @@ func existingGroup(v *meta.View, n id.Group) meta.Group {
 // memory, and "" otherwise.
 func (p *planner) exhaustedResource(db meta.Database) string {
 	for _, n := range db.Split.Groups {
-		for _, m := range existingGroup(p.view, n).Data() {
-			if r, ok := p.facts.Fresh(p.now, m.Dnode); ok && r.FreeBytes > 0 && r.FreeBytes < splitReserve(r.DiskPressure, len(r.Groups)-1) {
+		for _, m := range existingGroup(p.view, n).DataMembers() {
+			if r, ok := p.facts.FreshReport(p.now, m.Dnode); ok && r.FreeBytes > 0 && r.FreeBytes < splitReserve(r.DiskPressure, len(r.Groups)-1) {
 				return fmt.Sprintf("dnode %d has only %d MiB left on its disk", m.Dnode, r.FreeBytes>>20)
 			} else if ok && r.Quota.overrun() {
 				return fmt.Sprintf("the tables on dnode %d exceed its catalogMemory of %d MiB", m.Dnode, r.Quota.MaxCatalogBytes>>20)

@@ -14,12 +14,12 @@ import (
 )
 
 // shipped returns the progress reported by a vgroup leader that copies its data instantly.
-func (w *testCluster) shipped(v *meta.View, g meta.Group) Shipped {
+func (w *testCluster) shipped(v *meta.View, g meta.Group) SplitProgress {
 	db, _ := v.Database(g.Database)
-	if !db.Split.Filling() || !v.Serves(g) {
-		return Shipped{}
+	if !db.Split.BeforeSwitch() || !v.Serves(g) {
+		return SplitProgress{}
 	}
-	return Shipped{Pass: 1, Round: db.Split.Round, Final: db.Split.Phase == meta.Sealed && !w.vgroup(g.ID).slow}
+	return SplitProgress{Pass: 1, Round: db.Split.Round, Final: db.Split.Phase == meta.Sealed && !w.vgroup(g.ID).slow}
 }
 
 // pairToSplit returns a cluster of two hosts with a database d in vgroups 2 and 3.
@@ -142,7 +142,7 @@ func TestSplitContinuesWhileMembersChange(t *testing.T) {
 		err := w.commit(c).Error()
 		w.runUntilPhase(meta.NoSplit, nil)
 		w.settle(nil)
-		if got := w.v.Vgroups("d"); err != nil || len(got) != 4 || slices.ContainsFunc(got, func(g meta.Group) bool { return len(g.Data()) != replicas }) {
+		if got := w.v.Vgroups("d"); err != nil || len(got) != 4 || slices.ContainsFunc(got, func(g meta.Group) bool { return len(g.DataMembers()) != replicas }) {
 			t.Errorf("%+v: got %v and\n%s", c, err, w)
 		}
 	}

@@ -56,7 +56,7 @@ func TestSecondPlanFromStaleViewIsRejected(t *testing.T) {
 			t.Errorf("%s: got %v, want accepted: %v", x.what, r.Err, x.done)
 		}
 	}
-	if g, _ := v.Group(id.Mnode); len(g.Data()) != 2 {
-		t.Errorf("the group has %d data members, want 2: %+v", len(g.Data()), g.Members)
+	if g, _ := v.Group(id.Mnode); len(g.DataMembers()) != 2 {
+		t.Errorf("the group has %d data members, want 2: %+v", len(g.DataMembers()), g.Members)
 	}
 }

@@ -48,7 +48,7 @@ func (w *testCluster) run(d *datadriven.TestData) string {
 		return formatResult(w.addHost(id.Host(dnode), id.UUID{hexByte(u)}, name()))
 	case "dnodes":
 		var list strings.Builder
-		for _, d := range w.v.Live() {
+		for _, d := range w.v.CurrentDnodes() {
 			fmt.Fprintf(&list, "dnode %d at %s\n", d.ID, d.EndPoint)
 		}
 		return list.String()

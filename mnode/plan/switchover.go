@@ -56,7 +56,7 @@ func (p *planner) switchoverBlocker(g meta.Group, site string) string {
 		return noLeaderMessage(p.view, g.ID)
 	case g.IsMoving() || !p.view.MembersStable(g):
 		return fmt.Sprintf("group %d is changing members", g.ID)
-	case report.Arbitrator == consensus.ArbitratorEngaged || !slices.ContainsFunc(g.Data(), takesOver):
+	case report.Arbitrator == consensus.ArbitratorEngaged || !slices.ContainsFunc(g.DataMembers(), takesOver):
 		return fmt.Sprintf("group %d has no replica in sync on a healthy, undrained host there", g.ID)
 	}
 	return ""

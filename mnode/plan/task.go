@@ -47,7 +47,7 @@ func WithRecordedTasks(v *meta.View, now time.Time, reported []Task) []Task {
 		}
 	}
 	for _, db := range v.Databases {
-		if db.Split.Filling() {
+		if db.Split.BeforeSwitch() {
 			add(splitTask(db, now))
 		}
 	}

@@ -27,7 +27,7 @@ const caughtUpEntries = 50
 
 // stayingMembers returns the data members that will remain in g, including joining ones.
 func (p *planner) stayingMembers(g meta.Group) []meta.Member {
-	return slices.DeleteFunc(g.Data(), p.view.MustLeave)
+	return slices.DeleteFunc(g.DataMembers(), p.view.MustLeave)
 }
 
 // targetReplicas returns the number of data replicas that g should have now. For a vgroup that is its
@@ -44,7 +44,7 @@ func (p *planner) targetReplicas(g meta.Group) int {
 		return 2 * n
 	}
 	available := len(p.stayingMembers(g))
-	for _, d := range p.view.Live() {
+	for _, d := range p.view.CurrentDnodes() {
 		if p.canAddReplica(g, d) || p.needsRebuild(g, d) {
 			available++
 		}
@@ -88,7 +88,7 @@ func (p *planner) addMissingReplica(g meta.Group, target int) bool {
 		return false
 	}
 	var hosts []id.Host
-	for _, d := range p.view.Live() {
+	for _, d := range p.view.CurrentDnodes() {
 		rebuild := p.needsRebuild(g, d)
 		if rebuild && !p.canAddReplica(g, d) {
 			p.addTask(g, "add replica", "waiting for dnode %d to report", d.ID)
@@ -103,8 +103,8 @@ func (p *planner) addMissingReplica(g meta.Group, target int) bool {
 		}
 	}
 	if len(hosts) == 0 {
-		if offline := slices.IndexFunc(p.view.Live(), func(d meta.Dnode) bool { return p.eligibleWhenReady(g, d) }); offline >= 0 {
-			d := p.view.Live()[offline]
+		if offline := slices.IndexFunc(p.view.CurrentDnodes(), func(d meta.Dnode) bool { return p.eligibleWhenReady(g, d) }); offline >= 0 {
+			d := p.view.CurrentDnodes()[offline]
 			p.addTask(g, "add replica", "dnode %d (%s) is offline: the replica of group %d will be added when it is back online", d.ID, d.EndPoint, g.ID)
 			return false
 		}
@@ -171,7 +171,7 @@ func (p *planner) chooseVoters(g meta.Group, report GroupReport, leader meta.Dno
 // therefore sorted with the most useful first: the leader, then reachable members.
 func (p *planner) partitionMembers(g meta.Group, report GroupReport, leader meta.Dnode, target int) (keep, leave []meta.Member) {
 	var caughtUp []meta.Member
-	for _, m := range g.Data() {
+	for _, m := range g.DataMembers() {
 		switch {
 		case m.Joining && p.view.MustLeave(m):
 		case m.Joining:
@@ -238,7 +238,7 @@ func compareBool(a, b bool) int {
 
 // reachable reports whether the directory of m has sent a fresh report.
 func (p *planner) reachable(m meta.Member) bool {
-	r, ok := p.facts.Fresh(p.now, m.Dnode)
+	r, ok := p.facts.FreshReport(p.now, m.Dnode)
 	return ok && r.UUID == m.UUID
 }
 
@@ -261,7 +261,7 @@ func (p *planner) successor(keep []meta.Member, report GroupReport) (meta.Member
 func (p *planner) ensureCaughtUp(g meta.Group, report GroupReport, leader meta.Dnode, m meta.Member) bool {
 	status, inRaft := report.member(m.Replica)
 	switch {
-	case !p.confirmed(g, m):
+	case !p.replicaRunning(g, m):
 		p.addTask(g, "add replica", "waiting for dnode %d to create its replica", m.Dnode)
 	case !inRaft:
 		learner := consensus.Member{Replica: m.Replica, UUID: m.UUID, Learner: true}

@@ -230,7 +230,7 @@ func mayHaveChanged(q sql.Statement, err error) bool {
 	if drop, ok := q.(*sql.DropTable); ok && len(drop.Tables) > 1 && code != CodeDenied {
 		return true // some may have been dropped
 	}
-	return outcome.MayBeDone(err) || code == meta.CodeConflict && continuesLater(q)
+	return outcome.MayHaveTakenEffect(err) || code == meta.CodeConflict && continuesLater(q)
 }
 
 // continuesLater reports whether the mnode may accept a statement, and finish it once all vgroups are available.

@@ -168,7 +168,7 @@ func (c *Controller) hasTableRight(ctx context.Context, s Session, u *meta.User,
 		return false, err
 	case usingAllowed && Granted(u, n.Right, database, table, ""):
 		return true, nil
-	case table == "" || !u.ByTable(database): // no grant on a super table can apply
+	case table == "" || !u.HasTableGrants(database): // no grant on a super table can apply
 		return false, nil
 	}
 	actualSuper, exists, err := c.router.LookupSuperTable(ctx, database, table)

@@ -40,14 +40,14 @@ type backupHandler struct {
 	disk     func() format.Disk
 }
 
-// Backups registers the backup and restore endpoints on server:
+// RegisterBackups registers the backup and restore endpoints on server:
 //
 //	POST /api/v1/restore-user                   restores the user in the JSON body
 //	POST /api/v1/backup/done                    records a complete backup; one database per line
 //	GET  /api/v1/backup?database=a&database=b   lists the vgroups to back up, as JSON
 //	POST /api/v1/backup/7                       exports a vgroup, skipping the day digests in the body
 //	POST /api/v1/restore/a[?overwrite]          restores one frame of tables
-func Backups(server *Server, auth *Authenticator, archiver Archiver, disk func() format.Disk) {
+func RegisterBackups(server *Server, auth *Authenticator, archiver Archiver, disk func() format.Disk) {
 	h := &backupHandler{server, archiver, disk}
 	server.Handle("/api/v1/backup", auth.guard(http.MethodGet, h.listShards))
 	server.Handle("/api/v1/backup/done", auth.guard(http.MethodPost, h.withAck(h.recordBackup)))

@@ -24,13 +24,13 @@ type ChecksumSource interface {
 	Checksum(ctx context.Context, s access.Session, r backup.ChecksumRequest) (backup.ChecksumPage, error)
 }
 
-// Checksums registers the checksum endpoint, which is used to compare two clusters:
+// RegisterChecksums registers the checksum endpoint, which is used to compare two clusters:
 //
 //	GET /api/v1/summary?database=a&oldest=1700000000000&before=1800000000000&from=TOKEN
 //
 // Each response is one page and, unless it is the last, has the token of the next page.
 // The totals are the sums over all pages, modulo 2^64.
-func Checksums(server *Server, auth *Authenticator, source ChecksumSource) {
+func RegisterChecksums(server *Server, auth *Authenticator, source ChecksumSource) {
 	server.Handle("/api/v1/summary", auth.guard(http.MethodGet, func(w http.ResponseWriter, r *http.Request, s access.Session) error {
 		request, err := checksumRequest(r.URL.Query())
 		if err != nil {

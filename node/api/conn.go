@@ -67,8 +67,8 @@ func isLocalConn(nc net.Conn) bool {
 
 // Write implements net.Conn. It times out if the client stops reading.
 func (c *clientConn) Write(b []byte) (written int, err error) {
-	if c.Pause(connSlow) {
-		defer c.Busy()
+	if c.MarkWaitingIfBusy(connSlow) {
+		defer c.MarkBusy()
 	}
 	for len(b) > 0 && err == nil {
 		if err := c.extendWriteDeadline(time.Now()); err != nil {
@@ -134,10 +134,10 @@ func clientConnOf(c net.Conn) *clientConn {
 // It is used while a request waits for its client or for the host to become ready.
 func markWaiting(ctx context.Context) (done func()) {
 	c, _ := ctx.Value(connKey{}).(*clientConn)
-	if c == nil || !c.Pause(connSlow) {
+	if c == nil || !c.MarkWaitingIfBusy(connSlow) {
 		return func() {}
 	}
-	return c.Busy
+	return c.MarkBusy
 }
 
 var errTooManyRequests = fmt.Errorf("%w: this account is using its full share of the host's connections", ErrOverloaded)

@@ -108,7 +108,7 @@ func New(config Config, log *slog.Logger) (*Server, error) {
 			switch {
 			case conn == nil:
 			case state == http.StateIdle:
-				conn.Wait(connIdle)
+				conn.MarkWaiting(connIdle)
 			case state == http.StateClosed:
 				conn.Release()
 			}
@@ -176,9 +176,9 @@ func (s *Server) Connections() int { return s.limiter.Len() }
 // ServeHTTP waits until the host is ready and dispatches r to the handler for its path.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if conn, _ := r.Context().Value(connKey{}).(*clientConn); conn != nil {
-		conn.Busy()
+		conn.MarkBusy()
 		defer conn.endRequest()
-		defer conn.Wait(connSlow) // the client may still be reading the response or sending an unused body
+		defer conn.MarkWaiting(connSlow) // the client may still be reading the response or sending an unused body
 	}
 	if s.ready != nil && r.URL.Path != "/metrics" && !strings.HasPrefix(r.URL.Path, profilesPath) {
 		body, ok := s.waitReady(w, r)

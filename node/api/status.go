@@ -80,9 +80,9 @@ const (
 // profilesPath is the path of the Go profiles. Like /metrics, it does not wait until the host is ready.
 const profilesPath = "/debug/pprof/"
 
-// Status registers the endpoints that are served from local state: /-/ping, /metrics,
+// RegisterStatus registers the endpoints that are served from local state: /-/ping, /metrics,
 // /debug/pprof/, /api/v1/vnodes, /api/v1/status and /api/v1/replication_mode/status.
-func Status(server *Server, auth *Authenticator, rights Rights, metrics http.Handler, vnodes Vnodes, source StatusSource, dnode func() uint32) {
+func RegisterStatus(server *Server, auth *Authenticator, rights Rights, metrics http.Handler, vnodes Vnodes, source StatusSource, dnode func() uint32) {
 	server.Handle("/-/ping", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusOK)
 	}))
@@ -131,8 +131,8 @@ type SafetyChecker interface {
 // several disk syncs on every machine.
 const maxSafetyChecks = 2
 
-// Safe registers /api/v1/safe?host=NAME and /api/v1/safe?site=NAME on server.
-func Safe(server *Server, auth *Authenticator, rights Rights, checker SafetyChecker) {
+// RegisterSafetyCheck registers /api/v1/safe?host=NAME and /api/v1/safe?site=NAME on server.
+func RegisterSafetyCheck(server *Server, auth *Authenticator, rights Rights, checker SafetyChecker) {
 	busy := make(chan struct{}, maxSafetyChecks)
 	server.Handle("/api/v1/safe", withSysinfo(auth, rights, func(w http.ResponseWriter, r *http.Request, user string) {
 		select {
@@ -154,9 +154,9 @@ func Safe(server *Server, auth *Authenticator, rights Rights, checker SafetyChec
 	}))
 }
 
-// SiteLinks registers /api/v1/site_links on server. A measurement loads the network between the
+// RegisterSiteLinks registers /api/v1/site_links on server. A measurement loads the network between the
 // sites, so only one runs at a time; further requests wait.
-func SiteLinks(server *Server, auth *Authenticator, rights Rights, measure func(context.Context) []client.SiteLink) {
+func RegisterSiteLinks(server *Server, auth *Authenticator, rights Rights, measure func(context.Context) []client.SiteLink) {
 	busy := make(chan struct{}, 1)
 	server.Handle("/api/v1/site_links", withRight(auth, rights, sql.RightSuper, func(w http.ResponseWriter, r *http.Request, _ string) {
 		select {

@@ -181,7 +181,7 @@ func (b *Service) catchUp(ctx context.Context, v *vnode.Vnode) error {
 		return err
 	}
 	leaderNewest := hlc.Timestamp(p.Affected) // handleNewest returns a timestamp here, not a row count
-	for v.Newest() < leaderNewest {
+	for v.AppliedHLCTime() < leaderNewest {
 		if loop.Pause(ctx, 10*time.Millisecond) != nil {
 			return context.Cause(ctx)
 		}
@@ -200,5 +200,5 @@ func (b *Service) handleNewest(ctx context.Context, g id.Group, _ []byte) (*rout
 	if err := v.Read(ctx); err != nil {
 		return nil, err
 	}
-	return &route.Part{Affected: int64(v.Newest())}, nil
+	return &route.Part{Affected: int64(v.AppliedHLCTime())}, nil
 }

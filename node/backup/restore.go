@@ -68,7 +68,7 @@ func (b *Service) RestoreAuthorized(ctx context.Context, s access.Session, r Res
 	if err != nil {
 		return 0, err
 	}
-	share, err := b.config.Memory.Begin(ctx, s.Account(), min(memory.FirstShare+restoreFactor*int64(frame.UnpackedBytes()), b.config.MaxFrameBytes), nil)
+	share, err := b.config.Memory.Begin(ctx, s.Account(), min(memory.InitialShareBytes+restoreFactor*int64(frame.UnpackedBytes()), b.config.MaxFrameBytes), nil)
 	if err != nil {
 		return 0, err
 	}
@@ -273,7 +273,7 @@ func createPlain(ctx context.Context, v *vnode.Vnode, t *format.Table) error {
 func rowsWithinKeep(t *format.Table, v *vnode.Vnode) op.TableRows {
 	rows := t.Rows
 	// The margin of one minute excludes rows that would expire before they are written.
-	oldest := v.Oldest(time.Minute)
+	oldest := v.OldestWritable(time.Minute)
 	first, _ := slices.BinarySearch(rows.Timestamps, oldest)
 	if first > 0 {
 		rows = sql.NewRows(route.Declarations(rows.Columns), rows.Len()-first)

@@ -250,7 +250,7 @@ type leaderSearch struct {
 func (s *leaderSearch) members() []id.UUID {
 	g, _ := s.h.View().Group(s.group)
 	var out []id.UUID
-	for _, m := range g.Data() {
+	for _, m := range g.DataMembers() {
 		out = append(out, m.UUID)
 	}
 	if s.group == id.Mnode && len(out) == 0 {
@@ -375,7 +375,7 @@ func (c *leaderCache) prune(v *meta.View) {
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.of, func(n id.Group, u id.UUID) bool {
 		g, _ := v.Group(n)
-		_, member := g.On(u)
+		_, member := g.MemberByUUID(u)
 		return !member
 	})
 }
@@ -404,7 +404,7 @@ func (h *Host) findLeaders(ctx context.Context) error {
 				continue
 			}
 			g, _ := seen.Group(n)
-			for _, m := range g.Data() {
+			for _, m := range g.DataMembers() {
 				if m.UUID != target && m.UUID != h.Self() {
 					asking.Go(func() { h.probeLeader(ctx, n, m.UUID) })
 				}

@@ -40,7 +40,7 @@ func TestForwardOfDroppedHost(t *testing.T) {
 			t.Fatal(err)
 		}
 		tc.waitFor("the statement is rejected", func() bool { return len(ended) > 0 })
-		if err := <-ended; !outcome.MayBeDone(err) {
+		if err := <-ended; !outcome.MayHaveTakenEffect(err) {
 			t.Errorf("after an attempt that may have run: got %v, want an unknown outcome", err)
 		}
 		_, err := c.Forward(t.Context(), id.Mnode, methodView, make([]byte, 8))

@@ -111,7 +111,7 @@ func FuzzReportReply(f *testing.F) {
 	}
 	b, err := json.Marshal(mnode.ReportResponse{
 		Master: id.UUID{2}, View: view, Unready: plan.Unready{Reason: "timezone differs"}, Tasks: []plan.Task{{Age: time.Second}},
-		Others: []mnode.Relayed{{Ago: time.Second, Report: plan.Report{
+		Others: []mnode.RelayedReport{{Ago: time.Second, Report: plan.Report{
 			Dnode: 2, UUID: id.UUID{2}, EndPoint: "b:1", Findings: []alarm.Finding{{}},
 			Groups: []plan.GroupReport{{Status: consensus.Status{Group: id.Mnode, Self: 2, Formed: true, Role: consensus.RoleMaster, Leader: id.UUID{2}, Mode: 9}}},
 		}}},
@@ -129,8 +129,8 @@ func FuzzReportReply(f *testing.F) {
 		h, _ := isolatedHost(rec, &meta.View{Dnodes: v.Dnodes, Groups: v.Groups})
 		h.handleReportReply(a, time.Now())
 		o := h.Overview()
-		if len(o.Dnodes) != len(h.View().Live()) {
-			t.Errorf("%q: %d dnodes are shown, of %d", b, len(o.Dnodes), len(h.View().Live()))
+		if len(o.Dnodes) != len(h.View().CurrentDnodes()) {
+			t.Errorf("%q: %d dnodes are shown, of %d", b, len(o.Dnodes), len(h.View().CurrentDnodes()))
 		}
 		o.Findings()
 	})

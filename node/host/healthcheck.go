@@ -67,7 +67,7 @@ func (h *Host) checkHealth(ctx context.Context, v *meta.View) core.HealthReports
 	reports := core.HealthReports{}
 	var mu sync.Mutex
 	var calls sync.WaitGroup
-	for _, d := range v.Live() {
+	for _, d := range v.CurrentDnodes() {
 		calls.Go(func() {
 			var report core.HealthReport
 			if reply, err := h.try(ctx, d.UUID, 0, methodHealthCheck, nil); err == nil && json.Unmarshal(reply, &report) == nil {

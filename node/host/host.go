@@ -169,7 +169,7 @@ type Host struct {
 	memberEndPoints atomic.Pointer[[]string]                     // endpoints of other members, from the arbitrator
 	seeds           atomic.Pointer[[]peer.Peer]                  // the members at firstEp and secondEp; dialled while there is no View
 	probed          atomic.Pointer[map[probeTarget]plan.Unready] // probe results for disconnected dnodes
-	unknownHosts    ttlMap[string, status.UnknownHost]           // answers from firstEp and secondEp that named another cluster
+	foreignHosts    ttlMap[string, status.ForeignHost]           // answers from firstEp and secondEp that named another cluster
 	claims          ttlMap[netip.Addr, netip.Addr]               // addresses of callers that claimed to be in another cluster
 
 	// Request forwarding.
@@ -238,7 +238,7 @@ func (h *Host) serve(ctx context.Context) error {
 		h.measure,
 		h.findLeaders,
 		h.locateLostMembers,
-		h.watchUnknownHosts,
+		h.watchForeignHosts,
 		h.probeDisconnected,
 		func(ctx context.Context) error { return h.inflight.watch(ctx, h.groups) },
 	}

@@ -145,7 +145,7 @@ func TestCreateDatabaseWithOfflineMachine(t *testing.T) {
 				if offline == "the other host" {
 					tc.waitFor("a replica is shown as missing", func() bool {
 						o := a.Overview()
-						return len(o.Groups) > 0 && o.Groups[len(o.Groups)-1].Missing == 1 && o.Mode() == consensus.ModeAsync
+						return len(o.Groups) > 0 && o.Groups[len(o.Groups)-1].Missing == 1 && o.WorstMode() == consensus.ModeAsync
 					})
 					b.start()
 				} else {
@@ -341,7 +341,7 @@ func TestDifferentSettingsAreShown(t *testing.T) {
 		// Its replicas still serve and vote, and both hosts show that.
 		safe := func(h *testHost) bool {
 			o := h.Overview()
-			return o.Mode() == consensus.ModeSync && o.Metadata.Onlines == 2 && len(o.Losses()) > 1 &&
+			return o.WorstMode() == consensus.ModeSync && o.Metadata.Onlines == 2 && len(o.Losses()) > 1 &&
 				!slices.ContainsFunc(o.Losses(), func(l status.Loss) bool { return len(l.Stops) > 0 })
 		}
 		tc.waitFor("nothing stops if one machine fails", func() bool { return safe(a) && safe(b) })

@@ -21,7 +21,7 @@ func TestForwardWithoutAReplica(t *testing.T) {
 		}
 		tc.waitFor("the third host has joined", func() bool {
 			g, _ := c.View().Group(id.Mnode)
-			return len(g.Data()) == 3
+			return len(g.DataMembers()) == 3
 		})
 		write(t, c, g, "warm")
 		var swallowed atomic.Int32

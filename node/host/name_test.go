@@ -91,8 +91,8 @@ func TestTwoFirstHosts(t *testing.T) {
 		b.start()
 		tc.waitFor("each has bootstrapped one", func() bool { return a.Dnode() == 1 && b.Dnode() == 1 })
 		apart(false)
-		met := func(h *testHost) bool { return len(h.Overview().UnknownHosts) > 0 }
-		if took := tc.waitFor("both detect the other cluster", func() bool { return met(a) && met(b) }); took > unknownHostsInterval+time.Second {
+		met := func(h *testHost) bool { return len(h.Overview().ForeignHosts) > 0 }
+		if took := tc.waitFor("both detect the other cluster", func() bool { return met(a) && met(b) }); took > foreignHostsInterval+time.Second {
 			t.Errorf("it took %v", took)
 		}
 		b.kill()

@@ -25,14 +25,14 @@ import (
 //	Stale                  a peer's data directory was restored or cloned
 //	Gone                   gossip has lost a peer, or its port refuses connections (peers.go)
 //	Probed                 what answers at the address of a disconnected peer (probe.go)
-//	UnknownHosts, Claims   signs of a second cluster (otherclusters.go)
+//	ForeignHosts, Claims   signs of a second cluster (otherclusters.go)
 func (h *Host) Overview() status.Overview {
 	now, v := time.Now(), h.View()
 	in := status.Inputs{
 		Now: now, View: v, Interval: h.cfg.Interval,
 		Self: h.Dnode(), Directory: h.Self(), OwnReport: h.Report, LocalStatus: h.groups.Status,
 		Master: h.mnodeLeader(now, v), NoMaster: h.noMaster(now), Reports: h.lastReports(now), ArbitratorAge: h.arbitratorAge(now),
-		Links: h.net.Links(), UnknownHosts: h.unknownHosts.values(), Claims: h.claims.values(),
+		Links: h.net.Links(), ForeignHosts: h.foreignHosts.values(), Claims: h.claims.values(),
 		Stale: h.isStale, Gone: h.goneReason, Probed: h.probeResult,
 	}
 	in.Problems, in.Tasks = h.problemsAndTasks()
@@ -61,16 +61,16 @@ func (h *Host) arbitratorAge(now time.Time) time.Duration {
 
 // lastReports returns the last report of each host. The reports come from the mnode leader's
 // memory, directly if this host leads, or else from the leader's last response.
-func (h *Host) lastReports(now time.Time) map[id.Host]mnode.Relayed {
-	out := map[id.Host]mnode.Relayed{}
+func (h *Host) lastReports(now time.Time) map[id.Host]mnode.RelayedReport {
+	out := map[id.Host]mnode.RelayedReport{}
 	if reply := h.lastReply.Load(); reply != nil {
 		for _, x := range reply.response.Others {
-			out[x.Report.Dnode] = mnode.Relayed{Report: x.Report, Unready: x.Unready, Ago: now.Sub(reply.at) + x.Ago}
+			out[x.Report.Dnode] = mnode.RelayedReport{Report: x.Report, Unready: x.Unready, Ago: now.Sub(reply.at) + x.Ago}
 		}
 	}
 	if m := h.leadingMnode(); m != nil {
 		for n, x := range m.Facts().Hosts {
-			out[n] = mnode.Relayed{Report: x.Report, Unready: x.Unready, Ago: now.Sub(x.At)}
+			out[n] = mnode.RelayedReport{Report: x.Report, Unready: x.Unready, Ago: now.Sub(x.At)}
 		}
 	}
 	return out
@@ -129,7 +129,7 @@ func (h *Host) Failovers() []meta.Failover {
 func (h *Host) URLs() map[id.Host]string {
 	urls := map[id.Host]string{}
 	reports := h.lastReports(time.Now())
-	for _, d := range h.View().Live() {
+	for _, d := range h.View().CurrentDnodes() {
 		urls[d.ID] = reports[d.ID].Report.URL
 	}
 	urls[h.Dnode()] = h.cfg.URL

@@ -45,7 +45,7 @@ func TestReportsCarryFindingsAndClock(t *testing.T) {
 		shown := func() bool { return slices.Contains(a.Overview().Findings(), full) }
 		tc.waitFor("b is back", func() bool {
 			o := a.Overview()
-			return o.Dnodes[1].Status == status.DnodeReady && o.Mode() == consensus.ModeSync
+			return o.Dnodes[1].Status == status.DnodeReady && o.WorstMode() == consensus.ModeSync
 		})
 		if shown() {
 			t.Error("a shows a finding that b has not reported")

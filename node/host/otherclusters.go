@@ -24,21 +24,21 @@ import (
 // so the host that receives it shows only a notice with the source address.
 //
 //	map                 contents                                        reported as
-//	Host.unknownHosts   configured hosts that are in another cluster    TWO_CLUSTERS
+//	Host.foreignHosts   configured hosts that are in another cluster    TWO_CLUSTERS
 //	Host.claims         callers that claim to be in another cluster     UNVERIFIED_CLAIM
 //
 // The same poll finds the peers of a host that has lost its cached metadata (Host.seeds).
 
 const (
-	// unknownHostsInterval is the polling interval. A response remains valid for unknownHostsTTL,
+	// foreignHostsInterval is the polling interval. A response remains valid for foreignHostsTTL,
 	// which covers three polls.
-	unknownHostsInterval = 10 * time.Second
-	unknownHostsTTL      = 35 * time.Second
+	foreignHostsInterval = 10 * time.Second
+	foreignHostsTTL      = 35 * time.Second
 	// maxTTLEntries bounds a ttlMap, and thus the source addresses that UNVERIFIED_CLAIM names.
 	maxTTLEntries = 4
 )
 
-// ttlMap holds the last value of each key for unknownHostsTTL. It ignores new keys while it
+// ttlMap holds the last value of each key for foreignHostsTTL. It ignores new keys while it
 // has maxTTLEntries. The zero value is empty, and it is safe for concurrent use.
 type ttlMap[K comparable, V any] struct {
 	mu      sync.Mutex
@@ -74,13 +74,13 @@ func (m *ttlMap[K, V]) values() (list []V) {
 }
 
 func (m *ttlMap[K, V]) expireLocked() {
-	maps.DeleteFunc(m.entries, func(_ K, e ttlEntry[V]) bool { return time.Since(e.at) > unknownHostsTTL })
+	maps.DeleteFunc(m.entries, func(_ K, e ttlEntry[V]) bool { return time.Since(e.at) > foreignHostsTTL })
 }
 
-// watchUnknownHosts polls firstEp and secondEp, unless they are connected members. It records
+// watchForeignHosts polls firstEp and secondEp, unless they are connected members. It records
 // hosts of other clusters. If this host has no View, it does not know its peers, so the members of
 // its own cluster that respond become seeds: the peers that applyPeers dials.
-func (h *Host) watchUnknownHosts(ctx context.Context) error {
+func (h *Host) watchForeignHosts(ctx context.Context) error {
 	for {
 		var seeds []peer.Peer
 		for _, addr := range []string{h.cfg.FirstEP, h.cfg.SecondEP} {
@@ -93,7 +93,7 @@ func (h *Host) watchUnknownHosts(ctx context.Context) error {
 				continue
 			}
 			if a.Cluster != h.record.Identity().Cluster {
-				h.unknownHosts.put(addr, status.UnknownHost{EndPoint: addr, Cluster: a.Cluster})
+				h.foreignHosts.put(addr, status.ForeignHost{EndPoint: addr, Cluster: a.Cluster})
 			} else if u, err := id.ParseUUID(a.Host); err == nil {
 				seeds = append(seeds, peer.Peer{UUID: u, Addrs: []string{addr}})
 			}
@@ -102,7 +102,7 @@ func (h *Host) watchUnknownHosts(ctx context.Context) error {
 			h.seeds.Store(&seeds)
 			h.HintsChanged()
 		}
-		if err := loop.Pause(ctx, unknownHostsInterval); err != nil {
+		if err := loop.Pause(ctx, foreignHostsInterval); err != nil {
 			return nil
 		}
 	}

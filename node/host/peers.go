@@ -23,7 +23,7 @@ import (
 //
 //	field             writer              contents
 //	memberEndPoints   locateLostMembers   the other hosts' endpoints, according to the arbitrator
-//	seeds             watchUnknownHosts   members found at firstEp or secondEp while there is no View
+//	seeds             watchForeignHosts   members found at firstEp or secondEp while there is no View
 
 // Hints supplies information about other hosts from outside reports and the log, such as gossip.
 // Hints may be late, wrong or missing. They speed up status updates and reconnection, and
@@ -94,7 +94,7 @@ func (h *Host) applyPeers(v *meta.View) {
 	if seeds := h.seeds.Load(); seeds != nil && v.Cluster.ID == 0 {
 		peers = slices.Clone(*seeds)
 	}
-	for _, d := range v.Live() {
+	for _, d := range v.CurrentDnodes() {
 		if !d.UUID.IsZero() && d.UUID != h.Self() {
 			peers = append(peers, peer.Peer{UUID: d.UUID, Addrs: h.Addrs(d)})
 		}
@@ -162,7 +162,7 @@ func (h *Host) locateLostMembers(ctx context.Context) error {
 // anyMemberLost reports whether the arbitrator is connected and a member is not.
 func (h *Host) anyMemberLost(v *meta.View) bool {
 	links := h.linkStates()
-	return links.Connected(v.Arbitrator.UUID) && slices.ContainsFunc(v.Live(), func(d meta.Dnode) bool {
+	return links.Connected(v.Arbitrator.UUID) && slices.ContainsFunc(v.CurrentDnodes(), func(d meta.Dnode) bool {
 		return !d.UUID.IsZero() && d.UUID != h.Self() && !links.Connected(d.UUID)
 	})
 }
@@ -170,7 +170,7 @@ func (h *Host) anyMemberLost(v *meta.View) bool {
 // Others returns the other data hosts that this host is connected to.
 func (h *Host) Others() (list []id.UUID) {
 	links := h.linkStates()
-	for _, d := range h.View().Live() {
+	for _, d := range h.View().CurrentDnodes() {
 		if d.UUID != h.Self() && links.Connected(d.UUID) {
 			list = append(list, d.UUID)
 		}

@@ -14,7 +14,7 @@ import (
 func placementOf(v *meta.View) consensus.Placement {
 	p := consensus.Placement{DegradeAfter: map[id.Group]time.Duration{}}
 	severalSites := len(v.Sites()) > 1
-	for _, d := range v.Live() {
+	for _, d := range v.CurrentDnodes() {
 		if d.UUID.IsZero() {
 			continue
 		}

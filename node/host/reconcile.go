@@ -185,7 +185,7 @@ func (h *Host) reconcile(ctx context.Context, v *meta.View) (ok bool) {
 	for _, r := range h.replicas.due(doForm, v, h.Self()) {
 		ok = h.form(ctx, r) && ok
 	}
-	for _, r := range h.replicas.due(doWait, v, h.Self()) {
+	for _, r := range h.replicas.due(doReportLost, v, h.Self()) {
 		h.recordFault(ctx, r, "this replica was lost after the group was formed: it must be replaced, not recreated")
 	}
 	ok = h.create(ctx, v, h.replicas.due(doCreate, v, h.Self())) && ok

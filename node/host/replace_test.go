@@ -36,7 +36,7 @@ func settled(h *testHost) bool {
 func dnodes(h *testHost, g id.Group) []id.Host {
 	var list []id.Host
 	rec, _ := h.View().Group(g)
-	for _, m := range rec.Data() {
+	for _, m := range rec.DataMembers() {
 		list = append(list, m.Dnode)
 	}
 	slices.Sort(list)
@@ -72,7 +72,7 @@ func TestRestoredHost(t *testing.T) {
 		})
 		tc.waitFor("b has all rows", func() bool { return strings.Join(rows(b, g), " ") == "one two" })
 		rec, _ := a.View().Group(g)
-		if m, _ := rec.On(b.Self()); m.Replica != 4 {
+		if m, _ := rec.MemberByUUID(b.Self()); m.Replica != 4 {
 			t.Errorf("its replica has id %d, want 4, never used before", m.Replica)
 		}
 		a.kill()

@@ -87,7 +87,7 @@ func initialReplica(x record.Entry, inLog bool) replica {
 // assignedBy returns r with the ID, epoch and options that v assigns to the replica on host self.
 func (r replica) assignedBy(v *meta.View, self id.UUID) replica {
 	g, _ := v.Group(r.Group)
-	m, _ := g.On(self)
+	m, _ := g.MemberByUUID(self)
 	db, _ := v.DatabaseOf(g)
 	r.Replica, r.Epoch, r.Database, r.Options = m.Replica, g.Epoch, g.Database, db.Options
 	return r
@@ -133,7 +133,7 @@ const (
 	doNothing     action = iota
 	doRemove             // delete it permanently
 	doForm               // let it vote
-	doWait               // it is lost and is never recreated (R40); wait for the mnode to replace it
+	doReportLost         // it is lost and is never recreated (R40); wait for the mnode to replace it
 	doCreate             // create it
 	doMarkCreated        // mark it as created in the Record, and start it
 )
@@ -144,7 +144,7 @@ const (
 // lost and is not created again, because it would have forgotten its votes and entries (R40).
 func (r replica) next(v *meta.View, self id.UUID) action {
 	g, known := v.Group(r.Group)
-	m, mine := g.On(self)
+	m, mine := g.MemberByUUID(self)
 	// A group that moved away while this host was down may have been removed without it.
 	dropping := known && g.State == meta.Dropping || !known && r.Group < v.NextGroup && uint64(v.Index) > r.Epoch
 	// A View that predates the replica is no evidence that it was replaced.
@@ -161,7 +161,7 @@ func (r replica) next(v *meta.View, self id.UUID) action {
 		case awaited:
 			return doCreate
 		case stays && g.State == meta.Formed:
-			return doWait
+			return doReportLost
 		}
 	case stateUnrecorded, stateRunning, stateFaulty:
 		switch {

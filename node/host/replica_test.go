@@ -28,10 +28,10 @@ func TestReplicaNext(t *testing.T) {
 		{"the group is unknown", nil, doNothing, doNothing, doMarkCreated, doNothing, doNothing},
 		{"it is new", group(creating, here), doCreate, doCreate, doMarkCreated, doNothing, doNothing},
 		{"it is new, and a member has no host yet", group(creating, here, unknown), doNothing, doNothing, doMarkCreated, doNothing, doNothing},
-		{"it is formed", group(formed, here), doWait, doWait, doMarkCreated, doForm, doNothing},
+		{"it is formed", group(formed, here), doReportLost, doReportLost, doMarkCreated, doForm, doNothing},
 		{"this replica joins it", group(formed, joining), doCreate, doCreate, doMarkCreated, doForm, doNothing},
 		{"this replica leaves it", group(formed, leaving), doNothing, doNothing, doMarkCreated, doForm, doNothing},
-		{"it has another replica of this host", group(formed, newer), doWait, doRemove, doRemove, doRemove, doRemove},
+		{"it has another replica of this host", group(formed, newer), doReportLost, doRemove, doRemove, doRemove, doRemove},
 		{"it has no replica of this host", group(formed), doNothing, doRemove, doRemove, doRemove, doRemove},
 		{"it is dropped", group(dropping, here), doNothing, doRemove, doRemove, doRemove, doRemove},
 	} {

@@ -206,9 +206,9 @@ func (h *Host) serveReport(_ context.Context, from id.UUID, _ id.Group, body []b
 
 // SetSplitProgress sets the split progress of vgroup g for status reports. A change of round is
 // reported at once, because clients may be waiting for it.
-func (h *Host) SetSplitProgress(g id.Group, s plan.Shipped) {
+func (h *Host) SetSplitProgress(g id.Group, s plan.SplitProgress) {
 	was := h.splitProgress(g)
-	if s == (plan.Shipped{}) {
+	if s == (plan.SplitProgress{}) {
 		h.splits.Delete(g)
 	} else {
 		h.splits.Store(g, s)
@@ -218,9 +218,9 @@ func (h *Host) SetSplitProgress(g id.Group, s plan.Shipped) {
 	}
 }
 
-func (h *Host) splitProgress(g id.Group) plan.Shipped {
+func (h *Host) splitProgress(g id.Group) plan.SplitProgress {
 	noted, _ := h.splits.Load(g)
-	s, _ := noted.(plan.Shipped)
+	s, _ := noted.(plan.SplitProgress)
 	return s
 }
 

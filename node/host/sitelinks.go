@@ -38,7 +38,7 @@ func (h *Host) MeasureSiteLinks(ctx context.Context) []client.SiteLink {
 	if self.Labels.Site == "" || self.Learner {
 		return links
 	}
-	for _, d := range v.Live() {
+	for _, d := range v.CurrentDnodes() {
 		if !d.CanHoldReplicas() || d.Labels.Site == "" || d.Labels.Site == self.Labels.Site || len(links) == maxProbedHosts {
 			continue
 		}

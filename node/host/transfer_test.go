@@ -18,7 +18,7 @@ func TestCreateDatabaseSurvivesLeaderTransfer(t *testing.T) {
 			go func() { done <- a.CreateDatabase(t.Context(), "demo", twoReplicas(3), "") }()
 			time.Sleep(time.Duration(n) * 700 * time.Microsecond)
 			g, _ := a.View().Group(id.Mnode)
-			m, _ := g.On(b.Self())
+			m, _ := g.MemberByUUID(b.Self())
 			if err := a.groups.Transfer(t.Context(), id.Mnode, m.Replica); err != nil {
 				t.Fatal(err)
 			}

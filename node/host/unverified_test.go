@@ -55,7 +55,7 @@ func TestUnauthenticatedCallsCauseOnlyNotice(t *testing.T) {
 			!strings.Contains(text, "at 192.0.2.0, 192.0.2.1, 192.0.2.2, 192.0.2.3 claims") || strings.Contains(text, "URGENT") {
 			t.Errorf("got %q, want one notice with the first four sources", text)
 		}
-		time.Sleep(unknownHostsTTL + time.Second)
+		time.Sleep(foreignHostsTTL + time.Second)
 		if got := a.Overview().Claims; len(got) > 0 {
 			t.Errorf("the notice still names %v", got)
 		}

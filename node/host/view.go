@@ -122,7 +122,7 @@ func (h *Host) servePush(_ context.Context, from id.UUID, body []byte) ([]byte, 
 // fetchView gets a View for a member that has none, because its cache is damaged or it was
 // killed between joining and writing the cache. Such a host knows neither its peers nor the
 // mnode, and the leader does not push a View twice. So it asks every connected member: those
-// that dial it, and those that watchUnknownHosts finds at firstEp and secondEp. Any View
+// that dial it, and those that watchForeignHosts finds at firstEp and secondEp. Any View
 // will do, since the response to the first report brings the newest.
 func (h *Host) fetchView(ctx context.Context) error {
 	for round := 0; loop.Pause(ctx, joinRetryInterval) == nil && h.View().Cluster.ID == 0; round++ {

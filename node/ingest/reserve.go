@@ -27,7 +27,7 @@ const insertFactor = 16
 
 // InsertCost returns the bytes at which a write of the given length is admitted: a fixed 128 KiB,
 // plus insertFactor times the length.
-func InsertCost(text int) int64 { return memory.FirstShare/2 + insertFactor*int64(text) }
+func InsertCost(text int) int64 { return memory.InitialShareBytes/2 + insertFactor*int64(text) }
 
 // tableReserve holds the memory that one write needs beyond its InsertCost. It belongs to the
 // goroutine of that write, which must call release. The zero value holds nothing.
@@ -62,14 +62,14 @@ func (r *tableReserve) growToFit(ctx context.Context, budget *memory.Budget, s a
 		return context.Cause(ctx)
 	}
 	if r.work == nil {
-		if r.work, err = budget.BeginWork(ctx, s.Account(), memory.FirstShare); err != nil {
+		if r.work, err = budget.BeginWork(ctx, s.Account(), memory.InitialShareBytes); err != nil {
 			return err
 		}
 		r.reservation.Share = r.work.Share
 	}
 	ctx, done := r.work.ChildContext(ctx)
 	defer done()
-	return r.reservation.Need(ctx, excess)
+	return r.reservation.GrowTo(ctx, excess)
 }
 
 // release returns all reserved memory to the budget.

@@ -63,7 +63,7 @@ func (t *TableRows) Bytes() int {
 // Write waits for memory and for leaders for up to Config.MaxWait. Its errors have the codes of the
 // equivalent INSERT. If a right is missing or a value does not fit its column, nothing is stored.
 // A leader may still refuse its batch, for example for a timestamp beyond KEEP. If other batches
-// were stored, the error is a *PartialError. outcome.MayBeDone reports an unknown outcome.
+// were stored, the error is a *PartialError. outcome.MayHaveTakenEffect reports an unknown outcome.
 func (w *Writer) Write(ctx context.Context, s access.Session, database string, tables []TableRows) (int64, error) {
 	bytes, err := checkRequest(database, tables)
 	if err != nil {

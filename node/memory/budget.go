@@ -43,19 +43,19 @@ import (
 //	more than the total would be in use                           wait
 //	the account would hold at most 32 MiB (half the headroom)     grant, ahead of the queues
 //	under 64 MiB would be free, and the account has other shares  wait
-//	the share would be at most FirstShare, or cannot be aborted   grant
+//	the share would be at most InitialShareBytes, or cannot be aborted   grant
 //	at least 576 MiB (half the total, plus headroom) stay free    grant
 //	the share has the turn, or can take it                        grant
 //	otherwise                                                     wait
 type Budget struct {
 	total, headroom int64
 
-	mu        sync.Mutex
-	free      int64
-	held      map[string]int64    // by account
-	shares    map[*Share]struct{} // shares that may be aborted
-	lastAbort time.Time           // when a query was last aborted
-	turn      *Share              // the share that may use the second half; nil if unclaimed
+	mu         sync.Mutex
+	free       int64
+	held       map[string]int64    // by account
+	shares     map[*Share]struct{} // shares that may be aborted
+	lastAbort  time.Time           // when a query was last aborted
+	largeQuery *Share              // the share that may use the second half; nil if unclaimed
 	// FIFO queues of waiting requests, from running and from new statements.
 	growing, beginning list.List // of *request
 }
@@ -103,8 +103,8 @@ func (b *Budget) Begin(ctx context.Context, account string, want int64, abort co
 	return s, nil
 }
 
-// FirstShare is the number of bytes that a query reserves when it begins.
-const FirstShare = 256 << 10
+// InitialShareBytes is the number of bytes that a query reserves when it begins.
+const InitialShareBytes = 256 << 10
 
 // minGrowBytes is the minimum by which a Reservation grows, so that it rarely calls Grow.
 const minGrowBytes = 1 << 20
@@ -117,7 +117,7 @@ func (s *Share) Grow(ctx context.Context, want int64) error {
 	b.mu.Lock()
 	// The holder of the turn skips the queues, and so does an account that holds little. Any other
 	// request must not overtake one of the same or a higher priority.
-	skipsQueues := b.turn == s || b.isSmallAccountLocked(s, want)
+	skipsQueues := b.largeQuery == s || b.isSmallAccountLocked(s, want)
 	firstInLine := b.growing.Len() == 0 && (s.held > 0 || b.beginning.Len() == 0)
 	switch {
 	case s.aborted:
@@ -138,7 +138,7 @@ func (s *Share) Grow(ctx context.Context, want int64) error {
 	}
 	elem := queue.PushBack(w)
 	s.waiters++
-	b.serveLocked() // the requests ahead may all be waiting for the turn
+	b.grantQueuedLocked() // the requests ahead may all be waiting for the turn
 	b.mu.Unlock()
 	err := b.wait(ctx, w, queue, elem)
 	if errors.Is(err, outcome.ErrWaitTimeout) {
@@ -173,7 +173,7 @@ func (b *Budget) wait(ctx context.Context, w *request, queue *list.List, elem *l
 		}
 		queue.Remove(elem)
 		w.share.waiters--
-		b.serveLocked() // w may have been blocking later requests
+		b.grantQueuedLocked() // w may have been blocking later requests
 		return err
 	}
 }
@@ -185,7 +185,7 @@ func (b *Budget) abortStalled(caller *Share, waitForReaders bool) error {
 	b.mu.Lock()
 	largest, anyReading := b.largestStalledLocked()
 	abortedRecently := time.Since(b.lastAbort) < stallTimeout
-	turnHolderRuns := b.turn != nil && b.turn.waiters == 0
+	turnHolderRuns := b.largeQuery != nil && b.largeQuery.waiters == 0
 	if abortedRecently || turnHolderRuns || waitForReaders && anyReading || largest == nil {
 		b.mu.Unlock()
 		return nil
@@ -229,10 +229,10 @@ func (b *Budget) canGrowLocked(s *Share, want int64) bool {
 	case b.free-want < b.headroom && b.held[s.account] > s.held: // the account has other statements
 		return false
 		// The turn is needed only by a large, abortable share that reaches into the second half.
-	case s.abort == nil || s.held+want <= FirstShare || b.free-want >= b.total/2+b.headroom || b.turn == s:
+	case s.abort == nil || s.held+want <= InitialShareBytes || b.free-want >= b.total/2+b.headroom || b.largeQuery == s:
 		return true
-	case b.turn == nil:
-		b.turn = s
+	case b.largeQuery == nil:
+		b.largeQuery = s
 		return true
 	}
 	return false
@@ -247,8 +247,8 @@ func (b *Budget) grantLocked(s *Share, n int64) {
 	}
 }
 
-// serveLocked grants the queued requests that can be granted, in order.
-func (b *Budget) serveLocked() {
+// grantQueuedLocked grants the queued requests that can be granted, in order.
+func (b *Budget) grantQueuedLocked() {
 	for _, queue := range []*list.List{&b.growing, &b.beginning} {
 		for e := queue.Front(); e != nil; {
 			w, next := e.Value.(*request), e.Next()
@@ -258,7 +258,7 @@ func (b *Budget) serveLocked() {
 				w.share.waiters--
 				b.grantLocked(w.share, w.want)
 				close(w.granted)
-			case w.want > b.free && (b.turn == nil || b.turn == w.share):
+			case w.want > b.free && (b.largeQuery == nil || b.largeQuery == w.share):
 				return // keep released memory for this request
 			}
 			e = next
@@ -266,20 +266,20 @@ func (b *Budget) serveLocked() {
 	}
 }
 
-// Progress records that the result is ready and that the client is reading it. It releases the turn.
-func (s *Share) Progress() {
+// MarkResultRead records that the result is ready and that the client is reading it. It releases the turn.
+func (s *Share) MarkResultRead() {
 	b := s.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	s.ready, s.lastRead = true, time.Now()
-	b.releaseTurnLocked(s)
+	b.releaseLargeSlotLocked(s)
 }
 
-// releaseTurnLocked releases the turn if s holds it.
-func (b *Budget) releaseTurnLocked(s *Share) {
-	if b.turn == s {
-		b.turn = nil
-		b.serveLocked()
+// releaseLargeSlotLocked releases the turn if s holds it.
+func (b *Budget) releaseLargeSlotLocked(s *Share) {
+	if b.largeQuery == s {
+		b.largeQuery = nil
+		b.grantQueuedLocked()
 	}
 }
 
@@ -306,9 +306,9 @@ func (s *Share) shrinkLocked(n int64) {
 	}
 	if s.held == 0 {
 		delete(b.shares, s)
-		b.releaseTurnLocked(s)
+		b.releaseLargeSlotLocked(s)
 	}
-	b.serveLocked()
+	b.grantQueuedLocked()
 }
 
 // Aborted returns an error if the statement was aborted to free memory, and nil otherwise.
@@ -346,8 +346,8 @@ type Reservation struct {
 	held  int64
 }
 
-// Need grows the reservation to at least total bytes.
-func (r *Reservation) Need(ctx context.Context, total int64) error {
+// GrowTo grows the reservation to at least total bytes.
+func (r *Reservation) GrowTo(ctx context.Context, total int64) error {
 	if r.Share == nil || total <= r.held {
 		return nil
 	}
@@ -359,25 +359,25 @@ func (r *Reservation) Need(ctx context.Context, total int64) error {
 	return nil
 }
 
-// More returns a function that is like Need, but takes increments instead of a total. The function
+// GrowFunc returns a function that is like Need, but takes increments instead of a total. The function
 // is safe for concurrent use.
-func (r *Reservation) More(ctx context.Context) func(bytes int64) error {
+func (r *Reservation) GrowFunc(ctx context.Context) func(bytes int64) error {
 	var mu sync.Mutex
 	var used int64
 	return func(bytes int64) error {
 		mu.Lock()
 		defer mu.Unlock()
 		used += bytes
-		return r.Need(ctx, used)
+		return r.GrowTo(ctx, used)
 	}
 }
 
 // Held returns the number of reserved bytes.
 func (r *Reservation) Held() int64 { return r.held }
 
-// Keep transfers up to the given bytes to the Share, which holds them until it is released, and
+// TransferToShare transfers up to the given bytes to the Share, which holds them until it is released, and
 // releases the rest. The reservation is empty afterwards.
-func (r *Reservation) Keep(bytes int64) {
+func (r *Reservation) TransferToShare(bytes int64) {
 	r.held -= min(r.held, bytes)
 	r.Release()
 }

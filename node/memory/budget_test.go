@@ -86,8 +86,8 @@ func TestLargestStalledQueryIsAborted(t *testing.T) {
 			return s, ctx
 		}
 		idle, idleCtx := begin(45)
-		idle.Progress() // the client reads only once
-		go func() {     // releases its memory when it is aborted
+		idle.MarkResultRead() // the client reads only once
+		go func() {           // releases its memory when it is aborted
 			<-idleCtx.Done()
 			idle.Release()
 		}()
@@ -160,7 +160,7 @@ func TestLargeQueriesTakeTurns(t *testing.T) {
 		for range 10 {
 			running.Go(func() {
 				ctx, abort := context.WithCancelCause(t.Context())
-				s, err := b.Begin(ctx, "app", FirstShare, abort)
+				s, err := b.Begin(ctx, "app", InitialShareBytes, abort)
 				if err != nil {
 					t.Error(err)
 					return
@@ -174,12 +174,12 @@ func TestLargeQueriesTakeTurns(t *testing.T) {
 					}
 				}
 				time.Sleep(2 * stallTimeout) // simulates a sort
-				s.Progress()
+				s.MarkResultRead()
 			})
 		}
 		for range 100 { // meanwhile, small requests are granted at once
 			began := time.Now()
-			s, err := b.Begin(t.Context(), "app", FirstShare, nil)
+			s, err := b.Begin(t.Context(), "app", InitialShareBytes, nil)
 			if err != nil || time.Since(began) > 0 {
 				t.Fatalf("an INSERT waited for %s: %v", time.Since(began), err)
 			}
@@ -187,7 +187,7 @@ func TestLargeQueriesTakeTurns(t *testing.T) {
 			time.Sleep(400 * time.Millisecond)
 		}
 		running.Wait()
-		if b.free != b.total || b.turn != nil {
+		if b.free != b.total || b.largeQuery != nil {
 			t.Errorf("%d of %d bytes are free", b.free, b.total)
 		}
 	})

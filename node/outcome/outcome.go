@@ -49,8 +49,8 @@ func Of(err error) Outcome {
 	return r.outcome
 }
 
-// MayBeDone reports whether a statement that failed with err may still have taken effect.
-func MayBeDone(err error) bool { return err != nil && Of(err) == Unknown }
+// MayHaveTakenEffect reports whether a statement that failed with err may still have taken effect.
+func MayHaveTakenEffect(err error) bool { return err != nil && Of(err) == Unknown }
 
 // Uncoded is the code of errors that have none.
 const Uncoded = 0xFFFF

@@ -40,14 +40,14 @@ func allErrors() []error {
 func TestWhatMayBeDone(t *testing.T) {
 	unknown := []error{consensus.ErrUnknownOutcome, peer.ErrBroken, context.Canceled, context.DeadlineExceeded}
 	for _, err := range allErrors() {
-		if got, want := MayBeDone(fmt.Errorf("insert: %w", err)), slices.Contains(unknown, err); got != want {
+		if got, want := MayHaveTakenEffect(fmt.Errorf("insert: %w", err)), slices.Contains(unknown, err); got != want {
 			t.Errorf("%v: may be done: %v, want %v", err, got, want)
 		}
-		if !MayBeDone(fmt.Errorf("%w: %w", err, consensus.ErrUnknownOutcome)) {
+		if !MayHaveTakenEffect(fmt.Errorf("%w: %w", err, consensus.ErrUnknownOutcome)) {
 			t.Errorf("%v hides that the outcome is unknown", err)
 		}
 	}
-	if MayBeDone(nil) {
+	if MayHaveTakenEffect(nil) {
 		t.Error("MayBeDone(nil) = true, want false")
 	}
 }

@@ -30,9 +30,9 @@ import (
 
 // The HTTP paths of a sink. See docs/internals/format/pipe.md.
 const (
-	PathGreet   = "/pipe/v1/greet"
-	PathDeliver = "/pipe/v1/deliver"
-	PathUsers   = "/pipe/v1/users"
+	PathHandshake = "/pipe/v1/greet"
+	PathDeliver   = "/pipe/v1/deliver"
+	PathUsers     = "/pipe/v1/users"
 )
 
 const (
@@ -53,10 +53,10 @@ const (
 type Client struct {
 	sink meta.PipeSink
 	http *http.Client
-	// known returns the discovered hosts of the sink, and onWelcome records them. By default both
+	// known returns the discovered hosts of the sink, and onHandshake records them. By default both
 	// do nothing.
-	known     func() meta.KnownSink
-	onWelcome func(context.Context, replication.Welcome)
+	known       func() meta.KnownSink
+	onHandshake func(context.Context, replication.HandshakeResponse)
 
 	current     atomic.Pointer[string]    // URL of the host in use
 	overruns    atomic.Int64              // number of recent overruns
@@ -77,7 +77,7 @@ func NewClient(sink meta.PipeSink) *Client {
 		},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
-	c.known, c.onWelcome = func() meta.KnownSink { return meta.KnownSink{} }, func(context.Context, replication.Welcome) {}
+	c.known, c.onHandshake = func() meta.KnownSink { return meta.KnownSink{} }, func(context.Context, replication.HandshakeResponse) {}
 	c.current.Store(&sink.URLs[0])
 	return c
 }
@@ -85,20 +85,20 @@ func NewClient(sink meta.PipeSink) *Client {
 // Close closes the connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-// Greet sends a handshake to the first host of the sink that responds.
-func (c *Client) Greet(ctx context.Context, h replication.Hello) (replication.Welcome, error) {
-	w, err := callAny[replication.Welcome](ctx, c, PathGreet, func(to id.Cluster) any {
+// Handshake sends a handshake to the first host of the sink that responds.
+func (c *Client) Handshake(ctx context.Context, h replication.HandshakeRequest) (replication.HandshakeResponse, error) {
+	w, err := callAny[replication.HandshakeResponse](ctx, c, PathHandshake, func(to id.Cluster) any {
 		h.To = to
 		return h
 	})
 	if err == nil {
-		c.onWelcome(ctx, w)
+		c.onHandshake(ctx, w)
 	}
 	return w, err
 }
 
 // Deliver sends a batch to the host in use. A slow failure extends the timeout of later deliveries.
-func (c *Client) Deliver(ctx context.Context, r replication.Request) (delta.DeliveryResult, error) {
+func (c *Client) Deliver(ctx context.Context, r replication.DeliveryRequest) (delta.DeliveryResult, error) {
 	body, err := r.Encode()
 	if err != nil {
 		return delta.DeliveryResult{}, fmt.Errorf("deliver: %w", err)

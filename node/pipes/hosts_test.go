@@ -36,7 +36,7 @@ func TestDiscoverHosts(t *testing.T) {
 	} {
 		p := pipeTo(c.given)
 		p.Known = c.known
-		if got := discoverHosts(p, replication.Welcome{Cluster: 8, Hosts: c.named}); !maps.Equal(got.URLs, c.want) {
+		if got := discoverHosts(p, replication.HandshakeResponse{Cluster: 8, Hosts: c.named}); !maps.Equal(got.URLs, c.want) {
 			t.Errorf("%s: got %v, want %v", c.name, got.URLs, c.want)
 		}
 	}
@@ -48,7 +48,7 @@ func FuzzLearned(f *testing.F) {
 	f.Add("http://b2:6041")
 	f.Add("HTTPS://u:p@b2:6041/x")
 	f.Fuzz(func(t *testing.T, named string) {
-		p, w := pipeTo("https://b1:6041"), replication.Welcome{Cluster: 8, Hosts: urls{1: "https://b1:6041", 2: named}}
+		p, w := pipeTo("https://b1:6041"), replication.HandshakeResponse{Cluster: 8, Hosts: urls{1: "https://b1:6041", 2: named}}
 		p.Known = discoverHosts(p, w)
 		if url, ok := p.Known.URLs[2]; ok && !strings.HasPrefix(url, "https://") || !discoverHosts(p, w).Equal(p.Known) {
 			t.Errorf("got %v, then %v", p.Known, discoverHosts(p, w))
@@ -70,7 +70,7 @@ func TestHandshakeTriesEveryHost(t *testing.T) {
 	defer c.Close()
 	c.known = func() meta.KnownSink { return meta.KnownSink{Cluster: 8, URLs: urls{2: echo.URL}} }
 	for range 3 {
-		if _, err := c.Greet(t.Context(), replication.Hello{}); err == nil || !strings.Contains(err.Error(), `"To":8`) {
+		if _, err := c.Handshake(t.Context(), replication.HandshakeRequest{}); err == nil || !strings.Contains(err.Error(), `"To":8`) {
 			t.Errorf("got %v, want the refusal of the discovered host", err)
 		}
 	}
@@ -84,7 +84,7 @@ func TestRedirectIsNotFollowed(t *testing.T) {
 	defer sink.Close()
 	c := NewClient(pipeTo(sink.URL).Sink)
 	defer c.Close()
-	if _, err := c.Greet(t.Context(), replication.Hello{}); err == nil {
+	if _, err := c.Handshake(t.Context(), replication.HandshakeRequest{}); err == nil {
 		t.Error("got no error")
 	}
 }

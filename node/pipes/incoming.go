@@ -54,7 +54,7 @@ type handshake struct {
 }
 
 // RecordHandshake records a handshake from an authorized stream of another cluster.
-func (s *Streams) RecordHandshake(h replication.Hello) {
+func (s *Streams) RecordHandshake(h replication.HandshakeRequest) {
 	h.Stream.Sink = s.host.Origin()
 	hs := handshake{h.Stream, sanitize(h.Pipe, sql.MaxPipeName), sanitize(h.From, maxEndPoint), h.Cluster, s.host.Now(), sanitize(h.Database, sql.MaxDatabaseName)}
 	s.mu.Lock()

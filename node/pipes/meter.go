@@ -104,7 +104,7 @@ func (m *meter) record(now time.Duration, database string, g id.Group, task repl
 	m.minutes = m.minutes.after(now-sql.MaxLast).with(now, time.Minute, t)
 	row := client.PipeTask{
 		Task: taskName(g, task.First), Database: database, Vgroup: uint32(g), Kind: task.Action.String(), State: "FINISHED",
-		Last: uint64(task.Upto.Index), Rows: task.Sent, Ended: task.Ended, Milliseconds: milliseconds(t.Seconds),
+		Last: uint64(task.Last.Index), Rows: task.Sent, Ended: task.Ended, Milliseconds: milliseconds(t.Seconds),
 	}
 	if task.Skipped > 0 {
 		row.State, row.Details = "SKIPPED", fmt.Sprintf("%d rows were skipped: see SHOW REPLICATION SKIPS", task.Skipped)

@@ -163,7 +163,7 @@ func (s *Streams) streamsAt(view *meta.View, database string, v *vnode.Vnode) (l
 			x.Status = replication.StatusOf(v, p.Number)
 		}
 		if x.Joined {
-			x.Budget = s.host.RetentionBudget(key.Group, max(x.Current, v.RetentionPin(p.Number).After))
+			x.Budget = s.host.RetentionBudget(key.Group, max(x.Current, v.RetentionPin(p.Number).RetainAfter))
 		}
 		x.Failure.Text, x.Skip.Reason = sanitize(x.Failure.Text, maxReason), sanitize(x.Skip.Reason, maxReason)
 		list = append(list, x)
@@ -212,23 +212,23 @@ func (s *Streams) fetchReport(ctx context.Context, host id.UUID, q reportRequest
 	return decode[report](body)
 }
 
-// Survey returns the replication status of the whole cluster, with metrics for the given window, or
+// ClusterStatus returns the replication status of the whole cluster, with metrics for the given window, or
 // for all time if window is zero. It includes finished tasks if tasks is true.
-func (s *Streams) Survey(ctx context.Context, window time.Duration, tasks bool) client.Replication {
+func (s *Streams) ClusterStatus(ctx context.Context, window time.Duration, tasks bool) client.Replication {
 	view := s.host.View()
 	return newClusterStatus(view, s.gather(ctx, reportRequest{View: view.Index, Window: window, Tasks: tasks})).replication(s.host.Now())
 }
 
-// Refused returns the range of log entries that an operator could exclude to unblock a stream whose
+// RefusedEntries returns the range of log entries that an operator could exclude to unblock a stream whose
 // sink rejects them. It returns the zero value if that would not help.
-func (s *Streams) Refused(ctx context.Context, pipe uint64, g id.Group) meta.Skip {
+func (s *Streams) RefusedEntries(ctx context.Context, pipe uint64, g id.Group) meta.Skip {
 	view := s.host.View()
 	return newClusterStatus(view, s.gather(ctx, reportRequest{View: view.Index})).streams[Key{pipe, g}].Skip
 }
 
-// Announce returns once all responsive hosts replicate according to this host's metadata. It also
+// PropagateChanges returns once all responsive hosts replicate according to this host's metadata. It also
 // updates each vgroup's set of pipes, which determines whether the client's next DELETE or DROP is
 // replicated.
-func (s *Streams) Announce(ctx context.Context) {
+func (s *Streams) PropagateChanges(ctx context.Context) {
 	s.gather(ctx, reportRequest{View: s.host.View().Index, Update: true})
 }

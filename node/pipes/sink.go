@@ -41,16 +41,16 @@ func (s *Streams) clientOf(view *meta.View, p meta.Pipe) *Client {
 	}
 	c := NewClient(view.SinkOf(p))
 	c.known = func() meta.KnownSink { return currentPipe().Known }
-	c.onWelcome = func(ctx context.Context, w replication.Welcome) {
+	c.onHandshake = func(ctx context.Context, w replication.HandshakeResponse) {
 		discovered := discoverHosts(currentPipe(), w)
 		if discovered.Equal(c.known()) {
 			return
 		}
 		// All streams of the pipe get the same response, so one update at a time is enough.
-		if _, busy := s.learning.LoadOrStore(p.Number, true); busy {
+		if _, busy := s.savingHosts.LoadOrStore(p.Number, true); busy {
 			return
 		}
-		defer s.learning.Delete(p.Number)
+		defer s.savingHosts.Delete(p.Number)
 		ctx, cancel := context.WithTimeout(ctx, mnodeUpdateTimeout)
 		defer cancel()
 		if err := s.host.Exec(ctx, command.LearnSink{Name: p.Name, Given: p.Sink.URLs, Known: discovered}); err != nil {
@@ -69,14 +69,14 @@ type streamSink struct {
 	key     jobKey
 }
 
-// Greet adds two current facts about the database to the handshake: the restore that it descends from,
+// Handshake adds two current facts about the database to the handshake: the restore that it descends from,
 // and its schema owner, the one cluster that may drop and rename columns. If the sink is the owner but
 // no longer replicates the database, this cluster takes ownership.
-func (s streamSink) Greet(ctx context.Context, h replication.Hello) (replication.Welcome, error) {
+func (s streamSink) Handshake(ctx context.Context, h replication.HandshakeRequest) (replication.HandshakeResponse, error) {
 	host := s.streams.host
 	db, _ := host.View().Database(h.Database)
 	h.SchemaOwner, h.Mark = host.View().SchemaOwner(h.Database), db.RestoreMark
-	w, err := s.client.Greet(ctx, h)
+	w, err := s.client.Handshake(ctx, h)
 	sinkOwnsSchema := w.Cluster == h.SchemaOwner.Cluster && w.Cluster != h.Cluster
 	if err == nil && sinkOwnsSchema && w.OneWay {
 		ctx, cancel := context.WithTimeout(ctx, mnodeUpdateTimeout)
@@ -92,7 +92,7 @@ func (s streamSink) Greet(ctx context.Context, h replication.Hello) (replication
 // it, usually until Streams.Run cancels ctx.
 //
 // Invariant: a batch is sent only if its stream was in the View after the batch was built.
-func (s streamSink) Deliver(ctx context.Context, r replication.Request) (delta.DeliveryResult, error) {
+func (s streamSink) Deliver(ctx context.Context, r replication.DeliveryRequest) (delta.DeliveryResult, error) {
 	for !s.streams.hasStream(s.key, r.Database) {
 		if err := loop.Pause(ctx, pollInterval); err != nil {
 			return delta.DeliveryResult{}, err
@@ -119,7 +119,7 @@ func (s *Streams) hasStream(key jobKey, database string) bool {
 //
 // Loopback addresses count only if a configured URL is one too. A host that is advertised without
 // a URL keeps its previous one.
-func discoverHosts(p meta.Pipe, w replication.Welcome) meta.KnownSink {
+func discoverHosts(p meta.Pipe, w replication.HandshakeResponse) meta.KnownSink {
 	found := meta.KnownSink{Cluster: w.Cluster, URLs: map[id.Host]string{}}
 	direct := false // the sink is reached without a proxy
 	local := false  // the sink runs on this machine

@@ -241,7 +241,7 @@ func (x *streamReport) advice(p meta.Pipe, database string) string {
 		return "run " + startStatement(p, database)
 	case x.Failure.Cause == "":
 		return "if it does not catch up, check the network link and the sink's load"
-	case x.Failure.Cause == replication.Ahead:
+	case x.Failure.Cause == replication.ClockAhead:
 		return clockAdvice
 	case x.Failure.Cause != replication.Refused:
 		return "replication resumes automatically when the sink is available. If the sink's address has changed, run " + reconnectCommand(p, true)

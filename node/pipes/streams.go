@@ -65,7 +65,7 @@ type Streams struct {
 	began    time.Time // zero point of the times in the statistics
 
 	senders      sync.Map                     // jobKey to *replication.Sender, for running streams
-	learning     sync.Map                     // numbers of the pipes whose sink's hosts are being saved in the metadata (sink.go)
+	savingHosts  sync.Map                     // numbers of the pipes whose sink's hosts are being saved in the metadata (sink.go)
 	cachedStatus atomic.Pointer[CachedStatus] // replaced by watch
 	mu           struct {
 		sync.Mutex
@@ -175,7 +175,7 @@ func waitsForSchemaChange(view *meta.View, database string) bool {
 // pipesUpToDate reports whether v has correctly recorded whether it has any pipes, and retains its log
 // only for those in pipes.
 func pipesUpToDate(v *vnode.Vnode, pipes []meta.Pipe) bool {
-	on, holders := v.Piped()
+	on, holders := v.OutgoingPipes()
 	return on == (len(pipes) > 0) && !slices.ContainsFunc(holders, func(n uint64) bool { return !slices.Contains(pipeNumbers(pipes), n) })
 }
 
@@ -203,7 +203,7 @@ func (s *Streams) runStream(ctx context.Context, key jobKey, view *meta.View, db
 	client := s.clientOf(view, p)
 	defer client.Close()
 	sender := replication.NewSender(replication.Config{
-		Hello: replication.Hello{
+		Handshake: replication.HandshakeRequest{
 			Pipe: p.Name, Cluster: view.Cluster.ID, From: s.endPoint, Database: db.Name, Options: db.Options,
 			Stream: op.StreamID{Source: key.origin, Group: key.Group, Pipe: key.Pipe},
 		},

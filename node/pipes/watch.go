@@ -93,7 +93,7 @@ func (x *streamReport) addFindings(now time.Time, p meta.Pipe, database string, 
 		add(alarm.StreamInterrupted, fmt.Sprintf("database %s cannot be replicated to the sink: %s", database, x.Failure.Text), x.advice(p, database))
 	}
 	switch {
-	case x.Failure.Cause == replication.Ahead:
+	case x.Failure.Cause == replication.ClockAhead:
 		add(alarm.ClockSkew, "the sink is rejecting rows: "+x.Failure.Text, clockAdvice)
 	case x.Skew.Abs() > maxClockSkew:
 		add(alarm.ClockSkew, fmt.Sprintf("the sink's clock showed %s when this cluster's clock showed %s",

@@ -267,7 +267,7 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, subset route.Sl
 		return result, nil
 	}
 	request := scan.AggregateRequest{
-		Table: p.src.name, SchemaHash: p.src.schema.Hash(), Range: subset.Within(p.where.span), Columns: p.scope.columns, Window: p.window, Memory: reservation.More(ctx),
+		Table: p.src.name, SchemaHash: p.src.schema.Hash(), Range: subset.Within(p.where.span), Columns: p.scope.columns, Window: p.window, Memory: reservation.GrowFunc(ctx),
 	}
 	if request.Range.From >= request.Range.To {
 		return result, nil
@@ -310,7 +310,7 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, subset route.Sl
 	if err := request.Memory(int64(bytes)); err != nil {
 		return nil, err
 	}
-	result.StartAt, result.HasAggregates = len(p.keys)+partStart, true
+	result.WindowStartColumn, result.HasAggregates = len(p.keys)+partStart, true
 	for _, g := range groups {
 		for i := range g.Windows {
 			p.add(result, seen.byKey[g.Key].values, &g.Windows[i])
@@ -393,7 +393,7 @@ func (p *aggregatePlan) add(to *route.Part, keys []sql.Value, w *scan.Window) {
 		a := &w.Columns[i]
 		put(integer(a.Count))
 		put(a.Sum())
-		put(integer(a.SumOver))
+		put(integer(a.SumHigh))
 		put(a.Min())
 		put(a.Max())
 		put(a.First())

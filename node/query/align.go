@@ -83,8 +83,8 @@ func (e *Engine) handleAlign(ctx context.Context, _ id.UUID, g id.Group, body []
 	if !ok {
 		return nil, consensus.ErrNoGroup
 	}
-	if _, err := v.Write(ctx, op.Statement{Op: a.Date.On(a.Op)}); err != nil || a.Op.State != nil {
+	if _, err := v.Write(ctx, op.Statement{Op: a.Date.Wrap(a.Op)}); err != nil || a.Op.State != nil {
 		return nil, err
 	}
-	return json.Marshal(v.StableStates())
+	return json.Marshal(v.SuperTableRecords())
 }

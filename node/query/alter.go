@@ -56,7 +56,7 @@ func changePart(ctx context.Context, v *vnode.Vnode, table sql.TableName, r *rou
 		return &route.Part{Affected: first.Rows}, v.ConfirmCopies(ctx)
 	}
 	if err == nil {
-		err = v.ShareRemovals(ctx, r.Piped) // makes outgoing pipes replicate a DROP, RENAME or DELETE
+		err = v.EnsureRemovalsReplicate(ctx, r.Piped) // makes outgoing pipes replicate a DROP, RENAME or DELETE
 	}
 	if err != nil {
 		return nil, err

@@ -129,7 +129,7 @@ func TestInvalidUTF8IsRefused(t *testing.T) {
 func TestSlowDeleteFinishesOnRetry(t *testing.T) {
 	l := newSampleLeader(t)
 	order := func(condition meta.SQL) command.Define {
-		return command.Define{Text: "DELETE FROM st WHERE " + condition, Delete: meta.Moment{Now: 1, Zone: "UTC"}}
+		return command.Define{Text: "DELETE FROM st WHERE " + condition, Delete: meta.EvalTime{Now: 1, Zone: "UTC"}}
 	}
 	expired, cancel := context.WithCancel(t.Context())
 	cancel()

@@ -70,7 +70,7 @@ func (c *collection) add(ctx context.Context, p *route.Part) error {
 	}
 	// The values count twice, to cover spare slice capacity and sorting, which copies one column at
 	// a time. The 16 bytes per row leave space for two lists of row indexes, to sort and to prune.
-	return c.memory.Need(ctx, int64(2*c.all.Bytes()+16*c.all.Rows)+c.seenBytes)
+	return c.memory.GrowTo(ctx, int64(2*c.all.Bytes()+16*c.all.Rows)+c.seenBytes)
 }
 
 // removeDuplicates removes duplicate rows from p, including duplicates of rows on earlier pages.

@@ -120,7 +120,7 @@ func (e *Engine) handleDefine(ctx context.Context, g id.Group, body []byte) (*ro
 	if err != nil {
 		return nil, err
 	}
-	_, err = v.Write(ctx, op.Statement{Op: op.Date(req.Date).On(change)})
+	_, err = v.Write(ctx, op.Statement{Op: op.Date(req.Date).Wrap(change)})
 	return &route.Part{}, err
 }
 
@@ -160,7 +160,7 @@ func opForDefinition(req plan.DefinitionRequest, parsed sql.Statement) (op.Op, e
 		return op.Alter{Name: q.Table.Name, Stable: true, Alteration: q.Alteration, Numbered: n}, nil
 	case *sql.UndropOrPurge:
 		if q.Object.Name != "" {
-			return untrashOp(*q, n), nil
+			return undropOrPurgeOp(*q, n), nil
 		}
 	}
 	return nil, sql.Unsupported("order " + string(req.Text))

@@ -46,7 +46,7 @@ func (e *Engine) deleteInAll(ctx context.Context, db meta.Database, name string,
 		rows += p.Affected
 	}
 	// Every vgroup must evaluate NOW() and time literals alike, however late its request arrives.
-	at := meta.Moment{Now: r.Time.Now.UnixNano(), Zone: r.Time.Zone.String()}
+	at := meta.EvalTime{Now: r.Time.Now.UnixNano(), Zone: r.Time.Zone.String()}
 	return &Result{Affected: rows}, e.define(ctx, db, command.Define{Table: name, Delete: at, Text: meta.SQL(r.Text)})
 }
 
@@ -154,7 +154,7 @@ func compileAndCountDelete(ctx context.Context, v *vnode.Vnode, src *source, q *
 		err = v.CheckDelete(op)
 	}
 	if err == nil {
-		op.Rows, err = v.Count(ctx, op)
+		op.Rows, err = v.CountRowsToDelete(ctx, op)
 	}
 	return op, op.Rows, causeOr(ctx, err)
 }

@@ -241,7 +241,7 @@ func (e *Engine) run(ctx context.Context, s access.Session, parsed sql.Statement
 	case *sql.CreateTable, *sql.CreateChildTables, *sql.DropTable:
 		return e.createOrDropTables(ctx, s, parsed, moment, text)
 	case *sql.UndropOrPurge:
-		return &Result{}, e.untrash(ctx, s, *q)
+		return &Result{}, e.undropOrPurge(ctx, s, *q)
 	case sql.Change:
 		return e.runChange(ctx, s, q.Target(), &route.Request{Time: moment, Text: text, Parsed: q})
 	}

@@ -32,7 +32,7 @@ func (e *Engine) fetchPart(ctx context.Context, r *route.Request) (*route.Part, 
 	}
 	reservation := memory.Reservation{Share: r.Share}
 	defer reservation.Release()
-	if err := reservation.Need(ctx, 2*int64(pageBytes+len(r.Text))); err != nil { // twice: encoded and decoded
+	if err := reservation.GrowTo(ctx, 2*int64(pageBytes+len(r.Text))); err != nil { // twice: encoded and decoded
 		return nil, err
 	}
 	if p, err = e.router.Forward(ctx, r.Group, route.MethodPart, r.Encode(), err); err != nil {
@@ -45,10 +45,10 @@ func (e *Engine) fetchPart(ctx context.Context, r *route.Request) (*route.Part, 
 // stays reserved after reservation is released.
 func retainPart(ctx context.Context, reservation *memory.Reservation, p *route.Part) error {
 	bytes := int64(p.Bytes())
-	if err := reservation.Need(ctx, bytes); err != nil {
+	if err := reservation.GrowTo(ctx, bytes); err != nil {
 		return err
 	}
-	reservation.Keep(bytes)
+	reservation.TransferToShare(bytes)
 	return nil
 }
 
@@ -117,7 +117,7 @@ func (e *Engine) runPart(ctx context.Context, r *route.Request) (*route.Part, er
 	case sql.Change:
 		return retryOnSchemaChange(func() (*route.Part, error) { return changePart(ctx, v, q.Target(), r) })
 	case *sql.UndropOrPurge:
-		return e.untrashPart(ctx, v, r, *q)
+		return e.undropOrPurgePart(ctx, v, r, *q)
 	}
 	return nil, sql.Unsupported("forwarding of " + r.Text)
 }

@@ -119,7 +119,7 @@ func TestPartialDropIsUnknownOutcome(t *testing.T) {
 		if !want {
 			drop.Tables = drop.Tables[1:]
 		}
-		if _, err := d.drop(t.Context(), drop); err == nil || outcome.MayBeDone(err) != want {
+		if _, err := d.drop(t.Context(), drop); err == nil || outcome.MayHaveTakenEffect(err) != want {
 			t.Errorf("%d tables: %v; may be done: %v, want %v", len(drop.Tables), err, !want, want)
 		}
 	}
@@ -142,7 +142,7 @@ func TestPartialWriteError(t *testing.T) {
 		{"write that failed in both groups", change, []*route.Part{nil, nil}, noMaster, false},
 		{"a query", query, []*route.Part{{}, nil}, noMaster, false},
 	} {
-		if got := outcome.MayBeDone(partialWriteError(c.r, c.answers, c.other)); got != c.unknown {
+		if got := outcome.MayHaveTakenEffect(partialWriteError(c.r, c.answers, c.other)); got != c.unknown {
 			t.Errorf("%s: unknown is %v, want %v", c.name, got, c.unknown)
 		}
 	}
@@ -153,7 +153,7 @@ func TestPartialWriteError(t *testing.T) {
 func TestForwardedQueryOutOfMemory(t *testing.T) {
 	const total = 8 << 20
 	s, e := newHostPair(t, total, 20_000)
-	others, err := e.memory.Begin(t.Context(), "another", total-2*memory.FirstShare, nil)
+	others, err := e.memory.Begin(t.Context(), "another", total-2*memory.InitialShareBytes, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -47,13 +47,13 @@ func (e *Engine) selectAggregates(ctx context.Context, pl *planner, q *sql.Selec
 		bytes += p.Bytes()
 	}
 	const mergeFactor = 5 // merging takes five times the size of the parts: boxed values, maps and the result
-	if bytes *= mergeFactor; bytes > memory.FirstShare {
+	if bytes *= mergeFactor; bytes > memory.InitialShareBytes {
 		if err := r.Share.Grow(ctx, int64(bytes)); err != nil {
 			return nil, err
 		}
 	}
 	pl.Cancelled = cancelCheck(ctx)
-	result, err := pl.finishAggregates(q, complete, (&memory.Reservation{Share: r.Share}).More(ctx))
+	result, err := pl.finishAggregates(q, complete, (&memory.Reservation{Share: r.Share}).GrowFunc(ctx))
 	return result, causeOr(ctx, err)
 }
 
@@ -150,7 +150,7 @@ func (pl *planner) evalGroups(t *route.Part, out []expr.Operand, scope *groupSco
 			row[i] = convertStorage(out[i].Eval(&expr.Cursor{Cancelled: pl.Cancelled}), t.Columns[i].Type)
 			unreserved += 8 + len(row[i].Text)
 		}
-		if unreserved >= memory.FirstShare/4 {
+		if unreserved >= memory.InitialShareBytes/4 {
 			if err := reserve(3 * int64(unreserved)); err != nil { // slices grow, and sorting copies them
 				return err
 			}

@@ -24,14 +24,14 @@ import (
 
 // Pipes queries all hosts about their streams. It skips hosts that do not respond promptly.
 type Pipes interface {
-	// Survey returns the replication status, with metrics for the given window, or for all time
+	// ClusterStatus returns the replication status, with metrics for the given window, or for all time
 	// if window is zero. It includes finished tasks if tasks is true.
-	Survey(ctx context.Context, window time.Duration, tasks bool) client.Replication
-	// Announce returns once all responsive hosts replicate according to this host's metadata.
-	Announce(ctx context.Context)
-	// Refused returns the Skip that would unblock a stream whose sink rejects entries, or the
+	ClusterStatus(ctx context.Context, window time.Duration, tasks bool) client.Replication
+	// PropagateChanges returns once all responsive hosts replicate according to this host's metadata.
+	PropagateChanges(ctx context.Context)
+	// RefusedEntries returns the Skip that would unblock a stream whose sink rejects entries, or the
 	// zero value if no Skip would help.
-	Refused(ctx context.Context, pipe uint64, g id.Group) meta.Skip
+	RefusedEntries(ctx context.Context, pipe uint64, g id.Group) meta.Skip
 }
 
 // execEverywhere runs a command that changes replication or write access. It returns once
@@ -40,7 +40,7 @@ func (e *Engine) execEverywhere(ctx context.Context, c command.Command) error {
 	if err := e.cluster.Exec(ctx, c); err != nil {
 		return err
 	}
-	e.config.Pipes.Announce(ctx)
+	e.config.Pipes.PropagateChanges(ctx)
 	return nil
 }
 
@@ -72,7 +72,7 @@ func (e *Engine) skipPipeTask(ctx context.Context, s access.Session, q *sql.Skip
 	matchesTask := func(k meta.Skip) bool {
 		return k.Number == p.Number && uint64(k.Group) == q.Vgroup && uint64(k.First) == q.Index
 	}
-	switch k := e.config.Pipes.Refused(ctx, p.Number, id.Group(q.Vgroup)); {
+	switch k := e.config.Pipes.RefusedEntries(ctx, p.Number, id.Group(q.Vgroup)); {
 	case matchesTask(k):
 		k.User = s.User
 		return e.cluster.Exec(ctx, command.SkipEntries{Skip: k})

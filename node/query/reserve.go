@@ -41,7 +41,7 @@ func parseCost(textBytes int) int64 { return parseFactor * int64(textBytes) }
 // firstShare returns the initial reservation for a query of the given length. It covers the
 // syntax tree, which outlives Run until the response has been written.
 func (e *Engine) firstShare(textBytes int) int64 {
-	return max(memory.FirstShare, min(parseCost(textBytes), e.config.Memory/4))
+	return max(memory.InitialShareBytes, min(parseCost(textBytes), e.config.Memory/4))
 }
 
 // shortStatementBytes is the length up to which a statement other than INSERT is parsed at once. It takes
@@ -123,7 +123,7 @@ func (e *Engine) runReserved(ctx context.Context, s access.Session, parsed sql.S
 		return nil, err
 	}
 	result.work = w
-	w.Share.Progress()
+	w.Share.MarkResultRead()
 	return result, nil
 }
 
@@ -143,7 +143,7 @@ func (e *Engine) withWork(ctx context.Context, s access.Session, textBytes int, 
 		return nil, err
 	}
 	result.work = w
-	w.Share.Progress()
+	w.Share.MarkResultRead()
 	if result.rest == nil {
 		result = result.paged(ctx)
 	}

@@ -41,7 +41,7 @@ func (r *Result) Next(ctx context.Context) (bool, error) {
 		return false, nil
 	}
 	r.Columns, r.Rows = nil, 0 // drop this page before building the next
-	r.work.Share.Progress()
+	r.work.Share.MarkResultRead()
 	p, err := r.rest.next(ctx)
 	if err != nil || p == nil {
 		r.rest = nil

@@ -228,7 +228,7 @@ func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *route.ScanPosi
 		return result, nil
 	}
 	scanBytes := p.scope.batchBytes()
-	if err := reservation.Need(ctx, scanBytes); err != nil {
+	if err := reservation.GrowTo(ctx, scanBytes); err != nil {
 		return nil, err
 	}
 	// take copies a scanned batch into result, at most a page at a time, and reserves memory for each
@@ -236,7 +236,7 @@ func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *route.ScanPosi
 	take := func(t *catalog.Table, rows *sql.Rows) error {
 		for from, step := 0, max(1, pageBytes/width); from < rows.Len(); from += step {
 			to := min(rows.Len(), from+step)
-			if err := reservation.Need(ctx, scanBytes+2*int64(result.Bytes()+(to-from)*width)); err != nil { // twice, to cover the encoded response
+			if err := reservation.GrowTo(ctx, scanBytes+2*int64(result.Bytes()+(to-from)*width)); err != nil { // twice, to cover the encoded response
 				return err
 			}
 			p.appendRows(result, t, rows, from, to)

@@ -95,8 +95,8 @@ func (e *Engine) selectPart(ctx context.Context, v *vnode.Vnode, r *route.Reques
 	defer reservation.Release()
 	planned := &memory.Reservation{Share: r.Share}
 	defer planned.Release()
-	if bytes := planFactor * int64(len(r.Text)); bytes > memory.FirstShare/2 {
-		if err := planned.Need(ctx, min(bytes, e.config.Memory/16)); err != nil {
+	if bytes := planFactor * int64(len(r.Text)); bytes > memory.InitialShareBytes/2 {
+		if err := planned.GrowTo(ctx, min(bytes, e.config.Memory/16)); err != nil {
 			return nil, err
 		}
 	}

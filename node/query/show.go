@@ -217,7 +217,7 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 	reservation := memory.Reservation{Share: share}
 	defer reservation.Release()
 	if q.Kind == sql.ShowTables {
-		if err := reservation.Need(ctx, int64(tables)*rowBytes); err != nil {
+		if err := reservation.GrowTo(ctx, int64(tables)*rowBytes); err != nil {
 			return nil, err
 		}
 	}

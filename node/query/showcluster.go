@@ -102,7 +102,7 @@ func (e *Engine) showVgroups(ctx context.Context, s access.Session, q *sql.Show)
 				row = append(row, sql.Value{}, sql.Value{})
 			}
 		}
-		t.AddRow(append(row, mode(g.Safety()), text(g.Arbitrator.String()), text(g.Database), text(g.WaitingFor), text(snapshotProgress(g)), formatAge(g.Age))...)
+		t.AddRow(append(row, mode(g.EffectiveMode()), text(g.Arbitrator.String()), text(g.Database), text(g.WaitingFor), text(snapshotProgress(g)), formatAge(g.Age))...)
 	}
 	return resultOf(t), nil
 }
@@ -220,7 +220,7 @@ func (e *Engine) showBalancePlan(ctx context.Context, s access.Session) (*Result
 }
 
 // effectiveVariables returns the host's settings with the override from ALTER CLUSTER BALANCE applied.
-func effectiveVariables(list []conf.Variable, s meta.Switch) []conf.Variable {
+func effectiveVariables(list []conf.Variable, s meta.BalanceSetting) []conf.Variable {
 	i := slices.IndexFunc(list, func(v conf.Variable) bool { return v.Name == "balance" })
 	if i < 0 || s == meta.BalanceAsConfigured {
 		return list

@@ -38,7 +38,7 @@ func (e *Engine) showReplication(ctx context.Context, s access.Session, q *sql.S
 	maySee := func(database string) bool { return u.MaySee(database, "", "") }
 	survey := func() client.Replication {
 		window, _ := q.Last.Fixed()
-		return e.config.Pipes.Survey(ctx, window, q.Kind == sql.ShowReplicationTasks)
+		return e.config.Pipes.ClusterStatus(ctx, window, q.Kind == sql.ShowReplicationTasks)
 	}
 	var t *route.Part
 	switch q.Kind {

@@ -36,7 +36,7 @@ func (e *Engine) showPlacement() *Result {
 		varchar("role", 8), column("masters", sql.TypeInt), varchar("up_to_date", 24))
 	o := e.cluster.Overview()
 	masters := o.Masters()
-	for _, d := range o.View.Live() {
+	for _, d := range o.View.CurrentDnodes() {
 		var upToDate sql.Value
 		if d.Learner {
 			replicas, groups := o.LearnerProgress(d.ID)

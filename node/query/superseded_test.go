@@ -66,7 +66,7 @@ func beforeSwitch(t *testing.T) (h *staleHost, run func(string) string, supersed
 	return h, run, func() {
 		old := l.groups[2].v
 		x := shipper.New(old, shipper.Route{
-			Successors: 1, Of: func(string) int { return 0 },
+			Successors: 1, SuccessorOf: func(string) int { return 0 },
 			Send: func(ctx context.Context, _ int, b []byte) ([]byte, error) {
 				return shipper.Adopt(ctx, l.groups[3].v, b)
 			},

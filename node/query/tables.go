@@ -227,7 +227,7 @@ func (d *vgroupDDL) createTable(ctx context.Context, q *sql.CreateTable) error {
 // row for each name that it found, with a flag for super tables.
 func (d *vgroupDDL) drop(ctx context.Context, q *sql.DropTable) (*route.Part, error) {
 	// If the database has a pipe to another cluster, the drops must be replicated through it.
-	if err := d.v.ShareRemovals(ctx, d.r.Piped); err != nil {
+	if err := d.v.EnsureRemovalsReplicate(ctx, d.r.Piped); err != nil {
 		return nil, err
 	}
 	found := newFoundPart()

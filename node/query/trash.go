@@ -31,7 +31,7 @@ import (
 //	table, with AS    copy the rows to a new table (undropas.go)
 //	super table       have the mnode apply the statement in all vgroups, or in none
 //
-// untrashPart and droppedPart run on a vgroup's leader, and return its response, a route.Part.
+// undropOrPurgePart and droppedPart run on a vgroup's leader, and return its response, a route.Part.
 
 // Grace returns the grace period of a drop that happens now, or zero if nothing is to be kept.
 func (e *Engine) Grace() meta.Grace {
@@ -49,9 +49,9 @@ func (e *Engine) graceOf(length time.Duration) meta.Grace {
 	return meta.Grace{Dropped: start.UnixMilli(), Until: start.Add(jump + length).UnixMilli()}
 }
 
-// untrashOp returns the operation that carries out u in a vgroup. For a super table, n is the
+// undropOrPurgeOp returns the operation that carries out u in a vgroup. For a super table, n is the
 // mnode's number for the statement, by which a vgroup detects duplicates. Otherwise it is zero.
-func untrashOp(u sql.UndropOrPurge, n op.Numbered) op.Op {
+func undropOrPurgeOp(u sql.UndropOrPurge, n op.Numbered) op.Op {
 	change := op.Undrop{Name: u.Object.Name, Dropped: u.ID, Numbered: n}
 	if u.Purge {
 		return op.Purge(change)
@@ -71,11 +71,11 @@ func ambiguousError(u sql.UndropOrPurge, list string, n int, last int64) error {
 		"Invalid parameters: %d dropped objects have that name; SHOW DROPPED %s lists their ids. For the most recent one, run: %s", n, list, &u)}
 }
 
-// untrash runs UNDROP or PURGE of a database or table. For a table, it then restores or discards
+// undropOrPurge runs UNDROP or PURGE of a database or table. For a table, it then restores or discards
 // the grants that were saved at the drop.
-func (e *Engine) untrash(ctx context.Context, s access.Session, u sql.UndropOrPurge) error {
+func (e *Engine) undropOrPurge(ctx context.Context, s access.Session, u sql.UndropOrPurge) error {
 	if u.Object.Name == "" {
-		return e.untrashDatabase(ctx, u)
+		return e.undropOrPurgeDatabase(ctx, u)
 	}
 	if !u.Purge { // the grants may have been saved a moment ago, through another host
 		if _, err := e.cluster.Refresh(ctx); err != nil {
@@ -86,7 +86,7 @@ func (e *Engine) untrash(ctx context.Context, s access.Session, u sql.UndropOrPu
 	if err != nil {
 		return err
 	}
-	if u.ID, err = e.untrashTable(ctx, s, db, u); err != nil {
+	if u.ID, err = e.undropOrPurgeTable(ctx, s, db, u); err != nil {
 		return err
 	}
 	// After PURGE, a failure is harmless: the leftover grants can never be restored.
@@ -101,12 +101,12 @@ func unfinishedError(cause error, state string) error {
 	return &meta.Error{Code: meta.CodeConflict, Text: fmt.Sprintf("Conflict transaction not completed: %v; %s", cause, state)}
 }
 
-// untrashTable undrops or purges a table or super table, and returns its id.
+// undropOrPurgeTable undrops or purges a table or super table, and returns its id.
 //
 // If u has no id, a first request only looks it up. One request could not do both: if its response
 // were lost, the retry would find the table gone from the trash, and could not return the id.
 // The next request changes the table, or reports a super table, which is then left to the mnode.
-func (e *Engine) untrashTable(ctx context.Context, s access.Session, db meta.Database, u sql.UndropOrPurge) (int64, error) {
+func (e *Engine) undropOrPurgeTable(ctx context.Context, s access.Session, db meta.Database, u sql.UndropOrPurge) (int64, error) {
 	if u.ID == 0 {
 		p, err := e.fetchPart(ctx, e.trashRequest(db, u))
 		if err != nil {
@@ -131,8 +131,8 @@ func (e *Engine) trashRequest(db meta.Database, u sql.UndropOrPurge) *route.Requ
 	}
 }
 
-// untrashDatabase undrops or purges a database. u must match exactly one in the trash.
-func (e *Engine) untrashDatabase(ctx context.Context, u sql.UndropOrPurge) error {
+// undropOrPurgeDatabase undrops or purges a database. u must match exactly one in the trash.
+func (e *Engine) undropOrPurgeDatabase(ctx context.Context, u sql.UndropOrPurge) error {
 	v, err := e.cluster.Refresh(ctx)
 	if err != nil {
 		return err
@@ -164,14 +164,14 @@ const maxDisplaced = 1000
 var errNamesInUse = fmt.Errorf("%w: the names of more than 1,000 child tables of this super table are in use by other tables. "+
 	"DROP those tables or their super table, which keeps them in the trash, and then repeat the UNDROP", fault.ErrTableExists)
 
-// untrashPart runs UNDROP or PURGE on the leader of the vgroup that the name hashes to. It finds
+// undropOrPurgePart runs UNDROP or PURGE on the leader of the vgroup that the name hashes to. It finds
 // the table in the trash, and then takes the first case that applies:
 //
 //	a super table   check the statement; return the id in Part.Affected, and set Part.Super
 //	u has no id     return the id in Part.Affected
 //	UNDROP ... AS   return the next batch of rows to copy
 //	otherwise       undrop or purge the table; only this case writes
-func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, r *route.Request, u sql.UndropOrPurge) (*route.Part, error) {
+func (e *Engine) undropOrPurgePart(ctx context.Context, v *vnode.Vnode, r *route.Request, u sql.UndropOrPurge) (*route.Part, error) {
 	err := v.Read(ctx) // waits until all acknowledged writes are applied
 	// A resent request that was already applied succeeds, even if a split has since replaced v.
 	if _, repeated := v.Outcome(r.ID); repeated && (err == nil || route.IsSuperseded(err)) {
@@ -198,7 +198,7 @@ func (e *Engine) untrashPart(ctx context.Context, v *vnode.Vnode, r *route.Reque
 	case u.As != "":
 		return batchPart(ctx, v, u, r.After)
 	default:
-		_, err = v.Write(ctx, op.Statement{ID: r.ID, Op: untrashOp(u, op.Numbered{})})
+		_, err = v.Write(ctx, op.Statement{ID: r.ID, Op: undropOrPurgeOp(u, op.Numbered{})})
 	}
 	return p, err
 }
@@ -263,5 +263,5 @@ func droppedPart(v *vnode.Vnode) *route.Part {
 func (e *Engine) Purge(ctx context.Context, d sql.Dropped) error {
 	ctx, cancel := context.WithTimeout(ctx, e.config.MaxWait)
 	defer cancel()
-	return e.untrash(ctx, access.Session{}, sql.UndropOrPurge{Dropped: d, Purge: true})
+	return e.undropOrPurge(ctx, access.Session{}, sql.UndropOrPurge{Dropped: d, Purge: true})
 }

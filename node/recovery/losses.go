@@ -25,31 +25,31 @@ import (
 
 // A Loss describes which entries of one group a recovery keeps and which it may lose.
 type Loss struct {
-	Group    id.Group
-	Database string
-	Dropped  bool     // the database is in the trash, according to this host's metadata
-	Degrade  bool     // the database has the option DEGRADE, so a single replica may refuse writes
-	Dnode    id.Host  // the survivor with the newest log
-	Kept     id.Index // index of its last entry
-	Copy     Copy     // which of the group's replicas survive
+	Group     id.Group
+	Database  string
+	Dropped   bool     // the database is in the trash, according to this host's metadata
+	Degrade   bool     // the database has the option DEGRADE, so a single replica may refuse writes
+	Dnode     id.Host  // the survivor with the newest log
+	LastIndex id.Index // index of its last entry
+	Survival  Survival // which of the group's replicas survive
 	// Counted means that MinLost and MaxLost bound the number of lost entries.
 	Counted          bool
 	MinLost, MaxLost id.Index
 	Reason           string // why the loss could not be counted
 }
 
-// Copy classifies what the survivors have of a group.
-type Copy uint8
+// Survival classifies what the survivors have of a group.
+type Survival uint8
 
 // The kinds of copies, from the safest to the least safe.
 const (
-	Majority    Copy = iota // a majority of the voters, so every committed entry
-	Synchronous             // enough voters that the lost hosts could commit only with the arbitrator
-	Minority                // so few voters that the lost hosts could commit on their own
-	Learner                 // only learners, which may lag by any amount
-	Unfinished              // only replicas that were being added or removed
-	Absent                  // no replica
-	Unlisted                // a replica of a group whose creation the surviving metadata lacks
+	Majority    Survival = iota // a majority of the voters, so every committed entry
+	Synchronous                 // enough voters that the lost hosts could commit only with the arbitrator
+	Minority                    // so few voters that the lost hosts could commit on their own
+	Learner                     // only learners, which may lag by any amount
+	Unfinished                  // only replicas that were being added or removed
+	Absent                      // no replica
+	Unlisted                    // a replica of a group whose creation the surviving metadata lacks
 )
 
 // witnesses maps each arbitrator that is a member of a surviving group to one addressed message for
@@ -57,7 +57,7 @@ const (
 func (h *StoppedHost) witnesses() map[id.UUID][]peer.Message {
 	list := map[id.UUID][]peer.Message{}
 	for _, known := range h.view.Groups {
-		g, _, _ := h.newest(known)
+		g, _, _ := h.newestReplica(known)
 		for _, m := range g.Members {
 			if m.Witness && !m.UUID.IsZero() {
 				list[m.UUID] = append(list[m.UUID], peer.Message{Group: g.Group, To: m.Replica})
@@ -140,7 +140,7 @@ func (h *StoppedHost) Losses(ctx context.Context) ([]Loss, error) {
 
 // needsRecovery reports whether the survivors have a replica of the group but cannot elect a leader.
 func (l Loss) needsRecovery() bool {
-	return l.Copy > Majority && l.Copy < Absent && (!l.Counted || l.MaxLost > 0)
+	return l.Survival > Majority && l.Survival < Absent && (!l.Counted || l.MaxLost > 0)
 }
 
 // losses compares the survivors' logs with the arbitrator's positions.
@@ -150,16 +150,16 @@ func (h *StoppedHost) losses(positions map[witness]peer.Message) (list []Loss) {
 		if g.State != meta.Formed || slices.Contains(db.Split.Groups, g.ID) {
 			continue
 		}
-		l := Loss{Group: g.ID, Database: g.Database, Dropped: h.view.InTrash(g.ID), Degrade: db.DegradeAfter != 0, Copy: Absent}
-		r, on, found := h.newest(g)
+		l := Loss{Group: g.ID, Database: g.Database, Dropped: h.view.InTrash(g.ID), Degrade: db.DegradeAfter != 0, Survival: Absent}
+		r, on, found := h.newestReplica(g)
 		if found {
-			l.Dnode, l.Kept, l.Copy = on.ID, r.Last.Index, h.classify(g, r, on)
+			l.Dnode, l.LastIndex, l.Survival = on.ID, r.Last.Index, h.classify(g, r, on)
 		}
 		switch _, interrupted := h.record.PendingRecovery(); {
-		case l.Copy > Synchronous: // the arbitrator's position does not bound the loss
-		case db.Split.Filling():
+		case l.Survival > Synchronous: // the arbitrator's position does not bound the loss
+		case db.Split.BeforeSwitch():
 			l.Reason = "it was being split; if the new vgroups took over without the survivors, all writes since then"
-		case l.Copy == Synchronous:
+		case l.Survival == Synchronous:
 			l.count(r.RecoveryState, positions)
 		case interrupted: // the majority may be the result of that run
 			l.Reason = "see the output of the interrupted run"
@@ -177,13 +177,13 @@ func (h *StoppedHost) losses(positions map[witness]peer.Message) (list []Loss) {
 		}
 	}
 	for _, n := range slices.Sorted(maps.Keys(unlisted)) {
-		list = append(list, Loss{Group: n, Database: "(unknown)", Copy: Unlisted})
+		list = append(list, Loss{Group: n, Database: "(unknown)", Survival: Unlisted})
 	}
 	return list
 }
 
 // classify returns what the survivors have of g. r is their newest replica, and on is its host.
-func (h *StoppedHost) classify(g meta.Group, r replica, on meta.Dnode) Copy {
+func (h *StoppedHost) classify(g meta.Group, r replica, on meta.Dnode) Survival {
 	if !slices.ContainsFunc(h.survivors, func(s survivor) bool { return votes(g, s.UUID) }) {
 		// A learner has its first copy once it has applied its own addition.
 		if on.Learner && slices.ContainsFunc(r.Members, func(m consensus.Member) bool { return m.Replica == r.Replica }) {

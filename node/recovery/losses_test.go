@@ -16,7 +16,7 @@ func TestLossesChooseTheNewestLog(t *testing.T) {
 		members string         // by dnode: voter, joining, learner, witness or none
 		logs    []wal.Position // of the survivors, which are the first dnodes
 		dnode   id.Host
-		copy    Copy
+		copy    Survival
 	}{
 		{"vvvvw", []wal.Position{short, long}, 2, Synchronous},
 		{"vvvvw", []wal.Position{long, short}, 1, Synchronous},
@@ -46,7 +46,7 @@ func TestLossesChooseTheNewestLog(t *testing.T) {
 			}
 			h.survivors = append(h.survivors, s)
 		}
-		if got := h.losses(nil)[0]; got.Dnode != c.dnode || got.Copy != c.copy || got.Counted != (c.copy == Majority) {
+		if got := h.losses(nil)[0]; got.Dnode != c.dnode || got.Survival != c.copy || got.Counted != (c.copy == Majority) {
 			t.Errorf("%+v: got %+v", c, got)
 		}
 	}

@@ -179,7 +179,7 @@ func (h *StoppedHost) groupState(g id.Group) (consensus.RecoveryState, bool) {
 
 // Lost returns the data hosts that the recovery abandons.
 func (h *StoppedHost) Lost() []meta.Dnode {
-	return slices.DeleteFunc(h.view.Live(), func(d meta.Dnode) bool { return h.survives(d.UUID) })
+	return slices.DeleteFunc(h.view.CurrentDnodes(), func(d meta.Dnode) bool { return h.survives(d.UUID) })
 }
 
 // Dnode returns this host's dnode ID.

@@ -124,9 +124,9 @@ func compareLogs(a, b replica) int {
 	return cmp.Or(cmp.Compare(a.Last.Term, b.Last.Term), cmp.Compare(a.Last.Index, b.Last.Index))
 }
 
-// newest returns the replica from which g continues, and its host. Among equal logs, the metadata
+// newestReplica returns the replica from which g continues, and its host. Among equal logs, the metadata
 // stays on this host, and a vgroup prefers a voter. A group that is not formed holds no data.
-func (h *StoppedHost) newest(g meta.Group) (best replica, on meta.Dnode, found bool) {
+func (h *StoppedHost) newestReplica(g meta.Group) (best replica, on meta.Dnode, found bool) {
 	for _, s := range h.survivors {
 		r, has := s.Replicas[g.ID]
 		if !has || g.State != meta.Formed || g.ID != id.Mnode && r.Epoch != g.Epoch {
@@ -142,7 +142,7 @@ func (h *StoppedHost) newest(g meta.Group) (best replica, on meta.Dnode, found b
 
 // votes reports whether directory u holds a data voter of g.
 func votes(g meta.Group, u id.UUID) bool {
-	m, ok := g.On(u)
+	m, ok := g.MemberByUUID(u)
 	return ok && !m.Joining && !m.Leaving
 }
 
@@ -169,7 +169,7 @@ func (h *StoppedHost) decide(ctx context.Context, now time.Time) (record.Recover
 		plan.History.Number = max(plan.History.Number, s.History.Number+1)
 	}
 	for _, g := range h.view.Groups {
-		if r, on, found := h.newest(g); found {
+		if r, on, found := h.newestReplica(g); found {
 			plan.Replicas = append(plan.Replicas, command.Renumber(g, on, r.Replica))
 		}
 	}

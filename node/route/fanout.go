@@ -41,7 +41,7 @@ func FirstError(errs []error) error {
 
 // MoreSevere is FirstError for two errors, either of which may be nil.
 func MoreSevere(first, next error) error {
-	if first == nil || outcome.MayBeDone(next) && !outcome.MayBeDone(first) {
+	if first == nil || outcome.MayHaveTakenEffect(next) && !outcome.MayHaveTakenEffect(first) {
 		return next
 	}
 	return first

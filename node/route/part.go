@@ -58,9 +58,9 @@ type Part struct {
 	SortKeys   int           // number of trailing columns that are only sort keys
 	More       *ScanPosition // position of the next page; nil for the last page
 	SplitAt    *int64        // set if the result was too large: the time at which to split, or noSplitTime
-	// StartAt is the index of the window start column in an aggregate part. It is not encoded.
-	StartAt       int
-	HasAggregates bool // it holds partial aggregates, so splitRequest can split it; not encoded
+	// WindowStartColumn is the index of the window start column in an aggregate part. It is not encoded.
+	WindowStartColumn int
+	HasAggregates     bool // it holds partial aggregates, so splitRequest can split it; not encoded
 }
 
 // ScanPosition is the position at which a paged scan resumes.

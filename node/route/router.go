@@ -145,7 +145,7 @@ func (r *Router) Forward(ctx context.Context, g id.Group, method string, body []
 		}
 		return p, nil
 	}
-	if outcome.MayBeDone(first) && !outcome.MayBeDone(err) && !IsSuperseded(err) {
+	if outcome.MayHaveTakenEffect(first) && !outcome.MayHaveTakenEffect(err) && !IsSuperseded(err) {
 		err = fmt.Errorf("%w: %w", consensus.ErrUnknownOutcome, err)
 	}
 	return nil, err
@@ -159,7 +159,7 @@ func IsSuperseded(err error) bool {
 // ShouldReroute reports whether an operation that was routed with view and failed with err
 // should be retried. That is so if its vgroup is superseded or dropped and a newer View exists.
 func (r *Router) ShouldReroute(ctx context.Context, view *meta.View, err error) bool {
-	if !IsSuperseded(err) && (!errors.Is(err, outcome.ErrDropped) || outcome.MayBeDone(err)) {
+	if !IsSuperseded(err) && (!errors.Is(err, outcome.ErrDropped) || outcome.MayHaveTakenEffect(err)) {
 		return false
 	}
 	if IsSuperseded(err) && r.cluster.View().Index == view.Index {

@@ -20,7 +20,7 @@ func (garbledLeader) Forward(context.Context, id.Group, string, []byte) ([]byte,
 // The leader has run the request, so the error must not promise that it had no effect.
 func TestUndecodableResponseIsAnUnknownOutcome(t *testing.T) {
 	_, err := New(garbledLeader{}, time.UTC, 1).Forward(t.Context(), 2, MethodPart, nil, nil)
-	if !errors.Is(err, ErrBadResponse) || !outcome.MayBeDone(err) {
+	if !errors.Is(err, ErrBadResponse) || !outcome.MayHaveTakenEffect(err) {
 		t.Errorf("got %v, want a bad response with an unknown outcome", err)
 	}
 }

@@ -24,9 +24,9 @@ import (
 // aggregates of slices can be merged, so a result that is too large for one message is
 // fetched as several slices.
 type Slice struct {
-	span   block.Range // the zero value means all time
-	Depth  byte        // number of low bits of the hash that are tested; 0 selects all tables
-	number uint64      // the required value of those bits
+	span     block.Range // the zero value means all time
+	Depth    byte        // hashBits of low bits of the hash that are tested; 0 selects all tables
+	hashBits uint64      // the required value of those bits
 }
 
 // maxDepth bounds how often the set of tables is split in half.
@@ -42,7 +42,7 @@ func (s Slice) Within(span block.Range) block.Range {
 
 // Has reports whether a table is in the slice.
 func (s Slice) Has(table string) bool {
-	return s.Depth == 0 || xxhash.Sum64String(table)&(1<<s.Depth-1) == s.number
+	return s.Depth == 0 || xxhash.Sum64String(table)&(1<<s.Depth-1) == s.hashBits
 }
 
 // Split divides s into the rows before the time splitAt and the rest. For noSplitTime it divides the
@@ -57,7 +57,7 @@ func (s Slice) Split(splitAt int64) (a, b Slice, ok bool) {
 	}
 	a.Depth++
 	b.Depth++
-	b.number |= 1 << s.Depth
+	b.hashBits |= 1 << s.Depth
 	return a, b, s.Depth < maxDepth
 }
 
@@ -68,7 +68,7 @@ const noSplitTime = math.MinInt64
 // the time at which to split the request. That is the median window start of p's rows, but no
 // earlier than the second window, so that both halves have rows. p must not be empty.
 func (p *Part) splitRequest() *Part {
-	starts := slices.Clone(p.Columns[p.StartAt].Ints)
+	starts := slices.Clone(p.Columns[p.WindowStartColumn].Ints)
 	slices.Sort(starts)
 	splitAt := int64(noSplitTime)
 	if at, _ := slices.BinarySearch(starts, starts[0]+1); at < len(starts) { // there is a second window

@@ -52,7 +52,7 @@ type Cluster interface {
 	Vnode(g id.Group) (*vnode.Vnode, bool)
 	Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error)
 	// SetSplitProgress sets the split progress of vgroup g in the host's status reports.
-	SetSplitProgress(g id.Group, s plan.Shipped)
+	SetSplitProgress(g id.Group, s plan.SplitProgress)
 }
 
 // A Splitter runs the split jobs that the View requires on this host.
@@ -93,7 +93,7 @@ func (s *Splitter) Run(ctx context.Context) error {
 		pause = idlePollInterval
 		view, wanted := s.cluster.View(), map[job]func(context.Context){}
 		for _, db := range view.Databases {
-			if s.addJobs(view, db, wanted); db.Split.Filling() {
+			if s.addJobs(view, db, wanted); db.Split.BeforeSwitch() {
 				pause = busyPollInterval
 			}
 		}
@@ -105,7 +105,7 @@ func (s *Splitter) Run(ctx context.Context) error {
 // addJobs adds this host's jobs for db to wanted. After the switch, it marks the replaced vgroups
 // as superseded.
 func (s *Splitter) addJobs(view *meta.View, db meta.Database, wanted map[job]func(context.Context)) {
-	mayCopy := db.Split.Filling() // the phase is Shipping or Sealed
+	mayCopy := db.Split.BeforeSwitch() // the phase is Shipping or Sealed
 	// Split.Groups lists the new vgroups until the switch, and the replaced ones after it.
 	for _, n := range db.Split.Groups {
 		g, _ := view.Group(n)
@@ -151,17 +151,17 @@ type copyJob struct {
 	db        meta.Database // as of the start of the job
 	index     int           // index of the vgroup in db.Groups
 
-	progress         plan.Shipped // reported to the mnode, which decides from it when to seal
-	unthrottledUntil time.Time    // the current pass is not rate limited until this time
+	progress         plan.SplitProgress // reported to the mnode, which decides from it when to seal
+	unthrottledUntil time.Time          // the current pass is not rate limited until this time
 }
 
 // run copies until ctx ends, and starts over after an error. A repeated error is logged once.
 func (j *copyJob) run(ctx context.Context) {
 	g := j.v.Group()
-	defer j.cluster.SetSplitProgress(g, plan.Shipped{})
+	defer j.cluster.SetSplitProgress(g, plan.SplitProgress{})
 	for logged := ""; ; {
 		err := j.runPasses(ctx)
-		j.cluster.SetSplitProgress(g, plan.Shipped{Fault: err.Error()})
+		j.cluster.SetSplitProgress(g, plan.SplitProgress{Fault: err.Error()})
 		if loop.Pause(ctx, retryDelay) != nil {
 			return
 		}
@@ -178,8 +178,8 @@ func (j *copyJob) run(ctx context.Context) {
 func (j *copyJob) route() shipper.Route {
 	n, next := len(j.db.Groups), j.db.Split.Groups
 	return shipper.Route{
-		Successors: len(next) / n,
-		Of:         func(table string) int { return meta.Shard(table, len(next)) / n },
+		Successors:  len(next) / n,
+		SuccessorOf: func(table string) int { return meta.Shard(table, len(next)) / n },
 		Send: func(ctx context.Context, successor int, request []byte) ([]byte, error) {
 			return j.cluster.Forward(ctx, next[j.index+successor*n], Method, request)
 		},
@@ -204,14 +204,14 @@ func (j *copyJob) split() meta.Split {
 func (j *copyJob) runPasses(ctx context.Context) error {
 	shipper := shipper.New(j.v, j.route())
 	defer shipper.Close()
-	j.progress = plan.Shipped{}
+	j.progress = plan.SplitProgress{}
 	var ended time.Time
 	var unthrottled time.Duration
 	for loop.Pause(ctx, busyPollInterval) == nil {
 		split, last := j.split(), j.progress
 		// A new round starts a pass at once. Within a round, passes are passInterval apart, and none
 		// follows the final one.
-		if !split.Filling() || split.Round == last.Round && (last.Final || time.Since(ended) < passInterval) {
+		if !split.BeforeSwitch() || split.Round == last.Round && (last.Final || time.Since(ended) < passInterval) {
 			continue
 		}
 		if split.Phase == meta.Sealed {

@@ -25,15 +25,15 @@ import (
 type testHost struct {
 	replicas  map[id.Group]*vnode.Vnode
 	view      atomic.Pointer[meta.View]
-	shipped   atomic.Pointer[plan.Shipped]
+	shipped   atomic.Pointer[plan.SplitProgress]
 	cut       atomic.Bool // makes Forward block
 	throttled atomic.Int64
 }
 
-func (h *testHost) View() *meta.View                            { return h.view.Load() }
-func (h *testHost) Vnode(g id.Group) (*vnode.Vnode, bool)       { return h.replicas[g], true }
-func (h *testHost) SetSplitProgress(_ id.Group, s plan.Shipped) { h.shipped.Store(&s) }
-func (h *testHost) Read(context.Context, id.Group) error        { return nil }
+func (h *testHost) View() *meta.View                                  { return h.view.Load() }
+func (h *testHost) Vnode(g id.Group) (*vnode.Vnode, bool)             { return h.replicas[g], true }
+func (h *testHost) SetSplitProgress(_ id.Group, s plan.SplitProgress) { h.shipped.Store(&s) }
+func (h *testHost) Read(context.Context, id.Group) error              { return nil }
 
 func (h *testHost) Forward(ctx context.Context, g id.Group, _ string, body []byte) ([]byte, error) {
 	for h.cut.Load() && ctx.Err() == nil {
@@ -74,7 +74,7 @@ func newTestHost(t *testing.T) *testHost {
 		h.replicas[g] = v
 	}
 	h.view.Store(&meta.View{})
-	h.SetSplitProgress(2, plan.Shipped{})
+	h.SetSplitProgress(2, plan.SplitProgress{})
 	throttle := func(_ context.Context, bytes int) error { h.throttled.Add(int64(bytes)); return nil }
 	running.Go(func() { _ = New(h, throttle, log).Run(t.Context()) })
 	t.Cleanup(running.Wait)

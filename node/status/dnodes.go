@@ -93,7 +93,7 @@ func (in *Inputs) hostStatuses() map[id.Host]hostStatus {
 	for n, x := range in.Reports {
 		out[n] = hostStatus{report: x.Report, hasReport: true, unready: x.Unready, age: x.Ago}
 	}
-	for _, d := range in.View.Live() {
+	for _, d := range in.View.CurrentDnodes() {
 		host := out[d.ID]
 		host.problem = in.Problems[d.ID]
 		e := evidence{reported: host.hasReport, age: host.age, connected: links.Connected(d.UUID), noMaster: in.NoMaster, objection: host.unready, problem: host.problem.Unready}

@@ -33,7 +33,7 @@ func (o Overview) Findings() []alarm.Finding {
 	o.findHosts(add)
 	o.findRemoved(add)
 	o.findArbitrator(add)
-	o.findUnknownHosts(add)
+	o.findForeignHosts(add)
 	o.findLeaderless(add)
 	o.findReplicas(add)
 	o.findSingleReplicas(add)
@@ -82,9 +82,9 @@ func (o Overview) findHosts(add addFinding) {
 	}
 }
 
-// findUnknownHosts looks for hosts that should be in this cluster and are in another.
-func (o Overview) findUnknownHosts(add addFinding) {
-	for _, s := range o.UnknownHosts {
+// findForeignHosts looks for hosts that should be in this cluster and are in another.
+func (o Overview) findForeignHosts(add addFinding) {
+	for _, s := range o.ForeignHosts {
 		description := fmt.Sprintf("firstEp or secondEp is %s, which is in another cluster (%d)", s.EndPoint, s.Cluster)
 		add(alarm.TwoClusters, s.EndPoint, description+": clients that use both hosts write to two different clusters",
 			"keep the cluster with the rows that you want (SHOW DATABASES on both), and back up what you need from the other; on the other cluster's host, stop tnode, move the contents of its dataDir aside, correct firstEp and start it; then run CREATE DNODE with its endpoint on the host that you keep")
@@ -105,7 +105,7 @@ func (o Overview) findUnknownHosts(add addFinding) {
 func (o Overview) findArbitrator(add addFinding) {
 	const object = "arbitrator"
 	if o.View.Arbitrator.EndPoint == "" {
-		even := o.objects(func(g GroupRow) bool { return len(g.Members) > 0 && len(g.Members)%2 == 0 })
+		even := o.alarmObjects(func(g GroupRow) bool { return len(g.Members) > 0 && len(g.Members)%2 == 0 })
 		if len(even) > 0 {
 			add(alarm.NoArbitrator, "cluster", "no arbitrator is configured and "+even[0]+" has an even number of replicas: losing half of them makes it unavailable",
 				"start tarbitrator on a third machine, run ALTER CLUSTER ARBITRATOR 'HOST:6042', and set arbitrator in the configuration of all hosts")
@@ -184,7 +184,7 @@ func (o Overview) rejectedGroups(why ...peer.Refusal) string {
 // findLeaderless checks for groups without a leader.
 func (o Overview) findLeaderless(add addFinding) {
 	masterless := func(g GroupRow) bool { return g.Status == meta.Formed && !g.hasLeader() }
-	objects := o.objects(masterless)
+	objects := o.alarmObjects(masterless)
 	if len(objects) == 0 {
 		return
 	}
@@ -266,8 +266,8 @@ func (o Overview) findReplicas(add addFinding) {
 				add(alarm.Faulty, fmt.Sprintf("vgroup %d on dnode %d", g.Group, m.Dnode), "this replica is stopped: "+m.Fault, adviseFaulty(g, m))
 			}
 		}
-		object := objectOf(g)
-		mode := g.replicaSafety() // findUnsafeSites reports uneven groups
+		object := alarmObject(g)
+		mode := g.modeForReplicaCount() // findUnsafeSites reports uneven groups
 		if mode == consensus.ModeUnknown || g.Blocked {
 			continue // no write is acknowledged
 		}
@@ -338,12 +338,12 @@ func (o Overview) allGroups() []GroupRow {
 	return append([]GroupRow{o.Metadata}, o.Groups...)
 }
 
-// objects names the databases, and the metadata, that have a matching group. Each is named
+// alarmObjects names the databases, and the metadata, that have a matching group. Each is named
 // once, in the order of the groups.
-func (o Overview) objects(match func(GroupRow) bool) (names []string) {
+func (o Overview) alarmObjects(match func(GroupRow) bool) (names []string) {
 	named := map[string]bool{}
 	for _, g := range o.allGroups() {
-		if name := objectOf(g); !named[name] && match(g) {
+		if name := alarmObject(g); !named[name] && match(g) {
 			named[name] = true
 			names = append(names, name)
 		}
@@ -351,8 +351,8 @@ func (o Overview) objects(match func(GroupRow) bool) (names []string) {
 	return names
 }
 
-// objectOf returns the alarm object for g: its database, or the metadata.
-func objectOf(g GroupRow) string {
+// alarmObject returns the alarm object for g: its database, or the metadata.
+func alarmObject(g GroupRow) string {
 	if g.Database == "" {
 		return "metadata"
 	}

@@ -241,8 +241,8 @@ func TestLosses(t *testing.T) {
 			if g := strings.Join(got, ", "); g != c.want {
 				t.Errorf("got  %s\nwant %s", g, c.want)
 			}
-			if o.Mode() != c.mode {
-				t.Errorf("mode %v, want %v", o.Mode(), c.mode)
+			if o.WorstMode() != c.mode {
+				t.Errorf("mode %v, want %v", o.WorstMode(), c.mode)
 			}
 		})
 	}

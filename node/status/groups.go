@@ -17,7 +17,7 @@ import (
 // displayedMembers returns the data members of g, one for each dnode. If a lost replica is being replaced,
 // it returns the replacement.
 func displayedMembers(g meta.Group) []meta.Member {
-	data := g.Data()
+	data := g.DataMembers()
 	var out []meta.Member
 	for i, m := range data {
 		if !slices.ContainsFunc(data[i+1:], func(x meta.Member) bool { return x.Dnode == m.Dnode }) {
@@ -81,7 +81,7 @@ func (in *Inputs) groupRow(g meta.Group, hosts map[id.Host]hostStatus) GroupRow 
 	row.Refusal = leaderStatus.Refusal
 	row.Unanswered = leaderStatus.Unanswered
 	row.Missing, row.Joining = missingReplicas(g, in.View)
-	row.Uneven = in.View.Uneven(g)
+	row.Uneven = in.View.UnevenAcrossSites(g)
 	row.Blocked = leaderStatus.Blocked
 	row.readProgress(g, leaderStatus, hosts)
 	if leader.IsZero() && !row.hasLeader() {
@@ -98,7 +98,7 @@ const maxLearnerLag = 50
 func (g *GroupRow) readProgress(group meta.Group, leader consensus.Status, hosts map[id.Host]hostStatus) {
 	for _, s := range leader.Members {
 		lag := leader.Last - min(s.Match, leader.Last)
-		switch m, isData := group.On(s.UUID); {
+		switch m, isData := group.MemberByUUID(s.UUID); {
 		case isData && m.Learner:
 			host := hosts[m.Dnode]
 			report, _ := host.report.Group(group.ID)

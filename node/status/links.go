@@ -87,7 +87,7 @@ func arbitratorName(endPoint string, emptied bool) string {
 // arbitrator's.
 func (l Links) CutOff(v *meta.View, self id.UUID) bool {
 	others := false
-	for _, d := range v.Live() {
+	for _, d := range v.CurrentDnodes() {
 		if d.UUID.IsZero() || d.UUID == self {
 			continue
 		}

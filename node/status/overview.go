@@ -31,7 +31,7 @@ type Overview struct {
 	Metadata     GroupRow      // the mnode's own group
 	Groups       []GroupRow    // the vgroups, sorted by ID
 	Tasks        []plan.Task   // cluster changes in progress, such as the removal of a dnode
-	UnknownHosts []UnknownHost // hosts of other clusters that answer at the join addresses, firstEp or secondEp
+	ForeignHosts []ForeignHost // hosts of other clusters that answer at the join addresses, firstEp or secondEp
 	Claims       []netip.Addr  // sources of unverified calls that name another cluster
 	Alive        int           // SHOW CLUSTER ALIVE: 0 no, 1 fully, 2 partly
 }
@@ -136,10 +136,10 @@ type Inputs struct {
 	LocalStatus func(id.Group) (consensus.Status, bool) // of its replica of a group, if it has one
 
 	// Information from the mnode leader.
-	Master        id.Host                   // the leader; zero if none is known
-	NoMaster      bool                      // this host's reports go unanswered
-	Reports       map[id.Host]mnode.Relayed // the last report of each host, and its age at Now
-	OwnUnready    plan.Unready              // why the leader considers this host not ready
+	Master        id.Host                         // the leader; zero if none is known
+	NoMaster      bool                            // this host's reports go unanswered
+	Reports       map[id.Host]mnode.RelayedReport // the last report of each host, and its age at Now
+	OwnUnready    plan.Unready                    // why the leader considers this host not ready
 	Problems      map[id.Host]mnode.DnodeProblem
 	Tasks         []plan.Task
 	ArbitratorAge time.Duration // time since the leader heard from the arbitrator; negative if unknown
@@ -147,7 +147,7 @@ type Inputs struct {
 	// This host's own observations of other machines.
 	Links         []peer.Link
 	ArbitratorErr error         // result of the last lookup call to the arbitrator
-	UnknownHosts  []UnknownHost // as in Overview
+	ForeignHosts  []ForeignHost // as in Overview
 	Claims        []netip.Addr  // as in Overview; Build sorts it in place
 	// Stale reports whether this host rejects a directory as stale.
 	Stale func(id.UUID) bool
@@ -160,9 +160,9 @@ type Inputs struct {
 // Build returns the cluster's status as seen from the host that supplied in.
 func Build(in *Inputs) Overview {
 	v, hosts := in.View, in.hostStatuses()
-	o := Overview{View: v, Self: in.Self, Master: in.Master, UnknownHosts: in.UnknownHosts, Claims: in.Claims}
+	o := Overview{View: v, Self: in.Self, Master: in.Master, ForeignHosts: in.ForeignHosts, Claims: in.Claims}
 	slices.SortFunc(o.Claims, netip.Addr.Compare)
-	for _, d := range v.Live() {
+	for _, d := range v.CurrentDnodes() {
 		row := dnodeRow(d, hosts[d.ID])
 		row.ReachesArbitrator = hosts[d.ID].reachesArbitrator(v.Arbitrator)
 		row.Learner = d.Learner
@@ -189,8 +189,8 @@ func Build(in *Inputs) Overview {
 	return o
 }
 
-// UnknownHost is a host of another cluster that answers at this host's firstEp or secondEp.
-type UnknownHost struct {
+// ForeignHost is a host of another cluster that answers at this host's firstEp or secondEp.
+type ForeignHost struct {
 	EndPoint string
 	Cluster  id.Cluster
 }

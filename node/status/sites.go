@@ -50,9 +50,9 @@ func summarize(groups []GroupRow) Replication {
 		return Replication{}
 	}
 	slowest := slices.MinFunc(groups, func(a, b GroupRow) int {
-		return cmp.Or(cmp.Compare(a.Safety(), b.Safety()), cmp.Compare(b.Lag, a.Lag))
+		return cmp.Or(cmp.Compare(a.EffectiveMode(), b.EffectiveMode()), cmp.Compare(b.Lag, a.Lag))
 	})
-	r := Replication{Mode: slowest.Safety(), Groups: len(groups)}
+	r := Replication{Mode: slowest.EffectiveMode(), Groups: len(groups)}
 	if r.Mode != consensus.ModeSync {
 		r.Slowest = slowest.Group
 	}
@@ -68,7 +68,7 @@ const maxSnapshotProgress = 0.99
 
 // progress returns 1 if g is in sync, and otherwise the copied fraction of its snapshots, if any.
 func (g GroupRow) progress() float64 {
-	if g.Safety() == consensus.ModeSync {
+	if g.EffectiveMode() == consensus.ModeSync {
 		return 1
 	}
 	var done, total uint64
@@ -92,13 +92,13 @@ func (o Overview) Sites() []SiteRow {
 	masters, arbitratorLeft := o.Masters(), o.arbitratorVotes()
 	for _, name := range o.View.Sites() {
 		row := SiteRow{Name: name}
-		for _, d := range o.View.Live() {
+		for _, d := range o.View.CurrentDnodes() {
 			if d.Labels.Site == name {
 				row.Dnodes = append(row.Dnodes, d.ID)
 				row.Masters += masters[d.ID]
 			}
 		}
-		row.Stops = o.objects(func(g GroupRow) bool {
+		row.Stops = o.alarmObjects(func(g GroupRow) bool {
 			return g.Status == meta.Formed && (!g.hasLeader() || !o.survives(g, arbitratorLeft, row.Dnodes...))
 		})
 		rows = append(rows, row)
@@ -143,7 +143,7 @@ func (o Overview) LearnerProgress(n id.Host) (upToDate, groups int) {
 
 // findBlocked checks for databases that refuse writes because of their DEGRADE option.
 func (o Overview) findBlocked(add addFinding) {
-	for _, object := range o.objects(func(g GroupRow) bool { return g.Blocked }) {
+	for _, object := range o.alarmObjects(func(g GroupRow) bool { return g.Blocked }) {
 		add(alarm.WritesBlocked, object, "writes are rejected: its DEGRADE option requires a second copy, which cannot be stored now",
 			"bring back the other site or host, and wait until it has caught up; to accept a single copy, run ALTER DATABASE name DEGRADE DEFAULT")
 	}
@@ -160,7 +160,7 @@ func (o Overview) findUnsafeSites(add addFinding) {
 			"start tarbitrator in a third location, and run ALTER CLUSTER ARBITRATOR 'HOST:6042'")
 	}
 	action := "replicas move automatically once each site has enough online hosts and disk capacity, and the cluster has an arbitrator: see SHOW PLACEMENT and SHOW TRANSACTIONS"
-	if d, found := o.View.Unlabeled(); found {
+	if d, found := o.View.DnodeWithoutSite(); found {
 		action = fmt.Sprintf("run ALTER DNODE %d LABELS 'dc=SITE'", d.ID)
 		add(alarm.SiteUnsafe, meta.MachineName(d.ID), "it is in neither site, so no replica is moved between the sites", action)
 	}
@@ -169,10 +169,10 @@ func (o Overview) findUnsafeSites(add addFinding) {
 		return db.Options.Replica%2 == 1
 	}
 	const risk = ": the loss of a site can make it unavailable and lose acknowledged writes"
-	for _, object := range o.objects(func(g GroupRow) bool { return g.Uneven && odd(g) }) {
+	for _, object := range o.alarmObjects(func(g GroupRow) bool { return g.Uneven && odd(g) }) {
 		add(alarm.SiteUnsafe, object, "it has an odd number of replicas"+risk, "run ALTER DATABASE name REPLICA 2, or REPLICA 4 if each site has two hosts")
 	}
-	for _, object := range o.objects(func(g GroupRow) bool { return g.Uneven && !odd(g) }) {
+	for _, object := range o.alarmObjects(func(g GroupRow) bool { return g.Uneven && !odd(g) }) {
 		add(alarm.SiteUnsafe, object, "the sites do not each hold half of its replicas"+risk, action)
 	}
 }

@@ -19,7 +19,7 @@ import (
 // GroupRow has three, each at most as safe as the one before:
 //
 //	Mode            reported by the leader, for the current voters
-//	replicaSafety   lowered if the group has fewer voters than its database's REPLICA
+//	modeForReplicaCount   lowered if the group has fewer voters than its database's REPLICA
 //	Safety          lowered if it is uneven: two sites do not each hold half of its voters
 
 // missingReplicas returns how many voting data replicas vgroup g lacks, and how many replicas are being added.
@@ -29,7 +29,7 @@ func missingReplicas(g meta.Group, v *meta.View) (missing, joining int) {
 		return 0, 0
 	}
 	missing = db.Options.Replica
-	for _, m := range g.Data() {
+	for _, m := range g.DataMembers() {
 		switch {
 		case m.Joining:
 			joining++
@@ -40,17 +40,17 @@ func missingReplicas(g meta.Group, v *meta.View) (missing, joining int) {
 	return max(missing, 0), joining
 }
 
-// Safety returns the replication mode that users see. An uneven group is never in sync, because it
+// EffectiveMode returns the replication mode that users see. An uneven group is never in sync, because it
 // can acknowledge a write that only one site has (S2 in docs/internals/sites.md).
-func (g GroupRow) Safety() consensus.Mode {
+func (g GroupRow) EffectiveMode() consensus.Mode {
 	if !g.Uneven {
-		return g.replicaSafety()
+		return g.modeForReplicaCount()
 	}
-	return min(g.replicaSafety(), consensus.ModeAsync)
+	return min(g.modeForReplicaCount(), consensus.ModeAsync)
 }
 
-// replicaSafety returns the group's replication mode relative to its configured number of replicas.
-func (g GroupRow) replicaSafety() consensus.Mode {
+// modeForReplicaCount returns the group's replication mode relative to its configured number of replicas.
+func (g GroupRow) modeForReplicaCount() consensus.Mode {
 	switch {
 	case g.Missing == 0:
 		return g.Mode
@@ -60,16 +60,16 @@ func (g GroupRow) replicaSafety() consensus.Mode {
 	return min(g.Mode, consensus.ModeAsync)
 }
 
-// Mode returns the replication mode of the least safe vgroup, or that of the metadata if there are
+// WorstMode returns the replication mode of the least safe vgroup, or that of the metadata if there are
 // no vgroups.
-func (o Overview) Mode() consensus.Mode {
+func (o Overview) WorstMode() consensus.Mode {
 	if len(o.Groups) == 0 {
-		return o.Metadata.Safety()
+		return o.Metadata.EffectiveMode()
 	}
 	mode := consensus.ModeSync
 	for _, g := range o.Groups {
 		if g.Status == meta.Formed {
-			mode = min(mode, g.Safety())
+			mode = min(mode, g.EffectiveMode())
 		}
 	}
 	return mode
@@ -111,7 +111,7 @@ func (o Overview) arbitratorVotes() bool {
 func (o Overview) loss(lost id.Host) Loss {
 	arbitratorLeft := lost != 0 && o.arbitratorVotes()
 	stops := func(g GroupRow) bool { return g.hasLeader() && !o.survives(g, arbitratorLeft, lost) }
-	return Loss{Dnode: lost, Stops: o.objects(stops)}
+	return Loss{Dnode: lost, Stops: o.alarmObjects(stops)}
 }
 
 // survives reports whether a group that has a leader now would have one after losing some hosts.
@@ -164,22 +164,22 @@ func (o Overview) reachesArbitrator(host id.Host) bool {
 // joiningHosts maps each data host of g to whether its replica is being added and cannot vote yet.
 func joiningHosts(g meta.Group) map[id.Host]bool {
 	out := map[id.Host]bool{}
-	for _, m := range g.Data() {
+	for _, m := range g.DataMembers() {
 		out[m.Dnode] = m.Joining
 	}
 	return out
 }
 
-// Refusals returns, for each host with a full or hung disk, the databases (or the metadata) that
+// BlockedByDisk returns, for each host with a full or hung disk, the databases (or the metadata) that
 // reject writes as a result. Those are the ones with a group that the host leads or, if it rejects
 // only rows, the ones with an in-sync replica there. Reads are not affected.
-func (o Overview) Refusals() map[id.Host][]string {
+func (o Overview) BlockedByDisk() map[id.Host][]string {
 	out := map[id.Host][]string{}
 	for _, d := range o.Dnodes {
 		if !slices.ContainsFunc(d.Findings, func(f alarm.Finding) bool { return f.Code == alarm.DiskFull || f.Code == alarm.DiskHung }) {
 			continue
 		}
-		refusing := o.objects(func(g GroupRow) bool {
+		refusing := o.alarmObjects(func(g GroupRow) bool {
 			leads := slices.ContainsFunc(g.Members, func(m MemberRow) bool { return m.Dnode == d.ID && m.Role == consensus.RoleMaster })
 			return d.stopsRows(g) || leads && !d.RefusesRows
 		})
@@ -196,7 +196,7 @@ func (o Overview) Refusals() map[id.Host][]string {
 //	1  all groups have leaders, all hosts and required replicas are online, and nothing blocks writes
 //	2  anything in between
 func clusterAlive(o Overview) int {
-	ledGroups, healthy := 0, len(o.Refusals()) == 0
+	ledGroups, healthy := 0, len(o.BlockedByDisk()) == 0
 	for _, g := range o.Groups {
 		if g.hasLeader() {
 			ledGroups++

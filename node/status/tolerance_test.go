@@ -32,7 +32,7 @@ func TestSafetyCountsConfiguredReplicas(t *testing.T) {
 		g := meta.Group{ID: 2, Database: "d", Members: append([]meta.Member{one}, c.other...)}
 		row := GroupRow{Mode: c.raft}
 		row.Missing, row.Joining = missingReplicas(g, view)
-		if got := row.Safety(); got != c.want {
+		if got := row.EffectiveMode(); got != c.want {
 			t.Errorf("%s: %v, want %v", c.name, got, c.want)
 		}
 	}
@@ -59,7 +59,7 @@ func TestRefusals(t *testing.T) {
 			Metadata: GroupRow{Group: id.Mnode, Onlines: 2, Members: members},
 			Groups:   []GroupRow{{Group: 2, Database: "d", Onlines: 2, Members: members}, {Group: 3, Database: "d", Onlines: 2, Members: members}},
 		}
-		if got := o.Refusals(); !reflect.DeepEqual(got, c.want) {
+		if got := o.BlockedByDisk(); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
 		}
 		if got := clusterAlive(o); got != c.alive {
@@ -81,7 +81,7 @@ func TestRefusalsOfRows(t *testing.T) {
 			{Group: 5, Database: "elsewhere"},
 		},
 	}
-	if got, want := o.Refusals()[1], []string{"database led", "database followed"}; !reflect.DeepEqual(got, want) {
+	if got, want := o.BlockedByDisk()[1], []string{"database led", "database followed"}; !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }

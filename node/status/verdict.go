@@ -32,7 +32,7 @@ type Verdict struct {
 
 // machines lists the data hosts, and the arbitrator as dnode zero.
 func machines(v *meta.View) []meta.Dnode {
-	all := v.Live()
+	all := v.CurrentDnodes()
 	if a := v.Arbitrator; a.EndPoint != "" {
 		all = append(all, meta.Dnode{EndPoint: a.EndPoint, UUID: a.UUID})
 	}
@@ -95,7 +95,7 @@ func (t Target) resolve(v *meta.View) (directories []id.UUID, drained bool) {
 	if t.Site == "" {
 		return []id.UUID{t.Machine.UUID}, v.Drained(t.Machine.ID)
 	}
-	for _, d := range v.Live() {
+	for _, d := range v.CurrentDnodes() {
 		if d.Labels.Site == t.Site && !d.UUID.IsZero() {
 			directories = append(directories, d.UUID)
 		}
@@ -144,7 +144,7 @@ func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, t
 		if groupResult.Leads {
 			verdict.Leads++
 		}
-		if groupResult.Leads && len(g.Data()) < len(v.Live()) {
+		if groupResult.Leads && len(g.DataMembers()) < len(v.CurrentDnodes()) {
 			groupResult.Stall += leaderSearch // a host without a replica sees no election, and has to find the new leader
 		}
 		// A planned change replaces any other obstacle, except that of a missing majority.
@@ -152,8 +152,8 @@ func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, t
 			groupResult.Obstacle = core.ObstacleChanging
 		}
 		switch {
-		case groupResult.Obstacle == core.ObstacleMinority && target.Site != "" && v.Uneven(g):
-			addReason(objectOf(GroupRow{Database: g.Database}) + " has most of its replicas there: run tnode status for the remedy")
+		case groupResult.Obstacle == core.ObstacleMinority && target.Site != "" && v.UnevenAcrossSites(g):
+			addReason(alarmObject(GroupRow{Database: g.Database}) + " has most of its replicas there: run tnode status for the remedy")
 		case groupResult.Obstacle != core.ObstacleNone:
 			addReason(explainObstacle(v, g, reports, groupResult))
 		}
@@ -170,7 +170,7 @@ func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, t
 // switched off.
 func changePlanned(v *meta.View, g meta.Group, absent []id.UUID) bool {
 	memberJoins := g.IsMoving() || slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Joining && !m.Learner })
-	voters := slices.DeleteFunc(g.Data(), func(m meta.Member) bool { return m.Joining })
+	voters := slices.DeleteFunc(g.DataMembers(), func(m meta.Member) bool { return m.Joining })
 	db, known := v.DatabaseOf(g)
 	otherWillLeave := slices.ContainsFunc(g.Members, func(m meta.Member) bool {
 		d, _ := v.Dnode(m.Dnode)
@@ -185,7 +185,7 @@ func changePlanned(v *meta.View, g meta.Group, absent []id.UUID) bool {
 // explainObstacle returns a description of an obstacle, with a remedy.
 func explainObstacle(v *meta.View, g meta.Group, reports core.HealthReports, result core.Verdict) string {
 	name := func(u id.UUID) string {
-		if m, isDataHost := g.On(u); isDataHost {
+		if m, isDataHost := g.MemberByUUID(u); isDataHost {
 			return meta.MachineName(m.Dnode)
 		}
 		return meta.MachineName(0)
@@ -223,7 +223,7 @@ func explainObstacle(v *meta.View, g meta.Group, reports core.HealthReports, res
 // keepsTwoCopies reports whether g has voters in two sites without the absent machines, or on two
 // hosts if the cluster has no sites.
 func keepsTwoCopies(v *meta.View, g meta.Group, absent []id.UUID) bool {
-	left := slices.DeleteFunc(g.Data(), func(m meta.Member) bool { return m.Joining || slices.Contains(absent, m.UUID) })
+	left := slices.DeleteFunc(g.DataMembers(), func(m meta.Member) bool { return m.Joining || slices.Contains(absent, m.UUID) })
 	if len(v.Sites()) < 2 {
 		return len(left) > 1
 	}

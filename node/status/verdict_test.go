@@ -78,7 +78,7 @@ func TestCheckSafety(t *testing.T) {
 		{"two voters", "2", func(q *safetyInput) { q.lead.Members = q.lead.Members[:2] }, "no majority"},
 		{"one replica", "1", func(q *safetyInput) { q.lead.Members = q.lead.Members[:1] }, "ALTER DATABASE d REPLICA 2"},
 		{"one replica, in the trash", "1", func(q *safetyInput) {
-			q.lead.Members, q.Trash, q.Databases = q.lead.Members[:1], []meta.Trashed{{Database: q.Databases[0]}}, nil
+			q.lead.Members, q.Trash, q.Databases = q.lead.Members[:1], []meta.TrashedDatabase{{Database: q.Databases[0]}}, nil
 		}, "yes"},
 	} {
 		q := healthySafetyInput()

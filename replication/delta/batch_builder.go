@@ -31,8 +31,8 @@ import (
 
 // Source is the replica that a pipe reads. *vnode.Vnode implements it, and documents the methods.
 type Source interface {
-	View() (view *apply.View, release func(), err error)
-	WithRepair(ctx context.Context, read func(context.Context, *apply.View) error) error
+	View() (view *apply.LiveView, release func(), err error)
+	WithRepair(ctx context.Context, read func(context.Context, *apply.LiveView) error) error
 }
 
 // Sink describes the destination of a batch.
@@ -49,9 +49,9 @@ type Sink struct {
 	OwnOnly bool
 	// Oldest is the smallest timestamp that the sink retains.
 	Oldest int64
-	// Lost holds, for each vgroup of the sink, when it last reported a possible loss of data. Rows
+	// LostBefore holds, for each vgroup of the sink, when it last reported a possible loss of data. Rows
 	// that it sent before that time may have to be returned to it.
-	Lost []hlc.Timestamp
+	LostBefore []hlc.Timestamp
 	// Describe includes the full state of every table that has rows in the batch, and of every
 	// dropped super table.
 	Describe bool
@@ -64,11 +64,11 @@ type Sink struct {
 // Batch is the set of changes that a stream sends to its sink at one time.
 type Batch struct {
 	Payloads [][]Payload // for each vgroup of the sink, in delivery order
-	// Since is the HLC timestamp of the first entry that is relevant to pipes, and Upto is the
+	// FirstHLCTime is the HLC timestamp of the first entry that is relevant to pipes, and Upto is the
 	// position of the last. Both are zero if there is none.
-	Since   hlc.Timestamp
-	Upto    op.Position
-	Omitted []id.Cluster // the origins in Sink.Direct whose rows were omitted
+	FirstHLCTime hlc.Timestamp
+	Last         op.Position
+	Omitted      []id.Cluster // the origins in Sink.Direct whose rows were omitted
 	// Horizon is zero unless the rows of a dropped table were left out. It is then an entry at or
 	// after the DROP, which may be later than Upto. The sink stores it, so that the rows are sent
 	// after all if the source loses that part of its log.
@@ -90,25 +90,25 @@ type Payload struct {
 type batchBuilder struct {
 	Sink  // input: provides Stream, Applied, VgroupOf, Describe, Skips and Cache
 	Batch // output so far: provides Payloads, Horizon and the row counts
-	view  *apply.View
+	view  *apply.LiveView
 	entry id.Index // the current entry; during a resync, the resync start
 	// tombstonesAfter excludes range tombstones up to this index, which earlier batches have sent.
 	tombstonesAfter id.Index
 	isResync        bool
 	sawDroppedTable bool // the rows of a dropped table were omitted
 
-	open        []*payloadWriter                   // the unfinished payload of each sink vgroup, or nil
-	definitions map[*catalog.Schema]*op.Definition // cache of stableDefinition
-	added       map[string]bool                    // names that addName has already added
-	dec         block.Decoder                      // measures the decoded size of blocks
+	open        []*payloadWriter                  // the unfinished payload of each sink vgroup, or nil
+	definitions map[*catalog.Schema]*op.SchemaDef // cache of stableDefinition
+	added       map[string]bool                   // names that addName has already added
+	dec         block.Decoder                     // measures the decoded size of blocks
 }
 
-func newBatchBuilder(view *apply.View, to Sink) *batchBuilder {
+func newBatchBuilder(view *apply.LiveView, to Sink) *batchBuilder {
 	to.Cache = cmp.Or(to.Cache, &TableCache{})
 	to.Cache.begin(view.Catalog(), len(to.Applied))
 	return &batchBuilder{
 		Sink: to, Batch: Batch{Payloads: make([][]Payload, len(to.Applied))}, view: view,
-		open: make([]*payloadWriter, len(to.Applied)), definitions: map[*catalog.Schema]*op.Definition{}, added: map[string]bool{},
+		open: make([]*payloadWriter, len(to.Applied)), definitions: map[*catalog.Schema]*op.SchemaDef{}, added: map[string]bool{},
 	}
 }
 
@@ -120,7 +120,7 @@ func (x *batchBuilder) needsEntry(name string) (vgroup int, ok bool) {
 
 // skips reports whether an operator has excluded a table, or its super table, from the current entry.
 func (x *batchBuilder) skips(ident catalog.Identity) bool {
-	return x.Skips != nil && (x.Skips(ident.Name, x.entry) || ident.Under != "" && x.Skips(ident.Under, x.entry))
+	return x.Skips != nil && (x.Skips(ident.Name, x.entry) || ident.Parent != "" && x.Skips(ident.Parent, x.entry))
 }
 
 // writerFor returns a writer for the vgroup with space for one more item. It starts a new payload if
@@ -137,7 +137,7 @@ func (x *batchBuilder) writerFor(vgroup int) *payloadWriter {
 	// still have a child of one, which would block a new table of the child's name.
 	if p == nil && x.Describe {
 		for _, r := range x.view.Pipes().SharedDrops(x.view.Records(), catalog.AllDrops, func(r catalog.DropRecord) bool { return r.Stable && !x.skips(r.Identity) }) {
-			x.writerFor(vgroup).Define(&op.Definition{Name: r.Name, TableTombstone: r.TableTombstone})
+			x.writerFor(vgroup).Define(&op.SchemaDef{Name: r.Name, TableTombstone: r.TableTombstone})
 		}
 	}
 	return x.open[vgroup]
@@ -169,9 +169,9 @@ func (x *batchBuilder) end(after id.Index) (*Batch, error) {
 
 // stableDefinition returns the definition of a super table. It is cached, so that a payload encodes it
 // only once.
-func (x *batchBuilder) stableDefinition(s *catalog.Stable, schema *catalog.Schema) *op.Definition {
+func (x *batchBuilder) stableDefinition(s *catalog.Stable, schema *catalog.Schema) *op.SchemaDef {
 	if x.definitions[schema] == nil {
-		x.definitions[schema] = &op.Definition{Name: s.Name, TableTombstone: x.view.TableTombstone(s.Identity()), Schema: schema}
+		x.definitions[schema] = &op.SchemaDef{Name: s.Name, TableTombstone: x.view.TableTombstone(s.Identity()), Schema: schema}
 	}
 	return x.definitions[schema]
 }
@@ -182,11 +182,11 @@ const tombstonesPerState = 2048
 // describe adds the state of a table to the payload for its vgroup, including the range
 // tombstones written after the entry tombstonesAfter.
 func (x *batchBuilder) describe(vgroup int, t catalog.TableWithSchema, tombstonesAfter id.Index) {
-	var def *op.Definition
+	var def *op.SchemaDef
 	if t.Stable != nil {
 		def = x.stableDefinition(t.Stable, t.ReadSchema)
 	} else {
-		def = &op.Definition{Schema: t.ReadSchema}
+		def = &op.SchemaDef{Schema: t.ReadSchema}
 	}
 	state := x.view.TableState(t.Table, def)
 	left := slices.DeleteFunc(state.Tombstones, func(e catalog.RangeTombstone) bool { return e.Index <= tombstonesAfter })
@@ -243,9 +243,9 @@ func (x *batchBuilder) addName(name string) {
 	})
 	for _, r := range drops {
 		if r.Stable {
-			x.writerFor(vgroup).Define(&op.Definition{Name: name, TableTombstone: r.TableTombstone})
+			x.writerFor(vgroup).Define(&op.SchemaDef{Name: name, TableTombstone: r.TableTombstone})
 		} else {
-			x.writerFor(vgroup).Add(&op.TableState{Name: name, Def: &op.Definition{Name: r.Under}, Described: true, TableTombstone: r.TableTombstone})
+			x.writerFor(vgroup).Add(&op.TableState{Name: name, Def: &op.SchemaDef{Name: r.Parent}, Described: true, TableTombstone: r.TableTombstone})
 		}
 	}
 	if s != nil {

@@ -55,7 +55,7 @@ func (x *translation) countConflicts(ctx context.Context, c *scan.Cursor, to *ap
 	checkUpTo := func(end int, local *scan.Cursor, localRow int) (err error) {
 		for ; next < end && err == nil; next++ {
 			switch {
-			case !x.take[next]:
+			case !x.keepRow[next]:
 			case local != nil && next == end-1:
 				err = x.checkConflict(c, next, to, tombstones, local, localRow)
 			case len(tombstones) > 0:
@@ -64,7 +64,7 @@ func (x *translation) countConflicts(ctx context.Context, c *scan.Cursor, to *ap
 		}
 		return err
 	}
-	err := x.local.ReadRows(ctx, to.Frozen(), block.Range{From: c.Header.First, To: c.Header.Last + 1}, func(r scan.Run) (err error) {
+	err := x.local.ReadRows(ctx, to.Frozen(), block.Range{From: c.Header.First, To: c.Header.Last + 1}, func(r scan.RowRun) (err error) {
 		for localRow := r.Lo; localRow < r.Hi && err == nil; localRow++ {
 			if row, found := slices.BinarySearch(times, r.Block.Values.Timestamps[localRow]); found {
 				err = checkUpTo(row+1, r.Block, localRow)

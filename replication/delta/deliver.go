@@ -37,12 +37,12 @@ import (
 
 // Leader is the replica that receives a delivery. *vnode.Vnode implements it, and documents the methods.
 type Leader interface {
-	WithView(ctx context.Context, use func(context.Context, *apply.View) error) error
-	WithRepair(ctx context.Context, read func(context.Context, *apply.View) error) error
+	WithView(ctx context.Context, use func(context.Context, *apply.LiveView) error) error
+	WithRepair(ctx context.Context, read func(context.Context, *apply.LiveView) error) error
 
 	// These propose statements.
 	Propose(ctx context.Context, kind op.Kind, body []byte) (apply.Outcome, error)
-	ShareRemovals(ctx context.Context, piped bool) error
+	EnsureRemovalsReplicate(ctx context.Context, piped bool) error
 
 	// These decide whether the leader admits a write. They do not change the replicated state.
 	CheckLeader() error
@@ -50,7 +50,7 @@ type Leader interface {
 	AdmitBatch(payload []byte, owns func(table string) bool) (*op.PipeBatch, error)
 	CheckSpace(cmd op.Op) error
 	ReserveCatalog(bytes int64, allGroups bool) (release func(), err error)
-	Oldest(in time.Duration) int64
+	OldestWritable(in time.Duration) int64
 	Now() time.Time
 }
 
@@ -145,22 +145,22 @@ func Deliver(ctx context.Context, v Leader, d Delivery, r DeliverOptions) (Deliv
 	if err := v.WithView(ctx, in.run); err != nil {
 		return DeliveryResult{}, err
 	}
-	return in.done, nil
+	return in.result, nil
 }
 
 // deliveryState is the state of one call of Deliver.
 type deliveryState struct {
 	leader         Leader
-	view           *apply.View
+	view           *apply.LiveView
 	Delivery                      // the request: Stream, Count, Position, Cut and so on
 	DeliverOptions                // Piped, Grace and the callbacks
 	*op.PipeBatch                 // the decoded payload: Definitions, Tables, Blocks and Checksums
 	stableConflict error          // the first schema conflict of a super table; a drop in this batch may resolve it
-	done           DeliveryResult // filled in by the steps
+	result         DeliveryResult // filled in by the steps
 }
 
 // run performs the steps of the delivery in order.
-func (in *deliveryState) run(ctx context.Context, view *apply.View) error {
+func (in *deliveryState) run(ctx context.Context, view *apply.LiveView) error {
 	in.view = view
 	for _, step := range []func(context.Context) error{in.admit, in.mergeStables, in.mergeTables, in.bypassLocalDeletes, in.storeRows} {
 		if err := step(ctx); err != nil {
@@ -178,7 +178,7 @@ func (in *deliveryState) admit(ctx context.Context) (err error) {
 	if in.leader.Superseded() {
 		return fault.ErrStaleDelivery
 	}
-	if in.done.Checkpoint = in.view.StreamCheckpoint(in.Stream); in.done.Checkpoint.Count != in.Count {
+	if in.result.Checkpoint = in.view.StreamCheckpoint(in.Stream); in.result.Checkpoint.Count != in.Count {
 		return fault.ErrStaleDelivery
 	}
 	if len(in.Omitted) > catalog.MaxClusters {
@@ -192,7 +192,7 @@ func (in *deliveryState) admit(ctx context.Context) (err error) {
 	if in.SourceLost && in.Piped {
 		return in.propose(ctx, op.KindSetPipes, []byte{op.PipesResync})
 	}
-	return in.leader.ShareRemovals(ctx, in.Piped) // a DROP of a table that arrives now must be shared
+	return in.leader.EnsureRemovalsReplicate(ctx, in.Piped) // a DROP of a table that arrives now must be shared
 }
 
 // mergeStables asks the mnode to apply changed definitions of super tables in all vgroups. It saves a
@@ -220,7 +220,7 @@ func (in *deliveryState) mergeStables(ctx context.Context) error {
 
 // define reserves catalog memory for a super table in all vgroups, and asks the mnode to apply
 // its definition.
-func (in *deliveryState) define(ctx context.Context, def *op.Definition, p apply.StablePlan) error {
+func (in *deliveryState) define(ctx context.Context, def *op.SchemaDef, p apply.StablePlan) error {
 	release, err := in.leader.ReserveCatalog(p.Growth(def), true)
 	if err != nil {
 		return err
@@ -308,7 +308,7 @@ func (in *deliveryState) propose(ctx context.Context, kind op.Kind, body []byte)
 // Position. A failure in between leaves some rows stored, and the source sends them again.
 func (in *deliveryState) storeRows(ctx context.Context) error {
 	var x *translation
-	err := in.leader.WithRepair(ctx, func(ctx context.Context, view *apply.View) (err error) {
+	err := in.leader.WithRepair(ctx, func(ctx context.Context, view *apply.LiveView) (err error) {
 		if view != in.view { // the earlier steps have read another state
 			return fault.ErrReplaced
 		}
@@ -321,9 +321,9 @@ func (in *deliveryState) storeRows(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	in.done.RowCounts, in.done.Differ = x.RowCounts, x.differ
+	in.result.RowCounts, in.result.Differ = x.RowCounts, x.differ
 	for i, blocks := range x.statements {
-		r := &in.done.Checkpoint
+		r := &in.result.Checkpoint
 		if r.Count, r.LastDelivery = r.Count+1, hlc.At(in.leader.Now()); i == len(x.statements)-1 {
 			r.Position, r.Horizon, r.Omitted = in.Position, in.Horizon, in.Omitted
 		}
@@ -343,7 +343,7 @@ func (in *deliveryState) bypassLocalDeletes(ctx context.Context) error {
 	d := unpack.Checked(in.Blocks)
 	for b := (op.PipedBlock{}); len(local) > 0 && op.DecodePipedBlock(&d, &b); {
 		t := local[int(b.Table)]
-		if t.Tombstones.Overlapping(b.Header.First, b.Header.Last).MayCover(&store.Block{Oldest: b.Earliest()}) {
+		if t.Tombstones.Overlapping(b.Header.First, b.Header.Last).MayCover(&store.Block{MinHLCTime: b.Earliest()}) {
 			tables = binary.AppendUvarint(tables, uint64(t.ID))
 			delete(local, int(b.Table))
 		}

@@ -84,8 +84,8 @@ func (x *extraction) add(e consensus.Entry) error {
 			continue
 		}
 		x.entry = e.Index
-		x.Upto = op.Position{Index: e.Index, HLCTime: header.First}
-		x.Since = cmp.Or(x.Since, header.First)
+		x.Last = op.Position{Index: e.Index, HLCTime: header.First}
+		x.FirstHLCTime = cmp.Or(x.FirstHLCTime, header.First)
 		if x.unstored != nil && x.unstored.Get(apply.UnstoredKey(e.Index, i)) != nil {
 			continue
 		}
@@ -197,11 +197,11 @@ func (x *extraction) sinkMayHaveLost(b *op.PipedBlock) bool {
 	if path[0] >= op.ResyncPathFlag { // not a cluster, but the time at which a resync sent the block
 		path, sent = path[1:], hlc.Timestamp(path[0]-op.ResyncPathFlag)
 	}
-	if len(path) < 2 || path[0] != x.Stream.Sink || len(x.Lost) != len(x.Applied) {
+	if len(path) < 2 || path[0] != x.Stream.Sink || len(x.LostBefore) != len(x.Applied) {
 		return false
 	}
 	t := x.view.Catalog().TableByID(b.Table)
-	return t != nil && sent < x.Lost[x.VgroupOf(t.Name)]
+	return t != nil && sent < x.LostBefore[x.VgroupOf(t.Name)]
 }
 
 // withEarliestSendTime returns path with the earliest possible send time, so that sinkMayHaveLost treats the

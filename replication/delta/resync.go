@@ -54,7 +54,7 @@ type RowRange struct {
 // reading approximately the given number of bytes, and returns the amount read. It returns fault.ErrGap
 // if the resync must restart.
 func ResyncStep(ctx context.Context, v Source, cursor *Cursor, resyncStart op.Position, bytes int, to Sink) (b *Batch, read int, err error) {
-	err = v.WithRepair(ctx, func(ctx context.Context, view *apply.View) (err error) {
+	err = v.WithRepair(ctx, func(ctx context.Context, view *apply.LiveView) (err error) {
 		x := newBatchBuilder(view, to)
 		x.isResync, x.entry = true, resyncStart.Index
 		scanner := catalogScan{Cursor: *cursor, view: view, span: block.Range{From: to.Oldest, To: math.MaxInt64}, resyncStart: resyncStart, budget: bytes, onRowRange: x.addRangeChecksum}
@@ -85,10 +85,10 @@ func (x *batchBuilder) addRangeChecksum(t catalog.TableWithSchema, span block.Ra
 	p.ranges = append(p.ranges, RowRange{t.ID, span})
 }
 
-// Fetch returns a batch with the rows in the given ranges, as of resyncStart. It returns fault.ErrGap if
+// FetchRows returns a batch with the rows in the given ranges, as of resyncStart. It returns fault.ErrGap if
 // the resync must restart.
-func Fetch(ctx context.Context, v Source, ranges []RowRange, resyncStart op.Position, to Sink) (b *Batch, err error) {
-	err = v.WithRepair(ctx, func(ctx context.Context, view *apply.View) (err error) {
+func FetchRows(ctx context.Context, v Source, ranges []RowRange, resyncStart op.Position, to Sink) (b *Batch, err error) {
+	err = v.WithRepair(ctx, func(ctx context.Context, view *apply.LiveView) (err error) {
 		x := newBatchBuilder(view, to)
 		// MaxUint64 leaves out the range tombstones (DELETEs), which ResyncStep has already sent.
 		x.isResync, x.entry, x.tombstonesAfter = true, resyncStart.Index, math.MaxUint64
@@ -124,7 +124,7 @@ func (x *batchBuilder) fetch(ctx context.Context, from *scan.Reader, build *scan
 		x.addBlock(x.VgroupOf(t.Name), t, op.PipedBlock{ShippedBlock: op.ShippedBlock{Newest: block.VersionOf(b), Block: b.Data, Header: block.Header{Rows: b.Rows}}, Path: path})
 		return nil
 	})
-	err := from.ReadRows(ctx, t.Frozen(), span, func(r scan.Run) error {
+	err := from.ReadRows(ctx, t.Frozen(), span, func(r scan.RowRun) error {
 		return build.AddIf(r, func(row int) bool { return !r.Block.Versions.AllNewerThan(row, cut) })
 	})
 	return cmp.Or(err, build.Flush())
@@ -133,7 +133,7 @@ func (x *batchBuilder) fetch(ctx context.Context, from *scan.Reader, build *scan
 // catalogScan is one bounded step of a scan of the data that a vgroup had at resyncStart.
 type catalogScan struct {
 	Cursor      // provides Drop, Table, Begun, Time, Tables and End, which the scan advances
-	view        *apply.View
+	view        *apply.LiveView
 	span        block.Range // timestamps of the rows to visit
 	resyncStart op.Position
 	budget      int // bytes that this step may still read
@@ -221,7 +221,7 @@ func (scanner *catalogScan) scanRows(ctx context.Context, from *scan.Reader, t c
 		}
 		sum.RowSum = block.RowSum{}
 	}
-	err := from.ReadRows(ctx, t.Frozen(), span, func(r scan.Run) error {
+	err := from.ReadRows(ctx, t.Frozen(), span, func(r scan.RowRun) error {
 		times, before := r.Block.Values.Timestamps, sum.RowSum
 		scanner.Time = times[r.Lo]
 		if scanner.budget <= 0 {

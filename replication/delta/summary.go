@@ -33,7 +33,7 @@ func (s *Summary) Add(o Summary) {
 // number of bytes and advances the cursor, which starts as the zero value. Every vgroup has
 // every super table, so it counts only those for which owns returns true.
 func Summarize(ctx context.Context, v Source, cursor *Cursor, span block.Range, bytes int, owns func(name string) bool) (sum Summary, err error) {
-	err = v.WithRepair(ctx, func(ctx context.Context, view *apply.View) error {
+	err = v.WithRepair(ctx, func(ctx context.Context, view *apply.LiveView) error {
 		sum = Summary{} // WithRepair calls this function again after it has repaired a damaged block
 		// The scan ignores writes after resyncStart, so the largest position includes them all.
 		scanner := catalogScan{Cursor: *cursor, view: view, span: span, resyncStart: op.Position{Index: math.MaxUint64, HLCTime: math.MaxUint64}, budget: bytes}

@@ -68,7 +68,7 @@ func (c *TableCache) find(table catalog.ObjectID) *cachedTable {
 }
 
 // findOrAdd is like find, but adds the table if it is not cached.
-func (c *TableCache) findOrAdd(in *apply.View, t *catalog.Table, vgroup int) *cachedTable {
+func (c *TableCache) findOrAdd(in *apply.LiveView, t *catalog.Table, vgroup int) *cachedTable {
 	if s := c.find(t.ID); s != nil {
 		return s
 	}

@@ -44,7 +44,7 @@ type translation struct {
 	accepted      block.Range   // valid timestamps; earlier ones are older than KEEP
 	build         scan.Builder  // encodes the blocks that cannot be stored unchanged
 	dec           block.Decoder // measures the decoded size of blocks
-	take          []bool        // which rows of the current block to store
+	keepRow       []bool        // which rows of the current block to store
 	decodedValues int           // since freeReaders
 	totalBytes    int           // length of all statements
 
@@ -71,7 +71,7 @@ const (
 //     rows, has other columns than the local table, or spans too much time for one file.
 //  4. It saves the delivered values that have lost to newer local ones.
 func (in *deliveryState) translate(ctx context.Context) (*translation, error) {
-	x := &translation{deliveryState: in, statements: [][]byte{make([]byte, 0, len(in.Blocks)*5/4)}, accepted: block.Range{From: in.leader.Oldest(0), To: catalog.MaxTimestamp(in.view.Config().Precision) + 1}}
+	x := &translation{deliveryState: in, statements: [][]byte{make([]byte, 0, len(in.Blocks)*5/4)}, accepted: block.Range{From: in.leader.OldestWritable(0), To: catalog.MaxTimestamp(in.view.Config().Precision) + 1}}
 	x.build.MaxSpan = in.view.Config().Window(in.view.Applied())
 	targets, view, err := in.view.FindDestinations(in.PipeBatch, in.Cut != 0, !in.LaterPass)
 	if err != nil {
@@ -159,7 +159,7 @@ func (x *translation) translateBlock(ctx context.Context, b *op.PipedBlock) erro
 		path = withEarliestSendTime(path)
 	}
 	// A delivered value can lose only if the local table was written at the same time or later.
-	mayConflict := to.Written != 0 && b.Earliest() <= to.Written
+	mayConflict := to.NewestWrite != 0 && b.Earliest() <= to.NewestWrite
 	if !mayConflict && x.canCopyRow(b, to) {
 		x.emit(to, path, b.Newest, block.WithSchema(b.Block, to.Schema.Version), 1)
 		return nil
@@ -181,7 +181,7 @@ func (x *translation) translateBlock(ctx context.Context, b *op.PipedBlock) erro
 // columns, and the whole block would need too much memory with them.
 func (x *translation) translateInChunks(ctx context.Context, b *op.PipedBlock, remote *catalog.Schema, rows int) error {
 	var r scan.Reader
-	r.Want(remote, slices.Collect(remote.VersionColumns(b.Header.SchemaVersion)))
+	r.SelectColumns(remote, slices.Collect(remote.VersionColumns(b.Header.SchemaVersion)))
 	c, err := r.DecodeReceived(&b.Header, b.Newest)
 	if err == nil {
 		err = scan.CheckRows(c, x.accepted.To-1)
@@ -204,9 +204,9 @@ func (x *translation) translateInChunks(ctx context.Context, b *op.PipedBlock, r
 // emitNeededRows emits the rows of a checked block that are within KEEP and, in a resync, missing here.
 func (x *translation) emitNeededRows(ctx context.Context, b *op.PipedBlock, c *scan.Cursor, path []id.Cluster, mayConflict bool) error {
 	to := &x.targets[b.Table]
-	x.take = x.take[:0]
+	x.keepRow = x.keepRow[:0]
 	for _, ts := range c.Values.Timestamps {
-		x.take = append(x.take, ts >= x.accepted.From)
+		x.keepRow = append(x.keepRow, ts >= x.accepted.From)
 		if ts < x.accepted.From {
 			x.TooOld++
 		}
@@ -221,7 +221,7 @@ func (x *translation) emitNeededRows(ctx context.Context, b *op.PipedBlock, c *s
 			return err
 		}
 	}
-	if slices.Contains(x.take, false) || !c.NeedsNoConversion() || b.Header.Last-b.Header.First > x.build.MaxSpan {
+	if slices.Contains(x.keepRow, false) || !c.NeedsNoConversion() || b.Header.Last-b.Header.First > x.build.MaxSpan {
 		return x.rebuild(c, to, path)
 	}
 	x.emit(to, path, b.Newest, block.WithSchema(b.Block, to.Schema.Version), b.Header.Rows)
@@ -259,14 +259,14 @@ func (x *translation) skipKnownRows(ctx context.Context, c *scan.Cursor, to *app
 			// If the versions are equal, the value with the larger hash wins.
 			isNew = isNew || wins(v, stored) || v == stored && wins(v, block.Absent) && c.ValueHash(j, row) > local.ValueHash(j, localRow)
 		}
-		x.take[row] = x.take[row] && isNew
+		x.keepRow[row] = x.keepRow[row] && isNew
 	}
 	// Check all rows against the tombstones alone, and then against the local rows that exist.
 	empty := &scan.Cursor{}
 	for row := range times {
 		checkRow(row, empty, 0)
 	}
-	return x.local.ReadRows(ctx, to.Frozen(), block.Range{From: c.Header.First, To: c.Header.Last + 1}, func(r scan.Run) error {
+	return x.local.ReadRows(ctx, to.Frozen(), block.Range{From: c.Header.First, To: c.Header.Last + 1}, func(r scan.RowRun) error {
 		for localRow := r.Lo; localRow < r.Hi; localRow++ {
 			if row, found := slices.BinarySearch(times, r.Block.Values.Timestamps[localRow]); found {
 				checkRow(row, r.Block, localRow)
@@ -282,8 +282,8 @@ func (x *translation) rebuild(c *scan.Cursor, to *apply.Destination, path []id.C
 		x.emit(to, path, block.VersionOf(b), b.Data, b.Rows)
 		return nil
 	})
-	taken := func(row int) bool { return x.take[row] }
-	if err := x.build.AddIf(scan.Run{Block: c, Hi: len(x.take)}, taken); err != nil {
+	taken := func(row int) bool { return x.keepRow[row] }
+	if err := x.build.AddIf(scan.RowRun{Block: c, Hi: len(x.keepRow)}, taken); err != nil {
 		return err
 	}
 	return x.build.Flush()

@@ -52,7 +52,7 @@ func (h *host) announcePeriodically() {
 }
 
 func (h *host) announceSequence() {
-	if now := h.store.log.Changed(); now > h.announcedSeq {
+	if now := h.store.log.LastDataSequence(); now > h.announcedSeq {
 		h.announcedSeq = now
 		for _, o := range h.cluster.net.boxes {
 			h.cluster.net.sendSequence(&h.box, o, h.announcedSeq)

@@ -22,7 +22,7 @@ type realLog interface {
 	Full() bool
 	Sequence() uint64
 	StartSequence() uint64
-	Changed() uint64
+	LastDataSequence() uint64
 	Close() error
 }
 

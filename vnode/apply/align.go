@@ -13,7 +13,7 @@ import (
 // This file makes the super tables of a database equal in all its vgroups again. After tnode recover,
 // some vgroups may have lost the last statements about a super table. node/query repairs that:
 //
-//  1. It collects StableStates from each vgroup. "Stable" means super table, as in CREATE STABLE.
+//  1. It collects SuperTableRecords from each vgroup. "Stable" means super table, as in CREATE STABLE.
 //  2. PlanAlignment, a pure function, picks the newest state of each super table.
 //  3. It proposes each picked state to every vgroup, where alignStable runs under the store's lock.
 //
@@ -24,15 +24,15 @@ import (
 // All vgroups apply these statements in one order, so column IDs and tag slots agree, and no row needs
 // rewriting. A statement that leaves no record, such as PURGE, is undone if any vgroup has lost it.
 
-// An encodedState is one of two records:
+// An encodedRecord is one of two records:
 //
 //   - the definition of a super table, live or in the trash (catalog.Object);
 //   - a drop record, which says when a super table's name was last dropped (catalog.DropRecord).
 //     Only a shared DROP, one that pipes replicate between clusters, leaves such a record.
-type encodedState = []byte
+type encodedRecord = []byte
 
-// StableStates returns the definitions and drop records of all super tables of this vgroup.
-func (v *View) StableStates() (states []encodedState) {
+// SuperTableRecords returns the definitions and drop records of all super tables of this vgroup.
+func (v *LiveView) SuperTableRecords() (states []encodedRecord) {
 	v.store.Lock()
 	defer v.store.Unlock()
 	for _, drop := range v.pipes.SharedDrops(v.store.Records(), catalog.AllDrops, func(drop catalog.DropRecord) bool { return drop.Stable }) {
@@ -44,8 +44,8 @@ func (v *View) StableStates() (states []encodedState) {
 	return states
 }
 
-// parseStableState decodes one of StableStates. It returns a drop record or a super table; the other result is zero.
-func parseStableState(src encodedState) (drop catalog.DropRecord, o catalog.Object, err error) {
+// parseSuperTableRecord decodes one of SuperTableRecords. It returns a drop record or a super table; the other result is zero.
+func parseSuperTableRecord(src encodedRecord) (drop catalog.DropRecord, o catalog.Object, err error) {
 	if d := unpack.Checked(src); len(src) > 0 && src[0] == catalog.KeyTableTombstone {
 		drop = catalog.DecodeDropRecord(&d)
 		return drop, o, d.End()
@@ -57,13 +57,13 @@ func parseStableState(src encodedState) (drop catalog.DropRecord, o catalog.Obje
 }
 
 // PlanAlignment returns the states that every vgroup of a database must adopt, in order. groups has
-// the result of StableStates for each vgroup.
+// the result of SuperTableRecords for each vgroup.
 //
 // A super table that is still live has missed its DROP if a newer one has had its name, or if a
 // drop record applies to it (Covers). The plan moves it to the trash; grace gives the time of that
 // drop and how long UNDROP stays possible. A vgroup that lacks a super table gets an empty one, even
 // if that is in the trash, so that UNDROP and PURGE succeed everywhere.
-func PlanAlignment(groups [][]encodedState, grace catalog.Grace) (plan []encodedState, err error) {
+func PlanAlignment(groups [][]encodedRecord, grace catalog.Grace) (plan []encodedRecord, err error) {
 	type stableRevision struct{ serial, revision uint64 }
 	var (
 		newest    = map[uint64]*catalog.Object{}    // by serial
@@ -75,7 +75,7 @@ func PlanAlignment(groups [][]encodedState, grace catalog.Grace) (plan []encoded
 		vgroupsWithRevision = map[stableRevision]int{}
 	)
 	for _, state := range slices.Concat(groups...) {
-		drop, o, err := parseStableState(state)
+		drop, o, err := parseSuperTableRecord(state)
 		if err != nil {
 			return nil, err
 		}
@@ -97,13 +97,13 @@ func PlanAlignment(groups [][]encodedState, grace catalog.Grace) (plan []encoded
 			plan = append(plan, append(drop.Key(), drop.Value()...))
 		}
 	}
-	var live []encodedState // planned last, when their names are free
+	var live []encodedRecord // planned last, when their names are free
 	for i, serial := range slices.Sorted(maps.Keys(newest)) {
 		o := newest[serial]
 		if lastDrop := drops[o.Name]; o.Trashed == nil && (o.Schema.Revision < revisions[o.Name] || lastDrop.Covers(o.Schema.Incarnation)) {
 			o.Trashed = &catalog.Trashed{Grace: catalog.Grace{Dropped: grace.Dropped + 1 + int64(i), Until: grace.Until}} // tables of the same name need distinct ids
 			if lastDrop.Covers(o.Schema.Incarnation) {
-				o.Trashed.Shared = lastDrop.At
+				o.Trashed.SharedAt = lastDrop.DroppedAt
 			}
 			o.Schema.Revision++
 		}
@@ -128,7 +128,7 @@ func (a *applier) alignStable(cmd op.AlignStable) Outcome {
 	if len(cmd.State) == 0 || slices.ContainsFunc(a.state.executed, func(x executed) bool { return x.Number > cmd.Number }) {
 		return Outcome{}
 	}
-	drop, o, err := parseStableState(cmd.State)
+	drop, o, err := parseSuperTableRecord(cmd.State)
 	if err != nil {
 		return Outcome{Fault: fault.BadStatement}
 	}

@@ -37,7 +37,7 @@ type Outcome struct {
 // applier holds the state of one call of Apply.
 type applier struct {
 	state          *State
-	at             catalog.Applied // how far the log is applied; commit publishes it
+	applied        catalog.Applied // how far the log is applied; commit publishes it
 	header         op.EntryHeader  // of the current entry
 	dedupRecord    []byte          // encoded IDs and outcomes of its statements, stored to answer retries
 	lastDedupID    op.StatementID  // the last statement in dedupRecord
@@ -66,7 +66,7 @@ func (s *State) Apply(entries []consensus.Entry, results []any, skip func(id.Ind
 			n, err = min(n, len(entries)-1), fmt.Errorf("panic: %v", p)
 		}
 	}()
-	a, weight := applier{state: s, at: s.Applied()}, 0
+	a, weight := applier{state: s, applied: s.Applied()}, 0
 	for ; n < len(entries) && (weight == 0 || !s.store.HeadFull()); n++ {
 		e := entries[n]
 		if e.Index <= s.openedAt { // replayed and already in the store; no caller waits for it
@@ -96,8 +96,8 @@ const entryWeight = 256
 // the changes to the store. weight is the replay cost of the applied entries.
 func (a *applier) commit(weight int) {
 	s := a.state
-	s.store.Set([]byte{catalog.KeyApplied}, a.at.Append(nil))
-	s.setPosition(a.at)
+	s.store.Set([]byte{catalog.KeyApplied}, a.applied.Append(nil))
+	s.setPosition(a.applied)
 	if a.catalogChanged {
 		s.catalogChanges.Add(1)
 	}
@@ -105,10 +105,10 @@ func (a *applier) commit(weight int) {
 		s.store.Set([]byte{catalog.KeyPipeState}, s.pipes.append(nil))
 		s.publishPipeState()
 	}
-	for _, index := range s.dedup.Evict(a.at.DedupFrom, maxDedupDeletes+weight/entryWeight) {
+	for _, index := range s.dedup.Evict(a.applied.DedupFrom, maxDedupDeletes+weight/entryWeight) {
 		s.store.Delete(catalog.ObjectKey(catalog.KeyDedup, catalog.ObjectID(index)))
 	}
-	s.store.Commit(a.at.Index, int64(weight), a.at.Retained().From)
+	s.store.Commit(a.applied.Index, int64(weight), a.applied.StoredRange().From)
 }
 
 // applyEntry applies one entry and returns the outcome of each of its statements.
@@ -122,14 +122,14 @@ func (a *applier) applyEntry(e consensus.Entry) ([]Outcome, error) {
 	if d.Err() != nil {
 		return nil, d.Err()
 	}
-	if a.header.Skips != a.at.Skips {
+	if a.header.Skips != a.applied.Skips {
 		return nil, ErrSkipsDiffer
 	}
 	// An entry built before a leader change may refer to statement ids that have since expired.
-	a.header.DedupFrom = max(a.header.DedupFrom, a.at.DedupFrom)
+	a.header.DedupFrom = max(a.header.DedupFrom, a.applied.DedupFrom)
 	outcomes := make([]Outcome, a.header.Count)
 	a.dedupRecord, a.lastDedupID = nil, op.StatementID{}
-	prevHLCTime, hasData := a.at.HLCTime, false
+	prevHLCTime, hasData := a.applied.HLCTime, false
 	next := catalog.ObjectID(e.Index) << catalog.PositionBits
 	for i := range outcomes {
 		kind, stmtID, body := op.DecodeStatement(&d)
@@ -139,7 +139,7 @@ func (a *applier) applyEntry(e consensus.Entry) ([]Outcome, error) {
 		pos := next
 		next += op.PositionCount(kind, body)
 		a.pos, a.date, a.number = pos, op.Date{}, 0
-		hasData = hasData || a.state.pipes.On && op.HasPipeData(kind, body)
+		hasData = hasData || a.state.pipes.HasOutgoing && op.HasPipeData(kind, body)
 		a.version = block.Version{HLCTime: a.header.First + hlc.Timestamp(i), Origin: a.header.Origin}
 		if !stmtID.IsZero() {
 			if r, ok := a.state.dedup.Seen(stmtID, dedup.Position(a.pos), a.header.DedupFrom); ok {
@@ -166,12 +166,12 @@ func (a *applier) applyEntry(e consensus.Entry) ([]Outcome, error) {
 		return nil, err
 	}
 	a.deleteOrphans()
-	a.at.Index = max(a.at.Index, e.Index)
-	a.at.HLCTime = max(a.at.HLCTime, a.header.First+hlc.Timestamp(a.header.Count-1))
-	a.at.AdvanceRetentionTime(prevHLCTime)
+	a.applied.Index = max(a.applied.Index, e.Index)
+	a.applied.HLCTime = max(a.applied.HLCTime, a.header.First+hlc.Timestamp(a.header.Count-1))
+	a.applied.AdvanceRetentionTime(prevHLCTime)
 	a.lowerRetentionTime()
 	a.state.pipes.advancePins(e.Index, hasData)
-	a.at.DedupFrom = max(a.at.DedupFrom, a.header.DedupFrom)
+	a.applied.DedupFrom = max(a.applied.DedupFrom, a.header.DedupFrom)
 	if len(a.dedupRecord) > 0 {
 		a.state.store.Set(catalog.ObjectKey(catalog.KeyDedup, catalog.ObjectID(e.Index)), a.dedupRecord)
 	}
@@ -283,8 +283,8 @@ var ErrSkipsDiffer = errors.New("this replica and the master that wrote the entr
 // skip treats an entry as empty. Pipes cannot read it either, so the outgoing streams resync.
 func (a *applier) skip(index id.Index) {
 	s := a.state
-	a.at.Index, a.at.Skips = max(a.at.Index, index), scan.Mix(a.at.Skips+uint64(index))
-	s.store.Set([]byte{catalog.KeySkips}, binary.BigEndian.AppendUint64(nil, a.at.Skips))
+	a.applied.Index, a.applied.Skips = max(a.applied.Index, index), scan.Mix(a.applied.Skips+uint64(index))
+	s.store.Set([]byte{catalog.KeySkips}, binary.BigEndian.AppendUint64(nil, a.applied.Skips))
 	if s.pipes.Used {
 		s.pipes.ResyncBefore = index
 	}
@@ -298,5 +298,5 @@ func (a *applier) now() op.Date {
 	if a.date.HLCTime != 0 {
 		return a.date
 	}
-	return op.Date{HLCTime: a.version.HLCTime, Piped: a.state.pipes.On}
+	return op.Date{HLCTime: a.version.HLCTime, Piped: a.state.pipes.HasOutgoing}
 }

@@ -162,7 +162,7 @@ func (a *applier) runOnce(n op.Numbered, run func() Outcome) Outcome {
 	out, done := a.executedBefore(n)
 	if !done {
 		a.number = n.Number
-		a.followDate()
+		a.syncPipedWithMnode()
 		out = run()
 		a.addExecuted(executed{n, a.pos, out})
 	}

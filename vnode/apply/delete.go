@@ -28,7 +28,7 @@ func (a *applier) delete(cmd op.Delete) Outcome {
 	}
 	for _, t := range tables {
 		if cmd.Range.From < cmd.Range.To {
-			a.addRangeTombstones(t, catalog.RangeTombstones{{Range: cmd.Range, UpTo: a.version}}, a.state.pipes.On)
+			a.addRangeTombstones(t, catalog.RangeTombstones{{Range: cmd.Range, UpTo: a.version}}, a.state.pipes.HasOutgoing)
 		}
 	}
 	return Outcome{Result: op.Result{Rows: cmd.Rows}}
@@ -49,8 +49,8 @@ func (a *applier) addRangeTombstones(t *catalog.Table, more catalog.RangeTombsto
 	if shared {
 		a.putRangeTombstones(catalog.ObjectKey(catalog.KeySharedRangeTombstones, t.ID), a.state.pipes.SharedRangeTombstones(s.Records(), t.ID), more)
 	}
-	a.noteWrite(t, more.Newest())
-	a.state.changes.noteTombstone(t.ID)
+	a.trackNewestWrite(t, more.Newest())
+	a.state.changes.recordTombstone(t.ID)
 	s.MarkGarbage()
 }
 
@@ -72,7 +72,7 @@ func (a *applier) putRangeTombstones(key []byte, list, more catalog.RangeTombsto
 			list[0], done = done[len(done)-1], done[:len(done)-1]
 		}
 	}
-	a.state.store.Set(key, append(done, list...).Overlapping(a.at.Retained().From, math.MaxInt64).Append(nil))
+	a.state.store.Set(key, append(done, list...).Overlapping(a.applied.StoredRange().From, math.MaxInt64).Append(nil))
 }
 
 // newSeries applies op.KindNewSeries, which starts a new series for each listed table. The statement

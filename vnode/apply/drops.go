@@ -66,7 +66,7 @@ func (a *applier) mergeDrop(ident catalog.Identity, drop catalog.TableTombstone)
 // mergeDropRecord merges r into the stored record of its identity, and marks that as written by the
 // current entry.
 func (a *applier) mergeDropRecord(r catalog.DropRecord) {
-	a.state.editor.NoteRemoval() // a delta.TableCache holds a copy of the record
+	a.state.editor.InvalidateCaches() // a delta.TableCache holds a copy of the record
 	r.Index = a.index()
 	a.state.store.Set(r.Key(), a.state.dropRecordLocked(r.Identity).Merge(r).Value())
 }
@@ -89,9 +89,9 @@ func (a *applier) recordDrop(ident catalog.Identity, since hlc.Timestamp) hlc.Ti
 		return 0
 	}
 	// Even if the clock is behind, the drop must follow the creation and every recorded DROP or UNDROP.
-	drop := catalog.TableTombstone{Of: since, At: max(now.HLCTime, since+1, a.state.tableTombstoneLocked(ident).Newest()+1)}
+	drop := catalog.TableTombstone{TableSince: since, DroppedAt: max(now.HLCTime, since+1, a.state.tableTombstoneLocked(ident).Newest()+1)}
 	a.mergeDrop(ident, drop)
-	return drop.At
+	return drop.DroppedAt
 }
 
 // newIncarnation returns the incarnation for a table that the current statement creates.
@@ -100,7 +100,7 @@ func (a *applier) recordDrop(ident catalog.Identity, since hlc.Timestamp) hlc.Ti
 func (a *applier) newIncarnation(ident catalog.Identity, stable *catalog.Stable) catalog.Incarnation {
 	lastDrop := catalog.DropRecordOf(a.state.store.Records(), ident).TableTombstone // even if it is no longer shared: generations do not repeat
 	if stable != nil {
-		lastDrop.At = max(lastDrop.At, stable.Schema().Incarnation.Generation)
+		lastDrop.DroppedAt = max(lastDrop.DroppedAt, stable.Schema().Incarnation.Generation)
 	}
 	return lastDrop.Next(a.now().HLCTime)
 }

@@ -29,37 +29,37 @@ import (
 //
 // Invariant: a row that has fallen below Retained never becomes visible again.
 
-// noteRow keeps Horizon.First at or below ts, the timestamp of a stored row. The vgroup's first row
+// trackOldestRow keeps Horizon.First at or below ts, the timestamp of a stored row. The vgroup's first row
 // also gives RetentionTime its starting value.
-func (a *applier) noteRow(ts int64) {
-	h := &a.at.Horizon
-	if !h.Written { // no row can expire yet, so it is safe to accept a forward clock jump
-		h.Written = true
-		h.First = ts
-		a.at.RetentionTime = max(a.at.RetentionTime, a.version.HLCTime)
+func (a *applier) trackOldestRow(ts int64) {
+	h := &a.applied.Expiry
+	if !h.HasRows { // no row can expire yet, so it is safe to accept a forward clock jump
+		h.HasRows = true
+		h.OldestRow = ts
+		a.applied.RetentionTime = max(a.applied.RetentionTime, a.version.HLCTime)
 	}
-	h.First = min(h.First, ts)
+	h.OldestRow = min(h.OldestRow, ts)
 }
 
 // setKeep changes the retention period. The rows that a shorter period hides stay on disk for the grace
 // period.
 func (a *applier) setKeep(cmd op.SetKeep) Outcome {
-	cfg, h := a.state.cfg, &a.at.Horizon
-	retain := max(cfg.Retain(a.at), cmd.Keep)
-	switch oldKeep := cfg.Keep(a.at); {
+	cfg, h := a.state.cfg, &a.applied.Expiry
+	retain := max(cfg.KeepOnDisk(a.applied), cmd.Keep)
+	switch oldKeep := cfg.Keep(a.applied); {
 	case cmd.Keep > oldKeep:
 		a.forceResync() // make pipes resync: they have skipped the rows that were too old
 	case cmd.Grace == 0:
 		retain = cmd.Keep
 	case cmd.Keep < oldKeep:
-		h.GraceEnd = max(h.GraceEnd, max(cmd.Wall, a.at.RetentionTime)+hlc.Timestamp(cmd.Grace)) // the leader's clock may be behind
+		h.GraceEnd = max(h.GraceEnd, max(cmd.Wall, a.applied.RetentionTime)+hlc.Timestamp(cmd.Grace)) // the leader's clock may be behind
 	}
 	// Use the earlier of RetentionTime and the leader's clock, so one wrong clock cannot expire rows.
-	now := min(cmp.Or(a.at.RetentionTime, cmd.Wall), cmd.Wall)
-	if cfg.Precision.Of(now.Time().Add(-retain)) < a.at.Retained().From {
+	now := min(cmp.Or(a.applied.RetentionTime, cmd.Wall), cmd.Wall)
+	if cfg.Precision.Of(now.Time().Add(-retain)) < a.applied.StoredRange().From {
 		a.reopenExpiredRange()
 	}
-	a.moveHorizon(cmd.Keep, retain, now)
+	a.updateExpiry(cmd.Keep, retain, now)
 	a.state.store.MarkGarbage()
 	return Outcome{}
 }
@@ -69,10 +69,10 @@ func (a *applier) setKeep(cmd op.SetKeep) Outcome {
 // So it adds a range tombstone for every version up to now in that range. Later writes
 // have larger versions and are not affected.
 func (a *applier) reopenExpiredRange() {
-	h := &a.at.Horizon
-	upTo := block.Version{HLCTime: max(a.at.HLCTime, a.version.HLCTime), Origin: math.MaxUint64}
-	h.Expired = h.Expired.With(catalog.RangeTombstone{Range: block.Range{From: math.MinInt64, To: h.Retained}, UpTo: upTo, Index: a.index()})
-	h.First, h.Retained = max(h.First, h.Retained), math.MinInt64
+	h := &a.applied.Expiry
+	upTo := block.Version{HLCTime: max(a.applied.HLCTime, a.version.HLCTime), Origin: math.MaxUint64}
+	h.Tombstones = h.Tombstones.With(catalog.RangeTombstone{Range: block.Range{From: math.MinInt64, To: h.StoredFrom}, UpTo: upTo, Index: a.index()})
+	h.OldestRow, h.StoredFrom = max(h.OldestRow, h.StoredFrom), math.MinInt64
 	a.forceResync() // pipes refill the range
 }
 
@@ -91,9 +91,9 @@ const CatchUpFactor = 10
 // A clock that is merely behind leaves RetentionTime alone, so that expiry resumes as soon as
 // that clock is corrected.
 func (a *applier) lowerRetentionTime() {
-	h, precision := &a.at.Horizon, a.state.cfg.Precision
-	if oldestRow := max(h.First, h.Retained); h.Written && h.Keep != 0 && oldestRow < precision.Of(a.at.RetentionTime.Time().Add(-hlc.MaxJump).Add(-h.Retain)) {
-		a.at.RetentionTime = max(1, hlc.At(precision.Time(max(0, oldestRow)))) // zero would mean an empty log
+	h, precision := &a.applied.Expiry, a.state.cfg.Precision
+	if oldestRow := max(h.OldestRow, h.StoredFrom); h.HasRows && h.Keep != 0 && oldestRow < precision.Of(a.applied.RetentionTime.Time().Add(-hlc.MaxJump).Add(-h.KeepOnDisk)) {
+		a.applied.RetentionTime = max(1, hlc.At(precision.Time(max(0, oldestRow)))) // zero would mean an empty log
 	}
 }
 
@@ -108,12 +108,12 @@ func (a *applier) applyAge(d *unpack.Reader) (Outcome, error) {
 	if err := d.End(); err != nil {
 		return Outcome{}, err
 	}
-	keep, retain := a.state.cfg.Keep(a.at), a.state.cfg.Retain(a.at)
-	h, gap := &a.at.Horizon, now-min(now, a.at.RetentionTime)
+	keep, retain := a.state.cfg.Keep(a.applied), a.state.cfg.KeepOnDisk(a.applied)
+	h, gap := &a.applied.Expiry, now-min(now, a.applied.RetentionTime)
 	// A running leader logs the time more often, so such a gap is an outage or a clock jump.
 	// Keep what was left of the grace period before the gap, up to MinGrace.
-	if gap > hlc.Timestamp(hlc.MaxJump) && h.GraceEnd > a.at.RetentionTime {
-		h.GraceEnd = max(h.GraceEnd, now+min(h.GraceEnd-a.at.RetentionTime, hlc.Timestamp(MinGrace)))
+	if gap > hlc.Timestamp(hlc.MaxJump) && h.GraceEnd > a.applied.RetentionTime {
+		h.GraceEnd = max(h.GraceEnd, now+min(h.GraceEnd-a.applied.RetentionTime, hlc.Timestamp(MinGrace)))
 	}
 	if mode == op.AgeJump {
 		// The operator may have confirmed a wrong clock. So the jump only hides rows. They are
@@ -124,26 +124,26 @@ func (a *applier) applyAge(d *unpack.Reader) (Outcome, error) {
 		retain = keep
 		a.state.store.MarkGarbage()
 	}
-	wasOldest := a.state.cfg.Oldest(a.at)
-	a.moveHorizon(keep, retain, now)
-	if h.Oldest < wasOldest {
+	wasOldest := a.state.cfg.VisibleFrom(a.applied)
+	a.updateExpiry(keep, retain, now)
+	if h.VisibleFrom < wasOldest {
 		a.forceResync() // the clock was ahead, so pipes have skipped current rows as too old
 	}
 	return Outcome{}, nil
 }
 
-// moveHorizon sets both retention periods and recomputes the bounds for the time now.
+// updateExpiry sets both retention periods and recomputes the bounds for the time now.
 //
 // A bound that would expire no stored row is set to the old Retained instead. A clock that is ahead
 // therefore does not make an empty vgroup refuse current rows.
-func (a *applier) moveHorizon(keep, retain time.Duration, now hlc.Timestamp) {
-	h, floor := &a.at.Horizon, a.at.Retained().From
+func (a *applier) updateExpiry(keep, retain time.Duration, now hlc.Timestamp) {
+	h, floor := &a.applied.Expiry, a.applied.StoredRange().From
 	bound := func(age time.Duration) int64 {
-		if ts := a.state.cfg.Precision.Of(now.Time().Add(-age)); h.Written && h.First < ts {
+		if ts := a.state.cfg.Precision.Of(now.Time().Add(-age)); h.HasRows && h.OldestRow < ts {
 			return max(floor, ts)
 		}
 		return floor
 	}
-	h.Keep, h.Retain, h.Oldest, h.Retained = keep, retain, bound(keep), bound(retain)
-	a.at.RetentionTime = max(a.at.RetentionTime, now)
+	h.Keep, h.KeepOnDisk, h.VisibleFrom, h.StoredFrom = keep, retain, bound(keep), bound(retain)
+	a.applied.RetentionTime = max(a.applied.RetentionTime, now)
 }

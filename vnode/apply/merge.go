@@ -41,7 +41,7 @@ func (a *applier) mergeTables(d *unpack.Reader) (Outcome, error) {
 	}
 	a.state.pipes.Used = true
 	// Advance the clock, so that later local changes win over the delivered ones.
-	a.at.HLCTime = max(a.at.HLCTime, batch.Newest())
+	a.applied.HLCTime = max(a.applied.HLCTime, batch.Newest())
 	for i, work := 0, 0; i < len(batch.Tables) && work < MaxMergeBytes; i++ {
 		if batch.Tables[i].Described { // otherwise the batch only names the table
 			work += a.mergeTable(&batch.Tables[i], grace)
@@ -54,7 +54,7 @@ func (a *applier) mergeTables(d *unpack.Reader) (Outcome, error) {
 // them, and any remaining work, when it plans again. It returns the work of the largest step.
 func (a *applier) mergeTable(remote *op.TableState, grace catalog.Grace) (work int) {
 	for done := StepNone; done < StepMerge; {
-		plan, err := a.state.planTableLocked(remote, a.at)
+		plan, err := a.state.planTableLocked(remote, a.applied)
 		work = max(work, plan.Work)
 		if err != nil || plan.Step <= done {
 			break
@@ -84,7 +84,7 @@ func (a *applier) applyRemoteDrop(remote *op.TableState, plan TablePlan, grace c
 	case a.state.liveLocked(remote, plan.lastDrop, plan.local) && remote.Revives(plan.local.Incarnation):
 		a.restoreTable(plan.local, remote.Incarnation) // dropped and already undropped: keep the table
 	default:
-		a.trashTable(plan.local, grace, plan.lastDrop.At)
+		a.trashTable(plan.local, grace, plan.lastDrop.DroppedAt)
 	}
 }
 
@@ -177,7 +177,7 @@ func (a *applier) mergeStable(cmd op.MergeStable) Outcome {
 
 // applyRemoteStableDrop records another cluster's drop of a super table, and moves the local
 // one to the trash if the drop covers it.
-func (a *applier) applyRemoteStableDrop(remote *op.Definition, plan StablePlan, grace catalog.Grace) {
+func (a *applier) applyRemoteStableDrop(remote *op.SchemaDef, plan StablePlan, grace catalog.Grace) {
 	a.mergeDrop(remote.Identity(), plan.lastDrop)
 	switch {
 	case plan.local == nil: // nothing to drop
@@ -186,14 +186,14 @@ func (a *applier) applyRemoteStableDrop(remote *op.Definition, plan StablePlan, 
 	case remote.Live(plan.lastDrop, plan.local) && remote.Schema.Incarnation.Revives(plan.local.Schema().Incarnation):
 		a.setIncarnation(plan.local, remote.Schema.Incarnation) // dropped and already undropped: keep it
 	default:
-		a.moveToTrash(&catalog.Trashed{Name: remote.Name, Stable: plan.local, Grace: grace, Shared: plan.lastDrop.At})
+		a.moveToTrash(&catalog.Trashed{Name: remote.Name, Stable: plan.local, Grace: grace, SharedAt: plan.lastDrop.DroppedAt})
 	}
 }
 
 // createRemoteStable creates a super table of another cluster. If that cluster has undropped it, the
 // local copy leaves the trash instead, without the children that were dropped or lost their names
 // meanwhile.
-func (a *applier) createRemoteStable(remote *op.Definition, grace catalog.Grace) {
+func (a *applier) createRemoteStable(remote *op.SchemaDef, grace catalog.Grace) {
 	incarnation := a.state.tableTombstoneLocked(remote.Identity()).WithUndrop(remote.Schema.Incarnation)
 	trashed := a.state.catalog.RevivedBy(remote.Identity(), nil, incarnation)
 	if trashed == nil {
@@ -203,12 +203,12 @@ func (a *applier) createRemoteStable(remote *op.Definition, grace catalog.Grace)
 		return
 	}
 	for _, child := range a.restoreStable(trashed.Stable, incarnation) {
-		a.trashTable(child, trashed.Grace, trashed.Shared)
+		a.trashTable(child, trashed.Grace, trashed.SharedAt)
 	}
 	// Apply the DROPs and UNDROPs of children that arrived while the super table was in the trash.
 	drops := a.dropsUnder(trashed.Stable)
 	for _, child := range a.childrenCoveredByDrops(trashed.Stable, drops) {
-		a.trashTable(child, cmp.Or(grace, trashed.Grace), a.state.tableTombstoneLocked(child.Identity()).At)
+		a.trashTable(child, cmp.Or(grace, trashed.Grace), a.state.tableTombstoneLocked(child.Identity()).DroppedAt)
 	}
 	a.restoreUndroppedChildren(drops)
 }

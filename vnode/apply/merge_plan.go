@@ -56,14 +56,14 @@ type TablePlan struct {
 
 // hasStableLocked reports whether the super table of a definition is visible here. It
 // returns true for the definition of a plain table.
-func (v *View) hasStableLocked(def *op.Definition) bool {
+func (v *LiveView) hasStableLocked(def *op.SchemaDef) bool {
 	local := v.catalog.Stable(def.Name)
 	return def.Name == "" || local != nil && def.Live(v.tableTombstoneLocked(def.Identity()), local)
 }
 
 // liveLocked reports whether a delivered table should be visible here: it exists at the source,
 // lastDrop does not remove it, and its super table is visible. local is the local table, or nil.
-func (v *View) liveLocked(remote *op.TableState, lastDrop catalog.TableTombstone, local *catalog.Table) bool {
+func (v *LiveView) liveLocked(remote *op.TableState, lastDrop catalog.TableTombstone, local *catalog.Table) bool {
 	var here catalog.Incarnation
 	if local != nil {
 		here = local.Incarnation
@@ -72,7 +72,7 @@ func (v *View) liveLocked(remote *op.TableState, lastDrop catalog.TableTombstone
 }
 
 // PlanTable returns the next step for merging a delivered table. It fails with a *catalog.ConflictError or fault.ErrTooLarge.
-func (v *View) PlanTable(remote *op.TableState) (TablePlan, error) {
+func (v *LiveView) PlanTable(remote *op.TableState) (TablePlan, error) {
 	v.store.Lock()
 	defer v.store.Unlock()
 	return v.planTableLocked(remote, v.Applied())
@@ -80,14 +80,14 @@ func (v *View) PlanTable(remote *op.TableState) (TablePlan, error) {
 
 // planTableLocked returns the next step for merging remote. It returns a *catalog.ConflictError if the name
 // belongs to another kind of table or the schemas conflict.
-func (v *View) planTableLocked(remote *op.TableState, at catalog.Applied) (TablePlan, error) {
+func (v *LiveView) planTableLocked(remote *op.TableState, at catalog.Applied) (TablePlan, error) {
 	localDrop, sameName := v.tableTombstoneLocked(remote.Identity()), v.catalog.Table(remote.Name)
 	p := TablePlan{lastDrop: localDrop.Merge(remote.TableTombstone), Work: remote.DecodedBytes()}
 	if sameName != nil && sameName.Identity() == remote.Identity() {
 		p.local = sameName
 	}
-	// Add the cost of matching the two schemas. For children, SourcesOf shows whether that is cached.
-	if parent := v.catalog.Stable(remote.Def.Name); parent != nil && remote.Def.SourcesOf != parent.Schema() {
+	// Add the cost of matching the two schemas. For children, MatchedSchema shows whether that is cached.
+	if parent := v.catalog.Stable(remote.Def.Name); parent != nil && remote.Def.MatchedSchema != parent.Schema() {
 		p.Work += parent.Schema().DecodedBytes() + remote.Def.Schema.DecodedBytes() // see op.TableState.MergeTags
 	} else if p.local != nil && parent == nil {
 		p.Work += p.local.Schema().DecodedBytes()
@@ -110,7 +110,7 @@ func (v *View) planTableLocked(remote *op.TableState, at catalog.Applied) (Table
 
 // planMergeLocked completes the plan for a table that both clusters have. The step stays StepNone if remote
 // has nothing new.
-func (v *View) planMergeLocked(p TablePlan, remote *op.TableState, at catalog.Applied) (_ TablePlan, err error) {
+func (v *LiveView) planMergeLocked(p TablePlan, remote *op.TableState, at catalog.Applied) (_ TablePlan, err error) {
 	// A plain table has its own schema to merge, and a child has tag values.
 	if schema := p.local.Schema(); p.local.Stable == nil {
 		if p.SchemaMerge, err = schema.Merge(remote.Name, remote.Def.Schema); err != nil {
@@ -121,7 +121,7 @@ func (v *View) planMergeLocked(p TablePlan, remote *op.TableState, at catalog.Ap
 	}
 	tombstones := v.pipes.SharedRangeTombstones(v.store.Records(), p.local.ID)
 	for _, e := range remote.Tombstones {
-		if tombstones.Missing(e, at.Retained().From) {
+		if tombstones.Missing(e, at.StoredRange().From) {
 			p.Tombstones = append(p.Tombstones, e)
 		}
 	}
@@ -177,7 +177,7 @@ type StablePlan struct {
 }
 
 // PlanStable returns the next step for merging a delivered super table, or a *catalog.ConflictError.
-func (v *View) PlanStable(remote *op.Definition) (StablePlan, error) {
+func (v *LiveView) PlanStable(remote *op.SchemaDef) (StablePlan, error) {
 	v.store.Lock()
 	defer v.store.Unlock()
 	return v.planStableLocked(remote)
@@ -185,7 +185,7 @@ func (v *View) PlanStable(remote *op.Definition) (StablePlan, error) {
 
 // planStableLocked returns the next step for merging remote. It returns a *catalog.ConflictError if the name
 // belongs to a table or the schemas conflict.
-func (v *View) planStableLocked(remote *op.Definition) (p StablePlan, err error) {
+func (v *LiveView) planStableLocked(remote *op.SchemaDef) (p StablePlan, err error) {
 	localDrop := v.tableTombstoneLocked(remote.Identity())
 	p.local, p.lastDrop = v.catalog.Stable(remote.Name), localDrop.Merge(remote.TableTombstone)
 	switch t := v.catalog.Table(remote.Name); {
@@ -206,7 +206,7 @@ func (v *View) planStableLocked(remote *op.Definition) (p StablePlan, err error)
 
 // Growth returns by how much the catalog of each vgroup grows when the plan merges remote, the
 // definition of a super table that a pipe has delivered, into the local one.
-func (p StablePlan) Growth(remote *op.Definition) int64 {
+func (p StablePlan) Growth(remote *op.SchemaDef) int64 {
 	switch {
 	case p.Step == StepMerge:
 		return p.Next.MemoryBytes() - p.local.Schema().MemoryBytes()

@@ -104,7 +104,7 @@ func (a *applier) deliver(d *unpack.Reader) (Outcome, error) {
 
 // putPiped stores a delivered block, and advances the HLC so that later local writes win over it.
 func (a *applier) putPiped(t *catalog.Table, b *op.PipedBlock) error {
-	a.at.HLCTime = max(a.at.HLCTime, b.Newest.HLCTime)
-	a.state.changes.Note(b.Table, block.Range{From: b.Header.First, To: b.Header.Last + 1}, b.Oldest())
+	a.applied.HLCTime = max(a.applied.HLCTime, b.Newest.HLCTime)
+	a.state.changes.RecordRows(b.Table, block.Range{From: b.Header.First, To: b.Header.Last + 1}, b.Oldest())
 	return a.putRows(t, b.Newest, b.Oldest(), b.Block, &b.Header)
 }

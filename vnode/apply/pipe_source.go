@@ -33,9 +33,9 @@ type RetentionPin struct {
 	Pipe uint64
 	// ResyncStart is the entry at which log shipping starts. No earlier row has a larger HLC timestamp.
 	ResyncStart op.Position
-	At          op.Position // confirmed by every vgroup of the sink
-	After       id.Index    // entries after this are retained; At, or later if there is nothing to ship
-	Note        []byte      // opaque state of the sender; empty until the first AdvancePin
+	Confirmed   op.Position // confirmed by every vgroup of the sink
+	RetainAfter id.Index    // entries after this are retained; At, or later if there is nothing to ship
+	SenderState []byte      // opaque state of the sender; empty until the first AdvancePin
 }
 
 func (p *PipeState) pinOf(pipe uint64) *RetentionPin {
@@ -45,12 +45,12 @@ func (p *PipeState) pinOf(pipe uint64) *RetentionPin {
 	return nil
 }
 
-// Retained returns the index after which the pins need the log, or the largest index if there is no
+// RetainAfter returns the index after which the pins need the log, or the largest index if there is no
 // pin.
-func (p *PipeState) Retained() id.Index {
+func (p *PipeState) RetainAfter() id.Index {
 	after := id.Index(math.MaxUint64)
 	for _, pin := range p.Pins {
-		after = min(after, pin.After)
+		after = min(after, pin.RetainAfter)
 	}
 	return after
 }
@@ -74,14 +74,14 @@ func (a *applier) pin(d *unpack.Reader) (Outcome, error) {
 		at = op.Position{Index: a.index(), HLCTime: a.version.HLCTime}
 		if a.setPiped(true); mayHaveLost {
 			a.resetStreamCheckpoints(0)
-			p.Lost, p.initialCount = a.version.HLCTime, uint64(a.version.HLCTime) // a stream without a checkpoint also repeats its handshake
+			p.DataLossAt, p.initialCount = a.version.HLCTime, uint64(a.version.HLCTime) // a stream without a checkpoint also repeats its handshake
 		}
 		p.Pins = append(slices.DeleteFunc(p.Pins, func(pin RetentionPin) bool { return pin.Pipe == pipe }), RetentionPin{Pipe: pipe, ResyncStart: at})
 	}
-	if pin := p.pinOf(pipe); pin != nil && at.Index >= pin.At.Index {
-		pin.At, pin.After = at, max(pin.After, at.Index)
-		a.state.store.Set(catalog.ObjectKey(catalog.KeyPinNote, catalog.ObjectID(pipe)), note)
-		a.deleteUnstored(p.Retained())
+	if pin := p.pinOf(pipe); pin != nil && at.Index >= pin.Confirmed.Index {
+		pin.Confirmed, pin.RetainAfter = at, max(pin.RetainAfter, at.Index)
+		a.state.store.Set(catalog.ObjectKey(catalog.KeySenderState, catalog.ObjectID(pipe)), note)
+		a.deleteUnstored(p.RetainAfter())
 	}
 	return Outcome{}, nil
 }
@@ -94,19 +94,19 @@ func (a *applier) pin(d *unpack.Reader) (Outcome, error) {
 //	entry 12, data      After = 11, Changed = 12
 //	entry 13, no data   After = 11, because the sink has not confirmed entry 12
 func (p *PipeState) advancePins(index id.Index, hasData bool) {
-	if !p.On {
+	if !p.HasOutgoing {
 		return
 	}
 	hasData = hasData || p.ResyncBefore == index // the streams must notice a forced resync
 	for i := range p.Pins {
-		if pin := &p.Pins[i]; pin.At.Index >= p.Changed {
-			if pin.After = index; hasData {
-				pin.After = max(pin.At.Index, index-1)
+		if pin := &p.Pins[i]; pin.Confirmed.Index >= p.LastDataIndex {
+			if pin.RetainAfter = index; hasData {
+				pin.RetainAfter = max(pin.Confirmed.Index, index-1)
 			}
 		}
 	}
 	if hasData {
-		p.Changed = index
+		p.LastDataIndex = index
 	}
 }
 
@@ -116,11 +116,11 @@ func (a *applier) releasePins(keep []uint64) {
 	p.Pins = slices.DeleteFunc(p.Pins, func(pin RetentionPin) bool {
 		gone := !slices.Contains(keep, pin.Pipe)
 		if gone {
-			a.state.store.Delete(catalog.ObjectKey(catalog.KeyPinNote, catalog.ObjectID(pin.Pipe)))
+			a.state.store.Delete(catalog.ObjectKey(catalog.KeySenderState, catalog.ObjectID(pin.Pipe)))
 		}
 		return gone
 	})
-	a.deleteUnstored(p.Retained())
+	a.deleteUnstored(p.RetainAfter())
 }
 
 // maxUnstored limits the catalog.KeyUnstored records to about 3 MB.

@@ -33,16 +33,16 @@ type PipeState struct {
 	Used bool // there has ever been an outgoing or incoming pipe; only then is the state stored
 
 	// Outgoing pipes (pipe_source.go):
-	On           bool           // there is one now
-	sharedFrom   id.Index       // the entry that last changed On; earlier removals are local
-	Changed      id.Index       // the last entry that may have data to ship
-	ResyncBefore id.Index       // streams behind this index need a full resync
-	Unstored     int            // number of statements that pipes must not ship; see markUnstored
-	Pins         []RetentionPin // at most one per pipe; each Note is in a separate record, and unset here
+	HasOutgoing   bool           // there is one now
+	sharedFrom    id.Index       // the entry that last changed On; earlier removals are local
+	LastDataIndex id.Index       // the last entry that may have data to ship
+	ResyncBefore  id.Index       // streams behind this index need a full resync
+	Unstored      int            // number of statements that pipes must not ship; see markUnstored
+	Pins          []RetentionPin // at most one per pipe; each Note is in a separate record, and unset here
 
 	// Incoming pipes (pipe_sink.go):
 	initialCount uint64        // the delivery count of a stream without a checkpoint; see resetStreamCheckpoints
-	Lost         hlc.Timestamp // when a resync last reported possible data loss here; older writes may be missing
+	DataLossAt   hlc.Timestamp // when a resync last reported possible data loss here; older writes may be missing
 }
 
 // shares reports whether a removal that was shared at the given entry is still shared.
@@ -51,12 +51,12 @@ func (p *PipeState) shares(entry id.Index) bool { return entry >= p.sharedFrom }
 const pipeStateVersion = 2
 
 func (p *PipeState) append(dst []byte) []byte {
-	dst = unpack.AppendBool(append(dst, pipeStateVersion), p.On)
-	for _, n := range [...]uint64{uint64(p.sharedFrom), uint64(p.Changed), uint64(p.ResyncBefore), uint64(p.Unstored), p.initialCount, uint64(p.Lost)} {
+	dst = unpack.AppendBool(append(dst, pipeStateVersion), p.HasOutgoing)
+	for _, n := range [...]uint64{uint64(p.sharedFrom), uint64(p.LastDataIndex), uint64(p.ResyncBefore), uint64(p.Unstored), p.initialCount, uint64(p.DataLossAt)} {
 		dst = binary.AppendUvarint(dst, n)
 	}
 	for _, pin := range p.Pins {
-		dst = binary.AppendUvarint(pin.At.Append(pin.ResyncStart.Append(binary.AppendUvarint(dst, pin.Pipe))), uint64(pin.After))
+		dst = binary.AppendUvarint(pin.Confirmed.Append(pin.ResyncStart.Append(binary.AppendUvarint(dst, pin.Pipe))), uint64(pin.RetainAfter))
 	}
 	return dst
 }
@@ -67,10 +67,10 @@ func parsePipeState(src []byte) (PipeState, error) {
 	}
 	d := unpack.Checked(src)
 	d.Fail(unpack.CheckVersion("pipe state record", d.Byte(), pipeStateVersion))
-	p := PipeState{Used: true, On: d.Byte() != 0, sharedFrom: id.Index(d.Uvarint()), Changed: id.Index(d.Uvarint()), ResyncBefore: id.Index(d.Uvarint())}
-	p.Unstored, p.initialCount, p.Lost = int(d.Uvarint()), d.Uvarint(), hlc.Timestamp(d.Uvarint())
+	p := PipeState{Used: true, HasOutgoing: d.Byte() != 0, sharedFrom: id.Index(d.Uvarint()), LastDataIndex: id.Index(d.Uvarint()), ResyncBefore: id.Index(d.Uvarint())}
+	p.Unstored, p.initialCount, p.DataLossAt = int(d.Uvarint()), d.Uvarint(), hlc.Timestamp(d.Uvarint())
 	for len(d.Rest()) > 0 {
-		p.Pins = append(p.Pins, RetentionPin{Pipe: d.Uvarint(), ResyncStart: op.DecodePosition(&d), At: op.DecodePosition(&d), After: id.Index(d.Uvarint())})
+		p.Pins = append(p.Pins, RetentionPin{Pipe: d.Uvarint(), ResyncStart: op.DecodePosition(&d), Confirmed: op.DecodePosition(&d), RetainAfter: id.Index(d.Uvarint())})
 	}
 	return p, d.End()
 }
@@ -127,10 +127,10 @@ func (a *applier) setPipes(d *unpack.Reader) (Outcome, error) {
 // removals again.
 func (a *applier) setPiped(on bool) {
 	p, c := &a.state.pipes, a.state.catalog
-	if p.Used = true; p.On == on {
+	if p.Used = true; p.HasOutgoing == on {
 		return
 	}
-	p.On, p.sharedFrom = on, a.index()
+	p.HasOutgoing, p.sharedFrom = on, a.index()
 	a.forceResync()
 	for _, s := range c.StablesByID() {
 		if s.ClearRetirements() {
@@ -152,12 +152,12 @@ func (a *applier) forceResync() {
 	}
 }
 
-// followDate makes PipeState.On agree with the mnode. A statement about a super table carries an
+// syncPipedWithMnode makes PipeState.On agree with the mnode. A statement about a super table carries an
 // op.Date: when the mnode accepted it, and whether the database had an outgoing pipe then. Each vgroup
 // learns of a pipe at a different moment, but all must agree on whether that statement is shared, so
 // the mnode's answer wins. Other statements have a zero date and change nothing.
-func (a *applier) followDate() {
-	if a.date.HLCTime != 0 && a.date.Piped != a.state.pipes.On {
+func (a *applier) syncPipedWithMnode() {
+	if a.date.HLCTime != 0 && a.date.Piped != a.state.pipes.HasOutgoing {
 		a.releasePins(nil)
 		a.setPiped(a.date.Piped)
 	}

@@ -22,7 +22,7 @@ func TestRecordsGolden(t *testing.T) {
 func FuzzRecords(f *testing.F) {
 	f.Add([]byte{1})
 	f.Fuzz(func(_ *testing.T, value []byte) {
-		_, _, _ = parseStableState(value)
+		_, _, _ = parseSuperTableRecord(value)
 		_, _ = PlanAlignment([][][]byte{{value}, nil}, catalog.Grace{Dropped: 1, Until: 2})
 		_, _ = parseExecuted(1, value)
 		_ = loadOutcomes(newDedupWindow(), 1, value)

@@ -116,9 +116,9 @@ func (a *applier) insertBlock(t *catalog.Table, in *op.InsertTable, encoded []by
 	if in.Foreign {
 		// Later local writes must win over these rows.
 		v = in.Version
-		a.at.HLCTime = max(a.at.HLCTime, v.HLCTime)
+		a.applied.HLCTime = max(a.applied.HLCTime, v.HLCTime)
 	}
-	a.state.changes.Note(t.ID, block.Range{From: h.First, To: h.Last + 1}, v.HLCTime)
+	a.state.changes.RecordRows(t.ID, block.Range{From: h.First, To: h.Last + 1}, v.HLCTime)
 	return h.Rows, a.putRows(t, v, v.HLCTime, encoded, &h)
 }
 
@@ -127,11 +127,11 @@ func (a *applier) insertBlock(t *catalog.Table, in *op.InsertTable, encoded []by
 func (a *applier) putRows(t *catalog.Table, v block.Version, oldest hlc.Timestamp, encoded []byte, h *block.Header) error {
 	b := store.Block{
 		Series: t.Series, First: h.First, Last: h.Last, Rows: h.Rows,
-		HLCTime: v.HLCTime, Origin: v.Origin, Oldest: oldest, Size: len(encoded), Data: encoded,
+		HLCTime: v.HLCTime, Origin: v.Origin, MinHLCTime: oldest, Size: len(encoded), Data: encoded,
 		Decoded: a.state.sizer.SizeOf(encoded, t.Schema()),
 	}
-	a.noteWrite(t, v)
-	a.noteRow(h.First)
+	a.trackNewestWrite(t, v)
+	a.trackOldestRow(h.First)
 	return a.state.store.Add(&b, a.packTail)
 }
 
@@ -142,7 +142,7 @@ func (a *applier) packTail(r *store.Reader, series store.Series, emit func(*stor
 	if err := checkTailWidth(r, series, schema); err != nil {
 		return err
 	}
-	return s.tails.PackAll(r, series, schema, s.cfg.Window(a.at), emit)
+	return s.tails.PackAll(r, series, schema, s.cfg.Window(a.applied), emit)
 }
 
 // maxTailWidening is the number of columns that packing may add to the rows of a tail.
@@ -156,7 +156,7 @@ func checkTailWidth(r *store.Reader, series store.Series, s *catalog.Schema) err
 	}
 	live := s.LiveColumns()
 	added := uint64(live[len(live)-1-maxTailWidening].Added) // columns are in the order of their addition
-	r.Begin(series, store.Always)
+	r.Begin(series, store.AllTime)
 	for {
 		b, err := r.Next()
 		if b == nil || err != nil {
@@ -198,15 +198,15 @@ func (a *applier) decodeSingleRows(d unpack.Reader, n int) (rows []singleRow) {
 
 // insertSingle stores the rows that decodeSingleRows returned.
 func (a *applier) insertSingle(rows []singleRow) (Outcome, error) {
-	b := store.Block{Rows: 1, HLCTime: a.version.HLCTime, Origin: a.version.Origin, Oldest: a.version.HLCTime}
+	b := store.Block{Rows: 1, HLCTime: a.version.HLCTime, Origin: a.version.Origin, MinHLCTime: a.version.HLCTime}
 	for i := range rows {
 		r := &rows[i]
 		b.Series = r.table.Series
 		b.First, b.Last = r.time, r.time
 		b.Size, b.Data = len(r.block), r.block
-		a.noteWrite(r.table, a.version)
-		a.noteRow(r.time)
-		a.state.changes.Note(r.table.ID, block.Range{From: r.time, To: r.time + 1}, a.version.HLCTime)
+		a.trackNewestWrite(r.table, a.version)
+		a.trackOldestRow(r.time)
+		a.state.changes.RecordRows(r.table.ID, block.Range{From: r.time, To: r.time + 1}, a.version.HLCTime)
 		if err := a.state.store.Add(&b, a.packTail); err != nil {
 			return Outcome{}, err
 		}
@@ -214,8 +214,8 @@ func (a *applier) insertSingle(rows []singleRow) (Outcome, error) {
 	return Outcome{Result: op.Result{Rows: int64(len(rows))}}, nil
 }
 
-// noteWrite updates t.Written for a row or range tombstone with the version v. A pipe uses that bound
+// trackNewestWrite updates t.Written for a row or range tombstone with the version v. A pipe uses that bound
 // to skip the search for conflicts when its rows are newer.
-func (a *applier) noteWrite(t *catalog.Table, v block.Version) {
-	t.Written = max(cmp.Or(t.Written, max(a.at.HLCTime, a.version.HLCTime)), v.HLCTime)
+func (a *applier) trackNewestWrite(t *catalog.Table, v block.Version) {
+	t.NewestWrite = max(cmp.Or(t.NewestWrite, max(a.applied.HLCTime, a.version.HLCTime)), v.HLCTime)
 }

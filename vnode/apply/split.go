@@ -75,7 +75,7 @@ func (a *applier) seal(d *unpack.Reader) (Outcome, error) {
 }
 
 // Sealed returns the round for which the vgroup is sealed, or zero.
-func (v *View) Sealed() uint64 {
+func (v *LiveView) Sealed() uint64 {
 	if split := v.split.Load(); split.sealed {
 		return split.sealRound
 	}
@@ -119,14 +119,14 @@ func (a *applier) adoptTables(d *unpack.Reader) (Outcome, error) {
 		a.adopt(a.pos+1+catalog.ObjectID(i), o, stables[o.Stable])
 	}
 	// Later writes must win over all of the sender's data, and rows must expire as they do there.
-	a.at.HLCTime, a.at.RetentionTime = max(a.at.HLCTime, in.HLCTime), cmp.Or(in.RetentionTime, a.at.RetentionTime)
-	for i, e := range in.Horizon.Expired { // the sender's index means nothing in this log
-		in.Horizon.Expired[i].Index = a.index()
-		if j := slices.IndexFunc(a.at.Horizon.Expired, func(known catalog.RangeTombstone) bool { return known.UpTo == e.UpTo }); j >= 0 {
-			in.Horizon.Expired[i].Index = a.at.Horizon.Expired[j].Index
+	a.applied.HLCTime, a.applied.RetentionTime = max(a.applied.HLCTime, in.HLCTime), cmp.Or(in.RetentionTime, a.applied.RetentionTime)
+	for i, e := range in.Expiry.Tombstones { // the sender's index means nothing in this log
+		in.Expiry.Tombstones[i].Index = a.index()
+		if j := slices.IndexFunc(a.applied.Expiry.Tombstones, func(known catalog.RangeTombstone) bool { return known.UpTo == e.UpTo }); j >= 0 {
+			in.Expiry.Tombstones[i].Index = a.applied.Expiry.Tombstones[j].Index
 		}
 	}
-	a.at.Horizon = in.Horizon
+	a.applied.Expiry = in.Expiry
 	if s.catalogToken, s.catalogPos = in.FencingToken, a.pos; in.Closes {
 		s.closedRound = in.Round
 	}
@@ -222,7 +222,7 @@ func (a *applier) adoptDrops(d *unpack.Reader) (Outcome, error) {
 	if !piped {
 		a.setPiped(false)
 	}
-	a.state.pipes.Used, a.state.pipes.On = true, piped // bypass setPiped: records adopted so far stay shared
+	a.state.pipes.Used, a.state.pipes.HasOutgoing = true, piped // bypass setPiped: records adopted so far stay shared
 	for _, r := range list {
 		a.mergeDropRecord(r)
 	}
@@ -230,4 +230,4 @@ func (a *applier) adoptDrops(d *unpack.Reader) (Outcome, error) {
 }
 
 // AdmitsSplitBatch reports whether this successor would now accept a batch with the fencing token t.
-func (v *View) AdmitsSplitBatch(t op.FencingToken) bool { return v.split.Load().admits(t) }
+func (v *LiveView) AdmitsSplitBatch(t op.FencingToken) bool { return v.split.Load().admits(t) }

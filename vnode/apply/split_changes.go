@@ -28,12 +28,12 @@ type SplitSnapshot struct {
 }
 
 // SplitSnapshot takes a snapshot and restarts the tracking of changes. The caller closes its View.
-func (v *View) SplitSnapshot(round uint64) *SplitSnapshot {
+func (v *LiveView) SplitSnapshot(round uint64) *SplitSnapshot {
 	v.store.Lock()
 	defer v.store.Unlock()
 	split := v.split.Load()
 	m := &SplitSnapshot{
-		Applied: v.Applied(), View: v.store.View(nil, store.Always), Items: v.catalog.Items(), Changes: v.changes,
+		Applied: v.Applied(), View: v.store.View(nil, store.AllTime), Items: v.catalog.Items(), Changes: v.changes,
 		Pipes: v.pipes, Round: round, Final: split.sealed && split.sealRound == round,
 	}
 	v.changes = Changes{}
@@ -41,14 +41,14 @@ func (v *View) SplitSnapshot(round uint64) *SplitSnapshot {
 }
 
 // Items lists all tables and super tables, live or in the trash, in no particular order.
-func (v *View) Items() []catalog.Item {
+func (v *LiveView) Items() []catalog.Item {
 	v.store.Lock()
 	defer v.store.Unlock()
 	return v.catalog.Items()
 }
 
 // StopTracking ends the tracking of changes that SplitSnapshot has started.
-func (v *View) StopTracking() {
+func (v *LiveView) StopTracking() {
 	v.store.Lock()
 	defer v.store.Unlock()
 	v.changes = nil
@@ -69,9 +69,9 @@ type TableChanges struct {
 // whole table.
 const maxSpans = 4
 
-// Note records that rows in span were written with an HLC timestamp of at least hlcTime. If there
+// RecordRows records that rows in span were written with an HLC timestamp of at least hlcTime. If there
 // are too many spans, it merges the two closest.
-func (c Changes) Note(table catalog.ObjectID, span block.Range, hlcTime hlc.Timestamp) {
+func (c Changes) RecordRows(table catalog.ObjectID, span block.Range, hlcTime hlc.Timestamp) {
 	if c == nil {
 		return
 	}
@@ -98,8 +98,8 @@ func (c Changes) Note(table catalog.ObjectID, span block.Range, hlcTime hlc.Time
 	}
 }
 
-// noteTombstone records that a table has a new range tombstone.
-func (c Changes) noteTombstone(table catalog.ObjectID) {
+// recordTombstone records that a table has a new range tombstone.
+func (c Changes) recordTombstone(table catalog.ObjectID) {
 	if c == nil {
 		return
 	}

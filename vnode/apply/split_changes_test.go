@@ -15,7 +15,7 @@ func TestChangesCoverNotedRanges(t *testing.T) {
 		for i := range noted {
 			from := rng.Int64N(200) - 100
 			noted[i] = block.Range{From: from, To: from + 1 + rng.Int64N(20)}
-			c.Note(1, noted[i], 1)
+			c.RecordRows(1, noted[i], 1)
 		}
 		for _, r := range noted {
 			if got := c[1].Spans; len(got) > maxSpans || !slices.ContainsFunc(got, func(s block.Range) bool { return s.From <= r.From && r.To <= s.To }) {

@@ -31,7 +31,7 @@ type Config struct {
 // State is the replicated state machine of a vgroup: a View, and the means to change it. One
 // goroutine at a time may call Apply, which owns the fields below.
 type State struct {
-	View
+	LiveView
 	log      *slog.Logger
 	editor   catalog.Editor       // write access to the View's catalog
 	executed []executed           // outcomes of the database-wide statements that the mnode may send again
@@ -47,7 +47,7 @@ type State struct {
 // Load returns the State that a newly opened store holds. snapshotIndex is that of the snapshot that
 // the store was created from, or zero. The caller runs and closes the store.
 func Load(cfg Config, from *store.Store, snapshotIndex id.Index, log *slog.Logger) (*State, error) {
-	s := &State{View: View{cfg: cfg, store: from, dedup: newDedupWindow()}, log: log}
+	s := &State{LiveView: LiveView{cfg: cfg, store: from, dedup: newDedupWindow()}, log: log}
 	if err := s.load(from.Records(), snapshotIndex); err != nil {
 		return nil, err
 	}
@@ -79,7 +79,7 @@ func (s *State) load(records store.Records, snapshotIndex id.Index) error {
 		return err
 	}
 	s.catalog = s.editor.Catalog
-	s.editor.InitWritten(applied.HLCTime)
+	s.editor.InitNewestWrite(applied.HLCTime)
 	if s.executed, err = loadExecuted(records); err != nil {
 		return err
 	}

@@ -27,7 +27,7 @@ func (a *applier) trash(cmd op.Trash) Outcome {
 	s, t := a.stable(cmd.Name), a.table(cmd.Name)
 	switch {
 	case cmd.Stable && s != nil:
-		a.moveToTrash(&catalog.Trashed{Name: cmd.Name, Stable: s, Grace: cmd.Grace, Shared: a.recordDrop(s.Identity(), s.Schema().Incarnation.Since)})
+		a.moveToTrash(&catalog.Trashed{Name: cmd.Name, Stable: s, Grace: cmd.Grace, SharedAt: a.recordDrop(s.Identity(), s.Schema().Incarnation.Since)})
 	case !cmd.Stable && t != nil:
 		a.trashTable(t, cmd.Grace, a.recordDrop(t.Identity(), a.visibleSince(t)))
 	case cmd.IfExists:
@@ -42,7 +42,7 @@ func (a *applier) trash(cmd op.Trash) Outcome {
 
 // trashTable moves a table to the trash. sharedAt is the time of its drop, or zero if that is local.
 func (a *applier) trashTable(t *catalog.Table, grace catalog.Grace, sharedAt hlc.Timestamp) {
-	a.moveToTrash(&catalog.Trashed{Name: t.Name, Table: t, Grace: grace, Shared: sharedAt})
+	a.moveToTrash(&catalog.Trashed{Name: t.Name, Table: t, Grace: grace, SharedAt: sharedAt})
 }
 
 // moveToTrash moves a table or super table to the trash, and purges it if it has no grace period.
@@ -54,9 +54,9 @@ func (a *applier) moveToTrash(t *catalog.Trashed) {
 	a.putTrashed(t)
 	// Save the history of dropped and renamed columns. Another cluster may undrop the table after
 	// this one has purged it.
-	if t.Shared != 0 && t.Stable != nil {
+	if t.SharedAt != 0 && t.Stable != nil {
 		a.recordRetirements(t.Stable.Identity(), t.Stable.Schema(), t.Stable.Schema().Incarnation)
-	} else if t.Shared != 0 && t.Table.Stable == nil {
+	} else if t.SharedAt != 0 && t.Table.Stable == nil {
 		a.recordRetirements(t.Table.Identity(), t.Table.Schema(), t.Table.Incarnation)
 	}
 	if t.Grace == (catalog.Grace{}) {
@@ -130,9 +130,9 @@ func (a *applier) undrop(cmd op.Undrop) Outcome {
 	case a.checkNameFree(t.Name) != fault.None:
 		return Outcome{Fault: fault.NameTaken}
 	case t.Table != nil:
-		a.restoreTable(t.Table, a.undropIncarnation(t.Table.Identity(), t.Table.Stable, t.Table.Incarnation, t.Shared != 0))
+		a.restoreTable(t.Table, a.undropIncarnation(t.Table.Identity(), t.Table.Stable, t.Table.Incarnation, t.SharedAt != 0))
 	default:
-		a.undropStable(t, a.undropIncarnation(t.Stable.Identity(), nil, t.Stable.Schema().Incarnation, t.Shared != 0))
+		a.undropStable(t, a.undropIncarnation(t.Stable.Identity(), nil, t.Stable.Schema().Incarnation, t.SharedAt != 0))
 	}
 	return Outcome{}
 }
@@ -146,7 +146,7 @@ func (a *applier) undrop(cmd op.Undrop) Outcome {
 func (a *applier) undropStable(t *catalog.Trashed, incarnation catalog.Incarnation) {
 	s := t.Stable
 	// A child that got its name after this time is not one of the children in the trash.
-	trashedAt := max(a.state.tableTombstoneLocked(s.Identity()).WithUndrop(s.Schema().Incarnation).Since, t.Shared)
+	trashedAt := max(a.state.tableTombstoneLocked(s.Identity()).WithUndrop(s.Schema().Incarnation).Since, t.SharedAt)
 	if incarnation.Undropped {
 		a.mergeDrop(s.Identity(), catalog.TableTombstone{Undrop: incarnation})
 	}
@@ -155,10 +155,10 @@ func (a *applier) undropStable(t *catalog.Trashed, incarnation catalog.Incarnati
 	}
 	drops := a.dropsUnder(s)
 	for _, child := range a.childrenCoveredByDrops(s, drops) {
-		if lastDrop := a.state.tableTombstoneLocked(child.Identity()); lastDrop.Of > max(child.Since, trashedAt) { // a later table of that name was dropped
+		if lastDrop := a.state.tableTombstoneLocked(child.Identity()); lastDrop.TableSince > max(child.Since, trashedAt) { // a later table of that name was dropped
 			a.restoreTable(child, a.undropIncarnation(child.Identity(), s, child.Incarnation, true))
 		} else {
-			a.trashTable(child, t.Grace, lastDrop.At)
+			a.trashTable(child, t.Grace, lastDrop.DroppedAt)
 		}
 	}
 	a.restoreUndroppedChildren(drops)
@@ -176,7 +176,7 @@ func (a *applier) restoreUndroppedChildren(drops []catalog.DropRecord) {
 // its name is free. The cluster that undropped the child may never ship the table itself,
 // because the super table may be in the trash there by now.
 func (a *applier) restoreUndroppedChild(ident catalog.Identity, lastDrop catalog.TableTombstone) {
-	stable := a.stable(ident.Under)
+	stable := a.stable(ident.Parent)
 	if stable == nil || lastDrop.Covers(lastDrop.Undrop) || a.checkNameFree(ident.Name) != fault.None {
 		return
 	}
@@ -239,6 +239,6 @@ func (a *applier) childrenCoveredByDrops(s *catalog.Stable, drops []catalog.Drop
 // those that can have no effect, because the name is free and was never undropped.
 func (a *applier) dropsUnder(s *catalog.Stable) []catalog.DropRecord {
 	return a.state.pipes.SharedDrops(a.state.store.Records(), catalog.AllDrops, func(r catalog.DropRecord) bool {
-		return r.Under == s.Name && (r.Undrop != catalog.Incarnation{} || a.table(r.Name) != nil)
+		return r.Parent == s.Name && (r.Undrop != catalog.Incarnation{} || a.table(r.Name) != nil)
 	})
 }

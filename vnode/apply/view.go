@@ -27,12 +27,12 @@ import (
 // then reads without it. A series is the ID under which the store keeps a table's rows. The suffix
 // Locked means that the caller holds the store's lock.
 
-// View is read-only access to a State. It is safe for concurrent use, also during Apply. The only
+// LiveView is read-only access to a State. It is safe for concurrent use, also during Apply. The only
 // thing that it changes is the local tracking of a split (see SplitSnapshot).
 //
 // A View follows the log, so two calls may see different entries. Each call that returns rows, or
 // combines tables with records, holds the store's lock and sees the state at one log index.
-type View struct {
+type LiveView struct {
 	cfg   Config
 	store *store.Store
 
@@ -50,61 +50,61 @@ type View struct {
 }
 
 // Config returns the settings that the state was loaded with.
-func (v *View) Config() Config { return v.cfg }
+func (v *LiveView) Config() Config { return v.cfg }
 
 // Catalog returns the tables. Apply changes them concurrently.
-func (v *View) Catalog() *catalog.Catalog { return v.catalog }
+func (v *LiveView) Catalog() *catalog.Catalog { return v.catalog }
 
 // Applied returns the applied log position.
-func (v *View) Applied() catalog.Applied { return *v.applied.Load() }
+func (v *LiveView) Applied() catalog.Applied { return *v.applied.Load() }
 
 // LastEntry returns the index of the last entry that was passed to Apply. Unlike Applied, it is
 // comparable between replicas: after a Raft snapshot is installed, Applied may be at a later entry,
 // such as that of an election, which other replicas never report as applied.
-func (v *View) LastEntry() id.Index {
+func (v *LiveView) LastEntry() id.Index {
 	at, _ := catalog.ReadApplied(v.Records()) // Load has read it, or Apply has written it
 	return at.Index
 }
 
 // DedupFrom returns the first entry whose statement IDs have not expired at the time now.
-func (v *View) DedupFrom(now hlc.Timestamp) id.Index { return v.dedup.From(now) }
+func (v *LiveView) DedupFrom(now hlc.Timestamp) id.Index { return v.dedup.From(now) }
 
 // DedupLen returns the number of statement IDs in memory.
-func (v *View) DedupLen() int { return v.dedup.Len() }
+func (v *LiveView) DedupLen() int { return v.dedup.Len() }
 
 // FirstResult returns the result of a statement in the dedup window, unless it was refused.
-func (v *View) FirstResult(stmtID op.StatementID) (op.Result, bool) {
+func (v *LiveView) FirstResult(stmtID op.StatementID) (op.Result, bool) {
 	r, ok := v.dedup.Seen(stmtID, math.MaxUint64, 0)
 	return r.result(), ok && r.fault == fault.None
 }
 
 // Records returns the records as of the last applied entry.
-func (v *View) Records() store.Records {
+func (v *LiveView) Records() store.Records {
 	view := v.OpenSeries([]store.Series{}, store.Span{})
 	defer view.Close()
 	return view.Records
 }
 
 // CheckComplete returns an error if rows are known to be missing.
-func (v *View) CheckComplete() error {
-	view := v.OpenSeries([]store.Series{}, store.Always)
+func (v *LiveView) CheckComplete() error {
+	view := v.OpenSeries([]store.Series{}, store.AllTime)
 	defer view.Close()
-	return view.Complete()
+	return view.CheckComplete()
 }
 
 // HasOrphans reports whether a child of a purged super table still has records.
-func (v *View) HasOrphans() bool {
+func (v *LiveView) HasOrphans() bool {
 	v.store.Lock()
 	defer v.store.Unlock()
 	return v.catalog.HasOrphans()
 }
 
 // OpenAll opens all series as of one entry. The caller closes the store.View.
-func (v *View) OpenAll() *store.View { return v.OpenSeries(nil, store.Always) }
+func (v *LiveView) OpenAll() *store.View { return v.OpenSeries(nil, store.AllTime) }
 
 // OpenSeries opens the rows of the given series in span, or of all series if series is nil. The
 // caller closes the store.View.
-func (v *View) OpenSeries(series []store.Series, span store.Span) *store.View {
+func (v *LiveView) OpenSeries(series []store.Series, span store.Span) *store.View {
 	v.store.Lock()
 	defer v.store.Unlock()
 	return v.store.View(series, span)
@@ -112,7 +112,7 @@ func (v *View) OpenSeries(series []store.Series, span store.Span) *store.View {
 
 // OpenQuery opens a table, or the children of a super table for which pick returns true. Nil columns
 // selects all columns. The caller closes the store.View.
-func (v *View) OpenQuery(name string, schemaHash catalog.SchemaHash, pick func(*catalog.Table) bool, columns []string, span block.Range) (*scan.Snapshot, error) {
+func (v *LiveView) OpenQuery(name string, schemaHash catalog.SchemaHash, pick func(*catalog.Table) bool, columns []string, span block.Range) (*scan.Snapshot, error) {
 	// pick may be slow, so it runs without the store's lock. If Apply changes the catalog in the
 	// meantime, all children are opened and pick runs again.
 	r, before := &scan.Snapshot{}, v.catalogChanges.Load()
@@ -138,7 +138,7 @@ func (v *View) OpenQuery(name string, schemaHash catalog.SchemaHash, pick func(*
 }
 
 // OpenTrashed is OpenQuery for a table in the trash. The caller closes the store.View.
-func (v *View) OpenTrashed(name string, dropped int64, span block.Range) (*scan.Snapshot, error) {
+func (v *LiveView) OpenTrashed(name string, dropped int64, span block.Range) (*scan.Snapshot, error) {
 	v.store.Lock()
 	defer v.store.Unlock()
 	t := v.catalog.FindTrashed(name, dropped)
@@ -156,25 +156,25 @@ func (v *View) OpenTrashed(name string, dropped int64, span block.Range) (*scan.
 
 // OpenWrittenAfter opens the series of t that may have an HLC timestamp above limit. The caller
 // closes the store.View.
-func (v *View) OpenWrittenAfter(t *catalog.Trashed, limit hlc.Timestamp) (*store.View, []store.Series) {
+func (v *LiveView) OpenWrittenAfter(t *catalog.Trashed, limit hlc.Timestamp) (*store.View, []store.Series) {
 	v.store.Lock()
 	defer v.store.Unlock()
 	tables := []*catalog.Table{t.Table}
 	if t.Stable != nil {
 		tables = v.catalog.StoredChildren(t.Stable)
 	}
-	series := catalog.SeriesOf(v.store.Records(), slices.DeleteFunc(tables, func(t *catalog.Table) bool { return t.Written != 0 && t.Written <= limit }))
-	return v.store.View(series, store.Always), series
+	series := catalog.SeriesOf(v.store.Records(), slices.DeleteFunc(tables, func(t *catalog.Table) bool { return t.NewestWrite != 0 && t.NewestWrite <= limit }))
+	return v.store.View(series, store.AllTime), series
 }
 
 // OpenTables opens all rows of the visible tables among ids. The caller closes the store.View.
-func (v *View) OpenTables(ids []catalog.ObjectID) (map[catalog.ObjectID]*catalog.Table, *store.View) {
+func (v *LiveView) OpenTables(ids []catalog.ObjectID) (map[catalog.ObjectID]*catalog.Table, *store.View) {
 	v.store.Lock()
 	defer v.store.Unlock()
-	return v.openTablesLocked(ids, store.Always)
+	return v.openTablesLocked(ids, store.AllTime)
 }
 
-func (v *View) openTablesLocked(ids []catalog.ObjectID, span store.Span) (map[catalog.ObjectID]*catalog.Table, *store.View) {
+func (v *LiveView) openTablesLocked(ids []catalog.ObjectID, span store.Span) (map[catalog.ObjectID]*catalog.Table, *store.View) {
 	tables := map[catalog.ObjectID]*catalog.Table{}
 	for _, of := range ids {
 		if t := v.catalog.TableByID(of); t != nil {
@@ -193,7 +193,7 @@ type Page struct {
 }
 
 // OpenPage opens up to limit objects starting at the ID first, leaving out those created after the entry upTo.
-func (v *View) OpenPage(first catalog.ObjectID, limit int, upTo id.Index, span block.Range) (p Page) {
+func (v *LiveView) OpenPage(first catalog.ObjectID, limit int, upTo id.Index, span block.Range) (p Page) {
 	v.store.Lock()
 	defer v.store.Unlock()
 	_ = v.store.Records().WalkFrom(catalog.ObjectKey(catalog.KeyObject, first), []byte{catalog.KeyObject}, func(key, _ []byte) error { // the only error is scan.ErrStop

@@ -32,20 +32,20 @@ import (
 // suffix Locked means that the caller holds that lock.
 
 // Pipes returns the published PipeState. It never blocks. The caller must not modify the result.
-func (v *View) Pipes() *PipeStateView { return v.pipesView.Load() }
+func (v *LiveView) Pipes() *PipeStateView { return v.pipesView.Load() }
 
 // CanShip reports whether a pipe has a retention pin and needs no resync after the given entry. It also
 // returns the last entry that may have data for a pipe. Unlike Pipes, it waits for a running Apply,
 // so the answer covers every change that the caller has seen in the catalog.
-func (v *View) CanShip(pipe uint64, after id.Index) (last id.Index, ok bool) {
+func (v *LiveView) CanShip(pipe uint64, after id.Index) (last id.Index, ok bool) {
 	v.store.Lock()
 	defer v.store.Unlock()
-	return v.pipes.Changed, after >= v.pipes.ResyncBefore && v.pipes.pinOf(pipe) != nil
+	return v.pipes.LastDataIndex, after >= v.pipes.ResyncBefore && v.pipes.pinOf(pipe) != nil
 }
 
 // TableTombstone returns the tombstone that shared DROPs have left for ident, which is a table's name,
 // kind and super table. It is zero if there is none.
-func (v *View) TableTombstone(ident catalog.Identity) catalog.TableTombstone {
+func (v *LiveView) TableTombstone(ident catalog.Identity) catalog.TableTombstone {
 	v.store.Lock()
 	defer v.store.Unlock()
 	return v.tableTombstoneLocked(ident)
@@ -53,7 +53,7 @@ func (v *View) TableTombstone(ident catalog.Identity) catalog.TableTombstone {
 
 // SharedDropsOf returns the records of the shared DROPs of a name for which wanted returns true.
 // wanted runs under the store's lock, so it must not call the View.
-func (v *View) SharedDropsOf(name string, wanted func(catalog.DropRecord) bool) []catalog.DropRecord {
+func (v *LiveView) SharedDropsOf(name string, wanted func(catalog.DropRecord) bool) []catalog.DropRecord {
 	v.store.Lock()
 	defer v.store.Unlock()
 	return v.pipes.SharedDrops(v.store.Records(), catalog.DropsOf(name), wanted)
@@ -61,7 +61,7 @@ func (v *View) SharedDropsOf(name string, wanted func(catalog.DropRecord) bool) 
 
 // dropRecordLocked returns the record that stores the table tombstone of ident. It returns zero if
 // there is none, or if the DROP has since become local.
-func (v *View) dropRecordLocked(ident catalog.Identity) catalog.DropRecord {
+func (v *LiveView) dropRecordLocked(ident catalog.Identity) catalog.DropRecord {
 	if r := catalog.DropRecordOf(v.store.Records(), ident); v.pipes.shares(r.Index) {
 		return r
 	}
@@ -69,12 +69,12 @@ func (v *View) dropRecordLocked(ident catalog.Identity) catalog.DropRecord {
 }
 
 // tableTombstoneLocked is TableTombstone for a caller that holds the store's lock.
-func (v *View) tableTombstoneLocked(ident catalog.Identity) catalog.TableTombstone {
+func (v *LiveView) tableTombstoneLocked(ident catalog.Identity) catalog.TableTombstone {
 	return v.dropRecordLocked(ident).TableTombstone
 }
 
 // RetentionPin returns the retention pin of a pipe, or the zero value if it has none.
-func (v *View) RetentionPin(pipe uint64) RetentionPin {
+func (v *LiveView) RetentionPin(pipe uint64) RetentionPin {
 	v.store.Lock()
 	defer v.store.Unlock()
 	pin := v.pipes.pinOf(pipe)
@@ -82,12 +82,12 @@ func (v *View) RetentionPin(pipe uint64) RetentionPin {
 		return RetentionPin{}
 	}
 	pinned := *pin
-	pinned.Note = v.store.Records().Get(catalog.ObjectKey(catalog.KeyPinNote, catalog.ObjectID(pipe)))
+	pinned.SenderState = v.store.Records().Get(catalog.ObjectKey(catalog.KeySenderState, catalog.ObjectID(pipe)))
 	return pinned
 }
 
 // StreamCheckpoints returns the checkpoints of all incoming streams of this vgroup.
-func (v *View) StreamCheckpoints() map[op.StreamID]op.StreamCheckpoint {
+func (v *LiveView) StreamCheckpoints() map[op.StreamID]op.StreamCheckpoint {
 	v.store.Lock()
 	defer v.store.Unlock()
 	all, _ := readStreamCheckpoints(v.store.Records()) // Load has validated them
@@ -95,13 +95,13 @@ func (v *View) StreamCheckpoints() map[op.StreamID]op.StreamCheckpoint {
 }
 
 // StreamCheckpoint returns the checkpoint of a stream. Before its first delivery, only Count is set.
-func (v *View) StreamCheckpoint(of op.StreamID) op.StreamCheckpoint {
+func (v *LiveView) StreamCheckpoint(of op.StreamID) op.StreamCheckpoint {
 	v.store.Lock()
 	defer v.store.Unlock()
 	return v.streamCheckpointLocked(of)
 }
 
-func (v *View) streamCheckpointLocked(of op.StreamID) op.StreamCheckpoint {
+func (v *LiveView) streamCheckpointLocked(of op.StreamID) op.StreamCheckpoint {
 	if record := v.store.Records().Get(of.Key()); record != nil {
 		d := unpack.Checked(record)
 		return op.DecodeStreamCheckpoint(&d) // Load has validated it
@@ -111,7 +111,7 @@ func (v *View) streamCheckpointLocked(of op.StreamID) op.StreamCheckpoint {
 
 // TableState returns the state that a pipe ships for t, with all its shared range tombstones.
 // def holds the schema of t.
-func (v *View) TableState(t *catalog.Table, def *op.Definition) op.TableState {
+func (v *LiveView) TableState(t *catalog.Table, def *op.SchemaDef) op.TableState {
 	v.store.Lock()
 	defer v.store.Unlock()
 	records := v.store.Records()
@@ -123,7 +123,7 @@ func (v *View) TableState(t *catalog.Table, def *op.Definition) op.TableState {
 
 // tagStates returns the values of a table's tags with their versions, in the order of schema. A value
 // that is not NULL and has no version of its own was set by CREATE, and gets that statement's version.
-func (v *View) tagStates(t *catalog.Table, schema *catalog.Schema) (tags []op.TagState) {
+func (v *LiveView) tagStates(t *catalog.Table, schema *catalog.Schema) (tags []op.TagState) {
 	for i := range schema.Tags() {
 		tag := op.TagState{Value: schema.Tag(t, i)}
 		if versions, slot := t.TagValues().Versions, schema.Slot(i); slot < len(versions) {
@@ -138,7 +138,7 @@ func (v *View) tagStates(t *catalog.Table, schema *catalog.Schema) (tags []op.Ta
 }
 
 // creation returns the version of the statement that created a table.
-func (v *View) creation(t *catalog.Table) block.Version {
+func (v *LiveView) creation(t *catalog.Table) block.Version {
 	return block.Version{HLCTime: hlc.At(t.Created), Origin: cmp.Or(t.Origin, v.cfg.Cluster)}
 }
 
@@ -154,20 +154,20 @@ type TableWithTombstones struct {
 // A tombstone has no flag that marks it as local. The result is therefore the tombstones of the table's
 // current series that its shared ones do not cover, plus those for rows that expired under an earlier,
 // shorter KEEP.
-func (v *View) LocalRangeTombstones(in *op.PipeBatch) map[int]TableWithTombstones {
+func (v *LiveView) LocalRangeTombstones(in *op.PipeBatch) map[int]TableWithTombstones {
 	v.store.Lock()
 	defer v.store.Unlock()
-	records, expired, local := v.store.Records(), v.Applied().Horizon.Expired, map[int]TableWithTombstones{}
+	records, expired, local := v.store.Records(), v.Applied().Expiry.Tombstones, map[int]TableWithTombstones{}
 	if !catalog.HasRecords(records, catalog.KeyRangeTombstones) && len(expired) == 0 {
 		return nil
 	}
 	for i := range in.Tables {
 		t := v.catalog.Table(in.Tables[i].Name)
-		if t == nil || len(expired) == 0 && t.Written != 0 && t.Written < in.Oldest { // all delivered rows are newer than its tombstones
+		if t == nil || len(expired) == 0 && t.NewestWrite != 0 && t.NewestWrite < in.Oldest { // all delivered rows are newer than its tombstones
 			continue
 		}
 		shared := v.pipes.SharedRangeTombstones(records, t.ID)
-		isShared := func(e catalog.RangeTombstone) bool { return !shared.Missing(e, v.Applied().Retained().From) }
+		isShared := func(e catalog.RangeTombstone) bool { return !shared.Missing(e, v.Applied().StoredRange().From) }
 		if list := slices.DeleteFunc(catalog.RangeTombstonesOf(records, t.Series), isShared).Union(expired.ForSeries(t.Series)); len(list) > 0 {
 			local[i] = TableWithTombstones{t.ID, list}
 		}
@@ -182,9 +182,9 @@ type Destination struct {
 	From   *Conversion     // from the source's schema to Schema; one for all children of a super table
 	// DropUnseen is true if the source has not seen the last drop of the table or its super table.
 	DropUnseen bool
-	// Written is an upper bound of the HLC timestamps of the table's rows and range tombstones. It is
+	// NewestWrite is an upper bound of the HLC timestamps of the table's rows and range tombstones. It is
 	// zero if the caller need not look for conflicts, that is, for delivered values that lose to them.
-	Written hlc.Timestamp
+	NewestWrite hlc.Timestamp
 }
 
 // Conversion decodes blocks of another cluster's schema into the columns of a local schema.
@@ -210,13 +210,13 @@ func (d *Destination) Frozen() *catalog.Table {
 // It also returns a snapshot of the rows that the caller must compare with the batch. In a resync that
 // covers all destinations. Otherwise it covers those that may have conflicts, if detectConflicts is
 // set. The caller closes the snapshot, which is nil if none is needed.
-func (v *View) FindDestinations(batch *op.PipeBatch, resync, detectConflicts bool) ([]Destination, *store.View, error) {
+func (v *LiveView) FindDestinations(batch *op.PipeBatch, resync, detectConflicts bool) ([]Destination, *store.View, error) {
 	v.store.Lock()
 	defer v.store.Unlock()
 	destinations := make([]Destination, len(batch.Tables))
 	var toCompare []*catalog.Table // the tables that the snapshot must cover
 	anyDrops := catalog.HasRecords(v.store.Records(), catalog.KeyTableTombstone)
-	conversions, dropUnseen := map[*op.Definition]*Conversion{}, map[*op.Definition]bool{}
+	conversions, dropUnseen := map[*op.SchemaDef]*Conversion{}, map[*op.SchemaDef]bool{}
 	for _, f := range batch.Definitions {
 		if f.Name == "" { // the schema of a plain table, which the next loop checks
 			continue
@@ -265,15 +265,15 @@ func (v *View) FindDestinations(batch *op.PipeBatch, resync, detectConflicts boo
 		// If the tombstone here adds anything to the source's, the source has not seen a DROP or UNDROP.
 		*dest = Destination{Table: t, Schema: t.Schema(), From: conversion, DropUnseen: dropUnseen[remote.Def] || lastDrop.Merge(remote.TableTombstone) != remote.TableTombstone}
 		// A conflict needs a local write that is as new as some delivered row. Zero means unknown.
-		if written := cmp.Or(t.Written, math.MaxUint64); written >= batch.Oldest && detectConflicts {
-			dest.Written = written
+		if written := cmp.Or(t.NewestWrite, math.MaxUint64); written >= batch.Oldest && detectConflicts {
+			dest.NewestWrite = written
 		}
-		if dest.Written != 0 || resync {
+		if dest.NewestWrite != 0 || resync {
 			toCompare = append(toCompare, t)
 		}
 	}
 	if len(toCompare) == 0 && !resync {
 		return destinations, nil, nil
 	}
-	return destinations, v.store.View(catalog.SeriesOf(v.store.Records(), toCompare), store.Always), nil
+	return destinations, v.store.View(catalog.SeriesOf(v.store.Records(), toCompare), store.AllTime), nil
 }

@@ -11,8 +11,8 @@ import (
 // Range is the half-open interval of timestamps [From, To). The zero Range covers all time.
 type Range struct{ From, To int64 }
 
-// Whole returns r, with the zero Range replaced by explicit bounds.
-func (r Range) Whole() Range {
+// OrAllTime returns r, with the zero Range replaced by explicit bounds.
+func (r Range) OrAllTime() Range {
 	if r == (Range{}) {
 		return Range{From: math.MinInt64, To: math.MaxInt64}
 	}

@@ -23,7 +23,7 @@ import (
 type Identity struct {
 	Name   string
 	Stable bool   // it is a super table
-	Under  string // the super table of a child
+	Parent string // the super table of a child
 }
 
 // Identity returns the identity under which drops of the table are recorded.
@@ -31,7 +31,7 @@ func (t *Table) Identity() Identity {
 	if t.Stable == nil {
 		return Identity{Name: t.Name}
 	}
-	return Identity{Name: t.Name, Under: t.Stable.Name}
+	return Identity{Name: t.Name, Parent: t.Stable.Name}
 }
 
 // Identity returns the identity under which drops of the super table are recorded.
@@ -42,10 +42,10 @@ func (ident Identity) Kind() string {
 	switch {
 	case ident.Stable:
 		return "a super table"
-	case ident.Under == "":
+	case ident.Parent == "":
 		return "a plain table"
 	}
-	return "a child of " + ident.Under
+	return "a child of " + ident.Parent
 }
 
 // AllDrops is the key prefix of all drop records.
@@ -56,7 +56,7 @@ func DropsOf(name string) []byte { return unpack.AppendPrefixed([]byte{KeyTableT
 
 // Key returns the key of the identity's drop record.
 func (ident Identity) Key() []byte {
-	return unpack.AppendPrefixed(unpack.AppendBool(DropsOf(ident.Name), ident.Stable), ident.Under)
+	return unpack.AppendPrefixed(unpack.AppendBool(DropsOf(ident.Name), ident.Stable), ident.Parent)
 }
 
 // DropRecord is the stored summary of all replicated drops of one Identity.

@@ -25,8 +25,8 @@ func (c Editor) Lookup(of ObjectID) *Table { return visible(c.byID[of]) }
 // TrashedByID returns the trash entry of a table or super table, or nil.
 func (c Editor) TrashedByID(of ObjectID) *Trashed { return c.trash[of] }
 
-// NoteRemoval advances RemovalCount, which invalidates the caches of tables.
-func (c Editor) NoteRemoval() { c.removals.Add(1) }
+// InvalidateCaches advances RemovalCount, which invalidates the caches of tables.
+func (c Editor) InvalidateCaches() { c.removals.Add(1) }
 
 // AddStable adds a new super table, or restores one from the trash. It returns the children whose
 // names are now in use, sorted by id. The caller moves them to the trash.
@@ -174,9 +174,9 @@ func (c Editor) TakeOrphans(n int) (taken []ObjectID) {
 	return taken
 }
 
-// InitWritten initializes Table.Written for all tables of a newly loaded catalog.
-func (c Editor) InitWritten(newest hlc.Timestamp) {
+// InitNewestWrite initializes Table.Written for all tables of a newly loaded catalog.
+func (c Editor) InitNewestWrite(newest hlc.Timestamp) {
 	for t := range c.AllStored {
-		t.Written = newest
+		t.NewestWrite = newest
 	}
 }

@@ -114,8 +114,8 @@ func DecodeIncarnation(d *unpack.Reader) Incarnation {
 // TableTombstone summarises all replicated drops of a name. The zero value covers nothing. After concurrent
 // drops, Of and At may come from different drops; see Limits in docs/internals/pipes.md.
 type TableTombstone struct {
-	Of hlc.Timestamp // Incarnation.Since of the dropped table
-	At hlc.Timestamp // when it was dropped
+	TableSince hlc.Timestamp // Incarnation.Since of the dropped table
+	DroppedAt  hlc.Timestamp // when it was dropped
 	// Undrop is the incarnation from the last UNDROP of a child or a super table, or zero. If the
 	// super table is dropped again, neither is replicated any more, so only the tombstone can tell
 	// other clusters of that UNDROP.
@@ -131,14 +131,14 @@ func (t TableTombstone) WithUndrop(i Incarnation) Incarnation {
 }
 
 // Newest returns the time of the last DROP or UNDROP.
-func (t TableTombstone) Newest() hlc.Timestamp { return max(t.At, t.Undrop.Since) }
+func (t TableTombstone) Newest() hlc.Timestamp { return max(t.DroppedAt, t.Undrop.Since) }
 
 // Covers reports whether the drop applies to the table with incarnation i. Both of these must hold:
 //
 //   - Since < t.At: the table got its name, by CREATE or UNDROP, before the drop.
 //   - Generation < t.Of: the cluster that created it had not already dropped the same table.
 func (t TableTombstone) Covers(i Incarnation) bool {
-	return t.WithUndrop(i).Since < t.At && i.Generation < t.Of
+	return t.WithUndrop(i).Since < t.DroppedAt && i.Generation < t.TableSince
 }
 
 // Admits reports whether to accept another cluster's table with the incarnation remote. local is
@@ -153,12 +153,12 @@ func (t TableTombstone) Merge(o TableTombstone) TableTombstone {
 	if cmp.Or(cmp.Compare(o.Undrop.Since, t.Undrop.Since), cmp.Compare(o.Undrop.Generation, t.Undrop.Generation), cmp.Compare(o.Undrop.Span, t.Undrop.Span)) > 0 {
 		t.Undrop = o.Undrop
 	}
-	return TableTombstone{max(t.Of, o.Of), max(t.At, o.At), t.Undrop}
+	return TableTombstone{max(t.TableSince, o.TableSince), max(t.DroppedAt, o.DroppedAt), t.Undrop}
 }
 
 // Next returns the incarnation of a table that is created after the drop.
 func (t TableTombstone) Next(now hlc.Timestamp) Incarnation {
-	return Incarnation{Generation: t.At, Since: max(now, t.Newest()+1)}
+	return Incarnation{Generation: t.DroppedAt, Since: max(now, t.Newest()+1)}
 }
 
 // undropMarker prefixes an encoded TableTombstone that includes an UNDROP. It would decode as of=0
@@ -170,7 +170,7 @@ func (t TableTombstone) Append(dst []byte) []byte {
 	if t.Undrop != (Incarnation{}) {
 		dst = t.Undrop.Append(append(dst, undropMarker...))
 	}
-	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(t.Of)), uint64(t.At))
+	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(t.TableSince)), uint64(t.DroppedAt))
 }
 
 // DecodeTableTombstone reads the output of TableTombstone.Append.
@@ -179,8 +179,8 @@ func DecodeTableTombstone(d *unpack.Reader) (t TableTombstone) {
 		d.SkipTo(rest)
 		t.Undrop = DecodeIncarnation(d)
 	}
-	t.Of, t.At = hlc.Timestamp(d.Uvarint()), hlc.Timestamp(d.Uvarint())
-	if t.Of > t.At || t.Of == 0 && t.At != 0 || t.Undrop.Generation > t.Undrop.Since {
+	t.TableSince, t.DroppedAt = hlc.Timestamp(d.Uvarint()), hlc.Timestamp(d.Uvarint())
+	if t.TableSince > t.DroppedAt || t.TableSince == 0 && t.DroppedAt != 0 || t.Undrop.Generation > t.Undrop.Since {
 		d.Invalid("invalid timestamps in a table tombstone")
 	}
 	return t

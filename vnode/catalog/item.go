@@ -83,7 +83,7 @@ func (it Item) Record(parent ObjectID) []byte {
 	}
 	switch drop := it.trashed(); {
 	case drop != nil:
-		t.Grace, t.Shared = drop.Grace, drop.Shared
+		t.Grace, t.SharedAt = drop.Grace, drop.SharedAt
 		return t.Record()
 	case t.Table != nil:
 		return AppendTable(nil, t.Table)

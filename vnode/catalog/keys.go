@@ -31,7 +31,7 @@ const (
 	KeyTableTombstone        = 'h' // name and kind of a table: its DropRecord, with the table tombstone
 	KeyStreamCheckpoint      = 'i' // incoming stream: how much of its log has arrived
 	KeyPipeState             = 'p' // the state of pipes (see vnode/apply/pipe_state.go)
-	KeyPinNote               = 'q' // pipe: the progress that its sender has saved
+	KeySenderState           = 'q' // pipe: the progress that its sender has saved
 	KeyUnstored              = 'v' // entry and statement: its rows were not stored
 	KeySharedRangeTombstones = 'y' // id: the range tombstones of a table that pipes replicate
 )

@@ -50,7 +50,7 @@ func (s *Schema) MemoryBytes() int64 {
 		bytes += columnMemory(s.tags[i].Name)
 	}
 	for _, r := range s.Naming.Retired {
-		bytes += retiredOverhead + TextBytes(len(r.Name)+len(r.To))
+		bytes += retiredOverhead + TextBytes(len(r.Name)+len(r.NewName))
 	}
 	return bytes
 }
@@ -81,7 +81,7 @@ func AlterationBytes(x sql.Alteration) int64 {
 // record, so the sum over all records covers every way in which the catalog can grow.
 func RecordMemory(key, value []byte) int64 {
 	switch key[0] {
-	case KeyApplied, KeyDedup, KeyExecuted, KeyPinNote, KeyPipeState, KeyStreamCheckpoint, KeySplit, KeyUnstored:
+	case KeyApplied, KeyDedup, KeyExecuted, KeySenderState, KeyPipeState, KeyStreamCheckpoint, KeySplit, KeyUnstored:
 		return 0 // these have bounds of their own
 	case KeyObject:
 		if o, err := ParseObject(value); err == nil && o.Schema != nil {

@@ -151,9 +151,9 @@ func (s *Schema) withFields(fields []Field) *Schema {
 	return next.complete()
 }
 
-// Sources returns, for each field of s, the index of the same field in another cluster's
+// RemoteIndexes returns, for each field of s, the index of the same field in another cluster's
 // schema, or -1 if that schema lacks it.
-func (s *Schema) Sources(remote *Schema) []int {
+func (s *Schema) RemoteIndexes(remote *Schema) []int {
 	incoming := s.Naming.Retired.resolve(remote.fields())
 	local, indexes := s.fields(), indexByName(incoming)
 	from := slices.Repeat([]int{-1}, len(local))

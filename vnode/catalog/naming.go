@@ -70,9 +70,9 @@ func (f Field) sameDefinition(o Field) bool {
 // are promoted from Field: they are the old name, and when the field got it. The time of the DROP or
 // RENAME itself is r.Next.Since.
 type Retirement struct {
-	Field             // as it was before
-	To    string      // the new name; empty if it was dropped
-	Next  Incarnation // Since and Generation under the new name
+	Field               // as it was before
+	NewName string      // the new name; empty if it was dropped
+	Next    Incarnation // Since and Generation under the new name
 }
 
 // covers reports whether r drops or renames f. The rule is the same as for a dropped table. f must
@@ -82,7 +82,7 @@ type Retirement struct {
 //   - f.Generation < r.Since: the cluster that named f had not already retired the same field.
 //     In the example above, B's DROP has r.Since 10, so it spares A's new c of Generation 20.
 func (r Retirement) covers(f Field) bool {
-	return r.sameDefinition(f) && TableTombstone{Of: r.Since, At: r.Next.Since}.Covers(f.Incarnation)
+	return r.sameDefinition(f) && TableTombstone{TableSince: r.Since, DroppedAt: r.Next.Since}.Covers(f.Incarnation)
 }
 
 // Retirements is a list sorted by time.
@@ -185,7 +185,7 @@ func (list Retirements) follow(f Field, byName map[string][]int) (_ Field, steps
 			return f, steps + len(candidates) - first
 		}
 		i := candidates[first+n]
-		f.Name = list[i].To
+		f.Name = list[i].NewName
 		f.Incarnation = list[i].Next
 		from = i + 1
 		steps += n + 1
@@ -241,7 +241,7 @@ func (list Retirements) withholdAll(fields []Field) []Field {
 // RENAME. None of the newly dropped fields may be in kept, the local fields that remain. Such a DROP
 // removes the same values in every cluster, whatever rows were in transit.
 func (list Retirements) onlyDropsFollow(remote Retirements, kept []Field) bool {
-	isRename := func(r Retirement) bool { return r.To != "" }
+	isRename := func(r Retirement) bool { return r.NewName != "" }
 	places := indexByName(kept)
 	survives := func(r Retirement) bool {
 		i, ok := places[r.Name]
@@ -258,17 +258,17 @@ func (list Retirements) withheld(f Field) bool {
 	first := sort.Search(len(list), func(i int) bool { return list[i].Next.Since >= f.Since })
 	end := sort.Search(len(list), func(i int) bool { return list[i].Next.Since > f.Since })
 	// Only a crafted list has many retirements with one timestamp.
-	return end-first > MaxClusters || slices.ContainsFunc(list[first:end], func(r Retirement) bool { return r.To != "" && r.To != f.Name })
+	return end-first > MaxClusters || slices.ContainsFunc(list[first:end], func(r Retirement) bool { return r.NewName != "" && r.NewName != f.Name })
 }
 
 // Append appends the encoding of r. See docs/internals/format/pipe.md.
 func (r Retirement) Append(dst []byte) []byte {
-	return r.Next.Append(unpack.AppendPrefixed(r.Incarnation.Append(append(AppendColumn(dst, r.Column), byte(r.Role))), r.To))
+	return r.Next.Append(unpack.AppendPrefixed(r.Incarnation.Append(append(AppendColumn(dst, r.Column), byte(r.Role))), r.NewName))
 }
 
 func decodeRetirement(d *unpack.Reader) Retirement {
 	r := Retirement{Field{DecodeColumn(d), Role(d.Byte()), DecodeIncarnation(d)}, d.PrefixedText(), DecodeIncarnation(d)}
-	if r.To != "" && CheckColumnName(r.To) != nil || r.Role == RoleTime && r.To == "" || r.Next.Undropped {
+	if r.NewName != "" && CheckColumnName(r.NewName) != nil || r.Role == RoleTime && r.NewName == "" || r.Next.Undropped {
 		d.Invalid("invalid record of a dropped or renamed column")
 	}
 	return r

@@ -132,7 +132,7 @@ func ParseObject(src []byte) (Object, error) {
 		d.Invalid("unknown table kind")
 	}
 	if v == trashedVersion {
-		o.Trashed = &Trashed{Name: o.Name, Pos: ObjectID(d.Uvarint()), Grace: DecodeGrace(&d), Shared: hlc.Timestamp(d.Uvarint())}
+		o.Trashed = &Trashed{Name: o.Name, Pos: ObjectID(d.Uvarint()), Grace: DecodeGrace(&d), SharedAt: hlc.Timestamp(d.Uvarint())}
 	}
 	return o, d.End()
 }
@@ -147,7 +147,7 @@ func NewStable(of ObjectID, o *Object) *Stable {
 // NewTable returns the table that o describes, as a child of stable unless that is nil. It does not add
 // it to a catalog.
 func NewTable(of ObjectID, o *Object, stable *Stable) *Table {
-	t := &Table{Name: o.Name, Stable: stable, Created: o.Created.Time(), ID: of, Series: store.Series(of), History: o.History, Written: neverWritten}
+	t := &Table{Name: o.Name, Stable: stable, Created: o.Created.Time(), ID: of, Series: store.Series(of), History: o.History, NewestWrite: neverWritten}
 	if stable == nil {
 		t.schema.Store(o.Schema)
 	} else {

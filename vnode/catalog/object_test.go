@@ -24,9 +24,9 @@ func TestStoreGolden(t *testing.T) {
 	golden.CheckFormat(t, "child.golden", AppendTable(nil, NewTable(3<<PositionBits, &o, s)))
 	o = Object{Created: 1 << 60, Name: "t", Schema: schema}
 	golden.CheckFormat(t, "table.golden", AppendTable(nil, NewTable(4<<PositionBits, &o, nil)))
-	golden.CheckFormat(t, "position.golden", Applied{Index: 7, HLCTime: 1 << 60, DedupFrom: 3, RetentionTime: 1 << 59, Horizon: Horizon{}}.Append(nil))
+	golden.CheckFormat(t, "position.golden", Applied{Index: 7, HLCTime: 1 << 60, DedupFrom: 3, RetentionTime: 1 << 59, Expiry: Expiry{}}.Append(nil))
 	expired := RangeTombstones{{block.Range{From: -99, To: -7}, block.Version{HLCTime: 1 << 58, Origin: 2}, 5}}
-	golden.CheckFormat(t, "horizon.golden", Applied{Index: 7, HLCTime: 1 << 60, DedupFrom: 3, RetentionTime: 1 << 59, Horizon: Horizon{time.Hour, 3650 * 24 * time.Hour, 1 << 60, 9, -5, true, -7, expired}}.Append(nil))
+	golden.CheckFormat(t, "horizon.golden", Applied{Index: 7, HLCTime: 1 << 60, DedupFrom: 3, RetentionTime: 1 << 59, Expiry: Expiry{time.Hour, 3650 * 24 * time.Hour, 1 << 60, 9, -5, true, -7, expired}}.Append(nil))
 }
 
 // FuzzStore checks that the decoders of the store's records never panic.

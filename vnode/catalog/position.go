@@ -18,7 +18,7 @@ type Applied struct {
 	HLCTime       hlc.Timestamp // the largest HLC timestamp applied so far
 	DedupFrom     id.Index      // retries are recognized only for statements from this entry on
 	RetentionTime hlc.Timestamp // the "now" from which all replicas subtract KEEP to expire rows
-	Horizon       Horizon       // the current KEEP, and the timestamps below which rows have expired
+	Expiry        Expiry        // the current KEEP, and the timestamps below which rows have expired
 	Skips         uint64        // checksum of the entries that an operator has skipped; stored in a separate record
 }
 
@@ -27,14 +27,14 @@ func (a Applied) Append(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(a.Index))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(a.HLCTime))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(a.DedupFrom))
-	return a.Horizon.Append(binary.BigEndian.AppendUint64(dst, uint64(a.RetentionTime)))
+	return a.Expiry.Append(binary.BigEndian.AppendUint64(dst, uint64(a.RetentionTime)))
 }
 
 func parseApplied(src []byte) (Applied, error) {
 	d := unpack.Checked(src)
 	p := Applied{Index: id.Index(d.BigUint64()), HLCTime: hlc.Timestamp(d.BigUint64()), DedupFrom: id.Index(d.BigUint64())}
 	p.RetentionTime = hlc.Timestamp(d.BigUint64())
-	p.Horizon = DecodeHorizon(&d)
+	p.Expiry = DecodeExpiry(&d)
 	return p, d.End()
 }
 

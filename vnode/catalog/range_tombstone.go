@@ -88,7 +88,7 @@ func (list RangeTombstones) Newest() (newest block.Version) {
 
 // MayCover reports whether the tombstones may cover a value of b. They must all overlap b.
 func (list RangeTombstones) MayCover(b *store.Block) bool {
-	return slices.ContainsFunc(list, func(e RangeTombstone) bool { return e.UpTo.HLCTime >= b.Oldest })
+	return slices.ContainsFunc(list, func(e RangeTombstone) bool { return e.UpTo.HLCTime >= b.MinHLCTime })
 }
 
 // Cover reports whether a single tombstone covers all of b. The tombstones must all overlap b.

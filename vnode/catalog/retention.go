@@ -16,7 +16,7 @@ import (
 // only on the applied log position, and not on a clock, so all replicas agree. Only Apply moves the
 // bounds (vnode/apply/keep.go).
 
-// Horizon is the replicated state of KEEP. Two periods give two bounds on the timestamps of rows:
+// Expiry is the replicated state of KEEP. Two periods give two bounds on the timestamps of rows:
 //
 //	deleted     |     hidden, but on disk     |     visible
 //	  Retained = now - Retain        Oldest = now - Keep
@@ -29,57 +29,57 @@ import (
 //
 // A bound advances only if a stored row is older than its new value. So a vgroup in which no row has
 // expired is not harmed by a clock that was ahead.
-type Horizon struct {
-	Keep     time.Duration // zero until the first op.SetKeep or Age; the next four fields are then unset
-	Retain   time.Duration // the KEEP for deletion: longer than Keep during a grace period
-	GraceEnd hlc.Timestamp // when Retain becomes Keep
-	Oldest   int64         // the smallest visible timestamp
-	Retained int64         // the smallest timestamp that every replica still stores
+type Expiry struct {
+	Keep        time.Duration // zero until the first op.SetKeep or Age; the next four fields are then unset
+	KeepOnDisk  time.Duration // the KEEP for deletion: longer than Keep during a grace period
+	GraceEnd    hlc.Timestamp // when Retain becomes Keep
+	VisibleFrom int64         // the smallest visible timestamp
+	StoredFrom  int64         // the smallest timestamp that every replica still stores
 
-	Written bool  // a row has been stored
-	First   int64 // a lower bound of all stored timestamps, except those that Expired covers
+	HasRows   bool  // a row has been stored
+	OldestRow int64 // a lower bound of all stored timestamps, except those that Expired covers
 
-	// Expired holds the range tombstones that were added when Retained decreased. Pipes do not
+	// Tombstones holds the range tombstones that were added when Retained decreased. Pipes do not
 	// replicate them. They apply to every series that existed then. Copies of a horizon share the
 	// slice, so it is never modified.
-	Expired RangeTombstones
+	Tombstones RangeTombstones
 }
 
 // Append encodes h. It appends nothing for the zero horizon.
-func (h Horizon) Append(dst []byte) []byte {
-	if h.Keep == 0 && !h.Written {
+func (h Expiry) Append(dst []byte) []byte {
+	if h.Keep == 0 && !h.HasRows {
 		return dst
 	}
-	for _, n := range [...]int64{int64(h.Keep), int64(h.Retain), int64(h.GraceEnd), h.Oldest, h.Retained, h.First} {
+	for _, n := range [...]int64{int64(h.Keep), int64(h.KeepOnDisk), int64(h.GraceEnd), h.VisibleFrom, h.StoredFrom, h.OldestRow} {
 		dst = binary.AppendVarint(dst, n)
 	}
-	if dst = unpack.AppendBool(dst, h.Written); len(h.Expired) > 0 {
-		dst = h.Expired.Append(dst)
+	if dst = unpack.AppendBool(dst, h.HasRows); len(h.Tombstones) > 0 {
+		dst = h.Tombstones.Append(dst)
 	}
 	return dst
 }
 
-// DecodeHorizon decodes a horizon, which must be the last field of its record.
-func DecodeHorizon(d *unpack.Reader) (h Horizon) {
+// DecodeExpiry decodes a horizon, which must be the last field of its record.
+func DecodeExpiry(d *unpack.Reader) (h Expiry) {
 	if len(d.Rest()) == 0 {
 		return h
 	}
-	h = Horizon{
-		Keep: time.Duration(d.Varint()), Retain: time.Duration(d.Varint()), GraceEnd: hlc.Timestamp(d.Varint()),
-		Oldest: d.Varint(), Retained: d.Varint(), First: d.Varint(), Written: d.Byte() != 0,
+	h = Expiry{
+		Keep: time.Duration(d.Varint()), KeepOnDisk: time.Duration(d.Varint()), GraceEnd: hlc.Timestamp(d.Varint()),
+		VisibleFrom: d.Varint(), StoredFrom: d.Varint(), OldestRow: d.Varint(), HasRows: d.Byte() != 0,
 	}
-	if d.Err() == nil && (h.Keep < 0 || h.Retain < h.Keep || h.Oldest < h.Retained) {
+	if d.Err() == nil && (h.Keep < 0 || h.KeepOnDisk < h.Keep || h.VisibleFrom < h.StoredFrom) {
 		d.Invalid("bad KEEP")
 	}
 	expired, err := ParseRangeTombstones(d.Next(len(d.Rest())))
 	d.Fail(err)
-	h.Expired = expired
+	h.Tombstones = expired
 	return h
 }
 
 // GraceEnds reports whether a grace period is running and has to end.
-func (h Horizon) GraceEnds(now hlc.Timestamp, lowDisk bool) bool {
-	return h.Retain > h.Keep && (lowDisk || now >= h.GraceEnd)
+func (h Expiry) GraceEnds(now hlc.Timestamp, lowDisk bool) bool {
+	return h.KeepOnDisk > h.Keep && (lowDisk || now >= h.GraceEnd)
 }
 
 // Retention holds the fixed settings that, together with a log position, determine which rows have expired.
@@ -89,24 +89,26 @@ type Retention struct {
 }
 
 // Keep returns how long rows are visible at a log position.
-func (r Retention) Keep(at Applied) time.Duration { return cmp.Or(at.Horizon.Keep, r.InitialKeep) }
+func (r Retention) Keep(at Applied) time.Duration { return cmp.Or(at.Expiry.Keep, r.InitialKeep) }
 
-// Retain returns how long rows stay on disk at a log position.
-func (r Retention) Retain(at Applied) time.Duration { return cmp.Or(at.Horizon.Retain, r.InitialKeep) }
+// KeepOnDisk returns how long rows stay on disk at a log position.
+func (r Retention) KeepOnDisk(at Applied) time.Duration {
+	return cmp.Or(at.Expiry.KeepOnDisk, r.InitialKeep)
+}
 
-// Oldest returns the smallest timestamp that is visible at a log position, whether or not older
+// VisibleFrom returns the smallest timestamp that is visible at a log position, whether or not older
 // rows are still in the store.
-func (Retention) Oldest(at Applied) int64 {
-	if at.Horizon.Keep == 0 {
+func (Retention) VisibleFrom(at Applied) int64 {
+	if at.Expiry.Keep == 0 {
 		return math.MinInt64
 	}
-	return at.Horizon.Oldest
+	return at.Expiry.VisibleFrom
 }
 
 // VisibleRange returns span without the timestamps that have expired at a log position.
 func (r Retention) VisibleRange(at Applied, span block.Range) block.Range {
-	span = span.Whole()
-	span.From = max(span.From, r.Oldest(at))
+	span = span.OrAllTime()
+	span.From = max(span.From, r.VisibleFrom(at))
 	return span
 }
 
@@ -114,15 +116,15 @@ func (r Retention) VisibleRange(at Applied, span block.Range) block.Range {
 // disk holds up to a sixteenth more than KEEP requires. A query over a year reads a few dozen
 // windows.
 func (r Retention) Window(at Applied) int64 {
-	return max(1, int64(min(r.Retain(at)/16, 10*24*time.Hour)/r.Precision.Unit()))
+	return max(1, int64(min(r.KeepOnDisk(at)/16, 10*24*time.Hour)/r.Precision.Unit()))
 }
 
-// Retained returns the range of timestamps that are visible or may become visible again. Flushes,
+// StoredRange returns the range of timestamps that are visible or may become visible again. Flushes,
 // compactions, repairs and splits must preserve its rows and its range tombstones.
-func (a Applied) Retained() block.Range {
-	r := block.Range{}.Whole()
-	if a.Horizon.Keep != 0 {
-		r.From = a.Horizon.Retained
+func (a Applied) StoredRange() block.Range {
+	r := block.Range{}.OrAllTime()
+	if a.Expiry.Keep != 0 {
+		r.From = a.Expiry.StoredFrom
 	}
 	return r
 }
@@ -139,7 +141,7 @@ const maxRetentionStep = 6 * time.Hour
 // therefore advances a.RetentionTime by at most twice maxRetentionStep. A log that was idle for
 // longer catches up at twice the speed of the clock.
 func (a *Applied) AdvanceRetentionTime(before hlc.Timestamp) {
-	if a.Horizon.Keep != 0 {
+	if a.Expiry.Keep != 0 {
 		return
 	}
 	if before == 0 && a.RetentionTime == 0 { // the successor of a split receives a.RetentionTime in its first entry

@@ -68,9 +68,9 @@ type Table struct {
 	schema  atomic.Pointer[Schema]    // plain tables only; written by Apply only
 	tags    atomic.Pointer[TagValues] // child tables only; written by Apply only
 	History                           // where it was created and when it got its name, for pipes and splits
-	// Written is an upper bound of the HLC timestamps of the table's rows and range tombstones,
+	// NewestWrite is an upper bound of the HLC timestamps of the table's rows and range tombstones,
 	// or zero if unknown. It is not persisted, and is guarded by the store's lock.
-	Written hlc.Timestamp
+	NewestWrite hlc.Timestamp
 }
 
 // neverWritten is Table.Written of a table without rows and range tombstones.

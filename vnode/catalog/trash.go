@@ -46,8 +46,8 @@ type Trashed struct {
 	Stable *Stable
 	Grace
 
-	Pos    ObjectID      // log position of the drop
-	Shared hlc.Timestamp // the time of the drop if it is shared; zero if it is local
+	Pos      ObjectID      // log position of the drop
+	SharedAt hlc.Timestamp // the time of the drop if it is shared; zero if it is local
 }
 
 // Created returns when the table or super table was created.
@@ -74,7 +74,7 @@ func (t *Trashed) Record() (record []byte) {
 		record = AppendTable(nil, t.Table)
 	}
 	record[0] = trashedVersion
-	return binary.AppendUvarint(AppendGrace(binary.AppendUvarint(record, uint64(t.Pos)), t.Grace), uint64(t.Shared))
+	return binary.AppendUvarint(AppendGrace(binary.AppendUvarint(record, uint64(t.Pos)), t.Grace), uint64(t.SharedAt))
 }
 
 // Trashed lists the trash in the order of the drops.
@@ -101,7 +101,7 @@ func (c *Catalog) RevivedBy(ident Identity, under *Stable, i Incarnation) *Trash
 	}
 	return c.lastTrashed(func(t *Trashed) bool {
 		switch {
-		case t.Name != ident.Name || t.Shared == 0:
+		case t.Name != ident.Name || t.SharedAt == 0:
 			return false
 		case t.Stable != nil:
 			return ident.Stable && i.Revives(t.Stable.Schema().Incarnation)
@@ -123,4 +123,4 @@ func (c *Catalog) lastTrashed(matches func(*Trashed) bool) (found *Trashed) {
 }
 
 // DropTime returns when the DROP was run, on whichever cluster. It is meaningless for a local drop.
-func (t *Trashed) DropTime() time.Time { return t.Shared.Time() }
+func (t *Trashed) DropTime() time.Time { return t.SharedAt.Time() }

@@ -231,9 +231,9 @@ func decodeMergeStable(d *unpack.Reader) MergeStable {
 }
 
 // Parse decodes and validates the definition.
-func (op MergeStable) Parse() (*Definition, error) {
+func (op MergeStable) Parse() (*SchemaDef, error) {
 	d := unpack.Checked(op.Definition)
-	f := decodeDefinition(&d)
+	f := decodeSchemaDef(&d)
 	return f, cmp.Or(d.End(), catalog.CheckName(f.Name))
 }
 

@@ -36,7 +36,7 @@ import (
 // batch carries the current state and not the statements. Applying a batch twice, late or out of
 // order is therefore harmless (P2 in docs/internals/pipes.md).
 type PipeBatch struct {
-	Definitions []*Definition   // the schemas that Tables refer to
+	Definitions []*SchemaDef    // the schemas that Tables refer to
 	Tables      []TableState    // Checksums and Blocks refer to these by index
 	Checksums   []RangeChecksum // checksums for the sink to compare
 	Blocks      []byte          // the rows, as a sequence of encoded PipedBlocks
@@ -54,29 +54,29 @@ const (
 	maxPipeBatchItems  = 1 << 13
 )
 
-// Definition describes a super table. If Name is empty, it holds the schema of a plain table.
-type Definition struct {
+// SchemaDef describes a super table. If Name is empty, it holds the schema of a plain table.
+type SchemaDef struct {
 	Name                   string
 	catalog.TableTombstone                 // the tombstone of the super table
 	Schema                 *catalog.Schema // nil if the table does not exist
 
 	// A cache at the sink, shared by all children. For each column and tag of the local schema
-	// SourcesOf, sources has its index in Schema, or -1.
-	SourcesOf *catalog.Schema
-	sources   []int
+	// MatchedSchema, sources has its index in Schema, or -1.
+	MatchedSchema *catalog.Schema
+	remoteIndexes []int
 }
 
 // Identity returns the identity under which drops of the super table are recorded.
-func (def *Definition) Identity() catalog.Identity {
+func (def *SchemaDef) Identity() catalog.Identity {
 	return catalog.Identity{Name: def.Name, Stable: true}
 }
 
 // TableState is the state of a table in a batch. If Def.Schema is nil, the table does not exist.
 type TableState struct {
 	Name                   string
-	Def                    *Definition // its super table, or its own schema if it is a plain table
-	catalog.Incarnation                // distinguishes it from other tables that have had its name
-	catalog.TableTombstone             // the drops of that name that the source has recorded
+	Def                    *SchemaDef // its super table, or its own schema if it is a plain table
+	catalog.Incarnation               // distinguishes it from other tables that have had its name
+	catalog.TableTombstone            // the drops of that name that the source has recorded
 	// Described is true if the following fields are set. They are omitted for a child that only
 	// receives rows.
 	Described  bool
@@ -87,7 +87,7 @@ type TableState struct {
 
 // Identity returns the identity under which drops of the table are recorded.
 func (t *TableState) Identity() catalog.Identity {
-	return catalog.Identity{Name: t.Name, Under: t.Def.Name}
+	return catalog.Identity{Name: t.Name, Parent: t.Def.Name}
 }
 
 // TagState is the value of a tag and its version.
@@ -119,7 +119,7 @@ func DecodeRangeChecksum(d *unpack.Reader) RangeChecksum {
 }
 
 // Append appends the definition in the form that a batch and MergeStable carry.
-func (def *Definition) Append(dst []byte) []byte {
+func (def *SchemaDef) Append(dst []byte) []byte {
 	dst = unpack.AppendBool(def.TableTombstone.Append(unpack.AppendPrefixed(dst, def.Name)), def.Schema != nil)
 	if def.Schema == nil {
 		return dst
@@ -129,10 +129,10 @@ func (def *Definition) Append(dst []byte) []byte {
 	return catalog.AppendSchema(dst, &schema)
 }
 
-// decodeDefinition reads the output of Definition.Append. The name and the schema must be valid if
+// decodeSchemaDef reads the output of Definition.Append. The name and the schema must be valid if
 // they are present. A super table must have tags, and a plain table must have none.
-func decodeDefinition(d *unpack.Reader) *Definition {
-	f := &Definition{Name: d.PrefixedText(), TableTombstone: catalog.DecodeTableTombstone(d)}
+func decodeSchemaDef(d *unpack.Reader) *SchemaDef {
+	f := &SchemaDef{Name: d.PrefixedText(), TableTombstone: catalog.DecodeTableTombstone(d)}
 	if d.Byte() != 0 {
 		f.Schema = catalog.DecodeSchema(d)
 	}
@@ -155,7 +155,7 @@ func (t *TableState) append(dst []byte) []byte {
 	return unpack.AppendPrefixed(dst, t.Tombstones.Append(nil))
 }
 
-func decodeTableState(d *unpack.Reader, def *Definition) TableState {
+func decodeTableState(d *unpack.Reader, def *SchemaDef) TableState {
 	t := TableState{Name: catalog.DecodeName(d), Def: def, Incarnation: catalog.DecodeIncarnation(d), TableTombstone: catalog.DecodeTableTombstone(d), Described: d.Byte() != 0}
 	if !t.Described {
 		return t
@@ -202,7 +202,7 @@ func DecodePipeBatch(d *unpack.Reader) *PipeBatch {
 		d.Fail(CheckDecoded(p.DecodedBytes))
 	}
 	for n := checkBelow(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
-		p.Definitions = append(p.Definitions, decodeDefinition(d))
+		p.Definitions = append(p.Definitions, decodeSchemaDef(d))
 		addDecodedBytes(p.Definitions[len(p.Definitions)-1].Schema.DecodedBytes())
 	}
 	for n := checkBelow(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
@@ -247,7 +247,7 @@ func (p *PipeBatch) Newest() hlc.Timestamp {
 
 // Live reports whether a delivered super table should be visible here: it exists at the source,
 // and lastDrop does not remove it. local is the local super table, or nil.
-func (def *Definition) Live(lastDrop catalog.TableTombstone, local *catalog.Stable) bool {
+func (def *SchemaDef) Live(lastDrop catalog.TableTombstone, local *catalog.Stable) bool {
 	var here catalog.Incarnation
 	if local != nil {
 		here = local.Schema().Incarnation
@@ -258,11 +258,11 @@ func (def *Definition) Live(lastDrop catalog.TableTombstone, local *catalog.Stab
 // MergeTags overwrites each element of tags for which t has a newer, valid value. It reports
 // whether any changed.
 func (t *TableState) MergeTags(schema *catalog.Schema, tags []TagState) (changed bool) {
-	if t.Def.SourcesOf != schema {
-		t.Def.SourcesOf, t.Def.sources = schema, schema.Sources(t.Def.Schema)
+	if t.Def.MatchedSchema != schema {
+		t.Def.MatchedSchema, t.Def.remoteIndexes = schema, schema.RemoteIndexes(t.Def.Schema)
 	}
 	// Both sides of sources count the columns first and then the tags, so skip the columns.
-	for i, from := range t.Def.sources[len(schema.All()):] {
+	for i, from := range t.Def.remoteIndexes[len(schema.All()):] {
 		if from < 0 {
 			continue
 		}

@@ -16,9 +16,9 @@ import (
 type PipeBatchWriter struct {
 	definitions, tables, checksums, blocks section
 
-	definitionIndexes map[*Definition]int // the index of each definition added so far
-	chain             BlockChain          // encodes each block relative to the previous one
-	DecodedBytes      int                 // as counted by the sink's validator
+	definitionIndexes map[*SchemaDef]int // the index of each definition added so far
+	chain             BlockChain         // encodes each block relative to the previous one
+	DecodedBytes      int                // as counted by the sink's validator
 }
 
 // Reset empties the writer, and keeps its largest buffers.
@@ -62,11 +62,11 @@ func (w *PipeBatchWriter) Full() bool {
 }
 
 // Define adds a definition if it is new, and returns its index.
-func (w *PipeBatchWriter) Define(f *Definition) int {
+func (w *PipeBatchWriter) Define(f *SchemaDef) int {
 	n, known := w.definitionIndexes[f]
 	if !known {
 		if w.definitionIndexes == nil {
-			w.definitionIndexes = map[*Definition]int{}
+			w.definitionIndexes = map[*SchemaDef]int{}
 		}
 		n = w.definitions.added(f.Append(w.definitions.bytes))
 		w.definitionIndexes[f] = n

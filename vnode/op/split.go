@@ -46,9 +46,9 @@ func DecodeFencingToken(d *unpack.Reader) FencingToken {
 // CatalogBatch is a batch of changes to a successor's catalog. All ids in it are the successor's.
 type CatalogBatch struct {
 	FencingToken
-	HLCTime, RetentionTime hlc.Timestamp   // from the sender's position
-	Horizon                catalog.Horizon // from the sender's position
-	Closes                 bool            // this is the last batch of its round
+	HLCTime, RetentionTime hlc.Timestamp  // from the sender's position
+	Expiry                 catalog.Expiry // from the sender's position
+	Closes                 bool           // this is the last batch of its round
 	Remove                 []catalog.ObjectID
 	Add                    [][]byte // encoded object records
 }
@@ -65,7 +65,7 @@ func (b *CatalogBatch) Append(dst []byte) []byte {
 	for _, record := range b.Add {
 		dst = unpack.AppendPrefixed(dst, record)
 	}
-	return b.Horizon.Append(dst)
+	return b.Expiry.Append(dst)
 }
 
 // DecodeCatalogBatch decodes a batch of catalog changes, and the objects that it adds.
@@ -79,7 +79,7 @@ func DecodeCatalogBatch(d *unpack.Reader) (s CatalogBatch, added []catalog.Objec
 		d.Fail(err)
 		added = append(added, o)
 	}
-	s.Horizon = catalog.DecodeHorizon(d)
+	s.Expiry = catalog.DecodeExpiry(d)
 	return s, added
 }
 

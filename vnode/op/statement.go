@@ -212,8 +212,8 @@ type Dated struct {
 	Op Op
 }
 
-// On returns op with the date. It returns op unchanged if d is zero or op takes no date.
-func (d Date) On(op Op) Op {
+// Wrap returns op with the date. It returns op unchanged if d is zero or op takes no date.
+func (d Date) Wrap(op Op) Op {
 	if d.HLCTime == 0 || !op.Kind().datable() {
 		return op
 	}

@@ -95,7 +95,7 @@ func (a *aggregation) addTable(ctx context.Context, t *catalog.Table) error {
 		key = a.req.Group(t)
 	}
 	a.selectGroup(key)
-	return a.r.readTable(ctx, t, a.span, func(r Run) error { return a.addRun(t, r) })
+	return a.r.readTable(ctx, t, a.span, func(r RowRun) error { return a.addRun(t, r) })
 }
 
 // needsRows reports whether the request filters or groups individual rows.
@@ -111,18 +111,18 @@ func (a *aggregation) selectGroup(key string) {
 }
 
 // addRun adds the rows of a run.
-func (a *aggregation) addRun(t *catalog.Table, r Run) error {
+func (a *aggregation) addRun(t *catalog.Table, r RowRun) error {
 	if r.whole && !a.needsRows() {
 		done, err := a.addFromHeader(r.Block)
 		if done || err != nil {
 			return err
 		}
 	}
-	return a.r.decodeRun(r, func(r Run) error { return a.addDecoded(t, r) })
+	return a.r.decodeRun(r, func(r RowRun) error { return a.addDecoded(t, r) })
 }
 
 // addDecoded adds the rows of a decoded run.
-func (a *aggregation) addDecoded(t *catalog.Table, r Run) error {
+func (a *aggregation) addDecoded(t *catalog.Table, r RowRun) error {
 	if !a.needsRows() {
 		return a.add(r.Block.Values, r.Lo, r.Hi)
 	}
@@ -204,11 +204,11 @@ func (a *aggregation) addFromHeader(c *Cursor) (done bool, err error) {
 	if err := a.r.load(c); err != nil || c.Header.OneRow {
 		return false, err
 	}
-	columns, err := a.r.dec.ParseDirectory(&c.Header, c.plan.columns)
+	columns, err := a.r.dec.ParseDirectory(&c.Header, c.mapping.columns)
 	if err != nil {
 		return false, c.wrapError(err)
 	}
-	for j, place := range c.plan.full.From {
+	for j, place := range c.mapping.full.From {
 		if place < 0 || columns[place].Nulls == c.Rows {
 			continue
 		}
@@ -222,7 +222,7 @@ func (a *aggregation) addFromHeader(c *Cursor) (done bool, err error) {
 		}
 	}
 	a.current.add(int64(c.Rows), c.First, c.Last)
-	for j, place := range c.plan.full.From {
+	for j, place := range c.mapping.full.From {
 		if place < 0 || columns[place].Nulls == c.Rows {
 			continue
 		}
@@ -230,7 +230,7 @@ func (a *aggregation) addFromHeader(c *Cursor) (done bool, err error) {
 		over, _ := sumHighBits(a.r.wanted[j].Type, int64(c.Rows), h.Min.Int, h.Max.Int, h.Sum.Int)
 		more := Aggregate{
 			Type: a.r.wanted[j].Type, Count: int64(c.Rows),
-			SumInt: h.Sum.Int, SumOver: over, SumFloat: h.Sum.Float,
+			SumInt: h.Sum.Int, SumHigh: over, SumFloat: h.Sum.Float,
 			min: h.Min, max: h.Max, first: h.First, last: h.Last,
 			FirstTime: c.First, LastTime: c.Last,
 		}

@@ -39,7 +39,7 @@ func (r *Reader) Checksum(ctx context.Context, t *catalog.Table, span block.Rang
 // counted more than maxRows rows.
 func (r *Reader) ChecksumUpTo(ctx context.Context, t catalog.TableWithSchema, span block.Range, cut hlc.Timestamp, maxRows uint64) (block.RowSum, error) {
 	s := NewRowHasher(t.Name, t.ReadSchema, cut)
-	err := r.ReadRows(ctx, t.Frozen(), span, func(x Run) error {
+	err := r.ReadRows(ctx, t.Frozen(), span, func(x RowRun) error {
 		if s.Add(x); s.Rows > maxRows {
 			return ErrStop
 		}
@@ -63,7 +63,7 @@ func NewRowHasher(table string, s *catalog.Schema, cut hlc.Timestamp) *RowHasher
 
 // Add adds the rows [r.Lo, r.Hi) of a decoded block to the checksum. The hashes are summed, so the
 // order of the calls does not matter.
-func (h *RowHasher) Add(r Run) {
+func (h *RowHasher) Add(r RowRun) {
 	for row, versions := r.Lo, &r.Block.Versions; row < r.Hi; row++ {
 		rowKey := Mix(h.table + uint64(r.Block.Values.Timestamps[row]))
 		if v := versions.At(row); v.HLCTime <= h.cut {

@@ -44,9 +44,9 @@ type Cursor struct {
 	source      *store.Reader           // loads Data
 	tombstones  catalog.RangeTombstones // range tombstones that may affect the block
 
-	raw    []byte // buffer for the block's bytes
-	Header block.Header
-	plan   *plan // maps the block's columns to the wanted ones; nil until it is loaded
+	raw     []byte // buffer for the block's bytes
+	Header  block.Header
+	mapping *columnMapping // maps the block's columns to the wanted ones; nil until it is loaded
 
 	Values          *sql.Rows         // the wanted columns, or fewer if narrow; nil until decoded
 	Versions        block.RowVersions // the version of each row and value in Values
@@ -80,8 +80,8 @@ const notNull = 0x9e3779b97f4a7c15
 // time returns the timestamp of the next row.
 func (c *Cursor) time() int64 { return c.Values.Timestamps[c.nextRow] }
 
-// plan maps the columns of one schema version to the wanted columns.
-type plan struct {
+// columnMapping maps the columns of one schema version to the wanted columns.
+type columnMapping struct {
 	version        uint32
 	columns        []sql.Column     // the columns of that version
 	full           block.Projection // the position in columns of each wanted column
@@ -89,9 +89,9 @@ type plan struct {
 	missingColumns bool             // the schema version lacks some wanted column
 }
 
-// planOf returns the plan for the blocks of a schema version, and caches it.
-func (r *Reader) planOf(version uint32) (*plan, error) {
-	for _, p := range r.plans {
+// mappingFor returns the plan for the blocks of a schema version, and caches it.
+func (r *Reader) mappingFor(version uint32) (*columnMapping, error) {
+	for _, p := range r.mappings {
 		if p.version == version {
 			return p, nil
 		}
@@ -99,7 +99,7 @@ func (r *Reader) planOf(version uint32) (*plan, error) {
 	if version > r.schema.Version {
 		return nil, unpack.Corruptf("unknown schema version %d", version)
 	}
-	p, from := &plan{version: version}, slices.Repeat([]int{-1}, len(r.ids))
+	p, from := &columnMapping{version: version}, slices.Repeat([]int{-1}, len(r.ids))
 	var ids []uint16 // ascending
 	for c := range r.schema.VersionColumns(version) {
 		p.columns, ids = append(p.columns, c.Column), append(ids, c.ID)
@@ -114,10 +114,10 @@ func (r *Reader) planOf(version uint32) (*plan, error) {
 	if p.missingColumns {
 		p.narrow = r.narrowProjection(p.full)
 	}
-	if len(r.plans) == maxFree {
-		r.plans = nil
+	if len(r.mappings) == maxFree {
+		r.mappings = nil
 	}
-	r.plans = append(r.plans, p)
+	r.mappings = append(r.mappings, p)
 	return p, nil
 }
 
@@ -169,7 +169,7 @@ const maxFree = 64
 func (r *Reader) acquire() *Cursor {
 	if n := len(r.freeCursors); n > 0 {
 		c := r.freeCursors[n-1]
-		r.freeCursors, c.plan, c.tombstones = r.freeCursors[:n-1], nil, nil
+		r.freeCursors, c.mapping, c.tombstones = r.freeCursors[:n-1], nil, nil
 		return c
 	}
 	return &Cursor{}
@@ -212,7 +212,7 @@ func (r *Reader) Release(c *Cursor) {
 
 // load reads and checks the bytes of a block, unless they are already loaded.
 func (r *Reader) load(c *Cursor) error {
-	if c.plan != nil {
+	if c.mapping != nil {
 		return nil
 	}
 	err := c.source.Load(&c.Block, &c.raw)
@@ -223,7 +223,7 @@ func (r *Reader) load(c *Cursor) error {
 		err = unpack.Corruptf("block has %d rows, but the index lists %d", c.Header.Rows, c.Rows)
 	}
 	if err == nil {
-		c.plan, err = r.planOf(c.Header.SchemaVersion)
+		c.mapping, err = r.mappingFor(c.Header.SchemaVersion)
 	}
 	return c.wrapError(err)
 }
@@ -244,26 +244,26 @@ func (r *Reader) decode(c *Cursor) error {
 	if err := r.load(c); err != nil {
 		return err
 	}
-	return r.decodeAs(c, c.plan.narrow)
+	return r.decodeAs(c, c.mapping.narrow)
 }
 
 // decodeAs decodes a loaded block with one of the projections of its plan.
 func (r *Reader) decodeAs(c *Cursor, p block.Projection) error {
 	r.acquireRows(c, len(p.From))
 	c.Versions.All = block.VersionOf(&c.Block)
-	return c.wrapError(r.dec.Decode(c.Values, &c.Versions, &c.Header, c.plan.columns, p))
+	return c.wrapError(r.dec.Decode(c.Values, &c.Versions, &c.Header, c.mapping.columns, p))
 }
 
 // decodeRun passes the rows of a run to take, with all wanted columns. It widens the rows of a
-// narrow cursor in chunks of about foldValues values. Each chunk is valid until take returns.
-func (r *Reader) decodeRun(run Run, take func(Run) error) error {
+// narrow cursor in chunks of about maxUnmergedValues values. Each chunk is valid until take returns.
+func (r *Reader) decodeRun(run RowRun, take func(RowRun) error) error {
 	src := run.Block
 	err := r.decode(src)
 	if err == nil && src.width() == len(r.wanted) {
 		return take(run)
 	}
 	for run.Lo < run.Hi && err == nil {
-		n := min(run.Hi-run.Lo, 1+foldValues/len(r.wanted))
+		n := min(run.Hi-run.Lo, 1+maxUnmergedValues/len(r.wanted))
 		full := r.acquireScratch(len(r.wanted))
 		full.Block, full.Values.Timestamps = src.Block, append(full.Values.Timestamps, src.Values.Timestamps[run.Lo:run.Lo+n]...)
 		for i := range n {
@@ -281,7 +281,7 @@ func (r *Reader) decodeRun(run Run, take func(Run) error) error {
 				copy(full.Versions.EnsureCells(j, n), cells[run.Lo:])
 			}
 		}
-		err = take(Run{Block: full, Hi: n})
+		err = take(RowRun{Block: full, Hi: n})
 		r.Release(full)
 		run.Lo += n
 	}

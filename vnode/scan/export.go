@@ -103,7 +103,7 @@ func (b *exportBatch) begin(t *catalog.Table) {
 	b.table = t
 }
 
-func (b *exportBatch) add(r Run) error {
+func (b *exportBatch) add(r RowRun) error {
 	for r.Lo < r.Hi {
 		if b.Rows.Len() == b.maxRows {
 			if err := b.flush(); err != nil {
@@ -147,7 +147,7 @@ func (e *Export) Days(ctx context.Context, read func(bytes int) error) ([]Day, e
 	e.tableSpans = make([]block.Range, len(e.Tables))
 	for i, t := range e.Tables {
 		s.begin(t, &e.tableSpans[i])
-		err := e.r.ReadRows(ctx, t, e.visible, func(r Run) error {
+		err := e.r.ReadRows(ctx, t, e.visible, func(r RowRun) error {
 			s.add(r)
 			return read(ReadCost(r))
 		})
@@ -167,7 +167,7 @@ func (e *Export) Days(ctx context.Context, read func(bytes int) error) ([]Day, e
 // ReadCost returns the approximate cost in bytes of reading a run. It is the run's share of the
 // block's size, with a minimum per row for highly compressed rows and a fixed overhead per run
 // for single-row blocks.
-func ReadCost(r Run) int {
+func ReadCost(r RowRun) int {
 	const eachRun, eachRow = 64, 3
 	rows := r.Hi - r.Lo
 	return eachRun + max(eachRow*rows, r.Block.Size*rows/r.Block.Rows)
@@ -200,7 +200,7 @@ func (s *dayScan) begin(t *catalog.Table, span *block.Range) {
 }
 
 // add splits a run at day boundaries and adds each part to the checksum of its day.
-func (s *dayScan) add(r Run) {
+func (s *dayScan) add(r RowRun) {
 	times := r.Block.Values.Timestamps[:r.Hi]
 	for r.Lo < len(times) {
 		if s.sum.Rows == 0 || times[r.Lo] >= s.tableSpan.To {

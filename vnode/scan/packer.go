@@ -43,7 +43,7 @@ func (b *Builder) Begin(of store.Series, schema *catalog.Schema, emit func(*stor
 }
 
 // add appends the rows of a decoded run.
-func (b *Builder) add(r Run) error {
+func (b *Builder) add(r RowRun) error {
 	for r.Lo < r.Hi {
 		hi := min(r.Hi, r.Lo+block.TargetRows-b.rows.Len())
 		b.rows.Append(r.Block.Values, r.Lo, hi)
@@ -57,11 +57,11 @@ func (b *Builder) add(r Run) error {
 }
 
 // AddIf adds the rows of a decoded run for which keep returns true.
-func (b *Builder) AddIf(r Run, keep func(row int) bool) error {
+func (b *Builder) AddIf(r RowRun, keep func(row int) bool) error {
 	from := r.Lo
 	for row := r.Lo; row <= r.Hi; row++ {
 		if row == r.Hi || !keep(row) {
-			if err := b.add(Run{Block: r.Block, Lo: from, Hi: row}); err != nil {
+			if err := b.add(RowRun{Block: r.Block, Lo: from, Hi: row}); err != nil {
 				return err
 			}
 			from = row + 1
@@ -110,7 +110,7 @@ func (b *Builder) Flush() error {
 func (b *Builder) emitBlock(lo, hi int, newest block.Version, oldest hlc.Timestamp) error {
 	b.block = store.Block{
 		Series: b.block.Series, First: b.rows.Timestamps[lo], Last: b.rows.Timestamps[hi-1], Rows: hi - lo,
-		HLCTime: newest.HLCTime, Origin: newest.Origin, Oldest: oldest, Size: len(b.encoded), Data: b.encoded,
+		HLCTime: newest.HLCTime, Origin: newest.Origin, MinHLCTime: oldest, Size: len(b.encoded), Data: b.encoded,
 		Decoded: b.dec.SizeOf(b.encoded, b.schema),
 	}
 	return b.emit(&b.block)
@@ -141,7 +141,7 @@ type Packer struct {
 
 // pack emits the live rows of a series in a range.
 func (p *Packer) pack(from seriesFeed, schema *catalog.Schema, span block.Range, emit func(*store.Block) error) error {
-	p.r.WantAll(schema)
+	p.r.SelectAllColumns(schema)
 	p.b.Begin(from.series, schema, emit)
 	// Fast path: the series has only one-row blocks, all in span and none deleted. They need no merging,
 	// and are decoded directly into the builder.
@@ -157,7 +157,7 @@ func (p *Packer) pack(from seriesFeed, schema *catalog.Schema, span block.Range,
 }
 
 // add passes a run to the builder, and avoids decoding or copying it where possible.
-func (p *Packer) add(r Run) error {
+func (p *Packer) add(r RowRun) error {
 	c := r.Block
 	if !r.whole {
 		return p.r.decodeRun(r, p.b.add)
@@ -170,9 +170,9 @@ func (p *Packer) add(r Run) error {
 			return err
 		}
 		return p.b.emit(&c.Block)
-	case c.Header.OneRow && !c.Header.Partial && !c.plan.missingColumns: // decode directly into the builder
+	case c.Header.OneRow && !c.Header.Partial && !c.mapping.missingColumns: // decode directly into the builder
 		p.b.versions.Add(block.VersionOf(&c.Block))
-		if err := block.DecodeOneRow(p.b.rows, nil, &c.Header, c.plan.columns, c.plan.full); err != nil {
+		if err := block.DecodeOneRow(p.b.rows, nil, &c.Header, c.mapping.columns, c.mapping.full); err != nil {
 			return c.wrapError(err)
 		}
 		return p.b.flushIfFull()
@@ -202,7 +202,7 @@ func NewStoreCatalog(c catalog.Retention, records store.Records) (store.Catalog,
 	if err != nil {
 		return nil, err
 	}
-	s := &storeCatalog{records: records, retained: at.Retained(), expired: at.Horizon.Expired, stables: map[catalog.ObjectID]*catalog.Schema{}}
+	s := &storeCatalog{records: records, retained: at.StoredRange(), expired: at.Expiry.Tombstones, stables: map[catalog.ObjectID]*catalog.Schema{}}
 	s.b.MaxSpan = c.Window(at)
 	s.owners, err = catalog.ReadSeriesOwners(records)
 	return s, err
@@ -244,7 +244,7 @@ func (s *storeCatalog) Garbage(b *store.Block, after id.Index) (bytes int, err e
 		return b.Size, err
 	}
 	for _, e := range s.tombstones.Overlapping(b.First, b.Last) {
-		if e.Index > after && e.UpTo.HLCTime >= b.Oldest {
+		if e.Index > after && e.UpTo.HLCTime >= b.MinHLCTime {
 			bytes += b.BytesIn(store.Span(e.Range))
 		}
 	}
@@ -262,5 +262,5 @@ func (s *storeCatalog) Pack(r *store.Reader, of store.Series, emit func(*store.B
 // PackAll emits all rows that r has of a series, in blocks that span at most width. It ignores tombstones.
 func (p *Packer) PackAll(r *store.Reader, of store.Series, schema *catalog.Schema, width int64, emit func(*store.Block) error) error {
 	p.b.MaxSpan = width
-	return p.pack(seriesFeed{source: r, series: of}, schema, block.Range{}.Whole(), emit)
+	return p.pack(seriesFeed{source: r, series: of}, schema, block.Range{}.OrAllTime(), emit)
 }

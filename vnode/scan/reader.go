@@ -41,22 +41,22 @@ type Reader struct {
 	Cut hlc.Timestamp
 
 	// The current table:
-	span       block.Range
-	feeds      []seriesFeed // one for each series of the table
-	ahead      *Cursor      // the next block, not yet decoded
-	active     byTime       // decoded blocks with rows left
-	taken      []*Cursor    // the blocks of the last run; not in active
-	foldBudget int          // values that may still be decoded before the next fold
+	span        block.Range
+	feeds       []seriesFeed // one for each series of the table
+	ahead       *Cursor      // the next block, not yet decoded
+	active      byTime       // decoded blocks with rows left
+	taken       []*Cursor    // the blocks of the last run; not in active
+	mergeBudget int          // values that may still be decoded before the next fold
 }
 
 // selection holds the columns that a reader returns, and the buffers for them.
 type selection struct {
 	schema      *catalog.Schema
-	wanted      []sql.Column // the columns that the caller selected, in its order
-	ids         []uint16     // IDs of the wanted columns
-	byID        []sql.Column // wanted, in order of ID; nil until a block lacks a column
-	rank        []int        // the index in byID of each wanted column
-	plans       []*plan      // cached column mappings, one for each schema version read
+	wanted      []sql.Column     // the columns that the caller selected, in its order
+	ids         []uint16         // IDs of the wanted columns
+	byID        []sql.Column     // wanted, in order of ID; nil until a block lacks a column
+	rank        []int            // the index in byID of each wanted column
+	mappings    []*columnMapping // cached column mappings, one for each schema version read
 	dec         block.Decoder
 	freeCursors []*Cursor   // released cursors, for reuse
 	freeRows    []*sql.Rows // row buffers of released cursors
@@ -70,9 +70,9 @@ type seriesFeed struct {
 	next       *store.Block // nil at the end
 }
 
-// Run is rows [Lo, Hi) of a block. All of them are live, and no other block has a row between
+// RowRun is rows [Lo, Hi) of a block. All of them are live, and no other block has a row between
 // them. If whole is true, the run is an entire stored block, possibly not yet loaded or decoded.
-type Run struct {
+type RowRun struct {
 	Block  *Cursor
 	Lo, Hi int
 	whole  bool
@@ -81,7 +81,7 @@ type Run struct {
 // NewReader returns a Reader of a view. The caller closes the Reader, and then the view.
 func NewReader(view *store.View) *Reader {
 	at, _ := catalog.ReadApplied(view.Records) // apply.Load has read it, or Apply has written it
-	return &Reader{view: view, expired: at.Horizon.Expired, simpleView: !catalog.HasRecords(view.Records, catalog.KeyRangeTombstones) && !catalog.HasRecords(view.Records, catalog.KeySeries)}
+	return &Reader{view: view, expired: at.Expiry.Tombstones, simpleView: !catalog.HasRecords(view.Records, catalog.KeyRangeTombstones) && !catalog.HasRecords(view.Records, catalog.KeySeries)}
 }
 
 // Close releases the readers of the store. It does not close the view.
@@ -91,8 +91,8 @@ func (r *Reader) Close() {
 	}
 }
 
-// Want selects the columns that runs contain, for all tables with schema s.
-func (r *Reader) Want(s *catalog.Schema, columns []catalog.Column) {
+// SelectColumns selects the columns that runs contain, for all tables with schema s.
+func (r *Reader) SelectColumns(s *catalog.Schema, columns []catalog.Column) {
 	r.selection = selection{schema: s, dec: r.dec}
 	for _, c := range columns {
 		r.wanted, r.ids = append(r.wanted, c.Column), append(r.ids, c.ID)
@@ -100,32 +100,32 @@ func (r *Reader) Want(s *catalog.Schema, columns []catalog.Column) {
 	r.ahead, r.active, r.taken = nil, nil, nil // these cursors have the previous columns
 }
 
-// WantAll selects all live columns of a schema. It keeps its memory if it has that schema already.
-func (r *Reader) WantAll(s *catalog.Schema) {
+// SelectAllColumns selects all live columns of a schema. It keeps its memory if it has that schema already.
+func (r *Reader) SelectAllColumns(s *catalog.Schema) {
 	if s != r.schema {
-		r.Want(s, s.LiveColumns())
+		r.SelectColumns(s, s.LiveColumns())
 	}
 }
 
 // readTable passes the runs of a table in a range to take, until take fails or ctx ends.
 // A run is valid until take returns. Use decodeRun to read its rows.
-func (r *Reader) readTable(ctx context.Context, t *catalog.Table, span block.Range, take func(Run) error) error {
+func (r *Reader) readTable(ctx context.Context, t *catalog.Table, span block.Range, take func(RowRun) error) error {
 	r.feedFrom(t)
 	return r.readFeeds(ctx, span, take)
 }
 
 // readDecoded is like readTable, but decodes each run first.
-func (r *Reader) readDecoded(ctx context.Context, t *catalog.Table, span block.Range, take func(Run) error) error {
-	return r.readTable(ctx, t, span, func(x Run) error { return r.decodeRun(x, take) })
+func (r *Reader) readDecoded(ctx context.Context, t *catalog.Table, span block.Range, take func(RowRun) error) error {
+	return r.readTable(ctx, t, span, func(x RowRun) error { return r.decodeRun(x, take) })
 }
 
 // readSeries is like readTable, for one series and a reader without a view.
-func (r *Reader) readSeries(f seriesFeed, span block.Range, take func(Run) error) error {
+func (r *Reader) readSeries(f seriesFeed, span block.Range, take func(RowRun) error) error {
 	r.feeds = append(r.feeds[:0], f)
 	return r.readFeeds(context.Background(), span, take)
 }
 
-func (r *Reader) readFeeds(ctx context.Context, span block.Range, take func(Run) error) error {
+func (r *Reader) readFeeds(ctx context.Context, span block.Range, take func(RowRun) error) error {
 	if err := r.start(span); err != nil {
 		return err
 	}
@@ -218,26 +218,26 @@ func (r *Reader) advance() (err error) {
 
 // next returns the next run. ok is false at the end. The run is valid until the next call.
 // Use decodeRun to read its rows.
-func (r *Reader) next() (_ Run, ok bool, err error) {
+func (r *Reader) next() (_ RowRun, ok bool, err error) {
 	r.requeueTaken()
 	// A row can be returned only after every block that starts at or before it has been considered.
 	for r.ahead != nil && (len(r.active) == 0 || r.ahead.First <= r.active[0].time()) {
 		c := r.ahead
 		if err := r.advance(); err != nil {
-			return Run{}, false, err
+			return RowRun{}, false, err
 		}
 		// Skip decoding if no row is deleted, outside the range, or interleaved with another block.
 		if c.tombstones == nil && c.First >= r.span.From && c.Last < r.runLimit() {
 			c.nextRow, c.endRow = 0, 0 // no rows are left, so the next call releases it
 			r.taken = append(r.taken, c)
-			return Run{Block: c, Hi: c.Rows, whole: true}, true, nil
+			return RowRun{Block: c, Hi: c.Rows, whole: true}, true, nil
 		}
 		if err := r.activate(c); err != nil {
-			return Run{}, false, err
+			return RowRun{}, false, err
 		}
 	}
 	if len(r.active) == 0 {
-		return Run{}, false, nil
+		return RowRun{}, false, nil
 	}
 	return r.takeEarliest(len(r.wanted)), true, nil
 }
@@ -260,26 +260,26 @@ func (r *Reader) activate(c *Cursor) error {
 	if err := r.decode(c); err != nil {
 		return err
 	}
-	c.plan = nil // a plan can be much larger than a narrow cursor
+	c.mapping = nil // a plan can be much larger than a narrow cursor
 	if c.tombstones != nil {
 		r.applyTombstones(c)
 	}
 	c.nextRow, _ = slices.BinarySearch(c.Values.Timestamps, r.span.From)
 	c.endRow, _ = slices.BinarySearch(c.Values.Timestamps, r.span.To)
 	r.requeue(c)
-	if len(r.active) < FoldBlocks {
-		r.foldBudget = max(r.foldBudget, foldValues)
-	} else if r.foldBudget -= r.sizeInValues(c); r.foldBudget < 0 {
-		r.fold()
+	if len(r.active) < MaxUnmergedBlocks {
+		r.mergeBudget = max(r.mergeBudget, maxUnmergedValues)
+	} else if r.mergeBudget -= r.sizeInValues(c); r.mergeBudget < 0 {
+		r.mergeActive()
 	}
 	return nil
 }
 
-// A reader holds FoldBlocks overlapping blocks, plus foldValues values (about 6 MB) in further
+// A reader holds MaxUnmergedBlocks overlapping blocks, plus maxUnmergedValues values (about 6 MB) in further
 // ones, before it calls fold.
 const (
-	FoldBlocks = 16
-	foldValues = 1 << 18
+	MaxUnmergedBlocks = 16
+	maxUnmergedValues = 1 << 18
 )
 
 // HeldBlocks returns the number of decoded blocks that the reader is merging, which fold bounds.
@@ -289,19 +289,19 @@ func (r *Reader) HeldBlocks() int { return len(r.active) + len(r.taken) }
 // the timestamp. The fixed overhead of a column counts as eight more rows.
 func (r *Reader) sizeInValues(c *Cursor) int { return (c.Values.Len() + 8) * (1 + c.width()) }
 
-// fold frees the memory of overwritten rows by merging the active blocks. It merges only blocks with
+// mergeActive frees the memory of overwritten rows by merging the active blocks. It merges only blocks with
 // the same number of decoded columns (width), so that no row is padded with NULLs.
 //
 // If the result has n values, n more must be decoded before the next fold. Otherwise blocks that
 // interleave without overwriting each other would be copied again for every new block.
-func (r *Reader) fold() {
+func (r *Reader) mergeActive() {
 	byWidth, ahead := map[int]byTime{}, r.ahead
 	for _, c := range r.active {
 		byWidth[c.width()] = append(byWidth[c.width()], c)
 	}
 	var folded byTime
 	// takeEarliest does the merging. Give it one width at a time, and no next block to stop at.
-	r.ahead, r.foldBudget = nil, 0
+	r.ahead, r.mergeBudget = nil, 0
 	for _, width := range slices.Sorted(maps.Keys(byWidth)) {
 		r.active = byWidth[width]
 		heap.Init(&r.active)
@@ -314,7 +314,7 @@ func (r *Reader) fold() {
 			r.requeueTaken()
 		}
 		merged.nextRow, merged.endRow = 0, merged.Values.Len()
-		r.foldBudget += r.sizeInValues(merged)
+		r.mergeBudget += r.sizeInValues(merged)
 		heap.Push(&folded, merged)
 	}
 	r.active, r.ahead = folded, ahead
@@ -338,7 +338,7 @@ func (r *Reader) requeue(c *Cursor) {
 
 // takeEarliest returns the run that begins with the earliest row of the active blocks. A row that
 // combines several blocks gets the given width. A run has at most block.MaxRows rows.
-func (r *Reader) takeEarliest(width int) Run {
+func (r *Reader) takeEarliest(width int) RowRun {
 	newest := r.active[0]
 	for ts := newest.time(); len(r.active) > 0 && r.active[0].time() == ts; {
 		c := r.active[0]
@@ -351,11 +351,11 @@ func (r *Reader) takeEarliest(width int) Run {
 	if lo := newest.nextRow; len(r.taken) == 1 { // the run extends to the next row of another block
 		more, _ := slices.BinarySearch(newest.Values.Timestamps[lo+1:min(newest.endRow, lo+block.MaxRows)], r.runLimit())
 		newest.nextRow += 1 + more
-		return Run{Block: newest, Lo: lo, Hi: newest.nextRow}
+		return RowRun{Block: newest, Lo: lo, Hi: newest.nextRow}
 	}
 	// Several blocks have this timestamp. The newest row wins as a whole, unless it omits a column or
 	// another row has the same version. Then the rows are combined column by column.
-	row := Run{Block: newest, Lo: newest.nextRow, Hi: newest.nextRow + 1}
+	row := RowRun{Block: newest, Lo: newest.nextRow, Hi: newest.nextRow + 1}
 	mayContribute := func(c *Cursor) bool {
 		return c.width() > newest.width() || c != newest && c.Version(c.nextRow) == newest.Version(newest.nextRow)
 	}
@@ -363,7 +363,7 @@ func (r *Reader) takeEarliest(width int) Run {
 		c := r.acquireScratch(width)
 		r.combine(c, newest, r.taken, block.Absent)
 		c.Block, c.nextRow, c.endRow = newest.Block, 0, 1
-		row, r.taken = Run{Block: c, Hi: 1}, append(r.taken, c)
+		row, r.taken = RowRun{Block: c, Hi: 1}, append(r.taken, c)
 	}
 	for _, c := range r.taken {
 		c.nextRow++
@@ -389,10 +389,10 @@ func (h *byTime) Pop() any {
 }
 
 // ReadRows passes the rows of a table in a range to take, decoded and with all live columns.
-func (r *Reader) ReadRows(ctx context.Context, t *catalog.Table, span block.Range, take func(Run) error) error {
-	r.WantAll(t.Schema())
-	return r.readTable(ctx, t, span, func(x Run) error {
-		if x.whole && r.Cut != 0 && x.Block.Oldest > r.Cut {
+func (r *Reader) ReadRows(ctx context.Context, t *catalog.Table, span block.Range, take func(RowRun) error) error {
+	r.SelectAllColumns(t.Schema())
+	return r.readTable(ctx, t, span, func(x RowRun) error {
+		if x.whole && r.Cut != 0 && x.Block.MinHLCTime > r.Cut {
 			return nil
 		}
 		return r.decodeRun(x, take)

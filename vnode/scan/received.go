@@ -25,13 +25,13 @@ func NewConvertingReader(remote, own *catalog.Schema) *Reader {
 	columns, incoming := own.LiveColumns(), remote.LiveColumns()
 	// Give each local column the ID that it has in remote. ID 0 matches no column, so it reads as
 	// absent. Index 0 of Sources is the timestamp.
-	for i, from := range own.Sources(remote)[1:len(own.All())] {
+	for i, from := range own.RemoteIndexes(remote)[1:len(own.All())] {
 		if columns[i].ID = 0; from > 0 {
 			columns[i].ID = incoming[from-1].ID
 		}
 	}
 	r := &Reader{}
-	r.Want(remote, columns)
+	r.SelectColumns(remote, columns)
 	return r
 }
 
@@ -40,13 +40,13 @@ func NewConvertingReader(remote, own *catalog.Schema) *Reader {
 func (r *Reader) DecodeReceived(h *block.Header, newest block.Version) (c *Cursor, err error) {
 	c = r.acquire()
 	c.Block, c.Header = store.Block{First: h.First, HLCTime: newest.HLCTime, Origin: newest.Origin}, *h
-	if c.plan, err = r.planOf(h.SchemaVersion); err != nil {
+	if c.mapping, err = r.mappingFor(h.SchemaVersion); err != nil {
 		return c, err
 	}
-	if err := r.decodeAs(c, c.plan.full); err != nil || h.OneRow {
+	if err := r.decodeAs(c, c.mapping.full); err != nil || h.OneRow {
 		return c, err
 	}
-	for j, blockColumn := range c.plan.full.From {
+	for j, blockColumn := range c.mapping.full.From {
 		if blockColumn >= 0 && !r.dec.AggregatesMatch(blockColumn, &c.Values.Columns[j]) {
 			return c, unpack.Corruptf("aggregates of column %s differ from its values", c.Values.Columns[j].Name)
 		}
@@ -57,20 +57,20 @@ func (r *Reader) DecodeReceived(h *block.Header, newest block.Version) (c *Curso
 // ReceivedValues estimates the memory that the last DecodeReceived has used, in 8-byte values. c is its
 // result, and size is the length of the block.
 func (r *Reader) ReceivedValues(c *Cursor, size int) int {
-	return r.sizeInValues(c) + (r.dec.ExpandedBytes()+size)/8 + 16*len(c.plan.columns)
+	return r.sizeInValues(c) + (r.dec.ExpandedBytes()+size)/8 + 16*len(c.mapping.columns)
 }
 
 // NeedsNoConversion reports whether the blocks of a schema version have exactly the wanted columns, in their order.
 func (r *Reader) NeedsNoConversion(schema uint32) bool {
-	p, err := r.planOf(schema)
+	p, err := r.mappingFor(schema)
 	return err == nil && p.needsNoConversion()
 }
 
 // NeedsNoConversion reports whether a result of DecodeReceived was encoded with exactly the wanted columns, in their order.
-func (c *Cursor) NeedsNoConversion() bool { return c.plan.needsNoConversion() }
+func (c *Cursor) NeedsNoConversion() bool { return c.mapping.needsNoConversion() }
 
 // needsNoConversion reports whether a block has the wanted columns, in their order, and no others.
-func (p *plan) needsNoConversion() bool {
+func (p *columnMapping) needsNoConversion() bool {
 	return !p.missingColumns && len(p.columns) == len(p.full.From) && slices.IsSorted(p.full.From)
 }
 

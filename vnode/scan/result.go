@@ -51,7 +51,7 @@ type Aggregate struct {
 	Type      sql.Type
 	Count     int64
 	SumInt    int64   // sum of integers modulo 2^64, like BIGINT (UNSIGNED); true counts as 1
-	SumOver   int64   // upper 64 bits of the 128-bit sum whose lower 64 bits are SumInt
+	SumHigh   int64   // upper 64 bits of the 128-bit sum whose lower 64 bits are SumInt
 	SumFloat  float64 // sum of FLOAT or DOUBLE values
 	FirstTime int64   // timestamp of First; if several tables have it, First is from any of them
 	LastTime  int64
@@ -101,7 +101,7 @@ func (a *Aggregate) Merge(o *Aggregate) {
 		return
 	}
 	a.Count += o.Count
-	a.addSum(o.SumOver, o.SumInt)
+	a.addSum(o.SumHigh, o.SumInt)
 	a.SumFloat += o.SumFloat
 	if compare(a.Type, o.min, a.min) < 0 {
 		a.min = o.min
@@ -154,7 +154,7 @@ func (a *Aggregate) addValues(times []int64, c *sql.Values, lo, hi int) {
 		a.min.Int, a.max.Int, a.SumInt = low, high, sum
 		a.first.Int, a.last.Int = values[0], values[len(values)-1]
 		over, ok := sumHighBits(c.Type, a.Count, low, high, sum)
-		if a.SumOver = over; !ok {
+		if a.SumHigh = over; !ok {
 			a.SumInt = 0
 			for _, v := range values {
 				a.addSum(signExtension(c.Type, v), v)
@@ -183,7 +183,7 @@ func (a *Aggregate) addEach(times []int64, c *sql.Values, lo, hi int) {
 		one := Aggregate{Type: c.Type, Count: 1, FirstTime: times[i], LastTime: times[i]}
 		switch c.Type.Storage() {
 		case sql.StoreInts:
-			one.SumInt, one.SumOver, one.min.Int = c.Ints[i], signExtension(c.Type, c.Ints[i]), c.Ints[i]
+			one.SumInt, one.SumHigh, one.min.Int = c.Ints[i], signExtension(c.Type, c.Ints[i]), c.Ints[i]
 		case sql.StoreFloats:
 			one.SumFloat, one.min.Float = c.Floats[i], c.Floats[i]
 		default:
@@ -194,14 +194,14 @@ func (a *Aggregate) addEach(times []int64, c *sql.Values, lo, hi int) {
 	}
 }
 
-// Integer sums have 128 bits: the value is SumOver*2^64 + uint64(SumInt). AVG is therefore
+// Integer sums have 128 bits: the value is SumHigh*2^64 + uint64(SumInt). AVG is therefore
 // correct even if SUM, which is a BIGINT, overflows. Eight nanosecond timestamps are enough to
 // cause that overflow.
 
 // addSum adds the 128-bit number over*2^64 + uint64(low) to the sum.
 func (a *Aggregate) addSum(over, low int64) {
 	sum, carry := bits.Add64(uint64(a.SumInt), uint64(low), 0)
-	a.SumInt, a.SumOver = int64(sum), a.SumOver+over+int64(carry)
+	a.SumInt, a.SumHigh = int64(sum), a.SumHigh+over+int64(carry)
 }
 
 // signExtension returns the upper 64 bits of v when it is extended to 128 bits.

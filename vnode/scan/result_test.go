@@ -40,7 +40,7 @@ func TestMeanOfLargeIntegers(t *testing.T) {
 				both.Merge(&part)
 			}
 			want, _ := new(big.Float).Quo(new(big.Float).SetInt(exact), big.NewFloat(float64(n))).Float64()
-			if got := Mean(both.SumOver, both.SumInt, both.Count); math.Abs(got-want) > 1e-15*math.Abs(want) {
+			if got := Mean(both.SumHigh, both.SumInt, both.Count); math.Abs(got-want) > 1e-15*math.Abs(want) {
 				t.Errorf("%s, spread %d: got %v, want %v", kind, spread, got, want)
 			}
 		}

@@ -48,9 +48,9 @@ type Scanner struct {
 // NewScanner returns a Scanner that passes the requested rows to yield.
 func NewScanner(req *Request, yield Yield) *Scanner { return &Scanner{req: req, yield: yield} }
 
-// Run executes the scan on a snapshot, from the resume point on. (The method is unrelated to the type
+// Scan executes the scan on a snapshot, from the resume point on. (The method is unrelated to the type
 // Run.) It sets req.SchemaHash, so that opening another snapshot for req fails if the schema changes.
-func (s *Scanner) Run(ctx context.Context, in *Snapshot) (err error) {
+func (s *Scanner) Scan(ctx context.Context, in *Snapshot) (err error) {
 	req := s.req
 	slices.SortFunc(in.Tables, func(a, b *catalog.Table) int { return cmp.Compare(a.Name, b.Name) })
 	s.reader, req.SchemaHash = in.reader(), in.Schema.Hash()
@@ -93,7 +93,7 @@ func batchRows(columns []sql.Column) int {
 }
 
 // add buffers a run, and flushes the buffer when it is full or reaches the limit.
-func (s *Scanner) add(r Run) error {
+func (s *Scanner) add(r RowRun) error {
 	if r.whole && s.out.Len() == 0 && r.Hi >= s.maxBatchRows/8 && r.Hi <= BatchRows && s.req.Filter == nil &&
 		(s.limitLeft == 0 || r.Hi < s.limitLeft) {
 		// Yield a large block directly, without copying it.
@@ -212,7 +212,7 @@ func (s *Scanner) scanBackward(ctx context.Context, t *catalog.Table) error {
 // readWindow replaces s.windowRows with the rows of a table in a range, in order of time.
 func (s *Scanner) readWindow(ctx context.Context, t *catalog.Table, span block.Range) error {
 	s.windowRows.Init(s.reader.wanted)
-	return s.reader.readDecoded(ctx, t, span, func(r Run) error {
+	return s.reader.readDecoded(ctx, t, span, func(r RowRun) error {
 		s.windowRows.Append(r.Block.Values, r.Lo, r.Hi)
 		if s.windowRows.Len() > maxWindowBatches*s.maxBatchRows {
 			return errWindowTooLarge

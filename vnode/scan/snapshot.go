@@ -58,7 +58,7 @@ func (s *Snapshot) SelectColumns(name string, schemaHash catalog.SchemaHash, col
 
 func (s *Snapshot) reader() *Reader {
 	rows := NewReader(s.View)
-	rows.Want(s.Schema, s.Columns)
+	rows.SelectColumns(s.Schema, s.Columns)
 	return rows
 }
 
@@ -67,7 +67,7 @@ func (s *Snapshot) FirstBatch(ctx context.Context) (rows *sql.Rows, more bool, e
 	source := s.reader()
 	defer source.Close()
 	rows, limit := sql.NewRows(source.wanted, 0), batchRows(source.wanted)
-	err = source.readDecoded(ctx, s.Tables[0], s.Span, func(r Run) error {
+	err = source.readDecoded(ctx, s.Tables[0], s.Span, func(r RowRun) error {
 		rows.Append(r.Block.Values, r.Lo, min(r.Hi, r.Lo+limit-rows.Len()))
 		if rows.Len() == limit {
 			return ErrStop
@@ -90,7 +90,7 @@ func (s *Snapshot) SubtractFrom(ctx context.Context, rows *sql.Rows) (*sql.Rows,
 	source := s.reader()
 	defer source.Close()
 	out, next := EmptyLike(rows), 0
-	err := source.readDecoded(ctx, s.Tables[0], s.Span, func(live Run) error {
+	err := source.readDecoded(ctx, s.Tables[0], s.Span, func(live RowRun) error {
 		for at := live.Lo; at < live.Hi; at++ {
 			if n, found := slices.BinarySearch(rows.Timestamps[next:], live.Block.Values.Timestamps[at]); found {
 				out.Append(rows, next, next+n)

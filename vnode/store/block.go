@@ -19,8 +19,8 @@ type Series uint64
 // A Span is the half-open timestamp range [From, To).
 type Span struct{ From, To int64 }
 
-// Always is the span that covers all time.
-var Always = Span{From: math.MinInt64, To: math.MaxInt64}
+// AllTime is the span that covers all time.
+var AllTime = Span{From: math.MinInt64, To: math.MaxInt64}
 
 // overlaps reports whether s overlaps the closed range [first, last].
 func (s Span) overlaps(first, last int64) bool { return first < s.To && last >= s.From }
@@ -34,7 +34,7 @@ type Block struct {
 	Size        int           // of Data, in bytes
 	HLCTime     hlc.Timestamp // HLC timestamp of the newest value
 	Origin      id.Cluster    // origin of the newest value
-	Oldest      hlc.Timestamp // lower bound of the values' HLC timestamps
+	MinHLCTime  hlc.Timestamp // lower bound of the values' HLC timestamps
 	Data        []byte        // the encoded rows; nil for a block in a file until Reader.Load
 	Decoded     DecodedSize   // set by the caller of Store.Add, to account for memory
 
@@ -79,7 +79,7 @@ func (b *Block) appendEntry(dst []byte, from base) []byte {
 	dst = binary.AppendUvarint(dst, uint64(b.Size))
 	dst = binary.AppendVarint(dst, int64(b.HLCTime-from.hlcTime))
 	dst = binary.AppendUvarint(dst, uint64(b.Origin^from.origin))
-	return binary.AppendUvarint(dst, uint64(b.HLCTime-b.Oldest))
+	return binary.AppendUvarint(dst, uint64(b.HLCTime-b.MinHLCTime))
 }
 
 // readEntry decodes the output of appendEntry and reports whether it is a valid block.
@@ -90,7 +90,7 @@ func (b *Block) readEntry(r *unpack.Reader, from base) bool {
 	b.Rows, b.Size = int(r.Uvarint()), int(r.Uvarint())
 	b.HLCTime = from.hlcTime + hlc.Timestamp(r.Varint())
 	b.Origin = from.origin ^ id.Cluster(r.Uvarint())
-	b.Oldest = b.HLCTime - hlc.Timestamp(r.Uvarint())
+	b.MinHLCTime = b.HLCTime - hlc.Timestamp(r.Uvarint())
 	return b.Series > 0 && b.First <= b.Last && b.Rows > 0 && b.Size > 0 && b.Size <= maxBlockBytes
 }
 

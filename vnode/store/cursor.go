@@ -57,7 +57,7 @@ func (c *fileCursor) fetch(offset int64, size int) {
 }
 
 // read reads p and verifies its checksum. It reuses memory if that is large enough.
-func (c *fileCursor) read(p part, memory []byte) ([]byte, error) {
+func (c *fileCursor) read(p region, memory []byte) ([]byte, error) {
 	memory = slices.Grow(memory[:0], p.size)[:p.size]
 	if err := c.readAt(memory, p.offset); err != nil {
 		return nil, c.readError(p, err)

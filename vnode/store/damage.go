@@ -42,17 +42,17 @@ type health struct {
 	examined atomic.Bool // the whole file was read after the damage was found
 	found    struct {
 		sync.Mutex
-		first error          // the first read error; nil if the damage was found before the last restart
-		parts map[int64]part // by offset; cleared by RegisterDamage
+		first error            // the first read error; nil if the damage was found before the last restart
+		parts map[int64]region // by offset; cleared by RegisterDamage
 	}
 }
 
 // mark flags the file as damaged, and records the reason and the lost parts.
-func (h *health) mark(why error, lost ...part) {
+func (h *health) mark(why error, lost ...region) {
 	h.found.Lock()
 	defer h.found.Unlock()
 	if h.found.first == nil {
-		h.found.first, h.found.parts = why, map[int64]part{}
+		h.found.first, h.found.parts = why, map[int64]region{}
 	}
 	for _, p := range lost {
 		h.found.parts[p.offset] = p
@@ -61,16 +61,16 @@ func (h *health) mark(why error, lost ...part) {
 }
 
 // takeFound returns the lost parts found since the last call.
-func (h *health) takeFound() []part {
+func (h *health) takeFound() []region {
 	h.found.Lock()
 	defer h.found.Unlock()
 	defer clear(h.found.parts)
 	return slices.Collect(maps.Values(h.found.parts))
 }
 
-// finding describes the first error found, and reports whether lost parts are waiting for
+// damageStatus describes the first error found, and reports whether lost parts are waiting for
 // RegisterDamage.
-func (f *file) finding() (reason string, more bool) {
+func (f *file) damageStatus() (reason string, more bool) {
 	f.found.Lock()
 	defer f.found.Unlock()
 	if f.found.first == nil {
@@ -81,10 +81,10 @@ func (f *file) finding() (reason string, more bool) {
 
 // loss is the damage of one file, as recorded by RegisterDamage. It is copy-on-write.
 type loss struct {
-	parts      map[int64]part // by offset
-	wholeFile  bool           // the page list is lost, so the whole file is unreadable
-	ranges     []DamagedRange // sorted and merged
-	minApplied id.Index       // a replica that has applied this entry can supply the lost rows
+	regions    map[int64]region // by offset
+	wholeFile  bool             // the page list is lost, so the whole file is unreadable
+	ranges     []DamagedRange   // sorted and merged
+	minApplied id.Index         // a replica that has applied this entry can supply the lost rows
 }
 
 // losses is the registered damage of all files. It is copy-on-write.
@@ -93,7 +93,7 @@ type losses map[*file]*loss
 // has reports whether the part at an offset is lost. l may be nil.
 func (l *loss) has(offset int64) (lost bool) {
 	if l != nil {
-		_, lost = l.parts[offset]
+		_, lost = l.regions[offset]
 	}
 	return lost
 }
@@ -122,7 +122,7 @@ func (e *DamageError) Error() string { return e.text }
 func (e *DamageError) Unwrap() error { return ErrDamaged }
 
 func (f *file) rangeError(l *loss, dr DamagedRange) *DamageError {
-	reason, _ := f.finding()
+	reason, _ := f.damageStatus()
 	return &DamageError{Range: dr, file: f, known: l, text: reason}
 }
 
@@ -136,15 +136,15 @@ func provesDamage(err error) bool {
 }
 
 // trailer returns the file's trailer as a part on which all rows of the file depend.
-func (f *file) trailer() part {
-	return part{maxSeries: math.MaxUint64, first: f.first, last: f.last, offset: f.size - trailerBytes, size: trailerBytes}
+func (f *file) trailer() region {
+	return region{maxSeries: math.MaxUint64, first: f.first, last: f.last, offset: f.size - trailerBytes, size: trailerBytes}
 }
 
 // isPageList reports whether p is the page list or the trailer, without which no block can be located.
-func (p *part) isPageList() bool { return p.maxSeries == math.MaxUint64 }
+func (p *region) isPageList() bool { return p.maxSeries == math.MaxUint64 }
 
 // readError returns the error for a failed read of p. If cause proves damage, it also marks the file.
-func (c *fileCursor) readError(p part, cause error) error {
+func (c *fileCursor) readError(p region, cause error) error {
 	if !provesDamage(cause) {
 		return cause
 	}
@@ -180,8 +180,8 @@ func (l losses) appendPlaceholders(list []Block, series Series, span Span) []Blo
 // SkipDamage makes subsequently created readers skip damaged ranges instead of failing.
 func (v *View) SkipDamage() { v.skipDamage = true }
 
-// Complete returns a *DamageError if the view is known to lack rows, and nil otherwise.
-func (v *View) Complete() error {
+// CheckComplete returns a *DamageError if the view is known to lack rows, and nil otherwise.
+func (v *View) CheckComplete() error {
 	for _, f := range v.files {
 		if l := v.losses[f]; l != nil && len(l.ranges) > 0 {
 			return f.rangeError(l, l.ranges[0])
@@ -218,7 +218,7 @@ func rangesOf(ranges []DamagedRange, series Series) []DamagedRange {
 }
 
 // appendRanges appends the damaged ranges caused by the loss of p. series must be sorted.
-func (p *part) appendRanges(ranges []DamagedRange, series []Series, newest hlc.Timestamp) []DamagedRange {
+func (p *region) appendRanges(ranges []DamagedRange, series []Series, newest hlc.Timestamp) []DamagedRange {
 	newest = cmp.Or(p.hlcTime, newest)
 	for i, _ := slices.BinarySearch(series, p.minSeries); i < len(series) && series[i] <= p.maxSeries; i++ {
 		ranges = append(ranges, DamagedRange{series[i], Span{p.first, p.last + 1}, newest})

@@ -73,7 +73,7 @@ func (d *Dump) Bytes() uint64 {
 // It stops at the first error. key and value are valid only during the call. Walk verifies the
 // checksum of every block that it reads from a file.
 func (d *Dump) Walk(ctx context.Context, after []byte, do func(key, value []byte) error) error {
-	if err := d.view.Complete(); err != nil {
+	if err := d.view.CheckComplete(); err != nil {
 		return err
 	}
 	var run, n int // resume at block n of this run
@@ -199,9 +199,9 @@ func (l *Loader) Add(key, value []byte) error {
 	return fmt.Errorf("%w: invalid snapshot key %.40x", ErrCorrupt, key)
 }
 
-// Checkpoint syncs the added data, but not the directory, and returns the state that NewLoader needs to
+// Sync syncs the added data, but not the directory, and returns the state that NewLoader needs to
 // resume from this point. It returns nil once records have been added; they are fetched again.
-func (l *Loader) Checkpoint() (checkpoint []byte, err error) {
+func (l *Loader) Sync() (checkpoint []byte, err error) {
 	if !l.begun || l.records.diskBytes > 0 {
 		return nil, nil
 	}

@@ -63,8 +63,8 @@ func numberedPath(dir string, number uint64, suffix string) string {
 	return filepath.Join(dir, fmt.Sprintf("%08d%s", number, suffix))
 }
 
-// part is a byte range of a file covered by one checksum, with the range of rows that depend on it.
-type part struct {
+// region is a byte range of a file covered by one checksum, with the range of rows that depend on it.
+type region struct {
 	minSeries, maxSeries Series // first and last series of those rows
 	first, last          int64  // their smallest and largest timestamp
 	offset               int64
@@ -74,13 +74,13 @@ type part struct {
 }
 
 // page is a part that holds the index entries of the blocks directly before it.
-type page = part
+type page = region
 
-func (b *Block) part() part {
-	return part{b.Series, b.Series, b.First, b.Last, b.offset, b.Size, b.sum, b.HLCTime}
+func (b *Block) region() region {
+	return region{b.Series, b.Series, b.First, b.Last, b.offset, b.Size, b.sum, b.HLCTime}
 }
 
-func (p *part) append(dst []byte) []byte {
+func (p *region) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(p.minSeries)), uint64(p.maxSeries-p.minSeries))
 	dst = binary.AppendUvarint(binary.AppendVarint(dst, p.first), uint64(p.last-p.first))
 	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(p.offset)), uint64(p.size))
@@ -159,7 +159,7 @@ func (w *writer) add(b *Block) error {
 		return fmt.Errorf("%w: blocks out of order: block %d of series %d follows block %d of series %d", ErrCorrupt, b.First, b.Series, w.previous.first, w.previous.series)
 	}
 	if w.count == 0 {
-		w.page, w.previous = b.part(), base{}
+		w.page, w.previous = b.region(), base{}
 	}
 	w.page.maxSeries, w.page.first, w.page.last = b.Series, min(w.page.first, b.First), max(w.page.last, b.Last)
 	w.info.first, w.info.last = min(w.info.first, b.First), max(w.info.last, b.Last)

@@ -107,10 +107,10 @@ func (s *Store) Flush(ctx context.Context) error {
 // A few kilobytes of log can fill a head faster than a flush begins. The caller holds the lock.
 func (s *Store) HeadFull() bool { return s.pending.decodedBytes >= maxHeadDecoded && s.flushErr == nil }
 
-// Throttle flushes a full head. Otherwise it waits for the running flush if the host has too much
+// ApplyBackpressure flushes a full head. Otherwise it waits for the running flush if the host has too much
 // unflushed data. It does not wait while flushes are failing, because a statement that frees
 // disk space must still be applied.
-func (s *Store) Throttle() {
+func (s *Store) ApplyBackpressure() {
 	s.Lock()
 	behind := s.flushErr == nil && s.cfg.Disk.unflushedWeight.Load() >= maxFlushBacklog*s.cfg.Disk.flushWeight()
 	full := s.HeadFull()

@@ -14,12 +14,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-var someBlock = Block{Series: 3, First: -5, Last: 9, Rows: 2, Size: 4, HLCTime: 7, Origin: 1, Oldest: 6, Data: []byte("rows")}
+var someBlock = Block{Series: 3, First: -5, Last: 9, Rows: 2, Size: 4, HLCTime: 7, Origin: 1, MinHLCTime: 6, Data: []byte("rows")}
 
 // FuzzIndexes checks that an accepted manifest survives a round trip, and that an accepted page
 // list or page contains only valid sizes.
 func FuzzIndexes(f *testing.F) {
-	p := someBlock.part()
+	p := someBlock.region()
 	f.Add(p.append(nil))
 	f.Add(append(someBlock.appendEntry(nil, base{}), 1, 2, 3, 4))
 	f.Add((&manifest{index: 9, recordsFile: 2, files: []fileInfo{{number: 1, size: 99, first: -1}}}).append(nil))
@@ -32,7 +32,7 @@ func FuzzIndexes(f *testing.F) {
 		parts, _ := parsePages(src)
 		blocks, _ := parsePage(nil, src, 1<<40)
 		for i := range blocks {
-			parts = append(parts, blocks[i].part())
+			parts = append(parts, blocks[i].region())
 		}
 		for _, p := range parts {
 			if p.size <= 0 || p.size > maxBlockBytes {
@@ -94,7 +94,7 @@ func FuzzTail(f *testing.F) {
 	f.Fuzz(func(t *testing.T, first int64, more uint8, hlcTime, origin uint64, data []byte) {
 		b := Block{
 			Series: someBlock.Series, First: first / 2, Last: first/2 + int64(more), Rows: 1 + int(more), Size: len(data),
-			HLCTime: hlc.Timestamp(hlcTime), Origin: id.Cluster(origin), Oldest: hlc.Timestamp(hlcTime), Data: data,
+			HLCTime: hlc.Timestamp(hlcTime), Origin: id.Cluster(origin), MinHLCTime: hlc.Timestamp(hlcTime), Data: data,
 		}
 		if b.Size == 0 || b.Large() {
 			return
@@ -102,7 +102,7 @@ func FuzzTail(f *testing.F) {
 		var x tail
 		x.add(&someBlock)
 		x.add(&b)
-		if got := x.appendBlocks(nil, Always); !reflect.DeepEqual(got, []Block{someBlock, b}) {
+		if got := x.appendBlocks(nil, AllTime); !reflect.DeepEqual(got, []Block{someBlock, b}) {
 			t.Errorf("got %+v, want %+v last", got, b)
 		}
 	})
@@ -149,7 +149,7 @@ func FuzzCopy(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		d, last := s.View(nil, Always).Dump(), []byte(nil)
+		d, last := s.View(nil, AllTime).Dump(), []byte(nil)
 		defer d.Close()
 		keep := func(_, value []byte) error { last = bytes.Clone(value); return nil }
 		_ = d.Walk(t.Context(), after, keep) // after may be an invalid position

@@ -178,7 +178,7 @@ func (t *tail) add(b *Block) {
 	if len(t.bytes) == 0 {
 		t.base = b.base()
 	}
-	if b.Rows > 1 || b.Origin != t.base.origin || b.Oldest != b.HLCTime {
+	if b.Rows > 1 || b.Origin != t.base.origin || b.MinHLCTime != b.HLCTime {
 		t.bytes = append(b.appendEntry(append(t.bytes, 0, 0), t.base), b.Data...)
 		return
 	}
@@ -213,7 +213,7 @@ func (t *tail) appendBlocks(list []Block, span Span) []Block {
 		} else if span.overlaps(row.Time, row.Time) {
 			list = append(list, Block{
 				Series: t.base.series, First: row.Time, Last: row.Time, Rows: 1, Size: len(row.Data),
-				HLCTime: row.HLCTime, Origin: t.base.origin, Oldest: row.HLCTime, Data: row.Data,
+				HLCTime: row.HLCTime, Origin: t.base.origin, MinHLCTime: row.HLCTime, Data: row.Data,
 			})
 		}
 	}

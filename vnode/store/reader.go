@@ -212,7 +212,7 @@ func (r *Reader) beginFile(next *Block) error {
 // *DamageError if the data is damaged.
 func (r *Reader) Load(b *Block, memory *[]byte) (err error) {
 	if b.Data == nil {
-		*memory, err = b.cursor.read(b.part(), *memory)
+		*memory, err = b.cursor.read(b.region(), *memory)
 		b.Data = *memory
 	}
 	return err

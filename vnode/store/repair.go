@@ -26,10 +26,10 @@ import (
 
 // Damage describes one damaged file.
 type Damage struct {
-	Reason     string         // the first error found
-	More       bool           // lost parts are waiting for RegisterDamage
-	Ranges     []DamagedRange // sorted; must not be modified
-	MinApplied id.Index       // a replica that has applied this entry can fill Ranges
+	Reason          string         // the first error found
+	HasUnregistered bool           // lost parts are waiting for RegisterDamage
+	Ranges          []DamagedRange // sorted; must not be modified
+	MinApplied      id.Index       // a replica that has applied this entry can fill Ranges
 
 	file *file
 }
@@ -43,7 +43,7 @@ func (s *Store) Damage() (list []Damage) {
 			continue
 		}
 		d := Damage{file: f}
-		d.Reason, d.More = f.finding()
+		d.Reason, d.HasUnregistered = f.damageStatus()
 		if l := s.losses[f]; l != nil {
 			d.Ranges, d.MinApplied = l.ranges, l.minApplied
 		}
@@ -87,7 +87,7 @@ func (s *Store) flushSoonLocked() {
 // existing series, sorted. newest is the HLC timestamp of the last statement.
 func (s *Store) RegisterDamage(d Damage, series []Series, newest hlc.Timestamp) {
 	newest = s.firstDamageHLCTime(d.file, newest)
-	l, parts := s.lossOf(d.file), map[int64]part{}
+	l, parts := s.lossOf(d.file), map[int64]region{}
 	ranges := slices.Clone(l.ranges)
 	for _, p := range d.file.takeFound() {
 		if !l.wholeFile && !l.has(p.offset) { // older views may report a part again
@@ -99,8 +99,8 @@ func (s *Store) RegisterDamage(d Damage, series []Series, newest hlc.Timestamp) 
 	if len(parts) == 0 {
 		return
 	}
-	maps.Copy(parts, l.parts)
-	l.parts, l.ranges = parts, mergeRanges(ranges)
+	maps.Copy(parts, l.regions)
+	l.regions, l.ranges = parts, mergeRanges(ranges)
 	s.Lock()
 	defer s.Unlock()
 	s.setLossLocked(d.file, l)
@@ -115,7 +115,7 @@ func (s *Store) Fill(d *Damage, blocks []Block, left []DamagedRange) (smaller bo
 		return false, nil
 	}
 	blocks = s.missingBlocks(blocks)
-	s.Throttle()
+	s.ApplyBackpressure()
 	s.Lock()
 	defer s.Unlock()
 	p := &s.pending
@@ -148,7 +148,7 @@ func (s *Store) missingBlocks(blocks []Block) []Block {
 		series[i] = blocks[i].Series
 	}
 	s.Lock()
-	v := s.View(slices.Compact(series), Always)
+	v := s.View(slices.Compact(series), AllTime)
 	s.Unlock()
 	defer v.Close()
 	r := newReader(v.heads, v.files).skipping(v.losses)
@@ -170,7 +170,7 @@ func (s *Store) missingBlocks(blocks []Block) []Block {
 func (s *Store) Reread(d Damage) bool {
 	l, r := s.lossOf(d.file), s.probeReader(d.file)
 	defer r.Close()
-	for _, p := range l.parts {
+	for _, p := range l.regions {
 		var err error
 		if p.isPageList() {
 			_, err = r.files[0].readList()
@@ -197,8 +197,8 @@ func (s *Store) Reachable() bool {
 	return err == nil
 }
 
-// Outdated reports whether a read that failed with e may get further with a new view.
-func (s *Store) Outdated(e *DamageError) bool {
+// CanRetryRead reports whether a read that failed with e may get further with a new view.
+func (s *Store) CanRetryRead(e *DamageError) bool {
 	s.Lock()
 	defer s.Unlock()
 	return s.losses[e.file] != e.known || !slices.Contains(s.files, e.file)
@@ -217,7 +217,7 @@ func (s *Store) repairOne(t *throttle) (did bool, err error) {
 		if !f.examined.Load() {
 			return true, s.examine(f, t)
 		}
-		reason, more := f.finding()
+		reason, more := f.damageStatus()
 		// Wait until all lost parts are registered and their repair data has been flushed.
 		if l := saved.losses[f]; more || l != known[f] || l != nil && len(l.ranges) > 0 {
 			continue
@@ -258,7 +258,7 @@ func (s *Store) Examine(ctx context.Context, damage *DamageError) error {
 
 // examine finds all lost parts of f. Damage is rarely limited to one part.
 func (s *Store) examine(f *file, t *throttle) error {
-	reason, _ := f.finding()
+	reason, _ := f.damageStatus()
 	s.cfg.Log.Warn("file is damaged", "detail", reason)
 	if err := s.createMarker(f); err != nil {
 		s.cfg.Log.Warn("writing damage marker failed: after a restart, a read or scrub must detect the damage again", "err", err)

@@ -75,7 +75,7 @@ func (s *Store) scrubFile(f *file, pause func(bytes int) error) error {
 // records a damaged part in c.file, and continues with the parts that it can still locate. Damage
 // is not returned as an error. pause receives the bytes covered since its last call.
 func (c *fileCursor) verify(pause func(bytes int) error) error {
-	magic := part{size: len(fileMagic), sum: checksum([]byte(fileMagic))}
+	magic := region{size: len(fileMagic), sum: checksum([]byte(fileMagic))}
 	_, err := c.read(magic, nil)
 	if err = cmp.Or(unlessDamage(err), c.seek(0)); err != nil {
 		return unlessDamage(err)
@@ -105,7 +105,7 @@ func (c *fileCursor) verifyBlocks(pauseAt func(offset int64) error) (err error) 
 	var memory []byte
 	var bufferedEnd int64
 	for i := range c.blocks {
-		p := c.blocks[i].part()
+		p := c.blocks[i].region()
 		if p.offset+int64(p.size) > bufferedEnd {
 			if err := pauseAt(p.offset); err != nil {
 				return err

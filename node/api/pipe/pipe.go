@@ -40,7 +40,7 @@ type Host interface {
 	// URLs returns the value for Welcome.Hosts. RecordHandshake records a stream that has completed
 	// the handshake or is waiting for a dropped database.
 	URLs() map[id.Host]string
-	RecordHandshake(replication.Hello)
+	RecordHandshake(replication.HandshakeRequest)
 }
 
 // Rights admits and authorizes the requests of an account, and logs its changes. *access.Controller implements it.
@@ -59,10 +59,10 @@ type handler struct {
 	log    *slog.Logger
 }
 
-// Serve registers the pipe endpoints on server.
-func Serve(server *api.Server, auth *api.Authenticator, rights Rights, host Host, log *slog.Logger) {
+// Register registers the pipe endpoints on server.
+func Register(server *api.Server, auth *api.Authenticator, rights Rights, host Host, log *slog.Logger) {
 	h := &handler{server, auth, rights, host, log}
-	server.Handle(pipes.PathGreet, h.endpoint(h.greet))
+	server.Handle(pipes.PathHandshake, h.endpoint(h.handshake))
 	server.Handle(pipes.PathDeliver, h.endpoint(h.deliver))
 	server.Handle(pipes.PathUsers, h.endpoint(h.importUsers))
 }
@@ -136,9 +136,9 @@ func (h *handler) checkReplicate(ctx context.Context, s access.Session, database
 // names the vgroup without a leader.
 const handshakeTimeout = 4 * time.Second
 
-// greet handles the handshake of a stream. It creates the database if it is missing.
-func (h *handler) greet(ctx context.Context, s access.Session, body []byte) (any, error) {
-	hello, err := replication.DecodeHello(body)
+// handshake handles the handshake of a stream. It creates the database if it is missing.
+func (h *handler) handshake(ctx context.Context, s access.Session, body []byte) (any, error) {
+	hello, err := replication.DecodeHandshakeRequest(body)
 	if err != nil {
 		return nil, err
 	}
@@ -158,7 +158,7 @@ func (h *handler) greet(ctx context.Context, s access.Session, body []byte) (any
 	if err := h.checkReplicate(ctx, s, hello.Database); err != nil {
 		return nil, err
 	}
-	w, err := replication.Receiver{Host: h.host}.Greet(ctx, hello)
+	w, err := replication.Receiver{Host: h.host}.Handshake(ctx, hello)
 	if err != nil {
 		return nil, err
 	}
@@ -179,7 +179,7 @@ const restoredAdvice = "database %[1]s holds data restored from a backup at %[2]
 // restored database carries a restore mark, and the handshake fails unless the marks of source and
 // sink match. An empty, unmarked sink first inherits the source's mark. A marked one does not: a
 // restore may be about to fill it.
-func (h *handler) checkRestored(ctx context.Context, s access.Session, hello replication.Hello, empty bool) error {
+func (h *handler) checkRestored(ctx context.Context, s access.Session, hello replication.HandshakeRequest, empty bool) error {
 	db, _ := h.host.View().Database(hello.Database)
 	if empty && !db.Restored && !db.Matches(hello.Mark) {
 		if err := h.host.Exec(ctx, command.InheritRestoreMark{Database: hello.Database, RestoreID: hello.Mark.RestoreID}); err != nil {
@@ -230,7 +230,7 @@ func (h *handler) checkClusterID(to id.Cluster) error {
 //  2. It refreshes the metadata, in case the database was just created through another host.
 //  3. It refuses to recreate a database that was dropped in this cluster.
 //  4. It creates the database with the source's options, which requires the CREATEDB right.
-func (h *handler) createDatabase(ctx context.Context, s access.Session, hello *replication.Hello) error {
+func (h *handler) createDatabase(ctx context.Context, s access.Session, hello *replication.HandshakeRequest) error {
 	name, o := hello.Database, hello.Options
 	view := h.host.View()
 	account, _ := view.User(s.User)
@@ -281,7 +281,7 @@ func (h *handler) createDatabase(ctx context.Context, s access.Session, hello *r
 
 // deliver authorizes one batch of a stream and applies it.
 func (h *handler) deliver(ctx context.Context, s access.Session, body []byte) (any, error) {
-	r, err := replication.DecodeRequest(body)
+	r, err := replication.DecodeDeliveryRequest(body)
 	if err == nil {
 		err = h.checkReplicate(ctx, s, r.Database)
 	}

@@ -32,8 +32,8 @@ type fakeSink struct {
 	created []meta.Options
 }
 
-func (s *fakeSink) View() *meta.View                { return &s.view }
-func (*fakeSink) RecordHandshake(replication.Hello) {}
+func (s *fakeSink) View() *meta.View                           { return &s.view }
+func (*fakeSink) RecordHandshake(replication.HandshakeRequest) {}
 
 func (s *fakeSink) Refresh(context.Context) (*meta.View, error) { return &s.view, nil }
 func (*fakeSink) Now() time.Time                                { return time.Now() }
@@ -78,7 +78,7 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	Serve(server, api.NewAuthenticator(s, nil, discardLog), s, s, discardLog)
+	Register(server, api.NewAuthenticator(s, nil, discardLog), s, s, discardLog)
 	httpServer := httptest.NewServer(server)
 	defer httpServer.Close()
 	for _, c := range []struct {
@@ -96,8 +96,8 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 	} {
 		client := pipes.NewClient(meta.PipeSink{URLs: []string{httpServer.URL}, User: c.user, Password: c.password})
 		stream := op.StreamID{Source: c.source, Sink: 2}
-		_, greeted := client.Greet(t.Context(), replication.Hello{Stream: stream, Database: c.database, Options: meta.DefaultOptions()})
-		_, delivered := client.Deliver(t.Context(), replication.Request{Database: c.database, Group: 2, Delivery: delta.Delivery{Stream: stream}})
+		_, greeted := client.Handshake(t.Context(), replication.HandshakeRequest{Stream: stream, Database: c.database, Options: meta.DefaultOptions()})
+		_, delivered := client.Deliver(t.Context(), replication.DeliveryRequest{Database: c.database, Group: 2, Delivery: delta.Delivery{Stream: stream}})
 		client.Close()
 		for err, want := range map[error]string{greeted: c.greet, delivered: c.deliver} {
 			if got := fmt.Sprintf("%s: %v", replication.FailureOf(err).Cause, err); !strings.HasPrefix(got, want) {
@@ -113,7 +113,7 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 func TestRequestForAnotherClusterChangesNothing(t *testing.T) {
 	s := newSink()
 	h := &handler{rights: s, host: s, log: discardLog}
-	for _, run := range []method{h.greet, h.importUsers} {
+	for _, run := range []method{h.handshake, h.importUsers} {
 		_, err := run(t.Context(), access.Session{User: "root"}, []byte(`{"To":9,"Database":"new","Users":[{"Name":"u"}]}`))
 		if err == nil || replication.FailureOf(err).Cause != replication.Unavailable || s.created != nil {
 			t.Errorf("got %v and databases %v, want Unavailable and none", err, s.created)
@@ -126,7 +126,7 @@ func TestRequestsRejectedForRoot(t *testing.T) {
 	s.view.Databases[0].NoReplicate = true
 	h := &handler{rights: s, host: s, log: discardLog}
 	for want, padding := range map[string]int{"REPLICATE 0 at the sink": 0, "JSON header has": 64 << 10} {
-		for _, run := range []method{h.greet, h.deliver} {
+		for _, run := range []method{h.handshake, h.deliver} {
 			_, err := run(t.Context(), access.Session{User: "root"}, []byte(`{"Database":"d"}`+strings.Repeat(" ", padding)))
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("got %v, want %q", err, want)
@@ -143,7 +143,7 @@ func FuzzBodies(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body []byte) {
 		s := newSink()
 		h := &handler{rights: s, host: s, log: discardLog}
-		for _, run := range []method{h.greet, h.deliver, h.importUsers} {
+		for _, run := range []method{h.handshake, h.deliver, h.importUsers} {
 			if _, err := run(t.Context(), access.Session{User: "guest"}, body); err == nil || replication.FailureOf(err).Cause != replication.Refused && err.Error() != h.checkClusterID(9).Error() || s.created != nil {
 				t.Errorf("got %v", err)
 			}
@@ -174,7 +174,7 @@ func TestCheckRestored(t *testing.T) {
 	} {
 		s := newSink()
 		s.view.Databases[0].RestoreMark = c.sink
-		err := (&handler{rights: s, host: s}).checkRestored(t.Context(), access.Session{}, replication.Hello{Database: "d", Mark: c.source}, c.empty)
+		err := (&handler{rights: s, host: s}).checkRestored(t.Context(), access.Session{}, replication.HandshakeRequest{Database: "d", Mark: c.source}, c.empty)
 		if (err != nil) != (c.refusal != "") || err != nil && !strings.Contains(err.Error(), "from a backup "+c.refusal) {
 			t.Errorf("%s: got %v, want refusal %q", name, err, c.refusal)
 		}
@@ -192,7 +192,7 @@ func TestInvalidNamesAreRejected(t *testing.T) {
 	s := newSink()
 	h := &handler{rights: s, host: s, log: discardLog}
 	root := access.Session{User: "root"}
-	if err := h.createDatabase(t.Context(), root, &replication.Hello{Database: "a\nb", Options: meta.DefaultOptions()}); err == nil {
+	if err := h.createDatabase(t.Context(), root, &replication.HandshakeRequest{Database: "a\nb", Options: meta.DefaultOptions()}); err == nil {
 		t.Error("a database with a newline in its name was created")
 	}
 	if _, err := h.importUsers(t.Context(), root, []byte(`{"Users":[{"Name":"a\nb"}]}`)); err == nil {
@@ -216,7 +216,7 @@ func TestInvalidOptionsAreRejected(t *testing.T) {
 		"hidden in a value":   {others(meta.Option{Name: "comp", Value: "1 REPLICATE 0"}), false},
 		"hidden in a name":    {others(meta.Option{Name: "comp 1 cache", Value: "1"}), false},
 	} {
-		s, hello := newSink(), replication.Hello{Database: "new", Options: meta.DefaultOptions()}
+		s, hello := newSink(), replication.HandshakeRequest{Database: "new", Options: meta.DefaultOptions()}
 		c.change(&hello.Options)
 		err := (&handler{rights: s, host: s}).createDatabase(t.Context(), access.Session{User: "root"}, &hello)
 		if (err == nil) != c.valid || (s.created != nil) != c.valid {

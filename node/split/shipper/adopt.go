@@ -29,7 +29,7 @@ import (
 
 // Target is the leader of a successor. *vnode.Vnode implements it, and documents the methods.
 type Target interface {
-	View() (view *apply.View, release func(), err error)
+	View() (view *apply.LiveView, release func(), err error)
 	Propose(ctx context.Context, kind op.Kind, body []byte) (apply.Outcome, error)
 	ReadIgnoringSeal(ctx context.Context) error
 	CheckLeader() error
@@ -80,7 +80,7 @@ func handleQuery(ctx context.Context, v Target, query op.Kind, d *unpack.Reader)
 const maxListedItems = 1 << 16
 
 // listItems returns the IDs and fingerprints of the items whose ID is greater than after.
-func listItems(s *apply.View, after catalog.ObjectID) (response []byte) {
+func listItems(s *apply.LiveView, after catalog.ObjectID) (response []byte) {
 	list := slices.DeleteFunc(s.Items(), func(it catalog.Item) bool { return it.ID() <= after })
 	slices.SortFunc(list, func(a, b catalog.Item) int { return cmp.Compare(a.ID(), b.ID()) })
 	for _, it := range list[:min(len(list), maxListedItems)] {
@@ -92,7 +92,7 @@ func listItems(s *apply.View, after catalog.ObjectID) (response []byte) {
 
 // compareRows returns one byte for each range in the request: 1 if this replica has the same
 // row checksum for it.
-func compareRows(ctx context.Context, s *apply.View, d *unpack.Reader) (response []byte, err error) {
+func compareRows(ctx context.Context, s *apply.LiveView, d *unpack.Reader) (response []byte, err error) {
 	view := s.OpenAll()
 	defer view.Close()
 	r := scan.NewReader(view)

@@ -65,13 +65,13 @@ func (rs *rowSender) throttle(ctx context.Context, bytes int) error {
 // blocks stay buffered until the next send.
 func (rs *rowSender) shipTable(ctx context.Context, it catalog.Item, changes *apply.TableChanges) error {
 	t := it.Frozen()
-	rs.builder.Begin(store.Series(rs.to.ids[it]), it.Schema, func(b *store.Block) error { return rs.pack(ctx, b) })
+	rs.builder.Begin(store.Series(rs.to.remoteIDs[it]), it.Schema, func(b *store.Block) error { return rs.pack(ctx, b) })
 	for _, span := range changes.Spans {
-		span.From = max(span.From, rs.snapshot.Retained().From)
+		span.From = max(span.From, rs.snapshot.StoredRange().From)
 		if span.From >= span.To {
 			continue
 		}
-		err := rs.reader.ReadRows(ctx, t, span, func(r scan.Run) error {
+		err := rs.reader.ReadRows(ctx, t, span, func(r scan.RowRun) error {
 			isChanged := func(row int) bool { return r.Block.Version(row).HLCTime >= changes.Oldest }
 			if err := rs.builder.AddIf(r, isChanged); err != nil {
 				return err
@@ -130,11 +130,11 @@ func (rs *rowSender) findMissingRows(ctx context.Context, tables []catalog.Item)
 	c := &comparison{to: rs.to, missing: apply.Changes{}}
 	catalog.SortItems(tables) // the order in the store
 	for _, it := range tables {
-		if rs.to.ids[it] == 0 { // the successor lacks the table, so all its rows will be sent
+		if rs.to.remoteIDs[it] == 0 { // the successor lacks the table, so all its rows will be sent
 			continue
 		}
 		s, span := scan.NewRowHasher(it.Table.Name, it.Schema, scan.AllVersions), block.Range{}
-		err := rs.reader.ReadRows(ctx, it.Frozen(), rs.snapshot.Retained(), func(r scan.Run) error {
+		err := rs.reader.ReadRows(ctx, it.Frozen(), rs.snapshot.StoredRange(), func(r scan.RowRun) error {
 			if s.Rows >= scan.ChecksumRows {
 				if err := c.add(ctx, it, span, s); err != nil {
 					return err
@@ -162,7 +162,7 @@ func (c *comparison) add(ctx context.Context, it catalog.Item, span block.Range,
 	c.tables = append(c.tables, it.ID())
 	c.spans = append(c.spans, span)
 	c.rows += int(s.Rows)
-	c.body, s.RowSum = op.RangeChecksum{Table: uint64(c.to.ids[it]), Range: span, RowSum: s.RowSum}.Append(c.body), block.RowSum{}
+	c.body, s.RowSum = op.RangeChecksum{Table: uint64(c.to.remoteIDs[it]), Range: span, RowSum: s.RowSum}.Append(c.body), block.RowSum{}
 	if len(c.spans) < batchItems && c.rows < maxComparedRows {
 		return nil
 	}
@@ -180,7 +180,7 @@ func (c *comparison) send(ctx context.Context) error {
 	}
 	for i, span := range c.spans {
 		if same[i] == 0 {
-			c.missing.Note(c.tables[i], span, 0)
+			c.missing.RecordRows(c.tables[i], span, 0)
 		}
 	}
 	*c = comparison{to: c.to, missing: c.missing}

@@ -26,8 +26,8 @@ import (
 
 // Source is the replica that a Shipper copies. *vnode.Vnode implements it, and documents the methods.
 type Source interface {
-	View() (view *apply.View, release func(), err error)
-	WithView(ctx context.Context, use func(context.Context, *apply.View) error) error
+	View() (view *apply.LiveView, release func(), err error)
+	WithView(ctx context.Context, use func(context.Context, *apply.LiveView) error) error
 	ReadIgnoringSeal(ctx context.Context) error
 	Group() id.Group
 	LeaderTerm() id.Term
@@ -37,8 +37,8 @@ type Source interface {
 // Route connects a Shipper to the successors of a split. Its functions are called concurrently.
 type Route struct {
 	Successors int
-	// Of returns the index of the successor that receives a table. Super tables go to all.
-	Of func(table string) int
+	// SuccessorOf returns the index of the successor that receives a table. Super tables go to all.
+	SuccessorOf func(table string) int
 	// Send calls Adopt on the leader of a successor, and returns its response.
 	Send func(ctx context.Context, successor int, request []byte) ([]byte, error)
 	// Throttle is the rate limiter. It blocks until the given number of bytes may be read.
@@ -52,7 +52,7 @@ type Route struct {
 // A replica can have only one Shipper at a time. A Shipper must not be used after an error.
 type Shipper struct {
 	replica    Source
-	view       *apply.View // the state whose changes are tracked; nil if the replica was closed
+	view       *apply.LiveView // the state whose changes are tracked; nil if the replica was closed
 	term       id.Term
 	route      Route
 	successors []successor
@@ -97,7 +97,7 @@ func (s *Shipper) Pass(ctx context.Context, round uint64) (final bool, err error
 		return false, err
 	}
 	started := false
-	err = s.replica.WithView(ctx, func(ctx context.Context, view *apply.View) (err error) {
+	err = s.replica.WithView(ctx, func(ctx context.Context, view *apply.LiveView) (err error) {
 		if started = s.term != 0 && s.replica.LeaderTerm() == s.term && view == s.view; started {
 			final, err = s.shipSnapshot(ctx, round)
 		}
@@ -133,7 +133,7 @@ func (s *Shipper) partition(items []catalog.Item) (stables []catalog.Item, table
 		if it.Table == nil {
 			stables = append(stables, it)
 		} else {
-			to := s.route.Of(it.Table.Name)
+			to := s.route.SuccessorOf(it.Table.Name)
 			tables[to] = append(tables[to], it)
 		}
 	}

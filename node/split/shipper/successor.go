@@ -34,7 +34,7 @@ import (
 type successor struct {
 	*Shipper                                    // shared by all successors: route, replica, term and the progress counters
 	number    int                               // index of this successor in the Route
-	ids       map[catalog.Item]catalog.ObjectID // its items and their ids there; nil before the first pass
+	remoteIDs map[catalog.Item]catalog.ObjectID // its items and their ids there; nil before the first pass
 	keepFrom  int64                             // oldest timestamp within KEEP, as last sent to it
 	dropsUpTo id.Index                          // table tombstones up to this entry were sent
 }
@@ -51,16 +51,16 @@ func (s *successor) pass(ctx context.Context, snapshot *apply.SplitSnapshot, sta
 	defer rows.reader.Close()
 	changed, all := snapshot.Changes, slices.Concat(stables, tables)
 	var obsolete []catalog.ObjectID
-	if s.ids != nil {
+	if s.remoteIDs != nil {
 		obsolete = s.retainOnly(all)
-	} else if obsolete, err = s.handshake(ctx, snapshot, all); err != nil {
+	} else if obsolete, err = s.findCopiedItems(ctx, snapshot, all); err != nil {
 		return err
 	} else if err = s.shipRangeTombstones(ctx, snapshot, tables); err != nil {
 		return err
 	} else if changed, err = rows.findMissingRows(ctx, tables); err != nil {
 		return err
 	}
-	if snapshot.Retained().From < s.keepFrom { // KEEP is longer now; the successor must not discard older rows
+	if snapshot.StoredRange().From < s.keepFrom { // KEEP is longer now; the successor must not discard older rows
 		if _, err := s.sendCatalogBatch(ctx, snapshot, op.CatalogBatch{}); err != nil {
 			return err
 		}
@@ -100,9 +100,9 @@ func (s *successor) pass(ctx context.Context, snapshot *apply.SplitSnapshot, sta
 // pendingWork returns the rows to ship for each table: everything for a table that the successor lacks,
 // and the changed rows for the others.
 func (s *successor) pendingWork(tables []catalog.Item, changed apply.Changes) map[catalog.Item]*apply.TableChanges {
-	work, everything := map[catalog.Item]*apply.TableChanges{}, &apply.TableChanges{Spans: []block.Range{block.Range{}.Whole()}, HasTombstones: true}
+	work, everything := map[catalog.Item]*apply.TableChanges{}, &apply.TableChanges{Spans: []block.Range{block.Range{}.OrAllTime()}, HasTombstones: true}
 	for _, it := range tables {
-		if s.ids[it] == 0 {
+		if s.remoteIDs[it] == 0 {
 			work[it] = everything
 		} else if x := changed[it.ID()]; x != nil {
 			work[it] = x
@@ -111,9 +111,9 @@ func (s *successor) pendingWork(tables []catalog.Item, changed apply.Changes) ma
 	return work
 }
 
-// handshake fences off former Shippers, and sets s.ids to the items that the successor already has.
+// findCopiedItems fences off former Shippers, and sets s.ids to the items that the successor already has.
 // It returns the ids of the successor's other items, which must be removed.
-func (s *successor) handshake(ctx context.Context, snapshot *apply.SplitSnapshot, items []catalog.Item) ([]catalog.ObjectID, error) {
+func (s *successor) findCopiedItems(ctx context.Context, snapshot *apply.SplitSnapshot, items []catalog.Item) ([]catalog.ObjectID, error) {
 	if _, err := s.sendCatalogBatch(ctx, snapshot, op.CatalogBatch{}); err != nil {
 		return nil, err
 	}
@@ -133,10 +133,10 @@ func (s *successor) handshake(ctx context.Context, snapshot *apply.SplitSnapshot
 		}
 		more = len(response) > 0
 	}
-	s.ids = make(map[catalog.Item]catalog.ObjectID, len(items))
+	s.remoteIDs = make(map[catalog.Item]catalog.ObjectID, len(items))
 	for _, it := range items {
 		if sum := it.Fingerprint(); remote[sum] != 0 {
-			s.ids[it] = remote[sum]
+			s.remoteIDs[it] = remote[sum]
 			delete(remote, sum)
 		}
 	}
@@ -145,7 +145,7 @@ func (s *successor) handshake(ctx context.Context, snapshot *apply.SplitSnapshot
 
 // retainOnly removes everything except items from s.ids, and returns the removed ids.
 func (s *successor) retainOnly(items []catalog.Item) []catalog.ObjectID {
-	oldIDs, kept := s.ids, 0
+	oldIDs, kept := s.remoteIDs, 0
 	for _, it := range items {
 		if oldIDs[it] != 0 {
 			kept++
@@ -154,10 +154,10 @@ func (s *successor) retainOnly(items []catalog.Item) []catalog.ObjectID {
 	if kept == len(oldIDs) { // fast path for the usual case; clients are blocked during the final pass
 		return nil
 	}
-	s.ids = make(map[catalog.Item]catalog.ObjectID, len(items))
+	s.remoteIDs = make(map[catalog.Item]catalog.ObjectID, len(items))
 	for _, it := range items {
 		if remoteID, ok := oldIDs[it]; ok {
-			s.ids[it] = remoteID
+			s.remoteIDs[it] = remoteID
 			delete(oldIDs, it)
 		}
 	}
@@ -166,13 +166,13 @@ func (s *successor) retainOnly(items []catalog.Item) []catalog.ObjectID {
 
 // shipItems ships the items that the successor lacks, without their rows.
 func (s *successor) shipItems(ctx context.Context, snapshot *apply.SplitSnapshot, items []catalog.Item) error {
-	items = slices.DeleteFunc(slices.Clone(items), func(it catalog.Item) bool { return s.ids[it] != 0 })
+	items = slices.DeleteFunc(slices.Clone(items), func(it catalog.Item) bool { return s.remoteIDs[it] != 0 })
 	catalog.SortItems(items)
 	for len(items) > 0 {
 		var records [][]byte
 		for size := 0; len(records) < min(len(items), batchItems) && size < batchBytes; {
 			it := items[len(records)]
-			record := it.Record(s.ids[it.Parent()])
+			record := it.Record(s.remoteIDs[it.Parent()])
 			records, size = append(records, record), size+len(record)
 		}
 		batchPos, err := s.sendCatalogBatch(ctx, snapshot, op.CatalogBatch{Add: records})
@@ -181,7 +181,7 @@ func (s *successor) shipItems(ctx context.Context, snapshot *apply.SplitSnapshot
 		}
 		// The successor numbers the new items consecutively after the batch's log position.
 		for i := range records {
-			s.ids[items[i]] = batchPos + 1 + catalog.ObjectID(i)
+			s.remoteIDs[items[i]] = batchPos + 1 + catalog.ObjectID(i)
 		}
 		items = items[len(records):]
 	}
@@ -192,8 +192,8 @@ func (s *successor) shipItems(ctx context.Context, snapshot *apply.SplitSnapshot
 //
 // Even an empty batch has an effect: it updates the successor's fencing token, clock and KEEP bounds.
 func (s *successor) sendCatalogBatch(ctx context.Context, snapshot *apply.SplitSnapshot, out op.CatalogBatch) (catalog.ObjectID, error) {
-	out.FencingToken, out.HLCTime, out.RetentionTime, out.Horizon = s.nextToken(snapshot), snapshot.HLCTime, snapshot.RetentionTime, snapshot.Horizon
-	s.keepFrom = snapshot.Retained().From
+	out.FencingToken, out.HLCTime, out.RetentionTime, out.Expiry = s.nextToken(snapshot), snapshot.HLCTime, snapshot.RetentionTime, snapshot.Expiry
+	s.keepFrom = snapshot.StoredRange().From
 	response, err := s.route.Send(ctx, s.number, out.Append([]byte{byte(op.KindAdoptTables)}))
 	if err != nil {
 		return 0, err
@@ -215,14 +215,14 @@ func (s *successor) nextToken(snapshot *apply.SplitSnapshot) op.FencingToken {
 func (s *successor) shipRangeTombstones(ctx context.Context, snapshot *apply.SplitSnapshot, tables []catalog.Item) error {
 	var out []op.ShippedTombstone
 	for _, it := range tables {
-		if s.ids[it] == 0 {
+		if s.remoteIDs[it] == 0 {
 			continue
 		}
 		for _, e := range catalog.RangeTombstonesOf(snapshot.View.Records, it.Table.Series) {
-			out = append(out, op.ShippedTombstone{Table: s.ids[it], Range: e.Range, UpTo: e.UpTo, Shared: false})
+			out = append(out, op.ShippedTombstone{Table: s.remoteIDs[it], Range: e.Range, UpTo: e.UpTo, Shared: false})
 		}
 		for _, e := range snapshot.Pipes.SharedRangeTombstones(snapshot.View.Records, it.ID()) {
-			out = append(out, op.ShippedTombstone{Table: s.ids[it], Range: e.Range, UpTo: e.UpTo, Shared: true})
+			out = append(out, op.ShippedTombstone{Table: s.remoteIDs[it], Range: e.Range, UpTo: e.UpTo, Shared: true})
 		}
 		for ; len(out) >= batchItems; out = out[batchItems:] {
 			if err := s.sendTombstoneBatch(ctx, snapshot, op.TombstoneBatch{Tombstones: out[:batchItems]}); err != nil {
@@ -246,10 +246,10 @@ func (s *successor) sendTombstoneBatch(ctx context.Context, snapshot *apply.Spli
 // database has outgoing pipes.
 func (s *successor) shipTableTombstones(ctx context.Context, snapshot *apply.SplitSnapshot) error {
 	list := snapshot.Pipes.SharedDrops(snapshot.View.Records, catalog.AllDrops, func(r catalog.DropRecord) bool {
-		return r.Index > s.dropsUpTo && (r.Stable || s.route.Of(r.Name) == s.number)
+		return r.Index > s.dropsUpTo && (r.Stable || s.route.SuccessorOf(r.Name) == s.number)
 	})
 	for more := snapshot.Pipes.Used || len(list) > 0; more; more = len(list) > 0 {
-		request := unpack.AppendBool(s.nextToken(snapshot).Append([]byte{byte(op.KindAdoptDrops)}), snapshot.Pipes.On)
+		request := unpack.AppendBool(s.nextToken(snapshot).Append([]byte{byte(op.KindAdoptDrops)}), snapshot.Pipes.HasOutgoing)
 		for ; len(list) > 0 && len(request) < batchBytes; list = list[1:] {
 			request = append(append(request, list[0].Key()...), list[0].Value()...)
 		}

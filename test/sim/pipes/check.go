@@ -150,7 +150,7 @@ func (c *cluster) checkGroups() contents {
 		if a, b := c.groups[0].stables(), g.stables(); a != b {
 			c.w.failf("vgroups", "%s has the super tables %s, and %s has %s", c.groups[0], a, g, b)
 		}
-		if after, held := g.master.Retained(); held != (len(c.pipes) > 0) || held && after < g.last() {
+		if after, held := g.master.LogPin(); held != (len(c.pipes) > 0) || held && after < g.last() {
 			c.w.failf("P8", "%s has %d pipes, all in sync, but pins its log after %d of %d", g, len(c.pipes), after, g.last())
 		}
 	}
@@ -171,7 +171,7 @@ func (w *world) checkReplicas() {
 
 func (g *group) state(r *replica) string {
 	latest, _ := r.LastPipeEntry()
-	retained, _ := r.Retained()
+	retained, _ := r.LogPin()
 	counts := uint64(0)
 	for _, checkpoint := range r.StreamCheckpoints() {
 		counts += checkpoint.Count + uint64(checkpoint.Index)

@@ -44,14 +44,14 @@ func (c *cluster) runOnTable(name string, run func(g *group, o order, stable boo
 	if g := c.groupOf(name); g.master.Stable(name) != nil {
 		c.broadcast(name, func(g *group, o order) error { return run(g, o, true) })
 	} else if g.master.Table(name) != nil {
-		piped, _ := g.master.Piped()
+		piped, _ := g.master.OutgoingPipes()
 		_ = run(g, order{Date: op.Date{Piped: piped}}, false)
 	}
 }
 
 // change executes a statement and records its meaning in the model.
 func (g *group) change(o order, op op.Op, meaning ...change) error {
-	e, err := g.write(o.On(op))
+	e, err := g.write(o.Wrap(op))
 	if err != nil {
 		return err
 	}
@@ -197,7 +197,7 @@ func (c *cluster) delete(name string, span block.Range) {
 				meaning = append(meaning, change{kind: deleted, table: x, span: span, seen: g.values(x.name, "")})
 			}
 		}
-		o.Piped, _ = g.master.Piped()
+		o.Piped, _ = g.master.OutgoingPipes()
 		return g.change(o, op.Delete{Table: name, Stable: stable, Range: span, Numbered: o.Numbered}, meaning...)
 	})
 }

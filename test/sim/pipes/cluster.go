@@ -126,7 +126,7 @@ func (c *cluster) rollBack(recovered bool) {
 		c.origin = id.Cluster(c.w.nextSerial())
 	} else {
 		for _, g := range c.groups { // otherwise P1 does not hold: see the limits in docs/internals/pipes.md
-			c.w.now += max(0, g.master.Newest().Time().Sub(c.Now())+time.Second)
+			c.w.now += max(0, g.master.AppliedHLCTime().Time().Sub(c.Now())+time.Second)
 		}
 	}
 	c.closeGroups()
@@ -152,7 +152,7 @@ func (c *cluster) split() {
 		check(g.master.Seal(ctx, round))
 		shipper := shipper.New(g.master, shipper.Route{
 			Successors: 2, Throttle: noThrottle,
-			Of: func(table string) int { return meta.Shard(table, 2*n) / n },
+			SuccessorOf: func(table string) int { return meta.Shard(table, 2*n) / n },
 			Send: func(ctx context.Context, to int, request []byte) ([]byte, error) {
 				return shipper.Adopt(ctx, next[i+to*n].master, request)
 			},

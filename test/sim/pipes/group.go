@@ -97,7 +97,7 @@ func (g *group) Propose(_ context.Context, _ id.Group, data []byte) (any, error)
 	if _, inserts := client.(op.Insert); inserts || client == nil {
 		before := g.last()
 		if g.c.w.interrupt(); g.last() > before { // it would have had a later HLC timestamp than those: docs/internals/format/log-entry.md
-			binary.BigEndian.PutUint64(data[1:], max(binary.BigEndian.Uint64(data[1:]), uint64(g.master.Newest()+1)))
+			binary.BigEndian.PutUint64(data[1:], max(binary.BigEndian.Uint64(data[1:]), uint64(g.master.AppliedHLCTime()+1)))
 		}
 	}
 	if client == nil && g.c.failIn > 0 {
@@ -110,7 +110,7 @@ func (g *group) Propose(_ context.Context, _ id.Group, data []byte) (any, error)
 	if nested {
 		g.follower()
 	}
-	retained, _ := g.master.Retained()
+	retained, _ := g.master.LogPin()
 	if g.compacted = max(g.compacted, min(retained, g.last())); client == nil {
 		g.c.w.interrupt()
 	}

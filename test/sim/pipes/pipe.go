@@ -77,7 +77,7 @@ func (g *group) notifyPipes() {
 	for _, p := range g.c.pipes {
 		numbers = append(numbers, p.Number)
 	}
-	on, holders := g.master.Piped()
+	on, holders := g.master.OutgoingPipes()
 	if on != (len(numbers) > 0) || slices.ContainsFunc(holders, func(n uint64) bool { return !slices.Contains(numbers, n) }) {
 		for errors.Is(g.master.SetPipes(ctx, numbers), consensus.ErrLost) {
 			g.c.w.tracef("    %s retries SetPipes", g)
@@ -88,7 +88,7 @@ func (g *group) notifyPipes() {
 func (p *pipe) newSender(g *group) *sender {
 	c, s, sink := p.source, &sender{}, &countingSink{&p.link, map[replication.Action]delta.RowCounts{}}
 	s.Sender = replication.NewSender(replication.Config{
-		Hello: replication.Hello{
+		Handshake: replication.HandshakeRequest{
 			Pipe: p.Name, Cluster: c.id, Database: database, Stream: op.StreamID{Source: c.origin, Group: g.id, Pipe: p.Number},
 		},
 		Pipe: p.Pipe, Vnode: g.master.Vnode, Groups: c.View().Databases[0].Groups,
@@ -123,7 +123,7 @@ type countingSink struct {
 	reported map[replication.Action]delta.RowCounts
 }
 
-func (a *countingSink) Deliver(ctx context.Context, r replication.Request) (delta.DeliveryResult, error) {
+func (a *countingSink) Deliver(ctx context.Context, r replication.DeliveryRequest) (delta.DeliveryResult, error) {
 	done, err := a.link.Deliver(ctx, r)
 	act := replication.Ship
 	if r.Cut != 0 {
@@ -156,17 +156,17 @@ func (p *pipe) run(g *group, acts, entries int) {
 	w, s := g.c.w, p.senders[g]
 	for i := 0; i < acts && s.act == replication.Wait; i++ {
 		e := s.Next(w.now)
-		if e.Action == replication.Wait && !e.ForLog && i == 0 {
+		if e.Action == replication.Wait && !e.WakeOnNewEntry && i == 0 {
 			w.now = e.Until
 			e = s.Next(w.now)
 		}
 		if e.Action == replication.Wait {
 			return
 		}
-		if w.trace != nil && e.Action != replication.Greet && e.Action != replication.SaveProgress && e.Action != replication.Confirm {
+		if w.trace != nil && e.Action != replication.Handshake && e.Action != replication.SaveProgress && e.Action != replication.Confirm {
 			w.tracef("  %s>%s %s after %d (%s)", g, p.sink, e.Action, s.Status().Current, s.Status().Resync.Why)
 		}
-		if e.Action != replication.Greet {
+		if e.Action != replication.Handshake {
 			w.acts++
 		}
 		s.act, s.entries = e.Action, entries
@@ -181,18 +181,18 @@ type link struct {
 	p       *pipe
 	lose    string // "request" or "answer"
 	loseIn  int
-	sent    []replication.Request
+	sent    []replication.DeliveryRequest
 	shipped int64 // rows from the log that the sink has stored
 }
 
 var errLost = &replication.Failure{Cause: replication.Unavailable, Text: "lost"}
 
-func (l *link) Greet(ctx context.Context, h replication.Hello) (replication.Welcome, error) {
+func (l *link) Handshake(ctx context.Context, h replication.HandshakeRequest) (replication.HandshakeResponse, error) {
 	defer l.p.sink.w.interrupt()
-	return replication.Receiver{Host: l.p.sink}.Greet(ctx, h)
+	return replication.Receiver{Host: l.p.sink}.Handshake(ctx, h)
 }
 
-func (l *link) Deliver(_ context.Context, r replication.Request) (delta.DeliveryResult, error) {
+func (l *link) Deliver(_ context.Context, r replication.DeliveryRequest) (delta.DeliveryResult, error) {
 	l.p.sink.w.interrupt()
 	lost := ""
 	if l.sent, l.loseIn = append(l.sent, r), l.loseIn-1; l.loseIn == -1 {
@@ -214,7 +214,7 @@ func (l *link) late(n int) {
 	}
 }
 
-func (l *link) arrive(r replication.Request) (delta.DeliveryResult, error) {
+func (l *link) arrive(r replication.DeliveryRequest) (delta.DeliveryResult, error) {
 	w := l.p.sink.w
 	defer w.recoverPanic()
 	done, err := replication.Receiver{Host: l.p.sink}.Deliver(ctx, r)

@@ -64,7 +64,7 @@ func (w *world) quiesce() {
 			return
 		case n == maxRounds:
 			w.failf("rest", "the streams do not become quiescent; %v reports %+v", p, status)
-		case status.Failure.Cause == replication.Ahead:
+		case status.Failure.Cause == replication.ClockAhead:
 			w.now += 5 * time.Minute
 		case status.Failure.Table != "" && n%3 == 2 && w.model.writer == nil: // one writer causes no lasting conflict
 			p.followAdvice(status.Failure, n+len(p.sink.groups))
@@ -77,7 +77,7 @@ func (w *world) laggard() (found *pipe, status replication.Status) {
 	for _, p := range w.pipes() {
 		for _, g := range p.source.groups {
 			s := p.senders[g].Status()
-			if s.Failure.Table != "" || s.Failure.Cause == replication.Ahead {
+			if s.Failure.Table != "" || s.Failure.Cause == replication.ClockAhead {
 				return p, s
 			}
 			if !s.Joined || s.Current < s.Latest || s.Resync.Pass > 0 || s.Failure.Cause != "" {

@@ -28,7 +28,7 @@ func (m *model) offer(at, from *cluster, rows int64) {
 	}
 }
 
-func (m *model) delivered(p *pipe, r replication.Request, done delta.DeliveryResult) {
+func (m *model) delivered(p *pipe, r replication.DeliveryRequest, done delta.DeliveryResult) {
 	w, d := p.sink.w, delivery{r.Stream, r.Group, r.Count}
 	if m.deliveries[d] {
 		w.failf("P3", "two deliveries of %s have had effect at count %d", p, r.Count)
