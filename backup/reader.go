@@ -11,10 +11,10 @@ import (
 
 // This file reads a backup as one stream and checks the order of its parts: each vgroup is followed
 // by exactly the days that it lists, and the manifest comes last and matches the vgroups before it.
-// part.go verifies each single part.
+// part_reader.go verifies each single part.
 //
 // A frame is one checksummed record. A part is a sequence of frames that holds the tables of a
-// vgroup, one day of its rows, or the manifest. The type Part is only its summary. For example:
+// vgroup, one day of its rows, or the manifest. For example:
 //
 //	vgroup 2 (lists days 1 and 2), day 1, day 2, vgroup 3 (lists day 2), day 2, manifest
 

@@ -32,7 +32,7 @@ var ErrLogCompacted = errors.New("the entries were removed from the WAL")
 type Retainer interface {
 	// LogPin returns the index after which entries must be kept; held is false if there is no
 	// pin. Only Apply and Install change the result. Apply must not pin entries before the one
-	// that it applies, unless they were already pinned. Retained must not block.
+	// that it applies, unless they were already pinned. LogPin must not block.
 	LogPin() (after id.Index, held bool)
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// Retained implements Retainer. The last value "hold n" sets the pin, and "hold 0" removes it.
+// LogPin implements Retainer. The last value "hold n" sets the pin, and "hold 0" removes it.
 func (m *listMachine) LogPin() (after id.Index, held bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -306,7 +306,7 @@ func (m *Master) warnEvenReplicas(v *meta.View) {
 
 // findArbitrator updates Facts.Arbitrator from this host's connection to the arbitrator, or
 // otherwise by querying its end point. It queries only if a group has a witness, if the UUID is
-// unknown and the cluster has several dnodes, or if this host is a Survivor.
+// unknown and the cluster has several dnodes, or if this host was recovered.
 func (m *Master) findArbitrator(ctx context.Context, now time.Time, v *meta.View) {
 	arb := v.Arbitrator
 	if arb.EndPoint == "" {

@@ -151,7 +151,7 @@ func TestCreateDatabaseWithinSupportVnodes(t *testing.T) {
 func TestInternalCommandsAreRejected(t *testing.T) {
 	s := &Master{mnode: &Mnode{}, cfg: MasterConfig{Self: uuidA}}
 	s.mnode.mu.leads = true
-	for _, c := range []command.Command{command.Recover{Survivor: 2}, command.NoteFailover{}} {
+	for _, c := range []command.Command{command.Recover{MetadataHost: 2}, command.NoteFailover{}} {
 		if r, err := s.Exec(t.Context(), meta.Request{}, c); err != nil || !errors.Is(r.Error(), &meta.Error{Code: meta.CodeParameter}) {
 			t.Errorf("a client may send %T: %v, %v", c, r, err)
 		}

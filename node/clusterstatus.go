@@ -23,7 +23,7 @@ import (
 // tnode status prints. It keeps no state and runs in the goroutine of the HTTP request. Before a
 // response is sent, the names of databases that the account may not see are removed or masked.
 
-// statusSource supplies the cluster summary for api.Status and api.Safe.
+// statusSource supplies the cluster summary for api.RegisterStatus and api.RegisterSafetyCheck.
 type statusSource struct{ *Node }
 
 // Cluster implements api.StatusSource.

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net"
 	"path/filepath"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,14 +19,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/membership"
-	"github.com/tarbitrator/tarbitrator/internal/probe"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
-	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/api"
-	"github.com/tarbitrator/tarbitrator/node/api/rest"
 	"github.com/tarbitrator/tarbitrator/node/clock"
 	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/node/host"
@@ -230,43 +225,6 @@ func (n *Node) close() {
 	}
 }
 
-// build creates and connects the components, but does not start them.
-func (n *Node) build() {
-	c, log := n.config, n.log
-	identity := n.record.Identity()
-	n.writer = wal.NewWriter(n.wal, wal.WriterConfig{
-		Done: func(seq uint64) { n.groups.Durable(seq) },
-		Full: n.disk.SetWALFull,
-		Log:  log,
-	})
-	n.buildQuota()
-	n.addressBook = openAddressBook(c.DataDir, log)
-	n.net = peer.NewNet(peer.Config{
-		Key: identity.Key, Addr: c.EndPoint(), AdmissionKey: n.config.Secrets.Join,
-		Lineage: n.record.Lineage(), Verify: n.verify, OnRejectedAsStale: n.onRejected, OnSequence: n.lineages.ObserveSequence,
-		OnFrame: n.receive, OnLink: n.onLinkChange, Dial: n.addressBook.dial,
-	}, identity.Peer(), log)
-	n.clock = clock.New(time.Now, n.hostClocks, n.arbitratorClock, log)
-	n.clockGuard = clock.NewGuard(n.clock, c.DataDir, log)
-	n.net.HandleAll(peer.CallClock, peer.AnswerClock)
-	n.alarms = &alarmMonitor{check: n.findings, electionTime: 2*c.ElectionTimeout + alarmInterval, log: log}
-	n.notifier = &notifier{command: alertCommand(c.AlertCommand), log: log, alarms: n.alarms.Alarms, duty: n.alertDuty}
-	n.notifier.ledger.MaxElectionTime, n.notifier.leaderlessLedger.MaxElectionTime = n.alarms.electionTime, n.alarms.electionTime
-	n.groups = consensus.New(groupConfig(c.Config), identity.UUID, consensus.Log{LogReader: n.wal, Appender: n.writer}, n.net, log)
-	for method, h := range n.groups.Methods() {
-		n.net.Handle(method, h)
-	}
-	n.lagTracker = &lagTracker{groups: n.groups.Statuses}
-	n.scrubber = &disk.Scrubber{Interval: c.ScrubInterval, Replicas: n.localVnodes, Log: log}
-}
-
-// groupConfig derives the consensus configuration from the user's settings.
-func groupConfig(c conf.Config) consensus.Config {
-	g := consensus.DefaultConfig().WithTimeouts(c.ElectionTimeout, c.WaitReplicaTimeout)
-	g.KeepForReplicaBytes = c.WALKeepForReplica
-	return g
-}
-
 // start starts the components in dependency order. If the configuration is invalid, it starts
 // none and returns an error.
 func (n *Node) start() error {
@@ -323,95 +281,6 @@ func (n *Node) runHTTP(ctx context.Context) error {
 		return n.server.Run(ctx, n.http)
 	}
 	return n.server.Run(ctx, n.http, n.socket)
-}
-
-// buildHost creates n.host, and registers the calls of gossip, tnode recover and tnode doctor.
-func (n *Node) buildHost() (err error) {
-	c := n.config
-	shared := map[string]string{}
-	for _, v := range c.Shared() {
-		shared[v.Name] = v.Value
-	}
-	labels, err := meta.ParseLabels(c.Labels)
-	if err != nil {
-		return err
-	}
-	n.host, err = host.New(host.Config{
-		DataDir: c.DataDir, EndPoint: c.EndPoint(), URL: n.url(), FirstEP: c.FirstEp, SecondEP: c.SecondEp, Arbitrator: c.Arbitrator,
-		NumOfMnodes: c.NumOfMnodes, Interval: c.StatusInterval, OfflineThreshold: c.OfflineThreshold, NewCluster: c.NewCluster,
-		JoinKey: n.config.Secrets.Join, EnrolKey: n.config.Secrets.Enrol, Version: version.Build(),
-		Cores: runtime.NumCPU(), Settings: shared, Stale: n.lineages.Stale, Hints: n.gossip, Now: n.clockGuard.Now,
-		FillReport: n.fillReport, Notified: n.notifier.Notified, Labels: labels,
-		Balance: plan.BalanceConfig{On: c.Balance, Interval: c.BalanceInterval},
-	}, n.record, n.net, n.groups, n.openShard, n.log)
-	n.net.Handle(callGossip, n.gossip.serveInfo)
-	n.net.Handle(recovery.Method, n.serveRecover)
-	cluster := func() id.Cluster { return n.record.Identity().Cluster }
-	n.net.HandleAll(probe.Method, probe.Host{Config: c.Config, Cluster: cluster, Now: time.Now}.Answer)
-	return err
-}
-
-// fillReport implements host.Config.FillReport.
-func (n *Node) fillReport(r *plan.Report) {
-	usage := n.disk.Usage()
-	r.DiskBytes, r.FreeBytes, r.DiskPressure = usage.DiskBytes, usage.FreeBytes, n.disk.Pressure()
-	r.Quota, r.Scrub, r.Findings = n.quotaReport(), n.scrubProgress(), n.localFindings()
-}
-
-// buildServices creates the SQL engine, the pipes, the splitter and the HTTP server, and registers their
-// endpoints and their calls between hosts. n.host must exist.
-func (n *Node) buildServices() (err error) {
-	c := n.config
-	memory := statementMemory(c.StatementMemory)
-	n.streams = pipes.New(pipeHost{queryCluster{Host: n.host}, n}, c.EndPoint(), n.log)
-	n.engine = query.New(query.Config{
-		Pipes:      n.streams,
-		TrustClock: n.clockGuard.Trust,
-		// Excess comes first, so that a confirmation between the two calls cannot shorten a grace period.
-		GraceClock: func() (time.Duration, time.Time) { return n.clockGuard.Excess(), n.clockGuard.Trusted() },
-		Memory:     memory,
-		DropGrace:  c.DropGrace,
-		Throttle:   n.groups.Throttle,
-		Reserve:    n.reserveCatalog,
-		MaxWait:    c.MaxRetryWaitTime, Zone: c.Zone, Boot: n.host.Boot(),
-		Variables: c.Variables(), Shared: c.Shared(),
-		DatabaseDefaults: []sql.Setting{
-			{Option: "replica", Ints: []int64{int64(c.Replica)}},
-			{Option: "keep", Ints: []int64{int64(c.KeepDays) * 24 * 60}},
-		},
-	}, queryCluster{n.host, n.alarms}, n.log)
-	for method, h := range n.engine.Handlers() {
-		n.host.Handle(method, h)
-	}
-	n.splitter = split.New(queryCluster{Host: n.host}, n.groups.Throttle, n.log)
-	n.host.Handle(split.Method, n.splitter.Adopt)
-	n.host.Handle(methodRepair, n.serveRepair)
-	httpConfig := api.DefaultConfig()
-	httpConfig.Certificates = n.certificates
-	httpConfig.MaxQueuedBytes = min(httpConfig.MaxQueuedBytes, memory/2)
-	httpConfig.MaxConnections = clientConnLimit(min(httpConfig.MaxConnections, int(usableMemory("/")/2/connectionBytes)), n.log)
-	if n.server, err = api.New(httpConfig, n.log); err != nil {
-		return err
-	}
-	auth := api.NewAuthenticator(users{n.host}, func() []byte {
-		secret, _ := n.host.Secrets()
-		return secret[:]
-	}, n.log)
-	statements := newTimedRunner(n.engine)
-	metrics := api.Metrics(n.log, statements.seconds, api.Collectors{
-		n.collectHost, n.alarms.collect, statements.collect,
-		n.collectDisk, n.collectQuota, n.collectRisk, n.collectScrub,
-		n.collectBackups, n.collectPipes, n.collectPipeTotals, auth.Collect,
-	})
-	rest.New(rest.Config{RowLimit: int(c.RestfulRowLimit), StrictStatus: c.HTTPCodeServerError}, n.server, auth, statements)
-	api.RegisterStatus(n.server, auth, n.engine.Access(), metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
-	api.RegisterSafetyCheck(n.server, auth, n.engine.Access(), statusSource{n})
-	api.RegisterSiteLinks(n.server, auth, n.engine.Access(), n.host.MeasureSiteLinks)
-	api.RegisterBackups(n.server, auth, backupService{n.engine.Backups(), n.host.Overview}, n.disk.BackupDisk)
-	n.servePipes(auth)
-	api.RegisterChecksums(n.server, auth, n.engine.Backups())
-	n.server.SetReady(func(ctx context.Context) error { return n.host.AwaitReady(ctx, c.MaxRetryWaitTime) })
-	return nil
 }
 
 // serve blocks until ctx ends or a component fails.

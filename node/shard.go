@@ -53,7 +53,7 @@ func (c queryCluster) Vnode(g id.Group) (*vnode.Vnode, bool) {
 }
 
 const (
-	// ageInterval is the interval between calls of Vnode.Age. Few of the calls write a log entry.
+	// ageInterval is the interval between calls of Vnode.AdvanceRetentionTime. Few of the calls write a log entry.
 	ageInterval = time.Second
 	// ageTimeout is how long a round waits for groups that can't commit.
 	ageTimeout = 5 * time.Second

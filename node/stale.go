@@ -20,15 +20,7 @@ import (
 //	       has rejected it                                             │
 //	                 start with a directory that is marked as stale ───┘
 //
-// A directory can be replaced only while no process uses it. Once an arbitrator has accepted this
-// process, its later rejections are therefore ignored, unless they report that another host was
-// recovered without this one. This keeps a compromised arbitrator from stopping serving hosts. At
-// startup its rejection counts: if the other host was down, the arbitrator may be the only machine
-// with a record of writes that this directory lacks.
-//
-// This file also has the network's callbacks. onRejected only queues a rejection, and the goroutine
-// of Run makes the transition. receive and onLinkChange pass nothing to Raft on a stale host.
-// verify is the other direction: it rejects stale peers. A peer whose Host is zero is an arbitrator.
+// onRejected only queues a rejection, and the goroutine of Run makes the transition.
 
 // onRejected is called when a peer rejects this directory as stale. It does not block; only
 // the first rejection is needed.
@@ -37,8 +29,15 @@ func (n *Node) onRejected(by peer.Remote, why string) {
 		return
 	}
 	r := staleRejection{reason: fmt.Sprintf("found by dnode %d (%s): %s", by.Host, by.Addr, why)}
-	if by.Host == 0 {
-		if accepted := n.acceptedBy.Load(); accepted != nil && *accepted == by.UUID && peer.CauseOf(why) != peer.Abandoned {
+	if by.Host == 0 { // an arbitrator
+		// A directory can be replaced only while no process uses it. Once an arbitrator has accepted this
+		// process, its later rejections are therefore ignored, unless they report that another host was
+		// recovered without this one. This keeps a compromised arbitrator from stopping serving hosts. At
+		// startup its rejection counts: if the other host was down, the arbitrator may be the only machine
+		// with a record of writes that this directory lacks.
+		accepted := n.acceptedBy.Load()
+		acceptedEarlier := accepted != nil && *accepted == by.UUID
+		if acceptedEarlier && peer.CauseOf(why) != peer.Abandoned {
 			n.ignoredOnce.Do(func() {
 				n.log.Error("ignoring the arbitrator's report of a stale data directory, because it admitted this process earlier; replace the arbitrator if you do not control it", "arbitrator", by.UUID.Short(), "reason", why)
 			})
@@ -93,12 +92,12 @@ func staleTexts(d id.Host, r staleRejection) (description, action string) {
 		fmt.Sprintf("stop tnode here and restore the current data directory from the disk or machine that has it; only if that is permanently lost, move the contents of dataDir aside, start tnode and run RESTORE DNODE %d on another host%s", d, override)
 }
 
-// receive handles a frame from the network.
+// receive handles a frame from the network. A stale host passes nothing to Raft.
 func (n *Node) receive(from peer.Remote, class peer.Class, msgs []peer.Message) {
 	if n.isStale() {
 		return
 	}
-	if from.Host == 0 {
+	if from.Host == 0 { // an arbitrator
 		n.lineages.ObserveGeneration(from, msgs)
 	}
 	n.groups.Receive(from.UUID, class, msgs)
@@ -108,7 +107,7 @@ func (n *Node) receive(from peer.Remote, class peer.Class, msgs []peer.Message) 
 func (n *Node) onLinkChange(r peer.Remote, s peer.LinkState) {
 	if s != peer.LinkUp {
 		n.lineages.LinkLost()
-	} else if r.Host == 0 {
+	} else if r.Host == 0 { // an arbitrator
 		n.acceptedBy.Store(&r.UUID)
 	}
 	n.gossip.onLinkChange(r, s)

@@ -56,18 +56,19 @@ func (c *Counts) Add(o Counts) {
 
 // transfer holds the state of one action that delivers batches to the sink.
 type transfer struct {
-	*Sender     // provides cfg, stream, welcome, batch and uncounted
-	began       time.Time
-	sink        delta.Sink            // tells package delta how to route and filter rows
-	cut         hlc.Timestamp         // for Compare, the newest row version to compare; otherwise zero
-	checkpoints []op.StreamCheckpoint // by sink vgroup; each delivering goroutine updates only its own
-	counts      Counts                // totals of this action so far
+	*Sender      // provides cfg, stream, sinkState, batch and uncounted
+	began        time.Time
+	sink         delta.Sink            // tells package delta how to route and filter rows
+	resyncCutoff hlc.Timestamp         // for Compare, the newest row version to compare; otherwise zero
+	checkpoints  []op.StreamCheckpoint // by sink vgroup; each delivering goroutine updates only its own
+	counts       Counts                // totals of this action so far
 }
 
 func (s *Sender) newTransfer() *transfer {
 	t := &transfer{Sender: s, began: s.cfg.Now(), checkpoints: slices.Clone(s.stream.Checkpoints)}
 	t.sink = delta.Sink{
-		Stream: s.cfg.Handshake.Stream, Direct: s.sinkState.Direct, OwnOnly: s.cfg.Pipe.OwnOnly, Oldest: s.sinkState.Oldest, LostBefore: s.sinkState.Lost,
+		Stream: s.cfg.Handshake.Stream, Direct: s.sinkState.DirectSources, OwnOnly: s.cfg.Pipe.OwnOnly,
+		Oldest: s.sinkState.OldestRetained, LostBefore: s.sinkState.LostBefore,
 		VgroupOf: func(name string) int { return meta.Shard(name, len(t.checkpoints)) }, Describe: s.stream.Retry.SendDefinitions,
 	}
 	t.sink.Stream.Sink = s.sinkState.Origin
@@ -141,7 +142,7 @@ func (t *transfer) setHorizon(ctx context.Context, b *delta.Batch) error {
 // of the ranges that differ at the sink.
 func (s *Sender) compare(ctx context.Context) (e Compared, _ error) {
 	t, v, resyncStart := s.newTransfer(), s.cfg.Vnode, s.stream.ResyncStart
-	t.cut = resyncStart.HLCTime
+	t.resyncCutoff = resyncStart.HLCTime
 	e.Cursor = s.stream.Resync.Cursor
 	s.batch = Task{Action: Compare, First: resyncStart.Index, Last: resyncStart}
 	b, bytesRead, err := delta.ResyncStep(ctx, v, &e.Cursor, resyncStart, s.stream.BatchBytes(), t.sink)
@@ -164,7 +165,7 @@ func (s *Sender) compare(ctx context.Context) (e Compared, _ error) {
 }
 
 // confirm sends an empty delivery to the given vgroups of the sink, which moves their checkpoints to
-// Stream.At.
+// Stream.LastShipped.
 func (s *Sender) confirm(ctx context.Context, vgroups []int) (Confirmed, error) {
 	t := s.newTransfer()
 	b := &delta.Batch{Payloads: make([][]delta.Payload, len(t.checkpoints)), Last: s.stream.LastShipped}
@@ -236,8 +237,12 @@ func (t *transfer) deliver(ctx context.Context, b *delta.Batch) (differ []delta.
 // deliverTo sends one vgroup its payloads of b. The last one advances the vgroup's position.
 func (t *transfer) deliverTo(ctx context.Context, vgroup int, b *delta.Batch) (result vgroupResult) {
 	for i, p := range b.Payloads[vgroup] {
-		d := delta.Delivery{Stream: t.sink.Stream, StreamCheckpoint: t.checkpoints[vgroup], Cut: t.cut, LaterPass: t.cut != 0 && t.stream.Resync.Pass > 1, Payload: p.Bytes}
-		d.SourceLost = t.stream.Phase == Resetting && t.stream.reportLossToSink
+		d := delta.Delivery{
+			Stream: t.sink.Stream, StreamCheckpoint: t.checkpoints[vgroup], Payload: p.Bytes,
+			ResyncCutoff: t.resyncCutoff,
+			LaterPass:    t.resyncCutoff != 0 && t.stream.Resync.Pass > 1,
+			SourceLost:   t.stream.Phase == Resetting && t.stream.reportLossToSink,
+		}
 		d.Omitted = union(t.stream.Omitted, b.Omitted)
 		if i == len(b.Payloads[vgroup])-1 && b.Last.Index > d.Index {
 			d.Position = b.Last

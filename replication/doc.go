@@ -22,7 +22,7 @@
 // rows. The source retains its log with a retention pin (apply.RetentionPin), which also stores the
 // stream's progress. Both are replicated, so a new leader on either side resumes the stream.
 //
-// A stream begins with a handshake ([Hello] and [Welcome]) that fetches the checkpoints. If the log
+// A stream begins with a [HandshakeRequest] that fetches the checkpoints. If the log
 // can continue from them, the stream ships committed entries, one batch at a time. Each delivery
 // names the checkpoint that it is based on, and the sink refuses it if that has changed. After a
 // failure the stream backs off and repeats the handshake, which shows how much has arrived.

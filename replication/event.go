@@ -13,29 +13,35 @@ import (
 // the sink. The Stream (stream.go) decides what to do and returns an Effect. The Sender (sender.go) does
 // the I/O and answers with one Event: the result, or a Failure. Both run in one goroutine.
 //
-//   - A checkpoint is stored by each vgroup of the sink, and says how much of this log it has.
-//   - The retention pin is stored by this vgroup, and keeps the log that the sink still needs.
-//   - A resync compares the stored rows and sends the missing ones, when the log is not enough.
+// For example, this is how new log entries reach the sink:
+//
+//	Effect         the Sender's work                                        Event
+//	Handshake      asks the sink's vgroups how much of the log they have    HandshakeDone
+//	Ship           sends the entries after that position                    Shipped
+//	Confirm        sends the new position to the vgroups that got no rows   Confirmed
+//	SaveProgress   allows the log to be compacted up to that position       ProgressSaved
+//
+// A sink vgroup stores the position as its checkpoint, and the source stores it as its retention pin.
+// If the log lacks entries that the sink needs, StartResync and Compare perform a resync: they compare
+// the stored rows and send the missing ones.
 
 // An Action is an operation that a Stream asks its Sender to perform.
 type Action uint8
 
-// The actions. The name after each semicolon is the Event that reports success. Any action may result
-// in a *Failure instead. The comment of Stream has a picture of the positions Read and At.
+// The actions. The comment of Stream has a picture of the log positions.
 const (
-	Wait         Action = iota // wait until Effect.Until or for a new entry; nil
-	Handshake                  // handshake: fetch the sink's checkpoints; Greeted
-	StartResync                // pin the log at a new entry; ResyncStarted
-	Ship                       // send the entries after Stream.Read; Shipped
-	Compare                    // run the next step of the resync; Compared
-	Confirm                    // advance the checkpoints of Effect.Vgroups to Stream.At; Confirmed
-	SaveProgress               // store Stream.Progress in the retention pin; ProgressSaved
+	Wait         Action = iota // wait until Effect.Until or for a new entry; the Event is nil
+	Handshake                  // fetch the sink's checkpoints
+	StartResync                // pin the log at a new entry
+	Ship                       // send the entries after Stream.ScannedIndex
+	Compare                    // run the next step of the resync
+	Confirm                    // advance the checkpoints of Effect.Vgroups to Stream.LastShipped
+	SaveProgress               // store Stream.Progress in the retention pin
 )
 
-// String returns the name of the action in status output. There, StartResync is "anchor" and
-// SaveProgress is "note".
+// String returns the name of the action. SHOW REPLICATION TASKS prints those of Ship and Compare.
 func (a Action) String() string {
-	return [...]string{"wait", "greet", "anchor", "ship", "compare", "confirm", "note"}[a]
+	return [...]string{"wait", "handshake", "start-resync", "ship", "compare", "confirm", "save-progress"}[a]
 }
 
 // An Effect is an action with its parameters.
@@ -56,7 +62,7 @@ type (
 	HandshakeDone struct {
 		Pin                apply.RetentionPin
 		Progress           Progress // decoded from Pin
-		Fingerprint        string   // fingerprint of both clusters and the sink's vgroups
+		Fingerprint        string   // of both clusters and the sink's vgroups; a change starts a resync
 		Resyncs            uint32   // number of resyncs requested by an operator
 		Checkpoints        []op.StreamCheckpoint
 		DirectSources      []id.Cluster // clusters that replicate to both the source and the sink
@@ -66,8 +72,8 @@ type (
 	ResyncStarted struct{ Pin apply.RetentionPin }
 	// Shipped reports that a batch of log entries was delivered.
 	Shipped struct {
-		ScannedIndex id.Index     // last entry of the batch; the new Stream.Read
-		LastShipped  op.Position  // last entry of the batch with data to replicate; the new Stream.At, unless zero
+		ScannedIndex id.Index     // last entry of the batch
+		LastShipped  op.Position  // last entry of the batch with data to replicate; zero if there is none
 		Omitted      []id.Cluster // clusters whose rows were left out, because they send them directly
 		More         bool         // more entries are waiting
 		Checkpoints  []op.StreamCheckpoint
@@ -78,9 +84,9 @@ type (
 		RepairedRows int64 // rows that the sink was missing
 		Checkpoints  []op.StreamCheckpoint
 	}
-	// Confirmed reports that every vgroup of the sink has reached Stream.At.
+	// Confirmed reports that every vgroup of the sink has reached Stream.LastShipped.
 	Confirmed struct{ Checkpoints []op.StreamCheckpoint }
-	// ProgressSaved reports that the retention pin has been advanced to Stream.At.
+	// ProgressSaved reports that the retention pin has been advanced to Stream.LastShipped.
 	ProgressSaved struct{}
 )
 

@@ -21,7 +21,7 @@ import (
 )
 
 // This file is the sink's side of a pipe. The host that receives a request forwards it to the leader of
-// each vgroup concerned (Greet and Deliver), and the leader runs it on its vnode (Serve). Each vgroup
+// each vgroup concerned (Handshake and Deliver), and the leader runs it on its vnode (Serve). Each vgroup
 // stores a stream checkpoint, which says how much of the source's log it has. Any host can therefore
 // take the next request.
 //
@@ -63,13 +63,13 @@ type Receiver struct {
 	Audit func(by Client, database, action string, tables []string)
 }
 
-// vgroupStatus is one vgroup's contribution to a Welcome, the response to a handshake.
+// vgroupStatus is one vgroup's contribution to a HandshakeResponse.
 type vgroupStatus struct {
 	Checkpoint op.StreamCheckpoint `json:"Receipt"`
 	Direct     []id.Cluster        // clusters that have delivered within directTimeout
 	Oldest     int64               // oldest timestamp within KEEP
 	Newest     id.Group            `json:",omitzero"` // highest vgroup ID of the source that has a checkpoint here
-	Lost       hlc.Timestamp       `json:",omitzero"` // see Welcome.Lost
+	Lost       hlc.Timestamp       `json:",omitzero"` // see HandshakeResponse.LostBefore
 	Empty      bool                `json:",omitzero"` // it has no tables or super tables
 }
 
@@ -86,22 +86,23 @@ func (r Receiver) Handshake(ctx context.Context, h HandshakeRequest) (HandshakeR
 			"database %s has PRECISION '%s' at the source and '%s' at the sink, so it cannot be replicated: to exclude it, run ALTER DATABASE %[1]s REPLICATE 0",
 			db.Name, h.Options.Precision, db.Options.Precision)}
 	}
-	w := HandshakeResponse{Cluster: view.Cluster.ID, Origin: r.Host.Origin(), Groups: db.Groups, Oldest: math.MinInt64, OneWay: len(view.PipesOf(db.Name)) == 0}
-	h.Stream.Sink = w.Origin
+	resp := HandshakeResponse{Cluster: view.Cluster.ID, Origin: r.Host.Origin(), Groups: db.Groups, OldestRetained: math.MinInt64, OneWay: len(view.PipesOf(db.Name)) == 0}
+	h.Stream.Sink = resp.Origin
 	for i, g := range db.Groups {
 		s, err := forward[vgroupStatus](ctx, r.Host, MethodCheckpoint, DeliveryRequest{Database: db.Name, Group: g, Delivery: delta.Delivery{Stream: h.Stream}})
 		if err != nil {
 			return HandshakeResponse{}, err
 		}
 		// Keep only the clusters that every vgroup lists.
-		w.Direct = slices.DeleteFunc(s.Direct, func(c id.Cluster) bool { return i > 0 && !slices.Contains(w.Direct, c) })
-		w.Checkpoints = append(w.Checkpoints, s.Checkpoint)
-		w.Oldest = max(w.Oldest, s.Oldest)
-		w.Lost = append(w.Lost, s.Lost)
-		w.Newest, w.Empty = max(w.Newest, s.Newest), s.Empty && (i == 0 || w.Empty)
+		resp.DirectSources = slices.DeleteFunc(s.Direct, func(c id.Cluster) bool { return i > 0 && !slices.Contains(resp.DirectSources, c) })
+		resp.Checkpoints = append(resp.Checkpoints, s.Checkpoint)
+		resp.OldestRetained = max(resp.OldestRetained, s.Oldest)
+		resp.LostBefore = append(resp.LostBefore, s.Lost)
+		resp.MaxSourceGroup = max(resp.MaxSourceGroup, s.Newest)
+		resp.Empty = s.Empty && (i == 0 || resp.Empty)
 	}
-	w.Clock = r.Host.Now()
-	return w, nil
+	resp.Clock = r.Host.Now()
+	return resp, nil
 }
 
 // Deliver forwards a delivery to the leader of its vgroup. It returns fault.ErrStaleDelivery if that

@@ -131,55 +131,67 @@ func (s *Sender) Do(ctx context.Context, e Effect) {
 }
 
 // handshake fetches the checkpoints of the sink's vgroups, and returns them with the local retention pin.
-// It sets g.Unknown if a checkpoint names an entry that this log does not have.
-func (s *Sender) handshake(ctx context.Context) (g HandshakeDone, _ error) {
+// It sets CheckpointNotInLog if a checkpoint names an entry that this log does not have.
+func (s *Sender) handshake(ctx context.Context) (e HandshakeDone, _ error) {
 	sentAt := s.cfg.Now()
-	w, err := s.cfg.Sink.Handshake(ctx, s.cfg.Handshake)
+	resp, err := s.cfg.Sink.Handshake(ctx, s.cfg.Handshake)
 	if err != nil {
-		return g, err
+		return e, err
 	}
 	if s.cfg.ObserveClock != nil {
-		s.cfg.ObserveClock(w.Clock)
+		s.cfg.ObserveClock(resp.Clock)
 	}
-	// The sink read its clock between sentAt and now, so its offset is between w.Clock-now and
-	// w.Clock-sentAt. Take the value closest to zero, so that a slow link does not look like skew.
-	s.skew = min(w.Clock.Sub(sentAt), max(w.Clock.Sub(s.cfg.Now()), 0))
-	if len(w.Groups) == 0 || len(w.Groups) != len(w.Checkpoints) {
-		return g, fmt.Errorf("the sink returned %d stream checkpoints for %d vgroups", len(w.Checkpoints), len(w.Groups))
+	// The sink read its clock between sentAt and now, so its offset is between resp.Clock-now and
+	// resp.Clock-sentAt. Take the value closest to zero, so that a slow link does not look like skew.
+	s.skew = min(resp.Clock.Sub(sentAt), max(resp.Clock.Sub(s.cfg.Now()), 0))
+	if len(resp.Groups) == 0 || len(resp.Groups) != len(resp.Checkpoints) {
+		return e, fmt.Errorf("the sink returned %d stream checkpoints for %d vgroups", len(resp.Checkpoints), len(resp.Groups))
 	}
 	// Confirm leadership after the response. Otherwise a deposed leader would treat the positions
 	// shipped by its successor as unknown.
 	if err := s.cfg.Vnode.ReadIgnoringSeal(ctx); err != nil {
-		return g, err
+		return e, err
 	}
-	// w.Direct lists the clusters with their own pipes to the sink, whose rows need no forwarding.
+	// resp.DirectSources lists the clusters with their own pipes to the sink, whose rows need no forwarding.
 	// Such a cluster may lose rows before it has sent them there. Only its stream to this vgroup can
 	// detect that, so keep only the clusters that have such a stream.
 	own := directSources(s.cfg.Vnode.StreamCheckpoints(), s.cfg.Handshake.Stream.Source, s.cfg.Now())
-	w.Direct = slices.DeleteFunc(w.Direct, func(c id.Cluster) bool { return !slices.Contains(own, c) })
-	s.sinkState = w
-	// g.Sink is a fingerprint of both clusters and the sink's vgroups. A change causes a resync.
-	g = HandshakeDone{
-		Pin: s.cfg.Vnode.RetentionPin(s.cfg.Pipe.Number), Fingerprint: fmt.Sprint(s.cfg.Handshake.Stream.Source, w.Origin, w.Groups),
-		Resyncs: s.cfg.Pipe.Resyncs, Checkpoints: w.Checkpoints, DirectSources: w.Direct,
+	resp.DirectSources = slices.DeleteFunc(resp.DirectSources, func(c id.Cluster) bool { return !slices.Contains(own, c) })
+	s.sinkState = resp
+	pin := s.cfg.Vnode.RetentionPin(s.cfg.Pipe.Number)
+	inLog, err := s.checkpointsInLog(ctx, resp.Checkpoints, pin)
+	return HandshakeDone{
+		Pin: pin, Progress: progressOf(pin), Fingerprint: s.fingerprint(), Resyncs: s.cfg.Pipe.Resyncs,
+		Checkpoints: resp.Checkpoints, DirectSources: resp.DirectSources, CheckpointNotInLog: !inLog,
+	}, err
+}
+
+// fingerprint identifies both clusters and the sink's vgroups, as of the last handshake.
+func (s *Sender) fingerprint() string {
+	sink := &s.sinkState
+	text := fmt.Sprint(s.cfg.Handshake.Stream.Source, sink.Origin, sink.Groups)
+	restoredToBeforeSplit := len(s.cfg.Groups) > 0 && sink.MaxSourceGroup > slices.Max(s.cfg.Groups)
+	if restoredToBeforeSplit {
+		text += fmt.Sprint(" ", sink.MaxSourceGroup)
 	}
-	if len(s.cfg.Groups) > 0 && w.Newest > slices.Max(s.cfg.Groups) { // the source was restored to a point before a split
-		g.Fingerprint += fmt.Sprint(" ", w.Newest)
-	}
-	g.Progress = progressOf(g.Pin)
-	for i, r := range w.Checkpoints {
-		at := r.Furthest()
-		// A position is valid if it is unchanged since it was verified, or if the last batch set it.
-		if known := s.stream.Checkpoints; i < len(known) && at == known[i].Furthest() && !s.stream.lastHandshake.CheckpointNotInLog || at == s.batch.Last {
+	return text
+}
+
+// checkpointsInLog reports whether every checkpoint of the sink names an entry of this log.
+func (s *Sender) checkpointsInLog(ctx context.Context, checkpoints []op.StreamCheckpoint, pin apply.RetentionPin) (bool, error) {
+	previous := s.stream.Checkpoints
+	for i, checkpoint := range checkpoints {
+		position := checkpoint.Furthest()
+		unchanged := i < len(previous) && position == previous[i].Furthest()
+		alreadyVerified := unchanged && !s.stream.lastHandshake.CheckpointNotInLog
+		if alreadyVerified || position == s.batch.Last {
 			continue // do not look it up: its entry may be compacted by now
 		}
-		found, err := s.hasPosition(ctx, at, g.Pin)
-		g.CheckpointNotInLog = !found
-		if g.CheckpointNotInLog {
-			return g, err
+		if found, err := s.hasPosition(ctx, position, pin); !found {
+			return false, err
 		}
 	}
-	return g, nil
+	return true, nil
 }
 
 // progressOf decodes the progress stored in a retention pin. If that fails it returns the zero value,
@@ -221,104 +233,4 @@ func (s *Sender) saveProgress(ctx context.Context) (ProgressSaved, error) {
 		return ProgressSaved{}, fmt.Errorf("encode stream progress: %w", err)
 	}
 	return ProgressSaved{}, s.cfg.Vnode.AdvancePin(ctx, s.cfg.Pipe.Number, s.stream.LastShipped, data)
-}
-
-// Status is the state of a stream as shown to operators.
-type Status struct {
-	// Current is the index up to which the sink has the log. Latest is the last entry to replicate.
-	Current, Latest id.Index
-	// Joined is true once the sink has responded to any leader. The log is then retained for it.
-	Joined bool
-	Sink   id.Cluster    `json:",omitzero"` // the sink's cluster ID; zero until it responds to this host
-	Skew   time.Duration `json:",omitzero"` // how far the sink's clock is ahead; negative if it is behind
-	// Resync is the current or last resync. Percent is the share of tables done in its current pass.
-	Resync  Resync `json:"Repair,omitzero"`
-	Percent int    `json:",omitzero"`
-
-	Failure  Failure       `json:",omitzero"` // zero if the stream is healthy
-	Failing  time.Duration `json:",omitzero"` // duration of the failure as of the last attempt
-	Refusals int           `json:",omitzero"` // attempts that the sink has refused during this failure
-	// Skip is the range of entries that an operator could exclude from replication to get the stream
-	// past a refusal. It is zero if that would not help.
-	Skip meta.Skip `json:",omitzero"`
-}
-
-// Stopped reports whether the stream was refused so often that it retries only once a minute.
-func (s *Status) Stopped() bool { return s.Refusals >= MaxRefusals }
-
-// StatusOf returns the status of a pipe at a replica that has no running Sender for it.
-func StatusOf(v *vnode.Vnode, pipe uint64) Status {
-	pin := v.RetentionPin(pipe)
-	progress := progressOf(pin)
-	return Status{Current: pin.RetainAfter, Joined: progress.Sink != "", Resync: progress.Resync}.refreshed(v)
-}
-
-// Status returns the status as of the stream's last step. It is safe for concurrent use.
-func (s *Sender) Status() Status { return s.status.Load().refreshed(s.cfg.Vnode) }
-
-// refreshed returns s updated with the current state of v.
-func (s Status) refreshed(v *vnode.Vnode) Status {
-	s.Latest, _ = v.LastPipeEntry()
-	s.Current = min(s.Current, s.Latest)
-	if tables, _ := v.Counts(); s.Resync.Pass > 0 {
-		s.Percent = min(100*s.Resync.Cursor.Tables/max(tables, 1), 99)
-	}
-	return s
-}
-
-// publishStatus derives a new Status from the stream, makes it visible to other goroutines, and logs what
-// has changed.
-func (s *Sender) publishStatus(now time.Duration) {
-	stream, retry := &s.stream, &s.stream.Retry
-	next := Status{Current: stream.ScannedIndex, Joined: true, Resync: stream.Resync}
-	if stream.ResyncStart.Index == 0 { // the stream has not loaded its pin yet
-		next = StatusOf(s.cfg.Vnode, s.cfg.Pipe.Number)
-	}
-	if stream.Phase == StartingResync {
-		next.Resync = Resync{Pass: 1, Why: stream.resyncCause}
-	}
-	next.Sink, next.Skew = s.sinkState.Cluster, s.skew
-	// Stale and UnknownTable normally resolve on the next attempt, so report them only if they
-	// persist.
-	if retry.Tries > 2 || retry.Tries > 0 && retry.Cause != Stale && retry.Cause != UnknownTable {
-		next.Failure, next.Failing, next.Refusals = retry.Failure, now-retry.Since, retry.Refusals
-	}
-	// Suggest entries to exclude only if the sink refused the last batch. In a resync, only a single
-	// table can be excluded.
-	if retry.Cause == Refused && retry.Action == s.batch.Action && (retry.Action == Ship || retry.Table != "") {
-		next.Skip = meta.Skip{
-			Pipe: s.cfg.Pipe.Name, Number: s.cfg.Pipe.Number, Database: s.cfg.Handshake.Database, Group: s.cfg.Vnode.Group(),
-			Table: retry.Table, First: s.batch.First, Last: s.batch.Last.Index, Reason: retry.Text,
-		}
-		if retry.Table != "" { // later rows of the table would stop the stream again
-			next.Skip.Last = s.cfg.Vnode.Applied()
-		}
-	}
-	s.status.Store(&next)
-	s.logChanges(next)
-}
-
-// failureLogDelay is how long a failure must last to be logged. It is longer than an election at the sink.
-const failureLogDelay = 3 * time.Second
-
-// logChanges logs changes of the status.
-func (s *Sender) logChanges(status Status) {
-	if status.Failing < failureLogDelay {
-		status.Failure = Failure{}
-	}
-	switch was := s.lastLogged; {
-	case status.Stopped() && !was.Stopped():
-		s.cfg.Log.Error("stream stopped, retrying once a minute: see SHOW PIPES", "refusals", status.Refusals, "err", status.Failure.Text)
-	case status.Failure.Cause != "" && status.Failure.Cause != was.Failure.Cause:
-		s.cfg.Log.Warn("stream interrupted", "index", status.Current, "err", status.Failure.Text)
-	case status.Failure.Cause == "" && was.Failure.Cause != "":
-		s.cfg.Log.Info("stream resumed", "index", status.Current)
-	}
-	switch was := s.lastLogged.Resync; {
-	case status.Resync.Pass > 0 && was.Pass == 0:
-		s.cfg.Log.Info("stream resync started", "reason", status.Resync.Why)
-	case status.Resync.Pass == 0 && was.Pass > 0:
-		s.cfg.Log.Info("stream resync finished", "resynced_rows", status.Resync.RepairedRows)
-	}
-	s.lastLogged = status
 }

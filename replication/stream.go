@@ -9,18 +9,19 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/replication/delta"
+	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file decides the next step in replicating one vgroup to another cluster, the sink. A handshake
-// (the action Greet) asks how much the sink has. The stream then ships the log from there. If the log
+// asks how much the sink has. The stream then ships the log from there. If the log
 // is not enough, it also resyncs: it compares the stored rows and sends those that the sink lacks. The
 // goroutine of the Sender owns the Stream and does all I/O.
 
 // Stream is the state machine of a pipe at one vgroup. It runs while this host leads the vgroup.
 //
 //	                    the log can continue from the sink's checkpoints
-//	start ─▶ greeting ─────────────────────────────────────────────────────▶ shipping ◀─┐
+//	start ─▶ handshaking ──────────────────────────────────────────────────▶ shipping ◀─┐
 //	           ▲  │ new sink, diverged history, or restored sink               │  ▲     │ during a resync:
 //	           │  ▼                                                            │  │     │ alternate until a
 //	           │ starting resync ◀─────────── log compacted ───────────────────┘  │     │ pass finds nothing
@@ -37,27 +38,25 @@ import (
 // A stream tracks these positions in its vgroup's log. Here a batch has covered entries 11 to 20, and
 // the last of them with data to replicate was 18:
 //
-//	───── 5 ────────────── 10 ─────────── 18 ─────── 20 ──────── 25 ──▶ log index
-//	 ResyncStart     retention pin        At        Read       latest
+//	───── 5 ──────────── 10 ──────────── 18 ─────────── 20 ──────── 25 ──▶ log index
+//	 ResyncStart    retention pin    LastShipped   ScannedIndex   latest
 //
 // The retention pin keeps the later entries from being compacted, and lets the next leader resume. It
-// follows At in three steps:
+// follows LastShipped in three steps:
 //
 //  1. Ship delivers the batch. Each vgroup of the sink that gets data stores 18 as its checkpoint.
 //  2. Confirm moves the checkpoints of the other vgroups to 18.
 //  3. SaveProgress moves the pin to 18.
 //
-// Invariant: ResyncStart <= At <= Read.
+// Invariant: ResyncStart <= LastShipped <= ScannedIndex.
 //
-// Invariant: the sink has all data that this vgroup had at index Read, except for data that the
+// Invariant: the sink has all data that this vgroup had at index ScannedIndex, except for data that the
 // resync has not covered yet.
 type Stream struct {
-	Phase Phase
-	// Progress is saved in the pin. Its fields Sink, Resyncs and Counts are what the next handshake is
-	// checked against, and Resync is the state of the current or last resync.
-	Progress
+	Phase        Phase
+	Progress                           // saved in the pin; provides Fingerprint, Resyncs, DeliveryCounts and Resync
 	ResyncStart  op.Position           // the resync covers data up to this entry, and shipping the rest
-	LastShipped  op.Position           // last entry up to Read that has data to replicate
+	LastShipped  op.Position           // last entry up to ScannedIndex that has data to replicate
 	ScannedIndex id.Index              // the next Ship starts after this entry
 	Checkpoints  []op.StreamCheckpoint // last known checkpoint of each vgroup of the sink
 	// Omitted lists third clusters whose rows were not forwarded, because those clusters have their
@@ -90,12 +89,13 @@ const (
 )
 
 // Progress is the state that the next leader needs to resume the stream. It is stored as JSON in the
-// retention pin, so its field names must not change.
+// retention pin, so its JSON names must not change. Each handshake is checked against the first three
+// fields (findResyncCause).
 type Progress struct {
-	Sink    string   // Greeted.Sink as of the last Confirm; empty until a resync start is confirmed
-	Resyncs uint32   `json:",omitzero"` // Greeted.Resyncs at that time; a change of either starts a resync
-	Counts  []uint64 // lower bounds of the sink's StreamCheckpoint.Count values
-	Resync  Resync   `json:"Repair,omitzero"`
+	Fingerprint    string   `json:"Sink"`      // of the handshake before the last Confirm; empty until a resync start is confirmed
+	Resyncs        uint32   `json:",omitzero"` // resyncs that an operator had requested by then
+	DeliveryCounts []uint64 `json:"Counts"`    // lower bounds of the sink's StreamCheckpoint.Count values
+	Resync         Resync   `json:"Repair,omitzero"`
 }
 
 // Resync is the state of a resync, which compares all data older than Stream.ResyncStart with the
@@ -165,29 +165,17 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 	case HandshakeDone:
 		s.onHandshake(now, e)
 	case ResyncStarted:
-		s.Phase = Resetting
-		s.ResyncStart = e.Pin.ResyncStart
-		s.LastShipped = e.Pin.Confirmed
-		s.ScannedIndex = e.Pin.Confirmed.Index
-		s.Omitted = nil
-		s.Progress = Progress{Resync: Resync{Pass: 1, Why: s.resyncCause}}
-		s.resyncIncoming, s.pending.compare = false, true // compare first: rows may fail with Gap until the drops are sent
+		s.onResyncStarted(e)
 	case Shipped:
 		s.onShipped(now, e)
 	case Compared:
 		s.onCompared(now, e)
 	case Confirmed:
-		s.setCheckpoints(e.Checkpoints)
-		if len(s.last.Vgroups) == len(s.Checkpoints) {
-			s.due.heartbeat = now + heartbeatInterval
-		}
-		s.Phase = Shipping
-		s.Sink = s.lastHandshake.Fingerprint
-		s.Resyncs = s.lastHandshake.Resyncs
-		s.pending.saveProgress = true
-		s.reportLossToSink = false
+		s.onConfirmed(now, e)
 	case ProgressSaved:
-		s.pending.confirm, s.pending.saveProgress, s.due.confirm = false, false, now+confirmInterval
+		s.pending.confirm = false
+		s.pending.saveProgress = false
+		s.due.confirm = now + confirmInterval
 	case *Failure:
 		s.onFailure(now, e)
 	}
@@ -200,78 +188,102 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 }
 
 // onHandshake decides from the result of a handshake whether to ship the log or to start a resync.
-func (s *Stream) onHandshake(now time.Duration, g HandshakeDone) {
+func (s *Stream) onHandshake(now time.Duration, e HandshakeDone) {
 	// Resume from the pin if the sink has confirmed nothing in memory, as on a new leader, or if the
 	// pin belongs to another resync.
-	if s.Sink == "" || s.ResyncStart != g.Pin.ResyncStart {
-		s.Progress = g.Progress
-		s.ResyncStart = g.Pin.ResyncStart
-		s.LastShipped = g.Pin.Confirmed
-		s.ScannedIndex = g.Pin.Confirmed.Index
-		s.Omitted = nil
+	if s.Fingerprint == "" || s.ResyncStart != e.Pin.ResyncStart {
+		s.Progress = e.Progress
+		s.continueFrom(e.Pin)
 		s.pending = pendingActions{}
 	}
-	for _, checkpoint := range g.Checkpoints {
+	for _, checkpoint := range e.Checkpoints {
 		s.Omitted = union(s.Omitted, checkpoint.Omitted)
 	}
-	s.lastHandshake, s.Checkpoints, s.due.handshake = g, g.Checkpoints, now+handshakeInterval
+	s.lastHandshake = e
+	s.Checkpoints = e.Checkpoints
+	s.due.handshake = now + handshakeInterval
 	// The sink may have rows that this vgroup has lost if a checkpoint is not in this log, or if
 	// either side has changed its identity, as in a recovery.
-	s.reportLossToSink = s.reportLossToSink || g.CheckpointNotInLog || s.Sink != "" && s.Sink != g.Fingerprint
-	s.resyncIncoming = s.reportLossToSink || g.Pin.ResyncStart.Index == 0 // without a pin, a loss cannot be ruled out
-	s.resyncCause = s.findResyncCause(&g)
+	identityChanged := s.Fingerprint != "" && s.Fingerprint != e.Fingerprint
+	if e.CheckpointNotInLog || identityChanged {
+		s.reportLossToSink = true
+	}
+	s.resyncIncoming = s.reportLossToSink || e.Pin.ResyncStart.Index == 0 // without a pin, a loss cannot be ruled out
+	s.resyncCause = s.findResyncCause(&e)
 	if s.resyncCause != "" {
 		s.Phase = StartingResync
 		return
 	}
 	s.Phase = Shipping
-	s.setCheckpoints(g.Checkpoints)
+	s.setCheckpoints(e.Checkpoints)
 	// Skip the entries that every vgroup of the sink already has, for example from a former leader.
-	least := slices.MinFunc(g.Checkpoints, func(a, b op.StreamCheckpoint) int { return cmp.Compare(a.Index, b.Index) })
+	least := slices.MinFunc(e.Checkpoints, func(a, b op.StreamCheckpoint) int { return cmp.Compare(a.Index, b.Index) })
 	if least.Index > s.ScannedIndex {
-		s.LastShipped, s.ScannedIndex, s.pending.confirm = least.Position, least.Index, true
+		s.LastShipped = least.Position
+		s.ScannedIndex = least.Index
+		s.pending.confirm = true
 	}
 }
 
 // findResyncCause returns the reason why a resync is needed, or "" if shipping the log is sufficient.
-func (s *Stream) findResyncCause(g *HandshakeDone) string {
+func (s *Stream) findResyncCause(e *HandshakeDone) string {
 	switch {
-	case g.CheckpointNotInLog:
+	case e.CheckpointNotInLog:
 		return "the sink's position is not in the WAL: the WAL was truncated at its retention limit, or lost its newest entries"
-	case s.Sink == "":
+	case s.Fingerprint == "":
 		return cmp.Or(s.resyncCause, "initial sync")
-	case s.Sink != g.Fingerprint || len(s.Counts) != len(g.Checkpoints):
+	case s.Fingerprint != e.Fingerprint || len(s.DeliveryCounts) != len(e.Checkpoints):
 		return "the source or the sink was recovered, or its vgroups changed"
-	case s.Resyncs != g.Resyncs:
+	case s.Resyncs != e.Resyncs:
 		return "requested by an operator"
 	}
-	for i, checkpoint := range g.Checkpoints {
+	for i, checkpoint := range e.Checkpoints {
 		if checkpoint.Index == 0 {
 			return "requested by the sink"
 		}
-		if checkpoint.Count < s.Counts[i] || checkpoint.Index < g.Pin.Confirmed.Index {
+		if checkpoint.Count < s.DeliveryCounts[i] || checkpoint.Index < e.Pin.Confirmed.Index {
 			return "the sink has lost data that it had received"
 		}
 	}
-	if slices.ContainsFunc(s.Omitted, func(c id.Cluster) bool { return !slices.Contains(g.DirectSources, c) }) {
+	if slices.ContainsFunc(s.Omitted, func(c id.Cluster) bool { return !slices.Contains(e.DirectSources, c) }) {
 		return "a third cluster no longer replicates directly to both the source and the sink"
 	}
 	return ""
 }
 
+// onResyncStarted begins the first pass of a resync, from the new retention pin.
+func (s *Stream) onResyncStarted(e ResyncStarted) {
+	s.Phase = Resetting
+	s.continueFrom(e.Pin)
+	s.Progress = Progress{Resync: Resync{Pass: 1, Why: s.resyncCause}}
+	s.resyncIncoming = false
+	s.pending.compare = true // compare first: rows may fail with Gap until the drops are sent
+}
+
+// continueFrom resets the stream's log positions to those of a retention pin.
+func (s *Stream) continueFrom(pin apply.RetentionPin) {
+	s.ResyncStart = pin.ResyncStart
+	s.LastShipped = pin.Confirmed
+	s.ScannedIndex = pin.Confirmed.Index
+	s.Omitted = nil
+}
+
 func (s *Stream) setCheckpoints(checkpoints []op.StreamCheckpoint) {
-	s.Checkpoints, s.Counts = checkpoints, make([]uint64, len(checkpoints))
+	s.Checkpoints, s.DeliveryCounts = checkpoints, make([]uint64, len(checkpoints))
 	for i, checkpoint := range checkpoints {
-		s.Counts[i] = checkpoint.Count
+		s.DeliveryCounts[i] = checkpoint.Count
 	}
 }
 
-// onShipped advances Read and At past a delivered batch.
+// onShipped advances ScannedIndex and LastShipped past a delivered batch.
 func (s *Stream) onShipped(now time.Duration, e Shipped) {
 	s.setCheckpoints(e.Checkpoints)
-	s.ScannedIndex, s.Omitted, s.pending.compare = e.ScannedIndex, union(s.Omitted, e.Omitted), true
+	s.ScannedIndex = e.ScannedIndex
+	s.Omitted = union(s.Omitted, e.Omitted)
+	s.pending.compare = true
 	if e.LastShipped.Index > s.LastShipped.Index {
-		s.LastShipped, s.pending.confirm = e.LastShipped, true
+		s.LastShipped = e.LastShipped
+		s.pending.confirm = true
 	}
 	s.growBatch(now)
 	if !e.More {
@@ -304,34 +316,47 @@ func (s *Stream) onCompared(now time.Duration, e Compared) {
 	if !r.Found {
 		r.Pass = 0
 	}
-	r.Cursor, r.Found, s.due.confirm = delta.Cursor{}, false, now
+	r.Cursor = delta.Cursor{}
+	r.Found = false
+	s.due.confirm = now
 }
 
-// onFailure records a failure and schedules a new handshake after an exponential backoff. There are
-// four special cases. A log gap starts a resync. The first failure that calls for table definitions
-// is retried at once, with them. A refusal has a fixed backoff. An unavailable sink also reduces the
-// batch size, in case the link is slow.
+// onConfirmed records that every vgroup of the sink has reached LastShipped, so the pin may follow.
+func (s *Stream) onConfirmed(now time.Duration, e Confirmed) {
+	s.setCheckpoints(e.Checkpoints)
+	if len(s.last.Vgroups) == len(s.Checkpoints) {
+		s.due.heartbeat = now + heartbeatInterval
+	}
+	s.Phase = Shipping
+	s.Fingerprint = s.lastHandshake.Fingerprint
+	s.Resyncs = s.lastHandshake.Resyncs
+	s.pending.saveProgress = true
+	s.reportLossToSink = false
+}
+
+// onFailure records a failure and schedules a new handshake after an exponential backoff.
 func (s *Stream) onFailure(now time.Duration, f *Failure) {
 	retry := &s.Retry
 	if retry.Tries == 0 {
 		retry.Since = now
 	}
-	described := retry.SendDefinitions
+	sentDefinitions := retry.SendDefinitions
 	retry.Failure = *f
 	retry.Action = s.last.Action
 	retry.Tries++
-	retry.SendDefinitions = described || f.Cause == UnknownTable || f.Table != ""
+	retry.SendDefinitions = sentDefinitions || f.Cause == UnknownTable || f.Table != ""
 	s.pending.compare = false // keep shipping the log even if the resync fails
 	s.Phase = Handshaking     // some deliveries may have been applied
+	wasBatch := retry.Action == Ship || retry.Action == Compare
 	pause := rate.Backoff{Min: minBackoff, Max: maxBackoff}.Delay(retry.Tries - 1)
 	switch {
-	case f.Cause == Gap && (retry.Action == Ship || retry.Action == Compare):
+	case f.Cause == Gap && wasBatch: // the log cannot supply the data
 		s.Phase = StartingResync
 		s.resyncCause = f.Text
 		s.lastHandshake.CheckpointNotInLog = false
 		*retry = RetryState{}
 		pause = minBackoff
-	case retry.SendDefinitions && !described:
+	case retry.SendDefinitions && !sentDefinitions: // the definitions may resolve the failure
 		pause = 0
 	case f.Cause == Refused:
 		retry.Refusals = min(retry.Refusals+1, MaxRefusals)
@@ -339,7 +364,7 @@ func (s *Stream) onFailure(now time.Duration, f *Failure) {
 		if retry.Refusals == MaxRefusals {
 			pause = stoppedBackoff
 		}
-	case f.Cause == Unavailable && (retry.Action == Ship || retry.Action == Compare):
+	case f.Cause == Unavailable && wasBatch: // the link may be too slow for this batch size
 		s.halvings = min(s.halvings+2, maxHalvings)
 	}
 	s.due.backoffEnd = now + pause
@@ -349,7 +374,7 @@ func (s *Stream) onFailure(now time.Duration, f *Failure) {
 // handshake, starting a resync, confirming and saving progress, and then data. During a resync,
 // Compare and Ship alternate, so that neither starves the other.
 func (s *Stream) next(now time.Duration, latest id.Index) Effect {
-	ships := s.ScannedIndex < latest && now >= s.due.ship
+	shipDue := s.ScannedIndex < latest && now >= s.due.ship
 	switch {
 	case now < s.due.backoffEnd:
 		return Effect{Action: Wait, Until: s.due.backoffEnd}
@@ -358,14 +383,14 @@ func (s *Stream) next(now time.Duration, latest id.Index) Effect {
 	case s.Phase == StartingResync:
 		return Effect{Action: StartResync, MayHaveLostEntries: s.resyncIncoming}
 	case s.Phase == Resetting, now >= s.due.heartbeat:
-		return s.confirm(math.MaxUint64)
+		return s.confirm(math.MaxUint64) // all vgroups
 	case s.pending.saveProgress:
 		return Effect{Action: SaveProgress}
 	case s.pending.confirm && now >= s.due.confirm:
 		return s.confirm(s.LastShipped.Index)
-	case s.Resync.Pass > 0 && (s.pending.compare || !ships):
+	case s.Resync.Pass > 0 && (s.pending.compare || !shipDue):
 		return Effect{Action: Compare}
-	case ships:
+	case shipDue:
 		return Effect{Action: Ship}
 	case s.ScannedIndex < latest:
 		return Effect{Action: Wait, Until: s.due.ship}

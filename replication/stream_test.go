@@ -17,7 +17,7 @@ import (
 )
 
 func (p Phase) String() string {
-	return [...]string{"greeting", "anchoring", "resetting", "shipping"}[p]
+	return [...]string{"handshaking", "starting resync", "resetting", "shipping"}[p]
 }
 
 // streamSim runs a Stream between a simulated log and a sink with two vgroups. The first vgroup
@@ -113,7 +113,7 @@ func (s *streamSim) do(e Effect) Event {
 		s.latest++
 		end.Index++
 		s.stored.Pin, s.stored.Progress, s.stored.CheckpointNotInLog = apply.RetentionPin{ResyncStart: end, Confirmed: end}, Progress{}, false
-		s.logf("anchor at %d, doubt %t: %s", end.Index, e.MayHaveLostEntries, s.resyncCause)
+		s.logf("start-resync at %d, doubt %t: %s", end.Index, e.MayHaveLostEntries, s.resyncCause)
 		return ResyncStarted{s.stored.Pin}
 	case Ship:
 		s.logf("ship %d to %d", s.ScannedIndex+1, end.Index)

@@ -23,7 +23,7 @@ import (
 var (
 	someStream     = op.StreamID{Source: 11, Sink: 12, Group: 2, Pipe: 13}
 	someCheckpoint = op.StreamCheckpoint{Count: 5, Position: op.Position{Index: 6, HLCTime: 7}, Omitted: []id.Cluster{14}, LastDelivery: 8}
-	someRequest    = DeliveryRequest{Database: "d", Group: 3, Delivery: delta.Delivery{Stream: someStream, StreamCheckpoint: someCheckpoint, Cut: 9, Payload: []byte("a\nparcel")}}
+	someRequest    = DeliveryRequest{Database: "d", Group: 3, Delivery: delta.Delivery{Stream: someStream, StreamCheckpoint: someCheckpoint, ResyncCutoff: 9, Payload: []byte("a\nparcel")}}
 )
 
 // bodies returns one encoding of each message that another version must be able to read.
@@ -34,7 +34,7 @@ func bodies(t testing.TB) (list [][]byte) {
 		}
 	}
 	add(json.Marshal(HandshakeRequest{Pipe: "p", Cluster: 10, From: "a:6030", Stream: someStream, Database: "d", Options: meta.DefaultOptions()}))
-	add(EncodeResponse(HandshakeResponse{Cluster: 12, Origin: 12, Groups: []id.Group{3}, Checkpoints: []op.StreamCheckpoint{someCheckpoint}, Direct: []id.Cluster{14}, Oldest: -1, Clock: time.Unix(1, 0).UTC()}, nil))
+	add(EncodeResponse(HandshakeResponse{Cluster: 12, Origin: 12, Groups: []id.Group{3}, Checkpoints: []op.StreamCheckpoint{someCheckpoint}, DirectSources: []id.Cluster{14}, OldestRetained: -1, Clock: time.Unix(1, 0).UTC()}, nil))
 	add(someRequest.Encode())
 	add(EncodeResponse(delta.DeliveryResult{Checkpoint: someCheckpoint, RowCounts: delta.RowCounts{Stored: 1, TooOld: 2, Dropped: 3}, Differ: []int{4}}, nil))
 	add(EncodeResponse(0, &Failure{Cause: Refused, Text: "no", Table: "t"}))
@@ -90,7 +90,7 @@ func FuzzWire(f *testing.F) {
 	})
 }
 
-func FuzzHello(f *testing.F) {
+func FuzzHandshakeRequest(f *testing.F) {
 	f.Add([]byte(`{"Pipe":"ab","Database":"d","To":9}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if h, err := DecodeHandshakeRequest(b); err != nil && h.Database != "" {

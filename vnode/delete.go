@@ -40,8 +40,8 @@ func (v *Vnode) CountRowsToDelete(ctx context.Context, cmd op.Delete) (rows int6
 	return rows, err
 }
 
-// SelectTables evaluates cmd.Tables once and returns a Delete with a fixed set of tables, which Count and
-// Write do not evaluate again. It returns the error of ctx if that ends first.
+// SelectTables evaluates cmd.Tables once and returns a Delete with a fixed set of tables, which
+// CountRowsToDelete and Write do not evaluate again. It returns the error of ctx if that ends first.
 func (v *Vnode) SelectTables(ctx context.Context, cmd op.Delete) (op.Delete, error) {
 	if cmd.Filtered || cmd.Tables == nil {
 		return cmd, catalog.CheckName(cmd.Table)

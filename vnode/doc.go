@@ -24,7 +24,7 @@
 // This package has the life cycle of a replica: opening, proposing, snapshots and repair. Each of
 // its subpackages imports only those that follow it here:
 //
-//	apply     the state machine, and its read-only View
+//	apply     the state machine, and its read-only LiveView
 //	op        statements and their encoding
 //	scan      merged reads of rows
 //	catalog   tables, schemas and tombstones

@@ -13,16 +13,16 @@ import (
 )
 
 // This file is the leader's part of retention: rows expire once they are older than KEEP. It computes
-// which timestamps Write accepts, and tells the replicas what time it is.
+// which timestamps Write accepts, and sends the current time to the replicas.
 //
 // All replicas must expire the same rows, so they do not use their own clocks. Time reaches them in
 // two steps:
 //
-//	wall clock ─────────▶ steady clock ─────────────▶ logged time
-//	Config.TrustedTime    in the leader's memory;     Applied.RetentionTime, on every
-//	                      delays forward jumps        replica; Age updates it periodically
+//	wall clock ─────────▶ steady clock ─────────────▶ retention time
+//	Config.TrustedTime    in the leader's memory;     in the log, so it is the same
+//	                      delays forward jumps        on every replica
 //
-// An expired row is first hidden (below Horizon.Oldest) and then deleted (below Horizon.Retained).
+// An expired row is first hidden (below Expiry.VisibleFrom) and then deleted (below Expiry.StoredFrom).
 // After KEEP is shortened, the deletion waits for a grace period, so that a mistake can be undone.
 
 // OldestWritable returns the smallest timestamp that Write will still accept when the given duration has
@@ -44,17 +44,32 @@ func (v *Vnode) diskFull() bool {
 // AdvanceRetentionTime writes the current time to the log if this replica leads and one of these holds:
 //
 //   - The log has not recorded KEEP yet.
-//   - The logged time is due for its periodic update.
+//   - The retention time is due for its periodic update.
 //   - A clock that was ahead has hidden rows that are still within KEEP and on disk.
 //   - A grace period is over, or must end early because disk space is low.
 //
-// It waits until the entry is applied. elapsed is the monotonic time since the last call. Age must
-// not be called concurrently.
+// It waits until the entry is applied. elapsed is the monotonic time since the last call.
+// AdvanceRetentionTime must not be called concurrently.
 func (v *Vnode) AdvanceRetentionTime(ctx context.Context, elapsed time.Duration) error {
 	term, applied := v.LeaderTerm(), v.position()
 	if term == 0 || applied.RetentionTime == 0 || v.Sealed() != 0 {
 		return nil
 	}
+	now, mode := v.stepClock(term, applied, elapsed)
+	expiry := applied.Expiry
+	keepFrom := v.cfg.Precision.Of(now.Time().Add(-expiry.Keep))
+	hidesTooMuch := expiry.VisibleFrom > max(expiry.StoredFrom, keepFrom)
+	upToDate := expiry.Keep != 0 && now < v.steady.nextUpdate(applied)
+	if upToDate && !hidesTooMuch && !expiry.GraceEnds(now, mode == op.AgeLowDisk) {
+		return nil
+	}
+	v.steady.lastProposed = now
+	_, err := v.Propose(ctx, op.KindAge, op.AppendAge(now, mode))
+	return err
+}
+
+// stepClock advances v.steady by elapsed, and returns the time and the mode to write to the log.
+func (v *Vnode) stepClock(term id.Term, applied catalog.Applied, elapsed time.Duration) (hlc.Timestamp, byte) {
 	clock := &v.steady
 	if clock.term != term {
 		*clock = steadyClock{term: term}
@@ -75,35 +90,28 @@ func (v *Vnode) AdvanceRetentionTime(ctx context.Context, elapsed time.Duration)
 	}
 	// Start the update interval now if this is the first call of the term, or the clock went back.
 	clock.lastProposed = min(cmp.Or(clock.lastProposed, now), now)
-	// A clock that was ahead has hidden rows that KEEP covers. Show them again without delay.
-	hidesTooMuch := applied.Expiry.VisibleFrom > max(applied.Expiry.StoredFrom, v.cfg.Precision.Of(now.Time().Add(-applied.Expiry.Keep)))
-	// Propose nothing if the logged time is recent, and no rows must be shown again or deleted.
-	if applied.Expiry.Keep != 0 && now < clock.nextUpdate(applied) && !hidesTooMuch && !applied.Expiry.GraceEnds(now, mode == op.AgeLowDisk) {
-		return nil
-	}
-	clock.lastProposed = now
-	_, err := v.Propose(ctx, op.KindAge, op.AppendAge(now, mode))
-	return err
+	return now, mode
 }
 
-// timeUpdateInterval returns the interval between updates of the logged time. Rows may outlive KEEP by that much.
+// timeUpdateInterval returns the interval between updates of the retention time. Rows may outlive KEEP
+// by that much.
 func timeUpdateInterval(keep time.Duration) time.Duration {
 	return min(max(keep/1000, 5*time.Second), 10*time.Minute)
 }
 
 // steadyClock keeps a wall clock that jumps forward from expiring rows early. It continues from the
-// logged time at the rate of the monotonic clock, and is never ahead of the wall clock. The caller
-// of Age owns it.
+// retention time at the rate of the monotonic clock, and is never ahead of the wall clock. The caller
+// of AdvanceRetentionTime owns it.
 //
 // If the wall clock is ahead of it, either the wall clock is wrong or the group had no leader for
-// that long. The leader cannot tell which, so it waits for a tenth of the gap before it follows the
+// that long. The leader cannot determine which, so it waits for a tenth of the gap before it follows the
 // wall clock: six hours after a weekend, and five weeks after a jump of a year. Only the operator
 // can skip the wait. Agreement between hosts is not enough, because two clocks can both be wrong.
 type steadyClock struct {
 	term         id.Term       // the term in which this host leads
 	now          hlc.Timestamp // the result of the last step
 	aheadFor     time.Duration // how long the wall clock has been ahead of now without being accepted
-	lastProposed hlc.Timestamp // the time of the last proposal; the logged time may be far ahead of it
+	lastProposed hlc.Timestamp // the time of the last proposal; the retention time may be far ahead of it
 	lowDiskFor   time.Duration // how long disk space has been low
 }
 

@@ -54,7 +54,7 @@ func (a *agingLeader) advance(d time.Duration) {
 	}
 }
 
-// ageTo writes a time to the log, as Age does.
+// ageTo writes a time to the log, as AdvanceRetentionTime does.
 func ageTo(t *testing.T, v *Vnode, now time.Time) {
 	t.Helper()
 	_, err := v.Propose(t.Context(), op.KindAge, op.AppendAge(hlc.At(now), op.AgeSteady))
@@ -68,8 +68,8 @@ func wantRowCount(t *testing.T, v *Vnode, want int) {
 	}
 }
 
-// wantHorizon ignores the log indexes of tombstones, which differ in a successor.
-func wantHorizon(t *testing.T, v *Vnode, want catalog.Expiry) {
+// wantExpiry ignores the log indexes of tombstones, which differ in a successor.
+func wantExpiry(t *testing.T, v *Vnode, want catalog.Expiry) {
 	t.Helper()
 	text := func(h catalog.Expiry) string {
 		h.Tombstones = slices.Clone(h.Tombstones)
@@ -153,7 +153,7 @@ func TestKeepChanges(t *testing.T) {
 	}
 	for _, v := range []*Vnode{next, openTest(t, cfg, a.log)} {
 		wantRowCount(t, v, 11)
-		wantHorizon(t, v, want)
+		wantExpiry(t, v, want)
 	}
 }
 
@@ -178,7 +178,7 @@ func TestShorterKeepIsUndone(t *testing.T) {
 	s.old = openTest(t, cfg, a.log)
 	a.log.v = s.old
 	lead(t, s.old)
-	wantHorizon(t, s.old, want)
+	wantExpiry(t, s.old, want)
 	s.finish(t, s.shipper(), 1)
 	flushAndCompact(t, next)
 	wantRowCount(t, next, 9)

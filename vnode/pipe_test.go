@@ -99,7 +99,7 @@ func (s *site) sink(to *site) delta.Sink {
 func (s *site) send(to *site, b *delta.Batch, cut hlc.Timestamp) (differ []delta.RowRange, _ error) {
 	stream := s.sink(to).Stream
 	for _, p := range append(b.Payloads[0], delta.Payload{}) {
-		d := delta.Delivery{Stream: stream, StreamCheckpoint: to.StreamCheckpoint(stream), Cut: cut, Payload: p.Bytes}
+		d := delta.Delivery{Stream: stream, StreamCheckpoint: to.StreamCheckpoint(stream), ResyncCutoff: cut, Payload: p.Bytes}
 		if p.Bytes == nil {
 			d.Position = cmp.Or(b.Last, d.Position)
 		}
@@ -361,7 +361,7 @@ func FuzzDeliver(f *testing.F) {
 		_, b := newSites(t)
 		d := delta.Delivery{Payload: payload}
 		if isResync {
-			d.Cut = math.MaxUint64
+			d.ResyncCutoff = math.MaxUint64
 		}
 		applied := 0
 		b.log.after = func(n int) error { applied = n; return nil }

@@ -134,7 +134,8 @@ func (v *Vnode) CheckDelete(cmd op.Delete) error {
 	defer s.release()
 	tables, _ := cmd.Targets(s.Catalog())
 	release, refusal := v.ReserveCatalog(int64(len(tables))*catalog.TombstoneBytes, false)
-	if release(); refusal == nil {
+	release()
+	if refusal == nil {
 		return nil
 	}
 	view, newest := s.OpenAll(), catalog.RangeTombstone{Range: cmd.Range, UpTo: block.Version{HLCTime: v.AppliedHLCTime() + 1}}

@@ -22,7 +22,7 @@ import (
 //   - retryAfterRepair runs a read again once the damage that it encountered is repaired.
 //   - repair fetches the damaged ranges from a peer, another replica of the group.
 //   - RepairData answers such a request on the peer.
-//   - Damage reports what is still unrepaired.
+//   - Damage (damage.go) reports what is still unrepaired.
 //
 // A repair bypasses the log, so it must change nothing except the lost rows. Two checks ensure that:
 //
@@ -36,60 +36,6 @@ import (
 //
 // The store owns the list of damaged ranges (store/damage.go). A background goroutine and any read
 // that encounters damage may start a repair; repairs.sem admits one at a time.
-
-// Damage describes the unrepaired corruption in the files of a replica.
-type Damage struct {
-	Problem string // the first problem found; empty if there is none
-
-	// The other fields are set only if lost rows cannot be fetched.
-	Reason string
-	First  LostRows
-	Ranges int // total number of damaged ranges
-	// SnapshotBlocked is true if another replica needs a snapshot of this one, which the damage blocks.
-	SnapshotBlocked bool
-}
-
-// LostRows is a time range of a table in which rows may be missing.
-type LostRows struct {
-	Table       string
-	Time        string // the name of the timestamp column
-	Dropped     bool   // the table is in the trash
-	First, Last string // timestamps in a format that SQL accepts
-}
-
-// String describes the rows for an error message or an alarm.
-func (l LostRows) String() string {
-	return fmt.Sprintf("rows of table %s from %s to %s", l.Table, l.First, l.Last)
-}
-
-// Damage returns the current damage of the replica, or the zero Damage if there is none.
-func (v *Vnode) Damage() (d Damage) {
-	s := v.current.Load()
-	reason := s.repairs.failure.Load()
-	// Report the first file whose rows cannot be fetched, or else the first damaged file. The loop runs
-	// backwards, so that an earlier file overwrites a later one.
-	for _, file := range slices.Backward(s.store.Damage()) {
-		if len(file.Ranges) > 0 && reason != nil {
-			d = Damage{Problem: file.Reason, Reason: *reason, First: s.describe(file.Ranges[0]), Ranges: d.Ranges + len(file.Ranges)}
-			d.SnapshotBlocked = s.repairs.snapshotBlocked.Load()
-		} else if d.Ranges == 0 {
-			d.Problem = file.Reason
-		}
-	}
-	return d
-}
-
-// describe converts a damaged range to the form that is shown to users.
-func (s *state) describe(lost store.DamagedRange) LostRows {
-	text := func(ts int64) string { return s.cfg.Precision.Time(ts).UTC().Format(time.RFC3339Nano) }
-	l := LostRows{First: text(lost.From), Last: text(lost.To - 1), Dropped: true}
-	owners, _ := catalog.ReadSeriesOwners(s.Records()) // apply.Load has checked all records
-	if t := s.Catalog().Stored(owners.Table(lost.Series)); t != nil {
-		live := s.Catalog().Table(t.Name)
-		l.Table, l.Time, l.Dropped = t.Name, t.Schema().All()[0].Name, live == nil || live.ID != t.ID
-	}
-	return l
-}
 
 // assessDamage converts the corruption that readers have found into damaged ranges, and drops the ranges
 // whose rows were deleted or have expired. It returns the files that still have damaged ranges.
@@ -119,8 +65,11 @@ func (s *state) assessDamage() (unrepaired []store.Damage, err error) {
 		// nor been deleted. Fill without blocks just records the shorter list.
 		var needed []store.DamagedRange
 		for _, lost := range d.Ranges {
-			if _, exists := slices.BinarySearch(series, lost.Series); exists && lost.To > applied.StoredRange().From {
-				needed = catalog.RangeTombstonesOf(records, lost.Series).Union(applied.Expiry.Tombstones.ForSeries(lost.Series)).AppendUncovered(needed, lost)
+			_, tableExists := slices.BinarySearch(series, lost.Series)
+			if tableExists && lost.To > applied.StoredRange().From {
+				deleted := catalog.RangeTombstonesOf(records, lost.Series)
+				expired := applied.Expiry.Tombstones.ForSeries(lost.Series)
+				needed = deleted.Union(expired).AppendUncovered(needed, lost)
 			}
 		}
 		if _, err := s.store.Fill(&d, nil, needed); err != nil {

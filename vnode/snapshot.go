@@ -32,7 +32,7 @@ var (
 // and do not change its contents.
 //
 // The state (state.go) is the replica's open store. A snapshot holds a reference to it only during a
-// call, between enter and leave. Reads therefore fail once the replica is closed or its state replaced.
+// call, between acquire and release. Reads therefore fail once the replica is closed or its state replaced.
 //
 // Package consensus owns the snapshot and closes it. Only PinsSpace may be called concurrently.
 type snapshot struct {
@@ -62,7 +62,7 @@ func (v *Vnode) Snapshot() (consensus.Snapshot, error) {
 	return n, nil
 }
 
-// acquireState takes a reference to the state. The caller must call s.state.leave.
+// acquireState takes a reference to the state. The caller must call s.state.release.
 func (s *snapshot) acquireState() error {
 	if !s.state.acquire() {
 		return fmt.Errorf("read snapshot: %w", context.Cause(s.state.lifetime))

@@ -20,7 +20,7 @@ import (
 // state is the data of a replica: a store, and the in-memory structures derived from it.
 // Installing a snapshot replaces it with a new state in another directory.
 //
-// A state is reference counted by enter and leave. After end, enter fails and the contexts of its
+// A state is reference counted by acquire and release. After end, acquire fails and the contexts of its
 // users are cancelled. The state is closed after its last user has left.
 type state struct {
 	*apply.State
@@ -62,7 +62,7 @@ func (v *Vnode) openState(dir string, start id.Index) (_ *state, err error) {
 	return s, nil
 }
 
-// acquireState returns the current state with a reference, which the caller releases with leave. It
+// acquireState returns the current state with a reference, which the caller must release. It
 // returns fault.ErrClosed after Close.
 func (v *Vnode) acquireState() (*state, error) {
 	for {

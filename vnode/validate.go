@@ -12,28 +12,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
-	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // This file is the leader's last check of a statement before it enters the log. An entry that Apply
 // or a flush cannot handle stops every replica of the group, and again after each restart.
 //
 // Invariant: every proposed statement has passed newWaiter, which runs in the writer's goroutine and
-// only reads the replica. It always limits the encoded size. The other checks depend on the op.Kind,
-// because some contents were already checked when they were encoded:
-//
-//	kind              purpose                     checked here                   checked earlier
-//	Insert            a client's rows             nothing; only measured         values (insert.go)
-//	Deliver           rows from a pipe            decoded size                   values (package delta)
-//	MergeTables       tables from a pipe          format, schemas, decoded size
-//	AdoptTables       tables from a split         format, names, schemas, tags
-//	AdoptRows         rows from a split           format, values, decoded size
-//	other Adopt*      tombstones from a split     format
-//	Seal, Age, ...    numbers from this process   nothing
-//	all others        CREATE, ALTER, DELETE, ...  format, new names and columns  tags (write.go)
-//
-// In a split, the old vgroup ships its data and a new vgroup adopts it, so the checkShipped methods
-// check the Adopt kinds.
+// only reads the replica. It always limits the encoded size.
 //
 // The decoded size is the memory that a statement needs once it is decompressed. Its limit is
 // op.MaxDecodedBytes. An insert is exempt, because readers decode its blocks of rows one at a time.
@@ -91,7 +76,17 @@ func (v *validator) addBlock(h *block.Header, s *catalog.Schema) error {
 	return cmp.Or(err, v.add(size.Bytes))
 }
 
-// checkStatement checks the body of a statement.
+// checkStatement checks the body of a statement. Some contents were already checked when they were encoded:
+//
+//	kind              purpose                     checked here                   checked earlier
+//	Insert            a client's rows             nothing; only measured         values (insert.go)
+//	Deliver           rows from a pipe            decoded size                   values (package delta)
+//	MergeTables       tables from a pipe          format, schemas, decoded size
+//	AdoptTables       tables from a split         format, names, schemas, tags
+//	AdoptRows         rows from a split           format, values, decoded size
+//	other Adopt*      tombstones from a split     format
+//	Seal, Age, ...    numbers from this process   nothing
+//	all others        CREATE, ALTER, DELETE, ...  format, new names and columns  tags (write.go)
 func (v *validator) checkStatement(kind op.Kind, body []byte) error {
 	d := new(unpack.Checked(body))
 	switch kind {
@@ -174,71 +169,4 @@ func (v *validator) decodePipeBatch(d *unpack.Reader) *op.PipeBatch {
 		}
 	}
 	return p
-}
-
-// checkShippedTables checks an op.KindAdoptTables: the tables that a split copies to this vgroup.
-func (v *validator) checkShippedTables(d *unpack.Reader) {
-	_, added := op.DecodeCatalogBatch(d)
-	stables, visible := v.catalog.StablesByID(), map[string]bool{}
-	for i := 0; i < len(added) && d.Err() == nil; i++ {
-		o := &added[i]
-		parent := stables[o.Stable]
-		if d.Fail(checkObject(o, parent)); o.Trashed != nil || parent != nil && parent.IsDropped() {
-			continue
-		}
-		if visible[o.Name] {
-			d.Fail(unpack.Corruptf("duplicate table %s", o.Name))
-		}
-		visible[o.Name] = true
-	}
-}
-
-// checkObject checks the record of a table or super table. parent is the super table of a child.
-func checkObject(o *catalog.Object, parent *catalog.Stable) error {
-	switch {
-	case o.Kind != catalog.ObjectChild && !o.Schema.Valid():
-		return unpack.Corruptf("invalid definition of %s", o.Name)
-	case o.Kind == catalog.ObjectChild && parent != nil: // otherwise Apply refuses the statement
-		s := parent.Schema()
-		for i, c := range s.Tags() {
-			if slot := s.Slot(i); slot < len(o.Values.Values) {
-				if err := catalog.CheckTag(c, o.Values.Values[slot]); err != nil {
-					return err
-				}
-			}
-		}
-	}
-	return catalog.CheckName(o.Name)
-}
-
-// checkShippedRows checks an op.KindAdoptRows: the rows that a split copies to this vgroup. It also
-// rejects a batch that has arrived too late (see op.FencingToken).
-func (v *validator) checkShippedRows(d *unpack.Reader) {
-	token, blocks := op.DecodeRowBatch(d)
-	if !v.view.AdmitsSplitBatch(token) {
-		d.Fail(fault.StaleBatch.Err())
-	}
-	var r scan.Reader
-	for i := 0; i < len(blocks) && d.Err() == nil; i++ {
-		d.Fail(v.checkShippedBlock(&r, &blocks[i]))
-	}
-}
-
-// checkShippedBlock checks the table, the decoded size and the values of one block of a split.
-func (v *validator) checkShippedBlock(r *scan.Reader, b *op.ShippedBlock) error {
-	t := v.catalog.Stored(b.Table)
-	if t == nil || b.Header.SchemaVersion != t.Schema().Version { // a Shipper encodes all rows again
-		return fault.ErrNoTable
-	}
-	s := t.Schema()
-	if err := v.addBlock(&b.Header, s); err != nil {
-		return err
-	}
-	r.SelectAllColumns(s)
-	c, err := r.DecodeReceived(&b.Header, b.Newest)
-	defer r.Release(c)
-	if err != nil {
-		return err
-	}
-	return scan.CheckBlock(c, s, v.maxTimestamp)
 }

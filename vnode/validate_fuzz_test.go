@@ -102,7 +102,7 @@ func (s *site) deliverFrom(source uint8, input []byte) (err error) {
 	case fromPipe:
 		_, err = s.deliver(delta.Delivery{Payload: input})
 	case fromResync:
-		_, err = s.deliver(delta.Delivery{Payload: input, Cut: math.MaxUint64})
+		_, err = s.deliver(delta.Delivery{Payload: input, ResyncCutoff: math.MaxUint64})
 	case fromSplit:
 		_, err = shipper.Adopt(s.t.Context(), s, input)
 	default:

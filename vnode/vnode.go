@@ -73,7 +73,7 @@ type Config struct {
 	TrustedTime func() time.Time
 	// ClockConfirmed, if set, reports whether the operator has just confirmed TrustedTime.
 	ClockConfirmed func() bool
-	// Origin returns the cluster ID that marks new local writes, so that pipes can tell where a row was
+	// Origin returns the cluster ID that marks new local writes, so that pipes can determine where a row was
 	// written. It changes with each tnode recover. It must not block. Nil means Cluster.
 	Origin func() id.Cluster
 }
@@ -121,7 +121,7 @@ type Vnode struct {
 	leaderTerm    atomic.Uint64 // the term in which it leads, or zero
 	splitSequence atomic.Uint64 // number of the last batch sent for a split
 	superseded    atomic.Bool   // a split has replaced this vgroup with new ones
-	steady        steadyClock   // the clock for KEEP (keep.go); owned by the caller of Age
+	steady        steadyClock   // the clock for KEEP (keep.go); owned by the caller of AdvanceRetentionTime
 	abandoned     atomic.Bool   // the replica is about to be removed, so Close does not flush
 
 	stop    context.CancelFunc // cancels stopped, which ends Run

@@ -8,13 +8,11 @@ import (
 	"maps"
 	"net/url"
 	"slices"
-	"strings"
 	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tarbitrator/tarbitrator/backup"
-	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -139,22 +137,7 @@ func (r *restoreState) restoreFrame(ctx context.Context, f backup.Frame, vgroup 
 		}
 		return r.ensureStable(ctx, s)
 	case backup.KindTables:
-		if r.sendCtx.Err() != nil { // an earlier frame has failed, or ctx has ended
-			return r.wait()
-		}
-		if r.selection.filters() {
-			var err error
-			if f, err = r.filterFrame(ctx, f); err != nil || f.Kind == 0 {
-				return err
-			}
-		}
-		tables, rows, err := f.Counts()
-		if err != nil {
-			return err
-		}
-		r.tables, r.rows = r.tables+tables, r.rows+rows
-		r.senders.Go(func() error { return r.send(r.sendCtx, f) })
-		r.tool.progress(vgroup)
+		return r.restoreRows(ctx, f, vgroup)
 	case backup.KindEnd:
 		if err := r.wait(); err != nil {
 			return err
@@ -164,6 +147,27 @@ func (r *restoreState) restoreFrame(ctx context.Context, f backup.Frame, vgroup 
 			r.tool.printf("%s", partSummary(vgroup))
 		}
 	}
+	return nil
+}
+
+// restoreRows sends the selected tables and rows of f in the background.
+func (r *restoreState) restoreRows(ctx context.Context, f backup.Frame, vgroup backup.PartSummary) error {
+	if r.sendCtx.Err() != nil { // an earlier frame has failed, or ctx has ended
+		return r.wait()
+	}
+	if r.selection.filters() {
+		var err error
+		if f, err = r.filterFrame(ctx, f); err != nil || f.Kind == 0 {
+			return err
+		}
+	}
+	tables, rows, err := f.Counts()
+	if err != nil {
+		return err
+	}
+	r.tables, r.rows = r.tables+tables, r.rows+rows
+	r.senders.Go(func() error { return r.send(r.sendCtx, f) })
+	r.tool.progress(vgroup)
 	return nil
 }
 
@@ -285,103 +289,4 @@ func (r *restoreState) mergeSchema(ctx context.Context, name sql.TableName, s ba
 		}
 	}
 	return nil
-}
-
-// check detects, before anything is written, errors that would abort the restore of vgroups.
-func (r *restoreState) check(ctx context.Context, vgroups []backup.PartSummary) error {
-	if err := r.selection.validate(vgroups); err != nil {
-		return err
-	}
-	for _, p := range vgroups {
-		q, err := r.selection.target(p.Shard)
-		if err != nil {
-			continue // beginVgroup skips this database
-		}
-		if _, err := r.checkTarget(ctx, q); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// checkTarget reports whether a database exists. It fails if the restore may not use or create it.
-func (r *restoreState) checkTarget(ctx context.Context, q *sql.CreateDatabase) (bool, error) {
-	names, err := r.tool.client.Query(ctx, "SHOW DATABASES")
-	if err != nil {
-		return false, err
-	}
-	if !slices.ContainsFunc(names.Data, func(row []any) bool { return row[0] == q.Name }) {
-		return false, r.checkPipes(ctx, q)
-	}
-	if !r.selection.Merge && !r.selection.Overwrite {
-		return true, fmt.Errorf("database %s exists and was not changed: use --as to restore under another name, --merge to add missing data or resume an interrupted restore, or --overwrite to replace values written since the backup", q.Name)
-	}
-	shown, err := r.tool.client.Query(ctx, (&sql.Show{Kind: sql.ShowCreateDatabase, Database: q.Name}).String())
-	if err != nil {
-		return true, err
-	}
-	// Timestamps are integers, so a different precision would change their meaning.
-	if _, has, _ := strings.Cut(shown.Text(0, 1), " PRECISION '"); !strings.HasPrefix(has, q.Options.Precision.String()) {
-		return true, fmt.Errorf("database %s has precision %.2s, but the backup has %s: use --as to restore under another name", q.Name, has, q.Options.Precision)
-	}
-	return true, nil
-}
-
-// checkPipes refuses to create a database that a pipe would ship or fill. Restored rows, tags
-// and columns are new writes, so they would win over the newer data of the other cluster.
-func (r *restoreState) checkPipes(ctx context.Context, q *sql.CreateDatabase) error {
-	if q.NoReplicate {
-		return nil
-	}
-	pipes, err := r.tool.client.Query(ctx, "SHOW PIPES")
-	if err != nil {
-		return err
-	}
-	const nameColumn, databasesColumn = 0, 5
-	for row := range pipes.Data {
-		databases := strings.Split(pipes.Text(row, databasesColumn), ",")
-		if slices.Contains(databases, q.Name) || databases[0] == "*" && q.Name != "log" && q.Name != "audit" {
-			return fmt.Errorf(pipedAdvice, q.Name, pipes.Text(row, nameColumn), q)
-		}
-	}
-	sources, err := r.tool.client.Query(ctx, "SHOW REPLICATION SOURCES")
-	if err != nil {
-		return err
-	}
-	const sourceColumn, databaseColumn = 2, 3
-	for row := range sources.Data {
-		if sources.Text(row, databaseColumn) == q.Name {
-			return fmt.Errorf(sinkAdvice, q.Name, sources.Text(row, sourceColumn), q)
-		}
-	}
-	return nil
-}
-
-const sinkAdvice = `database %[1]s was not restored: %[2]s replicates it to this cluster, and the backup would override its newer data.
-Create an empty database, which the pipe will fill:
-  %[3]s
-If that cluster has lost the data too, restore it there. To read the backup only, use --as`
-
-const pipedAdvice = `database %[1]s was not restored: pipe %[2]s would replicate the backup, overwriting newer data in the other cluster.
-Create an empty database:
-  %[3]s
-If the other cluster has the data, resync from it:
-  tnode replica start -f OTHER_HOST -t THIS_HOST %[1]s
-If neither cluster has it, repeat this restore with --merge. To read the backup only, use --as`
-
-// codeFewDnodes is the server's error code for a database with more replicas than there are hosts.
-const codeFewDnodes = 0x0334
-
-// create creates a database, unless it exists and the restore may use it.
-func (r *restoreState) create(ctx context.Context, q *sql.CreateDatabase) error {
-	if found, err := r.checkTarget(ctx, q); found || err != nil {
-		return err
-	}
-	q.Restored = true // set late: errors from checkTarget print q as the statement for an empty database
-	_, err := r.tool.client.Exec(ctx, q.String())
-	r.created[q.Name] = err == nil
-	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == codeFewDnodes {
-		return fmt.Errorf("create database %s: %w; --replica 1 restores it with one replica", q.Name, err)
-	}
-	return err
 }

@@ -7,8 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"math"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -18,7 +16,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/client"
-	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
 // This file implements tnode backup. It downloads one vgroup at a time and writes the manifest
@@ -26,7 +23,7 @@ import (
 // vgroup lists the digests of the days that are already on disk, and the host omits those days.
 // This one mechanism serves both resumed and incremental backups. dayfile.go describes the files.
 //
-// A backup.Shard names one vgroup to download, and a backup.Part summarizes what was saved of it.
+// A backup.Shard names one vgroup to download, and a backup.PartSummary summarizes what was saved of it.
 // The manifest lists these summaries and the vgroups that were skipped.
 
 // Save writes a backup of databases to dir. An empty list means all databases. If base is not
@@ -215,100 +212,6 @@ func (t *Tool) saveGroup(ctx context.Context, s backup.Shard, dir string, bases 
 	}
 }
 
-// An incremental backup starts from the day files of its base, in the same way that a resumed
-// backup starts from its own.
-//
-// Invariant: a file with its final name is replaced or removed, but never modified, because another
-// backup may share it.
-
-// linkFromBase links or copies the days of a vgroup into dir, from the newest of the bases that
-// has the vgroup. It does not check the files; intactDays does.
-func (t *Tool) linkFromBase(ctx context.Context, dir string, bases []string, g id.Group) error {
-	base := ""
-	for _, b := range bases {
-		if exists(filepath.Join(b, vgroupFileName(g))) {
-			base = b
-		}
-	}
-	if base == "" {
-		return nil
-	}
-	names, err := dayFiles(base, g)
-	if err != nil {
-		return fmt.Errorf("read the base backup: %w", err)
-	}
-	for _, name := range names {
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		from := filepath.Join(base, name)
-		if err := os.Link(from, filepath.Join(dir, name)); err == nil || errors.Is(err, fs.ErrExist) {
-			continue
-		}
-		if err := t.writeFile(dir, name, func(to io.Writer) error { return copyRange(to, from, 0, math.MaxInt64) }); err != nil {
-			t.printf("%v: downloading its rows from the cluster instead", err)
-		}
-	}
-	return nil
-}
-
-// copyRange copies up to n bytes of a file, starting at offset.
-func copyRange(to io.Writer, name string, offset, n int64) error {
-	f, err := os.Open(name)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	_, err = io.Copy(to, io.NewSectionReader(f, offset, n))
-	return err
-}
-
-// dayIndex lists the intact days that a directory holds of one vgroup.
-//
-// Invariant: a day file is only replaced by one with the same range. So a day is never
-// needed from a file that has been replaced.
-type dayIndex struct {
-	days  map[backup.Day]storedDay
-	files map[string][]backup.Day // the contents of each undamaged file, by name
-}
-
-// storedDay is the part of one day and its location on disk.
-type storedDay struct {
-	backup.PartSummary
-	path   string
-	offset int64
-}
-
-// intactDays verifies the day files of a vgroup in dir and returns the intact days. The check keeps
-// damage in a base from spreading to newer backups.
-func (t *Tool) intactDays(ctx context.Context, dir string, g id.Group) (dayIndex, error) {
-	s := dayIndex{map[backup.Day]storedDay{}, map[string][]backup.Day{}}
-	names, err := dayFiles(dir, g)
-	if err != nil {
-		return s, fmt.Errorf("write backup: %w", err)
-	}
-	for _, name := range names {
-		path := filepath.Join(dir, name)
-		damage, err := scanFile(path, func(f backup.Frame, p backup.PartSummary, offset int64) error {
-			if f.Kind == backup.KindEnd {
-				s.files[name] = append(s.files[name], p.Day)
-				if _, within, _ := cutDays([]backup.Day{p.Day}, name); len(within) > 0 {
-					s.days[p.Day] = storedDay{p, path, offset}
-				}
-			}
-			return context.Cause(ctx)
-		})
-		if err != nil {
-			return s, err
-		}
-		if damage != nil {
-			delete(s.files, name)
-			t.printf("%v: downloading the damaged rows from the cluster; verify the older backups, which may share the file", damage)
-		}
-	}
-	return s, nil
-}
-
 // readVgroupFile verifies and returns the single part in a vgroup's own file.
 func readVgroupFile(name string) (backup.PartSummary, error) {
 	f, err := os.Open(name)
@@ -325,125 +228,4 @@ func readVgroupFile(name string) (backup.PartSummary, error) {
 		return p, fmt.Errorf("%s: %w: unexpected data after the end frame", name, backup.ErrCorrupt)
 	}
 	return p, nil
-}
-
-// errTruncated reports that a download ended early.
-var errTruncated = errors.New("connection lost (if the host is running, see its log for the cause)")
-
-// storeFunc writes one file of a backup. name is the name that the file has in a backup directory.
-type storeFunc func(name string, write func(io.Writer) error) error
-
-// fetch downloads and verifies a vgroup. The host omits the days that are listed in existing.
-func (t *Tool) fetch(ctx context.Context, s backup.Shard, existing dayIndex, put storeFunc) (backup.PartSummary, error) {
-	known := backup.DigestSet{}
-	for d := range existing.days {
-		if len(known) < backup.MaxDigests {
-			known[d.Digest] = true
-		}
-	}
-	post := t.client.Post
-	if t.noRetry {
-		post = t.client.PostOnce
-	}
-	resp, err := post(ctx, fmt.Sprintf("/api/v1/backup/%d", s.Group), known.Append(nil))
-	if err != nil {
-		return backup.PartSummary{}, err
-	}
-	defer resp.Close()
-	d := &download{from: bufio.NewReaderSize(resp, 64<<10), existing: existing, known: known, progress: t.progress}
-	err = put(vgroupFileName(s.Group), func(to io.Writer) (err error) {
-		d.group, err = copyPart(to, d.from, t.progress)
-		return err
-	})
-	if err != nil {
-		return d.group, err
-	}
-	for _, days := range splitDays(d.group.Days, maxFileDays) {
-		if err := d.storeFile(dayFileName(s.Group, days), days, put); err != nil {
-			return d.group, err
-		}
-	}
-	if d.unchanged > 0 {
-		t.printf("%s (%s unchanged)", partSummary(d.group), formatRows(d.unchanged))
-	} else {
-		t.printf("%s", partSummary(d.group))
-	}
-	return d.group, nil
-}
-
-// download is the state of one call of fetch.
-type download struct {
-	from     io.Reader // the host's answer
-	existing dayIndex
-	known    backup.DigestSet // the days that the answer leaves out
-	progress func(backup.PartSummary)
-
-	group     backup.PartSummary // with the totals of the days so far
-	unchanged uint64             // rows that were not sent
-}
-
-// storeFile stores a day file, unless it already exists with exactly these days.
-func (d *download) storeFile(name string, days []backup.Day, put storeFunc) error {
-	sent := func(day backup.Day) bool { return !d.known[day.Digest] }
-	if slices.Equal(d.existing.files[name], days) && !slices.ContainsFunc(days, sent) {
-		for _, day := range days {
-			d.group, d.unchanged = d.group.AddDay(d.existing.days[day].PartSummary), d.unchanged+day.Rows
-		}
-		return nil
-	}
-	return put(name, func(to io.Writer) error {
-		for _, day := range days {
-			if err := d.writeDay(to, day); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-}
-
-// writeDay writes the part of a day, from the host's answer or from the file that has it.
-func (d *download) writeDay(to io.Writer, day backup.Day) (err error) {
-	old := d.existing.days[day]
-	p := old.PartSummary
-	if d.known[day.Digest] && old.Day == day {
-		d.unchanged += day.Rows
-		err = copyRange(to, old.path, old.offset, int64(old.Bytes))
-	} else {
-		p, err = copyPart(to, d.from, func(p backup.PartSummary) { d.progress(d.group.AddDay(p)) })
-	}
-	if err == nil && p.Day != day {
-		err = fmt.Errorf("%w: the rows of %s do not match the host's list of days", backup.ErrCorrupt, day)
-	}
-	d.group = d.group.AddDay(p)
-	return err
-}
-
-// copyPart copies and checks the next part of a host's answer.
-func copyPart(to io.Writer, from io.Reader, progress func(backup.PartSummary)) (backup.PartSummary, error) {
-	out := &errWriter{to: to}
-	p, err := backup.ReadPart(io.TeeReader(from, out), func(_ backup.Frame, p backup.PartSummary) error {
-		progress(p)
-		return nil
-	})
-	switch {
-	case out.err != nil:
-		return p, fmt.Errorf("write backup: %w", out.err)
-	case err != nil:
-		return p, fmt.Errorf("%w: %w", errTruncated, err)
-	}
-	return p, nil
-}
-
-// errWriter is a writer that keeps its first error, to distinguish write errors from read errors.
-type errWriter struct {
-	to  io.Writer
-	err error
-}
-
-// Write implements io.Writer.
-func (w *errWriter) Write(b []byte) (n int, err error) {
-	if w.err == nil {
-		n, w.err = w.to.Write(b)
-	}
-	return n, w.err
 }

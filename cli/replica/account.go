@@ -63,9 +63,9 @@ func (c *cluster) queryNames(ctx context.Context, statement string) (names []str
 //	root           otherwise                                its current generated account
 //
 // s is the planned change to the pipe, and s.user is the pipe's current account. renew forces a new
-// password. In the last two cases, planAccount adds statements for the sink to s: s.before sets up
-// the account and its privileges, and s.after drops the pipe's other generated accounts. It runs
-// none of them.
+// password. In the last two cases, planAccount adds statements for the sink to s: s.sinkSetup sets
+// up the account and its privileges, and s.sinkCleanup drops the pipe's other generated accounts. It
+// runs none of them.
 func (opts StartOptions) planAccount(ctx context.Context, s *pipeChange, sink *cluster, renew bool) (options []string, _ error) {
 	isNew := s.user == ""
 	asRoot := sink.Config.User == superUser
@@ -122,7 +122,7 @@ func (opts StartOptions) grantStatements(p pipe, account string, existing []stri
 }
 
 // planAccountRemoval drops the generated accounts of a pipe that is removed, if the command
-// has logged in to its sink. Otherwise runSteps prints the statement: the sink may be gone.
+// has logged in to its sink. Otherwise applyChanges prints the statement: the sink may be gone.
 func (t *Tool) planAccountRemoval(ctx context.Context, s *pipeChange) error {
 	if sink := t.openedSink(s.pipe); sink != nil && sink.Config.User == superUser {
 		accounts, err := s.accountsAt(ctx, sink)

@@ -216,13 +216,13 @@ func (t *Tool) fix(ctx context.Context, p clusterPair, findings []finding) ([]fi
 	if len(done) == 0 {
 		return findings, nil
 	}
-	flows, err := readStreams(ctx, p.pipes, p.databases)
-	for _, f := range flows {
+	replicated, err := readStreams(ctx, p.pipes, p.databases)
+	for _, f := range replicated {
 		if f.worst()["status"] != paused { // restart it, or it finds a new database only at its next retry
 			err = cmp.Or(err, f.source.exec(ctx, (&sql.SwitchPipe{Name: f.name, Databases: []string{f.database}}).String()))
 		}
 	}
-	if err == nil && len(flows) > 0 {
+	if err == nil && len(replicated) > 0 {
 		err = t.awaitCaughtUp(ctx, p.pipes, p.databases)
 	}
 	if err != nil {

@@ -2,23 +2,21 @@ package replica
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"strings"
-	"time"
 
-	"github.com/tarbitrator/tarbitrator/cli/screen"
-	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 )
 
 // This file has the rules of tnode replica check: which differences between two clusters matter,
-// and which statement fixes each. It compares settings, users, databases, table definitions and
-// finally the checksums of the rows. In every array of two, side 0 is the source and side 1 is the
-// sink, so 1-side is the other cluster. Likewise, a is the source's value and b is the sink's.
+// and which statement fixes each. For example, a user that the sink lacks yields a finding with the
+// remedy CREATE USER. It covers settings, users, databases and table definitions; comparerows.go
+// covers the rows.
+//
+// In every array of two, side 0 is the source (a) and side 1 is the sink (b), so 1-side is the
+// other cluster.
 
 // A Verdict is the result of a comparison. The overall verdict is the maximum of all findings.
 type Verdict uint8
@@ -251,130 +249,3 @@ func renameStatement(db, table string, f field) string {
 	}
 	return fmt.Sprintf("ALTER TABLE %s.%s RENAME %s %s %s", quoted(db), quoted(table), role, quoted(f.name), quoted(f.name+"_2"))
 }
-
-// The two clusters do not compute their checksums at the same instant. Rows are therefore split
-// into two ranges: recent rows, where writes are expected, and the settled rows before them.
-
-// recentWindow is the length of the recent range. It far exceeds the lag of a running stream.
-const recentWindow = time.Minute
-
-// contents holds the table definitions and checksums of a database on one side.
-type contents struct {
-	tables          definitions
-	settled, recent client.Checksum
-}
-
-func (c contents) rows() uint64 { return c.settled.Rows + c.recent.Rows }
-
-// checksumBounds returns the first timestamps of the settled and the recent range. Rows expire while they
-// are read, so oldest leaves out the oldest 5% of the shorter KEEP, but at most one day.
-func checksumBounds(now time.Time, a, b database) (oldest, recent int64) {
-	perSecond := map[string]int64{"ms": 1e3, "us": 1e6, "ns": 1e9}[a.precision]
-	keep := 60 * min(a.keepMinutes, b.keepMinutes)
-	seconds := now.Unix() - keep + min(keep/20, 24*60*60)
-	return max(seconds, math.MinInt64/perSecond) * perSecond, now.Add(-recentWindow).Unix() * perSecond
-}
-
-// readContents reads the table definitions of db, and the checksums of its rows in [oldest, recent) and
-// from recent on.
-func (c *cluster) readContents(ctx context.Context, db string, oldest, recent int64) (has contents, err error) {
-	if has.tables, err = c.readDefinitions(ctx, db); err != nil {
-		return has, err
-	}
-	if has.settled, err = c.client.ChecksumBetween(ctx, db, oldest, recent); err == nil {
-		has.recent, err = c.client.Checksum(ctx, db, recent)
-	}
-	if err != nil {
-		return has, c.wrapError(err)
-	}
-	return has, nil
-}
-
-// streamSamples holds the flows of a database (its streams, grouped by pipe), sampled before and after
-// its contents were read.
-type streamSamples struct {
-	before, after []databaseStreams
-	pipes         [2]string // the outgoing pipe of each side, or ""
-}
-
-// halted returns a flow that is not running, if there is one.
-func (t streamSamples) halted() (databaseStreams, bool) {
-	for _, f := range slices.Concat(t.after, t.before) {
-		if f.worst()["status"] != running {
-			return f, true
-		}
-	}
-	return databaseStreams{}, false
-}
-
-// isIdle reports whether all entries had been shipped and none were written during the comparison.
-func (t streamSamples) isIdle() bool {
-	return slices.EqualFunc(t.before, t.after, func(a, b databaseStreams) bool { return a.sum("diff") == 0 && a.sum("latest") == b.sum("latest") })
-}
-
-// compareContents compares tables and rows. It reports whether they still differ after a resync by
-// --fix.
-//
-// A difference is Undecided if the pipes may be about to remove it: a resync is running, or writes
-// were in transit. A resync is proposed only if all pipes are running and idle.
-func (c *comparison) compareContents(db string, sides [2]contents, t streamSamples) (resyncFailed bool) {
-	a, b, subject := sides[0], sides[1], "rows of "+db
-	haltedFlow, halted := t.halted()
-	verdict := Differs
-	resyncRunning := halted && haltedFlow.worst()["status"] == resyncing
-	writesInTransit := !halted && !t.isIdle()
-	if resyncRunning || writesInTransit {
-		verdict = Undecided
-	}
-	c.compareTables(db, [2]definitions{a.tables, b.tables}, verdict)
-	size := func(x contents) string {
-		return screen.Count(x.rows(), "row") + " in " + screen.Count(x.settled.Tables, "table")
-	}
-	sizes := c.formatBoth(size(a), size(b))
-	if size(a) == size(b) {
-		sizes = size(a) + " on each side, but not from the same writes"
-		if a.settled.Definitions != b.settled.Definitions {
-			sizes = size(a) + " on each side, with different names, columns or tags"
-		}
-	}
-	switch {
-	case a.settled == b.settled && a.recent == b.recent:
-		c.add(Equal, subject, remedy{}, "%s", size(a))
-		if halted {
-			c.add(Note, "pipe "+haltedFlow.name, remedy{}, "%s", haltedFlow.describe())
-		}
-	case halted:
-		c.add(verdict, subject, remedy{}, "%s; %s", sizes, haltedFlow.describe())
-	case verdict == Undecided && a.settled == b.settled:
-		c.add(verdict, subject, remedy{}, "the same %s up to a minute ago; later ones differ, and may be in transit: check again with writers paused", screen.Count(a.settled.Rows, "row"))
-	case verdict == Undecided:
-		c.add(verdict, subject, remedy{}, "%s, while writes were in progress: check again, with writers paused if necessary", sizes)
-	case t.pipes[0] == "" && t.pipes[1] == "":
-		c.add(Note, subject, remedy{}, "%s: tnode replica start --both merges them", sizes)
-	default:
-		return c.proposeResyncs(subject, sizes, t.pipes)
-	}
-	return false
-}
-
-// proposeResyncs adds a finding for each direction, because checksums do not show which side lacks data.
-// It omits resyncs that have already run, and reports whether all of them have.
-func (c *comparison) proposeResyncs(subject, sizes string, pipes [2]string) (allDone bool) {
-	if side := slices.Index(pipes[:], ""); side >= 0 {
-		sizes += "; there is no reverse pipe from " + c.sides[side].host + ", so writes made there are not replicated"
-	}
-	allDone = true
-	for side, name := range pipes {
-		r := remedy{side: side, statement: resyncPrefix + quoted(name), safe: true}
-		if name != "" && !slices.Contains(c.done, r) {
-			allDone = false
-			c.add(Differs, subject, r, "%s", sizes)
-		}
-	}
-	if allDone {
-		c.add(Differs, subject, remedy{}, "%s; a resync did not make them equal", sizes)
-	}
-	return allDone
-}
-
-const resyncPrefix = "REPAIR PIPE "

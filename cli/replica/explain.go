@@ -68,41 +68,10 @@ func (p clusterPair) explain(ctx context.Context, c *comparison, db string, pipe
 
 // explainTables adds a finding for each table that differs, up to maxTables. pipeFrom[side] is the
 // name of the pipe that leaves that side, or empty if there is none.
-//
-// A resync has just sent all data through each pipe. If the receiving side still lacks a table, a
-// column or rows, a newer DROP or DELETE there must be hiding them. If no pipe leads to the side
-// that lacks them, they were never sent.
 func (c *comparison) explainTables(db string, sides [2]tableSet, pipeFrom [2]string) {
 	sinkOnlyAdvice, earlierFindings := c.adviceForSinkOnlyData(db, pipeFrom), len(c.findings)
 	for _, name := range keysOf(sides[0].tables, sides[1].tables) {
-		source, inSource := sides[0].tables[name]
-		sink, inSink := sides[1].tables[name]
-		table := quoted(db) + "." + quoted(name)
-		missingSide := slices.Index([]bool{inSource, inSink}, false) // -1 if both sides have the table
-		fix, why := remedy{}, ""
-		schemaTable := cmp.Or(source.stable, name) // a child table has the fields of its super table
-		// droppedField is the index of a column or tag that the sink lacks despite a pipe to it, or -1.
-		droppedField := slices.IndexFunc(sides[0].tables[schemaTable].fields, func(f field) bool {
-			return pipeFrom[0] != "" && !slices.ContainsFunc(sides[1].tables[schemaTable].fields, func(g field) bool { return f.name == g.name })
-		})
-		superTable := cmp.Or(source.stable, sink.stable)
-		lacksRowsDespitePipe := source.rows > sink.rows && pipeFrom[0] != "" || sink.rows > source.rows && pipeFrom[1] != ""
-		switch {
-		case missingSide >= 0 && superTable != "" && !sides[missingSide].has(superTable): // its super table is reported
-		case missingSide >= 0:
-			fix, why = c.explainMissing(table, missingSide, sides[missingSide].trash[name], pipeFrom[1-missingSide] != "", sinkOnlyAdvice)
-		case droppedField >= 0 && source.stable != "": // its super table is reported
-		case droppedField >= 0:
-			why = "the sink has a replicated DROP or RENAME of " + source.fields[droppedField].name + " that the source lacks. To clear it, run at the source " +
-				renameStatement(db, name, source.fields[droppedField]) + ", and rename it back"
-		case lacksRowsDespitePipe:
-			why = c.formatBoth(fmt.Sprint(source.rows, " rows"), fmt.Sprint(sink.rows, " rows")) + ": the side with fewer rows has a replicated DELETE that is newer than the missing rows. " +
-				"Export the missing rows and insert them again"
-		case source.rows != sink.rows:
-			why = c.formatBoth(fmt.Sprint(source.rows, " rows"), fmt.Sprint(sink.rows, " rows")) + ": the sink has rows that the source lacks; " + sinkOnlyAdvice
-		case source.tags != sink.tags:
-			why = c.formatBoth("tags ("+source.tags+")", "("+sink.tags+")") + ": the sink's tags are newer. Set the right values at the source with ALTER TABLE " + table + " SET TAG"
-		}
+		fix, why := c.explainTable(db, name, sides, pipeFrom, sinkOnlyAdvice)
 		if why != "" && len(c.findings) < earlierFindings+maxTables {
 			c.add(Differs, "table "+db+"."+name, fix, "%s", why)
 		}
@@ -111,6 +80,42 @@ func (c *comparison) explainTables(db string, sides [2]tableSet, pipeFrom [2]str
 		c.add(Differs, "rows of "+db, remedy{}, "all tables have the same tags and numbers of rows, so the sink has newer values or columns of its own, "+
 			"or a replicated DROP COLUMN that the source lacks (checksums do not identify the table); %s", sinkOnlyAdvice)
 	}
+}
+
+// explainTable returns why one table differs, or "" if it does not or its super table is the cause.
+//
+// A resync has just sent all data through each pipe. If the receiving side still lacks a table, a
+// column or rows, a newer DROP or DELETE there must be hiding them. If no pipe leads to the side
+// that lacks them, they were never sent.
+func (c *comparison) explainTable(db, name string, sides [2]tableSet, pipeFrom [2]string, sinkOnlyAdvice string) (fix remedy, why string) {
+	source, inSource := sides[0].tables[name]
+	sink, inSink := sides[1].tables[name]
+	table := quoted(db) + "." + quoted(name)
+	missingSide := slices.Index([]bool{inSource, inSink}, false) // -1 if both sides have the table
+	schemaTable := cmp.Or(source.stable, name)                   // a child table has the fields of its super table
+	// droppedField is the index of a column or tag that the sink lacks despite a pipe to it, or -1.
+	droppedField := slices.IndexFunc(sides[0].tables[schemaTable].fields, func(f field) bool {
+		return pipeFrom[0] != "" && !slices.ContainsFunc(sides[1].tables[schemaTable].fields, func(g field) bool { return f.name == g.name })
+	})
+	superTable := cmp.Or(source.stable, sink.stable)
+	lacksRowsDespitePipe := source.rows > sink.rows && pipeFrom[0] != "" || sink.rows > source.rows && pipeFrom[1] != ""
+	switch {
+	case missingSide >= 0 && superTable != "" && !sides[missingSide].has(superTable): // its super table is reported
+	case missingSide >= 0:
+		fix, why = c.explainMissing(table, missingSide, sides[missingSide].trash[name], pipeFrom[1-missingSide] != "", sinkOnlyAdvice)
+	case droppedField >= 0 && source.stable != "": // its super table is reported
+	case droppedField >= 0:
+		why = "the sink has a replicated DROP or RENAME of " + source.fields[droppedField].name + " that the source lacks. To clear it, run at the source " +
+			renameStatement(db, name, source.fields[droppedField]) + ", and rename it back"
+	case lacksRowsDespitePipe:
+		why = c.formatBoth(fmt.Sprint(source.rows, " rows"), fmt.Sprint(sink.rows, " rows")) + ": the side with fewer rows has a replicated DELETE that is newer than the missing rows. " +
+			"Export the missing rows and insert them again"
+	case source.rows != sink.rows:
+		why = c.formatBoth(fmt.Sprint(source.rows, " rows"), fmt.Sprint(sink.rows, " rows")) + ": the sink has rows that the source lacks; " + sinkOnlyAdvice
+	case source.tags != sink.tags:
+		why = c.formatBoth("tags ("+source.tags+")", "("+sink.tags+")") + ": the sink's tags are newer. Set the right values at the source with ALTER TABLE " + table + " SET TAG"
+	}
+	return fix, why
 }
 
 // adviceForSinkOnlyData returns advice for data that only the sink has.

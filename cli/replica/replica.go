@@ -166,8 +166,8 @@ type pipeChange struct {
 	result     string   // result to print on success
 	statements []string // for the source
 
-	// before and after run at sink, before and after statements. They set up the pipe's account and
-	// drop its old ones. sink may be nil if both are empty.
+	// At sink, sinkSetup prepares the pipe's account before statements run, and sinkCleanup drops
+	// its old accounts afterwards. sink may be nil if both are empty.
 	sink                   *cluster
 	sinkSetup, sinkCleanup []string
 	abandonsAccount        bool // the pipe stops using its account, and the tool cannot drop it
@@ -183,10 +183,10 @@ func (s pipeChange) run(ctx context.Context) error {
 	return s.sink.exec(ctx, s.sinkCleanup...)
 }
 
-// applyChanges runs steps until one fails, and prints the result of each completed step.
-func (t *Tool) applyChanges(ctx context.Context, steps []pipeChange) (err error) {
+// applyChanges runs changes until one fails, and prints the result of each completed change.
+func (t *Tool) applyChanges(ctx context.Context, changes []pipeChange) (err error) {
 	done := newTable("replica", "source", "sink", "result")
-	for _, s := range steps {
+	for _, s := range changes {
 		if err = s.run(ctx); err != nil {
 			break
 		}
@@ -228,12 +228,12 @@ func (t *Tool) switchPipes(ctx context.Context, ids []string, statement sql.Swit
 	if len(statement.Databases) > 0 {
 		done += " for " + strings.Join(statement.Databases, ", ")
 	}
-	var steps []pipeChange
+	var changes []pipeChange
 	for _, p := range pipes {
 		statement.Name = p.name
-		steps = append(steps, pipeChange{pipe: p, result: done, statements: []string{statement.String()}})
+		changes = append(changes, pipeChange{pipe: p, result: done, statements: []string{statement.String()}})
 	}
-	return t.applyChanges(ctx, steps)
+	return t.applyChanges(ctx, changes)
 }
 
 // Remove drops a pipe, which must be stopped unless force is true. Both clusters keep their rows.
@@ -249,19 +249,19 @@ func (t *Tool) Remove(ctx context.Context, id string, force bool) error {
 	if pipes, err = t.withReverse(ctx, pipes); err != nil {
 		return err
 	}
-	var steps []pipeChange
+	var changes []pipeChange
 	for _, p := range slices.Backward(pipes) { // the forward pipe is needed to find the reverse one, so drop it last
 		if p.state != "DISABLED" && !force {
 			return fmt.Errorf("pipe %s at %s is not paused: run tnode replica stop %[1]s first, or add --force. tnode replica diff shows its backlog", p.name, p.source.name)
 		}
-		steps = append(steps, pipeChange{pipe: p, result: "removed", statements: []string{(&sql.DropPipe{Name: p.name, IfExists: true}).String()}})
+		changes = append(changes, pipeChange{pipe: p, result: "removed", statements: []string{(&sql.DropPipe{Name: p.name, IfExists: true}).String()}})
 	}
-	for i := range steps {
-		if err := t.planAccountRemoval(ctx, &steps[i]); err != nil {
+	for i := range changes {
+		if err := t.planAccountRemoval(ctx, &changes[i]); err != nil {
 			return err
 		}
 	}
-	return t.applyChanges(ctx, steps)
+	return t.applyChanges(ctx, changes)
 }
 
 // Skip makes a pipe skip a task that its sink rejects.

@@ -25,12 +25,12 @@ import (
 //
 // Start then proceeds in three stages:
 //
-//  1. Plan one step, a list of SQL statements, for each pipe. Planning only reads from the
+//  1. Plan one change, a list of SQL statements, for each pipe. Planning only reads from the
 //     clusters, so an error at this stage changes nothing.
-//  2. Run the steps.
+//  2. Run the changes.
 //  3. Unless --no-wait is given, wait until the sink has the rows, and the users if they are copied.
 //
-// A step also sets up the account with which the pipe logs in to the sink. Unless the operator
+// A change also sets up the account with which the pipe logs in to the sink. Unless the operator
 // names an ordinary user, the tool generates an account for that pipe alone (account.go).
 
 // StartOptions holds the options of Start.
@@ -48,12 +48,12 @@ func (t *Tool) Start(ctx context.Context, opts StartOptions) error {
 	if len(t.Sink.Hosts) == 0 {
 		plan = t.planByID
 	}
-	steps, err := plan(ctx, opts)
+	changes, err := plan(ctx, opts)
 	if err != nil {
 		return err
 	}
 	var pipes []pipe
-	for _, s := range steps {
+	for _, s := range changes {
 		pipes = append(pipes, s.pipe)
 		addsDatabases := len(opts.Databases) > 0 || opts.All
 		hasFixedList := s.databases != "" && !s.shipsAll() // databases is empty for a new pipe
@@ -61,14 +61,20 @@ func (t *Tool) Start(ctx context.Context, opts StartOptions) error {
 			fmt.Fprintf(t.Log, "Pipe %s at %s replicates only %s, as before: --all adds all other databases.\n", s.name, s.source.name, s.databases)
 		}
 	}
-	if err := t.applyChanges(ctx, steps); err != nil || !opts.Wait {
+	if err := t.applyChanges(ctx, changes); err != nil || !opts.Wait {
 		return err
 	}
 	if err := t.awaitCaughtUp(ctx, pipes, opts.Databases); err != nil {
 		return err
 	}
+	t.awaitCopiedUsers(ctx, pipes, opts)
+	return nil
+}
+
+// awaitCopiedUsers waits for each pipe that copies users, and logs the sinks that still lack some.
+func (t *Tool) awaitCopiedUsers(ctx context.Context, pipes []pipe, opts StartOptions) {
 	for _, p := range pipes {
-		// p describes the pipe as it was before the steps ran, so combine it with opts.
+		// p describes the pipe as it was before the changes ran, so combine it with opts.
 		createdForAll := p.databases == "" && len(opts.Databases) == 0
 		shipsAll := opts.All || p.shipsAll() || createdForAll
 		copiesUsers := opts.Users || p.copiesUsers
@@ -80,7 +86,6 @@ func (t *Tool) Start(ctx context.Context, opts StartOptions) error {
 			fmt.Fprintf(t.Log, "%s still lacks some users or grants, or they could not be compared: tnode replica check lists them.\n", sink.name)
 		}
 	}
-	return nil
 }
 
 // usersTimeout lets a pipe send its users twice. It sends them every 5 s.
@@ -116,7 +121,7 @@ func (p pipe) awaitUsers(ctx context.Context, sink *cluster, shipsAll bool) bool
 
 // planByID plans the changes to a pipe that is named only by its ID. The sink may be
 // unreachable, unless the pipe's generated account must be replaced or needs more privileges.
-func (t *Tool) planByID(ctx context.Context, opts StartOptions) (steps []pipeChange, _ error) {
+func (t *Tool) planByID(ctx context.Context, opts StartOptions) (changes []pipeChange, _ error) {
 	pipes, err := t.choose(ctx, []string{opts.ID})
 	if err != nil {
 		return nil, err
@@ -132,9 +137,9 @@ func (t *Tool) planByID(ctx context.Context, opts StartOptions) (steps []pipeCha
 		if len(options) > 0 {
 			s.statements = slices.Insert(s.statements, 0, modifySink(p.name, options...))
 		}
-		steps, clusters = append(steps, s), append(clusters, p.source)
+		changes, clusters = append(changes, s), append(clusters, p.source)
 	}
-	return steps, opts.checkDatabasesExist(ctx, clusters...)
+	return changes, opts.checkDatabasesExist(ctx, clusters...)
 }
 
 // planAccountChange plans the account of a pipe that is named by its ID. explicitUser is true if
@@ -236,7 +241,13 @@ func (opts StartOptions) planDirection(ctx context.Context, from, to *cluster, e
 	if i < 0 {
 		return opts.planNewPipe(ctx, pipe{source: from, name: cmp.Or(opts.ID, newName), urls: to.pipeURLs}, to)
 	}
-	s := pipeChange{pipe: existing[i], result: "started"}
+	return opts.planUpdate(ctx, existing[i], to)
+}
+
+// planUpdate returns the change that points the existing pipe p at the sink to, extends it and
+// starts it.
+func (opts StartOptions) planUpdate(ctx context.Context, p pipe, to *cluster) (pipeChange, error) {
+	s := pipeChange{pipe: p, result: "started"}
 	// Remove the addresses that are not known to belong to the sink: another machine may have them
 	// by now, and must not get a password. The rest keep their order, so that a repeated command
 	// changes nothing.
@@ -244,14 +255,14 @@ func (opts StartOptions) planDirection(ctx context.Context, from, to *cluster, e
 	s.urls = union(slices.DeleteFunc(slices.Clone(s.urls), stale), to.pipeURLs)
 	// ALTER PIPE requires the password again if the hosts or the CA change. The tool does not keep
 	// generated passwords, so it must then generate a new account.
-	renew := to.CA != "" || !slices.Equal(s.urls, existing[i].urls)
+	renew := to.CA != "" || !slices.Equal(s.urls, p.urls)
 	options, err := opts.planAccount(ctx, &s, to, renew)
 	options = to.withCA(append(options, urlsOption(s.urls)))
 	s.statements = append([]string{modifySink(s.name, options...)}, opts.extendStatements(s.name)...)
 	return s, err
 }
 
-// planNewPipe returns the step that creates p and, if necessary, its account at the sink to.
+// planNewPipe returns the change that creates p and, if necessary, its account at the sink to.
 func (opts StartOptions) planNewPipe(ctx context.Context, p pipe, to *cluster) (pipeChange, error) {
 	s := pipeChange{pipe: p, result: "created"}
 	// A new pipe without a list of databases ships all, so its account needs the grants of --all.

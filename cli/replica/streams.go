@@ -3,25 +3,19 @@ package replica
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
-
-	"github.com/tarbitrator/tarbitrator/cli/screen"
-	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
 // This file shows how far pipes have replicated. It implements tnode replica status (Status) and
-// tnode replica diff (Diff), and waits for pipes to catch up (awaitCaughtUp). It changes nothing in
-// either cluster, and keeps no state between calls.
+// tnode replica diff (Diff). It changes nothing in either cluster, and keeps no state.
 //
-// All three read SHOW REPLICATION STREAMS at the source. That has one row, a record, for each
+// Both read SHOW REPLICATION STREAMS at the source. That has one row, a record, for each
 // stream: one vgroup in one pipe. Its column "latest" is the end of the vgroup's log, "current" is
-// the last entry delivered, and "diff" counts the entries that the sink lacks. A flow groups the
-// streams of one database in one pipe, and shows the status of the worst one.
+// the last entry delivered, and "diff" counts the entries that the sink lacks. A databaseStreams
+// groups the streams of one database in one pipe, and shows the status of the worst one.
 
 // readStreams returns the rows of SHOW REPLICATION STREAMS, grouped by pipe and database. Empty
 // databases means all.
@@ -94,15 +88,15 @@ func (t *Tool) Status(ctx context.Context, ids []string) error {
 	}
 	result := newTable("replica", "task", "source", "sink", "database", "status", "note")
 	for _, p := range pipes {
-		flows, err := readStreams(ctx, []pipe{p}, nil)
+		replicated, err := readStreams(ctx, []pipe{p}, nil)
 		if err != nil {
 			return err
 		}
 		sink := strings.Join(p.urls, ",")
-		if len(flows) == 0 {
+		if len(replicated) == 0 {
 			result.add(p.name, "", p.source.name, sink, "", "idle", "no database to replicate")
 		}
-		for _, f := range flows {
+		for _, f := range replicated {
 			r := f.worst()
 			status := strings.ToLower(r["status"])
 			if r["state"] == "STOPPED" {
@@ -124,23 +118,23 @@ func (t *Tool) Diff(ctx context.Context, ids, databases []string) error {
 	if err != nil {
 		return err
 	}
-	flows, err := readStreams(ctx, pipes, databases)
+	replicated, err := readStreams(ctx, pipes, databases)
 	if err != nil {
 		return err
 	}
 	for _, db := range databases {
-		if !slices.ContainsFunc(flows, func(f databaseStreams) bool { return f.database == db }) {
+		if !slices.ContainsFunc(replicated, func(f databaseStreams) bool { return f.database == db }) {
 			return fmt.Errorf("pipe %s does not replicate database %s: tnode replica status lists its databases", pipes[0].name, db)
 		}
 	}
 	result := newTable("replica", "database", "source", "sink", "vgroup_id", "current", "latest", "diff")
-	for _, f := range flows {
+	for _, f := range replicated {
 		for _, r := range f.streams {
 			result.add(f.name, f.database, r["source"], strings.Join(f.urls, ","), number(r["vgroup_id"]), number(r["current"]), number(r["latest"]), number(r["diff"]))
 		}
 	}
 	t.print(result)
-	for _, f := range flows {
+	for _, f := range replicated {
 		if f.worst()["status"] != running { // a diff of 0 alone would be misleading
 			fmt.Fprintln(t.Log, f.describe())
 		}
@@ -148,105 +142,8 @@ func (t *Tool) Diff(ctx context.Context, ids, databases []string) error {
 	return nil
 }
 
-// describe returns a sentence about a flow that is not running.
+// describe returns a sentence about streams that are not running.
 func (f databaseStreams) describe() string {
 	r := f.worst()
 	return fmt.Sprintf("%s from %s is %s: %s", f.database, f.source.name, strings.ToLower(r["status"]), r["note"])
-}
-
-const (
-	pollInterval   = 200 * time.Millisecond
-	reportInterval = 2 * time.Second
-	// awaitCaughtUp fails on an interruption that outlasts an election plus a request, or on repeated
-	// rejections by the sink.
-	maxInterruption = 15 * time.Second
-	maxRefusals     = 4
-)
-
-// awaitCaughtUp prints the progress of pipes until they have compared all rows and shipped their
-// backlog. The pipes keep running if ctx ends.
-func (t *Tool) awaitCaughtUp(ctx context.Context, pipes []pipe, databases []string) error {
-	lastHealthy := time.Now() // when no stream was interrupted
-	lastReport := time.Now()
-	last := "" // the line printed at lastReport
-	waiting := backlog{}
-	for loop.Pause(ctx, pollInterval) == nil {
-		flows, err := readStreams(ctx, pipes, databases)
-		if err != nil && ctx.Err() == nil {
-			return err
-		} else if err != nil {
-			break
-		}
-		broken := false
-		for _, f := range flows {
-			if r := f.worst(); r["status"] == interrupted {
-				broken = true
-				if r.count("refusals") >= maxRefusals || time.Since(lastHealthy) > maxInterruption {
-					return fmt.Errorf("%s\nPipe %s is kept, and resumes once the cause is fixed", f.describe(), f.name)
-				}
-			}
-		}
-		if !broken {
-			lastHealthy = time.Now()
-		}
-		line, finished := progress(flows)
-		if left := waiting.left(flows); finished && left > 0 {
-			line, finished = fmt.Sprintf("Catching up: %d WAL entries are left.", left), false
-		}
-		if finished || line != last && time.Since(lastReport) >= reportInterval {
-			if !finished && last == "" {
-				fmt.Fprintln(t.Log, "Ctrl-C stops waiting; replication continues.")
-			}
-			fmt.Fprintln(t.Log, line)
-			lastReport, last = time.Now(), line
-		}
-		if finished {
-			return nil
-		}
-	}
-	return errors.New("replication continues: tnode replica status shows its progress")
-}
-
-// backlog maps each stream (pipe, sink, vgroup) to the end of its log when the stream was first
-// seen. The stream has caught up once it has shipped that index. Its status alone does not show
-// this: a new stream is RUNNING even if its first batch will be rejected.
-type backlog map[[3]string]int
-
-// left returns the number of backlog entries not yet shipped. It adds new streams to b.
-func (b backlog) left(flows []databaseStreams) (entries int) {
-	for _, f := range flows {
-		for _, r := range f.streams {
-			stream := [3]string{f.name, r["sink"], r["vgroup_id"]}
-			b[stream] = cmp.Or(b[stream], r.count("latest"))
-			if r["status"] != paused {
-				entries += max(0, b[stream]-r.count("current"))
-			}
-		}
-	}
-	return entries
-}
-
-// progress returns a summary line for the streams that are not paused, and reports whether all of
-// them are running.
-func progress(flows []databaseStreams) (line string, finished bool) {
-	var streams, done, percent, rows int
-	for _, f := range flows {
-		rows += f.sum("resynced_rows")
-		for _, r := range f.streams {
-			switch r["status"] {
-			case paused:
-			case running:
-				streams, done, percent = streams+1, done+1, percent+100
-			default:
-				streams, percent = streams+1, percent+r.count("resync_percent")
-			}
-		}
-	}
-	switch streams {
-	case 0:
-		return "There is no database to replicate yet.", true
-	case done:
-		return fmt.Sprintf("Running: the last resync copied %s, and new rows are replicated as they are written.", screen.Count(rows, "row")), true
-	}
-	return fmt.Sprintf("Comparing: %d %% of this pass, %s copied, %d of %s done.", percent/streams, screen.Count(rows, "row"), done, screen.Count(streams, "vgroup")), false
 }

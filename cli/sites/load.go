@@ -55,22 +55,8 @@ func (l *Load) During(ctx context.Context, maxStall time.Duration, f func(contex
 	writing, stop := context.WithCancel(ctx)
 	longest := make([]time.Duration, len(l.tables))
 	var writers sync.WaitGroup
-	for w, table := range l.tables {
-		writers.Go(func() {
-			for range loop.NowAndEvery(writing, writeInterval) {
-				began, n := time.Now(), l.acked[w]
-				late := time.AfterFunc(maxStall, func() { abort(fmt.Errorf("a write stalled for more than %v", maxStall)) })
-				// A write in flight is completed, so that its whole stall is measured.
-				_, err := l.client.Exec(context.WithoutCancel(ctx), fmt.Sprintf("INSERT INTO %s VALUES (%d, %d)", table, l.base+n, n))
-				late.Stop()
-				longest[w] = max(longest[w], time.Since(began))
-				if err != nil {
-					abort(fmt.Errorf("write to %s: %w", table, err))
-					return
-				}
-				l.acked[w]++
-			}
-		})
+	for w := range l.tables {
+		writers.Go(func() { longest[w] = l.write(writing, w, maxStall, abort) })
 	}
 	err := f(ctx)
 	stop()
@@ -79,6 +65,26 @@ func (l *Load) During(ctx context.Context, maxStall time.Duration, f func(contex
 		err = context.Cause(ctx)
 	}
 	return slices.Max(longest), err
+}
+
+// write inserts rows into table w until ctx ends, and returns the longest time that one took. It
+// calls abort if a write fails or has waited for maxStall.
+func (l *Load) write(ctx context.Context, w int, maxStall time.Duration, abort context.CancelCauseFunc) (longest time.Duration) {
+	table := l.tables[w]
+	for range loop.NowAndEvery(ctx, writeInterval) {
+		began, n := time.Now(), l.acked[w]
+		late := time.AfterFunc(maxStall, func() { abort(fmt.Errorf("a write stalled for more than %v", maxStall)) })
+		// A write in flight is completed, so that its whole stall is measured.
+		_, err := l.client.Exec(context.WithoutCancel(ctx), fmt.Sprintf("INSERT INTO %s VALUES (%d, %d)", table, l.base+n, n))
+		late.Stop()
+		longest = max(longest, time.Since(began))
+		if err != nil {
+			abort(fmt.Errorf("write to %s: %w", table, err))
+			return longest
+		}
+		l.acked[w]++
+	}
+	return longest
 }
 
 // Count returns the number of acknowledged rows, and how many of those are not stored.

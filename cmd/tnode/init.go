@@ -58,31 +58,41 @@ func initCommand() *cli.Command {
 			if len(hosts) > 2 {
 				return usage(c, fmt.Errorf("a new cluster starts with at most two data hosts; add %s later with CREATE DNODE", strings.Join(hosts[2:], ", ")), false)
 			}
-			settings := []conf.Setting{{Key: "firstEp", Value: hosts[0]}}
-			if len(hosts) == 2 {
-				settings = append(settings, conf.Setting{Key: "secondEp", Value: hosts[1]})
-			}
-			for _, s := range []conf.Setting{{Key: "arbitrator", Value: arbitrator}, {Key: "enrolKey", Value: c.String("enrol-key")}, {Key: "joinKey", Value: c.String("join-key")}, {Key: "labels", Value: c.String("labels")}} {
-				if s.Value != "" {
-					settings = append(settings, s)
-				}
-			}
-			named := false
-			for _, line := range c.StringSlice("set") {
-				key, value, _ := strings.Cut(line, "=")
-				settings = append(settings, conf.Setting{Key: key, Value: value})
-				named = named || strings.EqualFold(key, "fqdn")
-			}
-			if !named {
-				own, err := localHostName(c.Context, hosts)
-				if err != nil {
-					return err
-				}
-				settings = append(settings, conf.Setting{Key: "fqdn", Value: own})
+			settings, err := initSettings(c, hosts, arbitrator)
+			if err != nil {
+				return err
 			}
 			return writeConfig(c, settings)
 		},
 	}
+}
+
+// initSettings returns the settings for one or two hosts and the flags. It detects fqdn unless --set
+// gives it.
+func initSettings(c *cli.Context, hosts []string, arbitrator string) ([]conf.Setting, error) {
+	settings := []conf.Setting{{Key: "firstEp", Value: hosts[0]}}
+	if len(hosts) == 2 {
+		settings = append(settings, conf.Setting{Key: "secondEp", Value: hosts[1]})
+	}
+	for _, s := range []conf.Setting{{Key: "arbitrator", Value: arbitrator}, {Key: "enrolKey", Value: c.String("enrol-key")}, {Key: "joinKey", Value: c.String("join-key")}, {Key: "labels", Value: c.String("labels")}} {
+		if s.Value != "" {
+			settings = append(settings, s)
+		}
+	}
+	hasFQDN := false
+	for _, line := range c.StringSlice("set") {
+		key, value, _ := strings.Cut(line, "=")
+		settings = append(settings, conf.Setting{Key: key, Value: value})
+		hasFQDN = hasFQDN || strings.EqualFold(key, "fqdn")
+	}
+	if !hasFQDN {
+		own, err := localHostName(c.Context, hosts)
+		if err != nil {
+			return nil, err
+		}
+		settings = append(settings, conf.Setting{Key: "fqdn", Value: own})
+	}
+	return settings, nil
 }
 
 // askHosts prompts for the data hosts, and for the arbitrator unless a flag names it.

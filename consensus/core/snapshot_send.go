@@ -13,7 +13,7 @@ import (
 )
 
 // This file is the leader's side of a snapshot transfer, inside Machine.Step. It builds offers,
-// which tell a follower that it needs a snapshot, and grants the follower's request for one.
+// which notify a follower that it needs a snapshot, and grants the follower's request for one.
 // It pins the log after each snapshot until the receiver has installed it. There is at most one
 // pin per group and receiver, which is identified by the UUID of its data directory. The shell
 // sends the data, and snapshot_receive.go has the other side. Rules such as R3 are in

@@ -92,7 +92,7 @@ type kind struct {
 }
 
 const (
-	failoverDelay  = 3 * time.Second  // longer than a typical election (Board.Election) or host restart
+	failoverDelay  = 3 * time.Second  // longer than a typical election (Board.MaxElectionTime) or host restart
 	reenrolDelay   = 5 * time.Second  // longer than the cluster takes to re-enrol an arbitrator
 	sustainedDelay = 10 * time.Second // two position updates to an idle arbitrator
 	restartDelay   = time.Minute      // longer than another cluster takes to restart

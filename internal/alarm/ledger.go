@@ -58,13 +58,15 @@ func (l *Ledger) clearDelay() time.Duration { return 2*sustainedDelay + l.MaxEle
 func (l *Ledger) Next(now time.Time, raised []Alarm) []Change {
 	l.update(now, raised)
 	var list []Change
-	for _, x := range l.entries {
-		// An alarm is up to date if it is notified and active, or neither. Skip those, the alarms
-		// that cleared too recently, and the alarms in backoff.
-		if x.notified == x.clearedAt.IsZero() || x.notified && now.Sub(x.clearedAt) < l.clearDelay() || now.Before(x.due) {
+	for _, entry := range l.entries {
+		active := entry.clearedAt.IsZero()
+		upToDate := entry.notified == active
+		clearedRecently := entry.notified && now.Sub(entry.clearedAt) < l.clearDelay()
+		inBackoff := now.Before(entry.due)
+		if upToDate || clearedRecently || inBackoff {
 			continue
 		}
-		list = append(list, Change{x.Alarm, !x.notified})
+		list = append(list, Change{entry.Alarm, !entry.notified})
 	}
 	slices.SortFunc(list, func(a, b Change) int {
 		if a.Raised != b.Raised {
@@ -91,25 +93,25 @@ func (l *Ledger) update(now time.Time, raised []Alarm) {
 		}
 		key := alarmKey{a.Code, a.Object}
 		active[key] = true
-		x := l.entries[key]
-		if x == nil {
-			x = &ledgerEntry{}
-			l.entries[key] = x
+		entry := l.entries[key]
+		if entry == nil {
+			entry = &ledgerEntry{}
+			l.entries[key] = entry
 		}
-		if !x.clearedAt.IsZero() { // raised again, so cancel the pending notification that it cleared
-			x.clearedAt, x.due, x.backoff = time.Time{}, time.Time{}, 0
+		if !entry.clearedAt.IsZero() { // raised again, so cancel the pending notification that it cleared
+			entry.clearedAt, entry.due, entry.backoff = time.Time{}, time.Time{}, 0
 		}
-		if !x.notified {
-			x.Alarm = a
+		if !entry.notified {
+			entry.Alarm = a
 		}
 	}
-	for key, x := range l.entries {
+	for key, entry := range l.entries {
 		switch {
 		case active[key]:
-		case !x.notified:
+		case !entry.notified:
 			delete(l.entries, key)
-		case x.clearedAt.IsZero():
-			x.clearedAt, x.due, x.backoff = now, time.Time{}, 0
+		case entry.clearedAt.IsZero():
+			entry.clearedAt, entry.due, entry.backoff = now, time.Time{}, 0
 		}
 	}
 }
@@ -117,9 +119,9 @@ func (l *Ledger) update(now time.Time, raised []Alarm) {
 // Done records that changes were notified.
 func (l *Ledger) Done(changes []Change) {
 	for _, c := range changes {
-		if x := l.entries[alarmKey{c.Code, c.Object}]; x != nil {
-			x.notified, x.due, x.backoff = c.Raised, time.Time{}, 0
-			x.Description, x.Action = "", ""
+		if entry := l.entries[alarmKey{c.Code, c.Object}]; entry != nil {
+			entry.notified, entry.due, entry.backoff = c.Raised, time.Time{}, 0
+			entry.Description, entry.Action = "", ""
 		}
 	}
 }
@@ -127,17 +129,17 @@ func (l *Ledger) Done(changes []Change) {
 // Failed records that the notification of changes failed, and schedules a retry.
 func (l *Ledger) Failed(now time.Time, changes []Change) {
 	for _, c := range changes {
-		if x := l.entries[alarmKey{c.Code, c.Object}]; x != nil {
-			x.backoff = rate.Backoff{Min: minBackoff, Max: maxBackoff}.Next(x.backoff)
-			x.due = now.Add(x.backoff)
+		if entry := l.entries[alarmKey{c.Code, c.Object}]; entry != nil {
+			entry.backoff = rate.Backoff{Min: minBackoff, Max: maxBackoff}.Next(entry.backoff)
+			entry.due = now.Add(entry.backoff)
 		}
 	}
 }
 
 // RetryPending reports whether a failed notification is waiting for a retry.
 func (l *Ledger) RetryPending() bool {
-	for _, x := range l.entries {
-		if x.backoff > 0 {
+	for _, entry := range l.entries {
+		if entry.backoff > 0 {
 			return true
 		}
 	}
@@ -147,9 +149,9 @@ func (l *Ledger) RetryPending() bool {
 // Notified returns the notified alarms, for the next master. The result is never nil.
 func (l *Ledger) Notified() []Notified {
 	list := []Notified{}
-	for _, x := range l.entries {
-		if x.notified {
-			list = append(list, Notified{x.Code, x.Object, x.Since})
+	for _, entry := range l.entries {
+		if entry.notified {
+			list = append(list, Notified{entry.Code, entry.Object, entry.Since})
 		}
 	}
 	return list

@@ -38,7 +38,7 @@ type Slot struct {
 
 	// ---- guarded by limiter.mu ----
 	source  *source       // nil once released or evicted
-	rank    int           // chosen by the caller of Wait; lower ranks are evicted first
+	rank    int           // chosen by the caller of MarkWaiting; lower ranks are evicted first
 	waiting *list.Element // element of source.waiting; nil if busy
 	since   uint64        // Limiter.clock when the wait began
 }
@@ -124,8 +124,8 @@ func (s *Slot) MarkWaiting(rank int) {
 	}
 }
 
-// MarkWaitingIfBusy is like Wait, but affects only a busy connection. It reports whether the connection was
-// busy.
+// MarkWaitingIfBusy is like MarkWaiting, but affects only a busy connection. It reports whether the
+// connection was busy.
 func (s *Slot) MarkWaitingIfBusy(rank int) bool {
 	s.limiter.mu.Lock()
 	defer s.limiter.mu.Unlock()

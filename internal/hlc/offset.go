@@ -68,7 +68,9 @@ func (m Median) Step(own Offset, others []Reading, elapsed time.Duration) Median
 	}
 	// Two clocks have no majority. The other one wins only if it alone agrees with the last median.
 	if len(others) == 1 {
-		if other := others[0].nearest(m.offset); m.Correction(own) != 0 && m.Correction(other) == 0 {
+		other := others[0].nearest(m.offset)
+		onlyOwnJumped := m.Correction(own) != 0 && m.Correction(other) == 0
+		if onlyOwnJumped {
 			return Median{known: true, offset: other}
 		}
 		return Median{known: true, offset: own}
@@ -129,7 +131,8 @@ func (g Guard) Trusted() Offset { return g.trusted }
 // correction therefore does not count as a jump.
 func (g Guard) Step(now Offset, others []Reading) Guard {
 	confirms := func(r Reading) bool { return (r.nearest(now) - now).Abs() <= confirmWithin }
-	if !g.known || slices.ContainsFunc(others, confirms) || now > g.trusted && g.Excess(now) == 0 {
+	smallStepAhead := now > g.trusted && g.Excess(now) == 0
+	if !g.known || slices.ContainsFunc(others, confirms) || smallStepAhead {
 		return Trusting(now)
 	}
 	return g

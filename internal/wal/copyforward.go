@@ -19,7 +19,7 @@ const nearlyEmptyDivisor = 8
 // copyOldForward copies the entries of a nearly empty older segment forward, so that idle groups do not
 // pin segments. It does nothing while there are fewer than two older segments.
 // It reports whether it processed a segment. It picks the one with the fewest live bytes, and
-// starts only if the active segment has room for twice that amount.
+// starts only if the active segment has space for twice that amount.
 func (l *Log) copyOldForward() (bool, error) {
 	l.mu.Lock()
 	var from *segment

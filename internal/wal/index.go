@@ -91,7 +91,9 @@ func (x *entryIndex) add(seg *segment, b *entryBlock, off, bytes, slabStart int6
 		r := &x.runs[n-1]
 		e := &r.extents[len(r.extents)-1]
 		span := off + bytes - e.offset()
-		if !x.sealed && e.term == b.term && e.end() == b.first && e.offset() >= slabStart && span <= spanTarget {
+		continues := !x.sealed && e.term == b.term && e.end() == b.first
+		sameSlab := e.offset() >= slabStart
+		if continues && sameSlab && span <= spanTarget {
 			e.span = uint32(span)
 			e.bytes += uint32(bytes)
 			e.count += b.count
@@ -195,7 +197,7 @@ func (e *extent) slice(lo, hi id.Index) extent {
 // relocate records that the entries of b have moved to offset off in seg. The locations of other
 // entries are unchanged.
 //
-// It replaces x.runs[i:k], the runs that overlap b, with up to three runs. For example, if entries
+// It replaces the runs that overlap b with up to three runs. For example, if entries
 // 4 to 6 move from segment A to segment B:
 //
 //	before  A[1..9]
@@ -205,16 +207,16 @@ func (x *entryIndex) relocate(seg *segment, b *entryBlock, off, bytes int64) {
 	end := b.last() + 1
 	i := sort.Search(len(x.runs), func(i int) bool { return x.runs[i].end() > b.first })
 	var left, middle, right run
-	k, m := i, 0 // x.runs[k].extents[m] is the next extent to examine
+	nextRun, nextExtent := i, 0 // x.runs[nextRun].extents[nextExtent] is the next extent to examine
 	if i < len(x.runs) {
 		extents := x.runs[i].extents
-		m = sort.Search(len(extents), func(j int) bool { return extents[j].end() > b.first })
-		left = run{seg: x.runs[i].seg, extents: extents[:m:m]}
+		nextExtent = sort.Search(len(extents), func(j int) bool { return extents[j].end() > b.first })
+		left = run{seg: x.runs[i].seg, extents: extents[:nextExtent:nextExtent]}
 	}
 	// Remove the extents that overlap b, but keep their parts before and after it.
-	for k < len(x.runs) && x.runs[k].extents[m].first < end {
-		r := &x.runs[k]
-		e := r.extents[m]
+	for nextRun < len(x.runs) && x.runs[nextRun].extents[nextExtent].first < end {
+		r := &x.runs[nextRun]
+		e := r.extents[nextExtent]
 		x.addLiveBytes(r.seg, -int64(e.bytes))
 		if e.first < b.first {
 			p := e.slice(e.first, b.first)
@@ -226,14 +228,14 @@ func (x *entryIndex) relocate(seg *segment, b *entryBlock, off, bytes int64) {
 			x.addLiveBytes(r.seg, int64(p.bytes))
 			right = run{seg: r.seg, extents: []extent{p}}
 		}
-		if m++; m == len(r.extents) {
-			k, m = k+1, 0
+		if nextExtent++; nextExtent == len(r.extents) {
+			nextRun, nextExtent = nextRun+1, 0
 		}
 	}
 	// If the loop stopped within a run, the rest of that run goes to the right.
-	if k < len(x.runs) && (m > 0 || k == i) {
-		right = run{seg: x.runs[k].seg, extents: append(right.extents, x.runs[k].extents[m:]...)}
-		k++
+	if nextRun < len(x.runs) && (nextExtent > 0 || nextRun == i) {
+		right = run{seg: x.runs[nextRun].seg, extents: append(right.extents, x.runs[nextRun].extents[nextExtent:]...)}
+		nextRun++
 	}
 	x.addLiveBytes(seg, bytes)
 	middle = run{seg: seg, extents: []extent{newExtent(b, off, bytes)}}
@@ -242,8 +244,8 @@ func (x *entryIndex) relocate(seg *segment, b *entryBlock, off, bytes int64) {
 		x.runs[i-1].extents = append(x.runs[i-1].extents, middle.extents[0])
 		middle.extents = nil
 	}
-	with := slices.DeleteFunc([]run{left, middle, right}, func(r run) bool { return len(r.extents) == 0 })
-	x.runs = slices.Replace(x.runs, i, k, with...)
+	replacement := slices.DeleteFunc([]run{left, middle, right}, func(r run) bool { return len(r.extents) == 0 })
+	x.runs = slices.Replace(x.runs, i, nextRun, replacement...)
 	x.sealed = true
 }
 
@@ -283,7 +285,7 @@ func (x *segmentIndex) of(g id.Group) *entryIndex {
 	return x.groups[g]
 }
 
-// replay replays the record at p. A drop or a restart of the log clears the group's index. Entries
+// replay indexes the record at p. A drop or a restart of the log clears the group's index. Entries
 // copied from an older segment change only their location. Appended entries replace all entries
 // from their first index on, as in Raft.
 func (x *segmentIndex) replay(rec record, p location) error {

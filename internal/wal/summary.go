@@ -42,7 +42,7 @@ type readyMark struct {
 }
 
 // commitMark ends a batch, the records that are written to the file together. It is unrelated to
-// Raft's commit index. Recovery uses durable to tell a torn write from corruption: an unreadable
+// Raft's commit index. Recovery uses durable to distinguish a torn write from corruption: an unreadable
 // batch is corrupt if a later mark shows that it had been synced.
 type commitMark struct {
 	seq     uint64 // number of the batch

@@ -29,7 +29,7 @@ type slab struct {
 // Appends go into batch seq. Flush advances written, and Sync then advances durable to it.
 // An empty batch is a commit mark alone; an idle host writes one to check that its disk responds.
 //
-// Invariant after Open: changed <= durable <= written < seq.
+// Invariant after Open: lastDurableData <= durable <= written < seq.
 type tail struct {
 	slabs          []*slab // in the order of the log, across segments
 	hasRecords     bool    // records follow the last commit mark
@@ -41,7 +41,7 @@ type tail struct {
 	written         uint64   // last batch written to the file
 	durable         uint64   // last batch that is durable
 	lastNonEmpty    uint64   // last batch with records, durable or not
-	lastDurableData uint64   // min(durable, lastNonEmpty) as of the last Sync; see Log.Changed
+	lastDurableData uint64   // min(durable, lastNonEmpty) as of the last Sync; see Log.LastDataSequence
 	dirty           *segment // segment written since its last sync, or nil
 }
 

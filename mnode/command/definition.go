@@ -60,18 +60,8 @@ func (c Define) apply(v *meta.View, now time.Time) meta.Result {
 	for _, d := range v.Definitions {
 		size += len(d.Text) + len(d.Merge)
 	}
-	// Only the newest pending statement on the same table can be a duplicate.
-	for i := len(v.Definitions) - 1; i >= 0; i-- {
-		d := v.Definitions[i]
-		if d.Database != c.Database || d.Table != c.Table {
-			continue
-		}
-		// A second DELETE has a different Moment and is no duplicate: it also deletes newer rows.
-		// With IF [NOT] EXISTS, a statement of the same kind is a duplicate even if its text differs.
-		if d.Drop == c.Drop && d.InTrash == c.InTrash && d.Alter == c.Alter && d.Delete == c.Delete && bytes.Equal(d.Merge, c.Merge) && (c.Lenient || d.Text == c.Text) {
-			return meta.Result{Number: d.Number} // duplicate of a pending statement: wait for that one
-		}
-		break
+	if number, ok := c.pendingDuplicate(v); ok {
+		return meta.Result{Number: number}
 	}
 	if len(v.Definitions) >= maxDefinitions || size > maxDefinitionBytes {
 		return Reject(meta.CodeConflict, "Conflict transaction not completed: %d super table statements are waiting for vgroups without a master, see SHOW TRANSACTIONS", len(v.Definitions))
@@ -89,6 +79,21 @@ func (c Define) apply(v *meta.View, now time.Time) meta.Result {
 		Grace: c.Grace, InTrash: c.InTrash, Alter: c.Alter, Delete: c.Delete, Merge: c.Merge, Date: date,
 	})
 	return meta.Result{Number: v.LastDefinition}
+}
+
+// pendingDuplicate returns the number of the newest pending statement on the same table, and whether
+// c repeats that statement.
+func (c Define) pendingDuplicate(v *meta.View) (number uint64, ok bool) {
+	for _, d := range slices.Backward(v.Definitions) {
+		if d.Database != c.Database || d.Table != c.Table {
+			continue
+		}
+		sameKind := d.Drop == c.Drop && d.InTrash == c.InTrash && d.Alter == c.Alter
+		sameTime := d.Delete == c.Delete             // a later DELETE also deletes newer rows
+		textMatches := c.Lenient || d.Text == c.Text // with IF [NOT] EXISTS, the text may differ
+		return d.Number, sameKind && sameTime && textMatches && bytes.Equal(d.Merge, c.Merge)
+	}
+	return 0, false
 }
 
 // EndDefinition records that every vgroup has applied a definition, or that the first

@@ -278,7 +278,7 @@ func TestPipePasswordIsEncrypted(t *testing.T) {
 	c.mustReject(late, "retry the statement")
 
 	c.mustApply(ChangeSecret{peer.Secret{3}}, EndSecret{2})
-	c.mustApply(Recover{Survivor: 1})
+	c.mustApply(Recover{MetadataHost: 1})
 	want("second password")
 }
 

@@ -11,75 +11,91 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file holds the metadata part of tnode recover, with which some hosts resume service after the
-// cluster has permanently lost its quorum. The survivors may lack the tail of every log, so the
-// command skips all replica IDs and definition numbers that the lost entries may have used.
+// This file rewrites the metadata for tnode recover. A Raft group that has permanently lost its
+// majority cannot vote to remove the lost members, so the operator forces a new membership on the
+// hosts that are left, the survivors. For example, hosts A and B of a group are destroyed:
+//
+//	before   voters: replica 1 on A, replica 2 on B, replica 3 on C
+//	after    voter:  replica 1004 on C, with the data of replica 3
+//
+// Package plan later adds the missing replicas. The command changes only an unpublished copy of the
+// metadata (meta.View), which the caller owns.
+//
+// Invariant: replica IDs and definition numbers are never reused. The survivors may lack the tail of
+// every log, so the command skips all that the lost entries may have allocated.
 
 // Recover gives each group one surviving replica as its only voter, after an operator has abandoned
 // the other hosts (R35 in docs/internals/quorum.md). It is never proposed. `tnode recover` appends it
 // to the log of a stopped survivor, once the others have made the matching membership changes.
 type Recover struct {
-	Survivor  id.Host      // the host that keeps the metadata
-	Survivors []id.Host    `json:",omitempty"` // all hosts that continue; may omit Survivor
-	Replicas  []Renumbered // the chosen replicas, by group
-	History   meta.History `json:",omitzero"` // the number of this recovery, and the origin ID of later writes
+	MetadataHost id.Host      `json:"Survivor"`   // the host that keeps the metadata
+	Survivors    []id.Host    `json:",omitempty"` // all hosts that continue; may omit MetadataHost
+	Replicas     []Renumbered // the chosen replicas, by group
+	History      meta.History `json:",omitzero"` // the number of this recovery, and the origin ID of later writes
 }
 
 // Renumbered gives a surviving replica a new ID, so that abandoned peers, which use the old ID,
 // cannot reach it.
 type Renumbered struct {
 	Group id.Group
-	Dnode id.Host    `json:",omitzero"` // its host; zero means Recover.Survivor
+	Dnode id.Host    `json:",omitzero"` // its host; zero means Recover.MetadataHost
 	From  id.Replica // zero if the entry that added the replica is lost
 	To    id.Replica
 }
 
-// apply checks the command, and then takes these steps:
-//
-//  1. In each listed group, the chosen replica gets its new ID and becomes the only voter (keepOnly).
-//  2. Splits that have not switched to their new vgroups are cancelled, as are a drain and a
-//     switchover. A primary site without a survivor is cleared.
-//  3. The vgroups of each database are made to agree on their super tables (alignDatabases).
+// apply validates all chosen replicas first, so a rejected command changes nothing.
 func (c Recover) apply(v *meta.View, now time.Time) meta.Result {
-	if d, ok := v.Dnode(c.Survivor); !ok || d.Dropped {
-		return Reject(meta.CodeNoDnode, "Dnode does not exist: %d", c.Survivor)
+	if d, ok := v.Dnode(c.MetadataHost); !ok || d.Dropped {
+		return Reject(meta.CodeNoDnode, "Dnode does not exist: %d", c.MetadataHost)
 	}
 	for _, r := range c.Replicas {
-		if err := checkRenumber(v, cmp.Or(r.Dnode, c.Survivor), r); err != nil {
+		if err := checkRenumber(v, cmp.Or(r.Dnode, c.MetadataHost), r); err != nil {
 			return RejectWith(err)
 		}
 	}
 	for _, r := range c.Replicas {
-		c.keepOnly(v, r)
+		c.makeSoleVoter(v, r)
 	}
 	markLearners(v)
-	for i := range v.Databases { // old and new vgroups may have lost different entries
-		if db := &v.Databases[i]; db.Split.BeforeSwitch() {
-			endSplit(v, db)
-		}
-	}
-	endSwitchover(v, v.Switchover.Number, "tnode recover was run")
-	if !slices.ContainsFunc(v.Dnodes, func(d meta.Dnode) bool { return c.survives(d.ID) && !v.Placement.Outside(d) }) {
-		v.Placement.Primary = ""
-	}
-	v.Drain = meta.Drain{}
+	c.cancelOperations(v)
 	v.History = v.History.Later(c.History)
 	v.LastDefinition += definitionNumberGap
 	c.alignDatabases(v, now)
 	return meta.Result{}
 }
 
-func (c Recover) survives(n id.Host) bool { return n == c.Survivor || slices.Contains(c.Survivors, n) }
+// cancelOperations cancels a drain, a switchover, and the splits that have not switched to their new
+// vgroups. It also clears a primary site that has no survivor.
+func (c Recover) cancelOperations(v *meta.View) {
+	for i := range v.Databases { // old and new vgroups may have lost different entries
+		if db := &v.Databases[i]; db.Split.BeforeSwitch() {
+			endSplit(v, db)
+		}
+	}
+	endSwitchover(v, v.Switchover.Number, "tnode recover was run")
+	primarySiteSurvives := slices.ContainsFunc(v.Dnodes, func(d meta.Dnode) bool { return c.survives(d.ID) && !v.Placement.Outside(d) })
+	if !primarySiteSurvives {
+		v.Placement.Primary = ""
+	}
+	v.Drain = meta.Drain{}
+}
 
-// keepOnly makes r the only voter of its group, and deletes the members on abandoned hosts. Those on
+func (c Recover) survives(n id.Host) bool {
+	return n == c.MetadataHost || slices.Contains(c.Survivors, n)
+}
+
+// makeSoleVoter makes r the only voter of its group, and deletes the members on abandoned hosts. Those on
 // other survivors and on the arbitrator are marked as leaving, so they are removed only once r leads.
 // The host of r is no longer being dropped, and the rules that make it a learner are deleted.
-func (c Recover) keepOnly(v *meta.View, r Renumbered) {
-	g, d := mutableGroup(v, r.Group), mutableDnode(v, cmp.Or(r.Dnode, c.Survivor))
+func (c Recover) makeSoleVoter(v *meta.View, r Renumbered) {
+	g := mutableGroup(v, r.Group)
+	d := mutableDnode(v, cmp.Or(r.Dnode, c.MetadataHost))
 	old, _ := g.MemberByUUID(d.UUID)
 	members := []meta.Member{{Replica: r.To, Dnode: d.ID, UUID: d.UUID, Created: old.Created}}
 	for _, m := range g.Members {
-		if m.Witness && !m.UUID.IsZero() || m.Dnode != d.ID && c.survives(m.Dnode) {
+		onArbitrator := m.Witness && !m.UUID.IsZero()
+		onOtherSurvivor := m.Dnode != d.ID && c.survives(m.Dnode)
+		if onArbitrator || onOtherSurvivor {
 			m.Joining, m.Leaving = false, true
 			members = append(members, m)
 		}
@@ -87,14 +103,19 @@ func (c Recover) keepOnly(v *meta.View, r Renumbered) {
 	g.Members, g.NextReplica = members, r.To+1
 	d.Dropping = false
 	if d.Learner {
-		var rules []meta.Rule
-		for _, rule := range v.Placement.Rules {
-			if (meta.Placement{Rules: []meta.Rule{rule}}).Role(*d) != meta.Learner {
-				rules = append(rules, rule)
-			}
-		}
-		v.Placement.Rules = rules
+		removeLearnerRules(v, *d)
 	}
+}
+
+// removeLearnerRules deletes every placement rule that would make d a learner, which cannot vote.
+func removeLearnerRules(v *meta.View, d meta.Dnode) {
+	var rules []meta.Rule
+	for _, rule := range v.Placement.Rules {
+		if (meta.Placement{Rules: []meta.Rule{rule}}).Role(d) != meta.Learner {
+			rules = append(rules, rule)
+		}
+	}
+	v.Placement.Rules = rules
 }
 
 // definitionNumberGap is the number of definition numbers that a recovery skips. A vgroup ignores
@@ -107,36 +128,38 @@ const definitionNumberGap = 1 << 32
 //
 // Every database with several surviving vgroups, even in the trash, therefore gets an Align
 // definition, which copies the newest state of each super table to all of them.
-//
-// Unfinished statements that change a super table are removed, because the newest state may already
-// include later statements. If any vgroup has applied one, the others get its effect from the copy.
-// Otherwise it is lost. An Align from an earlier recovery is removed too. DELETE and KEEP remain.
 func (c Recover) alignDatabases(v *meta.View, now time.Time) {
-	align := func(pending []meta.Definition, db meta.Database, piped bool) []meta.Definition {
-		surviving := slices.DeleteFunc(slices.Clone(db.Groups), func(g id.Group) bool {
-			return !slices.ContainsFunc(c.Replicas, func(r Renumbered) bool { return r.Group == g })
-		})
-		pending = slices.DeleteFunc(slices.Clone(pending), func(d meta.Definition) bool {
-			changesSuperTable := d.Table != "" && d.Delete == meta.EvalTime{}
-			return d.Database == db.Name && (len(d.Align) > 0 || changesSuperTable && len(surviving) > 1)
-		})
-		if len(surviving) < 2 {
-			return pending
-		}
-		v.LastDefinition++
-		return append(pending, meta.Definition{Number: v.LastDefinition, Database: db.Name, Created: now, Date: meta.Date{HLCTime: hlc.At(now), Piped: piped}, Align: surviving})
-	}
 	for _, d := range v.Definitions {
-		if d.Drop { // remove the table's grants now, because align may discard the statement
+		if d.Drop { // remove the table's grants now, because queueAlignment may discard the statement
 			ForgetTables{Database: d.Database, Tables: []string{d.Table}}.apply(v, now)
 		}
 	}
 	for _, db := range v.Databases {
-		v.Definitions = align(v.Definitions, db, v.Piped(db.Name))
+		v.Definitions = c.queueAlignment(v, v.Definitions, db, v.Piped(db.Name), now)
 	}
 	for i, t := range v.Trash {
-		v.Trash[i].Definitions = align(t.Definitions, t.Database, false)
+		v.Trash[i].Definitions = c.queueAlignment(v, t.Definitions, t.Database, false, now)
 	}
+}
+
+// queueAlignment returns the queue pending with an Align definition for db, if db needs one.
+//
+// Unfinished statements that change a super table are removed, because the newest state may already
+// include later statements. If any vgroup has applied one, the others get its effect from the copy.
+// Otherwise it is lost. An Align from an earlier recovery is removed too. DELETE and KEEP remain.
+func (c Recover) queueAlignment(v *meta.View, pending []meta.Definition, db meta.Database, piped bool, now time.Time) []meta.Definition {
+	surviving := slices.DeleteFunc(slices.Clone(db.Groups), func(g id.Group) bool {
+		return !slices.ContainsFunc(c.Replicas, func(r Renumbered) bool { return r.Group == g })
+	})
+	pending = slices.DeleteFunc(slices.Clone(pending), func(d meta.Definition) bool {
+		changesSuperTable := d.Table != "" && !d.IsDelete()
+		return d.Database == db.Name && (d.IsAlign() || changesSuperTable && len(surviving) > 1)
+	})
+	if len(surviving) < 2 {
+		return pending
+	}
+	v.LastDefinition++
+	return append(pending, meta.Definition{Number: v.LastDefinition, Database: db.Name, Created: now, Date: meta.Date{HLCTime: hlc.At(now), Piped: piped}, Align: surviving})
 }
 
 // checkRenumber returns an error if r is not a valid renumbering of one of the survivor's replicas.

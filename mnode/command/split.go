@@ -15,7 +15,7 @@ import (
 //
 //	NoSplit ──▶ Shipping (copying) ◀──▶ Sealed ──▶ Switched (new vgroups serve) ──▶ NoSplit
 //
-// Split.Filling means Shipping or Sealed. The commands modify an unpublished View.
+// Split.BeforeSwitch means Shipping or Sealed. The commands modify an unpublished View.
 
 // SplitDatabase starts a split and creates the new vgroups.
 type SplitDatabase struct {

@@ -35,7 +35,7 @@ type Balance struct {
 // BalanceSetting is the setting of ALTER CLUSTER BALANCE.
 type BalanceSetting uint8
 
-// The values of Switch. Their numbers are stored in the log.
+// The values of BalanceSetting. Their numbers are stored in the log.
 const (
 	BalanceAsConfigured BalanceSetting = iota // on, unless any host is configured with balance 0
 	BalanceOff
@@ -49,6 +49,12 @@ type BalanceRound struct {
 	Scope
 	Reason string `json:",omitempty"` // why it started automatically; empty if started by an operator
 }
+
+// InProgress reports whether the round has begun and not ended.
+func (r BalanceRound) InProgress() bool { return r.Number != 0 }
+
+// Automatic reports whether the master started the round, and not an operator.
+func (r BalanceRound) Automatic() bool { return r.Reason != "" }
 
 // Scope restricts the moves of a round. The zero value allows all moves.
 type Scope struct {

@@ -10,7 +10,7 @@ import (
 
 // This file defines the record of a database, which is sharded over Raft groups called vgroups. It
 // includes the state of a database that is being resharded (Split), and of one that was dropped and
-// can still be restored (Trashed). Only package command modifies these records.
+// can still be restored (TrashedDatabase). Only package command modifies these records.
 
 // A Database is a named set of vgroups with their options.
 type Database struct {

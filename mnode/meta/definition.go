@@ -10,10 +10,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file defines the record of an unfinished statement on a super table. A super table is the
-// schema that many tables share, and each shard (vgroup) of a database has its own copy of it.
-// The copies must stay equal, but each vgroup has its own Raft log, so the mnode orders the
-// statements. The records live in View.Definitions. Only package command modifies them.
+// This file defines the queue entry for a data definition (DDL) statement, "definition" for short.
+//
+// A super table is the schema that many tables share, and each shard (vgroup) of a database has its
+// own copy. ALTER STABLE meters ADD COLUMN must change all copies, but the vgroups have separate Raft
+// logs, and a host that called them one by one could crash halfway. The statement is therefore first
+// queued in the replicated metadata (View.Definitions), and the mnode leader resends it until every
+// vgroup has it. Only package command modifies the queue.
 
 // A Definition is a super table statement that every vgroup of its database must apply. It stays in
 // the View until they have, so it takes effect in all vgroups or in none, even if hosts fail.
@@ -57,6 +60,12 @@ type Definition struct {
 	// each super table. Every other definition of the database waits for that.
 	Align []id.Group `json:",omitempty"`
 }
+
+// IsDelete reports whether d is a DELETE of rows.
+func (d Definition) IsDelete() bool { return d.Delete != EvalTime{} }
+
+// IsAlign reports whether d makes the vgroups agree on their super tables after tnode recover.
+func (d Definition) IsAlign() bool { return len(d.Align) > 0 }
 
 // SQL is the text of a statement. Its literals may hold any bytes, but encoding/json replaces
 // those that are not UTF-8. It is therefore encoded with one code point per byte (Latin-1).

@@ -74,6 +74,14 @@ func (v *View) Check() error {
 			return fmt.Errorf("dnode %d, next is %d", d.ID, v.NextDnode)
 		}
 	}
+	if err := v.checkGroups(); err != nil {
+		return err
+	}
+	return v.checkDatabases()
+}
+
+// checkGroups validates the IDs and states of all groups and their members.
+func (v *View) checkGroups() error {
 	for _, g := range v.Groups {
 		if g.ID == 0 || g.ID >= v.NextGroup || g.State > Dropping {
 			return fmt.Errorf("group %d in state %d, next is %d", g.ID, g.State, v.NextGroup)
@@ -84,6 +92,11 @@ func (v *View) Check() error {
 			}
 		}
 	}
+	return nil
+}
+
+// checkDatabases validates the definitions, splits and vgroups of all databases, even in the trash.
+func (v *View) checkDatabases() error {
 	for _, d := range v.Definitions {
 		if db, ok := v.Database(d.Database); !ok || d.First < 0 || d.First >= len(db.Groups) || d.Number > v.LastDefinition {
 			return fmt.Errorf("definition %d of %s.%s matches no database, last definition is %d", d.Number, d.Database, d.Table, v.LastDefinition)
@@ -100,7 +113,10 @@ func (v *View) Check() error {
 		if len(db.Groups) == 0 {
 			return fmt.Errorf("database %s has no vgroup", db.Name)
 		}
-		if s := db.Split; s.Phase > Switched || (s.Phase == NoSplit) != (len(s.Groups) == 0) || s.BeforeSwitch() && len(s.Groups)%len(db.Groups) != 0 {
+		s := db.Split
+		groupsMatchPhase := (s.Phase == NoSplit) == (len(s.Groups) == 0)
+		dividesEvenly := !s.BeforeSwitch() || len(s.Groups)%len(db.Groups) == 0
+		if s.Phase > Switched || !groupsMatchPhase || !dividesEvenly {
 			return fmt.Errorf("database %s: split in phase %d with %d vgroups", db.Name, s.Phase, len(s.Groups))
 		}
 		for _, n := range slices.Concat(db.Groups, db.Split.Groups) {

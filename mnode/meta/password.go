@@ -11,8 +11,8 @@ import (
 )
 
 // This file hashes the passwords of accounts with argon2id. Commands and Views hold only the hash,
-// in the string format of the Password Hashing Competition (PHC): "$argon2id$v=...". View.Verify
-// checks a password against it.
+// in the string format of the Password Hashing Competition (PHC): "$argon2id$v=...".
+// View.VerifyPassword checks a password against it.
 
 // The argon2id parameters are OWASP's second recommendation: about 20 ms and 19 MiB per check.
 // Checks are rare, because node/api caches verified credentials.

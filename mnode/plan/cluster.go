@@ -15,7 +15,7 @@ import (
 // concerns every host waits until their reports show that they are ready for it.
 
 // raiseLevel raises the cluster's feature level to the lowest level that its dnodes report. A dnode
-// without a recent report (Facts.Fresh) blocks that. Two kinds of dnode are ignored: one that has
+// without a recent report blocks that. Two kinds of dnode are ignored: one that has
 // yet to join or rejoin, because Master.Join checks its version, and an offline one that is being
 // dropped.
 func (p *planner) raiseLevel() {
@@ -25,7 +25,7 @@ func (p *planner) raiseLevel() {
 			continue
 		}
 		r, ok := p.facts.FreshReport(p.now, d.ID)
-		offline := p.facts.silenceOf(p.now, d) > maxMissedReports*p.facts.Interval
+		offline := p.facts.reportOverdue(p.now, d)
 		switch {
 		case offline && d.Dropping:
 		case !offline && (!ok || r.UUID != d.UUID): // a report is expected shortly

@@ -6,22 +6,31 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file plans definitions: super table statements that every shard (vgroup) of a database must
-// apply. [meta.Definition] shows the steps. Progress is kept only in Facts.Defined, so a new master
-// sends each statement again. That is safe, because a vgroup applies each number once.
+// This file delivers queued DDL statements ([meta.Definition]) to all shards (vgroups) of a database.
+// A statement must take effect in all of them or in none, so one vgroup decides first. For example,
+// CREATE STABLE in a database with the vgroups 2, 3 and 4 takes three calls of Next:
+//
+//	answers so far   planned action
+//	none             send it to the deciding vgroup, say 3, which may reject it
+//	3                send it to 2 and 4
+//	2, 3, 4          propose EndDefinition, which removes it from the queue
+//
+// The answers are in Facts.DefinitionResults, which mnode.Master owns and keeps only in memory. A new
+// master therefore sends each statement again. That is safe: a vgroup applies each number once.
 
 // planDefinitions plans the next steps of all unfinished definitions. Those on the same table run in
 // order. After tnode recover, an Align definition makes the vgroups agree on their super tables, and
 // all other definitions of that database wait for it.
 func (p *planner) planDefinitions() {
-	busy := map[[2]string]bool{}
+	type tableName struct{ database, table string }
+	busy := map[tableName]bool{}
 	aligning := map[string]bool{}
 	for _, d := range p.view.Definitions {
-		aligning[d.Database] = aligning[d.Database] || len(d.Align) > 0
+		aligning[d.Database] = aligning[d.Database] || d.IsAlign()
 	}
 	for _, d := range p.view.Definitions {
-		switch name := [2]string{d.Database, d.Table}; {
-		case len(d.Align) > 0:
+		switch name := (tableName{d.Database, d.Table}); {
+		case d.IsAlign():
 			p.planAlignment(d)
 		case aligning[d.Database]:
 			p.addDefinitionTask(d, 0, "the vgroups are aligning their super tables after tnode recover")
@@ -34,14 +43,7 @@ func (p *planner) planDefinitions() {
 	}
 }
 
-// planDefinition plans the next step of d:
-//
-//  1. Send d only to the deciding vgroup, db.Groups[d.First]. If it rejects d, end with that error.
-//  2. Send d to every vgroup that has not applied it.
-//  3. When none is left, end the definition.
-//
-// A DELETE (d.Delete is set) skips step 1: if it waited for one vgroup, it would remove rows that
-// the others accept meanwhile. Nothing is sent while a split has sealed (blocked) the vgroups.
+// planDefinition plans the next step of d. Nothing is sent while a split blocks the vgroups.
 func (p *planner) planDefinition(d meta.Definition) {
 	db, _ := p.view.Database(d.Database)
 	if db.Split.Phase == meta.Sealed {
@@ -51,7 +53,8 @@ func (p *planner) planDefinition(d meta.Definition) {
 	decider := db.Groups[d.First]
 	refusal, done := p.facts.DefinitionResults[DefinitionStep{d.Number, decider}]
 	switch {
-	case !done && d.Delete == (meta.EvalTime{}):
+	case !done && !d.IsDelete():
+		// A DELETE does not wait for the decider: it would remove rows that the others accept meanwhile.
 		p.sendDefinition(d, decider, true)
 		return
 	case refusal != nil:
@@ -104,7 +107,7 @@ func (p *planner) addDefinitionTask(d meta.Definition, g id.Group, waiting strin
 // definitionTaskName returns the name of the definition's kind for SHOW TRANSACTIONS.
 func definitionTaskName(d meta.Definition) string {
 	switch {
-	case len(d.Align) > 0:
+	case d.IsAlign():
 		return "align super tables after recovery"
 	case d.Table == "":
 		return "alter KEEP"
@@ -116,7 +119,7 @@ func definitionTaskName(d meta.Definition) string {
 		return "undrop or purge"
 	case d.Alter:
 		return "alter super table"
-	case d.Delete != meta.EvalTime{}:
+	case d.IsDelete():
 		return "delete rows"
 	}
 	return "create super table"

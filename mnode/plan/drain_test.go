@@ -51,7 +51,7 @@ func TestDrainEndsWhenMachineIsRemoved(t *testing.T) {
 		then    command.Command
 		stays   bool
 	}{
-		{2, command.Recover{Survivor: 1}, false},
+		{2, command.Recover{MetadataHost: 1}, false},
 		{2, command.DropDnode{Dnode: 2}, false},
 		{2, command.SetArbitrator{}, true},
 		{0, command.SetArbitrator{}, false},

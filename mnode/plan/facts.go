@@ -16,9 +16,9 @@ import (
 //
 // A host is in one of three states, where the limit is maxMissedReports status intervals:
 //
-//	fresh      this master has received a report within the limit (Fresh)
+//	fresh      this master has received a report within the limit (FreshReport)
 //	undecided  not fresh, but the master or the host is new: silenceOf is within the limit
-//	overdue    silenceOf exceeds the limit
+//	overdue    silenceOf exceeds the limit (reportOverdue)
 
 // ReceivedReport is a report with its arrival time.
 type ReceivedReport struct {
@@ -73,8 +73,8 @@ type Facts struct {
 	Switchover        SwitchoverFacts
 }
 
-// Prune updates Known and Switchover, and deletes the facts about groups, dnodes and definitions that
-// no longer exist. It replaces Known, because snapshots of the facts share that map.
+// Prune updates FirstSeen and Switchover, and deletes the facts about groups, dnodes and definitions that
+// no longer exist. It replaces FirstSeen, because snapshots of the facts share that map.
 func (f *Facts) Prune(now time.Time, v *meta.View) {
 	removed := func(n id.Group) bool { _, ok := v.Group(n); return !ok }
 	for _, records := range []map[Enrollment]bool{f.Enrolled, f.Retired, f.ArbitratorFull} {
@@ -111,6 +111,11 @@ func (f *Facts) silenceOf(now time.Time, d meta.Dnode) time.Duration {
 		last = h.At
 	}
 	return now.Sub(last)
+}
+
+// reportOverdue reports whether d has been silent for more than maxMissedReports status intervals.
+func (f *Facts) reportOverdue(now time.Time, d meta.Dnode) bool {
+	return f.silenceOf(now, d) > maxMissedReports*f.Interval
 }
 
 // maxMissedReports is the number of status intervals that a host may miss and still be fresh.
@@ -168,7 +173,7 @@ func (f *Facts) AvailableHosts(now time.Time, v *meta.View) (hosts []id.Host, co
 		case !d.CanHoldReplicas():
 		case f.readyForVoters(now, d):
 			hosts = append(hosts, d.ID)
-		case !fresh && f.silenceOf(now, d) <= maxMissedReports*f.Interval:
+		case !fresh && !f.reportOverdue(now, d):
 			complete = false
 		}
 	}

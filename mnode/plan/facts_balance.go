@@ -106,7 +106,7 @@ func (f *Facts) UpdateBalance(now time.Time, v *meta.View) {
 	if v.AnyGroupMoving() || f.evacuating(now, v) {
 		b.movedAt = now
 	}
-	if hosts, _ := f.AvailableHosts(now, v); len(hosts) < max(len(v.EligibleHosts()), balance.MinHosts) || v.Balance.Round.Number != 0 {
+	if hosts, _ := f.AvailableHosts(now, v); len(hosts) < max(len(v.EligibleHosts()), balance.MinHosts) || v.Balance.Round.InProgress() {
 		b.Since = time.Time{}
 		return
 	}
@@ -160,8 +160,7 @@ func (f *Facts) balanceInput(now time.Time, v *meta.View, r meta.BalanceRound) b
 			added := int(m.Replica) > len(g.Founders) // the initial members have the lowest IDs
 			addedInRound := added && !m.Created.Before(r.Since)
 			addedRecently := added && f.Balance.inCooldown(now, m.Created)
-			automatic := r.Reason != ""
-			if !exists || v.InTrash(g.ID) || addedInRound || automatic && addedRecently {
+			if !exists || v.InTrash(g.ID) || addedInRound || r.Automatic() && addedRecently {
 				out.Pinned = append(out.Pinned, n)
 			}
 		}

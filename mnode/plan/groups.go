@@ -60,7 +60,7 @@ func (p *planner) unavailable(m meta.Member) bool {
 		return m.UUID != p.view.Arbitrator.UUID || p.facts.arbitratorSilent(p.now, p.view, m.Created)
 	}
 	d, _ := p.view.Dnode(m.Dnode)
-	return p.lost(m) || p.facts.silenceOf(p.now, d) > maxMissedReports*p.facts.Interval
+	return p.lost(m) || p.facts.reportOverdue(p.now, d)
 }
 
 // mustOmitWitness reports whether a new group must start without its witness because the arbitrator is
@@ -104,7 +104,7 @@ func (p *planner) dropGroup(g meta.Group) {
 // is offline and being dropped.
 func (p *planner) lost(m meta.Member) bool {
 	d, _ := p.view.Dnode(m.Dnode)
-	return p.view.DirectoryLost(m) || d.Dropping && p.facts.silenceOf(p.now, d) > maxMissedReports*p.facts.Interval
+	return p.view.DirectoryLost(m) || d.Dropping && p.facts.reportOverdue(p.now, d)
 }
 
 // removed reports whether the host of m has processed the drop of g and no longer has the replica.

@@ -151,13 +151,13 @@ func (f *Facts) placer(v *meta.View, hosts []id.Host) *placer {
 // fewer replicas because of that.
 func (p *placer) place(g balance.Group, replicas int) ([]id.Host, error) {
 	full := func(n id.Host) bool { return !p.facts.quota(n).allowsVnodes(p.replicaCounts[n] + 1) }
-	withRoom := slices.DeleteFunc(slices.Clone(p.hosts), full)
-	if len(withRoom) < min(replicas, len(p.hosts)) {
+	belowLimit := slices.DeleteFunc(slices.Clone(p.hosts), full)
+	if len(belowLimit) < min(replicas, len(p.hosts)) {
 		n := p.hosts[slices.IndexFunc(p.hosts, full)]
 		return nil, meta.Errorf(meta.CodeOutOfVnodes, "Vnodes exhausted: dnode %d would hold more than %d vgroups (supportVnodes), dropped databases included: "+
 			"use fewer VGROUPS, PURGE a dropped database, add a host, or raise supportVnodes on that dnode; see docs/reference/limitations.md#limits-on-tables-and-vgroups", n, p.facts.quota(n).MaxVnodes)
 	}
-	chosen := p.layout.Place(g, replicas, candidates(withRoom))
+	chosen := p.layout.Place(g, replicas, candidates(belowLimit))
 	for _, n := range chosen {
 		p.replicaCounts[n]++
 	}

@@ -39,7 +39,7 @@ func pairView() *meta.View {
 // recoverAlone returns the command that makes directory u the only survivor.
 func recoverAlone(v *meta.View, u id.UUID) command.Recover {
 	d, _ := v.DnodeOf(u)
-	c := command.Recover{Survivor: d.ID}
+	c := command.Recover{MetadataHost: d.ID}
 	for _, g := range v.Groups {
 		if m, ok := g.MemberByUUID(u); ok && g.State == meta.Formed {
 			c.Replicas = append(c.Replicas, command.Renumber(g, d, m.Replica))
@@ -127,11 +127,11 @@ func TestRecoverLeavesSoleSurvivor(t *testing.T) {
 
 func TestInvalidRecoverIsRejected(t *testing.T) {
 	for name, c := range map[string]command.Recover{
-		"unknown survivor":         {Survivor: 9},
-		"another host's replica":   {Survivor: 2, Replicas: []command.Renumbered{{Group: 2, From: 1, To: 2000}}},
-		"the arbitrator's replica": {Survivor: 2, Replicas: []command.Renumbered{{Group: 2, From: 3, To: 2000}}},
-		"allocated replica ID":     {Survivor: 2, Replicas: []command.Renumbered{{Group: 2, From: 2, To: 3}}},
-		"unknown group":            {Survivor: 2, Replicas: []command.Renumbered{{Group: 77, From: 2, To: 2000}}},
+		"unknown survivor":         {MetadataHost: 9},
+		"another host's replica":   {MetadataHost: 2, Replicas: []command.Renumbered{{Group: 2, From: 1, To: 2000}}},
+		"the arbitrator's replica": {MetadataHost: 2, Replicas: []command.Renumbered{{Group: 2, From: 3, To: 2000}}},
+		"allocated replica ID":     {MetadataHost: 2, Replicas: []command.Renumbered{{Group: 2, From: 2, To: 3}}},
+		"unknown group":            {MetadataHost: 2, Replicas: []command.Renumbered{{Group: 77, From: 2, To: 2000}}},
 	} {
 		v := pairView()
 		if r := applyCommand(c, v, t0); r.Err == nil {

@@ -12,7 +12,7 @@ import (
 
 // This file supervises a switchover, a planned change of the primary site; [meta.Switchover] shows
 // its states. The leaders move by themselves once their hosts see the new primary site. The planner
-// only counts them, and then ends the switchover or rolls it back. Its one piece of state is
+// only counts them, and then ends the switchover or rolls it back. Its only state is
 // Facts.Switchover, so a new master continues where the old one stopped, with a new timeout.
 
 // TaskSwitchover is the name of a switchover in SHOW TRANSACTIONS.
@@ -65,7 +65,7 @@ func (p *planner) switchoverBlocker(g meta.Group, site string) string {
 // failedHost describes a host with voters whose reports are overdue, or returns "".
 func (p *planner) failedHost() string {
 	for _, d := range p.view.Dnodes {
-		if d.CanHoldReplicas() && p.facts.silenceOf(p.now, d) > maxMissedReports*p.facts.Interval {
+		if d.CanHoldReplicas() && p.facts.reportOverdue(p.now, d) {
 			return fmt.Sprintf("dnode %d is offline", d.ID)
 		}
 	}

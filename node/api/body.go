@@ -11,8 +11,8 @@ import (
 )
 
 // This file reads request bodies into pooled buffers. A buffer is charged to its account in a
-// budget before it is allocated. If the budget is exhausted, the request fails at once with
-// ErrOverloaded; it never waits. The budget type also limits the requests in progress (conn.go).
+// budget (budget.go) before it is allocated. If the budget is exhausted, the request fails at once with
+// ErrOverloaded; it never waits.
 
 // The errors of ReadBody.
 var (
@@ -162,48 +162,4 @@ func (b *Body) Release() {
 		pool.Put(b.buffer)
 	}
 	b.buffer = nil
-}
-
-// budget divides a resource among accounts: bytes of request bodies, or requests in progress.
-// It is safe for concurrent use.
-//
-// An account may hold at most ratio times as much as remains free. One account therefore gets at
-// most ratio/(ratio+1) of the budget, and always leaves something to the others. This is the
-// dynamic threshold of Choudhury and Hahne (IEEE/ACM Transactions on Networking, 1998).
-type budget struct {
-	ratio int64
-
-	mu   sync.Mutex
-	free int64
-	held map[string]int64 // by account
-}
-
-const (
-	bodyRatio    = 1 // one account gets half of the bytes
-	requestRatio = 7 // one account gets 7/8 of the requests, because many hosts have only one writer
-)
-
-func newBudget(total, ratio int64) *budget {
-	return &budget{ratio: ratio, free: total, held: map[string]int64{}}
-}
-
-// reserve takes n units for an account, and reports whether they were available.
-func (b *budget) reserve(account string, n int64) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.held[account]+n > b.ratio*(b.free-n) {
-		return false
-	}
-	b.held[account] += n
-	b.free -= n
-	return true
-}
-
-func (b *budget) release(account string, n int64) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.free += n
-	if b.held[account] -= n; b.held[account] == 0 {
-		delete(b.held, account)
-	}
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
-// This file serves the monitoring endpoints (see Status) and the check whether a machine can be
-// shut down (see Safe). /-/ping and /metrics need no authentication. The others need the SYSINFO
-// right, and SiteLinks needs a super user.
+// This file serves the monitoring endpoints, and the check whether a machine can be shut down. /-/ping
+// and /metrics need no authentication. The others need the SYSINFO right, and /api/v1/site_links needs
+// a super user.
 
 // Vnode is one replica of this host, as GET /api/v1/vnodes shows it.
 type Vnode = client.Vnode

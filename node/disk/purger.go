@@ -83,42 +83,17 @@ func (p *Purger) Run(ctx context.Context) error {
 // purgeDue purges the items that are due. now is the wall clock time, and elapsed is the monotonic
 // time since the previous call.
 //
-// Each item has a countdown, and its leader purges it when that falls below zero. For example, with
-// a dropGrace of three days the countdown starts at apply.MinGrace (24 hours), and runs down to
-// purgeDelay (10 minutes). It stays there until the wall clock reaches item.Until, so the purge
-// comes three days and ten minutes after the DROP. A restart resets the countdown.
-//
 // If disk space is low, purgeDue then purges local items early, even if this host is not their
 // leader: databases before tables, and the oldest first.
 func (p *Purger) purgeDue(ctx context.Context, now time.Time, elapsed time.Duration) {
 	failed := map[string]bool{}
-	purge := func(item TrashItem, level slog.Level, why string) bool {
-		if failed[item.Object.Database] { // each attempt may block waiting for a leader
-			return false
-		}
-		err := p.Purge(ctx, item.Dropped)
-		failed[item.Object.Database] = err != nil
-		if err == nil {
-			p.Log.Log(ctx, level, "dropped data purged", "object", item.Dropped, "reason", why)
-		} else if !p.failing[item.Object.Database] && ctx.Err() == nil {
-			p.Log.Warn("purging dropped data failed", "object", item.Dropped, "err", err)
-		}
-		return err == nil
-	}
 	var databases, tables []TrashItem // items that remain and use space on this host
 	countdowns := map[sql.Dropped]time.Duration{}
 	for _, item := range p.Trash() {
-		// The countdown runs, but stays at purgeDelay or more until the grace period has ended.
-		if left, seen := p.countdowns[item.Dropped]; !seen {
-			countdowns[item.Dropped] = max(item.purgeDelay(), min(p.DropGrace, apply.MinGrace))
-		} else if now.UnixMilli() < item.Until {
-			countdowns[item.Dropped] = max(item.purgeDelay(), left-elapsed)
-		} else {
-			countdowns[item.Dropped] = left - elapsed
-		}
+		countdowns[item.Dropped] = p.nextCountdown(item, now, elapsed)
 		switch {
 		case item.IsLeader && countdowns[item.Dropped] < 0:
-			purge(item, slog.LevelInfo, "dropGrace expired")
+			p.tryPurge(ctx, item, failed, slog.LevelInfo, "dropGrace expired")
 		case item.Local && item.Object.Name == "":
 			databases = append(databases, item)
 		case item.Local:
@@ -128,13 +103,46 @@ func (p *Purger) purgeDue(ctx context.Context, now time.Time, elapsed time.Durat
 	candidates := slices.Concat(databases, tables) // databases free their space soonest
 	toPurge := p.updateShortage(elapsed, len(candidates))
 	for _, item := range candidates {
-		if toPurge > 0 && purge(item, slog.LevelWarn, "low disk space") {
+		if toPurge > 0 && p.tryPurge(ctx, item, failed, slog.LevelWarn, "low disk space") {
 			toPurge--
 			p.lowFor = 0
 			p.purged++
 		}
 	}
 	p.countdowns, p.failing = countdowns, failed
+}
+
+// nextCountdown returns the countdown of item after elapsed has passed.
+//
+// Each item has a countdown, and its leader purges it when that falls below zero. For example, with
+// a dropGrace of three days the countdown starts at apply.MinGrace (24 hours), and runs down to
+// purgeDelay (10 minutes). It stays there until the wall clock reaches item.Until, so the purge
+// comes three days and ten minutes after the DROP. A restart resets the countdown.
+func (p *Purger) nextCountdown(item TrashItem, now time.Time, elapsed time.Duration) time.Duration {
+	left, seen := p.countdowns[item.Dropped]
+	switch {
+	case !seen:
+		return max(item.purgeDelay(), min(p.DropGrace, apply.MinGrace))
+	case now.UnixMilli() < item.Until:
+		return max(item.purgeDelay(), left-elapsed)
+	}
+	return left - elapsed
+}
+
+// tryPurge purges item and reports whether that succeeded. failed holds the databases in which a purge
+// has failed during this check; tryPurge skips those, and adds to them.
+func (p *Purger) tryPurge(ctx context.Context, item TrashItem, failed map[string]bool, level slog.Level, why string) bool {
+	if failed[item.Object.Database] { // each attempt may block waiting for a leader
+		return false
+	}
+	err := p.Purge(ctx, item.Dropped)
+	failed[item.Object.Database] = err != nil
+	if err == nil {
+		p.Log.Log(ctx, level, "dropped data purged", "object", item.Dropped, "reason", why)
+	} else if !p.failing[item.Object.Database] && ctx.Err() == nil {
+		p.Log.Warn("purging dropped data failed", "object", item.Dropped, "err", err)
+	}
+	return err == nil
 }
 
 // updateShortage updates lowFor and purged, and returns how many items to purge now for disk space.

@@ -29,10 +29,10 @@ type masterExecutor struct {
 var _ mnode.Executor = masterExecutor{}
 
 func (h *Host) masterConfig() mnode.MasterConfig {
-	_, survived := h.record.Recovery()
+	_, recovered := h.record.Recovery()
 	return mnode.MasterConfig{
 		Self: h.Self(), NumOfMnodes: h.cfg.NumOfMnodes, Interval: h.cfg.Interval, Settings: h.cfg.Settings,
-		OfflineThreshold: h.cfg.OfflineThreshold, Recovered: survived, BalanceInterval: h.cfg.Balance.Interval, Now: h.cfg.Now,
+		OfflineThreshold: h.cfg.OfflineThreshold, Recovered: recovered, BalanceInterval: h.cfg.Balance.Interval, Now: h.cfg.Now,
 	}
 }
 

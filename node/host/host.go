@@ -159,7 +159,7 @@ type Host struct {
 	replicas        replicas
 	reconciledIndex atomic.Uint64                      // View.Index of the last complete reconciliation
 	meters          atomic.Pointer[map[id.Group]meter] // size and write rate of each replica; written by measure
-	splits          sync.Map                           // progress of splits: id.Group to plan.Shipped
+	splits          sync.Map                           // progress of splits: id.Group to plan.SplitProgress
 
 	// The latest information from other machines.
 	view            atomic.Pointer[meta.View]                    // the newest View that this host has

@@ -86,7 +86,7 @@ func (h *Host) Addrs(d meta.Dnode) []string {
 // the seeds if there is no View yet. The arbitrator is a peer in three cases:
 //
 //   - It is a member of a group.
-//   - The cluster secret is being rotated (Cluster.Former is set), so it must learn the new one.
+//   - The cluster secret is being rotated, so it must learn the new one.
 //   - tnode recover was run on this host. While this host is connected, the arbitrator permits no
 //     other host to recover (R35 in docs/internals/quorum.md).
 func (h *Host) applyPeers(v *meta.View) {
@@ -99,8 +99,9 @@ func (h *Host) applyPeers(v *meta.View) {
 			peers = append(peers, peer.Peer{UUID: d.UUID, Addrs: h.Addrs(d)})
 		}
 	}
-	_, survived := h.record.Recovery()
-	if arb := v.Arbitrator; !arb.UUID.IsZero() && arb.EndPoint != "" && (survived || v.NeedsArbitrator() || v.Cluster.Former != peer.Secret{}) {
+	_, recovered := h.record.Recovery()
+	rotatingSecret := v.Cluster.Former != peer.Secret{}
+	if arb := v.Arbitrator; !arb.UUID.IsZero() && arb.EndPoint != "" && (recovered || v.NeedsArbitrator() || rotatingSecret) {
 		peers = append(peers, peer.Peer{UUID: arb.UUID, Addrs: []string{arb.EndPoint}, Arbitrator: true, AdmissionKey: h.cfg.EnrolKey})
 	}
 	for _, arb := range slices.Concat(v.Former, displacedArbitrators(v)) { // until every group uses the new one

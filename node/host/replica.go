@@ -145,10 +145,12 @@ const (
 func (r replica) next(v *meta.View, self id.UUID) action {
 	g, known := v.Group(r.Group)
 	m, mine := g.MemberByUUID(self)
+	viewIsNewer := uint64(v.Index) > r.Epoch // a View that predates the group is no evidence against r
 	// A group that moved away while this host was down may have been removed without it.
-	dropping := known && g.State == meta.Dropping || !known && r.Group < v.NextGroup && uint64(v.Index) > r.Epoch
-	// A View that predates the replica is no evidence that it was replaced.
-	replaced := known && uint64(v.Index) > r.Epoch && (!mine || m.Replica != r.Replica) && r.Replica < g.NextReplica
+	groupRemoved := !known && r.Group < v.NextGroup && viewIsNewer
+	dropping := known && g.State == meta.Dropping || groupRemoved
+	listed := mine && m.Replica == r.Replica
+	replaced := known && viewIsNewer && !listed && r.Replica < g.NextReplica
 	stays := mine && !m.Leaving
 	awaited := stays && (g.State == meta.Creating && hasEveryUUID(g) || g.State == meta.Formed && m.Joining)
 	switch r.state {

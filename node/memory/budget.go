@@ -27,7 +27,7 @@ import (
 //
 // Several large queries could each hold a part of the memory and deadlock waiting for more. To
 // prevent that, only one large query at a time may grow into the second half of the budget. This
-// exclusive right is called the turn. A query keeps it until its result is ready or it ends.
+// query holds the large-query slot (largeQuery) until its result is ready or it ends.
 //
 // Every wait is bounded. A statement is stalled if it is waiting for memory, or if its client has
 // stopped reading the result. When a request has waited for stallTimeout, the largest stalled
@@ -43,9 +43,9 @@ import (
 //	more than the total would be in use                           wait
 //	the account would hold at most 32 MiB (half the headroom)     grant, ahead of the queues
 //	under 64 MiB would be free, and the account has other shares  wait
-//	the share would be at most InitialShareBytes, or cannot be aborted   grant
+//	the share stays within its initial size, or cannot be aborted grant
 //	at least 576 MiB (half the total, plus headroom) stay free    grant
-//	the share has the turn, or can take it                        grant
+//	the share has the large-query slot, or can take it            grant
 //	otherwise                                                     wait
 type Budget struct {
 	total, headroom int64
@@ -106,16 +106,13 @@ func (b *Budget) Begin(ctx context.Context, account string, want int64, abort co
 // InitialShareBytes is the number of bytes that a query reserves when it begins.
 const InitialShareBytes = 256 << 10
 
-// minGrowBytes is the minimum by which a Reservation grows, so that it rarely calls Grow.
-const minGrowBytes = 1 << 20
-
 // Grow reserves want more bytes, blocking until they are available or ctx ends. It returns an
 // *sql.Error if the share would exceed the whole budget or was aborted, or with CodeBusy if ctx ends
 // with outcome.ErrWaitTimeout. It is safe for concurrent use.
 func (s *Share) Grow(ctx context.Context, want int64) error {
 	b := s.budget
 	b.mu.Lock()
-	// The holder of the turn skips the queues, and so does an account that holds little. Any other
+	// The large query skips the queues, and so does an account that holds little. Any other
 	// request must not overtake one of the same or a higher priority.
 	skipsQueues := b.largeQuery == s || b.isSmallAccountLocked(s, want)
 	firstInLine := b.growing.Len() == 0 && (s.held > 0 || b.beginning.Len() == 0)
@@ -138,7 +135,7 @@ func (s *Share) Grow(ctx context.Context, want int64) error {
 	}
 	elem := queue.PushBack(w)
 	s.waiters++
-	b.grantQueuedLocked() // the requests ahead may all be waiting for the turn
+	b.grantQueuedLocked() // the requests ahead may all be waiting for the large-query slot
 	b.mu.Unlock()
 	err := b.wait(ctx, w, queue, elem)
 	if errors.Is(err, outcome.ErrWaitTimeout) {
@@ -179,14 +176,14 @@ func (b *Budget) wait(ctx context.Context, w *request, queue *list.List, elem *l
 }
 
 // abortStalled aborts the stalled query that holds the most memory. It does nothing if a query was
-// aborted recently and may still release memory, if the holder of the turn is not blocked, or if
+// aborted recently and may still release memory, if b.largeQuery is not blocked, or if
 // waitForReaders is set and a client is reading a result. It returns an error if the victim is caller.
 func (b *Budget) abortStalled(caller *Share, waitForReaders bool) error {
 	b.mu.Lock()
 	largest, anyReading := b.largestStalledLocked()
 	abortedRecently := time.Since(b.lastAbort) < stallTimeout
-	turnHolderRuns := b.largeQuery != nil && b.largeQuery.waiters == 0
-	if abortedRecently || turnHolderRuns || waitForReaders && anyReading || largest == nil {
+	largeQueryRuns := b.largeQuery != nil && b.largeQuery.waiters == 0
+	if abortedRecently || largeQueryRuns || waitForReaders && anyReading || largest == nil {
 		b.mu.Unlock()
 		return nil
 	}
@@ -218,8 +215,8 @@ func (b *Budget) isSmallAccountLocked(s *Share, want int64) bool {
 	return b.held[s.account]+want <= b.headroom/2
 }
 
-// canGrowLocked reports whether s can grow by want bytes now. If that requires the turn and the turn is
-// free, s acquires it.
+// canGrowLocked reports whether s can grow by want bytes now. If that requires the large-query
+// slot and it is free, s acquires it.
 func (b *Budget) canGrowLocked(s *Share, want int64) bool {
 	switch {
 	case want > b.free:
@@ -228,8 +225,11 @@ func (b *Budget) canGrowLocked(s *Share, want int64) bool {
 		return true
 	case b.free-want < b.headroom && b.held[s.account] > s.held: // the account has other statements
 		return false
-		// The turn is needed only by a large, abortable share that reaches into the second half.
-	case s.abort == nil || s.held+want <= InitialShareBytes || b.free-want >= b.total/2+b.headroom || b.largeQuery == s:
+	case s.abort == nil, s.held+want <= InitialShareBytes:
+		return true
+	case b.free-want >= b.total/2+b.headroom: // the second half stays free
+		return true
+	case b.largeQuery == s:
 		return true
 	case b.largeQuery == nil:
 		b.largeQuery = s
@@ -266,7 +266,8 @@ func (b *Budget) grantQueuedLocked() {
 	}
 }
 
-// MarkResultRead records that the result is ready and that the client is reading it. It releases the turn.
+// MarkResultRead records that the result is ready and that the client is reading it. It releases the
+// large-query slot.
 func (s *Share) MarkResultRead() {
 	b := s.budget
 	b.mu.Lock()
@@ -275,7 +276,7 @@ func (s *Share) MarkResultRead() {
 	b.releaseLargeSlotLocked(s)
 }
 
-// releaseLargeSlotLocked releases the turn if s holds it.
+// releaseLargeSlotLocked releases the large-query slot if s holds it.
 func (b *Budget) releaseLargeSlotLocked(s *Share) {
 	if b.largeQuery == s {
 		b.largeQuery = nil
@@ -337,55 +338,4 @@ func (b *Budget) abortError() error { return b.noMemoryError("this was the large
 // busyError returns the retryable error for a statement that timed out waiting for memory.
 func (b *Budget) busyError() error {
 	return &sql.Error{Code: CodeBusy, Text: fmt.Sprintf("Sync write stall: other statements are using all %d MiB of statement memory (statementMemory): try again", b.total>>20)}
-}
-
-// A Reservation tracks the part of a Share that one goroutine of a query has reserved. It is not
-// safe for concurrent use.
-type Reservation struct {
-	Share *Share // nil disables accounting
-	held  int64
-}
-
-// GrowTo grows the reservation to at least total bytes.
-func (r *Reservation) GrowTo(ctx context.Context, total int64) error {
-	if r.Share == nil || total <= r.held {
-		return nil
-	}
-	more := max(total-r.held, minGrowBytes)
-	if err := r.Share.Grow(ctx, more); err != nil {
-		return err
-	}
-	r.held += more
-	return nil
-}
-
-// GrowFunc returns a function that is like Need, but takes increments instead of a total. The function
-// is safe for concurrent use.
-func (r *Reservation) GrowFunc(ctx context.Context) func(bytes int64) error {
-	var mu sync.Mutex
-	var used int64
-	return func(bytes int64) error {
-		mu.Lock()
-		defer mu.Unlock()
-		used += bytes
-		return r.GrowTo(ctx, used)
-	}
-}
-
-// Held returns the number of reserved bytes.
-func (r *Reservation) Held() int64 { return r.held }
-
-// TransferToShare transfers up to the given bytes to the Share, which holds them until it is released, and
-// releases the rest. The reservation is empty afterwards.
-func (r *Reservation) TransferToShare(bytes int64) {
-	r.held -= min(r.held, bytes)
-	r.Release()
-}
-
-// Release returns all reserved memory to the Budget.
-func (r *Reservation) Release() {
-	if r.Share != nil && r.held > 0 {
-		r.Share.shrink(r.held)
-		r.held = 0
-	}
 }

@@ -37,7 +37,7 @@ func allErrors() []error {
 
 // Exactly these errors have an unknown outcome. Omitting one could run a statement twice, and adding
 // one would keep a client waiting for an outcome that is already known.
-func TestWhatMayBeDone(t *testing.T) {
+func TestWhatMayHaveTakenEffect(t *testing.T) {
 	unknown := []error{consensus.ErrUnknownOutcome, peer.ErrBroken, context.Canceled, context.DeadlineExceeded}
 	for _, err := range allErrors() {
 		if got, want := MayHaveTakenEffect(fmt.Errorf("insert: %w", err)), slices.Contains(unknown, err); got != want {
@@ -48,7 +48,7 @@ func TestWhatMayBeDone(t *testing.T) {
 		}
 	}
 	if MayHaveTakenEffect(nil) {
-		t.Error("MayBeDone(nil) = true, want false")
+		t.Error("MayHaveTakenEffect(nil) = true, want false")
 	}
 }
 

@@ -24,9 +24,9 @@ import (
 )
 
 // This file is the HTTP client with which a pipe sends data to another cluster, its sink. A
-// handshake (Greet) sends a Hello, and the sink responds with a Welcome. Deliver then sends batches
-// of rows. The Client fails over between the sink's hosts: the configured ones, and those
-// discovered from a Welcome (sink.go). Its mutable fields are atomic.
+// handshake asks what the sink has, and deliveries then send batches of rows. The Client fails over
+// between the sink's hosts: the configured ones, and those that a handshake has discovered
+// (sink.go). Its mutable fields are atomic.
 
 // The HTTP paths of a sink. See docs/internals/format/pipe.md.
 const (
@@ -87,14 +87,14 @@ func (c *Client) Close() { c.http.CloseIdleConnections() }
 
 // Handshake sends a handshake to the first host of the sink that responds.
 func (c *Client) Handshake(ctx context.Context, h replication.HandshakeRequest) (replication.HandshakeResponse, error) {
-	w, err := callAny[replication.HandshakeResponse](ctx, c, PathHandshake, func(to id.Cluster) any {
+	resp, err := callAny[replication.HandshakeResponse](ctx, c, PathHandshake, func(to id.Cluster) any {
 		h.To = to
 		return h
 	})
 	if err == nil {
-		c.onHandshake(ctx, w)
+		c.onHandshake(ctx, resp)
 	}
-	return w, err
+	return resp, err
 }
 
 // Deliver sends a batch to the host in use. A slow failure extends the timeout of later deliveries.

@@ -44,7 +44,7 @@ type incomingCheckpoint struct {
 	At       time.Time // time of the last delivery
 }
 
-// handshake is the last Hello of a stream at one host.
+// handshake is the last HandshakeRequest of a stream at one host.
 type handshake struct {
 	Stream     op.StreamID
 	Pipe, From string // name of the pipe, and endpoint of the sending host

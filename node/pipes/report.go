@@ -28,8 +28,8 @@ import (
 //
 // A report is a copy that belongs to its request; the statistics in it are read under Streams.mu.
 //
-// Survey and Refused only read. Announce sends the same request for its side effect, which makes
-// all hosts act on a changed pipe.
+// ClusterStatus and RefusedEntries only read. PropagateChanges sends the same request for its side
+// effect, which makes all hosts act on a changed pipe.
 
 // MethodReport is the RPC method that returns a host's pipe status. The request is a reportRequest
 // and the response a report, both in JSON.

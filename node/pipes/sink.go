@@ -26,7 +26,7 @@ import (
 //     moment longer. streamSink therefore checks the metadata before each delivery.
 //
 // The mnode owns the saved hosts (meta.Pipe.Known). The code runs in the goroutine that makes the
-// request. Streams.learning limits this host to one update at a time for each pipe.
+// request. Streams.savingHosts limits this host to one update at a time for each pipe.
 
 // mnodeUpdateTimeout is how long a stream waits for an mnode update. The next handshake retries it.
 const mnodeUpdateTimeout = time.Second
@@ -41,8 +41,8 @@ func (s *Streams) clientOf(view *meta.View, p meta.Pipe) *Client {
 	}
 	c := NewClient(view.SinkOf(p))
 	c.known = func() meta.KnownSink { return currentPipe().Known }
-	c.onHandshake = func(ctx context.Context, w replication.HandshakeResponse) {
-		discovered := discoverHosts(currentPipe(), w)
+	c.onHandshake = func(ctx context.Context, resp replication.HandshakeResponse) {
+		discovered := discoverHosts(currentPipe(), resp)
 		if discovered.Equal(c.known()) {
 			return
 		}
@@ -76,14 +76,14 @@ func (s streamSink) Handshake(ctx context.Context, h replication.HandshakeReques
 	host := s.streams.host
 	db, _ := host.View().Database(h.Database)
 	h.SchemaOwner, h.Mark = host.View().SchemaOwner(h.Database), db.RestoreMark
-	w, err := s.client.Handshake(ctx, h)
-	sinkOwnsSchema := w.Cluster == h.SchemaOwner.Cluster && w.Cluster != h.Cluster
-	if err == nil && sinkOwnsSchema && w.OneWay {
+	resp, err := s.client.Handshake(ctx, h)
+	sinkOwnsSchema := resp.Cluster == h.SchemaOwner.Cluster && resp.Cluster != h.Cluster
+	if err == nil && sinkOwnsSchema && resp.OneWay {
 		ctx, cancel := context.WithTimeout(ctx, mnodeUpdateTimeout)
 		defer cancel()
 		_ = host.Exec(ctx, command.SetSchemaOwner{Database: h.Database}) // the next handshake retries
 	}
-	return w, err
+	return resp, err
 }
 
 // Deliver sends a batch, unless the pipe has been dropped, stopped or changed. Streams.Run notices
@@ -119,8 +119,8 @@ func (s *Streams) hasStream(key jobKey, database string) bool {
 //
 // Loopback addresses count only if a configured URL is one too. A host that is advertised without
 // a URL keeps its previous one.
-func discoverHosts(p meta.Pipe, w replication.HandshakeResponse) meta.KnownSink {
-	found := meta.KnownSink{Cluster: w.Cluster, URLs: map[id.Host]string{}}
+func discoverHosts(p meta.Pipe, resp replication.HandshakeResponse) meta.KnownSink {
+	found := meta.KnownSink{Cluster: resp.Cluster, URLs: map[id.Host]string{}}
 	direct := false // the sink is reached without a proxy
 	local := false  // the sink runs on this machine
 	var ports []string
@@ -130,11 +130,11 @@ func discoverHosts(p meta.Pipe, w replication.HandshakeResponse) meta.KnownSink 
 		local = local || isLoopback(u)
 	}
 	var previous map[id.Host]string
-	if p.Known.Cluster == w.Cluster {
+	if p.Known.Cluster == resp.Cluster {
 		previous = p.Known.URLs
 		direct = len(previous) > 0 // an earlier handshake found no proxy
 	}
-	for dnode, advertised := range w.Hosts {
+	for dnode, advertised := range resp.Hosts {
 		u := parseURL(cmp.Or(advertised, previous[dnode]))
 		secureEnough := u.Scheme == "https" || u.Scheme == "http" && !p.Sink.Secure()
 		reachable := local || !isLoopback(u)
@@ -143,7 +143,7 @@ func discoverHosts(p meta.Pipe, w replication.HandshakeResponse) meta.KnownSink 
 			direct = direct || slices.Contains(ports, u.Port())
 		}
 	}
-	onlyConfiguredHost := len(w.Hosts) == 1 && len(previous) == 0
+	onlyConfiguredHost := len(resp.Hosts) == 1 && len(previous) == 0
 	if !direct || onlyConfiguredHost {
 		found.URLs = nil
 	}

@@ -20,7 +20,7 @@ const usersInterval = 5 * time.Second
 // UsersRequest is the request body of PathUsers. The sink adds the users and grants that it lacks, and
 // responds with the number of affected users.
 type UsersRequest struct {
-	To    id.Cluster `json:",omitzero"` // see replication.Hello.To
+	To    id.Cluster `json:",omitzero"` // see replication.HandshakeRequest.To
 	Users []meta.User
 }
 

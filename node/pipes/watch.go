@@ -50,8 +50,11 @@ func (s *Streams) watch(ctx context.Context) {
 			continue
 		}
 		reports, now := s.gather(ctx, reportRequest{}), s.host.Now()
-		// reports[0] is this host's. The status uses all reports; findings and totals use only that one.
-		next := &CachedStatus{newClusterStatus(view, reports).replication(now), map[string]Totals{}, newClusterStatus(view, reports[:1]).findings(now, was.Findings)}
+		next := &CachedStatus{
+			Replication: newClusterStatus(view, reports).replication(now),
+			Totals:      map[string]Totals{},
+			Findings:    newClusterStatus(view, reports[:1]).findings(now, was.Findings), // reports[0] is this host's
+		}
 		for _, p := range view.Pipes {
 			next.Totals[p.Name] = reports[0].Pipes[p.Number].Totals
 		}

@@ -259,11 +259,11 @@ func sumType(t sql.Type) sql.Type {
 // run reserves memory for the scan's buffers, for partitions and windows as they appear, and for
 // the result. The caller owns reservation and releases it.
 func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, subset route.Slice, reservation *memory.Reservation) (*route.Part, error) {
-	result := &route.Part{Super: p.src.table == nil, Columns: p.partColumns()}
+	result := &route.Part{Super: p.src.isSuperTable(), Columns: p.partColumns()}
 	if _, err := rowWidth(result.Columns); err != nil { // rejects rows wider than maxRowWidth
 		return nil, err
 	}
-	if p.where.empty() || (p.src.table != nil && !p.where.matchesTable(p.src.table)) {
+	if p.where.empty() || (!p.src.isSuperTable() && !p.where.matchesTable(p.src.table)) {
 		return result, nil
 	}
 	request := scan.AggregateRequest{
@@ -273,7 +273,7 @@ func (p *aggregatePlan) run(ctx context.Context, v *vnode.Vnode, subset route.Sl
 		return result, nil
 	}
 	// Of a super table, scan only the child tables that both WHERE and subset select.
-	if p.src.table == nil && (!p.where.matchesAllTables() || subset.Depth > 0) {
+	if p.src.isSuperTable() && (!p.where.matchesAllTables() || subset.Depth > 0) {
 		request.Tables = func(t *catalog.Table) bool { return subset.Has(t.Name) && p.where.matchesTable(t) }
 	}
 	if len(p.where.rows) > 0 {

@@ -45,31 +45,42 @@ func (e *Engine) alignStables(ctx context.Context, request plan.DefinitionReques
 	until := e.graceOf(cmp.Or(e.config.DropGrace, 24*time.Hour)).Until
 	grace := catalog.Grace{Dropped: request.Date.HLCTime.Time().UnixMilli(), Until: until}
 
-	// states[i][j] is the encoding of the jth super table of vgroup request.Align[i].
-	states := make([][][]byte, len(request.Align))
-	// sendToAll(nil) is step 1, and fills states. With a correction it is step 3.
-	sendToAll := func(state []byte) error {
-		change := op.AlignStable{State: state, Grace: grace, Numbered: op.Numbered{Number: request.Number, Floor: request.Floor}}
-		body, _ := json.Marshal(alignRequest{op.Date(request.Date), change}) // numbers and bytes always encode
-		for i, g := range request.Align {
-			reply, err := e.cluster.Forward(ctx, g, MethodAlign, body)
-			if err == nil && state == nil {
-				err = json.Unmarshal(reply, &states[i])
-			}
-			if err != nil { // always report ErrNotRun: the mnode would not retry after a refusal
-				return fmt.Errorf("%w: align the super tables of vgroup %d: %s", outcome.ErrNotRun, g, err.Error())
-			}
-		}
-		return nil
+	step := alignRequest{
+		Date: op.Date(request.Date),
+		Op:   op.AlignStable{Grace: grace, Numbered: op.Numbered{Number: request.Number, Floor: request.Floor}},
 	}
-	if err := sendToAll(nil); err != nil {
+	records, err := e.sendAlignStep(ctx, request.Align, step)
+	if err != nil {
 		return err
 	}
-	corrections, err := apply.PlanAlignment(states, grace)
-	for ; err == nil && len(corrections) > 0; corrections = corrections[1:] {
-		err = sendToAll(corrections[0])
+	corrections, err := apply.PlanAlignment(records, grace)
+	if err != nil {
+		return err
 	}
-	return err
+	for _, correction := range corrections {
+		step.Op.State = correction
+		if _, err := e.sendAlignStep(ctx, request.Align, step); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// sendAlignStep sends step to each vgroup in turn. If the step has no State, element i of the result
+// lists the encoded super tables of groups[i].
+func (e *Engine) sendAlignStep(ctx context.Context, groups []id.Group, step alignRequest) ([][][]byte, error) {
+	body, _ := json.Marshal(step) // numbers and bytes always encode
+	records := make([][][]byte, len(groups))
+	for i, g := range groups {
+		reply, err := e.cluster.Forward(ctx, g, MethodAlign, body)
+		if err == nil && step.Op.State == nil {
+			err = json.Unmarshal(reply, &records[i])
+		}
+		if err != nil { // always report ErrNotRun: the mnode would not retry after a refusal
+			return nil, fmt.Errorf("%w: align the super tables of vgroup %d: %s", outcome.ErrNotRun, g, err.Error())
+		}
+	}
+	return records, nil
 }
 
 // handleAlign applies one step of an alignment to a vgroup that this host leads. If the request has

@@ -66,7 +66,7 @@ func changePart(ctx context.Context, v *vnode.Vnode, table sql.TableName, r *rou
 		return nil, err
 	}
 	var change op.Op
-	p := &route.Part{Super: src.table == nil}
+	p := &route.Part{Super: src.isSuperTable()}
 	switch q := r.Parsed.(type) {
 	case *sql.AlterTable:
 		change, err = alterOp(src, q)
@@ -90,7 +90,7 @@ func wrongTableError(format string, args ...any) error {
 // table.
 func alterOp(src *source, q *sql.AlterTable) (op.Op, error) {
 	switch {
-	case src.table == nil: // a super table
+	case src.isSuperTable():
 	case src.stable != nil: // a child table
 		all := sql.AlterTable{Table: sql.TableName{Database: q.Table.Database, Name: src.stable.Name}, Stable: true, Alteration: q.Alteration}
 		return nil, wrongTableError("%s has the columns and tags of its super table. To change them for all its tables, run: %s", src.name, &all)
@@ -103,7 +103,7 @@ func alterOp(src *source, q *sql.AlterTable) (op.Op, error) {
 }
 
 func setTagsOp(src *source, q *sql.SetTags, m sql.TimeContext, p sql.Precision) (op.Op, error) {
-	if src.table == nil || src.stable == nil {
+	if src.isSuperTable() || src.stable == nil {
 		return nil, wrongTableError("%s has no tag values: SET TAG applies only to a child table of a super table", src.name)
 	}
 	values, err := m.TagValues(sql.Using{Table: q.Table, Tags: q.Tags, Values: q.Values}, src.tags(), p)

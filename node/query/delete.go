@@ -69,7 +69,7 @@ func compileDelete(ctx context.Context, src *source, q *sql.Delete, r *route.Req
 			"DELETE takes one time range (%s with <, <=, =, >=, > or BETWEEN) and conditions on tags, joined by AND: "+
 				"find the timestamps with SELECT, and delete each range separately", src.schema.Time.Name)}
 	}
-	op := op.Delete{Table: src.name, Stable: src.table == nil, SchemaHash: src.schema.Hash(), Range: w.span}
+	op := op.Delete{Table: src.name, Stable: src.isSuperTable(), SchemaHash: src.schema.Hash(), Range: w.span}
 	if !w.matchesAllTables() {
 		op.Tables = w.matchesTable
 	}

@@ -32,7 +32,7 @@ const pageBytes = 1 << 20
 
 // rowPlan is a compiled non-aggregate query for one vgroup.
 type rowPlan struct {
-	src           *source // the FROM clause; src.table is nil for a super table
+	src           *source // the FROM clause
 	where         *where
 	scope         *rowScope // the table columns that the scan must read
 	out           []output  // the selected columns, then hidden partition keys and sort keys
@@ -106,7 +106,7 @@ func (pl *planner) compileItem(p *rowPlan, item sql.Item, names *[]string) error
 		if p.tagsOnly {
 			all = []sql.Column{{Name: "tbname"}}
 		}
-		if p.src.table == nil || p.tagsOnly {
+		if p.src.isSuperTable() || p.tagsOnly {
 			all = append(all, p.src.tags()...)
 		}
 		for _, c := range all {
@@ -151,12 +151,12 @@ func (pl *planner) orderRows(p *rowPlan, q *sql.Select, names []string) error {
 		r, ok := q.OrderBy[0].Expr.(*sql.Ref)
 		if ok && p.src.isTime(r) {
 			p.descending = q.OrderBy[0].Desc
-			p.scanOrdered = len(q.OrderBy) == 1 || p.src.table != nil // timestamps are unique within a table
+			p.scanOrdered = len(q.OrderBy) == 1 || !p.src.isSuperTable() // timestamps are unique within a table
 		}
 	} else {
 		p.scanOrdered = true
 	}
-	alreadySorted := p.scanOrdered && p.src.table != nil && p.partitions == nil
+	alreadySorted := p.scanOrdered && !p.src.isSuperTable() && p.partitions == nil
 	if len(q.OrderBy) == 0 || alreadySorted {
 		return nil
 	}
@@ -206,7 +206,7 @@ var (
 // run returns one page of a vgroup's rows, starting after the given position. Across pages,
 // every row that exists for the whole query is returned exactly once.
 func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *route.ScanPosition, reservation *memory.Reservation) (*route.Part, error) {
-	result := &route.Part{Super: p.src.table == nil, Columns: make([]sql.Values, len(p.out)), SortKeys: len(p.sortKeys)}
+	result := &route.Part{Super: p.src.isSuperTable(), Columns: make([]sql.Values, len(p.out)), SortKeys: len(p.sortKeys)}
 	for i := range p.out {
 		result.Columns[i].Column = p.out[i].Column
 	}
@@ -224,7 +224,7 @@ func (p *rowPlan) run(ctx context.Context, v *vnode.Vnode, after *route.ScanPosi
 	if len(p.sortKeys) == 0 && rowsNeeded > 0 {
 		rowsNeeded -= int(min(returned, uint64(rowsNeeded)))
 	}
-	if p.where.empty() || rowsNeeded == 0 || (p.src.table != nil && !p.where.matchesTable(p.src.table)) {
+	if p.where.empty() || rowsNeeded == 0 || (!p.src.isSuperTable() && !p.where.matchesTable(p.src.table)) {
 		return result, nil
 	}
 	scanBytes := p.scope.batchBytes()
@@ -290,7 +290,7 @@ func (p *rowPlan) planScans(after *route.ScanPosition) []scan.Request {
 	if all.Columns == nil {
 		all.Columns = []string{} // nil would mean all
 	}
-	if p.src.table == nil && !p.where.matchesAllTables() {
+	if p.src.isSuperTable() && !p.where.matchesAllTables() {
 		all.Tables = p.where.matchesTable
 	}
 	if len(p.where.rows) > 0 {
@@ -306,14 +306,14 @@ func (p *rowPlan) planScans(after *route.ScanPosition) []scan.Request {
 	} else {
 		current.Range.From = nextTimestamp(after.Time)
 	}
-	if p.src.table == nil {
+	if p.src.isSuperTable() {
 		current.Tables = func(t *catalog.Table) bool { return t.Name == after.Table && p.where.matchesTable(t) }
 		all.Tables = func(t *catalog.Table) bool { return t.Name > after.Table && p.where.matchesTable(t) }
 	}
 	if current.Range.From < current.Range.To {
 		scans = append(scans, current)
 	}
-	if p.src.table == nil {
+	if p.src.isSuperTable() {
 		scans = append(scans, all)
 	}
 	return scans
@@ -373,7 +373,7 @@ func (p *rowPlan) scan(ctx context.Context, v *vnode.Vnode, r scan.Request, take
 		return nil
 	}
 	tables, row := []*catalog.Table{p.src.table}, &sql.Rows{Timestamps: []int64{0}}
-	if p.src.table == nil {
+	if p.src.isSuperTable() {
 		tables = v.Children(p.src.stable)
 	}
 	for _, t := range tables {

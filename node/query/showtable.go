@@ -66,13 +66,13 @@ func showTablePart(v *vnode.Vnode, q *sql.Show) (*route.Part, error) {
 	switch {
 	case err != nil:
 		return nil, err
-	case q.Kind == sql.ShowCreateStable && src.table != nil:
+	case q.Kind == sql.ShowCreateStable && !src.isSuperTable():
 		return nil, wrongTableError("%s is not a super table: use SHOW CREATE TABLE", src.name)
 	case q.Kind != sql.ShowTags:
 		statement := createStatement(src)
 		t = route.NewPart(varchar("Table", catalog.MaxNameBytes), varchar("Create Table", len(statement)))
 		t.AddRow(text(src.name), text(statement))
-	case src.table == nil:
+	case src.isSuperTable():
 		return nil, wrongTableError("%s is a super table: use SHOW TABLE TAGS FROM %s", src.name, q.Table)
 	default:
 		t = route.NewPart(systemTables["ins_tags"].columns...)
@@ -91,7 +91,7 @@ func createStatement(src *source) string {
 		return strings.Join(list, ", ")
 	}
 	switch {
-	case src.table == nil:
+	case src.isSuperTable():
 		return fmt.Sprintf("CREATE STABLE `%s` (%s) TAGS (%s)", src.name, declared(src.schema.All()), declared(src.tags()))
 	case src.stable == nil:
 		return fmt.Sprintf("CREATE TABLE `%s` (%s)", src.name, declared(src.schema.All()))

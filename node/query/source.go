@@ -37,6 +37,8 @@ func sourceOf(v *vnode.Vnode, from *sql.Source) (*source, error) {
 	return nil, route.NoTableError(src.name)
 }
 
+func (s *source) isSuperTable() bool { return s.table == nil }
+
 // tags returns the tag columns of the source, if any.
 func (s *source) tags() []sql.Column { return s.schema.Tags() }
 

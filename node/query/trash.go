@@ -18,10 +18,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file implements UNDROP, PURGE and SHOW DROPPED. A dropped database or table stays in the
-// trash for a grace period. UNDROP restores it and PURGE deletes it permanently; the functions named
-// untrash serve both. A name can be dropped repeatedly, so each object in the trash has an id: its
-// drop time in Unix milliseconds. In a statement, id 0 means that the user gave none.
+// This file implements UNDROP and PURGE. A dropped database or table stays in the trash for a grace
+// period. UNDROP restores it and PURGE deletes it permanently.
+//
+// If t is dropped, created and dropped again, the trash holds two tables named t. Each therefore has
+// an id: its drop time in Unix milliseconds. A statement may omit the id (ID is then 0) if only one
+// object has the name.
 //
 // The file keeps no state. The mnode (the metadata group) owns the dropped databases, and each
 // vgroup owns its dropped tables. The host that received the statement proceeds as follows:
@@ -30,8 +32,6 @@ import (
 //	table             send the statement to the vgroup that the name hashes to
 //	table, with AS    copy the rows to a new table (undropas.go)
 //	super table       have the mnode apply the statement in all vgroups, or in none
-//
-// undropOrPurgePart and droppedPart run on a vgroup's leader, and return its response, a route.Part.
 
 // Grace returns the grace period of a drop that happens now, or zero if nothing is to be kept.
 func (e *Engine) Grace() meta.Grace {
@@ -112,7 +112,7 @@ func (e *Engine) undropOrPurgeTable(ctx context.Context, s access.Session, db me
 		if err != nil {
 			return 0, err
 		}
-		u.ID = p.Affected // the id, not a row count
+		u.ID = trashIDOf(p)
 	}
 	if u.As != "" {
 		return u.ID, e.undropAs(ctx, s, db, u)
@@ -167,32 +167,28 @@ var errNamesInUse = fmt.Errorf("%w: the names of more than 1,000 child tables of
 // undropOrPurgePart runs UNDROP or PURGE on the leader of the vgroup that the name hashes to. It finds
 // the table in the trash, and then takes the first case that applies:
 //
-//	a super table   check the statement; return the id in Part.Affected, and set Part.Super
-//	u has no id     return the id in Part.Affected
+//	a super table   check the statement; return the id, and set Part.Super
+//	u has no id     return the id
 //	UNDROP ... AS   return the next batch of rows to copy
 //	otherwise       undrop or purge the table; only this case writes
 func (e *Engine) undropOrPurgePart(ctx context.Context, v *vnode.Vnode, r *route.Request, u sql.UndropOrPurge) (*route.Part, error) {
 	err := v.Read(ctx) // waits until all acknowledged writes are applied
 	// A resent request that was already applied succeeds, even if a split has since replaced v.
 	if _, repeated := v.Outcome(r.ID); repeated && (err == nil || route.IsSuperseded(err)) {
-		return &route.Part{Affected: u.ID}, v.ConfirmCopies(ctx)
+		return trashLookupPart(u.ID, false), v.ConfirmCopies(ctx)
 	}
 	if err != nil {
 		return nil, err
 	}
-	found := slices.DeleteFunc(slices.Clone(v.Trashed()), func(t *catalog.Trashed) bool { return !matchesDropped(u, t.Name, t.Dropped) })
-	if len(found) == 0 {
-		return nil, fault.ErrNotInTrash
+	trashed, err := findTrashed(v, u)
+	if err != nil {
+		return nil, err
 	}
-	last := found[len(found)-1]
-	if len(found) > 1 && u.ID == 0 {
-		return nil, ambiguousError(u, "TABLES", len(found), last.Dropped)
-	}
-	p := &route.Part{Affected: last.Dropped, Super: last.Stable != nil}
+	p := trashLookupPart(trashed.Dropped, trashed.Stable != nil)
 	switch {
 	case p.Super && u.As != "":
 		return nil, errUndropStableAs
-	case p.Super && !u.Purge && v.Stable(u.Object.Name) == nil && v.NamesInUse(last.Stable) > maxDisplaced:
+	case p.Super && !u.Purge && v.Stable(u.Object.Name) == nil && v.NamesInUse(trashed.Stable) > maxDisplaced:
 		return nil, errNamesInUse
 	case p.Super || u.ID == 0: // lookup only
 	case u.As != "":
@@ -203,61 +199,26 @@ func (e *Engine) undropOrPurgePart(ctx context.Context, v *vnode.Vnode, r *route
 	return p, err
 }
 
-var droppedColumns = []sql.Column{
-	varchar("name", catalog.MaxNameBytes), varchar("type", 12), column("id", sql.TypeBigInt),
-	column("drop_time", sql.TypeTimestamp), column("kept_until", sql.TypeTimestamp),
+// findTrashed returns the table or super table in the trash of v that u refers to.
+func findTrashed(v *vnode.Vnode, u sql.UndropOrPurge) (*catalog.Trashed, error) {
+	found := slices.DeleteFunc(slices.Clone(v.Trashed()), func(t *catalog.Trashed) bool { return !matchesDropped(u, t.Name, t.Dropped) })
+	if len(found) == 0 {
+		return nil, fault.ErrNotInTrash
+	}
+	last := found[len(found)-1]
+	if len(found) > 1 && u.ID == 0 {
+		return nil, ambiguousError(u, "TABLES", len(found), last.Dropped)
+	}
+	return last, nil
 }
 
-func droppedRow(name, kind string, g meta.Grace) []sql.Value {
-	return []sql.Value{text(name), text(kind), integer(g.Dropped), timestampValue(g.Dropped), timestampValue(g.Until)}
+// trashLookupPart returns the response that identifies a table in the trash. The id travels in the
+// field of the row count, from which trashIDOf reads it.
+func trashLookupPart(trashID int64, superTable bool) *route.Part {
+	return &route.Part{Affected: trashID, Super: superTable}
 }
 
-func (e *Engine) showDroppedDatabases() *Result {
-	list := route.NewPart(droppedColumns...)
-	for _, t := range e.cluster.View().Trash {
-		list.AddRow(droppedRow(t.Name, "database", t.Grace)...)
-	}
-	return resultOf(list)
-}
-
-// showDroppedTables lists the trash of a database by name.
-func (e *Engine) showDroppedTables(ctx context.Context, s access.Session, q *sql.Show) (*Result, error) {
-	db, err := e.router.Database(ctx, cmp.Or(q.Database, s.Database))
-	if err != nil {
-		return nil, err
-	}
-	all := route.NewPart(droppedColumns...)
-	responses, err := e.fetchParts(ctx, &route.Request{Database: db.Name, Text: q.String(), Parsed: q, Time: sql.TimeContext{Zone: s.Zone}}, db.Groups)
-	if err != nil {
-		return nil, err
-	}
-	for g, p := range responses {
-		if len(p.Columns) != len(droppedColumns) {
-			return nil, route.ErrBadResponse
-		}
-		for _, row := range p.AllRows() {
-			// Every vgroup lists a dropped super table. Keep only the row of the one that it hashes to.
-			if route.ShardOf(row[0].Text, db.Groups) == db.Groups[g] {
-				all.AddRow(row...)
-			}
-		}
-	}
-	sortPart(all, []sortKey{{}}) // by column 0, the name
-	return resultOf(all), nil
-}
-
-// droppedPart lists the trash of one vgroup.
-func droppedPart(v *vnode.Vnode) *route.Part {
-	list := route.NewPart(droppedColumns...)
-	for _, t := range v.Trashed() {
-		kind := "table"
-		if t.Stable != nil {
-			kind = "super table"
-		}
-		list.AddRow(droppedRow(t.Name, kind, meta.Grace(t.Grace))...)
-	}
-	return list
-}
+func trashIDOf(p *route.Part) int64 { return p.Affected }
 
 // Purge permanently removes a database or table from the trash, like PURGE but without a session.
 func (e *Engine) Purge(ctx context.Context, d sql.Dropped) error {

@@ -33,17 +33,18 @@ var errUndropStableAs = &sql.Error{Code: sql.CodeNotSupported, Text: "UNDROP of 
 	"To keep the rows of both, follow the steps in docs/guides/undo.md"}
 
 // undropAs copies the dropped table with the id u.ID to the new table u.As. Writing the first batch
-// creates that table. In the loop, after is the position of the last row copied, and begun is true
-// once the new table may exist. From then on, an error tells the user to drop the partial copy.
+// creates that table. Once it may exist, an error asks the user to drop the partial copy.
 func (e *Engine) undropAs(ctx context.Context, s access.Session, db meta.Database, u sql.UndropOrPurge) error {
-	for after, begun := (*route.ScanPosition)(nil), false; ; {
+	var after *route.ScanPosition // the last row copied
+	copyMayExist := false
+	for {
 		p, err := e.nextBatch(ctx, db.Name, u, after)
 		if err == nil {
 			_, err = e.backups.RestoreAuthorized(ctx, s, backup.RestoreRequest{Database: db.Name, Frame: p.Columns[0].Bytes(0)})
 			// Even a failed write may have created the table, unless there was no memory for new tables.
-			begun = begun || err == nil || outcome.Coded(err).Code != meta.CodeOutOfMemory
+			copyMayExist = copyMayExist || err == nil || outcome.Coded(err).Code != meta.CodeOutOfMemory
 		}
-		if err != nil && begun {
+		if err != nil && copyMayExist {
 			return unfinishedError(causeOr(ctx, err), fmt.Sprintf("the copy %s may be incomplete: DROP it and try again. "+
 				"If the table is too large to copy, DROP the table that has its name, and UNDROP it without AS", u.As))
 		}

@@ -18,7 +18,8 @@ import (
 // This file estimates how many log entries a recovery loses, so that the operator can decide before
 // confirming it. The arbitrator has a replica, or witness, in each group that it votes in, which
 // records a log position. Comparing that position with the newest surviving log bounds the loss.
-// The survivors are the hosts that continue after the recovery.
+// For example, if that log ends at entry 90 and the witness has entry 100 of the same term, 10 entries
+// are lost. The survivors are the hosts that continue after the recovery.
 //
 // The entry point is Losses. It changes nothing on disk, and runs in the goroutine that owns the
 // StoppedHost.
@@ -41,7 +42,7 @@ type Loss struct {
 // Survival classifies what the survivors have of a group.
 type Survival uint8
 
-// The kinds of copies, from the safest to the least safe.
+// The values of Survival, from the safest to the least safe.
 const (
 	Majority    Survival = iota // a majority of the voters, so every committed entry
 	Synchronous                 // enough voters that the lost hosts could commit only with the arbitrator
@@ -168,6 +169,12 @@ func (h *StoppedHost) losses(positions map[witness]peer.Message) (list []Loss) {
 		}
 		list = append(list, l)
 	}
+	return append(list, h.unlistedGroups()...)
+}
+
+// unlistedGroups returns a Loss for each group that has a surviving replica, but whose creation the
+// surviving metadata lacks.
+func (h *StoppedHost) unlistedGroups() (list []Loss) {
 	unlisted := map[id.Group]bool{}
 	for _, s := range h.survivors {
 		for n, r := range s.Replicas {

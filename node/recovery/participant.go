@@ -189,7 +189,7 @@ func (h *StoppedHost) perform(r request) error {
 	if r.Step == stepInspect || r.Step == stepPause {
 		return nil
 	}
-	r.Plan.Survivor = h.Dnode()
+	r.Plan.Self = h.Dnode()
 	if err := h.record.BeginRecovery(r.Plan); err != nil || r.Step == stepDecide {
 		return err
 	}

@@ -20,7 +20,7 @@ import (
 //
 // The entry point is Fence, step 2 of a recovery (see StoppedHost). It handles these responses:
 //
-//	Permitted        go on to the next arbitrator, if there is one
+//	Permitted        continue with the next arbitrator, if there is one
 //	RetryLater       keep asking: the arbitrator is still checking for other hosts
 //	OtherAlive       fail: another host is connected to the arbitrator
 //	OtherContinued   ErrSuperseded: another host was recovered first

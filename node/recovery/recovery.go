@@ -291,7 +291,7 @@ func (h *StoppedHost) execute(plan record.Recovery) error {
 // rewriteLog applies plan to the WAL in one write. It is idempotent.
 func (h *StoppedHost) rewriteLog(plan record.Recovery) error {
 	recoverEntry, err := command.Envelope{
-		At: plan.At, Command: command.Recover{Survivor: plan.Survivor, Survivors: plan.Survivors, Replicas: plan.Replicas, History: plan.History},
+		At: plan.At, Command: command.Recover{MetadataHost: plan.Self, Survivors: plan.Survivors, Replicas: plan.Replicas, History: plan.History},
 	}.Encode()
 	if err != nil {
 		return err

@@ -133,7 +133,8 @@ func (h *StoppedHost) newestReplica(g meta.Group) (best replica, on meta.Dnode, 
 			continue
 		}
 		order := compareLogs(r, best)
-		if !found || order > 0 || order == 0 && g.ID != id.Mnode && !votes(g, on.UUID) {
+		winsTie := order == 0 && g.ID != id.Mnode && !votes(g, on.UUID)
+		if !found || order > 0 || winsTie {
 			best, on, found = r, s.Dnode, true
 		}
 	}
@@ -149,7 +150,7 @@ func votes(g meta.Group, u id.UUID) bool {
 // decide saves the decision on every survivor, and then makes the plan. It returns the plan of an
 // interrupted run on this host instead, unless another host has been lost since.
 func (h *StoppedHost) decide(ctx context.Context, now time.Time) (record.Recovery, error) {
-	plan := record.Recovery{At: now.UTC(), On: h.config.EndPoint(), Survivor: h.survivors[0].ID, Survivors: h.Survivors()}
+	plan := record.Recovery{At: now.UTC(), On: h.config.EndPoint(), Self: h.survivors[0].ID, Survivors: h.Survivors()}
 	for _, d := range h.Lost() {
 		if !d.UUID.IsZero() {
 			plan.Abandoned = append(plan.Abandoned, d.UUID)

@@ -113,7 +113,7 @@ func TestSiteRecoveryResumes(t *testing.T) {
 					t.Error("the other host may run its replicas after the decision")
 				}
 				share := plan
-				share.Survivor = 2
+				share.Self = 2
 				for _, step := range []func(record.Recovery) error{h.record.BeginRecovery, h.rewriteLog, func(record.Recovery) error { return h.record.EndRecovery(false) }}[:min(steps, 3)] {
 					must(t, step(share))
 				}

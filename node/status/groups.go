@@ -43,13 +43,7 @@ func (in *Inputs) groupRow(g meta.Group, hosts map[id.Host]hostStatus) GroupRow 
 		host := hosts[m.Dnode]
 		report, reported := host.report.Group(g.ID)
 		reported = reported && report.Self == m.Replica // not an earlier replica on the same host
-		member := MemberRow{Dnode: m.Dnode, Fault: report.Fault, FailedEntry: report.FailedEntry, Snapshot: snapshotProgress(m.Replica, local.Members)}
-		// If this host knows of no snapshot transfer to m, another host may have reported one.
-		for _, otherHost := range hosts {
-			if other, ok := otherHost.report.Group(g.ID); ok && otherHost.online && member.Snapshot.Bytes == 0 {
-				member.Snapshot = snapshotProgress(m.Replica, other.Members)
-			}
-		}
+		member := MemberRow{Dnode: m.Dnode, Fault: report.Fault, FailedEntry: report.FailedEntry, Snapshot: findSnapshot(g.ID, m.Replica, local, hosts)}
 		switch {
 		case !host.online, !reported, report.Fault != "", !report.Formed: // shown as offline
 		case hasLocal && m.UUID == in.Directory:
@@ -111,6 +105,18 @@ func (g *GroupRow) readProgress(group meta.Group, leader consensus.Status, hosts
 			g.Lag = max(g.Lag, lag)
 		}
 	}
+}
+
+// findSnapshot returns the progress of a snapshot transfer to replica r of g. If the local replica
+// knows of none, another online host may have reported one.
+func findSnapshot(g id.Group, r id.Replica, local consensus.Status, hosts map[id.Host]hostStatus) SnapshotProgress {
+	progress := snapshotProgress(r, local.Members)
+	for _, host := range hosts {
+		if report, ok := host.report.Group(g); ok && host.online && progress.Bytes == 0 {
+			progress = snapshotProgress(r, report.Members)
+		}
+	}
+	return progress
 }
 
 // snapshotProgress returns the progress of a snapshot transfer to replica r, given one host's member

@@ -95,7 +95,7 @@ type GroupRow struct {
 	Members    []MemberRow
 	Learners   []MemberRow    // the replicas on learner hosts; RoleSlave means up to date
 	Blocked    bool           // the leader refuses writes because of the option DEGRADE
-	Mode       consensus.Mode // considers only voting replicas; see Safety
+	Mode       consensus.Mode // considers only voting replicas; see EffectiveMode
 	Missing    int            // configured data replicas that are absent or do not vote
 	Joining    int            // data replicas that are being added
 	Uneven     bool           // the two sites do not each hold half of its voters
@@ -187,6 +187,36 @@ func Build(in *Inputs) Overview {
 	o.Alive = clusterAlive(o)
 	o.Tasks = plan.WithRecordedTasks(v, in.Now, in.Tasks)
 	return o
+}
+
+// clusterAlive returns the result of SHOW CLUSTER ALIVE:
+//
+//	0  no vgroup has a leader; in a cluster without vgroups, the mnode has none
+//	1  all groups have leaders, all hosts and required replicas are online, and nothing blocks writes
+//	2  anything in between
+func clusterAlive(o Overview) int {
+	ledGroups, healthy := 0, len(o.BlockedByDisk()) == 0
+	for _, g := range o.Groups {
+		if g.hasLeader() {
+			ledGroups++
+		}
+		extra := max(g.Joining-g.Missing, 0) // replicas being added for a move are not required
+		if !g.hasLeader() || g.Blocked || g.Onlines < len(g.Members)-extra {
+			healthy = false
+		}
+	}
+	for _, d := range o.Dnodes {
+		if d.Status == DnodeOffline {
+			healthy = false
+		}
+	}
+	switch {
+	case o.Master == 0 && ledGroups == 0, len(o.Groups) > 0 && ledGroups == 0:
+		return 0
+	case healthy && o.Master != 0:
+		return 1
+	}
+	return 2
 }
 
 // ForeignHost is a host of another cluster that answers at this host's firstEp or secondEp.

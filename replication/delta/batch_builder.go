@@ -64,13 +64,13 @@ type Sink struct {
 // Batch is the set of changes that a stream sends to its sink at one time.
 type Batch struct {
 	Payloads [][]Payload // for each vgroup of the sink, in delivery order
-	// FirstHLCTime is the HLC timestamp of the first entry that is relevant to pipes, and Upto is the
+	// FirstHLCTime is the HLC timestamp of the first entry that is relevant to pipes, and Last is the
 	// position of the last. Both are zero if there is none.
 	FirstHLCTime hlc.Timestamp
 	Last         op.Position
 	Omitted      []id.Cluster // the origins in Sink.Direct whose rows were omitted
 	// Horizon is zero unless the rows of a dropped table were left out. It is then an entry at or
-	// after the DROP, which may be later than Upto. The sink stores it, so that the rows are sent
+	// after the DROP, which may be later than Last. The sink stores it, so that the rows are sent
 	// after all if the source loses that part of its log.
 	Horizon id.Index
 	// Rows counts the rows in Payloads. Filtered counts rows that the sink already has or receives
@@ -219,7 +219,9 @@ func (x *batchBuilder) addChildByName(p *payloadWriter, child *cachedTable, sche
 	if p.child.schema != schema {
 		p.child.schema, p.child.definition = schema, p.Define(x.stableDefinition(child.stable, schema))
 	}
-	child.payload, child.number, child.schema = p.serial, p.AddName(p.child.definition, child.name, child.incarnation, child.tombstone), schema
+	child.payload = p.serial
+	child.number = p.AddName(p.child.definition, child.name, child.incarnation, child.tombstone)
+	child.schema = schema
 }
 
 func (x *batchBuilder) addBlock(vgroup int, t catalog.TableWithSchema, b op.PipedBlock) {

@@ -23,7 +23,7 @@ import (
 // For example, A writes 1 to a row, and B writes 2 to it a moment later. Both end up with 2. B counts
 // a conflict when the 1 arrives, and can save that value for the operator.
 //
-// Detection requires a read. catalog.Table.Written avoids that read unless this cluster has written to
+// Detection requires a read. catalog.Table.NewestWrite avoids that read unless this cluster has written to
 // the table later than the other cluster.
 
 // Conflict holds the values of a remote row that lost a conflict: they differ from newer local
@@ -44,7 +44,7 @@ type conflictBuffer struct {
 // maxConflictBufferBytes is the size at which a conflictBuffer is flushed.
 const maxConflictBufferBytes = 1 << 20
 
-// countConflicts counts the conflicts among the rows of a decoded block that x.take selects. It
+// countConflicts counts the conflicts among the rows of a decoded block that x.keepRow selects. It
 // walks the delivered rows c and the local rows in timestamp order. A delivered row is checked if a
 // local row has its timestamp, or if the table has range tombstones.
 func (x *translation) countConflicts(ctx context.Context, c *scan.Cursor, to *apply.Destination) error {

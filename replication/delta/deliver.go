@@ -60,10 +60,10 @@ type Delivery struct {
 	// In the stream checkpoint, Count is the value that the source expects the vgroup to have.
 	// Position, Horizon and Omitted are the new values to store.
 	op.StreamCheckpoint
-	// Cut is set during a resync, in which the source compares checksums of its rows with the sink
+	// ResyncCutoff is set during a resync, in which the source compares checksums of its rows with the sink
 	// instead of shipping its log. Only versions up to this HLC timestamp are compared, and only
 	// missing rows are stored.
-	Cut hlc.Timestamp `json:",omitzero"`
+	ResyncCutoff hlc.Timestamp `json:"Cut,omitzero"`
 	// LaterPass is set in the later passes of a resync. The first pass has counted the conflicts.
 	LaterPass bool `json:"Again,omitzero"`
 	// SourceLost reports that the source may have lost rows that it delivered earlier. This vgroup
@@ -72,6 +72,8 @@ type Delivery struct {
 	SourceLost bool   `json:",omitzero"`
 	Payload    []byte `json:"-"` // if empty, only the checkpoint changes
 }
+
+func (d *Delivery) isResync() bool { return d.ResyncCutoff != 0 }
 
 // DeliveryResult is the result of a delivery.
 type DeliveryResult struct {
@@ -125,6 +127,17 @@ func (c auditLists) add(name string, step apply.MergeStep, redefines bool) {
 	}
 }
 
+// addTable records what plan does to a table.
+func (c auditLists) addTable(table *op.TableState, plan apply.TablePlan) {
+	hasOwnSchema := table.Def.Name == "" // it has no super table
+	changesSchema := plan.Step != apply.StepMerge || plan.Next != nil
+	c.add(table.Name, plan.Step, hasOwnSchema && changesSchema)
+	createsWithDeletes := plan.Step == apply.StepCreate && table.Tombstones != nil
+	if plan.Tombstones != nil || createsWithDeletes {
+		c["delete from"] = append(c["delete from"], table.Name)
+	}
+}
+
 func (c auditLists) report(audit func(action string, tables []string)) {
 	for _, action := range []string{"drop", "define", "delete from"} {
 		if audit != nil && len(c[action]) > 0 {
@@ -152,7 +165,7 @@ func Deliver(ctx context.Context, v Leader, d Delivery, r DeliverOptions) (Deliv
 type deliveryState struct {
 	leader         Leader
 	view           *apply.LiveView
-	Delivery                      // the request: Stream, Count, Position, Cut and so on
+	Delivery                      // the request: Stream, Count, Position, ResyncCutoff and so on
 	DeliverOptions                // Piped, Grace and the callbacks
 	*op.PipeBatch                 // the decoded payload: Definitions, Tables, Blocks and Checksums
 	stableConflict error          // the first schema conflict of a super table; a drop in this batch may resolve it
@@ -237,55 +250,68 @@ func (in *deliveryState) define(ctx context.Context, def *op.SchemaDef, p apply.
 // source sends the delivery again, and the tables that were merged need no more work.
 const maxMergeRounds = 16
 
-// mergeTables creates, alters and drops local tables to match the delivered ones. Each round plans one
-// step for each table, and proposes the tables that need one. A schema conflict is returned only when
-// no step is left, because a drop may resolve it. While a super table is in conflict, only drops are
-// proposed.
+// mergeTables creates, alters and drops local tables to match the delivered ones. It plans and proposes
+// changes until none is left. Only then does it return a schema conflict, because a drop may resolve it.
 func (in *deliveryState) mergeTables(ctx context.Context) error {
 	for range maxMergeRounds {
-		// changes holds the tables to propose, growth the catalog memory that they need, and audited
-		// their names for the audit log. work bounds the cost of applying one proposal.
-		changes, conflict, growth := &op.PipeBatchWriter{}, in.stableConflict, int64(0)
-		audited := auditLists{}
-		for i, work := 0, 0; i < len(in.Tables) && work < apply.MaxMergeBytes; i++ {
-			t := &in.Tables[i]
-			if !t.Described {
-				continue
-			}
-			p, err := in.plan(t)
-			if _, conflicts := errors.AsType[*catalog.ConflictError](err); conflicts {
-				conflict = cmp.Or(conflict, err)
-			} else if err != nil {
-				return err
-			} else if p.Step == apply.StepDrop || p.Step != apply.StepNone && in.stableConflict == nil {
-				changes.Add(t)
-				work, growth = work+p.Work, growth+p.Growth(t, in.view.Catalog().Stable(t.Def.Name))
-				// Only a plain table, which has no super table name, has a schema of its own to audit.
-				audited.add(t.Name, p.Step, t.Def.Name == "" && (p.Step != apply.StepMerge || p.Next != nil))
-				if p.Tombstones != nil || p.Step == apply.StepCreate && t.Tombstones != nil {
-					audited["delete from"] = append(audited["delete from"], t.Name)
-				}
-			}
+		round := mergeRound{conflict: in.stableConflict, audited: auditLists{}}
+		if err := in.planRound(&round); err != nil {
+			return err
 		}
-		if changes.TableCount() == 0 {
-			return conflict
+		if round.tables.TableCount() == 0 {
+			return round.conflict
 		}
-		if err := in.proposeTables(ctx, changes, growth, audited); err != nil {
+		if err := in.proposeRound(ctx, &round); err != nil {
 			return err
 		}
 	}
 	return fault.ErrStaleDelivery
 }
 
-// proposeTables reserves the growth of the catalog, and proposes the states of tables.
-func (in *deliveryState) proposeTables(ctx context.Context, changes *op.PipeBatchWriter, growth int64, audited auditLists) error {
-	release, err := in.leader.ReserveCatalog(growth, false)
+// mergeRound collects the table changes for one proposal.
+type mergeRound struct {
+	tables      op.PipeBatchWriter // the delivered tables that differ from the local ones
+	workBytes   int                // estimated cost of applying them
+	growthBytes int64              // catalog memory that they need
+	audited     auditLists
+	conflict    error // the first schema conflict
+}
+
+// planRound adds the tables that need a change to round, until it reaches apply.MaxMergeBytes.
+func (in *deliveryState) planRound(round *mergeRound) error {
+	for i := 0; i < len(in.Tables) && round.workBytes < apply.MaxMergeBytes; i++ {
+		table := &in.Tables[i]
+		if !table.Described { // the batch only names it, for its rows
+			continue
+		}
+		plan, err := in.plan(table)
+		_, isConflict := errors.AsType[*catalog.ConflictError](err)
+		switch {
+		case isConflict:
+			round.conflict = cmp.Or(round.conflict, err)
+		case err != nil:
+			return err
+		case plan.Step == apply.StepNone: // the local table is up to date
+		case in.stableConflict != nil && plan.Step != apply.StepDrop: // only drops proceed while a super table is in conflict
+		default:
+			round.tables.Add(table)
+			round.workBytes += plan.Work
+			round.growthBytes += plan.Growth(table, in.view.Catalog().Stable(table.Def.Name))
+			round.audited.addTable(table, plan)
+		}
+	}
+	return nil
+}
+
+// proposeRound reserves catalog memory for the changes, audits them and proposes them.
+func (in *deliveryState) proposeRound(ctx context.Context, round *mergeRound) error {
+	release, err := in.leader.ReserveCatalog(round.growthBytes, false)
 	if err != nil {
 		return err
 	}
 	defer release()
-	audited.report(in.Audit)
-	return in.propose(ctx, op.KindMergeTables, changes.Append(catalog.AppendGrace(nil, in.Grace)))
+	round.audited.report(in.Audit)
+	return in.propose(ctx, op.KindMergeTables, round.tables.Append(catalog.AppendGrace(nil, in.Grace)))
 }
 
 // plan returns the next merge step for a table. It fails if the table must be created and the disk

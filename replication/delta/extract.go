@@ -75,7 +75,7 @@ func (x *extraction) add(e consensus.Entry) error {
 	}
 	d := unpack.Checked(e.Data)
 	// A table's ID is the log position of its creation. next tracks the position after each statement,
-	// so that a table can be told from a later one of the same name.
+	// so that a table can be distinguished from a later one of the same name.
 	header, next := op.DecodeEntryHeader(&d), catalog.ObjectID(e.Index)<<catalog.PositionBits
 	for i := 0; i < header.Count && d.Err() == nil; i++ {
 		kind, _, body := op.DecodeStatement(&d)

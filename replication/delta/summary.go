@@ -11,7 +11,7 @@ import (
 )
 
 // This file computes the checksum by which an operator compares a database on two clusters. A vgroup
-// can be large, so each call of Summarize reads only the next part of it, with a catalogScan (resync.go).
+// can be large, so each call of Summarize reads only the next part of it, with a catalogScan.
 // The caller owns the Cursor, repeats the call until Cursor.End, and adds up the results. Nothing here
 // changes tables or rows.
 

@@ -22,9 +22,7 @@ import (
 // that are too old or whose table was dropped.
 //
 // Most deliveries come from the source's log. The others belong to a resync, in which the source
-// compares its stored rows with the local ones, and only missing rows are stored. Delivery.Cut is both
-// a flag and a time: it is zero outside a resync, and otherwise the HLC timestamp at which the resync
-// started. The resync does not compare later writes, because they arrive from the log.
+// compares its stored rows with the local ones, and only missing rows are stored.
 //
 // A translation belongs to one call, and does not change the replica.
 
@@ -32,7 +30,7 @@ import (
 // validated, because one that Apply cannot read would stop all replicas. Most blocks are then
 // stored unchanged.
 type translation struct {
-	*deliveryState          // input: Tables, Blocks, Checksums and Cut
+	*deliveryState          // input: Tables, Blocks, Checksums and ResyncCutoff
 	RowCounts               // output: Stored, TooOld, Dropped, Partial and Conflicts
 	statements     [][]byte // the encoded blocks of each statement; never empty
 	differ         []int    // indexes of the Checksums that differ from the local rows
@@ -71,9 +69,13 @@ const (
 //     rows, has other columns than the local table, or spans too much time for one file.
 //  4. It saves the delivered values that have lost to newer local ones.
 func (in *deliveryState) translate(ctx context.Context) (*translation, error) {
-	x := &translation{deliveryState: in, statements: [][]byte{make([]byte, 0, len(in.Blocks)*5/4)}, accepted: block.Range{From: in.leader.OldestWritable(0), To: catalog.MaxTimestamp(in.view.Config().Precision) + 1}}
+	x := &translation{
+		deliveryState: in,
+		statements:    [][]byte{make([]byte, 0, len(in.Blocks)*5/4)},
+		accepted:      block.Range{From: in.leader.OldestWritable(0), To: catalog.MaxTimestamp(in.view.Config().Precision) + 1},
+	}
 	x.build.MaxSpan = in.view.Config().Window(in.view.Applied())
-	targets, view, err := in.view.FindDestinations(in.PipeBatch, in.Cut != 0, !in.LaterPass)
+	targets, view, err := in.view.FindDestinations(in.PipeBatch, in.isResync(), !in.LaterPass)
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +84,7 @@ func (in *deliveryState) translate(ctx context.Context) (*translation, error) {
 		defer view.Close()
 		x.local = scan.NewReader(view)
 		// For the checksums, the reader may skip blocks that were written after the resync started.
-		x.local.Cut, x.records = in.Cut, view.Records
+		x.local.Cut, x.records = in.ResyncCutoff, view.Records
 		defer x.local.Close()
 		if err := x.compare(ctx); err != nil {
 			return nil, err
@@ -122,7 +124,7 @@ func (x *translation) compare(ctx context.Context) error {
 		if to.Table == nil {
 			continue
 		}
-		own, err := x.local.ChecksumUpTo(ctx, catalog.TableWithSchema{Table: to.Table, ReadSchema: to.Schema}, remote.Range, x.Cut, remote.Rows)
+		own, err := x.local.ChecksumUpTo(ctx, catalog.TableWithSchema{Table: to.Table, ReadSchema: to.Schema}, remote.Range, x.ResyncCutoff, remote.Rows)
 		if err != nil {
 			return err
 		}
@@ -216,7 +218,7 @@ func (x *translation) emitNeededRows(ctx context.Context, b *op.PipedBlock, c *s
 			return err
 		}
 	}
-	if x.Cut != 0 { // in a resync
+	if x.isResync() {
 		if err := x.skipKnownRows(ctx, c, to); err != nil {
 			return err
 		}
@@ -230,7 +232,7 @@ func (x *translation) emitNeededRows(ctx context.Context, b *op.PipedBlock, c *s
 
 // canCopyRow is a fast path. It reports whether a block is one plain row that needs no conversion.
 func (x *translation) canCopyRow(b *op.PipedBlock, to *apply.Destination) bool {
-	if !block.IsPlainRow(b.Block) || x.Cut != 0 || b.Header.First < x.accepted.From || b.Header.First >= x.accepted.To {
+	if !block.IsPlainRow(b.Block) || x.isResync() || b.Header.First < x.accepted.From || b.Header.First >= x.accepted.To {
 		return false
 	}
 	return x.readerFor(to.From).NeedsNoConversion(b.Header.SchemaVersion) && block.ValidPlainRow(b.Header.Body, to.Schema.Live())
@@ -246,18 +248,21 @@ func (x *translation) freeReaders() {
 	}
 }
 
-// skipKnownRows clears x.take for the rows that add nothing. A row is kept only if it has a version at
-// or before the resync start (x.Cut) that wins over the local value and the local range tombstones.
+// skipKnownRows clears x.keepRow for the rows that add nothing. A row is kept only if it has a version at
+// or before the resync start (x.ResyncCutoff) that wins over the local value and the local range tombstones.
 func (x *translation) skipKnownRows(ctx context.Context, c *scan.Cursor, to *apply.Destination) error {
 	times, tombstones := c.Values.Timestamps, catalog.RangeTombstonesOf(x.records, to.Table.Series)
 	checkRow := func(row int, local *scan.Cursor, localRow int) {
 		deletedUpTo := tombstones.Overlapping(times[row], times[row]).Newest()
-		wins := func(v, stored block.Version) bool { return v.HLCTime <= x.Cut && v.NewerThan(stored.Max(deletedUpTo)) }
+		wins := func(v, stored block.Version) bool {
+			return v.HLCTime <= x.ResyncCutoff && v.NewerThan(stored.Max(deletedUpTo))
+		}
 		isNew := wins(c.Version(row), local.Version(localRow))
 		for j := range c.Values.Columns {
 			v, stored := c.Versions.Cell(j, row), local.Versions.Cell(j, localRow)
 			// If the versions are equal, the value with the larger hash wins.
-			isNew = isNew || wins(v, stored) || v == stored && wins(v, block.Absent) && c.ValueHash(j, row) > local.ValueHash(j, localRow)
+			tied := v == stored && wins(v, block.Absent)
+			isNew = isNew || wins(v, stored) || tied && c.ValueHash(j, row) > local.ValueHash(j, localRow)
 		}
 		x.keepRow[row] = x.keepRow[row] && isNew
 	}
@@ -276,7 +281,7 @@ func (x *translation) skipKnownRows(ctx context.Context, c *scan.Cursor, to *app
 	})
 }
 
-// rebuild encodes the rows that x.take selects into new blocks.
+// rebuild encodes the rows that x.keepRow selects into new blocks.
 func (x *translation) rebuild(c *scan.Cursor, to *apply.Destination, path []id.Cluster) error {
 	x.build.Begin(store.Series(to.Table.ID), to.Schema, func(b *store.Block) error {
 		x.emit(to, path, block.VersionOf(b), b.Data, b.Rows)
@@ -292,7 +297,9 @@ func (x *translation) rebuild(c *scan.Cursor, to *apply.Destination, path []id.C
 // emit appends a block to the last statement, or starts a new statement if that one is full.
 func (x *translation) emit(to *apply.Destination, path []id.Cluster, newest block.Version, encoded []byte, rows int) {
 	const headerBytes = 16 << 10 // space for the statement and block headers, with their cluster lists
-	if len(x.statements[len(x.statements)-1])+len(encoded)+headerBytes > op.MaxStatementBytes || x.lastBlocks == op.MaxPipeBatchBlocks || x.lastDecodedBytes >= op.FullDecodedBytes {
+	fits := len(x.statements[len(x.statements)-1])+len(encoded)+headerBytes <= op.MaxStatementBytes
+	full := x.lastBlocks == op.MaxPipeBatchBlocks || x.lastDecodedBytes >= op.FullDecodedBytes
+	if !fits || full {
 		x.statements = append(x.statements, nil)
 		x.chain = op.BlockChain{}
 		x.lastBlocks = 0

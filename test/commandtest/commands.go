@@ -41,7 +41,7 @@ func All() []command.Command {
 		command.RevokeRights{User: "u", Grant: meta.Grant{Database: "demo", Read: true}},
 		command.ForgetTables{Database: "demo", Tables: []string{"pumps"}},
 		command.DropUser{Name: "u"},
-		command.Recover{Survivor: 2, Replicas: []command.Renumbered{{Group: 1, From: 2, To: 1004}}},
+		command.Recover{MetadataHost: 2, Replicas: []command.Renumbered{{Group: 1, From: 2, To: 1004}}},
 		command.NoteFailover{Failover: meta.Failover{
 			Name: consensus.Leadership{Group: 1, Term: 7}, Groups: 2, Ended: []consensus.Leadership{{Group: 1, Term: 6}}, From: 1, To: 2,
 			At: Start, LastContact: Start, Cause: consensus.CauseFrozen, Mode: consensus.ModeAsync,

@@ -33,10 +33,10 @@ func TestEndpointsRevealNoOtherDatabase(t *testing.T) {
 		sink := pipes.NewClient(meta.PipeSink{URLs: []string{"http://" + h.HTTP}, User: user, Password: "something"})
 		defer sink.Close()
 		stream := op.StreamID{Source: 77, Group: 2, Pipe: 1}
-		_, greeted := sink.Handshake(t.Context(), replication.HandshakeRequest{Stream: stream, Database: db, Options: meta.DefaultOptions()})
+		_, handshakeErr := sink.Handshake(t.Context(), replication.HandshakeRequest{Stream: stream, Database: db, Options: meta.DefaultOptions()})
 		_, delivered := sink.Deliver(t.Context(), replication.DeliveryRequest{Database: db, Group: 3, Delivery: delta.Delivery{Stream: stream}})
 		return []string{
-			fmt.Sprint(greeted), fmt.Sprint(delivered),
+			fmt.Sprint(handshakeErr), fmt.Sprint(delivered),
 			call(user, http.MethodPost, "/api/v1/restore/"+db, "x"), call(user, http.MethodPost, "/api/v1/backup/done", db),
 		}
 	}

@@ -82,7 +82,7 @@ func TestMetricsExist(t *testing.T) {
 		kinds[m[1]] = m[2]
 	}
 	for _, name := range []string{"tnode_pipe_resync_percent", "tnode_pipe_runway_seconds"} { // an idle pipe has no sample of these
-		if strings.Contains(read(t, "../../node/pipe.go"), `"`+name+`"`) {
+		if strings.Contains(read(t, "../../node/pipemetrics.go"), `"`+name+`"`) {
 			kinds[name] = "gauge"
 		}
 	}

@@ -129,7 +129,7 @@ func (a *applier) applyEntry(e consensus.Entry) ([]Outcome, error) {
 	a.header.DedupFrom = max(a.header.DedupFrom, a.applied.DedupFrom)
 	outcomes := make([]Outcome, a.header.Count)
 	a.dedupRecord, a.lastDedupID = nil, op.StatementID{}
-	prevHLCTime, hasData := a.applied.HLCTime, false
+	prevHLCTime, hasPipeData := a.applied.HLCTime, false
 	next := catalog.ObjectID(e.Index) << catalog.PositionBits
 	for i := range outcomes {
 		kind, stmtID, body := op.DecodeStatement(&d)
@@ -139,7 +139,7 @@ func (a *applier) applyEntry(e consensus.Entry) ([]Outcome, error) {
 		pos := next
 		next += op.PositionCount(kind, body)
 		a.pos, a.date, a.number = pos, op.Date{}, 0
-		hasData = hasData || a.state.pipes.HasOutgoing && op.HasPipeData(kind, body)
+		hasPipeData = hasPipeData || a.state.pipes.HasOutgoing && op.HasPipeData(kind, body)
 		a.version = block.Version{HLCTime: a.header.First + hlc.Timestamp(i), Origin: a.header.Origin}
 		if !stmtID.IsZero() {
 			if r, ok := a.state.dedup.Seen(stmtID, dedup.Position(a.pos), a.header.DedupFrom); ok {
@@ -165,17 +165,23 @@ func (a *applier) applyEntry(e consensus.Entry) ([]Outcome, error) {
 	if err := d.End(); err != nil {
 		return nil, err
 	}
+	a.finishEntry(e.Index, prevHLCTime, hasPipeData)
+	return outcomes, nil
+}
+
+// finishEntry advances the applied position and the pins past an entry, and stores its dedup record.
+// prevHLCTime is the applied HLC timestamp before the entry.
+func (a *applier) finishEntry(index id.Index, prevHLCTime hlc.Timestamp, hasPipeData bool) {
 	a.deleteOrphans()
-	a.applied.Index = max(a.applied.Index, e.Index)
+	a.applied.Index = max(a.applied.Index, index)
 	a.applied.HLCTime = max(a.applied.HLCTime, a.header.First+hlc.Timestamp(a.header.Count-1))
 	a.applied.AdvanceRetentionTime(prevHLCTime)
 	a.lowerRetentionTime()
-	a.state.pipes.advancePins(e.Index, hasData)
+	a.state.pipes.advancePins(index, hasPipeData)
 	a.applied.DedupFrom = max(a.applied.DedupFrom, a.header.DedupFrom)
 	if len(a.dedupRecord) > 0 {
-		a.state.store.Set(catalog.ObjectKey(catalog.KeyDedup, catalog.ObjectID(e.Index)), a.dedupRecord)
+		a.state.store.Set(catalog.ObjectKey(catalog.KeyDedup, catalog.ObjectID(index)), a.dedupRecord)
 	}
-	return outcomes, nil
 }
 
 // recordOutcome adds a statement's outcome to the dedup record of its entry and to the dedup window.

@@ -1,5 +1,5 @@
 // Package apply is the deterministic state machine of a vgroup. It applies committed log entries
-// to a store, and gives all other code a read-only [View] of the result.
+// to a store, and gives all other code a read-only [LiveView] of the result.
 //
 // # The state
 //
@@ -38,8 +38,8 @@
 //
 // # Concurrency
 //
-// One goroutine at a time calls Apply, and it is the only writer. Any goroutine may use the View.
-// Small values, such as the position, are published as immutable copies. To read rows, a View
+// One goroutine at a time calls Apply, and it is the only writer. Any goroutine may use the LiveView.
+// Small values, such as the position, are published as immutable copies. To read rows, a LiveView
 // method holds the store's lock just long enough to pair the tables with an immutable store.View,
 // so a long query does not block Apply. No code above this package takes that lock. It is acquired
 // before the catalog's lock.

@@ -8,8 +8,9 @@ import (
 
 // This file maintains the drop records, which keep a pipe from bringing a dropped table back. For
 // example, this cluster drops t at time 20, while another cluster still sends rows of the t that was
-// created at 10. The record {Of: 10, At: 20} shows that those rows must be discarded. A t that is
-// created at 30 has a later incarnation (the time at which it got its name), and is not affected.
+// created at 10. The record {TableSince: 10, DroppedAt: 20} shows that those rows must be discarded. A
+// t that is created at 30 has a later incarnation (the time at which it got its name), and is not
+// affected.
 //
 // Only shared drops are recorded: those that pipes replicate. A record outlives PURGE, and updates
 // only merge into it. The methods of applier run in Apply, under the store's lock.

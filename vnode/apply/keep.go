@@ -13,66 +13,66 @@ import (
 )
 
 // This file implements retention (KEEP). Old rows are first hidden and later deleted. For each stage,
-// catalog.Horizon has a duration and the row timestamp that results from it. Only Apply changes them,
+// catalog.Expiry has a duration and the row timestamp that results from it. Only Apply changes them,
 // under the store's lock.
 //
 //	rows are   if older than   that is, before
-//	hidden     Keep            Oldest   = now - Keep
-//	deleted    Retain          Retained = now - Retain
+//	hidden     Keep            VisibleFrom = now - Keep
+//	deleted    KeepOnDisk      StoredFrom  = now - KeepOnDisk
 //
-// Retain equals Keep except during a grace period, which lets an operator undo a mistake. For example,
-// after KEEP is cut from 30 days to 7, Keep is 7 days at once, but Retain stays 30 until GraceEnd.
+// KeepOnDisk equals Keep except during a grace period, which lets an operator undo a mistake. For example,
+// after KEEP is cut from 30 days to 7, Keep is 7 days at once, but KeepOnDisk stays 30 until GraceEnd.
 //
 // All replicas must agree on "now", so the leader periodically writes its wall clock time to the log
 // (op.KindAge). catalog.Applied.RetentionTime remembers the largest such time. The HLC timestamps of
 // entries only give it a starting value, because they stay ahead after a wrong clock is corrected.
 //
-// Invariant: a row that has fallen below Retained never becomes visible again.
+// Invariant: a row that has fallen below StoredFrom never becomes visible again.
 
-// trackOldestRow keeps Horizon.First at or below ts, the timestamp of a stored row. The vgroup's first row
-// also gives RetentionTime its starting value.
+// trackOldestRow keeps Expiry.OldestRow at or below ts, the timestamp of a stored row. The vgroup's
+// first row also gives RetentionTime its starting value.
 func (a *applier) trackOldestRow(ts int64) {
-	h := &a.applied.Expiry
-	if !h.HasRows { // no row can expire yet, so it is safe to accept a forward clock jump
-		h.HasRows = true
-		h.OldestRow = ts
+	expiry := &a.applied.Expiry
+	if !expiry.HasRows { // no row can expire yet, so it is safe to accept a forward clock jump
+		expiry.HasRows = true
+		expiry.OldestRow = ts
 		a.applied.RetentionTime = max(a.applied.RetentionTime, a.version.HLCTime)
 	}
-	h.OldestRow = min(h.OldestRow, ts)
+	expiry.OldestRow = min(expiry.OldestRow, ts)
 }
 
 // setKeep changes the retention period. The rows that a shorter period hides stay on disk for the grace
 // period.
 func (a *applier) setKeep(cmd op.SetKeep) Outcome {
-	cfg, h := a.state.cfg, &a.applied.Expiry
-	retain := max(cfg.KeepOnDisk(a.applied), cmd.Keep)
+	cfg, expiry := a.state.cfg, &a.applied.Expiry
+	keepOnDisk := max(cfg.KeepOnDisk(a.applied), cmd.Keep)
 	switch oldKeep := cfg.Keep(a.applied); {
 	case cmd.Keep > oldKeep:
 		a.forceResync() // make pipes resync: they have skipped the rows that were too old
 	case cmd.Grace == 0:
-		retain = cmd.Keep
+		keepOnDisk = cmd.Keep
 	case cmd.Keep < oldKeep:
-		h.GraceEnd = max(h.GraceEnd, max(cmd.Wall, a.applied.RetentionTime)+hlc.Timestamp(cmd.Grace)) // the leader's clock may be behind
+		expiry.GraceEnd = max(expiry.GraceEnd, max(cmd.Wall, a.applied.RetentionTime)+hlc.Timestamp(cmd.Grace)) // the leader's clock may be behind
 	}
 	// Use the earlier of RetentionTime and the leader's clock, so one wrong clock cannot expire rows.
 	now := min(cmp.Or(a.applied.RetentionTime, cmd.Wall), cmd.Wall)
-	if cfg.Precision.Of(now.Time().Add(-retain)) < a.applied.StoredRange().From {
+	if cfg.Precision.Of(now.Time().Add(-keepOnDisk)) < a.applied.StoredRange().From {
 		a.reopenExpiredRange()
 	}
-	a.updateExpiry(cmd.Keep, retain, now)
+	a.updateExpiry(cmd.Keep, keepOnDisk, now)
 	a.state.store.MarkGarbage()
 	return Outcome{}
 }
 
-// reopenExpiredRange makes the timestamps before Retained writable again, for a longer KEEP.
+// reopenExpiredRange makes the timestamps before StoredFrom writable again, for a longer KEEP.
 // Some of their old rows may still be on disk, while the tombstones of DELETEs in that range are gone.
 // So it adds a range tombstone for every version up to now in that range. Later writes
 // have larger versions and are not affected.
 func (a *applier) reopenExpiredRange() {
-	h := &a.applied.Expiry
+	expiry := &a.applied.Expiry
 	upTo := block.Version{HLCTime: max(a.applied.HLCTime, a.version.HLCTime), Origin: math.MaxUint64}
-	h.Tombstones = h.Tombstones.With(catalog.RangeTombstone{Range: block.Range{From: math.MinInt64, To: h.StoredFrom}, UpTo: upTo, Index: a.index()})
-	h.OldestRow, h.StoredFrom = max(h.OldestRow, h.StoredFrom), math.MinInt64
+	expiry.Tombstones = expiry.Tombstones.With(catalog.RangeTombstone{Range: block.Range{From: math.MinInt64, To: expiry.StoredFrom}, UpTo: upTo, Index: a.index()})
+	expiry.OldestRow, expiry.StoredFrom = max(expiry.OldestRow, expiry.StoredFrom), math.MinInt64
 	a.forceResync() // pipes refill the range
 }
 
@@ -91,8 +91,13 @@ const CatchUpFactor = 10
 // A clock that is merely behind leaves RetentionTime alone, so that expiry resumes as soon as
 // that clock is corrected.
 func (a *applier) lowerRetentionTime() {
-	h, precision := &a.applied.Expiry, a.state.cfg.Precision
-	if oldestRow := max(h.OldestRow, h.StoredFrom); h.HasRows && h.Keep != 0 && oldestRow < precision.Of(a.applied.RetentionTime.Time().Add(-hlc.MaxJump).Add(-h.KeepOnDisk)) {
+	expiry, precision := &a.applied.Expiry, a.state.cfg.Precision
+	if !expiry.HasRows || expiry.Keep == 0 {
+		return
+	}
+	oldestRow := max(expiry.OldestRow, expiry.StoredFrom)
+	longExpired := precision.Of(a.applied.RetentionTime.Time().Add(-hlc.MaxJump).Add(-expiry.KeepOnDisk))
+	if oldestRow < longExpired {
 		a.applied.RetentionTime = max(1, hlc.At(precision.Time(max(0, oldestRow)))) // zero would mean an empty log
 	}
 }
@@ -108,25 +113,25 @@ func (a *applier) applyAge(d *unpack.Reader) (Outcome, error) {
 	if err := d.End(); err != nil {
 		return Outcome{}, err
 	}
-	keep, retain := a.state.cfg.Keep(a.applied), a.state.cfg.KeepOnDisk(a.applied)
-	h, gap := &a.applied.Expiry, now-min(now, a.applied.RetentionTime)
+	keep, keepOnDisk := a.state.cfg.Keep(a.applied), a.state.cfg.KeepOnDisk(a.applied)
+	expiry, gap := &a.applied.Expiry, now-min(now, a.applied.RetentionTime)
 	// A running leader logs the time more often, so such a gap is an outage or a clock jump.
 	// Keep what was left of the grace period before the gap, up to MinGrace.
-	if gap > hlc.Timestamp(hlc.MaxJump) && h.GraceEnd > a.applied.RetentionTime {
-		h.GraceEnd = max(h.GraceEnd, now+min(h.GraceEnd-a.applied.RetentionTime, hlc.Timestamp(MinGrace)))
+	if gap > hlc.Timestamp(hlc.MaxJump) && expiry.GraceEnd > a.applied.RetentionTime {
+		expiry.GraceEnd = max(expiry.GraceEnd, now+min(expiry.GraceEnd-a.applied.RetentionTime, hlc.Timestamp(MinGrace)))
 	}
 	if mode == op.AgeJump {
 		// The operator may have confirmed a wrong clock. So the jump only hides rows. They are
 		// deleted when a leader would have accepted it without confirmation.
-		retain = max(retain, retain+time.Duration(gap)) // the sum may overflow
-		h.GraceEnd = max(h.GraceEnd, now+gap/CatchUpFactor)
-	} else if h.GraceEnds(now, mode == op.AgeLowDisk) {
-		retain = keep
+		keepOnDisk = max(keepOnDisk, keepOnDisk+time.Duration(gap)) // the sum may overflow
+		expiry.GraceEnd = max(expiry.GraceEnd, now+gap/CatchUpFactor)
+	} else if expiry.GraceEnds(now, mode == op.AgeLowDisk) {
+		keepOnDisk = keep
 		a.state.store.MarkGarbage()
 	}
-	wasOldest := a.state.cfg.VisibleFrom(a.applied)
-	a.updateExpiry(keep, retain, now)
-	if h.VisibleFrom < wasOldest {
+	wasVisibleFrom := a.state.cfg.VisibleFrom(a.applied)
+	a.updateExpiry(keep, keepOnDisk, now)
+	if expiry.VisibleFrom < wasVisibleFrom {
 		a.forceResync() // the clock was ahead, so pipes have skipped current rows as too old
 	}
 	return Outcome{}, nil
@@ -134,16 +139,17 @@ func (a *applier) applyAge(d *unpack.Reader) (Outcome, error) {
 
 // updateExpiry sets both retention periods and recomputes the bounds for the time now.
 //
-// A bound that would expire no stored row is set to the old Retained instead. A clock that is ahead
+// A bound that would expire no stored row is set to the old StoredFrom instead. A clock that is ahead
 // therefore does not make an empty vgroup refuse current rows.
-func (a *applier) updateExpiry(keep, retain time.Duration, now hlc.Timestamp) {
-	h, floor := &a.applied.Expiry, a.applied.StoredRange().From
+func (a *applier) updateExpiry(keep, keepOnDisk time.Duration, now hlc.Timestamp) {
+	expiry, floor := &a.applied.Expiry, a.applied.StoredRange().From
 	bound := func(age time.Duration) int64 {
-		if ts := a.state.cfg.Precision.Of(now.Time().Add(-age)); h.HasRows && h.OldestRow < ts {
+		if ts := a.state.cfg.Precision.Of(now.Time().Add(-age)); expiry.HasRows && expiry.OldestRow < ts {
 			return max(floor, ts)
 		}
 		return floor
 	}
-	h.Keep, h.KeepOnDisk, h.VisibleFrom, h.StoredFrom = keep, retain, bound(keep), bound(retain)
+	expiry.Keep, expiry.VisibleFrom = keep, bound(keep)
+	expiry.KeepOnDisk, expiry.StoredFrom = keepOnDisk, bound(keepOnDisk)
 	a.applied.RetentionTime = max(a.applied.RetentionTime, now)
 }

@@ -8,8 +8,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// This file compares a table or super table that a pipe delivers from another cluster with the local
-// catalog, and selects the next step of merging it. The first case that matches decides:
+// A pipe delivers the current state of a table in another cluster, not the statements that led to it.
+// This file works out what must change here. For example, the remote t has the columns (ts, a, b). If
+// the local t has (ts, a), the plan is StepMerge with a schema that adds b. If there is no local t, it
+// is StepCreate. The first case that matches decides:
 //
 //	the delivery has a DROP or UNDROP that is new here     StepDrop
 //	the remote table is dropped, there or here             StepNone
@@ -24,9 +26,6 @@ import (
 // Both clusters have a table if its identity is equal: the name, the kind of table and, for a child,
 // the super table. Its incarnation says when it got that name, which distinguishes it from a dropped
 // predecessor. StepDrop comes first, so that a new table is not merged into such a predecessor.
-//
-// A plan also has two cost estimates. Work limits how many tables one log entry merges. Growth is the
-// catalog memory that the leader reserves before it proposes the entry.
 
 // MergeStep is one step of a merge. The steps are taken in this order.
 type MergeStep uint8
@@ -81,19 +80,15 @@ func (v *LiveView) PlanTable(remote *op.TableState) (TablePlan, error) {
 // planTableLocked returns the next step for merging remote. It returns a *catalog.ConflictError if the name
 // belongs to another kind of table or the schemas conflict.
 func (v *LiveView) planTableLocked(remote *op.TableState, at catalog.Applied) (TablePlan, error) {
-	localDrop, sameName := v.tableTombstoneLocked(remote.Identity()), v.catalog.Table(remote.Name)
+	localDrop := v.tableTombstoneLocked(remote.Identity())
+	sameName := v.catalog.Table(remote.Name)
 	p := TablePlan{lastDrop: localDrop.Merge(remote.TableTombstone), Work: remote.DecodedBytes()}
 	if sameName != nil && sameName.Identity() == remote.Identity() {
 		p.local = sameName
 	}
-	// Add the cost of matching the two schemas. For children, MatchedSchema shows whether that is cached.
-	if parent := v.catalog.Stable(remote.Def.Name); parent != nil && remote.Def.MatchedSchema != parent.Schema() {
-		p.Work += parent.Schema().DecodedBytes() + remote.Def.Schema.DecodedBytes() // see op.TableState.MergeTags
-	} else if p.local != nil && parent == nil {
-		p.Work += p.local.Schema().DecodedBytes()
-	}
+	p.Work += v.schemaMatchWork(remote, p.local)
 	switch stable := v.catalog.Stable(remote.Name); {
-	case p.lastDrop != localDrop:
+	case p.lastDrop != localDrop: // the delivery has a new DROP or UNDROP
 		p.Step = StepDrop
 	case !v.liveLocked(remote, p.lastDrop, p.local): // dropped: StepNone
 	case p.local != nil:
@@ -119,53 +114,22 @@ func (v *LiveView) planMergeLocked(p TablePlan, remote *op.TableState, at catalo
 	} else if tags := v.tagStates(p.local, schema); remote.MergeTags(schema, tags) {
 		p.tags = tags
 	}
-	tombstones := v.pipes.SharedRangeTombstones(v.store.Records(), p.local.ID)
-	for _, e := range remote.Tombstones {
-		if tombstones.Missing(e, at.StoredRange().From) {
-			p.Tombstones = append(p.Tombstones, e)
+	known := v.pipes.SharedRangeTombstones(v.store.Records(), p.local.ID)
+	for _, tombstone := range remote.Tombstones {
+		if known.Missing(tombstone, at.StoredRange().From) {
+			p.Tombstones = append(p.Tombstones, tombstone)
 		}
 	}
-	p.Work += op.ValueBytes * len(tombstones)
-	if p.Tombstones != nil && len(tombstones)+len(p.Tombstones) > MaxDeliveredTombstones {
+	p.Work += op.ValueBytes * len(known)
+	if p.Tombstones != nil && len(known)+len(p.Tombstones) > MaxDeliveredTombstones {
 		return p, fmt.Errorf("%w: table %s would have more than %d deleted ranges; DELETE one range that covers many of them", fault.ErrTooLarge, remote.Name, MaxDeliveredTombstones)
 	}
-	if p.Next != nil || p.tags != nil || p.Tombstones != nil || p.local.Incarnation.Merge(remote.Incarnation) != p.local.Incarnation {
+	schemaChanged := p.Next != nil
+	incarnationChanged := p.local.Incarnation.Merge(remote.Incarnation) != p.local.Incarnation
+	if schemaChanged || incarnationChanged || p.tags != nil || p.Tombstones != nil {
 		p.Step = StepMerge
 	}
 	return p, nil
-}
-
-// Growth returns by how much the catalog grows when the plan merges remote, the state of a table
-// that a pipe has delivered, into the local table. stable is nil for a plain table.
-func (p TablePlan) Growth(remote *op.TableState, stable *catalog.Stable) (bytes int64) {
-	switch {
-	case p.Step == StepNone: // the local table is up to date
-	case p.Step == StepMerge:
-		bytes = int64(len(p.Tombstones)) * catalog.TombstoneBytes
-		if p.Next != nil {
-			bytes += max(0, p.Next.MemoryBytes()-p.local.Schema().MemoryBytes())
-		}
-		if p.tags != nil {
-			old := p.local.TagValues().Values
-			bytes += max(0, tagStateBytes(p.local.Schema().Slots(), p.tags)-catalog.TagBytes(len(old), old))
-		}
-	case remote.Def.Schema == nil && p.local == nil: // only the record of a drop
-		bytes = catalog.RecordOverhead + catalog.TextBytes(len(remote.Name)+len(remote.Def.Name))
-	case remote.Def.Schema == nil: // the drop of a table that is already counted
-	case stable == nil:
-		bytes = catalog.TableBytes(remote.Name) + remote.Def.Schema.MemoryBytes() + int64(len(remote.Tombstones))*catalog.TombstoneBytes
-	default:
-		bytes = catalog.TableBytes(remote.Name) + tagStateBytes(stable.Schema().Slots(), remote.Tags) + int64(len(remote.Tombstones))*catalog.TombstoneBytes
-	}
-	return bytes
-}
-
-func tagStateBytes(slots int, tags []op.TagState) int64 {
-	bytes := catalog.TagBytes(slots, nil)
-	for i := range tags {
-		bytes += catalog.TextBytes(len(tags[i].Text))
-	}
-	return bytes
 }
 
 // StablePlan is the next step in merging another cluster's state of a super table.
@@ -187,11 +151,12 @@ func (v *LiveView) PlanStable(remote *op.SchemaDef) (StablePlan, error) {
 // belongs to a table or the schemas conflict.
 func (v *LiveView) planStableLocked(remote *op.SchemaDef) (p StablePlan, err error) {
 	localDrop := v.tableTombstoneLocked(remote.Identity())
-	p.local, p.lastDrop = v.catalog.Stable(remote.Name), localDrop.Merge(remote.TableTombstone)
+	p.local = v.catalog.Stable(remote.Name)
+	p.lastDrop = localDrop.Merge(remote.TableTombstone)
 	switch t := v.catalog.Table(remote.Name); {
 	case t != nil && remote.Live(p.lastDrop, p.local): // check first: only one vgroup sees the table, and it must refuse all steps
 		err = KindConflict(remote.Identity(), t.Identity().Kind())
-	case p.lastDrop != localDrop:
+	case p.lastDrop != localDrop: // the delivery has a new DROP or UNDROP
 		p.Step = StepDrop
 	case !remote.Live(p.lastDrop, p.local): // dropped: StepNone
 	case p.local == nil:
@@ -204,20 +169,6 @@ func (v *LiveView) planStableLocked(remote *op.SchemaDef) (p StablePlan, err err
 	return p, err
 }
 
-// Growth returns by how much the catalog of each vgroup grows when the plan merges remote, the
-// definition of a super table that a pipe has delivered, into the local one.
-func (p StablePlan) Growth(remote *op.SchemaDef) int64 {
-	switch {
-	case p.Step == StepMerge:
-		return p.Next.MemoryBytes() - p.local.Schema().MemoryBytes()
-	case remote.Schema != nil:
-		return catalog.TableBytes(remote.Name) + remote.Schema.MemoryBytes()
-	case p.local == nil: // only the record of a drop
-		return catalog.RecordOverhead + catalog.TextBytes(len(remote.Name))
-	}
-	return 0
-}
-
 // KindConflict returns the *catalog.ConflictError for a name that has different kinds of table in two
 // clusters. sink describes the local kind.
 func KindConflict(source catalog.Identity, sink string) error {
@@ -226,12 +177,3 @@ func KindConflict(source catalog.Identity, sink string) error {
 		Reason: "only one of them can keep the name; save the rows of the other, then DROP it on its side",
 	}
 }
-
-const (
-	// MaxMergeBytes bounds the work of merging a delivery's tables in one entry. See
-	// TablePlan.Work.
-	MaxMergeBytes = 4 << 20
-	// MaxDeliveredTombstones is the number of range tombstones beyond which a table accepts no more
-	// from pipes.
-	MaxDeliveredTombstones = 1 << 20
-)

@@ -19,7 +19,7 @@ import (
 // A pipe starts with a resync, which compares all data with the sink and sends what is missing. It then
 // ships log entries. The three positions of its pin divide the log:
 //
-//	                 ResyncStart                   At                 After
+//	                 ResyncStart               Confirmed           RetainAfter
 //	covered by the resync │ confirmed by the sink  │  nothing to ship   │  retained
 //
 // Only Apply changes the pins (PipeState.Pins), under the store's lock. docs/internals/pipes.md
@@ -28,13 +28,13 @@ import (
 // RetentionPin keeps the log entries that an outgoing pipe still needs. It is replicated, so every
 // replica retains the same entries and a new leader can resume from it.
 //
-// Invariant: ResyncStart.Index <= At.Index <= After.
+// Invariant: ResyncStart.Index <= Confirmed.Index <= RetainAfter.
 type RetentionPin struct {
 	Pipe uint64
 	// ResyncStart is the entry at which log shipping starts. No earlier row has a larger HLC timestamp.
 	ResyncStart op.Position
 	Confirmed   op.Position // confirmed by every vgroup of the sink
-	RetainAfter id.Index    // entries after this are retained; At, or later if there is nothing to ship
+	RetainAfter id.Index    // entries after this are retained; Confirmed, or later if there is nothing to ship
 	SenderState []byte      // opaque state of the sender; empty until the first AdvancePin
 }
 
@@ -57,7 +57,7 @@ func (p *PipeState) RetainAfter() id.Index {
 
 // pin applies op.KindPin, which has two forms:
 //
-//   - With a position, it advances the pipe's pin to that position and stores the sender's note. It
+//   - With a position, it advances the pipe's pin to that position and stores the sender's state. It
 //     does nothing if the pipe has no pin, or the pin is already further.
 //   - With a zero position, it starts a resync: the pipe gets a new pin at the current entry. If this
 //     vgroup may have lost rows (mayHaveLost), its incoming streams resync too, to bring them back.
@@ -65,34 +65,36 @@ func (p *PipeState) RetainAfter() id.Index {
 // The statement is alone in its entry, so its HLC timestamp is larger than that of every earlier
 // statement.
 func (a *applier) pin(d *unpack.Reader) (Outcome, error) {
-	pipe, at, mayHaveLost, note := d.Uvarint(), op.DecodePosition(d), d.Byte() != 0, d.Prefixed()
+	pipe, at, mayHaveLost, senderState := d.Uvarint(), op.DecodePosition(d), d.Byte() != 0, d.Prefixed()
 	if err := d.End(); err != nil {
 		return Outcome{}, err
 	}
 	p := &a.state.pipes
 	if at.Index == 0 {
 		at = op.Position{Index: a.index(), HLCTime: a.version.HLCTime}
-		if a.setPiped(true); mayHaveLost {
+		a.setPiped(true)
+		if mayHaveLost {
 			a.resetStreamCheckpoints(0)
-			p.DataLossAt, p.initialCount = a.version.HLCTime, uint64(a.version.HLCTime) // a stream without a checkpoint also repeats its handshake
+			p.DataLossAt = a.version.HLCTime
+			p.initialCount = uint64(a.version.HLCTime) // a stream without a checkpoint also repeats its handshake
 		}
 		p.Pins = append(slices.DeleteFunc(p.Pins, func(pin RetentionPin) bool { return pin.Pipe == pipe }), RetentionPin{Pipe: pipe, ResyncStart: at})
 	}
 	if pin := p.pinOf(pipe); pin != nil && at.Index >= pin.Confirmed.Index {
 		pin.Confirmed, pin.RetainAfter = at, max(pin.RetainAfter, at.Index)
-		a.state.store.Set(catalog.ObjectKey(catalog.KeySenderState, catalog.ObjectID(pipe)), note)
+		a.state.store.Set(catalog.ObjectKey(catalog.KeySenderState, catalog.ObjectID(pipe)), senderState)
 		a.deleteUnstored(p.RetainAfter())
 	}
 	return Outcome{}, nil
 }
 
 // advancePins is called after each entry; hasData reports whether the entry may have data to ship.
-// It moves the pins that have caught up (At.Index >= Changed) past entries without data, so that an
-// idle group retains no log. For example, with At.Index and Changed both at 10:
+// It moves the pins that have caught up (Confirmed.Index >= LastDataIndex) past entries without data,
+// so that an idle group retains no log. For example, with Confirmed.Index and LastDataIndex both at 10:
 //
-//	entry 11, no data   After = 11
-//	entry 12, data      After = 11, Changed = 12
-//	entry 13, no data   After = 11, because the sink has not confirmed entry 12
+//	entry 11, no data   RetainAfter = 11
+//	entry 12, data      RetainAfter = 11, LastDataIndex = 12
+//	entry 13, no data   RetainAfter = 11, because the sink has not confirmed entry 12
 func (p *PipeState) advancePins(index id.Index, hasData bool) {
 	if !p.HasOutgoing {
 		return
@@ -100,7 +102,8 @@ func (p *PipeState) advancePins(index id.Index, hasData bool) {
 	hasData = hasData || p.ResyncBefore == index // the streams must notice a forced resync
 	for i := range p.Pins {
 		if pin := &p.Pins[i]; pin.Confirmed.Index >= p.LastDataIndex {
-			if pin.RetainAfter = index; hasData {
+			pin.RetainAfter = index
+			if hasData {
 				pin.RetainAfter = max(pin.Confirmed.Index, index-1)
 			}
 		}

@@ -25,7 +25,7 @@ import (
 // All earlier removals become local when the first outgoing pipe is created or the last one is dropped.
 // Joining two clusters therefore removes no data from either.
 //
-// Only Apply changes the state, View.pipes, under the store's lock. It then publishes an immutable
+// Only Apply changes the state, LiveView.pipes, under the store's lock. It then publishes an immutable
 // copy, which readers use without the lock.
 
 // PipeState is a vgroup's replicated state of outgoing and incoming pipes.
@@ -34,11 +34,11 @@ type PipeState struct {
 
 	// Outgoing pipes (pipe_source.go):
 	HasOutgoing   bool           // there is one now
-	sharedFrom    id.Index       // the entry that last changed On; earlier removals are local
+	sharedFrom    id.Index       // the entry that last changed HasOutgoing; earlier removals are local
 	LastDataIndex id.Index       // the last entry that may have data to ship
 	ResyncBefore  id.Index       // streams behind this index need a full resync
 	Unstored      int            // number of statements that pipes must not ship; see markUnstored
-	Pins          []RetentionPin // at most one per pipe; each Note is in a separate record, and unset here
+	Pins          []RetentionPin // at most one per pipe; each SenderState is in a separate record, and unset here
 
 	// Incoming pipes (pipe_sink.go):
 	initialCount uint64        // the delivery count of a stream without a checkpoint; see resetStreamCheckpoints
@@ -127,7 +127,8 @@ func (a *applier) setPipes(d *unpack.Reader) (Outcome, error) {
 // removals again.
 func (a *applier) setPiped(on bool) {
 	p, c := &a.state.pipes, a.state.catalog
-	if p.Used = true; p.HasOutgoing == on {
+	p.Used = true
+	if p.HasOutgoing == on {
 		return
 	}
 	p.HasOutgoing, p.sharedFrom = on, a.index()
@@ -152,10 +153,10 @@ func (a *applier) forceResync() {
 	}
 }
 
-// syncPipedWithMnode makes PipeState.On agree with the mnode. A statement about a super table carries an
-// op.Date: when the mnode accepted it, and whether the database had an outgoing pipe then. Each vgroup
-// learns of a pipe at a different moment, but all must agree on whether that statement is shared, so
-// the mnode's answer wins. Other statements have a zero date and change nothing.
+// syncPipedWithMnode makes PipeState.HasOutgoing agree with the mnode. A statement about a super table
+// carries an op.Date: when the mnode accepted it, and whether the database had an outgoing pipe then.
+// Each vgroup learns of a pipe at a different moment, but all must agree on whether that statement is
+// shared, so the mnode's answer wins. Other statements have a zero date and change nothing.
 func (a *applier) syncPipedWithMnode() {
 	if a.date.HLCTime != 0 && a.date.Piped != a.state.pipes.HasOutgoing {
 		a.releasePins(nil)

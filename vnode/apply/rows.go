@@ -214,8 +214,8 @@ func (a *applier) insertSingle(rows []singleRow) (Outcome, error) {
 	return Outcome{Result: op.Result{Rows: int64(len(rows))}}, nil
 }
 
-// trackNewestWrite updates t.Written for a row or range tombstone with the version v. A pipe uses that bound
-// to skip the search for conflicts when its rows are newer.
+// trackNewestWrite updates t.NewestWrite for a row or range tombstone with the version v. A pipe uses
+// that bound to skip the search for conflicts when its rows are newer.
 func (a *applier) trackNewestWrite(t *catalog.Table, v block.Version) {
 	t.NewestWrite = max(cmp.Or(t.NewestWrite, max(a.applied.HLCTime, a.version.HLCTime)), v.HLCTime)
 }

@@ -66,7 +66,8 @@ func (a *applier) putSplit(s splitState) {
 func (a *applier) seal(d *unpack.Reader) (Outcome, error) {
 	round, sealed := d.Uvarint(), d.Byte() != 0
 	s := *a.state.split.Load()
-	if err := d.End(); err != nil || round < s.sealRound || round == s.sealRound && sealed {
+	obsolete := round < s.sealRound || round == s.sealRound && sealed
+	if err := d.End(); err != nil || obsolete {
 		return Outcome{}, err
 	}
 	s.sealRound, s.sealed = round, sealed
@@ -119,19 +120,29 @@ func (a *applier) adoptTables(d *unpack.Reader) (Outcome, error) {
 		a.adopt(a.pos+1+catalog.ObjectID(i), o, stables[o.Stable])
 	}
 	// Later writes must win over all of the sender's data, and rows must expire as they do there.
-	a.applied.HLCTime, a.applied.RetentionTime = max(a.applied.HLCTime, in.HLCTime), cmp.Or(in.RetentionTime, a.applied.RetentionTime)
-	for i, e := range in.Expiry.Tombstones { // the sender's index means nothing in this log
-		in.Expiry.Tombstones[i].Index = a.index()
-		if j := slices.IndexFunc(a.applied.Expiry.Tombstones, func(known catalog.RangeTombstone) bool { return known.UpTo == e.UpTo }); j >= 0 {
-			in.Expiry.Tombstones[i].Index = a.applied.Expiry.Tombstones[j].Index
-		}
-	}
-	a.applied.Expiry = in.Expiry
-	if s.catalogToken, s.catalogPos = in.FencingToken, a.pos; in.Closes {
+	a.applied.HLCTime = max(a.applied.HLCTime, in.HLCTime)
+	a.applied.RetentionTime = cmp.Or(in.RetentionTime, a.applied.RetentionTime)
+	a.adoptExpiry(in.Expiry)
+	s.catalogToken, s.catalogPos = in.FencingToken, a.pos
+	if in.Closes {
 		s.closedRound = in.Round
 	}
 	a.putSplit(s)
 	return Outcome{Pos: a.pos}, nil
+}
+
+// adoptExpiry takes over the sender's state of KEEP. The sender's log indexes mean nothing here, so each
+// tombstone gets the index of the entry that first delivered it.
+func (a *applier) adoptExpiry(shipped catalog.Expiry) {
+	known := a.applied.Expiry.Tombstones
+	for i := range shipped.Tombstones {
+		tombstone := &shipped.Tombstones[i]
+		tombstone.Index = a.index()
+		if j := slices.IndexFunc(known, func(k catalog.RangeTombstone) bool { return k.UpTo == tombstone.UpTo }); j >= 0 {
+			tombstone.Index = known[j].Index
+		}
+	}
+	a.applied.Expiry = shipped
 }
 
 // removeAdopted permanently removes an object that is live or in the trash.
@@ -149,7 +160,8 @@ func (a *applier) removeAdopted(of catalog.ObjectID) {
 
 // adopt adds the object of a shipped record with the ID newID. parent is the super table of a child.
 func (a *applier) adopt(newID catalog.ObjectID, o *catalog.Object, parent *catalog.Stable) {
-	if o.Values.Set = newID; o.Schema != nil {
+	o.Values.Set = newID
+	if o.Schema != nil {
 		o.Schema.Changed = newID
 	}
 	if o.Trashed != nil {

@@ -28,12 +28,12 @@ type Config struct {
 	catalog.Retention            // the timestamp precision and the initial KEEP
 }
 
-// State is the replicated state machine of a vgroup: a View, and the means to change it. One
+// State is the replicated state machine of a vgroup: a LiveView, and the means to change it. One
 // goroutine at a time may call Apply, which owns the fields below.
 type State struct {
 	LiveView
 	log      *slog.Logger
-	editor   catalog.Editor       // write access to the View's catalog
+	editor   catalog.Editor       // write access to the LiveView's catalog
 	executed []executed           // outcomes of the database-wide statements that the mnode may send again
 	owners   catalog.SeriesOwners // the table of each series, other than a table's first
 	openedAt id.Index             // last entry that the store held when it was opened; Apply skips entries up to it

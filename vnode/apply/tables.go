@@ -101,11 +101,11 @@ func (a *applier) putStable(s *catalog.Stable, schema *catalog.Schema) {
 // accepts an existing table only if it has the same super table: grants on another one
 // would cover the rows that the client writes next.
 func (a *applier) createTable(o *catalog.Object, stable *catalog.Stable, ifNotExists bool) Outcome {
-	var under catalog.ObjectID
+	var parent catalog.ObjectID
 	if stable != nil {
-		under = stable.ID
+		parent = stable.ID
 	}
-	if code := a.checkNameFree(o.Name); code == fault.TableExists && ifNotExists && a.table(o.Name).StableID() == under {
+	if code := a.checkNameFree(o.Name); code == fault.TableExists && ifNotExists && a.table(o.Name).StableID() == parent {
 		return Outcome{Result: op.Result{Existed: true}}
 	} else if code != fault.None {
 		return Outcome{Fault: code}

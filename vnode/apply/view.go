@@ -18,9 +18,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file defines View, its accessors, and the Open methods that read rows. Two types share the name:
+// This file defines LiveView, its accessors, and the Open methods that read rows. It uses two kinds of view:
 //
-//	View         the current state of the replica, which changes as entries are applied
+//	LiveView     the current state of the replica, which changes as entries are applied
 //	store.View   an immutable snapshot of rows and records, which the caller must close
 //
 // An Open method holds the store's lock only while it pairs the tables with a store.View; the caller
@@ -30,7 +30,7 @@ import (
 // LiveView is read-only access to a State. It is safe for concurrent use, also during Apply. The only
 // thing that it changes is the local tracking of a split (see SplitSnapshot).
 //
-// A View follows the log, so two calls may see different entries. Each call that returns rows, or
+// A LiveView follows the log, so two calls may see different entries. Each call that returns rows, or
 // combines tables with records, holds the store's lock and sees the state at one log index.
 type LiveView struct {
 	cfg   Config

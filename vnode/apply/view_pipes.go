@@ -2,7 +2,6 @@ package apply
 
 import (
 	"cmp"
-	"math"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
@@ -10,24 +9,21 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
-	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
-	"github.com/tarbitrator/tarbitrator/vnode/scan"
-	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file has the reads that a pipe makes of a replica, through its read-only View. A pipe ships
+// This file has the reads that a pipe makes of a replica, through its read-only LiveView. A pipe ships
 // batches of tables and rows from a source cluster to a sink.
 //
 //   - The source asks whether it can continue from the log (CanShip, RetentionPin), and describes
 //     its tables for a batch (TableState, TableTombstone, SharedDropsOf).
-//   - The sink asks how much has arrived (StreamCheckpoint), which of its own DELETEs could hide the
-//     rows of a batch (LocalRangeTombstones), and which tables receive them (FindDestinations).
+//   - The sink asks how much has arrived (StreamCheckpoint), and which of its own DELETEs could hide
+//     the rows of a batch (LocalRangeTombstones).
 //
 // A DROP leaves a table tombstone, and a DELETE leaves a range tombstone. Either is shared if pipes
 // ship it to other clusters, and local otherwise.
 //
-// Apply owns the state, and nothing here changes it. Each exported method of View except Pipes takes
+// Apply owns the state, and nothing here changes it. Each exported method of LiveView except Pipes takes
 // the store's lock, so it never sees half an entry, but entries may be applied between two calls. The
 // suffix Locked means that the caller holds that lock.
 
@@ -52,7 +48,7 @@ func (v *LiveView) TableTombstone(ident catalog.Identity) catalog.TableTombstone
 }
 
 // SharedDropsOf returns the records of the shared DROPs of a name for which wanted returns true.
-// wanted runs under the store's lock, so it must not call the View.
+// wanted runs under the store's lock, so it must not call the LiveView.
 func (v *LiveView) SharedDropsOf(name string, wanted func(catalog.DropRecord) bool) []catalog.DropRecord {
 	v.store.Lock()
 	defer v.store.Unlock()
@@ -157,13 +153,19 @@ type TableWithTombstones struct {
 func (v *LiveView) LocalRangeTombstones(in *op.PipeBatch) map[int]TableWithTombstones {
 	v.store.Lock()
 	defer v.store.Unlock()
-	records, expired, local := v.store.Records(), v.Applied().Expiry.Tombstones, map[int]TableWithTombstones{}
+	records := v.store.Records()
+	expired := v.Applied().Expiry.Tombstones
+	local := map[int]TableWithTombstones{}
 	if !catalog.HasRecords(records, catalog.KeyRangeTombstones) && len(expired) == 0 {
 		return nil
 	}
 	for i := range in.Tables {
 		t := v.catalog.Table(in.Tables[i].Name)
-		if t == nil || len(expired) == 0 && t.NewestWrite != 0 && t.NewestWrite < in.Oldest { // all delivered rows are newer than its tombstones
+		if t == nil {
+			continue
+		}
+		batchIsNewer := t.NewestWrite != 0 && t.NewestWrite < in.Oldest // than all tombstones of the table
+		if batchIsNewer && len(expired) == 0 {
 			continue
 		}
 		shared := v.pipes.SharedRangeTombstones(records, t.ID)
@@ -173,107 +175,4 @@ func (v *LiveView) LocalRangeTombstones(in *op.PipeBatch) map[int]TableWithTombs
 		}
 	}
 	return local
-}
-
-// Destination is the local table that receives the rows of one table of a batch.
-type Destination struct {
-	Table  *catalog.Table  // nil if the table was dropped; its rows are then discarded
-	Schema *catalog.Schema // the schema of Table when FindDestinations ran
-	From   *Conversion     // from the source's schema to Schema; one for all children of a super table
-	// DropUnseen is true if the source has not seen the last drop of the table or its super table.
-	DropUnseen bool
-	// NewestWrite is an upper bound of the HLC timestamps of the table's rows and range tombstones. It is
-	// zero if the caller need not look for conflicts, that is, for delivered values that lose to them.
-	NewestWrite hlc.Timestamp
-}
-
-// Conversion decodes blocks of another cluster's schema into the columns of a local schema.
-type Conversion struct {
-	Remote, Local *catalog.Schema
-	Reader        *scan.Reader // set by the caller when it needs one
-	Partial       bool         // Local has dropped a column that Remote still has; set with Reader
-}
-
-// Frozen returns the table with its schema fixed at d.Schema, for use by a reader.
-func (d *Destination) Frozen() *catalog.Table {
-	return catalog.TableWithSchema{Table: d.Table, ReadSchema: d.Schema}.Frozen()
-}
-
-// FindDestinations returns one Destination for each element of batch.Tables. The caller must already
-// have merged the batch's definitions into the catalog. Clients may have changed the catalog since,
-// so it checks the super tables again, and then each table:
-//
-//	the table or its super table is dropped, on either side   a zero Destination
-//	the table is missing, or its incarnation is not merged    fault.ErrUndescribed
-//	a super table or plain table needs another merge          fault.ErrStaleDelivery
-//
-// It also returns a snapshot of the rows that the caller must compare with the batch. In a resync that
-// covers all destinations. Otherwise it covers those that may have conflicts, if detectConflicts is
-// set. The caller closes the snapshot, which is nil if none is needed.
-func (v *LiveView) FindDestinations(batch *op.PipeBatch, resync, detectConflicts bool) ([]Destination, *store.View, error) {
-	v.store.Lock()
-	defer v.store.Unlock()
-	destinations := make([]Destination, len(batch.Tables))
-	var toCompare []*catalog.Table // the tables that the snapshot must cover
-	anyDrops := catalog.HasRecords(v.store.Records(), catalog.KeyTableTombstone)
-	conversions, dropUnseen := map[*op.SchemaDef]*Conversion{}, map[*op.SchemaDef]bool{}
-	for _, f := range batch.Definitions {
-		if f.Name == "" { // the schema of a plain table, which the next loop checks
-			continue
-		}
-		if p, err := v.planStableLocked(f); err != nil || p.Step != StepNone { // a client has changed the super table since the merge
-			return nil, nil, fault.ErrStaleDelivery
-		}
-		if v.hasStableLocked(f) {
-			conversions[f] = &Conversion{Remote: f.Schema, Local: v.catalog.Stable(f.Name).Schema()}
-			if f.TableTombstone != v.tableTombstoneLocked(f.Identity()) {
-				dropUnseen[f] = true
-			}
-		}
-	}
-	for i := range batch.Tables {
-		remote := &batch.Tables[i]
-		t, conversion := v.catalog.Table(remote.Name), conversions[remote.Def]
-		// Skip a table that the source has dropped, or whose super table is not visible here.
-		if remote.Def.Schema == nil || remote.Def.Name != "" && conversion == nil {
-			continue
-		}
-		if t == nil || t.Identity() != remote.Identity() {
-			t = nil
-		}
-		var lastDrop catalog.TableTombstone
-		if anyDrops {
-			lastDrop = v.tableTombstoneLocked(remote.Identity())
-		}
-		// The table is missing here, or was created at another time. Skip it if a DROP covers it. Otherwise
-		// its definition must have been merged, or the source has to send it.
-		if t == nil || t.Incarnation != remote.Incarnation {
-			if !v.liveLocked(remote, lastDrop, t) {
-				continue
-			}
-			if t == nil || t.Incarnation.Merge(remote.Incarnation) != t.Incarnation {
-				return nil, nil, fault.ErrUndescribed
-			}
-		}
-		if conversion == nil { // a plain table
-			if p, err := v.planTableLocked(remote, v.Applied()); err != nil || p.Step != StepNone {
-				return nil, nil, fault.ErrStaleDelivery
-			}
-			conversion = &Conversion{Remote: remote.Def.Schema, Local: t.Schema()}
-		}
-		dest := &destinations[i]
-		// If the tombstone here adds anything to the source's, the source has not seen a DROP or UNDROP.
-		*dest = Destination{Table: t, Schema: t.Schema(), From: conversion, DropUnseen: dropUnseen[remote.Def] || lastDrop.Merge(remote.TableTombstone) != remote.TableTombstone}
-		// A conflict needs a local write that is as new as some delivered row. Zero means unknown.
-		if written := cmp.Or(t.NewestWrite, math.MaxUint64); written >= batch.Oldest && detectConflicts {
-			dest.NewestWrite = written
-		}
-		if dest.NewestWrite != 0 || resync {
-			toCompare = append(toCompare, t)
-		}
-	}
-	if len(toCompare) == 0 && !resync {
-		return destinations, nil, nil
-	}
-	return destinations, v.store.View(catalog.SeriesOf(v.store.Records(), toCompare), store.AllTime), nil
 }

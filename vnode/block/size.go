@@ -14,18 +14,10 @@ import (
 // to megabytes: a constant or absent column takes no space per row, and a dictionary stores a long
 // text once.
 //
-// A writer calls Boundaries to divide rows into blocks. The receiver of an untrusted block calls
-// Measure before it decodes the values. Their limits for one block are:
-//
-//	            Boundaries (writer)      Measure (receiver)
-//	rows        TargetRows, 4,096        MaxRows, 8,192; checked by ParseHeader
-//	raw size    TargetBytes, 256 KiB     MaxBytes, 512 KiB
-//	time span   the caller's maxSpan     not checked
-//
-// The raw size estimates the rows before compression. Measure counts only a lower bound of what
-// Boundaries counts, and allows twice as much, so it accepts the blocks that Boundaries produces.
-// The decoded size, which Measure and SizeOf return, is a different number: it estimates the memory
-// that decoding takes.
+// For example, a dictionary stores a 16 KiB text once, but 4,096 rows with that text decode to 64 MiB.
+// The receiver of an untrusted block therefore calls Measure before it decodes the values. Measure
+// rejects such a block, and otherwise returns the decoded size, an estimate of that memory. Writers
+// stay below the limit by dividing their rows (boundaries.go).
 //
 // Measure and SizeOf overwrite the scratch buffers of their Decoder (dir, ints and texts). The caller
 // owns the Decoder, and must not use it for another block at the same time.
@@ -144,51 +136,11 @@ func (dec *Decoder) SizeOf(block []byte, s Schema) store.DecodedSize {
 	}
 	isText := func(c sql.Column) bool { return c.Type.Storage() == sql.StoreBytes }
 	// Only a text column with at least aggregateRows rows can have a dictionary.
-	if latest, live := s.Latest(); h.SchemaVersion == latest && !h.Partial && (h.Rows < aggregateRows || !slices.ContainsFunc(live, isText)) {
+	latest, live := s.Latest()
+	hasAllColumns := h.SchemaVersion == latest && !h.Partial
+	if hasAllColumns && (h.Rows < aggregateRows || !slices.ContainsFunc(live, isText)) {
 		return store.DecodedSize{Bytes: baseDecodedSize(&h, len(live))}
 	}
 	size, _ := dec.Measure(&h, s) // a reader of the block reports the error
 	return size
-}
-
-// TargetBytes is the raw size at which Boundaries starts a new block. The encoded block is rarely
-// larger.
-const TargetBytes = MaxBytes / 2
-
-// Boundaries returns the row indexes at which rows are divided into blocks. The first is 0 and the last
-// is the number of rows: 10,000 narrow rows yield [0, 4096, 8192, 10000]. A block ends before the row
-// that would take it beyond TargetRows, TargetBytes or maxSpan, but has at least one row.
-//
-// columns is the number of columns of the table, which may be more than rows has. Missing columns
-// count toward the size: they take little space in a block, but need memory once it is decoded.
-func Boundaries(rows *sql.Rows, columns int, maxSpan int64) []int {
-	boundaries := make([]int, 1, 2)
-	if rows.Len() == 0 {
-		return boundaries
-	}
-	fixed := minRowBytes(columns - len(rows.Columns)) // the raw size of a row without its texts
-	var texts []*sql.Values
-	for i := range rows.Columns {
-		if c := &rows.Columns[i]; c.Type.Storage() == sql.StoreBytes {
-			texts = append(texts, c)
-		} else {
-			fixed += 9 // 8 bytes for the number, and 1 for its NULL flag
-		}
-	}
-	if n := rows.Len(); len(texts) == 0 && n <= TargetRows && n*fixed <= TargetBytes && rows.Timestamps[n-1]-rows.Timestamps[0] <= maxSpan {
-		return append(boundaries, n) // the usual case: all rows fit into one block
-	}
-	start, size := 0, 0
-	for i, ts := range rows.Timestamps {
-		more := fixed
-		for _, c := range texts {
-			more += len(c.Bytes(i)) + 4 // the text, and 4 bytes for its length
-		}
-		if i > start && (i-start == TargetRows || ts-rows.Timestamps[start] > maxSpan || size+more > TargetBytes) {
-			boundaries = append(boundaries, i)
-			start, size = i, 0
-		}
-		size += more
-	}
-	return append(boundaries, rows.Len())
 }

@@ -63,7 +63,7 @@ func (ident Identity) Key() []byte {
 // docs/internals/format/pipe.md has its encoding.
 type DropRecord struct {
 	Identity                // the key
-	TableTombstone          // when the dropped table got its name (Of), and when it was dropped (At)
+	TableTombstone          // when the dropped table got its name (TableSince), and when it was dropped (DroppedAt)
 	Index          id.Index // the log entry that last wrote the record
 	// Retired lists the columns and tags that were dropped or renamed before their table was dropped,
 	// as encoded DroppedRetirement values. It is a string so that records can be compared with ==. It
@@ -72,7 +72,7 @@ type DropRecord struct {
 }
 
 // retiredMarker starts the value of a DropRecord whose Retired is not empty. As a TableTombstone it
-// would decode to Of 0 and At 2, which is invalid, so it is unambiguous.
+// would decode to TableSince 0 and DroppedAt 2, which is invalid, so it is unambiguous.
 var retiredMarker = []byte{0, 2}
 
 // Value returns the bytes that are stored under r.Key().

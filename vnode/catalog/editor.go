@@ -102,13 +102,13 @@ func (c *Catalog) removeLocked(of ObjectID) {
 	t.Stable.children.Add(-1)
 }
 
-// AddObject adds the table or super table of a record to the catalog and returns it. under is
+// AddObject adds the table or super table of a record to the catalog and returns it. parent is
 // the super table of a child.
-func (c Editor) AddObject(of ObjectID, o *Object, under *Stable) (s *Stable, t *Table) {
+func (c Editor) AddObject(of ObjectID, o *Object, parent *Stable) (s *Stable, t *Table) {
 	if o.Kind == ObjectStable {
 		s = NewStable(of, o)
 	} else {
-		t = NewTable(of, o, under)
+		t = NewTable(of, o, parent)
 	}
 	switch {
 	case o.Trashed != nil:
@@ -174,7 +174,7 @@ func (c Editor) TakeOrphans(n int) (taken []ObjectID) {
 	return taken
 }
 
-// InitNewestWrite initializes Table.Written for all tables of a newly loaded catalog.
+// InitNewestWrite initializes Table.NewestWrite for all tables of a newly loaded catalog.
 func (c Editor) InitNewestWrite(newest hlc.Timestamp) {
 	for t := range c.AllStored {
 		t.NewestWrite = newest

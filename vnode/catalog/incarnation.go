@@ -14,9 +14,9 @@ import (
 // link fails after time 10:
 //
 //	time 10  both have t    Incarnation{Since: 10, Generation: 0}
-//	time 20  A drops t      TableTombstone{Of: 10, At: 20}
+//	time 20  A drops t      TableTombstone{TableSince: 10, DroppedAt: 20}
 //	time 30  A creates t    Incarnation{Since: 30, Generation: 20}
-//	time 40  B drops t      TableTombstone{Of: 10, At: 40}
+//	time 40  B drops t      TableTombstone{TableSince: 10, DroppedAt: 40}
 //
 // B's DROP is the latest statement, but it must not remove A's new table. Each table therefore has an
 // Incarnation: when it got its name, and which DROP it followed. Each DROP leaves a TableTombstone:
@@ -112,7 +112,7 @@ func DecodeIncarnation(d *unpack.Reader) Incarnation {
 }
 
 // TableTombstone summarises all replicated drops of a name. The zero value covers nothing. After concurrent
-// drops, Of and At may come from different drops; see Limits in docs/internals/pipes.md.
+// drops, TableSince and DroppedAt may come from different drops; see Limits in docs/internals/pipes.md.
 type TableTombstone struct {
 	TableSince hlc.Timestamp // Incarnation.Since of the dropped table
 	DroppedAt  hlc.Timestamp // when it was dropped
@@ -135,8 +135,8 @@ func (t TableTombstone) Newest() hlc.Timestamp { return max(t.DroppedAt, t.Undro
 
 // Covers reports whether the drop applies to the table with incarnation i. Both of these must hold:
 //
-//   - Since < t.At: the table got its name, by CREATE or UNDROP, before the drop.
-//   - Generation < t.Of: the cluster that created it had not already dropped the same table.
+//   - Since < t.DroppedAt: the table got its name, by CREATE or UNDROP, before the drop.
+//   - Generation < t.TableSince: the cluster that created it had not already dropped the same table.
 func (t TableTombstone) Covers(i Incarnation) bool {
 	return t.WithUndrop(i).Since < t.DroppedAt && i.Generation < t.TableSince
 }
@@ -161,8 +161,8 @@ func (t TableTombstone) Next(now hlc.Timestamp) Incarnation {
 	return Incarnation{Generation: t.DroppedAt, Since: max(now, t.Newest()+1)}
 }
 
-// undropMarker prefixes an encoded TableTombstone that includes an UNDROP. It would decode as of=0
-// and at=1, which is invalid, so it is unambiguous.
+// undropMarker prefixes an encoded TableTombstone that includes an UNDROP. It would decode as
+// TableSince 0 and DroppedAt 1, which is invalid, so it is unambiguous.
 var undropMarker = []byte{0, 1}
 
 // Append appends the encoding of the tombstone, which DecodeTableTombstone reads.

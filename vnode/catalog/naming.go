@@ -219,9 +219,10 @@ func (list Retirements) resolve(fields []Field) []Field {
 			nameCounts[resolved[i].Name]++
 		}
 		for i, f := range resolved {
-			// The field was renamed, and another field ends up with the same name: withhold the RENAME.
-			if f.Name != "" && f.Name != fields[i].Name && nameCounts[f.Name] > 1 {
-				fields[i].Since, again = f.Since, true
+			renamed := f.Name != "" && f.Name != fields[i].Name
+			if renamed && nameCounts[f.Name] > 1 {
+				fields[i].Since = f.Since // withhold the RENAME
+				again = true
 			}
 		}
 	}
@@ -247,8 +248,8 @@ func (list Retirements) onlyDropsFollow(remote Retirements, kept []Field) bool {
 		i, ok := places[r.Name]
 		return ok && r.sameDefinition(kept[i])
 	}
-	return len(remote) > len(list) && slices.Equal(list, remote[:len(list)]) &&
-		!slices.ContainsFunc(remote, isRename) && !slices.ContainsFunc(remote[len(list):], survives)
+	extendsList := len(remote) > len(list) && slices.Equal(list, remote[:len(list)])
+	return extendsList && !slices.ContainsFunc(remote, isRename) && !slices.ContainsFunc(remote[len(list):], survives)
 }
 
 // withheld reports whether resolve has withheld a RENAME of a field, here or in another cluster.
@@ -263,12 +264,18 @@ func (list Retirements) withheld(f Field) bool {
 
 // Append appends the encoding of r. See docs/internals/format/pipe.md.
 func (r Retirement) Append(dst []byte) []byte {
-	return r.Next.Append(unpack.AppendPrefixed(r.Incarnation.Append(append(AppendColumn(dst, r.Column), byte(r.Role))), r.NewName))
+	dst = AppendColumn(dst, r.Column)
+	dst = append(dst, byte(r.Role))
+	dst = r.Incarnation.Append(dst)
+	dst = unpack.AppendPrefixed(dst, r.NewName)
+	return r.Next.Append(dst)
 }
 
 func decodeRetirement(d *unpack.Reader) Retirement {
 	r := Retirement{Field{DecodeColumn(d), Role(d.Byte()), DecodeIncarnation(d)}, d.PrefixedText(), DecodeIncarnation(d)}
-	if r.NewName != "" && CheckColumnName(r.NewName) != nil || r.Role == RoleTime && r.NewName == "" || r.Next.Undropped {
+	badName := r.NewName != "" && CheckColumnName(r.NewName) != nil
+	dropsTimestamp := r.Role == RoleTime && r.NewName == ""
+	if badName || dropsTimestamp || r.Next.Undropped {
 		d.Invalid("invalid record of a dropped or renamed column")
 	}
 	return r

@@ -141,7 +141,7 @@ func (list RangeTombstones) Missing(e RangeTombstone, oldest int64) bool {
 	return from < e.To
 }
 
-// ForSeries returns the range tombstones of Horizon.Expired that apply to a series. A series that was
+// ForSeries returns the range tombstones of Expiry.Tombstones that apply to a series. A series that was
 // started later cannot hold expired rows.
 func (expired RangeTombstones) ForSeries(series store.Series) RangeTombstones {
 	return slices.DeleteFunc(slices.Clone(expired), func(e RangeTombstone) bool { return e.Index <= dedup.Position(series).Index() })

@@ -19,67 +19,68 @@ import (
 // Expiry is the replicated state of KEEP. Two periods give two bounds on the timestamps of rows:
 //
 //	deleted     |     hidden, but on disk     |     visible
-//	  Retained = now - Retain        Oldest = now - Keep
+//	        StoredFrom                   VisibleFrom
+//	    = now - KeepOnDisk               = now - Keep
 //
-// "now" is a time that the leader writes to the log. Retain equals Keep except during a grace period:
-// after KEEP is cut from 30 days to 7, Retain stays 30 days until GraceEnd, so the cut can be undone.
+// "now" is a time that the leader writes to the log. KeepOnDisk equals Keep except during a grace period:
+// after KEEP is cut from 30 days to 7, KeepOnDisk stays 30 days until GraceEnd, so the cut can be undone.
 //
-// Invariant: a row that has fallen below Retained never becomes visible again, because some replicas
-// may have deleted it. If a longer KEEP lowers Retained, a tombstone in Expired keeps such rows hidden.
+// Invariant: a row that has fallen below StoredFrom never becomes visible again, because some replicas
+// may have deleted it. If a longer KEEP lowers StoredFrom, a tombstone in Tombstones keeps such rows hidden.
 //
 // A bound advances only if a stored row is older than its new value. So a vgroup in which no row has
 // expired is not harmed by a clock that was ahead.
 type Expiry struct {
 	Keep        time.Duration // zero until the first op.SetKeep or Age; the next four fields are then unset
 	KeepOnDisk  time.Duration // the KEEP for deletion: longer than Keep during a grace period
-	GraceEnd    hlc.Timestamp // when Retain becomes Keep
+	GraceEnd    hlc.Timestamp // when KeepOnDisk becomes Keep
 	VisibleFrom int64         // the smallest visible timestamp
 	StoredFrom  int64         // the smallest timestamp that every replica still stores
 
 	HasRows   bool  // a row has been stored
-	OldestRow int64 // a lower bound of all stored timestamps, except those that Expired covers
+	OldestRow int64 // a lower bound of all stored timestamps, except those that Tombstones covers
 
-	// Tombstones holds the range tombstones that were added when Retained decreased. Pipes do not
-	// replicate them. They apply to every series that existed then. Copies of a horizon share the
+	// Tombstones holds the range tombstones that were added when StoredFrom decreased. Pipes do not
+	// replicate them. They apply to every series that existed then. Copies of an Expiry share the
 	// slice, so it is never modified.
 	Tombstones RangeTombstones
 }
 
-// Append encodes h. It appends nothing for the zero horizon.
-func (h Expiry) Append(dst []byte) []byte {
-	if h.Keep == 0 && !h.HasRows {
+// Append encodes e. It appends nothing for the zero Expiry.
+func (e Expiry) Append(dst []byte) []byte {
+	if e.Keep == 0 && !e.HasRows {
 		return dst
 	}
-	for _, n := range [...]int64{int64(h.Keep), int64(h.KeepOnDisk), int64(h.GraceEnd), h.VisibleFrom, h.StoredFrom, h.OldestRow} {
+	for _, n := range [...]int64{int64(e.Keep), int64(e.KeepOnDisk), int64(e.GraceEnd), e.VisibleFrom, e.StoredFrom, e.OldestRow} {
 		dst = binary.AppendVarint(dst, n)
 	}
-	if dst = unpack.AppendBool(dst, h.HasRows); len(h.Tombstones) > 0 {
-		dst = h.Tombstones.Append(dst)
+	if dst = unpack.AppendBool(dst, e.HasRows); len(e.Tombstones) > 0 {
+		dst = e.Tombstones.Append(dst)
 	}
 	return dst
 }
 
-// DecodeExpiry decodes a horizon, which must be the last field of its record.
-func DecodeExpiry(d *unpack.Reader) (h Expiry) {
+// DecodeExpiry decodes an Expiry, which must be the last field of its record.
+func DecodeExpiry(d *unpack.Reader) (e Expiry) {
 	if len(d.Rest()) == 0 {
-		return h
+		return e
 	}
-	h = Expiry{
+	e = Expiry{
 		Keep: time.Duration(d.Varint()), KeepOnDisk: time.Duration(d.Varint()), GraceEnd: hlc.Timestamp(d.Varint()),
 		VisibleFrom: d.Varint(), StoredFrom: d.Varint(), OldestRow: d.Varint(), HasRows: d.Byte() != 0,
 	}
-	if d.Err() == nil && (h.Keep < 0 || h.KeepOnDisk < h.Keep || h.VisibleFrom < h.StoredFrom) {
+	if d.Err() == nil && (e.Keep < 0 || e.KeepOnDisk < e.Keep || e.VisibleFrom < e.StoredFrom) {
 		d.Invalid("bad KEEP")
 	}
 	expired, err := ParseRangeTombstones(d.Next(len(d.Rest())))
 	d.Fail(err)
-	h.Tombstones = expired
-	return h
+	e.Tombstones = expired
+	return e
 }
 
 // GraceEnds reports whether a grace period is running and has to end.
-func (h Expiry) GraceEnds(now hlc.Timestamp, lowDisk bool) bool {
-	return h.KeepOnDisk > h.Keep && (lowDisk || now >= h.GraceEnd)
+func (e Expiry) GraceEnds(now hlc.Timestamp, lowDisk bool) bool {
+	return e.KeepOnDisk > e.Keep && (lowDisk || now >= e.GraceEnd)
 }
 
 // Retention holds the fixed settings that, together with a log position, determine which rows have expired.
@@ -133,7 +134,7 @@ func (a Applied) StoredRange() block.Range {
 const maxRetentionStep = 6 * time.Hour
 
 // AdvanceRetentionTime advances a.RetentionTime towards a.HLCTime. before is the value of a.HLCTime
-// before the current entry. It does nothing once the log has recorded KEEP (Horizon.Keep is set),
+// before the current entry. It does nothing once the log has recorded KEEP (Expiry.Keep is set),
 // because the leader then logs the time explicitly (vnode/keep.go).
 //
 // HLC timestamps jump if the leader's clock is wrong, for example if it starts years ahead and is

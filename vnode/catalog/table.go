@@ -73,7 +73,7 @@ type Table struct {
 	NewestWrite hlc.Timestamp
 }
 
-// neverWritten is Table.Written of a table without rows and range tombstones.
+// neverWritten is Table.NewestWrite of a table without rows and range tombstones.
 const neverWritten hlc.Timestamp = 1
 
 // Clone returns a copy of a table for Apply to change. Readers may still use t.

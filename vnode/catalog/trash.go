@@ -94,8 +94,8 @@ func (c *Catalog) FindTrashed(name string, dropped int64) *Trashed {
 }
 
 // RevivedBy returns this cluster's copy of a table or super table that another cluster has
-// undropped, or nil. under is the super table of a child.
-func (c *Catalog) RevivedBy(ident Identity, under *Stable, i Incarnation) *Trashed {
+// undropped, or nil. parent is the super table of a child.
+func (c *Catalog) RevivedBy(ident Identity, parent *Stable, i Incarnation) *Trashed {
 	if !i.Undropped {
 		return nil
 	}
@@ -106,7 +106,7 @@ func (c *Catalog) RevivedBy(ident Identity, under *Stable, i Incarnation) *Trash
 		case t.Stable != nil:
 			return ident.Stable && i.Revives(t.Stable.Schema().Incarnation)
 		}
-		return !ident.Stable && t.Table.Stable == under && i.Revives(t.Table.Incarnation)
+		return !ident.Stable && t.Table.Stable == parent && i.Revives(t.Table.Incarnation)
 	})
 }
 

@@ -10,7 +10,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
-	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
@@ -18,41 +17,13 @@ import (
 // This file encodes and decodes the bodies of the statements about tables and retention. The encodings
 // are stored in the log (docs/internals/format/log-entry.md), so they must not change. Decoders report
 // malformed input through their unpack.Reader, and reject everything that Apply could not execute.
-
-func appendNumbered(dst []byte, n Numbered) []byte {
-	return binary.AppendUvarint(binary.AppendUvarint(dst, n.Number), n.Floor)
-}
-
-func decodeNumbered(d *unpack.Reader) Numbered {
-	return Numbered{Number: d.Uvarint(), Floor: d.Uvarint()}
-}
+//
+// Append and Decode select the statement type. Each type then has an append method and a decode function,
+// which list the same fields in the order in which they are stored.
 
 // Append appends the body of any Op except Insert, which has its own format (insert.go).
 func Append(dst []byte, op Op) []byte {
-	switch op := op.(type) {
-	case CreateStable:
-		dst = appendNumbered(unpack.AppendBool(unpack.AppendPrefixed(dst, op.Name), op.IfNotExists), op.Numbered)
-		return catalog.AppendColumns(catalog.AppendColumns(dst, op.Columns), op.Tags)
-	case CreateTable:
-		return catalog.AppendColumns(unpack.AppendBool(unpack.AppendPrefixed(dst, op.Name), op.IfNotExists), op.Columns)
-	case CreateChild:
-		dst = unpack.AppendBool(unpack.AppendPrefixed(dst, op.Name), op.IfNotExists)
-		dst = binary.AppendUvarint(unpack.AppendPrefixed(dst, op.Using.Stable), uint64(op.StableID))
-		return catalog.AppendValues(dst, op.Using.Tags)
-	case Trash:
-		dst = unpack.AppendBool(unpack.AppendBool(unpack.AppendPrefixed(dst, op.Name), op.Stable), op.IfExists)
-		return appendNumbered(catalog.AppendGrace(dst, op.Grace), op.Numbered)
-	case Undrop:
-		return appendNumbered(binary.AppendVarint(unpack.AppendPrefixed(dst, op.Name), op.Dropped), op.Numbered)
-	case Purge:
-		return Append(dst, Undrop(op))
-	case SetTags:
-		dst = binary.AppendUvarint(unpack.AppendPrefixed(dst, op.Table), uint64(len(op.Names)))
-		for _, name := range op.Names {
-			dst = unpack.AppendPrefixed(dst, name)
-		}
-		return catalog.AppendValues(dst, op.Tags)
-	case interface{ append([]byte) []byte }:
+	if op, ok := op.(interface{ append([]byte) []byte }); ok {
 		return op.append(dst)
 	}
 	panic("op: unknown statement kind")
@@ -62,21 +33,17 @@ func Append(dst []byte, op Op) []byte {
 func Decode(d *unpack.Reader, kind Kind) Op {
 	switch kind {
 	case KindCreateStable:
-		op := CreateStable{Name: catalog.DecodeName(d), IfNotExists: d.Byte() != 0, Numbered: decodeNumbered(d)}
-		op.Columns, op.Tags = decodeTableColumns(d), catalog.DecodeColumns(d, catalog.MaxTags)
-		return op
+		return decodeCreateStable(d)
 	case KindCreateTable:
-		return CreateTable{Name: catalog.DecodeName(d), IfNotExists: d.Byte() != 0, Columns: decodeTableColumns(d)}
+		return decodeCreateTable(d)
 	case KindCreateChild:
-		op := CreateChild{Name: catalog.DecodeName(d), IfNotExists: d.Byte() != 0}
-		op.Using.Stable, op.StableID, op.Using.Tags = catalog.DecodeName(d), catalog.ObjectID(d.Uvarint()), catalog.DecodeValues(d, catalog.MaxTagSlots)
-		return op
+		return decodeCreateChild(d)
 	case KindTrash:
-		return Trash{Name: catalog.DecodeName(d), Stable: d.Byte() != 0, IfExists: d.Byte() != 0, Grace: catalog.DecodeGrace(d), Numbered: decodeNumbered(d)}
+		return decodeTrash(d)
 	case KindUndrop:
-		return Undrop{Name: catalog.DecodeName(d), Dropped: d.Varint(), Numbered: decodeNumbered(d)}
+		return decodeUndrop(d)
 	case KindPurge:
-		return Purge{Name: catalog.DecodeName(d), Dropped: d.Varint(), Numbered: decodeNumbered(d)}
+		return Purge(decodeUndrop(d))
 	case KindAlter:
 		return decodeAlter(d)
 	case KindDelete:
@@ -86,21 +53,22 @@ func Decode(d *unpack.Reader, kind Kind) Op {
 	case KindMergeStable:
 		return decodeMergeStable(d)
 	case KindAlignStable:
-		return AlignStable{d.Prefixed(), catalog.DecodeGrace(d), decodeNumbered(d)}
+		return decodeAlignStable(d)
 	case KindSetTags:
-		op := SetTags{Table: catalog.DecodeName(d)}
-		for n := d.ListLen(2); n > 0 && d.Err() == nil; n-- {
-			op.Names = append(op.Names, catalog.DecodeName(d))
-		}
-		if op.Tags = catalog.DecodeValues(d, catalog.MaxTags); len(op.Tags) != len(op.Names) {
-			d.Invalid("tag count does not match the number of tag names")
-		}
-		return op
+		return decodeSetTags(d)
 	case KindSetKeep:
 		return decodeSetKeep(d)
 	}
 	d.Fail(fmt.Errorf("statement of kind %d: %w", kind, fault.ErrNewer))
 	return nil
+}
+
+func appendNumbered(dst []byte, n Numbered) []byte {
+	return binary.AppendUvarint(binary.AppendUvarint(dst, n.Number), n.Floor)
+}
+
+func decodeNumbered(d *unpack.Reader) Numbered {
+	return Numbered{Number: d.Uvarint(), Floor: d.Uvarint()}
 }
 
 // decodeTableColumns decodes the columns of a table, and checks that the first is a timestamp.
@@ -112,66 +80,156 @@ func decodeTableColumns(d *unpack.Reader) []sql.Column {
 	return columns
 }
 
-// Check checks the names and columns that a statement creates. The decoder has checked
-// those of Alter and MergeStable.
-func Check(op Op) error {
-	switch op := op.(type) {
-	case CreateStable:
-		return cmp.Or(catalog.CheckColumns(op.Columns, op.Tags), catalog.CheckName(op.Name))
-	case CreateTable:
-		return cmp.Or(catalog.CheckColumns(op.Columns, nil), catalog.CheckName(op.Name))
-	case CreateChild:
-		return catalog.CheckName(op.Name)
-	case Dated:
-		return Check(op.Op)
+func (op CreateStable) append(dst []byte) []byte {
+	dst = unpack.AppendPrefixed(dst, op.Name)
+	dst = unpack.AppendBool(dst, op.IfNotExists)
+	dst = appendNumbered(dst, op.Numbered)
+	dst = catalog.AppendColumns(dst, op.Columns)
+	return catalog.AppendColumns(dst, op.Tags)
+}
+
+func decodeCreateStable(d *unpack.Reader) (op CreateStable) {
+	op.Name = catalog.DecodeName(d)
+	op.IfNotExists = d.Byte() != 0
+	op.Numbered = decodeNumbered(d)
+	op.Columns = decodeTableColumns(d)
+	op.Tags = catalog.DecodeColumns(d, catalog.MaxTags)
+	return op
+}
+
+func (op CreateTable) append(dst []byte) []byte {
+	dst = unpack.AppendPrefixed(dst, op.Name)
+	dst = unpack.AppendBool(dst, op.IfNotExists)
+	return catalog.AppendColumns(dst, op.Columns)
+}
+
+func decodeCreateTable(d *unpack.Reader) (op CreateTable) {
+	op.Name = catalog.DecodeName(d)
+	op.IfNotExists = d.Byte() != 0
+	op.Columns = decodeTableColumns(d)
+	return op
+}
+
+func (op CreateChild) append(dst []byte) []byte {
+	dst = unpack.AppendPrefixed(dst, op.Name)
+	dst = unpack.AppendBool(dst, op.IfNotExists)
+	dst = unpack.AppendPrefixed(dst, op.Using.Stable)
+	dst = binary.AppendUvarint(dst, uint64(op.StableID))
+	return catalog.AppendValues(dst, op.Using.Tags)
+}
+
+func decodeCreateChild(d *unpack.Reader) (op CreateChild) {
+	op.Name = catalog.DecodeName(d)
+	op.IfNotExists = d.Byte() != 0
+	op.Using.Stable = catalog.DecodeName(d)
+	op.StableID = catalog.ObjectID(d.Uvarint())
+	op.Using.Tags = catalog.DecodeValues(d, catalog.MaxTagSlots)
+	return op
+}
+
+func (op Trash) append(dst []byte) []byte {
+	dst = unpack.AppendPrefixed(dst, op.Name)
+	dst = unpack.AppendBool(dst, op.Stable)
+	dst = unpack.AppendBool(dst, op.IfExists)
+	dst = catalog.AppendGrace(dst, op.Grace)
+	return appendNumbered(dst, op.Numbered)
+}
+
+func decodeTrash(d *unpack.Reader) (op Trash) {
+	op.Name = catalog.DecodeName(d)
+	op.Stable = d.Byte() != 0
+	op.IfExists = d.Byte() != 0
+	op.Grace = catalog.DecodeGrace(d)
+	op.Numbered = decodeNumbered(d)
+	return op
+}
+
+func (op Undrop) append(dst []byte) []byte {
+	dst = unpack.AppendPrefixed(dst, op.Name)
+	dst = binary.AppendVarint(dst, op.Dropped)
+	return appendNumbered(dst, op.Numbered)
+}
+
+func decodeUndrop(d *unpack.Reader) (op Undrop) {
+	op.Name = catalog.DecodeName(d)
+	op.Dropped = d.Varint()
+	op.Numbered = decodeNumbered(d)
+	return op
+}
+
+func (op Purge) append(dst []byte) []byte { return Undrop(op).append(dst) }
+
+func (op SetTags) append(dst []byte) []byte {
+	dst = unpack.AppendPrefixed(dst, op.Table)
+	dst = binary.AppendUvarint(dst, uint64(len(op.Names)))
+	for _, name := range op.Names {
+		dst = unpack.AppendPrefixed(dst, name)
 	}
-	return nil
+	return catalog.AppendValues(dst, op.Tags)
+}
+
+func decodeSetTags(d *unpack.Reader) (op SetTags) {
+	op.Table = catalog.DecodeName(d)
+	for n := d.ListLen(2); n > 0 && d.Err() == nil; n-- {
+		op.Names = append(op.Names, catalog.DecodeName(d))
+	}
+	if op.Tags = catalog.DecodeValues(d, catalog.MaxTags); len(op.Tags) != len(op.Names) {
+		d.Invalid("tag count does not match the number of tag names")
+	}
+	return op
 }
 
 func (op Alter) append(dst []byte) []byte {
-	dst = appendNumbered(unpack.AppendBool(unpack.AppendPrefixed(dst, op.Name), op.Stable), op.Numbered)
-	return unpack.AppendPrefixed(catalog.AppendColumn(unpack.AppendBool(append(dst, byte(op.Action)), op.Tag), op.Column), op.NewName)
+	dst = unpack.AppendPrefixed(dst, op.Name)
+	dst = unpack.AppendBool(dst, op.Stable)
+	dst = appendNumbered(dst, op.Numbered)
+	dst = append(dst, byte(op.Action))
+	dst = unpack.AppendBool(dst, op.Tag)
+	dst = catalog.AppendColumn(dst, op.Column)
+	return unpack.AppendPrefixed(dst, op.NewName)
 }
 
-func decodeAlter(d *unpack.Reader) Alter {
-	op := Alter{Name: catalog.DecodeName(d), Stable: d.Byte() != 0, Numbered: decodeNumbered(d)}
-	op.Action, op.Tag, op.Column, op.NewName = sql.AlterAction(d.Byte()), d.Byte() != 0, catalog.DecodeColumn(d), d.PrefixedText()
+func decodeAlter(d *unpack.Reader) (op Alter) {
+	op.Name = catalog.DecodeName(d)
+	op.Stable = d.Byte() != 0
+	op.Numbered = decodeNumbered(d)
+	op.Action = sql.AlterAction(d.Byte())
+	op.Tag = d.Byte() != 0
+	op.Column = catalog.DecodeColumn(d)
+	op.NewName = d.PrefixedText()
 	if op.Check() != nil {
 		d.Invalid("invalid ALTER statement")
 	}
 	return op
 }
 
-// Check returns an error if the alteration is invalid for any table.
-func (op Alter) Check() error {
-	err := fault.ErrBadStatement
-	switch op.Action {
-	case sql.AlterAdd, sql.AlterModify:
-		err = catalog.CheckColumn(op.Column)
-	case sql.AlterDrop:
-		err = nil
-	case sql.AlterRename:
-		err = catalog.CheckColumnName(op.NewName)
-	}
-	return cmp.Or(err, catalog.CheckName(op.Name), catalog.CheckColumnName(op.Column.Name))
-}
-
 func (op Delete) append(dst []byte) []byte {
-	dst = appendNumbered(unpack.AppendBool(unpack.AppendPrefixed(dst, op.Table), op.Stable), op.Numbered)
-	dst = binary.AppendVarint(binary.AppendVarint(dst, op.Range.From), op.Range.To)
-	dst = unpack.AppendBool(binary.AppendUvarint(dst, uint64(op.Rows)), op.Filtered)
+	dst = unpack.AppendPrefixed(dst, op.Table)
+	dst = unpack.AppendBool(dst, op.Stable)
+	dst = appendNumbered(dst, op.Numbered)
+	dst = binary.AppendVarint(dst, op.Range.From)
+	dst = binary.AppendVarint(dst, op.Range.To)
+	dst = binary.AppendUvarint(dst, uint64(op.Rows))
+	dst = unpack.AppendBool(dst, op.Filtered)
 	dst = unpack.AppendBool(dst, op.More)
 	dst = binary.AppendUvarint(dst, uint64(len(op.TableIDs)))
 	last := catalog.ObjectID(0)
-	for _, of := range op.TableIDs {
-		dst, last = binary.AppendUvarint(dst, uint64(of-last)), of
+	for _, table := range op.TableIDs { // delta-encoded
+		dst = binary.AppendUvarint(dst, uint64(table-last))
+		last = table
 	}
 	return dst
 }
 
-func decodeDelete(d *unpack.Reader) Delete {
-	op := Delete{Table: catalog.DecodeName(d), Stable: d.Byte() != 0, Numbered: decodeNumbered(d), Range: block.Range{From: d.Varint(), To: d.Varint()}}
-	op.Rows, op.Filtered, op.More = int64(d.Uvarint()&math.MaxInt64), d.Byte() != 0, d.Byte() != 0
+func decodeDelete(d *unpack.Reader) (op Delete) {
+	op.Table = catalog.DecodeName(d)
+	op.Stable = d.Byte() != 0
+	op.Numbered = decodeNumbered(d)
+	op.Range.From = d.Varint()
+	op.Range.To = d.Varint()
+	op.Rows = int64(d.Uvarint() & math.MaxInt64)
+	op.Filtered = d.Byte() != 0
+	op.More = d.Byte() != 0
 	last := catalog.ObjectID(0)
 	for range d.ListLen(1) {
 		last += catalog.ObjectID(d.Uvarint())
@@ -181,12 +239,17 @@ func decodeDelete(d *unpack.Reader) Delete {
 }
 
 func (op SetKeep) append(dst []byte) []byte {
-	dst = appendNumbered(binary.AppendUvarint(dst, uint64(op.Keep)), op.Numbered)
-	return binary.AppendUvarint(binary.BigEndian.AppendUint64(dst, uint64(op.Wall)), uint64(op.Grace))
+	dst = binary.AppendUvarint(dst, uint64(op.Keep))
+	dst = appendNumbered(dst, op.Numbered)
+	dst = binary.BigEndian.AppendUint64(dst, uint64(op.Wall))
+	return binary.AppendUvarint(dst, uint64(op.Grace))
 }
 
-func decodeSetKeep(d *unpack.Reader) SetKeep {
-	op := SetKeep{Keep: time.Duration(d.Uvarint()), Numbered: decodeNumbered(d), Wall: hlc.Timestamp(d.BigUint64()), Grace: time.Duration(d.Uvarint())}
+func decodeSetKeep(d *unpack.Reader) (op SetKeep) {
+	op.Keep = time.Duration(d.Uvarint())
+	op.Numbered = decodeNumbered(d)
+	op.Wall = hlc.Timestamp(d.BigUint64())
+	op.Grace = time.Duration(d.Uvarint())
 	if d.Err() == nil && (op.Keep <= 0 || op.Grace < 0) {
 		d.Invalid("bad KEEP")
 	}
@@ -195,9 +258,9 @@ func decodeSetKeep(d *unpack.Reader) SetKeep {
 
 // The modes of KindAge.
 const (
-	AgeSteady  byte = iota
-	AgeLowDisk      // ends a grace period
-	AgeJump         // the operator has confirmed a time that is ahead of the leader's monotonic clock
+	AgeSteady  byte = iota // the periodic update
+	AgeLowDisk             // ends a grace period
+	AgeJump                // the operator has confirmed a time that is ahead of the leader's monotonic clock
 )
 
 // AppendAge returns the body of a KindAge statement, which sets the time by which rows expire.
@@ -206,7 +269,10 @@ func AppendAge(now hlc.Timestamp, mode byte) []byte {
 }
 
 func (op Dated) append(dst []byte) []byte {
-	return Append(append(unpack.AppendBool(binary.AppendUvarint(dst, uint64(op.HLCTime)), op.Piped), byte(op.Op.Kind())), op.Op)
+	dst = binary.AppendUvarint(dst, uint64(op.HLCTime))
+	dst = unpack.AppendBool(dst, op.Piped)
+	dst = append(dst, byte(op.Op.Kind()))
+	return Append(dst, op.Op)
 }
 
 func decodeDated(d *unpack.Reader) Dated {
@@ -220,11 +286,15 @@ func decodeDated(d *unpack.Reader) Dated {
 }
 
 func (op MergeStable) append(dst []byte) []byte {
-	return appendNumbered(catalog.AppendGrace(unpack.AppendPrefixed(dst, op.Definition), op.Grace), op.Numbered)
+	dst = unpack.AppendPrefixed(dst, op.Definition)
+	dst = catalog.AppendGrace(dst, op.Grace)
+	return appendNumbered(dst, op.Numbered)
 }
 
-func decodeMergeStable(d *unpack.Reader) MergeStable {
-	op := MergeStable{d.Prefixed(), catalog.DecodeGrace(d), decodeNumbered(d)}
+func decodeMergeStable(d *unpack.Reader) (op MergeStable) {
+	op.Definition = d.Prefixed()
+	op.Grace = catalog.DecodeGrace(d)
+	op.Numbered = decodeNumbered(d)
 	_, err := op.Parse()
 	d.Fail(err)
 	return op
@@ -233,10 +303,19 @@ func decodeMergeStable(d *unpack.Reader) MergeStable {
 // Parse decodes and validates the definition.
 func (op MergeStable) Parse() (*SchemaDef, error) {
 	d := unpack.Checked(op.Definition)
-	f := decodeSchemaDef(&d)
-	return f, cmp.Or(d.End(), catalog.CheckName(f.Name))
+	def := decodeSchemaDef(&d)
+	return def, cmp.Or(d.End(), catalog.CheckName(def.Name))
 }
 
 func (op AlignStable) append(dst []byte) []byte {
-	return appendNumbered(catalog.AppendGrace(unpack.AppendPrefixed(dst, op.State), op.Grace), op.Numbered)
+	dst = unpack.AppendPrefixed(dst, op.State)
+	dst = catalog.AppendGrace(dst, op.Grace)
+	return appendNumbered(dst, op.Numbered)
+}
+
+func decodeAlignStable(d *unpack.Reader) (op AlignStable) {
+	op.State = d.Prefixed()
+	op.Grace = catalog.DecodeGrace(d)
+	op.Numbered = decodeNumbered(d)
+	return op
 }

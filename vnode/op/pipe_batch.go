@@ -2,13 +2,9 @@ package op
 
 import (
 	"bytes"
-	"encoding/binary"
-	"math"
-	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
@@ -25,9 +21,8 @@ import (
 // A name can be dropped and reused. Each table therefore carries when it got its name (Incarnation)
 // and when that name was last dropped (TableTombstone).
 //
-// The source encodes a batch in pipe_batch_writer.go. The sink calls DecodePipeBatch,
-// which does not trust its input: if it succeeds, every index is in range and every table with rows has
-// a schema. Live and MergeTags then compare the decoded tables with those of the sink.
+// The source builds a batch (pipe_batch_writer.go), and the sink decodes it (pipe_batch_codec.go) and
+// owns the result. Live and MergeTags then compare the decoded tables with those of the sink.
 
 // PipeBatch is a batch of changes that a stream delivers to one vgroup of the sink. It refers to
 // tables and columns by name, so ids need not match between clusters. See docs/internals/format/pipe.md.
@@ -61,7 +56,7 @@ type SchemaDef struct {
 	Schema                 *catalog.Schema // nil if the table does not exist
 
 	// A cache at the sink, shared by all children. For each column and tag of the local schema
-	// MatchedSchema, sources has its index in Schema, or -1.
+	// MatchedSchema, remoteIndexes has its index in Schema, or -1.
 	MatchedSchema *catalog.Schema
 	remoteIndexes []int
 }
@@ -98,7 +93,10 @@ type TagState struct {
 
 // newerThan reports whether t wins over o. As in rows, the values break a tie between versions.
 func (t TagState) newerThan(o TagState) bool {
-	return t.Version.NewerThan(o.Version) || t.Version == o.Version && t.Value != o.Value && bytes.Compare(catalog.AppendValue(nil, t.Value), catalog.AppendValue(nil, o.Value)) > 0
+	if t.Version != o.Version {
+		return t.Version.NewerThan(o.Version)
+	}
+	return t.Value != o.Value && bytes.Compare(catalog.AppendValue(nil, t.Value), catalog.AppendValue(nil, o.Value)) > 0
 }
 
 // RangeChecksum is the row checksum of a time range of a table. Resyncs and splits send it for comparison.
@@ -108,131 +106,13 @@ type RangeChecksum struct {
 	block.RowSum
 }
 
-// Append appends the table, the range and the checksum.
-func (c RangeChecksum) Append(dst []byte) []byte {
-	return c.RowSum.Append(binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(dst, c.Table), c.From), c.To))
-}
-
-// DecodeRangeChecksum reads the output of RangeChecksum.Append.
-func DecodeRangeChecksum(d *unpack.Reader) RangeChecksum {
-	return RangeChecksum{d.Uvarint(), block.Range{From: d.Varint(), To: d.Varint()}, block.RowSum{Rows: d.Uvarint(), Sum: d.BigUint64()}}
-}
-
-// Append appends the definition in the form that a batch and MergeStable carry.
-func (def *SchemaDef) Append(dst []byte) []byte {
-	dst = unpack.AppendBool(def.TableTombstone.Append(unpack.AppendPrefixed(dst, def.Name)), def.Schema != nil)
-	if def.Schema == nil {
-		return dst
-	}
-	schema := *def.Schema
-	schema.Changed = 0 // all vgroups must encode a super table identically
-	return catalog.AppendSchema(dst, &schema)
-}
-
-// decodeSchemaDef reads the output of Definition.Append. The name and the schema must be valid if
-// they are present. A super table must have tags, and a plain table must have none.
-func decodeSchemaDef(d *unpack.Reader) *SchemaDef {
-	f := &SchemaDef{Name: d.PrefixedText(), TableTombstone: catalog.DecodeTableTombstone(d)}
-	if d.Byte() != 0 {
-		f.Schema = catalog.DecodeSchema(d)
-	}
-	if d.Err() == nil && (f.Name != "" && catalog.CheckName(f.Name) != nil || f.Schema != nil && (!f.Schema.Valid() || (f.Name == "") != (len(f.Schema.Tags()) == 0))) {
-		d.Invalid("invalid table definition")
-	}
-	return f
-}
-
-// append encodes the table without its definition.
-func (t *TableState) append(dst []byte) []byte {
-	dst = unpack.AppendBool(t.TableTombstone.Append(t.Incarnation.Append(unpack.AppendPrefixed(dst, t.Name))), t.Described)
-	if !t.Described {
-		return dst
-	}
-	dst = block.AppendVersion(dst, t.Created)
-	for _, tag := range t.Tags {
-		dst = block.AppendVersion(catalog.AppendValue(dst, tag.Value), tag.Version)
-	}
-	return unpack.AppendPrefixed(dst, t.Tombstones.Append(nil))
-}
-
-func decodeTableState(d *unpack.Reader, def *SchemaDef) TableState {
-	t := TableState{Name: catalog.DecodeName(d), Def: def, Incarnation: catalog.DecodeIncarnation(d), TableTombstone: catalog.DecodeTableTombstone(d), Described: d.Byte() != 0}
-	if !t.Described {
-		return t
-	}
-	d.Fail(catalog.CheckName(t.Name))
-	t.Created = block.DecodeVersion(d)
-	if def.Schema != nil {
-		for _, c := range def.Schema.Tags() {
-			t.Tags = append(t.Tags, TagState{catalog.DecodeValue(d), block.DecodeVersion(d)})
-			d.Fail(catalog.CheckTag(c, t.Tags[len(t.Tags)-1].Value))
-		}
-	}
-	var err error
-	t.Tombstones, err = catalog.ParseRangeTombstones(d.Prefixed())
-	d.Fail(err)
-	return t
-}
-
-// DecodePipeBatch decodes a batch from the rest of the input. It validates everything except the contents
-// of the blocks.
-//
-// A batch is a version byte, three counted lists (definitions, tables and checksums), and then blocks
-// up to the end. A table refers to its definition by index, as checksums and blocks do to their table.
-func DecodePipeBatch(d *unpack.Reader) *PipeBatch {
-	p := &PipeBatch{}
-	if v := d.Byte(); d.Err() == nil {
-		d.Fail(unpack.CheckVersion("batch", v, pipeBatchVersion))
-	}
-	checkBelow := func(n uint64, limit int) int {
-		if n >= uint64(limit) {
-			d.Invalid("count or index out of range in a batch")
-			return 0
-		}
-		return int(n)
-	}
-	checkHasSchema := func(table uint64) {
-		n := checkBelow(table, len(p.Tables))
-		if d.Err() == nil && p.Tables[n].Def.Schema == nil {
-			d.Invalid("rows of a table without a schema")
-		}
-	}
-	addDecodedBytes := func(bytes int) {
-		p.DecodedBytes += bytes
-		d.Fail(CheckDecoded(p.DecodedBytes))
-	}
-	for n := checkBelow(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
-		p.Definitions = append(p.Definitions, decodeSchemaDef(d))
-		addDecodedBytes(p.Definitions[len(p.Definitions)-1].Schema.DecodedBytes())
-	}
-	for n := checkBelow(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
-		if def := checkBelow(d.Uvarint(), len(p.Definitions)); d.Err() == nil {
-			p.Tables = append(slices.Grow(p.Tables, min(n, len(d.Rest()))), decodeTableState(d, p.Definitions[def]))
-			addDecodedBytes(p.Tables[len(p.Tables)-1].DecodedBytes())
-		}
-	}
-	for n := checkBelow(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
-		c := DecodeRangeChecksum(d)
-		checkHasSchema(c.Table)
-		p.Checksums = append(p.Checksums, c)
-	}
-	p.Blocks, p.Oldest = d.Rest(), math.MaxUint64
-	for b := (PipedBlock{}); DecodePipedBytes(d, &b); {
-		checkHasSchema(uint64(b.Table))
-		if d.Err() == nil {
-			p.newestRow, p.Oldest = max(p.newestRow, b.Newest.HLCTime), min(p.Oldest, b.Earliest())
-		}
-	}
-	return p
-}
-
 // Newest returns the largest HLC timestamp in the batch.
 func (p *PipeBatch) Newest() hlc.Timestamp {
 	newest := p.newestRow
-	for _, f := range p.Definitions {
-		newest = max(newest, f.TableTombstone.Newest())
-		if f.Schema != nil {
-			newest = max(newest, f.Schema.Naming.Newest(), f.Schema.Incarnation.Since, f.Schema.Incarnation.Generation)
+	for _, def := range p.Definitions {
+		newest = max(newest, def.TableTombstone.Newest())
+		if def.Schema != nil {
+			newest = max(newest, def.Schema.Naming.Newest(), def.Schema.Incarnation.Since, def.Schema.Incarnation.Generation)
 		}
 	}
 	for i := range p.Tables {
@@ -261,7 +141,7 @@ func (t *TableState) MergeTags(schema *catalog.Schema, tags []TagState) (changed
 	if t.Def.MatchedSchema != schema {
 		t.Def.MatchedSchema, t.Def.remoteIndexes = schema, schema.RemoteIndexes(t.Def.Schema)
 	}
-	// Both sides of sources count the columns first and then the tags, so skip the columns.
+	// Both sides of remoteIndexes count the columns first and then the tags, so skip the columns.
 	for i, from := range t.Def.remoteIndexes[len(schema.All()):] {
 		if from < 0 {
 			continue

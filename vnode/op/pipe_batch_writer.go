@@ -62,15 +62,15 @@ func (w *PipeBatchWriter) Full() bool {
 }
 
 // Define adds a definition if it is new, and returns its index.
-func (w *PipeBatchWriter) Define(f *SchemaDef) int {
-	n, known := w.definitionIndexes[f]
+func (w *PipeBatchWriter) Define(def *SchemaDef) int {
+	n, known := w.definitionIndexes[def]
 	if !known {
 		if w.definitionIndexes == nil {
 			w.definitionIndexes = map[*SchemaDef]int{}
 		}
-		n = w.definitions.added(f.Append(w.definitions.bytes))
-		w.definitionIndexes[f] = n
-		w.DecodedBytes += f.Schema.DecodedBytes()
+		n = w.definitions.added(def.Append(w.definitions.bytes))
+		w.definitionIndexes[def] = n
+		w.DecodedBytes += def.Schema.DecodedBytes()
 	}
 	return n
 }

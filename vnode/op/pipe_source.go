@@ -31,7 +31,7 @@ const (
 //     and keeps the entries after this statement.
 //   - mayHaveLost matters only if at is zero. It says that this vgroup may have lost rows, so its
 //     incoming streams must resync too, to bring them back.
-//   - note is the sender's own state, stored unread so that a new leader can resume from it.
-func AppendPin(pipe uint64, at Position, mayHaveLost bool, note []byte) []byte {
-	return unpack.AppendPrefixed(unpack.AppendBool(at.Append(binary.AppendUvarint(nil, pipe)), mayHaveLost), note)
+//   - senderState is the sender's own state, stored unread so that a new leader can resume from it.
+func AppendPin(pipe uint64, at Position, mayHaveLost bool, senderState []byte) []byte {
+	return unpack.AppendPrefixed(unpack.AppendBool(at.Append(binary.AppendUvarint(nil, pipe)), mayHaveLost), senderState)
 }

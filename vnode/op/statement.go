@@ -176,7 +176,7 @@ type Delete struct {
 	Tables     func(*catalog.Table) bool
 	SchemaHash catalog.SchemaHash // as in TableRows
 	Range      block.Range        // taken literally: the zero Range is empty
-	Rows       int64              // the row count to report, fixed so that retries agree; see vnode.Vnode.Count
+	Rows       int64              // the row count to report, fixed so that retries agree; see vnode.Vnode.CountRowsToDelete
 	Numbered
 
 	// The leader sets the remaining fields.
@@ -222,7 +222,7 @@ func (d Date) Wrap(op Op) Op {
 
 // MergeStable merges another cluster's state of a super table into the local one.
 type MergeStable struct {
-	Definition    []byte // the output of Definition.Append
+	Definition    []byte // the output of SchemaDef.Append
 	catalog.Grace        // applies if the merge drops the super table; zero purges it
 	Numbered
 }

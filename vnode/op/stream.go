@@ -78,13 +78,17 @@ func (s StreamID) Key() []byte {
 
 // Append appends the checkpoint in the form that its record and KindDeliver use.
 func (c *StreamCheckpoint) Append(dst []byte) []byte {
-	return binary.AppendUvarint(appendClusters(c.Horizon.Append(c.Position.Append(binary.AppendUvarint(dst, c.Count))), c.Omitted), uint64(c.LastDelivery))
+	dst = binary.AppendUvarint(dst, c.Count)
+	dst = c.Position.Append(dst)
+	dst = c.Horizon.Append(dst)
+	dst = appendClusters(dst, c.Omitted)
+	return binary.AppendUvarint(dst, uint64(c.LastDelivery))
 }
 
 // DecodeDeliveryHeader decodes a stream's key followed by its checkpoint. Both a stored record and the
 // start of KindDeliver have this form.
 func DecodeDeliveryHeader(d *unpack.Reader) (StreamID, StreamCheckpoint) {
-	d.Byte()
+	d.Byte() // the key prefix
 	return StreamID{id.Cluster(d.Uvarint()), id.Cluster(d.Uvarint()), id.Group(d.Uvarint()), d.Uvarint()}, DecodeStreamCheckpoint(d)
 }
 

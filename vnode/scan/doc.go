@@ -1,7 +1,7 @@
 // Package scan reads the live rows of tables from an immutable view of a store.
 //
 // The blocks of a table may overlap. A [Reader] merges them: for each timestamp and column it keeps
-// the newest version that no range tombstone covers. It yields each sequence of rows as a [Run].
+// the newest version that no range tombstone covers. It yields each sequence of rows as a [RowRun].
 // Everything else is built on it:
 //
 //   - [Scanner] and [Snapshot.Aggregate] answer queries.

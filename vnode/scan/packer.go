@@ -1,10 +1,7 @@
 package scan
 
 import (
-	"fmt"
-
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
-	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -12,12 +9,11 @@ import (
 )
 
 // This file packs rows: it rewrites many small or overlapping blocks as a few large ones, without
-// changing any live value or its version. It has three layers, none safe for concurrent use:
+// changing any live value or its version. It has two layers, neither safe for concurrent use:
 //
 //   - A Builder buffers rows and encodes them as blocks.
 //   - A Packer feeds a Builder from a Reader (reader.go). Apply uses one for the rows in memory.
-//   - A storeCatalog packs for flushes and compactions. It also identifies garbage: rows that were
-//     deleted or whose table was purged.
+//     Flushes and compactions use one through store_catalog.go.
 
 // Builder combines runs (consecutive rows of a decoded block) into large blocks. For each table, call
 // Begin, add the runs in ascending time order, and call Flush. Every value keeps its version.
@@ -139,6 +135,12 @@ type Packer struct {
 	b Builder
 }
 
+// PackAll emits all rows that r has of a series, in blocks that span at most width. It ignores tombstones.
+func (p *Packer) PackAll(r *store.Reader, of store.Series, schema *catalog.Schema, width int64, emit func(*store.Block) error) error {
+	p.b.MaxSpan = width
+	return p.pack(seriesFeed{source: r, series: of}, schema, block.Range{}.OrAllTime(), emit)
+}
+
 // pack emits the live rows of a series in a range.
 func (p *Packer) pack(from seriesFeed, schema *catalog.Schema, span block.Range, emit func(*store.Block) error) error {
 	p.r.SelectAllColumns(schema)
@@ -146,14 +148,22 @@ func (p *Packer) pack(from seriesFeed, schema *catalog.Schema, span block.Range,
 	// Fast path: the series has only one-row blocks, all in span and none deleted. They need no merging,
 	// and are decoded directly into the builder.
 	single, origin := from.source.SingleRows(from.series)
-	if n := len(single); n > 0 && single[0].Time >= span.From && single[n-1].Time < span.To &&
-		len(from.tombstones.Overlapping(single[0].Time, single[n-1].Time)) == 0 && block.DecodePlainRows(p.b.rows, &p.b.versions, single, schema.Version, origin) {
+	if allLive(single, span, from.tombstones) && block.DecodePlainRows(p.b.rows, &p.b.versions, single, schema.Version, origin) {
 		return p.b.Flush()
 	}
 	if err := p.r.readSeries(from, span, p.add); err != nil {
 		return err
 	}
 	return p.b.Flush()
+}
+
+// allLive reports whether the sorted rows are not empty, lie within span, and overlap no tombstone.
+func allLive(rows []store.Row, span block.Range, tombstones catalog.RangeTombstones) bool {
+	if len(rows) == 0 {
+		return false
+	}
+	first, last := rows[0].Time, rows[len(rows)-1].Time
+	return first >= span.From && last < span.To && len(tombstones.Overlapping(first, last)) == 0
 }
 
 // add passes a run to the builder, and avoids decoding or copying it where possible.
@@ -178,89 +188,4 @@ func (p *Packer) add(r RowRun) error {
 		return p.b.flushIfFull()
 	}
 	return p.r.decodeRun(r, p.b.add)
-}
-
-// storeCatalog implements store.Catalog. It reads the given records and not the in-memory catalog,
-// which may be ahead of the state that a restart would recover.
-type storeCatalog struct {
-	Packer
-	records  store.Records
-	retained block.Range             // rows outside this range have expired
-	expired  catalog.RangeTombstones // hide rows that had expired before KEEP was extended
-	owners   catalog.SeriesOwners
-	stables  map[catalog.ObjectID]*catalog.Schema // cache of super table schemas
-
-	// The current series:
-	series     store.Series
-	schema     *catalog.Schema // nil if the table was purged
-	tombstones catalog.RangeTombstones
-}
-
-// NewStoreCatalog returns the store.Catalog for a flush or compaction of the given records.
-func NewStoreCatalog(c catalog.Retention, records store.Records) (store.Catalog, error) {
-	at, err := catalog.ReadApplied(records)
-	if err != nil {
-		return nil, err
-	}
-	s := &storeCatalog{records: records, retained: at.StoredRange(), expired: at.Expiry.Tombstones, stables: map[catalog.ObjectID]*catalog.Schema{}}
-	s.b.MaxSpan = c.Window(at)
-	s.owners, err = catalog.ReadSeriesOwners(records)
-	return s, err
-}
-
-// Retention implements store.Catalog.
-func (s *storeCatalog) Retention() (oldest, window int64) { return s.retained.From, s.b.MaxSpan }
-
-// setSeries sets the current series, and loads its schema and range tombstones.
-func (s *storeCatalog) setSeries(of store.Series) (err error) {
-	if of != s.series {
-		if s.schema, err = s.schemaOf(s.owners.Table(of)); err != nil {
-			return fmt.Errorf("read table %d: %w", of, err)
-		}
-		s.series, s.tombstones = of, catalog.RangeTombstonesOf(s.records, of).Union(s.expired.ForSeries(of))
-	}
-	return nil
-}
-
-// schemaOf returns the schema of an object that is live or in the trash, or nil if it was purged.
-func (s *storeCatalog) schemaOf(of catalog.ObjectID) (*catalog.Schema, error) {
-	record := s.records.Get(catalog.ObjectKey(catalog.KeyObject, of))
-	if record == nil {
-		return nil, nil
-	}
-	o, err := catalog.ParseObject(record)
-	if err != nil || o.Kind != catalog.ObjectChild {
-		return o.Schema, err
-	}
-	if s.stables[o.Stable] == nil {
-		s.stables[o.Stable], err = s.schemaOf(o.Stable)
-	}
-	return s.stables[o.Stable], err
-}
-
-// Garbage implements store.Catalog.
-func (s *storeCatalog) Garbage(b *store.Block, after id.Index) (bytes int, err error) {
-	if err := s.setSeries(b.Series); err != nil || s.schema == nil {
-		return b.Size, err
-	}
-	for _, e := range s.tombstones.Overlapping(b.First, b.Last) {
-		if e.Index > after && e.UpTo.HLCTime >= b.MinHLCTime {
-			bytes += b.BytesIn(store.Span(e.Range))
-		}
-	}
-	return bytes, nil
-}
-
-// Pack implements store.Catalog.
-func (s *storeCatalog) Pack(r *store.Reader, of store.Series, emit func(*store.Block) error) error {
-	if err := s.setSeries(of); err != nil || s.schema == nil {
-		return err
-	}
-	return s.pack(seriesFeed{source: r, series: of, tombstones: s.tombstones}, s.schema, s.retained, emit)
-}
-
-// PackAll emits all rows that r has of a series, in blocks that span at most width. It ignores tombstones.
-func (p *Packer) PackAll(r *store.Reader, of store.Series, schema *catalog.Schema, width int64, emit func(*store.Block) error) error {
-	p.b.MaxSpan = width
-	return p.pack(seriesFeed{source: r, series: of}, schema, block.Range{}.OrAllTime(), emit)
 }

@@ -28,10 +28,10 @@ import (
 //
 // A overlaps nothing, so it is returned whole, without being decoded. B and C are decoded and wait in
 // a min-heap (active). Each run starts at the earliest row in the heap, and ends before the next row
-// of another block. Only overlapping blocks are in memory together. If there are too many, fold
+// of another block. Only overlapping blocks are in memory together. If there are too many, mergeActive
 // merges them early, which discards their overwritten rows.
 type Reader struct {
-	selection                          // the schema and the wanted columns; set by Want
+	selection                          // the schema and the wanted columns; set by SelectColumns
 	view       *store.View             // nil if only readSeries is used
 	simpleView bool                    // the view has no range tombstones and no table with several series
 	expired    catalog.RangeTombstones // hide rows that had expired before KEEP was extended
@@ -46,7 +46,7 @@ type Reader struct {
 	ahead       *Cursor      // the next block, not yet decoded
 	active      byTime       // decoded blocks with rows left
 	taken       []*Cursor    // the blocks of the last run; not in active
-	mergeBudget int          // values that may still be decoded before the next fold
+	mergeBudget int          // values that may still be decoded before the next mergeActive
 }
 
 // selection holds the columns that a reader returns, and the buffers for them.
@@ -260,7 +260,7 @@ func (r *Reader) activate(c *Cursor) error {
 	if err := r.decode(c); err != nil {
 		return err
 	}
-	c.mapping = nil // a plan can be much larger than a narrow cursor
+	c.mapping = nil // a column mapping can be much larger than a narrow cursor
 	if c.tombstones != nil {
 		r.applyTombstones(c)
 	}
@@ -276,13 +276,13 @@ func (r *Reader) activate(c *Cursor) error {
 }
 
 // A reader holds MaxUnmergedBlocks overlapping blocks, plus maxUnmergedValues values (about 6 MB) in further
-// ones, before it calls fold.
+// ones, before it calls mergeActive.
 const (
 	MaxUnmergedBlocks = 16
 	maxUnmergedValues = 1 << 18
 )
 
-// HeldBlocks returns the number of decoded blocks that the reader is merging, which fold bounds.
+// HeldBlocks returns the number of decoded blocks that the reader is merging, which mergeActive bounds.
 func (r *Reader) HeldBlocks() int { return len(r.active) + len(r.taken) }
 
 // sizeInValues estimates the memory of a decoded block as a number of values: rows times columns, including
@@ -292,14 +292,14 @@ func (r *Reader) sizeInValues(c *Cursor) int { return (c.Values.Len() + 8) * (1 
 // mergeActive frees the memory of overwritten rows by merging the active blocks. It merges only blocks with
 // the same number of decoded columns (width), so that no row is padded with NULLs.
 //
-// If the result has n values, n more must be decoded before the next fold. Otherwise blocks that
+// If the result has n values, n more must be decoded before the next mergeActive. Otherwise blocks that
 // interleave without overwriting each other would be copied again for every new block.
 func (r *Reader) mergeActive() {
 	byWidth, ahead := map[int]byTime{}, r.ahead
 	for _, c := range r.active {
 		byWidth[c.width()] = append(byWidth[c.width()], c)
 	}
-	var folded byTime
+	var results byTime
 	// takeEarliest does the merging. Give it one width at a time, and no next block to stop at.
 	r.ahead, r.mergeBudget = nil, 0
 	for _, width := range slices.Sorted(maps.Keys(byWidth)) {
@@ -315,9 +315,9 @@ func (r *Reader) mergeActive() {
 		}
 		merged.nextRow, merged.endRow = 0, merged.Values.Len()
 		r.mergeBudget += r.sizeInValues(merged)
-		heap.Push(&folded, merged)
+		heap.Push(&results, merged)
 	}
-	r.active, r.ahead = folded, ahead
+	r.active, r.ahead = results, ahead
 }
 
 func (r *Reader) requeueTaken() {

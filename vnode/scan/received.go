@@ -17,7 +17,7 @@ import (
 //  3. CheckBlock or CheckRows validates those rows.
 //
 // The Reader serves only as a decoder here, and belongs to one goroutine. Its output columns are called
-// the wanted columns, and a plan (cursor.go) maps the columns of a block to them.
+// the wanted columns, and a column mapping (columns.go) maps the columns of a block to them.
 
 // NewConvertingReader returns a reader that decodes blocks written with another cluster's schema, remote,
 // into the columns of the local schema, own.

@@ -12,7 +12,7 @@ import (
 )
 
 // This file returns the rows of a query. A Reader (reader.go) supplies the rows of one table in time
-// order, in pieces of type Run: consecutive rows of one block. A Scanner collects them into batches,
+// order, in chunks of type RowRun: consecutive rows of one block. A Scanner collects them into batches,
 // applies the filter, limit and order of the Request, and passes each batch to a callback, yield.
 //
 // A scan can hit a damaged block after it has yielded some rows. Vnode.Scan then repairs the block
@@ -48,8 +48,8 @@ type Scanner struct {
 // NewScanner returns a Scanner that passes the requested rows to yield.
 func NewScanner(req *Request, yield Yield) *Scanner { return &Scanner{req: req, yield: yield} }
 
-// Scan executes the scan on a snapshot, from the resume point on. (The method is unrelated to the type
-// Run.) It sets req.SchemaHash, so that opening another snapshot for req fails if the schema changes.
+// Scan executes the scan on a snapshot, from the resume point on.
+// It sets req.SchemaHash, so that opening another snapshot for req fails if the schema changes.
 func (s *Scanner) Scan(ctx context.Context, in *Snapshot) (err error) {
 	req := s.req
 	slices.SortFunc(in.Tables, func(a, b *catalog.Table) int { return cmp.Compare(a.Name, b.Name) })
@@ -94,22 +94,28 @@ func batchRows(columns []sql.Column) int {
 
 // add buffers a run, and flushes the buffer when it is full or reaches the limit.
 func (s *Scanner) add(r RowRun) error {
-	if r.whole && s.out.Len() == 0 && r.Hi >= s.maxBatchRows/8 && r.Hi <= BatchRows && s.req.Filter == nil &&
-		(s.limitLeft == 0 || r.Hi < s.limitLeft) {
-		// Yield a large block directly, without copying it.
+	if s.canYieldDirectly(r) {
 		return s.emit(r.Block.Values)
 	}
 	for r.Lo < r.Hi {
 		n := min(r.Hi-r.Lo, s.maxBatchRows-s.out.Len())
 		s.out.Append(r.Block.Values, r.Lo, r.Lo+n)
 		r.Lo += n
-		if s.out.Len() == s.maxBatchRows || s.limitLeft > 0 && s.req.Filter == nil && s.out.Len() >= s.limitLeft {
+		reachedLimit := s.limitLeft > 0 && s.req.Filter == nil && s.out.Len() >= s.limitLeft
+		if s.out.Len() == s.maxBatchRows || reachedLimit {
 			if err := s.flush(); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
+}
+
+// canYieldDirectly reports whether r is a whole block that can serve as the next batch without a copy.
+func (s *Scanner) canYieldDirectly(r RowRun) bool {
+	batchSized := r.Hi >= s.maxBatchRows/8 && r.Hi <= BatchRows
+	withinLimit := s.limitLeft == 0 || r.Hi < s.limitLeft
+	return r.whole && s.out.Len() == 0 && batchSized && s.req.Filter == nil && withinLimit
 }
 
 // flush filters the buffered rows and yields them.
@@ -161,101 +167,6 @@ func (s *Scanner) emit(rows *sql.Rows) error {
 		return err
 	}
 	return ErrStop
-}
-
-// maxWindowBatches limits the rows in one window of a backward scan, in batches. A window with more
-// rows is abandoned and a shorter one is tried, which bounds memory. After a window with less
-// than a quarter of a batch, the next one is longer.
-const maxWindowBatches = 4
-
-// errWindowTooLarge ends a window of a backward scan that has too many rows.
-var errWindowTooLarge = errors.New("too many rows in the window")
-
-// scanBackward reads a table in descending time order. It works in windows from the end of the range,
-// reading each forwards and reversing it. A window starts at or before the start of a block, so
-// it is not empty, unless it had to be shortened.
-func (s *Scanner) scanBackward(ctx context.Context, t *catalog.Table) error {
-	to := s.span.To
-	// window is the length of time to try next. shrunk means that the last try had too many rows.
-	window, shrunk := uint64(0), false
-	for to > s.span.From {
-		first, ok, err := s.reader.latest(t, block.Range{From: s.span.From, To: to})
-		if err != nil || !ok {
-			return err
-		}
-		from := s.span.From
-		if window < uint64(to)-uint64(from) {
-			from = to - int64(window)
-		}
-		if !shrunk {
-			from = max(s.span.From, min(from, first))
-		}
-		err = s.readWindow(ctx, t, block.Range{From: from, To: to})
-		if errors.Is(err, errWindowTooLarge) {
-			window, shrunk = max(1, (uint64(to)-uint64(from))/16), true
-			continue
-		}
-		if err != nil {
-			return err
-		}
-		if s.windowRows.Len() < s.maxBatchRows/4 {
-			window = min(max(window, uint64(to)-uint64(from))*2, 1<<62)
-		}
-		if err := s.emitReversed(&s.windowRows); err != nil {
-			return err
-		}
-		to, shrunk = from, false
-	}
-	return nil
-}
-
-// readWindow replaces s.windowRows with the rows of a table in a range, in order of time.
-func (s *Scanner) readWindow(ctx context.Context, t *catalog.Table, span block.Range) error {
-	s.windowRows.Init(s.reader.wanted)
-	return s.reader.readDecoded(ctx, t, span, func(r RowRun) error {
-		s.windowRows.Append(r.Block.Values, r.Lo, r.Hi)
-		if s.windowRows.Len() > maxWindowBatches*s.maxBatchRows {
-			return errWindowTooLarge
-		}
-		return nil
-	})
-}
-
-// emitReversed filters rows and yields them in reverse order.
-func (s *Scanner) emitReversed(rows *sql.Rows) error {
-	s.filter.apply(s.req.Filter, s.table, rows)
-	for end := rows.Len(); end > 0; {
-		n := min(end, s.maxBatchRows)
-		if s.limitLeft > 0 {
-			n = min(n, s.limitLeft)
-		}
-		copyReversed(s.out, rows, end-n, end)
-		end -= n
-		err := s.emit(s.out)
-		s.out.Reset()
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// copyReversed fills dst, which is empty, with rows [from, to) of src in reverse order.
-func copyReversed(dst, src *sql.Rows, from, to int) {
-	dst.Timestamps = append(dst.Timestamps, src.Timestamps[from:to]...)
-	slices.Reverse(dst.Timestamps)
-	for j := range dst.Columns {
-		d, c := &dst.Columns[j], &src.Columns[j]
-		if len(c.Nulls) > 0 || c.Type.Storage() == sql.StoreBytes {
-			for i := to - 1; i >= from; i-- {
-				d.Append(c, i, i+1)
-			}
-			continue
-		}
-		d.Append(c, from, to)
-		slices.Reverse(d.Ints)
-		slices.Reverse(d.Floats)
-	}
 }
 
 // keepRows removes, in place, each row i for which keep[i] is false.

@@ -27,7 +27,7 @@ var progressMagic = checkfile.Magic{'T', 'A', 'R', 'C', 'O', 'P', 'Y', '5'}
 type Progress struct {
 	Snapshot  consensus.SnapshotID
 	Meta      consensus.SnapshotMeta
-	Files     []byte // the files written so far; see store.Loader.Checkpoint
+	Files     []byte // the files written so far; see store.Loader.Sync
 	HashState []byte // the marshaled state of the hash
 	LastKey   []byte // the key of the last pair received
 }

@@ -25,7 +25,7 @@ var AllTime = Span{From: math.MinInt64, To: math.MaxInt64}
 // overlaps reports whether s overlaps the closed range [first, last].
 func (s Span) overlaps(first, last int64) bool { return first < s.To && last >= s.From }
 
-// A Block is a group of rows of one series. The fields from Series to Oldest are its index entry,
+// A Block is a group of rows of one series. The fields from Series to MinHLCTime are its index entry,
 // which lets a reader select blocks without loading their Data.
 type Block struct {
 	Series      Series

@@ -7,9 +7,9 @@ import (
 )
 
 // This file reads one row file through its two-level index; file.go shows the layout. A page holds
-// the index entries of up to 64 blocks, and a part is any byte range with its own checksum. A
-// cursor belongs to one Reader and needs no lock. It verifies the checksum of every part that it
-// returns, and skips the parts that are registered as lost.
+// the index entries of up to 64 blocks, and a region is any byte range with its own checksum. A
+// cursor belongs to one Reader and needs no lock. It verifies the checksum of every region that it
+// returns, and skips the regions that are registered as lost.
 
 // fileCursor is a Reader's position in one file. All reads of row files go through it.
 type fileCursor struct {

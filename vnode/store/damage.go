@@ -20,18 +20,20 @@ import (
 )
 
 // This file tracks the data that the disk has lost, and makes reads of it fail; repair.go restores it.
-// The unit of loss is a part: a byte range of a row file with one checksum, such as a block.
+// The unit of loss is a region: a byte range of a row file with one checksum, such as a block.
+// For example, if the block with the rows of one table from 10:00 to 10:05 fails its checksum, only
+// reads of that table and time should fail, until another replica supplies the rows. The steps are:
 //
-//  1. Found. A read of the part fails. The reader notes the part in the file's health, which has its
+//  1. Found. A read of the region fails. The reader records the region in the file's health, which has its
 //     own mutex.
-//  2. Registered. RegisterDamage moves the part to the file's loss, under the store's lock, and
+//  2. Registered. RegisterDamage moves the region to the file's loss, under the store's lock, and
 //     computes its damaged ranges: the series and times whose rows may be missing. Readers now skip
-//     the part, and fail only in those ranges.
+//     the region, and fail only in those ranges.
 //  3. Filled. Fill adds another replica's rows to the head, and removes the damaged ranges.
-//  4. Removed. Compact rewrites the file without the part.
+//  4. Removed. Compact rewrites the file without the region.
 //
 // Invariant: step 4 waits until the rows of step 3 are flushed. This state is in memory only, so after
-// a crash the bad part must still be there to be found again.
+// a crash the bad region must still be there to be found again.
 //
 // A View or a flush captures the losses together with the head, so it has either a damaged range or the
 // rows that filled it.
@@ -42,41 +44,41 @@ type health struct {
 	examined atomic.Bool // the whole file was read after the damage was found
 	found    struct {
 		sync.Mutex
-		first error            // the first read error; nil if the damage was found before the last restart
-		parts map[int64]region // by offset; cleared by RegisterDamage
+		first   error            // the first read error; nil if the damage was found before the last restart
+		regions map[int64]region // by offset; cleared by RegisterDamage
 	}
 }
 
-// mark flags the file as damaged, and records the reason and the lost parts.
+// mark flags the file as damaged, and records the reason and the lost regions.
 func (h *health) mark(why error, lost ...region) {
 	h.found.Lock()
 	defer h.found.Unlock()
 	if h.found.first == nil {
-		h.found.first, h.found.parts = why, map[int64]region{}
+		h.found.first, h.found.regions = why, map[int64]region{}
 	}
 	for _, p := range lost {
-		h.found.parts[p.offset] = p
+		h.found.regions[p.offset] = p
 	}
 	h.damaged.Store(true)
 }
 
-// takeFound returns the lost parts found since the last call.
+// takeFound returns the lost regions found since the last call.
 func (h *health) takeFound() []region {
 	h.found.Lock()
 	defer h.found.Unlock()
-	defer clear(h.found.parts)
-	return slices.Collect(maps.Values(h.found.parts))
+	defer clear(h.found.regions)
+	return slices.Collect(maps.Values(h.found.regions))
 }
 
-// damageStatus describes the first error found, and reports whether lost parts are waiting for
+// damageStatus describes the first error found, and reports whether lost regions are waiting for
 // RegisterDamage.
-func (f *file) damageStatus() (reason string, more bool) {
+func (f *file) damageStatus() (reason string, hasUnregistered bool) {
 	f.found.Lock()
 	defer f.found.Unlock()
 	if f.found.first == nil {
 		return fmt.Sprintf("%s: %v", f.path, ErrDamaged), false
 	}
-	return f.found.first.Error(), len(f.found.parts) > 0
+	return f.found.first.Error(), len(f.found.regions) > 0
 }
 
 // loss is the damage of one file, as recorded by RegisterDamage. It is copy-on-write.
@@ -90,7 +92,7 @@ type loss struct {
 // losses is the registered damage of all files. It is copy-on-write.
 type losses map[*file]*loss
 
-// has reports whether the part at an offset is lost. l may be nil.
+// has reports whether the region at an offset is lost. l may be nil.
 func (l *loss) has(offset int64) (lost bool) {
 	if l != nil {
 		_, lost = l.regions[offset]
@@ -105,10 +107,10 @@ func (l losses) without(removed []*file) losses {
 	return l
 }
 
-// A DamageError reports that a reader hit a lost part of a file or a DamagedRange. It wraps
+// A DamageError reports that a reader hit a lost region of a file or a DamagedRange. It wraps
 // ErrDamaged.
 type DamageError struct {
-	Range DamagedRange // zero if the part has not been registered yet
+	Range DamagedRange // zero if the region has not been registered yet
 
 	file  *file
 	known *loss // the damage registered in the reader's view
@@ -135,7 +137,7 @@ func provesDamage(err error) bool {
 		func(proof error) bool { return errors.Is(err, proof) })
 }
 
-// trailer returns the file's trailer as a part on which all rows of the file depend.
+// trailer returns the file's trailer as a region on which all rows of the file depend.
 func (f *file) trailer() region {
 	return region{maxSeries: math.MaxUint64, first: f.first, last: f.last, offset: f.size - trailerBytes, size: trailerBytes}
 }
@@ -156,7 +158,7 @@ func (c *fileCursor) readError(p region, cause error) error {
 	return e
 }
 
-// skipping makes a new reader skip the lost parts in l.
+// skipping makes a new reader skip the lost regions in l.
 func (r *Reader) skipping(l losses) *Reader {
 	for i := range r.files {
 		r.files[i].lost = l[r.files[i].file]

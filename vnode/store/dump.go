@@ -4,16 +4,11 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
-	"os"
 	"slices"
-
-	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
-// This file transfers a store to another replica: a Dump reads it, and a Loader rebuilds it. Both
+// This file transfers a store to another replica: a Dump reads it, and loader.go rebuilds it. Both
 // can resume an interrupted transfer. A run is the blocks of one file, or of all heads (unflushed
 // rows); runs are numbered from the oldest file on, and the heads come last.
 //
@@ -132,108 +127,4 @@ func (d *Dump) emit(run, n int, window Span, b *Block, do func(key, value []byte
 	d.value = binary.AppendVarint(binary.AppendVarint(d.value[:0], window.From), window.To)
 	d.value = append(b.appendEntry(d.value, base{}), b.Data...)
 	return do(d.key, d.value)
-}
-
-// A Loader builds a store from the pairs of a Dump. The directory is not a valid store until
-// Finish has written the manifest. After an error, only Close may be called.
-type Loader struct {
-	disk    *Disk
-	w       *writer
-	begun   bool   // the version pair has been received
-	run     uint32 // run of the current file
-	records Records
-}
-
-// NewLoader starts a load in the empty directory dir, or resumes one if checkpoint is a result of
-// Loader.Checkpoint.
-func NewLoader(dir string, disk *Disk, checkpoint []byte) (*Loader, error) {
-	var m manifest
-	if len(checkpoint) > 0 {
-		var err error
-		if m, err = parseManifest(checkpoint); err != nil {
-			return nil, err
-		}
-	}
-	orphans, highest, err := m.orphans(dir)
-	for _, path := range orphans {
-		err = errors.Join(err, os.Remove(path))
-	}
-	w := &writer{dir: dir, limit: disk.maxFileBytes(), done: m.open(dir), nextNumber: func() uint64 { highest++; return highest }}
-	for _, f := range w.done {
-		_, missing := os.Stat(f.path)
-		err = errors.Join(err, missing)
-	}
-	return &Loader{disk: disk, w: w, begun: len(checkpoint) > 0, records: newRecords()}, err
-}
-
-// EndsFile reports whether the pair with this key ends the current file. A Checkpoint before such a
-// pair has no extra cost.
-func (l *Loader) EndsFile(key []byte) bool {
-	return l.w.out != nil && (len(key) != blockKeyBytes || key[0] != dumpBlock || binary.BigEndian.Uint32(key[1:]) != l.run)
-}
-
-// Add adds the next pair. It does not retain key or value. It returns ErrCorrupt for a pair that
-// no Dump produces.
-func (l *Loader) Add(key, value []byte) error {
-	if l.EndsFile(key) {
-		if err := l.w.finishFile(); err != nil {
-			return err
-		}
-	}
-	switch {
-	case !l.begun && bytes.Equal(key, []byte{dumpStart}) && bytes.Equal(value, []byte{dumpVersion}):
-		l.begun = true
-		return nil
-	case l.begun && len(key) > 0 && key[0] > dumpBlock:
-		l.records.set(key, value)
-		return nil
-	case l.begun && len(key) == blockKeyBytes && key[0] == dumpBlock:
-		var b Block
-		r := unpack.From(value)
-		l.run, l.w.template.window = binary.BigEndian.Uint32(key[1:]), Span{r.Varint(), r.Varint()}
-		if b.readEntry(&r, base{}) && len(r.Rest()) == b.Size {
-			b.Data = r.Bytes(uint64(b.Size))
-			return l.w.add(&b)
-		}
-	}
-	return fmt.Errorf("%w: invalid snapshot key %.40x", ErrCorrupt, key)
-}
-
-// Sync syncs the added data, but not the directory, and returns the state that NewLoader needs to
-// resume from this point. It returns nil once records have been added; they are fetched again.
-func (l *Loader) Sync() (checkpoint []byte, err error) {
-	if !l.begun || l.records.diskBytes > 0 {
-		return nil, nil
-	}
-	if err := l.w.finishFile(); err != nil {
-		return nil, err
-	}
-	return (&manifest{files: infos(l.w.done)}).append(nil), nil
-}
-
-// Finish verifies the written files and durably installs them as the store as of index.
-func (l *Loader) Finish(ctx context.Context, index id.Index) error {
-	if err := l.w.finishFile(); err != nil {
-		return err
-	}
-	t := newThrottle(ctx, l.disk.lowSpace.Load)
-	for _, f := range l.w.done {
-		if err := f.findDamage(nil, t); err != nil {
-			return err
-		}
-		if f.damaged.Load() {
-			return f.found.first
-		}
-	}
-	m := manifest{index: index, recordsFile: l.w.nextNumber(), files: infos(l.w.done)}
-	if err := l.records.write(numberedPath(l.w.dir, m.recordsFile, recordsSuffix), t); err != nil {
-		return err
-	}
-	return m.write(l.w.dir)
-}
-
-// Close discards the unfinished file, if any.
-func (l *Loader) Close() error {
-	l.w.done = nil
-	return l.w.discard()
 }

@@ -17,7 +17,7 @@ import (
 // This file defines the format of row files and writes them; cursor.go reads them. A file never
 // changes once it is finished, so readers need no lock. A series is the rows of one table, and a
 // page holds the index entries of up to 64 blocks. Each block, each page and the page list is a
-// part: a byte range with its own checksum.
+// region: a byte range with its own checksum.
 
 // A row file holds blocks sorted by series and first timestamp, and a two-level index. Only the
 // upper level, the page list, is kept in memory. It takes about one byte per block.
@@ -73,7 +73,7 @@ type region struct {
 	hlcTime              hlc.Timestamp // HLC timestamp of the newest value; zero if unknown
 }
 
-// page is a part that holds the index entries of the blocks directly before it.
+// page is a region that holds the index entries of the blocks directly before it.
 type page = region
 
 func (b *Block) region() region {

@@ -12,23 +12,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file decides when to flush and performs the flush. It freezes the head, which holds the
-// unflushed rows, under the store's lock. Without the lock, it then packs the rows, that is,
-// combines them into large blocks (pack.go), and writes the row files, the records and the manifest.
+// New rows are in memory, in the head, and are durable only in the Raft log. A flush writes them to
+// files, so that the memory and the log can be freed:
 //
-// The weight of a batch is its size in the log, plus an allowance for replay (disk.go).
-// A flush becomes due when:
+//  1. Under the store's lock, it freezes the head and starts a new one.
+//  2. Without the lock, it combines the frozen rows into large blocks (pack.go).
+//  3. It writes the row files and the key-value records, and then the manifest that lists them.
 //
-//   - the head is flushInterval old;
-//   - all stores of the host together have applied Disk.flushWeight of weight since the head began;
-//   - disk space is low, FlushSoon or a repair has requested it, or the last flush failed;
-//   - the head is garbageFlushDelay old, and a flush lets deleted rows, an expired file or too much
-//     retained log be reclaimed.
-//
-// Store.Throttle holds back the writer when flushes fall behind, and flushes a full head itself.
-// The type throttle does the opposite: it slows a background flush in favour of the writer.
-//
-// Store.flushToken allows one flush at a time. It runs in Run, Flush or Throttle. Views
+// Store.flushToken allows one flush at a time. It runs in Run, Flush or ApplyBackpressure. Views
 // read the frozen head until the manifest is replaced. After a failure the head stays frozen, and
 // the next flush retries it.
 
@@ -49,13 +40,14 @@ const (
 	// garbageFlushDelay replaces flushInterval for a head that has created garbage or retains too much log.
 	// Neither can be reclaimed before the flush.
 	garbageFlushDelay = 2 * time.Second
-	// maxFlushBacklog is how many flushes' worth of data a host may hold in memory before Throttle waits.
+	// maxFlushBacklog is how many flushes' worth of data a host may hold in memory before ApplyBackpressure waits.
 	maxFlushBacklog = 3
 	// maxHeadDecoded is the decoded size at which a head takes no further entries.
 	maxHeadDecoded = 64 << 20
 )
 
-// flushIsDue reports whether there is a reason to flush now.
+// flushIsDue reports whether there is a reason to flush now. The weight of unflushed data is its size
+// in the log, plus an allowance for replay (disk.go).
 func (s *Store) flushIsDue() bool {
 	s.Lock()
 	defer s.Unlock()
@@ -65,13 +57,15 @@ func (s *Store) flushIsDue() bool {
 		return true
 	case p.weight == 0:
 		return false
-	case age >= flushInterval, p.urgent, d.lowSpace.Load(), d.appliedWeight.Load()-p.hostWeightAtStart >= d.flushWeight():
+	case age >= flushInterval, p.urgent, d.lowSpace.Load():
 		return true
-	case age >= garbageFlushDelay:
-		// Flush early if that frees disk space: rows were deleted, the head retains too much log, or a whole
-		// file has expired.
-		return p.lastDeletion > s.saved.index || d.LogBytes > 0 && uint64(p.weight) >= d.LogBytes ||
-			slices.ContainsFunc(s.files, func(f *file) bool { return f.last < p.oldestRetained })
+	case d.appliedWeight.Load()-p.hostWeightAtStart >= d.flushWeight(): // counts all stores, which share the WAL
+		return true
+	case age >= garbageFlushDelay: // flush early if that frees disk space
+		rowsDeleted := p.lastDeletion > s.saved.index
+		tooMuchLog := d.LogBytes > 0 && uint64(p.weight) >= d.LogBytes
+		expired := func(f *file) bool { return f.last < p.oldestRetained }
+		return rowsDeleted || tooMuchLog || slices.ContainsFunc(s.files, expired)
 	}
 	return false
 }
@@ -103,7 +97,7 @@ func (s *Store) Flush(ctx context.Context) error {
 	return s.flush(t)
 }
 
-// HeadFull reports whether the caller must Commit and Throttle before it applies another entry.
+// HeadFull reports whether the caller must Commit and ApplyBackpressure before it applies another entry.
 // A few kilobytes of log can fill a head faster than a flush begins. The caller holds the lock.
 func (s *Store) HeadFull() bool { return s.pending.decodedBytes >= maxHeadDecoded && s.flushErr == nil }
 

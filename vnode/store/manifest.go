@@ -161,7 +161,8 @@ func (s *Store) replace(obsolete []*file, w *writer, flushed *generation) error 
 		s.saved, s.frozen = &saved, nil
 	}
 	s.Unlock()
-	if s.release(obsolete); next.recordsFile != previous.recordsFile && previous.recordsFile != 0 {
+	s.release(obsolete)
+	if next.recordsFile != previous.recordsFile && previous.recordsFile != 0 {
 		s.removeLater(numberedPath(s.cfg.Dir, previous.recordsFile, recordsSuffix))
 	}
 	return nil

@@ -16,10 +16,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file repairs damaged row files; damage.go shows the order of the steps. A lost part is a
-// byte range that fails its checksum or cannot be read. Package vnode registers the lost parts,
+// This file repairs damaged row files; damage.go shows the order of the steps. A lost region is a
+// byte range that fails its checksum or cannot be read. Package vnode registers the lost regions,
 // fetches their rows from another replica (repair_wire.go), and passes them to Fill. After the next
-// flush, Compact rewrites the file without the lost parts.
+// flush, Compact rewrites the file without the lost regions.
 //
 // RegisterDamage, Fill and Reread take the store's lock themselves, but must not be called
 // concurrently.
@@ -27,7 +27,7 @@ import (
 // Damage describes one damaged file.
 type Damage struct {
 	Reason          string         // the first error found
-	HasUnregistered bool           // lost parts are waiting for RegisterDamage
+	HasUnregistered bool           // lost regions are waiting for RegisterDamage
 	Ranges          []DamagedRange // sorted; must not be modified
 	MinApplied      id.Index       // a replica that has applied this entry can fill Ranges
 
@@ -52,7 +52,7 @@ func (s *Store) Damage() (list []Damage) {
 	return list
 }
 
-// lossOf returns a copy of the registered damage of f: its lost parts, and the time ranges still to be
+// lossOf returns a copy of the registered damage of f: its lost regions, and the time ranges still to be
 // fetched. If none is registered, only minApplied is set.
 func (s *Store) lossOf(f *file) loss {
 	s.Lock()
@@ -83,24 +83,24 @@ func (s *Store) flushSoonLocked() {
 	s.flushDue.Wake()
 }
 
-// RegisterDamage turns the lost parts found in a file into damaged ranges. series lists all
+// RegisterDamage turns the lost regions found in a file into damaged ranges. series lists all
 // existing series, sorted. newest is the HLC timestamp of the last statement.
 func (s *Store) RegisterDamage(d Damage, series []Series, newest hlc.Timestamp) {
 	newest = s.firstDamageHLCTime(d.file, newest)
-	l, parts := s.lossOf(d.file), map[int64]region{}
+	l, regions := s.lossOf(d.file), map[int64]region{}
 	ranges := slices.Clone(l.ranges)
 	for _, p := range d.file.takeFound() {
-		if !l.wholeFile && !l.has(p.offset) { // older views may report a part again
-			parts[p.offset] = p
+		if !l.wholeFile && !l.has(p.offset) { // older views may report a region again
+			regions[p.offset] = p
 			ranges = p.appendRanges(ranges, series, newest)
 			l.wholeFile = p.isPageList()
 		}
 	}
-	if len(parts) == 0 {
+	if len(regions) == 0 {
 		return
 	}
-	maps.Copy(parts, l.regions)
-	l.regions, l.ranges = parts, mergeRanges(ranges)
+	maps.Copy(regions, l.regions)
+	l.regions, l.ranges = regions, mergeRanges(ranges)
 	s.Lock()
 	defer s.Unlock()
 	s.setLossLocked(d.file, l)
@@ -165,7 +165,7 @@ func (s *Store) missingBlocks(blocks []Block) []Block {
 	})
 }
 
-// Reread reads the lost parts of a file again and reports whether all are intact, for example
+// Reread reads the lost regions of a file again and reports whether all are intact, for example
 // after a cable was reconnected or the file was restored. If so, it clears the damaged ranges.
 func (s *Store) Reread(d Damage) bool {
 	l, r := s.lossOf(d.file), s.probeReader(d.file)
@@ -217,9 +217,12 @@ func (s *Store) repairOne(t *throttle) (did bool, err error) {
 		if !f.examined.Load() {
 			return true, s.examine(f, t)
 		}
-		reason, more := f.damageStatus()
-		// Wait until all lost parts are registered and their repair data has been flushed.
-		if l := saved.losses[f]; more || l != known[f] || l != nil && len(l.ranges) > 0 {
+		reason, hasUnregistered := f.damageStatus()
+		// Wait until all lost regions are registered and their repair data has been flushed.
+		flushed := saved.losses[f]
+		changedSinceFlush := flushed != known[f]
+		rowsMissing := flushed != nil && len(flushed.ranges) > 0
+		if hasUnregistered || changedSinceFlush || rowsMissing {
 			continue
 		}
 		if err := s.rewrite(f, saved, t); IsShortage(err) {
@@ -234,7 +237,7 @@ func (s *Store) repairOne(t *throttle) (did bool, err error) {
 	return false, nil
 }
 
-// rewrite replaces a damaged file with one that omits its lost parts.
+// rewrite replaces a damaged file with one that omits its lost regions.
 func (s *Store) rewrite(f *file, saved *generation, t *throttle) error {
 	release, err := s.cfg.Disk.reserve(f.size+overhead, 0)
 	if err != nil {
@@ -248,7 +251,7 @@ func (s *Store) rewrite(f *file, saved *generation, t *throttle) error {
 	return s.merge([]*file{f}, catalog, saved, t)
 }
 
-// Examine searches the file in damage for other lost parts now, instead of waiting for Compact.
+// Examine searches the file in damage for other lost regions now, instead of waiting for Compact.
 func (s *Store) Examine(ctx context.Context, damage *DamageError) error {
 	if damage.file.examined.Load() {
 		return nil
@@ -256,7 +259,7 @@ func (s *Store) Examine(ctx context.Context, damage *DamageError) error {
 	return s.examine(damage.file, newThrottle(ctx, always))
 }
 
-// examine finds all lost parts of f. Damage is rarely limited to one part.
+// examine finds all lost regions of f. Damage is rarely limited to one region.
 func (s *Store) examine(f *file, t *throttle) error {
 	reason, _ := f.damageStatus()
 	s.cfg.Log.Warn("file is damaged", "detail", reason)
@@ -269,7 +272,7 @@ func (s *Store) examine(f *file, t *throttle) error {
 	return err
 }
 
-// findDamage reads the whole file and marks its lost parts. It skips those in known, which may be
+// findDamage reads the whole file and marks its lost regions. It skips those in known, which may be
 // nil. Damage is not an error.
 func (f *file) findDamage(known *loss, t *throttle) error {
 	r := newReader(nil, []*file{f}).skipping(losses{f: known})

@@ -10,7 +10,7 @@ import (
 
 // This file implements the scrub, which verifies every checksum on disk to find damage before a
 // query does. It runs in the caller's goroutine and reads without the store's lock. It only marks
-// damaged row files, and repair.go restores them. A part is a byte range with its own checksum.
+// damaged row files, and repair.go restores them. A region is a byte range with its own checksum.
 
 // errFileReplaced aborts the scrub of a replaced file, so that its disk space can be freed.
 var errFileReplaced = errors.New("the file was replaced")
@@ -42,8 +42,8 @@ func (s *Store) probeReader(f *file) *Reader {
 }
 
 // scrubFile verifies f on disk. It reads through a private copy of the file's state, and passes on
-// to f only the fact that it is damaged, not which parts failed. The page cache may still hold those
-// parts intact, and compaction can then rewrite the file without help from another replica.
+// to f only the fact that it is damaged, not which regions failed. The page cache may still hold those
+// regions intact, and compaction can then rewrite the file without help from another replica.
 func (s *Store) scrubFile(f *file, pause func(bytes int) error) error {
 	r := s.probeReader(f)
 	defer r.Close()
@@ -63,7 +63,7 @@ func (s *Store) scrubFile(f *file, pause func(bytes int) error) error {
 		return pause(bytes)
 	})
 	if probe.found.first != nil && err == nil && len(s.lossOf(f).ranges) > 0 {
-		f.examined.Store(false) // the file is awaiting repair and may have lost more parts
+		f.examined.Store(false) // the file is awaiting repair and may have lost more regions
 	}
 	if errors.Is(err, errFileReplaced) {
 		return nil
@@ -72,7 +72,7 @@ func (s *Store) scrubFile(f *file, pause func(bytes int) error) error {
 }
 
 // verify checks the file's magic, its list of index pages, and then each page with its blocks. It
-// records a damaged part in c.file, and continues with the parts that it can still locate. Damage
+// records a damaged region in c.file, and continues with the regions that it can still locate. Damage
 // is not returned as an error. pause receives the bytes covered since its last call.
 func (c *fileCursor) verify(pause func(bytes int) error) error {
 	magic := region{size: len(fileMagic), sum: checksum([]byte(fileMagic))}

@@ -147,8 +147,12 @@ func (s *Store) Commit(index id.Index, entriesWeight, oldestRetained int64) {
 	weight := entriesWeight + p.extraWeight
 	d.unflushedWeight.Add(weight)
 	d.recordDiskBytes.Add(s.records.diskBytes - p.reportedRecordBytes)
-	p.index, p.oldestRetained, p.weight, p.reportedRecordBytes = index, oldestRetained, p.weight+weight, s.records.diskBytes
-	p.uncommitted, p.hasGarbage, p.extraWeight = false, false, 0
+	p.index = index
+	p.oldestRetained = oldestRetained
+	p.weight += weight
+	p.reportedRecordBytes = s.records.diskBytes
+	p.uncommitted, p.hasGarbage = false, false
+	p.extraWeight = 0
 	if d.appliedWeight.Add(weight)-p.hostWeightAtStart >= d.flushWeight() && s.flushErr == nil {
 		s.flushDue.Wake()
 	}

@@ -27,7 +27,7 @@ import (
 )
 
 // This cluster is the sink, and the caller is the source. A stream of the source first sends a
-// handshake (greet), and then batches (deliver). The source may also offer its users (importUsers).
+// handshake, and then batches (deliver). The source may also offer its users (importUsers).
 // The handler keeps no state, and authenticates and authorizes every request. See
 // docs/internals/pipes.md.
 
@@ -37,7 +37,7 @@ type Host interface {
 	Refresh(ctx context.Context) (*meta.View, error)
 	CreateDatabase(ctx context.Context, name string, o meta.Options, owner string) error
 	Exec(ctx context.Context, c command.Command) error
-	// URLs returns the value for Welcome.Hosts. RecordHandshake records a stream that has completed
+	// URLs returns the value for HandshakeResponse.Hosts. RecordHandshake records a stream that has completed
 	// the handshake or is waiting for a dropped database.
 	URLs() map[id.Host]string
 	RecordHandshake(replication.HandshakeRequest)
@@ -138,37 +138,37 @@ const handshakeTimeout = 4 * time.Second
 
 // handshake handles the handshake of a stream. It creates the database if it is missing.
 func (h *handler) handshake(ctx context.Context, s access.Session, body []byte) (any, error) {
-	hello, err := replication.DecodeHandshakeRequest(body)
+	req, err := replication.DecodeHandshakeRequest(body)
 	if err != nil {
 		return nil, err
 	}
-	if err := h.checkClusterID(hello.To); err != nil {
+	if err := h.checkClusterID(req.To); err != nil {
 		return nil, err
 	}
-	if hello.Stream.Source == h.host.Origin() {
+	if req.Stream.Source == h.host.Origin() {
 		return nil, errors.New("the sink is the source itself, or was cloned from its disks: specify the hosts of another cluster")
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, handshakeTimeout, outcome.ErrWaitTimeout)
 	defer cancel()
-	if _, ok := h.host.View().Database(hello.Database); !ok {
-		if err := h.createDatabase(ctx, s, &hello); err != nil {
+	if _, ok := h.host.View().Database(req.Database); !ok {
+		if err := h.createDatabase(ctx, s, &req); err != nil {
 			return nil, err
 		}
 	}
-	if err := h.checkReplicate(ctx, s, hello.Database); err != nil {
+	if err := h.checkReplicate(ctx, s, req.Database); err != nil {
 		return nil, err
 	}
-	w, err := replication.Receiver{Host: h.host}.Handshake(ctx, hello)
+	resp, err := replication.Receiver{Host: h.host}.Handshake(ctx, req)
 	if err != nil {
 		return nil, err
 	}
-	if err := h.checkRestored(ctx, s, hello, w.Empty); err != nil {
+	if err := h.checkRestored(ctx, s, req, resp.Empty); err != nil {
 		return nil, err
 	}
-	h.host.RecordHandshake(hello)
-	h.recordSchemaOwner(ctx, s, hello.Database, hello.SchemaOwner)
-	w.Hosts = h.host.URLs()
-	return w, nil
+	h.host.RecordHandshake(req)
+	h.recordSchemaOwner(ctx, s, req.Database, req.SchemaOwner)
+	resp.Hosts = h.host.URLs()
+	return resp, nil
 }
 
 const restoredAdvice = "database %[1]s holds data restored from a backup at %[2]s, which could replace newer data of the other cluster. " +
@@ -179,24 +179,24 @@ const restoredAdvice = "database %[1]s holds data restored from a backup at %[2]
 // restored database carries a restore mark, and the handshake fails unless the marks of source and
 // sink match. An empty, unmarked sink first inherits the source's mark. A marked one does not: a
 // restore may be about to fill it.
-func (h *handler) checkRestored(ctx context.Context, s access.Session, hello replication.HandshakeRequest, empty bool) error {
-	db, _ := h.host.View().Database(hello.Database)
-	if empty && !db.Restored && !db.Matches(hello.Mark) {
-		if err := h.host.Exec(ctx, command.InheritRestoreMark{Database: hello.Database, RestoreID: hello.Mark.RestoreID}); err != nil {
+func (h *handler) checkRestored(ctx context.Context, s access.Session, req replication.HandshakeRequest, empty bool) error {
+	db, _ := h.host.View().Database(req.Database)
+	if empty && !db.Restored && !db.Matches(req.Mark) {
+		if err := h.host.Exec(ctx, command.InheritRestoreMark{Database: req.Database, RestoreID: req.Mark.RestoreID}); err != nil {
 			return fmt.Errorf("inherit the restore mark: %w", err)
 		}
-		h.rights.AuditChange(s, "pipe: inherit the restore mark", hello.Database)
-		db, _ = h.host.View().Database(hello.Database)
+		h.rights.AuditChange(s, "pipe: inherit the restore mark", req.Database)
+		db, _ = h.host.View().Database(req.Database)
 	}
 	switch {
-	case db.Matches(hello.Mark):
+	case db.Matches(req.Mark):
 		return nil
 	case !db.Restored:
-		return fmt.Errorf(restoredAdvice, hello.Database, "the source")
-	case !hello.Mark.Restored:
-		return fmt.Errorf(restoredAdvice, hello.Database, "the sink")
+		return fmt.Errorf(restoredAdvice, req.Database, "the source")
+	case !req.Mark.Restored:
+		return fmt.Errorf(restoredAdvice, req.Database, "the sink")
 	}
-	return fmt.Errorf(restoredAdvice, hello.Database, "both the source and the sink")
+	return fmt.Errorf(restoredAdvice, req.Database, "both the source and the sink")
 }
 
 // recordSchemaOwner records a newer schema owner. Replication must continue while the mnode has
@@ -230,8 +230,8 @@ func (h *handler) checkClusterID(to id.Cluster) error {
 //  2. It refreshes the metadata, in case the database was just created through another host.
 //  3. It refuses to recreate a database that was dropped in this cluster.
 //  4. It creates the database with the source's options, which requires the CREATEDB right.
-func (h *handler) createDatabase(ctx context.Context, s access.Session, hello *replication.HandshakeRequest) error {
-	name, o := hello.Database, hello.Options
+func (h *handler) createDatabase(ctx context.Context, s access.Session, req *replication.HandshakeRequest) error {
+	name, o := req.Database, req.Options
 	view := h.host.View()
 	account, _ := view.User(s.User)
 	dropped := slices.Contains(view.DroppedNames, name)
@@ -250,7 +250,7 @@ func (h *handler) createDatabase(ctx context.Context, s access.Session, hello *r
 		return nil
 	}
 	if slices.Contains(view.DroppedNames, name) {
-		h.host.RecordHandshake(*hello) // so that tnode restore can see the waiting stream
+		h.host.RecordHandshake(*req) // so that tnode restore can see the waiting stream
 		return fmt.Errorf("database %s was dropped at the sink. To replicate it again, UNDROP or CREATE it at the sink; otherwise run ALTER DATABASE %[1]s REPLICATE 0 at the source", name)
 	}
 	if err := h.rights.Allow(ctx, s, pipeRequest(name), sql.Permission{Right: sql.RightCreateDB}); err != nil {
@@ -265,7 +265,7 @@ func (h *handler) createDatabase(ctx context.Context, s access.Session, hello *r
 		o.Replica = max(o.Replica, 2)
 	}
 	o.Replica, o.FirstKeepMinutes = min(o.Replica, view.DataHosts()), 0
-	o.ImplicitReplica = o.Replica == 1 && (o.ImplicitReplica || hello.Options.Replica > 1)
+	o.ImplicitReplica = o.Replica == 1 && (o.ImplicitReplica || req.Options.Replica > 1)
 	owner := s.User
 	if account.MayReplicate(name) { // ownership would grant more rights than the account needs
 		owner = ""

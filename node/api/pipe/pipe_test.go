@@ -84,7 +84,7 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 	for _, c := range []struct {
 		user, password, database string
 		source                   id.Cluster
-		greet, deliver           string
+		handshake, deliver       string
 	}{
 		{"root", "right", "d", 1, "silent: group 2 has no master", "silent: group 2 has no master"},
 		{"root", "wrong", "d", 1, `refused: the sink cannot authenticate the pipe's account "root"`, "refused: the sink cannot authenticate"},
@@ -96,10 +96,10 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 	} {
 		client := pipes.NewClient(meta.PipeSink{URLs: []string{httpServer.URL}, User: c.user, Password: c.password})
 		stream := op.StreamID{Source: c.source, Sink: 2}
-		_, greeted := client.Handshake(t.Context(), replication.HandshakeRequest{Stream: stream, Database: c.database, Options: meta.DefaultOptions()})
+		_, handshakeErr := client.Handshake(t.Context(), replication.HandshakeRequest{Stream: stream, Database: c.database, Options: meta.DefaultOptions()})
 		_, delivered := client.Deliver(t.Context(), replication.DeliveryRequest{Database: c.database, Group: 2, Delivery: delta.Delivery{Stream: stream}})
 		client.Close()
-		for err, want := range map[error]string{greeted: c.greet, delivered: c.deliver} {
+		for err, want := range map[error]string{handshakeErr: c.handshake, delivered: c.deliver} {
 			if got := fmt.Sprintf("%s: %v", replication.FailureOf(err).Cause, err); !strings.HasPrefix(got, want) {
 				t.Errorf("%+v: got %s", c, got)
 			}
@@ -216,9 +216,9 @@ func TestInvalidOptionsAreRejected(t *testing.T) {
 		"hidden in a value":   {others(meta.Option{Name: "comp", Value: "1 REPLICATE 0"}), false},
 		"hidden in a name":    {others(meta.Option{Name: "comp 1 cache", Value: "1"}), false},
 	} {
-		s, hello := newSink(), replication.HandshakeRequest{Database: "new", Options: meta.DefaultOptions()}
-		c.change(&hello.Options)
-		err := (&handler{rights: s, host: s}).createDatabase(t.Context(), access.Session{User: "root"}, &hello)
+		s, req := newSink(), replication.HandshakeRequest{Database: "new", Options: meta.DefaultOptions()}
+		c.change(&req.Options)
+		err := (&handler{rights: s, host: s}).createDatabase(t.Context(), access.Session{User: "root"}, &req)
 		if (err == nil) != c.valid || (s.created != nil) != c.valid {
 			t.Errorf("%s: got %v and databases %v", name, err, s.created)
 		}

@@ -28,7 +28,7 @@ import (
 type Recovery struct {
 	At        time.Time
 	On        string               // the end point of the host on which tnode recover ran
-	Survivor  id.Host              // this host
+	Self      id.Host              `json:"Survivor"`   // this host
 	Survivors []id.Host            `json:",omitempty"` // all hosts that continue
 	Replicas  []command.Renumbered // the replica from which each group continues; empty until chosen
 	Abandoned []id.UUID            `json:"GivenUp"`
@@ -43,7 +43,7 @@ type Recovery struct {
 }
 
 // Local reports whether n is a replica on this host.
-func (p Recovery) Local(n command.Renumbered) bool { return cmp.Or(n.Dnode, p.Survivor) == p.Survivor }
+func (p Recovery) Local(n command.Renumbered) bool { return cmp.Or(n.Dnode, p.Self) == p.Self }
 
 // PlannedHere reports whether tnode recover has chosen the replicas on this host, which therefore
 // keeps the metadata.

@@ -2,7 +2,7 @@
 // split. Package split decides when, and carries the requests.
 //
 // A [Shipper] runs passes on the old vgroup's leader, and [Adopt] handles its requests on the leader
-// of a successor. Both read a replica through an apply.View, and Adopt changes one only by proposing
+// of a successor. Both read a replica through an apply.LiveView, and Adopt changes one only by proposing
 // statements. A Shipper's state is in memory only: a new leader resumes by comparing checksums.
 //
 // Invariants: after a pass, the successors have every write that was acknowledged before it began.

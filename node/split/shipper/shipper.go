@@ -111,18 +111,18 @@ func (s *Shipper) Pass(ctx context.Context, round uint64) (final bool, err error
 
 // shipSnapshot takes a snapshot, and brings all successors up to date with it.
 func (s *Shipper) shipSnapshot(ctx context.Context, round uint64) (final bool, err error) {
-	m := s.view.SplitSnapshot(round)
-	defer m.View.Close()
-	stables, tables := s.partition(m.Items)
+	snapshot := s.view.SplitSnapshot(round)
+	defer snapshot.View.Close()
+	stables, tables := s.partition(snapshot.Items)
 
 	all, passCtx := errgroup.WithContext(ctx)
 	all.SetLimit(maxConcurrentSuccessors)
 	for i := range s.successors {
-		all.Go(func() error { return s.successors[i].pass(passCtx, m, stables, tables[i]) })
+		all.Go(func() error { return s.successors[i].pass(passCtx, snapshot, stables, tables[i]) })
 	}
 	err = all.Wait()
 	err = cmp.Or(context.Cause(ctx), err)
-	return m.Final && err == nil, err
+	return snapshot.Final && err == nil, err
 }
 
 // partition divides items into the super tables and the tables of each successor, and resets the

@@ -19,8 +19,13 @@ import (
 // snapshot of the old vgroup. It runs on the old vgroup's leader. Start at successor.pass.
 //
 // An item (catalog.Item) is one version of the definition of a table or super table ("stable").
-// successor.ids records the items already copied. An item that is only in the snapshot must be
-// sent. One that is only in ids is obsolete, for example after an ALTER, and must be removed.
+// A pass compares the snapshot's items with those already copied (successor.remoteIDs):
+//
+//	already copied   in the snapshot   the pass
+//	t1               t1                sends the changed rows of t1
+//	-                t2                sends t2 and all its rows
+//	t3               -                 removes t3
+//	t4               t4, altered       removes t4, and sends it again with all its rows
 //
 // A pass also sends tombstones. A range tombstone records a DELETE, and a table tombstone a DROP.
 // A shared tombstone is one that pipes replicate to other clusters.
@@ -39,25 +44,12 @@ type successor struct {
 	dropsUpTo id.Index                          // table tombstones up to this entry were sent
 }
 
-// pass brings the successor up to date with its share of a snapshot:
-//
-//  1. It finds the obsolete tables and the rows to send. The first pass asks the successor for its
-//     tables and compares checksums. Later passes use s.ids and the changes tracked by the replica.
-//  2. It removes the obsolete tables. An altered table counts as obsolete, and is sent again in full.
-//  3. It sends the missing definitions, the tombstones, and then the rows.
-//  4. The final pass tells the successor to reject any further batch of this round.
-func (s *successor) pass(ctx context.Context, snapshot *apply.SplitSnapshot, stables, tables []catalog.Item) (err error) {
+// pass brings the successor up to date with its share of a snapshot.
+func (s *successor) pass(ctx context.Context, snapshot *apply.SplitSnapshot, stables, tables []catalog.Item) error {
 	rows := s.newRowSender(snapshot)
 	defer rows.reader.Close()
-	changed, all := snapshot.Changes, slices.Concat(stables, tables)
-	var obsolete []catalog.ObjectID
-	if s.remoteIDs != nil {
-		obsolete = s.retainOnly(all)
-	} else if obsolete, err = s.findCopiedItems(ctx, snapshot, all); err != nil {
-		return err
-	} else if err = s.shipRangeTombstones(ctx, snapshot, tables); err != nil {
-		return err
-	} else if changed, err = rows.findMissingRows(ctx, tables); err != nil {
+	obsolete, changed, err := s.findDifferences(ctx, rows, stables, tables)
+	if err != nil {
 		return err
 	}
 	if snapshot.StoredRange().From < s.keepFrom { // KEEP is longer now; the successor must not discard older rows
@@ -70,6 +62,37 @@ func (s *successor) pass(ctx context.Context, snapshot *apply.SplitSnapshot, sta
 			return err
 		}
 	}
+	if err := s.shipChanges(ctx, rows, stables, tables, changed); err != nil {
+		return err
+	}
+	if snapshot.Final { // the successor must reject any further batch of this round
+		_, err = s.sendCatalogBatch(ctx, snapshot, op.CatalogBatch{Closes: true})
+	}
+	return err
+}
+
+// findDifferences returns the successor's items that are not in the snapshot, and the rows that its
+// other tables lack.
+func (s *successor) findDifferences(ctx context.Context, rows *rowSender, stables, tables []catalog.Item) (obsolete []catalog.ObjectID, changed apply.Changes, err error) {
+	snapshot, items := rows.snapshot, slices.Concat(stables, tables)
+	if s.remoteIDs != nil { // the replica has tracked the changes since the previous pass
+		return s.retainOnly(items), snapshot.Changes, nil
+	}
+	// This is the first pass, but an earlier Shipper may have copied some of the data.
+	if obsolete, err = s.findCopiedItems(ctx, snapshot, items); err != nil {
+		return nil, nil, err
+	}
+	// Send the DELETEs first, so that deleted rows do not count in the successor's checksums.
+	if err := s.shipRangeTombstones(ctx, snapshot, tables); err != nil {
+		return nil, nil, err
+	}
+	changed, err = rows.findMissingRows(ctx, tables)
+	return obsolete, changed, err
+}
+
+// shipChanges sends the missing definitions, the tombstones, and then the rows.
+func (s *successor) shipChanges(ctx context.Context, rows *rowSender, stables, tables []catalog.Item, changed apply.Changes) error {
+	snapshot := rows.snapshot
 	work := s.pendingWork(tables, changed)
 	s.done.Add(int64(len(tables) - len(work)))
 	pending := slices.Collect(maps.Keys(work))
@@ -82,7 +105,8 @@ func (s *successor) pass(ctx context.Context, snapshot *apply.SplitSnapshot, sta
 	if err := s.shipTableTombstones(ctx, snapshot); err != nil {
 		return err
 	}
-	if err := s.shipRangeTombstones(ctx, snapshot, slices.DeleteFunc(slices.Clone(pending), func(it catalog.Item) bool { return !work[it].HasTombstones })); err != nil {
+	withDeletes := slices.DeleteFunc(slices.Clone(pending), func(it catalog.Item) bool { return !work[it].HasTombstones })
+	if err := s.shipRangeTombstones(ctx, snapshot, withDeletes); err != nil {
 		return err
 	}
 	for _, it := range pending {
@@ -91,10 +115,7 @@ func (s *successor) pass(ctx context.Context, snapshot *apply.SplitSnapshot, sta
 		}
 		s.done.Add(1)
 	}
-	if err = rows.send(ctx); err == nil && snapshot.Final {
-		_, err = s.sendCatalogBatch(ctx, snapshot, op.CatalogBatch{Closes: true})
-	}
-	return err
+	return rows.send(ctx)
 }
 
 // pendingWork returns the rows to ship for each table: everything for a table that the successor lacks,
@@ -111,7 +132,7 @@ func (s *successor) pendingWork(tables []catalog.Item, changed apply.Changes) ma
 	return work
 }
 
-// findCopiedItems fences off former Shippers, and sets s.ids to the items that the successor already has.
+// findCopiedItems fences off former Shippers, and sets s.remoteIDs to the items that the successor already has.
 // It returns the ids of the successor's other items, which must be removed.
 func (s *successor) findCopiedItems(ctx context.Context, snapshot *apply.SplitSnapshot, items []catalog.Item) ([]catalog.ObjectID, error) {
 	if _, err := s.sendCatalogBatch(ctx, snapshot, op.CatalogBatch{}); err != nil {
@@ -143,7 +164,7 @@ func (s *successor) findCopiedItems(ctx context.Context, snapshot *apply.SplitSn
 	return slices.Sorted(maps.Values(remote)), nil
 }
 
-// retainOnly removes everything except items from s.ids, and returns the removed ids.
+// retainOnly removes everything except items from s.remoteIDs, and returns the removed ids.
 func (s *successor) retainOnly(items []catalog.Item) []catalog.ObjectID {
 	oldIDs, kept := s.remoteIDs, 0
 	for _, it := range items {
@@ -192,7 +213,10 @@ func (s *successor) shipItems(ctx context.Context, snapshot *apply.SplitSnapshot
 //
 // Even an empty batch has an effect: it updates the successor's fencing token, clock and KEEP bounds.
 func (s *successor) sendCatalogBatch(ctx context.Context, snapshot *apply.SplitSnapshot, out op.CatalogBatch) (catalog.ObjectID, error) {
-	out.FencingToken, out.HLCTime, out.RetentionTime, out.Expiry = s.nextToken(snapshot), snapshot.HLCTime, snapshot.RetentionTime, snapshot.Expiry
+	out.FencingToken = s.nextToken(snapshot)
+	out.HLCTime = snapshot.HLCTime
+	out.RetentionTime = snapshot.RetentionTime
+	out.Expiry = snapshot.Expiry
 	s.keepFrom = snapshot.StoredRange().From
 	response, err := s.route.Send(ctx, s.number, out.Append([]byte{byte(op.KindAdoptTables)}))
 	if err != nil {

@@ -126,7 +126,7 @@ type countingSink struct {
 func (a *countingSink) Deliver(ctx context.Context, r replication.DeliveryRequest) (delta.DeliveryResult, error) {
 	done, err := a.link.Deliver(ctx, r)
 	act := replication.Ship
-	if r.Cut != 0 {
+	if r.ResyncCutoff != 0 {
 		act = replication.Compare
 	}
 	sum := a.reported[act]

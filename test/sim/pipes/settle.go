@@ -40,13 +40,13 @@ func (w *world) settle() {
 }
 
 const (
-	// roundInterval is long enough for every stream to greet its sink and advance its retention pin.
+	// roundInterval is long enough for every stream to send a handshake and advance its retention pin.
 	roundInterval = 11 * time.Second
 	// maxRounds is several times what any run has needed.
 	maxRounds = 150
 )
 
-// quiesce runs all streams until each reports that it is in sync and sends only greetings. It also
+// quiesce runs all streams until each reports that it is in sync and sends only handshakes. It also
 // resolves conflicts as an operator would.
 func (w *world) quiesce() {
 	for n := 0; !w.failed(); n++ {

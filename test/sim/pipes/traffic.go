@@ -33,7 +33,7 @@ func (m *model) delivered(p *pipe, r replication.DeliveryRequest, done delta.Del
 	if m.deliveries[d] {
 		w.failf("P3", "two deliveries of %s have had effect at count %d", p, r.Count)
 	}
-	if m.deliveries[d] = true; r.Cut != 0 {
+	if m.deliveries[d] = true; r.ResyncCutoff != 0 {
 		m.offer(p.sink, p.source, done.Stored)
 	} else {
 		p.link.shipped += done.Stored

@@ -26,7 +26,7 @@ type world struct {
 	now      time.Duration // since the epoch
 	clusters []*cluster
 	model    model
-	acts     int    // actions of all streams, excluding greetings
+	acts     int    // actions of all streams, excluding handshakes
 	serial   uint64 // the last number returned by nextSerial
 
 	interleaved  step // see interrupt

@@ -13,7 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 )
 
-// This file finds the hosts that belong to the cluster but are missing from gossip. The seeker
+// This file finds the hosts that belong to the cluster but are missing from gossip. The joinScheduler
 // schedules attempts to join them, with backoff, and detects a blocked gossip port. The goroutine
 // of Gossip.Run owns it.
 
@@ -130,7 +130,7 @@ func (s *joinScheduler) blocked(now time.Time, alive func(id.UUID) bool) (change
 	return changes
 }
 
-// join tries to join the gossip at each address. It ignores failures, because the seeker retries.
+// join tries to join the gossip at each address. It ignores failures, because the joinScheduler retries.
 func join(ctx context.Context, s *serf.Serf, addrs []string) {
 	for _, addr := range addrs {
 		for _, at := range resolve(ctx, addr) {

@@ -1,0 +1,30 @@
+package command
+
+import (
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file holds KILL TRANSACTION, which cancels a long-running cluster change. Each such change is
+// numbered with the log index of the command that started it, so one number identifies a change of
+// any kind. The command changes only an unpublished copy of the metadata, which the caller owns.
+
+// Kill implements KILL TRANSACTION. It cancels the move, round, split or switchover with this number.
+// A round and its move are cancelled together.
+type Kill struct{ Number uint64 }
+
+func (c Kill) apply(v *meta.View, now time.Time) meta.Result {
+	const why = "KILL TRANSACTION was typed"
+	killed := stopRound(&v.Balance, c.Number, now, why) || killSplit(v, c.Number) || endSwitchover(v, c.Number, why)
+	for i := range v.Groups {
+		if m := &v.Groups[i].Move; c.Number != 0 && (m.Number == c.Number || m.Round == c.Number) {
+			stopRound(&v.Balance, m.Round, now, why)
+			*m, killed = meta.Move{}, true
+		}
+	}
+	if !killed {
+		return Reject(meta.CodeNoTransaction, "Transaction not exist: %d has finished or never existed: SHOW TRANSACTIONS shows an id for each transaction that can be canceled", c.Number)
+	}
+	return meta.Result{}
+}

@@ -1,0 +1,206 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/membership"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file supplies gossip with its keys and with the addresses of the other hosts. The metadata
+// lists those hosts, but not their gossip ports. So this host asks each connected peer
+// (callGossip), and asks again when that peer restarts. The reply includes a fingerprint of the
+// peer's key, which distinguishes a wrong gossipKey from a blocked port.
+//
+// One goroutine runs updateGossipPeers. gossip.mu guards the replies.
+
+// callGossip asks a connected host for its gossip port and key fingerprint. The request is
+// empty and the response is a gossipInfo.
+const callGossip = "gossip.place"
+
+// Backoff and timeout of callGossip, which is retried until the host answers.
+const (
+	minGossipBackoff  = 250 * time.Millisecond // doubled up to maxGossipBackoff
+	maxGossipBackoff  = 15 * time.Second
+	gossipCallTimeout = 2 * time.Second
+)
+
+type gossipInfo struct {
+	Port        uint16
+	Fingerprint string `json:"Print"` // fingerprint of the gossip key
+}
+
+// gossipReply is the callGossip response from one start of a directory.
+type gossipReply struct {
+	start       peer.Start
+	info        gossipInfo
+	keyMismatch bool // it uses a key that this host does not accept
+}
+
+// serveInfo handles callGossip.
+func (g *gossip) serveInfo(context.Context, id.UUID, []byte) ([]byte, error) {
+	keys := g.keys.Load()
+	if keys == nil {
+		return nil, fmt.Errorf("gossip has not started on this host yet")
+	}
+	return json.Marshal(gossipInfo{Port: g.config.GossipPort, Fingerprint: keys.newest.Fingerprint()})
+}
+
+// updateGossipPeers keeps m's keys and peer list up to date, and asks connected hosts for their
+// gossip ports.
+func (n *Node) updateGossipPeers(ctx context.Context, m *membership.Gossip) {
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	wait := minGossipBackoff
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		changed := n.host.Watch()
+		links := n.net.Links()
+		n.gossip.useKeys(m, n.gossip.keysOf(n.host.Secrets()))
+		m.SetExpected(n.gossip.expectedHosts(n.host.View(), n.host.Self(), links, n.host.Addrs))
+		if pending := n.gossip.pendingHosts(links); len(pending) > 0 {
+			for _, r := range pending {
+				calls.Go(func() { n.fetchGossipInfo(ctx, r) })
+			}
+			calls.Wait() // at most gossipCallTimeout
+			timer.Reset(wait)
+			wait = rate.Backoff{Min: minGossipBackoff, Max: maxGossipBackoff}.Next(wait)
+		} else {
+			wait = minGossipBackoff
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-changed:
+		case <-n.gossip.wake:
+		case <-timer.C:
+		}
+	}
+}
+
+// gossipKeys holds the key for sending, and other keys that are accepted. There are two keys
+// while the cluster secret is being rotated.
+type gossipKeys struct {
+	newest membership.Key
+	others []membership.Key
+}
+
+// accepts reports whether the key with the given fingerprint is accepted.
+func (k *gossipKeys) accepts(fingerprint string) bool {
+	return k.newest.Fingerprint() == fingerprint || slices.ContainsFunc(k.others, func(o membership.Key) bool { return o.Fingerprint() == fingerprint })
+}
+
+// keysOf returns the configured gossip key, or else keys derived from the cluster secrets.
+func (g *gossip) keysOf(secret, former peer.Secret) *gossipKeys {
+	if own, set := g.config.GossipSecret(); set {
+		return &gossipKeys{newest: own}
+	}
+	k := &gossipKeys{newest: membership.DeriveKey(secret)}
+	if former != (peer.Secret{}) {
+		k.others = append(k.others, membership.DeriveKey(former))
+	}
+	return k
+}
+
+// useKeys switches to the given keys. Hosts that have answered with another
+// key are asked again.
+func (g *gossip) useKeys(m *membership.Gossip, keys *gossipKeys) {
+	if err := m.UseKeys(keys.newest, keys.others...); err != nil {
+		g.log.Error("switching to the new gossip key failed; SHOW DNODES may lag", "err", err)
+	}
+	if prev := g.keys.Swap(keys); prev.newest != keys.newest {
+		g.mu.Lock()
+		clear(g.mu.replies)
+		g.mu.Unlock()
+	}
+}
+
+// fetchGossipInfo sends callGossip to one connected host and records the response.
+func (n *Node) fetchGossipInfo(ctx context.Context, r peer.Remote) {
+	ctx, cancel := context.WithTimeout(ctx, gossipCallTimeout)
+	defer cancel()
+	reply, err := n.net.Call(ctx, r.UUID, callGossip, nil)
+	if err != nil {
+		return // updateGossipPeers retries
+	}
+	var info gossipInfo
+	if err := json.Unmarshal(reply, &info); err != nil {
+		n.log.Warn("decoding a host's gossip port failed", "host", r.Host, "err", err)
+	}
+	n.gossip.recordReply(r, info)
+}
+
+// recordReply records a callGossip response, and logs when a key mismatch begins or ends.
+func (g *gossip) recordReply(r peer.Remote, info gossipInfo) {
+	now := gossipReply{start: r.Start, info: info, keyMismatch: !g.keys.Load().accepts(info.Fingerprint)}
+	g.mu.Lock()
+	prev := g.mu.replies[r.UUID]
+	g.mu.replies[r.UUID] = now
+	g.mu.Unlock()
+	g.wake.Wake()
+	switch {
+	case now.keyMismatch && !prev.keyMismatch:
+		g.log.Warn("gossip: key mismatch prevents gossip with another host; set the same gossipKey on all hosts, or on none", "host", r.Host, "addr", r.Addr)
+	case prev.keyMismatch && !now.keyMismatch:
+		g.log.Info("gossip: keys match again", "host", r.Host)
+	}
+}
+
+// pendingHosts lists the connected hosts that have not answered since their start.
+func (g *gossip) pendingHosts(links []peer.Link) (pending []peer.Remote) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, l := range links {
+		if r := l.Remote; l.State == peer.LinkUp && r.Host != 0 && g.mu.replies[r.UUID].start != r.Start {
+			pending = append(pending, r)
+		}
+	}
+	return pending
+}
+
+// expectedHosts returns the other members with their candidate gossip addresses. The endPoints
+// function returns the endpoints at which a member may be dialled.
+func (g *gossip) expectedHosts(v *meta.View, self id.UUID, links []peer.Link, endPoints func(meta.Dnode) []string) []membership.ExpectedHost {
+	up := map[id.UUID]peer.Remote{}
+	for _, l := range links {
+		if l.State == peer.LinkUp {
+			up[l.Remote.UUID] = l.Remote
+		}
+	}
+	g.mu.Lock()
+	replies := maps.Clone(g.mu.replies)
+	g.mu.Unlock()
+	var list []membership.ExpectedHost
+	for _, d := range v.CurrentDnodes() {
+		if d.UUID.IsZero() || d.UUID == self {
+			continue
+		}
+		x := membership.ExpectedHost{UUID: d.UUID, Dnode: d.ID}
+		remote, linked := up[d.UUID]
+		reply := replies[d.UUID]
+		x.Connected = linked && !reply.keyMismatch
+		if linked && remote.Addr != "" {
+			x.Addrs = g.candidateAddrs(remote.Addr, reply.info.Port)
+		}
+		for _, ep := range endPoints(d) {
+			x.Addrs = append(x.Addrs, g.candidateAddrs(ep, reply.info.Port)...)
+		}
+		list = append(list, x)
+	}
+	return list
+}
+
+// candidateAddrs returns the candidate gossip addresses of a host with the given endpoint.
+func (g *gossip) candidateAddrs(endPoint string, port uint16) []string {
+	return membership.AddrsFor(endPoint, port, g.config.GossipPort)
+}

@@ -1,0 +1,148 @@
+package op
+
+import (
+	"encoding/binary"
+	"math"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+)
+
+// This file encodes the elements of a PipeBatch (pipe_batch.go), and decodes a whole batch. It keeps no
+// state. The bytes come from another cluster, so DecodePipeBatch does not trust them: if it succeeds,
+// every index is in range and every table with rows has a schema. See docs/internals/format/pipe.md.
+
+// Append appends the table, the range and the checksum.
+func (c RangeChecksum) Append(dst []byte) []byte {
+	return c.RowSum.Append(binary.AppendVarint(binary.AppendVarint(binary.AppendUvarint(dst, c.Table), c.From), c.To))
+}
+
+// DecodeRangeChecksum reads the output of RangeChecksum.Append.
+func DecodeRangeChecksum(d *unpack.Reader) RangeChecksum {
+	return RangeChecksum{d.Uvarint(), block.Range{From: d.Varint(), To: d.Varint()}, block.RowSum{Rows: d.Uvarint(), Sum: d.BigUint64()}}
+}
+
+// Append appends the definition in the form that a batch and MergeStable carry.
+func (def *SchemaDef) Append(dst []byte) []byte {
+	dst = unpack.AppendBool(def.TableTombstone.Append(unpack.AppendPrefixed(dst, def.Name)), def.Schema != nil)
+	if def.Schema == nil {
+		return dst
+	}
+	schema := *def.Schema
+	schema.Changed = 0 // all vgroups must encode a super table identically
+	return catalog.AppendSchema(dst, &schema)
+}
+
+// decodeSchemaDef reads the output of SchemaDef.Append.
+func decodeSchemaDef(d *unpack.Reader) *SchemaDef {
+	def := &SchemaDef{Name: d.PrefixedText(), TableTombstone: catalog.DecodeTableTombstone(d)}
+	if d.Byte() != 0 {
+		def.Schema = catalog.DecodeSchema(d)
+	}
+	if d.Err() == nil && !def.valid() {
+		d.Invalid("invalid table definition")
+	}
+	return def
+}
+
+// valid checks the name and the schema, if they are present.
+func (def *SchemaDef) valid() bool {
+	isSuperTable := def.Name != ""
+	if isSuperTable && catalog.CheckName(def.Name) != nil {
+		return false
+	}
+	if def.Schema == nil {
+		return true
+	}
+	hasTags := len(def.Schema.Tags()) > 0
+	return def.Schema.Valid() && hasTags == isSuperTable
+}
+
+// append encodes the table without its definition.
+func (t *TableState) append(dst []byte) []byte {
+	dst = unpack.AppendPrefixed(dst, t.Name)
+	dst = t.Incarnation.Append(dst)
+	dst = t.TableTombstone.Append(dst)
+	dst = unpack.AppendBool(dst, t.Described)
+	if !t.Described {
+		return dst
+	}
+	dst = block.AppendVersion(dst, t.Created)
+	for _, tag := range t.Tags {
+		dst = block.AppendVersion(catalog.AppendValue(dst, tag.Value), tag.Version)
+	}
+	return unpack.AppendPrefixed(dst, t.Tombstones.Append(nil))
+}
+
+func decodeTableState(d *unpack.Reader, def *SchemaDef) TableState {
+	t := TableState{Name: catalog.DecodeName(d), Def: def, Incarnation: catalog.DecodeIncarnation(d), TableTombstone: catalog.DecodeTableTombstone(d), Described: d.Byte() != 0}
+	if !t.Described {
+		return t
+	}
+	d.Fail(catalog.CheckName(t.Name))
+	t.Created = block.DecodeVersion(d)
+	if def.Schema != nil {
+		for _, c := range def.Schema.Tags() {
+			t.Tags = append(t.Tags, TagState{catalog.DecodeValue(d), block.DecodeVersion(d)})
+			d.Fail(catalog.CheckTag(c, t.Tags[len(t.Tags)-1].Value))
+		}
+	}
+	var err error
+	t.Tombstones, err = catalog.ParseRangeTombstones(d.Prefixed())
+	d.Fail(err)
+	return t
+}
+
+// DecodePipeBatch decodes a batch from the rest of the input. It validates everything except the contents
+// of the blocks.
+//
+// A batch is a version byte, three counted lists (definitions, tables and checksums), and then blocks
+// up to the end. A table refers to its definition by index, as checksums and blocks do to their table.
+func DecodePipeBatch(d *unpack.Reader) *PipeBatch {
+	p := &PipeBatch{}
+	if v := d.Byte(); d.Err() == nil {
+		d.Fail(unpack.CheckVersion("batch", v, pipeBatchVersion))
+	}
+	checkBelow := func(n uint64, limit int) int {
+		if n >= uint64(limit) {
+			d.Invalid("count or index out of range in a batch")
+			return 0
+		}
+		return int(n)
+	}
+	checkHasSchema := func(table uint64) {
+		n := checkBelow(table, len(p.Tables))
+		if d.Err() == nil && p.Tables[n].Def.Schema == nil {
+			d.Invalid("rows of a table without a schema")
+		}
+	}
+	addDecodedBytes := func(bytes int) {
+		p.DecodedBytes += bytes
+		d.Fail(CheckDecoded(p.DecodedBytes))
+	}
+	for n := checkBelow(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
+		p.Definitions = append(p.Definitions, decodeSchemaDef(d))
+		addDecodedBytes(p.Definitions[len(p.Definitions)-1].Schema.DecodedBytes())
+	}
+	for n := checkBelow(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
+		if def := checkBelow(d.Uvarint(), len(p.Definitions)); d.Err() == nil {
+			p.Tables = append(slices.Grow(p.Tables, min(n, len(d.Rest()))), decodeTableState(d, p.Definitions[def]))
+			addDecodedBytes(p.Tables[len(p.Tables)-1].DecodedBytes())
+		}
+	}
+	for n := checkBelow(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
+		c := DecodeRangeChecksum(d)
+		checkHasSchema(c.Table)
+		p.Checksums = append(p.Checksums, c)
+	}
+	p.Blocks, p.Oldest = d.Rest(), math.MaxUint64
+	for b := (PipedBlock{}); DecodePipedBytes(d, &b); {
+		checkHasSchema(uint64(b.Table))
+		if d.Err() == nil {
+			p.newestRow, p.Oldest = max(p.newestRow, b.Newest.HLCTime), min(p.Oldest, b.Earliest())
+		}
+	}
+	return p
+}

@@ -1,0 +1,140 @@
+package scan
+
+import (
+	"cmp"
+	"math/bits"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+)
+
+// This file maps the columns of a stored block to the wanted columns, those that the caller of a
+// Reader has selected. The Reader owns the mappings, one for each schema version.
+//
+// A block may have been written when its table had 2 columns, and be read when it has 2,000. Padding
+// it with NULLs would multiply its memory. So Cursor.Values has one of two layouts:
+//
+//   - Full: all wanted columns, in the caller's order.
+//   - Narrow: only the first few wanted columns in order of ID. A column that is added later gets a
+//     higher ID, so these include all that the block has.
+//
+// decodeRun converts narrow rows to full ones, a chunk at a time.
+
+// columnMapping maps the columns of one schema version to the wanted columns.
+type columnMapping struct {
+	version        uint32
+	columns        []sql.Column     // the columns of that version
+	full           block.Projection // the position in columns of each wanted column
+	narrow         block.Projection // the same for the narrow layout; equals full if that would save little
+	missingColumns bool             // the schema version lacks some wanted column
+}
+
+// mappingFor returns the column mapping for the blocks of a schema version, and caches it.
+func (r *Reader) mappingFor(version uint32) (*columnMapping, error) {
+	for _, mapping := range r.mappings {
+		if mapping.version == version {
+			return mapping, nil
+		}
+	}
+	if version > r.schema.Version {
+		return nil, unpack.Corruptf("unknown schema version %d", version)
+	}
+	mapping, from := &columnMapping{version: version}, slices.Repeat([]int{-1}, len(r.ids))
+	var ids []uint16 // ascending
+	for c := range r.schema.VersionColumns(version) {
+		mapping.columns, ids = append(mapping.columns, c.Column), append(ids, c.ID)
+	}
+	for j, wanted := range r.ids {
+		if blockColumn, found := slices.BinarySearch(ids, wanted); found {
+			from[j] = blockColumn
+		}
+	}
+	mapping.full, mapping.missingColumns = block.Project(from, len(mapping.columns)), slices.Contains(from, -1)
+	mapping.narrow = mapping.full
+	if mapping.missingColumns {
+		mapping.narrow = r.narrowProjection(mapping.full)
+	}
+	if len(r.mappings) == maxFree {
+		r.mappings = nil
+	}
+	r.mappings = append(r.mappings, mapping)
+	return mapping, nil
+}
+
+// narrowProjection returns the projection for cursors of blocks that lack some wanted columns. Its width
+// is rounded up to a power of two, so that a reader has cursors of only a few widths.
+//
+// For example, the caller wants the columns with IDs 9, 2, 7, 1, 8, and the block has only 1 and 2:
+//
+//	r.byID  1 2 7 8 9   the wanted columns, sorted by ID
+//	r.rank  4 1 2 0 3   the position in r.byID of 9, 2, 7, 1, 8
+//	result  1 2         the prefix of r.byID that covers the block
+func (r *Reader) narrowProjection(full block.Projection) block.Projection {
+	if r.rank == nil {
+		order := make([]int, len(r.ids))
+		for j := range order {
+			order[j] = j
+		}
+		slices.SortFunc(order, func(a, b int) int { return cmp.Compare(r.ids[a], r.ids[b]) })
+		r.rank = make([]int, len(order))
+		for i, j := range order {
+			r.rank[j], r.byID = i, append(r.byID, r.wanted[j])
+		}
+	}
+	from, width := make([]int, len(r.ids)), 0
+	for j, blockColumn := range full.From {
+		from[r.rank[j]] = blockColumn
+		if blockColumn >= 0 {
+			width = max(width, 1<<bits.Len(uint(r.rank[j]))) // the smallest power of two above the rank
+		}
+	}
+	if 2*width >= len(from) { // the saving is not worth the copy in decodeRun
+		return full
+	}
+	return block.Project(from[:width], len(full.To))
+}
+
+// columnIndex returns the index in src of column j of dst, and whether src has that column. Either dst
+// has all wanted columns, or both have the same width.
+func (r *Reader) columnIndex(dst, src *Cursor, j int) (int, bool) {
+	if src.width() != dst.width() {
+		j = r.rank[j]
+	}
+	return j, j < src.width()
+}
+
+// decodeRun passes the rows of a run to take, with all wanted columns. It widens the rows of a
+// narrow cursor in chunks of about maxUnmergedValues values. Each chunk is valid until take returns.
+func (r *Reader) decodeRun(run RowRun, take func(RowRun) error) error {
+	src := run.Block
+	err := r.decode(src)
+	if err == nil && src.width() == len(r.wanted) {
+		return take(run)
+	}
+	for run.Lo < run.Hi && err == nil {
+		n := min(run.Hi-run.Lo, 1+maxUnmergedValues/len(r.wanted))
+		full := r.acquireScratch(len(r.wanted))
+		full.Block, full.Values.Timestamps = src.Block, append(full.Values.Timestamps, src.Values.Timestamps[run.Lo:run.Lo+n]...)
+		for i := range n {
+			full.Versions.Add(src.Version(run.Lo + i))
+		}
+		for j := range full.Values.Columns {
+			k, ok := r.columnIndex(full, src, j)
+			if !ok {
+				full.Values.Columns[j].AppendNulls(n)
+				clear(full.Versions.EnsureCells(j, n)) // the zero version is block.Absent
+				continue
+			}
+			full.Values.Columns[j].Append(&src.Values.Columns[k], run.Lo, run.Lo+n)
+			if cells := src.Versions.Column(k); len(cells) > 0 {
+				copy(full.Versions.EnsureCells(j, n), cells[run.Lo:])
+			}
+		}
+		err = take(RowRun{Block: full, Hi: n})
+		r.Release(full)
+		run.Lo += n
+	}
+	return err
+}

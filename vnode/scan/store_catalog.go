@@ -1,0 +1,94 @@
+package scan
+
+import (
+	"fmt"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// The store treats blocks as opaque bytes, so a flush or compaction cannot determine which rows are still
+// needed. This file answers that from the table definitions and tombstones in the store's records.
+// It estimates garbage (rows that were deleted or whose table was purged), and rewrites a series, the
+// rows of one table, without it. Each flush or compaction owns its storeCatalog.
+
+// storeCatalog implements store.Catalog. It reads the given records and not the in-memory catalog,
+// which may be ahead of the state that a restart would recover.
+type storeCatalog struct {
+	Packer
+	records  store.Records
+	retained block.Range             // rows outside this range have expired
+	expired  catalog.RangeTombstones // hide rows that had expired before KEEP was extended
+	owners   catalog.SeriesOwners
+	stables  map[catalog.ObjectID]*catalog.Schema // cache of super table schemas
+
+	// The current series:
+	series     store.Series
+	schema     *catalog.Schema // nil if the table was purged
+	tombstones catalog.RangeTombstones
+}
+
+// NewStoreCatalog returns the store.Catalog for a flush or compaction of the given records.
+func NewStoreCatalog(c catalog.Retention, records store.Records) (store.Catalog, error) {
+	at, err := catalog.ReadApplied(records)
+	if err != nil {
+		return nil, err
+	}
+	s := &storeCatalog{records: records, retained: at.StoredRange(), expired: at.Expiry.Tombstones, stables: map[catalog.ObjectID]*catalog.Schema{}}
+	s.b.MaxSpan = c.Window(at)
+	s.owners, err = catalog.ReadSeriesOwners(records)
+	return s, err
+}
+
+// Retention implements store.Catalog.
+func (s *storeCatalog) Retention() (oldest, window int64) { return s.retained.From, s.b.MaxSpan }
+
+// setSeries sets the current series, and loads its schema and range tombstones.
+func (s *storeCatalog) setSeries(of store.Series) (err error) {
+	if of != s.series {
+		if s.schema, err = s.schemaOf(s.owners.Table(of)); err != nil {
+			return fmt.Errorf("read table %d: %w", of, err)
+		}
+		s.series, s.tombstones = of, catalog.RangeTombstonesOf(s.records, of).Union(s.expired.ForSeries(of))
+	}
+	return nil
+}
+
+// schemaOf returns the schema of an object that is live or in the trash, or nil if it was purged.
+func (s *storeCatalog) schemaOf(of catalog.ObjectID) (*catalog.Schema, error) {
+	record := s.records.Get(catalog.ObjectKey(catalog.KeyObject, of))
+	if record == nil {
+		return nil, nil
+	}
+	o, err := catalog.ParseObject(record)
+	if err != nil || o.Kind != catalog.ObjectChild {
+		return o.Schema, err
+	}
+	if s.stables[o.Stable] == nil {
+		s.stables[o.Stable], err = s.schemaOf(o.Stable)
+	}
+	return s.stables[o.Stable], err
+}
+
+// Garbage implements store.Catalog.
+func (s *storeCatalog) Garbage(b *store.Block, after id.Index) (bytes int, err error) {
+	if err := s.setSeries(b.Series); err != nil || s.schema == nil {
+		return b.Size, err
+	}
+	for _, e := range s.tombstones.Overlapping(b.First, b.Last) {
+		if e.Index > after && e.UpTo.HLCTime >= b.MinHLCTime {
+			bytes += b.BytesIn(store.Span(e.Range))
+		}
+	}
+	return bytes, nil
+}
+
+// Pack implements store.Catalog.
+func (s *storeCatalog) Pack(r *store.Reader, of store.Series, emit func(*store.Block) error) error {
+	if err := s.setSeries(of); err != nil || s.schema == nil {
+		return err
+	}
+	return s.pack(seriesFeed{source: r, series: of, tombstones: s.tombstones}, s.schema, s.retained, emit)
+}
