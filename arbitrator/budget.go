@@ -47,8 +47,15 @@ func groupCost(records int) int {
 // group stays within Config.MaxGroups, and the budget suffices. It may evict tombstones of dropped
 // groups.
 func (m *Machine) hasCapacity(c *cluster, g id.Group) bool {
-	n := len(c.groups[g])
-	return n < maxRecords && (n > 0 || len(c.groups)-len(c.dropped) < m.cfg.MaxGroups) && m.fits(c, groupCost(n+1)-groupCost(n))
+	records := len(c.groups[g])
+	if records >= maxRecords {
+		return false
+	}
+	liveGroups := len(c.groups) - len(c.dropped)
+	if records == 0 && liveGroups >= m.cfg.MaxGroups {
+		return false
+	}
+	return m.fits(c, groupCost(records+1)-groupCost(records))
 }
 
 // charge adds bytes, which may be negative, to the budget usage of c.
@@ -68,10 +75,10 @@ func (m *Machine) fits(c *cluster, bytes int) bool {
 		return true // even if the budget is already exceeded
 	}
 	m.trim(c, bytes)
-	// more is the new excess of c over its share, and replaces the old excess in m.common. With a
+	// The new excess of c over its share replaces the old excess in m.common. With a
 	// share of 100, growing from 90 to 120 takes 20 from the pool, and from 110 to 120 takes 10.
-	more := c.bytes + bytes - m.cfg.Share
-	return more <= 0 || m.common+more-max(0, c.bytes-m.cfg.Share) <= m.cfg.Common
+	excess := c.bytes + bytes - m.cfg.Share
+	return excess <= 0 || m.common+excess-max(0, c.bytes-m.cfg.Share) <= m.cfg.Common
 }
 
 // trim evicts dropped groups until c has bytes free in its share or only minDroppedGroups remain. Group
@@ -107,14 +114,14 @@ func (m *Machine) remove(c *cluster, rep *replica) {
 	}
 	c.retired--
 	m.charge(c, groupCost(left)-groupCost(left+1))
-	c.noteDropped(rep.Group)
+	c.updateDropped(rep.Group)
 	m.removed = append(m.removed, rep.Key)
 	m.write = true
 }
 
-// noteDropped updates c.dropped, the sorted list of groups that have only tombstones, after a
+// updateDropped updates c.dropped, the sorted list of groups that have only tombstones, after a
 // change to group g.
-func (c *cluster) noteDropped(g id.Group) {
+func (c *cluster) updateDropped(g id.Group) {
 	dropped := len(c.groups[g]) > 0
 	for _, rep := range c.groups[g] {
 		dropped = dropped && rep.Retired
@@ -128,7 +135,8 @@ func (c *cluster) noteDropped(g id.Group) {
 }
 
 // pruneTombstones removes the tombstones in by's group that have lower ids. Replica ids increase
-// within a group, so no id below a retired one is ever enrolled again (R38).
+// within a group, so no id below a retired one is ever enrolled again (R38 in
+// docs/internals/quorum.md).
 func (m *Machine) pruneTombstones(c *cluster, by *replica) {
 	for _, rep := range c.groups[by.Group] {
 		if rep.Retired && rep.Replica < by.Replica && !rep.inDirty && rep.numPending == 0 {

@@ -73,18 +73,18 @@ func (d *Disk) UnmarshalText(text []byte) (err error) {
 }
 
 // disk returns the condition of the disk. Only the server's loop may call it. An overdue write means
-// a stuck disk if the WAL is out of space (diskMon.reserve), and a hung disk otherwise.
+// a stuck disk if the WAL is out of space (diskMon.walFull), and a hung disk otherwise.
 func (s *Server) disk() Disk {
 	if len(s.pending) > 0 {
 		if age := time.Since(s.pending[0].since); age > hungSyncThreshold {
 			d := Disk{State: DiskHung, For: age.Round(100 * time.Millisecond)}
-			if s.diskMon.reserve.Load() {
+			if s.diskMon.walFull.Load() {
 				d.State = DiskStuck
 			}
 			return d
 		}
 	}
-	if s.diskMon.reserve.Load() || s.diskMon.low.Load() {
+	if s.diskMon.walFull.Load() || s.diskMon.low.Load() {
 		return Disk{State: DiskFull}
 	}
 	return Disk{State: DiskOK}
@@ -105,10 +105,10 @@ const (
 type diskMonitor struct {
 	disk wal.SpaceReporter // nil if free space is unavailable; it is then assumed sufficient
 	log  *slog.Logger
-	low  atomic.Bool
+	low  atomic.Bool   // free space has fallen below minFreeBytes; see updateLow
 	free atomic.Uint64 // bytes; zero until the first poll
-	// reserve is true while the WAL is out of space and uses its reserve.
-	reserve atomic.Bool
+	// walFull is true while the WAL is out of space and uses its reserve. The wal.Writer sets it.
+	walFull atomic.Bool
 }
 
 // run polls the free space until ctx ends.
@@ -119,14 +119,14 @@ func (m *diskMonitor) run(ctx context.Context) {
 	for range loop.NowAndEvery(ctx, diskPollInterval) {
 		if free, err := m.disk.FreeBytes(); err == nil {
 			m.free.Store(free)
-			m.note(free)
+			m.updateLow(free)
 		}
 	}
 }
 
-// note updates and logs the disk-full state. To avoid flapping, the state clears only when the free
+// updateLow updates and logs the disk-full state. To avoid flapping, the state clears only when the free
 // space exceeds minFreeBytes by a quarter.
-func (m *diskMonitor) note(free uint64) {
+func (m *diskMonitor) updateLow(free uint64) {
 	was, threshold := m.low.Load(), uint64(minFreeBytes)
 	if was {
 		threshold += threshold / 4

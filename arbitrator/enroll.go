@@ -13,7 +13,7 @@ import (
 // votes. Rules such as R25 are in docs/internals/quorum.md.
 //
 // The Machine owns the records. Each is a value of type replica, stored at
-// m.clusters[cluster].groups[group][replica id].
+// m.clusters[cluster].groups[group][replica id]. A Write is the effect that persists changed records.
 
 // lookup returns the record for k. If there is none, it returns the group's newest tombstone with a
 // higher replica id, which covers all earlier ids, or else nil.
@@ -61,7 +61,7 @@ func (m *Machine) add(c *cluster, rep *replica) {
 		m.counts.Tainted++
 	}
 	m.charge(c, groupCost(len(replicas))-groupCost(len(replicas)-1))
-	c.noteDropped(rep.Group)
+	c.updateDropped(rep.Group)
 	m.removed = slices.DeleteFunc(m.removed, func(k Key) bool { return k == rep.Key }) // cancel a pending removal
 }
 
@@ -202,6 +202,6 @@ func (m *Machine) makeTombstone(c *cluster, rep *replica) {
 	m.dropResponses(&rep.pendingResponses)
 	rep.changed = mustSync
 	m.queueChanges(rep, nil)
-	c.noteDropped(rep.Group)
+	c.updateDropped(rep.Group)
 	m.trim(c, 0)
 }

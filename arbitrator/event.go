@@ -25,8 +25,8 @@ type Config struct {
 	Share int
 	// Common is the additional budget, in bytes, that all clusters share. Default 28 MiB.
 	Common int
-	// Runs is the maximum number of terms that a record stores; it keeps the newest. A
-	// healthy record has at most one. Default 8.
+	// Runs is the maximum number of runs that a record stores; it keeps the newest. A run is a
+	// range of entries with the same term. A healthy record has at most one. Default 8.
 	Runs int
 	// RecoveryWait is how long to wait for other hosts before permitting a forced recovery (R35).
 	// The default is 5 s; a live host redials within 2 s.
@@ -105,9 +105,8 @@ type (
 	RolledBack struct{ Cluster id.Cluster }
 )
 
-func (Received) event() {}
-func (Synced) event()   {}
-
+func (Received) event()   {}
+func (Synced) event()     {}
 func (RolledBack) event() {}
 
 // Effect is one thing that the shell must do. Effects of one Step come in this
@@ -121,7 +120,7 @@ type (
 	// directory; it is the generation of R30.
 	Write struct {
 		Seq       uint64
-		Survivors []Survivor // new ones, to be written before Records
+		Survivors []Survivor // changed grants of a forced recovery, to be written before Records
 		Records   []Record   // changed or new; no key twice
 		Removed   []Key      // deleted; disjoint from Records
 	}

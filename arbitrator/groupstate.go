@@ -10,6 +10,9 @@ import (
 // has no leader. The evidence is the timing of the messages that reach the arbitrator. The state
 // belongs to Machine, so only the goroutine that calls Step may use it. Rules such as R9 are in
 // docs/internals/quorum.md.
+//
+// A record (type replica) is the arbitrator's state as a member of one group. Its leaseFrom field
+// names the host of the most recent leader.
 
 // activity records when this process last saw leader and election activity in a group. Times are on the
 // clock of Step, and zero means never. It is used only for status output and is not stored.
@@ -41,9 +44,11 @@ const (
 	hostTimeout = 15 * time.Second
 )
 
-// noteLeader records a message from the leader. engaged is true if the arbitrator is not idle.
-func (a *activity) noteLeader(now time.Duration, engaged bool) {
-	if a.lastLeader, a.firstVoteRequest, a.lastVoteRequest = now, 0, 0; engaged {
+// recordLeader records a message from the leader. engaged is true if the arbitrator is not idle.
+func (a *activity) recordLeader(now time.Duration, engaged bool) {
+	a.lastLeader = now
+	a.firstVoteRequest, a.lastVoteRequest = 0, 0
+	if engaged {
 		a.lastEngaged = now
 	}
 }
@@ -53,9 +58,9 @@ func (m *Machine) voteRetryWindow(c id.Cluster) time.Duration {
 	return max(minVoteRetryWindow, voteRetryElections*m.electionTimeout(c))
 }
 
-// noteVoteRequest records a vote request. It starts a new series if the previous request is older
+// recordVoteRequest records a vote request. It starts a new series if the previous request is older
 // than retryWindow.
-func (a *activity) noteVoteRequest(now, retryWindow time.Duration) {
+func (a *activity) recordVoteRequest(now, retryWindow time.Duration) {
 	if a.firstVoteRequest == 0 || now-a.lastVoteRequest > retryWindow {
 		a.firstVoteRequest = now
 	}
@@ -81,11 +86,11 @@ type connView struct {
 }
 
 // dataStatus returns the group counts of cluster c, and the number of groups that each host leads.
-func (m *Machine) dataStatus(c id.Cluster, s *connView) (d DataStatus, by map[id.UUID]int) {
-	by = make(map[id.UUID]int)
+func (m *Machine) dataStatus(c id.Cluster, s *connView) (d DataStatus, ledBy map[id.UUID]int) {
+	ledBy = make(map[id.UUID]int)
 	cl := m.clusters[c]
 	if cl == nil {
-		return d, by
+		return d, ledBy
 	}
 	s.retryWindow = m.voteRetryWindow(c)
 	for _, replicas := range cl.groups {
@@ -105,9 +110,9 @@ func (m *Machine) dataStatus(c id.Cluster, s *connView) (d DataStatus, by map[id
 		default:
 			continue
 		}
-		by[rep.leaseFrom]++
+		ledBy[rep.leaseFrom]++
 	}
-	return d, by
+	return d, ledBy
 }
 
 // groupState is the state of a group as inferred by the arbitrator.

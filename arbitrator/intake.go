@@ -38,7 +38,7 @@ type intake struct {
 	mu struct {
 		sync.Mutex
 		queues      map[id.Cluster]*queue
-		order       []*queue // non-empty queues, least recently served first
+		order       []*queue // non-empty queues, oldest first
 		totalQueued int      // messages in all of them
 	}
 }

@@ -170,7 +170,7 @@ func (m *Machine) receive(now time.Duration, r *Received, msg *peer.Message) {
 			m.handleRecovery(now, r, msg.RecoveryRequest)
 		}
 	case peer.KindPosition:
-		m.noteRecoverProcess(r)
+		m.markRecoverProcess(r)
 		if rep := m.identify(r, msg); rep != nil {
 			m.respond(rep, r.From, peer.Message{
 				Kind: peer.KindPosition, Group: msg.Group, From: msg.To, To: msg.From, Term: rep.termAt(rep.Last), Index: rep.Last,

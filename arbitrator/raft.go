@@ -39,14 +39,14 @@ func (m *Machine) handleRaft(now time.Duration, rep *replica, from id.UUID, msg 
 	term := id.Term(in.GetTerm())
 	switch in.GetType() {
 	case raftpb.MsgVote, raftpb.MsgPreVote:
-		if u, ok := peer.GoneLeader(in.GetContext()); ok && rep.leaseFrom == u {
+		if u, ok := peer.ParseLeaderGone(in.GetContext()); ok && rep.leaseFrom == u {
 			rep.leaseUntil = 0 // R32: the lease holder's process has exited
 		}
 		if now < rep.leaseUntil && term > rep.Term && !bytes.Equal(in.GetContext(), campaignTransfer) {
 			m.counts.Leased++
 			return // R26: the leader's lease is still valid
 		}
-		rep.activity.noteVoteRequest(now, m.voteRetryWindow(rep.Cluster))
+		rep.activity.recordVoteRequest(now, m.voteRetryWindow(rep.Cluster))
 		m.counts.Votes++
 	case raftpb.MsgHeartbeat:
 		if term == rep.Term && id.Index(in.GetCommit()) > rep.Last {
@@ -66,7 +66,7 @@ func (m *Machine) handleRaft(now time.Duration, rep *replica, from id.UUID, msg 
 	}
 	if in.GetType() == raftpb.MsgHeartbeat && term == rep.Term {
 		rep.setLease(now, m.leaseDuration(rep.Cluster), from, msg.Lease)
-		rep.activity.noteLeader(now, true) // R9: an idle arbitrator receives no heartbeats
+		rep.activity.recordLeader(now, true) // R9: an idle arbitrator receives no heartbeats
 	}
 	for _, o := range out {
 		if o.GetTo() == uint64(msg.From) {
@@ -98,12 +98,12 @@ func (m *Machine) handleFeed(now time.Duration, rep *replica, from id.UUID, msg 
 	}
 	if f.Term == rep.Term {
 		rep.setLease(now, m.leaseDuration(rep.Cluster), from, f.Lease)
-		rep.activity.noteLeader(now, f.Lease || f.Last > f.Base) // otherwise it is a pulse (R19)
+		rep.activity.recordLeader(now, f.Lease || f.Last > f.Base) // otherwise it is the periodic feed of an idle arbitrator (R19)
 	}
 	if len(out) == 0 {
 		return
 	}
-	last := out[len(out)-1] // the response to a jump is not forwarded (R12)
+	last := out[len(out)-1] // skip the response to the snapshot that fromFeed may add (R12)
 	a := &peer.Answer{Seq: f.Seq, Term: id.Term(last.GetTerm()), Reject: last.GetReject()}
 	if !a.Reject && a.Term == f.Term {
 		a.Last = id.Index(last.GetIndex())

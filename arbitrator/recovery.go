@@ -183,9 +183,9 @@ func (m *Machine) retireAll(c *cluster) {
 // maxRecoverProcesses limits the tnode recover processes that are tracked per cluster.
 const maxRecoverProcesses = 64
 
-// noteRecoverProcess marks the sender of a KindPosition request as tnode recover, the only program that sends
+// markRecoverProcess marks the sender of a KindPosition request as tnode recover, the only program that sends
 // one.
-func (m *Machine) noteRecoverProcess(r *Received) {
+func (m *Machine) markRecoverProcess(r *Received) {
 	c := m.clusters[r.Cluster]
 	if c == nil {
 		return

@@ -22,8 +22,10 @@ const (
 // status output; the machine handles the effect on votes.
 type staleRefusals map[id.Cluster]map[id.UUID]time.Time
 
-func (r staleRefusals) note(c id.Cluster, host id.UUID, now time.Time) {
-	if r[c] == nil || len(r[c]) >= maxMembers {
+// record notes a refusal. To bound memory, it clears a cluster's map when that is full. Hosts that
+// still refuse are recorded again when they reconnect.
+func (r staleRefusals) record(c id.Cluster, host id.UUID, now time.Time) {
+	if r[c] == nil || len(r[c]) >= maxHostsPerCluster {
 		r[c] = make(map[id.UUID]time.Time)
 	}
 	r[c][host] = now
@@ -35,10 +37,10 @@ func (r staleRefusals) isRecent(c id.Cluster, host id.UUID, now time.Time) bool 
 	return ok && now.Sub(at) < refusalTTL
 }
 
-// inEffect reports whether cluster c still considers this directory stale. The refusal of a
-// disconnected host stays in effect while it is recent, or until another directory replaces that
-// host.
-func (r staleRefusals) inEffect(c id.Cluster, hosts map[id.Host]Member, connected map[id.UUID]bool, now time.Time) bool {
+// inEffect reports whether cluster c still considers this directory stale. That is the case if a
+// disconnected host has refused it, and either the refusal is recent or that host's directory is still
+// in hosts. Connected hosts are ignored, because a host that refuses does not stay connected.
+func (r staleRefusals) inEffect(c id.Cluster, hosts map[id.Host]KnownHost, connected map[id.UUID]bool, now time.Time) bool {
 	for host := range r[c] {
 		if !connected[host] && r.isRecent(c, host, now) {
 			return true

@@ -12,12 +12,12 @@ import (
 func TestRefusals(t *testing.T) {
 	at := time.Unix(1000, 0)
 	r := staleRefusals{}
-	r.note(testCluster, hostA, at)
-	hosts := func(u id.UUID) map[id.Host]Member { return map[id.Host]Member{1: {UUID: u}} }
+	r.record(testCluster, hostA, at)
+	hosts := func(u id.UUID) map[id.Host]KnownHost { return map[id.Host]KnownHost{1: {UUID: u}} }
 	for _, c := range []struct {
 		name          string
 		cluster       id.Cluster
-		hosts         map[id.Host]Member
+		hosts         map[id.Host]KnownHost
 		connected     bool
 		after         time.Duration
 		stand, lately bool

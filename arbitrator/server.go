@@ -27,8 +27,8 @@ import (
 // data directory was restored from an old copy. Rules such as R30 are in docs/internals/quorum.md.
 
 const (
-	// saveHostsInterval is how often the hosts' reported positions are saved. It matches the interval
-	// of the updates that an idle arbitrator receives (R19).
+	// saveHostsInterval is how often the hosts' WAL sequence numbers are saved. It matches the
+	// interval of the updates that an idle arbitrator receives (R19).
 	saveHostsInterval = 5 * time.Second
 	// generationInterval is how often the generation is sent to all hosts. Only followers need
 	// this, because every response to a leader includes it. It is infrequent because sending
@@ -94,7 +94,7 @@ func NewServer(store *Store, records []Record, addr string, enrolKey peer.Secret
 	}
 	s.diskMon.disk, s.diskMon.log = store.disk, log
 	s.machine = NewMachine(DefaultConfig(), store.UUID(), store.Generation(), records, store.Survivors()...)
-	s.writer = wal.NewWriter(store.Log(), wal.WriterConfig{Log: log, Full: s.diskMon.reserve.Store, Done: func(n uint64) {
+	s.writer = wal.NewWriter(store.Log(), wal.WriterConfig{Log: log, Full: s.diskMon.walFull.Store, Done: func(n uint64) {
 		s.durableBatch.Store(n)
 		s.synced.Wake()
 	}})
@@ -196,7 +196,7 @@ func (s *Server) loop(ctx context.Context) (reinitialize bool) {
 			s.broadcastGeneration()
 			continue
 		case by := <-s.staleReports:
-			s.refused.note(by.Cluster, by.UUID, time.Now())
+			s.refused.record(by.Cluster, by.UUID, time.Now())
 			s.applyEffects(s.machine.Step(time.Since(s.started), []Event{RolledBack{Cluster: by.Cluster}}))
 			if s.machine.CanReinitialize() {
 				return true
@@ -256,7 +256,7 @@ func (s *Server) receive(events []Event) []Event {
 		}
 		if known {
 			s.seen[f.remote.Cluster] = now
-			if op, isNew := s.store.NoteHost(f.remote); isNew {
+			if op, isNew := s.store.RecordHost(f.remote); isNew {
 				s.append([]wal.Op{op}, 0)
 			}
 			s.store.MarkAlive(f.remote, now)
@@ -324,9 +324,9 @@ func (s *Server) verify(c id.Cluster, u id.UUID, l peer.Lineage) error {
 
 // onSequence records a host's WAL sequence number, and disconnects a host that was declared lost.
 func (s *Server) onSequence(from peer.Remote, sequence uint64) {
-	s.store.NoteSequence(from, sequence)
+	s.store.RecordSequence(from, sequence)
 	s.store.MarkAlive(from, time.Now())
-	if s.store.DeclaredLost(from) {
+	if s.store.FenceIfLost(from) {
 		s.log.Error("host refused: it was declared lost but is still serving", "cluster", uint64(from.Cluster), "host", uint32(from.Host), "addr", from.Source)
 		s.net.Close(from) // on reconnecting it receives the reason and stops
 	}

@@ -240,7 +240,7 @@ func TestLookupListsOtherHosts(t *testing.T) {
 	a := connect(t, s.addr, s.store.UUID(), hostOne)
 	a.enroll(t, 7, 3)
 	for host, addr := range map[id.Host]string{1: "host:6030", 2: "other:6030", 3: "third:6030"} {
-		s.store.NoteHost(peer.Remote{Cluster: testCluster, Host: host, UUID: id.UUID{byte(host)}, Addr: addr})
+		s.store.RecordHost(peer.Remote{Cluster: testCluster, Host: host, UUID: id.UUID{byte(host)}, Addr: addr})
 	}
 	got, ok := s.store.Lookup("other:6030", 0)
 	if want := []string{"host:6030", "third:6030"}; !ok || got.Cluster != testCluster || got.Dnode != 2 || !slices.Equal(got.Others, want) {
@@ -385,7 +385,7 @@ func TestStatusOfStaleDirectory(t *testing.T) {
 	a.enroll(t, 7, 3)
 	other := connect(t, s.addr, s.store.UUID(), peer.Identity{Cluster: testCluster + 1, Host: 3, Secret: peer.Secret{43}})
 	other.enroll(t, 7, 3)
-	s.store.NoteHost(peer.Remote{Cluster: testCluster, Host: 2, UUID: peer.Key{8: 2}.UUID(), Addr: "knows:6030"})
+	s.store.RecordHost(peer.Remote{Cluster: testCluster, Host: 2, UUID: peer.Key{8: 2}.UUID(), Addr: "knows:6030"})
 	refuser := peer.NewNet(peer.Config{
 		Key: peer.Key{8: 2}, Addr: "knows:6030",
 		Verify: func(id.Cluster, id.UUID, peer.Lineage) error { return errors.New("old copy") },

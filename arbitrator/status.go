@@ -93,7 +93,7 @@ func (s *Server) status() Status {
 	return st
 }
 
-func (s *Server) clusterStatus(cluster id.Cluster, hosts map[id.Host]Member, connected map[id.UUID]bool) ClusterStatus {
+func (s *Server) clusterStatus(cluster id.Cluster, hosts map[id.Host]KnownHost, connected map[id.UUID]bool) ClusterStatus {
 	c := ClusterStatus{Cluster: cluster, Hosts: []HostStatus{}}
 	c.Replicas, c.Retired, c.Tainted = s.machine.ClusterCounts(cluster)
 	now := time.Now()

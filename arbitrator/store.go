@@ -19,16 +19,20 @@ import (
 // hosts of each cluster. store_codec.go has the encoding. The generation counts the Writes, and a
 // survivor is a host that was granted a forced recovery (recovery.go). Rules such as R29 are in
 // docs/internals/quorum.md.
+//
+// A Record is the voting state of one witness, and a Key identifies a Record. The unrelated
+// peer.Key is a cryptographic key.
 
 // Store is the arbitrator's persistent state: its identity, the clusters that it serves and the
 // machine's records. It encodes changes as WAL operations, with one WAL group (a slot) per object,
 // and decodes them when it is opened.
 //
+// The owner calls Begin once after OpenStore, before it sends a message or appends an operation.
 // Only OpenStore, Begin and Reinitialize do I/O. The owner appends all other operations in the
 // order in which they were returned, and syncs. The identity is stored in the WAL itself, so a
 // wiped or replaced WAL is a different directory (R29).
 //
-// VotesKeys, HasNewerKeys, Lookup, Clusters, Verify, NoteSequence, MarkAlive and DeclaredLost are
+// VotesKeys, HasNewerKeys, Lookup, Clusters, Verify, RecordSequence, MarkAlive and FenceIfLost are
 // safe for concurrent use. All other methods must be called from one goroutine.
 type Store struct {
 	log        *wal.Log
@@ -56,13 +60,13 @@ type knownCluster struct {
 	slot          id.Group
 	keys          peer.VotesKeys // the public keys that authenticate its hosts
 	announced     peer.VotesKeys // rotated keys, which take effect once they are durable
-	hosts         map[id.Host]Member
-	lostDirectory id.UUID // a former survivor that must not serve again (store_lineage.go)
+	hosts         map[id.Host]KnownHost
+	lostDirectory id.UUID // a former survivor that must not serve again (store_recovery.go)
 	lostNonce     uint64  // nonce of the process that was found serving from lostDirectory
 }
 
-// A Member is the last known state of one host of a cluster. It is not a member of a Raft group.
-type Member struct {
+// A KnownHost is the last known state of one host of a cluster.
+type KnownHost struct {
 	UUID        id.UUID
 	Addr        string        // host:port
 	Seen        peer.LastSeen // its newest start and WAL position, to detect a restored copy (R42)
@@ -72,10 +76,10 @@ type Member struct {
 
 // Limits on the state stored for clusters.
 const (
-	maxMembers = 64   // hosts stored per cluster
-	manyHosts  = 8192 // total hosts at which the limit drops to fewMembers
-	fewMembers = 8
-	maxAddr    = 255
+	maxHostsPerCluster     = 64   // hosts stored per cluster
+	manyHosts              = 8192 // total hosts at which the limit drops to reducedHostsPerCluster
+	reducedHostsPerCluster = 8
+	maxAddr                = 255
 )
 
 // identitySlot holds the identity and the generation. All other objects use higher slots.
@@ -301,10 +305,10 @@ func (s *Store) MarkAlive(r peer.Remote, now time.Time) {
 }
 
 // Clusters returns the hosts of all known clusters.
-func (s *Store) Clusters() map[id.Cluster]map[id.Host]Member {
+func (s *Store) Clusters() map[id.Cluster]map[id.Host]KnownHost {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	out := make(map[id.Cluster]map[id.Host]Member, len(s.mu.clusters))
+	out := make(map[id.Cluster]map[id.Host]KnownHost, len(s.mu.clusters))
 	for c, k := range s.mu.clusters {
 		out[c] = maps.Clone(k.hosts)
 	}
@@ -319,26 +323,26 @@ func (s *Store) RegisterCluster(c id.Cluster, keys peer.VotesKeys) (wal.Op, bool
 	if len(s.mu.clusters) >= MaxClusters {
 		return wal.Op{}, false
 	}
-	k := &knownCluster{slot: s.allocSlot(), keys: keys, hosts: make(map[id.Host]Member)}
+	k := &knownCluster{slot: s.allocSlot(), keys: keys, hosts: make(map[id.Host]KnownHost)}
 	s.mu.clusters[c] = k
 	return wal.Op{Group: k.slot, Meta: appendCluster(nil, c, k)}, true
 }
 
-// NoteHost records the endpoint and directory of host r, and returns the operation that makes them
+// RecordHost records the endpoint and directory of host r, and returns the operation that makes them
 // durable. It returns false if nothing changed.
-func (s *Store) NoteHost(r peer.Remote) (wal.Op, bool) {
+func (s *Store) RecordHost(r peer.Remote) (wal.Op, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	k := s.mu.clusters[r.Cluster]
-	if k == nil || !s.noteLocked(k, r) {
+	if k == nil || !s.recordHostLocked(k, r) {
 		return wal.Op{}, false
 	}
 	delete(s.mu.unsaved, r.Cluster)
 	return wal.Op{Group: k.slot, Meta: appendCluster(nil, r.Cluster, k)}, true
 }
 
-// noteLocked records host r in cluster k and reports whether that changed anything.
-func (s *Store) noteLocked(k *knownCluster, r peer.Remote) bool {
+// recordHostLocked records host r in cluster k and reports whether that changed anything.
+func (s *Store) recordHostLocked(k *knownCluster, r peer.Remote) bool {
 	if r.Host == 0 || !isEndPoint(r.Addr) {
 		return false
 	}
@@ -347,10 +351,10 @@ func (s *Store) noteLocked(k *knownCluster, r peer.Remote) bool {
 		return false
 	}
 	if m.UUID != r.UUID {
-		m = Member{UUID: r.UUID, Seen: peer.LastSeen{Start: r.Start, Highest: r.Start.Sequence}}
+		m = KnownHost{UUID: r.UUID, Seen: peer.LastSeen{Start: r.Start, Highest: r.Start.Sequence}}
 	}
 	m.Addr = r.Addr
-	if !known && len(k.hosts) >= s.memberLimitLocked() {
+	if !known && len(k.hosts) >= s.hostLimitLocked() {
 		delete(k.hosts, slices.Min(slices.Collect(maps.Keys(k.hosts)))) // evict the oldest: host numbers increase
 	}
 	k.hosts[r.Host] = m
@@ -366,14 +370,14 @@ func isEndPoint(addr string) bool {
 	return addr != "" && len(addr) <= maxAddr && !strings.ContainsFunc(addr, invalid)
 }
 
-// memberLimitLocked returns the current limit on hosts stored per cluster.
-func (s *Store) memberLimitLocked() int {
+// hostLimitLocked returns the current limit on hosts stored per cluster.
+func (s *Store) hostLimitLocked() int {
 	all := 0
 	for _, k := range s.mu.clusters {
 		all += len(k.hosts)
 	}
 	if all >= manyHosts {
-		return fewMembers
+		return reducedHostsPerCluster
 	}
-	return maxMembers
+	return maxHostsPerCluster
 }

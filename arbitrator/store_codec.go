@@ -41,7 +41,7 @@ func appendCluster(b []byte, c id.Cluster, k *knownCluster) []byte {
 	b = append(b, slotCluster)
 	b = binary.LittleEndian.AppendUint64(b, uint64(c))
 	keys := k.newest()
-	b = binary.AppendUvarint(b, uint64(keys.Number))
+	b = binary.AppendUvarint(b, uint64(keys.SecretVersion))
 	b = append(append(b, keys.Newest[:]...), keys.Former[:]...)
 	b = binary.AppendUvarint(b, uint64(len(k.hosts)))
 	for _, host := range slices.Sorted(maps.Keys(k.hosts)) {
@@ -152,13 +152,13 @@ type metaReader struct{ unpack.Reader }
 
 func (d *metaReader) cluster() (id.Cluster, *knownCluster) {
 	c := id.Cluster(d.Uint64())
-	k := &knownCluster{hosts: make(map[id.Host]Member)}
-	k.keys.Number = uint32(min(d.Uvarint(), math.MaxUint32))
+	k := &knownCluster{hosts: make(map[id.Host]KnownHost)}
+	k.keys.SecretVersion = uint32(min(d.Uvarint(), math.MaxUint32))
 	d.Fill(k.keys.Newest[:])
 	d.Fill(k.keys.Former[:])
-	for range d.Count(maxMembers, 29) {
+	for range d.Count(maxHostsPerCluster, 29) {
 		host := id.Host(d.Uvarint())
-		var m Member
+		var m KnownHost
 		d.Fill(m.UUID[:])
 		m.Addr = string(d.Bytes(uint64(d.Byte())))
 		m.Seen.Boot, m.Seen.Nonce = d.Uvarint(), d.Uint64()

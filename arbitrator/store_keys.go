@@ -26,7 +26,7 @@ type keyUpdate struct {
 
 // newest returns the latest keys of k, including announced keys that are not yet durable.
 func (k *knownCluster) newest() peer.VotesKeys {
-	if k.announced.Newest != (peer.VotesKey{}) && k.announced.Follows(k.keys) {
+	if k.announced.Newest != (peer.VotesKey{}) && k.announced.NewerThan(k.keys) {
 		return k.announced
 	}
 	return k.keys
@@ -36,7 +36,7 @@ func (k *knownCluster) newest() peer.VotesKeys {
 // have proved the current secret, because a host with only the previous one may have been dropped
 // from the cluster.
 func (k *knownCluster) acceptsKeysOf(r *peer.Remote) bool {
-	return r.Votes.Follows(k.newest()) && r.Proved == k.keys.Newest
+	return r.Votes.NewerThan(k.newest()) && r.Proved == k.keys.Newest
 }
 
 // HasNewerKeys reports whether host r presents newer keys that Announce would accept.
@@ -64,7 +64,7 @@ func (s *Store) Announce(r peer.Remote) (wal.Op, bool) {
 func (s *Store) Confirm(a keyUpdate) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if k := s.mu.clusters[a.cluster]; k != nil && a.keys.Follows(k.keys) {
+	if k := s.mu.clusters[a.cluster]; k != nil && a.keys.NewerThan(k.keys) {
 		k.keys = a.keys
 	}
 }

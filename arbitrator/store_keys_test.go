@@ -14,7 +14,7 @@ func TestKeysTakeEffectOnceDurable(t *testing.T) {
 	s := newTestStore()
 	first := peer.VotesKeys{Newest: peer.VotesKey{1}}
 	s.RegisterCluster(testCluster, first)
-	second := peer.VotesKeys{Number: 1, Newest: peer.VotesKey{2}, Former: first.Newest}
+	second := peer.VotesKeys{SecretVersion: 1, Newest: peer.VotesKey{2}, Former: first.Newest}
 	announce := func(votes peer.VotesKeys, proved peer.VotesKey) (durable peer.VotesKeys, isNew bool) {
 		r := peer.Remote{Cluster: testCluster, Host: 1, UUID: id.UUID{1}, Addr: "a:6030", Votes: votes, Proved: proved}
 		isNew = s.HasNewerKeys(r)
@@ -45,10 +45,10 @@ func TestKeysTakeEffectOnceDurable(t *testing.T) {
 	if now, _ := s.VotesKeys(testCluster); now != second {
 		t.Errorf("keys in force after the sync: %+v", now)
 	}
-	if _, isNew := announce(peer.VotesKeys{Number: 2, Newest: peer.VotesKey{9}, Former: first.Newest}, first.Newest); isNew {
+	if _, isNew := announce(peer.VotesKeys{SecretVersion: 2, Newest: peer.VotesKey{9}, Former: first.Newest}, first.Newest); isNew {
 		t.Error("a host with only the previous secret announced new keys")
 	}
-	if _, isNew := announce(peer.VotesKeys{Number: 1, Newest: second.Newest}, second.Newest); !isNew {
+	if _, isNew := announce(peer.VotesKeys{SecretVersion: 1, Newest: second.Newest}, second.Newest); !isNew {
 		t.Error("the revocation of the previous secret was not accepted")
 	}
 }

@@ -17,13 +17,6 @@ import (
 //
 // The transport's goroutines update the hosts' state under Store.mu and do no I/O. The server's
 // loop writes the changes later (UnsavedHosts), so a crash can lose the newest observations.
-//
-// A second check concerns forced recovery. Suppose that host A was recovered to run alone, and an
-// operator then recovers B with --other-survivor-is-lost. A must not serve again:
-//
-//  1. markLost records A's directory.
-//  2. If A serves anyway, DeclaredLost records the nonce that identifies its process.
-//  3. Verify refuses the handshakes of that process.
 
 // Begin durably adds this start to the arbitrator's lineage, with a random nonce and the number of
 // Writes so far (the generation, R30). It must be called exactly once, before any message is sent
@@ -43,7 +36,7 @@ func (s *Store) Begin(nonce uint64) error {
 func (s *Store) Lineage() peer.Lineage { return s.starts }
 
 // Verify returns an error if lineage l does not continue the recorded history of host directory u,
-// and otherwise records l (R42). It also refuses a process that DeclaredLost has detected. isNew is
+// and otherwise records l (R42). It also refuses a process that FenceIfLost has fenced. isNew is
 // true if the directory is refused as stale for the first time. Unknown hosts are accepted.
 func (s *Store) Verify(c id.Cluster, u id.UUID, l peer.Lineage) (isNew bool, err error) {
 	s.mu.Lock()
@@ -74,16 +67,16 @@ func (s *Store) Verify(c id.Cluster, u id.UUID, l peer.Lineage) (isNew bool, err
 	return false, nil
 }
 
-// NoteSequence records a host's WAL sequence number. It also registers the host, because a follower may
+// RecordSequence records a host's WAL sequence number. It also registers the host, because a follower may
 // send the arbitrator nothing else.
-func (s *Store) NoteSequence(from peer.Remote, sequence uint64) {
+func (s *Store) RecordSequence(from peer.Remote, sequence uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	k := s.mu.clusters[from.Cluster]
 	if k == nil {
 		return
 	}
-	if s.noteLocked(k, from) {
+	if s.recordHostLocked(k, from) {
 		s.mu.unsaved[from.Cluster] = true
 	}
 	if m := k.hosts[from.Host]; m.UUID == from.UUID && m.Seen.ObserveSequence(from.Start, sequence) {
@@ -92,30 +85,7 @@ func (s *Store) NoteSequence(from peer.Remote, sequence uint64) {
 	}
 }
 
-// markLost records the directory that survivor x has declared lost.
-func (s *Store) markLost(x *Survivor) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if k := s.mu.clusters[x.Cluster]; k != nil && k.lostDirectory != x.Superseded {
-		k.lostDirectory, k.lostNonce = x.Superseded, 0
-	}
-}
-
-// DeclaredLost reports whether from uses the directory of a survivor that was declared lost. If so,
-// Verify refuses that process from now on. The server calls it on sequence reports, which only
-// serving hosts send, so tnode recover can still use that directory.
-func (s *Store) DeclaredLost(from peer.Remote) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	k := s.mu.clusters[from.Cluster]
-	if k == nil || k.lostDirectory.IsZero() || k.lostDirectory != from.UUID {
-		return false
-	}
-	k.lostNonce = from.Start.Nonce
-	return true
-}
-
-// UnsavedHosts returns the operations that store the changes made by Verify and NoteSequence since
+// UnsavedHosts returns the operations that store the changes made by Verify and RecordSequence since
 // the last call.
 func (s *Store) UnsavedHosts() []wal.Op {
 	s.mu.Lock()

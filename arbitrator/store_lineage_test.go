@@ -73,13 +73,13 @@ func TestLineagesPersist(t *testing.T) {
 	u := id.UUID{1}
 	first := peer.Lineage{Start: peer.Start{Boot: 1, Nonce: 11, Sequence: 5}}
 	from := peer.Remote{Cluster: testCluster, UUID: u, Host: 1, Addr: "a:6030", Start: first.Start}
-	s.NoteSequence(from, 6)
+	s.RecordSequence(from, 6)
 	if _, err := s.Verify(testCluster, u, first); err != nil || len(s.Clusters()) > 0 || s.UnsavedHosts() != nil {
 		t.Errorf("a cluster that never enrolled left state behind: %v", err)
 	}
 	op, _ := s.RegisterCluster(testCluster, peer.VotesKeys{Newest: peer.VotesKey{42}})
 	write(t, s, op)
-	s.NoteSequence(from, 6) // the first report registers the host
+	s.RecordSequence(from, 6) // the first report registers the host
 	if ops := s.UnsavedHosts(); len(ops) != 1 {
 		t.Fatalf("%d operations", len(ops))
 	} else {
@@ -88,7 +88,7 @@ func TestLineagesPersist(t *testing.T) {
 	if ops := s.UnsavedHosts(); ops != nil {
 		t.Errorf("%d operations, and nothing has changed", len(ops))
 	}
-	s.NoteSequence(from, 7) // not written
+	s.RecordSequence(from, 7) // not written
 	disk.PowerOff()
 	_ = s.Log().Abandon()
 

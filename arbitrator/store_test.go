@@ -136,7 +136,7 @@ func samples() (names []string, metas [][]byte) {
 	add := func(name string, meta []byte) { names, metas = append(names, name), append(metas, meta) }
 	s := &Store{key: peer.Key{1, 2, 3}, generation: 1000}
 	add("identity", s.identityOp().Meta)
-	add("cluster", appendCluster(nil, 77, &knownCluster{keys: peer.VotesKeys{Number: 300, Newest: peer.VotesKey{9, 8}, Former: peer.VotesKey{7}}, hosts: map[id.Host]Member{
+	add("cluster", appendCluster(nil, 77, &knownCluster{keys: peer.VotesKeys{SecretVersion: 300, Newest: peer.VotesKey{9, 8}, Former: peer.VotesKey{7}}, hosts: map[id.Host]KnownHost{
 		1: {UUID: id.UUID{0xa}, Addr: "a.example.com:6030"},
 		2: {UUID: id.UUID{0xb}, Addr: "b.example.com:6030", Seen: peer.LastSeen{Start: peer.Start{Boot: 3, Nonce: 7, Sequence: 300}, Highest: 400}},
 	}}))

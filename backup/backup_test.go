@@ -89,14 +89,14 @@ func encodePart(t testing.TB, s Shard, tables ...Table) []byte {
 			t.Fatal(err)
 		}
 	}
-	if err := errors.Join(w.Flush(), w.Flush(), w.End(days...)); err != nil {
+	if err := errors.Join(w.Flush(), w.Flush(), w.EndPart(days...)); err != nil {
 		t.Fatal(err)
 	}
 	for i, rows := range tables {
 		rows.Continued = true
 		begun := w.BeginDay(days[i])
 		_, err := w.Table(&rows)
-		if err := errors.Join(begun, err, w.End()); err != nil {
+		if err := errors.Join(begun, err, w.EndPart()); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -85,7 +85,9 @@ func (r *partReader) next() (Frame, error) {
 	return f, err
 }
 
-// allows reports whether a frame of this kind may come next.
+// allows reports whether a frame of this kind may come next. The first frame determines the
+// kind of part: a vgroup (KindShard), the rows of one day, or the manifest. In a vgroup, the super
+// tables precede all other contents.
 func (r *partReader) allows(k Kind) bool {
 	switch r.first {
 	case 0:
@@ -98,7 +100,7 @@ func (r *partReader) allows(k Kind) bool {
 	return false
 }
 
-// record adds the contents of f to r.part. For a KindEnd frame, it verifies the counts and checksum.
+// record adds the contents of f to r.summary. For a KindEnd frame, it verifies the counts and checksum.
 func (r *partReader) record(f Frame) (err error) {
 	p := &r.summary
 	switch f.Kind {

@@ -13,7 +13,8 @@ import (
 
 // This file writes the backup of one vgroup. Tables are compressed into frames of bounded size, and
 // the frames form parts: one for the vgroup's tables and one for each day of rows. Each part ends
-// with its counts and its SHA-256.
+// with its counts and its SHA-256. "Part" here means such a section of the output, and not the
+// vgroup's whole contribution to the backup.
 
 // targetFrameBytes is the approximate uncompressed size of a KindTables frame. A single long row can exceed
 // it. During a restore, a host receives each frame as the body of one request.
@@ -24,7 +25,12 @@ const targetFrameBytes = 256 << 10
 const maxFrameTables = 512
 
 // Writer writes the part of one vgroup (header, super tables, tables, end frame), followed by the
-// parts of its days. It is not safe for concurrent use.
+// parts of its days. It is not safe for concurrent use. Call it in this order:
+//
+//  1. NewWriter.
+//  2. Stable for each super table, and then Table for each table.
+//  3. EndPart, with the list of days.
+//  4. For each day to be written: BeginDay, Table for its rows, and EndPart without arguments.
 //
 // After any error, the caller must discard the Writer. It does not remember errors, so later calls
 // may succeed although the output lacks a frame.
@@ -164,16 +170,16 @@ func Pack(list []Table) (Frame, error) {
 	return p.finishFrame()
 }
 
-// BeginDay begins the part of a day. The previous part must have been finished with End.
+// BeginDay begins the part of a day. The previous part must have been finished with EndPart.
 func (w *Writer) BeginDay(d Day) error {
 	w.sum.Reset()
 	w.tables, w.rows = 0, 0
 	return w.write(d.frame().Append([]byte(magic)))
 }
 
-// End finishes the current part. For the part of a vgroup, days lists the day parts that follow it.
+// EndPart finishes the current part. For the part of a vgroup, days lists the day parts that follow it.
 // Readers treat a part that was not ended as truncated.
-func (w *Writer) End(days ...Day) error {
+func (w *Writer) EndPart(days ...Day) error {
 	if w.builder.rawBytes > 0 {
 		if err := w.Flush(); err != nil {
 			return err

@@ -10,7 +10,7 @@ import (
 // This file chooses the hosts of new replicas, one replica at a time. Each choice is added to the
 // Layout, which belongs to the caller, so later choices account for it. Two replicas of a group
 // never share a host, and share a site or rack (crowding) only if that is unavoidable (invariant
-// M1).
+// M1 in doc.go).
 
 // Candidate is a host that Place may choose.
 type Candidate struct {

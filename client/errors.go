@@ -9,9 +9,9 @@ import (
 
 // Server error codes that clients act on.
 const (
-	CodeNoConnection   = 0x000B
-	CodeOutOfService   = 0x0020
-	CodeCreating       = 0x0396
+	CodeNoConnection   = 0x000B // the host is cut off from its cluster
+	CodeOutOfService   = 0x0020 // for example, a group has no master
+	CodeCreating       = 0x0396 // the database is still being created
 	CodeUnknownOutcome = 0x0903
 	CodeNotLeader      = 0x090C
 	CodeNotReady       = 0x0911

@@ -13,8 +13,8 @@ import (
 // ReplicationMode is one host's view of the replication between the sites. It can be a few seconds
 // old. It covers all formed groups outside the trash, including the metadata.
 type ReplicationMode struct {
-	// State is the mode of the least safe group: sync, sync-recover, async, or unknown if a group has
-	// no master.
+	// State is the mode of the least safe group: sync (new writes reach all replicas), sync-recover
+	// (replicas are catching up), async (replicas are offline or missing) or unknown (no master).
 	State string `json:"state"`
 	// Progress is the share of groups that are in sync, from 0 to 1. A group that is copying a
 	// snapshot counts in part.
@@ -35,8 +35,8 @@ type Site struct {
 	Primary bool     `json:"primary"`
 	Dnodes  []uint32 `json:"dnodes"`
 	Masters int      `json:"masters"`         // number of groups that it leads, including the metadata
-	MayFail bool     `json:"may_fail"`        // Stops is empty
-	Stops   []string `json:"stops,omitempty"` // the data that has no master without this site
+	MayFail bool     `json:"may_fail"`        // the cluster tolerates the loss of this site: Stops is empty
+	Stops   []string `json:"stops,omitempty"` // the data that would have no master without this site
 	// DrainedSince is when the whole site was drained, or zero if it is not.
 	DrainedSince time.Time `json:"drained_since,omitzero"`
 }

@@ -60,9 +60,9 @@ func (h *Host) RetainAtMost(g id.Group, bytes uint64) {
 	h.inbox.put(core.RetainAtMost{Group: g, Bytes: bytes})
 }
 
-// Committed returns the group's entries that follow after. It waits for the first entry, and adds
-// more up to a total of bytes of data. Entries for elections and membership changes have no Data.
-// It works on any replica. The caller must not modify Data.
+// Committed returns the group's entries with an index above after. It waits for the first entry,
+// and adds more while their data fits in the given number of bytes. Entries for elections and
+// membership changes have no Data. It works on any replica. The caller must not modify Data.
 //
 // Invariant: only locally applied entries are read. They are committed, and the Raft library
 // releases no entry before it is durable here, so the WAL cannot hold an older one at that index.
@@ -161,13 +161,13 @@ func (h *Host) readRemoteLog(ctx context.Context, from id.UUID, g id.Group, afte
 }
 
 // serveReadLog serves callReadLog.
-func (h *Host) serveReadLog(ctx context.Context, to id.UUID, request []byte) (resp []byte, _ error) {
+func (h *Host) serveReadLog(ctx context.Context, from id.UUID, request []byte) (resp []byte, _ error) {
 	r := unpack.From(request)
 	g, after, bytes := id.Group(r.UpTo(math.MaxUint32)), id.Index(r.UpTo(math.MaxInt64)), min(r.Uvarint(), maxReadLogBytes)
 	if err := r.End(); err != nil {
 		return nil, fmt.Errorf("read a request for entries: %w", err)
 	}
-	if !slices.Contains(h.otherMembers(g), to) {
+	if !slices.Contains(h.otherMembers(g), from) {
 		return nil, core.ErrNotMember
 	}
 	entries, err := h.Committed(ctx, g, after, int(bytes))

@@ -32,10 +32,12 @@ func (h *Host) History() History {
 	return h.shared.history
 }
 
-// failedOver adds a failover to the history, or updates the existing record of it.
-func (h *Host) failedOver(now time.Duration, e core.FailedOver) {
-	clock := time.Now().Add(-now).UTC().Round(0)
-	e.At, e.Heard = clock.Add(e.ElectedAt), clock.Add(e.HeardAt)
+// recordFailover adds a failover to the history, or updates the existing record of it. An update
+// keeps the original times. now, e.ElectedAt and e.HeardAt are on the monotonic clock of
+// core.Machine; the history has wall-clock times.
+func (h *Host) recordFailover(now time.Duration, e core.FailedOver) {
+	epoch := time.Now().Add(-now).UTC().Round(0)
+	e.At, e.Heard = epoch.Add(e.ElectedAt), epoch.Add(e.HeardAt)
 	h.shared.Lock()
 	defer h.shared.Unlock()
 	list := &h.shared.history.Failovers
@@ -48,7 +50,8 @@ func (h *Host) failedOver(now time.Duration, e core.FailedOver) {
 	*list = keepNewest(*list, e.Failover)
 }
 
-func (h *Host) deposed(e core.Deposed) {
+// recordDeposition adds a loss of leadership to the history.
+func (h *Host) recordDeposition(e core.Deposed) {
 	h.shared.Lock()
 	defer h.shared.Unlock()
 	list := &h.shared.history.Depositions

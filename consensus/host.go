@@ -21,9 +21,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// This file has the Host and its loop, which takes events from the inbox, steps the machine and
-// performs the effects. State machines apply entries on workers (replica.go), and snapshots are
-// transferred on other goroutines (snapshot_receive.go, snapshot_send.go). Other goroutines read
+// This file has the Host and its loop, which takes events from the inbox, steps "the machine"
+// (core.Machine, the Raft protocol) and performs the effects. A "state machine" is something else:
+// the data of one group (StateMachine).
+//
+// State machines apply entries on workers (replica.go), and snapshots are transferred on their own
+// goroutines (snapshot_receive.go, snapshot_send.go). Of the machine's state, other goroutines read
 // only the status that the loop publishes in Host.shared. Hosts and arbitrators are identified by
 // the UUIDs of their data directories. Rules such as R40 are in docs/internals/quorum.md.
 
@@ -62,7 +65,7 @@ type Host struct {
 	inbox     inbox                     // events for the next step
 	replies   replies                   // callers that wait for a response from the machine
 	workers   []*worker                 // applyWorkers for the vgroups, then one for the mnode
-	toFetch   chan core.Fetch           // from the loop to the fetchers; never closed
+	toFetch   chan core.Fetch           // snapshot downloads, from the loop to the fetchers; never closed
 	transfers progressTracker           // bytes transferred of each running snapshot
 	limiter   rateLimiter               // rate limit for outgoing snapshots
 	lowOnDisk atomic.Bool               // disk space is low
@@ -249,10 +252,10 @@ func (h *Host) step(events []core.Event, after []chan struct{}, ticked bool) {
 			h.log.Info("arbitrator state changed", "group", e.Group, "from", e.From.String(), "to", e.To.String(), "index", e.Index)
 		case core.FailedOver:
 			changed = true
-			h.failedOver(now, e)
+			h.recordFailover(now, e)
 		case core.Deposed:
 			changed = true
-			h.deposed(e)
+			h.recordDeposition(e)
 		}
 	}
 	if ticked || changed || len(after) > 0 {

@@ -182,8 +182,9 @@ func (r *replica) hasEnded() bool {
 	return r.mu.ended
 }
 
-// worker calls the state machines of a subset of the groups. Its queue is bounded by maxPins and
-// by the Raft library, which hands out at most 8 MiB of unapplied entries per group.
+// worker calls the state machines of a subset of the groups. Its queue is bounded by core's limit
+// on concurrent snapshots (maxPins) and by the Raft library, which hands out at most
+// 8 MiB of unapplied entries per group.
 type worker struct {
 	host *Host
 	mu   struct {
@@ -256,7 +257,7 @@ func (r *replica) apply(entries []Entry) (results []any, err error) {
 		return nil, nil
 	}
 	defer func() {
-		if p := recover(); p != nil { // R5: one faulty group must not crash the host
+		if p := recover(); p != nil { // one faulty group must not crash the host (R5)
 			err = fmt.Errorf("state machine: broken invariant: %v", p)
 		}
 	}()

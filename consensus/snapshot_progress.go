@@ -19,15 +19,16 @@ type progressTracker struct {
 	}
 }
 
-// progress tracks the transfer of a group's snapshot to one directory.
+// progress tracks the transfer of a group's snapshot to one host.
 type progress struct {
 	tracker *progressTracker
 	group   id.Group
-	to      id.UUID
-	total   uint64 // approximate
+	to      id.UUID // the receiver's data directory
+	total   uint64  // bytes, approximate
 	done    atomic.Uint64
 }
 
+// begin registers a transfer. The caller must call end on the result.
 func (t *progressTracker) begin(g id.Group, to id.UUID, total uint64) *progress {
 	p := &progress{tracker: t, group: g, to: to, total: total}
 	t.mu.Lock()

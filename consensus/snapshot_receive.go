@@ -16,6 +16,8 @@ import (
 // the chunks, verifies the digest and reports Fetched. It holds replica.busy for reading, so
 // entries are still applied meanwhile. The group's worker later installs the snapshot with busy
 // held for writing.
+//
+// "The machine" is core.Machine. "The state machine" is the group's replicated state, replica.sm.
 
 const (
 	// fetchCallTimeout is the timeout for one call of a fetch. The source's disk may hang while

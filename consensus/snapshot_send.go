@@ -290,6 +290,7 @@ func (h *Host) serveRead(ctx context.Context, from id.UUID, req []byte) ([]byte,
 	return p.encode(), nil
 }
 
+// serveDigest returns the digest with which the receiver verifies its copy of the snapshot.
 func (h *Host) serveDigest(ctx context.Context, from id.UUID, req []byte) (digest []byte, err error) {
 	s, _, err := h.lookupSnapshot(from, req)
 	if err != nil {
@@ -303,7 +304,7 @@ func (h *Host) serveDigest(ctx context.Context, from id.UUID, req []byte) (diges
 	return digest, toCallError(err)
 }
 
-// dismiss ends a host's snapshot transfer. closeIdleSnapshots closes the snapshot later.
+// dismiss ends the transfer to receiver e.For. closeIdleSnapshots closes the snapshot later.
 func (h *Host) dismiss(e core.Dismiss) {
 	r := h.replica(e.Group)
 	if r == nil {

@@ -124,14 +124,14 @@ func (m *Master) finishAction(result actionResult) {
 	if errors.Is(result.err, context.Canceled) || result.quiet {
 		return
 	}
-	was, now := m.failed[result.key], actionFailure{err: result.err.Error(), logged: true}
+	previous, current := m.failed[result.key], actionFailure{err: result.err.Error(), logged: true}
 	switch {
-	case was.err != now.err:
-		now.logged = false
-	case !was.logged:
+	case previous.err != current.err:
+		current.logged = false
+	case !previous.logged:
 		m.log.Warn("cluster change failed, retrying", "action", result.key, "err", result.err)
 	}
-	m.failed[result.key] = now
+	m.failed[result.key] = current
 }
 
 // pruneRetries bounds the retry and failed maps by deleting expired entries.
@@ -144,7 +144,7 @@ func (m *Master) pruneRetries() {
 	maps.DeleteFunc(m.failed, func(key string, _ actionFailure) bool { _, recent := m.retry[key]; return !recent })
 }
 
-// recordProbe records the directory that responded at the end point of a prospective arbitrator.
+// recordProbe records the UUID of the prospective arbitrator that responded at endPoint.
 // Only one end point is probed at a time, so the response replaces all earlier ones.
 func (m *Master) recordProbe(endPoint string, u id.UUID) {
 	response := plan.ArbitratorResponse{EndPoint: endPoint, UUID: u, At: time.Now()}

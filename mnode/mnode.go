@@ -22,6 +22,8 @@ import (
 // This file connects the metadata to its Raft group. Mnode applies committed commands to a clone of
 // the current View and then publishes the clone atomically, so readers need no lock. Mnode.mu
 // guards only the identity of the leader. store.go holds the files and the snapshots.
+//
+// The file also has the functions that append commands to the log: propose and Bootstrap.
 
 // Mnode is this host's replica of the metadata. It is a consensus.StateMachine that publishes each
 // state as a View. Calls to Apply and Install must be serialized; all other methods are safe for
@@ -179,6 +181,7 @@ func Bootstrap(ctx context.Context, log Proposer, c command.BootstrapCluster) er
 	if err != nil {
 		return fmt.Errorf("bootstrap the cluster: %w", err)
 	}
+	// CodeConflict means that the cluster is already bootstrapped.
 	if result.Err != nil && !errors.Is(result.Err, &meta.Error{Code: meta.CodeConflict}) {
 		return fmt.Errorf("bootstrap the cluster: %w", result.Err)
 	}

@@ -2,7 +2,6 @@ package mnode
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,16 +11,17 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
-	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
 
-// This file handles the two requests that hosts send to the master about themselves: status reports
-// and joins. The handlers run concurrently in their callers' goroutines. Reports are stored in the
-// Facts under Master.mu and are not replicated. Each response relays the reports of the other
-// hosts, so that every host can display the cluster's status. SeedReports stores those relayed
-// reports, in case this host becomes the master.
+// This file handles the status reports that hosts send to the master. The handler runs concurrently in
+// its callers' goroutines. It stores each host's last report in plan.Facts, the master's unreplicated
+// observations of the cluster, which Master.mu guards. With the report it stores a plan.Unready: the
+// reason, if any, why that host is not ready, such as a setting that differs from the master's.
+//
+// Each response relays the reports of the other hosts, so that every host can display the cluster's
+// status. SeedReports stores those relayed reports, in case this host becomes the master.
 //
 // A "directory" is a host's identity: the UUID of its data directory.
 
@@ -106,14 +106,15 @@ func (m *Master) storeReport(d meta.Dnode, h plan.ReceivedReport) (reasonChanged
 	defer m.mu.Unlock()
 	was, known := m.mu.facts.Hosts[d.ID]
 	m.mu.facts.Hosts[d.ID] = h
-	if !known || was.Relayed || !sameGroups(was.Report, h.Report) || !h.Report.History.Empty() {
+	if !known || was.Relayed || !sameForPlanning(was.Report, h.Report) || !h.Report.History.Empty() {
 		m.reported.Notify()
 	}
 	return was.Reason != h.Reason
 }
 
-// sameGroups reports whether two reports describe the same replica states, ignoring log positions.
-func sameGroups(a, b plan.Report) bool {
+// sameForPlanning reports whether two reports agree in the fields whose change must wake the master
+// loop. Log positions are not among them.
+func sameForPlanning(a, b plan.Report) bool {
 	if a.Done != b.Done || a.EndPoint != b.EndPoint || len(a.Groups) != len(b.Groups) {
 		return false
 	}
@@ -176,57 +177,6 @@ func (m *Master) SeedReports(relayed []RelayedReport, tasks []plan.Task, at time
 		}
 		m.mu.facts.Hosts[t.Report.Dnode] = plan.ReceivedReport{Report: t.Report, At: at.Add(-t.Ago), Relayed: true, Unready: t.Unready}
 	}
-}
-
-// Join admits a host by binding its directory u to the dnode created for endPoint. It is
-// idempotent, so a host may retry after a lost response. vouched is set if the host has the joinKey
-// or runs on the machine that it contacted. hostLevel is the feature level of its binary.
-func (m *Master) Join(ctx context.Context, endPoint string, u id.UUID, vouched bool, hostLevel level.Level) (meta.Dnode, *meta.View, error) {
-	if _, err := m.Newest(ctx); err != nil {
-		return meta.Dnode{}, nil, err
-	}
-	admit := command.AdmitDnode{EndPoint: endPoint, UUID: u, Vouched: vouched}
-	// Check the command against the current View before proposing it, so that a host that retries
-	// twice a second does not fill the log with rejected commands.
-	v := m.mnode.View()
-	d, taken := v.DnodeAt(endPoint)
-	if taken && !d.UUID.IsZero() && d.UUID != u {
-		if d, running := m.dnodeRunning(d.ID); running {
-			return meta.Dnode{}, nil, meta.Errorf(meta.CodeRefused, "%s", EndPointTakenMessage(d.ID, d.EndPoint))
-		}
-	}
-	if refusal := admit.Check(v); refusal != nil {
-		return meta.Dnode{}, nil, refusal // record nothing: any caller can claim any end point
-	}
-	if refusal := m.checkHostLevel(endPoint, hostLevel); refusal != nil {
-		return meta.Dnode{}, nil, refusal
-	}
-	result, err := m.propose(ctx, meta.Request{}, admit)
-	if err == nil {
-		err = result.Error()
-	}
-	if err != nil {
-		return meta.Dnode{}, nil, err
-	}
-	v = m.mnode.View()
-	d, _ = v.DnodeOf(u)
-	return d, v, nil
-}
-
-// dnodeRunning reports whether the directory of dnode n is connected and reporting, in which case it
-// must not be replaced.
-func (m *Master) dnodeRunning(n id.Host) (meta.Dnode, bool) {
-	f, v := m.Facts(), m.mnode.View()
-	d, _ := v.Dnode(n)
-	linked := d.UUID == m.cfg.Self || m.executor.Linked(d.UUID)
-	r, fresh := f.FreshReport(time.Now(), n)
-	return d, fresh && linked && r.UUID == d.UUID
-}
-
-// EndPointTakenMessage returns the message for a host whose end point belongs to a running member, as happens
-// when the configuration was copied from that member.
-func EndPointTakenMessage(d id.Host, endPoint string) string {
-	return fmt.Sprintf("dnode %d is already running at %s on another machine, with its own data directory: set fqdn here to this machine's own name, and restart tnode", d, endPoint)
 }
 
 // checkHostLevel returns an error if a host's feature level is below the cluster's. It logs the rejection

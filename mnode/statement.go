@@ -18,6 +18,9 @@ import (
 // makes the checks and choices that need the hosts' reports, such as the hosts of new vgroups, and
 // proposes a command. Some statements then wait for their effect. The master's loop does that work,
 // so it continues if the caller stops waiting.
+//
+// The checks read the View, which is the replicated metadata, and the Facts, which are the master's
+// unreplicated state, such as the hosts' reports.
 
 // Exec runs one statement on the master. CREATE DATABASE waits until the database is usable.
 //
@@ -40,7 +43,7 @@ func (m *Master) Exec(ctx context.Context, request meta.Request, c command.Comma
 			return command.Reject(meta.CodeMnodeMaster, "Cannot drop mnode which is leader: dnode %d; run tnode drain %d to transfer leadership, then retry", d.ID, d.ID), nil
 		}
 	case command.RestoreDnode:
-		if d, there := m.dnodeRunning(x.Dnode); there {
+		if d, running := m.dnodeRunning(x.Dnode); running {
 			return command.Reject(meta.CodeConflict, "dnode %d is running at %s with its data directory: there is nothing to restore. If another machine suggested this statement, its fqdn is wrong; to use a new disk, stop tnode first, then retry", d.ID, d.EndPoint), nil
 		}
 		if err := command.CheckRestorable(m.mnode.View(), x.Dnode); err != nil {

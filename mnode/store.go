@@ -119,8 +119,8 @@ type incomingSnapshot struct {
 func (m *Mnode) Finished() (consensus.SnapshotMeta, bool) { return consensus.SnapshotMeta{}, false }
 
 // Receive implements consensus.Snapshotter.
-func (m *Mnode) Receive(_ consensus.SnapshotID, image consensus.SnapshotMeta) (consensus.IncomingSnapshot, error) {
-	return &incomingSnapshot{m: m, index: image.Index}, nil
+func (m *Mnode) Receive(_ consensus.SnapshotID, info consensus.SnapshotMeta) (consensus.IncomingSnapshot, error) {
+	return &incomingSnapshot{m: m, index: info.Index}, nil
 }
 
 func (in *incomingSnapshot) After() []byte { return in.after }

@@ -33,6 +33,8 @@ type taskLogState struct {
 
 // storeTasks stores the tasks for Tasks. It logs changes in their wait reason, at most once per
 // taskLogInterval, and the completion of tasks that were logged as waiting.
+//
+// plan.TaskRemove is logged as an error: it means that an offline dnode cannot be removed.
 func (m *Master) storeTasks(now time.Time, tasks []plan.Task) {
 	m.mu.Lock()
 	began := m.mu.taskStarts
@@ -44,8 +46,9 @@ func (m *Master) storeTasks(now time.Time, tasks []plan.Task) {
 		was, known := m.taskLogs[key]
 		if !known {
 			// Backdate the last log time, so that the task can first be logged one second from now.
+			// Most tasks finish before that.
 			// A task that began under the previous master keeps its start time.
-			was = taskLogState{at: now.Add(-taskLogInterval + time.Second), since: now} // most are over within a second
+			was = taskLogState{at: now.Add(-taskLogInterval + time.Second), since: now}
 			if earlier, ok := began[key]; ok {
 				was.since = earlier
 			}

@@ -28,10 +28,10 @@ import (
 
 // This file creates the components of a Node and connects them to each other, from the bottom up:
 // build (WAL writer, network, clocks and Raft), buildHost (membership and replicas), and
-// buildServices (SQL, pipes and HTTP). The goroutine of Run calls each once, before any component
+// buildServices (SQL, pipes, splits and HTTP). The goroutine of Run calls each once, before any component
 // starts. A callback may therefore refer to a component that is created later.
 
-// build creates and connects the components, but does not start them.
+// build creates the components that n.host needs, and those that monitor it. It starts none of them.
 func (n *Node) build() {
 	c, log := n.config, n.log
 	identity := n.record.Identity()

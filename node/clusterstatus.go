@@ -145,7 +145,8 @@ func buildStatus(o status.Overview, alarms alarmState, s client.Status) client.S
 	s.Dnode, s.Cluster = uint32(o.Self), strconv.FormatUint(uint64(o.View.Cluster.ID), 10)
 	s.Level = int(o.View.Level)
 	s.Service = [...]string{"none", "full", "degraded"}[o.Alive]
-	// The last alarm check may be a second old. If it saw another mode, this one has just begun.
+	// The last alarm check may be a second old. If it saw another replication mode (such as sync
+	// or async), the current mode has just begun.
 	mode := o.WorstMode()
 	s.Mode, s.ModeSince = mode.String(), s.At
 	if alarms.mode == mode && !alarms.since.IsZero() {
@@ -164,6 +165,7 @@ func buildStatus(o status.Overview, alarms alarmState, s client.Status) client.S
 
 // machineRows lists the data hosts and the arbitrator.
 func machineRows(o status.Overview) []client.Machine {
+	// The data that would lose its master if a machine failed. ID 0 stands for the arbitrator.
 	stops := map[id.Host][]string{}
 	for _, l := range o.Losses() {
 		stops[l.Dnode] = l.Stops

@@ -85,8 +85,8 @@ func (cs *components) stopOnly(names ...string) {
 	}
 }
 
-// shutdownTimeout is the shutdown timeout. After a disk failure a store retries its flush forever.
-// Abandoning it is safe, because the WAL or the other host has the data.
+// shutdownTimeout limits the wait for the components to stop. After a disk failure a store retries
+// its flush forever. Abandoning it is safe, because the WAL or the other host has the data.
 const shutdownTimeout = 10 * time.Second
 
 // runWithTimeout runs f and reports whether it returned before the timeout. If not, f keeps running.

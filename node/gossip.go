@@ -119,7 +119,7 @@ func (n *Node) runGossip(ctx context.Context) error {
 	n.gossip.keys.Store(keys)
 	m, err := membership.New(membership.Config{
 		Cluster: identity.Cluster, UUID: identity.UUID, Dnode: identity.Dnode, EndPoint: n.config.EndPoint(),
-		Start: n.record.Lineage().Boot, Nonce: n.record.Boot(), Key: keys.newest, Changed: n.gossipChanged,
+		Start: n.record.Lineage().Boot, Nonce: n.record.Nonce(), Key: keys.newest, Changed: n.gossipChanged,
 	}, n.gossip.ports, n.log)
 	if err == nil {
 		n.gossip.membership.Store(m)

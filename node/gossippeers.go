@@ -39,7 +39,8 @@ type gossipInfo struct {
 	Fingerprint string `json:"Print"` // fingerprint of the gossip key
 }
 
-// gossipReply is the callGossip response from one start of a directory.
+// gossipReply is a host's response to callGossip. It is valid only for the process that start
+// identifies.
 type gossipReply struct {
 	start       peer.Start
 	info        gossipInfo
@@ -112,8 +113,8 @@ func (g *gossip) keysOf(secret, former peer.Secret) *gossipKeys {
 	return k
 }
 
-// useKeys switches to the given keys. Hosts that have answered with another
-// key are asked again.
+// useKeys switches to the given keys. If the key for sending has changed, it discards all
+// replies, so that every host is asked again.
 func (g *gossip) useKeys(m *membership.Gossip, keys *gossipKeys) {
 	if err := m.UseKeys(keys.newest, keys.others...); err != nil {
 		g.log.Error("switching to the new gossip key failed; SHOW DNODES may lag", "err", err)
@@ -168,8 +169,8 @@ func (g *gossip) pendingHosts(links []peer.Link) (pending []peer.Remote) {
 	return pending
 }
 
-// expectedHosts returns the other members with their candidate gossip addresses. The endPoints
-// function returns the endpoints at which a member may be dialled.
+// expectedHosts returns the other dnodes with their candidate gossip addresses. The endPoints
+// function returns the endpoints at which a dnode may be dialled.
 func (g *gossip) expectedHosts(v *meta.View, self id.UUID, links []peer.Link, endPoints func(meta.Dnode) []string) []membership.ExpectedHost {
 	up := map[id.UUID]peer.Remote{}
 	for _, l := range links {

@@ -108,6 +108,9 @@ type Node struct {
 
 // Run runs a host until ctx ends, then transfers leadership of its groups and stops. It
 // returns an error early if the host cannot start or a component fails.
+//
+// If tnode recover on another host needs this one to pause, Run stops the Node, takes part in the
+// recovery, and starts a new Node.
 func Run(ctx context.Context, config Config, log *slog.Logger) error {
 	config.Ready = sync.OnceFunc(config.Ready)
 	for {
@@ -283,7 +286,7 @@ func (n *Node) runHTTP(ctx context.Context) error {
 	return n.server.Run(ctx, n.http, n.socket)
 }
 
-// serve blocks until ctx ends or a component fails.
+// serve blocks until ctx ends, a component fails or tnode recover requests a pause.
 func (n *Node) serve(ctx context.Context) error {
 	started := n.host.Started()
 	heartbeat := time.NewTicker(heartbeatInterval)
@@ -313,8 +316,9 @@ func (n *Node) serve(ctx context.Context) error {
 }
 
 // shutDown transfers leadership while the host still serves, so that statements in flight find
-// the new leader, and then stops all components. After a component has failed, it stops the
-// network first instead, so that other hosts take over at once even if the rest is slow to stop.
+// the new leader, and then stops all components. After a component has failed, or for a pause, it
+// stops the network first instead, so that other hosts take over at once even if the rest is slow
+// to stop.
 func (n *Node) shutDown(ctx context.Context) {
 	if ctx.Err() == nil {
 		n.components.stopOnly("network")

@@ -25,7 +25,7 @@ import (
 
 // servePipes registers the handlers for incoming streams from other clusters, and for other
 // hosts' requests for the status of this host's streams. A batch arrives over HTTP at any host
-// (pipe.Serve), which forwards it to the leaders of the receiving vgroups (receiver.Serve).
+// (node/api/pipe), which forwards it to the leaders of the receiving vgroups (receiver.Serve).
 func (n *Node) servePipes(auth *api.Authenticator) {
 	h := pipeHost{queryCluster{Host: n.host}, n}
 	receiver := replication.Receiver{Host: h, Conflicts: replication.NewConflictFile(n.config.ConflictFile), Audit: n.auditPipe}
@@ -65,8 +65,8 @@ func (h pipeHost) Grace() meta.Grace { return h.node.engine.Grace() }
 
 func (h pipeHost) Throttle(ctx context.Context, n int) error { return h.node.groups.Throttle(ctx, n) }
 
-// Committed returns the committed entries of g that follow after. It returns fault.ErrGap if they
-// are no longer available.
+// Committed returns the committed entries of g with an index above after. It returns fault.ErrGap
+// if they are no longer available.
 func (h pipeHost) Committed(ctx context.Context, g id.Group, after id.Index, bytes int) ([]consensus.Entry, error) {
 	entries, err := h.node.groups.CommittedAnywhere(ctx, g, after, bytes)
 	if errors.Is(err, consensus.ErrLogCompacted) {

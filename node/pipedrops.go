@@ -14,7 +14,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
-// This file revokes the grants on a table that a pipe from another cluster has dropped.
+// This file revokes the grants on a table that a pipe from another cluster has dropped, and
+// restores them if the pipe undrops it.
 //
 // Suppose that bob may read table t. A pipe delivers DROP TABLE t directly to a vgroup, but the
 // grant is in the cluster metadata and refers to t by name. Unless it is revoked, bob could read

@@ -8,7 +8,7 @@ import (
 )
 
 // This file exports the Prometheus metrics of pipes, which replicate databases to other clusters.
-// It only reads the status that node/pipes has cached.
+// It only reads the status that node/pipes has cached. A task is one batch of a stream.
 
 // collectPipes writes the cluster-wide pipe metrics.
 func (n *Node) collectPipes(t *api.Scrape) {
@@ -25,7 +25,8 @@ func (n *Node) collectPipes(t *api.Scrape) {
 		t.Gauge(name, help)
 		for _, p := range o.Pipes {
 			for _, x := range p.Streams {
-				if value := of(x); value != nil && x.Source != "" {
+				leaderResponded := x.Source != ""
+				if value := of(x); value != nil && leaderResponded {
 					t.Sample(float64(*value), "pipe", p.Name, "group", groupLabel(id.Group(x.Vgroup)))
 				}
 			}

@@ -22,7 +22,7 @@ func (n *Node) serveRecover(_ context.Context, from id.UUID, body []byte) ([]byt
 	return reply, err
 }
 
-// awaitRecovery blocks until the host may run again. No Node may be open.
+// awaitRecovery takes part in a recovery, and blocks until the host may run again. No Node may be open.
 func awaitRecovery(ctx context.Context, config Config, log *slog.Logger) error {
 	config.Ready()
 	return recovery.Participate(ctx, config.Config, func() {

@@ -53,20 +53,21 @@ func (c queryCluster) Vnode(g id.Group) (*vnode.Vnode, bool) {
 }
 
 const (
-	// ageInterval is the interval between calls of Vnode.AdvanceRetentionTime. Few of the calls write a log entry.
-	ageInterval = time.Second
-	// ageTimeout is how long a round waits for groups that can't commit.
-	ageTimeout = 5 * time.Second
+	// expiryInterval is the interval between calls of Vnode.AdvanceRetentionTime. Few of the calls
+	// write a log entry.
+	expiryInterval = time.Second
+	// expiryTimeout is how long one pass of expireRows waits for groups that can't commit.
+	expiryTimeout = 5 * time.Second
 )
 
 // expireRows advances each replica's retention (KEEP) time, so that rows expire even without writes.
 // It skips the new vgroups of a split until they serve, because the old vgroups determine the age
 // of their rows.
 func (n *Node) expireRows(ctx context.Context) error {
-	for last := time.Now(); loop.Pause(ctx, ageInterval) == nil; {
+	for last := time.Now(); loop.Pause(ctx, expiryInterval) == nil; {
 		elapsed := time.Since(last)
 		last = last.Add(elapsed)
-		round, cancel := context.WithTimeout(ctx, ageTimeout)
+		round, cancel := context.WithTimeout(ctx, expiryTimeout)
 		var all sync.WaitGroup
 		view := n.host.View()
 		for number, shard := range n.host.Shards() {
@@ -95,8 +96,8 @@ func (n *Node) localVnodes() []*vnode.Vnode {
 	return list
 }
 
-// deleteOrphans frees the memory of purged super tables in the vgroups that this host leads.
-// It takes one vgroup at a time, which limits the load on the log.
+// deleteOrphans frees the memory of orphans, the child tables of purged super tables, in the vgroups
+// that this host leads. It takes one vgroup at a time, which limits the load on the log.
 func (n *Node) deleteOrphans(ctx context.Context) error {
 	const interval = time.Second
 	for loop.Pause(ctx, interval) == nil {

@@ -20,7 +20,9 @@ import (
 //	       has rejected it                                             │
 //	                 start with a directory that is marked as stale ───┘
 //
-// onRejected only queues a rejection, and the goroutine of Run makes the transition.
+// onRejected only queues a rejection, and the goroutine of Run makes the transition. The network's
+// other callbacks (receive, onLinkChange and verify) are here too, because they detect stale
+// directories or keep a stale host out of Raft.
 
 // onRejected is called when a peer rejects this directory as stale. It does not block; only
 // the first rejection is needed.

@@ -56,7 +56,7 @@ func (c *Counts) Add(o Counts) {
 
 // transfer holds the state of one action that delivers batches to the sink.
 type transfer struct {
-	*Sender      // provides cfg, stream, sinkState, batch and uncounted
+	*Sender      // owns the state that outlives the action: stream, sinkState, batch and uncounted
 	began        time.Time
 	sink         delta.Sink            // tells package delta how to route and filter rows
 	resyncCutoff hlc.Timestamp         // for Compare, the newest row version to compare; otherwise zero

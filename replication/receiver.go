@@ -65,12 +65,12 @@ type Receiver struct {
 
 // vgroupStatus is one vgroup's contribution to a HandshakeResponse.
 type vgroupStatus struct {
-	Checkpoint op.StreamCheckpoint `json:"Receipt"`
-	Direct     []id.Cluster        // clusters that have delivered within directTimeout
-	Oldest     int64               // oldest timestamp within KEEP
-	Newest     id.Group            `json:",omitzero"` // highest vgroup ID of the source that has a checkpoint here
-	Lost       hlc.Timestamp       `json:",omitzero"` // see HandshakeResponse.LostBefore
-	Empty      bool                `json:",omitzero"` // it has no tables or super tables
+	Checkpoint     op.StreamCheckpoint `json:"Receipt"`
+	Direct         []id.Cluster        // clusters that have delivered within directTimeout
+	Oldest         int64               // oldest timestamp within KEEP
+	MaxSourceGroup id.Group            `json:"Newest,omitzero"` // highest vgroup ID of the source that has a checkpoint here
+	Lost           hlc.Timestamp       `json:",omitzero"`       // see HandshakeResponse.LostBefore
+	Empty          bool                `json:",omitzero"`       // it has no tables or super tables
 }
 
 // Handshake answers a handshake. It asks every vgroup of the database how much of the source's log it has,
@@ -98,7 +98,7 @@ func (r Receiver) Handshake(ctx context.Context, h HandshakeRequest) (HandshakeR
 		resp.Checkpoints = append(resp.Checkpoints, s.Checkpoint)
 		resp.OldestRetained = max(resp.OldestRetained, s.Oldest)
 		resp.LostBefore = append(resp.LostBefore, s.Lost)
-		resp.MaxSourceGroup = max(resp.MaxSourceGroup, s.Newest)
+		resp.MaxSourceGroup = max(resp.MaxSourceGroup, s.MaxSourceGroup)
 		resp.Empty = s.Empty && (i == 0 || resp.Empty)
 	}
 	resp.Clock = r.Host.Now()
@@ -158,7 +158,7 @@ func (r Receiver) status(ctx context.Context, v *vnode.Vnode, of op.StreamID) (v
 	checkpoints := v.StreamCheckpoints()
 	for stream := range checkpoints {
 		if stream.Source == of.Source {
-			s.Newest = max(s.Newest, stream.Group)
+			s.MaxSourceGroup = max(s.MaxSourceGroup, stream.Group)
 		}
 	}
 	s.Direct = directSources(checkpoints, of.Sink, r.Host.Now())

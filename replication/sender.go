@@ -28,6 +28,8 @@ import (
 //
 // One goroutine calls both and owns all state. After each step it publishes an immutable Status for
 // other goroutines. The pin advances only to entries that every vgroup of the sink has confirmed.
+//
+// A checkpoint here is an op.StreamCheckpoint: the position in this log that a vgroup of the sink has reached.
 
 // Config configures a Sender. It is immutable after NewSender; a changed pipe needs a new Sender.
 type Config struct {
@@ -81,18 +83,18 @@ func NewSender(cfg Config) *Sender {
 // Run runs the stream until ctx is done.
 func (s *Sender) Run(ctx context.Context) {
 	for began := time.Now(); ctx.Err() == nil; {
-		_, moved := s.cfg.Vnode.LastPipeEntry()
+		_, newEntry := s.cfg.Vnode.LastPipeEntry()
 		effect := s.Next(time.Since(began))
 		if effect.Action != Wait {
 			s.Do(ctx, effect)
 			continue
 		}
 		if !effect.WakeOnNewEntry {
-			moved = nil
+			newEntry = nil
 		}
 		select {
 		case <-ctx.Done():
-		case <-moved:
+		case <-newEntry:
 		case <-time.After(effect.Until - time.Since(began)):
 		}
 	}
@@ -167,6 +169,7 @@ func (s *Sender) handshake(ctx context.Context) (e HandshakeDone, _ error) {
 }
 
 // fingerprint identifies both clusters and the sink's vgroups, as of the last handshake.
+// The Stream resyncs when it changes.
 func (s *Sender) fingerprint() string {
 	sink := &s.sinkState
 	text := fmt.Sprint(s.cfg.Handshake.Stream.Source, sink.Origin, sink.Groups)

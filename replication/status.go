@@ -10,6 +10,9 @@ import (
 
 // This file reports the progress of a stream and why it fails. After each step, the Sender's
 // goroutine publishes a new immutable Status and logs what has changed. Any goroutine may read it.
+//
+// Until a Sender runs, the status comes from the pipe's retention pin: the replicated record of how
+// much log the stream still needs, and of its progress.
 
 // Status is the state of a stream as shown to operators.
 type Status struct {
@@ -20,6 +23,7 @@ type Status struct {
 	Sink   id.Cluster    `json:",omitzero"` // the sink's cluster ID; zero until it responds to this host
 	Skew   time.Duration `json:",omitzero"` // how far the sink's clock is ahead; negative if it is behind
 	// Resync is the current or last resync. Percent is the share of tables done in its current pass.
+	// Resync.Pass is zero unless a resync is running.
 	Resync  Resync `json:"Repair,omitzero"`
 	Percent int    `json:",omitzero"`
 

@@ -17,6 +17,9 @@ import (
 // asks how much the sink has. The stream then ships the log from there. If the log
 // is not enough, it also resyncs: it compares the stored rows and sends those that the sink lacks. The
 // goroutine of the Sender owns the Stream and does all I/O.
+//
+// A checkpoint here is the sink's position in this vgroup's log (op.StreamCheckpoint). The
+// fingerprint of a handshake changes when either cluster is recovered or the sink's vgroups change.
 
 // Stream is the state machine of a pipe at one vgroup. It runs while this host leads the vgroup.
 //

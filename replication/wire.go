@@ -37,7 +37,7 @@ type Sink interface {
 // A HandshakeRequest identifies a stream. A stream sends it when it starts and then every few seconds.
 type HandshakeRequest struct {
 	Pipe     string
-	Cluster  id.Cluster
+	Cluster  id.Cluster  // the source
 	From     string      // endpoint of the sending host
 	Stream   op.StreamID // Stream.Sink is not set
 	Database string

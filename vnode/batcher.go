@@ -181,7 +181,7 @@ func (b *batcher) nextEntry() []*waiter {
 			break
 		}
 		if len(entry) > 0 && (op.IsBarrier(w.statement) || op.IsBarrier(entry[0].statement)) {
-			break
+			break // a barrier, such as an UNDROP, needs an entry of its own
 		}
 		dequeued++
 		b.mu.bytes -= len(w.statement)

@@ -10,17 +10,17 @@ import (
 )
 
 // This file reports which rows the local disk has lost. The store tracks damage by file and
-// series. Damage translates that to a table name and dates, and adds why the repair (repair.go) has
-// failed. It changes nothing, and is safe for concurrent use.
+// series, its ID for the rows of one table. Damage translates that to a table name and dates, and
+// adds why the repair (repair.go) has failed. It changes nothing, and is safe for concurrent use.
 
 // Damage describes the unrepaired corruption in the files of a replica.
 type Damage struct {
 	Problem string // the first problem found; empty if there is none
 
-	// The other fields are set only if lost rows cannot be fetched.
-	Reason string
-	First  LostRows
-	Ranges int // total number of damaged ranges
+	// The other fields are set only if lost rows cannot be fetched from another replica.
+	Reason string   // why the repair failed
+	First  LostRows // the first damaged range
+	Ranges int      // total number of damaged ranges
 	// SnapshotBlocked is true if another replica needs a snapshot of this one, which the damage blocks.
 	SnapshotBlocked bool
 }

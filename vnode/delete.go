@@ -15,6 +15,13 @@ import (
 // the table filter, so the log holds only table IDs. Apply removes no rows: it adds a range tombstone
 // to each table (apply/delete.go), and compaction discards the rows later. A DELETE of many tables
 // takes several log entries, and is then not atomic.
+//
+// These fields of op.Delete select the tables:
+//
+//	Table      the table or super table that the statement names
+//	Tables     the filter, a function; nil selects all tables
+//	TableIDs   the tables that passed the filter; set by SelectTables
+//	Filtered   the filter has been evaluated, so an empty TableIDs selects no table
 
 // deleteTablesPerEntry bounds how many tables one log entry of a DELETE covers, about 10 ms of Apply.
 const deleteTablesPerEntry = 2048
@@ -30,7 +37,8 @@ func (v *Vnode) CountRowsToDelete(ctx context.Context, cmd op.Delete) (rows int6
 	req := scan.AggregateRequest{Table: cmd.Table, Tables: cmd.Tables, Range: cmd.Range}
 	groups, err := v.Aggregate(ctx, req)
 	if errors.Is(err, fault.ErrDamaged) { // DELETE must work on damaged ranges: it is how they are cleared
-		groups, err = v.aggregate(ctx, req, true)
+		const skipDamage = true
+		groups, err = v.aggregate(ctx, req, skipDamage)
 	}
 	for _, g := range groups {
 		for _, w := range g.Windows {
@@ -69,7 +77,7 @@ func (v *Vnode) SelectTables(ctx context.Context, cmd op.Delete) (op.Delete, err
 // that for a super table.
 func (v *Vnode) deleteInBatches(ctx context.Context, cmd op.Delete) (rest op.Delete, err error) {
 	if s := v.Stable(cmd.Table); cmd.Tables == nil && s != nil && s.Children() > deleteTablesPerEntry {
-		cmd.Tables = func(*catalog.Table) bool { return true }
+		cmd.Tables = func(*catalog.Table) bool { return true } // makes SelectTables list the IDs
 	}
 	if cmd, err = v.SelectTables(ctx, cmd); err != nil {
 		return cmd, err

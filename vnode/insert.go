@@ -36,7 +36,7 @@ type inserter struct {
 
 // arrangement caches the positions of a batch's columns in a schema.
 type arrangement struct {
-	batch            *sql.Rows // the batch
+	batch            *sql.Rows // the input rows, which several tables may share
 	schema           *catalog.Schema
 	block.SparseRows // the batch with its columns in schema order
 }
@@ -223,7 +223,7 @@ type target struct {
 	skipNulls      bool // a NULL leaves the stored value unchanged
 }
 
-// findTarget sets p to the table that receives the rows. If the table does not exist, p describes
+// findTarget sets dest to the table that receives the rows. If the table does not exist, dest describes
 // the child table to create.
 func (v *Vnode) findTarget(dest *target, in *op.TableRows) error {
 	dest.Name = in.Table

@@ -11,7 +11,8 @@ import (
 
 // This file is a replica's role as the sink of a pipe, which replicates a database from another
 // cluster. Each source vgroup sends its log as one stream of batches. The sink validates each batch,
-// and stores a stream checkpoint: the position in the source's log from which to resume.
+// and stores a stream checkpoint: the position in the source's log from which to resume. A
+// delivery is the part of a batch that is sent to one vgroup of the sink.
 //
 // Package apply owns the stream checkpoints, which change only through the log. All methods are safe
 // for concurrent use.

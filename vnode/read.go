@@ -195,6 +195,7 @@ type TrashedRows struct {
 // ReadTrashed returns the first rows at or after from that UNDROP would restore for a plain or
 // child table. A batch has at most scan.BatchRows rows and about 2 MiB. Like Scan, it reads the state
 // that this replica has applied. It returns fault.ErrNotInTrash or fault.ErrStableInTrash as Undrop does.
+// dropped is the time of the DROP, which distinguishes tables of the same name.
 func (v *Vnode) ReadTrashed(ctx context.Context, name string, dropped, from int64) (out TrashedRows, err error) {
 	err = v.WithRepair(ctx, func(ctx context.Context, st *apply.LiveView) error {
 		in, err := st.OpenTrashed(name, dropped, block.Range{From: from, To: math.MaxInt64})
@@ -217,7 +218,7 @@ func (v *Vnode) HidesNewerRows(t *catalog.Trashed, margin time.Duration) (bool, 
 		return false, err
 	}
 	defer st.release()
-	if t.SharedAt == 0 {
+	if t.SharedAt == 0 { // the DROP is local to this cluster
 		return false, nil
 	}
 	limit := t.SharedAt + hlc.Timestamp(margin)

@@ -73,7 +73,7 @@ func TestAddedColumnsDoNotInflateOldBlocks(t *testing.T) {
 			check("export", func(sample func(int64) error) error {
 				e := scan.NewReader(view)
 				defer e.Close()
-				return e.ReadRows(t.Context(), table, block.Range{}.OrAllTime(), func(r scan.RowRun) error { return sample(r.Block.Values.Timestamps[r.Hi-1]) })
+				return e.ReadRows(t.Context(), table, block.Range{}.OrAllTime(), func(r scan.RowRun) error { return sample(r.Cursor.Values.Timestamps[r.Hi-1]) })
 			})
 			check("flush", func(sample func(int64) error) error {
 				source := view.Reader()

@@ -17,7 +17,8 @@ import (
 
 // This file writes the rows of a backup into tables that clients may be using. A cell is the value of
 // one column in one row, and it is absent if no live write has set it. The code runs on the leader, in
-// the caller's goroutine, and changes the replica only through Write.
+// the caller's goroutine, and changes the replica only through Write. A version is the HLC timestamp
+// and origin cluster of a write.
 
 // Restore writes the cells of tables that are absent here, and creates missing child
 // tables. It changes no live value, and a NULL that was written is a live value. A NULL in
@@ -55,7 +56,7 @@ func (v *Vnode) fill(ctx context.Context, tables []op.TableRows, at block.Versio
 			return fmt.Errorf("table %s: %w", t.Table, err)
 		}
 		if n := rows.Len(); n > 0 {
-			// An expiry is not shipped, so a sink may have newer values of these cells.
+			// Pipes do not replicate the expiry of rows under KEEP, so a sink may have newer values of these cells.
 			if piped, _ := v.OutgoingPipes(); piped && len(v.position().Expiry.Tombstones.Overlapping(rows.Timestamps[0], rows.Timestamps[n-1])) > 0 {
 				return fmt.Errorf("table %s: %w", t.Table, fault.ErrExpiredHere)
 			}

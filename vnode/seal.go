@@ -8,8 +8,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
-// During a split, the old vgroup is sealed while its last changes are sent to its successors, the new
-// vgroups.
+// This file takes a vgroup out of service at the end of a split. The old vgroup is sealed while its
+// last changes are sent to its successors, the new vgroups.
 //
 //	       Seal           Supersede
 //	open ───────▶ sealed ───────────▶ superseded
@@ -49,5 +49,5 @@ func (v *Vnode) Supersede() { v.superseded.Store(true) }
 func (v *Vnode) Superseded() bool { return v.superseded.Load() }
 
 // NextSplitSequence returns the sequence number for the next batch of a split. It increases across
-// all Shippers of this replica.
+// all Shippers (package node/split/shipper) of this replica.
 func (v *Vnode) NextSplitSequence() uint64 { return v.splitSequence.Add(1) }

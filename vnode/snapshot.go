@@ -32,7 +32,7 @@ var (
 // and do not change its contents.
 //
 // The state (state.go) is the replica's open store. A snapshot holds a reference to it only during a
-// call, between acquire and release. Reads therefore fail once the replica is closed or its state replaced.
+// call, from acquireState on. Reads therefore fail once the replica is closed or its state replaced.
 //
 // Package consensus owns the snapshot and closes it. Only PinsSpace may be called concurrently.
 type snapshot struct {

@@ -10,8 +10,8 @@ import (
 
 // This file replaces a replica's data, its state (state.go), with a fully received snapshot. Package
 // consensus calls Install, never concurrently with Apply. Reads may still be using the old state, so
-// Install cancels them and queues it in Vnode.mu.ended. A goroutine of Run closes and deletes it once
-// the last of them has returned.
+// Install cancels them and queues the old state in Vnode.mu.ended. removeOldStates closes and deletes
+// that state once its last read has returned.
 
 // Install implements consensus.Snapshotter. Readers of the old state fail with fault.ErrReplaced. Run
 // closes and removes the old state in the background.

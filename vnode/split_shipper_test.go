@@ -100,10 +100,10 @@ func contents(t *testing.T, replicas ...*Vnode) map[string]string {
 				rows = fmt.Append(rows, v.Table(it.Table.Name) == it.Table)
 				err := e.ReadRows(t.Context(), it.Table, block.Range{}.OrAllTime(), func(r scan.RowRun) error {
 					for i := r.Lo; i < r.Hi; i++ {
-						rows = fmt.Append(rows, r.Block.Values.Timestamps[i], r.Block.Version(i))
-						for c := range r.Block.Values.Columns {
-							rows = append(rows, valueText(r.Block.Values.Columns[c].Value(i))...)
-							rows = fmt.Append(rows, r.Block.Versions.Cell(c, i).HLCTime%1000)
+						rows = fmt.Append(rows, r.Cursor.Values.Timestamps[i], r.Cursor.Version(i))
+						for c := range r.Cursor.Values.Columns {
+							rows = append(rows, valueText(r.Cursor.Values.Columns[c].Value(i))...)
+							rows = fmt.Append(rows, r.Cursor.Versions.Cell(c, i).HLCTime%1000)
 						}
 					}
 					return nil

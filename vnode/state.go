@@ -89,13 +89,6 @@ func (v *Vnode) withState(ctx context.Context, use func(context.Context, *state)
 	return use(ctx, s)
 }
 
-// WithRepair is like WithView, but if read encounters damage, it repairs it and calls read again.
-func (v *Vnode) WithRepair(ctx context.Context, read func(context.Context, *apply.LiveView) error) error {
-	return v.withState(ctx, func(ctx context.Context, s *state) error {
-		return s.retryAfterRepair(ctx, func() error { return read(ctx, &s.LiveView) })
-	})
-}
-
 // acquire takes a reference to the state. It returns false if the state has ended.
 func (s *state) acquire() bool {
 	s.use.Lock()
@@ -115,6 +108,7 @@ func (s *state) release() {
 }
 
 // end rejects new users, and cancels the contexts of the current users with reason as the cause.
+// Call it only once. Then wait for s.idle before calling close.
 func (s *state) end(reason error) {
 	s.cancel(reason)
 	s.use.Lock()
@@ -173,4 +167,11 @@ func (v *Vnode) View() (view *apply.LiveView, release func(), err error) {
 // when the state is replaced (fault.ErrReplaced) or closed (fault.ErrClosed).
 func (v *Vnode) WithView(ctx context.Context, use func(context.Context, *apply.LiveView) error) error {
 	return v.withState(ctx, func(ctx context.Context, s *state) error { return use(ctx, &s.LiveView) })
+}
+
+// WithRepair is like WithView, but if read encounters damage, it repairs it and calls read again.
+func (v *Vnode) WithRepair(ctx context.Context, read func(context.Context, *apply.LiveView) error) error {
+	return v.withState(ctx, func(ctx context.Context, s *state) error {
+		return s.retryAfterRepair(ctx, func() error { return read(ctx, &s.LiveView) })
+	})
 }

@@ -11,7 +11,8 @@ import (
 // In a split, an old vgroup ships its tables and rows to a new one, which adopts them with the
 // op.KindAdopt statements. The bytes come from another process, and an entry that cannot be applied
 // would stop every replica. This file is the part of the validator (validate.go) that checks them
-// before they are proposed. It only reads the replica.
+// before they are proposed. It only reads the replica. A check that takes the statement's
+// unpack.Reader records its error there, with Fail.
 
 // checkShippedTables checks an op.KindAdoptTables: the tables that a split copies to this vgroup.
 func (v *validator) checkShippedTables(d *unpack.Reader) {
@@ -20,8 +21,9 @@ func (v *validator) checkShippedTables(d *unpack.Reader) {
 	for i := 0; i < len(added) && d.Err() == nil; i++ {
 		o := &added[i]
 		parent := stables[o.Stable]
-		if d.Fail(checkObject(o, parent)); o.Trashed != nil || parent != nil && parent.IsDropped() {
-			continue
+		d.Fail(checkObject(o, parent))
+		if o.Trashed != nil || parent != nil && parent.IsDropped() {
+			continue // dropped tables may share a name
 		}
 		if visible[o.Name] {
 			d.Fail(unpack.Corruptf("duplicate table %s", o.Name))

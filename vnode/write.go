@@ -36,7 +36,8 @@ func (v *Vnode) Write(ctx context.Context, s op.Statement) (op.Result, error) {
 	return out.Result, err
 }
 
-// write implements Write, and also returns the version of the statement.
+// write implements Write, and also returns the version of the statement: its HLC timestamp and
+// origin cluster.
 func (v *Vnode) write(ctx context.Context, s op.Statement) (out apply.Outcome, err error) {
 	if err := v.batcher.notLeader(); err != nil {
 		return out, err
@@ -110,6 +111,7 @@ func (v *Vnode) duplicateOrRefusal(ctx context.Context, stmtID op.StatementID, e
 }
 
 // selectAndPrepare is like prepare, but also accepts a Delete whose tables are not selected yet.
+// If the Delete covers many tables, it executes all batches but the last, and encodes only that one.
 func (v *Vnode) selectAndPrepare(ctx context.Context, cmd op.Op) (body []byte, err error) {
 	if d, ok := cmd.(op.Delete); ok {
 		if cmd, err = v.deleteInBatches(ctx, d); err != nil {
@@ -267,7 +269,8 @@ func (v *Vnode) ConfirmCopies(ctx context.Context) error {
 	return v.cfg.ConfirmCopies(ctx)
 }
 
-// arrangeTags validates the tag values of a USING clause and returns them indexed by slot.
+// arrangeTags validates the tag values of a USING clause and returns them indexed by slot. A slot
+// is a tag's position among all tags of the super table, including dropped ones.
 func arrangeTags(s *catalog.Schema, u *op.Using) ([]sql.Value, error) {
 	names := u.TagNames
 	if names == nil {

@@ -27,7 +27,7 @@ func smallDays(n int) (days []backup.Day) {
 // writeDays writes the part of a vgroup and the parts of its days that are not known.
 func writeDays(to *bytes.Buffer, s backup.Shard, days []backup.Day, known backup.DigestSet) {
 	w, _ := backup.NewWriter(to, s)
-	w.End(days...)
+	w.EndPart(days...)
 	for _, d := range days {
 		if known[d.Digest] {
 			continue
@@ -41,7 +41,7 @@ func writeDays(to *bytes.Buffer, s backup.Shard, days []backup.Day, known backup
 		}
 		w.BeginDay(d)
 		w.Table(&table)
-		w.End()
+		w.EndPart()
 	}
 }
 

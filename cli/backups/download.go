@@ -15,6 +15,7 @@ import (
 // and Tuesday are on disk, and a row of Tuesday has changed since. The request lists the digests of
 // both days. The host responds with its list of days, and the rows of Tuesday only.
 //
+// A day is the rows whose timestamps lie in one UTC day.
 // The response is a sequence of parts (checksummed sections): one for the vgroup, and then one for
 // each day that is sent. All state belongs to one call of fetch.
 
@@ -69,7 +70,7 @@ type download struct {
 	known    backup.DigestSet // the days that the answer leaves out
 	progress func(backup.PartSummary)
 
-	group     backup.PartSummary // with the totals of the days so far
+	group     backup.PartSummary // the vgroup's part, plus the totals of the days stored so far
 	unchanged uint64             // rows that were not sent
 }
 

@@ -1,10 +1,13 @@
 package backups
 
 import (
+	"bufio"
 	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
+	"os"
 	"path/filepath"
 	"slices"
 
@@ -164,4 +167,22 @@ func (g *groupReader) visitFile(name string, wantDays []backup.Day, visit visito
 		g.recordLoss("a part of a file", damage)
 	}
 	return nil
+}
+
+// readVgroupFile verifies and returns the single part in a vgroup's own file.
+func readVgroupFile(name string) (backup.PartSummary, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return backup.PartSummary{}, err
+	}
+	defer f.Close()
+	from := bufio.NewReaderSize(f, 64<<10)
+	p, err := backup.ReadPart(from, func(backup.Frame, backup.PartSummary) error { return nil })
+	if err != nil {
+		return p, fmt.Errorf("%s: %w", name, err)
+	}
+	if _, err := from.ReadByte(); !errors.Is(err, io.EOF) {
+		return p, fmt.Errorf("%s: %w: unexpected data after the end frame", name, backup.ErrCorrupt)
+	}
+	return p, nil
 }

@@ -16,13 +16,14 @@ import (
 
 // This file finds the days of a vgroup that need no download. An incremental backup starts from the
 // day files of an earlier backup, its base, in the same way that a resumed backup starts from its
-// own.
+// own. A day (backup.Day) is the vgroup's rows with timestamps in one day. A day file holds the range
+// of days that its name gives.
 //
 // Invariant: a file with its final name is replaced or removed, but never modified, because another
 // backup may share it.
 
 // linkFromBase links or copies the days of a vgroup into dir, from the newest of the bases that
-// has the vgroup. It does not check the files; intactDays does.
+// has the vgroup. bases is sorted oldest first. It does not check the files; intactDays does.
 func (t *Tool) linkFromBase(ctx context.Context, dir string, bases []string, g id.Group) error {
 	base := ""
 	for _, b := range bases {
@@ -72,7 +73,7 @@ type dayIndex struct {
 	files map[string][]backup.Day // the contents of each undamaged file, by name
 }
 
-// storedDay is the part of one day and its location on disk.
+// storedDay is the summary of one day and its location on disk.
 type storedDay struct {
 	backup.PartSummary
 	path   string

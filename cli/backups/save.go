@@ -1,7 +1,6 @@
 package backups
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
@@ -210,22 +209,4 @@ func (t *Tool) saveGroup(ctx context.Context, s backup.Shard, dir string, bases 
 		}
 		t.printf("%s, vgroup %d: %v; retrying", s.Database, s.Group, err)
 	}
-}
-
-// readVgroupFile verifies and returns the single part in a vgroup's own file.
-func readVgroupFile(name string) (backup.PartSummary, error) {
-	f, err := os.Open(name)
-	if err != nil {
-		return backup.PartSummary{}, err
-	}
-	defer f.Close()
-	from := bufio.NewReaderSize(f, 64<<10)
-	p, err := backup.ReadPart(from, func(backup.Frame, backup.PartSummary) error { return nil })
-	if err != nil {
-		return p, fmt.Errorf("%s: %w", name, err)
-	}
-	if _, err := from.ReadByte(); !errors.Is(err, io.EOF) {
-		return p, fmt.Errorf("%s: %w: unexpected data after the end frame", name, backup.ErrCorrupt)
-	}
-	return p, nil
 }

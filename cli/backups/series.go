@@ -17,6 +17,9 @@ import (
 
 // This file implements tnode backup --keep, which adds an incremental backup to a series and
 // deletes the oldest ones. A lock on the directory excludes concurrent runs.
+//
+// A backup is finished once it has a manifest. A finished backup is incomplete if its manifest
+// lists vgroups that could not be read.
 
 // A series is a directory of backups with names such as 000012-2026-12-22T023000Z. The
 // sequence number orders them. The time is only for people, because the clock may be wrong.

@@ -14,8 +14,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/backup"
 )
 
-// This file reads a backup for restore and verify. It presents a directory and a stream as the same
-// sequence of frames (checksummed records), one vgroup after another.
+// This file reads a backup for restore and verify. It presents a directory and a stream (a backup
+// in one file or on standard input) as the same sequence of frames (checksummed records),
+// one vgroup after another.
 //
 // In a stream, damage ends the read. In a directory, the reader skips the damage, records the loss
 // in source.missing, and continues:
@@ -41,7 +42,7 @@ type source struct {
 // visitor receives a frame and the totals of its vgroup so far.
 type visitor func(backup.Frame, backup.PartSummary) error
 
-// open opens a backup. from is a backup directory, a series (whose newest backup is used), a
+// open opens a backup. from is a backup directory, a directory of backups (the newest is used), a
 // stream saved to a file, or "-" for standard input. In a directory, only the chosen databases and
 // days are read.
 func (t *Tool) open(from string, sel Selection) (*source, error) {

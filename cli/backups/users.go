@@ -63,9 +63,9 @@ func (t *Tool) restoreUser(ctx context.Context, u backup.User, missing func(back
 	} else if err != nil {
 		return err
 	}
-	if left := all - len(u.Grants); left > 0 {
+	if skipped := all - len(u.Grants); skipped > 0 {
 		t.printf("Restored user %s, without %d of %d grants: their databases do not exist. "+
-			"To get them, restore the databases, drop this user and run --users again.", u.Name, left, all)
+			"To get them, restore the databases, drop this user and run --users again.", u.Name, skipped, all)
 	} else {
 		t.printf("Restored user %s.", u.Name)
 	}

@@ -12,7 +12,8 @@ import (
 
 // This file takes a census: it asks each host for its replicas, with their row counts and digests.
 // The scenarios use it to check that the replicas of a vgroup are identical, and that the data is
-// spread over the hosts.
+// spread over the hosts. Every vgroup should have two replicas. The balance is checked only after the
+// cluster has grown to grownHosts hosts (grow.go).
 
 // errNotBalanced ends the demo with exit code 1.
 var errNotBalanced = errors.New("the data was not rebalanced")
@@ -61,7 +62,7 @@ func (s shares) checkBalanced() error {
 	return nil
 }
 
-// census holds the replicas that each host reports.
+// census holds the replicas that each host reports, in dnode order.
 type census [][]client.Vnode
 
 func (c census) shares() (s shares) {

@@ -66,15 +66,15 @@ func Run(ctx context.Context, config Config) (err error) {
 		return runPair(ctx, config, dir)
 	}
 	s := &scenario{config: config, journal: newJournal(config.Out)}
-	hosts, more := 2, "numOfMnodes 2\n"
+	hosts, extraConfig := 2, "numOfMnodes 2\n"
 	if config.Grow {
-		hosts, more = grownHosts, growConfig
+		hosts, extraConfig = grownHosts, growConfig
 	}
 	var sites []string
 	if config.Sites {
-		hosts, more, sites = len(hostSites), "", hostSites
+		hosts, extraConfig, sites = len(hostSites), "", hostSites
 	}
-	if s.rig, err = newRig(dir, hosts, more, config.Keep, sites...); err != nil {
+	if s.rig, err = newRig(dir, hosts, extraConfig, config.Keep, sites...); err != nil {
 		return errors.Join(err, os.RemoveAll(dir))
 	}
 	defer func() { err = errors.Join(err, s.cleanup(ctx, dir, err)) }()

@@ -23,7 +23,7 @@ type journal struct {
 		events        []event
 		processEvents []processEvent
 		pids          map[string]int // by process name; zero after a kill
-		load          *load          // nil until the load starts
+		load          *load          // the demo's writers; nil until they start
 	}
 }
 

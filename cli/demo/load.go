@@ -44,8 +44,7 @@ const (
 	tableName        = database + ".numbered%d"
 )
 
-// during writes while f runs, and returns the error of f. Rows are acknowledged in
-// order, so a count identifies them.
+// during runs the writers while f runs. It waits for them to stop, and returns the error of f.
 func (l *load) during(ctx context.Context, f func(context.Context) error) error {
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -57,6 +56,7 @@ func (l *load) during(ctx context.Context, f func(context.Context) error) error 
 	return f(ctx)
 }
 
+// write inserts rows into the table of writer w until ctx ends or a statement fails.
 func (l *load) write(ctx context.Context, w int) {
 	var next int64
 	for range loop.Every(ctx, writeInterval) {

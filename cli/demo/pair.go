@@ -19,18 +19,18 @@ import (
 
 // pairScenario is the scenario of two clusters with pipes in both directions.
 type pairScenario struct {
-	*journal   // the event log of both sites; provides logf
+	*journal   // the event log of both clusters; provides logf
 	config     Config
-	east, west *site
+	east, west *cluster
 	base       time.Time // first timestamp of the latest load; loads share tables but use different days
 }
 
-// site is one of the two clusters.
-type site struct {
+// cluster is one of the two clusters.
+type cluster struct {
 	scenario   // provides the cluster's processes (rig) and its client
 	name       string
-	loads      []*load      // every write load that has run on this site
-	beforeKill pipeCounters // pipe counters from before the site was killed
+	loads      []*load      // every write load that has run on this cluster
+	beforeKill pipeCounters // pipe counters from before the cluster was killed
 }
 
 // outageDuration is how long the west cluster stays down.
@@ -38,13 +38,13 @@ const outageDuration = 4 * time.Second
 
 // runPair is Run for two clusters.
 func runPair(ctx context.Context, config Config, dir string) error {
-	ps := &pairScenario{journal: newJournal(config.Out), config: config, east: &site{name: "east"}, west: &site{name: "west"}, base: time.Now()}
+	ps := &pairScenario{journal: newJournal(config.Out), config: config, east: &cluster{name: "east"}, west: &cluster{name: "west"}, base: time.Now()}
 	err := ps.run(ctx, dir)
 	if config.Keep && err == nil {
 		fmt.Fprint(config.Out, ps.keptHelp(dir))
 		return nil
 	}
-	for _, s := range ps.sites() {
+	for _, s := range ps.clusters() {
 		if s.client != nil {
 			s.client.Close()
 			s.rig.stop()
@@ -57,10 +57,10 @@ func runPair(ctx context.Context, config Config, dir string) error {
 	return errors.Join(err, os.RemoveAll(dir))
 }
 
-func (ps *pairScenario) sites() []*site { return []*site{ps.east, ps.west} }
+func (ps *pairScenario) clusters() []*cluster { return []*cluster{ps.east, ps.west} }
 
 func (ps *pairScenario) run(ctx context.Context, dir string) error {
-	for _, s := range ps.sites() {
+	for _, s := range ps.clusters() {
 		if err := ps.open(ctx, s, filepath.Join(dir, s.name)); err != nil {
 			return err
 		}
@@ -76,7 +76,7 @@ func (ps *pairScenario) run(ctx context.Context, dir string) error {
 }
 
 // open starts one cluster.
-func (ps *pairScenario) open(ctx context.Context, s *site, dir string) (err error) {
+func (ps *pairScenario) open(ctx context.Context, s *cluster, dir string) (err error) {
 	hosts := 2
 	if ps.config.Single {
 		hosts = 1
@@ -106,24 +106,24 @@ func (ps *pairScenario) open(ctx context.Context, s *site, dir string) (err erro
 	return s.exec(ctx, create)
 }
 
-func (s *site) processes() []*process {
+func (s *cluster) processes() []*process {
 	if len(s.rig.hosts) == 1 {
 		return s.rig.hosts
 	}
 	return append([]*process{s.rig.arbitrator}, s.rig.hosts...)
 }
 
-func (s *site) endPoints() (list []string) {
+func (s *cluster) endPoints() (list []string) {
 	for _, h := range s.rig.hosts {
 		list = append(list, h.http)
 	}
 	return list
 }
 
-// join creates a pipe in each direction and the tables, and waits until both sites are in sync.
+// join creates a pipe in each direction and the tables, and waits until both clusters are in sync.
 func (ps *pairScenario) join(ctx context.Context) error {
-	for i, s := range ps.sites() {
-		to := ps.sites()[1-i]
+	for i, s := range ps.clusters() {
+		to := ps.clusters()[1-i]
 		if err := s.exec(ctx, fmt.Sprintf("CREATE PIPE to_%s WITH SINK ('sink.node-urls'='%s')", to.name, strings.Join(to.endPoints(), ","))); err != nil {
 			return err
 		}
@@ -138,7 +138,7 @@ func (ps *pairScenario) join(ctx context.Context) error {
 }
 
 // writeDuring runs a write load on s while meanwhile runs.
-func (ps *pairScenario) writeDuring(ctx context.Context, s *site, meanwhile func(context.Context) error) error {
+func (ps *pairScenario) writeDuring(ctx context.Context, s *cluster, meanwhile func(context.Context) error) error {
 	ps.base = ps.base.AddDate(0, 0, -1)
 	l := &load{client: s.client, base: ps.base.UnixMilli()}
 	s.loads = append(s.loads, l)
@@ -180,11 +180,11 @@ func (ps *pairScenario) runOutage(ctx context.Context) (err error) {
 	return ps.writeDuring(ctx, ps.west, pause)
 }
 
-// awaitSync waits until each site has received the other's entire log. It checks the east twice,
+// awaitSync waits until each cluster has received the other's entire log. It checks the east twice,
 // because data shipped from the west adds entries to the east's log.
 func (ps *pairScenario) awaitSync(ctx context.Context) error {
 	return await(ctx, "all streams in sync", catchUpTimeout, func(ctx context.Context) (bool, error) {
-		for _, s := range append(ps.sites(), ps.east) {
+		for _, s := range append(ps.clusters(), ps.east) {
 			streams, err := s.client.Query(ctx, "SHOW REPLICATION STREAMS")
 			if err != nil {
 				return false, err
@@ -200,7 +200,7 @@ func (ps *pairScenario) awaitSync(ctx context.Context) error {
 // keptHelp returns commands to try on clusters that are left running, and the command to stop them.
 func (ps *pairScenario) keptHelp(dir string) string {
 	pids := ""
-	for _, s := range ps.sites() {
+	for _, s := range ps.clusters() {
 		for _, p := range s.processes() {
 			pids += fmt.Sprintf(" %d", p.pid())
 		}

@@ -14,13 +14,16 @@ import (
 // other. Each acknowledged row must be in both clusters, must have been delivered once, and must
 // not have been echoed, that is, sent back to its origin. The code runs in the scenario's
 // goroutine.
+//
+// A cluster here is a whole cluster, east or west. Killing it resets its pipe counters, so
+// cluster.beforeKill keeps their earlier values.
 
-// pipeCounters counts the rows that a site's pipe has sent, that the other site has stored, and
-// that the pipe has filtered out because the other site already has them.
+// pipeCounters counts the rows that a cluster's pipe has sent, that the other cluster has stored, and
+// that the pipe has filtered out because the other cluster already has them.
 type pipeCounters struct{ sent, stored, filtered int64 }
 
-// readPipeCounters returns the pipe's counters since the site was last started.
-func (s *site) readPipeCounters(ctx context.Context) (n pipeCounters, _ error) {
+// readPipeCounters returns the pipe's counters since the cluster was last started.
+func (s *cluster) readPipeCounters(ctx context.Context) (n pipeCounters, _ error) {
 	rows, err := s.client.Query(ctx, "SHOW REPLICATION METRICS")
 	if err != nil {
 		return n, fmt.Errorf("read replication metrics of the %s cluster: %w", s.name, err)
@@ -34,8 +37,8 @@ func (s *site) readPipeCounters(ctx context.Context) (n pipeCounters, _ error) {
 	return n, nil
 }
 
-// written returns the number of rows that the site has acknowledged.
-func (s *site) written() (rows int64) {
+// written returns the number of rows that the cluster has acknowledged.
+func (s *cluster) written() (rows int64) {
 	for _, l := range s.loads {
 		_, n, _ := l.counts()
 		rows += n
@@ -43,8 +46,8 @@ func (s *site) written() (rows int64) {
 	return rows
 }
 
-// countRows returns the number of rows that the site stores.
-func (s *site) countRows(ctx context.Context) (total int64, _ error) {
+// countRows returns the number of rows that the cluster stores.
+func (s *cluster) countRows(ctx context.Context) (total int64, _ error) {
 	for w := range writers {
 		rows, err := s.client.Query(ctx, fmt.Sprintf("SELECT COUNT(*) FROM "+tableName, w))
 		if err != nil {
@@ -58,17 +61,17 @@ func (s *site) countRows(ctx context.Context) (total int64, _ error) {
 	return total, nil
 }
 
-// siteResults holds the measurements of one site.
-type siteResults struct {
-	written, rows, lost int64        // rows acknowledged here, stored here, and acknowledged by either site but missing here
-	delivered           int64        // rows that its pipe has stored at the other site
-	echo                pipeCounters // rows sent while only the other site wrote, and rows filtered by then
+// clusterResults holds the measurements of one cluster.
+type clusterResults struct {
+	written, rows, lost int64        // rows acknowledged here, stored here, and acknowledged by either cluster but missing here
+	delivered           int64        // rows that its pipe has stored at the other cluster
+	echo                pipeCounters // rows sent while only the other cluster wrote, and rows filtered by then
 	checksum            client.Checksum
 }
 
 // measureEcho writes only to other and returns the counters of s. Any row that s sends meanwhile is an
 // echo.
-func (ps *pairScenario) measureEcho(ctx context.Context, s, other *site) (pipeCounters, error) {
+func (ps *pairScenario) measureEcho(ctx context.Context, s, other *cluster) (pipeCounters, error) {
 	before, err := s.readPipeCounters(ctx)
 	if err != nil {
 		return pipeCounters{}, err
@@ -83,8 +86,8 @@ func (ps *pairScenario) measureEcho(ctx context.Context, s, other *site) (pipeCo
 	return pipeCounters{sent: max(0, after.sent-own), filtered: max(before.filtered, after.filtered)}, err
 }
 
-// collectResults reads back from s every row that either site has acknowledged, and fills in f.
-func (ps *pairScenario) collectResults(ctx context.Context, s *site, f *siteResults) error {
+// collectResults reads back from s every row that either cluster has acknowledged, and fills in f.
+func (ps *pairScenario) collectResults(ctx context.Context, s *cluster, f *clusterResults) error {
 	for _, l := range slices.Concat(ps.east.loads, ps.west.loads) {
 		acked, _, _ := l.counts()
 		missing, err := s.countMissing(ctx, l.base, acked[:])
@@ -105,20 +108,20 @@ func (ps *pairScenario) collectResults(ctx context.Context, s *site, f *siteResu
 	return err
 }
 
-// verify waits until the sites are in sync, tests each for echoes, reads all rows back from both,
+// verify waits until the clusters are in sync, tests each for echoes, reads all rows back from both,
 // and prints the verdict.
 func (ps *pairScenario) verify(ctx context.Context) (err error) {
 	if err := ps.awaitSync(ctx); err != nil {
 		return err
 	}
 	ps.logf("in sync again; now one side writes at a time, and the other must send nothing back")
-	var found [2]siteResults
-	for i, s := range ps.sites() {
-		if found[i].echo, err = ps.measureEcho(ctx, s, ps.sites()[1-i]); err != nil {
+	var found [2]clusterResults
+	for i, s := range ps.clusters() {
+		if found[i].echo, err = ps.measureEcho(ctx, s, ps.clusters()[1-i]); err != nil {
 			return err
 		}
 	}
-	for i, s := range ps.sites() {
+	for i, s := range ps.clusters() {
 		if err := ps.collectResults(ctx, s, &found[i]); err != nil {
 			return err
 		}
@@ -128,10 +131,10 @@ func (ps *pairScenario) verify(ctx context.Context) (err error) {
 
 // printVerdict prints the verdict. A duplicate row overwrites itself, so deliveries are also counted
 // to detect duplicates. That count may omit deliveries made at the moment of the kill.
-func (ps *pairScenario) printVerdict(east, west siteResults) error {
+func (ps *pairScenario) printVerdict(east, west clusterResults) error {
 	lost, echo, duplicates := east.lost+west.lost, east.echo.sent+west.echo.sent, int64(0)
-	for _, f := range []siteResults{east, west} {
-		// Count deliveries beyond the site's own writes, and stored rows that neither site
+	for _, f := range []clusterResults{east, west} {
+		// Count deliveries beyond the cluster's own writes, and stored rows that neither cluster
 		// acknowledged.
 		duplicates += max(0, f.delivered-f.written) + max(0, f.rows+f.lost-east.written-west.written)
 	}

@@ -103,7 +103,8 @@ func freePorts(n int) ([]int, error) {
 	return ports, nil
 }
 
-// start runs the process, from a thread that lives as long as it does.
+// start launches the process from an OS thread that lives until the process exits. On Linux,
+// the child is killed when that thread ends, unless p.keep is set (see procAttr).
 func (p *process) start() error {
 	out, err := os.OpenFile(p.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {

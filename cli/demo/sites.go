@@ -11,8 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
-// This file is the scenario of tnode demo --sites. Under the counted writes of a drill, it kills the
-// primary site, restarts it, and then switches over to the other site.
+// This file is the scenario of tnode demo --sites. It kills the primary site, restarts it, and then
+// switches over to the other site. Meanwhile a sites.Load writes numbered rows, to detect any loss.
 
 // hostSites holds the sites of hosts A to D.
 var hostSites = []string{"a", "a", "b", "b"}

@@ -86,6 +86,7 @@ func smallFrame(v *view, width, height int) []string {
 	return lines[:min(len(lines), max(height, 1))]
 }
 
+// safety describes the replication mode, the arbitrator's state and any loss of service.
 func (v *view) safety(paint screen.Paint) string {
 	if v.service == "" {
 		return "-"

@@ -54,12 +54,12 @@ func okFinding(check, format string, args ...any) Finding {
 	return Finding{Check: check, Description: fmt.Sprintf(format, args...)}
 }
 
-func warning(check, next, format string, args ...any) Finding {
-	return Finding{check, Warning, fmt.Sprintf(format, args...), next}
+func warning(check, action, format string, args ...any) Finding {
+	return Finding{check, Warning, fmt.Sprintf(format, args...), action}
 }
 
-func critical(check, next, format string, args ...any) Finding {
-	return Finding{check, Critical, fmt.Sprintf(format, args...), next}
+func critical(check, action, format string, args ...any) Finding {
+	return Finding{check, Critical, fmt.Sprintf(format, args...), action}
 }
 
 // Worst returns the highest level in list, or OK if list is empty.

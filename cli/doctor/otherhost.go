@@ -13,7 +13,8 @@ import (
 
 // This file checks the connections to and from another data host. It sends that host a probe
 // (internal/probe). The response has the host's clock, its cluster, the settings that differ, and
-// whether it could connect back. The code keeps no state.
+// whether it could connect back. checkSiteLinks reports on the links to other sites. The code
+// keeps no state.
 
 // checkOtherHost checks the connections to and from another data host, and compares its clock and
 // settings with those of this host.

@@ -1,4 +1,5 @@
-// Package maintenance implements tnode safe, tnode drain and tnode undrain.
+// Package maintenance implements tnode safe, tnode drain and tnode undrain. All three ask
+// the cluster for a verdict: whether a machine or a site may be switched off now.
 //
 // The cluster makes all decisions and holds all state, so each command can be interrupted and
 // repeated from any machine.

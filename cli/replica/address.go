@@ -22,6 +22,9 @@ import (
 // This file finds the addresses at which a pipe reaches its sink, the cluster that it replicates
 // to. Operators know hosts by their server ports, from firstEp and SHOW DNODES, but pipes connect
 // to HTTP ports. The code below accepts either and finds the HTTP port.
+//
+// The results are stored in a cluster (cluster.go), the tool's connection to the source or the sink.
+// resolve runs before the login, and discoverHosts after it.
 
 // address is a parsed host argument.
 type address struct{ scheme, host, port string }

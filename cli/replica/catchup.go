@@ -15,6 +15,9 @@ import (
 // their streams (one for each vgroup) at the source. Writes may continue meanwhile, so the goal is
 // fixed: if a vgroup's log ended at entry 500 when the wait began, its stream must be running and
 // have delivered entry 500. All state belongs to one call of awaitCaughtUp.
+//
+// A stream's status is its row of SHOW REPLICATION STREAMS, indexed by column name. "latest" is the
+// end of the vgroup's log, and "current" is the last entry that the sink has received.
 
 const (
 	pollInterval   = 200 * time.Millisecond

@@ -14,8 +14,8 @@ import (
 
 // This file drives tnode replica check. It reads both clusters, passes the data to a comparison
 // (compare.go), and prints the findings. With --fix, it runs the safe remedies and compares again.
-// A remedy is a statement that removes a difference. In every array of two, side 0 is the source
-// and side 1 is the sink.
+// A remedy is a statement that removes a difference. It is safe if it removes no data and grants no
+// privilege. In every array of two, side 0 is the source and side 1 is the sink.
 
 // clusterPair is two clusters that are compared.
 type clusterPair struct {
@@ -170,21 +170,21 @@ func (p clusterPair) compareDatabase(ctx context.Context, c *comparison, db stri
 		return nil
 	}
 	oldest, recent := checksumBounds(time.Now(), c.sides[0].databases[db], c.sides[1].databases[db])
-	has, err := onBoth(p, func(side *cluster) (contents, error) { return side.readContents(ctx, db, oldest, recent) })
+	sideContents, err := onBoth(p, func(side *cluster) (contents, error) { return side.readContents(ctx, db, oldest, recent) })
 	if err != nil {
 		return err
 	}
 	if t.after, err = readStreams(ctx, p.pipes, []string{db}); err != nil {
 		return err
 	}
-	if resyncFailed := c.compareContents(db, has, t); resyncFailed {
+	if resyncFailed := c.compareContents(db, sideContents, t); resyncFailed {
 		return p.explain(ctx, c, db, t.pipes)
 	}
 	return nil
 }
 
-// listSkips adds a note for each skipped task. The checksums determine whether its rows are still
-// missing.
+// listSkips adds a note for each skipped task (one batch of a stream). The checksums determine
+// whether its rows are still missing.
 func (p clusterPair) listSkips(ctx context.Context, c *comparison, databases []string) error {
 	for _, pipe := range p.pipes {
 		rows, err := pipe.source.query(ctx, "SHOW REPLICATION SKIPS")

@@ -104,7 +104,8 @@ func (t *Tool) outgoingPipes(ctx context.Context) (*cluster, []pipe, error) {
 	return source, all, err
 }
 
-// choose returns the pipes that a command applies to.
+// choose returns the source's pipes with the given ids, or all if ids is empty. It adds their
+// reverse pipes if t.Both is set.
 func (t *Tool) choose(ctx context.Context, ids []string) ([]pipe, error) {
 	_, chosen, err := t.outgoingPipes(ctx)
 	if err == nil {
@@ -264,7 +265,7 @@ func (t *Tool) Remove(ctx context.Context, id string, force bool) error {
 	return t.applyChanges(ctx, changes)
 }
 
-// Skip makes a pipe skip a task that its sink rejects.
+// Skip makes a pipe skip a task, one batch of a stream, that its sink rejects.
 func (t *Tool) Skip(ctx context.Context, id, task string) error {
 	pipes, err := t.choose(ctx, []string{id})
 	if err != nil {

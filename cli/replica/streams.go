@@ -80,7 +80,8 @@ func (f databaseStreams) sum(column string) (n int) {
 	return n
 }
 
-// Status prints a row for each database of the pipes in ids. Empty ids means all pipes.
+// Status prints a row for each database of the pipes in ids. Empty ids means all pipes. The column
+// "replica" holds the name of the pipe.
 func (t *Tool) Status(ctx context.Context, ids []string) error {
 	pipes, err := t.choose(ctx, ids)
 	if err != nil {

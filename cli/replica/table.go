@@ -13,7 +13,7 @@ import (
 type table struct {
 	columns []client.Column
 	rows    [][]any
-	read    int
+	read    int // number of calls of Next so far
 }
 
 func newTable(names ...string) *table {

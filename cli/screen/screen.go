@@ -26,7 +26,7 @@ type Page struct {
 	b     strings.Builder
 }
 
-// String returns the screen. Control characters are escaped, except for newlines, tabs
+// String returns the page's text. Control characters are escaped, except for newlines, tabs
 // and the colours of p.Paint.
 func (p *Page) String() string { return p.Paint.escape(p.b.String()) }
 

@@ -107,7 +107,7 @@ func (t *table) measure(rows [][]string) {
 func (t *table) width() int {
 	all := 1
 	for _, w := range t.widths {
-		all += w + len(" │ ") - 2 // the bar takes three bytes but one terminal cell
+		all += w + utf8.RuneCountInString(" │ ")
 	}
 	return all
 }

@@ -15,8 +15,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file holds the pre-checks of a switchover. They change nothing. The master makes its own
-// checks when the switchover starts, which include the placement rules.
+// This file holds the pre-checks of a switchover, a planned change of the primary site. They change
+// nothing. When the switchover starts, the mnode's master makes its own checks, which include the
+// placement rules.
 
 // A check is the result of one pre-check.
 type check struct {

@@ -12,7 +12,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file implements tnode drill: a switchover and a switchover back, under a Load.
+// This file implements tnode drill: it makes the other site primary (a switchover) and then
+// switches back. Meanwhile a Load writes numbered rows, to measure stalls and detect lost writes.
 //
 // Invariant: a drill writes only to a database that it has created under a random name.
 

@@ -12,8 +12,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file is the counted write load of a drill. Each table is in a different vgroup and has its own
-// writer, so progress in one vgroup cannot hide a stall in another.
+// This file is the write load of tnode drill, which measures stalls and lost rows during a switchover
+// between sites. Call NewLoad, then During, then Count. Each table is in a different vgroup and has
+// its own writer, so progress in one vgroup cannot hide a stall in another.
 //
 // Invariant: row n of a table has the value n, and is sent only after row n-1 was acknowledged.
 
@@ -35,6 +36,7 @@ func NewLoad(ctx context.Context, c *client.Client, database string, vgroups int
 	writers := min(vgroups, maxWriters)
 	l := &Load{client: c, base: time.Now().UnixMilli(), acked: make([]int64, writers)}
 	_, err := c.Exec(ctx, "CREATE STABLE "+database+".counted (ts TIMESTAMP, n BIGINT) TAGS (writer INT)")
+	// Try t0, t1, ... and keep each name that hashes to the vgroup of the next writer.
 	for i := 0; err == nil && len(l.tables) < writers; i++ {
 		if name, w := fmt.Sprint("t", i), len(l.tables); meta.Shard(name, vgroups) == w*vgroups/writers {
 			l.tables = append(l.tables, database+"."+name)

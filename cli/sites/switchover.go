@@ -12,12 +12,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file starts a switchover and follows it to its end. [meta.Switchover] shows its states.
+// This file starts a switchover, which makes the other site primary and moves all leaders there.
+// The cluster does the work, and the tool polls its status (Tool.mode) until the end.
+// [meta.Switchover] shows its states.
 //
 // Invariant: the outcome comes from the cluster's record of the switchover. A host can be behind, so
 // a record with an earlier number is ignored.
 
-// followTimeout exceeds the master's own timeout, which starts again with each new master.
+// followTimeout exceeds the mnode leader's own timeout, which starts again with each new leader.
 const followTimeout = 2 * time.Minute
 
 // Switchover runs the pre-checks and makes a site the primary one, or attaches to a running

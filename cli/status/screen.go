@@ -123,13 +123,13 @@ func degradedReason(s *client.Status) string {
 	return fmt.Sprintf("%d machines are offline; %s", len(offline), masters)
 }
 
-// printBackups shows the age of the least recently saved database, once any has been saved.
+// printBackups shows the age of the oldest of the databases' last backups, if there is any.
 func (p *page) printBackups(databases []client.Database) {
 	var oldest time.Time
 	var never []string
 	for _, d := range databases {
 		switch {
-		case d.Name == "":
+		case d.Name == "": // the metadata
 		case d.BackedUp.IsZero():
 			never = append(never, d.Name)
 		case oldest.IsZero() || d.BackedUp.Before(oldest):

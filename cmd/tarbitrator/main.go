@@ -128,7 +128,8 @@ type config struct {
 	enrolKey peer.Secret
 }
 
-// parse reads the flags, given before or after a subcommand's name.
+// parse reads the flags, given before or after a subcommand's name. If both places set one of
+// instanceFlags, it reads the subcommand's flags.
 func parse(c *cli.Context) (config, error) {
 	for _, outer := range c.Lineage() {
 		if selectsInstance(outer) {

@@ -20,6 +20,9 @@ import (
 
 // This file implements tarbitrator status. It reads the state of a running arbitrator from its HTTP
 // endpoint /status, and prints it on one screen.
+//
+// A record, also counted as a replica, is the arbitrator's state for one Raft group. A retired record
+// was removed from its group. A tainted one may have lost state, and never votes again.
 
 // status prints the status of the arbitrator whose HTTP address is addr.
 func status(ctx context.Context, w io.Writer, addr string) error {

@@ -17,7 +17,7 @@ import (
 // otherRead is the permission bit that lets every user read a file.
 const otherRead fs.FileMode = 0o004
 
-// configFile returns the configuration file that path names: itself, or the one in it.
+// configFile returns path, or the configuration file inside it if path is a directory.
 func configFile(path string) string {
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
 		return filepath.Join(path, conf.FileName)
@@ -27,7 +27,7 @@ func configFile(path string) string {
 
 // exposedSecret reports a configuration that holds a secret and that every user can read.
 // It returns the problem and its remedy, or two empty strings.
-func exposedSecret(path string, config conf.Config) (what, next string) {
+func exposedSecret(path string, config conf.Config) (problem, remedy string) {
 	path = configFile(path)
 	info, err := os.Stat(path)
 	if err != nil || !config.HasSecret() || info.Mode()&otherRead == 0 {
@@ -37,7 +37,7 @@ func exposedSecret(path string, config conf.Config) (what, next string) {
 		fmt.Sprintf("chgrp %s %s; chmod 640 %[2]s; then set a new gossipKey on all hosts", serviceGroup, path)
 }
 
-// readConfig reads and validates the configuration file.
+// readConfig reads and validates the configuration file. It also returns the parser's warnings.
 func readConfig(path string) (conf.Config, []string, error) {
 	path = configFile(path)
 	f, err := os.Open(path)

@@ -131,13 +131,13 @@ func useLocalHost(c *cli.Context, config *client.Config) error {
 	}
 	conn, err := api.DialSocket(c.Context, hostConfig.DataDir)
 	if err != nil {
-		return nil //nolint:nilerr // fall back to the port, where only a password may be missing
+		return nil //nolint:nilerr // fall back to the port, which requires a password
 	}
 	conn.Close()
 	config.TLS = nil // the Unix socket needs no encryption
 	config.Dial = func(ctx context.Context, _ string) (net.Conn, error) { return api.DialSocket(ctx, hostConfig.DataDir) }
 	if !c.IsSet("user") && !c.Bool("password") && !c.IsSet("password-file") {
-		config.User = ""
+		config.User = "" // send no credentials: access to the socket is sufficient
 	}
 	return nil
 }

@@ -44,14 +44,14 @@ func doctorCommand() *cli.Command {
 				return err
 			}
 			defer local.Close()
-			identity, err := record.ReadIdentity(config.DataDir)
+			identity, identityErr := record.ReadIdentity(config.DataDir)
 			list := doctor.Host{
 				Config: config, Cluster: identity.Cluster, PID: pid,
 				Status:    func(ctx context.Context) (*client.Status, error) { return local.Status(ctx, config.EndPoint()) },
 				SiteLinks: func(ctx context.Context) ([]client.SiteLink, error) { return local.SiteLinks(ctx, config.EndPoint()) },
 			}.Examine(c.Context)
-			if err != nil && !errors.Is(err, fs.ErrNotExist) {
-				list = append(list, doctor.Finding{Check: "disk", Level: doctor.Critical, Description: err.Error(), Action: "run tnode start for instructions"})
+			if identityErr != nil && !errors.Is(identityErr, fs.ErrNotExist) {
+				list = append(list, doctor.Finding{Check: "disk", Level: doctor.Critical, Description: identityErr.Error(), Action: "run tnode start for instructions"})
 			}
 			if what, next := exposedSecret(c.String("config"), config); what != "" {
 				list = append(list, doctor.Finding{Check: "keys", Level: doctor.Warning, Description: what, Action: next})

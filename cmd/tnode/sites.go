@@ -26,7 +26,7 @@ func switchoverCommand() *cli.Command {
 			&cli.BoolFlag{Name: "check", Usage: "only run the pre-checks"},
 		),
 		OnUsageError: hostUsage,
-		Action: onSites(clientConfig, func(c *cli.Context, t *sites.Tool) error {
+		Action: sitesAction(clientConfig, func(c *cli.Context, t *sites.Tool) error {
 			to := strings.ToLower(c.String("to"))
 			if to == "" {
 				return usage(c, errors.New("expected --to SITE"), false)
@@ -49,13 +49,13 @@ func placementCommand() *cli.Command {
 		Subcommands: []*cli.Command{{
 			Name: "show", Usage: "print the placement as JSON that apply accepts",
 			Flags: flags, OnUsageError: hostUsage, HideHelpCommand: true,
-			Action: onSites(clientConfig, func(c *cli.Context, t *sites.Tool) error { return t.ShowPlacement(c.Context) }),
+			Action: sitesAction(clientConfig, func(c *cli.Context, t *sites.Tool) error { return t.ShowPlacement(c.Context) }),
 		}, {
 			Name: "apply", Usage: "replace the placement; if its rules cannot be met, nothing changes", ArgsUsage: "FILE",
 			Description: `Example: {"primary_site": "a", "rules": [{"dc": "c", "role": "learner"}]}` +
 				"\nA rule selects hosts by dnode, dc or rack. Its role is voter, follower or learner. The first matching rule applies.",
 			Flags: flags, OnUsageError: hostUsage, HideHelpCommand: true,
-			Action: onSites(connectionConfig, func(c *cli.Context, t *sites.Tool) error {
+			Action: sitesAction(connectionConfig, func(c *cli.Context, t *sites.Tool) error {
 				if c.NArg() != 1 {
 					return usage(c, errors.New("expected one file; flags must come first"), false)
 				}
@@ -76,7 +76,7 @@ func drillCommand() *cli.Command {
 			"If it fails or is interrupted, it restores the original primary site, and the exit code is 1.",
 		Flags:        append(hostFlags(), &cli.DurationFlag{Name: "max-stall", Value: 2 * time.Second, Usage: "abort if a write waits longer than this `TIME`"}),
 		OnUsageError: hostUsage,
-		Action: onSites(clientConfig, func(c *cli.Context, t *sites.Tool) error {
+		Action: sitesAction(clientConfig, func(c *cli.Context, t *sites.Tool) error {
 			if c.Duration("max-stall") <= 0 {
 				return usage(c, errors.New("--max-stall must be positive"), false)
 			}
@@ -85,8 +85,9 @@ func drillCommand() *cli.Command {
 	}
 }
 
-// onSites returns the action of a command that uses a sites.Tool.
-func onSites(configure func(*cli.Context) (client.Config, error), act func(*cli.Context, *sites.Tool) error) cli.ActionFunc {
+// sitesAction returns the action of a command that uses a sites.Tool. configure is clientConfig,
+// which rejects positional arguments, or connectionConfig, which allows them.
+func sitesAction(configure func(*cli.Context) (client.Config, error), act func(*cli.Context, *sites.Tool) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		config, err := configure(c)
 		if err != nil {

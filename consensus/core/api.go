@@ -211,7 +211,7 @@ const (
 	CauseMembers     Cause = 10 // it was being removed from the group (R21)
 	CauseStart       Cause = 11 // the new leader had just started and had seen no leader
 	CauseNoQuorum    Cause = 12 // the same host was re-elected after losing its quorum
-	CausePreferred   Cause = 13 // moved to the primary site, or away from a follower
+	CausePreferred   Cause = 13 // moved to the primary site, or off a host with the placement role "follower"
 	numCauses              = 14
 )
 

@@ -14,9 +14,13 @@ import (
 // Raft commits as usual, with the arbitrator if necessary, so elections and reads are unaffected.
 // The leader adds two checks, whose state lasts for its term:
 //
-//   - It refuses proposals while no second copy keeps up (lacksCopy).
+//   - It refuses proposals while no second copy keeps up (lacksCopy). A replica keeps up if it
+//     responds and has the entries that were committed a second ago.
 //   - An entry that was already in flight can still commit with one copy. The shell therefore sends
 //     ConfirmCopies before it acknowledges any write.
+//
+// Both checks are waived once the second copy has been missing for the option's duration
+// (acceptsOneCopy).
 
 // ErrOneCopy means that a group requires two copies of each write, and can store only one now.
 var ErrOneCopy = errors.New("no second copy can be stored, and the database's DEGRADE option requires one: " +

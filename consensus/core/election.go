@@ -126,11 +126,11 @@ type tie struct {
 	at   time.Duration
 }
 
-// noteSplitVote handles a vote request for a term in which this replica is also a candidate. If the third
+// detectSplitVote handles a vote request for a term in which this replica is also a candidate. If the third
 // member is down, neither gets a majority, and both would wait for another election timeout,
 // possibly an equal one. Instead, the candidate with the longer log retries early. If the logs are
 // equal, the lower id does (R32).
-func (m *Machine) noteSplitVote(g *group, r *raftpb.Message) {
+func (m *Machine) detectSplitVote(g *group, r *raftpb.Message) {
 	own, last := g.node.BasicStatus(), g.log.last
 	if own.RaftState != raft.StateCandidate || own.GetTerm() != r.GetTerm() {
 		return
@@ -188,11 +188,11 @@ func (m *Machine) clearHung(u id.UUID) {
 	}
 }
 
-// ignores reports whether to drop an append or heartbeat from a hung leader during a takeover. The
+// ignoresHungLeader reports whether to drop an append or heartbeat from a hung leader during a takeover. The
 // leader sends them continuously, and each would abort the pre-vote before the arbitrator responds.
 // The window is as short as the arbitrator's round trip allows, so that replication resumes quickly
 // if the leader stays.
-func (g *group) ignores(from id.Replica, now time.Duration) bool {
+func (g *group) ignoresHungLeader(from id.Replica, now time.Duration) bool {
 	try := g.election.takeover
 	return try.from == from && now < try.until && g.node.BasicStatus().RaftState == raft.StatePreCandidate
 }

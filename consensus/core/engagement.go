@@ -66,8 +66,9 @@ type quorumView struct {
 	// hasAllFed is true if, in addition, all entries ever sent to the arbitrator are
 	// committed and on such a quorum (R17).
 	hasAllFed bool
-	// deferred is true if the arbitrator must not be engaged yet (see awaitsMnode). It waits in
-	// releasing instead, because idle would report the group as in sync (I7, S2).
+	// deferred is true if the arbitrator must not be engaged yet, because the mnode's election has
+	// yet to decide which of two sites continues (awaitsMnode). It waits in releasing instead,
+	// because idle would report the group as in sync (I7, and S2 in docs/internals/sites.md).
 	deferred bool
 }
 

@@ -72,9 +72,9 @@ func (m *Machine) repeatEnrolments() {
 	}
 }
 
-// enrolled handles the arbitrator's response to an enrolment or a retirement. msg.From is the
-// replica id of the record.
-func (m *Machine) enrolled(from id.UUID, msg *peer.Message) {
+// finishEnrolments handles the arbitrator's response to an enrolment or a retirement. msg.From is
+// the replica id of the record.
+func (m *Machine) finishEnrolments(from id.UUID, msg *peer.Message) {
 	m.enrolments = slices.DeleteFunc(m.enrolments, func(e enrolment) bool {
 		if e.Witness != from || e.Group != msg.Group || e.To != msg.From || !e.answeredBy(msg) {
 			return false

@@ -81,8 +81,8 @@ type (
 	// its Leadership, may be reported again with more details.
 	FailedOver struct {
 		Failover
-		// ElectedAt and HeardAt are At and Heard on the machine's clock. The shell converts
-		// them to wall-clock time.
+		// ElectedAt and HeardAt are At and Heard on the clock passed to Step. The shell
+		// converts them to wall-clock time.
 		ElectedAt, HeardAt time.Duration
 	}
 

@@ -201,7 +201,7 @@ func (m *Machine) sendFeed(g *group, f *feeder, limit id.Index, pulse bool) {
 	})
 }
 
-// runs lists the terms of the entries above base, up to last.
+// runs returns the terms of the entries in (base, last]. A run is consecutive entries with one term.
 func (g *group) runs(base, last id.Index) ([]peer.Run, error) {
 	var runs []peer.Run
 	term := id.Term(0)

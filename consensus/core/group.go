@@ -174,7 +174,7 @@ func (m *Machine) open(g *group) {
 		}
 		g.node, g.term, g.election.previous.heardAt = node, g.log.hard.Term, m.now
 		m.touch(g)
-		m.noteWitnesses(g)
+		m.markWitnessLinks(g)
 		g.campaignAlone()
 	})
 }

@@ -25,7 +25,7 @@ import (
 const HealthCheckTimeout = maxWitnessRTT
 
 type (
-	// HealthCheck starts a health check. The ticket gets HealthChecked.
+	// HealthCheck starts a health check. It is answered by a HealthChecked with the same Ticket.
 	HealthCheck struct{ Ticket uint64 }
 
 	// HealthChecked reports the result of a health check.
@@ -65,7 +65,7 @@ type GroupHealth struct {
 type pendingCheck struct {
 	ticket   uint64
 	began    time.Duration
-	seq      uint64                                    // the Write that shows that the disk works
+	seq      uint64                                    // sequence number of the WAL Write that tests the disk
 	synced   bool                                      // that Write is durable, and the pings were sent
 	pingedAt time.Duration                             // echoed in the pongs
 	awaited  map[voter]id.UUID                         // voters that have not responded, with their data directories

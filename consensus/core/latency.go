@@ -72,8 +72,8 @@ func (m *Machine) WitnessTooFar() bool {
 	return false
 }
 
-// noteWitnesses marks the links to g's arbitrators, so that pingWitnesses pings them.
-func (m *Machine) noteWitnesses(g *group) {
+// markWitnessLinks marks the links to g's arbitrators, so that pingWitnesses pings them.
+func (m *Machine) markWitnessLinks(g *group) {
 	for _, mem := range g.conf.ordered {
 		if mem.Witness {
 			m.peer(mem.UUID).isWitness = true

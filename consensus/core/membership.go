@@ -241,7 +241,7 @@ func (m *Machine) applyConf(g *group, e *raftpb.Entry) {
 	}
 	g.reconfigure(index, bound, g.node.ApplyConfChange(cc))
 	m.write(g, wal.Op{Meta: g.record()})
-	m.noteWitnesses(g)
+	m.markWitnessLinks(g)
 	if g.leading() {
 		for _, r := range g.conf.dataVoters() {
 			if _, ok := g.heard[r]; !ok {

@@ -101,6 +101,7 @@ func (m *Machine) proposeTo(g *group, e Propose) error {
 	return nil
 }
 
+// step passes a local message with the given entries to the Raft library.
 func (g *group) step(kind raftpb.MessageType, entries []*raftpb.Entry) error {
 	self := uint64(g.self)
 	return g.node.Step(&raftpb.Message{Type: kind.Enum(), From: &self, Entries: entries})
@@ -118,7 +119,8 @@ func proposalError(g *group, err error) error {
 	return ErrBusy
 }
 
-// refuseAll fails every pending read and ConfirmCopies of g with err.
+// refuseAll fails with err every pending read of g, and every request that waits for its committed
+// entries to have enough copies (ConfirmCopies).
 func (m *Machine) refuseAll(g *group, err error) {
 	for _, t := range g.reads.take() {
 		m.out.refuse(t, err)

@@ -30,7 +30,7 @@ func (m *Machine) drain(g *group) {
 	for g.node.HasReady() {
 		rd := g.node.Ready()
 		if rd.SoftState != nil {
-			m.softChanged(g, *rd.SoftState)
+			m.handleSoftState(g, *rd.SoftState)
 		}
 		var voteRequests []*raftpb.Message
 		for _, msg := range rd.Messages {
@@ -86,7 +86,7 @@ func (m *Machine) append(g *group, msg *raftpb.Message) {
 		}
 		m.write(g, op)
 		g.log.append(g.writes.seq, msg.GetEntries())
-		m.noteTermStart(g, msg.GetEntries())
+		m.recordTermStart(g, msg.GetEntries())
 	} else if hard != g.log.hard {
 		g.writes.hard = &hard
 		m.writeLazily(g)
@@ -109,8 +109,8 @@ func walEntries(es []*raftpb.Entry) []wal.Entry {
 	return out
 }
 
-// noteTermStart finds the entry with which a new leader starts its term.
-func (m *Machine) noteTermStart(g *group, es []*raftpb.Entry) {
+// recordTermStart finds the entry with which a new leader starts its term.
+func (m *Machine) recordTermStart(g *group, es []*raftpb.Entry) {
 	if n := len(es); n > 0 && g.leading() {
 		g.lastIndex = id.Index(es[n-1].GetIndex())
 		for _, e := range es {
@@ -181,8 +181,8 @@ func (m *Machine) handleApplied(g *group, i id.Index) {
 	m.announce(g)
 }
 
-// softChanged handles a change of Raft's soft state: this replica's role and the known leader.
-func (m *Machine) softChanged(g *group, s raft.SoftState) {
+// handleSoftState handles a change of Raft's soft state: this replica's role and the known leader.
+func (m *Machine) handleSoftState(g *group, s raft.SoftState) {
 	wasLeading := g.leading()
 	lead := id.Replica(s.Lead)
 	m.recordEnd(g, lead, s.RaftState)

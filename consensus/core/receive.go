@@ -36,10 +36,10 @@ func (m *Machine) receive(e Received) {
 		case peer.KindGoodbye:
 			m.peerExited(e.From, CauseStopped)
 		case peer.KindEnrolled, peer.KindRetired:
-			m.enrolled(e.From, msg)
+			m.finishEnrolments(e.From, msg)
 		case peer.KindRefusal:
 			if msg.To == 0 { // an enrolment is sent by a host, not by a replica
-				m.enrolled(e.From, msg)
+				m.finishEnrolments(e.From, msg)
 			} else {
 				m.receiveForGroup(e.From, msg)
 			}
@@ -67,7 +67,7 @@ func (m *Machine) receiveForGroup(from id.UUID, msg *peer.Message) {
 		return
 	}
 	if !known {
-		g.noteUnknownSender(msg.From, from)
+		g.recordUnknownSender(msg.From, from)
 	}
 	m.guard(g, func() {
 		m.touch(g)
@@ -96,10 +96,10 @@ func (m *Machine) receiveForGroup(from id.UUID, msg *peer.Message) {
 // maxUnknown limits the non-member senders that a replica tracks.
 const maxUnknown = 16
 
-// noteUnknownSender records the directory of a sender that is not in the configuration. This
+// recordUnknownSender records the directory of a sender that is not in the configuration. This
 // replica may lag far behind, and its leader may have joined later. Responses go to u until the
 // configuration includes r.
-func (g *group) noteUnknownSender(r id.Replica, u id.UUID) {
+func (g *group) recordUnknownSender(r id.Replica, u id.UUID) {
 	if _, ok := g.conf.unknown[r]; !ok && len(g.conf.unknown) >= maxUnknown {
 		clear(g.conf.unknown)
 	}
@@ -114,7 +114,7 @@ func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 		return
 	}
 	sender, known := g.conf.members[msg.From]
-	if t := r.GetType(); (t == raftpb.MsgApp || t == raftpb.MsgHeartbeat) && g.ignores(msg.From, m.now) {
+	if t := r.GetType(); (t == raftpb.MsgApp || t == raftpb.MsgHeartbeat) && g.ignoresHungLeader(msg.From, m.now) {
 		return
 	}
 	switch r.GetType() {
@@ -146,7 +146,7 @@ func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 		m.handleOffer(g, from, r)
 		return
 	case raftpb.MsgVote:
-		m.noteSplitVote(g, r)
+		m.detectSplitVote(g, r)
 	case raftpb.MsgPreVote, raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
 	case raftpb.MsgTimeoutNow:
 		if !g.servesSoon() || m.declinesPreference(r.GetContext()) {

@@ -110,10 +110,10 @@ func encodeMembers(b []byte, list []Member) []byte {
 
 func decodeMembers(b []byte) ([]Member, error) {
 	if len(b) == 0 {
-		return nil, nil // the entry that ends a joint change has no bindings
+		return nil, nil // the entry that ends a joint change lists no members
 	}
 	d := unpack.From(b)
-	list := make([]Member, d.Count(math.MaxUint64, 18))
+	list := make([]Member, d.Count(math.MaxUint64, 18)) // a member takes at least 18 bytes
 	for i := range list {
 		list[i].Replica = id.Replica(d.Uvarint())
 		d.Fill(list[i].UUID[:])

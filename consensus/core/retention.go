@@ -124,9 +124,9 @@ func (m *Machine) catchUpLimit(g *group, sizeLimit id.Index) id.Index {
 			best = catchUp{lag: lag, since: m.now}
 			g.catchingUp[r] = best
 		}
-		// Stop retaining the log for r if it has caught up, space is low, or its lag has stopped
-		// shrinking.
-		if match >= max(sizeLimit, g.commitBefore) || m.lowOnDisk() || m.now-best.since >= m.conf.CatchUpTimeout {
+		caughtUp := match >= max(sizeLimit, g.commitBefore) // commitBefore is the commit index of a second ago
+		lagStoppedShrinking := m.now-best.since >= m.conf.CatchUpTimeout
+		if caughtUp || m.lowOnDisk() || lagStoppedShrinking {
 			delete(g.catchingUp, r)
 			continue
 		}
@@ -135,7 +135,7 @@ func (m *Machine) catchUpLimit(g *group, sizeLimit id.Index) id.Index {
 	return to
 }
 
-// retentionPin keeps log entries for readers outside the group. Every replica maintains its own,
+// retentionPin keeps log entries that pipes have yet to send. Every replica maintains its own,
 // regardless of leadership.
 //
 // Invariant (P6): a pinned entry is dropped only if retaining it would exceed the budget, if

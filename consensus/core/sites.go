@@ -16,6 +16,10 @@ import (
 // so it cannot affect Raft's safety. The invariants S1 to S7 are in docs/internals/sites.md.
 // In identifiers, witness means the arbitrator.
 //
+// A beacon is the heartbeat that the mnode's leader sends to all data hosts. The quiet period is how
+// long a preferred host must stay in sync before it is made the leader. It is Config.StableFor, or
+// longer if the group has moved repeatedly.
+//
 //	problem                                      solution
 //	a cut link would leave leaders in each site  awaitsMnode (S7)
 //	the first candidate may have failed too      scheduleCampaign (S4)

@@ -15,7 +15,7 @@ import (
 
 // This file is the receiver's side of a snapshot transfer, inside Step. It decides when to fetch
 // and install a snapshot; the shell moves the data. See docs/internals/snapshots.md, and
-// docs/internals/quorum.md for rules such as R3.
+// docs/internals/quorum.md for rules such as R3. "The library" is etcd's raft package.
 
 // inbound is the state of a snapshot that this replica receives because its leader has compacted
 // the entries that it needs.
@@ -258,7 +258,7 @@ func (m *Machine) restartLogAtSnapshot(g *group, hard wal.HardState, s *raftpb.S
 	}
 	in.state = inboundRecorded
 	g.reconfigure(in.conf.index, in.conf.list(), in.conf.state)
-	m.noteWitnesses(g)
+	m.markWitnessLinks(g)
 	m.write(g, wal.Op{Start: &at, Hard: &hard, Meta: g.record(), Checkpoint: at.Index})
 	g.log.restart(g.writes.seq, at)
 	g.retention.checkpoint, g.retention.allowed = at.Index, max(g.retention.allowed, at.Index)

@@ -45,7 +45,7 @@ var (
 	ErrCompacted = errors.New("the WAL entries after the snapshot were compacted")
 )
 
-// withLogStart returns the wire form of a snapshot offer: the library's message, with the start
+// withLogStart returns the wire form of a snapshot offer: etcd/raft's message, with the start
 // of the sender's log in the otherwise unused Index and LogTerm fields. A follower that has that
 // entry needs no snapshot.
 func (g *group) withLogStart(msg *raftpb.Message) *raftpb.Message {
@@ -110,7 +110,7 @@ func (m *Machine) checkSnapshotRequest(g *group, e RequestSnapshot) (SnapshotMet
 		return SnapshotMeta{}, fmt.Errorf("%w: %w", ErrStopped, g.fault)
 	case !g.leading():
 		return SnapshotMeta{}, g.notLeader()
-	case !g.replicaAt(e.For):
+	case !g.hasReplicaAt(e.For):
 		return SnapshotMeta{}, ErrNotMember
 	}
 	m.touch(g)
@@ -131,8 +131,8 @@ func (m *Machine) checkSnapshotRequest(g *group, e RequestSnapshot) (SnapshotMet
 	return meta, nil
 }
 
-// replicaAt reports whether directory u has a data member of g.
-func (g *group) replicaAt(u id.UUID) bool {
+// hasReplicaAt reports whether directory u has a data member of g.
+func (g *group) hasReplicaAt(u id.UUID) bool {
 	return slices.ContainsFunc(g.conf.dataMembers(), func(r id.Replica) bool { return g.conf.members[r].UUID == u })
 }
 
@@ -185,7 +185,7 @@ func (m *Machine) snapshotPinLimit(g *group, to id.Index) id.Index {
 	return to
 }
 
-// repeatOffers makes the library probe the members that were offered a snapshot. It would otherwise
+// repeatOffers makes etcd/raft probe the members that were offered a snapshot. It would otherwise
 // wait for an acknowledgement indefinitely, although the offer, its outcome or the acknowledgement
 // may have been lost (R3).
 func (m *Machine) repeatOffers(g *group) {

@@ -103,6 +103,7 @@ func (m *Machine) mode(g *group) Mode {
 
 // roleOf returns the role of member r as seen by this host. A leader derives it from the member's
 // acknowledgements. A follower has exact information only about itself and its leader.
+// A replica counts as up to date if its log reaches g.commitBefore, the commit index of a second ago.
 func (g *group) roleOf(m *Machine, r id.Replica) Role {
 	mem := g.conf.members[r]
 	switch {

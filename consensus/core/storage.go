@@ -194,7 +194,7 @@ func (l *groupLog) restart(seq uint64, at wal.Position) {
 	l.unsynced = []appended{{seq: seq, last: at.Index}}
 }
 
-// written notes that everything up to Write seq is durable.
+// written records that everything up to Write seq is durable.
 func (l *groupLog) written(seq uint64) {
 	n := 0
 	for n < len(l.unsynced) && l.unsynced[n].seq <= seq {

@@ -29,7 +29,7 @@ type lastMove struct {
 	noWaitUntil time.Duration // until then, preferLeader may make one move without waiting
 }
 
-// record notes a move. The stable time doubles if the previous move was recent, and otherwise
+// record stores the time of a move. The stable time doubles if the previous move was recent, and otherwise
 // returns to initial.
 func (l *lastMove) record(now, initial time.Duration) {
 	stableFor := initial
@@ -59,7 +59,8 @@ func (m *Machine) collocate(g *group) {
 	host := mn.conf.members[mn.leader].UUID
 	voters := g.conf.dataVoters()
 	at := slices.IndexFunc(voters, func(r id.Replica) bool { return g.conf.members[r].UUID == host })
-	if len(m.sites.Hosts) > 2 || m.sites.ranked || len(voters) != 2 || at < 0 || m.moves >= movesPerSecond {
+	unrankedPair := len(m.sites.Hosts) <= 2 && !m.sites.ranked && len(voters) == 2
+	if !unrankedPair || at < 0 || m.moves >= movesPerSecond {
 		return
 	}
 	to, stableFor := voters[at], max(g.election.lastMove.stableFor, m.conf.StableFor)
@@ -78,7 +79,10 @@ func (m *Machine) collocate(g *group) {
 func (m *Machine) transferTarget(g *group) id.Replica {
 	var best id.Replica
 	for _, r := range g.conf.voters[0] {
-		if r == g.self || g.conf.members[r].Witness || !m.responsive(g, r) || g.progress[r].State == tracker.StateSnapshot || m.refusedRecently(g, r) {
+		if r == g.self || g.conf.members[r].Witness {
+			continue
+		}
+		if !m.responsive(g, r) || g.progress[r].State == tracker.StateSnapshot || m.refusedRecently(g, r) {
 			continue
 		}
 		if best == 0 || m.betterTarget(g, r, best) {
@@ -115,14 +119,14 @@ const fullTransferInterval = 30 * time.Second
 // transferWhileFull transfers the groups that a full host leads to responsive replicas. It skips groups that
 // could not commit without this host, because a full host accepts no entries as a follower.
 func (m *Machine) transferWhileFull() {
-	if !m.stopping && m.now >= m.fullTransferAt && m.transferAll(m.othersCommit, CauseDiskFull) {
+	if !m.stopping && m.now >= m.fullTransferAt && m.transferAll(m.hasQuorumWithoutSelf, CauseDiskFull) {
 		m.fullTransferAt = m.now + fullTransferInterval
 	}
 }
 
-// othersCommit reports whether the responsive members of g, including the arbitrator, form a quorum
+// hasQuorumWithoutSelf reports whether the responsive members of g, including the arbitrator, form a quorum
 // without this host.
-func (m *Machine) othersCommit(g *group) bool {
+func (m *Machine) hasQuorumWithoutSelf(g *group) bool {
 	return g.conf.quorum(func(mem Member) bool {
 		if mem.Witness {
 			l := m.peer(mem.UUID)

@@ -167,7 +167,7 @@ func (reports HealthReports) obstacle(m MemberStatus, lead GroupHealth, mayLackE
 
 // timing holds the inputs for estimating a write stall.
 type timing struct {
-	election, silence time.Duration // as configured
+	election, silence time.Duration // the longest election timeout, and the longest wait for a silent replica
 	exchange          time.Duration // slowest response in the health check, including syncs
 	resend            time.Duration // time until the leader resends log positions to the arbitrator
 }

@@ -27,9 +27,9 @@ type Identity struct {
 	Cluster id.Cluster
 	Host    id.Host
 	Secret  Secret
-	// During a secret rotation both Secret and Former are valid. Afterwards Former is zero.
-	Number uint32 // version of Secret; incremented by each rotation
-	Former Secret
+	// During a secret rotation both Secret and PreviousSecret are valid. Afterwards PreviousSecret is zero.
+	SecretVersion  uint32 // version of Secret; incremented by each rotation
+	PreviousSecret Secret
 }
 
 // A Keyring holds the keys of the clusters that an arbitrator knows. It must not perform I/O.

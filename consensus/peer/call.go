@@ -23,7 +23,7 @@ const (
 	maxPending      = 4096      // outgoing calls awaiting a response; more are refused
 	maxPartialBytes = 256 << 20 // bytes of partly received bodies; more close the connection
 	maxUnread       = 4096      // responses that the peer has not read; it awaits at most maxPending
-	maxMethod       = 64
+	maxMethod       = 64        // bytes in a method name
 )
 
 // The corresponding limits for an unauthenticated peer.
@@ -65,6 +65,8 @@ type outgoing struct {
 	sent   int  // bytes of body that are already in frames
 	begun  bool // the first chunk is in a frame; an empty body also needs one
 }
+
+func (o *outgoing) hasMoreChunks() bool { return !o.begun || o.sent < len(o.body) }
 
 // partialBody is a partly received body. It is owned by the reader.
 type partialBody struct {
@@ -402,6 +404,7 @@ func (c *conn) handle(first request) {
 	}
 }
 
+// answer runs the handler of r and queues its response.
 func (c *conn) answer(r request) {
 	body, err := r.method.run(r.ctx, c.remote, r.body)
 	r.cancel(nil)

@@ -25,7 +25,7 @@ const (
 	maxEntries  = 1 << 18 // total for all messages in a frame
 	// maxBeats limits the messages in a Beats frame, which carries no entries. It protects an
 	// arbitrator's memory from untrusted clusters. A correct sender never exceeds it, because
-	// estimate counts at least 32 bytes per message.
+	// estimateSize counts at least 32 bytes per message.
 	maxBeats = splitBeatsBytes / 32
 )
 
@@ -234,8 +234,7 @@ func (d *decoder) feed(m *Message) {
 	m.Feed = f
 }
 
-// Bits that mark the fields of a Raft message that are present, in wire order. Absent fields are
-// zero.
+// Bits that mark the fields of a Raft message that are present. Absent fields are zero.
 const (
 	hasTerm = 1 << iota
 	hasLogTerm
@@ -248,17 +247,17 @@ const (
 	hasSnapshot
 	hasEntries
 	hasLease
-	hasEnds // From and To differ from those of the Message
-	knownFields
+	hasFromTo         // From and To differ from those of the Message
+	firstUnknownField // the lowest bit that this version rejects
 )
 
 // Bits of an entry's header byte. The two lowest hold the type. The others mark the fields that
 // cannot be derived from the previous entry.
 const (
-	entryType    = 3
-	entryIndex   = 4 // the index is not the previous one plus 1
-	entryTerm    = 8 // the term differs from the previous one
-	entryHeadEnd = 16
+	entryType            = 3
+	entryIndex           = 4 // the index is not the previous one plus 1
+	entryTerm            = 8 // the term differs from the previous one
+	firstUnknownEntryBit = 16
 )
 
 // minEntry is the encoded length of the shortest entry: the header byte and the data length.
@@ -297,7 +296,7 @@ func appendRaft(dst []byte, m *Message) []byte {
 			dst = binary.AppendUvarint(dst, v)
 		}
 	}
-	if fields&hasEnds != 0 {
+	if fields&hasFromTo != 0 {
 		dst = binary.AppendUvarint(dst, r.GetFrom())
 		dst = binary.AppendUvarint(dst, r.GetTo())
 	}
@@ -365,7 +364,7 @@ type raftMessage struct {
 	raftpb.Message
 	kind    raftpb.MessageType
 	numbers [6]uint64 // Term, LogTerm, Index, Commit, Vote, RejectHint
-	ends    [2]uint64 // From, To
+	fromTo  [2]uint64
 }
 
 // raft decodes the output of appendRaft into m.Raft and m.Lease.
@@ -377,7 +376,7 @@ func (d *decoder) raft(m *Message) {
 		return
 	}
 	fields := uint16(d.Byte()) | uint16(d.Byte())<<8
-	if fields >= knownFields {
+	if fields >= firstUnknownField {
 		d.Fail(fmt.Errorf("unknown Raft fields 0x%04x", fields))
 		return
 	}
@@ -388,11 +387,11 @@ func (d *decoder) raft(m *Message) {
 			*field = &r.numbers[i]
 		}
 	}
-	r.ends = [2]uint64{uint64(m.From), uint64(m.To)}
-	if fields&hasEnds != 0 {
-		r.ends = [2]uint64{d.Uvarint(), d.Uvarint()}
+	r.fromTo = [2]uint64{uint64(m.From), uint64(m.To)}
+	if fields&hasFromTo != 0 {
+		r.fromTo = [2]uint64{d.Uvarint(), d.Uvarint()}
 	}
-	r.From, r.To = &r.ends[0], &r.ends[1]
+	r.From, r.To = &r.fromTo[0], &r.fromTo[1]
 	if fields&isReject != 0 {
 		r.Reject = new(true)
 	}
@@ -419,7 +418,7 @@ func (d *decoder) entriesOf(index, term uint64) []*raftpb.Entry {
 	for i := range entries {
 		head := d.Byte()
 		kind := head & entryType
-		if head >= entryHeadEnd || int(kind) >= len(entryTypes) {
+		if head >= firstUnknownEntryBit || int(kind) >= len(entryTypes) {
 			d.Fail(fmt.Errorf("invalid entry header 0x%02x", head))
 		}
 		if index++; head&entryIndex != 0 {

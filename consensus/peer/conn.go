@@ -185,7 +185,8 @@ func (c *conn) push(msgs []Message) bool {
 	// An arbitrator also limits the total of all its queues. An empty queue accepts any size, so
 	// that every connection makes progress.
 	congested := c.owner.isArbitrator() && c.owner.queued.Load() > maxArbitratorQueueBytes
-	ok := c.mu.err == nil && (c.mu.bytes+size <= limit && !congested || c.mu.bytes == 0)
+	hasRoom := c.mu.bytes+size <= limit && !congested
+	ok := c.mu.err == nil && (hasRoom || c.mu.bytes == 0)
 	if ok {
 		c.mu.queue = append(c.mu.queue, frames...)
 		c.mu.bytes += size
@@ -205,9 +206,9 @@ func (c *conn) splitFrames(msgs []Message) (frames []queued) {
 		limit = splitBeatsBytes
 	}
 	for len(msgs) > 0 {
-		n, size := 1, estimate(msgs[:1])
+		n, size := 1, estimateSize(msgs[:1])
 		for n < len(msgs) && n < splitMessages {
-			more := estimate(msgs[n : n+1])
+			more := estimateSize(msgs[n : n+1])
 			if size+more > limit {
 				break
 			}
@@ -219,8 +220,8 @@ func (c *conn) splitFrames(msgs []Message) (frames []queued) {
 	return frames
 }
 
-// estimate returns the approximate encoded size of msgs in bytes.
-func estimate(msgs []Message) int {
+// estimateSize returns the approximate encoded size of msgs in bytes.
+func estimateSize(msgs []Message) int {
 	n := 0
 	for i := range msgs {
 		n += 32
@@ -396,7 +397,7 @@ func (c *conn) fill(buf []byte) ([]byte, error) {
 	finished := 0
 	for len(buf) < batchBytes && finished < len(bodies) {
 		for _, o := range bodies {
-			if o.sent < len(o.body) || !o.begun {
+			if o.hasMoreChunks() {
 				if buf = c.appendChunk(buf, o); o.sent == len(o.body) {
 					finished++
 				}
@@ -436,7 +437,7 @@ func (c *conn) forgetFinished() {
 	defer c.mu.Unlock()
 	var rest []*outgoing
 	for _, o := range c.mu.bodies {
-		if !o.begun || o.sent < len(o.body) {
+		if o.hasMoreChunks() {
 			rest = append(rest, o)
 		}
 	}

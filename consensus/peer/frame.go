@@ -19,11 +19,11 @@ type frameType uint8
 
 const (
 	frameNop        frameType = 1 // keep-alive
-	frameMessages   frameType = 2 // AppendMessages
+	frameMessages   frameType = 2 // messages, encoded by AppendMessages
 	frameRequest    frameType = 3 // a chunk of a request
 	frameReply      frameType = 4 // a chunk of a response
 	frameCancel     frameType = 5 // the caller cancelled a call
-	frameLineage    frameType = 6 // AppendLineage, in the handshake only
+	frameLineage    frameType = 6 // encoded by AppendLineage, in the handshake only
 	frameVerdict    frameType = 7 // result of verifying the peer's lineage, in the handshake only
 	frameSequence   frameType = 8 // the sender's WAL sequence number
 	frameProbe      frameType = 9 // liveness probe; frameProbeReply is the response

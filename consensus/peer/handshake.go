@@ -34,8 +34,9 @@ import (
 //     a member (the Noise XX pattern, without identity hiding);
 //   - between hosts, the cluster's secret;
 //   - between a host and an arbitrator, a fourth Diffie-Hellman secret: the arbitrator's
-//     ephemeral key with the cluster's VotesKey, because an arbitrator has no cluster secret;
-//   - for a non-member that has one, the admission key.
+//     ephemeral key with the cluster's VotesKey. That public key is derived from the cluster's
+//     secret, and an arbitrator stores it instead of the secret;
+//   - for a non-member that has one, the admission key (the enrolKey or joinKey file).
 //
 // Lineages and their verdicts (R42 in docs/internals/quorum.md) are encrypted. Unauthenticated
 // peers skip that exchange.
@@ -58,17 +59,17 @@ type keys struct {
 	diallerProof, acceptorProof []byte
 }
 
-// pair is the input of one key agreement: a local private key and a public key of the peer.
-type pair struct {
+// keyAgreement is the input of one key agreement: a local private key and a public key of the peer.
+type keyAgreement struct {
 	own    *ecdh.PrivateKey
 	theirs [32]byte
 }
 
-// deriveKeys derives the keys and proofs from the key agreements in pairs, which are in the
+// deriveKeys derives the keys and proofs from the key agreements, which are in the
 // dialler's order, from secret, which may be zero, and from the transcript in messages.
-func deriveKeys(pairs []pair, secret Secret, messages ...[]byte) (k keys, err error) {
+func deriveKeys(agreements []keyAgreement, secret Secret, messages ...[]byte) (k keys, err error) {
 	shared := make([]byte, 0, 4*32)
-	for _, p := range pairs {
+	for _, p := range agreements {
 		public, err := ecdh.X25519().NewPublicKey(p.theirs[:])
 		if err != nil {
 			return k, fmt.Errorf("read public key: %w", err)
@@ -119,6 +120,19 @@ func (e *refusedError) Error() string {
 	return e.verdict.String()
 }
 
+// Is makes errors.Is(err, ErrSelf) and the like work.
+func (e *refusedError) Is(target error) bool {
+	switch e.verdict {
+	case verdictSelf:
+		return target == ErrSelf
+	case verdictNeedsKey:
+		return target == ErrNeedsKey
+	case verdictOtherSecret:
+		return target == ErrOtherSecret
+	}
+	return false
+}
+
 var (
 	// errSecret means that the peer failed to prove the cluster's secret or the admission key.
 	errSecret = errors.New("the peer does not have the cluster's secret")
@@ -144,14 +158,16 @@ type credentials struct {
 //	verdictIntroduce         arbitrator   admission key, if any   the cluster's VotesKey
 //	verdictUnauthenticated   either       admission key, if any   none
 //
+// verdictIntroduce means that the cluster is not enrolled at the arbitrator yet.
+//
 // During a secret rotation, the acceptor's hello selects the version of the secret. It is an error
 // if the verdict is a rejection or does not fit the dialler's hello, if an unexpected peer
 // answered, or if only the dialler has an admission key where one applies.
-func (c *credentials) keyInputs(own, theirs *hello) (secret Secret, extra []pair, err error) {
+func (c *credentials) keyInputs(own, theirs *hello) (secret Secret, extra []keyAgreement, err error) {
 	refuse := &refusedError{theirs.verdict, theirs.uuid()}
 	toArbitrator := own.votes.Newest != VotesKey{}
 	switch v := theirs.verdict; {
-	case v >= verdictVersion: // any rejection
+	case v.rejects():
 		return secret, nil, refuse
 	case own.expected != (id.UUID{}) && theirs.uuid() != own.expected:
 		return secret, nil, &refusedError{verdictOtherUUID, theirs.uuid()}
@@ -165,9 +181,9 @@ func (c *credentials) keyInputs(own, theirs *hello) (secret Secret, extra []pair
 	case (v == verdictMember || v == verdictIntroduce) && toArbitrator:
 		clusterSecret := c.self.Secret
 		if theirs.secretVersion != own.secretVersion {
-			clusterSecret = c.self.Former
+			clusterSecret = c.self.PreviousSecret
 		}
-		extra = []pair{{clusterSecret.votesKey(), theirs.ephemeral}}
+		extra = []keyAgreement{{clusterSecret.votesKey(), theirs.ephemeral}}
 		if v == verdictMember {
 			return secret, extra, nil
 		}
@@ -206,8 +222,8 @@ func dialHandshake(rw io.ReadWriter, own hello, c credentials, lineages lineageE
 	if err != nil {
 		return s, err
 	}
-	pairs := append([]pair{{ephemeral, theirs.ephemeral}, {ephemeral, theirs.directory}, {c.directory, theirs.ephemeral}}, extra...)
-	k, err := deriveKeys(pairs, secret, ownBytes, theirBytes)
+	agreements := append([]keyAgreement{{ephemeral, theirs.ephemeral}, {ephemeral, theirs.directory}, {c.directory, theirs.ephemeral}}, extra...)
+	k, err := deriveKeys(agreements, secret, ownBytes, theirBytes)
 	if err != nil {
 		return s, err
 	}
@@ -266,7 +282,7 @@ func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, de
 	copy(own.ephemeral[:], ephemeral.PublicKey().Bytes())
 	own.verdict, own.secretVersion, own.keyed = decided.verdict, decided.secretVersion, decided.keyed
 	answer := own.append(nil)
-	if decided.verdict >= verdictVersion { // any rejection
+	if decided.verdict.rejects() {
 		if _, err := rw.Write(answer); err != nil {
 			return s, err
 		}
@@ -274,11 +290,11 @@ func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, de
 	}
 	// These mirror the key agreements of dialHandshake, in the same order, so both sides get the same
 	// secrets.
-	pairs := []pair{{ephemeral, theirs.ephemeral}, {directory, theirs.ephemeral}, {ephemeral, theirs.directory}}
+	agreements := []keyAgreement{{ephemeral, theirs.ephemeral}, {directory, theirs.ephemeral}, {ephemeral, theirs.directory}}
 	if decided.votes != (VotesKey{}) {
-		pairs = append(pairs, pair{ephemeral, decided.votes})
+		agreements = append(agreements, keyAgreement{ephemeral, decided.votes})
 	}
-	k, err := deriveKeys(pairs, decided.secret, theirBytes, answer)
+	k, err := deriveKeys(agreements, decided.secret, theirBytes, answer)
 	if err != nil {
 		return s, err
 	}

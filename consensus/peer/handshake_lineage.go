@@ -160,7 +160,8 @@ func verdictError(s *session, ownVerdict error, peerVerdict string) error {
 }
 
 // notifyIfStale calls OnRejectedAsStale if err shows that the peer rejected this directory as stale. It
-// ignores a peer that has not proved the secret, as is the case in an introduction.
+// ignores a peer that has not proved the secret, as is the case when an arbitrator does not know the
+// cluster yet (Remote.Introduced).
 func (n *Net) notifyIfStale(err error) {
 	if stale, ok := errors.AsType[*staleError](err); ok && stale.rejectedByPeer && !stale.remote.Introduced && n.cfg.OnRejectedAsStale != nil {
 		n.cfg.OnRejectedAsStale(stale.remote, stale.peerVerdict)

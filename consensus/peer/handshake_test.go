@@ -78,7 +78,7 @@ var errRefused = errors.New("refused")
 func TestHandshakeCredentials(t *testing.T) {
 	keys := host1.VotesKeys()
 	changed := host1
-	changed.Number, changed.Secret, changed.Former = 1, Secret{7}, testSecret
+	changed.SecretVersion, changed.Secret, changed.PreviousSecret = 1, Secret{7}, testSecret
 	impostor := callerOf(1, host1)
 	impostor.directory = keyOf(3).private() // its hello still claims to be directory 1
 	keyed := callerOf(1, host1)

@@ -15,6 +15,10 @@ import (
 // (handshake.go, docs/internals/format/wire.md). The dialler's hello states its identity. The
 // acceptor's also carries a verdict, which accepts or rejects the dialler. A hello is sent in the
 // clear, and is not authenticated until the handshake has verified its sender's proof.
+//
+// A peer is identified by the key of its data directory. A member also proves the cluster's secret,
+// which an arbitrator verifies with public keys derived from it (VotesKeys). An admission key is a
+// pre-shared key for non-members: a joining host, or a cluster that is new to an arbitrator.
 
 var (
 	magic = [4]byte{'T', 'A', 'R', 'B'}
@@ -64,6 +68,9 @@ var verdictTexts = map[verdict]string{
 	verdictOtherSecret:     "the arbitrator has a different secret for this cluster ID",
 }
 
+// rejects reports whether v refuses the connection.
+func (v verdict) rejects() bool { return v >= verdictVersion }
+
 func (v verdict) String() string {
 	return cmp.Or(verdictTexts[v], fmt.Sprintf("verdict %d", uint8(v)))
 }
@@ -71,7 +78,7 @@ func (v verdict) String() string {
 // hello is the first message from each side.
 type hello struct {
 	verdict verdict // acceptor only
-	class   Class   // dialler only
+	class   Class   // the traffic that the connection carries; dialler only
 	// keyed means, from the dialler, that it can prove an admission key. From the acceptor, it
 	// means that both sides must prove it.
 	keyed         bool
@@ -82,7 +89,7 @@ type hello struct {
 	secretVersion uint32    // the dialler's newest, or the one that the acceptor chose
 	directory     [32]byte  // public half of the directory's Key
 	ephemeral     [32]byte  // X25519 public key for this connection only
-	votes         VotesKeys // dialler only, to an arbitrator; Number equals secretVersion
+	votes         VotesKeys // dialler only, to an arbitrator; its SecretVersion equals secretVersion
 	addr          string
 }
 
@@ -149,7 +156,7 @@ func parseHello(b []byte) (h hello) {
 	h.secretVersion = binary.LittleEndian.Uint32(b[31:])
 	copy(h.directory[:], b[35:])
 	copy(h.ephemeral[:], b[67:])
-	h.votes.Number = h.secretVersion
+	h.votes.SecretVersion = h.secretVersion
 	copy(h.votes.Newest[:], b[99:])
 	copy(h.votes.Former[:], b[131:])
 	h.addr = string(b[helloFixed:])

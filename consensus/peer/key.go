@@ -76,24 +76,24 @@ func (s Secret) votesKey() *ecdh.PrivateKey {
 
 // VotesKeys holds the keys for the valid secrets of a cluster.
 type VotesKeys struct {
-	Number uint32   // version of the newest secret
-	Newest VotesKey // zero if the cluster is unknown
-	Former VotesKey // key for the previous secret; zero once that is revoked
+	SecretVersion uint32   // version of the newest secret
+	Newest        VotesKey // zero if the cluster is unknown
+	Former        VotesKey // key for the previous secret; zero once that is revoked
 }
 
 // VotesKeys returns the public keys of i, which may be given to an arbitrator.
 func (i *Identity) VotesKeys() VotesKeys {
-	k := VotesKeys{Number: i.Number, Newest: VotesKey(i.Secret.votesKey().PublicKey().Bytes())}
-	if i.Former != (Secret{}) {
-		k.Former = VotesKey(i.Former.votesKey().PublicKey().Bytes())
+	k := VotesKeys{SecretVersion: i.SecretVersion, Newest: VotesKey(i.Secret.votesKey().PublicKey().Bytes())}
+	if i.PreviousSecret != (Secret{}) {
+		k.Former = VotesKey(i.PreviousSecret.votesKey().PublicKey().Bytes())
 	}
 	return k
 }
 
-// Follows reports whether k is a later stage of secret rotation than old. A rotation first adds a
+// NewerThan reports whether k is a later stage of secret rotation than old. A rotation first adds a
 // secret, and then revokes the previous one.
-func (k VotesKeys) Follows(old VotesKeys) bool {
-	return k.Number > old.Number || k.Number == old.Number && k.Former == VotesKey{} && old.Former != VotesKey{}
+func (k VotesKeys) NewerThan(old VotesKeys) bool {
+	return k.SecretVersion > old.SecretVersion || k.SecretVersion == old.SecretVersion && k.Former == VotesKey{} && old.Former != VotesKey{}
 }
 
 // Has reports whether key is valid.
@@ -113,12 +113,12 @@ func (k VotesKeys) common(known VotesKeys) (key VotesKey, former bool) {
 }
 
 // secret returns the secret with the given version, and reports whether it is valid.
-func (i *Identity) secret(number uint32) (Secret, bool) {
+func (i *Identity) secret(version uint32) (Secret, bool) {
 	switch {
-	case number == i.Number:
+	case version == i.SecretVersion:
 		return i.Secret, true
-	case number+1 == i.Number && i.Former != Secret{}:
-		return i.Former, true
+	case version+1 == i.SecretVersion && i.PreviousSecret != Secret{}:
+		return i.PreviousSecret, true
 	}
 	return Secret{}, false
 }

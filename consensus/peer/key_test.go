@@ -49,21 +49,21 @@ func TestSecretRotation(t *testing.T) {
 				m.Send(uuidOf(9), Beats, beat(1))
 				synctest.Wait()
 				if heard != to.VotesKeys() {
-					t.Errorf("the arbitrator got secret %d from host %d, want %d", heard.Number, m.uuid[0], to.Number)
+					t.Errorf("the arbitrator got secret %d from host %d, want %d", heard.SecretVersion, m.uuid[0], to.SecretVersion)
 				}
-				if heard.Follows(ring[testCluster]) {
+				if heard.NewerThan(ring[testCluster]) {
 					ring[testCluster] = heard
 				}
 			}
 		}
-		next := Identity{Cluster: testCluster, Secret: Secret{8}, Number: 1, Former: testSecret}
+		next := Identity{Cluster: testCluster, Secret: Secret{8}, SecretVersion: 1, PreviousSecret: testSecret}
 		change(next)
 		wantEvents(t, a, "3 down")
 		wantEvents(t, b, "3 down")
 		if got := fmt.Sprint(dropped.takeEvents()); !strings.Contains(got, "1 down") || !strings.Contains(got, "2 down") {
 			t.Errorf("the dropped host got events %v", got)
 		}
-		next.Former = Secret{}
+		next.PreviousSecret = Secret{}
 		change(next)
 		for _, m := range all {
 			wantEvents(t, m)
@@ -83,7 +83,7 @@ func TestSecretRotation(t *testing.T) {
 
 func TestVotesKeysFollow(t *testing.T) {
 	at := func(number uint32, former bool) VotesKeys {
-		k := VotesKeys{Number: number, Newest: VotesKey{byte(number + 1)}}
+		k := VotesKeys{SecretVersion: number, Newest: VotesKey{byte(number + 1)}}
 		if former {
 			k.Former = VotesKey{byte(number)}
 		}
@@ -92,8 +92,8 @@ func TestVotesKeysFollow(t *testing.T) {
 	order := []VotesKeys{at(0, false), at(1, true), at(1, false), at(2, true), at(2, false)}
 	for i, k := range order {
 		for j, old := range order {
-			if k.Follows(old) != (i > j) {
-				t.Errorf("%+v follows %+v: %v", k, old, k.Follows(old))
+			if k.NewerThan(old) != (i > j) {
+				t.Errorf("%+v follows %+v: %v", k, old, k.NewerThan(old))
 			}
 		}
 	}

@@ -19,6 +19,9 @@ import (
 // link's goroutine (run) dials missing connections with backoff, probes whether a lost peer's process
 // has exited, and reports changes to Config.OnLink. Rules such as R32 are in docs/internals/quorum.md.
 //
+// Two hosts have one connection for each Class: Beats for heartbeats and votes, Bulk for Raft
+// appends, and classCalls for RPCs. Four types describe a link:
+//
 //	link      the state that run shares with the Net and its connections, under Net.mu
 //	linkCopy  a copy of that state, so that run can dial without the lock
 //	dialler   the backoff and the timers, private to run
@@ -123,8 +126,9 @@ func (l *link) takeCopy() linkCopy {
 		return v
 	}
 	for _, class := range []Class{Beats, classCalls, Bulk} {
-		// Dial a connection that is absent or must be renewed. An arbitrator needs only Beats.
-		if (l.conns[class] == nil || class == Beats && l.renew) && (class == Beats || !l.peer.Arbitrator) {
+		needed := class == Beats || !l.peer.Arbitrator // an arbitrator needs only Beats
+		renew := class == Beats && l.renew
+		if needed && (l.conns[class] == nil || renew) {
 			v.missing = append(v.missing, class)
 		}
 	}

@@ -94,8 +94,8 @@ const leaderGone = "LeaderGone"
 // arbitrator granted to that host (R26).
 func LeaderGone(u id.UUID) []byte { return append([]byte(leaderGone), u[:]...) }
 
-// GoneLeader decodes a context created by LeaderGone. ok is false for any other context.
-func GoneLeader(context []byte) (u id.UUID, ok bool) {
+// ParseLeaderGone decodes a context created by LeaderGone. ok is false for any other context.
+func ParseLeaderGone(context []byte) (u id.UUID, ok bool) {
 	rest, found := bytes.CutPrefix(context, []byte(leaderGone))
 	if !found || len(rest) != len(u) {
 		return id.UUID{}, false

@@ -416,7 +416,7 @@ func TestFullQueue(t *testing.T) {
 				t.Fatal("the queue is unbounded")
 			}
 		}
-		if got := sent * estimate(batch); got < maxBeatsQueueBytes/2 || got > 2*maxBeatsQueueBytes {
+		if got := sent * estimateSize(batch); got < maxBeatsQueueBytes/2 || got > 2*maxBeatsQueueBytes {
 			t.Errorf("%d bytes were queued, the bound is %d", got, maxBeatsQueueBytes)
 		}
 		close(hold)

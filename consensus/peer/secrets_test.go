@@ -26,7 +26,7 @@ func TestFormerSecretAdmitsOnlyPeers(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		wantEvents(t, b, "1 up")
 		wantEvents(t, dropped, "1 up")
-		a.SetIdentity(Identity{Cluster: testCluster, Host: 1, Secret: Secret{7}, Number: 1, Former: testSecret})
+		a.SetIdentity(Identity{Cluster: testCluster, Host: 1, Secret: Secret{7}, SecretVersion: 1, PreviousSecret: testSecret})
 		time.Sleep(10 * time.Second)
 		wantEvents(t, b)
 		if events := dropped.takeEvents(); !slices.Contains(events, "1 down") || slices.Contains(events, "1 up") {

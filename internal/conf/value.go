@@ -15,7 +15,7 @@ import (
 )
 
 // This file parses and formats the values of configuration keys: numbers, durations, sizes,
-// addresses and secret keys. The type of a key's field in Config selects the syntax.
+// addresses, labels and secret keys. The type of a key's field in Config selects the syntax.
 
 // kind is the syntax of a key whose field is a string. It is zero for other keys.
 type kind uint8
@@ -37,7 +37,7 @@ const keyBytes = 32
 func (k *key) set(value string) error {
 	switch field := k.field.(type) {
 	case *string:
-		s, err := k.text(value)
+		s, err := k.parseString(value)
 		if err != nil {
 			return err
 		}
@@ -111,8 +111,8 @@ func (k *key) get() string {
 	panic("conf: unsupported field type for key " + k.name)
 }
 
-// text validates and normalizes the value of a key whose field is a string.
-func (k *key) text(value string) (string, error) {
+// parseString validates and normalizes the value of a key whose field is a string.
+func (k *key) parseString(value string) (string, error) {
 	if value == "" {
 		if k.kind == kindPath && k.defaultValue != "" {
 			return "", errors.New("a path is required")

@@ -15,7 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 )
 
-// Bytes is the length of a secret.
+// Bytes is the length of a key.
 const Bytes = 32
 
 // maxFileBytes limits the bytes read from a key file. A key is one short line.

@@ -33,7 +33,7 @@ const Max Level = 127
 func (l Level) Has(feature Level) bool { return l >= feature }
 
 // Of returns the level that is needed to read v: the highest level of its non-zero fields. A field
-// declares its level with a struct tag such as `level:"1"`.
+// declares its level with a struct tag such as `level:"1"`. Of does not look inside maps.
 func Of(v any) Level { return of(reflect.ValueOf(v)) }
 
 func of(v reflect.Value) (required Level) {

@@ -57,8 +57,8 @@ type limits struct {
 
 // limit is the state of one message.
 type limit struct {
-	bucket  rate.Bucket
-	skipped int // records dropped since the last one that passed
+	bucket  rate.Bucket // measures tokens in time: each record costs one interval
+	skipped int         // records dropped since the last one that passed
 }
 
 // allow takes a token for message. If there is one, it also returns the number of

@@ -1,5 +1,6 @@
 // Package loop starts and stops background loops, and provides the ways in which they
-// wait: a wake-up signal, and pauses and periodic ticks that end with a context.
+// wait: a wake-up for one loop (Waker), a broadcast to many (Signal), and pauses and periodic ticks
+// that end with a context.
 package loop
 
 import (
@@ -29,9 +30,9 @@ type Waker chan struct{}
 func NewWaker() Waker { return make(Waker, 1) }
 
 // Wake wakes the loop, either now or at its next receive. It never blocks.
-func (b Waker) Wake() {
+func (w Waker) Wake() {
 	select {
-	case b <- struct{}{}:
+	case w <- struct{}{}:
 	default:
 	}
 }

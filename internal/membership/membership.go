@@ -160,7 +160,7 @@ type Host struct {
 	UUID     id.UUID
 	Dnode    id.Host
 	EndPoint string // its advertised endpoint
-	Start    uint64
+	Start    uint64 // see Config.Start
 	State    State
 	Since    time.Time // when State was observed
 }

@@ -36,7 +36,7 @@ func (p *parser) create() Statement {
 		s.Given = p.settings()
 		s.NoReplicate = p.accept("replicate") && p.uint(1) == 0
 		s.Restored = p.accept("restored")
-		s.Options = p.applied(DefaultOptions(), s.Given)
+		s.Options = p.applySettings(DefaultOptions(), s.Given)
 		return s
 	case p.accept("stable"):
 		return p.createTable(true)
@@ -104,7 +104,7 @@ func (p *parser) alter() Statement {
 				p.fail(errorf(CodeDatabaseOpt, "Invalid database option: %s is fixed when a database is created", g.Option))
 			}
 		}
-		p.applied(DefaultOptions(), s.Given) // checks the options against each other
+		p.applySettings(DefaultOptions(), s.Given) // checks the options against each other
 		return s
 	case p.accept("table"):
 		return p.alterTable(false)

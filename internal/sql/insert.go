@@ -269,12 +269,12 @@ func (r *reader) rowNumber() int {
 func (r *reader) badDelimiter(first token) {
 	p := r.p
 	if p.isSymbol(",") || p.isSymbol(")") {
-		few := "few"
+		fewOrMany := "few"
 		if p.isSymbol(",") {
-			few = "many"
+			fewOrMany = "many"
 		}
 		p.fail(errorf(CodeColumnCount, "Illegal number of columns: too %s values in row %d, for %d columns, at \"%s\"",
-			few, r.rowNumber(), len(r.plan), clip(p.src[first.pos:])))
+			fewOrMany, r.rowNumber(), len(r.plan), clip(p.src[first.pos:])))
 		return
 	}
 	p.unexpected()

@@ -148,8 +148,8 @@ func (l *lexer) skipDigits(i int) int {
 func (l *lexer) number(start int) token {
 	i := l.skipDigits(start)
 	t := token{kind: integer, pos: start}
-	whole := i < len(l.src) && i == start+1 && l.src[start] == '0'
-	if whole && (l.src[i] == 'x' || l.src[i] == 'X' ||
+	loneZero := i < len(l.src) && i == start+1 && l.src[start] == '0'
+	if loneZero && (l.src[i] == 'x' || l.src[i] == 'X' ||
 		(l.src[i]|0x20 == 'b' && i+1 < len(l.src) && isDigit(l.src[i+1]))) {
 		l.pos = l.skipWord(i)
 		t.text = l.src[start:l.pos]

@@ -261,8 +261,8 @@ func formatMinutes(n int64) string {
 	return fmt.Sprintf("%dm", n)
 }
 
-// applied calls Apply and records its error in the parser.
-func (p *parser) applied(base DatabaseOptions, given []Setting) DatabaseOptions {
+// applySettings calls Apply and records its error in the parser.
+func (p *parser) applySettings(base DatabaseOptions, given []Setting) DatabaseOptions {
 	o, err := Apply(base, given)
 	p.check(err)
 	return o

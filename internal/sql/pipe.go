@@ -135,9 +135,9 @@ func (p *parser) skipPipe() Statement {
 	return &SkipPipe{Name: name, Vgroup: vgroup, Index: index}
 }
 
-// MaxLast is how long hosts retain the history of pipe metrics. It is the longest duration that
-// SHOW REPLICATION METRICS LAST accepts.
-const MaxLast = 24 * time.Hour
+// PipeMetricsRetention is how long hosts retain the history of pipe metrics. It is the longest
+// duration that SHOW REPLICATION METRICS LAST accepts.
+const PipeMetricsRetention = 24 * time.Hour
 
 // lastSpan parses [LAST duration].
 func (p *parser) lastSpan() Duration {
@@ -145,7 +145,7 @@ func (p *parser) lastSpan() Duration {
 		return Duration{}
 	}
 	d := p.duration()
-	if length, _ := d.Fixed(); length < time.Second || length > MaxLast {
+	if length, _ := d.Fixed(); length < time.Second || length > PipeMetricsRetention {
 		p.fail(errorf(CodeOutOfRange, "Value out of range: LAST takes 1s to 1d; without it, the totals since the hosts started are shown"))
 	}
 	return d
@@ -396,6 +396,7 @@ func (s PipeSink) String() string {
 	return strings.Join(l, ", ")
 }
 
+// pipeKeyTable documents the keys for the SQL manual in grammar.go.
 func pipeKeyTable() [][]string {
 	return [][]string{
 		{"key", "value"},

@@ -8,8 +8,9 @@ import (
 	"time"
 )
 
-// This file holds the statements about sites and roles. Each has its type, parser, String method and
-// permissions here. All of them require a super user. Site names are folded to lower case, as labels are.
+// This file holds the statements about sites, the roles of dnodes and the option DEGRADE. All of
+// them require a super user. Site names are folded to lower case, as labels are. The three ALTER
+// CLUSTER statements are parsed with the other forms of ALTER CLUSTER, and the rest are parsed here.
 
 type (
 	// AlterPrimarySite is ALTER CLUSTER PRIMARY SITE 'site'. An empty Site means none.
@@ -33,7 +34,8 @@ type (
 		Undo bool
 	}
 
-	// Degrade is ALTER DATABASE db DEGRADE {NEVER | DEFAULT | duration}.
+	// Degrade is ALTER DATABASE db DEGRADE {NEVER | DEFAULT | duration}. It sets how long writes are
+	// refused before they are acknowledged with one copy. DEFAULT never refuses them.
 	Degrade struct {
 		Database string
 		After    time.Duration // whole seconds; zero for DEFAULT, or DegradeNever

@@ -166,7 +166,7 @@ func printList(b []byte, list []Expr) []byte {
 	return b
 }
 
-func join(list []Expr) string { return string(printList(nil, list)) }
+func joinExprs(list []Expr) string { return string(printList(nil, list)) }
 
 // SQL formats v as an SQL literal. BOOL, DOUBLE and VARCHAR values keep their types when parsed
 // again, as does a BIGINT UNSIGNED that exceeds BIGINT. Other integers and timestamps become
@@ -334,7 +334,7 @@ func (u Using) String() string {
 	if len(u.Tags) > 0 {
 		out += " (" + joinNames(u.Tags) + ")"
 	}
-	return out + " TAGS (" + join(u.Values) + ")"
+	return out + " TAGS (" + joinExprs(u.Values) + ")"
 }
 
 // String implements Statement.
@@ -451,7 +451,7 @@ func (w *Window) String() string {
 	case FillNone:
 		return out
 	case FillValue:
-		return out + " FILL(VALUE, " + join(w.Values) + ")"
+		return out + " FILL(VALUE, " + joinExprs(w.Values) + ")"
 	}
 	return out + " FILL(" + w.Fill.String() + ")"
 }

@@ -298,7 +298,7 @@ func (d Duration) Ticks(p Precision) (int64, bool) {
 	return int64(fixed / p.Unit()), ok
 }
 
-// duration parses a span token.
+// duration parses a number with a unit of time, such as 10s.
 func (p *parser) duration() Duration {
 	if p.tok.kind != span {
 		p.unexpected()

@@ -7,7 +7,8 @@ import "slices"
 // type.
 
 // AppendTyped is like Insert.Read for typed values. names is the column list, and values holds
-// one or more rows, one after another. It copies the values.
+// one or more rows, one after another. It copies the values. It returns the batch that received
+// them, and the index of the first new row in it.
 func (s *Batches) AppendTyped(table []Column, names []string, values []Value) (rows *Rows, first int, err error) {
 	b, err := s.batchFor(table, names)
 	if err != nil {
@@ -27,6 +28,7 @@ func (s *Batches) AppendTyped(table []Column, names []string, values []Value) (r
 	return &b.rows, first, nil
 }
 
+// appendTyped checks v and appends it to the slot's column. s.values is nil for the timestamp column.
 func (s *slot) appendTyped(v Value) error {
 	switch err := checkTyped(s.column, v); {
 	case err != nil:

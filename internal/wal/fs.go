@@ -11,7 +11,7 @@ import (
 
 // This file declares the file operations that the log needs, and implements them on a real
 // directory. All I/O of the package goes through FS, so tests can run the real log on a simulated
-// disk.
+// disk. OptionsFor chooses the segment size for a real disk.
 
 // FS is the directory that holds a log. DirFS implements it on the real file system, and
 // waltest.Disk simulates the loss of unsynced data.

@@ -249,8 +249,7 @@ func (x *entryIndex) relocate(seg *segment, b *entryBlock, off, bytes int64) {
 	x.sealed = true
 }
 
-// between returns the extents of the entries lo to hi, or false if some are
-// missing.
+// between returns the extents of the entries in [lo, hi], or false if some are missing.
 func (x *entryIndex) between(lo, hi id.Index) ([]extent, bool) {
 	var out []extent
 	for i := range x.runs {

@@ -14,6 +14,9 @@ import (
 
 // This file holds the Log and its Append. Append encodes each Op into the write buffer (tail.go) and
 // applies it to its group's in-memory state (group.go) at once, before it is durable. Log.mu guards both.
+//
+// The log is a sequence of segment files. Each begins with a summary of the state of all groups.
+// A batch is the numbered set of records that one Flush ends.
 
 // Options configures a Log. Zero values select the defaults.
 type Options struct {

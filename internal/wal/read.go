@@ -7,9 +7,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file reads entries, from any goroutine. A read finds an extent (index.go) under Log.mu and
-// pins its segment, so that Maintain cannot recycle it. It then decodes the bytes without the lock,
-// from a cached slab (tail.go) or from the file. An I/O error or a bad checksum poisons the log.
+// This file reads entries, from any goroutine. A read finds an extent (index.go) under Log.mu: the
+// byte range of a segment file that holds consecutive entries of one group. It pins the segment, so
+// that Maintain cannot recycle it. It then decodes the bytes without the lock, from the file or from
+// a slab (tail.go), a buffer of recently written bytes.
+//
+// An I/O error or a bad checksum poisons the log: all later reads and writes fail.
 
 // Term returns the term of an entry, or of the position after which the log
 // starts, without I/O.

@@ -10,7 +10,8 @@ import (
 )
 
 // This file defines the framing and the checksums of the records in a segment file. It keeps no
-// state. change.go and summary.go define the bodies of the records.
+// state. change.go and summary.go define the bodies of the records. The summary is the first
+// records of a segment, which restate the state of all groups.
 
 // A segment is a header followed by records, each aligned to 8 bytes:
 //

@@ -7,6 +7,9 @@ import "fmt"
 // Flush or a rollover appends. Batches are numbered in order. Log.mu guards the tail; Flush and
 // Sync release it during I/O.
 //
+// A segment is one file of the log. Records go to the active segment, which starts with a summary
+// of all groups. A spare is a segment that was prepared in advance for a rollover.
+//
 // Invariant: a slab stays in memory until it is durable, and only one segment has unsynced writes.
 
 // slabBytes is the usual capacity of a slab: large enough that few records start a new one, and

@@ -14,7 +14,7 @@ import (
 // their data is durable, always in order. The reserve is the spare segments that entries may not
 // use on a full disk (pool.go).
 
-// retryInterval is the retry interval while the disk is full.
+// retryInterval is the retry interval while the disk is full, and the period of maintain.
 const retryInterval = time.Second
 
 // WriterConfig holds the callbacks of a Writer. Run calls them one at a time. They must not block.

@@ -38,7 +38,7 @@ func (c SetArbitrator) apply(v *meta.View, now time.Time) meta.Result {
 	v.Arbitrator = next
 	if was.EndPoint != next.EndPoint {
 		v.Former = append(v.Former, was)
-		undrain(v, 0)
+		undrain(v, 0) // zero means the arbitrator
 	}
 	pruneFormerArbitrators(v)
 	bindWitnesses(v)

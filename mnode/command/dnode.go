@@ -114,7 +114,7 @@ func checkAdmission(d meta.Dnode, u id.UUID, vouched bool) error {
 	return nil
 }
 
-// MoveDnode records the new address of a member.
+// MoveDnode records the new address of a dnode. It moves no replicas.
 type MoveDnode struct {
 	UUID     id.UUID
 	EndPoint string
@@ -128,7 +128,7 @@ func (c MoveDnode) apply(v *meta.View, _ time.Time) meta.Result {
 	if !ok || d.Dropped {
 		return Reject(meta.CodeNoDnode, "Dnode does not exist: no member has directory %s", c.UUID.Short())
 	}
-	// Two members never share an end point. The previous holder of this one must have moved too,
+	// Two dnodes never share an end point. The previous holder of this one must have moved too,
 	// so it gets the vacated end point until it reports its new one.
 	if other, taken := v.DnodeAt(c.EndPoint); taken {
 		mutableDnode(v, other.ID).EndPoint = d.EndPoint
@@ -137,8 +137,9 @@ func (c MoveDnode) apply(v *meta.View, _ time.Time) meta.Result {
 	return meta.Result{Number: uint64(d.ID)}
 }
 
-// DropDnode starts the removal of a dnode. For a dnode that was dropped automatically, it
-// acknowledges the removal instead.
+// DropDnode starts the removal of a dnode. The master drops a dnode automatically (Overdue) once it
+// has been offline for longer than the setting offlineThreshold. An operator's DropDnode for such a
+// dnode only acknowledges that removal.
 type DropDnode struct {
 	Dnode   id.Host
 	Overdue bool `json:",omitempty"` // set by the master after offlineThreshold

@@ -9,8 +9,8 @@ import (
 )
 
 // This file holds the command that maintains View.Failovers, the history of leader changes that
-// operators see. The history has one record per Failover.Name, and drops the oldest when it is
-// full.
+// operators see. The history has one record per Failover.Name (the first group that changed its
+// leader, and its new term), and drops the oldest when it is full.
 
 // NoteFailover records a leader change or updates its record.
 type NoteFailover struct{ Failover meta.Failover }
@@ -30,7 +30,8 @@ func (c NoteFailover) apply(v *meta.View, _ time.Time) meta.Result {
 	return meta.Result{}
 }
 
-// maxEnded bounds Failover.Ended. A new leader reports fewer entries.
+// maxEnded bounds Failover.Ended, which lists the former leader's terms by group. A new leader
+// reports fewer than that.
 const maxEnded = 64
 
 func checkFailover(f meta.Failover) error {

@@ -80,8 +80,8 @@ func (c PlaceGroup) apply(v *meta.View, now time.Time) meta.Result {
 	}
 	old.State, old.DropIndex = meta.Dropping, uint64(v.Index)
 	n := addGroup(v, db.Name, c.Hosts, !c.Unarbitrated, now)
-	places := db.Siblings(c.Group)
-	places[slices.Index(places, c.Group)] = n // keep the shard position
+	vgroups := db.Siblings(c.Group)
+	vgroups[slices.Index(vgroups, c.Group)] = n // keep the shard position
 	return meta.Result{Number: uint64(n)}
 }
 
@@ -130,7 +130,7 @@ func (c RemoveGroup) apply(v *meta.View, _ time.Time) meta.Result {
 	return meta.Result{}
 }
 
-// AddMember allocates a replica ID and binds it to a directory (R38). If Dnode is zero, the
+// AddMember allocates a replica ID and binds it to the data directory UUID (R38). If Dnode is zero, the
 // member is the arbitrator. As is the expected replica ID. If that ID is already allocated,
 // the command is rejected: it was planned from a stale View that lacked a member.
 type AddMember struct {

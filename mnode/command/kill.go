@@ -10,8 +10,8 @@ import (
 // numbered with the log index of the command that started it, so one number identifies a change of
 // any kind. The command changes only an unpublished copy of the metadata, which the caller owns.
 
-// Kill implements KILL TRANSACTION. It cancels the move, round, split or switchover with this number.
-// A round and its move are cancelled together.
+// Kill implements KILL TRANSACTION. It cancels the move, balancing round, split or switchover with
+// this number. A round and its move are cancelled together.
 type Kill struct{ Number uint64 }
 
 func (c Kill) apply(v *meta.View, now time.Time) meta.Result {

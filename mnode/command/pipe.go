@@ -171,8 +171,8 @@ func (c AlterPipe) apply(v *meta.View, _ time.Time) meta.Result {
 	}
 	before := p.Sink
 	c.Change.set(&p)
-	moved := !slices.Equal(p.Sink.URLs, before.URLs) || p.Sink.User != before.User || p.Sink.CA != before.CA
-	if moved && c.Change.Password == "" && len(c.Change.Encrypted) == 0 {
+	sinkChanged := !slices.Equal(p.Sink.URLs, before.URLs) || p.Sink.User != before.User || p.Sink.CA != before.CA
+	if sinkChanged && c.Change.Password == "" && len(c.Change.Encrypted) == 0 {
 		return Reject(meta.CodeParameter, "Invalid parameters: pipe %s needs its password again when the hosts, user or CA of its sink change. "+
 			"Add 'sink.password', or run tnode replica start with --sink-user", c.Name)
 	}
@@ -220,7 +220,7 @@ func (c SwitchPipe) apply(v *meta.View, _ time.Time) meta.Result {
 	})
 }
 
-// DropPipe removes a pipe. Its skips remain recorded.
+// DropPipe removes a pipe. Its skips (see SkipEntries) remain recorded.
 type DropPipe struct {
 	Name    string
 	Lenient bool `json:",omitzero"`
@@ -320,6 +320,7 @@ func (c LearnSink) apply(v *meta.View, _ time.Time) meta.Result {
 
 // SetSchemaOwner records which cluster may drop and rename the columns of a replicated database, if
 // Owner supersedes the current record. A zero Owner makes this cluster the owner, with the next term.
+// A term here orders the claims of ownership, and is unrelated to Raft terms.
 type SetSchemaOwner struct {
 	Database string
 	Owner    meta.SchemaOwner `json:",omitzero"`

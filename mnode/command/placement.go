@@ -79,7 +79,7 @@ func markLearners(v *meta.View) {
 	for _, g := range v.Groups {
 		for i, m := range g.Members {
 			d, _ := v.Dnode(m.Dnode)
-			g.Members[i].Learner = m.Joining && d.Learner
+			g.Members[i].Learner = m.Joining && d.Learner // a joining member is not yet a voter
 		}
 	}
 }

@@ -106,7 +106,7 @@ func (c StepSplit) apply(v *meta.View, now time.Time) meta.Result {
 // nextSplitRound moves a split to another phase. The new round number invalidates every StepSplit
 // that was planned before.
 func nextSplitRound(v *meta.View, db *meta.Database, to meta.SplitPhase, now time.Time) {
-	v.LastDefinition++
+	v.LastDefinition++ // rounds and definitions share this counter
 	db.Split.Phase, db.Split.Round, db.Split.Since = to, v.LastDefinition, now
 }
 
@@ -116,7 +116,8 @@ func endSplit(v *meta.View, db *meta.Database) {
 	db.Split = meta.Split{}
 }
 
-// killSplit cancels the split with this epoch and reports whether it did.
+// killSplit cancels the split that started at log index epoch, unless it has switched. It reports
+// whether it canceled one.
 func killSplit(v *meta.View, epoch uint64) bool {
 	i := slices.IndexFunc(v.Databases, func(d meta.Database) bool { return d.Split.BeforeSwitch() && d.Split.Epoch == epoch })
 	if i >= 0 {

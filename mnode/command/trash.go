@@ -32,7 +32,7 @@ func lifetime(t meta.TrashedDatabase) time.Duration { return time.UnixMilli(t.Dr
 func isScratch(t meta.TrashedDatabase) bool { return lifetime(t) < time.Hour }
 
 // moveToTrash moves db to the trash, with its unfinished super table statements (Definitions).
-// g holds the time of the drop (Dropped) and the end of the undo period, in Unix milliseconds. The
+// g holds the time of the drop (Dropped) and the end of the grace period, in Unix milliseconds. The
 // name and Dropped identify an entry of the trash, so it returns g with Dropped made unique.
 func moveToTrash(v *meta.View, db meta.Database, g meta.Grace) meta.Grace {
 	for trashIndex(v, db.Name, g.Dropped) >= 0 { // the clocks of hosts differ

@@ -19,7 +19,7 @@ type Dnode struct {
 	EndPoint string
 	UUID     id.UUID // data directory; zero until the host joins
 	// Proof is the hexadecimal prefix of the UUID of the directory that may join as this dnode.
-	// If it is empty, the host must be vouched for (see AdmitDnode.Vouched).
+	// If it is empty, the host must have the joinKey or be on the same machine (AdmitDnode.Vouched).
 	Proof    string `json:",omitempty"`
 	Created  time.Time
 	Dropped  bool // tombstone: the ID and the directory are never reused
@@ -33,10 +33,10 @@ type Dnode struct {
 	// dnode is online or only briefly silent.
 	OfflineSince time.Time `json:",omitzero"`
 	Labels       Labels    `json:",omitzero"`
-	// Configured is the configuration key labels at the time the cluster last adopted it. It
+	// Configured is the value of the host's setting "labels" when the cluster last adopted it. It
 	// differs from Labels after ALTER DNODE.
 	Configured Labels `json:",omitzero"`
-	// Learner is set if View.Placement gives the dnode that role.
+	// Learner is set if View.Placement allows the dnode only replicas that do not vote.
 	Learner bool `json:",omitzero"`
 }
 
@@ -74,7 +74,8 @@ func (d Dnode) DroppedMessage(endPoint string) string {
 	return fmt.Sprintf("%s: to add it as a new dnode, stop it, move the contents of its dataDir aside, start it and run CREATE DNODE '%s'", why, endPoint)
 }
 
-// MissingDirectoryMessage is like the View method of that name, for callers that have no View.
+// MissingDirectoryMessage returns the message for a host that has the end point of dnode d, but not
+// its data directory. Callers that have a View use its method of that name.
 // proof is the result of ProofClause.
 func MissingDirectoryMessage(d id.Host, c id.Cluster, proof, otherHost string) string {
 	return fmt.Sprintf("this endpoint is dnode %d of cluster %d, but its data directory is missing: check that the disk of dataDir is mounted and that fqdn names this machine. Only if the directory is permanently lost, run RESTORE DNODE %d%s on %s",

@@ -18,7 +18,7 @@ import (
 type Failover struct {
 	Name        consensus.Leadership   // unique key: the first group that moved, and its new term
 	Groups      int                    // number of groups that moved
-	Ended       []consensus.Leadership // the former leader's terms, for the lowest groups only
+	Ended       []consensus.Leadership // the former leader's terms, only for the groups with the lowest IDs
 	From        id.Host                // zero if the new leader knew of no former leader
 	To          id.Host
 	At          time.Time // when the first group had its new leader, by that leader's clock

@@ -101,6 +101,8 @@ func (g Group) MemberOnDnode(n id.Host) (Member, bool) {
 //	                  │
 //	                  └─ Kill; EndMove if a host is offline, dropped or full ──▶ join cancelled
 //
+// The other invariants of balancing are listed in balance/doc.go.
+//
 // Invariant M2: a voter leaves only after its replacement has caught up, and only while all
 // remaining voters are in sync.
 //

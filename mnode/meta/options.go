@@ -23,12 +23,12 @@ const (
 	// MaxReplica is the most data replicas that a group may have.
 	MaxReplica = 4
 	// MaxVgroups is the most vgroups of one database.
-	MaxVgroups  = 1024
-	minKeep     = 1
-	maxKeep     = 365000 * MinutesPerDay
-	maxOthers   = 64
-	maxOption   = 1 << 10
-	maxDatabase = 64
+	MaxVgroups           = 1024
+	minKeepMinutes       = 1
+	maxKeepMinutes       = 365000 * MinutesPerDay
+	maxOthers            = 64
+	maxOptionBytes       = 1 << 10
+	maxDatabaseNameBytes = 64
 )
 
 // Options are the properties of a database. Replica, Vgroups, KeepMinutes and Precision take
@@ -38,7 +38,7 @@ type Options struct {
 	Vgroups   int      // 1 to 1024; default 2
 	Precision string   // "ms", "us" or "ns"; default "ms"
 	Strict    bool     // shown only; default true
-	Others    []Option // by name
+	Others    []Option // sorted by name in the canonical form
 
 	// ImplicitReplica is set if Replica is 1 by default rather than by request. On a cluster of
 	// several hosts, such a database raises an alarm.
@@ -81,7 +81,7 @@ func (o Options) Check() error {
 		return Errorf(CodeReplica, "Invalid replica: REPLICA %d, want 1 to %d", o.Replica, MaxReplica)
 	case o.Vgroups < 1 || o.Vgroups > MaxVgroups:
 		return Errorf(CodeOptions, "Invalid database options: VGROUPS %d, want 1 to %d", o.Vgroups, MaxVgroups)
-	case o.KeepMinutes < minKeep || o.KeepMinutes > maxKeep:
+	case o.KeepMinutes < minKeepMinutes || o.KeepMinutes > maxKeepMinutes:
 		return Errorf(CodeOptions, "Invalid database options: KEEP %s, want 1 minute to 365000 days", FormatMinutes(o.KeepMinutes))
 	case o.Precision != "ms" && o.Precision != "us" && o.Precision != "ns":
 		return Errorf(CodeOptions, "Invalid database options: PRECISION %q, want 'ms', 'us' or 'ns'", o.Precision)
@@ -89,8 +89,8 @@ func (o Options) Check() error {
 		return Errorf(CodeOptions, "Invalid database options: %d options, at most %d", len(o.Others), maxOthers)
 	}
 	for _, x := range o.Others {
-		if len(x.Name) > maxOption || len(x.Value) > maxOption {
-			return Errorf(CodeOptions, "Invalid database options: an option is longer than %d bytes", maxOption)
+		if len(x.Name) > maxOptionBytes || len(x.Value) > maxOptionBytes {
+			return Errorf(CodeOptions, "Invalid database options: an option is longer than %d bytes", maxOptionBytes)
 		}
 	}
 	return nil
@@ -111,8 +111,8 @@ func CheckDatabaseName(name string) error {
 	if slices.ContainsFunc(reserved, func(r string) bool { return strings.EqualFold(r, name) }) {
 		return Errorf(CodeOptions, "Invalid database options: name %s is reserved", name)
 	}
-	if name == "" || len(name) > maxDatabase || strings.ContainsAny(name, "./`\x00") {
-		return Errorf(CodeOptions, "Invalid database options: name %q, want 1 to %d bytes without dots, slashes or backquotes", name, maxDatabase)
+	if name == "" || len(name) > maxDatabaseNameBytes || strings.ContainsAny(name, "./`\x00") {
+		return Errorf(CodeOptions, "Invalid database options: name %q, want 1 to %d bytes without dots, slashes or backquotes", name, maxDatabaseNameBytes)
 	}
 	return nil
 }

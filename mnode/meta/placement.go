@@ -132,8 +132,9 @@ type Switchover struct {
 	Failure  string `json:",omitempty"` // why it was rolled back
 }
 
-// TwoCopyDatabases returns the databases that have the option DEGRADE. It includes those in the
-// trash, because UNDROP restores the option.
+// TwoCopyDatabases returns the databases that have the option DEGRADE, which refuses writes for a
+// time rather than acknowledge them with one copy. It includes the databases in the trash, because
+// UNDROP restores the option.
 func (v *View) TwoCopyDatabases() []Database {
 	databases := slices.Clone(v.Databases)
 	for _, t := range v.Trash {

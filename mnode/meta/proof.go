@@ -12,7 +12,7 @@ import (
 // state.
 //
 // A joining host receives the cluster secret and all password hashes, so an operator must identify
-// it. The new host prints the proof of its directory, and the operator passes that to CREATE DNODE.
+// it. The new host prints the proof of its data directory, and the operator passes that to CREATE DNODE.
 // A proof is a fingerprint: a prefix of the directory's UUID, which is the hash of a key
 // (consensus/peer), in groups of digits that can be read aloud.
 

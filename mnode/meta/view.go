@@ -50,15 +50,15 @@ type View struct {
 	SavedGrants []SavedGrant `json:",omitempty"`
 	// Drain identifies the one machine or site that is out of service for maintenance, if any.
 	Drain   Drain   `json:",omitzero"`
-	Balance Balance `json:",omitzero"`
+	Balance Balance `json:",omitzero"` // state of load balancing
 
 	History History `json:",omitzero"` // changes with each tnode recover
 
-	Placement  Placement  `json:",omitzero"`
-	Switchover Switchover `json:",omitzero"`
+	Placement  Placement  `json:",omitzero"` // the roles chosen with tnode placement
+	Switchover Switchover `json:",omitzero"` // state of a change of the primary site
 
 	Pipes []Pipe `json:",omitempty"` // by Name
-	Skips []Skip `json:",omitempty"` // oldest first
+	Skips []Skip `json:",omitempty"` // log ranges that an operator has excluded from pipes, oldest first
 	// DroppedNames lists the most recently dropped databases, so that no pipe recreates them.
 	DroppedNames    []string         `json:",omitempty"`
 	GrantTombstones []GrantTombstone `json:"Withdrawals,omitempty"` // oldest first

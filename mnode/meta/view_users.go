@@ -67,7 +67,7 @@ func (v *View) Granted(database string, tables []string) bool {
 	})
 }
 
-// LostReplicate reports whether an account once had REPLICATE on a database, by name.
+// LostReplicate reports whether an account once had REPLICATE on a database of this name.
 // The grant ends when the database is dropped.
 func (v *View) LostReplicate(user, database string) bool {
 	return slices.ContainsFunc(v.GrantTombstones, func(t GrantTombstone) bool {
@@ -83,11 +83,11 @@ func (v *View) LostReplicate(user, database string) bool {
 // ExportedUsers returns the users that a pipe offers to its sink, with their global grants and their
 // grants on the pipe's databases. It omits superusers and pipe accounts.
 func (v *View) ExportedUsers(pipe string) (users []User) {
-	foreign := func(g Grant) bool {
+	outsidePipe := func(g Grant) bool {
 		return g.Database != "" && !slices.ContainsFunc(v.PipesOf(g.Database), func(p Pipe) bool { return p.Name == pipe })
 	}
 	for _, u := range v.Users {
-		u.Grants = slices.DeleteFunc(slices.Clone(u.Grants), foreign)
+		u.Grants = slices.DeleteFunc(slices.Clone(u.Grants), outsidePipe)
 		if !u.Super && !sql.IsPipeAccount(u.Name) {
 			users = append(users, u)
 		}

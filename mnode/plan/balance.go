@@ -55,7 +55,7 @@ func (p *planner) balance() {
 //   - 1 hour since the last round was cancelled.
 func (p *planner) nextRound() (begin command.BeginRound, wait time.Duration, due bool) {
 	b := &p.facts.Balance
-	if b.Since.IsZero() {
+	if b.Since.IsZero() { // there is no imbalance
 		return command.BeginRound{}, 0, false
 	}
 	delay := imbalanceIntervals * b.Interval
@@ -146,7 +146,7 @@ func (p *planner) groupBalanceBlocker(g meta.Group) string {
 		return "is changing members"
 	case !led || p.now.Sub(p.facts.Balance.transferRequestedAt(report)) < ActionTimeout:
 		return "is changing its master"
-	case arbitrated && (!p.arbitratorReachable(w) || p.view.Drained(0)):
+	case arbitrated && (!p.arbitratorReachable(w) || p.view.Drained(0)): // 0 stands for the arbitrator
 		return "has no available arbitrator"
 	case report.Arbitrator > consensus.ArbitratorIdle, slices.ContainsFunc(g.DataMembers(), func(m meta.Member) bool { return !inSync(report, m) }):
 		return "is not in sync"

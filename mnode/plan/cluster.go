@@ -83,8 +83,8 @@ func (p *planner) arbitratorHasSecret() bool {
 }
 
 // updateArbitrator updates the end point and the UUID of the current arbitrator. If the arbitrator
-// was wiped or replaced, every even group replaces its witness (R41 in docs/internals/quorum.md),
-// starting with the mnode group.
+// was wiped or replaced, every group that has a witness replaces it (R41 in
+// docs/internals/quorum.md), starting with the mnode group.
 //
 // ALTER CLUSTER ARBITRATOR takes effect immediately. The configuration takes effect only when it
 // changes: all hosts must agree on a value that differs from the one last adopted.

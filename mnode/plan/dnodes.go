@@ -96,7 +96,7 @@ func (p *planner) trackOfflineDnodes() {
 		_, fresh := p.facts.FreshReport(p.now, d.ID)
 		switch {
 		case fresh && !d.OfflineSince.IsZero():
-			p.addAction(Propose{command.MarkOffline{Dnode: d.ID}})
+			p.addAction(Propose{command.MarkOffline{Dnode: d.ID}}) // a zero Since clears the mark
 		case fresh || silent <= min(offlineTimeout, threshold/2):
 		case d.OfflineSince.IsZero():
 			p.addAction(Propose{command.MarkOffline{Dnode: d.ID, Since: p.now.Add(-silent).UTC()}})

@@ -50,12 +50,13 @@ func (p *planner) drain() {
 	}
 }
 
-// transferFromDrained transfers leadership of g to the eligible host that leads the fewest groups.
+// transferFromDrained transfers leadership of g to the eligible host with the lowest leader rank,
+// and among those to the one that leads the fewest groups. leads has those counts, and is updated.
 // It returns the wait reason for the task.
 func (p *planner) transferFromDrained(g meta.Group, leads map[id.Host]int) (waiting string) {
 	report, from, _ := p.facts.leader(p.now, p.view, g)
 	eligible := slices.DeleteFunc(g.DataMembers(), func(m meta.Member) bool { return m.Dnode == from.ID || !p.canTakeOver(report, m) })
-	if len(eligible) == 0 || report.Arbitrator > consensus.ArbitratorIdle {
+	if len(eligible) == 0 || report.Arbitrator > consensus.ArbitratorIdle { // engaged or releasing
 		return fmt.Sprintf("no other replica is in sync on a healthy host: run tnode safe %s for details", p.view.Drain.Argument())
 	}
 	to := slices.MinFunc(eligible, func(a, b meta.Member) int {

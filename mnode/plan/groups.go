@@ -13,6 +13,9 @@ import (
 // replicas on their own when they see the group's state in the View. The planner waits for their
 // reports, enrolls or retires the witness (the arbitrator's membership in the group), and then
 // proposes the next state.
+//
+// A group's epoch is the log index of its creation. Reports and commands carry it, so that they are
+// not applied to another group with the same ID. A member's UUID identifies its data directory.
 
 // createGroup advances a group from Creating to Formed, the state in which its replicas start to run
 // Raft (R40 in docs/internals/quorum.md). First, every data host must report its replica, and the

@@ -14,6 +14,7 @@ import (
 // This file carries out a move ([meta.Move]), which takes the replicas of one group to other hosts.
 // An operator, the balancer or planner.spread has stored the target hosts in the metadata (View). Each
 // plan compares them with the group's members to find the next step, so the file keeps no state.
+// p.facts holds the master's unreplicated observations, such as the hosts' latest reports.
 //
 // Invariant: replicas are replaced one at a time, and each leaves only after its replacement has
 // caught up. A move therefore never reduces redundancy.

@@ -14,8 +14,8 @@ import (
 
 // This file chooses the hosts of new vgroups, and checks the hosts of a requested move. The mnode
 // master calls these functions before it proposes a statement, because they depend on the disk
-// space and memory limits that the hosts report, which are not replicated. They modify neither the
-// View nor the Facts.
+// space and memory limits that the hosts report, which are not replicated. Facts holds those reports.
+// The functions modify neither the View nor the Facts.
 
 // PlaceDatabase chooses the hosts of a new database among hosts, the result of Facts.AvailableHosts.
 // places[i] lists the hosts of vgroup i. It fails if a host would exceed its limit on replicas,

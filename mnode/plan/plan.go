@@ -10,8 +10,8 @@ import (
 
 // This file holds Next, which calls each planning step in turn. The steps are methods of planner,
 // grouped in files by subject. A planner lives for one call and needs no lock. It only reads the
-// View and the Facts. It appends actions, which the mnode master executes, and tasks, which SHOW
-// TRANSACTIONS displays.
+// View (the replicated metadata) and the Facts (the hosts' reports and the results of earlier actions).
+// It appends actions, which the mnode master executes, and tasks, which SHOW TRANSACTIONS displays.
 
 // planner accumulates the actions and tasks of one call to Next.
 type planner struct {

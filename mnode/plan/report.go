@@ -15,7 +15,8 @@ import (
 
 // This file defines the status report that each host sends to the mnode master. Reports travel as
 // JSON between versions, so their field names are part of the wire format. A received report is
-// shared between goroutines and is never modified.
+// shared between goroutines and is never modified. The file also defines Unready, the reason why a
+// dnode is not ready.
 
 // A Report is the status that a host sends to the master every status interval, and immediately
 // when its replicas change. Reports are kept only in memory.
@@ -39,7 +40,7 @@ type Report struct {
 	Done id.Index
 	// Seen is the index of the newest View that the host has.
 	Seen   id.Index
-	Groups []GroupReport // by Group
+	Groups []GroupReport // sorted by Group
 	// Arbitrator is the UUID of the arbitrator that the host is connected to, or zero.
 	Arbitrator id.UUID
 	// Secret is the number of the newest cluster secret that the host has. ArbitratorSecret is

@@ -13,7 +13,10 @@ import (
 // This file places replicas according to sites and roles. It adopts the labels that hosts have in
 // their configuration, gives each of two sites half of every group (S1 in docs/internals/sites.md),
 // and maintains the replicas of learner hosts. These steps protect data, so they run even if
-// balancing is off. The planner only reads the View and the Facts.
+// balancing is off. The planner only reads the metadata (View) and the master's observations (Facts).
+//
+// Labels give the location of a host, such as its site. The replicas of a learner host never vote
+// or lead.
 
 // labelsPending reports whether the host's configuration has labels that the cluster has not adopted.
 // They are adopted only when they change, so that a restart does not undo an ALTER DNODE.
@@ -46,8 +49,8 @@ func (p *planner) twoSites() ([]string, bool) {
 
 // mnodesPerSite returns how many replicas of the mnode group g each of two sites should hold: half
 // of NumOfMnodes rounded up, as far as both sites have hosts for them. It returns zero if the cluster
-// does not have two sites and an arbitrator. While a host has no site, an even group stays even, but
-// an uneven one is not reshaped yet.
+// does not have two sites and an arbitrator. While a host has no site, it also returns zero if g
+// is spread unevenly over the sites, so that g is not reshaped yet.
 func (p *planner) mnodesPerSite(g meta.Group) int {
 	sites := p.view.Sites()
 	_, unlabeled := p.view.DnodeWithoutSite()
@@ -124,7 +127,7 @@ func (p *planner) spreadHosts(g meta.Group, sites []string) []id.Host {
 	})
 	stay := slices.DeleteFunc(g.DataMembers(), func(m meta.Member) bool { return m.Replica == leaves.Replica })
 	if slices.ContainsFunc(stay, func(m meta.Member) bool { return !p.reachable(m) }) {
-		return nil // the move could not finish (M2)
+		return nil // the move could not finish (invariant M2 in mnode/meta/group.go)
 	}
 	p.layout().Remove(balance.Group{ID: g.ID, Size: group.Size, Hosts: []id.Host{leaves.Dnode}})
 	group.Hosts = meta.HostsOf(stay)

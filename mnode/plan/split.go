@@ -17,6 +17,9 @@ import (
 // a pass is short enough, the planner seals the old vgroups, which blocks clients during a final
 // pass. It then switches to the new vgroups, or lifts the seal if the final pass exceeds
 // sealTimeout.
+//
+// db.Groups are the vgroups in service: the old ones before the switch, and the new ones after it.
+// Before the switch, the new ones are in db.Split.Groups. p.facts holds the hosts' latest reports.
 
 const (
 	taskSplit = "split vgroups"

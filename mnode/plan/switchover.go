@@ -13,7 +13,8 @@ import (
 // This file supervises a switchover, a planned change of the primary site; [meta.Switchover] shows
 // its states. The leaders move by themselves once their hosts see the new primary site. The planner
 // only counts them, and then ends the switchover or rolls it back. Its only state is
-// Facts.Switchover, so a new master continues where the old one stopped, with a new timeout.
+// the start time in [Facts], the unreplicated state of the mnode's master. A new master therefore
+// continues where the old one stopped, with a new timeout.
 
 // TaskSwitchover is the name of a switchover in SHOW TRANSACTIONS.
 const TaskSwitchover = "switchover"

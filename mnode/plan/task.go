@@ -31,9 +31,9 @@ type Task struct {
 // Key returns an identifier that is stable for the lifetime of the task.
 func (t Task) Key() string { return fmt.Sprintf("%s %d %d", t.What, t.Group, t.Dnode) }
 
-// WithRecordedTasks returns the tasks reported by the master, plus the moves, splits and balancing
-// round recorded in v. The reported list lags by one report, so without them an operation that has
-// just started would appear to be finished.
+// WithRecordedTasks returns the tasks reported by the master, plus the moves, splits, switchover and
+// balancing round recorded in v. The reported list lags by one report, so without them an operation
+// that has just started would appear to be finished.
 func WithRecordedTasks(v *meta.View, now time.Time, reported []Task) []Task {
 	tasks := slices.Clip(reported)
 	add := func(t Task) {

@@ -19,7 +19,8 @@ import (
 // A joining member is a Raft learner until it is promoted. A learner host (Dnode.Learner) is
 // different: its replicas are never promoted, and sites.go adds them. A member's directory is lost
 // if its dnode was dropped or now has another data directory, as after a disk replacement.
-// Like all of the planner, this code only reads the View and the Facts.
+// Like all of the planner, this code only reads the View and the Facts: the hosts' reports and the
+// results of earlier actions, which the mnode leader keeps in memory.
 
 // caughtUpEntries is the maximum lag, in entries, at which a joining member is promoted (R23 in
 // docs/internals/quorum.md).

@@ -71,7 +71,7 @@ const (
 	// verifiers is how many passwords are hashed at once, as each costs a core and 19 MiB:
 	// one for known clients, and one for all others.
 	verifiers = 2
-	// maxUnknown is how many credentials of unknown clients may wait, for 20 ms each.
+	// maxUnknown is how many credentials of unknown clients may wait. Each takes 20 ms to hash.
 	maxUnknown = 64
 )
 

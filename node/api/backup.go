@@ -26,6 +26,7 @@ import (
 type Archiver interface {
 	Shards(ctx context.Context, s access.Session, databases []string) ([]format.Shard, error)
 	Users(s access.Session) []format.User
+	// AdmitList waits until there is memory to decode a list of users or databases.
 	AdmitList(ctx context.Context, s access.Session) (leave func(), err error)
 	RestoreUser(ctx context.Context, s access.Session, u format.User) error
 	NoteBackup(ctx context.Context, s access.Session, databases []string) error

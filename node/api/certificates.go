@@ -35,7 +35,7 @@ type certificateFiles struct{ cert, key, clientCA string }
 // certificate is the result of one successful load of the files.
 type certificate struct {
 	config  *tls.Config
-	expires time.Time // expiry time
+	expires time.Time // NotAfter of the leaf certificate
 	state   string    // certificateFiles.state at load time
 }
 

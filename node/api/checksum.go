@@ -28,6 +28,7 @@ type ChecksumSource interface {
 //
 //	GET /api/v1/summary?database=a&oldest=1700000000000&before=1800000000000&from=TOKEN
 //
+// oldest and before are optional, and select the rows with timestamps in [oldest, before).
 // Each response is one page and, unless it is the last, has the token of the next page.
 // The totals are the sums over all pages, modulo 2^64.
 func RegisterChecksums(server *Server, auth *Authenticator, source ChecksumSource) {

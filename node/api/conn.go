@@ -39,7 +39,7 @@ const (
 // clientConn is a client connection of any protocol.
 type clientConn struct {
 	net.Conn
-	*connlimit.Slot              // its place in the limiter; Busy, Wait and Pause change its state
+	*connlimit.Slot              // its place in the limiter; the Mark methods change its state
 	from            netip.Prefix // address as counted by the limiter; invalid for a Unix socket
 	local           bool         // the client is on this machine
 

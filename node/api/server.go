@@ -23,6 +23,9 @@ import (
 // This file defines the HTTP server that all client endpoints share: its limits, its routing and
 // the wait until the host is ready. A Server is configured before Run, and afterwards only its
 // limiter and budgets change; each has its own lock. Every request runs in a goroutine of net/http.
+//
+// Clients connect to "the port" (TCP) or to "the socket" (the Unix socket in the data directory),
+// which have separate limits. A budget is a limit that is divided among the accounts.
 
 // Config holds the limits of the HTTP server. It is immutable after New.
 type Config struct {

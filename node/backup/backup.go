@@ -22,14 +22,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
-// This file serves the requests of tnode backup: it lists the vgroups to save, and streams each
-// one. export.go encodes the data.
+// This file serves the requests of tnode backup: it lists the vgroups to save, streams each one,
+// and records that the backup finished. export.go encodes the data.
 //
 // A backup is read one vgroup at a time, each as of one log index, from the local replica if there
 // is one. A follower can therefore serve a backup, which reduces the leader's load. It first
 // catches up with the leader, so that no acknowledged write is missing.
 
-// Shards returns one shard for each vgroup of the given databases, or of all databases if
+// Shards returns a description of each vgroup of the given databases, or of all databases if
 // the list is empty.
 func (b *Service) Shards(ctx context.Context, s access.Session, databases []string) ([]format.Shard, error) {
 	if len(databases) == 0 {
@@ -60,7 +60,7 @@ func (b *Service) Shards(ctx context.Context, s access.Session, databases []stri
 }
 
 // NoteBackup records that a client has finished a complete backup of these databases.
-// That clears BACKUP_OVERDUE, so READ is not enough.
+// That clears the alarm BACKUP_OVERDUE, so it requires the privilege REPLICATE, not just READ.
 func (b *Service) NoteBackup(ctx context.Context, s access.Session, databases []string) error {
 	for _, name := range databases {
 		need := sql.Permission{Right: sql.RightReplicate, On: sql.TableName{Database: name}}
@@ -119,8 +119,9 @@ func OptionsText(o meta.Options) string {
 	return strings.Join(parts, " ")
 }
 
-// Backup writes vgroup g to the writer, omitting the days in known. The backup includes all
-// writes that were acknowledged before the call.
+// Backup writes vgroup g to the writer. Rows are grouped by day. known holds the digests of the days
+// that the client already has, whose rows are omitted. The backup includes all writes that were
+// acknowledged before the call.
 //
 // If the replica must close, Backup calls interrupt, which must end a blocked write, so that
 // a slow reader cannot delay the close.
@@ -129,7 +130,7 @@ func (b *Service) Backup(ctx context.Context, s access.Session, g id.Group, know
 	if err != nil {
 		return err
 	}
-	if b.allowBackup(ctx, s, db.Name) != nil { // that error names the database
+	if b.allowBackup(ctx, s, db.Name) != nil { // that error would reveal the database's name
 		return &sql.Error{Code: access.CodeDenied, Text: fmt.Sprintf("Permission denied: user %s has no READ on the database of vgroup %d: backup", s.User, g)}
 	}
 	waitCtx, cancel := context.WithTimeoutCause(ctx, b.config.MaxWait, outcome.ErrWaitTimeout)

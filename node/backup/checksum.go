@@ -98,12 +98,13 @@ func (b *Service) handleChecksum(ctx context.Context, _ id.UUID, g id.Group, bod
 	db, _ := b.cluster.View().Database(r.Database)
 	groups, err := route.Siblings(db, g)
 	if err == nil {
-		err = v.Read(ctx)
+		err = v.Read(ctx) // the barrier for linearizable reads
 	}
 	if err != nil {
 		return nil, err
 	}
 	page := ChecksumPage{Next: r.From}
+	// Every vgroup has a copy of each super table, but only one may count it.
 	owns := func(stable string) bool { return route.ShardOf(stable, groups) == g }
 	page.Summary, err = delta.Summarize(ctx, v, &page.Next.Cursor, r.Span, checksumPageBytes, owns)
 	if err == nil && !page.Next.Cursor.End && b.config.Throttle != nil {

@@ -6,4 +6,5 @@
 // one frame of that format at a time, and each frame can be repeated safely.
 //
 // A host has one Service. Between requests it keeps only the exports that other hosts are reading.
+// An export is the snapshot of a local replica that a backup reads.
 package backup

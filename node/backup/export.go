@@ -11,8 +11,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
-// This file encodes a snapshot of one local replica in the backup format. Here "part" means a
-// section of that format. An exporter belongs to the goroutine that writes it. It is rate limited,
+// This file encodes a scan.Export of one local replica in the backup format. Here "part" means a
+// section of that format. An exporter belongs to the goroutine that calls write. It is rate limited,
 // so that a backup leaves capacity for writes.
 
 const (
@@ -41,7 +41,7 @@ type exporter struct {
 	unthrottledBytes int            // bytes since the last call of throttle
 }
 
-// write encodes the whole snapshot. It is the callback for Vnode.Export.
+// write encodes the whole export. It is the callback for Vnode.Export.
 func (x *exporter) write(ctx context.Context, from *scan.Export) error {
 	defer context.AfterFunc(ctx, func() { x.interrupt(context.Cause(ctx)) })()
 	if err := x.writeDefinitions(ctx, from); err != nil {
@@ -51,7 +51,7 @@ func (x *exporter) write(ctx context.Context, from *scan.Export) error {
 	if err != nil {
 		return err
 	}
-	if err := x.w.End(days...); err != nil {
+	if err := x.w.EndPart(days...); err != nil {
 		return err
 	}
 	for _, d := range days {
@@ -65,7 +65,7 @@ func (x *exporter) write(ctx context.Context, from *scan.Export) error {
 		if err != nil {
 			return err
 		}
-		if err := x.w.End(); err != nil {
+		if err := x.w.EndPart(); err != nil {
 			return err
 		}
 	}
@@ -109,6 +109,7 @@ func (x *exporter) scanDays(ctx context.Context, from *scan.Export) ([]format.Da
 	return days, err
 }
 
+// writeTable writes a batch of rows of t or, if v is empty, only its definition.
 func (x *exporter) writeTable(ctx context.Context, t *catalog.Table, v *scan.VersionedRows) error {
 	out := format.Table{Name: t.Name, Time: t.Schema().Time, Rows: v.Rows, HLCTimes: v.HLCTimes, Origins: v.Origins, Continued: v.Rows.Len() > 0}
 	if t.Stable != nil {

@@ -24,9 +24,12 @@ import (
 )
 
 // This file restores tables from a backup, one frame (a unit of the backup format) at a time. The
-// coordinator sends the whole frame to each vgroup that holds one of its tables, and the leader
+// receiving host sends the whole frame to each vgroup that holds one of its tables, and the leader
 // picks out its own tables by the hash of their names. A restore can be repeated safely, so its
 // writes have no statement IDs. UNDROP TABLE ... AS uses the same path (RestoreAuthorized).
+//
+// A plain table has no super table. A cell is the value of one column in one row. KEEP is the
+// retention period of the database; older rows are skipped.
 
 // RestoreRequest is a request to restore one backup frame of tables into a database.
 type RestoreRequest struct {
@@ -225,7 +228,7 @@ func overwrite(ctx context.Context, v *vnode.Vnode, in op.Insert) error {
 	}
 	for len(changes) > 0 {
 		errs := v.WriteMany(ctx, changes)
-		if err := route.FirstError(errs); err != nil {
+		if err := route.MostSevere(errs); err != nil {
 			return err
 		}
 		changes = changes[len(errs):]

@@ -45,7 +45,7 @@ type Service struct {
 	access  *access.Controller
 	log     *slog.Logger
 
-	relays    sync.Map     // exports that other hosts read: the reader's random key to *relayedExport
+	relays    sync.Map     // exports that other hosts read: *relayedExport, by the reader's random key
 	transfers *memory.Gate // limits the concurrent backup, restore and checksum requests
 }
 

@@ -20,7 +20,7 @@ import (
 const (
 	// The arbitrator is polled less often, because each request opens a new connection.
 	hostClockInterval, arbitratorClockInterval = 2 * time.Second, 10 * time.Second
-	// requestTimeout is the request timeout. It allows for connecting to a distant arbitrator.
+	// requestTimeout bounds one round of polling. It allows for connecting to a distant arbitrator.
 	requestTimeout = 8 * time.Second
 	// After a start, HLC timestamps wait at most initialClockTimeout for other clocks, which is about
 	// as long as an election. Meanwhile hosts are polled often, as connections are still being set up.
@@ -166,6 +166,7 @@ func (c *Clock) poll(ctx context.Context, clocks []Remote, out chan<- []hlc.Read
 			sent := time.Since(c.start)
 			answer, err := call(round)
 			if remote, parseErr := peer.ParseClock(answer); err == nil && parseErr == nil { // otherwise it is left out
+				// The clock was read between the request and the response, which bounds its offset.
 				readings[i] = []hlc.Reading{{Least: remote - time.Since(c.start), Most: remote - sent}}
 			}
 		})

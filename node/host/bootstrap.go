@@ -161,7 +161,7 @@ func (h *Host) awaitArbitrator(ctx context.Context) (recheck bool, err error) {
 		state, text := h.explainBootstrapWait(answer, err)
 		h.setWaiting(state, text)
 		logKey := text
-		if state == Outside {
+		if state == Outside { // the arbitrator is unreachable
 			logKey = "silence" // the error text varies between attempts
 		}
 		if logKey != lastLogKey {

@@ -74,8 +74,8 @@ const MethodDefine = "vgroup.define"
 
 // Define applies a change of a super table in vgroup g. The first result is a final refusal by the
 // vgroup. The second is any other failure, after which the request may be repeated.
-func (m masterExecutor) Define(ctx context.Context, g id.Group, order plan.DefinitionRequest) (*meta.Error, error) {
-	body, err := json.Marshal(order)
+func (m masterExecutor) Define(ctx context.Context, g id.Group, request plan.DefinitionRequest) (*meta.Error, error) {
+	body, err := json.Marshal(request)
 	if err != nil {
 		return nil, fmt.Errorf("define a super table in vgroup %d: %w", g, err)
 	}

@@ -162,10 +162,10 @@ type leaderSearch struct {
 	triedCached id.UUID // the cached leader that has already been tried
 	attempts    int     // number of round-robin attempts
 	mayHaveRun  bool    // an attempt had an unknown outcome
-	last        error
+	last        error   // of the last attempt that could be retried
 }
 
-// members returns the directories of the group's data members. If the View has no mnode members
+// members returns the host UUIDs of the group's data members. If the View has no mnode members
 // yet, it returns this host for the mnode.
 func (s *leaderSearch) members() []id.UUID {
 	g, _ := s.h.View().Group(s.group)

@@ -62,7 +62,7 @@ type Config struct {
 	// Notified returns the alarms for which notifications were sent, for the mnode leader's responses
 	// to reports. It may be nil.
 	Notified func() []alarm.Notified
-	Hints    Hints // may be nil
+	Hints    Hints // unreliable information about other hosts, such as gossip; may be nil
 	// Now returns the time for HLC timestamps. If it is nil, the wall clock is used.
 	Now func() time.Time
 	// Settings are the configuration keys that must be equal on all hosts.
@@ -237,7 +237,7 @@ func (h *Host) serve(ctx context.Context) error {
 		h.reportLoop,
 		h.measure,
 		h.findLeaders,
-		h.locateLostMembers,
+		h.locateHosts,
 		h.watchForeignHosts,
 		h.probeDisconnected,
 		func(ctx context.Context) error { return h.inflight.watch(ctx, h.groups) },
@@ -291,7 +291,7 @@ func (h *Host) Shards() map[id.Group]Shard {
 }
 
 // Boot returns a random number that identifies this start among all starts of all hosts.
-func (h *Host) Boot() uint64 { return h.record.Boot() }
+func (h *Host) Boot() uint64 { return h.record.Nonce() }
 
 // Self returns the UUID of this host's data directory.
 func (h *Host) Self() id.UUID { return h.self }

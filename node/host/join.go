@@ -22,6 +22,7 @@ import (
 // DNODE. The other unauthenticated call, the lookup, asks a machine for its cluster and whether
 // that cluster has a member with the caller's endpoint.
 //
+// firstEp and secondEp are settings: the endpoints of the cluster's first host and of a fallback.
 // A "directory" is the identity of a host or an arbitrator: the UUID of its data directory.
 
 // The calls that an unauthenticated peer may make.
@@ -173,8 +174,8 @@ func (h *Host) join(ctx context.Context, seeds []string) error {
 	}
 }
 
-// createDnodeStatement returns the CREATE DNODE statement that admits this host. It includes the proof,
-// which is also valid if all hosts have a joinKey.
+// createDnodeStatement returns the CREATE DNODE statement that admits this host. Its PROOF
+// clause ties the statement to this host's directory, and is also valid if all hosts have a joinKey.
 func (h *Host) createDnodeStatement() string {
 	return fmt.Sprintf("CREATE DNODE '%s'%s", h.cfg.EndPoint, meta.ProofClause(h.cfg.EndPoint, h.Self()))
 }

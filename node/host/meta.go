@@ -25,7 +25,8 @@ import (
 type execResponse struct {
 	Result meta.Result
 	View   json.RawMessage `json:",omitempty"`
-	// Creating is set if the command succeeded but the database is not usable yet.
+	// Creating is set if the command was accepted but is unfinished (CreateDatabase, Define).
+	// It also carries any other *meta.Error that Master.Exec returns as its error.
 	Creating *meta.Error `json:",omitempty"`
 }
 
@@ -84,8 +85,9 @@ func (h *Host) serveExec(ctx context.Context, _ id.UUID, _ id.Group, body []byte
 	return json.Marshal(a)
 }
 
-// CreateDnode admits the host at endPoint whose directory matches proof. If no proof is required
-// (see checkProof), the host need not be running yet.
+// CreateDnode admits the host at endPoint whose directory matches proof, a code that is derived
+// from the directory's UUID (meta.Proof). If no proof is required (see checkProof),
+// the host need not be running yet.
 func (h *Host) CreateDnode(ctx context.Context, endPoint, proof string) (id.Host, error) {
 	if err := h.checkProof(endPoint, proof); err != nil {
 		return 0, err

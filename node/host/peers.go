@@ -22,10 +22,10 @@ import (
 // Two atomic fields of Host supply further addresses. Each has one writer:
 //
 //	field             writer              contents
-//	memberEndPoints   locateLostMembers   the other hosts' endpoints, according to the arbitrator
-//	seeds             watchForeignHosts   members found at firstEp or secondEp while there is no View
+//	memberEndPoints   locateHosts         the other hosts' endpoints, according to the arbitrator
+//	seeds             watchForeignHosts   hosts found at firstEp or secondEp while there is no View
 
-// Hints supplies information about other hosts from outside reports and the log, such as gossip.
+// Hints supplies information about other hosts from a side channel, such as gossip.
 // Hints may be late, wrong or missing. They speed up status updates and reconnection, and
 // correctness never depends on them.
 type Hints interface {
@@ -127,24 +127,24 @@ func displacedArbitrators(v *meta.View) (list []meta.Arbitrator) {
 	return list
 }
 
-// Backoff for asking the arbitrator about disconnected members. A member that has only crashed
+// Backoff for asking the arbitrator about disconnected hosts. A host that has only crashed
 // soon returns at the same address, so the requests become less frequent.
 const (
 	minLocateBackoff = 2 * time.Second // doubled up to maxLocateBackoff
 	maxLocateBackoff = time.Minute
 )
 
-// locateLostMembers asks the arbitrator for the addresses of disconnected members. The arbitrator
+// locateHosts asks the arbitrator for the addresses of disconnected hosts. The arbitrator
 // has a fixed address and stores the last endpoint of each host, so two hosts that have both moved
 // can find each other through it.
-func (h *Host) locateLostMembers(ctx context.Context) error {
+func (h *Host) locateHosts(ctx context.Context) error {
 	wait := minLocateBackoff
 	for {
 		if err := loop.Pause(ctx, wait); err != nil {
 			return nil
 		}
 		v := h.View()
-		if !h.anyMemberLost(v) {
+		if !h.anyHostDisconnected(v) {
 			wait = minLocateBackoff
 			continue
 		}
@@ -160,8 +160,8 @@ func (h *Host) locateLostMembers(ctx context.Context) error {
 	}
 }
 
-// anyMemberLost reports whether the arbitrator is connected and a member is not.
-func (h *Host) anyMemberLost(v *meta.View) bool {
+// anyHostDisconnected reports whether the arbitrator is connected and another data host is not.
+func (h *Host) anyHostDisconnected(v *meta.View) bool {
 	links := h.linkStates()
 	return links.Connected(v.Arbitrator.UUID) && slices.ContainsFunc(v.CurrentDnodes(), func(d meta.Dnode) bool {
 		return !d.UUID.IsZero() && d.UUID != h.Self() && !links.Connected(d.UUID)

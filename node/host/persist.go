@@ -85,7 +85,7 @@ func (h *Host) persistSecrets(v *meta.View) bool {
 	next := self
 	next.CopySecrets(v)
 	if v.Cluster.ID != self.Cluster || next == self || next.SecretNumber < self.SecretNumber {
-		return true // an old View, from before the last start
+		return true // the secrets are unchanged, or the View is older than the Record
 	}
 	if err := h.record.SaveSecrets(v); err != nil {
 		h.log.Error("saving the new cluster secret failed; this host would be locked out once the old one is retired", "err", err)

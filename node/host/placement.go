@@ -10,7 +10,8 @@ import (
 )
 
 // placementOf returns the part of the metadata that the Raft groups need: the site and rank of each
-// data host, and the vgroups whose writes need two copies.
+// data host, and the vgroups whose writes need two copies (the database option DEGRADE). Leaders
+// prefer the hosts with the lowest rank. The host passes the result to the groups for every new view.
 func placementOf(v *meta.View) consensus.Placement {
 	p := consensus.Placement{DegradeAfter: map[id.Group]time.Duration{}}
 	severalSites := len(v.Sites()) > 1

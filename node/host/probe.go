@@ -19,7 +19,7 @@ import (
 // resolve, another cluster or an emptied data directory. The results are for display only. Only the
 // probeDisconnected worker writes them, as an immutable map.
 
-// probeInterval is below the time after which HOST_OFFLINE is raised, so that the first message
+// probeInterval is below the time after which HOST_OFFLINE is raised, so that the first alert
 // usually has the cause.
 const probeInterval = 2 * time.Second
 

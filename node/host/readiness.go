@@ -38,7 +38,8 @@ type Readiness struct {
 // A ReadyState is a host's stage on the way to serving clients.
 type ReadyState uint8
 
-// The states of a host. The zero value does not serve.
+// The states of a host. The zero value does not serve. Transitions rely on the order: the states up to
+// Unadmitted precede admission to a cluster.
 const (
 	Outside       ReadyState = iota // not in a cluster; searching for one or waiting for another machine
 	Unadmitted                      // not in a cluster; an operator must act
@@ -70,7 +71,7 @@ func (r Readiness) Err() error {
 	return errors.New(text)
 }
 
-// transient reports whether the state is transient, so that the host will serve shortly.
+// transient reports whether the host is a member that is still starting, and should serve shortly.
 func (r Readiness) transient() bool { return r.State == Starting || r.State == Bootstrapping }
 
 // joinFailed returns the state after a failed attempt to enter a cluster. s is Outside or Unadmitted.

@@ -116,10 +116,10 @@ func (h *Host) recordFault(ctx context.Context, r replica, reason string) {
 	h.replicas.put(r.failed(reason))
 }
 
-// reconcileLoop runs a round whenever the View or a peer's address may have changed. A round
+// reconcileLoop runs a pass whenever the View or a peer's address may have changed. A pass
 // caches the View on disk, updates the peers to dial, and saves the cluster's secrets, feature
 // level and recovery history in the Record. It then reconciles the replicas. If the Record cannot
-// be written or reconcile fails, the round is repeated after reconcileRetryDelay.
+// be written or reconcile fails, the pass is repeated after reconcileRetryDelay.
 func (h *Host) reconcileLoop(ctx context.Context) error {
 	cached := &meta.View{} // the last View written; the one at startup may not be on disk yet
 	activeArbitrator := h.cfg.Arbitrator

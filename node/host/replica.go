@@ -145,7 +145,7 @@ const (
 func (r replica) next(v *meta.View, self id.UUID) action {
 	g, known := v.Group(r.Group)
 	m, mine := g.MemberByUUID(self)
-	viewIsNewer := uint64(v.Index) > r.Epoch // a View that predates the group is no evidence against r
+	viewIsNewer := uint64(v.Index) > r.Epoch // Epoch is the index of the entry that created the group
 	// A group that moved away while this host was down may have been removed without it.
 	groupRemoved := !known && r.Group < v.NextGroup && viewIsNewer
 	dropping := known && g.State == meta.Dropping || groupRemoved
@@ -180,6 +180,7 @@ func (r replica) next(v *meta.View, self id.UUID) action {
 	return doNothing
 }
 
+// hasEveryUUID reports whether the data directory of every member of g is known.
 func hasEveryUUID(g meta.Group) bool {
 	return !slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.UUID.IsZero() })
 }

@@ -32,7 +32,7 @@ func (h *Host) adopt(v *meta.View) {
 	h.viewMu.Lock()
 	newer := v != nil && v.After(h.view.Load())
 	if newer {
-		h.groups.Place(placementOf(v)) // first, so that DEGRADE is in force once v is visible
+		h.groups.Place(placementOf(v)) // first, so that the placement policy is in force once v is visible
 		h.view.Store(v)
 	}
 	h.viewMu.Unlock()
@@ -87,6 +87,7 @@ func (h *Host) adoptEncoded(view []byte) error {
 	return err
 }
 
+// serveView answers Refresh. body is the index of the caller's View; the reply is empty if that is current.
 func (h *Host) serveView(ctx context.Context, _ id.UUID, _ id.Group, body []byte) ([]byte, error) {
 	if len(body) != 8 {
 		return nil, errors.New("read request for the view: want 8 bytes")
@@ -119,7 +120,7 @@ func (h *Host) servePush(_ context.Context, from id.UUID, body []byte) ([]byte, 
 	return nil, nil
 }
 
-// fetchView gets a View for a member that has none, because its cache is damaged or it was
+// fetchView gets a View for a cluster member that has none, because its cache is damaged or it was
 // killed between joining and writing the cache. Such a host knows neither its peers nor the
 // mnode, and the leader does not push a View twice. So it asks every connected member: those
 // that dial it, and those that watchForeignHosts finds at firstEp and secondEp. Any View
@@ -148,6 +149,7 @@ func (h *Host) fetchViewFrom(ctx context.Context, member id.UUID) error {
 	return err
 }
 
+// serveCachedView answers fetchViewFrom with this host's View, which may be stale.
 func (h *Host) serveCachedView(context.Context, id.UUID, id.Group, []byte) ([]byte, error) {
 	return meta.EncodeView(h.View())
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
-// This file finds the schema of a table on the coordinator, to parse or validate the rows of a write.
-// It comes from the local replica, a cache or the vgroup's leader. The first two may be stale. That
+// This file finds the schema of a table on the host that received a write, to parse or validate its
+// rows. It comes from the local replica, a cache or the vgroup's leader. The first two may be stale. That
 // is safe, because rows carry the hash of their schema and the leader rejects a mismatch; the
 // INSERT is then retried (see refreshSchemas).
 
@@ -83,7 +83,7 @@ func newTableSchema(s *catalog.Schema) route.Schema {
 
 // schemaCache caches the schemas of tables in vgroups without a local replica. Without it, an
 // INSERT would need one request to a leader per table. Stale entries are safe: rows carry their
-// schema version, and the leader rejects a mismatch.
+// schema hash, and the leader rejects a mismatch.
 type schemaCache struct {
 	mu      sync.Mutex
 	entries map[schemaKey]route.Schema
@@ -169,8 +169,8 @@ const schemaCheckTimeout = 2 * time.Second
 // refreshSchemas fetches the schemas that may be stale from the leaders. attemptErr is the error of the
 // last attempt. It returns nil if the statement should be retried, or else the client's error.
 //
-// Each table that is marked as stale is handled as follows. Without such a table, there is no
-// retry.
+// The attempt has marked a table as stale if its rows did not match the schema on this host
+// (rowMismatch), or if the leader rejected them (leaderRejected). Without a mark, there is no retry.
 //
 //	mark             the leader's response          result
 //	leaderRejected   a schema                       retry

@@ -11,12 +11,17 @@ import (
 // This file reads the rows of an SQL INSERT. The text is parsed one table at a time, directly into
 // columns, because the table's schema determines the type of each value. No row is written until
 // the whole statement has been parsed. All state belongs to the calling goroutine.
+//
+// The rows are collected in an insertion, which has a batch for each vgroup. Writer.run sends the
+// batches. If it must retry, after a schema change or a split, the text is parsed again.
 
 // Insert runs an INSERT that has not been read yet, and returns the number of rows stored. It
-// evaluates times at m. The caller must have admitted the statement at its InsertCost, and ctx must
-// bound the wait for leaders. If only some tables were stored, the error is a *PartialError.
+// evaluates time expressions such as NOW with m. The caller must have reserved InsertCost bytes of
+// memory for the statement, and ctx must bound the wait for leaders.
+//
+// If only some tables were stored, the error is a *PartialError.
 func (w *Writer) Insert(ctx context.Context, s access.Session, q *sql.Insert, m sql.TimeContext) (int64, error) {
-	var reserve tableReserve
+	var reserve tableReserve // memory beyond InsertCost
 	defer reserve.release()
 	consumed := false // an Insert can be read only once
 	return w.run(ctx, s, func(work *insertion) error {

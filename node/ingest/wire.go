@@ -20,8 +20,11 @@ import (
 // encodeInsert encodes a batch for the leader of its vgroup:
 //
 //	insert = version:1 boot:8 seq:8 tables:uvarint table*
-//	table  = name schema:uvarint stable tags rows:uvarint column*   (the timestamp first)
-//	tags   = a column of one row for each tag
+//	table  = name schemaHash:uvarint stable tags rows:uvarint columns:uvarint timestamps column*
+//	tags   = count:uvarint column*   (one row each)
+//
+// boot and seq form the statement ID. name and stable are length-prefixed, and stable is empty
+// without USING. route.AppendColumn encodes the timestamps and each column.
 func encodeInsert(stmtID op.StatementID, b *batch) []byte {
 	out := append(make([]byte, 0, 128*(1+len(b.tables))), route.RequestVersion)
 	out = route.AppendID(out, stmtID)

@@ -63,15 +63,15 @@ const MethodInsert = "query.insert"
 // forwarding it. It retries under the same id until the outcome is known or ctx is done.
 func (w *Writer) writeBatch(ctx context.Context, b *batch) (int64, error) {
 	stmtID := w.router.AllocateIDs(1)
-	var first error
+	var localErr error
 	if v, ok := w.cluster.Vnode(b.group); ok {
 		var result op.Result
-		result, first = v.Write(ctx, op.Statement{ID: stmtID, Op: op.Insert{Tables: b.tables}})
-		if first == nil || !route.Forwardable(first) {
-			return result.Rows, first
+		result, localErr = v.Write(ctx, op.Statement{ID: stmtID, Op: op.Insert{Tables: b.tables}})
+		if localErr == nil || !route.Forwardable(localErr) {
+			return result.Rows, localErr
 		}
 	}
-	p, err := w.router.Forward(ctx, b.group, MethodInsert, encodeInsert(stmtID, b), first)
+	p, err := w.router.Forward(ctx, b.group, MethodInsert, encodeInsert(stmtID, b), localErr)
 	if err != nil {
 		return 0, err
 	}

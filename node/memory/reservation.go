@@ -8,6 +8,8 @@ import (
 // This file lets one goroutine account for a growing buffer without locking the Budget for every
 // row. For example, GrowTo(10 KiB) takes 1 MiB from the Budget, and later calls take nothing until
 // the buffer exceeds that.
+//
+// The Budget is the memory for all statements, and a Share is the part that one statement has reserved.
 
 // minGrowBytes is the minimum by which a Reservation grows, so that it rarely calls Grow.
 const minGrowBytes = 1 << 20
@@ -48,8 +50,8 @@ func (r *Reservation) GrowFunc(ctx context.Context) func(bytes int64) error {
 // Held returns the number of reserved bytes.
 func (r *Reservation) Held() int64 { return r.held }
 
-// TransferToShare transfers up to the given bytes to the Share, which holds them until it is released, and
-// releases the rest. The reservation is empty afterwards.
+// TransferToShare empties the reservation. Up to the given bytes stay reserved until the Share is
+// released, and the rest returns to the Budget now.
 func (r *Reservation) TransferToShare(bytes int64) {
 	r.held -= min(r.held, bytes)
 	r.Release()

@@ -10,7 +10,8 @@ import (
 // those goroutines have ended.
 
 // Work holds a query's memory and goroutines from its first read until its response has been
-// written. It outlives the call that started the query.
+// written. It outlives the call that started the query. A write uses one if it needs more memory
+// than it was admitted with.
 type Work struct {
 	Share *Share
 	// ctx is cancelled when the query is closed, or aborted to free memory for others.
@@ -20,7 +21,8 @@ type Work struct {
 	running sync.WaitGroup
 }
 
-// BeginWork is like Begin, and returns a Work that the caller must close. ctx bounds only the wait.
+// BeginWork is like Begin: it waits until it can reserve bytes for a statement of account. The
+// caller must close the Work. ctx bounds only the wait.
 func (b *Budget) BeginWork(ctx context.Context, account string, bytes int64) (*Work, error) {
 	life, end := context.WithCancelCause(context.WithoutCancel(ctx))
 	share, err := b.Begin(ctx, account, bytes, end)

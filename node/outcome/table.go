@@ -46,6 +46,9 @@ const (
 
 // table lists every error with which a statement or a call between hosts can fail. The first
 // matching row wins, so an unknown outcome takes precedence over the errors that give its cause.
+//
+// Elsewhere and Later both mean that the request had no effect, and say where or when to retry it.
+// After Refused, a retry fails in the same way.
 var table = []row{
 	{err: consensus.ErrUnknownOutcome, outcome: Unknown, reply: replyUnknown, code: 0x0903, text: "outcome unknown: the statement may or may not have been stored, retry it"},
 	{err: consensus.ErrOneCopy, outcome: Elsewhere, reply: replyOneCopy, code: 0x0020, text: unavailable + consensus.ErrOneCopy.Error()},

@@ -20,7 +20,7 @@ type reply uint8
 const (
 	replyDone      reply = 0 // the body follows
 	replyNotLeader reply = 1 // the leader's UUID follows
-	replyLost      reply = 2 // a text follows this one and all below
+	replyLost      reply = 2 // this and all higher values carry the error text
 	replyUnknown   reply = 3
 	replyBusy      reply = 4
 	replyNotRun    reply = 5
@@ -45,10 +45,10 @@ func Encode(body []byte, err error) []byte {
 	if err == nil {
 		return append([]byte{byte(replyDone)}, body...)
 	}
-	r, found := find(err)
+	r, found := find(err) // r classifies err, and found is the matching error in its chain
 	switch {
 	case r.reply == replyNotLeader:
-		leader := found.(*consensus.NotLeaderError).Leader //nolint:errorlint,forcetypeassert // the row finds no other
+		leader := found.(*consensus.NotLeaderError).Leader //nolint:errorlint,forcetypeassert // this reply matches only that type
 		return append([]byte{byte(replyNotLeader)}, leader[:]...)
 	case r.reply != 0:
 		return append([]byte{byte(r.reply)}, err.Error()...)

@@ -101,7 +101,7 @@ func (m *meter) record(now time.Duration, database string, g id.Group, task repl
 	t := totalsOf(task)
 	m.all.add(t)
 	m.seconds = m.seconds.after(now-maxFineWindow).with(now, time.Second, t)
-	m.minutes = m.minutes.after(now-sql.MaxLast).with(now, time.Minute, t)
+	m.minutes = m.minutes.after(now-sql.PipeMetricsRetention).with(now, time.Minute, t)
 	row := client.PipeTask{
 		Task: taskName(g, task.First), Database: database, Vgroup: uint32(g), Kind: task.Action.String(), State: "FINISHED",
 		Last: uint64(task.Last.Index), Rows: task.Sent, Ended: task.Ended, Milliseconds: milliseconds(t.Seconds),

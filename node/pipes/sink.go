@@ -101,7 +101,8 @@ func (s streamSink) Deliver(ctx context.Context, r replication.DeliveryRequest) 
 	return s.client.Deliver(ctx, r)
 }
 
-// hasStream reports whether the View still has a stream.
+// hasStream reports whether the View still calls for the stream with this key: its pipe is
+// running for database, with unchanged settings.
 func (s *Streams) hasStream(key jobKey, database string) bool {
 	view := s.host.View()
 	return slices.ContainsFunc(view.PipesOf(database), func(p meta.Pipe) bool {

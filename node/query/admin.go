@@ -19,6 +19,7 @@ import (
 
 // administer runs a statement that changes the cluster's metadata. Statements about
 // balancing and pipes return once the change is recorded, before it has taken effect.
+// execEverywhere also waits until all reachable hosts have the new metadata.
 func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.Statement) error {
 	switch q := parsed.(type) {
 	// Hosts and the cluster.

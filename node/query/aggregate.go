@@ -194,6 +194,7 @@ func (pl *planner) planAggregates(src *source, q *sql.Select) (*aggregatePlan, e
 }
 
 // checkArguments rejects SUM, AVG and SPREAD of non-numeric columns. SPREAD accepts timestamps.
+// aggregatedRefs must have succeeded first, which ensures that each call has one argument.
 func checkArguments(s *rowScope, q *sql.Select) error {
 	for _, c := range aggregateCalls(q) {
 		r, ok := c.Args[0].(*sql.Ref)

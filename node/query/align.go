@@ -84,7 +84,7 @@ func (e *Engine) sendAlignStep(ctx context.Context, groups []id.Group, step alig
 }
 
 // handleAlign applies one step of an alignment to a vgroup that this host leads. If the request has
-// no state, the response is a JSON list of the vgroup's encoded super tables.
+// no State, the response is a JSON list of the vgroup's encoded super tables.
 func (e *Engine) handleAlign(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
 	var a alignRequest
 	if err := json.Unmarshal(body, &a); err != nil {

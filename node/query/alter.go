@@ -53,7 +53,7 @@ func changePart(ctx context.Context, v *vnode.Vnode, table sql.TableName, r *rou
 	err := v.Read(ctx) // confirms leadership and waits for all acknowledged writes
 	// A vgroup that a split has superseded still answers for the statements that it has applied.
 	if first, repeated := v.Outcome(r.ID); repeated && (err == nil || route.IsSuperseded(err)) {
-		return &route.Part{Affected: first.Rows}, v.ConfirmCopies(ctx)
+		return &route.Part{Affected: first.Rows}, v.ConfirmCopies(ctx) // the first attempt may have had too few copies
 	}
 	if err == nil {
 		err = v.EnsureRemovalsReplicate(ctx, r.Piped) // makes outgoing pipes replicate a DROP, RENAME or DELETE
@@ -102,6 +102,7 @@ func alterOp(src *source, q *sql.AlterTable) (op.Op, error) {
 	return op.Alter{Name: src.name, Alteration: q.Alteration}, nil
 }
 
+// setTagsOp returns the operation for a SET TAG, or an error if src is not a child table.
 func setTagsOp(src *source, q *sql.SetTags, m sql.TimeContext, p sql.Precision) (op.Op, error) {
 	if src.isSuperTable() || src.stable == nil {
 		return nil, wrongTableError("%s has no tag values: SET TAG applies only to a child table of a super table", src.name)

@@ -90,7 +90,8 @@ func (c *collection) sort() {
 	sortPart(c.all, keys)
 }
 
-// finish sorts the rows, applies the limits and returns them without hidden columns.
+// finish sorts the rows, applies the limits and returns them without hidden columns. Call it once,
+// after at least one add.
 func (c *collection) finish() *route.Part {
 	if c.partitions != nil {
 		c.partitions.finish(c.query, c.all)

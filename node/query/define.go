@@ -84,7 +84,7 @@ func (e *Engine) dropStables(ctx context.Context, s access.Session, q *sql.DropT
 		}
 		errs = append(errs, err)
 	}
-	return route.UnknownIfPartial(slices.Contains(errs, nil), route.FirstError(errs))
+	return route.UnknownIfPartial(slices.Contains(errs, nil), route.MostSevere(errs))
 }
 
 func (e *Engine) dropStable(ctx context.Context, db meta.Database, name string, ifExists bool, grace meta.Grace) error {
@@ -163,5 +163,5 @@ func opForDefinition(req plan.DefinitionRequest, parsed sql.Statement) (op.Op, e
 			return undropOrPurgeOp(*q, n), nil
 		}
 	}
-	return nil, sql.Unsupported("order " + string(req.Text))
+	return nil, sql.Unsupported("definition " + string(req.Text))
 }

@@ -123,22 +123,22 @@ func checkDeleteCondition(e sql.Expr) error {
 	if u, ok := e.(*sql.Unary); ok {
 		return checkDeleteCondition(u.X)
 	}
-	var name, text, user bool
+	var hasName, hasString, callsUser bool
 	sql.Walk(e, func(e sql.Expr) bool {
 		switch e := e.(type) {
 		case *sql.Ref:
-			name = true
+			hasName = true
 		case *sql.Literal:
-			text = text || e.Value.Type == sql.TypeVarchar
+			hasString = hasString || e.Value.Type == sql.TypeVarchar
 		case *sql.Call:
-			user = user || e.Name == "current_user" || e.Name == "user"
+			callsUser = callsUser || e.Name == "current_user" || e.Name == "user"
 		}
 		return true
 	})
 	switch {
-	case user: // the request to a vgroup leader does not include the user
+	case callsUser: // the request to a vgroup leader does not include the user
 		return &sql.Error{Code: sql.CodeDeleteWhere, Text: "DELETE does not take CURRENT_USER(): write the user name instead"}
-	case text && !name:
+	case hasString && !hasName:
 		return &sql.Error{Code: sql.CodeDeleteWhere, Text: sql.Brief(e) + " names no column or tag: double quotes enclose a string; write a name unquoted or in backticks"}
 	}
 	return nil

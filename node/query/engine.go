@@ -74,12 +74,12 @@ type Config struct {
 	// Throttle is the rate limiter for backups: it blocks until the given number of bytes may be
 	// read. Default: no limit.
 	Throttle func(ctx context.Context, bytes int) error
-	// Reserve sets aside memory for table definitions in vgroup g, or in all vgroups of its database,
+	// Reserve sets aside catalog memory for tables in vgroup g, or in all vgroups of its database,
 	// until release is called. Default: no limit.
 	Reserve func(g id.Group, bytes int64, allGroups bool) (release func(), err error)
-	// Pipes serves the statements about replication streams, which require it.
+	// Pipes serves the statements about replication streams. It has no default.
 	Pipes Pipes
-	// TrustClock implements ALTER CLUSTER TRUST CLOCK, which requires it.
+	// TrustClock implements ALTER CLUSTER TRUST CLOCK. It has no default.
 	TrustClock func() error
 	// Variables are this host's settings. Shared are the settings that must be equal on all hosts.
 	Variables, Shared []conf.Variable

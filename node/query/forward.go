@@ -53,7 +53,7 @@ func retainPart(ctx context.Context, reservation *memory.Reservation, p *route.P
 }
 
 // fetchParts runs the same statement on several vgroups and returns their parts in
-// order, or the first error.
+// order, or the most severe error.
 func (e *Engine) fetchParts(ctx context.Context, r *route.Request, groups []id.Group) ([]*route.Part, error) {
 	parts := make([]*route.Part, len(groups))
 	errs := make([]error, len(groups))
@@ -62,7 +62,7 @@ func (e *Engine) fetchParts(ctx context.Context, r *route.Request, groups []id.G
 		one.Group = groups[i]
 		parts[i], errs[i] = e.fetchPart(ctx, &one)
 	})
-	if err := route.FirstError(errs); err != nil {
+	if err := route.MostSevere(errs); err != nil {
 		return nil, partialWriteError(r, parts, err)
 	}
 	return parts, nil

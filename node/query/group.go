@@ -15,6 +15,9 @@ import (
 // host that received the statement, and compiles expressions over the merged values. Here a group
 // is an SQL group, one time window of one partition, and not a Raft group. All values belong to the
 // goroutine of one statement.
+//
+// Each vgroup sends a route.Part with one row for each group. The row holds the partition keys, then
+// partFixed values that describe the window, then aggWidth values for each aggregated column.
 
 // group holds the aggregates of one window of one partition, merged from all vgroups.
 type group struct {

@@ -58,7 +58,7 @@ func (e *Engine) openPages(ctx context.Context, w *memory.Work, q *sql.Select, r
 	return s, err
 }
 
-// firstParts runs r on r.group and, if it names a super table, on all other groups. It returns the
+// firstParts runs r on r.Group and, if it names a super table, on all other groups. It returns the
 // groups that it queried and their parts, or errAltered if the parts have different columns. A part
 // with SplitAt set is not compared: it only says that an aggregate result was too large to send.
 func (e *Engine) firstParts(ctx context.Context, r *route.Request, groups []id.Group) ([]id.Group, []*route.Part, error) {

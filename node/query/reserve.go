@@ -93,8 +93,8 @@ func rowWidth(columns []sql.Values) (width int, err error) {
 	return max(width, 1), nil
 }
 
-// smallResultBytes is the size up to which a result reserves no memory. It takes less than its
-// connection may, and SHOW ALARMS must not wait for memory.
+// smallResultBytes is the size up to which a result reserves no memory. Such a result is smaller
+// than the memory that its connection may use, and SHOW ALARMS must not wait for memory.
 const smallResultBytes = 128 << 10
 
 // runReserved runs a statement. If its result has rows and is not small, the result holds
@@ -105,7 +105,7 @@ const smallResultBytes = 128 << 10
 // again. That is safe because a statement with rows changes nothing.
 func (e *Engine) runReserved(ctx context.Context, s access.Session, parsed sql.Statement, text string) (*Result, error) {
 	result, err := e.runRouted(ctx, s, parsed, text)
-	if err != nil || result.Changed() || result.work != nil {
+	if err != nil || result.IsRowCount() || result.work != nil {
 		return result, err
 	}
 	// The rows count twice, to cover the encoded response. The columns and their names grow
@@ -127,7 +127,7 @@ func (e *Engine) runReserved(ctx context.Context, s access.Session, parsed sql.S
 	return result, nil
 }
 
-// withWork runs a statement of textBytes whose result holds memory until it is closed.
+// withWork runs a statement whose text is textBytes long. Its result holds memory until it is closed.
 // The context of run also ends if the statement is aborted to free memory for others.
 func (e *Engine) withWork(ctx context.Context, s access.Session, textBytes int, run func(context.Context, *memory.Work) (*Result, error)) (*Result, error) {
 	w, err := e.memory.BeginWork(ctx, s.Account(), e.firstShare(textBytes))
@@ -150,8 +150,9 @@ func (e *Engine) withWork(ctx context.Context, s access.Session, textBytes int, 
 	return result, nil
 }
 
-// withCompileGate runs compile, which evaluates the constants of a query that needs no grant. One
-// account gets half of the cores for that. compile must not wait for anything, so the gate cannot deadlock.
+// withCompileGate runs compile, which plans a query on a system table or without FROM. Any account
+// may send one, and evaluating its constants takes CPU, so each account is limited to half of the cores.
+// compile must not block, or the gate could deadlock.
 func (e *Engine) withCompileGate(ctx context.Context, s access.Session, compile func() error) error {
 	return withGate(ctx, e.compiling, s, "queries", compile)
 }

@@ -51,8 +51,9 @@ func (r *Result) Next(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// OnEnd arranges for do to run if the result is aborted to free memory for other statements.
-// do should interrupt a blocked write of the response. Calling stop cancels the arrangement.
+// OnEnd arranges for do to run if a result with reserved memory is closed, or is aborted to free
+// memory for other statements. do should interrupt a blocked write of the response.
+// Calling stop cancels the arrangement.
 func (r *Result) OnEnd(do func()) (stop func() bool) {
 	if r.work == nil {
 		return func() bool { return true }
@@ -67,8 +68,8 @@ func (r *Result) Close() {
 	}
 }
 
-// Changed reports whether the statement returns an affected row count instead of a result set.
-func (r *Result) Changed() bool { return r.Columns == nil }
+// IsRowCount reports whether the statement returns an affected row count instead of a result set.
+func (r *Result) IsRowCount() bool { return r.Columns == nil }
 
 // resultOf returns a Result with the rows of p.
 func resultOf(p *route.Part) *Result {

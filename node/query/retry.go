@@ -13,8 +13,14 @@ import (
 )
 
 // This file retries a statement that has raced with an ALTER of its table, or with a split that
-// gave its database new vgroups. The retries run in the goroutine of the statement. Retries after a
-// change of leader happen at a lower level, in Cluster.Forward.
+// gave its database new vgroups. Each loop runs in its caller's goroutine:
+//
+//	function              repeats               when
+//	retryOnSchemaChange   one vgroup's part     the schema changed after that vgroup planned the part
+//	retryOnAlter          the whole query       the parts have different columns
+//	runRouted             the whole statement   the vgroups were replaced
+//
+// Retries after a change of leader happen at a lower level, in Cluster.Forward.
 
 // alterBackoff is the initial backoff while a query waits for all vgroups to have the same
 // schema. It doubles with each retry, for a total of more than a second.
@@ -39,7 +45,7 @@ func retryOnSchemaChange(run func() (*route.Part, error)) (*route.Part, error) {
 	}
 }
 
-// runRouted calls run, and retries if the statement's vgroups have been replaced.
+// runRouted calls Engine.run, and retries if the statement's vgroups have been replaced.
 func (e *Engine) runRouted(ctx context.Context, s access.Session, parsed sql.Statement, text string) (result *Result, err error) {
 	switch parsed.(type) {
 	case *sql.Insert, *sql.CreateChildTables, *sql.DropTable: // may succeed in part, so they reroute themselves

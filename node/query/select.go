@@ -13,13 +13,16 @@ import (
 
 // This file has the two entry points of a SELECT. runSelect runs on the host that received the
 // statement. selectPart runs on the leader of each vgroup, after it has confirmed that it still
-// leads, and returns that vgroup's part of the result. Aggregate queries continue in merge.go and
-// aggregate.go respectively, and other queries in pages.go and rows.go.
+// leads, and returns that vgroup's part of the result. They continue in these files:
+//
+//	                  runSelect   selectPart
+//	aggregate query   merge.go    aggregate.go
+//	other query       pages.go    rows.go
 
 // planner compiles the clauses of one statement into a plan. It is used by one goroutine.
 type planner struct{ expr.Compiler }
 
-// runSelect runs a SELECT.
+// runSelect runs a SELECT. text is the source of q, which is sent to the leaders of the vgroups.
 func (e *Engine) runSelect(ctx context.Context, s access.Session, q *sql.Select, m sql.TimeContext, text string) (*Result, error) {
 	pl := &planner{expr.Compiler{Time: m, User: s.User, Database: s.Database, Cancelled: cancelCheck(ctx)}}
 	if q.From == nil {
@@ -91,12 +94,14 @@ func (e *Engine) selectPart(ctx context.Context, v *vnode.Vnode, r *route.Reques
 	}
 	pl := &planner{expr.Compiler{Time: r.Time, Precision: db.Options.TimeUnit(), Database: r.Database, Cancelled: cancelCheck(ctx)}}
 	var p *route.Part
+	// r.Share is the statement's memory. reservation covers the execution, and planMemory covers the
+	// compiled plan of a long statement.
 	reservation := &memory.Reservation{Share: r.Share}
 	defer reservation.Release()
-	planned := &memory.Reservation{Share: r.Share}
-	defer planned.Release()
+	planMemory := &memory.Reservation{Share: r.Share}
+	defer planMemory.Release()
 	if bytes := planFactor * int64(len(r.Text)); bytes > memory.InitialShareBytes/2 {
-		if err := planned.GrowTo(ctx, min(bytes, e.config.Memory/16)); err != nil {
+		if err := planMemory.GrowTo(ctx, min(bytes, e.config.Memory/16)); err != nil {
 			return nil, err
 		}
 	}

@@ -112,7 +112,7 @@ func (e *Engine) showClusterDatabases(s access.Session) *Result {
 			n += tables[g]
 		}
 		keep := meta.FormatMinutes(o.KeepMinutes)
-		t.AddRow(text(db.Name), milliseconds(db.Created), integer(int64(len(db.Groups))), integer(n), integer(int64(o.Replica)),
+		t.AddRow(text(db.Name), timeOrNull(db.Created), integer(int64(len(db.Groups))), integer(n), integer(int64(o.Replica)),
 			text(onOff(o.Strict)), text(meta.FormatMinutes(o.DurationMinutes)), text(strings.Join([]string{keep, keep, keep}, ",")),
 			text(o.Precision), text(status), zeroOrOne(!db.NoReplicate))
 	}
@@ -140,7 +140,7 @@ func (e *Engine) showUsers(s access.Session) *Result {
 	t := route.NewPart(varchar("name", 24), column("super", sql.TypeTinyInt), column("enable", sql.TypeTinyInt),
 		column("sysinfo", sql.TypeTinyInt), column("createdb", sql.TypeTinyInt), column("create_time", sql.TypeTimestamp), column("importusers", sql.TypeTinyInt))
 	for _, u := range e.visibleUsers(s) {
-		t.AddRow(text(u.Name), zeroOrOne(u.Super), zeroOrOne(u.Enabled), zeroOrOne(u.Sysinfo), zeroOrOne(u.CreateDB), milliseconds(u.Created), zeroOrOne(u.ImportUsers))
+		t.AddRow(text(u.Name), zeroOrOne(u.Super), zeroOrOne(u.Enabled), zeroOrOne(u.Sysinfo), zeroOrOne(u.CreateDB), timeOrNull(u.Created), zeroOrOne(u.ImportUsers))
 	}
 	return resultOf(t)
 }
@@ -150,7 +150,7 @@ func (e *Engine) showCluster() *Result {
 	c := v.Cluster
 	t := route.NewPart(column("id", sql.TypeBigInt), varchar("name", 64), column("uptime", sql.TypeInt),
 		column("create_time", sql.TypeTimestamp), varchar("version", 10), column("level", sql.TypeInt))
-	t.AddRow(integer(int64(c.ID)), text(c.Name), integer(int64(time.Since(c.Created).Seconds())), milliseconds(c.Created),
+	t.AddRow(integer(int64(c.ID)), text(c.Name), integer(int64(time.Since(c.Created).Seconds())), timeOrNull(c.Created),
 		text(strings.SplitN(expr.ServerVersion, "-", 2)[0]), integer(int64(v.Level)))
 	return resultOf(t)
 }

@@ -47,7 +47,7 @@ func (e *Engine) showDnodes() *Result {
 			state = "drained"
 		}
 		t.AddRow(integer(int64(d.ID)), text(d.EndPoint), integer(int64(d.Vnodes)), integer(int64(d.Cores)), text(state),
-			text(d.Role), milliseconds(d.Created), text(d.Reason), text(d.Version), formatAge(d.Age), text(d.Labels.String()))
+			text(d.Role), timeOrNull(d.Created), text(d.Reason), text(d.Version), formatAge(d.Age), text(d.Labels.String()))
 	}
 	for i := range o.Dnodes {
 		add(&o.Dnodes[i])
@@ -64,7 +64,7 @@ func (e *Engine) showMnodes() *Result {
 	t := route.NewPart(column("id", sql.TypeSmallInt), varchar("end_point", 134), varchar("role", 12),
 		column("create_time", sql.TypeTimestamp), seenColumn)
 	for _, m := range e.cluster.Overview().Mnodes {
-		t.AddRow(integer(int64(m.ID)), text(m.EndPoint), text(m.Role.String()), milliseconds(m.Created), formatAge(m.Age))
+		t.AddRow(integer(int64(m.ID)), text(m.EndPoint), text(m.Role.String()), timeOrNull(m.Created), formatAge(m.Age))
 	}
 	return resultOf(t)
 }
@@ -102,7 +102,7 @@ func (e *Engine) showVgroups(ctx context.Context, s access.Session, q *sql.Show)
 				row = append(row, sql.Value{}, sql.Value{})
 			}
 		}
-		t.AddRow(append(row, mode(g.EffectiveMode()), text(g.Arbitrator.String()), text(g.Database), text(g.WaitingFor), text(snapshotProgress(g)), formatAge(g.Age))...)
+		t.AddRow(append(row, modeOrNull(g.EffectiveMode()), text(g.Arbitrator.String()), text(g.Database), text(g.WaitingFor), text(snapshotProgress(g)), formatAge(g.Age))...)
 	}
 	return resultOf(t), nil
 }
@@ -118,7 +118,8 @@ func snapshotProgress(g status.GroupRow) string {
 	return strings.Join(parts, ", ")
 }
 
-func mode(m consensus.Mode) sql.Value {
+// modeOrNull returns the name of m, or NULL if it is unknown.
+func modeOrNull(m consensus.Mode) sql.Value {
 	if m == consensus.ModeUnknown {
 		return sql.Value{}
 	}
@@ -143,7 +144,7 @@ func (e *Engine) showTransactions(s access.Session) *Result {
 		if task.Table != "" && u.MaySee(task.Database, task.Table, "") {
 			database, stable = text(task.Database), text(task.Table)
 		}
-		t.AddRow(idOrNull(task.ID), milliseconds(task.Since), text(stage), text(task.What), database, stable, sql.Value{}, sql.Value{},
+		t.AddRow(idOrNull(task.ID), timeOrNull(task.Since), text(stage), text(task.What), database, stable, sql.Value{}, sql.Value{},
 			text(mask(task.Waiting)), idOrNull(task.Group), idOrNull(task.Dnode))
 	}
 	return resultOf(t)
@@ -170,7 +171,7 @@ func (e *Engine) showAlarms(s access.Session) *Result {
 		varchar("description", 512), varchar("action", 512))
 	mask := e.cluster.View().Masker(s.User)
 	for _, a := range e.cluster.Alarms() {
-		t.AddRow(text(string(a.Code)), text(a.Level.String()), text(mask(a.Object)), milliseconds(a.Since), text(mask(a.Description)), text(mask(a.Action)))
+		t.AddRow(text(string(a.Code)), text(a.Level.String()), text(mask(a.Object)), timeOrNull(a.Since), text(mask(a.Description)), text(mask(a.Action)))
 	}
 	return resultOf(t)
 }
@@ -183,9 +184,9 @@ func (e *Engine) showFailovers() *Result {
 		varchar("mode", 12), varchar("info", 256))
 	for _, f := range e.cluster.Failovers() {
 		lastContact, detection, write := f.Times()
-		t.AddRow(milliseconds(f.At), idOrNull(f.From), idOrNull(f.To), text(f.Cause.String()), integer(int64(f.Name.Group)),
-			integer(int64(f.Groups)), milliseconds(lastContact), integer(detection.Milliseconds()), integer(f.Vote.Milliseconds()),
-			firstWrite(write), mode(f.Mode), text(f.Info()))
+		t.AddRow(timeOrNull(f.At), idOrNull(f.From), idOrNull(f.To), text(f.Cause.String()), integer(int64(f.Name.Group)),
+			integer(int64(f.Groups)), timeOrNull(lastContact), integer(detection.Milliseconds()), integer(f.Vote.Milliseconds()),
+			firstWrite(write), modeOrNull(f.Mode), text(f.Info()))
 	}
 	return resultOf(t)
 }

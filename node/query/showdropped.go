@@ -33,7 +33,7 @@ func (e *Engine) showDroppedDatabases() *Result {
 	return resultOf(list)
 }
 
-// showDroppedTables lists the trash of a database by name.
+// showDroppedTables lists the trash of a database, sorted by name.
 func (e *Engine) showDroppedTables(ctx context.Context, s access.Session, q *sql.Show) (*Result, error) {
 	db, err := e.router.Database(ctx, cmp.Or(q.Database, s.Database))
 	if err != nil {

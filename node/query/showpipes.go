@@ -16,6 +16,7 @@ import (
 // replicates databases to another cluster, the sink. Settings and skipped entries come from the
 // metadata, and progress comes from a survey of all hosts. A stream is the part of a pipe for one
 // vgroup. A task is a range of a stream's log entries, named by the vgroup and the first index.
+// The runway is how long the WAL can be retained for a stream at the current write rate.
 
 var (
 	pipeColumn     = varchar("pipe", sql.MaxPipeName)
@@ -72,7 +73,7 @@ func listPipes(pipes []client.Pipe, view *meta.View, u meta.User) *route.Part {
 			user = text(stored.Sink.User)
 		}
 		t.AddRow(text(p.Name), text(p.State), text(p.Status), text(strings.Join(p.Sink, ",")), text(p.SinkCluster), text(mask(strings.Join(p.Databases, ","))),
-			text(p.Refused()), integerOrNull(p.RunwaySeconds), text(mask(p.Note)), milliseconds(p.Created), user, zeroOrOne(stored.Users))
+			text(p.Refused()), integerOrNull(p.RunwaySeconds), text(mask(p.Note)), timeOrNull(p.Created), user, zeroOrOne(stored.Users))
 	}
 	return t
 }
@@ -108,7 +109,7 @@ func listTasks(pipes []client.Pipe, maySee func(string) bool) *route.Part {
 			}
 			if maySee(x.Database) {
 				t.AddRow(text(p.Name), text(x.Database), integer(int64(x.Vgroup)), text(x.Task), text(x.Kind), text(x.State), integer(int64(x.Last)), rows,
-					milliseconds(x.Ended), took, text(x.Details))
+					timeOrNull(x.Ended), took, text(x.Details))
 			}
 		}
 	}
@@ -133,7 +134,7 @@ func listSources(sources []client.PipeSource, maySee func(string) bool) *route.P
 	for _, x := range sources {
 		if maySee(x.Database) {
 			t.AddRow(text(x.Pipe), text(x.Cluster), text(x.From), text(x.Database), integer(int64(x.Vgroup)), integer(int64(x.Current)),
-				milliseconds(x.Delivered), zeroOrOne(x.Connected))
+				timeOrNull(x.Delivered), zeroOrOne(x.Connected))
 		}
 	}
 	return t
@@ -165,7 +166,7 @@ func listSkips(skips []meta.Skip, maySee func(string) bool) *route.Part {
 	for _, k := range skips {
 		if maySee(k.Database) {
 			t.AddRow(text(k.Pipe), text(k.Database), idOrNull(k.Group), text(fmt.Sprintf("%d-%d", k.Group, k.First)), text("SKIPPED"), integer(int64(k.Last)),
-				text(k.Table), text(k.User), milliseconds(k.At), text(k.Reason), text(exportQuery(k)))
+				text(k.Table), text(k.User), timeOrNull(k.At), text(k.Reason), text(exportQuery(k)))
 		}
 	}
 	return t

@@ -17,7 +17,7 @@ func (e *Engine) showReplicationMode(s access.Session) *Result {
 	t := route.NewPart(varchar("db_name", 64), varchar("mode", 12), column("progress", sql.TypeInt),
 		column("slowest_vgroup", sql.TypeInt), varchar("degrade", 16))
 	add := func(name string, r status.Replication, degrade sql.Value) {
-		t.AddRow(text(name), mode(r.Mode), integer(int64(100*r.Progress)), idOrNull(r.Slowest), degrade)
+		t.AddRow(text(name), modeOrNull(r.Mode), integer(int64(100*r.Progress)), idOrNull(r.Slowest), degrade)
 	}
 	o, u := e.cluster.Overview(), e.access.UserOf(s)
 	byDatabase := o.ReplicationByDatabase()

@@ -12,9 +12,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
-// This file answers the statements about the definition of one table: DESCRIBE, SHOW CREATE TABLE
-// and SHOW TAGS. The answer always comes from the leader of the table's vgroup, so it is never
-// stale. A definition can take 2 MiB, so Engine.describing limits how many are built at once.
+// This file answers the statements about the schema and tags of one table: DESCRIBE, SHOW CREATE
+// TABLE and SHOW TAGS. The answer always comes from the leader of the table's vgroup, so it is never
+// stale. An answer can take 2 MiB, so Engine.describing limits how many are built at once.
 
 // describe answers DESCRIBE.
 func (e *Engine) describe(ctx context.Context, s access.Session, q *sql.Describe) (*Result, error) {
@@ -60,6 +60,7 @@ func (e *Engine) showTable(ctx context.Context, s access.Session, q *sql.Show) (
 	return resultOf(p), nil
 }
 
+// showTablePart is the leader's side of showTable. It answers from the catalog of v.
 func showTablePart(v *vnode.Vnode, q *sql.Show) (*route.Part, error) {
 	src, err := sourceOf(v, &sql.Source{Table: q.Table})
 	var t *route.Part

@@ -13,6 +13,7 @@ import (
 // This file implements ORDER BY, DISTINCT and LIMIT on rows that are in memory, in a route.Part.
 // The functions modify the Part, which the caller must own and must have reserved memory for.
 
+// sortKey is one item of ORDER BY. column is an index into Part.Columns.
 type sortKey struct {
 	column int
 	order  sql.Order
@@ -96,6 +97,7 @@ func keyOf(values []sql.Value) string {
 	return string(b)
 }
 
+// limitPart keeps the rows that LIMIT and OFFSET select. A nil l keeps all rows.
 func limitPart(p *route.Part, l *sql.Limit) {
 	from, to := bounds(l, p.Rows)
 	if from > 0 || to < p.Rows {

@@ -130,6 +130,7 @@ func (s *rowScope) typeOf(r *sql.Ref) (sql.Type, bool) {
 	return sql.TypeNull, false
 }
 
+// Call resolves tbname() and rejects aggregates. It returns false for any other function.
 func (s *rowScope) Call(c *sql.Call) (expr.Operand, bool, error) {
 	if c.Name == "tbname" && len(c.Args) == 0 {
 		o, err := s.Ref(&sql.Ref{Name: "tbname"})

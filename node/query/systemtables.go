@@ -21,7 +21,8 @@ import (
 // must remove the rows that the account may not see.
 
 // systemTable is an information_schema table whose rows come from the vgroups. The vgroups filter
-// by the WHERE clause and return pages; the coordinator filters by the user's permissions.
+// by the WHERE clause and return pages; the host that received the statement filters by
+// the user's permissions.
 type systemTable struct {
 	columns []sql.Column
 	right   sql.Right // required on the table that a row describes
@@ -70,13 +71,13 @@ func (t catalogEntry) kind() (kind, superTable sql.Value) {
 
 func listStable(t catalogEntry, add func(...sql.Value)) {
 	if t.table == nil {
-		add(text(t.name), text(t.database), milliseconds(t.stable.Created), integer(int64(len(t.schema.All()))), integer(int64(len(t.tags()))))
+		add(text(t.name), text(t.database), timeOrNull(t.stable.Created), integer(int64(len(t.schema.All()))), integer(int64(len(t.tags()))))
 	}
 }
 
 func listTable(t catalogEntry, add func(...sql.Value)) {
 	if kind, superTable := t.kind(); t.table != nil {
-		add(text(t.name), text(t.database), milliseconds(t.table.Created), integer(int64(len(t.schema.All()))), superTable, integer(int64(t.group)), kind)
+		add(text(t.name), text(t.database), timeOrNull(t.table.Created), integer(int64(len(t.schema.All()))), superTable, integer(int64(t.group)), kind)
 	}
 }
 
@@ -151,6 +152,7 @@ func (e *Engine) readCatalog(ctx context.Context, system systemTable, db meta.Da
 			return route.ErrBadResponse
 		}
 		err = to.add(ctx, p, func(row []sql.Value) bool {
+			// The first column is the table, and the extra last one is its super table.
 			// Every vgroup lists a super table. Keep only the rows of the one that it hashes to.
 			return route.ShardOf(row[0].Text, db.Groups) == r.Group && access.Granted(&u, system.right, db.Name, row[0].Text, row[len(system.columns)].Text)
 		})

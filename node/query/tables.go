@@ -99,7 +99,7 @@ func (e *Engine) dropTables(ctx context.Context, target ddlTarget, q *sql.DropTa
 		}
 		anyDropped = anyDropped || dropped
 	}
-	if err := route.FirstError(errs); err != nil {
+	if err := route.MostSevere(errs); err != nil {
 		return route.UnknownIfPartial(anyDropped, err)
 	}
 	if err := e.dropGrants(ctx, target.db, q, r.Grace); err != nil {
@@ -359,7 +359,7 @@ func (d *vgroupDDL) writeAll(ctx context.Context, statements []op.Statement) err
 	for len(statements) > 0 {
 		errs := d.v.WriteMany(ctx, statements)
 		d.anySucceeded = d.anySucceeded || slices.Contains(errs, nil)
-		if err := route.FirstError(errs); err != nil {
+		if err := route.MostSevere(errs); err != nil {
 			return route.UnknownIfPartial(d.anySucceeded, err)
 		}
 		statements = statements[len(errs):]

@@ -19,8 +19,8 @@ func timestampValue(ts int64) sql.Value { return sql.Value{Type: sql.TypeTimesta
 
 func doubleValue(f float64) sql.Value { return sql.Value{Type: sql.TypeDouble, Float: f} }
 
-// milliseconds returns t as a TIMESTAMP in milliseconds, or NULL for the zero time.
-func milliseconds(t time.Time) sql.Value {
+// timeOrNull returns t as a TIMESTAMP in milliseconds, or NULL for the zero time.
+func timeOrNull(t time.Time) sql.Value {
 	if t.IsZero() {
 		return sql.Value{}
 	}

@@ -124,6 +124,7 @@ func (h *StoppedHost) queryWitnesses(ctx context.Context, kind peer.Kind, accept
 
 // Losses returns a Loss for every group. If an arbitrator does not respond, it returns the list
 // together with ErrNoArbitrator. It fails if several survivors can serve without a recovery.
+// Call Connect first.
 func (h *StoppedHost) Losses(ctx context.Context) ([]Loss, error) {
 	positions, err := h.queryWitnesses(ctx, peer.KindPosition, func(m peer.Message) bool {
 		return m.Kind == peer.KindPosition || m.Kind == peer.KindRefusal

@@ -17,7 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
-// This file is the part of a surviving host while tnode recover runs on another one. A running host
+// This file serves the requests that tnode recover sends from another surviving host. A running host
 // only reports its logs (AnswerRunning). For the other steps, its process stops all components and
 // calls Participate, whose goroutine then owns the data directory.
 //
@@ -25,7 +25,7 @@ import (
 //	   ▲                   │
 //	   └── pauseTimeout ───┘
 //
-// Invariant: the state decided is durable and has no timeout. Another survivor may already serve a
+// Invariant: the state "decided" is durable and has no timeout. Another survivor may already serve a
 // group alone, so the old replica on this host must never vote again.
 
 // Method is the call that tnode recover makes to the other survivors.
@@ -39,7 +39,8 @@ const (
 	stepExecute = "execute" // save Plan, rewrite the WAL and start again
 )
 
-// pauseTimeout is how long a paused host waits for the next request. Fence takes less.
+// pauseTimeout is how long a paused host waits for the next request. It outlasts
+// StoppedHost.Fence, in which tnode recover obtains the arbitrators' permission.
 const pauseTimeout = 30 * time.Second
 
 type request struct {
@@ -50,8 +51,8 @@ type request struct {
 // An inventory describes a data directory.
 type inventory struct {
 	Replicas  map[id.Group]replica
-	History   meta.History
-	Abandoned []id.UUID
+	History   meta.History // identifies the period since the last recovery
+	Abandoned []id.UUID    // data directories that tnode recover has excluded from the cluster
 }
 
 type replica struct {

@@ -54,7 +54,7 @@ type StoppedHost struct {
 	config conf.Config
 	record *record.Record // the host's identity on disk; holds the directory lock
 	wal    *wal.Log
-	view   *meta.View                // as of the end of the log; the cached View in Participate
+	view   *meta.View                // as of the end of the log; on the other survivors (Participate), the cached View
 	groups []consensus.RecoveryState // members and last entry of each group in the WAL
 	net    *peer.Net                 // nil until Connect
 	frames chan frame                // responses of the arbitrators
@@ -300,7 +300,7 @@ func (h *StoppedHost) rewriteLog(plan record.Recovery) error {
 	for _, n := range plan.Replicas {
 		g, ok := h.groupState(n.Group)
 		switch {
-		case !plan.Local(n):
+		case !plan.Local(n): // another survivor has the chosen replica
 		case !ok:
 			return fmt.Errorf("cannot recover group %d: its replica is missing from the WAL", n.Group)
 		case g.Replica == n.To:

@@ -15,7 +15,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
-// This file finds the hosts that survive together with the stopped host, and plans their recovery.
+// tnode recover lets a cluster continue without its permanently lost hosts. The operator runs it on
+// one surviving host, the StoppedHost. This file finds the other survivors, and plans their recovery.
 // It runs in the goroutine that owns the StoppedHost. participant.go is the other side of its calls.
 //
 // Each group continues from the surviving replica with the most up-to-date log, by Raft's election
@@ -24,7 +25,8 @@ import (
 // Invariant: a plan is made only from logs that can no longer change, because every survivor has
 // saved the decision to recover (stepDecide).
 
-// A survivor is a host that continues, with its latest inventory.
+// A survivor is a host that continues, with its latest inventory: the replicas in its data
+// directory, and where their logs end.
 type survivor struct {
 	meta.Dnode
 	inventory
@@ -54,7 +56,7 @@ func (h *StoppedHost) survives(u id.UUID) bool {
 func (h *StoppedHost) findSurvivors(ctx context.Context, declaredLost []id.Host) error {
 	earlier, interrupted := h.record.PendingRecovery()
 	var missing []meta.Dnode
-	for _, d := range h.Lost() {
+	for _, d := range h.Lost() { // every host that is not yet a survivor
 		switch {
 		case d.UUID.IsZero(), slices.Contains(earlier.Abandoned, d.UUID):
 		case h.isReachable(ctx, d):

@@ -29,9 +29,9 @@ func FanOut(n int, run func(i int)) {
 	_ = all.Wait() // no call returns an error
 }
 
-// FirstError returns the first unknown outcome in errs, because the client must learn of it,
+// MostSevere returns the first unknown outcome in errs, because the client must learn of it,
 // or else the first non-nil error.
-func FirstError(errs []error) error {
+func MostSevere(errs []error) error {
 	var first error
 	for _, err := range errs {
 		first = MoreSevere(first, err)
@@ -39,7 +39,7 @@ func FirstError(errs []error) error {
 	return first
 }
 
-// MoreSevere is FirstError for two errors, either of which may be nil.
+// MoreSevere is MostSevere for two errors, either of which may be nil.
 func MoreSevere(first, next error) error {
 	if first == nil || outcome.MayHaveTakenEffect(next) && !outcome.MayHaveTakenEffect(first) {
 		return next

@@ -62,7 +62,7 @@ func (r *Request) Encode() []byte {
 	b = binary.LittleEndian.AppendUint64(b, uint64(r.Grace.Until))
 	b = appendRange(b, r.Slice.span)
 	b = append(b, r.Slice.Depth)
-	b = binary.AppendUvarint(b, r.Slice.hashBits)
+	b = binary.AppendUvarint(b, r.Slice.hashSuffix)
 	b = append(b, Flag(r.After != nil, 1)|Flag(r.Piped, 2))
 	if r.After != nil {
 		b = r.After.append(b)
@@ -78,7 +78,7 @@ func DecodeRequest(b []byte) (*Request, error) {
 	zone := r.Text(MaxNameBytes)
 	q.Text = r.Text(maxStatementBytes)
 	q.Grace = meta.Grace{Dropped: int64(r.Uint64()), Until: int64(r.Uint64())}
-	q.Slice = Slice{span: r.span(), Depth: r.Byte(), hashBits: r.UpTo(1<<maxDepth - 1)}
+	q.Slice = Slice{span: r.span(), Depth: r.Byte(), hashSuffix: r.UpTo(1<<maxDepth - 1)}
 	flags := r.Byte()
 	q.Piped = flags&2 != 0
 	if flags&1 != 0 {

@@ -108,8 +108,9 @@ func ShardOf(table string, groups []id.Group) id.Group {
 	return groups[meta.Shard(table, len(groups))]
 }
 
-// Siblings returns the list of vgroups that contains g. During a split, the coordinator's
-// metadata may be newer or older than this host's.
+// Siblings returns the list of db's vgroups that contains g. During a split there are two lists, the
+// old and the new. The host that sent the request may have used either, because its metadata may be
+// newer or older than this host's.
 func Siblings(db meta.Database, g id.Group) ([]id.Group, error) {
 	if groups := db.Siblings(g); groups != nil {
 		return groups, nil

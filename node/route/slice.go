@@ -24,9 +24,9 @@ import (
 // aggregates of slices can be merged, so a result that is too large for one message is
 // fetched as several slices.
 type Slice struct {
-	span     block.Range // the zero value means all time
-	Depth    byte        // hashBits of low bits of the hash that are tested; 0 selects all tables
-	hashBits uint64      // the required value of those bits
+	span       block.Range // the zero value means all time
+	Depth      byte        // number of low bits of the hash that are tested; 0 selects all tables
+	hashSuffix uint64      // the required value of those bits
 }
 
 // maxDepth bounds how often the set of tables is split in half.
@@ -42,7 +42,7 @@ func (s Slice) Within(span block.Range) block.Range {
 
 // Has reports whether a table is in the slice.
 func (s Slice) Has(table string) bool {
-	return s.Depth == 0 || xxhash.Sum64String(table)&(1<<s.Depth-1) == s.hashBits
+	return s.Depth == 0 || xxhash.Sum64String(table)&(1<<s.Depth-1) == s.hashSuffix
 }
 
 // Split divides s into the rows before the time splitAt and the rest. For noSplitTime it divides the
@@ -57,7 +57,7 @@ func (s Slice) Split(splitAt int64) (a, b Slice, ok bool) {
 	}
 	a.Depth++
 	b.Depth++
-	b.hashBits |= 1 << s.Depth
+	b.hashSuffix |= 1 << s.Depth
 	return a, b, s.Depth < maxDepth
 }
 

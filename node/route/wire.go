@@ -79,7 +79,7 @@ func (r *Reader) span() block.Range {
 }
 
 // AppendColumn appends the declaration and the values of a column, but not their number. See
-// partVersion for the layout. Unlike blocks and backups, it does not compress: a message is decoded
+// part.go for the layout. Unlike blocks and backups, it does not compress: a message is decoded
 // once and never stored.
 func AppendColumn(b []byte, v *sql.Values) []byte {
 	b = unpack.AppendPrefixed(b, v.Name)

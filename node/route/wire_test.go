@@ -30,7 +30,7 @@ func samplePart() *Part {
 func sampleRequest() *Request {
 	return &Request{ID: op.StatementID{Boot: 1, Seq: 2}, Database: "d", Time: sql.TimeContext{Now: time.Unix(5, 6), Zone: time.UTC}, Text: "SELECT 1",
 		Grace: meta.Grace{Dropped: 7, Until: 8},
-		After: &ScanPosition{Table: "t", Time: -1, Returned: 9}, Slice: Slice{span: block.Range{From: 1, To: 2}, Depth: 3, hashBits: 5}}
+		After: &ScanPosition{Table: "t", Time: -1, Returned: 9}, Slice: Slice{span: block.Range{From: 1, To: 2}, Depth: 3, hashSuffix: 5}}
 }
 
 // FuzzPart checks that every value of a decoded part can be read, and that the part's encoding

@@ -68,7 +68,7 @@ func (o Overview) ShortOfSpace(database string) id.Host {
 	return 0
 }
 
-// inSync reports whether this host has the leader or an in-sync follower of a group.
+// inSync reports whether d has the leader or an in-sync follower of g.
 func (d DnodeRow) inSync(g GroupRow) bool {
 	return slices.ContainsFunc(g.Members, func(m MemberRow) bool {
 		return m.Dnode == d.ID && (m.Role == consensus.RoleMaster || m.Role == consensus.RoleSlave)

@@ -14,7 +14,8 @@ import (
 
 // This file derives the findings (current problems, each with a remedy) about the arbitrator. Commits
 // do not need its vote while all data hosts are up, so without these checks a broken arbitrator would
-// go unnoticed until a host fails. The functions only read the Overview.
+// go unnoticed until a host fails. The functions only read the Overview, the status of the cluster.
+// They pass each finding to add, as its alarm code, affected object, description and remedy.
 
 // findArbitrator checks the arbitrator, or that none is needed.
 func (o Overview) findArbitrator(add addFinding) {

@@ -113,7 +113,8 @@ func AuthError(err error) error {
 	return nil
 }
 
-// DNSFailure returns the reason for a DNS failure, or zero if err is not one.
+// DNSFailure converts a DNS error into the reason that a peer is not ready. It returns the zero
+// value for any other error.
 func DNSFailure(err error) plan.Unready {
 	dns, ok := errors.AsType[*net.DNSError](err)
 	if !ok {

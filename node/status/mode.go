@@ -10,8 +10,8 @@ import (
 // (GroupRow.Mode). For example, just after ALTER DATABASE ... REPLICA 2 the single voter is in sync
 // with itself, but the second copy does not exist yet. EffectiveMode lowers the mode in such cases.
 //
-// Modes are ordered unknown < async < sync-recover < sync, so min picks the less safe one. All
-// functions are pure.
+// Modes are ordered unknown < async < sync-recover < sync, so min picks the less safe one. In
+// sync-recover, a replica is catching up. All functions are pure.
 
 // missingReplicas returns how many voting data replicas vgroup g lacks, and how many replicas are being added.
 func missingReplicas(g meta.Group, v *meta.View) (missing, joining int) {
@@ -31,8 +31,9 @@ func missingReplicas(g meta.Group, v *meta.View) (missing, joining int) {
 	return max(missing, 0), joining
 }
 
-// EffectiveMode returns the replication mode that users see. An uneven group is never in sync, because it
-// can acknowledge a write that only one site has (S2 in docs/internals/sites.md).
+// EffectiveMode returns the replication mode that users see. A group is uneven if its two sites do not
+// each hold half of its voters. It is then never in sync, because it can acknowledge a write that only
+// one site has (S2 in docs/internals/sites.md).
 func (g GroupRow) EffectiveMode() consensus.Mode {
 	if !g.Uneven {
 		return g.modeForReplicaCount()

@@ -14,6 +14,10 @@ import (
 // This file derives the state of the sites, the replication between them and their alarms from an
 // Overview. It keeps no state. A site is the set of hosts with the same label dc. Replication here
 // means Raft replication within the cluster, not pipes. S1 is an invariant of docs/internals/sites.md.
+//
+// The modes are ordered from least to most safe: unknown (no leader), async (a write may have only
+// one copy), catching up, and sync. A group is uneven if the two sites do not each hold half of its
+// voters. A learner is a host whose replicas do not vote.
 
 // Replication summarizes the modes of a set of groups.
 type Replication struct {
@@ -83,7 +87,7 @@ type SiteRow struct {
 	Name    string
 	Dnodes  []id.Host
 	Masters int      // the number of groups that it leads
-	Stops   []string // the databases, or the metadata, that have no leader without it
+	Stops   []string // the databases, or the metadata, that would have no leader if the site were lost
 }
 
 // Sites returns a row for each site that can hold voters, sorted by name.

@@ -99,7 +99,7 @@ type batchBuilder struct {
 
 	open        []*payloadWriter                  // the unfinished payload of each sink vgroup, or nil
 	definitions map[*catalog.Schema]*op.SchemaDef // cache of stableDefinition
-	added       map[string]bool                   // names that addName has already added
+	added       map[string]bool                   // names that addTableState has already added
 	dec         block.Decoder                     // measures the decoded size of blocks
 }
 
@@ -231,8 +231,8 @@ func (x *batchBuilder) addBlock(vgroup int, t catalog.TableWithSchema, b op.Pipe
 	x.Rows += int64(b.Header.Rows)
 }
 
-// addName adds the current state of a name: its table tombstones, and its table or super table.
-func (x *batchBuilder) addName(name string) {
+// addTableState adds the current state of a name: its table tombstones, and its table or super table.
+func (x *batchBuilder) addTableState(name string) {
 	vgroup, needed := x.needsEntry(name)
 	t, s := x.view.Catalog().Table(name), x.view.Catalog().Stable(name)
 	if !needed || x.added[name] || x.skips(catalog.Identity{Name: name}) || t != nil && x.skips(t.Identity()) {

@@ -32,12 +32,13 @@ type Cursor struct {
 }
 
 // catalogScan is one bounded step of a scan of the data that a vgroup had at resyncStart.
+// A resync calls scanDrops until the table tombstones are done, and only then step.
 type catalogScan struct {
 	Cursor      // provides Drop, Table, Begun, Time, Tables and End, which the scan advances
 	view        *apply.LiveView
 	span        block.Range // timestamps of the rows to visit
-	resyncStart op.Position
-	budget      int // bytes that this step may still read
+	resyncStart op.Position // later writes are excluded; Summarize sets it to the maximum
+	budget      int         // bytes that this step may still read
 
 	// The scan reports each super table, table and checksummed row range to these callbacks.
 	onStable   func(*catalog.Stable)
@@ -54,7 +55,7 @@ const (
 )
 
 // scanDrops resumes the scan of the table tombstones, and reports whether it is complete.
-func (scanner *catalogScan) scanDrops(addName func(name string)) bool {
+func (scanner *catalogScan) scanDrops(addTableState func(name string)) bool {
 	if len(scanner.Drop) == 0 {
 		scanner.Drop = catalog.AllDrops
 	}
@@ -63,7 +64,7 @@ func (scanner *catalogScan) scanDrops(addName func(name string)) bool {
 		if scanner.budget <= 0 {
 			return scan.ErrStop
 		}
-		addName(r.Name)
+		addTableState(r.Name)
 		scanner.budget -= tableCost
 		return nil
 	}) == nil
@@ -76,7 +77,7 @@ func (scanner *catalogScan) step(ctx context.Context) error {
 	page := s.OpenPage(catalog.ObjectID(scanner.Table), maxTablesPerStep, scanner.resyncStart.Index, scanner.span)
 	defer page.Rows.Close()
 	from := scan.NewReader(page.Rows)
-	from.Cut = scanner.resyncStart.HLCTime
+	from.SkipNewerThan = scanner.resyncStart.HLCTime
 	defer from.Close()
 
 	for _, objectID := range page.IDs {
@@ -123,7 +124,7 @@ func (scanner *catalogScan) scanRows(ctx context.Context, from *scan.Reader, t c
 		sum.RowSum = block.RowSum{}
 	}
 	err := from.ReadRows(ctx, t.Frozen(), span, func(r scan.RowRun) error {
-		times, before := r.Block.Values.Timestamps, sum.RowSum
+		times, before := r.Cursor.Values.Timestamps, sum.RowSum
 		scanner.Time = times[r.Lo]
 		if scanner.budget <= 0 {
 			return scan.ErrStop

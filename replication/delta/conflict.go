@@ -25,6 +25,9 @@ import (
 //
 // Detection requires a read. catalog.Table.NewestWrite avoids that read unless this cluster has written to
 // the table later than the other cluster.
+//
+// The count and the buffered conflicts belong to a translation, which converts the blocks of one
+// delivered batch into blocks of this vgroup.
 
 // Conflict holds the values of a remote row that lost a conflict: they differ from newer local
 // values, or a newer DELETE covers them.
@@ -66,8 +69,8 @@ func (x *translation) countConflicts(ctx context.Context, c *scan.Cursor, to *ap
 	}
 	err := x.local.ReadRows(ctx, to.Frozen(), block.Range{From: c.Header.First, To: c.Header.Last + 1}, func(r scan.RowRun) (err error) {
 		for localRow := r.Lo; localRow < r.Hi && err == nil; localRow++ {
-			if row, found := slices.BinarySearch(times, r.Block.Values.Timestamps[localRow]); found {
-				err = checkUpTo(row+1, r.Block, localRow)
+			if row, found := slices.BinarySearch(times, r.Cursor.Values.Timestamps[localRow]); found {
+				err = checkUpTo(row+1, r.Cursor, localRow)
 			}
 		}
 		return err

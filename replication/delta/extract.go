@@ -98,9 +98,9 @@ func (x *extraction) add(e consensus.Entry) error {
 		case op.KindMergeTables:
 			catalog.DecodeGrace(&statement)
 			for _, t := range op.DecodePipeBatch(&statement).Tables {
-				x.addName(t.Name)
+				x.addTableState(t.Name)
 			}
-		case op.KindAdoptTables, op.KindAdoptRows, op.KindAdoptTombstones, op.KindAdoptDrops: // these arrived late and were refused
+		case op.KindAdoptTables, op.KindAdoptRows, op.KindAdoptTombstones, op.KindAdoptDrops: // data of a split, which arrived late and was refused
 		default:
 			x.addNamedTables(op.Decode(&statement, kind))
 		}
@@ -119,7 +119,7 @@ func (x *extraction) addInsert(d *unpack.Reader, version block.Version, end cata
 		in := op.DecodeInsertTable(d)
 		t := x.view.Catalog().TableByID(in.ID)
 		if in.ID == 0 { // the insert names the table, and may have created it
-			x.addName(in.Name)
+			x.addTableState(in.Name)
 			if t = x.view.Catalog().Table(in.Name); t != nil && t.ID >= end { // a later table of the same name
 				t = nil
 			}
@@ -238,24 +238,24 @@ func (x *extraction) addNamedTables(cmd op.Op) {
 	case op.Dated:
 		x.addNamedTables(cmd.Op)
 	case op.CreateStable:
-		x.addName(cmd.Name)
+		x.addTableState(cmd.Name)
 	case op.CreateTable:
-		x.addName(cmd.Name)
+		x.addTableState(cmd.Name)
 	case op.CreateChild:
-		x.addName(cmd.Name)
+		x.addTableState(cmd.Name)
 	case op.Trash:
-		x.addName(cmd.Name)
+		x.addTableState(cmd.Name)
 	case op.Alter:
-		x.addName(cmd.Name)
+		x.addTableState(cmd.Name)
 	case op.SetTags:
-		x.addName(cmd.Table)
+		x.addTableState(cmd.Table)
 	case op.MergeStable:
 		f, _ := cmd.Parse() // the decoder has validated it
-		x.addName(f.Name)
+		x.addTableState(f.Name)
 	case op.Delete:
 		tables, _ := cmd.Targets(x.view.Catalog())
 		for _, t := range tables {
-			x.addName(t.Name)
+			x.addTableState(t.Name)
 		}
 	}
 }

@@ -42,17 +42,27 @@ type RowRange struct {
 // if the resync must restart.
 func ResyncStep(ctx context.Context, v Source, cursor *Cursor, resyncStart op.Position, bytes int, to Sink) (b *Batch, read int, err error) {
 	err = v.WithRepair(ctx, func(ctx context.Context, view *apply.LiveView) (err error) {
-		x := newBatchBuilder(view, to)
-		x.isResync, x.entry = true, resyncStart.Index
-		scanner := catalogScan{Cursor: *cursor, view: view, span: block.Range{From: to.Oldest, To: math.MaxInt64}, resyncStart: resyncStart, budget: bytes, onRowRange: x.addRangeChecksum}
-		scanner.onStable = func(s *catalog.Stable) { x.addName(s.Name) }
-		scanner.onTable = func(t catalog.TableWithSchema) { x.addName(t.Name) }
-		if scanner.Table > 0 || scanner.scanDrops(x.addName) { // tables follow once all table tombstones are done
+		builder := newBatchBuilder(view, to)
+		builder.isResync, builder.entry = true, resyncStart.Index
+		scanner := catalogScan{
+			Cursor:      *cursor,
+			view:        view,
+			span:        block.Range{From: to.Oldest, To: math.MaxInt64},
+			resyncStart: resyncStart,
+			budget:      bytes,
+			onStable:    func(s *catalog.Stable) { builder.addTableState(s.Name) },
+			onTable:     func(t catalog.TableWithSchema) { builder.addTableState(t.Name) },
+			onRowRange:  builder.addRangeChecksum,
+		}
+		// Phase 1 adds the table tombstones. A cursor that has reached a table is past this phase.
+		dropsDone := scanner.Table > 0 || scanner.scanDrops(builder.addTableState)
+		// Phase 2 adds the tables and the checksums of their rows.
+		if dropsDone {
 			if err := scanner.step(ctx); err != nil {
 				return err
 			}
 		}
-		if b, err = x.end(resyncStart.Index); err == nil {
+		if b, err = builder.end(resyncStart.Index); err == nil {
 			*cursor, read = scanner.Cursor, bytes-scanner.budget
 		}
 		return err
@@ -76,43 +86,48 @@ func (x *batchBuilder) addRangeChecksum(t catalog.TableWithSchema, span block.Ra
 // the resync must restart.
 func FetchRows(ctx context.Context, v Source, ranges []RowRange, resyncStart op.Position, to Sink) (b *Batch, err error) {
 	err = v.WithRepair(ctx, func(ctx context.Context, view *apply.LiveView) (err error) {
-		x := newBatchBuilder(view, to)
+		builder := newBatchBuilder(view, to)
 		// MaxUint64 leaves out the range tombstones (DELETEs), which ResyncStep has already sent.
-		x.isResync, x.entry, x.tombstonesAfter = true, resyncStart.Index, math.MaxUint64
+		builder.isResync, builder.entry, builder.tombstonesAfter = true, resyncStart.Index, math.MaxUint64
 		ids := make([]catalog.ObjectID, len(ranges))
 		for i := range ranges {
 			ids[i] = ranges[i].table
 		}
 		tables, rows := view.OpenTables(ids)
 		defer rows.Close()
-		from, build := scan.NewReader(rows), &scan.Builder{MaxSpan: view.Config().Window(view.Applied())}
-		from.Cut = resyncStart.HLCTime
+		from, blocks := scan.NewReader(rows), &scan.Builder{MaxSpan: view.Config().Window(view.Applied())}
+		from.SkipNewerThan = resyncStart.HLCTime
 		defer from.Close()
 		for _, rowRange := range ranges {
 			if t := tables[rowRange.table]; t != nil {
-				if err := x.fetch(ctx, from, build, catalog.WithCurrentSchema(t), rowRange.Range, resyncStart.HLCTime); err != nil {
+				if err := builder.fetch(ctx, from, blocks, catalog.WithCurrentSchema(t), rowRange.Range, resyncStart.HLCTime); err != nil {
 					return err
 				}
 			}
 		}
-		b, err = x.end(resyncStart.Index)
+		b, err = builder.end(resyncStart.Index)
 		return err
 	})
 	return b, err
 }
 
-// fetch adds the rows in span that have a value written at or before cut, the HLC timestamp of
+// fetch adds the rows in span that have a value written at or before cutoff, the HLC timestamp of
 // resyncStart. Newer rows are sent from the log.
-func (x *batchBuilder) fetch(ctx context.Context, from *scan.Reader, build *scan.Builder, t catalog.TableWithSchema, span block.Range, cut hlc.Timestamp) error {
-	// A path lists the clusters that a block has passed through. A resync prefixes it with the send
-	// time, because the versions of old rows do not show when they were sent.
-	path := []id.Cluster{op.ResyncPathFlag | id.Cluster(x.view.Applied().HLCTime), x.Stream.Source}
-	build.Begin(store.Series(t.ID), t.ReadSchema, func(b *store.Block) error {
+func (x *batchBuilder) fetch(ctx context.Context, from *scan.Reader, blocks *scan.Builder, t catalog.TableWithSchema, span block.Range, cutoff hlc.Timestamp) error {
+	path := resyncPath(x.view.Applied().HLCTime, x.Stream.Source)
+	blocks.Begin(store.Series(t.ID), t.ReadSchema, func(b *store.Block) error {
 		x.addBlock(x.VgroupOf(t.Name), t, op.PipedBlock{ShippedBlock: op.ShippedBlock{Newest: block.VersionOf(b), Block: b.Data, Header: block.Header{Rows: b.Rows}}, Path: path})
 		return nil
 	})
 	err := from.ReadRows(ctx, t.Frozen(), span, func(r scan.RowRun) error {
-		return build.AddIf(r, func(row int) bool { return !r.Block.Versions.AllNewerThan(row, cut) })
+		return blocks.AddIf(r, func(row int) bool { return !r.Cursor.Versions.AllNewerThan(row, cutoff) })
 	})
-	return cmp.Or(err, build.Flush())
+	return cmp.Or(err, blocks.Flush())
+}
+
+// resyncPath returns the path of a block that a resync sends. A path lists the clusters that a block
+// has passed through. The versions of old rows do not show when they were sent, so the first element
+// holds the send time instead of a cluster. op.ResyncPathFlag, a bit that no cluster ID has, marks it.
+func resyncPath(sentAt hlc.Timestamp, source id.Cluster) []id.Cluster {
+	return []id.Cluster{op.ResyncPathFlag | id.Cluster(sentAt), source}
 }

@@ -21,7 +21,7 @@ type Summary struct {
 	Tables      uint64 // includes super tables
 	Definitions uint64 // checksum of their columns, in any order, and tags
 	Rows        uint64
-	Sum         uint64 // checksum of their rows
+	Sum         uint64 // checksum of those rows
 }
 
 // Add adds the summary of other tables or rows.

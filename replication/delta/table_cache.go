@@ -21,7 +21,7 @@ type TableCache struct {
 	entries  []cachedTable            // in order of first use
 	indexes  map[catalog.ObjectID]int // index of each table in entries
 	next     int                      // the index after the last entry found
-	payloads uint64                   // the number of payloads started
+	payloads uint64                   // payloads started so far; provides their serial numbers
 }
 
 // tableCacheKey holds everything that cached entries depend on. A change invalidates the cache.
@@ -68,11 +68,11 @@ func (c *TableCache) find(table catalog.ObjectID) *cachedTable {
 }
 
 // findOrAdd is like find, but adds the table if it is not cached.
-func (c *TableCache) findOrAdd(in *apply.LiveView, t *catalog.Table, vgroup int) *cachedTable {
+func (c *TableCache) findOrAdd(view *apply.LiveView, t *catalog.Table, vgroup int) *cachedTable {
 	if s := c.find(t.ID); s != nil {
 		return s
 	}
-	last := in.TableTombstone(t.Identity())
+	last := view.TableTombstone(t.Identity())
 	c.indexes[t.ID] = len(c.entries)
 	c.entries = append(c.entries, cachedTable{table: t.ID, name: t.Name, stable: t.Stable, vgroup: vgroup, incarnation: t.Incarnation, tombstone: last})
 	return &c.entries[len(c.entries)-1]

@@ -84,12 +84,12 @@ func (in *deliveryState) translate(ctx context.Context) (*translation, error) {
 		defer view.Close()
 		x.local = scan.NewReader(view)
 		// For the checksums, the reader may skip blocks that were written after the resync started.
-		x.local.Cut, x.records = in.ResyncCutoff, view.Records
+		x.local.SkipNewerThan, x.records = in.ResyncCutoff, view.Records
 		defer x.local.Close()
 		if err := x.compare(ctx); err != nil {
 			return nil, err
 		}
-		x.local.Cut = 0 // read all blocks again: a newer local row makes a delivered row unnecessary
+		x.local.SkipNewerThan = 0 // read all blocks again: a newer local row makes a delivered row unnecessary
 	}
 	d := unpack.Checked(in.Blocks)
 	for b := (op.PipedBlock{}); op.DecodePipedBlock(&d, &b); {
@@ -273,8 +273,8 @@ func (x *translation) skipKnownRows(ctx context.Context, c *scan.Cursor, to *app
 	}
 	return x.local.ReadRows(ctx, to.Frozen(), block.Range{From: c.Header.First, To: c.Header.Last + 1}, func(r scan.RowRun) error {
 		for localRow := r.Lo; localRow < r.Hi; localRow++ {
-			if row, found := slices.BinarySearch(times, r.Block.Values.Timestamps[localRow]); found {
-				checkRow(row, r.Block, localRow)
+			if row, found := slices.BinarySearch(times, r.Cursor.Values.Timestamps[localRow]); found {
+				checkRow(row, r.Cursor, localRow)
 			}
 		}
 		return nil
@@ -288,7 +288,7 @@ func (x *translation) rebuild(c *scan.Cursor, to *apply.Destination, path []id.C
 		return nil
 	})
 	taken := func(row int) bool { return x.keepRow[row] }
-	if err := x.build.AddIf(scan.RowRun{Block: c, Hi: len(x.keepRow)}, taken); err != nil {
+	if err := x.build.AddIf(scan.RowRun{Cursor: c, Hi: len(x.keepRow)}, taken); err != nil {
 		return err
 	}
 	return x.build.Flush()

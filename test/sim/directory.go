@@ -134,7 +134,7 @@ func (a *witness) recordSender(e arbitrator.Received) {
 		}
 		a.append([]wal.Op{op})
 	}
-	if op, changed := a.store.NoteHost(from.remote()); changed && a.up {
+	if op, changed := a.store.RecordHost(from.remote()); changed && a.up {
 		a.append([]wal.Op{op})
 	}
 }
@@ -145,7 +145,7 @@ func (a *witness) verify(other *box, l peer.Lineage) error {
 }
 
 func (a *witness) recordSequence(from peer.Remote, sequence uint64) {
-	a.store.NoteSequence(from, sequence)
+	a.store.RecordSequence(from, sequence)
 }
 
 // refused handles a host's refusal of the arbitrator's directory as stale: the machine taints its

@@ -122,7 +122,7 @@ func (a *applier) applyEntry(e consensus.Entry) ([]Outcome, error) {
 	if d.Err() != nil {
 		return nil, d.Err()
 	}
-	if a.header.Skips != a.applied.Skips {
+	if a.header.Skips != a.applied.Skips { // checksums of the entries that an operator has skipped
 		return nil, ErrSkipsDiffer
 	}
 	// An entry built before a leader change may refer to statement ids that have since expired.
@@ -169,7 +169,8 @@ func (a *applier) applyEntry(e consensus.Entry) ([]Outcome, error) {
 	return outcomes, nil
 }
 
-// finishEntry advances the applied position and the pins past an entry, and stores its dedup record.
+// finishEntry advances the applied position past an entry, and stores its dedup record. It also
+// updates the pins, which retain the log entries that outgoing pipes still need.
 // prevHLCTime is the applied HLC timestamp before the entry.
 func (a *applier) finishEntry(index id.Index, prevHLCTime hlc.Timestamp, hasPipeData bool) {
 	a.deleteOrphans()

@@ -25,6 +25,7 @@ import (
 //	record     firstOutcome                executed
 //	kept       for DedupTTL, 30 seconds    until a later statement's Floor exceeds its number
 //
+// ARCHITECTURE.md calls a numbered statement a definition. The number zero means "not numbered".
 // A Floor says that all smaller numbers have finished in every vgroup. Only Apply writes the records,
 // atomically with the effects of the statement. This implements R46 in docs/internals/quorum.md.
 
@@ -52,7 +53,8 @@ func (o firstOutcome) Place() dedup.Position { return dedup.Position(o.pos) }
 func (o firstOutcome) result() op.Result { return op.Result{Rows: int64(o.rows), Existed: o.existed} }
 
 // appendFirstOutcome appends one statement to the record of its entry. prev is
-// the statement appended before it, zero for the first.
+// the statement appended before it, zero for the first. Boot identifies a start of the sending
+// process, and Seq counts its statements.
 //
 //	byte     fault<<2 | existed<<1 | 1 if Boot differs from prev.Boot
 //	uint64   Boot, only if it differs

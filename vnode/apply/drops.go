@@ -41,14 +41,15 @@ func (a *applier) withRetirements(ident catalog.Identity, schema *catalog.Schema
 	}
 	if len(saved.Naming.Retired) > 0 {
 		if merged, _ := schema.Merge(ident.Name, &saved); merged.Next != nil {
-			a.forceResync() // the other clusters need them
+			a.forceResync() // the other clusters need these retirements
 			return merged.Next
 		}
 	}
 	return schema
 }
 
-// SharedDrops returns the wanted records of shared drops whose keys have a prefix.
+// SharedDrops returns the records of drops that are still shared, whose keys start with prefix, and
+// for which wanted returns true.
 func (p *PipeState) SharedDrops(records store.Records, prefix []byte, wanted func(catalog.DropRecord) bool) (list []catalog.DropRecord) {
 	_ = catalog.WalkDrops(records, prefix, prefix, func(r catalog.DropRecord) error { // Load has checked all records
 		if p.shares(r.Index) && wanted(r) {
@@ -59,7 +60,7 @@ func (p *PipeState) SharedDrops(records store.Records, prefix []byte, wanted fun
 	return list
 }
 
-// mergeDrop adds a drop to the record of an identity.
+// mergeDrop adds a drop to the record of the table or super table that ident names.
 func (a *applier) mergeDrop(ident catalog.Identity, drop catalog.TableTombstone) {
 	a.mergeDropRecord(catalog.DropRecord{Identity: ident, TableTombstone: drop})
 }
@@ -96,8 +97,11 @@ func (a *applier) recordDrop(ident catalog.Identity, since hlc.Timestamp) hlc.Ti
 }
 
 // newIncarnation returns the incarnation for a table that the current statement creates.
-// stable is its super table, or nil. A child is never of an earlier generation than its super
-// table, so a drop in an earlier super table of that name does not cover it.
+// stable is its super table, or nil.
+//
+// An incarnation's generation is the time of the last recorded drop of its name, or zero. A child gets
+// at least its super table's generation, so a drop in an earlier super table of that name does not
+// cover it.
 func (a *applier) newIncarnation(ident catalog.Identity, stable *catalog.Stable) catalog.Incarnation {
 	lastDrop := catalog.DropRecordOf(a.state.store.Records(), ident).TableTombstone // even if it is no longer shared: generations do not repeat
 	if stable != nil {

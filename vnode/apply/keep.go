@@ -24,8 +24,9 @@ import (
 // after KEEP is cut from 30 days to 7, Keep is 7 days at once, but KeepOnDisk stays 30 until GraceEnd.
 //
 // All replicas must agree on "now", so the leader periodically writes its wall clock time to the log
-// (op.KindAge). catalog.Applied.RetentionTime remembers the largest such time. The HLC timestamps of
-// entries only give it a starting value, because they stay ahead after a wrong clock is corrected.
+// (op.KindAge). catalog.Applied.RetentionTime advances to each later such time, but
+// lowerRetentionTime can lower it. The HLC timestamps of entries only give it a starting value, because
+// they stay ahead after a wrong clock is corrected.
 //
 // Invariant: a row that has fallen below StoredFrom never becomes visible again.
 
@@ -87,6 +88,10 @@ const CatchUpFactor = 10
 // lowerRetentionTime runs after each entry. If RetentionTime would have expired a stored row long
 // ago, that row was accepted after a clock had been set back. RetentionTime then falls to that of
 // the row, or the next jump of a clock would delete the row at once.
+//
+// For example, KEEP is 30 days, and a wrong clock has raised RetentionTime to 2036. The clock is
+// corrected, and a row of 2026 is stored as the oldest row. RetentionTime returns to 2026, so that
+// another jump to 2036 is recognized as a jump.
 //
 // A clock that is merely behind leaves RetentionTime alone, so that expiry resumes as soon as
 // that clock is corrected.

@@ -50,8 +50,9 @@ func (a *applier) mergeTables(d *unpack.Reader) (Outcome, error) {
 	return Outcome{}, nil
 }
 
-// mergeTable runs each merge step at most once, in order. It ignores conflicts: the leader detects
-// them, and any remaining work, when it plans again. It returns the work of the largest step.
+// mergeTable runs each merge step at most once, in order. It stops if the remote table is
+// incompatible with the local catalog. The leader detects that, and any remaining work, when it plans
+// again. mergeTable returns the work of the largest step, which counts towards MaxMergeBytes.
 func (a *applier) mergeTable(remote *op.TableState, grace catalog.Grace) (work int) {
 	for done := StepNone; done < StepMerge; {
 		plan, err := a.state.planTableLocked(remote, a.applied)
@@ -144,9 +145,9 @@ func (a *applier) applyMerge(remote *op.TableState, plan TablePlan) {
 	}
 }
 
-// mergeStable merges a delivered super table, by the same three steps as mergeTable. A conflict that
-// appears after the first step ends the merge without a fault, unless a table has the name. The
-// leader finds that conflict when it plans again.
+// mergeStable merges a delivered super table, by the same three steps as mergeTable. An incompatibility
+// that appears after the first step ends the merge without a fault, unless a table has the name. The
+// leader finds it when it plans again.
 func (a *applier) mergeStable(cmd op.MergeStable) Outcome {
 	remote, _ := cmd.Parse() // the decoder has checked it
 	for done := StepNone; ; {

@@ -8,7 +8,8 @@ import (
 // A small delivery from another cluster can cause much work here, or take much memory. This file
 // estimates both for a merge plan (merge_plan.go), and changes no state:
 //
-//   - Work limits how many tables one log entry merges, so that Apply finishes in bounded time.
+//   - TablePlan.Work limits how many tables one log entry merges, so that Apply finishes in
+//     bounded time. This file computes only its share for matching schemas.
 //   - Growth is the catalog memory that the leader reserves before it proposes the entry.
 
 const (

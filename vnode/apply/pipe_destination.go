@@ -14,6 +14,8 @@ import (
 
 // This file finds the local tables that receive the rows of a pipe's batch. The name is not enough. For
 // example, if this cluster has dropped t and created it again, late rows of the old t must be discarded.
+// Each such lifetime of a name is an incarnation.
+//
 // The two clusters may also order a table's columns differently, so each Destination has a Conversion.
 //
 // The lookup runs on the sink's leader, under the store's lock, and changes no table. The caller owns
@@ -51,14 +53,14 @@ func (d *Destination) Frozen() *catalog.Table {
 //	the table is missing, or its incarnation is not merged    fault.ErrUndescribed
 //	a super table or plain table needs another merge          fault.ErrStaleDelivery
 //
-// It also returns a snapshot of the rows that the caller must compare with the batch. In a resync that
+// It also returns a view of the rows that the caller must compare with the batch. In a resync that
 // covers all destinations. Otherwise it covers those that may have conflicts, if detectConflicts is
-// set. The caller closes the snapshot, which is nil if none is needed.
+// set. The caller closes the view, which is nil if none is needed.
 func (v *LiveView) FindDestinations(batch *op.PipeBatch, resync, detectConflicts bool) ([]Destination, *store.View, error) {
 	v.store.Lock()
 	defer v.store.Unlock()
 	destinations := make([]Destination, len(batch.Tables))
-	var toCompare []*catalog.Table // the tables that the snapshot must cover
+	var toCompare []*catalog.Table // the tables that the view must cover
 	anyDrops := catalog.HasRecords(v.store.Records(), catalog.KeyTableTombstone)
 	conversions, dropUnseen := map[*op.SchemaDef]*Conversion{}, map[*op.SchemaDef]bool{}
 	if err := v.matchStablesLocked(batch, conversions, dropUnseen); err != nil {

@@ -61,7 +61,7 @@ func (a *applier) resetStreamCheckpoints(except id.Cluster) {
 			reset := op.StreamCheckpoint{Count: uint64(a.version.HLCTime), Horizon: op.DecodeStreamCheckpoint(&d).Furthest()}
 			s.Set(key, reset.Append(nil))
 		}
-		a.state.pipes.initialCount = uint64(a.version.HLCTime)
+		a.state.pipes.initialCount = uint64(a.version.HLCTime) // for streams without a checkpoint
 	}
 }
 

@@ -124,7 +124,7 @@ func (a *applier) setPipes(d *unpack.Reader) (Outcome, error) {
 
 // setPiped records whether the database has outgoing pipes. A change makes all earlier removals
 // local. The incoming streams of this vgroup then resync, and so deliver their own shared
-// removals again.
+// removals again. It also clears the retirements, the history of dropped and renamed columns.
 func (a *applier) setPiped(on bool) {
 	p, c := &a.state.pipes, a.state.catalog
 	p.Used = true

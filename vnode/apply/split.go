@@ -14,9 +14,10 @@ import (
 
 // This file applies the statements of a split, which copies a vgroup to new vgroups, its successors.
 //
-//   - The old vgroup applies seal. It then refuses clients, so that its last changes can be copied.
+//   - The old vgroup applies a Seal statement. It then refuses clients, so that its last changes can
+//     be copied.
 //   - A successor adopts (stores) the copied data, in batches of tables, rows, range tombstones or
-//     drop records.
+//     drop records (the drops of tables that pipes replicate).
 //
 // These statements can arrive twice, or late from a former leader, and must not undo newer ones. Each
 // therefore carries its round, a number that the mnode increases with each step of the split. A seal of
@@ -155,7 +156,7 @@ func (a *applier) removeAdopted(of catalog.ObjectID) {
 		}
 		gone.Name = gone.Stable.Name
 	}
-	a.moveToTrash(gone)
+	a.moveToTrash(gone) // without a grace period, this purges it at once
 }
 
 // adopt adds the object of a shipped record with the ID newID. parent is the super table of a child.

@@ -23,7 +23,7 @@ type SplitSnapshot struct {
 	Items   []catalog.Item // the definitions of all tables and super tables
 	Changes Changes        // since the previous snapshot
 	Pipes   PipeState
-	Round   uint64 // the step of the split, as numbered by the mnode
+	Round   uint64 // the phase of the split, as numbered by the mnode
 	Final   bool   // the group is sealed for Round: it accepts no writes, so this pass is the last
 }
 

@@ -72,6 +72,7 @@ func (a *applier) putChanged(of catalog.ObjectID, record []byte) {
 	a.putObject(of, record)
 }
 
+// purge applies PURGE.
 func (a *applier) purge(cmd op.Purge) Outcome {
 	t := a.state.catalog.FindTrashed(cmd.Name, cmd.Dropped)
 	if t == nil {
@@ -101,7 +102,8 @@ func (a *applier) deleteOrphans() {
 	}
 }
 
-// deleteRecords deletes the records of a table or super table that has left the catalog.
+// deleteRecords deletes the records of a table or super table that has left the catalog. They
+// include the records of its series, the IDs under which the store keeps a table's rows.
 func (a *applier) deleteRecords(object catalog.ObjectID) {
 	s := a.state.store
 	for _, series := range catalog.AppendSeries(nil, s.Records(), object) {

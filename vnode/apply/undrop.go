@@ -16,6 +16,8 @@ import (
 //	time 10  CREATE t   incarnation 10
 //	time 20  DROP t     the drop at 20 covers incarnation 10, so each cluster moves t to its trash
 //	time 30  UNDROP t   incarnation 30 is not covered, so each cluster restores its own copy
+//
+// In the code, that time is Incarnation.Since, and a drop record holds a catalog.TableTombstone.
 
 // undrop applies UNDROP of a table or super table.
 func (a *applier) undrop(cmd op.Undrop) Outcome {
@@ -90,6 +92,7 @@ func (a *applier) undropIncarnation(ident catalog.Identity, parent *catalog.Stab
 	next := a.newIncarnation(ident, parent)
 	next.Since = max(next.Since, old.Since) // a later DROP must cover the copies of a cluster whose clock is ahead
 	if shared {
+		// The other clusters find their copy in the trash by its Generation and Span, so keep both.
 		next.Generation, next.Span, next.Undropped = old.Generation, old.Span, true
 		if parent != nil {
 			a.mergeDrop(ident, catalog.TableTombstone{Undrop: next})
@@ -102,7 +105,7 @@ func (a *applier) undropIncarnation(ident catalog.Identity, parent *catalog.Stab
 // also forces a full resync.
 func (a *applier) restoreTable(t *catalog.Table, incarnation catalog.Incarnation) {
 	t = t.Clone()
-	t.Incarnation = t.Incarnation.After(incarnation)
+	t.Incarnation = t.Incarnation.AfterUndrop(incarnation)
 	a.putTable(t)
 	a.forceResync()
 }
@@ -117,7 +120,7 @@ func (a *applier) restoreStable(s *catalog.Stable, incarnation catalog.Incarnati
 // setIncarnation gives a super table the incarnation of an UNDROP, and forces a full resync.
 func (a *applier) setIncarnation(s *catalog.Stable, incarnation catalog.Incarnation) {
 	schema := *s.Schema()
-	schema.Incarnation = schema.Incarnation.After(incarnation)
+	schema.Incarnation = schema.Incarnation.AfterUndrop(incarnation)
 	a.putStable(s, &schema)
 	a.forceResync()
 }

@@ -78,7 +78,7 @@ func (v *LiveView) FirstResult(stmtID op.StatementID) (op.Result, bool) {
 	return r.result(), ok && r.fault == fault.None
 }
 
-// Records returns the records as of the last applied entry.
+// Records returns the store's key-value records as of the last applied entry.
 func (v *LiveView) Records() store.Records {
 	view := v.OpenSeries([]store.Series{}, store.Span{})
 	defer view.Close()
@@ -137,7 +137,8 @@ func (v *LiveView) OpenQuery(name string, schemaHash catalog.SchemaHash, pick fu
 	return r, nil
 }
 
-// OpenTrashed is OpenQuery for a table in the trash. The caller closes the store.View.
+// OpenTrashed is OpenQuery for a table in the trash, identified by its name and drop time.
+// The caller closes the store.View.
 func (v *LiveView) OpenTrashed(name string, dropped int64, span block.Range) (*scan.Snapshot, error) {
 	v.store.Lock()
 	defer v.store.Unlock()

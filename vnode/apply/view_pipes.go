@@ -21,7 +21,8 @@ import (
 //     the rows of a batch (LocalRangeTombstones).
 //
 // A DROP leaves a table tombstone, and a DELETE leaves a range tombstone. Either is shared if pipes
-// ship it to other clusters, and local otherwise.
+// ship it to other clusters, and local otherwise. A retention pin keeps the log entries that an
+// outgoing pipe still needs. A stream checkpoint is the sink's progress in one incoming stream.
 //
 // Apply owns the state, and nothing here changes it. Each exported method of LiveView except Pipes takes
 // the store's lock, so it never sees half an entry, but entries may be applied between two calls. The
@@ -164,7 +165,8 @@ func (v *LiveView) LocalRangeTombstones(in *op.PipeBatch) map[int]TableWithTombs
 		if t == nil {
 			continue
 		}
-		batchIsNewer := t.NewestWrite != 0 && t.NewestWrite < in.Oldest // than all tombstones of the table
+		// NewestWrite also covers the tombstones of the table, and they cannot hide newer rows.
+		batchIsNewer := t.NewestWrite != 0 && t.NewestWrite < in.Oldest
 		if batchIsNewer && len(expired) == 0 {
 			continue
 		}

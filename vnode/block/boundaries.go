@@ -14,7 +14,8 @@ const TargetBytes = MaxBytes / 2
 
 // Boundaries returns the row indexes at which rows are divided into blocks. The first is 0 and the last
 // is the number of rows: 10,000 narrow rows yield [0, 4096, 8192, 10000]. A block ends before the row
-// that would take it beyond TargetRows, TargetBytes or maxSpan, but has at least one row.
+// that would take it beyond TargetRows, TargetBytes or maxSpan, but has at least one row. The rows
+// must be sorted by time; maxSpan limits the difference between the timestamps in a block.
 //
 // columns is the number of columns of the table, which may be more than rows has. Missing columns
 // count toward the size: they take little space in a block, but need memory once it is decoded.

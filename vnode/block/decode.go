@@ -10,6 +10,9 @@ import (
 // This file decodes blocks into columns; encode.go is its inverse, and block.go has the format.
 // The input may be untrusted, so malformed bytes must yield a fault.ErrCorrupt and not a panic. A
 // Decoder reuses its buffers and is not safe for concurrent use.
+//
+// A block's directory holds a ColumnHeader for each column. A cell is one value of one row. It is absent
+// if its write omitted the column, and then decodes as NULL.
 
 // Decoder decodes blocks into rows. It holds only scratch memory.
 type Decoder struct {

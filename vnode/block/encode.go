@@ -14,6 +14,9 @@ import (
 // or deltas for integers, scaled decimals or Gorilla for floats, and plain or dictionary encoding
 // for texts. All codecs are lossless. An encoder reuses its buffers and is not safe for concurrent
 // use.
+//
+// The version of a row, or of a single value (a cell), is the HLC timestamp and the origin cluster
+// of its write. An absent value was never written: unlike a NULL, it hides no older value.
 
 // Encoder encodes rows into blocks. It holds only scratch memory. The header of a block contains the
 // lengths of later sections, so directory and bodies are built first and then copied after it.
@@ -182,8 +185,8 @@ func nonNullValues[T int64 | float64](scratch *[]T, values []T, nulls sql.Bitmap
 func (e *Encoder) appendIntColumn(values []int64, aggregates []byte, t sql.Type) (codec byte, _ []byte) {
 	low, high := minMax(values)
 	// BIGINT UNSIGNED values sort correctly as int64 only if all have the same top bit.
-	sorted := t != sql.TypeUBigInt || low >= 0 || high < 0
-	if len(values) >= aggregateRows && sorted {
+	ordersAsInt64 := t != sql.TypeUBigInt || low >= 0 || high < 0
+	if len(values) >= aggregateRows && ordersAsInt64 {
 		aggregates = appendIntAggregate(aggregates, values, low, high)
 	}
 	return e.appendIntsOrDeltas(values, low, high), aggregates

@@ -13,6 +13,10 @@ import (
 // Most workloads write one complete row to each of many tables. Each row then becomes a plain row: a
 // block of one row without NULL or absent values. This file has the fast paths for those blocks. They
 // give the same results as the general decoder (decode.go), and keep no state.
+//
+// A value is absent if its write omitted the column. The layout of a plain row is:
+//
+//	plainRow │ schema version (uvarint) │ timestamp (varint) │ body: one value per column
 
 // plainRow is the first byte of a single-row block without NULL or absent values.
 const plainRow = formatComplete | flagOneRow

@@ -19,6 +19,10 @@ import (
 // rejects such a block, and otherwise returns the decoded size, an estimate of that memory. Writers
 // stay below the limit by dividing their rows (boundaries.go).
 //
+// An absent value is one that a write did not set; it differs from NULL. The Version of a value
+// identifies its write, and is unrelated to the schema version. A partial block may have values that
+// are absent or older than their row. The directory of a block holds its column headers.
+//
 // Measure and SizeOf overwrite the scratch buffers of their Decoder (dir, ints and texts). The caller
 // owns the Decoder, and must not use it for another block at the same time.
 

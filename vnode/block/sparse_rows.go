@@ -18,13 +18,13 @@ import (
 // column that a row does not name is absent, not NULL: an older value of it stays visible.
 type SparseRows struct {
 	Rows    *sql.Rows
-	Indexes []int // ascending schema index of each column of rows; nil if all are present
+	Indexes []int // ascending schema index of each column of Rows; nil if all are present
 	// absent marks, for each column, the rows that omit it. It is nil if no row omits one.
 	absent []sql.Bitmap
 }
 
 // ArrangeRows sorts the columns of rows into the order of schema, the columns of their table, and checks
-// their types and lengths. If rows already has all columns in order, it is used unchanged.
+// their types and row counts. If rows already has all columns in order, it is used unchanged.
 func ArrangeRows(schema []sql.Column, rows *sql.Rows) (SparseRows, error) {
 	same := len(schema) == len(rows.Columns)
 	for i := range rows.Columns {

@@ -30,7 +30,7 @@ type Catalog struct {
 	tables   map[string]*Table                // by name; a visible table takes precedence over a hidden child
 	byID     map[ObjectID]*Table              // all tables that are not in the trash themselves
 	children map[ObjectID]map[ObjectID]*Table // the same, by super table
-	plain    int                              // the number of plain tables in byID
+	plain    int                              // the number of tables in byID that have no super table
 	stables  map[string]*Stable               // super tables by name, except those in the trash
 	trash    map[ObjectID]*Trashed
 	// removals is the value of RemovalCount. A change invalidates each delta.TableCache.
@@ -169,7 +169,7 @@ func (c *Catalog) Counts() (tables, stables int) {
 	return tables + c.plain, len(c.stables)
 }
 
-// RemovalCount changes whenever a table is hidden or replaced, or a drop record changes.
+// RemovalCount changes whenever a table is hidden or replaced, or a DropRecord changes.
 func (c *Catalog) RemovalCount() uint64 { return c.removals.Load() }
 
 // HasOrphans reports whether a child of a purged super table still has records. The caller holds the store's lock.

@@ -73,6 +73,7 @@ func CheckTag(c sql.Column, v sql.Value) error {
 }
 
 // Valid reports whether CREATE and ALTER could have produced s. It validates received schemas.
+// A slot is a tag's index in TagValues.Values; a dropped tag keeps its slot.
 func (s *Schema) Valid() bool {
 	for i, c := range s.Columns {
 		if int(c.ID) != i+1 || c.Added == 0 || max(c.Added, c.Dropped) > s.Version || CheckColumn(c.Column) != nil {

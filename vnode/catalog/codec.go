@@ -39,12 +39,12 @@ func AppendColumns(dst []byte, columns []sql.Column) []byte {
 	return dst
 }
 
-// columnBytes is the minimum encoded size of a column.
-const columnBytes = 5
+// minColumnBytes is the minimum encoded size of a column.
+const minColumnBytes = 5
 
 // DecodeColumns reads the output of AppendColumns. It fails if there are more than limit columns.
 func DecodeColumns(d *unpack.Reader, limit int) []sql.Column {
-	columns := make([]sql.Column, d.Count(uint64(limit), columnBytes))
+	columns := make([]sql.Column, d.Count(uint64(limit), minColumnBytes))
 	for i := range columns {
 		columns[i] = DecodeColumn(d)
 	}

@@ -4,7 +4,8 @@
 //
 // A [Catalog] indexes the [Table] and [Stable] (super table) objects in memory. [Load] rebuilds it
 // from the records. [RangeTombstones], each [DropRecord] and the [Applied] position are read from
-// the records when they are needed.
+// the records when they are needed. An [Incarnation] distinguishes a table, column or tag from
+// earlier ones of the same name.
 //
 // # Ownership
 //

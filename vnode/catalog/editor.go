@@ -138,7 +138,8 @@ func (c Editor) AddTrashed(t *Trashed) {
 	}
 }
 
-// Purge removes a table or super table from the trash. A super table's children become orphans.
+// Purge removes a table or super table from the trash. A super table's children become orphans:
+// invisible tables that keep their records until TakeOrphans returns them for deletion.
 func (c Editor) Purge(t *Trashed) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

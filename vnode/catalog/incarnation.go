@@ -63,10 +63,10 @@ func (i Incarnation) Revives(old Incarnation) bool {
 	return i.Undropped && (old.includes(i.Generation) || old.includes(i.oldestGeneration()))
 }
 
-// After returns the new incarnation of a table that is in the trash as i, and that an UNDROP restores
+// AfterUndrop returns the new incarnation of a table that is in the trash as i, and that an UNDROP restores
 // as undrop. If undrop revives i, the two are merged. Otherwise the drop was not replicated, and the
 // table returns as a new one.
-func (i Incarnation) After(undrop Incarnation) Incarnation {
+func (i Incarnation) AfterUndrop(undrop Incarnation) Incarnation {
 	if undrop.Revives(i) {
 		return i.Merge(undrop)
 	}

@@ -12,7 +12,7 @@ import (
 // vgroups, whose table IDs differ, Fingerprint shows whether a successor already has it.
 
 // Item is a snapshot of the definition of a table or super table, live or in the trash. Any
-// change other than to its rows produces a different item, which is shipped again.
+// change other than to its rows produces a different item, which the next pass sends again.
 type Item struct {
 	Table            *Table  // nil for a super table
 	Stable           *Stable // the super table itself, or that of a child; nil for a plain table
@@ -110,8 +110,8 @@ func (it Item) Frozen() *Table { return TableWithSchema{it.Table, it.Schema}.Fro
 
 // StableItems lists the super tables, live or in the trash. The caller holds the store's lock.
 func (c *Catalog) StableItems() (list []Item) {
-	for of, s := range c.StablesByID() {
-		list = append(list, Item{Stable: s, Schema: s.Schema(), StableDrop: c.trash[of]})
+	for stableID, s := range c.StablesByID() {
+		list = append(list, Item{Stable: s, Schema: s.Schema(), StableDrop: c.trash[stableID]})
 	}
 	return list
 }

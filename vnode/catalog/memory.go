@@ -30,6 +30,7 @@ func TextBytes(n int) int64 { return int64(n) * 12 / 5 }
 func TableBytes(name string) int64 { return tableOverhead + TextBytes(len(name)) }
 
 // TagBytes is the cost of the tag values of a child table that has the given number of slots.
+// There is one slot for each tag, including dropped ones.
 func TagBytes(slots int, values []sql.Value) int64 {
 	bytes := int64(slots) * tagOverhead
 	for i := range values {
@@ -93,7 +94,7 @@ func RecordMemory(key, value []byte) int64 {
 	return RecordOverhead + int64(len(key)+len(value))*6/5
 }
 
-// fieldBytes estimates the memory of a decoded column, tag or retirement.
+// fieldBytes estimates the memory of a decoded column or tag, or of the record of its DROP or RENAME.
 const fieldBytes = 128
 
 // DecodedBytes roughly estimates the memory needed to decode s, which may be nil. It serves to limit a

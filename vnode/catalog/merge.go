@@ -18,6 +18,9 @@ import (
 //	remote   DROP b, ADD c     (ts, a, c)
 //	merged                     (ts, x, c)
 //
+// Names can be reused, so each table and field has an Incarnation, which records when it got its name.
+// It keeps an old DROP or RENAME from applying to a newer field of that name (incarnation.go).
+//
 // During a merge, a dropped field keeps its place in the list and has an empty name. The functions are
 // pure. The result must not depend on the order or repetition of deliveries.
 
@@ -78,10 +81,11 @@ func (s *Schema) Merge(table string, remote *Schema) (SchemaMerge, error) {
 	case !next.withinLimits():
 		conflict = "the merged schema exceeds the table limits; " + fault.ErrTableLimit.Error()
 	default:
-		// Rows in transit may have reached the wrong column after any new change but a simple DROP, or
-		// if a RENAME was not applied because its new name is taken.
-		resync := newlyRetired && !s.Naming.Retired.onlyDropsFollow(remote.Naming.Retired, kept)
-		return SchemaMerge{next, resync || slices.ContainsFunc(incoming, retired.withheld)}, nil
+		// Rows in transit may have reached the wrong column after a new DROP or RENAME. They are safe if
+		// the remote list only appends DROPs to the local one, and has no RENAME (onlyDropsFollow).
+		mayMisplaceRows := newlyRetired && !s.Naming.Retired.onlyDropsFollow(remote.Naming.Retired, kept)
+		// They are also at risk if a RENAME is withheld: not applied, because its new name is taken.
+		return SchemaMerge{Next: next, Resync: mayMisplaceRows || slices.ContainsFunc(incoming, retired.withheld)}, nil
 	}
 	return SchemaMerge{}, &ConflictError{Table: table, Reason: conflict, Source: remote.createText(), Sink: s.createText()}
 }

@@ -299,7 +299,7 @@ func decodeNaming(d *unpack.Reader, s *Schema) {
 	for _, f := range s.fields() {
 		n.set(f.Name, Incarnation{Generation: hlc.Timestamp(d.Uvarint()), Since: n.created + hlc.Timestamp(d.Varint())})
 	}
-	n.Retired = make(Retirements, d.Count(MaxRetirements, columnBytes+3))
+	n.Retired = make(Retirements, d.Count(MaxRetirements, minColumnBytes+3))
 	for i := range n.Retired {
 		n.Retired[i] = decodeRetirement(d)
 	}

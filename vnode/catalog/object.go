@@ -14,6 +14,10 @@ import (
 // This file encodes the records of tables and super tables, together called objects, and loads the
 // catalog from them. Each object has one record in the store, which Apply rewrites at every change. See
 // docs/internals/format/vnode.md.
+//
+// A plain table has its own schema, and a child table uses that of its super table. An Incarnation
+// distinguishes the tables that have had the same name. A series is the key of a table's rows in the
+// store. It equals the table's ID unless a KeySeries record overrides it.
 
 const (
 	objectVersion  = 1
@@ -49,7 +53,7 @@ func AppendSchema(dst []byte, s *Schema) []byte {
 // DecodeSchema reads the output of AppendSchema. A schema from another process must also pass Valid.
 func DecodeSchema(d *unpack.Reader) *Schema {
 	s := &Schema{Version: uint32(d.Uvarint()), Changed: ObjectID(d.Uvarint()), Time: DecodeColumn(d)}
-	s.Columns = make([]Column, d.Count(MaxColumns, columnBytes+3))
+	s.Columns = make([]Column, d.Count(MaxColumns, minColumnBytes+3))
 	for i := range s.Columns {
 		s.Columns[i] = Column{
 			Column: DecodeColumn(d), ID: uint16(d.Uvarint()),
@@ -167,7 +171,7 @@ func Load(records store.Records) (Editor, error) {
 		}
 		// Records come in order of id, and a super table is older than its children.
 		if o.Kind == ObjectChild && stables[o.Stable] == nil {
-			c.orphans[0][of] = nil
+			c.orphans[0][of] = nil // its super table was purged
 			return nil
 		}
 		if s, _ := c.AddObject(of, &o, stables[o.Stable]); s != nil {

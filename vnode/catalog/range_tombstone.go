@@ -141,8 +141,8 @@ func (list RangeTombstones) Missing(e RangeTombstone, oldest int64) bool {
 	return from < e.To
 }
 
-// ForSeries returns the range tombstones of Expiry.Tombstones that apply to a series. A series that was
-// started later cannot hold expired rows.
+// ForSeries returns the tombstones of expired rows (Expiry.Tombstones) that apply to a series: those
+// logged after the series was created. The ID of a series is the log position of its creation.
 func (expired RangeTombstones) ForSeries(series store.Series) RangeTombstones {
 	return slices.DeleteFunc(slices.Clone(expired), func(e RangeTombstone) bool { return e.Index <= dedup.Position(series).Index() })
 }

@@ -22,8 +22,10 @@ import (
 //	        StoredFrom                   VisibleFrom
 //	    = now - KeepOnDisk               = now - Keep
 //
-// "now" is a time that the leader writes to the log. KeepOnDisk equals Keep except during a grace period:
-// after KEEP is cut from 30 days to 7, KeepOnDisk stays 30 days until GraceEnd, so the cut can be undone.
+// "now" is a time that the leader writes to the log; Applied.RetentionTime tracks it.
+//
+// KeepOnDisk equals Keep except during a grace period: after KEEP is cut from 30 days to 7,
+// KeepOnDisk stays 30 days until GraceEnd, so the cut can be undone.
 //
 // Invariant: a row that has fallen below StoredFrom never becomes visible again, because some replicas
 // may have deleted it. If a longer KEEP lowers StoredFrom, a tombstone in Tombstones keeps such rows hidden.
@@ -31,7 +33,7 @@ import (
 // A bound advances only if a stored row is older than its new value. So a vgroup in which no row has
 // expired is not harmed by a clock that was ahead.
 type Expiry struct {
-	Keep        time.Duration // zero until the first op.SetKeep or Age; the next four fields are then unset
+	Keep        time.Duration // zero until the first op.SetKeep or op.KindAge; the next four fields are then unset
 	KeepOnDisk  time.Duration // the KEEP for deletion: longer than Keep during a grace period
 	GraceEnd    hlc.Timestamp // when KeepOnDisk becomes Keep
 	VisibleFrom int64         // the smallest visible timestamp
@@ -41,8 +43,8 @@ type Expiry struct {
 	OldestRow int64 // a lower bound of all stored timestamps, except those that Tombstones covers
 
 	// Tombstones holds the range tombstones that were added when StoredFrom decreased. Pipes do not
-	// replicate them. They apply to every series that existed then. Copies of an Expiry share the
-	// slice, so it is never modified.
+	// replicate them. They apply to every series (series.go) that existed then. Copies of an Expiry
+	// share the slice, so it is never modified.
 	Tombstones RangeTombstones
 }
 

@@ -21,7 +21,8 @@ import (
 // Dropped 3, so a block of version 2 holds (a, b, c). The live columns are b and c.
 //
 // The file also has the tag values of a child table (TagValues), and two hashes. Hash detects an ALTER
-// that overtakes a statement. DefinitionSum compares copies of a table, whatever their column order.
+// that was applied after a statement's rows were encoded and before the statement itself.
+// DefinitionSum compares copies of a table, whatever their column order.
 
 // Column is one column of a table other than the timestamp.
 type Column struct {

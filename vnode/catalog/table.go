@@ -14,6 +14,9 @@ import (
 // This file defines tables and super tables (Stable). Only Apply changes them, and queries read them
 // concurrently. Apply therefore either replaces a schema atomically, or puts a changed clone of the
 // table into the catalog. Other callers must treat all fields as read-only.
+//
+// A series is an ID under which the store keeps rows. A table starts with one, and gets another when
+// replication restores rows that were deleted only in this cluster (series.go).
 
 // ObjectID identifies a table or super table for the life of the group. It is the position of the
 // object's creation in the log. A newer object therefore has a larger id, and a replay assigns
@@ -136,8 +139,8 @@ func clearRetirements(of *atomic.Pointer[Schema]) bool {
 
 // History holds the facts about a table's past that pipes and splits need.
 type History struct {
-	Origin id.Cluster // the cluster that created the table; zero means this one
-	Incarnation
+	Origin      id.Cluster // the cluster that created the table; zero means this one
+	Incarnation            // distinguishes it from dropped tables of the same name
 	// SeriesSince is when the table last started a new series, or zero. When it changes, a
 	// split ships the table again, because rows that a DELETE had hidden may be back (series.go).
 	SeriesSince hlc.Timestamp

@@ -21,7 +21,7 @@ func Check(op Op) error {
 		return cmp.Or(catalog.CheckColumns(op.Columns, nil), catalog.CheckName(op.Name))
 	case CreateChild:
 		return catalog.CheckName(op.Name)
-	case Dated:
+	case Dated: // wraps another statement with its HLC timestamp
 		return Check(op.Op)
 	}
 	return nil

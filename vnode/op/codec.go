@@ -256,7 +256,7 @@ func decodeSetKeep(d *unpack.Reader) (op SetKeep) {
 	return op
 }
 
-// The modes of KindAge.
+// The modes of KindAge, the statement that sets the time by which rows expire.
 const (
 	AgeSteady  byte = iota // the periodic update
 	AgeLowDisk             // ends a grace period
@@ -300,7 +300,7 @@ func decodeMergeStable(d *unpack.Reader) (op MergeStable) {
 	return op
 }
 
-// Parse decodes and validates the definition.
+// Parse decodes and validates op.Definition, the encoded state of a super table.
 func (op MergeStable) Parse() (*SchemaDef, error) {
 	d := unpack.Checked(op.Definition)
 	def := decodeSchemaDef(&d)

@@ -43,7 +43,7 @@ type EntryHeader struct {
 const (
 	MaxEntryBytes      = 512 << 10 // no statement is added beyond this size
 	MaxEntryStatements = 1<<16 - 1
-	EntryHeaderBytes   = 1 + 3*8 + 2*binary.MaxVarintLen64
+	EntryHeaderBytes   = 1 + 3*8 + 2*binary.MaxVarintLen64 // the maximum size of an encoded EntryHeader
 )
 
 // AppendEntryHeader appends the header of an entry. h.Count statements must follow.

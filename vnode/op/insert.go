@@ -15,7 +15,8 @@ import (
 // its length-prefixed blocks. Decoded blocks alias the input. See docs/internals/format/log-entry.md.
 
 // An insert refers to a table by id (refID) or by name and USING clause (refUsing). The flag
-// refForeign means that the rows have their own version.
+// refForeign means that the rows have their own version: the HLC timestamp and the cluster of the
+// write that they originally came from.
 const (
 	refID      = 0x00
 	refUsing   = 0x01
@@ -82,17 +83,18 @@ func DecodeInsertTable(d *unpack.Reader) InsertTable {
 }
 
 // CutSingleBlock reads the next table of an insert from src, if the table is referenced by id and has
-// exactly one block. Otherwise encoded is nil.
+// exactly one block. It is a fast path: for any other table, or one with its own version, encoded is
+// nil and the caller must use DecodeInsertTable.
 func CutSingleBlock(src []byte) (table catalog.ObjectID, encoded, rest []byte) {
 	if len(src) == 0 || src[0] != refID {
 		return 0, nil, nil
 	}
-	of, n := binary.Uvarint(src[1:])
+	tableID, n := binary.Uvarint(src[1:])
 	if n <= 0 || 1+n == len(src) || src[1+n] != 1 {
 		return 0, nil, nil
 	}
 	encoded, rest = cutBlock(src[2+n:])
-	return catalog.ObjectID(of), encoded, rest
+	return catalog.ObjectID(tableID), encoded, rest
 }
 
 // cutBlock reads a length-prefixed block. encoded is nil if it is empty or truncated.

@@ -7,6 +7,10 @@ import (
 
 // This file numbers the kinds of statement, and classifies them. The numbers are stored in the log, so
 // they must not change or be reused.
+//
+// Terms in the lists below: a successor in a split adopts the data of an old vgroup. A retention pin
+// keeps the log entries that a pipe still needs. A series is the ID under which a table's rows are
+// stored. Dated wraps a statement about a super table with the time at which the mnode accepted it.
 
 // Kind identifies the type of a statement in the log.
 type Kind uint8
@@ -41,7 +45,7 @@ const (
 	KindPin             Kind = 30 // pipe source: set or advance a retention pin
 	KindMergeTables     Kind = 31 // pipe sink: merge the tables of a PipeBatch
 	KindDeliver         Kind = 32 // pipe sink: store rows and a StreamCheckpoint
-	KindAdoptDrops      Kind = 33 // split: drop records
+	KindAdoptDrops      Kind = 33 // split: catalog.DropRecord values
 	KindNewSeries       Kind = 34 // pipe sink: start series without the local range tombstones
 )
 
@@ -130,5 +134,5 @@ func PositionCount(kind Kind, body []byte) catalog.ObjectID {
 		return 1
 	}
 	d := unpack.Checked(body)
-	return 1 + catalog.ObjectID(d.ListLen(3))
+	return 1 + catalog.ObjectID(d.ListLen(3)) // one more for each table of the insert
 }

@@ -13,6 +13,9 @@ import (
 // This file encodes the elements of a PipeBatch (pipe_batch.go), and decodes a whole batch. It keeps no
 // state. The bytes come from another cluster, so DecodePipeBatch does not trust them: if it succeeds,
 // every index is in range and every table with rows has a schema. See docs/internals/format/pipe.md.
+//
+// A definition here is a SchemaDef: the schema of a super table, which its children in the batch share,
+// or that of one plain table. It is not a statement that the mnode numbers.
 
 // Append appends the table, the range and the checksum.
 func (c RangeChecksum) Append(dst []byte) []byte {
@@ -60,7 +63,8 @@ func (def *SchemaDef) valid() bool {
 	return def.Schema.Valid() && hasTags == isSuperTable
 }
 
-// append encodes the table without its definition.
+// append encodes the table without its definition. A child that only receives rows is not Described,
+// and omits its creation version, tags and range tombstones.
 func (t *TableState) append(dst []byte) []byte {
 	dst = unpack.AppendPrefixed(dst, t.Name)
 	dst = t.Incarnation.Append(dst)
@@ -76,6 +80,7 @@ func (t *TableState) append(dst []byte) []byte {
 	return unpack.AppendPrefixed(dst, t.Tombstones.Append(nil))
 }
 
+// decodeTableState reads the output of TableState.append. def determines the number of tags.
 func decodeTableState(d *unpack.Reader, def *SchemaDef) TableState {
 	t := TableState{Name: catalog.DecodeName(d), Def: def, Incarnation: catalog.DecodeIncarnation(d), TableTombstone: catalog.DecodeTableTombstone(d), Described: d.Byte() != 0}
 	if !t.Described {

@@ -11,6 +11,9 @@ import (
 // uses the returned index to add its blocks or checksums. Each of the batch's four lists grows in its
 // own buffer, and Append joins them. A writer belongs to one goroutine. It enforces no limit, so the
 // caller must check Full.
+//
+// A definition here is a SchemaDef: the schema of a super table or a plain table. The batch holds
+// each one once, and tables refer to it by index.
 
 // PipeBatchWriter encodes a PipeBatch. The zero value is an empty batch.
 type PipeBatchWriter struct {
@@ -18,7 +21,7 @@ type PipeBatchWriter struct {
 
 	definitionIndexes map[*SchemaDef]int // the index of each definition added so far
 	chain             BlockChain         // encodes each block relative to the previous one
-	DecodedBytes      int                // as counted by the sink's validator
+	DecodedBytes      int                // the batch's size once decoded, as counted by the sink's validator
 }
 
 // Reset empties the writer, and keeps its largest buffers.
@@ -81,7 +84,9 @@ func (w *PipeBatchWriter) Add(t *TableState) int {
 	return w.tables.added(t.append(binary.AppendUvarint(w.tables.grow(len(t.Name)), uint64(w.Define(t.Def)))))
 }
 
-// AddName is like Add for a child table that is not described. See TableState.Described.
+// AddName is like Add for a child table that only receives rows, so it omits the tags and deleted
+// ranges. definition is the result of Define for its super table. i distinguishes the table from
+// others that have had its name, and last records the drops of that name.
 func (w *PipeBatchWriter) AddName(definition int, name string, i catalog.Incarnation, last catalog.TableTombstone) int {
 	t := TableState{Name: name, Incarnation: i, TableTombstone: last}
 	return w.tables.added(t.append(binary.AppendUvarint(w.tables.grow(len(t.Name)), uint64(definition))))

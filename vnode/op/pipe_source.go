@@ -14,7 +14,7 @@ import (
 // whether its database has outgoing pipes, and so whether DROP, RENAME and DELETE are replicated.
 const (
 	// PipesSet is followed by the numbers of all outgoing pipes, possibly none. The vgroup stops
-	// keeping log for any other pipe.
+	// keeping log entries for any other pipe.
 	PipesSet = 1
 	// PipesExist says only that there is at least one, and releases no log. It is used if a DROP,
 	// RENAME or DELETE reaches the leader before the full list does.
@@ -31,7 +31,7 @@ const (
 //     and keeps the entries after this statement.
 //   - mayHaveLost matters only if at is zero. It says that this vgroup may have lost rows, so its
 //     incoming streams must resync too, to bring them back.
-//   - senderState is the sender's own state, stored unread so that a new leader can resume from it.
+//   - senderState is the sender's own state, stored as opaque bytes so that a new leader can resume from it.
 func AppendPin(pipe uint64, at Position, mayHaveLost bool, senderState []byte) []byte {
 	return unpack.AppendPrefixed(unpack.AppendBool(at.Append(binary.AppendUvarint(nil, pipe)), mayHaveLost), senderState)
 }

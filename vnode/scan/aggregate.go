@@ -21,6 +21,7 @@ import (
 // and result types are in request.go and result.go. One call divides its tables among worker
 // goroutines, which share one immutable view of the store. Each worker owns an aggregation, and their
 // results are merged at the end. A run is a sequence of live rows of one block (reader.go).
+// A group here is the rows with one grouping key, as in GROUP BY, and not a Raft group.
 
 // maxWindows bounds the windows of one request.
 const maxWindows = 1 << 21
@@ -113,7 +114,7 @@ func (a *aggregation) selectGroup(key string) {
 // addRun adds the rows of a run.
 func (a *aggregation) addRun(t *catalog.Table, r RowRun) error {
 	if r.whole && !a.needsRows() {
-		done, err := a.addFromHeader(r.Block)
+		done, err := a.addFromHeader(r.Cursor)
 		if done || err != nil {
 			return err
 		}
@@ -124,10 +125,10 @@ func (a *aggregation) addRun(t *catalog.Table, r RowRun) error {
 // addDecoded adds the rows of a decoded run.
 func (a *aggregation) addDecoded(t *catalog.Table, r RowRun) error {
 	if !a.needsRows() {
-		return a.add(r.Block.Values, r.Lo, r.Hi)
+		return a.add(r.Cursor.Values, r.Lo, r.Hi)
 	}
 	a.rows.Reset()
-	a.rows.Append(r.Block.Values, r.Lo, r.Hi)
+	a.rows.Append(r.Cursor.Values, r.Lo, r.Hi)
 	a.filter.apply(a.req.Filter, t, a.rows)
 	if a.req.GroupRows == nil {
 		return a.add(a.rows, 0, a.rows.Len())
@@ -208,11 +209,11 @@ func (a *aggregation) addFromHeader(c *Cursor) (done bool, err error) {
 	if err != nil {
 		return false, c.wrapError(err)
 	}
-	for j, place := range c.mapping.full.From {
-		if place < 0 || columns[place].Nulls == c.Rows {
+	for j, blockColumn := range c.mapping.full.From {
+		if blockColumn < 0 || columns[blockColumn].Nulls == c.Rows {
 			continue
 		}
-		h := &columns[place]
+		h := &columns[blockColumn]
 		// If the column has NULLs, the timestamps of its first and last values are unknown.
 		if !h.HasAggregates || h.Nulls > 0 {
 			return false, nil
@@ -222,15 +223,15 @@ func (a *aggregation) addFromHeader(c *Cursor) (done bool, err error) {
 		}
 	}
 	a.current.add(int64(c.Rows), c.First, c.Last)
-	for j, place := range c.mapping.full.From {
-		if place < 0 || columns[place].Nulls == c.Rows {
+	for j, blockColumn := range c.mapping.full.From {
+		if blockColumn < 0 || columns[blockColumn].Nulls == c.Rows {
 			continue
 		}
-		h := &columns[place]
-		over, _ := sumHighBits(a.r.wanted[j].Type, int64(c.Rows), h.Min.Int, h.Max.Int, h.Sum.Int)
+		h := &columns[blockColumn]
+		sumHigh, _ := sumHighBits(a.r.wanted[j].Type, int64(c.Rows), h.Min.Int, h.Max.Int, h.Sum.Int)
 		more := Aggregate{
 			Type: a.r.wanted[j].Type, Count: int64(c.Rows),
-			SumInt: h.Sum.Int, SumHigh: over, SumFloat: h.Sum.Float,
+			SumInt: h.Sum.Int, SumHigh: sumHigh, SumFloat: h.Sum.Float,
 			min: h.Min, max: h.Max, first: h.First, last: h.Last,
 			FirstTime: c.First, LastTime: c.Last,
 		}

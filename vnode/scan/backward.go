@@ -67,7 +67,7 @@ func (s *Scanner) scanBackward(ctx context.Context, t *catalog.Table) error {
 func (s *Scanner) readWindow(ctx context.Context, t *catalog.Table, span block.Range) error {
 	s.windowRows.Init(s.reader.wanted)
 	return s.reader.readDecoded(ctx, t, span, func(r RowRun) error {
-		s.windowRows.Append(r.Block.Values, r.Lo, r.Hi)
+		s.windowRows.Append(r.Cursor.Values, r.Lo, r.Hi)
 		if s.windowRows.Len() > maxWindowBatches*s.maxBatchRows {
 			return errWindowTooLarge
 		}

@@ -51,8 +51,8 @@ func (r *Reader) ChecksumUpTo(ctx context.Context, t catalog.TableWithSchema, sp
 	return s.RowSum, err
 }
 
-// NewRowHasher returns a hasher for runs that have all live columns of s. It excludes the versions
-// after cut.
+// NewRowHasher returns a hasher that excludes the versions after cut. The rows passed to Add must
+// have all live columns of s.
 func NewRowHasher(table string, s *catalog.Schema, cut hlc.Timestamp) *RowHasher {
 	x := &RowHasher{cut: cut, table: xxhash.Sum64String(table)}
 	for _, c := range s.Live() {
@@ -64,14 +64,14 @@ func NewRowHasher(table string, s *catalog.Schema, cut hlc.Timestamp) *RowHasher
 // Add adds the rows [r.Lo, r.Hi) of a decoded block to the checksum. The hashes are summed, so the
 // order of the calls does not matter.
 func (h *RowHasher) Add(r RowRun) {
-	for row, versions := r.Lo, &r.Block.Versions; row < r.Hi; row++ {
-		rowKey := Mix(h.table + uint64(r.Block.Values.Timestamps[row]))
+	for row, versions := r.Lo, &r.Cursor.Versions; row < r.Hi; row++ {
+		rowKey := Mix(h.table + uint64(r.Cursor.Values.Timestamps[row]))
 		if v := versions.At(row); v.HLCTime <= h.cut {
 			h.Rows, h.Sum = h.Rows+1, h.Sum+hashVersion(v, rowKey)
 		}
 		for j, column := range h.columns {
 			if v := versions.Cell(j, row); v != block.Absent && v.HLCTime <= h.cut {
-				h.Sum += hashVersion(v, rowKey+column+r.Block.ValueHash(j, row))
+				h.Sum += hashVersion(v, rowKey+column+r.Cursor.ValueHash(j, row))
 			}
 		}
 	}

@@ -20,11 +20,16 @@ import (
 //   - Narrow: only the first few wanted columns in order of ID. A column that is added later gets a
 //     higher ID, so these include all that the block has.
 //
-// decodeRun converts narrow rows to full ones, a chunk at a time.
+// decodeRun converts narrow rows to full ones, a chunk at a time. A run (RowRun) is consecutive live
+// rows of one block.
+//
+// A column has three indexes: blockColumn in the stored block, wantedColumn in the caller's order, and
+// rank in order of ID. Cursor.Versions is unrelated to schema versions: it records when and in which
+// cluster each value was written.
 
 // columnMapping maps the columns of one schema version to the wanted columns.
 type columnMapping struct {
-	version        uint32
+	schemaVersion  uint32
 	columns        []sql.Column     // the columns of that version
 	full           block.Projection // the position in columns of each wanted column
 	narrow         block.Projection // the same for the narrow layout; equals full if that would save little
@@ -32,23 +37,23 @@ type columnMapping struct {
 }
 
 // mappingFor returns the column mapping for the blocks of a schema version, and caches it.
-func (r *Reader) mappingFor(version uint32) (*columnMapping, error) {
+func (r *Reader) mappingFor(schemaVersion uint32) (*columnMapping, error) {
 	for _, mapping := range r.mappings {
-		if mapping.version == version {
+		if mapping.schemaVersion == schemaVersion {
 			return mapping, nil
 		}
 	}
-	if version > r.schema.Version {
-		return nil, unpack.Corruptf("unknown schema version %d", version)
+	if schemaVersion > r.schema.Version {
+		return nil, unpack.Corruptf("unknown schema version %d", schemaVersion)
 	}
-	mapping, from := &columnMapping{version: version}, slices.Repeat([]int{-1}, len(r.ids))
+	mapping, from := &columnMapping{schemaVersion: schemaVersion}, slices.Repeat([]int{-1}, len(r.ids))
 	var ids []uint16 // ascending
-	for c := range r.schema.VersionColumns(version) {
+	for c := range r.schema.VersionColumns(schemaVersion) {
 		mapping.columns, ids = append(mapping.columns, c.Column), append(ids, c.ID)
 	}
-	for j, wanted := range r.ids {
+	for wantedColumn, wanted := range r.ids {
 		if blockColumn, found := slices.BinarySearch(ids, wanted); found {
-			from[j] = blockColumn
+			from[wantedColumn] = blockColumn
 		}
 	}
 	mapping.full, mapping.missingColumns = block.Project(from, len(mapping.columns)), slices.Contains(from, -1)
@@ -74,20 +79,20 @@ func (r *Reader) mappingFor(version uint32) (*columnMapping, error) {
 func (r *Reader) narrowProjection(full block.Projection) block.Projection {
 	if r.rank == nil {
 		order := make([]int, len(r.ids))
-		for j := range order {
-			order[j] = j
+		for wantedColumn := range order {
+			order[wantedColumn] = wantedColumn
 		}
 		slices.SortFunc(order, func(a, b int) int { return cmp.Compare(r.ids[a], r.ids[b]) })
 		r.rank = make([]int, len(order))
-		for i, j := range order {
-			r.rank[j], r.byID = i, append(r.byID, r.wanted[j])
+		for rank, wantedColumn := range order {
+			r.rank[wantedColumn], r.byID = rank, append(r.byID, r.wanted[wantedColumn])
 		}
 	}
 	from, width := make([]int, len(r.ids)), 0
-	for j, blockColumn := range full.From {
-		from[r.rank[j]] = blockColumn
+	for wantedColumn, blockColumn := range full.From {
+		from[r.rank[wantedColumn]] = blockColumn
 		if blockColumn >= 0 {
-			width = max(width, 1<<bits.Len(uint(r.rank[j]))) // the smallest power of two above the rank
+			width = max(width, 1<<bits.Len(uint(r.rank[wantedColumn]))) // the smallest power of two above the rank
 		}
 	}
 	if 2*width >= len(from) { // the saving is not worth the copy in decodeRun
@@ -96,19 +101,19 @@ func (r *Reader) narrowProjection(full block.Projection) block.Projection {
 	return block.Project(from[:width], len(full.To))
 }
 
-// columnIndex returns the index in src of column j of dst, and whether src has that column. Either dst
+// columnIndex returns the index in src of a column of dst, and whether src has that column. Either dst
 // has all wanted columns, or both have the same width.
-func (r *Reader) columnIndex(dst, src *Cursor, j int) (int, bool) {
+func (r *Reader) columnIndex(dst, src *Cursor, column int) (int, bool) {
 	if src.width() != dst.width() {
-		j = r.rank[j]
+		column = r.rank[column]
 	}
-	return j, j < src.width()
+	return column, column < src.width()
 }
 
 // decodeRun passes the rows of a run to take, with all wanted columns. It widens the rows of a
 // narrow cursor in chunks of about maxUnmergedValues values. Each chunk is valid until take returns.
 func (r *Reader) decodeRun(run RowRun, take func(RowRun) error) error {
-	src := run.Block
+	src := run.Cursor
 	err := r.decode(src)
 	if err == nil && src.width() == len(r.wanted) {
 		return take(run)
@@ -117,22 +122,22 @@ func (r *Reader) decodeRun(run RowRun, take func(RowRun) error) error {
 		n := min(run.Hi-run.Lo, 1+maxUnmergedValues/len(r.wanted))
 		full := r.acquireScratch(len(r.wanted))
 		full.Block, full.Values.Timestamps = src.Block, append(full.Values.Timestamps, src.Values.Timestamps[run.Lo:run.Lo+n]...)
-		for i := range n {
-			full.Versions.Add(src.Version(run.Lo + i))
+		for row := range n {
+			full.Versions.Add(src.Version(run.Lo + row))
 		}
-		for j := range full.Values.Columns {
-			k, ok := r.columnIndex(full, src, j)
+		for wantedColumn := range full.Values.Columns {
+			srcColumn, ok := r.columnIndex(full, src, wantedColumn)
 			if !ok {
-				full.Values.Columns[j].AppendNulls(n)
-				clear(full.Versions.EnsureCells(j, n)) // the zero version is block.Absent
+				full.Values.Columns[wantedColumn].AppendNulls(n)
+				clear(full.Versions.EnsureCells(wantedColumn, n)) // the zero block.Version is block.Absent
 				continue
 			}
-			full.Values.Columns[j].Append(&src.Values.Columns[k], run.Lo, run.Lo+n)
-			if cells := src.Versions.Column(k); len(cells) > 0 {
-				copy(full.Versions.EnsureCells(j, n), cells[run.Lo:])
+			full.Values.Columns[wantedColumn].Append(&src.Values.Columns[srcColumn], run.Lo, run.Lo+n)
+			if cells := src.Versions.Column(srcColumn); len(cells) > 0 {
+				copy(full.Versions.EnsureCells(wantedColumn, n), cells[run.Lo:])
 			}
 		}
-		err = take(RowRun{Block: full, Hi: n})
+		err = take(RowRun{Cursor: full, Hi: n})
 		r.Release(full)
 		run.Lo += n
 	}

@@ -40,7 +40,8 @@ type Export struct {
 	tableSpans []block.Range // the time range with rows for each of Tables; set by Days
 }
 
-// NewExport returns an Export of a view that has all series of a replica. The caller closes both.
+// NewExport returns an Export of view, which must cover all tables of a replica. The caller closes
+// the Export and the view.
 func NewExport(view *store.View, cluster id.Cluster, group id.Group, keep catalog.Retention) (*Export, error) {
 	at, err := catalog.ReadApplied(view.Records)
 	if err != nil {
@@ -111,9 +112,9 @@ func (b *exportBatch) add(r RowRun) error {
 			}
 		}
 		hi := min(r.Hi, r.Lo+b.maxRows-b.Rows.Len())
-		b.Rows.Append(r.Block.Values, r.Lo, hi)
+		b.Rows.Append(r.Cursor.Values, r.Lo, hi)
 		for ; r.Lo < hi; r.Lo++ {
-			v := r.Block.Version(r.Lo)
+			v := r.Cursor.Version(r.Lo)
 			b.HLCTimes, b.Origins = append(b.HLCTimes, v.HLCTime), append(b.Origins, v.Origin)
 		}
 	}
@@ -170,7 +171,7 @@ func (e *Export) Days(ctx context.Context, read func(bytes int) error) ([]Day, e
 func ReadCost(r RowRun) int {
 	const eachRun, eachRow = 64, 3
 	rows := r.Hi - r.Lo
-	return eachRun + max(eachRow*rows, r.Block.Size*rows/r.Block.Rows)
+	return eachRun + max(eachRow*rows, r.Cursor.Size*rows/r.Cursor.Rows)
 }
 
 // dayScan is the state of one call of Days.
@@ -201,13 +202,13 @@ func (s *dayScan) begin(t *catalog.Table, span *block.Range) {
 
 // add splits a run at day boundaries and adds each part to the checksum of its day.
 func (s *dayScan) add(r RowRun) {
-	times := r.Block.Values.Timestamps[:r.Hi]
+	times := r.Cursor.Values.Timestamps[:r.Hi]
 	for r.Lo < len(times) {
 		if s.sum.Rows == 0 || times[r.Lo] >= s.tableSpan.To {
 			s.startDay(times[r.Lo])
 		}
 		n, _ := slices.BinarySearch(times[r.Lo:], s.tableSpan.To)
-		r.Hi = r.Lo + max(n, 1) // progress even if span.To has overflowed
+		r.Hi = r.Lo + max(n, 1) // progress even if tableSpan.To has overflowed
 		s.sum.Add(r)
 		r.Lo = r.Hi
 	}
@@ -250,7 +251,8 @@ type Digest struct {
 	Sum     [sha256.Size]byte
 }
 
-// Digest hashes the name, columns, tags and row checksum of each table. It sorts e.Tables by name.
+// Digest hashes the name, columns, tags and row checksum of each table. It sorts e.Tables by name,
+// so it must not be called between Days and Rows.
 func (e *Export) Digest(ctx context.Context) (sum Digest, _ error) {
 	hash := sha256.New()
 	slices.SortFunc(e.Tables, func(a, b *catalog.Table) int { return cmp.Compare(a.Name, b.Name) })

@@ -9,7 +9,8 @@ import (
 )
 
 // This file packs rows: it rewrites many small or overlapping blocks as a few large ones, without
-// changing any live value or its version. It has two layers, neither safe for concurrent use:
+// changing any live value or its version (the time and cluster of its write). It has two layers,
+// neither safe for concurrent use:
 //
 //   - A Builder buffers rows and encodes them as blocks.
 //   - A Packer feeds a Builder from a Reader (reader.go). Apply uses one for the rows in memory.
@@ -26,7 +27,7 @@ type Builder struct {
 	versions block.RowVersions        // their versions
 	enc      block.Encoder
 	encoded  []byte        // the last block that enc has encoded
-	dec      block.Decoder // measures the blocks
+	dec      block.Decoder // computes the decoded size of each block
 }
 
 // Begin starts the blocks of a series, the ID under which the store keeps a table's rows. The runs must
@@ -42,8 +43,8 @@ func (b *Builder) Begin(of store.Series, schema *catalog.Schema, emit func(*stor
 func (b *Builder) add(r RowRun) error {
 	for r.Lo < r.Hi {
 		hi := min(r.Hi, r.Lo+block.TargetRows-b.rows.Len())
-		b.rows.Append(r.Block.Values, r.Lo, hi)
-		b.versions.Append(&r.Block.Versions, r.Lo, hi)
+		b.rows.Append(r.Cursor.Values, r.Lo, hi)
+		b.versions.Append(&r.Cursor.Versions, r.Lo, hi)
 		if err := b.flushIfFull(); err != nil {
 			return err
 		}
@@ -57,7 +58,7 @@ func (b *Builder) AddIf(r RowRun, keep func(row int) bool) error {
 	from := r.Lo
 	for row := r.Lo; row <= r.Hi; row++ {
 		if row == r.Hi || !keep(row) {
-			if err := b.add(RowRun{Block: r.Block, Lo: from, Hi: row}); err != nil {
+			if err := b.add(RowRun{Cursor: r.Cursor, Lo: from, Hi: row}); err != nil {
 				return err
 			}
 			from = row + 1
@@ -135,14 +136,15 @@ type Packer struct {
 	b Builder
 }
 
-// PackAll emits all rows that r has of a series, in blocks that span at most width. It ignores tombstones.
-func (p *Packer) PackAll(r *store.Reader, of store.Series, schema *catalog.Schema, width int64, emit func(*store.Block) error) error {
-	p.b.MaxSpan = width
-	return p.pack(seriesFeed{source: r, series: of}, schema, block.Range{}.OrAllTime(), emit)
+// PackAll emits all rows that r has of a series, in blocks that span at most maxSpan.
+// It ignores tombstones.
+func (p *Packer) PackAll(r *store.Reader, of store.Series, schema *catalog.Schema, maxSpan int64, emit func(*store.Block) error) error {
+	p.b.MaxSpan = maxSpan
+	return p.pack(seriesIterator{source: r, series: of}, schema, block.Range{}.OrAllTime(), emit)
 }
 
 // pack emits the live rows of a series in a range.
-func (p *Packer) pack(from seriesFeed, schema *catalog.Schema, span block.Range, emit func(*store.Block) error) error {
+func (p *Packer) pack(from seriesIterator, schema *catalog.Schema, span block.Range, emit func(*store.Block) error) error {
 	p.r.SelectAllColumns(schema)
 	p.b.Begin(from.series, schema, emit)
 	// Fast path: the series has only one-row blocks, all in span and none deleted. They need no merging,
@@ -168,7 +170,7 @@ func allLive(rows []store.Row, span block.Range, tombstones catalog.RangeTombsto
 
 // add passes a run to the builder, and avoids decoding or copying it where possible.
 func (p *Packer) add(r RowRun) error {
-	c := r.Block
+	c := r.Cursor
 	if !r.whole {
 		return p.r.decodeRun(r, p.b.add)
 	}

@@ -14,9 +14,12 @@ import (
 )
 
 // This file is the read path. A reader merges the blocks of a table into runs of live rows: it drops
-// the values that range tombstones cover, and keeps the newest version of each remaining value. A
-// series is the store's unit of rows, and a table has one or more. The operations on single blocks are
-// in cursor.go.
+// the values that range tombstones cover, and keeps the newest version of each remaining value.
+// The operations on single blocks are in cursor.go.
+//
+// A series is the ID under which the store keeps a table's rows and range tombstones. A table gets a
+// further series when a pipe delivers rows that a local tombstone would hide (catalog/series.go).
+// "View" here means a store.View, an immutable state of the store, and not the cluster's metadata.
 
 // Reader returns the live rows of one table at a time, in ascending time order. Queries, flushes
 // and compactions all use it, so they agree on which values exist. It is not safe for concurrent use.
@@ -30,23 +33,31 @@ import (
 // a min-heap (active). Each run starts at the earliest row in the heap, and ends before the next row
 // of another block. Only overlapping blocks are in memory together. If there are too many, mergeActive
 // merges them early, which discards their overwritten rows.
+//
+// A Cursor holds one block, and moves between these fields:
+//
+//	freeCursors ──▶ ahead ──decode──▶ active ◀──rows left──┐
+//	     ▲            │                 │ next run         │
+//	     │            │                 ▼                  │
+//	     │            └──whole block─▶ taken ──────────────┤
+//	     └───────────────────no rows left──────────────────┘
 type Reader struct {
 	selection                          // the schema and the wanted columns; set by SelectColumns
 	view       *store.View             // nil if only readSeries is used
 	simpleView bool                    // the view has no range tombstones and no table with several series
 	expired    catalog.RangeTombstones // hide rows that had expired before KEEP was extended
-	sources    []*store.Reader         // readers of the view, one for each feed
+	sources    []*store.Reader         // readers of the view, one for each iterator
 
-	// Cut, if not zero, lets ReadRows skip blocks in which every value is newer than it.
-	Cut hlc.Timestamp
+	// SkipNewerThan, if not zero, lets ReadRows skip blocks in which every value is newer than it.
+	SkipNewerThan hlc.Timestamp
 
 	// The current table:
 	span        block.Range
-	feeds       []seriesFeed // one for each series of the table
-	ahead       *Cursor      // the next block, not yet decoded
-	active      byTime       // decoded blocks with rows left
-	taken       []*Cursor    // the blocks of the last run; not in active
-	mergeBudget int          // values that may still be decoded before the next mergeActive
+	iterators   []seriesIterator // one for each series of the table
+	ahead       *Cursor          // the next block, not yet decoded
+	active      byTime           // decoded blocks with rows left
+	taken       []*Cursor        // the blocks of the last run; not in active
+	mergeBudget int              // values that may still be decoded before the next mergeActive
 }
 
 // selection holds the columns that a reader returns, and the buffers for them.
@@ -62,8 +73,8 @@ type selection struct {
 	freeRows    []*sql.Rows // row buffers of released cursors
 }
 
-// seriesFeed iterates over the blocks of one series of a table.
-type seriesFeed struct {
+// seriesIterator iterates over the blocks of one series of a table.
+type seriesIterator struct {
 	source     *store.Reader
 	series     store.Series
 	tombstones catalog.RangeTombstones
@@ -73,7 +84,7 @@ type seriesFeed struct {
 // RowRun is rows [Lo, Hi) of a block. All of them are live, and no other block has a row between
 // them. If whole is true, the run is an entire stored block, possibly not yet loaded or decoded.
 type RowRun struct {
-	Block  *Cursor
+	Cursor *Cursor // the block and its decoded rows
 	Lo, Hi int
 	whole  bool
 }
@@ -110,8 +121,8 @@ func (r *Reader) SelectAllColumns(s *catalog.Schema) {
 // readTable passes the runs of a table in a range to take, until take fails or ctx ends.
 // A run is valid until take returns. Use decodeRun to read its rows.
 func (r *Reader) readTable(ctx context.Context, t *catalog.Table, span block.Range, take func(RowRun) error) error {
-	r.feedFrom(t)
-	return r.readFeeds(ctx, span, take)
+	r.openIterators(t)
+	return r.readRuns(ctx, span, take)
 }
 
 // readDecoded is like readTable, but decodes each run first.
@@ -120,12 +131,12 @@ func (r *Reader) readDecoded(ctx context.Context, t *catalog.Table, span block.R
 }
 
 // readSeries is like readTable, for one series and a reader without a view.
-func (r *Reader) readSeries(f seriesFeed, span block.Range, take func(RowRun) error) error {
-	r.feeds = append(r.feeds[:0], f)
-	return r.readFeeds(context.Background(), span, take)
+func (r *Reader) readSeries(it seriesIterator, span block.Range, take func(RowRun) error) error {
+	r.iterators = append(r.iterators[:0], it)
+	return r.readRuns(context.Background(), span, take)
 }
 
-func (r *Reader) readFeeds(ctx context.Context, span block.Range, take func(RowRun) error) error {
+func (r *Reader) readRuns(ctx context.Context, span block.Range, take func(RowRun) error) error {
 	if err := r.start(span); err != nil {
 		return err
 	}
@@ -141,10 +152,10 @@ func (r *Reader) readFeeds(ctx context.Context, span block.Range, take func(RowR
 	return context.Cause(ctx)
 }
 
-// feedFrom sets up one feed for each series of t, with the range tombstones that apply to it.
-func (r *Reader) feedFrom(t *catalog.Table) {
+// openIterators sets up one iterator for each series of t, with the range tombstones that apply to it.
+func (r *Reader) openIterators(t *catalog.Table) {
 	series := []store.Series{store.Series(t.ID)}
-	r.feeds = r.feeds[:0]
+	r.iterators = r.iterators[:0]
 	if !r.simpleView {
 		series = catalog.AppendSeries(nil, r.view.Records, t.ID)
 	}
@@ -152,24 +163,24 @@ func (r *Reader) feedFrom(t *catalog.Table) {
 		if i == len(r.sources) {
 			r.sources = append(r.sources, r.view.Reader())
 		}
-		r.feeds = append(r.feeds, seriesFeed{source: r.sources[i], series: of})
+		r.iterators = append(r.iterators, seriesIterator{source: r.sources[i], series: of})
 		if !r.simpleView {
-			r.feeds[i].tombstones = catalog.RangeTombstonesOf(r.view.Records, of)
+			r.iterators[i].tombstones = catalog.RangeTombstonesOf(r.view.Records, of)
 		}
-		r.feeds[i].tombstones = r.feeds[i].tombstones.Union(r.expired.ForSeries(of))
+		r.iterators[i].tombstones = r.iterators[i].tombstones.Union(r.expired.ForSeries(of))
 	}
 }
 
-// start releases the blocks of the previous read, and positions the feeds at the start of span.
+// start releases the blocks of the previous read, and positions the iterators at the start of span.
 func (r *Reader) start(span block.Range) (err error) {
 	for _, c := range append(r.taken, r.active...) {
 		r.Release(c)
 	}
 	r.span, r.active, r.taken = span, r.active[:0], r.taken[:0]
-	for i := range r.feeds {
-		f := &r.feeds[i]
-		f.source.Begin(f.series, store.Span(span))
-		if f.next, err = f.source.Next(); err != nil {
+	for i := range r.iterators {
+		it := &r.iterators[i]
+		it.source.Begin(it.series, store.Span(span))
+		if it.next, err = it.source.Next(); err != nil {
 			return err
 		}
 	}
@@ -179,9 +190,9 @@ func (r *Reader) start(span block.Range) (err error) {
 // latest returns the first timestamp of the last block of t that overlaps span. ok is false if no
 // block does.
 func (r *Reader) latest(t *catalog.Table, span block.Range) (first int64, ok bool, err error) {
-	r.feedFrom(t)
-	for _, f := range r.feeds {
-		at, found, err := f.source.Latest(f.series, store.Span(span))
+	r.openIterators(t)
+	for _, it := range r.iterators {
+		at, found, err := it.source.Latest(it.series, store.Span(span))
 		if err != nil {
 			return 0, false, err
 		}
@@ -195,23 +206,23 @@ func (r *Reader) latest(t *catalog.Table, span block.Range) (first int64, ok boo
 // advance sets r.ahead to the next block that range tombstones do not cover entirely.
 func (r *Reader) advance() (err error) {
 	for r.ahead = nil; r.ahead == nil && err == nil; {
-		var f *seriesFeed
-		for i := range r.feeds {
-			if x := &r.feeds[i]; x.next != nil && (f == nil || x.next.First < f.next.First) {
-				f = x
+		var it *seriesIterator
+		for i := range r.iterators {
+			if x := &r.iterators[i]; x.next != nil && (it == nil || x.next.First < it.next.First) {
+				it = x
 			}
 		}
-		if f == nil {
+		if it == nil {
 			return nil
 		}
-		if tombstones := f.tombstones.Overlapping(f.next.First, f.next.Last); !tombstones.Cover(f.next) {
+		if tombstones := it.tombstones.Overlapping(it.next.First, it.next.Last); !tombstones.Cover(it.next) {
 			r.ahead = r.acquire()
-			r.ahead.Block, r.ahead.source = *f.next, f.source
-			if tombstones.MayCover(f.next) {
+			r.ahead.Block, r.ahead.source = *it.next, it.source
+			if tombstones.MayCover(it.next) {
 				r.ahead.tombstones = tombstones
 			}
 		}
-		f.next, err = f.source.Next()
+		it.next, err = it.source.Next()
 	}
 	return err
 }
@@ -230,7 +241,7 @@ func (r *Reader) next() (_ RowRun, ok bool, err error) {
 		if c.tombstones == nil && c.First >= r.span.From && c.Last < r.runLimit() {
 			c.nextRow, c.endRow = 0, 0 // no rows are left, so the next call releases it
 			r.taken = append(r.taken, c)
-			return RowRun{Block: c, Hi: c.Rows, whole: true}, true, nil
+			return RowRun{Cursor: c, Hi: c.Rows, whole: true}, true, nil
 		}
 		if err := r.activate(c); err != nil {
 			return RowRun{}, false, err
@@ -309,8 +320,8 @@ func (r *Reader) mergeActive() {
 		merged.Block = r.active[0].Block
 		for len(r.active) > 0 {
 			run := r.takeEarliest(width)
-			merged.Values.Append(run.Block.Values, run.Lo, run.Hi)
-			merged.Versions.Append(&run.Block.Versions, run.Lo, run.Hi)
+			merged.Values.Append(run.Cursor.Values, run.Lo, run.Hi)
+			merged.Versions.Append(&run.Cursor.Versions, run.Lo, run.Hi)
 			r.requeueTaken()
 		}
 		merged.nextRow, merged.endRow = 0, merged.Values.Len()
@@ -351,11 +362,11 @@ func (r *Reader) takeEarliest(width int) RowRun {
 	if lo := newest.nextRow; len(r.taken) == 1 { // the run extends to the next row of another block
 		more, _ := slices.BinarySearch(newest.Values.Timestamps[lo+1:min(newest.endRow, lo+block.MaxRows)], r.runLimit())
 		newest.nextRow += 1 + more
-		return RowRun{Block: newest, Lo: lo, Hi: newest.nextRow}
+		return RowRun{Cursor: newest, Lo: lo, Hi: newest.nextRow}
 	}
 	// Several blocks have this timestamp. The newest row wins as a whole, unless it omits a column or
 	// another row has the same version. Then the rows are combined column by column.
-	row := RowRun{Block: newest, Lo: newest.nextRow, Hi: newest.nextRow + 1}
+	row := RowRun{Cursor: newest, Lo: newest.nextRow, Hi: newest.nextRow + 1}
 	mayContribute := func(c *Cursor) bool {
 		return c.width() > newest.width() || c != newest && c.Version(c.nextRow) == newest.Version(newest.nextRow)
 	}
@@ -363,7 +374,7 @@ func (r *Reader) takeEarliest(width int) RowRun {
 		c := r.acquireScratch(width)
 		r.combine(c, newest, r.taken, block.Absent)
 		c.Block, c.nextRow, c.endRow = newest.Block, 0, 1
-		row, r.taken = RowRun{Block: c, Hi: 1}, append(r.taken, c)
+		row, r.taken = RowRun{Cursor: c, Hi: 1}, append(r.taken, c)
 	}
 	for _, c := range r.taken {
 		c.nextRow++
@@ -392,7 +403,7 @@ func (h *byTime) Pop() any {
 func (r *Reader) ReadRows(ctx context.Context, t *catalog.Table, span block.Range, take func(RowRun) error) error {
 	r.SelectAllColumns(t.Schema())
 	return r.readTable(ctx, t, span, func(x RowRun) error {
-		if x.whole && r.Cut != 0 && x.Block.MinHLCTime > r.Cut {
+		if x.whole && r.SkipNewerThan != 0 && x.Cursor.MinHLCTime > r.SkipNewerThan {
 			return nil
 		}
 		return r.decodeRun(x, take)

@@ -13,7 +13,8 @@ import (
 // that readers cannot handle would stop every replica, so the leader checks it before it is proposed:
 //
 //  1. block.Decoder.Measure rejects a block that would decode to too much memory.
-//  2. Reader.DecodeReceived decodes it into a Cursor, which holds its rows and their versions.
+//  2. Reader.DecodeReceived decodes it into a Cursor, which holds its rows and their versions. A
+//     version is the HLC timestamp and the cluster of a write.
 //  3. CheckBlock or CheckRows validates those rows.
 //
 // The Reader serves only as a decoder here, and belongs to one goroutine. Its output columns are called
@@ -24,7 +25,7 @@ import (
 func NewConvertingReader(remote, own *catalog.Schema) *Reader {
 	columns, incoming := own.LiveColumns(), remote.LiveColumns()
 	// Give each local column the ID that it has in remote. ID 0 matches no column, so it reads as
-	// absent. Index 0 of Sources is the timestamp.
+	// absent. Index 0 of RemoteIndexes is the timestamp.
 	for i, from := range own.RemoteIndexes(remote)[1:len(own.All())] {
 		if columns[i].ID = 0; from > 0 {
 			columns[i].ID = incoming[from-1].ID

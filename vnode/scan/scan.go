@@ -95,11 +95,11 @@ func batchRows(columns []sql.Column) int {
 // add buffers a run, and flushes the buffer when it is full or reaches the limit.
 func (s *Scanner) add(r RowRun) error {
 	if s.canYieldDirectly(r) {
-		return s.emit(r.Block.Values)
+		return s.emit(r.Cursor.Values)
 	}
 	for r.Lo < r.Hi {
 		n := min(r.Hi-r.Lo, s.maxBatchRows-s.out.Len())
-		s.out.Append(r.Block.Values, r.Lo, r.Lo+n)
+		s.out.Append(r.Cursor.Values, r.Lo, r.Lo+n)
 		r.Lo += n
 		reachedLimit := s.limitLeft > 0 && s.req.Filter == nil && s.out.Len() >= s.limitLeft
 		if s.out.Len() == s.maxBatchRows || reachedLimit {

@@ -68,7 +68,7 @@ func (s *Snapshot) FirstBatch(ctx context.Context) (rows *sql.Rows, more bool, e
 	defer source.Close()
 	rows, limit := sql.NewRows(source.wanted, 0), batchRows(source.wanted)
 	err = source.readDecoded(ctx, s.Tables[0], s.Span, func(r RowRun) error {
-		rows.Append(r.Block.Values, r.Lo, min(r.Hi, r.Lo+limit-rows.Len()))
+		rows.Append(r.Cursor.Values, r.Lo, min(r.Hi, r.Lo+limit-rows.Len()))
 		if rows.Len() == limit {
 			return ErrStop
 		}
@@ -92,9 +92,9 @@ func (s *Snapshot) SubtractFrom(ctx context.Context, rows *sql.Rows) (*sql.Rows,
 	out, next := EmptyLike(rows), 0
 	err := source.readDecoded(ctx, s.Tables[0], s.Span, func(live RowRun) error {
 		for at := live.Lo; at < live.Hi; at++ {
-			if n, found := slices.BinarySearch(rows.Timestamps[next:], live.Block.Values.Timestamps[at]); found {
+			if n, found := slices.BinarySearch(rows.Timestamps[next:], live.Cursor.Values.Timestamps[at]); found {
 				out.Append(rows, next, next+n)
-				appendAbsentCells(out, rows, next+n, func(j int) bool { return live.Block.Versions.Cell(j, at) == block.Absent })
+				appendAbsentCells(out, rows, next+n, func(j int) bool { return live.Cursor.Versions.Cell(j, at) == block.Absent })
 				next += n + 1
 			}
 		}

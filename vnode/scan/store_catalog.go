@@ -17,11 +17,11 @@ import (
 // storeCatalog implements store.Catalog. It reads the given records and not the in-memory catalog,
 // which may be ahead of the state that a restart would recover.
 type storeCatalog struct {
-	Packer
+	Packer   // provides pack, and b.MaxSpan, the width of a time window
 	records  store.Records
-	retained block.Range             // rows outside this range have expired
-	expired  catalog.RangeTombstones // hide rows that had expired before KEEP was extended
-	owners   catalog.SeriesOwners
+	retained block.Range                          // rows outside this range have expired
+	expired  catalog.RangeTombstones              // hide rows that had expired before KEEP was extended
+	owners   catalog.SeriesOwners                 // finds the table of a series
 	stables  map[catalog.ObjectID]*catalog.Schema // cache of super table schemas
 
 	// The current series:
@@ -90,5 +90,5 @@ func (s *storeCatalog) Pack(r *store.Reader, of store.Series, emit func(*store.B
 	if err := s.setSeries(of); err != nil || s.schema == nil {
 		return err
 	}
-	return s.pack(seriesFeed{source: r, series: of, tombstones: s.tombstones}, s.schema, s.retained, emit)
+	return s.pack(seriesIterator{source: r, series: of, tombstones: s.tombstones}, s.schema, s.retained, emit)
 }

@@ -28,7 +28,7 @@ type Progress struct {
 	Snapshot  consensus.SnapshotID
 	Meta      consensus.SnapshotMeta
 	Files     []byte // the files written so far; see store.Loader.Sync
-	HashState []byte // the marshaled state of the hash
+	HashState []byte // the marshaled SHA-256 state of the key-value pairs up to LastKey
 	LastKey   []byte // the key of the last pair received
 }
 
@@ -72,7 +72,7 @@ func ReadProgress(dir string) (Progress, error) {
 // ErrNoPartialSnapshot means that there is no partial snapshot to resume.
 var ErrNoPartialSnapshot = errors.New("no partial snapshot to resume")
 
-// Save atomically replaces the progress file in dir.
+// Save atomically replaces the progress file in dir. The data that p describes must already be durable.
 func (p Progress) Save(dir string) error {
 	return checkfile.Write(filepath.Join(dir, progressName), progressMagic, p.append(nil))
 }

@@ -24,6 +24,9 @@ import (
 // state. Dirs documents the invariant.
 //
 //	copy (partial) ──▶ state-N (finished, then current) ──▶ gone-* (discarded)
+//
+// The receiver of a snapshot calls Receive, fills PartialPath, and calls MarkFinished. It calls
+// ClosePartial even after a failure. Install follows once the log has recorded the snapshot.
 
 // The names in the directory of a replica. See docs/internals/format/vnode.md.
 const (

@@ -33,7 +33,7 @@ type Block struct {
 	Rows        int
 	Size        int           // of Data, in bytes
 	HLCTime     hlc.Timestamp // HLC timestamp of the newest value
-	Origin      id.Cluster    // origin of the newest value
+	Origin      id.Cluster    // the cluster in which the newest value was first written
 	MinHLCTime  hlc.Timestamp // lower bound of the values' HLC timestamps
 	Data        []byte        // the encoded rows; nil for a block in a file until Reader.Load
 	Decoded     DecodedSize   // set by the caller of Store.Add, to account for memory

@@ -33,7 +33,7 @@ type garbageScan struct {
 	lowSpace bool            // disk space was low during the scan
 	ended    time.Time
 	took     time.Duration
-	noWorkAt *generation // Store.saved when no work was left; compaction rests until a flush or scan
+	noWorkAt *generation // Store.saved when no work was left; compaction is skipped until a flush or scan
 }
 
 const (

@@ -9,7 +9,8 @@ import (
 // This file reads one row file through its two-level index; file.go shows the layout. A page holds
 // the index entries of up to 64 blocks, and a region is any byte range with its own checksum. A
 // cursor belongs to one Reader and needs no lock. It verifies the checksum of every region that it
-// returns, and skips the regions that are registered as lost.
+// returns, and skips the regions that are registered as lost. Blocks are ordered by series, the ID
+// of the rows of one table.
 
 // fileCursor is a Reader's position in one file. All reads of row files go through it.
 type fileCursor struct {
@@ -129,7 +130,8 @@ func (c *fileCursor) loadPage() (err error) {
 	return err
 }
 
-// peek advances to the next block of the series that overlaps span and returns it, or nil.
+// peek advances to the next block of the series that overlaps span and returns it, or nil. The
+// caller calls seek first, and increments nextBlock to consume the block.
 func (c *fileCursor) peek(series Series, span Span) (*Block, error) {
 	for ; c.pageIndex < len(c.pageList) && c.pageList[c.pageIndex].minSeries <= series; c.pageIndex, c.nextBlock = c.pageIndex+1, 0 {
 		if p := &c.pageList[c.pageIndex]; !span.overlaps(p.first, p.last) {

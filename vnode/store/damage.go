@@ -84,7 +84,7 @@ func (f *file) damageStatus() (reason string, hasUnregistered bool) {
 // loss is the damage of one file, as recorded by RegisterDamage. It is copy-on-write.
 type loss struct {
 	regions    map[int64]region // by offset
-	wholeFile  bool             // the page list is lost, so the whole file is unreadable
+	wholeFile  bool             // the page list, which locates the blocks, is lost, so the whole file is unreadable
 	ranges     []DamagedRange   // sorted and merged
 	minApplied id.Index         // a replica that has applied this entry can supply the lost rows
 }

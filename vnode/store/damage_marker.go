@@ -36,9 +36,9 @@ func (s *Store) createMarker(f *file) error {
 	return mark.Close()
 }
 
-// firstDamageHLCTime returns the value that newest had when damage in f was first registered, even before
-// a restart. A later HLC timestamp would also bound the lost rows, but it would reopen damaged
-// ranges that a DELETE has closed since.
+// firstDamageHLCTime returns the bound in the marker of f. If there is none, it saves and returns newest,
+// the HLC timestamp of the last statement. The first bound is kept, because a later one would reopen
+// damaged ranges that a DELETE has closed since.
 func (s *Store) firstDamageHLCTime(f *file, newest hlc.Timestamp) hlc.Timestamp {
 	path := numberedPath(s.cfg.Dir, f.number, markerSuffix)
 	if kept, err := checkfile.Read(path, markerMagic); err == nil {

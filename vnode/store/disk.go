@@ -29,8 +29,8 @@ type Disk struct {
 
 	size          atomic.Uint64 // capacity in bytes, as of the last call of free
 	lowSpace      atomic.Bool   // set by SetLowSpace
-	reserved      atomic.Int64  // bytes reserved by running flushes and merges
-	written       atomic.Int64  // bytes written by finished flushes and merges
+	reserved      atomic.Int64  // bytes reserved by running flushes and compactions
+	written       atomic.Int64  // bytes written by finished flushes and compactions
 	obsoleteInUse atomic.Int64  // files that compaction has replaced but a reader still holds
 	repaired      atomic.Int64  // damaged files that compactions and scrubs have replaced
 
@@ -84,7 +84,7 @@ func (d *Disk) Needed() uint64 {
 // RecordMemory returns the estimated heap bytes of the key-value records of all open stores.
 func (d *Disk) RecordMemory() int64 { return d.recordHeapBytes.Load() }
 
-// Written returns the number of bytes written by flushes and merges.
+// Written returns the number of bytes written by flushes and compactions.
 func (d *Disk) Written() uint64 { return uint64(d.written.Load()) }
 
 // Repaired returns the number of damaged files that were rewritten.

@@ -27,7 +27,7 @@ const (
 	blockKeyBytes = 1 + 4 + 4
 )
 
-// A Dump serializes a view of all series for transfer to another host. It is not safe for
+// A Dump serializes a View of the whole store for transfer to another host. It is not safe for
 // concurrent use.
 type Dump struct {
 	view        *View
@@ -96,8 +96,8 @@ func (d *Dump) Walk(ctx context.Context, after []byte, do func(key, value []byte
 	return d.view.Walk(nil, do)
 }
 
-// walkHeads emits the heads as one run. It packs their tails on demand, so the work proceeds at
-// the speed of the transfer.
+// walkHeads emits the heads as one run. It combines their tails (short blocks, mostly single rows)
+// into larger blocks on demand, so the work proceeds at the speed of the transfer.
 func (d *Dump) walkHeads(ctx context.Context, run, n int, do func(key, value []byte) error) (err error) {
 	s := d.view.store
 	if d.packedHeads == nil {

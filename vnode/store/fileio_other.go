@@ -11,8 +11,8 @@ import (
 // the page cache.
 
 const (
-	directFlag      = 0 // reads go through the cache
-	errBadStructure = syscall.EIO
+	directFlag      = 0           // reads go through the cache
+	errBadStructure = syscall.EIO // the file system has detected its own corruption
 )
 
 // writeBack syncs the whole file, because only Linux can write back a range.

@@ -30,7 +30,7 @@ type generation struct {
 	head         head     // nil in Store.saved, whose rows are in files
 	records      Records
 	losses       losses // the known disk damage when the head was frozen
-	weight       int64  // of the head, in bytes
+	weight       int64  // the head's size in the log plus an allowance for replay, in bytes
 	recordsFile  uint64 // number of the records file
 }
 
@@ -88,7 +88,7 @@ func (s *Store) flushIfDue(ctx context.Context) error {
 	return s.flush(newThrottle(ctx, func() bool { return d.lowSpace.Load() || d.appliedWeight.Load()-began > d.flushWeight()/2 }))
 }
 
-// Flush makes all committed changes durable, without throttling.
+// Flush makes all changes up to the last Commit durable, without throttling.
 func (s *Store) Flush(ctx context.Context) error {
 	t := newThrottle(ctx, always)
 	if err := s.flush(t); err != nil { // may only finish an earlier, failed flush

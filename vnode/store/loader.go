@@ -14,14 +14,15 @@ import (
 
 // This file builds a store from a snapshot that another replica sends as sorted key-value pairs
 // (dump.go). Blocks arrive in runs, one for each file of the sender and one for its unflushed rows,
-// and each run starts a new file here. The records follow. A Loader belongs to one goroutine.
+// and each run starts a new file here. The store's records, such as table definitions, follow.
+// One goroutine calls Add for each pair, Sync to save a resume point, and Finish after the last pair.
 
 // A Loader builds a store from the pairs of a Dump. The directory is not a valid store until
 // Finish has written the manifest. After an error, only Close may be called.
 type Loader struct {
 	disk    *Disk
 	w       *writer
-	begun   bool   // the version pair has been received
+	begun   bool   // the first pair, which holds the format version, has been received
 	run     uint32 // run of the current file
 	records Records
 }

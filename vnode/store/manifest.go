@@ -20,7 +20,7 @@ import (
 
 // This file holds the manifest, which lists the files that make up the store. Replacing it is the
 // atomic commit of a flush or a compaction. In an open store only Store.replace does that, under
-// Store.manifestToken.
+// Store.manifestToken. A store has row files and one records file, which holds the key-value records.
 //
 // Invariant: a file is synced before a manifest lists it, and is removed only after a manifest
 // without it is durable.
@@ -135,7 +135,8 @@ func (m *manifest) orphans(dir string) (paths []string, highest uint64, err erro
 }
 
 // replace replaces the files in obsolete with those written by w, first in the manifest and then
-// for readers. A flush also passes its generation. On error the in-memory state is unchanged.
+// for readers. A flush passes the head and records that it wrote as flushed; a compaction passes nil.
+// On error the in-memory state is unchanged.
 func (s *Store) replace(obsolete []*file, w *writer, flushed *generation) error {
 	s.manifestToken <- struct{}{}
 	defer func() { <-s.manifestToken }()

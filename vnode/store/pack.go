@@ -6,10 +6,10 @@ import (
 	"slices"
 )
 
-// This file packs unflushed rows for a flush or a Dump: it combines them into large blocks, sorted by
-// series and time. The input is immutable heads, so no lock is needed. In a head, each series has a
-// list of blocks and a tail, the buffer of its latest short blocks (head.go). A packing belongs to one
-// goroutine.
+// This file packs unflushed rows for a flush or a snapshot (Dump): it combines them into large blocks, sorted by
+// series (the rows of one table) and time. The input is immutable heads, so no lock is needed. In a
+// head, each series has a list of blocks and a tail, the buffer of its latest short blocks (head.go).
+// A packing belongs to one goroutine.
 
 // packing packs the rows of one or more heads into large blocks, one series at a time.
 type packing struct {

@@ -60,7 +60,7 @@ const (
 	// smaller files thus count as equal, and are merged however much their real sizes differ.
 	smallFile = 256 << 10
 	// coldAfter is how far the store's file numbers must advance past a window's newest file before
-	// the window is cold: no more writes to it are expected. Records files use up numbers too.
+	// the window is cold: no more writes to it are expected. Key-value record files take numbers too.
 	coldAfter = 64
 )
 
@@ -95,7 +95,7 @@ func byAge(a, b *file) int {
 // or at limit bytes. The inputs together must be four times as large as the largest of them, which
 // bounds write amplification. In a cold window this is the last merge, so 4/3 as large is enough.
 func worthMerging(files []*file, limit int64, cold bool) (some []*file) {
-	var bytes, sum, largest int64
+	var bytes, sum, largest int64 // sum and largest count each file as at least smallFile
 	for i, f := range files {
 		if bytes += f.size; bytes > limit || f.damaged.Load() {
 			break

@@ -21,6 +21,9 @@ import (
 // fetches their rows from another replica (repair_wire.go), and passes them to Fill. After the next
 // flush, Compact rewrites the file without the lost regions.
 //
+// Registering converts lost regions into damaged ranges: time ranges of a series, the rows of one
+// table. A loss holds both for one file. Store.losses is current; Store.saved is as of the last flush.
+//
 // RegisterDamage, Fill and Reread take the store's lock themselves, but must not be called
 // concurrently.
 
@@ -205,7 +208,7 @@ func (s *Store) CanRetryRead(e *DamageError) bool {
 }
 
 // repairOne examines one damaged file, or rewrites one that has no damaged ranges left. The caller
-// holds the compaction token.
+// holds Disk.compactionToken.
 func (s *Store) repairOne(t *throttle) (did bool, err error) {
 	s.Lock()
 	files, saved, known := s.files, s.saved, s.losses

@@ -11,6 +11,7 @@ import (
 // Most inserts add one row to a table, and a Block struct for each would be larger than the row. This
 // file defines the tail, the byte buffer in which the head (head.go) collects such short blocks until
 // it combines them. Only the holder of the store's lock appends. Views read their prefix without a lock.
+// A series identifies the rows of one table, and an origin is the cluster that wrote a row.
 
 // tail holds the short blocks of a series in arrival order, in memory only. Most are single rows
 // from the local cluster, so these have a fixed layout that needs no decoding:

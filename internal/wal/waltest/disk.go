@@ -262,8 +262,8 @@ func (n nameChange) apply(names map[string]*inode) {
 	}
 }
 
-// changeLocked counts a mutating operation. It returns false if the process crashes during it.
-func (d *Disk) changeLocked() bool {
+// survivesOpLocked counts a mutating operation. It returns false if the process crashes during it.
+func (d *Disk) survivesOpLocked() bool {
 	d.ops++
 	if d.opsUntilCrash == 0 {
 		return true
@@ -335,7 +335,7 @@ func (d *Disk) Create(name string) (wal.File, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
-	case d.dead || !d.changeLocked():
+	case d.dead || !d.survivesOpLocked():
 		return nil, ErrDead
 	case d.files[name] != nil:
 		return nil, fmt.Errorf("create %s: %w", name, syscall.EEXIST)
@@ -343,11 +343,11 @@ func (d *Disk) Create(name string) (wal.File, error) {
 		return nil, fmt.Errorf("create %s: %w", name, syscall.ENOSPC)
 	}
 	f := &inode{}
-	d.renameLocked(nameChange{to: name, file: f})
+	d.changeNameLocked(nameChange{to: name, file: f})
 	return &handle{disk: d, generation: d.generation, file: f, name: name}, nil
 }
 
-func (d *Disk) renameLocked(n nameChange) {
+func (d *Disk) changeNameLocked(n nameChange) {
 	n.apply(d.files)
 	d.names = append(d.names, n)
 }
@@ -370,12 +370,12 @@ func (d *Disk) Rename(from, to string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
-	case d.dead || !d.changeLocked():
+	case d.dead || !d.survivesOpLocked():
 		return ErrDead
 	case d.files[from] == nil:
 		return fmt.Errorf("rename or remove %s: %w", from, syscall.ENOENT)
 	}
-	d.renameLocked(nameChange{from: from, to: to, file: d.files[from]})
+	d.changeNameLocked(nameChange{from: from, to: to, file: d.files[from]})
 	return nil
 }
 
@@ -386,7 +386,7 @@ func (d *Disk) Remove(name string) error { return d.Rename(name, "") }
 func (d *Disk) SyncDir() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.dead || !d.changeLocked() {
+	if d.dead || !d.survivesOpLocked() {
 		return ErrDead
 	}
 	for _, n := range d.names {
@@ -438,7 +438,7 @@ func (h *handle) WriteAt(b []byte, off int64) (int, error) {
 		return 0, nil
 	}
 	var err error
-	if !d.changeLocked() {
+	if !d.survivesOpLocked() {
 		b, err = d.tornLocked(b, off), ErrDead
 	} else if !d.hasSpaceLocked(off + int64(len(b)) - int64(len(h.file.visible))) {
 		err = fmt.Errorf("write %s: %w", h.name, syscall.ENOSPC)
@@ -470,7 +470,7 @@ func (h *handle) Sync() error {
 	d := h.disk
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !h.aliveLocked() || !d.changeLocked() {
+	if !h.aliveLocked() || !d.survivesOpLocked() {
 		return ErrDead
 	}
 	if d.failSyncs > 0 {

@@ -46,6 +46,7 @@ type Host interface {
 // Rights admits and authorizes the requests of an account, and logs its changes. *access.Controller implements it.
 type Rights interface {
 	AdmitPipe(ctx context.Context, s access.Session) (release func(), err error)
+	// AdmitList waits until a list of users may be decoded, which takes much memory.
 	AdmitList(ctx context.Context, s access.Session) (release func(), err error)
 	AuditChange(s access.Session, action string, objects ...string)
 	Allow(ctx context.Context, s access.Session, description fmt.Stringer, needs ...sql.Permission) error
@@ -199,8 +200,9 @@ func (h *handler) checkRestored(ctx context.Context, s access.Session, req repli
 	return fmt.Errorf(restoredAdvice, req.Database, "both the source and the sink")
 }
 
-// recordSchemaOwner records a newer schema owner. Replication must continue while the mnode has
-// no leader, so a failure is only logged, and the next handshake retries.
+// recordSchemaOwner records a newer schema owner, the cluster that may drop and rename columns.
+// Replication must continue while the mnode has no leader, so a failure is only logged, and the
+// next handshake retries.
 func (h *handler) recordSchemaOwner(ctx context.Context, s access.Session, database string, owner meta.SchemaOwner) {
 	if !owner.Supersedes(h.host.View().SchemaOwner(database)) {
 		return

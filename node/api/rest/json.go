@@ -95,7 +95,8 @@ func (e *encoder) appendAll(ctx context.Context, b []byte, r *query.Result, flus
 	}
 }
 
-// appendRows appends the first count rows of the current page.
+// appendRows appends the first count rows of the current page. first is true if the response has
+// no rows yet.
 func (e *encoder) appendRows(b []byte, r *query.Result, first bool, count int, keys [][]byte, times *timeFormatter, flush func([]byte) ([]byte, error)) ([]byte, error) {
 	opening, closing := byte('['), byte(']')
 	if e.asMaps {

@@ -17,8 +17,8 @@ import (
 type params struct {
 	outputZone  timeZone // for returned timestamps: conn_tz, else tz, else UTC
 	literalZone timeZone // for time literals without a zone: conn_tz, else nil for the host's zone
-	asMaps      bool
-	timing      bool
+	asMaps      bool     // row_with_meta: rows are JSON objects instead of arrays
+	timing      bool     // the response includes the elapsed time
 }
 
 func parseParams(r *http.Request) (p params, err error) {
@@ -61,6 +61,7 @@ var zones struct {
 // maxZones bounds the cache. There are about 600 zone names.
 const maxZones = 1024
 
+// zoneOf returns the time zone with an IANA name, or nil if name is empty.
 func zoneOf(name string) (timeZone, error) {
 	if name == "" {
 		return nil, nil

@@ -35,7 +35,7 @@ func (e *encoder) write(w http.ResponseWriter, r *http.Request, result *query.Re
 			buffers.Put(pooled)
 		}
 	}()
-	if result.Changed() { // the statement returns a row count, not rows
+	if result.IsRowCount() {
 		b = e.appendAffected(b, result.Affected)
 		b = appendTail(b, -1, timing, time.Since(start))
 		w.Write(b) //nolint:errcheck // the client has disconnected

@@ -19,6 +19,15 @@ import (
 // /rest/login issues a token. A Handler is immutable, and authenticates a request before it reads
 // the body. The numeric error codes are part of the protocol.
 
+// Error codes that the handler chooses itself. The others come from api.Describe.
+const (
+	codeLoginFailed  = 0x0003
+	codeEmptyRequest = 0x1106
+	codeNoStatement  = 0x1107
+	codeBadLoginPath = 0x110A
+	codeBadParameter = 0xFFFF
+)
+
 // Runner executes statements. For a long result, Run returns the first page. Later pages are
 // fetched while the response is written, and fetching them can fail.
 type Runner interface {
@@ -63,7 +72,7 @@ func (h *Handler) serveSQL(w http.ResponseWriter, r *http.Request) {
 	}
 	p, err := parseParams(r)
 	if err != nil {
-		h.sendCode(w, http.StatusBadRequest, 0xFFFF, err.Error())
+		h.sendCode(w, http.StatusBadRequest, codeBadParameter, err.Error())
 		return
 	}
 	session, err := h.auth.Authenticate(r)
@@ -80,10 +89,10 @@ func (h *Handler) serveSQL(w http.ResponseWriter, r *http.Request) {
 	statement := bytes.TrimSpace(body.Bytes())
 	switch {
 	case len(body.Bytes()) == 0:
-		h.sendCode(w, http.StatusBadRequest, 0x1106, "request is empty")
+		h.sendCode(w, http.StatusBadRequest, codeEmptyRequest, "request is empty")
 		return
 	case len(statement) == 0:
-		h.sendCode(w, http.StatusBadRequest, 0x1107, "no sql input")
+		h.sendCode(w, http.StatusBadRequest, codeNoStatement, "no sql input")
 		return
 	}
 	session.Database, session.Zone = database, p.literalZone
@@ -111,19 +120,19 @@ func (h *Handler) serveLogin(w http.ResponseWriter, r *http.Request) {
 	}
 	user, password, err := loginPath(r.URL.EscapedPath())
 	if err != nil {
-		h.sendCode(w, http.StatusBadRequest, 0x110A, err.Error())
+		h.sendCode(w, http.StatusBadRequest, codeBadLoginPath, err.Error())
 		return
 	}
 	if err := h.auth.Check(r.Context(), user, password); errors.Is(err, api.ErrOverloaded) {
 		h.fail(w, err, time.Now())
 		return
 	} else if err != nil {
-		h.sendCode(w, http.StatusUnauthorized, 3, err.Error())
+		h.sendCode(w, http.StatusUnauthorized, codeLoginFailed, err.Error())
 		return
 	}
 	token, err := h.auth.Token(r.Context(), user)
 	if err != nil {
-		h.sendCode(w, http.StatusUnauthorized, 3, err.Error())
+		h.sendCode(w, http.StatusUnauthorized, codeLoginFailed, err.Error())
 		return
 	}
 	h.sendCode(w, http.StatusOK, 0, token)

@@ -27,7 +27,7 @@ type Identity struct {
 // Peer returns the identity in the form that the transport uses.
 func (i *Identity) Peer() peer.Identity {
 	return peer.Identity{
-		Cluster: i.Cluster, Host: i.Dnode, Secret: i.Secret, Number: i.SecretNumber, Former: i.Former,
+		Cluster: i.Cluster, Host: i.Dnode, Secret: i.Secret, SecretVersion: i.SecretNumber, PreviousSecret: i.Former,
 	}
 }
 

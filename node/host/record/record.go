@@ -233,9 +233,9 @@ func decodeRecord(b []byte) (recordData, error) {
 	return c, nil
 }
 
-// Boot returns the nonce of this start: a random number that is the first half of every statement
-// ID (R46). It differs from Lineage().Boot, which counts the starts of this directory from 1.
-func (r *Record) Boot() uint64 { return r.nonce }
+// Nonce returns the random number that identifies this start. It is the first half of every
+// statement ID (R46).
+func (r *Record) Nonce() uint64 { return r.nonce }
 
 // update applies edit to a copy of the contents and replaces the file atomically. On error, the
 // contents are unchanged.

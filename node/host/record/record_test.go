@@ -72,7 +72,7 @@ func TestOneProcessPerDirectory(t *testing.T) {
 		t.Fatal(err)
 	}
 	o := again.Lineage()
-	if got := again.Identity(); got.UUID != was.UUID || o.Boot != 2 || o.Sequence != 8 || len(o.History) != 1 || o.History[0].Nonce != r.Boot() {
+	if got := again.Identity(); got.UUID != was.UUID || o.Boot != 2 || o.Sequence != 8 || len(o.History) != 1 || o.History[0].Nonce != r.Nonce() {
 		t.Errorf("got %+v, %+v after a restart, want the same directory at start 2", got, o)
 	}
 	if err := again.Close(); err != nil {

@@ -45,8 +45,8 @@ type Recovery struct {
 // Local reports whether n is a replica on this host.
 func (p Recovery) Local(n command.Renumbered) bool { return cmp.Or(n.Dnode, p.Self) == p.Self }
 
-// PlannedHere reports whether tnode recover has chosen the replicas on this host, which therefore
-// keeps the metadata.
+// PlannedHere reports whether tnode recover made the plan on this host. The plan then continues
+// from this host's replica of the mnode.
 func (p Recovery) PlannedHere() bool {
 	return slices.ContainsFunc(p.Replicas, func(n command.Renumbered) bool { return n.Group == id.Mnode && p.Local(n) })
 }

@@ -45,7 +45,8 @@ func (r *Record) MarkStale(why string, arbitrator id.UUID) error {
 }
 
 // Trust clears the stale mark at an operator's request, if an arbitrator set it. It returns an
-// error if a data host set it, because a data host has rows to compare with.
+// error if a data host set it, because a data host has rows to compare with. Later rejections
+// by the same arbitrator are ignored.
 func (r *Record) Trust() error {
 	now := r.get()
 	why, detectedBy := now.StaleReason, now.DetectedBy

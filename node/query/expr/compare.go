@@ -34,9 +34,9 @@ var comparisons = map[sql.Op]func(order int) bool{
 	sql.OpGt: func(c int) bool { return c > 0 }, sql.OpGe: func(c int) bool { return c >= 0 },
 }
 
-// compileTest compiles "x op y" into a compareFunc, after converting a constant on either side to
+// newCompareFunc compiles "x op y" into a compareFunc, after converting a constant on either side to
 // suit the other side. ex and ey are the syntax trees of x and y, used only in error messages.
-func (comp *Compiler) compileTest(op sql.Op, ex sql.Expr, x Operand, ey sql.Expr, y Operand) (compareFunc, error) {
+func (comp *Compiler) newCompareFunc(op sql.Op, ex sql.Expr, x Operand, ey sql.Expr, y Operand) (compareFunc, error) {
 	left, err := comp.convertConstant(ex, x, y.Column.Type)
 	if err != nil {
 		return nil, err
@@ -59,7 +59,7 @@ func (comp *Compiler) compileTest(op sql.Op, ex sql.Expr, x Operand, ey sql.Expr
 
 // compileComparison compiles x op y.
 func (comp *Compiler) compileComparison(e *sql.Binary, x, y Operand) (Operand, error) {
-	compare, err := comp.compileTest(e.Op, e.X, x, e.Y, y)
+	compare, err := comp.newCompareFunc(e.Op, e.X, x, e.Y, y)
 	return boolean(func(c *Cursor) (bool, bool) { return compare(x.Eval(c), c) }, x.isConstant && y.isConstant), err
 }
 
@@ -79,11 +79,11 @@ func (comp *Compiler) compileBetween(e *sql.Between) (Operand, error) {
 		return Operand{}, err
 	}
 	x = x.Coerce(low.Column.Type) // affects only a member of a JSON tag
-	above, err := comp.compileTest(sql.OpGe, e.X, x, e.Low, low)
+	above, err := comp.newCompareFunc(sql.OpGe, e.X, x, e.Low, low)
 	if err != nil {
 		return Operand{}, err
 	}
-	below, err := comp.compileTest(sql.OpLe, e.X, x, e.High, high)
+	below, err := comp.newCompareFunc(sql.OpLe, e.X, x, e.High, high)
 	return boolean(func(c *Cursor) (is, known bool) {
 		v := x.Eval(c)
 		is, known = above(v, c)

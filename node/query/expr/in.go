@@ -30,12 +30,13 @@ func (comp *Compiler) compileIn(e *sql.In) (Operand, error) {
 			set.add(comp.value(y))
 			continue
 		}
-		equal, err := comp.compileTest(sql.OpEq, e.X, x, item, y)
+		equal, err := comp.newCompareFunc(sql.OpEq, e.X, x, item, y)
 		if err != nil {
 			return Operand{}, err
 		}
 		rest, isConstant = append(rest, equal), isConstant && y.isConstant
 	}
+	// SQL's three-valued logic applies: known is false if the result is NULL.
 	return boolean(func(c *Cursor) (is, known bool) {
 		v := x.Eval(c)
 		if v.IsNull() {

@@ -14,13 +14,13 @@ import (
 )
 
 // This file copies rows from a vgroup that is being split to one successor, a new vgroup. It runs
-// on the old vgroup's leader. A pass (successor.pass) copies one snapshot, and calls two methods
-// here:
+// on the old vgroup's leader. A pass (successor.pass) copies one snapshot, and calls these
+// methods:
 //
 //   - findMissingRows, in the first pass only. After an error or a leader change, the successor may
 //     already have most rows. Comparing checksums finds the time ranges that still differ.
 //   - shipTable, for each table with missing or changed rows. It encodes them into blocks, and
-//     sends those in batches under a rate limit.
+//     sends those in batches under a rate limit. The pass then calls send for the last batch.
 //
 // A rowSender lasts for one pass, and belongs to the goroutine that serves its successor. Rows keep
 // their HLC timestamps, so sending one twice is harmless.
@@ -72,7 +72,7 @@ func (rs *rowSender) shipTable(ctx context.Context, it catalog.Item, changes *ap
 			continue
 		}
 		err := rs.reader.ReadRows(ctx, t, span, func(r scan.RowRun) error {
-			isChanged := func(row int) bool { return r.Block.Version(row).HLCTime >= changes.Oldest }
+			isChanged := func(row int) bool { return r.Cursor.Version(row).HLCTime >= changes.Oldest }
 			if err := rs.builder.AddIf(r, isChanged); err != nil {
 				return err
 			}
@@ -141,9 +141,9 @@ func (rs *rowSender) findMissingRows(ctx context.Context, tables []catalog.Item)
 				}
 			}
 			if s.Rows == 0 {
-				span.From = r.Block.Values.Timestamps[r.Lo]
+				span.From = r.Cursor.Values.Timestamps[r.Lo]
 			}
-			span.To = r.Block.Values.Timestamps[r.Hi-1] + 1
+			span.To = r.Cursor.Values.Timestamps[r.Hi-1] + 1
 			s.Add(r)
 			return rs.throttle(ctx, scan.ReadCost(r))
 		})

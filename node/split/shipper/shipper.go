@@ -39,7 +39,7 @@ type Route struct {
 	Successors int
 	// SuccessorOf returns the index of the successor that receives a table. Super tables go to all.
 	SuccessorOf func(table string) int
-	// Send calls Adopt on the leader of a successor, and returns its response.
+	// Send delivers a request to Adopt on the leader of a successor, and returns its response.
 	Send func(ctx context.Context, successor int, request []byte) ([]byte, error)
 	// Throttle is the rate limiter. It blocks until the given number of bytes may be read.
 	Throttle func(ctx context.Context, bytes int) error

@@ -28,7 +28,8 @@ import (
 //	t4               t4, altered       removes t4, and sends it again with all its rows
 //
 // A pass also sends tombstones. A range tombstone records a DELETE, and a table tombstone a DROP.
-// A shared tombstone is one that pipes replicate to other clusters.
+// A shared tombstone is one that pipes replicate to other clusters. A series is an ID under which the
+// store keeps a table's rows and range tombstones. A table may have several (catalog/series.go).
 //
 // Invariant: a super table is sent before its children, and a table before its rows, because each
 // refers to the ID that the successor has assigned to the former.
@@ -44,7 +45,13 @@ type successor struct {
 	dropsUpTo id.Index                          // table tombstones up to this entry were sent
 }
 
-// pass brings the successor up to date with its share of a snapshot.
+// pass brings the successor up to date with its share of a snapshot:
+//
+//  1. Find the differences. The first pass fences off former Shippers and compares checksums.
+//  2. Send the KEEP bounds, if KEEP has become longer.
+//  3. Remove the obsolete items.
+//  4. Send the missing items, the tombstones and the rows.
+//  5. If the snapshot is final, close the round.
 func (s *successor) pass(ctx context.Context, snapshot *apply.SplitSnapshot, stables, tables []catalog.Item) error {
 	rows := s.newRowSender(snapshot)
 	defer rows.reader.Close()
@@ -53,7 +60,7 @@ func (s *successor) pass(ctx context.Context, snapshot *apply.SplitSnapshot, sta
 		return err
 	}
 	if snapshot.StoredRange().From < s.keepFrom { // KEEP is longer now; the successor must not discard older rows
-		if _, err := s.sendCatalogBatch(ctx, snapshot, op.CatalogBatch{}); err != nil {
+		if err := s.sendRetention(ctx, snapshot); err != nil {
 			return err
 		}
 	}
@@ -135,7 +142,7 @@ func (s *successor) pendingWork(tables []catalog.Item, changed apply.Changes) ma
 // findCopiedItems fences off former Shippers, and sets s.remoteIDs to the items that the successor already has.
 // It returns the ids of the successor's other items, which must be removed.
 func (s *successor) findCopiedItems(ctx context.Context, snapshot *apply.SplitSnapshot, items []catalog.Item) ([]catalog.ObjectID, error) {
-	if _, err := s.sendCatalogBatch(ctx, snapshot, op.CatalogBatch{}); err != nil {
+	if err := s.fence(ctx, snapshot); err != nil {
 		return nil, err
 	}
 	remote := map[catalog.Fingerprint]catalog.ObjectID{}
@@ -224,6 +231,18 @@ func (s *successor) sendCatalogBatch(ctx context.Context, snapshot *apply.SplitS
 	}
 	d := unpack.Checked(response)
 	return catalog.ObjectID(d.Uvarint()), d.End()
+}
+
+// sendRetention sends an empty batch to give the successor the snapshot's KEEP bounds.
+func (s *successor) sendRetention(ctx context.Context, snapshot *apply.SplitSnapshot) error {
+	_, err := s.sendCatalogBatch(ctx, snapshot, op.CatalogBatch{})
+	return err
+}
+
+// fence sends an empty batch, whose fencing token makes the successor reject former Shippers.
+func (s *successor) fence(ctx context.Context, snapshot *apply.SplitSnapshot) error {
+	_, err := s.sendCatalogBatch(ctx, snapshot, op.CatalogBatch{})
+	return err
 }
 
 // nextToken returns a new fencing token, by which the successor rejects delayed requests and those of

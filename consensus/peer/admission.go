@@ -1,0 +1,152 @@
+package peer
+
+import (
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// This file decides whether a peer may connect, and which credential (key.go) it must prove in the
+// handshake. The input is the peer's hello, its first message, which is only a claim so far.
+//
+//	the peer claims to be          this side is    the peer must prove
+//	a host of this cluster         a host          the cluster's secret
+//	a host of a known cluster      an arbitrator   the VotesKey stored for that cluster
+//	a host of an unknown cluster   an arbitrator   the VotesKey that it presents
+//	in no cluster                  either          no membership; it may only make calls
+//
+// In the last two cases an admission key may also apply (requireAdmissionKey). The functions run
+// concurrently and change no state. They read the links and the peers under Net.mu.
+
+// decide rejects the sender of a hello, or selects the credentials that it must prove. Nothing in h
+// is authenticated yet. A peer without a cluster may only make calls. An arbitrator
+// checks a cluster's public key. Two hosts prove the older of their newest secrets, so that
+// they can connect during a rotation.
+func (n *Net) decide(h *hello, self Identity) decision {
+	refuse := func(v verdict) decision { return decision{verdict: v} }
+	switch uuid := h.uuid(); {
+	case uuid == n.uuid:
+		return refuse(verdictSelf)
+	case h.class > classCalls:
+		return refuse(verdictVersion)
+	case !h.expected.IsZero() && h.expected != n.uuid:
+		return refuse(verdictOtherUUID)
+	case n.atConnLimit(h):
+		return refuse(verdictFull)
+	case h.cluster == 0 && h.class == classCalls:
+		return n.requireAdmissionKey(h, decision{verdict: verdictUnauthenticated})
+	case h.cluster == 0:
+		return refuse(verdictNoCluster)
+	case n.isArbitrator():
+		return n.decideAsArbitrator(h)
+	case self.Cluster == 0:
+		return refuse(verdictNoCluster)
+	case self.Cluster != h.cluster:
+		return refuse(verdictOtherCluster)
+	}
+	version := min(h.secretVersion, self.SecretVersion)
+	n.mu.Lock()
+	admitted := n.secretAdmitsLocked(&self, version, h.uuid())
+	n.mu.Unlock()
+	if !admitted {
+		return refuse(verdictOldSecret)
+	}
+	secret, _ := self.secret(version)
+	return decision{verdict: verdictMember, secret: secret, secretVersion: version}
+}
+
+// decideAsArbitrator returns an arbitrator's decision on a host's hello. The host of an unknown cluster
+// must prove the key that it presents. The host of a known cluster must prove the newest key that
+// both sides have, which is its previous one if the arbitrator has not learned of a rotation yet.
+// Without a common key, the host is rejected.
+func (n *Net) decideAsArbitrator(h *hello) decision {
+	known, ok := n.cfg.Keys.VotesKeys(h.cluster)
+	if !ok && h.votes.Newest != (VotesKey{}) {
+		return n.requireAdmissionKey(h, decision{verdict: verdictIntroduce, secretVersion: h.secretVersion, votes: h.votes.Newest})
+	}
+	key, former := h.votes.common(known)
+	switch {
+	case key == VotesKey{}:
+		return decision{verdict: verdictOtherSecret}
+	case former:
+		return decision{verdict: verdictMember, secretVersion: h.secretVersion - 1, votes: key}
+	}
+	return decision{verdict: verdictMember, secretVersion: h.secretVersion, votes: key}
+}
+
+// requireAdmissionKey adds the admission key to the decision for a non-member if both sides have one. An
+// arbitrator that has a key rejects a peer without one.
+func (n *Net) requireAdmissionKey(h *hello, r decision) decision {
+	switch {
+	case n.cfg.AdmissionKey == Secret{}:
+	case h.keyed:
+		r.secret, r.keyed = n.cfg.AdmissionKey, true
+	case n.isArbitrator():
+		return decision{verdict: verdictNeedsKey}
+	}
+	return r
+}
+
+// secretAdmitsLocked reports whether the secret with the given version admits directory u. The
+// previous secret admits only current peers, because a dropped host also knows it and must not
+// learn the newest one. A host that has the newest secret also knows every peer that may have
+// missed it, because both are stored in one record.
+func (n *Net) secretAdmitsLocked(self *Identity, version uint32, u id.UUID) bool {
+	_, valid := self.secret(version)
+	return valid && (version == self.SecretVersion || slices.ContainsFunc(n.mu.peers, func(p Peer) bool { return p.UUID == u }))
+}
+
+// authorizedLocked reports whether c belongs to the cluster of self and its credentials are still
+// valid.
+func (n *Net) authorizedLocked(self *Identity, c *conn) bool {
+	return self.Cluster == c.remote.Cluster && (c.arbitrator || n.secretAdmitsLocked(self, c.secretVersion, c.remote.UUID))
+}
+
+// atConnLimit reports whether a connection limit prevents admitting the sender of h.
+func (n *Net) atConnLimit(h *hello) bool {
+	if n.unknownCluster(h.cluster) && n.unknownClusterConns() >= n.cfg.MaxConns/unknownClusterShare {
+		return true
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if h.cluster == 0 {
+		return false // another unauthenticated connection is evicted
+	}
+	if n.mu.links[linkKey{h.cluster, h.uuid()}] != nil {
+		return false // it replaces its older connection
+	}
+	hosts := 0
+	for key := range n.mu.links {
+		if key.cluster == h.cluster {
+			hosts++
+		}
+	}
+	// A cluster's first reservedHosts hosts ignore MaxConns, so other clusters cannot lock it out.
+	return hosts >= maxHosts || hosts >= reservedHosts && n.mu.accepted >= n.cfg.MaxConns
+}
+
+// unknownCluster reports whether this is an arbitrator that does not know cluster c. Any client can
+// make up such a cluster.
+func (n *Net) unknownCluster(c id.Cluster) bool {
+	if !n.isArbitrator() || c == 0 {
+		return false
+	}
+	_, known := n.cfg.Keys.VotesKeys(c)
+	return !known
+}
+
+// unknownClusterConns returns the number of connections from unknown clusters.
+func (n *Net) unknownClusterConns() (count int) {
+	conns := map[id.Cluster]int{}
+	n.mu.Lock()
+	for key, l := range n.mu.links {
+		conns[key.cluster] += len(l.served)
+	}
+	n.mu.Unlock()
+	for c, k := range conns {
+		if n.unknownCluster(c) {
+			count += k
+		}
+	}
+	return count
+}
