@@ -16,9 +16,10 @@ import (
 )
 
 // This file builds the arbitrator's Status, serves it over HTTP and derives alarms from it
-// (Findings). Only the server's loop reads the machine, so other goroutines request a copy through
-// Server.statusRequests. Everything else here works on that copy.
+// (Findings). Only the server's loop reads the state machine, so other goroutines request a copy
+// through Server.statusRequests. Everything else here works on that copy.
 //
+// A vote record is the arbitrator's durable Raft state for one group.
 // A stale data directory is one that was restored from an old copy or cloned.
 
 // Status is the arbitrator's state for operators. /status serves it as JSON.
@@ -82,7 +83,7 @@ func (s *Server) status() Status {
 	}
 	connected := make(map[id.UUID]bool)
 	for _, l := range s.net.Links() {
-		connected[l.Remote.UUID] = l.Classes[0]
+		connected[l.Remote.UUID] = l.Classes[0] // the peer.Beats connection
 		st.Sent += l.Sent
 		st.Received += l.Received
 	}

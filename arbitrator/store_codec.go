@@ -19,6 +19,9 @@ import (
 // identity and start history, the clusters, the vote records and the survivors of forced
 // recoveries. Each object is the metadata of one WAL group, called its slot, and is always
 // rewritten as a whole. Decoding happens only in OpenStore, before the Store is shared.
+//
+// A survivor is the host that was last permitted to continue without the others. A run is a range
+// of log entries with the same term.
 
 // The slot kinds, stored in the first byte of a slot's Meta.
 const (

@@ -167,11 +167,6 @@ func (c *Client) run(ctx, caller context.Context, statement string, consume func
 	}
 }
 
-const (
-	minBackoff = 5 * time.Millisecond
-	maxBackoff = 200 * time.Millisecond
-)
-
 func wait(ctx context.Context, d time.Duration) {
 	select {
 	case <-time.After(d):

@@ -125,6 +125,11 @@ func (s *retryState) pause() time.Duration {
 	return backoff(s.failed / s.hosts)
 }
 
+const (
+	minBackoff = 5 * time.Millisecond
+	maxBackoff = 200 * time.Millisecond
+)
+
 // backoff returns the pause after all hosts have failed the given number of times, which must be
 // positive. The client imports no other package of this module, so it does not use internal/rate.
 func backoff(rounds int) time.Duration {

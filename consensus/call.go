@@ -24,7 +24,7 @@ import (
 type replies struct {
 	mu struct {
 		sync.Mutex
-		next    uint64          // the last ticket that was issued
+		last    uint64          // the last ticket that was issued
 		waiting map[uint64]call // by ticket, until the machine responds or the caller withdraws it
 		ended   bool            // Run has finished; new requests fail with ErrStopped
 	}
@@ -44,13 +44,13 @@ func (r *replies) register(on *replica) (uint64, chan outcome) {
 	out := make(chan outcome, 1)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.mu.next++
+	r.mu.last++
 	if r.mu.ended {
 		out <- outcome{err: core.ErrStopped}
-		return r.mu.next, out
+		return r.mu.last, out
 	}
-	r.mu.waiting[r.mu.next] = call{replica: on, out: out}
-	return r.mu.next, out
+	r.mu.waiting[r.mu.last] = call{replica: on, out: out}
+	return r.mu.last, out
 }
 
 // take removes and returns the call for ticket, so that only the first response reaches it.

@@ -20,11 +20,11 @@ import (
 
 // timedRunner wraps a rest.Runner and records statement latency by kind, including the time spent
 // waiting for a leader. A statement counts as unserved if the cluster could not run it or its
-// outcome is unknown. Refused and cancelled statements do not count.
+// outcome is unknown. Refused and cancelled statements do not count as unserved.
 type timedRunner struct {
 	runner  rest.Runner
 	seconds *prometheus.HistogramVec
-	kinds   [len(statementKinds)]struct{ done, failed prometheus.Observer } // the series of the field seconds, looked up once
+	kinds   [len(statementKinds)]struct{ done, failed prometheus.Observer } // the histograms of timedRunner.seconds for each kind, looked up once
 
 	rows, bytes, unserved atomic.Uint64 // rows written, statement bytes, and failures not caused by the client
 	lastUnserved          atomic.Int64  // Unix seconds of the last unserved statement; zero if none

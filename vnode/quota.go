@@ -13,9 +13,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// The catalog stays in memory, so a host limits its size. This file reserves the growth of a statement
-// before the statement is proposed, using the estimates in catalog/memory.go. It also limits the
-// tombstones of DELETE (CheckDelete), and frees the children of purged super tables (DeleteOrphans).
+// The catalog (tables, schemas and tombstones) stays in memory, so a host limits its size.
+// This file reserves the growth of a statement before the statement is proposed, using the
+// estimates in catalog/memory.go. It also limits the tombstones of DELETE (CheckDelete), and frees
+// the children of purged super tables (DeleteOrphans).
 //
 // A Vnode holds no quota state. The host owns the limit and the reservations of all its vgroups
 // (catalogQuota in package node), and a Vnode reaches them through Config.ReserveCatalog. The
@@ -79,8 +80,8 @@ func (v *Vnode) insertGrowth(tables []op.TableRows) (bytes int64) {
 	return bytes
 }
 
-// tagGrowth does not offset a longer tag with a shorter one, because a concurrent statement
-// could claim the same saving.
+// tagGrowth returns the bytes that cmd adds to the tags of a table. It does not offset a longer tag
+// with a shorter one, because a concurrent statement could claim the same saving.
 func (v *Vnode) tagGrowth(cmd op.SetTags) int64 {
 	t := v.Table(cmd.Table)
 	if t == nil || t.Stable == nil {

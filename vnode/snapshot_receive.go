@@ -23,7 +23,9 @@ import (
 // restart. A snapshot is marked as finished only after its checksum matches and it opens as a
 // state.
 //
-// statedir.Dirs admits one snapshotReceiver at a time, which is not safe for concurrent use.
+// Package consensus calls Receive, After to learn where to resume, Write for each chunk, Finish,
+// and Close. statedir.Dirs admits one snapshotReceiver at a time. A snapshotReceiver is not safe
+// for concurrent use.
 
 // snapshotReceiver is a snapshot that is being received. It builds a separate store next to the store of
 // the current state.
@@ -111,7 +113,7 @@ func (r *snapshotReceiver) Write(chunk, _ []byte) error {
 	return r.fail(eachPair(chunk, r.LastKey, r.add))
 }
 
-// add loads one key-value pair. It saves the progress after each file.
+// add loads one key-value pair, whose encoding is whole. It saves the progress after each file.
 func (r *snapshotReceiver) add(key, value, whole []byte) error {
 	if r.loader.EndsFile(key) || r.syncedKey == nil {
 		if err := r.sync(); err != nil {

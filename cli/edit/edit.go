@@ -236,16 +236,16 @@ func (e *Editor) show(l layout, hint string) {
 	e.shown, e.shownHint = l, hint
 }
 
-// appended returns the text that now appends to the last row of l. ok is false if anything else has
-// changed.
-func (l layout) appended(now layout) (added string, ok bool) {
+// appended returns the text that the layout next adds to the last row of l. ok is false if anything
+// else has changed.
+func (l layout) appended(next layout) (added string, ok bool) {
 	n := len(l.rows) - 1
-	if n < 0 || len(now.rows) != n+1 || l.y != n || now.y != n || !slices.Equal(l.rows[:n], now.rows[:n]) {
+	if n < 0 || len(next.rows) != n+1 || l.y != n || next.y != n || !slices.Equal(l.rows[:n], next.rows[:n]) {
 		return "", false
 	}
-	added, ok = strings.CutPrefix(now.rows[n], l.rows[n])
+	added, ok = strings.CutPrefix(next.rows[n], l.rows[n])
 	// The cursor must be at the end in both layouts.
-	return added, ok && l.atEnd() && now.atEnd()
+	return added, ok && l.atEnd() && next.atEnd()
 }
 
 func (l layout) atEnd() bool { return l.x == uniseg.StringWidth(l.rows[len(l.rows)-1]) }

@@ -76,6 +76,7 @@ func (t streamSamples) halted() (databaseStreams, bool) {
 }
 
 // isIdle reports whether all entries had been shipped and none were written during the comparison.
+// The column "diff" is a stream's lag in log entries, and "latest" is its vgroup's newest entry.
 func (t streamSamples) isIdle() bool {
 	return slices.EqualFunc(t.before, t.after, func(a, b databaseStreams) bool { return a.sum("diff") == 0 && a.sum("latest") == b.sum("latest") })
 }

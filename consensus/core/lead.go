@@ -17,7 +17,7 @@ import (
 // respond and how much of the log they have, engages or releases the arbitrator accordingly
 // (engagement.go), allows compaction and ends joint configurations. A half is the incoming or the
 // outgoing voters of a configuration. A feed is a message with log positions for the arbitrator.
-// Rules such as R15 are in docs/internals/quorum.md.
+// "The library" is go.etcd.io/raft. Rules such as R15 are in docs/internals/quorum.md.
 
 // leadership is the leader-only state of a replica. It is reset at each election, so that no state
 // carries over from an older term.
@@ -38,7 +38,7 @@ type leadership struct {
 
 	unpreferredAt  time.Duration // start of the quiet period of preferLeader
 	preferredTries int           // transfers that preferLeader has started in this term
-	oneCopySince   time.Duration // start of the wait of DEGRADE (copies.go); zero: no wait
+	oneCopySince   time.Duration // start of the DEGRADE delay before one copy suffices (copies.go); zero: none
 }
 
 // waitingEntry records when the entries up to last became durable on this host.

@@ -12,9 +12,9 @@ import (
 )
 
 // This file defines the messages between data hosts and the arbitrator; codec.go encodes them.
-// Hosts and arbitrators are identified by the UUIDs of their data directories. A witness is an
-// arbitrator, and a feed carries a leader's log positions to it. Rules such as R11 are in
-// docs/internals/quorum.md.
+// Hosts and arbitrators are identified by the UUIDs of their data directories. A witness is the
+// arbitrator's place in one group, and a feed carries a leader's log positions to it. Rules such as
+// R11 are in docs/internals/quorum.md, and S7 is in docs/internals/sites.md.
 
 // A Class selects which of the two message connections between two hosts carries a message.
 type Class uint8
@@ -129,7 +129,7 @@ type Feed struct {
 	Runs          []Run
 	Last          id.Index // never above the leader's durable index (R10)
 	Commit        id.Index
-	Lease         bool // R26
+	Lease         bool // as Message.Lease (R26)
 }
 
 // Check returns an error for the first invariant that f violates.

@@ -19,6 +19,7 @@ import (
 //
 // A segment is one WAL file, and its summary is the state of all groups at its start. A batch is a
 // numbered set of records that are written together. A torn tail is a write that a crash cut short.
+// A commit mark ends a batch, and is unrelated to a Raft commit. A spare is a segment ready for use.
 
 // Open opens the log in fs, or creates one. It returns once all data in the log is durable.
 //

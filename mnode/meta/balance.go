@@ -20,7 +20,7 @@ import (
 //	stopped  idle     an hour has passed (by default), or ALTER CLUSTER BALANCE
 //	stopped  round    BALANCE VGROUP
 //
-// Invariant M5: while balancing is turned off (see Switch), no round starts automatically.
+// Invariant: while balancing is turned off (see Switch), no round starts automatically.
 //
 // Invariant: a round terminates even if the load changes, because a replica that moved during the
 // round is pinned: the round does not move it for load again.

@@ -100,13 +100,13 @@ func (v *View) AnyGroupMoving() bool {
 	return slices.ContainsFunc(v.Groups, func(g Group) bool { return g.IsMoving() && g.State == Formed })
 }
 
-// MissingDirectoryMessage returns the message for a host with directory by whose end point belongs to d, a member
-// with a different directory. The host is not admitted automatically, because an empty replacement
-// would lose acknowledged writes.
-func (v *View) MissingDirectoryMessage(d Dnode, by id.UUID) string {
+// MissingDirectoryMessage returns the message for a host that has the end point of dnode d, but
+// runs on newDirectory instead of the directory of d. The host is not admitted automatically,
+// because an empty replacement would lose acknowledged writes.
+func (v *View) MissingDirectoryMessage(d Dnode, newDirectory id.UUID) string {
 	otherHost := "another host"
 	if other, ok := find(v.CurrentDnodes(), func(x Dnode) bool { return x.ID != d.ID && !x.UUID.IsZero() }); ok {
 		otherHost = other.EndPoint
 	}
-	return MissingDirectoryMessage(d.ID, v.Cluster.ID, ProofClause(d.EndPoint, by), otherHost)
+	return MissingDirectoryMessage(d.ID, v.Cluster.ID, ProofClause(d.EndPoint, newDirectory), otherHost)
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file defines the actions that Next returns and mnode.Master executes. Actions are immutable
-// values. The master runs at most one action per key at a time, and repeats an action for as long
-// as Next returns it.
+// This file defines the actions that the planner, Next, returns and mnode.Master executes. Actions
+// are immutable values. The master runs at most one action per key at a time, and repeats an action
+// for as long as Next returns it.
 
 // An Action is one step for the master to execute. Its key identifies it for deduplication, retries
 // and logging.
@@ -23,7 +23,8 @@ type Action interface{ Key() string }
 // started longer ago is no longer running.
 const ActionTimeout = 5 * time.Second
 
-// The actions. Each is idempotent. Next observes its effect in the View or in the Facts.
+// The actions. Each is idempotent. Next observes its effect in the View or in the Facts, which
+// hold the hosts' reports and the results of earlier actions.
 type (
 	// Propose proposes a command.
 	Propose struct{ Command command.Command }

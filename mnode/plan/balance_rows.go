@@ -55,11 +55,11 @@ func (p *planner) planRows() (rows []BalanceRow) {
 
 // movingRows returns the remaining steps of the move of g, pairing each source host with a target.
 func (p *planner) movingRows(g meta.Group) (rows []BalanceRow) {
-	leaves := slices.DeleteFunc(g.DataMembers(), g.Move.HasTarget)
+	sources := slices.DeleteFunc(g.DataMembers(), g.Move.HasTarget)
 	for _, n := range g.Move.Hosts {
-		if m, there := g.MemberOnDnode(n); (!there || m.Joining) && len(rows) < len(leaves) {
+		if m, there := g.MemberOnDnode(n); (!there || m.Joining) && len(rows) < len(sources) {
 			rows = append(rows, BalanceRow{
-				Kind: balance.Replica.String(), Group: g.ID, From: leaves[len(rows)].Dnode, To: n, Bytes: p.facts.balanceGroup(p.view, g).Bytes,
+				Kind: balance.Replica.String(), Group: g.ID, From: sources[len(rows)].Dnode, To: n, Bytes: p.facts.balanceGroup(p.view, g).Bytes,
 				Reason: g.Move.Reason, Status: fmt.Sprintf("in progress: transaction %d", g.Move.Number),
 			})
 		}

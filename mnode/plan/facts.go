@@ -32,7 +32,7 @@ type ReceivedReport struct {
 	Unready
 }
 
-// Facts is the master's unreplicated state. With the View, it is the input to Next.
+// Facts is the master's unreplicated state. With the View, it is the input to the planner, Next.
 // mnode.Master writes it, from the hosts' reports and the results of actions. Next only reads it.
 // A "directory" is the identity of a host or arbitrator: the UUID of its data directory.
 type Facts struct {
@@ -199,10 +199,10 @@ func (f *Facts) leader(now time.Time, v *meta.View, g meta.Group) (GroupReport, 
 }
 
 // arbitratorSilent reports whether the arbitrator has not responded for more than maxMissedReports
-// status intervals, counting from needed at the earliest.
-func (f *Facts) arbitratorSilent(now time.Time, v *meta.View, needed time.Time) bool {
+// status intervals, counting from neededSince at the earliest.
+func (f *Facts) arbitratorSilent(now time.Time, v *meta.View, neededSince time.Time) bool {
 	last := f.MasterSince
-	for _, at := range []time.Time{needed, v.Arbitrator.Since} {
+	for _, at := range []time.Time{neededSince, v.Arbitrator.Since} {
 		if at.After(last) && at.Sub(now) < f.Interval { // a later time is from a master whose clock was ahead
 			last = at
 		}

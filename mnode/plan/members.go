@@ -13,10 +13,11 @@ import (
 // witness, which is the arbitrator's membership. A member is first added to the View as joining,
 // then becomes a voter in Raft, and is then recorded as a voter. A removal begins in Raft, and the
 // View follows. The planner keeps no state: each call derives the next step from the View and the
-// Facts.
+// Facts, which hold the hosts' reports and the results of earlier actions.
 //
 // The parameter report is the status from the group's leader, and target is the wanted number of
-// data replicas. voters.go chooses the voters.
+// data replicas. voters.go chooses the voters. addAction adds a step to execute, and addTask only
+// describes the pending work to operators.
 
 // reconcileMembers plans the next step towards the wanted voters of a running group: the data replicas
 // in the View, plus the witness if their number is even (R7 in docs/internals/quorum.md). It stops at

@@ -14,8 +14,8 @@ import (
 )
 
 // This file serves the monitoring endpoints, and the check whether a machine can be shut down. /-/ping
-// and /metrics need no authentication. The others need the SYSINFO right, and /api/v1/site_links needs
-// a super user.
+// and /metrics need no authentication. /debug/pprof/ is served only on the Unix socket.
+// /api/v1/site_links needs a super user, and the others need the SYSINFO right.
 
 // Vnode is one replica of this host, as GET /api/v1/vnodes shows it.
 type Vnode = client.Vnode

@@ -177,6 +177,7 @@ func (h *Host) probeLeader(ctx context.Context, g id.Group, member id.UUID) {
 	}
 }
 
+// serveLeads answers probeLeader. It fails unless this host leads g.
 func (h *Host) serveLeads(_ context.Context, _ id.UUID, g id.Group, _ []byte) ([]byte, error) {
 	if s, _ := h.groups.Status(g); s.Leader != h.Self() {
 		return nil, &consensus.NotLeaderError{Group: g, Leader: s.Leader}

@@ -24,7 +24,7 @@ type Outcome uint8
 // The outcomes. The zero value is the most conservative.
 const (
 	// Unknown means that the request may have taken effect, or may still do so. Retry it only
-	// with the same ID.
+	// with the same statement ID.
 	Unknown Outcome = iota
 	// Elsewhere means that the request had no effect. Another host can run it, or this one shortly.
 	Elsewhere

@@ -90,7 +90,7 @@ func FindTarget(v *meta.View, machine, site string) (Target, error) {
 	return Target{Site: site}, nil
 }
 
-// resolve returns the directories of t's machines, and whether t is drained.
+// resolve returns the data directory UUIDs of t's machines, and whether t is drained.
 func (t Target) resolve(v *meta.View) (directories []id.UUID, drained bool) {
 	if t.Site == "" {
 		return []id.UUID{t.Machine.UUID}, v.Drained(t.Machine.ID)

@@ -21,7 +21,7 @@ import (
 // Every batch starts with a FencingToken. The types are plain values that belong to the caller.
 
 // FencingToken orders the batches of all leaders of the old vgroup, so that a successor can reject a
-// delayed batch that would undo newer ones. Round is the step of the split, as numbered by the mnode.
+// delayed batch that would undo newer ones. Round is the phase of the split, as numbered by the mnode.
 type FencingToken struct {
 	Round    uint64
 	Term     id.Term // the term of the sending leader
@@ -46,8 +46,8 @@ func DecodeFencingToken(d *unpack.Reader) FencingToken {
 // CatalogBatch is a batch of changes to a successor's catalog. All ids in it are the successor's.
 type CatalogBatch struct {
 	FencingToken
-	HLCTime, RetentionTime hlc.Timestamp  // from the sender's position
-	Expiry                 catalog.Expiry // from the sender's position
+	HLCTime, RetentionTime hlc.Timestamp  // the old vgroup's newest applied time, and its "now" for KEEP
+	Expiry                 catalog.Expiry // which rows have expired in the old vgroup
 	Closes                 bool           // this is the last batch of its round
 	Remove                 []catalog.ObjectID
 	Add                    [][]byte // encoded object records

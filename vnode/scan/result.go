@@ -13,7 +13,8 @@ import (
 // Aggregate for each column. Partial results of blocks, goroutines and shards are combined with Merge.
 // The types are not safe for concurrent use.
 
-// Group holds the non-empty windows of one group, in ascending time order.
+// Group holds the non-empty windows of the rows that share a grouping key, in ascending time
+// order. It is unrelated to a Raft group.
 type Group struct {
 	Key     string
 	Windows []Window

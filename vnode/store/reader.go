@@ -10,7 +10,7 @@ import (
 // This file implements reads. A View is taken under the store's lock and used without it. A Reader
 // merges the blocks of the view's heads (unflushed rows) and files by first timestamp. Blocks may
 // overlap and may contain deleted rows; the caller decodes them and resolves the versions.
-// A series is the rows of one table.
+// A series is an ID under which rows of one table are stored.
 
 // A View is a snapshot of a store as of one log entry. It is safe for concurrent reads. Its files
 // stay on disk until it is closed.

@@ -55,7 +55,7 @@ var unsupportedFunctions = strings.Fields(`
 	bottom cols interp last_row mode sample tail top unique
 	csum derivative diff fill_forward forecast irate lag lead mavg statecount stateduration twa
 	st_astext st_contains st_containsproperly st_covers st_equals st_geomfromtext st_intersects st_makepoint st_touches
-	count sum avg min max first last spread`) // the last line is for aggregates without FROM
+	count sum avg min max first last spread`) // these aggregates are unsupported only without FROM
 
 // noFunctionError returns the error for an unsupported or unknown function.
 func noFunctionError(name string) error {
