@@ -54,7 +54,7 @@ var notFuzzed = map[string]string{
 	"cli/replica.Tool.open":                        "one number in a response to its own request",
 	"node/host.Host.callUnauthenticated":           plainJSON,
 	"node/query.Engine.handleAlign":                plainJSON,
-	"node/query.Engine.alignStables":               plainJSON,
+	"node/query.Engine.sendAlignStep":              plainJSON,
 	"node/host.Host.exec":                          plainJSON + ", and FuzzDecodeView covers the view in it",
 	"node/host.Host.report":                        plainJSON + ", and FuzzReportReply covers the rest",
 }
