@@ -56,7 +56,7 @@ func (p *planner) recordFailovers() {
 // mergeFailover merges the report of a new leader into list.
 func (p *planner) mergeFailover(list []meta.Failover, to meta.Dnode, c consensus.Failover) []meta.Failover {
 	if i := meta.FailoverIndex(list, c.Leadership); i >= 0 {
-		list[i] = withNewLeaderReport(list[i], c)
+		list[i] = withNewLeaderReport(p.view, list[i], c)
 		return list
 	}
 	if len(list) >= meta.MaxFailovers && c.At.Before(list[0].At) {
@@ -67,18 +67,36 @@ func (p *planner) mergeFailover(list []meta.Failover, to meta.Dnode, c consensus
 	if h, ok := p.facts.Hosts[from.ID]; ok {
 		f.Boot = h.Report.Boot
 	}
-	return append(list, withNewLeaderReport(f, c))
+	return append(list, withNewLeaderReport(p.view, f, c))
 }
 
 // withNewLeaderReport returns f updated with the new leader's report. It keeps a cause that the
 // former leader reported or that was inferred from its restart.
-func withNewLeaderReport(f meta.Failover, c consensus.Failover) meta.Failover {
-	f.Groups, f.Ended, f.Mode = c.Groups, c.Ended, c.Mode
+func withNewLeaderReport(v *meta.View, f meta.Failover, c consensus.Failover) meta.Failover {
+	// A repeated report keeps the recorded mode, because replicas may have moved since.
+	if f.Groups != c.Groups || f.FirstWrite != c.FirstWrite {
+		f.Mode = failoverMode(v, c)
+	}
+	f.Groups, f.Ended = c.Groups, c.Ended
 	f.Detection, f.Vote, f.FirstWrite = c.Detection, c.Vote, c.FirstWrite
 	if !f.OldLeaderReported && c.Cause != consensus.CauseSilent || f.Cause == consensus.CauseUnknown {
 		f.Cause = c.Cause
 	}
 	return f
+}
+
+// failoverMode returns the mode of c, lowered to async if an uneven group may have moved (S2 in
+// docs/internals/sites.md). If c lists only its lowest groups, any higher group may have moved.
+func failoverMode(v *meta.View, c consensus.Failover) consensus.Mode {
+	truncated := len(c.Ended) < c.Groups
+	for _, g := range v.Groups {
+		i := slices.IndexFunc(c.Ended, func(l consensus.Leadership) bool { return l.Group >= g.ID })
+		moved := i >= 0 && c.Ended[i].Group == g.ID || i < 0 && truncated
+		if moved && v.UnevenAcrossSites(g) {
+			return min(c.Mode, consensus.ModeAsync)
+		}
+	}
+	return c.Mode
 }
 
 // withOldLeaderReport returns f updated with the former leader's report. Its cause replaces one that was
@@ -113,7 +131,7 @@ func sameFailover(f, o meta.Failover) bool {
 func UnrecordedHistory(v *meta.View, host id.Host, h consensus.History) consensus.History {
 	var unrecorded consensus.History
 	for _, f := range h.Failovers {
-		if i := meta.FailoverIndex(v.Failovers, f.Leadership); i < 0 || !sameFailover(v.Failovers[i], withNewLeaderReport(v.Failovers[i], f)) {
+		if i := meta.FailoverIndex(v.Failovers, f.Leadership); i < 0 || !sameFailover(v.Failovers[i], withNewLeaderReport(v, v.Failovers[i], f)) {
 			unrecorded.Failovers = append(unrecorded.Failovers, f)
 		}
 	}

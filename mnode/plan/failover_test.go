@@ -171,3 +171,27 @@ func TestFailoversAreBounded(t *testing.T) {
 		t.Errorf("an evicted failover was recorded as the newest: %+v", w.last())
 	}
 }
+
+// The failover of an uneven group is not in mode sync (S2), even after the layout has changed.
+func TestFailoverOfUnevenGroup(t *testing.T) {
+	for _, c := range []struct {
+		listed id.Group
+		groups int
+		want   consensus.Mode
+	}{{2, 1, consensus.ModeSync}, {3, 1, consensus.ModeAsync}, {2, 2, consensus.ModeAsync}} {
+		w := newFailoverFixture(t)
+		w.v.Dnodes[0].Labels.Site, w.v.Dnodes[1].Labels.Site = "a", "b"
+		both := []meta.Member{{Replica: 1, Dnode: 1, UUID: uuidA}, {Replica: 2, Dnode: 2, UUID: uuidB}}
+		w.v.Groups = []meta.Group{{ID: 2, Members: both}, {ID: 3, Members: both[1:]}}
+		var f consensus.Failover
+		f.Leadership = consensus.Leadership{Group: c.listed, Term: 2}
+		f.Groups, f.Ended, f.Mode = c.groups, []consensus.Leadership{{Group: c.listed, Term: 1}}, consensus.ModeSync
+		for _, when := range []string{"at first", "after the move"} {
+			w.report(2, 21, consensus.History{Failovers: []consensus.Failover{f}})
+			if w.plan(); w.last().Mode != c.want {
+				t.Errorf("%d groups from %d, %s: got %v, want %v", c.groups, c.listed, when, w.last().Mode, c.want)
+			}
+			w.v.Groups[1].Members = both
+		}
+	}
+}
