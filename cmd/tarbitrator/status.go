@@ -130,6 +130,10 @@ func printCluster(p *screen.Page, c arbitrator.ClusterStatus, now time.Time) {
 	} else {
 		p.Printf("\n")
 	}
+	// With more than two hosts, the replicas that commit a write can all be in one of two sites.
+	if len(c.Hosts) > 2 && c.Data.Sync > 0 {
+		p.Wrapped("  sites    ", "not checked: sync may mean one site only; see tnode status")
+	}
 	if c.Data.Sync == c.Data.Groups {
 		p.Printf("  data     %s\n", p.Paint.Good("sync"))
 		return

@@ -92,3 +92,12 @@ func TestStatusOfData(t *testing.T) {
 		}
 	}
 }
+
+// The arbitrator does not know the sites, so it must not imply that both have every write.
+func TestSyncSaysNothingAboutSites(t *testing.T) {
+	c := arbitrator.ClusterStatus{Replicas: 1, Data: arbitrator.DataStatus{Groups: 1, Sync: 1}, Hosts: make([]arbitrator.HostStatus, 3)}
+	got := statusScreen(arbitrator.Status{Clusters: []arbitrator.ClusterStatus{c}}, time.Now(), screen.Paint{})
+	if !strings.Contains(got, "sync may mean one site only") {
+		t.Errorf("sync is not qualified:\n%s", got)
+	}
+}
