@@ -34,6 +34,7 @@ type Site struct {
 	Name    string   `json:"name"`
 	Primary bool     `json:"primary"`
 	Dnodes  []uint32 `json:"dnodes"`
+	Offline bool     `json:"offline"`         // all its hosts, other than learners, are offline
 	Masters int      `json:"masters"`         // number of groups that it leads, including the metadata
 	MayFail bool     `json:"may_fail"`        // Stops is empty
 	Stops   []string `json:"stops,omitempty"` // the data that has no master without this site

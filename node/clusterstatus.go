@@ -53,7 +53,8 @@ func siteRows(o status.Overview) []client.Site {
 	list := []client.Site{}
 	for _, s := range o.Sites() {
 		site := client.Site{
-			Name: s.Name, Primary: s.Name == o.View.Placement.Primary, Masters: s.Masters, MayFail: len(s.Stops) == 0, Stops: s.Stops,
+			Name: s.Name, Primary: s.Name == o.View.Placement.Primary, Offline: s.Offline,
+			Masters: s.Masters, MayFail: len(s.Stops) == 0, Stops: s.Stops,
 		}
 		if o.View.Drain.Site == s.Name {
 			site.DrainedSince = o.View.Drain.Since

@@ -76,7 +76,9 @@ func (p *page) printSites(sites []client.Site) {
 		if site.Primary {
 			name += " (primary)"
 		}
-		if !site.MayFail {
+		if site.Offline {
+			verdict = "offline"
+		} else if !site.MayFail {
 			verdict = "must not fail (stops " + joinFirst(site.Stops, 2) + ")"
 		}
 		p.Field(label, fmt.Sprintf("%s: masters %d; %s", name, site.Masters, verdict))

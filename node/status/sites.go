@@ -82,6 +82,7 @@ func (g GroupRow) progress() float64 {
 type SiteRow struct {
 	Name    string
 	Dnodes  []id.Host
+	Offline bool     // all its hosts, other than learners, are offline
 	Masters int      // the number of groups that it leads
 	Stops   []string // the databases, or the metadata, that have no leader without it
 }
@@ -98,6 +99,9 @@ func (o Overview) Sites() []SiteRow {
 				row.Masters += masters[d.ID]
 			}
 		}
+		row.Offline = !slices.ContainsFunc(o.Dnodes, func(d DnodeRow) bool {
+			return slices.Contains(row.Dnodes, d.ID) && !d.Learner && d.Status != DnodeOffline
+		})
 		row.Stops = o.alarmObjects(func(g GroupRow) bool {
 			return g.Status == meta.Formed && (!g.hasLeader() || !o.survives(g, arbitratorLeft, row.Dnodes...))
 		})
