@@ -57,6 +57,7 @@ var (
 	SingleReplica         = define("SINGLE_REPLICA", Warning, 0)
 	SiteUnsafe            = define("SITE_UNSAFE", Warning, sustainedDelay)
 	MastersOutside        = define("MASTERS_OUTSIDE", Warning, sustainedDelay)
+	LearnerOffline        = define("LEARNER_OFFLINE", Warning, failoverDelay)
 	DefaultPassword       = define("DEFAULT_PASSWORD", Warning, 0)
 	AlertFails            = define("ALERT_FAILS", Warning, 0)
 	BackupOverdue         = define("BACKUP_OVERDUE", Warning, 0)

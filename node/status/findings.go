@@ -66,6 +66,8 @@ func (o Overview) findHosts(add addFinding) {
 		case d.Cause == plan.SettingsDiffer:
 			add(alarm.SettingsDiffer, object, "its settings differ from the master's, so it is not ready",
 				"make these settings equal in both configuration files, and restart the host whose file you change: "+d.Detail)
+		case d.Learner && d.Status == DnodeOffline && !here:
+			add(alarm.LearnerOffline, object, fmt.Sprintf("the learner %s is offline: %s", d.EndPoint, d.Reason), o.adviseOffline(d))
 		case d.RemovalBlocked != "":
 			add(alarm.RemovalBlocked, object, "offline for longer than offlineThreshold, but cannot be removed: "+d.RemovalBlocked,
 				fmt.Sprintf("bring it back; only if its data directory is permanently lost, start it with an empty one and run RESTORE DNODE %d", d.ID))

@@ -49,7 +49,10 @@ func TestSiteFindings(t *testing.T) {
 		{"an offline learner is no remedy", func(o *Overview) {
 			o.otherDies()
 			o.Dnodes[2].Status = DnodeOffline
-		}, "HOST_OFFLINE dnode 2, HOST_OFFLINE dnode 3, ASYNC metadata, ASYNC database plant", "bring back dnode 2 (b:6030);"},
+		}, "HOST_OFFLINE dnode 2, LEARNER_OFFLINE dnode 3, ASYNC metadata, ASYNC database plant", "bring back dnode 2 (b:6030);"},
+		{"learner offline for long", func(o *Overview) {
+			o.Dnodes[2].Status, o.Dnodes[2].RemovalBlocked = DnodeOffline, "x"
+		}, "LEARNER_OFFLINE dnode 3", "start tnode"},
 		{"faulty learner", func(o *Overview) { o.Groups[0].Learners = []MemberRow{{Dnode: 3, Fault: "x"}} }, "FAULTY vgroup 2 on dnode 3", ""},
 	} {
 		o := twoSites()
