@@ -122,8 +122,12 @@ func strictlySorted[T any](s []T, compare func(a, b T) int) bool {
 	return true
 }
 
-// DecodeStrict decodes b as exactly one JSON value and rejects unknown fields.
+// DecodeStrict decodes b as exactly one JSON value and rejects unknown fields. It also rejects the
+// value null, which package json would accept without setting anything.
 func DecodeStrict(b []byte, to any) error {
+	if string(bytes.TrimSpace(b)) == "null" {
+		return errors.New("unexpected null")
+	}
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
 	if err := d.Decode(to); err != nil {

@@ -22,3 +22,13 @@ func TestEndPoints(t *testing.T) {
 		}
 	}
 }
+
+// A script that prints null by mistake must not clear the rules.
+func TestPlacementMustBeAnObject(t *testing.T) {
+	e := &Engine{cluster: &acceptingMnode{}}
+	for text, valid := range map[string]bool{"{}": true, "null": false, " null\n": false, "": false, "[]": false} {
+		if err := e.alterPlacement(t.Context(), &sql.AlterPlacement{JSON: text}); (err == nil) != valid {
+			t.Errorf("%q: got %v, want valid = %v", text, err, valid)
+		}
+	}
+}
