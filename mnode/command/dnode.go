@@ -318,6 +318,10 @@ func (c SetLabels) apply(v *meta.View, _ time.Time) meta.Result {
 	if err := cmp.Or(checkVoterHosts(v, after), checkSitesRemain(v, after)); err != nil {
 		return RejectWith(err)
 	}
+	// Hosts that have joined without labels may already violate the rules. They are labeled one at a time.
+	if err := checkLeaderHosts(after); err != nil && checkLeaderHosts(v) == nil {
+		return RejectWith(err)
+	}
 	*v = *after
 	return meta.Result{}
 }

@@ -125,6 +125,21 @@ func TestConfiguredLabelsAreAdoptedWhenTheyChange(t *testing.T) {
 	}
 }
 
+func TestLabelsKeepVotersInThePrimarySite(t *testing.T) {
+	for reason, role := range map[string]command.SetRole{
+		"voter outside":      {Dnode: 2, Role: meta.Voter},
+		"no host would have": {Dnode: 1, Role: meta.Follower},
+	} {
+		w := newSites(t, "aab", 2)
+		w.commit(command.SetPrimarySite{Site: "a"})
+		w.commit(role)
+		got := formatResult(w.commit(command.SetLabels{Dnode: 2, Labels: meta.Labels{Site: "b"}}))
+		if !strings.Contains(got, reason) || w.v.SiteOf(2) != "a" {
+			t.Errorf("got %q, want a refusal with %q that changes nothing", got, reason)
+		}
+	}
+}
+
 func TestLearnerHosts(t *testing.T) {
 	w := newSites(t, "aabb", 2)
 	w.commit(command.SetPlacement{Placement: meta.Placement{Rules: []meta.Rule{{Site: "c", Role: meta.Learner}}}})

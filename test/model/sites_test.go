@@ -126,9 +126,9 @@ func (r *run) setRole() {
 
 // relabel moves dnode 3 to the other site. Its groups then have both replicas there, and must be spread again.
 func (r *run) relabel() {
-	r.thirdSite = otherSite[r.thirdSite]
-	r.exec("ALTER DNODE 3 LABELS 'dc=%s'", r.thirdSite)
-	r.workWhileMoving()
+	next := r.placement
+	next.thirdSite = otherSite[r.thirdSite]
+	r.place(next, fmt.Sprintf("ALTER DNODE 3 LABELS 'dc=%s'", next.thirdSite))
 }
 
 // setDegrade changes the option DEGRADE. A duration only delays writes, so the model ignores it.
