@@ -170,7 +170,11 @@ func printBlocked(out io.Writer, losses []recovery.Loss) {
 // requestPermission obtains the arbitrator's permission to serve alone. If another host has
 // continued without this one, the operator must explicitly confirm that it is lost too.
 func requestPermission(ctx context.Context, r *recovery.StoppedHost, confirmed confirmations, lost string, out io.Writer) error {
-	fmt.Fprintln(out, "\nRequesting the arbitrator's permission to continue. It checks for other hosts for a few seconds.")
+	if confirmed.overrides.ArbitratorLost {
+		fmt.Fprintln(out, "\nChecking that the arbitrator is lost. If it responds within a few seconds, it can still refuse.")
+	} else {
+		fmt.Fprintln(out, "\nRequesting the arbitrator's permission to continue. It checks for other hosts for a few seconds.")
+	}
 	err := r.Fence(ctx, confirmed.overrides)
 	switch superseded := errors.Is(err, recovery.ErrSuperseded); {
 	case superseded && !confirmed.otherSurvivor:

@@ -36,6 +36,9 @@ func (h *Host) Overview() status.Overview {
 		Stale: h.isStale, Gone: h.goneReason, Probed: h.probeResult,
 	}
 	in.Problems, in.Tasks = h.problemsAndTasks()
+	if last, _ := h.record.Recovery(); last.Done {
+		in.Abandoned = last.Abandoned
+	}
 	if reply := h.lastReply.Load(); reply != nil {
 		in.OwnUnready = reply.response.Unready
 	}

@@ -55,10 +55,19 @@ func (o Overview) Findings() []alarm.Finding {
 // addFinding is a callback that collects one finding.
 type addFinding func(code alarm.Code, object, description, action string)
 
+// withAction returns a callback that replaces the remedy of each finding.
+func (add addFinding) withAction(action string) addFinding {
+	return func(code alarm.Code, object, description, _ string) { add(code, object, description, action) }
+}
+
 // findHosts checks each data host.
 func (o Overview) findHosts(add addFinding) {
 	for _, d := range o.Dnodes {
 		object, here := fmt.Sprintf("dnode %d", d.ID), d.ID == o.Self
+		add := add
+		if d.Abandoned {
+			add = add.withAction(adviseAbandoned(d))
+		}
 		switch {
 		case d.Stale:
 			add(alarm.StaleDirectory, object, d.EndPoint+" has a stale data directory: it does not serve or vote",
@@ -244,11 +253,11 @@ func (o Overview) isCutOff() bool {
 }
 
 // offlineMachines returns the names of the offline hosts, and of the arbitrator if it is not ready.
-// It omits learners, whose return helps no group.
+// It omits learners and abandoned hosts, whose return helps no group.
 func (o Overview) offlineMachines() []string {
 	var names []string
 	for _, d := range o.Dnodes {
-		if d.Status == DnodeOffline && !d.Learner {
+		if d.Status == DnodeOffline && !d.Learner && !d.Abandoned {
 			names = append(names, fmt.Sprintf("dnode %d (%s)", d.ID, d.EndPoint))
 		}
 	}
@@ -285,10 +294,14 @@ func (o Overview) findReplicas(add addFinding) {
 	if len(offline) == 0 {
 		offline = []string{"the data host that the master cannot reach"}
 	}
+	addLacking := add
+	if i := slices.IndexFunc(o.Dnodes, func(d DnodeRow) bool { return d.Abandoned && !d.Learner }); i >= 0 {
+		addLacking = add.withAction(adviseAbandoned(o.Dnodes[i]))
+	}
 	for _, object := range objects {
 		switch mode := modes[object]; {
 		case mode == consensus.ModeAsync && lacks[object]:
-			add(alarm.Async, object, "it has fewer replicas than configured: acknowledged writes are stored on fewer disks",
+			addLacking(alarm.Async, object, "it has fewer replicas than configured: acknowledged writes are stored on fewer disks",
 				"run SHOW TRANSACTIONS to see what it is waiting for; bring back an offline host, or add another with CREATE DNODE")
 		case mode == consensus.ModeAsync:
 			add(alarm.Async, object, "new writes are not stored on every replica: some replicas are offline",
@@ -409,6 +422,11 @@ func (o Overview) adviseOffline(d DnodeRow) string {
 		return mistyped + "back up what you need from that cluster (SHOW DATABASES there), stop tnode there, move the contents of its dataDir aside, set its firstEp to a host of this cluster and start it"
 	}
 	return "start tnode there; if it is running, check its log and the network between the hosts"
+}
+
+// adviseAbandoned returns the only remedy for an abandoned dnode, whose directory can never return.
+func adviseAbandoned(d DnodeRow) string {
+	return fmt.Sprintf("tnode recover has abandoned dnode %d: check that its firstEp or secondEp names a survivor, move the contents of its dataDir aside, start it and run RESTORE DNODE %[1]d", d.ID)
 }
 
 func adviseName(name string) string {

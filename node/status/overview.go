@@ -54,6 +54,7 @@ type DnodeRow struct {
 	Labels            meta.Labels
 	Learner           bool            // it has the role learner, so no group needs it
 	Stale             bool            // its directory is rejected as stale
+	Abandoned         bool            // tnode recover has abandoned its directory
 	Emptied           bool            // arbitrator only: another directory answers at its address
 	Rejection         error           // arbitrator only: why it answers but does not serve this cluster
 	ReachesArbitrator bool            // it has an authenticated connection to the arbitrator
@@ -149,6 +150,7 @@ type Inputs struct {
 	ArbitratorErr error         // result of the last lookup call to the arbitrator
 	ForeignHosts  []ForeignHost // as in Overview
 	Claims        []netip.Addr  // as in Overview; Build sorts it in place
+	Abandoned     []id.UUID     // the directories that tnode recover has abandoned
 	// Stale reports whether this host rejects a directory as stale.
 	Stale func(id.UUID) bool
 	// Gone returns why a host appears to have gone after lastContact, or "".
@@ -166,6 +168,7 @@ func Build(in *Inputs) Overview {
 		row := dnodeRow(d, hosts[d.ID])
 		row.ReachesArbitrator = hosts[d.ID].reachesArbitrator(v.Arbitrator)
 		row.Learner = d.Learner
+		row.Abandoned = slices.Contains(in.Abandoned, d.UUID)
 		row.RefusesRows = hosts[d.ID].online && hosts[d.ID].report.RejectsRows
 		o.Dnodes = append(o.Dnodes, row)
 	}

@@ -61,12 +61,13 @@ func TestRecoverSite(t *testing.T) {
 	})
 	step(t, "E26_from_sync_without_the_arbitrator", func(t *testing.T) {
 		b1.startDecided(t)
-		b2.runRecover(t, 0, "--arbitrator-is-lost", "To continue: dnode 3, dnode 4.", "ALTER DATABASE billing DEGRADE DEFAULT")
+		b2.runRecover(t, 0, "--arbitrator-is-lost", "To continue: dnode 3, dnode 4.", "Checking that the arbitrator is lost", "ALTER DATABASE billing DEGRADE DEFAULT")
 		b2.Start()
 		for _, s := range []*site{b1, b2} {
 			s.awaitCount(t, "plant", 80)
 			s.awaitCount(t, "wide", 240)
 			s.awaitCount(t, "billing", 80)
+			awaitOutput(t, "status -c "+s.Conf, "HOST_OFFLINE dnode 2.*RESTORE DNODE 2")
 		}
 		b1.run(t, "ALTER STABLE plant.meters ADD COLUMN w INT")
 		b1.write(t, "plant", 80, 160)
