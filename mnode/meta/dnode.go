@@ -130,7 +130,7 @@ func (d Drain) ConflictMessage() string {
 	if d.Site != "" {
 		name = "site " + d.Site
 	}
-	return fmt.Sprintf("%s has been drained since %s UTC, and only one machine can be drained at a time: when its maintenance is done, run tnode undrain %s",
+	return fmt.Sprintf("%s has been drained since %s UTC, and only one machine or site can be drained at a time: when its maintenance is done, run tnode undrain %s",
 		name, d.Since.UTC().Format(time.DateTime), d.Argument())
 }
 
