@@ -3,6 +3,7 @@ package query
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -89,9 +90,8 @@ func (e *Engine) dropTables(ctx context.Context, target ddlTarget, q *sql.DropTa
 	found, super := foundIn(responses)
 	var errs []error
 	anyDropped := false
-	for _, table := range q.Tables {
-		name := table.Table.Name
-		dropped := found[name]
+	for _, name := range slices.Sorted(maps.Keys(found)) { // q may repeat a name, or use it in another database
+		dropped := true
 		if super[name] {
 			err := e.dropStable(ctx, target.db, name, true, r.Grace)
 			errs = append(errs, err)

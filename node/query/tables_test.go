@@ -25,3 +25,21 @@ func TestTwoDatabaseStatementAllocatesEnoughIDs(t *testing.T) {
 		t.Errorf("got %+v, %v; want one row stored", r, err)
 	}
 }
+
+// A second drop could remove a super table that another client has just created.
+func TestSuperTableIsDroppedOnce(t *testing.T) {
+	for _, drop := range []string{"DROP TABLE d.x, IF EXISTS e.x", "DROP TABLE d.x, d.x"} {
+		l := newTestHost(t, nil)
+		l.view.Databases = []meta.Database{
+			{Name: "d", Options: meta.DefaultOptions(), Ready: true, Groups: []id.Group{2}},
+			{Name: "e", Options: meta.DefaultOptions(), Ready: true, Groups: []id.Group{3}},
+		}
+		if _, err := l.run("CREATE STABLE d.x (ts TIMESTAMP, n INT) TAGS (g INT)"); err != nil {
+			t.Fatal(err)
+		}
+		before := l.defined
+		if _, err := l.run(drop); err != nil || l.defined != before+1 {
+			t.Errorf("%s: got %d drops and %v, want 1", drop, l.defined-before, err)
+		}
+	}
+}
