@@ -75,7 +75,11 @@ func partSummary(p backup.PartSummary) string {
 		rowsOfTables(p.Rows, p.Tables), formatSize(p.Bytes), p.Shard.Taken.Local().Format(time.DateTime))
 }
 
+// rowsOfTables formats both counts. It omits that of the tables if their definitions were lost.
 func rowsOfTables(rows, tables uint64) string {
+	if rows > 0 && tables == 0 {
+		return formatRows(rows)
+	}
 	return formatRows(rows) + " of " + screen.Count(formatCount(tables), "table")
 }
 

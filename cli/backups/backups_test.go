@@ -218,3 +218,9 @@ func TestRestoreContinuesAfterADatabaseThatCannotBeCreated(t *testing.T) {
 		t.Errorf("created: got %s, want db3", created)
 	}
 }
+
+func TestSalvagedRowsHaveNoTableCount(t *testing.T) {
+	if got := rowsOfTables(3, 0); got != "3 rows" {
+		t.Errorf("got %q, want 3 rows", got)
+	}
+}

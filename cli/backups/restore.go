@@ -87,7 +87,11 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 		}
 		return errors.Join(err, missingErr())
 	}
-	t.printf("Restored: %s.", rowsOfTables(stored, r.tables))
+	restored := rowsOfTables(stored, r.tables)
+	if len(in.missing) > 0 { // salvaged tables are not counted
+		restored = formatRows(stored)
+	}
+	t.printf("Restored: %s.", restored)
 	if sel.Merge {
 		t.printf("The count includes rows that already existed; their values were kept.")
 	}

@@ -71,8 +71,8 @@ func statusScreen(st arbitrator.Status, now time.Time, paint screen.Paint) strin
 	} else {
 		p.Printf("enrolment   key required\n")
 	}
-	p.Printf("clusters    %d, with %d records (%d retired, %d tainted)\n",
-		st.Counts.Clusters, st.Counts.Replicas, st.Counts.Retired, st.Counts.Tainted)
+	p.Printf("clusters    %d, with %s (%d retired, %d tainted)\n",
+		st.Counts.Clusters, screen.Count(st.Counts.Replicas, "record"), st.Counts.Retired, st.Counts.Tainted)
 	if used := 100 * st.Budget.Common / max(1, st.Budget.Limit); used >= 50 {
 		p.Printf("capacity    %d %% of the shared record capacity is in use\n", used)
 	}

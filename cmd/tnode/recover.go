@@ -227,6 +227,10 @@ func printLosses(out io.Writer, losses []recovery.Loss) {
 			uncounted = true
 			lost = "unknown: " + l.Reason
 		case l.MaxLost == 0:
+		case l.MinLost == 1 && l.MaxLost == 1:
+			lost = "1 entry"
+		case l.MaxLost == 1:
+			lost = "at most 1 entry"
 		case l.MinLost == l.MaxLost:
 			lost = fmt.Sprintf("%d entries", l.MaxLost)
 		default:

@@ -6,6 +6,8 @@ import (
 	"io"
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/node/recovery"
 )
 
 // Only the exact phrase confirms. Ctrl-C declines without waiting for a line of input.
@@ -26,4 +28,12 @@ func TestConfirm(t *testing.T) {
 		t.Error("an interrupted question counts as consent")
 	}
 	blocked.Close()
+}
+
+func TestLossOfOneEntry(t *testing.T) {
+	var out strings.Builder
+	printLosses(&out, []recovery.Loss{{Counted: true, MinLost: 1, MaxLost: 1}, {Counted: true, MaxLost: 1}})
+	if got := out.String(); !strings.Contains(got, "  1 entry\n") || !strings.Contains(got, "at most 1 entry\n") {
+		t.Errorf("want the singular twice:\n%s", got)
+	}
 }

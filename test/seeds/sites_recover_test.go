@@ -104,7 +104,8 @@ func TestRecoverSite(t *testing.T) {
 	step(t, "E26_from_async_with_the_arbitrator", func(t *testing.T) {
 		destroy(a1.Process, a2.Process)
 		b1.awaitCount(t, "plant", 160)
-		b1.write(t, "plant", 160, 240)
+		b1.write(t, "plant", 160, 200)
+		b1.write(t, "plant", 200, 240)
 		b1.awaitCount(t, "wide", 240)
 		b1.awaitCount(t, "billing", 160)
 		b1.run(t, "DROP USER late")
