@@ -49,7 +49,14 @@ func TestSiteFindings(t *testing.T) {
 		{"an offline learner is no remedy", func(o *Overview) {
 			o.otherDies()
 			o.Dnodes[2].Status = DnodeOffline
-		}, "HOST_OFFLINE dnode 2, HOST_OFFLINE dnode 3, ASYNC metadata, ASYNC database plant", "bring back dnode 2 (b:6030);"},
+		}, "HOST_OFFLINE dnode 2, LEARNER_OFFLINE dnode 3, ASYNC metadata, ASYNC database plant", "bring back dnode 2 (b:6030);"},
+		{"learner offline for long", func(o *Overview) {
+			o.Dnodes[2].Status, o.Dnodes[2].RemovalBlocked = DnodeOffline, "x"
+		}, "LEARNER_OFFLINE dnode 3", "start tnode"},
+		{"abandoned and started again", func(o *Overview) { o.Dnodes[1].Abandoned, o.Dnodes[1].Stale = true, true }, "STALE_DIRECTORY dnode 2", "has abandoned dnode 2"},
+		{"abandoned", func(o *Overview) {
+			o.Dnodes[1].Abandoned, o.Dnodes[1].Status, o.Groups[0].Missing = true, DnodeOffline, 1
+		}, "HOST_OFFLINE dnode 2, ASYNC database plant", "RESTORE DNODE 2"},
 		{"faulty learner", func(o *Overview) { o.Groups[0].Learners = []MemberRow{{Dnode: 3, Fault: "x"}} }, "FAULTY vgroup 2 on dnode 3", ""},
 	} {
 		o := twoSites()
