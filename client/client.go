@@ -121,7 +121,7 @@ func (c *Client) Exec(ctx context.Context, statement string) (int64, error) {
 // It fails over to the next host if a host times out, refuses the connection or reports that it has
 // no master. A Repeatable statement is retried even if it may already have run; any other statement
 // fails with ErrUnknownOutcome in that case. If a host goes down while running the statement, the
-// statement is retried only once.
+// statement is retried until a second host does. Hosts that fail together count as one.
 func (c *Client) Query(ctx context.Context, statement string) (*Rows, error) {
 	limited, cancel := context.WithTimeout(ctx, c.config.statementTimeout())
 	defer cancel()
@@ -145,10 +145,7 @@ func (c *Client) run(ctx, caller context.Context, statement string, consume func
 	retry := retryState{config: c.config, hosts: r.hosts, statement: statement, began: time.Now(), timedOut: map[string]bool{}}
 	for {
 		host, at := r.current()
-		x, err := c.startExchange(ctx, host, statement, retry.attemptTimeout())
-		if err == nil {
-			err = x.translateError(consume(x))
-		}
+		err := c.attempt(ctx, host, &retry, consume)
 		if err == nil {
 			r.resetFailures(at)
 			return nil
@@ -165,6 +162,20 @@ func (c *Client) run(ctx, caller context.Context, statement string, consume func
 			return retry.finalError()
 		}
 	}
+}
+
+// attempt sends the statement of retry to one host, and passes the response to consume.
+func (c *Client) attempt(ctx context.Context, host string, retry *retryState, consume func(*exchange) error) error {
+	if retry.pingsFirst() { // any HTTP status shows that the host is running
+		if _, _, err := c.get(ctx, host, pingPath, c.config.TryTimeout); err != nil {
+			return fmt.Errorf("%w: %w", errUnsent, err)
+		}
+	}
+	x, err := c.startExchange(ctx, host, retry.statement, retry.attemptTimeout())
+	if err != nil {
+		return err
+	}
+	return x.translateError(consume(x))
 }
 
 const (

@@ -155,8 +155,10 @@ func TestCrashingStatementIsRetriedOnce(t *testing.T) {
 			var endPoints []string
 			for range count {
 				endPoints = append(endPoints, serve(t, func(w http.ResponseWriter, r *http.Request) {
-					requests.Add(1)
-					hangUp(w, r)
+					if r.Method == http.MethodPost { // a ping crashes no host
+						requests.Add(1)
+						hangUp(w, r)
+					}
 				}).addr())
 			}
 			_, err := dial(t, endPoints...).Query(context.Background(), "SELECT * FROM everything")

@@ -22,6 +22,7 @@ const (
 	unplugged = "unplugged" // lets connection attempts time out
 	frozen    = "frozen"    // reads statements and never responds
 	dying     = "dying"     // reads a statement and closes the connection
+	doomed    = "doomed"    // like dying, but answers pings
 	busy      = "busy"      // answers pings at once, and statements after 10 s
 )
 
@@ -64,6 +65,9 @@ func (w *fakeNetwork) dial(ctx context.Context, endPoint string) (net.Conn, erro
 		defer far.Close()
 		if r, err := http.ReadRequest(bufio.NewReader(far)); err == nil {
 			io.Copy(io.Discard, r.Body)
+			if behavior == doomed && r.Method == http.MethodPost {
+				behavior = dying
+			}
 			if behavior == busy {
 				if behavior = affectedRowsBody; r.Method == http.MethodPost {
 					time.Sleep(10 * time.Second)
@@ -164,5 +168,38 @@ func TestTimeoutChangesClusterOnlyIfAPingFails(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// Two hosts that fail together do not make a statement look as if it crashed them.
+func TestStatementSurvivesSiteFailure(t *testing.T) {
+	type hosts = map[string]string
+	for name, c := range map[string]struct {
+		first, then hosts
+		after       time.Duration
+	}{
+		"connections break": {first: hosts{"a1": dying, "a2": dying, "b": affectedRowsBody}},
+		"power fails, and the election is slow": {
+			hosts{"a1": frozen, "a2": frozen, "b": diskFullBody}, hosts{"b": affectedRowsBody}, 4001 * time.Millisecond,
+		},
+		"one host fails a little later": {
+			hosts{"a1": dying, "a2": doomed, "b": affectedRowsBody}, hosts{"b": affectedRowsBody}, 100 * time.Millisecond,
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			config := DefaultConfig()
+			config.EndPoints = []string{"a1:1", "a2:1", "b:1"}
+			w := newFakeNetwork(t, config, c.first)
+			if c.then != nil {
+				time.AfterFunc(c.after, func() {
+					w.mu.Lock()
+					defer w.mu.Unlock()
+					w.hosts = c.then
+				})
+			}
+			if _, err := w.Exec(t.Context(), insertRow); err != nil {
+				t.Errorf("%s: %v", name, err)
+			}
+		})
 	}
 }

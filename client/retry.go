@@ -32,6 +32,7 @@ type retryState struct {
 	reached        bool            // at least one host accepted a connection
 	hostSlow       bool            // the next host timed out earlier but responds to pings
 	crashedHosts   int             // number of hosts that went down while running the statement
+	justCrashed    bool            // the last attempt added one to crashedHosts
 	timedOut       map[string]bool // hosts that received the statement and timed out
 	noClusterCount int             // consecutive responses with CodeNoDnode
 	bestErr        error           // the most informative error so far
@@ -67,6 +68,7 @@ func (s *retryState) recordFailure(ctx context.Context, host string, err error) 
 	if !s.hostSlow { // otherwise the attempt is repeated and does not count
 		s.failed++
 	}
+	s.justCrashed = s.recordIfCrashed(host, err)
 	serverErr, isServerErr := errors.AsType[*Error](err)
 	if isServerErr && serverErr.Code == CodeNoDnode {
 		s.noClusterCount++
@@ -84,7 +86,7 @@ func (s *retryState) recordFailure(ctx context.Context, host string, err error) 
 		return err, true
 	case !Repeatable(s.statement) && (mayHaveRun(err) || isServerErr && hasMultipleTables(s.statement)):
 		return fmt.Errorf("%w: %w", ErrUnknownOutcome, err), true
-	case s.recordIfCrashed(host, err) && s.crashedHosts > maxCrashedHosts:
+	case s.crashedHosts > maxCrashedHosts:
 		return fmt.Errorf("not retried: %d hosts became unreachable while running this statement, which may be crashing them; check their logs before running it again: %w", s.crashedHosts, err), true
 	}
 	if s.bestErr == nil || ctx.Err() == nil {
@@ -113,10 +115,12 @@ func (s *retryState) exhausted() bool {
 	return rounds > 0 && !s.reached && time.Since(s.began) > s.config.Unreachable
 }
 
-// pause returns the delay before the next attempt. It is zero except after a round in which all hosts
-// failed.
+// pause returns the delay before the next attempt. It is zero except after a crash, and after a round
+// in which all hosts failed.
 func (s *retryState) pause() time.Duration {
 	switch {
+	case s.justCrashed && s.pingsFirst():
+		return siteFailureSpread
 	case s.hostSlow || s.failed%s.hosts != 0:
 		return 0
 	case s.config.Reconnect.Enabled:
@@ -135,6 +139,16 @@ func backoff(rounds int) time.Duration {
 // suspected of crashing them. One retry is allowed because a host can fail for unrelated reasons.
 const maxCrashedHosts = 1
 
+// siteFailureSpread is the time within which the hosts of a failing site are expected to go down.
+const siteFailureSpread = 250 * time.Millisecond
+
+// pingsFirst reports whether the next host must answer a ping before it receives the statement. That
+// is so once a host may have gone down. Hosts that failed together with it then never receive the
+// statement, and do not count as crashed. With two hosts, no third could take over.
+func (s *retryState) pingsFirst() bool {
+	return s.hosts > maxCrashedHosts+1 && !s.hostSlow && (s.crashedHosts > 0 || len(s.timedOut) > 0)
+}
+
 // recordIfCrashed reports whether host went down while running the statement, and if so increments
 // s.crashedHosts. A host counts as down if it broke the connection, or if it timed out earlier and
 // now cannot be dialed.
@@ -149,6 +163,8 @@ func (s *retryState) recordIfCrashed(host string, err error) bool {
 			return false
 		}
 		delete(s.timedOut, host)
+	case errors.Is(err, errUnsent):
+		return false
 	case errors.Is(err, context.Canceled), errors.As(err, &netErr) && netErr.Timeout():
 		s.timedOut[host] = true
 		return false
@@ -176,7 +192,7 @@ func mayHaveRun(err error) bool {
 	return !dialFailed(err) && !errors.Is(err, errUnsent)
 }
 
-// errUnsent marks an attempt that ended before it obtained a connection.
+// errUnsent marks an attempt that ended before the statement was sent.
 var errUnsent = errors.New("not sent")
 
 // hasMultipleTables reports whether a statement may contain rows for several vgroups. If one vgroup

@@ -176,9 +176,11 @@ func (c *Client) Vnodes(ctx context.Context, host string) ([]Vnode, error) {
 	return resp.Vnodes, nil
 }
 
+const pingPath = "/-/ping"
+
 // Ping returns nil if host responds to an HTTP health check within TryTimeout.
 func (c *Client) Ping(ctx context.Context, host string) error {
-	_, status, err := c.get(ctx, host, "/-/ping", c.config.TryTimeout)
+	_, status, err := c.get(ctx, host, pingPath, c.config.TryTimeout)
 	if err == nil && status != http.StatusOK {
 		err = fmt.Errorf("ping %s: HTTP status %d", host, status)
 	}
