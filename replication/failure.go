@@ -24,6 +24,7 @@ const (
 	UnknownTable Cause = "undescribed" // the sink lacks a table's definition
 	ClockAhead   Cause = "ahead"       // the sink is waiting for its clock to catch up
 	Refused      Cause = "refused"     // permission, disk or schema problem; may need an operator
+	Blocked      Cause = "blocked"     // the option DEGRADE blocks the source's own log; never sent by a sink
 )
 
 // A Failure is the reason why an action failed, entirely or in part.

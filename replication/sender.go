@@ -125,7 +125,10 @@ func (s *Sender) Do(ctx context.Context, e Effect) {
 	case SaveProgress:
 		s.event, err = s.saveProgress(ctx)
 	}
-	if err != nil {
+	switch {
+	case errors.Is(err, consensus.ErrOneCopy): // local, because the errors of the sink arrive as a Failure
+		s.event = &Failure{Cause: Blocked, Text: "a resync cannot start while the option DEGRADE blocks writes at the source"}
+	case err != nil:
 		s.event = FailureOf(err)
 	}
 }

@@ -189,7 +189,12 @@ func (s *Stream) Step(now time.Duration, latest id.Index, event Event) Effect {
 	case ProgressSaved:
 		s.pending.confirm, s.pending.saveProgress, s.due.confirm = false, false, now+confirmInterval
 	case *Failure:
-		s.onFailure(now, e)
+		if e.Cause == Blocked && s.last.Action == SaveProgress {
+			// An outdated pin only retains more of the log, so keep shipping and save later.
+			s.pending.confirm, s.pending.saveProgress, s.due.confirm = true, false, now+confirmInterval
+		} else {
+			s.onFailure(now, e)
+		}
 	}
 	s.last = s.next(now, latest)
 	s.began = now

@@ -171,3 +171,18 @@ func TestResyncProgressesWhenEveryBatchHitsGap(t *testing.T) {
 	}
 	t.Error("the stream restarts its resync repeatedly and never compares")
 }
+
+// While DEGRADE blocks the source's log, a new leader ships all entries, and moves the pin afterwards.
+func TestBlockedSourceKeepsShipping(t *testing.T) {
+	s := &streamSim{stored: HandshakeDone{Fingerprint: "b", Checkpoints: make([]op.StreamCheckpoint, 2)}}
+	s.run(time.Second)
+	s.latest += 10
+	s.Stream, s.event, s.fails = Stream{}, nil, map[Action]Cause{SaveProgress: Blocked}
+	if trace := s.run(time.Minute); s.ScannedIndex != s.latest || s.Retry.Tries > 0 {
+		t.Errorf("the stream is interrupted:\n%s", trace)
+	}
+	clear(s.fails)
+	if trace := s.run(time.Minute + confirmInterval); s.stored.Pin.Confirmed.Index != s.latest {
+		t.Errorf("the pin stays behind:\n%s", trace)
+	}
+}

@@ -67,6 +67,7 @@ func TestStatusAndAlarmTexts(t *testing.T) {
 		{"stamps ahead", func(_ *meta.Pipe, x *streamReport) {
 			x.setFailure(replication.ClockAhead, "14:00 there, 12:00 here", 0)
 		}},
+		{"source blocked", func(_ *meta.Pipe, x *streamReport) { x.setFailure(replication.Blocked, "no resync", 0) }},
 		{"stopped", func(p *meta.Pipe, _ *streamReport) { p.Stopped = true }},
 		{"stopped in part, for too long", func(p *meta.Pipe, x *streamReport) {
 			p.Except, x.Budget, x.Latest = []string{"e"}, RetentionBudget{0, 100, 0}, 950

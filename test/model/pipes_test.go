@@ -88,6 +88,10 @@ func (r *run) endOutage() {
 	if r.remote.down != nil {
 		r.remote.restart()
 	}
+	r.resumePipes()
+}
+
+func (r *run) resumePipes() {
 	if r.stopped {
 		for _, c := range r.sources {
 			c.exec("START PIPE p")

@@ -156,9 +156,23 @@ func (r *run) loseSite() {
 	}
 }
 
-// unblockWrites starts a host that is down if DEGRADE NEVER could block writes and pipes without it.
+// unblockWrites starts a host that is down if DEGRADE NEVER could block the next step without it.
+// Before that, a one-way pipe must deliver all rows, or report that it cannot start a resync.
 func (r *run) unblockWrites() {
-	if r.twoCopies && slices.Contains(r.Hosts, r.down) {
-		r.restart()
+	if !r.twoCopies || !slices.Contains(r.Hosts, r.down) {
+		return
 	}
+	r.resumePipes()
+	if r.connected() {
+		programs.AwaitSeen(r.T, "the pipe of a blocked database delivers", func() (bool, string) {
+			notes := strings.Join(programs.Column(r.T, programs.Query(r.T, r.Client, "SHOW REPLICATION STREAMS"), "note"), "")
+			equal, difference := r.remote.compare("d", r.db.lines())
+			return equal && r.pipeRuns() || strings.Contains(notes, "a resync cannot start"), notes + "\n" + difference
+		})
+	}
+	r.restart()
+}
+
+func (r *run) pipeRuns() bool {
+	return programs.ColumnHasOnly(r.T, r.Client, "SHOW REPLICATION STREAMS", "status", "RUNNING")
 }
