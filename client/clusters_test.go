@@ -203,3 +203,15 @@ func TestStatementSurvivesSiteFailure(t *testing.T) {
 		})
 	}
 }
+
+func TestSilentHostDoesNotHideARefusal(t *testing.T) {
+	for _, b := range []string{down, unplugged, frozen} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newFakeNetwork(t, twoHostConfig(), map[string]string{"a": diskFullBody, "b": b})
+			if _, err := w.Exec(t.Context(), insertRow); !errors.As(err, new(*Error)) {
+				t.Errorf("b is %q: got %v, want the refusal of a", b, err)
+			}
+			time.Sleep(time.Minute) // of the fake clock; ends the last dial
+		})
+	}
+}

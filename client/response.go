@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -10,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -42,6 +44,10 @@ func (c *Client) do(ctx context.Context, method, host, path string, body io.Read
 	if c.config.User != "" {
 		req.SetBasicAuth(c.config.User, c.config.Password)
 	}
+	// With a secondary cluster, an early refusal would make a short block switch clusters.
+	if method == http.MethodPost && len(c.config.Reconnect.Secondary) == 0 {
+		req.Header.Set("Prefer", preferredWait(ctx, cmp.Or(idleTimeout, c.config.Timeout)))
+	}
 	r := &response{host: host, body: http.NoBody, idleTimeout: idleTimeout, cancel: cancel}
 	r.watchdog = time.AfterFunc(forever, func() {
 		r.timedOut.Store(true)
@@ -58,6 +64,18 @@ func (c *Client) do(ctx context.Context, method, host, path string, body io.Read
 	}
 	r.status, r.header, r.body = resp.StatusCode, resp.Header, resp.Body
 	return r, nil
+}
+
+// responseMargin is the time that a host is given to send a refusal before the client times out.
+const responseMargin = 500 * time.Millisecond
+
+// preferredWait returns the value of the header Prefer (RFC 7240). It makes a host refuse a write that
+// the option DEGRADE blocks before timeout or ctx ends, so that the caller learns the cause.
+func preferredWait(ctx context.Context, timeout time.Duration) string {
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = min(timeout, time.Until(deadline))
+	}
+	return "wait=" + strconv.Itoa(int(max(timeout-responseMargin, 0).Seconds()))
 }
 
 func (r *response) resetWatchdog() {

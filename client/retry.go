@@ -36,6 +36,7 @@ type retryState struct {
 	timedOut       map[string]bool // hosts that received the statement and timed out
 	noClusterCount int             // consecutive responses with CodeNoDnode
 	bestErr        error           // the most informative error so far
+	keepBestUntil  int             // value of failed up to which only a server error replaces bestErr
 }
 
 // attemptTimeout returns the timeout for the next attempt, or zero if only the statement timeout applies.
@@ -89,7 +90,10 @@ func (s *retryState) recordFailure(ctx context.Context, host string, err error) 
 	case s.crashedHosts > maxCrashedHosts:
 		return fmt.Errorf("not retried: %d hosts became unreachable while running this statement, which may be crashing them; check their logs before running it again: %w", s.crashedHosts, err), true
 	}
-	if s.bestErr == nil || ctx.Err() == nil {
+	switch {
+	case isServerErr: // says more than the silence of the other hosts in this round
+		s.bestErr, s.keepBestUntil = err, s.failed+s.hosts-1
+	case s.bestErr == nil, ctx.Err() == nil && s.failed > s.keepBestUntil:
 		s.bestErr = err // prefer an earlier error to the expiry of ctx
 	}
 	s.reached = s.reached || !dialFailed(err)

@@ -57,6 +57,8 @@ func FailureOf(err error) *Failure {
 		f.Cause = Stale
 	case code == meta.CodeOutOfMemory, code == meta.CodeOutOfVnodes: // the text names a dnode of the sink but is shown at the source
 		f.Cause, f.Text = Refused, "at the sink: "+f.Text
+	case errors.Is(err, consensus.ErrOneCopy): // Sender.Do handles that of the source
+		f.Text = "at the sink: " + f.Text
 	case errors.Is(err, fault.ErrDiskSpace), errors.Is(err, consensus.ErrDiskFull), outcome.Of(err) == outcome.Refused:
 		f.Cause = Refused
 	}

@@ -180,7 +180,7 @@ func (h *Host) Forward(ctx context.Context, g id.Group, method string, body []by
 				h.inflight.leaders.set(g, target)
 				return reply, nil
 			}
-			if ctx.Err() != nil {
+			if ctx.Err() != nil || outcome.BlockedTooLong(ctx, err) {
 				s.retry(err)
 				return nil, s.noMasterError(ctx)
 			}
@@ -332,7 +332,7 @@ func (s *leaderSearch) finalError(method string, err error) error {
 	return Readiness{State: Dropped, Description: err.Error(), Action: "connect to another host"}.Err()
 }
 
-// noMasterError returns the error for a search that ended with ctx.
+// noMasterError returns the error for a search that ran out of time.
 func (s *leaderSearch) noMasterError(ctx context.Context) error {
 	v, links := s.h.View(), s.h.linkStates()
 	g, _ := v.Group(s.group)

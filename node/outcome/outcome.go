@@ -7,8 +7,10 @@ package outcome
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 
+	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
@@ -97,6 +99,9 @@ type NoMasterError struct {
 
 // Error names the group and, if they are known, the machines that it is waiting for.
 func (e *NoMasterError) Error() string {
+	if errors.Is(e.Err, consensus.ErrOneCopy) { // only a master returns this
+		return fmt.Sprintf("group %d: %v", e.Group, consensus.ErrOneCopy)
+	}
 	if e.CutOff {
 		return fmt.Sprintf("group %d has no master that this host can reach; this host is cut off and is waiting for %s: %v", e.Group, e.WaitingFor, e.Err)
 	}

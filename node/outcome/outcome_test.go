@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/client"
@@ -122,4 +123,11 @@ func FuzzDecode(f *testing.F) {
 			t.Fatalf("%x: got %v", b, err)
 		}
 	})
+}
+
+func TestUnknownOutcomeNamesDegrade(t *testing.T) {
+	err := &NoMasterError{Group: 3, Err: errors.Join(consensus.ErrUnknownOutcome, consensus.ErrOneCopy)}
+	if code, text := Describe(err); code != client.CodeUnknownOutcome || !strings.Contains(text, "DEGRADE DEFAULT") {
+		t.Errorf("got 0x%04X, %s", code, text)
+	}
 }

@@ -173,5 +173,8 @@ func Describe(err error) (code uint16, text string) {
 	if text = err.Error(); r.text != "" {
 		text = strings.Replace(r.text, "%v", found.Error(), 1)
 	}
+	if r.text != "" && r.outcome == Unknown && errors.Is(err, consensus.ErrOneCopy) { // a retry alone does not help
+		text += "; " + consensus.ErrOneCopy.Error()
+	}
 	return cmp.Or(r.code, Uncoded), text
 }

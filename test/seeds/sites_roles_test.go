@@ -7,7 +7,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/load"
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
@@ -162,6 +164,12 @@ func TestE18_Degrade(t *testing.T) {
 	step(t, "a_new_master_serves_queries_and_degrades_after_the_delay", func(t *testing.T) {
 		a.StopWith(syscall.SIGKILL)
 		refused(t, b, insert, "DEGRADE DEFAULT")
+		config := client.DefaultConfig()
+		config.TryTimeout, config.Timeout = 900*time.Millisecond, 2*time.Second // an attempt ends before maxRetryWaitTime
+		_, err := programs.DialWith(t, config, b, a).Exec(t.Context(), fmt.Sprintf("INSERT INTO d.t0 VALUES (%d, 1)", time.Now().UnixMilli()))
+		if !strings.Contains(fmt.Sprint(err), "DEGRADE DEFAULT") {
+			t.Errorf("a client with a short timeout got %v, want the cause", err)
+		}
 		c.run(t, "SELECT * FROM d.t0", "ALTER DATABASE d DEGRADE 2s", insert)
 	})
 }

@@ -112,7 +112,7 @@ func (h *handler) admit(r *http.Request, run method) (any, error) {
 		return nil, err
 	}
 	s.Pipe = true
-	return run(ctx, s, body)
+	return run(outcome.WithBlockedWait(ctx, time.Second), s, body) // respond before the source times out
 }
 
 // pipeRequest is a database name that describes a pipe's request in a permission error.

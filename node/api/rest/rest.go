@@ -12,6 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
@@ -87,7 +88,7 @@ func (h *Handler) serveSQL(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	session.Database, session.Zone = database, p.literalZone
-	result, err := h.runner.Run(r.Context(), session, statement)
+	result, err := h.runner.Run(statementContext(r), session, statement)
 	if err != nil {
 		if r.Context().Err() != nil {
 			// The client has disconnected or the host is stopping. Returning would send an
@@ -100,6 +101,17 @@ func (h *Handler) serveSQL(w http.ResponseWriter, r *http.Request) {
 	defer result.Close()
 	e := encoder{zone: p.outputZone, asMaps: p.asMaps, rowLimit: h.config.RowLimit}
 	e.write(w, r, result, p.timing, start)
+}
+
+// statementContext applies the header "Prefer: wait=SECONDS" (RFC 7240) to writes that the option
+// DEGRADE blocks. Any other preference is ignored.
+func statementContext(r *http.Request) context.Context {
+	if text, ok := strings.CutPrefix(r.Header.Get("Prefer"), "wait="); ok {
+		if seconds, err := strconv.ParseUint(text, 10, 32); err == nil {
+			return outcome.WithBlockedWait(r.Context(), time.Duration(seconds)*time.Second)
+		}
+	}
+	return r.Context()
 }
 
 // serveLogin serves GET /rest/login/{user}/{password}. Both segments are URL-escaped.
