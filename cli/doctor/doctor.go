@@ -115,7 +115,7 @@ func (h Host) Examine(ctx context.Context) []Finding {
 	} else {
 		service = clusterFindings(s)
 		if len(s.Sites) > 1 {
-			service = append(h.checkSiteLinks(ctx), service...)
+			service = slices.Concat(h.checkSiteLinks(ctx), checkSecondEp(h.Config, s), service)
 		}
 		for _, m := range s.Machines {
 			if m.Name == "arbitrator" { // ALTER CLUSTER may have overridden the configuration file

@@ -121,3 +121,20 @@ func startProbeServer(t *testing.T, h probe.Host) string {
 	t.Cleanup(running.Wait)
 	return l.Addr().String()
 }
+
+func TestFirstHostNeedsSecondEpInAnotherSite(t *testing.T) {
+	s := &client.Status{
+		Dnode: 1, Sites: []client.Site{{Dnodes: []uint32{1, 2}}, {Dnodes: []uint32{3}}},
+		Machines: []client.Machine{{Name: "dnode 2", EndPoint: "a2:6030"}, {Name: "dnode 3", EndPoint: "b1:6030"}},
+	}
+	for _, c := range []struct {
+		first, second string
+		want          Level
+	}{{"a1:6030", "", Warning}, {"a1:6030", "a2:6030", Warning}, {"a1:6030", "b1:6030", OK}, {"a2:6030", "", OK}} {
+		config := conf.Default()
+		config.FQDN, config.FirstEp, config.SecondEp = "a1", c.first, c.second
+		if got := checkSecondEp(config, s); Worst(got) != c.want {
+			t.Errorf("%+v: got %v", c, got)
+		}
+	}
+}

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/probe"
@@ -279,6 +280,28 @@ func (h Host) checkSiteLinks(ctx context.Context) (list []Finding) {
 		list = append(list, f)
 	}
 	return list
+}
+
+// checkSecondEp warns if this host could bootstrap a second cluster after its site is rebuilt. Only a
+// host that is its own firstEp bootstraps, and only if neither secondEp nor the arbitrator knows a cluster.
+func checkSecondEp(c conf.Config, s *client.Status) []Finding {
+	if c.FirstEp != c.EndPoint() {
+		return nil
+	}
+	var elsewhere []string // the endpoints in other sites
+	for _, site := range s.Sites {
+		for _, m := range s.Machines {
+			inSite := slices.ContainsFunc(site.Dnodes, func(n uint32) bool { return m.Name == fmt.Sprint("dnode ", n) })
+			if inSite && !slices.Contains(site.Dnodes, s.Dnode) {
+				elsewhere = append(elsewhere, m.EndPoint)
+			}
+		}
+	}
+	if len(elsewhere) == 0 || slices.Contains(elsewhere, c.SecondEp) {
+		return nil
+	}
+	return []Finding{warning("other site", "set secondEp to "+elsewhere[0],
+		"neither firstEp nor secondEp is in another site: if this site and the arbitrator are rebuilt, this host starts a second cluster")}
 }
 
 // maxSkew is the clock skew at which users notice differences in NOW. A larger skew breaks nothing.
