@@ -92,6 +92,24 @@ func (r *replies) end() {
 	}
 }
 
+// halt ends the replica of a group that has stopped after a fault, and fails its pending requests.
+// The machine may never respond to the request that caused a panic.
+func (h *Host) halt(e core.Halt) {
+	r := h.replica(e.Group)
+	if r == nil {
+		return
+	}
+	r.end()
+	h.replies.mu.Lock()
+	defer h.replies.mu.Unlock()
+	for ticket, c := range h.replies.mu.waiting {
+		if c.replica == r {
+			delete(h.replies.mu.waiting, ticket)
+			c.out <- outcome{err: fmt.Errorf("%w: %w", core.ErrStopped, e.Err)}
+		}
+	}
+}
+
 // readReady hands the caller of Read to its replica, which responds once e.Index is applied.
 func (h *Host) readReady(e core.ReadReady) {
 	if c, ok := h.replies.take(e.Ticket); ok {

@@ -223,9 +223,7 @@ func (h *Host) step(events []core.Event, after []chan struct{}, ticked bool) {
 		case core.Dismiss:
 			h.dismiss(e)
 		case core.Halt:
-			if r := h.replica(e.Group); r != nil {
-				r.end()
-			}
+			h.halt(e)
 		case core.Accepted:
 			h.replies.accepted(e)
 		case core.Refused:

@@ -78,6 +78,8 @@ func (r *replica) expect(index id.Index, term id.Term, out chan<- outcome) {
 		out <- outcome{err: ErrUnknownOutcome}
 	case index <= r.mu.applied: // a membership change that was already in effect
 		out <- outcome{}
+	case r.mu.proposals[index].term == term: // the same, but the worker has yet to answer the entry's proposer
+		r.mu.readers = append(r.mu.readers, reader{index: index, out: out})
 	default:
 		r.mu.proposals[index] = proposal{term: term, out: out}
 	}

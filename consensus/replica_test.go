@@ -92,3 +92,30 @@ func TestProposalResultRequiresSameTerm(t *testing.T) {
 		}
 	}
 }
+
+// A membership change that is already in effect is accepted at the index of another caller's entry.
+func TestNoOpChangeKeepsTheWaitingWrite(t *testing.T) {
+	r := newReplica(1, &flaky{})
+	write, change := make(chan outcome, 1), make(chan outcome, 1)
+	r.expect(2, 5, write)
+	r.expect(2, 5, change)
+	r.advanceApplied([]Entry{{Index: 2, Term: 5, Data: []byte{1}}}, []any{"done"}, 2)
+	if len(write) == 0 || len(change) == 0 {
+		t.Fatal("a caller is still waiting")
+	}
+	if w, c := <-write, <-change; w.result != "done" || c.err != nil {
+		t.Errorf("the write got %+v, and the change %+v", w, c)
+	}
+}
+
+func TestHaltFailsTheRequestsOfItsGroup(t *testing.T) {
+	h := &Host{}
+	h.replies.init()
+	h.shared.replicas = map[id.Group]*replica{1: newReplica(1, &flaky{}), 2: newReplica(2, &flaky{})}
+	_, halted := h.replies.register(h.replica(1))
+	_, other := h.replies.register(h.replica(2))
+	h.halt(core.Halt{Group: 1, Err: errors.New("broken invariant")})
+	if len(halted) == 0 || !errors.Is((<-halted).err, ErrStopped) || len(other) > 0 {
+		t.Error("want ErrStopped for the request of group 1 only")
+	}
+}
