@@ -45,6 +45,9 @@ func (c *cluster) connect(host *programs.Process) {
 	})
 }
 
+// serves reports whether the cluster can run statements.
+func (c *cluster) serves() bool { return c.down != c.gateway }
+
 // crash sends SIGKILL to a process and leaves it down.
 func (c *cluster) crash(p *programs.Process) {
 	c.T.Logf("%s: kill %s at %s", c.name, p.Name, p.Peer)

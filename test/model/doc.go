@@ -9,7 +9,8 @@
 //
 // The layouts are one host, a pair with and without a trash, three hosts, and two
 // clusters that are joined by a one-way pipe or by pipes in both directions. In the
-// layout "sites", the source of a one-way pipe has three hosts in two sites.
+// layout "sites", the source of a one-way pipe has three hosts in two sites. In
+// "site-sink" the sink has them, and in "site-both" one end of two-way pipes.
 //
 // A new statement or feature joins the test as an entry in a table of steps.
 // Not covered: conflicting writes on two clusters (see test/sim/pipes), and

@@ -42,8 +42,8 @@ var twoWaySteps = []step{
 }
 
 // join starts the remote cluster and creates the pipes.
-func (r *run) join(twoWay bool) {
-	r.remote = startCluster("b", programs.NewCluster(r.T, 1))
+func (r *run) join(remote *programs.Cluster, twoWay bool) {
+	r.remote = startCluster("b", remote)
 	connect := func(source, sink *cluster) {
 		source.exec("CREATE PIPE p WITH SOURCE ('source.databases'='d') WITH SINK ('sink.node-urls'='%s')", sink.gateway.HTTP)
 		r.sources = append(r.sources, source)
@@ -60,13 +60,16 @@ func (r *run) twoWay() bool { return r.owner != nil }
 
 // connected reports whether there are pipes and they can deliver.
 func (r *run) connected() bool {
-	return r.remote != nil && !r.stopped && r.remote.down == nil && !r.sinkIsBehind()
+	return r.remote != nil && !r.stopped && r.remote.serves() && !r.sinkIsBehind()
 }
 
-// startOutage stops the pipes or kills the remote host. Later steps continue without it.
+// startOutage stops the pipes or kills a remote host. Later steps continue without it.
 func (r *run) startOutage() {
 	switch kill := r.IntN(3) == 0; {
 	case !r.connected():
+	case kill && r.remote == r.sited: // the pipes must continue with the other hosts
+		r.remote.restart()
+		r.remote.kill(pick(r, r.remote.Hosts))
 	case kill:
 		r.remote.crash(r.remote.gateway)
 	default:
@@ -131,13 +134,13 @@ func (r *run) settle() {
 }
 
 func (r *run) splitRemote() {
-	if r.remote.down == nil {
+	if r.remote.serves() {
 		r.remote.splitWhile(r.insert)
 	}
 }
 
 func (r *run) toggleReadOnly() {
-	if r.remote.down == nil {
+	if r.remote.serves() {
 		r.readOnly = !r.readOnly
 		r.remote.exec("ALTER DATABASE d READONLY %d", map[bool]int{true: 1}[r.readOnly])
 	}

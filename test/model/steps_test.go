@@ -32,6 +32,7 @@ type layout struct {
 	grace bool     // if false, dropGrace is 0: DROP and a shorter KEEP are final
 	pipes int      // 1 for a pipe to a second cluster, 2 for a pipe back as well
 	sites []string // the initial site of each host, if there are sites
+	sink  bool     // the sites belong to the second cluster
 	steps []step   // in addition to commonSteps
 }
 
@@ -43,6 +44,8 @@ var layouts = []layout{
 	{name: "one-way", hosts: 1, grace: true, pipes: 1, steps: oneWaySteps},
 	{name: "two-way", hosts: 1, grace: true, pipes: 2, steps: twoWaySteps},
 	{name: "sites", hosts: 3, sites: []string{"a", "b", "a"}, grace: true, pipes: 1, steps: slices.Concat(oneWaySteps, siteSteps)},
+	{name: "site-sink", hosts: 1, sites: []string{"a", "b", "a"}, sink: true, grace: true, pipes: 1, steps: slices.Concat(oneWaySteps, siteSteps)},
+	{name: "site-both", hosts: 3, sites: []string{"a", "b", "a"}, grace: true, pipes: 2, steps: slices.Concat(twoWaySteps, siteSteps)},
 }
 
 // TestModel runs all layouts at once. They mostly wait for elections and pipes,
@@ -109,6 +112,7 @@ type run struct {
 	*rand.Rand
 	pipes
 	placement
+	sited  *cluster // the cluster with two sites, or nil
 	db     database
 	newest time.Time   // the latest timestamp in the pool
 	grace  bool        // see layout
@@ -155,7 +159,7 @@ func startRun(t *testing.T, l layout, seed uint64) *run {
 		config = []string{"dropGrace 0"}
 	}
 	var processes *programs.Cluster
-	if l.sites != nil {
+	if l.sites != nil && !l.sink {
 		processes = programs.NewSites(t, l.sites, config...)
 	} else {
 		processes = programs.NewCluster(t, l.hosts, config...)
@@ -168,12 +172,18 @@ func startRun(t *testing.T, l layout, seed uint64) *run {
 	}
 	r.exec("CREATE DATABASE d VGROUPS 2 REPLICA %d", min(l.hosts, 2))
 	r.exec("CREATE STABLE d.%s (ts TIMESTAMP, a INT, b INT) TAGS (site INT)", superTable)
-	if l.sites != nil {
-		r.placement = placement{primary: "a", thirdSite: l.sites[2], thirdRole: "DEFAULT"}
-		r.exec("ALTER CLUSTER PRIMARY SITE 'a'")
+	switch {
+	case l.sink:
+		r.join(programs.NewSites(t, l.sites), l.pipes == 2)
+	case l.pipes > 0:
+		r.join(programs.NewCluster(t, 1), l.pipes == 2)
 	}
-	if l.pipes > 0 {
-		r.join(l.pipes == 2)
+	if l.sites != nil {
+		if r.sited = r.cluster; l.sink {
+			r.sited = r.remote
+		}
+		r.placement = placement{primary: "a", thirdSite: l.sites[2], thirdRole: "DEFAULT"}
+		r.sited.exec("ALTER CLUSTER PRIMARY SITE 'a'")
 	}
 	return r
 }
