@@ -7,7 +7,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/test/load"
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
@@ -74,8 +76,7 @@ func (c roleCluster) digests(t *testing.T, h *programs.Process) (list []string) 
 func TestSiteLossAndRoles(t *testing.T) {
 	t.Parallel()
 	c := startRoleCluster(t, []string{"a", "a", "b", "b"})
-	// As the guide requires, the client's hosts alternate between the sites.
-	writers := load.Start(t, programs.Dial(t, c.Hosts[0], c.Hosts[2], c.Hosts[1], c.Hosts[3]), roleTables...)
+	writers := load.Start(t, programs.Dial(t, c.Hosts...), roleTables...)
 	step(t, "E13_E17_labels_and_primary_site", func(t *testing.T) { c.awaitMasters(t, 1, 2) })
 	step(t, "E2_E9_E20_primary_site_dies", func(t *testing.T) {
 		c.Hosts[0].StopWith(syscall.SIGKILL)
@@ -163,6 +164,12 @@ func TestE18_Degrade(t *testing.T) {
 	step(t, "a_new_master_serves_queries_and_degrades_after_the_delay", func(t *testing.T) {
 		a.StopWith(syscall.SIGKILL)
 		refused(t, b, insert, "DEGRADE DEFAULT")
+		config := client.DefaultConfig()
+		config.TryTimeout, config.Timeout = 900*time.Millisecond, 2*time.Second // an attempt ends before maxRetryWaitTime
+		_, err := programs.DialWith(t, config, b, a).Exec(t.Context(), fmt.Sprintf("INSERT INTO d.t0 VALUES (%d, 1)", time.Now().UnixMilli()))
+		if !strings.Contains(fmt.Sprint(err), "DEGRADE DEFAULT") {
+			t.Errorf("a client with a short timeout got %v, want the cause", err)
+		}
 		c.run(t, "SELECT * FROM d.t0", "ALTER DATABASE d DEGRADE 2s", insert)
 	})
 }
