@@ -19,7 +19,13 @@ import (
 // silent (CauseSilent). When A is back, it reports that it was paused, and the cause becomes
 // CauseFrozen. If A instead returns with a higher start count (Boot) and no explanation, its process
 // must have died, and the cause becomes CauseKilled.
+//
+// Recording waits for the end of a switchover. That causes many records, and each makes every host
+// save the whole View, which would delay the remaining transfers. The hosts repeat their reports.
 func (p *planner) recordFailovers() {
+	if p.view.Switchover.Moving {
+		return
+	}
 	list := slices.Clone(p.view.Failovers)
 	// Add the reports of the new leaders.
 	for _, d := range p.view.Dnodes {
