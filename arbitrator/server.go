@@ -220,7 +220,7 @@ func (s *Server) collectSynced(events []Event) []Event {
 	done, seq := s.durableBatch.Load(), uint64(0)
 	for len(s.pending) > 0 && s.pending[0].number <= done {
 		seq = s.pending[0].seq
-		s.store.Confirm(s.pending[0].keys)
+		s.store.ActivateKeys(s.pending[0].keys)
 		s.pending = s.pending[1:]
 	}
 	if seq == 0 {
@@ -247,7 +247,7 @@ func (s *Server) receive(events []Event) []Event {
 		atLimit := false
 		if !known && s.createsState(f.messages) {
 			known = s.registerCluster(f.remote)
-			clusterKeys, atLimit = f.remote.Votes, !known
+			clusterKeys, atLimit = f.remote.VotesKeys, !known
 		}
 		if known && !clusterKeys.Has(f.remote.Proved) {
 			s.log.Warn("host disconnected: its secret is no longer valid, or another cluster has the same ID", "cluster", uint64(f.remote.Cluster), "addr", f.remote.Source)
@@ -260,9 +260,9 @@ func (s *Server) receive(events []Event) []Event {
 				s.append([]wal.Op{op}, 0)
 			}
 			s.store.MarkAlive(f.remote, now)
-			if op, isNew := s.store.Announce(f.remote); isNew {
+			if op, isNew := s.store.StageKeys(f.remote); isNew {
 				s.append([]wal.Op{op}, 0)
-				s.pending[len(s.pending)-1].keys = keyUpdate{f.remote.Cluster, f.remote.Votes}
+				s.pending[len(s.pending)-1].keys = keyUpdate{f.remote.Cluster, f.remote.VotesKeys}
 			}
 		}
 		if len(f.messages) == 0 {
@@ -299,7 +299,7 @@ func (s *Server) createsState(messages []peer.Message) bool {
 // registerCluster registers the cluster of r, and returns false if MaxClusters is reached. The cluster's keys
 // become durable before its first record, and thus before any response.
 func (s *Server) registerCluster(r peer.Remote) bool {
-	op, ok := s.store.RegisterCluster(r.Cluster, r.Votes)
+	op, ok := s.store.RegisterCluster(r.Cluster, r.VotesKeys)
 	if !ok {
 		if !s.limitLogged {
 			s.log.Error("cluster limit reached, enrolment refused: see tarbitrator status", "cluster", uint64(r.Cluster), "addr", r.Source, "limit", MaxClusters)

@@ -59,7 +59,7 @@ type Store struct {
 type knownCluster struct {
 	slot          id.Group
 	keys          peer.VotesKeys // the public keys that authenticate its hosts
-	announced     peer.VotesKeys // rotated keys, which take effect once they are durable
+	staged        peer.VotesKeys // rotated keys, which take effect once they are durable
 	hosts         map[id.Host]KnownHost
 	lostDirectory id.UUID // a former survivor that must not serve again (store_recovery.go)
 	lostNonce     uint64  // nonce of the process that was found serving from lostDirectory

@@ -17,7 +17,8 @@ import (
 
 // This file encodes and decodes the objects of a Store (docs/internals/format/votes.md): its
 // identity and start history, the clusters, the vote records and the survivors of forced
-// recoveries. Each object is the metadata of one WAL group, called its slot, and is always
+// recoveries. The WAL serves as a key-value store here. The key is a WAL group number, called a
+// slot, and is unrelated to any Raft group. The value is that group's metadata, and is always
 // rewritten as a whole. Decoding happens only in OpenStore, before the Store is shared.
 //
 // A survivor is the host that was last permitted to continue without the others. A run is a range
@@ -25,11 +26,11 @@ import (
 
 // The slot kinds, stored in the first byte of a slot's Meta.
 const (
-	slotIdentity byte = 1
-	slotCluster  byte = 2
-	slotRecord   byte = 3
-	slotStarts   byte = 4
-	slotSurvivor byte = 5
+	slotIdentity byte = 1 // the format version, and the arbitrator's key and generation
+	slotCluster  byte = 2 // one cluster's public keys and known hosts
+	slotRecord   byte = 3 // the term, vote and log position for one Raft group
+	slotStarts   byte = 4 // the arbitrator's start history
+	slotSurvivor byte = 5 // the survivor of one cluster's forced recovery
 )
 
 // storeVersion is the version of the format, kept in the identity.
@@ -76,12 +77,12 @@ func appendSurvivor(b []byte, x *Survivor) []byte {
 }
 
 // Flags of a survivor.
-const survivorExpired = 1
+const survivorExpired = 1 // a replica has been enrolled since, which ends the permission
 
 // Flags of a record.
 const (
-	recordTainted = 1
-	recordRetired = 2
+	recordTainted = 1 // it is behind its own acknowledgements, and no longer votes (R25)
+	recordRetired = 2 // a tombstone: the replica ID is never enrolled again (R24)
 )
 
 func appendRecord(b []byte, r *Record) []byte {
@@ -159,6 +160,7 @@ func (d *metaReader) cluster() (id.Cluster, *knownCluster) {
 	k.keys.SecretVersion = uint32(min(d.Uvarint(), math.MaxUint32))
 	d.Fill(k.keys.Newest[:])
 	d.Fill(k.keys.Former[:])
+	// A host takes at least 29 bytes: a UUID (16), a nonce (8), an address length and four varints.
 	for range d.Count(maxHostsPerCluster, 29) {
 		host := id.Host(d.Uvarint())
 		var m KnownHost

@@ -16,11 +16,11 @@ func TestKeysTakeEffectOnceDurable(t *testing.T) {
 	s.RegisterCluster(testCluster, first)
 	second := peer.VotesKeys{SecretVersion: 1, Newest: peer.VotesKey{2}, Former: first.Newest}
 	announce := func(votes peer.VotesKeys, proved peer.VotesKey) (durable peer.VotesKeys, isNew bool) {
-		r := peer.Remote{Cluster: testCluster, Host: 1, UUID: id.UUID{1}, Addr: "a:6030", Votes: votes, Proved: proved}
+		r := peer.Remote{Cluster: testCluster, Host: 1, UUID: id.UUID{1}, Addr: "a:6030", VotesKeys: votes, Proved: proved}
 		isNew = s.HasNewerKeys(r)
-		op, written := s.Announce(r)
+		op, written := s.StageKeys(r)
 		if written != isNew {
-			t.Errorf("%+v: HasNewerKeys = %v, but Announce = %v", votes, isNew, written)
+			t.Errorf("%+v: HasNewerKeys = %v, but StageKeys = %v", votes, isNew, written)
 		}
 		if !isNew {
 			return durable, false
@@ -41,12 +41,12 @@ func TestKeysTakeEffectOnceDurable(t *testing.T) {
 	if _, again := announce(second, first.Newest); again {
 		t.Error("the same keys were written twice")
 	}
-	s.Confirm(keyUpdate{testCluster, second})
+	s.ActivateKeys(keyUpdate{testCluster, second})
 	if now, _ := s.VotesKeys(testCluster); now != second {
 		t.Errorf("keys in force after the sync: %+v", now)
 	}
 	if _, isNew := announce(peer.VotesKeys{SecretVersion: 2, Newest: peer.VotesKey{9}, Former: first.Newest}, first.Newest); isNew {
-		t.Error("a host with only the previous secret announced new keys")
+		t.Error("a host with only the previous secret staged new keys")
 	}
 	if _, isNew := announce(peer.VotesKeys{SecretVersion: 1, Newest: second.Newest}, second.Newest); !isNew {
 		t.Error("the revocation of the previous secret was not accepted")

@@ -125,7 +125,7 @@ func (m *Master) newFacts() plan.Facts {
 		NumOfMnodes: m.cfg.NumOfMnodes, Interval: m.cfg.Interval, OfflineThreshold: m.cfg.OfflineThreshold, MasterSince: time.Now(),
 		Hosts: map[id.Host]plan.ReceivedReport{}, Enrolled: map[plan.Enrollment]bool{}, Retired: map[plan.Enrollment]bool{},
 		RefusedJoins: map[id.Host]time.Time{}, Probed: map[string]plan.ArbitratorResponse{}, Linked: map[id.UUID]bool{},
-		ChangeRequestedAt: map[id.Group]time.Time{}, Balance: plan.BalanceFacts{Interval: m.cfg.BalanceInterval},
+		ChangeRequestedAt: map[id.Group]time.Time{}, Balance: plan.BalanceFacts{DelayUnit: m.cfg.BalanceInterval},
 		TransferRequestedAt: map[id.Group]time.Time{}, ArbitratorFull: map[plan.Enrollment]bool{}, DefinitionResults: map[plan.DefinitionStep]*meta.Error{},
 	}
 }

@@ -24,6 +24,7 @@ const (
 	UnknownTable Cause = "undescribed" // the sink lacks a table's definition
 	ClockAhead   Cause = "ahead"       // the sink is waiting for its clock to catch up
 	Refused      Cause = "refused"     // permission, disk or schema problem; may need an operator
+	Blocked      Cause = "blocked"     // the option DEGRADE blocks the source's own log; never sent by a sink
 )
 
 // A Failure is the reason why an action failed, entirely or in part.
@@ -56,6 +57,8 @@ func FailureOf(err error) *Failure {
 		f.Cause = Stale
 	case code == meta.CodeOutOfMemory, code == meta.CodeOutOfVnodes: // the text names a dnode of the sink but is shown at the source
 		f.Cause, f.Text = Refused, "at the sink: "+f.Text
+	case errors.Is(err, consensus.ErrOneCopy): // Sender.Do handles that of the source
+		f.Text = "at the sink: " + f.Text
 	case errors.Is(err, fault.ErrDiskSpace), errors.Is(err, consensus.ErrDiskFull), outcome.Of(err) == outcome.Refused:
 		f.Cause = Refused
 	}

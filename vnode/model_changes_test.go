@@ -124,9 +124,9 @@ func (g *generator) deliverTombstone(tables []string, e catalog.RangeTombstone) 
 		}
 		t := s.TableState(table, def)
 		t.Tombstones = catalog.RangeTombstones{e}
-		p.Add(&t)
+		p.AddTable(&t)
 	}
-	if _, err := g.v.Propose(g.t.Context(), op.KindMergeTables, p.Append(catalog.AppendGrace(nil, catalog.Grace{}))); err != nil {
+	if _, err := g.v.Propose(g.t.Context(), op.KindMergeTables, p.Encode(catalog.AppendGrace(nil, catalog.Grace{}))); err != nil {
 		g.t.Fatal(err)
 	}
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // In a split, an old vgroup ships its tables and rows to a new one, which adopts them with the
-// op.KindAdopt statements. The bytes come from another process, and an entry that cannot be applied
+// op.KindAdopt* statements. The bytes come from another process, and an entry that cannot be applied
 // would stop every replica. This file is the part of the validator (validate.go) that checks them
 // before they are proposed. It only reads the replica. A check that takes the statement's
 // unpack.Reader records its error there, with Fail.

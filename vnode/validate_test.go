@@ -79,12 +79,12 @@ func craftedDelivery(columns []sql.Column, tables []string, blocks ...[]byte) de
 	var p op.PipeBatchWriter
 	def := &op.SchemaDef{Schema: catalog.NewSchema(columns, nil, 0, written.HLCTime)}
 	for _, name := range tables {
-		p.Add(&op.TableState{Name: name, Def: def, Incarnation: catalog.Incarnation{Since: written.HLCTime}, Described: true, Created: written})
+		p.AddTable(&op.TableState{Name: name, Def: def, Incarnation: catalog.Incarnation{Since: written.HLCTime}, Described: true, Created: written})
 	}
 	for _, encoded := range blocks {
 		p.AddBlock(0, &op.PipedBlock{ShippedBlock: op.ShippedBlock{Newest: written, Block: encoded}, Path: []id.Cluster{written.Origin}})
 	}
-	return delta.Delivery{Payload: p.Append(nil)}
+	return delta.Delivery{Payload: p.Encode(nil)}
 }
 
 // craftedSplitRequest returns a split request with blocks for table t.
@@ -338,20 +338,20 @@ func retiredSchema(columns []sql.Column, n int) *catalog.Schema {
 func describedAs(schemas ...*catalog.Schema) []byte {
 	var p op.PipeBatchWriter
 	for _, s := range schemas {
-		p.Add(&op.TableState{Name: "t", Def: &op.SchemaDef{Schema: s}, Incarnation: catalog.Incarnation{Since: hlc.At(testNow)}, Described: true})
+		p.AddTable(&op.TableState{Name: "t", Def: &op.SchemaDef{Schema: s}, Incarnation: catalog.Incarnation{Since: hlc.At(testNow)}, Described: true})
 	}
-	return p.Append(nil)
+	return p.Encode(nil)
 }
 
 func TestDefinitionsAreBoundedWhileDecoding(t *testing.T) {
 	sample.SkipBulk(t)
 	var many op.PipeBatchWriter
 	for range 200 {
-		many.Define(&op.SchemaDef{Schema: retiredSchema(widestColumns()[:2], catalog.MaxRetirements)})
+		many.AddSchema(&op.SchemaDef{Schema: retiredSchema(widestColumns()[:2], catalog.MaxRetirements)})
 	}
 	for name, batch := range map[string][]byte{
 		"retirements": describedAs(retiredSchema(widestColumns()[:2], 100*catalog.MaxRetirements)),
-		"definitions": many.Append(nil),
+		"definitions": many.Encode(nil),
 	} {
 		_, sink := newSites(t)
 		bytes := allocated(func() {
@@ -394,7 +394,7 @@ func TestDeliveredDeleteIsAudited(t *testing.T) {
 	_, sink := newSites(t)
 	var p op.PipeBatchWriter
 	now := block.Version{HLCTime: hlc.At(testNow), Origin: testCluster + 5}
-	p.Add(&op.TableState{
+	p.AddTable(&op.TableState{
 		Name: "t", Def: &op.SchemaDef{Schema: retiredSchema(widestColumns()[:2], 0)}, Incarnation: catalog.Incarnation{Since: now.HLCTime}, Described: true,
 		Tombstones: catalog.RangeTombstones{{Range: block.Range{From: 0, To: testNow.UnixMilli()}, UpTo: now}},
 	})
@@ -402,7 +402,7 @@ func TestDeliveredDeleteIsAudited(t *testing.T) {
 	audit := func(action string, tables []string) { actions = append(actions, fmt.Sprint(action, tables)) }
 	_, err := sink.deliver(craftedDelivery(widestColumns()[:2], []string{"t"}))
 	must(t, err)
-	_, err = delta.Deliver(t.Context(), sink, delta.Delivery{StreamCheckpoint: op.StreamCheckpoint{Count: 1}, Payload: p.Append(nil)}, delta.DeliverOptions{Owns: ownsAll, Audit: audit})
+	_, err = delta.Deliver(t.Context(), sink, delta.Delivery{StreamCheckpoint: op.StreamCheckpoint{Count: 1}, Payload: p.Encode(nil)}, delta.DeliverOptions{Owns: ownsAll, Audit: audit})
 	if err != nil || !slices.Equal(actions, []string{"delete from[t]"}) {
 		t.Errorf("got %q, %v, want the DELETE", actions, err)
 	}
@@ -422,9 +422,9 @@ func TestDeliveredTombstonesOfATableAreBounded(t *testing.T) {
 			list[i] = catalog.RangeTombstone{Range: block.Range{From: from, To: from + 1}, UpTo: now}
 		}
 		var p op.PipeBatchWriter
-		p.Add(&op.TableState{Name: "t", Def: &op.SchemaDef{Schema: retiredSchema(columns, 0)}, Incarnation: catalog.Incarnation{Since: now.HLCTime}, Described: true, Tombstones: list})
+		p.AddTable(&op.TableState{Name: "t", Def: &op.SchemaDef{Schema: retiredSchema(columns, 0)}, Incarnation: catalog.Incarnation{Since: now.HLCTime}, Described: true, Tombstones: list})
 		deliveries++
-		_, err := sink.deliver(delta.Delivery{StreamCheckpoint: op.StreamCheckpoint{Count: deliveries}, Payload: p.Append(nil)})
+		_, err := sink.deliver(delta.Delivery{StreamCheckpoint: op.StreamCheckpoint{Count: deliveries}, Payload: p.Encode(nil)})
 		return err
 	}
 	const step = apply.MaxDeliveredTombstones / 16

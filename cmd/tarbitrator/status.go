@@ -74,8 +74,8 @@ func statusScreen(st arbitrator.Status, now time.Time, paint screen.Paint) strin
 	} else {
 		p.Printf("enrolment   key required\n")
 	}
-	p.Printf("clusters    %d, with %d records (%d retired, %d tainted)\n",
-		st.Counts.Clusters, st.Counts.Replicas, st.Counts.Retired, st.Counts.Tainted)
+	p.Printf("clusters    %d, with %s (%d retired, %d tainted)\n",
+		st.Counts.Clusters, screen.Count(st.Counts.Replicas, "record"), st.Counts.Retired, st.Counts.Tainted)
 	if used := 100 * st.Budget.Common / max(1, st.Budget.Limit); used >= 50 {
 		p.Printf("capacity    %d %% of the shared record capacity is in use\n", used)
 	}
@@ -132,6 +132,10 @@ func printCluster(p *screen.Page, c arbitrator.ClusterStatus, now time.Time) {
 		p.Table(rows)
 	} else {
 		p.Printf("\n")
+	}
+	// With more than two hosts, the replicas that commit a write can all be in one of two sites.
+	if len(c.Hosts) > 2 && c.Data.Sync > 0 {
+		p.Wrapped("  sites    ", "not checked: sync may mean one site only; see tnode status")
 	}
 	if c.Data.Sync == c.Data.Groups {
 		p.Printf("  data     %s\n", p.Paint.Good("sync"))

@@ -82,8 +82,8 @@ type Remote struct {
 	Addr       string      // its advertised endpoint
 	Level      level.Level // its feature level; an arbitrator is sent nothing above it
 	Start      Start       // the start of its current process
-	Votes      VotesKeys   // the cluster's public keys, as a host presented them to an arbitrator
-	Proved     VotesKey    // the key in Votes that the host proved
+	VotesKeys  VotesKeys   // the cluster's public keys, as a host presented them to an arbitrator
+	Proved     VotesKey    // the key in VotesKeys that the host proved
 	Introduced bool        // the arbitrator did not know the cluster
 	Keyed      bool        // both sides proved the admission key
 	Source     netip.Addr  // its source address; zero if this side dialled

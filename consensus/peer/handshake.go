@@ -13,16 +13,23 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file implements the handshake (docs/internals/format/wire.md). It runs on the goroutine that
-// dialled or serves the connection, before any other frame. A directory is a peer's identity: the
-// key pair of its data directory (key.go). A lineage is that directory's history of process starts
-// (lineage.go). hello.go defines the hello and the verdict in it, which accepts or rejects the
-// dialler.
+// This file implements the handshake (docs/internals/format/wire.md). It authenticates both peers and
+// their cluster membership without revealing a secret, and derives the connection's encryption keys.
+// It runs on the goroutine that dialled or serves the connection, before any other frame.
 //
-// The handshake authenticates both directories and their cluster membership without revealing a
-// secret, and derives separate keys for each connection:
+// Each peer proves its identity key. The code calls that key "directory", because it belongs to the
+// peer's data directory (key.go). The other credentials depend on the connection:
 //
-//	dialler   hello{directory public key, expected peer, ephemeral key}
+//	connection                        credential
+//	host to host of its cluster       the cluster's secret
+//	host to arbitrator                the cluster's VotesKey
+//	the same, before it is enrolled   the VotesKey, and the admission key if there is one
+//	non-member to either              the admission key if there is one
+//
+// In the messages below, a verdict accepts or rejects the peer (hello.go), and a lineage is a data
+// directory's history of process starts (lineage.go):
+//
+//	dialler   hello{public identity key, expected peer, ephemeral key}
 //	acceptor  hello{the same, verdict on the dialler}, proof, lineage
 //	dialler   proof, verdict on the acceptor's lineage, lineage
 //	acceptor  verdict on the dialler's lineage
@@ -30,7 +37,7 @@ import (
 // Keys and proofs are derived from the transcript and from
 //
 //   - three Diffie-Hellman secrets: ephemeral with ephemeral, and each ephemeral key with the
-//     other side's directory key. Only the two directories can compute them, even if one is not
+//     other side's identity key. Only the two peers can compute them, even if one is not
 //     a member (the Noise XX pattern, without identity hiding);
 //   - between hosts, the cluster's secret;
 //   - between a host and an arbitrator, a fourth Diffie-Hellman secret: the arbitrator's
@@ -144,7 +151,7 @@ var (
 
 // credentials holds the keys and secrets that the dialler can prove.
 type credentials struct {
-	directory    *ecdh.PrivateKey
+	directory    *ecdh.PrivateKey // the identity key
 	self         Identity
 	admissionKey Secret // proved by both sides between non-members; zero means none
 }
@@ -318,7 +325,7 @@ func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, de
 	}
 	s.class, s.secretVersion = theirs.class, decided.secretVersion
 	s.remote = Remote{
-		Cluster: theirs.cluster, UUID: theirs.uuid(), Host: theirs.host, Addr: theirs.addr, Level: theirs.level, Votes: theirs.votes, Proved: decided.votes,
+		Cluster: theirs.cluster, UUID: theirs.uuid(), Host: theirs.host, Addr: theirs.addr, Level: theirs.level, VotesKeys: theirs.votes, Proved: decided.votes,
 		Introduced: decided.verdict == verdictIntroduce, Keyed: decided.keyed,
 	}
 	if unauthenticated {

@@ -20,7 +20,7 @@ func TestSecretRotation(t *testing.T) {
 		var heard VotesKeys
 		w := n.join(t, 9, Identity{}, func(c *Config) {
 			c.Keys = ring
-			c.OnFrame = func(r Remote, _ Class, _ []Message) { heard = r.Votes }
+			c.OnFrame = func(r Remote, _ Class, _ []Message) { heard = r.VotesKeys }
 		})
 		var all []*member
 		as := func(host byte, i Identity) Identity { i.Host = id.Host(host); return i }

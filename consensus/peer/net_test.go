@@ -250,10 +250,10 @@ func TestIntroduction(t *testing.T) {
 		wantEvents(t, a, "9 up")
 		a.Send(uuidOf(9), Beats, ping)
 		synctest.Wait()
-		if len(from) != 1 || !from[0].Introduced || from[0].Votes != self.VotesKeys() || from[0].Cluster != testCluster || from[0].Addr != a.addr {
+		if len(from) != 1 || !from[0].Introduced || from[0].VotesKeys != self.VotesKeys() || from[0].Cluster != testCluster || from[0].Addr != a.addr {
 			t.Fatalf("the arbitrator heard from %+v", from)
 		}
-		ring[testCluster] = from[0].Votes
+		ring[testCluster] = from[0].VotesKeys
 		a.stop()
 		time.Sleep(time.Second)
 		b := n.join(t, 2, Identity{Cluster: testCluster, Host: 2, Secret: testSecret}, nil)

@@ -26,12 +26,12 @@ type Topic struct {
 var Grammar = []Topic{{
 	Name:   "CREATE DATABASE",
 	Syntax: "CREATE DATABASE [IF NOT EXISTS] db [option value]...\n    [REPLICATE {0 | 1}] [RESTORED]",
-	Text: "REPLICA is the number of hosts that store each row, VGROUPS the number of shards, KEEP the age at which rows expire " +
+	Text: "Only REPLICA, VGROUPS, KEEP, PRECISION, WAL_RETENTION_SIZE, REPLICATE and RESTORED take effect. The other options are accepted for compatibility. " +
+		"REPLICA is the number of hosts that store each row, VGROUPS the number of shards, KEEP the age at which rows expire " +
 		"(days, or with the unit m, h or d), PRECISION the unit of timestamps. " +
 		"The configuration keys replica and keep change the defaults of REPLICA and KEEP. " +
 		"WAL_RETENTION_SIZE is the WAL, in KB, that a vgroup retains for pipes that are behind (0: 8 GiB, at most a tenth of the disk; -1: no limit); beyond that they resync. " +
 		"UPDATE of TDengine 2.x is refused: a row with an existing timestamp always replaces the columns that it names. " +
-		"The other options are accepted for compatibility and have no effect. " +
 		"These options of TDengine's SHOW CREATE DATABASE are accepted and not stored: ENCRYPT_ALGORITHM 'none', " +
 		strings.ToUpper(strings.Join(ignoredDatabaseOptions, ", ")) + ".",
 	Table:    optionTable,

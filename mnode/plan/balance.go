@@ -48,7 +48,7 @@ func (p *planner) balance() {
 }
 
 // nextRound returns the round that is due, if any, and the remaining delay before it may start.
-// Three periods must have passed. With the default Interval of 5 minutes, they are:
+// Three periods must have passed. With the default DelayUnit of 5 minutes, they are:
 //
 //   - 10 minutes since this host became master;
 //   - 10 minutes since the imbalance appeared, or 1 minute for an empty or drained host;
@@ -58,14 +58,14 @@ func (p *planner) nextRound() (begin command.BeginRound, wait time.Duration, due
 	if b.Since.IsZero() { // there is no imbalance
 		return command.BeginRound{}, 0, false
 	}
-	delay := imbalanceIntervals * b.Interval
+	delay := imbalanceIntervals * b.DelayUnit
 	wait = delay - p.now.Sub(p.facts.MasterSince)
 	if b.Due.Reason == balance.EmptyHost || b.Due.Reason == balance.DrainedHost {
-		delay = b.Interval / emptyHostDivisor
+		delay = b.DelayUnit / emptyHostDivisor
 	}
 	wait = max(wait, delay-p.now.Sub(b.Since))
 	if stopped := p.view.Balance.Stopped; b.inCooldown(p.now, stopped) {
-		wait = max(wait, cooldownIntervals*b.Interval-p.now.Sub(stopped))
+		wait = max(wait, cooldownIntervals*b.DelayUnit-p.now.Sub(stopped))
 	}
 	return command.BeginRound{Scope: meta.Scope{Leaders: b.Due.Kind == balance.Leader}, Reason: b.Due.Why()}, wait, true
 }

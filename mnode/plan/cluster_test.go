@@ -95,7 +95,7 @@ func (w *testCluster) newMaster() {
 		NumOfMnodes: 3, Interval: time.Second, OfflineThreshold: 10 * 24 * time.Hour, MasterSince: w.now,
 		Hosts: map[id.Host]ReceivedReport{}, Enrolled: map[Enrollment]bool{}, Retired: map[Enrollment]bool{},
 		Probed: map[string]ArbitratorResponse{}, Linked: map[id.UUID]bool{}, ChangeRequestedAt: map[id.Group]time.Time{},
-		DefinitionResults: map[DefinitionStep]*meta.Error{}, Balance: BalanceFacts{Interval: 5 * time.Minute},
+		DefinitionResults: map[DefinitionStep]*meta.Error{}, Balance: BalanceFacts{DelayUnit: 5 * time.Minute},
 	}
 }
 
@@ -483,7 +483,7 @@ func (w *testCluster) rounds(n int, crash func() bool) {
 		waits := slices.ContainsFunc(tasks, func(t Task) bool { return t.Waiting == evacuationThrottledReason })
 		if b := &w.facts.Balance; waits && len(actions) == 0 && b.inMovePause(w.now) && b.movedAt.Before(w.now) {
 			fmt.Fprintln(w.log, "a pause")
-			w.now, idle = w.now.Add(b.Interval/movePauseDivisor), 0
+			w.now, idle = w.now.Add(b.DelayUnit/movePauseDivisor), 0
 			continue
 		}
 		done := false

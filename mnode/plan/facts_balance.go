@@ -10,10 +10,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file converts the View and the hosts' reports to the input of package balance, and tracks
-// how long the load has been uneven. A round is a series of moves that evens it out. The state is
-// part of Facts, the mnode master's unreplicated observations. The master's loop updates a private
-// copy, and stores it back under the lock of mnode.Master.
+// This file tracks how long the load has been uneven, and defines the delays of balancing. A round is
+// a series of moves that evens out the load. The state is part of Facts, the mnode master's
+// unreplicated observations. The master's loop updates a private copy, and stores it back under the
+// lock of mnode.Master.
 
 // BalanceConfig holds the configuration keys balance and balanceInterval of one host.
 type BalanceConfig struct {
@@ -41,7 +41,7 @@ func (c BalanceConfig) Window() time.Duration { return averagingIntervals * c.In
 // BalanceFacts is the master's unreplicated balancing state. A new master starts without it, which
 // only delays balancing.
 type BalanceFacts struct {
-	Interval time.Duration // BalanceConfig.Interval
+	DelayUnit time.Duration // BalanceConfig.Interval
 	// Due is the move, of a replica or of a leader, that the current imbalance calls for (balance.Due).
 	// Since is the time from which that kind of move has been needed continuously, with all hosts
 	// available. It is zero if no move is needed.
@@ -74,7 +74,7 @@ func (b *BalanceFacts) CopyTransfers(from BalanceFacts) { b.transfers = from.tra
 // inCooldown reports whether at is within cooldownIntervals of now. It uses the absolute difference,
 // because at may come from a clock that was far ahead.
 func (b *BalanceFacts) inCooldown(now, at time.Time) bool {
-	return now.Sub(at).Abs() < cooldownIntervals*b.Interval
+	return now.Sub(at).Abs() < cooldownIntervals*b.DelayUnit
 }
 
 // transferRequestedAt returns when a BalanceLeader action was requested in the replica's current
@@ -88,7 +88,7 @@ func (b *BalanceFacts) transferRequestedAt(report GroupReport) time.Time {
 
 // inMovePause reports whether the last move was too recent for another.
 func (b *BalanceFacts) inMovePause(now time.Time) bool {
-	return now.Sub(b.movedAt) < b.Interval/movePauseDivisor
+	return now.Sub(b.movedAt) < b.DelayUnit/movePauseDivisor
 }
 
 // UpdateBalance records in f.Balance when a move was last in progress, and since when the load has been
@@ -100,7 +100,7 @@ func (b *BalanceFacts) inMovePause(now time.Time) bool {
 //	it finds a replica move after a leader transfer                    set to now
 //
 // The last rule makes an expensive copy wait for the full delay. balance.Due is called at most once per
-// status interval.
+// status report interval (Facts.Interval).
 func (f *Facts) UpdateBalance(now time.Time, v *meta.View) {
 	b := &f.Balance
 	if v.AnyGroupMoving() || f.evacuating(now, v) {
@@ -113,14 +113,19 @@ func (f *Facts) UpdateBalance(now time.Time, v *meta.View) {
 	if now.Sub(b.checkedAt) < f.Interval {
 		return
 	}
-	// Evaluate an automatic round that would start now. Any Reason marks a round as automatic.
-	move, due := balance.Due(f.balanceInput(now, v, meta.BalanceRound{Since: now, Reason: "it is due"}))
+	move, due := balance.Due(f.balanceInput(now, v, automaticRound(now)))
 	if !due {
 		b.Since = time.Time{}
-	} else if b.Since.IsZero() || move.Kind > b.Due.Kind {
+	} else if b.Since.IsZero() || move.Kind == balance.Replica && b.Due.Kind == balance.Leader {
 		b.Since = now
 	}
 	b.Due, b.checkedAt = move, now
+}
+
+// automaticRound returns a hypothetical round that the master starts at now. Its Reason is never
+// shown: any non-empty text makes BalanceRound.Automatic true.
+func automaticRound(now time.Time) meta.BalanceRound {
+	return meta.BalanceRound{Since: now, Reason: "automatic"}
 }
 
 // evacuating reports whether a replica on a dnode that is being dropped is being replaced.
@@ -132,87 +137,4 @@ func (f *Facts) evacuating(now time.Time, v *meta.View) bool {
 		_, _, led := f.leader(now, v, g)
 		return led
 	})
-}
-
-// balanceInput returns the input to package balance for round r. A moving group appears on its target
-// hosts. Some leaders and replicas are pinned, which means that they must not move to even out the load.
-//
-// A leader is pinned if its group is outside the round's scope, or if a recent request to transfer it
-// has had no effect. A replica is pinned in these cases:
-//
-//   - It is the target of a move and does not exist yet.
-//   - Its database is in the trash.
-//   - It was added during this round. This makes every round end.
-//   - It was added within the cooldown, and the round is automatic.
-func (f *Facts) balanceInput(now time.Time, v *meta.View, r meta.BalanceRound) balance.Cluster {
-	c := f.balanceCluster(v)
-	for i := range c.Groups {
-		out := &c.Groups[i]
-		g, _ := v.Group(out.ID)
-		report, leader, _ := f.leader(now, v, g)
-		out.Leader = leader.ID
-		out.LeaderPinned = !r.Includes(g) || f.Balance.inCooldown(now, f.Balance.transferRequestedAt(report))
-		if g.IsMoving() && !slices.Contains(out.Hosts, out.Leader) {
-			out.Leader = out.Hosts[0] // the leader is moving away: assume that this host takes over
-		}
-		for _, n := range out.Hosts {
-			m, exists := g.MemberOnDnode(n)
-			added := int(m.Replica) > len(g.Founders) // the initial members have the lowest IDs
-			addedInRound := added && !m.Created.Before(r.Since)
-			addedRecently := added && f.Balance.inCooldown(now, m.Created)
-			if !exists || v.InTrash(g.ID) || addedInRound || r.Automatic() && addedRecently {
-				out.Pinned = append(out.Pinned, n)
-			}
-		}
-	}
-	return c
-}
-
-// remainingMoves returns the remaining moves of round r.
-func (f *Facts) remainingMoves(now time.Time, v *meta.View, r meta.BalanceRound) []balance.Move {
-	if r.Leaders {
-		return balance.PlanLeaders(f.balanceInput(now, v, r))
-	}
-	return balance.Plan(f.balanceInput(now, v, r))
-}
-
-func (f *Facts) layout(v *meta.View) *balance.Layout { return balance.NewLayout(f.balanceCluster(v)) }
-
-// balanceCluster converts the remaining dnodes and their groups to the input of package balance. Sizes
-// change slowly, so it uses the last report regardless of its age.
-func (f *Facts) balanceCluster(v *meta.View) (c balance.Cluster) {
-	twoSites := len(v.Sites()) == 2
-	for _, d := range v.Dnodes {
-		if d.CanHoldReplicas() {
-			c.Hosts = append(c.Hosts, balance.Host{ID: d.ID, Site: d.Labels.Site, Rack: d.Labels.Rack, Disk: f.disk(d.ID), Drained: v.Drained(d.ID), LeaderRank: v.LeaderRank(d), Unlabeled: twoSites && d.Labels.Site == ""})
-		}
-	}
-	for _, g := range v.Groups {
-		if g.State != meta.Dropping {
-			c.Groups = append(c.Groups, f.balanceGroup(v, g))
-		}
-	}
-	return c
-}
-
-func (f *Facts) disk(n id.Host) balance.Disk {
-	r := f.Hosts[n].Report
-	return balance.Disk{DiskBytes: r.DiskBytes, FreeBytes: r.FreeBytes}
-}
-
-// balanceGroup returns the target hosts and the size of g. It takes the size from the replica that
-// has been measured longest, because the figures of a new replica are unreliable.
-func (f *Facts) balanceGroup(v *meta.View, g meta.Group) balance.Group {
-	best := Usage{Watched: -1}
-	for _, m := range g.DataMembers() {
-		r := f.Hosts[m.Dnode].Report
-		if report, has := r.Group(g.ID); has && !m.Joining && report.Self == m.Replica && report.Watched > best.Watched {
-			best = report.Usage
-		}
-	}
-	out := balance.Group{ID: g.ID, Hosts: g.Move.Hosts, Size: balance.Size{Bytes: best.Bytes, WrittenPerSecond: best.WrittenPerSecond}}
-	if !g.IsMoving() {
-		out.Hosts = meta.HostsOf(slices.DeleteFunc(g.DataMembers(), v.MustLeave))
-	}
-	return out
 }

@@ -19,6 +19,16 @@ import (
 // (memory.Gate), which bounds the requests of one kind in progress and serves accounts fairly. A
 // change also waits until its account is within the rate limit of the audit log. The Controller has
 // no lock: each mutable field is atomic or synchronizes itself.
+//
+//	entry point    request                        gate           audit rate
+//	AdmitChange    an audited SQL statement       changeGate     reserves the record's bytes
+//	AdmitPipe      a request of a pipe            pipeGate       waits until within the rate
+//	AdmitList      a list of users or databases   listGate       the same
+//	EnterAudited   another audited request        the caller's   the same
+//	Enter          any other request              the caller's   not checked
+//
+// auditLog.charge counts positive bytes against an account, refunds negative ones, and only checks
+// for zero. It returns the time to wait, which is zero or less if the account is within its rate.
 
 // Cluster provides the metadata, which holds the accounts and their grants. See route.Cluster.
 type Cluster interface {

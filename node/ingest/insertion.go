@@ -14,6 +14,14 @@ import (
 // This file defines insertion, the state of one INSERT across its attempts, and the pool that lets
 // a statement run without allocating for each table.
 //
+// Writer.run repeats these steps, because the schemas and vgroups that it uses may be stale:
+//
+//  1. It parses the input. add puts each table that is not stored yet into its vgroup's batch.
+//  2. writeAll sends the batches to their leaders. If all succeed, the INSERT is complete.
+//  3. forRetry keeps the progress. refreshSchemas replaces stale schemas, or resetSchemas discards
+//     the fetched ones if the vgroups have changed.
+//  4. If neither applies, or no attempt is left, partialError reports the tables that were stored.
+//
 // An insertion belongs to the goroutine that runs the statement. During writeAll, each batch
 // belongs to the goroutine that writes it. Only a successful attempt returns its insertion to the
 // pool (see forRetry).

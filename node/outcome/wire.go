@@ -17,17 +17,18 @@ import (
 // unknown outcome.
 type reply uint8
 
+// The replies, each with its effect and cause. The error text follows, unless stated otherwise.
 const (
-	replyDone      reply = 0 // the body follows
-	replyNotLeader reply = 1 // the leader's UUID follows
-	replyLost      reply = 2 // this and all higher values carry the error text
-	replyUnknown   reply = 3
-	replyBusy      reply = 4
-	replyNotRun    reply = 5
-	replyCoded     reply = 6 // a code comes before the text
-	replyText      reply = 7 // an error without a code
-	replyFull      reply = 8
-	replyOneCopy   reply = 9
+	replyDone      reply = 0 // executed; the body follows
+	replyNotLeader reply = 1 // not executed: the host does not lead the group; the leader's UUID follows
+	replyLost      reply = 2 // not executed: the proposal was lost in a leader change
+	replyUnknown   reply = 3 // may have executed, as after a timeout or a broken connection
+	replyBusy      reply = 4 // not executed: too many writes are waiting to be committed
+	replyNotRun    reply = 5 // not executed: the replica is unavailable, for example stopped or sealed
+	replyCoded     reply = 6 // failed with another error, whose code comes before the text and gives the cause
+	replyText      reply = 7 // failed with another error, which has no code
+	replyFull      reply = 8 // not executed: the WAL has no disk space
+	replyOneCopy   reply = 9 // not executed: DEGRADE requires a second copy, and none can be stored
 )
 
 // sentinels maps each reply that carries only a text to the error that Decode wraps.

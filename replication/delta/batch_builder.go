@@ -137,7 +137,7 @@ func (x *batchBuilder) writerFor(vgroup int) *payloadWriter {
 	// still have a child of one, which would block a new table of the child's name.
 	if p == nil && x.Describe {
 		for _, r := range x.view.Pipes().SharedDrops(x.view.Records(), catalog.AllDrops, func(r catalog.DropRecord) bool { return r.Stable && !x.skips(r.Identity) }) {
-			x.writerFor(vgroup).Define(&op.SchemaDef{Name: r.Name, TableTombstone: r.TableTombstone})
+			x.writerFor(vgroup).AddSchema(&op.SchemaDef{Name: r.Name, TableTombstone: r.TableTombstone})
 		}
 	}
 	return x.open[vgroup]
@@ -145,7 +145,7 @@ func (x *batchBuilder) writerFor(vgroup int) *payloadWriter {
 
 func (x *batchBuilder) finishPayload(vgroup int) {
 	if p := x.open[vgroup]; p != nil {
-		x.Payloads[vgroup] = append(x.Payloads[vgroup], Payload{p.Append(nil), p.ranges})
+		x.Payloads[vgroup] = append(x.Payloads[vgroup], Payload{p.Encode(nil), p.ranges})
 		x.open[vgroup] = nil
 		p.release()
 	}
@@ -194,7 +194,7 @@ func (x *batchBuilder) describe(vgroup int, t catalog.TableWithSchema, tombstone
 		p, n := x.writerFor(vgroup), min(len(left), tombstonesPerState)
 		state.Tombstones, left = left[:n], left[n:]
 		at := x.Cache.findOrAdd(x.view, t.Table, vgroup)
-		at.payload, at.number, at.schema = p.serial, p.Add(&state), t.ReadSchema
+		at.payload, at.number, at.schema = p.serial, p.AddTable(&state), t.ReadSchema
 	}
 }
 
@@ -217,10 +217,10 @@ func (x *batchBuilder) writerForTable(vgroup int, t catalog.TableWithSchema) (*p
 // addChildByName adds a child table to a payload by name, without its full state.
 func (x *batchBuilder) addChildByName(p *payloadWriter, child *cachedTable, schema *catalog.Schema) {
 	if p.child.schema != schema {
-		p.child.schema, p.child.definition = schema, p.Define(x.stableDefinition(child.stable, schema))
+		p.child.schema, p.child.definition = schema, p.AddSchema(x.stableDefinition(child.stable, schema))
 	}
 	child.payload = p.serial
-	child.number = p.AddName(p.child.definition, child.name, child.incarnation, child.tombstone)
+	child.number = p.AddChildRef(p.child.definition, child.name, child.incarnation, child.tombstone)
 	child.schema = schema
 }
 
@@ -245,13 +245,13 @@ func (x *batchBuilder) addTableState(name string) {
 	})
 	for _, r := range drops {
 		if r.Stable {
-			x.writerFor(vgroup).Define(&op.SchemaDef{Name: name, TableTombstone: r.TableTombstone})
+			x.writerFor(vgroup).AddSchema(&op.SchemaDef{Name: name, TableTombstone: r.TableTombstone})
 		} else {
-			x.writerFor(vgroup).Add(&op.TableState{Name: name, Def: &op.SchemaDef{Name: r.Parent}, Described: true, TableTombstone: r.TableTombstone})
+			x.writerFor(vgroup).AddTable(&op.TableState{Name: name, Def: &op.SchemaDef{Name: r.Parent}, Described: true, TableTombstone: r.TableTombstone})
 		}
 	}
 	if s != nil {
-		x.writerFor(vgroup).Define(x.stableDefinition(s, s.Schema()))
+		x.writerFor(vgroup).AddSchema(x.stableDefinition(s, s.Schema()))
 	}
 	if t != nil {
 		x.describe(vgroup, catalog.WithCurrentSchema(t), x.tombstonesAfter)

@@ -167,7 +167,7 @@ type deliveryState struct {
 	view           *apply.LiveView
 	Delivery                      // the request: Stream, Count, Position, ResyncCutoff and so on
 	DeliverOptions                // Piped, Grace and the callbacks
-	*op.PipeBatch                 // the decoded payload: Definitions, Tables, Blocks and Checksums
+	*op.PipeBatch                 // the decoded payload: Schemas, Tables, Blocks and Checksums
 	stableConflict error          // the first schema conflict of a super table; a drop in this batch may resolve it
 	result         DeliveryResult // filled in by the steps
 }
@@ -211,7 +211,7 @@ func (in *deliveryState) admit(ctx context.Context) (err error) {
 // mergeStables asks the mnode to apply changed definitions of super tables in all vgroups. It saves a
 // schema conflict in in.stableConflict instead of returning it, so that mergeTables can still apply drops.
 func (in *deliveryState) mergeStables(ctx context.Context) error {
-	for _, def := range in.Definitions {
+	for _, def := range in.Schemas {
 		if def.Name == "" { // the schema of a plain table
 			continue
 		}
@@ -294,7 +294,7 @@ func (in *deliveryState) planRound(round *mergeRound) error {
 		case plan.Step == apply.StepNone: // the local table is up to date
 		case in.stableConflict != nil && plan.Step != apply.StepDrop: // only drops proceed while a super table is in conflict
 		default:
-			round.tables.Add(table)
+			round.tables.AddTable(table)
 			round.workBytes += plan.Work
 			round.growthBytes += plan.Growth(table, in.view.Catalog().Stable(table.Def.Name))
 			round.audited.addTable(table, plan)
@@ -311,7 +311,7 @@ func (in *deliveryState) proposeRound(ctx context.Context, round *mergeRound) er
 	}
 	defer release()
 	round.audited.report(in.Audit)
-	return in.propose(ctx, op.KindMergeTables, round.tables.Append(catalog.AppendGrace(nil, in.Grace)))
+	return in.propose(ctx, op.KindMergeTables, round.tables.Encode(catalog.AppendGrace(nil, in.Grace)))
 }
 
 // plan returns the next merge step for a table. It fails if the table must be created and the disk

@@ -9,7 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
-// wantGrants compares the grants of all users but root, as "testDatabase.table" in sorted order.
+// wantGrants compares the grants of all users but root, as "database.table" in sorted order.
 func wantGrants(t *testing.T, c *client.Client, want string) {
 	t.Helper()
 	rows := query(t, c, "SHOW GRANTS")

@@ -6,14 +6,25 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file maintains the drop records, which keep a pipe from bringing a dropped table back. For
-// example, this cluster drops t at time 20, while another cluster still sends rows of the t that was
-// created at 10. The record {TableSince: 10, DroppedAt: 20} shows that those rows must be discarded. A
-// t that is created at 30 has a later incarnation (the time at which it got its name), and is not
-// affected.
+// This file maintains the drop records, which keep a pipe from bringing a dropped table back.
+// A catalog.DropRecord has these parts:
 //
-// Only shared drops are recorded: those that pipes replicate. A record outlives PURGE, and updates
-// only merge into it. The methods of applier run in Apply, under the store's lock.
+//	Identity         the key: the name, and the kind of table or its super table
+//	TableTombstone   when the dropped table got its name (TableSince), and DroppedAt
+//	Retired          the DROPs and RENAMEs of its columns and tags
+//	Index            the log entry that last wrote the record
+//
+// Delivered rows carry their table's incarnation: the time at which it got its name.
+//
+//	time   statement   effect
+//	10     CREATE t    t has incarnation 10
+//	20     DROP t      the record {TableSince: 10, DroppedAt: 20} discards rows of incarnation 10
+//	30     UNDROP t    t has incarnation 30, which the record does not cover; so would a new t
+//
+// Only shared drops are recorded: those that pipes replicate. All earlier drops stop being shared when
+// the database gets its first outgoing pipe or loses its last (PipeState.shares). A record outlives
+// that and PURGE, and updates only merge into it. The methods of applier run in Apply, under the
+// store's lock.
 
 // recordRetirements saves the retirements of a dropped table, which are the DROPs and RENAMEs of its
 // columns, in its drop record. withRetirements needs them if the table returns after a PURGE.

@@ -28,6 +28,13 @@ import (
 // lowerRetentionTime can lower it. The HLC timestamps of entries only give it a starting value, because
 // they stay ahead after a wrong clock is corrected.
 //
+//	clock event                         effect
+//	normal advance                      both bounds rise; the grace period ends at GraceEnd
+//	gap of more than hlc.MaxJump        up to MinGrace of a running grace period remains
+//	jump that an operator confirms      rows are hidden, but stay on disk for a grace period
+//	set back                            VisibleFrom can fall, but not below StoredFrom
+//	a long-expired row is then stored   RetentionTime falls to the time of that row
+//
 // Invariant: a row that has fallen below StoredFrom never becomes visible again.
 
 // trackOldestRow keeps Expiry.OldestRow at or below ts, the timestamp of a stored row. The vgroup's

@@ -118,7 +118,7 @@ func (v *LiveView) FindDestinations(batch *op.PipeBatch, resync, detectConflicts
 // matchStablesLocked adds each super table of the batch that is visible here to conversions, and also
 // to dropUnseen if the source has not seen its last drop.
 func (v *LiveView) matchStablesLocked(batch *op.PipeBatch, conversions map[*op.SchemaDef]*Conversion, dropUnseen map[*op.SchemaDef]bool) error {
-	for _, def := range batch.Definitions {
+	for _, def := range batch.Schemas {
 		if def.Name == "" { // the schema of a plain table
 			continue
 		}

@@ -19,6 +19,12 @@ import (
 // rejects such a block, and otherwise returns the decoded size, an estimate of that memory. Writers
 // stay below the limit by dividing their rows (boundaries.go).
 //
+// With texts as the length of the expanded dictionary texts, the two formulas are, in bytes:
+//
+//	limit          rows*(8 + 2*columns) + texts <= MaxBytes
+//	decoded size   encoded size + 8*rows*(1 + columns) + texts
+//	               + 16*rows for each column that is absent or has a version for each value
+//
 // An absent value is one that a write did not set; it differs from NULL. The Version of a value
 // identifies its write, and is unrelated to the schema version. A partial block may have values that
 // are absent or older than their row. The directory of a block holds its column headers.

@@ -85,6 +85,8 @@ func (s *Schema) Valid() bool {
 			return false
 		}
 	}
+	// Each column raises the version at most twice, by its ADD and its DROP. Dropped columns still
+	// count towards MaxColumns.
 	return s.Version <= 2*MaxColumns && CheckColumns(s.all, s.tags) == nil && s.withinLimits()
 }
 

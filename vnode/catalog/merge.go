@@ -74,20 +74,28 @@ func (s *Schema) Merge(table string, remote *Schema) (SchemaMerge, error) {
 	}
 	next := s.withFields(merged)
 	next.Incarnation, next.Naming.Retired = incarnation, retired
-	switch {
-	case conflict != "":
-	case len(next.Live()) == 0, len(next.tags) == 0 && len(s.tags) > 0:
-		conflict = "each side has dropped the columns or tags that remain on the other; ADD a column or tag on either side"
-	case !next.withinLimits():
-		conflict = "the merged schema exceeds the table limits; " + fault.ErrTableLimit.Error()
-	default:
-		// Rows in transit may have reached the wrong column after a new DROP or RENAME. They are safe if
-		// the remote list only appends DROPs to the local one, and has no RENAME (onlyDropsFollow).
-		mayMisplaceRows := newlyRetired && !s.Naming.Retired.onlyDropsFollow(remote.Naming.Retired, kept)
-		// They are also at risk if a RENAME is withheld: not applied, because its new name is taken.
-		return SchemaMerge{Next: next, Resync: mayMisplaceRows || slices.ContainsFunc(incoming, retired.withheld)}, nil
+	if conflict == "" {
+		conflict = s.sizeConflict(next)
 	}
-	return SchemaMerge{}, &ConflictError{Table: table, Reason: conflict, Source: remote.createText(), Sink: s.createText()}
+	if conflict != "" {
+		return SchemaMerge{}, &ConflictError{Table: table, Reason: conflict, Source: remote.createText(), Sink: s.createText()}
+	}
+	// Rows in transit may have reached the wrong column after a new DROP or RENAME. They are safe if
+	// the remote list only appends DROPs to the local one, and has no RENAME (onlyDropsFollow).
+	mayMisplaceRows := newlyRetired && !s.Naming.Retired.onlyDropsFollow(remote.Naming.Retired, kept)
+	// They are also at risk if a RENAME is withheld: not applied, because its new name is taken.
+	return SchemaMerge{Next: next, Resync: mayMisplaceRows || slices.ContainsFunc(incoming, retired.withheld)}, nil
+}
+
+// sizeConflict returns why next is too small or too large to replace s, or "" if it is neither.
+func (s *Schema) sizeConflict(next *Schema) string {
+	switch {
+	case len(next.Live()) == 0, len(next.tags) == 0 && len(s.tags) > 0:
+		return "each side has dropped the columns or tags that remain on the other; ADD a column or tag on either side"
+	case !next.withinLimits():
+		return "the merged schema exceeds the table limits; " + fault.ErrTableLimit.Error()
+	}
+	return ""
 }
 
 // mergeFields returns the local fields, followed by the remote ones with new names. If the two
@@ -124,6 +132,12 @@ func indexByName(fields []Field) map[string]int {
 
 // withFields returns a copy of s with other fields. The list starts with one element for each of
 // s.fields(), which replaces that field, or drops it if the name is empty. The rest are added.
+//
+//	index i                field
+//	0                      the timestamp
+//	1 to len(s.all)-1      live column i-1; its index in s.Columns, which keeps dropped ones, is ID-1
+//	the next len(s.tags)   tag i-len(s.all)
+//	the rest               new columns and tags
 func (s *Schema) withFields(fields []Field) *Schema {
 	next := *s
 	next.Time = fields[0].Column
@@ -147,7 +161,7 @@ func (s *Schema) withFields(fields []Field) *Schema {
 			next.Version = s.Version + 1
 			next.Columns[live[i-1].ID-1].Dropped = next.Version
 		default:
-			// The column may be renamed or wider. live omits the timestamp, and IDs start at 1.
+			// The column may be renamed or wider.
 			next.Columns[live[i-1].ID-1].Column = f.Column
 		}
 	}

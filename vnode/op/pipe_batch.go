@@ -1,8 +1,6 @@
 package op
 
 import (
-	"bytes"
-
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
@@ -13,8 +11,8 @@ import (
 // cluster. The clusters do not share table IDs, so a batch lists its own schemas and tables, and
 // refers to them by index. For example, with rows for two children of the super table meters:
 //
-//	Definitions   0: meters, with its columns and tags
-//	Tables        0: d1, definition 0    1: d2, definition 0
+//	Schemas       0: meters, with its columns and tags
+//	Tables        0: d1, schema 0    1: d2, schema 0
 //	Checksums     none; only a resync, which searches for rows that the sink lacks, sends them
 //	Blocks        rows of table 0, rows of table 1
 //
@@ -22,22 +20,22 @@ import (
 // and when that name was last dropped (TableTombstone).
 //
 // The source builds a batch (pipe_batch_writer.go), and the sink decodes it (pipe_batch_codec.go) and
-// owns the result. Live and MergeTags then compare the decoded tables with those of the sink.
+// owns the result. pipe_merge.go then compares the decoded tables with those of the sink.
 
 // PipeBatch is a batch of changes that a stream delivers to one vgroup of the sink. It refers to
 // tables and columns by name, so ids need not match between clusters. See docs/internals/format/pipe.md.
 //
-// Rows are sent as they appear in the log. For definitions, tags, drops and range tombstones, a
+// Rows are sent as they appear in the log. For schemas, tags, drops and range tombstones, a
 // batch carries the current state and not the statements. Applying a batch twice, late or out of
 // order is therefore harmless (P2 in docs/internals/pipes.md).
 type PipeBatch struct {
-	Definitions []*SchemaDef    // the schemas that Tables refer to
-	Tables      []TableState    // Checksums and Blocks refer to these by index
-	Checksums   []RangeChecksum // checksums for the sink to compare
-	Blocks      []byte          // the rows, as a sequence of encoded PipedBlocks
+	Schemas   []*SchemaDef    // the schemas that Tables refer to
+	Tables    []TableState    // Checksums and Blocks refer to these by index
+	Checksums []RangeChecksum // checksums for the sink to compare
+	Blocks    []byte          // the rows, as a sequence of encoded PipedBlocks
 	// Oldest and newestRow bound the HLC timestamps of the values in the blocks.
 	Oldest, newestRow hlc.Timestamp
-	DecodedBytes      int // decoded size of definitions and tables
+	DecodedBytes      int // decoded size of schemas and tables
 }
 
 // The format version and the limits of a batch.
@@ -55,10 +53,7 @@ type SchemaDef struct {
 	catalog.TableTombstone                 // the tombstone of the super table
 	Schema                 *catalog.Schema // nil if the table does not exist
 
-	// A cache at the sink, shared by all children. For each column and tag of the local schema
-	// MatchedSchema, remoteIndexes has its index in Schema, or -1.
-	MatchedSchema *catalog.Schema
-	remoteIndexes []int
+	fieldMatch // used only at the sink
 }
 
 // Identity returns the identity under which drops of the super table are recorded.
@@ -91,14 +86,6 @@ type TagState struct {
 	Version block.Version
 }
 
-// newerThan reports whether t wins over o. As in rows, the values break a tie between versions.
-func (t TagState) newerThan(o TagState) bool {
-	if t.Version != o.Version {
-		return t.Version.NewerThan(o.Version)
-	}
-	return t.Value != o.Value && bytes.Compare(catalog.AppendValue(nil, t.Value), catalog.AppendValue(nil, o.Value)) > 0
-}
-
 // RangeChecksum is the row checksum of a time range of a table. Resyncs and splits send it for comparison.
 type RangeChecksum struct {
 	Table uint64 // in a pipe, an index into the batch's tables; in a split, the ID in the successor
@@ -109,7 +96,7 @@ type RangeChecksum struct {
 // Newest returns the largest HLC timestamp in the batch.
 func (p *PipeBatch) Newest() hlc.Timestamp {
 	newest := p.newestRow
-	for _, def := range p.Definitions {
+	for _, def := range p.Schemas {
 		newest = max(newest, def.TableTombstone.Newest())
 		if def.Schema != nil {
 			newest = max(newest, def.Schema.Naming.Newest(), def.Schema.Incarnation.Since, def.Schema.Incarnation.Generation)
@@ -125,38 +112,10 @@ func (p *PipeBatch) Newest() hlc.Timestamp {
 	return newest
 }
 
-// Live reports whether a delivered super table should be visible here: it exists at the source,
-// and lastDrop does not remove it. local is the local super table, or nil.
-func (def *SchemaDef) Live(lastDrop catalog.TableTombstone, local *catalog.Stable) bool {
-	var here catalog.Incarnation
-	if local != nil {
-		here = local.Schema().Incarnation
-	}
-	return def.Schema != nil && lastDrop.Admits(def.Schema.Incarnation, here)
-}
-
-// MergeTags overwrites each element of tags for which t has a newer, valid value. It reports
-// whether any changed.
-func (t *TableState) MergeTags(schema *catalog.Schema, tags []TagState) (changed bool) {
-	if t.Def.MatchedSchema != schema {
-		t.Def.MatchedSchema, t.Def.remoteIndexes = schema, schema.RemoteIndexes(t.Def.Schema)
-	}
-	// Both sides of remoteIndexes count the columns first and then the tags, so skip the columns.
-	for i, from := range t.Def.remoteIndexes[len(schema.All()):] {
-		if from < 0 {
-			continue
-		}
-		if tag := t.Tags[from-len(t.Def.Schema.All())]; tag.newerThan(tags[i]) && catalog.CheckTag(schema.Tags()[i], tag.Value) == nil {
-			tags[i], changed = tag, true
-		}
-	}
-	return changed
-}
-
 // ValueBytes is the memory of a value and its name, without text.
 const ValueBytes = 64
 
-// DecodedBytes estimates the memory of a table. Plain tables may share a definition on the
+// DecodedBytes estimates the memory of a table. Plain tables may share a schema on the
 // wire, but each gets its own record.
 func (t *TableState) DecodedBytes() int {
 	bytes := ValueBytes * (len(t.Tags) + len(t.Tombstones))

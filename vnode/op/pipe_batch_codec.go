@@ -128,12 +128,12 @@ func DecodePipeBatch(d *unpack.Reader) *PipeBatch {
 		d.Fail(CheckDecoded(p.DecodedBytes))
 	}
 	for n := checkBelow(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
-		p.Definitions = append(p.Definitions, decodeSchemaDef(d))
-		addDecodedBytes(p.Definitions[len(p.Definitions)-1].Schema.DecodedBytes())
+		p.Schemas = append(p.Schemas, decodeSchemaDef(d))
+		addDecodedBytes(p.Schemas[len(p.Schemas)-1].Schema.DecodedBytes())
 	}
 	for n := checkBelow(d.Uvarint(), 2*maxPipeBatchItems); n > 0 && d.Err() == nil; n-- {
-		if def := checkBelow(d.Uvarint(), len(p.Definitions)); d.Err() == nil {
-			p.Tables = append(slices.Grow(p.Tables, min(n, len(d.Rest()))), decodeTableState(d, p.Definitions[def]))
+		if def := checkBelow(d.Uvarint(), len(p.Schemas)); d.Err() == nil {
+			p.Tables = append(slices.Grow(p.Tables, min(n, len(d.Rest()))), decodeTableState(d, p.Schemas[def]))
 			addDecodedBytes(p.Tables[len(p.Tables)-1].DecodedBytes())
 		}
 	}

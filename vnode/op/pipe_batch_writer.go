@@ -9,19 +9,19 @@ import (
 
 // This file encodes a PipeBatch (pipe_batch.go) at the source of a pipe. The caller adds a table, and
 // uses the returned index to add its blocks or checksums. Each of the batch's four lists grows in its
-// own buffer, and Append joins them. A writer belongs to one goroutine. It enforces no limit, so the
+// own buffer, and Encode joins them. A writer belongs to one goroutine. It enforces no limit, so the
 // caller must check Full.
 //
-// A definition here is a SchemaDef: the schema of a super table or a plain table. The batch holds
+// A SchemaDef is the schema of a super table or a plain table. The batch holds
 // each one once, and tables refer to it by index.
 
 // PipeBatchWriter encodes a PipeBatch. The zero value is an empty batch.
 type PipeBatchWriter struct {
-	definitions, tables, checksums, blocks section
+	schemas, tables, checksums, blocks section
 
-	definitionIndexes map[*SchemaDef]int // the index of each definition added so far
-	chain             BlockChain         // encodes each block relative to the previous one
-	DecodedBytes      int                // the batch's size once decoded, as counted by the sink's validator
+	schemaIndexes map[*SchemaDef]int // the index of each schema added so far
+	chain         BlockChain         // encodes each block relative to the previous one
+	DecodedBytes  int                // the batch's size once decoded, as counted by the sink's validator
 }
 
 // Reset empties the writer, and keeps its largest buffers.
@@ -47,66 +47,66 @@ func (s *section) grow(more int) []byte {
 	return s.bytes
 }
 
-// added stores bytes, which is s.bytes with one element appended, and returns the element's index.
-func (s *section) added(bytes []byte) int {
+// push stores bytes, which is s.bytes with one element appended, and returns the element's index.
+func (s *section) push(bytes []byte) int {
 	s.bytes = bytes
 	s.count++
 	return s.count - 1
 }
 
 func (w *PipeBatchWriter) size() int {
-	return len(w.definitions.bytes) + len(w.tables.bytes) + len(w.checksums.bytes) + len(w.blocks.bytes)
+	return len(w.schemas.bytes) + len(w.tables.bytes) + len(w.checksums.bytes) + len(w.blocks.bytes)
 }
 
 // Full reports whether the batch has reached a limit, so that the caller must start another.
 func (w *PipeBatchWriter) Full() bool {
 	return w.size() >= fullPipeBatchBytes || w.DecodedBytes >= FullDecodedBytes || w.blocks.count >= MaxPipeBatchBlocks ||
-		max(w.definitions.count, w.tables.count, w.checksums.count) >= maxPipeBatchItems
+		max(w.schemas.count, w.tables.count, w.checksums.count) >= maxPipeBatchItems
 }
 
-// Define adds a definition if it is new, and returns its index.
-func (w *PipeBatchWriter) Define(def *SchemaDef) int {
-	n, known := w.definitionIndexes[def]
+// AddSchema adds a schema if it is new, and returns its index.
+func (w *PipeBatchWriter) AddSchema(def *SchemaDef) int {
+	n, known := w.schemaIndexes[def]
 	if !known {
-		if w.definitionIndexes == nil {
-			w.definitionIndexes = map[*SchemaDef]int{}
+		if w.schemaIndexes == nil {
+			w.schemaIndexes = map[*SchemaDef]int{}
 		}
-		n = w.definitions.added(def.Append(w.definitions.bytes))
-		w.definitionIndexes[def] = n
+		n = w.schemas.push(def.Append(w.schemas.bytes))
+		w.schemaIndexes[def] = n
 		w.DecodedBytes += def.Schema.DecodedBytes()
 	}
 	return n
 }
 
-// Add adds a table and returns its index.
-func (w *PipeBatchWriter) Add(t *TableState) int {
+// AddTable adds a table and returns its index.
+func (w *PipeBatchWriter) AddTable(t *TableState) int {
 	w.DecodedBytes += t.DecodedBytes()
-	return w.tables.added(t.append(binary.AppendUvarint(w.tables.grow(len(t.Name)), uint64(w.Define(t.Def)))))
+	return w.tables.push(t.append(binary.AppendUvarint(w.tables.grow(len(t.Name)), uint64(w.AddSchema(t.Def)))))
 }
 
-// AddName is like Add for a child table that only receives rows, so it omits the tags and deleted
-// ranges. definition is the result of Define for its super table. i distinguishes the table from
+// AddChildRef is like AddTable for a child table that only receives rows, so it omits the tags and deleted
+// ranges. schema is the result of AddSchema for its super table. i distinguishes the table from
 // others that have had its name, and last records the drops of that name.
-func (w *PipeBatchWriter) AddName(definition int, name string, i catalog.Incarnation, last catalog.TableTombstone) int {
+func (w *PipeBatchWriter) AddChildRef(schema int, name string, i catalog.Incarnation, last catalog.TableTombstone) int {
 	t := TableState{Name: name, Incarnation: i, TableTombstone: last}
-	return w.tables.added(t.append(binary.AppendUvarint(w.tables.grow(len(t.Name)), uint64(definition))))
+	return w.tables.push(t.append(binary.AppendUvarint(w.tables.grow(len(t.Name)), uint64(schema))))
 }
 
 // AddChecksum adds a checksum for the sink to compare.
 func (w *PipeBatchWriter) AddChecksum(c RangeChecksum) {
-	w.checksums.added(c.Append(w.checksums.bytes))
+	w.checksums.push(c.Append(w.checksums.bytes))
 }
 
 // AddBlock adds a block of the table with the given index. The caller adds its decoded size to
 // DecodedBytes.
 func (w *PipeBatchWriter) AddBlock(table int, b *PipedBlock) {
-	w.blocks.added(w.chain.Append(w.blocks.grow(len(b.Block)), catalog.ObjectID(table), b.Newest, b.Path, b.Block))
+	w.blocks.push(w.chain.Append(w.blocks.grow(len(b.Block)), catalog.ObjectID(table), b.Newest, b.Path, b.Block))
 }
 
-// Append appends the encoded batch to dst.
-func (w *PipeBatchWriter) Append(dst []byte) []byte {
+// Encode appends the encoded batch to dst.
+func (w *PipeBatchWriter) Encode(dst []byte) []byte {
 	dst = append(slices.Grow(dst, w.size()+3*binary.MaxVarintLen32), pipeBatchVersion)
-	for _, s := range []section{w.definitions, w.tables, w.checksums} {
+	for _, s := range []section{w.schemas, w.tables, w.checksums} {
 		dst = append(binary.AppendUvarint(dst, uint64(s.count)), s.bytes...)
 	}
 	return append(dst, w.blocks.bytes...)
