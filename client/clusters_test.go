@@ -215,3 +215,20 @@ func TestSilentHostDoesNotHideARefusal(t *testing.T) {
 		})
 	}
 }
+
+// A last attempt that the deadline cuts short would turn a refusal into an unknown outcome.
+func TestDeadlineDoesNotHideARefusal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		config := DefaultConfig()
+		config.EndPoints = []string{"a:1"}
+		w := newFakeNetwork(t, config, map[string]string{"a": diskFullBody})
+		time.AfterFunc(config.Timeout-maxBackoff-time.Millisecond, func() {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			w.hosts["a"] = frozen
+		})
+		if _, err := w.Exec(t.Context(), "INSERT INTO t VALUES (NOW, 1)"); !errors.As(err, new(*Error)) {
+			t.Errorf("got %v, want the refusal", err)
+		}
+	})
+}

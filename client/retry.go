@@ -58,7 +58,7 @@ func (s *retryState) attemptTimeout() time.Duration {
 // the final error and true. The first matching row applies:
 //
 //	failure                                    result
-//	the host belongs to no cluster             retry; fail if all say so after noClusterRetryTime
+//	the host belongs to no cluster             retry; fail if no host has one after noClusterRetryTime
 //	an INSERT is rejected, but an earlier      ErrUnknownOutcome
 //	  attempt may have stored its rows
 //	any other rejection that is permanent      that error
@@ -91,17 +91,24 @@ func (s *retryState) recordFailure(ctx context.Context, host string, err error) 
 		return fmt.Errorf("not retried: %d hosts became unreachable while running this statement, which may be crashing them; check their logs before running it again: %w", s.crashedHosts, err), true
 	}
 	switch {
-	case isServerErr: // says more than the silence of the other hosts in this round
+	case isServerErr: // keep it even if the remaining hosts of this round are unreachable
 		s.bestErr, s.keepBestUntil = err, s.failed+s.hosts-1
 	case s.bestErr == nil, ctx.Err() == nil && s.failed > s.keepBestUntil:
 		s.bestErr = err // prefer an earlier error to the expiry of ctx
 	}
 	s.reached = s.reached || !dialFailed(err)
 	s.mayHaveRun = s.mayHaveRun || mayHaveRun(err)
-	if s.exhausted() {
+	if s.exhausted() || errors.As(s.bestErr, new(*Error)) && s.nearDeadline(ctx) {
 		return s.finalError(), true
 	}
 	return nil, false
+}
+
+// nearDeadline reports whether ctx would probably cut another attempt short. After a refusal, that
+// would replace a known cause with an unknown outcome.
+func (s *retryState) nearDeadline(ctx context.Context) bool {
+	deadline, ok := ctx.Deadline()
+	return ok && time.Until(deadline) < min(responseMargin, time.Since(s.began)/10)
 }
 
 // isFinal reports whether err is a rejection that every other host would also return.
@@ -153,7 +160,7 @@ const siteFailureSpread = 250 * time.Millisecond
 
 // pingsFirst reports whether the next host must answer a ping before it receives the statement. That
 // is so once a host may have gone down. Hosts that failed together with it then never receive the
-// statement, and do not count as crashed. With two hosts, no third could take over.
+// statement, and do not count as crashed. With only two hosts, the ping would change nothing.
 func (s *retryState) pingsFirst() bool {
 	return s.hosts > maxCrashedHosts+1 && !s.hostSlow && (s.crashedHosts > 0 || len(s.timedOut) > 0)
 }
