@@ -90,7 +90,7 @@ func FuzzCalls(f *testing.F) {
 				answer, err = outcome.Decode(id.Mnode, answer)
 			}
 			discarded := method == callPrefix+methodDiscard && len(answer) == 0
-			if err == nil && !discarded && method != callLookup && method != callPrefix+methodCachedView {
+			if err == nil && !discarded && method != callLookup && method != callPrefix+methodCachedView && method != callPrefix+methodOwnReport {
 				t.Errorf("%s of %q: got %q", method, body, answer)
 			}
 		}

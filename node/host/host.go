@@ -165,6 +165,7 @@ type Host struct {
 	view            atomic.Pointer[meta.View]                    // the newest View that this host has
 	lastReply       atomic.Pointer[reportReply]                  // the mnode leader's last response to a report
 	lastRemoteReply atomic.Pointer[reportReply]                  // the last such response from another host
+	fetchedReports  atomic.Pointer[[]plan.ReceivedReport]        // the last result of fetchReports
 	arbitratorErr   atomic.Pointer[error]                        // result of the last lookup call to the arbitrator
 	memberEndPoints atomic.Pointer[[]string]                     // endpoints of other members, from the arbitrator
 	seeds           atomic.Pointer[[]peer.Peer]                  // the members at firstEp and secondEp; dialled while there is no View

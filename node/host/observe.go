@@ -63,12 +63,20 @@ func (h *Host) arbitratorAge(now time.Time) time.Duration {
 }
 
 // lastReports returns the last report of each host. The reports come from the mnode leader's
-// memory, directly if this host leads, or else from the leader's last response.
+// memory, directly if this host leads, or else from the leader's last response. Without a leader
+// they come from fetchReports.
 func (h *Host) lastReports(now time.Time) map[id.Host]mnode.RelayedReport {
 	out := map[id.Host]mnode.RelayedReport{}
 	if reply := h.lastReply.Load(); reply != nil {
 		for _, x := range reply.response.Others {
 			out[x.Report.Dnode] = mnode.RelayedReport{Report: x.Report, Unready: x.Unready, Ago: now.Sub(reply.at) + x.Ago}
+		}
+	}
+	if fetched := h.fetchedReports.Load(); fetched != nil && h.noMaster(now) {
+		for _, x := range *fetched {
+			if relayed, ok := out[x.Report.Dnode]; !ok || now.Sub(x.At) < relayed.Ago {
+				out[x.Report.Dnode] = mnode.RelayedReport{Report: x.Report, Unready: relayed.Unready, Ago: now.Sub(x.At)}
+			}
 		}
 	}
 	if m := h.leadingMnode(); m != nil {

@@ -50,6 +50,9 @@ func (h *Host) reportLoop(ctx context.Context) error {
 				h.log.Info("mnode master accepts status reports again")
 			}
 		}
+		if err != nil && h.noMaster(time.Now()) {
+			h.fetchReports(ctx)
+		}
 		interval := h.cfg.Interval
 		debounce := min(interval, reportDebounce(len(h.View().Groups)))
 		if groupsChanging(h.View()) {
@@ -96,7 +99,7 @@ func (h *Host) report(ctx context.Context) error {
 	r := h.Report()
 	sentAt := time.Now()
 	var answer mnode.ReportResponse
-	if m, err := h.requireMnode(); err == nil {
+	if m, err := h.requireMnode(); err == nil { // on any error, Forward finds the leader
 		if answer, err = m.Report(r); err == nil {
 			h.handleReportReply(answer, sentAt)
 			return nil
@@ -115,6 +118,31 @@ func (h *Host) report(ctx context.Context) error {
 	}
 	h.handleReportReply(answer, sentAt)
 	return nil
+}
+
+// fetchReports asks the connected hosts for their reports while no mnode leader relays them.
+// Otherwise the status would keep showing the leaders from before the outage.
+func (h *Host) fetchReports(ctx context.Context) {
+	var reports []plan.ReceivedReport
+	for _, d := range h.View().CurrentDnodes() {
+		if d.UUID == h.Self() || !h.linkStates().Connected(d.UUID) {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(ctx, h.cfg.Interval/2)
+		body, err := h.Ask(ctx, d.UUID, id.Mnode, methodOwnReport, nil)
+		cancel()
+		if err != nil {
+			continue // the next round asks again
+		}
+		if r, err := decodeReport(d.UUID, body); err == nil {
+			reports = append(reports, plan.ReceivedReport{Report: r, At: time.Now()})
+		}
+	}
+	h.fetchedReports.Store(&reports)
+}
+
+func (h *Host) serveOwnReport(context.Context, id.UUID, id.Group, []byte) ([]byte, error) {
+	return json.Marshal(h.Report().ForDisplay())
 }
 
 // handleReportReply processes the mnode leader's response to a report that was sent at the given time.
@@ -182,13 +210,20 @@ func (h *Host) Report() plan.Report {
 	return r
 }
 
-func (h *Host) serveReport(_ context.Context, from id.UUID, _ id.Group, body []byte) ([]byte, error) {
-	var r plan.Report
+func decodeReport(from id.UUID, body []byte) (r plan.Report, _ error) {
 	if err := json.Unmarshal(body, &r); err != nil {
-		return nil, fmt.Errorf("read report: %w", err)
+		return r, fmt.Errorf("read report: %w", err)
 	}
 	if r.UUID != from {
-		return nil, errors.New("read report: UUID does not match the sender")
+		return r, errors.New("read report: UUID does not match the sender")
+	}
+	return r, nil
+}
+
+func (h *Host) serveReport(_ context.Context, from id.UUID, _ id.Group, body []byte) ([]byte, error) {
+	r, err := decodeReport(from, body)
+	if err != nil {
+		return nil, err
 	}
 	m, err := h.requireMnode()
 	if err != nil {

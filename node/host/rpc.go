@@ -20,6 +20,7 @@ const (
 	methodChange     = "group.change"    // consensus.Change, to the leader of the group
 	methodTransfer   = "group.transfer"  // replica u64, to the leader of the group
 	methodLeads      = "group.leads"     // empty; any host but the group's leader rejects it
+	methodOwnReport  = "host.ownreport"  // nothing -> the receiver's status report, to any host
 	methodCachedView = "host.cachedview" // nothing -> the receiver's View, to any host
 )
 
@@ -34,6 +35,7 @@ func (h *Host) registerCalls() {
 	h.Handle(methodJoin, h.serveJoin)
 	h.Handle(methodExec, h.serveExec)
 	h.Handle(methodView, h.serveView)
+	h.Handle(methodOwnReport, h.serveOwnReport)
 	h.Handle(methodCachedView, h.serveCachedView)
 	h.Handle(methodReport, h.serveReport)
 	h.Handle(methodPlan, h.servePlan)

@@ -122,6 +122,9 @@ func (o Overview) findLeaderless(add addFinding) {
 	if len(offline) == 1 || len(o.View.Sites()) > 1 && len(o.View.EligibleHosts()) > 2 {
 		action = "bring back " + strings.Join(offline, " and ")
 	}
+	if len(o.View.Sites()) > 1 {
+		action += "; only if they are destroyed, see docs/guides/disaster-recovery.md"
+	}
 	switch {
 	case o.isCutOff():
 		add(alarm.CutOff, fmt.Sprintf("dnode %d", o.Self), "this host cannot reach any other host or the arbitrator: they are down, or this host is cut off from the network",

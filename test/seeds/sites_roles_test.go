@@ -173,3 +173,16 @@ func TestE18_Degrade(t *testing.T) {
 		c.run(t, "SELECT * FROM d.t0", "ALTER DATABASE d DEGRADE 2s", insert)
 	})
 }
+
+// Without an mnode master no reports are relayed. The surviving hosts must not keep showing each
+// other's last roles.
+func TestSurvivorsReportTheOutage(t *testing.T) {
+	t.Parallel()
+	c := startRoleCluster(t, []string{"a", "a", "b"})
+	c.awaitMasters(t, 1, 2)
+	c.Arbitrator.StopWith(syscall.SIGKILL)
+	c.Hosts[2].StopWith(syscall.SIGKILL)
+	for _, h := range c.Hosts[:2] {
+		awaitOutput(t, "status -c "+h.Conf, "NO_MASTER cluster.*disaster-recovery")
+	}
+}
