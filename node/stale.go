@@ -86,6 +86,10 @@ func staleTexts(d id.Host, r staleRejection) (description, action string) {
 		return fmt.Sprintf("dnode %d runs on two machines, and this is the second (%s): it does not serve or vote", d, r.reason),
 			fmt.Sprintf("stop tnode here; if dnode %d should run on this machine, stop the other one first, move the contents of dataDir here aside and copy the directory from there", d)
 	}
+	if peer.CauseOf(r.reason) == peer.Abandoned {
+		return fmt.Sprintf("this is a stale data directory of dnode %d (%s): it does not serve or vote", d, r.reason),
+			"the cluster has continued without this host: stop tnode here, keep its data directory, and see docs/guides/disaster-recovery.md"
+	}
 	override := ""
 	if !r.arbitrator.IsZero() { // an operator may override the arbitrator
 		override = "; if you are sure that this directory is current and no newer data exists anywhere: tnode start --trust-directory"

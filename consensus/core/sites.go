@@ -52,7 +52,7 @@ func (DiskDamaged) event() {}
 type sites struct {
 	Placement
 	byUUID  map[id.UUID]PlacedHost
-	several bool // the hosts are in more than one site
+	several bool // the hosts name their sites, which implies more than one
 	ranked  bool // the hosts differ in rank
 	damaged bool // the last DiskDamaged
 	// beaconAge is the time since the mnode's leader was last heard. It advances by ticks, so a

@@ -91,8 +91,9 @@ func withNewLeaderReport(v *meta.View, f meta.Failover, c consensus.Failover) me
 	return f
 }
 
-// failoverMode returns the mode of c, lowered to async if an uneven group may have moved (S2 in
-// docs/internals/sites.md). If c lists only its lowest groups, any higher group may have moved.
+// failoverMode returns the mode of c, lowered to async if it may include a group that does not have
+// half of its voters in each site (S2 in docs/internals/sites.md). c.Ended is sorted by group and
+// limited in length. If it is truncated, every group after its last one is assumed to be included.
 func failoverMode(v *meta.View, c consensus.Failover) consensus.Mode {
 	truncated := len(c.Ended) < c.Groups
 	for _, g := range v.Groups {
@@ -120,7 +121,7 @@ func withOldLeaderReport(f meta.Failover, d consensus.Deposition) meta.Failover 
 	return f
 }
 
-// matchesDeposition reports whether d, in which the host from reports lost leadership, describes f. That
+// matchesDeposition reports whether d, a report of lost leadership by dnode from, describes f. That
 // is the case if from is the former leader, and both name the same ended term of some group.
 func matchesDeposition(f meta.Failover, from id.Host, d consensus.Deposition) bool {
 	return f.From == from && slices.ContainsFunc(d.Ended, func(l consensus.Leadership) bool { return slices.Contains(f.Ended, l) })

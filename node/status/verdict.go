@@ -192,7 +192,7 @@ func explainObstacle(v *meta.View, g meta.Group, reports core.HealthReports, res
 	}
 	object, addReplica := "the metadata", "add a host, with numOfMnodes above 1"
 	if g.ID != id.Mnode {
-		object, addReplica = "database "+g.Database, "run ALTER DATABASE "+g.Database+" REPLICA 2, which needs a second host"
+		object, addReplica = "database "+g.Database, "run ALTER DATABASE "+g.Database+" REPLICA 2, which uses two hosts"
 	}
 	switch result.Obstacle {
 	case core.ObstacleChanging:
