@@ -21,7 +21,7 @@ import (
 // Package plan later adds the missing replicas. The command changes only an unpublished copy of the
 // metadata (meta.View), which the caller owns.
 //
-// Invariant: replica IDs and definition numbers are never reused. The survivors may lack the tail of
+// Invariant: replica IDs, group IDs and definition numbers are never reused. The survivors may lack the tail of
 // every log, so the command skips all that the lost entries may have allocated.
 
 // Recover gives each group one surviving replica as its only voter, after an operator has abandoned
@@ -43,6 +43,10 @@ type Renumbered struct {
 	To    id.Replica
 }
 
+// groupIDGap is the number of group IDs that a recovery skips. If the lost entries allocated even
+// more, package plan replaces each new group that the arbitrator refuses.
+const groupIDGap = 10000
+
 // apply validates all chosen replicas first, so a rejected command changes nothing.
 func (c Recover) apply(v *meta.View, now time.Time) meta.Result {
 	if d, ok := v.Dnode(c.MetadataHost); !ok || d.Dropped {
@@ -60,6 +64,7 @@ func (c Recover) apply(v *meta.View, now time.Time) meta.Result {
 	c.cancelOperations(v)
 	v.History = v.History.Later(c.History)
 	v.LastDefinition += definitionNumberGap
+	v.NextGroup += groupIDGap
 	c.alignDatabases(v, now)
 	return meta.Result{}
 }

@@ -22,7 +22,10 @@ import (
 // arbitrator must have a record of the witness. If a member is unreachable, the group is still
 // empty and is replaced by one on the available hosts. reconcileMembers adds missing members later.
 func (p *planner) createGroup(g meta.Group) {
-	if slices.ContainsFunc(g.Members, p.unavailable) {
+	// The witness is retired if the group's ID was used before, in metadata that tnode recover has lost.
+	witness, _ := g.Witness()
+	retired := p.facts.Retired[Enrollment{g.ID, witness.Replica, witness.UUID}]
+	if retired || slices.ContainsFunc(g.Members, p.unavailable) {
 		hosts, _ := p.facts.AvailableHosts(p.now, p.view)
 		if len(hosts) == 0 {
 			p.addTask(g, "create vgroup", "no data host is reachable")
