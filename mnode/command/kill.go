@@ -15,7 +15,7 @@ import (
 type Kill struct{ Number uint64 }
 
 func (c Kill) apply(v *meta.View, now time.Time) meta.Result {
-	const why = "KILL TRANSACTION was typed"
+	const why = "an operator canceled it"
 	killed := stopRound(&v.Balance, c.Number, now, why) || killSplit(v, c.Number) || endSwitchover(v, c.Number, why)
 	for i := range v.Groups {
 		if m := &v.Groups[i].Move; c.Number != 0 && (m.Number == c.Number || m.Round == c.Number) {

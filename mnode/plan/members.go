@@ -49,6 +49,9 @@ func (p *planner) reconcileMembers(g meta.Group) {
 	change, differs := voterChange(report, want)
 	if !differs {
 		p.maintainLearners(g, report, leader)
+	} else if site := p.vacatedSite(g, meta.HostsOf(want)); site != "" {
+		p.awaitSite(g, site)
+		return
 	}
 	switch {
 	case !differs && len(want)%2 == 1:
@@ -133,7 +136,7 @@ func (p *planner) cancelJoin(g meta.Group, report GroupReport, leader meta.Dnode
 			// Cancel: the arbitrator was replaced, or the dnode is being dropped or has lost its data.
 		case m.Witness, g.Move.HasTarget(m):
 			continue // removeUnneededWitness and moveFailure decide about these
-		case surplus > 0, p.replaceable(g, m):
+		case surplus > 0 && !p.keepsSite(g, m), p.replaceable(g, m):
 			// Cancel: REPLICA was lowered, the move was cancelled, or the host stays offline.
 		default:
 			continue

@@ -69,6 +69,9 @@ func (p *planner) moveFailure(g meta.Group) (failure string, lasting bool) {
 	if n := p.view.DesiredReplicas(g); n != 0 && n != len(g.Move.Hosts) {
 		return fmt.Sprintf("the database was changed to REPLICA %d", n), false
 	}
+	if site := p.vacatedSite(g, g.Move.Hosts); site != "" {
+		return fmt.Sprintf("site %s would lose its last replica", site), true
+	}
 	for _, n := range g.Move.Hosts {
 		d, _ := p.view.Dnode(n)
 		m, there := g.MemberByUUID(d.UUID)

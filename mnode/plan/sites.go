@@ -47,6 +47,38 @@ func (p *planner) twoSites() ([]string, bool) {
 	return sites, len(sites) == 2 && !unlabeled
 }
 
+// vacatedSite returns the site that would lose its last copy of g if only hosts kept their replicas,
+// or "". It applies to two sites and at least two replicas, and ignores copies that are already lost.
+//
+// Invariant: no planned change vacates a site. Otherwise rows that were acknowledged in both sites
+// would not survive the loss of the other one, until spread had copied them back.
+func (p *planner) vacatedSite(g meta.Group, hosts []id.Host) string {
+	sites := p.view.Sites()
+	if len(sites) != 2 || p.targetReplicas(g) < 2 {
+		return ""
+	}
+	for _, m := range g.DataMembers() {
+		site := p.view.SiteOf(m.Dnode)
+		hasCopy := slices.Contains(sites, site) && !m.Joining && !p.lost(m)
+		if hasCopy && !slices.ContainsFunc(hosts, func(n id.Host) bool { return p.view.SiteOf(n) == site }) {
+			return site
+		}
+	}
+	return ""
+}
+
+// keepsSite reports whether the joining member m is the only replacement for its site's last copy.
+func (p *planner) keepsSite(g meta.Group, m meta.Member) bool {
+	others := slices.DeleteFunc(p.stayingMembers(g), func(x meta.Member) bool { return x.Replica == m.Replica })
+	site := p.vacatedSite(g, meta.HostsOf(others))
+	return site != "" && site == p.view.SiteOf(m.Dnode)
+}
+
+// awaitSite adds the task of a change that waits because it would vacate site.
+func (p *planner) awaitSite(g meta.Group, site string) {
+	p.addTask(g, "change members", "site %s would lose its last replica of group %d: waiting until its hosts are online and in sync", site, g.ID)
+}
+
 // mnodesPerSite returns how many replicas of the mnode group g each of two sites should hold: half
 // of NumOfMnodes rounded up, as far as both sites have hosts for them. It returns zero if the cluster
 // does not have two sites and an arbitrator. While a host has no site, it also returns zero if g

@@ -103,6 +103,87 @@ func TestDatabaseIsSpreadWhenSiteReturns(t *testing.T) {
 	w.checkLayouts("aabbw aabbw aabbw abw abw")
 }
 
+// roundsKeepingSites runs n rounds, and fails if a group loses its last voter in site a or b.
+func (w *testCluster) roundsKeepingSites(n int) {
+	w.t.Helper()
+	type groupSite struct {
+		group id.Group
+		site  string
+	}
+	copies := func() map[groupSite]bool {
+		set := map[groupSite]bool{}
+		for _, g := range w.v.Groups {
+			if raft := w.rafts[g.ID]; raft != nil && g.State == meta.Formed {
+				for _, m := range raft.members {
+					if d, _ := w.v.DnodeOf(m.UUID); !m.Witness && !m.Learner {
+						set[groupSite{g.ID, d.Labels.Site}] = true
+					}
+				}
+			}
+		}
+		return set
+	}
+	for range n {
+		before := copies()
+		w.rounds(1, nil)
+		after := copies()
+		for c := range before {
+			if !after[c] {
+				w.t.Fatalf("group %d has lost its last voter in site %s:\n%s", c.group, c.site, w)
+			}
+		}
+	}
+}
+
+func TestSiteKeepsItsLastCopy(t *testing.T) {
+	t.Run("lower REPLICA", func(t *testing.T) {
+		w := newSites(t, "aabb", 4)
+		w.setSiteUp("b", false)
+		w.commit(command.AlterReplica{Name: "d", Replica: 2})
+		w.roundsKeepingSites(60)
+		w.setSiteUp("b", true)
+		w.roundsKeepingSites(60)
+		w.checkLayouts("aabbw abw abw")
+	})
+	for want, c := range map[string]command.Command{
+		"abw abw abw":    command.DropDnode{Dnode: 3},
+		"Babw Babw Babw": command.SetRole{Dnode: 3, Role: meta.Learner},
+	} {
+		t.Run(fmt.Sprintf("%T while the other host is down", c), func(t *testing.T) {
+			w := newSites(t, "aabb", 2)
+			w.hosts[4].up = false
+			w.setSiteUp("a", true)
+			w.commit(c)
+			w.roundsKeepingSites(60)
+			w.setSiteUp("b", true)
+			w.roundsKeepingSites(60)
+			w.checkLayouts(want)
+		})
+	}
+	for _, hosts := range [][]id.Host{{1, 3}, {2, 4}, {4, 2}, {1, 4}, {2, 3}, {1, 2}} {
+		t.Run(fmt.Sprint("move to ", hosts), func(t *testing.T) {
+			w := newSites(t, "aabb", 2)
+			for _, g := range w.v.Vgroups("d") {
+				w.commit(command.MoveGroup{Group: g.ID, Hosts: hosts})
+			}
+			w.roundsKeepingSites(60)
+			w.checkLayouts("aabbw abw abw")
+		})
+	}
+}
+
+// After tnode recover, the arbitrator may have retired a group that the surviving metadata never had.
+func TestNewGroupWithRetiredWitnessIsReplaced(t *testing.T) {
+	w := newSites(t, "ab", 2)
+	reused := w.v.NextGroup
+	w.createNow("late", 2)
+	w.facts.Retired[Enrollment{reused, 3, w.v.Arbitrator.UUID}] = true
+	w.checkLayouts("abw abw abw abw abw")
+	if _, exists := w.v.Group(reused); exists {
+		t.Errorf("group %d was not replaced", reused)
+	}
+}
+
 func TestUnlabeledHostGetsNoReplica(t *testing.T) {
 	w := newSites(t, "ab", 2)
 	w.joinSite("")
@@ -194,7 +275,7 @@ func TestSwitchoverEndsOrRollsBack(t *testing.T) {
 		{"b", "", func(w *testCluster) { w.rafts[3].leader = w.hosts[2].uuid }},
 		{"a", "timed out", func(w *testCluster) { w.now = w.now.Add(switchoverTimeout) }},
 		{"a", "dnode 2 is offline", func(w *testCluster) { w.setSiteUp("b", false) }},
-		{"a", "KILL", func(w *testCluster) { w.commit(command.Kill{Number: w.v.Switchover.Number}) }},
+		{"a", "operator canceled", func(w *testCluster) { w.commit(command.Kill{Number: w.v.Switchover.Number}) }},
 	} {
 		w := newSites(t, "ab", 2)
 		w.commit(command.SetPrimarySite{Site: "a"})
@@ -236,7 +317,7 @@ func TestRandomSiteOperationsConverge(t *testing.T) {
 			case 6:
 				w.newMaster()
 			}
-			w.rounds(rng.IntN(8), nil)
+			w.roundsKeepingSites(rng.IntN(8))
 		}
 		w.setSiteUp("a", true)
 		w.setSiteUp("b", true)

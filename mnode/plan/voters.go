@@ -83,13 +83,18 @@ func (p *planner) needsRebuild(g meta.Group, d meta.Dnode) bool {
 }
 
 // addMissingReplica adds one member to a group with fewer than target replicas, and reports whether it did. It
-// prefers a dnode that has lost its replica; otherwise package balance chooses the host.
+// prefers a dnode that has lost its replica; otherwise package balance chooses the host. If a site's last
+// replica must leave, its replacement is added in that site, even beyond the target.
 func (p *planner) addMissingReplica(g meta.Group, target int) bool {
-	if len(p.stayingMembers(g)) >= target {
+	requiredSite := p.vacatedSite(g, meta.HostsOf(p.stayingMembers(g)))
+	if len(p.stayingMembers(g)) >= target && requiredSite == "" {
 		return false
 	}
 	var hosts []id.Host
 	for _, d := range p.view.CurrentDnodes() {
+		if requiredSite != "" && d.Labels.Site != requiredSite {
+			continue
+		}
 		rebuild := p.needsRebuild(g, d)
 		if rebuild && !p.canAddReplica(g, d) {
 			p.addTask(g, "add replica", "waiting for dnode %d to report", d.ID)
@@ -102,6 +107,10 @@ func (p *planner) addMissingReplica(g meta.Group, target int) bool {
 		if p.canAddReplica(g, d) {
 			hosts = append(hosts, d.ID)
 		}
+	}
+	if len(hosts) == 0 && requiredSite != "" {
+		p.awaitSite(g, requiredSite)
+		return false
 	}
 	if len(hosts) == 0 {
 		if offline := slices.IndexFunc(p.view.CurrentDnodes(), func(d meta.Dnode) bool { return p.eligibleWhenReady(g, d) }); offline >= 0 {
@@ -191,15 +200,15 @@ func (p *planner) partitionMembers(g meta.Group, report GroupReport, leader meta
 	// New members displace current voters, but at least one current voter stays.
 	if n := max(target-len(caughtUp), 1); len(keep) > n {
 		var others []meta.Member
-		keep, others = p.trimVoters(g, keep, n, report, leader)
+		keep, others = p.trimVoters(g, keep, caughtUp, n, report, leader)
 		leave = append(leave, others...)
 	}
 	return append(keep, caughtUp...), leave
 }
 
-// trimVoters selects n voters of list to keep. It prefers, in this order, move targets, reachable
-// members, members in sync, the choice of package balance, and the leader.
-func (p *planner) trimVoters(g meta.Group, list []meta.Member, n int, report GroupReport, leader meta.Dnode) (keep, others []meta.Member) {
+// trimVoters selects n voters of list to keep beside the added ones. It prefers, in this order, move
+// targets, reachable members, members in sync, the choice of package balance, and the leader.
+func (p *planner) trimVoters(g meta.Group, list, added []meta.Member, n int, report GroupReport, leader meta.Dnode) (keep, others []meta.Member) {
 	leaderFirst := slices.SortedFunc(slices.Values(list), func(a, b meta.Member) int {
 		return cmp.Or(-compareBool(a.UUID == leader.UUID, b.UUID == leader.UUID), cmp.Compare(a.Replica, b.Replica))
 	})
@@ -214,7 +223,7 @@ func (p *planner) trimVoters(g meta.Group, list []meta.Member, n int, report Gro
 	// Take the group out of the layout, and place n replicas as if they were new.
 	group := p.facts.balanceGroup(p.view, g)
 	p.layout().Remove(group)
-	group.Hosts = nil
+	group.Hosts = meta.HostsOf(added)
 	stay := p.layout().Place(group, n, ranked)
 	for _, m := range list {
 		if slices.Contains(stay, m.Dnode) {
