@@ -244,6 +244,9 @@ func printLosses(out io.Writer, losses []recovery.Loss) {
 	}
 	w.Flush() //nolint:errcheck // it writes to a terminal
 	fmt.Fprintln(out, "\nAn entry contains one or more statements.")
+	if slices.ContainsFunc(losses, func(l recovery.Loss) bool { return l.Group == id.Mnode && (!l.Counted || l.MaxLost > 0) }) {
+		fmt.Fprintln(out, "Databases and hosts that were added in lost metadata entries are lost too, and may not be\nlisted above. Changes to users, passwords and grants in those entries are undone.")
+	}
 	if uncounted {
 		fmt.Fprintln(out, "Where the loss is unknown, all writes up to the last moment in mode sync are kept.\nLater writes, in mode async or sync-recover, may be lost.")
 	}

@@ -197,6 +197,10 @@ func (h *StoppedHost) permissionError(a arbitrator, m peer.Message) error {
 		h.replacesEarlier = h.replacesEarlier || !s.Directory.IsZero()
 		return nil
 	case peer.OtherAlive:
+		if _, known := h.view.DnodeOf(s.Directory); !known {
+			return fmt.Errorf("%s is connected to the arbitrator at %s, and joined after this host's last metadata: it is not lost, and may have newer data; "+
+				"run tnode status there, and back up what it serves; a recovery here requires stopping it, and abandons its data", other, a.addr)
+		}
 		return fmt.Errorf("%s is connected to the arbitrator at %s: it is not lost; start this host, and run tnode status (if the other host has just lost power, try again in half a minute)", other, a.addr)
 	case peer.OtherContinued:
 		return fmt.Errorf("%w: tnode recover allowed %s to continue alone on %s, according to the arbitrator at %s",

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
@@ -63,7 +64,7 @@ func newTestRecovery(t *testing.T, list ...arbitrator) *StoppedHost {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = record.Close() })
-	r := &StoppedHost{record: record, survivors: make([]survivor, 1), arbitrators: list, frames: make(chan frame, 16), responded: map[id.UUID]bool{}}
+	r := &StoppedHost{record: record, view: &meta.View{}, survivors: make([]survivor, 1), arbitrators: list, frames: make(chan frame, 16), responded: map[id.UUID]bool{}}
 	r.net = peer.NewNet(peer.Config{Key: peer.NewKey(), OnFrame: func(from peer.Remote, _ peer.Class, msgs []peer.Message) {
 		r.frames <- frame{from.UUID, msgs}
 	}}, testIdentity, slog.New(slog.DiscardHandler))
