@@ -145,15 +145,15 @@ func (m *Machine) pruneTombstones(c *cluster, by *replica) {
 	}
 }
 
-// Budget is the usage of the memory budget that all clusters share.
+// Budget is the usage of the common pool.
 type Budget struct {
 	Common int `json:"common_bytes"` // bytes in use
 	Limit  int `json:"common_limit_bytes"`
 }
 
-// Full reports whether the shared budget is too small for another group. Clusters can then grow
+// Full reports whether the common pool is too small for another group. Clusters can then grow
 // only within their own share.
 func (b Budget) Full() bool { return b.Common+groupBytes > b.Limit }
 
-// Budget returns the usage of the shared budget.
+// Budget returns the usage of the common pool.
 func (m *Machine) Budget() Budget { return Budget{Common: m.common, Limit: m.cfg.Common} }

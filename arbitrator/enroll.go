@@ -112,7 +112,8 @@ func (m *Machine) refuseHost(c id.Cluster, from id.UUID, rep *replica, msg *peer
 	m.respond(rep, from, out)
 }
 
-// enroll creates or retires a record. It is idempotent.
+// enroll handles KindEnroll, which creates a record, and KindRetire, which retires one. It confirms
+// or refuses the request, and is idempotent.
 func (m *Machine) enroll(r *Received, msg *peer.Message) {
 	key := Key{r.Cluster, msg.Group, msg.To}
 	rep, retire := m.lookup(key), msg.Kind == peer.KindRetire
@@ -120,7 +121,7 @@ func (m *Machine) enroll(r *Received, msg *peer.Message) {
 	switch {
 	case r.To != m.self || msg.Enroll.Witness != m.self:
 		why = peer.WrongWitness
-	case r.ClusterLimit:
+	case r.ClusterLimit: // an unknown cluster beyond MaxClusters; it has nothing to retire
 		if !retire {
 			why = peer.Full
 		}
@@ -129,7 +130,7 @@ func (m *Machine) enroll(r *Received, msg *peer.Message) {
 	case retire && rep != nil && rep.Retired, !retire && rep != nil && !rep.Retired:
 		// The record is already in the requested state.
 	case !retire && rep != nil:
-		why = peer.Retired // R24
+		why = peer.Retired // a retired id is never enrolled again (R24)
 	case retire:
 		rep = m.retire(key, rep)
 	default:
@@ -163,7 +164,7 @@ func (m *Machine) admit(key Key) (*replica, peer.Refusal) {
 	}
 	c.full = false
 	rep := &replica{Record: Record{Key: key}, changed: mustSync}
-	m.expirePermission(c)
+	m.expirePermission(c) // the cluster has a leader, so a permission for tnode recover expires
 	m.add(c, rep)
 	m.queueChanges(rep, nil)
 	m.report(false, "replica enrolled", key)
@@ -203,5 +204,5 @@ func (m *Machine) makeTombstone(c *cluster, rep *replica) {
 	rep.changed = mustSync
 	m.queueChanges(rep, nil)
 	c.updateDropped(rep.Group)
-	m.trim(c, 0)
+	m.trim(c, 0) // evict old dropped groups if c exceeds its share of memory
 }

@@ -42,7 +42,7 @@ func DefaultConfig() Config {
 	return Config{Election: 500 * time.Millisecond, MaxGroups: 4096, Share: 36 << 10, Common: 28 << 20, Runs: recordRuns, RecoveryWait: 5 * time.Second}
 }
 
-// Key names one record: the vote of one replica id of one group of one cluster.
+// Key identifies a Record. Replica is the arbitrator's own replica ID in the group.
 type Key struct {
 	Cluster id.Cluster
 	Group   id.Group

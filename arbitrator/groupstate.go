@@ -24,7 +24,7 @@ import (
 type activity struct {
 	lastLeader  time.Duration // last message from the leader of the record's term
 	lastEngaged time.Duration // last such message while the arbitrator was not idle
-	// firstVoteRequest and lastVoteRequest delimit the latest series of vote requests with no message from a
+	// firstVoteRequest and lastVoteRequest delimit the latest sequence of vote requests with no message from a
 	// leader since.
 	firstVoteRequest, lastVoteRequest time.Duration
 }
@@ -58,7 +58,7 @@ func (m *Machine) voteRetryWindow(c id.Cluster) time.Duration {
 	return max(minVoteRetryWindow, voteRetryElections*m.electionTimeout(c))
 }
 
-// recordVoteRequest records a vote request. It starts a new series if the previous request is older
+// recordVoteRequest records a vote request. It starts a new sequence if the previous request is older
 // than retryWindow.
 func (a *activity) recordVoteRequest(now, retryWindow time.Duration) {
 	if a.firstVoteRequest == 0 || now-a.lastVoteRequest > retryWindow {
@@ -145,8 +145,9 @@ func (r *replica) inferState(s *connView) groupState {
 	return groupInSync
 }
 
-// activeRecord returns the live record of a group that a leader contacted last, or nil if there is
-// none. A group has two live records while the arbitrator's replica is being replaced.
+// activeRecord returns the live (not retired) record of a group that a leader contacted last, or
+// nil if there is none. A group has two live records while the arbitrator's replica is being
+// replaced.
 func activeRecord(replicas map[id.Replica]*replica) (last *replica) {
 	for _, rep := range replicas {
 		if !rep.Retired && (last == nil || rep.activity.lastLeader > last.activity.lastLeader) {

@@ -11,9 +11,10 @@ import (
 
 // This file has the bounded queue between the network and the server's loop. The goroutine of each
 // connection puts its frames, and blocks while its cluster's queue is full. The loop takes a fair
-// share from every cluster, in order. intake.mu guards all queues.
+// share from every cluster, in order. intake.mu guards all queues. Rule R11b is in
+// docs/internals/quorum.md.
 
-// Limits on the frames queued for the machine.
+// Limits on the frames queued for the server's loop.
 const (
 	maxFrames        = 64   // frames per cluster; more block the connection (R11b)
 	maxClusterQueued = 8192 // messages per cluster; a single frame may exceed this

@@ -16,9 +16,9 @@ import (
 // docs/internals/quorum.md.
 //
 // A vote record is all that the arbitrator stores as a member of one Raft group: its term, its vote
-// and the last log position. The group counts it as a replica, hence the name of its type.
+// and the last log position. The group counts it as a replica, so its type is named replica.
 //
-//	enrolled ──▶ votes ── evidently lost state ──▶ tainted: never votes again
+//	enrolled ──▶ votes ── lost acknowledged state ──▶ tainted: never votes again
 //	               └───── removed from its group ──▶ retired: only a tombstone remains
 
 // Machine decides which state the arbitrator stores and how it responds. It reads no clock, starts
@@ -320,7 +320,7 @@ func (m *Machine) queueChanges(rep *replica, err error) {
 	if rep.changed == unchanged {
 		return
 	}
-	rep.trimRuns(m.cfg.Runs)
+	rep.trimRuns(m.cfg.Runs) // a run is a range of log entries with the same term
 	if !rep.inDirty {
 		rep.inDirty = true
 		m.dirty = append(m.dirty, rep)

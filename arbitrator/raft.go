@@ -14,8 +14,9 @@ import (
 )
 
 // This file handles votes, heartbeats and feeds (a leader's log positions) inside Machine.Step. No
-// Raft node outlives a message: run builds one from the record, steps the message and copies the
-// changes back. Every response goes through respond, which holds it until the record is durable.
+// Raft node outlives a message: run builds one from the vote record (the arbitrator's term, vote
+// and log position in one group), steps the message and copies the changes back. Every response
+// goes through respond, which holds it until the record is durable.
 //
 // A leader's heartbeat or feed may request a lease, during which requests for a vote in a later
 // term are ignored. Rules such as R26 are in docs/internals/quorum.md.

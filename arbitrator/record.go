@@ -182,8 +182,8 @@ func (s storage) InitialState() (*raftpb.HardState, *raftpb.ConfState, error) {
 	}, &raftpb.ConfState{}, nil
 }
 
-// onlyVoter returns the configuration for a jump. The library accepts a snapshot only if its
-// configuration includes the recipient.
+// onlyVoter returns the configuration for the snapshot behind Record.jump. The library accepts a
+// snapshot only if its configuration includes the recipient.
 func onlyVoter(r id.Replica) *raftpb.ConfState {
 	return &raftpb.ConfState{Voters: []uint64{uint64(r)}}
 }

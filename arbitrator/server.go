@@ -22,7 +22,9 @@ import (
 )
 
 // This file has the Server, the shell that performs the machine's I/O. One loop takes frames from
-// the intake, steps the machine, hands its Writes to the WAL and reports finished syncs back to it.
+// the intake queue, steps the machine, appends its Writes (changed vote records) to the WAL and reports
+// finished syncs to the machine. A frame is a list of messages from one host.
+//
 // The generation is the number of durable Writes. Hosts remember it to detect that the arbitrator's
 // data directory was restored from an old copy. Rules such as R30 are in docs/internals/quorum.md.
 

@@ -229,8 +229,8 @@ func (st Status) Findings() []alarm.Finding {
 		add(alarm.DiskHung, "arbitrator", "disk is not responding: "+st.Disk.String(),
 			"check dmesg and the underlying storage; clusters in sync do not need the arbitrator meanwhile")
 	}
-	if full := st.full(); full != "" {
-		add(alarm.ArbitratorFull, "arbitrator", full+"; existing votes are not affected",
+	if limit := st.reachedLimit(); limit != "" {
+		add(alarm.ArbitratorFull, "arbitrator", limit+"; existing votes are not affected",
 			"move some clusters to another arbitrator (ALTER CLUSTER ARBITRATOR); if unknown clusters caused this, create an enrolment key (tarbitrator key) and, while all data hosts are up, stop the arbitrator, move the contents of its directory aside and start it with --enrol-key: it is enrolled again automatically")
 	}
 	out = append(out, st.staleFindings()...)
@@ -266,8 +266,8 @@ func unverified(object, description string) alarm.Finding {
 	}
 }
 
-// full describes the capacity limit that is reached, or returns "" if none is.
-func (st *Status) full() string {
+// reachedLimit describes the capacity limit that is reached, or returns "" if none is.
+func (st *Status) reachedLimit() string {
 	switch {
 	case len(st.Clusters) >= MaxClusters:
 		return fmt.Sprintf("the limit of %d clusters is reached", len(st.Clusters))

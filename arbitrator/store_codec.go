@@ -22,7 +22,8 @@ import (
 // rewritten as a whole. Decoding happens only in OpenStore, before the Store is shared.
 //
 // A survivor is the host that was last permitted to continue without the others. A run is a range
-// of log entries with the same term.
+// of log entries with the same term. The generation counts the durable writes of vote records. Rules
+// such as R25 are in docs/internals/quorum.md.
 
 // The slot kinds, stored in the first byte of a slot's Meta.
 const (

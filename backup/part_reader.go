@@ -67,6 +67,8 @@ func beginPart(from io.Reader) (*partReader, error) {
 	return r, nil
 }
 
+// next reads and checks one frame, and adds it to r.summary and the running SHA-256. The frame is
+// hashed after record, because the sum in an end frame covers only the bytes before that frame.
 func (r *partReader) next() (Frame, error) {
 	f, err := ReadFrame(r.from)
 	if err != nil {

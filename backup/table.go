@@ -18,7 +18,8 @@ import (
 // This file encodes and decodes the payloads of KindStable and KindTables frames. A KindTables
 // payload has the counts of its tables and rows, followed by the tables, compressed with DEFLATE.
 // Each table carries its own columns and tags, so a frame can be decoded without any other.
-// values.go encodes the columns. Table.Clip and Stable.Merge adjust the decoded values.
+// values.go encodes the columns. Table.Clip restricts a decoded table to a time range, and
+// Stable.Merge combines two schemas of a super table.
 
 // Stable is the definition of a super table.
 type Stable struct {
@@ -179,6 +180,7 @@ func (f Frame) Counts() (tables, rows uint64, err error) {
 // memory. The result is bounded, and meaningless if Tables fails.
 func (f Frame) UnpackedBytes() int {
 	packed := newPayloadReader(f.Payload)
+	// Skip the counts of tables and rows.
 	packed.UpTo(maxUncompressedBytes)
 	packed.UpTo(maxUncompressedBytes)
 	n, _ := io.CopyN(io.Discard, flate.NewReader(bytes.NewReader(packed.Rest())), maxUncompressedBytes) // Tables reports the error

@@ -107,6 +107,7 @@ func (r *payloadReader) readValues(c sql.Column, rows int) sql.Values {
 	return v
 }
 
+// readTexts decodes a string column into v: the length of each value, and then the bytes of all.
 func (r *payloadReader) readTexts(v *sql.Values, rows int) {
 	if rows > len(r.Rest()) {
 		r.Fail(unpack.ErrShort)
@@ -166,6 +167,7 @@ func decimalPlaces(list []float64, single bool) byte {
 	return noDecimal
 }
 
+// readFloats decodes the output of appendFloats.
 func (r *payloadReader) readFloats(rows int, single bool) []float64 {
 	digits := r.Byte()
 	if digits == noDecimal {

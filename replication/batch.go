@@ -56,7 +56,7 @@ func (c *Counts) Add(o Counts) {
 
 // transfer holds the state of one action that delivers batches to the sink.
 type transfer struct {
-	*Sender      // owns the state that outlives the action: stream, sinkState, batch and uncounted
+	*Sender      // owns the state that outlives the action: stream, sinkState, lastTask and uncounted
 	began        time.Time
 	sink         delta.Sink            // tells package delta how to route and filter rows
 	resyncCutoff hlc.Timestamp         // for Compare, the newest row version to compare; otherwise zero
@@ -108,7 +108,7 @@ func (s *Sender) ship(ctx context.Context) (e Shipped, _ error) {
 			return e, err
 		}
 	}
-	s.batch = Task{Action: Ship, First: after + 1, Last: b.Last}
+	s.lastTask = Task{Action: Ship, First: after + 1, Last: b.Last}
 	if _, err := t.deliver(ctx, b); err != nil {
 		t.savePartialCounts()
 		return e, err
@@ -144,7 +144,7 @@ func (s *Sender) compare(ctx context.Context) (e Compared, _ error) {
 	t, v, resyncStart := s.newTransfer(), s.cfg.Vnode, s.stream.ResyncStart
 	t.resyncCutoff = resyncStart.HLCTime
 	e.Cursor = s.stream.Resync.Cursor
-	s.batch = Task{Action: Compare, First: resyncStart.Index, Last: resyncStart}
+	s.lastTask = Task{Action: Compare, First: resyncStart.Index, Last: resyncStart}
 	b, bytesRead, err := delta.ResyncStep(ctx, v, &e.Cursor, resyncStart, s.stream.BatchBytes(), t.sink)
 	if err != nil {
 		return e, err
@@ -165,7 +165,7 @@ func (s *Sender) compare(ctx context.Context) (e Compared, _ error) {
 }
 
 // confirm sends an empty delivery to the given vgroups of the sink, which moves their checkpoints to
-// Stream.LastShipped.
+// Stream.LastShipped. At the start of a resync (phase Resetting), a checkpoint may move backwards.
 func (s *Sender) confirm(ctx context.Context, vgroups []int) (Confirmed, error) {
 	t := s.newTransfer()
 	b := &delta.Batch{Payloads: make([][]delta.Payload, len(t.checkpoints)), Last: s.stream.LastShipped}
@@ -183,12 +183,12 @@ func (s *Sender) confirm(ctx context.Context, vgroups []int) (Confirmed, error) 
 // that accepted those rows will not receive them again.
 func (t *transfer) savePartialCounts() {
 	c := t.counts.RowCounts
-	t.uncounted[t.batch.Action].Add(Counts{Sent: c.Stored + c.TooOld + c.Dropped, RowCounts: c})
+	t.uncounted[t.lastTask.Action].Add(Counts{Sent: c.Stored + c.TooOld + c.Dropped, RowCounts: c})
 }
 
 // finish reports a delivered batch to Config.Done, including the counts of earlier failed attempts.
 func (t *transfer) finish(lag time.Duration) {
-	if task := t.batch; t.cfg.Done != nil {
+	if task := t.lastTask; t.cfg.Done != nil {
 		task.Ended, task.Lag, task.Counts = t.cfg.Now(), max(lag, 0), t.counts
 		task.Add(t.uncounted[task.Action])
 		t.uncounted[task.Action] = Counts{}
@@ -235,6 +235,8 @@ func (t *transfer) deliver(ctx context.Context, b *delta.Batch) (differ []delta.
 }
 
 // deliverTo sends one vgroup its payloads of b. The last one advances the vgroup's position.
+// Each delivery carries the vgroup's next checkpoint. That includes Omitted, the clusters whose rows
+// were left out because they have their own pipes to the sink.
 func (t *transfer) deliverTo(ctx context.Context, vgroup int, b *delta.Batch) (result vgroupResult) {
 	for i, p := range b.Payloads[vgroup] {
 		d := delta.Delivery{

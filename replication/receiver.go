@@ -114,6 +114,7 @@ func (r Receiver) Deliver(ctx context.Context, req DeliveryRequest) (delta.Deliv
 	return forward[delta.DeliveryResult](ctx, r.Host, MethodDeliver, req)
 }
 
+// forward calls method on the leader of req.Group, and decodes the response.
 func forward[T any](ctx context.Context, h Host, method string, req DeliveryRequest) (result T, _ error) {
 	body, err := req.Encode()
 	if err == nil {
@@ -165,7 +166,8 @@ func (r Receiver) status(ctx context.Context, v *vnode.Vnode, of op.StreamID) (v
 	return s, nil
 }
 
-// directSources returns the origins that have recently delivered to a vgroup of the cluster sink.
+// directSources returns the clusters that have delivered within directTimeout, according to the
+// checkpoints of one vgroup. sink is the current Host.Origin; streams to another one are ignored.
 func directSources(checkpoints map[op.StreamID]op.StreamCheckpoint, sink id.Cluster, now time.Time) (origins []id.Cluster) {
 	for stream, checkpoint := range checkpoints {
 		if stream.Sink == sink && now.Sub(checkpoint.LastDelivery.Time()).Abs() < directTimeout {

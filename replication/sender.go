@@ -65,7 +65,7 @@ type Sender struct {
 	event      Event             // result of the last effect
 	sinkState  HandshakeResponse // the sink's last handshake response
 	skew       time.Duration     // clock offset of the sink, measured in that handshake
-	batch      Task              // most recently started batch
+	lastTask   Task              // most recently started batch
 	lastLogged Status            // the status that logChanges saw last
 	tables     delta.TableCache  // saves catalog lookups from one batch to the next
 	// uncounted holds the counts of failed batches that are not yet reported, indexed by Action.
@@ -190,7 +190,7 @@ func (s *Sender) checkpointsInLog(ctx context.Context, checkpoints []op.StreamCh
 		position := checkpoint.Furthest()
 		unchanged := i < len(previous) && position == previous[i].Furthest()
 		alreadyVerified := unchanged && !s.stream.lastHandshake.CheckpointNotInLog
-		if alreadyVerified || position == s.batch.Last {
+		if alreadyVerified || position == s.lastTask.Last {
 			continue // do not look it up: its entry may be compacted by now
 		}
 		if found, err := s.hasPosition(ctx, position, pin); !found {
@@ -210,9 +210,9 @@ func progressOf(pin apply.RetentionPin) (p Progress) {
 }
 
 // hasPosition reports whether the sink's position p is in this log or is too old to matter.
-func (s *Sender) hasPosition(ctx context.Context, p op.Position, h apply.RetentionPin) (bool, error) {
+func (s *Sender) hasPosition(ctx context.Context, p op.Position, pin apply.RetentionPin) (bool, error) {
 	switch {
-	case p.Index == 0, p.Index < h.Confirmed.Index, p == h.Confirmed:
+	case p.Index == 0, p.Index < pin.Confirmed.Index, p == pin.Confirmed:
 		return true, nil
 	case p.Index > s.cfg.Vnode.Applied():
 		return false, nil

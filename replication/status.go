@@ -78,10 +78,10 @@ func (s *Sender) publishStatus(now time.Duration) {
 	}
 	// Suggest entries to exclude only if the sink refused the last batch. In a resync, only a single
 	// table can be excluded.
-	if retry.Cause == Refused && retry.Action == s.batch.Action && (retry.Action == Ship || retry.Table != "") {
+	if retry.Cause == Refused && retry.Action == s.lastTask.Action && (retry.Action == Ship || retry.Table != "") {
 		next.Skip = meta.Skip{
 			Pipe: s.cfg.Pipe.Name, Number: s.cfg.Pipe.Number, Database: s.cfg.Handshake.Database, Group: s.cfg.Vnode.Group(),
-			Table: retry.Table, First: s.batch.First, Last: s.batch.Last.Index, Reason: retry.Text,
+			Table: retry.Table, First: s.lastTask.First, Last: s.lastTask.Last.Index, Reason: retry.Text,
 		}
 		if retry.Table != "" { // later rows of the table would stop the stream again
 			next.Skip.Last = s.cfg.Vnode.Applied()

@@ -95,7 +95,7 @@ const (
 // retention pin, so its JSON names must not change. Each handshake is checked against the first three
 // fields (findResyncCause).
 type Progress struct {
-	Fingerprint    string   `json:"Sink"`      // of the handshake before the last Confirm; empty until a resync start is confirmed
+	Fingerprint    string   `json:"Sink"`      // the fingerprint as of the last Confirm; empty until a resync start is confirmed
 	Resyncs        uint32   `json:",omitzero"` // resyncs that an operator had requested by then
 	DeliveryCounts []uint64 `json:"Counts"`    // lower bounds of the sink's StreamCheckpoint.Count values
 	Resync         Resync   `json:"Repair,omitzero"`
@@ -265,7 +265,7 @@ func (s *Stream) onResyncStarted(e ResyncStarted) {
 	s.continueFrom(e.Pin)
 	s.Progress = Progress{Resync: Resync{Pass: 1, Why: s.resyncCause}}
 	s.resyncIncoming = false
-	s.pending.compare = true // compare first: rows may fail with Gap until the drops are sent
+	s.pending.compare = true // compare first: shipping may fail with Gap until the sink learns of dropped objects
 }
 
 // continueFrom resets the stream's log positions to those of a retention pin.
@@ -408,8 +408,8 @@ func (s *Stream) next(now time.Duration, latest id.Index) Effect {
 	return Effect{Action: Wait, Until: s.due.handshake, WakeOnNewEntry: true}
 }
 
-// confirm returns a Confirm effect for the vgroups whose position is less than below. They received
-// no rows in recent batches, and would otherwise pin the log forever.
+// confirm returns a Confirm effect for the sink's vgroups whose checkpoint is before the given index.
+// They received no rows in recent batches, and would otherwise pin the log forever.
 func (s *Stream) confirm(below id.Index) Effect {
 	e := Effect{Action: Confirm}
 	for i, checkpoint := range s.Checkpoints {

@@ -58,7 +58,7 @@ func (v *Vnode) SetPipes(ctx context.Context, pipes []uint64) error {
 // called on it. piped says whether the caller knows of an outgoing pipe; if not, nothing is proposed.
 func (v *Vnode) EnsureRemovalsReplicate(ctx context.Context, piped bool) (err error) {
 	if on, _ := v.OutgoingPipes(); piped && !on {
-		_, err = v.Propose(ctx, op.KindSetPipes, []byte{op.PipesExist})
+		_, err = v.Propose(ctx, op.KindSetPipes, []byte{op.PipesNonEmpty})
 	}
 	return err
 }

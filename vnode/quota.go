@@ -69,6 +69,7 @@ func (v *Vnode) childBytes(name string, u *op.Using) int64 {
 	return catalog.TableBytes(name) + catalog.TagBytes(slots, u.Tags)
 }
 
+// insertGrowth returns the catalog memory of the child tables that an insert creates.
 func (v *Vnode) insertGrowth(tables []op.TableRows) (bytes int64) {
 	counted := map[string]bool{}
 	for i := range tables {
@@ -120,12 +121,12 @@ func (v *Vnode) resultAtCatalogLimit(ctx context.Context, s op.Statement, refusa
 	return apply.Outcome{}, fault.ErrTableExists
 }
 
-// freeTombstones is how many range tombstones a table may get regardless of the limit, so that
+// exemptTombstones is how many range tombstones a table may get regardless of the limit, so that
 // DELETE can still free a full disk.
-const freeTombstones = 4
+const exemptTombstones = 4
 
 // CheckDelete returns a fault.ErrCatalogFull if the catalog is at its limit and cmd would add a range
-// tombstone to a table that already has freeTombstones. cmd must be a result of SelectTables, which
+// tombstone to a table that already has exemptTombstones. cmd must be a result of SelectTables, which
 // fixes the set of tables that it affects. CheckDelete reserves nothing.
 func (v *Vnode) CheckDelete(cmd op.Delete) error {
 	s, err := v.acquireState()
@@ -143,7 +144,7 @@ func (v *Vnode) CheckDelete(cmd op.Delete) error {
 	defer view.Close()
 	for _, t := range tables {
 		// The first series of a table has all of its tombstones.
-		if old := catalog.RangeTombstonesOf(view.Records, store.Series(t.ID)); len(old) >= freeTombstones && len(old.With(newest)) > len(old) {
+		if old := catalog.RangeTombstonesOf(view.Records, store.Series(t.ID)); len(old) >= exemptTombstones && len(old.With(newest)) > len(old) {
 			return fmt.Errorf("%w; or delete one range that covers the earlier ones, because a table already has %d separate deleted ranges", refusal, len(old))
 		}
 	}

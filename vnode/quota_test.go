@@ -164,11 +164,11 @@ func TestDeleteAtCatalogLimit(t *testing.T) {
 	single := func(i int64) op.Delete {
 		return op.Delete{Table: "st", Stable: true, Range: block.Range{From: testNow.UnixMilli() + 2*i, To: testNow.UnixMilli() + 2*i + 1}}
 	}
-	for i := range int64(freeTombstones) {
+	for i := range int64(exemptTombstones) {
 		s.must(s.CheckDelete(single(i)))
 		s.run(single(i))
 	}
-	if err := s.CheckDelete(single(freeTombstones)); !errors.Is(err, fault.ErrCatalogFull) || !strings.Contains(err.Error(), "delete one range that covers the earlier ones") {
+	if err := s.CheckDelete(single(exemptTombstones)); !errors.Is(err, fault.ErrCatalogFull) || !strings.Contains(err.Error(), "delete one range that covers the earlier ones") {
 		t.Errorf("one more range: got %v, want ErrCatalogFull with advice", err)
 	}
 	s.must(s.CheckDelete(op.Delete{Table: "p", Range: block.Range{From: math.MinInt64, To: testNow.UnixMilli() + 1}}))

@@ -17,7 +17,7 @@ import (
 
 // This file finds and repairs rows that the local disk has lost. A damaged range is a time range of
 // one series (the rows of one table) in which rows may be missing. The receiver of most methods, state,
-// is the replica's open store and state machine.
+// is the replica's open store and state machine (state.go).
 //
 //   - Scrub reads all files, to find corruption before a query does.
 //   - retryAfterRepair runs a read again once the damage that it encountered is repaired.

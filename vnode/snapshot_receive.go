@@ -113,14 +113,15 @@ func (r *snapshotReceiver) Write(chunk, _ []byte) error {
 	return r.fail(eachPair(chunk, r.LastKey, r.add))
 }
 
-// add loads one key-value pair, whose encoding is whole. It saves the progress after each file.
-func (r *snapshotReceiver) add(key, value, whole []byte) error {
+// add loads one key-value pair, and adds its encoded form to the checksum. It saves the progress
+// after each file.
+func (r *snapshotReceiver) add(key, value, encoded []byte) error {
 	if r.loader.EndsFile(key) || r.syncedKey == nil {
 		if err := r.sync(); err != nil {
 			return err
 		}
 	}
-	r.hash.Write(whole)
+	r.hash.Write(encoded)
 	r.LastKey = append(r.LastKey[:0], key...)
 	return r.loader.Add(key, value)
 }

@@ -25,7 +25,7 @@ import (
 // Write executes a statement on the group's leader, and returns once it is committed and applied
 // there. If ctx ends before the statement is proposed, it is never executed.
 //
-// An error of this package means that nothing was stored. Write also returns errors of package
+// An error of package fault means that nothing was stored. Write also returns errors of package
 // consensus:
 //
 //   - NotLeaderError: forward the statement to the leader.

@@ -26,7 +26,7 @@ import (
 //	its leader's process has exited                      peerExited (R32)
 //	its leader's disk hangs                              handleHung (R43)
 //	two candidates have split the vote                   breakTie (R32)
-//	its turn has come, in a cluster with sites           scheduleCampaign (S4)
+//	its turn has come, in a cluster with sites           scheduleCampaign (sites.go)
 //
 // Invariants: only a formed voter that has not failed campaigns (canLead), and never while it
 // installs a snapshot (route). This file does not influence which candidate may win, so a needless
@@ -235,7 +235,7 @@ func (m *Machine) tickRaft(g *group) {
 // g.role and g.term date from the last drain, and an earlier message in this Step may have ended
 // the leadership.
 func (m *Machine) sendHeartbeats(g *group) {
-	if !g.leading() || g.hardTerm() != g.term {
+	if !g.leading() || g.raftTerm() != g.term {
 		return
 	}
 	for _, r := range slices.Sorted(maps.Keys(g.progress)) {

@@ -10,6 +10,9 @@ import (
 // effects that it returns. A ticket is a request ID that the shell chooses and the response
 // repeats. Hosts and arbitrators are identified by the UUIDs of their data directories. Rules such
 // as R40 are in docs/internals/quorum.md.
+//
+// The shell is the caller of Step, which does all I/O. A few more events and effects are declared
+// with their features, in copies.go, failover.go, healthcheck.go and sites.go.
 
 // An Event is an input to the machine. The shell passes events to Machine.Step in the order in
 // which they happened.
@@ -86,7 +89,7 @@ type (
 	Attach struct {
 		Group    id.Group
 		Applied  id.Index // StateMachine.Applied
-		Retained id.Index // as After of Retain
+		Retained id.Index // entries above it are pinned, as by Retain
 	}
 
 	// Form reports that the mnode has committed the group as formed, which activates the

@@ -21,14 +21,14 @@ import (
 // A host failure moves many groups, but operators should see one event. The new leader builds it in
 // these steps:
 //
-//  1. When a group loses its leader, recordEnd saves the time and the likely cause in the group.
+//  1. When a group loses its leader, recordLeaderEnd saves the time and the likely cause in the group.
 //  2. When this host wins the group, recordElection adds it to the pendingFailover for the old
 //     leader. The first such group creates that record.
-//  3. recordWrite adds the time of the first committed write, which ends the outage for clients.
+//  3. recordFirstWrite adds the time of the first committed write, which ends the outage for clients.
 //  4. reportLeaderChanges emits FailedOver a second after the first election, and again whenever
 //     the record has changed. Once the record is complete, it is logged and deleted.
 //
-// The old leader collects its lost groups in the same way (recordLoss), and emits one Deposed.
+// The old leader collects its lost groups in the same way (recordDeposition), and emits one Deposed.
 
 // A Leadership is one term of one group. At most one host leads in a term (I1), so it identifies a
 // leader change.
@@ -47,7 +47,7 @@ type Failover struct {
 	At         time.Time    // when the first group was won, by this host's clock
 	Heard      time.Time    // last message from the old leader, by the same clock
 	Cause      Cause
-	Mode       Mode // at the time of the change
+	Mode       Mode // replication mode (such as ModeSync) at the time of the change
 	// Detection is the time from the old leader's last message to the first campaign.
 	// Vote is the time from then until all groups had a leader. FirstWrite is the time
 	// from the old leader's last message to the first committed client write, or zero if
@@ -132,9 +132,9 @@ type failoverTracker struct {
 
 // ---- follower ----
 
-// recordEnd records the end of a leadership and the start of the first campaign. It must run before
+// recordLeaderEnd records the end of a leadership and the start of the first campaign. It must run before
 // g.leader and g.term are updated.
-func (m *Machine) recordEnd(g *group, lead id.Replica, role raft.StateType) {
+func (m *Machine) recordLeaderEnd(g *group, lead id.Replica, role raft.StateType) {
 	if g.leader != 0 && lead != g.leader {
 		u := g.conf.members[g.leader].UUID
 		p := previousLeader{leader: u, term: g.term, heardAt: m.peer(u).heardAt, cause: m.endCause(g, u)}
@@ -243,10 +243,10 @@ func insertLeadership(list []Leadership, l Leadership) []Leadership {
 	return list[:min(len(list), maxEnded)]
 }
 
-// recordWrite sets FirstWrite of g's failover, unless another group has done so. Writes of the
+// recordFirstWrite sets FirstWrite of g's failover, unless another group has done so. Writes of the
 // mnode do not count. The value is at least 1 ns, because zero means no write. Once it is set, g
 // drops its reference to the failover.
-func (m *Machine) recordWrite(g *group) {
+func (m *Machine) recordFirstWrite(g *group) {
 	if c := g.failover; c.FirstWrite == 0 && g.id != id.Mnode {
 		c.FirstWrite, c.Mode, c.dirty = max(m.now-c.heardAt, 1), m.mode(g), true
 	}
@@ -264,8 +264,8 @@ func (g *group) withCause(msg *raftpb.Message) *raftpb.Message {
 	}
 }
 
-// recordLoss adds g, which this host no longer leads, to the pending Deposition.
-func (m *Machine) recordLoss(g *group) {
+// recordDeposition adds g, which this host no longer leads, to the pending Deposition.
+func (m *Machine) recordDeposition(g *group) {
 	tracker := &m.failovers
 	if tracker.lost == nil {
 		tracker.lost, tracker.lostAt = &Deposition{}, m.now

@@ -222,7 +222,7 @@ func (g *group) runs(base, last id.Index) ([]peer.Run, error) {
 // leader step down. An acknowledgement counts towards commits even if it is for an older feed. Only
 // the response to the newest feed ends the wait and, if it is a rejection, sets f.rebase.
 func (m *Machine) handleFeedAnswer(g *group, from Member, a *peer.Answer) {
-	if a.Term > g.hardTerm() {
+	if a.Term > g.raftTerm() {
 		m.stepAppResp(g, from.Replica, a.Term, 0)
 		return
 	}

@@ -42,7 +42,8 @@ type group struct {
 	copyWaiters []copyWaiter // writes that wait for a second copy; empty unless it leads
 }
 
-// raftState holds the Raft library's node and a cache of its state, which drain updates.
+// raftState holds the Raft library's node and a cache of its state, which Machine.drain updates
+// when it collects the node's output.
 //
 // Invariant: term never decreases.
 type raftState struct {
@@ -69,7 +70,7 @@ type applying struct {
 	batches  []batch  // passed to the state machine and not yet applied, oldest first
 }
 
-// batch is a run of committed entries, with the messages to step into the Raft library once they
+// batch is a range of committed entries, with the messages to step into the Raft library once they
 // are applied.
 type batch struct {
 	last id.Index

@@ -8,8 +8,10 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file produces this host's HealthReport for tnode safe; verdict.go evaluates the reports of
-// all hosts. The checks in progress belong to the Machine and advance in each Step. Rules such as
+// This file produces this host's HealthReport for tnode safe, which checks whether a machine can be
+// stopped. verdict.go evaluates the reports of all hosts.
+//
+// The checks in progress belong to the Machine and advance in each Step. Rules such as
 // R48 are in docs/internals/quorum.md.
 //
 // A health check determines which voters a host can rely on now (R48). Regular traffic is not

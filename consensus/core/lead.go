@@ -38,7 +38,7 @@ type leadership struct {
 
 	unpreferredAt  time.Duration // start of the quiet period of preferLeader
 	preferredTries int           // transfers that preferLeader has started in this term
-	oneCopySince   time.Duration // start of the DEGRADE delay before one copy suffices (copies.go); zero: none
+	oneCopySince   time.Duration // since when fewer than two copies keep up, for the DEGRADE delay (copies.go); or zero
 }
 
 // waitingEntry records when the entries up to last became durable on this host.
@@ -153,8 +153,9 @@ func (m *Machine) inSync(g *group) bool {
 	return true
 }
 
-// groupEverySecond runs once a second and records the commit index from which roles are derived. A leader
-// also repeats its snapshot offers and sends the members the index up to which they may compact.
+// groupEverySecond runs once a second on every replica. It sets g.commitBefore, the commit index of a
+// second ago, which a replica must reach to count as up to date. A leader also repeats its snapshot
+// offers and sends the members the index up to which they may compact.
 func (m *Machine) groupEverySecond(g *group) {
 	g.commitBefore = g.commitSeen
 	if !g.leading() {

@@ -32,8 +32,8 @@ type Machine struct {
 	seq   uint64    // Seq of the last Write emitted
 	disk  disk      // pending writes and disk health
 	out   effects   // effects of the current Step
-	dirty []*group  // touched in this Step
-	clean []*group  // spare buffer for dirty
+	dirty []*group  // touched in this Step and not settled yet
+	spare []*group  // spare buffer for dirty
 	list  []Effect  // result of the last Step
 	lazy  []*group  // groups with deferred writes
 	full  bool      // the disk has no space for entries
@@ -91,13 +91,13 @@ func (m *Machine) Step(now time.Duration, events []Event) []Effect {
 	}
 	for len(m.dirty) > 0 {
 		touched := m.dirty
-		m.dirty = m.clean[:0]
+		m.dirty = m.spare[:0]
 		slices.SortFunc(touched, func(a, b *group) int { return int(a.id) - int(b.id) })
 		for _, g := range touched {
 			m.settle(g)
 		}
 		clear(touched)
-		m.clean = touched
+		m.spare = touched
 	}
 	m.stepHealthChecks()
 	return m.flush()
@@ -111,8 +111,7 @@ func (m *Machine) touch(g *group) {
 	}
 }
 
-// handle handles one event. Groups that it touches are drained at the latest at
-// the end of the Step.
+// handle handles one event. The groups that it touches are settled at the end of the Step.
 func (m *Machine) handle(e Event) {
 	switch e := e.(type) {
 	case Tick:
@@ -282,6 +281,7 @@ func (m *Machine) settle(g *group) {
 	})
 }
 
+// sorted returns the groups in order of ID, which keeps the effects deterministic.
 func (m *Machine) sorted() []*group {
 	gs := make([]*group, len(m.order))
 	for i, gid := range m.order {

@@ -32,7 +32,7 @@ type configuration struct {
 	learners []id.Replica
 	ordered  []Member // the values of members by replica id, for the loops that run on every tick
 
-	proposed id.Index               // last change that was proposed here
+	proposed id.Index               // index of the last change that this replica proposed
 	unknown  map[id.Replica]id.UUID // directories of senders that are not in members
 }
 
@@ -93,7 +93,7 @@ func (c *configuration) alone() bool { return len(c.voters[0]) == 1 && len(c.vot
 // joint reports whether a change of members has begun and not ended.
 func (c *configuration) joint() bool { return len(c.voters[1]) > 0 }
 
-// list returns the members in order.
+// list returns a copy of the members, sorted by replica id.
 func (c *configuration) list() []Member {
 	return slices.SortedFunc(maps.Values(c.members), func(a, b Member) int { return int(a.Replica) - int(b.Replica) })
 }
@@ -177,7 +177,7 @@ func (m *Machine) proposeChange(g *group, e ChangeMembers) error {
 		m.out.responses = append(m.out.responses, Accepted{Group: g.id, Ticket: e.Ticket, Index: g.applied, Term: g.term})
 		return nil
 	}
-	if was := e.Change.Voters; len(was) > 0 && !slices.Equal(slices.Sorted(slices.Values(was)), slices.Sorted(slices.Values(g.conf.voters[0]))) {
+	if expected := e.Change.Voters; len(expected) > 0 && !slices.Equal(slices.Sorted(slices.Values(expected)), slices.Sorted(slices.Values(g.conf.voters[0]))) {
 		return ErrChanging
 	}
 	cc := &raftpb.ConfChangeV2{Context: encodeMembers(nil, append(slices.Clone(e.Change.AddLearner), e.Change.AddVoter...))}

@@ -27,7 +27,7 @@ type effects struct {
 	leaders   []Effect // LeaderChange
 	reports   []Effect // Report, ArbitratorChange, FailedOver and Deposed
 	ops       []wal.Op // this Step's Write
-	writers   []*group // whose operations are in ops
+	writers   []*group // the groups that have operations in ops
 	mustSync  bool     // this Step must emit a Write
 }
 
@@ -97,7 +97,7 @@ func (m *Machine) route(g *group, msg *raftpb.Message) {
 		to = Member{Replica: id.Replica(msg.GetTo()), UUID: u}
 	}
 	if msg.GetType() == raftpb.MsgPreVote && g.installingSnapshot() {
-		return // it could not serve yet; see campaignAfterSnapshot
+		return // this replica could not serve as leader yet; see campaignAfterSnapshot
 	}
 	if to.Witness {
 		m.toWitness(g, to, msg)
@@ -106,7 +106,7 @@ func (m *Machine) route(g *group, msg *raftpb.Message) {
 	if msg.GetType() == raftpb.MsgHeartbeatResp && m.disk.hung {
 		return // R43: a host with a hung disk must not appear alive
 	}
-	if g.onlyCommits(msg) {
+	if g.isCommitOnly(msg) {
 		return
 	}
 	if msg.GetType() == raftpb.MsgSnap {
@@ -127,11 +127,11 @@ func (m *Machine) route(g *group, msg *raftpb.Message) {
 	})
 }
 
-// onlyCommits reports whether msg only advances the commit index over proposals that the replica
+// isCommitOnly reports whether msg only advances the commit index over proposals that the replica
 // has already acknowledged. The next append or heartbeat carries the same information, and this
 // message and its response would double the frames per write (R34). The mnode group is exempt,
 // because hosts wait for their local metadata replica.
-func (g *group) onlyCommits(msg *raftpb.Message) (only bool) {
+func (g *group) isCommitOnly(msg *raftpb.Message) (only bool) {
 	if msg.GetType() != raftpb.MsgApp || len(msg.GetEntries()) > 0 || g.id == id.Mnode {
 		return false
 	}

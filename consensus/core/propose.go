@@ -17,7 +17,9 @@ import (
 // confirms the leadership. Rules such as R39 are in docs/internals/quorum.md.
 //
 // The shell (package consensus) identifies each request by a ticket, and every ticket gets exactly
-// one response in m.out. The Machine owns all the state. guard makes a panic stop only one group,
+// one response in m.out, unless the shell cancels it first (forget).
+//
+// The Machine owns all the state. guard makes a panic stop only one group,
 // and stores the reason in g.fault. drain collects a group's Raft output now, and touch has it
 // collected before Step returns.
 

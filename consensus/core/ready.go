@@ -114,15 +114,15 @@ func (m *Machine) recordTermStart(g *group, es []*raftpb.Entry) {
 	if n := len(es); n > 0 && g.leading() {
 		g.lastIndex = id.Index(es[n-1].GetIndex())
 		for _, e := range es {
-			if g.termStart == 0 && id.Term(e.GetTerm()) == g.hardTerm() {
+			if g.termStart == 0 && id.Term(e.GetTerm()) == g.raftTerm() {
 				g.termStart = id.Index(e.GetIndex())
 			}
 		}
 	}
 }
 
-// hardTerm returns the Raft library's current term, which may be ahead of the term in the WAL.
-func (g *group) hardTerm() id.Term { return id.Term(g.node.BasicStatus().GetTerm()) }
+// raftTerm returns the Raft library's current term, which may be ahead of the term in the WAL.
+func (g *group) raftTerm() id.Term { return id.Term(g.node.BasicStatus().GetTerm()) }
 
 // apply passes committed entries to the state machine. It applies membership changes itself.
 // The library's responses wait in g.batches until handleApplied confirms the entries.
@@ -137,7 +137,7 @@ func (m *Machine) apply(g *group, msg *raftpb.Message) {
 		default:
 			if len(e.GetData()) > 0 {
 				if g.failover != nil && id.Term(e.GetTerm()) == g.term {
-					m.recordWrite(g)
+					m.recordFirstWrite(g)
 				}
 				data = append(data, Entry{Index: id.Index(e.GetIndex()), Term: id.Term(e.GetTerm()), Data: e.GetData()})
 			}
@@ -185,11 +185,11 @@ func (m *Machine) handleApplied(g *group, i id.Index) {
 func (m *Machine) handleSoftState(g *group, s raft.SoftState) {
 	wasLeading := g.leading()
 	lead := id.Replica(s.Lead)
-	m.recordEnd(g, lead, s.RaftState)
+	m.recordLeaderEnd(g, lead, s.RaftState)
 	if lead != g.leader {
 		g.leaderSince = m.now
 	}
-	g.role, g.leader, g.term = s.RaftState, lead, g.hardTerm()
+	g.role, g.leader, g.term = s.RaftState, lead, g.raftTerm()
 	switch {
 	case g.leading() && !wasLeading:
 		m.elected(g)
@@ -222,7 +222,7 @@ func (m *Machine) elected(g *group) {
 
 // deposed clears the leader state and fails the pending reads.
 func (m *Machine) deposed(g *group) {
-	m.recordLoss(g)
+	m.recordDeposition(g)
 	m.releaseProposals(g)
 	g.leadership = leadership{}
 	m.refuseAll(g, &NotLeaderError{Group: g.id, Leader: g.conf.members[g.leader].UUID})

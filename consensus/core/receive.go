@@ -124,10 +124,10 @@ func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 		}
 		g.commitSeen = max(g.commitSeen, id.Index(r.GetCommit()))
 	case raftpb.MsgAppResp:
-		if known && sender.Witness && id.Term(r.GetTerm()) <= g.hardTerm() {
+		if known && sender.Witness && id.Term(r.GetTerm()) <= g.raftTerm() {
 			return // an arbitrator acknowledges feeds, not appends
 		}
-		if r.GetIndex() == 0 && !r.GetReject() && id.Term(r.GetTerm()) == g.hardTerm() {
+		if r.GetIndex() == 0 && !r.GetReject() && id.Term(r.GetTerm()) == g.raftTerm() {
 			// This is not an acknowledgement but the library's reply to a leader of an older
 			// term, which this replica once was. Stepping it would make the library send from
 			// entry 1, which no log has, and then send nothing at all.

@@ -2,7 +2,6 @@ package core
 
 import (
 	"cmp"
-	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -11,19 +10,18 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file decides where the groups of a cluster with several sites are led. Its state belongs to
-// the Machine. It only starts campaigns and transfers, and withholds messages for a limited time,
-// so it cannot affect Raft's safety. The invariants S1 to S7 are in docs/internals/sites.md.
-// In identifiers, witness means the arbitrator.
+// This file adapts elections to a cluster with several sites. It keeps two invariants, numbered as in
+// docs/internals/sites.md:
 //
-// A beacon is the heartbeat that the mnode's leader sends to all data hosts. The quiet period is how
-// long a preferred host must stay in sync before it is made the leader. It is Config.StableFor, or
-// longer if the group has moved repeatedly.
+//   - S7: if the link between sites in mode sync is cut and one reaches the arbitrator, one site
+//     serves every group. The mnode's leader sends a heartbeat, the beacon, to all data hosts. A host
+//     that stops receiving it leaves the arbitrator (witness) to the other site for a while (awaitsMnode).
+//   - S4: a host's rank, its priority as a leader, never delays an election. The voters campaign in
+//     turn, because the first may have failed too (scheduleCampaign).
 //
-//	problem                                      solution
-//	a cut link would leave leaders in each site  awaitsMnode (S7)
-//	the first candidate may have failed too      scheduleCampaign (S4)
-//	leaders belong in the primary site           preferLeader (S6)
+// The state belongs to the Machine. This file only starts campaigns and withholds messages for a
+// limited time, so it cannot affect Raft's safety. After an election, preference.go moves leadership
+// back to the primary site.
 
 // Placement is the event that describes the cluster's data hosts. It replaces the previous one, and
 // must not be modified afterwards. The zero value describes a pair without sites.
@@ -63,7 +61,7 @@ type sites struct {
 }
 
 // place adopts p. A change of rank is an operator's decision, so leaders follow it without waiting
-// for a quiet period.
+// for the quiet period of preferLeader.
 func (m *Machine) place(p Placement) {
 	s, reranked := &m.sites, false
 	previous := s.byUUID
@@ -220,83 +218,4 @@ func (m *Machine) watchLeader(g *group) {
 		m.replaceLeader(g)
 	}
 	m.campaignIfDue(g)
-}
-
-// noWaitWindow is how long after a change of rank a group may move without a quiet period.
-const noWaitWindow = 20 * time.Second
-
-// transfersPerTick limits preferLeader, because a burst of elections delays the writes of all groups.
-// A host still transfers all its groups within 128 ticks, which is at most 6.4 s.
-func (m *Machine) transfersPerTick() int { return max(4, len(m.groups)/128+1) }
-
-// preferLeader runs on each tick, and transfers leadership of g to a host with a lower rank. Such a
-// host must have been in sync for a whole quiet period, so a flapping link does not move leaders
-// back and forth (S6).
-func (m *Machine) preferLeader(g *group) {
-	if !m.sites.ranked || !g.ready() {
-		return
-	}
-	to := m.preferredVoter(g)
-	if to == 0 || m.stopping || g.transferring() {
-		g.unpreferredAt = m.now
-		return
-	}
-	move := &g.election.lastMove
-	quiet := m.now-max(g.unpreferredAt, g.leaderSince) >= max(move.stableFor, m.conf.StableFor)
-	if m.sites.transfers < m.transfersPerTick() && (quiet || m.now < move.noWaitUntil) {
-		m.sites.transfers++
-		g.preferredTries++
-		move.record(m.now, m.conf.StableFor)
-		g.unpreferredAt = m.now
-		m.transfer(g, to, CausePreferred)
-	}
-}
-
-// preferredVoter returns a voter that ranks before this leader and could take over now, or zero.
-// Among equals the group's id decides, which spreads the groups over the hosts of a site. After a
-// failed transfer it returns the next one, because a host may keep declining.
-func (m *Machine) preferredVoter(g *group) id.Replica {
-	if g.conf.joint() {
-		return 0
-	}
-	var best []id.Replica
-	bestRank := m.hostOf(g, g.self).Rank - 1
-	for _, r := range g.conf.voters[0] {
-		h, placed := m.sites.byUUID[g.conf.members[r].UUID]
-		if !placed || h.Rank > bestRank || !m.canTakeOver(g, r) || m.now-m.peer(h.UUID).hungAt < hungCooldown {
-			continue
-		}
-		if h.Rank < bestRank {
-			best, bestRank = nil, h.Rank
-		}
-		best = append(best, r)
-	}
-	if len(best) == 0 {
-		return 0
-	}
-	return best[(int(g.id)+g.preferredTries)%len(best)]
-}
-
-// canTakeOver reports whether voter r is current enough for preferLeader. Normally g must be in sync.
-// After a change of rank, it is enough that r has all committed entries: a short delay can keep the
-// arbitrator engaged for longer than a switchover may take (R18).
-func (m *Machine) canTakeOver(g *group, r id.Replica) bool {
-	switch {
-	case !m.keepsUp(g, r):
-		return false
-	case len(g.feeders) == 0 || m.inSync(g):
-		return true
-	}
-	return m.now < g.election.lastMove.noWaitUntil && g.match(r) >= g.commit()
-}
-
-// keepsUp reports whether data replica r responds, has confirmed an entry of this leader, and has
-// the entries that were committed a second ago.
-func (m *Machine) keepsUp(g *group, r id.Replica) bool {
-	return m.responsive(g, r) && g.match(r) >= max(g.commitBefore, g.termStart)
-}
-
-// declinesPreference reports whether to refuse a leader transfer with the given message context.
-func (m *Machine) declinesPreference(context []byte) bool {
-	return (m.full || m.sites.damaged) && slices.Equal(context, []byte{byte(CausePreferred)})
 }

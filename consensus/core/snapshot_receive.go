@@ -119,7 +119,7 @@ func (m *Machine) handleOffer(g *group, from id.UUID, msg *raftpb.Message) {
 		m.stepSnapshot(g, msg, logStart, g.conf.state)
 		return
 	}
-	if g.role == raft.StateFollower && g.leader == id.Replica(msg.GetFrom()) && uint64(g.hardTerm()) == msg.GetTerm() {
+	if g.role == raft.StateFollower && g.leader == id.Replica(msg.GetFrom()) && uint64(g.raftTerm()) == msg.GetTerm() {
 		m.fetch(g, from, logStart.Index)
 	}
 }
@@ -129,7 +129,7 @@ func (m *Machine) handleOffer(g *group, from id.UUID, msg *raftpb.Message) {
 // after a leader change, or when the leader was low on disk space.
 func (m *Machine) abortIfOutdated(g *group, offer *raftpb.Message, logStart wal.Position) bool {
 	in := &g.inbound
-	if in.meta.Index == 0 || in.meta.Index >= logStart.Index || offer.GetTerm() < uint64(g.hardTerm()) {
+	if in.meta.Index == 0 || in.meta.Index >= logStart.Index || offer.GetTerm() < uint64(g.raftTerm()) {
 		return false
 	}
 	switch in.state {
@@ -218,7 +218,7 @@ func (m *Machine) fetched(g *group, e Fetched) {
 	in.state, in.meta = inboundFetched, e.Meta
 	// An offer from an older term is not replayed; the next offer decides whether the
 	// snapshot is still needed.
-	if in.offer != nil && in.offer.GetTerm() == uint64(g.hardTerm()) {
+	if in.offer != nil && in.offer.GetTerm() == uint64(g.raftTerm()) {
 		m.handleOffer(g, in.offerBy, in.offer)
 	}
 }
@@ -241,14 +241,15 @@ func (m *Machine) rejectSnapshot(g *group, meta SnapshotMeta, err error) {
 func (m *Machine) acceptSnapshot(g *group, msg *raftpb.Message) {
 	in := &g.inbound
 	m.stepSnapshot(g, msg, wal.Position{Index: in.meta.Index, Term: in.meta.Term}, in.conf.state)
-	if in.state == inboundFetched && uint64(g.hardTerm()) == msg.GetTerm() {
+	if in.state == inboundFetched && uint64(g.raftTerm()) == msg.GetTerm() {
 		m.rejectSnapshot(g, in.meta, errSnapshotMismatch)
 	}
 }
 
 var errSnapshotMismatch = errors.New("the snapshot does not match this replica's WAL")
 
-// restartLogAtSnapshot restarts the log after the fetched snapshot, in one Write.
+// restartLogAtSnapshot restarts the log after the fetched snapshot, in one Write. It runs when
+// the library has accepted the snapshot (ready.go).
 func (m *Machine) restartLogAtSnapshot(g *group, hard wal.HardState, s *raftpb.Snapshot) {
 	in := &g.inbound
 	at := wal.Position{Index: id.Index(s.GetMetadata().GetIndex()), Term: id.Term(s.GetMetadata().GetTerm())}
@@ -290,7 +291,7 @@ func (m *Machine) installed(g *group, i id.Index) {
 }
 
 // admits checks that a configuration from another host has a place for replica r
-// of directory u, and binds every member.
+// of directory u, and records a directory for every member.
 func (c *configuration) admits(r id.Replica, u id.UUID) error {
 	for _, list := range [][]uint64{c.state.GetVoters(), c.state.GetVotersOutgoing(), c.state.GetLearners(), c.state.GetLearnersNext()} {
 		for _, n := range list {

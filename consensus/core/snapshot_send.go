@@ -22,6 +22,7 @@ import (
 // The Machine owns the pins (Machine.pins). It grants a request with a Capture effect, which tells
 // the shell (package consensus) to take a snapshot of the group's state machine. guard makes a
 // panic stop only that group. touch and drain collect the group's pending Raft output.
+// A Dismiss effect tells the shell to close a snapshot that is no longer pinned.
 
 // snapshotPin prevents log compaction above a snapshot that another host is reading, so that the entries
 // after the snapshot can still be sent.
@@ -146,7 +147,7 @@ func (m *Machine) unpinAll(g *group) {
 	m.pins = slices.DeleteFunc(m.pins, func(p snapshotPin) bool { return p.group == g })
 }
 
-// unpinDone dismisses the snapshots whose readers replicate from the log again. Only the leader's
+// unpinDone dismisses the snapshots whose receivers replicate from the log again. Only the leader's
 // progress shows that a snapshot was installed successfully.
 func (m *Machine) unpinDone(g *group) {
 	m.pins = slices.DeleteFunc(m.pins, func(p snapshotPin) bool {
@@ -172,7 +173,7 @@ func (m *Machine) unpinCompacted(g *group) {
 }
 
 // snapshotPinLimit returns the compaction index to, or the oldest snapshot pin of g if that is lower. When
-// disk space is low, pins are ignored, and their readers must start again.
+// disk space is low, pins are ignored, and their receivers must start again.
 func (m *Machine) snapshotPinLimit(g *group, to id.Index) id.Index {
 	if m.lowOnDisk() {
 		return to

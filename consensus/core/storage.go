@@ -173,11 +173,11 @@ func (l *groupLog) append(seq uint64, es []*raftpb.Entry) {
 
 // truncate drops the entries from first on: another leader has replaced them.
 func (l *groupLog) truncate(first id.Index) {
-	if keep := l.oldest(); first > keep {
-		for _, e := range l.recent[first-keep:] {
+	if oldest := l.oldest(); first > oldest {
+		for _, e := range l.recent[first-oldest:] {
 			l.recentBytes -= entryBytes(e)
 		}
-		l.recent = l.recent[: first-keep : first-keep]
+		l.recent = l.recent[: first-oldest : first-oldest]
 	} else {
 		l.recent, l.recentBytes = nil, 0
 	}

@@ -14,7 +14,7 @@ import (
 // This file starts and cancels leader transfers inside Step. A leader transfers a group on request,
 // when its host stops (R33), when its disk is full (transferWhileFull), when it is being removed
 // (endJoint), to follow the mnode's leader (collocate, R44), and to reach a preferred host, one with
-// a lower rank (preferLeader in sites.go). The last two are optional and are called moves here,
+// a lower rank (preferLeader in preference.go). The last two are optional and are called moves here,
 // although no replica changes its host. The target refuses if it could not serve at once
 // (servesSoon). The rules are in docs/internals/quorum.md.
 //
@@ -74,8 +74,8 @@ func (m *Machine) collocate(g *group) {
 	m.transfer(g, to, CauseMoved)
 }
 
-// transferTarget returns the data voter of the incoming configuration that can take over soonest,
-// or zero if none is available.
+// transferTarget returns the data voter that can take over soonest, or zero if none is available.
+// During a membership change, it considers only the new set of voters.
 func (m *Machine) transferTarget(g *group) id.Replica {
 	var best id.Replica
 	for _, r := range g.conf.voters[0] {
@@ -204,6 +204,7 @@ func (m *Machine) handleUnready(g *group, msg *peer.Message) {
 	m.out.report(g.id, false, "leader transfer refused: the target replica is not ready", "to", g.conf.members[msg.From].UUID.Short())
 }
 
+// refusedRecently reports whether r refused a transfer less than transferRetryDelay ago.
 func (m *Machine) refusedRecently(g *group, r id.Replica) bool {
 	at, refused := g.notReady[r]
 	return refused && m.now-at < transferRetryDelay

@@ -84,8 +84,8 @@ func (reports HealthReports) WithoutAll(machines []id.UUID, g id.Group) Verdict 
 	return v
 }
 
-// leader returns the leader of g. led is false if there is none, or if a host has seen a later
-// term.
+// leader returns the report of g's leader. led is false if there is no leader, or if a host has
+// seen a later term.
 func (reports HealthReports) leader(g id.Group) (lead GroupHealth, led bool) {
 	var newest id.Term
 	for _, r := range reports {
@@ -182,16 +182,17 @@ const (
 	electionExchanges = 3
 )
 
-// stall returns the longest write delay after the loss. data counts the remaining data voters.
-func (t timing) stall(elect, arbitrated bool, data int) time.Duration {
+// stall returns the longest write delay after the loss. elect is true if the leader is lost, and
+// dataVoters counts the remaining data voters.
+func (t timing) stall(elect, arbitratorRemains bool, dataVoters int) time.Duration {
 	wait := stallMargin + writeExchanges*t.exchange
 	election := 2*t.election + electionExchanges*t.exchange // randomized up to twice the timeout (R1)
 	switch {
-	case elect && data > 1: // the first election may end in a tie
+	case elect && dataVoters > 1: // the first election may end in a tie
 		return wait + 2*election
 	case elect:
 		return wait + election
-	case arbitrated: // until the arbitrator is engaged (R18)
+	case arbitratorRemains: // until the arbitrator is engaged (R18)
 		return wait + max(t.silence, t.resend)
 	}
 	return wait

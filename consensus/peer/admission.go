@@ -15,8 +15,10 @@ import (
 //	a host of an unknown cluster   an arbitrator   the VotesKey that it presents
 //	in no cluster                  either          no membership; it may only make calls
 //
-// In the last two cases an admission key may also apply (requireAdmissionKey). The functions run
-// concurrently and change no state. They read the links and the peers under Net.mu.
+// A VotesKey is a cluster's public key. A call is an RPC, as opposed to a Raft message. In the last two
+// cases the pre-shared Config.AdmissionKey may also apply (requireAdmissionKey).
+//
+// The functions run concurrently and change no state. They read the links and the peers under Net.mu.
 
 // decide rejects the sender of a hello, or selects the credentials that it must prove. Nothing in h
 // is authenticated yet. A peer without a cluster may only make calls. An arbitrator
@@ -87,8 +89,10 @@ func (n *Net) requireAdmissionKey(h *hello, r decision) decision {
 	return r
 }
 
-// secretAdmitsLocked reports whether the secret with the given version admits directory u. The
-// previous secret admits only current peers, because a dropped host also knows it and must not
+// secretAdmitsLocked reports whether the secret with the given version admits the host whose data
+// directory has the UUID u.
+//
+// The previous secret admits only current peers, because a dropped host also knows it and must not
 // learn the newest one. A host that has the newest secret also knows every peer that may have
 // missed it, because both are stored in one record.
 func (n *Net) secretAdmitsLocked(self *Identity, version uint32, u id.UUID) bool {

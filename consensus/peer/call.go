@@ -22,7 +22,7 @@ const (
 	maxRunning      = 256       // concurrent incoming calls; more are refused
 	maxPending      = 4096      // outgoing calls awaiting a response; more are refused
 	maxPartialBytes = 256 << 20 // bytes of partly received bodies; more close the connection
-	maxUnread       = 4096      // responses that the peer has not read; it awaits at most maxPending
+	maxUnread       = 4096      // bodies and control frames queued for the peer, which awaits at most maxPending responses
 	maxMethod       = 64        // bytes in a method name
 )
 
@@ -312,7 +312,7 @@ type bounds struct {
 	body          uint64 // bytes in one body
 	partialBytes  int    // bytes in all partly received bodies
 	partialBodies int    // number of partly received bodies
-	unread        int    // number of unsent responses
+	unread        int    // number of queued bodies and control frames
 }
 
 func (c *conn) bounds() bounds {

@@ -52,7 +52,7 @@ func decodeFrame(b []byte, class Class) ([]Message, error) {
 
 func decodeMessages(b []byte, limit uint64, entries int) ([]Message, error) {
 	d := decoder{unpack.From(b), entries}
-	n := d.Count(limit, minMessage)
+	n := d.Count(limit, minMessageBytes)
 	msgs := make([]Message, n)
 	for i := range msgs {
 		d.message(&msgs[i])
@@ -63,8 +63,8 @@ func decodeMessages(b []byte, limit uint64, entries int) ([]Message, error) {
 	return msgs, d.End()
 }
 
-// minMessage is the encoded length of the shortest message, KindGoodbye.
-const minMessage = 4
+// minMessageBytes is the encoded length of the shortest message, KindGoodbye.
+const minMessageBytes = 4
 
 func appendMessage(dst []byte, m *Message) []byte {
 	dst = append(dst, byte(m.Kind))
@@ -146,7 +146,7 @@ func bits(flags ...bool) byte {
 // none and the caller checks Err after each message.
 type decoder struct {
 	unpack.Reader
-	entries int // number of further entries allowed in the frame
+	entriesLeft int // number of further entries allowed in the frame
 }
 
 func (d *decoder) message(m *Message) {
@@ -260,8 +260,8 @@ const (
 	firstUnknownEntryBit = 16
 )
 
-// minEntry is the encoded length of the shortest entry: the header byte and the data length.
-const minEntry = 2
+// minEntryBytes is the encoded length of the shortest entry: the header byte and the data length.
+const minEntryBytes = 2
 
 // entryTypes is shared by all decoded entries, which are never modified.
 var entryTypes = [...]*raftpb.EntryType{
@@ -408,10 +408,11 @@ func (d *decoder) raft(m *Message) {
 	m.Raft = &r.Message
 }
 
-// entriesOf decodes a list of entries with three allocations, regardless of its length.
+// entriesOf decodes the output of appendEntries with three allocations, regardless of its length.
+// index and term are the Index and LogTerm of the message.
 func (d *decoder) entriesOf(index, term uint64) []*raftpb.Entry {
-	n := d.Count(uint64(d.entries), minEntry)
-	d.entries -= n
+	n := d.Count(uint64(d.entriesLeft), minEntryBytes)
+	d.entriesLeft -= n
 	entries := make([]*raftpb.Entry, n)
 	values := make([]raftpb.Entry, n)
 	numbers := make([]uint64, 2*n)

@@ -78,7 +78,7 @@ func (s *sealer) nonce() [12]byte {
 }
 
 // beginFrame appends a frame header to dst and returns its offset. The caller appends the payload and
-// then passes the offset to end.
+// then passes the offset to sealer.end.
 func beginFrame(dst []byte, t frameType) ([]byte, int) {
 	return append(dst, byte(t), 0, 0, 0, 0, 0, 0, 0), len(dst)
 }

@@ -22,7 +22,7 @@ import (
 //
 //	connection                        credential
 //	host to host of its cluster       the cluster's secret
-//	host to arbitrator                the cluster's VotesKey
+//	host to arbitrator                the cluster's VotesKey, derived from its secret
 //	the same, before it is enrolled   the VotesKey, and the admission key if there is one
 //	non-member to either              the admission key if there is one
 //
@@ -47,6 +47,8 @@ import (
 //
 // Lineages and their verdicts (R42 in docs/internals/quorum.md) are encrypted. Unauthenticated
 // peers skip that exchange.
+
+// The sizes of a proof and of a frame encryption key.
 const (
 	proofBytes = 16
 	keyBytes   = 16

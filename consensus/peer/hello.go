@@ -19,6 +19,7 @@ import (
 // A peer is identified by the key of its data directory. A member also proves the cluster's secret,
 // which an arbitrator verifies with public keys derived from it (VotesKeys). An admission key is a
 // pre-shared key for non-members: a joining host, or a cluster that is new to an arbitrator.
+// Users know the arbitrator's admission key as the enrolment key.
 
 var (
 	magic = [4]byte{'T', 'A', 'R', 'B'}
@@ -39,7 +40,7 @@ type verdict uint8
 
 const (
 	verdictMember          verdict = 1 // the dialler must prove the secret
-	verdictUnauthenticated verdict = 2
+	verdictUnauthenticated verdict = 2 // the dialler may only call the methods registered with Net.HandleAll
 	verdictIntroduce       verdict = 3 // the arbitrator does not know the cluster
 	// The remaining verdicts are rejections.
 	verdictVersion      verdict = 16
@@ -90,7 +91,7 @@ type hello struct {
 	directory     [32]byte  // public half of the directory's Key
 	ephemeral     [32]byte  // X25519 public key for this connection only
 	votes         VotesKeys // dialler only, to an arbitrator; its SecretVersion equals secretVersion
-	addr          string
+	addr          string    // the sender's advertised endpoint, host:port
 }
 
 // uuid returns the directory that h claims to come from.

@@ -96,7 +96,7 @@ func (k VotesKeys) NewerThan(old VotesKeys) bool {
 	return k.SecretVersion > old.SecretVersion || k.SecretVersion == old.SecretVersion && k.Former == VotesKey{} && old.Former != VotesKey{}
 }
 
-// Has reports whether key is valid.
+// Has reports whether key is k.Newest or k.Former. The zero key never matches.
 func (k VotesKeys) Has(key VotesKey) bool {
 	return key != VotesKey{} && (key == k.Newest || key == k.Former)
 }

@@ -69,7 +69,7 @@ type link struct {
 	sent, received uint64             // bytes on connections that have ended
 	started        bool               // run has been started
 	hint           bool               // Net.Hint reported the peer alive: dial without backoff
-	renew          bool               // replace the Beats connection, to send an arbitrator the newest VotesKey
+	renew          bool               // replace the Beats connection, to send an arbitrator the cluster's newest public key
 }
 
 // all returns the open connections. The caller holds Net.mu.

@@ -89,7 +89,7 @@ const MaxFeedEntries = 4096
 // leaderGone is the prefix of the contexts that LeaderGone returns.
 const leaderGone = "LeaderGone"
 
-// LeaderGone returns the context for a vote or pre-vote request from a replica that has proof that
+// LeaderGone returns the Raft Context for a vote or pre-vote request from a replica that has proof that
 // the process of its last leader, in directory u, has exited (R32). It ends the lease that the
 // arbitrator granted to that host (R26).
 func LeaderGone(u id.UUID) []byte { return append([]byte(leaderGone), u[:]...) }
@@ -177,7 +177,7 @@ type Refusal uint8
 // The refusals of R25 and R11b.
 const (
 	WrongWitness Refusal = 1 // this replica ID was never enrolled in this directory
-	UnknownGroup Refusal = 2 // no record of this group; enrol first
+	UnknownGroup Refusal = 2 // no record of this group; enroll first
 	Tainted      Refusal = 3 // the record is behind a position that it once acknowledged
 	TooLong      Refusal = 4 // the feed exceeds MaxFeedEntries
 	Retired      Refusal = 5 // the replica was permanently retired

@@ -11,7 +11,7 @@ import (
 
 // This file holds the commands that set the primary site, the roles of hosts and the option DEGRADE,
 // and those of a switchover. They change only an unpublished View that the caller owns. Leaders then
-// move by themselves (consensus/core/sites.go), and package plan moves the replicas.
+// move by themselves (consensus/core/preference.go), and package plan moves the replicas.
 //
 // The primary site is where leaders belong, and a switchover is a supervised change of it. Rules give
 // each host a role, which is not the Raft state of the same name:

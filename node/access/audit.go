@@ -50,7 +50,7 @@ const (
 
 // auditLog records changes and refusals with their user and address. It is safe for concurrent use.
 //
-// Each line names its objects apart from the statement, which may be cut short. A repeated
+// The changed objects have a field of their own, because the statement may be truncated. A repeated
 // refusal is logged once in each window, and so is a change that is idempotent.
 type auditLog struct {
 	log *slog.Logger

@@ -29,8 +29,8 @@ const (
 //
 // Allow is the only authorization point. Every statement passes it before execution, an INSERT
 // once per table (but see AllowsAllTables), and so does every handler that returns data without
-// a statement. Forwarded requests are not checked again, because only the coordinator knows
-// the user.
+// a statement. Forwarded requests are not checked again, because only the host that the
+// client connected to knows the user.
 func (c *Controller) Allow(ctx context.Context, s Session, description fmt.Stringer, needs ...sql.Permission) error {
 	err := c.check(ctx, s, description, needs)
 	if err != nil {
@@ -203,7 +203,7 @@ func deniedError(s Session, description fmt.Stringer, n sql.Permission) error {
 	return &sql.Error{Code: CodeDenied, Text: fmt.Sprintf("Permission denied: user %s %s%s", s.User, lacks, quoteRequest(description))}
 }
 
-// quoteRequest returns the end of a refusal's text.
+// quoteRequest returns the suffix of a permission error that quotes the request.
 func quoteRequest(description fmt.Stringer) string { return ": " + shorten(description.String(), 100) }
 
 // RequestName describes a request in a permission error.

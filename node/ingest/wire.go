@@ -23,8 +23,9 @@ import (
 //	table  = name schemaHash:uvarint stable tags rows:uvarint columns:uvarint timestamps column*
 //	tags   = count:uvarint column*   (one row each)
 //
-// boot and seq form the statement ID. name and stable are length-prefixed, and stable is empty
-// without USING. route.AppendColumn encodes the timestamps and each column.
+// boot and seq form the statement ID. name and stable are length-prefixed. stable and tags come from
+// the USING clause, which creates a missing child table, and are empty without one.
+// route.AppendColumn encodes the timestamps and each column.
 func encodeInsert(stmtID op.StatementID, b *batch) []byte {
 	out := append(make([]byte, 0, 128*(1+len(b.tables))), route.RequestVersion)
 	out = route.AppendID(out, stmtID)
@@ -81,13 +82,14 @@ const (
 // sql.Rows, as they did on the sender.
 type insertReader struct {
 	route.Reader
-	usingBuffers                 // provides tags and using
+	usingBuffers                 // backing store for the USING clauses and their tag values
 	names        strings.Builder // backing store for all table names
 	scratch      sql.Values      // scratch column for a tag or the timestamps
 	next         *sql.Rows       // buffer for the current table; may be nil
 	last         *sql.Rows       // rows of the previous table
 }
 
+// decodeInsert decodes the output of encodeInsert.
 func decodeInsert(body []byte) (op.StatementID, *batch, error) {
 	r := &insertReader{Reader: route.NewReader(body, route.RequestVersion)}
 	stmtID := r.StatementID()

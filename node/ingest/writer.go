@@ -34,8 +34,8 @@ type Config struct {
 	Access  *access.Controller
 	Memory  *memory.Budget
 
-	Statements *memory.Gate  // admits a Write, in bytes, together with SQL statements
-	MaxWait    time.Duration // bounds a Write
+	Statements *memory.Gate  // admission control by size, shared by Write and SQL statements
+	MaxWait    time.Duration // timeout of Writer.Write
 }
 
 // Writer writes rows. It is safe for concurrent use.

@@ -98,7 +98,7 @@ type batchBuilder struct {
 	sawDroppedTable bool // the rows of a dropped table were omitted
 
 	open        []*payloadWriter                  // the unfinished payload of each sink vgroup, or nil
-	definitions map[*catalog.Schema]*op.SchemaDef // cache of stableDefinition
+	definitions map[*catalog.Schema]*op.SchemaDef // the schemas of super tables; see stableDefinition
 	added       map[string]bool                   // names that addTableState has already added
 	dec         block.Decoder                     // measures the decoded size of blocks
 }

@@ -31,7 +31,7 @@ type Cursor struct {
 	End    bool   `json:",omitzero"`  // the scan is complete
 }
 
-// catalogScan is one bounded step of a scan of the data that a vgroup had at resyncStart.
+// catalogScan is one bounded step of a scan of the data that a vgroup had at the log entry resyncStart.
 // A resync calls scanDrops until the table tombstones are done, and only then step.
 type catalogScan struct {
 	Cursor      // provides Drop, Table, Begun, Time, Tables and End, which the scan advances

@@ -150,11 +150,11 @@ func (c auditLists) report(audit func(action string, tables []string)) {
 // definitions, and then stores the rows together with the stream checkpoint. It is safe to retry. In
 // addition to the errors of Leader.Propose, it returns fault.ErrStaleDelivery, fault.ErrUndescribed,
 // fault.ErrAhead, fault.ErrCatalogFull and *catalog.ConflictError.
-func Deliver(ctx context.Context, v Leader, d Delivery, r DeliverOptions) (DeliveryResult, error) {
+func Deliver(ctx context.Context, v Leader, d Delivery, opts DeliverOptions) (DeliveryResult, error) {
 	if err := v.CheckLeader(); err != nil {
 		return DeliveryResult{}, err
 	}
-	in := &deliveryState{leader: v, Delivery: d, DeliverOptions: r, PipeBatch: &op.PipeBatch{}}
+	in := &deliveryState{leader: v, Delivery: d, DeliverOptions: opts, PipeBatch: &op.PipeBatch{}}
 	if err := v.WithView(ctx, in.run); err != nil {
 		return DeliveryResult{}, err
 	}
@@ -185,8 +185,8 @@ func (in *deliveryState) run(ctx context.Context, view *apply.LiveView) error {
 
 // admit checks the delivery and decodes its batch. The delivery is stale if a split has replaced this
 // vgroup, or if the checkpoint's Count is not the expected one, as when a delivery arrives twice.
-// If this database has an outgoing pipe, admit also makes sure that the log records that, so that
-// later DROPs and DELETEs are shared, that is, shipped to other clusters.
+// If this database has an outgoing pipe, admit also records its existence in the log. Later DROPs
+// and DELETEs are then shared: they are shipped to other clusters.
 func (in *deliveryState) admit(ctx context.Context) (err error) {
 	if in.leader.Superseded() {
 		return fault.ErrStaleDelivery
@@ -350,7 +350,9 @@ func (in *deliveryState) storeRows(ctx context.Context) error {
 	in.result.RowCounts, in.result.Differ = x.RowCounts, x.differ
 	for i, blocks := range x.statements {
 		r := &in.result.Checkpoint
-		if r.Count, r.LastDelivery = r.Count+1, hlc.At(in.leader.Now()); i == len(x.statements)-1 {
+		r.Count++
+		r.LastDelivery = hlc.At(in.leader.Now())
+		if i == len(x.statements)-1 {
 			r.Position, r.Horizon, r.Omitted = in.Position, in.Horizon, in.Omitted
 		}
 		if err := in.propose(ctx, op.KindDeliver, append(r.Append(in.Stream.Key()), blocks...)); err != nil {

@@ -23,7 +23,7 @@ import (
 //
 //	statement in the log                what the batch gets
 //	INSERT                              its blocks of rows, unchanged (addInsert)
-//	rows from an incoming pipe          the same, unless the sink gets them elsewhere (forward)
+//	rows from an incoming pipe          its blocks, unless the sink gets them elsewhere (forward)
 //	either, if refused or a duplicate   nothing, because the rows were not stored here
 //	CREATE, ALTER, DROP, DELETE         the current state of the tables (addNamedTables)
 //
@@ -216,8 +216,8 @@ func withEarliestSendTime(path []id.Cluster) []id.Cluster {
 	return slices.Concat([]id.Cluster{op.ResyncPathFlag}, path)
 }
 
-// addBlockIfNeeded adds a block of t, unless the sink has it or an operator has skipped it. t is nil if it was
-// dropped.
+// addBlockIfNeeded adds a block of t, unless the sink has it or an operator has skipped it. t is nil if the
+// table was dropped.
 func (x *extraction) addBlockIfNeeded(t *catalog.Table, b op.PipedBlock) {
 	if t == nil {
 		x.sawDroppedTable = true

@@ -24,7 +24,8 @@ import (
 // Most deliveries come from the source's log. The others belong to a resync, in which the source
 // compares its stored rows with the local ones, and only missing rows are stored.
 //
-// A translation belongs to one call, and does not change the replica.
+// Start at deliveryState.translate. A translation belongs to one call of it, and does not change the
+// replica. A delivery is one batch from a pipe, and a version is the HLC timestamp and cluster of a write.
 
 // translation converts the blocks of a delivered batch into blocks of this vgroup. Every block is
 // validated, because one that Apply cannot read would stop all replicas. Most blocks are then

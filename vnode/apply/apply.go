@@ -22,7 +22,7 @@ import (
 // This file applies committed log entries: it decodes each entry, skips duplicate statements (R46
 // in docs/internals/quorum.md), dispatches the others by kind, and records the applied position.
 //
-// All methods of applier, in any file, run in the caller of Apply with the store's lock held. They must
+// All methods of applier, in any file, run inside Apply with the store's lock held. They must
 // give the same result on every replica. A refused statement yields a fault, which is returned to its
 // client. An error stops the replica (vnode/skip.go).
 
@@ -31,7 +31,7 @@ type Outcome struct {
 	Result  op.Result
 	Fault   fault.Code
 	Pos     catalog.ObjectID // log position of a statement that adopts tables in a split
-	Version block.Version    // of the statement; set by the proposer, not by Apply
+	Version block.Version    // the statement's HLC timestamp and origin cluster; set by the proposer, not by Apply
 }
 
 // applier holds the state of one call of Apply.
@@ -223,9 +223,9 @@ func (a *applier) applyStatement(kind op.Kind, body []byte) (Outcome, error) {
 	case kind == op.KindAdoptDrops:
 		return a.adoptDrops(&d)
 	case kind == op.KindSetPipes:
-		return a.setPipes(&d)
+		return a.applySetPipes(&d)
 	case kind == op.KindPin:
-		return a.pin(&d)
+		return a.applyPin(&d)
 	case kind == op.KindMergeTables:
 		return a.mergeTables(&d)
 	case kind == op.KindNewSeries:

@@ -105,7 +105,8 @@ func loadOutcomes(w *dedupWindow, index id.Index, record []byte) error {
 	return d.End()
 }
 
-// executed is a numbered statement that was applied, with its outcome.
+// executed is a numbered statement that was applied, with its outcome. Its log position
+// combines the entry's index with the statement's offset in the entry.
 type executed struct {
 	op.Numbered
 	pos catalog.ObjectID // log position
@@ -146,7 +147,7 @@ func loadExecuted(records store.Records) (list []executed, err error) {
 func (a *applier) executedBefore(n op.Numbered) (_ Outcome, done bool) {
 	for _, stmt := range a.state.executed {
 		switch {
-		case n.Number == 0:
+		case n.Number == 0: // not numbered
 		case stmt.Number == n.Number:
 			return stmt.Outcome, true
 		case stmt.Floor > n.Number:
@@ -164,7 +165,7 @@ func (a *applier) runOnce(n op.Numbered, run func() Outcome) Outcome {
 	out, done := a.executedBefore(n)
 	if !done {
 		a.number = n.Number
-		a.syncPipedWithMnode()
+		a.syncHasOutgoing()
 		out = run()
 		a.addExecuted(executed{n, a.pos, out})
 	}

@@ -94,7 +94,7 @@ const CatchUpFactor = 10
 
 // lowerRetentionTime runs after each entry. If RetentionTime would have expired a stored row long
 // ago, that row was accepted after a clock had been set back. RetentionTime then falls to that of
-// the row, or the next jump of a clock would delete the row at once.
+// the row. Otherwise the next clock jump would delete the row at once.
 //
 // For example, KEEP is 30 days, and a wrong clock has raised RetentionTime to 2036. The clock is
 // corrected, and a row of 2026 is stored as the oldest row. RetentionTime returns to 2026, so that

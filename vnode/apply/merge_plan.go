@@ -116,7 +116,7 @@ func (v *LiveView) planMergeLocked(p TablePlan, remote *op.TableState, at catalo
 	}
 	known := v.pipes.SharedRangeTombstones(v.store.Records(), p.local.ID)
 	for _, tombstone := range remote.Tombstones {
-		if known.Missing(tombstone, at.StoredRange().From) {
+		if known.Lacks(tombstone, at.StoredRange().From) {
 			p.Tombstones = append(p.Tombstones, tombstone)
 		}
 	}

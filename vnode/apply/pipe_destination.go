@@ -29,7 +29,7 @@ type Destination struct {
 	// DropUnseen is true if the source has not seen the last drop of the table or its super table.
 	DropUnseen bool
 	// NewestWrite is an upper bound of the HLC timestamps of the table's rows and range tombstones. It is
-	// zero if the caller need not look for conflicts, that is, for delivered values that lose to them.
+	// zero if the caller need not look for conflicts: delivered values that lose to those local writes.
 	NewestWrite hlc.Timestamp
 }
 
@@ -46,14 +46,14 @@ func (d *Destination) Frozen() *catalog.Table {
 }
 
 // FindDestinations returns one Destination for each element of batch.Tables. The caller must already
-// have merged the batch's definitions into the catalog. Clients may have changed the catalog since,
+// have merged the batch's tables and schemas into the catalog. Clients may have changed the catalog since,
 // so it checks the super tables again, and then each table:
 //
 //	the table or its super table is dropped, on either side   a zero Destination
 //	the table is missing, or its incarnation is not merged    fault.ErrUndescribed
 //	a super table or plain table needs another merge          fault.ErrStaleDelivery
 //
-// It also returns a view of the rows that the caller must compare with the batch. In a resync that
+// It also returns a store.View of the rows that the caller must compare with the batch. In a resync that
 // covers all destinations. Otherwise it covers those that may have conflicts, if detectConflicts is
 // set. The caller closes the view, which is nil if none is needed.
 func (v *LiveView) FindDestinations(batch *op.PipeBatch, resync, detectConflicts bool) ([]Destination, *store.View, error) {

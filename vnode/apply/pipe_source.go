@@ -55,7 +55,7 @@ func (p *PipeState) RetainAfter() id.Index {
 	return after
 }
 
-// pin applies op.KindPin, which has two forms:
+// applyPin applies op.KindPin, which has two forms:
 //
 //   - With a position, it advances the pipe's pin to that position and stores the sender's state. It
 //     does nothing if the pipe has no pin, or the pin is already further.
@@ -64,7 +64,7 @@ func (p *PipeState) RetainAfter() id.Index {
 //
 // The statement is alone in its entry, so its HLC timestamp is larger than that of every earlier
 // statement.
-func (a *applier) pin(d *unpack.Reader) (Outcome, error) {
+func (a *applier) applyPin(d *unpack.Reader) (Outcome, error) {
 	pipe, at, mayHaveLost, senderState := d.Uvarint(), op.DecodePosition(d), d.Byte() != 0, d.Prefixed()
 	if err := d.End(); err != nil {
 		return Outcome{}, err
@@ -72,7 +72,7 @@ func (a *applier) pin(d *unpack.Reader) (Outcome, error) {
 	p := &a.state.pipes
 	if at.Index == 0 {
 		at = op.Position{Index: a.index(), HLCTime: a.version.HLCTime}
-		a.setPiped(true)
+		a.setHasOutgoing(true)
 		if mayHaveLost {
 			a.resetStreamCheckpoints(0)
 			p.DataLossAt = a.version.HLCTime

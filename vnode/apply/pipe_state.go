@@ -13,17 +13,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file defines, encodes and publishes PipeState, and records whether the database has an outgoing
-// pipe. A pipe replicates a database to another cluster, and a stream is its part for one source vgroup.
-// In a resync, a stream compares all data with the other cluster and sends what is missing.
-//
-// Having an outgoing pipe decides how far a removal (DROP, RENAME or DELETE) reaches:
-//
-//	shared   applied while there was an outgoing pipe, or delivered by a pipe; pipes ship it
-//	local    any other; it is not shipped, and never hides data that a pipe delivers later
-//
-// All earlier removals become local when the first outgoing pipe is created or the last one is dropped.
-// Joining two clusters therefore removes no data from either.
+// This file defines, encodes and publishes PipeState. A pipe replicates a database to another cluster,
+// and a stream is its part for one source vgroup. In a resync, which forceResync requests, a stream
+// compares all data with the other cluster and sends what is missing.
 //
 // Only Apply changes the state, LiveView.pipes, under the store's lock. It then publishes an immutable
 // copy, which readers use without the lock.
@@ -32,21 +24,18 @@ import (
 type PipeState struct {
 	Used bool // there has ever been an outgoing or incoming pipe; only then is the state stored
 
-	// Outgoing pipes (pipe_source.go):
+	// Outgoing pipes (pipe_source.go, pipe_sharing.go):
 	HasOutgoing   bool           // there is one now
-	sharedFrom    id.Index       // the entry that last changed HasOutgoing; earlier removals are local
+	sharedFrom    id.Index       // the entry that last changed HasOutgoing; earlier DROPs, RENAMEs and DELETEs are not shipped
 	LastDataIndex id.Index       // the last entry that may have data to ship
 	ResyncBefore  id.Index       // streams behind this index need a full resync
-	Unstored      int            // number of statements that pipes must not ship; see markUnstored
-	Pins          []RetentionPin // at most one per pipe; each SenderState is in a separate record, and unset here
+	Unstored      int            // number of rejected or duplicate writes that pipes must skip; see markUnstored
+	Pins          []RetentionPin // the log that each pipe still needs; SenderState is stored separately, and unset here
 
 	// Incoming pipes (pipe_sink.go):
 	initialCount uint64        // the delivery count of a stream without a checkpoint; see resetStreamCheckpoints
 	DataLossAt   hlc.Timestamp // when a resync last reported possible data loss here; older writes may be missing
 }
-
-// shares reports whether a removal that was shared at the given entry is still shared.
-func (p *PipeState) shares(entry id.Index) bool { return entry >= p.sharedFrom }
 
 const pipeStateVersion = 2
 
@@ -98,68 +87,10 @@ func (s *State) publishPipeState() {
 	}
 }
 
-// setPipes applies op.KindSetPipes, which has three modes:
-//
-//	PipesSet      lists all outgoing pipes, possibly none; the pins of other pipes are released
-//	PipesExist    there is at least one outgoing pipe
-//	PipesResync   like PipesExist, and all outgoing streams must resync
-func (a *applier) setPipes(d *unpack.Reader) (Outcome, error) {
-	mode := d.Byte()
-	var pipes []uint64
-	for len(d.Rest()) > 0 {
-		pipes = append(pipes, d.Uvarint())
-	}
-	if err := d.End(); err != nil {
-		return Outcome{}, err
-	}
-	if mode == op.PipesSet {
-		a.releasePins(pipes)
-	}
-	a.setPiped(mode != op.PipesSet || len(pipes) > 0)
-	if mode == op.PipesResync {
-		a.state.pipes.ResyncBefore = a.index()
-	}
-	return Outcome{}, nil
-}
-
-// setPiped records whether the database has outgoing pipes. A change makes all earlier removals
-// local. The incoming streams of this vgroup then resync, and so deliver their own shared
-// removals again. It also clears the retirements, the history of dropped and renamed columns.
-func (a *applier) setPiped(on bool) {
-	p, c := &a.state.pipes, a.state.catalog
-	p.Used = true
-	if p.HasOutgoing == on {
-		return
-	}
-	p.HasOutgoing, p.sharedFrom = on, a.index()
-	a.forceResync()
-	for _, s := range c.StablesByID() {
-		if s.ClearRetirements() {
-			a.putChanged(s.ID, catalog.AppendStable(nil, s))
-		}
-	}
-	for t := range c.AllStored { // only Apply changes the catalog
-		if t.ClearRetirements() {
-			a.putChanged(t.ID, catalog.AppendTable(nil, t))
-		}
-	}
-}
-
 // forceResync forces a full resync of all incoming and outgoing streams of this vgroup.
 func (a *applier) forceResync() {
 	if p := &a.state.pipes; p.Used {
 		p.ResyncBefore = a.index()
 		a.resetStreamCheckpoints(0)
-	}
-}
-
-// syncPipedWithMnode makes PipeState.HasOutgoing agree with the mnode. A statement about a super table
-// carries an op.Date: when the mnode accepted it, and whether the database had an outgoing pipe then.
-// Each vgroup learns of a pipe at a different moment, but all must agree on whether that statement is
-// shared, so the mnode's answer wins. Other statements have a zero date and change nothing.
-func (a *applier) syncPipedWithMnode() {
-	if a.date.HLCTime != 0 && a.date.Piped != a.state.pipes.HasOutgoing {
-		a.releasePins(nil)
-		a.setPiped(a.date.Piped)
 	}
 }

@@ -113,7 +113,7 @@ func (a *applier) insertBlock(t *catalog.Table, in *op.InsertTable, encoded []by
 		return 0, unpack.Corruptf("block has schema version %d, but table %d is at version %d", h.SchemaVersion, t.ID, t.Schema().Version)
 	}
 	v := a.version
-	if in.Foreign {
+	if in.Foreign { // the rows carry their own version
 		// Later local writes must win over these rows.
 		v = in.Version
 		a.applied.HLCTime = max(a.applied.HLCTime, v.HLCTime)

@@ -132,8 +132,8 @@ func (a *applier) adoptTables(d *unpack.Reader) (Outcome, error) {
 	return Outcome{Pos: a.pos}, nil
 }
 
-// adoptExpiry takes over the sender's state of KEEP. The sender's log indexes mean nothing here, so each
-// tombstone gets the index of the entry that first delivered it.
+// adoptExpiry copies the old vgroup's record of the rows that have expired under KEEP. That vgroup's log
+// indexes mean nothing here, so each tombstone gets the index of the entry that first delivered it.
 func (a *applier) adoptExpiry(shipped catalog.Expiry) {
 	known := a.applied.Expiry.Tombstones
 	for i := range shipped.Tombstones {
@@ -222,8 +222,8 @@ func (a *applier) adoptTombstones(d *unpack.Reader) (Outcome, error) {
 	return Outcome{}, nil
 }
 
-// adoptDrops merges the drop records of a split's batch, and takes over whether the database has
-// outgoing pipes.
+// adoptDrops merges the drop records of a split's batch, and copies the old vgroup's
+// PipeState.HasOutgoing.
 func (a *applier) adoptDrops(d *unpack.Reader) (Outcome, error) {
 	token, piped, list := op.DecodeDropBatch(d)
 	if err := d.End(); err != nil {
@@ -233,9 +233,9 @@ func (a *applier) adoptDrops(d *unpack.Reader) (Outcome, error) {
 		return Outcome{Fault: fault.StaleBatch}, nil
 	}
 	if !piped {
-		a.setPiped(false)
+		a.setHasOutgoing(false)
 	}
-	a.state.pipes.Used, a.state.pipes.HasOutgoing = true, piped // bypass setPiped: records adopted so far stay shared
+	a.state.pipes.Used, a.state.pipes.HasOutgoing = true, piped // bypass setHasOutgoing: records adopted so far stay shared
 	for _, r := range list {
 		a.mergeDropRecord(r)
 	}

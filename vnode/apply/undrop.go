@@ -18,6 +18,7 @@ import (
 //	time 30  UNDROP t   incarnation 30 is not covered, so each cluster restores its own copy
 //
 // In the code, that time is Incarnation.Since, and a drop record holds a catalog.TableTombstone.
+// Trashed.SharedAt is zero after a local drop, one that is not shared.
 
 // undrop applies UNDROP of a table or super table.
 func (a *applier) undrop(cmd op.Undrop) Outcome {
@@ -41,7 +42,8 @@ func (a *applier) undrop(cmd op.Undrop) Outcome {
 // handles what has happened while the super table was in the trash:
 //
 //  1. A child whose name another table has taken moves to the trash.
-//  2. So does a child that another cluster has dropped.
+//  2. So does a child that another cluster has dropped. If that DROP was of a later table of the same
+//     name, the child stays, with a new incarnation.
 //  3. A child that another cluster has undropped is restored.
 func (a *applier) undropStable(t *catalog.Trashed, incarnation catalog.Incarnation) {
 	s := t.Stable

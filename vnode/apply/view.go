@@ -27,8 +27,9 @@ import (
 // then reads without it. A series is the ID under which the store keeps a table's rows. The suffix
 // Locked means that the caller holds the store's lock.
 
-// LiveView is read-only access to a State. It is safe for concurrent use, also during Apply. The only
-// thing that it changes is the local tracking of a split (see SplitSnapshot).
+// LiveView is read-only access to a State, the replica's state machine. It is safe for concurrent use,
+// also during Apply. The only thing that it changes is the local tracking of a split
+// (see SplitSnapshot).
 //
 // A LiveView follows the log, so two calls may see different entries. Each call that returns rows, or
 // combines tables with records, holds the store's lock and sees the state at one log index.
@@ -72,7 +73,8 @@ func (v *LiveView) DedupFrom(now hlc.Timestamp) id.Index { return v.dedup.From(n
 // DedupLen returns the number of statement IDs in memory.
 func (v *LiveView) DedupLen() int { return v.dedup.Len() }
 
-// FirstResult returns the result of a statement in the dedup window, unless it was refused.
+// FirstResult returns the result of a statement's first execution. It returns false if the statement
+// was refused or is not in the dedup window.
 func (v *LiveView) FirstResult(stmtID op.StatementID) (op.Result, bool) {
 	r, ok := v.dedup.Seen(stmtID, math.MaxUint64, 0)
 	return r.result(), ok && r.fault == fault.None

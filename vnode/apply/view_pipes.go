@@ -91,7 +91,8 @@ func (v *LiveView) StreamCheckpoints() map[op.StreamID]op.StreamCheckpoint {
 	return all
 }
 
-// StreamCheckpoint returns the checkpoint of a stream. Before its first delivery, only Count is set.
+// StreamCheckpoint returns the checkpoint of a stream. Before its first delivery, only the delivery
+// counter, Count, is set.
 func (v *LiveView) StreamCheckpoint(of op.StreamID) op.StreamCheckpoint {
 	v.store.Lock()
 	defer v.store.Unlock()
@@ -171,7 +172,7 @@ func (v *LiveView) LocalRangeTombstones(in *op.PipeBatch) map[int]TableWithTombs
 			continue
 		}
 		shared := v.pipes.SharedRangeTombstones(records, t.ID)
-		isShared := func(e catalog.RangeTombstone) bool { return !shared.Missing(e, v.Applied().StoredRange().From) }
+		isShared := func(e catalog.RangeTombstone) bool { return !shared.Lacks(e, v.Applied().StoredRange().From) }
 		if list := slices.DeleteFunc(catalog.RangeTombstonesOf(records, t.Series), isShared).Union(expired.ForSeries(t.Series)); len(list) > 0 {
 			local[i] = TableWithTombstones{t.ID, list}
 		}

@@ -33,7 +33,7 @@ type Projection struct {
 	To   []int // the inverse of From; -1 if the column is not wanted
 }
 
-// Project returns the projection with the given from, for a schema version with n columns.
+// Project returns the Projection whose From field is from, for a schema version with n columns.
 func Project(from []int, n int) Projection {
 	p := Projection{From: from, To: make([]int, n)}
 	for i := range p.To {
@@ -56,7 +56,8 @@ func Project(from []int, n int) Projection {
 func (dec *Decoder) Decode(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql.Column, want Projection) error {
 	dst.Reset()
 	versions.Reset()
-	if dec.expandedBytes = 0; h.OneRow {
+	dec.expandedBytes = 0
+	if h.OneRow {
 		return DecodeOneRow(dst, versions, h, columns, want)
 	}
 	if err := dec.dir.parse(h, columns); err != nil {
@@ -78,7 +79,7 @@ func (dec *Decoder) Decode(dst *sql.Rows, versions *RowVersions, h *Header, colu
 		v := &dst.Columns[j]
 		if blockColumn < 0 || dec.dir.columns[blockColumn].codec == codecAbsent {
 			v.AppendNulls(h.Rows)
-			clear(versions.EnsureCells(j, h.Rows))
+			clear(versions.EnsureCells(j, h.Rows)) // the zero Version is Absent
 			continue
 		}
 		c := &dec.dir.columns[blockColumn]
@@ -218,6 +219,7 @@ func (dec *Decoder) decodeDecimals(d *unpack.Reader, dst []float64, isFloat32 bo
 	if flags&hasExceptions == 0 {
 		return
 	}
+	// An exception is a value without a scaled form. It is stored as a row gap and its raw bits.
 	at := 0
 	for n := d.ListLen(9); n > 0; n-- {
 		gap, value := d.Uvarint(), d.BigUint64()

@@ -321,6 +321,8 @@ func scaleAll(dst []int64, values []float64, digits int, isFloat32 bool) int {
 // maxDictionary is the largest number of distinct texts for which a dictionary is used.
 const maxDictionary = 64
 
+// appendTextColumn appends the non-NULL texts of rows [from, to) to e.bodies: as a dictionary if few
+// are distinct, and otherwise as packed lengths followed by the bytes.
 func (e *Encoder) appendTextColumn(v *sql.Values, from, to int) (codec byte) {
 	lengths := e.ints[:0]
 	total := 0

@@ -336,6 +336,13 @@ func (r *bitReader) get(n int) uint64 {
 
 // appendGorilla appends each double as its XOR with the previous one (Gorilla encoding). It is
 // the fallback for values that are not short decimals.
+//
+// The window is the range of bits between an XOR's leading and trailing zeros. In the order of
+// writing, each value is one of:
+//
+//	0     the XOR is zero
+//	1 0   it fits the previous window, whose bits follow
+//	1 1   a new window: its leading zeros (5 bits), its length minus one (6 bits), and its bits
 func appendGorilla(dst []byte, values []float64) []byte {
 	w := bitWriter{dst: dst}
 	var before uint64

@@ -122,9 +122,9 @@ func (dec *Decoder) dictionaryBytes(c *ColumnHeader, rows int) (total int, err e
 	for i := range dec.texts {
 		dec.texts[i] = d.Prefixed()
 	}
-	numbers := dec.ints[:rows-c.Nulls]
-	decodeInts(&d, numbers)
-	for _, n := range numbers {
+	indexes := dec.ints[:rows-c.Nulls]
+	decodeInts(&d, indexes)
+	for _, n := range indexes {
 		if d.Err() != nil || uint64(n) >= uint64(len(dec.texts)) {
 			d.Invalid("dictionary index out of range")
 			break
@@ -146,10 +146,10 @@ func (dec *Decoder) SizeOf(block []byte, s Schema) store.DecodedSize {
 	}
 	isText := func(c sql.Column) bool { return c.Type.Storage() == sql.StoreBytes }
 	// Only a text column with at least aggregateRows rows can have a dictionary.
-	latest, live := s.Latest()
+	latest, columns := s.Latest()
 	hasAllColumns := h.SchemaVersion == latest && !h.Partial
-	if hasAllColumns && (h.Rows < aggregateRows || !slices.ContainsFunc(live, isText)) {
-		return store.DecodedSize{Bytes: baseDecodedSize(&h, len(live))}
+	if hasAllColumns && (h.Rows < aggregateRows || !slices.ContainsFunc(columns, isText)) {
+		return store.DecodedSize{Bytes: baseDecodedSize(&h, len(columns))}
 	}
 	size, _ := dec.Measure(&h, s) // a reader of the block reports the error
 	return size

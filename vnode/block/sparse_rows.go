@@ -192,7 +192,7 @@ func (s *SparseRows) SortByTime() {
 	s.Rows = sorted
 }
 
-// Joining rows that name different columns pads them with NULLs. ConcatRows allows freeNulls of
+// Concatenating rows that name different columns pads them with NULLs. ConcatRows allows freeNulls of
 // them, plus nullsPerValue for each value that is present.
 const (
 	freeNulls     = 1 << 16

@@ -121,7 +121,7 @@ func (c *Catalog) inUseLocked(name string) bool {
 func (c *Catalog) NamesInUse(s *Stable) (n int) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	for _, of := range s.unnamed {
+	for _, of := range s.unnamed { // the children whose names were taken after the DROP
 		if t := c.children[s.ID][of]; t != nil && c.inUseLocked(t.Name) {
 			n++
 		}

@@ -85,7 +85,7 @@ func (r DropRecord) Value() (dst []byte) {
 
 // DecodeDropRecord reads a key and its value.
 func DecodeDropRecord(d *unpack.Reader) DropRecord {
-	d.Byte()
+	d.Byte() // the key prefix
 	return decodeDropValue(d, Identity{DecodeName(d), d.Byte() != 0, d.PrefixedText()})
 }
 
@@ -147,7 +147,7 @@ func ParseRetired(retired string) (list []DroppedRetirement) {
 	return list
 }
 
-// WalkDrops calls do for the drop records whose keys have a prefix, from a key on.
+// WalkDrops calls do for the drop records whose keys start with prefix, beginning at the key from.
 func WalkDrops(records store.Records, from, prefix []byte, do func(DropRecord) error) error {
 	var record []byte
 	return records.WalkFrom(from, prefix, func(key, value []byte) error {

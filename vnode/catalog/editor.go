@@ -6,8 +6,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 )
 
-// This file has every change of the in-memory catalog. Only Apply calls it, with the store's lock held,
-// and also writes the matching records. The methods take Catalog.mu to exclude readers.
+// This file has every change of the in-memory catalog. After loading (object.go), only the goroutine
+// that applies the log (Apply, in vnode/apply) makes changes. It holds the store's lock, and also writes
+// the matching key-value records to the store. The methods take Catalog.mu to exclude readers.
 //
 // Invariant: a name belongs to at most one visible table or super table. The children of a super table
 // in the trash are hidden, and other tables may take their names.
@@ -16,7 +17,7 @@ import (
 // leaves the name index (Catalog.tables), and is listed in s.unnamed. UNDROP of s gives each listed
 // child its name back if that is free. Otherwise the child is displaced: it goes to the trash itself.
 
-// Editor is a Catalog with the methods that change it. Only Apply uses one.
+// Editor is a Catalog with the methods that change it. Once the catalog is loaded, only Apply uses one.
 type Editor struct{ *Catalog }
 
 // Lookup is like TableByID, but takes no lock, because no other goroutine changes the catalog.

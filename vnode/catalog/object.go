@@ -19,9 +19,10 @@ import (
 // distinguishes the tables that have had the same name. A series is the key of a table's rows in the
 // store. It equals the table's ID unless a KeySeries record overrides it.
 
+// The first byte of a record is its format version, which also says whether the object is in the trash.
 const (
-	objectVersion  = 1
-	trashedVersion = 2 // version of a record in the trash
+	objectVersion  = 1 // a live object
+	trashedVersion = 2 // the same fields, followed by those of Trashed
 )
 
 // The values of Object.Kind.
@@ -101,9 +102,9 @@ type Object struct {
 	Kind    byte
 	Created hlc.Timestamp
 	Name    string
-	Serial  uint64    // super tables only
+	Serial  uint64    // super tables only; see Stable.Serial
 	Schema  *Schema   // nil for a child
-	History History   // zero for a super table
+	History History   // origin and incarnation of a table; zero for a super table
 	Stable  ObjectID  // parent; child tables only
 	Values  TagValues // child tables only
 	Trashed *Trashed  // nil unless in the trash; Trashed.Table and Trashed.Stable stay nil
@@ -171,7 +172,7 @@ func Load(records store.Records) (Editor, error) {
 		}
 		// Records come in order of id, and a super table is older than its children.
 		if o.Kind == ObjectChild && stables[o.Stable] == nil {
-			c.orphans[0][of] = nil // its super table was purged
+			c.orphans[0][of] = nil // its super table was purged; Apply deletes the record later
 			return nil
 		}
 		if s, _ := c.AddObject(of, &o, stables[o.Stable]); s != nil {

@@ -91,8 +91,8 @@ func (list RangeTombstones) MayCover(b *store.Block) bool {
 	return slices.ContainsFunc(list, func(e RangeTombstone) bool { return e.UpTo.HLCTime >= b.MinHLCTime })
 }
 
-// Cover reports whether a single tombstone covers all of b. The tombstones must all overlap b.
-func (list RangeTombstones) Cover(b *store.Block) bool {
+// FullyCover reports whether a single tombstone covers all of b. The tombstones must all overlap b.
+func (list RangeTombstones) FullyCover(b *store.Block) bool {
 	return len(list) == 1 && list[0].From <= b.First && b.Last < list[0].To && !block.VersionOf(b).NewerThan(list[0].UpTo)
 }
 
@@ -129,8 +129,9 @@ func (list RangeTombstones) Union(other RangeTombstones) RangeTombstones {
 	return list
 }
 
-// Missing reports whether e would hide more than the list does, from the timestamp oldest on.
-func (list RangeTombstones) Missing(e RangeTombstone, oldest int64) bool {
+// Lacks reports whether e would hide a value that the list does not. It ignores rows before the
+// timestamp oldest.
+func (list RangeTombstones) Lacks(e RangeTombstone, oldest int64) bool {
 	from := max(e.From, oldest)
 	for _, own := range list.Overlapping(from, e.To-1) {
 		if own.From > from || e.UpTo.NewerThan(own.UpTo) {

@@ -15,6 +15,9 @@ import (
 // This file determines which rows have expired under the retention period (KEEP). The answer depends
 // only on the applied log position, and not on a clock, so all replicas agree. Only Apply moves the
 // bounds (vnode/apply/keep.go).
+//
+// A log position is an Applied value, which contains the Expiry as of that entry. Retention combines it
+// with the database's fixed settings. "Grace period" here is the delay before a shorter KEEP deletes rows.
 
 // Expiry is the replicated state of KEEP. Two periods give two bounds on the timestamps of rows:
 //
@@ -33,7 +36,7 @@ import (
 // A bound advances only if a stored row is older than its new value. So a vgroup in which no row has
 // expired is not harmed by a clock that was ahead.
 type Expiry struct {
-	Keep        time.Duration // zero until the first op.SetKeep or op.KindAge; the next four fields are then unset
+	Keep        time.Duration // this and the next four fields are zero until the first op.SetKeep or op.KindAge
 	KeepOnDisk  time.Duration // the KEEP for deletion: longer than Keep during a grace period
 	GraceEnd    hlc.Timestamp // when KeepOnDisk becomes Keep
 	VisibleFrom int64         // the smallest visible timestamp

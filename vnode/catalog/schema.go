@@ -44,7 +44,7 @@ type Schema struct {
 	Time    sql.Column // the timestamp column
 	Columns []Column   // in order of ID, including dropped columns
 
-	Changed      ObjectID     // log position of the statement that created this version
+	Changed      ObjectID     // log position of the statement that last changed the schema
 	all          []sql.Column // cache of Time followed by the live Columns
 	layout       uint64       // hash of all and tags; see Hash
 	tags         []sql.Column // super tables only

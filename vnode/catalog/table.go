@@ -40,14 +40,14 @@ type Stable struct {
 	dropped atomic.Bool            // it is in the trash, or purged
 	unnamed []ObjectID             // children whose names were taken after its DROP; guarded by the catalog's lock
 	purged  bool                   // it was removed from the trash permanently; guarded by the catalog's lock
-	// children is the number of its child tables in this shard.
+	// children is the number of its child tables in this vgroup.
 	children atomic.Int64
 }
 
 // Schema returns the schema of the super table, which all its child tables share.
 func (s *Stable) Schema() *Schema { return s.schema.Load() }
 
-// Children returns the number of child tables of s in this shard.
+// Children returns the number of child tables of s in this vgroup.
 func (s *Stable) Children() int { return int(s.children.Load()) }
 
 // SetSchema publishes a new schema. Only Apply may call it.
@@ -122,7 +122,7 @@ func (t *Table) TagValues() *TagValues { return t.tags.Load() }
 // SetTags sets the tag values of a child table that is not in the catalog yet.
 func (t *Table) SetTags(next *TagValues) { t.tags.Store(next) }
 
-// ClearRetirements is like that of Stable. It has no effect on a child table.
+// ClearRetirements is Stable.ClearRetirements for a plain table. It has no effect on a child table.
 func (t *Table) ClearRetirements() bool { return clearRetirements(&t.schema) }
 
 // clearRetirements implements ClearRetirements, by replacing the schema with a copy.

@@ -11,8 +11,10 @@ import (
 
 // This file lists the errors of a replica, and the codes under which Apply records a refused statement.
 // A code and its error have the same name, except for the prefix Err.
+//
+// A delivery is a batch of changes that a pipe brings from another cluster.
 
-// Errors that a statement can return. Nothing was stored unless the error documents otherwise.
+// Errors that a statement or a read can return. Nothing was stored unless the error documents otherwise.
 var (
 	ErrNoTable      = errors.New("table does not exist")
 	ErrTableExists  = errors.New("table already exists")
@@ -115,7 +117,7 @@ const (
 	StaleDelivery
 )
 
-var faultErrors = [...]error{
+var codeErrors = [...]error{
 	None:          nil,
 	NoTable:       ErrNoTable,
 	TableExists:   ErrTableExists,
@@ -139,10 +141,10 @@ var faultErrors = [...]error{
 
 // Err returns the error for the caller, or nil for None.
 func (c Code) Err() error {
-	if int(c) >= len(faultErrors) {
+	if int(c) >= len(codeErrors) {
 		return fmt.Errorf("%w (outcome %d)", ErrBadStatement, c)
 	}
-	return faultErrors[c]
+	return codeErrors[c]
 }
 
 // ValueError converts an error of package sql about a value to ErrTooLong or ErrWrongType.

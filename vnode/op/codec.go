@@ -20,6 +20,9 @@ import (
 //
 // Append and Decode select the statement type. Each type then has an append method and a decode function,
 // which list the same fields in the order in which they are stored.
+//
+// Numbered is the number by which each vgroup executes a database-wide statement once. Dated wraps
+// another statement with an HLC timestamp. KindAge has no Op type; AppendAge encodes its body.
 
 // Append appends the body of any Op except Insert, which has its own format (insert.go).
 func Append(dst []byte, op Op) []byte {

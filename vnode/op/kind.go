@@ -111,7 +111,7 @@ func (k Kind) datable() bool {
 	return k == KindCreateStable || k == KindAlter || k == KindTrash || k == KindUndrop || k == KindMergeStable || k == KindAlignStable
 }
 
-// HasPipeData reports whether a statement may have data for a pipe.
+// HasPipeData reports whether a statement may make a change that an outgoing pipe must ship.
 func HasPipeData(kind Kind, body []byte) bool {
 	switch kind {
 	case KindSetPipes, KindPin, KindAge, KindSetKeep, KindSeal, KindPurge, KindNewSeries:

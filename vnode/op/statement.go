@@ -16,7 +16,8 @@ import (
 // the wire format.
 //
 // Every vgroup of a database has a copy of each super table ("stable"). A statement that can affect one
-// embeds Numbered, a number from the mnode by which each vgroup executes it exactly once.
+// embeds Numbered, a number from the mnode by which each vgroup executes it exactly once. The mnode
+// also timestamps changes to a super table; Dated wraps such a statement with that time.
 
 // MaxStatementBytes limits one encoded statement. SQL text is at most 1 MiB, and a block is
 // never larger than its source text, except for a few bytes per table.
@@ -85,7 +86,7 @@ type (
 	// trash.
 	Undrop struct {
 		Name    string
-		Dropped int64 // as in Grace
+		Dropped int64 // the drop time in Unix milliseconds, as in catalog.Grace
 		Numbered
 	}
 
@@ -200,7 +201,7 @@ type SetKeep struct {
 // mnode therefore orders and timestamps all changes of a super table, including those that a
 // pipe delivers.
 
-// Date is the time at which the mnode accepted a statement about a super table.
+// Date is the HLC timestamp at which the mnode accepted a statement about a super table.
 type Date struct {
 	HLCTime hlc.Timestamp `json:"Stamp"`
 	Piped   bool          // the database had an outgoing pipe then

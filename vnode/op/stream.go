@@ -14,7 +14,7 @@ import (
 // without skipping or repeating a log entry. Each vgroup of the source cluster sends its own log, as one
 // stream (StreamID). Each vgroup of the sink has a StreamCheckpoint for it. For example:
 //
-//	Count 7         this vgroup has applied seven deliveries of the stream
+//	Count 7         this vgroup has applied seven KindDeliver statements of the stream
 //	Position 120    they covered the source's log up to entry 120
 //	Horizon 150     they left out rows of a table that the source has dropped by entry 150
 //
@@ -35,7 +35,8 @@ type StreamID struct {
 // StreamCheckpoint is a vgroup's progress in an incoming stream. It is stored atomically with the
 // rows.
 type StreamCheckpoint struct {
-	// Count increases by one with each delivery. A delivery takes effect only if it is based on
+	// Count increases by one with each KindDeliver statement; a large delivery has several.
+	// A delivery takes effect only if it is based on
 	// the current count. That makes retries and deliveries from a former leader harmless,
 	// and detects a sink that was restored to an earlier state.
 	Count uint64

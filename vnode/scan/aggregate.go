@@ -192,8 +192,9 @@ func (a *aggregation) reserveWindow() error {
 	return nil
 }
 
-// addFromHeader adds a whole block using only its header and directory. If they are not sufficient, it
-// returns false and the caller must decode the block.
+// addFromHeader adds a whole block using its index entry and the aggregates in its column headers. If
+// they are not sufficient, or the block spans several windows, it returns false and the caller must
+// decode the block.
 func (a *aggregation) addFromHeader(c *Cursor) (done bool, err error) {
 	if err := a.selectWindow(c.First); err != nil || c.Last >= a.current.End {
 		return false, err
@@ -209,6 +210,7 @@ func (a *aggregation) addFromHeader(c *Cursor) (done bool, err error) {
 	if err != nil {
 		return false, c.wrapError(err)
 	}
+	// Check every column before adding any, so that a fallback to decoding counts no value twice.
 	for j, blockColumn := range c.mapping.full.From {
 		if blockColumn < 0 || columns[blockColumn].Nulls == c.Rows {
 			continue

@@ -11,21 +11,22 @@ import (
 )
 
 // This file maps the columns of a stored block to the wanted columns, those that the caller of a
-// Reader has selected. The Reader owns the mappings, one for each schema version.
+// Reader has selected. For example, a block was written when its table had the columns with IDs 1 and 2.
+// More were added since, and the caller wants 9, 2, 7, 1, 8. Cursor.Values has one of two layouts:
 //
-// A block may have been written when its table had 2 columns, and be read when it has 2,000. Padding
-// it with NULLs would multiply its memory. So Cursor.Values has one of two layouts:
+//	full     9 2 7 1 8   all wanted columns, in the caller's order; 9, 7 and 8 are NULL
+//	narrow   1 2         only the first few wanted columns, in order of ID
 //
-//   - Full: all wanted columns, in the caller's order.
-//   - Narrow: only the first few wanted columns in order of ID. A column that is added later gets a
-//     higher ID, so these include all that the block has.
+// The narrow layout saves the memory of the NULLs, which matters if the table now has 2,000 columns.
+// It loses no value, because a column that is added later gets a higher ID. The Reader owns the
+// mappings, one for each schema version.
 //
 // decodeRun converts narrow rows to full ones, a chunk at a time. A run (RowRun) is consecutive live
 // rows of one block.
 //
 // A column has three indexes: blockColumn in the stored block, wantedColumn in the caller's order, and
-// rank in order of ID. Cursor.Versions is unrelated to schema versions: it records when and in which
-// cluster each value was written.
+// rank in order of ID. A Cursor holds one block while it is read. Its Versions are unrelated to schema
+// versions: they record when and in which cluster each value was written.
 
 // columnMapping maps the columns of one schema version to the wanted columns.
 type columnMapping struct {
@@ -61,7 +62,7 @@ func (r *Reader) mappingFor(schemaVersion uint32) (*columnMapping, error) {
 	if mapping.missingColumns {
 		mapping.narrow = r.narrowProjection(mapping.full)
 	}
-	if len(r.mappings) == maxFree {
+	if len(r.mappings) == maxFree { // the cache is full
 		r.mappings = nil
 	}
 	r.mappings = append(r.mappings, mapping)

@@ -74,7 +74,7 @@ func (e *Export) Rows(ctx context.Context, day int64, take func(*catalog.Table, 
 	span := block.Range{From: max(day*e.dayLength, e.visible.From), To: (day + 1) * e.dayLength}
 	b := &exportBatch{take: take}
 	for i, t := range e.Tables {
-		if has := e.tableSpans[i]; has.To <= span.From || has.From >= span.To {
+		if stored := e.tableSpans[i]; stored.To <= span.From || stored.From >= span.To {
 			continue
 		}
 		b.begin(t)
@@ -141,16 +141,16 @@ type Day struct {
 	Digest [sha256.Size]byte
 }
 
-// Days reads every row and returns the days that have rows, oldest first. It calls read
+// Days reads every row and returns the days that have rows, oldest first. It calls throttle
 // with the approximate cost in bytes of each step.
-func (e *Export) Days(ctx context.Context, read func(bytes int) error) ([]Day, error) {
+func (e *Export) Days(ctx context.Context, throttle func(bytes int) error) ([]Day, error) {
 	s := &dayScan{export: e, days: map[int64]*daySum{}}
 	e.tableSpans = make([]block.Range, len(e.Tables))
 	for i, t := range e.Tables {
 		s.begin(t, &e.tableSpans[i])
 		err := e.r.ReadRows(ctx, t, e.visible, func(r RowRun) error {
 			s.add(r)
-			return read(ReadCost(r))
+			return throttle(ReadCost(r))
 		})
 		if err != nil {
 			return nil, fmt.Errorf("export table %s: %w", t.Name, err)
@@ -180,7 +180,7 @@ type dayScan struct {
 	days   map[int64]*daySum
 
 	// The current table:
-	definition []byte       // its identity and definition
+	definition []byte       // its encoded IDs, name, columns and tags
 	tableSpan  *block.Range // the days in which it has rows, so far
 	day        int64        // the day of its latest row
 	sum        *RowHasher   // its rows in that day

@@ -113,11 +113,11 @@ func (b *Builder) emitBlock(lo, hi int, newest block.Version, oldest hlc.Timesta
 	return b.emit(&b.block)
 }
 
-// emitSplitRow emits a row that is too large for one block. It emits one block for the row itself
-// and one for each value.
+// emitSplitRow emits a row that is too large for one block. It emits one block with only the row's
+// timestamp and version, and one for each value.
 func (b *Builder) emitSplitRow(row int) error {
-	emit := func(columns []sql.Values, place int, v block.Version) error {
-		p := block.SparseRows{Rows: &sql.Rows{Timestamps: b.rows.Timestamps, Columns: columns}, Indexes: []int{place}}
+	emit := func(columns []sql.Values, column int, v block.Version) error {
+		p := block.SparseRows{Rows: &sql.Rows{Timestamps: b.rows.Timestamps, Columns: columns}, Indexes: []int{column}}
 		b.encoded = block.AppendOneRow(b.encoded[:0], &p, len(b.rows.Columns), row, b.schema.Version)
 		return b.emitBlock(row, row+1, v, v.HLCTime)
 	}

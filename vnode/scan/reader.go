@@ -15,7 +15,8 @@ import (
 
 // This file is the read path. A reader merges the blocks of a table into runs of live rows: it drops
 // the values that range tombstones cover, and keeps the newest version of each remaining value.
-// The operations on single blocks are in cursor.go.
+// A run (RowRun) is a range of consecutive rows of one block. The operations on single blocks are in
+// cursor.go.
 //
 // A series is the ID under which the store keeps a table's rows and range tombstones. A table gets a
 // further series when a pipe delivers rows that a local tombstone would hide (catalog/series.go).
@@ -215,7 +216,7 @@ func (r *Reader) advance() (err error) {
 		if it == nil {
 			return nil
 		}
-		if tombstones := it.tombstones.Overlapping(it.next.First, it.next.Last); !tombstones.Cover(it.next) {
+		if tombstones := it.tombstones.Overlapping(it.next.First, it.next.Last); !tombstones.FullyCover(it.next) {
 			r.ahead = r.acquire()
 			r.ahead.Block, r.ahead.source = *it.next, it.source
 			if tombstones.MayCover(it.next) {

@@ -28,7 +28,7 @@ type Window struct {
 	Columns     []Aggregate // in the order of AggregateRequest.Columns
 }
 
-// add counts rows from first to last.
+// add counts rows whose timestamps range from first to last.
 func (w *Window) add(rows, first, last int64) {
 	if w.Rows == 0 {
 		w.First, w.Last = first, last
@@ -154,8 +154,8 @@ func (a *Aggregate) addValues(times []int64, c *sql.Values, lo, hi int) {
 		}
 		a.min.Int, a.max.Int, a.SumInt = low, high, sum
 		a.first.Int, a.last.Int = values[0], values[len(values)-1]
-		over, ok := sumHighBits(c.Type, a.Count, low, high, sum)
-		if a.SumHigh = over; !ok {
+		sumHigh, ok := sumHighBits(c.Type, a.Count, low, high, sum)
+		if a.SumHigh = sumHigh; !ok {
 			a.SumInt = 0
 			for _, v := range values {
 				a.addSum(signExtension(c.Type, v), v)
@@ -199,10 +199,10 @@ func (a *Aggregate) addEach(times []int64, c *sql.Values, lo, hi int) {
 // correct even if SUM, which is a BIGINT, overflows. Eight nanosecond timestamps are enough to
 // cause that overflow.
 
-// addSum adds the 128-bit number over*2^64 + uint64(low) to the sum.
-func (a *Aggregate) addSum(over, low int64) {
+// addSum adds the 128-bit number sumHigh*2^64 + uint64(low) to the sum.
+func (a *Aggregate) addSum(sumHigh, low int64) {
 	sum, carry := bits.Add64(uint64(a.SumInt), uint64(low), 0)
-	a.SumInt, a.SumHigh = int64(sum), a.SumHigh+over+int64(carry)
+	a.SumInt, a.SumHigh = int64(sum), a.SumHigh+sumHigh+int64(carry)
 }
 
 // signExtension returns the upper 64 bits of v when it is extended to 128 bits.
@@ -215,22 +215,22 @@ func signExtension(t sql.Type, v int64) int64 {
 
 // sumHighBits returns the upper 64 bits of the sum of count values in [low, high], given their sum
 // modulo 2^64. ok is false if the range is too wide to determine them.
-func sumHighBits(t sql.Type, count, low, high, sum int64) (over int64, ok bool) {
+func sumHighBits(t sql.Type, count, low, high, sum int64) (sumHigh int64, ok bool) {
 	if overflow, _ := bits.Mul64(uint64(count), uint64(high-low)); overflow != 0 {
 		return 0, false
 	}
-	// The sum is count*low plus the offsets of the values from low. The total of the offsets
-	// fits into 64 bits.
-	least, rest := bits.Mul64(uint64(count), uint64(low))
-	least += uint64(count * signExtension(t, low))
-	_, carry := bits.Add64(rest, uint64(sum)-rest, 0)
-	return int64(least + carry), true
+	// The sum is a base, count*low, plus the offsets of the values from low. The total of the
+	// offsets fits into 64 bits.
+	baseHigh, baseLow := bits.Mul64(uint64(count), uint64(low))
+	baseHigh += uint64(count * signExtension(t, low))
+	_, carry := bits.Add64(baseLow, uint64(sum)-baseLow, 0)
+	return int64(baseHigh + carry), true
 }
 
-// Mean returns the mean of count integers whose 128-bit sum is over*2^64 + uint64(sum).
-func Mean(over, sum, count int64) float64 {
-	high, low, sign := uint64(over), uint64(sum), 1.0
-	if over < 0 { // negate first: the halves of a small negative sum would cancel as floats
+// Mean returns the mean of count integers whose 128-bit sum is sumHigh*2^64 + uint64(sum).
+func Mean(sumHigh, sum, count int64) float64 {
+	high, low, sign := uint64(sumHigh), uint64(sum), 1.0
+	if sumHigh < 0 { // negate first: the halves of a small negative sum would cancel as floats
 		var borrow uint64
 		low, borrow = bits.Sub64(0, low, 0)
 		high, _ = bits.Sub64(0, high, borrow)

@@ -144,7 +144,8 @@ func (f *rowFilter) apply(filter func(*catalog.Table, *sql.Rows, []bool), t *cat
 	keepRows(rows, f.keep)
 }
 
-// emit passes rows to yield, up to the limit. It returns ErrStop once the limit is reached.
+// emit advances the resume point and passes rows to yield, up to the limit. The limit applies to each
+// table separately: emit returns ErrStop once it is reached, and Scan continues with the next table.
 func (s *Scanner) emit(rows *sql.Rows) error {
 	if rows.Len() == 0 {
 		return nil

@@ -12,7 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file implements compaction. Each step first attends to one damaged file, if there is one
+// This file implements compaction. Each step first tries to repair one damaged file, if there is one
 // (repair.go), and then does the first of these that applies:
 //
 //  1. Remove the files in which all rows have expired.
@@ -60,10 +60,10 @@ func (s *Store) Compact(ctx context.Context) error {
 			return context.Cause(ctx)
 		}
 		t := newThrottle(ctx, d.lowSpace.Load)
-		repaired, failed := s.repairOne(t)
+		repaired, repairErr := s.repairOne(t)
 		compacted, err := s.compactOnce(t)
 		more = repaired || compacted
-		err = errors.Join(failed, err, s.removeObsolete(ctx)) // the next step may need the disk space
+		err = errors.Join(repairErr, err, s.removeObsolete(ctx)) // the next step may need the disk space
 		<-d.compactionToken
 		if err != nil {
 			return err

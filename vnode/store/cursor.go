@@ -57,16 +57,16 @@ func (c *fileCursor) fetch(offset int64, size int) {
 	c.ahead = c.ahead[:n]
 }
 
-// read reads p and verifies its checksum. It reuses memory if that is large enough.
-func (c *fileCursor) read(p region, memory []byte) ([]byte, error) {
-	memory = slices.Grow(memory[:0], p.size)[:p.size]
-	if err := c.readAt(memory, p.offset); err != nil {
+// read reads p and verifies its checksum. It reuses buf if that is large enough.
+func (c *fileCursor) read(p region, buf []byte) ([]byte, error) {
+	buf = slices.Grow(buf[:0], p.size)[:p.size]
+	if err := c.readAt(buf, p.offset); err != nil {
 		return nil, c.readError(p, err)
 	}
-	if checksum(memory) != p.sum {
+	if checksum(buf) != p.sum {
 		return nil, c.readError(p, errChecksum)
 	}
-	return memory, nil
+	return buf, nil
 }
 
 // readList reads the list of pages from the disk.

@@ -15,7 +15,7 @@ import (
 )
 
 // This file defines the format of row files and writes them; cursor.go reads them. A file never
-// changes once it is finished, so readers need no lock. A series is the rows of one table, and a
+// changes once it is finished, so readers need no lock. A series is the ID of a table's rows, and a
 // page holds the index entries of up to 64 blocks. Each block, each page and the page list is a
 // region: a byte range with its own checksum.
 

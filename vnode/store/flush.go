@@ -141,7 +141,7 @@ func (s *Store) flush(t *throttle) error {
 }
 
 // freeze returns the generation to flush, or nil. If it freezes the head, a new head accepts rows
-// immediately.
+// immediately. It does not freeze a head that has changed since the last Store.Commit.
 func (s *Store) freeze() *generation {
 	s.Lock()
 	defer s.Unlock()

@@ -7,7 +7,8 @@ import (
 )
 
 // This file implements the head, which holds unflushed rows in memory. The store's lock guards the
-// current head. A head that is being flushed and a view's copy never change, and need no lock.
+// current head. A head that is being flushed and the copy in a view (a reader's snapshot of the
+// store) never change, and need no lock.
 //
 // Most inserts add one row to a table (a series), and a Block for each row would waste memory and
 // slow reads. Short blocks therefore collect in a byte buffer, the tail. About every 256 rows the

@@ -91,13 +91,13 @@ func (m *manifest) write(dir string) error {
 	if failed == nil {
 		return nil
 	}
-	if there, err := checkfile.Read(path, manifestMagic); errors.Is(err, fs.ErrNotExist) || err == nil && !bytes.Equal(there, content) {
+	if onDisk, err := checkfile.Read(path, manifestMagic); errors.Is(err, fs.ErrNotExist) || err == nil && !bytes.Equal(onDisk, content) {
 		return failed
 	}
 	return fmt.Errorf("%w: %w", errInDoubt, failed)
 }
 
-// open returns the files listed in m, sorted by first timestamp.
+// open returns the files listed in m, sorted by first timestamp. It does no I/O.
 func (m *manifest) open(dir string) []*file {
 	files := make([]*file, len(m.files))
 	for i, info := range m.files {
@@ -126,8 +126,8 @@ func (m *manifest) orphans(dir string) (paths []string, highest uint64, err erro
 	names, err := os.ReadDir(dir)
 	for _, name := range names {
 		suffix := filepath.Ext(name.Name())
-		n, bad := strconv.ParseUint(strings.TrimSuffix(name.Name(), suffix), 10, 64)
-		if bad == nil && (suffix == rowsSuffix || suffix == recordsSuffix || suffix == markerSuffix) && !named[n] {
+		n, parseErr := strconv.ParseUint(strings.TrimSuffix(name.Name(), suffix), 10, 64)
+		if parseErr == nil && (suffix == rowsSuffix || suffix == recordsSuffix || suffix == markerSuffix) && !named[n] {
 			paths, highest = append(paths, filepath.Join(dir, name.Name())), max(highest, n)
 		}
 	}

@@ -25,7 +25,7 @@ type View struct {
 }
 
 // View returns a view of the given series in span, or of all series if series is nil. The caller
-// holds the lock.
+// holds the store's lock.
 func (s *Store) View(series []Series, span Span) *View {
 	v := &View{Records: s.records.clone(), store: s, losses: s.losses}
 	n := len(s.head)
@@ -83,7 +83,7 @@ type Reader struct {
 	// The current iteration, which Begin resets:
 	series        Series
 	span          Span
-	headBlocks    []Block       // blocks from the heads
+	headBlocks    []Block       // blocks from the heads, and placeholders for the ranges in failAt
 	nextHeadBlock int           // index of the first one not yet returned
 	nextFile      int           // index of the first file not yet considered
 	active        []*fileCursor // the earlier files that may have more blocks of the series
@@ -111,7 +111,7 @@ const maxOpen = maxMergeFiles
 
 func (r *Reader) open(c *fileCursor) (input, error) {
 	if len(r.opened) == maxOpen {
-		i := rand.IntN(maxOpen) // files are read round-robin, so the oldest is the next one needed
+		i := rand.IntN(maxOpen) // evict at random: reads are round-robin, so the oldest file is needed next
 		r.opened[i].release()
 		r.opened = slices.Delete(r.opened, i, i+1)
 	}
@@ -164,7 +164,7 @@ func (r *Reader) Next() (next *Block, err error) {
 	var from *fileCursor
 	for i := 0; ; {
 		if i == len(r.active) {
-			if err := r.beginFile(next); err != nil {
+			if err := r.activateNextFile(next); err != nil {
 				return nil, err
 			}
 			if i == len(r.active) {
@@ -195,8 +195,8 @@ func (r *Reader) Next() (next *Block, err error) {
 	return next, nil
 }
 
-// beginFile activates one more file if it may have a block that precedes next.
-func (r *Reader) beginFile(next *Block) error {
+// activateNextFile activates one more file if it may have a block that precedes next.
+func (r *Reader) activateNextFile(next *Block) error {
 	for r.nextFile < len(r.files) && (next == nil || r.files[r.nextFile].first < next.First) {
 		c := &r.files[r.nextFile]
 		r.nextFile++

@@ -21,8 +21,8 @@ import (
 // fetches their rows from another replica (repair_wire.go), and passes them to Fill. After the next
 // flush, Compact rewrites the file without the lost regions.
 //
-// Registering converts lost regions into damaged ranges: time ranges of a series, the rows of one
-// table. A loss holds both for one file. Store.losses is current; Store.saved is as of the last flush.
+// Registering computes the damaged ranges: the series and times whose rows may be missing. A loss holds
+// one file's regions and ranges. Store.losses is current; Store.saved.losses is as of the last flush.
 //
 // RegisterDamage, Fill and Reread take the store's lock themselves, but must not be called
 // concurrently.
@@ -111,7 +111,7 @@ func (s *Store) RegisterDamage(d Damage, series []Series, newest hlc.Timestamp) 
 
 // Fill adds blocks from another replica to the head and reduces the file's damaged ranges to left.
 // That replica must have applied d.MinApplied, and no entry that this store has not applied. Fill
-// does nothing if the ranges are unchanged.
+// does nothing and returns false if the ranges are unchanged. Otherwise it also updates d.Ranges.
 func (s *Store) Fill(d *Damage, blocks []Block, left []DamagedRange) (smaller bool, err error) {
 	l := s.lossOf(d.file)
 	if left = mergeRanges(left); slices.Equal(left, l.ranges) {
@@ -254,7 +254,7 @@ func (s *Store) rewrite(f *file, saved *generation, t *throttle) error {
 	return s.merge([]*file{f}, catalog, saved, t)
 }
 
-// Examine searches the file in damage for other lost regions now, instead of waiting for Compact.
+// Examine searches the file of a failed read for other lost regions now, instead of waiting for Compact.
 func (s *Store) Examine(ctx context.Context, damage *DamageError) error {
 	if damage.file.examined.Load() {
 		return nil

@@ -54,7 +54,7 @@ func ParseRepairRequest(src []byte) (RepairRequest, error) {
 	return q, nil
 }
 
-// Encode returns the wire encoding of d.
+// Encode returns the wire encoding of d. The first four bytes are a checksum of the rest.
 func (d *RepairData) Encode() []byte {
 	dst := binary.AppendUvarint(binary.AppendUvarint(make([]byte, 4), uint64(d.Applied)), uint64(d.Answered))
 	dst = encodeRanges(encodeRanges(dst, d.Lost), d.Rest)
@@ -101,8 +101,8 @@ func (v *View) ReadRepairData(ranges []DamagedRange) (*RepairData, error) {
 func (d *RepairData) add(r *Reader, dr DamagedRange, remaining *int) error {
 	for r.Begin(dr.Series, dr.Span); ; {
 		next, err := r.Next()
-		if own, ok := errors.AsType[*DamageError](err); ok && own.Range.Series != 0 {
-			d.Lost = append(d.Lost, DamagedRange{dr.Series, Span{max(dr.From, own.Range.From), min(dr.To, own.Range.To)}, dr.HLCTime})
+		if damage, ok := errors.AsType[*DamageError](err); ok && damage.Range.Series != 0 {
+			d.Lost = append(d.Lost, DamagedRange{dr.Series, Span{max(dr.From, damage.Range.From), min(dr.To, damage.Range.To)}, dr.HLCTime})
 			continue
 		}
 		if next == nil {

@@ -131,12 +131,13 @@ func unlessDamage(err error) error {
 	return err
 }
 
-// scrubManifest verifies the manifest and the records file. Both are in memory, so a flush repairs them.
+// scrubManifest verifies the manifest, which lists the store's files, and the file of key-value
+// records. The contents of both are also in memory, so it repairs damage by scheduling a flush.
 func (s *Store) scrubManifest(pause func(bytes int) error) error {
 	s.Lock()
 	saved := s.saved
 	s.Unlock()
-	if saved.recordsFile == 0 {
+	if saved.recordsFile == 0 { // neither file exists before the first flush
 		return nil
 	}
 	path := filepath.Join(s.cfg.Dir, manifestName)

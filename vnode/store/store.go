@@ -191,8 +191,8 @@ func (s *Store) Run(ctx context.Context) {
 	both.Wait()
 }
 
-// repeat calls work every second and whenever due is woken. A failure loses no data, so the work
-// is simply retried.
+// repeat calls work every second and whenever due is woken, and removes obsolete files before each
+// call. A failure loses no data, so the work is simply retried.
 func (s *Store) repeat(ctx context.Context, name string, due loop.Waker, work func(context.Context) error) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()

@@ -19,7 +19,8 @@ import (
 // the final pass, the caller first seals the old vgroup, so that it accepts no more writes.
 //
 // A round is the number that the mnode gives to each phase of a split (meta.Split). It tells one
-// attempt to seal from the next.
+// attempt to seal from the next. "View" here means the replica's state (apply.LiveView), not the
+// cluster's metadata, and a snapshot is an apply.SplitSnapshot, not a Raft snapshot.
 //
 // Calls of Pass must not overlap. Within a pass, each successor has its own goroutine
 // (successor.go). Those goroutines change only their own successor and the atomic counters.
@@ -66,7 +67,7 @@ func New(v Source, route Route) *Shipper {
 	s := &Shipper{replica: v, route: route}
 	if view, release, err := v.View(); err == nil { // otherwise Pass fails
 		s.view, s.term = view, v.LeaderTerm()
-		release() // Pass opens the state again
+		release() // Pass acquires the view again, and checks that it is the same one
 	}
 	for i := range route.Successors {
 		s.successors = append(s.successors, successor{Shipper: s, number: i})

@@ -47,11 +47,12 @@ type successor struct {
 
 // pass brings the successor up to date with its share of a snapshot:
 //
-//  1. Find the differences. The first pass fences off former Shippers and compares checksums.
+//  1. Find the differences. The first pass makes the successor reject former Shippers, such as that
+//     of a previous leader, and compares checksums.
 //  2. Send the KEEP bounds, if KEEP has become longer.
 //  3. Remove the obsolete items.
 //  4. Send the missing items, the tombstones and the rows.
-//  5. If the snapshot is final, close the round.
+//  5. If the snapshot is final (the old vgroup accepts no more writes), close the round.
 func (s *successor) pass(ctx context.Context, snapshot *apply.SplitSnapshot, stables, tables []catalog.Item) error {
 	rows := s.newRowSender(snapshot)
 	defer rows.reader.Close()
