@@ -139,6 +139,9 @@ func (p *planner) switchBlocker(db meta.Database) string {
 	if why := sealRisk(p.view, db); why != "" {
 		return why
 	}
+	if site := p.siteMissingFromSuccessors(db); site != "" {
+		return fmt.Sprintf("some new vgroups have no replica in site %s yet", site)
+	}
 	for _, n := range slices.Concat(db.Split.Groups, db.Groups, []id.Group{id.Mnode}) {
 		g := existingGroup(p.view, n)
 		report, _, led := p.facts.leader(p.now, p.view, g)
@@ -154,6 +157,24 @@ func (p *planner) switchBlocker(db meta.Database) string {
 		for _, m := range g.DataMembers() {
 			if m.Joining || !inSync(report, m) {
 				return fmt.Sprintf("the replica of vgroup %d on dnode %d is not in sync", n, m.Dnode)
+			}
+		}
+	}
+	return ""
+}
+
+// siteMissingFromSuccessors returns a site that stores an old vgroup of db but not every new one, or "".
+// That happens if the site failed while the new vgroups were being created; spread then moves them.
+func (p *planner) siteMissingFromSuccessors(db meta.Database) string {
+	for _, n := range db.Split.Groups {
+		successor := existingGroup(p.view, n)
+		if !p.view.UnevenAcrossSites(successor) {
+			continue
+		}
+		hosts := meta.HostsOf(successor.DataMembers())
+		for _, old := range db.Groups {
+			if site := p.vacatedSite(existingGroup(p.view, old), hosts); site != "" {
+				return site
 			}
 		}
 	}

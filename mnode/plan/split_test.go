@@ -224,3 +224,24 @@ func TestOldVgroupsOutliveLostSuccessors(t *testing.T) {
 		t.Errorf("the old vgroups are gone:\n%s", w)
 	}
 }
+
+// New vgroups that were created in one site do not take over until the other site has a copy.
+func TestSwitchWaitsForBothSites(t *testing.T) {
+	w := newSites(t, "aabb", 2)
+	if err := w.split(16); err != nil {
+		t.Fatal(err)
+	}
+	w.setSiteUp("b", false)
+	w.rounds(20, nil)
+	w.setSiteUp("b", true)
+	w.rounds(1, nil)
+	if why := (&planner{now: w.now, view: w.v, facts: &w.facts}).switchBlocker(w.splitDB()); !strings.Contains(why, "site b") {
+		t.Errorf("the switch waits for %q, want site b", why)
+	}
+	w.runUntilPhase(meta.Switched, nil)
+	for _, g := range w.v.Vgroups("d") {
+		if w.v.UnevenAcrossSites(g) {
+			t.Fatalf("vgroup %d serves from one site:\n%s", g.ID, w)
+		}
+	}
+}
