@@ -29,7 +29,7 @@ func (n *Node) transferDamaged(ctx context.Context) error {
 		if len(damaged) == 0 {
 			continue
 		}
-		for _, t := range planTransfers(damaged, n.groups.Statuses(), n.healthyHosts()) {
+		for _, t := range planTransfers(damaged, n.groups.Statuses(), n.healthyHosts(), len(n.host.View().CurrentDnodes())) {
 			n.log.Warn("disk damaged; transferring leadership to another host", "group", t.Group, "to", t.to.UUID.Short())
 			if err := n.groups.Transfer(ctx, t.Group, t.to.Replica); err != nil && ctx.Err() == nil {
 				n.log.Warn("leader transfer failed", "group", t.Group, "err", err)
@@ -46,11 +46,11 @@ type leaderTransfer struct {
 }
 
 // planTransfers plans the leader transfers of damaged groups to the healthy hosts. With two data
-// hosts, all leaders follow the mnode leader (R44). If this host leads the mnode, only that group
+// hosts, all leaders follow the mnode leader (R44). If this host then leads the mnode, only that group
 // is transferred, because any group transferred earlier would move back.
-func planTransfers(damaged []id.Group, led []consensus.Status, healthy []id.UUID) []leaderTransfer {
-	led = slices.DeleteFunc(slices.Clone(led), func(s consensus.Status) bool { return s.Role != consensus.RoleMaster })
-	if slices.ContainsFunc(led, func(s consensus.Status) bool { return s.Group == id.Mnode }) {
+func planTransfers(damaged []id.Group, statuses []consensus.Status, healthy []id.UUID, dataHosts int) []leaderTransfer {
+	led := slices.DeleteFunc(slices.Clone(statuses), func(s consensus.Status) bool { return s.Role != consensus.RoleMaster })
+	if dataHosts <= 2 && slices.ContainsFunc(led, func(s consensus.Status) bool { return s.Group == id.Mnode }) {
 		damaged = []id.Group{id.Mnode}
 	}
 	var list []leaderTransfer

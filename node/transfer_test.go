@@ -39,11 +39,16 @@ func TestPlanTransfers(t *testing.T) {
 		{"the other replica lags", []consensus.Status{group(3, leads, consensus.ModeSyncRecover, lags)}, []id.UUID{b}, ""},
 	} {
 		got := ""
-		for _, g := range planTransfers([]id.Group{3}, x.groups, x.healthy) {
+		for _, g := range planTransfers([]id.Group{3}, x.groups, x.healthy, 2) {
 			got += fmt.Sprintf("%d to %d", g.Group, g.to.Replica)
 		}
 		if got != x.want {
 			t.Errorf("%s: got %q, want %q", x.name, got, x.want)
 		}
+	}
+	// With three hosts, leaders do not follow the mnode, which may be unable to move.
+	groups := []consensus.Status{group(1, leads, consensus.ModeSync), group(3, leads, consensus.ModeSync, onB)}
+	if got := planTransfers([]id.Group{3}, groups, []id.UUID{b}, 3); len(got) != 1 || got[0].Group != 3 {
+		t.Errorf("three hosts: got %v, want a transfer of group 3", got)
 	}
 }
