@@ -49,9 +49,6 @@ func (p *planner) reconcileMembers(g meta.Group) {
 	change, differs := voterChange(report, want)
 	if !differs {
 		p.maintainLearners(g, report, leader)
-	} else if site := p.vacatedSite(g, meta.HostsOf(want)); site != "" {
-		p.awaitSite(g, site)
-		return
 	}
 	switch {
 	case !differs && len(want)%2 == 1:

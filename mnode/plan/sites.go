@@ -53,13 +53,18 @@ func (p *planner) twoSites() ([]string, bool) {
 // Invariant: no planned change vacates a site. Otherwise rows that were acknowledged in both sites
 // would not survive the loss of the other one, until spread had copied them back.
 func (p *planner) vacatedSite(g meta.Group, hosts []id.Host) string {
+	return p.uncoveredSite(g, g.DataMembers(), hosts)
+}
+
+// uncoveredSite is vacatedSite for only the sites of some members of g.
+func (p *planner) uncoveredSite(g meta.Group, members []meta.Member, hosts []id.Host) string {
 	sites := p.view.Sites()
-	if len(sites) != 2 || p.targetReplicas(g) < 2 {
+	if len(members) == 0 || len(sites) != 2 || p.targetReplicas(g) < 2 {
 		return ""
 	}
-	for _, m := range g.DataMembers() {
+	for _, m := range members {
 		site := p.view.SiteOf(m.Dnode)
-		hasCopy := slices.Contains(sites, site) && !m.Joining && !p.lost(m)
+		hasCopy := slices.Contains(sites, site) && !m.Joining && !p.view.DirectoryLost(m)
 		if hasCopy && !slices.ContainsFunc(hosts, func(n id.Host) bool { return p.view.SiteOf(n) == site }) {
 			return site
 		}

@@ -135,6 +135,16 @@ func (w *testCluster) roundsKeepingSites(n int) {
 	}
 }
 
+// newWaitingDrop returns a cluster in which dnode 3 is being dropped, and waits for the offline dnode 4.
+func newWaitingDrop(t *testing.T) *testCluster {
+	w := newSites(t, "aabb", 2)
+	w.hosts[4].up = false
+	w.setSiteUp("a", true)
+	w.commit(command.DropDnode{Dnode: 3})
+	w.roundsKeepingSites(60)
+	return w
+}
+
 func TestSiteKeepsItsLastCopy(t *testing.T) {
 	t.Run("lower REPLICA", func(t *testing.T) {
 		w := newSites(t, "aabb", 4)
@@ -160,6 +170,35 @@ func TestSiteKeepsItsLastCopy(t *testing.T) {
 			w.checkLayouts(want)
 		})
 	}
+	t.Run("the departing host restarts", func(t *testing.T) {
+		w := newWaitingDrop(t)
+		w.setSiteUp("b", false)
+		w.roundsKeepingSites(60)
+		w.setSiteUp("b", true)
+		w.checkLayouts("abw abw abw")
+	})
+	t.Run("the arbitrator is replaced during the wait", func(t *testing.T) {
+		w := newSites(t, "aabb", 4)
+		w.setSiteUp("b", false)
+		w.commit(command.AlterReplica{Name: "d", Replica: 2})
+		w.commit(command.SetArbitrator{EndPoint: w.v.Arbitrator.EndPoint, UUID: id.UUID{0xef}})
+		// Raft has no quorum in this fixture without the old arbitrator, so ask the planner directly.
+		g := w.v.Groups[1]
+		p := &planner{now: w.now, view: w.v, facts: &w.facts}
+		if want, _ := p.chooseVoters(g, GroupReport{}, w.v.Dnodes[0], 2); len(want) != 5 || len(p.actions) != 1 {
+			t.Errorf("got voters %v and actions %v, want all data voters and a new witness", want, p.actions)
+		}
+	})
+	t.Run("an offline voter is no replacement", func(t *testing.T) {
+		w := newSites(t, "aabb", 2)
+		w.hosts[2].up, w.hosts[4].up = false, false
+		w.now = w.now.Add(2 * maxMissedReports * w.facts.Interval)
+		w.commit(command.DropDnode{Dnode: 3})
+		w.rounds(60, nil)
+		if !slices.Contains(meta.HostsOf(w.v.Groups[0].DataMembers()), 3) {
+			t.Errorf("the only current copy of the metadata in site b was removed:\n%s", w)
+		}
+	})
 	for _, hosts := range [][]id.Host{{1, 3}, {2, 4}, {4, 2}, {1, 4}, {2, 3}, {1, 2}} {
 		t.Run(fmt.Sprint("move to ", hosts), func(t *testing.T) {
 			w := newSites(t, "aabb", 2)

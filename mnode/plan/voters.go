@@ -87,15 +87,16 @@ func (p *planner) needsRebuild(g meta.Group, d meta.Dnode) bool {
 // replica must leave, its replacement is added in that site, even beyond the target.
 func (p *planner) addMissingReplica(g meta.Group, target int) bool {
 	requiredSite := p.vacatedSite(g, meta.HostsOf(p.stayingMembers(g)))
-	if len(p.stayingMembers(g)) >= target && requiredSite == "" {
+	missing := len(p.stayingMembers(g)) < target
+	if !missing && requiredSite == "" {
 		return false
 	}
 	var hosts []id.Host
 	for _, d := range p.view.CurrentDnodes() {
-		if requiredSite != "" && d.Labels.Site != requiredSite {
+		rebuild := missing && p.needsRebuild(g, d)
+		if !rebuild && requiredSite != "" && d.Labels.Site != requiredSite {
 			continue
 		}
-		rebuild := p.needsRebuild(g, d)
 		if rebuild && !p.canAddReplica(g, d) {
 			p.addTask(g, "add replica", "waiting for dnode %d to report", d.ID)
 			return false // it has only just joined
@@ -151,6 +152,12 @@ func (p *planner) chooseVoters(g meta.Group, report GroupReport, leader meta.Dno
 	if g.IsMoving() && len(leave) > 0 && !p.remainingInSync(g, report, keep) {
 		return nil, false
 	}
+	// A voter leaves only if its site keeps an up-to-date one. Until then, only the witness may change.
+	upToDate := slices.DeleteFunc(slices.Clone(keep), func(m meta.Member) bool { return !m.Joining && !inSync(report, m) })
+	if site := p.uncoveredSite(g, leave, meta.HostsOf(upToDate)); site != "" {
+		p.awaitSite(g, site)
+		keep, leave = slices.DeleteFunc(g.DataMembers(), func(m meta.Member) bool { return m.Joining }), nil
+	}
 	isLeader := func(m meta.Member) bool { return m.UUID == leader.UUID }
 	if i := slices.IndexFunc(leave, isLeader); i >= 0 { // R21: never remove the leader
 		if to, ok := p.successor(keep, report); ok {
@@ -178,7 +185,7 @@ func (p *planner) chooseVoters(g meta.Group, report GroupReport, leader meta.Dno
 //	other voter                                                keep, or leave if beyond the target
 //
 // If keep is too short, the caller fills it from the front of leave. The voters that must leave are
-// therefore sorted with the most useful first: the leader, then reachable members.
+// therefore sorted with the most useful first: the leader, then reachable members, and lost ones last.
 func (p *planner) partitionMembers(g meta.Group, report GroupReport, leader meta.Dnode, target int) (keep, leave []meta.Member) {
 	var caughtUp []meta.Member
 	for _, m := range g.DataMembers() {
@@ -195,7 +202,8 @@ func (p *planner) partitionMembers(g meta.Group, report GroupReport, leader meta
 		}
 	}
 	slices.SortStableFunc(leave, func(a, b meta.Member) int {
-		return cmp.Or(-compareBool(a.UUID == leader.UUID, b.UUID == leader.UUID), -compareBool(p.reachable(a), p.reachable(b)))
+		return cmp.Or(-compareBool(a.UUID == leader.UUID, b.UUID == leader.UUID), -compareBool(p.reachable(a), p.reachable(b)),
+			compareBool(p.view.DirectoryLost(a), p.view.DirectoryLost(b)))
 	})
 	// New members displace current voters, but at least one current voter stays.
 	if n := max(target-len(caughtUp), 1); len(keep) > n {
