@@ -316,8 +316,8 @@ func (s *Server) registerCluster(r peer.Remote) bool {
 
 // verify implements peer.Config.Verify.
 func (s *Server) verify(c id.Cluster, u id.UUID, l peer.Lineage) error {
-	isNew, err := s.store.Verify(c, u, l)
-	if isNew {
+	newlyStale, err := s.store.Verify(c, u, l)
+	if newlyStale {
 		s.log.Error("host refused: its data directory is stale",
 			"cluster", uint64(c), "host", u, "err", err)
 	}
@@ -353,7 +353,7 @@ func (s *Server) broadcastGeneration() {
 
 // saveHosts writes the host changes that no other batch has included.
 func (s *Server) saveHosts() {
-	if ops := s.store.UnsavedHosts(); len(ops) > 0 {
+	if ops := s.store.TakeUnsavedHosts(); len(ops) > 0 {
 		s.append(ops, 0)
 	}
 }
@@ -373,7 +373,7 @@ func (s *Server) applyEffects(effects []Effect) {
 	for _, e := range effects {
 		switch e := e.(type) {
 		case Write:
-			s.append(append(s.store.Ops(e), s.store.UnsavedHosts()...), e.Seq)
+			s.append(append(s.store.Ops(e), s.store.TakeUnsavedHosts()...), e.Seq)
 		case Send:
 			// The frame is dropped if the send queue is full; the hosts retry.
 			s.net.SendTo(e.Cluster, e.To, peer.Beats, e.Messages)

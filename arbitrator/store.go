@@ -15,10 +15,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// This file opens the vote store, turns the machine's Writes into WAL operations and tracks the
-// hosts of each cluster. store_codec.go has the encoding. The generation counts the Writes, and a
-// survivor is a host that was granted a forced recovery (recovery.go). Rules such as R29 are in
-// docs/internals/quorum.md.
+// The arbitrator must remember each witness's term, vote and log position across a restart.
+// Otherwise it could vote twice in a term, or elect a host that lacks acknowledged writes. It must
+// also keep its identity, each cluster's keys and hosts, and the survivors: the hosts that were
+// granted a forced recovery (recovery.go). The Store keeps all of this in a WAL.
+//
+// The state machine (machine.go) emits its changes as Writes, and the generation counts them.
+// store_codec.go has the encoding. Rules such as R29 are in docs/internals/quorum.md.
 //
 // A Record is the voting state of one witness, and a Key identifies a Record. The unrelated
 // peer.Key is a cryptographic key.
@@ -27,6 +30,7 @@ import (
 // machine's records. It encodes changes as WAL operations, with one WAL group (a slot) per object,
 // and decodes them when it is opened.
 //
+// Its owner is the code that runs the machine: the server (server.go) or the simulator.
 // The owner calls Begin once after OpenStore, before it sends a message or appends an operation.
 // Only OpenStore, Begin and Reinitialize do I/O. The owner appends all other operations in the
 // order in which they were returned, and syncs. The identity is stored in the WAL itself, so a

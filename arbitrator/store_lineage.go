@@ -16,7 +16,7 @@ import (
 // records its own lineage and, for each host, the last start and WAL sequence number seen.
 //
 // The transport's goroutines update the hosts' state under Store.mu and do no I/O. The server's
-// loop writes the changes later (UnsavedHosts), so a crash can lose the newest observations.
+// loop writes the changes later (TakeUnsavedHosts), so a crash can lose the newest observations.
 
 // Begin durably adds this start to the arbitrator's lineage, with a random nonce and the number of
 // Writes so far (the generation, R30). It must be called exactly once, before any message is sent
@@ -35,34 +35,35 @@ func (s *Store) Begin(nonce uint64) error {
 // Lineage returns the directory's history of starts.
 func (s *Store) Lineage() peer.Lineage { return s.starts }
 
-// Verify returns an error if lineage l does not continue the recorded history of host directory u,
-// and otherwise records l (R42). It also refuses a process that FenceIfLost has fenced. isNew is
-// true if the directory is refused as stale for the first time. Unknown hosts are accepted.
-func (s *Store) Verify(c id.Cluster, u id.UUID, l peer.Lineage) (isNew bool, err error) {
+// Verify returns an error if lineage does not continue the recorded history of a host's directory,
+// and otherwise records it (R42). It also refuses a process that FenceIfLost has fenced. Unknown
+// hosts are accepted. newlyStale is true if this call marked the directory as stale, so that the
+// caller can log the refusal once and not on every reconnect.
+func (s *Store) Verify(clusterID id.Cluster, directory id.UUID, lineage peer.Lineage) (newlyStale bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	k := s.mu.clusters[c]
-	if k == nil {
+	cluster := s.mu.clusters[clusterID]
+	if cluster == nil {
 		return false, nil
 	}
-	if k.lostDirectory == u && k.lostNonce == l.Nonce && !u.IsZero() {
+	if cluster.lostDirectory == directory && cluster.lostNonce == lineage.Nonce && !directory.IsZero() {
 		return false, errors.New(peer.AbandonedPrefix + " --other-survivor-is-lost: another host was recovered in its place")
 	}
-	for host, m := range k.hosts {
-		if m.UUID != u {
+	for dnode, host := range cluster.hosts {
+		if host.UUID != directory {
 			continue
 		}
-		seen, err := m.Seen.Verify(l)
+		seen, err := host.Seen.Verify(lineage)
 		if err != nil {
-			isNew, m.Stale = !m.Stale, true
-			k.hosts[host] = m
-			return isNew, err
+			newlyStale, host.Stale = !host.Stale, true
+			cluster.hosts[dnode] = host
+			return newlyStale, err
 		}
-		if seen != m.Seen {
-			s.mu.unsaved[c] = true
+		if seen != host.Seen {
+			s.mu.unsaved[clusterID] = true
 		}
-		m.Seen, m.Stale = seen, false
-		k.hosts[host] = m
+		host.Seen, host.Stale = seen, false
+		cluster.hosts[dnode] = host
 	}
 	return false, nil
 }
@@ -85,9 +86,9 @@ func (s *Store) RecordSequence(from peer.Remote, sequence uint64) {
 	}
 }
 
-// UnsavedHosts returns the operations that store the changes made by Verify and RecordSequence since
-// the last call.
-func (s *Store) UnsavedHosts() []wal.Op {
+// TakeUnsavedHosts returns the operations that store the changes made by Verify and RecordSequence since
+// the last call. It clears the set of unsaved clusters, so the caller must append the operations.
+func (s *Store) TakeUnsavedHosts() []wal.Op {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.mu.unsaved) == 0 {

@@ -74,18 +74,18 @@ func TestLineagesPersist(t *testing.T) {
 	first := peer.Lineage{Start: peer.Start{Boot: 1, Nonce: 11, Sequence: 5}}
 	from := peer.Remote{Cluster: testCluster, UUID: u, Host: 1, Addr: "a:6030", Start: first.Start}
 	s.RecordSequence(from, 6)
-	if _, err := s.Verify(testCluster, u, first); err != nil || len(s.Clusters()) > 0 || s.UnsavedHosts() != nil {
+	if _, err := s.Verify(testCluster, u, first); err != nil || len(s.Clusters()) > 0 || s.TakeUnsavedHosts() != nil {
 		t.Errorf("a cluster that never enrolled left state behind: %v", err)
 	}
 	op, _ := s.RegisterCluster(testCluster, peer.VotesKeys{Newest: peer.VotesKey{42}})
 	write(t, s, op)
 	s.RecordSequence(from, 6) // the first report registers the host
-	if ops := s.UnsavedHosts(); len(ops) != 1 {
+	if ops := s.TakeUnsavedHosts(); len(ops) != 1 {
 		t.Fatalf("%d operations", len(ops))
 	} else {
 		write(t, s, ops...)
 	}
-	if ops := s.UnsavedHosts(); ops != nil {
+	if ops := s.TakeUnsavedHosts(); ops != nil {
 		t.Errorf("%d operations, and nothing has changed", len(ops))
 	}
 	s.RecordSequence(from, 7) // not written

@@ -16,8 +16,8 @@ import (
 
 // Replication is the status of a cluster's outgoing pipes and incoming streams.
 type Replication struct {
-	Pipes   []Pipe       `json:"pipes,omitempty"` // sorted by name
-	Sources []PipeSource `json:"sources,omitempty"`
+	Pipes   []Pipe       `json:"pipes,omitempty"`   // sorted by name
+	Sources []PipeSource `json:"sources,omitempty"` // incoming streams
 }
 
 // Values of PipeHealth.State, which indicates whether a pipe or stream is meant to run.
@@ -36,12 +36,20 @@ const (
 )
 
 // PipeHealth is the health of a stream. For a pipe, it is the health of the worst stream.
+// These pairs of State and Status occur:
+//
+//	State      Status        meaning
+//	ENABLED    RUNNING       shipping the log
+//	ENABLED    RESYNCING     comparing all rows with the sink, or connecting for the initial sync
+//	ENABLED    INTERRUPTED   retrying after a failure, reconnecting, or without a vgroup leader
+//	STOPPED    INTERRUPTED   the sink has rejected MaxRefusals attempts in a row
+//	DISABLED   PAUSED        stopped by an operator; for a pipe, all its streams are
 type PipeHealth struct {
 	State       string `json:"state"`
 	Status      string `json:"status"`
-	Refusals    int    `json:"refusals"` // consecutive rejections by the sink
-	MaxRefusals int    `json:"max_refusals"`
-	Diff        uint64 `json:"diff"` // log entries that the sink lacks; for a pipe, the sum over its streams
+	Refusals    int    `json:"refusals"`     // consecutive rejections by the sink
+	MaxRefusals int    `json:"max_refusals"` // the value of Refusals at which State becomes PipeStopped
+	Diff        uint64 `json:"diff"`         // log entries that the sink lacks; for a pipe, the sum over its streams
 	// RunwaySeconds is how long the WAL can be retained at the current write rate, or nil if unknown.
 	RunwaySeconds *int64 `json:"runway_seconds,omitempty"`
 	Note          string `json:"note,omitempty"` // the cause and the command that resolves it
@@ -54,11 +62,11 @@ func (h PipeHealth) Refused() string { return fmt.Sprintf("%d/%d", h.Refusals, h
 type Pipe struct {
 	Name string `json:"name"`
 	PipeHealth
-	Sink        []string     `json:"sink"`
+	Sink        []string     `json:"sink"`                   // addresses of the sink's hosts
 	SinkCluster string       `json:"sink_cluster,omitempty"` // empty if the sink has never responded
 	Databases   []string     `json:"databases"`              // "*" means all databases
 	Created     time.Time    `json:"created"`
-	Skips       int          `json:"skips"`
+	Skips       int          `json:"skips"` // log ranges that an operator has excluded from the pipe
 	Streams     []PipeStream `json:"streams,omitempty"`
 	Tasks       []PipeTask   `json:"tasks,omitempty"` // unfinished ones first, then the newest
 	Metrics     PipeMetrics  `json:"metrics"`
@@ -79,31 +87,31 @@ type PipeStream struct {
 
 // PipeTask is one batch of a stream.
 type PipeTask struct {
-	Task         string    `json:"task"`
+	Task         string    `json:"task"` // the task's name, made of its vgroup and first log entry
 	Database     string    `json:"database"`
 	Vgroup       uint32    `json:"vgroup"`
-	Kind         string    `json:"kind"`  // ship, compare
-	State        string    `json:"state"` // PENDING, FAILED, FINISHED, SKIPPED
-	Last         uint64    `json:"last_entry"`
-	Rows         int64     `json:"rows"`
-	Ended        time.Time `json:"ended,omitzero"`
-	Milliseconds float64   `json:"ms"`
-	Details      string    `json:"details,omitempty"`
+	Kind         string    `json:"kind"`              // ship, compare
+	State        string    `json:"state"`             // PENDING, FAILED, FINISHED, SKIPPED
+	Last         uint64    `json:"last_entry"`        // index of its last log entry
+	Rows         int64     `json:"rows"`              // rows sent
+	Ended        time.Time `json:"ended,omitzero"`    // zero if unfinished
+	Milliseconds float64   `json:"ms"`                // duration
+	Details      string    `json:"details,omitempty"` // why it is unfinished, or how many rows were skipped
 }
 
 // PipeMetrics holds the counters of a pipe. Each host counts its own share since it started.
 type PipeMetrics struct {
-	Tasks    int64   `json:"tasks"`
-	MeanMs   float64 `json:"mean_ms"` // mean duration of a task
-	LagMs    float64 `json:"lag_ms"`  // mean time from a task's first write until the sink had it
-	Bytes    int64   `json:"bytes"`
-	Sent     int64   `json:"sent_rows"`
-	Stored   int64   `json:"stored_rows"`
+	Tasks    int64   `json:"tasks"`         // completed tasks
+	MeanMs   float64 `json:"mean_ms"`       // mean duration of a task
+	LagMs    float64 `json:"lag_ms"`        // mean time from a task's first write until the sink had it
+	Bytes    int64   `json:"bytes"`         // bytes sent
+	Sent     int64   `json:"sent_rows"`     // sent to the sink
+	Stored   int64   `json:"stored_rows"`   // stored by the sink
 	Filtered int64   `json:"filtered_rows"` // not sent: the sink has them or gets them from their origin
 	Resynced int64   `json:"resynced_rows"` // the stored rows that came from a resync
 	TooOld   int64   `json:"too_old_rows"`  // older than the sink's KEEP
 	Dropped  int64   `json:"dropped_rows"`  // their table or one of their columns was dropped
-	Skipped  int64   `json:"skipped_rows"`
+	Skipped  int64   `json:"skipped_rows"`  // excluded by an operator
 	// Conflicts counts the rows that lost a conflict at the sink to a newer value or DELETE from
 	// another cluster.
 	Conflicts int64 `json:"conflict_rows"`
@@ -112,13 +120,13 @@ type PipeMetrics struct {
 // PipeSource is an incoming stream from another cluster. Pipe, Cluster and From are empty until the
 // stream has completed a handshake with a host that is still running.
 type PipeSource struct {
-	Pipe      string    `json:"pipe"`
-	Cluster   string    `json:"cluster"`
-	From      string    `json:"from"`
+	Pipe      string    `json:"pipe"`    // the pipe's name in the source cluster
+	Cluster   string    `json:"cluster"` // the source cluster
+	From      string    `json:"from"`    // endpoint of the sending host
 	Database  string    `json:"database"`
-	Vgroup    uint32    `json:"vgroup"`  // the vgroup in the source cluster
-	Current   uint64    `json:"current"` // index of the last source log entry received
-	Delivered time.Time `json:"delivered"`
+	Vgroup    uint32    `json:"vgroup"`    // the vgroup in the source cluster
+	Current   uint64    `json:"current"`   // index of the last source log entry received
+	Delivered time.Time `json:"delivered"` // time of the last delivery
 	Connected bool      `json:"connected"` // the stream has completed a handshake recently
 }
 

@@ -1,19 +1,14 @@
 package core
 
 import (
-	"go.etcd.io/raft/v3"
-	"go.etcd.io/raft/v3/raftpb"
-	"go.etcd.io/raft/v3/tracker"
-
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// This file builds the output of a Step. Handlers add effects to Machine.out, and route turns the
+// This file builds the output of a Step. Handlers add effects to Machine.out, and route.go turns the
 // Raft library's messages into sends. flush then returns everything in the order that the shell
-// relies on: at most one Write, then sends, applies, responses, leader changes and reports. Rules
-// such as R34 are in docs/internals/quorum.md.
+// relies on: at most one Write, then sends, applies, responses, leader changes and reports.
 //
 // An effect is an instruction to the shell (package consensus), which performs all I/O. A Write is
 // a batch of WAL operations to sync, and a ticket is the ID of a caller's request. event.go describes
@@ -84,64 +79,4 @@ func (m *Machine) flush() []Effect {
 	m.list = list
 	o.reset()
 	return list
-}
-
-// route sends a message from the Raft library to its recipient, or drops it.
-func (m *Machine) route(g *group, msg *raftpb.Message) {
-	to, known := g.conf.members[id.Replica(msg.GetTo())]
-	if !known {
-		u, ok := g.conf.unknown[id.Replica(msg.GetTo())]
-		if !ok {
-			return // the recipient has left the group
-		}
-		to = Member{Replica: id.Replica(msg.GetTo()), UUID: u}
-	}
-	if msg.GetType() == raftpb.MsgPreVote && g.installingSnapshot() {
-		return // this replica could not serve as leader yet; see campaignAfterSnapshot
-	}
-	if to.Witness {
-		m.toWitness(g, to, msg)
-		return
-	}
-	if msg.GetType() == raftpb.MsgHeartbeatResp && m.disk.hung {
-		return // R43: a host with a hung disk must not appear alive
-	}
-	if g.isCommitOnly(msg) {
-		return
-	}
-	if msg.GetType() == raftpb.MsgSnap {
-		msg = g.withLogStart(msg)
-		g.trackCatchUp(to.Replica)
-	}
-	if msg.GetType() == raftpb.MsgTimeoutNow {
-		msg = g.withCause(msg)
-	}
-	class := peer.Beats
-	if msg.GetType() == raftpb.MsgApp {
-		// Empty appends use the same class, because they also name the preceding entry. One that
-		// overtook that entry would be rejected, and everything in flight would be resent.
-		class = peer.Bulk
-	}
-	m.out.send(to.UUID, class, peer.Message{
-		Kind: peer.KindRaft, Group: g.id, From: g.self, To: to.Replica, Raft: msg,
-	})
-}
-
-// isCommitOnly reports whether msg only advances the commit index over proposals that the replica
-// has already acknowledged. The next append or heartbeat carries the same information, and this
-// message and its response would double the frames per write (R34). The mnode group is exempt,
-// because hosts wait for their local metadata replica.
-func (g *group) isCommitOnly(msg *raftpb.Message) (only bool) {
-	if msg.GetType() != raftpb.MsgApp || len(msg.GetEntries()) > 0 || g.id == id.Mnode {
-		return false
-	}
-	if len(g.proposed) == 0 || g.proposed[0].last > id.Index(msg.GetCommit()) {
-		return false // the commit is of an election or a membership change
-	}
-	g.node.WithProgress(func(r uint64, _ raft.ProgressType, p tracker.Progress) {
-		if r == msg.GetTo() {
-			only = p.State == tracker.StateReplicate && p.Match == msg.GetIndex()
-		}
-	})
-	return only
 }

@@ -81,8 +81,8 @@ func (n *Net) decideAsArbitrator(h *hello) decision {
 func (n *Net) requireAdmissionKey(h *hello, r decision) decision {
 	switch {
 	case n.cfg.AdmissionKey == Secret{}:
-	case h.keyed:
-		r.secret, r.keyed = n.cfg.AdmissionKey, true
+	case h.hasAdmissionKey:
+		r.secret, r.hasAdmissionKey = n.cfg.AdmissionKey, true
 	case n.isArbitrator():
 		return decision{verdict: verdictNeedsKey}
 	}

@@ -81,7 +81,7 @@ func explainHandshakeError(ctx context.Context, err error) error {
 func (n *Net) newHello(class Class, self Identity, expected id.UUID) hello {
 	return hello{
 		class: class, cluster: self.Cluster, host: self.Host, secretVersion: self.SecretVersion, expected: expected, addr: n.cfg.Addr, level: level.Newest,
-		directory: [32]byte(n.key.PublicKey().Bytes()),
+		identityKey: [32]byte(n.key.PublicKey().Bytes()),
 	}
 }
 

@@ -17,8 +17,8 @@ import (
 // their cluster membership without revealing a secret, and derives the connection's encryption keys.
 // It runs on the goroutine that dialled or serves the connection, before any other frame.
 //
-// Each peer proves its identity key. The code calls that key "directory", because it belongs to the
-// peer's data directory (key.go). The other credentials depend on the connection:
+// Each peer proves the identity key of its data directory (key.go). The other credentials depend on
+// the connection, and deriveKeys combines them:
 //
 //	connection                        credential
 //	host to host of its cluster       the cluster's secret
@@ -33,17 +33,6 @@ import (
 //	acceptor  hello{the same, verdict on the dialler}, proof, lineage
 //	dialler   proof, verdict on the acceptor's lineage, lineage
 //	acceptor  verdict on the dialler's lineage
-//
-// Keys and proofs are derived from the transcript and from
-//
-//   - three Diffie-Hellman secrets: ephemeral with ephemeral, and each ephemeral key with the
-//     other side's identity key. Only the two peers can compute them, even if one is not
-//     a member (the Noise XX pattern, without identity hiding);
-//   - between hosts, the cluster's secret;
-//   - between a host and an arbitrator, a fourth Diffie-Hellman secret: the arbitrator's
-//     ephemeral key with the cluster's VotesKey. That public key is derived from the cluster's
-//     secret, and an arbitrator stores it instead of the secret;
-//   - for a non-member that has one, the admission key (the enrolKey or joinKey file).
 //
 // Lineages and their verdicts (R42 in docs/internals/quorum.md) are encrypted. Unauthenticated
 // peers skip that exchange.
@@ -76,6 +65,17 @@ type keyAgreement struct {
 
 // deriveKeys derives the keys and proofs from the key agreements, which are in the
 // dialler's order, from secret, which may be zero, and from the transcript in messages.
+//
+// The agreements and the secret are:
+//
+//   - three Diffie-Hellman secrets: ephemeral with ephemeral, and each ephemeral key with the
+//     other side's identity key. Only the two peers can compute them, even if one is not
+//     a member (the Noise XX pattern, without identity hiding);
+//   - between hosts, the cluster's secret;
+//   - between a host and an arbitrator, a fourth Diffie-Hellman secret: the arbitrator's
+//     ephemeral key with the cluster's VotesKey. That public key is derived from the cluster's
+//     secret, and an arbitrator stores it instead of the secret;
+//   - for a non-member that has one, the admission key (the enrolKey or joinKey file).
 func deriveKeys(agreements []keyAgreement, secret Secret, messages ...[]byte) (k keys, err error) {
 	shared := make([]byte, 0, 4*32)
 	for _, p := range agreements {
@@ -153,7 +153,7 @@ var (
 
 // credentials holds the keys and secrets that the dialler can prove.
 type credentials struct {
-	directory    *ecdh.PrivateKey // the identity key
+	identityKey  *ecdh.PrivateKey
 	self         Identity
 	admissionKey Secret // proved by both sides between non-members; zero means none
 }
@@ -200,10 +200,10 @@ func (c *credentials) keyInputs(own, theirs *hello) (secret Secret, extra []keyA
 		return secret, nil, refuse
 	}
 	// The peers are not members of one cluster, so the admission key applies.
-	if c.admissionKey != (Secret{}) && !theirs.keyed {
+	if c.admissionKey != (Secret{}) && !theirs.hasAdmissionKey {
 		return secret, nil, errNoAdmission
 	}
-	if theirs.keyed {
+	if theirs.hasAdmissionKey {
 		secret = c.admissionKey
 	}
 	return secret, extra, nil
@@ -218,7 +218,7 @@ func dialHandshake(rw io.ReadWriter, own hello, c credentials, lineages lineageE
 		return s, fmt.Errorf("generate key: %w", err)
 	}
 	copy(own.ephemeral[:], ephemeral.PublicKey().Bytes())
-	own.keyed = c.admissionKey != (Secret{})
+	own.hasAdmissionKey = c.admissionKey != (Secret{})
 	ownBytes := own.append(nil)
 	if _, err := rw.Write(ownBytes); err != nil {
 		return s, err
@@ -231,7 +231,7 @@ func dialHandshake(rw io.ReadWriter, own hello, c credentials, lineages lineageE
 	if err != nil {
 		return s, err
 	}
-	agreements := append([]keyAgreement{{ephemeral, theirs.ephemeral}, {ephemeral, theirs.directory}, {c.directory, theirs.ephemeral}}, extra...)
+	agreements := append([]keyAgreement{{ephemeral, theirs.ephemeral}, {ephemeral, theirs.identityKey}, {c.identityKey, theirs.ephemeral}}, extra...)
 	k, err := deriveKeys(agreements, secret, ownBytes, theirBytes)
 	if err != nil {
 		return s, err
@@ -241,7 +241,7 @@ func dialHandshake(rw io.ReadWriter, own hello, c credentials, lineages lineageE
 		return s, err
 	}
 	if !hmac.Equal(proof[:], k.acceptorProof) {
-		if own.keyed && theirs.keyed {
+		if own.hasAdmissionKey && theirs.hasAdmissionKey {
 			return s, errOtherAdmission
 		}
 		return s, errSecret
@@ -252,7 +252,7 @@ func dialHandshake(rw io.ReadWriter, own hello, c credentials, lineages lineageE
 	s.class, s.secretVersion = own.class, theirs.secretVersion
 	s.remote = Remote{
 		Cluster: own.cluster, UUID: theirs.uuid(), Host: theirs.host, Addr: theirs.addr, Level: theirs.level,
-		Introduced: theirs.verdict == verdictIntroduce, Keyed: own.keyed && theirs.keyed,
+		Introduced: theirs.verdict == verdictIntroduce, Keyed: own.hasAdmissionKey && theirs.hasAdmissionKey,
 	}
 	if theirs.verdict == verdictUnauthenticated {
 		_, err := rw.Write(k.diallerProof)
@@ -263,17 +263,17 @@ func dialHandshake(rw io.ReadWriter, own hello, c credentials, lineages lineageE
 
 // decision is the acceptor's response to a hello: the verdict and the credentials to be proved.
 type decision struct {
-	verdict       verdict
-	secret        Secret   // zero means none
-	secretVersion uint32   // version of secret, or of the secret that votes is derived from
-	votes         VotesKey // zero means none
-	keyed         bool     // secret is the admission key
+	verdict         verdict
+	secret          Secret   // zero means none
+	secretVersion   uint32   // version of secret, or of the secret that votes is derived from
+	votes           VotesKey // zero means none
+	hasAdmissionKey bool     // secret is the admission key
 }
 
 // acceptHandshake reads the dialler's hello and responds with the verdict of decide. A rejection is
 // sent too, so that the dialler can report the reason. Otherwise it sends its proof and verifies
 // the dialler's. Members also exchange lineages. The session is valid only if err is nil.
-func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, decide func(*hello) decision, lineages lineageExchange) (s session, err error) {
+func acceptHandshake(rw io.ReadWriter, own hello, identityKey *ecdh.PrivateKey, decide func(*hello) decision, lineages lineageExchange) (s session, err error) {
 	theirs, theirBytes, err := readHello(rw)
 	var decided decision
 	switch {
@@ -289,7 +289,7 @@ func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, de
 		return s, fmt.Errorf("generate key: %w", err)
 	}
 	copy(own.ephemeral[:], ephemeral.PublicKey().Bytes())
-	own.verdict, own.secretVersion, own.keyed = decided.verdict, decided.secretVersion, decided.keyed
+	own.verdict, own.secretVersion, own.hasAdmissionKey = decided.verdict, decided.secretVersion, decided.hasAdmissionKey
 	answer := own.append(nil)
 	if decided.verdict.rejects() {
 		if _, err := rw.Write(answer); err != nil {
@@ -299,7 +299,7 @@ func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, de
 	}
 	// These mirror the key agreements of dialHandshake, in the same order, so both sides get the same
 	// secrets.
-	agreements := []keyAgreement{{ephemeral, theirs.ephemeral}, {directory, theirs.ephemeral}, {ephemeral, theirs.directory}}
+	agreements := []keyAgreement{{ephemeral, theirs.ephemeral}, {identityKey, theirs.ephemeral}, {ephemeral, theirs.identityKey}}
 	if decided.votes != (VotesKey{}) {
 		agreements = append(agreements, keyAgreement{ephemeral, decided.votes})
 	}
@@ -328,7 +328,7 @@ func acceptHandshake(rw io.ReadWriter, own hello, directory *ecdh.PrivateKey, de
 	s.class, s.secretVersion = theirs.class, decided.secretVersion
 	s.remote = Remote{
 		Cluster: theirs.cluster, UUID: theirs.uuid(), Host: theirs.host, Addr: theirs.addr, Level: theirs.level, VotesKeys: theirs.votes, Proved: decided.votes,
-		Introduced: decided.verdict == verdictIntroduce, Keyed: decided.keyed,
+		Introduced: decided.verdict == verdictIntroduce, Keyed: decided.hasAdmissionKey,
 	}
 	if unauthenticated {
 		return s, nil

@@ -15,13 +15,13 @@ import (
 
 // helloOf returns h with the public key of directory n.
 func helloOf(n byte, h hello) hello {
-	h.directory = [32]byte(keyOf(n).private().PublicKey().Bytes())
+	h.identityKey = [32]byte(keyOf(n).private().PublicKey().Bytes())
 	return h
 }
 
 // callerOf returns the credentials of directory n.
 func callerOf(n byte, self Identity) credentials {
-	return credentials{directory: keyOf(n).private(), self: self}
+	return credentials{identityKey: keyOf(n).private(), self: self}
 }
 
 // host1 is the dialler's identity in these tests.
@@ -80,7 +80,7 @@ func TestHandshakeCredentials(t *testing.T) {
 	changed := host1
 	changed.SecretVersion, changed.Secret, changed.PreviousSecret = 1, Secret{7}, testSecret
 	impostor := callerOf(1, host1)
-	impostor.directory = keyOf(3).private() // its hello still claims to be directory 1
+	impostor.identityKey = keyOf(3).private() // its hello still claims to be directory 1
 	keyed := callerOf(1, host1)
 	keyed.admissionKey = Secret{5}
 	unauthenticated := callerOf(1, Identity{})
@@ -104,18 +104,18 @@ func TestHandshakeCredentials(t *testing.T) {
 		"an arbitrator, former secret":       {hello{secretVersion: 1, votes: changed.VotesKeys()}, callerOf(1, changed), decision{verdict: verdictMember, secretVersion: 0, votes: keys.Newest}, nil},
 		"an arbitrator, newer secret":        {hello{secretVersion: 1, votes: changed.VotesKeys()}, callerOf(1, changed), decision{verdict: verdictMember, secretVersion: 1, votes: changed.VotesKeys().Newest}, nil},
 		"a new arbitrator":                   {hello{votes: keys}, callerOf(1, host1), decision{verdict: verdictIntroduce, votes: keys.Newest}, nil},
-		"a new arbitrator, keyed":            {hello{votes: keys}, keyed, decision{verdict: verdictIntroduce, votes: keys.Newest, secret: Secret{5}, keyed: true}, nil},
-		"a new arbitrator, another key":      {hello{votes: keys}, keyed, decision{verdict: verdictIntroduce, votes: keys.Newest, secret: Secret{6}, keyed: true}, errOtherAdmission},
+		"a new arbitrator, keyed":            {hello{votes: keys}, keyed, decision{verdict: verdictIntroduce, votes: keys.Newest, secret: Secret{5}, hasAdmissionKey: true}, nil},
+		"a new arbitrator, another key":      {hello{votes: keys}, keyed, decision{verdict: verdictIntroduce, votes: keys.Newest, secret: Secret{6}, hasAdmissionKey: true}, errOtherAdmission},
 		"a new arbitrator without our key":   {hello{votes: keys}, keyed, decision{verdict: verdictIntroduce, votes: keys.Newest}, errNoAdmission},
 		"an arbitrator that knows us, keyed": {hello{votes: keys}, keyed, decision{verdict: verdictMember, votes: keys.Newest}, nil},
 		"a host that asks to be introduced":  {hello{}, callerOf(1, host1), decision{verdict: verdictIntroduce}, errRefused},
 
 		"member treated as unauthenticated": {hello{}, callerOf(1, host1), decision{verdict: verdictUnauthenticated}, errRefused},
 		"unauthenticated":                   {hello{}, unauthenticated, decision{verdict: verdictUnauthenticated}, nil},
-		"unauthenticated, same key":         {hello{}, keyedUnauth, decision{verdict: verdictUnauthenticated, secret: Secret{5}, keyed: true}, nil},
-		"unauthenticated, different key":    {hello{}, keyedUnauth, decision{verdict: verdictUnauthenticated, secret: Secret{6}, keyed: true}, errOtherAdmission},
+		"unauthenticated, same key":         {hello{}, keyedUnauth, decision{verdict: verdictUnauthenticated, secret: Secret{5}, hasAdmissionKey: true}, nil},
+		"unauthenticated, different key":    {hello{}, keyedUnauth, decision{verdict: verdictUnauthenticated, secret: Secret{6}, hasAdmissionKey: true}, errOtherAdmission},
 		"unauthenticated, host has no key":  {hello{}, keyedUnauth, decision{verdict: verdictUnauthenticated}, errNoAdmission},
-		"unauthenticated, key required":     {hello{}, unauthenticated, decision{verdict: verdictUnauthenticated, secret: Secret{5}, keyed: true}, errSecret},
+		"unauthenticated, key required":     {hello{}, unauthenticated, decision{verdict: verdictUnauthenticated, secret: Secret{5}, hasAdmissionKey: true}, errSecret},
 	} {
 		d, a, err, acceptErr := runHandshake(t, c.own, c.caller, c.ruling)
 		if errors.As(err, new(*refusedError)) {
@@ -128,7 +128,7 @@ func TestHandshakeCredentials(t *testing.T) {
 			t.Errorf("%s: %v, want %v", name, err, c.want)
 		case c.want != nil && acceptErr == nil:
 			t.Errorf("%s: the acceptor admitted %+v", name, a.remote)
-		case c.want == nil && (a.remote.UUID != uuidOf(1) || d.remote.UUID != uuidOf(2) || a.remote.Keyed != c.ruling.keyed || d.remote.Keyed != c.ruling.keyed):
+		case c.want == nil && (a.remote.UUID != uuidOf(1) || d.remote.UUID != uuidOf(2) || a.remote.Keyed != c.ruling.hasAdmissionKey || d.remote.Keyed != c.ruling.hasAdmissionKey):
 			t.Errorf("%s: the sides see %+v, %+v", name, d.remote, a.remote)
 		}
 	}

@@ -80,22 +80,22 @@ func (v verdict) String() string {
 type hello struct {
 	verdict verdict // acceptor only
 	class   Class   // the traffic that the connection carries; dialler only
-	// keyed means, from the dialler, that it can prove an admission key. From the acceptor, it
+	// hasAdmissionKey means, from the dialler, that it can prove an admission key. From the acceptor, it
 	// means that both sides must prove it.
-	keyed         bool
-	level         level.Level // the program's feature level
-	cluster       id.Cluster
-	expected      id.UUID // the expected peer, or zero for any; dialler only
-	host          id.Host
-	secretVersion uint32    // the dialler's newest, or the one that the acceptor chose
-	directory     [32]byte  // public half of the directory's Key
-	ephemeral     [32]byte  // X25519 public key for this connection only
-	votes         VotesKeys // dialler only, to an arbitrator; its SecretVersion equals secretVersion
-	addr          string    // the sender's advertised endpoint, host:port
+	hasAdmissionKey bool
+	level           level.Level // the program's feature level
+	cluster         id.Cluster
+	expected        id.UUID // the expected peer, or zero for any; dialler only
+	host            id.Host
+	secretVersion   uint32    // the dialler's newest, or the one that the acceptor chose
+	identityKey     [32]byte  // public half of the directory's Key
+	ephemeral       [32]byte  // X25519 public key for this connection only
+	votes           VotesKeys // dialler only, to an arbitrator; its SecretVersion equals secretVersion
+	addr            string    // the sender's advertised endpoint, host:port
 }
 
 // uuid returns the directory that h claims to come from.
-func (h *hello) uuid() id.UUID { return directoryUUID(h.directory) }
+func (h *hello) uuid() id.UUID { return directoryUUID(h.identityKey) }
 
 // helloFixed is the length of a body without the address.
 const helloFixed = 1 + 1 + 1 + 8 + 16 + 4 + 4 + 32 + 32 + 32 + 32
@@ -103,12 +103,12 @@ const helloFixed = 1 + 1 + 1 + 8 + 16 + 4 + 4 + 32 + 32 + 32 + 32
 // append appends the encoding of h to dst: magic, version, length and body.
 func (h *hello) append(dst []byte) []byte {
 	body := make([]byte, 0, helloFixed+len(h.addr))
-	body = append(body, byte(h.verdict), byte(h.class), bits(h.keyed)|byte(h.level)<<1)
+	body = append(body, byte(h.verdict), byte(h.class), bits(h.hasAdmissionKey)|byte(h.level)<<1)
 	body = binary.LittleEndian.AppendUint64(body, uint64(h.cluster))
 	body = append(body, h.expected[:]...)
 	body = binary.LittleEndian.AppendUint32(body, uint32(h.host))
 	body = binary.LittleEndian.AppendUint32(body, h.secretVersion)
-	body = append(append(body, h.directory[:]...), h.ephemeral[:]...)
+	body = append(append(body, h.identityKey[:]...), h.ephemeral[:]...)
 	body = append(append(body, h.votes.Newest[:]...), h.votes.Former[:]...)
 	body = append(body, h.addr[:min(len(h.addr), maxAddr)]...)
 	dst = append(dst, magic[:]...)
@@ -149,13 +149,13 @@ func readHello(r io.Reader) (h hello, raw []byte, err error) {
 
 // parseHello reads a body of at least helloFixed bytes.
 func parseHello(b []byte) (h hello) {
-	h.verdict, h.class, h.keyed = verdict(b[0]), Class(b[1]), b[2]&1 != 0
+	h.verdict, h.class, h.hasAdmissionKey = verdict(b[0]), Class(b[1]), b[2]&1 != 0
 	h.level = level.Level(b[2] >> 1)
 	h.cluster = id.Cluster(binary.LittleEndian.Uint64(b[3:]))
 	copy(h.expected[:], b[11:])
 	h.host = id.Host(binary.LittleEndian.Uint32(b[27:]))
 	h.secretVersion = binary.LittleEndian.Uint32(b[31:])
-	copy(h.directory[:], b[35:])
+	copy(h.identityKey[:], b[35:])
 	copy(h.ephemeral[:], b[67:])
 	h.votes.SecretVersion = h.secretVersion
 	copy(h.votes.Newest[:], b[99:])

@@ -42,20 +42,28 @@ import (
 //	schema from a pipe      Merge        no Text
 //	repair after recovery   Align        no Text or Table; sent only to Align[0]
 type Definition struct {
+	// The statement and its target.
 	Number   uint64 // never reused; a vgroup applies each number once
 	Database string
-	Table    string
-	Drop     bool
-	Lenient  bool `json:",omitempty"` // IF NOT EXISTS, IF EXISTS
+	Table    string // the super table; empty if the statement affects the whole database
+	Drop     bool   // marks DROP STABLE
+	Lenient  bool   `json:",omitempty"` // IF NOT EXISTS, IF EXISTS
 	Text     SQL
 	First    int // index of the first vgroup in Database.Groups
 	Created  time.Time
-	Grace    Grace    `json:",omitzero"`  // how long a DROP or a shorter KEEP can be undone
-	InTrash  bool     `json:",omitempty"` // UNDROP or PURGE
-	Alter    bool     `json:",omitempty"`
-	Delete   EvalTime `json:",omitzero"`       // zero unless the statement is a DELETE
-	Merge    []byte   `json:"Unite,omitempty"` // replaces Text: another cluster's version of the table, to merge
-	Date     Date     `json:",omitzero"`       // set for every kind of statement
+
+	// Statements that can be undone, and the trash.
+	Grace   Grace `json:",omitzero"`  // how long a DROP or a shorter KEEP can be undone
+	InTrash bool  `json:",omitempty"` // marks UNDROP or PURGE
+
+	// Changes to an existing super table.
+	Alter  bool     `json:",omitempty"` // marks ALTER STABLE
+	Delete EvalTime `json:",omitzero"`  // marks DELETE, if not zero
+
+	// Replication between clusters.
+	Merge []byte `json:"Unite,omitempty"` // replaces Text: another cluster's version of the table, to merge
+	Date  Date   `json:",omitzero"`       // set for every kind of statement
+
 	// Align replaces Text after tnode recover: these vgroups adopt the newest state of
 	// each super table. Every other definition of the database waits for that.
 	Align []id.Group `json:",omitempty"`

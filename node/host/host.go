@@ -144,6 +144,21 @@ type Spec struct {
 // A Host manages this process's cluster membership and replicas. Once Run has started, its
 // exported methods are safe for concurrent use, and those that only read local state do not block.
 //
+// serve starts these workers. Any goroutine may read the fields that they write.
+//
+//	worker                        task                              writes
+//	reconcileLoop                 creates and removes replicas      replicas, reconciledIndex
+//	reportLoop                    reports to the mnode leader       lastReply, lastRemoteReply, fetchedReports
+//	measure                       samples the replicas' sizes       meters
+//	locateHosts                   finds hosts that have moved       memberEndPoints
+//	watchForeignHosts             polls firstEp and secondEp        foreignHosts, seeds
+//	probeDisconnected             finds why a dnode is offline      probed
+//	findLeaders, inflight.watch   cancel calls to former leaders    inflight, as do the calls themselves
+//	finishBootstrap               proposes the first command        record, as does reconcileLoop
+//	fetchView                     replaces a missing View           view
+//
+// Several goroutines write view (through adopt), readiness, splits, claims and arbitratorErr.
+//
 // Lock order: no two locks are held at once, and no external code is called under a lock.
 type Host struct {
 	cfg    Config

@@ -1,27 +1,27 @@
 package host
 
-// This file registers the RPCs that a Host serves. Their names are part of the wire protocol. The
-// prefix of a constant shows its layer:
+// This file registers the RPCs that a Host serves. Their names are part of the wire protocol. There
+// are two layers. A call is the transport's plain request and response between two machines. A
+// method is a call that adds a group ID, a check that the sender is a member, and errors that show
+// whether the request took effect (forward.go). The prefix of a constant shows its layer:
 //
 //	prefix   registered with          sent with                 addressed to
 //	call     Net.Handle, HandleAll    Net.Call, CallAddr        a machine
 //	method   Host.Handle              Host.Forward, Ask, try    a group; usually its leader
-//
-// A method is built on a call. It adds a group ID, a check that the sender is a member, and errors
-// that show whether the request took effect (forward.go).
 
 // The methods for managing metadata and groups. Unless noted, the mnode leader serves them.
+// Each comment gives the purpose, then request -> response.
 const (
-	methodExec       = "mnode.exec"      // [index of the caller's View][envelope] -> execResponse
-	methodView       = "mnode.view"      // [index of the caller's View] -> View, empty if not newer
-	methodReport     = "mnode.report"    // plan.Report -> mnode.ReportResponse
-	methodPlan       = "mnode.plan"      // nothing -> list of plan.BalanceRow
-	methodJoin       = "cluster.join"    // joinForward -> joinResponse
-	methodChange     = "group.change"    // consensus.Change, to the leader of the group
-	methodTransfer   = "group.transfer"  // replica u64, to the leader of the group
-	methodLeads      = "group.leads"     // empty; any host but the group's leader rejects it
-	methodOwnReport  = "host.ownreport"  // nothing -> the receiver's status report, to any host
-	methodCachedView = "host.cachedview" // nothing -> the receiver's View, to any host
+	methodExec       = "mnode.exec"      // change the metadata: [index of the caller's View][envelope] -> execResponse
+	methodView       = "mnode.view"      // refresh a View: [index of the caller's View] -> View, empty if not newer
+	methodReport     = "mnode.report"    // report a host's status: plan.Report -> mnode.ReportResponse
+	methodPlan       = "mnode.plan"      // list the balancing plan: nothing -> list of plan.BalanceRow
+	methodJoin       = "cluster.join"    // admit a host: joinForward -> joinResponse
+	methodChange     = "group.change"    // change a group's members: consensus.Change, to the leader of the group
+	methodTransfer   = "group.transfer"  // transfer leadership: replica u64, to the leader of the group
+	methodLeads      = "group.leads"     // find the leader: empty; any host but the group's leader rejects it
+	methodOwnReport  = "host.ownreport"  // get status without an mnode leader: nothing -> the receiver's status report, to any host
+	methodCachedView = "host.cachedview" // replace a missing View: nothing -> the receiver's View, to any host
 )
 
 // callPush carries a View from the mnode leader to any host.

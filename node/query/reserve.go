@@ -2,7 +2,6 @@ package query
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -23,9 +22,9 @@ import (
 // A statement's memory in the second step is its share (memory.Share). A memory.Work holds the
 // share until the result is closed. A statement never waits at the first step while it has a share.
 //
-// This file also computes the width of a row for the second step from the declared types of its
-// columns, and limits it to maxRowWidth. withGate and withCompileGate use gates that count
-// statements instead of bytes.
+// Two functions take the share. Queries and listings call withWork, which reserves before they read.
+// runReserved is the outer fallback: Run calls it around the parsed statement, and it reserves only
+// for a large result that has no share yet. rowwidth.go computes the width of a row.
 
 // Bytes of memory for each byte of a statement's text.
 const (
@@ -57,40 +56,6 @@ func (e *Engine) admit(ctx context.Context, s access.Session, statement []byte) 
 		return func() {}, nil
 	}
 	return access.Enter(ctx, e.statements, s, cost, "statements (statementMemory)")
-}
-
-// maxRowWidth bounds the declared width of a result row. It admits the longest literal, and 25
-// times the widest row of a super table. One row is the least that a query can hold at a time.
-const maxRowWidth = 2 << 20
-
-// maxJSONBytes is the width that is assumed for a text without a declared length: the limit of a JSON tag.
-const maxJSONBytes = 16 << 10
-
-// widthOf returns the most bytes that a value of a column takes in a part, which is the
-// partial result of one vgroup.
-func widthOf(c sql.Column) int {
-	const fixed = 8
-	switch {
-	case c.Type.Storage() != sql.StoreBytes:
-		return fixed
-	case c.Type == sql.TypeJSON:
-		return fixed + maxJSONBytes
-	case c.Type == sql.TypeNChar:
-		return fixed + 4*c.Length
-	}
-	return fixed + c.Length
-}
-
-// rowWidth returns the most bytes that a row of these columns takes. It fails beyond maxRowWidth.
-func rowWidth(columns []sql.Values) (width int, err error) {
-	for i := range columns {
-		width += widthOf(columns[i].Column)
-	}
-	if width > maxRowWidth {
-		return 0, &sql.Error{Code: sql.CodeInvalid, Text: fmt.Sprintf(
-			"Invalid parameters: a row of the result may take %d bytes, and the limit is %d: select fewer or shorter columns", width, maxRowWidth)}
-	}
-	return max(width, 1), nil
 }
 
 // smallResultBytes is the size up to which a result reserves no memory. Such a result is smaller
@@ -148,21 +113,4 @@ func (e *Engine) withWork(ctx context.Context, s access.Session, textBytes int, 
 		result = result.paged(ctx)
 	}
 	return result, nil
-}
-
-// withCompileGate runs compile, which plans a query on a system table or without FROM. Any account
-// may send one, and evaluating its constants takes CPU, so each account is limited to half of the cores.
-// compile must not block, or the gate could deadlock.
-func (e *Engine) withCompileGate(ctx context.Context, s access.Session, compile func() error) error {
-	return withGate(ctx, e.compiling, s, "queries", compile)
-}
-
-// withGate calls run while it holds one unit of g. description is as for access.Enter.
-func withGate(ctx context.Context, g *memory.Gate, s access.Session, description string, run func() error) error {
-	leave, err := access.Enter(ctx, g, s, 1, description)
-	if err != nil {
-		return err
-	}
-	defer leave()
-	return run()
 }

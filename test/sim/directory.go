@@ -160,7 +160,7 @@ func (a *witness) refused(by *box, why error) {
 
 func (a *witness) saveLastSeen() {
 	a.later(lastSeenInterval, a.saveLastSeen)
-	if ops := a.store.UnsavedHosts(); !a.paused && len(ops) > 0 {
+	if ops := a.store.TakeUnsavedHosts(); !a.paused && len(ops) > 0 {
 		a.append(ops)
 	}
 }

@@ -210,7 +210,7 @@ func (a *witness) write(e arbitrator.Write) {
 	}
 	a.written = e.Seq
 	a.unsynced = append(a.unsynced, e)
-	a.append(append(a.store.Ops(e), a.store.UnsavedHosts()...))
+	a.append(append(a.store.Ops(e), a.store.TakeUnsavedHosts()...))
 }
 
 // append appends operations to the log and schedules a sync.

@@ -33,7 +33,7 @@ type RetentionPin struct {
 	Pipe uint64
 	// ResyncStart is the entry at which log shipping starts. No earlier row has a larger HLC timestamp.
 	ResyncStart op.Position
-	Confirmed   op.Position // confirmed by every vgroup of the sink
+	Confirmed   op.Position // confirmed by every vgroup of the sink; starts at ResyncStart, before any confirmation
 	RetainAfter id.Index    // entries after this are retained; Confirmed, or later if there is nothing to ship
 	SenderState []byte      // opaque state of the sender; empty until the first AdvancePin
 }
@@ -59,8 +59,11 @@ func (p *PipeState) RetainAfter() id.Index {
 //
 //   - With a position, it advances the pipe's pin to that position and stores the sender's state. It
 //     does nothing if the pipe has no pin, or the pin is already further.
-//   - With a zero position, it starts a resync: the pipe gets a new pin at the current entry. If this
-//     vgroup may have lost rows (mayHaveLost), its incoming streams resync too, to bring them back.
+//   - With a zero position, it starts a resync: the pipe gets a new pin at the current entry. All three
+//     positions of the pin start there.
+//
+// The second form may report that this vgroup has possibly lost rows (mayHaveLost). Other clusters may
+// still have them, so the checkpoints of the incoming streams are reset, which makes those resync too.
 //
 // The statement is alone in its entry, so its HLC timestamp is larger than that of every earlier
 // statement.
@@ -76,7 +79,9 @@ func (a *applier) applyPin(d *unpack.Reader) (Outcome, error) {
 		if mayHaveLost {
 			a.resetStreamCheckpoints(0)
 			p.DataLossAt = a.version.HLCTime
-			p.initialCount = uint64(a.version.HLCTime) // a stream without a checkpoint also repeats its handshake
+			// A delivery must match its stream's delivery count, which is initialCount if the stream
+			// has no checkpoint yet. Changing it makes those streams repeat their handshakes too.
+			p.initialCount = uint64(a.version.HLCTime)
 		}
 		p.Pins = append(slices.DeleteFunc(p.Pins, func(pin RetentionPin) bool { return pin.Pipe == pipe }), RetentionPin{Pipe: pipe, ResyncStart: at})
 	}

@@ -24,6 +24,14 @@ import (
 // Labels are encoded relative to the previous block, so a sequence must be decoded from its start. The
 // caller owns that state: a BlockChain to encode, and the previous PipedBlock to decode.
 
+// ResyncPathFlag marks the path of a block that a resync has sent. A path normally lists only
+// clusters. A resync sends stored rows, whose versions do not show when they were sent, so it puts
+// the HLC timestamp of sending before the clusters, with this bit set. No cluster ID has the bit.
+//
+//	[A, B]                    written in cluster A, and forwarded by B
+//	[ResyncPathFlag | t, A]   sent by a resync of A at the time t
+const ResyncPathFlag id.Cluster = 1 << 63
+
 // PipedBlock is a block that is sent between clusters. In a PipeBatch, its table is an index into
 // PipeBatch.Tables.
 type PipedBlock struct {
@@ -44,14 +52,6 @@ func (b *PipedBlock) Earliest() hlc.Timestamp {
 	}
 	return b.Newest.HLCTime
 }
-
-// ResyncPathFlag marks a first element of Path that is a time and not a cluster; no cluster ID has
-// this bit. A resync sends stored rows, whose versions do not show when they were sent, so it puts the
-// HLC timestamp of sending first:
-//
-//	[A, B]                    written in cluster A, and forwarded by B
-//	[ResyncPathFlag | t, A]   sent by a resync of A at the time t
-const ResyncPathFlag id.Cluster = 1 << 63
 
 // BlockChain encodes a sequence of PipedBlocks. Its fields describe the previous block, and the zero
 // value starts a sequence. It omits the version and path if they equal those of the previous block,

@@ -12,16 +12,21 @@ import (
 // A packing belongs to one goroutine.
 
 // packing packs the rows of one or more heads into large blocks, one series at a time.
+//
+// Call beginPacking, optionally set tailsOnly, then call packUntil and read blocks. A flush packs
+// everything in one call. A Dump asks for one more block at a time, as the transfer proceeds.
 type packing struct {
 	catalog Catalog
 	reader  *Reader
 	left    []Series // series that are not packed yet, ascending
-	blocks  []*Block // output so far
+	blocks  []*Block // output so far; read-only, because with tailsOnly some point into the heads
 	// tailsOnly packs only the tails and leaves other blocks unchanged, which bounds the work per
-	// series.
+	// series. A Dump sets it. The unchanged blocks may still hold deleted or expired rows.
 	tailsOnly bool
 }
 
+// beginPacking prepares to pack heads. records holds the table definitions and tombstones of the same
+// moment. The Catalog that is built from them encodes the blocks and omits deleted and expired rows.
 func (s *Store) beginPacking(heads []head, records Records) (*packing, error) {
 	catalog, err := s.cfg.Catalog(records)
 	if err != nil {
@@ -39,7 +44,7 @@ func (s *Store) beginPacking(heads []head, records Records) (*packing, error) {
 // be used.
 func (p *packing) packUntil(n int, t *throttle) (err error) {
 	keep := func(b *Block) error {
-		own := b.clone()
+		own := b.clone() // b.Data is valid only during this call
 		p.blocks = append(p.blocks, &own)
 		return t.step()
 	}
