@@ -274,3 +274,13 @@ func TestKindsOfLevelZero(t *testing.T) {
 		}
 	}
 }
+
+func FuzzParseLeaderGone(f *testing.F) {
+	f.Add(LeaderGone(id.UUID{1}))
+	f.Add([]byte(leaderGone))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if u, ok := ParseLeaderGone(b); ok && string(LeaderGone(u)) != string(b) {
+			t.Errorf("%x was accepted as the context of %s", b, u)
+		}
+	})
+}

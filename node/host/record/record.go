@@ -160,7 +160,7 @@ func lockDir(dir string) (*os.File, error) {
 	}
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		f.Close()
-		return nil, fmt.Errorf("data directory %s is in use by another process: stop that first; two hosts cannot share a dataDir (%w)", dir, err)
+		return nil, fmt.Errorf("data directory %s is in use by another process: stop it first; two hosts cannot share a dataDir (%w)", dir, err)
 	}
 	return f, nil
 }
