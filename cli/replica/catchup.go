@@ -26,12 +26,16 @@ const (
 	// rejections by the sink.
 	maxInterruption = 15 * time.Second
 	maxRefusals     = 4
+	// otherPipeGrace is how long rejections are tolerated after another pipe has started or resynced.
+	// That pipe may remove their cause, as when it fills an empty database from a restored one.
+	otherPipeGrace = 3 * time.Second
 )
 
 // awaitCaughtUp prints the progress of pipes until they have compared all rows and shipped their
 // backlog. The pipes keep running if ctx ends.
 func (t *Tool) awaitCaughtUp(ctx context.Context, pipes []pipe, databases []string) error {
 	lastHealthy := time.Now() // when no stream was interrupted
+	lastResync := time.Now()  // when a pipe was last starting or resyncing
 	lastReport := time.Now()
 	last := "" // the line printed at lastReport
 	waiting := backlog{}
@@ -44,9 +48,13 @@ func (t *Tool) awaitCaughtUp(ctx context.Context, pipes []pipe, databases []stri
 		}
 		broken := false
 		for _, f := range replicated {
-			if r := f.worst(); r["status"] == interrupted {
+			switch r := f.worst(); r["status"] {
+			case resyncing:
+				lastResync = time.Now()
+			case interrupted:
 				broken = true
-				if r.count("refusals") >= maxRefusals || time.Since(lastHealthy) > maxInterruption {
+				mayResolve := len(pipes) > 1 && time.Since(lastResync) < otherPipeGrace
+				if r.count("refusals") >= maxRefusals && !mayResolve || time.Since(lastHealthy) > maxInterruption {
 					return fmt.Errorf("%s\nPipe %s is kept, and resumes once the cause is fixed", f.describe(), f.name)
 				}
 			}
