@@ -26,6 +26,7 @@ import (
 //	its leader's process has exited                      peerExited (R32)
 //	its leader's disk hangs                              handleHung (R43)
 //	two candidates have split the vote                   breakTie (R32)
+//	it was deposed by a candidate that has not won       campaignAfterDeposition (R32)
 //	its turn has come, in a cluster with sites           scheduleCampaign (sites.go)
 //
 // Invariants: only a formed voter that has not failed campaigns (canLead), and never while it
@@ -43,7 +44,7 @@ type election struct {
 	takeover   takeover       // an attempt to replace a leader whose disk hangs
 	lastMove   lastMove       // backoff for moving the group to a better host
 
-	scheduled scheduledCampaign // this replica's turn to campaign
+	scheduled scheduledCampaign // a campaign that is due later
 }
 
 // canLead reports whether this replica may campaign. During a membership change, both the incoming
@@ -118,6 +119,42 @@ func (g *group) firstAlive(m *Machine) id.Replica {
 		}
 	}
 	return g.self
+}
+
+// scheduledCampaign is a campaign that is due at a given time, unless the term has changed by then.
+type scheduledCampaign struct {
+	term id.Term // zero: none
+	at   time.Duration
+	// retryAfter is the delay of one more attempt, or zero. A voter ignores the first attempt if it
+	// has not given up on the leader yet.
+	retryAfter time.Duration
+}
+
+// campaignIfDue starts the scheduled campaign, unless another election has made it unnecessary.
+func (m *Machine) campaignIfDue(g *group) {
+	due := g.election.scheduled
+	if due.term == 0 || m.now < due.at {
+		return
+	}
+	g.election.scheduled = scheduledCampaign{}
+	if s := g.node.BasicStatus(); s.Lead == raft.None && s.RaftState != raft.StateCandidate && id.Term(s.GetTerm()) == due.term {
+		g.campaign()
+		if due.retryAfter > 0 {
+			g.election.scheduled = scheduledCampaign{term: due.term, at: m.now + due.retryAfter}
+		}
+	}
+}
+
+// campaignAfterDeposition schedules a campaign for a leader that has just learned of a higher term
+// without a leader (R32). The candidate of that term may be unable to win, because this replica has
+// renewed its lease or fed new entries to the arbitrator since the pre-vote. The delay lets a
+// candidate that can win do so.
+func (m *Machine) campaignAfterDeposition(g *group) {
+	// A leader that steps down within its term still has its own vote, and the target of a
+	// transfer has received it.
+	if g.leader == 0 && g.node.BasicStatus().GetVote() == raft.None && !m.disk.hung && !m.stopping {
+		g.election.scheduled = scheduledCampaign{term: g.term, at: m.now + m.conf.Tick/2 + 2*m.witnessRTT(g)}
+	}
 }
 
 // tie is a split vote after which this replica is to retry first.

@@ -47,12 +47,21 @@ type feeder struct {
 // resendAfter returns the timeout for an unanswered feed (R12). It starts at twice the response
 // time, plus 20 ms so that jitter on a fast link causes no resend. It doubles with every resend, so
 // that a slow arbitrator is not flooded before its first response updates the response time.
-func (f *feeder) resendAfter() time.Duration {
-	first := 20*time.Millisecond + 2*f.responseTime
-	return rate.Backoff{Min: first, Max: max(first, maxResendDelay)}.Delay(f.resends)
+//
+// The limit depends on rtt, the link's minimum round-trip time, and not on the response time:
+// responses that a cut link has delayed can raise that to seconds.
+func (f *feeder) resendAfter(rtt time.Duration) time.Duration {
+	limit := max(maxResendDelay, 2*rtt)
+	first := min(20*time.Millisecond+2*f.responseTime, limit)
+	return rate.Backoff{Min: first, Max: limit}.Delay(f.resends)
 }
 
-const maxResendDelay = time.Second // exceeded only if responses are that slow
+const maxResendDelay = time.Second // exceeded only for a distant arbitrator
+
+// resendAt returns the time at which the feed in flight is resent.
+func (m *Machine) resendAt(f *feeder) time.Duration {
+	return f.sentAt[f.seq%uint64(len(f.sentAt))] + f.resendAfter(m.peer(f.to.UUID).rtt.min())
+}
 
 // unanswered returns how long the leader has been waiting for the arbitrator to respond to a feed,
 // including the round-trip time. A refusal counts as a response.
@@ -148,7 +157,7 @@ func (m *Machine) feedWitnesses(g *group) {
 	for _, f := range g.feeders {
 		due := f.match < limit || f.rebase
 		if f.inflight {
-			due = due && m.now-f.sentAt[f.seq%uint64(len(f.sentAt))] >= f.resendAfter()
+			due = due && m.now >= m.resendAt(f)
 		}
 		if due {
 			m.sendFeed(g, f, limit, false)

@@ -101,7 +101,7 @@ func TestPauseExcludedFromResponseTime(t *testing.T) {
 	f.sentAt[1] = time.Second
 	f.discountPause(2 * time.Second)
 	f.observeResponse(1, 3*time.Second+4*time.Millisecond)
-	if got := f.resendAfter(); got > 30*time.Millisecond {
+	if got := f.resendAfter(0); got > 30*time.Millisecond {
 		t.Errorf("the next feed is repeated after %v, want soon", got)
 	}
 }

@@ -164,7 +164,7 @@ func (m *Machine) healthReport(c *pendingCheck) HealthReport {
 func (m *Machine) untilResend(g *group) (wait time.Duration) {
 	for _, f := range g.feeders {
 		if g.leading() && f.inflight {
-			wait = max(wait, f.sentAt[f.seq%uint64(len(f.sentAt))]+f.resendAfter()-m.now)
+			wait = max(wait, m.resendAt(f)-m.now)
 		}
 	}
 	return wait

@@ -238,6 +238,7 @@ func (m *Machine) tick() {
 			m.expireTransfer(g)
 			m.drain(g)
 			m.watchLeader(g)
+			m.campaignIfDue(g)
 			m.lead(g)
 			m.preferLeader(g)
 		})

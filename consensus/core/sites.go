@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"time"
 
-	"go.etcd.io/raft/v3"
-
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
@@ -151,15 +149,6 @@ func (m *Machine) avoidsWitness(g *group) bool {
 	return g.engagement.state != ArbitratorEngaged && m.awaitsMnode(g)
 }
 
-// scheduledCampaign is a campaign that is due at a given time, unless the term has changed by then.
-type scheduledCampaign struct {
-	term id.Term // zero: none
-	at   time.Duration
-	// retryAfter is the delay of one more attempt, or zero. A voter ignores the first attempt if it
-	// has not given up on the leader yet.
-	retryAfter time.Duration
-}
-
 // scheduleCampaign makes the voters of a leaderless group campaign in turn (see campaignsBefore).
 // A single candidate is not enough: it may have failed together with the leader, or lack entries.
 // The library's election timer keeps running, so a rank never delays an election (S4).
@@ -186,21 +175,6 @@ func (m *Machine) campaignsBefore(g *group, r id.Replica) bool {
 	return cmp.Or(cmp.Compare(other.Rank, self.Rank), cmp.Compare(r, g.self)) < 0
 }
 
-// campaignIfDue starts the scheduled campaign, unless another election has made it unnecessary.
-func (m *Machine) campaignIfDue(g *group) {
-	due := g.election.scheduled
-	if due.term == 0 || m.now < due.at {
-		return
-	}
-	g.election.scheduled = scheduledCampaign{}
-	if s := g.node.BasicStatus(); s.Lead == raft.None && s.RaftState != raft.StateCandidate && id.Term(s.GetTerm()) == due.term {
-		g.campaign()
-		if due.retryAfter > 0 {
-			g.election.scheduled = scheduledCampaign{term: due.term, at: m.now + due.retryAfter}
-		}
-	}
-}
-
 // replaceLeader gives up on the leader of g, and schedules a campaign.
 func (m *Machine) replaceLeader(g *group) {
 	_ = g.node.ForgetLeader() // cannot fail; this replica may now vote for another
@@ -217,5 +191,4 @@ func (m *Machine) watchLeader(g *group) {
 	if g.leader != 0 && g.canLead() && m.peer(g.conf.members[g.leader].UUID).silentTicks > m.conf.ElectionTick {
 		m.replaceLeader(g)
 	}
-	m.campaignIfDue(g)
 }

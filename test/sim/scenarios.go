@@ -121,6 +121,7 @@ func crashScenarios() []scenario {
 			cl.wantGap(electionGap)
 			cl.wantArbitratorIdle(6 * sec)
 		})},
+		{"leader-resumes-during-election", pair(leaderResumesDuringElection)},
 		{"follower-frozen", pair(func(cl *cluster) {
 			f := cl.follower()
 			cl.markFault()
@@ -255,7 +256,7 @@ func partitionScenarios() []scenario {
 			cl.wantGap(silentGap)
 			cl.wantLeaderChanges(0)
 		})},
-		{"late-frame", pair(lateFrame)},
+		{"late-frame", lateFrame},
 		{"quiet", func(cl *cluster) { // R19, R34: a healthy cluster sends its witness few messages
 			cl.setUp(2, 4)
 			cl.run(6 * sec)
@@ -268,9 +269,26 @@ func partitionScenarios() []scenario {
 	}
 }
 
+// leaderResumesDuringElection resumes a frozen leader between the follower's pre-vote and its vote.
+// The leader may then renew its lease at the arbitrator, which makes the election fail, and still be
+// deposed by the candidate's term.
+func leaderResumesDuringElection(cl *cluster) {
+	l, f := cl.leader(), cl.follower()
+	was, _ := f.view(1)
+	cl.markFault()
+	l.pause()
+	cl.untilPrecise(2*sec, func() bool { s, _ := f.view(1); return s.Term > was.Term })
+	l.resume()
+	cl.run(2 * sec)
+	cl.wantGap(electionGap)
+	cl.wantArbitratorIdle(6 * sec)
+}
+
 // lateFrame redelivers a frame of an old term when the same host leads a new term and does not
 // yet know the follower's log position.
 func lateFrame(cl *cluster) {
+	cl.conf.KeepForReplicaBytes = 1 << 30
+	cl.setUp(2, 1)
 	l, f, a := cl.leader(), cl.follower(), cl.arb()
 	for _, o := range cl.net.boxes {
 		cl.isolate(o)
@@ -286,7 +304,7 @@ func lateFrame(cl *cluster) {
 	late()
 	cl.wantService(2 * sec)
 	cl.wantArbitratorIdle(8 * sec)
-	if cl.snapshotsOffered > offered { // the follower has all entries
+	if cl.snapshotsOffered > offered { // the leader has kept all entries that the follower lacks
 		cl.fail("R13", "an answer from an old term made the leader offer a snapshot")
 	}
 }
