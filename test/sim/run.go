@@ -28,10 +28,10 @@ func chaosScenarios() []scenario {
 	}
 }
 
-// plan returns the scenario for a seed. Of ten seeds, four run chaos on a pair, one chaos with
+// scenarioFor selects by seed. Of ten seeds, four run chaos on a pair, one chaos with
 // membership changes, one chaos on four hosts, one the site scenarios in turn, and three the
 // scripted scenarios in turn.
-func plan(seed uint64) scenario {
+func scenarioFor(seed uint64) scenario {
 	s := chaosScenarios()
 	switch n := seed % 10; n {
 	case 0, 1, 2, 3:
@@ -106,7 +106,7 @@ func (r *result) String() string {
 func pick(o options, seed uint64) (scenario, error) {
 	switch o.only {
 	case "":
-		return plan(seed), nil
+		return scenarioFor(seed), nil
 	case "sites":
 		return siteScenario(seed), nil
 	}
