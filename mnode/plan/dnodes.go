@@ -127,7 +127,7 @@ func (p *planner) removalBlocker(d meta.Dnode) string {
 			inSite = inSite || x.Labels.Site == d.Labels.Site
 		}
 	}
-	if sites := p.view.Sites(); len(sites) == 2 && slices.Contains(sites, d.Labels.Site) && !inSite {
+	if sites := p.view.Sites(); len(sites) >= 2 && slices.Contains(sites, d.Labels.Site) && !inSite {
 		return "no other host of its site is available to hold its replicas"
 	}
 	if others < 2 {

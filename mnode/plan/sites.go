@@ -48,7 +48,10 @@ func (p *planner) twoSites() ([]string, bool) {
 }
 
 // vacatedSite returns the site that would lose its last copy of g if only hosts kept their replicas,
-// or "". It applies to two sites and at least two replicas, and ignores copies that are already lost.
+// or "". It applies to at least two sites and two replicas, and ignores copies that are already lost.
+//
+// A reachable copy may leave its site if two other sites keep one. An unreachable copy may not,
+// because those two could be one location with a mistyped label.
 //
 // Invariant: no planned change vacates a site. Otherwise rows that were acknowledged in both sites
 // would not survive the loss of the other one, until spread had copied them back.
@@ -59,13 +62,17 @@ func (p *planner) vacatedSite(g meta.Group, hosts []id.Host) string {
 // uncoveredSite is vacatedSite for only the sites of some members of g.
 func (p *planner) uncoveredSite(g meta.Group, members []meta.Member, hosts []id.Host) string {
 	sites := p.view.Sites()
-	if len(members) == 0 || len(sites) != 2 || p.targetReplicas(g) < 2 {
+	if len(members) == 0 || len(sites) < 2 || p.targetReplicas(g) < 2 {
 		return ""
 	}
+	covered := slices.DeleteFunc(slices.Clone(sites), func(site string) bool {
+		return !slices.ContainsFunc(hosts, func(n id.Host) bool { return p.view.SiteOf(n) == site })
+	})
 	for _, m := range members {
 		site := p.view.SiteOf(m.Dnode)
 		hasCopy := slices.Contains(sites, site) && !m.Joining && !p.view.DirectoryLost(m)
-		if hasCopy && !slices.ContainsFunc(hosts, func(n id.Host) bool { return p.view.SiteOf(n) == site }) {
+		mayLeave := len(covered) >= 2 && p.reachable(m)
+		if hasCopy && !slices.Contains(covered, site) && !mayLeave {
 			return site
 		}
 	}

@@ -399,11 +399,13 @@ func TestSiteInUseKeepsItsLastHost(t *testing.T) {
 }
 
 func TestOfflineSiteIsNotRemovedAutomatically(t *testing.T) {
-	w := newSites(t, "aabb", 2)
-	w.setSiteUp("b", false)
-	w.now = w.now.Add(2 * w.facts.OfflineThreshold)
-	if w.settle(nil); len(w.v.EligibleHosts()) != 4 {
-		t.Errorf("only dnodes %v remain", w.v.EligibleHosts())
+	for _, sites := range []string{"aabb", "axbb"} {
+		w := newSites(t, sites, 2)
+		w.setSiteUp("b", false)
+		w.now = w.now.Add(2 * w.facts.OfflineThreshold)
+		if w.settle(nil); len(w.v.EligibleHosts()) != 4 {
+			t.Errorf("%s: only dnodes %v remain", sites, w.v.EligibleHosts())
+		}
 	}
 }
 
@@ -416,5 +418,35 @@ func TestLearnerCopiesGroupThatLacksVoters(t *testing.T) {
 	w.createNow("late", 4)
 	if w.settle(nil); w.layouts()[3] != "Caaw" {
 		t.Errorf("layouts are %v, want a learner in each", w.layouts())
+	}
+}
+
+// A mistyped label makes the hosts of site a look like two sites. They must not replace site b.
+func TestOfflineSiteKeepsItsCopiesBesideAThirdSite(t *testing.T) {
+	w := newSites(t, "aabb", 4)
+	w.commit(command.SetLabels{Dnode: 2, Labels: meta.Labels{Site: "x"}})
+	w.setSiteUp("b", false)
+	w.commit(command.AlterReplica{Name: "d", Replica: 2})
+	w.roundsKeepingSites(60)
+	w.now = w.now.Add(2 * w.facts.OfflineThreshold)
+	w.roundsKeepingSites(60)
+	w.commit(command.SetLabels{Dnode: 2, Labels: meta.Labels{Site: "a"}})
+	w.setSiteUp("b", true)
+	w.checkLayouts("aabbw abw abw")
+}
+
+func TestGroupStaysInTwoOfThreeSites(t *testing.T) {
+	w := newSites(t, "abca", 3)
+	w.commit(command.SetBalance{Switch: meta.BalanceOff})
+	w.commit(command.AlterReplica{Name: "d", Replica: 2})
+	w.settle(nil)
+	for _, c := range []struct {
+		hosts []id.Host
+		want  string
+	}{{[]id.Host{1, 2}, "abw"}, {[]id.Host{1, 3}, "acw"}, {[]id.Host{1, 4}, "acw"}} {
+		w.commit(command.MoveGroup{Group: w.v.Groups[1].ID, Hosts: c.hosts})
+		if w.settle(nil); w.layouts()[1] != c.want {
+			t.Errorf("after a move to %v: got %s, want %s", c.hosts, w.layouts()[1], c.want)
+		}
 	}
 }

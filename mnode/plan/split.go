@@ -168,7 +168,7 @@ func (p *planner) switchBlocker(db meta.Database) string {
 func (p *planner) siteMissingFromSuccessors(db meta.Database) string {
 	for _, n := range db.Split.Groups {
 		successor := existingGroup(p.view, n)
-		if !p.view.UnevenAcrossSites(successor) {
+		if len(p.view.Sites()) <= 2 && !p.view.UnevenAcrossSites(successor) {
 			continue
 		}
 		hosts := meta.HostsOf(successor.DataMembers())

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
@@ -160,7 +161,12 @@ func (o Overview) findBlocked(add addFinding) {
 // findUnsafeSites checks that the layout of a cluster with two sites survives the loss of either (S1).
 // Machines that are offline have their own alarms.
 func (o Overview) findUnsafeSites(add addFinding) {
-	if len(o.View.Sites()) != 2 {
+	sites := o.View.Sites()
+	if len(sites) > 2 && o.View.Arbitrator.EndPoint != "" { // three intended sites need no arbitrator
+		add(alarm.SiteUnsafe, "cluster", fmt.Sprintf("its voters are in %d sites (%s): if two of them are one location, its loss can lose acknowledged writes", len(sites), strings.Join(sites, ", ")),
+			"see SHOW PLACEMENT; correct a mistyped label with ALTER DNODE id LABELS 'dc=SITE', or run ALTER DNODE id ROLE LEARNER for the hosts of a third location")
+	}
+	if len(sites) != 2 {
 		return
 	}
 	if o.View.Arbitrator.EndPoint == "" {

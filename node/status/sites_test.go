@@ -36,6 +36,7 @@ func TestSiteFindings(t *testing.T) {
 		{"unlabeled", func(o *Overview) {
 			o.Groups[0].Uneven, o.View.Dnodes[2] = true, meta.Dnode{ID: 3, UUID: id.UUID{3}}
 		}, "SITE_UNSAFE dnode 3, SITE_UNSAFE database plant", "ALTER DNODE 3 LABELS"},
+		{"third site", func(o *Overview) { o.View.Dnodes[2].Learner = false }, "SITE_UNSAFE cluster", "mistyped"},
 		{"no arbitrator", func(o *Overview) { o.View.Arbitrator, o.Arbitrator = meta.Arbitrator{}, nil }, "NO_ARBITRATOR cluster, SITE_UNSAFE cluster", "third location"},
 		{"outside", func(o *Overview) { o.View.Placement.Primary = "b" }, "MASTERS_OUTSIDE site b", "PRIMARY SITE"},
 		{"outside, site drained", func(o *Overview) { o.View.Placement.Primary, o.View.Drain.Site = "b", "b" }, "", ""},
