@@ -106,6 +106,20 @@ func (p SplitPhase) String() string { return [...]string{"over", "shipping", "se
 // BeforeSwitch reports whether there are new vgroups that have not taken over.
 func (s Split) BeforeSwitch() bool { return s.Phase == Shipping || s.Phase == Sealed }
 
+// SplitMessage explains a wait for the hidden vgroup g of a split, with a remedy. It returns "" for
+// any other group.
+func (v *View) SplitMessage(g Group) string {
+	db, _ := v.Database(g.Database)
+	if !slices.Contains(db.Split.Groups, g.ID) {
+		return ""
+	}
+	text := "database " + db.Name + " is being split into more vgroups: wait until SHOW TRANSACTIONS no longer lists the split"
+	if db.Split.BeforeSwitch() {
+		text += ", or cancel it with KILL TRANSACTION"
+	}
+	return text
+}
+
 // Grace is the grace period of a dropped object, in Unix milliseconds. Dropped also distinguishes
 // objects of the same name in the trash. The zero value means that the object is not kept.
 type Grace struct{ Dropped, Until int64 }

@@ -450,3 +450,14 @@ func TestGroupStaysInTwoOfThreeSites(t *testing.T) {
 		}
 	}
 }
+
+func TestSwitchoverCheckNamesASplit(t *testing.T) {
+	w := newSites(t, "ab", 2)
+	w.commit(command.SetPrimarySite{Site: "a"})
+	w.commit(command.SplitDatabase{Name: "d", Vgroups: 4, Hosts: slices.Repeat([][]id.Host{{1, 2}}, 4)})
+	w.v.Groups[3].State = meta.Formed // no report names its leader yet
+	err := CheckSwitchover(command.BeginSwitchover{To: "b"}, w.now, w.v, &w.facts)
+	if got := fmt.Sprint(err); !strings.Contains(got, "database d is being split") || !strings.Contains(got, "KILL TRANSACTION") {
+		t.Errorf("got %q, want the split and a remedy", got)
+	}
+}

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -54,9 +55,9 @@ func (p *planner) switchoverBlocker(g meta.Group, site string) string {
 	takesOver := func(m meta.Member) bool { return p.view.SiteOf(m.Dnode) == site && p.canTakeOver(report, m) }
 	switch {
 	case !led:
-		return noLeaderMessage(p.view, g.ID)
+		return cmp.Or(p.view.SplitMessage(g), noLeaderMessage(p.view, g.ID))
 	case g.IsMoving() || !p.view.MembersStable(g):
-		return fmt.Sprintf("group %d is changing members", g.ID)
+		return cmp.Or(p.view.SplitMessage(g), fmt.Sprintf("group %d is changing members", g.ID))
 	case report.Arbitrator == consensus.ArbitratorEngaged || !slices.ContainsFunc(g.DataMembers(), takesOver):
 		return fmt.Sprintf("group %d has no replica in sync on a healthy, undrained host there", g.ID)
 	}

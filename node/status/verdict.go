@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"slices"
@@ -196,7 +197,7 @@ func explainObstacle(v *meta.View, g meta.Group, reports core.HealthReports, res
 	}
 	switch result.Obstacle {
 	case core.ObstacleChanging:
-		return object + " is changing its members or its master: wait; run SHOW TRANSACTIONS for details"
+		return cmp.Or(v.SplitMessage(g), object+" is changing its members or its master: wait; run SHOW TRANSACTIONS for details")
 	case core.ObstacleOnlyVoter:
 		return fmt.Sprintf("%s has its only replica there, and is unavailable until the machine is back: to avoid that, %s", object, addReplica)
 	case core.ObstacleMinority:
@@ -217,7 +218,7 @@ func explainObstacle(v *meta.View, g meta.Group, reports core.HealthReports, res
 	case core.ObstacleUnreachable:
 		return fmt.Sprintf("%s gets no response from %s: check that it is running this version, and check its disk and the network between them", name(result.Host), name(result.Peer))
 	}
-	return object + " has no master right now: if this persists, run tnode status"
+	return cmp.Or(v.SplitMessage(g), object+" has no master right now: if this persists, run tnode status")
 }
 
 // keepsTwoCopies reports whether g has voters in two sites without the absent machines, or on two

@@ -64,6 +64,10 @@ func TestCheckSafety(t *testing.T) {
 		{"faulty replica", "1", func(q *safetyInput) { q.follow = core.GroupHealth{} }, "is not running on dnode 2"},
 		{"cut", "1", func(q *safetyInput) { delete(q.follow.Answers, 3) }, "dnode 2 gets no response from the arbitrator"},
 		{"election", "2", func(q *safetyInput) { q.follow.Term++ }, "has no master"},
+		{"election in a new vgroup of a split", "2", func(q *safetyInput) {
+			q.follow.Term++
+			q.Databases[0].Split = meta.Split{Phase: meta.Shipping, Groups: []id.Group{2}}
+		}, "database d is being split"},
 		{"joint", "2", func(q *safetyInput) { q.lead.Changing = true }, "is changing"},
 		{"joins", "2", func(q *safetyInput) { q.Groups[0].Members[1].Joining = true }, "is changing"},
 		{"a third host joins", "2", func(q *safetyInput) {
