@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
+	"slices"
 	"syscall"
 
 	"github.com/urfave/cli/v2"
@@ -33,7 +34,7 @@ func main() {
 }
 
 func run(ctx context.Context, args []string) int {
-	err := app().RunContext(ctx, args)
+	err := runApp(ctx, app(), args)
 	if err == nil {
 		return 0
 	}
@@ -45,6 +46,28 @@ func run(ctx context.Context, args []string) int {
 		logqueue.WriteFinal(os.Stderr, fmt.Sprintf("tnode: %v", coded.err)) // a full pipe must not block the exit
 	}
 	return coded.code
+}
+
+// runApp runs a, and prints the help of a command whose only argument is -h. If -h is that command's
+// --host, it also returns a usage error, because a script may have passed an empty variable.
+func runApp(ctx context.Context, a *cli.App, args []string) error {
+	last := len(args) - 1
+	if last < 1 || args[last] != "-h" {
+		return a.RunContext(ctx, args)
+	}
+	command := &cli.Command{Subcommands: a.Commands}
+	for _, name := range args[1:last] {
+		if command = command.Command(name); command == nil {
+			return a.RunContext(ctx, args)
+		}
+	}
+	if err := a.RunContext(ctx, append(slices.Clone(args[:last]), "--help")); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(command.Flags, func(f cli.Flag) bool { return slices.Contains(f.Names(), "h") }) {
+		return &exitError{exitUsage, errors.New("for this command, -h is short for --host and needs a value")}
+	}
+	return nil
 }
 
 func app() *cli.App {
