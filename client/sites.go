@@ -38,6 +38,9 @@ type Site struct {
 	Masters int      `json:"masters"`         // number of groups that it leads, including the metadata
 	MayFail bool     `json:"may_fail"`        // the cluster tolerates the loss of this site: Stops is empty
 	Stops   []string `json:"stops,omitempty"` // the data that would have no master without this site
+	// Blocks lists the databases that would refuse writes without this site, because of DEGRADE.
+	// It does not affect MayFail.
+	Blocks []string `json:"blocks,omitempty"`
 	// DrainedSince is when the whole site was drained, or zero if it is not.
 	DrainedSince time.Time `json:"drained_since,omitzero"`
 }

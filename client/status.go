@@ -49,6 +49,8 @@ type Machine struct {
 	// Stops lists the data that would have no master if this machine failed next. It is set only
 	// for machines that are online.
 	Stops []string `json:"stops,omitempty"`
+	// Blocks lists the databases that would refuse writes without this machine, because of DEGRADE.
+	Blocks []string `json:"blocks,omitempty"`
 	// Refuses lists the data that this machine leads but rejects writes to, because its disk is
 	// full or stalled. Reason gives the cause.
 	Refuses []string `json:"refuses,omitempty"`

@@ -54,7 +54,7 @@ func siteRows(o status.Overview) []client.Site {
 	for _, s := range o.Sites() {
 		site := client.Site{
 			Name: s.Name, Primary: s.Name == o.View.Placement.Primary, Offline: s.Offline,
-			Masters: s.Masters, MayFail: len(s.Stops) == 0, Stops: s.Stops,
+			Masters: s.Masters, MayFail: len(s.Stops) == 0, Stops: s.Stops, Blocks: s.Blocks,
 		}
 		if o.View.Drain.Site == s.Name {
 			site.DrainedSince = o.View.Drain.Since
@@ -69,7 +69,7 @@ func siteRows(o status.Overview) []client.Site {
 
 func maskSites(sites []client.Site, mask func(string) string) {
 	for i := range sites {
-		sites[i].Stops = maskAll(sites[i].Stops, mask)
+		sites[i].Stops, sites[i].Blocks = maskAll(sites[i].Stops, mask), maskAll(sites[i].Blocks, mask)
 	}
 }
 
@@ -97,7 +97,7 @@ func restrict(s client.Status, v *meta.View, user string) client.Status {
 	s.Databases = slices.DeleteFunc(s.Databases, func(d client.Database) bool { return hidden(d.Name) })
 	for i := range s.Machines {
 		m := &s.Machines[i]
-		m.Stops, m.Refuses = maskAll(m.Stops, mask), maskAll(m.Refuses, mask)
+		m.Stops, m.Blocks, m.Refuses = maskAll(m.Stops, mask), maskAll(m.Blocks, mask), maskAll(m.Refuses, mask)
 	}
 	maskSites(s.Sites, mask)
 	for i := range s.Alarms {
@@ -183,7 +183,7 @@ func machineRows(o status.Overview) []client.Machine {
 		m := client.Machine{
 			Name: dnodeName(d.ID), EndPoint: d.EndPoint, State: d.Status.String(), Reason: cmp.Or(d.Reason, diskReason(d)), Version: d.Version,
 			Stops: stops[d.ID], Refuses: refuses[d.ID], SeenSeconds: d.Age.Seconds(), DrainedSince: drainedSince(d.ID),
-			Scrub: client.Scrub(d.Scrub), Learner: d.Learner,
+			Scrub: client.Scrub(d.Scrub), Learner: d.Learner, Blocks: o.BlockedWithout(d.ID),
 		}
 		for _, g := range o.Groups {
 			for _, member := range g.Members {

@@ -80,6 +80,8 @@ func (p *page) printSites(sites []client.Site) {
 			verdict = "offline"
 		} else if !site.MayFail {
 			verdict = "must not fail (stops " + joinFirst(site.Stops, 2) + ")"
+		} else if len(site.Blocks) > 0 {
+			verdict = "must not fail (DEGRADE blocks writes to " + joinFirst(site.Blocks, 2) + ")"
 		}
 		p.Field(label, fmt.Sprintf("%s: masters %d; %s", name, site.Masters, verdict))
 		label = ""
@@ -223,6 +225,8 @@ func mayFail(machines []client.Machine) string {
 	for _, m := range machines {
 		switch {
 		case m.State != "ready":
+		case len(m.Stops) == 0 && len(m.Blocks) > 0:
+			stops = append(stops, fmt.Sprintf("%s (DEGRADE blocks writes to %s)", m.Name, joinFirst(m.Blocks, 2)))
 		case len(m.Stops) == 0:
 			may = append(may, m.Name)
 		default:

@@ -90,6 +90,7 @@ type SiteRow struct {
 	Offline bool     // all its hosts, other than learners, are offline
 	Masters int      // the number of groups that it leads
 	Stops   []string // the databases, or the metadata, that would have no leader if the site were lost
+	Blocks  []string // the databases that would refuse writes because of DEGRADE
 }
 
 // Sites returns a row for each site that can hold voters, sorted by name.
@@ -110,9 +111,31 @@ func (o Overview) Sites() []SiteRow {
 		row.Stops = o.alarmObjects(func(g GroupRow) bool {
 			return g.Status == meta.Formed && (!g.hasLeader() || !o.survives(g, arbitratorLeft, row.Dnodes...))
 		})
+		row.Blocks = o.BlockedWithout(row.Dnodes...)
 		rows = append(rows, row)
 	}
 	return rows
+}
+
+// BlockedWithout returns the databases whose DEGRADE option would refuse writes, at least for a
+// time, because they have lost their replicas on these hosts.
+func (o Overview) BlockedWithout(lost ...id.Host) []string {
+	return o.alarmObjects(func(row GroupRow) bool {
+		db, _ := o.View.Database(row.Database)
+		isLost := func(m MemberRow) bool { return slices.Contains(lost, m.Dnode) }
+		if db.DegradeAfter == 0 || !slices.ContainsFunc(row.Members, isLost) {
+			return false
+		}
+		var absent []id.UUID
+		g, _ := o.View.Group(row.Group)
+		for _, m := range row.Members {
+			if inSync := m.Role == consensus.RoleMaster || m.Role == consensus.RoleSlave; isLost(m) || !inSync {
+				member, _ := g.MemberOnDnode(m.Dnode)
+				absent = append(absent, member.UUID)
+			}
+		}
+		return !keepsTwoCopies(o.View, g, absent)
+	})
 }
 
 // Masters returns the number of formed groups that each host leads, including the metadata.

@@ -58,13 +58,15 @@ func TestSiteMonitoring(t *testing.T) {
 	b.create(t, "plant", "REPLICA 4 VGROUPS 1")
 	b.create(t, "strict", "REPLICA 2 VGROUPS 1")
 	b.run(t, "ALTER DATABASE strict DEGRADE NEVER", "ALTER CLUSTER PRIMARY SITE 'a'")
+	const blocks = `must not fail \(DEGRADE blocks writes to database strict\)`
 	const modes = "SHOW REPLICATION MODE"
 
 	step(t, "E29_status_API", func(t *testing.T) {
 		b.awaitModeStatus(t, `"state":"sync","progress":1,"groups":3,"primary_site":"a".*"masters":3,"may_fail":true.*"masters":0,"may_fail":true`)
 		b.awaitRows(t, modes, "db_name=strict", "mode=sync", "progress=100", "degrade=NEVER")
 		b.show(t, "SHOW PLACEMENT").want(t, 2, "site=b", "role=follower")
-		awaitOutput(t, "status"+at, `on a disk in each site.* a \(primary\): masters 3; may fail b: masters 0; may fail`)
+		awaitOutput(t, "status"+at, `on a disk in each site.* a \(primary\): masters 3; `+blocks+` b: masters 0; `+blocks)
+		awaitOutput(t, "status"+at, `; not dnode \d \(DEGRADE blocks writes to database strict\)`)
 	})
 	step(t, "E28_metrics", func(t *testing.T) {
 		b.awaitMetrics(t, "tnode_replication_mode 3", "tnode_replication_progress 1", `tnode_site_may_fail{site="a"} 1`, `tnode_site_masters{site="a"} 3`)
@@ -139,8 +141,8 @@ func TestSiteMonitoring(t *testing.T) {
 		b.awaitRows(t, "SHOW PLACEMENT", "role=learner", "up_to_date=2 of 2")
 		learner.StopWith(syscall.SIGKILL)
 		b.awaitRows(t, "SHOW PLACEMENT", "role=learner", "up_to_date=0 of 2")
-		awaitOutput(t, "status"+at, "data sync.*; may fail b: .*; may fail.* offline learner")
 		b.run(t, "ALTER DATABASE strict DEGRADE DEFAULT")
+		awaitOutput(t, "status"+at, "data sync.*; may fail b: .*; may fail.* offline learner")
 		awaitOutput(t, "safe --site a"+at, "^yes")
 	})
 }
