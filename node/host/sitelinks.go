@@ -44,7 +44,8 @@ func (h *Host) MeasureSiteLinks(ctx context.Context) []client.SiteLink {
 		}
 		link := client.SiteLink{EndPoint: d.EndPoint, Site: d.Labels.Site}
 		if err := h.measureLink(ctx, d.UUID, &link); err != nil {
-			link.Error = err.Error()
+			h.log.Info("site link measurement failed", "dnode", d.ID, "err", err)
+			link.Error = "the host does not respond"
 		}
 		links = append(links, link)
 	}

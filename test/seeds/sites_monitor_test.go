@@ -107,6 +107,7 @@ func TestSiteMonitoring(t *testing.T) {
 		b.awaitMetrics(t, `tnode_alarm{code="ASYNC",level="warning",object="database plant"} 1`)
 		awaitOutput(t, "status"+at, "some writes are rejected.*masters 0; offline b: masters 3; must not fail.*WRITES_BLOCKED database strict")
 		tnode(t, 1, "safe --site b"+at, "is unreachable")
+		awaitOutput(t, "doctor"+at, "in site a was not measured: the host does not respond")
 	})
 	step(t, "E31_masters_outside_alert", func(t *testing.T) {
 		b.awaitMetrics(t, "tnode_masters_outside_primary_site 3", `tnode_alarm{code="MASTERS_OUTSIDE",level="warning",object="site a"} 1`)
