@@ -144,6 +144,9 @@ Done. Next steps:
 The arbitrator rejoins automatically once there are two data hosts.
 If it is lost, start one with an empty directory at the same address.
 `)
+	if site := r.LostPrimarySite(); site != "" {
+		fmt.Fprintf(out, "\nSite %s is no longer the primary site, because none of its hosts survives.\nTo set one again: ALTER CLUSTER PRIMARY SITE 'SITE'\n", site)
+	}
 	printBlocked(out, losses)
 	return nil
 }

@@ -78,11 +78,22 @@ func (c Recover) cancelOperations(v *meta.View) {
 		}
 	}
 	endSwitchover(v, v.Switchover.Number, "tnode recover was run")
-	primarySiteSurvives := slices.ContainsFunc(v.Dnodes, func(d meta.Dnode) bool { return c.survives(d.ID) && !v.Placement.Outside(d) })
-	if !primarySiteSurvives {
+	if c.LostPrimarySite(v) != "" {
 		v.Placement.Primary = ""
 	}
 	v.Drain = meta.Drain{}
+}
+
+// LostPrimarySite returns the primary site that c clears because it has no survivor, or "".
+func (c Recover) LostPrimarySite(v *meta.View) string {
+	site := v.Placement.Primary
+	if v.Switchover.Moving { // c rolls it back
+		site = v.Switchover.From
+	}
+	if slices.ContainsFunc(v.Dnodes, func(d meta.Dnode) bool { return c.survives(d.ID) && d.Labels.Site == site }) {
+		return ""
+	}
+	return site
 }
 
 func (c Recover) survives(n id.Host) bool {

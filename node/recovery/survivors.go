@@ -43,6 +43,11 @@ func (h *StoppedHost) Survivors() (list []id.Host) {
 	return list
 }
 
+// LostPrimarySite returns the primary site that the recovery clears, or "".
+func (h *StoppedHost) LostPrimarySite() string {
+	return command.Recover{Survivors: h.Survivors()}.LostPrimarySite(h.view)
+}
+
 // others returns the survivors without this host.
 func (h *StoppedHost) others() []survivor { return h.survivors[1:] }
 

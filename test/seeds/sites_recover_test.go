@@ -61,7 +61,8 @@ func TestRecoverSite(t *testing.T) {
 	})
 	step(t, "E26_from_sync_without_the_arbitrator", func(t *testing.T) {
 		b1.startDecided(t)
-		b2.runRecover(t, 0, "--arbitrator-is-lost", "To continue: dnode 3, dnode 4.", "Checking that the arbitrator is lost", "ALTER DATABASE billing DEGRADE DEFAULT")
+		b2.runRecover(t, 0, "--arbitrator-is-lost", "To continue: dnode 3, dnode 4.", "Checking that the arbitrator is lost", "ALTER DATABASE billing DEGRADE DEFAULT",
+			"Site a is no longer the primary site", "ALTER CLUSTER PRIMARY SITE")
 		b2.Start()
 		for _, s := range []*site{b1, b2} {
 			s.awaitCount(t, "plant", 80)
