@@ -33,6 +33,7 @@ type restoreState struct {
 	defined   map[sql.TableName]*backup.Stable // super tables known to exist in the cluster
 	vgroups   []backup.PartSummary             // restored vgroups
 	found     map[string]bool                  // names in Selection.Tables found so far
+	degrade   []*sql.Degrade                   // statements for setDegrade
 
 	tables, rows uint64        // totals sent to the cluster
 	stored       atomic.Uint64 // the sent rows that the cluster stored; it skips those older than KEEP
@@ -73,6 +74,7 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 		}
 	}
 	err = errors.Join(r.restoreAll(ctx, in), r.wait())
+	r.setDegrade(ctx)
 	stored := r.stored.Load()
 	allDatabasesFailed := len(r.failed) > 0 && len(r.ready) == 0
 	if err != nil || allDatabasesFailed {

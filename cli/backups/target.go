@@ -107,10 +107,25 @@ func (r *restoreState) create(ctx context.Context, q *sql.CreateDatabase) error 
 		return err
 	}
 	q.Restored = true // set late: errors from checkTarget print q as the statement for an empty database
+	degrade := &sql.Degrade{Database: q.Name, After: q.DegradeAfter}
+	q.DegradeAfter = 0 // see setDegrade
 	_, err := r.tool.client.Exec(ctx, q.String())
 	r.created[q.Name] = err == nil
+	if err == nil && degrade.After != 0 {
+		r.degrade = append(r.degrade, degrade)
+	}
 	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Code == codeFewDnodes {
 		return fmt.Errorf("create database %s: %w; --replica 1 restores it with one replica", q.Name, err)
 	}
 	return err
+}
+
+// setDegrade sets the option DEGRADE of the created databases. It runs last, because the option would
+// block a restore into one surviving site. A failure is only printed, because it loses no data.
+func (r *restoreState) setDegrade(ctx context.Context) {
+	for _, q := range r.degrade {
+		if _, err := r.tool.client.Exec(ctx, q.String()); err != nil {
+			r.tool.printf("The option DEGRADE was not restored: %v. To set it, run %s", err, q)
+		}
+	}
 }

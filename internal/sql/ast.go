@@ -1,5 +1,7 @@
 package sql
 
+import "time"
+
 // This file declares Statement and the syntax trees of most statements. ddl.go, account.go,
 // query.go and show.go parse them, and print.go prints most of them. The other statements are
 // declared next to their parsers, in alter.go, balance.go, insert.go, pipe.go and undrop.go.
@@ -65,12 +67,14 @@ type DropMnode struct{ Dnode uint32 }
 // CreateDatabase is CREATE DATABASE. Given lists the options that the statement sets explicitly.
 // Options is the result of applying them to the defaults.
 type CreateDatabase struct {
-	Name        string
-	IfNotExists bool
-	Options     DatabaseOptions
-	Given       []Setting
-	NoReplicate bool // REPLICATE 0
-	Restored    bool // RESTORED: tnode restore is about to fill it
+	Name         string
+	IfNotExists  bool
+	Options      DatabaseOptions
+	Given        []Setting
+	DegradeAfter time.Duration // DEGRADE; see Degrade.After
+	ReadOnly     bool          // READONLY 1
+	NoReplicate  bool          // REPLICATE 0
+	Restored     bool          // RESTORED: tnode restore is about to fill it
 }
 
 // AlterDatabase is ALTER DATABASE. Pass Given to Apply with the database's current options.

@@ -34,6 +34,10 @@ func (p *parser) create() Statement {
 		s := &CreateDatabase{IfNotExists: p.accept("if", "not", "exists")}
 		s.Name = p.ident(MaxDatabaseName)
 		s.Given = p.settings()
+		if p.accept("degrade") {
+			s.DegradeAfter = p.degrade(s.Name).After
+		}
+		s.ReadOnly = p.accept("readonly") && p.uint(1) == 1
 		s.NoReplicate = p.accept("replicate") && p.uint(1) == 0
 		s.Restored = p.accept("restored")
 		s.Options = p.applySettings(DefaultOptions(), s.Given)

@@ -150,7 +150,7 @@ func DefaultOptions() (d DatabaseOptions) {
 func (p *parser) settings() []Setting {
 	var given []Setting
 	seen := map[*option]bool{}
-	for p.tok.kind == word && !p.is("replicate") && !p.is("restored") {
+	for p.tok.kind == word && !p.is("degrade") && !p.is("readonly") && !p.is("replicate") && !p.is("restored") {
 		if p.skipDatabaseOption() {
 			continue
 		}

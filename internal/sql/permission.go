@@ -90,7 +90,12 @@ func (s *AlterUser) Permissions() []Permission {
 }
 
 // Permissions implements Statement.
-func (*CreateDatabase) Permissions() []Permission { return []Permission{{Right: RightCreateDB}} }
+func (s *CreateDatabase) Permissions() []Permission {
+	if s.DegradeAfter != 0 || s.ReadOnly { // as in ALTER DATABASE
+		return superUserOnly
+	}
+	return []Permission{{Right: RightCreateDB}}
+}
 
 // Permissions implements Statement.
 func (s *Use) Permissions() []Permission {

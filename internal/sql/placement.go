@@ -65,8 +65,8 @@ func (p *parser) alterSite() Statement {
 	return s
 }
 
-// degrade parses the rest of ALTER DATABASE db DEGRADE.
-func (p *parser) degrade(database string) Statement {
+// degrade parses the value of the option DEGRADE.
+func (p *parser) degrade(database string) *Degrade {
 	s := &Degrade{Database: database}
 	switch {
 	case p.accept("default"):

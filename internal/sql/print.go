@@ -288,7 +288,12 @@ func (s *DropMnode) String() string { return fmt.Sprintf("DROP MNODE ON DNODE %d
 
 // String implements Statement.
 func (s *CreateDatabase) String() string {
-	return "CREATE DATABASE " + when(s.IfNotExists, "IF NOT EXISTS ") + quoteName(s.Name) + joinSettings(s.Given) +
+	return "CREATE DATABASE " + when(s.IfNotExists, "IF NOT EXISTS ") + quoteName(s.Name) + joinSettings(s.Given) + s.Clauses()
+}
+
+// Clauses formats the clauses that follow the list of options, each with a leading space.
+func (s *CreateDatabase) Clauses() string {
+	return when(s.DegradeAfter != 0, " DEGRADE "+FormatDegrade(s.DegradeAfter)) + when(s.ReadOnly, " READONLY 1") +
 		when(s.NoReplicate, " REPLICATE 0") + when(s.Restored, " RESTORED")
 }
 

@@ -29,6 +29,9 @@ type CreateDatabase struct {
 	// Restored is set by tnode restore. The database gets a new meta.RestoreMark, which keeps pipes
 	// from overwriting newer rows in other clusters with the restored ones.
 	Restored bool `json:",omitempty"`
+	// DegradeAfter and ReadOnly set the fields of meta.Database with the same names.
+	DegradeAfter time.Duration `json:",omitzero"`
+	ReadOnly     bool          `json:",omitzero"`
 }
 
 // Check returns an error if the database cannot be created, regardless of placement.
@@ -38,6 +41,9 @@ func (c CreateDatabase) Check(v *meta.View) error {
 	}
 	if err := c.Options.Check(); err != nil {
 		return err
+	}
+	if c.DegradeAfter != 0 && c.Options.Replica < 2 {
+		return meta.Errorf(meta.CodeReplica, "Invalid replica: DEGRADE requires two copies of each write: use REPLICA 2")
 	}
 	if _, taken := v.Database(c.Name); taken {
 		return meta.Errorf(meta.CodeDatabaseExists, "Database already exists: %s", c.Name)
@@ -60,7 +66,7 @@ func (c CreateDatabase) apply(v *meta.View, now time.Time) meta.Result {
 	if err := c.Check(v); err != nil {
 		return RejectWith(err)
 	}
-	db := meta.Database{Name: c.Name, Options: c.Options.Canonical(), Created: now, NoReplicate: c.NoReplicate}
+	db := meta.Database{Name: c.Name, Options: c.Options.Canonical(), Created: now, NoReplicate: c.NoReplicate, DegradeAfter: c.DegradeAfter, ReadOnly: c.ReadOnly}
 	if len(c.Hosts) != db.Options.Vgroups || !validPlacement(v, c.Hosts, db.Options.Replica) {
 		return meta.Result{Err: ErrStalePlacement}
 	}

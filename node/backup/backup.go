@@ -83,10 +83,8 @@ func (b *Service) allowBackup(ctx context.Context, s access.Session, database st
 }
 
 func (b *Service) shard(db meta.Database, g id.Group) format.Shard {
-	options := OptionsText(db.Options)
-	if db.NoReplicate {
-		options += " REPLICATE 0"
-	}
+	q := sql.CreateDatabase{DegradeAfter: db.DegradeAfter, NoReplicate: db.NoReplicate} // READONLY would reject the restore
+	options := OptionsText(db.Options) + q.Clauses()
 	return format.Shard{
 		Database: db.Name, Options: options, Group: g,
 		Cluster: b.cluster.View().Cluster.ID, Taken: time.Now().UTC().Truncate(time.Second), Version: version.Build(),

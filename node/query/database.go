@@ -32,7 +32,10 @@ func (e *Engine) createDatabase(ctx context.Context, s access.Session, q *sql.Cr
 	if err != nil {
 		return err
 	}
-	err = e.cluster.Exec(ctx, command.CreateDatabase{Name: q.Name, Options: databaseOptions(q, all), Owner: s.User, NoReplicate: q.NoReplicate, Restored: q.Restored})
+	err = e.cluster.Exec(ctx, command.CreateDatabase{
+		Name: q.Name, Options: databaseOptions(q, all), Owner: s.User,
+		DegradeAfter: q.DegradeAfter, ReadOnly: q.ReadOnly, NoReplicate: q.NoReplicate, Restored: q.Restored,
+	})
 	if q.IfNotExists && errors.Is(err, &meta.Error{Code: meta.CodeDatabaseExists}) {
 		_, err = e.router.Database(ctx, q.Name)
 	}
@@ -59,6 +62,16 @@ func databaseOptions(q *sql.CreateDatabase, all sql.DatabaseOptions) meta.Option
 		o.Others = append(o.Others, meta.Option{Name: s.Option, Value: settingText(s)})
 	}
 	return o
+}
+
+// createDatabaseText returns the statement that creates an empty database with the options of db.
+func createDatabaseText(db meta.Database) string {
+	statement := fmt.Sprintf("CREATE DATABASE `%s` %s", db.Name, db.Options)
+	if !db.Options.Strict {
+		statement += " STRICT 'off'"
+	}
+	q := sql.CreateDatabase{DegradeAfter: db.DegradeAfter, ReadOnly: db.ReadOnly, NoReplicate: db.NoReplicate}
+	return statement + q.Clauses()
 }
 
 // settingText returns the value of an option other than KEEP, which may have several.

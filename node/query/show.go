@@ -3,7 +3,6 @@ package query
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -132,7 +131,7 @@ func (e *Engine) showCreateDatabase(ctx context.Context, q *sql.Show) (*Result, 
 		return nil, err
 	}
 	t := route.NewPart(varchar("Database", 64), varchar("Create Database", 4096))
-	t.AddRow(text(db.Name), text(fmt.Sprintf("CREATE DATABASE `%s` %s", db.Name, db.Options)))
+	t.AddRow(text(db.Name), text(createDatabaseText(db)))
 	return resultOf(t), nil
 }
 

@@ -5,6 +5,7 @@ import (
 	"os"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -126,5 +127,40 @@ func TestOptionsOfABackup(t *testing.T) {
 	want := parse(all)
 	if got := parse("CREATE DATABASE d " + backup.OptionsText(want)); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+// TestShowCreateKeepsEveryOption takes the options from the manual, so that it covers new ones.
+func TestShowCreateKeepsEveryOption(t *testing.T) {
+	parse := func(text string) (meta.Database, error) {
+		parsed, err := sql.Parse(text)
+		if err != nil {
+			return meta.Database{}, err
+		}
+		q := parsed.(*sql.CreateDatabase)
+		if superOnly := slices.Equal(q.Permissions(), new(sql.Degrade).Permissions()); superOnly != (q.DegradeAfter != 0 || q.ReadOnly) {
+			t.Errorf("%s: requires a super user: %t", text, superOnly)
+		}
+		return meta.Database{Name: q.Name, Options: databaseOptions(q, q.Options), DegradeAfter: q.DegradeAfter, ReadOnly: q.ReadOnly, NoReplicate: q.NoReplicate}, nil
+	}
+	const create = "CREATE DATABASE d REPLICA 2 "
+	plain, _ := parse(create)
+	options := sql.Grammar[0].Table()[2:] // without the header and REPLICA
+	for _, row := range append(options, []string{"DEGRADE"}, []string{"READONLY"}, []string{"REPLICATE"}) {
+		name, _, _ := strings.Cut(row[0], ",")
+		changed := false
+		for _, value := range strings.Fields("0 1 2 20 15s NEVER 'off' 'ns' 'both'") {
+			want, err := parse(create + name + " " + value)
+			if err != nil {
+				continue
+			}
+			changed = changed || !reflect.DeepEqual(want, plain)
+			if got, err := parse(createDatabaseText(want)); !reflect.DeepEqual(got, want) {
+				t.Errorf("%s %s is shown as %s (error %v)", name, value, createDatabaseText(want), err)
+			}
+		}
+		if !changed {
+			t.Errorf("the test has no value that changes %s", name)
+		}
 	}
 }
