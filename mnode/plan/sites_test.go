@@ -461,3 +461,17 @@ func TestSwitchoverCheckNamesASplit(t *testing.T) {
 		t.Errorf("got %q, want the split and a remedy", got)
 	}
 }
+
+func TestSplitKeepsAnOfflineSiteBesideAThirdSite(t *testing.T) {
+	w := newSites(t, "aabb", 2)
+	w.commit(command.SetLabels{Dnode: 2, Labels: meta.Labels{Site: "x"}})
+	w.commit(command.SplitDatabase{Name: "d", Vgroups: 4, Hosts: slices.Repeat([][]id.Host{{1, 2}}, 4)})
+	for _, want := range []string{"b", ""} {
+		w.setSiteUp("b", want == "")
+		w.reconcile()
+		p := &planner{now: w.now, view: w.v, facts: &w.facts}
+		if got := p.siteMissingFromSuccessors(w.splitDB()); got != want {
+			t.Errorf("the split waits for site %q, want %q", got, want)
+		}
+	}
+}
