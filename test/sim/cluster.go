@@ -27,6 +27,7 @@ type cluster struct {
 	hosts      []*host
 	arbs       []*witness
 	groups     []*group
+	master     *master // nil unless the real planner chooses the members
 	load       load
 	wire       bool            // frames are encoded and decoded
 	skewed     bool            // wall clocks differ and jump

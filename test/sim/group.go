@@ -235,6 +235,10 @@ func (g *group) recordEntry(r *replica, i id.Index, x *entry, by id.Term) {
 	g.checkChange(i, x, c)
 	cl.tracef("group %d: members %v, outgoing %v, learners %v", g.id, c.in, c.out, c.learners)
 	g.configs = append(g.configs, c)
+	if cl.master != nil {
+		g.checkLastCopy()
+		cl.master.checkEvenOrReported(g)
+	}
 }
 
 // checkChange checks the proposer of a membership change: a leader never removes itself (R21),

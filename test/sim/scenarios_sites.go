@@ -22,6 +22,7 @@ func siteScenarios() []scenario {
 		{"sites-degrade", sitesDegrade},
 		{"sites-without-mnode", siteLossWithoutMnode},
 		{"sites-chaos", sitesChaos},
+		{"sites-placement", sitesPlacement},
 	}
 }
 

@@ -22,7 +22,7 @@ func TestAllScenarios(t *testing.T) {
 // TestRunsAreDeterministic checks that two runs of a seed have the same events at the same times,
 // with or without tracing. Reproducing a bug from its seed depends on that.
 func TestRunsAreDeterministic(t *testing.T) {
-	for _, s := range append(chaosScenarios(), scenario{"sites-chaos", sitesChaos}) {
+	for _, s := range append(chaosScenarios(), scenario{"sites-chaos", sitesChaos}, scenario{"sites-placement", sitesPlacement}) {
 		for seed := uint64(1); seed <= 3; seed++ {
 			var trace bytes.Buffer
 			a, b := runSeed(s, seed, nil), runSeed(s, seed, &trace)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // This file has the setup, the faults and the checks for a cluster with two sites. The state
@@ -80,7 +81,8 @@ func (cl *cluster) setUpSites(primary site, degradeAfter ...time.Duration) {
 	cl.wantArbitratorIdle(6 * sec)
 }
 
-// pickVoters returns equally many random hosts of each site (S1), in random order.
+// pickVoters returns equally many random hosts of each site, in random order. Only sitesPlacement
+// checks S1.
 func (cl *cluster) pickVoters() []*host {
 	a, b := cl.hostsIn(siteA), cl.hostsIn(siteB)
 	voters := slices.Concat(a, b)
@@ -187,7 +189,12 @@ func (g *group) checkMode(h *host) {
 	if r := h.replicas[g.id]; h.site == "" || r == nil || !r.leads || g.acks == 0 || g.inBothSites(g.acked) {
 		return
 	}
-	if h.status(g.id).Mode == core.ModeSync {
+	row := status.GroupRow{Mode: h.status(g.id).Mode}
+	if m := g.cluster.master; m != nil { // otherwise all groups are even
+		record, _ := m.view.Group(g.id)
+		row.Uneven = m.view.UnevenAcrossSites(record)
+	}
+	if row.EffectiveMode() == core.ModeSync {
 		g.cluster.fail("S2", "%s reports group %d as sync, but only one site has the acknowledged entry %d", h.name, g.id, g.acked)
 	}
 }
