@@ -103,19 +103,50 @@ func (v *View) DnodeWithoutSite() (Dnode, bool) {
 
 // UnevenAcrossSites reports whether the cluster has two sites and they do not each hold half of the data voters
 // of g. Such a group can acknowledge a write that only one site has (S1, S2).
+//
+// Raft changes the voters before the View records that, so a group already counts as uneven when a
+// pending change will make it so.
 func (v *View) UnevenAcrossSites(g Group) bool {
 	sites := v.Sites()
 	if len(sites) != 2 {
 		return false
 	}
-	voters, inSite := 0, map[string]int{}
+	var voters, staying []id.Host
 	for _, m := range g.DataMembers() {
 		if !m.Joining {
-			voters++
-			inSite[v.SiteOf(m.Dnode)]++
+			voters = append(voters, m.Dnode)
+		}
+		if !v.MustLeave(m) {
+			staying = append(staying, m.Dnode)
 		}
 	}
-	return 2*inSite[sites[0]] != voters || 2*inSite[sites[1]] != voters
+	switch {
+	case !v.halves(sites, voters):
+		return true
+	case g.IsMoving():
+		return !v.halves(sites, g.Move.Hosts)
+	case g.ID == id.Mnode:
+		return false
+	}
+	desired := v.DesiredReplicas(g)
+	return desired%2 == 1 || len(staying) == desired && !v.halves(sites, staying)
+}
+
+// EvenAcrossSites reports whether the cluster has two sites, and each has half of hosts.
+func (v *View) EvenAcrossSites(hosts []id.Host) bool {
+	sites := v.Sites()
+	return len(sites) == 2 && v.halves(sites, hosts)
+}
+
+// halves reports whether each of the two sites has half of hosts.
+func (v *View) halves(sites []string, hosts []id.Host) bool {
+	var count [2]int
+	for _, n := range hosts {
+		if i := slices.Index(sites, v.SiteOf(n)); i >= 0 {
+			count[i]++
+		}
+	}
+	return 2*count[0] == len(hosts) && 2*count[1] == len(hosts)
 }
 
 // A Switchover is the most recent planned change of the primary site.

@@ -86,6 +86,13 @@ func (p *planner) keepsSite(g meta.Group, m meta.Member) bool {
 	return site != "" && site == p.view.SiteOf(m.Dnode)
 }
 
+// unbalancesSites reports whether the current voters can all stay and are spread evenly over two
+// sites, and the next voters are not.
+func (p *planner) unbalancesSites(current, next []meta.Member) bool {
+	return !slices.ContainsFunc(current, p.view.MustLeave) &&
+		p.view.EvenAcrossSites(meta.HostsOf(current)) && !p.view.EvenAcrossSites(meta.HostsOf(next))
+}
+
 // awaitSite adds the task of a change that waits because it would vacate site.
 func (p *planner) awaitSite(g meta.Group, site string) {
 	p.addTask(g, "change members", "site %s would lose its last replica of group %d: waiting until its hosts are online and in sync", site, g.ID)

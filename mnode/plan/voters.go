@@ -154,9 +154,13 @@ func (p *planner) chooseVoters(g meta.Group, report GroupReport, leader meta.Dno
 	}
 	// A voter leaves only if its site keeps an up-to-date one. Until then, only the witness may change.
 	upToDate := slices.DeleteFunc(slices.Clone(keep), func(m meta.Member) bool { return !m.Joining && !inSync(report, m) })
+	current := slices.DeleteFunc(g.DataMembers(), func(m meta.Member) bool { return m.Joining })
 	if site := p.uncoveredSite(g, leave, meta.HostsOf(upToDate)); site != "" {
 		p.awaitSite(g, site)
-		keep, leave = slices.DeleteFunc(g.DataMembers(), func(m meta.Member) bool { return m.Joining }), nil
+		keep, leave = current, nil
+	}
+	if len(keep) < target && p.unbalancesSites(current, keep) {
+		keep, leave = current, nil // promote the new members in pairs, one from each site (S1)
 	}
 	isLeader := func(m meta.Member) bool { return m.UUID == leader.UUID }
 	if i := slices.IndexFunc(leave, isLeader); i >= 0 { // R21: never remove the leader

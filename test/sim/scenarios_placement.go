@@ -17,8 +17,7 @@ import (
 // The checks read the voters from the committed log, and the alarms from node/status.
 
 // sitesPlacement creates a database while a site is down, and interrupts its repair with a second
-// fault. In the layout 2+2, it may also lower REPLICA while a site is down. It does not raise
-// REPLICA, which hits the known violation of S1 that docs/internals/sites.md describes.
+// fault. In the layout 2+2, it may also change REPLICA while a site is down.
 func sitesPlacement(cl *cluster) {
 	for i, s := range []site{siteA, siteB, siteA, siteB}[:2+cl.pick(3)] {
 		cl.newHost(string(s) + itoa(uint64(i/2+1))).site = s
@@ -39,7 +38,7 @@ func sitesPlacement(cl *cluster) {
 	cl.run(cl.between(noiseGap, 500*ms))
 	m.createDatabase("late", randomReplicas())
 	if cl.chance(0.7) {
-		m.mustApply(metacommand.AlterReplica{Name: "early", Replica: 2})
+		m.mustApply(metacommand.AlterReplica{Name: "early", Replica: randomReplicas()})
 	}
 	cl.run(cl.between(200*ms, sec))
 	cl.heal()
