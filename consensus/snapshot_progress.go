@@ -54,6 +54,7 @@ func (t *progressTracker) addTo(statuses []Status) {
 			if statuses[i].Group != p.group {
 				continue
 			}
+			statuses[i].Members = slices.Clone(statuses[i].Members) // shared with earlier statuses
 			for j := range statuses[i].Members {
 				if m := &statuses[i].Members[j]; m.UUID == p.to && !m.Witness {
 					m.CopyDone, m.CopyBytes = min(p.done.Load(), p.total), p.total

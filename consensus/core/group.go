@@ -35,11 +35,15 @@ type group struct {
 	conf       configuration // the members
 	retention  retention     // how far the log may be compacted
 	election   election      // early campaigns, and the previous leader
+	idle       idleState     // whether it may skip ticks
 	inbound    inbound       // the snapshot that it is receiving
 	reads      reads         // reads that wait for confirmation of the leadership
 	writes     writes        // its last WAL write, and updates deferred to the next
 
 	copyWaiters []copyWaiter // writes that wait for a second copy; empty unless it leads
+
+	status      Status // the last result of Machine.Status
+	statusStale bool   // the group has been touched since
 }
 
 // raftState holds the Raft library's node and a cache of its state, which Machine.drain updates

@@ -62,9 +62,12 @@ func (m *Machine) witnessRTT(g *group) time.Duration {
 // WitnessTooFar reports whether an arbitrator of one of this host's groups responds too slowly to
 // be relied on.
 func (m *Machine) WitnessTooFar() bool {
-	for _, g := range m.groups {
-		for _, mem := range g.conf.ordered {
-			if mem.Witness && m.peer(mem.UUID).rtt.min() > maxWitnessRTT {
+	for u, l := range m.peers {
+		if l.rtt.min() <= maxWitnessRTT {
+			continue
+		}
+		for _, g := range m.groups {
+			if slices.ContainsFunc(g.conf.ordered, func(mem Member) bool { return mem.Witness && mem.UUID == u }) {
 				return true
 			}
 		}

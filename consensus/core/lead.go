@@ -38,6 +38,7 @@ type leadership struct {
 
 	unpreferredAt  time.Duration // start of the quiet period of preferLeader
 	preferredTries int           // transfers that preferLeader has started in this term
+	retryUntil     time.Duration // until then, preferLeader repeats a failed transfer without a quiet period
 	oneCopySince   time.Duration // since when fewer than two copies keep up, for the DEGRADE delay (copies.go); or zero
 }
 

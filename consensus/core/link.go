@@ -28,6 +28,11 @@ type link struct {
 	goodbye   bool          // it sent a goodbye and has not reconnected since
 
 	silentTicks int // ticks since the last arrival; counted only in a cluster with several sites
+
+	// Idle groups rely on the heartbeats of other groups (idle.go). Ticks are values of Machine.ticks.
+	probedTick    int           // the last tick in which a settled group sent it a heartbeat
+	answeredAt    time.Duration // when it last responded to a leader on this host
+	heartbeatTick int           // the tick after which its last heartbeat arrived
 }
 
 // peer returns the link to directory u, creating it if needed.

@@ -24,6 +24,7 @@ type Machine struct {
 	self   id.UUID
 	reader LogReader
 	now    time.Duration // of the current Step; monotonic, from an arbitrary start
+	ticks  int           // number of ticks so far
 
 	groups map[id.Group]*group
 	order  []id.Group        // sorted keys of groups: effects come in a fixed order
@@ -106,7 +107,7 @@ func (m *Machine) Step(now time.Duration, events []Event) []Effect {
 // touch marks g to be settled before this Step ends.
 func (m *Machine) touch(g *group) {
 	if !g.dirty {
-		g.dirty = true
+		g.dirty, g.statusStale = true, true
 		m.dirty = append(m.dirty, g)
 	}
 }
@@ -208,7 +209,7 @@ func (m *Machine) fail(g *group, err error) {
 	if g.fault != nil {
 		return
 	}
-	g.fault = err
+	g.fault, g.statusStale = err, true
 	m.releaseProposals(g)
 	m.unpinAll(g)
 	m.refuseAll(g, fmt.Errorf("%w: %w", ErrStopped, err))
@@ -222,24 +223,20 @@ func (m *Machine) fail(g *group, err error) {
 
 // tick advances all groups by one tick. Their messages share one frame per host (R34).
 func (m *Machine) tick() {
+	m.ticks++
 	m.watchDisk()
 	m.tickSites()
 	if m.stopping { // retry: a replica that refused the transfer may be ready now
 		m.transferAll(anyGroup, CauseStopped)
 	}
-	for _, g := range m.sorted() {
+	for i, g := range m.sorted() {
 		if g.fault != nil || !g.formed {
 			continue
 		}
 		m.guard(g, func() {
-			m.touch(g)
-			m.tickRaft(g)
-			m.breakTie(g)
-			m.expireTransfer(g)
-			m.drain(g)
-			m.watchLeader(g)
-			m.campaignIfDue(g)
-			m.lead(g)
+			if !m.skipsTick(g, i) {
+				m.tickGroup(g)
+			}
 			m.preferLeader(g)
 		})
 	}
@@ -250,6 +247,18 @@ func (m *Machine) tick() {
 		m.secondAt = m.now + time.Second
 		m.everySecond()
 	}
+}
+
+// tickGroup advances the timers of g.
+func (m *Machine) tickGroup(g *group) {
+	m.touch(g)
+	m.tickRaft(g)
+	m.breakTie(g)
+	m.expireTransfer(g)
+	m.drain(g)
+	m.watchLeader(g)
+	m.campaignIfDue(g)
+	m.lead(g)
 }
 
 func (m *Machine) everySecond() {
@@ -279,6 +288,7 @@ func (m *Machine) settle(g *group) {
 		m.startReads(g)
 		m.drain(g)
 		g.log.shrink(g.applied)
+		g.idle.settled = m.sites.ShareHeartbeats && m.isSettled(g)
 	})
 }
 

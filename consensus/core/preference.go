@@ -22,6 +22,9 @@ import (
 // noWaitWindow is how long after a change of rank a group may move without a quiet period.
 const noWaitWindow = 20 * time.Second
 
+// maxQuickTries is how many transfers a leader may try within noWaitWindow, a second apart.
+const maxQuickTries = 3
+
 // transfersPerTick limits preferLeader, because a burst of elections delays the writes of all groups.
 // A host still transfers all its groups within 128 ticks, which is at most 6.4 s.
 func (m *Machine) transfersPerTick() int { return max(4, len(m.groups)/128+1) }
@@ -40,7 +43,9 @@ func (m *Machine) preferLeader(g *group) {
 	}
 	move := &g.election.lastMove
 	quiet := m.now-max(g.unpreferredAt, g.leaderSince) >= max(move.stableFor, m.conf.StableFor)
-	if m.sites.transfers < m.transfersPerTick() && (quiet || m.now < move.noWaitUntil) {
+	retry := m.now < g.retryUntil && g.preferredTries < maxQuickTries && m.now-move.at >= 2*transferTimeout
+	if m.sites.transfers < m.transfersPerTick() && (quiet || retry || m.now < move.noWaitUntil) {
+		g.retryUntil = max(g.retryUntil, move.noWaitUntil)
 		m.sites.transfers++
 		g.preferredTries++
 		move.record(m.now, m.conf.StableFor)
@@ -53,7 +58,7 @@ func (m *Machine) preferLeader(g *group) {
 // Among equals the group's id decides, which spreads the groups over the hosts of a site. After a
 // failed transfer it returns the next one, because a host may keep declining.
 func (m *Machine) preferredVoter(g *group) id.Replica {
-	if g.conf.joint() {
+	if !m.sites.outranked || g.conf.joint() {
 		return 0
 	}
 	var best []id.Replica
@@ -84,7 +89,7 @@ func (m *Machine) canTakeOver(g *group, r id.Replica) bool {
 	case len(g.feeders) == 0 || m.inSync(g): // no feeders: g has no arbitrator
 		return true
 	}
-	return m.now < g.election.lastMove.noWaitUntil && g.match(r) >= g.commit()
+	return m.now < max(g.election.lastMove.noWaitUntil, g.retryUntil) && g.match(r) >= g.commit()
 }
 
 // keepsUp reports whether data replica r responds, has confirmed an entry of this leader, and has

@@ -140,6 +140,7 @@ func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 		g.commitSeen = max(g.commitSeen, id.Index(r.GetCommit()))
 		if g.leader == msg.From && g.term == id.Term(r.GetTerm()) {
 			m.clearHung(from)
+			g.idle.skipsLeft, m.peer(from).heartbeatTick = idleTicks, m.ticks
 		}
 	case raftpb.MsgSnap:
 		g.commitSeen = max(g.commitSeen, id.Index(r.GetSnapshot().GetMetadata().GetIndex()))
@@ -169,6 +170,7 @@ func (m *Machine) answeredInTerm(g *group, from id.UUID, r *raftpb.Message) {
 		return
 	}
 	g.heard[id.Replica(r.GetFrom())] = m.now
+	m.peer(from).answeredAt = m.now
 	if r.GetType() == raftpb.MsgAppResp {
 		m.peer(from).hung = false
 	}

@@ -2,6 +2,7 @@ package core
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
@@ -28,6 +29,8 @@ type Placement struct {
 	// DegradeAfter lists the groups whose writes need two copies, and how long each refuses
 	// writes before it accepts a single copy. See copies.go.
 	DegradeAfter map[id.Group]time.Duration
+	// ShareHeartbeats makes idle groups send fewer heartbeats. See idle.go.
+	ShareHeartbeats bool
 }
 
 // PlacedHost is one data host of a Placement.
@@ -47,10 +50,11 @@ func (DiskDamaged) event() {}
 // sites is the current Placement, and this host's contact with the mnode's leader.
 type sites struct {
 	Placement
-	byUUID  map[id.UUID]PlacedHost
-	several bool // the hosts name their sites, which implies more than one
-	ranked  bool // the hosts differ in rank
-	damaged bool // the last DiskDamaged
+	byUUID    map[id.UUID]PlacedHost
+	several   bool // the hosts name their sites, which implies more than one
+	ranked    bool // the hosts differ in rank
+	outranked bool // another host ranks before this one
+	damaged   bool // the last DiskDamaged
 	// beaconAge is the time since the mnode's leader was last heard. It advances by ticks, so a
 	// pause of this process does not count.
 	beaconAge time.Duration
@@ -72,6 +76,7 @@ func (m *Machine) place(p Placement) {
 			reranked = true
 		}
 	}
+	s.outranked = slices.ContainsFunc(p.Hosts, func(h PlacedHost) bool { return h.Rank < s.byUUID[m.self].Rank })
 	if reranked {
 		for _, g := range m.groups {
 			g.election.lastMove = lastMove{noWaitUntil: m.now + noWaitWindow}

@@ -1,12 +1,14 @@
 package core
 
 import (
+	"slices"
+
 	"go.etcd.io/raft/v3"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file derives roles and modes from the machine's state on demand; they are never stored (R20
+// This file derives roles and modes from the machine's state on demand; they are never persisted (R20
 // in docs/internals/quorum.md). Like Step, these methods may be called only by the owner of the
 // Machine.
 //
@@ -18,11 +20,17 @@ import (
 //	ModeSyncRecover   not in sync yet, but all data voters respond
 //	ModeAsync         not in sync, and a data voter does not respond
 
-// Status returns every group as this host sees it, ordered by group.
+// Status returns every group as this host sees it, ordered by group. Values that depend on time
+// or on other hosts' liveness date from the group's last tick.
+// Successive results share their Members, which
+// the caller must not modify.
 func (m *Machine) Status() []Status {
 	list := make([]Status, 0, len(m.order))
 	for _, g := range m.sorted() {
-		list = append(list, m.status(g))
+		if g.statusStale {
+			g.status, g.statusStale = m.status(g), false
+		}
+		list = append(list, g.status)
 	}
 	return list
 }
@@ -79,9 +87,12 @@ func (m *Machine) status(g *group) Status {
 			s.Unanswered = max(s.Unanswered, f.unanswered(m.now)-m.peer(f.to.UUID).rtt.min())
 		}
 	}
-	s.Members = make([]MemberStatus, 0, len(g.conf.members))
+	members := make([]MemberStatus, 0, 8) // on the stack
 	for _, mem := range g.conf.ordered {
-		s.Members = append(s.Members, MemberStatus{Member: mem, Role: g.roleOf(m, mem.Replica), Match: g.match(mem.Replica)})
+		members = append(members, MemberStatus{Member: mem, Role: g.roleOf(m, mem.Replica), Match: g.match(mem.Replica)})
+	}
+	if s.Members = g.status.Members; !slices.Equal(s.Members, members) {
+		s.Members = append([]MemberStatus(nil), members...)
 	}
 	return s
 }

@@ -79,13 +79,13 @@ func (v *View) LeaderRank(d Dnode) int {
 // Sites returns the sorted names of the sites that have a host which can hold voters.
 func (v *View) Sites() []string {
 	var sites []string
-	for _, d := range v.Dnodes {
-		if d.CanHoldReplicas() && d.Labels.Site != "" {
+	for i := range v.Dnodes {
+		if d := &v.Dnodes[i]; d.CanHoldReplicas() && d.Labels.Site != "" && !slices.Contains(sites, d.Labels.Site) {
 			sites = append(sites, d.Labels.Site)
 		}
 	}
 	slices.Sort(sites)
-	return slices.Compact(sites)
+	return sites
 }
 
 // SiteOf returns the site of dnode n, or "" if it has none.

@@ -30,5 +30,6 @@ func placementOf(v *meta.View) consensus.Placement {
 			p.DegradeAfter[g] = db.DegradeAfter
 		}
 	}
+	p.ShareHeartbeats = len(v.Groups) > 128 // with fewer groups, heartbeats cost little
 	return p
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
@@ -153,6 +154,8 @@ func (h *Host) reconcileLoop(ctx context.Context) error {
 			retry.Reset(reconcileRetryDelay)
 		}
 		h.wakeReport.Wake()
+		// A large View is expensive to save, so let a burst of changes accumulate.
+		_ = loop.Pause(ctx, reportDebounce(len(v.Groups))/2) // the next iteration checks ctx
 	}
 }
 

@@ -208,10 +208,9 @@ func (r *replicas) list() []replica {
 		return nil
 	}
 	out := make([]replica, 0, len(*all))
-	for _, x := range *all {
-		out = append(out, *x)
+	for _, g := range slices.Sorted(maps.Keys(*all)) {
+		out = append(out, *(*all)[g])
 	}
-	slices.SortFunc(out, func(a, b replica) int { return cmp.Compare(a.Group, b.Group) })
 	return out
 }
 

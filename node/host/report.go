@@ -31,7 +31,7 @@ const busyInterval = 200 * time.Millisecond
 // causes only one report. Every response describes all groups, so the delay grows with their number.
 // That keeps the share of CPU time for reports constant.
 func reportDebounce(groups int) time.Duration {
-	return max(5*time.Millisecond, time.Duration(groups)*time.Millisecond/2)
+	return max(5*time.Millisecond, time.Duration(groups)*time.Millisecond)
 }
 
 // reportLoop sends a status report to the mnode leader every interval, and promptly after a local
@@ -184,15 +184,14 @@ func (h *Host) Report() plan.Report {
 	if arb := h.View().Arbitrator.UUID; h.linkStates().Connected(arb) {
 		r.Arbitrator, r.ArbitratorSecret = arb, h.secretOf(arb)
 	}
-	statuses := map[id.Group]consensus.Status{}
-	for _, s := range h.groups.Statuses() {
-		statuses[s.Group] = s
-	}
-	for _, x := range h.replicas.list() {
+	replicas := h.replicas.list()
+	r.Groups = slices.Grow(r.Groups, len(replicas))
+	for _, x := range replicas {
 		if x.Phase == record.PhaseCreating {
 			continue // not reported until it is sure to survive a restart
 		}
-		group := plan.GroupReport{Status: statuses[x.Group], Epoch: x.Epoch, Fault: x.fault, Shipped: h.splitProgress(x.Group)}
+		status, _ := h.groups.Status(x.Group)
+		group := plan.GroupReport{Status: status, Epoch: x.Epoch, Fault: x.fault, Shipped: h.splitProgress(x.Group)}
 		group.Group, group.Self = x.Group, x.Replica // the status is zero if the replica is not running
 		if group.Faulty != nil {
 			group.Fault = group.Faulty.Error()

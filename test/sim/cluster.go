@@ -23,16 +23,17 @@ type cluster struct {
 	rng  *randv2.Rand
 	conf core.Config
 
-	net        *network
-	hosts      []*host
-	arbs       []*witness
-	groups     []*group
-	master     *master // nil unless the real planner chooses the members
-	load       load
-	wire       bool            // frames are encoded and decoded
-	skewed     bool            // wall clocks differ and jump
-	gaps       []time.Duration // the gaps that wantGap has checked
-	witnessRTT time.Duration   // extra round-trip time to the arbitrator
+	net             *network
+	hosts           []*host
+	arbs            []*witness
+	groups          []*group
+	master          *master // nil unless the real planner chooses the members
+	load            load
+	shareHeartbeats bool            // of the next Placement
+	wire            bool            // frames are encoded and decoded
+	skewed          bool            // wall clocks differ and jump
+	gaps            []time.Duration // the gaps that wantGap has checked
+	witnessRTT      time.Duration   // extra round-trip time to the arbitrator
 
 	pinStep        id.Index // see pinnedAfter; zero disables retention pins
 	pinBudgetBytes uint64   // zero means unlimited

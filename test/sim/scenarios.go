@@ -122,6 +122,7 @@ func crashScenarios() []scenario {
 			cl.wantArbitratorIdle(6 * sec)
 		})},
 		{"leader-resumes-during-election", pair(leaderResumesDuringElection)},
+		{"idle-leader-frozen", idlePair},
 		{"follower-frozen", pair(func(cl *cluster) {
 			f := cl.follower()
 			cl.markFault()

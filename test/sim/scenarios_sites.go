@@ -23,6 +23,8 @@ func siteScenarios() []scenario {
 		{"sites-without-mnode", siteLossWithoutMnode},
 		{"sites-chaos", sitesChaos},
 		{"sites-placement", sitesPlacement},
+		{"sites-idle", idleGroups},
+		{"sites-idle-chaos", idleChaos},
 	}
 }
 

@@ -97,7 +97,7 @@ func (cl *cluster) pickVoters() []*host {
 // it has a newer one by then.
 func (cl *cluster) setPrimary(primary site) {
 	cl.tracef("the primary site is %q", primary)
-	p := core.Placement{DegradeAfter: map[id.Group]time.Duration{}}
+	p := core.Placement{DegradeAfter: map[id.Group]time.Duration{}, ShareHeartbeats: cl.shareHeartbeats}
 	for _, g := range cl.groups {
 		p.DegradeAfter[g.id] = g.degradeAfter
 	}
