@@ -11,10 +11,13 @@ import (
 	"io"
 )
 
-// This file writes the backup of one vgroup. Tables are compressed into frames of bounded size, and
-// the frames form parts: one for the vgroup's tables and one for each day of rows. Each part ends
-// with its counts and its SHA-256. "Part" here means such a section of the output, and not the
-// vgroup's whole contribution to the backup.
+// This file writes the backup of one vgroup, as a sequence of parts:
+//
+//	first part   header, super tables, tables, end frame with the list of days
+//	each day     header, the rows of that day, end frame
+//
+// Tables and rows are compressed into frames of bounded size. An end frame holds the counts and the
+// SHA-256 of its part.
 
 // targetFrameBytes is the approximate uncompressed size of a KindTables frame. A single long row can exceed
 // it. During a restore, a host receives each frame as the body of one request.
@@ -24,8 +27,7 @@ const targetFrameBytes = 256 << 10
 // all.
 const maxFrameTables = 512
 
-// Writer writes the part of one vgroup (header, super tables, tables, end frame), followed by the
-// parts of its days. It is not safe for concurrent use. Call it in this order:
+// Writer writes the backup of one vgroup. It is not safe for concurrent use. Call it in this order:
 //
 //  1. NewWriter.
 //  2. Stable for each super table, and then Table for each table.

@@ -35,28 +35,47 @@ import (
 func (n *Node) build() {
 	c, log := n.config, n.log
 	identity := n.record.Identity()
+
+	// Storage.
 	n.writer = wal.NewWriter(n.wal, wal.WriterConfig{
 		Done: func(seq uint64) { n.groups.Durable(seq) },
 		Full: n.disk.SetWALFull,
 		Log:  log,
 	})
 	n.buildQuota()
+
+	// The transport to the other hosts and the arbitrator.
 	n.addressBook = openAddressBook(c.DataDir, log)
 	n.net = peer.NewNet(peer.Config{
-		Key: identity.Key, Addr: c.EndPoint(), AdmissionKey: n.config.Secrets.Join,
-		Lineage: n.record.Lineage(), Verify: n.verify, OnRejectedAsStale: n.onRejected, OnSequence: n.lineages.ObserveSequence,
-		OnFrame: n.receive, OnLink: n.onLinkChange, Dial: n.addressBook.dial,
+		Key:               identity.Key,
+		Addr:              c.EndPoint(),
+		AdmissionKey:      n.config.Secrets.Join,
+		Lineage:           n.record.Lineage(),
+		Verify:            n.verify,
+		OnRejectedAsStale: n.onRejected,
+		OnSequence:        n.lineages.ObserveSequence,
+		OnFrame:           n.receive,
+		OnLink:            n.onLinkChange,
+		Dial:              n.addressBook.dial,
 	}, identity.Peer(), log)
+
+	// The cluster's time, and protection against clock jumps.
 	n.clock = clock.New(time.Now, n.hostClocks, n.arbitratorClock, log)
 	n.clockGuard = clock.NewGuard(n.clock, c.DataDir, log)
 	n.net.HandleAll(peer.CallClock, peer.AnswerClock)
+
+	// Alarms and their notifications.
 	n.alarms = &alarmMonitor{check: n.findings, electionTime: 2*c.ElectionTimeout + alarmInterval, log: log}
 	n.notifier = &notifier{command: alertCommand(c.AlertCommand), log: log, alarms: n.alarms.Alarms, duty: n.alertDuty}
 	n.notifier.ledger.MaxElectionTime, n.notifier.leaderlessLedger.MaxElectionTime = n.alarms.electionTime, n.alarms.electionTime
+
+	// The Raft groups.
 	n.groups = consensus.New(groupConfig(c.Config), identity.UUID, consensus.Log{LogReader: n.wal, Appender: n.writer}, n.net, log)
 	for method, h := range n.groups.Methods() {
 		n.net.Handle(method, h)
 	}
+
+	// Background checks of the replicas.
 	n.lagTracker = &lagTracker{groups: n.groups.Statuses}
 	n.scrubber = &disk.Scrubber{Interval: c.ScrubInterval, Replicas: n.localVnodes, Log: log}
 }
@@ -80,12 +99,28 @@ func (n *Node) buildHost() (err error) {
 		return err
 	}
 	n.host, err = host.New(host.Config{
-		DataDir: c.DataDir, EndPoint: c.EndPoint(), URL: n.url(), FirstEP: c.FirstEp, SecondEP: c.SecondEp, Arbitrator: c.Arbitrator,
-		NumOfMnodes: c.NumOfMnodes, Interval: c.StatusInterval, OfflineThreshold: c.OfflineThreshold, NewCluster: c.NewCluster,
-		JoinKey: n.config.Secrets.Join, EnrolKey: n.config.Secrets.Enrol, Version: version.Build(),
-		Cores: runtime.NumCPU(), Settings: shared, Stale: n.lineages.Stale, Hints: n.gossip, Now: n.clockGuard.Now,
-		FillReport: n.fillReport, Notified: n.notifier.Notified, Labels: labels,
-		Balance: plan.BalanceConfig{On: c.Balance, Interval: c.BalanceInterval},
+		DataDir:          c.DataDir,
+		EndPoint:         c.EndPoint(),
+		URL:              n.url(),
+		FirstEP:          c.FirstEp,
+		SecondEP:         c.SecondEp,
+		Arbitrator:       c.Arbitrator,
+		NumOfMnodes:      c.NumOfMnodes,
+		Interval:         c.StatusInterval,
+		OfflineThreshold: c.OfflineThreshold,
+		NewCluster:       c.NewCluster,
+		JoinKey:          n.config.Secrets.Join,
+		EnrolKey:         n.config.Secrets.Enrol,
+		Version:          version.Build(),
+		Cores:            runtime.NumCPU(),
+		Settings:         shared,
+		Stale:            n.lineages.Stale,
+		Hints:            n.gossip,
+		Now:              n.clockGuard.Now,
+		FillReport:       n.fillReport,
+		Notified:         n.notifier.Notified,
+		Labels:           labels,
+		Balance:          plan.BalanceConfig{On: c.Balance, Interval: c.BalanceInterval},
 	}, n.record, n.net, n.groups, n.openShard, n.log)
 	n.net.Handle(callGossip, n.gossip.serveInfo)
 	n.net.Handle(recovery.Method, n.serveRecover)
@@ -106,30 +141,39 @@ func (n *Node) fillReport(r *plan.Report) {
 func (n *Node) buildServices() error {
 	c := n.config
 	memory := statementMemory(c.StatementMemory)
-	n.streams = pipes.New(pipeHost{queryCluster{Host: n.host}, n}, c.EndPoint(), n.log)
+	cluster := queryCluster{n.host, n.alarms}
+	n.streams = pipes.New(pipeHost{cluster, n}, c.EndPoint(), n.log)
 	n.engine = query.New(query.Config{
 		Pipes:      n.streams,
 		TrustClock: n.clockGuard.Trust,
-		// Excess comes first, so that a confirmation between the two calls cannot shorten a grace period.
-		GraceClock: func() (time.Duration, time.Time) { return n.clockGuard.Excess(), n.clockGuard.Trusted() },
+		GraceClock: n.graceClock,
 		Memory:     memory,
 		DropGrace:  c.DropGrace,
 		Throttle:   n.groups.Throttle,
 		Reserve:    n.reserveCatalog,
-		MaxWait:    c.MaxRetryWaitTime, Zone: c.Zone, Boot: n.host.Boot(),
-		Variables: c.Variables(), Shared: c.Shared(),
+		MaxWait:    c.MaxRetryWaitTime,
+		Zone:       c.Zone,
+		Boot:       n.host.Boot(),
+		Variables:  c.Variables(),
+		Shared:     c.Shared(),
 		DatabaseDefaults: []sql.Setting{
 			{Option: "replica", Ints: []int64{int64(c.Replica)}},
 			{Option: "keep", Ints: []int64{int64(c.KeepDays) * 24 * 60}},
 		},
-	}, queryCluster{n.host, n.alarms}, n.log)
+	}, cluster, n.log)
 	for method, h := range n.engine.Handlers() {
 		n.host.Handle(method, h)
 	}
-	n.splitter = split.New(queryCluster{Host: n.host}, n.groups.Throttle, n.log)
+	n.splitter = split.New(cluster, n.groups.Throttle, n.log)
 	n.host.Handle(split.Method, n.splitter.Adopt)
 	n.host.Handle(methodRepair, n.serveRepair)
 	return n.buildHTTPServer(memory)
+}
+
+// graceClock implements query.Config.GraceClock. It reads the excess first. In the other order, an
+// operator who confirmed a clock jump between the two reads would shorten a grace period.
+func (n *Node) graceClock() (excess time.Duration, trusted time.Time) {
+	return n.clockGuard.Excess(), n.clockGuard.Trusted()
 }
 
 // buildHTTPServer creates n.server and registers its endpoints. memory is the budget of all
@@ -139,7 +183,8 @@ func (n *Node) buildHTTPServer(memory int64) (err error) {
 	httpConfig := api.DefaultConfig()
 	httpConfig.Certificates = n.certificates
 	httpConfig.MaxQueuedBytes = min(httpConfig.MaxQueuedBytes, memory/2)
-	httpConfig.MaxConnections = clientConnLimit(min(httpConfig.MaxConnections, int(usableMemory("/")/2/connectionBytes)), n.log)
+	affordable := int(usableMemory("/") / 2 / connectionBytes) // connections may use half of the memory
+	httpConfig.MaxConnections = clientConnLimit(min(httpConfig.MaxConnections, affordable), n.log)
 	if n.server, err = api.New(httpConfig, n.log); err != nil {
 		return err
 	}

@@ -3,7 +3,6 @@ package core
 import (
 	"math"
 	"slices"
-	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -13,46 +12,12 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// This file has a leader's recurring work inside Machine.Step. It tracks which data replicas
+// This file has a leader's recurring work inside Machine.Step. Start at Machine.lead.
+// It tracks which data replicas
 // respond and how much of the log they have, engages or releases the arbitrator accordingly
 // (engagement.go), allows compaction and ends joint configurations. A half is the incoming or the
 // outgoing voters of a configuration. A feed is a message with log positions for the arbitrator.
 // "The library" is go.etcd.io/raft. Rules such as R15 are in docs/internals/quorum.md.
-
-// leadership is the leader-only state of a replica. It is reset at each election, so that no state
-// carries over from an older term.
-type leadership struct {
-	engagement engagement                      // whether the arbitrator takes part in commits
-	feeders    []*feeder                       // one per arbitrator in either half, by replica id
-	heard      map[id.Replica]time.Duration    // last response in this term (R15)
-	progress   map[id.Replica]tracker.Progress // copy of the library's replication state of each member
-	termStart  id.Index                        // the leader's own first entry (R39)
-	lastIndex  id.Index                        // last entry of the library's log
-	waiting    []waitingEntry                  // durable here, not committed, oldest first
-	proposed   []proposedBytes                 // uncommitted proposals, counted in Machine.uncommitted
-	leaveAt    id.Index                        // the proposed end of a joint change; zero: none
-	transfer   transfer                        // the last leader transfer
-	notReady   map[id.Replica]time.Duration    // when each replica last refused a transfer
-	catchingUp map[id.Replica]catchUp          // members that were offered a snapshot
-	failover   *pendingFailover                // the failover that elected this leader, until its first write
-
-	unpreferredAt  time.Duration // start of the quiet period of preferLeader
-	preferredTries int           // transfers that preferLeader has started in this term
-	retryUntil     time.Duration // until then, preferLeader repeats a failed transfer without a quiet period
-	oneCopySince   time.Duration // since when fewer than two copies keep up, for the DEGRADE delay (copies.go); or zero
-}
-
-// waitingEntry records when the entries up to last became durable on this host.
-type waitingEntry struct {
-	last  id.Index
-	since time.Duration
-}
-
-// proposedBytes counts the bytes of a proposal until it is committed.
-type proposedBytes struct {
-	last  id.Index
-	bytes uint64
-}
 
 // lead runs whenever a leader may have made progress. It refreshes the members' progress, updates
 // the arbitrator's state, sends feeds and ends joint changes.

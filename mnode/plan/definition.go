@@ -15,6 +15,9 @@ import (
 //	3                send it to 2 and 4
 //	2, 3, 4          propose EndDefinition, which removes it from the queue
 //
+// There are two exceptions. A DELETE goes to all vgroups at once, because a delayed DELETE would remove
+// newer rows. An Align goes to one vgroup, which executes it for all (planAlignment).
+//
 // The answers are in Facts.DefinitionResults, which mnode.Master owns and keeps only in memory. A new
 // master therefore sends each statement again. That is safe: a vgroup applies each number once.
 
@@ -54,7 +57,6 @@ func (p *planner) planDefinition(d meta.Definition) {
 	refusal, done := p.facts.DefinitionResults[DefinitionStep{d.Number, decider}]
 	switch {
 	case !done && !d.IsDelete():
-		// A DELETE does not wait for the decider: it would remove rows that the others accept meanwhile.
 		p.sendDefinition(d, decider, true)
 		return
 	case refusal != nil:
@@ -92,8 +94,15 @@ func (p *planner) sendDefinition(d meta.Definition, n id.Group, decides bool) {
 	}
 	p.addDefinitionTask(d, n, "")
 	p.addAction(ApplyDefinition{Group: n, Request: DefinitionRequest{
-		Number: d.Number, Floor: p.view.Definitions[0].Number, Lenient: d.Lenient || !decides, Text: d.Text, Grace: d.Grace, Moment: d.Delete,
-		Merge: d.Merge, Date: d.Date, Align: d.Align,
+		Number:  d.Number,
+		Floor:   p.view.Definitions[0].Number, // all earlier definitions have ended
+		Lenient: d.Lenient || !decides,
+		Text:    d.Text,
+		Grace:   d.Grace,
+		Moment:  d.Delete,
+		Merge:   d.Merge,
+		Date:    d.Date,
+		Align:   d.Align,
 	}})
 }
 

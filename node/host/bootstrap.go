@@ -21,26 +21,32 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
-// This file creates a new cluster. The settings firstEp and secondEp name the hosts that a new host
-// contacts first.
+// This file creates a new cluster, on the host whose setting firstEp is its own endpoint. An empty
+// data directory may also mean a lost disk, and a second cluster would then split the data. So the
+// host first asks secondEp, and then the arbitrator. The first matching row decides:
 //
-// A host whose firstEp is its own endpoint bootstraps a new cluster. An empty data directory may
-// also mean a lost or unmounted disk, so the host first asks secondEp and the arbitrator whether it
-// already belongs to a cluster. These checks run in the goroutine of Host.Run, before any replica
-// starts. The new identity is then saved with Identity.Bootstrapping set, so that finishBootstrap
-// resumes after a crash.
+//	secondEp is in a cluster                                join that cluster
+//	--new-cluster is set                                    bootstrap
+//	secondEp also wants to bootstrap                        wait
+//	no arbitrator, or it does not know this endpoint        bootstrap
+//	the endpoint's host still runs (at another site)        bootstrap
+//	that host is silent, or the arbitrator is unreachable   wait: this host may have lost its disk
 //
-// The file also holds awaitOwnName, which every new host runs before it bootstraps or joins.
+// Invariant: the arbitrator can block a bootstrap, but never makes this host join a cluster, because
+// any machine may have registered the endpoint there.
+//
+// The goroutine of Host.Run performs the checks before any replica starts. It saves the new identity
+// with Identity.Bootstrapping set, so that finishBootstrap resumes after a crash.
 
 // beginBootstrap checks that no existing cluster has this endpoint, and then records this host
 // as the first member of a new cluster. If secondEp is in a cluster, it instead returns the
 // endpoints to send join requests to.
 func (h *Host) beginBootstrap(ctx context.Context) (seeds []string, err error) {
-	for recheck := true; recheck; { // secondEp may have come up during the wait
+	for next := askSecondAgain; next != bootstrapNow; {
 		if seeds, err = h.askSecondEP(ctx); err != nil || len(seeds) > 0 {
 			return seeds, err
 		}
-		if recheck, err = h.awaitArbitrator(ctx); err != nil {
+		if next, err = h.awaitArbitrator(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -83,81 +89,45 @@ func (h *Host) askSecondEP(ctx context.Context) (seeds []string, err error) {
 // its directory. --new-cluster has no effect while another member of that cluster answers.
 func (h *Host) logLostDirectory(a lookupResponse, seed string) {
 	text := meta.MissingDirectoryMessage(a.Dnode, a.Cluster, meta.ProofClause(h.cfg.EndPoint, h.Self()), seed)
-	if a.Taken {
+	if a.Taken { // a running host has this endpoint
 		text = mnode.EndPointTakenMessage(a.Dnode, h.cfg.EndPoint)
 	}
 	h.setWaiting(Unadmitted, text)
 	h.log.Error("not bootstrapping a second cluster: this host is already a member of one, but its data directory is missing", "text", text)
 }
 
-// finishBootstrap proposes the cluster's first command once this host leads the mnode.
-func (h *Host) finishBootstrap(ctx context.Context) error {
-	self := h.record.Identity()
-	cmd := command.BootstrapCluster{
-		Cluster: self.Cluster, Secret: self.Secret,
-		EndPoint: h.cfg.EndPoint, UUID: self.UUID, Arbitrator: h.cfg.Arbitrator,
-	}
-	if h.cfg.Arbitrator != "" {
-		if a, err := h.lookupArbitrator(ctx, h.cfg.Arbitrator); err == nil {
-			cmd.Witness, _ = id.ParseUUID(a.Witness) // if zero, it is learned from a later response
-		}
-	}
-	for logged := ""; ; {
-		changed := h.groups.Changed()
-		err := mnode.Bootstrap(ctx, h.groups, cmd)
-		if err == nil {
-			return h.record.EndBootstrap()
-		}
-		if text := err.Error(); !errors.As(err, new(*consensus.NotLeaderError)) && text != logged {
-			logged = text
-			h.log.Warn("committing the new cluster's first entry failed; retrying", "err", err)
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-changed:
-		case <-time.After(bootstrapRetryInterval):
-		}
-	}
-}
+// nextStep is the result of awaitArbitrator.
+type nextStep int
 
-// Before the first host bootstraps a cluster, it checks whether an existing cluster has its
-// endpoint. If so, its data directory is missing, and a second cluster would split the data.
-//
-// The host joins only a cluster that the operator has named with secondEp. The arbitrator's
-// response can block a bootstrap and is displayed, but is not trusted further: any machine may
-// have registered that endpoint, including one at another site with the same private addresses.
+const (
+	askSecondAgain nextStep = iota
+	bootstrapNow
+)
 
-// awaitArbitrator blocks until the arbitrator has no conflicting cluster, the operator forces a
-// new cluster, or secondEp is in a cluster that this host can join. If recheck is true, the caller
-// must check secondEp again.
-//
-// Each round asks the arbitrator about this host's endpoint. The first matching case decides:
-//
-//	no cluster has the endpoint                      bootstrap
-//	--new-cluster is set                             bootstrap
-//	the host that registered it is still running     bootstrap: that host is at another site
-//	that host is silent, or the request has failed   wait: this host may have lost its disk
-func (h *Host) awaitArbitrator(ctx context.Context) (recheck bool, err error) {
+// awaitArbitrator blocks until the arbitrator's response allows a bootstrap, or secondEp is in a
+// cluster.
+func (h *Host) awaitArbitrator(ctx context.Context) (nextStep, error) {
+	onceUnknown := bootstrapNow // what to do when the arbitrator does not know the endpoint
 	log := loglimit.New(h.log)
 	lastLogKey := ""              // suppresses repeats of the same warning
 	var registered lookupResponse // the cluster and dnode that have this endpoint
 	var firstSeen time.Time       // when the arbitrator first named them
-	for ; h.cfg.Arbitrator != ""; recheck = true {
+	for h.cfg.Arbitrator != "" {
 		answer, err := h.lookupArbitrator(ctx, h.cfg.Arbitrator)
 		if err == nil && (answer.Cluster != registered.Cluster || answer.Dnode != registered.Dnode) {
 			registered, firstSeen = answer, time.Now()
 		}
 		switch {
 		case err == nil && !answer.Known:
-			return recheck, nil
+			return onceUnknown, nil
 		case h.cfg.NewCluster:
 			h.log.Warn("skipping the arbitrator check because of the new-cluster flag", "arbitrator", h.cfg.Arbitrator, "known", answer.Known, "err", err)
-			return false, nil
+			return bootstrapNow, nil
 		case err == nil && answer.isOtherMachine(time.Since(firstSeen)):
 			h.log.Info("another running machine has the same endpoint; assuming that it belongs to another site", "end_point", h.cfg.EndPoint, "cluster", answer.Cluster)
-			return false, nil
+			return bootstrapNow, nil
 		}
+		onceUnknown = askSecondAgain // it may start during the wait
 		state, text := h.explainBootstrapWait(answer, err)
 		h.setWaiting(state, text)
 		logKey := text
@@ -169,13 +139,13 @@ func (h *Host) awaitArbitrator(ctx context.Context) (recheck bool, err error) {
 			log.Warn("waiting for the arbitrator before bootstrapping a cluster", "text", text)
 		}
 		if h.secondIsMember(ctx) {
-			return true, nil
+			return askSecondAgain, nil
 		}
 		if err := loop.Pause(ctx, bootstrapRetryInterval); err != nil {
-			return false, err
+			return askSecondAgain, err
 		}
 	}
-	return false, nil
+	return bootstrapNow, nil
 }
 
 // secondIsMember reports whether the host at secondEp is in a cluster.
@@ -229,47 +199,6 @@ func (h *Host) explainBootstrapWait(a lookupResponse, err error) (s ReadyState, 
 	return Unadmitted, text
 }
 
-// A configuration copied from another machine may still contain that machine's name. The new
-// host would then ask to replace the other, and an operator who complied would evict a healthy
-// host. A host that is not in a cluster yet therefore first calls its own endpoint.
-
-// awaitOwnName blocks while this host's endpoint leads to another process. An unreachable
-// endpoint is accepted, because not every network routes a machine's address back to itself.
-func (h *Host) awaitOwnName(ctx context.Context) error {
-	log := loglimit.New(h.log)
-	for logged := ""; ; {
-		a, err := h.lookup(ctx, h.cfg.EndPoint)
-		switch {
-		case errors.Is(err, peer.ErrSelf), err != nil && logged == "": // no other machine has ever answered
-			return nil
-		case err == nil:
-			text := fmt.Sprintf("this host's endpoint %s (fqdn and serverPort) leads to another machine, which runs %s: set fqdn here to this machine's own name, and restart tnode",
-				h.cfg.EndPoint, a.describe())
-			if text != logged {
-				logged = text
-				h.setWaiting(Unadmitted, text)
-				log.Error("not joining a cluster: this host is configured with another machine's name", "text", text)
-			}
-		} // else the other machine is down, but still owns the name
-		if err := loop.Pause(ctx, bootstrapRetryInterval); err != nil {
-			return err
-		}
-	}
-}
-
-// describe describes the process that sent a.
-func (a lookupResponse) describe() string {
-	switch {
-	case a.Witness != "":
-		return "a tarbitrator"
-	case a.Cluster == 0:
-		return "a tnode that is not in a cluster yet"
-	case a.Dnode != 0:
-		return fmt.Sprintf("dnode %d of cluster %d", a.Dnode, a.Cluster)
-	}
-	return fmt.Sprintf("a tnode of cluster %d", a.Cluster)
-}
-
 // bootstrapConflict returns a message if secondEp, which sent a, is also configured to bootstrap a cluster.
 // Otherwise it returns "".
 func (h *Host) bootstrapConflict(a lookupResponse) string {
@@ -277,4 +206,35 @@ func (h *Host) bootstrapConflict(a lookupResponse) string {
 		return ""
 	}
 	return fmt.Sprintf("this host (%s) and %s both have themselves as firstEp, and would bootstrap two clusters: set the same firstEp on both, and restart tnode", h.cfg.EndPoint, h.cfg.SecondEP)
+}
+
+// finishBootstrap proposes the cluster's first command once this host leads the mnode.
+func (h *Host) finishBootstrap(ctx context.Context) error {
+	self := h.record.Identity()
+	cmd := command.BootstrapCluster{
+		Cluster: self.Cluster, Secret: self.Secret,
+		EndPoint: h.cfg.EndPoint, UUID: self.UUID, Arbitrator: h.cfg.Arbitrator,
+	}
+	if h.cfg.Arbitrator != "" {
+		if a, err := h.lookupArbitrator(ctx, h.cfg.Arbitrator); err == nil {
+			cmd.Witness, _ = id.ParseUUID(a.Witness) // if zero, it is learned from a later response
+		}
+	}
+	for logged := ""; ; {
+		changed := h.groups.Changed()
+		err := mnode.Bootstrap(ctx, h.groups, cmd)
+		if err == nil {
+			return h.record.EndBootstrap()
+		}
+		if text := err.Error(); !errors.As(err, new(*consensus.NotLeaderError)) && text != logged {
+			logged = text
+			h.log.Warn("committing the new cluster's first entry failed; retrying", "err", err)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		case <-time.After(bootstrapRetryInterval):
+		}
+	}
 }

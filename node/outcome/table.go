@@ -32,7 +32,7 @@ var (
 // row is the classification of one error.
 type row struct {
 	err     error             // the sentinel to match with errors.Is
-	as      func(error) error // replaces err for typed errors: returns the match in a chain
+	match   func(error) error // replaces err for typed errors: returns the match in a chain
 	outcome Outcome
 	reply   reply  // encoding between hosts; zero sends code and text
 	code    uint16 // for clients; zero means Uncoded
@@ -49,14 +49,17 @@ const (
 //
 // Elsewhere and Later both mean that the request had no effect, and say where or when to retry it.
 // After Refused, a retry fails in the same way.
+//
+// The codes are TDengine's. An error that arrives with only a code has the outcome of the first row
+// with that code (ofCode).
 var table = []row{
 	{err: consensus.ErrUnknownOutcome, outcome: Unknown, reply: replyUnknown, code: 0x0903, text: "outcome unknown: the statement may or may not have been stored, retry it"},
 	{err: consensus.ErrOneCopy, outcome: Elsewhere, reply: replyOneCopy, code: 0x0020, text: unavailable + consensus.ErrOneCopy.Error()},
-	{as: cutOff, outcome: Elsewhere, reply: replyNotRun, code: 0x000B, text: "Unable to establish connection: %v"},
-	{as: typed[*NoMasterError], outcome: Elsewhere, reply: replyNotRun, code: 0x0020, text: unavailable + "%v"},
-	{as: typed[*sql.Error], text: "%v"}, // this row and the next take the outcome from the error's code
-	{as: typed[coded]},
-	{as: typed[*consensus.NotLeaderError], outcome: Elsewhere, reply: replyNotLeader, code: 0x0020, text: unavailable + "%v"},
+	{match: cutOff, outcome: Elsewhere, reply: replyNotRun, code: 0x000B, text: "Unable to establish connection: %v"},
+	{match: typed[*NoMasterError], outcome: Elsewhere, reply: replyNotRun, code: 0x0020, text: unavailable + "%v"},
+	{match: typed[*sql.Error], text: "%v"}, // this row and the next take the outcome from the error's code
+	{match: typed[coded]},                  // any error with an SQLCode method
+	{match: typed[*consensus.NotLeaderError], outcome: Elsewhere, reply: replyNotLeader, code: 0x0020, text: unavailable + "%v"},
 
 	// The replicated log.
 	{err: ErrDropped, outcome: Refused, code: 0x0332, text: "Vgroup does not exist"},
@@ -116,7 +119,8 @@ var table = []row{
 	{err: peer.ErrBroken, outcome: Unknown, reply: replyUnknown, code: 0x0903},
 	{err: peer.ErrTooLarge, outcome: Refused},
 
-	// Timeouts and client disconnects. Only ErrWaitTimeout implies that nothing was done.
+	// Timeouts and client disconnects. Only ErrWaitTimeout implies that nothing was done. Between
+	// hosts it travels as an unknown outcome all the same, which is the safe assumption.
 	{err: ErrWaitTimeout, outcome: Later, reply: replyUnknown, code: 0x0020, text: unavailable + "timed out waiting for a response"},
 	{err: context.DeadlineExceeded, outcome: Unknown, reply: replyUnknown, code: 0x0020, text: unavailable + "timed out waiting for a response"},
 	{err: context.Canceled, outcome: Unknown, reply: replyUnknown},
@@ -125,13 +129,13 @@ var table = []row{
 // find returns the row that matches err, and the matching error in its chain.
 func find(err error) (row, error) {
 	for _, r := range table {
-		if r.as == nil {
+		if r.match == nil {
 			if errors.Is(err, r.err) {
 				return r, err
 			}
 			continue
 		}
-		found := r.as(err)
+		found := r.match(err)
 		if found == nil {
 			continue
 		}

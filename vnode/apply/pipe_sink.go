@@ -19,9 +19,14 @@ import (
 // once.
 //
 // The vgroup therefore keeps a stream checkpoint for each stream, that is, each remote vgroup that sends
-// to it. That record counts the deliveries: at count 7, only delivery 8 is accepted. It also holds the
-// position reached in the sender's log. Clearing that position makes the sender resync: it compares
-// all rows and sends the missing ones.
+// to it. It holds a sequence number (Count) and the position reached in the sender's log. A sender that
+// finds no position resyncs: it compares all rows and sends the missing ones.
+//
+//	event      Count                                 position
+//	delivery   must be the stored Count plus one     that of the delivery
+//	reset      jumps to the current HLC timestamp    none
+//
+// Invariant: Count only increases, and a reset jumps past every delivery in flight.
 //
 // Only Apply writes the checkpoints, under the store's lock and atomically with the rows.
 
@@ -44,24 +49,26 @@ func readStreamCheckpoints(records store.Records) (map[op.StreamID]op.StreamChec
 // streams from the cluster except, which may be zero. At maxStreamCheckpoints it deletes all
 // checkpoints instead, including that cluster's.
 //
-// The counts jump to the current HLC timestamp, so that deliveries prepared before the reset are
-// rejected. The old position is kept as Horizon, so the sender can still check that it has that entry.
+// The old position is kept as Horizon, so the sender can still check that it has that entry.
 func (a *applier) resetStreamCheckpoints(except id.Cluster) {
 	s, exceptPrefix := a.state.store, binary.AppendUvarint([]byte{catalog.KeyStreamCheckpoint}, uint64(except))
 	var keys [][]byte
 	_ = s.Records().Walk([]byte{catalog.KeyStreamCheckpoint}, func(key, _ []byte) error { keys = append(keys, key); return nil }) // only the callback can fail
-	for _, key := range keys {
-		switch {
-		case len(keys) >= maxStreamCheckpoints:
+	count := uint64(a.version.HLCTime)
+	if len(keys) >= maxStreamCheckpoints {
+		for _, key := range keys {
 			s.Delete(key)
-		case bytes.HasPrefix(key, exceptPrefix):
-			continue
-		default:
+		}
+	} else {
+		keys = slices.DeleteFunc(keys, func(key []byte) bool { return bytes.HasPrefix(key, exceptPrefix) })
+		for _, key := range keys {
 			d := unpack.Checked(s.Records().Get(key)) // Load has validated it
-			reset := op.StreamCheckpoint{Count: uint64(a.version.HLCTime), Horizon: op.DecodeStreamCheckpoint(&d).Furthest()}
+			reset := op.StreamCheckpoint{Count: count, Horizon: op.DecodeStreamCheckpoint(&d).Furthest()}
 			s.Set(key, reset.Append(nil))
 		}
-		a.state.pipes.initialCount = uint64(a.version.HLCTime) // for streams without a checkpoint
+	}
+	if len(keys) > 0 {
+		a.state.pipes.initialCount = count // the Count of streams without a checkpoint
 	}
 }
 

@@ -16,7 +16,8 @@ import (
 
 // A split copies a vgroup to new vgroups, its successors, while clients keep changing it. This file
 // performs one pass of that copy for one successor: it makes the successor match its share of a
-// snapshot of the old vgroup. It runs on the old vgroup's leader. Start at successor.pass.
+// point-in-time view (snapshot) of the old vgroup. The old vgroup's leader repeats passes until the
+// final one, which follows the last write. Start at successor.pass.
 //
 // An item (catalog.Item) is one version of the definition of a table or super table ("stable").
 // A pass compares the snapshot's items with those already copied (successor.remoteIDs):
@@ -27,12 +28,10 @@ import (
 //	t3               -                 removes t3
 //	t4               t4, altered       removes t4, and sends it again with all its rows
 //
-// A pass also sends tombstones. A range tombstone records a DELETE, and a table tombstone a DROP.
-// A shared tombstone is one that pipes replicate to other clusters. A series is an ID under which the
-// store keeps a table's rows and range tombstones. A table may have several (catalog/series.go).
-//
 // Invariant: a super table is sent before its children, and a table before its rows, because each
 // refers to the ID that the successor has assigned to the former.
+//
+// Invariant: every batch carries a fencing token, so the successor rejects those of a former leader.
 //
 // During a pass, one goroutine owns each successor value.
 
@@ -52,7 +51,8 @@ type successor struct {
 //  2. Send the KEEP bounds, if KEEP has become longer.
 //  3. Remove the obsolete items.
 //  4. Send the missing items, the tombstones and the rows.
-//  5. If the snapshot is final (the old vgroup accepts no more writes), close the round.
+//  5. If the snapshot is final (the old vgroup accepts no more writes), make the successor
+//     reject any batch that arrives late.
 func (s *successor) pass(ctx context.Context, snapshot *apply.SplitSnapshot, stables, tables []catalog.Item) error {
 	rows := s.newRowSender(snapshot)
 	defer rows.reader.Close()
@@ -250,57 +250,4 @@ func (s *successor) fence(ctx context.Context, snapshot *apply.SplitSnapshot) er
 // a former leader.
 func (s *successor) nextToken(snapshot *apply.SplitSnapshot) op.FencingToken {
 	return op.FencingToken{Round: snapshot.Round, Term: s.term, Sequence: s.replica.NextSplitSequence()}
-}
-
-// shipRangeTombstones ships the range tombstones of those tables that the successor already has. The
-// successor keeps all rows of a table in one series, so it gets those of the newest series. Range
-// tombstones only accumulate, and applying one is idempotent. So the first pass sends all of them, and
-// later passes send those of the tables that have changed.
-func (s *successor) shipRangeTombstones(ctx context.Context, snapshot *apply.SplitSnapshot, tables []catalog.Item) error {
-	var out []op.ShippedTombstone
-	for _, it := range tables {
-		if s.remoteIDs[it] == 0 {
-			continue
-		}
-		for _, e := range catalog.RangeTombstonesOf(snapshot.View.Records, it.Table.Series) {
-			out = append(out, op.ShippedTombstone{Table: s.remoteIDs[it], Range: e.Range, UpTo: e.UpTo, Shared: false})
-		}
-		for _, e := range snapshot.Pipes.SharedRangeTombstones(snapshot.View.Records, it.ID()) {
-			out = append(out, op.ShippedTombstone{Table: s.remoteIDs[it], Range: e.Range, UpTo: e.UpTo, Shared: true})
-		}
-		for ; len(out) >= batchItems; out = out[batchItems:] {
-			if err := s.sendTombstoneBatch(ctx, snapshot, op.TombstoneBatch{Tombstones: out[:batchItems]}); err != nil {
-				return err
-			}
-		}
-	}
-	if len(out) == 0 {
-		return nil
-	}
-	return s.sendTombstoneBatch(ctx, snapshot, op.TombstoneBatch{Tombstones: out})
-}
-
-func (s *successor) sendTombstoneBatch(ctx context.Context, snapshot *apply.SplitSnapshot, out op.TombstoneBatch) error {
-	out.FencingToken = s.nextToken(snapshot)
-	_, err := s.route.Send(ctx, s.number, out.Append([]byte{byte(op.KindAdoptTombstones)}))
-	return err
-}
-
-// shipTableTombstones sends the shared table tombstones that the successor lacks, and whether the
-// database has outgoing pipes.
-func (s *successor) shipTableTombstones(ctx context.Context, snapshot *apply.SplitSnapshot) error {
-	list := snapshot.Pipes.SharedDrops(snapshot.View.Records, catalog.AllDrops, func(r catalog.DropRecord) bool {
-		return r.Index > s.dropsUpTo && (r.Stable || s.route.SuccessorOf(r.Name) == s.number)
-	})
-	for more := snapshot.Pipes.Used || len(list) > 0; more; more = len(list) > 0 {
-		request := unpack.AppendBool(s.nextToken(snapshot).Append([]byte{byte(op.KindAdoptDrops)}), snapshot.Pipes.HasOutgoing)
-		for ; len(list) > 0 && len(request) < batchBytes; list = list[1:] {
-			request = append(append(request, list[0].Key()...), list[0].Value()...)
-		}
-		if _, err := s.route.Send(ctx, s.number, request); err != nil {
-			return err
-		}
-	}
-	s.dropsUpTo = snapshot.Index
-	return nil
 }
