@@ -65,7 +65,7 @@ const responseMargin = 500 * time.Millisecond
 // preferredWait returns the value of the header Prefer (RFC 7240). It makes a host refuse a write that
 // the option DEGRADE blocks before timeout or ctx ends, so that the caller learns the cause.
 func preferredWait(ctx context.Context, timeout time.Duration) string {
-	if deadline, ok := ctx.Deadline(); ok {
+	if deadline, ok := deadlineOf(ctx); ok {
 		timeout = min(timeout, time.Until(deadline))
 	}
 	return "wait=" + strconv.Itoa(int(max(timeout-responseMargin, 0).Seconds()))

@@ -107,7 +107,7 @@ func (s *retryState) recordFailure(ctx context.Context, host string, err error) 
 // nearDeadline reports whether ctx would probably cut another attempt short. After a refusal, that
 // would replace a known cause with an unknown outcome.
 func (s *retryState) nearDeadline(ctx context.Context) bool {
-	deadline, ok := ctx.Deadline()
+	deadline, ok := deadlineOf(ctx)
 	return ok && time.Until(deadline) < min(responseMargin, time.Since(s.began)/10)
 }
 

@@ -39,7 +39,7 @@ type Stream struct {
 func (c *Client) Stream(ctx context.Context, statement string) (*Stream, error) {
 	// The statement timeout must end with the first row, but the request lives on. A context
 	// deadline cannot be lifted, so a timer cancels the context instead.
-	limited, cancel := context.WithCancelCause(ctx)
+	limited, cancel := context.WithCancelCause(context.WithValue(ctx, firstRowDeadline{}, time.Now().Add(c.config.statementTimeout())))
 	timer := time.AfterFunc(c.config.statementTimeout(), func() { cancel(context.DeadlineExceeded) })
 	s := &Stream{}
 	err := c.run(limited, ctx, statement, func(x *exchange) error {
@@ -67,6 +67,18 @@ func (c *Client) Stream(ctx context.Context, statement string) (*Stream, error) 
 		cancel(nil)
 	}
 	return s, nil
+}
+
+// firstRowDeadline is the context key of the time at which Stream cancels a statement without a row.
+type firstRowDeadline struct{}
+
+// deadlineOf is like ctx.Deadline, but also considers firstRowDeadline.
+func deadlineOf(ctx context.Context) (time.Time, bool) {
+	deadline, ok := ctx.Deadline()
+	if firstRow, has := ctx.Value(firstRowDeadline{}).(time.Time); has && (!ok || firstRow.Before(deadline)) {
+		return firstRow, true
+	}
+	return deadline, ok
 }
 
 // Columns returns the columns of the result.
