@@ -13,7 +13,7 @@ import (
 
 // This file writes the backup of one vgroup, as a sequence of parts:
 //
-//	first part   header, super tables, tables, end frame with the list of days
+//	first part   header, super tables, tables, the list of days, end frame
 //	each day     header, the rows of that day, end frame
 //
 // Tables and rows are compressed into frames of bounded size. An end frame holds the counts and the

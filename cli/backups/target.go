@@ -50,13 +50,13 @@ func (r *restoreState) checkTarget(ctx context.Context, q *sql.CreateDatabase) (
 		return true, err
 	}
 	// Timestamps are integers, so a different precision would change their meaning.
-	if _, has, _ := strings.Cut(shown.Text(0, 1), " PRECISION '"); !strings.HasPrefix(has, q.Options.Precision.String()) {
-		return true, fmt.Errorf("database %s has precision %.2s, but the backup has %s: use --as to restore under another name", q.Name, has, q.Options.Precision)
+	if _, precision, _ := strings.Cut(shown.Text(0, 1), " PRECISION '"); !strings.HasPrefix(precision, q.Options.Precision.String()) {
+		return true, fmt.Errorf("database %s has precision %.2s, but the backup has %s: use --as to restore under another name", q.Name, precision, q.Options.Precision)
 	}
 	return true, nil
 }
 
-// checkPipes refuses to create a database that a pipe would ship or fill. Restored rows, tags
+// checkPipes refuses to create a database that a pipe would replicate from or to. Restored rows, tags
 // and columns are new writes, so they would win over the newer data of the other cluster.
 func (r *restoreState) checkPipes(ctx context.Context, q *sql.CreateDatabase) error {
 	if q.NoReplicate {
@@ -69,6 +69,7 @@ func (r *restoreState) checkPipes(ctx context.Context, q *sql.CreateDatabase) er
 	const nameColumn, databasesColumn = 0, 5
 	for row := range pipes.Data {
 		databases := strings.Split(pipes.Text(row, databasesColumn), ",")
+		// "*" stands for all databases except log and audit.
 		if slices.Contains(databases, q.Name) || databases[0] == "*" && q.Name != "log" && q.Name != "audit" {
 			return fmt.Errorf(pipedAdvice, q.Name, pipes.Text(row, nameColumn), q)
 		}
@@ -101,7 +102,7 @@ If neither cluster has it, repeat this restore with --merge. To read the backup 
 // codeFewDnodes is the server's error code for a database with more replicas than there are hosts.
 const codeFewDnodes = 0x0334
 
-// create creates a database, unless it exists and the restore may use it.
+// create creates a database, unless it exists and the restore may use it. It modifies q.
 func (r *restoreState) create(ctx context.Context, q *sql.CreateDatabase) error {
 	if found, err := r.checkTarget(ctx, q); found || err != nil {
 		return err

@@ -46,21 +46,21 @@ func (m *Machine) isSettled(g *group) bool {
 	return true
 }
 
-// skipsTick reports whether g may skip the current tick. position is its index among this host's
-// groups, which spreads the heartbeats of idle groups over the ticks.
-func (m *Machine) skipsTick(g *group, position int) bool {
+// trySkipTick decides whether g skips the current tick, and records that. position is its index
+// among this host's groups, which spreads the heartbeats of idle groups over the ticks.
+func (m *Machine) trySkipTick(g *group, position int) bool {
 	if !m.sites.ShareHeartbeats || g.id == id.Mnode {
 		return false
 	}
 	if !g.leading() {
-		return m.followerSkipsTick(g)
+		return m.trySkipFollowerTick(g)
 	}
 	due := (m.ticks+position)%idleTicks == 0 || m.now-g.idle.tickedAt >= idleTicks*m.conf.Tick
 	if g.idle.settled && m.borrowResponses(g) && !g.dirty && !due {
 		return true
 	}
 	g.idle.tickedAt, g.idle.tickedCommit = m.now, g.commit()
-	if g.idle.settled { // otherwise a replica may not answer
+	if g.idle.settled { // only a group whose replicas answer can stand in for others
 		for _, mem := range g.conf.ordered {
 			m.peer(mem.UUID).probedTick = m.ticks
 		}
@@ -68,17 +68,17 @@ func (m *Machine) skipsTick(g *group, position int) bool {
 	return false
 }
 
-// followerSkipsTick reports whether a follower is still waiting for an idle leader's next heartbeat.
+// trySkipFollowerTick reports whether a follower is still waiting for an idle leader's next heartbeat.
 // If the leader's whole host has been silent for the election timeout, it makes up for the ticks that
 // it skipped during that silence.
-func (m *Machine) followerSkipsTick(g *group) bool {
+func (m *Machine) trySkipFollowerTick(g *group) bool {
 	s := &g.idle
 	if g.leader == 0 {
 		s.skipsLeft, s.owed = 0, 0
 		return false
 	}
 	silence := m.ticks - m.peer(g.conf.members[g.leader].UUID).heartbeatTick
-	if silence == 1 {
+	if silence == 1 { // a heartbeat has arrived since the previous tick
 		s.owed = 0
 	}
 	if s.skipsLeft > 0 {

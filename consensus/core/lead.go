@@ -17,7 +17,7 @@ import (
 // respond and how much of the log they have, engages or releases the arbitrator accordingly
 // (engagement.go), allows compaction and ends joint configurations. A half is the incoming or the
 // outgoing voters of a configuration. A feed is a message with log positions for the arbitrator.
-// "The library" is go.etcd.io/raft. Rules such as R15 are in docs/internals/quorum.md.
+// Rules such as R15 are in docs/internals/quorum.md.
 
 // lead runs whenever a leader may have made progress. It refreshes the members' progress, updates
 // the arbitrator's state, sends feeds and ends joint changes.

@@ -234,7 +234,7 @@ func (m *Machine) tick() {
 			continue
 		}
 		m.guard(g, func() {
-			if !m.skipsTick(g, i) {
+			if !m.trySkipTick(g, i) {
 				m.tickGroup(g)
 			}
 			m.preferLeader(g)

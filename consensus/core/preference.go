@@ -16,7 +16,8 @@ import (
 //
 // Invariants, numbered as in docs/internals/sites.md:
 //
-//   - S4: a rank never moves leadership to a replica that lacks entries.
+//   - S4: a rank never moves leadership to a replica that lacks entries. The target must be nearly
+//     current (keepsUp), and the Raft library sends it the rest before the transfer.
 //   - S6: a flapping link moves leadership at most once per quiet period.
 
 // noWaitWindow is how long after a change of rank a group may move without a quiet period.
@@ -31,7 +32,8 @@ func (m *Machine) transfersPerTick() int { return max(4, len(m.groups)/128+1) }
 
 // preferLeader runs on each tick, and transfers leadership of g to a host with a lower rank. Such a
 // host must have been in sync for a whole quiet period, so a flapping link does not move leaders
-// back and forth (S6).
+// back and forth (S6). After a change of rank, the first transfer does not wait (noWaitUntil), and the
+// same leader may repeat it if it fails (retryUntil).
 func (m *Machine) preferLeader(g *group) {
 	if !m.sites.ranked || !g.ready() {
 		return

@@ -72,7 +72,7 @@ func keysOf(c *Config) []key {
 		{name: "keep", field: &c.KeepDays, defaultValue: "3650", min: 1, max: 365_000, shared: true,
 			doc: "retention in days for a database created without KEEP"},
 		{name: "numOfMnodes", field: &c.NumOfMnodes, defaultValue: "3", min: 1, max: 3, shared: true,
-			doc: "maximum number of metadata replicas; limited by the number of hosts"},
+			doc: "maximum number of metadata replicas; limited by the number of hosts, and rounded up to an even number with two sites"},
 		{name: "offlineThreshold", field: &c.OfflineThreshold, defaultValue: "864000", unit: time.Second, min: 5, max: maxOffline, shared: true,
 			doc: "a host that is offline for longer is dropped and its replicas are rebuilt on other hosts"},
 		{name: "labels", field: &c.Labels, kind: kindLabels,

@@ -57,8 +57,8 @@ func (p Placement) Outside(d Dnode) bool { return p.Primary != "" && d.Labels.Si
 // LeaderRank orders the hosts by how much they should lead. Leaders move to the lowest rank:
 //
 //	0  a voter
-//	1  a follower, other than below
-//	2  a follower outside the primary site
+//	1  a follower in the primary site, or in a cluster without one
+//	2  a host outside the primary site
 //	3  a host that is drained, being dropped or a learner
 //
 // All ranks are zero in a cluster without a Placement.
@@ -125,15 +125,16 @@ func (v *View) UnevenAcrossSites(g Group) bool {
 		return true
 	case g.IsMoving():
 		return !v.halves(sites, g.Move.Hosts)
-	case g.ID == id.Mnode:
+	case g.ID == id.Mnode: // it has no REPLICA option, and the planner keeps it even
 		return false
 	}
+	// Once enough members are joining, the staying members are the future voters.
 	desired := v.DesiredReplicas(g)
 	return desired%2 == 1 || len(staying) == desired && !v.halves(sites, staying)
 }
 
-// EvenAcrossSites reports whether the cluster has two sites, and each has half of hosts.
-func (v *View) EvenAcrossSites(hosts []id.Host) bool {
+// HostsSplitEvenly reports whether the cluster has two sites, and each has half of hosts.
+func (v *View) HostsSplitEvenly(hosts []id.Host) bool {
 	sites := v.Sites()
 	return len(sites) == 2 && v.halves(sites, hosts)
 }

@@ -90,7 +90,7 @@ func (p *planner) keepsSite(g meta.Group, m meta.Member) bool {
 // sites, and the next voters are not.
 func (p *planner) unbalancesSites(current, next []meta.Member) bool {
 	return !slices.ContainsFunc(current, p.view.MustLeave) &&
-		p.view.EvenAcrossSites(meta.HostsOf(current)) && !p.view.EvenAcrossSites(meta.HostsOf(next))
+		p.view.HostsSplitEvenly(meta.HostsOf(current)) && !p.view.HostsSplitEvenly(meta.HostsOf(next))
 }
 
 // awaitSite adds the task of a change that waits because it would vacate site.

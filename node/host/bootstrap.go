@@ -23,14 +23,14 @@ import (
 
 // This file creates a new cluster, on the host whose setting firstEp is its own endpoint. An empty
 // data directory may also mean a lost disk, and a second cluster would then split the data. So the
-// host first asks secondEp, and then the arbitrator. The first matching row decides:
+// host first asks the host named by secondEp, and then the arbitrator. The first matching row decides:
 //
 //	secondEp is in a cluster                                join that cluster
 //	--new-cluster is set                                    bootstrap
 //	secondEp also wants to bootstrap                        wait
 //	no arbitrator, or it does not know this endpoint        bootstrap
-//	the endpoint's host still runs (at another site)        bootstrap
-//	that host is silent, or the arbitrator is unreachable   wait: this host may have lost its disk
+//	another running machine uses the same address           bootstrap
+//	otherwise, or if the arbitrator is unreachable          wait: this host may have lost its disk
 //
 // Invariant: the arbitrator can block a bootstrap, but never makes this host join a cluster, because
 // any machine may have registered the endpoint there.

@@ -28,7 +28,9 @@ import (
 
 // This file defines the Engine, of which a host has one, and the path that every statement takes:
 // Run admits it (reserve.go), parses it, authorizes it, dispatches it by type (run) and writes its
-// audit record. The Engine has no lock of its own. Each mutable field synchronizes itself, and the
+// audit record, unless it was not admitted.
+//
+// The Engine has no lock of its own. Each mutable field synchronizes itself, and the
 // state of a statement is not shared with other statements. Handlers lists the entry points for
 // requests from other hosts.
 

@@ -96,7 +96,7 @@ type SiteRow struct {
 // Sites returns a row for each site that can hold voters, sorted by name.
 func (o Overview) Sites() []SiteRow {
 	var rows []SiteRow
-	masters, arbitratorLeft := o.Masters(), o.arbitratorVotes()
+	masters, arbitratorAvailable := o.Masters(), o.arbitratorVotes()
 	for _, name := range o.View.Sites() {
 		row := SiteRow{Name: name}
 		for _, d := range o.View.CurrentDnodes() {
@@ -109,7 +109,7 @@ func (o Overview) Sites() []SiteRow {
 			return slices.Contains(row.Dnodes, d.ID) && !d.Learner && d.Status != DnodeOffline
 		})
 		row.Stops = o.alarmObjects(func(g GroupRow) bool {
-			return g.Status == meta.Formed && (!g.hasLeader() || !o.survives(g, arbitratorLeft, row.Dnodes...))
+			return g.Status == meta.Formed && (!g.hasLeader() || !o.survives(g, arbitratorAvailable, row.Dnodes...))
 		})
 		row.Blocks = o.BlockedWithout(row.Dnodes...)
 		rows = append(rows, row)

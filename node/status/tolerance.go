@@ -51,20 +51,20 @@ func (o Overview) arbitratorVotes() bool {
 }
 
 func (o Overview) loss(lost id.Host) Loss {
-	arbitratorLeft := lost != 0 && o.arbitratorVotes()
-	stops := func(g GroupRow) bool { return g.hasLeader() && !o.survives(g, arbitratorLeft, lost) }
+	arbitratorAvailable := lost != 0 && o.arbitratorVotes()
+	stops := func(g GroupRow) bool { return g.hasLeader() && !o.survives(g, arbitratorAvailable, lost) }
 	return Loss{Dnode: lost, Stops: o.alarmObjects(stops)}
 }
 
 // survives reports whether a group that has a leader now would have one after losing some hosts.
 // That needs a majority of voters, including a replica with all acknowledged entries. While the
 // arbitrator is engaged (it stands in for a follower), only the leader is sure to have them. The
-// arbitrator's vote counts only if arbitratorLeft is set and such a replica can reach it.
+// arbitrator's vote counts only if arbitratorAvailable is set and such a replica can reach it.
 //
 // For example, two hosts in sync and an arbitrator survive the loss of any one of the three. While
 // the follower is catching up, they do not survive the loss of the leader: two of three votes
 // remain, but no replica that could be elected.
-func (o Overview) survives(g GroupRow, arbitratorLeft bool, lost ...id.Host) bool {
+func (o Overview) survives(g GroupRow, arbitratorAvailable bool, lost ...id.Host) bool {
 	group, _ := o.View.Group(g.Group)
 	var voters, votesLeft int
 	var hasCandidate, candidateReachesArbitrator bool // a candidate has all acknowledged entries
@@ -88,7 +88,7 @@ func (o Overview) survives(g GroupRow, arbitratorLeft bool, lost ...id.Host) boo
 	}
 	if hasWitness {
 		voters++
-		if arbitratorLeft && candidateReachesArbitrator && g.Refusal == 0 {
+		if arbitratorAvailable && candidateReachesArbitrator && g.Refusal == 0 {
 			votesLeft++
 		}
 	}
