@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -97,7 +98,7 @@ func (h *Host) Forward(ctx context.Context, g id.Group, method string, body []by
 			}
 			reply, err := h.try(ctx, target, g, method, body)
 			if err == nil {
-				h.inflight.leaders.set(g, target)
+				h.inflight.SetLeader(g, target)
 				return reply, nil
 			}
 			if ctx.Err() != nil || outcome.BlockedTooLong(ctx, err) {
@@ -137,12 +138,9 @@ func (h *Host) try(ctx context.Context, target id.UUID, g id.Group, method strin
 		return fn(ctx, target, g, body)
 	}
 	tried, cancel := context.WithTimeout(ctx, attemptTimeout)
-	x := &call{group: g, target: target, began: time.Now(), cancel: cancel}
-	h.inflight.add(x)
-	defer func() {
-		h.inflight.remove(x)
-		cancel()
-	}()
+	defer cancel()
+	done := h.inflight.Add(g, target, cancel)
+	defer done()
 	req := binary.LittleEndian.AppendUint32(make([]byte, 0, 4+len(body)), uint32(g))
 	reply, err := h.net.Call(tried, target, callPrefix+method, append(req, body...))
 	switch {
@@ -160,7 +158,7 @@ type leaderSearch struct {
 	group       id.Group
 	hint        id.UUID // the leader named by the last NotLeaderError
 	triedCached id.UUID // the cached leader that has already been tried
-	attempts    int     // number of round-robin attempts
+	attempts    int     // position of the round robin
 	mayHaveRun  bool    // an attempt had an unknown outcome
 	last        error   // of the last attempt that could be retried
 }
@@ -208,13 +206,16 @@ func (s *leaderSearch) next() (id.UUID, bool) {
 	if s, ok := s.h.groups.Status(s.group); ok && !s.Leader.IsZero() {
 		return s.Leader, true
 	}
-	if u := s.h.inflight.leaders.get(s.group); !u.IsZero() && u != s.triedCached {
+	if u := s.h.inflight.Leader(s.group); !u.IsZero() && u != s.triedCached && !s.h.inflight.Avoids(u) {
 		s.triedCached = u
 		return u, true
 	}
 	members := s.members()
 	if len(members) == 0 {
 		return id.UUID{}, false
+	}
+	if s.attempts == 0 { // begin with a member that is not suspected of being frozen
+		s.attempts = max(0, slices.IndexFunc(members, func(u id.UUID) bool { return !s.h.inflight.Avoids(u) }))
 	}
 	u := members[s.attempts%len(members)]
 	s.attempts++

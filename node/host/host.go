@@ -20,6 +20,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
+	"github.com/tarbitrator/tarbitrator/node/host/inflight"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
@@ -153,7 +154,7 @@ type Spec struct {
 //	locateHosts                   finds hosts that have moved       memberEndPoints
 //	watchForeignHosts             polls firstEp and secondEp        foreignHosts, seeds
 //	probeDisconnected             finds why a dnode is offline      probed
-//	findLeaders, inflight.watch   cancel calls to former leaders    inflight, as do the calls themselves
+//	findLeaders, watchLeaders     cancel calls to former leaders    inflight, as do the calls themselves
 //	finishBootstrap               proposes the first command        record, as does reconcileLoop
 //	fetchView                     replaces a missing View           view
 //
@@ -191,7 +192,7 @@ type Host struct {
 	// Request forwarding.
 	sequence atomic.Uint64 // numbers this host's requests to the mnode
 	handlers handlers
-	inflight inflightCalls
+	inflight inflight.Tracker
 
 	workers       *errgroup.Group // set by Run, which waits for them
 	wakeReconcile loop.Waker
@@ -219,7 +220,6 @@ func New(cfg Config, rec *record.Record, net Net, groups Groups, open func(Spec)
 	h.meters.Store(new(map[id.Group]meter))
 	h.readiness.step(func(Readiness) Readiness { return h.initialReadiness() })
 	h.handlers.init()
-	h.inflight.init()
 	h.registerCalls()
 	return h, nil
 }
@@ -256,7 +256,7 @@ func (h *Host) serve(ctx context.Context) error {
 		h.locateHosts,
 		h.watchForeignHosts,
 		h.probeDisconnected,
-		func(ctx context.Context) error { return h.inflight.watch(ctx, h.groups) },
+		h.watchLeaders,
 	}
 	if h.record.Identity().Bootstrapping {
 		workers = append(workers, h.finishBootstrap)

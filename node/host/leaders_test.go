@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
@@ -13,7 +14,8 @@ import (
 func TestForwardWithoutAReplica(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tc, a, b := startPair(t)
-		g := createDemo(t, a, 1).Groups[0]
+		groups := createDemo(t, a, 3).Groups
+		g := groups[0]
 		c := tc.addHost("c:6030", 3)
 		c.start()
 		if _, err := a.CreateDnode(t.Context(), c.addr, ""); err != nil {
@@ -24,6 +26,7 @@ func TestForwardWithoutAReplica(t *testing.T) {
 			return len(g.DataMembers()) == 3
 		})
 		write(t, c, g, "warm")
+		write(t, c, groups[1], "warm") // the leader of the third group is not cached
 		var swallowed atomic.Int32
 		a.Host.Handle("toy.write", func(ctx context.Context, _ id.UUID, _ id.Group, _ []byte) ([]byte, error) {
 			swallowed.Add(1)
@@ -45,6 +48,12 @@ func TestForwardWithoutAReplica(t *testing.T) {
 		}
 		if write(t, c, g, "next"); swallowed.Load() != 1 {
 			t.Errorf("the former leader was asked %d times, want once", swallowed.Load())
+		}
+		for _, other := range groups[1:] {
+			tc.waitFor("the other replica leads", func() bool { s, _ := b.groups.Status(other); return s.Role == consensus.RoleMaster })
+			if write(t, c, other, "next"); swallowed.Load() != 1 {
+				t.Fatalf("the former leader was also asked for group %d", other)
+			}
 		}
 	})
 }
