@@ -25,15 +25,16 @@ import (
 
 // restoreState is the state of one call of Restore.
 type restoreState struct {
-	tool      *Tool
-	selection Selection
-	ready     map[string]bool                  // target databases known to exist, by their name in the cluster
-	created   map[string]bool                  // those of ready that this restore has created
-	failed    map[string]error                 // databases that could not be created, by their name in the backup
-	defined   map[sql.TableName]*backup.Stable // super tables known to exist in the cluster
-	vgroups   []backup.PartSummary             // restored vgroups
-	found     map[string]bool                  // names in Selection.Tables found so far
-	degrade   []*sql.Degrade                   // statements for setDegrade
+	tool         *Tool
+	selection    Selection
+	ready        map[string]bool                  // target databases known to exist, by their name in the cluster
+	created      map[string]bool                  // those of ready that this restore has created
+	failed       map[string]error                 // databases that could not be created, by their name in the backup
+	defined      map[sql.TableName]*backup.Stable // super tables known to exist in the cluster
+	vgroups      []backup.PartSummary             // restored vgroups
+	found        map[string]bool                  // names in Selection.Tables found so far
+	degrade      []*sql.Degrade                   // statements for setDegrade
+	lacksDegrade map[string]*sql.Degrade          // the same for existing databases, which are only printed
 
 	tables, rows uint64        // totals sent to the cluster
 	stored       atomic.Uint64 // the sent rows that the cluster stored; it skips those older than KEEP
@@ -58,7 +59,7 @@ func (t *Tool) Restore(ctx context.Context, from string, sel Selection) error {
 	}
 	defer in.close()
 	r := &restoreState{
-		tool: t, selection: sel, ready: map[string]bool{}, stables: map[string]backup.Stable{}, found: map[string]bool{},
+		tool: t, selection: sel, ready: map[string]bool{}, stables: map[string]backup.Stable{}, lacksDegrade: map[string]*sql.Degrade{}, found: map[string]bool{},
 		created: map[string]bool{}, defined: map[sql.TableName]*backup.Stable{}, failed: map[string]error{},
 	}
 	missingErr := func() error {

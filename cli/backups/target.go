@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -52,6 +53,10 @@ func (r *restoreState) checkTarget(ctx context.Context, q *sql.CreateDatabase) (
 	// Timestamps are integers, so a different precision would change their meaning.
 	if _, precision, _ := strings.Cut(shown.Text(0, 1), " PRECISION '"); !strings.HasPrefix(precision, q.Options.Precision.String()) {
 		return true, fmt.Errorf("database %s has precision %.2s, but the backup has %s: use --as to restore under another name", q.Name, precision, q.Options.Precision)
+	}
+	// An interrupted restore has not set DEGRADE, but an operator may also have removed it.
+	if q.DegradeAfter != 0 && !strings.Contains(shown.Text(0, 1), " DEGRADE ") {
+		r.lacksDegrade[q.Name] = &sql.Degrade{Database: q.Name, After: q.DegradeAfter}
 	}
 	return true, nil
 }
@@ -124,6 +129,9 @@ func (r *restoreState) create(ctx context.Context, q *sql.CreateDatabase) error 
 // setDegrade sets the option DEGRADE of the created databases. It runs last, because the option would
 // block a restore into one surviving site. A failure is only printed, because it loses no data.
 func (r *restoreState) setDegrade(ctx context.Context) {
+	for _, name := range slices.Sorted(maps.Keys(r.lacksDegrade)) {
+		r.tool.printf("The backup has the option DEGRADE, but the existing database does not. To set it, run %s", r.lacksDegrade[name])
+	}
 	for _, q := range r.degrade {
 		if _, err := r.tool.client.Exec(ctx, q.String()); err != nil {
 			r.tool.printf("The option DEGRADE was not restored: %v. To set it, run %s", err, q)

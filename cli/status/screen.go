@@ -47,12 +47,8 @@ func (p *page) printSummary(s *client.Status) {
 		"degraded": p.Paint.Bad("degraded") + ": " + degradedReason(s),
 		"none":     p.Paint.Bad("not available") + ": no master",
 	}[s.Service]
-	refused := refusals(s)
-	if len(refused) > 0 && s.Service == "degraded" {
-		service = p.Paint.Bad("degraded") + ": reads continue, but some writes are rejected"
-	}
 	p.Printf("service   %s\n", service)
-	for _, r := range refused {
+	for _, r := range refusals(s) {
 		p.Field("", r)
 	}
 	p.Printf("data      %s\n", p.safety(s))
@@ -117,6 +113,8 @@ func degradedReason(s *client.Status) string {
 	masters := "all databases have a master"
 	if slices.ContainsFunc(s.Databases, func(d client.Database) bool { return d.Led < d.Vgroups }) {
 		masters = "some groups have no master"
+	} else if len(refusals(s)) > 0 {
+		return "reads continue, but some writes are rejected"
 	}
 	switch len(offline) {
 	case 0:

@@ -219,3 +219,12 @@ func TestHostSelection(t *testing.T) {
 		})
 	}
 }
+
+func TestMissingMasterOutranksRejectedWrites(t *testing.T) {
+	s := healthyStatus()
+	s.Machines[0].Refuses = []string{"database plant"}
+	s.Databases[1].Led--
+	if got := degradedReason(s); !strings.Contains(got, "no master") {
+		t.Errorf("got %q, want the missing master", got)
+	}
+}

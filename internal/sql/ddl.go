@@ -33,13 +33,10 @@ func (p *parser) create() Statement {
 	case p.accept("database"):
 		s := &CreateDatabase{IfNotExists: p.accept("if", "not", "exists")}
 		s.Name = p.ident(MaxDatabaseName)
-		s.Given = p.settings()
-		if p.accept("degrade") {
-			s.DegradeAfter = p.degrade(s.Name).After
+		s.Given = p.settings(nil)
+		for p.databaseClause(s) {
+			s.Given = p.settings(s.Given)
 		}
-		s.ReadOnly = p.accept("readonly") && p.uint(1) == 1
-		s.NoReplicate = p.accept("replicate") && p.uint(1) == 0
-		s.Restored = p.accept("restored")
 		s.Options = p.applySettings(DefaultOptions(), s.Given)
 		return s
 	case p.accept("stable"):
@@ -100,7 +97,7 @@ func (p *parser) alter() Statement {
 			return &SetSchemaOwner{Database: s.Name}
 		}
 		p.unsupported("ALTER DATABASE with ", ignoredDatabaseOptions)
-		if s.Given = p.settings(); len(s.Given) == 0 {
+		if s.Given = p.settings(nil); len(s.Given) == 0 {
 			p.unexpected()
 		}
 		for _, g := range s.Given {
@@ -467,4 +464,22 @@ func TableNames(parsed Statement) (names []*TableName) {
 		}
 	}
 	return names
+}
+
+// databaseClause parses one option of CREATE DATABASE that is not a Setting, and reports whether
+// there was one.
+func (p *parser) databaseClause(s *CreateDatabase) bool {
+	switch {
+	case p.accept("degrade"):
+		s.DegradeAfter = p.degrade(s.Name).After
+	case p.accept("readonly"):
+		s.ReadOnly = p.uint(1) == 1
+	case p.accept("replicate"):
+		s.NoReplicate = p.uint(1) == 0
+	case p.accept("restored"):
+		s.Restored = true
+	default:
+		return false
+	}
+	return true
 }

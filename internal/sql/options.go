@@ -146,10 +146,8 @@ func DefaultOptions() (d DatabaseOptions) {
 	return d
 }
 
-// settings parses a list of database options. Each option may appear at most once.
-func (p *parser) settings() []Setting {
-	var given []Setting
-	seen := map[*option]bool{}
+// settings parses a list of database options, and appends them to given. Each may appear at most once.
+func (p *parser) settings(given []Setting) []Setting {
 	for p.tok.kind == word && !p.is("degrade") && !p.is("readonly") && !p.is("replicate") && !p.is("restored") {
 		if p.skipDatabaseOption() {
 			continue
@@ -166,11 +164,10 @@ func (p *parser) settings() []Setting {
 			p.unexpected()
 			return nil
 		}
-		if seen[o] {
+		if slices.ContainsFunc(given, func(s Setting) bool { return s.Option == o.name() }) {
 			p.fail(errorf(CodeDatabaseOpt, "Invalid database option: %s appears twice", o.name()))
 			return nil
 		}
-		seen[o] = true
 		p.advance()
 		given = append(given, p.setting(o, written))
 	}

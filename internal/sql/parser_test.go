@@ -311,3 +311,13 @@ func TestOptionAcceptsOnlyOneChoice(t *testing.T) {
 		}
 	}
 }
+
+func TestDatabaseOptionsInAnyOrder(t *testing.T) {
+	got, err := Parse("CREATE DATABASE d REPLICATE 0 DEGRADE NEVER REPLICA 2")
+	if want := "CREATE DATABASE d REPLICA 2 DEGRADE NEVER REPLICATE 0"; err != nil || got.String() != want {
+		t.Errorf("got %v and error %v, want %s", got, err, want)
+	}
+	if _, err := Parse("CREATE DATABASE d REPLICA 1 DEGRADE NEVER REPLICA 2"); err == nil {
+		t.Error("REPLICA was accepted twice")
+	}
+}

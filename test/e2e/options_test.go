@@ -30,5 +30,9 @@ func TestDatabaseOptionsSurviveShowCreateAndRestore(t *testing.T) {
 	if out := mustRunTnode(t, "restore", "-h", a.HTTP, "--as", "f", "--replica", "1", dir); !strings.Contains(out, "ALTER DATABASE f DEGRADE NEVER") {
 		t.Errorf("a restore with one replica does not report the loss of DEGRADE:\n%s", out)
 	}
+	query(t, c, "ALTER DATABASE e DEGRADE DEFAULT") // as after an interrupted restore
+	if out := mustRunTnode(t, "restore", "-h", a.HTTP, "--as", "e", "--merge", dir); !strings.Contains(out, "ALTER DATABASE e DEGRADE NEVER") {
+		t.Errorf("a resumed restore does not report the loss of DEGRADE:\n%s", out)
+	}
 	checkRejected(t, c, "CREATE DATABASE g REPLICA 1 DEGRADE 15s", 0x03B7, "REPLICA 2")
 }
