@@ -46,13 +46,11 @@ func TestForwardWithoutAReplica(t *testing.T) {
 		if err := <-done; err != nil || time.Since(elected) > 2*slowCallThreshold {
 			t.Errorf("%v after the election the write ends with %v", time.Since(elected), err)
 		}
-		if write(t, c, g, "next"); swallowed.Load() != 1 {
-			t.Errorf("the former leader was asked %d times, want once", swallowed.Load())
-		}
-		for _, other := range groups[1:] {
-			tc.waitFor("the other replica leads", func() bool { s, _ := b.groups.Status(other); return s.Role == consensus.RoleMaster })
-			if write(t, c, other, "next"); swallowed.Load() != 1 {
-				t.Fatalf("the former leader was also asked for group %d", other)
+		for _, next := range groups {
+			tc.waitFor("the other replica leads", func() bool { s, _ := b.groups.Status(next); return s.Role == consensus.RoleMaster })
+			// The helper write would replace the frozen handler.
+			if _, err := c.Forward(t.Context(), next, "toy.write", []byte("next")); err != nil || swallowed.Load() != 1 {
+				t.Fatalf("group %d: the former leader was asked %d times, want once (error %v)", next, swallowed.Load(), err)
 			}
 		}
 	})
