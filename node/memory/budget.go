@@ -31,8 +31,8 @@ import (
 //
 // Every wait is bounded. A statement is stalled if it is waiting for memory, or if its client has
 // stopped reading the result. When a request has waited for stallTimeout, the largest stalled
-// statement is aborted. A statement that makes progress, or has no abort function, is never
-// aborted.
+// statement is aborted, unless results that clients are reading will release more than all stalled
+// statements hold. A statement that makes progress, or has no abort function, is never aborted.
 //
 // A sixteenth of the total is headroom, which keeps one account from delaying the others.
 //
@@ -70,8 +70,8 @@ type Share struct {
 	held     int64
 	aborted  bool
 	waiters  int       // number of its goroutines that are waiting for memory
-	ready    bool      // the result is ready and only remains to be sent
-	lastRead time.Time // when the client last read part of the result
+	ready    bool      // the client has begun to read the result
+	lastRead time.Time // when the client last read part of the result; zero while the host computes
 }
 
 // request is a queued request for memory.
@@ -176,14 +176,16 @@ func (b *Budget) wait(ctx context.Context, w *request, queue *list.List, elem *l
 }
 
 // abortStalled aborts the stalled query that holds the most memory. It does nothing if a query was
-// aborted recently and may still release memory, if b.largeQuery is not blocked, or if
-// waitForReaders is set and a client is reading a result. It returns an error if the victim is caller.
+// aborted recently and may still release memory, if b.largeQuery is not stalled, or if clients are
+// reading results that hold more than the stalled queries. With waitForReaders, any such result is
+// enough. It returns an error if the victim is caller.
 func (b *Budget) abortStalled(caller *Share, waitForReaders bool) error {
 	b.mu.Lock()
-	largest, anyReading := b.largestStalledLocked()
+	largest, stalledBytes, readingBytes := b.largestStalledLocked()
 	abortedRecently := time.Since(b.lastAbort) < stallTimeout
-	largeQueryRuns := b.largeQuery != nil && b.largeQuery.waiters == 0
-	if abortedRecently || largeQueryRuns || waitForReaders && anyReading || largest == nil {
+	largeQueryRuns := b.largeQuery != nil && !b.largeQuery.stalledLocked()
+	readersWillRelease := readingBytes > stalledBytes || waitForReaders && readingBytes > 0
+	if abortedRecently || largeQueryRuns || readersWillRelease || largest == nil {
 		b.mu.Unlock()
 		return nil
 	}
@@ -196,18 +198,27 @@ func (b *Budget) abortStalled(caller *Share, waitForReaders bool) error {
 	return nil
 }
 
-// largestStalledLocked returns the stalled query that holds the most memory, or nil, and whether any
-// client is reading a result.
-func (b *Budget) largestStalledLocked() (largest *Share, anyReading bool) {
+// largestStalledLocked returns the stalled query that holds the most memory, or nil. It also returns
+// the memory of all stalled queries, and of the results that clients are reading.
+func (b *Budget) largestStalledLocked() (largest *Share, stalledBytes, readingBytes int64) {
 	for s := range b.shares {
-		slow := time.Since(s.lastRead) >= stallTimeout
-		anyReading = anyReading || s.ready && !slow
-		stalled := s.waiters > 0 || s.ready && slow
-		if !s.aborted && stalled && (largest == nil || s.held > largest.held) {
-			largest = s
+		switch {
+		case s.aborted:
+		case s.stalledLocked():
+			stalledBytes += s.held
+			if largest == nil || s.held > largest.held {
+				largest = s
+			}
+		case s.ready:
+			readingBytes += s.held
 		}
 	}
-	return largest, anyReading
+	return largest, stalledBytes, readingBytes
+}
+
+// stalledLocked reports whether s waits for memory, or has waited for its client for stallTimeout.
+func (s *Share) stalledLocked() bool {
+	return s.waiters > 0 || !s.lastRead.IsZero() && time.Since(s.lastRead) >= stallTimeout
 }
 
 // isSmallAccountLocked reports whether the account of s holds little, even with want more bytes.
@@ -274,6 +285,14 @@ func (s *Share) MarkResultRead() {
 	defer b.mu.Unlock()
 	s.ready, s.lastRead = true, time.Now()
 	b.releaseLargeSlotLocked(s)
+}
+
+// MarkComputing records that the client is waiting for the host. The time until the next
+// MarkResultRead does not count as a stall of the client.
+func (s *Share) MarkComputing() {
+	s.budget.mu.Lock()
+	defer s.budget.mu.Unlock()
+	s.lastRead = time.Time{}
 }
 
 // releaseLargeSlotLocked releases the large-query slot if s holds it.

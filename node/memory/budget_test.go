@@ -230,3 +230,26 @@ func TestAccountLeavesHeadroom(t *testing.T) {
 		t.Errorf("the only statement of an account: %v", err)
 	}
 }
+
+// A result is not aborted because the host is slow to produce it. Nor is a small result with a slow
+// client aborted while a larger one is about to release its memory.
+func TestSlowHostAbortsNoResult(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := New(100)
+		begin := func(n int64) *Share {
+			s, err := b.Begin(t.Context(), fmt.Sprint("account ", n), n, func(error) { t.Errorf("the result of %d bytes was aborted", n) })
+			if err != nil {
+				t.Fatal(err)
+			}
+			s.MarkResultRead()
+			return s
+		}
+		large, small := begin(80), begin(10)
+		defer small.Release()
+		large.MarkComputing()
+		time.AfterFunc(10*stallTimeout+time.Second, large.Release)
+		if _, err := b.Begin(t.Context(), "app", 50, nil); err != nil {
+			t.Error(err)
+		}
+	})
+}

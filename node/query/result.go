@@ -41,7 +41,8 @@ func (r *Result) Next(ctx context.Context) (bool, error) {
 		return false, nil
 	}
 	r.Columns, r.Rows = nil, 0 // drop this page before building the next
-	r.work.Share.MarkResultRead()
+	r.work.Share.MarkComputing()
+	defer r.work.Share.MarkResultRead()
 	p, err := r.rest.next(ctx)
 	if err != nil || p == nil {
 		r.rest = nil
@@ -49,6 +50,14 @@ func (r *Result) Next(ctx context.Context) (bool, error) {
 	}
 	r.Columns, r.Rows = p.Columns, p.Rows
 	return true, nil
+}
+
+// MarkProgress records that the client is still reading the current page. A result without progress
+// may be aborted to free memory for other statements.
+func (r *Result) MarkProgress() {
+	if r.work != nil {
+		r.work.Share.MarkResultRead()
+	}
 }
 
 // OnEnd arranges for do to run if a result with reserved memory is closed, or is aborted to free

@@ -50,6 +50,7 @@ func (e *encoder) write(w http.ResponseWriter, r *http.Request, result *query.Re
 	to, finish, release := maybeCompress(w, r, result)
 	defer release()
 	flush := func(chunk []byte) ([]byte, error) {
+		result.MarkProgress()
 		_, err := to.Write(chunk)
 		return chunk[:0], err
 	}
