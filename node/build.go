@@ -152,6 +152,8 @@ func (n *Node) buildServices() error {
 		Throttle:   n.groups.Throttle,
 		Reserve:    n.reserveCatalog,
 		MaxWait:    c.MaxRetryWaitTime,
+		Timeout:    c.QueryTimeout,
+		SlowQuery:  c.SlowLogThreshold,
 		Zone:       c.Zone,
 		Boot:       n.host.Boot(),
 		Variables:  c.Variables(),

@@ -59,6 +59,9 @@ type Config struct {
 	ScrubInterval      time.Duration // interval between scrubs of all stored data, 0 to disable; default 1 day
 	MaxRetryWaitTime   time.Duration // how long a statement waits for a master; default 20 s
 
+	QueryTimeout     time.Duration // how long the cluster works on one query, 0 for no limit; default 15 min
+	SlowLogThreshold time.Duration // queries that take this long are logged, 0 to disable; default 10 s
+
 	ConflictFile string // receives replicated rows that lose a conflict to newer ones; default none
 
 	BackupMaxAge time.Duration // raises an alarm if a database's last backup is older; default 0, no alarm

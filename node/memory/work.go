@@ -2,14 +2,13 @@ package memory
 
 import (
 	"context"
-	"sync"
 )
 
 // This file ties a Share, the memory reserved by one statement, to the goroutines that use that
-// memory. The Budget may cancel a Work at any time, but the memory is released only by Close, after
-// those goroutines have ended.
+// memory. The Budget may cancel a Work at any time, but the memory is released only by Close, which the
+// owner calls after those goroutines have ended.
 
-// Work holds a query's memory and goroutines from its first read until its response has been
+// Work holds a query's memory from its first read until its response has been
 // written. It outlives the call that started the query. A write uses one if it needs more memory
 // than it was admitted with.
 type Work struct {
@@ -17,8 +16,6 @@ type Work struct {
 	// ctx is cancelled when the query is closed, or aborted to free memory for others.
 	ctx    context.Context //nolint:containedctx // it defines the lifetime of the work
 	cancel context.CancelCauseFunc
-	// running tracks the goroutine that prefetches the next page.
-	running sync.WaitGroup
 }
 
 // BeginWork is like Begin: it waits until it can reserve bytes for a statement of account. The
@@ -33,10 +30,9 @@ func (b *Budget) BeginWork(ctx context.Context, account string, bytes int64) (*W
 	return &Work{Share: share, ctx: life, cancel: end}, nil
 }
 
-// Close cancels the work, waits for its goroutines and releases its memory.
+// Close cancels the work and releases its memory.
 func (w *Work) Close() {
 	w.cancel(nil)
-	w.running.Wait()
 	w.Share.Release()
 }
 
@@ -58,8 +54,8 @@ func (w *Work) AbortCause(err error) error {
 	return err
 }
 
-// Go runs f in a goroutine that Close waits for. f must return when the work ends.
-func (w *Work) Go(f func()) { w.running.Go(f) }
+// Context returns the context that ends with the work, and a function that ends it early.
+func (w *Work) Context() (context.Context, context.CancelCauseFunc) { return w.ctx, w.cancel }
 
 // OnEnd arranges for f to run when the work is closed or aborted, like context.AfterFunc.
 func (w *Work) OnEnd(f func()) (stop func() bool) { return context.AfterFunc(w.ctx, f) }

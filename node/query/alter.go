@@ -61,7 +61,7 @@ func changePart(ctx context.Context, v *vnode.Vnode, table sql.TableName, r *rou
 	if err != nil {
 		return nil, err
 	}
-	src, err := sourceOf(v, &sql.Source{Table: table})
+	src, err := sourceOf(v, table.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -91,28 +91,28 @@ func wrongTableError(format string, args ...any) error {
 func alterOp(src *source, q *sql.AlterTable) (op.Op, error) {
 	switch {
 	case src.isSuperTable():
-	case src.stable != nil: // a child table
-		all := sql.AlterTable{Table: sql.TableName{Database: q.Table.Database, Name: src.stable.Name}, Stable: true, Alteration: q.Alteration}
-		return nil, wrongTableError("%s has the columns and tags of its super table. To change them for all its tables, run: %s", src.name, &all)
+	case src.Stable != nil: // a child table
+		all := sql.AlterTable{Table: sql.TableName{Database: q.Table.Database, Name: src.Stable.Name}, Stable: true, Alteration: q.Alteration}
+		return nil, wrongTableError("%s has the columns and tags of its super table. To change them for all its tables, run: %s", src.Name, &all)
 	case q.Tag:
-		return nil, wrongTableError("%s is not a super table and has no tags", src.name)
+		return nil, wrongTableError("%s is not a super table and has no tags", src.Name)
 	case q.Stable:
-		return nil, wrongTableError("%s is not a super table: use ALTER TABLE", src.name)
+		return nil, wrongTableError("%s is not a super table: use ALTER TABLE", src.Name)
 	}
-	return op.Alter{Name: src.name, Alteration: q.Alteration}, nil
+	return op.Alter{Name: src.Name, Alteration: q.Alteration}, nil
 }
 
 // setTagsOp returns the operation for a SET TAG, or an error if src is not a child table.
 func setTagsOp(src *source, q *sql.SetTags, m sql.TimeContext, p sql.Precision) (op.Op, error) {
-	if src.isSuperTable() || src.stable == nil {
-		return nil, wrongTableError("%s has no tag values: SET TAG applies only to a child table of a super table", src.name)
+	if src.isSuperTable() || src.Stable == nil {
+		return nil, wrongTableError("%s has no tag values: SET TAG applies only to a child table of a super table", src.Name)
 	}
-	values, err := m.TagValues(sql.Using{Table: q.Table, Tags: q.Tags, Values: q.Values}, src.tags(), p)
+	values, err := m.TagValues(sql.Using{Table: q.Table, Tags: q.Tags, Values: q.Values}, src.Schema.Tags(), p)
 	if err != nil {
 		return nil, err
 	}
-	op := op.SetTags{Table: src.name}
-	for i, tag := range src.tags() {
+	op := op.SetTags{Table: src.Name}
+	for i, tag := range src.Schema.Tags() {
 		if slices.Contains(q.Tags, tag.Name) {
 			op.Names, op.Tags = append(op.Names, tag.Name), append(op.Tags, values[i])
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	queryplan "github.com/tarbitrator/tarbitrator/node/query/plan"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -55,30 +56,24 @@ func compileDelete(ctx context.Context, src *source, q *sql.Delete, r *route.Req
 	if err := checkDeleteCondition(q.Where); err != nil {
 		return op.Delete{}, err
 	}
-	scope := newRowScope(src)
-	pl := &planner{expr.Compiler{Time: r.Time, Precision: p, Database: r.Database, Cancelled: cancelCheck(ctx), Scope: scope}}
-	if err := pl.checkBoolean(q.Where); err != nil {
-		return op.Delete{}, err
-	}
-	w, err := pl.compileWhere(scope, q.Where)
+	env := &expr.Env{Time: r.Time, Precision: p, Database: r.Database, Cancelled: cancelCheck(ctx)}
+	w, err := queryplan.Where(q.Where, env, &queryplan.Table{Name: q.Table, Schema: src.declaration()}, func(where sql.Expr, scope expr.Scope) error {
+		return checkBoolean(env, where, scope)
+	})
 	if err != nil {
 		return op.Delete{}, err
 	}
-	if len(w.rows) > 0 { // a condition that would have to be tested on each row
+	if w.Filter != nil { // a condition that would have to be tested on each row
 		return op.Delete{}, &sql.Error{Code: sql.CodeDeleteWhere, Text: fmt.Sprintf(
 			"DELETE takes one time range (%s with <, <=, =, >=, > or BETWEEN) and conditions on tags, joined by AND: "+
-				"find the timestamps with SELECT, and delete each range separately", src.schema.Time.Name)}
+				"find the timestamps with SELECT, and delete each range separately", src.Schema.Time.Name)}
 	}
-	op := op.Delete{Table: src.name, Stable: src.isSuperTable(), SchemaHash: src.schema.Hash(), Range: w.span}
-	if !w.matchesAllTables() {
-		op.Tables = w.matchesTable
-	}
-	return op, nil
+	return op.Delete{Table: src.Name, Stable: src.isSuperTable(), SchemaHash: src.Schema.Hash(), Range: w.Range, Tables: w.TablePredicate(src.Schema)}, nil
 }
 
 // checkBoolean refuses a DELETE condition unless it, and every operand of AND, OR and NOT in it,
 // is boolean. SELECT treats a nonzero number as true, so "hall = 3 OR 4" matches every table.
-func (pl *planner) checkBoolean(where sql.Expr) error {
+func checkBoolean(env *expr.Env, where sql.Expr, scope expr.Scope) error {
 	if where == nil {
 		return nil
 	}
@@ -91,11 +86,11 @@ func (pl *planner) checkBoolean(where sql.Expr) error {
 		if b, ok := e.(*sql.Binary); ok && expr.IsComparison(b.Op) || logicalOperands(e) != nil {
 			continue // always boolean; compiling each of them would take quadratic time
 		}
-		o, err := pl.Compile(e)
+		o, err := env.Compile(e, scope)
 		if err != nil {
 			return err
 		}
-		if o.Coerce(sql.TypeBool).Column.Type != sql.TypeBool {
+		if o.Column.Type != sql.TypeBool && o.Column.Type != sql.TypeJSON { // only a JSON true counts as true
 			return &sql.Error{Code: sql.CodeDeleteWhere, Text: "DELETE: " + sql.Brief(e) +
 				" is not a boolean condition: write a comparison on each side of AND and OR, or use IN (a, b)"}
 		}
@@ -194,7 +189,7 @@ func (e *Engine) deleteOpForDefinition(ctx context.Context, v *vnode.Vnode, req 
 	if err := v.Read(ctx); err != nil {
 		return nil, err
 	}
-	src, err := sourceOf(v, &sql.Source{Table: q.Table})
+	src, err := sourceOf(v, q.Table.Name)
 	if err != nil {
 		return nil, err
 	}

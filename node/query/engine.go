@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"maps"
 	"runtime"
+	"sync"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
@@ -39,6 +40,10 @@ import (
 type Cluster interface {
 	route.Cluster
 
+	// Self identifies this host.
+	Self() id.UUID
+	// Ask calls a method once on another host.
+	Ask(ctx context.Context, target id.UUID, g id.Group, method string, body []byte) ([]byte, error)
 	// Overview returns the last known state of the cluster without blocking.
 	Overview() status.Overview
 	// Failovers returns the leader changes, newest first, without blocking.
@@ -66,6 +71,11 @@ type Config struct {
 	Zone    *time.Location // for time literals without a zone (timezone); default time.Local
 	Boot    uint64         // id of this process, the first half of a statement id (R46 in docs/internals/quorum.md)
 	Memory  int64          // memory budget of all statements in bytes (statementMemory); default 1 GiB
+	// Timeout ends a query (queryTimeout), and SlowQuery logs it (slowLogThreshold). Zero disables each.
+	Timeout, SlowQuery time.Duration
+	// PageBytes and PageDuration bound one page from a vgroup. Tests lower them; default 4 MiB and 1 s.
+	PageBytes    int
+	PageDuration time.Duration
 	// DatabaseDefaults apply to a CREATE DATABASE that does not give these options.
 	DatabaseDefaults []sql.Setting
 	// DropGrace is how long a dropped database or table can be undropped. Default: zero.
@@ -104,6 +114,7 @@ type Engine struct {
 	describing *memory.Gate // statements that build the definition of a table, up to 2 MiB each
 	compiling  *memory.Gate // compilations of queries that need no grant; one for each core
 
+	queries     *queryRegistry
 	deletePlans deletePlanCache
 }
 
@@ -115,12 +126,15 @@ func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 		config.GraceClock = func() (time.Duration, time.Time) { return 0, time.Now() }
 	}
 	config.Memory = cmp.Or(config.Memory, 1<<30)
+	config.PageBytes = cmp.Or(config.PageBytes, route.MaxPageBytes)
+	config.PageDuration = cmp.Or(config.PageDuration, maxPageDuration)
 	router := route.New(cluster, config.Zone, config.Boot)
 	e := &Engine{
 		config: config, cluster: cluster, log: log, router: router, access: access.New(cluster, router, config.MaxWait, log),
 		memory: memory.New(config.Memory), statements: memory.NewGate(config.Memory / 2), hashing: memory.NewGate(2),
 		describing: memory.NewGate(64), compiling: memory.NewGate(int64(max(2, runtime.GOMAXPROCS(0)))),
 	}
+	e.queries = &queryRegistry{config: &e.config, log: log, queries: map[uint64]*runningQuery{}}
 	e.writer = ingest.New(ingest.Config{Cluster: cluster, Router: router, Access: e.access, Memory: e.memory, Statements: e.statements, MaxWait: config.MaxWait})
 	limits := backup.Config{MaxWait: config.MaxWait, Memory: e.memory, MaxFrameBytes: config.Memory / 2, Throttle: config.Throttle}
 	e.backups = backup.New(limits, cluster, router, e.access, log)
@@ -148,6 +162,8 @@ func (e *Engine) Handlers() map[string]host.Handler {
 			r.Group, r.Time.Zone = g, e.router.SenderZone(r.Time.Zone)
 			return e.runForwardedPart(ctx, r)
 		}),
+		route.MethodPage:       route.PartHandler(e.handlePage),
+		methodQueries:          route.PartHandler(e.queries.handle),
 		ingest.MethodInsert:    route.PartHandler(e.writer.HandleInsert),
 		host.MethodDefine:      route.PartHandler(e.handleDefine),
 		route.MethodSuperTable: route.PartHandler(e.router.HandleSuperTable),
@@ -164,12 +180,13 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 		return nil, &sql.Error{Code: sql.CodeIdentifier, Text: fmt.Sprintf(
 			"Invalid identifier name: the default database has %d bytes, at most %d", len(s.Database), sql.MaxDatabaseName)}
 	}
-	waitCtx, cancel := context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaitTimeout)
+	waitCtx, cancel := e.withMaxWait(ctx)
 	defer cancel()
 	leave, err := e.admit(waitCtx, s, statement)
 	if err != nil {
 		return nil, err
 	}
+	leave = sync.OnceFunc(leave)
 	defer leave()
 	text := string(statement)
 	parsed, err := sql.Parse(text)
@@ -192,7 +209,9 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 		defer done()
 	}
 	var result *Result
-	if err == nil {
+	if err == nil && selectOf(parsed) != nil {
+		result, err = e.runQuery(ctx, s, parsed, text, leave)
+	} else if err == nil {
 		result, err = e.runReserved(waitCtx, s, parsed, text)
 	}
 	e.access.AuditStatement(s, parsed, err)
@@ -227,8 +246,8 @@ func (e *Engine) run(ctx context.Context, s access.Session, parsed sql.Statement
 	case *sql.Insert:
 		rows, err := e.writer.Insert(ctx, s, q, moment)
 		return &Result{Affected: rows}, err
-	case *sql.Select:
-		return e.runSelect(ctx, s, q, moment, text)
+	case *sql.KillQuery:
+		return &Result{}, e.killQuery(ctx, s, q)
 	case *sql.Use:
 		if _, ok := e.cluster.View().Database(q.Database); !ok {
 			if _, err := e.router.Database(ctx, q.Database); err != nil {

@@ -8,6 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
@@ -32,7 +33,7 @@ func (e *Engine) fetchPart(ctx context.Context, r *route.Request) (*route.Part, 
 	}
 	reservation := memory.Reservation{Share: r.Share}
 	defer reservation.Release()
-	if err := reservation.GrowTo(ctx, 2*int64(pageBytes+len(r.Text))); err != nil { // twice: encoded and decoded
+	if err := reservation.GrowTo(ctx, 2*int64(exec.PageBytes+len(r.Text))); err != nil { // twice: encoded and decoded
 		return nil, err
 	}
 	if p, err = e.router.Forward(ctx, r.Group, route.MethodPart, r.Encode(), err); err != nil {
@@ -79,18 +80,26 @@ const forwardedAccount = ":forwarded"
 
 // runForwardedPart calls runPart for another host, with a separate memory reservation.
 func (e *Engine) runForwardedPart(ctx context.Context, r *route.Request) (*route.Part, error) {
+	return withForwardedShare(ctx, e, len(r.Text), func(ctx context.Context, share *memory.Share) (*route.Part, error) {
+		r.Share = share
+		return e.runPart(ctx, r)
+	})
+}
+
+// withForwardedShare runs a request from another host, whose statement is textBytes long.
+func withForwardedShare[T any](ctx context.Context, e *Engine, textBytes int, run func(context.Context, *memory.Share) (*T, error)) (*T, error) {
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
-	var err error
-	if r.Share, err = e.memory.Begin(ctx, forwardedAccount, e.firstShare(len(r.Text)), end); err != nil {
+	share, err := e.memory.Begin(ctx, forwardedAccount, e.firstShare(textBytes), end)
+	if err != nil {
 		return nil, err
 	}
-	defer r.Share.Release()
-	p, err := e.runPart(ctx, r)
-	if abortErr := r.Share.Aborted(); err != nil && abortErr != nil {
+	defer share.Release()
+	result, err := run(ctx, share)
+	if abortErr := share.Aborted(); err != nil && abortErr != nil {
 		return nil, abortErr
 	}
-	return p, err
+	return result, err
 }
 
 // runPart runs a request on this host's replica.
@@ -107,7 +116,7 @@ func (e *Engine) runPart(ctx context.Context, r *route.Request) (*route.Part, er
 	}
 	switch q := r.Parsed.(type) {
 	case *sql.Select:
-		return retryOnSchemaChange(func() (*route.Part, error) { return e.selectPart(ctx, v, r, q) })
+		return nil, &sql.Error{Code: sql.CodeNotSupported, Text: "the master of this table runs a newer version, with another protocol for queries: finish the upgrade of all hosts"}
 	case *sql.Describe:
 		return route.DescribePart(ctx, v, q.Table.Name)
 	case *sql.Show:

@@ -22,9 +22,9 @@ import (
 // A statement's memory in the second step is its share (memory.Share). A memory.Work holds the
 // share until the result is closed. A statement never waits at the first step while it has a share.
 //
-// Two functions take the share. Queries and listings call withWork, which reserves before they read.
+// Queries take their share in runQuery, and SHOW TABLES in withWork, before they read.
 // runReserved is the outer fallback: Run calls it around the parsed statement, and it reserves only
-// for a large result that has no share yet. rowwidth.go computes the width of a row.
+// for a large result that has no share yet.
 
 // Bytes of memory for each byte of a statement's text.
 const (
@@ -109,8 +109,5 @@ func (e *Engine) withWork(ctx context.Context, s access.Session, textBytes int, 
 	}
 	result.work = w
 	w.Share.MarkResultRead()
-	if result.rest == nil {
-		result = result.paged(ctx)
-	}
 	return result, nil
 }

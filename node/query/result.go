@@ -5,6 +5,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
@@ -24,32 +25,62 @@ type Result struct {
 	// other statements.
 	Affected int64
 
-	work *memory.Work // memory reservation; nil for a small result
-	rest pageSource   // remaining pages; nil if there are none
+	work  *memory.Work  // memory reservation; nil for a small result
+	query *runningQuery // nil unless the statement is a query
+
+	// The operators of a query:
+	next  func() (*exec.Batch, error) // nil after the last batch
+	stop  func()
+	page  *exec.Batch // holds Columns
+	meter memory.Meter
 }
 
-// pageSource produces the remaining pages of a result.
-type pageSource interface {
-	// next returns the next page, or nil after the last.
-	next(ctx context.Context) (*route.Part, error)
+// start runs a plan until it has filled the first page.
+func (r *Result) start(ctx context.Context, pool *memory.Pool, root *exec.Node) error {
+	r.page, r.meter.Pool = exec.NewBatch(root.Columns), pool
+	r.next, r.stop = exec.Pull(ctx, pool, root)
+	err := r.fill(ctx)
+	if err != nil {
+		r.stop()
+	}
+	return err
 }
 
-// Next replaces the rows with the next page, and returns false if there is none. After an
-// error the result is incomplete, and the caller must not present it as complete.
+// fill replaces the current page with the next one, which may be empty at the end.
+func (r *Result) fill(ctx context.Context) error {
+	exec.Reset(r.page)
+	r.Rows = 0
+	for exec.Bytes(r.page) < exec.PageBytes {
+		b, err := r.next()
+		if b != nil {
+			err = exec.ReserveBuffer(ctx, &r.meter, r.page, 2*exec.Bytes(b))
+		}
+		if err != nil {
+			r.next = nil
+			return err
+		}
+		if b == nil {
+			r.next = nil
+			break
+		}
+		exec.Append(r.page, b, 0, b.Rows)
+	}
+	r.Columns, r.Rows = r.page.Columns, r.page.Rows
+	return nil
+}
+
+// Next replaces the rows with the next page, and returns false if there is none. It reuses the memory
+// of Columns. After an error the result is incomplete, and the caller must not present it as complete.
 func (r *Result) Next(ctx context.Context) (bool, error) {
-	if r.rest == nil {
+	if r.next == nil {
 		return false, nil
 	}
-	r.Columns, r.Rows = nil, 0 // drop this page before building the next
-	r.work.Share.MarkComputing()
-	defer r.work.Share.MarkResultRead()
-	p, err := r.rest.next(ctx)
-	if err != nil || p == nil {
-		r.rest = nil
-		return false, err
+	if r.work != nil {
+		r.work.Share.MarkComputing()
+		defer r.work.Share.MarkResultRead()
 	}
-	r.Columns, r.Rows = p.Columns, p.Rows
-	return true, nil
+	err := r.query.compute(ctx, r.fill)
+	return r.Rows > 0, err
 }
 
 // MarkProgress records that the client is still reading the current page. A result without progress
@@ -60,7 +91,7 @@ func (r *Result) MarkProgress() {
 	}
 }
 
-// OnEnd arranges for do to run if a result with reserved memory is closed, or is aborted to free
+// OnEnd arranges for do to run if a result with reserved memory is closed, killed, or aborted to free
 // memory for other statements. do should interrupt a blocked write of the response.
 // Calling stop cancels the arrangement.
 func (r *Result) OnEnd(do func()) (stop func() bool) {
@@ -70,8 +101,15 @@ func (r *Result) OnEnd(do func()) (stop func() bool) {
 	return r.work.OnEnd(do)
 }
 
-// Close stops prefetching and releases the result's memory.
+// Close stops the query and releases the result's memory.
 func (r *Result) Close() {
+	if r.query != nil {
+		r.query.end()
+		r.query, r.next = nil, nil
+	}
+	if r.stop != nil {
+		r.stop()
+	}
 	if r.work != nil {
 		r.work.Close()
 	}
@@ -85,35 +123,8 @@ func resultOf(p *route.Part) *Result {
 	return &Result{Columns: p.Columns, Rows: p.Rows, Precision: p.Precision}
 }
 
-// bufferedPages serves a fully materialized result in pages, so that the memory budget can observe
-// whether the client is making progress.
-type bufferedPages struct {
-	all *route.Part
-	at  int
-}
-
-func (b *bufferedPages) next(context.Context) (*route.Part, error) {
-	if b.at == b.all.Rows {
-		return nil, nil
-	}
-	to := min(b.all.Rows, b.at+max(1, pageBytes*b.all.Rows/max(1, b.all.Bytes())))
-	p := b.all.EmptyClone()
-	p.Rows = to - b.at
-	for i := range p.Columns {
-		p.Columns[i].Append(&b.all.Columns[i], b.at, to)
-	}
-	b.at = to
-	return p, nil
-}
-
-// paged splits r into pages if it is larger than pageBytes.
-func (r *Result) paged(ctx context.Context) *Result {
-	all := &route.Part{Columns: r.Columns, Rows: r.Rows}
-	if all.Bytes() <= pageBytes {
-		return r
-	}
-	b := &bufferedPages{all: all}
-	first, _ := b.next(ctx) // bufferedPages.next never fails
-	r.Columns, r.Rows, r.rest = first.Columns, first.Rows, b
-	return r
+// sortByName sorts the rows of p by their first column.
+func sortByName(ctx context.Context, p *route.Part) error {
+	p.Pick(exec.SortedRows(ctx, &exec.Batch{Columns: p.Columns, Rows: p.Rows}, []exec.SortKey{{Column: 0}}))
+	return context.Cause(ctx)
 }

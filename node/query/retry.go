@@ -3,9 +3,7 @@ package query
 import (
 	"context"
 	"errors"
-	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -17,27 +15,13 @@ import (
 //
 //	function              repeats               when
 //	retryOnSchemaChange   one vgroup's part     the schema changed after that vgroup planned the part
-//	retryOnAlter          the whole query       the parts have different columns
 //	runRouted             the whole statement   the vgroups were replaced
 //
-// Retries after a change of leader happen at a lower level, in Cluster.Forward.
-
-// alterBackoff is the initial backoff while a query waits for all vgroups to have the same
-// schema. It doubles with each retry, for a total of more than a second.
-const alterBackoff = 10 * time.Millisecond
-
-// retryOnAlter runs a query, and retries it while an ALTER has reached only some vgroups.
-func retryOnAlter(ctx context.Context, run func() (*Result, error)) (*Result, error) {
-	for try := 0; ; try++ {
-		result, err := run()
-		if !errors.Is(err, errAltered) || try == route.MaxAttempts-1 || loop.Pause(ctx, alterBackoff<<try) != nil {
-			return result, err
-		}
-	}
-}
+// Retries after a change of leader happen at a lower level, in Cluster.Forward. Queries have
+// their own loop, in select.go.
 
 // retryOnSchemaChange calls run, and retries if the table was altered between planning and execution.
-func retryOnSchemaChange(run func() (*route.Part, error)) (*route.Part, error) {
+func retryOnSchemaChange[T any](run func() (T, error)) (T, error) {
 	for try := 1; ; try++ {
 		if p, err := run(); !errors.Is(err, fault.ErrSchemaChanged) || try == route.MaxAttempts {
 			return p, err

@@ -2,61 +2,237 @@ package query
 
 import (
 	"context"
+	"errors"
+	"slices"
+	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/node/query/plan"
 	"github.com/tarbitrator/tarbitrator/node/route"
-	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
-// This file has the two entry points of a SELECT. runSelect runs on the host that received the
-// statement. selectPart runs on the leader of each vgroup, after it has confirmed that it still
-// leads, and returns that vgroup's part of the result. They continue in these files:
+// This file runs a query on its coordinator: it looks up the tables, plans the query and computes the
+// first page of its result. Until that page is complete, the client has seen nothing, and the query
+// can start again.
 //
-//	                  runSelect   selectPart
-//	aggregate query   merge.go    aggregate.go
-//	other query       pages.go    rows.go
+// A query of one table is first planned with the schema in the local replica, which saves a round
+// trip. That schema may be out of date, so each leader compares it with its own. If they differ, or
+// if planning fails, the query starts again with the schema of the leader.
 
-// planner compiles the clauses of one statement into a plan. It is used by one goroutine.
-type planner struct{ expr.Compiler }
+// selectOf returns the query within a statement, or nil if it has none.
+func selectOf(parsed sql.Statement) *sql.Select {
+	switch q := parsed.(type) {
+	case *sql.Select:
+		return q
+	case *sql.Explain:
+		return q.Query
+	case *sql.InsertSelect:
+		return q.Query
+	}
+	return nil
+}
 
-// runSelect runs a SELECT. text is the source of q, which is sent to the leaders of the vgroups.
-func (e *Engine) runSelect(ctx context.Context, s access.Session, q *sql.Select, m sql.TimeContext, text string) (*Result, error) {
-	pl := &planner{expr.Compiler{Time: m, User: s.User, Database: s.Database, Cancelled: cancelCheck(ctx)}}
-	if q.From == nil {
-		var r *Result
-		err := e.withCompileGate(ctx, s, func() (err error) { r, err = pl.selectConstants(q); return err })
-		return r, causeOr(ctx, err)
-	}
-	if q.From.Query != nil {
-		return nil, sql.Unsupported("a subquery in FROM")
-	}
-	name := s.DatabaseOf(q.From.Table)
-	if q.Tags && isAggregateQuery(q) {
-		return nil, sql.Unsupported("SELECT TAGS with aggregates")
-	}
-	if q.From.Table.Database == sql.InformationSchema {
-		return e.selectInformationSchema(ctx, s, pl, q, text)
-	}
-	if name == sql.InformationSchema || name == "performance_schema" {
-		return nil, sql.Unsupported("database " + name)
-	}
-	db, err := e.router.Database(ctx, name)
-	if err != nil {
-		return nil, err
-	}
-	run := func(ctx context.Context, w *memory.Work) (*Result, error) {
-		// The first group is the one that would hold a table of this name. If it is a
-		// super table, the other groups are asked too.
-		r := &route.Request{Group: route.ShardOf(q.From.Table.Name, db.Groups), Database: name, Time: m, Text: text, Parsed: q, Share: w.Share}
-		if isAggregateQuery(q) {
-			return e.selectAggregates(ctx, pl, q, r, db.Groups)
+// selection is the state of one statement with a query. The goroutine that reads the result owns it.
+// Goroutines that fetch pages only read it.
+type selection struct {
+	*Engine
+	session access.Session
+	parsed  sql.Statement
+	running *runningQuery
+	env     expr.Env
+	pool    *memory.Pool
+	// localSchema allows planning with the schema in the local replica.
+	localSchema bool
+}
+
+// trivialQueryBytes is the length up to which a query without tables reserves no memory. Clients test
+// their connection with SELECT 1, which must not wait.
+const trivialQueryBytes = 64
+
+// runQuery runs an authorized SELECT, EXPLAIN or INSERT ... SELECT. It calls leave, which releases
+// the memory for parsing, once the statement has memory of its own.
+func (e *Engine) runQuery(ctx context.Context, session access.Session, parsed sql.Statement, text string, leave func()) (*Result, error) {
+	tables, result := selectOf(parsed).Tables(), &Result{}
+	s := &selection{Engine: e, session: session, parsed: parsed, localSchema: len(tables) == 1, pool: memory.NewPool(nil, 0)}
+	if len(tables) > 0 || len(text) > trivialQueryBytes {
+		waitCtx, cancel := e.withMaxWait(ctx)
+		w, err := e.memory.BeginWork(waitCtx, session.Account(), e.firstShare(len(text)))
+		if cancel(); err != nil {
+			return nil, err
 		}
-		return e.selectRows(ctx, w, q, r, db.Groups)
+		result.work, s.pool = w, memory.NewPool(w.Share, e.config.MaxWait)
 	}
-	return retryOnAlter(ctx, func() (*Result, error) { return e.withWork(ctx, s, len(text), run) })
+	leave()
+	s.running = e.queries.begin(ctx, session, text, result.work, s.pool)
+	result.query = s.running
+	err := s.running.compute(ctx, func(ctx context.Context) error {
+		s.env = expr.Env{Time: sql.TimeContext{Now: time.Now(), Zone: session.Zone}, User: session.User, Database: session.Database, Cancelled: cancelCheck(ctx)}
+		if err := s.startWithRetries(ctx, tables, result); err != nil {
+			return sql.Locate(err, text)
+		}
+		if q, ok := parsed.(*sql.InsertSelect); ok {
+			return s.insertResult(ctx, q, result)
+		}
+		return nil
+	})
+	if err != nil || result.IsRowCount() {
+		result.Close()
+		return &Result{Affected: result.Affected}, err
+	}
+	result.MarkProgress()
+	return result, nil
+}
+
+// withMaxWait bounds one wait for a leader or for memory.
+func (e *Engine) withMaxWait(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaitTimeout)
+}
+
+// alterBackoff is the initial backoff while a query waits for all vgroups to have the same
+// schema. It doubles with each retry, for a total of more than a second.
+const alterBackoff = 10 * time.Millisecond
+
+// startWithRetries computes the first page. It starts again after a split, and while an ALTER has
+// reached only some vgroups.
+func (s *selection) startWithRetries(ctx context.Context, tables []sql.TableName, result *Result) error {
+	for try := 0; ; {
+		view := s.cluster.View()
+		root, err := s.plan(ctx, tables)
+		_, invalid := errors.AsType[*sql.Error](err)
+		if err == nil {
+			result.Precision = s.env.Precision
+			if err = result.start(ctx, s.pool, root); err == nil {
+				return nil
+			}
+		}
+		altered := errors.Is(err, exec.ErrAltered) || outcome.Coded(err).Code == outcome.Coded(fault.ErrSchemaChanged).Code
+		switch {
+		case s.localSchema && (invalid || altered):
+			s.localSchema = false
+		case altered && try < route.MaxAttempts-1 && loop.Pause(ctx, alterBackoff<<try) == nil:
+			try++
+		case !s.shouldReroute(ctx, view, err):
+			return err
+		}
+	}
+}
+
+func (s *selection) shouldReroute(ctx context.Context, view *meta.View, err error) bool {
+	ctx, cancel := s.withMaxWait(ctx)
+	defer cancel()
+	return s.router.ShouldReroute(ctx, view, err)
+}
+
+// planColumnBytes estimates the memory of a plan for each column of a table or subquery.
+const planColumnBytes = 1 << 10
+
+// plan looks up the tables, and plans the statement.
+func (s *selection) plan(ctx context.Context, names []sql.TableName) (root *exec.Node, err error) {
+	ctx, cancel := s.withMaxWait(ctx)
+	defer cancel()
+	tables, columns, stored := map[sql.TableName]*plan.Table{}, 0, false
+	planMemory := memory.Meter{Pool: s.pool}
+	for _, name := range names {
+		t := tables[name]
+		if t == nil {
+			var precision sql.Precision
+			if t, precision, err = s.lookUp(ctx, name); err != nil {
+				return nil, err
+			}
+			if len(tables) > 0 && precision != s.env.Precision {
+				return nil, sql.Unsupported("a query of databases with different precisions")
+			}
+			tables[name], s.env.Precision, stored = t, precision, stored || t.Open != nil
+		}
+		columns += len(t.Columns) + len(t.Tags)
+		if err := planMemory.GrowTo(ctx, int64(min(columns, plan.MaxColumns))*planColumnBytes); err != nil {
+			return nil, err
+		}
+	}
+	build := func() (err error) {
+		root, err = plan.Build(selectOf(s.parsed), &s.env, tables)
+		return err
+	}
+	if stored {
+		err = build()
+	} else {
+		err = s.withCompileGate(ctx, s.session, build)
+	}
+	if q, ok := s.parsed.(*sql.Explain); ok && err == nil {
+		root = exec.Explain(root, q.Analyze)
+	}
+	return root, err
+}
+
+// lookUp returns a table of the query, and the precision of its timestamps.
+func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table, sql.Precision, error) {
+	if name.Database == sql.InformationSchema {
+		t, err := s.systemTable(ctx, name)
+		return t, sql.Millisecond, err
+	}
+	name.Database = s.session.DatabaseOf(name)
+	if name.Database == sql.InformationSchema || name.Database == "performance_schema" {
+		return nil, 0, sql.Unsupported("database " + name.Database)
+	}
+	db, err := s.router.Database(ctx, name.Database)
+	if err != nil {
+		return nil, 0, err
+	}
+	t, home := &plan.Table{Name: name}, route.ShardOf(name.Name, db.Groups)
+	var fingerprint uint64
+	_, explains := s.parsed.(*sql.Explain) // asks no leader, which would notice an old schema
+	if v, ok := s.cluster.Vnode(home); ok && s.localSchema && !explains {
+		if src, err := sourceOf(v, name.Name); err == nil {
+			t.Schema = src.declaration()
+			fingerprint = t.Fingerprint()
+		}
+	}
+	if fingerprint == 0 {
+		s.localSchema = false
+		if t.Schema, err = s.router.FetchSchema(ctx, db, home, name.Name); err != nil {
+			return nil, 0, s.suggestTable(err, db, name.Name)
+		}
+	}
+	if len(t.Columns) == 0 {
+		return nil, 0, route.ErrBadResponse
+	}
+	t.Open = func(fragment *sql.Select, leaf *exec.Leaf) []exec.Fetch {
+		return s.open(db, t, fingerprint, fragment, leaf)
+	}
+	return t, db.Options.TimeUnit(), nil
+}
+
+// maxSuggestionTables bounds the names that are searched for one that resembles an unknown table.
+const maxSuggestionTables = 2000
+
+// suggestTable adds the nearest name that the user may see to an error about an unknown table. It
+// searches the local replicas only.
+func (s *selection) suggestTable(err error, db meta.Database, name string) error {
+	missing := outcome.Coded(route.NoTableError(name))
+	if outcome.Coded(err).Code != missing.Code {
+		return err
+	}
+	var known []string
+	u := s.access.UserOf(s.session)
+	for _, g := range db.Groups {
+		if v, ok := s.cluster.Vnode(g); ok {
+			for src := range sourcesFrom(v, "") {
+				if known = append(known, src.Name); len(known) > maxSuggestionTables {
+					break
+				}
+			}
+		}
+	}
+	known = slices.DeleteFunc(known, func(other string) bool { return other == name || !u.MaySee(db.Name, other, "") })
+	return &sql.Error{Code: sql.Code(missing.Code), Text: missing.Text + sql.Suggest(name, known)}
 }
 
 // causeOr returns the cause of ctx if it is done, and otherwise err. After cancellation,
@@ -70,79 +246,3 @@ func causeOr(ctx context.Context, err error) error {
 
 // cancelCheck returns a cancellation check for expressions, which have no context.
 func cancelCheck(ctx context.Context) func() bool { return func() bool { return ctx.Err() != nil } }
-
-// selectPart runs a SELECT on this host's replica, which must lead its group.
-func (e *Engine) selectPart(ctx context.Context, v *vnode.Vnode, r *route.Request, q *sql.Select) (*route.Part, error) {
-	// Both forms of read confirm leadership and wait for all acknowledged writes.
-	read := v.Read
-	if r.After != nil { // not the first page: a query finishes on its original vgroups, even after a split
-		read = v.ReadIgnoringSeal
-	}
-	if err := read(ctx); err != nil {
-		return nil, err
-	}
-	if q.From.Table.Database == sql.InformationSchema {
-		return catalogPart(ctx, v, r, q)
-	}
-	src, err := sourceOf(v, q.From)
-	if err != nil {
-		return nil, err
-	}
-	db, err := e.router.Database(ctx, r.Database)
-	if err != nil {
-		return nil, err
-	}
-	pl := &planner{expr.Compiler{Time: r.Time, Precision: db.Options.TimeUnit(), Database: r.Database, Cancelled: cancelCheck(ctx)}}
-	var p *route.Part
-	// r.Share is the statement's memory. reservation covers the execution, and planMemory covers the
-	// compiled plan of a long statement.
-	reservation := &memory.Reservation{Share: r.Share}
-	defer reservation.Release()
-	planMemory := &memory.Reservation{Share: r.Share}
-	defer planMemory.Release()
-	if bytes := planFactor * int64(len(r.Text)); bytes > memory.InitialShareBytes/2 {
-		if err := planMemory.GrowTo(ctx, min(bytes, e.config.Memory/16)); err != nil {
-			return nil, err
-		}
-	}
-	if isAggregateQuery(q) {
-		plan, err := pl.planAggregates(src, q)
-		if err != nil {
-			return nil, err
-		}
-		p, err = plan.run(ctx, v, r.Slice, reservation)
-		if err != nil {
-			return nil, err
-		}
-	} else {
-		plan, err := pl.planRows(src, q)
-		if err != nil {
-			return nil, err
-		}
-		if p, err = plan.run(ctx, v, r.After, reservation); err != nil {
-			return nil, err
-		}
-	}
-	p.Precision = pl.Precision
-	return p, retainPart(ctx, reservation, p)
-}
-
-// selectConstants answers a SELECT without FROM: one row.
-func (pl *planner) selectConstants(q *sql.Select) (*Result, error) {
-	pl.Scope = &listRow{} // a row without columns
-	if q.Where != nil || q.Window != nil || len(q.GroupBy)+len(q.PartitionBy)+len(q.OrderBy) > 0 {
-		return nil, &sql.Error{Code: sql.CodeSyntax, Text: "syntax error near \"SELECT\": FROM is missing"}
-	}
-	out, _, err := pl.compileOutputs(q.Items, nil)
-	if err != nil {
-		return nil, err
-	}
-	var row []sql.Value
-	for _, o := range out {
-		row = append(row, o.Eval(&expr.Cursor{}))
-	}
-	p := newPartFor(out)
-	p.AddRow(row...)
-	limitPart(p, q.Limit)
-	return resultOf(p), nil
-}

@@ -62,6 +62,8 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 	case sql.ShowPipes, sql.ShowReplicationStreams, sql.ShowReplicationTasks, sql.ShowReplicationMetrics,
 		sql.ShowReplicationSkips, sql.ShowReplicationDatabases, sql.ShowReplicationSources:
 		return e.showReplication(ctx, s, q)
+	case sql.ShowQueries:
+		return e.showQueries(ctx, s)
 	case sql.ShowAlarms:
 		return e.showAlarms(s), nil
 	case sql.ShowUsers:
@@ -195,8 +197,8 @@ func (e *Engine) showTables(ctx context.Context, s access.Session, q *sql.Show, 
 			}
 		}
 	}
-	sortPart(all, []sortKey{{}})
-	return resultOf(all), nil
+	err = sortByName(ctx, all)
+	return resultOf(all), err
 }
 
 // showPart is the vgroup side of SHOW. For SHOW TABLES and SHOW STABLES it returns each name
@@ -235,7 +237,7 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 			add(st.Name, "")
 		}
 	} else {
-		for _, table := range v.Tables() {
+		for table := range v.TablesFrom("") {
 			if child := table.Stable != nil; child && !q.Normal || !child && !q.Child {
 				add(table.Name, route.SuperTableName(table))
 			}

@@ -55,8 +55,8 @@ func (e *Engine) showDroppedTables(ctx context.Context, s access.Session, q *sql
 			}
 		}
 	}
-	sortPart(all, []sortKey{{}}) // by column 0, the name
-	return resultOf(all), nil
+	err = sortByName(ctx, all)
+	return resultOf(all), err
 }
 
 // droppedPart lists the trash of one vgroup.

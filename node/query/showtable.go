@@ -62,19 +62,19 @@ func (e *Engine) showTable(ctx context.Context, s access.Session, q *sql.Show) (
 
 // showTablePart is the leader's side of showTable. It answers from the catalog of v.
 func showTablePart(v *vnode.Vnode, q *sql.Show) (*route.Part, error) {
-	src, err := sourceOf(v, &sql.Source{Table: q.Table})
+	src, err := sourceOf(v, q.Table.Name)
 	var t *route.Part
 	switch {
 	case err != nil:
 		return nil, err
 	case q.Kind == sql.ShowCreateStable && !src.isSuperTable():
-		return nil, wrongTableError("%s is not a super table: use SHOW CREATE TABLE", src.name)
+		return nil, wrongTableError("%s is not a super table: use SHOW CREATE TABLE", src.Name)
 	case q.Kind != sql.ShowTags:
 		statement := createStatement(src)
 		t = route.NewPart(varchar("Table", catalog.MaxNameBytes), varchar("Create Table", len(statement)))
-		t.AddRow(text(src.name), text(statement))
+		t.AddRow(text(src.Name), text(statement))
 	case src.isSuperTable():
-		return nil, wrongTableError("%s is a super table: use SHOW TABLE TAGS FROM %s", src.name, q.Table)
+		return nil, wrongTableError("%s is a super table: use SHOW TABLE TAGS FROM %s", src.Name, q.Table)
 	default:
 		t = route.NewPart(systemTables["ins_tags"].columns...)
 		listTags(catalogEntry{source: src, database: q.Table.Database}, t.AddRow)
@@ -93,20 +93,20 @@ func createStatement(src *source) string {
 	}
 	switch {
 	case src.isSuperTable():
-		return fmt.Sprintf("CREATE STABLE `%s` (%s) TAGS (%s)", src.name, declared(src.schema.All()), declared(src.tags()))
-	case src.stable == nil:
-		return fmt.Sprintf("CREATE TABLE `%s` (%s)", src.name, declared(src.schema.All()))
+		return fmt.Sprintf("CREATE STABLE `%s` (%s) TAGS (%s)", src.Name, declared(src.Schema.All()), declared(src.Schema.Tags()))
+	case src.Stable == nil:
+		return fmt.Sprintf("CREATE TABLE `%s` (%s)", src.Name, declared(src.Schema.All()))
 	}
 	var names, values []string
-	for i, tag := range src.tags() {
-		v := src.schema.Tag(src.table, i)
+	for i, tag := range src.Schema.Tags() {
+		v := src.Schema.Tag(src.Table, i)
 		value := tagText(v)
 		if v.Type.Storage() == sql.StoreBytes {
 			value = `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(value) + `"`
 		}
 		names, values = append(names, "`"+tag.Name+"`"), append(values, value)
 	}
-	return fmt.Sprintf("CREATE TABLE `%s` USING `%s` (%s) TAGS (%s)", src.name, src.stable.Name, strings.Join(names, ", "), strings.Join(values, ", "))
+	return fmt.Sprintf("CREATE TABLE `%s` USING `%s` (%s) TAGS (%s)", src.Name, src.Stable.Name, strings.Join(names, ", "), strings.Join(values, ", "))
 }
 
 // tagText formats v as an SQL literal without quotes.

@@ -3,13 +3,17 @@ package query
 import (
 	"cmp"
 	"context"
+	"iter"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/node/query/plan"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -61,107 +65,162 @@ var systemTables = map[string]systemTable{
 // kind returns the table type and the name of the super table, or NULL if there is none.
 func (t catalogEntry) kind() (kind, superTable sql.Value) {
 	switch {
-	case t.table == nil:
+	case t.Table == nil:
 		return text("SUPER_TABLE"), sql.Value{}
-	case t.stable == nil:
+	case t.Stable == nil:
 		return text("NORMAL_TABLE"), sql.Value{}
 	}
-	return text("CHILD_TABLE"), text(t.stable.Name)
+	return text("CHILD_TABLE"), text(t.Stable.Name)
 }
 
 func listStable(t catalogEntry, add func(...sql.Value)) {
-	if t.table == nil {
-		add(text(t.name), text(t.database), timeOrNull(t.stable.Created), integer(int64(len(t.schema.All()))), integer(int64(len(t.tags()))))
+	if t.Table == nil {
+		add(text(t.Name), text(t.database), timeOrNull(t.Stable.Created), integer(int64(len(t.Schema.All()))), integer(int64(len(t.Schema.Tags()))))
 	}
 }
 
 func listTable(t catalogEntry, add func(...sql.Value)) {
-	if kind, superTable := t.kind(); t.table != nil {
-		add(text(t.name), text(t.database), timeOrNull(t.table.Created), integer(int64(len(t.schema.All()))), superTable, integer(int64(t.group)), kind)
+	if kind, superTable := t.kind(); t.Table != nil {
+		add(text(t.Name), text(t.database), timeOrNull(t.Table.Created), integer(int64(len(t.Schema.All()))), superTable, integer(int64(t.group)), kind)
 	}
 }
 
 func listColumns(t catalogEntry, add func(...sql.Value)) {
 	kind, _ := t.kind()
-	for _, c := range t.schema.All() {
-		add(text(t.name), text(t.database), kind, text(c.Name), text(c.Declaration()), integer(int64(c.Length)))
+	for _, c := range t.Schema.All() {
+		add(text(t.Name), text(t.database), kind, text(c.Name), text(c.Declaration()), integer(int64(c.Length)))
 	}
 }
 
 func listTags(t catalogEntry, add func(...sql.Value)) {
-	if t.table == nil {
+	if t.Table == nil {
 		return
 	}
-	for i, tag := range t.tags() {
-		v := t.schema.Tag(t.table, i)
+	for i, tag := range t.Schema.Tags() {
+		v := t.Schema.Tag(t.Table, i)
 		if !v.IsNull() {
 			v = text(tagText(v))
 		}
-		add(text(t.name), text(t.database), text(t.stable.Name), text(tag.Name), text(tag.Declaration()), v)
+		add(text(t.Name), text(t.database), text(t.Stable.Name), text(tag.Name), text(tag.Declaration()), v)
 	}
 }
 
-// sourcesAfter returns the tables and super tables of v that sort after name, in name order.
-func sourcesAfter(v *vnode.Vnode, name string) (list []source) {
-	for _, t := range v.Tables() {
-		list = append(list, source{name: t.Name, table: t, stable: t.Stable, schema: t.Schema()})
-	}
-	for _, s := range v.Stables() {
-		list = append(list, source{name: s.Name, stable: s, schema: s.Schema()})
-	}
-	list = slices.DeleteFunc(list, func(s source) bool { return s.name <= name })
-	slices.SortFunc(list, func(a, b source) int { return cmp.Compare(a.name, b.name) })
-	return list
-}
-
-// catalogPart returns one page of a vgroup's catalog rows. An extra last column holds the name
-// of the super table, for the permission check.
-func catalogPart(ctx context.Context, v *vnode.Vnode, r *route.Request, q *sql.Select) (*route.Part, error) {
-	system, ok := systemTables[q.From.Table.Name]
-	if !ok {
-		return nil, sql.Unsupported(q.From.Table.String())
-	}
-	pl := &planner{expr.Compiler{Time: r.Time, Cancelled: cancelCheck(ctx)}}
-	filter, found := pl.pushdownFilter(q, system.columns), route.NewPart(append(slices.Clone(system.columns), stableName)...)
-	for _, src := range sourcesAfter(v, cmp.Or(r.After, &route.ScanPosition{}).Table) {
-		t := catalogEntry{&src, r.Database, v.Group()}
-		system.rows(t, func(values ...sql.Value) {
-			if _, superTable := t.kind(); ctx.Err() == nil && filter.passes(values...) {
-				found.AddRow(append(values, superTable)...)
+// sourcesFrom returns the tables and super tables of v in name order, starting at a name.
+func sourcesFrom(v *vnode.Vnode, name string) iter.Seq[*source] {
+	return func(yield func(*source) bool) {
+		stables := slices.DeleteFunc(slices.Clone(v.Stables()), func(s *catalog.Stable) bool { return s.Name < name })
+		yieldStable := func() bool {
+			s := stables[0]
+			stables = stables[1:]
+			return yield(&source{Name: s.Name, Stable: s, Schema: s.Schema()})
+		}
+		for t := range v.TablesFrom(name) {
+			for len(stables) > 0 && stables[0].Name < t.Name {
+				if !yieldStable() {
+					return
+				}
 			}
-		})
-		if found.Bytes() >= pageBytes {
-			found.More = &route.ScanPosition{Table: t.name}
+			if !yield(&source{Name: t.Name, Table: t, Stable: t.Stable, Schema: t.Schema()}) {
+				return
+			}
+		}
+		for len(stables) > 0 && yieldStable() {
+		}
+	}
+}
+
+// pageColumns returns the columns of a page. The last one holds the name of the super table, for the
+// permission check.
+func (t systemTable) pageColumns() []sql.Column {
+	return append(slices.Clone(t.columns), varchar("", catalog.MaxNameBytes))
+}
+
+// catalogPage returns one page of a vgroup's rows of a system table. The alias in the fragment is the
+// name of the vgroup's database.
+func catalogPage(ctx context.Context, m *memory.Meter, v *vnode.Vnode, env *expr.Env, r *route.PageRequest) (*route.Page, error) {
+	from := r.Fragment.From
+	system, ok := systemTables[from.Table.Name]
+	if !ok {
+		return nil, sql.Unsupported(from.Table.String())
+	}
+	if err := m.GrowTo(ctx, 2*int64(r.Bytes)); err != nil {
+		return nil, err
+	}
+	all, page := route.NewPart(system.pageColumns()...), &route.Page{}
+	for src := range sourcesFrom(v, cmp.Or(r.After, &route.Position{}).Table) {
+		if all.Rows > 0 && all.Bytes() >= r.Bytes {
+			page.Next = &route.Position{Table: src.Name}
 			break
 		}
+		t := catalogEntry{src, from.Alias, v.Group()}
+		_, superTable := t.kind()
+		system.rows(t, func(values ...sql.Value) { all.AddRow(append(values, superTable)...) })
 	}
-	return found, causeOr(ctx, nil)
+	found, err := filterPart(ctx, m.Pool, env, all, r.Fragment.Where)
+	if err != nil {
+		return nil, err
+	}
+	page.Columns, page.Rows = found.Columns, found.Rows
+	return page, nil
 }
 
-// readCatalog adds to a listing the catalog rows of db that the user may see.
-func (e *Engine) readCatalog(ctx context.Context, system systemTable, db meta.Database, r route.Request, to *listing) error {
-	u := e.access.UserOf(to.session)
-	r.Database = db.Name
-	for groups := db.Groups; len(groups) > 0; {
-		r.Group = groups[0]
-		p, err := e.fetchPart(ctx, &r)
-		if err != nil {
+// filterPart returns the rows of p that meet those of the conditions that use only its columns.
+func filterPart(ctx context.Context, pool *memory.Pool, env *expr.Env, p *route.Part, conditions ...sql.Expr) (*exec.Batch, error) {
+	rows, err := plan.Filter(exec.Values(&exec.Batch{Columns: p.Columns, Rows: p.Rows}), env, conditions...)
+	if err != nil {
+		return nil, err
+	}
+	found := exec.NewBatch(rows.Columns)
+	return found, rows.Run(ctx, pool, func(b *exec.Batch) error {
+		exec.Append(found, b, 0, b.Rows)
+		return nil
+	})
+}
+
+// systemTable returns a table of information_schema.
+func (s *selection) systemTable(ctx context.Context, name sql.TableName) (*plan.Table, error) {
+	system, ok := systemTables[name.Name]
+	if !ok {
+		return s.clusterTable(ctx, name)
+	}
+	return &plan.Table{Schema: route.Schema{Columns: system.columns}, List: func(conditions []sql.Expr) *exec.Node {
+		return exec.NewNode("Scan "+name.String(), system.columns, func(ctx context.Context, m *memory.Meter, emit exec.Emit) error {
+			// Skip the databases that the conditions exclude, without contacting their leaders.
+			names, byName := route.NewPart(databaseName), map[string]meta.Database{}
+			for _, db := range s.databasesOf(s.session) {
+				if db.Ready {
+					names.AddRow(text(db.Name))
+					byName[db.Name] = db
+				}
+			}
+			found, err := filterPart(ctx, m.Pool, &s.env, names, conditions...)
+			for row := 0; err == nil && row < found.Rows; row++ {
+				err = s.readCatalog(ctx, system, byName[found.Columns[0].Value(row).Text], plan.SystemFragment(name, conditions), emit)
+			}
 			return err
-		}
-		if len(p.Columns) != len(system.columns)+1 {
-			return route.ErrBadResponse
-		}
-		err = to.add(ctx, p, func(row []sql.Value) bool {
-			// The first column is the table, and the extra last one is its super table.
-			// Every vgroup lists a super table. Keep only the rows of the one that it hashes to.
-			return route.ShardOf(row[0].Text, db.Groups) == r.Group && access.Granted(&u, system.right, db.Name, row[0].Text, row[len(system.columns)].Text)
+		})
+	}}, nil
+}
+
+// readCatalog emits the catalog rows of db that the user may see.
+func (s *selection) readCatalog(ctx context.Context, system systemTable, db meta.Database, fragment *sql.Select, emit exec.Emit) error {
+	fragment.From.Alias = db.Name
+	u, visible := s.access.UserOf(s.session), exec.NewBatch(system.columns)
+	for _, g := range db.Groups {
+		pages := exec.Gather(&exec.Leaf{Columns: system.pageColumns()}, []exec.Fetch{s.fetcher(g, s.pageRequest(fragment))})
+		err := pages.Run(ctx, s.pool, func(b *exec.Batch) error {
+			exec.Reset(visible)
+			for row := range b.Rows {
+				table, superTable := b.Columns[0].Value(row).Text, b.Columns[len(system.columns)].Value(row).Text
+				// Every vgroup lists a super table. Keep only the rows of the one that it hashes to.
+				if route.ShardOf(table, db.Groups) == g && access.Granted(&u, system.right, db.Name, table, superTable) {
+					exec.Append(visible, b, row, row+1)
+				}
+			}
+			return emit(visible)
 		})
 		if err != nil {
 			return err
-		}
-		r.After = p.More
-		if p.More == nil {
-			groups = groups[1:]
 		}
 	}
 	return nil

@@ -12,7 +12,7 @@ import (
 
 // This file builds the response of a vgroup's leader to a request that another host has forwarded.
 // A vgroup is one shard of a database, and a Part is its share of a statement's result: rows,
-// partial aggregates, or a count of the rows written. The file keeps no state.
+// or a count of the rows written. The file keeps no state.
 //
 // Invariant: an encoded Part is sent only if it fits into one message. It is never truncated.
 
@@ -27,18 +27,17 @@ var errResponseTooLarge = &sql.Error{Code: sql.CodeInvalid, Text: "Invalid param
 // The response depends on what run returns:
 //
 //	a Part within MaxResponseBytes   the encoded Part
-//	a larger Part of aggregates      a Part without rows that asks for the query in two halves
-//	any other larger Part            errResponseTooLarge
+//	a larger Part                    errResponseTooLarge
 //	an error that no retry can fix   the error code and text for the client
 //	any other error                  that error, which tells the sender how it may retry
-func PartHandler(run func(context.Context, id.Group, []byte) (*Part, error)) host.Handler {
+//
+// A Page is handled like a Part.
+func PartHandler[P interface{ Encode() []byte }](run func(context.Context, id.Group, []byte) (P, error)) host.Handler {
 	return func(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
 		p, err := run(ctx, g, body)
 		var response []byte
 		if err == nil {
-			if response = p.Encode(); len(response) > MaxResponseBytes && p.HasAggregates {
-				response = p.splitRequest().Encode() // divides the query; the vgroup does not change
-			} else if len(response) > MaxResponseBytes {
+			if response = p.Encode(); len(response) > MaxResponseBytes {
 				return nil, errResponseTooLarge
 			}
 		}

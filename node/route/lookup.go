@@ -5,6 +5,8 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -21,7 +23,7 @@ import (
 //	CurrentSuperTable   HandleSuperTable   the current super table
 //	LookupSuperTable    HandleSuperTable   the super table, possibly about a second out of date
 //
-// The leader answers with a Part, the set of columns and rows that also carries query results.
+// The leader answers with a Part.
 // Nothing is cached here.
 
 // Schema is a version of a table's schema: its columns, with the timestamp first, and the tags
@@ -30,6 +32,13 @@ type Schema struct {
 	Hash    catalog.SchemaHash
 	Columns []sql.Column
 	Tags    []sql.Column
+	Super   bool // it is a super table
+}
+
+// Fingerprint returns a nonzero hash of everything in s that the plan of a query depends on. Unlike
+// Hash, it is equal in all vgroups.
+func (s Schema) Fingerprint() uint64 {
+	return xxhash.Sum64(catalog.AppendColumns(catalog.AppendColumns([]byte{Flag(s.Super, 1)}, s.Columns), s.Tags)) | 1
 }
 
 // FetchSchema fetches a table's schema from the leader of g.
@@ -56,7 +65,7 @@ func schemaOfPart(p *Part) (Schema, error) {
 		return Schema{}, ErrBadResponse
 	}
 	firstTag := len(p.Columns) - int(p.Affected)
-	return Schema{Hash: p.schemaHash, Columns: Declarations(p.Columns[:firstTag]), Tags: Declarations(p.Columns[firstTag:])}, nil
+	return Schema{Hash: p.schemaHash, Super: p.Super, Columns: Declarations(p.Columns[:firstTag]), Tags: Declarations(p.Columns[firstTag:])}, nil
 }
 
 // DescribePart returns a table's schema as a part without rows. The last Part.Affected columns
@@ -70,7 +79,7 @@ func DescribePart(ctx context.Context, v *vnode.Vnode, name string) (*Part, erro
 		return nil, NoTableError(name)
 	}
 	columns := slices.Concat(schema.All(), schema.Tags())
-	return &Part{schemaHash: schema.Hash(), Columns: NewPart(columns...).Columns, Affected: int64(len(schema.Tags()))}, nil
+	return &Part{Super: v.Table(name) == nil, schemaHash: schema.Hash(), Columns: NewPart(columns...).Columns, Affected: int64(len(schema.Tags()))}, nil
 }
 
 // SchemaIn returns the schema of a table or super table in v, or nil if v has neither.

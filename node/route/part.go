@@ -6,7 +6,6 @@ import (
 	"math"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
@@ -17,9 +16,8 @@ import (
 // partVersion is the version of the wire format of a part. Parts are only exchanged between
 // hosts of one cluster and never stored; the version exists for upgrades.
 //
-//	part     = version:1 flags:1 affected:uvarint schema:uvarint precision:1 [position] [splitAt:8] keys:uvarint rows:uvarint columns:uvarint column*
-//	position = name time:8 returned:uvarint (flag 2)
-//	splitAt  = time at which to split       (flag 4)
+//	part     = version:1 flags:1 affected:uvarint schema:uvarint precision:1 [position] reserved:1 rows:uvarint columns:uvarint column*
+//	position = reserved:1 time:8 reserved:1 (flag 2)
 //	column   = name type:1 length:uvarint scale:uvarint nulls values
 //	name     = length:uvarint bytes
 //	nulls    = words:uvarint word:8*
@@ -30,18 +28,13 @@ const partVersion = 3
 const (
 	flagSuper = 1
 	flagMore  = 2 // more pages follow; position is present
-	flagSplit = 4 // the result was too large for one message; SplitAt is present
 )
 
-// maxPartColumns bounds the columns of a part: each of a table's 4,096 columns may be a group
-// key, and may have nine partial aggregates.
-const maxPartColumns = (1+9)*4096 + 64
+// maxPartColumns bounds the columns of a part: a query may have about 15,000 aggregates,
+// each with several columns of state.
+const maxPartColumns = 1 << 17
 
 // Part is the partial result of a statement from one vgroup.
-//
-// A result that is too large for one message continues in one of two ways. Rows come in pages, and
-// More says where the next one starts. Aggregates cannot be paged, so the leader sends no rows and
-// sets SplitAt, and the caller repeats the query in two halves. That is unrelated to a vgroup split.
 //
 // Three requests reuse the field Affected for a number that is not a row count:
 //
@@ -55,51 +48,44 @@ type Part struct {
 	Precision  sql.Precision
 	Columns    []sql.Values
 	Rows       int
-	SortKeys   int           // number of trailing columns that are only sort keys
-	More       *ScanPosition // position of the next page; nil for the last page
-	SplitAt    *int64        // set if the result was too large: the time at which to split, or noSplitTime
-	// WindowStartColumn is the index of the window start column in an aggregate part. It is not encoded.
-	WindowStartColumn int
-	HasAggregates     bool // it holds partial aggregates, so splitRequest can split it; not encoded
+	More       *ScanPosition // for UNDROP ... AS: where the next batch starts; nil after the last
 }
 
-// ScanPosition is the position at which a paged scan resumes.
+// ScanPosition is the position at which the copy of a table resumes.
 type ScanPosition struct {
-	Table    string // table of the last returned row
-	Time     int64  // timestamp of that row
-	Returned uint64 // number of rows returned so far
+	Time int64 // timestamp of the last row returned
 }
 
 // Encode returns the wire format of p.
 func (p *Part) Encode() []byte {
 	b := make([]byte, 0, 64+p.Bytes())
-	b = append(b, partVersion, Flag(p.Super, flagSuper)|Flag(p.More != nil, flagMore)|Flag(p.SplitAt != nil, flagSplit))
+	b = append(b, partVersion, Flag(p.Super, flagSuper)|Flag(p.More != nil, flagMore))
 	b = binary.AppendUvarint(b, uint64(p.Affected))
 	b = binary.AppendUvarint(b, uint64(p.schemaHash))
 	b = append(b, byte(p.Precision))
 	if p.More != nil {
 		b = p.More.append(b)
 	}
-	if p.SplitAt != nil {
-		b = binary.LittleEndian.AppendUint64(b, uint64(*p.SplitAt))
-	}
-	b = binary.AppendUvarint(b, uint64(p.SortKeys))
-	b = binary.AppendUvarint(b, uint64(p.Rows))
-	b = binary.AppendUvarint(b, uint64(len(p.Columns)))
-	for i := range p.Columns {
-		b = AppendColumn(b, &p.Columns[i])
+	return appendColumns(append(b, 0), p.Columns, p.Rows)
+}
+
+func appendColumns(b []byte, columns []sql.Values, rows int) []byte {
+	b = binary.AppendUvarint(b, uint64(rows))
+	b = binary.AppendUvarint(b, uint64(len(columns)))
+	for i := range columns {
+		b = AppendColumn(b, &columns[i])
 	}
 	return b
 }
 
 func (p *ScanPosition) append(b []byte) []byte {
-	b = unpack.AppendPrefixed(b, p.Table)
-	b = binary.LittleEndian.AppendUint64(b, uint64(p.Time))
-	return binary.AppendUvarint(b, p.Returned)
+	return append(binary.LittleEndian.AppendUint64(append(b, 0), uint64(p.Time)), 0)
 }
 
 func (r *Reader) position() *ScanPosition {
-	return &ScanPosition{Table: r.Text(MaxNameBytes), Time: int64(r.Uint64()), Returned: r.UpTo(math.MaxInt64)}
+	r.reserved(1)
+	defer r.reserved(1)
+	return &ScanPosition{Time: int64(r.Uint64())}
 }
 
 // Bytes returns the approximate memory size of the values.
@@ -115,7 +101,7 @@ func (p *Part) Bytes() int {
 // DecodePart decodes the output of Part.Encode. Its errors wrap ErrBadResponse.
 func DecodePart(b []byte) (*Part, error) {
 	r := NewReader(b, partVersion)
-	flags := r.Flags(3)
+	flags := r.Flags(2)
 	p := &Part{Super: flags&flagSuper != 0}
 	p.Affected = int64(r.UpTo(math.MaxInt64))
 	p.schemaHash = catalog.SchemaHash(r.UpTo(math.MaxUint64))
@@ -126,26 +112,25 @@ func DecodePart(b []byte) (*Part, error) {
 	if flags&flagMore != 0 {
 		p.More = r.position()
 	}
-	if flags&flagSplit != 0 {
-		splitAt := int64(r.Uint64())
-		p.SplitAt = &splitAt
-	}
-	p.SortKeys = int(r.UpTo(maxPartColumns))
+	r.reserved(1)
+	p.Columns, p.Rows = r.columns()
+	return p, r.Finish()
+}
+
+// columns decodes the output of appendColumns.
+func (r *Reader) columns() (columns []sql.Values, rows int) {
+	rows = int(r.UpTo(math.MaxInt32))
+	count := r.UpTo(maxPartColumns)
 	// Rows without columns take no bytes, so the message length would not bound their count.
-	p.Rows = int(r.UpTo(math.MaxInt32))
-	columns := r.UpTo(maxPartColumns)
-	if columns == 0 && p.Rows > 0 || columns < uint64(p.SortKeys) {
+	if count == 0 && rows > 0 {
 		r.Reject("rows without columns")
 	}
-	for range columns {
-		if r.Err() != nil {
-			break
-		}
+	for ; count > 0 && r.Err() == nil; count-- {
 		var v sql.Values
-		r.ColumnInto(&v, p.Rows)
-		p.Columns = append(p.Columns, v)
+		r.ColumnInto(&v, rows)
+		columns = append(columns, v)
 	}
-	return p, r.Finish()
+	return columns, rows
 }
 
 // NewPart returns a part with these columns and no rows.
@@ -187,7 +172,7 @@ func (p *Part) AllRows() iter.Seq2[int, []sql.Value] {
 
 // EmptyClone returns an empty part with the columns of p.
 func (p *Part) EmptyClone() *Part {
-	s := &Part{Columns: make([]sql.Values, len(p.Columns)), SortKeys: p.SortKeys, Precision: p.Precision}
+	s := &Part{Columns: make([]sql.Values, len(p.Columns)), Precision: p.Precision}
 	for i := range s.Columns {
 		s.Columns[i].Column = p.Columns[i].Column
 	}
@@ -195,11 +180,11 @@ func (p *Part) EmptyClone() *Part {
 }
 
 // Pick keeps the given rows, in that order.
-func (p *Part) Pick(rows []int) {
+func (p *Part) Pick(rows []int32) {
 	for c := range p.Columns {
 		picked := sql.Values{Column: p.Columns[c].Column}
 		for _, i := range rows {
-			picked.Append(&p.Columns[c], i, i+1)
+			picked.Append(&p.Columns[c], int(i), int(i)+1)
 		}
 		p.Columns[c] = picked
 	}

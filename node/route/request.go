@@ -33,8 +33,7 @@ type Request struct {
 	Grace    meta.Grace      // for DROP: how long the tables stay in the trash
 	Piped    bool            // the database replicates to another cluster, as far as the coordinator knows
 
-	After *ScanPosition // position to resume from; nil for the first page
-	Slice Slice         // subset of the data to aggregate
+	After *ScanPosition // for UNDROP ... AS: where to resume; nil for the first batch
 	Share *memory.Share // local memory reservation; nil if the statement needs little
 
 	// Parsed is the statement, if it has been parsed on this host already.
@@ -44,9 +43,12 @@ type Request struct {
 // RequestVersion is the first byte of an encoded Request, and of forwarded inserts and restores.
 const RequestVersion = 2
 
+// reservedRequestBytes is the length of a field that only the queries of earlier versions used.
+const reservedRequestBytes = 18
+
 // Encode returns the wire format of r:
 //
-//	version:1 boot:8 seq:8 database now:8 zone text dropped:8 until:8 slice flags:1 [position]
+//	version:1 boot:8 seq:8 database now:8 zone text dropped:8 until:8 reserved:18 flags:1 [position]
 //
 // Numbers are sizes in bytes. boot and seq are the ID, and dropped and until are the Grace.
 // Flag 1 means that a position (After) follows, and flag 2 is Piped.
@@ -60,9 +62,7 @@ func (r *Request) Encode() []byte {
 	b = unpack.AppendPrefixed(b, r.Text)
 	b = binary.LittleEndian.AppendUint64(b, uint64(r.Grace.Dropped))
 	b = binary.LittleEndian.AppendUint64(b, uint64(r.Grace.Until))
-	b = appendRange(b, r.Slice.span)
-	b = append(b, r.Slice.Depth)
-	b = binary.AppendUvarint(b, r.Slice.hashSuffix)
+	b = append(b, make([]byte, reservedRequestBytes)...)
 	b = append(b, Flag(r.After != nil, 1)|Flag(r.Piped, 2))
 	if r.After != nil {
 		b = r.After.append(b)
@@ -78,7 +78,7 @@ func DecodeRequest(b []byte) (*Request, error) {
 	zone := r.Text(MaxNameBytes)
 	q.Text = r.Text(maxStatementBytes)
 	q.Grace = meta.Grace{Dropped: int64(r.Uint64()), Until: int64(r.Uint64())}
-	q.Slice = Slice{span: r.span(), Depth: r.Byte(), hashSuffix: r.UpTo(1<<maxDepth - 1)}
+	r.reserved(reservedRequestBytes)
 	flags := r.Byte()
 	q.Piped = flags&2 != 0
 	if flags&1 != 0 {

@@ -9,12 +9,11 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
-	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
 // This file encodes and decodes the elements that the messages between hosts share:
-// statement IDs, time ranges and uncompressed columns. Decoding checks every length before it
+// statement IDs and uncompressed columns. Decoding checks every length before it
 // allocates. A Reader remembers its first error, so a decoder must end by calling Finish.
 
 // Length limits for strings in messages between hosts.
@@ -69,13 +68,11 @@ func (r *Reader) StatementID() op.StatementID {
 	return op.StatementID{Boot: r.Uint64(), Seq: r.Uint64()}
 }
 
-func appendRange(b []byte, span block.Range) []byte {
-	b = binary.LittleEndian.AppendUint64(b, uint64(span.From))
-	return binary.LittleEndian.AppendUint64(b, uint64(span.To))
-}
-
-func (r *Reader) span() block.Range {
-	return block.Range{From: int64(r.Uint64()), To: int64(r.Uint64())}
+// reserved skips n bytes, which must be zero.
+func (r *Reader) reserved(n int) {
+	for range n {
+		r.Flags(0)
+	}
 }
 
 // AppendColumn appends the declaration and the values of a column, but not their number. See

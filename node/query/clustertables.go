@@ -1,0 +1,79 @@
+package query
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/query/exec"
+	"github.com/tarbitrator/tarbitrator/node/query/plan"
+	"github.com/tarbitrator/tarbitrator/node/route"
+)
+
+// This file defines the tables of information_schema that describe the cluster. Each has the rows of
+// a SHOW statement, and needs the same right. SHOW uses the words of TDengine 2, whereas only
+// TDengine 3 has information_schema, so some columns and roles are renamed.
+
+var clusterTables = map[string]sql.ShowKind{
+	"ins_databases": sql.ShowClusterDatabases, "ins_users": sql.ShowUsers, "ins_user_privileges": sql.ShowGrants,
+	"ins_dnodes": sql.ShowDnodes, "ins_mnodes": sql.ShowMnodes, "ins_vgroups": sql.ShowVgroups, "ins_cluster": sql.ShowCluster,
+}
+
+var (
+	renamedColumns = map[string]string{"end_point": "endpoint", "offline reason": "note", "vgId": "vgroup_id"}
+	renamedRoles   = map[string]string{"master": "leader", "slave": "follower"}
+)
+
+// clusterTable returns one of clusterTables, with its current rows.
+func (s *selection) clusterTable(ctx context.Context, name sql.TableName) (*plan.Table, error) {
+	show := &sql.Show{Kind: clusterTables[name.Name]}
+	if show.Kind == 0 {
+		known := slices.AppendSeq(slices.Collect(maps.Keys(clusterTables)), maps.Keys(systemTables))
+		slices.Sort(known)
+		return nil, &sql.Error{Code: sql.CodeNotSupported, Text: sql.Unsupported(name.String()).Error() + sql.Suggest(name.Name, known)}
+	}
+	if err := s.access.Allow(ctx, s.session, selectOf(s.parsed), show.Permissions()...); err != nil {
+		return nil, err
+	}
+	session := s.session
+	session.Database = "" // SHOW VGROUPS would list only the default database
+	shown, err := s.show(ctx, session, show, "")
+	if err != nil {
+		return nil, err
+	}
+	p := inVersion3Terms(show.Kind, &route.Part{Columns: shown.Columns, Rows: shown.Rows})
+	t := &plan.Table{Schema: route.Schema{Columns: route.Declarations(p.Columns)}}
+	t.List = func([]sql.Expr) *exec.Node { return exec.Values(&exec.Batch{Columns: p.Columns, Rows: p.Rows}) }
+	return t, (&memory.Meter{Pool: s.pool}).GrowTo(ctx, int64(p.Bytes()))
+}
+
+// inVersion3Terms converts the result of a SHOW statement to a table of information_schema.
+func inVersion3Terms(kind sql.ShowKind, shown *route.Part) *route.Part {
+	columns := route.Declarations(shown.Columns)
+	for i, c := range columns {
+		columns[i].Name = cmp.Or(renamedColumns[c.Name], c.Name)
+	}
+	if kind == sql.ShowMnodes {
+		columns = append(columns, varchar("status", 9))
+	}
+	p := route.NewPart(columns...)
+	for _, row := range shown.AllRows() {
+		if kind == sql.ShowDnodes && row[0].Int == 0 { // the arbitrator is not a dnode
+			continue
+		}
+		status := text("ready")
+		for i, v := range row {
+			if name := columns[i].Name; name == "role" || strings.HasSuffix(name, "_status") {
+				if row[i].Text = cmp.Or(renamedRoles[v.Text], v.Text); v.Text == "offline" {
+					status = v
+				}
+			}
+		}
+		p.AddRow(append(slices.Clip(row), status)...) // only ins_mnodes has a column for status
+	}
+	return p
+}

@@ -1,0 +1,355 @@
+package exec
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
+)
+
+// This file computes aggregates. The rows with equal keys are a partition. A group is one window of
+// one partition, or the whole partition if there are no windows.
+//
+// If all functions have a state that can be merged, each leader aggregates its own rows and the
+// coordinator merges their states. Otherwise the coordinator receives the rows. Both sides use a
+// groupTable.
+
+// Aggregation describes an aggregate query in terms of the columns of its input.
+type Aggregation struct {
+	Keys  []int
+	Time  int // the timestamp, or for partial states the start of their pane
+	Calls []AggregateCall
+
+	// At most one of these is set.
+	Grid     *Grid
+	Sequence *Sequence
+
+	// Partial means that the input has the states of the calls, and not their arguments.
+	Partial bool
+	// KeepEmpty returns one group if there are no rows. It requires that there are no keys or windows.
+	KeepEmpty bool
+}
+
+// AggregateCall is an aggregate function with the input columns of its arguments or state.
+type AggregateCall struct {
+	*expr.Aggregate
+	Inputs []int
+}
+
+// WindowColumns follow the keys in the output of Aggregate. They are zero without windows.
+var WindowColumns = []sql.Column{
+	{Name: "_wstart", Type: sql.TypeTimestamp, Length: 8},
+	{Name: "_wend", Type: sql.TypeTimestamp, Length: 8},
+	{Name: "_wduration", Type: sql.TypeBigInt, Length: 8},
+}
+
+// appendWindow appends a row to the WindowColumns at the start of columns.
+func appendWindow(columns []sql.Values, start, end int64) {
+	for i, v := range [...]int64{start, end, end - start} {
+		columns[i].Ints = append(columns[i].Ints, v)
+	}
+}
+
+// Aggregate returns a row for each group, or several for a function such as TOP. Its columns are the
+// keys, WindowColumns and the results of the calls. Rows are sorted by key and then by window.
+func Aggregate(in *Node, a *Aggregation) *Node {
+	keys := pick(in.Columns, a.Keys)
+	columns := slices.Concat(keys, WindowColumns)
+	for _, c := range a.Calls {
+		columns = append(columns, c.Column)
+	}
+	name := "Aggregate"
+	if a.Partial {
+		name = "Merge aggregates"
+	}
+	return NewNode(name, columns, func(ctx context.Context, m *memory.Meter, emit Emit) error {
+		t := newGroupTable(a, keys, m)
+		if a.KeepEmpty {
+			t.partitionOf(nil, nil, 0)
+		}
+		if err := in.Run(ctx, m.Pool, func(b *Batch) error { return t.add(ctx, b) }); err != nil {
+			return err
+		}
+		return t.emitResults(newBuilder(ctx, m.Pool, columns, emit))
+	}, in)
+}
+
+// groupID identifies a group. The windows of a partition sort by their numbers.
+type groupID struct {
+	partition, window int64
+}
+
+type group struct {
+	groupID
+	start, end int64
+}
+
+// groupBytes estimates the memory of a group with its map entry, without the aggregates.
+const groupBytes = 96
+
+// groupTable holds the groups of an aggregation and their aggregates.
+//
+// Rows are added in two steps. First, ranges of rows are assigned to groups, as runs. Then flush
+// passes the runs to one accumulator after another, so that each works in a tight loop.
+type groupTable struct {
+	*Aggregation
+	meter  *memory.Meter
+	byPane bool // group by the panes of Grid, and not by its windows
+
+	keys       *Batch   // a row for each partition
+	encoded    []string // the same keys, encoded
+	partitions map[string]int64
+	keyBytes   int64
+	// windowKeyBytes is the size of the keys when each window has a copy, as in a page of states.
+	windowKeyBytes int64
+
+	groups       []group // without windows, indexed by partition
+	byID         map[groupID]int32
+	lastGroup    int32 // the last result of groupOf
+	pane         pane  // the last pane used
+	sequence     sequenceState
+	accumulators []expr.Accumulator
+
+	runs     []expr.Run
+	maxRuns  int // bounds the growth of the accumulators between two checks of the memory
+	splitter splitter
+	key      []byte
+	inputs   []sql.Values
+}
+
+func newGroupTable(a *Aggregation, keys []sql.Column, m *memory.Meter) *groupTable {
+	t := &groupTable{
+		Aggregation: a, meter: m, splitter: splitter{keys: a.Keys},
+		keys: NewBatch(keys), partitions: map[string]int64{}, byID: map[groupID]int32{},
+	}
+	width := 0
+	for _, c := range a.Calls {
+		t.accumulators = append(t.accumulators, c.New())
+		width += expr.Width(c.Column) + RowWidth(c.State)
+	}
+	t.maxRuns = batchRows(width)
+	return t
+}
+
+// partitionOf returns the partition with the key in the given columns of a row. It creates the
+// partition if necessary.
+func (t *groupTable) partitionOf(b *Batch, columns []int, row int) int64 {
+	t.key = appendKey(t.key[:0], b, columns, row)
+	if p, ok := t.partitions[string(t.key)]; ok {
+		return p
+	}
+	p, key := int64(len(t.encoded)), string(t.key)
+	t.partitions[key], t.encoded = p, append(t.encoded, key)
+	t.keyBytes += int64(len(key) + mapEntryBytes)
+	for i, c := range columns {
+		t.keys.Columns[i].Append(&b.Columns[c], row, row+1)
+	}
+	t.keys.Rows++
+	if t.Grid == nil && t.Sequence == nil {
+		t.groups = append(t.groups, group{groupID: groupID{partition: p}})
+	}
+	return p
+}
+
+// groupOf returns the index of a group of the Grid, and creates the group if necessary.
+func (t *groupTable) groupOf(id groupID) int32 {
+	// The tables of a partition usually visit the same windows in the same order.
+	if t.lastGroup++; int(t.lastGroup) < len(t.groups) && t.groups[t.lastGroup].groupID == id {
+		return t.lastGroup
+	}
+	index, ok := t.byID[id]
+	if !ok {
+		g := group{groupID: id, start: t.pane.start, end: t.pane.end}
+		if !t.byPane && t.Grid.Overlaps() {
+			g.start, g.end = t.Grid.start(id.window), t.Grid.end(id.window)
+		}
+		index = int32(len(t.groups))
+		t.windowKeyBytes += int64(len(t.encoded[id.partition]))
+		t.byID[id], t.groups = index, append(t.groups, g)
+	}
+	t.lastGroup = index
+	return index
+}
+
+// add adds the rows of b to the partitions of their keys.
+func (t *groupTable) add(ctx context.Context, b *Batch) error {
+	err := t.splitter.split(b, func(from, to int, begins bool) error {
+		if begins {
+			t.sequence = sequenceState{firstGroup: len(t.groups)}
+		}
+		return t.assign(ctx, t.partitionOf(b, t.Keys, from), b, from, to)
+	})
+	if err != nil {
+		return err
+	}
+	return t.flush(ctx, b)
+}
+
+// assign creates runs for the rows [from, to) of one partition. The caller must flush afterwards.
+func (t *groupTable) assign(ctx context.Context, partition int64, b *Batch, from, to int) (err error) {
+	for from < to && err == nil {
+		switch {
+		case t.Grid != nil:
+			from, err = t.assignPane(partition, b.Columns[t.Time].Ints[:to], from)
+		case t.Sequence != nil:
+			t.assignInSequence(partition, b, from)
+			from++
+		default:
+			t.addRun(int32(partition), from, to)
+			from = to
+		}
+		if err == nil && len(t.runs) >= t.maxRuns {
+			err = t.flush(ctx, b)
+		}
+	}
+	return err
+}
+
+// assignPane assigns row from, and the adjacent rows in the same pane. It returns the next row.
+func (t *groupTable) assignPane(partition int64, times []int64, from int) (to int, err error) {
+	if err := t.seekPane(times[from]); err != nil {
+		return 0, err
+	}
+	p := t.pane
+	for to = from + 1; to < len(times) && p.contains(times[to]); {
+		to++
+	}
+	if t.byPane {
+		t.addRun(t.groupOf(groupID{partition, p.start}), from, to)
+		return to, nil
+	}
+	for window := p.first; window <= p.last; window++ {
+		t.addRun(t.groupOf(groupID{partition, window}), from, to)
+	}
+	return to, nil
+}
+
+// seekPane sets t.pane to the pane that contains ts.
+func (t *groupTable) seekPane(ts int64) (err error) {
+	if !t.pane.contains(ts) {
+		t.pane, err = t.Grid.paneOf(ts)
+	}
+	return err
+}
+
+func (t *groupTable) addRun(group int32, from, to int) {
+	if n := len(t.runs) - 1; n >= 0 && t.runs[n].Group == group && int(t.runs[n].To) == from {
+		t.runs[n].To = int32(to)
+		return
+	}
+	t.runs = append(t.runs, expr.Run{Group: group, From: int32(from), To: int32(to)})
+}
+
+// flush adds the pending runs, which refer to b, to the accumulators.
+func (t *groupTable) flush(ctx context.Context, b *Batch) error {
+	held := t.bytes()
+	for i, acc := range t.accumulators {
+		t.inputs = t.inputs[:0]
+		for _, c := range t.Calls[i].Inputs {
+			t.inputs = append(t.inputs, b.Columns[c])
+		}
+		before := acc.Bytes()
+		acc.Grow(len(t.groups))
+		if t.Partial {
+			acc.(expr.Merger).Merge(t.inputs, t.runs)
+		} else if err := acc.Add(b.Columns[t.Time].Ints, t.inputs, t.runs); err != nil {
+			return err
+		}
+		// Functions such as PERCENTILE keep their rows, so each call can take as much as the batch.
+		grown := acc.Bytes() - before
+		if held += grown; grown > batchBytes/MaxOverlap {
+			if err := cmp.Or(cancelled(ctx), t.meter.GrowTo(ctx, held)); err != nil {
+				return err
+			}
+		}
+	}
+	t.runs = t.runs[:0]
+	return cmp.Or(cancelled(ctx), ReserveBuffer(ctx, t.meter, t.keys, held+held/2)) // slices are copied when they grow
+}
+
+// bytes returns the memory of the groups and their aggregates.
+func (t *groupTable) bytes() int64 {
+	n := t.keyBytes + groupBytes*int64(len(t.groups))
+	for _, acc := range t.accumulators {
+		n += acc.Bytes()
+	}
+	return n
+}
+
+// appendStates appends a row for each group to out: its keys, its start and the states of the calls.
+func (t *groupTable) appendStates(out *Batch) {
+	partitions, starts := make([]int32, len(t.groups)), make([]int64, len(t.groups))
+	for i, g := range t.groups {
+		partitions[i], starts[i] = int32(g.partition), g.start
+	}
+	keys := len(t.keys.Columns)
+	appendRows(&Batch{Columns: out.Columns[:keys]}, t.keys, partitions)
+	out.Columns[keys].Ints, out.Rows = starts, len(t.groups)
+	states := out.Columns[keys+1:]
+	for i, acc := range t.accumulators {
+		n := len(t.Calls[i].State)
+		acc.(expr.Merger).AppendState(states[:n])
+		states = states[n:]
+	}
+}
+
+// sortedGroups returns the indexes of the groups that are in the result, by key and window.
+func (t *groupTable) sortedGroups() []int32 {
+	order := rowNumbers(len(t.groups))
+	if t.Sequence != nil {
+		order = slices.DeleteFunc(order, func(i int32) bool { return !t.Sequence.complete(&t.groups[i]) })
+	}
+	slices.SortFunc(order, func(i, j int32) int {
+		a, b := &t.groups[i], &t.groups[j]
+		if a.partition == b.partition {
+			return cmp.Compare(a.window, b.window)
+		}
+		return cmp.Compare(t.encoded[a.partition], t.encoded[b.partition])
+	})
+	return order
+}
+
+// emitResults emits the output of Aggregate.
+func (t *groupTable) emitResults(out *builder) error {
+	order, keys := t.sortedGroups(), len(t.keys.Columns)
+	for _, acc := range t.accumulators {
+		acc.Grow(len(t.groups))
+		if e, ok := acc.(expr.Extender); ok && t.Grid != nil {
+			t.extend(e, order)
+		}
+	}
+	results := out.Columns[keys+len(WindowColumns):]
+	for _, index := range order {
+		for i, acc := range t.accumulators {
+			if err := acc.AppendResult(&results[i], index); err != nil {
+				return err
+			}
+		}
+		g, rows := &t.groups[index], results[0].Len()-out.Rows
+		for range rows {
+			Append(&Batch{Columns: out.Columns[:keys]}, t.keys, int(g.partition), int(g.partition)+1)
+			appendWindow(out.Columns[keys:], g.start, g.end)
+		}
+		if err := out.added(rows); err != nil {
+			return err
+		}
+	}
+	return out.flush()
+}
+
+// extend tells a function that interpolates, such as TWA, the neighbors of each window.
+func (t *groupTable) extend(e expr.Extender, order []int32) {
+	for i, index := range order {
+		g := &t.groups[index]
+		neighbor := func(j int) int32 {
+			if j < 0 || j == len(order) || t.groups[order[j]].partition != g.partition {
+				return -1
+			}
+			return order[j]
+		}
+		e.Extend(index, neighbor(i-1), neighbor(i+1), g.start, g.end)
+	}
+}

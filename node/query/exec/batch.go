@@ -1,0 +1,201 @@
+package exec
+
+import (
+	"bytes"
+	"context"
+	"math"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+)
+
+// This file has the operations on batches that several operators share.
+
+// batchBytes bounds the declared size of the batches that operators build.
+const batchBytes = 1 << 20
+
+// RowWidth returns the most bytes that a row of these columns takes.
+func RowWidth(columns []sql.Column) (width int) {
+	for _, c := range columns {
+		width += expr.Width(c)
+	}
+	return width
+}
+
+// batchRows returns the number of rows in a batch whose rows take up to width bytes each.
+func batchRows(width int) int { return min(max(1, batchBytes/max(1, width)), scan.BatchRows) }
+
+// NewBatch returns a batch without rows.
+func NewBatch(columns []sql.Column) *Batch {
+	b := &Batch{Columns: make([]sql.Values, len(columns))}
+	for i, c := range columns {
+		b.Columns[i].Column = c
+	}
+	return b
+}
+
+// Reset empties b and keeps its memory.
+func Reset(b *Batch) {
+	for i := range b.Columns {
+		b.Columns[i].Reset()
+	}
+	b.Rows = 0
+}
+
+// Append appends the rows [from, to) of src to dst.
+func Append(dst, src *Batch, from, to int) {
+	for i := range dst.Columns {
+		dst.Columns[i].Append(&src.Columns[i], from, to)
+	}
+	dst.Rows += to - from
+}
+
+// appendRows appends the given rows of src to dst.
+func appendRows(dst, src *Batch, rows []int32) {
+	for i := range dst.Columns {
+		expr.Gather(&dst.Columns[i], &src.Columns[i], rows)
+	}
+	dst.Rows += len(rows)
+}
+
+// keepRows reduces b to the given rows. It copies one column at a time, to limit its memory.
+func keepRows(b *Batch, rows []int32) {
+	for i := range b.Columns {
+		kept := sql.Values{Column: b.Columns[i].Column}
+		expr.Gather(&kept, &b.Columns[i], rows)
+		b.Columns[i] = kept
+	}
+	b.Rows = len(rows)
+}
+
+// Bytes returns the size of the values in b.
+func Bytes(b *Batch) (n int64) {
+	for i := range b.Columns {
+		v := &b.Columns[i]
+		n += int64(8*(len(v.Ints)+len(v.Floats)+len(v.Nulls)) + 4*len(v.Ends) + len(v.Data))
+	}
+	return n
+}
+
+// ReserveBuffer counts a growing batch and extra further bytes in m. The values count twice, because
+// a slice is copied when it grows.
+func ReserveBuffer(ctx context.Context, m *memory.Meter, b *Batch, extra int64) error {
+	for i := range b.Columns {
+		// Rows and text offsets have 32 bits. The margin covers the next append.
+		if max(b.Rows, len(b.Columns[i].Data)) > math.MaxInt32-64*batchBytes {
+			return &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: the query must hold more than 2 GiB of one column: narrow the time range or add a LIMIT"}
+		}
+	}
+	return m.GrowTo(ctx, 2*Bytes(b)+extra)
+}
+
+// runInSteps runs in, and divides its batches for a consumer that needs width bytes for each row.
+func runInSteps(ctx context.Context, m *memory.Meter, in *Node, width int, emit Emit) error {
+	width += RowWidth(in.Columns)
+	step, part := batchRows(width), NewBatch(in.Columns)
+	return in.Run(ctx, m.Pool, func(b *Batch) error {
+		if err := m.GrowTo(ctx, int64(width*min(step, b.Rows))); err != nil {
+			return err
+		}
+		if b.Rows <= step {
+			return emit(b)
+		}
+		for from := 0; from < b.Rows; from += step {
+			Reset(part)
+			Append(part, b, from, min(from+step, b.Rows))
+			if err := emit(part); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// builder collects the output of an operator, and emits it in batches of a bounded size.
+type builder struct {
+	*Batch
+	maxRows int
+	flush   func() error // emits the collected rows
+}
+
+// newBuilder returns a builder whose buffer stays counted in pool until the query ends.
+func newBuilder(ctx context.Context, pool *memory.Pool, columns []sql.Column, emit Emit) *builder {
+	b, m := NewBatch(columns), memory.Meter{Pool: pool}
+	return &builder{Batch: b, maxRows: batchRows(RowWidth(columns)), flush: func() error {
+		defer Reset(b)
+		if err := m.GrowTo(ctx, Bytes(b)); err != nil {
+			return err
+		}
+		return emit(b)
+	}}
+}
+
+// added records that n values were appended to every column, and emits the batch if it is full.
+func (b *builder) added(n int) error {
+	if b.Rows += n; b.Rows < b.maxRows {
+		return nil
+	}
+	return b.flush()
+}
+
+// appendKey appends an encoding of some columns of a row. Encodings sort like their values.
+func appendKey(dst []byte, b *Batch, columns []int, row int) []byte {
+	for _, c := range columns {
+		dst = expr.AppendKey(dst, &b.Columns[c], row)
+	}
+	return dst
+}
+
+// splitter finds the places where the partition key changes in a stream of batches.
+type splitter struct {
+	keys          []int
+	started       bool
+	current, next []byte
+}
+
+// split calls visit for each range of rows with equal keys. begins is false if the range continues
+// the last one of the previous batch. During the call, s.current is the encoded key.
+func (s *splitter) split(b *Batch, visit func(from, to int, begins bool) error) error {
+	for from := 0; from < b.Rows; {
+		begins := s.differs(b, from) || !s.started
+		s.current, s.next, s.started = s.next, s.current, true
+		to := from + 1
+		if len(s.keys) == 0 {
+			to = b.Rows
+		}
+		for to < b.Rows && !s.differs(b, to) {
+			to++
+		}
+		if err := visit(from, to, begins); err != nil {
+			return err
+		}
+		from = to
+	}
+	return nil
+}
+
+// differs encodes the key of a row into s.next, and compares it with the current key.
+func (s *splitter) differs(b *Batch, row int) bool {
+	s.next = appendKey(s.next[:0], b, s.keys, row)
+	return !bytes.Equal(s.next, s.current)
+}
+
+// Indexes returns the n integers that begin with first.
+func Indexes(first, n int) []int {
+	list := make([]int, n)
+	for i := range list {
+		list[i] = first + i
+	}
+	return list
+}
+
+// pick returns the elements of list at the given indexes.
+func pick[T any, I int | int32](list []T, indexes []I) []T {
+	picked := make([]T, len(indexes))
+	for i, at := range indexes {
+		picked[i] = list[at]
+	}
+	return picked
+}

@@ -1,0 +1,323 @@
+package exec
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+)
+
+// This file invents values where there are no rows: Fill for empty windows, and Interp for instants.
+
+// maxFilledRows bounds the windows or instants of one partition, as in TDengine.
+const maxFilledRows = 10_000_000
+
+func tooManyFilledRows(what string) error {
+	return &sql.Error{Code: sql.CodeFillRange, Text: fmt.Sprintf(
+		"Invalid time range for FILL: it has more than %d %s: narrow the range or use a longer step", maxFilledRows, what)}
+}
+
+// Filling says how missing values are replaced.
+type Filling struct {
+	Mode   sql.Fill
+	Values []sql.Value // one for each filled column; NULL unless Mode is VALUE
+}
+
+// point is a value at a time.
+type point struct {
+	time  int64
+	value sql.Value
+}
+
+// at returns the value of a column at time ts, between two points. A missing point has a NULL value.
+func (f *Filling) at(column int, ts int64, before, after point) sql.Value {
+	switch f.Mode {
+	case sql.FillPrev:
+		return before.value
+	case sql.FillNext:
+		return after.value
+	case sql.FillLinear:
+		return interpolate(ts, before, after)
+	}
+	return f.Values[column]
+}
+
+// interpolate returns the value at ts on the line through a and b, or NULL unless both are numbers.
+// An integer result is truncated toward zero.
+func interpolate(ts int64, a, b point) sql.Value {
+	x, okX := expr.Number(a.value)
+	y, okY := expr.Number(b.value)
+	if !okX || !okY || a.value.Type == sql.TypeBool {
+		return sql.Value{}
+	}
+	v := a.value
+	switch f := x + (y-x)*float64(ts-a.time)/float64(b.time-a.time); {
+	case f == x: // also keeps an integer that a float64 cannot represent
+	case f == y:
+		v = b.value
+	case v.Type == sql.TypeFloat:
+		v.Float = float64(float32(f))
+	case v.Type == sql.TypeDouble:
+		v.Float = f
+	case v.Type == sql.TypeUBigInt:
+		v.Int = int64(uint64(f))
+	default:
+		v.Int = int64(f)
+	}
+	return v
+}
+
+// Fill adds a row for each window in span that a partition lacks. The input is sorted like the
+// output of Aggregate. It has the given number of keys, WindowColumns, and the columns to fill.
+// Except with LINEAR, a NULL in an existing window is replaced too.
+func Fill(in *Node, keys int, grid *Grid, span block.Range, f Filling) (*Node, error) {
+	if span.From >= span.To {
+		return in, nil
+	}
+	if span.From == math.MinInt64 || span.To == math.MaxInt64 {
+		return nil, &sql.Error{Code: sql.CodeFillRange, Text: "Invalid time range for FILL: WHERE must give both a start and an end time"}
+	}
+	first, errFirst := grid.paneOf(span.From)
+	last, errLast := grid.paneOf(span.To - 1)
+	if errFirst != nil || errLast != nil || uint64(last.last-first.first) >= maxFilledRows {
+		return nil, tooManyFilledRows("windows")
+	}
+	return NewNode("Fill", in.Columns, func(ctx context.Context, m *memory.Meter, emit Emit) error {
+		w := &windowFiller{Filling: f, grid: grid, first: first.first, last: last.last, keys: keys,
+			rows: NewBatch(in.Columns), out: newBuilder(ctx, m.Pool, in.Columns, emit)}
+		s := splitter{keys: Indexes(0, keys)}
+		err := in.Run(ctx, m.Pool, func(b *Batch) error {
+			return s.split(b, func(from, to int, begins bool) error {
+				if begins && w.rows.Rows > 0 {
+					if err := w.emitPartition(); err != nil {
+						return err
+					}
+				}
+				Append(w.rows, b, from, to)
+				return ReserveBuffer(ctx, m, w.rows, 0)
+			})
+		})
+		forced := keys == 0 && (f.Mode == sql.FillNullForced || f.Mode == sql.FillValueForced)
+		if err == nil && (w.rows.Rows > 0 || forced) {
+			err = w.emitPartition()
+		}
+		if err != nil {
+			return err
+		}
+		return w.out.flush()
+	}, in), nil
+}
+
+// windowFiller is the state of a running Fill.
+type windowFiller struct {
+	Filling
+	grid        *Grid
+	first, last int64 // the windows to return
+	keys        int
+	rows        *Batch // the existing windows of the current partition
+	out         *builder
+}
+
+// emitPartition emits all windows of the current partition, and then forgets it.
+func (w *windowFiller) emitPartition() error {
+	defer Reset(w.rows)
+	base := w.keys + len(WindowColumns)
+	starts, ends, values := w.rows.Columns[w.keys].Ints, w.rows.Columns[w.keys+1].Ints, w.rows.Columns[base:]
+	before := make([]point, len(values)) // the last usable value of each column
+	after := make([]int, len(values))    // the row of its next usable value
+	usable := func(column, row int) bool { return w.Mode == sql.FillLinear || !values[column].Nulls.Get(row) }
+	row := 0
+	for window := w.first; window <= w.last; window++ {
+		start, end := w.grid.start(window), w.grid.end(window)
+		if start == end { // the time zone has skipped this day
+			continue
+		}
+		exists := row < len(starts) && starts[row] == start && ends[row] == end
+		Append(&Batch{Columns: w.out.Columns[:w.keys]}, w.rows, 0, 1)
+		appendWindow(w.out.Columns[w.keys:], start, end)
+		for c := range values {
+			if exists && usable(c, row) {
+				before[c] = point{start, values[c].Value(row)}
+				w.out.Columns[base+c].AppendValue(before[c].value)
+				continue
+			}
+			for after[c] = max(after[c], row); after[c] < len(starts) && !usable(c, after[c]); {
+				after[c]++
+			}
+			var next point
+			if after[c] < len(starts) {
+				next = point{starts[after[c]], values[c].Value(after[c])}
+			}
+			w.out.Columns[base+c].AppendValue(w.at(c, start, before[c], next))
+		}
+		if exists {
+			row++
+		}
+		if err := w.out.added(1); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Interpolation describes INTERP in terms of the columns of its input.
+type Interpolation struct {
+	Filling
+	Keys, Inputs    []int
+	Time            int
+	From, To, Every int64 // the instants; To is inclusive
+}
+
+// InterpColumns follow the keys in the output of Interp.
+var InterpColumns = []sql.Column{
+	{Name: "_irowts", Type: sql.TypeTimestamp, Length: 8},
+	{Name: "_isfilled", Type: sql.TypeBool, Length: 1},
+}
+
+// Interp returns the values of each partition at regular instants. It omits an instant if a row that
+// the fill mode needs does not exist. The input must be sorted by the keys and then by time. The
+// output has the keys, InterpColumns and the values.
+func Interp(in *Node, spec *Interpolation) (*Node, error) {
+	steps := uint64(spec.To-spec.From) / uint64(spec.Every)
+	if steps >= maxFilledRows {
+		return nil, tooManyFilledRows("instants")
+	}
+	columns := slices.Concat(pick(in.Columns, spec.Keys), InterpColumns, pick(in.Columns, spec.Inputs))
+	return NewNode("Interpolate", columns, func(ctx context.Context, m *memory.Meter, emit Emit) error {
+		p := &interpolator{Interpolation: spec, count: int64(steps) + 1, previous: NewBatch(in.Columns), out: newBuilder(ctx, m.Pool, columns, emit)}
+		s, errDone := splitter{keys: spec.Keys}, errors.New("last instant reached")
+		err := in.Run(ctx, m.Pool, func(b *Batch) error {
+			if len(spec.Keys) == 0 && p.done == p.count {
+				return errDone
+			}
+			return s.split(b, func(from, to int, begins bool) error { return p.add(b, from, to, begins) })
+		})
+		if err != nil && !errors.Is(err, errDone) {
+			return err
+		}
+		if p.previous.Rows > 0 || len(spec.Keys) == 0 {
+			if err := p.emitUntil(p.lastRow(), rowRef{}); err != nil {
+				return err
+			}
+		}
+		return p.out.flush()
+	}, in), nil
+}
+
+// rowRef refers to a row of a batch. The zero value means that there is no row.
+type rowRef struct {
+	*Batch
+	row int
+}
+
+func (r rowRef) exists() bool { return r.Batch != nil }
+
+// value returns a column of the row, or NULL if there is no row.
+func (r rowRef) value(column int) sql.Value {
+	if !r.exists() {
+		return sql.Value{}
+	}
+	return r.Columns[column].Value(r.row)
+}
+
+// interpolator is the state of a running Interp.
+type interpolator struct {
+	*Interpolation
+	count, done int64  // the instants of a partition, and those that the current one has passed
+	previous    *Batch // a copy of the last row so far, if any
+	out         *builder
+}
+
+func (p *interpolator) lastRow() rowRef {
+	if p.previous.Rows == 0 {
+		return rowRef{}
+	}
+	return rowRef{Batch: p.previous}
+}
+
+// add consumes the rows [from, to) of one partition.
+func (p *interpolator) add(b *Batch, from, to int, begins bool) error {
+	before := p.lastRow()
+	if begins && before.exists() {
+		if err := p.emitUntil(before, rowRef{}); err != nil {
+			return err
+		}
+		before, p.done = rowRef{}, 0
+	}
+	for row := from; row < to; row++ {
+		after := rowRef{b, row}
+		if ts := after.value(p.Time); ts == before.value(p.Time) && (p.done < p.count || ts.Int <= p.To) {
+			return &sql.Error{Code: sql.CodeDuplicateTime, Text: "Duplicate timestamps not allowed in INTERP: add PARTITION BY tbname"}
+		}
+		if err := p.emitUntil(before, after); err != nil {
+			return err
+		}
+		before = after
+	}
+	Reset(p.previous)
+	Append(p.previous, b, to-1, to)
+	return nil
+}
+
+// emitUntil emits the instants up to the row after, or all remaining ones if there is no such row.
+func (p *interpolator) emitUntil(before, after rowRef) error {
+	beforeTime, afterTime := before.value(p.Time).Int, after.value(p.Time).Int
+	for ; p.done < p.count; p.done++ {
+		ts := p.From + p.done*p.Every
+		if after.exists() && ts > afterTime {
+			break
+		}
+		exact, nearest := after.exists() && ts == afterTime, after
+		if !after.exists() || before.exists() && ts-beforeTime <= afterTime-ts {
+			nearest = before
+		}
+		if !exact && !p.canFill(before.exists(), after.exists()) {
+			// Skip to the first instant that is not before the next row.
+			if !after.exists() || afterTime > p.To {
+				p.done = p.count
+				break
+			}
+			p.done += (afterTime - ts - 1) / p.Every
+			continue
+		}
+		columns := p.out.Columns
+		for i, key := range p.Keys {
+			columns[i].AppendValue(nearest.value(key))
+		}
+		columns = columns[len(p.Keys):]
+		columns[0].Ints = append(columns[0].Ints, ts)
+		columns[1].AppendValue(sql.Bool(!exact))
+		for i, c := range p.Inputs {
+			v := nearest.value(c)
+			if !exact && p.Mode != sql.FillNear {
+				v = p.at(i, ts, point{beforeTime, before.value(c)}, point{afterTime, after.value(c)})
+			}
+			columns[len(InterpColumns)+i].AppendValue(v)
+		}
+		if err := p.out.added(1); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// canFill reports whether the fill mode has the rows that it needs.
+func (p *interpolator) canFill(before, after bool) bool {
+	switch p.Mode {
+	case sql.FillPrev:
+		return before
+	case sql.FillNext:
+		return after
+	case sql.FillLinear:
+		return before && after
+	case sql.FillNear:
+		return before || after
+	}
+	return p.Mode != sql.FillNone
+}

@@ -1,0 +1,207 @@
+package exec
+
+import (
+	"context"
+	"slices"
+	"sort"
+	"sync"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/route"
+)
+
+// This file combines the pages of several leaders into one stream.
+
+// Fetch returns a page of about pageBytes from one leader. after is nil for the first page. Fetch
+// counts the memory that it needs for the page in m.
+type Fetch func(ctx context.Context, m *memory.Meter, after *route.Position, pageBytes int) (*route.Page, error)
+
+// ErrAltered reports that the pages of a query do not have the columns that it was planned with.
+var ErrAltered = &sql.Error{Code: sql.CodeInvalid, Text: "the table was altered while the query ran; retry the query"}
+
+const (
+	// PageBytes is the usual size of a page.
+	PageBytes = 1 << 20
+	// A leader visits every table for each page in time order, and repeats groups on each page of
+	// partial aggregates. So these pages are larger. All leaders together send sharedPageBytes.
+	sharedPageBytes = 8 << 20
+	minPageBytes    = 64 << 10
+	// maxFetches bounds the concurrent requests of one Gather.
+	maxFetches = 16
+)
+
+// Gather returns the rows of leaf from several leaders, which it queries in parallel. If the leaf
+// returns its rows in order, so does Gather.
+func Gather(leaf *Leaf, sources []Fetch) *Node {
+	return NewNode("Scan", leaf.Columns, func(ctx context.Context, m *memory.Meter, emit Emit) error {
+		g := &gather{columns: leaf.Columns, pool: m.Pool, pageBytes: PageBytes, slots: make(chan struct{}, maxFetches)}
+		streams := make([]*stream, len(sources))
+		for i, fetch := range sources {
+			streams[i] = &stream{fetch: fetch, index: i}
+		}
+		ctx, cancel := context.WithCancel(ctx)
+		defer g.fetching.Wait()
+		defer cancel()
+		merges := len(leaf.Order) > 0 && len(streams) > 1
+		if merges || leaf.MergesTables || leaf.Aggregation != nil {
+			g.pageBytes = min(max(minPageBytes, sharedPageBytes/len(streams)), route.MaxPageBytes)
+		}
+		if merges {
+			return g.merge(ctx, streams, leaf.Order, emit)
+		}
+		// Plain rows keep one order, so that LIMIT with OFFSET can page through them.
+		return g.concatenate(ctx, streams, leaf.Aggregation != nil || len(leaf.TopBy) > 0, emit)
+	})
+}
+
+// gather is the state of a running Gather.
+type gather struct {
+	columns   []sql.Column
+	pool      *memory.Pool
+	pageBytes int
+	slots     chan struct{} // has an element for each request in progress
+	fetching  sync.WaitGroup
+}
+
+// stream is the sequence of pages from one leader. The next page is fetched while the current one
+// is consumed.
+type stream struct {
+	fetch   Fetch
+	index   int
+	current fetched
+	row     int          // the next row of current, during a merge
+	pending chan fetched // delivers the next page; nil if none was requested
+	ended   bool         // current is the last page
+}
+
+// fetched is a page with its memory, or an error.
+type fetched struct {
+	Batch
+	next  *route.Position
+	meter *memory.Meter
+	err   error
+}
+
+// request fetches and checks one page.
+func (g *gather) request(ctx context.Context, fetch Fetch, after *route.Position) fetched {
+	g.slots <- struct{}{} // the holders return when ctx ends
+	defer func() { <-g.slots }()
+	m, size := &memory.Meter{Pool: g.pool}, g.pageBytes
+	if after == nil { // most results are small, and should reserve little
+		size = min(size, PageBytes)
+	}
+	p, err := fetch(ctx, m, after, size)
+	m.Release()
+	if err != nil {
+		return fetched{err: err}
+	}
+	// Operators size their batches by the declared lengths, so these must not have grown.
+	fits := func(v sql.Values, c sql.Column) bool {
+		return v.Type == c.Type && v.DisplayLength() <= c.DisplayLength()
+	}
+	if !slices.EqualFunc(p.Columns, g.columns, fits) {
+		return fetched{err: ErrAltered}
+	}
+	page := Batch{Columns: p.Columns, Rows: p.Rows}
+	return fetched{Batch: page, next: p.Next, meter: m, err: m.GrowTo(ctx, Bytes(&page))}
+}
+
+// prefetch requests the next page of s in the background, unless it was requested or does not exist.
+func (g *gather) prefetch(ctx context.Context, s *stream) {
+	if s.pending == nil && !s.ended {
+		pending, after := make(chan fetched, 1), s.current.next
+		s.pending = pending
+		g.fetching.Go(func() { pending <- g.request(ctx, s.fetch, after) })
+	}
+}
+
+// advance moves s to its next page, which may be empty. It returns false after the last page.
+func (g *gather) advance(ctx context.Context, s *stream) (bool, error) {
+	if s.current.meter != nil {
+		s.current.meter.Release()
+	}
+	s.current, s.row = fetched{}, 0
+	switch {
+	case s.ended:
+		return false, nil
+	case s.pending == nil: // the first page of the first stream needs no goroutine
+		s.current = g.request(ctx, s.fetch, nil)
+	default:
+		s.current, s.pending = <-s.pending, nil
+	}
+	if s.current.err != nil {
+		return false, s.current.err
+	}
+	s.ended = s.current.next == nil
+	g.prefetch(ctx, s)
+	return true, nil
+}
+
+// concatenate emits all pages of one stream after another. With rotate, it instead takes one page
+// of each stream in turn, which keeps all leaders busy.
+func (g *gather) concatenate(ctx context.Context, streams []*stream, rotate bool, emit Emit) error {
+	for len(streams) > 0 {
+		s, active := streams[0], streams[:min(len(streams), maxFetches)]
+		for _, other := range active[1:] {
+			g.prefetch(ctx, other)
+		}
+		ok, err := g.advance(ctx, s)
+		if ok {
+			err = emit(&s.current.Batch)
+		}
+		switch {
+		case err != nil:
+			return err
+		case !ok:
+			streams = streams[1:]
+		case rotate:
+			copy(active, active[1:])
+			active[len(active)-1] = s
+		}
+	}
+	return nil
+}
+
+// merge emits the rows of sorted streams in order. Of equal rows, that of the earlier stream is first.
+func (g *gather) merge(ctx context.Context, streams []*stream, keys []SortKey, emit Emit) error {
+	before := func(a, b *stream) bool {
+		order := compareRows(keys, &a.current.Batch, a.row, &b.current.Batch, b.row)
+		return order < 0 || order == 0 && a.index < b.index
+	}
+	var queue []*stream // the streams that have rows; the one with the first row is last
+	enqueue := func(s *stream) error {
+		for s.row == s.current.Rows {
+			if ok, err := g.advance(ctx, s); !ok {
+				return err
+			}
+		}
+		queue = slices.Insert(queue, sort.Search(len(queue), func(i int) bool { return before(queue[i], s) }), s)
+		return nil
+	}
+	for _, s := range streams[1:] {
+		g.prefetch(ctx, s)
+	}
+	for _, s := range streams {
+		if err := enqueue(s); err != nil {
+			return err
+		}
+	}
+	out := newBuilder(ctx, g.pool, g.columns, emit)
+	for len(queue) > 0 {
+		s := queue[len(queue)-1]
+		queue = queue[:len(queue)-1]
+		from, end := s.row, min(s.current.Rows, s.row+out.maxRows-out.Rows)
+		for s.row++; s.row < end && (len(queue) == 0 || before(s, queue[len(queue)-1])); {
+			s.row++
+		}
+		Append(out.Batch, &s.current.Batch, from, s.row)
+		if err := out.added(0); err != nil {
+			return err
+		}
+		if err := enqueue(s); err != nil {
+			return err
+		}
+	}
+	return out.flush()
+}

@@ -1,0 +1,147 @@
+package exec
+
+import (
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
+)
+
+// Grid is the set of time windows of an INTERVAL clause. Windows are numbered, and window 0 starts
+// at the Unix epoch plus the offset. A window is a range [start, end) of timestamps. Windows of days
+// or larger units follow the calendar of the session's time zone.
+//
+// With SLIDING, windows overlap. Their bounds then divide time into panes, so that all rows of a pane
+// are in the same windows. Leaders aggregate by pane, and the coordinator merges panes into windows:
+//
+//	INTERVAL(3s) SLIDING(2s)   window 0   [0     3)
+//	                           window 1       [2     5)
+//	                           panes      [0|1|2|3|4|5
+//
+// A Grid is immutable.
+type Grid struct {
+	// width, step and offset are positions: timestamps, or else what instant converts to timestamps.
+	width, step, offset int64
+	instant             func(position int64) int64 // nil for windows of a fixed length
+	position            func(ts int64) int64       // the inverse of instant, except around clock changes
+}
+
+// MaxOverlap bounds the number of windows that contain one row.
+const MaxOverlap = 1000
+
+func outOfRange(format string, args ...any) error {
+	return &sql.Error{Code: sql.CodeOutOfRange, Text: "Value out of range: " + fmt.Sprintf(format, args...)}
+}
+
+// NewGrid returns the windows of w. from is the start of the query's time range, at which a window
+// starts if the offset is AUTO.
+func NewGrid(w *sql.Window, env *expr.Env, from int64) (*Grid, error) {
+	auto := w.AutoOffset && from != math.MinInt64
+	if months, ok := w.Width.Months(); ok {
+		if auto || !w.Sliding.IsZero() && w.Sliding != w.Width {
+			return nil, sql.Unsupported("SLIDING or AUTO with an INTERVAL of months or years")
+		}
+		return monthGrid(months, w.Offset, env), nil
+	}
+	if _, ok := w.Offset.Months(); ok {
+		return nil, outOfRange("an offset of %s needs an INTERVAL of months or years", w.Offset)
+	}
+	g, p, zone := &Grid{}, env.Precision, env.Time.Zone
+	g.width, _ = w.Width.Ticks(p)
+	g.offset, _ = w.Offset.Ticks(p)
+	if g.step = g.width; !w.Sliding.IsZero() {
+		g.step, _ = w.Sliding.Ticks(p)
+	}
+	switch {
+	case g.width <= 0:
+		return nil, outOfRange("INTERVAL of %s is finer than the database's precision", w.Width)
+	case g.step <= 0 || g.step > g.width || g.width/g.step > MaxOverlap:
+		return nil, outOfRange("SLIDING(%s) must be between 1/%d of INTERVAL(%s) and all of it", w.Sliding, MaxOverlap, w.Width)
+	}
+	if w.Width.Unit == 'd' || w.Width.Unit == 'w' {
+		// A position is a wall-clock time, in which all days are equally long.
+		g.instant = func(wall int64) int64 { return p.Of(sql.FirstInstant(p.Time(wall), zone)) }
+		g.position = func(ts int64) int64 {
+			_, seconds := p.Time(ts).In(zone).Zone()
+			return ts + int64(time.Duration(seconds)*time.Second/p.Unit())
+		}
+		from = g.position(from)
+	}
+	if auto {
+		g.offset = from % g.step
+	}
+	return g, nil
+}
+
+// monthGrid returns a grid whose positions are months, counted from January 1970.
+func monthGrid(months int64, offset sql.Duration, env *expr.Env) *Grid {
+	g, p, zone := &Grid{width: months, step: months}, env.Precision, env.Time.Zone
+	g.offset, _ = offset.Months()
+	shift, _ := offset.Ticks(p)
+	g.instant = func(month int64) int64 {
+		return p.Of(sql.FirstInstant(time.Date(1970, time.Month(1+month), 1, 0, 0, 0, 0, time.UTC), zone)) + shift
+	}
+	g.position = func(ts int64) int64 {
+		at := p.Time(ts - shift).In(zone)
+		return int64(at.Year()-1970)*12 + int64(at.Month()) - 1
+	}
+	return g
+}
+
+// Overlaps reports whether a row can be in more than one window.
+func (g *Grid) Overlaps() bool { return g.step < g.width }
+
+func (g *Grid) start(window int64) int64 { return g.at(window*g.step + g.offset) }
+func (g *Grid) end(window int64) int64   { return g.at(window*g.step + g.offset + g.width) }
+
+func (g *Grid) at(position int64) int64 {
+	if g.instant == nil {
+		return position
+	}
+	return g.instant(position)
+}
+
+// pane is a range [start, end) of timestamps that lies in the windows first to last.
+type pane struct{ start, end, first, last int64 }
+
+func (p pane) contains(ts int64) bool { return p.start <= ts && ts < p.end }
+
+// paneOf returns the pane that contains ts. It fails if the bounds of its windows overflow.
+func (g *Grid) paneOf(ts int64) (pane, error) {
+	last := g.lastWindow(ts)
+	p := pane{start: g.start(last), end: g.start(last + 1), first: last, last: last}
+	if g.Overlaps() {
+		for p.last-p.first < 2*MaxOverlap && g.end(p.first-1) > ts {
+			p.first--
+		}
+		p.start, p.end = max(p.start, g.end(p.first-1)), min(p.end, g.end(p.first))
+	}
+	if !p.contains(ts) {
+		return pane{}, outOfRange("the window around timestamp %d exceeds the range of TIMESTAMP", ts)
+	}
+	return p, nil
+}
+
+// lastWindow returns the last window that starts at or before ts.
+func (g *Grid) lastWindow(ts int64) int64 {
+	if g.instant == nil {
+		return floorDiv(ts-g.offset, g.step)
+	}
+	// If clocks go back from 00:01 to 23:01, the repeated hour shows the old date after the new day
+	// has begun. It belongs to the later window.
+	window := floorDiv(g.position(ts)-g.offset, g.step)
+	for limit := window + MaxOverlap; window < limit && g.start(window+1) <= ts; {
+		window++
+	}
+	return window
+}
+
+// floorDiv divides n by a positive d, and rounds down.
+func floorDiv(n, d int64) int64 {
+	if n%d < 0 {
+		return n/d - 1
+	}
+	return n / d
+}

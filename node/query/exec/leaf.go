@@ -1,0 +1,338 @@
+package exec
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+)
+
+// This file runs the part of a query that is pushed down to the leader of a vgroup. It reads rows
+// one table after another. leaf_tables.go lists the tables, leaf_merge.go merges them by time, and
+// leaf_aggregate.go computes partial aggregates.
+
+// FieldKind says where the values of a Field come from.
+type FieldKind uint8
+
+// The kinds of field. The last two are constant within a table.
+const (
+	FieldTime FieldKind = iota
+	FieldColumn
+	FieldTag
+	FieldTableName
+)
+
+// Field is an input column of the expressions of a Leaf.
+type Field struct {
+	sql.Column
+	Kind  FieldKind
+	Index int // in the tags of the schema, or in Leaf.Stored
+}
+
+// Leaf is a query of one table or super table within one vgroup.
+type Leaf struct {
+	Columns []sql.Column // of the pages
+
+	// These fields select tables. Names and TagMatches narrow the search, and TableFilter decides.
+	Names       []string // sorted; nil allows any name
+	TagMatches  []catalog.TagMatch
+	TableFields []Field      // the input of TableFilter and TableKeys
+	TableFilter *expr.Expr   // nil accepts all
+	TableKeys   []*expr.Expr // divide the tables into partitions
+	TagsOnly    bool         // return the TableKeys of each table, and read no rows
+
+	// These fields select rows and compute their values.
+	Range      block.Range
+	Descending bool
+	Stored     []string   // the columns to read
+	Fields     []Field    // the input of Filter and Outputs
+	Filter     *expr.Expr // nil accepts all
+	Outputs    []*expr.Expr
+
+	// Order, if set, is the order of the rows across pages: by TableKeys, and then by time.
+	Order []SortKey
+	// MergesTables means that a partition can have several tables, which Order interleaves.
+	MergesTables bool
+
+	// These fields let a page omit rows. The coordinator still applies DISTINCT and LIMIT itself.
+	Distinct bool
+	Limit    int       // the rows or windows that are needed of each partition; zero means all
+	TopBy    []SortKey // if set, Limit counts in this order
+
+	// Aggregation, if set, replaces the rows by partial states. Its input is Outputs. Its keys are
+	// TableKeys if there are any.
+	Aggregation *Aggregation
+	// OutputFields has, for each output, its index in Fields, or -1 if it is computed.
+	OutputFields []int
+	// FirstValues means that a table is needed only up to its first row in scan order, and until
+	// each output in NotNull has had a value.
+	FirstValues bool
+	NotNull     []int
+}
+
+// Source is a table or super table in a local replica.
+type Source struct {
+	Vnode  *vnode.Vnode
+	Name   string
+	Schema *catalog.Schema
+	Table  *catalog.Table  // nil for a super table
+	Stable *catalog.Stable // set for a super table and for a child table
+}
+
+// errPageFull ends the scan of a page.
+var errPageFull = errors.New("the page is full")
+
+// pageScan is the state of a Leaf while it computes one page.
+//
+// It works in scan time, which is the timestamp in an ascending scan and its bitwise complement in a
+// descending one. So scan time always increases.
+type pageScan struct {
+	*Leaf
+	src      Source
+	request  *route.PageRequest
+	pool     *memory.Pool
+	from     route.Position
+	deadline time.Time
+
+	out      *Batch
+	outMeter *memory.Meter
+	next     *route.Position // where the page has ended, if rows may follow
+	rowsRead int64
+
+	scratch   memory.Meter // counts the buffers below, and those of the storage engine
+	width     int          // their bytes for each row
+	in        Batch        // the values of Fields; shares memory with the stored rows or with copies
+	copies    *Batch
+	selection selection
+	outputs   Batch
+	times     scan.ColumnSummary // the summary of the timestamps of a block
+}
+
+// Page returns the page that r asks for, and counts it in m. A page ends when it reaches r.Bytes or
+// has taken r.Duration, so that a long query is a series of short requests.
+func (l *Leaf) Page(ctx context.Context, m *memory.Meter, src Source, r *route.PageRequest) (*route.Page, error) {
+	fields := columnsOfFields(l.Fields)
+	s := &pageScan{
+		Leaf: l, src: src, request: r, pool: m.Pool, deadline: time.Now().Add(r.Duration),
+		from: *cmp.Or(r.After, &route.Position{Time: math.MinInt64}),
+		out:  NewBatch(l.Columns), outMeter: m, scratch: memory.Meter{Pool: m.Pool},
+		width: RowWidth(fields) + evalWidth(l.Filter) + max(evalWidth(l.Outputs...), RowWidth(l.Columns)),
+		in:    *NewBatch(fields), copies: NewBatch(fields), selection: selection{out: NewBatch(fields)},
+	}
+	defer s.scratch.Release()
+	var err error
+	switch {
+	case l.Range.From >= l.Range.To:
+	case l.Aggregation != nil:
+		err = s.aggregate(ctx)
+	case l.MergesTables:
+		err = s.mergePartitions(ctx)
+	default:
+		err = s.collectRows(ctx)
+	}
+	if err := cmp.Or(cancelled(ctx), err); err != nil {
+		return nil, err
+	}
+	return &route.Page{Columns: s.out.Columns, Rows: s.out.Rows, Next: s.next, RowsRead: s.rowsRead}, nil
+}
+
+func columnsOfFields(fields []Field) []sql.Column {
+	columns := make([]sql.Column, len(fields))
+	for i, f := range fields {
+		columns[i] = f.Column
+	}
+	return columns
+}
+
+// scanTime converts a timestamp to scan time, or back.
+func (l *Leaf) scanTime(ts int64) int64 {
+	if l.Descending {
+		return ^ts
+	}
+	return ts
+}
+
+// between returns the timestamps of l.Range whose scan times are in [from, to).
+func (l *Leaf) between(from, to int64) block.Range {
+	if from >= to {
+		return block.Range{}
+	}
+	first, last := from, to-1
+	if l.Descending {
+		first, last = ^last, ^first
+	}
+	return block.Range{From: max(first, l.Range.From), To: min(last, l.Range.To-1) + 1}
+}
+
+func (s *pageScan) overdue() bool { return time.Until(s.deadline) < 0 }
+
+func (s *pageScan) full() bool { return Bytes(s.out) >= int64(s.request.Bytes) || s.overdue() }
+
+// endPage ends the page after the row of t with the given scan time.
+func (s *pageScan) endPage(t *catalog.Table, last int64) error {
+	s.next = &route.Position{Table: t.Name, Time: last + 1}
+	return errPageFull
+}
+
+// startOf returns the scan time at which a page in table order begins to read t.
+func (s *pageScan) startOf(t *catalog.Table) int64 {
+	if t.Name == s.from.Table {
+		return s.from.Time
+	}
+	return math.MinInt64
+}
+
+// collectRows fills the page with rows in table order.
+func (s *pageScan) collectRows(ctx context.Context) error {
+	rows := NewNode("Read", s.Columns, func(ctx context.Context, _ *memory.Meter, emit Emit) error {
+		return s.inTableOrder(ctx, s.full, func(tables []*catalog.Table, keys *Batch) error {
+			if s.TagsOnly {
+				return emit(keys)
+			}
+			return s.emitRows(ctx, tables, emit)
+		})
+	})
+	if s.Distinct {
+		rows = Distinct(rows)
+	}
+	if len(s.TopBy) > 0 {
+		rows = Sort(rows, s.TopBy, s.Limit)
+	}
+	return rows.Run(ctx, s.pool, func(b *Batch) error {
+		Append(s.out, b, 0, b.Rows)
+		return ReserveBuffer(ctx, s.outMeter, s.out, 0)
+	})
+}
+
+// emitRows emits the rows of some tables until the page is full or has reached the limit.
+func (s *pageScan) emitRows(ctx context.Context, tables []*catalog.Table, emit Emit) error {
+	limit, partitionStart := s.Limit, 0
+	if len(s.TopBy) > 0 {
+		limit = 0
+	}
+	return s.read(ctx, tables, tableReader{
+		firstRows: limit,
+		begin: func(i int) block.Range {
+			if len(s.TableKeys) > 0 { // each table is a partition
+				partitionStart = s.out.Rows
+			}
+			return s.between(s.startOf(tables[i]), math.MaxInt64)
+		},
+		rows: func(i int, b *Batch, last int64) error {
+			err := emit(b)
+			enough := limit > 0 && s.out.Rows-partitionStart >= limit
+			switch {
+			case err != nil:
+				return err
+			case enough && len(s.TableKeys) == 0:
+				return errPageFull // without a position, because no further page is needed
+			case s.full():
+				return s.endPage(tables[i], last)
+			case enough:
+				return scan.ErrStop
+			}
+			return nil
+		},
+	})
+}
+
+// tableReader receives the rows of a list of tables. i is an index in that list.
+type tableReader struct {
+	firstRows int // as in scan.Query
+	// begin returns the time range to read of a table.
+	begin func(i int) block.Range
+	// block, if set, may handle a block by its summary, and then returns true.
+	block func(i int, b *scan.Summary) bool
+	// rows receives the outputs of the rows that pass the filter, possibly none. last is the scan
+	// time of the last row that was read. It returns scan.ErrStop to skip the rest of the table.
+	rows func(i int, outputs *Batch, last int64) error
+}
+
+// read scans tables, and skips the blocks in which no row can pass the filter.
+func (s *pageScan) read(ctx context.Context, tables []*catalog.Table, r tableReader) error {
+	current, step := 0, batchRows(s.width)
+	visitor := scan.Visitor{
+		Table: func(i int) block.Range {
+			current = i
+			return r.begin(i)
+		},
+		Rows: func(rows *sql.Rows) error {
+			// Half of the reservation is for the storage engine, which holds the decoded block.
+			err := s.scratch.GrowTo(ctx, int64(2*s.width*min(step, rows.Len())))
+			for from := 0; from < rows.Len() && err == nil; from += step {
+				to := min(from+step, rows.Len())
+				outputs := s.evaluate(tables[current], rows, from, to)
+				err = cmp.Or(cancelled(ctx), r.rows(current, outputs, s.scanTime(rows.Timestamps[to-1])))
+			}
+			return err
+		},
+	}
+	if s.Filter != nil || r.block != nil {
+		visitor.Block = func(b *scan.Summary) bool {
+			if s.overdue() { // only r.rows can end the page
+				return false
+			}
+			if s.Filter != nil {
+				return !s.Filter.MayMatch(func(field int) *scan.ColumnSummary { return s.summaryOf(b, field) }, b.Rows)
+			}
+			return r.block(current, b)
+		}
+	}
+	return s.src.Vnode.Visit(ctx, scan.Query{
+		Name: s.src.Name, SchemaHash: s.src.Schema.Hash(), Tables: tables,
+		Columns: s.Stored, Range: s.Range, Descending: s.Descending, FirstRows: min(r.firstRows, scan.BatchRows),
+	}, visitor)
+}
+
+// summaryOf returns the summary of a field in a block, or nil if there is none or field is negative.
+func (s *pageScan) summaryOf(b *scan.Summary, field int) *scan.ColumnSummary {
+	if field < 0 {
+		return nil
+	}
+	switch f := &s.Fields[field]; f.Kind {
+	case FieldColumn:
+		return &b.Columns[f.Index]
+	case FieldTime: // it has no sum, because no function adds timestamps
+		first, last := block.Scalar{Int: b.First}, block.Scalar{Int: b.Last}
+		s.times = scan.ColumnSummary{HasValues: true, Min: first, Max: last, First: first, Last: last}
+		return &s.times
+	}
+	return nil
+}
+
+// evaluate returns the outputs for those of the rows [from, to) that pass the filter.
+func (s *pageScan) evaluate(t *catalog.Table, rows *sql.Rows, from, to int) *Batch {
+	in := &s.in
+	in.Rows = to - from
+	s.rowsRead += int64(in.Rows)
+	for i := range s.Fields {
+		switch f, buffer := &s.Fields[i], &s.copies.Columns[i]; {
+		case f.Kind == FieldTime:
+			in.Columns[i].Ints = rows.Timestamps[from:to]
+		case f.Kind == FieldColumn && in.Rows == rows.Len():
+			in.Columns[i] = rows.Columns[f.Index]
+		case f.Kind == FieldColumn:
+			buffer.Reset()
+			buffer.Append(&rows.Columns[f.Index], from, to)
+			in.Columns[i] = *buffer
+		default:
+			buffer.Reset()
+			expr.Repeat(buffer, f.valueOf(s.src.Schema, t), in.Rows)
+			in.Columns[i] = *buffer
+		}
+	}
+	if s.Filter != nil {
+		in = s.selection.filter(in, s.Filter)
+	}
+	return eval(&s.outputs, s.Outputs, in)
+}

@@ -1,0 +1,189 @@
+package exec
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+)
+
+// This file computes a page of partial aggregates. Partial states can be merged in any division of
+// the rows, so a page may end anywhere, and the next one starts with an empty groupTable.
+//
+// Three shortcuts keep the cost below that of reading every row:
+//
+//   - A block that lies in one pane is added from its summary.
+//   - FIRST, LAST and LAST_ROW read each table from one end, until they have their values.
+//   - INTERVAL with LIMIT n reads only the first n windows of each table.
+
+// pageAggregation is the state of a Leaf with an Aggregation while it computes one page.
+type pageAggregation struct {
+	*pageScan
+	groups     *groupTable
+	keyColumns []int
+	summaries  []*scan.ColumnSummary
+
+	// The current chunk:
+	tables []*catalog.Table
+	keys   *Batch
+
+	// The current table:
+	partition int64 // negative until the table has contributed a row
+	missing   []int // the outputs in NotNull that have had no value yet
+	windows   int   // the windows that it has rows in
+	windowEnd int64 // the scan time at which the last of them ends
+	end       int64 // the scan time from which rows are beyond the limit
+}
+
+// limitRowsHint is the assumed number of rows of one table in one window.
+const limitRowsHint = 16
+
+// aggregate fills the page with partial states.
+func (s *pageScan) aggregate(ctx context.Context) error {
+	m := &memory.Meter{Pool: s.pool}
+	defer m.Release()
+	keys := s.Columns[:len(s.TableKeys)+len(s.Aggregation.Keys)]
+	a := &pageAggregation{pageScan: s, groups: newGroupTable(s.Aggregation, keys, m), keyColumns: Indexes(0, len(keys)), end: math.MaxInt64}
+	a.groups.byPane = true
+	reader := tableReader{firstRows: limitRowsHint * s.Limit, begin: a.beginTable}
+	reader.rows = func(i int, b *Batch, last int64) error { return a.addRows(ctx, i, b, last) }
+	if s.FirstValues {
+		reader.firstRows, reader.block = 1, a.lacksMissingValues
+	} else if len(s.Aggregation.Keys) == 0 {
+		reader.block = a.addSummary
+	}
+	err := s.inTableOrder(ctx, a.full, func(tables []*catalog.Table, keys *Batch) error {
+		a.tables, a.keys = tables, keys
+		return s.read(ctx, tables, reader)
+	})
+	if err != nil {
+		return err
+	}
+	if err := s.outMeter.GrowTo(ctx, 2*a.stateBytes()); err != nil {
+		return err
+	}
+	a.groups.appendStates(s.out)
+	return nil
+}
+
+// stateBytes bounds the size of the page, in which each group repeats its key.
+func (a *pageAggregation) stateBytes() int64 {
+	return a.groups.bytes() + a.groups.windowKeyBytes
+}
+
+func (a *pageAggregation) full() bool { return a.stateBytes() >= int64(a.request.Bytes) || a.overdue() }
+
+func (a *pageAggregation) beginTable(i int) block.Range {
+	a.partition, a.missing = -1, append(a.missing[:0], a.NotNull...)
+	a.windows, a.windowEnd = 0, math.MinInt64
+	if len(a.TableKeys) > 0 { // otherwise the windows of earlier tables count towards the limit
+		a.end = math.MaxInt64
+	}
+	return a.between(a.startOf(a.tables[i]), a.end)
+}
+
+// partitionOf returns the partition of the current table, which has index i.
+func (a *pageAggregation) partitionOf(i int) int64 {
+	if a.partition < 0 {
+		a.partition = a.groups.partitionOf(a.keys, a.keyColumns, i)
+	}
+	return a.partition
+}
+
+func (a *pageAggregation) addRows(ctx context.Context, i int, b *Batch, last int64) (err error) {
+	if len(a.Aggregation.Keys) > 0 {
+		err = a.groups.add(ctx, b)
+	} else if b.Rows > 0 {
+		err = cmp.Or(a.groups.assign(ctx, a.partitionOf(i), b, 0, b.Rows), a.groups.flush(ctx, b), a.countWindows(b.Columns[a.Aggregation.Time].Ints...))
+		a.missing = slices.DeleteFunc(a.missing, func(output int) bool { return hasValue(&b.Columns[output]) })
+	}
+	switch {
+	case err != nil:
+		return err
+	case a.full():
+		return a.endPage(a.tables[i], last)
+	case last >= a.end, a.FirstValues && a.partition >= 0 && len(a.missing) == 0:
+		return scan.ErrStop
+	}
+	return nil
+}
+
+func hasValue(v *sql.Values) bool {
+	for row := range v.Len() {
+		if !v.Nulls.Get(row) {
+			return true
+		}
+	}
+	return false
+}
+
+// countWindows counts the windows of the current table's next rows, and sets a.end at the limit.
+func (a *pageAggregation) countWindows(times ...int64) error {
+	for _, ts := range times {
+		if a.windows == a.Limit {
+			break
+		}
+		if a.scanTime(ts) < a.windowEnd {
+			continue
+		}
+		if err := a.groups.seekPane(ts); err != nil {
+			return err
+		}
+		a.windowEnd = max(a.scanTime(a.groups.pane.start), a.scanTime(a.groups.pane.end-1)) + 1
+		if a.windows++; a.windows == a.Limit {
+			a.end = min(a.end, a.windowEnd)
+		}
+	}
+	return nil
+}
+
+// lacksMissingValues reports whether a block has only NULL in the outputs that still need a value.
+func (a *pageAggregation) lacksMissingValues(_ int, b *scan.Summary) bool {
+	return a.partition >= 0 && !slices.ContainsFunc(a.missing, func(output int) bool {
+		c := a.summaryOf(b, a.OutputFields[output])
+		return c == nil || c.Nulls < b.Rows
+	})
+}
+
+// addSummary adds a block from its summary. It returns false, and adds nothing, if the block must be
+// decoded. addRows then also reports any error, and ends the table or page if that is due.
+func (a *pageAggregation) addSummary(i int, b *scan.Summary) bool {
+	t := a.groups
+	if t.Grid != nil && (t.seekPane(b.First) != nil || !t.pane.contains(b.Last)) || a.scanTime(b.First) >= a.end || a.full() {
+		return false
+	}
+	for call, acc := range t.accumulators {
+		args := a.argumentSummaries(call, b)
+		if s, ok := acc.(expr.Summarizer); !ok || slices.Contains(args, nil) || !s.CanSummarize(b, args) {
+			return false
+		}
+	}
+	if a.countWindows(b.First) != nil {
+		return false
+	}
+	group := int32(a.partitionOf(i))
+	if t.Grid != nil {
+		group = t.groupOf(groupID{a.partition, t.pane.start})
+	}
+	for call, acc := range t.accumulators {
+		acc.Grow(len(t.groups))
+		acc.(expr.Summarizer).AddSummary(group, b, a.argumentSummaries(call, b))
+	}
+	return true
+}
+
+// argumentSummaries returns the summaries of the arguments of a call, with nil for a computed one.
+func (a *pageAggregation) argumentSummaries(call int, b *scan.Summary) []*scan.ColumnSummary {
+	a.summaries = a.summaries[:0]
+	for _, output := range a.Aggregation.Calls[call].Inputs {
+		a.summaries = append(a.summaries, a.summaryOf(b, a.OutputFields[output]))
+	}
+	return a.summaries
+}

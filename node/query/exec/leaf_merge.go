@@ -1,0 +1,199 @@
+package exec
+
+import (
+	"context"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+)
+
+// This file returns the rows of many tables in time order, with memory for only one page.
+//
+// A heap of cursors would hold a decoded block of every table, and could not move to a new leader.
+// Instead, each page reads a short time range of every table, and sorts it. If the range has too many
+// rows, the later half is dropped and the range shrinks for the remaining tables. A page passes the
+// length of its range on to the next one, so that this is rare.
+//
+// Rows are ordered by partition key, time and table name. A position names the first row that has not
+// been returned.
+
+// mergePartitions fills the page with the rows of one partition after another.
+func (s *pageScan) mergePartitions(ctx context.Context) error {
+	m := memory.Meter{Pool: s.pool}
+	defer m.Release()
+	partitions, err := s.listPartitions(ctx, &m)
+	if err != nil {
+		return err
+	}
+	s.deadline = time.Now().Add(s.request.Duration)
+	for i, key := range slices.Sorted(maps.Keys(partitions)) {
+		start := route.Position{Key: key, Time: math.MinInt64}
+		if i > 0 && s.full() {
+			s.next = &start
+			return nil
+		}
+		if key == s.from.Key {
+			start = s.from
+		}
+		if err := s.mergeTables(ctx, partitions[key], start); err != nil || s.next != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// listPartitions returns the tables of the remaining partitions by encoded key, each in name order.
+func (s *pageScan) listPartitions(ctx context.Context, m *memory.Meter) (map[string][]*catalog.Table, error) {
+	const pointerBytes = 16 // in a slice that grows
+	partitions, columns, bytes := map[string][]*catalog.Table{}, Indexes(0, len(s.TableKeys)), 0
+	var key []byte
+	err := s.listTables(ctx, "", func() bool { return false }, func(tables []*catalog.Table, keys *Batch) error {
+		for i, t := range tables {
+			if key = appendKey(key[:0], keys, columns, i); string(key) < s.from.Key {
+				continue
+			}
+			list := partitions[string(key)]
+			if bytes += pointerBytes; list == nil {
+				bytes += 2*mapEntryBytes + len(key)
+			}
+			partitions[string(key)] = append(list, t)
+		}
+		return m.GrowTo(ctx, int64(bytes))
+	})
+	return partitions, err
+}
+
+// timeMerge collects the first rows of one partition. All times are scan times.
+type timeMerge struct {
+	*pageScan
+	meter memory.Meter
+	// The rows from start up to, but not including, end are collected. end only moves backward.
+	start, end route.Position
+	earliest   int64 // the first time that has been read
+	shrunk     bool  // end has moved
+	shrinkAt   time.Time
+
+	rows   *Batch
+	times  []int64          // of each row
+	tables []*catalog.Table // of each row
+}
+
+// mergeRowBytes is the memory of a timeMerge for each row, apart from its values.
+const mergeRowBytes = 24 + sortRowBytes
+
+// mergeTables appends rows of one partition to the page. It sets s.next if more may follow.
+func (s *pageScan) mergeTables(ctx context.Context, tables []*catalog.Table, start route.Position) error {
+	m := &timeMerge{pageScan: s, meter: memory.Meter{Pool: s.pool}, rows: NewBatch(s.Columns), shrinkAt: time.Now().Add(s.request.Duration),
+		start: start, end: route.Position{Key: start.Key, Time: math.MaxInt64}, earliest: math.MaxInt64}
+	defer m.meter.Release()
+	if end := start.Time + start.Span; end > start.Time {
+		m.end.Time = end
+	}
+	for chunk := range slices.Chunk(tables, maxChunkTables) {
+		if err := m.readChunk(ctx, chunk); err != nil {
+			return err
+		}
+	}
+	order := m.sorted()
+	if rest := s.between(m.end.Time, math.MaxInt64); s.Limit > 0 && len(order) >= s.Limit {
+		order = order[:s.Limit]
+	} else if rest.From < rest.To {
+		next := m.end
+		next.Span = m.nextSpan()
+		s.next = &next
+	}
+	if err := ReserveBuffer(ctx, s.outMeter, s.out, Bytes(m.rows)); err != nil {
+		return err
+	}
+	appendRows(s.out, m.rows, order)
+	return nil
+}
+
+// readChunk collects the rows of some tables.
+func (m *timeMerge) readChunk(ctx context.Context, tables []*catalog.Table) error {
+	taken := 0 // rows of the current table
+	return m.read(ctx, tables, tableReader{
+		firstRows: m.Limit,
+		begin: func(i int) block.Range {
+			taken = 0
+			if tables[i].Name < m.start.Table { // its row at start.Time was on an earlier page
+				return m.between(m.start.Time+1, m.end.Time)
+			}
+			return m.between(m.start.Time, m.end.Time)
+		},
+		rows: func(i int, b *Batch, last int64) error {
+			m.add(tables[i], b, last)
+			if err := ReserveBuffer(ctx, &m.meter, m.rows, int64(mergeRowBytes*m.rows.Rows)); err != nil {
+				return err
+			}
+			if taken += b.Rows; last >= m.end.Time || m.Limit > 0 && taken >= m.Limit {
+				return scan.ErrStop
+			}
+			return nil
+		},
+	})
+}
+
+// add collects the rows of b that are before the end, and shrinks the range if necessary.
+func (m *timeMerge) add(t *catalog.Table, b *Batch, last int64) {
+	m.earliest = min(m.earliest, last)
+	for _, ts := range b.Columns[m.Order[len(m.Order)-1].Column].Ints {
+		if ts = m.scanTime(ts); ts >= m.end.Time {
+			break
+		}
+		m.earliest = min(m.earliest, ts)
+		m.times, m.tables = append(m.times, ts), append(m.tables, t)
+	}
+	Append(m.rows, b, 0, len(m.times)-m.rows.Rows)
+	if m.Limit > 0 && m.rows.Rows/2 > m.Limit {
+		m.keepFirst(m.Limit)
+	}
+	for m.rows.Rows > 1 && Bytes(m.rows) > int64(m.request.Bytes) {
+		m.keepFirst(m.rows.Rows / 2)
+	}
+	if time.Until(m.shrinkAt) < 0 { // a filter that rejects most rows must not delay the page
+		if end := m.earliest + (min(last, m.end.Time)-m.earliest)/2 + 1; end < m.end.Time {
+			m.end.Time, m.end.Table, m.shrunk = end, "", true
+		}
+		m.shrinkAt = time.Now().Add(m.request.Duration / 4)
+	}
+}
+
+// sorted returns the collected rows that are before the end, in order. Tables are read in name order
+// and the sort is stable, so the time is the only sort key.
+func (m *timeMerge) sorted() []int32 {
+	return slices.DeleteFunc(radixOrder(m.times), func(row int32) bool {
+		return m.times[row] > m.end.Time || m.times[row] == m.end.Time && m.tables[row].Name >= m.end.Table
+	})
+}
+
+// keepFirst drops all but the first n rows, and moves the end to the first row that it drops.
+func (m *timeMerge) keepFirst(n int) {
+	order := m.sorted()
+	if len(order) > n {
+		m.end.Time, m.end.Table, m.shrunk = m.times[order[n]], m.tables[order[n]].Name, true
+		order = order[:n]
+	}
+	keepRows(m.rows, order)
+	m.times, m.tables = pick(m.times, order), pick(m.tables, order)
+}
+
+// nextSpan estimates the length of time that fills the next page. It returns zero for "unknown".
+func (m *timeMerge) nextSpan() int64 {
+	const targetFill, maxGrowth = 0.8, 4
+	switch {
+	case m.earliest == math.MaxInt64: // a gap in the data
+		return 0
+	case m.shrunk:
+		return m.end.Time - m.earliest + 1
+	}
+	growth := min(targetFill*float64(m.request.Bytes)/float64(1+Bytes(m.rows)), maxGrowth)
+	return int64(min(float64(m.start.Span)*growth, 1<<62)) + 1
+}

@@ -1,0 +1,129 @@
+package exec
+
+import (
+	"context"
+	"errors"
+	"hash/crc32"
+	"iter"
+	"math"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+)
+
+// This file lists the tables that a Leaf reads. It evaluates conditions on tags for a chunk of
+// tables at a time, as a batch with one row for each table.
+
+// maxChunkTables bounds the tables that are read from one view of the store.
+const maxChunkTables = 1024
+
+// valueOf returns the value of a tag or of tbname.
+func (f *Field) valueOf(schema *catalog.Schema, t *catalog.Table) sql.Value {
+	if f.Kind == FieldTableName {
+		return sql.Value{Type: sql.TypeVarchar, Text: t.Name}
+	}
+	return schema.Tag(t, f.Index)
+}
+
+// loadTables sets b to the TableFields of tables.
+func (l *Leaf) loadTables(b *Batch, schema *catalog.Schema, tables ...*catalog.Table) {
+	Reset(b)
+	for _, t := range tables {
+		for i := range l.TableFields {
+			b.Columns[i].AppendValue(l.TableFields[i].valueOf(schema, t))
+		}
+	}
+	b.Rows = len(tables)
+}
+
+// TablePredicate returns TableFilter as a function, or nil if there is no filter. The function is
+// not safe for concurrent use.
+func (l *Leaf) TablePredicate(schema *catalog.Schema) func(*catalog.Table) bool {
+	if l.TableFilter == nil {
+		return nil
+	}
+	b := NewBatch(columnsOfFields(l.TableFields))
+	return func(t *catalog.Table) bool {
+		l.loadTables(b, schema, t)
+		return l.TableFilter.Eval(b).Value(0).Int != 0
+	}
+}
+
+// candidates returns the tables that may pass the filter, in name order, starting at the name from.
+func (s *pageScan) candidates(from string) iter.Seq[*catalog.Table] {
+	switch {
+	case s.src.Table != nil:
+		return slices.Values([]*catalog.Table{s.src.Table})
+	case s.Names == nil:
+		return s.src.Vnode.SelectChildren(s.src.Stable, catalog.Selection{From: from, Tags: s.TagMatches})
+	}
+	first, _ := slices.BinarySearch(s.Names, from)
+	return func(yield func(*catalog.Table) bool) {
+		for _, name := range s.Names[first:] {
+			if t := s.src.Vnode.Table(name); t != nil && t.Stable == s.src.Stable && !yield(t) {
+				return
+			}
+		}
+	}
+}
+
+// inSlice reports whether t is among the tables that the request covers. The hash differs from the
+// one that assigns tables to vgroups, which would put all tables of a vgroup into one slice.
+func (s *pageScan) inSlice(t *catalog.Table) bool {
+	r := s.request
+	return r.Slices <= 1 || int(crc32.ChecksumIEEE([]byte(t.Name))%uint32(r.Slices)) == r.Slice
+}
+
+// chunkFunc receives tables that passed the filter, and a row of TableKeys for each.
+type chunkFunc func(tables []*catalog.Table, keys *Batch) error
+
+// listTables passes the selected tables to visit, starting at the name from. It ends the page if full
+// returns true between two chunks.
+func (s *pageScan) listTables(ctx context.Context, from string, full func() bool, visit chunkFunc) error {
+	columns, m := columnsOfFields(s.TableFields), memory.Meter{Pool: s.pool}
+	defer m.Release()
+	width := 2*RowWidth(columns) + evalWidth(s.TableFilter) + evalWidth(s.TableKeys...)
+	size := min(batchRows(width), maxChunkTables)
+	fields, selected, keys := NewBatch(columns), selection{out: NewBatch(columns)}, &Batch{}
+	flush := func(tables []*catalog.Table) error {
+		if err := m.GrowTo(ctx, int64(width*len(tables))); err != nil {
+			return err
+		}
+		b := fields
+		if s.loadTables(b, s.src.Schema, tables...); s.TableFilter != nil {
+			b = selected.filter(b, s.TableFilter)
+			tables = pick(tables, selected.rows)
+		}
+		if err := cancelled(ctx); err != nil || len(tables) == 0 {
+			return err
+		}
+		return visit(tables, eval(keys, s.TableKeys, b))
+	}
+	var chunk []*catalog.Table
+	for t := range s.candidates(from) {
+		if len(chunk) == size {
+			if err := flush(chunk); err != nil {
+				return err
+			}
+			if chunk = chunk[:0]; full() {
+				s.next = &route.Position{Table: t.Name, Time: math.MinInt64}
+				return nil
+			}
+		}
+		if s.inSlice(t) {
+			chunk = append(chunk, t)
+		}
+	}
+	return flush(chunk)
+}
+
+// inTableOrder passes the tables of a page in table order to visit, until the page ends.
+func (s *pageScan) inTableOrder(ctx context.Context, full func() bool, visit chunkFunc) error {
+	if err := s.listTables(ctx, s.from.Table, full, visit); !errors.Is(err, errPageFull) {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,155 @@
+package exec
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+)
+
+// SortKey is one column of a sort order. NULL is the smallest value, unless NullsLargest is set.
+type SortKey struct {
+	Column       int
+	Desc         bool
+	NullsLargest bool
+}
+
+// Sort returns its input in the order of keys. Equal rows keep their order. If limit is positive,
+// Sort returns only that many rows, and holds about twice as many.
+func Sort(in *Node, keys []SortKey, limit int) *Node {
+	return NewNode("Sort", in.Columns, func(ctx context.Context, m *memory.Meter, emit Emit) error {
+		all, trimmed := NewBatch(in.Columns), false
+		candidates := selection{out: NewBatch(in.Columns)}
+		err := in.Run(ctx, m.Pool, func(b *Batch) error {
+			if trimmed { // only a row before the last one kept can be in the result
+				candidates.rows = candidates.rows[:0]
+				for row := range b.Rows {
+					if compareRows(keys, b, row, all, limit-1) < 0 {
+						candidates.rows = append(candidates.rows, int32(row))
+					}
+				}
+				b = candidates.of(b)
+			}
+			if err := ReserveBuffer(ctx, m, all, 2*Bytes(b)+sortRowBytes*int64(all.Rows+b.Rows)); err != nil {
+				return err
+			}
+			if Append(all, b, 0, b.Rows); limit > 0 && all.Rows/2 > limit {
+				keepRows(all, SortedRows(ctx, all, keys)[:limit])
+				trimmed = true
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		order := SortedRows(ctx, all, keys)
+		if limit > 0 {
+			order = order[:min(limit, len(order))]
+		}
+		out := newBuilder(ctx, m.Pool, in.Columns, emit)
+		for rows := range slices.Chunk(order, out.maxRows) {
+			appendRows(out.Batch, all, rows)
+			if err := out.flush(); err != nil {
+				return err
+			}
+		}
+		return nil
+	}, in)
+}
+
+// sortRowBytes is the memory that sorting needs for each row: two lists of row numbers.
+const sortRowBytes = 8
+
+// SortedRows returns the row numbers of b in a stable order by keys. If ctx ends, it returns early
+// with an arbitrary order.
+func SortedRows(ctx context.Context, b *Batch, keys []SortKey) []int32 {
+	order, comparisons, stopped := rowNumbers(b.Rows), 0, false
+	slices.SortFunc(order, func(i, j int32) int {
+		if comparisons++; comparisons%scan.BatchRows == 0 {
+			stopped = ctx.Err() != nil
+		}
+		if stopped {
+			return 0
+		}
+		return cmp.Or(compareRows(keys, b, int(i), b, int(j)), int(i-j))
+	})
+	return order
+}
+
+func rowNumbers(n int) []int32 {
+	rows := make([]int32, n)
+	for i := range rows {
+		rows[i] = int32(i)
+	}
+	return rows
+}
+
+// compareRows compares row i of a with row j of b.
+func compareRows(keys []SortKey, a *Batch, i int, b *Batch, j int) int {
+	for _, k := range keys {
+		x, y, order := &a.Columns[k.Column], &b.Columns[k.Column], 0
+		switch xNull, yNull := x.Nulls.Get(i), y.Nulls.Get(j); {
+		case !xNull && !yNull:
+			order = compareValues(x, i, y, j)
+		case xNull == yNull:
+		case xNull == k.NullsLargest:
+			order = 1
+		default:
+			order = -1
+		}
+		if k.Desc {
+			order = -order
+		}
+		if order != 0 {
+			return order
+		}
+	}
+	return 0
+}
+
+// compareValues compares two values of one type that are not NULL, in the order of expr.AppendKey.
+func compareValues(x *sql.Values, i int, y *sql.Values, j int) int {
+	switch {
+	case x.Type == sql.TypeUBigInt:
+		return cmp.Compare(uint64(x.Ints[i]), uint64(y.Ints[j]))
+	case x.Type.Storage() == sql.StoreInts:
+		return cmp.Compare(x.Ints[i], y.Ints[j])
+	case x.Type.Storage() == sql.StoreFloats:
+		return cmp.Compare(x.Floats[i], y.Floats[j])
+	case x.Type == sql.TypeJSON:
+		return bytes.Compare(expr.AppendKey(nil, x, i), expr.AppendKey(nil, y, j))
+	}
+	return bytes.Compare(x.Bytes(i), y.Bytes(j))
+}
+
+// radixOrder returns the indexes of values in a stable ascending order. It makes one pass for each
+// byte of the distance between the smallest and the largest value.
+func radixOrder(values []int64) []int32 {
+	order := rowNumbers(len(values))
+	if slices.IsSorted(values) {
+		return order
+	}
+	next, low := make([]int32, len(values)), slices.Min(values)
+	for shift, spread := 0, uint64(slices.Max(values)-low); spread>>shift != 0; shift += 8 {
+		var starts [256]int32
+		for _, v := range values {
+			starts[byte((v-low)>>shift)]++
+		}
+		total := int32(0)
+		for digit, count := range starts {
+			starts[digit], total = total, total+count
+		}
+		for _, i := range order {
+			digit := byte((values[i] - low) >> shift)
+			next[starts[digit]] = i
+			starts[digit]++
+		}
+		order, next = next, order
+	}
+	return order
+}

@@ -1,0 +1,284 @@
+package plan
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/query/exec"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
+)
+
+// This file plans queries with aggregates, windows or GROUP BY.
+
+// aggregate returns a stage that holds the keys, the window columns and the aggregates of q.
+func (p *planner) aggregate(q *query) (stage, error) {
+	keys := listOf(q.partitionBy, q.groupBy)
+	known := keys
+	var state sql.Expr // the expression of a state window, which may be selected like a key
+	if q.Window != nil && q.Window.Kind == sql.WindowState && keys.index(q.windowInputs[0]) < 0 {
+		state = q.windowInputs[0]
+		known = listOf(keys.exprs, q.windowInputs)
+	}
+	values, names := dissect(q.results(), expr.KindAggregate, known)
+	counts := slices.ContainsFunc(values.exprs, func(e sql.Expr) bool {
+		name := e.(*sql.Call).Name
+		return name == "count" || name == "hyperloglog"
+	})
+	keepEmpty := counts && len(keys.exprs) == 0 && q.Window == nil // COUNT of no rows is 0
+	if len(values.exprs) == 0 {
+		values.add(&sql.Call{Name: "count", Args: []sql.Expr{&sql.Star{}}})
+	}
+	values.addAll(q.addImpliedKeys(keys, names.exprs))
+	bound, err := bindAggregates(p.env, q.src, values.exprs)
+	if err == nil && state != nil {
+		values.add(state)
+		bound, err = p.bindState(q, bound, state)
+	}
+	if err != nil {
+		return stage{}, err
+	}
+	in, a, err := p.aggregateInput(q, keys.exprs, values.exprs, bound)
+	if err != nil {
+		return stage{}, err
+	}
+	a.KeepEmpty = keepEmpty
+	out := stage{describe(exec.Aggregate(in, a), values.exprs...), listOf(keys.exprs, windowColumns, values.exprs)}
+	if err := checkWidth(out.Columns); err != nil || q.Window == nil || q.Window.Fill == sql.FillNone {
+		return out, err
+	}
+	if bound[0].Function.MultiRow {
+		return stage{}, invalid("FILL cannot be used with %s, which returns several rows", sql.Brief(values.exprs[0]))
+	}
+	return p.fill(q, out, keys.exprs, a.Grid)
+}
+
+// addImpliedKeys adds the tags among names to keys if each partition lies within one table. It
+// returns the other names.
+func (q *query) addImpliedKeys(keys *exprList, names []sql.Expr) (rest []sql.Expr) {
+	oneTable := slices.ContainsFunc(keys.exprs, q.src.isTableName) || q.src.table != nil && !q.src.table.Super
+	for _, e := range names {
+		if oneTable && q.src.perTable(e) {
+			keys.add(e)
+		} else {
+			rest = append(rest, e)
+		}
+	}
+	return rest
+}
+
+// bindAggregates binds calls of aggregates, which may be followed by columns of the row that a
+// selector such as MAX has picked.
+func bindAggregates(env *expr.Env, src *source, values []sql.Expr) (bound []*expr.Aggregate, err error) {
+	oneRow := true // all calls so far select the same row
+	for _, e := range values {
+		var a *expr.Aggregate
+		c, isCall := e.(*sql.Call)
+		switch f := src.fieldOf(e); {
+		case isCall && kindOf(c) == expr.KindAggregate:
+			if a, err = env.BindAggregate(c, src.scope); err != nil {
+				return nil, err
+			}
+			if len(bound) > 0 && (a.Function.MultiRow || bound[0].Function.MultiRow) {
+				return nil, errorAt(c.Pos, sql.CodeAggregateHere, "Illegal use of an aggregate: %s and %s cannot be combined, because one returns several rows", sql.Brief(values[0]), sql.Brief(c))
+			}
+			if (a.NeedsTime || a.NeedsOrder) && src.time == nil {
+				return nil, src.requireTime(sql.Brief(c))
+			}
+			oneRow = oneRow && a.Function.Selector && (len(bound) == 0 || c.Name == "last_row" && a.Function == bound[0].Function)
+		case f != nil && oneRow:
+			a = bound[0].Companion(e, f.Column)
+		default:
+			return nil, notGrouped(e)
+		}
+		bound = append(bound, a)
+	}
+	return bound, nil
+}
+
+func notGrouped(e sql.Expr) error {
+	err := errorf(sql.CodeNotGrouped, "Not a single-group group function: %s must be used in an aggregate or appear in GROUP BY or PARTITION BY", sql.Brief(e))
+	if r, ok := e.(*sql.Ref); ok {
+		err.Pos = r.Pos
+	}
+	return err
+}
+
+// bindState appends an aggregate that returns the state of each state window.
+func (p *planner) bindState(q *query, bound []*expr.Aggregate, state sql.Expr) ([]*expr.Aggregate, error) {
+	a, err := p.env.BindAggregate(&sql.Call{Name: "first", Args: []sql.Expr{state}}, q.src.scope)
+	switch f := bound[0].Function; {
+	case err != nil:
+		return nil, err
+	case f.MultiRow && f.Selector:
+		a = bound[0].Companion(state, a.Column)
+	case f.MultiRow:
+		return nil, sql.Unsupported(f.Name + "() with STATE_WINDOW")
+	}
+	return append(bound, a), nil
+}
+
+func mergeable(bound []*expr.Aggregate) bool {
+	return !slices.ContainsFunc(bound, func(a *expr.Aggregate) bool { return a.State == nil })
+}
+
+// aggregationOver adds the values that an aggregation reads from each row to inputs.
+func aggregationOver(inputs *exprList, keys []sql.Expr, time sql.Expr, bound []*expr.Aggregate) *exec.Aggregation {
+	a := &exec.Aggregation{Keys: inputs.addAll(keys), Time: inputs.add(time)}
+	for _, c := range bound {
+		a.Calls = append(a.Calls, exec.AggregateCall{Aggregate: c, Inputs: inputs.addAll(c.Args)})
+	}
+	return a
+}
+
+// aggregateInput returns the input of the coordinator's aggregation: partial states if the leaders
+// can compute them, and otherwise rows.
+func (p *planner) aggregateInput(q *query, keys, values []sql.Expr, bound []*expr.Aggregate) (in *exec.Node, a *exec.Aggregation, err error) {
+	grid, err := p.grid(q, bound)
+	if err != nil {
+		return nil, nil, err
+	}
+	inSequence := q.Window != nil && grid == nil
+	if q.src.table != nil && !inSequence && mergeable(bound) {
+		a = &exec.Aggregation{Keys: exec.Indexes(0, len(keys)), Time: len(keys), Grid: grid, Partial: true}
+		next := a.Time + 1
+		for _, c := range bound {
+			a.Calls = append(a.Calls, exec.AggregateCall{Aggregate: c, Inputs: exec.Indexes(next, len(c.State))})
+			next += len(c.State)
+		}
+		in, err = p.gather(q.src, q.aggregateFragment(keys, values, grid != nil && !grid.Overlaps() && !interpolates(bound)))
+		return in, a, err
+	}
+	r := request{columns: &exprList{}, where: q.where}
+	if inSequence || slices.ContainsFunc(bound, func(a *expr.Aggregate) bool { return a.NeedsOrder }) {
+		r = q.inTimeOrder(keys)
+	} else if grid != nil {
+		r.where = q.whereWithTime()
+	}
+	a = aggregationOver(r.columns, keys, cmp.Or(q.src.time, integer(0)), bound)
+	if a.Grid = grid; inSequence {
+		if a.Sequence, err = p.sequence(q, r.columns); err != nil {
+			return nil, nil, err
+		}
+	}
+	in, err = q.src.read(r)
+	return in, a, err
+}
+
+// grid returns the windows of INTERVAL, or nil if the query has other windows or none.
+func (p *planner) grid(q *query, bound []*expr.Aggregate) (*exec.Grid, error) {
+	if q.Window == nil {
+		return nil, nil
+	}
+	if err := q.src.requireTime("a window"); err != nil || q.Window.Kind != sql.WindowInterval {
+		return nil, err
+	}
+	grid, err := exec.NewGrid(q.Window, p.env, q.span.From)
+	if err == nil && grid.Overlaps() && interpolates(bound) {
+		return nil, sql.Unsupported("TWA or ELAPSED with SLIDING")
+	}
+	return grid, err
+}
+
+// interpolates reports whether the result of a window depends on the neighboring windows.
+func interpolates(bound []*expr.Aggregate) bool {
+	return slices.ContainsFunc(bound, func(a *expr.Aggregate) bool {
+		_, ok := a.New().(expr.Extender)
+		return ok
+	})
+}
+
+// aggregateFragment returns the fragment that computes partial states. independent means that the
+// query has windows of which each depends on its own rows only, and shares them with no other.
+func (q *query) aggregateFragment(keys, values []sql.Expr, independent bool) *sql.Select {
+	f := fragmentOf(q.src.table, values, q.where)
+	f.PartitionBy = keys
+	if w := q.Window; w != nil {
+		f.Window = &sql.Window{Width: w.Width, Offset: w.Offset, AutoOffset: w.AutoOffset, Sliding: w.Sliding}
+	}
+	needed := rowsNeeded(q.Limit)
+	if !independent || needed == 0 || q.Window.Fill != sql.FillNone || len(q.having) > 0 || q.Distinct {
+		return f
+	}
+	if len(q.orderBy) == 0 || q.orderBy[0] == windowColumns[0] || q.orderBy[0] == windowColumns[1] {
+		f.OrderBy = []sql.Order{{Expr: &sql.Ref{Name: "_wstart"}, Desc: len(q.orderBy) > 0 && q.OrderBy[0].Desc}}
+		f.Limit = &sql.Limit{Count: uint64(needed)}
+	}
+	return f
+}
+
+// sequence plans a session, state, event or count window, and adds what it reads to inputs.
+func (p *planner) sequence(q *query, inputs *exprList) (*exec.Sequence, error) {
+	w := q.Window
+	s := &exec.Sequence{Kind: w.Kind, Count: w.Count, Step: w.Step}
+	var fixed bool
+	if s.MinDuration, fixed = w.TrueFor.Ticks(p.env.Precision); !fixed && !w.TrueFor.IsZero() {
+		return nil, invalid("TRUE_FOR takes no months or years")
+	}
+	switch w.Kind {
+	case sql.WindowSession:
+		if s.Gap, fixed = w.Gap.Ticks(p.env.Precision); !fixed || !q.src.isTime(q.windowInputs[0]) {
+			return nil, invalid("SESSION takes the timestamp column, and a gap that is not in months or years")
+		}
+	case sql.WindowState:
+		s.Inputs = inputs.addAll(q.windowInputs)
+	case sql.WindowEvent:
+		for _, e := range q.windowInputs { // AND TRUE makes a BOOL of any condition
+			s.Inputs = append(s.Inputs, inputs.add(and([]sql.Expr{e, &sql.Literal{Value: sql.Bool(true)}})))
+		}
+	case sql.WindowCount:
+		if w.Step < 1 || w.Step > w.Count || w.Count/w.Step > exec.MaxOverlap {
+			return nil, invalid("the step of COUNT_WINDOW must be between 1/%d of its size and all of it", exec.MaxOverlap)
+		}
+	}
+	return s, nil
+}
+
+// fill adds the empty windows. As in TDengine, it fills whole items of the select list, and not the
+// aggregates within them.
+func (p *planner) fill(q *query, in stage, keys []sql.Expr, grid *exec.Grid) (stage, error) {
+	columns := listOf(keys, windowColumns)
+	base := len(columns.exprs)
+	var filled []int // the column of each item with an aggregate, counted from base
+	for _, e := range q.items {
+		if calls(expr.KindAggregate, e) {
+			filled = append(filled, columns.add(e)-base)
+		}
+	}
+	aggregates, names := dissect(q.results(), expr.KindAggregate, columns)
+	columns.addAll(slices.Concat(aggregates.exprs, names.exprs))
+	in, err := p.project(in, columns)
+	if err != nil {
+		return stage{}, err
+	}
+	filling, err := p.filling(q.Window.Fill, q.Window.Values, in.Columns[base:], filled)
+	if err == nil {
+		in.Node, err = exec.Fill(in.Node, len(keys), grid, q.span, filling)
+	}
+	return in, err
+}
+
+// filling converts the values of FILL(VALUE, ...), one for each element of targets or one for all.
+// targets are indexes in columns. Other columns are filled with NULL.
+func (p *planner) filling(mode sql.Fill, values []sql.Expr, columns []sql.Column, targets []int) (exec.Filling, error) {
+	f := exec.Filling{Mode: mode, Values: make([]sql.Value, len(columns))}
+	if len(values) > 1 && len(values) != len(targets) {
+		return f, errorf(sql.CodeValueType, "Filled values number mismatch: FILL has %d values for %d columns", len(values), len(targets))
+	}
+	assigned := map[int]bool{}
+	var v sql.Value
+	for i, target := range targets {
+		if i < len(values) {
+			var ok bool
+			if v, ok = constant(p.env, values[i]); !ok {
+				return f, errorf(sql.CodeValueType, "Invalid value type: FILL takes constants, and %s is none", sql.Brief(values[i]))
+			}
+		}
+		converted := expr.Convert(p.env, v, columns[target])
+		if assigned[target] && f.Values[target] != converted {
+			return f, sql.Unsupported("FILL with different values for equal columns")
+		}
+		f.Values[target], assigned[target] = converted, true
+	}
+	return f, nil
+}

@@ -1,0 +1,307 @@
+package plan
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/query/exec"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+)
+
+// This file resolves the names of one SELECT. In a resolved expression, every sql.Ref is the unique
+// name of a field, so equal expressions have equal trees. A pseudo column that the query itself
+// produces, such as _wstart, is an sql.Call without arguments. It cannot be mistaken for a column of
+// that name in a subquery.
+
+// query is a SELECT with resolved expressions.
+type query struct {
+	*sql.Select
+	src *source
+
+	items         []sql.Expr
+	names         []string // of items
+	where, having []sql.Expr
+	span          block.Range // the timestamps that where allows
+	partitionBy   []sql.Expr
+	groupBy       []sql.Expr
+	orderBy       []sql.Expr // the expression of each element of OrderBy
+	windowInputs  []sql.Expr // the column or the conditions of the window clause
+}
+
+// pseudoColumns returns the resolved expressions for columns that an operator produces.
+func pseudoColumns(columns []sql.Column) []sql.Expr {
+	exprs := make([]sql.Expr, len(columns))
+	for i, c := range columns {
+		exprs[i] = &sql.Call{Name: c.Name}
+	}
+	return exprs
+}
+
+var windowColumns, interpColumns = pseudoColumns(exec.WindowColumns), pseudoColumns(exec.InterpColumns)
+
+// clause determines what a name can mean, in order of preference.
+type clause uint8
+
+const (
+	inRow    clause = iota // a field
+	inKey                  // a field or an alias
+	inItem                 // a pseudo column or a field
+	inResult               // an alias, a pseudo column or a field
+)
+
+// resolver builds a query. It keeps the first error, so that its methods need not return any.
+type resolver struct {
+	*planner
+	q   *query
+	err error
+}
+
+// resolve resolves all clauses of s against src.
+func (p *planner) resolve(s *sql.Select, src *source) (*query, error) {
+	q := &query{Select: s, src: src, span: allTime}
+	r := &resolver{planner: p, q: q}
+	if q.where = conjuncts(nil, r.expr(s.Where, inRow)); r.err == nil {
+		q.span, _, r.err = splitTimeRange(p.env, src, q.where)
+	}
+	for _, item := range s.Items {
+		r.addItem(item)
+		if limit := sql.MaxColumns + catalog.MaxTags; len(q.items) > limit { // the most that * can yield
+			return nil, invalid("more than %d columns in a result", limit)
+		}
+	}
+	q.partitionBy, q.groupBy = r.keys(s.PartitionBy), r.keys(s.GroupBy)
+	q.having = conjuncts(nil, r.expr(s.Having, inResult))
+	for _, o := range s.OrderBy {
+		q.orderBy = append(q.orderBy, r.key(o.Expr, inResult))
+	}
+	if w := s.Window; w != nil {
+		for _, e := range []sql.Expr{w.Column, w.Start, w.End} {
+			if e != nil {
+				q.windowInputs = append(q.windowInputs, r.expr(e, inRow))
+			}
+		}
+	}
+	return q, cmp.Or(r.err, p.countColumns(len(q.items)))
+}
+
+// fail records err, and returns a placeholder for the expression that caused it.
+func (r *resolver) fail(err error) sql.Expr {
+	r.err = cmp.Or(r.err, err)
+	return &sql.Literal{}
+}
+
+func (r *resolver) add(e sql.Expr, name string) {
+	r.q.items, r.q.names = append(r.q.items, e), append(r.q.names, name)
+}
+
+// addItem adds an element of the select list. *, LAST(*) and LAST(a, b) yield several items.
+func (r *resolver) addItem(item sql.Item) {
+	if star, ok := item.Expr.(*sql.Star); ok {
+		for _, f := range r.expand(star, func(f *field) bool { return r.q.Tags && f.perTable() || !r.q.Tags && !f.hidden }) {
+			r.add(f.expr(), f.Name)
+		}
+		return
+	}
+	c, ok := item.Expr.(*sql.Call)
+	if !ok || !takesColumnList(c) {
+		r.add(r.expr(item.Expr, inItem), item.Name())
+		return
+	}
+	addCall := func(arg sql.Expr, name string) {
+		r.add(&sql.Call{Name: c.Name, Args: []sql.Expr{arg}, Pos: c.Pos}, c.Name+"("+name+")")
+	}
+	for _, arg := range c.Args {
+		if star, ok := arg.(*sql.Star); !ok {
+			addCall(r.expr(arg, inRow), sql.Item{Expr: arg, Text: sql.Brief(arg)}.Name())
+		} else if len(r.q.items) <= MaxColumns {
+			for _, f := range r.expand(star, func(f *field) bool { return !f.hidden && !f.perTable() }) {
+				addCall(f.expr(), f.Name)
+			}
+		}
+	}
+}
+
+// takesColumnList reports whether c stands for one call for each of several columns.
+func takesColumnList(c *sql.Call) bool {
+	if c.Name != "first" && c.Name != "last" && c.Name != "last_row" || len(c.Args) == 0 {
+		return false
+	}
+	_, star := c.Args[0].(*sql.Star)
+	return star || len(c.Args) > 1
+}
+
+// expand returns those fields of * or t.* for which include is true.
+func (r *resolver) expand(star *sql.Star, include func(*field) bool) (fields []*field) {
+	for i := range r.q.src.fields {
+		if f := &r.q.src.fields[i]; include(f) && f.hasQualifier(star.Table) {
+			fields = append(fields, f)
+		}
+	}
+	if len(fields) == 0 {
+		r.fail(errorf(sql.CodeColumnName, "Invalid column name: %s", star))
+	}
+	return fields
+}
+
+func (f *field) hasQualifier(table string) bool {
+	return table == "" || slices.Contains(f.qualifiers, table)
+}
+
+// keys resolves GROUP BY or PARTITION BY, and drops repeated keys.
+func (r *resolver) keys(exprs []sql.Expr) []sql.Expr {
+	var list exprList
+	for _, e := range exprs {
+		list.add(r.key(e, inKey))
+	}
+	return list.exprs
+}
+
+// key resolves a grouping or sort key, which may be the position of an item.
+func (r *resolver) key(e sql.Expr, in clause) sql.Expr {
+	l, ok := e.(*sql.Literal)
+	switch {
+	case !ok || l.Value.Type != sql.TypeBigInt:
+		return r.expr(e, in)
+	case l.Value.Int < 1 || l.Value.Int > int64(len(r.q.items)):
+		return r.fail(invalid("there is no column %d in a select list of %d", l.Value.Int, len(r.q.items)))
+	}
+	return r.q.items[l.Value.Int-1]
+}
+
+// expr resolves an expression, which may be nil.
+func (r *resolver) expr(e sql.Expr, in clause) sql.Expr {
+	return sql.Rewrite(e, func(e sql.Expr) sql.Expr {
+		if r.err != nil {
+			return e
+		}
+		switch e := e.(type) {
+		case *sql.Ref:
+			return r.name(e, in)
+		case *sql.Call:
+			if len(e.Args) == 0 && (e.Name == "tbname" || e.Name[0] == '_') {
+				return r.name(&sql.Ref{Name: e.Name, Pos: e.Pos}, in)
+			}
+			if in != inRow && kindOf(e) != expr.KindScalar { // its arguments come from the input rows
+				return r.expr(e, inRow)
+			}
+		}
+		return nil
+	})
+}
+
+// name resolves one name.
+func (r *resolver) name(ref *sql.Ref, in clause) (e sql.Expr) {
+	if in == inResult {
+		e = r.alias(ref)
+	}
+	if e == nil && in >= inItem {
+		e = r.produced(ref)
+	}
+	if e == nil {
+		e = r.field(ref)
+	}
+	if e == nil && in == inKey {
+		e = r.alias(ref)
+	}
+	if e == nil {
+		e = r.implicit(ref)
+	}
+	return e
+}
+
+// alias returns the item that ref names, or nil.
+func (r *resolver) alias(ref *sql.Ref) sql.Expr {
+	i := slices.Index(r.q.names, ref.Name)
+	if i < 0 || ref.Table != "" {
+		return nil
+	}
+	if r.aliasBytes > maxAliasBytes {
+		return r.fail(invalid("the aliases in the statement stand for more than %d KiB of SQL: use a subquery", maxAliasBytes>>10))
+	}
+	r.aliasBytes += len(r.q.items[i].String())
+	return r.q.items[i]
+}
+
+// produced returns the pseudo column of the query's window or INTERP that ref names, or nil.
+func (r *resolver) produced(ref *sql.Ref) sql.Expr {
+	var columns []sql.Expr
+	if r.q.Window != nil {
+		columns = windowColumns
+	} else if r.q.Interp != nil {
+		columns = interpColumns
+	}
+	for _, c := range columns {
+		if ref.Table == "" && c.(*sql.Call).Name == ref.Name {
+			return c
+		}
+	}
+	return nil
+}
+
+// field returns the field that ref names, or nil.
+func (r *resolver) field(ref *sql.Ref) sql.Expr {
+	s := r.q.src
+	var found *field
+	for i := range s.fields {
+		f := &s.fields[i]
+		if f.Name != ref.Name || !f.hasQualifier(ref.Table) {
+			continue
+		}
+		if found != nil {
+			return r.fail(errorAt(ref.Pos, sql.CodeAmbiguous, "Column ambiguously defined: %s: prefix it with its table, or give the columns different aliases", ref.Name))
+		}
+		found = f
+	}
+	if found == nil {
+		return nil
+	}
+	e := found.expr()
+	e.Pos = ref.Pos
+	return e
+}
+
+// implicit resolves a name that no table or item declares.
+func (r *resolver) implicit(ref *sql.Ref) sql.Expr {
+	src, span := r.q.src, r.q.span
+	bound := func(n int64, known bool, t sql.Type) sql.Expr {
+		value := integer(n)
+		if !known {
+			value = &sql.Literal{}
+		}
+		return &sql.Call{Name: "cast", Args: []sql.Expr{value}, Type: sql.Column{Type: t, Length: t.Width()}}
+	}
+	switch ref.Name {
+	case "_rowts", "_c0":
+		if ref.Table == "" && src.time != nil {
+			return src.time
+		}
+		for i := range src.fields {
+			if f := &src.fields[i]; f.hasQualifier(ref.Table) && (f.Kind == exec.FieldTime || src.isTime(f.expr())) {
+				return f.expr()
+			}
+		}
+	case "_qstart":
+		return bound(span.From, span.From != math.MinInt64, sql.TypeTimestamp)
+	case "_qend":
+		return bound(span.To-1, span.To != math.MaxInt64, sql.TypeTimestamp)
+	case "_qduration":
+		return bound(span.To-1-span.From, span.From != math.MinInt64 && span.To != math.MaxInt64, sql.TypeBigInt)
+	case "_wstart", "_wend", "_wduration":
+		return r.fail(errorAt(ref.Pos, sql.CodeNoWindow, "Invalid window pseudo column: %s needs INTERVAL or another window, and is not allowed in WHERE or in an aggregate", ref.Name))
+	case "_irowts", "_isfilled":
+		return r.fail(errorAt(ref.Pos, sql.CodeNoWindow, "Invalid pseudo column: %s needs INTERP with RANGE", ref.Name))
+	case "_irowts_origin":
+		return r.fail(sql.Unsupported(ref.Name))
+	}
+	var known []string
+	for i := range src.fields {
+		if f := &src.fields[i]; f.hasQualifier(ref.Table) {
+			known = append(known, f.Name)
+		}
+	}
+	return r.fail(errorAt(ref.Pos, sql.CodeColumnName, "Invalid column name: %s%s", ref, sql.Suggest(ref.Name, known)))
+}

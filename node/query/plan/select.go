@@ -1,0 +1,293 @@
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/query/exec"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
+)
+
+// This file plans the clauses that all kinds of SELECT share, and UNION.
+//
+// SLIMIT selects partitions in the order of their keys. LIMIT counts the rows of each partition of
+// PARTITION BY, or of the whole result if there is no PARTITION BY or there is an ORDER BY.
+
+// relation is a planned SELECT.
+type relation struct {
+	*exec.Node
+	columns []sql.Column // those of Node, with their names
+
+	// These fields are for a query that uses this one in FROM.
+	time       int  // the column that is the timestamp of a row, or -1
+	hiddenTime bool // that column was not selected
+	ordered    bool // the rows are sorted by it
+}
+
+// output says where the values that the last steps of a query need are among its columns.
+type output struct {
+	columns   *exprList // the items come first
+	items     []int
+	partition []int // set if the rows of each partition must be adjacent
+	order     []exec.SortKey
+	hidden    bool // there are columns other than items
+}
+
+// query plans a SELECT. nested is true for a query in FROM.
+func (p *planner) query(s *sql.Select, nested bool) (*relation, error) {
+	if len(s.Unions) > 0 {
+		return p.union(s)
+	}
+	src, err := p.source(s.From, false)
+	if err != nil {
+		return nil, err
+	}
+	return p.selectFrom(s, src, nested)
+}
+
+func (p *planner) selectFrom(s *sql.Select, src *source, nested bool) (*relation, error) {
+	q, err := p.resolve(s, src)
+	if err != nil {
+		return nil, err
+	}
+	kind, err := q.kind()
+	if err != nil {
+		return nil, err
+	}
+	r, time := &relation{}, q.rowTime(kind)
+	r.time = slices.IndexFunc(q.items, func(e sql.Expr) bool { return time != nil && sql.Equal(e, time) })
+	if r.hiddenTime = nested && r.time < 0 && time != nil && !q.Distinct && !q.Tags; r.hiddenTime {
+		r.time, q.items, q.names = len(q.items), append(q.items, time), append(q.names, "")
+	}
+	out := q.output(kind)
+	if r.Node, err = p.compute(q, kind, out); err != nil {
+		return nil, err
+	}
+	r.Node = q.finish(r.Node, out, kind == expr.KindScalar && len(out.partition) == 0)
+	r.columns = slices.Clone(r.Columns)
+	for i := range r.columns {
+		r.columns[i].Name = q.names[i]
+	}
+	r.ordered = r.time >= 0 && len(q.partitionBy) == 0 && (kind != expr.KindScalar || src.ordered)
+	if r.time < 0 || r.hiddenTime {
+		r.preferSelectedTime()
+	}
+	if r.time >= 0 && len(out.order) > 0 {
+		r.ordered = out.order[0] == exec.SortKey{Column: out.items[r.time]}
+	}
+	return r, checkWidth(r.columns)
+}
+
+// preferSelectedTime makes the first selected TIMESTAMP, if any, the timestamp of the rows.
+func (r *relation) preferSelectedTime() {
+	first := slices.IndexFunc(r.columns, func(c sql.Column) bool { return c.Type == sql.TypeTimestamp })
+	if first == r.time {
+		return
+	}
+	if r.hiddenTime {
+		r.Node, r.columns = exec.Pick(r.Node, exec.Indexes(0, r.time)), r.columns[:r.time]
+	}
+	r.time, r.hiddenTime, r.ordered = first, false, false
+}
+
+// results returns the expressions that are evaluated for the rows of the result.
+func (q *query) results() []sql.Expr {
+	return listOf(q.items, q.having, q.orderBy).exprs
+}
+
+// kind returns the kind of function that determines how the query is computed.
+func (q *query) kind() (expr.Kind, error) {
+	kind, all := expr.KindScalar, slices.Concat(q.items, q.having, q.orderBy)
+	for _, k := range []expr.Kind{expr.KindAggregate, expr.KindSeries, expr.KindInterp} {
+		implied := k == expr.KindAggregate && (q.Window != nil || len(q.groupBy) > 0) || k == expr.KindInterp && q.Interp != nil
+		if !implied && !calls(k, all...) {
+			continue
+		}
+		if kind != expr.KindScalar {
+			return 0, errorf(sql.CodeAggregateHere, "Illegal use of a function: a SELECT can have only one of aggregation, series functions such as DIFF, and INTERP: move one into a subquery")
+		}
+		kind = k
+	}
+	if q.Tags && (kind != expr.KindScalar || q.src.table == nil) {
+		return 0, sql.Unsupported("SELECT TAGS with aggregates, or from anything but one table,")
+	}
+	return kind, nil
+}
+
+// rowTime returns the timestamp of a row of the result, or nil.
+func (q *query) rowTime(kind expr.Kind) sql.Expr {
+	switch {
+	case q.Window != nil:
+		return windowColumns[0]
+	case kind == expr.KindInterp:
+		return interpColumns[0]
+	case kind == expr.KindAggregate:
+		return nil
+	}
+	return q.src.time
+}
+
+func (q *query) limitsEachPartition() bool {
+	return q.Limit != nil && len(q.partitionBy) > 0 && len(q.orderBy) == 0
+}
+
+func (q *query) output(kind expr.Kind) *output {
+	out := &output{columns: &exprList{}}
+	out.items = out.columns.addAll(q.items)
+	selected := len(out.columns.exprs)
+	// Without limits, plain rows are arranged by partition only if that needs no sort.
+	free := kind == expr.KindScalar && len(q.orderBy) == 0 && !q.Distinct && !q.Tags && q.src.perTable(q.partitionBy...)
+	switch {
+	case q.SLimit != nil && len(q.partitionBy) == 0:
+		out.partition = out.columns.addAll(q.groupBy)
+	case q.SLimit != nil, q.limitsEachPartition(), free:
+		out.partition = out.columns.addAll(q.partitionBy)
+	}
+	for i, e := range q.orderBy {
+		out.order = append(out.order, sortKey(out.columns.add(e), q.OrderBy[i]))
+	}
+	out.hidden = len(out.columns.exprs) > selected
+	return out
+}
+
+// compute returns the columns of out, after WHERE and HAVING.
+func (p *planner) compute(q *query, kind expr.Kind, out *output) (_ *exec.Node, err error) {
+	var in stage
+	switch kind {
+	case expr.KindAggregate:
+		in, err = p.aggregate(q)
+	case expr.KindSeries:
+		in, err = p.series(q)
+	case expr.KindInterp:
+		in, err = p.interp(q)
+	default:
+		return q.readRows(out)
+	}
+	if err == nil {
+		in, err = p.filter(in, q.having)
+	}
+	if err == nil {
+		in, err = p.project(in, out.columns)
+	}
+	return in.Node, err
+}
+
+// readRows reads a query that only selects rows. They are sorted by out.partition if it is set, and
+// otherwise by out.order.
+func (q *query) readRows(out *output) (*exec.Node, error) {
+	r := request{columns: out.columns, where: slices.Concat(q.where, q.having), order: out.order, tags: q.Tags, distinct: q.Distinct}
+	if q.Distinct && q.src.perTable(slices.Concat(r.columns.exprs, r.where)...) && q.src.table.Super {
+		r.tags = true // as in TDengine, DISTINCT of tags includes the tables without rows
+	}
+	if len(out.partition) > 0 {
+		r.order, r.partition = ascending(out.partition...), len(out.partition)
+		if q.src.time != nil && !r.tags && !r.distinct {
+			r.order = append(r.order, exec.SortKey{Column: r.columns.add(q.src.time)})
+		}
+	}
+	if (r.partition == 0 || q.limitsEachPartition()) && (!q.Distinct || !out.hidden) {
+		r.limit = rowsNeeded(q.Limit)
+	}
+	return q.src.read(r)
+}
+
+// rowsNeeded returns how many rows suffice for a limit and its offset, or zero for all rows.
+func rowsNeeded(l *sql.Limit) int {
+	if l == nil || l.Count+l.Offset > math.MaxInt32 {
+		return 0
+	}
+	return max(1, int(l.Count+l.Offset))
+}
+
+// finish applies DISTINCT, ORDER BY and the limits, and returns the items. sorted means that ORDER BY
+// is already satisfied.
+func (q *query) finish(n *exec.Node, out *output, sorted bool) *exec.Node {
+	if q.Distinct {
+		n = exec.Distinct(n)
+	}
+	overall := q.Limit
+	if q.limitsEachPartition() {
+		n, overall = limit(n, out.partition, q.SLimit, q.Limit), nil
+	} else {
+		n = limit(n, out.partition, q.SLimit, nil)
+	}
+	needed, repeats := rowsNeeded(overall), q.Distinct && out.hidden // rows may differ only in hidden columns
+	if repeats {
+		needed = 0
+	}
+	if !sorted {
+		n = sortBy(n, out.columns.exprs, out.order, needed)
+	}
+	if n = exec.Pick(n, out.items); repeats {
+		n = exec.Distinct(n)
+	}
+	return limit(n, nil, nil, overall)
+}
+
+// limit applies SLIMIT and LIMIT, either of which may be nil.
+func limit(in *exec.Node, keys []int, partitions, rows *sql.Limit) *exec.Node {
+	if partitions == nil && rows == nil {
+		return in
+	}
+	all := &sql.Limit{Count: math.MaxInt64}
+	n := exec.Limit(in, keys, *cmp.Or(partitions, all), *cmp.Or(rows, all))
+	n.Detail = func() string {
+		switch {
+		case rows == nil:
+			return fmt.Sprint(partitions.Count, " partitions")
+		case len(keys) > 0:
+			return fmt.Sprint(rows.Count, " in each partition")
+		}
+		return fmt.Sprint(rows.Count)
+	}
+	return n
+}
+
+// union plans a UNION. Its columns have the names of the first query, and types that suit all.
+func (p *planner) union(s *sql.Select) (*relation, error) {
+	var columns []sql.Column
+	var inputs []*exec.Node
+	distinct := 0 // the number of leading inputs among which duplicates are removed
+	for i, u := range s.Unions {
+		r, err := p.query(u.Query, false)
+		if err == nil {
+			columns, err = commonColumns(columns, r.columns)
+		}
+		if err != nil {
+			return nil, err
+		}
+		if inputs = append(inputs, r.Node); i > 0 && !u.All {
+			distinct = i + 1
+		}
+	}
+	if distinct > 0 {
+		inputs = append([]*exec.Node{exec.Distinct(exec.Union(p.env, columns, inputs[:distinct]...))}, inputs[distinct:]...)
+	}
+	all := inputs[0]
+	if len(inputs) > 1 {
+		all = exec.Union(p.env, columns, inputs...)
+	}
+	src := p.derived(columns, nil, "", func([]sql.Expr) *exec.Node { return all })
+	return p.selectFrom(&sql.Select{Items: []sql.Item{{Expr: &sql.Star{}}}, OrderBy: s.OrderBy, SLimit: s.SLimit, Limit: s.Limit}, src, false)
+}
+
+// commonColumns widens the columns of the earlier queries of a UNION for those of the next one.
+func commonColumns(columns, next []sql.Column) ([]sql.Column, error) {
+	if columns == nil {
+		return next, nil
+	}
+	if len(next) != len(columns) {
+		return nil, errorf(sql.CodeUnionColumns, "Query block has incorrect number of result columns: the queries of a UNION have %d and %d", len(columns), len(next))
+	}
+	for i, c := range columns {
+		common, ok := expr.CommonType(c, next[i])
+		if !ok {
+			return nil, errorf(sql.CodeValueType, "Invalid value type: column %d of a UNION is both %s and %s: use CAST", i+1, c.Type, next[i].Type)
+		}
+		columns[i], columns[i].Name = common, c.Name
+	}
+	return columns, nil
+}

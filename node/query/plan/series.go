@@ -1,0 +1,120 @@
+package plan
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/query/exec"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
+)
+
+// This file plans the functions that walk through each partition in time order: series functions
+// such as DIFF, and INTERP.
+
+// whereWithTime returns the conditions of q, and one that drops rows without a timestamp. Only a
+// subquery or a join can have such rows.
+func (q *query) whereWithTime() []sql.Expr {
+	if q.src.table != nil {
+		return slices.Clip(q.where)
+	}
+	return append(slices.Clip(q.where), &sql.IsNull{X: q.src.time, Not: true})
+}
+
+// inTimeOrder returns a request for the rows of q, sorted by keys and then by time. The keys, which
+// must be distinct, are its first columns.
+func (q *query) inTimeOrder(keys []sql.Expr) request {
+	r := request{columns: &exprList{}, where: q.whereWithTime(), partition: len(keys)}
+	r.order = ascending(append(r.columns.addAll(keys), r.columns.add(q.src.time))...)
+	return r
+}
+
+// series returns a stage that holds the series functions of q, and the fields that q uses beside them.
+func (p *planner) series(q *query) (stage, error) {
+	found, names := dissect(q.results(), expr.KindSeries, &exprList{})
+	if err := q.src.requireTime(sql.Brief(found.exprs[0])); err != nil {
+		return stage{}, err
+	}
+	r := q.inTimeOrder(q.partitionBy)
+	r.columns.addAll(names.exprs)
+	var bound []exec.SeriesCall
+	for _, e := range found.exprs {
+		s, err := p.env.BindSeries(e.(*sql.Call), q.src.scope)
+		if err != nil {
+			return stage{}, err
+		}
+		bound = append(bound, exec.SeriesCall{Series: s, Input: r.columns.add(s.Arg)})
+	}
+	in, err := q.src.read(r)
+	if err != nil {
+		return stage{}, err
+	}
+	n := exec.Series(in, exec.Indexes(0, r.partition), r.columns.index(q.src.time), bound)
+	return stage{describe(n, found.exprs...), listOf(r.columns.exprs, found.exprs)}, nil
+}
+
+// interp returns a stage that holds the keys, the pseudo columns and the calls of INTERP.
+func (p *planner) interp(q *query) (stage, error) {
+	keys := listOf(q.partitionBy)
+	found, names := dissect(q.results(), expr.KindInterp, keys)
+	if q.Interp == nil || len(found.exprs) == 0 {
+		return stage{}, invalid("INTERP(column) and RANGE(...) EVERY(...) FILL(...) must be used together")
+	}
+	if rest := q.addImpliedKeys(keys, names.exprs); len(rest) > 0 {
+		return stage{}, notGrouped(rest[0])
+	}
+	spec, err := p.instants(q.Interp)
+	if err := cmp.Or(err, q.src.requireTime("INTERP")); err != nil {
+		return stage{}, err
+	}
+	r := q.inTimeOrder(keys.exprs)
+	spec.Keys, spec.Time = exec.Indexes(0, r.partition), r.columns.index(q.src.time)
+	for _, e := range found.exprs {
+		arg, skipNull, err := p.interpArguments(e.(*sql.Call))
+		if err != nil {
+			return stage{}, err
+		}
+		if spec.Inputs = append(spec.Inputs, r.columns.add(arg)); skipNull {
+			r.where = append(r.where, &sql.IsNull{X: arg, Not: true})
+		}
+	}
+	in, err := q.src.read(r)
+	if err == nil {
+		in, err = exec.Interp(in, spec)
+	}
+	if err != nil {
+		return stage{}, err
+	}
+	values := in.Columns[len(spec.Keys)+len(interpColumns):]
+	spec.Filling, err = p.filling(q.Interp.Fill, q.Interp.Values, values, exec.Indexes(0, len(values)))
+	return stage{describe(in, found.exprs...), listOf(keys.exprs, interpColumns, found.exprs)}, err
+}
+
+// instants evaluates RANGE and EVERY.
+func (p *planner) instants(clause *sql.Interp) (*exec.Interpolation, error) {
+	from, okFrom, errFrom := constantTime(p.env, clause.From)
+	to, okTo, errTo := constantTime(p.env, cmp.Or(clause.To, clause.From))
+	if !okFrom || !okTo || from > to {
+		return nil, cmp.Or(errFrom, errTo, invalid("RANGE takes constant times, the earlier one first"))
+	}
+	every, _ := clause.Every.Ticks(p.env.Precision)
+	if from < to && every <= 0 {
+		return nil, invalid("RANGE needs EVERY with a step of at least 1%s, and not in months or years", p.env.Precision)
+	}
+	return &exec.Interpolation{From: from, To: to, Every: max(every, 1)}, nil
+}
+
+// interpArguments checks INTERP(value [, ignore_nulls]).
+func (p *planner) interpArguments(c *sql.Call) (value sql.Expr, skipNull bool, err error) {
+	if len(c.Args) == 0 || len(c.Args) > 2 {
+		return nil, false, errorAt(c.Pos, sql.CodeArgumentCount, "Invalid number of parameters: interp() takes one or two arguments")
+	}
+	if len(c.Args) == 1 {
+		return c.Args[0], false, nil
+	}
+	option, _ := constant(p.env, c.Args[1])
+	if option.Type != sql.TypeBigInt || option.Int != 0 && option.Int != 1 {
+		return nil, false, errorAt(c.Pos, sql.CodeArgumentValue, "Invalid parameter value: the second argument of interp() must be 0 or 1")
+	}
+	return c.Args[0], option.Int == 1, nil
+}

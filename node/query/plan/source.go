@@ -1,0 +1,236 @@
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/query/exec"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+)
+
+// This file turns a FROM clause into a source, which has named fields and can be read once.
+
+// field is a column, tag or pseudo column of a source.
+type field struct {
+	exec.Field
+	qualifiers []string // the names that may precede it, as in t.c
+	ref        fieldRef // identifies it in resolved expressions
+	hidden     bool     // * omits it
+}
+
+// fieldRef is the unique name of a field. table is empty except in a join.
+type fieldRef struct{ table, name string }
+
+func (f *field) expr() *sql.Ref { return &sql.Ref{Table: f.ref.table, Name: f.ref.name} }
+
+// perTable reports whether f has one value for all rows of a stored table.
+func (f *field) perTable() bool { return f.Kind == exec.FieldTag || f.Kind == exec.FieldTableName }
+
+// source is the input of a SELECT.
+type source struct {
+	fields []field
+	byRef  map[fieldRef]int
+
+	time    sql.Expr // the timestamp of a row; nil if there is none
+	ordered bool     // the rows are in time order without a request for that
+	table   *Table   // set for a stored table
+	read    func(request) (*exec.Node, error)
+}
+
+// request says which rows and values to read from a source. Its expressions are resolved.
+type request struct {
+	columns *exprList
+	where   []sql.Expr
+	order   []exec.SortKey
+	tags    bool // return one row for each table
+
+	// These fields allow a source to omit rows, but do not require it to.
+	distinct  bool
+	limit     int // the rows needed of each partition; zero means all
+	partition int // how many of the first keys of order define the partitions
+}
+
+func newSource(fields []field) *source {
+	s := &source{fields: fields, byRef: make(map[fieldRef]int, len(fields))}
+	for i := range fields {
+		ref := &fields[i].ref
+		if _, taken := s.byRef[*ref]; taken { // the columns of a subquery may have equal names
+			ref.name = fmt.Sprintf("%s\x00%d", ref.name, i)
+		}
+		s.byRef[*ref] = i
+	}
+	return s
+}
+
+// fieldOf returns the field that a resolved expression names, or nil if it names none.
+func (s *source) fieldOf(e sql.Expr) *field {
+	if r, ok := e.(*sql.Ref); ok {
+		if i, ok := s.byRef[fieldRef{r.Table, r.Name}]; ok {
+			return &s.fields[i]
+		}
+	}
+	return nil
+}
+
+// scope gives the types of the fields. What is compiled with it must not be evaluated.
+func (s *source) scope(e sql.Expr) (int, sql.Column, error) {
+	if f := s.fieldOf(e); f != nil {
+		return 0, f.Column, nil
+	}
+	return -1, sql.Column{}, nil
+}
+
+// perTable reports whether the expressions have one value for all rows of a stored table.
+func (s *source) perTable(exprs ...sql.Expr) bool {
+	return s.table != nil && !contains(func(e sql.Expr) bool {
+		f := s.fieldOf(e)
+		return f != nil && !f.perTable() || isRandom(e)
+	}, exprs...)
+}
+
+func isRandom(e sql.Expr) bool {
+	c, ok := e.(*sql.Call)
+	return ok && c.Name == "rand"
+}
+
+func (s *source) isTime(e sql.Expr) bool { return s.time != nil && sql.Equal(e, s.time) }
+
+func (s *source) isTableName(e sql.Expr) bool {
+	f := s.fieldOf(e)
+	return f != nil && f.Kind == exec.FieldTableName
+}
+
+// requireTime fails if the rows have no timestamp. what names the feature that needs one.
+func (s *source) requireTime(what string) error {
+	if s.time == nil {
+		return invalid("%s needs a timestamp for each row: select a TIMESTAMP column in FROM", what)
+	}
+	return nil
+}
+
+// source plans a FROM clause, which may be nil. joined is true for one side of a join.
+func (p *planner) source(from *sql.Source, joined bool) (s *source, err error) {
+	if from == nil {
+		return p.derived(nil, nil, "", func([]sql.Expr) *exec.Node { return exec.Values(&exec.Batch{Rows: 1}) }), nil
+	}
+	qualifiers, prefix := []string{from.Alias, from.Table.Name}, ""
+	if joined {
+		prefix = cmp.Or(from.Alias, from.Table.Name, fmt.Sprint("subquery ", p.columns))
+		qualifiers = []string{prefix}
+	}
+	switch t := p.tables[from.Table]; {
+	case from.Join != nil:
+		s, err = p.join(from.Join)
+	case from.Query != nil:
+		s, err = p.subquery(from.Query, qualifiers, prefix)
+	case t.List != nil:
+		s = p.derived(t.Columns, qualifiers, prefix, t.List)
+	default:
+		s = tableSource(t, qualifiers, prefix)
+		s.read = func(r request) (*exec.Node, error) { return p.readTable(s, r) }
+	}
+	if err != nil {
+		return nil, err
+	}
+	return s, p.countColumns(len(s.fields))
+}
+
+// tableSource returns the source for a stored table, without its read function.
+func tableSource(t *Table, qualifiers []string, prefix string) *source {
+	fields := make([]field, 0, 1+len(t.Columns)+len(t.Tags))
+	add := func(kind exec.FieldKind, hidden bool, columns ...sql.Column) {
+		for i, c := range columns {
+			fields = append(fields, field{exec.Field{Column: c, Kind: kind, Index: i}, qualifiers, fieldRef{prefix, c.Name}, hidden})
+		}
+	}
+	add(exec.FieldTime, false, t.Columns[0])
+	add(exec.FieldColumn, false, t.Columns[1:]...)
+	add(exec.FieldTag, !t.Super, t.Tags...)
+	if !slices.ContainsFunc(fields, func(f field) bool { return f.Name == "tbname" }) {
+		name := sql.Column{Name: "tbname", Type: sql.TypeVarchar, Length: catalog.MaxNameBytes}
+		fields = slices.Insert(fields, len(t.Columns), field{exec.Field{Column: name, Kind: exec.FieldTableName}, qualifiers, fieldRef{prefix, name.Name}, true})
+	}
+	s := newSource(fields)
+	s.table, s.time, s.ordered = t, fields[0].expr(), !t.Super
+	return s
+}
+
+// subquery returns the source for a query in FROM.
+func (p *planner) subquery(q *sql.Select, qualifiers []string, prefix string) (*source, error) {
+	r, err := p.query(q, true)
+	if err != nil {
+		return nil, err
+	}
+	s := p.derived(r.columns, qualifiers, prefix, func([]sql.Expr) *exec.Node { return r.Node })
+	if r.time >= 0 {
+		s.time, s.ordered, s.fields[r.time].hidden = s.fields[r.time].expr(), r.ordered, r.hiddenTime
+	}
+	return s, nil
+}
+
+// derived returns a source for rows that the coordinator has. rows is as for Table.List.
+func (p *planner) derived(columns []sql.Column, qualifiers []string, prefix string, rows func([]sql.Expr) *exec.Node) *source {
+	fields := make([]field, len(columns))
+	for i, c := range columns {
+		fields[i] = field{Field: exec.Field{Column: c, Kind: exec.FieldColumn}, qualifiers: qualifiers, ref: fieldRef{prefix, c.Name}}
+	}
+	s := newSource(fields)
+	s.read = func(r request) (*exec.Node, error) {
+		in := stage{rows(unqualified(r.where)), &exprList{}}
+		for i := range s.fields {
+			in.holds.add(s.fields[i].expr())
+		}
+		if s.ordered {
+			return p.readStage(in, r, s.time)
+		}
+		return p.readStage(in, r)
+	}
+	return s
+}
+
+// readStage answers a request from the rows of in, which are sorted by each expression in sortedBy.
+func (p *planner) readStage(in stage, r request, sortedBy ...sql.Expr) (*exec.Node, error) {
+	in, err := p.filter(in, r.where)
+	if err == nil {
+		in, err = p.project(in, r.columns)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range sortedBy {
+		if slices.Equal(r.order, ascending(r.columns.index(e))) {
+			return in.Node, nil
+		}
+	}
+	return r.sort(in.Node), nil
+}
+
+// sort puts the requested columns into the requested order.
+func (r *request) sort(in *exec.Node) *exec.Node {
+	if r.distinct && len(r.order) > 0 { // duplicates must not count towards the limit
+		in = exec.Distinct(in)
+	}
+	if r.partition > 0 {
+		return sortBy(in, r.columns.exprs, r.order, 0)
+	}
+	return sortBy(in, r.columns.exprs, r.order, r.limit)
+}
+
+// unqualified removes the table names from expressions over one side of a join.
+func unqualified(exprs []sql.Expr) []sql.Expr {
+	if !contains(func(e sql.Expr) bool { r, ok := e.(*sql.Ref); return ok && r.Table != "" }, exprs...) {
+		return exprs
+	}
+	plain := make([]sql.Expr, len(exprs))
+	for i, e := range exprs {
+		plain[i] = sql.Rewrite(e, func(e sql.Expr) sql.Expr {
+			if r, ok := e.(*sql.Ref); ok {
+				return &sql.Ref{Name: r.Name, Pos: r.Pos}
+			}
+			return nil
+		})
+	}
+	return plain
+}

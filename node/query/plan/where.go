@@ -1,0 +1,222 @@
+package plan
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strconv"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/query/exec"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+)
+
+// This file finds the conditions that let a scan skip data: time ranges, table names and tag values.
+
+var allTime = block.Range{From: math.MinInt64, To: math.MaxInt64}
+
+// conjuncts appends the operands of the top-level ANDs of e, which may be nil.
+func conjuncts(found []sql.Expr, e sql.Expr) []sql.Expr {
+	if e == nil {
+		return found
+	}
+	if b, ok := e.(*sql.Binary); ok && b.Op == sql.OpAnd {
+		return conjuncts(conjuncts(found, b.X), b.Y)
+	}
+	return append(found, e)
+}
+
+// and is the inverse of conjuncts.
+func and(conditions []sql.Expr) sql.Expr {
+	if len(conditions) == 0 {
+		return nil
+	}
+	all := conditions[0]
+	for _, c := range conditions[1:] {
+		all = &sql.Binary{Op: sql.OpAnd, X: all, Y: c}
+	}
+	return all
+}
+
+func intersect(a, b block.Range) block.Range {
+	return block.Range{From: max(a.From, b.From), To: min(a.To, b.To)}
+}
+
+// splitTimeRange returns a range that contains the timestamps of all rows that meet the conditions,
+// and the conditions that must still be tested within it.
+func splitTimeRange(env *expr.Env, src *source, conditions []sql.Expr) (span block.Range, rest []sql.Expr, err error) {
+	span = allTime
+	for _, c := range conditions {
+		allowed, exact, err := timeRange(env, src, c)
+		if err != nil {
+			return span, nil, err
+		}
+		if span = intersect(span, allowed); !exact {
+			rest = append(rest, c)
+		}
+	}
+	return span, rest, nil
+}
+
+// mirrored maps a comparison operator to its equivalent with swapped operands.
+var mirrored = map[sql.Op]sql.Op{
+	sql.OpEq: sql.OpEq, sql.OpLt: sql.OpGt, sql.OpLe: sql.OpGe, sql.OpGt: sql.OpLt, sql.OpGe: sql.OpLe,
+}
+
+// timeRange returns a range outside which e is never true. exact means that e is true within it.
+func timeRange(env *expr.Env, src *source, e sql.Expr) (span block.Range, exact bool, err error) {
+	if b, ok := e.(*sql.Between); ok && !b.Not && src.isTime(b.X) {
+		e = and([]sql.Expr{&sql.Binary{Op: sql.OpGe, X: b.X, Y: b.Low}, &sql.Binary{Op: sql.OpLe, X: b.X, Y: b.High}})
+	}
+	switch b, ok := e.(*sql.Binary); {
+	case !ok:
+	case b.Op == sql.OpAnd || b.Op == sql.OpOr:
+		x, exactX, errX := timeRange(env, src, b.X)
+		y, exactY, errY := timeRange(env, src, b.Y)
+		if b.Op == sql.OpAnd {
+			return intersect(x, y), exactX && exactY, cmp.Or(errX, errY)
+		}
+		return block.Range{From: min(x.From, y.From), To: max(x.To, y.To)}, false, cmp.Or(errX, errY)
+	case mirrored[b.Op] != 0 && src.isTime(b.X):
+		return comparedRange(env, b.Op, b.Y)
+	case mirrored[b.Op] != 0 && src.isTime(b.Y):
+		return comparedRange(env, mirrored[b.Op], b.X)
+	}
+	return allTime, false, nil
+}
+
+// comparedRange is timeRange for the condition "timestamp op limit".
+func comparedRange(env *expr.Env, op sql.Op, limit sql.Expr) (span block.Range, exact bool, err error) {
+	span = allTime
+	ts, ok, err := constantTime(env, limit)
+	if !ok {
+		return span, false, err
+	}
+	next := min(ts, math.MaxInt64-1) + 1
+	switch op {
+	case sql.OpEq:
+		span = block.Range{From: ts, To: next}
+	case sql.OpGe:
+		span.From = ts
+	case sql.OpGt:
+		span.From = next
+	case sql.OpLt:
+		span.To = ts
+	case sql.OpLe:
+		span.To = next
+	}
+	return span, true, nil
+}
+
+// constant returns the value of e, and false unless it is a valid constant expression.
+func constant(env *expr.Env, e sql.Expr) (sql.Value, bool) {
+	if l, ok := e.(*sql.Literal); ok {
+		return l.Value, true
+	}
+	compiled, err := env.Compile(e, nil)
+	if err != nil {
+		return sql.Value{}, false
+	}
+	return compiled.Constant()
+}
+
+// constantTime evaluates e as a timestamp. It fails for a constant text that is not a time.
+func constantTime(env *expr.Env, e sql.Expr) (ts int64, ok bool, err error) {
+	switch v, _ := constant(env, e); v.Type {
+	case sql.TypeTimestamp, sql.TypeBigInt:
+		return v.Int, true, nil
+	case sql.TypeDouble: // the result of arithmetic, which is exact below 2^53
+		return int64(v.Float), v.Float == math.Trunc(v.Float) && math.Abs(v.Float) < 1<<53, nil
+	case sql.TypeVarchar:
+		ts, err = sql.ParseTime(v.Text, env.Time.Zone, env.Precision)
+		return ts, err == nil, err
+	}
+	return 0, false, nil
+}
+
+// alternatives recognizes a condition that is true only if one expression, the subject, equals one of
+// some literals. It appends these to values. The subject is nil for any other condition.
+func alternatives(e sql.Expr, values []sql.Value) (sql.Expr, []sql.Value) {
+	var subject sql.Expr
+	var list []sql.Expr
+	switch e := e.(type) {
+	case *sql.In:
+		if !e.Not {
+			subject, list = e.X, e.List
+		}
+	case *sql.Binary:
+		switch _, swapped := e.X.(*sql.Literal); {
+		case e.Op == sql.OpEq && swapped:
+			subject, list = e.Y, []sql.Expr{e.X}
+		case e.Op == sql.OpEq:
+			subject, list = e.X, []sql.Expr{e.Y}
+		case e.Op == sql.OpOr:
+			x, values := alternatives(e.X, values)
+			if y, values := alternatives(e.Y, values); x != nil && y != nil && sql.Equal(x, y) {
+				return x, values
+			}
+		}
+	}
+	for _, item := range list {
+		l, ok := item.(*sql.Literal)
+		if !ok || l.Value.IsNull() {
+			return nil, nil
+		}
+		values = append(values, l.Value)
+	}
+	return subject, values
+}
+
+// narrowTables lets leaf look up its tables by name or in the tag index, if the condition allows it.
+func narrowTables(leaf *exec.Leaf, src *source, condition sql.Expr) {
+	if tag, key := jsonMember(src, condition, sql.OpContains); key != "" {
+		leaf.TagMatches = append(leaf.TagMatches, catalog.TagMatch{Tag: tag, Key: key})
+	}
+	subject, values := alternatives(condition, nil)
+	tag, key := jsonMember(src, subject, sql.OpKey)
+	switch f := src.fieldOf(subject); {
+	case key != "" && !slices.ContainsFunc(values, func(v sql.Value) bool { return v.Type == sql.TypeUBigInt }):
+		leaf.TagMatches = append(leaf.TagMatches, catalog.TagMatch{Tag: tag, Key: key, Values: values})
+	case f == nil || !convertForIndex(values, f.Type):
+	case f.Kind == exec.FieldTag:
+		leaf.TagMatches = append(leaf.TagMatches, catalog.TagMatch{Tag: f.Name, Values: values})
+	case leaf.Names == nil:
+		for _, v := range values {
+			leaf.Names = append(leaf.Names, sql.Truncate(v.Text, catalog.MaxNameBytes))
+		}
+		slices.Sort(leaf.Names)
+		leaf.Names = slices.Compact(leaf.Names)
+	}
+}
+
+// jsonMember recognizes "tag op 'key'". It returns an empty key for any other expression.
+func jsonMember(src *source, e sql.Expr, op sql.Op) (tag, key string) {
+	if b, ok := e.(*sql.Binary); ok && b.Op == op {
+		if l, ok := b.Y.(*sql.Literal); ok && src.fieldOf(b.X) != nil {
+			return src.fieldOf(b.X).Name, l.Value.Text
+		}
+	}
+	return "", ""
+}
+
+// convertForIndex converts literals in place to the way a tag of type t is stored. It returns false
+// if = could be true for a stored value that differs from the result.
+func convertForIndex(values []sql.Value, t sql.Type) bool {
+	for i, v := range values {
+		switch {
+		case v.Type == sql.TypeVarchar && (t == sql.TypeVarchar || t == sql.TypeNChar):
+		case v.Type.Storage() == sql.StoreInts && t.Storage() == sql.StoreInts:
+		case v.Type == sql.TypeVarchar && t.Integer():
+			n, err := strconv.ParseInt(v.Text, 10, 64)
+			if err != nil {
+				return false
+			}
+			values[i] = sql.Value{Type: sql.TypeBigInt, Int: n}
+		default:
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,224 @@
+package query
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/route"
+)
+
+// This file tracks the queries that this host coordinates, for SHOW QUERIES, KILL QUERY, the query
+// timeout and the slow query log. The timeout and the log count the time that the cluster works on a
+// query, and not the time that its client takes to read the result.
+
+// The error codes of TDengine for these conditions.
+const (
+	codeKilled      = 0x022D
+	codeTimeout     = 0x022C
+	codeNoSuchQuery = 0x030C
+)
+
+var errKilled = &sql.Error{Code: codeKilled, Text: "Query killed: it was stopped by KILL QUERY"}
+
+// maxShownSQLBytes bounds the text of a statement in SHOW QUERIES and in the log.
+const maxShownSQLBytes = 1024
+
+// queryRegistry is the set of running queries. It is safe for concurrent use.
+type queryRegistry struct {
+	config *Config
+	log    *slog.Logger
+
+	mu      sync.Mutex
+	last    uint64 // the number of the last query
+	queries map[uint64]*runningQuery
+}
+
+// runningQuery is a query from its admission until its result is closed.
+type runningQuery struct {
+	registry  *queryRegistry
+	number    uint64
+	session   access.Session
+	text      string // truncated
+	textBytes int
+	started   time.Time
+	pool      *memory.Pool
+	rowsRead  atomic.Int64
+
+	// ctx is that of the operators, which outlive each call of compute.
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+	busy   time.Duration // the time in compute; owned by the reader of the result
+}
+
+// begin registers a query. w may be nil. The caller must call end.
+func (r *queryRegistry) begin(ctx context.Context, s access.Session, text string, w *memory.Work, pool *memory.Pool) *runningQuery {
+	q := &runningQuery{registry: r, session: s, text: sql.Truncate(text, maxShownSQLBytes), textBytes: len(text), started: time.Now(), pool: pool}
+	if w != nil {
+		q.ctx, q.cancel = w.Context()
+	} else {
+		q.ctx, q.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.last++
+	q.number, r.queries[r.last] = r.last, q
+	return q
+}
+
+// compute calls step with the query's context. It cancels the query if ctx ends during the call, or
+// if the query reaches its timeout.
+func (q *runningQuery) compute(ctx context.Context, step func(context.Context) error) error {
+	defer context.AfterFunc(ctx, func() { q.cancel(context.Cause(ctx)) })()
+	if limit := q.registry.config.Timeout; limit > 0 {
+		defer time.AfterFunc(limit-q.busy, func() {
+			q.cancel(&sql.Error{Code: codeTimeout, Text: fmt.Sprintf("Query timed out after %s: narrow the query, or raise queryTimeout", limit)})
+		}).Stop()
+	}
+	began := time.Now()
+	defer func() { q.busy += time.Since(began) }()
+	return step(q.ctx)
+}
+
+// end cancels and unregisters the query, and logs it if it was slow.
+func (q *runningQuery) end() {
+	q.cancel(nil)
+	r := q.registry
+	r.mu.Lock()
+	delete(r.queries, q.number)
+	r.mu.Unlock()
+	if limit := r.config.SlowQuery; limit > 0 && q.busy >= limit {
+		r.log.Warn("slow query", "user", q.session.User, "from", q.session.Address, "duration", q.busy.Round(time.Millisecond),
+			"rows_read", q.rowsRead.Load(), "statement", q.text)
+	}
+}
+
+// methodQueries is the RPC method that carries a queriesRequest and returns the matching queries.
+const methodQueries = "query.running"
+
+// queriesRequest selects running queries of one host.
+type queriesRequest struct {
+	User string // empty selects those of all users
+	Kill string // if set, only the query with this ID is selected, and it is cancelled
+}
+
+var queryColumns = []sql.Column{
+	varchar("kill_id", 40), varchar("user", 24), varchar("client", 64), varchar("db", sql.MaxDatabaseName), column("create_time", sql.TypeTimestamp),
+	bigint("exec_usec"), bigint("rows_read"), bigint("memory_bytes"), varchar("sql", maxShownSQLBytes),
+}
+
+// maxShownQueries bounds the rows of SHOW QUERIES from each host. The oldest queries are shown.
+const maxShownQueries = 1000
+
+// serve returns the rows of SHOW QUERIES for this host.
+func (r *queryRegistry) serve(request queriesRequest) *route.Part {
+	r.mu.Lock()
+	all := slices.Collect(maps.Values(r.queries))
+	r.mu.Unlock()
+	slices.SortFunc(all, func(a, b *runningQuery) int { return cmp.Compare(a.number, b.number) })
+	p := route.NewPart(queryColumns...)
+	for _, q := range all {
+		// The boot ID keeps a stale KILL QUERY from matching a query of another host or of a later start.
+		killID, s := fmt.Sprintf("%x:%d", r.config.Boot, q.number), q.session
+		if request.User != "" && request.User != s.User || request.Kill != "" && request.Kill != killID || p.Rows == maxShownQueries {
+			continue
+		}
+		if request.Kill != "" {
+			q.cancel(errKilled)
+		}
+		p.AddRow(text(killID), text(s.User), text(s.Address), text(s.Database), timeOrNull(q.started),
+			integer(time.Since(q.started).Microseconds()), integer(q.rowsRead.Load()), integer(q.pool.Held()), text(q.text))
+	}
+	return p
+}
+
+// handle serves methodQueries.
+func (r *queryRegistry) handle(_ context.Context, _ id.Group, body []byte) (*route.Part, error) {
+	var request queriesRequest
+	if err := json.Unmarshal(body, &request); err != nil {
+		return nil, fmt.Errorf("list queries: %w", err)
+	}
+	return r.serve(request), nil
+}
+
+// askHostTimeout is how long SHOW QUERIES and KILL QUERY wait for another host.
+const askHostTimeout = 2 * time.Second
+
+// clusterQueries lists, or kills, the queries that the session may see: its own account's, or all for
+// the superuser. unreachable reports the hosts that did not answer.
+func (e *Engine) clusterQueries(ctx context.Context, s access.Session, kill string) (all *route.Part, unreachable error) {
+	request := queriesRequest{Kill: kill}
+	if !e.access.UserOf(s).Super {
+		request.User = s.User
+	}
+	if all = e.queries.serve(request); kill != "" && all.Rows > 0 {
+		return all, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, askHostTimeout)
+	defer cancel()
+	hosts := slices.DeleteFunc(slices.Clone(e.cluster.View().Dnodes), func(d meta.Dnode) bool { return d.Dropped || d.UUID.IsZero() || d.UUID == e.cluster.Self() })
+	parts, errs := make([]*route.Part, len(hosts)), make([]error, len(hosts))
+	route.FanOut(len(hosts), func(i int) { parts[i], errs[i] = e.askQueries(ctx, hosts[i].UUID, request) })
+	for i, p := range parts {
+		if errs[i] != nil {
+			errs[i] = fmt.Errorf("dnode %d did not answer: %w", hosts[i].ID, errs[i])
+			continue
+		}
+		for _, row := range p.AllRows() {
+			all.AddRow(row...)
+		}
+	}
+	return all, errors.Join(errs...)
+}
+
+func (e *Engine) askQueries(ctx context.Context, host id.UUID, request queriesRequest) (*route.Part, error) {
+	body, err := json.Marshal(request)
+	if err == nil {
+		body, err = e.cluster.Ask(ctx, host, 0, methodQueries, body)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return route.DecodePart(body)
+}
+
+// showQueries lists the queries of all reachable hosts.
+func (e *Engine) showQueries(ctx context.Context, s access.Session) (result *Result, err error) {
+	err = withGate(ctx, e.describing, s, "SHOW QUERIES", func() error {
+		all, unreachable := e.clusterQueries(ctx, s, "")
+		if result = resultOf(all); unreachable != nil {
+			e.log.Debug("listing the queries of other hosts failed", "err", unreachable)
+		}
+		return nil
+	})
+	return result, err
+}
+
+// killQuery cancels a query on any host.
+func (e *Engine) killQuery(ctx context.Context, s access.Session, q *sql.KillQuery) error {
+	notFound := &sql.Error{Code: codeNoSuchQuery, Text: "Invalid query id: no such query of yours is running; SHOW QUERIES lists each kill_id"}
+	if q.ID == "" {
+		return notFound
+	}
+	killed, unreachable := e.clusterQueries(ctx, s, q.ID)
+	if killed.Rows > 0 {
+		return nil
+	}
+	if unreachable != nil {
+		notFound.Text += "; the query may be on a host that did not answer"
+	}
+	return notFound
+}

@@ -1,0 +1,133 @@
+package route
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+)
+
+// This file defines the messages of a query. The coordinator sends a fragment of the query as SQL
+// text, and the leader of a vgroup answers with one page of its result.
+
+// MethodPage is the RPC method that carries a PageRequest and returns a Page.
+const MethodPage = "query.page"
+
+// pageVersion is the first byte of an encoded PageRequest or Page.
+const pageVersion = 1
+
+// Limits of a PageRequest.
+const (
+	MaxPageBytes     = 4 << 20
+	MaxSlices        = 8
+	maxFragmentBytes = 8 << 20
+	maxKeyBytes      = 8 << 20
+)
+
+// Position is the place at which a page starts. Only leaders interpret it.
+type Position struct {
+	Key   string // the encoded partition key, if tables are merged by time
+	Table string
+	Time  int64 // a timestamp, or its bitwise complement in a descending scan
+	Span  int64 // the length of time that probably fills the page; zero if unknown
+}
+
+// PageRequest asks for one page of a fragment.
+type PageRequest struct {
+	Fragment *sql.Select // reads one table; its name includes the database
+	// Time, User and Database are those of the session, for functions such as NOW() and DATABASE().
+	Time           sql.TimeContext
+	User, Database string
+	// Schema, unless it is zero, is the Schema.Fingerprint that the table must have.
+	Schema uint64
+
+	After    *Position     // nil for the first page
+	Bytes    int           // the approximate size of the page
+	Duration time.Duration // after this time, the leader returns what it has
+	// If Slices exceeds 1, the tables are divided into that many sets, and only set Slice is read.
+	Slice, Slices int
+}
+
+// Page is a part of the result of a fragment. It may have no rows even if further pages follow.
+type Page struct {
+	Columns  []sql.Values
+	Rows     int
+	Next     *Position // nil for the last page
+	RowsRead int64     // the stored rows that were evaluated
+}
+
+// Encode returns the wire format of r. Sizes are in bytes, and other numbers are uvarints:
+//
+//	request  = version:1 fragment zone user database now:8 schema bytes duration slice slices position
+//	position = 0 | 1 key table time:8 span:8
+func (r *PageRequest) Encode() []byte {
+	b := []byte{pageVersion}
+	for _, text := range []string{r.Fragment.String(), r.Time.Zone.String(), r.User, r.Database} {
+		b = unpack.AppendPrefixed(b, text)
+	}
+	b = binary.LittleEndian.AppendUint64(b, uint64(r.Time.Now.UnixNano()))
+	for _, n := range []uint64{r.Schema, uint64(r.Bytes), uint64(r.Duration), uint64(r.Slice), uint64(r.Slices)} {
+		b = binary.AppendUvarint(b, n)
+	}
+	return appendPosition(b, r.After)
+}
+
+// DecodePageRequest decodes the output of PageRequest.Encode, and parses the fragment.
+func DecodePageRequest(b []byte) (_ *PageRequest, err error) {
+	r := NewReader(b, pageVersion)
+	fragment, zone := r.Text(maxFragmentBytes), r.Text(MaxNameBytes)
+	q := &PageRequest{User: r.Text(MaxNameBytes), Database: r.Text(MaxNameBytes)}
+	q.Time.Now = time.Unix(0, int64(r.Uint64()))
+	q.Schema, q.Bytes, q.Duration = r.UpTo(math.MaxUint64), int(r.UpTo(MaxPageBytes)), time.Duration(r.UpTo(math.MaxInt64))
+	q.Slice, q.Slices, q.After = int(r.UpTo(MaxSlices)), int(r.UpTo(MaxSlices)), r.optionalPosition()
+	if err := r.Finish(); err != nil {
+		return nil, err
+	}
+	if q.Time.Zone, err = time.LoadLocation(zone); err != nil {
+		return nil, fmt.Errorf("time zone of a forwarded query: %w", err)
+	}
+	if q.Fragment, err = sql.ParseFragment(fragment); err != nil {
+		return nil, err
+	}
+	if q.Fragment.From == nil {
+		return nil, fmt.Errorf("%w: a fragment without FROM", ErrBadResponse)
+	}
+	return q, nil
+}
+
+// Encode returns the wire format of p. Its columns are encoded like those of a Part:
+//
+//	page = version:1 position rowsRead:uvarint rows:uvarint columns:uvarint column*
+func (p *Page) Encode() []byte {
+	b := make([]byte, 0, 64+(&Part{Columns: p.Columns}).Bytes())
+	b = appendPosition(append(b, pageVersion), p.Next)
+	b = binary.AppendUvarint(b, uint64(p.RowsRead))
+	return appendColumns(b, p.Columns, p.Rows)
+}
+
+// DecodePage decodes the output of Page.Encode. Its errors wrap ErrBadResponse.
+func DecodePage(b []byte) (*Page, error) {
+	r := NewReader(b, pageVersion)
+	p := &Page{Next: r.optionalPosition(), RowsRead: int64(r.UpTo(math.MaxInt64))}
+	p.Columns, p.Rows = r.columns()
+	return p, r.Finish()
+}
+
+func appendPosition(b []byte, p *Position) []byte {
+	if b = append(b, Flag(p != nil, 1)); p == nil {
+		return b
+	}
+	b = unpack.AppendPrefixed(unpack.AppendPrefixed(b, p.Key), p.Table)
+	b = binary.LittleEndian.AppendUint64(b, uint64(p.Time))
+	return binary.LittleEndian.AppendUint64(b, uint64(p.Span))
+}
+
+func (r *Reader) optionalPosition() *Position {
+	if r.Flags(1) == 0 {
+		return nil
+	}
+	return &Position{Key: r.Text(maxKeyBytes), Table: r.Text(MaxNameBytes), Time: int64(r.Uint64()), Span: int64(r.Uint64())}
+}
