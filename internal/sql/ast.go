@@ -176,6 +176,7 @@ const (
 	ShowReplicationSources
 	ShowReplicationMode
 	ShowPlacement
+	ShowQueries
 )
 
 // Show is a SHOW statement. Kind determines which of the other fields apply.
@@ -240,7 +241,7 @@ type Revoke Grant
 // both fields are empty.
 type Scope struct{ Database, Table string }
 
-// Select is a query.
+// Select is a query. A UNION sets only Unions, OrderBy, SLimit and Limit.
 type Select struct {
 	Distinct    bool
 	Tags        bool // SELECT TAGS: one row per table, even for empty tables
@@ -248,13 +249,37 @@ type Select struct {
 	From        *Source // nil without FROM
 	Where       Expr    // nil without WHERE
 	PartitionBy []Expr
-	Window      *Window // nil without INTERVAL
+	Interp      *Interp // nil without RANGE
+	Window      *Window // nil without a window clause
 	GroupBy     []Expr
-	Having      Expr // nil without HAVING
+	Having      Expr    // nil without HAVING
+	Unions      []Union // all branches of a UNION, which is left-associative
 	OrderBy     []Order
 	SLimit      *Limit // limits groups
 	Limit       *Limit // limits rows
 }
+
+// Union is one branch of a UNION.
+type Union struct {
+	All   bool // UNION ALL joins it to the preceding branches; unused in the first branch
+	Query *Select
+}
+
+// Explain is EXPLAIN [ANALYZE] query.
+type Explain struct {
+	Analyze bool
+	Query   *Select
+}
+
+// InsertSelect is INSERT INTO t [(column, ...)] query.
+type InsertSelect struct {
+	Table   TableName
+	Columns []string // empty means all columns, in table order
+	Query   *Select
+}
+
+// KillQuery is KILL QUERY 'id'.
+type KillQuery struct{ ID string }
 
 // Item is one column of a result.
 type Item struct {
@@ -263,20 +288,70 @@ type Item struct {
 	Text  string // the expression as written
 }
 
-// Source is the FROM clause of a query: a table or a subquery.
+// Source is the FROM clause of a query, or one side of a join. Exactly one of Table, Query and
+// Join is set. A join has no alias.
 type Source struct {
 	Table TableName
-	Query *Select // nil if the source is Table
+	Query *Select
+	Join  *Join
 	Alias string
 }
 
-// Window is INTERVAL(width, offset) SLIDING(sliding) FILL(fill).
+// Join is Left JOIN Right ON On.
+type Join struct {
+	Kind        JoinKind
+	Left, Right *Source
+	On          Expr // nil for a comma, and for an inner join without ON
+}
+
+// JoinKind selects the sides of a join whose unmatched rows are kept.
+type JoinKind uint8
+
+// The kinds of join.
+const (
+	JoinInner JoinKind = iota
+	JoinLeft
+	JoinRight
+	JoinFull
+)
+
+// WindowKind identifies the variant of a window clause.
+type WindowKind uint8
+
+// The kinds of window, with the fields of Window that they use.
+const (
+	WindowInterval WindowKind = iota // INTERVAL(Width, Offset) SLIDING(Sliding) FILL(Fill, Values)
+	WindowSession                    // SESSION(Column, Gap)
+	WindowState                      // STATE_WINDOW(Column) TRUE_FOR(TrueFor)
+	WindowEvent                      // EVENT_WINDOW START WITH Start END WITH End TRUE_FOR(TrueFor)
+	WindowCount                      // COUNT_WINDOW(Count, Step)
+)
+
+// Window is a window clause. Kind determines which of the other fields apply. Its durations may
+// have the unit UnitTicks.
 type Window struct {
-	Width   Duration
-	Offset  Duration // zero if omitted
-	Sliding Duration // zero if omitted; windows then do not overlap
-	Fill    Fill
-	Values  []Expr // the values of FILL(VALUE, ...)
+	Kind WindowKind
+
+	Width      Duration
+	Offset     Duration // zero if omitted
+	AutoOffset bool     // the offset is AUTO
+	Sliding    Duration // zero if omitted; windows then do not overlap
+	Fill       Fill
+	Values     []Expr // the values of FILL(VALUE, ...) and FILL(VALUE_F, ...)
+
+	Column      Expr
+	Gap         Duration
+	Start, End  Expr
+	Count, Step int64    // 1 <= Step <= Count; Step equals Count if omitted
+	TrueFor     Duration // zero if omitted
+}
+
+// Interp is RANGE(From, To) EVERY(Every) FILL(Fill, Values).
+type Interp struct {
+	From, To Expr     // To is nil for a single instant
+	Every    Duration // may be omitted only if To is nil; may have the unit UnitTicks
+	Fill     Fill
+	Values   []Expr
 }
 
 // Fill selects the result for windows that contain no rows.
@@ -290,6 +365,9 @@ const (
 	FillNext
 	FillLinear
 	FillValue
+	FillNullForced  // NULL_F: like FillNull, even if the whole range has no rows
+	FillValueForced // VALUE_F: like FillValue, even if the whole range has no rows
+	FillNear        // the nearest row; only with RANGE
 )
 
 // Order is one key of ORDER BY.

@@ -3,6 +3,7 @@ package sql
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"unicode/utf8"
 )
 
@@ -24,6 +25,7 @@ const (
 	CodeSyntax        Code = 0x2600
 	CodeIncomplete    Code = 0x2601
 	CodeColumnName    Code = 0x2602
+	CodeAmbiguous     Code = 0x2604 // a name that matches several columns
 	CodeValueType     Code = 0x2605
 	CodeAggregateHere Code = 0x2608 // an aggregate in a place that does not allow one
 	CodeNotGrouped    Code = 0x260C // an ungrouped column mixed with aggregates
@@ -37,12 +39,18 @@ const (
 	CodeDatabaseOpt   Code = 0x2619
 	CodeGroupInterval Code = 0x2624 // GROUP BY together with INTERVAL
 	CodeSliding       Code = 0x2631 // SLIDING wider than its window
+	CodeUnionColumns  Code = 0x2634 // the branches of a UNION have different columns
+	CodeFillRange     Code = 0x263B // FILL without a bounded time range
 	CodeColumnCount   Code = 0x263F // more or fewer values than columns
 	CodeFirstColumn   Code = 0x2641 // the first column is not a TIMESTAMP
 	CodeValueTooLong  Code = 0x2653
 	CodeDeleteWhere   Code = 0x2655 // a condition that DELETE does not support
 	CodeNoWindow      Code = 0x2658 // _wstart or a similar column without a window
+	CodeArgumentCount Code = 0x2801
 	CodeArgumentType  Code = 0x2802 // a function argument of the wrong type
+	CodeArgumentValue Code = 0x2803
+	CodeDuplicateTime Code = 0x2805 // a function that needs distinct timestamps got equal ones
+	CodeArgumentRange Code = 0x2811
 )
 
 // Error describes an invalid statement with a numeric code and a message. All errors that this
@@ -50,6 +58,7 @@ const (
 type Error struct {
 	Code Code
 	Text string
+	Pos  int // 1-based byte offset of the cause in the statement, for Locate; 0 if unknown
 }
 
 // Error returns the message without the code.
@@ -57,6 +66,20 @@ func (e *Error) Error() string { return e.Text }
 
 // SQLCode returns the code as a plain integer, for callers that do not import this package.
 func (e *Error) SQLCode() uint16 { return uint16(e.Code) }
+
+// Locate returns an *Error that appends " (line L, column C)" to the message of err, if err has a
+// position in statement. Otherwise it returns err. Columns count characters. The result has no
+// position, so a second call changes nothing.
+func Locate(err error, statement string) error {
+	e, ok := errors.AsType[*Error](err)
+	if !ok || e.Pos <= 0 || e.Pos > len(statement)+1 {
+		return err
+	}
+	before := statement[:e.Pos-1]
+	line := 1 + strings.Count(before, "\n")
+	column := 1 + utf8.RuneCountInString(before[strings.LastIndexByte(before, '\n')+1:])
+	return errorf(e.Code, "%s (line %d, column %d)", err, line, column)
+}
 
 // codeOf returns the code of the *Error in err's chain. It returns zero if there is none, that is,
 // for nil and for any other error.

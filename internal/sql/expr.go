@@ -2,8 +2,8 @@ package sql
 
 // This file declares the expression tree and parses it by recursive descent. There is one method
 // for each precedence level, from the lowest to the highest: expr (OR), conjunction (AND), negation
-// (NOT), condition (comparisons), sum, product, signed and primary. The parser checks neither types
-// nor the names of columns and functions.
+// (NOT), condition (comparisons), bitwise, sum, product, signed and primary. The parser checks
+// neither types nor the names of columns and functions.
 
 // Expr is an expression: a pointer to one of the structs below, or a Duration.
 type Expr interface {
@@ -18,6 +18,7 @@ type Expr interface {
 type Ref struct {
 	Table string // the t in t.c; empty if the name is unqualified
 	Name  string
+	Pos   int // 1-based byte offset in the statement; 0 if the node was not parsed
 }
 
 // Star is * or t.*.
@@ -38,6 +39,7 @@ type Call struct {
 	Args []Expr
 	// Type is the target type of CAST(x AS type). It is zero for other functions.
 	Type Column
+	Pos  int // see Ref.Pos
 }
 
 // Op is an operator.
@@ -59,6 +61,8 @@ const (
 	OpMatch
 	OpNotMatch
 	OpContains
+	OpBitAnd
+	OpBitOr
 	OpAdd
 	OpSub
 	OpMul
@@ -99,35 +103,15 @@ type IsNull struct {
 	Not bool
 }
 
-// Walk traverses e in depth-first order, from left to right, and calls visit for each node. If
-// visit returns false, Walk skips the children of that node. Walk does nothing if e is nil.
-func Walk(e Expr, visit func(Expr) bool) {
-	if e == nil || !visit(e) {
-		return
-	}
-	switch e := e.(type) {
-	case *Call:
-		for _, a := range e.Args {
-			Walk(a, visit)
-		}
-	case *Binary:
-		Walk(e.X, visit)
-		Walk(e.Y, visit)
-	case *Unary:
-		Walk(e.X, visit)
-	case *Between:
-		Walk(e.X, visit)
-		Walk(e.Low, visit)
-		Walk(e.High, visit)
-	case *In:
-		Walk(e.X, visit)
-		for _, x := range e.List {
-			Walk(x, visit)
-		}
-	case *IsNull:
-		Walk(e.X, visit)
-	}
+// Case is CASE [Operand] WHEN ... THEN ... [ELSE Else] END.
+type Case struct {
+	Operand Expr // nil if each Cond is a condition; otherwise it is compared with each Cond
+	Whens   []When
+	Else    Expr // nil without ELSE
 }
+
+// When is WHEN Cond THEN Result.
+type When struct{ Cond, Result Expr }
 
 // Limits on the complexity of a statement. maxOperators limits the number of operators and calls,
 // which bounds the depth of the tree and the cost of evaluating a row. maxNesting limits the depth
@@ -146,10 +130,8 @@ var comparisons = map[string]Op{
 
 // expr parses a complete expression.
 func (p *parser) expr() Expr {
-	if p.nesting++; p.nesting > maxNesting {
-		p.fail(errorf(CodeSyntax, "expression is nested more than %d deep", maxNesting))
-	}
-	defer func() { p.nesting-- }()
+	p.nest("expression")
+	defer p.unnest()
 	e := p.conjunction()
 	for p.accept("or") {
 		e = p.binary(OpOr, e, p.conjunction())
@@ -177,12 +159,12 @@ func (p *parser) negation() Expr {
 	return e
 }
 
-// condition parses a sum, optionally followed by a comparison or another predicate.
+// condition parses an operand, optionally followed by a comparison or another predicate.
 func (p *parser) condition() Expr {
-	e := p.sum()
+	e := p.bitwise()
 	if op, ok := comparisons[p.tok.text]; ok && p.tok.kind == symbol {
 		p.advance()
-		return p.binary(op, e, p.sum())
+		return p.binary(op, e, p.bitwise())
 	}
 	if p.accept("is") {
 		not := p.accept("not")
@@ -193,9 +175,9 @@ func (p *parser) condition() Expr {
 	not := p.accept("not")
 	switch {
 	case p.accept("between"):
-		low := p.sum()
+		low := p.bitwise()
 		p.expect("and")
-		return p.counted(&Between{X: e, Low: low, High: p.sum(), Not: not})
+		return p.counted(&Between{X: e, Low: low, High: p.bitwise(), Not: not})
 	case p.accept("in"):
 		p.expectSymbol("(")
 		list := commaList(p, p.expr)
@@ -208,15 +190,17 @@ func (p *parser) condition() Expr {
 		return p.counted(&In{X: e, List: list, Not: not})
 	case p.accept("like"):
 		if not {
-			return p.binary(OpNotLike, e, p.sum())
+			return p.binary(OpNotLike, e, p.bitwise())
 		}
-		return p.binary(OpLike, e, p.sum())
-	case !not && p.accept("match"):
-		return p.binary(OpMatch, e, p.sum())
+		return p.binary(OpLike, e, p.bitwise())
+	case not && p.accept("regexp"):
+		return p.binary(OpNotMatch, e, p.bitwise())
+	case !not && (p.accept("match") || p.accept("regexp")):
+		return p.binary(OpMatch, e, p.bitwise())
 	case !not && p.accept("contains"):
-		return p.binary(OpContains, e, p.sum())
+		return p.binary(OpContains, e, p.bitwise())
 	case !not && p.accept("nmatch"):
-		return p.binary(OpNotMatch, e, p.sum())
+		return p.binary(OpNotMatch, e, p.bitwise())
 	}
 	if not {
 		p.reset(before)
@@ -226,9 +210,12 @@ func (p *parser) condition() Expr {
 
 // The arithmetic operators, by precedence.
 var (
+	bitOperators   = map[string]Op{"&": OpBitAnd, "|": OpBitOr}
 	additive       = map[string]Op{"+": OpAdd, "-": OpSub}
 	multiplicative = map[string]Op{"*": OpMul, "/": OpDiv, "%": OpMod}
 )
+
+func (p *parser) bitwise() Expr { return p.chain(bitOperators, p.sum) }
 
 func (p *parser) sum() Expr { return p.chain(additive, p.product) }
 
@@ -303,6 +290,11 @@ func (p *parser) wordExpr() Expr {
 		return &Literal{Value: Bool(true)}
 	case p.accept("false"):
 		return &Literal{Value: Bool(false)}
+	case p.accept("case"):
+		return p.caseExpr()
+	case p.is("select") && p.src[p.last-1] == '(':
+		p.fail(Unsupported("a subquery outside FROM"))
+		return &Literal{}
 	}
 	before := p.mark()
 	name := fold(p.tok.text)
@@ -314,26 +306,114 @@ func (p *parser) wordExpr() Expr {
 	isTime := name == "now" || name == "today"
 	if !p.isSymbol("(") {
 		if isTime {
-			return &Call{Name: name}
+			return &Call{Name: name, Pos: before.tok.pos + 1}
 		}
 		p.reset(before)
 		return p.ref()
 	}
-	if isReserved(name) && !isTime {
+	if isReserved(name) && !isTime || isModifier(name) {
 		p.reset(before)
 		p.unexpected()
 		return &Literal{}
 	}
 	p.advance()
-	c := &Call{Name: name}
-	if !p.isSymbol(")") {
-		c.Args = commaList(p, p.argument)
-	}
-	if name == "cast" && p.accept("as") {
-		c.Type = p.columnType("")
-	}
+	c := &Call{Name: name, Pos: before.tok.pos + 1}
+	p.arguments(c)
 	p.expectSymbol(")")
 	return p.counted(c)
+}
+
+// arguments parses the arguments of c. Forms with keywords become ordinary argument lists.
+func (p *parser) arguments(c *Call) {
+	switch {
+	case p.isSymbol(")"):
+	case p.acceptModifier("distinct"):
+		p.fail(Unsupported("DISTINCT in a function"))
+	case c.Name == "position":
+		p.nest("expression")
+		needle := p.bitwise()
+		p.unnest()
+		if !p.acceptSymbol(",") {
+			p.expect("in")
+		}
+		c.Args = []Expr{needle, p.expr()}
+	case c.Name == "trim":
+		p.trimArguments(c)
+	default:
+		c.Args = commaList(p, p.argument)
+	}
+	if c.Name == "cast" && p.accept("as") {
+		c.Type = p.castType()
+	}
+	if (c.Name == "substring" || c.Name == "substr") && len(c.Args) == 1 && p.accept("from") {
+		if c.Args = append(c.Args, p.expr()); p.accept("for") {
+			c.Args = append(c.Args, p.expr())
+		}
+	}
+}
+
+// trimArguments parses the arguments of TRIM. TRIM(LEADING x FROM s) becomes ltrim(s, x).
+func (p *parser) trimArguments(c *Call) {
+	switch {
+	case p.accept("leading"):
+		c.Name = "ltrim"
+	case p.accept("trailing"):
+		c.Name = "rtrim"
+	default:
+		p.accept("both")
+	}
+	if !p.is("from") {
+		c.Args = commaList(p, p.expr)
+	}
+	if len(c.Args) <= 1 && p.accept("from") {
+		c.Args = append([]Expr{p.expr()}, c.Args...)
+	}
+}
+
+// castType parses the type of a CAST. A text type without a length gets the maximum length.
+func (p *parser) castType() Column {
+	t := typeNames[fold(p.tok.text)]
+	if p.tok.kind != word || t.Storage() != StoreBytes || p.peek().text == "(" {
+		return p.columnType("")
+	}
+	p.advance()
+	_, length := t.lengthRange()
+	return Column{Type: t, Length: length}
+}
+
+// caseExpr parses the rest of a CASE expression. Each WHEN counts as an operator.
+func (p *parser) caseExpr() Expr {
+	c := &Case{}
+	if !p.is("when") {
+		c.Operand = p.expr()
+	}
+	p.expect("when")
+	for more := true; more; more = p.accept("when") {
+		cond := p.counted(p.expr())
+		p.expect("then")
+		c.Whens = append(c.Whens, When{Cond: cond, Result: p.expr()})
+	}
+	if p.accept("else") {
+		c.Else = p.expr()
+	}
+	p.expect("end")
+	return c
+}
+
+// isModifier reports whether name is an unreserved keyword that can precede an expression.
+func isModifier(name string) bool {
+	return name == "all" || name == "distinct" || name == "both" || name == "leading" || name == "trailing"
+}
+
+// acceptModifier is like accept, but only if an expression follows the keyword. Otherwise the word
+// is the name of a column.
+func (p *parser) acceptModifier(keyword string) bool {
+	if !p.is(keyword) {
+		return false
+	}
+	next := p.peek()
+	isColumn := next.is("from") || next.is("as") || next.kind == symbol && next.text != "(" && next.text != "*"
+	return !isColumn && p.accept(keyword)
 }
 
 // argument parses an expression, or the * in COUNT(*) and SELECT *.
@@ -346,14 +426,15 @@ func (p *parser) argument() Expr {
 
 // ref parses c, t.c or t.*.
 func (p *parser) ref() Expr {
+	pos := p.tok.pos + 1
 	name := p.ident(maxTableName)
 	if !p.acceptSymbol(".") {
-		return p.keyOf(&Ref{Name: name})
+		return p.keyOf(&Ref{Name: name, Pos: pos})
 	}
 	if p.acceptSymbol("*") {
 		return &Star{Table: name}
 	}
-	return p.keyOf(&Ref{Table: name, Name: p.ident(maxColumnName)})
+	return p.keyOf(&Ref{Table: name, Name: p.ident(maxColumnName), Pos: pos})
 }
 
 // keyOf parses an optional ->'key' after r.
@@ -365,15 +446,15 @@ func (p *parser) keyOf(r *Ref) Expr {
 }
 
 // keys parses the expression list of GROUP BY or PARTITION BY.
-func (p *parser) keys() []Expr {
-	list := commaList(p, p.expr)
+func (p *parser) keys(key func() Expr) []Expr {
+	list := commaList(p, key)
 	p.countKeys(len(list))
 	return list
 }
 
 func (p *parser) countKeys(n int) {
-	if n > maxKeys && p.err == nil {
-		p.fail(errorf(CodeInvalid, "Invalid parameters: more than %d expressions to group or sort by", maxKeys))
+	if n > p.scaled(maxKeys) && p.err == nil {
+		p.fail(errorf(CodeInvalid, "Invalid parameters: more than %d expressions to group or sort by", p.scaled(maxKeys)))
 	}
 }
 
@@ -383,8 +464,8 @@ func (p *parser) unary(op Op, x Expr) Expr { return p.counted(&Unary{Op: op, X: 
 
 // counted counts e against maxOperators and returns it. It records an error if the limit is exceeded.
 func (p *parser) counted(e Expr) Expr {
-	if p.operators++; p.operators > maxOperators {
-		p.fail(errorf(CodeSyntax, "more than %d operators and calls in one statement", maxOperators))
+	if p.operators++; p.operators > p.scaled(maxOperators) {
+		p.fail(errorf(CodeSyntax, "more than %d operators and calls in one statement", p.scaled(maxOperators)))
 	}
 	return e
 }

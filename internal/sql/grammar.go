@@ -16,7 +16,7 @@ type Topic struct {
 	// Table, if not nil, returns a table whose first row is the header.
 	Table    func() [][]string
 	Examples []string
-	// Unsupported lists example statements that parse but that this version does not run.
+	// Unsupported lists example statements that this version refuses with CodeNotSupported.
 	Unsupported []string
 }
 
@@ -77,41 +77,98 @@ var Grammar = []Topic{{
 		"INSERT INTO p2 USING pumps TAGS ('south') (ts, flow) VALUES (NOW - 1m, 2)",
 	},
 }, {
+	Name:     "INSERT SELECT",
+	Syntax:   "INSERT INTO [db.]table [(column, ...)] query",
+	Text:     "Writes the result of a query to an existing table. The columns are matched by position, and must include the timestamp.",
+	Examples: []string{"INSERT INTO p2 (ts, flow) SELECT _wstart, AVG(flow) FROM p1 INTERVAL(1h)"},
+}, {
 	Name: "SELECT",
-	Syntax: `SELECT [DISTINCT] [TAGS] {* | expression [[AS] name]}, ...
-  [FROM [db.]table [[AS] name]] [WHERE condition]
-  [PARTITION BY column, ...]
-  [INTERVAL(duration [, offset]) | GROUP BY column, ...] [HAVING condition]
+	Syntax: `SELECT [ALL | DISTINCT] [TAGS] {* | expression [[AS] name]}, ...
+  [FROM {[db.]table | (query)} [[AS] name]] [WHERE condition]
+  [PARTITION BY expression, ...]
+  [window | GROUP BY expression, ...] [HAVING condition]
   [ORDER BY expression [ASC | DESC] [NULLS {FIRST | LAST}], ...]
   [SLIMIT n [SOFFSET n]] [LIMIT n [OFFSET n]]`,
-	Text: "A query of a super table returns the rows of all its tables, with their tags and tbname as columns. The aggregates are COUNT, SUM, AVG, MIN, MAX, " +
-		"FIRST, LAST and SPREAD. INTERVAL computes them for time windows, which have the columns _wstart, _wend and _wduration. SLIMIT counts partitions, LIMIT rows. " +
-		"TAGS returns one row for each table, including empty tables; SHOW TABLE TAGS FROM stable is SELECT TAGS * FROM stable.",
+	Text: "A query of a super table returns the rows of all its tables, with their tags and tbname as columns. SLIMIT counts partitions, LIMIT rows. " +
+		"TAGS returns one row for each table, including empty tables; SHOW TABLE TAGS FROM stable is SELECT TAGS * FROM stable. " +
+		"A statement has at most 128 SELECTs and reads from at most 64 named tables. Hints are ignored.",
 	Examples: []string{
 		"SELECT * FROM p1 WHERE ts > NOW - 1h ORDER BY ts DESC LIMIT 10",
-		"SELECT _wstart, site, AVG(flow) FROM pumps PARTITION BY site INTERVAL(10m)",
 		"SELECT tbname, LAST(flow) FROM pumps GROUP BY tbname",
 		"SELECT TAGS tbname, site FROM pumps",
+		"SELECT MAX(mean) FROM (SELECT AVG(flow) AS mean FROM pumps GROUP BY site)",
 	},
-	Unsupported: []string{
-		"SELECT AVG(flow) FROM p1 INTERVAL(10m) SLIDING(5m)",
-		"SELECT AVG(flow) FROM p1 INTERVAL(10m) FILL(PREV)",
-		"SELECT * FROM (SELECT flow FROM p1)",
+	Unsupported: []string{"SELECT * FROM p1 WHERE flow > (SELECT AVG(flow) FROM p1)"},
+}, {
+	Name: "Windows",
+	Syntax: `INTERVAL(duration [, {offset | AUTO}]) [SLIDING(duration)]
+  [FILL({NONE | NULL | NULL_F | PREV | NEXT | LINEAR
+    | {VALUE | VALUE_F}, value, ...})]
+SESSION(column, duration)
+STATE_WINDOW(expression) [TRUE_FOR(duration)]
+EVENT_WINDOW START WITH condition END WITH condition [TRUE_FOR(duration)]
+COUNT_WINDOW(rows [, step])`,
+	Text: "A window clause computes the aggregates of a SELECT for each window, which has the columns _wstart, _wend and _wduration. " +
+		"INTERVAL windows have a fixed width, and overlap if SLIDING is shorter. FILL adds the empty windows, and needs a time range in WHERE; " +
+		"NULL_F and VALUE_F do so even if the whole range is empty. A SESSION ends at a gap longer than the duration, and a STATE_WINDOW when the value changes. " +
+		"TRUE_FOR omits shorter windows. A duration without a unit is in the precision of the database.",
+	Examples: []string{
+		"SELECT _wstart, site, AVG(flow) FROM pumps PARTITION BY site INTERVAL(10m)",
+		"SELECT _wstart, AVG(flow) FROM p1 INTERVAL(10m) SLIDING(5m)",
+		"SELECT AVG(flow) FROM p1 WHERE ts BETWEEN NOW - 1h AND NOW\n  INTERVAL(10m) FILL(PREV)",
+		"SELECT _wstart, _wend, COUNT(*) FROM p1 SESSION(ts, 5m)",
 	},
+	Unsupported: []string{"SELECT COUNT(*) FROM p1 ANOMALY_WINDOW(flow)"},
+}, {
+	Name: "INTERP",
+	Syntax: `SELECT [_irowts,] INTERP(expression), ... FROM table [WHERE condition]
+  [PARTITION BY expression, ...]
+  {RANGE(time) | RANGE(from, to) EVERY(duration)}
+  FILL({NONE | NULL | PREV | NEXT | NEAR | LINEAR | VALUE, value, ...})`,
+	Text:     "Returns values at the given instants, which are in the column _irowts. FILL determines the value at an instant that has no row.",
+	Examples: []string{"SELECT INTERP(flow) FROM p1 RANGE(NOW - 1h, NOW) EVERY(10m) FILL(PREV)"},
+}, {
+	Name:        "JOIN",
+	Syntax:      "FROM source [INNER | {LEFT | RIGHT | FULL} [OUTER]] JOIN source ON condition\nFROM source, source WHERE condition",
+	Text:        "Combines the rows of two sources, usually those with equal timestamps. A source is a table, a subquery or another join.",
+	Examples:    []string{"SELECT a.ts, a.flow - b.flow FROM p1 a JOIN p2 b ON a.ts = b.ts"},
+	Unsupported: []string{"SELECT * FROM p1 a LEFT ASOF JOIN p2 b ON a.ts >= b.ts"},
+}, {
+	Name:     "UNION",
+	Syntax:   "query {UNION [ALL] query}... [ORDER BY ...] [LIMIT n [OFFSET n]]",
+	Text:     "Returns the rows of all queries. Without ALL, it removes duplicates. A query with its own ORDER BY or LIMIT must be in parentheses.",
+	Examples: []string{"SELECT ts, flow FROM p1 UNION ALL SELECT ts, flow FROM p2 ORDER BY ts"},
+}, {
+	Name:     "EXPLAIN",
+	Syntax:   "EXPLAIN [ANALYZE] [VERBOSE {TRUE | FALSE}] [RATIO fraction] query",
+	Text:     "Shows the plan of a query. ANALYZE also runs the query. VERBOSE and RATIO have no effect.",
+	Examples: []string{"EXPLAIN SELECT AVG(flow) FROM pumps WHERE site = 'north'"},
+}, {
+	Name:     "KILL QUERY",
+	Syntax:   "KILL QUERY 'id'",
+	Text:     "Cancels a query that SHOW QUERIES lists. Only a super user can see and cancel the queries of other accounts.",
+	Examples: []string{"KILL QUERY '1:57'"},
 }, {
 	Name: "Expressions",
 	Syntax: `12, 1.5e3, 'text', TRUE, FALSE, NULL, NOW, TODAY(), TIMESTAMP 'time'
 x {+ | - | * | / | %} y, time {+ | -} duration
 x {= | <> | != | < | <= | > | >=} y, x IS [NOT] NULL
 x [NOT] BETWEEN y AND z, x [NOT] IN (value, ...), x [NOT] LIKE 'pattern'
-NOT x, x AND y, x OR y
+x {MATCH | NMATCH | [NOT] REGEXP} 'regular expression'
+NOT x, x AND y, x OR y, x & y, x | y
+CASE [x] {WHEN y THEN result}... [ELSE result] END, CAST(x AS type)
+SUBSTRING(text FROM start [FOR length]), POSITION(part IN text)
+TRIM([BOTH | LEADING | TRAILING] [part] FROM text)
 json_tag->'key', json_tag CONTAINS 'key'
 SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Text: "A time is a string such as '2026-12-22 08:00:00', or a number in the precision of the database. A duration is a number with a unit: " +
 		"b (nanoseconds), u (microseconds), a (milliseconds), s, m, h, d, w, n (months), y. " +
 		"Months and years follow the calendar of the connection's time zone. In a pattern, % matches any string and _ one character. A string literal on either side of the operator LIKE has at most 256 bytes.",
-	Examples:    []string{"SELECT flow * 60 FROM pumps WHERE site LIKE 'n%' AND flow BETWEEN 1 AND 2"},
-	Unsupported: []string{"SELECT * FROM pumps WHERE site MATCH '^n' OR site NMATCH 'h$'", "SELECT CAST(flow AS INT) FROM p1"},
+	Examples: []string{
+		"SELECT flow * 60 FROM pumps WHERE site LIKE 'n%' AND flow BETWEEN 1 AND 2",
+		"SELECT * FROM pumps WHERE site MATCH '^n' OR site NMATCH 'h$'",
+		"SELECT CAST(flow AS INT) FROM p1",
+	},
 }, {
 	Name:     "DESCRIBE",
 	Syntax:   "{DESCRIBE | DESC} [db.]table",

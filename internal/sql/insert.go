@@ -365,7 +365,8 @@ func (s *Insert) parseHeader() {
 			u, tagValuesStart := p.usingAt()
 			s.target.Using, s.header.toTags, suffixStart = &u, p.src[suffixStart:tagValuesStart], p.last
 		default:
-			p.unsupported("INSERT ... ", []string{"select", "file"})
+			p.unsupported("INSERT ... ", []string{"file"})
+			p.unsupported("INSERT with USING or several tables and ", []string{"select"})
 			p.unexpected()
 		}
 	}

@@ -266,7 +266,7 @@ func TestInsertForms(t *testing.T) {
 		{"row and column in errors", "INSERT INTO t (ts, i8) VALUES (1, 2) (3, 4) (5, 600)", "Value out of range: 600 does not fit into TINYINT (row 3, column i8)"},
 		{"columns twice", "INSERT INTO t (ts) USING st TAGS (1) (ts) VALUES (1)", `syntax error near "(ts) VALUES (1)"`},
 		{"second statement", "INSERT INTO t (ts) VALUES (1); INSERT INTO t (ts) VALUES (1)", `syntax error near "INSERT INTO t (ts) VALUES (1)"`},
-		{"select", "INSERT INTO t SELECT * FROM u", "INSERT ... SELECT is not supported in this version"},
+		{"select", "INSERT INTO t USING st TAGS (1) SELECT * FROM u", "INSERT with USING or several tables and SELECT is not supported in this version"},
 		{"file", "INSERT INTO t FILE 'a.csv'", "INSERT ... FILE is not supported in this version"},
 		{"into", "INSERT t VALUES (1)", `syntax error near "t VALUES (1)"`},
 		{"error in a later table", "INSERT INTO t (ts) VALUES (1) u (ts) VALUES (x)", `syntax error near "x)"`},

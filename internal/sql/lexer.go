@@ -28,6 +28,14 @@ type token struct {
 	quote byte // the quote of a string with escapes or doubled quotes; otherwise zero
 }
 
+// is reports whether t is this keyword, given in lower case.
+func (t token) is(keyword string) bool {
+	return t.kind == word && len(t.text) == len(keyword) && strings.EqualFold(t.text, keyword)
+}
+
+// isName reports whether t is a word or a backquoted identifier.
+func (t token) isName() bool { return t.kind == word || t.kind == quoted }
+
 // lexer splits a statement into tokens on demand. It is a value type, so a copy saves the position
 // for backtracking.
 type lexer struct {
@@ -215,7 +223,7 @@ func (l *lexer) symbol(start int) token {
 	}
 	l.pos = start + n
 	t := token{kind: symbol, text: l.src[start:l.pos], pos: start}
-	if n == 1 && !strings.Contains("(),.;*+-/%=<>", t.text) {
+	if n == 1 && !strings.Contains("(),.;*+-/%=<>&|", t.text) {
 		return l.rest(start)
 	}
 	return t

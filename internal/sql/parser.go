@@ -22,9 +22,9 @@ const (
 	maxPassword     = 255
 )
 
-// Parse parses one statement, with an optional trailing semicolon. For an INSERT it parses only the
-// leading keywords and returns an *Insert. The methods of Insert parse the rest, because the values
-// cannot be interpreted without the columns of the table.
+// Parse parses one statement, with an optional trailing semicolon. For INSERT ... VALUES it parses
+// only the leading keywords and returns an *Insert. The methods of Insert parse the rest, because the
+// values cannot be interpreted without the columns of the table.
 //
 // The result may contain substrings of statement, so retaining it retains the whole text.
 func Parse(statement string) (Statement, error) {
@@ -32,16 +32,38 @@ func Parse(statement string) (Statement, error) {
 		return nil, errorf(CodeTooLong, "SQL statement too long: %d bytes, at most %d", len(statement), MaxStatement)
 	}
 	p := newParser(statement)
+	var s Statement
 	if p.accept("insert") || p.accept("import") {
-		p.expect("into")
-		if p.err != nil {
-			return nil, p.err
+		if p.expect("into"); p.err == nil && !p.beforeInsertSelect() {
+			return &Insert{p: p}, nil
 		}
-		return &Insert{p: p}, nil
+		s = p.insertSelect()
+	} else {
+		s = p.statement()
 	}
-	s := p.statement()
-	p.finish()
-	if p.err != nil {
+	if p.finish(); p.err != nil {
+		return nil, p.err
+	}
+	return s, nil
+}
+
+// A fragment can be larger than the statement that it comes from, because the planner expands
+// stars and aliases, and printing adds spaces and escapes.
+const (
+	maxFragment    = 8 << 20 // bytes
+	fragmentFactor = 4       // multiplies the limits on operators, nesting, items and keys
+)
+
+// ParseFragment parses a query that the planner has printed for another host. It has higher limits
+// than Parse.
+func ParseFragment(text string) (*Select, error) {
+	if len(text) > maxFragment {
+		return nil, errorf(CodeTooLong, "SQL statement too long: a query fragment has %d bytes, at most %d", len(text), maxFragment)
+	}
+	p := newParser(text)
+	p.fragment = true
+	s := p.query()
+	if p.finish(); p.err != nil {
 		return nil, p.err
 	}
 	return s, nil
@@ -63,9 +85,14 @@ type parser struct {
 	err   error
 	// secret is set if the statement can contain a password. Syntax errors then omit quoted text.
 	secret bool
+	// bareAlias is the last alias without AS. It may be a misspelled keyword.
+	bareAlias token
+	fragment  bool // the limits of ParseFragment apply
 
 	nesting   int // current depth of nested expressions and queries
 	operators int // number of operators and calls parsed so far
+	selects   int // number of SELECTs parsed so far
+	tables    int // number of tables in the FROM clauses parsed so far
 }
 
 func newParser(statement string) parser {
@@ -73,6 +100,23 @@ func newParser(statement string) parser {
 	p.advance()
 	return p
 }
+
+// scaled returns the value of a complexity limit for the text being parsed.
+func (p *parser) scaled(limit int) int {
+	if p.fragment {
+		return fragmentFactor * limit
+	}
+	return limit
+}
+
+// nest counts one level of recursion against maxNesting. The caller must call unnest.
+func (p *parser) nest(construct string) {
+	if p.nesting++; p.nesting > p.scaled(maxNesting) {
+		p.fail(errorf(CodeSyntax, "%s is nested more than %d deep", construct, p.scaled(maxNesting)))
+	}
+}
+
+func (p *parser) unnest() { p.nesting-- }
 
 // fail records e, unless an error is already recorded, and skips to the end of the input.
 func (p *parser) fail(e error) {
@@ -117,6 +161,12 @@ func (p *parser) advance() {
 	p.tok = p.lexer.next()
 }
 
+// peek returns the token after the current one.
+func (p *parser) peek() token {
+	l := p.lexer
+	return l.next()
+}
+
 // position is a saved parser position, for backtracking.
 type position struct {
 	lexer
@@ -134,9 +184,7 @@ func (p *parser) reset(to position) {
 }
 
 // is reports whether the current token is this keyword, given in lower case.
-func (p *parser) is(keyword string) bool {
-	return p.tok.kind == word && len(p.tok.text) == len(keyword) && strings.EqualFold(p.tok.text, keyword)
-}
+func (p *parser) is(keyword string) bool { return p.tok.is(keyword) }
 
 // accept consumes the sequence of keywords and returns true if all of them match. Otherwise it
 // consumes nothing.
@@ -192,8 +240,12 @@ func (p *parser) finish() {
 // statement parses any statement except INSERT.
 func (p *parser) statement() Statement {
 	switch {
-	case p.is("select"):
+	case p.is("select"), p.isSymbol("("):
 		return p.query()
+	case p.accept("explain"):
+		return p.explain()
+	case p.accept("kill", "query"):
+		return &KillQuery{ID: p.stringLit()}
 	case p.accept("create"):
 		return p.create()
 	case p.accept("drop"):
@@ -242,7 +294,7 @@ func (p *parser) statement() Statement {
 // supported" error instead of a syntax error.
 var (
 	unsupportedStatements = []string{
-		"assign", "compact", "explain", "flush", "kill", "merge", "pause",
+		"assign", "compact", "flush", "kill", "merge", "pause",
 		"reset", "restore", "resume", "split", "start", "stop", "sync", "trim",
 	}
 	unsupportedCreate = []string{
@@ -251,7 +303,7 @@ var (
 	unsupportedAlter = []string{"cluster", "local", "topic", "vnode"}
 	unsupportedShow  = []string{
 		"accounts", "apps", "bnodes", "connections", "consumers", "functions", "indexes", "licences",
-		"local", "qnodes", "queries", "scores", "snodes", "streams", "subscriptions", "system", "table",
+		"local", "qnodes", "scores", "snodes", "streams", "subscriptions", "system", "table",
 		"topics", "views", "compacts", "modules", "configs",
 	}
 )
@@ -338,6 +390,14 @@ func commaList[T any](p *parser, item func() T) []T {
 		list = append(list, item())
 	}
 	return list
+}
+
+// inParentheses parses (item).
+func inParentheses[T any](p *parser, item func() T) T {
+	p.expectSymbol("(")
+	v := item()
+	p.expectSymbol(")")
+	return v
 }
 
 // idents parses (name, ...).

@@ -59,11 +59,10 @@ func checkReparses(t *testing.T, s Statement) {
 }
 
 // normalize clears the parts of s that printing does not preserve: the source text of select
-// items, passwords, and the parser state of an Insert.
+// items, positions, passwords, and the parser state of an Insert.
 func normalize(s Statement) Statement {
+	clearSource(reflect.ValueOf(s))
 	switch s := s.(type) {
-	case *Select:
-		clearTexts(s)
 	case *CreateUser:
 		s.Password = ""
 	case *AlterUser:
@@ -78,12 +77,23 @@ func normalize(s Statement) Statement {
 	return s
 }
 
-func clearTexts(s *Select) {
-	for i := range s.Items {
-		s.Items[i].Text = ""
-	}
-	if s.From != nil && s.From.Query != nil {
-		clearTexts(s.From.Query)
+// clearSource clears every position and every Item.Text in a tree.
+func clearSource(v reflect.Value) {
+	switch v.Kind() {
+	case reflect.Pointer, reflect.Interface:
+		clearSource(v.Elem())
+	case reflect.Slice:
+		for i := range v.Len() {
+			clearSource(v.Index(i))
+		}
+	case reflect.Struct:
+		for i := range v.NumField() {
+			if f := v.Type().Field(i); f.Name == "Pos" || f.Name == "Text" && v.Type() == reflect.TypeFor[Item]() {
+				v.Field(i).SetZero()
+			} else if f.IsExported() {
+				clearSource(v.Field(i))
+			}
+		}
 	}
 }
 
@@ -172,6 +182,15 @@ func TestLimits(t *testing.T) {
 		{"deep subquery", strings.Repeat("SELECT * FROM (", 60_000), CodeSyntax},
 		{"many keys", "SELECT 1 FROM t ORDER BY a" + strings.Repeat(", a", 256), CodeInvalid},
 		{"many operators", "SELECT * FROM t WHERE a = 1" + strings.Repeat(" OR a = 1", 6000), CodeSyntax},
+		{"64 tables", "SELECT 1 FROM t" + strings.Repeat(", t", 63), 0},
+		{"65 tables", "SELECT 1 FROM t" + strings.Repeat(" JOIN t", 64), CodeSyntax},
+		{"128 SELECTs", "SELECT 1" + strings.Repeat(" UNION SELECT 1", 127), 0},
+		{"129 SELECTs", "SELECT 1" + strings.Repeat(" UNION SELECT 1", 128), CodeSyntax},
+		{"deep join", "SELECT 1 FROM " + strings.Repeat("(", 500_000), CodeSyntax},
+		{"deep branch", strings.Repeat("(", 500_000), CodeSyntax},
+		{"deep POSITION", "SELECT " + strings.Repeat("position(", 100_000), CodeSyntax},
+		{"deep CASE", "SELECT " + strings.Repeat("CASE ", 100_000), CodeSyntax},
+		{"long CASE", "SELECT CASE" + strings.Repeat(" WHEN a THEN 1", 10_001) + " END", CodeSyntax},
 		{"4096 results", "SELECT 1" + strings.Repeat(",1", 4095), 0},
 		{"4097 results", "SELECT 1" + strings.Repeat(",1", 4096), CodeInvalid},
 		{"long list of columns", "SELECT * FROM t WHERE 1 IN (a" + strings.Repeat(",a", 10_000) + ")", CodeSyntax},
@@ -262,6 +281,9 @@ func FuzzParse(f *testing.F) {
 		"ALTER PIPE p MODIFY SINK ('sink.ip'='b', 'sink.port'='7')", "STOP PIPE p DATABASE a", "SKIP PIPE p TASK '2-9'", "SHOW REPLICATION METRICS LAST 1.5m",
 		"ALTER DATABASE d WAL_RETENTION_PERIOD -1", "SHOW CREATE TABLE d.t", "desc t", "SELECT now, today() + 1w",
 	} {
+		f.Add(s)
+	}
+	for _, s := range querySeeds(f) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, statement string) {

@@ -148,17 +148,27 @@ func (s *Show) Permissions() []Permission {
 }
 
 // Permissions implements Statement.
-func (s *Select) Permissions() []Permission {
-	switch {
-	case s.From == nil:
-		return nil
-	case s.From.Query != nil:
-		return s.From.Query.Permissions()
-	case s.From.Table.Database == InformationSchema: // lists only objects visible to the account
-		return []Permission{{Right: RightNone, On: s.From.Table}}
+func (s *Select) Permissions() (perms []Permission) {
+	for _, t := range s.Tables() {
+		right := RightRead
+		if t.Database == InformationSchema { // lists only objects visible to the account
+			right = RightNone
+		}
+		perms = append(perms, Permission{Right: right, On: t})
 	}
-	return []Permission{{Right: RightRead, On: s.From.Table}}
+	return perms
 }
+
+// Permissions implements Statement.
+func (s *Explain) Permissions() []Permission { return s.Query.Permissions() }
+
+// Permissions implements Statement.
+func (s *InsertSelect) Permissions() []Permission {
+	return append([]Permission{{Right: RightWrite, On: s.Table}}, s.Query.Permissions()...)
+}
+
+// Permissions implements Statement. The executor checks that the account owns the query.
+func (*KillQuery) Permissions() []Permission { return nil }
 
 // Permissions implements Statement. It covers only the current target, and is nil before the first Next.
 func (s *Insert) Permissions() []Permission {

@@ -18,14 +18,15 @@ var ops = [...]struct {
 	OpOr: {" OR ", 1}, OpAnd: {" AND ", 2}, OpNot: {"NOT ", 3},
 	OpEq: {" = ", 4}, OpNe: {" <> ", 4}, OpLt: {" < ", 4}, OpLe: {" <= ", 4}, OpGt: {" > ", 4}, OpGe: {" >= ", 4},
 	OpLike: {" LIKE ", 4}, OpNotLike: {" NOT LIKE ", 4}, OpMatch: {" MATCH ", 4}, OpNotMatch: {" NMATCH ", 4},
-	OpAdd: {" + ", 5}, OpSub: {" - ", 5}, OpMul: {" * ", 6}, OpDiv: {" / ", 6}, OpMod: {" % ", 6}, OpNeg: {"-", 7},
-	OpContains: {" CONTAINS ", 4}, OpKey: {"->", 7},
+	OpContains: {" CONTAINS ", 4}, OpBitAnd: {" & ", 5}, OpBitOr: {" | ", 5},
+	OpAdd: {" + ", 6}, OpSub: {" - ", 6}, OpMul: {" * ", 7}, OpDiv: {" / ", 7}, OpMod: {" % ", 7},
+	OpNeg: {"-", 8}, OpKey: {"->", 8},
 }
 
 const (
 	comparisonLevel = 4
-	sumLevel        = 5
-	atomLevel       = 8
+	bitwiseLevel    = 5
+	atomLevel       = 9
 )
 
 // String returns the operator's SQL text, without surrounding spaces.
@@ -82,6 +83,9 @@ func (i *In) String() string { return string(i.print(nil)) }
 // String implements Expr.
 func (i *IsNull) String() string { return string(i.print(nil)) }
 
+// String implements Expr.
+func (c *Case) String() string { return string(c.print(nil)) }
+
 // appendOperand appends the operand e to b, in parentheses if its precedence is below minLevel.
 func appendOperand(b []byte, e Expr, minLevel int) []byte {
 	if level(e) >= minLevel {
@@ -92,14 +96,14 @@ func appendOperand(b []byte, e Expr, minLevel int) []byte {
 
 func (r *Ref) print(b []byte) []byte {
 	if r.Table != "" {
-		b = append(b, quoteName(r.Table)+"."...)
+		b = append(b, quoteOperand(r.Table)+"."...)
 	}
-	return append(b, quoteName(r.Name)...)
+	return append(b, quoteOperand(r.Name)...)
 }
 
 func (s *Star) print(b []byte) []byte {
 	if s.Table != "" {
-		b = append(b, quoteName(s.Table)+"."...)
+		b = append(b, quoteOperand(s.Table)+"."...)
 	}
 	return append(b, '*')
 }
@@ -111,10 +115,35 @@ func (l *Literal) print(b []byte) []byte {
 	return append(b, l.Value.SQL()...)
 }
 
-func (d Duration) print(b []byte) []byte { return append(strconv.AppendInt(b, d.N, 10), d.Unit) }
+func (d Duration) print(b []byte) []byte {
+	if b = strconv.AppendInt(b, d.N, 10); d.Unit == UnitTicks {
+		return b
+	}
+	return append(b, d.Unit)
+}
+
+func (c *Case) print(b []byte) []byte {
+	b = append(b, "CASE"...)
+	if c.Operand != nil {
+		b = c.Operand.print(append(b, ' '))
+	}
+	for _, w := range c.Whens {
+		b = w.Cond.print(append(b, " WHEN "...))
+		b = w.Result.print(append(b, " THEN "...))
+	}
+	if c.Else != nil {
+		b = c.Else.print(append(b, " ELSE "...))
+	}
+	return append(b, " END"...)
+}
 
 func (c *Call) print(b []byte) []byte {
-	b = printList(append(append(b, c.Name...), '('), c.Args)
+	b = append(append(b, c.Name...), '(')
+	if c.Name == "position" && len(c.Args) == 2 {
+		b = c.Args[1].print(append(appendOperand(b, c.Args[0], bitwiseLevel), " IN "...))
+	} else {
+		b = printList(b, c.Args)
+	}
 	if c.Type.Type != TypeNull {
 		b = append(b, " AS "+c.Type.Declaration()...)
 	}
@@ -135,6 +164,9 @@ func (u *Unary) print(b []byte) []byte {
 		return appendOperand(append(b, "NOT "...), u.X, ops[OpNot].level)
 	}
 	b = append(b, '-')
+	if x, ok := u.X.(*Unary); ok && x.Op == OpNeg {
+		return x.print(append(b, ' ')) // parentheses would count against maxNesting
+	}
 	if l, ok := u.X.(*Literal); ok && l.Value.Type.Numeric() {
 		return append(l.print(append(b, '(')), ')') // otherwise the sign would parse as part of the number
 	}
@@ -142,17 +174,17 @@ func (u *Unary) print(b []byte) []byte {
 }
 
 func (x *Between) print(b []byte) []byte {
-	b = append(appendOperand(b, x.X, sumLevel), when(x.Not, " NOT")+" BETWEEN "...)
-	return appendOperand(append(appendOperand(b, x.Low, sumLevel), " AND "...), x.High, sumLevel)
+	b = append(appendOperand(b, x.X, bitwiseLevel), when(x.Not, " NOT")+" BETWEEN "...)
+	return appendOperand(append(appendOperand(b, x.Low, bitwiseLevel), " AND "...), x.High, bitwiseLevel)
 }
 
 func (i *In) print(b []byte) []byte {
-	b = append(appendOperand(b, i.X, sumLevel), when(i.Not, " NOT")+" IN ("...)
+	b = append(appendOperand(b, i.X, bitwiseLevel), when(i.Not, " NOT")+" IN ("...)
 	return append(printList(b, i.List), ')')
 }
 
 func (i *IsNull) print(b []byte) []byte {
-	return append(appendOperand(b, i.X, sumLevel), " IS"+when(i.Not, " NOT")+" NULL"...)
+	return append(appendOperand(b, i.X, bitwiseLevel), " IS"+when(i.Not, " NOT")+" NULL"...)
 }
 
 // printList appends the expressions to b, separated by commas.
@@ -208,6 +240,15 @@ func quoteName(name string) string {
 		return name
 	}
 	return "`" + name + "`"
+}
+
+// quoteOperand is like quoteName for a name in an expression. It also quotes the unreserved
+// keywords that can precede an expression.
+func quoteOperand(name string) string {
+	if isModifier(name) {
+		return "`" + name + "`"
+	}
+	return quoteName(name)
 }
 
 // String returns the name in SQL syntax.
@@ -383,6 +424,37 @@ func (s *Show) String() string {
 func (s *Select) String() string { return string(s.print(nil)) }
 
 func (s *Select) print(b []byte) []byte {
+	if len(s.Unions) > 0 {
+		b = printUnion(b, s.Unions)
+	} else {
+		b = s.printBranch(b)
+	}
+	b = printOrder(b, s.OrderBy)
+	if s.SLimit != nil {
+		b = fmt.Appendf(b, " SLIMIT %d SOFFSET %d", s.SLimit.Count, s.SLimit.Offset)
+	}
+	if s.Limit != nil {
+		b = fmt.Appendf(b, " LIMIT %d OFFSET %d", s.Limit.Count, s.Limit.Offset)
+	}
+	return b
+}
+
+func printUnion(b []byte, branches []Union) []byte {
+	for i, u := range branches {
+		if i > 0 {
+			b = append(b, " UNION "+when(u.All, "ALL ")...)
+		}
+		if q := u.Query; len(q.Unions) > 0 || len(q.OrderBy) > 0 || q.SLimit != nil || q.Limit != nil {
+			b = append(q.print(append(b, '(')), ')')
+		} else {
+			b = q.print(b)
+		}
+	}
+	return b
+}
+
+// printBranch appends the clauses from SELECT to HAVING.
+func (s *Select) printBranch(b []byte) []byte {
 	b = append(b, "SELECT "+when(s.Distinct, "DISTINCT ")+when(s.Tags, "TAGS ")...)
 	for i, item := range s.Items {
 		if i > 0 {
@@ -402,6 +474,9 @@ func (s *Select) print(b []byte) []byte {
 	if len(s.PartitionBy) > 0 {
 		b = printList(append(b, " PARTITION BY "...), s.PartitionBy)
 	}
+	if s.Interp != nil {
+		b = append(b, " "+s.Interp.String()...)
+	}
 	if s.Window != nil {
 		b = append(b, " "+s.Window.String()...)
 	}
@@ -410,13 +485,6 @@ func (s *Select) print(b []byte) []byte {
 	}
 	if s.Having != nil {
 		b = s.Having.print(append(b, " HAVING "...))
-	}
-	b = printOrder(b, s.OrderBy)
-	if s.SLimit != nil {
-		b = fmt.Appendf(b, " SLIMIT %d SOFFSET %d", s.SLimit.Count, s.SLimit.Offset)
-	}
-	if s.Limit != nil {
-		b = fmt.Appendf(b, " LIMIT %d OFFSET %d", s.Limit.Count, s.Limit.Offset)
 	}
 	return b
 }
@@ -431,6 +499,9 @@ func printOrder(b []byte, keys []Order) []byte {
 
 // print appends the text that follows FROM.
 func (s *Source) print(b []byte) []byte {
+	if s.Join != nil {
+		return s.Join.print(b)
+	}
 	if s.Query != nil {
 		b = append(s.Query.print(append(b, '(')), ')')
 	} else {
@@ -442,32 +513,33 @@ func (s *Source) print(b []byte) []byte {
 	return b
 }
 
-// String returns INTERVAL(...), followed by SLIDING(...) and FILL(...) if they are set.
-func (w *Window) String() string {
-	out := "INTERVAL(" + w.Width.String()
-	if !w.Offset.IsZero() {
-		out += ", " + w.Offset.String()
+// String returns the keyword that precedes JOIN.
+func (k JoinKind) String() string { return strings.ToUpper(joinWords[k]) }
+
+// print appends the join to b. A comma is printed as the equivalent INNER JOIN without ON.
+func (j *Join) print(b []byte) []byte {
+	b = append(j.Left.print(b), " "+j.Kind.String()+" JOIN "...)
+	if j.Right.Join != nil {
+		b = append(j.Right.print(append(b, '(')), ')')
+	} else {
+		b = j.Right.print(b)
 	}
-	out += ")"
-	if !w.Sliding.IsZero() {
-		out += " SLIDING(" + w.Sliding.String() + ")"
+	if j.On != nil {
+		b = j.On.print(append(b, " ON "...))
 	}
-	switch w.Fill {
-	case FillNone:
-		return out
-	case FillValue:
-		return out + " FILL(VALUE, " + joinExprs(w.Values) + ")"
-	}
-	return out + " FILL(" + w.Fill.String() + ")"
+	return b
 }
 
-// String returns the keyword of the fill mode.
-func (f Fill) String() string {
-	if int(f) >= len(fills) {
-		return fmt.Sprintf("fill %d", uint8(f))
-	}
-	return strings.ToUpper(fills[f])
+// String implements Statement.
+func (s *Explain) String() string { return "EXPLAIN " + when(s.Analyze, "ANALYZE ") + s.Query.String() }
+
+// String implements Statement.
+func (s *InsertSelect) String() string {
+	return "INSERT INTO " + s.Table.String() + when(len(s.Columns) > 0, " ("+joinNames(s.Columns)+")") + " " + s.Query.String()
 }
+
+// String implements Statement.
+func (s *KillQuery) String() string { return "KILL QUERY " + quoteString(s.ID) }
 
 // when returns s if cond is true, and the empty string otherwise.
 func when(cond bool, s string) string {

@@ -6,53 +6,99 @@ import (
 	"strings"
 )
 
-// This file parses SELECT, and names the columns of its result. It accepts some forms that this
-// version does not run, such as subqueries and FILL; the executor rejects those.
+// This file parses queries, and names the columns of their results. window.go parses the window
+// clauses and RANGE.
 
-// unsupportedClauses are the clauses of a query that this version does not run.
-var unsupportedClauses = []string{
+// Limits on the size of a statement. Every side of a join contains a table or a SELECT, so they
+// also bound the depth of joins.
+const (
+	maxTables  = 64
+	maxSelects = 128
+)
+
+// clauseWords begin a clause but are not reserved. They are aliases only after AS.
+var clauseWords = []string{
 	"session", "state_window", "event_window", "count_window", "anomaly_window",
-	"union", "join", "inner", "left", "right", "full", "asof", "range", "every",
+	"inner", "left", "right", "full", "cross", "natural", "asof", "on", "range", "every", "except", "intersect",
 }
 
-// query parses a SELECT, including the keyword.
+// query parses a SELECT or a UNION.
 func (p *parser) query() *Select {
-	if p.nesting++; p.nesting > maxNesting {
-		p.fail(errorf(CodeSyntax, "query is nested more than %d deep", maxNesting))
+	p.nest("query")
+	defer p.unnest()
+	parenthesized := p.isSymbol("(")
+	s := p.branch()
+	if p.is("union") {
+		return p.union(s)
 	}
-	defer func() { p.nesting-- }()
+	if !parenthesized {
+		p.orderAndLimits(s)
+	}
+	return s
+}
+
+// union parses the rest of a UNION after its first branch.
+func (p *parser) union(first *Select) *Select {
+	s := &Select{Unions: []Union{{Query: first}}}
+	for p.accept("union") {
+		s.Unions = append(s.Unions, Union{All: p.accept("all"), Query: p.branch()})
+	}
+	p.orderAndLimits(s)
+	return s
+}
+
+// branch parses a query in parentheses, or a SELECT up to its ORDER BY.
+func (p *parser) branch() *Select {
+	if p.isSymbol("(") {
+		return inParentheses(p, p.query)
+	}
 	p.expect("select")
-	s := &Select{Distinct: p.accept("distinct"), Tags: p.accept("tags")}
-	s.Items = append(s.Items, p.item())
-	for len(s.Items) <= MaxColumns && p.acceptSymbol(",") {
-		s.Items = append(s.Items, p.item())
+	if p.selects++; p.selects > maxSelects {
+		p.fail(errorf(CodeSyntax, "more than %d SELECTs in one statement", maxSelects))
 	}
-	if len(s.Items) > MaxColumns && p.err == nil {
-		p.fail(errorf(CodeInvalid, "Invalid parameters: more than %d columns in a result", MaxColumns))
-	}
+	s := &Select{Distinct: !p.acceptModifier("all") && p.accept("distinct"), Tags: p.accept("tags")}
+	s.Items = p.items()
 	if p.accept("from") {
-		s.From = p.source()
-		p.unsupported("", unsupportedClauses)
-		if p.accept("where") {
-			s.Where = p.expr()
-		}
-		if p.accept("partition", "by") {
-			s.PartitionBy = p.keys()
-		}
-		p.unsupported("", unsupportedClauses)
-		if p.is("interval") {
-			s.Window = p.window()
-		}
-		if p.accept("group", "by") {
-			s.GroupBy = p.keys()
-		}
-		if p.accept("having") {
-			s.Having = p.expr()
-		}
-		if s.Window != nil && s.GroupBy != nil && p.err == nil {
-			p.fail(errorf(CodeGroupInterval, "GROUP BY and WINDOW-clause can't be used together"))
-		}
+		s.From = p.sources()
+		p.filtersAndGroups(s)
 	}
+	p.unsupported("", []string{"anomaly_window", "except", "intersect"})
+	return s
+}
+
+// filtersAndGroups parses the clauses from WHERE to HAVING into s.
+func (p *parser) filtersAndGroups(s *Select) {
+	if p.accept("where") {
+		s.Where = p.expr()
+	}
+	if p.accept("partition", "by") {
+		s.PartitionBy = p.keys(p.partitionKey)
+	}
+	if p.accept("range") {
+		s.Interp = p.interp()
+	} else {
+		s.Window = p.window()
+	}
+	if p.accept("group", "by") {
+		s.GroupBy = p.keys(p.expr)
+	}
+	if p.accept("having") {
+		s.Having = p.expr()
+	}
+	if s.Window != nil && s.GroupBy != nil {
+		p.fail(errorf(CodeGroupInterval, "GROUP BY and WINDOW-clause can't be used together"))
+	}
+}
+
+// partitionKey parses a key of PARTITION BY and discards its alias.
+func (p *parser) partitionKey() Expr {
+	e := p.expr()
+	p.alias()
+	return e
+}
+
+// orderAndLimits parses ORDER BY, SLIMIT and LIMIT into s.
+func (p *parser) orderAndLimits(s *Select) {
 	p.order(s)
 	if p.accept("slimit") {
 		s.SLimit = p.limit("soffset")
@@ -60,8 +106,50 @@ func (p *parser) query() *Select {
 	if p.accept("limit") {
 		s.Limit = p.limit("offset")
 	}
-	p.unsupported("", unsupportedClauses)
+}
+
+// explain parses the rest of EXPLAIN. TDengine's options VERBOSE and RATIO have no effect.
+func (p *parser) explain() Statement {
+	s := &Explain{Analyze: p.accept("analyze")}
+	for p.accept("verbose") || p.accept("ratio") {
+		if p.tok.kind == decimal || p.is("true") || p.is("false") {
+			p.advance()
+		}
+	}
+	p.unsupported("EXPLAIN ", []string{"insert", "delete"})
+	s.Query = p.query()
 	return s
+}
+
+// beforeInsertSelect reports whether SELECT follows the table and columns of an INSERT.
+func (p *parser) beforeInsertSelect() bool {
+	defer p.reset(p.mark())
+	for p.tok.kind != end && !p.is("values") && !p.is("using") && !p.is("select") {
+		p.advance()
+	}
+	return p.is("select")
+}
+
+// insertSelect parses the rest of INSERT INTO ... SELECT.
+func (p *parser) insertSelect() Statement {
+	s := &InsertSelect{Table: p.tableName()}
+	if next := p.peek(); p.isSymbol("(") && !next.is("select") && next.kind != symbol {
+		s.Columns = p.idents(maxColumnName)
+	}
+	s.Query = p.query()
+	return s
+}
+
+// items parses the select list.
+func (p *parser) items() []Item {
+	items, limit := []Item{p.item()}, p.scaled(MaxColumns)
+	for len(items) <= limit && p.acceptSymbol(",") {
+		items = append(items, p.item())
+	}
+	if len(items) > limit {
+		p.fail(errorf(CodeInvalid, "Invalid parameters: more than %d columns in a result", limit))
+	}
+	return items
 }
 
 // item parses one element of the select list.
@@ -81,7 +169,11 @@ const maxItemText = 512
 
 // alias parses an optional [AS] name. It returns the empty string if there is none.
 func (p *parser) alias() string {
-	if p.accept("as") || p.tok.kind == quoted || p.tok.kind == word && !p.endsItem() {
+	if p.accept("as") || p.tok.kind == quoted {
+		return p.ident(maxColumnName)
+	}
+	if p.tok.kind == word && !p.endsItem() {
+		p.bareAlias = p.tok
 		return p.ident(maxColumnName)
 	}
 	return ""
@@ -89,74 +181,84 @@ func (p *parser) alias() string {
 
 // endsItem reports whether the current word begins the next clause.
 func (p *parser) endsItem() bool {
-	return isReserved(fold(p.tok.text)) || slices.ContainsFunc(unsupportedClauses, p.is)
+	return isReserved(fold(p.tok.text)) || slices.ContainsFunc(clauseWords, p.is)
 }
 
-// source parses the table or subquery after FROM.
-func (p *parser) source() *Source {
-	s := &Source{}
-	if p.acceptSymbol("(") {
-		s.Query = p.query()
-		p.expectSymbol(")")
-	} else {
-		s.Table = p.tableName()
-	}
-	s.Alias = p.alias()
-	if p.isSymbol(",") {
-		p.fail(errorf(CodeNotSupported, "a query of several tables is not supported in this version"))
+// sources parses the list after FROM. A comma binds less tightly than JOIN.
+func (p *parser) sources() *Source {
+	s := p.joins()
+	for p.acceptSymbol(",") {
+		s = &Source{Join: &Join{Left: s, Right: p.joins()}}
 	}
 	return s
 }
 
-// window parses INTERVAL(w[, offset]) [SLIDING(s)] [FILL(mode[, v, ...])].
-func (p *parser) window() *Window {
-	w := &Window{}
-	p.expect("interval")
-	p.expectSymbol("(")
-	w.Width = p.duration()
-	if p.acceptSymbol(",") {
-		w.Offset = p.duration()
-	}
-	p.expectSymbol(")")
-	if p.accept("sliding") {
-		p.expectSymbol("(")
-		w.Sliding = p.duration()
-		p.expectSymbol(")")
-		if w.Sliding.N == 0 && p.err == nil {
-			p.fail(errorf(CodeOutOfRange, "Value out of range: SLIDING(%s)", w.Sliding))
+// joins parses a source and the joins that follow it, which are left-associative.
+func (p *parser) joins() *Source {
+	s := p.source()
+	for {
+		kind, ok := p.joinKind()
+		if !ok {
+			return s
 		}
+		j := &Join{Kind: kind, Left: s, Right: p.source()}
+		p.unsupported("JOIN ... ", []string{"using"})
+		if kind != JoinInner || p.is("on") {
+			p.expect("on")
+			j.On = p.expr()
+		}
+		s = &Source{Join: j}
 	}
-	sliding, _ := w.Sliding.Fixed()
-	if width, ok := w.Width.Fixed(); ok && sliding > width && p.err == nil {
-		p.fail(errorf(CodeSliding, "SLIDING(%s) is wider than INTERVAL(%s)", w.Sliding, w.Width))
-	}
-	if w.Width.N == 0 && p.err == nil {
-		p.fail(errorf(CodeOutOfRange, "Value out of range: INTERVAL(%s)", w.Width))
-	}
-	if p.accept("fill") {
-		p.expectSymbol("(")
-		p.fill(w)
-		p.expectSymbol(")")
-	}
-	return w
 }
 
-var fills = [...]string{
-	FillNone: "none", FillNull: "null", FillPrev: "prev", FillNext: "next", FillLinear: "linear", FillValue: "value",
+var joinWords = [...]string{JoinInner: "inner", JoinLeft: "left", JoinRight: "right", JoinFull: "full"}
+
+// joinKind parses the keywords of a join, and reports whether there is one.
+func (p *parser) joinKind() (JoinKind, bool) {
+	kind := slices.IndexFunc(joinWords[:], p.is)
+	if kind >= 0 {
+		p.advance()
+	}
+	if slices.ContainsFunc([]string{"asof", "window", "semi", "anti", "cross", "natural"}, p.is) {
+		p.fail(Unsupported(strings.ToUpper(p.tok.text) + " JOIN"))
+	}
+	if kind < 0 {
+		return JoinInner, p.accept("join")
+	}
+	if JoinKind(kind) != JoinInner {
+		p.accept("outer")
+	}
+	p.expect("join")
+	return JoinKind(kind), true
 }
 
-func (p *parser) fill(w *Window) {
-	for mode, name := range fills {
-		if p.accept(name) {
-			w.Fill = Fill(mode)
-			if w.Fill == FillValue {
-				p.expectSymbol(",")
-				w.Values = commaList(p, p.expr)
-			}
-			return
+// source parses a table or a subquery with its alias, or a join in parentheses.
+func (p *parser) source() *Source {
+	if p.isSymbol("(") {
+		s := inParentheses(p, p.nestedSource)
+		if s.Join == nil && s.Alias == "" {
+			s.Alias = p.alias()
 		}
+		return s
 	}
-	p.unexpected()
+	if p.tables++; p.tables > maxTables {
+		p.fail(errorf(CodeSyntax, "more than %d tables in one query", maxTables))
+	}
+	return &Source{Table: p.tableName(), Alias: p.alias()}
+}
+
+// nestedSource parses the contents of parentheses in FROM.
+func (p *parser) nestedSource() *Source {
+	if p.is("select") {
+		return &Source{Query: p.query()}
+	}
+	p.nest("FROM")
+	defer p.unnest()
+	s := p.sources()
+	if s.Query != nil && s.Alias == "" && p.is("union") { // FROM ((SELECT ...) UNION ...)
+		s.Query = p.union(s.Query)
+	}
+	return s
 }
 
 // order parses an optional ORDER BY clause into s.
@@ -178,7 +280,7 @@ func (p *parser) order(s *Select) {
 			o.Nulls = NullsLast
 		}
 		s.OrderBy = append(s.OrderBy, o)
-		if len(s.OrderBy) > maxKeys || !p.acceptSymbol(",") {
+		if len(s.OrderBy) > p.scaled(maxKeys) || !p.acceptSymbol(",") {
 			break
 		}
 	}

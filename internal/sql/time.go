@@ -257,8 +257,12 @@ func addMonths(t time.Time, months int) time.Time {
 // or longer follow the calendar of a time zone. The zero value means that no duration was given.
 type Duration struct {
 	N    int64
-	Unit byte // one of b u a s m h d w n y, from nanosecond to year
+	Unit byte // one of b u a s m h d w n y, from nanosecond to year, or UnitTicks
 }
+
+// UnitTicks is the unit of a bare number in a window clause, as in INTERVAL(1000). It stands for the
+// precision of the database, so only Duration.Ticks can convert it.
+const UnitTicks = 't'
 
 // fixedUnits lists the units of fixed length, from fine to coarse.
 const fixedUnits = "buasmhdw"
@@ -274,7 +278,8 @@ func isUnit(b byte) bool { return strings.IndexByte("buasmhdwny", b|0x20) >= 0 }
 // IsZero reports whether d was not given.
 func (d Duration) IsZero() bool { return d.Unit == 0 }
 
-// Fixed returns the length of d, counting a day as 24 hours. It returns false for months and years.
+// Fixed returns the length of d, counting a day as 24 hours. It returns false for months, years
+// and UnitTicks.
 func (d Duration) Fixed() (time.Duration, bool) {
 	length := unitLengths[d.Unit]
 	return time.Duration(d.N) * length, length != 0
@@ -294,6 +299,9 @@ func (d Duration) Months() (int64, bool) {
 // Ticks returns the length of d in units of precision p, truncated. It returns false for months
 // and years.
 func (d Duration) Ticks(p Precision) (int64, bool) {
+	if d.Unit == UnitTicks {
+		return d.N, true
+	}
 	fixed, ok := d.Fixed()
 	return int64(fixed / p.Unit()), ok
 }

@@ -178,7 +178,7 @@ func (a *auditLog) logRefusal(s Session, request, reason string) {
 }
 
 // auditRefusal logs err if it is a refusal for lack of a right. An INSERT or SELECT is logged
-// as its table, because its text differs with every row.
+// as its tables, because its text differs with every row.
 func (c *Controller) auditRefusal(s Session, description fmt.Stringer, needs []sql.Permission, err error) {
 	refusal, ok := errors.AsType[*sql.Error](err)
 	if !ok || refusal.Code != CodeDenied {
@@ -188,9 +188,11 @@ func (c *Controller) auditRefusal(s Session, description fmt.Stringer, needs []s
 	reason := strings.TrimSuffix(strings.TrimPrefix(refusal.Text, "Permission denied: "), quoteRequest(description))
 	switch description.(type) {
 	case *sql.Insert:
-		c.audit.logRefusal(s, "INSERT INTO "+objectName(s, needs[0].On), reason)
-	case *sql.Select:
-		c.audit.logRefusal(s, "SELECT FROM "+objectName(s, needs[0].On), reason)
+		c.audit.logRefusal(s, "INSERT INTO "+objectNames(s, needs), reason)
+	case *sql.InsertSelect:
+		c.audit.logRefusal(s, "INSERT INTO "+objectNames(s, needs[:1])+" SELECT FROM "+objectNames(s, needs[1:]), reason)
+	case *sql.Select, *sql.Explain:
+		c.audit.logRefusal(s, "SELECT FROM "+objectNames(s, needs), reason)
 	default:
 		c.audit.logRefusal(s, description.String(), reason)
 	}
@@ -211,7 +213,7 @@ func (c *Controller) AuditRepeatedChange(s Session, action string) {
 // isAudited reports whether q can change anything but rows and the child tables that come with them.
 func isAudited(q sql.Statement) bool {
 	switch q.(type) {
-	case *sql.Select, *sql.Show, *sql.Describe, *sql.Use, *sql.Insert, *sql.CreateChildTables:
+	case *sql.Select, *sql.Explain, *sql.Show, *sql.Describe, *sql.Use, *sql.Insert, *sql.InsertSelect, *sql.CreateChildTables:
 		return false
 	}
 	return true
@@ -270,6 +272,15 @@ func objectsOf(s Session, q sql.Statement) (objects []string) {
 		objects = append(objects, objectName(s, *t))
 	}
 	return objects
+}
+
+// objectNames returns the objects of the permissions, separated by commas.
+func objectNames(s Session, needs []sql.Permission) string {
+	names := make([]string, len(needs))
+	for i, n := range needs {
+		names[i] = objectName(s, n.On)
+	}
+	return strings.Join(uniqueNames(names), ", ")
 }
 
 // objectName returns the qualified name of a table, or the database if t names no table.

@@ -1,0 +1,116 @@
+package sql
+
+import (
+	"math"
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+)
+
+// querySeeds returns the lines of the script that covers every clause of a query.
+func querySeeds(f *testing.F) []string {
+	script, err := os.ReadFile("testdata/statements/query.txt")
+	if err != nil {
+		f.Fatal(err)
+	}
+	return strings.Split(string(script), "\n")
+}
+
+func mustParseFragment(t *testing.T, text string) *Select {
+	t.Helper()
+	s, err := ParseFragment(text)
+	if err != nil {
+		t.Fatalf("%s: %v", clip(text), err)
+	}
+	return s
+}
+
+// FuzzParseFragment checks that a query survives printing, and that it requires a permission for
+// each of its tables.
+func FuzzParseFragment(f *testing.F) {
+	for _, s := range querySeeds(f) {
+		f.Add(s)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		s, err := ParseFragment(text)
+		if err != nil {
+			return
+		}
+		if again := mustParseFragment(t, s.String()); !reflect.DeepEqual(normalize(again), normalize(s)) {
+			t.Errorf("%s parses as %s", s, again)
+		}
+		for _, name := range tablesIn(reflect.ValueOf(s), nil) {
+			if !isCovered(s.Permissions(), name) {
+				t.Errorf("%s requires no permission for %s", s, name)
+			}
+		}
+	})
+}
+
+func TestFragmentLimits(t *testing.T) {
+	for _, text := range []string{
+		"SELECT 1" + strings.Repeat(", 1", MaxColumns),
+		"SELECT " + strings.Repeat("- ", 2*maxOperators) + "a",
+		"SELECT '" + strings.Repeat("x", MaxStatement) + "'",
+	} {
+		mustParseFragment(t, mustParseFragment(t, text).String())
+	}
+	if _, err := ParseFragment(strings.Repeat(" ", maxFragment+1)); codeOf(err) != CodeTooLong {
+		t.Errorf("got %v, want CodeTooLong", err)
+	}
+}
+
+func TestSyntheticLiteralsRoundTrip(t *testing.T) {
+	for _, v := range []Value{
+		{Type: TypeBigInt, Int: math.MinInt64}, {Type: TypeUBigInt, Int: -1},
+		{Type: TypeDouble, Float: 2}, {Type: TypeDouble, Float: math.Copysign(0, -1)}, {Type: TypeDouble, Float: 5e-324},
+		{Type: TypeVarchar, Text: "\\x\\%'\"\x00\xff\n\\"},
+	} {
+		want := &Unary{Op: OpNeg, X: &Literal{Value: v}}
+		if got := mustParseFragment(t, "SELECT "+want.String()).Items[0].Expr; !Equal(got, want) {
+			t.Errorf("%s parses as %s", want, got)
+		}
+	}
+}
+
+func TestEqualAndRewrite(t *testing.T) {
+	const list = `x, t.y, y, *, t.*, 1, 1.0, 1s, 2s, f(x), f(x, x), g(x), CAST(x AS INT), CAST(x AS BOOL), -x, NOT x, x + x, x & x,
+		x IN (x), x NOT IN (x), x IS NULL, x IS NOT NULL, x BETWEEN x AND x, x BETWEEN x AND 1,
+		CASE x WHEN x THEN x ELSE x END, CASE WHEN x THEN x ELSE x END, CASE WHEN x THEN x END, CASE WHEN x THEN 1 END`
+	renamed := mustParseFragment(t, "SELECT   "+strings.ReplaceAll(list, "x", "z")).Items
+	for i, item := range mustParseFragment(t, "SELECT "+list).Items {
+		got := Rewrite(item.Expr, func(e Expr) Expr {
+			if Equal(e, &Ref{Name: "x"}) {
+				return &Ref{Name: "z"}
+			}
+			return nil
+		})
+		for j, other := range renamed {
+			if Equal(got, other.Expr) != (i == j) {
+				t.Errorf("Equal(%s, %s) = %t", got, other.Expr, i != j)
+			}
+		}
+		if strings.Contains(item.Expr.String(), "z") {
+			t.Errorf("Rewrite changed its argument to %s", item.Expr)
+		}
+	}
+}
+
+func TestLocate(t *testing.T) {
+	const text = "SELECT\n '東京', rpn"
+	ref := mustParseFragment(t, text).Items[1].Expr.(*Ref)
+	err := Locate(Locate(&Error{Code: CodeColumnName, Text: "rpn", Pos: ref.Pos}, text), text)
+	if got, want := describe(err), "0x2602 rpn (line 2, column 8)"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestSuggest(t *testing.T) {
+	known := []string{"v", "rpm", "voltages", "voltage", "Site"}
+	for name, want := range map[string]string{"w": "", "rpn": "rpm", "rmp": "rpm", "votlage": "voltage", "site": "Site", "flow": ""} {
+		if got := Suggest(name, known); got != when(want != "", "; did you mean "+want+"?") {
+			t.Errorf("Suggest(%s) = %q, want %q", name, got, want)
+		}
+	}
+}
