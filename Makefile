@@ -39,8 +39,8 @@ demo-sites: build ## two sites of two hosts: the primary site is killed, then a 
 	bin/tnode demo --sites
 
 # The tests skip go vet, because "make lint" runs it. They often wait, so more run at once than two cores suggest.
-test: ## quick tests: unit tests with a tenth of their long loops, the tree's checks, one real failover; no root
-	$(GO) test -vet=off -short -p 4 -parallel 4 -skip PowerCut $(SLOWEST) $(PRODUCT) ./test/lint
+test: ## quick tests: unit tests with a tenth of their long loops, the SQL cases, the tree's checks, one real failover; no root
+	$(GO) test -vet=off -short -p 4 -parallel 4 -skip PowerCut $(SLOWEST) ./test/dialect $(PRODUCT) ./test/lint
 	$(GO) test -vet=off ./test/e2e -run '^TestPairSurvivesEachOfThree$$'
 
 e2e: ## all tests that need no root, with real processes and whole loops; about eight minutes on two cores
