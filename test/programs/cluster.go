@@ -164,3 +164,29 @@ func (c *Cluster) AwaitHealthy() {
 		})
 	}
 }
+
+// RestartHosts stops all data hosts cleanly, and then starts them. It does not wait until they serve.
+func (c *Cluster) RestartHosts() {
+	c.T.Helper()
+	for _, h := range c.Hosts {
+		h.Stop()
+	}
+	for _, h := range c.Hosts {
+		h.Start()
+	}
+}
+
+// Master waits until the first vgroup of a database has a master, and returns its index in Hosts.
+// The hosts must have joined in that order, as they do in Start.
+func (c *Cluster) Master(database string) int {
+	c.T.Helper()
+	var dnode int64
+	Await(c.T, "the first vgroup has a master", func() bool {
+		rows := Query(c.T, c.Client, "SHOW "+database+".VGROUPS")
+		if status := slices.Index(rows.Data[0], "master"); status > 0 {
+			dnode, _ = rows.Int(0, status-1) // vN_dnode precedes vN_status
+		}
+		return dnode > 0
+	})
+	return int(dnode) - 1
+}

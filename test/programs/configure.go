@@ -142,3 +142,12 @@ func ColumnHasOnly(t *testing.T, c *client.Client, statement, name string, value
 	}
 	return !slices.ContainsFunc(Column(t, rows, name), func(cell string) bool { return !slices.Contains(values, cell) })
 }
+
+// NewExternal prepares a server from another project. The caller sets Args so that it listens at HTTP.
+func NewExternal(t *testing.T, path string) *Process {
+	t.Helper()
+	port := FreePort(t)
+	p := newProcess(t, filepath.Base(path), port, port+1)
+	p.BinDir = filepath.Dir(path)
+	return p
+}

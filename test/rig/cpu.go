@@ -11,12 +11,13 @@ import (
 const clockTick = 10 * time.Millisecond
 
 // CPUTime returns the user and system CPU time that a machine's process has used.
-func (r *Rig) CPUTime(name string) (time.Duration, error) { return cpuTime(r.Pid(name)) }
+func (r *Rig) CPUTime(name string) (time.Duration, error) { return ProcessCPUTime(r.Pid(name)) }
 
 // OwnCPUTime is like CPUTime, for the calling process.
-func OwnCPUTime() (time.Duration, error) { return cpuTime(os.Getpid()) }
+func OwnCPUTime() (time.Duration, error) { return ProcessCPUTime(os.Getpid()) }
 
-func cpuTime(pid int) (time.Duration, error) {
+// ProcessCPUTime is like CPUTime, for any process.
+func ProcessCPUTime(pid int) (time.Duration, error) {
 	path := fmt.Sprintf("/proc/%d/stat", pid)
 	stat, err := os.ReadFile(path)
 	if err != nil {

@@ -1,0 +1,125 @@
+package dialect
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/resultset"
+)
+
+var (
+	seedFlag    = flag.Uint64("seed", 0, "seed of TestDifferential; 0 picks a new one")
+	queryCount  = flag.Int("queries", 150, "number of random queries in each phase of TestDifferential")
+	maxFailures = flag.Int("failures", 5, "number of wrong results to print in each phase of TestDifferential")
+)
+
+func TestDifferential(t *testing.T) {
+	if testing.Short() {
+		t.Skip("restarts a pair and runs hundreds of queries")
+	}
+	seed := cmp.Or(*seedFlag, rand.Uint64())
+	defer t.Logf("replay: go test ./test/dialect -run TestDifferential -seed %d -queries %d", seed, *queryCount)
+	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0))}
+	pair := programs.NewCluster(t, 2).Start()
+	programs.Query(t, pair.Client, "CREATE DATABASE plant REPLICA 2 VGROUPS 3 KEEP 36500")
+	config := client.DefaultConfig()
+	config.Database = "plant"
+	clients := each(pair.Hosts, func(h *programs.Process) *client.Client { return programs.DialWith(t, config, h) })
+	execute := func(statements []string) {
+		for _, s := range statements {
+			programs.Query(t, clients[0], s)
+		}
+	}
+
+	execute(g.create())
+	execute(g.write(1))
+	compareQueries(t, g, "heads", clients...)
+
+	pair.RestartHosts() // a clean stop flushes the heads
+	pair.AwaitHealthy()
+	compareQueries(t, g, "files", clients...)
+
+	execute(g.write(4))
+	compareQueries(t, g, "heads and files", clients...)
+
+	execute(bulkStatements())
+	pair.AwaitHealthy()
+	master := pair.Master("plant")
+	survivor := clients[1-master]
+	var queries sync.WaitGroup
+	defer queries.Wait()
+	readBulk(t, survivor, func() {
+		queries.Go(func() { compareQueries(t, g, "failover", survivor) })
+		pair.Hosts[master].StopWith(syscall.SIGKILL)
+	})
+}
+
+// compareQueries sends random queries to the clients in turn, and checks the results.
+func compareQueries(t *testing.T, g *generator, phase string, clients ...*client.Client) {
+	failures := 0
+	for i := range *queryCount {
+		q, want := g.next()
+		got, err := resultset.Query(t.Context(), clients[i%len(clients)], q.String())
+		if err == nil {
+			err = resultset.Diff(q.normalize(got), want)
+		}
+		if err != nil {
+			if failures++; failures <= *maxFailures {
+				t.Logf("%s, query %d: %s\n%v", phase, i, q, err)
+			}
+		}
+	}
+	if failures > 0 {
+		t.Errorf("%s: %d of %d queries failed", phase, failures, *queryCount)
+	}
+}
+
+// The super table bulk holds 32 MB, far more than the socket buffers and one page from each vgroup.
+// All its tables have the same timestamps, so pages end between rows with equal sort keys.
+const bulkTables, bulkTimes = 41, 800
+
+var bulkPadding = strings.Repeat("x", 1000)
+
+func bulkStatements() []string {
+	statements := []string{"CREATE STABLE bulk (ts TIMESTAMP, n INT, padding VARCHAR(1000)) TAGS (id INT)"}
+	var values []byte
+	for n := range bulkTimes {
+		values = fmt.Appendf(values, "(%d, %d, '%s')", int64(startTime)+int64(n), n, bulkPadding)
+	}
+	for id := range bulkTables {
+		statements = append(statements, fmt.Sprintf("INSERT INTO bulk%d USING bulk TAGS (%d) VALUES %s", id, id, values))
+	}
+	return statements
+}
+
+// readBulk checks that every row of bulk arrives once and in time order. It calls interrupt after a
+// tenth of the rows. The client does not retry a stream that has started, so the host must resume it.
+func readBulk(t *testing.T, c *client.Client, interrupt func()) {
+	stream, err := c.Stream(t.Context(), "SELECT n, id, padding FROM bulk ORDER BY ts")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stream.Close()
+	seen := map[[2]any]bool{}
+	for i := 0; stream.Next(); i++ {
+		r := stream.Row()
+		if client.Text(r[0]) != fmt.Sprint(i/bulkTables) || seen[[2]any(r)] || r[2] != bulkPadding {
+			t.Fatalf("row %d of the stream is out of order, repeated or damaged: %.20v", i, r)
+		}
+		seen[[2]any(r)] = true
+		if i == bulkTables*bulkTimes/10 {
+			interrupt()
+		}
+	}
+	if err := stream.Err(); err != nil || len(seen) != bulkTables*bulkTimes {
+		t.Fatalf("the stream ended after %d of %d rows: %v", len(seen), bulkTables*bulkTimes, err)
+	}
+}
