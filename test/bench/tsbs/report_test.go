@@ -1,0 +1,79 @@
+package tsbs
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+)
+
+// A report collects samples, and prints their medians as a Markdown table.
+type report struct {
+	lines   []string
+	samples map[cell][]float64
+	queries []string // the lines that count towards the geometric mean
+}
+
+type cell struct{ line, system string }
+
+func (r *report) add(line string, s *system, v float64) {
+	if !slices.Contains(r.lines, line) {
+		r.lines = append(r.lines, line)
+	}
+	c := cell{line, s.name}
+	r.samples[c] = append(r.samples[c], v)
+}
+
+func (r *report) addMemory(when string, s *system) {
+	current, peak := s.memoryMB()
+	r.add("memory of a host "+when+", MB", s, slices.Max(current))
+	r.add("peak memory of a host "+when+", MB", s, slices.Max(peak))
+}
+
+func (r *report) print(title string) {
+	fmt.Printf("\n| %s | %s | %s | ratio |\n| --- | --- | --- | --- |\n", title, pairName, victoriaName)
+	var logRatios []float64
+	for _, line := range r.lines {
+		ours, theirs := quantile(r.samples[cell{line, pairName}], 0.5), quantile(r.samples[cell{line, victoriaName}], 0.5)
+		fmt.Printf("| %s | %s | %s | %s |\n", line, threeDigits(ours), threeDigits(theirs), threeDigits(ours/theirs))
+		if slices.Contains(r.queries, line) && !math.IsNaN(ours/theirs) {
+			logRatios = append(logRatios, math.Log(ours/theirs))
+		}
+	}
+	if len(logRatios) > 1 {
+		fmt.Printf("| geometric mean of %d queries | | | %s |\n", len(logRatios), threeDigits(math.Exp(mean(logRatios))))
+	}
+	fmt.Println()
+}
+
+func threeDigits(v float64) string {
+	if math.IsNaN(v) || math.IsInf(v, 0) {
+		return "-"
+	}
+	rounded, _ := strconv.ParseFloat(fmt.Sprintf("%.3g", v), 64)
+	return strconv.FormatFloat(rounded, 'f', -1, 64)
+}
+
+func quantile(values []float64, q float64) float64 {
+	if len(values) == 0 {
+		return math.NaN()
+	}
+	sorted, at := slices.Sorted(slices.Values(values)), q*float64(len(values)-1)
+	return (sorted[int(at)] + sorted[int(math.Ceil(at))]) / 2
+}
+
+func sum(values []float64) (total float64) {
+	for _, v := range values {
+		total += v
+	}
+	return total
+}
+
+func mean(values []float64) float64 { return sum(values) / float64(len(values)) }
+
+func largestIncrease(before, after []float64) (largest float64) {
+	for i := range before {
+		largest = max(largest, after[i]-before[i])
+	}
+	return largest
+}
