@@ -34,11 +34,11 @@ func TestInsertAcrossAlters(t *testing.T) {
 	if _, late := v.Propose(t.Context(), op.KindInsert, body); err != nil || late != nil {
 		t.Fatal(err, late)
 	}
-	wantLines(t, scanText(t, v, scan.Request{Table: "p"}), "p 1 3 "+valueText(sql.Value{}))
+	wantLines(t, scanText(t, v, scanRequest{Table: "p"}), "p 1 3 "+valueText(sql.Value{}))
 	if got := v.Table("p").Tags(); !slices.Equal(got, append(ints(2), sql.Value{})) {
 		t.Errorf("got tags %v, want 2 and NULL", got)
 	}
-	if _, err := v.Aggregate(t.Context(), scan.AggregateRequest{Table: "st", SchemaHash: schemaHash, Columns: []string{"v"}}); !errors.Is(err, fault.ErrSchemaChanged) {
+	if err := v.Visit(t.Context(), scan.Query{Name: "st", SchemaHash: schemaHash, Columns: []string{"v"}}, scan.Visitor{}); !errors.Is(err, fault.ErrSchemaChanged) {
 		t.Errorf("query planned with the old schema: got %v, want %v", err, fault.ErrSchemaChanged)
 	}
 }
@@ -59,7 +59,7 @@ func TestNumberedChangesRunOnce(t *testing.T) {
 	remove, drop := op.Delete{Table: "st", Stable: true, Range: block.Range{}.OrAllTime(), Numbered: op.Numbered{Number: 1, Floor: 1}}, alterPumps(sql.AlterDrop, false, "v")
 	drop.Numbered = op.Numbered{Number: 2, Floor: 1}
 	writeEach(t, v, createPumps, pump(1, 1, 1), remove, pump(2, 2, 2), remove, drop, drop)
-	wantLines(t, scanText(t, v, scan.Request{Table: "p"}), "p 2 2")
+	wantLines(t, scanText(t, v, scanRequest{Table: "p"}), "p 2 2")
 }
 
 // alterAndDeleteOps holds one Alter and one Delete.

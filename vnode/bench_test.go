@@ -14,9 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/test/testrows"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
-	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
-	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // benchEntries returns entries of perEntry statements each. A statement inserts the given number of
@@ -79,62 +77,6 @@ func BenchmarkApply(b *testing.B) {
 			b.ReportMetric(blocks*float64(c.rows)/b.Elapsed().Seconds(), "rows/s")
 		})
 	}
-}
-
-// BenchmarkAverage computes per-minute averages over an hour of 1,000 series with one row per
-// second: 3.6 million rows.
-func BenchmarkAverage(b *testing.B) {
-	v, l := benchVnode(b, 1000)
-	next := id.Index(len(l.entries) + 1)
-	for i := range 4 { // four quarters of an hour, 900 rows per block
-		for _, e := range benchEntries(v, next, testNow.UnixMilli()+int64(i)*900_000, 125, 8, 1000, 900) {
-			if _, err := v.Apply([]consensus.Entry{e}); err != nil {
-				b.Fatal(err)
-			}
-			next++
-		}
-	}
-	b.Run("minutes", func(b *testing.B) {
-		for b.Loop() {
-			rows := int64(0)
-			groups, err := v.Aggregate(b.Context(), scan.AggregateRequest{
-				Table: "st", Columns: []string{"v"},
-				Window: func(ts int64) (int64, int64) { return ts / 60000 * 60000, ts/60000*60000 + 60000 },
-			})
-			if err != nil {
-				b.Fatal(err)
-			}
-			for _, w := range groups[0].Windows {
-				rows += w.Rows
-			}
-			b.ReportMetric(float64(rows), "rows")
-		}
-	})
-	b.Run("whole", func(b *testing.B) {
-		for b.Loop() {
-			if _, err := v.Aggregate(b.Context(), scan.AggregateRequest{Table: "st", Columns: []string{"v"}}); err != nil {
-				b.Fatal(err)
-			}
-		}
-	})
-	b.Run("scan", func(b *testing.B) {
-		for b.Loop() {
-			rows := 0
-			err := v.Scan(b.Context(), scan.Request{Table: "st"}, func(_ *catalog.Table, r *sql.Rows) error { rows += r.Len(); return nil })
-			if err != nil {
-				b.Fatal(err)
-			}
-			b.ReportMetric(float64(rows), "rows")
-		}
-	})
-	b.Run("last", func(b *testing.B) {
-		for b.Loop() {
-			err := v.Scan(b.Context(), scan.Request{Table: "st", Descending: true, Limit: 1}, func(*catalog.Table, *sql.Rows) error { return nil })
-			if err != nil {
-				b.Fatal(err)
-			}
-		}
-	})
 }
 
 // BenchmarkWrite sends statements of 1 or 1,000 rows from 64 goroutines through the batcher.

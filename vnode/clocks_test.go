@@ -11,7 +11,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
-	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // pairLog is a log that applies each entry immediately to two replicas.
@@ -66,7 +65,7 @@ func TestLaterWriteWinsDespiteClockSkew(t *testing.T) {
 		}
 		write(t, l.both[leader], op.Insert{Tables: []op.TableRows{{Table: "x", Rows: numbers(0, value, value)}}})
 		for _, v := range l.both {
-			wantLines(t, scanText(t, v, scan.Request{Table: "x"}), fmt.Sprintf("x 0 %v %v", value, value))
+			wantLines(t, scanText(t, v, scanRequest{Table: "x"}), fmt.Sprintf("x 0 %v %v", value, value))
 		}
 	}
 	write(t, l.both[0], op.CreateTable{Name: "x", Columns: tableColumns(sensorColumns...)})
@@ -117,7 +116,7 @@ func TestClockJumpExpiresNothing(t *testing.T) {
 		fmt.Sprintf("x %.0f 1 1", at(testNow.AddDate(0, 0, -8))), "x 0 1 1",
 		fmt.Sprintf("x %.0f 1 1", at(now)), fmt.Sprintf("x %.0f 1 1", at(testNow.AddDate(1, 0, 0))),
 	}
-	wantLines(t, scanText(t, v, scan.Request{Table: "x"}), want...)
+	wantLines(t, scanText(t, v, scanRequest{Table: "x"}), want...)
 	if n := countBlocks(t, v); n != 4 {
 		t.Errorf("got %d blocks, want 4", n)
 	}

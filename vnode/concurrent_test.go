@@ -10,7 +10,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
-	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // While a request selects its tables, a column is added and a row is written with the new schema.
@@ -18,18 +17,14 @@ import (
 func TestReadConcurrentWithAlter(t *testing.T) {
 	for name, read := range map[string]func(v *Vnode, pick func(*catalog.Table) bool) (int64, error){
 		"scan": func(v *Vnode, pick func(*catalog.Table) bool) (rows int64, err error) {
-			err = v.Scan(t.Context(), scan.Request{Table: "st", Tables: pick}, func(_ *catalog.Table, r *sql.Rows) error {
+			err = scanRows(t.Context(), v, scanRequest{Table: "st", Tables: pick}, func(_ *catalog.Table, r *sql.Rows) error {
 				rows += int64(r.Len())
 				return nil
 			})
 			return rows, err
 		},
-		"aggregate": func(v *Vnode, pick func(*catalog.Table) bool) (int64, error) {
-			groups, err := v.Aggregate(t.Context(), scan.AggregateRequest{Table: "st", Tables: pick, Columns: []string{"v"}})
-			if err != nil {
-				return 0, err
-			}
-			return groups[0].Windows[0].Rows, nil
+		"count": func(v *Vnode, pick func(*catalog.Table) bool) (int64, error) {
+			return v.countRows(t.Context(), scanRequest{Table: "st", Tables: pick, Columns: []string{"v"}}.query(v))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -41,9 +36,6 @@ func TestReadConcurrentWithAlter(t *testing.T) {
 			}
 			write(t, v, row(0))
 			rows, err := read(v, func(*catalog.Table) bool {
-				if v.Stable("st").Schema().Version > 1 { // the filter runs again because the catalog has changed
-					return true
-				}
 				write(t, v, addColumn("st", true, sql.Column{Name: "more", Type: sql.TypeInt}))
 				write(t, v, row(1))
 				return true

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
@@ -34,16 +36,35 @@ func (v *Vnode) CountRowsToDelete(ctx context.Context, cmd op.Delete) (rows int6
 	if cmd, err = v.SelectTables(ctx, cmd); err != nil {
 		return 0, err
 	}
-	req := scan.AggregateRequest{Table: cmd.Table, Tables: cmd.Tables, Range: cmd.Range}
-	groups, err := v.Aggregate(ctx, req)
+	tables, schema := v.current.Load().Catalog().Targets(cmd.Table)
+	if schema == nil {
+		return 0, fmt.Errorf("%w: %s", fault.ErrNoTable, cmd.Table)
+	}
+	if cmd.Tables != nil {
+		tables = slices.DeleteFunc(tables, func(t *catalog.Table) bool { return !cmd.Tables(t) })
+	}
+	slices.SortFunc(tables, catalog.CompareIDs) // the order in the files
+	for batch := range slices.Chunk(tables, deleteTablesPerEntry) {
+		n, err := v.countRows(ctx, scan.Query{Name: cmd.Table, Tables: batch, Range: cmd.Range})
+		if err != nil {
+			return 0, err
+		}
+		rows += n
+	}
+	return rows, nil
+}
+
+// countRows returns the number of rows that q selects, without those that are permanently lost.
+func (v *Vnode) countRows(ctx context.Context, q scan.Query) (rows int64, err error) {
+	count := scan.Visitor{
+		Block: func(b *scan.Summary) bool { rows += int64(b.Rows); return true },
+		Rows:  func(r *sql.Rows) error { rows += int64(r.Len()); return nil },
+	}
+	err = v.Visit(ctx, q, count)
 	if errors.Is(err, fault.ErrDamaged) { // DELETE must work on damaged ranges: it is how they are cleared
 		const skipDamage = true
-		groups, err = v.aggregate(ctx, req, skipDamage)
-	}
-	for _, g := range groups {
-		for _, w := range g.Windows {
-			rows += w.Rows
-		}
+		rows = 0
+		err = v.visit(ctx, q, count, skipDamage)
 	}
 	return rows, err
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
-	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 func intColumn(name string) sql.Column { return sql.Column{Name: name, Type: sql.TypeInt} }
@@ -81,7 +80,7 @@ func TestOlderWriteDoesNotResurrectData(t *testing.T) {
 			a.restart()
 			for i, s := range []*site{a, successor} { // first from the log, then by a resync
 				b.must(b.ship(s))
-				if got := fmt.Sprint(len(s.Tables()), scanText(t, s.Vnode, scan.Request{Table: "st"})); got != c.want {
+				if got := fmt.Sprint(len(s.Tables()), scanText(t, s.Vnode, scanRequest{Table: "st"})); got != c.want {
 					t.Errorf("tables and rows of replica %d: got %s, want %s", i, got, c.want)
 				}
 			}
@@ -99,8 +98,8 @@ func TestRestoreRecoversDeletedRows(t *testing.T) {
 		if _, err := s.shipper().Pass(t.Context(), 1); err != nil {
 			t.Fatal(err)
 		}
-		wantLines(t, scanText(t, v, scan.Request{Table: "p"}), lines...)
-		wantLines(t, scanText(t, s.next[0], scan.Request{Table: "p"}), lines...)
+		wantLines(t, scanText(t, v, scanRequest{Table: "p"}), lines...)
+		wantLines(t, scanText(t, s.next[0], scanRequest{Table: "p"}), lines...)
 	}
 	writeEach(t, v, createPumps, pump(4, 4, 4), all, pump(3, 3, 3))
 	restore(t, v, tuesday)

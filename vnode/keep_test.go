@@ -63,7 +63,7 @@ func ageTo(t *testing.T, v *Vnode, now time.Time) {
 
 func wantRowCount(t *testing.T, v *Vnode, want int) {
 	t.Helper()
-	if got := len(scanText(t, v, scan.Request{Table: "x"})); got != want {
+	if got := len(scanText(t, v, scanRequest{Table: "x"})); got != want {
 		t.Fatalf("got %d rows, want %d", got, want)
 	}
 }
@@ -241,7 +241,7 @@ func TestLongerKeepAfterExpiry(t *testing.T) {
 		}
 	}
 	before := func(minutes time.Duration) int64 { return testNow.Add(-minutes * time.Minute).UnixMilli() }
-	old := scan.Request{Table: "x", Range: block.Range{From: before(1000), To: before(10)}}
+	old := scanRequest{Table: "x", Range: block.Range{From: before(1000), To: before(10)}}
 	run(op.Delete{Table: "x", Range: block.Range{From: before(40), To: before(35)}}, op.SetKeep{Keep: 10 * time.Minute})
 	run(op.Delete{Table: "x", Range: block.Range{From: before(1), To: before(0)}}) // discards the first tombstone
 	run(op.SetKeep{Keep: 2 * time.Hour})
@@ -311,7 +311,7 @@ func TestLongerKeepAtSink(t *testing.T) {
 	split.old = b.Vnode
 	split.finish(t, split.shipper(), 1)
 	for _, v := range []*Vnode{a.Vnode, b.Vnode, split.next[0]} {
-		wantLines(t, scanText(t, v, scan.Request{Table: "p"}), "p -3600000 1 1", "p -3500000 3 3", "p -3400000 4 4", "p 0 2 2")
+		wantLines(t, scanText(t, v, scanRequest{Table: "p"}), "p -3600000 1 1", "p -3500000 3 3", "p -3400000 4 4", "p 0 2 2")
 	}
 }
 
@@ -330,7 +330,7 @@ func TestCorrectedClockAtSink(t *testing.T) {
 	ahead = 0
 	must(t, b.AdvanceRetentionTime(t.Context(), time.Second))
 	a.must(exchange(a, b))
-	wantLines(t, scanText(t, b.Vnode, scan.Request{Table: "p"}), "p 0 1 1", "p 1 2 2")
+	wantLines(t, scanText(t, b.Vnode, scanRequest{Table: "p"}), "p 0 1 1", "p 1 2 2")
 }
 
 // The clock is a year wrong while a database is created, and is corrected before its first row.

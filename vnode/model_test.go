@@ -10,7 +10,6 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
-	"strconv"
 	"testing"
 	"time"
 
@@ -20,7 +19,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/test/sample"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
-	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
@@ -326,7 +324,7 @@ func (m *model) lines(table string, span block.Range, descending bool) []string 
 	return lines
 }
 
-// check compares the trash, definitions, exports, scans and aggregates of v with the model.
+// check compares the trash, definitions, exports, scans and summaries of v with the model.
 func (g *generator) check(v *Vnode) {
 	g.t.Helper()
 	g.checkTrash(v)
@@ -338,13 +336,13 @@ func (g *generator) check(v *Vnode) {
 		for _, span := range spans {
 			for _, descending := range []bool{false, true} {
 				want := g.lines(name, span, descending)
-				got := scanText(g.t, v, scan.Request{Table: name, Range: span, Descending: descending})
+				got := scanText(g.t, v, scanRequest{Table: name, Range: span, Descending: descending})
 				if i := firstDifference(got, want); i >= 0 {
 					g.t.Fatalf("table %s, %+v, descending %v: %d rows, want %d, first difference at %d:\n%v\n%v", name, span, descending,
 						len(got), len(want), i, got[min(i, len(got)):min(i+3, len(got))], want[min(i, len(want)):min(i+3, len(want))])
 				}
+				g.checkVisit(v, scanRequest{Table: name, Range: span, Descending: descending})
 			}
-			g.checkAggregate(v, name, span)
 		}
 	}
 }
@@ -358,109 +356,84 @@ func firstDifference(got, want []string) int {
 	return -1
 }
 
-// minMaxFirstLast returns those four aggregates of values, or NULLs if there are no values.
-func minMaxFirstLast(values []sql.Value) [4]sql.Value {
+// minMaxFirstLast returns those four aggregates of values, or zeros if there are no values.
+func minMaxFirstLast(values []block.Scalar) [4]block.Scalar {
 	if len(values) == 0 {
-		return [4]sql.Value{}
+		return [4]block.Scalar{}
 	}
-	order := func(a, b sql.Value) int {
-		return cmp.Or(cmp.Compare(a.Int, b.Int), cmp.Compare(a.Float, b.Float), cmp.Compare(a.Text, b.Text))
+	order := func(a, b block.Scalar) int {
+		return cmp.Or(cmp.Compare(a.Int, b.Int), cmp.Compare(a.Float, b.Float))
 	}
-	return [4]sql.Value{slices.MinFunc(values, order), slices.MaxFunc(values, order), values[0], values[len(values)-1]}
+	return [4]block.Scalar{slices.MinFunc(values, order), slices.MaxFunc(values, order), values[0], values[len(values)-1]}
 }
 
-func (g *generator) checkAggregate(v *Vnode, name string, span block.Range) {
+// checkVisit scans random columns with a random FirstRows, and accepts about half of the summaries.
+// Summaries and rows together must cover the rows of the model once, in order.
+func (g *generator) checkVisit(v *Vnode, req scanRequest) {
 	g.t.Helper()
-	columns := g.columnsOf(name)
-	names := make([]string, len(columns))
-	for i, c := range columns {
-		names[i] = c.Name
+	q := req.query(v)
+	rng := rand.New(rand.NewPCG(g.rng.Uint64(), 0)) // the number of draws depends on the layout of blocks
+	q.FirstRows = rng.IntN(3)
+	q.Columns = slices.DeleteFunc(q.Columns, func(string) bool { return rng.IntN(3) == 0 })
+	left := slices.DeleteFunc(slices.Sorted(maps.Keys(g.tables[q.Name])), func(ts int64) bool { return ts < q.Range.From || ts >= q.Range.To })
+	if q.Descending {
+		slices.Reverse(left)
 	}
-	const width = 1000
-	window := func(ts int64) (int64, int64) { return ts / width * width, ts/width*width + width }
-	request := scan.AggregateRequest{Table: name, Range: span, Columns: names, Window: window}
-	if g.rng.IntN(2) == 0 {
-		request.GroupRows = func(_ *catalog.Table, rows *sql.Rows, keys []string) {
-			for i, ts := range rows.Timestamps {
-				keys[i] = strconv.FormatInt(ts%3, 10)
+	must(g.t, v.Visit(g.t.Context(), q, scan.Visitor{
+		Block: func(b *scan.Summary) bool {
+			g.checkSummary(q, b, slices.Sorted(slices.Values(left[:min(b.Rows, len(left))])))
+			done := rng.IntN(2) == 0
+			if done {
+				left = left[b.Rows:]
 			}
-		}
-	}
-	groups, err := v.Aggregate(g.t.Context(), request)
-	if err != nil {
-		g.t.Fatal(err)
-	}
-	if request.GroupRows != nil {
-		groups = g.mergeRowGroups(groups)
-	}
-	want, values := map[int64]*scan.Window{}, map[*scan.Aggregate][]sql.Value{}
-	for _, ts := range slices.Sorted(maps.Keys(g.tables[name])) {
-		if ts < span.From || ts >= span.To {
-			continue
-		}
-		start, end := window(ts)
-		w := want[start]
-		if w == nil {
-			w = &scan.Window{Start: start, End: end, First: ts, Columns: make([]scan.Aggregate, len(columns))}
-			want[start] = w
-		}
-		w.Rows, w.Last = w.Rows+1, ts
-		for j, c := range columns {
-			x := g.tables[name][ts].values[c.Name]
-			if x.IsNull() {
-				continue
-			}
-			a := &w.Columns[j]
-			a.Count, a.SumInt, a.SumFloat = a.Count+1, a.SumInt+x.Int, a.SumFloat+x.Float
-			values[a] = append(values[a], sql.Value{Type: c.Type, Int: x.Int, Float: x.Float, Text: x.Text})
-		}
-	}
-	got := 0
-	for _, group := range groups {
-		for _, w := range group.Windows {
-			got++
-			o := want[w.Start]
-			if o == nil || o.Rows != w.Rows || o.End != w.End || o.First != w.First || o.Last != w.Last {
-				g.t.Fatalf("table %s window %d: got %d rows, want %+v", name, w.Start, w.Rows, o)
-			}
-			for j := range columns {
-				a, b := &w.Columns[j], &o.Columns[j]
-				if a.Count != b.Count || [4]sql.Value{a.Min(), a.Max(), a.First(), a.Last()} != minMaxFirstLast(values[b]) ||
-					columns[j].Type == sql.TypeBigInt && a.SumInt != b.SumInt || math.Abs(a.SumFloat-b.SumFloat) > 1e-6 {
-					g.t.Fatalf("table %s window %d column %s: got %+v, want the aggregate of %v", name, w.Start, columns[j].Name, *a, values[b])
-				}
-			}
-		}
-	}
-	if got != len(want) {
-		g.t.Fatalf("table %s: got %d windows, want %d", name, got, len(want))
+			return done
+		},
+		Rows: func(rows *sql.Rows) error {
+			g.checkBatch(q, rows, left[:min(rows.Len(), len(left))])
+			left = left[rows.Len():]
+			return nil
+		},
+	}))
+	if len(left) > 0 {
+		g.t.Fatalf("%+v: %d rows are missing", q, len(left))
 	}
 }
 
-// mergeRowGroups checks that each group has only rows whose ts%3 is its key, and merges the groups.
-func (g *generator) mergeRowGroups(groups []scan.Group) []scan.Group {
-	g.t.Helper()
-	all := map[int64]*scan.Window{}
-	for _, group := range groups {
-		for i := range group.Windows {
-			w := &group.Windows[i]
-			for _, c := range w.Columns {
-				if c.Count > 0 && (strconv.FormatInt(c.FirstTime%3, 10) != group.Key || strconv.FormatInt(c.LastTime%3, 10) != group.Key) {
-					g.t.Fatalf("group %s has a value of %d or %d", group.Key, c.FirstTime, c.LastTime)
-				}
-			}
-			if old := all[w.Start]; old != nil {
-				old.Merge(w)
-			} else {
-				all[w.Start] = w
+// checkBatch compares a batch with the rows of the model at the given times.
+func (g *generator) checkBatch(q scan.Query, rows *sql.Rows, times []int64) {
+	if rows.Len() == 0 || rows.Len() > scan.BatchRows || !slices.Equal(rows.Timestamps, times) {
+		g.t.Fatalf("%+v: got a batch with the timestamps %v, want %v", q, rows.Timestamps, times)
+	}
+	for i, ts := range times {
+		for j, name := range q.Columns {
+			got, want := rows.Columns[j].Value(i), g.tables[q.Name][ts].values[name]
+			if got != want && valueText(got) != valueText(want) {
+				g.t.Fatalf("%+v: column %s at %d: got %v, want %v", q, name, ts, got, want)
 			}
 		}
 	}
-	one := scan.Group{}
-	for _, w := range all {
-		one.Windows = append(one.Windows, *w)
+}
+
+// checkSummary compares a summary with the rows of the model at the given ascending times.
+func (g *generator) checkSummary(q scan.Query, b *scan.Summary, times []int64) {
+	if b.Rows != len(times) || b.First != times[0] || b.Last != times[len(times)-1] {
+		g.t.Fatalf("%+v: got %+v, want the timestamps %v", q, b, times)
 	}
-	return []scan.Group{one}
+	for j, name := range q.Columns {
+		var values []block.Scalar
+		var sum block.Scalar
+		for _, ts := range times {
+			if x := g.tables[q.Name][ts].values[name]; !x.IsNull() {
+				values = append(values, block.Scalar{Int: x.Int, Float: x.Float})
+				sum.Int, sum.Float = sum.Int+x.Int, sum.Float+x.Float
+			}
+		}
+		c := b.Columns[j]
+		same := [4]block.Scalar{c.Min, c.Max, c.First, c.Last} == minMaxFirstLast(values) && c.Sum == sum
+		if c.Nulls != b.Rows-len(values) || c.HasValues && !same {
+			g.t.Fatalf("%+v: column %s: got %+v, want the summary of %v", q, name, c, values)
+		}
+	}
 }
 
 // flushAndCompact flushes v and runs all pending compactions.

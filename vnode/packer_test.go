@@ -13,7 +13,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
-	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // checkpoint flushes a replica and returns its checkpoint.
@@ -62,7 +61,7 @@ func TestLongBlocks(t *testing.T) {
 		write(t, v, op.Insert{Tables: []op.TableRows{{Table: "x", Rows: rows}}})
 	}
 	want := []string{"x 0 " + b, "x 1 " + a, "x 2 " + b}
-	if got := scanText(t, v, scan.Request{Table: "x"}); !slices.Equal(got, want) {
+	if got := scanText(t, v, scanRequest{Table: "x"}); !slices.Equal(got, want) {
 		t.Errorf("got %.20q, want %.20q", got, want)
 	}
 	if n := countBlocks(t, v); n != 1 {
@@ -125,7 +124,7 @@ func TestLongestRow(t *testing.T) {
 		size--
 	}
 	flushAndCompact(t, v)
-	if got := scanText(t, v, scan.Request{Table: "x"}); len(got) != 1 || len(got[0]) != len("x 0 ")+size {
+	if got := scanText(t, v, scanRequest{Table: "x"}); len(got) != 1 || len(got[0]) != len("x 0 ")+size {
 		t.Errorf("got %.20q, want a row of %d bytes", got, size)
 	}
 }

@@ -21,7 +21,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
-	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // site is a cluster with one vgroup, for tests of pipes. All sites of a test share a clock.
@@ -167,7 +166,7 @@ func (s *site) text() string {
 			tags = append(tags, c.Name+"="+valueText(t.Tags()[i]))
 		}
 		slices.Sort(columns)
-		lines = append(lines, fmt.Sprint(columns, tags, scanText(s.t, s.Vnode, scan.Request{Table: t.Name, Columns: columns})))
+		lines = append(lines, fmt.Sprint(columns, tags, scanText(s.t, s.Vnode, scanRequest{Table: t.Name, Columns: columns})))
 	}
 	return strings.Join(lines, "; ")
 }
@@ -273,7 +272,7 @@ func TestUndropAfterTheDropHasArrived(t *testing.T) {
 	flushAndCompact(t, b.Vnode)
 	a.run(op.Undrop{Name: "p", Dropped: 1})
 	a.must(exchange(a, b))
-	wantLines(t, scanText(t, b.Vnode, scan.Request{Table: "p"}), "p 1 1 1", "p 2 2 2")
+	wantLines(t, scanText(t, b.Vnode, scanRequest{Table: "p"}), "p 1 1 1", "p 2 2 2")
 }
 
 func TestRenameResolvesSchemaConflict(t *testing.T) {
@@ -286,7 +285,7 @@ func TestRenameResolvesSchemaConflict(t *testing.T) {
 	}
 	b.run(renamePumps("v", "w"))
 	a.must(exchange(a, b))
-	wantLines(t, scanText(t, b.Vnode, scan.Request{Table: "p", Columns: []string{"v"}}), "p 1 1")
+	wantLines(t, scanText(t, b.Vnode, scanRequest{Table: "p", Columns: []string{"v"}}), "p 1 1")
 }
 
 // firstDelivery returns a delivery for an empty sink, with definitions, tables, tombstones and rows.
@@ -397,9 +396,9 @@ func TestUndropShowsEachClustersOwnCopy(t *testing.T) {
 		if err := a.ship(b); errors.Is(err, fault.ErrStaleDelivery) { // the UNDROP has made b request a resync
 			a.must(a.ship(b))
 		}
-		wantLines(t, scanText(t, b.Vnode, scan.Request{Table: "p"}), "p 1 1 1", "p 2 2 2", "p 3 3 3")
+		wantLines(t, scanText(t, b.Vnode, scanRequest{Table: "p"}), "p 1 1 1", "p 2 2 2", "p 3 3 3")
 		a.must(exchange(a, b))
-		wantLines(t, scanText(t, a.Vnode, scan.Request{Table: "p"}), "p 1 1 1", "p 2 2 2", "p 3 3 3")
+		wantLines(t, scanText(t, a.Vnode, scanRequest{Table: "p"}), "p 1 1 1", "p 2 2 2", "p 3 3 3")
 	}
 }
 

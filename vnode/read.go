@@ -19,7 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
-// This file has the reads of a replica: table lookups, queries (Scan, Aggregate), reads of all rows
+// This file has the reads of a replica: table lookups, queries (Visit), reads of all rows
 // (Export, Digest), and reads of the trash. They see the entries that this replica has applied; call
 // the barrier Read first for a linearizable result. All are safe for concurrent use.
 // Rows are read by package scan, in the caller's goroutine and without blocking Apply.
@@ -28,7 +28,7 @@ import (
 // are copied, and superseded once the new ones have taken over; see seal.go.
 
 // Read is the barrier for linearizable reads. It returns once this replica has applied every write
-// that was acknowledged before the call. Scan, Aggregate and the catalog then reflect those writes.
+// that was acknowledged before the call. Visit and the catalog then reflect those writes.
 //
 // Read fails with a consensus.NotLeaderError if this host is not the leader, and with fault.ErrSealed or
 // fault.ErrSuperseded during or after a split. After fault.ErrSuperseded, Outcome reflects every statement
@@ -93,47 +93,32 @@ func (v *Vnode) NamesInUse(s *catalog.Stable) (n int) {
 // SuperTableRecords returns the encoded state of all super tables ("stables"), for apply.PlanAlignment.
 func (v *Vnode) SuperTableRecords() (states [][]byte) { return v.current.Load().SuperTableRecords() }
 
-// Scan passes the requested rows to yield. It reads the state that this replica has applied; call
-// Read first for a linearizable read. Its memory use does not grow with the number of rows.
-func (v *Vnode) Scan(ctx context.Context, req scan.Request, yield scan.Yield) error {
-	scanner := scan.NewScanner(&req, yield)
+// Visit passes the rows that q selects to visitor, one table at a time. It reads the state that this
+// replica has applied; call Read first for a linearizable read. Its memory use does not grow with the
+// number of rows. If it encounters damage, it repairs it and resumes without repeating a callback.
+//
+// Visit returns fault.ErrNoTable, fault.ErrSchemaChanged or fault.ErrNoColumn if q.Name does not match
+// the query. It skips the tables that have been dropped since the caller listed them.
+func (v *Vnode) Visit(ctx context.Context, q scan.Query, visitor scan.Visitor) error {
+	return v.visit(ctx, q, visitor, false)
+}
+
+// visit implements Visit. skipDamage omits the rows that are permanently lost.
+func (v *Vnode) visit(ctx context.Context, q scan.Query, visitor scan.Visitor, skipDamage bool) error {
+	scanner := scan.NewScanner(q, visitor)
+	defer scanner.Close()
 	return v.WithRepair(ctx, func(ctx context.Context, s *apply.LiveView) error {
-		in, err := s.OpenQuery(req.Table, req.SchemaHash, req.Tables, req.Columns, req.Range)
+		in, err := s.OpenQuery(&q)
 		if err != nil {
 			return err
 		}
 		defer in.View.Close()
-		return scanner.Scan(ctx, in)
-	})
-}
-
-// Aggregate computes the aggregates of a request and returns the groups, sorted by key. If a
-// block lies within one window and overlaps no other block, Aggregate uses the precomputed
-// aggregates in its header where possible. Otherwise it decodes the rows. Like Scan, it reads
-// the state that this replica has applied.
-func (v *Vnode) Aggregate(ctx context.Context, req scan.AggregateRequest) ([]scan.Group, error) {
-	return v.aggregate(ctx, req, false)
-}
-
-// aggregate implements Aggregate. skipDamage omits the rows that are permanently lost.
-func (v *Vnode) aggregate(ctx context.Context, req scan.AggregateRequest, skipDamage bool) ([]scan.Group, error) {
-	if req.Columns == nil {
-		req.Columns = []string{}
-	}
-	var groups []scan.Group
-	err := v.WithRepair(ctx, func(ctx context.Context, s *apply.LiveView) error {
-		in, err := s.OpenQuery(req.Table, req.SchemaHash, req.Tables, req.Columns, req.Range)
-		if err != nil {
-			return err
-		}
-		defer in.View.Close()
+		q.SchemaHash = in.Schema.Hash() // a resumed scan must have the same columns
 		if skipDamage {
 			in.View.SkipDamage()
 		}
-		groups, err = in.Aggregate(ctx, req)
-		return err
+		return scanner.Scan(ctx, in)
 	})
-	return groups, err
 }
 
 // Export calls read with an Export that is valid until read returns. The context passed to read is
@@ -193,7 +178,7 @@ type TrashedRows struct {
 }
 
 // ReadTrashed returns the first rows at or after from that UNDROP would restore for a plain or
-// child table. A batch has at most scan.BatchRows rows and about 2 MiB. Like Scan, it reads the state
+// child table. A batch has at most scan.BatchRows rows and about 2 MiB. Like Visit, it reads the state
 // that this replica has applied. It returns fault.ErrNotInTrash or fault.ErrStableInTrash as Undrop does.
 // dropped is the time of the DROP, which distinguishes tables of the same name.
 func (v *Vnode) ReadTrashed(ctx context.Context, name string, dropped, from int64) (out TrashedRows, err error) {

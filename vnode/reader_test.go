@@ -63,9 +63,9 @@ func TestAddedColumnsDoNotInflateOldBlocks(t *testing.T) {
 					t.Errorf("%s: got %v with %d MiB of live heap, want at most 48 MiB", name, err, peak>>20)
 				}
 			}
-			for name, req := range map[string]scan.Request{"scan": {Table: "t"}, "reordered scan": {Table: "t", Columns: reversed}} {
+			for name, req := range map[string]scanRequest{"scan": {Table: "t"}, "reordered scan": {Table: "t", Columns: reversed}} {
 				check(name, func(sample func(int64) error) error {
-					return v.Scan(t.Context(), req, func(_ *catalog.Table, rows *sql.Rows) error { return sample(rows.Timestamps[rows.Len()-1]) })
+					return scanRows(t.Context(), v, req, func(_ *catalog.Table, rows *sql.Rows) error { return sample(rows.Timestamps[rows.Len()-1]) })
 				})
 			}
 			view, table := v.current.Load().OpenAll(), v.Table("t")
@@ -122,7 +122,7 @@ func TestBlocksOfDifferentWidthsMerge(t *testing.T) {
 				}
 				want = append(want, line)
 			}
-			if got := scanText(t, v, scan.Request{Table: "t", Columns: names[:n]}); !slices.Equal(got, want) {
+			if got := scanText(t, v, scanRequest{Table: "t", Columns: names[:n]}); !slices.Equal(got, want) {
 				t.Errorf("columns %v: the %d rows differ from the %d of the model", names[:n], len(got), len(want))
 			}
 		}
@@ -156,7 +156,7 @@ func TestAddedColumnsDoNotInflateTails(t *testing.T) {
 		t.Errorf("the first row was rewritten with schema version %d", version)
 	}
 	count := 0
-	err = v.Scan(t.Context(), scan.Request{Table: "t"}, func(_ *catalog.Table, rows *sql.Rows) error {
+	err = scanRows(t.Context(), v, scanRequest{Table: "t"}, func(_ *catalog.Table, rows *sql.Rows) error {
 		count += rows.Len()
 		return nil
 	})

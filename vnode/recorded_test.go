@@ -9,7 +9,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
-	"github.com/tarbitrator/tarbitrator/vnode/scan"
 	"github.com/tarbitrator/tarbitrator/vnode/statedir"
 )
 
@@ -45,7 +44,7 @@ func TestRecordedStore(t *testing.T) {
 	}
 	must(t, os.CopyFS((&statedir.Dirs{Root: cfg.Dir}).StatePath(0), os.DirFS("testdata/store")))
 	v := openTest(t, cfg, nil)
-	wantLines(t, scanText(t, v, scan.Request{Table: "d0"}), "d0 -3000000000 0.5 5", "d0 1 0 1", "d0 2 2 22", "d0 4 4.5 44")
+	wantLines(t, scanText(t, v, scanRequest{Table: "d0"}), "d0 -3000000000 0.5 5", "d0 1 0 1", "d0 2 2 22", "d0 4 4.5 44")
 	if got, want := mustDigest(t, v), mustDigest(t, today); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}

@@ -19,7 +19,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
-	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 func peerOf(v *Vnode) Peer {
@@ -124,7 +123,7 @@ func (p *replicaPair) kill() {
 }
 
 func (p *replicaPair) read(table string, span block.Range) error {
-	return p.a.Scan(p.Context(), scan.Request{Table: table, Range: span}, func(*catalog.Table, *sql.Rows) error { return nil })
+	return scanRows(p.Context(), p.a, scanRequest{Table: table, Range: span}, func(*catalog.Table, *sql.Rows) error { return nil })
 }
 
 var corruptions = map[string]func([]byte) []byte{
@@ -170,7 +169,7 @@ func TestLostRowsAreFetched(t *testing.T) {
 
 // A scan that resumes after a repair neither repeats nor omits a row.
 func TestReadersResumeAfterRepair(t *testing.T) {
-	for _, req := range []scan.Request{{}, {Descending: true}, {Limit: pairRows - 7}} {
+	for _, req := range []scanRequest{{}, {Descending: true}, {Limit: pairRows - 7}} {
 		withReplicaPair(t, func(p *replicaPair) {
 			p.corrupt("block")
 			p.corrupt("page")

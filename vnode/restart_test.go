@@ -135,7 +135,7 @@ func TestInsertIsAtomic(t *testing.T) {
 	if !errors.Is(err, fault.ErrNoTable) {
 		t.Errorf("got %v, want ErrNoTable", err)
 	}
-	wantLines(t, scanText(t, v, scan.Request{Table: "b"}))
+	wantLines(t, scanText(t, v, scanRequest{Table: "b"}))
 }
 
 // Apply fails on a truncated entry and leaves the store unchanged.

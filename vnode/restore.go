@@ -85,7 +85,12 @@ func (v *Vnode) absentCells(ctx context.Context, table string, rows *sql.Rows) (
 		names = append(names, rows.Columns[j].Name)
 	}
 	err = v.WithRepair(ctx, func(ctx context.Context, st *apply.LiveView) error {
-		in, err := st.OpenQuery(table, 0, nil, names, block.Range{From: times[0], To: times[len(times)-1] + 1})
+		t := st.Catalog().Table(table)
+		if t == nil {
+			return fmt.Errorf("%w: %s", fault.ErrNoTable, table)
+		}
+		span := block.Range{From: times[0], To: times[len(times)-1] + 1}
+		in, err := st.OpenQuery(&scan.Query{Name: table, Tables: []*catalog.Table{t}, Columns: names, Range: span})
 		if err != nil {
 			return err
 		}

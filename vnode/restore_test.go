@@ -6,10 +6,9 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
-	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
-func (s *site) rows() []string { return scanText(s.t, s.Vnode, scan.Request{Table: "p"}) }
+func (s *site) rows() []string { return scanText(s.t, s.Vnode, scanRequest{Table: "p"}) }
 
 // withNull sets some columns of the first row of an insert to NULL.
 func withNull(in op.Insert, columns ...int) op.Insert {

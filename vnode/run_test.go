@@ -12,7 +12,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
-	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // TestRun runs writers, readers, checkpoints, digests and the store's background work concurrently,
@@ -54,16 +53,19 @@ func TestRun(t *testing.T) {
 			}
 			_, err1 := v.Digest(t.Context())
 			_, err2 := checkpoint(v)
-			groups, err3 := v.Aggregate(t.Context(), scan.AggregateRequest{Table: "st", Columns: []string{"n"}, Group: func(t *catalog.Table) string { return t.Name }})
+			values := map[string]int64{} // all rows of a table have the same value
+			err3 := scanRows(t.Context(), v, scanRequest{Table: "st", Columns: []string{"n"}}, func(table *catalog.Table, rows *sql.Rows) error {
+				for i, n := range rows.Columns[0].Ints {
+					if want, ok := values[table.Name]; ok && n != want || rows.Columns[0].Nulls.Get(i) {
+						return fmt.Errorf("table %s: got %v, want %d", table.Name, rows.Columns[0].Value(i), want)
+					}
+					values[table.Name] = n
+				}
+				return nil
+			})
 			if err := errors.Join(err1, err2, err3); err != nil {
 				t.Error(err)
 				return
-			}
-			for _, g := range groups {
-				w := g.Windows[0]
-				if w.Columns[0].Sum().Int != w.Rows*w.Columns[0].Last().Int || w.Columns[0].Count != w.Rows {
-					t.Errorf("group %s: got %+v", g.Key, w)
-				}
 			}
 		}
 	})
@@ -80,7 +82,7 @@ func TestRun(t *testing.T) {
 	if _, err := v.Write(t.Context(), op.Statement{Op: noChange}); err == nil {
 		t.Error("a closed replica accepted a statement")
 	}
-	if err := v.Scan(t.Context(), scan.Request{Table: "st"}, nil); !errors.Is(err, fault.ErrClosed) {
+	if err := scanRows(t.Context(), v, scanRequest{Table: "st"}, nil); !errors.Is(err, fault.ErrClosed) {
 		t.Errorf("scan of a closed replica: got %v", err)
 	}
 	if blocks := countBlocks(t, openTest(t, v.cfg, nil)); blocks >= writers*each/2 {

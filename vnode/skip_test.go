@@ -13,7 +13,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
-	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // appendBadEntry appends an entry whose first statement inserts a row into d, and whose second cannot be applied.
@@ -73,7 +72,7 @@ func TestSkipEntry(t *testing.T) {
 	_, err := follower.Apply(a.log.entries)
 	a.must(err)
 	for _, v := range []*Vnode{a.Vnode, b.Vnode, follower} {
-		wantLines(t, scanText(t, v, scan.Request{Table: "d"}), "d 1 1 1", "d 2 2 2", "d 3 3 3")
+		wantLines(t, scanText(t, v, scanRequest{Table: "d"}), "d 1 1 1", "d 2 2 2", "d 3 3 3")
 	}
 }
 

@@ -220,14 +220,14 @@ func TestSuccessorTakesOver(t *testing.T) {
 	}
 	s.finish(t, s.shipper(), 1)
 	golden.CheckFormat(t, "shipments.golden", fmt.Appendf(nil, "%x\n%x\n", s.requests[0], next.current.Load().Records().Get([]byte{catalog.KeySplit})))
-	wantLines(t, scanText(t, next, scan.Request{Table: "t"}), "t 1 3 3", "t 4 4 4")
+	wantLines(t, scanText(t, next, scanRequest{Table: "t"}), "t 1 3 3", "t 4 4 4")
 	writeEach(t, next, op.Trash{Name: "t"}, op.Undrop{Name: "t", Dropped: 1})
 	write(t, next, insertInto("t", 1, 5, 5))
 	s.old.LeaderChanged(2, id.UUID{1}, true)
 	if _, err := s.shipper().Pass(t.Context(), 1); !errors.Is(err, fault.StaleBatch.Err()) {
 		t.Errorf("pass of a stale leader after the switch: got %v, want %v", err, fault.StaleBatch.Err())
 	}
-	wantLines(t, scanText(t, next, scan.Request{Table: "t"}), "t 1 5 5", "t 2 2 2")
+	wantLines(t, scanText(t, next, scanRequest{Table: "t"}), "t 1 5 5", "t 2 2 2")
 }
 
 func TestSeal(t *testing.T) {

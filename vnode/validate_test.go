@@ -20,7 +20,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
-	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 func blobColumn(name string) sql.Column {
@@ -319,7 +318,7 @@ func TestLongBlockIsSplitForWiderSink(t *testing.T) {
 	wide := widestColumns()
 	s.run(op.CreateTable{Name: "t", Columns: wide})
 	done, err := s.deliver(craftedDelivery(wide[:2], []string{"t"}, blockOf(repeated(wide[1], sql.Value{Int: 7}, 400, 0, 1), 1)))
-	if got := scanText(t, s.Vnode, scan.Request{Table: "t", Columns: []string{"c1"}}); err != nil || done.Stored != 400 || len(got) != 400 || got[399] != "t 399 7" {
+	if got := scanText(t, s.Vnode, scanRequest{Table: "t", Columns: []string{"c1"}}); err != nil || done.Stored != 400 || len(got) != 400 || got[399] != "t 399 7" {
 		t.Errorf("got %+v, %v and %d rows, want 400", done, err, len(got))
 	}
 }

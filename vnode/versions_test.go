@@ -38,9 +38,9 @@ func TestNullIsNotAbsent(t *testing.T) {
 	part := onlyColumn(0, numbers(1, 5, 0, 2, 0, 0))
 	part.Columns[0].Nulls.Set(1)
 	write(t, v, op.Insert{Tables: []op.TableRows{{Table: "d", Rows: part}}})
-	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), want...)
+	wantLines(t, scanText(t, v, scanRequest{Table: "d"}), want...)
 	flushAndCompact(t, v)
-	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), want...)
+	wantLines(t, scanText(t, v, scanRequest{Table: "d"}), want...)
 }
 
 // versionedChange is a write of some columns or a range tombstone, with its version.
@@ -102,7 +102,7 @@ func TestAnyOrderOfArrival(t *testing.T) {
 				flushAndCompact(t, v)
 			}
 		}
-		if got := scanText(t, v, scan.Request{Table: "d"}); !slices.Equal(got, want) {
+		if got := scanText(t, v, scanRequest{Table: "d"}); !slices.Equal(got, want) {
 			t.Fatalf("seed %d: got\n%q, want\n%q", seed, got, want)
 		}
 	}
@@ -152,11 +152,11 @@ func TestSingleRows(t *testing.T) {
 			put(i^3, 7)
 		}
 	}
-	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), want...)
+	wantLines(t, scanText(t, v, scanRequest{Table: "d"}), want...)
 	if n := countBlocks(t, v); n != 1 {
 		t.Errorf("got %d blocks, want 1", n)
 	}
-	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), want...)
+	wantLines(t, scanText(t, v, scanRequest{Table: "d"}), want...)
 }
 
 // Reading a wide table that was written column by column does not hold all its blocks at once.
@@ -186,5 +186,5 @@ func TestManyPartsInLittleMemory(t *testing.T) {
 		}
 		return nil
 	}))
-	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), want...)
+	wantLines(t, scanText(t, v, scanRequest{Table: "d"}), want...)
 }

@@ -18,7 +18,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
-	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 const (
@@ -128,10 +127,10 @@ func numbers(triples ...float64) *sql.Rows {
 }
 
 // scanText returns the result of a scan, one line per row, with timestamps relative to testNow.
-func scanText(t testing.TB, v *Vnode, req scan.Request) []string {
+func scanText(t testing.TB, v *Vnode, req scanRequest) []string {
 	t.Helper()
 	var lines []string
-	err := v.Scan(t.Context(), req, func(table *catalog.Table, rows *sql.Rows) error {
+	err := scanRows(t.Context(), v, req, func(table *catalog.Table, rows *sql.Rows) error {
 		for i, ts := range rows.Timestamps {
 			line := fmt.Sprintf("%s %d", table.Name, ts-testNow.UnixMilli())
 			for j := range rows.Columns {
@@ -173,8 +172,8 @@ func TestWriteAndScan(t *testing.T) {
 		t.Errorf("got %d rows, want 2", r.Rows)
 	}
 	write(t, v, op.Insert{Tables: []op.TableRows{{Table: "d1", Rows: numbers(20, 9, 9)}}})
-	wantLines(t, scanText(t, v, scan.Request{Table: "d1"}), "d1 10 1.5 1", "d1 20 9 9")
-	wantLines(t, scanText(t, v, scan.Request{Table: "d1", Descending: true, Columns: []string{"n"}, Limit: 1}), "d1 20 9")
+	wantLines(t, scanText(t, v, scanRequest{Table: "d1"}), "d1 10 1.5 1", "d1 20 9 9")
+	wantLines(t, scanText(t, v, scanRequest{Table: "d1", Descending: true, Columns: []string{"n"}, Limit: 1}), "d1 20 9")
 }
 
 func TestSuperTable(t *testing.T) {
@@ -187,13 +186,13 @@ func TestSuperTable(t *testing.T) {
 		{Table: "b", Rows: numbers(1, 1, 1)},
 		{Table: "a", Rows: numbers(2, 2, 2), Using: &op.Using{Stable: "st", Tags: []sql.Value{south, {Type: sql.TypeInt, Int: 3}}}},
 	}})
-	wantLines(t, scanText(t, v, scan.Request{Table: "st"}), "a 2 2 2", "b 1 1 1")
+	wantLines(t, scanText(t, v, scanRequest{Table: "st"}), "a 2 2 2", "b 1 1 1")
 	onlyNorth := func(t *catalog.Table) bool { return t.Tags()[0] == north }
-	wantLines(t, scanText(t, v, scan.Request{Table: "st", Tables: onlyNorth}), "b 1 1 1")
+	wantLines(t, scanText(t, v, scanRequest{Table: "st", Tables: onlyNorth}), "b 1 1 1")
 
 	write(t, v, addColumn("st", true, sql.Column{Name: "s", Type: sql.TypeVarchar, Length: 4}))
 	write(t, v, alterPumps(sql.AlterDrop, false, "v"))
-	wantLines(t, scanText(t, v, scan.Request{Table: "b"}), "b 1 1 NULL")
+	wantLines(t, scanText(t, v, scanRequest{Table: "b"}), "b 1 1 NULL")
 	write(t, v, op.SetTags{Table: "b", Names: []string{"floor"}, Tags: []sql.Value{{Type: sql.TypeInt, Int: 5}}})
 	if got := v.Table("b").Tags(); got[0] != north || got[1].Int != 5 {
 		t.Errorf("got tags %v", got)
@@ -258,7 +257,7 @@ func TestInsertSeveralTables(t *testing.T) {
 	if r.Rows != 3 {
 		t.Errorf("got %d rows, want 3", r.Rows)
 	}
-	wantLines(t, scanText(t, v, scan.Request{Table: "st"}), "a 1 4 4", "a 2 2 2", "b 1 3 3")
+	wantLines(t, scanText(t, v, scanRequest{Table: "st"}), "a 1 4 4", "a 2 2 2", "b 1 3 3")
 }
 
 // Rows from another cluster keep their HLC timestamps. A later local write wins even if the other
@@ -271,9 +270,9 @@ func TestForeignRows(t *testing.T) {
 	}
 	write(t, v, foreign(time.Minute, 1))
 	write(t, v, op.Insert{Tables: []op.TableRows{{Table: "d", Rows: numbers(1, 2, 0)}}})
-	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), "d 1 2 0")
+	wantLines(t, scanText(t, v, scanRequest{Table: "d"}), "d 1 2 0")
 	write(t, v, foreign(-time.Minute, 3))
-	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), "d 1 2 0")
+	wantLines(t, scanText(t, v, scanRequest{Table: "d"}), "d 1 2 0")
 }
 
 // Rows that carry their own version may be written again in different blocks. No row is lost.
@@ -283,7 +282,7 @@ func TestVersionedRowsWrittenTwice(t *testing.T) {
 	for _, origin := range []id.Cluster{9, testCluster} {
 		for _, rows := range []*sql.Rows{numbers(1, 1, 1, 2, 2, 2, 3, 3, 3), numbers(1, 1, 1)} {
 			write(t, v, op.Insert{Tables: []op.TableRows{{Table: "d", Rows: rows, Origin: origin, HLCTime: hlc.At(testNow)}}})
-			wantLines(t, scanText(t, v, scan.Request{Table: "d"}), "d 1 1 1", "d 2 2 2", "d 3 3 3")
+			wantLines(t, scanText(t, v, scanRequest{Table: "d"}), "d 1 1 1", "d 2 2 2", "d 3 3 3")
 		}
 	}
 }
@@ -301,7 +300,7 @@ func TestStatementIDs(t *testing.T) {
 			t.Fatalf("got %+v, %v", r, err)
 		}
 	}
-	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), "d 1 2 0")
+	wantLines(t, scanText(t, v, scanRequest{Table: "d"}), "d 1 2 0")
 	drop := op.Statement{ID: op.StatementID{Boot: 9, Seq: 3}, Op: op.Trash{Name: "d"}}
 	for range 2 {
 		if _, err := v.Write(t.Context(), drop); err != nil {
@@ -335,7 +334,7 @@ func TestStatementIDsSurvive(t *testing.T) {
 	if _, err := v.Write(t.Context(), insert(0, 0)); err != nil {
 		t.Fatal(err)
 	}
-	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), "d 1 2 0")
+	wantLines(t, scanText(t, v, scanRequest{Table: "d"}), "d 1 2 0")
 	const more = 32
 	for seq := range uint64(more) { // a single clock jump would not expire any id
 		now = now.Add(apply.DedupTTL / (more - 2))
@@ -346,7 +345,7 @@ func TestStatementIDsSurvive(t *testing.T) {
 	if _, err := v.Write(t.Context(), insert(0, 0)); err != nil {
 		t.Fatal(err)
 	}
-	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), "d 1 0 0")
+	wantLines(t, scanText(t, v, scanRequest{Table: "d"}), "d 1 0 0")
 	for range 2 {
 		if _, err := checkpoint(v); err != nil {
 			t.Fatal(err)
@@ -401,7 +400,7 @@ func TestWaitingStatements(t *testing.T) {
 	close(hang)
 	v.LeaderChanged(3, id.UUID{1}, true)
 	write(t, v, insert(5).Op)
-	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), "d 1 1 0", "d 5 5 0")
+	wantLines(t, scanText(t, v, scanRequest{Table: "d"}), "d 1 1 0", "d 5 5 0")
 }
 
 // Queued statements are proposed together in one entry.
@@ -441,7 +440,7 @@ func TestBatching(t *testing.T) {
 	if len(l.entries) != 3 {
 		t.Errorf("got %d entries, want 3", len(l.entries))
 	}
-	if got := len(scanText(t, v, scan.Request{Table: "d"})); got != writers+1 {
+	if got := len(scanText(t, v, scanRequest{Table: "d"})); got != writers+1 {
 		t.Errorf("got %d rows, want %d", got, writers+1)
 	}
 }
@@ -457,10 +456,10 @@ func TestKeep(t *testing.T) {
 	write(t, v, op.Insert{Tables: []op.TableRows{{Table: "d", Rows: numbers(0, 1, 1)}}})
 	flushAndCompact(t, v)
 	now = now.Add(time.Hour + time.Minute)
-	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), "d 0 1 1")
+	wantLines(t, scanText(t, v, scanRequest{Table: "d"}), "d 0 1 1")
 	write(t, v, op.Insert{Tables: []op.TableRows{{Table: "d", Rows: numbers(3_600_000, 2, 2)}}})
 	ageTo(t, v, now)
-	wantLines(t, scanText(t, v, scan.Request{Table: "d"}), "d 3600000 2 2")
+	wantLines(t, scanText(t, v, scanRequest{Table: "d"}), "d 3600000 2 2")
 	before, err := v.Digest(t.Context())
 	if err != nil {
 		t.Fatal(err)

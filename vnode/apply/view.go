@@ -112,31 +112,40 @@ func (v *LiveView) OpenSeries(series []store.Series, span store.Span) *store.Vie
 	return v.store.View(series, span)
 }
 
-// OpenQuery opens a table, or the children of a super table for which pick returns true. Nil columns
-// selects all columns. The caller closes the store.View.
-func (v *LiveView) OpenQuery(name string, schemaHash catalog.SchemaHash, pick func(*catalog.Table) bool, columns []string, span block.Range) (*scan.Snapshot, error) {
-	// pick may be slow, so it runs without the store's lock. If Apply changes the catalog in the
-	// meantime, all children are opened and pick runs again.
-	r, before := &scan.Snapshot{}, v.catalogChanges.Load()
-	r.Tables, r.Schema = v.catalog.Targets(name)
-	r.FilterTables(pick)
+// OpenQuery opens the tables, columns and time range of q. The caller closes the store.View.
+func (v *LiveView) OpenQuery(q *scan.Query) (*scan.Snapshot, error) {
+	// The tables are looked up without the store's lock, and again if Apply has changed the catalog
+	// in the meantime.
+	before := v.catalogChanges.Load()
+	r := v.resolve(q)
 	v.store.Lock()
-	changed := v.catalogChanges.Load() != before
-	if changed {
-		r.Tables, r.Schema = v.catalog.Targets(name)
+	if v.catalogChanges.Load() != before {
+		r = v.resolve(q)
 	}
-	r.Span = v.cfg.VisibleRange(v.Applied(), span)
-	r.View = v.store.View(catalog.SeriesOf(v.store.Records(), r.Tables), store.Span(r.Span))
+	r.Span = v.cfg.VisibleRange(v.Applied(), q.Range)
+	r.View = v.store.View(catalog.SeriesOf(v.store.Records(), q.Tables), store.Span(r.Span))
 	v.store.Unlock()
-	if changed {
-		r.FilterTables(pick)
-	}
-	slices.SortFunc(r.Tables, catalog.CompareIDs) // the order in the files
-	if err := r.SelectColumns(name, schemaHash, columns); err != nil {
+	if err := r.SelectColumns(q.Name, q.SchemaHash, q.Columns); err != nil {
 		r.View.Close()
 		return nil, err
 	}
 	return r, nil
+}
+
+// resolve returns a snapshot with the current schema of q.Name and the tables of q that still have it.
+func (v *LiveView) resolve(q *scan.Query) *scan.Snapshot {
+	r := &scan.Snapshot{Tables: make([]*catalog.Table, len(q.Tables))}
+	if t := v.catalog.Table(q.Name); t != nil {
+		r.Schema = t.Schema()
+	} else if s := v.catalog.Stable(q.Name); s != nil {
+		r.Schema = s.Schema()
+	}
+	for i, listed := range q.Tables {
+		if t := v.catalog.TableByID(listed.ID); t != nil && t.Schema() == r.Schema {
+			r.Tables[i] = t
+		}
+	}
+	return r
 }
 
 // OpenTrashed is OpenQuery for a table in the trash, identified by its name and drop time.

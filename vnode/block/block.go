@@ -39,9 +39,9 @@ const (
 	// TargetRows is the number of rows at which writes and compactions start a new block.
 	TargetRows = 4096
 
-	// aggregateRows is the minimum number of values for which the directory stores aggregates,
+	// AggregateRows is the minimum number of values for which the directory stores aggregates,
 	// and for which a text column may use a dictionary.
-	aggregateRows = 16
+	AggregateRows = 16
 )
 
 // The codecs of a column. The numbers are part of the format.

@@ -186,7 +186,7 @@ func (e *Encoder) appendIntColumn(values []int64, aggregates []byte, t sql.Type)
 	low, high := minMax(values)
 	// BIGINT UNSIGNED values sort correctly as int64 only if all have the same top bit.
 	ordersAsInt64 := t != sql.TypeUBigInt || low >= 0 || high < 0
-	if len(values) >= aggregateRows && ordersAsInt64 {
+	if len(values) >= AggregateRows && ordersAsInt64 {
 		aggregates = appendIntAggregate(aggregates, values, low, high)
 	}
 	return e.appendIntsOrDeltas(values, low, high), aggregates
@@ -211,7 +211,7 @@ func (e *Encoder) appendIntsOrDeltas(values []int64, low, high int64) (codec byt
 // appendFloatColumn is like appendIntColumn for floats. It uses scaled decimals if they take less
 // than 8 bytes per value, and Gorilla otherwise. isFloat32 is true for a 32-bit FLOAT column.
 func (e *Encoder) appendFloatColumn(values []float64, aggregates []byte, isFloat32 bool) (codec byte, _ []byte) {
-	if len(values) >= aggregateRows {
+	if len(values) >= AggregateRows {
 		aggregates, _ = appendFloatAggregate(aggregates, values)
 	}
 	at := len(e.bodies)
@@ -335,7 +335,7 @@ func (e *Encoder) appendTextColumn(v *sql.Values, from, to int) (codec byte) {
 		total += n
 	}
 	e.ints = lengths
-	if total > 0 && len(lengths) >= aggregateRows && e.appendDictionary(v, from, to) {
+	if total > 0 && len(lengths) >= AggregateRows && e.appendDictionary(v, from, to) {
 		return codecDictionary
 	}
 	e.bodies = appendInts(e.bodies, lengths)

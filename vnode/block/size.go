@@ -105,7 +105,7 @@ func baseDecodedSize(h *Header, columns int) int {
 //
 //	value versions, if any │ NULL bitmap, if any │ distinct texts │ an index for each non-NULL row
 func (dec *Decoder) dictionaryBytes(c *ColumnHeader, rows int) (total int, err error) {
-	if rows < aggregateRows {
+	if rows < AggregateRows {
 		return 0, unpack.Corruptf("dictionary in a block of %d rows", rows)
 	}
 	d := unpack.Checked(c.body)
@@ -145,10 +145,10 @@ func (dec *Decoder) SizeOf(block []byte, s Schema) store.DecodedSize {
 		return store.DecodedSize{}
 	}
 	isText := func(c sql.Column) bool { return c.Type.Storage() == sql.StoreBytes }
-	// Only a text column with at least aggregateRows rows can have a dictionary.
+	// Only a text column with at least AggregateRows rows can have a dictionary.
 	latest, columns := s.Latest()
 	hasAllColumns := h.SchemaVersion == latest && !h.Partial
-	if hasAllColumns && (h.Rows < aggregateRows || !slices.ContainsFunc(columns, isText)) {
+	if hasAllColumns && (h.Rows < AggregateRows || !slices.ContainsFunc(columns, isText)) {
 		return store.DecodedSize{Bytes: baseDecodedSize(&h, len(columns))}
 	}
 	size, _ := dec.Measure(&h, s) // a reader of the block reports the error

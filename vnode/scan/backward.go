@@ -7,7 +7,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
-	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
 // This file is the descending order of a Scanner (scan.go). Blocks can only be merged forwards, and a
@@ -28,23 +27,23 @@ var errWindowTooLarge = errors.New("too many rows in the window")
 // scanBackward reads a table in descending time order. It works in windows from the end of the range,
 // reading each forwards and reversing it. A window starts at or before the start of a block, so
 // it is not empty, unless it had to be shortened.
-func (s *Scanner) scanBackward(ctx context.Context, t *catalog.Table) error {
-	to := s.span.To
+func (s *Scanner) scanBackward(ctx context.Context) error {
+	to := s.remaining.To
 	// window is the length of time to try next. shrunk means that the last try had too many rows.
 	window, shrunk := uint64(0), false
-	for to > s.span.From {
-		first, ok, err := s.reader.latest(t, block.Range{From: s.span.From, To: to})
+	for to > s.remaining.From {
+		first, ok, err := s.reader.latest(block.Range{From: s.remaining.From, To: to})
 		if err != nil || !ok {
 			return err
 		}
-		from := s.span.From
+		from := s.remaining.From
 		if window < uint64(to)-uint64(from) {
 			from = to - int64(window)
 		}
 		if !shrunk {
-			from = max(s.span.From, min(from, first))
+			from = max(s.remaining.From, min(from, first))
 		}
-		err = s.readWindow(ctx, t, block.Range{From: from, To: to})
+		err = s.readWindow(ctx, block.Range{From: from, To: to})
 		if errors.Is(err, errWindowTooLarge) {
 			window, shrunk = max(1, (uint64(to)-uint64(from))/16), true
 			continue
@@ -63,31 +62,38 @@ func (s *Scanner) scanBackward(ctx context.Context, t *catalog.Table) error {
 	return nil
 }
 
-// readWindow replaces s.windowRows with the rows of a table in a range, in order of time.
-func (s *Scanner) readWindow(ctx context.Context, t *catalog.Table, span block.Range) error {
-	s.windowRows.Init(s.reader.wanted)
-	return s.reader.readDecoded(ctx, t, span, func(r RowRun) error {
-		s.windowRows.Append(r.Cursor.Values, r.Lo, r.Hi)
-		if s.windowRows.Len() > maxWindowBatches*s.maxBatchRows {
-			return errWindowTooLarge
+// readWindow replaces s.windowRows with the rows in a range, in order of time. It leaves it empty if
+// the range holds a single block and the visitor accepts its summary.
+func (s *Scanner) readWindow(ctx context.Context, span block.Range) error {
+	s.windowRows.Reset()
+	return s.reader.readRuns(ctx, span, func(r RowRun) error {
+		if s.windowRows.Len() == 0 && s.reader.ahead == nil && len(s.reader.active) == 0 {
+			if done, err := s.offer(r); done || err != nil {
+				return err
+			}
 		}
-		return nil
+		return s.reader.decodeValues(r, s.addToWindow)
 	})
 }
 
-// emitReversed filters rows and yields them in reverse order.
+func (s *Scanner) addToWindow(r RowRun) error {
+	s.windowRows.Append(r.Cursor.Values, r.Lo, r.Hi)
+	if s.windowRows.Len() > maxWindowBatches*s.maxBatchRows {
+		return errWindowTooLarge
+	}
+	return nil
+}
+
+// emitReversed delivers rows in reverse order.
 func (s *Scanner) emitReversed(rows *sql.Rows) error {
-	s.filter.apply(s.req.Filter, s.table, rows)
+	if rows.Len() == 1 {
+		return s.emit(rows)
+	}
 	for end := rows.Len(); end > 0; {
-		n := min(end, s.maxBatchRows)
-		if s.limitLeft > 0 {
-			n = min(n, s.limitLeft)
-		}
-		copyReversed(s.out, rows, end-n, end)
+		n := min(end, s.batchLimit)
+		copyReversed(&s.out, rows, end-n, end)
 		end -= n
-		err := s.emit(s.out)
-		s.out.Reset()
-		if err != nil {
+		if err := s.flush(); err != nil {
 			return err
 		}
 	}

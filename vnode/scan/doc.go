@@ -4,7 +4,7 @@
 // the newest version that no range tombstone covers. It yields each sequence of rows as a [RowRun].
 // Everything else is built on it:
 //
-//   - [Scanner] and [Snapshot.Aggregate] answer queries.
+//   - [Scanner] answers a [Query].
 //   - [Export] reads a whole replica for a backup or a digest.
 //   - [RowHasher] computes the checksum by which rows are compared.
 //   - [Builder], [Packer] and [NewStoreCatalog] rewrite rows as large blocks.

@@ -48,6 +48,7 @@ type Reader struct {
 	simpleView bool                    // the view has no range tombstones and no table with several series
 	expired    catalog.RangeTombstones // hide rows that had expired before KEEP was extended
 	sources    []*store.Reader         // readers of the view, one for each iterator
+	unclipped  bool                    // a whole run may extend beyond the range; decodeValues clips it
 
 	// SkipNewerThan, if not zero, lets ReadRows skip blocks in which every value is newer than it.
 	SkipNewerThan hlc.Timestamp
@@ -92,8 +93,15 @@ type RowRun struct {
 
 // NewReader returns a Reader of a view. The caller closes the Reader, and then the view.
 func NewReader(view *store.View) *Reader {
+	r := &Reader{}
+	r.setView(view)
+	return r
+}
+
+func (r *Reader) setView(view *store.View) {
 	at, _ := catalog.ReadApplied(view.Records) // apply.Load has read it, or Apply has written it
-	return &Reader{view: view, expired: at.Expiry.Tombstones, simpleView: !catalog.HasRecords(view.Records, catalog.KeyRangeTombstones) && !catalog.HasRecords(view.Records, catalog.KeySeries)}
+	r.view, r.expired = view, at.Expiry.Tombstones
+	r.simpleView = !catalog.HasRecords(view.Records, catalog.KeyRangeTombstones) && !catalog.HasRecords(view.Records, catalog.KeySeries)
 }
 
 // Close releases the readers of the store. It does not close the view.
@@ -174,10 +182,8 @@ func (r *Reader) openIterators(t *catalog.Table) {
 
 // start releases the blocks of the previous read, and positions the iterators at the start of span.
 func (r *Reader) start(span block.Range) (err error) {
-	for _, c := range append(r.taken, r.active...) {
-		r.Release(c)
-	}
-	r.span, r.active, r.taken = span, r.active[:0], r.taken[:0]
+	r.releaseAll()
+	r.span = span
 	for i := range r.iterators {
 		it := &r.iterators[i]
 		it.source.Begin(it.series, store.Span(span))
@@ -188,10 +194,20 @@ func (r *Reader) start(span block.Range) (err error) {
 	return r.advance()
 }
 
-// latest returns the first timestamp of the last block of t that overlaps span. ok is false if no
-// block does.
-func (r *Reader) latest(t *catalog.Table, span block.Range) (first int64, ok bool, err error) {
-	r.openIterators(t)
+// releaseAll releases the blocks of the current read.
+func (r *Reader) releaseAll() {
+	for _, c := range append(r.taken, r.active...) {
+		r.Release(c)
+	}
+	if r.ahead != nil {
+		r.Release(r.ahead)
+	}
+	r.ahead, r.active, r.taken = nil, r.active[:0], r.taken[:0]
+}
+
+// latest returns the first timestamp of the last block of the current table that overlaps span. ok is
+// false if no block does.
+func (r *Reader) latest(span block.Range) (first int64, ok bool, err error) {
 	for _, it := range r.iterators {
 		at, found, err := it.source.Latest(it.series, store.Span(span))
 		if err != nil {
@@ -239,7 +255,8 @@ func (r *Reader) next() (_ RowRun, ok bool, err error) {
 			return RowRun{}, false, err
 		}
 		// Skip decoding if no row is deleted, outside the range, or interleaved with another block.
-		if c.tombstones == nil && c.First >= r.span.From && c.Last < r.runLimit() {
+		inRange := r.unclipped || c.First >= r.span.From && c.Last < r.span.To
+		if c.tombstones == nil && inRange && min(c.Last, r.span.To-1) < r.runLimit() {
 			c.nextRow, c.endRow = 0, 0 // no rows are left, so the next call releases it
 			r.taken = append(r.taken, c)
 			return RowRun{Cursor: c, Hi: c.Rows, whole: true}, true, nil

@@ -1,80 +1,108 @@
 package scan
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"slices"
+	"sync"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
-// This file returns the rows of a query. A Reader (reader.go) supplies the rows of one table in time
-// order, in chunks of type RowRun: consecutive rows of one block. A Scanner collects them into batches,
-// applies the filter, limit and order of the Request, and passes each batch to a callback, yield.
+// This file executes a Query. A Reader (reader.go) supplies the rows of one table in time order, in
+// chunks of type RowRun: consecutive rows of one block. A Scanner offers whole blocks to the Visitor as
+// summaries, and collects the other rows into batches.
 //
-// A scan can hit a damaged block after it has yielded some rows. Vnode.Scan then repairs the block
+// A scan can hit a damaged block after it has delivered some rows. Vnode.Visit then repairs the block
 // from another replica, opens a new Snapshot, and passes it to the same Scanner, which resumes.
 //
-// Invariant: no row is yielded twice.
+// Invariant: no table, summary or row is delivered twice.
 
-// ErrStop stops a scan or walk early. It does not indicate a failure.
-var ErrStop = errors.New("enough rows")
-
-// Scanner is the state of one call of Vnode.Scan, and belongs to that goroutine.
+// Scanner is the state of one call of Vnode.Visit, and belongs to that goroutine.
 type Scanner struct {
-	req   *Request
-	yield Yield
-
-	// The resume point. Tables are scanned in order of name, so those before table are done. For
-	// example, an ascending scan of [0, 100) with Limit 10 has yielded 4 rows of table, the last at
-	// time 30. Then remaining is [31, 100) and limitLeft is 6.
-	table     *catalog.Table // the current table; nil before the first
-	remaining block.Range    // its time range that is still to be yielded
-	limitLeft int            // rows that it may still yield; zero if there is no req.Limit
+	query   Query
+	visitor Visitor
+	resumePoint
 
 	// Working state, which a resumed scan does not depend on:
-	reader       *Reader     // reads the current snapshot
-	span         block.Range // the time range to read of table in this snapshot
+	reader       Reader
 	maxBatchRows int
-	out          *sql.Rows // rows buffered for yield
-	windowRows   sql.Rows  // the current window of a backward scan
-	filter       rowFilter
-	limited      sql.Rows // the part of the last batch that is within req.Limit
+	batchLimit   int      // the size of the next batch; grows from Query.FirstRows to maxBatchRows
+	out          sql.Rows // the next batch
+	windowRows   sql.Rows // the current window of a backward scan
+	summary      Summary
 }
 
-// NewScanner returns a Scanner that passes the requested rows to yield.
-func NewScanner(req *Request, yield Yield) *Scanner { return &Scanner{req: req, yield: yield} }
+// resumePoint is the progress of a scan. For example, if an ascending scan of [0, 100) has delivered
+// the rows of a table up to time 30, then remaining is [31, 100).
+type resumePoint struct {
+	table     int         // index of the current table in Query.Tables
+	begun     bool        // Visitor.Table has been called for it
+	remaining block.Range // its time range that is still to be delivered
+	declined  bool        // Visitor.Block has declined the next rows
+}
 
-// Scan executes the scan on a snapshot, from the resume point on.
-// It sets req.SchemaHash, so that opening another snapshot for req fails if the schema changes.
-func (s *Scanner) Scan(ctx context.Context, in *Snapshot) (err error) {
-	req := s.req
-	slices.SortFunc(in.Tables, func(a, b *catalog.Table) int { return cmp.Compare(a.Name, b.Name) })
-	s.reader, req.SchemaHash = in.reader(), in.Schema.Hash()
-	defer s.reader.Close()
-	s.out = sql.NewRows(s.reader.wanted, 0)
+// scanners holds closed Scanners, so that a short query does not allocate buffers.
+var scanners = sync.Pool{New: func() any { return new(Scanner) }}
+
+// NewScanner returns a Scanner that passes the result of q to visitor. The caller must close it.
+func NewScanner(q Query, visitor Visitor) *Scanner {
+	s, _ := scanners.Get().(*Scanner)
+	s.query, s.visitor, s.resumePoint = q, visitor, resumePoint{}
+	return s
+}
+
+// Close releases the buffers of s, which must not be used afterwards.
+func (s *Scanner) Close() {
+	s.query, s.visitor = Query{}, Visitor{}
+	if s.maxBatchRows == BatchRows { // the buffers of wide rows are too large to keep
+		scanners.Put(s)
+	}
+}
+
+// Scan executes the query on a snapshot that was opened for it, from the resume point on.
+func (s *Scanner) Scan(ctx context.Context, in *Snapshot) error {
+	s.reader.attach(in)
+	defer s.reader.detach()
+	s.out.Init(s.reader.wanted)
+	s.windowRows.Init(s.reader.wanted)
 	s.maxBatchRows = batchRows(s.reader.wanted)
-	for _, t := range in.Tables {
-		switch {
-		case s.table == nil || t.Name > s.table.Name: // not started yet
-			s.limitLeft, s.remaining = req.Limit, in.Span
-		case t.Name < s.table.Name: // finished before the repair
-			continue
+	for s.table < len(in.Tables) {
+		if t := in.Tables[s.table]; t != nil {
+			if err := s.scanTable(ctx, t, in.Span); err != nil && !errors.Is(err, ErrStop) {
+				return err
+			}
 		}
-		s.table, s.span = t, s.remaining
-		if req.Descending {
-			err = s.scanBackward(ctx, t)
-		} else if err = s.reader.readDecoded(ctx, t, s.span, s.add); err == nil {
-			err = s.flush()
-		}
-		if err != nil && !errors.Is(err, ErrStop) {
-			return err
-		}
+		s.resumePoint = resumePoint{table: s.table + 1}
 	}
 	return nil
+}
+
+// scanTable delivers the remaining rows of the current table that lie in span.
+func (s *Scanner) scanTable(ctx context.Context, t *catalog.Table, span block.Range) error {
+	if !s.begun {
+		s.begun, s.remaining = true, span
+		if s.visitor.Table != nil {
+			s.remaining = s.visitor.Table(s.table)
+		}
+	}
+	s.remaining = block.Range{From: max(s.remaining.From, span.From), To: min(s.remaining.To, span.To)}
+	if s.remaining.From >= s.remaining.To {
+		return nil
+	}
+	s.batchLimit = s.maxBatchRows
+	if s.query.FirstRows > 0 {
+		s.batchLimit = min(s.query.FirstRows, s.maxBatchRows)
+	}
+	s.reader.openIterators(t)
+	if s.query.Descending {
+		return s.scanBackward(ctx)
+	}
+	if err := s.reader.readRuns(ctx, s.remaining, s.addRun); err != nil {
+		return err
+	}
+	return s.flush()
 }
 
 // batchBytes is the approximate memory limit of a batch. A few very wide rows may exceed it.
@@ -92,17 +120,30 @@ func batchRows(columns []sql.Column) int {
 	return min(max(batchBytes/width, 16), BatchRows)
 }
 
-// add buffers a run, and flushes the buffer when it is full or reaches the limit.
-func (s *Scanner) add(r RowRun) error {
-	if s.canYieldDirectly(r) {
+// addRun delivers or buffers the next run of an ascending scan.
+func (s *Scanner) addRun(r RowRun) error {
+	if done, err := s.offer(r); done || err != nil {
+		return err
+	}
+	return s.reader.decodeValues(r, s.addDecoded)
+}
+
+// minDirectRows is the size from which a decoded block is a batch of its own, which saves a copy.
+const minDirectRows = 128
+
+// addDecoded buffers a decoded run, and flushes the buffer when it is full.
+func (s *Scanner) addDecoded(r RowRun) error {
+	if n := r.Hi - r.Lo; n == r.Cursor.Values.Len() && n >= minDirectRows && n <= s.batchLimit {
+		if err := s.flush(); err != nil {
+			return err
+		}
 		return s.emit(r.Cursor.Values)
 	}
 	for r.Lo < r.Hi {
-		n := min(r.Hi-r.Lo, s.maxBatchRows-s.out.Len())
+		n := min(r.Hi-r.Lo, s.batchLimit-s.out.Len())
 		s.out.Append(r.Cursor.Values, r.Lo, r.Lo+n)
 		r.Lo += n
-		reachedLimit := s.limitLeft > 0 && s.req.Filter == nil && s.out.Len() >= s.limitLeft
-		if s.out.Len() == s.maxBatchRows || reachedLimit {
+		if s.out.Len() == s.batchLimit {
 			if err := s.flush(); err != nil {
 				return err
 			}
@@ -111,96 +152,53 @@ func (s *Scanner) add(r RowRun) error {
 	return nil
 }
 
-// canYieldDirectly reports whether r is a whole block that can serve as the next batch without a copy.
-func (s *Scanner) canYieldDirectly(r RowRun) bool {
-	batchSized := r.Hi >= s.maxBatchRows/8 && r.Hi <= BatchRows
-	withinLimit := s.limitLeft == 0 || r.Hi < s.limitLeft
-	return r.whole && s.out.Len() == 0 && batchSized && s.req.Filter == nil && withinLimit
-}
-
-// flush filters the buffered rows and yields them.
+// flush delivers the buffered rows.
 func (s *Scanner) flush() error {
 	if s.out.Len() == 0 {
 		return nil
 	}
 	defer s.out.Reset()
-	s.filter.apply(s.req.Filter, s.table, s.out)
-	return s.emit(s.out)
+	return s.emit(&s.out)
 }
 
-// rowFilter applies the Filter of a request. It holds scratch memory only.
-type rowFilter struct{ keep []bool }
-
-// apply removes the rows that filter rejects. A nil filter rejects none.
-func (f *rowFilter) apply(filter func(*catalog.Table, *sql.Rows, []bool), t *catalog.Table, rows *sql.Rows) {
-	if filter == nil || rows.Len() == 0 {
-		return
-	}
-	f.keep = block.Resize(f.keep, rows.Len())
-	for i := range f.keep {
-		f.keep[i] = true
-	}
-	filter(t, rows, f.keep)
-	keepRows(rows, f.keep)
-}
-
-// emit advances the resume point and passes rows to yield, up to the limit. The limit applies to each
-// table separately: emit returns ErrStop once it is reached, and Scan continues with the next table.
+// emit delivers a batch, which is not empty.
 func (s *Scanner) emit(rows *sql.Rows) error {
-	if rows.Len() == 0 {
-		return nil
-	}
-	if last := rows.Timestamps[rows.Len()-1]; s.req.Descending {
-		s.remaining.To = last
+	end := rows.Timestamps[rows.Len()-1]
+	s.advancePast(end, end)
+	s.batchLimit = min(4*s.batchLimit, s.maxBatchRows)
+	return s.visitor.Rows(rows)
+}
+
+// advancePast moves the resume point past the timestamps from first to last.
+func (s *Scanner) advancePast(first, last int64) {
+	s.declined = false
+	if s.query.Descending {
+		s.remaining.To = first
 	} else {
 		s.remaining.From = last + 1
 	}
-	if s.req.Limit <= 0 {
-		return s.yield(s.table, rows)
-	}
-	if rows.Len() > s.limitLeft {
-		s.limited.Init(s.reader.wanted)
-		s.limited.Append(rows, 0, s.limitLeft)
-		rows = &s.limited
-	}
-	s.limitLeft -= rows.Len()
-	if err := s.yield(s.table, rows); err != nil || s.limitLeft > 0 {
-		return err
-	}
-	return ErrStop
 }
 
-// keepRows removes, in place, each row i for which keep[i] is false.
-func keepRows(rows *sql.Rows, keep []bool) {
-	if !slices.Contains(keep, false) {
-		return
+// offer passes the summary of the next run to the visitor if the run is a suitable block. It reports
+// whether the visitor accepted the summary in place of the rows.
+func (s *Scanner) offer(r RowRun) (done bool, err error) {
+	c, span := r.Cursor, s.reader.span
+	if s.visitor.Block == nil || !r.whole || c.First < span.From || c.Last >= span.To {
+		return false, nil
 	}
-	n := 0
-	for i, k := range keep {
-		if k {
-			rows.Timestamps[n] = rows.Timestamps[i]
-			n++
-		}
+	if c.Rows < block.AggregateRows && len(s.reader.wanted) > 0 {
+		return false, nil
 	}
-	rows.Timestamps = rows.Timestamps[:n]
-	for i := range rows.Columns {
-		keepValues(&rows.Columns[i], keep)
+	if err := s.flush(); err != nil || s.declined {
+		return false, err
 	}
-}
-
-func keepValues(c *sql.Values, keep []bool) {
-	old := *c
-	*c = sql.Values{Column: old.Column, Ints: old.Ints[:0], Floats: old.Floats[:0]}
-	for i := 0; i < len(keep); {
-		if !keep[i] {
-			i++
-			continue
-		}
-		end := i
-		for end < len(keep) && keep[end] {
-			end++
-		}
-		c.Append(&old, i, end)
-		i = end
+	if err := s.reader.summarize(c, &s.summary); err != nil {
+		return false, err
 	}
+	if !s.visitor.Block(&s.summary) {
+		s.declined = true
+		return false, nil
+	}
+	s.advancePast(c.First, c.Last)
+	return true, nil
 }

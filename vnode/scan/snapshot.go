@@ -20,21 +20,14 @@ import (
 // Snapshot is a query's snapshot of tables, columns and rows, as of one log entry.
 // It is unrelated to the Raft snapshots that replicas send each other.
 type Snapshot struct {
-	View    *store.View // the query closes it
-	Span    block.Range // excludes expired timestamps
-	Tables  []*catalog.Table
+	View    *store.View      // the query closes it
+	Span    block.Range      // excludes expired timestamps
+	Tables  []*catalog.Table // nil in place of a table that has been dropped
 	Schema  *catalog.Schema
 	Columns []catalog.Column
 }
 
-// FilterTables keeps the tables for which pick returns true. A nil pick keeps all.
-func (s *Snapshot) FilterTables(pick func(*catalog.Table) bool) {
-	if pick != nil {
-		s.Tables = slices.DeleteFunc(s.Tables, func(t *catalog.Table) bool { return !pick(t) })
-	}
-}
-
-// SelectColumns sets Columns to the named columns, or to all if columns is nil. It returns
+// SelectColumns sets Columns to the named columns. It returns
 // fault.ErrNoTable, fault.ErrSchemaChanged or fault.ErrNoColumn for the table name.
 func (s *Snapshot) SelectColumns(name string, schemaHash catalog.SchemaHash, columns []string) error {
 	if s.Schema == nil {
@@ -43,9 +36,7 @@ func (s *Snapshot) SelectColumns(name string, schemaHash catalog.SchemaHash, col
 	if !schemaHash.Matches(s.Schema) {
 		return fmt.Errorf("table %s: %w", name, fault.ErrSchemaChanged)
 	}
-	if columns == nil {
-		s.Columns = s.Schema.LiveColumns()
-	}
+	s.Columns = make([]catalog.Column, 0, len(columns))
 	for _, wanted := range columns {
 		i := s.Schema.LiveIndex(wanted)
 		if i < 0 {
@@ -84,8 +75,8 @@ func (s *Snapshot) FirstBatch(ctx context.Context) (rows *sql.Rows, more bool, e
 // that the table already has becomes NULL, and an existing row that would gain no value is left out.
 // rows must be sorted by time, and the snapshot must have the same columns.
 func (s *Snapshot) SubtractFrom(ctx context.Context, rows *sql.Rows) (*sql.Rows, error) {
-	if len(s.Tables) != 1 {
-		return nil, fault.ErrNoTable // a super table has taken the name
+	if s.Tables[0] == nil {
+		return nil, fault.ErrNoTable
 	}
 	source := s.reader()
 	defer source.Close()

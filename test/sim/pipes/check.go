@@ -52,7 +52,11 @@ func (c contents) readTable(v *replica, t *catalog.Table) {
 	for i, value := range t.Tags() {
 		c.put(place{tableOf(t), tagTime, t.Schema().Tags()[i].Name}, value)
 	}
-	check(v.Scan(ctx, scan.Request{Table: t.Name}, func(_ *catalog.Table, rows *sql.Rows) error {
+	q := scan.Query{Name: t.Name, Tables: []*catalog.Table{t}}
+	for _, column := range t.Schema().Live() {
+		q.Columns = append(q.Columns, column.Name)
+	}
+	check(v.Visit(ctx, q, scan.Visitor{Rows: func(rows *sql.Rows) error {
 		for i, ts := range rows.Timestamps {
 			c.values[place{tableOf(t), ts, ""}] = -1
 			for j := range rows.Columns {
@@ -60,7 +64,7 @@ func (c contents) readTable(v *replica, t *catalog.Table) {
 			}
 		}
 		return nil
-	}))
+	}}))
 }
 
 func (c contents) put(at place, v sql.Value) {

@@ -1,0 +1,115 @@
+package vnode
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+)
+
+// scanRequest describes a scan by the name of a table or super table.
+type scanRequest struct {
+	Table      string
+	Tables     func(*catalog.Table) bool // nil selects all children
+	Columns    []string                  // nil selects all
+	Range      block.Range
+	Descending bool
+	Limit      int // rows per table; zero means all
+}
+
+// query lists the tables of req, in order of name, and its columns.
+func (req scanRequest) query(v *Vnode) scan.Query {
+	tables, schema := v.current.Load().Catalog().Targets(req.Table)
+	tables = slices.DeleteFunc(tables, func(t *catalog.Table) bool { return req.Tables != nil && !req.Tables(t) })
+	slices.SortFunc(tables, func(a, b *catalog.Table) int { return cmp.Compare(a.Name, b.Name) })
+	q := scan.Query{Name: req.Table, Tables: tables, Columns: req.Columns, Range: req.Range, Descending: req.Descending, FirstRows: req.Limit}
+	if req.Columns == nil && schema != nil {
+		for _, c := range schema.Live() {
+			q.Columns = append(q.Columns, c.Name)
+		}
+	}
+	return q
+}
+
+// scanRows passes the rows that req selects to yield.
+func scanRows(ctx context.Context, v *Vnode, req scanRequest, yield func(*catalog.Table, *sql.Rows) error) error {
+	q, table, left := req.query(v), 0, 0
+	return v.Visit(ctx, q, scan.Visitor{
+		Table: func(i int) block.Range {
+			table, left = i, cmp.Or(req.Limit, math.MaxInt)
+			return block.Range{}.OrAllTime()
+		},
+		Rows: func(rows *sql.Rows) error {
+			if rows.Len() < left {
+				left -= rows.Len()
+				return yield(q.Tables[table], rows)
+			}
+			last := scan.EmptyLike(rows)
+			last.Append(rows, 0, left)
+			return cmp.Or(yield(q.Tables[table], last), scan.ErrStop)
+		},
+	})
+}
+
+func TestVisitFollowsTableList(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	write(t, v, op.CreateStable{Name: "st", Columns: tableColumns(sensorColumns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
+	q := scan.Query{Name: "st", Range: block.Range{From: 1, To: testNow.UnixMilli() + 3}}
+	for _, name := range []string{"z", "dropped", "skipped", "a"} {
+		using := &op.Using{Stable: "st", Tags: []sql.Value{{}}}
+		write(t, v, op.Insert{Tables: []op.TableRows{{Table: name, Using: using, Rows: numbers(1, 1, 1, 2, 2, 2, 3, 3, 3)}}})
+		q.Tables = append(q.Tables, v.Table(name))
+	}
+	write(t, v, op.DropTable{Name: "dropped"})
+	var got []string
+	must(t, v.Visit(t.Context(), q, scan.Visitor{
+		Table: func(i int) block.Range {
+			if got = append(got, q.Tables[i].Name); q.Tables[i].Name == "skipped" {
+				return block.Range{}
+			}
+			return block.Range{From: testNow.UnixMilli() + 2, To: math.MaxInt64}
+		},
+		Rows: func(rows *sql.Rows) error {
+			got = append(got, fmt.Sprint(rows.Len(), " at ", rows.Timestamps[0]-testNow.UnixMilli()))
+			return scan.ErrStop
+		},
+	}))
+	wantLines(t, got, "z", "1 at 2", "skipped", "a", "1 at 2")
+	if err := v.Visit(t.Context(), scan.Query{Name: "dropped", Tables: q.Tables[1:2]}, scan.Visitor{}); !errors.Is(err, fault.ErrNoTable) {
+		t.Errorf("got %v, want ErrNoTable", err)
+	}
+}
+
+func TestVisitRepeatsNoCallbackAfterRepair(t *testing.T) {
+	for _, descending := range []bool{false, true} {
+		withReplicaPair(t, func(p *replicaPair) {
+			p.corrupt("block")
+			seen, table, rows := map[string]bool{}, 0, int64(0)
+			once := func(event string, ts int64) {
+				key := fmt.Sprintf("table %d: %s at %d", table, event, ts)
+				if seen[key] {
+					p.Errorf("%s was repeated", key)
+				}
+				seen[key] = true
+			}
+			must(p, p.a.Visit(p.Context(), scanRequest{Table: "st", Columns: []string{}, Descending: descending}.query(p.a), scan.Visitor{
+				Table: func(i int) block.Range { table = i; once("start", 0); return block.Range{}.OrAllTime() },
+				Block: func(b *scan.Summary) bool { once("summary", b.First); return false },
+				Rows:  func(r *sql.Rows) error { rows += int64(r.Len()); return nil },
+			}))
+			if want := mustDigest(p, p.b).Rows; rows != want {
+				p.Errorf("got %d rows, want %d", rows, want)
+			}
+		})
+	}
+}
