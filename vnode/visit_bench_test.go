@@ -1,0 +1,92 @@
+package vnode
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+)
+
+const gaugeInterval = 10_000 // milliseconds between the rows of a table
+
+// loadGauges writes rows to children of the super table "gauges", perInsert rows to each table at a
+// time. Its ten BIGINT columns are random walks, as in the TSBS benchmark.
+func loadGauges(t testing.TB, tables, rows, perInsert int) *Vnode {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	columns := make([]sql.Column, 10)
+	for j := range columns {
+		columns[j] = sql.Column{Name: fmt.Sprint("f", j), Type: sql.TypeBigInt}
+	}
+	write(t, v, op.CreateStable{Name: "gauges", Columns: tableColumns(columns...), Tags: []sql.Column{{Name: "x", Type: sql.TypeInt}}})
+	batch, values := sql.NewRows(columns, perInsert), make([]int64, len(columns))
+	var insert op.Insert
+	for i := range tables {
+		write(t, v, op.CreateChild{Name: fmt.Sprint("g", i), Using: op.Using{Stable: "gauges", Tags: []sql.Value{{}}}})
+		insert.Tables = append(insert.Tables, op.TableRows{Table: fmt.Sprint("g", i), Rows: batch})
+	}
+	rng := rand.New(rand.NewPCG(1, 1))
+	for row := range rows {
+		batch.Timestamps = append(batch.Timestamps, testNow.UnixMilli()-int64(rows-row)*gaugeInterval)
+		for j := range columns {
+			values[j] = min(max(values[j]+rng.Int64N(7)-3, 0), 100)
+			batch.Columns[j].Ints = append(batch.Columns[j].Ints, values[j])
+		}
+		if batch.Len() == perInsert {
+			write(t, v, insert)
+			batch.Reset()
+		}
+	}
+	return v
+}
+
+// BenchmarkVisit measures typical scans before and after a flush.
+func BenchmarkVisit(b *testing.B) {
+	for _, c := range []struct{ tables, rows, perInsert int }{{1000, 360, 1}, {1000, 360, 3}, {100, 8600, 100}} {
+		b.Run(fmt.Sprintf("%dx%dby%d", c.tables, c.rows, c.perInsert), func(b *testing.B) {
+			v := loadGauges(b, c.tables, c.rows, c.perInsert)
+			b.Run("head", func(b *testing.B) { benchmarkScans(b, v) })
+			flushAndCompact(b, v)
+			b.Run("files", func(b *testing.B) { benchmarkScans(b, v) })
+		})
+	}
+}
+
+func benchmarkScans(b *testing.B, v *Vnode) {
+	hour := block.Range{From: testNow.UnixMilli() - 400*gaugeInterval, To: testNow.UnixMilli() - 40*gaugeInterval}
+	for _, c := range []struct {
+		name string
+		req  scanRequest
+	}{
+		{"last", scanRequest{Descending: true, Limit: 1}},
+		{"first", scanRequest{Columns: []string{"f0"}, Limit: 1}},
+		{"1column", scanRequest{Columns: []string{"f0"}}},
+		{"10columns", scanRequest{}},
+		{"descending", scanRequest{Descending: true}},
+		{"1table1hour", scanRequest{Table: "g7", Range: hour}},
+	} {
+		c.req.Table = cmp.Or(c.req.Table, "gauges")
+		q, visitor := c.req.query(v), scan.Visitor{Rows: func(*sql.Rows) error { return nil }}
+		if q.FirstRows > 0 {
+			visitor.Rows = func(*sql.Rows) error { return scan.ErrStop }
+		}
+		b.Run(c.name, func(b *testing.B) {
+			b.ReportAllocs()
+			start := time.Now()
+			must(b, v.Visit(b.Context(), q, visitor)) // may compact the tails
+			cold := time.Since(start)
+			for b.Loop() {
+				if err := v.Visit(b.Context(), q, visitor); err != nil {
+					b.Fatal(err)
+				}
+			}
+			b.ReportMetric(float64(b.Elapsed())/float64(b.N*len(q.Tables)), "ns/table")
+			b.ReportMetric(float64(cold)/float64(len(q.Tables)), "cold-ns/table")
+		})
+	}
+}
