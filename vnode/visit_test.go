@@ -70,7 +70,7 @@ func TestVisitFollowsTableList(t *testing.T) {
 		write(t, v, op.Insert{Tables: []op.TableRows{{Table: name, Using: using, Rows: numbers(1, 1, 1, 2, 2, 2, 3, 3, 3)}}})
 		q.Tables = append(q.Tables, v.Table(name))
 	}
-	write(t, v, op.Drop{Name: "dropped"})
+	write(t, v, op.Trash{Name: "dropped"})
 	var got []string
 	must(t, v.Visit(t.Context(), q, scan.Visitor{
 		Table: func(i int) block.Range {
