@@ -164,7 +164,9 @@ func (dir *directory) parse(h *Header, columns []sql.Column) error {
 	for i := range dir.columns {
 		c := &dir.columns[i]
 		flags := d.Byte()
-		*c = ColumnHeader{codec: flags & codecMask, HasAggregates: flags&columnHasAggregates != 0, hasCellVersions: flags&columnHasCellVersions != 0, size: decodeSize(&d)}
+		*c = ColumnHeader{}
+		c.codec, c.size = flags&codecMask, decodeSize(&d)
+		c.HasAggregates, c.hasCellVersions = flags&columnHasAggregates != 0, flags&columnHasCellVersions != 0
 		if flags&columnHasNulls != 0 {
 			c.Nulls = int(min(d.Uvarint(), MaxRows+1))
 			if c.Nulls > h.Rows {

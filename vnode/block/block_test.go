@@ -114,6 +114,42 @@ func decodeAll(src []byte, columns []sql.Column) (*sql.Rows, *RowVersions, error
 	return got, versions, err
 }
 
+// decodeRange returns the rows in span of a block with testrows.AllColumns, with only one column.
+func decodeRange(src []byte, column int, span Range) (*sql.Rows, error) {
+	h, err := ParseHeader(src)
+	if err != nil {
+		return nil, err
+	}
+	all := testrows.AllColumns
+	decoded, got := sql.NewRows(all[column:column+1], 0), sql.NewRows(all[column:column+1], 0)
+	lo, hi, err := new(Decoder).DecodeRange(decoded, &RowVersions{}, &h, all, Project([]int{column}, len(all)), span)
+	if err == nil {
+		got.Append(decoded, lo, hi)
+	}
+	return got, err
+}
+
+func TestDecodeRange(t *testing.T) {
+	for seed := range uint64(300) {
+		rng := rand.New(rand.NewPCG(seed, 8))
+		rows := randomRows(rng, 1+rng.IntN(200))
+		src, n := encode(rows, nil), rows.Len()
+		for j := range rows.Columns {
+			lo := min(rng.IntN(n+n/3), n-1) // often the last row
+			hi := lo + 1 + rng.IntN(n-lo)
+			want := sql.NewRows(testrows.AllColumns[j:j+1], 0)
+			want.Append(&sql.Rows{Timestamps: rows.Timestamps, Columns: rows.Columns[j:]}, lo, hi)
+			got, err := decodeRange(src, j, Range{rows.Timestamps[lo], rows.Timestamps[hi-1] + 1})
+			if err == nil {
+				err = sameRows(got, want)
+			}
+			if err != nil {
+				t.Fatalf("seed %d, column %d, rows %d to %d: %v", seed, j, lo, hi, err)
+			}
+		}
+	}
+}
+
 func TestBlockRoundTrip(t *testing.T) {
 	for _, seed := range sample.Of(t, 0, 400) {
 		rng := rand.New(rand.NewPCG(seed, 7))
@@ -206,6 +242,10 @@ func FuzzBlock(f *testing.F) {
 		f.Add(encode(randomRows(rng, 1+i*i), nil))
 	}
 	f.Fuzz(func(t *testing.T, src []byte) {
+		h, _ := ParseHeader(src)
+		for j := range testrows.AllColumns {
+			_, _ = decodeRange(src, j, Range{h.First/2 + h.Last/2, h.Last}) // must not panic
+		}
 		got, _, err := decodeAll(src, testrows.AllColumns)
 		if err != nil {
 			return

@@ -2,6 +2,7 @@ package block
 
 import (
 	"math"
+	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -54,17 +55,11 @@ func Project(from []int, n int) Projection {
 // versions receives the Version (time and cluster) of the write behind each row and value, which is
 // unrelated to the schema version. The caller sets versions.All, the default for the whole block.
 func (dec *Decoder) Decode(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql.Column, want Projection) error {
-	dst.Reset()
-	versions.Reset()
-	dec.expandedBytes = 0
+	if err := dec.begin(dst, versions, h, columns); err != nil {
+		return err
+	}
 	if h.OneRow {
 		return DecodeOneRow(dst, versions, h, columns, want)
-	}
-	if err := dec.dir.parse(h, columns); err != nil {
-		return err
-	}
-	if err := dec.dir.locateSections(h); err != nil {
-		return err
 	}
 	dst.Timestamps = Resize(dst.Timestamps, h.Rows)
 	if err := dec.decodeTimes(dst.Timestamps, h); err != nil {
@@ -75,19 +70,86 @@ func (dec *Decoder) Decode(dst *sql.Rows, versions *RowVersions, h *Header, colu
 			return err
 		}
 	}
+	return dec.decodeColumns(dst, versions, columns, want, rowRange{0, h.Rows})
+}
+
+// DecodeRange is a faster Decode for a caller that needs only the values in span, which must overlap
+// the block. They become rows [lo, hi) of dst. The other rows of dst and the versions are unspecified.
+func (dec *Decoder) DecodeRange(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql.Column, want Projection, span Range) (lo, hi int, err error) {
+	if err := dec.begin(dst, versions, h, columns); err != nil {
+		return 0, 0, err
+	}
+	if h.OneRow {
+		return 0, 1, DecodeOneRow(dst, versions, h, columns, want)
+	}
+	if span.From == h.Last && dec.lastRowFromDirectory(dst, h, want) {
+		return 0, 1, nil
+	}
+	dst.Timestamps = Resize(dst.Timestamps, h.Rows)
+	if err := dec.decodeTimes(dst.Timestamps, h); err != nil {
+		return 0, 0, err
+	}
+	lo, _ = slices.BinarySearch(dst.Timestamps, span.From)
+	n, _ := slices.BinarySearch(dst.Timestamps[lo:], span.To)
+	if n == 0 {
+		return 0, 0, nil
+	}
+	return lo, lo + n, dec.decodeColumns(dst, versions, columns, want, rowRange{lo, lo + n})
+}
+
+// begin empties dst and versions, and parses the directory of the block if it has one.
+func (dec *Decoder) begin(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql.Column) error {
+	dst.Reset()
+	versions.Reset()
+	dec.expandedBytes = 0
+	if h.OneRow {
+		return nil
+	}
+	if err := dec.dir.parse(h, columns); err != nil {
+		return err
+	}
+	return dec.dir.locateSections(h)
+}
+
+// lastRowFromDirectory appends the last row of the block to dst, which is empty, if the aggregates
+// determine it. Otherwise it leaves dst empty and returns false.
+func (dec *Decoder) lastRowFromDirectory(dst *sql.Rows, h *Header, want Projection) bool {
+	for j, blockColumn := range want.From {
+		v := &dst.Columns[j]
+		if blockColumn < 0 || dec.dir.columns[blockColumn].Nulls == h.Rows {
+			v.AppendNull()
+			continue
+		}
+		switch c := &dec.dir.columns[blockColumn]; {
+		case !c.HasAggregates || c.Nulls > 0:
+			dst.Reset()
+			return false
+		case v.Type.Storage() == sql.StoreInts:
+			v.Ints = append(v.Ints, c.Last.Int)
+		default:
+			v.Floats = append(v.Floats, c.Last.Float)
+		}
+	}
+	dst.Timestamps = append(dst.Timestamps, h.Last)
+	return true
+}
+
+// decodeColumns fills the columns of dst, which has the timestamps of the block.
+func (dec *Decoder) decodeColumns(dst *sql.Rows, versions *RowVersions, columns []sql.Column, want Projection, need rowRange) error {
+	rows := dst.Len()
 	for j, blockColumn := range want.From {
 		v := &dst.Columns[j]
 		if blockColumn < 0 || dec.dir.columns[blockColumn].codec == codecAbsent {
-			v.AppendNulls(h.Rows)
-			clear(versions.EnsureCells(j, h.Rows)) // the zero Version is Absent
+			v.AppendNulls(rows)
+			clear(versions.EnsureCells(j, rows)) // the zero Version is Absent
 			continue
 		}
 		c := &dec.dir.columns[blockColumn]
 		d := unpack.Checked(c.body)
 		if c.hasCellVersions {
-			dec.decodeCellVersions(&d, versions.EnsureCells(j, h.Rows))
+			dec.decodeCellVersions(&d, versions.EnsureCells(j, rows))
 		}
-		if err := dec.decodeColumn(v, d, c, columns[blockColumn].Type, h.Rows); err != nil {
+		if err := dec.decodeColumn(v, d, c, columns[blockColumn].Type, rows, need); err != nil {
 			return err
 		}
 	}
@@ -119,7 +181,7 @@ func (dec *Decoder) decodeVersions(dst *RowVersions, rows int) error {
 }
 
 // decodeColumn appends one column of the block to v, which is empty.
-func (dec *Decoder) decodeColumn(v *sql.Values, d unpack.Reader, c *ColumnHeader, stored sql.Type, rows int) error {
+func (dec *Decoder) decodeColumn(v *sql.Values, d unpack.Reader, c *ColumnHeader, stored sql.Type, rows int, need rowRange) error {
 	if c.codec == codecAllNull {
 		v.AppendNulls(rows)
 		return d.End()
@@ -144,14 +206,15 @@ func (dec *Decoder) decodeColumn(v *sql.Values, d unpack.Reader, c *ColumnHeader
 		d.Invalid("no values")
 		return d.Err()
 	}
+	need = rowRange{max(need.lo-c.Nulls, 0), min(need.hi, nonNull)} // NULLs are not stored
 	switch stored.Storage() {
 	case sql.StoreInts:
 		v.Ints = Resize(v.Ints, rows)
-		decodeIntColumn(&d, v.Ints[:nonNull], c.codec)
+		decodeIntColumn(&d, v.Ints[:nonNull], c.codec, need)
 		spreadOverNulls(v.Ints, nonNull, v.Nulls)
 	case sql.StoreFloats:
 		v.Floats = Resize(v.Floats, rows)
-		dec.decodeFloatColumn(&d, v.Floats[:nonNull], c.codec, stored)
+		dec.decodeFloatColumn(&d, v.Floats[:nonNull], c.codec, stored, need)
 		spreadOverNulls(v.Floats, nonNull, v.Nulls)
 	default:
 		dec.decodeTextColumn(&d, v, c.codec, rows, nonNull)
@@ -159,21 +222,21 @@ func (dec *Decoder) decodeColumn(v *sql.Values, d unpack.Reader, c *ColumnHeader
 	return d.End()
 }
 
-func decodeIntColumn(d *unpack.Reader, dst []int64, codec uint8) {
+func decodeIntColumn(d *unpack.Reader, dst []int64, codec uint8, need rowRange) {
 	switch codec {
 	case codecInts:
-		decodeInts(d, dst)
+		decodeIntsIn(d, dst, need)
 	case codecDeltas:
-		decodeDeltas(d, dst, d.Varint())
+		decodeDeltasIn(d, dst, d.Varint(), need)
 	default:
 		d.Invalid("unknown integer codec")
 	}
 }
 
-func (dec *Decoder) decodeFloatColumn(d *unpack.Reader, dst []float64, codec uint8, t sql.Type) {
+func (dec *Decoder) decodeFloatColumn(d *unpack.Reader, dst []float64, codec uint8, t sql.Type, need rowRange) {
 	switch codec {
 	case codecDecimals:
-		dec.decodeDecimals(d, dst, t == sql.TypeFloat)
+		dec.decodeDecimals(d, dst, t == sql.TypeFloat, need)
 	case codecGorilla:
 		if err := decodeGorilla(dst, d.Next(len(d.Rest()))); err != nil {
 			d.Invalid(err.Error())
@@ -184,7 +247,7 @@ func (dec *Decoder) decodeFloatColumn(d *unpack.Reader, dst []float64, codec uin
 }
 
 // decodeDecimals decodes the output of appendDecimals. isFloat32 is true for a FLOAT column.
-func (dec *Decoder) decodeDecimals(d *unpack.Reader, dst []float64, isFloat32 bool) {
+func (dec *Decoder) decodeDecimals(d *unpack.Reader, dst []float64, isFloat32 bool, need rowRange) {
 	flags := d.Byte()
 	digits := int(flags &^ (hasExceptions | decimalDeltas))
 	if digits >= len(powersOfTen) {
@@ -194,26 +257,27 @@ func (dec *Decoder) decodeDecimals(d *unpack.Reader, dst []float64, isFloat32 bo
 	scaled := Resize(dec.ints, len(dst))
 	dec.ints = scaled
 	if flags&decimalDeltas != 0 {
-		decodeDeltas(d, scaled, d.Varint())
+		decodeDeltasIn(d, scaled, d.Varint(), need)
 	} else {
-		decodeInts(d, scaled)
+		decodeIntsIn(d, scaled, need)
 	}
 	if d.Err() != nil {
 		return
 	}
-	p := powersOfTen[digits]
+	p, out := powersOfTen[digits], dst[need.lo:need.hi]
+	scaled = scaled[need.lo:need.hi]
 	switch {
 	case isFloat32:
 		for i, n := range scaled {
-			dst[i] = float64(float32(float64(n) / p))
+			out[i] = float64(float32(float64(n) / p))
 		}
 	case digits == 0:
 		for i, n := range scaled {
-			dst[i] = float64(n)
+			out[i] = float64(n)
 		}
 	default:
 		for i, n := range scaled {
-			dst[i] = float64(n) / p
+			out[i] = float64(n) / p
 		}
 	}
 	if flags&hasExceptions == 0 {

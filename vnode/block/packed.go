@@ -98,7 +98,14 @@ func bestWidth(values []int64, base int64, maxWidth int) (width, exceptions int)
 }
 
 // decodeInts fills dst with packed integers.
-func decodeInts(d *unpack.Reader, dst []int64) {
+func decodeInts(d *unpack.Reader, dst []int64) { decodeIntsIn(d, dst, rowRange{0, len(dst)}) }
+
+// rowRange is the indexes [lo, hi) of the values that the caller needs. A function that takes one
+// consumes its whole input, but leaves the other values of its output unspecified.
+type rowRange struct{ lo, hi int }
+
+// decodeIntsIn is decodeInts for a range of dst.
+func decodeIntsIn(d *unpack.Reader, dst []int64, need rowRange) {
 	flags := d.Byte()
 	width := int(flags &^ hasExceptions)
 	base := d.Varint()
@@ -110,7 +117,8 @@ func decodeInts(d *unpack.Reader, dst []int64) {
 	if d.Err() != nil {
 		return
 	}
-	unpackInts(dst, packed, base, width)
+	lo := need.lo &^ 7 // every eighth value starts at a byte boundary
+	unpackInts(dst[lo:need.hi], packed[lo/8*width:], base, width)
 	if flags&hasExceptions == 0 {
 		return
 	}
@@ -147,15 +155,44 @@ func (e *Encoder) deltasOf(values []int64) []int64 {
 
 // decodeDeltas fills dst, which is not empty, with first and the values that appendDeltas has encoded.
 func decodeDeltas(d *unpack.Reader, dst []int64, first int64) {
+	decodeDeltasIn(d, dst, first, rowRange{0, len(dst)})
+}
+
+// decodeDeltasIn is decodeDeltas for a range of dst, which is not empty.
+func decodeDeltasIn(d *unpack.Reader, dst []int64, first int64, need rowRange) {
 	dst[0] = first
 	if len(dst) == 1 {
 		return
 	}
-	decodeInts(d, dst[1:])
-	at := first
-	for i, delta := range dst[1:] {
-		at += delta
-		dst[i+1] = at
+	if rest := d.Rest(); len(rest) > 0 && rest[0] == 0 { // no bits and no exceptions: all deltas are equal
+		d.Byte()
+		fillSequence(dst[:need.hi], first, d.Varint())
+		return
+	}
+	decodeIntsIn(d, dst[1:], rowRange{0, need.hi - 1})
+	prefixSums(dst[:need.hi])
+}
+
+func fillSequence(dst []int64, next, step int64) {
+	for i := range dst {
+		dst[i] = next
+		next += step
+	}
+}
+
+// prefixSums adds to each value all those before it.
+func prefixSums(values []int64) {
+	var sum int64
+	for ; len(values) > 4; values = values[4:] {
+		a := sum + values[0]
+		b := a + values[1]
+		c := b + values[2]
+		sum = c + values[3]
+		values[0], values[1], values[2], values[3] = a, b, c, sum
+	}
+	for i, v := range values {
+		sum += v
+		values[i] = sum
 	}
 }
 
@@ -246,7 +283,7 @@ func appendLowBits(dst []byte, values []int64, base int64, width int) []byte {
 	return dst
 }
 
-// unpackInts fills dst with base plus the packed values. src is exactly
+// unpackInts fills dst with base plus the packed values. src is at least
 // packedBytes(len(dst), width) long.
 func unpackInts(dst []int64, src []byte, base int64, width int) {
 	if width == 0 {
@@ -256,7 +293,11 @@ func unpackInts(dst []int64, src []byte, base int64, width int) {
 		return
 	}
 	mask := uint64(1)<<width - 1 // all bits if width is 64
-	at, i := 0, 0
+	i := 0
+	if width <= maxNarrowWidth {
+		i = unpackNarrow(dst, src, base, uint(width))
+	}
+	at := i * width
 	// Each load reads 8 bytes, so the last values need the padded copy below.
 	for end := len(src) - 8; i < len(dst) && at>>3 <= end; i++ {
 		x := binary.LittleEndian.Uint64(src[at>>3:]) >> (at & 7)
@@ -274,6 +315,27 @@ func unpackInts(dst []int64, src []byte, base int64, width int) {
 		dst[i] = base + int64(x&mask)
 		at += width
 	}
+}
+
+// maxNarrowWidth is the largest width at which one load holds four values.
+const maxNarrowWidth = maxPackedWidth / 4
+
+// unpackNarrow is the fast path of unpackInts. It unpacks four values per load, stops shortly before the
+// end, and returns the number of values that it has unpacked.
+func unpackNarrow(dst []int64, src []byte, base int64, width uint) (n int) {
+	width &= 63 // lets the compiler omit the checks of the shifts
+	mask := uint64(1)<<width - 1
+	for at := uint(0); n+4 <= len(dst) && at>>3+8 <= uint(len(src)); n, at = n+4, at+4*width {
+		x, out := binary.LittleEndian.Uint64(src[at>>3:at>>3+8:at>>3+8])>>(at&7), dst[n:n+4:n+4]
+		out[0] = base + int64(x&mask)
+		x >>= width
+		out[1] = base + int64(x&mask)
+		x >>= width
+		out[2] = base + int64(x&mask)
+		x >>= width
+		out[3] = base + int64(x&mask)
+	}
+	return n
 }
 
 // bitWriter appends bits, least significant bit first.
