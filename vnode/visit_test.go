@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"slices"
 	"testing"
 
@@ -111,5 +112,52 @@ func TestVisitRepeatsNoCallbackAfterRepair(t *testing.T) {
 				p.Errorf("got %d rows, want %d", rows, want)
 			}
 		})
+	}
+}
+
+// Scans compact the tail of a table while further rows arrive, some of which overwrite earlier ones.
+func TestVisitBetweenSmallInserts(t *testing.T) {
+	v, _ := leader(t, testConfig(t.TempDir()))
+	write(t, v, createSensor("t"))
+	rng := rand.New(rand.NewPCG(2, 2))
+	var want []string
+	insert := func(int) block.Range {
+		for range rng.IntN(12) {
+			ts, n := len(want), rng.IntN(1000)
+			if ts > 400 && rng.IntN(10) == 0 {
+				ts -= 1 + rng.IntN(50)
+			} else {
+				want = append(want, "")
+			}
+			want[ts] = fmt.Sprint("t ", ts, ts, n)
+			write(t, v, op.Insert{Tables: []op.TableRows{{Table: "t", Rows: numbers(float64(ts), float64(ts), float64(n))}}})
+		}
+		return block.Range{}.OrAllTime()
+	}
+	for len(want) < 800 && !t.Failed() {
+		insert(0)
+		before, rows := len(want), 0
+		count := func(r *sql.Rows) error { rows += r.Len(); return nil }
+		q := scanRequest{Table: "t", Descending: rng.IntN(2) == 0}.query(v)
+		if err := v.Visit(t.Context(), q, scan.Visitor{Table: insert, Rows: count}); err != nil || rows != before {
+			t.Fatalf("got %d rows, %v, want the %d that preceded the scan", rows, err, before)
+		}
+		wantLines(t, scanText(t, v, scanRequest{Table: "t", Descending: true, Limit: 1}), want[len(want)-1])
+		wantLines(t, scanText(t, v, scanRequest{Table: "t"}), want...)
+	}
+}
+
+// Rows that arrived one at a time are read as a few blocks with summaries, also before a flush.
+func TestVisitSummarizesUnflushedRows(t *testing.T) {
+	const rows = 60 // too few for Apply to pack them
+	v, summarized := loadGauges(t, 1, rows, 1), 0
+	for _, descending := range []bool{false, true} {
+		must(t, v.Visit(t.Context(), scanRequest{Table: "g0", Descending: descending}.query(v), scan.Visitor{
+			Block: func(b *scan.Summary) bool { summarized += b.Rows; return b.Columns[0].HasValues },
+			Rows:  func(*sql.Rows) error { return errors.New("rows were decoded") },
+		}))
+	}
+	if summarized != 2*rows {
+		t.Errorf("got summaries of %d rows, want %d", summarized, 2*rows)
 	}
 }

@@ -122,7 +122,7 @@ func (v *LiveView) OpenQuery(q *scan.Query) (*scan.Snapshot, error) {
 	if v.catalogChanges.Load() != before {
 		r = v.resolve(q)
 	}
-	r.Span = v.cfg.VisibleRange(v.Applied(), q.Range)
+	r.Span, r.MaxBlockSpan = v.cfg.VisibleRange(v.Applied(), q.Range), v.cfg.Window(v.Applied())
 	r.View = v.store.View(catalog.SeriesOf(v.store.Records(), q.Tables), store.Span(r.Span))
 	v.store.Unlock()
 	if err := r.SelectColumns(q.Name, q.SchemaHash, q.Columns); err != nil {

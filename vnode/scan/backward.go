@@ -7,6 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // This file is the descending order of a Scanner (scan.go). Blocks can only be merged forwards, and a
@@ -17,56 +18,68 @@ import (
 //	yielded  8 7, then 6 5 4, then 3 2 1
 
 // maxWindowBatches limits the rows in one window of a backward scan, in batches. A window with more
-// rows is abandoned and a shorter one is tried, which bounds memory. After a window with less
-// than a quarter of a batch, the next one is longer.
+// rows is abandoned and a shorter one is tried, which bounds memory.
 const maxWindowBatches = 4
 
 // errWindowTooLarge ends a window of a backward scan that has too many rows.
 var errWindowTooLarge = errors.New("too many rows in the window")
 
-// scanBackward reads a table in descending time order. It works in windows from the end of the range,
-// reading each forwards and reversing it. A window starts at or before the start of a block, so
-// it is not empty, unless it had to be shortened.
+// scanBackward reads the current table in descending time order. It works in windows from the end of
+// the range, reading each forwards and reversing it. A window starts at or before the start of a block,
+// so it is not empty, unless it had to be shortened.
 func (s *Scanner) scanBackward(ctx context.Context) error {
-	to := s.remaining.To
-	// window is the length of time to try next. shrunk means that the last try had too many rows.
-	window, shrunk := uint64(0), false
-	for to > s.remaining.From {
-		first, ok, err := s.reader.latest(block.Range{From: s.remaining.From, To: to})
+	// length is the length of time to try next. If exact, the window is not extended to a whole block.
+	length, exact := uint64(0), false
+	for wantOne := s.batchLimit == 1; s.remaining.From < s.remaining.To; wantOne = false {
+		window := s.remaining
+		latest, ok, err := s.reader.latest(window)
 		if err != nil || !ok {
 			return err
 		}
-		from := s.remaining.From
-		if window < uint64(to)-uint64(from) {
-			from = to - int64(window)
+		window.From = window.To - int64(min(length, lengthOf(window)))
+		if wantOne && latest.Last < window.To { // the last row of a block needs no decoding
+			window.From = latest.Last
+		} else if !exact {
+			window.From = max(s.remaining.From, min(window.From, latest.First))
 		}
-		if !shrunk {
-			from = max(s.remaining.From, min(from, first))
-		}
-		err = s.readWindow(ctx, block.Range{From: from, To: to})
-		if errors.Is(err, errWindowTooLarge) {
-			window, shrunk = max(1, (uint64(to)-uint64(from))/16), true
+		err = s.readWindow(ctx, window)
+		if exact = errors.Is(err, errWindowTooLarge); exact {
+			length = max(1, lengthOf(window)/16)
 			continue
+		}
+		if err == nil {
+			err = s.emitReversed(&s.windowRows)
 		}
 		if err != nil {
 			return err
 		}
-		if s.windowRows.Len() < s.maxBatchRows/4 {
-			window = min(max(window, uint64(to)-uint64(from))*2, 1<<62)
-		}
-		if err := s.emitReversed(&s.windowRows); err != nil {
-			return err
-		}
-		to, shrunk = from, false
+		s.remaining.To, length = window.From, s.nextLength(length, window, latest)
 	}
 	return nil
 }
+
+// nextLength returns the minimum length of the window after the one that was just read with the given
+// length. Separate blocks are read one at a time, so that each is decoded once or replaced by its summary.
+// Over short or overlapping blocks, the length doubles until a window has a quarter of a batch.
+func (s *Scanner) nextLength(length uint64, window block.Range, latest store.Extent) uint64 {
+	switch {
+	case !s.reader.merged && latest.Rows >= block.AggregateRows && latest.Rows <= maxWindowBatches*s.maxBatchRows:
+		return 0
+	case s.windowRows.Len() >= s.maxBatchRows/4:
+		return length
+	case latest.Last >= window.From && latest.Last < window.To: // the range may end long after the last row
+		window.To = latest.Last + 1
+	}
+	return 2 * min(max(length, lengthOf(window)), 1<<61)
+}
+
+func lengthOf(r block.Range) uint64 { return uint64(r.To) - uint64(r.From) }
 
 // readWindow replaces s.windowRows with the rows in a range, in order of time. It leaves it empty if
 // the range holds a single block and the visitor accepts its summary.
 func (s *Scanner) readWindow(ctx context.Context, span block.Range) error {
 	s.windowRows.Reset()
-	return s.reader.readRuns(ctx, span, func(r RowRun) error {
+	return s.read(ctx, span, func(r RowRun) error {
 		if s.windowRows.Len() == 0 && s.reader.ahead == nil && len(s.reader.active) == 0 {
 			if done, err := s.offer(r); done || err != nil {
 				return err

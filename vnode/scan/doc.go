@@ -9,8 +9,8 @@
 //   - [RowHasher] computes the checksum by which rows are compared.
 //   - [Builder], [Packer] and [NewStoreCatalog] rewrite rows as large blocks.
 //
-// The caller opens and closes the view. The package never takes the store's lock, and none of its
-// types is safe for concurrent use.
+// The caller opens and closes the view. Only a Scanner takes the store's lock, briefly, through
+// [store.View.CompactTail]. None of the types is safe for concurrent use.
 //
 // Invariant: the rows that are read do not depend on the order in which blocks arrived, or on how
 // they were compacted.

@@ -140,7 +140,12 @@ type Packer struct {
 // It ignores tombstones.
 func (p *Packer) PackAll(r *store.Reader, of store.Series, schema *catalog.Schema, maxSpan int64, emit func(*store.Block) error) error {
 	p.b.MaxSpan = maxSpan
-	return p.pack(seriesIterator{source: r, series: of}, schema, block.Range{}.OrAllTime(), emit)
+	return p.pack(seriesIterator{source: r, series: of}, schema, block.Range{}.OrAllTime(), func(b *store.Block) error {
+		if b.Large() && b.Decoded == (store.DecodedSize{}) { // passed on from a compacted tail, which does not store the size
+			b.Decoded = p.b.dec.SizeOf(b.Data, schema)
+		}
+		return emit(b)
+	})
 }
 
 // pack emits the live rows of a series in a range.

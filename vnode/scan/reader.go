@@ -60,6 +60,7 @@ type Reader struct {
 	active      byTime           // decoded blocks with rows left
 	taken       []*Cursor        // the blocks of the last run; not in active
 	mergeBudget int              // values that may still be decoded before the next mergeActive
+	merged      bool             // some block of this read was not returned whole
 }
 
 // selection holds the columns that a reader returns, and the buffers for them.
@@ -183,7 +184,7 @@ func (r *Reader) openIterators(t *catalog.Table) {
 // start releases the blocks of the previous read, and positions the iterators at the start of span.
 func (r *Reader) start(span block.Range) (err error) {
 	r.releaseAll()
-	r.span = span
+	r.span, r.merged = span, false
 	for i := range r.iterators {
 		it := &r.iterators[i]
 		it.source.Begin(it.series, store.Span(span))
@@ -205,19 +206,18 @@ func (r *Reader) releaseAll() {
 	r.ahead, r.active, r.taken = nil, r.active[:0], r.taken[:0]
 }
 
-// latest returns the first timestamp of the last block of the current table that overlaps span. ok is
-// false if no block does.
-func (r *Reader) latest(span block.Range) (first int64, ok bool, err error) {
+// latest is store.Reader.Latest over all series of the current table.
+func (r *Reader) latest(span block.Range) (latest store.Extent, ok bool, err error) {
 	for _, it := range r.iterators {
-		at, found, err := it.source.Latest(it.series, store.Span(span))
+		b, found, err := it.source.Latest(it.series, store.Span(span))
 		if err != nil {
-			return 0, false, err
+			return latest, false, err
 		}
-		if found && (!ok || at > first) {
-			first, ok = at, true
+		if found && (!ok || b.First > latest.First) {
+			latest, ok = b, true
 		}
 	}
-	return first, ok, nil
+	return latest, ok, nil
 }
 
 // advance sets r.ahead to the next block that range tombstones do not cover entirely.
@@ -289,6 +289,7 @@ func (r *Reader) activate(c *Cursor) error {
 	if err := r.decode(c); err != nil {
 		return err
 	}
+	r.merged = true
 	c.mapping = nil // a column mapping can be much larger than a narrow cursor
 	if c.tombstones != nil {
 		r.applyTombstones(c)

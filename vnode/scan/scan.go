@@ -8,6 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
 // This file executes a Query. A Reader (reader.go) supplies the rows of one table in time order, in
@@ -32,6 +33,8 @@ type Scanner struct {
 	out          sql.Rows // the next batch
 	windowRows   sql.Rows // the current window of a backward scan
 	summary      Summary
+	tails        Packer // combines short blocks in memory
+	maxBlockSpan int64
 }
 
 // resumePoint is the progress of a scan. For example, if an ascending scan of [0, 100) has delivered
@@ -55,7 +58,7 @@ func NewScanner(q Query, visitor Visitor) *Scanner {
 
 // Close releases the buffers of s, which must not be used afterwards.
 func (s *Scanner) Close() {
-	s.query, s.visitor = Query{}, Visitor{}
+	s.query, s.visitor, s.tails = Query{}, Visitor{}, Packer{}
 	if s.maxBatchRows == BatchRows { // the buffers of wide rows are too large to keep
 		scanners.Put(s)
 	}
@@ -65,6 +68,7 @@ func (s *Scanner) Close() {
 func (s *Scanner) Scan(ctx context.Context, in *Snapshot) error {
 	s.reader.attach(in)
 	defer s.reader.detach()
+	s.maxBlockSpan = in.MaxBlockSpan
 	s.out.Init(s.reader.wanted)
 	s.windowRows.Init(s.reader.wanted)
 	s.maxBatchRows = batchRows(s.reader.wanted)
@@ -99,10 +103,30 @@ func (s *Scanner) scanTable(ctx context.Context, t *catalog.Table, span block.Ra
 	if s.query.Descending {
 		return s.scanBackward(ctx)
 	}
-	if err := s.reader.readRuns(ctx, s.remaining, s.addRun); err != nil {
+	if err := s.read(ctx, s.remaining, s.addRun); err != nil {
 		return err
 	}
 	return s.flush()
+}
+
+// maxCompactedColumns bounds the work and memory of compacting a tail, which decodes all columns.
+const maxCompactedColumns = 64
+
+// read passes the runs of the current table in span to take. It first combines the short blocks that
+// recent inserts have left in that range.
+func (s *Scanner) read(ctx context.Context, span block.Range, take func(RowRun) error) error {
+	if len(s.reader.schema.Live()) <= maxCompactedColumns {
+		for _, it := range s.reader.iterators {
+			if err := s.reader.view.CompactTail(it.series, store.Span(span), s.packTail); err != nil {
+				return err
+			}
+		}
+	}
+	return s.reader.readRuns(ctx, span, take)
+}
+
+func (s *Scanner) packTail(r *store.Reader, series store.Series, emit func(*store.Block) error) error {
+	return s.tails.PackAll(r, series, s.reader.schema, s.maxBlockSpan, emit)
 }
 
 // batchBytes is the approximate memory limit of a batch. A few very wide rows may exceed it.

@@ -25,6 +25,8 @@ type Snapshot struct {
 	Tables  []*catalog.Table // nil in place of a table that has been dropped
 	Schema  *catalog.Schema
 	Columns []catalog.Column
+
+	MaxBlockSpan int64 // the longest time span of a block that a Scanner builds
 }
 
 // SelectColumns sets Columns to the named columns. It returns

@@ -14,6 +14,9 @@ import (
 func (r *Reader) attach(in *Snapshot) {
 	r.setView(in.View)
 	r.unclipped = true
+	for _, source := range r.sources {
+		source.Attach(in.View)
+	}
 	sameID := func(id uint16, c catalog.Column) bool { return id == c.ID }
 	if r.schema == in.Schema && slices.EqualFunc(r.ids, in.Columns, sameID) {
 		return
@@ -26,17 +29,23 @@ func (r *Reader) attach(in *Snapshot) {
 	}
 }
 
-// maxIdle is the number of cursors and of row buffers that a Reader keeps between queries.
+// maxIdle is the number of buffers of each kind that a Reader keeps between queries.
 const maxIdle = 3
 
 // detach closes r and drops its references to the view.
 func (r *Reader) detach() {
 	r.releaseAll()
-	r.Close()
-	r.freeCursors = slices.Delete(r.freeCursors, min(maxIdle, len(r.freeCursors)), len(r.freeCursors))
-	r.freeRows = slices.Delete(r.freeRows, min(maxIdle, len(r.freeRows)), len(r.freeRows))
-	*r = Reader{selection: r.selection}
+	for _, source := range r.sources {
+		source.Detach()
+	}
+	r.view, r.sources = nil, trimIdle(r.sources)
+	r.freeCursors, r.freeRows = trimIdle(r.freeCursors), trimIdle(r.freeRows)
+	if cap(r.active)+cap(r.taken) > maxIdle { // their spare capacity still references cursors
+		r.active, r.taken = nil, nil
+	}
 }
+
+func trimIdle[T any](list []T) []T { return slices.Delete(list, min(maxIdle, len(list)), len(list)) }
 
 // summarize fills dst from the index entry and the directory of a block. It does not load the block
 // if no column is wanted. Otherwise the block must have several rows.
@@ -74,15 +83,13 @@ func (r *Reader) decodeValues(run RowRun, take func(RowRun) error) error {
 		return r.decodeRun(run, take)
 	}
 	c := run.Cursor
-	if err := r.decode(c); err != nil {
+	if err := r.load(c); err != nil {
 		return err
 	}
-	run = RowRun{Cursor: c, Hi: c.Values.Len()}
-	if c.First < r.span.From {
-		run.Lo, _ = slices.BinarySearch(c.Values.Timestamps, r.span.From)
+	r.acquireRows(c, len(c.mapping.narrow.From))
+	lo, hi, err := r.dec.DecodeRange(c.Values, &c.Versions, &c.Header, c.mapping.columns, c.mapping.narrow, r.span)
+	if err != nil {
+		return c.wrapError(err)
 	}
-	if c.Last >= r.span.To {
-		run.Hi, _ = slices.BinarySearch(c.Values.Timestamps, r.span.To)
-	}
-	return r.decodeRun(run, take)
+	return r.decodeRun(RowRun{Cursor: c, Lo: lo, Hi: hi}, take)
 }

@@ -119,6 +119,9 @@ func (c *fileCursor) loadPage() (err error) {
 	if r.pageBuffer, err = c.read(p, r.pageBuffer); err != nil {
 		return err
 	}
+	if n := len(r.sparePages); c.blocks == nil && n > 0 {
+		c.blocks, r.sparePages = r.sparePages[n-1], r.sparePages[:n-1]
+	}
 	c.blocks, err = parsePage(c.blocks, r.pageBuffer, p.offset)
 	if c.lost != nil {
 		c.blocks = slices.DeleteFunc(c.blocks, func(b Block) bool { return c.lost.has(b.offset) })

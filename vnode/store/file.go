@@ -105,12 +105,13 @@ func parsePages(src []byte) (pages []page, err error) {
 func parsePage(blocks []Block, src []byte, offset int64) ([]Block, error) {
 	blocks = blocks[:0]
 	for r, from := unpack.From(src), (base{}); len(r.Rest()) > 0; {
-		var b Block
+		blocks = append(blocks, Block{})
+		b := &blocks[len(blocks)-1]
 		ok := b.readEntry(&r, from)
 		if b.sum = r.Uint32(); !ok || r.Err() != nil {
 			return nil, fmt.Errorf("%w: invalid index page at offset %d", ErrCorrupt, offset)
 		}
-		blocks, from = append(blocks, b), b.base()
+		from = b.base()
 	}
 	for i := len(blocks) - 1; i >= 0; i-- {
 		offset -= int64(blocks[i].Size)

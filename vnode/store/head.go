@@ -4,11 +4,12 @@ import (
 	"bytes"
 	"errors"
 	"math"
+	"sort"
 )
 
 // This file implements the head, which holds unflushed rows in memory. The store's lock guards the
-// current head. A head that is being flushed and the copy in a view (a reader's snapshot of the
-// store) never change, and need no lock.
+// current head. A head that is being flushed never changes, and the copy in a view (a reader's
+// snapshot of the store) belongs to that view. They need no lock.
 //
 // Most inserts add one row to a table (a series), and a Block for each row would waste memory and
 // slow reads. Short blocks therefore collect in a byte buffer, the tail. About every 256 rows the
@@ -16,6 +17,8 @@ import (
 //
 //	Add ─┬─ under 64 rows and 4 KiB ──▶ tail ── pack ──┐
 //	     └─ any other block ───────────────────────────┴──▶ blocks
+//
+// A query that finds many blocks in a tail combines them within the tail; see View.CompactTail.
 //
 // Add also increases the weight of the head, an estimate in bytes of what it costs in log space,
 // replay and memory. The weight determines when the head is flushed.
@@ -26,9 +29,12 @@ type head map[Series]*memSeries
 // memSeries holds the unflushed blocks of one series. A shallow copy is a snapshot, because blocks
 // and tail are append-only while they are shared.
 type memSeries struct {
-	blocks        []Block
-	tail          tail
-	olderSpan     Span  // covers all blocks but the last overlapLookback
+	blocks    []Block
+	tail      tail
+	olderSpan Span // covers all blocks but the last overlapLookback
+	// disorder is the most by which a block starts before the end of an earlier one.
+	// Invariant: blocks[i].Last <= blocks[j].First + disorder for all i < j.
+	disorder      uint64
 	rowsUntilPack int32 // rows until the tail is packed
 	shared        bool  // a view references the tail
 }
@@ -113,8 +119,12 @@ func (x *memSeries) add(b *Block) (weight int64) {
 	// ones. A false overlap merely makes the flush come sooner.
 	n := len(x.blocks)
 	overlaps := n > overlapLookback && x.olderSpan.overlaps(b.First, b.Last)
+	if n > overlapLookback {
+		x.disorder = max(x.disorder, excess(x.olderSpan.To-1, b.First))
+	}
 	for i := max(0, n-overlapLookback); i < n; i++ {
 		o := &x.blocks[i]
+		x.disorder = max(x.disorder, excess(o.Last, b.First))
 		overlaps = overlaps || o.First <= b.Last && b.First <= o.Last
 	}
 	if overlaps {
@@ -140,12 +150,41 @@ func (b *Block) clone() Block {
 	return own
 }
 
-// appendBlocks appends the blocks that overlap span, in no particular order.
-func (x *memSeries) appendBlocks(list []Block, span Span) []Block {
-	for i := range x.blocks {
-		if b := &x.blocks[i]; span.overlaps(b.First, b.Last) {
-			list = append(list, *b)
+// excess returns by how much a exceeds b, or zero.
+func excess(a, b int64) uint64 { return uint64(max(a, b)) - uint64(b) }
+
+// blocksNear returns the shortest part of x.blocks that has every block that overlaps span. If there is
+// no disorder, the result is sorted and has no other blocks.
+func (x *memSeries) blocksNear(span Span) []Block {
+	// The conditions need not be monotonic. Wherever a search ends, the invariant of disorder rules out
+	// all blocks on one side.
+	list := x.blocks
+	lo := sort.Search(len(list), func(i int) bool { return excess(span.From, list[i].First) <= x.disorder })
+	list = list[max(lo-1, 0):]
+	hi := sort.Search(len(list), func(i int) bool { return excess(list[i].Last, span.To) > x.disorder })
+	list = list[:min(hi+1, len(list))]
+	for len(list) > 0 && !span.overlaps(list[0].First, list[0].Last) {
+		list = list[1:]
+	}
+	for n := len(list) - 1; n >= 0 && !span.overlaps(list[n].First, list[n].Last); n-- {
+		list = list[:n]
+	}
+	return list
+}
+
+// appendLatest appends some blocks that overlap span, including the one that starts last.
+func (x *memSeries) appendLatest(list []Block, span Span) []Block {
+	if near := x.blocksNear(span); len(near) > 0 {
+		latest := &near[len(near)-1]
+		for i := len(near) - 2; i >= 0 && excess(latest.First, near[i+1].First) < x.disorder; i-- {
+			if b := &near[i]; b.First > latest.First && span.overlaps(b.First, b.Last) {
+				latest = b
+			}
 		}
+		list = append(list, *latest)
+	}
+	if t := &x.tail; !t.unordered && span.overlaps(t.last, t.last) {
+		span.From = t.last
 	}
 	return x.tail.appendBlocks(list, span)
 }

@@ -2,7 +2,6 @@ package store
 
 import (
 	"cmp"
-	"math"
 	"math/rand/v2"
 	"slices"
 )
@@ -20,8 +19,9 @@ type View struct {
 	heads   []head  // a copy of the current head, then the head being flushed, if any
 	files   []*file // sorted by first timestamp
 
-	losses     losses // the known disk damage in files
-	skipDamage bool   // readers omit lost rows instead of failing
+	losses     losses  // the known disk damage in files
+	skipDamage bool    // readers omit lost rows instead of failing
+	tailReader *Reader // scratch memory of CompactTail
 }
 
 // View returns a view of the given series in span, or of all series if series is nil. The caller
@@ -78,24 +78,54 @@ type Reader struct {
 	uncached   bool          // bypass the page cache
 	failAt     losses        // damaged ranges at which Next fails
 	pageBuffer []byte        // reused buffer
+	sparePages [][]Block     // unused buffers for fileCursor.blocks
 	rows       []Row         // reused buffer
 
 	// The current iteration, which Begin resets:
-	series        Series
-	span          Span
-	headBlocks    []Block       // blocks from the heads, and placeholders for the ranges in failAt
-	nextHeadBlock int           // index of the first one not yet returned
-	nextFile      int           // index of the first file not yet considered
-	active        []*fileCursor // the earlier files that may have more blocks of the series
+	series     Series
+	span       Span
+	headRuns   [][]Block     // the remaining blocks from the heads, as sorted lists; read-only
+	headBlocks []Block       // one such list: tails, blocks out of order, and placeholders for failAt
+	current    Block         // the block from headRuns that Next returned last
+	nextFile   int           // index of the first file not yet considered
+	active     []*fileCursor // the earlier files that may have more blocks of the series
 }
 
 // Reader returns a new reader of v. The caller must close it.
 func (v *View) Reader() *Reader {
-	r := newReader(v.heads, v.files).skipping(v.losses)
+	r := &Reader{}
+	r.Attach(v)
+	return r
+}
+
+// Attach makes a new or detached Reader read v.
+func (r *Reader) Attach(v *View) {
+	r.heads, r.files = v.heads, slices.Grow(r.files, len(v.files))
+	for _, f := range v.files {
+		r.files = append(r.files, fileCursor{file: f, reader: r, lost: v.losses[f]})
+	}
 	if !v.skipDamage {
 		r.failAt = v.losses
 	}
-	return r
+}
+
+// maxSparePages limits the page buffers that a detached Reader keeps.
+const maxSparePages = 4
+
+// Detach closes r and drops its references to the view, but keeps some buffers for the next Attach.
+func (r *Reader) Detach() {
+	r.Close()
+	for i := range r.files {
+		if page := r.files[i].blocks; page != nil && len(r.sparePages) < maxSparePages {
+			r.sparePages = append(r.sparePages, page[:0])
+		}
+	}
+	if cap(r.headBlocks) > pageBlocks {
+		r.headBlocks = nil
+	}
+	clear(r.files)
+	clear(r.headRuns[:cap(r.headRuns)])
+	r.heads, r.files, r.failAt = nil, r.files[:0], nil
 }
 
 func newReader(heads []head, files []*file) *Reader {
@@ -135,12 +165,12 @@ func (r *Reader) Begin(series Series, span Span) {
 	r.series = series
 	r.span = span
 	r.headBlocks = r.headBlocks[:0]
-	r.nextHeadBlock = 0
+	r.headRuns = r.headRuns[:0]
 	r.nextFile = 0
 	r.active = r.active[:0]
 	for _, h := range slices.Backward(r.heads) { // older head first, because most blocks arrive in order
 		if x := h[series]; x != nil {
-			r.headBlocks = x.appendBlocks(r.headBlocks, span)
+			r.addHead(x)
 		}
 	}
 	r.headBlocks = r.failAt.appendPlaceholders(r.headBlocks, series, span)
@@ -150,15 +180,38 @@ func (r *Reader) Begin(series Series, span Span) {
 			break
 		}
 	}
+	r.headRuns = append(r.headRuns, r.headBlocks)
+}
+
+// addHead adds the blocks of x to the iteration. It does not copy those that are already sorted.
+func (r *Reader) addHead(x *memSeries) {
+	if near := x.blocksNear(r.span); x.disorder == 0 {
+		r.headRuns = append(r.headRuns, near)
+	} else {
+		for i := range near {
+			if b := &near[i]; r.span.overlaps(b.First, b.Last) {
+				r.headBlocks = append(r.headBlocks, *b)
+			}
+		}
+	}
+	r.headBlocks = x.tail.appendBlocks(r.headBlocks, r.span)
+}
+
+// peekHeads returns the earliest block of r.headRuns and the index of its list, or nil.
+func (r *Reader) peekHeads() (next *Block, run int) {
+	for i, list := range r.headRuns {
+		if len(list) > 0 && (next == nil || list[0].First < next.First) {
+			next, run = &list[0], i
+		}
+	}
+	return next, run
 }
 
 // Next returns the next block, or nil at the end. The pointer is valid until the next call; a copy
 // of the Block is valid as long as the reader. At a damaged range, Next returns a *DamageError, and
 // the following call continues after it.
 func (r *Reader) Next() (next *Block, err error) {
-	if r.nextHeadBlock < len(r.headBlocks) {
-		next = &r.headBlocks[r.nextHeadBlock]
-	}
+	next, run := r.peekHeads()
 	// Look for an earlier block in the files. They are sorted by first timestamp, so a file becomes
 	// active only when it starts before the best block so far.
 	var from *fileCursor
@@ -187,7 +240,8 @@ func (r *Reader) Next() (next *Block, err error) {
 	case from != nil:
 		from.nextBlock++
 	case next != nil:
-		r.nextHeadBlock++
+		r.current, r.headRuns[run] = *next, r.headRuns[run][1:]
+		next = &r.current
 		if next.damage != nil {
 			return nil, next.damage
 		}
@@ -218,25 +272,37 @@ func (r *Reader) Load(b *Block, memory *[]byte) (err error) {
 	return err
 }
 
-// Latest returns the first timestamp of the last block of the series that overlaps span. Begin must
-// be called again before Next.
-func (r *Reader) Latest(series Series, span Span) (first int64, ok bool, err error) {
-	first = math.MinInt64
-	if r.Begin(series, span); len(r.headBlocks) > 0 {
-		first, ok = max(first, r.headBlocks[len(r.headBlocks)-1].First), true
-	}
-	for i := len(r.files) - 1; i >= 0; i-- {
-		if c := &r.files[i]; c.last >= first && span.overlaps(c.first, c.last) {
-			b, err := c.latest(series, span)
-			if err != nil {
-				return 0, false, err
-			}
-			if b != nil {
-				first, ok = max(first, b.First), true
-			}
+// An Extent is the time range and the row count of a block.
+type Extent struct {
+	First, Last int64
+	Rows        int
+}
+
+// Latest describes the block that starts last among those of the series that overlap span. ok is false
+// if there is none. Begin must be called again before Next.
+func (r *Reader) Latest(series Series, span Span) (latest Extent, ok bool, err error) {
+	consider := func(b *Block) {
+		if b != nil && (!ok || b.First > latest.First) {
+			latest, ok = Extent{b.First, b.Last, b.Rows}, true
 		}
 	}
-	return first, ok, nil
+	r.headBlocks = r.failAt.appendPlaceholders(r.headBlocks[:0], series, span)
+	for _, h := range r.heads {
+		if x := h[series]; x != nil {
+			r.headBlocks = x.appendLatest(r.headBlocks, span)
+		}
+	}
+	for i := range r.headBlocks {
+		consider(&r.headBlocks[i])
+	}
+	for i := len(r.files) - 1; i >= 0 && err == nil; i-- {
+		if c := &r.files[i]; (!ok || c.last > latest.First) && span.overlaps(c.first, c.last) {
+			var b *Block
+			b, err = c.latest(series, span)
+			consider(b)
+		}
+	}
+	return latest, ok, err
 }
 
 // nextSeries returns the first series in the files that is greater than series, or zero.

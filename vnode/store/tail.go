@@ -1,7 +1,9 @@
 package store
 
 import (
+	"bytes"
 	"encoding/binary"
+	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -21,6 +23,12 @@ import (
 type tail struct {
 	bytes []byte
 	base  base // series, timestamp and version of the first block in bytes
+
+	// These fields are valid if bytes is not empty:
+	last       int64  // the largest timestamp
+	lastOffset uint32 // where the most recent block starts in bytes
+	fragments  uint8  // blocks added since the last CompactTail, up to maxFragments
+	unordered  bool   // some block does not start after the end of the previous one
 }
 
 const rowHeaderBytes = 2 + 8 + 8 // size, timestamp and HLCTime
@@ -32,11 +40,14 @@ type Row struct {
 	Data    []byte
 }
 
-// add appends a block that is not Large.
+// add appends a block. A single row must be smaller than 64 KiB.
 func (t *tail) add(b *Block) {
 	if len(t.bytes) == 0 {
-		t.base = b.base()
+		*t = tail{bytes: t.bytes, base: b.base(), last: b.Last}
+	} else if b.First <= t.last {
+		t.unordered = true
 	}
+	t.last, t.lastOffset, t.fragments = max(t.last, b.Last), uint32(len(t.bytes)), min(t.fragments+1, maxFragments)
 	if b.Rows > 1 || b.Origin != t.base.origin || b.MinHLCTime != b.HLCTime {
 		t.bytes = append(b.appendEntry(append(t.bytes, 0, 0), t.base), b.Data...)
 		return
@@ -56,9 +67,24 @@ func cutRow(rest []byte) (Row, []byte) {
 	return Row{int64(binary.LittleEndian.Uint64(rest[2:])), hlc.Timestamp(binary.LittleEndian.Uint64(rest[10:])), rest[rowHeaderBytes:end]}, rest[end:]
 }
 
+// bytesNear returns a suffix of t.bytes that has every block that overlaps span.
+func (t *tail) bytesNear(span Span) []byte {
+	switch {
+	case len(t.bytes) == 0 || span.From > t.last:
+		return nil
+	case t.unordered:
+		return t.bytes
+	case span.To <= t.base.first:
+		return nil
+	case span.From == t.last:
+		return t.bytes[t.lastOffset:]
+	}
+	return t.bytes
+}
+
 // appendBlocks appends the blocks that overlap span.
 func (t *tail) appendBlocks(list []Block, span Span) []Block {
-	for rest := t.bytes; len(rest) > 0; {
+	for rest := t.bytesNear(span); len(rest) > 0; {
 		var row Row
 		if row, rest = cutRow(rest); row.Data == nil {
 			var b Block
@@ -101,4 +127,56 @@ func (r *Reader) SingleRows(series Series) ([]Row, id.Cluster) {
 	}
 	r.rows = rows
 	return rows, t.base.origin
+}
+
+const (
+	// maxFragments is the number of new blocks in a tail from which CompactTail combines them.
+	maxFragments = 8
+	// maxCompactedTail limits the input and the output of CompactTail, in bytes.
+	maxCompactedTail = 64 << 10
+)
+
+// CompactTail combines the blocks in the tail of a series, if a read of span would have to walk many
+// of them. The result replaces them in the view and in the store, so that later reads find it too. It
+// stays in the tail, which Add packs at the usual time. Packing more often in Add would instead slow
+// the writes to all tables, including those that no query reads.
+//
+// The caller must be the only user of v, and must not hold the store's lock. pack runs without it.
+func (v *View) CompactTail(series Series, span Span, pack Packer) error {
+	x := v.heads[0][series]
+	if x == nil || x.tail.fragments < maxFragments || len(x.tail.bytes) > maxCompactedTail || len(x.tail.bytesNear(span)) < len(x.tail.bytes) {
+		return nil
+	}
+	if v.tailReader == nil {
+		v.tailReader = &Reader{}
+	}
+	old, compacted := x.tail, tail{}
+	v.tailReader.heads = append(v.tailReader.heads[:0], head{series: {tail: old}})
+	if err := pack(v.tailReader, series, func(b *Block) error { compacted.add(b); return nil }); err != nil {
+		return err
+	}
+	if len(compacted.bytes) > len(old.bytes) { // the head must not outgrow its weight
+		compacted = old
+		compacted.bytes = slices.Clip(old.bytes)
+	}
+	compacted.fragments = 0
+	x.tail = compacted
+	v.store.replaceTail(series, old, compacted)
+	return nil
+}
+
+// replaceTail replaces old, a prefix of the tail of a series, with a tail that has the same rows.
+// It does nothing if the tail has been packed, compacted or frozen since old was copied.
+func (s *Store) replaceTail(series Series, old, compacted tail) {
+	s.Lock()
+	defer s.Unlock()
+	x := s.head[series]
+	if x == nil || x.tail.base != old.base || !bytes.HasPrefix(x.tail.bytes, old.bytes) {
+		return
+	}
+	added := tail{bytes: x.tail.bytes[len(old.bytes):], base: old.base, last: x.tail.last, unordered: true}
+	for _, b := range added.appendBlocks(nil, AllTime) {
+		compacted.add(&b)
+	}
+	x.tail, x.shared = compacted, true
 }
