@@ -4,13 +4,13 @@
 // the newest version that no range tombstone covers. It yields each sequence of rows as a [RowRun].
 // Everything else is built on it:
 //
-//   - [Scanner] and [Snapshot.Aggregate] answer queries.
+//   - [Scanner] answers a [Query].
 //   - [Export] reads a whole replica for a backup or a digest.
 //   - [RowHasher] computes the checksum by which rows are compared.
 //   - [Builder], [Packer] and [NewStoreCatalog] rewrite rows as large blocks.
 //
-// The caller opens and closes the view. The package never takes the store's lock, and none of its
-// types is safe for concurrent use.
+// The caller opens and closes the view. Only a Scanner takes the store's lock, briefly, through
+// [store.View.CompactTail]. None of the types is safe for concurrent use.
 //
 // Invariant: the rows that are read do not depend on the order in which blocks arrived, or on how
 // they were compacted.

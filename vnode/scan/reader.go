@@ -48,6 +48,7 @@ type Reader struct {
 	simpleView bool                    // the view has no range tombstones and no table with several series
 	expired    catalog.RangeTombstones // hide rows that had expired before KEEP was extended
 	sources    []*store.Reader         // readers of the view, one for each iterator
+	unclipped  bool                    // a whole run may extend beyond the range; decodeValues clips it
 
 	// SkipNewerThan, if not zero, lets ReadRows skip blocks in which every value is newer than it.
 	SkipNewerThan hlc.Timestamp
@@ -59,6 +60,7 @@ type Reader struct {
 	active      byTime           // decoded blocks with rows left
 	taken       []*Cursor        // the blocks of the last run; not in active
 	mergeBudget int              // values that may still be decoded before the next mergeActive
+	merged      bool             // some block of this read was not returned whole
 }
 
 // selection holds the columns that a reader returns, and the buffers for them.
@@ -92,8 +94,15 @@ type RowRun struct {
 
 // NewReader returns a Reader of a view. The caller closes the Reader, and then the view.
 func NewReader(view *store.View) *Reader {
+	r := &Reader{}
+	r.setView(view)
+	return r
+}
+
+func (r *Reader) setView(view *store.View) {
 	at, _ := catalog.ReadApplied(view.Records) // apply.Load has read it, or Apply has written it
-	return &Reader{view: view, expired: at.Expiry.Tombstones, simpleView: !catalog.HasRecords(view.Records, catalog.KeyRangeTombstones) && !catalog.HasRecords(view.Records, catalog.KeySeries)}
+	r.view, r.expired = view, at.Expiry.Tombstones
+	r.simpleView = !catalog.HasRecords(view.Records, catalog.KeyRangeTombstones) && !catalog.HasRecords(view.Records, catalog.KeySeries)
 }
 
 // Close releases the readers of the store. It does not close the view.
@@ -174,10 +183,8 @@ func (r *Reader) openIterators(t *catalog.Table) {
 
 // start releases the blocks of the previous read, and positions the iterators at the start of span.
 func (r *Reader) start(span block.Range) (err error) {
-	for _, c := range append(r.taken, r.active...) {
-		r.Release(c)
-	}
-	r.span, r.active, r.taken = span, r.active[:0], r.taken[:0]
+	r.releaseAll()
+	r.span, r.merged = span, false
 	for i := range r.iterators {
 		it := &r.iterators[i]
 		it.source.Begin(it.series, store.Span(span))
@@ -188,20 +195,29 @@ func (r *Reader) start(span block.Range) (err error) {
 	return r.advance()
 }
 
-// latest returns the first timestamp of the last block of t that overlaps span. ok is false if no
-// block does.
-func (r *Reader) latest(t *catalog.Table, span block.Range) (first int64, ok bool, err error) {
-	r.openIterators(t)
+// releaseAll releases the blocks of the current read.
+func (r *Reader) releaseAll() {
+	for _, c := range append(r.taken, r.active...) {
+		r.Release(c)
+	}
+	if r.ahead != nil {
+		r.Release(r.ahead)
+	}
+	r.ahead, r.active, r.taken = nil, r.active[:0], r.taken[:0]
+}
+
+// latest is store.Reader.Latest over all series of the current table.
+func (r *Reader) latest(span block.Range) (latest store.Extent, ok bool, err error) {
 	for _, it := range r.iterators {
-		at, found, err := it.source.Latest(it.series, store.Span(span))
+		b, found, err := it.source.Latest(it.series, store.Span(span))
 		if err != nil {
-			return 0, false, err
+			return latest, false, err
 		}
-		if found && (!ok || at > first) {
-			first, ok = at, true
+		if found && (!ok || b.First > latest.First) {
+			latest, ok = b, true
 		}
 	}
-	return first, ok, nil
+	return latest, ok, nil
 }
 
 // advance sets r.ahead to the next block that range tombstones do not cover entirely.
@@ -239,7 +255,8 @@ func (r *Reader) next() (_ RowRun, ok bool, err error) {
 			return RowRun{}, false, err
 		}
 		// Skip decoding if no row is deleted, outside the range, or interleaved with another block.
-		if c.tombstones == nil && c.First >= r.span.From && c.Last < r.runLimit() {
+		inRange := r.unclipped || c.First >= r.span.From && c.Last < r.span.To
+		if c.tombstones == nil && inRange && min(c.Last, r.span.To-1) < r.runLimit() {
 			c.nextRow, c.endRow = 0, 0 // no rows are left, so the next call releases it
 			r.taken = append(r.taken, c)
 			return RowRun{Cursor: c, Hi: c.Rows, whole: true}, true, nil
@@ -272,6 +289,7 @@ func (r *Reader) activate(c *Cursor) error {
 	if err := r.decode(c); err != nil {
 		return err
 	}
+	r.merged = true
 	c.mapping = nil // a column mapping can be much larger than a narrow cursor
 	if c.tombstones != nil {
 		r.applyTombstones(c)

@@ -1,0 +1,95 @@
+package scan
+
+import (
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+)
+
+// This file holds the part of a Reader that only a Scanner uses. A query needs values but not their
+// versions, so it can take shortcuts through a block that overlaps no other block and no tombstone.
+
+// attach prepares r for a query on a snapshot. It reuses the buffers of the previous query.
+func (r *Reader) attach(in *Snapshot) {
+	r.setView(in.View)
+	r.unclipped = true
+	for _, source := range r.sources {
+		source.Attach(in.View)
+	}
+	sameID := func(id uint16, c catalog.Column) bool { return id == c.ID }
+	if r.schema == in.Schema && slices.EqualFunc(r.ids, in.Columns, sameID) {
+		return
+	}
+	cursors, rows := r.freeCursors, r.freeRows
+	r.SelectColumns(in.Schema, in.Columns)
+	r.freeCursors, r.freeRows = cursors, rows
+	for _, buffer := range rows {
+		buffer.Init(r.wanted)
+	}
+}
+
+// maxIdle is the number of buffers of each kind that a Reader keeps between queries.
+const maxIdle = 3
+
+// detach closes r and drops its references to the view.
+func (r *Reader) detach() {
+	r.releaseAll()
+	for _, source := range r.sources {
+		source.Detach()
+	}
+	r.view, r.sources = nil, trimIdle(r.sources)
+	r.freeCursors, r.freeRows = trimIdle(r.freeCursors), trimIdle(r.freeRows)
+	if cap(r.active)+cap(r.taken) > maxIdle { // their spare capacity still references cursors
+		r.active, r.taken = nil, nil
+	}
+}
+
+func trimIdle[T any](list []T) []T { return slices.Delete(list, min(maxIdle, len(list)), len(list)) }
+
+// summarize fills dst from the index entry and the directory of a block. It does not load the block
+// if no column is wanted. Otherwise the block must have several rows.
+func (r *Reader) summarize(c *Cursor, dst *Summary) error {
+	*dst = Summary{Rows: c.Rows, First: c.First, Last: c.Last, Columns: block.Resize(dst.Columns, len(r.wanted))}
+	if len(r.wanted) == 0 {
+		return nil
+	}
+	if err := r.load(c); err != nil {
+		return err
+	}
+	columns, err := r.dec.ParseDirectory(&c.Header, c.mapping.columns)
+	if err != nil {
+		return c.wrapError(err)
+	}
+	for j, blockColumn := range c.mapping.full.From {
+		out := &dst.Columns[j]
+		*out = ColumnSummary{Nulls: c.Rows}
+		if blockColumn < 0 {
+			continue
+		}
+		h := &columns[blockColumn]
+		out.Nulls, out.HasValues = h.Nulls, h.HasAggregates
+		if h.HasAggregates {
+			out.Min, out.Max, out.Sum, out.First, out.Last = h.Min, h.Max, h.Sum, h.First, h.Last
+		}
+	}
+	return nil
+}
+
+// decodeValues is like decodeRun, but leaves the versions unspecified, and clips a whole block to the
+// range that is being read. The run that it passes to take may be empty.
+func (r *Reader) decodeValues(run RowRun, take func(RowRun) error) error {
+	if !run.whole {
+		return r.decodeRun(run, take)
+	}
+	c := run.Cursor
+	if err := r.load(c); err != nil {
+		return err
+	}
+	r.acquireRows(c, len(c.mapping.narrow.From))
+	lo, hi, err := r.dec.DecodeRange(c.Values, &c.Versions, &c.Header, c.mapping.columns, c.mapping.narrow, r.span)
+	if err != nil {
+		return c.wrapError(err)
+	}
+	return r.decodeRun(RowRun{Cursor: c, Lo: lo, Hi: hi}, take)
+}
