@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"math"
 	"slices"
 	"time"
@@ -74,6 +75,16 @@ func (v *Vnode) Children(s *catalog.Stable) []*catalog.Table {
 	list := v.current.Load().Catalog().ChildrenOf(s)
 	slices.SortFunc(list, func(a, b *catalog.Table) int { return cmp.Compare(a.Name, b.Name) })
 	return list
+}
+
+// SelectChildren yields the children of s that may satisfy sel, in name order. The caller checks the tags.
+func (v *Vnode) SelectChildren(s *catalog.Stable, sel catalog.Selection) iter.Seq[*catalog.Table] {
+	return slices.Values(slices.DeleteFunc(v.Children(s), func(t *catalog.Table) bool { return t.Name < sel.From }))
+}
+
+// TablesFrom yields the plain and child tables in name order, starting at name.
+func (v *Vnode) TablesFrom(name string) iter.Seq[*catalog.Table] {
+	return slices.Values(slices.DeleteFunc(v.Tables(), func(t *catalog.Table) bool { return t.Name < name }))
 }
 
 // Stables returns all super tables, sorted by name.
