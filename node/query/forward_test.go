@@ -158,8 +158,7 @@ func TestForwardedQueryOutOfMemory(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer others.Release()
-	r := route.Request{Database: "d", Time: sql.TimeContext{Zone: time.UTC}, Text: "SELECT ts, v, s FROM st"}
-	answer, err := e.Handlers()[route.MethodPart](t.Context(), id.UUID{}, s.group, r.Encode())
+	answer, err := e.Handlers()[route.MethodPage](t.Context(), id.UUID{}, s.group, encodedPageRequest(t, "SELECT ts, v, s FROM d.st", nil))
 	if !isNoMemory(err) {
 		t.Errorf("got a response of %d bytes, %v, want an out-of-memory error", len(answer), err)
 	}

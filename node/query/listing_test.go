@@ -8,6 +8,9 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/query/exec"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/node/query/plan"
 )
 
 func TestCatalogQueries(t *testing.T) {
@@ -32,7 +35,7 @@ func TestCatalogQueries(t *testing.T) {
 		SELECT table_name FROM information_schema.ins_tags WHERE tag_value IS NULL => empty
 		SELECT name FROM information_schema.ins_users WHERE super = 1 => root
 		SELECT * FROM information_schema.ins_tables WHERE nosuch = 1 => 0x2602
-		SELECT COUNT(*) FROM information_schema.ins_tables GROUP BY type => 0x0100`)
+		SELECT COUNT(*) FROM information_schema.ins_tables GROUP BY type => 3, 1`)
 }
 
 func TestShowCreateRoundTrip(t *testing.T) {
@@ -73,7 +76,7 @@ func TestCatalogFiltersByRights(t *testing.T) {
 func TestCatalogPaging(t *testing.T) {
 	l := newSampleLeader(t)
 	l.mustRun(t, "CREATE STABLE wide (ts TIMESTAMP, v INT) TAGS (note VARCHAR(16000))")
-	const tables = 3 * pageBytes / 16000
+	const tables = 3 * exec.PageBytes / 16000
 	for i := range tables {
 		l.mustRun(t, fmt.Sprintf("CREATE TABLE c%d USING wide TAGS ('%s')", i, strings.Repeat("x", 16000)))
 	}
@@ -106,12 +109,12 @@ func TestJSONTagKeys(t *testing.T) {
 
 func TestSortKeyReusesItsItem(t *testing.T) {
 	allocations := func(keys int) float64 {
-		q, err := sql.Parse("SELECT 1 IN (1" + strings.Repeat(",1", 1000) + ") FROM information_schema.ins_users ORDER BY 1" + strings.Repeat(",1", keys-1))
+		q, err := sql.Parse("SELECT 1 IN (1" + strings.Repeat(",1", 1000) + ") ORDER BY 1" + strings.Repeat(",1", keys-1))
 		if err != nil {
 			t.Fatal(err)
 		}
 		return testing.AllocsPerRun(1, func() {
-			if err := (&listing{planner: &planner{}, query: q.(*sql.Select)}).plan(nil); err != nil {
+			if _, err := plan.Build(q.(*sql.Select), &expr.Env{}, nil); err != nil {
 				t.Fatal(err)
 			}
 		})

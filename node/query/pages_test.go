@@ -66,7 +66,7 @@ func (s *pairHost) Forward(ctx context.Context, g id.Group, method string, body 
 
 // newHostPair creates two hosts with a super table st (v, s), and returns the first and its engine.
 // Each host has one child table with the given number of rows, a millisecond apart.
-func newHostPair(t *testing.T, memory int64, rows int) (*pairHost, *Engine) {
+func newHostPair(t testing.TB, memory int64, rows int) (*pairHost, *Engine) {
 	t.Helper()
 	view := &meta.View{Databases: []meta.Database{{Name: "d", Groups: []id.Group{2, 3}, Ready: true}},
 		Users: []meta.User{{Name: "root", Super: true}}}
@@ -105,7 +105,7 @@ func newHostPair(t *testing.T, memory int64, rows int) (*pairHost, *Engine) {
 var start = time.Now().Add(-time.Hour).UnixMilli()
 
 // queryAll returns all rows of a statement as lines, and the number of pages.
-func queryAll(t *testing.T, e *Engine, statement string) (lines []string, pages int, err error) {
+func queryAll(t testing.TB, e *Engine, statement string) (lines []string, pages int, err error) {
 	t.Helper()
 	r, err := e.Run(t.Context(), access.Session{User: "root", Database: "d", Zone: time.UTC}, []byte(statement))
 	if err != nil {
@@ -128,7 +128,7 @@ func queryAll(t *testing.T, e *Engine, statement string) (lines []string, pages 
 	}
 }
 
-func run(t *testing.T, e *Engine, statement string) []string {
+func run(t testing.TB, e *Engine, statement string) []string {
 	t.Helper()
 	lines, _, err := queryAll(t, e, statement)
 	if err != nil {
@@ -223,7 +223,7 @@ func checkSorted(t *testing.T, e *Engine) {
 }
 
 func checkAggregated(t *testing.T, e *Engine) {
-	// At about 160 bytes per window, the result does not fit into one response.
+	// The partial states take several pages.
 	got := run(t, e, "SELECT COUNT(*), MAX(v), MIN(s) FROM st INTERVAL(1a)")
 	if want := fmt.Sprintf("2 %d 'text 4'", (longRows-1)*7919%longRows); len(got) != longRows || got[0] != "2 0 'text 0'" || got[longRows-1] != want {
 		t.Errorf("got %d windows, the last %s", len(got), got[len(got)-1])

@@ -143,8 +143,7 @@ func TestLaterPagesComeFromTheOldVgroup(t *testing.T) {
 	h, run, supersede := beforeSwitch(t)
 	run("INSERT INTO t VALUES (NOW, 1)")
 	supersede()
-	next := &route.Request{Group: 2, Database: "d", Text: "SELECT a FROM st", Time: sql.TimeContext{Zone: time.UTC}, After: &route.ScanPosition{}}
-	if p, err := h.engine.runForwardedPart(t.Context(), next); err != nil || p.Rows != 1 {
+	if p, err := h.engine.handlePage(t.Context(), 2, encodedPageRequest(t, "SELECT a FROM d.st", &route.Position{})); err != nil || p.Rows != 1 {
 		t.Errorf("got %+v, %v, want a row", p, err)
 	}
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/test/golden"
-	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/op"
 )
 
@@ -23,14 +22,14 @@ func samplePart() *Part {
 	t.AddRow(sql.Value{Type: sql.TypeTimestamp, Int: 2}, sql.Value{}, sql.Value{})
 	return &Part{
 		Super: true, Affected: 7, Precision: sql.Microsecond, Columns: t.Columns, Rows: t.Rows,
-		SortKeys: 1, More: &ScanPosition{Table: "t", Time: 2, Returned: 2}, SplitAt: new(int64),
+		More: &ScanPosition{Time: 2},
 	}
 }
 
 func sampleRequest() *Request {
 	return &Request{ID: op.StatementID{Boot: 1, Seq: 2}, Database: "d", Time: sql.TimeContext{Now: time.Unix(5, 6), Zone: time.UTC}, Text: "SELECT 1",
 		Grace: meta.Grace{Dropped: 7, Until: 8},
-		After: &ScanPosition{Table: "t", Time: -1, Returned: 9}, Slice: Slice{span: block.Range{From: 1, To: 2}, Depth: 3, hashSuffix: 5}}
+		After: &ScanPosition{Time: -1}}
 }
 
 // FuzzPart checks that every value of a decoded part can be read, and that the part's encoding
@@ -84,9 +83,9 @@ func TestDecodePartChecksLengths(t *testing.T) {
 	}
 }
 
-// Only aggregates can be halved. Any other part that exceeds one message, such as that of
+// A part that exceeds one message, such as that of
 // SHOW TABLES, must be an error, and neither a panic nor an empty result.
-func TestOversizedNonAggregatePart(t *testing.T) {
+func TestOversizedPart(t *testing.T) {
 	for _, first := range []sql.Value{{Type: sql.TypeVarchar, Text: "name"}, {Type: sql.TypeBigInt, Int: 1}} {
 		p := NewPart(sql.Column{Name: "a", Type: first.Type, Length: 8}, sql.Column{Name: "b", Type: sql.TypeVarchar, Length: 1 << 20})
 		for range 1 + MaxResponseBytes>>20 {
@@ -107,4 +106,44 @@ func TestWireFormatCompatibility(t *testing.T) {
 	if p, err := DecodePart(golden.CheckFormat(t, "part.golden", samplePart().Encode())); err != nil || p.Rows != 2 || p.Affected != 7 {
 		t.Errorf("part decoded as %+v, %v", p, err)
 	}
+}
+
+var samplePosition = Position{Key: "k", Table: "t", Time: -1, Span: 2}
+
+func samplePage() *Page {
+	return &Page{Columns: samplePart().Columns, Rows: 2, Next: &samplePosition, RowsRead: 3}
+}
+
+func samplePageRequest() *PageRequest {
+	fragment := &sql.Select{Items: []sql.Item{{Expr: &sql.Ref{Name: "v"}}}, From: &sql.Source{Table: sql.TableName{Database: "d", Name: "t"}}}
+	return &PageRequest{Fragment: fragment, Time: sampleRequest().Time, User: "u", Database: "d", Schema: 1, After: &samplePosition, Bytes: 2, Duration: 3, Slice: 4, Slices: 5}
+}
+
+func TestPageFormat(t *testing.T) {
+	b := golden.CheckFormat(t, "page_request.golden", samplePageRequest().Encode())
+	if r, err := DecodePageRequest(b); err != nil || !bytes.Equal(r.Encode(), b) {
+		t.Errorf("request decoded as %+v, %v", r, err)
+	}
+	b = golden.CheckFormat(t, "page.golden", samplePage().Encode())
+	if p, err := DecodePage(b); err != nil || !bytes.Equal(p.Encode(), b) {
+		t.Errorf("page decoded as %+v, %v", p, err)
+	}
+}
+
+// FuzzPage checks that a decoded page or page request can be encoded and decoded again.
+func FuzzPage(f *testing.F) {
+	f.Add(samplePage().Encode())
+	f.Add(samplePageRequest().Encode())
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if p, err := DecodePage(b); err == nil {
+			if _, err := DecodePage(p.Encode()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if r, err := DecodePageRequest(b); err == nil {
+			if _, err := DecodePageRequest(r.Encode()); err != nil {
+				t.Fatal(err)
+			}
+		}
+	})
 }

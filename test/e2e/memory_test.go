@@ -3,6 +3,7 @@ package e2e
 import (
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -84,9 +85,8 @@ func TestStatementsShareMemory(t *testing.T) {
 		if i%2 == 1 {
 			statement += " ORDER BY n, s"
 		}
-		count, err := countResultRows(t, c, statement)
-		var clientErr *client.Error
-		if i%2 == 1 && errors.As(err, &clientErr) && strings.Contains(clientErr.Text, "statementMemory") {
+		count, err := countResultRows(h, statement)
+		if i%2 == 1 && err != nil && strings.Contains(err.Error(), "statementMemory") {
 			refused.Add(1)
 			return nil
 		}
@@ -95,7 +95,7 @@ func TestStatementsShareMemory(t *testing.T) {
 		}
 		return err
 	})
-	if n, err := countResultRows(t, c, "SELECT * FROM d.wide ORDER BY ts DESC LIMIT 2000"); err != nil || n != 2000 {
+	if n, err := countResultRows(h, "SELECT * FROM d.wide ORDER BY ts DESC LIMIT 2000"); err != nil || n != 2000 {
 		t.Errorf("%d wide rows: %v", n, err)
 	}
 	close(stop)
@@ -120,16 +120,16 @@ func runConcurrently(t *testing.T, count int, do func(i int) error) {
 	all.Wait()
 }
 
-// countResultRows returns the number of rows in the result of a statement.
-func countResultRows(t *testing.T, c *client.Client, statement string) (count int, err error) {
-	t.Helper()
-	s, err := c.Stream(t.Context(), statement)
+// countResultRows returns the number of rows in the result of a statement. It reads the response
+// without decoding it, because a host that is short of memory may abort a result whose client is slow.
+func countResultRows(h *process, statement string) (int, error) {
+	_, body, err := httpRequest(h, http.MethodPost, "/rest/sql", "root", "taosdata", statement)
 	if err != nil {
 		return 0, err
 	}
-	defer s.Close()
-	for s.Next() {
-		count++
+	_, data, ok := strings.Cut(body, `"data":[`)
+	if !ok {
+		return 0, errors.New(body)
 	}
-	return count, s.Err()
+	return strings.Count(data, "["), nil
 }

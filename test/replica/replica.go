@@ -36,7 +36,7 @@ func (s *Single) Propose(_ context.Context, _ id.Group, data []byte) (any, error
 func (s *Single) Read(context.Context, id.Group) error { return nil }
 
 // Open returns the leader of the group g. The test's cleanup closes it.
-func Open(t *testing.T, g id.Group) *Single {
+func Open(t testing.TB, g id.Group) *Single {
 	t.Helper()
 	s := &Single{}
 	var err error

@@ -1,4 +1,4 @@
-package query
+package exec
 
 import (
 	"testing"
@@ -18,12 +18,17 @@ func windowsIn(t *testing.T, zone, interval string) func(int64) (int64, int64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	k := &planner{expr.Compiler{Time: sql.TimeContext{Zone: location}}}
-	window, err := k.windows(parsed.(*sql.Select).Window)
+	grid, err := NewGrid(parsed.(*sql.Select).Window, &expr.Env{Time: sql.TimeContext{Zone: location}}, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return window
+	return func(ts int64) (start, end int64) {
+		p, err := grid.paneOf(ts)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return p.start, p.end
+	}
 }
 
 // Windows must cover time without gaps or overlaps, whatever the clocks do. Apia skipped
@@ -63,6 +68,34 @@ func TestDayStartsWhenClocksSkipMidnight(t *testing.T) {
 		today, _ := sql.TimeContext{Now: noon, Zone: zone}.Time(&sql.Call{Name: "today"}, sql.Millisecond)
 		if ms := want.UnixMilli(); start != ms || day != ms || today != ms {
 			t.Errorf("%+v: window %d, date %d, TODAY() %d; want %d", c, start, day, today, ms)
+		}
+	}
+}
+
+func TestWindows(t *testing.T) {
+	berlin, err := time.LoadLocation("Europe/Berlin")
+	if err != nil {
+		t.Fatal(err)
+	}
+	at := func(s string) int64 {
+		ts, err := sql.ParseTime(s, berlin, sql.Millisecond)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return ts
+	}
+	for _, c := range []struct{ interval, time, start, end string }{
+		{"10s", "2024-05-01 08:00:17", "2024-05-01 08:00:10", "2024-05-01 08:00:20"},
+		{"1m, 5s", "2024-05-01 08:00:03", "2024-05-01 07:59:05", "2024-05-01 08:00:05"},
+		{"1d", "2024-05-01 08:00:17", "2024-05-01", "2024-05-02"},
+		{"1d", "2024-03-31 12:00:00", "2024-03-31", "2024-04-01"}, // a day of 23 hours
+		{"1n", "2024-02-29 23:59:59", "2024-02-01", "2024-03-01"},
+		{"1y", "2024-02-29 23:59:59", "2024-01-01", "2025-01-01"},
+		{"1s", "1969-12-31 23:59:59.5", "1969-12-31 23:59:59", "1970-01-01 00:00:00"},
+	} {
+		if start, end := windowsIn(t, "Europe/Berlin", c.interval)(at(c.time)); start != at(c.start) || end != at(c.end) {
+			t.Errorf("%s of %s: got %s to %s, want %s to %s", c.interval, c.time,
+				time.UnixMilli(start).In(berlin), time.UnixMilli(end).In(berlin), c.start, c.end)
 		}
 	}
 }

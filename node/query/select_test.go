@@ -1,0 +1,298 @@
+package query
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/query/exec"
+	"github.com/tarbitrator/tarbitrator/node/route"
+)
+
+func encodedPageRequest(t *testing.T, fragment string, after *route.Position) []byte {
+	t.Helper()
+	q, err := sql.ParseFragment(fragment)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return (&route.PageRequest{Fragment: q, Time: sql.TimeContext{Zone: time.UTC}, After: after, Bytes: route.MaxPageBytes, Duration: time.Hour}).Encode()
+}
+
+// fillRandomly adds tables to st whose timestamps collide and have long gaps.
+func fillRandomly(t testing.TB, e *Engine, random *rand.Rand, tables, maxRows int) {
+	for table := range tables {
+		statement, ts := fmt.Sprintf("INSERT INTO r%d USING st TAGS (%d) VALUES ", table, table%3), start
+		for range 1 + random.IntN(maxRows) {
+			if ts += 1 + random.Int64N(3); random.IntN(50) == 0 {
+				ts += 10_000
+			}
+			v := []string{"NULL", fmt.Sprint(random.IntN(20))}[min(1, random.IntN(4))]
+			statement += fmt.Sprintf("(%d, %s, 's%d')", ts, v, random.IntN(4))
+		}
+		run(t, e, statement)
+	}
+}
+
+// pagedQueries use each way in which a leaf can read tables.
+var pagedQueries = []string{
+	"SELECT tbname, * FROM st",
+	"SELECT tbname, ts FROM st WHERE v > 15 LIMIT 50 OFFSET 20",
+	"SELECT tbname, ts, v FROM st ORDER BY ts",
+	"SELECT tbname, ts, v FROM st WHERE v = 3 ORDER BY ts DESC",
+	"SELECT tbname, ts FROM st ORDER BY ts DESC LIMIT 70",
+	"SELECT DISTINCT ts FROM st ORDER BY ts LIMIT 40",
+	"SELECT tbname, ts FROM st ORDER BY site, ts DESC",
+	"SELECT tbname, ts FROM st ORDER BY tbname, ts DESC LIMIT 300",
+	"SELECT tbname, ts FROM st PARTITION BY site SLIMIT 2 SOFFSET 1 LIMIT 30 OFFSET 2",
+	"SELECT tbname, ts FROM st PARTITION BY tbname LIMIT 9",
+	"SELECT tbname, ts FROM st ORDER BY v DESC NULLS FIRST, ts, tbname LIMIT 25",
+	"SELECT DISTINCT s, v FROM st ORDER BY 1, 2",
+	"SELECT TAGS * FROM st ORDER BY tbname DESC LIMIT 4",
+	"SELECT tbname, ts, DIFF(v), CSUM(v) FROM st PARTITION BY tbname",
+	"SELECT s, COUNT(*), SUM(v), MAX(v) FROM st GROUP BY s",
+	"SELECT tbname, LAST(v), LAST(s), LAST_ROW(v) FROM st GROUP BY tbname",
+	"SELECT tbname, ts, FIRST(v) FROM st WHERE s = 's1' GROUP BY tbname",
+	"SELECT _wstart, COUNT(*), SUM(v) FROM st INTERVAL(20a) LIMIT 6",
+	"SELECT _wstart, site, COUNT(*) FROM st PARTITION BY site INTERVAL(20a) ORDER BY _wstart DESC, site LIMIT 6",
+	"SELECT _wstart, COUNT(v) FROM st PARTITION BY site INTERVAL(50a) SLIDING(20a)",
+	"SELECT _wstart, _wend, COUNT(*) FROM st PARTITION BY site SESSION(ts, 2a)",
+	"SELECT COUNT(*), COUNT(b.v) FROM st a FULL JOIN st b ON a.ts = b.ts AND a.site = b.site AND a.v < b.v",
+	"SELECT table_name, tag_value FROM information_schema.ins_tags",
+}
+
+// A page may end after any row, because of its size or its duration, without changing the result.
+func TestResultDoesNotDependOnPages(t *testing.T) {
+	seed := rand.Uint64()
+	_, e := newHostPair(t, 0, 0)
+	fillRandomly(t, e, rand.New(rand.NewPCG(seed, 0)), 14, 300)
+	whole := e.config
+	for _, statement := range pagedQueries {
+		e.config.PageBytes, e.config.PageDuration = whole.PageBytes, whole.PageDuration
+		want := run(t, e, statement)
+		for _, c := range []Config{{PageBytes: 100, PageDuration: time.Hour}, {PageBytes: 3000, PageDuration: time.Hour}, {PageBytes: whole.PageBytes, PageDuration: 1}} {
+			e.config.PageBytes, e.config.PageDuration = c.PageBytes, c.PageDuration
+			if got := run(t, e, statement); !slices.Equal(got, want) {
+				t.Errorf("seed %d, pages of %d bytes or %s: %s: got %d rows, which differ from the %d of whole pages", seed, c.PageBytes, c.PageDuration, statement, len(got), len(want))
+			}
+		}
+	}
+}
+
+// The number of rows that a query reads follows its answer.
+func TestRowsRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { // with fake time, no page ends early
+		_, e := newHostPair(t, 0, 40_000)
+		for statement, most := range map[string]int{
+			"SELECT tbname, LAST_ROW(*) FROM st GROUP BY tbname":                    2,
+			"SELECT FIRST(v) FROM st":                                               2,
+			"SELECT COUNT(*), AVG(v), MAX(v) FROM st":                               0,
+			"SELECT v FROM st WHERE v < 0":                                          0,
+			"SELECT v FROM st WHERE site = 7":                                       0,
+			"SELECT * FROM st ORDER BY ts DESC LIMIT 10":                            20,
+			"SELECT MAX(v) FROM st INTERVAL(10a) LIMIT 5":                           200,
+			"SELECT MAX(v) FROM st INTERVAL(10a) ORDER BY _wstart DESC LIMIT 5":     200,
+			fmt.Sprint("SELECT b.v FROM st a, st b WHERE a.ts = b.ts AND a.ts = ", start): 2,
+		} {
+			plan := strings.Join(run(t, e, "EXPLAIN ANALYZE "+statement), "\n")
+			scans := regexp.MustCompile(`rows_read=(\d+)`).FindAllStringSubmatch(plan, -1)
+			if len(scans) == 0 || slices.ContainsFunc(scans, func(m []string) bool { n, _ := strconv.Atoi(m[1]); return n > most }) {
+				t.Errorf("%s: want at most %d rows read:\n%s", statement, most, plan)
+			}
+		}
+	})
+}
+
+func TestQueryErrorsAndEdges(t *testing.T) {
+	newSampleLeader(t).script(t, `
+		SELECT v, COUNT(*) FROM st GROUP BY site => 0x260C
+		SELECT v, MAX(line), MIN(line) FROM st => 0x260C
+		SELECT _wstart, MAX(v) FROM st GROUP BY site => 0x2658
+		SELECT foo(site), MAX(v) FROM st GROUP BY site => 0x0374
+		SELECT DIFF(v), MAX(v) FROM t => 0x2608
+		SELECT TOP(v, 2), MAX(v) FROM t => 0x2608
+		SELECT DIFF(v) FROM st => 0x2805
+		SELECT v FROM t, w WHERE t.ts = w.ts => 0x2604
+		SELECT 1 FROM t, t => 0x2604
+		SELECT 1 FROM t, w => 0x0100
+		SELECT v FROM t ORDER BY 2 => 0x0118
+		SELECT COUNT(*) FROM t INTERVAL(1h) SLIDING(1s) => 0x0224
+		SELECT COUNT(*) FROM t WHERE ts > 0 AND ts < NOW INTERVAL(1s) FILL(NULL) => 0x263B
+		SELECT COUNT(*) FROM (SELECT CAST(9223372036854775807 AS TIMESTAMP)) INTERVAL(1s) => 0x0224
+		SELECT SUM(CAST(9223372036854775807 AS BIGINT)) FROM st WHERE v IN (3, 5) => 0x0224
+		SELECT CURRENT_USER(), COUNT(NULL) FROM t WHERE USER() = 'root' => root 0
+		SELECT v, COUNT(*) FROM t GROUP BY v, line + 1 => 3 1, 4 1
+		SELECT site, MAX(v) FROM st GROUP BY tbname => quay 4, mill 6
+		SELECT * FROM (SELECT v, line v FROM t) => 3 1, 4 1
+		SELECT DIFF(x) FROM (SELECT v x FROM w) => 1
+		SELECT t.v, w.v IS NULL FROM t LEFT JOIN w ON t.ts = w.ts AND t.v = 4 => 3 1, 4 0
+		SELECT w.v FROM t RIGHT JOIN w ON t.ts = w.ts AND t.v = 4 WHERE t.v IS NULL => 5
+		SELECT 1 UNION SELECT 1 UNION ALL SELECT 1 => 1, 1`)
+}
+
+func TestErrorsPointAndSuggest(t *testing.T) {
+	l := newSampleLeader(t)
+	for statement, want := range map[string]string{
+		"SELECT v,\n  nite FROM tank": "did you mean note? (line 2, column 3)",
+		"SELECT stdev(v) FROM tank":  "did you mean stddev",
+		"SELECT v FROM tonk":         "did you mean tank?",
+	} {
+		if _, err := l.run(statement); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", statement, err, want)
+		}
+	}
+}
+
+func TestPlanSizeIsLimited(t *testing.T) {
+	l := newSampleLeader(t)
+	for statement, want := range map[string]string{
+		strings.Repeat("SELECT * FROM (", 100) + "SELECT 1" + strings.Repeat(",1", 1000) + strings.Repeat(")", 100): "columns in all",
+		"SELECT v" + strings.Repeat("+v", 1000) + " a FROM t ORDER BY a" + strings.Repeat("+a", 1000):              "aliases",
+		"SELECT x" + strings.Repeat(",x", 100) + " FROM (SELECT REPEAT('a', 60000) x)":                              "a row of the result",
+	} {
+		if _, err := l.run(statement); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%.40s: got %.200v, want %q", statement, err, want)
+		}
+	}
+}
+
+func TestInsertSelect(t *testing.T) {
+	newSampleLeader(t).script(t, `
+		CREATE TABLE copy (ts TIMESTAMP, v TINYINT, note VARCHAR(2)) => 0
+		INSERT INTO copy SELECT * FROM tank => 2
+		INSERT INTO copy (ts, v, note) SELECT ts + 1s, v * 2, v FROM t => 2
+		SELECT v, note FROM copy => 1 a, 6 3, 2 b, 8 4
+		INSERT INTO copy SELECT * FROM tank WHERE v > 5 => 0
+		INSERT INTO copy SELECT * FROM t => 0x263F
+		INSERT INTO copy (ts, x) SELECT * FROM t => 0x2602
+		INSERT INTO copy (ts, v) SELECT ts, v * 1000 FROM t => 0x0224
+		INSERT INTO copy (ts, note) SELECT ts, site FROM t => 0x2653
+		INSERT INTO st SELECT * FROM t => 0x0100
+		SELECT SUM(v) FROM copy => 17`)
+}
+
+// A statement must not read the rows that it has written.
+func TestInsertSelectFromItsTarget(t *testing.T) {
+	const rows = 150_000
+	_, e := newHostPair(t, 0, rows)
+	run(t, e, "INSERT INTO cc SELECT ts + 10m, v, s FROM st WHERE tbname = 'cc' AND ts < NOW")
+	if got := run(t, e, "SELECT COUNT(*) FROM cc"); got[0] != fmt.Sprint(2*rows) {
+		t.Errorf("got %s rows, want %d", got, 2*rows)
+	}
+}
+
+func TestEveryTableOfAQueryNeedsARight(t *testing.T) {
+	l := newSampleLeader(t)
+	l.view.Users = append(l.view.Users, meta.User{Name: "user", Grants: []meta.Grant{{Database: "d", Table: "tank", Read: true, Write: true}}})
+	for _, statement := range []string{
+		"SELECT * FROM (SELECT * FROM t)", "SELECT v FROM tank UNION SELECT v FROM t", "SELECT 1 FROM tank JOIN t ON tank.ts = t.ts",
+		"EXPLAIN SELECT * FROM t", "INSERT INTO tank (ts, v) SELECT * FROM t", "INSERT INTO t SELECT ts, v FROM tank",
+		"SELECT * FROM (SELECT * FROM information_schema.ins_dnodes)",
+	} {
+		if _, err := l.engine.Run(t.Context(), access.Session{User: "user", Database: "d"}, []byte(statement)); err == nil || !strings.Contains(err.Error(), "ermission") {
+			t.Errorf("%s: got %v, want a refusal", statement, err)
+		}
+	}
+}
+
+// slowCluster takes a second for each request to the other host.
+type slowCluster struct{ *pairHost }
+
+func (c slowCluster) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
+	select {
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	case <-time.After(time.Second):
+		return c.pairHost.Forward(ctx, g, method, body)
+	}
+}
+
+func TestLongQueryControl(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const statement = "SELECT PERCENTILE(v, 50) FROM st" // ten or more pages from the other host
+		s, _ := newHostPair(t, 0, 40_000)
+		s.view.Users = append([]meta.User{{Name: "nobody"}}, s.view.Users...)
+		var log strings.Builder
+		e := New(Config{Boot: 9, MaxWait: 3 * time.Second, SlowQuery: 5 * time.Second, PageBytes: 1}, slowCluster{s}, slog.New(slog.NewTextHandler(&log, nil)))
+		if run(t, e, statement); !strings.Contains(log.String(), `msg="slow query" user=root`) {
+			t.Errorf("a query that outlasted MaxWait was not logged: %s", &log)
+		}
+
+		failed := make(chan error)
+		runInBackground := func() { _, _, err := queryAll(t, e, statement); failed <- err }
+		go runInBackground()
+		synctest.Wait()
+		killID, _, _ := strings.Cut(run(t, e, "SHOW QUERIES")[0], " ")
+		other := access.Session{User: "nobody"}
+		if r, err := e.Run(t.Context(), other, []byte("SHOW QUERIES")); err != nil || r.Rows != 0 {
+			t.Errorf("another account sees %+v, %v", r, err)
+		}
+		if _, err := e.Run(t.Context(), other, []byte("KILL QUERY "+killID)); err == nil {
+			t.Error("another account killed the query")
+		}
+		run(t, e, "KILL QUERY "+killID)
+		if err := <-failed; err == nil || outcome.Coded(err).Code != codeKilled {
+			t.Errorf("after KILL QUERY: got %v", err)
+		}
+
+		e.config.Timeout = 4 * time.Second
+		go runInBackground()
+		if err := <-failed; err == nil || outcome.Coded(err).Code != codeTimeout {
+			t.Errorf("after the timeout: got %v", err)
+		}
+		if left := run(t, e, "SHOW QUERIES"); len(left) > 0 {
+			t.Errorf("still running: %s", left)
+		}
+	})
+}
+
+// FuzzQuery plans and runs any query on two hosts. It must not panic, its fragments must compile on
+// the other host, and every column must have a value for each row.
+func FuzzQuery(f *testing.F) {
+	for _, statement := range pagedQueries {
+		f.Add(statement)
+	}
+	f.Add("SELECT _irowts, INTERP(v, 1) FROM st PARTITION BY tbname RANGE(NOW - 1h, NOW) EVERY(20m) FILL(LINEAR)")
+	f.Add("SELECT _wstart, MAX(v) + 1, s FROM st WHERE ts BETWEEN NOW - 2h AND NOW INTERVAL(1h, AUTO) FILL(VALUE, 0) HAVING MAX(v) > 0")
+	f.Add("SELECT TOP(v, 2), s FROM (SELECT * FROM r0 UNION ALL SELECT * FROM r1) STATE_WINDOW(CASE WHEN v > 3 THEN 1 END)")
+	f.Add("SELECT TWA(v), MODE(s) FROM r0 EVENT_WINDOW START WITH v END WITH s MATCH '1$'")
+	f.Add("EXPLAIN ANALYZE SELECT STDDEV(ABS(v)), CONCAT(LAST(s), 'x') FROM r1 COUNT_WINDOW(3, 2)")
+	_, e := newHostPair(f, 0, 0)
+	fillRandomly(f, e, rand.New(rand.NewPCG(1, 2)), 4, 20)
+	e.config.Timeout = time.Second
+	f.Fuzz(func(t *testing.T, statement string) {
+		parsed, err := sql.Parse(statement)
+		if _, writes := parsed.(*sql.InsertSelect); err != nil || writes || selectOf(parsed) == nil {
+			return
+		}
+		if slices.ContainsFunc(selectOf(parsed).Tables(), func(n sql.TableName) bool { return clusterTables[n.Name] != 0 }) {
+			return // these hosts have no mnode
+		}
+		r, err := e.Run(t.Context(), access.Session{User: "root", Database: "d"}, []byte(statement))
+		if err != nil {
+			if code := outcome.Coded(err).Code; code == 0x03D3 || code == uint16(sql.CodeSyntax) || errors.Is(err, exec.ErrAltered) {
+				t.Fatalf("the hosts disagree about a fragment: %v", err)
+			}
+			return
+		}
+		defer r.Close()
+		for i := range r.Columns {
+			if r.Columns[i].Len() != r.Rows {
+				t.Fatalf("column %d has %d values for %d rows", i, r.Columns[i].Len(), r.Rows)
+			}
+		}
+	})
+}
