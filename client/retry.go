@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -48,7 +49,7 @@ func (s *retryState) attemptTimeout() time.Duration {
 	if s.hosts == 1 || s.hostSlow {
 		return 0
 	}
-	if first := firstWord(s.statement); first != "INSERT" && !slices.Contains(readOnlyKeywords, first) {
+	if first := firstWord(s.statement); first != "INSERT" && !slices.Contains(readOnlyKeywords, first) || isInsertSelect(s.statement) {
 		return 0 // the statement cannot be retried on another host
 	}
 	return max(s.config.TryTimeout, time.Since(s.began)/3)
@@ -213,7 +214,26 @@ var errUnsent = errors.New("not sent")
 
 // hasMultipleTables reports whether a statement may contain rows for several vgroups. If one vgroup
 // rejects its rows, the others may still have stored theirs.
-func hasMultipleTables(statement string) bool { return countWord(statement, "values") > 1 }
+func hasMultipleTables(statement string) bool {
+	return countWord(statement, "values") > 1 || countWord(insertHeader(statement), "tbname") > 0
+}
+
+// isInsertSelect reports whether a statement is INSERT ... SELECT.
+func isInsertSelect(statement string) bool { return countWord(insertHeader(statement), "select") > 0 }
+
+// valuesKeyword matches the start of the rows of an INSERT.
+var valuesKeyword = regexp.MustCompile(`(?i)\bvalues\s*\(`)
+
+// insertHeader returns the text of an INSERT before its first row, and "" for other statements.
+func insertHeader(statement string) string {
+	if firstWord(statement) != "INSERT" {
+		return ""
+	}
+	if at := valuesKeyword.FindStringIndex(statement); at != nil {
+		return statement[:at[0]]
+	}
+	return statement
+}
 
 // dialFailed reports whether err is a failure to establish a connection, including ErrTLS.
 func dialFailed(err error) bool {
@@ -223,10 +243,10 @@ func dialFailed(err error) bool {
 
 // Repeatable reports whether a statement is idempotent and therefore safe to retry. Read-only
 // statements are. An INSERT is too, because it overwrites its rows with the same values, unless it
-// contains the word NOW or TODAY.
+// contains the word NOW or TODAY. INSERT ... SELECT is not, because it may read the rows that it wrote.
 func Repeatable(statement string) bool {
 	first := firstWord(statement)
-	if first == "INSERT" {
+	if first == "INSERT" && !isInsertSelect(statement) {
 		return !slices.ContainsFunc(timeFunctions, func(word string) bool { return countWord(statement, word) > 0 })
 	}
 	return slices.Contains(readOnlyKeywords, first)

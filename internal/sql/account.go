@@ -46,6 +46,7 @@ func (p *parser) account(a *Account) {
 			}
 		}
 	}
+	p.unsupported("the user option ", []string{"host", "add host", "drop host", "is_import"})
 }
 
 // privilege parses {READ | WRITE | ALL | REPLICATE}, ... ON db.table {TO | FROM} user.
@@ -62,6 +63,7 @@ func (p *parser) privilege(preposition string) *Grant {
 		case p.accept("all"):
 			privileges |= All
 		default:
+			p.unsupported("the privilege ", []string{"alter", "subscribe"})
 			p.unexpected()
 		}
 		if !p.acceptSymbol(",") {
@@ -72,6 +74,9 @@ func (p *parser) privilege(preposition string) *Grant {
 	on := p.scope()
 	if privileges&Replication != 0 && on.Table != "" {
 		p.fail(errorf(CodeInvalid, "Invalid parameters: REPLICATE applies to whole databases: use ON %s", Scope{Database: on.Database}))
+	}
+	if p.is("with") {
+		p.fail(Unsupported("a privilege with a condition"))
 	}
 	p.expect(preposition)
 	return &Grant{Privilege: privileges, On: on, User: p.userName()}

@@ -146,9 +146,6 @@ func columnIndexes(table []Column, names []string) ([]int, error) {
 	seen := make(Bitmap, (len(table)+63)/64)
 	for k, name := range names {
 		i := find(name)
-		if i < 0 && name == "tbname" {
-			return nil, errorf(CodeNotSupported, "INSERT with tbname among the columns is not supported in this version: write INSERT INTO child USING st TAGS (...)")
-		}
 		if i < 0 {
 			return nil, errorf(CodeColumnName, "Invalid column name: %s", name)
 		}

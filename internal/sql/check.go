@@ -81,7 +81,7 @@ func (t Type) HoldsFloat(x float64) bool {
 func (c *Column) CheckText(text []byte) error {
 	length := len(text)
 	switch c.Type {
-	case TypeVarchar, TypeVarBinary:
+	case TypeVarchar, TypeVarBinary, TypeGeometry:
 	case TypeNChar:
 		if !utf8.Valid(text) {
 			return errorf(CodeValueType, "Invalid value type: not valid UTF-8 for %s", c.Declaration())

@@ -218,12 +218,16 @@ func coerceText(v constant, c *Column) (Value, error) {
 	case v.Type != TypeVarchar:
 		out.Text = v.SQL()
 	}
-	if rest, ok := strings.CutPrefix(out.Text, `\x`); ok && c.Type == TypeVarBinary {
+	if rest, ok := strings.CutPrefix(out.Text, `\x`); ok && c.Type.Binary() {
 		b, err := hex.DecodeString(rest)
 		if err != nil {
 			return out, mismatch(v, c)
 		}
 		out.Text = string(b)
+	} else if c.Type == TypeGeometry {
+		if out.Text, ok = wktToWKB(out.Text); !ok {
+			return out, mismatch(v, c)
+		}
 	}
 	err := c.CheckText([]byte(out.Text))
 	if codeOf(err) == CodeValueType && c.Type == TypeJSON {

@@ -64,6 +64,7 @@ func (p *parser) drop() Statement {
 	case p.accept("database"):
 		s := &DropDatabase{IfExists: p.accept("if", "exists")}
 		s.Name = p.ident(MaxDatabaseName)
+		p.unsupported("DROP DATABASE with ", []string{"force"})
 		return s
 	case p.accept("table"):
 		return p.dropTable(false)
@@ -275,6 +276,9 @@ func (e EndPoint) String() string {
 // createTable parses the rest of CREATE TABLE or CREATE STABLE.
 func (p *parser) createTable(stable bool) Statement {
 	ifNotExists := p.accept("if", "not", "exists")
+	if p.is("using") && !stable {
+		p.fail(Unsupported("CREATE TABLE without a table name (USING ... FILE)"))
+	}
 	name := p.tableName()
 	if !stable && p.is("using") {
 		return p.childTables(ChildTable{Table: name, IfNotExists: ifNotExists})
@@ -285,7 +289,9 @@ func (p *parser) createTable(stable bool) Statement {
 	} else if stable && p.err == nil {
 		p.unexpected()
 	}
-	if p.skipTableOptions(); p.err == nil {
+	p.skipTableOptions()
+	p.unsupported("the table option ", unsupportedTableOptions)
+	if p.err == nil {
 		p.check(CheckTable(s.Columns, s.Tags))
 	}
 	return s
@@ -295,7 +301,7 @@ func (p *parser) createTable(stable bool) Statement {
 func (p *parser) childTables(first ChildTable) Statement {
 	first.Using = p.using()
 	s := &CreateChildTables{Tables: []ChildTable{first}}
-	for p.err == nil && (p.tok.kind == word || p.tok.kind == quoted) {
+	for p.err == nil && p.tok.isName() {
 		t := ChildTable{IfNotExists: p.accept("if", "not", "exists")}
 		t.Table = p.tableName()
 		t.Using = p.using()
@@ -349,6 +355,7 @@ func (p *parser) column() Column {
 	if p.skipColumnOptions(); p.is("primary") {
 		p.fail(errorf(CodeNotSupported, "PRIMARY KEY is not supported in this version: the timestamp is the key"))
 	}
+	p.unsupported("", []string{"composite key"})
 	return c
 }
 
@@ -364,6 +371,8 @@ var typeNames = map[string]Type{
 func (p *parser) columnType(name string) Column {
 	c := Column{Name: name, Type: typeNames[fold(p.tok.text)]}
 	if p.tok.kind != word || c.Type == TypeNull {
+		p.unsupported("changing only the column option ", []string{"encode", "compress", "level"})
+		p.unsupported("the type ", []string{"mediumblob"})
 		p.unexpected()
 		return c
 	}
@@ -443,6 +452,9 @@ func CheckTable(columns, tags []Column) error {
 
 // dropTable parses the rest of DROP TABLE or DROP STABLE.
 func (p *parser) dropTable(stable bool) Statement {
+	if p.peek().isName() {
+		p.unsupported("DROP TABLE ", []string{"with"})
+	}
 	tables := commaList(p, func() DroppedTable {
 		return DroppedTable{IfExists: p.accept("if", "exists"), Table: p.tableName()}
 	})

@@ -98,15 +98,6 @@ func errorf(code Code, format string, args ...any) error {
 // nearBytes is the maximum number of bytes of a statement that an error quotes.
 const nearBytes = 100
 
-// syntaxError returns the error for a statement whose remaining text, rest, cannot be parsed. An
-// empty rest means that the statement is incomplete.
-func syntaxError(rest string) error {
-	if rest == "" {
-		return errorf(CodeIncomplete, "Incomplete SQL statement")
-	}
-	return errorf(CodeSyntax, "syntax error near \"%s\"", clip(rest))
-}
-
 // clip shortens s for an error message.
 func clip(s string) string { return Truncate(s, nearBytes) }
 

@@ -329,6 +329,8 @@ func (p *parser) arguments(c *Call) {
 	case p.isSymbol(")"):
 	case p.acceptModifier("distinct"):
 		p.fail(Unsupported("DISTINCT in a function"))
+	case c.Name == "cols":
+		p.fail(Unsupported("COLS"))
 	case c.Name == "position":
 		p.nest("expression")
 		needle := p.bitwise()

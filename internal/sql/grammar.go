@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// This file is the text of the SQL manual. The parser does not use it.
+// This file is the text of the SQL manual. The parser uses it only to suggest keywords.
 
 // Topic is one entry of the SQL manual. It describes a statement or a language element.
 type Topic struct {
@@ -68,13 +68,16 @@ var Grammar = []Topic{{
 }, {
 	Name: "INSERT",
 	Syntax: "{INSERT | IMPORT} INTO {[db.]table\n  [USING [db.]stable [(tag, ...)] TAGS (value, ...)]\n" +
-		"  [(column, ...)] VALUES (value, ...)...}...",
+		"  [(column, ...)] VALUES (value, ...)...}...\n" +
+		"INSERT INTO [db.]stable (tbname, {tag | column}, ...) VALUES (value, ...)...",
 	Text: "If a row with the same timestamp exists, the named columns are replaced, even by NULL; the others keep their values. " +
 		"A text column or tag stores an unquoted number as it is written. " +
-		"USING creates the table if it does not exist, and fails if the table exists and does not belong to that super table.",
+		"USING creates the table if it does not exist, and fails if the table exists and does not belong to that super table. " +
+		"With tbname among the columns, each row names its child table in a case-sensitive string. A missing table is created as by USING; an existing one keeps its tags.",
 	Examples: []string{
 		"INSERT INTO p1 VALUES ('2026-12-22T08:00:00Z', 1.5) (NOW, 1.75)",
 		"INSERT INTO p2 USING pumps TAGS ('south') (ts, flow) VALUES (NOW - 1m, 2)",
+		"INSERT INTO pumps (tbname, site, ts, flow) VALUES ('p2', 'south', NOW, 3)",
 	},
 }, {
 	Name:     "INSERT SELECT",
@@ -90,7 +93,7 @@ var Grammar = []Topic{{
   [ORDER BY expression [ASC | DESC] [NULLS {FIRST | LAST}], ...]
   [SLIMIT n [SOFFSET n]] [LIMIT n [OFFSET n]]`,
 	Text: "A query of a super table returns the rows of all its tables, with their tags and tbname as columns. SLIMIT counts partitions, LIMIT rows. " +
-		"TAGS returns one row for each table, including empty tables; SHOW TABLE TAGS FROM stable is SELECT TAGS * FROM stable. " +
+		"TAGS returns one row for each table, including empty tables; SHOW TABLE TAGS [tag, ...] FROM stable is the same as SELECT TAGS. " +
 		"A statement has at most 128 SELECTs and reads from at most 64 named tables. Hints are ignored.",
 	Examples: []string{
 		"SELECT * FROM p1 WHERE ts > NOW - 1h ORDER BY ts DESC LIMIT 10",
@@ -428,7 +431,7 @@ var typeTexts = map[Type]string{
 	TypeVarchar:   fmt.Sprint("a string of at most n bytes, n up to ", maxVarcharBytes),
 	TypeNChar:     fmt.Sprint("a string of at most n characters, n up to ", maxNCharChars),
 	TypeVarBinary: "at most n bytes",
-	TypeGeometry:  "only NULL in this version",
+	TypeGeometry:  "a 2D shape: WKT in, at most n bytes of WKB out",
 	TypeBlob:      "only NULL in this version",
 	TypeJSON:      "a JSON text; only as the single tag of a super table",
 	TypeDecimal:   "not in this version",

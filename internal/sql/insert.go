@@ -21,6 +21,7 @@ import (
 //	for insert.Next() {
 //		target := insert.Target()
 //		// find the columns of target.Table, or of target.Using.Table
+//		insert.SetTags(tags)
 //		rows, first, err := insert.Read(columns, timeCtx, precision, batches)
 //	}
 //	err := insert.Err()
@@ -30,10 +31,11 @@ import (
 type Insert struct {
 	p        parser
 	target   Target
-	tables   int         // number of targets found so far
-	unread   bool        // the values of target have not been read yet
-	header   tableHeader // the source text of target
-	literals []Literal   // reusable buffer for the tag values of target
+	tables   int          // number of table clauses found so far
+	unread   bool         // the values of target have not been read yet
+	header   tableHeader  // the source text of target
+	literals []Literal    // reusable buffer for the tag values of target
+	super    *superClause // nil unless the current clause has tbname among its columns
 }
 
 // Target is one table of an Insert.
@@ -63,12 +65,18 @@ func (s *Insert) Next() bool {
 	if p.err != nil {
 		return false
 	}
+	if s.super != nil && s.super.pending {
+		return s.nextChild()
+	}
 	if s.tables > 0 && (p.tok.kind == end || p.isSymbol(";")) {
 		p.finish()
 		return false
 	}
-	if s.tables++; s.tables == 1 || !s.reuseHeader() {
+	if s.tables++; s.tables == 1 || s.super != nil || !s.reuseHeader() {
 		s.parseHeader()
+		if s.super = p.superClause(&s.target); s.super != nil {
+			return s.nextChild()
+		}
 	}
 	s.unread = p.err == nil
 	return s.unread
@@ -83,13 +91,21 @@ func (s *Insert) Next() bool {
 // of the batches are undefined.
 func (s *Insert) Read(table []Column, tc TimeContext, p Precision, into *Batches) (rows *Rows, first int, err error) {
 	s.unread = false
+	if s.super != nil && len(s.super.tags) == 0 {
+		s.p.fail(errorf(CodeColumnName, "Invalid column name: tbname: %s is not a super table", s.super.using.Table))
+		return nil, 0, s.Err()
+	}
 	b, planErr := into.batchFor(table, s.target.Columns)
 	if planErr != nil {
 		s.p.fail(planErr)
 		return nil, 0, s.Err()
 	}
 	r := reader{p: &s.p, plan: b.plan, rows: &b.rows, first: b.rows.Len(), timeCtx: tc, precision: p}
-	r.parseGroups()
+	if s.super != nil {
+		s.super.readChild(r)
+	} else {
+		r.parseGroups()
+	}
 	return r.rows, r.first, s.Err()
 }
 
@@ -364,6 +380,7 @@ func (s *Insert) parseHeader() {
 		case p.is("using") && s.target.Using == nil:
 			u, tagValuesStart := p.usingAt()
 			s.target.Using, s.header.toTags, suffixStart = &u, p.src[suffixStart:tagValuesStart], p.last
+			p.skipTableOptions()
 		default:
 			p.unsupported("INSERT ... ", []string{"file"})
 			p.unsupported("INSERT with USING or several tables and ", []string{"select"})

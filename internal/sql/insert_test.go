@@ -30,6 +30,8 @@ var everyType = []Column{
 	{Name: "t2", Type: TypeTimestamp, Length: 8},
 }
 
+var testTags = []Column{{Name: "site", Type: TypeVarchar, Length: 8}, {Name: "line", Type: TypeInt, Length: 4}}
+
 var testTimeContext = TimeContext{
 	Now:  time.Date(2024, 5, 1, 8, 30, 0, 123456789, time.UTC),
 	Zone: time.FixedZone("", 2*3600),
@@ -44,6 +46,7 @@ func readAll(statement string) (targets []string, batches []*Rows, err error) {
 		return nil, nil, err
 	}
 	for insert.Next() {
+		insert.SetTags(testTags)
 		rows, _, err := insert.Read(everyType, testTimeContext, Millisecond, &Batches{})
 		if err != nil {
 			return nil, nil, err
@@ -252,24 +255,31 @@ func TestInsertForms(t *testing.T) {
 		{"comments", "INSERT /* a */ INTO t -- b\n (ts) VALUES /* c */ (1) /* d */ (2) -- e", "t(ts) 2"},
 		{"nothing", "INSERT INTO", "Incomplete SQL statement"},
 		{"no values", "INSERT INTO t VALUES", "Incomplete SQL statement"},
-		{"no columns", "INSERT INTO t () VALUES (1)", `syntax error near ") VALUES (1)"`},
+		{"no columns", "INSERT INTO t () VALUES (1)", `syntax error near ") VALUES (1)" (line 1, column 16)`},
 		{"open group", "INSERT INTO t (ts) VALUES (1", "Incomplete SQL statement"},
 		{"open list", "INSERT INTO t (ts, i8) VALUES (1,", "Incomplete SQL statement"},
 		{"comma at the end", "INSERT INTO t (ts) VALUES (1),", "Incomplete SQL statement"},
-		{"comma before a table", "INSERT INTO t (ts) VALUES (1), u (ts) VALUES (2)", `syntax error near "u (ts) VALUES (2)"`},
+		{"comma before a table", "INSERT INTO t (ts) VALUES (1), u (ts) VALUES (2)", `syntax error near "u (ts) VALUES (2)" (line 1, column 32)`},
 		{"too few", "INSERT INTO t (ts, i8) VALUES (1, 2) (3)", `Illegal number of columns: too few values in row 2, for 2 columns, at "3)"`},
 		{"too many", "INSERT INTO t (ts, i8) VALUES (1, 2, 3)", `Illegal number of columns: too many values in row 1, for 2 columns, at "2, 3)"`},
-		{"empty group", "INSERT INTO t (ts) VALUES ()", `syntax error near ")"`},
+		{"empty group", "INSERT INTO t (ts) VALUES ()", `syntax error near ")" (line 1, column 28)`},
 		{"unknown column", "INSERT INTO t (ts, bananas) VALUES (1, 2)", "Invalid column name: bananas"},
 		{"column twice", "INSERT INTO t (ts, i8, i8) VALUES (1, 2, 3)", "Invalid column name: i8 appears twice"},
 		{"no timestamp", "INSERT INTO t (i8) VALUES (1)", "Invalid column name: ts, the timestamp, must be among the columns"},
 		{"row and column in errors", "INSERT INTO t (ts, i8) VALUES (1, 2) (3, 4) (5, 600)", "Value out of range: 600 does not fit into TINYINT (row 3, column i8)"},
-		{"columns twice", "INSERT INTO t (ts) USING st TAGS (1) (ts) VALUES (1)", `syntax error near "(ts) VALUES (1)"`},
-		{"second statement", "INSERT INTO t (ts) VALUES (1); INSERT INTO t (ts) VALUES (1)", `syntax error near "INSERT INTO t (ts) VALUES (1)"`},
+		{"columns twice", "INSERT INTO t (ts) USING st TAGS (1) (ts) VALUES (1)", `syntax error near "(ts) VALUES (1)" (line 1, column 38)`},
+		{"second statement", "INSERT INTO t (ts) VALUES (1); INSERT INTO t (ts) VALUES (1)", `syntax error near "INSERT INTO t (ts) VALUES (1)" (line 1, column 32)`},
 		{"select", "INSERT INTO t USING st TAGS (1) SELECT * FROM u", "INSERT with USING or several tables and SELECT is not supported in this version"},
 		{"file", "INSERT INTO t FILE 'a.csv'", "INSERT ... FILE is not supported in this version"},
-		{"into", "INSERT t VALUES (1)", `syntax error near "t VALUES (1)"`},
-		{"error in a later table", "INSERT INTO t (ts) VALUES (1) u (ts) VALUES (x)", `syntax error near "x)"`},
+		{"tbname", "INSERT INTO d.st (ts, tbname, line) VALUES (1, 'a', 7), (NOW(), 'a', 8) (1, 'b', -1) d.u (ts) VALUES (1)", `d.a(ts) USING d.st (line) TAGS (7) 2, d.b(ts) USING d.st (line) TAGS (-1) 1, d.u(ts) 1`},
+		{"tbname twice without tags", "INSERT INTO st (tbname, ts) VALUES ('a', 1) su (tbname, ts) VALUES ('b', 1)", `a(ts) USING st TAGS (NULL, NULL) 1, b(ts) USING su TAGS (NULL, NULL) 1`},
+		{"tbname without columns", "INSERT INTO st (tbname, line) VALUES ('a', 1)", `Invalid column name: the timestamp must be among the columns`},
+		{"tbname omitted", "INSERT INTO st (ts, tbname) VALUES (1, 'a') (1)", `Illegal number of columns: row 2 must have 2 values`},
+		{"tbname with extra values", "INSERT INTO st (ts, tbname) VALUES (1, 'a', 2, 3)", `Illegal number of columns: row 1 must have 2 values`},
+		{"tbname with a bad value", "INSERT INTO st (tbname, ts, i8) VALUES ('a', 1, 1) ('b', 1, 300)", `Value out of range: 300 does not fit into TINYINT (row 2, column i8)`},
+		{"table options", "INSERT INTO t USING st TAGS (1) TTL 0 COMMENT 'x' (ts) VALUES (1)", `t(ts) USING st TAGS (1) 1`},
+		{"into", "INSERT t VALUES (1)", `syntax error near "t VALUES (1)" (line 1, column 8)`},
+		{"error in a later table", "INSERT INTO t (ts) VALUES (1) u (ts) VALUES (x)", `syntax error near "x)" (line 1, column 46)`},
 		{"tags", "INSERT INTO t USING st (a) TAGS (1, 2) VALUES (1)", "Tags number not matched: 2 values for 1 tags"},
 	}
 	for _, tt := range tests {

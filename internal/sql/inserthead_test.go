@@ -25,8 +25,9 @@ func describeInsert(tables string, noReuse bool) string {
 	var out strings.Builder
 	insert, batches := s.(*Insert), &Batches{}
 	for insert.Next() {
-		fmt.Fprintln(&out, printTarget(insert.Target()))
+		insert.SetTags(testTags)
 		rows, first, err := insert.Read(everyType, testTimeContext, Millisecond, batches)
+		fmt.Fprintln(&out, printTarget(insert.Target()))
 		for i := first; err == nil && i < rows.Len(); i++ {
 			for c := range everyType {
 				fmt.Fprint(&out, cell(rows, i, c), " ")
@@ -46,6 +47,7 @@ func FuzzTablesAreIndependent(f *testing.F) {
 		"a (ts) VALUES (1)", "d.B1 (ts) VALUES (2)(3)", "d.`B 1` (ts) VALUES(2)", "e.b (ts) VALUES (2)", "d.select (ts) VALUES (2)",
 		"d.5 (ts) VALUES (2)", "a (ts) VALUESX (1)", "a (ts,s) VALUES (1,NULL)", "a (ts,s) VALUES (1,'x')", "a (ts,i8) VALUES (1,2)", "a (ts,i8) VALUES (1,600)",
 		"a USING s TAGS (1,'x') (ts) VALUES (1)", "b USING s TAGS (-2.5, 'it''s') (ts) VALUES (1)", "b USING s TAGS (NOW+1s,NULL) (ts) VALUES (1)",
+		"s (tbname,line,ts) VALUES ('a',1,2)('b',NULL,NOW())",
 		"b USING s TAGS (1) (ts) VALUES (1)", "b USING s TAGS (1,2,3) (ts) VALUES (1)", "b USING z TAGS (1,2) (ts) VALUES (1)", "b (ts) USING s (k) TAGS (1)VALUES (1)",
 	}
 	for _, table := range tables {

@@ -28,7 +28,7 @@ type token struct {
 	quote byte // the quote of a string with escapes or doubled quotes; otherwise zero
 }
 
-// is reports whether t is this keyword, given in lower case.
+// is reports whether t is this keyword, in any case.
 func (t token) is(keyword string) bool {
 	return t.kind == word && len(t.text) == len(keyword) && strings.EqualFold(t.text, keyword)
 }

@@ -161,6 +161,7 @@ func (p *parser) settings(given []Setting) []Setting {
 		}
 		o := optionsByName[written]
 		if o == nil {
+			p.unsupported("the database option ", []string{"dnodes", "retentions"})
 			p.unexpected()
 			return nil
 		}

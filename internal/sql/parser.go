@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"strings"
 	"unicode/utf8"
+	"unsafe"
 )
 
 // This file holds the entry point, Parse, the dispatch on a statement's first keyword, and the
@@ -69,11 +70,15 @@ func ParseFragment(text string) (*Select, error) {
 	return s, nil
 }
 
-// IsInsert reports whether a statement begins with the word INSERT, in any case. It allocates
-// nothing, and returns false if a comment or white space comes first.
+// IsInsert reports whether a statement begins with the word INSERT, in any case, and is not
+// INSERT ... SELECT. It allocates nothing, and returns false if a comment or white space comes first.
 func IsInsert(statement []byte) bool {
 	const word = "insert "
-	return len(statement) > len(word) && bytes.EqualFold(statement[:len(word)], []byte(word))
+	if len(statement) <= len(word) || !bytes.EqualFold(statement[:len(word)], []byte(word)) {
+		return false
+	}
+	p := newParser(unsafe.String(&statement[0], len(statement))) // the string does not outlive this call
+	return !p.beforeInsertSelect()
 }
 
 // parser is a recursive descent parser. The first error is sticky: after it, the parser behaves as
@@ -134,23 +139,49 @@ func (p *parser) check(err error) {
 	}
 }
 
-// unexpected records a syntax error at the current token. The message omits text that could be a
-// password.
+// unexpected records a syntax error at the current token.
 func (p *parser) unexpected() {
+	if p.err != nil {
+		return
+	}
 	rest := p.src[p.tok.pos:]
 	if trimmed := strings.TrimRight(rest, " \t\r\n;"); trimmed != "" {
 		rest = trimmed
 	}
 	if p.tok.kind == end || rest == ";" && p.last == 0 {
-		rest = ""
+		p.fail(errorf(CodeIncomplete, "Incomplete SQL statement"))
+		return
 	}
-	if i := strings.IndexAny(p.src, `('"`); i >= 0 && rest != "" && HasSinkPassword(p.src) {
-		rest = p.src[min(p.tok.pos, i):i] + "..." // with a misplaced quote, the password can be anywhere after i
+	near := p.withoutPassword(clip(rest))
+	message := `syntax error near "` + near + `"`
+	if strings.HasPrefix(near, p.tok.text) { // a hint must not reveal a hidden word
+		message += p.keywordHint()
 	}
-	if i := strings.IndexAny(rest, `'"`); p.secret && i >= 0 {
-		rest = rest[:i] + "..."
+	p.fail(Locate(&Error{Code: CodeSyntax, Text: message, Pos: p.tok.pos + 1}, p.src))
+}
+
+// withoutPassword shortens near, which starts at the current token, so that it cannot contain a
+// password. With a misplaced quote, any text after the start of a password can be part of it.
+func (p *parser) withoutPassword(near string) string {
+	hidden := len(p.src) // offset of the first byte to hide
+	if i := strings.IndexAny(p.src, `('"`); i >= 0 && HasSinkPassword(p.src) {
+		hidden = i
 	}
-	p.fail(syntaxError(rest))
+	l := lexer{src: p.src}
+	// CREATE USER u PASS, even if one of the keywords is misspelled.
+	verb, object, _, option := l.next(), l.next(), l.next(), l.next()
+	if p.secret || !verb.is("select") && (object.is("user") || option.is("pass")) {
+		if i := strings.IndexAny(p.src, `'"`); i >= 0 {
+			hidden = min(hidden, i)
+		}
+		if option.is("pass") || option.is("password") {
+			hidden = min(hidden, l.next().pos)
+		}
+	}
+	if n := max(hidden-p.tok.pos, 0); n < len(near) {
+		return near[:n] + "..."
+	}
+	return near
 }
 
 func (p *parser) advance() {
@@ -294,26 +325,30 @@ func (p *parser) statement() Statement {
 // supported" error instead of a syntax error.
 var (
 	unsupportedStatements = []string{
-		"assign", "compact", "flush", "kill", "merge", "pause",
-		"reset", "restore", "resume", "split", "start", "stop", "sync", "trim",
+		"assign", "compact", "flush", "kill", "merge", "pause", "recalculate", "reset", "restore", "resume",
+		"s3migrate", "split", "ssmigrate", "start", "stop", "sync", "trim", "update",
 	}
 	unsupportedCreate = []string{
-		"function", "index", "mount", "qnode", "snode", "sma", "stream", "topic", "tsma", "view", "or",
+		"account", "aggregate function", "anode", "bnode", "consumer group", "encrypt_key", "function", "index", "mount",
+		"or replace", "qnode", "recursive tsma", "rsma", "sma", "snode", "stream", "topic", "tsma", "view", "vtable",
 	}
-	unsupportedAlter = []string{"cluster", "local", "topic", "vnode"}
+	unsupportedAlter = []string{"account", "cluster", "local", "topic", "vnode", "vtable"}
 	unsupportedShow  = []string{
-		"accounts", "apps", "bnodes", "connections", "consumers", "functions", "indexes", "licences",
-		"local", "qnodes", "scores", "snodes", "streams", "subscriptions", "system", "table",
-		"topics", "views", "compacts", "modules", "configs",
+		"accounts", "alive", "anodes", "apps", "bnodes", "cluster machines", "compact", "compacts", "configs",
+		"connections", "consumers", "create view", "create vtable", "disk_info", "encryptions", "functions",
+		"grants full", "grants logs", "indexes", "licences", "modules", "mounts", "qnodes", "scores", "snodes", "streams",
+		"subscriptions", "system databases", "table distributed", "topics", "transaction", "tsmas", "users full",
+		"views", "vtables",
 	}
+	unsupportedTableOptions = []string{"delete_mark", "max_delay", "rollup", "virtual", "watermark"}
 )
 
-// unsupported records a "not supported" error if the current token is one of words. The message
-// starts with before, which describes the text already parsed.
-func (p *parser) unsupported(before string, words []string) {
-	for _, w := range words {
-		if p.is(w) {
-			p.fail(errorf(CodeNotSupported, "%s%s is not supported in this version", before, strings.ToUpper(w)))
+// unsupported records a "not supported" error if one of phrases, which have one or two keywords,
+// comes next. The message starts with before, which describes the text already parsed.
+func (p *parser) unsupported(before string, phrases []string) {
+	for _, phrase := range phrases {
+		if first, second, _ := strings.Cut(phrase, " "); p.is(first) && (second == "" || p.peek().is(second)) {
+			p.fail(Unsupported(before + strings.ToUpper(phrase)))
 			return
 		}
 	}

@@ -218,10 +218,11 @@ func TestPasswordsAreNotPrinted(t *testing.T) {
 		"CREATE USER u PASS 'secret-1'", "ALTER USER u PASS 'secret-1'", "CREATE USER u PASS secret-1",
 		"ALTER USER u PASSWORD 'secret-1'", "CREATE USER PASS 'secret-1'", "ALTER USER u ENABLE 5 PASS 'secret-1'",
 		"ALTER USER u PASS 'secret-1' 'secret-2'", "ALTER USER u PASS 'secret-1", "CREATE USER 'secret-1'",
+		"CREAT USER u PASS 'secret-1'", "CREATE USR u PASS secret", "ALTER USER u PASS 'long one'secret'", "ALTER USER u PASS 'long one'secrex'",
 	} {
 		s, err := Parse(sql)
 		text := fmt.Sprint(s, err)
-		if strings.Contains(text, "secret") {
+		if strings.Contains(fold(text), "secret") {
 			t.Errorf("%s: got %s", sql, text)
 		}
 	}
@@ -341,5 +342,82 @@ func TestDatabaseOptionsInAnyOrder(t *testing.T) {
 	}
 	if _, err := Parse("CREATE DATABASE d REPLICA 1 DEGRADE NEVER REPLICA 2"); err == nil {
 		t.Error("REPLICA was accepted twice")
+	}
+}
+
+// Valid TDengine SQL that this version does not run is not a syntax error.
+func TestUnsupportedStatements(t *testing.T) {
+	for _, statement := range []string{
+		"SELECT * FROM a LEFT ASOF JOIN b ON a.ts >= b.ts JLIMIT 2",
+		"SELECT * FROM a x RIGHT WINDOW JOIN b y WINDOW_OFFSET(-1s, 1s)",
+		"SELECT * FROM a LEFT SEMI JOIN b ON a.ts = b.ts",
+		"SELECT * FROM a RIGHT ANTI JOIN b ON a.ts = b.ts",
+		"SELECT (SELECT 1)",
+		"SELECT * FROM a WHERE v IN (SELECT v FROM b)",
+		"SELECT * FROM a WHERE NOT EXISTS (SELECT v FROM b)",
+		"SELECT count(*) FROM a PARTITION BY tbname ANOMALY_WINDOW(v, 'algo=iqr')",
+		"SELECT count(*) FROM a COUNT_WINDOW(4, 2, v)",
+		"SELECT interp(v) FROM a RANGE('2026-01-01', 1h) FILL(PREV, 0)",
+		"SELECT cols(last(ts), v AS x) FROM a",
+		"EXPLAIN INSERT INTO a SELECT * FROM b",
+		"INSERT INTO a FILE 'a.csv'",
+		"INSERT INTO st (tbname, ts) FILE 'a.csv'",
+		"INSERT INTO a USING st TAGS (1) TTL 3 VALUES (1)",
+		"CREATE STREAM s INTO b AS SELECT count(*) FROM a INTERVAL(1m)",
+		"PAUSE STREAM s",
+		"CREATE OR REPLACE VIEW v AS SELECT 1",
+		"CREATE TOPIC t AS DATABASE d",
+		"DROP CONSUMER GROUP g ON t",
+		"CREATE AGGREGATE FUNCTION f AS 'f.so' OUTPUTTYPE INT",
+		"CREATE INDEX i ON st (site)",
+		"CREATE RECURSIVE TSMA b ON a INTERVAL(1h)",
+		"CREATE VTABLE v (ts TIMESTAMP, x INT FROM a.v)",
+		"CREATE ANODE 'h:6090'",
+		"UPDATE ALL ANODES",
+		"CREATE ENCRYPT_KEY 'key'",
+		"CREATE TABLE USING st (tbname, site) FILE 'a.csv'",
+		"CREATE TABLE a (ts TIMESTAMP, k INT COMPOSITE KEY)",
+		"CREATE STABLE st (ts TIMESTAMP, v INT) TAGS (k INT) ROLLUP(avg)",
+		"CREATE STABLE st (ts TIMESTAMP, v INT) TAGS (k INT) VIRTUAL 1",
+		"ALTER TABLE a MODIFY COLUMN v COMPRESS 'zstd'",
+		"ALTER TABLE a TTL 3",
+		"DROP TABLE WITH a",
+		"CREATE DATABASE d RETENTIONS -:7d,1m:21d",
+		"CREATE DATABASE d DNODES '1,2'",
+		"DROP DATABASE d FORCE",
+		"FLUSH DATABASE d",
+		"S3MIGRATE DATABASE d",
+		"CREATE USER u PASS 'long enough' HOST '10.0.0.1'",
+		"ALTER USER u ADD HOST '10.0.0.1'",
+		"GRANT SUBSCRIBE ON t TO u",
+		"GRANT READ, ALTER ON d.* TO u",
+		"GRANT READ ON d.st WITH site = 'quay' TO u",
+		"ALTER LOCAL 'debugFlag' '135'",
+		"RESTORE VNODE ON DNODE 1",
+		"KILL CONNECTION 1",
+		"RESET QUERY CACHE",
+		"SHOW d.VIEWS",
+		"SHOW d.ALIVE",
+		"SHOW CHILD d.VTABLES",
+		"SHOW CREATE VIEW v",
+		"SHOW CLUSTER MACHINES",
+		"SHOW GRANTS FULL",
+		"SHOW TABLE DISTRIBUTED a",
+		"SHOW TRANSACTION 1",
+		"SHOW VARIABLES LIKE 'a%'",
+	} {
+		if _, _, err := readAll(statement); codeOf(err) != CodeNotSupported {
+			t.Errorf("%s: got %v, want CodeNotSupported", statement, err)
+		}
+	}
+}
+
+func TestIsInsert(t *testing.T) {
+	for statement, want := range map[string]bool{
+		"insert into t values (1, 'select')": true, "INSERT INTO t (`values`) /* values */ SELECT 1": false, "SELECT 1": false,
+	} {
+		if got := IsInsert([]byte(statement)); got != want {
+			t.Errorf("%s: got %t", statement, got)
+		}
 	}
 }

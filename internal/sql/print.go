@@ -277,7 +277,7 @@ func (c Column) String() string { return quoteName(c.Name) + " " + c.Declaration
 func InsertText(table TableName, columns []string, values []Value) string {
 	names, constants := make([]string, len(columns)), make([]string, len(columns))
 	for i, v := range values {
-		if names[i], constants[i] = quoteName(columns[i]), v.SQL(); v.Type == TypeVarBinary {
+		if names[i], constants[i] = quoteName(columns[i]), v.SQL(); v.Type.Binary() {
 			constants[i] = fmt.Sprintf(`'\x%x'`, v.Text)
 		}
 	}

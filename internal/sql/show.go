@@ -15,6 +15,7 @@ var shows = []struct {
 	args  string // for the manual: the syntax after words
 	lists string // for the manual; empty if this version does not run the statement
 }{
+	{"user databases", ShowDatabases, RightNone, "", "the names of the databases"},
 	{"databases", ShowDatabases, RightNone, "", "the names of the databases"},
 	{"tables", ShowTables, RightDescribe, " [LIKE 'pattern']", "tables"},
 	{"stables", ShowStables, RightDescribe, " [LIKE 'pattern']", "super tables"},
@@ -28,6 +29,7 @@ var shows = []struct {
 	{"cluster databases", ShowClusterDatabases, RightSysinfo, "", "databases with options and state"},
 	{"cluster variables", ShowClusterVariables, RightSysinfo, "", "settings that all hosts must share"},
 	{"cluster", ShowCluster, RightSysinfo, "", "the cluster's identity and level"},
+	{"local variables", ShowVariables, RightSysinfo, "", "the settings of the connected host"},
 	{"variables", ShowVariables, RightSysinfo, "", "the settings of the connected host"},
 	{"dnode", ShowDnodeVariables, RightSysinfo, "", ""},
 	{"users", ShowUsers, RightNone, "", "accounts"},
@@ -63,8 +65,8 @@ func (k ShowKind) inDatabase() bool {
 
 // show parses the rest of a SHOW statement.
 func (p *parser) show() Statement {
-	if p.accept("table", "tags", "from") {
-		return &Select{Tags: true, Items: []Item{{Expr: &Star{}, Text: "*"}}, From: &Source{Table: p.tableName()}}
+	if p.accept("table", "tags") {
+		return p.showTableTags()
 	}
 	s := &Show{}
 	if !p.beforeDot() {
@@ -76,13 +78,11 @@ func (p *parser) show() Statement {
 		s.Database = p.ident(MaxDatabaseName)
 		p.expectSymbol(".")
 	}
+	p.unsupported("SHOW ", unsupportedShow)
 	before := p.mark()
 	s.Kind = p.showKind()
-	if inDatabase && !s.Kind.inDatabase() || (s.Normal || s.Child) && s.Kind != ShowTables {
+	if s.Kind == 0 || inDatabase && !s.Kind.inDatabase() || (s.Normal || s.Child) && s.Kind != ShowTables {
 		p.reset(before)
-		p.unexpected()
-	} else if s.Kind == 0 {
-		p.unsupported("SHOW ", unsupportedShow)
 		p.unexpected()
 	}
 	switch s.Kind {
@@ -102,10 +102,35 @@ func (p *parser) show() Statement {
 		p.expect("variables")
 	case ShowCreateDatabase:
 		s.Database = p.ident(MaxDatabaseName)
-	case ShowCreateTable, ShowCreateStable, ShowTags:
+	case ShowCreateTable, ShowCreateStable:
 		s.Table = p.tableName()
+	case ShowTags:
+		s.Table = p.tableFromDatabase()
+	}
+	if p.is("like") {
+		p.fail(Unsupported(clip(s.String()) + " with LIKE"))
 	}
 	return s
+}
+
+// showTableTags parses the rest of SHOW TABLE TAGS [tag, ...] FROM t as the equivalent query.
+func (p *parser) showTableTags() *Select {
+	s := &Select{Tags: true, Items: []Item{{Expr: &Star{}, Text: "*"}}}
+	if !p.is("from") {
+		s.Items = p.items()
+	}
+	p.expect("from")
+	s.From = &Source{Table: p.tableFromDatabase()}
+	return s
+}
+
+// tableFromDatabase parses [db.]t or t FROM db.
+func (p *parser) tableFromDatabase() TableName {
+	t := p.tableName()
+	if t.Database == "" && p.accept("from") {
+		t.Database = p.ident(MaxDatabaseName)
+	}
+	return t
 }
 
 // beforeDot reports whether a dot follows the current token.

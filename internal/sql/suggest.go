@@ -1,5 +1,12 @@
 package sql
 
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+)
+
 // This file suggests corrections for misspelled names and keywords.
 
 // Suggest returns "; did you mean x?", where x is the first of the known names that are nearest to
@@ -33,3 +40,37 @@ func withinEdits(a, b string, n int) bool {
 	return swapped && withinEdits(a[2:], b[2:], n-1) ||
 		withinEdits(a[1:], b[1:], n-1) || withinEdits(a[1:], b, n-1) || withinEdits(a, b[1:], n-1)
 }
+
+// keywordHint returns the suffix of a syntax error that suggests a keyword for the current token,
+// or for an alias just before it: SELECT * FORM t fails only at t.
+func (p *parser) keywordHint() string {
+	if a := p.bareAlias; a.pos+len(a.text) == p.last {
+		if hint := suggestKeyword(a); hint != "" {
+			return hint
+		}
+	}
+	return suggestKeyword(p.tok)
+}
+
+func suggestKeyword(t token) string {
+	if t.kind != word || slices.ContainsFunc(keywords(), t.is) {
+		return ""
+	}
+	// A different first letter usually means a different word, as with TEXT and NEXT.
+	otherInitial := func(k string) bool { return !strings.EqualFold(k[:1], t.text[:1]) }
+	return Suggest(t.text, slices.DeleteFunc(slices.Clone(keywords()), otherInitial))
+}
+
+// keywords returns the upper-case words in the syntax and the tables of the manual.
+var keywords = sync.OnceValue(func() []string {
+	var syntax []string
+	for _, topic := range Grammar {
+		syntax = append(syntax, topic.Name, topic.Syntax)
+		if topic.Table != nil {
+			for _, row := range topic.Table() {
+				syntax = append(syntax, row[0])
+			}
+		}
+	}
+	return regexp.MustCompile(`[A-Z][A-Z_]+`).FindAllString(strings.Join(syntax, " "), -1)
+})

@@ -105,6 +105,9 @@ func (t Type) Integer() bool {
 // Numeric reports whether t is an integer or floating-point type.
 func (t Type) Numeric() bool { return t.Integer() || t.Storage() == StoreFloats }
 
+// Binary reports whether values of t can be written in hexadecimal, as in '\x01ff'.
+func (t Type) Binary() bool { return t == TypeVarBinary || t == TypeGeometry }
+
 // Precision is the unit of a database's timestamps. The numbers match TDengine's.
 type Precision uint8
 

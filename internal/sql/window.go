@@ -147,6 +147,8 @@ func (p *parser) fill() (mode Fill, values []Expr) {
 	if mode = Fill(i); mode == FillValue || mode == FillValueForced {
 		p.expectSymbol(",")
 		values = commaList(p, p.expr)
+	} else if p.isSymbol(",") {
+		p.fail(Unsupported("FILL(" + mode.String() + ") with values"))
 	}
 	p.expectSymbol(")")
 	return mode, values

@@ -58,6 +58,7 @@ func (w *Writer) readTable(ctx context.Context, s access.Session, q *sql.Insert,
 		return err
 	}
 	p := &work.tableRefs[n]
+	q.SetTags(p.schema.Tags)
 	t := op.TableRows{Table: target.Table.Name, SchemaHash: p.schema.Hash}
 	if t.Rows, t.From, err = q.Read(p.schema.Columns, m, to.precision, &work.rows); err != nil {
 		return err

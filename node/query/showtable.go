@@ -112,7 +112,7 @@ func createStatement(src *source) string {
 // tagText formats v as an SQL literal without quotes.
 func tagText(v sql.Value) string {
 	switch {
-	case v.Type == sql.TypeVarBinary:
+	case v.Type.Binary():
 		return fmt.Sprintf(`\x%x`, v.Text)
 	case v.Type.Storage() == sql.StoreBytes:
 		return v.Text

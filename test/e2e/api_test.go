@@ -75,7 +75,7 @@ func TestREST(t *testing.T) {
 		{"/rest/sql", "show cluster alive", `{"code":0,"column_meta":[["status","INT",4]],"data":[[1]],"rows":1}`},
 		{"/rest/sql", "select server_version()", `{"code":0,"column_meta":[["server_version()","VARCHAR",`},
 		{"/rest/sql", "select 1", `{"code":0,"column_meta":[["1","BIGINT",8]],"data":[[1]],"rows":1}`},
-		{"/rest/sql", "selec * frm t", `{"code":9728,"desc":"syntax error near \"selec * frm t\"","timing":`},
+		{"/rest/sql", "selec * frm t", `{"code":9728,"desc":"syntax error near \"selec * frm t\"; did you mean SELECT? (line 1, column 1)","timing":`},
 		{"/rest/sql", "select * from t", `{"code":9750,`},
 		{"/rest/sql/plant", "select * from nosuch", `{"code":9731,`},
 		{"/rest/sql/nosuch", "select * from t", `{"code":904,`},
