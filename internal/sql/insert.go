@@ -88,7 +88,8 @@ func (s *Insert) Read(table []Column, tc TimeContext, p Precision, into *Batches
 		s.p.fail(planErr)
 		return nil, 0, s.Err()
 	}
-	r := reader{p: &s.p, plan: b.plan, rows: &b.rows, first: b.rows.Len(), timeCtx: tc, precision: p}
+	var r reader // filled in place: a literal would be copied for every table
+	r.p, r.plan, r.rows, r.first, r.timeCtx, r.precision = &s.p, b.plan, &b.rows, b.rows.Len(), tc, p
 	r.parseGroups()
 	return r.rows, r.first, s.Err()
 }
@@ -124,7 +125,9 @@ func (r *reader) parseGroups() {
 			continue
 		}
 		p.pos = i
-		p.advance()
+		if p.advance(); p.tok.kind != symbol { // usually the next table
+			return
+		}
 		if p.acceptSymbol(",") && !p.isSymbol("(") {
 			p.unexpected()
 			return
@@ -375,6 +378,9 @@ func (s *Insert) parseHeader() {
 // reuseHeader is an allocation-free fast path of parseHeader for a clause that matches s.header. If
 // the clause differs or is invalid, it restores the parser's state and returns false.
 func (s *Insert) reuseHeader() bool {
+	if s.target.Using == nil && s.reusePlainHeader() {
+		return true
+	}
 	p := &s.p
 	before := *p
 	if p.pos = p.tok.pos; p.skipText(s.header.before) {
@@ -387,6 +393,24 @@ func (s *Insert) reuseHeader() bool {
 	}
 	*p = before
 	return false
+}
+
+// reusePlainHeader is reuseHeader for an unquoted table name without USING. It makes no token, and
+// changes nothing unless it returns true.
+func (s *Insert) reusePlainHeader() bool {
+	l := lexer{src: s.p.src, pos: s.p.tok.pos}
+	if s.header.before != "" && !l.skipText(s.header.before) {
+		return false
+	}
+	name := fold(l.src[l.pos:l.skipWord(l.pos)])
+	if name == "" || isDigit(name[0]) || len(name) > maxTableName || isReserved(name) {
+		return false
+	}
+	if l.pos += len(name); !l.skipText(s.header.toValues) || l.skipWord(l.pos) != l.pos {
+		return false
+	}
+	s.target.Table.Name, s.p.pos = name, l.pos
+	return true
 }
 
 // reuseUsing parses the new tag values if the previous table had a USING clause. It reports whether

@@ -1,6 +1,7 @@
 package sql
 
 import (
+	"encoding/binary"
 	"math"
 	"strconv"
 )
@@ -28,6 +29,19 @@ func appendDigits(n int64, s string, i int) (_ int64, stop int) {
 	return n, i
 }
 
+// eightDigits returns the value of eight characters, the first in the lowest byte, if all are digits.
+func eightDigits(text uint64) (n int64, ok bool) {
+	const eachByte = 0x0101010101010101
+	x := text ^ '0'*eachByte
+	if (x|(x+6*eachByte))&(0xf0*eachByte) != 0 { // a byte is above 9
+		return 0, false
+	}
+	// Join the digits into groups of two, four and eight.
+	x = (x*10 + x>>8) & 0x00ff00ff00ff00ff
+	x = (x*100 + x>>16) & 0x0000ffff0000ffff
+	return int64(uint32(x*10000 + x>>32)), true
+}
+
 // fastInt parses an optional minus sign and 1 to 18 digits at s[i:], which cannot overflow an
 // int64. It returns the value and the offset after it. If there is no such number, stop is i.
 func fastInt(s string, i int) (n int64, stop int) {
@@ -37,6 +51,11 @@ func fastInt(s string, i int) (n int64, stop int) {
 		j++
 	}
 	first := j
+	if j+8 <= len(s) {
+		if head, ok := eightDigits(binary.LittleEndian.Uint64([]byte(s[j : j+8]))); ok { // usually a timestamp
+			n, j = head, j+8
+		}
+	}
 	n, j = appendDigits(n, s, j)
 	if j == first || j-first > 18 {
 		return 0, i

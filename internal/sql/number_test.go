@@ -66,3 +66,20 @@ func FuzzEndPoint(f *testing.F) {
 		}
 	})
 }
+
+// fastInt stops at the first byte that is not a digit, wherever it is among the first eight.
+func TestFastIntStopsAtAnyByte(t *testing.T) {
+	const digits = "9081726354"
+	for at := range len(digits) {
+		for b := range 256 {
+			text, end := digits[:at]+string([]byte{byte(b)})+digits[at+1:], at
+			if isDigit(byte(b)) || b == '-' && at == 0 {
+				end = len(text)
+			}
+			want, _ := strconv.ParseInt(text[:end], 10, 64)
+			if got, stop := fastInt(text, 0); got != want || stop != end {
+				t.Fatalf("%q: got %d up to offset %d, want %d up to %d", text, got, stop, want, end)
+			}
+		}
+	}
+}
