@@ -137,9 +137,9 @@ func (e *Encoder) appendDeltas(dst []byte, values []int64) []byte {
 
 // deltasOf returns the differences between neighbouring values. The result uses a buffer of e.
 func (e *Encoder) deltasOf(values []int64) []int64 {
-	deltas := e.deltas[:0]
+	deltas := Resize(e.deltas, len(values)-1)
 	for i, v := range values[1:] {
-		deltas = append(deltas, v-values[i])
+		deltas[i] = v - values[i]
 	}
 	e.deltas = deltas
 	return deltas
@@ -231,7 +231,7 @@ func appendLowBits(dst []byte, values []int64, base int64, width int) []byte {
 	used := 0
 	for _, v := range values {
 		x := uint64(v-base) & mask
-		acc |= x << used
+		acc |= x << (used & 63) // used is below 64; the mask saves a range check
 		used += width
 		if used >= 64 {
 			dst = binary.LittleEndian.AppendUint64(dst, acc)

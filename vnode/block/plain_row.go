@@ -2,7 +2,7 @@ package block
 
 import (
 	"encoding/binary"
-	"errors"
+	"math"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -24,17 +24,35 @@ const plainRow = formatComplete | flagOneRow
 // IsPlainRow reports whether a non-empty block is one row without NULL or absent values.
 func IsPlainRow(block []byte) bool { return block[0] == plainRow }
 
+// CutPlainRow splits a plain row into its schema version, timestamp and body. body is nil for any other
+// block, and if the header is invalid.
+func CutPlainRow(block []byte) (schema uint32, time int64, body []byte) {
+	if len(block) == 0 || block[0] != plainRow {
+		return 0, 0, nil
+	}
+	version, at := SchemaVersion(block)
+	if version == 0 || version > 1<<31 {
+		return 0, 0, nil
+	}
+	zigzag, n := unpack.Uvarint(block[at:])
+	if n <= 0 {
+		return 0, 0, nil
+	}
+	return uint32(version), unzigzag(zigzag), block[at+n:]
+}
+
+// unzigzag returns the signed value of a varint that was read as unsigned.
+func unzigzag(n uint64) int64 { return int64(n>>1) ^ -int64(n&1) }
+
 // Parse is like ParseHeader, but fills h in place and has a fast path for a plainRow block.
 func (h *Header) Parse(block []byte) (err error) {
-	if len(block) > 2 && block[0] == plainRow && block[1] > 0 && block[1] < 0x80 {
-		if time, n := binary.Varint(block[2:]); n > 0 {
-			*h = Header{}
-			h.SchemaVersion = uint32(block[1])
-			h.Rows, h.OneRow = 1, true
-			h.First, h.Last = time, time
-			h.size, h.Body = len(block), block[2+n:]
-			return nil
-		}
+	if schema, time, body := CutPlainRow(block); body != nil {
+		*h = Header{}
+		h.SchemaVersion = schema
+		h.Rows, h.OneRow = 1, true
+		h.First, h.Last = time, time
+		h.size, h.Body = len(block), body
+		return nil
 	}
 	*h, err = ParseHeader(block)
 	return err
@@ -62,29 +80,12 @@ func ValidPlainRow(body []byte, columns []sql.Column) bool {
 	return d.Err() == nil && len(d.Rest()) == 0
 }
 
-var errNotPlain = errors.New("not a plain row")
-
 // DecodePlainRows appends rows to dst and versions, which are empty, if all are plain rows of the
 // given schema version. Otherwise it leaves both empty and returns false.
 func DecodePlainRows(dst *sql.Rows, versions *RowVersions, rows []store.Row, schema uint32, origin id.Cluster) (ok bool) {
 	for i := range rows {
-		d := unpack.Checked(rows[i].Data)
-		if d.Byte() != plainRow || d.Uvarint() != uint64(schema) {
-			d.Fail(errNotPlain)
-		}
-		for d.Byte() >= 0x80 { //nolint:revive // skip the timestamp; rows[i].Time has it
-		}
-		for j := range dst.Columns {
-			switch c := &dst.Columns[j]; c.Type.Storage() {
-			case sql.StoreInts:
-				c.Ints = append(c.Ints, d.Varint())
-			case sql.StoreFloats:
-				c.Floats = append(c.Floats, decodeDouble(&d))
-			default:
-				c.AppendBytes(d.Prefixed())
-			}
-		}
-		if d.Err() != nil || len(d.Rest()) > 0 {
+		version, _, body := CutPlainRow(rows[i].Data)
+		if body == nil || version != schema || !appendPlainValues(dst.Columns, body) {
 			dst.Reset()
 			versions.Reset()
 			return false
@@ -93,4 +94,37 @@ func DecodePlainRows(dst *sql.Rows, versions *RowVersions, rows []store.Row, sch
 		versions.Add(Version{rows[i].HLCTime, origin})
 	}
 	return true
+}
+
+// appendPlainValues appends the body of a plain row to columns, and reports whether it is well formed.
+// Every replica runs it for every row, so it avoids the overhead of an unpack.Reader.
+func appendPlainValues(columns []sql.Values, body []byte) bool {
+	for i := range columns {
+		c := &columns[i]
+		storage, digits := c.Type.Storage(), 0
+		if storage == sql.StoreFloats && len(body) > 0 {
+			digits, body = int(body[0]), body[1:]
+		}
+		if digits == rawDouble && len(body) >= 8 {
+			c.Floats = append(c.Floats, math.Float64frombits(binary.BigEndian.Uint64(body)))
+			body = body[8:]
+			continue
+		}
+		x, n := binary.Uvarint(body) // an integer, a scaled decimal or the length of a text
+		if n <= 0 || digits >= len(powersOfTen) {
+			return false
+		}
+		switch body = body[n:]; {
+		case storage == sql.StoreInts:
+			c.Ints = append(c.Ints, unzigzag(x))
+		case storage == sql.StoreFloats:
+			c.Floats = append(c.Floats, float64(unzigzag(x))/powersOfTen[digits])
+		case x > uint64(len(body)):
+			return false
+		default:
+			c.AppendBytes(body[:x])
+			body = body[x:]
+		}
+	}
+	return len(body) == 0
 }

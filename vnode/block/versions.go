@@ -144,14 +144,16 @@ func (rv *RowVersions) Append(src *RowVersions, lo, hi int) {
 // Slice returns the versions of rows [lo, hi) in their most compact form. part.All is the newest
 // of them, and oldest is a lower bound of the values' HLC timestamps.
 func (rv *RowVersions) Slice(lo, hi int) (part RowVersions, oldest hlc.Timestamp) {
-	part.All, oldest = rv.At(lo), rv.At(lo).HLCTime
-	// Keep a version for each row only if the rows differ.
+	newest, differ := rv.At(lo), false
+	oldest = newest.HLCTime
 	for row := lo + 1; row < hi; row++ {
-		if v := rv.At(row); v != part.All {
-			part.hlcTimes, part.origins = rv.hlcTimes[lo:hi], rv.origins[lo:hi]
-			oldest = min(oldest, v.HLCTime)
-			part.All = part.All.Max(v)
+		if v := rv.At(row); v != newest {
+			newest, oldest, differ = newest.Max(v), min(oldest, v.HLCTime), true
 		}
+	}
+	part.All = newest
+	if differ { // keep a version for each row
+		part.hlcTimes, part.origins = rv.hlcTimes[lo:hi], rv.origins[lo:hi]
 	}
 	// Keep the versions of a column only if some value differs from its row.
 	for j, cells := range rv.Cells {

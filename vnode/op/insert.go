@@ -89,7 +89,7 @@ func CutSingleBlock(src []byte) (table catalog.ObjectID, encoded, rest []byte) {
 	if len(src) == 0 || src[0] != refID {
 		return 0, nil, nil
 	}
-	tableID, n := binary.Uvarint(src[1:])
+	tableID, n := unpack.Uvarint(src[1:])
 	if n <= 0 || 1+n == len(src) || src[1+n] != 1 {
 		return 0, nil, nil
 	}
