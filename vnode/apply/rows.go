@@ -15,7 +15,7 @@ import (
 // This file applies INSERT. The leader has already encoded each table's rows as blocks, and they go
 // from the log into the store unchanged. There are two paths with the same result:
 //
-//   - Fast: every table exists and gets one complete row (decodeSingleRows, then insertSingle).
+//   - Fast: every table exists and gets one complete row (singleRows, then insertSingle).
 //   - General: checkInsert checks all tables first, because an earlier entry may have dropped one.
 //     insert then creates the missing child tables and stores the blocks.
 //
@@ -29,7 +29,7 @@ import (
 // unchanged.
 func (a *applier) insert(d *unpack.Reader) (Outcome, error) {
 	n := d.ListLen(3)
-	if rows := a.decodeSingleRows(*d, n); len(rows) > 0 {
+	if rows := &a.state.single; rows.decode(d.Rest(), n) && rows.findTables(a.state.editor) {
 		return a.insertSingle(rows)
 	}
 	if code, err := a.checkInsert(*d, n); code != fault.None || err != nil {
@@ -168,50 +168,64 @@ func checkTailWidth(r *store.Reader, series store.Series, s *catalog.Schema) err
 	}
 }
 
-// singleRow is the row that an insert writes to one table.
-type singleRow struct {
-	table *catalog.Table
-	time  int64
-	block []byte
+// singleRows is a decoded insert with one row for each table. Its slices are parallel.
+type singleRows struct {
+	rows    []store.SeriesRow
+	targets []rowTarget
 }
 
-// decodeSingleRows decodes the n tables of an insert. It returns nil unless every table exists and receives
-// one plain row (see block.IsPlainRow) of its current schema version.
-func (a *applier) decodeSingleRows(d unpack.Reader, n int) (rows []singleRow) {
-	rows = a.state.single[:0]
-	var header block.Header
-	for range n {
-		table, encoded, rest := op.CutSingleBlock(d.Rest())
-		t := a.state.editor.Lookup(table)
-		if t == nil || encoded == nil || !block.IsPlainRow(encoded) || header.Parse(encoded) != nil || header.SchemaVersion != t.Schema().Version {
-			return nil
-		}
-		rows = append(rows, singleRow{t, header.First, encoded})
-		d.SkipTo(rest)
-	}
-	a.state.single = rows
-	if d.End() != nil {
-		return nil
-	}
-	return rows
+// rowTarget is the table that receives one of the singleRows.
+type rowTarget struct {
+	id            catalog.ObjectID
+	schemaVersion uint32         // of the row
+	table         *catalog.Table // set by findTables
 }
 
-// insertSingle stores the rows that decodeSingleRows returned.
-func (a *applier) insertSingle(rows []singleRow) (Outcome, error) {
-	b := store.Block{Rows: 1, HLCTime: a.version.HLCTime, Origin: a.version.Origin, MinHLCTime: a.version.HLCTime}
-	for i := range rows {
-		r := &rows[i]
-		b.Series = r.table.Series
-		b.First, b.Last = r.time, r.time
-		b.Size, b.Data = len(r.block), r.block
-		a.trackNewestWrite(r.table, a.version)
-		a.trackOldestRow(r.time)
-		a.state.changes.RecordRows(r.table.ID, block.Range{From: r.time, To: r.time + 1}, a.version.HLCTime)
-		if err := a.state.store.Add(&b, a.packTail); err != nil {
-			return Outcome{}, err
+// decode reads the n tables of an insert. It reports whether each is given by ID and receives one
+// plain row (see block.IsPlainRow).
+func (s *singleRows) decode(body []byte, n int) bool {
+	s.rows, s.targets = block.Resize(s.rows, n), block.Resize(s.targets, n)
+	for i := range n {
+		table, encoded, rest := op.CutSingleBlock(body)
+		version, time, values := block.CutPlainRow(encoded)
+		if values == nil {
+			return false
+		}
+		s.targets[i].id, s.targets[i].schemaVersion = table, version
+		s.rows[i].Time, s.rows[i].Data = time, encoded
+		body = rest
+	}
+	return n > 0 && len(body) == 0
+}
+
+// findTables reports whether every table exists and has the schema version of its row. The two
+// loops are short, so that the processor can overlap the cache misses of several tables.
+func (s *singleRows) findTables(c catalog.Editor) bool {
+	for i := range s.targets {
+		s.targets[i].table = c.Lookup(s.targets[i].id)
+	}
+	for i, t := range s.targets {
+		if t.table == nil || t.table.Schema().Version != t.schemaVersion {
+			return false
+		}
+		s.rows[i].Series = t.table.Series
+	}
+	return true
+}
+
+// insertSingle stores rows whose tables have been found.
+func (a *applier) insertSingle(s *singleRows) (Outcome, error) {
+	for i, t := range s.targets {
+		a.trackNewestWrite(t.table, a.version)
+		a.trackOldestRow(s.rows[i].Time)
+	}
+	if changes := a.state.changes; changes != nil {
+		for i, r := range s.rows {
+			changes.RecordRows(s.targets[i].id, block.Range{From: r.Time, To: r.Time + 1}, a.version.HLCTime)
 		}
 	}
-	return Outcome{Result: op.Result{Rows: int64(len(rows))}}, nil
+	err := a.state.store.AddRows(s.rows, a.version.HLCTime, a.version.Origin, a.packTail)
+	return Outcome{Result: op.Result{Rows: int64(len(s.rows))}}, err
 }
 
 // trackNewestWrite updates t.NewestWrite for a row or range tombstone with the version v. A pipe uses

@@ -41,7 +41,7 @@ type State struct {
 	// Scratch memory:
 	tails  scan.Packer   // combines small blocks in memory
 	sizer  block.Decoder // measures the decoded size of blocks
-	single []singleRow   // the rows of an insert that has one row per table
+	single singleRows    // the rows of an insert that has one row per table
 }
 
 // Load returns the State that a newly opened store holds. snapshotIndex is that of the snapshot that

@@ -59,14 +59,22 @@ var ErrKeepTail = errors.New("tail is not packed")
 
 // Add stores a copy of b. Periodically it calls pack to combine the short blocks of the series.
 // The caller holds the lock.
-func (s *Store) Add(b *Block, pack Packer) error {
+func (s *Store) Add(b *Block, pack Packer) error { return s.addTo(s.headSeries(b.Series), b, pack) }
+
+// headSeries returns the entry of a series in the head, and creates it if necessary.
+func (s *Store) headSeries(series Series) *memSeries {
+	x := s.head[series]
+	if x == nil {
+		x = &memSeries{rowsUntilPack: firstTailRows(series)}
+		s.head[series] = x
+	}
+	return x
+}
+
+// addTo implements Add. x is the entry of b.Series in the head.
+func (s *Store) addTo(x *memSeries, b *Block, pack Packer) error {
 	s.pending.uncommitted = true
 	s.pending.extraWeight += blockWeight
-	x := s.head[b.Series]
-	if x == nil {
-		x = &memSeries{rowsUntilPack: firstTailRows(b.Series)}
-		s.head[b.Series] = x
-	}
 	if !b.Large() { // a flush combines it with other blocks, possibly without a dictionary
 		s.addDecoded(int64(b.Decoded.TextBytes))
 	}
