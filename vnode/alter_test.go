@@ -28,10 +28,10 @@ func TestInsertAcrossAlters(t *testing.T) {
 	v, _ := leader(t, testConfig(t.TempDir()))
 	write(t, v, createPumps)
 	schemaHash := v.Stable("st").Schema().Hash()
-	body, err := v.prepare(pump(1, 2, 3))
+	w, err := v.prepare(t.Context(), op.Statement{Op: pump(1, 2, 3)})
 	writeEach(t, v, alterPumps(sql.AlterDrop, true, "x"), alterPumps(sql.AlterAdd, true, "x"),
 		alterPumps(sql.AlterDrop, false, "v"), alterPumps(sql.AlterAdd, false, "v"))
-	if _, late := v.Propose(t.Context(), op.KindInsert, body); err != nil || late != nil {
+	if _, late := v.submit(t.Context(), w); err != nil || late != nil {
 		t.Fatal(err, late)
 	}
 	wantLines(t, scanText(t, v, scan.Request{Table: "p"}), "p 1 3 "+valueText(sql.Value{}))
@@ -79,9 +79,9 @@ func TestChangesGolden(t *testing.T) {
 	}
 	v, _ := leader(t, testConfig(t.TempDir()))
 	for i, cmd := range []op.Op{createPumps, pump(), alterPumps(sql.AlterDrop, true, "x"), op.SetTags{Table: "p", Names: []string{"y"}, Tags: ints(7)}} {
-		body, err := v.prepare(cmd)
+		w, err := v.prepare(t.Context(), op.Statement{Op: cmd})
 		head := op.AppendEntryHeader(nil, op.EntryHeader{First: hlc.At(testNow.Add(time.Duration(i+1) * time.Second)), Origin: 9, Count: 1})
-		if _, failed := v.rep.Propose(t.Context(), testGroup, op.AppendStatement(head, cmd.Kind(), op.StatementID{}, body)); err != nil || failed != nil {
+		if _, failed := v.rep.Propose(t.Context(), testGroup, append(head, w.statement...)); err != nil || failed != nil {
 			t.Fatal(err, failed)
 		}
 	}

@@ -1,9 +1,11 @@
 package vnode
 
 import (
+	"context"
 	"encoding/binary"
 	"fmt"
-	"slices"
+	"hash/maphash"
+	"math/bits"
 	"sync"
 	"time"
 
@@ -26,11 +28,13 @@ import (
 // tables, so shared values are computed once, and a table with one row allocates nothing.
 type inserter struct {
 	v              *Vnode
+	finder         catalog.Finder
 	tables         []op.TableRows // the input: one element for each mention
 	oldestAllowed  int64          // the smallest accepted timestamp
 	newestAllowed  int64          // the largest accepted timestamp
 	window         int64          // the longest time span of a block
 	last           arrangement    // reused while consecutive tables share their Rows and schema
+	decodedBytes   int            // of the blocks so far; see validate.go
 	*insertBuffers                // the output (body) and scratch memory, borrowed from a pool
 }
 
@@ -44,11 +48,12 @@ type arrangement struct {
 // insertBuffers holds the buffers that are reused between inserts.
 type insertBuffers struct {
 	block.Encoder
-	body        []byte         // the encoded statement so far
-	block       []byte         // the block that is being encoded
-	lastMention map[string]int // index of the latest mention of each table name
-	mentions    []mention      // parallel to inserter.tables
-	tableRows   sql.Rows       // scratch copy for a table that shares its Rows with others
+	sizer       block.Decoder // measures the decoded size of blocks
+	body        []byte        // the encoded statement so far
+	block       []byte        // the block that is being encoded
+	lastMention []int32       // hash table by table name: 1 + the index of its latest mention, or 0 if the slot is free
+	mentions    []mention     // parallel to inserter.tables
+	tableRows   sql.Rows      // scratch copy for a table that shares its Rows with others
 }
 
 // mention is one occurrence of a table in an insert. The mentions of a table form a linked list.
@@ -57,23 +62,28 @@ type mention struct {
 	next    int  // index of the next mention; zero for the last
 }
 
-var insertBufferPool = sync.Pool{New: func() any { return &insertBuffers{lastMention: map[string]int{}} }}
+var insertBufferPool = sync.Pool{New: func() any { return &insertBuffers{} }}
+
+// nameSeed is random, so that a client cannot choose table names that collide in lastMention.
+var nameSeed = maphash.MakeSeed()
+
+// Finder returns a faster alternative to calling Table for each table of one statement.
+func (v *Vnode) Finder() catalog.Finder { return v.current.Load().Catalog().Finder() }
 
 // newInserter returns an inserter with an empty body. The caller must call release.
 func (v *Vnode) newInserter(tables []op.TableRows) inserter {
 	memory, _ := insertBufferPool.Get().(*insertBuffers)
 	memory.body = memory.body[:0]
 	return inserter{
-		v: v, tables: tables, insertBuffers: memory,
+		v: v, finder: v.Finder(), tables: tables, insertBuffers: memory,
 		oldestAllowed: v.OldestWritable(0), newestAllowed: v.newestWritable(), window: v.cfg.retention().Window(v.position()),
 	}
 }
 
 func (b *insertBuffers) release() { insertBufferPool.Put(b) }
 
-// prepareInsert encodes the body of an insert. The rows are encoded only once: every replica
-// stores these block bytes unchanged.
-func (v *Vnode) prepareInsert(cmd op.Insert) ([]byte, error) {
+// prepareInsert checks and encodes an insert. Every replica adds these block bytes to its head unchanged.
+func (v *Vnode) prepareInsert(ctx context.Context, id op.StatementID, cmd op.Insert) (*waiter, error) {
 	if len(cmd.Tables) == 0 {
 		return nil, fmt.Errorf("%w: no tables", fault.ErrBadStatement)
 	}
@@ -91,7 +101,7 @@ func (v *Vnode) prepareInsert(cmd op.Insert) ([]byte, error) {
 			return nil, fmt.Errorf("%w: more than %d bytes", fault.ErrTooLarge, op.MaxStatementBytes)
 		}
 	}
-	return slices.Clone(in.body), nil
+	return newWaiter(ctx, op.KindInsert, id, in.body, in.decodedBytes)
 }
 
 // linkMentions fills in.mentions and returns the number of distinct tables. Each table must appear only
@@ -101,21 +111,32 @@ func (in *inserter) linkMentions() (tables int) {
 	if len(in.tables) == 1 {
 		return 1
 	}
-	defer clear(in.lastMention)
+	// Linear probing in a table that is at most a quarter full takes a fraction of the time of a map.
+	size := uint64(4) << bits.Len(uint(len(in.tables)))
+	slots := block.Resize(in.lastMention, int(size))
+	clear(slots)
 	for i := range in.tables {
-		if before, ok := in.lastMention[in.tables[i].Table]; ok {
-			in.mentions[before].next, in.mentions[i].repeats = i, true
+		name := in.tables[i].Table
+		at := maphash.String(nameSeed, name) & (size - 1)
+		for slots[at] != 0 && in.tables[slots[at]-1].Table != name {
+			at = (at + 1) & (size - 1)
 		}
-		in.lastMention[in.tables[i].Table] = i
+		if slots[at] == 0 {
+			tables++
+		} else {
+			in.mentions[slots[at]-1].next, in.mentions[i].repeats = i, true
+		}
+		slots[at] = int32(i + 1)
 	}
-	return len(in.lastMention)
+	in.lastMention = slots
+	return tables
 }
 
 // appendTable appends the table whose first mention is at index first, with the rows of all its mentions.
 func (in *inserter) appendTable(first int) error {
 	var dest target
 	t := &in.tables[first]
-	err := in.v.findTarget(&dest, t)
+	err := in.findTarget(&dest, t)
 	if err != nil {
 		return err
 	}
@@ -138,9 +159,26 @@ func (in *inserter) appendSingleMention(dest *target, t *op.TableRows) error {
 	}
 	from, to := t.Span()
 	if to-from == 1 && !dest.skipNulls {
-		return in.appendBlocks(dest, rows, []int{from, to})
+		return in.appendRow(dest, rows, from)
 	}
 	return in.sortAndAppend(dest, rows.Slice(from, to, &in.tableRows))
+}
+
+// appendRow appends a table with one row. It encodes the row in place, after one byte for its length.
+func (in *inserter) appendRow(dest *target, rows *block.SparseRows, row int) error {
+	if ts := rows.Rows.Timestamps[row]; ts < in.oldestAllowed || ts > in.newestAllowed {
+		return in.outOfRange(ts, ts)
+	}
+	dest.Blocks = 1
+	header := op.AppendInsertTable(in.body, &dest.InsertTable)
+	in.body = block.AppendOneRow(append(header, 0), rows, len(dest.schema.Live()), row, dest.schema.Version)
+	encoded := in.body[len(header)+1:]
+	if len(encoded) < 0x80 {
+		in.body[len(header)] = byte(len(encoded))
+		return nil
+	}
+	in.block, in.body = append(in.block[:0], encoded...), in.body[:len(header)] // the length needs more bytes
+	return in.appendBlock(1)
 }
 
 // appendMultipleMentions appends a table that has several mentions.
@@ -208,11 +246,20 @@ func (in *inserter) appendBlocks(dest *target, all *block.SparseRows, boundaries
 	for i := range dest.Blocks {
 		from, to := boundaries[i], boundaries[i+1]
 		in.block = in.AppendSparseRows(in.block[:0], all, len(dest.schema.Live()), from, to, dest.schema.Version, all.AbsentVersions(from, to))
-		if len(in.block) > block.MaxBytes {
-			return fmt.Errorf("%d rows of %d bytes: %w", to-from, len(in.block), fault.ErrTooLarge)
+		if err := in.appendBlock(to - from); err != nil {
+			return err
 		}
-		in.body = unpack.AppendPrefixed(in.body, in.block)
+		in.decodedBytes += in.sizer.SizeOf(in.block, dest.schema).Bytes
 	}
+	return nil
+}
+
+// appendBlock appends in.block, which has the given number of rows, with its length.
+func (in *inserter) appendBlock(rows int) error {
+	if len(in.block) > block.MaxBytes {
+		return fmt.Errorf("%d rows of %d bytes: %w", rows, len(in.block), fault.ErrTooLarge)
+	}
+	in.body = unpack.AppendPrefixed(in.body, in.block)
 	return nil
 }
 
@@ -225,25 +272,25 @@ type target struct {
 
 // findTarget sets dest to the table that receives the rows. If the table does not exist, dest describes
 // the child table to create.
-func (v *Vnode) findTarget(dest *target, in *op.TableRows) error {
-	dest.Name = in.Table
-	dest.Version = block.Version{HLCTime: in.HLCTime, Origin: in.Origin}
-	dest.Foreign = in.Origin != 0
-	dest.skipNulls = in.SkipNulls
-	if t := v.Table(in.Table); t != nil {
+func (in *inserter) findTarget(dest *target, rows *op.TableRows) error {
+	dest.Name = rows.Table
+	dest.Version = block.Version{HLCTime: rows.HLCTime, Origin: rows.Origin}
+	dest.Foreign = rows.Origin != 0
+	dest.skipNulls = rows.SkipNulls
+	if t := in.finder.Table(rows.Table); t != nil {
 		dest.ID, dest.schema = t.ID, t.Schema()
 		if t.Stable != nil {
 			dest.Stable = t.Stable.Name
 		}
-		return dest.checkUsing(in)
+		return dest.checkUsing(rows)
 	}
-	if in.Using == nil {
-		return fmt.Errorf("%w: %s", fault.ErrNoTable, in.Table)
+	if rows.Using == nil {
+		return fmt.Errorf("%w: %s", fault.ErrNoTable, rows.Table)
 	}
-	if err := catalog.CheckName(in.Table); err != nil {
+	if err := catalog.CheckName(rows.Table); err != nil {
 		return err
 	}
-	return v.findParent(dest, in.Using, in.SchemaHash)
+	return in.v.findParent(dest, rows.Using, rows.SchemaHash)
 }
 
 // checkUsing refuses rows whose USING clause names a super table other than the target's.

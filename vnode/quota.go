@@ -71,9 +71,9 @@ func (v *Vnode) childBytes(name string, u *op.Using) int64 {
 
 // insertGrowth returns the catalog memory of the child tables that an insert creates.
 func (v *Vnode) insertGrowth(tables []op.TableRows) (bytes int64) {
-	counted := map[string]bool{}
+	counted, finder := map[string]bool{}, v.Finder()
 	for i := range tables {
-		if t := &tables[i]; t.Using != nil && v.Table(t.Table) == nil && !counted[t.Table] {
+		if t := &tables[i]; t.Using != nil && finder.Table(t.Table) == nil && !counted[t.Table] {
 			counted[t.Table] = true
 			bytes += v.childBytes(t.Table, t.Using)
 		}

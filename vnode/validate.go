@@ -17,25 +17,35 @@ import (
 // This file is the leader's last check of a statement before it enters the log. An entry that Apply
 // or a flush cannot handle stops every replica of the group, and again after each restart.
 //
-// Invariant: every proposed statement has passed newWaiter, which runs in the writer's goroutine and
-// only reads the replica. It always limits the encoded size.
+// Invariant: every proposed statement has passed validate or, if it is an insert, prepareInsert. Both run
+// in the writer's goroutine and only read the replica. newWaiter always limits the encoded size.
 //
 // The decoded size is the memory that a statement needs once it is decompressed. Its limit is
 // op.MaxDecodedBytes. An insert is exempt, because readers decode its blocks of rows one at a time.
 
-// newWaiter validates a statement and returns it as a waiter, an element of the queue from which
-// batcher.go builds log entries. The batcher uses the decoded size to decide when an entry is full.
-func (v *Vnode) newWaiter(ctx context.Context, kind op.Kind, id op.StatementID, body []byte) (*waiter, error) {
+// newWaiter copies a statement into a waiter, an element of the queue from which batcher.go builds
+// log entries. The batcher uses the decoded size to decide when an entry is full.
+func newWaiter(ctx context.Context, kind op.Kind, id op.StatementID, body []byte, decodedBytes int) (*waiter, error) {
 	statement := op.AppendStatement(make([]byte, 0, len(body)+32), kind, id, body)
 	if len(statement) > op.MaxStatementBytes {
 		return nil, fmt.Errorf("%w: %d bytes, the limit is %d", fault.ErrTooLarge, len(statement), op.MaxStatementBytes)
+	}
+	return &waiter{statement: statement, decodedBytes: decodedBytes, ctx: ctx, done: make(chan writeResult, 1)}, nil
+}
+
+// validate checks an encoded statement and returns it as a waiter.
+func (v *Vnode) validate(ctx context.Context, kind op.Kind, id op.StatementID, body []byte) (*waiter, error) {
+	w, err := newWaiter(ctx, kind, id, body, 0)
+	if err != nil {
+		return nil, err
 	}
 	x := v.newValidator()
 	defer x.release()
 	if err := x.checkStatement(kind, body); err != nil {
 		return nil, err
 	}
-	return &waiter{statement: statement, decodedBytes: x.decodedBytes, ctx: ctx, done: make(chan writeResult, 1)}, nil
+	w.decodedBytes = x.decodedBytes
+	return w, nil
 }
 
 // validator checks one statement, or one batch that a pipe has delivered (see AdmitBatch).
@@ -79,7 +89,6 @@ func (v *validator) addBlock(h *block.Header, s *catalog.Schema) error {
 // checkStatement checks the body of a statement. Some contents were already checked when they were encoded:
 //
 //	kind              purpose                     checked here                   checked earlier
-//	Insert            a client's rows             nothing; only measured         values (insert.go)
 //	Deliver           rows from a pipe            decoded size                   values (package delta)
 //	MergeTables       tables from a pipe          format, schemas, decoded size
 //	AdoptTables       tables from a split         format, names, schemas, tags
@@ -92,8 +101,6 @@ func (v *validator) checkStatement(kind op.Kind, body []byte) error {
 	switch kind {
 	case op.KindSeal, op.KindAge, op.KindSetPipes, op.KindPin, op.KindNewSeries:
 		return nil // only numbers, which this process has encoded
-	case op.KindInsert:
-		v.measureInsert(d)
 	case op.KindDeliver:
 		v.measureDelivery(d)
 	case op.KindMergeTables:
@@ -118,32 +125,10 @@ func (v *validator) checkStatement(kind op.Kind, body []byte) error {
 	return d.End()
 }
 
-// measureInsert sums the decoded sizes of the blocks of an insert, without limiting them.
-//
-// Here and for pipes, a block in the single-row encoding (block.IsOneRow) is not counted. It has no
-// constant columns or dictionaries that could expand, so the limit on encoded bytes bounds it.
-func (v *validator) measureInsert(d *unpack.Reader) {
-	for n := d.ListLen(3); n > 0 && d.Err() == nil; n-- {
-		if _, encoded, rest := op.CutSingleBlock(d.Rest()); encoded != nil && block.IsOneRow(encoded) {
-			d.SkipTo(rest)
-			continue
-		}
-		in := op.DecodeInsertTable(d)
-		var schema *catalog.Schema // nil if the table is gone: Apply refuses the statement
-		if t := v.catalog.TableByID(in.ID); t != nil {
-			schema = t.Schema()
-		} else if s := v.catalog.Stable(in.Stable); s != nil {
-			schema = s.Schema()
-		}
-		for range in.Blocks {
-			if encoded := d.Prefixed(); schema != nil {
-				v.decodedBytes += v.dec.SizeOf(encoded, schema).Bytes
-			}
-		}
-	}
-}
-
 // measureDelivery counts the blocks of an op.KindDeliver against the limit on the decoded size.
+//
+// Here and elsewhere, a block in the single-row encoding (block.IsOneRow) is not counted. It has no
+// constant columns or dictionaries that could expand, so the limit on encoded bytes bounds it.
 func (v *validator) measureDelivery(d *unpack.Reader) {
 	op.DecodeDeliveryHeader(d)
 	for b := (op.PipedBlock{}); op.DecodePipedBytes(d, &b); {

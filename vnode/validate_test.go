@@ -33,14 +33,16 @@ func insertUnchecked(t *testing.T, v *Vnode, table string, row *sql.Rows) error 
 	t.Helper()
 	in, p := v.newInserter(nil), target{}
 	defer in.release()
-	must(t, v.findTarget(&p, &op.TableRows{Table: table}))
+	must(t, in.findTarget(&p, &op.TableRows{Table: table}))
 	rows, err := block.ArrangeRows(p.schema.Live(), row)
 	must(t, err)
 	in.body = append(in.body, 1)
 	if err := in.sortAndAppend(&p, rows); err != nil {
 		return err
 	}
-	_, err = v.Propose(t.Context(), op.KindInsert, in.body)
+	w, err := newWaiter(t.Context(), op.KindInsert, op.StatementID{}, in.body, in.decodedBytes)
+	must(t, err)
+	_, err = v.submit(t.Context(), w)
 	return err
 }
 

@@ -15,8 +15,8 @@ import (
 )
 
 // This file is the entry point for writes on the leader. In the caller's goroutine, a statement is
-// checked against the catalog and encoded (prepare), reserves catalog memory (quota.go), and is
-// validated (validate.go). It then waits for the batcher (batcher.go) to propose it. Nothing here
+// checked against the catalog and encoded (prepare), is validated (validate.go), and reserves
+// catalog memory (quota.go). It then waits for the batcher (batcher.go) to propose it. Nothing here
 // changes tables or rows; only Apply does.
 //
 // Write takes one statement and WriteMany several. Propose takes an encoded internal statement, and
@@ -51,7 +51,7 @@ func (v *Vnode) write(ctx context.Context, s op.Statement) (out apply.Outcome, e
 	if v.Sealed() != 0 {
 		return out, fault.ErrSealed
 	}
-	body, err := v.selectAndPrepare(ctx, s.Op)
+	w, err := v.selectAndPrepare(ctx, s)
 	// These errors can also hit the retry of a statement whose first attempt succeeded.
 	if errors.Is(err, fault.ErrSchemaChanged) || errors.Is(err, fault.ErrOtherStable) || errors.Is(err, fault.ErrDiskSpace) {
 		return v.duplicateOrRefusal(ctx, s.ID, err)
@@ -64,15 +64,11 @@ func (v *Vnode) write(ctx context.Context, s op.Statement) (out apply.Outcome, e
 		return v.resultAtCatalogLimit(ctx, s, err)
 	}
 	defer release()
-	return v.submit(ctx, s.Op.Kind(), s.ID, body)
+	return v.submit(ctx, w)
 }
 
-// submit validates a statement, proposes it, and waits for its outcome.
-func (v *Vnode) submit(ctx context.Context, kind op.Kind, id op.StatementID, body []byte) (apply.Outcome, error) {
-	w, err := v.newWaiter(ctx, kind, id, body)
-	if err != nil {
-		return apply.Outcome{}, err
-	}
+// submit proposes a statement and waits for its outcome.
+func (v *Vnode) submit(ctx context.Context, w *waiter) (apply.Outcome, error) {
 	if err := v.batcher.push(w); err != nil {
 		return apply.Outcome{}, err
 	}
@@ -112,24 +108,34 @@ func (v *Vnode) duplicateOrRefusal(ctx context.Context, stmtID op.StatementID, e
 
 // selectAndPrepare is like prepare, but also accepts a Delete whose tables are not selected yet.
 // If the Delete covers many tables, it executes all batches but the last, and encodes only that one.
-func (v *Vnode) selectAndPrepare(ctx context.Context, cmd op.Op) (body []byte, err error) {
-	if d, ok := cmd.(op.Delete); ok {
-		if cmd, err = v.deleteInBatches(ctx, d); err != nil {
+func (v *Vnode) selectAndPrepare(ctx context.Context, s op.Statement) (w *waiter, err error) {
+	if d, ok := s.Op.(op.Delete); ok {
+		if s.Op, err = v.deleteInBatches(ctx, d); err != nil {
 			return nil, err
 		}
 	}
-	return v.prepare(cmd)
+	return v.prepare(ctx, s)
 }
 
-// prepare checks an Op against this replica's state, and encodes its body. Apply checks again
-// whether the tables exist.
-func (v *Vnode) prepare(cmd op.Op) ([]byte, error) {
-	if err := v.CheckSpace(cmd); err != nil {
+// prepare checks a statement against this replica's state, encodes it and validates it. Apply checks
+// again whether the tables exist.
+func (v *Vnode) prepare(ctx context.Context, s op.Statement) (*waiter, error) {
+	if err := v.CheckSpace(s.Op); err != nil {
 		return nil, err
 	}
+	if cmd, ok := s.Op.(op.Insert); ok {
+		return v.prepareInsert(ctx, s.ID, cmd)
+	}
+	body, err := v.prepareBody(s.Op)
+	if err != nil {
+		return nil, err
+	}
+	return v.validate(ctx, s.Op.Kind(), s.ID, body)
+}
+
+// prepareBody checks and encodes any Op except an Insert.
+func (v *Vnode) prepareBody(cmd op.Op) ([]byte, error) {
 	switch cmd := cmd.(type) {
-	case op.Insert:
-		return v.prepareInsert(cmd)
 	case op.CreateChild:
 		var child target
 		if err := v.findParent(&child, &cmd.Using, cmd.SchemaHash); err != nil {
@@ -146,7 +152,7 @@ func (v *Vnode) prepare(cmd op.Op) ([]byte, error) {
 		}
 		return op.Append(nil, cmd), nil
 	case op.Dated:
-		_, err := v.prepare(cmd.Op)
+		_, err := v.prepareBody(cmd.Op)
 		return op.Append(nil, cmd), err
 	case op.MergeStable:
 		_, err := cmd.Parse()
@@ -228,11 +234,7 @@ func (v *Vnode) prepareMany(ctx context.Context, statements []op.Statement) (wai
 	}
 	size := 0
 	for _, s := range statements {
-		body, err := v.prepare(s.Op)
-		if err != nil {
-			break
-		}
-		w, err := v.newWaiter(ctx, s.Op.Kind(), s.ID, body)
+		w, err := v.prepare(ctx, s)
 		if err != nil {
 			break
 		}
@@ -247,7 +249,11 @@ func (v *Vnode) prepareMany(ctx context.Context, statements []op.Statement) (wai
 // Propose submits an internal statement, which has no Op type and no ID, and waits until it is applied.
 // It returns the errors of Write, but checks neither disk space nor catalog memory.
 func (v *Vnode) Propose(ctx context.Context, kind op.Kind, body []byte) (apply.Outcome, error) {
-	return v.submit(ctx, kind, op.StatementID{}, body)
+	w, err := v.validate(ctx, kind, op.StatementID{}, body)
+	if err != nil {
+		return apply.Outcome{}, err
+	}
+	return v.submit(ctx, w)
 }
 
 // CheckLeader returns a *consensus.NotLeaderError unless this host is the leader.

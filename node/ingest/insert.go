@@ -1,6 +1,7 @@
 package ingest
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
 // This file has the retry loop of a write (run), and the lookups for each table in it (resolve). An
@@ -69,17 +71,25 @@ func (w *Writer) run(ctx context.Context, s access.Session, read func(*insertion
 // (ref.fetched) or for another table that had the same stale schema (ref.borrowed).
 func (w *Writer) resolve(ctx context.Context, s access.Session, request fmt.Stringer, target *sql.Target, work *insertion, n int) (*destination, *vgroupRoute, error) {
 	if n == len(work.tableRefs) {
-		work.tableRefs = append(work.tableRefs, tableRef{target: *target})
+		work.tableRefs = append(work.tableRefs, tableRef{})
+		work.tableRefs[n].target = *target
 	}
 	ref := &work.tableRefs[n]
-	dest, err := w.destinationOf(ctx, s, request, target, work)
-	if err != nil {
-		return nil, nil, err
+	var err error
+	dest := work.destination(cmp.Or(target.Table.Database, s.Database))
+	if dest == nil || !dest.allowed {
+		if dest, err = w.authorize(ctx, s, request, target, work); err != nil {
+			return nil, nil, err
+		}
 	}
 	vgroup := w.routeOf(work, dest, target.Table.Name)
 	ref.group = vgroup.group
 	if !ref.fetched && !ref.borrowed && !ref.stored {
-		ref.schema, err = w.targetSchema(ctx, &dest.db, vgroup, target)
+		if local := vgroup.localSchema(target); local != nil {
+			ref.schema.Hash, ref.schema.Columns, ref.schema.Tags = local.Hash(), local.All(), local.Tags()
+		} else {
+			ref.schema, err = w.remoteSchema(ctx, &dest.db, vgroup, target)
+		}
 		if err == nil && work.refreshed != nil { // another table's schema was stale, so this one may be too
 			err = w.replaceSchema(ctx, s, work, ref, notStale)
 		}
@@ -104,29 +114,32 @@ type destination struct {
 // vgroupRoute caches the local replica and the batch of one vgroup. It is zero until first used.
 type vgroupRoute struct {
 	group   id.Group
-	replica *vnode.Vnode // nil if this host has no replica
-	batch   int          // index in insertion.batches, or noBatch
+	replica *vnode.Vnode   // nil if this host has no replica
+	finder  catalog.Finder // of replica
+	batch   int            // index in insertion.batches, or noBatch
 }
 
 const noBatch = -1
 
-// destinationOf checks that the session may write to the target table, and
+// destination returns the database with the given name, or nil if this attempt has not resolved it.
+func (i *insertion) destination(name string) *destination {
+	for n := range i.destinations {
+		if i.destinations[n].db.Name == name {
+			return &i.destinations[n]
+		}
+	}
+	return nil
+}
+
+// authorize checks that the session may write to the target table, and
 // returns the table's database. The pointer is valid until the next call.
-func (w *Writer) destinationOf(ctx context.Context, s access.Session, request fmt.Stringer, target *sql.Target, work *insertion) (*destination, error) {
+func (w *Writer) authorize(ctx context.Context, s access.Session, request fmt.Stringer, target *sql.Target, work *insertion) (*destination, error) {
+	work.needs[0] = target.Permission()
+	if err := w.access.Allow(ctx, s, request, work.needs[:]...); err != nil {
+		return nil, err
+	}
 	name := s.DatabaseOf(target.Table)
-	var dest *destination
-	for i := range work.destinations {
-		if work.destinations[i].db.Name == name {
-			dest = &work.destinations[i]
-		}
-	}
-	if dest == nil || !dest.allowed {
-		work.needs[0] = target.Permission()
-		if err := w.access.Allow(ctx, s, request, work.needs[:]...); err != nil {
-			return nil, err
-		}
-	}
-	if dest != nil {
+	if dest := work.destination(name); dest != nil {
 		return dest, nil
 	}
 	db, err := w.router.Database(ctx, name)
@@ -140,12 +153,15 @@ func (w *Writer) destinationOf(ctx context.Context, s access.Session, request fm
 
 // routeOf returns the route to the vgroup that the table's name hashes to.
 func (w *Writer) routeOf(work *insertion, dest *destination, table string) *vgroupRoute {
-	shard := meta.Shard(table, len(dest.db.Groups))
+	shard := 0
+	if len(dest.db.Groups) > 1 {
+		shard = meta.Shard(table, len(dest.db.Groups))
+	}
 	r := &work.routes[dest.firstRoute+shard]
 	if r.group == 0 {
 		*r = vgroupRoute{group: dest.db.Groups[shard], batch: noBatch}
 		if v, ok := w.cluster.Vnode(r.group); ok {
-			r.replica = v
+			r.replica, r.finder = v, v.Finder()
 		}
 	}
 	return r

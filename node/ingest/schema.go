@@ -13,7 +13,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
-	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
@@ -23,15 +22,9 @@ import (
 // is safe, because rows carry the hash of their schema and the leader rejects a mismatch; the
 // INSERT is then retried (see refreshSchemas).
 
-// targetSchema returns the schema for the target of an INSERT. It uses the local replica if that
-// has the table, or the cache if there is no usable replica, and otherwise queries the leader.
-// A schema from the replica or the cache may be stale.
-func (w *Writer) targetSchema(ctx context.Context, db *meta.Database, r *vgroupRoute, target *sql.Target) (route.Schema, error) {
-	if r.replica != nil {
-		if s, ok := localSchema(r.replica, target); ok {
-			return s, nil
-		}
-	}
+// remoteSchema returns the schema for a target that the local replica lacks. It uses the cache, which may
+// be stale, if there is no usable replica. Otherwise it queries the leader.
+func (w *Writer) remoteSchema(ctx context.Context, db *meta.Database, r *vgroupRoute, target *sql.Target) (route.Schema, error) {
 	if _, ok := w.router.UsableReplica(r.group); !ok {
 		return w.cachedTargetSchema(ctx, *db, r.group, target)
 	}
@@ -61,24 +54,22 @@ func (w *Writer) fetchTargetSchema(ctx context.Context, db meta.Database, g id.G
 	return super, nil
 }
 
-// localSchema returns the schema of the target table in v or, if USING will create the table, that
-// of its super table. It returns false if v has neither, or if the table is not a child of the
-// super table in USING.
-func localSchema(v *vnode.Vnode, target *sql.Target) (route.Schema, bool) {
-	if t := v.Table(target.Table.Name); t != nil {
-		s := newTableSchema(t.Schema())
-		return s, target.Using == nil || t.Stable != nil && t.Stable.Name == target.Using.Table.Name
+// localSchema returns the schema of the target table in the local replica or, if USING will create the
+// table, that of its super table. It returns nil if this host has neither, or if the table is not a
+// child of the super table in USING.
+func (r *vgroupRoute) localSchema(target *sql.Target) *catalog.Schema {
+	if r.replica == nil {
+		return nil
 	}
-	if target.Using != nil {
-		if st := v.Stable(target.Using.Table.Name); st != nil {
-			return newTableSchema(st.Schema()), true
+	switch t := r.finder.Table(target.Table.Name); {
+	case t != nil && (target.Using == nil || t.Stable != nil && t.Stable.Name == target.Using.Table.Name):
+		return t.Schema()
+	case t == nil && target.Using != nil:
+		if st := r.replica.Stable(target.Using.Table.Name); st != nil {
+			return st.Schema()
 		}
 	}
-	return route.Schema{}, false
-}
-
-func newTableSchema(s *catalog.Schema) route.Schema {
-	return route.Schema{Hash: s.Hash(), Columns: s.All(), Tags: s.Tags()}
+	return nil
 }
 
 // schemaCache caches the schemas of tables in vgroups without a local replica. Without it, an

@@ -92,6 +92,7 @@ func (c *Catalog) removeLocked(of ObjectID) {
 		return
 	}
 	c.removals.Add(1)
+	t.hint.next.Store(nil)
 	if delete(c.byID, of); c.tables[t.Name] == t {
 		delete(c.tables, t.Name)
 	}

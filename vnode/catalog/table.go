@@ -62,6 +62,8 @@ func (s *Stable) ClearRetirements() bool { return clearRetirements(&s.schema) }
 
 // Table is a table that holds rows: a plain table or a child of a super table.
 type Table struct {
+	hint finderHint
+
 	Name    string
 	Stable  *Stable // nil for a plain table
 	Created time.Time

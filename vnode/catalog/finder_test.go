@@ -1,0 +1,58 @@
+package catalog
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+)
+
+// A Finder agrees with Catalog.Table while tables are created, replaced, dropped and restored, and it
+// leaves no link in a table that has left the catalog.
+func TestFinderMatchesTable(t *testing.T) {
+	const names = 6
+	rng := rand.New(rand.NewPCG(1, 2))
+	c := Editor{newCatalog()}
+	stable := &Stable{Name: "st", ID: 1}
+	stable.SetSchema(&Schema{})
+	c.AddStable(stable)
+	var removed []*Table
+	drop := func(table *Table) {
+		c.AddTrashed(&Trashed{Name: table.Name, Table: table})
+		removed = append(removed, table)
+	}
+	finder := c.Finder()
+	for step := range 5000 {
+		name := fmt.Sprint("t", rng.IntN(names))
+		switch table, action := c.Table(name), rng.IntN(40); {
+		case table == nil && action < 8:
+			table = &Table{Name: name, ID: ObjectID(2 + step)}
+			table.tags.Store(&TagValues{})
+			if !stable.IsDropped() {
+				table.Stable = stable
+			}
+			c.PutTable(table)
+		case action == 0:
+			drop(table)
+		case action == 1:
+			c.PutTable(table.Clone())
+			removed = append(removed, table)
+		case action == 8 && !stable.IsDropped():
+			c.AddTrashed(&Trashed{Name: stable.Name, Stable: stable})
+		case action == 8:
+			for _, displaced := range c.AddStable(stable) {
+				drop(displaced)
+			}
+		}
+		if rng.IntN(10) > 0 { // mostly in a fixed order
+			name = fmt.Sprint("t", step%names)
+		}
+		if got, want := finder.Table(name), c.Table(name); got != want {
+			t.Fatalf("step %d, table %s: got %p, want %p", step, name, got, want)
+		}
+	}
+	for _, table := range removed {
+		if table.hint.next.Load() != nil {
+			t.Fatalf("removed table %d keeps its successor in memory", table.ID)
+		}
+	}
+}
