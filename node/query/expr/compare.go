@@ -1,6 +1,7 @@
 package expr
 
 import (
+	"bytes"
 	"cmp"
 	"math"
 	"strconv"
@@ -9,91 +10,132 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// This file compiles comparisons and BETWEEN into closures, and defines the order of values
-// (Compare). It has no mutable state. An Operand is a compiled expression, and a Cursor is the row
-// at which it is evaluated.
+// This file implements comparisons, and defines the order of values (Compare).
 //
 // Text is compared only with text, and numbers with numbers; timestamps and booleans count as
 // numbers. convertConstant enforces that during compilation, so evaluation cannot fail.
-//
-// A comparison with NULL is NULL, so a predicate returns the pair (is, known):
-//
-//	TRUE    (true, true)
-//	FALSE   (false, true)
-//	NULL    (either, false)
 
-// compareFunc evaluates one comparison at row c. The operator and the right side are built in, and
-// v is the value of the left side. BETWEEN and IN can thus evaluate their left side once and use
-// it in several comparisons.
-type compareFunc func(v sql.Value, c *Cursor) (is, known bool)
+// outcomes is the set of orders for which a comparison is true. One loop without branches thus
+// serves all six operators.
+type outcomes int64
 
-// comparisons maps each operator to a predicate on the result of Compare.
-var comparisons = map[sql.Op]func(order int) bool{
-	sql.OpEq: func(c int) bool { return c == 0 }, sql.OpNe: func(c int) bool { return c != 0 },
-	sql.OpLt: func(c int) bool { return c < 0 }, sql.OpLe: func(c int) bool { return c <= 0 },
-	sql.OpGt: func(c int) bool { return c > 0 }, sql.OpGe: func(c int) bool { return c >= 0 },
+const (
+	less outcomes = 1 << iota
+	equal
+	greater
+)
+
+var comparisons = map[sql.Op]outcomes{
+	sql.OpEq: equal, sql.OpNe: less | greater,
+	sql.OpLt: less, sql.OpLe: less | equal,
+	sql.OpGt: greater, sql.OpGe: greater | equal,
 }
 
-// newCompareFunc compiles "x op y" into a compareFunc, after converting a constant on either side to
-// suit the other side. ex and ey are the syntax trees of x and y, used only in error messages.
-func (comp *Compiler) newCompareFunc(op sql.Op, ex sql.Expr, x Operand, ey sql.Expr, y Operand) (compareFunc, error) {
-	left, err := comp.convertConstant(ex, x, y.Column.Type)
+// IsComparison reports whether op is one of =, <>, <, <=, > and >=.
+func IsComparison(op sql.Op) bool { return comparisons[op] != 0 }
+
+// has reports whether o contains order, which is -1, 0 or 1.
+func (o outcomes) has(order int) bool { return o>>(order+1)&1 != 0 }
+
+// mirror returns the outcomes for swapped operands.
+func (o outcomes) mirror() outcomes { return o&equal | (o&less)<<2 | (o&greater)>>2 }
+
+// comparison returns "x op y", after converting a constant on either side to suit the other side.
+// ex and ey are the syntax trees of x and y, used only in error messages.
+func (env *Env) comparison(op sql.Op, ex sql.Expr, x *Expr, ey sql.Expr, y *Expr) (*Expr, error) {
+	if x.Column.Type == sql.TypeJSON || y.Column.Type == sql.TypeJSON {
+		return env.compareMembers(comparisons[op], x, y), nil
+	}
+	x, err := env.convertConstant(ex, x, y.Column.Type)
 	if err != nil {
 		return nil, err
 	}
-	if y, err = comp.convertConstant(ey, y, left.Column.Type); err != nil {
+	if y, err = env.convertConstant(ey, y, x.Column.Type); err != nil {
 		return nil, err
 	}
-	predicate := comparisons[op]
-	return func(v sql.Value, c *Cursor) (bool, bool) {
-		if left.isConstant {
-			v = left.Eval(c) // the caller passed the unconverted constant
-		}
-		other := y.Eval(c)
-		if v.IsNull() || other.IsNull() {
-			return false, false
-		}
-		return predicate(Compare(v, other)), true
-	}, nil
+	return env.compare(comparisons[op], x, y), nil
 }
 
-// compileComparison compiles x op y.
-func (comp *Compiler) compileComparison(e *sql.Binary, x, y Operand) (Operand, error) {
-	compare, err := comp.newCompareFunc(e.Op, e.X, x, e.Y, y)
-	return boolean(func(c *Cursor) (bool, bool) { return compare(x.Eval(c), c) }, x.isConstant && y.isConstant), err
+// isNull reports whether x is known to be NULL in every row.
+func (x *Expr) isNull() bool {
+	return x.Column.Type == sql.TypeNull || x.isConstant && x.value.IsNull()
 }
 
-// compileBetween compiles X [NOT] BETWEEN Low AND High as [NOT] (X >= Low AND X <= High). It
-// evaluates X only once, or else each BETWEEN nested in X would double the cost.
-func (comp *Compiler) compileBetween(e *sql.Between) (Operand, error) {
-	x, err := comp.Compile(e.X)
-	if err != nil {
-		return Operand{}, err
+// compare compares two texts or two numbers.
+func (env *Env) compare(want outcomes, x, y *Expr) *Expr {
+	if x.isNull() || y.isNull() {
+		return null(boolType)
 	}
-	low, err := comp.Compile(e.Low)
-	if err != nil {
-		return Operand{}, err
+	if x.isConstant {
+		want, x, y = want.mirror(), y, x
 	}
-	high, err := comp.Compile(e.High)
-	if err != nil {
-		return Operand{}, err
+	var result *Expr
+	switch a, b := x.Column.Type, y.Column.Type; {
+	case isBytes(a):
+		result = env.compareTexts(want, x, y)
+	case isFloat(a) || isFloat(b):
+		bound, _ := Number(y.value)
+		result = compareNumbers(env, want, env.floats(x), env.floats(y), bound)
+	case a == sql.TypeUBigInt || b == sql.TypeUBigInt:
+		result = env.strict(boolType, []*Expr{x, y}, func(v []sql.Value) sql.Value { return sql.Bool(want.has(compareInts(v[0], v[1]))) })
+	default:
+		result = compareNumbers(env, want, x, y, y.value.Int)
 	}
-	x = x.Coerce(low.Column.Type) // affects only a member of a JSON tag
-	above, err := comp.newCompareFunc(sql.OpGe, e.X, x, e.Low, low)
-	if err != nil {
-		return Operand{}, err
+	if x.isInput && y.isConstant {
+		result.mayMatch = rangeFilter(x, func(low, high sql.Value) bool {
+			from, to := Compare(low, y.value), Compare(high, y.value)
+			return want.has(from) || want.has(to) || want.has(0) && from < 0 && to > 0
+		})
 	}
-	below, err := comp.newCompareFunc(sql.OpLe, e.X, x, e.High, high)
-	return boolean(func(c *Cursor) (is, known bool) {
-		v := x.Eval(c)
-		is, known = above(v, c)
-		if is || !known { // otherwise the upper bound cannot change the result
-			under, otherKnown := below(v, c)
-			// Three-valued AND: the result is known if both sides are, or if the upper test is false.
-			is, known = is && under, otherKnown && (known || !under)
+	return result
+}
+
+// rangeFilter returns a filter that tests the minimum and maximum of the input column x.
+func rangeFilter(x *Expr, mayMatch func(low, high sql.Value) bool) blockFilter {
+	return func(columns summaries, rows int) bool {
+		s, t := columns(x.index), x.Column.Type
+		return s == nil || s.Nulls < rows && (!s.HasValues || mayMatch(scalarValue(t, s.Min), scalarValue(t, s.Max)))
+	}
+}
+
+// compareNumbers compares operands that are stored as T. bound is the value of y if y is constant.
+func compareNumbers[T number](env *Env, want outcomes, x, y *Expr, bound T) *Expr {
+	return env.node(boolType, []*Expr{x, y}, func(out *sql.Values, b *Batch) {
+		left, dst := x.Eval(b), resize(&out.Ints, b.Rows)
+		if y.isConstant {
+			for i, v := range *numbers[T](left) {
+				dst[i] = holds(want, v, bound)
+			}
+		} else {
+			right := y.Eval(b)
+			others := *numbers[T](right)
+			for i, v := range *numbers[T](left) {
+				dst[i] = holds(want, v, others[i])
+			}
+			copyNulls(out, right)
 		}
-		return is != e.Not, known // NOT BETWEEN inverts the result
-	}, x.isConstant && low.isConstant && high.isConstant), err
+		copyNulls(out, left)
+	})
+}
+
+// holds returns 1 if the order of a and b is in want, and 0 otherwise.
+func holds[T number](want outcomes, a, b T) int64 {
+	return int64(want) >> ((bit(a >= b) + bit(a > b)) & 3) & 1
+}
+
+func (env *Env) compareTexts(want outcomes, x, y *Expr) *Expr {
+	oneRow := &Batch{Rows: 1}
+	return env.node(boolType, []*Expr{x, y}, func(out *sql.Values, b *Batch) {
+		left, dst, stride := x.Eval(b), resize(&out.Ints, b.Rows), 1
+		if y.isConstant && !x.isConstant {
+			b, stride = oneRow, 0 // do not copy the constant for each row
+		}
+		right := y.Eval(b)
+		for i := range dst {
+			dst[i] = bit(want.has(bytes.Compare(left.Bytes(i), right.Bytes(i*stride))))
+		}
+		copyNulls(out, left, right)
+	})
 }
 
 // convertConstant prepares x, compiled from e, for comparison with a value of type other:
@@ -106,46 +148,33 @@ func (comp *Compiler) compileBetween(e *sql.Between) (Operand, error) {
 //	non-constant text   number or TIMESTAMP   an error
 //
 // In all other cases, and if x is a NULL constant, it returns x unchanged.
-func (comp *Compiler) convertConstant(e sql.Expr, x Operand, other sql.Type) (Operand, error) {
-	isText := x.Column.Type.Storage() == sql.StoreBytes
+func (env *Env) convertConstant(e sql.Expr, x *Expr, other sql.Type) (*Expr, error) {
+	if f, ok := Number(x.value); ok && other == sql.TypeFloat && x.Column.Type != sql.TypeFloat {
+		return literal(double(adjustForFloat(f))), nil
+	}
+	s := x.value.Text
 	switch {
-	case other == sql.TypeFloat && x.isConstant && !isText:
-		if f, ok := Number(comp.value(x)); ok {
-			return double(adjustForFloat(f)), nil
-		}
-		return x, nil
-	case !isText || other.Storage() == sql.StoreBytes || other == sql.TypeNull:
+	case !isBytes(x.Column.Type) || isBytes(other) || other == sql.TypeNull || x.isNull():
 		return x, nil
 	case !x.isConstant:
-		return Operand{}, wrongTypeError(e, "cannot compare text with "+other.String())
+		return nil, invalid(e, sql.CodeValueType, "cannot compare text with %s", other)
+	case len(s) > maxRereadBytes:
+		return nil, invalid(e, sql.CodeValueType, "too long for a number or a time")
+	case other == sql.TypeTimestamp:
+		ts, err := sql.ParseTime(s, env.Time.Zone, env.Precision)
+		return literal(timestamp(ts)), err
 	}
-	v := comp.value(x)
-	if v.IsNull() {
-		return x, nil
+	if n, err := strconv.ParseInt(s, 10, 64); err == nil && other != sql.TypeFloat {
+		return literal(integer(n)), nil
 	}
-	if len(v.Text) > maxRereadBytes {
-		return Operand{}, wrongTypeError(e, "too long for a number or a time")
-	}
-	if other == sql.TypeTimestamp {
-		ts, err := sql.ParseTime(v.Text, comp.Time.Zone, comp.Precision)
-		return constant(timestampValue(ts), fixedType(sql.TypeTimestamp)), err
-	}
-	if n, err := strconv.ParseInt(v.Text, 10, 64); err == nil && other != sql.TypeFloat {
-		return constant(integer(n), fixedType(sql.TypeBigInt)), nil
-	}
-	f, err := strconv.ParseFloat(v.Text, 64)
-	if err != nil || math.IsNaN(f) { // Compare would find NaN equal to every number
-		return Operand{}, wrongTypeError(e, "not a number")
+	f, err := strconv.ParseFloat(s, 64)
+	if err != nil || math.IsNaN(f) {
+		return nil, invalid(e, sql.CodeValueType, "not a number")
 	}
 	if other == sql.TypeFloat {
 		f = adjustForFloat(f)
 	}
-	return double(f), nil
-}
-
-// double returns f as a constant of type DOUBLE.
-func double(f float64) Operand {
-	return constant(sql.Value{Type: sql.TypeDouble, Float: f}, fixedType(sql.TypeDouble))
+	return literal(double(f)), nil
 }
 
 // adjustForFloat returns the number to use in place of the constant f in a comparison with a FLOAT
@@ -172,7 +201,7 @@ func adjustForFloat(f float64) float64 {
 	return float64(near)
 }
 
-// Compare returns a negative number if a < b, zero if a = b, and a positive number if a > b. The
+// Compare returns -1 if a < b, 0 if a = b, and 1 if a > b. NaN is less than every other number. The
 // values must both be text or both be non-text, and the caller handles NULL. Two integers are
 // compared exactly, because a float64 cannot represent every BIGINT.
 func Compare(a, b sql.Value) int {
@@ -186,13 +215,7 @@ func Compare(a, b sql.Value) int {
 	}
 	x, _ := Number(a)
 	y, _ := Number(b)
-	switch {
-	case x < y:
-		return -1
-	case x > y:
-		return 1
-	}
-	return 0
+	return cmp.Compare(x, y)
 }
 
 // compareInts compares signed or unsigned integers. A BIGINT UNSIGNED of 2^63 or more is stored as
@@ -212,6 +235,3 @@ func compareInts(a, b sql.Value) int {
 // backtracks, and a quoted number or time for each item of IN. Without the bound, their cost
 // would be the square of the statement's length.
 const maxRereadBytes = 256
-
-// IsComparison reports whether op is one of =, <>, <, <=, > and >=.
-func IsComparison(op sql.Op) bool { return comparisons[op] != nil }

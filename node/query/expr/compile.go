@@ -1,283 +1,221 @@
 package expr
 
 import (
-	"math"
+	"cmp"
+	"fmt"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
-// This file compiles SQL expressions into closures, called operands, and implements arithmetic and
-// logic. A Compiler and a Cursor each belong to one goroutine.
-//
-// Evaluation returns no errors: an invalid operation, such as a division by zero, yields NULL.
-// After cancellation it may yield wrong values, which the caller must discard.
+// This file walks a syntax tree and dispatches each node to its operator or function.
 
-// Cursor is the input of an expression: one row in a batch of a table. Only the operands of a Scope
-// read Table, Rows and Row, so a Scope with another source of values may leave them unset.
-type Cursor struct {
-	Table     *catalog.Table
-	Rows      *sql.Rows
-	Row       int
-	Cancelled func() bool // reports whether the query was cancelled; may be nil
-}
-
-// IsCancelled reports whether the query was cancelled, in which case its result is discarded.
-func (c *Cursor) IsCancelled() bool { return c.Cancelled != nil && c.Cancelled() }
-
-// Operand is a compiled expression.
-type Operand struct {
-	Eval   func(*Cursor) sql.Value
-	Column sql.Column // type and declared length of the result; its name is not used
-	// isConstant is true if the value is constant. Time literals and quoted numbers are then
-	// converted only once.
-	isConstant   bool
-	IsJSONMember bool // the value is a member of a JSON tag; see Coerce
-}
-
-// Scope resolves the names and functions in an expression.
-type Scope interface {
-	Ref(*sql.Ref) (Operand, error)
-	// Call resolves a scope-specific function. It returns false for any other function.
-	Call(*sql.Call) (Operand, bool, error)
-}
-
-// MemberScope is a Scope that may have the value of tag->'key' without having the tag, as after
-// GROUP BY tag->'key'.
-type MemberScope interface {
-	// JSONMember resolves tag->'key'. It returns false if the member must be read from the tag.
-	JSONMember(*sql.Binary) (Operand, bool)
-}
-
-// Compiler turns expressions into operands.
-type Compiler struct {
-	Scope     Scope
+// Env holds the settings of one statement.
+type Env struct {
 	Time      sql.TimeContext
 	Precision sql.Precision
 	User      string      // result of CURRENT_USER()
 	Database  string      // result of DATABASE(); empty means NULL
-	Cancelled func() bool // cancellation check, passed on to cursors
+	Cancelled func() bool // reports whether the query was cancelled; may be nil
 }
 
-// IsCancelled reports whether the query was cancelled.
-func (comp *Compiler) IsCancelled() bool { return comp.Cancelled != nil && comp.Cancelled() }
+func (env *Env) isCancelled() bool { return env.Cancelled != nil && env.Cancelled() }
 
-// value evaluates a constant operand.
-func (comp *Compiler) value(o Operand) sql.Value { return o.Eval(&Cursor{Cancelled: comp.Cancelled}) }
-
-func wrongTypeError(e sql.Expr, reason string) error {
-	return &sql.Error{Code: sql.CodeValueType, Text: "Invalid value type: " + sql.Brief(e) + ": " + reason}
-}
-
-func constant(v sql.Value, c sql.Column) Operand {
-	return Operand{Eval: func(*Cursor) sql.Value { return v }, Column: c, isConstant: true}
-}
-
-func boolean(f func(*Cursor) (is, known bool), isConstant bool) Operand {
-	return Operand{Column: fixedType(sql.TypeBool), isConstant: isConstant, Eval: func(c *Cursor) sql.Value {
-		is, known := f(c)
-		if !known {
-			return sql.Value{}
-		}
-		return sql.Bool(is)
-	}}
-}
+// Scope maps expressions to the columns of a Batch. It is offered every node except literals and
+// durations, from the top down. A negative index means that the node is not a column, and must be
+// computed. A nil Scope has no columns.
+type Scope func(e sql.Expr) (index int, column sql.Column, err error)
 
 // Compile compiles e in time linear in its length, and folds constants.
-func (comp *Compiler) Compile(e sql.Expr) (Operand, error) {
-	if l, ok := e.(*sql.Literal); ok {
-		return constant(l.Value, literalColumn(l.Value)), nil
-	}
-	o, err := comp.compileOperator(e)
-	if err == nil && o.isConstant {
-		o = constant(comp.value(o), o.Column)
-	}
-	return o, err
+func (env *Env) Compile(e sql.Expr, s Scope) (*Expr, error) {
+	return (&compiler{Env: env, scope: s}).compile(e)
 }
 
-func (comp *Compiler) compileOperator(e sql.Expr) (Operand, error) {
+// CompileCondition is like Compile, but converts the result to BOOL. A nonzero number is true.
+func (env *Env) CompileCondition(e sql.Expr, s Scope) (*Expr, error) {
+	x, err := env.Compile(e, s)
+	if err != nil {
+		return nil, err
+	}
+	return env.condition(x), nil
+}
+
+// compiler holds the state of one compilation.
+type compiler struct {
+	*Env
+	scope   Scope
+	regexps int // regular expressions compiled so far
+}
+
+func (c *compiler) compile(e sql.Expr) (*Expr, error) {
+	switch e := e.(type) {
+	case *sql.Literal:
+		return literal(e.Value), nil
+	case sql.Duration:
+		return nil, sql.Unsupported("expression " + sql.Brief(e))
+	}
+	if c.scope != nil {
+		index, column, err := c.scope(e)
+		if err != nil {
+			return nil, err
+		}
+		if index >= 0 {
+			return input(index, column), nil
+		}
+	}
+	return c.compileOperator(e)
+}
+
+func (c *compiler) compileAll(list ...sql.Expr) (compiled []*Expr, err error) {
+	compiled = make([]*Expr, len(list))
+	for i, e := range list {
+		if compiled[i], err = c.compile(e); err != nil {
+			return nil, err
+		}
+	}
+	return compiled, nil
+}
+
+func (c *compiler) compileOperator(e sql.Expr) (*Expr, error) {
 	switch e := e.(type) {
 	case *sql.Ref:
-		return comp.Scope.Ref(e)
+		return nil, errorAt(e, sql.CodeColumnName, "Invalid column name: "+sql.Brief(e))
 	case *sql.Call:
-		return comp.compileCall(e)
+		bound, err := c.bind(e, KindScalar)
+		if err != nil {
+			return nil, err
+		}
+		return bound.function.scalar(bound)
 	case *sql.Unary:
-		return comp.compileUnary(e)
+		return c.compileShared(e.X, func(x *Expr) (*Expr, error) {
+			if e.Op == sql.OpNot {
+				return c.not(x), nil
+			}
+			return c.arithmetic(e, sql.OpSub, literal(double(0)), x)
+		})
 	case *sql.Binary:
-		return comp.compileBinary(e)
+		return c.compileBinary(e)
 	case *sql.Between:
-		return comp.compileBetween(e)
+		return c.compileShared(e.X, func(x *Expr) (*Expr, error) { return c.compileBetween(e, x) })
 	case *sql.In:
-		return comp.compileIn(e)
+		return c.compileShared(e.X, func(x *Expr) (*Expr, error) { return c.compileIn(e, x) })
 	case *sql.IsNull:
-		x, err := comp.Compile(e.X)
-		return boolean(func(c *Cursor) (bool, bool) { return x.Eval(c).IsNull() != e.Not, true }, x.isConstant), err
-	}
-	return Operand{}, sql.Unsupported("expression " + sql.Brief(e))
-}
-
-func literalColumn(v sql.Value) sql.Column {
-	c := fixedType(v.Type)
-	if v.Type == sql.TypeVarchar {
-		c.Length = len(v.Text)
-	}
-	return c
-}
-
-func (comp *Compiler) compileUnary(e *sql.Unary) (Operand, error) {
-	x, err := comp.Compile(e.X)
-	if err != nil {
-		return Operand{}, err
-	}
-	if e.Op == sql.OpNot {
-		x = x.Coerce(sql.TypeBool)
-		return boolean(func(c *Cursor) (bool, bool) {
-			is, known := truth(x.Eval(c))
-			return !is, known
-		}, x.isConstant), nil
-	}
-	return arithmetic(func(a, _ float64) (float64, bool) { return -a, true }, x.Coerce(sql.TypeDouble), constant(integer(0), fixedType(sql.TypeBigInt))), nil
-}
-
-func (comp *Compiler) compileBinary(e *sql.Binary) (Operand, error) {
-	if e.Op == sql.OpAdd || e.Op == sql.OpSub {
-		if d, ok := e.Y.(sql.Duration); ok {
-			return comp.addDuration(e, d)
+		return c.compileShared(e.X, func(x *Expr) (*Expr, error) { return c.testNull(x, !e.Not), nil })
+	case *sql.Case:
+		if e.Operand == nil {
+			return c.compileCase(e, nil)
 		}
+		return c.compileShared(e.Operand, func(x *Expr) (*Expr, error) { return c.compileCase(e, x) })
 	}
-	if members, ok := comp.Scope.(MemberScope); ok && e.Op == sql.OpKey {
-		if key, ok := members.JSONMember(e); ok {
-			return key, nil
-		}
-	}
-	x, err := comp.Compile(e.X)
+	return nil, sql.Unsupported("expression " + sql.Brief(e))
+}
+
+// compileShared compiles an operand and passes it to build, which may use it many times.
+func (c *compiler) compileShared(operand sql.Expr, build func(*Expr) (*Expr, error)) (*Expr, error) {
+	x, err := c.compile(operand)
 	if err != nil {
-		return Operand{}, err
+		return nil, err
 	}
-	y, err := comp.Compile(e.Y)
+	return share(x, build)
+}
+
+func (c *compiler) compileBinary(e *sql.Binary) (*Expr, error) {
+	if d, ok := e.Y.(sql.Duration); ok && (e.Op == sql.OpAdd || e.Op == sql.OpSub) {
+		return c.compileShift(e, e.X, d)
+	}
+	if d, ok := e.X.(sql.Duration); ok && e.Op == sql.OpAdd {
+		return c.compileShift(e, e.Y, d)
+	}
+	args, err := c.compileAll(e.X, e.Y)
 	if err != nil {
-		return Operand{}, err
+		return nil, err
 	}
-	x, y = x.Coerce(y.Column.Type), y.Coerce(x.Column.Type)
-	isConstant := x.isConstant && y.isConstant
+	x, y := args[0], args[1]
 	switch e.Op {
 	case sql.OpKey, sql.OpContains:
-		return jsonKey(e, x, y)
+		return c.jsonKey(e, x, y)
 	case sql.OpAnd, sql.OpOr:
-		return boolean(func(c *Cursor) (bool, bool) { return logical(e.Op == sql.OpOr, x, y, c) }, isConstant), nil
+		return c.logical(e.Op, x, y), nil
 	case sql.OpEq, sql.OpNe, sql.OpLt, sql.OpLe, sql.OpGt, sql.OpGe:
-		return comp.compileComparison(e, x, y)
-	case sql.OpLike, sql.OpNotLike:
-		return compileLike(e, x, y)
-	case sql.OpAdd, sql.OpSub, sql.OpMul, sql.OpDiv, sql.OpMod:
-		if x.Column.Type.Storage() == sql.StoreBytes || y.Column.Type.Storage() == sql.StoreBytes {
-			return Operand{}, wrongTypeError(e, "arithmetic requires numbers, not text")
-		}
-		return arithmetic(operators[e.Op], x, y), nil
+		return c.comparison(e.Op, e.X, x, e.Y, y)
+	case sql.OpLike, sql.OpNotLike, sql.OpMatch, sql.OpNotMatch:
+		return c.compilePattern(e, x, y)
 	}
-	return Operand{}, sql.Unsupported("operator in " + sql.Brief(e))
+	return c.arithmetic(e, e.Op, x, y)
 }
 
-// addDuration compiles a timestamp plus or minus a duration. A numeric or string literal on the
-// left is converted to a timestamp.
-func (comp *Compiler) addDuration(e *sql.Binary, d sql.Duration) (Operand, error) {
-	var x Operand
-	var err error
-	if l, ok := e.X.(*sql.Literal); ok {
-		var ts int64
-		ts, err = comp.Time.Time(l, comp.Precision)
-		x = constant(timestampValue(ts), fixedType(sql.TypeTimestamp))
-	} else {
-		x, err = comp.Compile(e.X)
-	}
+// compileComparison compiles "x op right", where x was compiled from left.
+func (c *compiler) compileComparison(op sql.Op, left sql.Expr, x *Expr, right sql.Expr) (*Expr, error) {
+	y, err := c.compile(right)
 	if err != nil {
-		return Operand{}, err
+		return nil, err
 	}
-	if x.Column.Type != sql.TypeTimestamp {
-		return Operand{}, wrongTypeError(e, "a duration can only be added to or subtracted from a time")
+	return c.comparison(op, left, x, right, y)
+}
+
+// compileBetween compiles x [NOT] BETWEEN Low AND High as two comparisons.
+func (c *compiler) compileBetween(e *sql.Between, x *Expr) (*Expr, error) {
+	lowOp, join, highOp := sql.OpGe, sql.OpAnd, sql.OpLe
+	if e.Not {
+		lowOp, join, highOp = sql.OpLt, sql.OpOr, sql.OpGt
 	}
-	minus, m, p := e.Op == sql.OpSub, comp.Time, comp.Precision
-	if x.isConstant {
-		_, err = m.Add(comp.value(x).Int, d, minus, p)
+	low, err := c.compileComparison(lowOp, e.X, x, e.Low)
+	if err != nil {
+		return nil, err
 	}
-	return Operand{Column: x.Column, isConstant: x.isConstant, Eval: func(c *Cursor) sql.Value {
-		v := x.Eval(c)
-		ts, err := m.Add(v.Int, d, minus, p)
-		if v.IsNull() || err != nil {
-			return sql.Value{}
+	high, err := c.compileComparison(highOp, e.X, x, e.High)
+	if err != nil {
+		return nil, err
+	}
+	return c.logical(join, low, high), nil
+}
+
+// compileCase compiles CASE. operand is nil for a searched CASE.
+func (c *compiler) compileCase(e *sql.Case, operand *Expr) (*Expr, error) {
+	var conditions, results []*Expr
+	for _, when := range e.Whens {
+		pair, err := c.compileAll(when.Cond, when.Result)
+		if err == nil && operand != nil {
+			pair[0], err = c.comparison(sql.OpEq, e.Operand, operand, when.Cond, pair[0])
 		}
-		return timestampValue(ts)
-	}}, err
-}
-
-// operators maps arithmetic operators to their functions. A false result means NULL.
-var operators = map[sql.Op]func(a, b float64) (float64, bool){
-	sql.OpAdd: func(a, b float64) (float64, bool) { return a + b, true },
-	sql.OpSub: func(a, b float64) (float64, bool) { return a - b, true },
-	sql.OpMul: func(a, b float64) (float64, bool) { return a * b, true },
-	sql.OpDiv: func(a, b float64) (float64, bool) { return a / b, b != 0 },
-	sql.OpMod: func(a, b float64) (float64, bool) { return math.Mod(a, b), b != 0 },
-}
-
-// arithmetic returns an operand that applies f to x and y. The result is always DOUBLE, as
-// TDengine clients expect.
-func arithmetic(f func(a, b float64) (float64, bool), x, y Operand) Operand {
-	return Operand{Column: fixedType(sql.TypeDouble), isConstant: x.isConstant && y.isConstant, Eval: func(c *Cursor) sql.Value {
-		a, okA := Number(x.Eval(c))
-		b, okB := Number(y.Eval(c))
-		if r, ok := f(a, b); ok && okA && okB {
-			return sql.Value{Type: sql.TypeDouble, Float: r}
+		if err != nil {
+			return nil, err
 		}
-		return sql.Value{}
-	}}
-}
-
-// Number converts v to a float64. It returns false for NULL and text.
-func Number(v sql.Value) (float64, bool) {
-	switch {
-	case v.Type == sql.TypeUBigInt:
-		return float64(uint64(v.Int)), true
-	case v.Type.Storage() == sql.StoreInts:
-		return float64(v.Int), true
-	case v.Type.Storage() == sql.StoreFloats:
-		return v.Float, true
+		conditions, results = append(conditions, pair[0]), append(results, pair[1])
 	}
-	return 0, false
-}
-
-// truth converts v to a boolean. known is false for NULL and text.
-func truth(v sql.Value) (is, known bool) {
-	n, ok := Number(v)
-	return n != 0, ok
-}
-
-// logical evaluates AND or OR in three-valued logic. decisive is the value of an operand
-// that settles the result: false for AND, true for OR.
-func logical(decisive bool, x, y Operand, c *Cursor) (is, known bool) {
-	a, knownA := truth(x.Eval(c))
-	if knownA && a == decisive {
-		return decisive, true
+	otherwise, err := c.compile(cmp.Or[sql.Expr](e.Else, &sql.Literal{}))
+	if err != nil {
+		return nil, err
 	}
-	b, knownB := truth(y.Eval(c))
-	if knownB && b == decisive {
-		return decisive, true
-	}
-	return !decisive, knownA && knownB
+	return c.choose(e, conditions, append(results, otherwise))
 }
 
-// AllTrue reports whether every condition is true at c. NULL counts as false.
-func AllTrue(conditions []Operand, c *Cursor) bool {
-	for _, o := range conditions {
-		if is, known := truth(o.Eval(c)); !is || !known {
-			return false
+// errorAt returns an error at the position of the first name in e.
+func errorAt(e sql.Expr, code sql.Code, message string) error {
+	err := &sql.Error{Code: code, Text: message}
+	sql.Walk(e, func(e sql.Expr) bool {
+		switch e := e.(type) {
+		case *sql.Ref:
+			err.Pos = cmp.Or(err.Pos, e.Pos)
+		case *sql.Call:
+			err.Pos = cmp.Or(err.Pos, e.Pos)
 		}
-	}
-	return true
+		return err.Pos == 0
+	})
+	return err
 }
 
-// These helpers build values and result types.
-func text(s string) sql.Value           { return sql.Value{Type: sql.TypeVarchar, Text: s} }
-func integer(n int64) sql.Value         { return sql.Value{Type: sql.TypeBigInt, Int: n} }
-func timestampValue(ts int64) sql.Value { return sql.Value{Type: sql.TypeTimestamp, Int: ts} }
-func varcharType(length int) sql.Column { return sql.Column{Type: sql.TypeVarchar, Length: length} }
-func fixedType(t sql.Type) sql.Column   { return sql.Column{Type: t, Length: t.Width()} }
+// errorTitles holds the words with which the message for a code starts.
+var errorTitles = map[sql.Code]string{
+	sql.CodeValueType:     "Invalid value type",
+	sql.CodeOperand:       "Invalid operation",
+	sql.CodeArgumentCount: "Invalid number of parameters",
+	sql.CodeArgumentType:  "Invalid parameter data type",
+	sql.CodeArgumentValue: "Invalid parameter value",
+	sql.CodeArgumentRange: "Invalid parameter range",
+	sql.CodeDuplicateTime: "Duplicate timestamps not allowed",
+}
+
+// invalid returns an error that quotes e and gives a reason.
+func invalid(e sql.Expr, code sql.Code, format string, args ...any) error {
+	return errorAt(e, code, errorTitles[code]+": "+sql.Brief(e)+": "+fmt.Sprintf(format, args...))
+}

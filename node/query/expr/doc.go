@@ -1,16 +1,21 @@
-// Package expr compiles and evaluates scalar SQL expressions.
+// Package expr implements the operators and functions of SQL over batches of columns.
 //
-// A Compiler turns a syntax tree into a closure, called an Operand, that is evaluated at a Cursor.
-// The caller supplies a Scope, which resolves column names and aggregates. The package performs no
-// I/O and reads no clock: NOW() is a field of the Compiler.
+// An Env compiles a syntax tree into one of three forms:
 //
-// Type errors are reported during compilation. Evaluation returns no errors: an invalid operation,
-// such as a division by zero, yields NULL. After cancellation it may yield wrong values, so the
-// caller must check for cancellation before it uses them.
+//	Expr        a scalar expression: one value for each row
+//	Aggregate   a function of a group of rows, computed by an Accumulator
+//	Series      a function of a row and the rows before it, such as DIFF
 //
-// Each subexpression is compiled once, and evaluated at most once for each row, so the cost of an
+// The table in functions.go declares every function. It drives the type checks, the execution and
+// the page docs/reference/functions.md. The package performs no I/O and reads no clock.
+//
+// Type errors are reported during compilation. Scalar evaluation returns no errors: an invalid
+// operation, such as a division by zero, yields NULL. After cancellation it may yield wrong values,
+// so the caller must check for cancellation before it uses them.
+//
+// Each subexpression is compiled once, and evaluated at most once for each batch, so the cost of an
 // expression is linear in its length.
 //
-// A Compiler belongs to one goroutine. An Operand may be evaluated concurrently, with one Cursor
-// for each goroutine, if the operands of its Scope allow that.
+// An Env and an Aggregate are read-only. An Expr, an Accumulator and a Series each belong to one
+// goroutine.
 package expr

@@ -1,72 +1,93 @@
 package expr
 
-import "github.com/tarbitrator/tarbitrator/internal/sql"
+import (
+	"math"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
 
 // This file compiles IN and NOT IN. The set of constants is built during compilation and is
 // read-only afterwards. A lookup in it must agree with the = operator.
 
-// compileIn compiles X [NOT] IN (list). Constant items go into a hash set, because a list may have
-// hundreds of thousands of items and is evaluated for every row.
-func (comp *Compiler) compileIn(e *sql.In) (Operand, error) {
-	x, err := comp.Compile(e.X)
-	if err != nil {
-		return Operand{}, err
-	}
-	if x.IsJSONMember {
-		return Operand{}, sql.Unsupported("IN with a key of a JSON tag")
+// compileIn compiles x [NOT] IN (list). Constant items go into a hash set, because a list may have
+// hundreds of thousands of items. Every other item becomes "OR x = item".
+func (c *compiler) compileIn(e *sql.In, x *Expr) (*Expr, error) {
+	if x.Column.Type == sql.TypeJSON {
+		return nil, sql.Unsupported("IN with a key of a JSON tag")
 	}
 	set := newValueSet()
-	var rest []compareFunc // X = item, for the items that are not in the set
-	isConstant := x.isConstant
+	var rest []*Expr
 	for _, item := range e.List {
-		y, err := comp.Compile(item)
+		y, err := c.compile(item)
 		if err != nil {
-			return Operand{}, err
+			return nil, err
 		}
-		if y, err = comp.convertConstant(item, y, x.Column.Type); err != nil {
-			return Operand{}, err
-		}
-		if y.isConstant && sameKind(x.Column.Type, y.Column.Type) {
-			set.add(comp.value(y))
+		if y.isConstant && (y.isNull() || isBytes(y.Column.Type) || !isBytes(x.Column.Type)) {
+			if y, err = c.convertConstant(item, y, x.Column.Type); err != nil {
+				return nil, err
+			}
+			set.add(y.value)
 			continue
 		}
-		equal, err := comp.newCompareFunc(sql.OpEq, e.X, x, item, y)
-		if err != nil {
-			return Operand{}, err
+		switch same, err := c.comparison(sql.OpEq, e.X, x, item, y); {
+		case err != nil:
+			return nil, err
+		case !same.isConstant:
+			rest = append(rest, same)
+		case same.isNull():
+			set.null = true
+		case same.value.Int != 0: // x is a quoted number, as in '10' IN (10)
+			set.add(x.value)
 		}
-		rest, isConstant = append(rest, equal), isConstant && y.isConstant
 	}
-	// SQL's three-valued logic applies: known is false if the result is NULL.
-	return boolean(func(c *Cursor) (is, known bool) {
-		v := x.Eval(c)
-		if v.IsNull() {
-			return false, false
-		}
-		found, known := set.has(v), !set.null
-		for i := 0; i < len(rest) && !found; i++ {
-			is, otherKnown := rest[i](v, c)
-			found, known = is && otherKnown, known && otherKnown
-		}
-		return found != e.Not, found || known
-	}, isConstant), nil
+	result := c.inSet(x, set)
+	for _, same := range rest {
+		result = c.logical(sql.OpOr, result, same)
+	}
+	if e.Not {
+		result = c.not(result)
+	}
+	return result, nil
 }
 
-// sameKind reports whether values of a and b can be compared without conversion.
-func sameKind(a, b sql.Type) bool {
-	return a == sql.TypeNull || b == sql.TypeNull || (a.Storage() == sql.StoreBytes) == (b.Storage() == sql.StoreBytes)
+// inSet returns x IN set.
+func (env *Env) inSet(x *Expr, set *valueSet) *Expr {
+	if x.isNull() {
+		return null(boolType)
+	}
+	result := env.node(boolType, []*Expr{x}, func(out *sql.Values, b *Batch) {
+		v := x.Eval(b)
+		for i := range resize(&out.Ints, b.Rows) {
+			found := set.has(v, i)
+			if out.Ints[i] = bit(found); !found && set.null {
+				out.Nulls.Set(i)
+			}
+		}
+		copyNulls(out, v)
+	})
+	if x.isInput && !isBytes(x.Column.Type) {
+		result.mayMatch = rangeFilter(x, func(low, high sql.Value) bool {
+			return asFloat(low) <= set.high && asFloat(high) >= set.low
+		})
+	}
+	return result
 }
 
 // valueSet is a set of constants with the equality of Compare.
 type valueSet struct {
-	null    bool // the set contains NULL, so a miss yields NULL
-	texts   map[string]bool
-	ints    map[intKey]bool
-	floats  map[float64]bool
-	rounded map[float64]bool // ints converted to float64, for lookups of floats
+	null      bool // the set contains NULL, so a miss yields NULL
+	texts     map[string]bool
+	ints      map[intKey]bool
+	floats    map[float64]bool
+	rounded   map[float64]bool // ints converted to float64, for lookups of floats
+	low, high float64          // the range of the numbers
 }
 
 func newValueSet() *valueSet {
-	return &valueSet{texts: map[string]bool{}, ints: map[intKey]bool{}, floats: map[float64]bool{}, rounded: map[float64]bool{}}
+	return &valueSet{
+		texts: map[string]bool{}, ints: map[intKey]bool{}, floats: map[float64]bool{}, rounded: map[float64]bool{},
+		low: math.Inf(1), high: math.Inf(-1),
+	}
 }
 
 // intKey represents any signed or unsigned 64-bit integer. large is set for a BIGINT
@@ -76,33 +97,37 @@ type intKey struct {
 	large bool
 }
 
-func intKeyOf(v sql.Value) intKey {
-	return intKey{v.Int, v.Type == sql.TypeUBigInt && v.Int < 0}
-}
+func intKeyOf(t sql.Type, n int64) intKey { return intKey{n, t == sql.TypeUBigInt && n < 0} }
 
 func (s *valueSet) add(v sql.Value) {
+	f, isNumber := Number(v)
+	if isNumber {
+		s.low, s.high = min(s.low, f), max(s.high, f)
+	}
 	switch v.Type.Storage() {
 	case sql.StoreBytes:
 		s.texts[v.Text] = true
 	case sql.StoreInts:
-		f, _ := Number(v)
-		s.ints[intKeyOf(v)] = true
+		s.ints[intKeyOf(v.Type, v.Int)] = true
 		s.rounded[f] = true
 	case sql.StoreFloats:
-		s.floats[v.Float] = true
+		s.floats[f] = true
 	default:
 		s.null = true
 	}
 }
 
-// has reports whether v, which is not NULL, is in the set.
-func (s *valueSet) has(v sql.Value) bool {
-	switch v.Type.Storage() {
-	case sql.StoreBytes:
-		return s.texts[v.Text]
-	case sql.StoreInts:
-		f, _ := Number(v)
-		return s.ints[intKeyOf(v)] || s.floats[f]
+// has reports whether a value of v is in the set.
+func (s *valueSet) has(v *sql.Values, row int) bool {
+	if isBytes(v.Type) {
+		return s.texts[string(v.Bytes(row))]
 	}
-	return s.floats[v.Float] || s.rounded[v.Float]
+	switch f := floatAt(v, row); {
+	case f < s.low || f > s.high:
+		return false
+	case isFloat(v.Type):
+		return s.floats[f] || s.rounded[f]
+	default:
+		return s.ints[intKeyOf(v.Type, v.Ints[row])] || s.floats[f]
+	}
 }

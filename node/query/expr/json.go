@@ -1,51 +1,91 @@
 package expr
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
-	"math"
 	"strconv"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
 // This file implements the operators on a JSON tag, -> and CONTAINS, and the order of JSON values.
-// A member, the result of tag->'key', has no declared type. It remains JSON text until Coerce
-// converts it to the kind of the other operand.
+// A member, the result of tag->'key', has no declared type. It remains JSON text until an operator
+// converts it to the kind that it needs.
 
 // jsonKey compiles x->y and x CONTAINS y. x->y is NULL if the key is missing or null.
-func jsonKey(e *sql.Binary, x, y Operand) (Operand, error) {
+func (env *Env) jsonKey(e *sql.Binary, x, y *Expr) (*Expr, error) {
 	if x.Column.Type != sql.TypeJSON || y.Column.Type != sql.TypeVarchar {
-		return Operand{}, wrongTypeError(e, e.Op.String()+" takes a JSON tag and a string")
+		return nil, invalid(e, sql.CodeValueType, "%s takes a JSON tag and a string", e.Op)
 	}
-	member := func(c *Cursor) string {
-		var object map[string]json.RawMessage
-		_ = json.Unmarshal([]byte(x.Eval(c).Text), &object) // a non-object has no keys
-		return string(object[y.Eval(c).Text])
+	var tag, key, raw string // the last lookup: all rows of a table have the same tag
+	member := func(v []sql.Value) string {
+		if v[0].Text != tag || v[1].Text != key {
+			var object map[string]json.RawMessage
+			tag, key = v[0].Text, v[1].Text
+			_ = json.Unmarshal([]byte(tag), &object) // a non-object has no keys
+			raw = string(object[key])
+		}
+		return raw
 	}
 	if e.Op == sql.OpContains {
-		return boolean(func(c *Cursor) (bool, bool) { return member(c) != "", true }, false), nil
+		return env.perValue(boolType, []*Expr{x, y}, func(v []sql.Value) sql.Value { return sql.Bool(member(v) != "") }), nil
 	}
-	return Operand{Column: x.Column, IsJSONMember: true, Eval: func(c *Cursor) sql.Value {
-		if raw := member(c); raw != "" && raw != "null" {
-			return sql.Value{Type: sql.TypeJSON, Text: raw}
+	return env.strict(x.Column, []*Expr{x, y}, func(v []sql.Value) sql.Value {
+		if m := member(v); m != "" && m != "null" {
+			return sql.Value{Type: sql.TypeJSON, Text: m}
 		}
 		return sql.Value{}
-	}}, nil
+	}), nil
 }
 
-// Coerce converts a member of a JSON tag to the kind of other: text, number or boolean. Values
-// of a different kind become NULL. Any other operand is returned unchanged.
-func (o Operand) Coerce(other sql.Type) Operand {
-	if !o.IsJSONMember || other == sql.TypeJSON {
-		return o
+// coerce gives a type to an operand that has none: a NULL or a JSON value. A JSON value of another
+// kind (text, number or boolean) becomes NULL. Any other operand is returned unchanged.
+func (env *Env) coerce(x *Expr, to sql.Column) *Expr {
+	if x.Column.Type == sql.TypeNull {
+		return null(to)
 	}
-	return Operand{Column: fixedType(other), Eval: func(c *Cursor) sql.Value {
-		if v := jsonScalar(o.Eval(c).Text); jsonKind(v.Type) == jsonKind(other) {
-			return v
+	if x.Column.Type != sql.TypeJSON {
+		return x
+	}
+	if isBytes(to.Type) {
+		to = varcharType(maxJSONBytes)
+	}
+	return env.strict(to, []*Expr{x}, func(v []sql.Value) sql.Value {
+		if s := jsonScalar(v[0].Text); jsonKind(s.Type) == jsonKind(to.Type) {
+			return Convert(env, s, to)
 		}
 		return sql.Value{}
-	}}
+	})
+}
+
+// compareMembers compares operands of which at least one is JSON. The comparison of a JSON value
+// with an SQL value of another kind is NULL.
+func (env *Env) compareMembers(want outcomes, x, y *Expr) *Expr {
+	if x.Column.Type != sql.TypeJSON {
+		want, x, y = want.mirror(), y, x
+	}
+	return env.strict(boolType, []*Expr{x, y}, func(v []sql.Value) sql.Value {
+		member, other := v[0], v[1]
+		if other.Type != sql.TypeJSON {
+			if member = jsonScalar(member.Text); jsonKind(member.Type) != jsonKind(other.Type) {
+				return sql.Value{}
+			}
+		}
+		return sql.Bool(want.has(Compare(member, other)))
+	})
+}
+
+func compileToJSON(c *call) (*Expr, error) {
+	column, s := sql.Column{Type: sql.TypeJSON, Length: maxJSONBytes}, c.args[0].value.Text
+	var compact bytes.Buffer
+	if column.CheckText([]byte(s)) != nil || len(s) > maxJSONBytes || json.Compact(&compact, []byte(s)) != nil {
+		return nil, c.invalidValue("expected a JSON object of at most %d bytes", maxJSONBytes)
+	}
+	if s = compact.String(); s == "{}" {
+		return null(column), nil
+	}
+	return constant(sql.Value{Type: sql.TypeJSON, Text: s}, column), nil
 }
 
 // jsonKind maps t to one representative type for each JSON kind.
@@ -75,19 +115,6 @@ func jsonScalar(raw string) sql.Value {
 		return sql.Bool(v)
 	}
 	return sql.Value{}
-}
-
-// CanonicalJSON returns the same value for all spellings of a JSON scalar, such as 2 and
-// 2.0. Lists and objects are returned unchanged.
-func CanonicalJSON(v sql.Value) sql.Value {
-	switch s := jsonScalar(v.Text); {
-	case s.IsNull():
-		return v
-	case s.Type == sql.TypeDouble && s.Float == math.Trunc(s.Float) && math.Abs(s.Float) < 1<<63:
-		return integer(int64(s.Float))
-	default:
-		return s
-	}
 }
 
 // compareJSON orders JSON texts by kind, then by value.

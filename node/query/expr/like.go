@@ -1,30 +1,65 @@
 package expr
 
 import (
+	"errors"
 	"fmt"
+	"regexp"
+	"regexp/syntax"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// This file implements LIKE, for expressions and for SHOW TABLES. Matching is case-sensitive, keeps
-// no state and allocates nothing.
+// This file implements LIKE, for expressions and for SHOW TABLES, and MATCH. Both are case-sensitive.
 
-// compileLike compiles x LIKE y and x NOT LIKE y.
-func compileLike(e *sql.Binary, x, y Operand) (Operand, error) {
-	for _, o := range []Operand{x, y} {
-		if t := o.Column.Type; t != sql.TypeVarchar && t != sql.TypeNChar && t != sql.TypeNull {
-			return Operand{}, &sql.Error{Code: sql.CodeOperand, Text: "Invalid operation: " + sql.Brief(e) + ": LIKE requires text, not " + t.String()}
+// compilePattern compiles LIKE, NOT LIKE, MATCH and NMATCH.
+func (c *compiler) compilePattern(e *sql.Binary, x, y *Expr) (*Expr, error) {
+	args := []*Expr{c.coerce(x, varcharType(0)), c.coerce(y, varcharType(0))}
+	for _, arg := range args {
+		if t := arg.Column.Type; !isText(t) {
+			return nil, invalid(e, sql.CodeOperand, "%s requires text, not %s", e.Op, t)
 		}
-		if o.isConstant && o.Column.Length > maxRereadBytes {
-			return Operand{}, &sql.Error{Code: sql.CodeOperand, Text: fmt.Sprintf("Invalid operation: a LIKE constant has %d bytes, at most %d", o.Column.Length, maxRereadBytes)}
+		if n := len(arg.value.Text); n > maxRereadBytes {
+			return nil, errorAt(e, sql.CodeOperand, fmt.Sprintf("Invalid operation: a %s constant has %d bytes, at most %d", e.Op, n, maxRereadBytes))
 		}
 	}
-	return boolean(func(c *Cursor) (bool, bool) {
-		a, b := x.Eval(c), y.Eval(c)
-		return Like(a.Text, b.Text, c.IsCancelled) == (e.Op == sql.OpLike), !a.IsNull() && !b.IsNull()
-	}, x.isConstant && y.isConstant), nil
+	if e.Op == sql.OpLike || e.Op == sql.OpNotLike {
+		return c.strict(boolType, args, func(v []sql.Value) sql.Value {
+			return sql.Bool(Like(v[0].Text, v[1].Text, c.isCancelled) == (e.Op == sql.OpLike))
+		}), nil
+	}
+	re, err := c.compileRegexp(args[1])
+	if err != nil {
+		return nil, invalid(e, sql.CodeOperand, "%v", err)
+	}
+	return c.strict(boolType, args, func(v []sql.Value) sql.Value {
+		return sql.Bool(re.MatchString(v[0].Text) == (e.Op == sql.OpMatch))
+	}), nil
+}
+
+// Limits on regular expressions. The length of a pattern does not bound its cost, because a{1000}
+// expands to a thousand instructions.
+const (
+	maxRegexps            = 64 // in one expression
+	maxRegexpInstructions = 512
+)
+
+func (c *compiler) compileRegexp(pattern *Expr) (*regexp.Regexp, error) {
+	if !pattern.isConstant {
+		return nil, errors.New("the pattern must be a constant")
+	}
+	if c.regexps++; c.regexps > maxRegexps {
+		return nil, fmt.Errorf("more than %d regular expressions", maxRegexps)
+	}
+	tree, err := syntax.Parse(pattern.value.Text, syntax.Perl&^syntax.UnicodeGroups) // each \p{...} takes kilobytes
+	if err != nil {
+		return nil, err
+	}
+	if program, err := syntax.Compile(tree.Simplify()); err != nil || len(program.Inst) > maxRegexpInstructions {
+		return nil, errors.New("the pattern is too complex; use smaller repeat counts")
+	}
+	return regexp.Compile(pattern.value.Text)
 }
 
 // stepsPerCancelCheck is the number of steps between cancellation checks in Like, about 0.1 ms.

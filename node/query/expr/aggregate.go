@@ -1,0 +1,177 @@
+package expr
+
+import (
+	"iter"
+	"reflect"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+)
+
+// This file defines the interface of aggregate functions. An accumulator keeps one state for each
+// group in a flat slice. The executor numbers the groups, and passes rows as runs.
+
+// Aggregate is a checked call of an aggregate function.
+type Aggregate struct {
+	Function *Function
+	Column   sql.Column // the type of the result
+	Args     []sql.Expr // the inputs of Add, which the caller evaluates; none for COUNT(*)
+	// State lists the columns of a partial state. It is nil if the accumulator is not a Merger.
+	State      []sql.Column
+	NeedsTime  bool // the result is meaningless without timestamps
+	NeedsOrder bool // the rows of each group must arrive in ascending time
+
+	call   *call
+	inputs []sql.Column // the types of Args
+	create func() Accumulator
+}
+
+// aggregateFunc completes a, whose inputs are set. Column is preset to the type of the last input.
+type aggregateFunc func(c *call, a *Aggregate) error
+
+// Run assigns the rows [From, To) of a batch to a group. Runs may overlap or skip rows.
+type Run struct{ Group, From, To int32 }
+
+// Accumulator computes one aggregate for many groups.
+type Accumulator interface {
+	// Grow adds empty groups until there are at least the given number.
+	Grow(groups int)
+	// Bytes returns the memory in use. It takes constant time.
+	Bytes() int64
+	// Add adds rows. times holds zeros if the source has no timestamps.
+	Add(times []int64, args []sql.Values, runs []Run) error
+	// AppendResult appends one value, or any number of values if the function is MultiRow.
+	AppendResult(dst *sql.Values, group int32) error
+}
+
+// Merger is implemented by the accumulators that can combine partial states.
+type Merger interface {
+	// AppendState appends one row for each group, in order. dst has the columns of Aggregate.State.
+	AppendState(dst []sql.Values)
+	// Merge adds rows that AppendState produced.
+	Merge(state []sql.Values, runs []Run)
+}
+
+// Summarizer is implemented by the accumulators that can add a block without decoding it. args has
+// one summary for each element of Aggregate.Args.
+type Summarizer interface {
+	CanSummarize(b *scan.Summary, args []*scan.ColumnSummary) bool
+	AddSummary(group int32, b *scan.Summary, args []*scan.ColumnSummary)
+}
+
+// Extender is implemented by the accumulators that interpolate to the bounds of an INTERVAL window.
+type Extender interface {
+	// Extend is called once before AppendResult for the window [start, end). previous and next are
+	// the nearest windows with rows before and after it, or -1.
+	Extend(group, previous, next int32, start, end int64)
+}
+
+// BindAggregate checks a call of an aggregate function. The caller expands LAST(*) and LAST(a, b).
+func (env *Env) BindAggregate(e *sql.Call, s Scope) (*Aggregate, error) {
+	if e.Name == "count" && len(e.Args) == 1 {
+		if _, ok := e.Args[0].(*sql.Star); ok {
+			e = &sql.Call{Name: e.Name, Pos: e.Pos, Args: []sql.Expr{&sql.Literal{Value: integer(1)}}}
+		}
+	}
+	c, err := (&compiler{Env: env, scope: s}).bind(e, KindAggregate)
+	if err != nil {
+		return nil, err
+	}
+	return newAggregate(c, []sql.Expr{c.input}, []sql.Column{c.args[0].Column})
+}
+
+func newAggregate(c *call, args []sql.Expr, inputs []sql.Column) (*Aggregate, error) {
+	a := &Aggregate{Function: c.function, Column: inputs[len(inputs)-1], Args: args, call: c, inputs: inputs}
+	return a, c.function.aggregate(c, a)
+}
+
+// Companion returns an aggregate that yields e, of type c, for the rows that the Selector a selects.
+// Given the same input, both select the same rows in the same order.
+func (a *Aggregate) Companion(e sql.Expr, c sql.Column) *Aggregate {
+	companion, _ := newAggregate(a.call, []sql.Expr{a.Args[0], e}, []sql.Column{a.inputs[0], c}) // the call was checked
+	return companion
+}
+
+// New returns an accumulator without groups.
+func (a *Aggregate) New() Accumulator { return a.create() }
+
+// states holds a T for each group. The zero T is the state of an empty group.
+type states[T any] struct {
+	groups   []T
+	indirect int // bytes that the states point to
+}
+
+func (s *states[T]) Grow(groups int) {
+	if groups > cap(s.groups) { // append would grow a long slice by only a quarter
+		s.groups = append(make([]T, 0, max(groups, 2*cap(s.groups))), s.groups...)
+	}
+	s.groups = s.groups[:max(groups, len(s.groups))]
+}
+
+func (s *states[T]) Bytes() int64 { return int64(sliceBytes(s.groups) + s.indirect) }
+
+func sliceBytes[T any](s []T) int { return cap(s) * int(reflect.TypeFor[T]().Size()) }
+
+// insertCounted inserts v into *s at index i, and adds the growth of the slice to *total.
+func insertCounted[T any](s *[]T, i int, v T, total *int) {
+	old := *s
+	if *s = slices.Insert(old, i, v); cap(*s) != cap(old) {
+		*total += sliceBytes(*s) - sliceBytes(old)
+	}
+}
+
+// mapEntryBytes estimates the memory of a map entry with a small key and value.
+const mapEntryBytes = 64
+
+// denseRuns splits runs into non-empty runs without the rows in nulls.
+func denseRuns(runs []Run, nulls sql.Bitmap) iter.Seq[Run] {
+	return func(yield func(Run) bool) {
+		for _, r := range runs {
+			for r.From < r.To {
+				end := r.To
+				if len(nulls) > 0 {
+					end = firstNull(r, nulls)
+				}
+				if end > r.From && !yield(Run{r.Group, r.From, end}) {
+					return
+				}
+				r.From = end + 1
+			}
+		}
+	}
+}
+
+// firstNull returns the first row of r that is in nulls, or r.To.
+func firstNull(r Run, nulls sql.Bitmap) int32 {
+	for r.From < r.To && !nulls.Get(int(r.From)) {
+		r.From++
+	}
+	return r.From
+}
+
+// eachRow yields the group and the index of each row of runs that is not in nulls.
+func eachRow(runs []Run, nulls sql.Bitmap) iter.Seq2[int32, int] {
+	return func(yield func(int32, int) bool) {
+		for _, r := range runs {
+			for i := int(r.From); i < int(r.To); i++ {
+				if !nulls.Get(i) && !yield(r.Group, i) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// appendIf appends v if ok is true, and NULL otherwise.
+func appendIf(dst *sql.Values, ok bool, v sql.Value) {
+	if !ok {
+		v = sql.Value{}
+	}
+	dst.AppendValue(v)
+}
+
+// isSummarized reports whether s describes all values of a block that are not NULL.
+func isSummarized(b *scan.Summary, s *scan.ColumnSummary) bool {
+	return s.HasValues || s.Nulls == b.Rows
+}

@@ -1,0 +1,237 @@
+package expr
+
+import (
+	"cmp"
+	"math"
+	"math/bits"
+	"math/rand/v2"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// This file implements the arithmetic operators and the numeric functions. A result that is not a
+// finite number is NULL.
+
+// arithmetic returns "x op y". As TDengine clients expect, the result is a DOUBLE, except that & and
+// | give a BIGINT, and a timestamp plus or minus an integer gives a TIMESTAMP.
+func (env *Env) arithmetic(e sql.Expr, op sql.Op, x, y *Expr) (*Expr, error) {
+	x, y = env.coerce(x, doubleType), env.coerce(y, doubleType)
+	a, b := x.Column.Type, y.Column.Type
+	switch {
+	case isBytes(a) || isBytes(b):
+		return nil, invalid(e, sql.CodeValueType, "arithmetic requires numbers, not text")
+	case op == sql.OpBitAnd || op == sql.OpBitOr:
+		return env.intArithmetic(bigintType, op, x, y), nil
+	case op == sql.OpSub && a == sql.TypeTimestamp && b == a: // a DOUBLE would round nanosecond timestamps
+		return env.floats(env.intArithmetic(bigintType, op, x, y)), nil
+	case (op == sql.OpAdd || op == sql.OpSub) && (a == sql.TypeTimestamp && b.Integer() || a.Integer() && b == sql.TypeTimestamp):
+		return env.intArithmetic(timestampType, op, x, y), nil
+	}
+	return env.binaryFloats(x, y, floatOperators[op]), nil
+}
+
+var floatOperators = map[sql.Op]func(dst, x, y []float64){
+	sql.OpAdd: func(dst, x, y []float64) {
+		for i := range dst {
+			dst[i] = x[i] + y[i]
+		}
+	},
+	sql.OpSub: func(dst, x, y []float64) {
+		for i := range dst {
+			dst[i] = x[i] - y[i]
+		}
+	},
+	sql.OpMul: func(dst, x, y []float64) {
+		for i := range dst {
+			dst[i] = x[i] * y[i]
+		}
+	},
+	sql.OpDiv: func(dst, x, y []float64) {
+		for i := range dst {
+			dst[i] = x[i] / y[i]
+		}
+	},
+	sql.OpMod: pairwise(modulo),
+}
+
+func pairwise(f func(x, y float64) float64) func(dst, x, y []float64) {
+	return func(dst, x, y []float64) {
+		for i := range dst {
+			dst[i] = f(x[i], y[i])
+		}
+	}
+}
+
+// modulo is math.Mod with a fast path for integers.
+func modulo(x, y float64) float64 {
+	if a, b := int64(x), int64(y); b != 0 && float64(a) == x && float64(b) == y && x < 1<<63 {
+		return float64(a % b)
+	}
+	return math.Mod(x, y)
+}
+
+func (env *Env) binaryFloats(x, y *Expr, loop func(dst, x, y []float64)) *Expr {
+	x, y = env.floats(x), env.floats(y)
+	return env.node(doubleType, []*Expr{x, y}, func(out *sql.Values, b *Batch) {
+		left, right := x.Eval(b), y.Eval(b)
+		loop(resize(&out.Floats, b.Rows), left.Floats, right.Floats)
+		finishFloats(out, left, right)
+	})
+}
+
+func (env *Env) unaryFloats(column sql.Column, x *Expr, f func(float64) float64) *Expr {
+	x = env.floats(x)
+	return env.node(column, []*Expr{x}, func(out *sql.Values, b *Batch) {
+		v, dst := x.Eval(b), resize(&out.Floats, b.Rows)
+		for i, value := range v.Floats {
+			dst[i] = f(value) + 0 // the addition turns -0 into 0
+		}
+		finishFloats(out, v)
+	})
+}
+
+// finishFloats sets a result to NULL if it is not finite or if an argument is NULL.
+func finishFloats(out *sql.Values, args ...*sql.Values) {
+	for i, f := range out.Floats {
+		if !isFinite(f) {
+			setNull(out, i)
+		}
+	}
+	copyNulls(out, args...)
+}
+
+// intArithmetic returns "x op y" for +, -, & and | on 64-bit integers. An overflow is NULL.
+func (env *Env) intArithmetic(column sql.Column, op sql.Op, x, y *Expr) *Expr {
+	args := []*Expr{x, y}
+	for i, arg := range args {
+		if isFloat(arg.Column.Type) {
+			args[i] = env.cast(arg, bigintType)
+		}
+	}
+	return env.node(column, args, func(out *sql.Values, b *Batch) {
+		left, right := args[0].Eval(b), args[1].Eval(b)
+		for i := range resize(&out.Ints, b.Rows) {
+			var ok bool
+			if out.Ints[i], ok = intOperator(op, left.Ints[i], right.Ints[i]); !ok {
+				setNull(out, i)
+			}
+		}
+		copyNulls(out, left, right)
+	})
+}
+
+func intOperator(op sql.Op, a, b int64) (result int64, ok bool) {
+	switch op {
+	case sql.OpAdd:
+		return a + b, (a+b > a) == (b > 0)
+	case sql.OpSub:
+		return a - b, (a-b < a) == (b > 0)
+	case sql.OpBitAnd:
+		return a & b, true
+	}
+	return a | b, true
+}
+
+// unaryMath implements a function of one number with a DOUBLE result.
+func unaryMath(f func(float64) float64) scalarFunc {
+	return func(c *call) (*Expr, error) { return c.unaryFloats(doubleType, c.args[0], f), nil }
+}
+
+// binaryMath implements a function of two numbers with a DOUBLE result.
+func binaryMath(f func(x, y float64) float64) scalarFunc {
+	return func(c *call) (*Expr, error) { return c.binaryFloats(c.args[0], c.args[1], pairwise(f)), nil }
+}
+
+func degrees(x float64) float64 { return x * 180 / math.Pi }
+func radians(x float64) float64 { return x / 180 * math.Pi }
+
+func compileLog(c *call) (*Expr, error) {
+	if len(c.args) == 1 {
+		return unaryMath(math.Log)(c)
+	}
+	return binaryMath(func(x, base float64) float64 {
+		if base == 0 {
+			return math.NaN()
+		}
+		return math.Log(x) / math.Log(base)
+	})(c)
+}
+
+// compileAbs yields NULL for the minimum of a signed type, whose absolute value does not fit.
+func compileAbs(c *call) (*Expr, error) {
+	x := c.args[0]
+	if isUnsigned(x.Column.Type) {
+		return x, nil
+	}
+	if isFloat(x.Column.Type) {
+		return c.unaryFloats(x.Column, x, math.Abs), nil
+	}
+	minimum := int64(-1) << (8*x.Column.Type.Width() - 1)
+	return c.node(x.Column, c.args, func(out *sql.Values, b *Batch) {
+		v, dst := x.Eval(b), resize(&out.Ints, b.Rows)
+		for i, n := range v.Ints {
+			if dst[i] = max(n, -n); n == minimum {
+				setNull(out, i)
+			}
+		}
+		copyNulls(out, v)
+	}), nil
+}
+
+func sign(v []sql.Value) sql.Value {
+	return convertNumber(integer(int64(cmp.Compare(asFloat(v[0]), 0))), v[0].Type)
+}
+
+// rounding implements CEIL, FLOOR, ROUND and TRUNCATE, which keep the type of their argument.
+func rounding(round func(float64) float64) scalarFunc {
+	return func(c *call) (*Expr, error) {
+		x := c.args[0]
+		switch float := isFloat(x.Column.Type); {
+		case len(c.args) == 1 && float:
+			return c.unaryFloats(x.Column, x, round), nil
+		case len(c.args) == 1:
+			return x, nil
+		case float:
+			return c.apply(x.Column, func(v []sql.Value) sql.Value { return roundFloat(v[0], asCount(v[1]), round) })
+		}
+		return c.apply(x.Column, func(v []sql.Value) sql.Value { return roundInt(v[0], asCount(v[1]), round) })
+	}
+}
+
+func roundFloat(v sql.Value, digits int, round func(float64) float64) sql.Value {
+	scale := math.Pow10(min(max(digits, -digits), 308))
+	if digits < 0 {
+		return Convert(nil, finite(round(v.Float/scale)*scale+0), fixedType(v.Type))
+	}
+	// Keep a value that has no further digits. 0.29 * 100 is slightly less than 29, and would be
+	// truncated to 28.
+	scaled := v.Float * scale
+	if math.Abs(scaled) >= 1<<53 || convertNumber(double(math.Round(scaled)/scale), v.Type) == v {
+		return v
+	}
+	return convertNumber(double(round(scaled)/scale+0), v.Type)
+}
+
+// roundInt rounds exactly. It returns NULL if the result does not fit the type of v.
+func roundInt(v sql.Value, digits int, round func(float64) float64) sql.Value {
+	if digits >= 0 {
+		return v
+	}
+	if digits < -19 { // 10^20 exceeds 64 bits
+		return sql.Value{Type: v.Type}
+	}
+	signum := int64(cmp.Compare(asFloat(v), 0))
+	size, unit := uint64(v.Int*signum), uint64(math.Pow10(-digits))
+	firstDropped := size % unit / (unit / 10)
+	overflow, size := bits.Mul64(size/unit+uint64(round(float64(firstDropped)/10)), unit)
+	if overflow != 0 || size>>(8*v.Type.Width()-int(bit(!isUnsigned(v.Type)))) != 0 {
+		return sql.Value{}
+	}
+	return sql.Value{Type: v.Type, Int: int64(size) * signum}
+}
+
+// compileRand returns a node without arguments, which is not folded.
+func compileRand(c *call) (*Expr, error) {
+	random := rand.New(rand.NewPCG(uint64(c.option(0, rand.Int64())), 0))
+	return c.perValue(doubleType, nil, func([]sql.Value) sql.Value { return double(random.Float64()) }), nil
+}

@@ -1,0 +1,215 @@
+package expr
+
+import (
+	"math"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// This file converts values between types. Unlike INSERT, a conversion never fails: as in TDengine,
+// an integer wraps around and a text is truncated.
+
+// maxNumberChars is the length of the longest number that Convert prints.
+const maxNumberChars = 32
+
+// Convert converts v to the type of a column, as CAST does.
+func Convert(env *Env, v sql.Value, to sql.Column) sql.Value {
+	if v.Type == sql.TypeJSON && to.Type != sql.TypeJSON {
+		if s := jsonScalar(v.Text); !s.IsNull() || !isBytes(to.Type) {
+			v = s
+		}
+	}
+	switch {
+	case v.IsNull() || to.Type.Storage() == sql.StoreNone || to.Type == sql.TypeJSON && v.Type != to.Type:
+		return sql.Value{}
+	case isBytes(to.Type):
+		return sql.Value{Type: to.Type, Text: truncateText(formatValue(v), to)}
+	case isBytes(v.Type) && to.Type == sql.TypeTimestamp:
+		if ts, err := strconv.ParseInt(v.Text, 10, 64); err == nil {
+			return timestamp(ts)
+		}
+		return env.textToTime(v.Text)
+	case isBytes(v.Type) && to.Type == sql.TypeBool && strings.EqualFold(v.Text, "true"):
+		return sql.Bool(true)
+	case isBytes(v.Type):
+		v = leadingNumber(v.Text)
+	}
+	return convertNumber(v, to.Type)
+}
+
+func convertNumber(v sql.Value, to sql.Type) sql.Value {
+	switch to {
+	case sql.TypeBool:
+		return sql.Bool(asFloat(v) != 0)
+	case sql.TypeDouble:
+		return double(asFloat(v))
+	case sql.TypeFloat:
+		if f := float64(float32(asFloat(v))); isFinite(f) {
+			return sql.Value{Type: to, Float: f}
+		}
+		return sql.Value{}
+	}
+	n, unused := wrapInt(v), 64-8*to.Width()
+	if isUnsigned(to) {
+		return sql.Value{Type: to, Int: int64(uint64(n) << unused >> unused)}
+	}
+	return sql.Value{Type: to, Int: n << unused >> unused}
+}
+
+// wrapInt returns the integer part of a number, modulo 2^64. A float outside both 64-bit ranges
+// saturates, because Go's conversion would depend on the processor.
+func wrapInt(v sql.Value) int64 {
+	switch f := v.Float; {
+	case !isFloat(v.Type):
+		return v.Int
+	case f >= 1<<64:
+		return math.MaxInt64
+	case f >= 1<<63:
+		return int64(uint64(f))
+	case f > -1<<63:
+		return int64(f)
+	}
+	return math.MinInt64
+}
+
+var numberPrefix = regexp.MustCompile(`^[-+]?(\d+\.?\d*|\.\d+)([eE][-+]?\d+)?`)
+
+// leadingNumber returns the number at the start of s, or 0 if there is none.
+func leadingNumber(s string) sql.Value {
+	s = numberPrefix.FindString(strings.TrimSpace(s))
+	if n, err := strconv.ParseInt(s, 10, 64); err == nil {
+		return integer(n)
+	}
+	if n, err := strconv.ParseUint(s, 10, 64); err == nil {
+		return sql.Value{Type: sql.TypeUBigInt, Int: int64(n)}
+	}
+	f, _ := strconv.ParseFloat(s, 64) // on error, zero or an infinity
+	return double(max(-math.MaxFloat64, min(f, math.MaxFloat64)))
+}
+
+// formatValue returns v as a text. A float has its shortest decimal form.
+func formatValue(v sql.Value) string {
+	switch size := math.Abs(v.Float); {
+	case isBytes(v.Type):
+		return v.Text
+	case !isFloat(v.Type):
+		return v.SQL()
+	case size != 0 && size < 1e-6 || size >= 1e21:
+		return strconv.FormatFloat(v.Float, 'e', -1, 8*v.Type.Width())
+	}
+	return strconv.FormatFloat(v.Float, 'f', -1, 8*v.Type.Width())
+}
+
+func truncateText(s string, to sql.Column) string {
+	switch to.Type {
+	case sql.TypeNChar:
+		return s[:charOffset(s, to.Length)]
+	case sql.TypeVarchar:
+		return sql.Truncate(s, to.Length)
+	}
+	return s[:min(len(s), textBytes(to))]
+}
+
+// CommonType returns a type that holds the values of both a and b, with the name of a. A text and a
+// number give a text. It returns false for JSON or binary data together with another type.
+func CommonType(a, b sql.Column) (sql.Column, bool) {
+	name := a.Name
+	switch {
+	case b.Type == sql.TypeNull:
+	case a.Type == sql.TypeNull:
+		a = b
+	case a.Type == b.Type:
+		a.Length = max(a.Length, b.Length)
+	case !isBytes(a.Type) && !isBytes(b.Type):
+		a = fixedType(commonNumberType(a.Type, b.Type))
+	default:
+		if a, b = asTextType(a), asTextType(b); !isText(a.Type) || !isText(b.Type) {
+			return sql.Column{}, false
+		}
+		if a.Length = max(a.Length, b.Length); b.Type == sql.TypeNChar {
+			a.Type = b.Type
+		}
+	}
+	a.Name = name
+	return a, true
+}
+
+func asTextType(c sql.Column) sql.Column {
+	if isBytes(c.Type) {
+		return c
+	}
+	return varcharType(maxNumberChars)
+}
+
+func commonNumberType(a, b sql.Type) sql.Type {
+	switch {
+	case isFloat(a) || isFloat(b):
+		return sql.TypeDouble
+	case a == sql.TypeTimestamp || b == sql.TypeTimestamp:
+		return sql.TypeTimestamp
+	case isUnsigned(a) == isUnsigned(b) || a == sql.TypeBool || b == sql.TypeBool:
+		return max(a, b) // the types are numbered by width
+	case a == sql.TypeUBigInt || b == sql.TypeUBigInt:
+		return sql.TypeDouble
+	}
+	return sql.TypeBigInt
+}
+
+// unify converts args, the alternative results of e, in place to their common type.
+func (env *Env) unify(e sql.Expr, args []*Expr) (sql.Column, error) {
+	typed := slices.IndexFunc(args, func(x *Expr) bool { return x.Column.Type != sql.TypeJSON && x.Column.Type != sql.TypeNull })
+	var common sql.Column
+	for i := range args {
+		if typed >= 0 && args[i].Column.Type == sql.TypeJSON {
+			args[i] = env.coerce(args[i], fixedType(jsonKind(args[typed].Column.Type)))
+		}
+		next, ok := CommonType(common, args[i].Column)
+		if !ok {
+			return common, invalid(e, sql.CodeValueType, "cannot combine %s with %s", common.Type, args[i].Column.Type)
+		}
+		common = next
+	}
+	for i, x := range args {
+		if x.Column.Type != common.Type {
+			args[i] = env.cast(x, common)
+		}
+	}
+	return common, nil
+}
+
+func (env *Env) cast(x *Expr, to sql.Column) *Expr {
+	return env.strict(to, []*Expr{x}, func(v []sql.Value) sql.Value { return Convert(env, v[0], to) })
+}
+
+// floats returns the number x in a form that is stored as float64.
+func (env *Env) floats(x *Expr) *Expr {
+	if isFloat(x.Column.Type) {
+		return x
+	}
+	return env.node(doubleType, []*Expr{x}, func(out *sql.Values, b *Batch) {
+		v, dst := x.Eval(b), resize(&out.Floats, b.Rows)
+		for i := range dst {
+			dst[i] = floatAt(v, i)
+		}
+		copyNulls(out, v)
+	})
+}
+
+func compileCast(c *call) (*Expr, error) {
+	from, to := c.args[0].Column.Type, c.source.Type
+	switch {
+	case to.Type == sql.TypeNull:
+		return nil, c.invalidValue("expected CAST(x AS type)")
+	case to.Type == sql.TypeDecimal || to.Type == sql.TypeGeometry || to.Type == sql.TypeBlob:
+		return nil, sql.Unsupported("CAST to " + to.Type.String())
+	case to.Type == sql.TypeJSON,
+		from == sql.TypeVarBinary && to.Type != from,
+		to.Type == sql.TypeVarBinary && !isBytes(from) && from != sql.TypeNull:
+		return nil, invalid(c.source, sql.CodeArgumentType, "cannot convert %s to %s", from, to.Type)
+	}
+	return c.cast(c.args[0], to), nil
+}

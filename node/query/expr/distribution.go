@@ -1,0 +1,166 @@
+package expr
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// This file implements the exact aggregates of a distribution: PERCENTILE and HISTOGRAM.
+
+// formatFixed prints f with six decimals, in at most maxNumberChars bytes.
+func formatFixed(f float64) string {
+	if math.Abs(f) >= 1e21 {
+		return strconv.FormatFloat(f, 'e', 6, 64)
+	}
+	return strconv.FormatFloat(f, 'f', 6, 64)
+}
+
+// interpolate returns the value at the given fraction of the way from a to b.
+func interpolate(a, b, fraction float64) float64 {
+	if fraction == 0 {
+		return a
+	}
+	return a + (b-a)*fraction
+}
+
+// percentiles keeps all values of each group.
+type percentiles struct {
+	states[[]float64]
+	percents []*Expr // constants
+}
+
+func bindPercentile(c *call, a *Aggregate) error {
+	percents := c.args[1:]
+	if a.Column = doubleType; len(percents) > 1 {
+		a.Column = varcharType(len(percents) * (maxNumberChars + len(", ")))
+	}
+	a.create = func() Accumulator { return &percentiles{percents: percents} }
+	return nil
+}
+
+func (a *percentiles) Add(_ []int64, args []sql.Values, runs []Run) error {
+	for group, i := range eachRow(runs, args[0].Nulls) {
+		insertCounted(&a.groups[group], len(a.groups[group]), floatAt(&args[0], i), &a.indirect)
+	}
+	return nil
+}
+
+func (a *percentiles) AppendResult(dst *sql.Values, group int32) error {
+	values := a.groups[group]
+	slices.Sort(values)
+	at := func(percent *Expr) float64 {
+		index, fraction := math.Modf(asFloat(percent.value) * float64(len(values)-1) / 100)
+		return interpolate(values[int(index)], values[min(int(index)+1, len(values)-1)], fraction)
+	}
+	switch {
+	case len(values) == 0:
+		dst.AppendNull()
+	case len(a.percents) == 1:
+		dst.AppendValue(finite(at(a.percents[0])))
+	default:
+		var list []string
+		for _, percent := range a.percents {
+			list = append(list, formatFixed(at(percent)))
+		}
+		dst.AppendText("[" + strings.Join(list, ", ") + "]")
+	}
+	return nil
+}
+
+// maxBins bounds the finite bins of a histogram, as in TDengine.
+const maxBins = 1000
+
+// histogram counts the values in the bins (bounds[i], bounds[i+1]].
+type histogram struct {
+	states[optional[int64]] // the total of a group's bins; valid if the group has a row
+	bounds                  []float64
+	normalized              bool
+	counts                  map[[2]int32]int64 // by group and bin; empty bins take no memory
+}
+
+func bindHistogram(c *call, a *Aggregate) error {
+	bounds, err := binBounds(strings.ToLower(c.args[1].value.Text), []byte(c.args[2].value.Text))
+	if err != nil {
+		return c.invalidValue("%v", err)
+	}
+	for i := 1; i < len(bounds); i++ {
+		if cmp.Compare(bounds[i-1], bounds[i]) >= 0 {
+			return c.invalidValue("the bounds of the bins must increase")
+		}
+	}
+	a.Column = varcharType(128)
+	a.create = func() Accumulator {
+		return &histogram{bounds: bounds, normalized: c.option(3, 0) == 1, counts: map[[2]int32]int64{}}
+	}
+	return nil
+}
+
+// binBounds returns the bounds that a JSON description specifies.
+func binBounds(binType string, description []byte) (bounds []float64, err error) {
+	if binType == "user_input" {
+		if json.Unmarshal(description, &bounds) != nil || len(bounds) < 2 || len(bounds) > maxBins+1 {
+			return nil, fmt.Errorf("bins must be a JSON array of 2 to %d numbers", maxBins+1)
+		}
+		return bounds, nil
+	}
+	var d struct {
+		Start, Width, Factor float64
+		Count                int
+		Infinity             bool
+	}
+	if json.Unmarshal(description, &d) != nil || d.Count < 1 || d.Count > maxBins || binType == "log_bin" && d.Factor <= 0 {
+		return nil, fmt.Errorf("bins must be a JSON object with a start, a width or a positive factor, and a count from 1 to %d", maxBins)
+	}
+	for i := range d.Count + 1 {
+		if binType == "log_bin" {
+			bounds = append(bounds, d.Start*math.Pow(d.Factor, float64(i)))
+		} else {
+			bounds = append(bounds, d.Start+d.Width*float64(i))
+		}
+	}
+	if d.Infinity {
+		bounds = append(bounds, math.Inf(-1), math.Inf(1))
+	}
+	slices.Sort(bounds)
+	return bounds, nil
+}
+
+func (a *histogram) Add(_ []int64, args []sql.Values, runs []Run) error {
+	for group, i := range eachRow(runs, nil) {
+		total := &a.groups[group]
+		total.valid = true
+		upper, _ := slices.BinarySearch(a.bounds, floatAt(&args[0], i))
+		if upper > 0 && upper < len(a.bounds) && !args[0].Nulls.Get(i) {
+			a.counts[[2]int32{group, int32(upper - 1)}]++
+			total.value++
+		}
+	}
+	a.indirect = len(a.counts) * mapEntryBytes
+	return nil
+}
+
+// infinities spells infinite bounds as TDengine does.
+var infinities = strings.NewReplacer("+Inf", "inf", "-Inf", "-inf")
+
+func (a *histogram) AppendResult(dst *sql.Values, group int32) error {
+	total := a.groups[group]
+	if !total.valid {
+		return nil
+	}
+	for bin, upper := range a.bounds[1:] {
+		n := a.counts[[2]int32{group, int32(bin)}]
+		count := strconv.FormatInt(n, 10)
+		if a.normalized {
+			count = formatFixed(float64(n) / float64(max(total.value, 1)))
+		}
+		dst.AppendText(infinities.Replace(fmt.Sprintf(`{"lower_bin":%.6g, "upper_bin":%.6g, "count":%s}`, a.bounds[bin], upper, count)))
+	}
+	return nil
+}

@@ -1,0 +1,236 @@
+package expr
+
+import (
+	"cmp"
+	"math/bits"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+)
+
+// This file defines a compiled expression and the constructors of its nodes. Each node owns the
+// buffer for its result, and reuses it for the next batch.
+
+// Batch is the input of an expression. It may have rows without columns.
+type Batch struct {
+	Columns []sql.Values
+	Rows    int
+}
+
+// Expr is a compiled scalar expression.
+type Expr struct {
+	Column sql.Column // the type of the result; Length bounds a text
+
+	eval     func(*Batch) *sql.Values
+	rowBytes int
+	mayMatch blockFilter // nil if block summaries cannot decide the condition
+
+	isConstant bool
+	value      sql.Value // if isConstant
+	isInput    bool
+	index      int // in Batch.Columns, if isInput
+}
+
+// blockFilter implements Expr.MayMatch.
+type blockFilter func(columns summaries, rows int) bool
+
+// summaries returns the summary of a column of the batch, or nil if it is unknown.
+type summaries = func(index int) *scan.ColumnSummary
+
+// Eval returns one value for each row of b. The result is read-only, may be a column of b, and is
+// valid until the next evaluation.
+func (x *Expr) Eval(b *Batch) *sql.Values { return x.eval(b) }
+
+// Matches appends to dst the rows of b for which x is true. x must come from CompileCondition.
+func (x *Expr) Matches(b *Batch, dst []int32) []int32 {
+	v := x.Eval(b)
+	for i, is := range v.Ints {
+		if is != 0 && !v.Nulls.Get(i) {
+			dst = append(dst, int32(i))
+		}
+	}
+	return dst
+}
+
+// Constant returns the value of x, if x was folded into a constant.
+func (x *Expr) Constant() (sql.Value, bool) { return x.value, x.isConstant }
+
+// RowBytes returns an upper bound of the buffers that Eval allocates, per row of the largest batch.
+func (x *Expr) RowBytes() int { return x.rowBytes }
+
+// MayMatch returns false if no row of a block can satisfy the condition x. columns returns the
+// block's summary for a column of the batch, or nil if it is unknown.
+func (x *Expr) MayMatch(columns func(index int) *scan.ColumnSummary, rows int) bool {
+	if x.isConstant {
+		return x.value.Int != 0
+	}
+	return x.mayMatch == nil || x.mayMatch(columns, rows)
+}
+
+// bufferBytes returns the bytes per row of a buffer, whose capacity may be twice its length.
+func bufferBytes(c sql.Column) int { return 2 * Width(c) }
+
+// input returns the node that reads a column of the batch.
+func input(index int, column sql.Column) *Expr {
+	return &Expr{Column: column, isInput: true, index: index, eval: func(b *Batch) *sql.Values { return &b.Columns[index] }}
+}
+
+// constant returns the node for v, which is NULL or has the type of column.
+func constant(v sql.Value, column sql.Column) *Expr {
+	var out *sql.Values // most constants are never evaluated
+	return &Expr{Column: column, isConstant: true, value: v, rowBytes: bufferBytes(column), eval: func(b *Batch) *sql.Values {
+		if out == nil {
+			out = &sql.Values{Column: column}
+		}
+		if out.Len() != b.Rows {
+			out.Reset()
+			Repeat(out, v, b.Rows)
+		}
+		return out
+	}}
+}
+
+// literal returns a constant with the type and length of v.
+func literal(v sql.Value) *Expr {
+	return constant(v, sql.Column{Type: v.Type, Length: cmp.Or(v.Type.Width(), len(v.Text))})
+}
+
+// null returns a NULL of the given type.
+func null(column sql.Column) *Expr { return constant(sql.Value{}, column) }
+
+// kernel computes one value for each row of b into out, which is empty.
+type kernel func(out *sql.Values, b *Batch)
+
+// maxFoldedBytes bounds a text that constant folding keeps. A longer one is computed during
+// evaluation, where RowBytes accounts for it. Otherwise a short statement with many calls of REPEAT
+// could occupy hundreds of megabytes.
+const maxFoldedBytes = 1024
+
+// node returns the node that runs k, which evaluates args. If there are arguments and all are
+// constant, the result is folded into a constant.
+func (env *Env) node(column sql.Column, args []*Expr, k kernel) *Expr {
+	rowBytes, foldable := bufferBytes(column), len(args) > 0
+	for _, arg := range args {
+		rowBytes += arg.rowBytes
+		foldable = foldable && arg.isConstant
+	}
+	if foldable {
+		folded := sql.Values{Column: column}
+		if k(&folded, &Batch{Rows: 1}); len(folded.Data) <= maxFoldedBytes {
+			return constant(folded.Value(0), column)
+		}
+	}
+	out := &sql.Values{Column: column}
+	return &Expr{Column: column, rowBytes: rowBytes, eval: func(b *Batch) *sql.Values {
+		out.Reset()
+		if env.isCancelled() {
+			out.AppendNulls(b.Rows)
+		} else {
+			k(out, b)
+		}
+		return out
+	}}
+}
+
+// valueFunc computes the result for one row from the values of the arguments.
+type valueFunc func(v []sql.Value) sql.Value
+
+// bytesPerCancelCheck is the amount of text that perValue processes between cancellation checks.
+const bytesPerCancelCheck = 4096
+
+// perValue returns a node that calls f for each row. It serves the operations that have no kernel
+// of their own. A text that exceeds the length of column becomes NULL.
+func (env *Env) perValue(column sql.Column, args []*Expr, f valueFunc) *Expr {
+	columns, row := make([]*sql.Values, len(args)), make([]sql.Value, len(args))
+	limit := textBytes(column)
+	return env.node(column, args, func(out *sql.Values, b *Batch) {
+		for j, arg := range args {
+			if row[j] = arg.value; !arg.isConstant {
+				columns[j] = arg.Eval(b)
+			}
+		}
+		work := 0
+		for i := range b.Rows {
+			for j, values := range columns {
+				if values != nil {
+					row[j] = values.Value(i)
+				}
+				work += 1 + len(row[j].Text)
+			}
+			if work > bytesPerCancelCheck {
+				if work = 0; env.isCancelled() {
+					break
+				}
+			}
+			result := f(row)
+			if work += len(result.Text); len(result.Text) > limit {
+				result = sql.Value{}
+			}
+			out.AppendValue(result)
+		}
+		out.AppendNulls(b.Rows - out.Len())
+	})
+}
+
+// strict is like perValue, but yields NULL without calling f if an argument is NULL.
+func (env *Env) strict(column sql.Column, args []*Expr, f valueFunc) *Expr {
+	return env.perValue(column, args, func(v []sql.Value) sql.Value {
+		if slices.ContainsFunc(v, sql.Value.IsNull) {
+			return sql.Value{}
+		}
+		return f(v)
+	})
+}
+
+// share returns the expression that build makes from x. build may use its argument many times, and
+// x is still evaluated once. Otherwise each BETWEEN nested in another would double the cost.
+func share(x *Expr, build func(x *Expr) (*Expr, error)) (*Expr, error) {
+	if x.isConstant || x.isInput {
+		return build(x)
+	}
+	var current *sql.Values
+	body, err := build(&Expr{Column: x.Column, eval: func(*Batch) *sql.Values { return current }})
+	if err != nil {
+		return nil, err
+	}
+	return &Expr{Column: body.Column, rowBytes: x.rowBytes + body.rowBytes, eval: func(b *Batch) *sql.Values {
+		current = x.Eval(b)
+		return body.Eval(b)
+	}}, nil
+}
+
+// resize sets the length of *s to n and returns it. The elements have arbitrary values.
+func resize[T any](s *[]T, n int) []T {
+	*s = slices.Grow((*s)[:0], n)[:n]
+	return *s
+}
+
+// copyNulls sets out, which has a fixed-size type, to NULL in the rows where an argument is NULL.
+func copyNulls(out *sql.Values, args ...*sql.Values) {
+	for _, arg := range args {
+		for i, word := range arg.Nulls {
+			for ; word != 0; word &= word - 1 {
+				setNull(out, i*64+bits.TrailingZeros64(word))
+			}
+		}
+	}
+}
+
+// setNull replaces a value of a fixed-size type by NULL. Like AppendNull, it stores a zero.
+func setNull(out *sql.Values, row int) {
+	out.Nulls.Set(row)
+	if len(out.Ints) > 0 {
+		out.Ints[row] = 0
+	} else {
+		out.Floats[row] = 0
+	}
+}
+
+// bit returns 1 for true and 0 for false. It compiles to code without a branch.
+func bit(b bool) int64 {
+	if b {
+		return 1
+	}
+	return 0
+}

@@ -1,0 +1,335 @@
+package expr
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+)
+
+// This file implements the selectors that pick one row of a group, and SPREAD. The first argument
+// of a selector decides which row is picked. The last argument is the result; it differs from the
+// first only in a companion. Of equal rows the earliest is picked, and then the one added first.
+
+// pickRule says which row a selector picks.
+type pickRule struct {
+	byValue    bool // compare the first argument, not the timestamp
+	largest    bool
+	keepsNulls bool
+}
+
+// partial is an accumulator that supports both partial states and block summaries.
+type partial interface {
+	Accumulator
+	Merger
+	Summarizer
+}
+
+func (rule pickRule) bind(_ *call, a *Aggregate) error {
+	state, create := rule.accumulator(a.inputs)
+	a.State, a.NeedsTime = state, !rule.byValue
+	a.create = func() Accumulator { return create() }
+	return nil
+}
+
+// accumulator chooses the implementation for the given argument types.
+func (rule pickRule) accumulator(inputs []sql.Column) (state []sql.Column, create func() partial) {
+	switch t, plain := inputs[0].Type, rule.byValue && len(inputs) == 1; {
+	case plain && isFloat(t):
+		return inputs, func() partial { return &extremum[float64]{largest: rule.largest} }
+	case plain && t.Storage() == sql.StoreInts && t != sql.TypeUBigInt:
+		return inputs, func() partial { return &extremum[int64]{largest: rule.largest} }
+	}
+	return append([]sql.Column{timestampType}, inputs...), func() partial { return &pick{pickRule: rule, inputs: inputs} }
+}
+
+// pick implements every pickRule. Its partial state is the picked row: the timestamp, which is NULL
+// for an empty group, and the arguments.
+type pick struct {
+	pickRule
+	inputs []sql.Column
+	times  states[optional[int64]]
+	values states[sql.Value] // len(inputs) for each group
+}
+
+// optional is a number that may be absent.
+type optional[T number] struct {
+	value T
+	valid bool
+}
+
+func (a *pick) Grow(groups int) {
+	a.times.Grow(groups)
+	a.values.Grow(groups * len(a.inputs))
+}
+
+func (a *pick) Bytes() int64 { return a.times.Bytes() + a.values.Bytes() }
+
+// row returns the arguments of the row that is picked for a group.
+func (a *pick) row(group int32) []sql.Value {
+	return a.values.groups[int(group)*len(a.inputs):][:len(a.inputs)]
+}
+
+func (a *pick) Add(times []int64, args []sql.Values, runs []Run) error {
+	skip := args[0].Nulls
+	if a.keepsNulls {
+		skip = nil
+	}
+	a.add(times, args, runs, skip)
+	return nil
+}
+
+func (a *pick) add(times []int64, args []sql.Values, runs []Run, skip sql.Bitmap) {
+	for r := range denseRuns(runs, skip) {
+		best := int(r.From)
+		if a.byValue {
+			for i := best + 1; i < int(r.To); i++ {
+				if a.wins(compareRows(&args[0], i, best), times[i], times[best]) {
+					best = i
+				}
+			}
+		} else {
+			best += extremeIndex(times[r.From:r.To], a.largest)
+		}
+		a.offer(r.Group, times[best], func(arg int) sql.Value { return args[arg].Value(best) })
+	}
+}
+
+// extremeIndex returns the first index of the largest or the smallest timestamp.
+func extremeIndex(times []int64, largest bool) (index int) {
+	flip := -bit(largest) // inverting all bits reverses the order
+	best := times[0] ^ flip
+	for i, ts := range times {
+		if ts^flip < best {
+			index, best = i, ts^flip
+		}
+	}
+	return index
+}
+
+// compareRows is Compare for two values of v. It does not copy texts.
+func compareRows(v *sql.Values, i, j int) int {
+	switch {
+	case isFloat(v.Type):
+		return cmp.Compare(v.Floats[i], v.Floats[j])
+	case isText(v.Type):
+		return bytes.Compare(v.Bytes(i), v.Bytes(j))
+	}
+	return Compare(v.Value(i), v.Value(j))
+}
+
+// wins reports whether a row at ts replaces a row at other, given the order of their keys.
+func (rule pickRule) wins(order int, ts, other int64) bool {
+	if order == 0 {
+		return ts < other
+	}
+	return (order > 0) == rule.largest
+}
+
+// offer replaces the row of a group if the given row wins.
+func (a *pick) offer(group int32, ts int64, value func(arg int) sql.Value) {
+	held, row := &a.times.groups[group], a.row(group)
+	if held.valid {
+		order := cmp.Compare(ts, held.value)
+		if a.byValue {
+			order = Compare(value(0), row[0])
+		}
+		if !a.wins(order, ts, held.value) {
+			return
+		}
+	}
+	*held = optional[int64]{ts, true}
+	for arg := range row {
+		v := value(arg)
+		a.values.indirect += len(v.Text) - len(row[arg].Text)
+		row[arg] = v
+	}
+}
+
+func (a *pick) AppendResult(dst *sql.Values, group int32) error {
+	dst.AppendValue(a.row(group)[len(a.inputs)-1])
+	return nil
+}
+
+func (a *pick) AppendState(dst []sql.Values) {
+	for group, held := range a.times.groups {
+		appendIf(&dst[0], held.valid, timestamp(held.value))
+		for arg, v := range a.row(int32(group)) {
+			dst[1+arg].AppendValue(v)
+		}
+	}
+}
+
+func (a *pick) Merge(state []sql.Values, runs []Run) {
+	a.add(state[0].Ints, state[1:], runs, state[0].Nulls)
+}
+
+// CanSummarize reports whether the summaries identify the row. They do not say which row has the
+// minimum, or which rows are NULL.
+func (a *pick) CanSummarize(b *scan.Summary, args []*scan.ColumnSummary) bool {
+	if a.byValue {
+		return len(args) == 1 && isSummarized(b, args[0])
+	}
+	return !slices.ContainsFunc(args, func(s *scan.ColumnSummary) bool { return s.Nulls < b.Rows && (s.Nulls > 0 || !s.HasValues) })
+}
+
+func (a *pick) AddSummary(group int32, b *scan.Summary, args []*scan.ColumnSummary) {
+	if args[0].Nulls == b.Rows && !a.keepsNulls {
+		return
+	}
+	end := bit(a.largest)
+	a.offer(group, [2]int64{b.First, b.Last}[end], func(arg int) sql.Value {
+		s, t := args[arg], a.inputs[arg].Type
+		switch {
+		case s.Nulls == b.Rows:
+			return sql.Value{}
+		case a.byValue:
+			return scalarValue(t, [2]block.Scalar{s.Min, s.Max}[end])
+		}
+		return scalarValue(t, [2]block.Scalar{s.First, s.Last}[end])
+	})
+}
+
+// extremum is the fast path for MIN and MAX of numbers. Only a companion needs to know the row, so
+// extremum neither reads nor stores timestamps. Its partial state is its result.
+type extremum[T number] struct {
+	states[optional[T]]
+	largest bool
+}
+
+func (a *extremum[T]) Add(_ []int64, args []sql.Values, runs []Run) error {
+	a.Merge(args, runs)
+	return nil
+}
+
+func (a *extremum[T]) Merge(state []sql.Values, runs []Run) {
+	values := *numbers[T](&state[0])
+	for r := range denseRuns(runs, state[0].Nulls) {
+		a.add(r.Group, values[r.From:r.To])
+	}
+}
+
+// add adds one or more values. As in Compare, NaN is the smallest.
+func (a *extremum[T]) add(group int32, values []T) {
+	held := &a.groups[group]
+	best := values[0]
+	if held.valid {
+		best = held.value
+	}
+	if a.largest {
+		for _, v := range values {
+			if v > best || best != best {
+				best = v
+			}
+		}
+	} else {
+		for _, v := range values {
+			if v < best || v != v {
+				best = v
+			}
+		}
+	}
+	*held = optional[T]{best, true}
+}
+
+func (a *extremum[T]) AppendResult(dst *sql.Values, group int32) error {
+	appendOptionals(dst, a.groups[group:group+1])
+	return nil
+}
+
+func (a *extremum[T]) AppendState(dst []sql.Values) { appendOptionals(&dst[0], a.groups) }
+
+func appendOptionals[T number](dst *sql.Values, list []optional[T]) {
+	at, values := dst.Len(), extend(numbers[T](dst), len(list))
+	for i, o := range list {
+		if values[i] = o.value; !o.valid {
+			dst.Nulls.Set(at + i)
+		}
+	}
+}
+
+func (a *extremum[T]) CanSummarize(b *scan.Summary, args []*scan.ColumnSummary) bool {
+	return isSummarized(b, args[0])
+}
+
+func (a *extremum[T]) AddSummary(group int32, b *scan.Summary, args []*scan.ColumnSummary) {
+	if s := args[0]; s.Nulls < b.Rows {
+		a.add(group, []T{scalarNumber[T](s.Min), scalarNumber[T](s.Max)})
+	}
+}
+
+func scalarNumber[T number](s block.Scalar) T {
+	if n, ok := any(s.Int).(T); ok {
+		return n
+	}
+	return T(s.Float)
+}
+
+func bindSpread(_ *call, a *Aggregate) error {
+	state, newMin := pickRule{byValue: true}.accumulator(a.inputs)
+	_, newMax := pickRule{byValue: true, largest: true}.accumulator(a.inputs)
+	a.Column, a.State = doubleType, slices.Concat(state, state)
+	a.create = func() Accumulator {
+		return &spread{low: newMin(), high: newMax(), split: len(state), bounds: sql.Values{Column: a.inputs[0]}}
+	}
+	return nil
+}
+
+// spread computes MAX - MIN.
+type spread struct {
+	low, high partial
+	split     int        // the first column of high in a partial state
+	bounds    sql.Values // buffer for the two results
+}
+
+func (a *spread) Grow(groups int) {
+	a.low.Grow(groups)
+	a.high.Grow(groups)
+}
+
+func (a *spread) Bytes() int64 { return a.low.Bytes() + a.high.Bytes() }
+
+func (a *spread) Add(times []int64, args []sql.Values, runs []Run) error {
+	return cmp.Or(a.low.Add(times, args, runs), a.high.Add(times, args, runs))
+}
+
+func (a *spread) AppendResult(dst *sql.Values, group int32) error {
+	a.bounds.Reset()
+	err := cmp.Or(a.low.AppendResult(&a.bounds, group), a.high.AppendResult(&a.bounds, group))
+	low, high := a.bounds.Value(0), a.bounds.Value(1)
+	appendIf(dst, !low.IsNull(), double(subtract(high, low)))
+	return err
+}
+
+// subtract returns a - b for numbers of one type. It subtracts integers before it rounds them.
+func subtract(a, b sql.Value) float64 {
+	switch {
+	case isFloat(a.Type):
+		return a.Float - b.Float
+	case compareInts(a, b) < 0:
+		return -float64(uint64(b.Int - a.Int))
+	}
+	return float64(uint64(a.Int - b.Int))
+}
+
+func (a *spread) AppendState(dst []sql.Values) {
+	a.low.AppendState(dst)
+	a.high.AppendState(dst[a.split:])
+}
+
+func (a *spread) Merge(state []sql.Values, runs []Run) {
+	a.low.Merge(state, runs)
+	a.high.Merge(state[a.split:], runs)
+}
+
+func (a *spread) CanSummarize(b *scan.Summary, args []*scan.ColumnSummary) bool {
+	return a.low.CanSummarize(b, args)
+}
+
+func (a *spread) AddSummary(group int32, b *scan.Summary, args []*scan.ColumnSummary) {
+	a.low.AddSummary(group, b, args)
+	a.high.AddSummary(group, b, args)
+}

@@ -1,0 +1,139 @@
+package expr
+
+import (
+	"cmp"
+	"encoding/binary"
+	"math/rand/v2"
+	"slices"
+	"sort"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// This file implements the selectors that keep many rows of a group. They treat their arguments
+// and break ties like those in pick.go.
+
+// ranking keeps the best rows of each group, best first. It computes TOP, BOTTOM, TAIL and SAMPLE.
+type ranking struct {
+	states[[]rankedRow]
+	pickRule
+	limit, offset int
+	random        *rand.Rand // for SAMPLE, which ranks rows by a random key
+}
+
+type rankedRow struct {
+	time        int64
+	key, result sql.Value
+}
+
+func (rule pickRule) bindRanking(c *call, a *Aggregate) error {
+	a.NeedsTime = !rule.byValue
+	a.create = func() Accumulator {
+		return &ranking{pickRule: rule, limit: int(c.option(1, 1)), offset: int(c.option(2, 0))}
+	}
+	return nil
+}
+
+// bindSample derives the seed from the statement, so that companions draw the same keys.
+func bindSample(c *call, a *Aggregate) error {
+	a.create = func() Accumulator {
+		return &ranking{limit: int(c.option(1, 1)), random: rand.New(rand.NewPCG(uint64(c.Time.Now.UnixNano()), 0))}
+	}
+	return nil
+}
+
+func (a *ranking) Add(times []int64, args []sql.Values, runs []Run) error {
+	skip := args[0].Nulls
+	if a.keepsNulls {
+		skip = nil
+	}
+	for group, i := range eachRow(runs, skip) {
+		rows, key := &a.groups[group], timestamp(times[i])
+		if a.byValue {
+			key = args[0].Value(i)
+		} else if a.random != nil {
+			key = integer(a.random.Int64())
+		}
+		beats := func(j int) bool { return a.wins(Compare(key, (*rows)[j].key), times[i], (*rows)[j].time) }
+		if n := len(*rows); n == a.limit+a.offset {
+			if !beats(n - 1) {
+				continue
+			}
+			a.indirect -= len((*rows)[n-1].result.Text)
+			*rows = (*rows)[:n-1]
+		}
+		row := rankedRow{times[i], key, args[len(args)-1].Value(i)}
+		a.indirect += len(row.result.Text)
+		insertCounted(rows, sort.Search(len(*rows), beats), row, &a.indirect)
+	}
+	return nil
+}
+
+func (a *ranking) AppendResult(dst *sql.Values, group int32) error {
+	rows := a.groups[group]
+	if a.random != nil {
+		rows = slices.SortedStableFunc(slices.Values(rows), func(x, y rankedRow) int { return cmp.Compare(x.time, y.time) })
+	}
+	for _, row := range rows[min(a.offset, len(rows)):] {
+		dst.AppendValue(row.result)
+	}
+	return nil
+}
+
+// tally counts the distinct values of each group. It computes UNIQUE and MODE.
+type tally struct {
+	states[[]distinctValue]
+	all     bool           // yield every value, including NULL, and not only the most frequent
+	indexes map[string]int // by group and value: the index in the group's slice
+	key     []byte         // buffer
+}
+
+// distinctValue holds the frequency of a value, and its earliest row.
+type distinctValue struct {
+	count, time int64
+	result      sql.Value
+}
+
+func bindTally(c *call, a *Aggregate) error {
+	a.create = func() Accumulator { return &tally{all: c.function.MultiRow, indexes: map[string]int{}} }
+	return nil
+}
+
+func (a *tally) Add(times []int64, args []sql.Values, runs []Run) error {
+	skip := args[0].Nulls
+	if a.all {
+		skip = nil
+	}
+	for group, i := range eachRow(runs, skip) {
+		a.key = AppendKey(binary.BigEndian.AppendUint32(a.key[:0], uint32(group)), &args[0], i)
+		index, found := a.indexes[string(a.key)]
+		if !found {
+			index = len(a.groups[group])
+			a.indexes[string(a.key)] = index
+			a.indirect += mapEntryBytes + len(a.key)
+			insertCounted(&a.groups[group], index, distinctValue{}, &a.indirect)
+		}
+		d := &a.groups[group][index]
+		if d.count++; !found || times[i] < d.time {
+			result := args[len(args)-1].Value(i)
+			a.indirect += len(result.Text) - len(d.result.Text)
+			d.time, d.result = times[i], result
+		}
+	}
+	return nil
+}
+
+func (a *tally) AppendResult(dst *sql.Values, group int32) error {
+	var mode distinctValue
+	for _, d := range a.groups[group] {
+		if a.all {
+			dst.AppendValue(d.result)
+		} else if d.count > mode.count || d.count == mode.count && d.time < mode.time {
+			mode = d
+		}
+	}
+	if !a.all {
+		dst.AppendValue(mode.result)
+	}
+	return nil
+}

@@ -1,0 +1,229 @@
+package expr
+
+import (
+	"bytes"
+	"encoding/binary"
+	"math"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+)
+
+// This file has the helpers for values and columns that this package and the executor share.
+
+// The result types.
+var (
+	boolType      = fixedType(sql.TypeBool)
+	bigintType    = fixedType(sql.TypeBigInt)
+	doubleType    = fixedType(sql.TypeDouble)
+	timestampType = fixedType(sql.TypeTimestamp)
+)
+
+func fixedType(t sql.Type) sql.Column   { return sql.Column{Type: t, Length: t.Width()} }
+func varcharType(length int) sql.Column { return sql.Column{Type: sql.TypeVarchar, Length: length} }
+
+func text(s string) sql.Value      { return sql.Value{Type: sql.TypeVarchar, Text: s} }
+func integer(n int64) sql.Value    { return sql.Value{Type: sql.TypeBigInt, Int: n} }
+func double(f float64) sql.Value   { return sql.Value{Type: sql.TypeDouble, Float: f} }
+func timestamp(ts int64) sql.Value { return sql.Value{Type: sql.TypeTimestamp, Int: ts} }
+
+// finite returns f as a DOUBLE, or NULL if f is infinite or NaN.
+func finite(f float64) sql.Value {
+	if !isFinite(f) {
+		return sql.Value{}
+	}
+	return double(f)
+}
+
+func scalarValue(t sql.Type, s block.Scalar) sql.Value {
+	return sql.Value{Type: t, Int: s.Int, Float: s.Float, Text: s.Text}
+}
+
+func isFinite(f float64) bool    { return math.Abs(f) <= math.MaxFloat64 }
+func isBytes(t sql.Type) bool    { return t.Storage() == sql.StoreBytes }
+func isFloat(t sql.Type) bool    { return t.Storage() == sql.StoreFloats }
+func isText(t sql.Type) bool     { return t == sql.TypeVarchar || t == sql.TypeNChar }
+func isUnsigned(t sql.Type) bool { return t >= sql.TypeUTinyInt && t <= sql.TypeUBigInt }
+
+// number is the element type of a column with a fixed-size type.
+type number interface{ int64 | float64 }
+
+// numbers returns the slice of v that holds elements of type T.
+func numbers[T number](v *sql.Values) *[]T {
+	if ints, ok := any(&v.Ints).(*[]T); ok {
+		return ints
+	}
+	return any(&v.Floats).(*[]T)
+}
+
+// Number converts v to a float64. It returns false for NULL and text.
+func Number(v sql.Value) (float64, bool) { return asFloat(v), !v.IsNull() && !isBytes(v.Type) }
+
+// asFloat converts a number to a float64.
+func asFloat(v sql.Value) float64 {
+	switch v.Type {
+	case sql.TypeFloat, sql.TypeDouble:
+		return v.Float
+	case sql.TypeUBigInt:
+		return float64(uint64(v.Int))
+	}
+	return float64(v.Int)
+}
+
+// floatAt returns a value of a column of numbers as a float64.
+func floatAt(v *sql.Values, row int) float64 {
+	switch v.Type {
+	case sql.TypeFloat, sql.TypeDouble:
+		return v.Floats[row]
+	case sql.TypeUBigInt:
+		return float64(uint64(v.Ints[row]))
+	}
+	return float64(v.Ints[row])
+}
+
+// asCount converts a number to a count or a position. It saturates far beyond the length of any text.
+func asCount(v sql.Value) int {
+	const limit = 1 << 29
+	return int(max(-limit, min(wrapInt(double(min(asFloat(v), limit))), limit)))
+}
+
+// maxJSONBytes is the limit of a JSON tag, which has no declared length.
+const maxJSONBytes = 16 << 10
+
+// Width returns the most bytes that a value of a column takes in a batch.
+func Width(c sql.Column) int { return 8 + textBytes(c) }
+
+// textBytes returns the most bytes of text in a value of a column.
+func textBytes(c sql.Column) int {
+	switch {
+	case !isBytes(c.Type):
+		return 0
+	case c.Type == sql.TypeJSON:
+		return maxJSONBytes
+	case c.Type == sql.TypeNChar:
+		return utf8.UTFMax * c.Length
+	}
+	return c.Length
+}
+
+// Gather appends the given rows of src to dst, which has the same storage class.
+func Gather(dst, src *sql.Values, rows []int32) {
+	if len(src.Nulls) > 0 {
+		at := dst.Len()
+		for i, row := range rows {
+			if src.Nulls.Get(int(row)) {
+				dst.Nulls.Set(at + i)
+			}
+		}
+	}
+	switch src.Type.Storage() {
+	case sql.StoreInts:
+		gather(extend(&dst.Ints, len(rows)), src.Ints, rows)
+	case sql.StoreFloats:
+		gather(extend(&dst.Floats, len(rows)), src.Floats, rows)
+	case sql.StoreBytes:
+		for _, row := range rows {
+			dst.AppendBytes(src.Bytes(int(row)))
+		}
+	default:
+		dst.AppendNulls(len(rows))
+	}
+}
+
+func gather[T number](dst, src []T, rows []int32) {
+	for i, row := range rows {
+		dst[i] = src[row]
+	}
+}
+
+// Repeat appends n copies of v, which is NULL or has the storage class of dst.
+func Repeat(dst *sql.Values, v sql.Value, n int) {
+	switch v.Type.Storage() {
+	case sql.StoreInts:
+		fill(extend(&dst.Ints, n), v.Int)
+	case sql.StoreFloats:
+		fill(extend(&dst.Floats, n), v.Float)
+	case sql.StoreBytes:
+		for range n {
+			dst.AppendText(v.Text)
+		}
+	default:
+		dst.AppendNulls(n)
+	}
+}
+
+func fill[T number](dst []T, v T) {
+	for i := range dst {
+		dst[i] = v
+	}
+}
+
+// extend appends n elements with arbitrary values to *s, and returns them.
+func extend[T any](s *[]T, n int) []T {
+	at := len(*s)
+	*s = slices.Grow(*s, n)[:at+n]
+	return (*s)[at:]
+}
+
+// AppendKey appends a key for one value of v. The keys of a column sort bytewise like its values,
+// with NULL first, and equal values have equal keys. No key is a prefix of another, so keys can be
+// concatenated.
+func AppendKey(dst []byte, v *sql.Values, row int) []byte {
+	if v.Type == sql.TypeNull || v.Nulls.Get(row) {
+		return append(dst, 0)
+	}
+	switch dst = append(dst, 1); {
+	case v.Type == sql.TypeJSON:
+		return appendJSONKey(dst, v.Bytes(row))
+	case isBytes(v.Type):
+		return appendTextKey(dst, v.Bytes(row))
+	case isFloat(v.Type):
+		return appendFloatKey(dst, v.Floats[row])
+	case v.Type == sql.TypeUBigInt:
+		return binary.BigEndian.AppendUint64(dst, uint64(v.Ints[row]))
+	}
+	return appendIntKey(dst, v.Ints[row])
+}
+
+func appendIntKey(dst []byte, n int64) []byte {
+	return binary.BigEndian.AppendUint64(dst, uint64(n)^1<<63)
+}
+
+// appendFloatKey relies on IEEE 754: non-negative floats sort like their bit patterns.
+func appendFloatKey(dst []byte, f float64) []byte {
+	key := int64(math.Float64bits(math.Abs(f)))
+	if math.IsNaN(f) {
+		key = math.MinInt64
+	} else if f < 0 {
+		key = -key
+	}
+	return appendIntKey(dst, key)
+}
+
+// appendTextKey escapes each zero byte as 00 FF, and ends the text with 00 00.
+func appendTextKey(dst, s []byte) []byte {
+	for {
+		i := bytes.IndexByte(s, 0)
+		if i < 0 {
+			return append(append(dst, s...), 0, 0)
+		}
+		dst, s = append(append(dst, s[:i]...), 0, 0xFF), s[i+1:]
+	}
+}
+
+// appendJSONKey follows the order of compareJSON.
+func appendJSONKey(dst, raw []byte) []byte {
+	v := jsonScalar(string(raw))
+	switch dst = append(dst, byte(jsonKind(v.Type))); v.Type {
+	case sql.TypeNull:
+		return appendTextKey(dst, raw)
+	case sql.TypeVarchar:
+		return appendTextKey(dst, []byte(v.Text))
+	case sql.TypeDouble:
+		return appendIntKey(appendFloatKey(dst, v.Float), 0)
+	}
+	rounded := float64(v.Int) // the rounding error distinguishes large integers
+	return appendIntKey(appendFloatKey(dst, rounded), v.Int-wrapInt(double(rounded)))
+}
