@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"strings"
 	"unicode/utf8"
+	"unsafe"
 )
 
 // This file holds the entry point, Parse, the dispatch on a statement's first keyword, and the
@@ -22,9 +23,9 @@ const (
 	maxPassword     = 255
 )
 
-// Parse parses one statement, with an optional trailing semicolon. For an INSERT it parses only the
-// leading keywords and returns an *Insert. The methods of Insert parse the rest, because the values
-// cannot be interpreted without the columns of the table.
+// Parse parses one statement, with an optional trailing semicolon. For INSERT ... VALUES it parses
+// only the leading keywords and returns an *Insert. The methods of Insert parse the rest, because the
+// values cannot be interpreted without the columns of the table.
 //
 // The result may contain substrings of statement, so retaining it retains the whole text.
 func Parse(statement string) (Statement, error) {
@@ -32,26 +33,52 @@ func Parse(statement string) (Statement, error) {
 		return nil, errorf(CodeTooLong, "SQL statement too long: %d bytes, at most %d", len(statement), MaxStatement)
 	}
 	p := newParser(statement)
+	var s Statement
 	if p.accept("insert") || p.accept("import") {
-		p.expect("into")
-		if p.err != nil {
-			return nil, p.err
+		if p.expect("into"); p.err == nil && !p.beforeInsertSelect() {
+			return &Insert{p: p}, nil
 		}
-		return &Insert{p: p}, nil
+		s = p.insertSelect()
+	} else {
+		s = p.statement()
 	}
-	s := p.statement()
-	p.finish()
-	if p.err != nil {
+	if p.finish(); p.err != nil {
 		return nil, p.err
 	}
 	return s, nil
 }
 
-// IsInsert reports whether a statement begins with the word INSERT, in any case. It allocates
-// nothing, and returns false if a comment or white space comes first.
+// A fragment can be larger than the statement that it comes from, because the planner expands
+// stars and aliases, and printing adds spaces and escapes.
+const (
+	maxFragment    = 8 << 20 // bytes
+	fragmentFactor = 4       // multiplies the limits on operators, nesting, items and keys
+)
+
+// ParseFragment parses a query that the planner has printed for another host. It has higher limits
+// than Parse.
+func ParseFragment(text string) (*Select, error) {
+	if len(text) > maxFragment {
+		return nil, errorf(CodeTooLong, "SQL statement too long: a query fragment has %d bytes, at most %d", len(text), maxFragment)
+	}
+	p := newParser(text)
+	p.fragment = true
+	s := p.query()
+	if p.finish(); p.err != nil {
+		return nil, p.err
+	}
+	return s, nil
+}
+
+// IsInsert reports whether a statement begins with the word INSERT, in any case, and is not
+// INSERT ... SELECT. It allocates nothing, and returns false if a comment or white space comes first.
 func IsInsert(statement []byte) bool {
 	const word = "insert "
-	return len(statement) > len(word) && bytes.EqualFold(statement[:len(word)], []byte(word))
+	if len(statement) <= len(word) || !bytes.EqualFold(statement[:len(word)], []byte(word)) {
+		return false
+	}
+	p := newParser(unsafe.String(&statement[0], len(statement))) // the string does not outlive this call
+	return !p.beforeInsertSelect()
 }
 
 // parser is a recursive descent parser. The first error is sticky: after it, the parser behaves as
@@ -63,9 +90,14 @@ type parser struct {
 	err   error
 	// secret is set if the statement can contain a password. Syntax errors then omit quoted text.
 	secret bool
+	// bareAlias is the last alias without AS. It may be a misspelled keyword.
+	bareAlias token
+	fragment  bool // the limits of ParseFragment apply
 
 	nesting   int // current depth of nested expressions and queries
 	operators int // number of operators and calls parsed so far
+	selects   int // number of SELECTs parsed so far
+	tables    int // number of tables in the FROM clauses parsed so far
 }
 
 func newParser(statement string) parser {
@@ -73,6 +105,23 @@ func newParser(statement string) parser {
 	p.advance()
 	return p
 }
+
+// scaled returns the value of a complexity limit for the text being parsed.
+func (p *parser) scaled(limit int) int {
+	if p.fragment {
+		return fragmentFactor * limit
+	}
+	return limit
+}
+
+// nest counts one level of recursion against maxNesting. The caller must call unnest.
+func (p *parser) nest(construct string) {
+	if p.nesting++; p.nesting > p.scaled(maxNesting) {
+		p.fail(errorf(CodeSyntax, "%s is nested more than %d deep", construct, p.scaled(maxNesting)))
+	}
+}
+
+func (p *parser) unnest() { p.nesting-- }
 
 // fail records e, unless an error is already recorded, and skips to the end of the input.
 func (p *parser) fail(e error) {
@@ -90,23 +139,49 @@ func (p *parser) check(err error) {
 	}
 }
 
-// unexpected records a syntax error at the current token. The message omits text that could be a
-// password.
+// unexpected records a syntax error at the current token.
 func (p *parser) unexpected() {
+	if p.err != nil {
+		return
+	}
 	rest := p.src[p.tok.pos:]
 	if trimmed := strings.TrimRight(rest, " \t\r\n;"); trimmed != "" {
 		rest = trimmed
 	}
 	if p.tok.kind == end || rest == ";" && p.last == 0 {
-		rest = ""
+		p.fail(errorf(CodeIncomplete, "Incomplete SQL statement"))
+		return
 	}
-	if i := strings.IndexAny(p.src, `('"`); i >= 0 && rest != "" && HasSinkPassword(p.src) {
-		rest = p.src[min(p.tok.pos, i):i] + "..." // with a misplaced quote, the password can be anywhere after i
+	near := p.withoutPassword(clip(rest))
+	message := `syntax error near "` + near + `"`
+	if strings.HasPrefix(near, p.tok.text) { // a hint must not reveal a hidden word
+		message += p.keywordHint()
 	}
-	if i := strings.IndexAny(rest, `'"`); p.secret && i >= 0 {
-		rest = rest[:i] + "..."
+	p.fail(Locate(&Error{Code: CodeSyntax, Text: message, Pos: p.tok.pos + 1}, p.src))
+}
+
+// withoutPassword shortens near, which starts at the current token, so that it cannot contain a
+// password. With a misplaced quote, any text after the start of a password can be part of it.
+func (p *parser) withoutPassword(near string) string {
+	hidden := len(p.src) // offset of the first byte to hide
+	if i := strings.IndexAny(p.src, `('"`); i >= 0 && HasSinkPassword(p.src) {
+		hidden = i
 	}
-	p.fail(syntaxError(rest))
+	l := lexer{src: p.src}
+	// CREATE USER u PASS, even if one of the keywords is misspelled.
+	verb, object, _, option := l.next(), l.next(), l.next(), l.next()
+	if p.secret || !verb.is("select") && (object.is("user") || option.is("pass")) {
+		if i := strings.IndexAny(p.src, `'"`); i >= 0 {
+			hidden = min(hidden, i)
+		}
+		if option.is("pass") || option.is("password") {
+			hidden = min(hidden, l.next().pos)
+		}
+	}
+	if n := max(hidden-p.tok.pos, 0); n < len(near) {
+		return near[:n] + "..."
+	}
+	return near
 }
 
 func (p *parser) advance() {
@@ -115,6 +190,12 @@ func (p *parser) advance() {
 	}
 	p.last = p.pos
 	p.tok = p.lexer.next()
+}
+
+// peek returns the token after the current one.
+func (p *parser) peek() token {
+	l := p.lexer
+	return l.next()
 }
 
 // position is a saved parser position, for backtracking.
@@ -134,9 +215,7 @@ func (p *parser) reset(to position) {
 }
 
 // is reports whether the current token is this keyword, given in lower case.
-func (p *parser) is(keyword string) bool {
-	return p.tok.kind == word && len(p.tok.text) == len(keyword) && strings.EqualFold(p.tok.text, keyword)
-}
+func (p *parser) is(keyword string) bool { return p.tok.is(keyword) }
 
 // accept consumes the sequence of keywords and returns true if all of them match. Otherwise it
 // consumes nothing.
@@ -192,8 +271,12 @@ func (p *parser) finish() {
 // statement parses any statement except INSERT.
 func (p *parser) statement() Statement {
 	switch {
-	case p.is("select"):
+	case p.is("select"), p.isSymbol("("):
 		return p.query()
+	case p.accept("explain"):
+		return p.explain()
+	case p.accept("kill", "query"):
+		return &KillQuery{ID: p.stringLit()}
 	case p.accept("create"):
 		return p.create()
 	case p.accept("drop"):
@@ -242,26 +325,30 @@ func (p *parser) statement() Statement {
 // supported" error instead of a syntax error.
 var (
 	unsupportedStatements = []string{
-		"assign", "compact", "explain", "flush", "kill", "merge", "pause",
-		"reset", "restore", "resume", "split", "start", "stop", "sync", "trim",
+		"assign", "compact", "flush", "kill", "merge", "pause", "recalculate", "reset", "restore", "resume",
+		"s3migrate", "split", "ssmigrate", "start", "stop", "sync", "trim", "update",
 	}
 	unsupportedCreate = []string{
-		"function", "index", "mount", "qnode", "snode", "sma", "stream", "topic", "tsma", "view", "or",
+		"account", "aggregate function", "anode", "bnode", "consumer group", "encrypt_key", "function", "index", "mount",
+		"or replace", "qnode", "recursive tsma", "rsma", "sma", "snode", "stream", "topic", "tsma", "view", "vtable",
 	}
-	unsupportedAlter = []string{"cluster", "local", "topic", "vnode"}
+	unsupportedAlter = []string{"account", "cluster", "local", "topic", "vnode", "vtable"}
 	unsupportedShow  = []string{
-		"accounts", "apps", "bnodes", "connections", "consumers", "functions", "indexes", "licences",
-		"local", "qnodes", "queries", "scores", "snodes", "streams", "subscriptions", "system", "table",
-		"topics", "views", "compacts", "modules", "configs",
+		"accounts", "alive", "anodes", "apps", "bnodes", "cluster machines", "compact", "compacts", "configs",
+		"connections", "consumers", "create view", "create vtable", "disk_info", "encryptions", "functions",
+		"grants full", "grants logs", "indexes", "licences", "modules", "mounts", "qnodes", "scores", "snodes", "streams",
+		"subscriptions", "system databases", "table distributed", "topics", "transaction", "tsmas", "users full",
+		"views", "vtables",
 	}
+	unsupportedTableOptions = []string{"delete_mark", "max_delay", "rollup", "virtual", "watermark"}
 )
 
-// unsupported records a "not supported" error if the current token is one of words. The message
-// starts with before, which describes the text already parsed.
-func (p *parser) unsupported(before string, words []string) {
-	for _, w := range words {
-		if p.is(w) {
-			p.fail(errorf(CodeNotSupported, "%s%s is not supported in this version", before, strings.ToUpper(w)))
+// unsupported records a "not supported" error if one of phrases, which have one or two keywords,
+// comes next. The message starts with before, which describes the text already parsed.
+func (p *parser) unsupported(before string, phrases []string) {
+	for _, phrase := range phrases {
+		if first, second, _ := strings.Cut(phrase, " "); p.is(first) && (second == "" || p.peek().is(second)) {
+			p.fail(Unsupported(before + strings.ToUpper(phrase)))
 			return
 		}
 	}
@@ -338,6 +425,14 @@ func commaList[T any](p *parser, item func() T) []T {
 		list = append(list, item())
 	}
 	return list
+}
+
+// inParentheses parses (item).
+func inParentheses[T any](p *parser, item func() T) T {
+	p.expectSymbol("(")
+	v := item()
+	p.expectSymbol(")")
+	return v
 }
 
 // idents parses (name, ...).
