@@ -39,9 +39,9 @@ const (
 	// TargetRows is the number of rows at which writes and compactions start a new block.
 	TargetRows = 4096
 
-	// aggregateRows is the minimum number of values for which the directory stores aggregates,
+	// AggregateRows is the minimum number of values for which the directory stores aggregates,
 	// and for which a text column may use a dictionary.
-	aggregateRows = 16
+	AggregateRows = 16
 )
 
 // The codecs of a column. The numbers are part of the format.
@@ -164,7 +164,9 @@ func (dir *directory) parse(h *Header, columns []sql.Column) error {
 	for i := range dir.columns {
 		c := &dir.columns[i]
 		flags := d.Byte()
-		*c = ColumnHeader{codec: flags & codecMask, HasAggregates: flags&columnHasAggregates != 0, hasCellVersions: flags&columnHasCellVersions != 0, size: decodeSize(&d)}
+		*c = ColumnHeader{}
+		c.codec, c.size = flags&codecMask, decodeSize(&d)
+		c.HasAggregates, c.hasCellVersions = flags&columnHasAggregates != 0, flags&columnHasCellVersions != 0
 		if flags&columnHasNulls != 0 {
 			c.Nulls = int(min(d.Uvarint(), MaxRows+1))
 			if c.Nulls > h.Rows {
