@@ -15,8 +15,7 @@ import (
 // Text is compared only with text, and numbers with numbers; timestamps and booleans count as
 // numbers. convertConstant enforces that during compilation, so evaluation cannot fail.
 
-// outcomes is the set of orders for which a comparison is true. One loop without branches thus
-// serves all six operators.
+// outcomes is the set of orders for which a comparison is true.
 type outcomes int64
 
 const (
@@ -69,6 +68,9 @@ func (env *Env) compare(want outcomes, x, y *Expr) *Expr {
 	if x.isConstant {
 		want, x, y = want.mirror(), y, x
 	}
+	if f := y.value.Float; x.Column.Type.Integer() && isFloat(y.value.Type) && f == math.Trunc(f) && math.Abs(f) < 1<<53 {
+		y = literal(integer(int64(f))) // for n > 90.0, convert the constant and not the column
+	}
 	var result *Expr
 	switch a, b := x.Column.Type, y.Column.Type; {
 	case isBytes(a):
@@ -103,9 +105,7 @@ func compareNumbers[T number](env *Env, want outcomes, x, y *Expr, bound T) *Exp
 	return env.node(boolType, []*Expr{x, y}, func(out *sql.Values, b *Batch) {
 		left, dst := x.Eval(b), resize(&out.Ints, b.Rows)
 		if y.isConstant {
-			for i, v := range *numbers[T](left) {
-				dst[i] = holds(want, v, bound)
-			}
+			compareToBound(dst, want, *numbers[T](left), bound)
 		} else {
 			right := y.Eval(b)
 			others := *numbers[T](right)
@@ -116,6 +116,26 @@ func compareNumbers[T number](env *Env, want outcomes, x, y *Expr, bound T) *Exp
 		}
 		copyNulls(out, left)
 	})
+}
+
+// compareToBound is the hot loop of a filter. It needs one comparison per value, because each
+// operator is >, >= or =, or the negation of one.
+func compareToBound[T number](dst []int64, want outcomes, values []T, bound T) {
+	dst, negate := dst[:len(values)], int64(want&less)
+	switch want {
+	case greater, less | equal:
+		for i, v := range values {
+			dst[i] = bit(v > bound) ^ negate
+		}
+	case greater | equal, less:
+		for i, v := range values {
+			dst[i] = bit(v >= bound) ^ negate
+		}
+	default:
+		for i, v := range values {
+			dst[i] = bit(v == bound) ^ negate
+		}
+	}
 }
 
 // holds returns 1 if the order of a and b is in want, and 0 otherwise.

@@ -183,14 +183,25 @@ type intTotal struct {
 
 func (t *intTotal) add(count int64, sum int128) { t.count, t.sum = t.count+count, t.sum.plus(sum) }
 
+// sumInts adds fewer than 2^31 values. Values of 32 bits, the common case, cannot carry.
+func sumInts(values []int64, signMask int64) (sum int128) {
+	var low, used int64
+	for _, v := range values {
+		low, used = low+v, used|v
+	}
+	if used>>32 == 0 {
+		return int128{low: low}
+	}
+	for _, v := range values {
+		sum = sum.plus(widen(v, signMask))
+	}
+	return sum
+}
+
 func (a *intSum) Add(_ []int64, args []sql.Values, runs []Run) error {
 	values, mask := args[0].Ints, a.signMask
 	for r := range denseRuns(runs, args[0].Nulls) {
-		var sum int128
-		for _, v := range values[r.From:r.To] {
-			sum = sum.plus(widen(v, mask))
-		}
-		a.groups[r.Group].add(int64(r.To-r.From), sum)
+		a.groups[r.Group].add(int64(r.To-r.From), sumInts(values[r.From:r.To], mask))
 	}
 	return nil
 }
