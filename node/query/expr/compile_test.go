@@ -1,10 +1,18 @@
 package expr
 
 import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/vnode/block"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 func TestExpressions(t *testing.T) {
@@ -48,20 +56,199 @@ func TestExpressions(t *testing.T) {
 	}
 }
 
+func testEnv() *Env {
+	return &Env{Time: sql.TimeContext{Now: time.UnixMilli(1_000_000), Zone: time.FixedZone("EET", 2*3600)}, User: "root", Database: "d"}
+}
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func parse(s string) sql.Expr { return must(sql.Parse("SELECT " + s)).(*sql.Select).Items[0].Expr }
+
 // evaluate compiles a constant expression and prints its value.
-func evaluate(t *testing.T, expr string) (string, error) {
+func evaluate(t *testing.T, s string) (string, error) {
 	t.Helper()
-	parsed, err := sql.Parse("SELECT " + expr)
+	x, err := testEnv().Compile(parse(s), nil)
 	if err != nil {
 		return "", err
 	}
-	now := sql.TimeContext{Now: time.UnixMilli(1_000_000), Zone: time.FixedZone("", 2*3600)}
-	k := &Compiler{Scope: &countingScope{}, Time: now, User: "root", Database: "d"}
-	o, err := k.Compile(parsed.(*sql.Select).Items[0].Expr)
-	if err != nil {
-		return "", err
+	return x.Eval(&Batch{Rows: 1}).Value(0).SQL(), nil
+}
+
+// well returns the table of ExampleSetup, with more columns for the other types.
+func well() *Batch {
+	b := &Batch{Rows: 6}
+	add := func(name string, t sql.Type, values string) {
+		v := sql.Values{Column: sql.Column{Name: name, Type: t, Length: cmp.Or(t.Width(), 8)}}
+		for _, s := range strings.Fields(values) {
+			value := sql.Value{Type: t, Text: s}
+			if !isBytes(t) {
+				value = Convert(testEnv(), text(s), v.Column)
+			}
+			appendIf(&v, s != "-", value)
+		}
+		b.Columns = append(b.Columns, v)
 	}
-	result := sql.Values{Column: o.Column}
-	result.AppendValue(k.value(o))
-	return result.Value(0).SQL(), nil
+	add("ts", sql.TypeTimestamp, "1772344800000 1772344810000 1772344820000 1772344840000 1772344860000 1772344890000")
+	add("depth", sql.TypeDouble, "12.5 12 - 11 10 13")
+	add("litres", sql.TypeInt, "40 - 44 30 52 52")
+	add("mark", sql.TypeVarchar, "full full low low low -")
+	add("f", sql.TypeFloat, "2.4 2.7 -0.0 0 - -0.29")
+	add("u", sql.TypeUBigInt, "18446744073709551615 18446744073709551614 0 1 - 9223372036854775808")
+	add("big", sql.TypeBigInt, "-9223372036854775808 -9223372036854775807 9223372036854775807 -1 0 -")
+	add("n", sql.TypeNChar, "水位 Tür a a\x00 - ab")
+	add("j", sql.TypeJSON, `{"k":2} {"k":2.0} {"k":"x"} {"k":true} {"k":9007199254740993} -`)
+	return b
+}
+
+func (b *Batch) scope(e sql.Expr) (int, sql.Column, error) {
+	for i, v := range b.Columns {
+		if r, ok := e.(*sql.Ref); ok && r.Name == v.Name {
+			return i, v.Column, nil
+		}
+	}
+	return -1, sql.Column{}, nil
+}
+
+// eval evaluates the printed form of each expression, as a remote vnode would.
+func (b *Batch) eval(list ...sql.Expr) (columns []sql.Values) {
+	for _, e := range list {
+		columns = append(columns, *must(testEnv().Compile(parse(e.String()), b.scope)).Eval(b))
+	}
+	return columns
+}
+
+// run computes a scalar expression, an aggregate or a series over b.
+func (b *Batch) run(e sql.Expr) (*sql.Values, error) {
+	kind := KindScalar
+	c, ok := e.(*sql.Call)
+	if ok && Lookup(c.Name) != nil {
+		kind = Lookup(c.Name).Kind
+	}
+	switch kind {
+	case KindAggregate:
+		a, err := testEnv().BindAggregate(c, b.scope)
+		if err != nil {
+			return nil, err
+		}
+		return b.aggregate(a, Run{To: int32(b.Rows)})
+	case KindSeries:
+		s, err := testEnv().BindSeries(c, b.scope)
+		if err != nil {
+			return nil, err
+		}
+		all, kept, keep := &sql.Values{Column: s.Column}, &sql.Values{Column: s.Column}, make([]bool, b.Rows)
+		err = s.Apply(all, keep, b.Columns[0].Ints, &b.eval(s.Arg)[0], 0, b.Rows)
+		for i := range keep {
+			if keep[i] {
+				Gather(kept, all, []int32{int32(i)})
+			}
+		}
+		return kept, err
+	}
+	x, err := testEnv().Compile(e, b.scope)
+	if err != nil {
+		return nil, err
+	}
+	if x.isConstant {
+		b = &Batch{Rows: 1}
+	}
+	return x.Eval(b), nil
+}
+
+// show prints values, with floats rounded to hide differences between processors.
+func show(v *sql.Values, err error) string {
+	if e, ok := errors.AsType[*sql.Error](err); ok {
+		return fmt.Sprintf("error %#x", uint16(e.Code))
+	}
+	var list []string
+	for i := range v.Len() {
+		if value := v.Value(i); isFloat(value.Type) {
+			list = append(list, fmt.Sprintf("%.6g", value.Float))
+		} else {
+			list = append(list, value.SQL())
+		}
+	}
+	return strings.Join(list, " ")
+}
+
+// summarize returns the summary of rows [from, to).
+func summarize(v *sql.Values, from, to int) *scan.ColumnSummary {
+	s := &scan.ColumnSummary{}
+	var values []sql.Value
+	for i := from; i < to; i++ {
+		if x := v.Value(i); !x.IsNull() {
+			values, s.Sum.Int, s.Sum.Float = append(values, x), s.Sum.Int+x.Int, s.Sum.Float+x.Float
+		}
+	}
+	scalar := func(x sql.Value) block.Scalar { return block.Scalar{Int: x.Int, Float: x.Float, Text: x.Text} }
+	if s.Nulls, s.HasValues = to-from-len(values), len(values) > 0; s.HasValues {
+		s.Min, s.Max = scalar(slices.MinFunc(values, Compare)), scalar(slices.MaxFunc(values, Compare))
+		s.First, s.Last = scalar(values[0]), scalar(values[len(values)-1])
+	}
+	return s
+}
+
+// MayMatch must never skip a matching row, and must be exact for a block of one row.
+func TestMayMatch(t *testing.T) {
+	b := well()
+	for _, s := range []string{
+		"depth = 11", "depth <> 12", "12 < depth", "litres <= 40.5", "f = 2.4", "u > 1", "big < 0", "mark >= 'g'", "litres IN (44)",
+		"depth IS NULL", "litres IS NOT NULL", "depth BETWEEN 11 AND 12", "depth NOT BETWEEN 11 AND 12", "big", "depth = NULL",
+	} {
+		x := must(testEnv().CompileCondition(parse(s), b.scope))
+		rows := x.Matches(b, nil)
+		for from := range b.Rows {
+			for to := from + 1; to <= b.Rows; to++ {
+				want := slices.ContainsFunc(rows, func(i int32) bool { return int(i) >= from && int(i) < to })
+				got := x.MayMatch(func(i int) *scan.ColumnSummary { return summarize(&b.Columns[i], from, to) }, to-from)
+				if got != want && (want || to == from+1) {
+					t.Errorf("%s in rows [%d, %d): got %v", s, from, to, got)
+				}
+			}
+		}
+	}
+}
+
+func TestKeysSortLikeValues(t *testing.T) {
+	b := well()
+	for _, v := range append(b.eval(parse("j->'k'")), b.Columns...) {
+		for i := range b.Rows {
+			for j := range b.Rows {
+				x, y := v.Value(i), v.Value(j)
+				want := int(bit(y.IsNull()) - bit(x.IsNull()))
+				if !x.IsNull() && !y.IsNull() {
+					want = Compare(x, y)
+				}
+				keyX, keyY := AppendKey(nil, &v, i), AppendKey(nil, &v, j)
+				if bytes.Compare(keyX, keyY) != want || want != 0 && bytes.HasPrefix(keyX, keyY) {
+					t.Errorf("%s and %s have the keys %x and %x", x.SQL(), y.SQL(), keyX, keyY)
+				}
+			}
+		}
+	}
+}
+
+func TestEvalDoesNotAllocate(t *testing.T) {
+	b := well()
+	x := must(testEnv().Compile(parse("SQRT(depth * 2 + ABS(litres)) > 3 AND NOT mark = 'low' OR mark IN ('full') OR u > 1"), b.scope))
+	if n := testing.AllocsPerRun(100, func() { x.Eval(b) }); n != 0 {
+		t.Errorf("%v allocations per batch", n)
+	}
+}
+
+func TestCancellationInterruptsABatch(t *testing.T) {
+	env, checks := testEnv(), 0
+	x := must(env.Compile(parse("REPEAT('a', 60000)"), nil))
+	if _, folded := x.Constant(); folded || x.RowBytes() < 60000 {
+		t.Errorf("a long text is not accounted for: folded %v, %d bytes per row", folded, x.RowBytes())
+	}
+	env.Cancelled = func() bool { checks++; return checks > 1 }
+	if v := x.Eval(&Batch{Rows: 100}); v.Len() != 100 || len(v.Data) > 60000 {
+		t.Errorf("got %d rows with %d bytes", v.Len(), len(v.Data))
+	}
 }

@@ -1,37 +1,39 @@
 package expr
 
 import (
-	"errors"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// countingScope is a scope with one column, c. It counts the lookups and evaluations of c.
-type countingScope struct{ lookups, evaluated int }
-
-func (s *countingScope) Ref(r *sql.Ref) (Operand, error) {
-	if r.Name != "c" {
-		return Operand{}, errors.New("no such column")
-	}
-	s.lookups++
-	return Operand{Column: fixedType(sql.TypeBigInt), Eval: func(*Cursor) sql.Value {
-		s.evaluated++
-		return integer(1)
-	}}, nil
-}
-
-func (s *countingScope) Call(*sql.Call) (Operand, bool, error) { return Operand{}, false, nil }
+// cost counts the lookups and evaluations of the column c.
+type cost struct{ lookups, evaluated int }
 
 // countEvaluations compiles e and evaluates it once. It returns the counts of lookups and
-// evaluations, and the number of column references in e.
-func countEvaluations(e sql.Expr) (s countingScope, refs int, err error) {
-	k := &Compiler{Scope: &s, Time: sql.TimeContext{Now: time.UnixMilli(0), Zone: time.UTC}}
-	o, err := k.Compile(e)
+// evaluations, and the number of column references in e. Reading a column cannot be observed, so
+// each reference is wrapped in a function that counts.
+func countEvaluations(e sql.Expr) (s cost, refs int, err error) {
+	functionsByName["(count)"] = &Function{params: params{anyX}, scalar: keepsType(func(v []sql.Value) sql.Value {
+		s.evaluated++
+		return v[0]
+	})}
+	defer delete(functionsByName, "(count)")
+	wrapped := sql.Rewrite(e, func(e sql.Expr) sql.Expr {
+		if _, ok := e.(*sql.Ref); ok {
+			return &sql.Call{Name: "(count)", Args: []sql.Expr{e}}
+		}
+		return nil
+	})
+	x, err := testEnv().Compile(wrapped, func(e sql.Expr) (int, sql.Column, error) {
+		if r, ok := e.(*sql.Ref); ok && r.Name == "c" {
+			s.lookups++
+			return 0, bigintType, nil
+		}
+		return -1, sql.Column{}, nil
+	})
 	if err == nil {
-		o.Eval(&Cursor{})
+		x.Eval(&Batch{Rows: 1, Columns: []sql.Values{{Column: bigintType, Ints: []int64{1}}}})
 	}
 	sql.Walk(e, func(e sql.Expr) bool {
 		if _, ok := e.(*sql.Ref); ok {
@@ -49,6 +51,7 @@ func TestNestedExpressionCostIsLinear(t *testing.T) {
 		"(X BETWEEN 0 AND 1)", "(X NOT BETWEEN 0 AND 1)", "(1 BETWEEN X AND 1)", "(1 BETWEEN 1 AND X)",
 		"(X IN (0, 1))", "(X NOT IN (c, 7, c))", "(7 IN (X, 1))", "(7 IN (1, X, c))", "(X IS NULL)",
 		"(NOT X)", "(- X)", "(X + 1)", "(1 % X)", "(X = 1)", "('1' <= X)", "(X AND 1)", "(0 OR X)",
+		"CASE X WHEN 0 THEN 1 WHEN 1 THEN 1 END", "NULLIF(X, 0)", "COALESCE(X, 1)",
 	} {
 		for _, innermost := range []string{"c", "1"} {
 			text := innermost
@@ -82,6 +85,7 @@ func FuzzExpression(f *testing.F) {
 	for _, s := range []string{
 		"((c BETWEEN 0 AND 1) BETWEEN c AND 1) IN (c, 1, NULL)", "c = '1' AND NOT (c > 2 OR c IS NULL)", "- - c % 2 + 0.5 * c",
 		"c NOT IN (1, '2', c IN (c, 3))", "now + 1s - 2a > '2024-05-01' OR 'a%' LIKE 'b'", "c + 1s",
+		"to_timestamp(to_char(c, 'Dy Mon yy hh pm tzh'), 'Dy Mon yy hh pm tzh')", "substr(repeat('é', c), -1, round(c, -1))",
 	} {
 		f.Add(s)
 	}
@@ -101,7 +105,7 @@ func FuzzExpression(f *testing.F) {
 // A pattern is read again at each position of the text, and the left side of IN is converted
 // again for each item. Both would cost the square of the statement's length.
 func TestRereadConstantsAreBounded(t *testing.T) {
-	for _, form := range []string{"'a' LIKE 'X'", "'a' NOT LIKE 'X'", "'X' LIKE 'a'", "'X' IN (1, 2)"} {
+	for _, form := range []string{"'a' LIKE 'X'", "'a' NOT LIKE 'X'", "'X' LIKE 'a'", "'a' MATCH 'X'", "'X' IN (1, 2)"} {
 		for _, length := range []int{256, 257} {
 			_, err := evaluate(t, strings.Replace(form, "X", strings.Repeat("0", length), 1))
 			if (err != nil) != (length > 256) {
