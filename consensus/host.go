@@ -151,7 +151,8 @@ func (h *Host) LinkChanged(u id.UUID, s peer.LinkState) { h.inbox.put(core.Link{
 // Run drives all groups until ctx ends. When it returns, all its goroutines have exited, all state
 // machines are closed, and all waiting callers have been released.
 func (h *Host) Run(ctx context.Context) error {
-	work, stop := context.WithCancel(context.Background())
+	ctx = loop.Align(ctx)
+	work, stop := context.WithCancel(context.WithoutCancel(ctx))
 	var workers errgroup.Group
 	for _, w := range h.workers {
 		workers.Go(func() error { w.run(work); return nil })
@@ -172,8 +173,8 @@ func (h *Host) Run(ctx context.Context) error {
 }
 
 func (h *Host) loop(ctx context.Context) {
-	ticker := time.NewTicker(h.conf.Tick)
-	defer ticker.Stop()
+	timer := time.NewTimer(loop.UntilTick(ctx, h.conf.Tick))
+	defer timer.Stop()
 	for {
 		ticked := false
 		select {
@@ -181,7 +182,8 @@ func (h *Host) loop(ctx context.Context) {
 			h.inbox.close()
 			return
 		case <-h.inbox.ready:
-		case <-ticker.C: // a single tick, however long the process was frozen
+		case <-timer.C: // a single tick, however long the process was frozen
+			timer.Reset(loop.UntilTick(ctx, h.conf.Tick))
 			ticked = true
 		}
 		events, after := h.inbox.take()

@@ -20,6 +20,7 @@ import (
 //
 // Only the goroutine of Run may call its methods.
 type components struct {
+	root   context.Context // never ends; aligns the periodic loops of all components
 	log    *slog.Logger
 	flush  func() // waits until log is written; may be nil
 	list   []component
@@ -32,13 +33,13 @@ type component struct {
 }
 
 func newComponents(log *slog.Logger, flush func()) *components {
-	return &components{log: log, flush: flush, failed: make(chan error, 1)}
+	return &components{root: loop.Align(context.Background()), log: log, flush: flush, failed: make(chan error, 1)}
 }
 
 // start runs a component until it is stopped. If the component returns earlier, its error is
 // sent to cs.failed, which shuts the host down.
 func (cs *components) start(name string, run func(context.Context) error) {
-	stop := loop.Go(context.Background(), func(ctx context.Context) {
+	stop := loop.Go(cs.root, func(ctx context.Context) {
 		err := cs.run(ctx, run)
 		if ctx.Err() != nil && (err == nil || errors.Is(err, context.Canceled)) {
 			return

@@ -40,7 +40,7 @@ const peerDiskInterval = 100 * time.Millisecond
 // watchPeerDisks keeps n.fullDiskPeers up to date, which maps each vgroup that rejects rows to the
 // other host whose disk is full.
 func (n *Node) watchPeerDisks(ctx context.Context) error {
-	for loop.Pause(ctx, peerDiskInterval) == nil {
+	for loop.Tick(ctx, peerDiskInterval) == nil {
 		full := n.host.FullMembers()
 		n.fullDiskPeers.Store(&full)
 	}

@@ -27,7 +27,7 @@ const lateDropMargin = time.Minute
 // that are newer than their DROP. It reads each trash entry once, and again only after an error.
 func (n *Node) watchLateDrops(ctx context.Context) error {
 	var known map[*catalog.Trashed]bool // the entries already read; true if one has newer rows
-	for loop.Pause(ctx, alarmInterval) == nil {
+	for loop.Tick(ctx, alarmInterval) == nil {
 		var found []alarm.Finding
 		view := n.host.View()
 		next := map[*catalog.Trashed]bool{}

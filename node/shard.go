@@ -64,7 +64,7 @@ const (
 // It skips the new vgroups of a split until they serve, because the old vgroups determine the age
 // of their rows.
 func (n *Node) expireRows(ctx context.Context) error {
-	for last := time.Now(); loop.Pause(ctx, expiryInterval) == nil; {
+	for last := time.Now(); loop.Tick(ctx, expiryInterval) == nil; {
 		elapsed := time.Since(last)
 		last = last.Add(elapsed)
 		round, cancel := context.WithTimeout(ctx, expiryTimeout)
@@ -100,7 +100,7 @@ func (n *Node) localVnodes() []*vnode.Vnode {
 // that this host leads. It takes one vgroup at a time, which limits the load on the log.
 func (n *Node) deleteOrphans(ctx context.Context) error {
 	const interval = time.Second
-	for loop.Pause(ctx, interval) == nil {
+	for loop.Tick(ctx, interval) == nil {
 		for g, shard := range n.host.Shards() {
 			turn, cancel := context.WithTimeout(ctx, interval)
 			if err := shard.(*vnode.Vnode).DeleteOrphans(turn); err != nil {

@@ -62,7 +62,7 @@ func (r retainedWAL) next(applied id.Index, bytes, newBytes uint64, elapsed time
 //  3. It samples the pinned bytes for n.retainedWALs.
 func (n *Node) watchRetainedWAL(ctx context.Context) error {
 	var previous map[id.Group]retainedWAL
-	for last := time.Now(); loop.Pause(ctx, retentionInterval) == nil; last = time.Now() {
+	for last := time.Now(); loop.Tick(ctx, retentionInterval) == nil; last = time.Now() {
 		samples := map[id.Group]retainedWAL{}
 		for g, shard := range n.host.Shards() {
 			v := shard.(*vnode.Vnode) // openShard returns no other type

@@ -123,7 +123,7 @@ type repairs struct {
 
 // runRepairs repairs the damage that compactions, snapshots and scrubs find, until ctx ends.
 func (s *state) runRepairs(ctx context.Context) {
-	for loop.Pause(ctx, time.Second) == nil {
+	for loop.Tick(ctx, time.Second) == nil {
 		s.repair(ctx)
 	}
 }

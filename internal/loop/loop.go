@@ -53,7 +53,8 @@ func Pause(ctx context.Context, d time.Duration) error {
 }
 
 // Every returns an iterator that yields the time once per period until ctx ends. The first
-// value comes after one period. As with a [time.Ticker], a slow loop body misses ticks.
+// value comes after one period, or earlier if ctx is aligned ([Align]).
+// As with a [time.Ticker], a slow loop body misses ticks.
 func Every(ctx context.Context, period time.Duration) iter.Seq[time.Time] {
 	return ticks(ctx, period, false)
 }
@@ -65,13 +66,15 @@ func NowAndEvery(ctx context.Context, period time.Duration) iter.Seq[time.Time] 
 
 func ticks(ctx context.Context, period time.Duration, atStart bool) iter.Seq[time.Time] {
 	return func(yield func(time.Time) bool) {
-		ticker := time.NewTicker(period)
-		defer ticker.Stop()
+		aligned := Align(ctx)
+		timer := time.NewTimer(UntilTick(aligned, period))
+		defer timer.Stop()
 		for more := !atStart || yield(time.Now()); more; {
 			select {
 			case <-ctx.Done():
 				return
-			case at := <-ticker.C:
+			case at := <-timer.C:
+				timer.Reset(UntilTick(aligned, period))
 				more = yield(at)
 			}
 		}

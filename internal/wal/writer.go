@@ -106,7 +106,7 @@ func (w *Writer) Run(ctx context.Context) error {
 
 // write is the loop of Run.
 func (w *Writer) write(ctx context.Context) error {
-	retry := time.NewTicker(retryInterval)
+	retry := time.NewTimer(loop.UntilTick(ctx, retryInterval))
 	defer retry.Stop()
 	for {
 		select {
@@ -114,6 +114,7 @@ func (w *Writer) write(ctx context.Context) error {
 			return w.syncBatch()
 		case <-w.work:
 		case <-retry.C:
+			retry.Reset(loop.UntilTick(ctx, retryInterval))
 			if !w.full {
 				continue
 			}
@@ -183,7 +184,7 @@ func (w *Writer) reportFull() {
 // maintain runs Log.Maintain after each segment rollover, and periodically because compaction also
 // frees segments.
 func (w *Writer) maintain(ctx context.Context) error {
-	retry := time.NewTicker(retryInterval)
+	retry := time.NewTimer(loop.UntilTick(ctx, retryInterval))
 	defer retry.Stop()
 	for {
 		for ctx.Err() == nil {
@@ -201,6 +202,7 @@ func (w *Writer) maintain(ctx context.Context) error {
 			return nil
 		case <-w.maintainDue:
 		case <-retry.C:
+			retry.Reset(loop.UntilTick(ctx, retryInterval))
 		}
 	}
 }

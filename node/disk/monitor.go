@@ -78,6 +78,10 @@ const (
 	// checkInterval is the interval between disk measurements. Another program that writes 1 GB/s
 	// uses only a fraction of the reserve in that time.
 	checkInterval = 25 * time.Millisecond
+	// relaxedInterval replaces checkInterval while the disk is more than relaxedHeadroomBytes away
+	// from SpaceTight. Such a program needs eight intervals to use that up.
+	relaxedInterval      = 250 * time.Millisecond
+	relaxedHeadroomBytes = 2 << 30
 	// snapshotRetryWindow is longer than the pause between two attempts to send a snapshot.
 	snapshotRetryWindow = 90 * time.Second
 )
@@ -120,6 +124,14 @@ func (s diskState) level() SpaceLevel {
 	return s.measured
 }
 
+// interval returns the time between measurements of a disk in this state.
+func (s diskState) interval() time.Duration {
+	if s.disk.FreeBytes > s.marks.below[SpaceTight]+relaxedHeadroomBytes {
+		return relaxedInterval
+	}
+	return checkInterval
+}
+
 // NewMonitor returns a Monitor for the disk that holds dir. segment is the WAL segment size in
 // bytes. onChange is called on each level change with the Monitor's lock held, so it must not block
 // or read the Monitor's state.
@@ -141,7 +153,7 @@ func (m *Monitor) measure() (free, size uint64) {
 
 // Run measures the disk periodically until ctx ends. It always returns nil.
 func (m *Monitor) Run(ctx context.Context) error {
-	for loop.Pause(ctx, checkInterval) == nil {
+	for loop.Tick(ctx, m.state().interval()) == nil {
 		m.Refresh()
 	}
 	return nil

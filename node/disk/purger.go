@@ -72,7 +72,7 @@ func (t TrashItem) purgeDelay() time.Duration {
 // Run checks the trash periodically until ctx ends, and then returns nil. All exported fields must
 // be set, and must not change afterwards.
 func (p *Purger) Run(ctx context.Context) error {
-	for last := time.Now(); loop.Pause(ctx, purgeInterval) == nil; {
+	for last := time.Now(); loop.Tick(ctx, purgeInterval) == nil; {
 		now := time.Now()
 		p.purgeDue(ctx, p.Now(), now.Sub(last))
 		last = now

@@ -51,7 +51,7 @@ const (
 // connection times out.
 func (h *Host) findLeaders(ctx context.Context) error {
 	var seen *meta.View
-	for loop.Pause(ctx, slowCallThreshold) == nil {
+	for loop.Tick(ctx, slowCallThreshold) == nil {
 		if v := h.View(); v != seen {
 			h.inflight.Prune(v)
 			seen = v

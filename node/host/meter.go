@@ -67,7 +67,7 @@ func (h *Host) measure(ctx context.Context) error {
 			meters[g] = was[g].update(r, h.cfg.Balance.Window())
 		}
 		h.meters.Store(&meters)
-		if loop.Pause(ctx, h.cfg.Interval) != nil {
+		if loop.Tick(ctx, h.cfg.Interval) != nil {
 			return nil
 		}
 	}

@@ -35,7 +35,7 @@ func targetOf(d meta.Dnode) probeTarget { return probeTarget{d.EndPoint, d.UUID,
 
 // probeDisconnected periodically probes the disconnected dnodes and stores the results in h.probed.
 func (h *Host) probeDisconnected(ctx context.Context) error {
-	for loop.Pause(ctx, probeInterval) == nil {
+	for loop.Tick(ctx, probeInterval) == nil {
 		dnodes, links := h.View().CurrentDnodes(), h.linkStates()
 		causes := make([]plan.Unready, len(dnodes))
 		var probes sync.WaitGroup

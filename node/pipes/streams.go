@@ -106,7 +106,7 @@ func New(host Host, endPoint string, log *slog.Logger) *Streams {
 func (s *Streams) Run(ctx context.Context) error {
 	var running jobs.Set[jobKey]
 	defer running.Reconcile(ctx, nil)
-	for loop.Pause(ctx, pollInterval) == nil {
+	for loop.Tick(ctx, pollInterval) == nil {
 		view, wanted := s.host.View(), map[jobKey]func(context.Context){{}: s.watch}
 		for db, v := range s.ledVgroups(view) {
 			s.addJobs(view, db, v, wanted)

@@ -40,7 +40,7 @@ func (s *Streams) CachedStatus() *CachedStatus { return s.cachedStatus.Load() }
 
 // watch refreshes the CachedStatus until ctx is done.
 func (s *Streams) watch(ctx context.Context) {
-	for round := 0; loop.Pause(ctx, watchInterval) == nil; round++ {
+	for round := 0; loop.Tick(ctx, watchInterval) == nil; round++ {
 		view, was := s.host.View(), s.CachedStatus()
 		s.mu.Lock()
 		maps.DeleteFunc(s.mu.stats, func(n uint64, _ *pipeStats) bool { return !slices.Contains(pipeNumbers(view.Pipes), n) })

@@ -90,7 +90,7 @@ func (s *Splitter) Run(ctx context.Context) error {
 	var running jobs.Set[job] // ensures one shipper per replica at a time
 	defer running.Reconcile(ctx, nil)
 	for pause := time.Duration(0); loop.Pause(ctx, pause) == nil; {
-		pause = idlePollInterval
+		pause = loop.UntilTick(ctx, idlePollInterval)
 		view, wanted := s.cluster.View(), map[job]func(context.Context){}
 		for _, db := range view.Databases {
 			if s.addJobs(view, db, wanted); db.Split.BeforeSwitch() {

@@ -194,8 +194,8 @@ func (s *Store) Run(ctx context.Context) {
 // repeat calls work every second and whenever due is woken, and removes obsolete files before each
 // call. A failure loses no data, so the work is simply retried.
 func (s *Store) repeat(ctx context.Context, name string, due loop.Waker, work func(context.Context) error) {
-	ticker := time.NewTicker(time.Second)
-	defer ticker.Stop()
+	timer := time.NewTimer(loop.UntilTick(ctx, time.Second))
+	defer timer.Stop()
 	for failing := false; ; {
 		err := errors.Join(s.removeObsolete(ctx), work(ctx))
 		switch {
@@ -210,7 +210,8 @@ func (s *Store) repeat(ctx context.Context, name string, due loop.Waker, work fu
 		select {
 		case <-ctx.Done():
 			return
-		case <-ticker.C:
+		case <-timer.C:
+			timer.Reset(loop.UntilTick(ctx, time.Second))
 		case <-due:
 		}
 	}
