@@ -149,30 +149,52 @@ func (m *Master) setArbitrator(ctx context.Context, request meta.Request, endPoi
 // election.
 const defineTimeout = 5 * time.Second
 
-// define proposes c and waits until every vgroup has applied it. After defineTimeout it returns an
-// error, and the definition continues in the background. A retry on any master waits for the same
-// definition.
+// define proposes c and waits until every vgroup has applied it. After each defineTimeout it returns
+// an error if c is blocked or no further vgroup has answered. The definition then continues in the
+// background. A retry on any master waits for the same definition.
 func (m *Master) define(ctx context.Context, request meta.Request, c command.Define) (meta.Result, error) {
 	result, err := m.propose(ctx, request, c)
 	if err != nil || result.Err != nil {
 		return result, err
 	}
-	waiting, cancel := context.WithTimeout(ctx, defineTimeout)
+	for answers := 0; ; {
+		if ended, done, err := m.awaitDefinition(ctx, result.Number); done || err != nil {
+			return ended, err
+		}
+		if ctx.Err() != nil {
+			return meta.Result{}, fmt.Errorf("define super table %s: %w", c.Table, ctx.Err())
+		}
+		before, reason := answers, m.defineWaitReason(c)
+		if answers = m.countAnswers(result.Number); answers == before || reason != "" {
+			return result, meta.Errorf(meta.CodeConflict, "Conflict transaction not completed: the statement on %s was accepted and continues in the background%s; see SHOW TRANSACTIONS",
+				strings.TrimSuffix(c.Database+"."+c.Table, "."), reason)
+		}
+	}
+}
+
+// awaitDefinition waits for the result of a definition, for at most defineTimeout.
+func (m *Master) awaitDefinition(ctx context.Context, number uint64) (_ meta.Result, done bool, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, defineTimeout)
 	defer cancel()
-	for range m.changes(waiting) {
+	for range m.changes(ctx) {
 		if err := m.checkLeaderAfterPropose(); err != nil {
-			return meta.Result{}, err
+			return meta.Result{}, false, err
 		}
-		unfinished, refusal := m.mnode.View().DefinitionState(result.Number)
-		if !unfinished {
-			return meta.Result{Number: result.Number, Err: refusal}, nil
+		if unfinished, refusal := m.mnode.View().DefinitionState(number); !unfinished {
+			return meta.Result{Number: number, Err: refusal}, true, nil
 		}
 	}
-	if ctx.Err() != nil {
-		return meta.Result{}, fmt.Errorf("define super table %s: %w", c.Table, ctx.Err())
+	return meta.Result{}, false, nil
+}
+
+// countAnswers returns the number of vgroups that have answered an unfinished definition.
+func (m *Master) countAnswers(number uint64) (n int) {
+	for step := range m.Facts().DefinitionResults {
+		if step.Number == number {
+			n++
+		}
 	}
-	return result, meta.Errorf(meta.CodeConflict, "Conflict transaction not completed: the statement on %s was accepted and continues in the background%s; see SHOW TRANSACTIONS",
-		strings.TrimSuffix(c.Database+"."+c.Table, "."), m.defineWaitReason(c))
+	return n
 }
 
 // defineWaitReason returns a message suffix with the reason c is blocked, or "" if unknown.

@@ -157,3 +157,32 @@ func TestInternalCommandsAreRejected(t *testing.T) {
 		}
 	}
 }
+
+// A super table statement waits beyond defineTimeout only while its vgroups keep answering.
+func TestDefineWaitsWhileVgroupsAnswer(t *testing.T) {
+	for _, answering := range []bool{true, false} {
+		dir := t.TempDir()
+		synctest.Test(t, func(t *testing.T) {
+			s, out := newPlacementMaster(t, dir)
+			applyAll(t, out.m, out.m.Applied()+1, onFirstDnode("demo", ""))
+			result := make(chan error, 1)
+			go func() {
+				_, err := s.define(t.Context(), meta.Request{Boot: 1, Seq: 1},
+					command.Define{Database: "demo", Table: "st", Text: "CREATE STABLE st (ts TIMESTAMP, v INT) TAGS (x INT)"})
+				result <- err
+			}()
+			synctest.Wait()
+			number := out.m.View().LastDefinition
+			for g := range id.Group(4) {
+				if answering || g == 0 {
+					s.recordDefinitionStep(plan.DefinitionStep{Number: number, Group: g + 2}, nil)
+				}
+				time.Sleep(defineTimeout - time.Second)
+			}
+			applyAll(t, out.m, out.m.Applied()+1, command.EndDefinition{Number: number})
+			if err := <-result; (err == nil) != answering {
+				t.Errorf("vgroups keep answering: %t; got %v", answering, err)
+			}
+		})
+	}
+}
