@@ -76,7 +76,8 @@ type DiskPressure struct {
 	ReserveBytes uint64 `json:",omitzero"`
 }
 
-// GroupReport is the status of one replica, as reported by its host.
+// GroupReport is the status of one replica, as reported by its host. Package reportcodec also has a
+// binary encoding of its fields.
 type GroupReport struct {
 	consensus.Status
 	Epoch  uint64 // meta.Group.Epoch, the log index of the group's creation

@@ -2,7 +2,6 @@ package host
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -16,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
+	"github.com/tarbitrator/tarbitrator/node/host/reportcodec"
 )
 
 // This file sends this host's status reports to the leader of the metadata group (the mnode), and
@@ -98,26 +98,34 @@ func (h *Host) report(ctx context.Context) error {
 	defer cancel()
 	r := h.Report()
 	sentAt := time.Now()
-	var answer mnode.ReportResponse
 	if m, err := h.requireMnode(); err == nil { // on any error, Forward finds the leader
-		if answer, err = m.Report(r); err == nil {
+		if answer, err := m.Report(r); err == nil {
 			h.handleReportReply(answer, sentAt)
 			return nil
 		}
 	}
-	body, err := json.Marshal(r)
-	if err != nil {
-		return fmt.Errorf("report: %w", err)
+	answer, err := h.sendReport(ctx, reportcodec.Binary, r)
+	if err != nil && ctx.Err() == nil { // the leader may be an older version
+		answer, err = h.sendReport(ctx, reportcodec.JSON, r)
 	}
-	reply, err := h.Forward(ctx, id.Mnode, methodReport, body)
 	if err != nil {
-		return fmt.Errorf("report: %w", err)
-	}
-	if err := json.Unmarshal(reply, &answer); err != nil {
 		return fmt.Errorf("report: %w", err)
 	}
 	h.handleReportReply(answer, sentAt)
 	return nil
+}
+
+// sendReport sends r to the mnode leader in the given format, and returns the response.
+func (h *Host) sendReport(ctx context.Context, format reportcodec.Format, r plan.Report) (mnode.ReportResponse, error) {
+	body, err := reportcodec.EncodeReport(format, r)
+	if err != nil {
+		return mnode.ReportResponse{}, err
+	}
+	reply, err := h.Forward(ctx, id.Mnode, methodReport, body)
+	if err != nil {
+		return mnode.ReportResponse{}, err
+	}
+	return reportcodec.DecodeResponse(reply)
 }
 
 // fetchReports asks the connected hosts for their reports while no mnode leader relays them.
@@ -142,7 +150,7 @@ func (h *Host) fetchReports(ctx context.Context) {
 }
 
 func (h *Host) serveOwnReport(context.Context, id.UUID, id.Group, []byte) ([]byte, error) {
-	return json.Marshal(h.Report().ForDisplay())
+	return reportcodec.EncodeReport(reportcodec.JSON, h.Report().ForDisplay())
 }
 
 // handleReportReply processes the mnode leader's response to a report that was sent at the given time.
@@ -209,8 +217,9 @@ func (h *Host) Report() plan.Report {
 	return r
 }
 
-func decodeReport(from id.UUID, body []byte) (r plan.Report, _ error) {
-	if err := json.Unmarshal(body, &r); err != nil {
+func decodeReport(from id.UUID, body []byte) (plan.Report, error) {
+	r, err := reportcodec.DecodeReport(body)
+	if err != nil {
 		return r, fmt.Errorf("read report: %w", err)
 	}
 	if r.UUID != from {
@@ -235,7 +244,7 @@ func (h *Host) serveReport(_ context.Context, from id.UUID, _ id.Group, body []b
 	if h.cfg.Notified != nil {
 		answer.Notified = h.cfg.Notified()
 	}
-	return json.Marshal(answer)
+	return reportcodec.EncodeResponse(reportcodec.FormatOf(body), answer)
 }
 
 // SetSplitProgress sets the split progress of vgroup g for status reports. A change of round is

@@ -56,7 +56,6 @@ var notFuzzed = map[string]string{
 	"node/query.Engine.handleAlign":                plainJSON,
 	"node/query.Engine.sendAlignStep":              plainJSON,
 	"node/host.Host.exec":                          plainJSON + ", and FuzzDecodeView covers the view in it",
-	"node/host.Host.report":                        plainJSON + ", and FuzzReportReply covers the rest",
 }
 
 const (
