@@ -180,18 +180,25 @@ func (m *Master) lead(ctx context.Context, term id.Term) {
 		for len(m.done) > 0 {
 			m.finishAction(<-m.done)
 		}
-		wait := m.reconcile(ctx)
+		due := time.After(m.reconcile(ctx))
+		if loop.Pause(ctx, planPause(len(m.mnode.View().Groups))) != nil {
+			return
+		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-changed:
 		case <-reported:
-		case <-time.After(wait):
+		case <-due:
 		case result := <-m.done:
 			m.finishAction(result)
 		}
 	}
 }
+
+// planPause returns the minimum time between two plans, in which events accumulate. It grows with the
+// cost of a plan, so that planning does not occupy a core. It is zero for a small cluster.
+func planPause(groups int) time.Duration { return time.Duration(groups/50) * time.Millisecond }
 
 // beginTerm resets the state for a new term. Earlier reports are kept, but marked as Relayed.
 func (m *Master) beginTerm(term id.Term) {

@@ -259,7 +259,6 @@ func (n *Node) start() error {
 	n.components.start("disk space", n.disk.Run)
 	n.components.start("host", n.host.Run)
 	n.components.start("peer disk space", n.watchPeerDisks)
-	n.components.start("quotas", n.watchQuotas)
 	n.components.start("orphans", n.deleteOrphans)
 	n.components.start("keep", n.expireRows)
 	n.components.start("last holder", n.lagTracker.run)

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"sync"
@@ -10,7 +9,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -25,7 +23,7 @@ import (
 //     including those in the trash. catalogQuota refuses a statement that would exceed it.
 //   - supportVnodes limits the number of local replicas. This file only reports that limit.
 //
-// Statements reserve catalog memory from their own goroutines, and watchQuotas refreshes the
+// Statements reserve catalog memory from their own goroutines, after refreshing any outdated
 // estimates of the other hosts' catalogs. catalogQuota.mu guards both.
 
 const (
@@ -41,7 +39,7 @@ const (
 
 	// quotaAlarmPercent is the use of a limit that raises an alarm.
 	quotaAlarmPercent = 80
-	// quotaInterval is how often the estimates of the other hosts' catalogs are refreshed.
+	// quotaInterval is how long an estimate of the other hosts' catalogs is used.
 	quotaInterval = 250 * time.Millisecond
 )
 
@@ -74,6 +72,11 @@ type catalogQuota struct {
 	used  func() int64 // this host's catalog now
 	// reportDelay is how long a change on another host takes to show in its report.
 	reportDelay time.Duration
+
+	refreshed struct {
+		sync.Mutex // held during a refresh, and locked before mu
+		at         time.Time
+	}
 
 	mu       sync.Mutex
 	peers    map[id.Host]peerCatalog
@@ -204,25 +207,29 @@ func (n *Node) reserveCatalog(group id.Group, bytes int64, allGroups bool) (rele
 	if ok && allGroups {
 		groups = view.Vgroups(g.Database)
 	}
+	n.refreshQuotas()
 	return n.catalogQuota.reserve(n.host.Dnode(), groups, bytes)
 }
 
 // quotaReport returns the limits of this host, and the catalog size of each of its replicas.
 func (n *Node) quotaReport() plan.Quota {
 	q := n.limits
-	q.CatalogBytes = map[id.Group]int64{}
+	q.CatalogBytes = make(map[id.Group]int64, len(n.groups.Statuses()))
 	for g, shard := range n.host.Shards() {
 		q.CatalogBytes[g] = shard.(*vnode.Vnode).CatalogBytes()
 	}
 	return q
 }
 
-// watchQuotas keeps the estimates of the other hosts' catalogs up to date.
-func (n *Node) watchQuotas(ctx context.Context) error {
-	for range loop.NowAndEvery(ctx, quotaInterval) {
+// refreshQuotas updates the estimates of the other hosts' catalogs if they are older than quotaInterval.
+func (n *Node) refreshQuotas() {
+	last := &n.catalogQuota.refreshed
+	last.Lock()
+	defer last.Unlock()
+	if time.Since(last.at) >= quotaInterval {
+		last.at = time.Now()
 		n.catalogQuota.update(n.host.View().Groups, n.quotaReport().CatalogBytes, n.host.Quotas())
 	}
-	return nil
 }
 
 func (n *Node) vnodeCount() int { return n.host.View().Vnodes(n.host.Dnode()) }

@@ -2,8 +2,6 @@ package node
 
 import (
 	"context"
-	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -71,11 +69,12 @@ func (n *Node) expireRows(ctx context.Context) error {
 		var all sync.WaitGroup
 		view := n.host.View()
 		for number, shard := range n.host.Shards() {
-			if g, ok := view.Group(number); !ok || !view.Serves(g) && !view.InTrash(number) {
+			v := shard.(*vnode.Vnode)
+			if g, ok := view.Group(number); !ok || v.LeaderTerm() == 0 || !view.Serves(g) && !view.InTrash(number) {
 				continue
 			}
 			all.Go(func() {
-				if err := shard.(*vnode.Vnode).AdvanceRetentionTime(round, elapsed); err != nil {
+				if err := v.AdvanceRetentionTime(round, elapsed); err != nil {
 					n.log.Debug("advancing the retention (KEEP) time failed; retrying in the next round", "group", number, "err", err)
 				}
 			})
@@ -88,10 +87,9 @@ func (n *Node) expireRows(ctx context.Context) error {
 
 // localVnodes returns the local replicas, sorted by group.
 func (n *Node) localVnodes() []*vnode.Vnode {
-	replicas := n.host.Shards()
 	var list []*vnode.Vnode
-	for _, g := range slices.Sorted(maps.Keys(replicas)) {
-		list = append(list, replicas[g].(*vnode.Vnode)) // openShard returns no other type
+	for _, shard := range n.host.Shards() {
+		list = append(list, shard.(*vnode.Vnode)) // openShard returns no other type
 	}
 	return list
 }

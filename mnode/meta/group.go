@@ -60,7 +60,13 @@ func (m Member) Changing() bool { return m.Joining && !m.Learner || m.Leaving }
 
 // DataMembers returns the members that hold data, without learners and those that are leaving.
 func (g Group) DataMembers() []Member {
-	return slices.DeleteFunc(slices.Clone(g.Members), func(m Member) bool { return m.Witness || m.Leaving || m.Learner })
+	data := make([]Member, 0, 4) // a constant capacity lets most callers keep it on the stack
+	for _, m := range g.Members {
+		if !m.Witness && !m.Leaving && !m.Learner {
+			data = append(data, m)
+		}
+	}
+	return data
 }
 
 // HostsOf returns the dnodes of data members.

@@ -123,12 +123,12 @@ const maxMissedReports = 3
 
 // FreshReport returns the report of dnode n if this master received it within the last maxMissedReports
 // status intervals.
-func (f *Facts) FreshReport(now time.Time, n id.Host) (*Report, bool) {
+func (f *Facts) FreshReport(now time.Time, n id.Host) (Report, bool) {
 	h, ok := f.Hosts[n]
 	if !ok || h.Relayed || now.Sub(h.At) > maxMissedReports*f.Interval {
-		return nil, false
+		return Report{}, false
 	}
-	return &h.Report, true
+	return h.Report, true
 }
 
 // FollowsMetadata reports whether dnode n has a fresh report of an up-to-date mnode replica.
@@ -160,7 +160,7 @@ func (f *Facts) readyForVoters(now time.Time, d meta.Dnode) bool {
 // its labels are recorded, and it is not being dropped.
 func (f *Facts) ready(now time.Time, d meta.Dnode) bool {
 	r, ok := f.FreshReport(now, d.ID)
-	return ok && !d.Dropped && !d.Dropping && r.UUID == d.UUID && f.Hosts[d.ID].Reason == "" && !labelsPending(d, r)
+	return ok && !d.Dropped && !d.Dropping && r.UUID == d.UUID && f.Hosts[d.ID].Reason == "" && !labelsPending(d, &r)
 }
 
 // AvailableHosts returns the hosts that are ready to receive new replicas. complete is false while

@@ -28,7 +28,7 @@ func labelsPending(d meta.Dnode, r *Report) bool {
 func (p *planner) adoptLabels() {
 	for _, d := range p.view.CurrentDnodes() {
 		r, ok := p.facts.FreshReport(p.now, d.ID)
-		if !ok || r.UUID != d.UUID || !labelsPending(d, r) {
+		if !ok || r.UUID != d.UUID || !labelsPending(d, &r) {
 			continue
 		}
 		set := command.SetLabels{Dnode: d.ID, Labels: r.Labels, Configured: true}

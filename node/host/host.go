@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"log/slog"
 	"net/netip"
 	"sync"
@@ -295,15 +296,15 @@ func (h *Host) UpToDate(g id.Group) bool {
 	return ok && (s.Role == consensus.RoleMaster || s.Role == consensus.RoleSlave) && s.Commit <= s.Applied+maxApplyLag
 }
 
-// Shards returns all replicas of vgroups that run on this host.
-func (h *Host) Shards() map[id.Group]Shard {
-	out := map[id.Group]Shard{}
-	for _, r := range h.replicas.list() {
-		if r.state == stateRunning && r.open.shard != nil {
-			out[r.Group] = r.open.shard
+// Shards iterates over the replicas of vgroups that run on this host, in the order of their groups.
+func (h *Host) Shards() iter.Seq2[id.Group, Shard] {
+	return func(yield func(id.Group, Shard) bool) {
+		for _, r := range h.replicas.list() {
+			if r.state == stateRunning && r.open.shard != nil && !yield(r.Group, r.open.shard) {
+				return
+			}
 		}
 	}
-	return out
 }
 
 // Boot returns a random number that identifies this start among all starts of all hosts.

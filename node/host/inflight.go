@@ -26,8 +26,9 @@ func (h *Host) watchLeaders(ctx context.Context) error {
 	for {
 		changed := h.groups.Changed()
 		leaders := map[id.Group]id.UUID{}
-		for _, s := range h.groups.Statuses() {
-			leaders[s.Group] = s.Leader
+		for g := range h.inflight.Slow(0) { // all groups with a call in progress
+			s, _ := h.groups.Status(g)
+			leaders[g] = s.Leader
 		}
 		h.inflight.CancelStale(leaders)
 		select {

@@ -60,7 +60,8 @@ func (m meter) usage() plan.Usage {
 // sampling a store may block on the disk and a report must not.
 func (h *Host) measure(ctx context.Context) error {
 	for {
-		was, meters := *h.meters.Load(), map[id.Group]meter{}
+		was := *h.meters.Load()
+		meters := make(map[id.Group]meter, len(was))
 		for g, s := range h.Shards() {
 			r := sample{at: time.Now(), upToDate: h.UpToDate(g)}
 			r.stored, r.applied = s.Size()

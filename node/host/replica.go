@@ -3,7 +3,6 @@ package host
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"sync/atomic"
 
@@ -188,54 +187,57 @@ func hasEveryUUID(g meta.Group) bool {
 // replicas is the set of local replicas. Only the reconciling goroutine modifies it. Other
 // goroutines may read it without blocking.
 type replicas struct {
-	all atomic.Pointer[map[id.Group]*replica] // copy-on-write; nil if empty
+	all atomic.Pointer[[]*replica] // sorted by group; copy-on-write; nil if empty
+}
+
+// list returns all replicas, sorted by group. The caller must not modify the slice or the replicas.
+func (r *replicas) list() []*replica {
+	if all := r.all.Load(); all != nil {
+		return *all
+	}
+	return nil
+}
+
+// searchReplicas returns the position of g in a sorted list, and whether it is present.
+func searchReplicas(list []*replica, g id.Group) (int, bool) {
+	return slices.BinarySearchFunc(list, g, func(x *replica, g id.Group) int { return cmp.Compare(x.Group, g) })
 }
 
 // get returns the replica of a group, absent if there is none.
 func (r *replicas) get(g id.Group) replica {
-	if all := r.all.Load(); all != nil {
-		if x := (*all)[g]; x != nil {
-			return *x
-		}
+	all := r.list()
+	if i, ok := searchReplicas(all, g); ok {
+		return *all[i]
 	}
 	return absentReplica(g)
 }
 
-// list returns all replicas, sorted by group.
-func (r *replicas) list() []replica {
-	all := r.all.Load()
-	if all == nil {
-		return nil
-	}
-	out := make([]replica, 0, len(*all))
-	for _, g := range slices.Sorted(maps.Keys(*all)) {
-		out = append(out, *(*all)[g])
-	}
-	return out
-}
-
 // due returns the replicas on host self whose next action is a, sorted by group.
 func (r *replicas) due(a action, v *meta.View, self id.UUID) []replica {
-	all := r.list()
-	for _, g := range v.Groups {
-		if x := r.get(g.ID); x.state == stateAbsent && x.fault == "" { // otherwise list included it
-			all = append(all, x)
+	var due []replica
+	for _, x := range r.list() {
+		if x.next(v, self) == a {
+			due = append(due, *x)
 		}
 	}
-	all = slices.DeleteFunc(all, func(x replica) bool { return x.next(v, self) != a })
-	slices.SortFunc(all, func(a, b replica) int { return cmp.Compare(a.Group, b.Group) })
-	return all
+	for _, g := range v.Groups {
+		if _, listed := searchReplicas(r.list(), g.ID); !listed && absentReplica(g.ID).next(v, self) == a {
+			due = append(due, absentReplica(g.ID))
+		}
+	}
+	slices.SortFunc(due, func(a, b replica) int { return cmp.Compare(a.Group, b.Group) })
+	return due
 }
 
 // put replaces the replica of a group. An absent replica is stored only if it has a fault.
 func (r *replicas) put(x replica) {
-	next := map[id.Group]*replica{}
-	if all := r.all.Load(); all != nil {
-		next = maps.Clone(*all)
+	next := slices.Clone(r.list())
+	i, found := searchReplicas(next, x.Group)
+	if found {
+		next = slices.Delete(next, i, i+1)
 	}
-	next[x.Group] = &x
-	if x.state == stateAbsent && x.fault == "" {
-		delete(next, x.Group)
+	if x.state != stateAbsent || x.fault != "" {
+		next = slices.Insert(next, i, &x)
 	}
 	r.all.Store(&next)
 }

@@ -30,6 +30,10 @@ import (
 // pipe.
 const pollInterval = 100 * time.Millisecond
 
+// pollsWithoutPipes is the number of polls between visits of the vgroups while the cluster has no
+// pipe. The only work then is for a new leader to forget a dropped pipe.
+const pollsWithoutPipes = 10
+
 // Host is the interface to the host on which Streams runs.
 type Host interface {
 	replication.Host
@@ -106,8 +110,14 @@ func New(host Host, endPoint string, log *slog.Logger) *Streams {
 func (s *Streams) Run(ctx context.Context) error {
 	var running jobs.Set[jobKey]
 	defer running.Reconcile(ctx, nil)
-	for loop.Tick(ctx, pollInterval) == nil {
-		view, wanted := s.host.View(), map[jobKey]func(context.Context){{}: s.watch}
+	var seen *meta.View
+	for round := 0; loop.Tick(ctx, pollInterval) == nil; round++ {
+		view := s.host.View()
+		if view == seen && len(view.Pipes) == 0 && round%pollsWithoutPipes != 0 {
+			continue
+		}
+		seen = view
+		wanted := map[jobKey]func(context.Context){{}: s.watch}
 		for db, v := range s.ledVgroups(view) {
 			s.addJobs(view, db, v, wanted)
 		}

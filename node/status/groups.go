@@ -18,7 +18,7 @@ import (
 // it returns the replacement.
 func displayedMembers(g meta.Group) []meta.Member {
 	data := g.DataMembers()
-	var out []meta.Member
+	out := make([]meta.Member, 0, len(data))
 	for i, m := range data {
 		if !slices.ContainsFunc(data[i+1:], func(x meta.Member) bool { return x.Dnode == m.Dnode }) {
 			out = append(out, m)
@@ -34,16 +34,18 @@ func displayedMembers(g meta.Group) []meta.Member {
 //
 // A member is shown as offline unless its host is online and reports a replica that has no fault
 // and takes part in Raft. Tables is the largest reported count, and Age that of the newest report.
-func (in *Inputs) groupRow(g meta.Group, hosts map[id.Host]hostStatus) GroupRow {
+func (in *Inputs) groupRow(g meta.Group, hosts map[id.Host]hostStatus, snapshots []consensus.MemberStatus) GroupRow {
 	row := GroupRow{Group: g.ID, Database: g.Database, Status: g.State, Age: -1}
 	local, hasLocal := in.LocalStatus(g.ID)
 	leader := local.Leader
 	var leaderStatus consensus.Status // the leader's own status
-	for _, m := range displayedMembers(g) {
+	members := displayedMembers(g)
+	row.Members = slices.Grow(row.Members, len(members))
+	for _, m := range members {
 		host := hosts[m.Dnode]
 		report, reported := host.report.Group(g.ID)
 		reported = reported && report.Self == m.Replica // not an earlier replica on the same host
-		member := MemberRow{Dnode: m.Dnode, Fault: report.Fault, FailedEntry: report.FailedEntry, Snapshot: findSnapshot(g.ID, m.Replica, local, hosts)}
+		member := MemberRow{Dnode: m.Dnode, Fault: report.Fault, FailedEntry: report.FailedEntry, Snapshot: findSnapshot(m.Replica, local.Members, snapshots)}
 		switch {
 		case !host.online, !reported, report.Fault != "", !report.Formed: // shown as offline
 		case hasLocal && m.UUID == in.Directory:
@@ -107,16 +109,28 @@ func (g *GroupRow) readProgress(group meta.Group, leader consensus.Status, hosts
 	}
 }
 
-// findSnapshot returns the progress of a snapshot transfer to replica r of g. If the local replica
-// knows of none, another online host may have reported one.
-func findSnapshot(g id.Group, r id.Replica, local consensus.Status, hosts map[id.Host]hostStatus) SnapshotProgress {
-	progress := snapshotProgress(r, local.Members)
+// reportedSnapshots returns, by group, the members to which an online host reports a snapshot transfer.
+func reportedSnapshots(hosts map[id.Host]hostStatus) map[id.Group][]consensus.MemberStatus {
+	receivers := map[id.Group][]consensus.MemberStatus{}
 	for _, host := range hosts {
-		if report, ok := host.report.Group(g); ok && host.online && progress.Bytes == 0 {
-			progress = snapshotProgress(r, report.Members)
+		for _, g := range host.report.Groups {
+			for _, m := range g.Members {
+				if host.online && m.CopyBytes > 0 {
+					receivers[g.Group] = append(receivers[g.Group], m)
+				}
+			}
 		}
 	}
-	return progress
+	return receivers
+}
+
+// findSnapshot returns the progress of a snapshot transfer to replica r. If the local replica
+// knows of none, another host may have reported one.
+func findSnapshot(r id.Replica, local, reported []consensus.MemberStatus) SnapshotProgress {
+	if progress := snapshotProgress(r, local); progress.Bytes > 0 {
+		return progress
+	}
+	return snapshotProgress(r, reported)
 }
 
 // snapshotProgress returns the progress of a snapshot transfer to replica r, given one host's member

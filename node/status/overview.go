@@ -173,8 +173,10 @@ func Build(in *Inputs) Overview {
 		o.Dnodes = append(o.Dnodes, row)
 	}
 	o.Arbitrator = in.arbitratorRow(hosts)
+	o.Groups = slices.Grow(o.Groups, len(v.Groups))
+	snapshots := reportedSnapshots(hosts)
 	for _, g := range v.Groups {
-		row := in.groupRow(g, hosts)
+		row := in.groupRow(g, hosts, snapshots[g.ID])
 		if g.ID != id.Mnode {
 			if g.State != meta.Dropping && !v.InTrash(g.ID) {
 				o.Groups = append(o.Groups, row)
