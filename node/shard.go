@@ -2,8 +2,6 @@ package node
 
 import (
 	"context"
-	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -64,18 +62,19 @@ const (
 // It skips the new vgroups of a split until they serve, because the old vgroups determine the age
 // of their rows.
 func (n *Node) expireRows(ctx context.Context) error {
-	for last := time.Now(); loop.Pause(ctx, expiryInterval) == nil; {
+	for last := time.Now(); loop.Tick(ctx, expiryInterval) == nil; {
 		elapsed := time.Since(last)
 		last = last.Add(elapsed)
 		round, cancel := context.WithTimeout(ctx, expiryTimeout)
 		var all sync.WaitGroup
 		view := n.host.View()
 		for number, shard := range n.host.Shards() {
-			if g, ok := view.Group(number); !ok || !view.Serves(g) && !view.InTrash(number) {
+			v := shard.(*vnode.Vnode)
+			if g, ok := view.Group(number); !ok || v.LeaderTerm() == 0 || !view.Serves(g) && !view.InTrash(number) {
 				continue
 			}
 			all.Go(func() {
-				if err := shard.(*vnode.Vnode).AdvanceRetentionTime(round, elapsed); err != nil {
+				if err := v.AdvanceRetentionTime(round, elapsed); err != nil {
 					n.log.Debug("advancing the retention (KEEP) time failed; retrying in the next round", "group", number, "err", err)
 				}
 			})
@@ -88,10 +87,9 @@ func (n *Node) expireRows(ctx context.Context) error {
 
 // localVnodes returns the local replicas, sorted by group.
 func (n *Node) localVnodes() []*vnode.Vnode {
-	replicas := n.host.Shards()
 	var list []*vnode.Vnode
-	for _, g := range slices.Sorted(maps.Keys(replicas)) {
-		list = append(list, replicas[g].(*vnode.Vnode)) // openShard returns no other type
+	for _, shard := range n.host.Shards() {
+		list = append(list, shard.(*vnode.Vnode)) // openShard returns no other type
 	}
 	return list
 }
@@ -100,7 +98,7 @@ func (n *Node) localVnodes() []*vnode.Vnode {
 // that this host leads. It takes one vgroup at a time, which limits the load on the log.
 func (n *Node) deleteOrphans(ctx context.Context) error {
 	const interval = time.Second
-	for loop.Pause(ctx, interval) == nil {
+	for loop.Tick(ctx, interval) == nil {
 		for g, shard := range n.host.Shards() {
 			turn, cancel := context.WithTimeout(ctx, interval)
 			if err := shard.(*vnode.Vnode).DeleteOrphans(turn); err != nil {
