@@ -82,7 +82,7 @@ var Grammar = []Topic{{
 }, {
 	Name:     "INSERT SELECT",
 	Syntax:   "INSERT INTO [db.]table [(column, ...)] query",
-	Text:     "Writes the result of a query to an existing table. The columns are matched by position, and must include the timestamp.",
+	Text:     "Writes the result of a query to an existing table. The columns are matched by position, and must include the timestamp. A value that does not fit its column is an error. The statement is not atomic: after an error, the rows written so far remain.",
 	Examples: []string{"INSERT INTO p2 (ts, flow) SELECT _wstart, AVG(flow) FROM p1 INTERVAL(1h)"},
 }, {
 	Name: "SELECT",
@@ -92,7 +92,8 @@ var Grammar = []Topic{{
   [window | GROUP BY expression, ...] [HAVING condition]
   [ORDER BY expression [ASC | DESC] [NULLS {FIRST | LAST}], ...]
   [SLIMIT n [SOFFSET n]] [LIMIT n [OFFSET n]]`,
-	Text: "A query of a super table returns the rows of all its tables, with their tags and tbname as columns. SLIMIT counts partitions, LIMIT rows. " +
+	Text: "A query of a super table returns the rows of all its tables, with their tags and tbname as columns. SLIMIT counts partitions. LIMIT counts the rows of each partition of PARTITION BY, or all rows if there is an ORDER BY. " +
+		"Other columns may accompany a single selector, such as MAX or LAST, and then come from its row. " +
 		"TAGS returns one row for each table, including empty tables; SHOW TABLE TAGS [tag, ...] FROM stable is the same as SELECT TAGS. " +
 		"A statement has at most 128 SELECTs and reads from at most 64 named tables. Hints are ignored.",
 	Examples: []string{
@@ -113,7 +114,7 @@ EVENT_WINDOW START WITH condition END WITH condition [TRUE_FOR(duration)]
 COUNT_WINDOW(rows [, step])`,
 	Text: "A window clause computes the aggregates of a SELECT for each window, which has the columns _wstart, _wend and _wduration. " +
 		"INTERVAL windows have a fixed width, and overlap if SLIDING is shorter. FILL adds the empty windows, and needs a time range in WHERE; " +
-		"NULL_F and VALUE_F do so even if the whole range is empty. A SESSION ends at a gap longer than the duration, and a STATE_WINDOW when the value changes. " +
+		"NULL_F and VALUE_F do so even if the whole range is empty. PREV, NEXT and VALUE also replace a NULL in a window that has rows. A SESSION ends at a gap longer than the duration, and a STATE_WINDOW when the value changes. " +
 		"TRUE_FOR omits shorter windows. A duration without a unit is in the precision of the database.",
 	Examples: []string{
 		"SELECT _wstart, site, AVG(flow) FROM pumps PARTITION BY site INTERVAL(10m)",
@@ -133,7 +134,7 @@ COUNT_WINDOW(rows [, step])`,
 }, {
 	Name:        "JOIN",
 	Syntax:      "FROM source [INNER | {LEFT | RIGHT | FULL} [OUTER]] JOIN source ON condition\nFROM source, source WHERE condition",
-	Text:        "Combines the rows of two sources, usually those with equal timestamps. A source is a table, a subquery or another join.",
+	Text:        "Combines the rows of two sources. The condition must equate a timestamp of each side, and may have further parts joined by AND. A source is a table, a subquery or another join.",
 	Examples:    []string{"SELECT a.ts, a.flow - b.flow FROM p1 a JOIN p2 b ON a.ts = b.ts"},
 	Unsupported: []string{"SELECT * FROM p1 a LEFT ASOF JOIN p2 b ON a.ts >= b.ts"},
 }, {
@@ -144,7 +145,7 @@ COUNT_WINDOW(rows [, step])`,
 }, {
 	Name:     "EXPLAIN",
 	Syntax:   "EXPLAIN [ANALYZE] [VERBOSE {TRUE | FALSE}] [RATIO fraction] query",
-	Text:     "Shows the plan of a query. ANALYZE also runs the query. VERBOSE and RATIO have no effect.",
+	Text:     "Shows the plan of a query. Each line is an operator, with its inputs indented below it. A Scan shows the SQL that each vgroup runs. ANALYZE also runs the query, and adds rows and times. VERBOSE and RATIO have no effect.",
 	Examples: []string{"EXPLAIN SELECT AVG(flow) FROM pumps WHERE site = 'north'"},
 }, {
 	Name:     "KILL QUERY",

@@ -56,7 +56,7 @@ func TestTimeExpressions(t *testing.T) {
 func TestInvalidExpressions(t *testing.T) {
 	for expr, want := range map[string]string{
 		"nosuch":         "Invalid column name",
-		"st_astext(4)":        "not supported in this version",
+		"st_astext(4)":   "not supported in this version",
 		"'a' + 1":        "arithmetic requires numbers, not text",
 		"1 = 'x'":        "not a number",
 		"foo(1)":         "does not exist: foo()",
@@ -69,4 +69,3 @@ func TestInvalidExpressions(t *testing.T) {
 		}
 	}
 }
-

@@ -2,6 +2,7 @@ package query
 
 import (
 	"context"
+	"errors"
 	"runtime"
 	"slices"
 	"time"
@@ -26,14 +27,13 @@ import (
 // maxPageDuration is how long a leader works on one page.
 const maxPageDuration = time.Second
 
-// open returns a function that fetches pages for each vgroup with matching tables. fingerprint is
-// that of the schema if the leaders must confirm it, and otherwise zero.
-func (s *selection) open(db meta.Database, t *plan.Table, fingerprint uint64, fragment *sql.Select, leaf *exec.Leaf) (fetches []exec.Fetch) {
+// open returns a function that fetches pages for each vgroup with matching tables.
+func (s *selection) open(db meta.Database, t *plan.Table, r route.PageRequest, leaf *exec.Leaf) (fetches []exec.Fetch) {
 	names := leaf.Names
 	if !t.Super {
 		names = []string{t.Name.Name}
 	}
-	groups, r := db.Groups, s.pageRequest(fragment)
+	groups := db.Groups
 	if names != nil {
 		wanted := map[id.Group]bool{}
 		for _, name := range names {
@@ -43,7 +43,6 @@ func (s *selection) open(db meta.Database, t *plan.Table, fingerprint uint64, fr
 	} else if leaf.Aggregation != nil && leaf.TagMatches == nil {
 		r.Slices = s.slicesFor(groups)
 	}
-	r.Schema = fingerprint
 	for _, g := range groups {
 		for r.Slice = range r.Slices {
 			fetches = append(fetches, s.fetcher(g, r))
@@ -93,7 +92,7 @@ func (s *selection) fetcher(g id.Group, first route.PageRequest) exec.Fetch {
 // fetchPage runs r on the leader of g. It tries the local replica first.
 func (s *selection) fetchPage(ctx context.Context, m *memory.Meter, g id.Group, r *route.PageRequest) (*route.Page, error) {
 	p, err := s.localPage(ctx, m, g, r, s.running.textBytes)
-	if err == nil || !route.Forwardable(err) {
+	if err == nil || !route.Forwardable(err) || errors.Is(err, context.Canceled) && ctx.Err() != nil {
 		return p, err
 	}
 	if err := m.GrowTo(ctx, 2*int64(r.Bytes+s.running.textBytes)); err != nil { // twice: encoded and decoded

@@ -25,7 +25,8 @@ import (
 //
 // A query of one table is first planned with the schema in the local replica, which saves a round
 // trip. That schema may be out of date, so each leader compares it with its own. If they differ, or
-// if planning fails, the query starts again with the schema of the leader.
+// if planning fails, the query starts again with the schema of the leader. After that, the
+// vgroups must agree only on the columns that the query uses.
 
 // selectOf returns the query within a statement, or nil if it has none.
 func selectOf(parsed sql.Statement) *sql.Select {
@@ -119,6 +120,8 @@ func (s *selection) startWithRetries(ctx context.Context, tables []sql.TableName
 			s.localSchema = false
 		case altered && try < route.MaxAttempts-1 && loop.Pause(ctx, alterBackoff<<try) == nil:
 			try++
+		case altered:
+			return exec.ErrAltered
 		case !s.shouldReroute(ctx, view, err):
 			return err
 		}
@@ -187,15 +190,13 @@ func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table
 		return nil, 0, err
 	}
 	t, home := &plan.Table{Name: name}, route.ShardOf(name.Name, db.Groups)
-	var fingerprint uint64
 	_, explains := s.parsed.(*sql.Explain) // asks no leader, which would notice an old schema
 	if v, ok := s.cluster.Vnode(home); ok && s.localSchema && !explains {
 		if src, err := sourceOf(v, name.Name); err == nil {
 			t.Schema = src.declaration()
-			fingerprint = t.Fingerprint()
 		}
 	}
-	if fingerprint == 0 {
+	if t.Columns == nil {
 		s.localSchema = false
 		if t.Schema, err = s.router.FetchSchema(ctx, db, home, name.Name); err != nil {
 			return nil, 0, s.suggestTable(err, db, name.Name)
@@ -204,8 +205,12 @@ func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table
 	if len(t.Columns) == 0 {
 		return nil, 0, route.ErrBadResponse
 	}
-	t.Open = func(fragment *sql.Select, leaf *exec.Leaf) []exec.Fetch {
-		return s.open(db, t, fingerprint, fragment, leaf)
+	t.Open = func(fragment *sql.Select, leaf *exec.Leaf, star bool) []exec.Fetch {
+		r := s.pageRequest(fragment)
+		if s.localSchema || star {
+			r.Schema = t.Fingerprint()
+		}
+		return s.open(db, t, r, leaf)
 	}
 	return t, db.Options.TimeUnit(), nil
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
@@ -97,14 +98,14 @@ func TestRowsRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // with fake time, no page ends early
 		_, e := newHostPair(t, 0, 40_000)
 		for statement, most := range map[string]int{
-			"SELECT tbname, LAST_ROW(*) FROM st GROUP BY tbname":                    2,
-			"SELECT FIRST(v) FROM st":                                               2,
-			"SELECT COUNT(*), AVG(v), MAX(v) FROM st":                               0,
-			"SELECT v FROM st WHERE v < 0":                                          0,
-			"SELECT v FROM st WHERE site = 7":                                       0,
-			"SELECT * FROM st ORDER BY ts DESC LIMIT 10":                            20,
-			"SELECT MAX(v) FROM st INTERVAL(10a) LIMIT 5":                           200,
-			"SELECT MAX(v) FROM st INTERVAL(10a) ORDER BY _wstart DESC LIMIT 5":     200,
+			"SELECT tbname, LAST_ROW(*) FROM st GROUP BY tbname":                          2,
+			"SELECT FIRST(v) FROM st":                                                     2,
+			"SELECT COUNT(*), AVG(v), MAX(v) FROM st":                                     0,
+			"SELECT v FROM st WHERE v < 0":                                                0,
+			"SELECT v FROM st WHERE site = 7":                                             0,
+			"SELECT * FROM st ORDER BY ts DESC LIMIT 10":                                  20,
+			"SELECT MAX(v) FROM st INTERVAL(10a) LIMIT 5":                                 200,
+			"SELECT MAX(v) FROM st INTERVAL(10a) ORDER BY _wstart DESC LIMIT 5":           200,
 			fmt.Sprint("SELECT b.v FROM st a, st b WHERE a.ts = b.ts AND a.ts = ", start): 2,
 		} {
 			plan := strings.Join(run(t, e, "EXPLAIN ANALYZE "+statement), "\n")
@@ -147,8 +148,8 @@ func TestErrorsPointAndSuggest(t *testing.T) {
 	l := newSampleLeader(t)
 	for statement, want := range map[string]string{
 		"SELECT v,\n  nite FROM tank": "did you mean note? (line 2, column 3)",
-		"SELECT stdev(v) FROM tank":  "did you mean stddev",
-		"SELECT v FROM tonk":         "did you mean tank?",
+		"SELECT stdev(v) FROM tank":   "did you mean stddev",
+		"SELECT v FROM tonk":          "did you mean tank?",
 	} {
 		if _, err := l.run(statement); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", statement, err, want)
@@ -160,7 +161,8 @@ func TestPlanSizeIsLimited(t *testing.T) {
 	l := newSampleLeader(t)
 	for statement, want := range map[string]string{
 		strings.Repeat("SELECT * FROM (", 100) + "SELECT 1" + strings.Repeat(",1", 1000) + strings.Repeat(")", 100): "columns in all",
-		"SELECT v" + strings.Repeat("+v", 1000) + " a FROM t ORDER BY a" + strings.Repeat("+a", 1000):              "aliases",
+		"SELECT 1" + strings.Repeat(", note MATCH 'a'", 65) + " FROM tank":                                          "regular expressions",
+		"SELECT v" + strings.Repeat("+v", 1000) + " a FROM t ORDER BY a" + strings.Repeat("+a", 1000):               "aliases",
 		"SELECT x" + strings.Repeat(",x", 100) + " FROM (SELECT REPEAT('a', 60000) x)":                              "a row of the result",
 	} {
 		if _, err := l.run(statement); err == nil || !strings.Contains(err.Error(), want) {
@@ -283,7 +285,7 @@ func FuzzQuery(f *testing.F) {
 		}
 		r, err := e.Run(t.Context(), access.Session{User: "root", Database: "d"}, []byte(statement))
 		if err != nil {
-			if code := outcome.Coded(err).Code; code == 0x03D3 || code == uint16(sql.CodeSyntax) || errors.Is(err, exec.ErrAltered) {
+			if outcome.Coded(err).Code == uint16(sql.CodeSyntax) || errors.Is(err, exec.ErrAltered) {
 				t.Fatalf("the hosts disagree about a fragment: %v", err)
 			}
 			return
@@ -295,4 +297,17 @@ func FuzzQuery(f *testing.F) {
 			}
 		}
 	})
+}
+
+// Every example in docs/reference/functions.md returns rows.
+func TestFunctionExamples(t *testing.T) {
+	_, e := newHostPair(t, 0, 0)
+	for _, statement := range expr.ExampleSetup {
+		run(t, e, statement)
+	}
+	for _, f := range expr.Functions() {
+		if rows := run(t, e, f.Example); len(rows) == 0 {
+			t.Errorf("%s returned no rows", f.Example)
+		}
+	}
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
+	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
@@ -306,7 +307,7 @@ func TestSelectWhileOneGroupIsBehind(t *testing.T) {
 			}
 		}
 		_, err := l.run("SELECT * FROM st")
-		if behind := groups[0] == both[0]; behind != errors.Is(err, errAltered) {
+		if behind := groups[0] == both[0]; behind != errors.Is(err, exec.ErrAltered) {
 			t.Errorf("after recreating the table in group %d: got %v", groups[0], err)
 		}
 	}

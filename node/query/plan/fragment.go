@@ -85,7 +85,7 @@ func (p *planner) gather(s *source, f *sql.Select) (*exec.Node, error) {
 		return nil, err
 	}
 	var pages, rowsRead atomic.Int64
-	sources := s.table.Open(f, leaf)
+	sources := s.table.Open(f, leaf, p.star)
 	for i, fetch := range sources {
 		sources[i] = func(ctx context.Context, m *memory.Meter, after *route.Position, bytes int) (*route.Page, error) {
 			page, err := fetch(ctx, m, after, bytes)

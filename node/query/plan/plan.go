@@ -17,8 +17,8 @@ type Table struct {
 	route.Schema
 
 	// Open returns the leaders that run a fragment on a stored table, and at least one. leaf is the
-	// compiled fragment.
-	Open func(fragment *sql.Select, leaf *exec.Leaf) []exec.Fetch
+	// compiled fragment. star is true if the query may depend on the table's whole list of columns.
+	Open func(fragment *sql.Select, leaf *exec.Leaf, star bool) []exec.Fetch
 	// List returns the rows of a system table. It may omit rows that fail one of the conditions.
 	List func(conditions []sql.Expr) *exec.Node
 }
@@ -39,9 +39,11 @@ func Build(q *sql.Select, env *expr.Env, tables map[sql.TableName]*Table) (*exec
 type planner struct {
 	env    *expr.Env
 	tables map[sql.TableName]*Table
+	star   bool // a * has been expanded
 
 	// A short statement can expand to a large plan. These counters bound that.
 	columns    int // of all sources and select lists
+	regexps    int // each takes tens of KiB when compiled
 	aliasBytes int // of the expressions that have replaced aliases
 }
 
@@ -49,6 +51,7 @@ type planner struct {
 const (
 	// MaxColumns bounds the columns of all tables, subqueries and select lists of a statement.
 	MaxColumns    = 32_000
+	maxRegexps    = 64
 	maxAliasBytes = 32 << 10
 	// maxRowWidth bounds the declared width of a row. It admits the longest literal, and 25 times the
 	// widest row of a super table. One row is the least that a query can hold at a time.

@@ -136,6 +136,7 @@ func takesColumnList(c *sql.Call) bool {
 
 // expand returns those fields of * or t.* for which include is true.
 func (r *resolver) expand(star *sql.Star, include func(*field) bool) (fields []*field) {
+	r.star = true
 	for i := range r.q.src.fields {
 		if f := &r.q.src.fields[i]; include(f) && f.hasQualifier(star.Table) {
 			fields = append(fields, f)
@@ -181,6 +182,12 @@ func (r *resolver) expr(e sql.Expr, in clause) sql.Expr {
 		switch e := e.(type) {
 		case *sql.Ref:
 			return r.name(e, in)
+		case *sql.Binary:
+			if e.Op == sql.OpMatch || e.Op == sql.OpNotMatch {
+				if r.regexps++; r.regexps > maxRegexps {
+					return r.fail(invalid("more than %d regular expressions in one statement", maxRegexps))
+				}
+			}
 		case *sql.Call:
 			if len(e.Args) == 0 && (e.Name == "tbname" || e.Name[0] == '_') {
 				return r.name(&sql.Ref{Name: e.Name, Pos: e.Pos}, in)
