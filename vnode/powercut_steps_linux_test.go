@@ -3,6 +3,7 @@ package vnode
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -43,7 +44,27 @@ var storeTasks = map[string]func(*testing.T, *Vnode) (files int){
 		flushNow(t, v)
 		return 1
 	},
+	"record delta": func(t *testing.T, v *Vnode) int {
+		flushLargeCatalog(t, v)
+		write(t, v, op.Trash{Name: "wide0"})
+		write(t, v, op.Delete{Table: "d", Range: block.Range{From: 1, To: testNow.UnixMilli() + 5500}}) // makes a file obsolete
+		return 1
+	},
+	"record merge": func(t *testing.T, v *Vnode) int {
+		flushLargeCatalog(t, v)
+		write(t, v, op.Trash{Name: "s", Stable: true})
+		return 1
+	},
 	"repair": func(*testing.T, *Vnode) int { return 2 }, // run corrupts the file
+}
+
+// flushLargeCatalog leaves the records in a base file and a delta file, with room for another delta.
+func flushLargeCatalog(t *testing.T, v *Vnode) {
+	write(t, v, stableWithTags(1))
+	for i := range 50 {
+		write(t, v, op.CreateChild{Name: fmt.Sprint("wide", i), Using: op.Using{Stable: "s", Tags: textTags(1, 15000)}})
+	}
+	flushNow(t, v)
 }
 
 // storeTask runs one of storeTasks on a volume.

@@ -64,7 +64,7 @@ var forbiddenDeps = map[string][]string{
 
 // allowedImporters lists, for some third-party libraries, the only packages that may import them.
 var allowedImporters = map[string][]string{
-	"github.com/dgraph-io/badger/": {"vnode/store"},
+	"github.com/dgraph-io/badger/": {"vnode/store/kv"},
 	"github.com/hashicorp/serf":    {"internal/membership"},
 	"github.com/hashicorp/member":  {"internal/membership"},
 	"go.etcd.io/raft/":             {"consensus/core", "consensus/peer", "arbitrator"},

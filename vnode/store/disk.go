@@ -35,7 +35,7 @@ type Disk struct {
 	repaired      atomic.Int64  // damaged files that compactions and scrubs have replaced
 
 	// Besides rows, each store has key-value records, such as table definitions. They stay in
-	// memory, and every flush writes all of them. These are the totals of the open stores.
+	// memory, and a flush may write all of them. These are the totals of the open stores.
 	recordDiskBytes atomic.Int64 // size on disk; updated by Store.Commit
 	recordHeapBytes atomic.Int64 // estimated heap size; updated by Store.Set and Store.Delete
 

@@ -4,7 +4,7 @@
 //	        Add             flush                        compaction
 //	log ──────────▶ head ──────────▶ files by window ───────────────▶ files
 //	    Set, Delete         flush                 └─ too old ─▶ removed
-//	    ──────────▶ records ───────▶ one file
+//	    ──────────▶ records ───────▶ base and delta files
 //
 // # Design
 //
@@ -23,8 +23,8 @@
 // Raft log makes them durable until the next flush.
 //
 // A flush freezes the head and starts a new one. Without the lock, it writes the frozen head to
-// files by time window, writes all records to one file, and replaces the manifest, which lists the
-// files. [Store.Durable] then allows the log to be truncated. After a crash, [Open] loads the
+// files by time window, writes the changed records to one file, and replaces the manifest, which lists
+// the files. [Store.Durable] then allows the log to be truncated. After a crash, [Open] loads the
 // manifest and the caller replays the log from its index. Files that it does not list are removed.
 //
 // # Reading

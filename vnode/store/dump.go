@@ -52,7 +52,7 @@ func (d *Dump) Close() {
 
 // Bytes returns the approximate size of the dump.
 func (d *Dump) Bytes() uint64 {
-	all := sizeOf(d.view.files) + d.view.diskBytes
+	all := sizeOf(d.view.files) + d.view.DiskBytes()
 	for _, h := range d.view.heads {
 		for _, x := range h {
 			all += int64(len(x.tail.bytes) / 2)

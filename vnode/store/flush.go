@@ -17,7 +17,7 @@ import (
 //
 //  1. Under the store's lock, it freezes the head and starts a new one.
 //  2. Without the lock, it combines the frozen rows into large blocks (pack.go).
-//  3. It writes the row files and the key-value records, and then the manifest that lists them.
+//  3. It writes the row files and the changed records, and then the manifest that lists them.
 //
 // Store.flushToken allows one flush at a time. It runs in Run, Flush or ApplyBackpressure. Views
 // read the frozen head until the manifest is replaced. After a failure the head stays frozen, and
@@ -29,9 +29,9 @@ type generation struct {
 	lastDeletion id.Index // last log entry that deleted or dropped rows
 	head         head     // nil in Store.saved, whose rows are in files
 	records      Records
-	losses       losses // the known disk damage when the head was frozen
-	weight       int64  // the head's size in the log plus an allowance for replay, in bytes
-	recordsFile  uint64 // number of the records file
+	losses       losses      // the known disk damage when the head was frozen
+	weight       int64       // the head's size in the log plus an allowance for replay, in bytes
+	recordFiles  recordFiles // the files that hold records; set by save
 }
 
 const (
@@ -146,7 +146,7 @@ func (s *Store) freeze() *generation {
 	s.Lock()
 	defer s.Unlock()
 	if p := &s.pending; s.frozen == nil && p.weight > 0 && !p.uncommitted {
-		s.frozen = &generation{index: p.index, lastDeletion: p.lastDeletion, head: s.head, records: s.records.clone(), losses: s.losses, weight: p.weight}
+		s.frozen = &generation{index: p.index, lastDeletion: p.lastDeletion, head: s.head, records: s.records.Snapshot(), losses: s.losses, weight: p.weight}
 		s.head, p.weight, p.decodedBytes, p.urgent = head{}, 0, 0, false
 	}
 	return s.frozen
@@ -166,7 +166,8 @@ func (s *Store) save(g *generation, t *throttle) error {
 		return err
 	}
 	_, width := packed.catalog.Retention()
-	planned, need := intoWindows(packed.blocks, width), g.records.diskBytes+overhead
+	delta, deltaBytes, kept := s.planRecords(g.records)
+	planned, need := intoWindows(packed.blocks, width), deltaBytes+overhead
 	for _, f := range planned {
 		need += f.bytes
 	}
@@ -181,12 +182,13 @@ func (s *Store) save(g *generation, t *throttle) error {
 			return errors.Join(err, w.discard())
 		}
 	}
-	g.recordsFile = s.lastFileNumber.Add(1)
-	path := numberedPath(s.cfg.Dir, g.recordsFile, recordsSuffix)
-	if err := g.records.write(path, t); err != nil {
+	number := s.lastFileNumber.Add(1)
+	g.recordFiles = kept.with(number, deltaBytes)
+	path := numberedPath(s.cfg.Dir, number, recordsSuffix)
+	if err := writeRecords(path, delta, t); err != nil {
 		return errors.Join(err, w.discard())
 	}
-	s.cfg.Disk.written.Add(g.records.diskBytes)
+	s.cfg.Disk.written.Add(deltaBytes)
 	if err = s.replace(nil, w, g); err != nil && !errors.Is(err, errInDoubt) {
 		s.removeLater(path)
 	}

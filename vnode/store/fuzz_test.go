@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -21,11 +22,17 @@ var someBlock = Block{Series: 3, First: -5, Last: 9, Rows: 2, Size: 4, HLCTime: 
 func FuzzIndexes(f *testing.F) {
 	p := someBlock.region()
 	f.Add(p.append(nil))
+	f.Add([]byte{2, 3, 4, 9, 2})
 	f.Add(append(someBlock.appendEntry(nil, base{}), 1, 2, 3, 4))
-	f.Add((&manifest{index: 9, recordsFile: 2, files: []fileInfo{{number: 1, size: 99, first: -1}}}).append(nil))
+	f.Add((&manifest{index: 9, records: recordFiles{base: 2}, files: []fileInfo{{number: 1, size: 99, first: -1}}}).append(nil))
 	f.Fuzz(func(t *testing.T, src []byte) {
 		if m, err := parseManifest(src); err == nil {
 			if again, err := parseManifest(m.append(nil)); err != nil || !reflect.DeepEqual(again, m) {
+				t.Errorf("got %+v, %v, want %+v", again, err, m)
+			}
+		}
+		if m, err := decodeManifest(checkfile.Encode(deltaManifestMagic, src)); err == nil {
+			if again, err := decodeManifest(m.encode()); err != nil || !reflect.DeepEqual(again, m) {
 				t.Errorf("got %+v, %v, want %+v", again, err, m)
 			}
 		}

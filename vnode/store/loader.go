@@ -10,6 +10,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/store/kv"
 )
 
 // This file builds a store from a snapshot that another replica sends as sorted key-value pairs
@@ -24,7 +25,7 @@ type Loader struct {
 	w       *writer
 	begun   bool   // the first pair, which holds the format version, has been received
 	run     uint32 // run of the current file
-	records Records
+	records kv.Editor
 }
 
 // NewLoader starts a load in the empty directory dir, or resumes one if resumeState is a result of
@@ -46,7 +47,7 @@ func NewLoader(dir string, disk *Disk, resumeState []byte) (*Loader, error) {
 		_, missing := os.Stat(f.path)
 		err = errors.Join(err, missing)
 	}
-	return &Loader{disk: disk, w: w, begun: len(resumeState) > 0, records: newRecords()}, err
+	return &Loader{disk: disk, w: w, begun: len(resumeState) > 0, records: kv.New()}, err
 }
 
 // EndsFile reports whether the pair with this key ends the current file. A Sync before such a
@@ -68,7 +69,7 @@ func (l *Loader) Add(key, value []byte) error {
 		l.begun = true
 		return nil
 	case l.begun && len(key) > 0 && key[0] > dumpBlock:
-		l.records.set(key, value)
+		l.records.Set(key, value)
 		return nil
 	case l.begun && len(key) == blockKeyBytes && key[0] == dumpBlock:
 		var b Block
@@ -85,7 +86,7 @@ func (l *Loader) Add(key, value []byte) error {
 // Sync syncs the added data, but not the directory, and returns the state that NewLoader needs to
 // resume from this point. It returns nil once records have been added; they are fetched again.
 func (l *Loader) Sync() (resumeState []byte, err error) {
-	if !l.begun || l.records.diskBytes > 0 {
+	if !l.begun || l.records.DiskBytes() > 0 {
 		return nil, nil
 	}
 	if err := l.w.finishFile(); err != nil {
@@ -108,8 +109,8 @@ func (l *Loader) Finish(ctx context.Context, index id.Index) error {
 			return f.found.first
 		}
 	}
-	m := manifest{index: index, recordsFile: l.w.nextNumber(), files: infos(l.w.done)}
-	if err := l.records.write(numberedPath(l.w.dir, m.recordsFile, recordsSuffix), t); err != nil {
+	m := manifest{index: index, records: recordFiles{base: l.w.nextNumber()}, files: infos(l.w.done)}
+	if err := writeRecords(numberedPath(l.w.dir, m.records.base, recordsSuffix), kv.Delta{To: l.records.Map}, t); err != nil {
 		return err
 	}
 	return m.write(l.w.dir)

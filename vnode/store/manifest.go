@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -20,24 +21,28 @@ import (
 
 // This file holds the manifest, which lists the files that make up the store. Replacing it is the
 // atomic commit of a flush or a compaction. In an open store only Store.replace does that, under
-// Store.manifestToken. A store has row files and one records file, which holds the key-value records.
+// Store.manifestToken. A store has row files and record files, which hold the key-value records.
 //
 // Invariant: a file is synced before a manifest lists it, and is removed only after a manifest
 // without it is durable.
 
 const manifestName = "store.manifest"
 
-var manifestMagic = checkfile.Magic{'T', 'A', 'R', 'S', 'T', 'O', 'R', '1'}
+var (
+	manifestMagic      = checkfile.Magic{'T', 'A', 'R', 'S', 'T', 'O', 'R', '1'}
+	deltaManifestMagic = checkfile.Magic{'T', 'A', 'R', 'S', 'T', 'O', 'R', '2'}
+)
 
 // manifest lists the files that make up the store.
 type manifest struct {
-	index       id.Index // the files contain exactly the entries up to this index
-	recordsFile uint64   // number of the records file; zero before the first flush
-	files       []fileInfo
+	index   id.Index // the files contain exactly the entries up to this index
+	records recordFiles
+	files   []fileInfo
 }
 
+// append appends all fields but the delta files. parseManifest reads them.
 func (m *manifest) append(dst []byte) []byte {
-	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(m.index)), m.recordsFile)
+	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(m.index)), m.records.base)
 	for _, f := range m.files {
 		for _, n := range [...]uint64{f.number, f.firstNumber, uint64(f.size), uint64(f.asOf)} {
 			dst = binary.AppendUvarint(dst, n)
@@ -51,7 +56,7 @@ func (m *manifest) append(dst []byte) []byte {
 
 func parseManifest(src []byte) (manifest, error) {
 	r := unpack.From(src)
-	m := manifest{index: id.Index(r.Uvarint()), recordsFile: r.Uvarint()}
+	m := manifest{index: id.Index(r.Uvarint()), records: recordFiles{base: r.Uvarint()}}
 	for len(r.Rest()) > 0 && r.Err() == nil {
 		m.files = append(m.files, fileInfo{
 			number: r.Uvarint(), firstNumber: r.Uvarint(), size: int64(r.Uvarint()), asOf: id.Index(r.Uvarint()),
@@ -64,17 +69,57 @@ func parseManifest(src []byte) (manifest, error) {
 	return m, nil
 }
 
-func readManifest(dir string) (manifest, error) {
-	content, err := checkfile.Read(filepath.Join(dir, manifestName), manifestMagic)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return manifest{}, nil
-	case errors.Is(err, checkfile.ErrCorrupt):
-		return manifest{}, fmt.Errorf("%w: %w", ErrDamaged, err)
-	case err != nil:
-		return manifest{}, err
+// encode returns the manifest file. Without delta files, it has the first version of the format.
+func (m *manifest) encode() []byte {
+	if len(m.records.deltas) == 0 {
+		return checkfile.Encode(manifestMagic, m.append(nil))
 	}
-	return parseManifest(content)
+	content := binary.AppendUvarint(nil, uint64(len(m.records.deltas)))
+	for _, number := range m.records.deltas {
+		content = binary.AppendUvarint(content, number)
+	}
+	return checkfile.Encode(deltaManifestMagic, m.append(content))
+}
+
+// decodeManifest reads the output of encode. The error wraps ErrDamaged if the checksum fails.
+func decodeManifest(file []byte) (manifest, error) {
+	magic := manifestMagic
+	if bytes.HasPrefix(file, deltaManifestMagic[:]) {
+		magic = deltaManifestMagic
+	}
+	content, err := checkfile.Decode(magic, file)
+	if err != nil {
+		return manifest{}, fmt.Errorf("%w: %w", ErrDamaged, err)
+	}
+	r := unpack.Checked(content)
+	var deltas []uint64
+	if magic == deltaManifestMagic {
+		for range r.ListLen(1) {
+			deltas = append(deltas, r.Uvarint())
+		}
+	}
+	m, err := parseManifest(r.Rest())
+	m.records.deltas = deltas
+	return m, cmp.Or(r.Err(), err)
+}
+
+// readManifest returns the manifest of dir, or an empty one if there is none.
+func readManifest(dir string) (m manifest, err error) {
+	fd, err := os.Open(filepath.Join(dir, manifestName))
+	if errors.Is(err, fs.ErrNotExist) {
+		return m, nil
+	} else if err != nil {
+		return m, err
+	}
+	defer fd.Close()
+	file, err := io.ReadAll(io.LimitReader(fd, checkfile.MaxBytes))
+	if err != nil {
+		return m, err
+	}
+	if m, err = decodeManifest(file); err != nil {
+		return m, fmt.Errorf("read %s: %w", fd.Name(), err)
+	}
+	return m, nil
 }
 
 // errInDoubt means that the next Open may find either the new manifest or the previous one.
@@ -86,12 +131,12 @@ func (m *manifest) write(dir string) error {
 	if err := checkfile.SyncDir(dir); err != nil {
 		return err
 	}
-	path, content := filepath.Join(dir, manifestName), m.append(nil)
-	failed := checkfile.Write(path, manifestMagic, content)
+	path, content := filepath.Join(dir, manifestName), m.encode()
+	failed := checkfile.Replace(path, content)
 	if failed == nil {
 		return nil
 	}
-	if onDisk, err := checkfile.Read(path, manifestMagic); errors.Is(err, fs.ErrNotExist) || err == nil && !bytes.Equal(onDisk, content) {
+	if onDisk, err := readManifest(dir); err == nil && !bytes.Equal(onDisk.encode(), content) {
 		return failed
 	}
 	return fmt.Errorf("%w: %w", errInDoubt, failed)
@@ -119,7 +164,10 @@ func infos(files []*file) []fileInfo {
 
 // orphans returns the store files in dir that m does not list, and the highest file number in use.
 func (m *manifest) orphans(dir string) (paths []string, highest uint64, err error) {
-	named, highest := map[uint64]bool{m.recordsFile: true}, m.recordsFile
+	named := map[uint64]bool{}
+	for _, number := range m.records.numbers() {
+		named[number], highest = true, max(highest, number)
+	}
 	for _, f := range m.files {
 		named[f.number], highest = true, max(highest, f.number)
 	}
@@ -146,7 +194,7 @@ func (s *Store) replace(obsolete []*file, w *writer, flushed *generation) error 
 	files = slices.DeleteFunc(files, func(f *file) bool { return slices.Contains(obsolete, f) })
 	slices.SortFunc(files, byFirst)
 	next := cmp.Or(flushed, previous)
-	m := manifest{index: next.index, recordsFile: next.recordsFile, files: infos(files)}
+	m := manifest{index: next.index, records: next.recordFiles, files: infos(files)}
 	if err := m.write(s.cfg.Dir); errors.Is(err, errInDoubt) {
 		return err // the next Open finds the orphans
 	} else if err != nil {
@@ -163,8 +211,10 @@ func (s *Store) replace(obsolete []*file, w *writer, flushed *generation) error 
 	}
 	s.Unlock()
 	s.release(obsolete)
-	if next.recordsFile != previous.recordsFile && previous.recordsFile != 0 {
-		s.removeLater(numberedPath(s.cfg.Dir, previous.recordsFile, recordsSuffix))
+	if next.recordFiles.base != previous.recordFiles.base {
+		for _, number := range previous.recordFiles.numbers() {
+			s.removeLater(numberedPath(s.cfg.Dir, number, recordsSuffix))
+		}
 	}
 	return nil
 }

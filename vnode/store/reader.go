@@ -27,7 +27,7 @@ type View struct {
 // View returns a view of the given series in span, or of all series if series is nil. The caller
 // holds the store's lock.
 func (s *Store) View(series []Series, span Span) *View {
-	v := &View{Records: s.records.clone(), store: s, losses: s.losses}
+	v := &View{Records: s.records.Snapshot(), store: s, losses: s.losses}
 	n := len(s.head)
 	if series != nil {
 		n = min(n, len(series))

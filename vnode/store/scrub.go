@@ -5,7 +5,7 @@ import (
 	"errors"
 	"path/filepath"
 
-	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+	"github.com/tarbitrator/tarbitrator/vnode/store/kv"
 )
 
 // This file implements the scrub, which verifies every checksum on disk to find damage before a
@@ -131,33 +131,34 @@ func unlessDamage(err error) error {
 	return err
 }
 
-// scrubManifest verifies the manifest, which lists the store's files, and the file of key-value
-// records. The contents of both are also in memory, so it repairs damage by scheduling a flush.
+// scrubManifest verifies the manifest, which lists the store's files, and the files of key-value
+// records. Their contents are also in memory, so it repairs damage by scheduling a flush that
+// replaces them all.
 func (s *Store) scrubManifest(pause func(bytes int) error) error {
 	s.Lock()
-	saved := s.saved
+	files := s.saved.recordFiles
 	s.Unlock()
-	if saved.recordsFile == 0 { // neither file exists before the first flush
+	if files.base == 0 { // there are no files before the first flush
 		return nil
 	}
 	path := filepath.Join(s.cfg.Dir, manifestName)
 	content, err := readUncached(path, pause)
 	if err == nil {
-		_, err = checkfile.Decode(manifestMagic, content)
+		_, err = decodeManifest(content)
 	}
-	if err == nil {
-		path = numberedPath(s.cfg.Dir, saved.recordsFile, recordsSuffix)
-		content, err = readUncached(path, pause)
-	}
-	for table := []byte{0}; err == nil && len(table) > 0; { // an empty frame ends the file
-		table, content, err = checkfile.Cut(recordsMagic, content)
+	for rest := files.numbers(); err == nil && len(rest) > 0; rest = rest[1:] {
+		path = numberedPath(s.cfg.Dir, rest[0], recordsSuffix)
+		if content, err = readUncached(path, pause); err == nil {
+			err = kv.Verify(content)
+		}
 	}
 	if !provesDamage(err) {
 		return err
 	}
 	s.Lock()
-	current := s.saved == saved // otherwise both files have been rewritten
+	current := s.saved.recordFiles.base == files.base // otherwise all these files have been rewritten
 	if current {
+		s.damagedBase = files.base
 		s.flushSoonLocked()
 	}
 	s.Unlock()

@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/vnode/store/kv"
 )
 
 // This file defines the Store: its state, Open and Close, the Commit that ends a batch of changes, and
@@ -25,7 +26,7 @@ import (
 //	head ─────────────▶ frozen ─────────────────▶ files
 //	in memory           in memory, immutable      on disk, listed in the manifest
 //
-// The records always stay in memory, and each flush writes all of them.
+// The records always stay in memory, and each flush writes their changes (records.go).
 //
 // A flush is due when enough weight has accumulated. The weight of a batch is a number of bytes: the
 // size of its log entries, plus an allowance for replaying and decoding them (disk.go).
@@ -70,15 +71,16 @@ type Store struct {
 
 // contents is the part of a Store that its mutex guards.
 type contents struct {
-	records    Records // the current key-value records
-	head       head    // the rows added since a flush last froze the head
-	pending    pending
-	frozen     *generation // the head and records that are being flushed, or nil
-	saved      *generation // the log index and records of the last successful flush
-	files      []*file     // the files in the manifest, by first timestamp; copy-on-write
-	losses     losses      // the known disk damage in files (damage.go)
-	flushErr   error       // error of the last flush
-	tailReader Reader      // scratch memory for combining short blocks (head.go)
+	records     kv.Editor // the current key-value records
+	head        head      // the rows added since a flush last froze the head
+	pending     pending
+	frozen      *generation // the head and records that are being flushed, or nil
+	saved       *generation // the log index and records of the last successful flush
+	files       []*file     // the files in the manifest, by first timestamp; copy-on-write
+	losses      losses      // the known disk damage in files (damage.go)
+	damagedBase uint64      // recordFiles.base of the files in which a scrub last found damage
+	flushErr    error       // error of the last flush
+	tailReader  Reader      // scratch memory for combining short blocks (head.go)
 }
 
 // pending is the bookkeeping that Commit updates for the next flush.
@@ -103,11 +105,11 @@ type pending struct {
 func Open(cfg Config) (*Store, error) {
 	s := &Store{
 		cfg: cfg, flushToken: make(chan struct{}, 1), manifestToken: make(chan struct{}, 1),
-		flushDue: loop.NewWaker(), compactionDue: loop.NewWaker(), contents: contents{records: newRecords(), head: head{}},
+		flushDue: loop.NewWaker(), compactionDue: loop.NewWaker(), contents: contents{records: kv.New(), head: head{}},
 	}
 	m, err := readManifest(cfg.Dir)
-	if err == nil && m.recordsFile != 0 {
-		s.records, err = readRecords(numberedPath(cfg.Dir, m.recordsFile, recordsSuffix))
+	if err == nil && m.records.base != 0 {
+		m.records, err = s.readRecords(m.records.numbers())
 		err = errors.Join(err, checkfile.SyncDir(cfg.Dir)) // the manifest's writer may have crashed before this sync
 	}
 	var highest uint64
@@ -118,15 +120,14 @@ func Open(cfg Config) (*Store, error) {
 		return nil, fmt.Errorf("open store: %w", err) // err includes the path
 	}
 	s.lastFileNumber.Store(highest)
-	s.files, s.pending = m.open(cfg.Dir), pending{index: m.index, oldestRetained: math.MinInt64, reportedRecordBytes: s.records.diskBytes}
-	s.saved = &generation{index: m.index, records: s.records.clone(), recordsFile: m.recordsFile}
+	s.files, s.pending = m.open(cfg.Dir), pending{index: m.index, oldestRetained: math.MinInt64, reportedRecordBytes: s.records.DiskBytes()}
+	s.saved = &generation{index: m.index, records: s.records.Snapshot(), recordFiles: m.records}
 	s.loadMarkers()
-	cfg.Disk.recordDiskBytes.Add(s.records.diskBytes)
-	s.records.tree.Ascend(func(x record) bool {
-		s.addMemory(s.memoryOf(x))
-		return true
+	cfg.Disk.recordDiskBytes.Add(s.records.DiskBytes())
+	return s, s.records.Walk(nil, func(key, value []byte) error {
+		s.addMemory(s.memoryOf(key, value))
+		return nil
 	})
-	return s, nil
 }
 
 // MarkGarbage notes that the current batch drops or deletes rows, so that their disk space is
@@ -146,11 +147,11 @@ func (s *Store) Commit(index id.Index, entriesWeight, oldestRetained int64) {
 	}
 	weight := entriesWeight + p.extraWeight
 	d.unflushedWeight.Add(weight)
-	d.recordDiskBytes.Add(s.records.diskBytes - p.reportedRecordBytes)
+	d.recordDiskBytes.Add(s.records.DiskBytes() - p.reportedRecordBytes)
 	p.index = index
 	p.oldestRetained = oldestRetained
 	p.weight += weight
-	p.reportedRecordBytes = s.records.diskBytes
+	p.reportedRecordBytes = s.records.DiskBytes()
 	p.uncommitted, p.hasGarbage = false, false
 	p.extraWeight = 0
 	if d.appliedWeight.Add(weight)-p.hostWeightAtStart >= d.flushWeight() && s.flushErr == nil {
