@@ -331,6 +331,7 @@ func (g *generator) check(v *Vnode) {
 	g.t.Helper()
 	g.checkTrash(v)
 	g.checkDefinitions(v)
+	g.checkListings(v)
 	g.checkExport(v)
 	for _, name := range slices.Sorted(maps.Keys(g.tables)) {
 		from := testNow.UnixMilli() + g.rng.Int64N(30_000)
@@ -497,6 +498,7 @@ func TestModel(t *testing.T) {
 				if step(); seed%2 == 1 && i%40 == 19 {
 					g.age()
 				}
+				g.checkListings(v)
 				if g.rng.IntN(40) == 0 {
 					flushAndCompact(t, v)
 				}

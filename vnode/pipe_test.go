@@ -157,6 +157,7 @@ func (s *site) summary() (sum delta.Summary) {
 
 // text formats all tables with their tags and rows. Columns are sorted by name.
 func (s *site) text() string {
+	checkTagIndex(s.t, s.Vnode)
 	var lines []string
 	for _, t := range s.Tables() {
 		var columns, tags []string

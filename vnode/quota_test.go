@@ -81,6 +81,7 @@ func TestCatalogBytesMatchHeap(t *testing.T) {
 					write(t, s.Vnode, cmd)
 				}
 			}
+			checkTagIndex(t, s.Vnode) // builds the index of every tag
 			clear(s.log.entries)
 			s.log.entries = nil
 			heap = liveHeap() - heap

@@ -64,27 +64,21 @@ func (v *Vnode) Table(name string) *catalog.Table { return v.current.Load().Cata
 func (v *Vnode) Stable(name string) *catalog.Stable { return v.current.Load().Catalog().Stable(name) }
 
 // Tables returns all plain and child tables, sorted by name.
-func (v *Vnode) Tables() []*catalog.Table {
-	list := v.current.Load().Catalog().All()
-	slices.SortFunc(list, func(a, b *catalog.Table) int { return cmp.Compare(a.Name, b.Name) })
-	return list
-}
+func (v *Vnode) Tables() []*catalog.Table { return slices.Collect(v.TablesFrom("")) }
 
 // Children returns the child tables of s, sorted by name.
 func (v *Vnode) Children(s *catalog.Stable) []*catalog.Table {
-	list := v.current.Load().Catalog().ChildrenOf(s)
-	slices.SortFunc(list, func(a, b *catalog.Table) int { return cmp.Compare(a.Name, b.Name) })
-	return list
+	return slices.Collect(v.SelectChildren(s, catalog.Selection{}))
 }
 
 // SelectChildren yields the children of s that may satisfy sel, in name order. The caller checks the tags.
 func (v *Vnode) SelectChildren(s *catalog.Stable, sel catalog.Selection) iter.Seq[*catalog.Table] {
-	return slices.Values(slices.DeleteFunc(v.Children(s), func(t *catalog.Table) bool { return t.Name < sel.From }))
+	return v.current.Load().Catalog().SelectChildren(s, sel)
 }
 
 // TablesFrom yields the plain and child tables in name order, starting at name.
 func (v *Vnode) TablesFrom(name string) iter.Seq[*catalog.Table] {
-	return slices.Values(slices.DeleteFunc(v.Tables(), func(t *catalog.Table) bool { return t.Name < name }))
+	return v.current.Load().Catalog().TablesFrom(name)
 }
 
 // Stables returns all super tables, sorted by name.

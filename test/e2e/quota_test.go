@@ -29,7 +29,7 @@ func TestQuotasOfTheSmallerHost(t *testing.T) {
 	if !refused(meta.CodeOutOfVnodes, "CREATE DATABASE e REPLICA 2") {
 		t.Error("dnode 2 got more than two vgroups")
 	}
-	const stable = "d.s (ts TIMESTAMP, v INT) TAGS (site VARCHAR(100))"
+	const stable = "d.s (ts TIMESTAMP, v INT) TAGS (site VARCHAR(160))"
 	query(t, c, "CREATE STABLE "+stable)
 	alarms := func() string { return fmt.Sprint(query(t, c, "SHOW ALARMS")) }
 	await(t, "VNODES_NEARLY_FULL", func() bool { return strings.Contains(alarms(), "VNODES_NEARLY_FULL") })
@@ -37,7 +37,7 @@ func TestQuotasOfTheSmallerHost(t *testing.T) {
 	create := func(first, n int) string {
 		s := "CREATE TABLE"
 		for i := range n {
-			s += fmt.Sprintf(" d.c%d USING d.s TAGS ('%s')", first+i, strings.Repeat("x", 100))
+			s += fmt.Sprintf(" d.c%d USING d.s TAGS ('%s')", first+i, strings.Repeat("x", 160))
 		}
 		return s
 	}

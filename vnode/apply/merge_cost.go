@@ -54,6 +54,7 @@ func (p TablePlan) Growth(remote *op.TableState, stable *catalog.Stable) (bytes 
 		bytes = catalog.TableBytes(remote.Name) + remote.Def.Schema.MemoryBytes() + int64(len(remote.Tombstones))*catalog.TombstoneBytes
 	default:
 		bytes = catalog.TableBytes(remote.Name) + tagStateBytes(stable.Schema().Slots(), remote.Tags) + int64(len(remote.Tombstones))*catalog.TombstoneBytes
+		bytes += int64(len(remote.Tags)) * catalog.TagVersionBytes
 	}
 	return bytes
 }

@@ -168,13 +168,14 @@ func (a *applier) adopt(newID catalog.ObjectID, o *catalog.Object, parent *catal
 	if o.Trashed != nil {
 		o.Trashed.Pos = newID
 	}
-	switch s, t := a.state.editor.AddObject(newID, o, parent); {
-	case o.Trashed != nil:
+	if o.Trashed == nil && o.Kind != catalog.ObjectStable {
+		a.putTable(catalog.NewTable(newID, o, parent))
+		return
+	}
+	if s, _ := a.state.editor.AddObject(newID, o, parent); o.Trashed != nil {
 		a.putObject(newID, o.Trashed.Record())
-	case s != nil:
+	} else {
 		a.putObject(newID, catalog.AppendStable(nil, s))
-	default:
-		a.putObject(newID, catalog.AppendTable(nil, t))
 	}
 }
 

@@ -56,16 +56,18 @@ func (a *applier) checkNameFree(name string) fault.Code {
 	return fault.None
 }
 
-// putObject writes the record of a table or super table. The caller updates the in-memory catalog.
-func (a *applier) putObject(of catalog.ObjectID, record []byte) {
+// putObject writes the record of a table or super table, and returns the store's copy. The caller
+// updates the in-memory catalog.
+func (a *applier) putObject(of catalog.ObjectID, record []byte) []byte {
 	a.catalogChanged = true
-	a.state.store.Set(catalog.ObjectKey(catalog.KeyObject, of), record)
+	return a.state.store.Set(catalog.ObjectKey(catalog.KeyObject, of), record)
 }
 
-// putTable stores a table that is new, has changed, or leaves the trash.
+// putTable stores a table that is new, has changed, or leaves the trash. t must be a new table or
+// a clone, which no reader has yet.
 func (a *applier) putTable(t *catalog.Table) {
+	t.ShareRecord(a.putObject(t.ID, catalog.AppendTable(nil, t)))
 	a.state.editor.PutTable(t)
-	a.putObject(t.ID, catalog.AppendTable(nil, t))
 }
 
 func (a *applier) createStable(cmd op.CreateStable) Outcome {

@@ -122,9 +122,10 @@ func (v *LiveView) TableState(t *catalog.Table, def *op.SchemaDef) op.TableState
 // tagStates returns the values of a table's tags with their versions, in the order of schema. A value
 // that is not NULL and has no version of its own was set by CREATE, and gets that statement's version.
 func (v *LiveView) tagStates(t *catalog.Table, schema *catalog.Schema) (tags []op.TagState) {
+	versions := t.TagValues().Versions
 	for i := range schema.Tags() {
 		tag := op.TagState{Value: schema.Tag(t, i)}
-		if versions, slot := t.TagValues().Versions, schema.Slot(i); slot < len(versions) {
+		if slot := schema.Slot(i); slot < len(versions) {
 			tag.Version = versions[slot]
 		}
 		if tag.Version == block.Absent && !tag.IsNull() {

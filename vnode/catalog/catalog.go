@@ -21,33 +21,34 @@ import (
 // suffices for reading. The store's lock is acquired first.
 
 // Catalog holds the tables of a vgroup in memory. Only Apply modifies it, so Apply may read it
-// without mu. The tables that it points to are modified only through atomics.
+// without mu. The exception is the tag index, which queries build and which always needs mu.
+// The tables that it points to are modified only through atomics.
 //
 // The children of a super table in the trash stay in the maps and are skipped by
 // lookups, so that DROP and UNDROP of a super table do not visit them.
 type Catalog struct {
-	mu       sync.RWMutex
-	tables   map[string]*Table                // by name; a visible table takes precedence over a hidden child
-	byID     map[ObjectID]*Table              // all tables that are not in the trash themselves
-	children map[ObjectID]map[ObjectID]*Table // the same, by super table
-	plain    int                              // the number of tables in byID that have no super table
-	stables  map[string]*Stable               // super tables by name, except those in the trash
-	trash    map[ObjectID]*Trashed
+	mu      sync.RWMutex
+	tables  map[string]*Table       // by name; a visible table takes precedence over a hidden child
+	byID    map[ObjectID]*Table     // all tables that are not in the trash themselves
+	ordered map[ObjectID]*tableList // the same in name order, by super table; plain tables are under zero
+	plain   int                     // the number of tables in byID that have no super table
+	stables map[string]*Stable      // super tables by name, except those in the trash
+	trash   map[ObjectID]*Trashed
 	// removals is the value of RemovalCount. A change invalidates each delta.TableCache.
 	removals atomic.Uint64
 
-	// orphans holds sets of children of purged super tables that still have records.
-	// Only Apply uses it, and only the keys.
-	orphans []map[ObjectID]*Table
+	// orphans lists the children of purged super tables that still have records.
+	// Only Apply uses it.
+	orphans []ObjectID
 }
 
 func newCatalog() *Catalog {
 	return &Catalog{
-		tables:   make(map[string]*Table),
-		byID:     make(map[ObjectID]*Table),
-		stables:  make(map[string]*Stable),
-		children: make(map[ObjectID]map[ObjectID]*Table),
-		trash:    make(map[ObjectID]*Trashed),
+		tables:  make(map[string]*Table),
+		byID:    make(map[ObjectID]*Table),
+		stables: make(map[string]*Stable),
+		ordered: make(map[ObjectID]*tableList),
+		trash:   make(map[ObjectID]*Trashed),
 	}
 }
 
@@ -122,7 +123,7 @@ func (c *Catalog) NamesInUse(s *Stable) (n int) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	for _, of := range s.unnamed { // the children whose names were taken after the DROP
-		if t := c.children[s.ID][of]; t != nil && c.inUseLocked(t.Name) {
+		if t := c.byID[of]; t != nil && c.inUseLocked(t.Name) {
 			n++
 		}
 	}
@@ -132,7 +133,7 @@ func (c *Catalog) NamesInUse(s *Stable) (n int) {
 // ChildrenOf returns the visible child tables of s, sorted by id.
 func (c *Catalog) ChildrenOf(s *Stable) []*Table {
 	c.mu.RLock()
-	list := slices.DeleteFunc(slices.Collect(maps.Values(c.children[s.ID])), (*Table).Hidden)
+	list := slices.DeleteFunc(c.ordered[s.ID].all(), (*Table).Hidden)
 	c.mu.RUnlock()
 	slices.SortFunc(list, CompareIDs)
 	return list
@@ -173,13 +174,11 @@ func (c *Catalog) Counts() (tables, stables int) {
 func (c *Catalog) RemovalCount() uint64 { return c.removals.Load() }
 
 // HasOrphans reports whether a child of a purged super table still has records. The caller holds the store's lock.
-func (c *Catalog) HasOrphans() bool {
-	return slices.ContainsFunc(c.orphans, func(set map[ObjectID]*Table) bool { return len(set) > 0 })
-}
+func (c *Catalog) HasOrphans() bool { return len(c.orphans) > 0 }
 
 // StoredChildren returns the children of s, even if s is in the trash. The caller holds the store's lock.
 func (c *Catalog) StoredChildren(s *Stable) []*Table {
-	return slices.Collect(maps.Values(c.children[s.ID]))
+	return c.ordered[s.ID].all()
 }
 
 // Named returns the table with the given name or, if stable is set, the children of that super
@@ -203,7 +202,7 @@ func (c *Catalog) Targets(name string) ([]*Table, *Schema) {
 		return []*Table{t}, t.Schema()
 	}
 	if s := c.stables[name]; s != nil {
-		return slices.Collect(maps.Values(c.children[s.ID])), s.Schema()
+		return c.ordered[s.ID].all(), s.Schema()
 	}
 	return nil, nil
 }

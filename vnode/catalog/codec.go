@@ -3,6 +3,7 @@ package catalog
 import (
 	"encoding/binary"
 	"math"
+	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
@@ -67,19 +68,8 @@ func AppendValue(dst []byte, v sql.Value) []byte {
 
 // DecodeValue reads the output of AppendValue.
 func DecodeValue(d *unpack.Reader) sql.Value {
-	v := sql.Value{Type: sql.Type(d.Byte())}
-	if !v.Type.Valid() {
-		d.Invalid("bad type")
-		return sql.Value{}
-	}
-	switch v.Type.Storage() {
-	case sql.StoreInts:
-		v.Int = d.Varint()
-	case sql.StoreFloats:
-		v.Float = math.Float64frombits(d.BigUint64())
-	case sql.StoreBytes:
-		v.Text = d.PrefixedText()
-	}
+	v := borrowValue(d)
+	v.Text = strings.Clone(v.Text)
 	return v
 }
 

@@ -7,6 +7,9 @@
 // the records when they are needed. An [Incarnation] distinguishes a table, column or tag from
 // earlier ones of the same name.
 //
+// [Catalog.SelectChildren] and [Catalog.TablesFrom] list tables in name order. The former uses an
+// index of tag values.
+//
 // # Ownership
 //
 // "Apply" in these comments is the state machine of package apply. It is the only writer: it has
@@ -15,7 +18,7 @@
 //
 // # Invariants
 //
-//   - A published [Schema] or [TagValues] is never modified.
+//   - A published [Schema] is never modified, nor are the tags of a published [Table].
 //   - A name belongs to at most one visible table or super table.
 //   - Object IDs, column IDs and tag slots are never reused.
 //   - Merging the schemas, incarnations or tombstones of several clusters gives the same result in

@@ -38,7 +38,7 @@ func (c Editor) AddStable(s *Stable) (displaced []*Table) {
 	c.stables[s.Name] = s
 	c.freeNameLocked(s.Name)
 	for _, of := range s.unnamed {
-		switch t := c.children[s.ID][of]; {
+		switch t := c.byID[of]; {
 		case t == nil:
 		case c.inUseLocked(t.Name):
 			displaced = append(displaced, t)
@@ -60,6 +60,10 @@ func (c Editor) PutTable(t *Table) {
 	delete(c.trash, t.ID)
 	c.removeLocked(t.ID)
 	c.byID[t.ID] = t
+	if c.ordered[t.StableID()] == nil {
+		c.ordered[t.StableID()] = newTableList()
+	}
+	c.ordered[t.StableID()].insert(t)
 	if t.Hidden() && (c.tables[t.Name] != nil || c.stables[t.Name] != nil) {
 		t.Stable.unnamed = append(t.Stable.unnamed, t.ID)
 	} else {
@@ -70,10 +74,6 @@ func (c Editor) PutTable(t *Table) {
 		c.plain++
 		return
 	}
-	if c.children[t.Stable.ID] == nil {
-		c.children[t.Stable.ID] = make(map[ObjectID]*Table)
-	}
-	c.children[t.Stable.ID][t.ID] = t
 	t.Stable.children.Add(1)
 }
 
@@ -95,11 +95,13 @@ func (c *Catalog) removeLocked(of ObjectID) {
 	if delete(c.byID, of); c.tables[t.Name] == t {
 		delete(c.tables, t.Name)
 	}
+	if list := c.ordered[t.StableID()]; list != nil { // an orphan is in no list
+		list.remove(t)
+	}
 	if t.Stable == nil {
 		c.plain--
 		return
 	}
-	delete(c.children[t.Stable.ID], of)
 	t.Stable.children.Add(-1)
 }
 
@@ -148,12 +150,14 @@ func (c Editor) Purge(t *Trashed) {
 		return
 	}
 	t.Stable.purged = true
-	c.orphans = append(c.orphans, c.children[t.Stable.ID], map[ObjectID]*Table{}) // the second is for children in the trash
-	delete(c.children, t.Stable.ID)
+	for _, child := range c.ordered[t.Stable.ID].all() {
+		c.orphans = append(c.orphans, child.ID)
+	}
+	delete(c.ordered, t.Stable.ID)
 	for of, child := range c.trash {
 		if child.Table != nil && child.Table.Stable == t.Stable {
 			delete(c.trash, of)
-			c.orphans[len(c.orphans)-1][of] = child.Table
+			c.orphans = append(c.orphans, of)
 		}
 	}
 }
@@ -161,17 +165,15 @@ func (c Editor) Purge(t *Trashed) {
 // TakeOrphans removes up to n orphans from the catalog and returns their ids. The order may
 // differ among replicas, which is harmless: nothing reads the records of an orphan.
 func (c Editor) TakeOrphans(n int) (taken []ObjectID) {
-	for ; len(c.orphans) > 0; c.orphans = slices.Delete(c.orphans, 0, 1) {
-		for of := range c.orphans[0] {
-			if len(taken) == n {
-				return taken
-			}
-			delete(c.orphans[0], of)
-			c.mu.Lock()
-			c.removeLocked(of)
-			c.mu.Unlock()
-			taken = append(taken, of)
-		}
+	if len(c.orphans) <= n {
+		taken, c.orphans = c.orphans, nil
+	} else {
+		taken, c.orphans = c.orphans[:n:n], c.orphans[n:]
+	}
+	for _, of := range taken {
+		c.mu.Lock()
+		c.removeLocked(of)
+		c.mu.Unlock()
 	}
 	return taken
 }

@@ -17,8 +17,7 @@ type Item struct {
 	Table            *Table  // nil for a super table
 	Stable           *Stable // the super table itself, or that of a child; nil for a plain table
 	Schema           *Schema
-	tags             *TagValues // child tables only
-	drop, StableDrop *Trashed   // the trash entries of Table and of Stable; nil if live
+	drop, StableDrop *Trashed // the trash entries of Table and of Stable; nil if live
 }
 
 // Items lists the catalog in no particular order. The caller holds the store's lock.
@@ -28,7 +27,7 @@ func (c *Catalog) Items() []Item {
 	defer c.mu.RUnlock()
 	list = slices.Grow(list, len(c.byID)+len(c.trash))
 	for t := range c.AllStored {
-		list = append(list, Item{t, t.Stable, t.Schema(), t.tags.Load(), c.trash[t.ID], c.trash[t.StableID()]})
+		list = append(list, Item{t, t.Stable, t.Schema(), c.trash[t.ID], c.trash[t.StableID()]})
 	}
 	return list
 }
@@ -78,7 +77,9 @@ func (it Item) Record(parent ObjectID) []byte {
 		t.Table = &Table{Name: it.Table.Name, Created: it.Table.Created, History: it.Table.History}
 		if t.Table.schema.Store(&schema); it.Stable != nil {
 			t.Table.Stable = &Stable{ID: parent}
-			t.Table.tags.Store(&TagValues{Values: it.tags.Values, Versions: it.tags.Versions})
+			tags := it.Table.TagValues()
+			tags.Set = 0
+			t.Table.SetTags(&tags)
 		}
 	}
 	switch drop := it.trashed(); {

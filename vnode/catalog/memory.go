@@ -13,16 +13,17 @@ import (
 // Estimates of heap bytes. TestCatalogBytesMatchHeap compares them with the real heap.
 const (
 	RecordOverhead  = 80  // a record in the store's tree, without key and value
-	tableOverhead   = 720 // a table with its record, its map entries and its entry in the head
-	schemaOverhead  = 400
+	tableOverhead   = 650 // a table with its record, its map entries and its entry in the head
+	schemaOverhead  = 470
 	columnOverhead  = 150
 	renameOverhead  = 110 // the naming time of a column or tag that was added or renamed
 	retiredOverhead = 180 // a DROP or RENAME of a column or tag, kept for pipes
-	tagOverhead     = 88  // one tag value (slot) of a child table, with its version
+	tagOverhead     = 18  // one tag value (slot) of a child table, with its entry in the tag index
+	TagVersionBytes = 56  // the version of a tag value that a pipe has delivered
 	TombstoneBytes  = 90  // a range tombstone, and its copy for pipes
 )
 
-// TextBytes is the cost of a string of n bytes. The catalog and the record each hold a copy, and
+// TextBytes is the cost of a string of n bytes. The catalog and the record may each hold a copy, and
 // the allocator rounds both up by at most a fifth.
 func TextBytes(n int) int64 { return int64(n) * 12 / 5 }
 
@@ -37,6 +38,17 @@ func TagBytes(slots int, values []sql.Value) int64 {
 		bytes += TextBytes(len(values[i].Text))
 	}
 	return bytes
+}
+
+// memoryBytes is TagBytes for encoded tags. It is larger if they have many versions or long numbers.
+func (e encodedTags) memoryBytes() int64 {
+	const includedBytes = 32 // of the encoding, which tableOverhead covers
+	d, _, slots := e.open()
+	bytes := TagBytes(slots, nil)
+	for range slots {
+		bytes += TextBytes(len(borrowValue(&d).Text))
+	}
+	return max(bytes, TextBytes(len(e)-includedBytes))
 }
 
 func columnMemory(name string) int64 { return columnOverhead + TextBytes(len(name)) }
@@ -85,10 +97,10 @@ func RecordMemory(key, value []byte) int64 {
 	case KeyApplied, KeyDedup, KeyExecuted, KeySenderState, KeyPipeState, KeyStreamCheckpoint, KeySplit, KeyUnstored:
 		return 0 // these have bounds of their own
 	case KeyObject:
-		if o, err := ParseObject(value); err == nil && o.Schema != nil {
+		if o, err := PeekObject(value); err == nil && o.Schema != nil {
 			return TableBytes(o.Name) + o.Schema.MemoryBytes()
 		} else if err == nil {
-			return TableBytes(o.Name) + TagBytes(len(o.Values.Values), o.Values.Values)
+			return TableBytes(o.Name) + o.tags.memoryBytes()
 		}
 	}
 	return RecordOverhead + int64(len(key)+len(value))*6/5

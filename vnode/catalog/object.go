@@ -3,11 +3,11 @@ package catalog
 import (
 	"encoding/binary"
 	"fmt"
+	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
-	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/store"
 )
 
@@ -88,13 +88,7 @@ func AppendTable(dst []byte, t *Table) []byte {
 	if dst = binary.AppendUvarint(dst, uint64(t.SeriesSince)); t.Stable == nil {
 		return AppendSchema(dst, t.Schema())
 	}
-	tags := t.tags.Load()
-	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(t.Stable.ID)), uint64(tags.Set))
-	dst = binary.AppendUvarint(AppendValues(dst, tags.Values), uint64(len(tags.Versions)))
-	for _, v := range tags.Versions {
-		dst = block.AppendVersion(dst, v)
-	}
-	return dst
+	return append(binary.AppendUvarint(dst, uint64(t.Stable.ID)), t.tags...)
 }
 
 // Object is a decoded record of a table or super table.
@@ -108,10 +102,23 @@ type Object struct {
 	Stable  ObjectID  // parent; child tables only
 	Values  TagValues // child tables only
 	Trashed *Trashed  // nil unless in the trash; Trashed.Table and Trashed.Stable stay nil
+
+	tags encodedTags // replaces Values in a result of PeekObject
 }
 
 // ParseObject decodes the record of a table or super table, live or in the trash.
 func ParseObject(src []byte) (Object, error) {
+	o, err := PeekObject(src)
+	if err == nil && o.Kind == ObjectChild {
+		o.Values = encodedTags(strings.Clone(string(o.tags))).all()
+	}
+	o.tags = ""
+	return o, err
+}
+
+// PeekObject is like ParseObject, but only validates the tag values and leaves Object.Values empty.
+// The result refers to src, which must never change.
+func PeekObject(src []byte) (Object, error) {
 	d := unpack.Checked(src)
 	v := d.Byte()
 	if d.Err() == nil && v != objectVersion {
@@ -129,10 +136,7 @@ func ParseObject(src []byte) (Object, error) {
 		o.Schema = DecodeSchema(&d)
 	case ObjectChild:
 		o.Stable = ObjectID(d.Uvarint())
-		o.Values = TagValues{Set: ObjectID(d.Uvarint()), Values: DecodeValues(&d, MaxTagSlots)}
-		for range d.ListLen(2) {
-			o.Values.Versions = append(o.Values.Versions, block.DecodeVersion(&d))
-		}
+		o.tags = cutTags(&d)
 	default:
 		d.Invalid("unknown table kind")
 	}
@@ -155,8 +159,8 @@ func NewTable(of ObjectID, o *Object, stable *Stable) *Table {
 	t := &Table{Name: o.Name, Stable: stable, Created: o.Created.Time(), ID: of, Series: store.Series(of), History: o.History, NewestWrite: neverWritten}
 	if stable == nil {
 		t.schema.Store(o.Schema)
-	} else {
-		t.tags.Store(&o.Values)
+	} else if t.tags = o.tags; t.tags == "" {
+		t.SetTags(&o.Values)
 	}
 	return t
 }
@@ -164,15 +168,14 @@ func NewTable(of ObjectID, o *Object, stable *Stable) *Table {
 // Load builds the catalog from the records of a store.
 func Load(records store.Records) (Editor, error) {
 	c, stables := Editor{newCatalog()}, map[ObjectID]*Stable{}
-	c.orphans = []map[ObjectID]*Table{{}}
 	err := WalkObjects(records, []byte{KeyObject}, func(of ObjectID, value []byte) error {
-		o, err := ParseObject(value)
+		o, err := PeekObject(value)
 		if err != nil {
 			return fmt.Errorf("read table %d: %w", of, err)
 		}
 		// Records come in order of id, and a super table is older than its children.
 		if o.Kind == ObjectChild && stables[o.Stable] == nil {
-			c.orphans[0][of] = nil // its super table was purged; Apply deletes the record later
+			c.orphans = append(c.orphans, of) // its super table was purged; Apply deletes the record later
 			return nil
 		}
 		if s, _ := c.AddObject(of, &o, stables[o.Stable]); s != nil {

@@ -10,7 +10,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
-	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
 
 // This file defines the Schema of a table: its columns and tags. Queries read schemas concurrently with
@@ -20,7 +19,7 @@ import (
 // For example, CREATE (ts, a, b), ADD c and DROP a give versions 1, 2 and 3. Column a has Added 1 and
 // Dropped 3, so a block of version 2 holds (a, b, c). The live columns are b and c.
 //
-// The file also has the tag values of a child table (TagValues), and two hashes. Hash detects an ALTER
+// The file also has the slots of tags, and two hashes. Hash detects an ALTER
 // that was applied after a statement's rows were encoded and before the statement itself.
 // DefinitionSum compares copies of a table, whatever their column order.
 
@@ -129,15 +128,6 @@ func NewSchema(columns, tags []sql.Column, changed ObjectID, created hlc.Timesta
 // MaxTagSlots limits the tags of a super table over its lifetime, including dropped ones.
 const MaxTagSlots = 1024
 
-// TagValues holds the tag values of a child table. It is immutable.
-type TagValues struct {
-	Values []sql.Value // by slot
-	Set    ObjectID    // the last statement that set a tag
-	// Versions holds the time and cluster of each write, by slot. A zero or missing element means that
-	// the value was set when the table was created.
-	Versions []block.Version
-}
-
 // Tags returns the tags of a super table and its children. The caller must not modify the result.
 func (s *Schema) Tags() []sql.Column { return s.tags }
 
@@ -155,12 +145,9 @@ func (s *Schema) Slot(i int) int {
 }
 
 // Tag returns a child table's value of Tags()[i]. It is valid even if the super table was altered
-// after s.
+// after s. It does not allocate, and takes time proportional to the tag's slot.
 func (s *Schema) Tag(t *Table, i int) sql.Value {
-	if tags, slot := t.tags.Load(), s.Slot(i); tags != nil && slot < len(tags.Values) {
-		return tags.Values[slot]
-	}
-	return sql.Value{}
+	return t.tags.value(s.Slot(i))
 }
 
 // ColumnsAt returns the columns of the blocks of a schema version. The result must not be changed.

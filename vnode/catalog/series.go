@@ -74,7 +74,7 @@ func SeriesOf(records store.Records, tables []*Table) []store.Series {
 // AllSeries returns the series of all tables, live or in the trash, in ascending order.
 func AllSeries(records store.Records) (list []store.Series, err error) {
 	err = WalkObjects(records, []byte{KeyObject}, func(of ObjectID, record []byte) error {
-		o, err := ParseObject(record)
+		o, err := PeekObject(record)
 		// A super table has no rows. A child counts only while the record of its super table exists.
 		if err == nil && (o.Kind == ObjectPlain || o.Kind == ObjectChild && records.Get(ObjectKey(KeyObject, o.Stable)) != nil) {
 			list = AppendSeries(list, records, of)

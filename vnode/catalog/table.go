@@ -67,10 +67,10 @@ type Table struct {
 	Created time.Time
 
 	ID      ObjectID
-	Series  store.Series              // the key of its new rows in the store; normally equal to ID (series.go)
-	schema  atomic.Pointer[Schema]    // plain tables only; written by Apply only
-	tags    atomic.Pointer[TagValues] // child tables only; written by Apply only
-	History                           // where it was created and when it got its name, for pipes and splits
+	Series  store.Series           // the key of its new rows in the store; normally equal to ID (series.go)
+	schema  atomic.Pointer[Schema] // plain tables only; written by Apply only
+	tags    encodedTags            // child tables only; constant once the table is in the catalog
+	History                        // where it was created and when it got its name, for pipes and splits
 	// NewestWrite is an upper bound of the HLC timestamps of the table's rows and range tombstones,
 	// or zero if unknown. It is not persisted, and is guarded by the store's lock.
 	NewestWrite hlc.Timestamp
@@ -81,9 +81,8 @@ const neverWritten hlc.Timestamp = 1
 
 // Clone returns a copy of a table for Apply to change. Readers may still use t.
 func (t *Table) Clone() *Table {
-	c := &Table{Name: t.Name, Stable: t.Stable, Created: t.Created, ID: t.ID, Series: t.Series, History: t.History}
+	c := &Table{Name: t.Name, Stable: t.Stable, Created: t.Created, ID: t.ID, Series: t.Series, tags: t.tags, History: t.History}
 	c.schema.Store(t.schema.Load())
-	c.tags.Store(t.tags.Load())
 	return c
 }
 
@@ -105,10 +104,12 @@ func (t *Table) Schema() *Schema {
 
 // Tags returns the table's values for all tags of its current schema.
 func (t *Table) Tags() []sql.Value {
-	s := t.Schema()
+	s, bySlot := t.Schema(), t.TagValues().Values
 	values := make([]sql.Value, len(s.tags))
 	for i := range values {
-		values[i] = s.Tag(t, i)
+		if slot := s.Slot(i); slot < len(bySlot) {
+			values[i] = bySlot[slot]
+		}
 	}
 	return values
 }
@@ -116,11 +117,17 @@ func (t *Table) Tags() []sql.Value {
 // SetSchema publishes a new schema of a plain table. Only Apply may call it.
 func (t *Table) SetSchema(next *Schema) { t.schema.Store(next) }
 
-// TagValues returns the tag values of a child table, or nil for a plain table.
-func (t *Table) TagValues() *TagValues { return t.tags.Load() }
+// TagValues decodes the tag values of a child table.
+func (t *Table) TagValues() TagValues { return t.tags.all() }
 
 // SetTags sets the tag values of a child table that is not in the catalog yet.
-func (t *Table) SetTags(next *TagValues) { t.tags.Store(next) }
+func (t *Table) SetTags(next *TagValues) { t.tags = next.encode() }
+
+// ShareRecord makes a table that is not in the catalog yet read its tags from record, which frees its
+// own copy. record must equal AppendTable(nil, t), and must never change.
+func (t *Table) ShareRecord(record []byte) {
+	t.tags = encodedTags(borrowString(record[len(record)-len(t.tags):]))
+}
 
 // ClearRetirements is Stable.ClearRetirements for a plain table. It has no effect on a child table.
 func (t *Table) ClearRetirements() bool { return clearRetirements(&t.schema) }

@@ -62,7 +62,7 @@ func (s *storeCatalog) schemaOf(of catalog.ObjectID) (*catalog.Schema, error) {
 	if record == nil {
 		return nil, nil
 	}
-	o, err := catalog.ParseObject(record)
+	o, err := catalog.PeekObject(record)
 	if err != nil || o.Kind != catalog.ObjectChild {
 		return o.Schema, err
 	}
