@@ -40,6 +40,17 @@ func LimitHeap() {
 	}
 }
 
+// gcPercent returns the GOGC value for a host whose catalog has the given size in bytes. By default
+// the heap may grow to twice its live size. A large catalog is most of the live heap and produces no
+// garbage, so the host trades some CPU time for that memory.
+func gcPercent(catalogBytes int64) int {
+	const largeCatalog = 512 << 20
+	if catalogBytes >= largeCatalog {
+		return 40
+	}
+	return 100
+}
+
 // connectionBytes is the memory of a client connection whose request has the most headers possible.
 const connectionBytes = 512 << 10
 
