@@ -2,6 +2,7 @@ package node
 
 import (
 	"bytes"
+	"context"
 	"log/slog"
 	"math"
 	"os"
@@ -9,8 +10,11 @@ import (
 	"runtime/debug"
 	"strconv"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
 // This file derives the limits for statement memory, the Go heap and client connections from the
@@ -40,15 +44,29 @@ func LimitHeap() {
 	}
 }
 
-// gcPercent returns the GOGC value for a host whose catalog has the given size in bytes. By default
-// the heap may grow to twice its live size. A large catalog is most of the live heap and produces no
-// garbage, so the host trades some CPU time for that memory.
-func gcPercent(catalogBytes int64) int {
-	const largeCatalog = 512 << 20
-	if catalogBytes >= largeCatalog {
-		return 40
+// By default the heap may grow to twice its live size. A large catalog is most of the live heap and
+// produces no garbage, so the host then trades CPU time for memory.
+const (
+	largeCatalogBytes     = 512 << 20
+	largeCatalogGCPercent = 40
+	defaultGCPercent      = 100
+	tuneGCInterval        = 10 * time.Second
+)
+
+// tuneGC adapts the garbage collector to the size of the catalog until ctx ends, unless GOGC is set.
+func (n *Node) tuneGC(ctx context.Context) error {
+	current := defaultGCPercent
+	for range loop.NowAndEvery(ctx, tuneGCInterval) {
+		percent := defaultGCPercent
+		if n.catalogQuota.used() >= largeCatalogBytes && os.Getenv("GOGC") == "" {
+			percent = largeCatalogGCPercent
+		}
+		if percent != current {
+			debug.SetGCPercent(percent)
+			current = percent
+		}
 	}
-	return 100
+	return nil
 }
 
 // connectionBytes is the memory of a client connection whose request has the most headers possible.

@@ -264,6 +264,7 @@ func (n *Node) start() error {
 	n.components.start("keep", n.expireRows)
 	n.components.start("last holder", n.lagTracker.run)
 	n.components.start("scrub", n.scrubber.Run)
+	n.components.start("GC tuning", n.tuneGC)
 	n.components.start("splitter", n.splitter.Run)
 	n.components.start("WAL retention", n.watchRetainedWAL)
 	n.components.start("pipes", n.streams.Run)

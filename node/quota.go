@@ -3,8 +3,6 @@ package node
 import (
 	"context"
 	"fmt"
-	"os"
-	"runtime/debug"
 	"slices"
 	"sync"
 	"time"
@@ -219,16 +217,10 @@ func (n *Node) quotaReport() plan.Quota {
 	return q
 }
 
-// watchQuotas keeps the estimates of the other hosts' catalogs up to date. It also adapts the garbage
-// collector to the size of this host's catalog, unless GOGC is set.
+// watchQuotas keeps the estimates of the other hosts' catalogs up to date.
 func (n *Node) watchQuotas(ctx context.Context) error {
-	percent := gcPercent(0)
 	for range loop.NowAndEvery(ctx, quotaInterval) {
 		n.catalogQuota.update(n.host.View().Groups, n.quotaReport().CatalogBytes, n.host.Quotas())
-		if next := gcPercent(n.catalogQuota.used()); next != percent && os.Getenv("GOGC") == "" {
-			percent = next
-			debug.SetGCPercent(percent)
-		}
 	}
 	return nil
 }
