@@ -42,10 +42,11 @@ type Catalog struct {
 	orphans []ObjectID
 }
 
-func newCatalog() *Catalog {
+// newCatalog returns an empty catalog with room for the given number of tables.
+func newCatalog(tables int) *Catalog {
 	return &Catalog{
-		tables:  make(map[string]*Table),
-		byID:    make(map[ObjectID]*Table),
+		tables:  make(map[string]*Table, tables),
+		byID:    make(map[ObjectID]*Table, tables),
 		stables: make(map[string]*Stable),
 		ordered: make(map[ObjectID]*tableList),
 		trash:   make(map[ObjectID]*Trashed),

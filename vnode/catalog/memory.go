@@ -46,7 +46,7 @@ func (e encodedTags) memoryBytes() int64 {
 	d, _, slots := e.open()
 	bytes := TagBytes(slots, nil)
 	for range slots {
-		bytes += TextBytes(len(borrowValue(&d).Text))
+		bytes += TextBytes(skipValue(&d))
 	}
 	return max(bytes, TextBytes(len(e)-includedBytes))
 }

@@ -167,7 +167,9 @@ func NewTable(of ObjectID, o *Object, stable *Stable) *Table {
 
 // Load builds the catalog from the records of a store.
 func Load(records store.Records) (Editor, error) {
-	c, stables := Editor{newCatalog()}, map[ObjectID]*Stable{}
+	objects := 0
+	_ = records.Walk([]byte{KeyObject}, func(_, _ []byte) error { objects++; return nil }) // only the callback can fail
+	c, stables := Editor{newCatalog(objects)}, map[ObjectID]*Stable{}
 	err := WalkObjects(records, []byte{KeyObject}, func(of ObjectID, value []byte) error {
 		o, err := PeekObject(value)
 		if err != nil {

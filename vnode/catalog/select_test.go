@@ -27,7 +27,7 @@ func newOneStable(types ...sql.Type) *oneStable {
 	for i, t := range types {
 		tags = append(tags, sql.Column{Name: fmt.Sprint("t", i), Type: t})
 	}
-	c := &oneStable{Editor: Editor{newCatalog()}, lastID: 1}
+	c := &oneStable{Editor: Editor{newCatalog(0)}, lastID: 1}
 	c.stable, _ = c.AddObject(1, &Object{Kind: ObjectStable, Name: "s", Schema: NewSchema([]sql.Column{{Name: "ts"}}, tags, 1, 1)}, nil)
 	return c
 }

@@ -40,7 +40,7 @@ func cutTags(d *unpack.Reader) encodedTags {
 	start := d.Rest()
 	d.Uvarint()
 	for range d.Count(MaxTagSlots, 1) {
-		borrowValue(d)
+		skipValue(d)
 	}
 	for range d.ListLen(2) {
 		block.DecodeVersion(d)
@@ -62,7 +62,7 @@ func (e encodedTags) value(slot int) sql.Value {
 		return sql.Value{}
 	}
 	for range slot {
-		borrowValue(&d)
+		skipValue(&d)
 	}
 	return borrowValue(&d)
 }
@@ -86,6 +86,15 @@ func borrowString(b []byte) string {
 		return ""
 	}
 	return unsafe.String(&b[0], len(b))
+}
+
+// skipValue validates and skips a value, and returns the length of its text.
+func skipValue(d *unpack.Reader) int {
+	if b := d.Rest(); len(b) >= 2 && b[1] < 0x80 && (sql.Type(b[0]) == sql.TypeVarchar || sql.Type(b[0]) == sql.TypeNChar) {
+		d.Bytes(2 + uint64(b[1])) // fast path for a short text
+		return int(b[1])
+	}
+	return len(borrowValue(d).Text)
 }
 
 // borrowValue is like DecodeValue, but a text shares the memory of d.
