@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math/rand/v2"
+	"syscall"
 	"testing"
 	"time"
 
@@ -77,16 +78,25 @@ func benchmarkScans(b *testing.B, v *Vnode) {
 		}
 		b.Run(c.name, func(b *testing.B) {
 			b.ReportAllocs()
-			start := time.Now()
+			start := cpuTime(b)
 			must(b, v.Visit(b.Context(), q, visitor)) // may compact the tails
-			cold := time.Since(start)
+			warm := cpuTime(b)
 			for b.Loop() {
 				if err := v.Visit(b.Context(), q, visitor); err != nil {
 					b.Fatal(err)
 				}
 			}
-			b.ReportMetric(float64(b.Elapsed())/float64(b.N*len(q.Tables)), "ns/table")
-			b.ReportMetric(float64(cold)/float64(len(q.Tables)), "cold-ns/table")
+			b.ReportMetric(float64(cpuTime(b)-warm)/float64(b.N*len(q.Tables)), "cpu-ns/table")
+			b.ReportMetric(float64(warm-start)/float64(len(q.Tables)), "cold-cpu-ns/table")
 		})
 	}
+}
+
+// cpuTime returns the CPU time of the process, which other load on the machine hardly changes.
+func cpuTime(b *testing.B) time.Duration {
+	var usage syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
+		b.Fatal(err)
+	}
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }

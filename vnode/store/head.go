@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"errors"
 	"math"
+	"slices"
 	"sort"
+	"sync"
 )
 
 // This file implements the head, which holds unflushed rows in memory. The store's lock guards the
@@ -187,4 +189,47 @@ func (x *memSeries) appendLatest(list []Block, span Span) []Block {
 		span.From = t.last
 	}
 	return x.tail.appendBlocks(list, span)
+}
+
+// headCopy is a view's shallow copy of some series of the head.
+type headCopy struct {
+	head   head
+	series []memSeries // the values of head
+	pooled bool        // it belongs to headCopies
+}
+
+// headCopies holds empty copies for views of minPooledSeries to maxPooledSeries series. A large
+// allocation under the store's lock could make writes wait for the garbage collector.
+var headCopies = sync.Pool{New: func() any { return &headCopy{head: head{}, pooled: true} }}
+
+const minPooledSeries, maxPooledSeries = 32, 2048
+
+// copyHead copies the given series of the head, or all if series is nil. The caller holds the lock.
+func (s *Store) copyHead(series []Series) (c *headCopy) {
+	n := len(s.head)
+	if series != nil {
+		n = min(n, len(series))
+	}
+	if series != nil && n >= minPooledSeries && n <= maxPooledSeries {
+		c, _ = headCopies.Get().(*headCopy)
+	} else {
+		c = &headCopy{head: make(head, n)}
+	}
+	c.series = slices.Grow(c.series[:0], n)
+	share := func(key Series, x *memSeries) {
+		x.shared = true // keeps the writer from reusing a buffer that the view reads
+		c.series = append(c.series, *x)
+		c.head[key] = &c.series[len(c.series)-1]
+	}
+	if series == nil {
+		for key, x := range s.head {
+			share(key, x)
+		}
+	}
+	for _, key := range series {
+		if x := s.head[key]; x != nil {
+			share(key, x)
+		}
+	}
+	return c
 }

@@ -14,10 +14,11 @@ import (
 // A View is a snapshot of a store as of one log entry. It is safe for concurrent reads. Its files
 // stay on disk until it is closed.
 type View struct {
-	Records // the key-value records as of that entry
-	store   *Store
-	heads   []head  // a copy of the current head, then the head being flushed, if any
-	files   []*file // sorted by first timestamp
+	Records  // the key-value records as of that entry
+	store    *Store
+	heads    []head    // a copy of the current head, then the head being flushed, if any
+	headCopy *headCopy // the memory of heads[0]
+	files    []*file   // sorted by first timestamp
 
 	losses     losses  // the known disk damage in files
 	skipDamage bool    // readers omit lost rows instead of failing
@@ -28,27 +29,8 @@ type View struct {
 // holds the store's lock.
 func (s *Store) View(series []Series, span Span) *View {
 	v := &View{Records: s.records.clone(), store: s, losses: s.losses}
-	n := len(s.head)
-	if series != nil {
-		n = min(n, len(series))
-	}
-	// Copy the head shallowly. The flag shared keeps the writer from reusing a buffer that the view reads.
-	headCopy, copies := make(head, n), make([]memSeries, 0, n)
-	share := func(key Series, x *memSeries) {
-		x.shared, copies = true, append(copies, *x)
-		headCopy[key] = &copies[len(copies)-1]
-	}
-	if series == nil {
-		for key, x := range s.head {
-			share(key, x)
-		}
-	}
-	for _, key := range series {
-		if x := s.head[key]; x != nil {
-			share(key, x)
-		}
-	}
-	v.heads = []head{headCopy}
+	v.headCopy = s.copyHead(series)
+	v.heads = []head{v.headCopy.head}
 	if s.frozen != nil {
 		v.heads = append(v.heads, s.frozen.head)
 	}
@@ -66,6 +48,12 @@ func (s *Store) View(series []Series, span Span) *View {
 func (v *View) Close() {
 	v.store.release(v.files)
 	v.files = nil
+	if c := v.headCopy; c != nil && c.pooled {
+		v.heads, v.headCopy = nil, nil
+		clear(c.head)
+		clear(c.series)
+		headCopies.Put(c)
+	}
 }
 
 // A Reader iterates over the blocks of one series at a time, in order of first timestamp. Its
