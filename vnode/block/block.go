@@ -153,6 +153,12 @@ type directory struct {
 // parse decodes the directory that follows h. columns are the columns of the block's schema
 // version.
 func (dir *directory) parse(h *Header, columns []sql.Column) error {
+	return dir.parseEntries(h, columns, true)
+}
+
+// parseEntries implements parse. Without needAggregates, it leaves the aggregates unspecified. They
+// are most of a directory.
+func (dir *directory) parseEntries(h *Header, columns []sql.Column, needAggregates bool) error {
 	d := unpack.Checked(h.Body)
 	if n := d.Uvarint(); n != uint64(len(columns)) {
 		return unpack.Corruptf("block has %d columns, but its schema has %d", n, len(columns))
@@ -164,8 +170,10 @@ func (dir *directory) parse(h *Header, columns []sql.Column) error {
 	for i := range dir.columns {
 		c := &dir.columns[i]
 		flags := d.Byte()
-		*c = ColumnHeader{}
-		c.codec, c.size = flags&codecMask, decodeSize(&d)
+		if needAggregates {
+			*c = ColumnHeader{}
+		}
+		c.codec, c.size, c.Nulls = flags&codecMask, decodeSize(&d), 0
 		c.HasAggregates, c.hasCellVersions = flags&columnHasAggregates != 0, flags&columnHasCellVersions != 0
 		if flags&columnHasNulls != 0 {
 			c.Nulls = int(min(d.Uvarint(), MaxRows+1))
@@ -173,7 +181,9 @@ func (dir *directory) parse(h *Header, columns []sql.Column) error {
 				d.Invalid("more NULLs than rows")
 			}
 		}
-		if c.HasAggregates {
+		if c.HasAggregates && !needAggregates && columns[i].Type.Storage() == sql.StoreInts {
+			d.Next(intAggregateBytes(d.Rest()))
+		} else if c.HasAggregates {
 			decodeAggregate(&d, c, columns[i].Type)
 		}
 	}
@@ -208,6 +218,18 @@ func decodeAggregate(d *unpack.Reader, c *ColumnHeader, t sql.Type) {
 	default:
 		d.Invalid("unexpected aggregates for a text column")
 	}
+}
+
+// intAggregateBytes returns the length of the output of appendIntAggregate at the start of src, or more
+// than len(src) if it is truncated.
+func intAggregateBytes(src []byte) int {
+	varints := 5
+	for i, b := range src {
+		if varints -= int(^b >> 7); varints == 0 { // a varint ends with a byte below 0x80
+			return i + 1
+		}
+	}
+	return len(src) + 1
 }
 
 func appendIntAggregate(dst []byte, values []int64, low, high int64) []byte {

@@ -55,7 +55,8 @@ func Project(from []int, n int) Projection {
 // versions receives the Version (time and cluster) of the write behind each row and value, which is
 // unrelated to the schema version. The caller sets versions.All, the default for the whole block.
 func (dec *Decoder) Decode(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql.Column, want Projection) error {
-	if err := dec.begin(dst, versions, h, columns); err != nil {
+	const needAggregates = true // for AggregatesMatch
+	if err := dec.begin(dst, versions, h, columns, needAggregates); err != nil {
 		return err
 	}
 	if h.OneRow {
@@ -76,13 +77,14 @@ func (dec *Decoder) Decode(dst *sql.Rows, versions *RowVersions, h *Header, colu
 // DecodeRange is a faster Decode for a caller that needs only the values in span, which must overlap
 // the block. They become rows [lo, hi) of dst. The other rows of dst and the versions are unspecified.
 func (dec *Decoder) DecodeRange(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql.Column, want Projection, span Range) (lo, hi int, err error) {
-	if err := dec.begin(dst, versions, h, columns); err != nil {
+	lastRowOnly := span.From == h.Last
+	if err := dec.begin(dst, versions, h, columns, lastRowOnly); err != nil {
 		return 0, 0, err
 	}
 	if h.OneRow {
 		return 0, 1, DecodeOneRow(dst, versions, h, columns, want)
 	}
-	if span.From == h.Last && dec.lastRowFromDirectory(dst, h, want) {
+	if lastRowOnly && dec.lastRowFromDirectory(dst, h, want) {
 		return 0, 1, nil
 	}
 	dst.Timestamps = Resize(dst.Timestamps, h.Rows)
@@ -98,14 +100,14 @@ func (dec *Decoder) DecodeRange(dst *sql.Rows, versions *RowVersions, h *Header,
 }
 
 // begin empties dst and versions, and parses the directory of the block if it has one.
-func (dec *Decoder) begin(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql.Column) error {
+func (dec *Decoder) begin(dst *sql.Rows, versions *RowVersions, h *Header, columns []sql.Column, needAggregates bool) error {
 	dst.Reset()
 	versions.Reset()
 	dec.expandedBytes = 0
 	if h.OneRow {
 		return nil
 	}
-	if err := dec.dir.parse(h, columns); err != nil {
+	if err := dec.dir.parseEntries(h, columns, needAggregates); err != nil {
 		return err
 	}
 	return dec.dir.locateSections(h)

@@ -35,7 +35,9 @@ func openInput(path string, direct bool) (input, error) {
 			return &uncached{File: fd}, nil
 		} // some file systems do not support direct I/O
 	}
-	fd, err := os.Open(path)
+	// O_NONBLOCK has no effect on a regular file. Without it, package os spends four system calls on
+	// setting and clearing it.
+	fd, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, err
 	}
