@@ -18,7 +18,7 @@ import (
 
 // appendBadEntry appends an entry whose first statement inserts a row into d, and whose second cannot be applied.
 func appendBadEntry(s *site) consensus.Entry {
-	good, err := s.prepare(t.Context(), op.Statement{Op: insertInto("d", 9, 9, 9)})
+	good, err := s.prepare(s.t.Context(), op.Statement{Op: insertInto("d", 9, 9, 9)})
 	s.must(err)
 	data := op.AppendEntryHeader(nil, op.EntryHeader{First: s.position().HLCTime + 1, Origin: s.cfg.Cluster, Count: 2})
 	data = op.AppendStatement(append(data, good.statement...), op.KindTrash, op.StatementID{}, nil)

@@ -244,8 +244,8 @@ func TestSeal(t *testing.T) {
 		return err
 	}
 	want("seal", v.Seal(ctx, 1), nil)
-	create, _ := v.prepare(ctx, op.Statement{ID: op.StatementID{Boot: 1, Seq: 1}, Op: createSensor("t")})
-	out, _ := v.submit(ctx, create)
+	w, _ := v.prepare(ctx, op.Statement{ID: op.StatementID{Boot: 1, Seq: 1}, Op: createSensor("t")})
+	out, _ := v.submit(ctx, w)
 	want("a statement queued after the seal", out.Fault.Err(), fault.ErrSealed)
 	want("unseal, and the seal once more", errors.Join(v.Unseal(ctx, 1), v.Seal(ctx, 1)), nil)
 	want("the statement again", create(1), nil)

@@ -47,6 +47,7 @@ func FuzzTablesAreIndependent(f *testing.F) {
 		"d.5 (ts) VALUES (2)", "a (ts) VALUESX (1)", "a (ts,s) VALUES (1,NULL)", "a (ts,s) VALUES (1,'x')", "a (ts,i8) VALUES (1,2)", "a (ts,i8) VALUES (1,600)",
 		"a USING s TAGS (1,'x') (ts) VALUES (1)", "b USING s TAGS (-2.5, 'it''s') (ts) VALUES (1)", "b USING s TAGS (NOW+1s,NULL) (ts) VALUES (1)",
 		"b USING s TAGS (1) (ts) VALUES (1)", "b USING s TAGS (1,2,3) (ts) VALUES (1)", "b USING z TAGS (1,2) (ts) VALUES (1)", "b (ts) USING s (k) TAGS (1)VALUES (1)",
+		"`a`(ts) VALUES (1)", "d. a (ts) VALUES (1)", strings.Repeat("a", maxTableName+1) + " (ts) VALUES (1)",
 	}
 	for _, table := range tables {
 		f.Add(table)

@@ -296,6 +296,13 @@ func FuzzSingleRow(f *testing.F) {
 	for _, text := range []string{"\x02ab", "\x03abc", "\x01ab", "\x02a", ""} {
 		f.Add(append([]byte{plainRow, 1, 9, 7, 1, 5}, text...))
 	}
+	for _, digits := range []byte{rawDouble, byte(len(powersOfTen))} {
+		row := []byte{plainRow, 0x80, 1, 9, 7, digits, 0x40, 1, 2, 3, 4, 5, 6, 7, 0}
+		for end := range len(row) + 1 {
+			f.Add(row[:end])
+		}
+	}
+	valuesOf := func(c []sql.Values) string { return fmt.Sprint(c[0].Ints, c[1].Floats, c[2].Data) }
 	f.Fuzz(func(t *testing.T, block []byte) {
 		head := Header{HasRowVersions: true, timesBytes: 1} // left over from an earlier block
 		want, wrong := ParseHeader(block)
@@ -313,6 +320,10 @@ func FuzzSingleRow(f *testing.F) {
 			rows.Columns = append(rows.Columns, sql.Values{Column: c})
 		}
 		err := DecodeOneRow(&rows, nil, &head, columns, Project([]int{0, 1, 2}, 3))
+		fast := sql.NewRows(columns, 0).Columns
+		if ok := appendPlainValues(fast, head.Body); ok != (err == nil) || ok && valuesOf(fast) != valuesOf(rows.Columns) {
+			t.Errorf("values: got %v, %v, want %v, %v", valuesOf(fast), ok, valuesOf(rows.Columns), err)
+		}
 		for i := 0; i < len(columns) && err == nil; i++ {
 			_, err = columns[i].CheckValues(&rows.Columns[i], 0, 1)
 		}

@@ -26,7 +26,6 @@ func TestFinderMatchesTable(t *testing.T) {
 		switch table, action := c.Table(name), rng.IntN(40); {
 		case table == nil && action < 8:
 			table = &Table{Name: name, ID: ObjectID(2 + step)}
-			table.tags.Store(&TagValues{})
 			if !stable.IsDropped() {
 				table.Stable = stable
 			}
