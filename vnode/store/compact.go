@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/vnode/store/fileio"
 )
 
 // This file implements compaction. Each step first tries to repair one damaged file, if there is one
@@ -59,7 +60,7 @@ func (s *Store) Compact(ctx context.Context) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
-		t := newThrottle(ctx, d.lowSpace.Load)
+		t := fileio.NewThrottle(ctx, d.lowSpace.Load)
 		repaired, repairErr := s.repairOne(t)
 		compacted, err := s.compactOnce(t)
 		more = repaired || compacted
@@ -74,7 +75,7 @@ func (s *Store) Compact(ctx context.Context) error {
 
 // compactOnce performs the most urgent compaction step, if any. The caller holds the compaction
 // token, so no other goroutine removes files.
-func (s *Store) compactOnce(t *throttle) (did bool, err error) {
+func (s *Store) compactOnce(t *fileio.Throttle) (did bool, err error) {
 	s.Lock()
 	files, saved := s.files, s.saved
 	s.Unlock()
@@ -108,7 +109,7 @@ func (s *Store) compactOnce(t *throttle) (did bool, err error) {
 
 // merge rewrites the live rows of files into one file. The files must belong to one window and be
 // ordered oldest first.
-func (s *Store) merge(files []*file, catalog Catalog, saved *generation, t *throttle) error {
+func (s *Store) merge(files []*file, catalog Catalog, saved *generation, t *fileio.Throttle) error {
 	w := s.newWriter(fileInfo{window: files[0].window, firstNumber: files[0].firstNumber, asOf: saved.index})
 	w.limit = math.MaxInt64 // must reduce the number of files, or merging would never end
 	r := newReader(nil, slices.SortedFunc(slices.Values(files), byFirst)).skipping(saved.losses)
@@ -116,7 +117,7 @@ func (s *Store) merge(files []*file, catalog Catalog, saved *generation, t *thro
 	r.sequential = true
 	series, err := r.nextSeries(0)
 	for err == nil && series != 0 {
-		if err = catalog.Pack(r, series, func(b *Block) error { return cmp.Or(w.add(b), t.step()) }); err == nil {
+		if err = catalog.Pack(r, series, func(b *Block) error { return cmp.Or(w.add(b), t.Step()) }); err == nil {
 			series, err = r.nextSeries(series)
 		}
 	}
@@ -183,7 +184,7 @@ func (g *garbageScan) isDue(saved *generation, lowSpace bool) bool {
 
 // run estimates the garbage of each file from its index alone. If 30% of the bytes in a file's blocks
 // are deleted or expired, 30% of the file's size counts as garbage.
-func (g *garbageScan) run(files []*file, catalog Catalog, index id.Index, lowSpace bool, t *throttle) error {
+func (g *garbageScan) run(files []*file, catalog Catalog, index id.Index, lowSpace bool, t *fileio.Throttle) error {
 	found, began := map[*file]int64{}, time.Now()
 	oldest, windowWidth := catalog.Retention()
 	r := newReader(nil, files)
@@ -200,7 +201,7 @@ func (g *garbageScan) run(files []*file, catalog Catalog, index id.Index, lowSpa
 			garbage, err := catalog.Garbage(b, f.asOf)
 			blockBytes += float64(b.Size)
 			garbageBytes += float64(max(garbage, b.BytesIn(expired)))
-			return cmp.Or(err, t.step())
+			return cmp.Or(err, t.Step())
 		})
 		if err != nil && !errors.Is(err, ErrDamaged) { // a damaged file is already marked; continue with the others
 			return err

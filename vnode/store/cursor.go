@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"slices"
 	"sort"
+
+	"github.com/tarbitrator/tarbitrator/vnode/store/fileio"
 )
 
 // This file reads one row file through its two-level index; file.go shows the layout. A page holds
@@ -16,10 +18,10 @@ import (
 type fileCursor struct {
 	*file       // shared with other readers; supplies the path and the cached page list
 	reader      *Reader
-	lost        *loss  // damage to skip, or nil
-	fd          input  // opened on first use
-	ahead       []byte // read-ahead buffer; not yet verified
-	aheadOffset int64  // file offset of ahead
+	lost        *loss        // damage to skip, or nil
+	fd          fileio.Input // opened on first use
+	ahead       []byte       // read-ahead buffer; not yet verified
+	aheadOffset int64        // file offset of ahead
 
 	pageList   []page  // all pages of the file; set by seek
 	pageIndex  int     // current index in pageList

@@ -17,6 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/vnode/store/fileio"
 )
 
 // This file tracks the data that the disk has lost, and makes reads of it fail; repair.go restores it.
@@ -133,7 +134,7 @@ var errChecksum = errors.New("checksum mismatch")
 // provesDamage reports whether err is a disk fault, as opposed to a failure such as too many
 // open files. A file system reports a mismatch of its own checksums as EBADMSG.
 func provesDamage(err error) bool {
-	return slices.ContainsFunc([]error{errChecksum, checkfile.ErrCorrupt, io.EOF, fs.ErrNotExist, syscall.EIO, syscall.EBADMSG, errBadStructure},
+	return slices.ContainsFunc([]error{errChecksum, checkfile.ErrCorrupt, io.EOF, fs.ErrNotExist, syscall.EIO, syscall.EBADMSG, fileio.ErrBadStructure},
 		func(proof error) bool { return errors.Is(err, proof) })
 }
 

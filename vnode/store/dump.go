@@ -6,6 +6,8 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
+
+	"github.com/tarbitrator/tarbitrator/vnode/store/fileio"
 )
 
 // This file transfers a store to another replica: a Dump reads it, and loader.go rebuilds it. Both
@@ -106,7 +108,7 @@ func (d *Dump) walkHeads(ctx context.Context, run, n int, do func(key, value []b
 		}
 		d.packedHeads.tailsOnly = true
 	}
-	for t := newThrottle(ctx, s.cfg.Disk.lowSpace.Load); err == nil; n++ {
+	for t := fileio.NewThrottle(ctx, s.cfg.Disk.lowSpace.Load); err == nil; n++ {
 		if err := d.packedHeads.packUntil(n+1, t); err != nil {
 			d.packedHeads = nil
 			return err

@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/store/fileio"
 )
 
 // This file defines the format of row files and writes them; cursor.go reads them. A file never
@@ -140,7 +141,7 @@ type writer struct {
 	done       []*file       // the finished files
 
 	// The current file:
-	out      *output // nil if no file is open
+	out      *fileio.Output // nil if no file is open
 	info     fileInfo
 	list     []byte // encoded list of its finished pages
 	page     page   // the page that is being filled
@@ -166,10 +167,10 @@ func (w *writer) add(b *Block) error {
 	w.info.first, w.info.last = min(w.info.first, b.First), max(w.info.last, b.Last)
 	w.entries = binary.LittleEndian.AppendUint32(b.appendEntry(w.entries, w.previous), checksum(b.Data))
 	w.previous, w.count = b.base(), w.count+1
-	switch err := w.out.write(b.Data); {
+	switch err := w.out.Write(b.Data); {
 	case err != nil:
 		return err
-	case w.out.size() >= w.limit:
+	case w.out.Size() >= w.limit:
 		return w.finishFile()
 	case w.count == pageBlocks:
 		return w.endPage()
@@ -183,10 +184,10 @@ func (w *writer) begin(b *Block) (err error) {
 	if w.info.firstNumber == 0 {
 		w.info.firstNumber = w.info.number
 	}
-	if w.out, err = create(numberedPath(w.dir, w.info.number, rowsSuffix)); err != nil {
+	if w.out, err = fileio.Create(numberedPath(w.dir, w.info.number, rowsSuffix)); err != nil {
 		return err
 	}
-	return w.out.write([]byte(fileMagic))
+	return w.out.Write([]byte(fileMagic))
 }
 
 func (w *writer) endPage() error {
@@ -194,9 +195,9 @@ func (w *writer) endPage() error {
 		return nil
 	}
 	entries := w.entries
-	w.page.offset, w.page.size, w.page.sum = w.out.size(), len(entries), checksum(entries)
+	w.page.offset, w.page.size, w.page.sum = w.out.Size(), len(entries), checksum(entries)
 	w.list, w.entries, w.count = w.page.append(w.list), entries[:0], 0
-	return w.out.write(entries)
+	return w.out.Write(entries)
 }
 
 // finishFile finishes the current file, if there is one.
@@ -208,10 +209,10 @@ func (w *writer) finishFile() error {
 		return err
 	}
 	end := binary.LittleEndian.AppendUint32(w.list, uint32(len(w.list)))
-	if err := w.out.finish(binary.LittleEndian.AppendUint32(end, checksum(w.list))); err != nil {
+	if err := w.out.Finish(binary.LittleEndian.AppendUint32(end, checksum(w.list))); err != nil {
 		return err
 	}
-	w.info.size, w.out = w.out.size(), nil
+	w.info.size, w.out = w.out.Size(), nil
 	w.done = append(w.done, newFile(w.dir, w.info))
 	return nil
 }
@@ -219,7 +220,7 @@ func (w *writer) finishFile() error {
 // discard removes all files that w has written.
 func (w *writer) discard() (err error) {
 	if w.out != nil {
-		err = w.out.discard()
+		err = w.out.Discard()
 	}
 	for _, f := range w.done {
 		err = errors.Join(err, os.Remove(f.path))

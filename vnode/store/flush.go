@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/vnode/store/fileio"
 )
 
 // New rows are in memory, in the head, and are durable only in the Raft log. A flush writes them to
@@ -85,12 +86,14 @@ func (s *Store) flushIfDue(ctx context.Context) error {
 	}
 	d := s.cfg.Disk
 	began := d.appliedWeight.Load()
-	return s.flush(newThrottle(ctx, func() bool { return d.lowSpace.Load() || d.appliedWeight.Load()-began > d.flushWeight()/2 }))
+	return s.flush(fileio.NewThrottle(ctx, func() bool { return d.lowSpace.Load() || d.appliedWeight.Load()-began > d.flushWeight()/2 }))
 }
+
+func always() bool { return true }
 
 // Flush makes all changes up to the last Commit durable, without throttling.
 func (s *Store) Flush(ctx context.Context) error {
-	t := newThrottle(ctx, always)
+	t := fileio.NewThrottle(ctx, always)
 	if err := s.flush(t); err != nil { // may only finish an earlier, failed flush
 		return err
 	}
@@ -110,7 +113,7 @@ func (s *Store) ApplyBackpressure() {
 	full := s.HeadFull()
 	s.Unlock()
 	if full {
-		_ = s.flush(newThrottle(context.Background(), always)) // Durable reports the error
+		_ = s.flush(fileio.NewThrottle(context.Background(), always)) // Durable reports the error
 	} else if behind {
 		s.flushToken <- struct{}{}
 		<-s.flushToken
@@ -118,7 +121,7 @@ func (s *Store) ApplyBackpressure() {
 }
 
 // flush writes one generation.
-func (s *Store) flush(t *throttle) error {
+func (s *Store) flush(t *fileio.Throttle) error {
 	s.flushToken <- struct{}{}
 	defer func() { <-s.flushToken }()
 	g := s.freeze()
@@ -132,7 +135,7 @@ func (s *Store) flush(t *throttle) error {
 		s.cfg.Disk.unflushedWeight.Add(-g.weight)
 		s.compactionDue.Wake()
 	}
-	if t.ctx.Err() == nil {
+	if !t.Cancelled() {
 		s.Lock()
 		s.flushErr = err
 		s.Unlock()
@@ -157,7 +160,7 @@ func (s *Store) freeze() *generation {
 const overhead = 256 << 10
 
 // save writes the rows and records of g to new files and commits them to the manifest.
-func (s *Store) save(g *generation, t *throttle) error {
+func (s *Store) save(g *generation, t *fileio.Throttle) error {
 	packed, err := s.beginPacking([]head{g.head}, g.records)
 	if err == nil {
 		err = packed.packUntil(math.MaxInt, t)
@@ -202,10 +205,10 @@ type plannedFile struct {
 	bytes  int64 // including index entries
 }
 
-func (f *plannedFile) write(w *writer, t *throttle) error {
+func (f *plannedFile) write(w *writer, t *fileio.Throttle) error {
 	w.template.window = f.window
 	for _, b := range f.blocks {
-		if err := cmp.Or(w.add(b), t.step()); err != nil {
+		if err := cmp.Or(w.add(b), t.Step()); err != nil {
 			return err
 		}
 	}

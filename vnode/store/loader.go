@@ -10,6 +10,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/vnode/store/fileio"
 	"github.com/tarbitrator/tarbitrator/vnode/store/kv"
 )
 
@@ -100,7 +101,7 @@ func (l *Loader) Finish(ctx context.Context, index id.Index) error {
 	if err := l.w.finishFile(); err != nil {
 		return err
 	}
-	t := newThrottle(ctx, l.disk.lowSpace.Load)
+	t := fileio.NewThrottle(ctx, l.disk.lowSpace.Load)
 	for _, f := range l.w.done {
 		if err := f.findDamage(nil, t); err != nil {
 			return err

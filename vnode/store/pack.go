@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+
+	"github.com/tarbitrator/tarbitrator/vnode/store/fileio"
 )
 
 // This file packs unflushed rows for a flush or a snapshot (Dump): it combines them into large blocks, sorted by
@@ -42,11 +44,11 @@ func (s *Store) beginPacking(heads []head, records Records) (*packing, error) {
 
 // packUntil packs until there are at least n blocks or no series is left. After an error, p must not
 // be used.
-func (p *packing) packUntil(n int, t *throttle) (err error) {
+func (p *packing) packUntil(n int, t *fileio.Throttle) (err error) {
 	keep := func(b *Block) error {
 		own := b.clone() // b.Data is valid only during this call
 		p.blocks = append(p.blocks, &own)
-		return t.step()
+		return t.Step()
 	}
 	for ; len(p.blocks) < n && len(p.left) > 0 && err == nil; p.left = p.left[1:] {
 		if p.tailsOnly {

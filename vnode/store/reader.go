@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"math/rand/v2"
 	"slices"
+
+	"github.com/tarbitrator/tarbitrator/vnode/store/fileio"
 )
 
 // This file implements reads. A View is taken under the store's lock and used without it. A Reader
@@ -127,13 +129,13 @@ func newReader(heads []head, files []*file) *Reader {
 // maxOpen limits the file descriptors of one reader. Only readers keep files open.
 const maxOpen = maxMergeFiles
 
-func (r *Reader) open(c *fileCursor) (input, error) {
+func (r *Reader) open(c *fileCursor) (fileio.Input, error) {
 	if len(r.opened) == maxOpen {
 		i := rand.IntN(maxOpen) // evict at random: reads are round-robin, so the oldest file is needed next
 		r.opened[i].release()
 		r.opened = slices.Delete(r.opened, i, i+1)
 	}
-	fd, err := openInput(c.path, r.uncached)
+	fd, err := fileio.Open(c.path, r.uncached)
 	if err == nil {
 		r.opened = append(r.opened, c)
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+	"github.com/tarbitrator/tarbitrator/vnode/store/fileio"
 	"github.com/tarbitrator/tarbitrator/vnode/store/kv"
 )
 
@@ -109,16 +110,16 @@ func (s *Store) planRecords(records Records) (delta kv.Delta, bytes int64, kept 
 }
 
 // writeRecords writes a new record file and syncs it. It does not sync the directory.
-func writeRecords(path string, delta kv.Delta, t *throttle) error {
-	out, err := create(path)
+func writeRecords(path string, delta kv.Delta, t *fileio.Throttle) error {
+	out, err := fileio.Create(path)
 	if err != nil {
 		return err
 	}
-	if err = delta.Encode(func(b []byte) error { return cmp.Or(out.write(b), t.step()) }); err == nil {
-		err = out.finish(nil)
+	if err = delta.Encode(func(b []byte) error { return cmp.Or(out.Write(b), t.Step()) }); err == nil {
+		err = out.Finish(nil)
 	}
 	if err != nil {
-		return errors.Join(err, out.discard())
+		return errors.Join(err, out.Discard())
 	}
 	return nil
 }

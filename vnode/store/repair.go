@@ -14,6 +14,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/vnode/store/fileio"
 )
 
 // This file repairs damaged row files; damage.go shows the order of the steps. A lost region is a
@@ -209,7 +210,7 @@ func (s *Store) CanRetryRead(e *DamageError) bool {
 
 // repairOne examines one damaged file, or rewrites one that has no damaged ranges left. The caller
 // holds Disk.compactionToken.
-func (s *Store) repairOne(t *throttle) (did bool, err error) {
+func (s *Store) repairOne(t *fileio.Throttle) (did bool, err error) {
 	s.Lock()
 	files, saved, known := s.files, s.saved, s.losses
 	s.Unlock()
@@ -241,7 +242,7 @@ func (s *Store) repairOne(t *throttle) (did bool, err error) {
 }
 
 // rewrite replaces a damaged file with one that omits its lost regions.
-func (s *Store) rewrite(f *file, saved *generation, t *throttle) error {
+func (s *Store) rewrite(f *file, saved *generation, t *fileio.Throttle) error {
 	release, err := s.cfg.Disk.reserve(f.size+overhead, 0)
 	if err != nil {
 		return err
@@ -259,11 +260,11 @@ func (s *Store) Examine(ctx context.Context, damage *DamageError) error {
 	if damage.file.examined.Load() {
 		return nil
 	}
-	return s.examine(damage.file, newThrottle(ctx, always))
+	return s.examine(damage.file, fileio.NewThrottle(ctx, always))
 }
 
 // examine finds all lost regions of f. Damage is rarely limited to one region.
-func (s *Store) examine(f *file, t *throttle) error {
+func (s *Store) examine(f *file, t *fileio.Throttle) error {
 	reason, _ := f.damageStatus()
 	s.cfg.Log.Warn("file is damaged", "detail", reason)
 	if err := s.createMarker(f); err != nil {
@@ -277,8 +278,8 @@ func (s *Store) examine(f *file, t *throttle) error {
 
 // findDamage reads the whole file and marks its lost regions. It skips those in known, which may be
 // nil. Damage is not an error.
-func (f *file) findDamage(known *loss, t *throttle) error {
+func (f *file) findDamage(known *loss, t *fileio.Throttle) error {
 	r := newReader(nil, []*file{f}).skipping(losses{f: known})
 	defer r.Close()
-	return r.files[0].verify(func(int) error { return t.step() })
+	return r.files[0].verify(func(int) error { return t.Step() })
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"path/filepath"
 
+	"github.com/tarbitrator/tarbitrator/vnode/store/fileio"
 	"github.com/tarbitrator/tarbitrator/vnode/store/kv"
 )
 
@@ -110,7 +111,7 @@ func (c *fileCursor) verifyBlocks(pauseAt func(offset int64) error) (err error) 
 			if err := pauseAt(p.offset); err != nil {
 				return err
 			}
-			bufferedEnd = min(p.offset+int64(max(p.size, scrubChunkBytes)), c.pageList[c.pageIndex].offset)
+			bufferedEnd = min(p.offset+int64(max(p.size, fileio.ReadChunkBytes)), c.pageList[c.pageIndex].offset)
 			c.fetch(p.offset, int(bufferedEnd-p.offset))
 		}
 		if memory, err = c.read(p, memory); unlessDamage(err) != nil {
@@ -119,9 +120,6 @@ func (c *fileCursor) verifyBlocks(pauseAt func(offset int64) error) (err error) 
 	}
 	return nil
 }
-
-// scrubChunkBytes is the size of a scrub read. It limits the I/O that can be queued ahead of a WAL sync.
-const scrubChunkBytes = 256 << 10
 
 // unlessDamage returns nil for damage, which the cursor has already recorded, and otherwise err.
 func unlessDamage(err error) error {
@@ -142,13 +140,13 @@ func (s *Store) scrubManifest(pause func(bytes int) error) error {
 		return nil
 	}
 	path := filepath.Join(s.cfg.Dir, manifestName)
-	content, err := readUncached(path, pause)
+	content, err := fileio.ReadUncached(path, pause)
 	if err == nil {
 		_, err = decodeManifest(content)
 	}
 	for rest := files.numbers(); err == nil && len(rest) > 0; rest = rest[1:] {
 		path = numberedPath(s.cfg.Dir, rest[0], recordsSuffix)
-		if content, err = readUncached(path, pause); err == nil {
+		if content, err = fileio.ReadUncached(path, pause); err == nil {
 			err = kv.Verify(content)
 		}
 	}

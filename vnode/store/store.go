@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/checkfile"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/vnode/store/fileio"
 	"github.com/tarbitrator/tarbitrator/vnode/store/kv"
 )
 
@@ -257,12 +258,12 @@ func (s *Store) removeObsolete(ctx context.Context) (failed error) {
 	paths := s.obsolete.paths
 	s.obsolete.paths = nil
 	s.obsolete.Unlock()
-	t := newThrottle(ctx, s.cfg.Disk.lowSpace.Load)
+	t := fileio.NewThrottle(ctx, s.cfg.Disk.lowSpace.Load)
 	for _, path := range paths {
 		if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
 			failed = errors.Join(failed, err)
 		}
-		if err := t.step(); err != nil {
+		if err := t.Step(); err != nil {
 			return err
 		}
 	}

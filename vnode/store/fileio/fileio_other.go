@@ -1,6 +1,6 @@
 //go:build !linux
 
-package store
+package fileio
 
 import (
 	"os"
@@ -12,7 +12,7 @@ import (
 
 const (
 	directFlag      = 0           // reads go through the cache
-	errBadStructure = syscall.EIO // the file system has detected its own corruption
+	ErrBadStructure = syscall.EIO // the file system has detected its own corruption
 )
 
 // writeBack syncs the whole file, because only Linux can write back a range.

@@ -1,4 +1,7 @@
-package store
+// Package fileio performs the low-level I/O on the files of a store. Reads can bypass the page cache, so
+// that a scrub verifies the disk and not the memory. Writes reach the disk in small chunks and can be
+// throttled, so that they do not delay a WAL sync. Each open file belongs to one goroutine.
+package fileio
 
 import (
 	"errors"
@@ -9,12 +12,8 @@ import (
 	"unsafe"
 )
 
-// This file holds the low-level I/O on the store's files. Reads can bypass the page cache, so that
-// a scrub verifies the disk and not the memory. Writes reach the disk in small chunks, so that they
-// do not delay a WAL sync. Each open file belongs to one goroutine.
-
-// input is a file opened for reading.
-type input interface {
+// Input is a file opened for reading.
+type Input interface {
 	io.ReaderAt
 	io.Closer
 }
@@ -28,8 +27,8 @@ type uncached struct {
 // alignment applies to the buffer, offset and length of a direct read. It suffices for any disk.
 const alignment = 4096
 
-// openInput opens a file for reading, with direct I/O if that is requested and supported.
-func openInput(path string, direct bool) (input, error) {
+// Open opens a file for reading, with direct I/O if that is requested and supported.
+func Open(path string, direct bool) (Input, error) {
 	if direct {
 		if fd, err := os.OpenFile(path, os.O_RDONLY|directFlag, 0); err == nil {
 			return &uncached{File: fd}, nil
@@ -63,9 +62,12 @@ func (u *uncached) ReadAt(dst []byte, offset int64) (int, error) {
 	}
 }
 
-// readUncached reads a whole file with direct I/O. It calls pause after each chunk.
-func readUncached(path string, pause func(bytes int) error) (content []byte, err error) {
-	in, err := openInput(path, true)
+// ReadChunkBytes is the size of a scrub read. It limits the I/O that can be queued ahead of a WAL sync.
+const ReadChunkBytes = 256 << 10
+
+// ReadUncached reads a whole file with direct I/O. It calls pause after each chunk.
+func ReadUncached(path string, pause func(bytes int) error) (content []byte, err error) {
+	in, err := Open(path, true)
 	if err != nil {
 		return nil, err
 	}
@@ -73,8 +75,8 @@ func readUncached(path string, pause func(bytes int) error) (content []byte, err
 	for err == nil {
 		var n int
 		at := len(content)
-		content = slices.Grow(content, scrubChunkBytes)
-		n, err = in.ReadAt(content[at:at+scrubChunkBytes], int64(at))
+		content = slices.Grow(content, ReadChunkBytes)
+		n, err = in.ReadAt(content[at:at+ReadChunkBytes], int64(at))
 		if content = content[:at+n]; errors.Is(err, io.EOF) {
 			return content, pause(n)
 		} else if err == nil {
@@ -88,24 +90,27 @@ func readUncached(path string, pause func(bytes int) error) (content []byte, err
 // queued ahead of a WAL sync.
 const writebackBytes = 64 << 10
 
-// output is a new file that is written back in chunks, so that no sync takes long.
-type output struct {
+// Output is a new file that is written back in chunks, so that no sync takes long.
+type Output struct {
 	fd      *os.File
 	written int
 	buffer  []byte
 }
 
-func create(path string) (*output, error) {
+// Create creates a file, which must not exist.
+func Create(path string) (*Output, error) {
 	fd, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return nil, err
 	}
-	return &output{fd: fd}, nil
+	return &Output{fd: fd}, nil
 }
 
-func (o *output) size() int64 { return int64(o.written + len(o.buffer)) }
+// Size returns the number of bytes passed to Write.
+func (o *Output) Size() int64 { return int64(o.written + len(o.buffer)) }
 
-func (o *output) write(b []byte) error {
+// Write appends b to the file.
+func (o *Output) Write(b []byte) error {
 	for len(o.buffer)+len(b) >= writebackBytes {
 		n := writebackBytes - len(o.buffer)
 		o.buffer, b = append(o.buffer, b[:n]...), b[n:]
@@ -121,9 +126,9 @@ func (o *output) write(b []byte) error {
 	return nil
 }
 
-// finish writes the last bytes, then syncs and closes the file. It does not sync the directory.
-func (o *output) finish(last []byte) error {
-	if err := o.write(last); err != nil {
+// Finish writes the last bytes, then syncs and closes the file. It does not sync the directory.
+func (o *Output) Finish(last []byte) error {
+	if err := o.Write(last); err != nil {
 		return err
 	}
 	if _, err := o.fd.Write(o.buffer); err != nil {
@@ -132,8 +137,8 @@ func (o *output) finish(last []byte) error {
 	return errors.Join(o.fd.Sync(), o.fd.Close())
 }
 
-// discard removes a file that was not finished.
-func (o *output) discard() error {
+// Discard removes a file that was not finished.
+func (o *Output) Discard() error {
 	_ = o.fd.Close() // finish may have closed it already
 	return os.Remove(o.fd.Name())
 }

@@ -1,4 +1,4 @@
-package store
+package fileio
 
 import (
 	"context"
@@ -8,11 +8,11 @@ import (
 )
 
 // This file limits a flush or a compaction to about half of the time, so that it leaves CPU and
-// disk for client writes. Each throttle belongs to the one goroutine that does the work.
+// disk for client writes. Each Throttle belongs to the one goroutine that does the work.
 
-// throttle slows background work in favour of client writes. It sleeps for as long as the work has
+// Throttle slows background work in favour of client writes. It sleeps for as long as the work has
 // run, unless urgent returns true.
-type throttle struct {
+type Throttle struct {
 	ctx    context.Context //nolint:containedctx // lives only as long as the throttled work
 	urgent func() bool
 	since  time.Time
@@ -21,15 +21,14 @@ type throttle struct {
 // workSlice is how long work runs between pauses.
 const workSlice = time.Millisecond
 
-func newThrottle(ctx context.Context, urgent func() bool) *throttle {
-	return &throttle{ctx, urgent, time.Now()}
+// NewThrottle returns a Throttle for work that starts now and ends with ctx.
+func NewThrottle(ctx context.Context, urgent func() bool) *Throttle {
+	return &Throttle{ctx, urgent, time.Now()}
 }
 
-func always() bool { return true }
-
-// step is called between small units of work and may sleep. It returns an error if the work is
+// Step is called between small units of work and may sleep. It returns an error if the work is
 // cancelled.
-func (t *throttle) step() error {
+func (t *Throttle) Step() error {
 	worked := time.Since(t.since)
 	if worked < workSlice {
 		return nil
@@ -41,3 +40,6 @@ func (t *throttle) step() error {
 	t.since = time.Now()
 	return err
 }
+
+// Cancelled reports whether the context of the work has ended.
+func (t *Throttle) Cancelled() bool { return t.ctx.Err() != nil }

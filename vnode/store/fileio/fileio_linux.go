@@ -1,4 +1,4 @@
-package store
+package fileio
 
 import (
 	"os"
@@ -11,8 +11,8 @@ import (
 const (
 	// directFlag is the open flag that bypasses the page cache.
 	directFlag = unix.O_DIRECT
-	// errBadStructure is the error that a file system returns when it detects its own corruption.
-	errBadStructure = unix.EUCLEAN
+	// ErrBadStructure is the error that a file system returns when it detects its own corruption.
+	ErrBadStructure = unix.EUCLEAN
 )
 
 // writeBack writes back n bytes of f at offset at and waits for completion. This does not make
