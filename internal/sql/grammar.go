@@ -185,8 +185,8 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Unsupported: []string{"SHOW VNODES ON DNODE 1", "SHOW DNODE 1 VARIABLES", "SHOW ARBGROUPS"},
 }, {
 	Name:     "information_schema",
-	Syntax:   "SELECT ... FROM information_schema.{ins_databases | ins_stables | ins_tables\n  | ins_columns | ins_tags | ins_users | ins_user_privileges}",
-	Text:     "Provides the same lists as tables, for use with WHERE, ORDER BY, DISTINCT and LIMIT. The only aggregate is a COUNT(*) by itself.",
+	Syntax:   "SELECT ... FROM information_schema.{ins_databases | ins_stables | ins_tables\n  | ins_columns | ins_tags | ins_users | ins_user_privileges\n  | ins_dnodes | ins_mnodes | ins_vgroups | ins_cluster}",
+	Text:     "Provides the lists of SHOW as tables, for use in any query. As in TDengine 3, roles are called leader and follower here.",
 	Examples: []string{"SELECT * FROM information_schema.ins_tags WHERE tag_value = 'north'"},
 }, {
 	Name:   "DELETE",
