@@ -57,7 +57,11 @@ func (s *pairHost) Define(ctx context.Context, d command.Define) error {
 
 func (s *pairHost) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
 	s.forwards.Add(1)
-	answer, err := s.other.Handlers()[method](ctx, id.UUID{}, g, body)
+	leader := s.other
+	if g == s.group {
+		leader = s.other.cluster.(*pairHost).other
+	}
+	answer, err := leader.Handlers()[method](ctx, id.UUID{}, g, body)
 	if len(answer) > route.MaxResponseBytes {
 		return nil, fmt.Errorf("response of %d bytes is too large", len(answer))
 	}
@@ -243,7 +247,7 @@ func TestResultsAndMemory(t *testing.T) {
 	if got := run(t, e, "SELECT ts, v, s FROM st"); len(got) != 2*rows {
 		t.Errorf("got %d rows, want %d", len(got), 2*rows)
 	}
-	for _, statement := range []string{"SELECT ts, v, s FROM st ORDER BY v", "SELECT COUNT(*), MAX(v) FROM st INTERVAL(1a)", "SELECT DISTINCT ts, v FROM st"} {
+	for _, statement := range []string{"SELECT ts, v, s FROM st ORDER BY v", "SELECT COUNT(*), MAX(v) FROM st INTERVAL(1a)", "SELECT DISTINCT ts, v, site FROM st"} {
 		if _, _, err := queryAll(t, e, statement); !isNoMemory(err) {
 			t.Errorf("%s: got %v, want an out-of-memory error", statement, err)
 		}

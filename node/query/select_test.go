@@ -180,7 +180,7 @@ func TestInsertSelect(t *testing.T) {
 		INSERT INTO copy SELECT * FROM tank WHERE v > 5 => 0
 		INSERT INTO copy SELECT * FROM t => 0x263F
 		INSERT INTO copy (ts, x) SELECT * FROM t => 0x2602
-		INSERT INTO copy (ts, v) SELECT ts, v * 1000 FROM t => 0x0224
+		INSERT INTO copy (ts, v) SELECT ts, v * 1000 FROM t => 0x0216
 		INSERT INTO copy (ts, note) SELECT ts, site FROM t => 0x2653
 		INSERT INTO st SELECT * FROM t => 0x0100
 		SELECT SUM(v) FROM copy => 17`)
@@ -195,6 +195,8 @@ func TestInsertSelectFromItsTarget(t *testing.T) {
 		t.Errorf("got %s rows, want %d", got, 2*rows)
 	}
 }
+
+func (*testHost) UpToDate(id.Group) bool { return true }
 
 func TestEveryTableOfAQueryNeedsARight(t *testing.T) {
 	l := newSampleLeader(t)

@@ -63,7 +63,7 @@ func (s *pageScan) candidates(from string) iter.Seq[*catalog.Table] {
 	first, _ := slices.BinarySearch(s.Names, from)
 	return func(yield func(*catalog.Table) bool) {
 		for _, name := range s.Names[first:] {
-			if t := s.src.Vnode.Table(name); t != nil && t.Stable == s.src.Stable && !yield(t) {
+			if t := s.src.Vnode.Table(name); t != nil && t.StableID() == s.src.Stable.ID && !yield(t) {
 				return
 			}
 		}
