@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
 func intTag(n int) sql.Value { return sql.Value{Type: sql.TypeBigInt, Int: int64(n)} }
@@ -178,4 +179,31 @@ func TestTagDoesNotAllocate(t *testing.T) {
 	if n := testing.AllocsPerRun(10, func() { c.stable.Schema().Tag(c.Table("a"), 1) }); n != 0 {
 		t.Errorf("got %v allocations", n)
 	}
+}
+
+// FuzzTags checks that accepted tags have the same values by slot as through DecodeValues, and that
+// the index entries of a value are bounded.
+func FuzzTags(f *testing.F) {
+	seed := TagValues{Set: 7, Values: []sql.Value{{Type: sql.TypeVarchar, Text: "a"}, {}, intTag(-1), {Type: sql.TypeJSON, Text: `{"k":1,"l":[]}`}}}
+	f.Add([]byte(seed.encode()))
+	f.Fuzz(func(t *testing.T, src []byte) {
+		d := unpack.From(src)
+		tags := cutTags(&d)
+		if d.Err() != nil {
+			return
+		}
+		d = unpack.From(src)
+		wantSet, values := ObjectID(d.Uvarint()), DecodeValues(&d, MaxTagSlots)
+		if _, set, slots := tags.open(); d.Err() != nil || set != wantSet || slots != len(values) {
+			t.Fatalf("got %d values set at %d, want %d at %d: %v", slots, set, len(values), wantSet, d.Err())
+		}
+		for slot, want := range values {
+			if got := tags.value(slot); !slices.Equal(AppendValue(nil, got), AppendValue(nil, want)) {
+				t.Errorf("slot %d: got %v, want %v", slot, got, want)
+			}
+			if n := len(appendEntries(nil, 0, want)); n > 2*maxIndexedMembers {
+				t.Errorf("slot %d has %d index entries", slot, n)
+			}
+		}
+	})
 }
