@@ -153,12 +153,12 @@ type directory struct {
 // parse decodes the directory that follows h. columns are the columns of the block's schema
 // version.
 func (dir *directory) parse(h *Header, columns []sql.Column) error {
-	return dir.parseEntries(h, columns, true)
+	return dir.parseEntries(h, columns, len(columns), true)
 }
 
-// parseEntries implements parse. Without needAggregates, it leaves the aggregates unspecified. They
-// are most of a directory.
-func (dir *directory) parseEntries(h *Header, columns []sql.Column, needAggregates bool) error {
+// parseEntries is parse for the first count columns. Without needAggregates, it leaves the aggregates
+// unspecified. They are most of a directory.
+func (dir *directory) parseEntries(h *Header, columns []sql.Column, count int, needAggregates bool) error {
 	d := unpack.Checked(h.Body)
 	if n := d.Uvarint(); n != uint64(len(columns)) {
 		return unpack.Corruptf("block has %d columns, but its schema has %d", n, len(columns))
@@ -166,7 +166,7 @@ func (dir *directory) parseEntries(h *Header, columns []sql.Column, needAggregat
 	if cap(dir.columns) < len(columns) {
 		dir.columns = make([]ColumnHeader, len(columns))
 	}
-	dir.columns = dir.columns[:len(columns)]
+	dir.columns = dir.columns[:count]
 	for i := range dir.columns {
 		c := &dir.columns[i]
 		flags := d.Byte()

@@ -107,7 +107,7 @@ func (dec *Decoder) begin(dst *sql.Rows, versions *RowVersions, h *Header, colum
 	if h.OneRow {
 		return nil
 	}
-	if err := dec.dir.parseEntries(h, columns, needAggregates); err != nil {
+	if err := dec.dir.parseEntries(h, columns, len(columns), needAggregates); err != nil {
 		return err
 	}
 	return dec.dir.locateSections(h)
@@ -443,10 +443,10 @@ func (dec *Decoder) AggregatesMatch(i int, v *sql.Values) bool {
 	return d.Err() == nil && want.Min == c.Min && want.Max == c.Max && want.First == c.First && want.Last == c.Last && want.Sum == c.Sum
 }
 
-// ParseDirectory decodes the directory of a block that is not in the one-row form. columns are those of
-// its schema version. The result is valid until dec is used again.
-func (dec *Decoder) ParseDirectory(h *Header, columns []sql.Column) ([]ColumnHeader, error) {
-	err := dec.dir.parse(h, columns)
+// ParseDirectory decodes the first count entries in the directory of a block that is not in the one-row
+// form. columns are those of its schema version. The result is valid until dec is used again.
+func (dec *Decoder) ParseDirectory(h *Header, columns []sql.Column, count int) ([]ColumnHeader, error) {
+	err := dec.dir.parseEntries(h, columns, count, true)
 	return dec.dir.columns, err
 }
 

@@ -57,7 +57,7 @@ func (r *Reader) summarize(c *Cursor, dst *Summary) error {
 	if err := r.load(c); err != nil {
 		return err
 	}
-	columns, err := r.dec.ParseDirectory(&c.Header, c.mapping.columns)
+	columns, err := r.dec.ParseDirectory(&c.Header, c.mapping.columns, 1+slices.Max(c.mapping.full.From))
 	if err != nil {
 		return c.wrapError(err)
 	}

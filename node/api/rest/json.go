@@ -171,6 +171,9 @@ func appendFloat(b []byte, f float64, bits int) []byte {
 		return append(b, "null"...)
 	}
 	abs := math.Abs(f)
+	if abs >= 1 && abs < 1e7 && f == math.Trunc(f) { // all digits of such an integer are significant, even in a FLOAT
+		return strconv.AppendInt(b, int64(f), 10)
+	}
 	if bits == 32 {
 		abs = float64(float32(abs))
 	}
@@ -247,14 +250,15 @@ type timeZone = *time.Location
 
 // timeFormatter formats timestamps as RFC 3339, always with all fractional digits of the
 // precision. Consecutive rows tend to be close in time, so it caches the text before and
-// after the fraction.
+// after the time of day.
 type timeFormatter struct {
 	zone      timeZone
 	precision sql.Precision
 
-	second int64  // Unix time of the cached head and tail
-	head   []byte // "2024-05-01T08:00:00. with the opening quote; nil initially
-	tail   []byte // Z" or +08:00" with the closing quote
+	from, to int64  // the Unix times [from, to) have the date and zone offset of head and tail
+	midnight int64  // the Unix time of 00:00:00 on that date, at that offset
+	head     []byte // "2024-05-01T with the opening quote
+	tail     []byte // Z" or +08:00" with the closing quote
 }
 
 func (t *timeFormatter) append(b []byte, ts int64) []byte {
@@ -264,23 +268,41 @@ func (t *timeFormatter) append(b []byte, ts int64) []byte {
 		second--
 		rest += perSecond
 	}
-	if t.head == nil || second != t.second {
-		t.setSecond(second)
+	if second < t.from || second >= t.to {
+		t.setDay(second)
 	}
+	clock := second - t.midnight
 	b = append(b, t.head...)
-	for unit := perSecond / 10; unit > 0; unit /= 10 {
-		b = append(b, byte('0'+rest/unit%10))
-	}
-	return append(b, t.tail...)
+	b = append(appendDigits(b, clock/3600, 2), ':')
+	b = append(appendDigits(b, clock/60%60, 2), ':')
+	b = append(appendDigits(b, clock%60, 2), '.')
+	return append(appendDigits(b, rest, 3*(1+int(t.precision))), t.tail...)
 }
 
-// setSecond recomputes head and tail for a new second.
-func (t *timeFormatter) setSecond(second int64) {
+// appendDigits appends n, padded with zeros to a width of at most nine digits.
+func appendDigits(b []byte, n int64, width int) []byte {
+	b = append(b, "000000000"[:width]...)
+	for i := len(b) - 1; n > 0; i, n = i-1, n/10 {
+		b[i] += byte(n % 10)
+	}
+	return b
+}
+
+// setDay fills the cache for the day of a Unix time, up to any change of the zone's offset.
+func (t *timeFormatter) setDay(second int64) {
 	at := time.Unix(second, 0).UTC()
 	if t.zone != nil {
 		at = at.In(t.zone)
 	}
-	t.second = second
-	t.head = at.AppendFormat(t.head[:0], `"2006-01-02T15:04:05.`)
+	t.midnight = second - int64(3600*at.Hour()+60*at.Minute()+at.Second())
+	t.from, t.to = t.midnight, t.midnight+24*3600
+	start, end := at.ZoneBounds()
+	if !start.IsZero() {
+		t.from = max(t.from, start.Unix())
+	}
+	if !end.IsZero() {
+		t.to = min(t.to, end.Unix())
+	}
+	t.head = at.AppendFormat(t.head[:0], `"2006-01-02T`)
 	t.tail = at.AppendFormat(t.tail[:0], `Z07:00"`)
 }

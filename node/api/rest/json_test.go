@@ -151,3 +151,20 @@ func BenchmarkRows(b *testing.B) {
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*r.Rows), "ns/row")
 }
+
+// The cached date must not outlive a change of the zone's offset, in either direction of time.
+func TestTimesAcrossClockChanges(t *testing.T) {
+	zone, err := time.LoadLocation("America/St_Johns") // changed its clocks at 00:01
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, step := range []time.Duration{1_234_567 * time.Millisecond, -1_234_567 * time.Millisecond} {
+		f, at := timeFormatter{zone: zone}, time.Date(2009, 1, 1, 0, 0, 0, 0, zone)
+		for range 30_000 {
+			at = at.Add(step)
+			if got, want := string(f.append(nil, at.UnixMilli())), at.Format(`"2006-01-02T15:04:05.000Z07:00"`); got != want {
+				t.Fatalf("got %s, want %s", got, want)
+			}
+		}
+	}
+}

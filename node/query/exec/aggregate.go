@@ -3,6 +3,7 @@ package exec
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -106,10 +107,11 @@ type groupTable struct {
 	// windowKeyBytes is the size of the keys when each window has a copy, as in a page of states.
 	windowKeyBytes int64
 
-	groups       []group // without windows, indexed by partition
-	byID         map[groupID]int32
-	lastGroup    int32 // the last result of groupOf
-	pane         pane  // the last pane used
+	groups       []group           // without windows, indexed by partition
+	byID         map[groupID]int32 // the first len(byID) groups; findGroup adds the others when it must
+	maxWindow    []int64           // the highest window number of each partition
+	lastGroup    int32             // the last result of groupOf
+	pane         pane              // the last pane used
 	sequence     sequenceState
 	accumulators []expr.Accumulator
 
@@ -148,6 +150,7 @@ func (t *groupTable) partitionOf(b *Batch, columns []int, row int) int64 {
 		t.keys.Columns[i].Append(&b.Columns[c], row, row+1)
 	}
 	t.keys.Rows++
+	t.maxWindow = append(t.maxWindow, math.MinInt64)
 	if t.Grid == nil && t.Sequence == nil {
 		t.groups = append(t.groups, group{groupID: groupID{partition: p}})
 	}
@@ -160,7 +163,7 @@ func (t *groupTable) groupOf(id groupID) int32 {
 	if t.lastGroup++; int(t.lastGroup) < len(t.groups) && t.groups[t.lastGroup].groupID == id {
 		return t.lastGroup
 	}
-	index, ok := t.byID[id]
+	index, ok := t.findGroup(id)
 	if !ok {
 		g := group{groupID: id, start: t.pane.start, end: t.pane.end}
 		if !t.byPane && t.Grid.Overlaps() {
@@ -168,10 +171,25 @@ func (t *groupTable) groupOf(id groupID) int32 {
 		}
 		index = int32(len(t.groups))
 		t.windowKeyBytes += int64(len(t.encoded[id.partition]))
-		t.byID[id], t.groups = index, append(t.groups, g)
+		t.groups, t.maxWindow[id.partition] = append(t.groups, g), max(t.maxWindow[id.partition], id.window)
 	}
 	t.lastGroup = index
 	return index
+}
+
+// findGroup looks up a group. Rows that arrive in time order never need the map.
+func (t *groupTable) findGroup(id groupID) (index int32, ok bool) {
+	if id.window > t.maxWindow[id.partition] {
+		return 0, false
+	}
+	if last := len(t.groups) - 1; last >= 0 && t.groups[last].groupID == id {
+		return int32(last), true
+	}
+	for i := len(t.byID); i < len(t.groups); i++ {
+		t.byID[t.groups[i].groupID] = int32(i)
+	}
+	index, ok = t.byID[id]
+	return index, ok
 }
 
 // add adds the rows of b to the partitions of their keys.
@@ -229,7 +247,7 @@ func (t *groupTable) assignPane(partition int64, times []int64, from int) (to in
 
 // seekPane sets t.pane to the pane that contains ts.
 func (t *groupTable) seekPane(ts int64) (err error) {
-	if !t.pane.contains(ts) {
+	if !t.pane.contains(ts) && !t.Grid.advance(&t.pane, ts) {
 		t.pane, err = t.Grid.paneOf(ts)
 	}
 	return err

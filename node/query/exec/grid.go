@@ -124,6 +124,16 @@ func (g *Grid) paneOf(ts int64) (pane, error) {
 	return p, nil
 }
 
+// advance moves p to the next pane if that contains ts and can be found without a division.
+func (g *Grid) advance(p *pane, ts int64) bool {
+	next := pane{p.end, p.end + g.width, p.last + 1, p.last + 1}
+	if g.instant != nil || g.Overlaps() || p.start == p.end || !next.contains(ts) {
+		return false
+	}
+	*p = next
+	return true
+}
+
 // lastWindow returns the last window that starts at or before ts.
 func (g *Grid) lastWindow(ts int64) int64 {
 	if g.instant == nil {
