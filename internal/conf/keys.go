@@ -163,7 +163,7 @@ var ignoredKeys = words(`
 	tsdbDebugFlag slaveQuery offlineInterval mnodePeerPort maxTmrCtrl mqttBrokerAddress defaultUser defaultPass
 	monitorInterval monitorFqdn monitorPort monitorMaxLogs monitorComp monitorForceV2 audit auditFqdn auditPort
 	queryPolicy querySmaOptimize queryPlannerTrace queryNodeChunkSize queryUseNodeAllocator queryRspPolicy
-	queryMaxConcurrentTables queryNoFetchTimeoutSec countAlwaysReturnValue tagFilterCache slowLogThreshold
+	queryMaxConcurrentTables queryNoFetchTimeoutSec countAlwaysReturnValue tagFilterCache
 	slowLogScope smlChildTableName smlTagName smlTsDefaultName smlDot2Underline smlBatchSize
 	maxInsertBatchRows maxShellConns maxMemUsedByInsert useAdapter keepAliveIdle shareConnLimit
 	readTimeout timeToGetAvailableConn walFsyncDataSizeLimit walForceRepair udf udfdResFuncs udfdLdLibPath

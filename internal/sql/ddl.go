@@ -430,7 +430,7 @@ func CheckTable(columns, tags []Column) error {
 		tag := i >= len(columns)
 		switch {
 		case seen[c.Name]:
-			return errorf(CodeColumnName, "Invalid column name: %s appears twice", c.Name)
+			return errorf(CodeDuplicateColumn, "Duplicated column names: %s appears twice", c.Name)
 		case c.Type == TypeJSON && (!tag || len(tags) > 1):
 			return errorf(CodeInvalid, "Invalid parameters: %s: JSON is allowed only as the single tag of a super table", c.Name)
 		}

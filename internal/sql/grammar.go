@@ -93,6 +93,7 @@ var Grammar = []Topic{{
   [ORDER BY expression [ASC | DESC] [NULLS {FIRST | LAST}], ...]
   [SLIMIT n [SOFFSET n]] [LIMIT n [OFFSET n]]`,
 	Text: "A query of a super table returns the rows of all its tables, with their tags and tbname as columns. SLIMIT counts partitions. LIMIT counts the rows of each partition of PARTITION BY, or all rows if there is an ORDER BY. " +
+		"Groups without rows are omitted, unless the query groups a super table by tags or tbname and has a COUNT or no aggregate. " +
 		"Other columns may accompany a single selector, such as MAX or LAST, and then come from its row. " +
 		"TAGS returns one row for each table, including empty tables; SHOW TABLE TAGS [tag, ...] FROM stable is the same as SELECT TAGS. " +
 		"A statement has at most 128 SELECTs and reads from at most 64 named tables. Hints are ignored.",
@@ -113,7 +114,7 @@ STATE_WINDOW(expression) [TRUE_FOR(duration)]
 EVENT_WINDOW START WITH condition END WITH condition [TRUE_FOR(duration)]
 COUNT_WINDOW(rows [, step])`,
 	Text: "A window clause computes the aggregates of a SELECT for each window, which has the columns _wstart, _wend and _wduration. " +
-		"INTERVAL windows have a fixed width, and overlap if SLIDING is shorter. FILL adds the empty windows, and needs a time range in WHERE; " +
+		"INTERVAL windows have a fixed width, and overlap if SLIDING is shorter. FILL adds the empty windows, and needs a start and an end time in WHERE; " +
 		"NULL_F and VALUE_F do so even if the whole range is empty. PREV, NEXT and VALUE also replace a NULL in a window that has rows. A SESSION ends at a gap longer than the duration, and a STATE_WINDOW when the value changes. " +
 		"TRUE_FOR omits shorter windows. A duration without a unit is in the precision of the database.",
 	Examples: []string{
@@ -151,7 +152,7 @@ COUNT_WINDOW(rows [, step])`,
 	Name:     "KILL QUERY",
 	Syntax:   "KILL QUERY 'id'",
 	Text:     "Cancels a query that SHOW QUERIES lists. Only a super user can see and cancel the queries of other accounts.",
-	Examples: []string{"KILL QUERY '1:57'"},
+	Examples: []string{"KILL QUERY 'eaf56e0df4cb460f:57'"},
 }, {
 	Name: "Expressions",
 	Syntax: `12, 1.5e3, 'text', TRUE, FALSE, NULL, NOW, TODAY(), TIMESTAMP 'time'

@@ -61,7 +61,10 @@ type runningQuery struct {
 	// ctx is that of the operators, which outlive each call of compute.
 	ctx    context.Context
 	cancel context.CancelCauseFunc
-	busy   time.Duration // the time in compute; owned by the reader of the result
+
+	// The reader of the result owns these fields.
+	busy time.Duration // the time spent in compute
+	err  error         // of the last call of compute
 }
 
 // begin registers a query. w may be nil. The caller must call end.
@@ -89,8 +92,9 @@ func (q *runningQuery) compute(ctx context.Context, step func(context.Context) e
 		}).Stop()
 	}
 	began := time.Now()
-	defer func() { q.busy += time.Since(began) }()
-	return step(q.ctx)
+	q.err = step(q.ctx)
+	q.busy += time.Since(began)
+	return q.err
 }
 
 // end cancels and unregisters the query, and logs it if it was slow.
@@ -101,8 +105,8 @@ func (q *runningQuery) end() {
 	delete(r.queries, q.number)
 	r.mu.Unlock()
 	if limit := r.config.SlowQuery; limit > 0 && q.busy >= limit {
-		r.log.Warn("slow query", "user", q.session.User, "from", q.session.Address, "duration", q.busy.Round(time.Millisecond),
-			"rows_read", q.rowsRead.Load(), "statement", q.text)
+		r.log.Warn("slow query", "user", q.session.User, "from", q.session.Address, "database", q.session.Database, "duration", q.busy.Round(time.Millisecond),
+			"rows_read", q.rowsRead.Load(), "statement", q.text, "err", q.err)
 	}
 }
 

@@ -50,7 +50,8 @@ type selection struct {
 	running *runningQuery
 	env     expr.Env
 	pool    *memory.Pool
-	// localSchema allows planning with the schema in the local replica.
+	// localSchema allows planning with the schema in the local replica. It is cleared once the leader's
+	// schema is used.
 	localSchema bool
 }
 
@@ -164,7 +165,7 @@ func (s *selection) plan(ctx context.Context, names []sql.TableName) (root *exec
 		root, err = plan.Build(selectOf(s.parsed), &s.env, tables)
 		return err
 	}
-	if stored {
+	if stored { // reading a stored table needs a grant, whereas any account can send the other queries
 		err = build()
 	} else {
 		err = s.withCompileGate(ctx, s.session, build)
@@ -182,7 +183,7 @@ func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table
 		return t, sql.Millisecond, err
 	}
 	name.Database = s.session.DatabaseOf(name)
-	if name.Database == sql.InformationSchema || name.Database == "performance_schema" {
+	if name.Database == sql.InformationSchema || name.Database == "performance_schema" { // the former as the default database
 		return nil, 0, sql.Unsupported("database " + name.Database)
 	}
 	db, err := s.router.Database(ctx, name.Database)
@@ -190,7 +191,7 @@ func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table
 		return nil, 0, err
 	}
 	t, home := &plan.Table{Name: name}, route.ShardOf(name.Name, db.Groups)
-	_, explains := s.parsed.(*sql.Explain) // asks no leader, which would notice an old schema
+	_, explains := s.parsed.(*sql.Explain) // EXPLAIN sends no request, so no leader would check the schema
 	if v, ok := s.cluster.Vnode(home); ok && s.localSchema && !explains {
 		if src, err := sourceOf(v, name.Name); err == nil {
 			t.Schema = src.declaration()
@@ -207,7 +208,7 @@ func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table
 	}
 	t.Open = func(fragment *sql.Select, leaf *exec.Leaf, star bool) []exec.Fetch {
 		r := s.pageRequest(fragment)
-		if s.localSchema || star {
+		if s.localSchema || star { // every vgroup must have exactly this schema
 			r.Schema = t.Fingerprint()
 		}
 		return s.open(db, t, r, leaf)

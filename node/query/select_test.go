@@ -119,18 +119,24 @@ func TestRowsRead(t *testing.T) {
 
 func TestQueryErrorsAndEdges(t *testing.T) {
 	newSampleLeader(t).script(t, `
-		SELECT v, COUNT(*) FROM st GROUP BY site => 0x260C
+		SELECT v, COUNT(*) FROM st GROUP BY site => 0x260A
 		SELECT v, MAX(line), MIN(line) FROM st => 0x260C
 		SELECT _wstart, MAX(v) FROM st GROUP BY site => 0x2658
 		SELECT foo(site), MAX(v) FROM st GROUP BY site => 0x0374
-		SELECT DIFF(v), MAX(v) FROM t => 0x2608
-		SELECT TOP(v, 2), MAX(v) FROM t => 0x2608
+		SELECT DIFF(v), MAX(v) FROM t => 0x264F
+		SELECT TOP(v, 2), MAX(v) FROM t => 0x264F
 		SELECT DIFF(v) FROM st => 0x2805
 		SELECT v FROM t, w WHERE t.ts = w.ts => 0x2604
 		SELECT 1 FROM t, t => 0x2604
 		SELECT 1 FROM t, w => 0x0100
-		SELECT v FROM t ORDER BY 2 => 0x0118
-		SELECT COUNT(*) FROM t INTERVAL(1h) SLIDING(1s) => 0x0224
+		SELECT v FROM t ORDER BY 2 => 0x2609
+		SELECT COUNT(*) FROM t INTERVAL(1h) SLIDING(1s) => 0x2632
+		SELECT COUNT(*) FROM t INTERVAL(1h, 1h) => 0x262F
+		SELECT SUM(SUM(v)) FROM t => 0x2627
+		SELECT v FROM st SLIMIT 1 => 0x2638
+		SELECT tbname, COUNT(*) FROM st WHERE v > 4 GROUP BY tbname => t 0, w 2
+		SELECT tbname, COUNT(*) FROM st WHERE ts > 1 AND ts < 0 AND line = 1 GROUP BY tbname => t 0
+		SELECT tbname, MAX(v) FROM st WHERE v > 4 GROUP BY tbname => w 6
 		SELECT COUNT(*) FROM t WHERE ts > 0 AND ts < NOW INTERVAL(1s) FILL(NULL) => 0x263B
 		SELECT COUNT(*) FROM (SELECT CAST(9223372036854775807 AS TIMESTAMP)) INTERVAL(1s) => 0x0224
 		SELECT SUM(CAST(9223372036854775807 AS BIGINT)) FROM st WHERE v IN (3, 5) => 0x0224

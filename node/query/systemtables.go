@@ -44,6 +44,7 @@ var (
 	tableName    = varchar("table_name", catalog.MaxNameBytes)
 	stableName   = varchar("stable_name", catalog.MaxNameBytes)
 	databaseName = varchar("db_name", sql.MaxDatabaseName)
+	tableComment = varchar("table_comment", 1024) // always NULL, because COMMENT is not stored
 	createTime   = column("create_time", sql.TypeTimestamp)
 )
 
@@ -52,7 +53,8 @@ var systemTables = map[string]systemTable{
 		stableName, databaseName, createTime, column("columns", sql.TypeInt), column("tags", sql.TypeInt),
 	}, sql.RightDescribe, listStable},
 	"ins_tables": {[]sql.Column{
-		tableName, databaseName, createTime, column("columns", sql.TypeInt), stableName, column("vgroup_id", sql.TypeInt), varchar("type", 21),
+		tableName, databaseName, createTime, column("columns", sql.TypeInt), stableName, column("vgroup_id", sql.TypeInt),
+		column("ttl", sql.TypeInt), tableComment, varchar("type", 21),
 	}, sql.RightDescribe, listTable},
 	"ins_columns": {[]sql.Column{
 		tableName, databaseName, varchar("table_type", 21), varchar("col_name", 64), varchar("col_type", 32), column("col_length", sql.TypeInt),
@@ -81,7 +83,7 @@ func listStable(t catalogEntry, add func(...sql.Value)) {
 
 func listTable(t catalogEntry, add func(...sql.Value)) {
 	if kind, superTable := t.kind(); t.Table != nil {
-		add(text(t.Name), text(t.database), timeOrNull(t.Table.Created), integer(int64(len(t.Schema.All()))), superTable, integer(int64(t.group)), kind)
+		add(text(t.Name), text(t.database), timeOrNull(t.Table.Created), integer(int64(len(t.Schema.All()))), superTable, integer(int64(t.group)), integer(0), sql.Value{}, kind)
 	}
 }
 

@@ -75,8 +75,12 @@ func (g *generator) child() source { return g.tables[g.IntN(pick(g, 2, len(g.tab
 // scan returns a query with FROM and WHERE.
 func (g *generator) scan(items ...expr) *query {
 	q := &query{items: items, from: pick(g, g.meters, g.meters, g.child()), by: "PARTITION"}
-	for range g.IntN(3) {
-		q.where = append(q.where, g.condition(2))
+	if q.from.sql == g.meters.sql {
+		q.tagRows = each(g.tables, func(t table) row { return t.tags })
+	}
+	for range g.IntN(4) { // the evaluator needs the operands of the top-level AND one by one
+		a, b := g.condition(1), g.condition(1)
+		q.where = append(q.where, pick(g, g.condition(0), g.condition(0), apply("(%s OR %s)", a, b), apply("(NOT (%s))", a)))
 	}
 	return q
 }

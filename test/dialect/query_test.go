@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -32,7 +33,8 @@ type query struct {
 	slimit     int // 0: none
 	limit      int // 0: none
 	offset     int
-	timeSorted bool // the result is in time order even without ORDER BY
+	tagRows    []row // the tags of each table, if from is the super table
+	timeSorted bool  // the result is in time order even without ORDER BY
 }
 
 type sortKey struct {
@@ -117,13 +119,15 @@ func (q *query) partitions() (parts [][]row) {
 		rows = filter(rows, condition)
 	}
 	index := map[[2]any]int{} // no query has more than two keys
-	for _, r := range rows {
+	for i, r := range slices.Concat(rows, q.tablesWithGroups()) {
 		var key [2]any
 		copy(key[:], evalAll(q.keys, r, nil))
 		if _, ok := index[key]; !ok {
 			index[key], parts = len(parts), append(parts, nil)
 		}
-		parts[index[key]] = append(parts[index[key]], r)
+		if i < len(rows) || parts[index[key]] == nil {
+			parts[index[key]] = append(parts[index[key]], r)
+		}
 	}
 	if len(rows) == 0 && len(q.keys) == 0 && q.window.sql == "" && strings.Contains(commaList(q.items), "COUNT(") {
 		return [][]row{nil} // only COUNT returns a row for empty input
@@ -131,11 +135,39 @@ func (q *query) partitions() (parts [][]row) {
 	return parts[:min(len(parts), cmp.Or(q.slimit, len(parts)))]
 }
 
+var (
+	usesRows      = regexp.MustCompile(`(^|[^'^%\w])(ts|[niufdbsw])\b`)
+	usesAggregate = regexp.MustCompile(`(SUM|AVG|MIN|MAX|SPREAD|STDDEV|FIRST|LAST|LAST_ROW)\(`)
+)
+
+// tablesWithGroups returns the tags of the tables that form a group even without rows. In TDengine,
+// these are the tables that the conditions on tags select, if a query that counts groups by tags.
+func (q *query) tablesWithGroups() []row {
+	results := commaList(slices.Concat(q.items, q.having))
+	counts := strings.Contains(results, "COUNT(") || q.by == "GROUP" && !usesAggregate.MatchString(results)
+	if !counts || q.window.sql != "" || len(q.keys) == 0 || usesRows.MatchString(commaList(q.keys)) {
+		return nil
+	}
+	tables := q.tagRows
+	for _, condition := range q.where {
+		if !usesRows.MatchString(condition.sql) {
+			tables = filter(tables, condition)
+		}
+	}
+	return each(tables, func(tags row) row { return tags.with(row{noRows: true}) })
+}
+
+// noRows marks a row that only holds the keys of an empty group.
+const noRows = "no rows"
+
 func (q *query) project(partition []row) (out [][]any) {
 	if q.window.split == nil {
 		return each(partition, func(r row) []any { return evalAll(q.items, r, nil) })
 	}
 	for _, g := range q.window.split(partition) {
+		if len(partition) == 1 && partition[0][noRows] == true {
+			g.row, g.rows = partition[0], nil
+		}
 		if len(q.having) == 0 || q.having[0].eval(g.row, g.rows) == true {
 			out = append(out, evalAll(q.items, g.row, g.rows))
 		}

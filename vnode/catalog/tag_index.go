@@ -14,7 +14,9 @@ import (
 // sorted array of hashes for each tag, at four bytes per table. The first query that needs an array
 // builds it, and Apply then keeps it up to date. A lookup is one binary search in each segment.
 //
-// The index is by slot, so ADD, DROP and RENAME TAG do not affect it. It is not persisted. Hashes
+// The index is by slot, so ADD, DROP and RENAME TAG do not affect it. It is not persisted. Catalog.mu
+// guards it. A segment is up to 4,096 tables that are adjacent by name, and a slot is the permanent
+// number of a tag. Hashes
 // collide, so a lookup also returns about one in a million of the other tables.
 
 // A term is the hash of something that a query can look up: the value of a tag, the key of a JSON
@@ -101,7 +103,8 @@ func appendEntries(dst []uint32, at uint32, v sql.Value) []uint32 {
 	return dst
 }
 
-// insert updates p for a table with the value v that was inserted at a position.
+// insert updates p for a table with the value v that was inserted at a position. The later tables move
+// up by one. The position is in the low bits of an entry and cannot overflow, so p stays sorted.
 func (p postings) insert(at int, v sql.Value) postings {
 	for i, entry := range p {
 		if int(entry&positionMask) >= at {

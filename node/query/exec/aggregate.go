@@ -21,10 +21,10 @@ import (
 // Aggregation describes an aggregate query in terms of the columns of its input.
 type Aggregation struct {
 	Keys  []int
-	Time  int // the timestamp, or for partial states the start of their pane
+	Time  int // the timestamp, or for partial states the start of their pane (see Grid)
 	Calls []AggregateCall
 
-	// At most one of these is set.
+	// The windows: those of INTERVAL, those that depend on the rows, or neither.
 	Grid     *Grid
 	Sequence *Sequence
 
@@ -104,11 +104,11 @@ type groupTable struct {
 	encoded    []string // the same keys, encoded
 	partitions map[string]int64
 	keyBytes   int64
-	// windowKeyBytes is the size of the keys when each window has a copy, as in a page of states.
+	// windowKeyBytes is the size of the keys in a page, which repeats the key for each window.
 	windowKeyBytes int64
 
 	groups       []group           // without windows, indexed by partition
-	byID         map[groupID]int32 // the first len(byID) groups; findGroup adds the others when it must
+	byID         map[groupID]int32 // indexes groups; findGroup brings it up to date before using it
 	maxWindow    []int64           // the highest window number of each partition
 	lastGroup    int32             // the last result of groupOf
 	pane         pane              // the last pane used
@@ -261,6 +261,10 @@ func (t *groupTable) addRun(group int32, from, to int) {
 	t.runs = append(t.runs, expr.Run{Group: group, From: int32(from), To: int32(to)})
 }
 
+// uncheckedGrowthBytes is how much one accumulator may grow without a check of the memory. Checking
+// after each would slow down queries with many aggregates of few rows.
+const uncheckedGrowthBytes = 1 << 10
+
 // flush adds the pending runs, which refer to b, to the accumulators.
 func (t *groupTable) flush(ctx context.Context, b *Batch) error {
 	held := t.bytes()
@@ -278,7 +282,7 @@ func (t *groupTable) flush(ctx context.Context, b *Batch) error {
 		}
 		// Functions such as PERCENTILE keep their rows, so each call can take as much as the batch.
 		grown := acc.Bytes() - before
-		if held += grown; grown > batchBytes/MaxOverlap {
+		if held += grown; grown > uncheckedGrowthBytes {
 			if err := cmp.Or(cancelled(ctx), t.meter.GrowTo(ctx, held)); err != nil {
 				return err
 			}
@@ -286,6 +290,13 @@ func (t *groupTable) flush(ctx context.Context, b *Batch) error {
 	}
 	t.runs = t.runs[:0]
 	return cmp.Or(cancelled(ctx), ReserveBuffer(ctx, t.meter, t.keys, held+held/2)) // slices are copied when they grow
+}
+
+// growAccumulators gives each group an empty state, if it has none yet.
+func (t *groupTable) growAccumulators() {
+	for _, acc := range t.accumulators {
+		acc.Grow(len(t.groups))
+	}
 }
 
 // bytes returns the memory of the groups and their aggregates.
@@ -333,8 +344,8 @@ func (t *groupTable) sortedGroups() []int32 {
 // emitResults emits the output of Aggregate.
 func (t *groupTable) emitResults(out *builder) error {
 	order, keys := t.sortedGroups(), len(t.keys.Columns)
+	t.growAccumulators()
 	for _, acc := range t.accumulators {
-		acc.Grow(len(t.groups))
 		if e, ok := acc.(expr.Extender); ok && t.Grid != nil {
 			t.extend(e, order)
 		}

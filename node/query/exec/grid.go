@@ -31,8 +31,15 @@ type Grid struct {
 // MaxOverlap bounds the number of windows that contain one row.
 const MaxOverlap = 1000
 
-func outOfRange(format string, args ...any) error {
-	return &sql.Error{Code: sql.CodeOutOfRange, Text: "Value out of range: " + fmt.Sprintf(format, args...)}
+// TDengine's codes for invalid arguments of INTERVAL and SLIDING.
+const (
+	codeWidth  sql.Code = 0x2615
+	codeOffset sql.Code = 0x262F
+	codeStep   sql.Code = 0x2632
+)
+
+func outOfRange(code sql.Code, format string, args ...any) error {
+	return &sql.Error{Code: code, Text: "Value out of range: " + fmt.Sprintf(format, args...)}
 }
 
 // NewGrid returns the windows of w. from is the start of the query's time range, at which a window
@@ -46,7 +53,7 @@ func NewGrid(w *sql.Window, env *expr.Env, from int64) (*Grid, error) {
 		return monthGrid(months, w.Offset, env), nil
 	}
 	if _, ok := w.Offset.Months(); ok {
-		return nil, outOfRange("an offset of %s needs an INTERVAL of months or years", w.Offset)
+		return nil, outOfRange(codeOffset, "an offset of %s needs an INTERVAL of months or years", w.Offset)
 	}
 	g, p, zone := &Grid{}, env.Precision, env.Time.Zone
 	g.width, _ = w.Width.Ticks(p)
@@ -56,9 +63,11 @@ func NewGrid(w *sql.Window, env *expr.Env, from int64) (*Grid, error) {
 	}
 	switch {
 	case g.width <= 0:
-		return nil, outOfRange("INTERVAL of %s is finer than the database's precision", w.Width)
+		return nil, outOfRange(codeWidth, "INTERVAL of %s is finer than the database's precision", w.Width)
+	case g.offset >= g.width:
+		return nil, outOfRange(codeOffset, "the offset %s must be shorter than INTERVAL(%s)", w.Offset, w.Width)
 	case g.step <= 0 || g.step > g.width || g.width/g.step > MaxOverlap:
-		return nil, outOfRange("SLIDING(%s) must be between 1/%d of INTERVAL(%s) and all of it", w.Sliding, MaxOverlap, w.Width)
+		return nil, outOfRange(codeStep, "SLIDING(%s) must be between 1/%d of INTERVAL(%s) and all of it", w.Sliding, MaxOverlap, w.Width)
 	}
 	if w.Width.Unit == 'd' || w.Width.Unit == 'w' {
 		// A position is a wall-clock time, in which all days are equally long.
@@ -119,7 +128,7 @@ func (g *Grid) paneOf(ts int64) (pane, error) {
 		p.start, p.end = max(p.start, g.end(p.first-1)), min(p.end, g.end(p.first))
 	}
 	if !p.contains(ts) {
-		return pane{}, outOfRange("the window around timestamp %d exceeds the range of TIMESTAMP", ts)
+		return pane{}, outOfRange(sql.CodeOutOfRange, "the window around timestamp %d exceeds the range of TIMESTAMP", ts)
 	}
 	return p, nil
 }

@@ -74,6 +74,8 @@ type Leaf struct {
 	Aggregation *Aggregation
 	// OutputFields has, for each output, its index in Fields, or -1 if it is computed.
 	OutputFields []int
+	// EmptyGroups gives every selected table a group, even if it has no matching rows.
+	EmptyGroups bool
 	// FirstValues means that a table is needed only up to its first row in scan order, and until
 	// each output in NotNull has had a value.
 	FirstValues bool
@@ -132,7 +134,7 @@ func (l *Leaf) Page(ctx context.Context, m *memory.Meter, src Source, r *route.P
 	defer s.scratch.Release()
 	var err error
 	switch {
-	case l.Range.From >= l.Range.To:
+	case l.Range.From >= l.Range.To && !l.EmptyGroups:
 	case l.Aggregation != nil:
 		err = s.aggregate(ctx)
 	case l.MergesTables:
@@ -164,7 +166,7 @@ func (l *Leaf) scanTime(ts int64) int64 {
 
 // between returns the timestamps of l.Range whose scan times are in [from, to).
 func (l *Leaf) between(from, to int64) block.Range {
-	if from >= to {
+	if from >= to || l.Range.From >= l.Range.To {
 		return block.Range{}
 	}
 	first, last := from, to-1

@@ -86,6 +86,10 @@ func (a *pageAggregation) beginTable(i int) block.Range {
 	if len(a.TableKeys) > 0 { // otherwise the windows of earlier tables count towards the limit
 		a.end = math.MaxInt64
 	}
+	if a.EmptyGroups {
+		a.partitionOf(i)
+		a.groups.growAccumulators()
+	}
 	return a.between(a.startOf(a.tables[i]), a.end)
 }
 
@@ -172,8 +176,8 @@ func (a *pageAggregation) addSummary(i int, b *scan.Summary) bool {
 	if t.Grid != nil {
 		group = t.groupOf(groupID{a.partition, t.pane.start})
 	}
+	t.growAccumulators()
 	for call, acc := range t.accumulators {
-		acc.Grow(len(t.groups))
 		acc.(expr.Summarizer).AddSummary(group, b, a.argumentSummaries(call, b))
 	}
 	return true

@@ -70,7 +70,8 @@ func (s *pageScan) listPartitions(ctx context.Context, m *memory.Meter) (map[str
 	return partitions, err
 }
 
-// timeMerge collects the first rows of one partition. All times are scan times.
+// timeMerge collects the first rows of one partition. Its times are scan times, which increase even in
+// a descending scan (see pageScan).
 type timeMerge struct {
 	*pageScan
 	meter memory.Meter
@@ -93,7 +94,7 @@ func (s *pageScan) mergeTables(ctx context.Context, tables []*catalog.Table, sta
 	m := &timeMerge{pageScan: s, meter: memory.Meter{Pool: s.pool}, rows: NewBatch(s.Columns), shrinkAt: time.Now().Add(s.request.Duration),
 		start: start, end: route.Position{Key: start.Key, Time: math.MaxInt64}, earliest: math.MaxInt64}
 	defer m.meter.Release()
-	if end := start.Time + start.Span; end > start.Time {
+	if end := start.Time + start.Span; start.Span > 0 && end > start.Time { // unless it overflows
 		m.end.Time = end
 	}
 	for chunk := range slices.Chunk(tables, maxChunkTables) {
@@ -141,10 +142,12 @@ func (m *timeMerge) readChunk(ctx context.Context, tables []*catalog.Table) erro
 	})
 }
 
-// add collects the rows of b that are before the end, and shrinks the range if necessary.
+// add collects the rows of b that are before the end, and shrinks the range if necessary. last is the
+// time up to which t has been read, including rows that the filter has rejected.
 func (m *timeMerge) add(t *catalog.Table, b *Batch, last int64) {
 	m.earliest = min(m.earliest, last)
-	for _, ts := range b.Columns[m.Order[len(m.Order)-1].Column].Ints {
+	timeColumn := m.Order[len(m.Order)-1].Column // it follows the partition keys
+	for _, ts := range b.Columns[timeColumn].Ints {
 		if ts = m.scanTime(ts); ts >= m.end.Time {
 			break
 		}
@@ -158,7 +161,8 @@ func (m *timeMerge) add(t *catalog.Table, b *Batch, last int64) {
 	for m.rows.Rows > 1 && Bytes(m.rows) > int64(m.request.Bytes) {
 		m.keepFirst(m.rows.Rows / 2)
 	}
-	if time.Until(m.shrinkAt) < 0 { // a filter that rejects most rows must not delay the page
+	// With a filter that rejects most rows, the page may never fill. Halve the range when time is up.
+	if time.Until(m.shrinkAt) < 0 {
 		if end := m.earliest + (min(last, m.end.Time)-m.earliest)/2 + 1; end < m.end.Time {
 			m.end.Time, m.end.Table, m.shrunk = end, "", true
 		}

@@ -86,6 +86,9 @@ func (s *pageScan) listTables(ctx context.Context, from string, full func() bool
 	columns, m := columnsOfFields(s.TableFields), memory.Meter{Pool: s.pool}
 	defer m.Release()
 	width := 2*RowWidth(columns) + evalWidth(s.TableFilter) + evalWidth(s.TableKeys...)
+	if s.EmptyGroups { // a page cannot end within the tables that have no rows
+		width += RowWidth(s.Columns)
+	}
 	size := min(batchRows(width), maxChunkTables)
 	fields, selected, keys := NewBatch(columns), selection{out: NewBatch(columns)}, &Batch{}
 	flush := func(tables []*catalog.Table) error {

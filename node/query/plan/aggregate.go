@@ -2,6 +2,7 @@ package plan
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -21,16 +22,15 @@ func (p *planner) aggregate(q *query) (stage, error) {
 		known = listOf(keys.exprs, q.windowInputs)
 	}
 	values, names := dissect(q.results(), expr.KindAggregate, known)
-	counts := slices.ContainsFunc(values.exprs, func(e sql.Expr) bool {
-		name := e.(*sql.Call).Name
-		return name == "count" || name == "hyperloglog"
-	})
-	keepEmpty := counts && len(keys.exprs) == 0 && q.Window == nil // COUNT of no rows is 0
+	keepEmpty := slices.ContainsFunc(values.exprs, isCount) && len(keys.exprs) == 0 && q.Window == nil
 	if len(values.exprs) == 0 {
 		values.add(&sql.Call{Name: "count", Args: []sql.Expr{&sql.Star{}}})
 	}
 	values.addAll(q.addImpliedKeys(keys, names.exprs))
 	bound, err := bindAggregates(p.env, q.src, values.exprs)
+	if e, ok := errors.AsType[*sql.Error](err); ok && e.Code == sql.CodeNotGrouped && len(q.groupBy) > 0 {
+		e.Code = codeNotInGroupBy
+	}
 	if err == nil && state != nil {
 		values.add(state)
 		bound, err = p.bindState(q, bound, state)
@@ -48,9 +48,16 @@ func (p *planner) aggregate(q *query) (stage, error) {
 		return out, err
 	}
 	if bound[0].Function.MultiRow {
-		return stage{}, invalid("FILL cannot be used with %s, which returns several rows", sql.Brief(values.exprs[0]))
+		return stage{}, errorf(codeFillFunction, "FILL cannot be used with %s, which returns several rows", sql.Brief(values.exprs[0]))
 	}
 	return p.fill(q, out, keys.exprs, a.Grid)
+}
+
+// isCount reports whether e is an aggregate whose result for no rows is 0. As in TDengine, it makes a
+// query return groups without rows.
+func isCount(e sql.Expr) bool {
+	c, ok := e.(*sql.Call)
+	return ok && (c.Name == "count" || c.Name == "hyperloglog")
 }
 
 // addImpliedKeys adds the tags among names to keys if each partition lies within one table. It
@@ -76,11 +83,14 @@ func bindAggregates(env *expr.Env, src *source, values []sql.Expr) (bound []*exp
 		c, isCall := e.(*sql.Call)
 		switch f := src.fieldOf(e); {
 		case isCall && kindOf(c) == expr.KindAggregate:
+			if calls(expr.KindAggregate, c.Args...) {
+				return nil, errorAt(c.Pos, codeNestedAggregate, "Aggregate functions do not support nesting: %s: use a subquery", sql.Brief(c))
+			}
 			if a, err = env.BindAggregate(c, src.scope); err != nil {
 				return nil, err
 			}
 			if len(bound) > 0 && (a.Function.MultiRow || bound[0].Function.MultiRow) {
-				return nil, errorAt(c.Pos, sql.CodeAggregateHere, "Illegal use of an aggregate: %s and %s cannot be combined, because one returns several rows", sql.Brief(values[0]), sql.Brief(c))
+				return nil, errorAt(c.Pos, codeMixedFunctions, "Illegal use of an aggregate: %s and %s cannot be combined, because one returns several rows", sql.Brief(values[0]), sql.Brief(c))
 			}
 			if (a.NeedsTime || a.NeedsOrder) && src.time == nil {
 				return nil, src.requireTime(sql.Brief(c))
@@ -217,10 +227,16 @@ func (p *planner) sequence(q *query, inputs *exprList) (*exec.Sequence, error) {
 	}
 	switch w.Kind {
 	case sql.WindowSession:
-		if s.Gap, fixed = w.Gap.Ticks(p.env.Precision); !fixed || !q.src.isTime(q.windowInputs[0]) {
-			return nil, invalid("SESSION takes the timestamp column, and a gap that is not in months or years")
+		if s.Gap, fixed = w.Gap.Ticks(p.env.Precision); !fixed {
+			return nil, errorf(codeSessionGap, "The gap of SESSION cannot be in months or years")
+		}
+		if !q.src.isTime(q.windowInputs[0]) {
+			return nil, errorf(codeSessionColumn, "SESSION takes the timestamp column, not %s", sql.Brief(w.Column))
 		}
 	case sql.WindowState:
+		if f := q.src.fieldOf(q.windowInputs[0]); f != nil && f.Type.Storage() == sql.StoreFloats {
+			return nil, errorf(codeStateType, "STATE_WINDOW takes no %s column: use CAST or CASE", f.Type)
+		}
 		s.Inputs = inputs.addAll(q.windowInputs)
 	case sql.WindowEvent:
 		for _, e := range q.windowInputs { // AND TRUE makes a BOOL of any condition
@@ -258,21 +274,18 @@ func (p *planner) fill(q *query, in stage, keys []sql.Expr, grid *exec.Grid) (st
 	return in, err
 }
 
-// filling converts the values of FILL(VALUE, ...), one for each element of targets or one for all.
+// filling converts the values of FILL(VALUE, ...), one for each element of targets.
 // targets are indexes in columns. Other columns are filled with NULL.
 func (p *planner) filling(mode sql.Fill, values []sql.Expr, columns []sql.Column, targets []int) (exec.Filling, error) {
 	f := exec.Filling{Mode: mode, Values: make([]sql.Value, len(columns))}
-	if len(values) > 1 && len(values) != len(targets) {
+	if len(values) > 0 && len(values) != len(targets) {
 		return f, errorf(sql.CodeValueType, "Filled values number mismatch: FILL has %d values for %d columns", len(values), len(targets))
 	}
 	assigned := map[int]bool{}
-	var v sql.Value
-	for i, target := range targets {
-		if i < len(values) {
-			var ok bool
-			if v, ok = constant(p.env, values[i]); !ok {
-				return f, errorf(sql.CodeValueType, "Invalid value type: FILL takes constants, and %s is none", sql.Brief(values[i]))
-			}
+	for i, target := range targets[:len(values)] {
+		v, ok := constant(p.env, values[i])
+		if !ok {
+			return f, errorf(sql.CodeValueType, "Invalid value type: FILL takes constants, not %s", sql.Brief(values[i]))
 		}
 		converted := expr.Convert(p.env, v, columns[target])
 		if assigned[target] && f.Values[target] != converted {

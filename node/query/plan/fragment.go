@@ -98,7 +98,7 @@ func (p *planner) gather(s *source, f *sql.Select) (*exec.Node, error) {
 	}
 	n := exec.Gather(leaf, sources)
 	n.Detail = func() string {
-		text := fmt.Sprintf("[streams=%d tables=%s", len(sources), accessPath(s.table, leaf))
+		text := fmt.Sprintf("[requests=%d tables=%s", len(sources), accessPath(s.table, leaf))
 		if pages.Load() > 0 {
 			text += fmt.Sprintf(" pages=%d rows_read=%d", pages.Load(), rowsRead.Load())
 		}
@@ -265,7 +265,7 @@ func (b *leafBuilder) compileAggregates(f *sql.Select, items []sql.Expr) error {
 		b.Columns = append(b.Columns, c.State...)
 	}
 	if f.Window == nil {
-		b.Limit = 0
+		b.Limit, b.EmptyGroups = 0, b.src.table.Super && len(tableKeys) > 0 && slices.ContainsFunc(items, isCount)
 		b.readFromOneEnd(items)
 		return nil
 	}

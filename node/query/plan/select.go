@@ -27,7 +27,8 @@ type relation struct {
 	ordered    bool // the rows are sorted by it
 }
 
-// output says where the values that the last steps of a query need are among its columns.
+// output lists the columns that a query computes: its items, and the keys for SLIMIT, LIMIT and ORDER BY.
+// The other fields hold indexes in that list.
 type output struct {
 	columns   *exprList // the items come first
 	items     []int
@@ -57,6 +58,7 @@ func (p *planner) selectFrom(s *sql.Select, src *source, nested bool) (*relation
 	if err != nil {
 		return nil, err
 	}
+	// An outer query may need a timestamp for each row, so a subquery carries it even if it is not selected.
 	r, time := &relation{}, q.rowTime(kind)
 	r.time = slices.IndexFunc(q.items, func(e sql.Expr) bool { return time != nil && sql.Equal(e, time) })
 	if r.hiddenTime = nested && r.time < 0 && time != nil && !q.Distinct && !q.Tags; r.hiddenTime {
@@ -71,7 +73,8 @@ func (p *planner) selectFrom(s *sql.Select, src *source, nested bool) (*relation
 	for i := range r.columns {
 		r.columns[i].Name = q.names[i]
 	}
-	r.ordered = r.time >= 0 && len(q.partitionBy) == 0 && (kind != expr.KindScalar || src.ordered)
+	// Without ORDER BY, windows, series and the rows of one table are in time order.
+	r.ordered = len(q.partitionBy) == 0 && (kind != expr.KindScalar || src.ordered)
 	if r.time < 0 || r.hiddenTime {
 		r.preferSelectedTime()
 	}
@@ -81,10 +84,11 @@ func (p *planner) selectFrom(s *sql.Select, src *source, nested bool) (*relation
 	return r, checkWidth(r.columns)
 }
 
-// preferSelectedTime makes the first selected TIMESTAMP, if any, the timestamp of the rows.
+// preferSelectedTime makes the first selected TIMESTAMP, such as LAST(ts) or _wend, the timestamp of the
+// rows. It replaces a hidden one.
 func (r *relation) preferSelectedTime() {
 	first := slices.IndexFunc(r.columns, func(c sql.Column) bool { return c.Type == sql.TypeTimestamp })
-	if first == r.time {
+	if first == r.time { // none is selected
 		return
 	}
 	if r.hiddenTime {
@@ -107,9 +111,12 @@ func (q *query) kind() (expr.Kind, error) {
 			continue
 		}
 		if kind != expr.KindScalar {
-			return 0, errorf(sql.CodeAggregateHere, "Illegal use of a function: a SELECT can have only one of aggregation, series functions such as DIFF, and INTERP: move one into a subquery")
+			return 0, errorf(codeMixedFunctions, "Illegal use of a function: a SELECT can have only one of aggregation, series functions such as DIFF, and INTERP: move one into a subquery")
 		}
 		kind = k
+	}
+	if q.SLimit != nil && len(q.partitionBy)+len(q.groupBy) == 0 {
+		return 0, errorf(codeSLimit, "SLIMIT needs PARTITION BY or GROUP BY")
 	}
 	if q.Tags && (kind != expr.KindScalar || q.src.table == nil) {
 		return 0, sql.Unsupported("SELECT TAGS with aggregates, or from anything but one table,")
@@ -139,11 +146,11 @@ func (q *query) output(kind expr.Kind) *output {
 	out.items = out.columns.addAll(q.items)
 	selected := len(out.columns.exprs)
 	// Without limits, plain rows are arranged by partition only if that needs no sort.
-	free := kind == expr.KindScalar && len(q.orderBy) == 0 && !q.Distinct && !q.Tags && q.src.perTable(q.partitionBy...)
+	scanPartitions := kind == expr.KindScalar && len(q.orderBy) == 0 && !q.Distinct && !q.Tags && q.src.perTable(q.partitionBy...)
 	switch {
 	case q.SLimit != nil && len(q.partitionBy) == 0:
 		out.partition = out.columns.addAll(q.groupBy)
-	case q.SLimit != nil, q.limitsEachPartition(), free:
+	case q.SLimit != nil, q.limitsEachPartition(), scanPartitions:
 		out.partition = out.columns.addAll(q.partitionBy)
 	}
 	for i, e := range q.orderBy {
@@ -188,6 +195,7 @@ func (q *query) readRows(out *output) (*exec.Node, error) {
 			r.order = append(r.order, exec.SortKey{Column: r.columns.add(q.src.time)})
 		}
 	}
+	// The source may stop at the limit unless the rows are sorted again, or deduplicated again.
 	if (r.partition == 0 || q.limitsEachPartition()) && (!q.Distinct || !out.hidden) {
 		r.limit = rowsNeeded(q.Limit)
 	}
@@ -214,14 +222,15 @@ func (q *query) finish(n *exec.Node, out *output, sorted bool) *exec.Node {
 	} else {
 		n = limit(n, out.partition, q.SLimit, nil)
 	}
-	needed, repeats := rowsNeeded(overall), q.Distinct && out.hidden // rows may differ only in hidden columns
-	if repeats {
+	// Rows that differ only in hidden columns become duplicates when these are removed.
+	needed, distinctAgain := rowsNeeded(overall), q.Distinct && out.hidden
+	if distinctAgain {
 		needed = 0
 	}
 	if !sorted {
 		n = sortBy(n, out.columns.exprs, out.order, needed)
 	}
-	if n = exec.Pick(n, out.items); repeats {
+	if n = exec.Pick(n, out.items); distinctAgain {
 		n = exec.Distinct(n)
 	}
 	return limit(n, nil, nil, overall)

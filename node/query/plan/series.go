@@ -58,7 +58,7 @@ func (p *planner) interp(q *query) (stage, error) {
 	keys := listOf(q.partitionBy)
 	found, names := dissect(q.results(), expr.KindInterp, keys)
 	if q.Interp == nil || len(found.exprs) == 0 {
-		return stage{}, invalid("INTERP(column) and RANGE(...) EVERY(...) FILL(...) must be used together")
+		return stage{}, errorf(codeInterpClause, "INTERP(column) and RANGE(...) EVERY(...) FILL(...) must be used together")
 	}
 	if rest := q.addImpliedKeys(keys, names.exprs); len(rest) > 0 {
 		return stage{}, notGrouped(rest[0])
