@@ -77,7 +77,9 @@ func New(config Config) (*Client, error) {
 	if err := config.Check(); err != nil {
 		return nil, err
 	}
-	dial := (&net.Dialer{Timeout: config.TryTimeout}).DialContext
+	dial := func(ctx context.Context, network, endPoint string) (net.Conn, error) {
+		return withCloseCheck((&net.Dialer{Timeout: config.TryTimeout}).DialContext(ctx, network, endPoint))
+	}
 	if config.Dial != nil {
 		dial = func(ctx context.Context, _, endPoint string) (net.Conn, error) { return config.Dial(ctx, endPoint) }
 	}
