@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"time"
@@ -62,6 +63,7 @@ func (c Config) Check() error {
 // that posts to a path with a trailing slash would lose its body in the redirect.
 type Server struct {
 	config Config
+	log    *slog.Logger
 	http   *http.Server
 
 	ready  func(context.Context) error // fixed before Run
@@ -93,7 +95,7 @@ func New(config Config, log *slog.Logger) (*Server, error) {
 	if err := config.Check(); err != nil {
 		return nil, err
 	}
-	s := &Server{config: config, limiter: connlimit.New(config.MaxConnections)}
+	s := &Server{config: config, log: log, limiter: connlimit.New(config.MaxConnections)}
 	s.portBodies, s.socketBodies = newBudget(config.MaxQueuedBytes, bodyRatio), newBudget(socketBodyBytes, bodyRatio)
 	s.requests = newBudget(int64(config.MaxConnections), requestRatio)
 	s.http = &http.Server{
@@ -178,6 +180,7 @@ func (s *Server) Connections() int { return s.limiter.Len() }
 
 // ServeHTTP waits until the host is ready and dispatches r to the handler for its path.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	defer s.logPanic(r)
 	if conn, _ := r.Context().Value(connKey{}).(*clientConn); conn != nil {
 		conn.MarkBusy()
 		defer conn.endRequest()
@@ -199,6 +202,17 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	http.Error(w, "no such path: "+r.URL.Path+"\navailable paths: "+strings.Join(s.paths(), " "), http.StatusNotFound)
+}
+
+// logPanic, when deferred, logs a handler's panic as an error and closes the connection. The messages
+// of net/http itself appear only in the debug log, because any client can cause them.
+func (s *Server) logPanic(r *http.Request) {
+	if p := recover(); p != nil {
+		if err, _ := p.(error); !errors.Is(err, http.ErrAbortHandler) {
+			s.log.Error("HTTP handler panicked", "method", r.Method, "panic", p, "stack", string(debug.Stack()))
+		}
+		panic(http.ErrAbortHandler)
+	}
 }
 
 // paths returns the registered paths in lexical order.

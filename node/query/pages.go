@@ -74,7 +74,8 @@ func (s *selection) pageRequest(fragment *sql.Select) route.PageRequest {
 
 // fetcher returns the function that fetches the pages of a request from the leader of g.
 func (s *selection) fetcher(g id.Group, first route.PageRequest) exec.Fetch {
-	return func(ctx context.Context, m *memory.Meter, after *route.Position, bytes int) (*route.Page, error) {
+	return func(ctx context.Context, m *memory.Meter, after *route.Position, bytes int) (_ *route.Page, err error) {
+		defer recoverQuery(s.log, &err)
 		r := first
 		if r.After, r.Bytes = after, min(bytes, s.config.PageBytes); after != nil {
 			r.Schema = 0 // a later ALTER matters only if it changes the columns of the pages
@@ -107,7 +108,8 @@ func (s *selection) fetchPage(ctx context.Context, m *memory.Meter, g id.Group, 
 
 // handlePage serves route.MethodPage.
 func (e *Engine) handlePage(ctx context.Context, g id.Group, body []byte) (*route.Page, error) {
-	return withForwardedShare(ctx, e, len(body), func(ctx context.Context, share *memory.Share) (*route.Page, error) {
+	return withForwardedShare(ctx, e, len(body), func(ctx context.Context, share *memory.Share) (_ *route.Page, err error) {
+		defer recoverQuery(e.log, &err)
 		r, err := route.DecodePageRequest(body)
 		if err != nil {
 			return nil, err
@@ -139,7 +141,8 @@ func (e *Engine) localPage(ctx context.Context, m *memory.Meter, g id.Group, r *
 	}
 	env := &expr.Env{Time: r.Time, User: r.User, Database: r.Database, Cancelled: cancelCheck(ctx)}
 	if r.Fragment.From.Table.Database == sql.InformationSchema {
-		return catalogPage(ctx, m, v, env, r)
+		p, err := catalogPage(ctx, m, v, env, r)
+		return p, causeOr(ctx, err)
 	}
 	env.Precision = v.Precision()
 	return retryOnSchemaChange(func() (*route.Page, error) { return tablePage(ctx, m, v, env, r) })

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -27,12 +28,24 @@ import (
 
 // The error codes of TDengine for these conditions.
 const (
+	codeInternal    = 0x0110
 	codeKilled      = 0x022D
 	codeTimeout     = 0x022C
 	codeNoSuchQuery = 0x030C
 )
 
 var errKilled = &sql.Error{Code: codeKilled, Text: "Query killed: it was stopped by KILL QUERY"}
+
+var errInternal = &sql.Error{Code: codeInternal, Text: "Internal error: the query failed because of a bug; please report it with the log of tnode"}
+
+// recoverQuery, when deferred, turns a panic into errInternal. A query only reads, so a bug in it
+// need not stop the host.
+func recoverQuery(log *slog.Logger, err *error) {
+	if p := recover(); p != nil {
+		log.Error("query panicked", "panic", p, "stack", string(debug.Stack()))
+		*err = errInternal
+	}
+}
 
 // maxShownSQLBytes bounds the text of a statement in SHOW QUERIES and in the log.
 const maxShownSQLBytes = 1024
@@ -92,7 +105,10 @@ func (q *runningQuery) compute(ctx context.Context, step func(context.Context) e
 		}).Stop()
 	}
 	began := time.Now()
-	q.err = step(q.ctx)
+	func() {
+		defer recoverQuery(q.registry.log, &q.err)
+		q.err = step(q.ctx)
+	}()
 	q.busy += time.Since(began)
 	return q.err
 }

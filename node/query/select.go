@@ -108,6 +108,7 @@ func (s *selection) startWithRetries(ctx context.Context, tables []sql.TableName
 	for try := 0; ; {
 		view := s.cluster.View()
 		root, err := s.plan(ctx, tables)
+		err = causeOr(ctx, err)
 		_, invalid := errors.AsType[*sql.Error](err)
 		if err == nil {
 			result.Precision = s.env.Precision
@@ -160,6 +161,13 @@ func (s *selection) plan(ctx context.Context, names []sql.TableName) (root *exec
 		if err := planMemory.GrowTo(ctx, int64(min(columns, plan.MaxColumns))*planColumnBytes); err != nil {
 			return nil, err
 		}
+	}
+	if q, ok := s.parsed.(*sql.InsertSelect); ok && len(names) == 0 { // NOW has the precision of the target
+		db, err := s.router.Database(ctx, s.session.DatabaseOf(q.Table))
+		if err != nil {
+			return nil, err
+		}
+		s.env.Precision = db.Options.TimeUnit()
 	}
 	build := func() (err error) {
 		root, err = plan.Build(selectOf(s.parsed), &s.env, tables)

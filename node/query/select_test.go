@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"regexp"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -133,6 +134,9 @@ func TestQueryErrorsAndEdges(t *testing.T) {
 		SELECT COUNT(*) FROM t INTERVAL(1h) SLIDING(1s) => 0x2632
 		SELECT COUNT(*) FROM t INTERVAL(1h, 1h) => 0x262F
 		SELECT SUM(SUM(v)) FROM t => 0x2627
+		SELECT v FROM t WHERE _qstart IS NULL => 0x2658
+		DELETE FROM t WHERE ts > 0 AND _qstart IS NULL => 0x2658
+		SELECT a = b FROM (SELECT RAND() a, RAND() b) => 0
 		SELECT v FROM st SLIMIT 1 => 0x2638
 		SELECT tbname, COUNT(*) FROM st WHERE v > 4 GROUP BY tbname => t 0, w 2
 		SELECT tbname, COUNT(*) FROM st WHERE ts > 1 AND ts < 0 AND line = 1 GROUP BY tbname => t 0
@@ -174,6 +178,71 @@ func TestPlanSizeIsLimited(t *testing.T) {
 		if _, err := l.run(statement); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.40s: got %.200v, want %q", statement, err, want)
 		}
+	}
+}
+
+func TestCountWithTagsOfOneTable(t *testing.T) {
+	newSampleLeader(t).script(t, `
+		SELECT COUNT(*), tbname, site FROM t => 2 t quay
+		SELECT COUNT(*), tbname FROM t WHERE v < 0 => 0 t`)
+}
+
+// A short query must not do much work between two checks of its memory and its cancellation.
+func TestWorkBetweenChecksIsBounded(t *testing.T) {
+	const rows = "(SELECT _irowts ts, INTERP(v) v FROM (SELECT CAST(0 AS TIMESTAMP) ts, 1 v) RANGE(0, 4000) EVERY(1a) FILL(PREV))"
+	s, _ := newHostPair(t, 0, 0)
+	e := New(Config{MaxWait: time.Minute, Memory: 64 << 20}, s, slog.New(slog.DiscardHandler))
+	for _, statement := range []string{
+		`SELECT HISTOGRAM(1, 'linear_bin', '{"start":0,"width":1,"count":1000}', 0) FROM (SELECT 1) PARTITION BY REPEAT('a', 65000), REPEAT('b', 65000)`,
+		"SELECT MODE(ts) FROM " + rows + " INTERVAL(1000d) SLIDING(1d)",
+	} {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		_, _, err := queryAll(t, e, statement)
+		runtime.ReadMemStats(&after)
+		if allocated := (after.TotalAlloc - before.TotalAlloc) >> 20; allocated > 256 || err != nil && !strings.Contains(err.Error(), "statementMemory") {
+			t.Errorf("%.30s: allocated %d MiB, and returned %v", statement, allocated, err)
+		}
+	}
+}
+
+// spyCluster shows each request for the other host to a function.
+type spyCluster struct {
+	*pairHost
+	see func(body []byte)
+}
+
+func (c spyCluster) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
+	c.see(body)
+	return c.pairHost.Forward(ctx, g, method, body)
+}
+
+// The time that a condition takes would reveal the rows that it is evaluated on.
+func TestConditionsSeeOnlyPermittedRows(t *testing.T) {
+	s, _ := newHostPair(t, 0, 1)
+	s.view.Users = append(s.view.Users, meta.User{Name: "user", Grants: []meta.Grant{{Database: "d", Table: "cc", Read: true}}})
+	for user, want := range map[string]bool{"root": true, "user": false} {
+		sent := false
+		e := New(Config{MaxWait: time.Minute}, spyCluster{s, func(body []byte) { sent = sent || strings.Contains(string(body), "guess") }}, slog.New(slog.DiscardHandler))
+		r, err := e.Run(t.Context(), access.Session{User: user}, []byte("SELECT * FROM information_schema.ins_tags WHERE tag_value LIKE 'guess%'"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if r.Close(); sent != want || r.Rows != 0 {
+			t.Errorf("%s: got %d rows; condition sent to the leader: %t, want %t", user, r.Rows, sent, want)
+		}
+	}
+}
+
+func TestPanicEndsOnlyItsQuery(t *testing.T) {
+	s, _ := newHostPair(t, 0, 1)
+	var log strings.Builder
+	e := New(Config{MaxWait: time.Minute}, spyCluster{s, func([]byte) { panic("planted") }}, slog.New(slog.NewTextHandler(&log, nil)))
+	if _, _, err := queryAll(t, e, "SELECT * FROM st"); !errors.Is(err, errInternal) || !strings.Contains(log.String(), "planted") {
+		t.Errorf("got %v, and the log %q", err, &log)
+	}
+	if left := e.queries.serve(queriesRequest{}); left.Rows > 0 {
+		t.Error("the query is still running")
 	}
 }
 
@@ -279,6 +348,9 @@ func FuzzQuery(f *testing.F) {
 	f.Add("SELECT _wstart, MAX(v) + 1, s FROM st WHERE ts BETWEEN NOW - 2h AND NOW INTERVAL(1h, AUTO) FILL(VALUE, 0) HAVING MAX(v) > 0")
 	f.Add("SELECT TOP(v, 2), s FROM (SELECT * FROM r0 UNION ALL SELECT * FROM r1) STATE_WINDOW(CASE WHEN v > 3 THEN 1 END)")
 	f.Add("SELECT TWA(v), MODE(s) FROM r0 EVENT_WINDOW START WITH v END WITH s MATCH '1$'")
+	for _, function := range []string{"APERCENTILE(v, 50)", "HYPERLOGLOG(s)", "HISTOGRAM(v, 'user_input', '[1,3]', 0)"} {
+		f.Add("SELECT " + function + " FROM st WHERE site = '1'")
+	}
 	f.Add("EXPLAIN ANALYZE SELECT STDDEV(ABS(v)), CONCAT(LAST(s), 'x') FROM r1 COUNT_WINDOW(3, 2)")
 	_, e := newHostPair(f, 0, 0)
 	fillRandomly(f, e, rand.New(rand.NewPCG(1, 2)), 4, 20)
@@ -293,6 +365,9 @@ func FuzzQuery(f *testing.F) {
 		}
 		r, err := e.Run(t.Context(), access.Session{User: "root", Database: "d"}, []byte(statement))
 		if err != nil {
+			if errors.Is(err, errInternal) {
+				t.Fatal("the query panicked")
+			}
 			if outcome.Coded(err).Code == uint16(sql.CodeSyntax) || errors.Is(err, exec.ErrAltered) {
 				t.Fatalf("the hosts disagree about a fragment: %v", err)
 			}

@@ -197,7 +197,7 @@ func (s *selection) systemTable(ctx context.Context, name sql.TableName) (*plan.
 			}
 			found, err := filterPart(ctx, m.Pool, &s.env, names, conditions...)
 			for row := 0; err == nil && row < found.Rows; row++ {
-				err = s.readCatalog(ctx, system, byName[found.Columns[0].Value(row).Text], plan.SystemFragment(name, conditions), emit)
+				err = s.readCatalog(ctx, name, byName[found.Columns[0].Value(row).Text], conditions, emit)
 			}
 			return err
 		})
@@ -205,9 +205,14 @@ func (s *selection) systemTable(ctx context.Context, name sql.TableName) (*plan.
 }
 
 // readCatalog emits the catalog rows of db that the user may see.
-func (s *selection) readCatalog(ctx context.Context, system systemTable, db meta.Database, fragment *sql.Select, emit exec.Emit) error {
+func (s *selection) readCatalog(ctx context.Context, name sql.TableName, db meta.Database, conditions []sql.Expr, emit exec.Emit) error {
+	system, u := systemTables[name.Name], s.access.UserOf(s.session)
+	if !u.MayRead(db.Name, "", "") {
+		// Leaders would evaluate the conditions on hidden rows too, and their duration would reveal the values.
+		conditions = nil
+	}
+	fragment, visible := plan.SystemFragment(name, conditions), exec.NewBatch(system.columns)
 	fragment.From.Alias = db.Name
-	u, visible := s.access.UserOf(s.session), exec.NewBatch(system.columns)
 	for _, g := range db.Groups {
 		pages := exec.Gather(&exec.Leaf{Columns: system.pageColumns()}, []exec.Fetch{s.fetcher(g, s.pageRequest(fragment))})
 		err := pages.Run(ctx, s.pool, func(b *exec.Batch) error {

@@ -27,5 +27,5 @@ func TestGroupByJSONMember(t *testing.T) {
 		SELECT SUM(v) s FROM st GROUP BY info->'bay' ORDER BY s => 3, 4
 		SELECT SUM(v) FROM st GROUP BY info->'home' ORDER BY info->'home' DESC => 4, 3
 		SELECT info->'home', SUM(v) FROM st GROUP BY info->'home' HAVING info->'home' = 'Oslo' => "Oslo" 4
-		SELECT info->'bay', SUM(v) FROM st GROUP BY info->'home' => 0x260C`)
+		SELECT info->'bay', SUM(v) FROM st GROUP BY info->'home' => 0x260A`)
 }

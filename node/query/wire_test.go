@@ -93,3 +93,9 @@ func TestShowCreateKeepsEveryOption(t *testing.T) {
 		}
 	}
 }
+
+// FuzzQueriesRequest checks that no request of another host makes the query registry panic.
+func FuzzQueriesRequest(f *testing.F) {
+	f.Add([]byte(`{"User":"root","Kill":"9:1"}`))
+	f.Fuzz(func(t *testing.T, body []byte) { _, _ = new(queryRegistry).handle(t.Context(), 0, body) })
+}

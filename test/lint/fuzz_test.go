@@ -31,6 +31,11 @@ var notFuzzed = map[string]string{
 	"mnode.Mnode.snapshotIndexes":                  "names of its own files",
 	"vnode/statedir.Dirs.states":                   "names of its own directories",
 	"vnode/catalog.WalkObjects":                    "it needs a store, so the fuzz tests of vnode cover it",
+	"node/query/plan.convertForIndex":              "it needs tables, so FuzzQuery in node/query covers it",
+	"node/query/expr.binBounds":                    "it needs tables, so FuzzQuery in node/query covers it",
+	"node/query/expr.compileFromBase64":            functionTable,
+	"node/query/expr.timePattern.read":             functionTable,
+	"node/query/expr.offsetZone":                   functionTable,
 	"cli/backups.sequence":                         "names of its own directories, matched by a pattern first",
 	"cli/demo.scenario.countMissing":               "rows that the demo wrote itself",
 	"internal/owner.lookupOwner":                   fromSystem,
@@ -59,9 +64,10 @@ var notFuzzed = map[string]string{
 }
 
 const (
-	random     = "random bytes"
-	fromSystem = "numbers from the operating system"
-	plainJSON  = "encoding/json decodes a response to its own request into plain fields"
+	functionTable = "FuzzExpression calls it through the table of functions"
+	random        = "random bytes"
+	fromSystem    = "numbers from the operating system"
+	plainJSON     = "encoding/json decodes a response to its own request into plain fields"
 )
 
 // Every decoder is called, directly or indirectly, by a fuzz test in its own package.

@@ -27,5 +27,6 @@ func FuzzRecords(f *testing.F) {
 		_, _ = parseExecuted(1, value)
 		_ = loadOutcomes(newDedupWindow(), 1, value)
 		_, _ = parsePipeState(value)
+		new(singleRows).decode(value, 2)
 	})
 }

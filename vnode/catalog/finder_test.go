@@ -11,7 +11,7 @@ import (
 func TestFinderMatchesTable(t *testing.T) {
 	const names = 6
 	rng := rand.New(rand.NewPCG(1, 2))
-	c := Editor{newCatalog()}
+	c := Editor{newCatalog(0)}
 	stable := &Stable{Name: "st", ID: 1}
 	stable.SetSchema(&Schema{})
 	c.AddStable(stable)

@@ -267,6 +267,25 @@ const uncheckedGrowthBytes = 1 << 10
 
 // flush adds the pending runs, which refer to b, to the accumulators.
 func (t *groupTable) flush(ctx context.Context, b *Batch) error {
+	runs := t.runs
+	t.runs = t.runs[:0]
+	// Overlapping windows repeat their rows, and a function such as MODE keeps each copy. Add about
+	// one batch of rows between two checks of the memory.
+	first, rows := 0, 0
+	for i, run := range runs {
+		if rows > max(b.Rows, t.maxRuns) {
+			if err := t.accumulate(ctx, b, runs[first:i]); err != nil {
+				return err
+			}
+			first, rows = i, 0
+		}
+		rows += int(run.To - run.From)
+	}
+	return t.accumulate(ctx, b, runs[first:])
+}
+
+// accumulate adds runs to the accumulators, and reserves the memory by which they grow.
+func (t *groupTable) accumulate(ctx context.Context, b *Batch, runs []expr.Run) error {
 	held := t.bytes()
 	for i, acc := range t.accumulators {
 		t.inputs = t.inputs[:0]
@@ -276,8 +295,8 @@ func (t *groupTable) flush(ctx context.Context, b *Batch) error {
 		before := acc.Bytes()
 		acc.Grow(len(t.groups))
 		if t.Partial {
-			acc.(expr.Merger).Merge(t.inputs, t.runs)
-		} else if err := acc.Add(b.Columns[t.Time].Ints, t.inputs, t.runs); err != nil {
+			acc.(expr.Merger).Merge(t.inputs, runs)
+		} else if err := acc.Add(b.Columns[t.Time].Ints, t.inputs, runs); err != nil {
 			return err
 		}
 		// Functions such as PERCENTILE keep their rows, so each call can take as much as the batch.
@@ -288,7 +307,6 @@ func (t *groupTable) flush(ctx context.Context, b *Batch) error {
 			}
 		}
 	}
-	t.runs = t.runs[:0]
 	return cmp.Or(cancelled(ctx), ReserveBuffer(ctx, t.meter, t.keys, held+held/2)) // slices are copied when they grow
 }
 
@@ -350,19 +368,31 @@ func (t *groupTable) emitResults(out *builder) error {
 			t.extend(e, order)
 		}
 	}
-	results := out.Columns[keys+len(WindowColumns):]
+	outKeys, outResults := &Batch{Columns: out.Columns[:keys]}, &Batch{Columns: out.Columns[keys+len(WindowColumns):]}
+	endRow := func(g *group) error {
+		Append(outKeys, t.keys, int(g.partition), int(g.partition)+1)
+		appendWindow(out.Columns[keys:], g.start, g.end)
+		return out.added(1)
+	}
+	results, endGroup := outResults, endRow
+	if t.Calls[0].Function.MultiRow { // the rows of one group, each with its keys, may not fit in a batch
+		results = &Batch{Columns: slices.Clone(outResults.Columns)}
+		endGroup = func(g *group) (err error) {
+			for row := 0; row < results.Columns[0].Len() && err == nil; row++ {
+				Append(outResults, results, row, row+1)
+				err = endRow(g)
+			}
+			Reset(results)
+			return err
+		}
+	}
 	for _, index := range order {
 		for i, acc := range t.accumulators {
-			if err := acc.AppendResult(&results[i], index); err != nil {
+			if err := acc.AppendResult(&results.Columns[i], index); err != nil {
 				return err
 			}
 		}
-		g, rows := &t.groups[index], results[0].Len()-out.Rows
-		for range rows {
-			Append(&Batch{Columns: out.Columns[:keys]}, t.keys, int(g.partition), int(g.partition)+1)
-			appendWindow(out.Columns[keys:], g.start, g.end)
-		}
-		if err := out.added(rows); err != nil {
+		if err := endGroup(&t.groups[index]); err != nil {
 			return err
 		}
 	}

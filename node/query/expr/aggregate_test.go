@@ -179,3 +179,20 @@ func BenchmarkMatches(b *testing.B) {
 		})
 	}
 }
+
+// FuzzSketchState checks that no partial state from another host makes a sketch panic.
+func FuzzSketchState(f *testing.F) {
+	f.Add(make([]byte, centroidBytes))
+	f.Add(make([]byte, registerCount))
+	f.Fuzz(func(_ *testing.T, b []byte) {
+		state, runs := []sql.Values{{Column: sql.Column{Type: sql.TypeVarchar}}}, []Run{{To: 1}}
+		state[0].AppendBytes(b)
+		digest, counter := &tDigest{}, &hyperLogLog{}
+		digest.Grow(1)
+		digest.Merge(state, runs)
+		_ = digest.AppendResult(&sql.Values{Column: doubleType}, 0)
+		counter.Grow(1)
+		counter.Merge(state, runs)
+		_ = counter.AppendResult(&sql.Values{Column: sql.Column{Type: sql.TypeBigInt}}, 0)
+	})
+}

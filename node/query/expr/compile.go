@@ -2,6 +2,7 @@ package expr
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -19,6 +20,16 @@ type Env struct {
 }
 
 func (env *Env) isCancelled() bool { return env.Cancelled != nil && env.Cancelled() }
+
+var errCancelled = errors.New("query cancelled")
+
+// Err returns an error if the query was cancelled, and otherwise nil.
+func (env *Env) Err() error {
+	if env.isCancelled() {
+		return errCancelled
+	}
+	return nil
+}
 
 // Scope maps expressions to the columns of a Batch. It is offered every node except literals and
 // durations, from the top down. A negative index means that the node is not a column, and must be
@@ -52,6 +63,9 @@ func (c *compiler) compile(e sql.Expr) (*Expr, error) {
 		return literal(e.Value), nil
 	case sql.Duration:
 		return nil, sql.Unsupported("expression " + sql.Brief(e))
+	}
+	if err := c.Err(); err != nil {
+		return nil, err
 	}
 	if c.scope != nil {
 		index, column, err := c.scope(e)

@@ -85,6 +85,7 @@ func FuzzExpression(f *testing.F) {
 	for _, s := range []string{
 		"((c BETWEEN 0 AND 1) BETWEEN c AND 1) IN (c, 1, NULL)", "c = '1' AND NOT (c > 2 OR c IS NULL)", "- - c % 2 + 0.5 * c",
 		"c NOT IN (1, '2', c IN (c, 3))", "now + 1s - 2a > '2024-05-01' OR 'a%' LIKE 'b'", "c + 1s",
+		"from_base64('YQ==')", "to_iso8601(c, '+08:00')",
 		"to_timestamp(to_char(c, 'Dy Mon yy hh pm tzh'), 'Dy Mon yy hh pm tzh')", "substr(repeat('é', c), -1, round(c, -1))",
 	} {
 		f.Add(s)

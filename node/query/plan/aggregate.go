@@ -22,7 +22,7 @@ func (p *planner) aggregate(q *query) (stage, error) {
 		known = listOf(keys.exprs, q.windowInputs)
 	}
 	values, names := dissect(q.results(), expr.KindAggregate, known)
-	keepEmpty := slices.ContainsFunc(values.exprs, isCount) && len(keys.exprs) == 0 && q.Window == nil
+	counts := slices.ContainsFunc(values.exprs, isCount)
 	if len(values.exprs) == 0 {
 		values.add(&sql.Call{Name: "count", Args: []sql.Expr{&sql.Star{}}})
 	}
@@ -42,7 +42,7 @@ func (p *planner) aggregate(q *query) (stage, error) {
 	if err != nil {
 		return stage{}, err
 	}
-	a.KeepEmpty = keepEmpty
+	a.KeepEmpty = counts && len(keys.exprs) == 0 && q.Window == nil
 	out := stage{describe(exec.Aggregate(in, a), values.exprs...), listOf(keys.exprs, windowColumns, values.exprs)}
 	if err := checkWidth(out.Columns); err != nil || q.Window == nil || q.Window.Fill == sql.FillNone {
 		return out, err

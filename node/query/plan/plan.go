@@ -24,7 +24,7 @@ type Table struct {
 }
 
 // Build plans q. tables has an entry for each name in q.Tables(). The columns of the result have the
-// names that the client sees. All errors are of type *sql.Error.
+// names that the client sees. Unless the query is cancelled, all errors are of type *sql.Error.
 func Build(q *sql.Select, env *expr.Env, tables map[sql.TableName]*Table) (*exec.Node, error) {
 	r, err := (&planner{env: env, tables: tables}).query(q, false)
 	if err != nil {
@@ -40,6 +40,8 @@ type planner struct {
 	env    *expr.Env
 	tables map[sql.TableName]*Table
 	star   bool // a * has been expanded
+
+	randoms int // calls of RAND() in select lists
 
 	// A short statement can expand to a large plan. These counters bound that.
 	columns    int // of all sources and select lists

@@ -56,27 +56,32 @@ const (
 // resolver builds a query. It keeps the first error, so that its methods need not return any.
 type resolver struct {
 	*planner
-	q   *query
-	err error
+	q         *query
+	err       error
+	spanKnown bool // WHERE has been resolved
 }
 
 // resolve resolves all clauses of s against src.
 func (p *planner) resolve(s *sql.Select, src *source) (*query, error) {
-	q := &query{Select: s, src: src, span: allTime}
+	q := &query{Select: new(*s), src: src, span: allTime}
 	r := &resolver{planner: p, q: q}
 	if q.where = conjuncts(nil, r.expr(s.Where, inRow)); r.err == nil {
 		q.span, _, r.err = splitTimeRange(p.env, src, q.where)
 	}
+	r.spanKnown = true
 	for _, item := range s.Items {
 		r.addItem(item)
-		if limit := sql.MaxColumns + catalog.MaxTags; len(q.items) > limit { // the most that * can yield
-			return nil, invalid("more than %d columns in a result", limit)
+		if r.err != nil {
+			return nil, r.err
 		}
 	}
 	q.partitionBy, q.groupBy = r.keys(s.PartitionBy), r.keys(s.GroupBy)
 	q.having = conjuncts(nil, r.expr(s.Having, inResult))
+	q.OrderBy = nil
 	for _, o := range s.OrderBy {
-		q.orderBy = append(q.orderBy, r.key(o.Expr, inResult))
+		if key := r.key(o.Expr, inResult); !slices.Contains(q.orderBy, key) { // a repeated item only costs time
+			q.OrderBy, q.orderBy = append(q.OrderBy, o), append(q.orderBy, key)
+		}
 	}
 	if w := s.Window; w != nil {
 		for _, e := range []sql.Expr{w.Column, w.Start, w.End} {
@@ -95,6 +100,9 @@ func (r *resolver) fail(err error) sql.Expr {
 }
 
 func (r *resolver) add(e sql.Expr, name string) {
+	if limit := sql.MaxColumns + catalog.MaxTags; len(r.q.items) == limit { // the most that * can yield
+		r.fail(invalid("more than %d columns in a result", limit))
+	}
 	r.q.items, r.q.names = append(r.q.items, e), append(r.q.names, name)
 }
 
@@ -115,9 +123,12 @@ func (r *resolver) addItem(item sql.Item) {
 		r.add(&sql.Call{Name: c.Name, Args: []sql.Expr{arg}, Pos: c.Pos}, c.Name+"("+name+")")
 	}
 	for _, arg := range c.Args {
+		if r.err != nil {
+			return
+		}
 		if star, ok := arg.(*sql.Star); !ok {
 			addCall(r.expr(arg, inRow), sql.Item{Expr: arg, Text: sql.Brief(arg)}.Name())
-		} else if len(r.q.items) <= MaxColumns {
+		} else {
 			for _, f := range r.expand(star, func(f *field) bool { return !f.hidden && !f.perTable() }) {
 				addCall(f.expr(), f.Name)
 			}
@@ -176,7 +187,7 @@ func (r *resolver) key(e sql.Expr, in clause) sql.Expr {
 // expr resolves an expression, which may be nil.
 func (r *resolver) expr(e sql.Expr, in clause) sql.Expr {
 	return sql.Rewrite(e, func(e sql.Expr) sql.Expr {
-		if r.err != nil {
+		if r.err = cmp.Or(r.err, r.env.Err()); r.err != nil {
 			return e
 		}
 		switch e := e.(type) {
@@ -192,12 +203,24 @@ func (r *resolver) expr(e sql.Expr, in clause) sql.Expr {
 			if len(e.Args) == 0 && (e.Name == "tbname" || e.Name[0] == '_') {
 				return r.name(&sql.Ref{Name: e.Name, Pos: e.Pos}, in)
 			}
+			if in == inItem && isRandom(e) && len(e.Args) == 0 {
+				return r.distinctRandom(e)
+			}
 			if in != inRow && kindOf(e) != expr.KindScalar { // its arguments come from the input rows
 				return r.expr(e, inRow)
 			}
 		}
 		return nil
 	})
+}
+
+// distinctRandom returns RAND() + 0 * n for each call of RAND() after the first. The calls must
+// differ, because equal expressions are computed only once.
+func (r *resolver) distinctRandom(call sql.Expr) sql.Expr {
+	if r.randoms++; r.randoms == 1 {
+		return call
+	}
+	return &sql.Binary{Op: sql.OpAdd, X: call, Y: &sql.Binary{Op: sql.OpMul, X: integer(0), Y: integer(int64(r.randoms))}}
 }
 
 // name resolves one name.
@@ -275,6 +298,9 @@ func (r *resolver) field(ref *sql.Ref) sql.Expr {
 func (r *resolver) implicit(ref *sql.Ref) sql.Expr {
 	src, span := r.q.src, r.q.span
 	bound := func(n int64, known bool, t sql.Type) sql.Expr {
+		if !r.spanKnown {
+			return r.fail(errorAt(ref.Pos, sql.CodeNoWindow, "Invalid pseudo column: %s is not allowed in WHERE or ON", ref.Name))
+		}
 		value := integer(n)
 		if !known {
 			value = &sql.Literal{}
