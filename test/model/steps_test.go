@@ -86,6 +86,8 @@ type step struct {
 
 var commonSteps = []step{
 	{30, (*run).insert},
+	{4, (*run).insertSelect},
+	{4, (*run).insertByName},
 	{6, (*run).deleteFromTable},
 	{4, (*run).deleteFromSuperTable},
 	{8, (*run).alterColumn},
@@ -198,6 +200,7 @@ func (r *run) clusters() []*cluster {
 // verify compares the clusters with the model.
 func (r *run) verify() {
 	r.check("d", r.db.lines())
+	r.checkTagQuery()
 	r.checkTrash()
 	r.unblockWrites()
 	if r.connected() {
