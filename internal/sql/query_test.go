@@ -108,7 +108,7 @@ func TestLocate(t *testing.T) {
 
 func TestSuggest(t *testing.T) {
 	known := []string{"v", "rpm", "voltages", "voltage", "Site"}
-	for name, want := range map[string]string{"w": "", "rpn": "rpm", "rmp": "rpm", "votlage": "voltage", "site": "Site", "flow": ""} {
+	for name, want := range map[string]string{"w": "", "rpn": "rpm", "rmp": "rpm", "voltgae": "voltage", "site": "Site", "flow": ""} {
 		if got := Suggest(name, known); got != when(want != "", "; did you mean "+want+"?") {
 			t.Errorf("Suggest(%s) = %q, want %q", name, got, want)
 		}

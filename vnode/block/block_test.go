@@ -342,7 +342,7 @@ func FuzzSingleRow(f *testing.F) {
 			f.Add(row[:end])
 		}
 	}
-	valuesOf := func(c []sql.Values) string { return fmt.Sprint(c[0].Ints, c[1].Floats, c[2].Data) }
+	valuesOf := func(c []sql.Values) string { return fmt.Sprint(c[0].Ints, c[1].Floats, string(c[2].Data)) }
 	f.Fuzz(func(t *testing.T, block []byte) {
 		head := Header{HasRowVersions: true, timesBytes: 1} // left over from an earlier block
 		want, wrong := ParseHeader(block)
