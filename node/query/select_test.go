@@ -338,8 +338,7 @@ func TestLongQueryControl(t *testing.T) {
 	})
 }
 
-// FuzzQuery plans and runs any query on two hosts. It must not panic, its fragments must compile on
-// the other host, and every column must have a value for each row.
+// FuzzQuery plans and runs any query on two hosts.
 func FuzzQuery(f *testing.F) {
 	for _, statement := range pagedQueries {
 		f.Add(statement)
@@ -363,23 +362,67 @@ func FuzzQuery(f *testing.F) {
 		if slices.ContainsFunc(selectOf(parsed).Tables(), func(n sql.TableName) bool { return clusterTables[n.Name] != 0 }) {
 			return // these hosts have no mnode
 		}
-		r, err := e.Run(t.Context(), access.Session{User: "root", Database: "d"}, []byte(statement))
-		if err != nil {
-			if errors.Is(err, errInternal) {
-				t.Fatal("the query panicked")
-			}
-			if outcome.Coded(err).Code == uint16(sql.CodeSyntax) || errors.Is(err, exec.ErrAltered) {
-				t.Fatalf("the hosts disagree about a fragment: %v", err)
-			}
-			return
-		}
-		defer r.Close()
-		for i := range r.Columns {
-			if r.Columns[i].Len() != r.Rows {
-				t.Fatalf("column %d has %d values for %d rows", i, r.Columns[i].Len(), r.Rows)
-			}
-		}
+		checkRunsSafely(t, e, statement)
 	})
+}
+
+// checkRunsSafely runs a query, and reports whether it is valid. It must not panic, its fragments must
+// compile on the other host, and every column must have a value for each row.
+func checkRunsSafely(t *testing.T, e *Engine, statement string) (valid bool) {
+	t.Helper()
+	r, err := e.Run(t.Context(), access.Session{User: "root", Database: "d"}, []byte(statement))
+	if err != nil {
+		if errors.Is(err, errInternal) || errors.Is(err, exec.ErrAltered) || outcome.Coded(err).Code == uint16(sql.CodeSyntax) {
+			t.Errorf("%s: %v", statement, err)
+		}
+		return false
+	}
+	defer r.Close()
+	for i := range r.Columns {
+		if r.Columns[i].Len() != r.Rows {
+			t.Errorf("%s: column %d has %d values for %d rows", statement, i, r.Columns[i].Len(), r.Rows)
+		}
+	}
+	return true
+}
+
+// queryParts lists alternatives for each part of a query, separated by |.
+var queryParts = []string{
+	"SELECT|SELECT|SELECT|SELECT|SELECT DISTINCT|SELECT TAGS|EXPLAIN ANALYZE SELECT",
+	"*|v|site|1|NULL|RAND()|COUNT(*)|COUNT(site)|SUM(NULL)|AVG(v) + 1|MAX(v)|MIN(site)|LAST(*)|FIRST(s)|LAST_ROW(v)|LAST(tbname)|TOP(v, 2)|UNIQUE(s)|" +
+		"TAIL(v, 2)|SAMPLE(v, 2)|MODE(s)|PERCENTILE(v, 50)|APERCENTILE(v, 50)|HYPERLOGLOG(s)|HISTOGRAM(v, 'user_input', '[1,9]', 0)|TWA(v)|" +
+		"IRATE(v)|ELAPSED(ts)|LEASTSQUARES(v, 1, 1)|DIFF(v)|CSUM(v)|MAVG(v, 2)|STATECOUNT(v, 'GT', 3)|INTERP(v)",
+	"|||, tbname|, site|, ts|, s|, 'x'|, _wstart|, _rowts|, _qstart|, COUNT(*)|, LAST(v)|, site + 1",
+	"FROM st|FROM st|FROM r0|FROM cc|FROM (SELECT tbname, * FROM st)|FROM (SELECT v, s, site FROM r0 ORDER BY v)|" +
+		"FROM (SELECT a.* FROM r1 b LEFT JOIN st a ON a.ts = b.ts AND a.v > 15)",
+	fmt.Sprintf("||WHERE v < 0|WHERE site = 1|WHERE tbname = 'none'|WHERE FALSE|WHERE ts > 1 AND ts < 0|WHERE ts BETWEEN %d AND %d", start, start+50),
+	"|||PARTITION BY tbname|PARTITION BY site|PARTITION BY s, site|PARTITION BY 'x'",
+	"|||GROUP BY tbname|GROUP BY site|GROUP BY s, tbname|GROUP BY site HAVING COUNT(*) > 1|HAVING MAX(v) > 1|INTERVAL(10a)|INTERVAL(10a) SLIDING(4a)|" +
+		"INTERVAL(10a) FILL(LINEAR)|INTERVAL(10a) FILL(NULL_F)|SESSION(ts, 2a)|STATE_WINDOW(s)|COUNT_WINDOW(3, 2)|" +
+		fmt.Sprintf("EVENT_WINDOW START WITH v > 3 END WITH v < 9|RANGE(%d, %d) EVERY(7a) FILL(PREV)", start, start+50),
+	"||||ORDER BY 1|ORDER BY ts DESC|ORDER BY tbname|ORDER BY COUNT(*)",
+	"|||LIMIT 0|LIMIT 2 OFFSET 1|SLIMIT 1 LIMIT 1",
+}
+
+// TestClauseCombinations runs random combinations of functions, sources and clauses.
+func TestClauseCombinations(t *testing.T) {
+	_, e := newHostPair(t, 0, 0)
+	fillRandomly(t, e, rand.New(rand.NewPCG(1, 2)), 4, 20)
+	const queries = 10_000
+	valid := 0
+	for range queries {
+		var words []string
+		for _, part := range queryParts {
+			choices := strings.Split(part, "|")
+			words = append(words, choices[rand.IntN(len(choices))])
+		}
+		if checkRunsSafely(t, e, strings.Join(words, " ")) {
+			valid++
+		}
+	}
+	if valid < queries/10 {
+		t.Errorf("only %d of %d queries are valid", valid, queries)
+	}
 }
 
 // Every example in docs/reference/functions.md returns rows.
@@ -392,5 +435,12 @@ func TestFunctionExamples(t *testing.T) {
 		if rows := run(t, e, f.Example); len(rows) == 0 {
 			t.Errorf("%s returned no rows", f.Example)
 		}
+	}
+}
+
+func TestDescribeSystemTable(t *testing.T) {
+	_, e := newHostPair(t, 0, 0)
+	if got := run(t, e, "DESCRIBE information_schema.ins_tags"); len(got) != 6 || !strings.HasPrefix(got[0], "'table_name' 'VARCHAR'") {
+		t.Errorf("got %q", got)
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -23,11 +24,7 @@ func (e *Engine) describe(ctx context.Context, s access.Session, q *sql.Describe
 		return nil, err
 	}
 	defer leave()
-	db, err := e.router.Database(ctx, s.DatabaseOf(q.Table))
-	if err != nil {
-		return nil, err
-	}
-	schema, err := e.router.FetchSchema(ctx, db, route.ShardOf(q.Table.Name, db.Groups), q.Table.Name)
+	schema, err := e.describedSchema(ctx, s, q.Table)
 	if err != nil {
 		return nil, err
 	}
@@ -39,6 +36,22 @@ func (e *Engine) describe(ctx context.Context, s access.Session, q *sql.Describe
 		t.AddRow(text(c.Name), text(c.Type.String()), integer(int64(c.DisplayLength())), text("TAG"))
 	}
 	return resultOf(t), nil
+}
+
+// describedSchema returns the columns and tags of a stored table or of a system table.
+func (e *Engine) describedSchema(ctx context.Context, s access.Session, name sql.TableName) (route.Schema, error) {
+	if name.Database == sql.InformationSchema {
+		t, err := (&selection{Engine: e, session: s, parsed: &sql.Select{}, pool: memory.NewPool(nil, 0)}).systemTable(ctx, name)
+		if err != nil {
+			return route.Schema{}, err
+		}
+		return t.Schema, nil
+	}
+	db, err := e.router.Database(ctx, s.DatabaseOf(name))
+	if err != nil {
+		return route.Schema{}, err
+	}
+	return e.router.FetchSchema(ctx, db, route.ShardOf(name.Name, db.Groups), name.Name)
 }
 
 // showTable runs a SHOW about one table in that table's vgroup.

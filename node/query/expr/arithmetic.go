@@ -19,7 +19,7 @@ func (env *Env) arithmetic(e sql.Expr, op sql.Op, x, y *Expr) (*Expr, error) {
 	a, b := x.Column.Type, y.Column.Type
 	switch {
 	case isBytes(a) || isBytes(b):
-		return nil, invalid(e, sql.CodeValueType, "arithmetic requires numbers, not text")
+		return nil, invalid(e, sql.CodeValueType, "arithmetic requires numbers, not text; implicit conversion is not supported: use CAST")
 	case op == sql.OpBitAnd || op == sql.OpBitOr:
 		return env.intArithmetic(bigintType, op, x, y), nil
 	case op == sql.OpSub && a == sql.TypeTimestamp && b == a: // a DOUBLE would round nanosecond timestamps

@@ -177,7 +177,7 @@ func (env *Env) convertConstant(e sql.Expr, x *Expr, other sql.Type) (*Expr, err
 	case !isBytes(x.Column.Type) || isBytes(other) || other == sql.TypeNull || x.isNull():
 		return x, nil
 	case !x.isConstant:
-		return nil, invalid(e, sql.CodeValueType, "cannot compare text with %s", other)
+		return nil, invalid(e, sql.CodeValueType, "cannot compare text with %s; implicit conversion is not supported: use CAST", other)
 	case len(s) > maxRereadBytes:
 		return nil, invalid(e, sql.CodeValueType, "too long for a number or a time")
 	case other == sql.TypeTimestamp:
