@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/rig"
@@ -23,6 +24,7 @@ type twoPairRun struct {
 	random   *rand.Rand
 	journals []*journal // of the last rounds, oldest first
 	stats    twoPairStats
+	pauseDDL atomic.Bool
 
 	transcript *os.File // the statements that users sent, for debugging a failure
 }
@@ -194,7 +196,7 @@ func (j *twoPairRun) round(ctx context.Context, n int) error {
 		all.Go(func() { s.load.run(running, false) })
 		for _, h := range activities {
 			u := &user{side: i, load: s.load, journal: shared, transcript: j.transcript, random: rand.New(rand.NewPCG(j.random.Uint64(), 0))}
-			all.Go(func() { u.run(running, h) })
+			all.Go(func() { u.run(running, h, &j.pauseDDL) })
 		}
 	}
 	all.Go(func() { j.watchForEcho(running) })

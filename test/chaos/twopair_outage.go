@@ -47,8 +47,9 @@ func (j *twoPairRun) longOutage(ctx context.Context, dead bool, length time.Dura
 
 // firstOutage repeats the outage until a WAL was truncated and rows were resynced. Clients cannot
 // see when a busy host truncates its WAL, so an outage that was too short is followed by a longer
-// one.
+// one. The repeated outages have no DDL, which can start a resync before the stream sees the truncation.
 func (j *twoPairRun) firstOutage(ctx context.Context) error {
+	defer j.pauseDDL.Store(false)
 	for length := truncationDelay; length <= 4*truncationDelay; length *= 2 {
 		if err := j.longOutage(ctx, false, length); err != nil {
 			return err
@@ -62,6 +63,7 @@ func (j *twoPairRun) firstOutage(ctx context.Context) error {
 		if !errors.Is(err, errNotReady) {
 			return err
 		}
+		j.pauseDDL.Store(true)
 	}
 	return errors.New("no stream detected a WAL truncation and resynced rows")
 }

@@ -9,6 +9,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
@@ -30,17 +31,20 @@ type user struct {
 type activity struct {
 	do    func(*user, context.Context)
 	pause time.Duration
+	ddl   bool
 }
 
 var activities = []activity{
-	{(*user).insert, 50 * time.Millisecond},
-	{(*user).alter, 700 * time.Millisecond},
-	{(*user).sendRandomStatement, 150 * time.Millisecond},
+	{(*user).insert, 50 * time.Millisecond, false},
+	{(*user).alter, 700 * time.Millisecond, true},
+	{(*user).sendRandomStatement, 150 * time.Millisecond, true},
 }
 
-func (u *user) run(ctx context.Context, h activity) {
+func (u *user) run(ctx context.Context, h activity, pauseDDL *atomic.Bool) {
 	for ctx.Err() == nil {
-		h.do(u, context.WithoutCancel(ctx))
+		if !h.ddl || !pauseDDL.Load() {
+			h.do(u, context.WithoutCancel(ctx))
+		}
 		sleep(ctx, h.pause)
 	}
 }

@@ -88,7 +88,7 @@ func (d *disk) mount() error {
 func (d *disk) remove() error {
 	err := run("umount " + d.dir)
 	if d.memory != "" {
-		err = errors.Join(err, run("umount "+d.memory))
+		err = errors.Join(err, run("umount --lazy "+d.memory)) // the loop device releases its image in the background
 	}
 	return err
 }
