@@ -106,7 +106,7 @@ var sections = []struct {
 		{Name: "pi", scalar: always(double(math.Pi)),
 			Description: "The number π.", Example: "SELECT PI() * depth FROM well"},
 		{Name: "rand", params: params{integerClass.named("seed").constant().optional()}, scalar: compileRand,
-			Description: "A random number in [0, 1) for each row. The same seed gives the same sequence.",
+			Description: "A random number in [0, 1) for each row. A seed selects a fixed sequence, which may restart within a long result.",
 			Example:     "SELECT RAND(7) FROM well"},
 	}},
 	{"Text functions", []*Function{
