@@ -235,20 +235,17 @@ func TestRunLeaksNoGoroutines(t *testing.T) {
 }
 
 func TestPortInUse(t *testing.T) {
-	udp, err := net.ListenPacket("udp", "127.0.0.1:0")
+	taken, err := Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer udp.Close()
-	tcp, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer tcp.Close()
-	for want, addr := range map[string]string{"gossipPort, UDP": udp.LocalAddr().String(), "gossipPort, TCP": tcp.Addr().String()} {
+	defer taken.udp.Close()
+	addr := taken.tcp.Addr().String()
+	for _, want := range []string{"gossipPort, TCP", "gossipPort, UDP"} {
 		if _, err := Listen(addr); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "in use") {
 			t.Errorf("%s: %v, want %q", addr, err, want)
 		}
+		_ = taken.tcp.Close() // leaves only the UDP port in use
 	}
 }
 
