@@ -183,8 +183,8 @@ func TestPlanSizeIsLimited(t *testing.T) {
 
 func TestCountWithTagsOfOneTable(t *testing.T) {
 	newSampleLeader(t).script(t, `
-		SELECT COUNT(*), tbname, site FROM t => 2 t quay
-		SELECT COUNT(*), tbname FROM t WHERE v < 0 => 0 t`)
+		SELECT COUNT(*), tbname, site FROM t => 0x260C
+		SELECT COUNT(*), tbname, site FROM t PARTITION BY tbname => 2 t quay`)
 }
 
 // A short query must not do much work between two checks of its memory and its cancellation.

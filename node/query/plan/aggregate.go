@@ -22,11 +22,15 @@ func (p *planner) aggregate(q *query) (stage, error) {
 		known = listOf(keys.exprs, q.windowInputs)
 	}
 	values, names := dissect(q.results(), expr.KindAggregate, known)
-	counts := slices.ContainsFunc(values.exprs, isCount)
+	keepEmpty := slices.ContainsFunc(values.exprs, isCount) && len(keys.exprs) == 0 && q.Window == nil
 	if len(values.exprs) == 0 {
 		values.add(&sql.Call{Name: "count", Args: []sql.Expr{&sql.Star{}}})
 	}
-	values.addAll(q.addImpliedKeys(keys, names.exprs))
+	ungrouped := names.exprs
+	if !keepEmpty { // the group that stands for no rows has no values for keys
+		ungrouped = q.addImpliedKeys(keys, ungrouped)
+	}
+	values.addAll(ungrouped)
 	bound, err := bindAggregates(p.env, q.src, values.exprs)
 	if e, ok := errors.AsType[*sql.Error](err); ok && e.Code == sql.CodeNotGrouped && len(q.groupBy) > 0 {
 		e.Code = codeNotInGroupBy
@@ -42,7 +46,7 @@ func (p *planner) aggregate(q *query) (stage, error) {
 	if err != nil {
 		return stage{}, err
 	}
-	a.KeepEmpty = counts && len(keys.exprs) == 0 && q.Window == nil
+	a.KeepEmpty = keepEmpty
 	out := stage{describe(exec.Aggregate(in, a), values.exprs...), listOf(keys.exprs, windowColumns, values.exprs)}
 	if err := checkWidth(out.Columns); err != nil || q.Window == nil || q.Window.Fill == sql.FillNone {
 		return out, err

@@ -265,7 +265,7 @@ func (b *leafBuilder) compileAggregates(f *sql.Select, items []sql.Expr) error {
 		b.Columns = append(b.Columns, c.State...)
 	}
 	if f.Window == nil {
-		b.Limit, b.EmptyGroups = 0, len(tableKeys) > 0 && slices.ContainsFunc(items, isCount)
+		b.Limit, b.EmptyGroups = 0, b.src.table.Super && len(tableKeys) > 0 && slices.ContainsFunc(items, isCount)
 		b.readFromOneEnd(items)
 		return nil
 	}
