@@ -77,9 +77,7 @@ func New(config Config) (*Client, error) {
 	if err := config.Check(); err != nil {
 		return nil, err
 	}
-	dial := func(ctx context.Context, network, endPoint string) (net.Conn, error) {
-		return withCloseCheck((&net.Dialer{Timeout: config.TryTimeout}).DialContext(ctx, network, endPoint))
-	}
+	dial := (&net.Dialer{Timeout: config.TryTimeout}).DialContext
 	if config.Dial != nil {
 		dial = func(ctx context.Context, _, endPoint string) (net.Conn, error) { return config.Dial(ctx, endPoint) }
 	}

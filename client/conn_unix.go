@@ -3,44 +3,28 @@
 package client
 
 import (
-	"errors"
-	"io"
+	"crypto/tls"
 	"net"
 	"syscall"
 )
 
-// checkedConn refuses to write once the host has closed the connection. net/http notices that in the
-// background, and until then it would send a statement to a host that has died, whose outcome is then
-// unknown. If nothing was written, it dials again.
-type checkedConn struct {
-	net.Conn
-	raw syscall.RawConn
-}
-
-// withCloseCheck wraps the result of dialing a TCP connection.
-func withCloseCheck(conn net.Conn, err error) (net.Conn, error) {
-	if err != nil {
-		return nil, err
+// closedByHost reports whether the next read of conn would find the end of the stream. It does not block.
+func closedByHost(conn net.Conn) (closed bool) {
+	if c, ok := conn.(*tls.Conn); ok {
+		conn = c.NetConn()
 	}
-	raw, err := conn.(*net.TCPConn).SyscallConn()
-	if err != nil {
-		return nil, errors.Join(err, conn.Close())
+	socket, ok := conn.(syscall.Conn)
+	if !ok {
+		return false
 	}
-	return checkedConn{conn, raw}, nil
-}
-
-func (c checkedConn) Write(p []byte) (int, error) {
-	closed := false
-	err := c.raw.Control(func(fd uintptr) {
+	raw, err := socket.SyscallConn()
+	if err != nil {
+		return false
+	}
+	err = raw.Control(func(fd uintptr) {
 		var next [1]byte
-		n, _, err := syscall.Recvfrom(int(fd), next[:], syscall.MSG_PEEK) // the socket does not block
-		closed = n == 0 && err == nil                                     // Write fails by itself after a reset
+		n, _, err := syscall.Recvfrom(int(fd), next[:], syscall.MSG_PEEK)
+		closed = n == 0 && err == nil
 	})
-	if err != nil {
-		return 0, err
-	}
-	if closed {
-		return 0, io.ErrClosedPipe
-	}
-	return c.Conn.Write(p)
+	return closed && err == nil
 }

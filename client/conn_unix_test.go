@@ -8,13 +8,13 @@ import (
 	"testing"
 )
 
-func TestNothingIsWrittenToAClosedConnection(t *testing.T) {
+func TestClosedByHost(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer listener.Close()
-	conn, err := withCloseCheck(net.Dial("tcp", listener.Addr().String()))
+	conn, err := net.Dial("tcp", listener.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -23,9 +23,12 @@ func TestNothingIsWrittenToAClosedConnection(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	if closedByHost(conn) {
+		t.Error("an open connection is reported as closed")
+	}
 	_ = host.Close()
 	_, _ = io.ReadAll(conn) // waits for the end of the stream
-	if n, err := conn.Write([]byte("POST")); n != 0 || err == nil {
-		t.Errorf("wrote %d bytes, error %v", n, err)
+	if !closedByHost(conn) {
+		t.Error("a closed connection is reported as open")
 	}
 }

@@ -121,7 +121,14 @@ func (c *Client) startExchange(ctx context.Context, host, statement string, idle
 		path += "/" + url.PathEscape(c.config.Database)
 	}
 	var connected atomic.Bool
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
+		connected.Store(true)
+		// net/http notices only in the background that a host has died. A statement that it sent
+		// before that would have an unknown outcome. If it cannot write anything, it dials again.
+		if info.Reused && closedByHost(info.Conn) {
+			_ = info.Conn.Close() // fails only if net/http has closed it too
+		}
+	}})
 	r, err := c.do(ctx, http.MethodPost, host, path, strings.NewReader(statement), idleTimeout)
 	if err != nil {
 		if !connected.Load() && !dialFailed(err) {
