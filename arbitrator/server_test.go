@@ -44,6 +44,12 @@ func serveKeyed(t *testing.T, fs wal.FS, key peer.Secret) *testServer {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// A new server creates the WAL's reserve in the background. A test must not fill the disk before that.
+	for more := true; more; {
+		if more, err = store.Log().Maintain(); err != nil {
+			t.Fatal(err)
+		}
+	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
