@@ -178,14 +178,9 @@ func checkSameDigests(t *testing.T, c *client.Client, a, b *process, rows uint64
 // whileFrozen runs act while the process is stopped by SIGSTOP.
 func whileFrozen(t *testing.T, p *process, act func()) {
 	t.Helper()
-	for _, s := range []syscall.Signal{syscall.SIGSTOP, syscall.SIGCONT} {
-		if err := p.Cmd.Process.Signal(s); err != nil {
-			t.Fatal(err)
-		}
-		if s == syscall.SIGSTOP {
-			act()
-		}
-	}
+	p.Freeze()
+	act()
+	p.Thaw()
 }
 
 // wipe deletes the data directory of a stopped process.

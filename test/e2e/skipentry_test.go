@@ -44,9 +44,7 @@ func TestSkipEntry(t *testing.T) {
 	vgroup, hosts := writeCubes(t, c, "d", 2), []*process{a, b}
 	awaitInSync(t, c)
 	for _, p := range hosts { // frozen first, so that neither takes over and the logs stay equal
-		if err := p.Cmd.Process.Signal(syscall.SIGSTOP); err != nil {
-			t.Fatal(err)
-		}
+		p.Freeze()
 	}
 	var index id.Index
 	for _, p := range hosts {

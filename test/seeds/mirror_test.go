@@ -134,9 +134,7 @@ func testMirroring(t *testing.T, a, b *site) {
 
 func testOutages(t *testing.T, a, b *site) {
 	step(t, "C2 one hangs, and the other does not wait for it", func(t *testing.T) {
-		if err := b.Cmd.Process.Signal(syscall.SIGSTOP); err != nil {
-			t.Fatal(err)
-		}
+		b.Freeze()
 		began := time.Now()
 		for n := 1000; n < 1020; n++ {
 			a.write(t, "plant", n, n+1)

@@ -124,11 +124,6 @@ func TestE18_Degrade(t *testing.T) {
 	c := startRoleCluster(t, []string{"a", "b"}, "maxRetryWaitTime 1s")
 	a, b := c.Hosts[0], c.Hosts[1]
 	const insert = "INSERT INTO d.t0 VALUES (NOW, 1)"
-	signal := func(t *testing.T, s syscall.Signal) {
-		if err := b.Cmd.Process.Signal(s); err != nil {
-			t.Fatal(err)
-		}
-	}
 	// The client would retry, so these statements go directly to the host.
 	refused := func(t *testing.T, h *programs.Process, statement, words string) {
 		t.Helper()
@@ -144,7 +139,7 @@ func TestE18_Degrade(t *testing.T) {
 	c.AwaitHealthy()
 	step(t, "a_write_in_flight_and_its_retry_are_not_acknowledged", func(t *testing.T) {
 		c.Client = programs.Dial(c.T, a)
-		signal(t, syscall.SIGSTOP)
+		b.Freeze()
 		refused(t, a, "CREATE TABLE IF NOT EXISTS d.new (ts TIMESTAMP, n INT)", "")
 		refused(t, a, insert, "DEGRADE DEFAULT")
 		c.run(t, "SELECT * FROM d.t0")
@@ -157,7 +152,7 @@ func TestE18_Degrade(t *testing.T) {
 	})
 	step(t, "writes_resume_with_the_second_site", func(t *testing.T) {
 		c.Client = programs.Dial(c.T, b)
-		signal(t, syscall.SIGCONT)
+		b.Thaw()
 		c.AwaitHealthy()
 		c.run(t, insert)
 	})
