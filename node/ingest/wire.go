@@ -3,7 +3,6 @@ package ingest
 import (
 	"encoding/binary"
 	"math"
-	"slices"
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -17,56 +16,88 @@ import (
 // Decoding checks only the structure; the vnode validates names and values. Neither direction
 // allocates for each table, and decoded rows do not refer to the message.
 
+// insertVersion is the first byte of an encoded batch.
+const insertVersion = 3
+
 // encodeInsert encodes a batch for the leader of its vgroup:
 //
-//	insert = version:1 boot:8 seq:8 tables:uvarint table*
-//	table  = name schemaHash:uvarint stable tags rows:uvarint columns:uvarint timestamps column*
-//	tags   = count:uvarint column*   (one row each)
+//	insert = version:1 boot:8 seq:8 tables:uvarint run*
+//	run    = rows:uvarint columns:uvarint timestamps column* table*
+//	table  = name schemaHash:uvarint rows:uvarint stable tags:uvarint tag*
+//	tag    = type:1 [number:8 | text]
 //
-// boot and seq form the statement ID. name and stable are length-prefixed. stable and tags come from
-// the USING clause, which creates a missing child table, and are empty without one.
-// route.AppendColumn encodes the timestamps and each column.
+// boot and seq form the statement ID. A run holds the rows of consecutive tables with the same
+// columns, encoded by route.AppendColumn. Each of its tables takes the next rows, at least one, until
+// none are left. name, stable and text are length-prefixed. stable and the tags come from the USING
+// clause, which creates a missing child table, and are empty without one.
 func encodeInsert(stmtID op.StatementID, b *batch) []byte {
-	out := append(make([]byte, 0, 128*(1+len(b.tables))), route.RequestVersion)
+	out := append(make([]byte, 0, 64*(2+len(b.tables))), insertVersion)
 	out = route.AppendID(out, stmtID)
 	out = binary.AppendUvarint(out, uint64(len(b.tables)))
 	var scratch sql.Values
-	for i := range b.tables {
-		out = appendTable(out, &b.tables[i], &scratch)
+	for rest := b.tables; len(rest) > 0; {
+		n := 1
+		for n < len(rest) && rest[n].Rows == rest[0].Rows {
+			n++
+		}
+		out, rest = appendRun(out, rest[:n], &scratch), rest[n:]
 	}
 	return out
 }
 
-func appendTable(out []byte, t *op.TableRows, scratch *sql.Values) []byte {
+// appendRun encodes tables that share one sql.Rows, which may also hold rows for other vgroups.
+func appendRun(out []byte, tables []op.TableRows, scratch *sql.Values) []byte {
+	all, rows, inOrder := tables[0].Rows, 0, true
+	for i := range tables {
+		from, to := tables[i].Span()
+		inOrder = inOrder && from == rows
+		rows += to - from
+	}
+	selectRows := func(column *sql.Values) *sql.Values {
+		if inOrder && rows == all.Len() {
+			return column
+		}
+		scratch.Reset()
+		scratch.Column = column.Column
+		for i := range tables {
+			from, to := tables[i].Span()
+			scratch.Append(column, from, to)
+		}
+		return scratch
+	}
+	out = binary.AppendUvarint(out, uint64(rows))
+	out = binary.AppendUvarint(out, uint64(len(all.Columns)))
+	out = route.AppendColumn(out, selectRows(&sql.Values{Column: sql.Column{Type: sql.TypeTimestamp, Length: 8}, Ints: all.Timestamps}))
+	for i := range all.Columns {
+		out = route.AppendColumn(out, selectRows(&all.Columns[i]))
+	}
+	for i := range tables {
+		out = appendTable(out, &tables[i])
+	}
+	return out
+}
+
+func appendTable(out []byte, t *op.TableRows) []byte {
+	from, to := t.Span()
 	out = unpack.AppendPrefixed(out, t.Table)
 	out = binary.AppendUvarint(out, uint64(t.SchemaHash))
-	var stable string
-	var tags []sql.Value
-	if t.Using != nil {
-		stable, tags = t.Using.Stable, t.Using.Tags
-	}
-	out = unpack.AppendPrefixed(out, stable)
-	out = binary.AppendUvarint(out, uint64(len(tags)))
-	for _, v := range tags {
-		scratch.Reset()
-		scratch.Column = sql.Column{Type: v.Type}
-		scratch.AppendValue(v)
-		out = route.AppendColumn(out, scratch)
-	}
-	from, to := t.Span()
 	out = binary.AppendUvarint(out, uint64(to-from))
-	out = binary.AppendUvarint(out, uint64(len(t.Rows.Columns)))
-	time := sql.Values{Column: sql.Column{Type: sql.TypeTimestamp, Length: 8}, Ints: t.Rows.Timestamps[from:to]}
-	out = route.AppendColumn(out, &time)
-	for i := range t.Rows.Columns {
-		c := &t.Rows.Columns[i]
-		if to-from < t.Rows.Len() {
-			scratch.Reset()
-			scratch.Column = c.Column
-			scratch.Append(c, from, to)
-			c = scratch
+	var using op.Using
+	if t.Using != nil {
+		using = *t.Using
+	}
+	out = unpack.AppendPrefixed(out, using.Stable)
+	out = binary.AppendUvarint(out, uint64(len(using.Tags)))
+	for _, v := range using.Tags {
+		out = append(out, byte(v.Type))
+		switch v.Type.Storage() {
+		case sql.StoreInts:
+			out = binary.LittleEndian.AppendUint64(out, uint64(v.Int))
+		case sql.StoreFloats:
+			out = binary.LittleEndian.AppendUint64(out, math.Float64bits(v.Float))
+		case sql.StoreBytes:
+			out = unpack.AppendPrefixed(out, v.Text)
 		}
-		out = route.AppendColumn(out, c)
 	}
 	return out
 }
@@ -75,85 +106,86 @@ func appendTable(out []byte, t *op.TableRows, scratch *sql.Values) []byte {
 const (
 	maxTables     = 1 << 20
 	maxRows       = 4 << 20
-	minTableBytes = 11 // no names, tags, rows or columns
+	minTableBytes = 5 // no names or tags
 )
 
-// insertReader decodes a forwarded INSERT. Consecutive tables with the same columns share one
-// sql.Rows, as they did on the sender.
+// insertReader decodes a forwarded INSERT.
 type insertReader struct {
 	route.Reader
 	usingBuffers                 // backing store for the USING clauses and their tag values
-	names        strings.Builder // backing store for all table names
-	scratch      sql.Values      // scratch column for a tag or the timestamps
-	next         *sql.Rows       // buffer for the current table; may be nil
-	last         *sql.Rows       // rows of the previous table
+	texts        strings.Builder // backing store for all names and text tags
 }
 
-// decodeInsert decodes the output of encodeInsert.
+// decodeInsert decodes the output of encodeInsert. The tables of a run share one sql.Rows.
 func decodeInsert(body []byte) (op.StatementID, *batch, error) {
-	r := &insertReader{Reader: route.NewReader(body, route.RequestVersion)}
+	r := &insertReader{Reader: route.NewReader(body, insertVersion)}
 	stmtID := r.StatementID()
 	n := r.Count(maxTables, minTableBytes)
 	b := &batch{tables: make([]op.TableRows, 0, n)}
-	for range n {
-		if r.Err() != nil {
-			break
+	rows, used := &sql.Rows{}, 0
+	for len(b.tables) < n && r.Err() == nil {
+		if used == rows.Len() {
+			rows, used = r.readRows(), 0
 		}
-		b.tables = append(b.tables, r.readTable())
+		t := r.readTable(rows, used)
+		b.tables, used = append(b.tables, t), t.To
+	}
+	if used != rows.Len() {
+		r.Reject("rows without a table")
 	}
 	return stmtID, b, r.Finish()
 }
 
-func (r *insertReader) readName() string {
-	first := r.names.Len()
-	r.names.Write(r.Bytes(r.UpTo(route.MaxNameBytes)))
-	return r.names.String()[first:]
+// readRows decodes the rows of a run.
+func (r *insertReader) readRows() *sql.Rows {
+	n, columns := int(r.UpTo(maxRows)), int(r.UpTo(catalog.MaxColumns))
+	var times sql.Values
+	if r.ColumnInto(&times, n); times.Type != sql.TypeTimestamp {
+		r.Reject("rows without a timestamp")
+	}
+	rows := &sql.Rows{Timestamps: times.Ints}
+	for i := 0; i < columns && r.Err() == nil; i++ {
+		rows.Columns = append(rows.Columns, sql.Values{})
+		r.ColumnInto(&rows.Columns[i], n)
+	}
+	return rows
 }
 
-// readTable decodes the name, USING clause and rows of one table. It decodes the rows into r.next. If
-// they have the columns of r.last, it appends them there and reuses r.next for the following table.
-func (r *insertReader) readTable() op.TableRows {
-	t := op.TableRows{Table: r.readName(), SchemaHash: catalog.SchemaHash(r.UpTo(math.MaxUint64))}
-	stable, first := r.readName(), len(r.tags)
+// readTable decodes a table whose first row is at index from of rows.
+func (r *insertReader) readTable(rows *sql.Rows, from int) op.TableRows {
+	t := op.TableRows{Table: r.readText(route.MaxNameBytes), SchemaHash: catalog.SchemaHash(r.UpTo(math.MaxUint64)), Rows: rows, From: from}
+	if t.To = from + int(r.UpTo(uint64(rows.Len()-from))); t.To == from {
+		r.Reject("table without rows")
+	}
+	stable, first := r.readText(route.MaxNameBytes), len(r.tags)
 	for range r.UpTo(catalog.MaxTags) {
-		if r.ColumnInto(&r.scratch, 1); r.Err() != nil {
-			return t
-		}
-		r.tags = append(r.tags, r.scratch.Value(0))
+		r.tags = append(r.tags, r.readTag())
 	}
 	if stable != "" {
 		t.Using = r.using(stable, first)
 	}
-	if r.next == nil {
-		r.next = &sql.Rows{}
-	}
-	if r.rowsInto(r.next); r.Err() != nil {
-		return t
-	}
-	if r.last != nil && r.last.Len() > 0 && r.next.Len() > 0 && sameColumns(r.last, r.next) {
-		t.From = r.last.Len()
-		r.last.Append(r.next, 0, r.next.Len())
-	} else {
-		r.last, r.next = r.next, nil
-	}
-	t.Rows, t.To = r.last, r.last.Len()
 	return t
 }
 
-// rowsInto decodes the rows of one table, reusing the buffers of rows.
-func (r *insertReader) rowsInto(rows *sql.Rows) {
-	n, columns := int(r.UpTo(maxRows)), int(r.UpTo(catalog.MaxColumns))
-	if r.ColumnInto(&r.scratch, n); r.scratch.Type != sql.TypeTimestamp {
-		r.Reject("rows without a timestamp")
+func (r *insertReader) readTag() sql.Value {
+	v := sql.Value{Type: sql.Type(r.Byte())}
+	if !v.Type.Valid() {
+		r.Reject("type")
+		return sql.Value{}
 	}
-	rows.Timestamps, r.scratch.Ints = r.scratch.Ints, rows.Timestamps
-	rows.Columns = rows.Columns[:0]
-	for i := 0; i < columns && r.Err() == nil; i++ {
-		rows.Columns = slices.Grow(rows.Columns, 1)[:i+1]
-		r.ColumnInto(&rows.Columns[i], n)
+	switch v.Type.Storage() {
+	case sql.StoreInts:
+		v.Int = int64(r.Uint64())
+	case sql.StoreFloats:
+		v.Float = math.Float64frombits(r.Uint64())
+	case sql.StoreBytes:
+		v.Text = r.readText(sql.MaxStatement)
 	}
+	return v
 }
 
-func sameColumns(a, b *sql.Rows) bool {
-	return slices.EqualFunc(a.Columns, b.Columns, func(a, b sql.Values) bool { return a.Column == b.Column })
+func (r *insertReader) readText(maxBytes uint64) string {
+	first := r.texts.Len()
+	r.texts.Write(r.Bytes(r.UpTo(maxBytes)))
+	return r.texts.String()[first:]
 }

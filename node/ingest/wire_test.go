@@ -1,6 +1,8 @@
 package ingest
 
 import (
+	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -58,5 +60,55 @@ func TestWireFormatCompatibility(t *testing.T) {
 	stmtID := op.StatementID{Boot: 1, Seq: 2}
 	if got, b, err := decodeInsert(golden.CheckFormat(t, "insert.golden", encodeInsert(stmtID, sampleInsert()))); err != nil || got != stmtID || len(b.tables) != 2 {
 		t.Errorf("insert decoded as %+v, %v", b, err)
+	}
+}
+
+// wideInsert returns a batch with one row for each of n tables. Like the batch of one of two vgroups,
+// it uses every second row of the statement.
+func wideInsert(n int) *batch {
+	rows, b := sql.NewRows([]sql.Column{{Name: "v", Type: sql.TypeDouble, Length: 8}, {Name: "n", Type: sql.TypeInt, Length: 4}, {Name: "s", Type: sql.TypeVarchar, Length: 10}}, 2*n), &batch{}
+	for i := range 2 * n {
+		rows.Timestamps = append(rows.Timestamps, int64(i))
+		rows.Columns[0].AppendValue(sql.Value{Type: sql.TypeDouble, Float: float64(i)})
+		rows.Columns[1].AppendNull()
+		rows.Columns[2].AppendValue(sql.Value{Type: sql.TypeVarchar, Text: fmt.Sprint(i)})
+		if i%2 == 1 {
+			b.tables = append(b.tables, op.TableRows{Table: fmt.Sprint("t", i), Rows: rows, From: i, To: i + 1})
+		}
+	}
+	return b
+}
+
+func TestForwardedTablesKeepTheirRows(t *testing.T) {
+	wide := wideInsert(100).tables
+	want := slices.Concat(wide[:70], sampleInsert().tables, wide[70:])
+	_, got, err := decodeInsert(encodeInsert(op.StatementID{}, &batch{tables: want}))
+	if err != nil || len(got.tables) != len(want) {
+		t.Fatalf("decoded %d tables, want %d: %v", len(got.tables), len(want), err)
+	}
+	describe := func(t op.TableRows) string {
+		text := t.Table
+		for row, to := t.Span(); row < to; row++ {
+			for _, c := range t.Rows.Columns {
+				text += fmt.Sprint(t.Rows.Timestamps[row], c.Column, c.Value(row))
+			}
+		}
+		return text
+	}
+	for i := range want {
+		if got, want := describe(got.tables[i]), describe(want[i]); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}
+
+func BenchmarkForwardWideInsert(b *testing.B) {
+	in := wideInsert(1000)
+	for b.Loop() {
+		body := encodeInsert(op.StatementID{}, in)
+		if _, _, err := decodeInsert(body); err != nil {
+			b.Fatal(err)
+		}
+		b.ReportMetric(float64(len(body)), "bytes")
 	}
 }

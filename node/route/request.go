@@ -40,7 +40,7 @@ type Request struct {
 	Parsed sql.Statement
 }
 
-// RequestVersion is the first byte of an encoded Request, and of forwarded inserts and restores.
+// RequestVersion is the first byte of an encoded Request, and of forwarded restores.
 const RequestVersion = 2
 
 // reservedRequestBytes is the length of a field that only the queries of earlier versions used.
