@@ -56,17 +56,17 @@ func (currentHost) UpToDate(id.Group) bool { return true }
 // An account learns nothing about a super table by naming it in USING.
 func TestUsingNeedsTheSuperTable(t *testing.T) {
 	leader := newTestHost(t, nil)
-	leader.mustRun(t, "CREATE STABLE secret (ts TIMESTAMP, salary INT) TAGS (k INT); CREATE STABLE guest (ts TIMESTAMP, v INT) TAGS (k INT); "+
-		"CREATE TABLE mine USING guest TAGS (1) shared USING secret TAGS (1)")
+	leader.mustRun(t, "CREATE STABLE secret (ts TIMESTAMP, salary INT) TAGS (k INT); CREATE STABLE granted (ts TIMESTAMP, v INT) TAGS (k INT); "+
+		"CREATE TABLE mine USING granted TAGS (1) shared USING secret TAGS (1)")
 	l := newTestHost(t, leader)
 	l.catchUp(t)
 	e := New(Config{Boot: 78}, currentHost{l}, slog.New(slog.DiscardHandler))
 	l.view.Users = slices.Insert(l.view.Users, 0, meta.User{Name: "joe", Grants: []meta.Grant{
-		{Database: "d", Table: "dropped", Write: true}, {Database: "d", Table: "guest", Write: true}, {Database: "d", Table: "shared", Of: "secret", Write: true},
+		{Database: "d", Table: "dropped", Write: true}, {Database: "d", Table: "granted", Write: true}, {Database: "d", Table: "shared", Of: "secret", Write: true},
 	}})
 	for clause, want := range map[string]sql.Code{
-		"mine USING guest": 0, "fresh USING guest": 0, "shared USING secret": 0,
-		"mine USING secret": access.CodeDenied, "mine USING nosuch": access.CodeDenied, "guest USING secret": access.CodeDenied,
+		"mine USING granted": 0, "fresh USING granted": 0, "shared USING secret": 0,
+		"mine USING secret": access.CodeDenied, "mine USING nosuch": access.CodeDenied, "granted USING secret": access.CodeDenied,
 		"dropped USING secret": access.CodeDenied, "other USING secret": access.CodeDenied,
 	} {
 		for _, statement := range []string{"INSERT INTO " + clause + " TAGS (1) VALUES (NOW, 1)", "CREATE TABLE IF NOT EXISTS " + clause + " TAGS (1)"} {

@@ -399,7 +399,7 @@ func (t *groupTable) emitResults(out *builder) error {
 	return out.flush()
 }
 
-// extend tells a function that interpolates, such as TWA, the neighbors of each window.
+// extend passes the neighbors of each window to a function that interpolates, such as TWA.
 func (t *groupTable) extend(e expr.Extender, order []int32) {
 	for i, index := range order {
 		g := &t.groups[index]

@@ -96,16 +96,16 @@ type class struct {
 }
 
 var (
-	anyClass      = &class{"any value", func(sql.Type) bool { return true }, sql.Column{}}
-	numberClass   = &class{"a number", sql.Type.Numeric, doubleType}
-	integerClass  = &class{"an integer", sql.Type.Integer, bigintType}
-	textClass     = &class{"a text", isText, varcharType(0)}
-	bytesClass    = &class{"a text or binary data", isBytes, varcharType(0)}
-	fixedClass    = &class{"a number, a timestamp or a boolean", func(t sql.Type) bool { return !isBytes(t) }, doubleType}
-	measureClass  = &class{"a number or a timestamp", func(t sql.Type) bool { return t.Numeric() || t == sql.TypeTimestamp }, doubleType}
-	stampClass    = &class{"a timestamp", func(t sql.Type) bool { return t == sql.TypeTimestamp }, sql.Column{}}
-	durationClass = &class{description: "a duration of fixed length, such as 1s"}
-	timeClass     = &class{"a timestamp, an integer or a time as text",
+	anyClass       = &class{"any value", func(sql.Type) bool { return true }, sql.Column{}}
+	numberClass    = &class{"a number", sql.Type.Numeric, doubleType}
+	integerClass   = &class{"an integer", sql.Type.Integer, bigintType}
+	textClass      = &class{"a text", isText, varcharType(0)}
+	bytesClass     = &class{"a text or binary data", isBytes, varcharType(0)}
+	fixedClass     = &class{"a number, a timestamp or a boolean", func(t sql.Type) bool { return !isBytes(t) }, doubleType}
+	measureClass   = &class{"a number or a timestamp", func(t sql.Type) bool { return t.Numeric() || t == sql.TypeTimestamp }, doubleType}
+	timestampClass = &class{"a timestamp", func(t sql.Type) bool { return t == sql.TypeTimestamp }, sql.Column{}}
+	durationClass  = &class{description: "a duration of fixed length, such as 1s"}
+	timeClass      = &class{"a timestamp, an integer or a time as text",
 		func(t sql.Type) bool { return t == sql.TypeTimestamp || t.Integer() || isText(t) }, varcharType(0)}
 )
 

@@ -294,7 +294,7 @@ var sections = []struct {
 		{Name: "twa", params: params{numberX}, aggregate: bindTWA,
 			Description: "The time-weighted average. With INTERVAL, values are interpolated at the bounds of the window.",
 			Example:     "SELECT TWA(depth) FROM well"},
-		{Name: "elapsed", params: params{stampClass.named("ts"), timeUnit.optional()}, aggregate: bindElapsed,
+		{Name: "elapsed", params: params{timestampClass.named("ts"), timeUnit.optional()}, aggregate: bindElapsed,
 			Description: "The time from the first row to the last. With INTERVAL, it reaches each bound of the window that has rows" +
 				" beyond it.",
 			Example: "SELECT ELAPSED(ts, 1m) FROM well"},
