@@ -40,6 +40,10 @@ func (w *Writer) remoteSchema(ctx context.Context, db *meta.Database, r *vgroupR
 func (w *Writer) fetchTargetSchema(ctx context.Context, db meta.Database, g id.Group, target *sql.Target) (route.Schema, error) {
 	table, tableErr := w.router.FetchSchema(ctx, db, g, target.Table.Name)
 	if target.Using == nil {
+		if tableErr == nil && table.Super {
+			return route.Schema{}, &sql.Error{Code: sql.CodeOperand, Text: "Invalid operation: " + target.Table.Name +
+				" is a super table: insert into a child table, or add tbname to the column list"}
+		}
 		return table, tableErr
 	}
 	super, err := w.router.FetchSchema(ctx, db, g, target.Using.Table.Name)

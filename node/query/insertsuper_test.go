@@ -15,6 +15,8 @@ func TestInsertByTbname(t *testing.T) {
 		INSERT INTO st (tbname, ts) VALUES ('y', NOW) ('tank', NOW) => 0x061D
 		INSERT INTO st (tbname, ts, site) VALUES ('y', NOW, 'too long') => 0x2653
 		INSERT INTO tank (tbname, ts) VALUES ('y', NOW) => 0x2602
+		INSERT INTO st VALUES (NOW, 1) => 0x0200
+		INSERT INTO st (ts, site) VALUES (NOW, 1) => 0x0200
 		DESCRIBE y => 0x2603`)
 }
 
