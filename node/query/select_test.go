@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"math/rand/v2"
 	"regexp"
 	"runtime"
@@ -22,6 +23,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/node/query/plan"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
@@ -108,12 +110,84 @@ func TestRowsRead(t *testing.T) {
 			"SELECT MAX(v) FROM st INTERVAL(10a) LIMIT 5":                                 200,
 			"SELECT MAX(v) FROM st INTERVAL(10a) ORDER BY _wstart DESC LIMIT 5":           200,
 			fmt.Sprint("SELECT b.v FROM st a, st b WHERE a.ts = b.ts AND a.ts = ", start): 2,
+
+			"SELECT DIFF(v) FROM cc ORDER BY ts LIMIT 5":                                                   6,
+			"SELECT DERIVATIVE(v, 1s, 0) FROM st PARTITION BY tbname LIMIT 5":                              12,
+			fmt.Sprintf("SELECT INTERP(v) FROM st PARTITION BY site RANGE(%d) FILL(LINEAR)", start+20_000): 4,
 		} {
-			plan := strings.Join(run(t, e, "EXPLAIN ANALYZE "+statement), "\n")
-			scans := regexp.MustCompile(`rows_read=(\d+)`).FindAllStringSubmatch(plan, -1)
+			explained := strings.Join(run(t, e, "EXPLAIN ANALYZE "+statement), "\n")
+			scans := regexp.MustCompile(`rows_read=(\d+)`).FindAllStringSubmatch(explained, -1)
 			if len(scans) == 0 || slices.ContainsFunc(scans, func(m []string) bool { n, _ := strconv.Atoi(m[1]); return n > most }) {
-				t.Errorf("%s: want at most %d rows read:\n%s", statement, most, plan)
+				t.Errorf("%s: want at most %d rows read:\n%s", statement, most, explained)
 			}
+		}
+	})
+}
+
+// Limits and ranges are not pushed into a subquery, so it gives the result of reading all rows.
+func TestSeriesPushdownKeepsResult(t *testing.T) {
+	_, e := newHostPair(t, 0, 0)
+	fillRandomly(t, e, rand.New(rand.NewPCG(1, 2)), 8, 100)
+	e.config.PageBytes = 200
+	check := func(items, clauses string) {
+		for _, from := range []string{"%s WHERE tbname = 'r1'", "%s PARTITION BY tbname", "%s WHERE s > 's0' PARTITION BY site, tbname"} {
+			format := "SELECT " + items + " FROM " + from + " " + clauses
+			got, want := run(t, e, fmt.Sprintf(format, "st")), run(t, e, fmt.Sprintf(format, "(SELECT *, tbname FROM st)"))
+			if !slices.Equal(got, want) {
+				t.Errorf("%s: got %q, want %q", format, got, want)
+			}
+		}
+	}
+	for _, items := range []string{
+		"DIFF(v)", "DIFF(v, 1)", "DIFF(v, 2)", "DIFF(v, 3)", "DERIVATIVE(v, 1s, 0)", "DERIVATIVE(v, 1s, 1)", "CSUM(v)", "MAVG(v, 4)",
+		"STATECOUNT(v, 'GT', 5)", "CSUM(v), DIFF(v)", "DIFF(v), MAVG(v, 3)", "DISTINCT DIFF(v)",
+	} {
+		for _, clauses := range []string{"LIMIT 7 OFFSET 2", "ORDER BY ts LIMIT 5", "ORDER BY ts DESC LIMIT 5", "ORDER BY 1 LIMIT 5"} {
+			check(items, clauses)
+		}
+	}
+	for _, fill := range []string{"NONE", "NULL", "PREV", "NEXT", "NEAR", "LINEAR"} {
+		for _, from := range []int64{start - 50, start, start + 31, start + 5000, start + 900_000} {
+			clauses := fmt.Sprintf("RANGE(%d, %d) EVERY(4a) FILL(%s)", from, from+20, fill)
+			check("_irowts, _isfilled, INTERP(v)", clauses)
+			check("_irowts, INTERP(v, 1)", clauses)
+		}
+	}
+}
+
+func TestPlanningStopsWhenCancelled(t *testing.T) {
+	const items = 100
+	q, err := sql.ParseFragment("SELECT 1" + strings.Repeat(", ABS(RAND())", items))
+	if err != nil {
+		t.Fatal(err)
+	}
+	build := func(cancelAt int) (checks int, err error) {
+		_, err = plan.Build(q, &expr.Env{Cancelled: func() bool { checks++; return checks >= cancelAt }}, nil)
+		return checks, err
+	}
+	total, err := build(math.MaxInt)
+	if err != nil || total < items {
+		t.Fatalf("got %v after %d checks for cancellation", err, total)
+	}
+	for at := 1; at < total-10; at += 10 {
+		if checks, err := build(at); err == nil || checks > at+10 {
+			t.Errorf("cancelled at check %d: got %v after %d checks", at, err, checks)
+		}
+	}
+}
+
+func TestKillDuringPlanning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := newHostPair(t, 0, 0)
+		e := New(Config{Boot: 9}, slowCluster{s}, slog.New(slog.DiscardHandler))
+		remote := strings.Trim(run(t, e, "SELECT TAGS tbname FROM st WHERE site = 1")[0], "'")
+		failed := make(chan error)
+		go func() { _, _, err := queryAll(t, e, "EXPLAIN SELECT v FROM "+remote); failed <- err }()
+		synctest.Wait() // the planner waits for the schema
+		killID, _, _ := strings.Cut(run(t, e, "SHOW QUERIES")[0], " ")
+		run(t, e, "KILL QUERY "+killID)
+		if err := <-failed; err == nil || outcome.Coded(err).Code != codeKilled {
+			t.Errorf("got %v", err)
 		}
 	})
 }
@@ -127,6 +201,7 @@ func TestQueryErrorsAndEdges(t *testing.T) {
 		SELECT DIFF(v), MAX(v) FROM t => 0x264F
 		SELECT TOP(v, 2), MAX(v) FROM t => 0x264F
 		SELECT DIFF(v) FROM st => 0x2805
+		SELECT INTERP(v) FROM st RANGE(NOW - 1h) FILL(PREV) => 0x2805
 		SELECT v FROM t, w WHERE t.ts = w.ts => 0x2604
 		SELECT 1 FROM t, t => 0x2604
 		SELECT 1 FROM t, w => 0x0100
@@ -259,6 +334,15 @@ func TestInsertSelect(t *testing.T) {
 		INSERT INTO copy (ts, note) SELECT ts, site FROM t => 0x2653
 		INSERT INTO st SELECT * FROM t => 0x0100
 		SELECT SUM(v) FROM copy => 17`)
+}
+
+func TestInsertSelectNowHasPrecisionOfTarget(t *testing.T) {
+	options := meta.DefaultOptions()
+	options.Precision = "ns"
+	newTestHostWith(t, nil, options).script(t, `
+		CREATE TABLE t (ts TIMESTAMP, v INT) => 0
+		INSERT INTO t SELECT NOW, 7 => 1
+		SELECT v FROM t WHERE ts BETWEEN NOW - 1d AND NOW + 1d => 7`)
 }
 
 // A statement must not read the rows that it has written.

@@ -111,13 +111,18 @@ func (l *testHost) catchUp(t *testing.T) {
 
 func newTestHost(t *testing.T, leader *testHost) *testHost {
 	t.Helper()
+	return newTestHostWith(t, leader, meta.DefaultOptions())
+}
+
+func newTestHostWith(t *testing.T, leader *testHost, options meta.Options) *testHost {
+	t.Helper()
 	groups := []id.Group{2, 3}
 	l := &testHost{leader: leader, groups: map[id.Group]*testReplica{}, view: &meta.View{
 		Users:     []meta.User{{Name: "root", Super: true}},
-		Databases: []meta.Database{{Name: "d", Options: meta.DefaultOptions(), Ready: true, Groups: groups}},
+		Databases: []meta.Database{{Name: "d", Options: options, Ready: true, Groups: groups}},
 	}}
 	for _, g := range groups {
-		v, err := vnode.Open(vnode.Config{Dir: t.TempDir(), Group: g, Cluster: 7, Keep: 1000 * 24 * time.Hour}, 0, l, time.Now, slog.New(slog.DiscardHandler))
+		v, err := vnode.Open(vnode.Config{Dir: t.TempDir(), Group: g, Cluster: 7, Precision: options.TimeUnit(), Keep: 1000 * 24 * time.Hour}, 0, l, time.Now, slog.New(slog.DiscardHandler))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"sort"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/memory"
@@ -60,6 +61,47 @@ func Sort(in *Node, keys []SortKey, limit int) *Node {
 		}
 		return nil
 	}, in)
+}
+
+// Merge returns the rows of both inputs in the order of keys. It streams sorted, which must be in that
+// order, and holds all rows of extra in memory.
+func Merge(sorted, extra *Node, keys []SortKey) *Node {
+	return NewNode("Merge", sorted.Columns, func(ctx context.Context, m *memory.Meter, emit Emit) error {
+		held, out := NewBatch(extra.Columns), newBuilder(ctx, m.Pool, sorted.Columns, emit)
+		err := extra.Run(ctx, m.Pool, func(b *Batch) error {
+			Append(held, b, 0, b.Rows)
+			return ReserveBuffer(ctx, m, held, sortRowBytes*int64(held.Rows))
+		})
+		if err != nil {
+			return err
+		}
+		pending := SortedRows(ctx, held, keys)
+		emitPending := func() error {
+			appendRows(out.Batch, held, pending[:1])
+			pending = pending[1:]
+			return out.added(0)
+		}
+		err = sorted.Run(ctx, m.Pool, func(b *Batch) error {
+			afterPending := func(row int) bool { return len(pending) > 0 && compareRows(keys, b, row, held, int(pending[0])) > 0 }
+			for from := 0; ; {
+				to := max(from, sort.Search(b.Rows, afterPending))
+				Append(out.Batch, b, from, to)
+				if from = to; to == b.Rows {
+					return out.added(0)
+				}
+				if err := emitPending(); err != nil {
+					return err
+				}
+			}
+		})
+		for err == nil && len(pending) > 0 {
+			err = emitPending()
+		}
+		if err != nil {
+			return err
+		}
+		return out.flush()
+	}, sorted, extra)
 }
 
 // sortRowBytes is the memory that sorting needs for each row: two lists of row numbers.

@@ -36,6 +36,25 @@ func (env *Env) BindSeries(e *sql.Call, s Scope) (*Series, error) {
 // Reset starts a new partition.
 func (s *Series) Reset() { _, s.step = s.call.function.series(s.call) }
 
+// Omits describes the rows of a partition that the function does not yield: those with a NULL
+// argument if nulls is set, and a number of leading rows among the others. ok is false if it may
+// omit further rows.
+func (s *Series) Omits() (leading int, nulls, ok bool) {
+	switch c := s.call; c.function.Name {
+	case "diff":
+		return 1, c.option(1, 0) == 2, c.option(1, 0) != 3
+	case "derivative":
+		return 1, true, c.option(2, 0) == 0
+	case "csum":
+		return 0, true, true
+	case "mavg":
+		return int(c.option(1, 1)) - 1, true, true
+	case "statecount", "stateduration":
+		return 0, false, true
+	}
+	return 0, false, false
+}
+
 // Apply consumes the rows [from, to), in ascending time, and appends one value for each to dst. It
 // sets keep[row] if the function yields that row, and never clears it.
 func (s *Series) Apply(dst *sql.Values, keep []bool, times []int64, arg *sql.Values, from, to int) error {

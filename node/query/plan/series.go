@@ -45,12 +45,30 @@ func (p *planner) series(q *query) (stage, error) {
 		}
 		bound = append(bound, exec.SeriesCall{Series: s, Input: r.columns.add(s.Arg)})
 	}
+	q.limitSeriesInput(&r, bound)
 	in, err := q.src.read(r)
 	if err != nil {
 		return stage{}, err
 	}
 	n := exec.Series(in, exec.Indexes(0, r.partition), r.columns.index(q.src.time), bound)
 	return stage{describe(n, found.exprs...), listOf(r.columns.exprs, found.exprs)}, nil
+}
+
+// limitSeriesInput limits r to the first rows of each partition, if these suffice for the LIMIT of q.
+func (q *query) limitSeriesInput(r *request, calls []exec.SeriesCall) {
+	needed := rowsNeeded(q.Limit)
+	oldestFirst := len(q.orderBy) == 0 || len(q.orderBy) == 1 && q.src.isTime(q.orderBy[0]) && !q.OrderBy[0].Desc
+	if needed == 0 || !oldestFirst || q.Distinct || len(q.having) > 0 || q.src.table == nil {
+		return
+	}
+	first := calls[0] // the other calls can only add rows to the result
+	leading, nulls, ok := first.Omits()
+	if !ok || nulls && (len(calls) > 1 || contains(isRandom, first.Arg)) {
+		return
+	}
+	if r.limit = needed + leading; nulls {
+		r.where = append(r.where, &sql.IsNull{X: first.Arg, Not: true})
+	}
 }
 
 // interp returns a stage that holds the keys, the pseudo columns and the calls of INTERP.
@@ -78,7 +96,7 @@ func (p *planner) interp(q *query) (stage, error) {
 			r.where = append(r.where, &sql.IsNull{X: arg, Not: true})
 		}
 	}
-	in, err := q.src.read(r)
+	in, err := p.readAround(q.src, r, spec.From, spec.To)
 	if err == nil {
 		in, err = exec.Interp(in, spec)
 	}
@@ -88,6 +106,32 @@ func (p *planner) interp(q *query) (stage, error) {
 	values := in.Columns[len(spec.Keys)+len(interpColumns):]
 	spec.Filling, err = p.filling(q.Interp.Fill, q.Interp.Values, values, exec.Indexes(0, len(values)))
 	return stage{describe(in, found.exprs...), listOf(keys.exprs, interpColumns, found.exprs)}, err
+}
+
+// readAround answers a request from inTimeOrder. Outside the times [from, to], it may omit all but
+// the nearest rows of each partition.
+func (p *planner) readAround(src *source, r request, from, to int64) (*exec.Node, error) {
+	if !src.perTable(r.columns.exprs[:r.partition]...) {
+		return src.read(r)
+	}
+	read := func(condition sql.Expr, newestFirst bool, rows int) (*exec.Node, error) {
+		part := r
+		part.where, part.order, part.limit = append(slices.Clip(r.where), condition), slices.Clone(r.order), rows
+		part.order[r.partition].Desc = newestFirst
+		n, err := src.read(part)
+		if err != nil || rows == 0 {
+			return n, err
+		}
+		return limit(n, exec.Indexes(0, r.partition), nil, &sql.Limit{Count: uint64(rows)}), nil
+	}
+	// The second row before the range reveals a duplicate timestamp.
+	before, errBefore := read(&sql.Binary{Op: sql.OpLt, X: src.time, Y: integer(from)}, true, 2)
+	within, errWithin := read(&sql.Between{X: src.time, Low: integer(from), High: integer(to)}, false, 0)
+	after, errAfter := read(&sql.Binary{Op: sql.OpGt, X: src.time, Y: integer(to)}, false, 1)
+	if err := cmp.Or(errBefore, errWithin, errAfter); err != nil {
+		return nil, err
+	}
+	return exec.Merge(within, exec.Union(p.env, within.Columns, before, after), r.order), nil
 }
 
 // instants evaluates RANGE and EVERY.
