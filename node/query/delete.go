@@ -56,7 +56,8 @@ func compileDelete(ctx context.Context, src *source, q *sql.Delete, r *route.Req
 	if err := checkDeleteCondition(q.Where); err != nil {
 		return op.Delete{}, err
 	}
-	env := &expr.Env{Time: r.Time, Precision: p, Database: r.Database, Cancelled: cancelCheck(ctx)}
+	// Without StrictText, "site = 0" would match every site that does not start with a number.
+	env := &expr.Env{Time: r.Time, Precision: p, Database: r.Database, Cancelled: cancelCheck(ctx), StrictText: true}
 	w, err := queryplan.Where(q.Where, env, &queryplan.Table{Name: q.Table, Schema: src.declaration()}, func(where sql.Expr, scope expr.Scope) error {
 		return checkBoolean(env, where, scope)
 	})

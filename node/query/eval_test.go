@@ -57,7 +57,7 @@ func TestInvalidExpressions(t *testing.T) {
 	for expr, want := range map[string]string{
 		"nosuch":         "Invalid column name",
 		"st_astext(4)":   "not supported in this version",
-		"'a' + 1":        "arithmetic requires numbers, not text",
+		"'a' + 1":        "not a number",
 		"1 = 'x'":        "not a number",
 		"foo(1)":         "does not exist: foo()",
 		"1 LIKE 'a'":     "LIKE requires text, not BIGINT",
@@ -68,4 +68,28 @@ func TestInvalidExpressions(t *testing.T) {
 			t.Errorf("%s: got %s, %v, want an error with %q", expr, got, err, want)
 		}
 	}
+}
+
+func TestTextAsNumber(t *testing.T) {
+	newTestHost(t, nil).script(t, `
+		CREATE STABLE st (ts TIMESTAMP, s VARCHAR(20), f FLOAT, b VARBINARY(4)) TAGS (k NCHAR(20)) => 0
+		INSERT INTO st (tbname, k, ts, s, f) VALUES ('a', '07', NOW, '10', 0) ('b', '7.0', NOW, '2.4 V', 2.4) ('c', 'x', NOW, 'off', 1) => 3
+		INSERT INTO st (tbname, k, ts) VALUES ('e', '9007199254740993', NOW) => 1
+		SELECT s + 1 = 11, -s = -10, s * k = 70, s & 2, '1' + 1 = 2, CAST(NULL AS NCHAR(1)) + 1 IS NULL FROM a => 1 1 1 2 1 1
+		SELECT tbname FROM st WHERE s > 9 => a
+		SELECT tbname FROM st WHERE 1 > s => c
+		SELECT tbname FROM st WHERE s = f => b
+		SELECT tbname FROM st WHERE s BETWEEN 2 AND 3 => b
+		SELECT tbname FROM st WHERE s NOT IN (2.4, 'off') => a
+		SELECT tbname FROM st WHERE s + 1 IS NULL => e
+		SELECT COUNT(*) FROM st WHERE k = 7 => 2
+		SELECT COUNT(*) FROM st WHERE k IN ('x', 7) => 3
+		SELECT COUNT(*) FROM st WHERE tbname = 0 => 4
+		SELECT k = 9007199254740992, k IN (9007199254740992), k IN (9007199254740993) FROM e => 0 0 1
+		SELECT s < NOW, s IN (TIMESTAMP '2020-01-01') FROM (SELECT '2020-01-01' s) => 1 1
+		SELECT b + 1 FROM st => 0x2605
+		SELECT b IN (1) FROM st => 0x2605
+		DELETE FROM st WHERE k = 0 => 0x2605
+		DELETE FROM st WHERE k IN (0) => 0x2605
+		DELETE FROM st WHERE k + 0 = 0 => 0x2605`)
 }

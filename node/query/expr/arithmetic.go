@@ -15,11 +15,13 @@ import (
 // arithmetic returns "x op y". As TDengine clients expect, the result is a DOUBLE, except that & and
 // | give a BIGINT, and a timestamp plus or minus an integer gives a TIMESTAMP.
 func (env *Env) arithmetic(e sql.Expr, op sql.Op, x, y *Expr) (*Expr, error) {
-	x, y = env.coerce(x, doubleType), env.coerce(y, doubleType)
+	x, errX := env.numericOperand(e, x)
+	y, errY := env.numericOperand(e, y)
+	if err := cmp.Or(errX, errY); err != nil {
+		return nil, err
+	}
 	a, b := x.Column.Type, y.Column.Type
 	switch {
-	case isBytes(a) || isBytes(b):
-		return nil, invalid(e, sql.CodeValueType, "arithmetic requires numbers, not text; implicit conversion is not supported: use CAST")
 	case op == sql.OpBitAnd || op == sql.OpBitOr:
 		return env.intArithmetic(bigintType, op, x, y), nil
 	case op == sql.OpSub && a == sql.TypeTimestamp && b == a: // a DOUBLE would round nanosecond timestamps
@@ -28,6 +30,15 @@ func (env *Env) arithmetic(e sql.Expr, op sql.Op, x, y *Expr) (*Expr, error) {
 		return env.intArithmetic(timestampType, op, x, y), nil
 	}
 	return env.binaryFloats(x, y, floatOperators[op]), nil
+}
+
+// numericOperand converts x, an operand of e, to a number.
+func (env *Env) numericOperand(e sql.Expr, x *Expr) (*Expr, error) {
+	x, err := env.convertOperand(e, env.coerce(x, doubleType), sql.TypeDouble)
+	if err == nil && isBytes(x.Column.Type) {
+		x = env.cast(x, doubleType)
+	}
+	return x, err
 }
 
 var floatOperators = map[sql.Op]func(dst, x, y []float64){

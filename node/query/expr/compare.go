@@ -12,8 +12,9 @@ import (
 
 // This file implements comparisons, and defines the order of values (Compare).
 //
-// Text is compared only with text, and numbers with numbers; timestamps and booleans count as
-// numbers. convertConstant enforces that during compilation, so evaluation cannot fail.
+// Timestamps and booleans count as numbers. As in TDengine, a text that is compared with a number
+// counts as the number that it starts with, or as 0, so evaluation cannot fail. A text constant must
+// be a valid number, because it is otherwise a mistake, such as a column name in quotes.
 
 // outcomes is the set of orders for which a comparison is true.
 type outcomes int64
@@ -39,17 +40,17 @@ func (o outcomes) has(order int) bool { return o>>(order+1)&1 != 0 }
 // mirror returns the outcomes for swapped operands.
 func (o outcomes) mirror() outcomes { return o&equal | (o&less)<<2 | (o&greater)>>2 }
 
-// comparison returns "x op y", after converting a constant on either side to suit the other side.
+// comparison returns "x op y", after converting either side to suit the other side.
 // ex and ey are the syntax trees of x and y, used only in error messages.
 func (env *Env) comparison(op sql.Op, ex sql.Expr, x *Expr, ey sql.Expr, y *Expr) (*Expr, error) {
 	if x.Column.Type == sql.TypeJSON || y.Column.Type == sql.TypeJSON {
 		return env.compareMembers(comparisons[op], x, y), nil
 	}
-	x, err := env.convertConstant(ex, x, y.Column.Type)
+	x, err := env.convertOperand(ex, x, y.Column.Type)
 	if err != nil {
 		return nil, err
 	}
-	if y, err = env.convertConstant(ey, y, x.Column.Type); err != nil {
+	if y, err = env.convertOperand(ey, y, x.Column.Type); err != nil {
 		return nil, err
 	}
 	return env.compare(comparisons[op], x, y), nil
@@ -60,7 +61,7 @@ func (x *Expr) isNull() bool {
 	return x.Column.Type == sql.TypeNull || x.isConstant && x.value.IsNull()
 }
 
-// compare compares two texts or two numbers.
+// compare compares operands that convertOperand has prepared.
 func (env *Env) compare(want outcomes, x, y *Expr) *Expr {
 	if x.isNull() || y.isNull() {
 		return null(boolType)
@@ -73,6 +74,10 @@ func (env *Env) compare(want outcomes, x, y *Expr) *Expr {
 	}
 	var result *Expr
 	switch a, b := x.Column.Type, y.Column.Type; {
+	case isBytes(a) != isBytes(b): // the minimum and maximum of texts do not bound their numbers
+		return env.strict(boolType, []*Expr{x, y}, func(v []sql.Value) sql.Value {
+			return sql.Bool(want.has(Compare(asNumber(v[0]), asNumber(v[1]))))
+		})
 	case isBytes(a):
 		result = env.compareTexts(want, x, y)
 	case isFloat(a) || isFloat(b):
@@ -90,6 +95,14 @@ func (env *Env) compare(want outcomes, x, y *Expr) *Expr {
 		})
 	}
 	return result
+}
+
+// asNumber converts a text to a number. Unlike a cast to DOUBLE, it keeps large integers exact.
+func asNumber(v sql.Value) sql.Value {
+	if isBytes(v.Type) {
+		return leadingNumber(v.Text)
+	}
+	return v
 }
 
 // rangeFilter returns a filter that tests the minimum and maximum of the input column x.
@@ -158,17 +171,17 @@ func (env *Env) compareTexts(want outcomes, x, y *Expr) *Expr {
 	})
 }
 
-// convertConstant prepares x, compiled from e, for comparison with a value of type other:
+// convertOperand prepares x, compiled from e, for comparison with a value of type other:
 //
 //	x                   other                 result
 //	numeric constant    FLOAT                 adjusted by adjustForFloat
 //	text constant       TIMESTAMP             parsed as a time: ts > '2024-01-01'
 //	text constant       FLOAT                 parsed as a number, then adjusted
 //	text constant       another number        parsed as a BIGINT, or else a DOUBLE: n = '5'
-//	non-constant text   number or TIMESTAMP   an error
+//	non-constant text   number or TIMESTAMP   see convertText
 //
 // In all other cases, and if x is a NULL constant, it returns x unchanged.
-func (env *Env) convertConstant(e sql.Expr, x *Expr, other sql.Type) (*Expr, error) {
+func (env *Env) convertOperand(e sql.Expr, x *Expr, other sql.Type) (*Expr, error) {
 	if f, ok := Number(x.value); ok && other == sql.TypeFloat && x.Column.Type != sql.TypeFloat {
 		return literal(double(adjustForFloat(f))), nil
 	}
@@ -177,7 +190,7 @@ func (env *Env) convertConstant(e sql.Expr, x *Expr, other sql.Type) (*Expr, err
 	case !isBytes(x.Column.Type) || isBytes(other) || other == sql.TypeNull || x.isNull():
 		return x, nil
 	case !x.isConstant:
-		return nil, invalid(e, sql.CodeValueType, "cannot compare text with %s; implicit conversion is not supported: use CAST", other)
+		return env.convertText(e, x, other)
 	case len(s) > maxRereadBytes:
 		return nil, invalid(e, sql.CodeValueType, "too long for a number or a time")
 	case other == sql.TypeTimestamp:
@@ -195,6 +208,23 @@ func (env *Env) convertConstant(e sql.Expr, x *Expr, other sql.Type) (*Expr, err
 		f = adjustForFloat(f)
 	}
 	return literal(double(f)), nil
+}
+
+// convertsText reports whether x is a text whose value in each row may be used as a number.
+func (env *Env) convertsText(x *Expr) bool {
+	return isText(x.Column.Type) && !x.isConstant && !env.StrictText
+}
+
+// convertText casts a text that is not constant to TIMESTAMP or FLOAT. For the other numeric types it
+// returns x, and compare converts each value.
+func (env *Env) convertText(e sql.Expr, x *Expr, other sql.Type) (*Expr, error) {
+	switch {
+	case !env.convertsText(x):
+		return nil, invalid(e, sql.CodeValueType, "%s is not implicitly converted to %s here", x.Column.Type, other)
+	case other == sql.TypeTimestamp || other == sql.TypeFloat:
+		return env.cast(x, fixedType(other)), nil
+	}
+	return x, nil
 }
 
 // adjustForFloat returns the number to use in place of the constant f in a comparison with a FLOAT

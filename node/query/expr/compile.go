@@ -17,6 +17,8 @@ type Env struct {
 	User      string      // result of CURRENT_USER()
 	Database  string      // result of DATABASE(); empty means NULL
 	Cancelled func() bool // reports whether the query was cancelled; may be nil
+	// StrictText makes it an error to use a text that is not constant as a number or a time.
+	StrictText bool
 }
 
 func (env *Env) isCancelled() bool { return env.Cancelled != nil && env.Cancelled() }

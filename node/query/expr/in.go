@@ -22,8 +22,9 @@ func (c *compiler) compileIn(e *sql.In, x *Expr) (*Expr, error) {
 		if err != nil {
 			return nil, err
 		}
-		if y.isConstant && (y.isNull() || isBytes(y.Column.Type) || !isBytes(x.Column.Type)) {
-			if y, err = c.convertConstant(item, y, x.Column.Type); err != nil {
+		_, isLiteral := item.(*sql.Literal)
+		if y.isConstant && (y.isNull() || isBytes(y.Column.Type) || !isBytes(x.Column.Type) || isLiteral && c.convertsText(x)) {
+			if y, err = c.convertOperand(item, y, x.Column.Type); err != nil {
 				return nil, err
 			}
 			set.add(y.value)
@@ -120,14 +121,16 @@ func (s *valueSet) add(v sql.Value) {
 // has reports whether a value of v is in the set.
 func (s *valueSet) has(v *sql.Values, row int) bool {
 	if isBytes(v.Type) {
-		return s.texts[string(v.Bytes(row))]
+		hasNumbers := s.low <= s.high
+		return s.texts[string(v.Bytes(row))] || hasNumbers && s.hasNumber(asNumber(v.Value(row)))
 	}
-	switch f := floatAt(v, row); {
-	case f < s.low || f > s.high:
-		return false
-	case isFloat(v.Type):
-		return s.floats[f] || s.rounded[f]
-	default:
-		return s.ints[intKeyOf(v.Type, v.Ints[row])] || s.floats[f]
+	f := floatAt(v, row)
+	return f >= s.low && f <= s.high && s.hasNumber(v.Value(row))
+}
+
+func (s *valueSet) hasNumber(v sql.Value) bool {
+	if isFloat(v.Type) {
+		return s.floats[v.Float] || s.rounded[v.Float]
 	}
+	return s.ints[intKeyOf(v.Type, v.Int)] || s.floats[asFloat(v)]
 }
