@@ -46,7 +46,7 @@ func (p *parser) account(a *Account) {
 			}
 		}
 	}
-	p.unsupported("the user option ", []string{"host", "add host", "drop host", "is_import"})
+	p.unsupported("the user option ", []string{"host", "add host", "drop host", "is_import", "privilege"})
 }
 
 // privilege parses {READ | WRITE | ALL | REPLICATE}, ... ON db.table {TO | FROM} user.

@@ -283,6 +283,7 @@ func (p *parser) createTable(stable bool) Statement {
 	if !stable && p.is("using") {
 		return p.childTables(ChildTable{Table: name, IfNotExists: ifNotExists})
 	}
+	p.unsupported("CREATE TABLE ... ", []string{"as select"})
 	s := &CreateTable{Table: name, IfNotExists: ifNotExists, Columns: p.columns(MaxColumns)}
 	if p.accept("tags") {
 		s.Tags = p.columns(MaxTags)
@@ -356,6 +357,7 @@ func (p *parser) column() Column {
 		p.fail(errorf(CodeNotSupported, "PRIMARY KEY is not supported in this version: the timestamp is the key"))
 	}
 	p.unsupported("", []string{"composite key"})
+	p.unsupported("the column option ", []string{"comment"})
 	return c
 }
 

@@ -277,8 +277,16 @@ func (p *parser) primary() Expr {
 		p.expectSymbol(")")
 		return e
 	}
+	p.rejectPlaceholder()
 	p.unexpected()
 	return &Literal{}
+}
+
+// rejectPlaceholder records an error if the current token is a parameter of a prepared statement.
+func (p *parser) rejectPlaceholder() {
+	if p.tok.kind != end && p.src[p.tok.pos] == '?' {
+		p.fail(Unsupported("the placeholder ?"))
+	}
 }
 
 // wordExpr parses an expression that starts with a word: a constant, a call or a column reference.
@@ -435,6 +443,9 @@ func (p *parser) ref() Expr {
 	}
 	if p.acceptSymbol("*") {
 		return &Star{Table: name}
+	}
+	if p.tok.isName() && p.beforeDot() {
+		p.fail(errorf(CodeNotSupported, "db.table.column is not supported in this version: write table.column"))
 	}
 	return p.keyOf(&Ref{Table: name, Name: p.ident(maxColumnName), Pos: pos})
 }

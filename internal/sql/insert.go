@@ -249,7 +249,7 @@ func (r *reader) parseValue(dst *slot, i int) int {
 		return -1
 	}
 	if p.tok.kind != symbol || p.tok.text[0] != dst.delim {
-		r.badDelimiter(first)
+		r.badDelimiter(first, dst)
 		return -1
 	}
 	if dst.values == nil {
@@ -284,9 +284,15 @@ func (r *reader) rowNumber() int {
 	return n - r.first + 1
 }
 
+var errValueExpression = errorf(CodeNotSupported, "an expression in VALUES is not supported in this version: use a constant, or INSERT ... SELECT")
+
 // badDelimiter records the error for a wrong delimiter after the value that began at first.
-func (r *reader) badDelimiter(first token) {
+func (r *reader) badDelimiter(first token, dst *slot) {
 	p := r.p
+	if p.tok.kind == symbol && strings.Contains("+-*/%&|", p.tok.text) {
+		p.fail(r.annotate(errValueExpression, dst))
+		return
+	}
 	if p.isSymbol(",") || p.isSymbol(")") {
 		fewOrMany := "few"
 		if p.isSymbol(",") {
@@ -317,6 +323,9 @@ func (r *reader) parseConstant() Value {
 	case word:
 		return r.parseWordConstant()
 	}
+	if p.rejectPlaceholder(); p.isSymbol("(") {
+		p.fail(errValueExpression)
+	}
 	p.unexpected()
 	return Value{}
 }
@@ -346,6 +355,8 @@ func (r *reader) parseWordConstant() Value {
 		ts, err := toTimestamp(at, r.precision)
 		p.check(err)
 		return Value{Type: TypeTimestamp, Int: ts}
+	case p.peek().text == "(":
+		p.fail(errValueExpression)
 	}
 	p.unexpected()
 	return Value{}

@@ -326,19 +326,20 @@ func (p *parser) statement() Statement {
 var (
 	unsupportedStatements = []string{
 		"assign", "compact", "flush", "kill", "merge", "pause", "recalculate", "reset", "restore", "resume",
-		"s3migrate", "split", "ssmigrate", "start", "stop", "sync", "trim", "update",
+		"rollup", "s3migrate", "scan", "split", "ssmigrate", "start", "stop", "sync", "syncdb", "trim", "update",
 	}
 	unsupportedCreate = []string{
 		"account", "aggregate function", "anode", "bnode", "consumer group", "encrypt_key", "function", "index", "mount",
 		"or replace", "qnode", "recursive tsma", "rsma", "sma", "snode", "stream", "topic", "tsma", "view", "vtable",
 	}
-	unsupportedAlter = []string{"account", "cluster", "local", "topic", "vnode", "vtable"}
+	unsupportedAlter = []string{"account", "cluster", "local", "rsma", "topic", "vgroup", "vnode", "vtable"}
 	unsupportedShow  = []string{
 		"accounts", "alive", "anodes", "apps", "bnodes", "cluster machines", "compact", "compacts", "configs",
-		"connections", "consumers", "create view", "create vtable", "disk_info", "encryptions", "functions",
-		"grants full", "grants logs", "indexes", "licences", "modules", "mounts", "qnodes", "scores", "snodes", "streams",
+		"connections", "consumers", "create rsma", "create view", "create vtable", "disk_info", "encryptions", "functions",
+		"grants full", "grants logs", "indexes", "licences", "modules", "mounts", "qnodes",
+		"retentions", "rsmas", "scans", "scores", "snodes", "ssmigrates", "streams",
 		"subscriptions", "system databases", "table distributed", "topics", "transaction", "tsmas", "users full",
-		"views", "vtables",
+		"views", "virtual", "vtables",
 	}
 	unsupportedTableOptions = []string{"delete_mark", "max_delay", "rollup", "virtual", "watermark"}
 )

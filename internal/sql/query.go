@@ -33,6 +33,8 @@ func (p *parser) query() *Select {
 	}
 	if !parenthesized {
 		p.orderAndLimits(s)
+	} else {
+		p.unsupported("a query in parentheses followed by ", []string{"order by", "slimit", "limit"})
 	}
 	return s
 }
@@ -61,8 +63,10 @@ func (p *parser) branch() *Select {
 	if p.accept("from") {
 		s.From = p.sources()
 		p.filtersAndGroups(s)
+	} else {
+		p.unsupported("SELECT without FROM but with ", []string{"where"})
 	}
-	p.unsupported("", []string{"anomaly_window", "except", "intersect"})
+	p.unsupported("", []string{"anomaly_window", "except", "intersect", "isnull", "notnull", "surround"})
 	return s
 }
 
@@ -77,6 +81,7 @@ func (p *parser) filtersAndGroups(s *Select) {
 	if p.accept("range") {
 		s.Interp = p.interp()
 	} else {
+		p.unsupported("INTERP without RANGE but with ", []string{"every"})
 		s.Window = p.window()
 	}
 	if p.accept("group", "by") {
@@ -170,6 +175,9 @@ const maxItemText = 512
 // alias parses an optional [AS] name. It returns the empty string if there is none.
 func (p *parser) alias() string {
 	if p.accept("as") || p.tok.kind == quoted {
+		if p.tok.kind == text {
+			p.fail(errorf(CodeNotSupported, "a string as an alias is not supported in this version: use backquotes"))
+		}
 		return p.ident(maxColumnName)
 	}
 	if p.tok.kind == word && !p.endsItem() {

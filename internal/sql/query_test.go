@@ -114,3 +114,20 @@ func TestSuggest(t *testing.T) {
 		}
 	}
 }
+
+func TestUnsupportedIsNotASyntaxError(t *testing.T) {
+	for _, text := range []string{
+		"SELECT d.t.v FROM d.t", "SELECT d.t.* FROM d.t", "SELECT v AS 'x' FROM t", "SELECT 1 WHERE 1 = 1",
+		"(SELECT v FROM t) ORDER BY v", "SELECT v FROM t WHERE v ISNULL", "SELECT v FROM t WHERE v = ?",
+		"SELECT INTERP(v) FROM t EVERY(1s)", "SELECT COUNT(*) FROM t STATE_WINDOW(v, 1)",
+		"SELECT COUNT(*) FROM t INTERVAL(1s) FILL(PREV) SURROUND(1h, 0)",
+		"CREATE TABLE t AS SELECT COUNT(*) FROM u INTERVAL(1s)", "CREATE TABLE t (ts TIMESTAMP, v INT COMMENT 'a')",
+		"ALTER USER u PRIVILEGE read", "ALTER VGROUP 1 SET KEEP 1", "ALTER RSMA r FUNCTION(MIN(v))",
+		"SHOW RSMAS", "SHOW CREATE RSMA r", "SHOW RETENTIONS", "SHOW SCANS", "SHOW SSMIGRATES", "SHOW VIRTUAL STABLES",
+		"SCAN DATABASE d", "ROLLUP DATABASE d", "SYNCDB d REPLICA",
+	} {
+		if _, err := Parse(text); codeOf(err) != CodeNotSupported {
+			t.Errorf("%s: got %v", text, err)
+		}
+	}
+}

@@ -17,7 +17,7 @@ func (p *parser) window() *Window {
 	case p.accept("session"):
 		return inParentheses(p, p.session)
 	case p.accept("state_window"):
-		return &Window{Kind: WindowState, Column: inParentheses(p, p.expr), TrueFor: p.trueFor()}
+		return &Window{Kind: WindowState, Column: inParentheses(p, p.state), TrueFor: p.trueFor()}
 	case p.accept("event_window"):
 		p.expect("start", "with")
 		start := p.expr()
@@ -61,6 +61,15 @@ func (p *parser) session() *Window {
 	column := p.ref()
 	p.expectSymbol(",")
 	return &Window{Kind: WindowSession, Column: column, Gap: p.nonzero("SESSION", p.windowDuration())}
+}
+
+// state parses the argument of STATE_WINDOW.
+func (p *parser) state() Expr {
+	e := p.expr()
+	if p.isSymbol(",") {
+		p.fail(Unsupported("STATE_WINDOW with several arguments"))
+	}
+	return e
 }
 
 // countWindow parses the arguments of COUNT_WINDOW.
