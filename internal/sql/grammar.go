@@ -168,7 +168,8 @@ json_tag->'key', json_tag CONTAINS 'key'
 SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Text: "A time is a string such as '2026-12-22 08:00:00', or a number in the precision of the database. A duration is a number with a unit: " +
 		"b (nanoseconds), u (microseconds), a (milliseconds), s, m, h, d, w, n (months), y. " +
-		"Months and years follow the calendar of the connection's time zone. In a pattern, % matches any string and _ one character. A string literal on either side of the operator LIKE has at most 256 bytes.",
+		"Months and years follow the calendar of the connection's time zone. In a pattern, % matches any string and _ one character. A string literal on either side of the operator LIKE has at most 256 bytes. " +
+		"In arithmetic, and in a comparison with a number, a text column or tag counts as the number that it starts with, or as 0. DELETE requires CAST for that. A string literal must be a valid number.",
 	Examples: []string{
 		"SELECT flow * 60 FROM pumps WHERE site LIKE 'n%' AND flow BETWEEN 1 AND 2",
 		"SELECT * FROM pumps WHERE site MATCH '^n' OR site NMATCH 'h$'",
@@ -183,11 +184,11 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Name: "SHOW",
 	Text: "Lists the objects that the account may see. SHOW NORMAL TABLES lists only tables without a super table, SHOW CHILD TABLES the others.", Table: showTable,
 	Examples:    []string{"SHOW plant.TABLES LIKE 'p%'"},
-	Unsupported: []string{"SHOW VNODES ON DNODE 1", "SHOW DNODE 1 VARIABLES", "SHOW ARBGROUPS"},
+	Unsupported: []string{"SHOW ARBGROUPS"},
 }, {
 	Name:     "information_schema",
-	Syntax:   "SELECT ... FROM information_schema.{ins_databases | ins_stables | ins_tables\n  | ins_columns | ins_tags | ins_users | ins_user_privileges\n  | ins_dnodes | ins_mnodes | ins_vgroups | ins_cluster}",
-	Text:     "Provides the lists of SHOW as tables, for use in any query. As in TDengine 3, roles are called leader and follower here.",
+	Syntax:   "SELECT ... FROM information_schema.{ins_databases | ins_stables | ins_tables\n  | ins_columns | ins_tags | ins_users | ins_user_privileges\n  | ins_dnodes | ins_mnodes | ins_vgroups | ins_cluster\n  | ins_vnodes | ins_dnode_variables}",
+	Text:     "Provides the lists of SHOW as tables, for use in any query. As in TDengine 3, roles are called leader and follower here. ins_dnode_variables omits the hosts that do not answer.",
 	Examples: []string{"SELECT * FROM information_schema.ins_tags WHERE tag_value = 'north'"},
 }, {
 	Name:   "DELETE",

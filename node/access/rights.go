@@ -166,6 +166,8 @@ func (c *Controller) hasTableRight(ctx context.Context, s Session, u *meta.User,
 	case database == "": // the router returns "Database not specified"
 		_, err := c.router.Database(ctx, "")
 		return false, err
+	case database == sql.InformationSchema && n.Right != sql.RightWrite: // each of its tables checks rights itself
+		return true, nil
 	case usingAllowed && Granted(u, n.Right, database, table, ""):
 		return true, nil
 	case table == "" || !u.HasTableGrants(database): // no grant on a super table can apply

@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
+	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/query/plan"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
@@ -21,6 +22,7 @@ import (
 var clusterTables = map[string]sql.ShowKind{
 	"ins_databases": sql.ShowClusterDatabases, "ins_users": sql.ShowUsers, "ins_user_privileges": sql.ShowGrants,
 	"ins_dnodes": sql.ShowDnodes, "ins_mnodes": sql.ShowMnodes, "ins_vgroups": sql.ShowVgroups, "ins_cluster": sql.ShowCluster,
+	"ins_vnodes": sql.ShowVnodes, "ins_dnode_variables": sql.ShowDnodeVariables,
 }
 
 var (
@@ -28,13 +30,32 @@ var (
 	renamedRoles   = map[string]string{"master": "leader", "slave": "follower"}
 )
 
+// systemTableNames returns the sorted names of all tables of information_schema.
+func systemTableNames() []string {
+	names := slices.AppendSeq(slices.Collect(maps.Keys(clusterTables)), maps.Keys(systemTables))
+	slices.Sort(names)
+	return names
+}
+
+// showSystemTables answers SHOW TABLES and SHOW STABLES for information_schema.
+func showSystemTables(ctx context.Context, q *sql.Show) (*Result, error) {
+	if q.Kind == sql.ShowStables {
+		return resultOf(route.NewPart(stableName)), nil
+	}
+	t := route.NewPart(tableName)
+	for _, name := range systemTableNames() {
+		if !q.Child && (q.Like == "" || expr.Like(name, q.Like, cancelCheck(ctx))) {
+			t.AddRow(text(name))
+		}
+	}
+	return resultOf(t), context.Cause(ctx)
+}
+
 // clusterTable returns one of clusterTables, with its current rows.
 func (s *selection) clusterTable(ctx context.Context, name sql.TableName) (*plan.Table, error) {
 	show := &sql.Show{Kind: clusterTables[name.Name]}
 	if show.Kind == 0 {
-		known := slices.AppendSeq(slices.Collect(maps.Keys(clusterTables)), maps.Keys(systemTables))
-		slices.Sort(known)
-		return nil, &sql.Error{Code: sql.CodeNotSupported, Text: sql.Unsupported(name.String()).Error() + sql.Suggest(name.Name, known)}
+		return nil, &sql.Error{Code: sql.CodeNotSupported, Text: sql.Unsupported(name.String()).Error() + sql.Suggest(name.Name, systemTableNames())}
 	}
 	if err := s.access.Allow(ctx, s.session, selectOf(s.parsed), show.Permissions()...); err != nil {
 		return nil, err

@@ -164,6 +164,7 @@ func (e *Engine) Handlers() map[string]host.Handler {
 		}),
 		route.MethodPage:       route.PartHandler(e.handlePage),
 		methodQueries:          route.PartHandler(e.queries.handle),
+		methodVariables:        route.PartHandler(e.handleVariables),
 		ingest.MethodInsert:    route.PartHandler(e.writer.HandleInsert),
 		host.MethodDefine:      route.PartHandler(e.handleDefine),
 		route.MethodSuperTable: route.PartHandler(e.router.HandleSuperTable),
@@ -249,7 +250,7 @@ func (e *Engine) run(ctx context.Context, s access.Session, parsed sql.Statement
 	case *sql.KillQuery:
 		return &Result{}, e.killQuery(ctx, s, q)
 	case *sql.Use:
-		if _, ok := e.cluster.View().Database(q.Database); !ok {
+		if _, ok := e.cluster.View().Database(q.Database); !ok && q.Database != sql.InformationSchema {
 			if _, err := e.router.Database(ctx, q.Database); err != nil {
 				return nil, err
 			}

@@ -174,7 +174,7 @@ func (r *queryRegistry) handle(_ context.Context, _ id.Group, body []byte) (*rou
 	return r.serve(request), nil
 }
 
-// askHostTimeout is how long SHOW QUERIES and KILL QUERY wait for another host.
+// askHostTimeout is how long SHOW and KILL QUERY wait for another host.
 const askHostTimeout = 2 * time.Second
 
 // clusterQueries lists, or kills, the queries that the session may see: its own account's, or all for
@@ -191,7 +191,7 @@ func (e *Engine) clusterQueries(ctx context.Context, s access.Session, kill stri
 	defer cancel()
 	hosts := slices.DeleteFunc(slices.Clone(e.cluster.View().Dnodes), func(d meta.Dnode) bool { return d.Dropped || d.UUID.IsZero() || d.UUID == e.cluster.Self() })
 	parts, errs := make([]*route.Part, len(hosts)), make([]error, len(hosts))
-	route.FanOut(len(hosts), func(i int) { parts[i], errs[i] = e.askQueries(ctx, hosts[i].UUID, request) })
+	route.FanOut(len(hosts), func(i int) { parts[i], errs[i] = e.askHost(ctx, hosts[i].UUID, methodQueries, request) })
 	for i, p := range parts {
 		if errs[i] != nil {
 			errs[i] = fmt.Errorf("dnode %d did not answer: %w", hosts[i].ID, errs[i])
@@ -204,10 +204,11 @@ func (e *Engine) clusterQueries(ctx context.Context, s access.Session, kill stri
 	return all, errors.Join(errs...)
 }
 
-func (e *Engine) askQueries(ctx context.Context, host id.UUID, request queriesRequest) (*route.Part, error) {
+// askHost sends request to another host as JSON, and returns the rows of the response.
+func (e *Engine) askHost(ctx context.Context, host id.UUID, method string, request any) (*route.Part, error) {
 	body, err := json.Marshal(request)
 	if err == nil {
-		body, err = e.cluster.Ask(ctx, host, 0, methodQueries, body)
+		body, err = e.cluster.Ask(ctx, host, 0, method, body)
 	}
 	if err != nil {
 		return nil, err

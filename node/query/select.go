@@ -186,12 +186,12 @@ func (s *selection) plan(ctx context.Context, names []sql.TableName) (root *exec
 
 // lookUp returns a table of the query, and the precision of its timestamps.
 func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table, sql.Precision, error) {
+	name.Database = s.session.DatabaseOf(name)
 	if name.Database == sql.InformationSchema {
 		t, err := s.systemTable(ctx, name)
 		return t, sql.Millisecond, err
 	}
-	name.Database = s.session.DatabaseOf(name)
-	if name.Database == sql.InformationSchema || name.Database == "performance_schema" { // the former as the default database
+	if name.Database == "performance_schema" {
 		return nil, 0, sql.Unsupported("database " + name.Database)
 	}
 	db, err := s.router.Database(ctx, name.Database)

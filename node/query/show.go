@@ -3,11 +3,13 @@ package query
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -45,6 +47,8 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 		return e.showMnodes(), nil
 	case sql.ShowVgroups:
 		return e.showVgroups(ctx, s, q)
+	case sql.ShowVnodes:
+		return e.showVnodes(s, id.Host(q.Dnode)), nil
 	case sql.ShowClusterAlive:
 		return e.showAlive(), nil
 	case sql.ShowTransactions:
@@ -71,9 +75,11 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 	case sql.ShowGrants:
 		return e.showGrants(s), nil
 	case sql.ShowVariables:
-		return showVariables(effectiveVariables(e.config.Variables, e.cluster.View().Balance.Switch)), nil
+		return resultOf(e.localVariables()), nil
+	case sql.ShowDnodeVariables:
+		return e.showDnodeVariables(ctx, id.Host(q.Dnode))
 	case sql.ShowClusterVariables:
-		return showVariables(e.config.Shared), nil
+		return resultOf(variablesPart(e.config.Shared)), nil
 	case sql.ShowCreateTable, sql.ShowCreateStable, sql.ShowTags:
 		return e.showTable(ctx, s, q)
 	case sql.ShowCreateDatabase:
@@ -156,17 +162,64 @@ func (e *Engine) showCluster() *Result {
 	return resultOf(t)
 }
 
-func showVariables(list []conf.Variable) *Result {
-	t := route.NewPart(varchar("name", 64), varchar("value", 256), varchar("scope", 8), varchar("info", 256))
+var variableColumns = []sql.Column{varchar("name", 64), varchar("value", 256), varchar("scope", 8), varchar("info", 256)}
+
+func variablesPart(list []conf.Variable) *route.Part {
+	t := route.NewPart(variableColumns...)
 	for _, v := range list {
 		t.AddRow(text(v.Name), text(v.Value), text(v.Scope), text(v.Info))
 	}
-	return resultOf(t)
+	return t
+}
+
+func (e *Engine) localVariables() *route.Part {
+	return variablesPart(effectiveVariables(e.config.Variables, e.cluster.View().Balance.Switch))
+}
+
+// methodVariables is the RPC method that returns a host's rows of SHOW VARIABLES.
+const methodVariables = "query.variables"
+
+func (e *Engine) handleVariables(context.Context, id.Group, []byte) (*route.Part, error) {
+	return e.localVariables(), nil
+}
+
+// showDnodeVariables lists the settings of one dnode or, if only is zero, of all that answer.
+func (e *Engine) showDnodeVariables(ctx context.Context, only id.Host) (*Result, error) {
+	ctx, cancel := context.WithTimeout(ctx, askHostTimeout)
+	defer cancel()
+	hosts := slices.DeleteFunc(slices.Clone(e.cluster.View().Dnodes), func(d meta.Dnode) bool {
+		return d.Dropped || d.UUID.IsZero() || only != 0 && d.ID != only
+	})
+	parts, errs := make([]*route.Part, len(hosts)), make([]error, len(hosts))
+	route.FanOut(len(hosts), func(i int) {
+		if hosts[i].UUID == e.cluster.Self() {
+			parts[i] = e.localVariables()
+		} else {
+			parts[i], errs[i] = e.askHost(ctx, hosts[i].UUID, methodVariables, nil)
+		}
+	})
+	t := route.NewPart(append([]sql.Column{column("dnode_id", sql.TypeInt)}, variableColumns...)...)
+	for i, p := range parts {
+		if errs[i] != nil {
+			e.log.Debug("listing the settings of another host failed", "dnode", hosts[i].ID, "err", errs[i])
+			continue
+		}
+		for _, row := range p.AllRows() {
+			t.AddRow(append([]sql.Value{integer(int64(hosts[i].ID))}, row...)...)
+		}
+	}
+	if only != 0 && t.Rows == 0 {
+		return nil, &sql.Error{Code: sql.CodeInvalid, Text: fmt.Sprintf("dnode %d does not exist or did not answer: see SHOW DNODES", only)}
+	}
+	return resultOf(t), nil
 }
 
 // showTables lists the tables or super tables of a database that the user may see.
 func (e *Engine) showTables(ctx context.Context, s access.Session, q *sql.Show, statement string, share *memory.Share) (*Result, error) {
 	name := cmp.Or(q.Database, s.Database)
+	if name == sql.InformationSchema {
+		return showSystemTables(ctx, q)
+	}
 	db, err := e.router.Database(ctx, name)
 	if err != nil {
 		return nil, err

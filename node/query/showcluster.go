@@ -107,6 +107,24 @@ func (e *Engine) showVgroups(ctx context.Context, s access.Session, q *sql.Show)
 	return resultOf(t), nil
 }
 
+// showVnodes lists the replicas on one dnode or, if only is zero, on all. The columns and roles are
+// those of TDengine 3. The two times are not recorded, and are always NULL.
+func (e *Engine) showVnodes(s access.Session, only id.Host) *Result {
+	t := route.NewPart(column("dnode_id", sql.TypeInt), column("vgroup_id", sql.TypeInt), databaseName, varchar("status", 9),
+		column("role_time", sql.TypeTimestamp), column("start_time", sql.TypeTimestamp), column("restored", sql.TypeBool))
+	u := e.access.UserOf(s)
+	for _, g := range e.cluster.Overview().Groups {
+		for _, m := range slices.Concat(g.Members, g.Learners) {
+			if (only == 0 || m.Dnode == only) && u.MaySee(g.Database, "", "") {
+				role, upToDate := m.Role.String(), m.Role == consensus.RoleMaster || m.Role == consensus.RoleSlave
+				t.AddRow(integer(int64(m.Dnode)), integer(int64(g.Group)), text(g.Database), text(cmp.Or(renamedRoles[role], role)),
+					sql.Value{}, sql.Value{}, sql.Bool(upToDate))
+			}
+		}
+	}
+	return resultOf(t)
+}
+
 // snapshotProgress describes the progress of snapshot transfers to the replicas of g.
 func snapshotProgress(g status.GroupRow) string {
 	var parts []string

@@ -40,7 +40,7 @@ func (e *Engine) describe(ctx context.Context, s access.Session, q *sql.Describe
 
 // describedSchema returns the columns and tags of a stored table or of a system table.
 func (e *Engine) describedSchema(ctx context.Context, s access.Session, name sql.TableName) (route.Schema, error) {
-	if name.Database == sql.InformationSchema {
+	if s.DatabaseOf(name) == sql.InformationSchema {
 		t, err := (&selection{Engine: e, session: s, parsed: &sql.Select{}, pool: memory.NewPool(nil, 0)}).systemTable(ctx, name)
 		if err != nil {
 			return route.Schema{}, err
