@@ -53,8 +53,34 @@ const (
 	tuneGCInterval        = 10 * time.Second
 )
 
+const (
+	startupGCPercent = 400
+	// maxStartupPriority limits prioritizeStartup, because the replicas that are open already apply writes.
+	maxStartupPriority = time.Minute
+)
+
+// prioritizeStartup reduces background work, and blocks until the host has opened its replicas.
+// Opening produces little garbage, so frequent collections would only mark the same tables again.
+// Compaction begins with a scan that looks up every table, and would slow the remaining replicas.
+func (n *Node) prioritizeStartup(ctx context.Context) {
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(startupGCPercent)
+		defer debug.SetGCPercent(defaultGCPercent)
+	}
+	resume := n.disk.Stores().PauseCompaction()
+	defer resume()
+	select {
+	case <-n.host.Started():
+		// Collect before the heap target drops. Otherwise the first statements would have to assist.
+		debug.FreeOSMemory()
+	case <-time.After(maxStartupPriority):
+	case <-ctx.Done():
+	}
+}
+
 // tuneGC adapts the garbage collector to the size of the catalog until ctx ends, unless GOGC is set.
 func (n *Node) tuneGC(ctx context.Context) error {
+	n.prioritizeStartup(ctx)
 	current := defaultGCPercent
 	for range loop.NowAndEvery(ctx, tuneGCInterval) {
 		percent := defaultGCPercent

@@ -247,6 +247,7 @@ func (n *Node) start() error {
 		return nil
 	}
 	n.disk.Refresh() // measure before the first row is accepted
+	n.components.start("GC tuning", n.tuneGC)
 	n.components.start("WAL", n.writer.Run)
 	n.components.start("address book", n.addressBook.run)
 	n.components.start("network", n.runNet)
@@ -263,7 +264,6 @@ func (n *Node) start() error {
 	n.components.start("keep", n.expireRows)
 	n.components.start("last holder", n.lagTracker.run)
 	n.components.start("scrub", n.scrubber.Run)
-	n.components.start("GC tuning", n.tuneGC)
 	n.components.start("splitter", n.splitter.Run)
 	n.components.start("WAL retention", n.watchRetainedWAL)
 	n.components.start("pipes", n.streams.Run)

@@ -97,6 +97,13 @@ func (d *Disk) SetLowSpace(low bool) { d.lowSpace.Store(low) }
 // LowSpace reports whether disk space is low.
 func (d *Disk) LowSpace() bool { return d.lowSpace.Load() }
 
+// PauseCompaction keeps all stores from compacting until resume is called. It first waits for the
+// running compaction step, if there is one.
+func (d *Disk) PauseCompaction() (resume func()) {
+	d.compactionToken <- struct{}{}
+	return func() { <-d.compactionToken }
+}
+
 // reserve sets aside bytes of disk space until release is called. The free space must cover all
 // reservations, including this one, plus a margin of spare bytes. Otherwise reserve returns an error
 // that wraps ENOSPC.
