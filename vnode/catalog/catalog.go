@@ -96,9 +96,13 @@ func (t *Table) orphanLocked() bool { return t.Stable != nil && t.Stable.purged 
 // AllStored yields all tables, including those that are hidden or in the trash.
 // It takes no lock, so the caller must hold the store's lock.
 func (c *Catalog) AllStored(yield func(*Table) bool) {
-	for _, t := range c.byID {
-		if !t.orphanLocked() && !yield(t) {
-			return
+	for _, list := range c.ordered { // has no orphans, and causes fewer cache misses than byID
+		for _, s := range list.segments {
+			for _, t := range s.tables {
+				if !yield(t) {
+					return
+				}
+			}
 		}
 	}
 	for _, t := range c.trash {

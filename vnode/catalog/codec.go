@@ -97,8 +97,11 @@ func DecodeValues(d *unpack.Reader, limit int) []sql.Value {
 }
 
 // DecodeName decodes a string and checks that its length is valid for a name.
-func DecodeName(d *unpack.Reader) string {
-	s := d.PrefixedText()
+func DecodeName(d *unpack.Reader) string { return strings.Clone(borrowName(d)) }
+
+// borrowName is like DecodeName, but the result shares the memory of d.
+func borrowName(d *unpack.Reader) string {
+	s := borrowString(d.Prefixed())
 	if d.Err() == nil && (len(s) == 0 || len(s) > MaxNameBytes) {
 		d.Invalid("bad name")
 	}

@@ -112,7 +112,7 @@ func ParseObject(src []byte) (Object, error) {
 	if err == nil && o.Kind == ObjectChild {
 		o.Values = encodedTags(strings.Clone(string(o.tags))).all()
 	}
-	o.tags = ""
+	o.Name, o.tags = strings.Clone(o.Name), ""
 	return o, err
 }
 
@@ -124,7 +124,7 @@ func PeekObject(src []byte) (Object, error) {
 	if d.Err() == nil && v != objectVersion {
 		d.Fail(unpack.CheckVersion("table record", v, trashedVersion))
 	}
-	o := Object{Kind: d.Byte(), Created: hlc.Timestamp(d.BigUint64()), Name: DecodeName(&d)}
+	o := Object{Kind: d.Byte(), Created: hlc.Timestamp(d.BigUint64()), Name: borrowName(&d)}
 	if o.Kind != ObjectStable {
 		o.History = History{id.Cluster(d.Uvarint()), DecodeIncarnation(&d), hlc.Timestamp(d.Uvarint())}
 	}
@@ -141,7 +141,7 @@ func PeekObject(src []byte) (Object, error) {
 		d.Invalid("unknown table kind")
 	}
 	if v == trashedVersion {
-		o.Trashed = &Trashed{Name: o.Name, Pos: ObjectID(d.Uvarint()), Grace: DecodeGrace(&d), SharedAt: hlc.Timestamp(d.Uvarint())}
+		o.Trashed = &Trashed{Name: strings.Clone(o.Name), Pos: ObjectID(d.Uvarint()), Grace: DecodeGrace(&d), SharedAt: hlc.Timestamp(d.Uvarint())}
 	}
 	return o, d.End()
 }
@@ -180,6 +180,7 @@ func Load(records store.Records) (Editor, error) {
 			c.orphans = append(c.orphans, of) // its super table was purged; Apply deletes the record later
 			return nil
 		}
+		o.Name = strings.Clone(o.Name) // the name may outlive this version of the record
 		if s, _ := c.AddObject(of, &o, stables[o.Stable]); s != nil {
 			stables[of] = s
 		}
