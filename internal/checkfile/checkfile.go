@@ -5,11 +5,13 @@
 package checkfile
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"io"
 	"os"
 	"path/filepath"
 )
@@ -58,14 +60,18 @@ func Decode(magic Magic, b []byte) ([]byte, error) {
 	return content, nil
 }
 
-// Cut decodes the first of several concatenated outputs of Encode, and returns the remaining bytes.
-func Cut(magic Magic, b []byte) (content, rest []byte, err error) {
-	n := len(b)
-	if n >= headerBytes {
-		n = min(n, headerBytes+int(min(binary.LittleEndian.Uint32(b[8:]), MaxBytes)))
+// ReadNext reads the next of several concatenated outputs of Encode into buf, and returns its content,
+// which aliases buf. If r ends early, the error wraps ErrCorrupt.
+func ReadNext(r io.Reader, magic Magic, buf *bytes.Buffer) ([]byte, error) {
+	buf.Reset()
+	_, err := io.CopyN(buf, r, headerBytes)
+	if err == nil {
+		_, err = io.CopyN(buf, r, int64(min(binary.LittleEndian.Uint32(buf.Bytes()[8:]), MaxBytes)))
 	}
-	content, err = Decode(magic, b[:n])
-	return content, b[n:], err
+	if err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	return Decode(magic, buf.Bytes())
 }
 
 // Read returns the content of the file at path. The error wraps fs.ErrNotExist if the file is

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/iotest"
 )
 
 var testMagic = Magic{'t', 'e', 's', 't', 'f', 'i', 'l', '1'}
@@ -24,6 +25,25 @@ func TestWriteThenRead(t *testing.T) {
 		if err != nil || string(got) != want {
 			t.Fatalf("got %q, %v, want %q", got, err, want)
 		}
+	}
+}
+
+func TestReadNext(t *testing.T) {
+	var buf bytes.Buffer
+	first := Encode(testMagic, []byte("one"))
+	r := bytes.NewReader(append(first, Encode(testMagic, nil)...))
+	for _, want := range []string{"one", ""} {
+		if got, err := ReadNext(r, testMagic, &buf); err != nil || string(got) != want {
+			t.Fatalf("got %q, %v, want %q", got, err, want)
+		}
+	}
+	for n := range first {
+		if _, err := ReadNext(bytes.NewReader(first[:n]), testMagic, &buf); !errors.Is(err, ErrCorrupt) {
+			t.Errorf("first %d bytes: got %v, want ErrCorrupt", n, err)
+		}
+	}
+	if _, err := ReadNext(iotest.ErrReader(fs.ErrClosed), testMagic, &buf); !errors.Is(err, fs.ErrClosed) {
+		t.Errorf("got %v, want the error of the reader", err)
 	}
 }
 
@@ -68,8 +88,9 @@ func FuzzDecode(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if first, rest, err := Cut(testMagic, append(bytes.Clone(b), 7)); err != nil || !bytes.Equal(first, content) || len(rest) != 1 {
-			t.Fatalf("Cut returned %x and rest %x for %x plus one byte: %v", first, rest, b, err)
+		r := bytes.NewReader(append(bytes.Clone(b), 7))
+		if first, err := ReadNext(r, testMagic, new(bytes.Buffer)); err != nil || !bytes.Equal(first, content) || r.Len() != 1 {
+			t.Fatalf("ReadNext returned %x and left %d bytes of %x plus one byte: %v", first, r.Len(), b, err)
 		}
 		if !bytes.Equal(Encode(testMagic, content), b) {
 			t.Fatalf("decoded %x does not encode to %x", content, b)

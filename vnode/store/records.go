@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"slices"
@@ -129,17 +130,27 @@ func writeRecords(path string, delta kv.Delta, t *fileio.Throttle) error {
 func (s *Store) readRecords(numbers []uint64) (files recordFiles, _ error) {
 	for _, number := range numbers {
 		path := numberedPath(s.cfg.Dir, number, recordsSuffix)
-		content, err := os.ReadFile(path)
-		if err == nil {
-			err = s.records.Apply(content)
-		}
+		size, err := s.applyRecordFile(path)
 		if errors.Is(err, checkfile.ErrCorrupt) || errors.Is(err, fs.ErrNotExist) {
 			err = fmt.Errorf("%w: %w", ErrDamaged, err)
 		}
 		if err != nil {
 			return files, fmt.Errorf("%s: %w", path, err)
 		}
-		files = files.with(number, int64(len(content)))
+		files = files.with(number, size)
 	}
 	return files, nil
+}
+
+// applyRecordFile applies one file to s.records, and returns its size.
+func (s *Store) applyRecordFile(path string) (size int64, _ error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close()
+	if err := s.records.Apply(f); err != nil {
+		return 0, err
+	}
+	return f.Seek(0, io.SeekEnd)
 }

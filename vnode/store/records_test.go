@@ -82,6 +82,15 @@ func TestFlushWritesOnlyChangedRecords(t *testing.T) {
 	s.open(s.cfg.Dir)
 }
 
+func TestRecordFileWithSeveralSSTables(t *testing.T) {
+	s := newRecordStore(t)
+	for i := range 1000 {
+		s.set(i, strings.Repeat(fmt.Sprint(i), 1200))
+	}
+	s.must(s.commitAndFlush())
+	s.open(s.cfg.Dir)
+}
+
 // Random changes survive failed flushes, merges and restarts, and the files do not accumulate.
 func TestRecordFilesMatchModel(t *testing.T) {
 	s, rng := newRecordStore(t), rand.New(rand.NewPCG(1, 2))

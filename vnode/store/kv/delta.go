@@ -3,6 +3,7 @@ package kv
 import (
 	"bytes"
 	"encoding/binary"
+	"io"
 
 	"github.com/dgraph-io/badger/v4/table"
 	"github.com/dgraph-io/badger/v4/y"
@@ -13,7 +14,9 @@ import (
 // An encoded Delta is a sequence of sorted string tables (SSTables) in the format of the key-value
 // database Badger. Each is in a checksummed frame, and an empty frame ends the sequence. Badger's
 // engine is not used because it writes through a memory mapping.
-const sstableBytes = 256 << 10
+//
+// Badger allocates 3 MiB for each SSTable that it builds, so smaller ones cause much more garbage.
+const sstableBytes = 1 << 20
 
 // The values of Badger's meta byte.
 const (
@@ -40,13 +43,12 @@ func (d Delta) changes(yield func(record, byte) bool) {
 	for more := true; more && len(from.rest)+len(to.rest) > 0; {
 		switch order := from.compare(&to); {
 		case order < 0:
-			key := from.next().key()
-			more = yield(record{key, len(key)}, metaDelete)
+			more = yield(keyOnly(from.next().key()), metaDelete)
 		case order > 0:
 			more = yield(to.next(), metaSet)
 		default:
 			old, x := from.next(), to.next()
-			more = bytes.Equal(old.data, x.data) || yield(x, metaSet)
+			more = bytes.Equal(old.value(), x.value()) || yield(x, metaSet)
 		}
 	}
 }
@@ -62,7 +64,7 @@ func (c *cursor) fill(from []byte) {
 	if c.rest = c.batch[:0]; c.m.tree == nil {
 		return
 	}
-	c.m.tree.AscendGreaterOrEqual(record{from, len(from)}, func(x record) bool {
+	c.m.tree.AscendGreaterOrEqual(keyOnly(from), func(x record) bool {
 		c.rest = append(c.rest, x)
 		return len(c.rest) < len(c.batch)
 	})
@@ -92,7 +94,7 @@ func (d Delta) DiskBytes() (n int64) {
 	return n
 }
 
-// Encode passes the encoded changes to write, about 256 KiB at a time. It stops at the first error.
+// Encode passes the encoded changes to write, about 1 MiB at a time. It stops at the first error.
 func (d Delta) Encode(write func([]byte) error) error {
 	b := table.NewTableBuilder(tableOptions)
 	defer func() { b.Close() }()
@@ -118,26 +120,31 @@ func (d Delta) Encode(write func([]byte) error) error {
 }
 
 // Verify returns checkfile.ErrCorrupt if an encoded Delta is truncated or fails a checksum.
-func Verify(encoded []byte) error { return eachSSTable(encoded, func([]byte) error { return nil }) }
+func Verify(encoded []byte) error {
+	return eachSSTable(bytes.NewReader(encoded), func([]byte) error { return nil })
+}
 
-func eachSSTable(encoded []byte, do func(content []byte) error) error {
+// eachSSTable calls do for each SSTable in r. The content is valid only during the call. It is aligned,
+// because Badger reads numbers in place.
+func eachSSTable(r io.Reader, do func(content []byte) error) error {
+	var buf bytes.Buffer
 	for {
-		content, rest, err := checkfile.Cut(magic, encoded)
+		content, err := checkfile.ReadNext(r, magic, &buf)
 		if err != nil || len(content) == 0 {
 			return err
 		}
 		if err := do(content); err != nil {
 			return err
 		}
-		encoded = rest
 	}
 }
 
-// Apply applies an encoded Delta. It fails like Verify, and may then have applied a part.
-func (e *Editor) Apply(encoded []byte) error { return eachSSTable(encoded, e.applySSTable) }
+// Apply reads an encoded Delta and applies it. It fails like Verify or with the error of r, and may
+// then have applied a part.
+func (e *Editor) Apply(r io.Reader) error { return eachSSTable(r, e.applySSTable) }
 
 func (e *Editor) applySSTable(content []byte) error {
-	t, err := table.OpenInMemoryTable(bytes.Clone(content), 1, &tableOptions) // the copy is aligned; Badger reads numbers in place
+	t, err := table.OpenInMemoryTable(content, 1, &tableOptions)
 	if err != nil {
 		return err
 	}
