@@ -180,9 +180,13 @@ func (c *Client) Vnodes(ctx context.Context, host string) ([]Vnode, error) {
 
 const pingPath = "/-/ping"
 
-// Ping returns nil if host responds to an HTTP health check within TryTimeout.
+// Ping returns nil if host passes an HTTP health check within TryTimeout. A host that responds but
+// cannot serve causes an *Error, with CodeNoConnection if it has started but reaches no master.
 func (c *Client) Ping(ctx context.Context, host string) error {
-	_, status, err := c.get(ctx, host, pingPath, c.config.TryTimeout)
+	body, status, err := c.get(ctx, host, pingPath, c.config.TryTimeout)
+	if err == nil && status == http.StatusServiceUnavailable {
+		_, err = decode(body, status)
+	}
 	if err == nil && status != http.StatusOK {
 		err = fmt.Errorf("ping %s: HTTP status %d", host, status)
 	}

@@ -207,6 +207,7 @@ func (n *Node) buildHTTPServer(memory int64) (err error) {
 	api.RegisterBackups(n.server, auth, backupService{n.engine.Backups(), n.host.Overview}, n.disk.BackupDisk)
 	n.servePipes(auth)
 	api.RegisterChecksums(n.server, auth, n.engine.Backups())
+	n.server.SetReachesMaster(n.host.ReachesMaster)
 	n.server.SetReady(func(ctx context.Context) error { return n.host.AwaitReady(ctx, c.MaxRetryWaitTime) })
 	return nil
 }

@@ -113,7 +113,7 @@ func httpEndPoint(ctx context.Context, pinger *client.Client, a address) (string
 		return a.String(), nil
 	}
 	err := pinger.Ping(ctx, a.String())
-	if err == nil {
+	if e, ok := errors.AsType[*client.Error](err); err == nil || ok && e.Code == client.CodeNoConnection {
 		return a.String(), nil
 	}
 	if port := probeHTTPPort(ctx, a); port != "" {

@@ -143,6 +143,11 @@ func NewAuthenticator(users Users, clusterSecret func() []byte, log *slog.Logger
 // credentials on the host's Unix socket is authenticated as root.
 func (a *Authenticator) Authenticate(r *http.Request) (access.Session, error) {
 	s, err := a.authenticate(r.Context(), r.Header.Get("Authorization"))
+	return beginSession(r, s, err)
+}
+
+// beginSession completes the session of r, whose authentication ended with err.
+func beginSession(r *http.Request, s access.Session, err error) (access.Session, error) {
 	s.Address, _, _ = net.SplitHostPort(r.RemoteAddr)
 	if s.Address == "" {
 		s.Address = access.SocketAddress

@@ -8,6 +8,8 @@ import (
 	"math/bits"
 	"net/http"
 	"sync"
+
+	"github.com/klauspost/compress/snappy"
 )
 
 // This file reads request bodies into pooled buffers. A buffer is charged to its account in a
@@ -52,7 +54,7 @@ type Body struct {
 	buffer  *[]byte // nil before the first grow
 }
 
-// ReadBody reads the body of a request by an account, and decompresses it if it is gzipped.
+// ReadBody reads the body of a request by an account, and decompresses it (gzip or Snappy).
 // The account is empty if the request is not authenticated. The caller must release the body.
 // ReadBody returns ErrBodyTooLong, ErrBody or ErrOverloaded.
 func (s *Server) ReadBody(r *http.Request, account string) (*Body, error) {
@@ -61,6 +63,10 @@ func (s *Server) ReadBody(r *http.Request, account string) (*Body, error) {
 
 // ReadBodyUpTo is like ReadBody, but with its own size limit in bytes.
 func (s *Server) ReadBodyUpTo(r *http.Request, account string, limit int64) (*Body, error) {
+	return s.readBody(r, account, r.Header.Get("Content-Encoding"), limit)
+}
+
+func (s *Server) readBody(r *http.Request, account, encoding string, limit int64) (*Body, error) {
 	defer markWaiting(r.Context())()
 	if r.ContentLength > limit {
 		if r.Header.Get("Expect") == "" { // otherwise the client waits for "100 Continue", and has sent nothing
@@ -72,7 +78,7 @@ func (s *Server) ReadBodyUpTo(r *http.Request, account string, limit int64) (*Bo
 	if overSocket(r.Context()) {
 		b.budget = s.socketBodies
 	}
-	if err := b.read(r, int(limit)); err != nil {
+	if err := b.read(r, encoding, int(limit)); err != nil {
 		b.Release()
 		if !errors.Is(err, ErrBody) {
 			drain(r)
@@ -88,23 +94,64 @@ func drain(r *http.Request) {
 	_, _ = io.CopyN(io.Discard, r.Body, maxDrainBytes) // the response already reports the rejection
 }
 
-func (b *Body) read(r *http.Request, limit int) error {
-	switch encoding := r.Header.Get("Content-Encoding"); encoding {
+func (b *Body) read(r *http.Request, encoding string, limit int) error {
+	in := transferReader{r.Body}
+	switch encoding {
 	case "", "identity":
-		return b.fill(r.Body, int(max(r.ContentLength, 0)), limit)
+		return b.fill(in, int(max(r.ContentLength, 0)), limit)
+	case "snappy":
+		compressed := &Body{budget: b.budget, account: b.account}
+		defer compressed.Release()
+		if err := compressed.read(r, "identity", limit); err != nil {
+			return err
+		}
+		return b.unsnappy(compressed.Bytes(), limit)
 	case "gzip":
 		if !b.budget.reserve(b.account, gzipBytes) {
 			return ErrOverloaded
 		}
 		defer b.budget.release(b.account, gzipBytes)
-		z, err := gzip.NewReader(http.MaxBytesReader(nil, r.Body, int64(limit))) // any amount of input can decompress to nothing
+		z, err := gzip.NewReader(http.MaxBytesReader(nil, in, int64(limit))) // any amount of input can decompress to nothing
 		if err != nil {
 			return fmt.Errorf("%w: gzip: %w", ErrBody, err)
 		}
 		return b.fill(z, 0, limit)
 	default:
-		return fmt.Errorf("%w: encoding %.32q is not supported, send gzip or none", ErrBody, encoding)
+		return fmt.Errorf("%w: encoding %.32q is not supported, send gzip, snappy or none", ErrBody, encoding)
 	}
+}
+
+// errTransfer marks an ErrBody that was caused by the connection, and not by the content.
+var errTransfer = errors.New("transfer interrupted")
+
+// transferReader wraps the read errors of a connection in errTransfer.
+type transferReader struct{ io.ReadCloser }
+
+func (r transferReader) Read(p []byte) (int, error) {
+	n, err := r.ReadCloser.Read(p)
+	if err != nil && err != io.EOF {
+		err = fmt.Errorf("%w: %w", errTransfer, err)
+	}
+	return n, err
+}
+
+// unsnappy fills b from Snappy's block format, which begins with the decompressed length.
+func (b *Body) unsnappy(compressed []byte, limit int) error {
+	n, err := snappy.DecodedLen(compressed)
+	switch {
+	case err != nil:
+	case n > limit:
+		return ErrBodyTooLong
+	case !b.grow(n):
+		return ErrOverloaded
+	default:
+		*b.buffer = (*b.buffer)[:n]
+		_, err = snappy.Decode(*b.buffer, compressed)
+	}
+	if err != nil {
+		return fmt.Errorf("%w: snappy: %w", ErrBody, err)
+	}
+	return nil
 }
 
 // fill reads all of r, which may have at most limit bytes. announced is its length, or zero if unknown.

@@ -78,7 +78,7 @@ func strictStatus(code uint16) int {
 		return http.StatusUnauthorized
 	case code == CodeOutOfService:
 		return http.StatusForbidden
-	case code == 0x000B: // this host is cut off
+	case code == outcome.CodeCutOff:
 		return http.StatusBadGateway
 	}
 	return http.StatusInternalServerError

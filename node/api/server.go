@@ -15,6 +15,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/connlimit"
@@ -66,8 +67,10 @@ type Server struct {
 	log    *slog.Logger
 	http   *http.Server
 
-	ready  func(context.Context) error // fixed before Run
-	routes []route                     // fixed before Run; the first match wins
+	ready         func(context.Context) error // fixed before Run
+	reachesMaster func() error                // fixed before Run
+	stopping      atomic.Bool
+	routes        []route // fixed before Run; the first match wins
 
 	limiter                  *connlimit.Limiter
 	portBodies, socketBodies *budget // in bytes
@@ -158,6 +161,7 @@ func (s *Server) Run(ctx context.Context, listeners ...net.Listener) error {
 		left--
 	case <-ctx.Done():
 	}
+	s.stopping.Store(true)
 	grace, done := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer done()
 	if err := s.http.Shutdown(grace); err != nil {
@@ -186,7 +190,12 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		defer conn.endRequest()
 		defer conn.MarkWaiting(connSlow) // the client may still be reading the response or sending an unused body
 	}
-	if s.ready != nil && r.URL.Path != "/metrics" && !strings.HasPrefix(r.URL.Path, profilesPath) {
+	if isHealthCheck(r) {
+		if err := s.Available(); err != nil {
+			writeUnavailable(w, err)
+			return
+		}
+	} else if s.ready != nil && r.URL.Path != "/metrics" && !strings.HasPrefix(r.URL.Path, profilesPath) {
 		body, ok := s.waitReady(w, r)
 		if body != nil {
 			defer body.Release()
@@ -231,6 +240,32 @@ func (s *Server) paths() []string {
 // already done, it must return the current state. SetReady must be called before Run.
 func (s *Server) SetReady(ready func(context.Context) error) { s.ready = ready }
 
+// SetReachesMaster sets the check whether a ready host can reach any master. It must not block.
+// SetReachesMaster must be called before Run.
+func (s *Server) SetReachesMaster(check func() error) { s.reachesMaster = check }
+
+// Available returns nil unless clients should prefer another host, because this one is stopping, is
+// not ready, or reaches no master. It does not block. In the last case the host still accepts
+// statements, so that an operator can examine it.
+func (s *Server) Available() (err error) {
+	if s.stopping.Load() {
+		return errors.New("this host is stopping")
+	}
+	if s.ready != nil {
+		err = s.ready(cancelledContext)
+	}
+	if err == nil && s.reachesMaster != nil {
+		err = s.reachesMaster()
+	}
+	return err
+}
+
+// isHealthCheck reports whether the client uses the response to r to choose a host. That applies to
+// pings, and to the opening of a WebSocket.
+func isHealthCheck(r *http.Request) bool {
+	return r.Method != http.MethodPost && strings.HasSuffix(r.URL.Path, "/ping") || strings.EqualFold(r.Header.Get("Upgrade"), "websocket")
+}
+
 // codedError is implemented by errors that carry an SQL error code.
 type codedError interface {
 	error
@@ -254,38 +289,41 @@ func (s *Server) waitReady(w http.ResponseWriter, r *http.Request) (body *Body, 
 	if err == nil {
 		return nil, true
 	}
-	// Pings and status requests want the current state, and a pipe tries the next host, so
-	// none of them waits.
-	if r.URL.Path != "/-/ping" && r.URL.Path != statusPath && r.URL.Path != modePath && !strings.HasPrefix(r.URL.Path, "/pipe/") {
-		if body, err = s.bufferBody(r); err != nil {
-			writeFailure(w, Describe(err))
-			return nil, false
-		}
+	// Status requests want the current state, and a pipe tries the next host, so neither waits.
+	if r.URL.Path != statusPath && r.URL.Path != modePath && !strings.HasPrefix(r.URL.Path, "/pipe/") {
+		body = s.bufferBody(r)
+	}
+	if body != nil {
 		done := markWaiting(r.Context())
 		err = cmp.Or(s.ready(r.Context()), r.Context().Err())
 		done()
-		if err == nil {
-			return body, true
-		}
 	}
-	notReady := Failure{Code: CodeOutOfService, Text: err.Error(), Status: http.StatusServiceUnavailable}
-	if own, ok := errors.AsType[codedError](err); ok {
-		notReady.Code = own.SQLCode()
+	if err != nil {
+		writeUnavailable(w, err)
 	}
-	writeFailure(w, notReady)
-	return body, false
+	return body, err == nil
 }
 
-// bufferBody reads the body of r into memory and replaces r.Body with a reader for it.
-func (s *Server) bufferBody(r *http.Request) (*Body, error) {
-	body, err := s.ReadBody(r, "") // accounts are not known before the host is ready
+// bufferBody reads the body of r into memory, without decompressing it, and replaces r.Body with a
+// reader for it. It returns nil if it cannot hold the body. That is no fault of the request: only its
+// handler knows the limit that applies.
+func (s *Server) bufferBody(r *http.Request) *Body {
+	body, err := s.readBody(r, "", "identity", s.config.MaxBodyBytes) // accounts are not known before the host is ready
 	if err != nil {
-		return nil, err
+		return nil
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body.Bytes()))
 	r.ContentLength = int64(len(body.Bytes()))
-	r.Header.Del("Content-Encoding") // ReadBody has decompressed the body
-	return body, nil
+	return body
+}
+
+// writeUnavailable sends status 503 with the reason, and its SQL code if it has one.
+func writeUnavailable(w http.ResponseWriter, reason error) {
+	f := Failure{Code: CodeOutOfService, Text: reason.Error(), Status: http.StatusServiceUnavailable}
+	if own, ok := errors.AsType[codedError](reason); ok {
+		f.Code = own.SQLCode()
+	}
+	writeFailure(w, f)
 }
 
 // writeFailure sends f as a JSON error response.

@@ -176,6 +176,20 @@ func (h *Host) AwaitReady(ctx context.Context, timeout time.Duration) error {
 	}
 }
 
+// ReachesMaster returns an error if the mnode leader has not answered for several seconds, and no local
+// replica knows a leader either. An ordinary failover is too short to cause that. It does not block.
+func (h *Host) ReachesMaster() error {
+	if !h.noMaster(time.Now()) {
+		return nil
+	}
+	for _, g := range h.View().Groups {
+		if s, ok := h.groups.Status(g.ID); ok && !s.Leader.IsZero() {
+			return nil
+		}
+	}
+	return &outcome.CodedError{Code: outcome.CodeCutOff, Text: "this host cannot reach any master: use another host, and see tnode status"}
+}
+
 // MarkStale permanently stops this host from serving clients because its data directory is
 // stale. The arguments set Readiness.Description and Readiness.Action.
 func (h *Host) MarkStale(description, action string) {

@@ -57,6 +57,9 @@ func MayHaveTakenEffect(err error) bool { return err != nil && Of(err) == Unknow
 // Uncoded is the code of errors that have none.
 const Uncoded = 0xFFFF
 
+// CodeCutOff is the code of errors from a host that cannot reach the rest of its cluster.
+const CodeCutOff = 0x000B
+
 // A CodedError is an error with a client-visible code. Coded errors from other hosts are decoded to
 // this type.
 type CodedError struct {

@@ -55,7 +55,7 @@ const (
 var table = []row{
 	{err: consensus.ErrUnknownOutcome, outcome: Unknown, reply: replyUnknown, code: 0x0903, text: "outcome unknown: the statement may or may not have been stored, retry it"},
 	{err: consensus.ErrOneCopy, outcome: Elsewhere, reply: replyOneCopy, code: 0x0020, text: unavailable + consensus.ErrOneCopy.Error()},
-	{match: cutOff, outcome: Elsewhere, reply: replyNotRun, code: 0x000B, text: "Unable to establish connection: %v"},
+	{match: cutOff, outcome: Elsewhere, reply: replyNotRun, code: CodeCutOff, text: "Unable to establish connection: %v"},
 	{match: typed[*NoMasterError], outcome: Elsewhere, reply: replyNotRun, code: 0x0020, text: unavailable + "%v"},
 	{match: typed[*sql.Error], text: "%v"}, // this row and the next take the outcome from the error's code
 	{match: typed[coded]},                  // any error with an SQLCode method

@@ -83,7 +83,7 @@ func runTnode(t *testing.T, args ...string) (code int, out string) {
 func awaitServing(t *testing.T, p *process) {
 	t.Helper()
 	c := dial(t, p)
-	await(t, "the host serves", func() bool { return c.Ping(context.Background(), p.HTTP) == nil })
+	await(t, "the host serves", func() bool { return programs.AcceptsStatements(c, p) })
 }
 
 // awaitInSync waits until both hosts are in sync and the arbitrator is idle.

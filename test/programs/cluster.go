@@ -3,6 +3,7 @@ package programs
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -106,7 +107,7 @@ func Join(t *testing.T, a, b *Process) *client.Client {
 func (c *Cluster) join() {
 	c.T.Helper()
 	c.Client = Dial(c.T, c.Hosts...)
-	serves := func(h *Process) bool { return c.Client.Ping(context.Background(), h.HTTP) == nil }
+	serves := func(h *Process) bool { return AcceptsStatements(c.Client, h) }
 	Await(c.T, "the first host serves", func() bool { return serves(c.Hosts[0]) })
 	for _, h := range c.Hosts[1:] {
 		Query(c.T, c.Client, "CREATE DNODE '"+h.Peer+"'")
@@ -189,4 +190,11 @@ func (c *Cluster) Master(database string) int {
 		return dnode > 0
 	})
 	return int(dnode) - 1
+}
+
+// AcceptsStatements reports whether a host has started, even if it reaches no master.
+func AcceptsStatements(c *client.Client, h *Process) bool {
+	err := c.Ping(context.Background(), h.HTTP)
+	e, ok := errors.AsType[*client.Error](err)
+	return err == nil || ok && e.Code == client.CodeNoConnection
 }

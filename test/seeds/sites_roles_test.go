@@ -147,7 +147,7 @@ func TestE18_Degrade(t *testing.T) {
 	step(t, "the_option_survives_a_restart", func(t *testing.T) {
 		a.StopWith(syscall.SIGKILL)
 		a.Start()
-		programs.Await(t, "the host serves", func() bool { return c.Client.Ping(t.Context(), a.HTTP) == nil })
+		programs.Await(t, "the host serves", func() bool { return programs.AcceptsStatements(c.Client, a) })
 		refused(t, a, insert, "DEGRADE DEFAULT")
 	})
 	step(t, "writes_resume_with_the_second_site", func(t *testing.T) {
