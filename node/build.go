@@ -16,6 +16,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/api/influx"
+	"github.com/tarbitrator/tarbitrator/node/api/remotewrite"
 	"github.com/tarbitrator/tarbitrator/node/api/rest"
 	"github.com/tarbitrator/tarbitrator/node/clock"
 	"github.com/tarbitrator/tarbitrator/node/disk"
@@ -23,6 +25,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/pipes"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/recovery"
+	"github.com/tarbitrator/tarbitrator/node/schemaless"
 	"github.com/tarbitrator/tarbitrator/node/split"
 )
 
@@ -195,12 +198,18 @@ func (n *Node) buildHTTPServer(memory int64) (err error) {
 		return secret[:]
 	}, n.log)
 	statements := newTimedRunner(n.engine)
-	metrics := api.Metrics(n.log, statements.seconds, api.Collectors{
+	points := schemaless.New(schemaless.Config{
+		Engine: n.engine, View: n.host.View, Now: n.clockGuard.Now, Observe: statements.count,
+		MemoryBytes: memory, MaxWait: c.MaxRetryWaitTime, Replica: c.Replica,
+	}, n.log)
+	metrics := api.Metrics(n.log, statements.seconds, points.Metrics(), api.Collectors{
 		n.collectHost, n.alarms.collect, statements.collect,
 		n.collectDisk, n.collectQuota, n.collectRisk, n.collectScrub,
 		n.collectBackups, n.collectPipes, n.collectPipeTotals, auth.Collect,
 	})
 	rest.New(rest.Config{RowLimit: int(c.RestfulRowLimit), StrictStatus: c.HTTPCodeServerError}, n.server, auth, statements)
+	influx.Register(n.server, auth, points)
+	remotewrite.Register(n.server, auth, points)
 	api.RegisterStatus(n.server, auth, n.engine.Access(), metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
 	api.RegisterSafetyCheck(n.server, auth, n.engine.Access(), statusSource{n})
 	api.RegisterSiteLinks(n.server, auth, n.engine.Access(), n.host.MeasureSiteLinks)

@@ -63,15 +63,21 @@ func (t *timedRunner) Run(ctx context.Context, s access.Session, statement []byt
 	t.bytes.Add(uint64(len(statement)))
 	if err == nil {
 		kind.done.Observe(time.Since(start).Seconds())
-		t.rows.Add(uint64(result.Affected))
+		t.count(ctx, result.Affected, nil)
 		return result, nil
 	}
 	kind.failed.Observe(time.Since(start).Seconds())
-	if ctx.Err() == nil && outcome.Of(err) != outcome.Refused {
+	t.count(ctx, 0, err)
+	return result, err
+}
+
+// count records the result of a statement, or of a write in another protocol.
+func (t *timedRunner) count(ctx context.Context, rows int64, err error) {
+	t.rows.Add(uint64(rows))
+	if err != nil && ctx.Err() == nil && outcome.Of(err) != outcome.Refused {
 		t.unserved.Add(1)
 		t.lastUnserved.Store(time.Now().Unix())
 	}
-	return result, err
 }
 
 // collect writes the statement metrics that are not broken down by kind.

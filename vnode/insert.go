@@ -76,7 +76,7 @@ func (v *Vnode) newInserter(tables []op.TableRows) inserter {
 	memory.body = memory.body[:0]
 	return inserter{
 		v: v, finder: v.Finder(), tables: tables, insertBuffers: memory,
-		oldestAllowed: v.OldestWritable(0), newestAllowed: v.newestWritable(), window: v.cfg.retention().Window(v.position()),
+		oldestAllowed: v.OldestWritable(0), newestAllowed: v.NewestWritable(), window: v.cfg.retention().Window(v.position()),
 	}
 }
 

@@ -131,8 +131,8 @@ func (c *steadyClock) step(wall, logged hlc.Timestamp, elapsed time.Duration) hl
 	return c.now
 }
 
-// newestWritable returns the largest timestamp that Write accepts now.
-func (v *Vnode) newestWritable() int64 {
+// NewestWritable returns the largest timestamp that Write accepts now.
+func (v *Vnode) NewestWritable() int64 {
 	p := v.cfg.Precision
 	if v.cfg.MaxFuture == 0 {
 		return catalog.MaxTimestamp(p)

@@ -15,7 +15,7 @@ const (
 	MaxColumns = 4096
 	MaxTags    = 128
 
-	maxRowBytes     = 64 << 10
+	MaxRowBytes     = 64 << 10
 	maxTagBytes     = 16 << 10
 	maxVarcharBytes = 65517 // the space that a row has for a single data column
 	maxNCharChars   = maxVarcharBytes / 4
@@ -408,8 +408,8 @@ func (p *parser) length(limit uint64) int {
 	return int(n)
 }
 
-// bytes returns the maximum size of a value of c in a row.
-func (c Column) bytes() int {
+// MaxBytes returns the maximum size of a value of c in a row.
+func (c Column) MaxBytes() int {
 	switch c.Type {
 	case TypeNChar:
 		return 4*c.Length + 2
@@ -438,13 +438,13 @@ func CheckTable(columns, tags []Column) error {
 		}
 		seen[c.Name] = true
 		if tag {
-			tagBytes += c.bytes()
+			tagBytes += c.MaxBytes()
 		} else {
-			rowBytes += c.bytes()
+			rowBytes += c.MaxBytes()
 		}
 	}
-	if rowBytes > maxRowBytes {
-		return errorf(CodeInvalid, "Invalid parameters: a row takes %d bytes, at most %d", rowBytes, maxRowBytes)
+	if rowBytes > MaxRowBytes {
+		return errorf(CodeInvalid, "Invalid parameters: a row takes %d bytes, at most %d", rowBytes, MaxRowBytes)
 	}
 	if tagBytes > maxTagBytes {
 		return errorf(CodeInvalid, "Invalid parameters: the tags take %d bytes, at most %d", tagBytes, maxTagBytes)

@@ -13,7 +13,7 @@ import (
 
 // This file writes typed rows, for protocols that are not SQL. It differs from an INSERT only in
 // how it reads its input: admission, rights, routing, retries and deduplication are the same. The
-// input belongs to the caller, and its values are copied before they are sent.
+// input belongs to the caller.
 
 // TableRows holds rows for one table. Names are used as given, like names in backticks in SQL.
 //
@@ -28,12 +28,20 @@ type TableRows struct {
 	SuperTable string
 	TagNames   []string
 	TagValues  []sql.Value
+	// TagsOmitted saves the cost of the tags of a child table that should exist. If it is missing
+	// or has just been altered, Write fails, and the caller must try again with the tags.
+	TagsOmitted bool
 
 	// Columns names the values of a row, and must include the timestamp column. If it is empty,
 	// a row has all columns in table order.
 	Columns []string
 	// Values holds one or more rows, one after another.
 	Values []sql.Value
+
+	// If Rows is set, its rows [From, To) replace Columns and Values. Several tables may share it.
+	// It is not copied, so it must not be modified after an error. Only the leader validates it.
+	Rows     *sql.Rows
+	From, To int
 }
 
 // MaxWriteBytes bounds the sum of TableRows.Bytes in one Write. It is the limit of an SQL statement.
@@ -53,7 +61,15 @@ func (t *TableRows) Bytes() int {
 			n += valueBytes + len(values[i].Text)
 		}
 	}
-	return n
+	if t.Rows == nil {
+		return n
+	}
+	for i := range t.Rows.Columns {
+		if c := &t.Rows.Columns[i]; len(c.Ends) > 0 {
+			n += len(c.Bytes(t.From)) + int(c.Ends[t.To-1]-c.Ends[t.From])
+		}
+	}
+	return n + valueBytes*(t.To-t.From)*(1+len(t.Rows.Columns))
 }
 
 // Write stores rows in tables of a database, and returns the number of rows. A table may appear
@@ -140,13 +156,19 @@ func (w *Writer) copyTable(ctx context.Context, s access.Session, target *typedT
 	if err != nil {
 		return err
 	}
-	schema := &work.tableRefs[n].schema
-	t := op.TableRows{Table: from.Table, SchemaHash: schema.Hash}
-	if t.Rows, t.From, err = work.rows.AppendTyped(schema.Columns, from.Columns, from.Values); err != nil {
-		return err
+	ref := &work.tableRefs[n]
+	if from.TagsOmitted && (ref.fetched || ref.borrowed) && !ref.stored { // the leader has rejected an attempt
+		return fault.ErrSchemaChanged
 	}
-	t.To = t.Rows.Len()
-	if from.SuperTable != "" {
+	schema := &ref.schema
+	t := op.TableRows{Table: from.Table, SchemaHash: schema.Hash, Rows: from.Rows, From: from.From, To: from.To}
+	if t.Rows == nil {
+		if t.Rows, t.From, err = work.rows.AppendTyped(schema.Columns, from.Columns, from.Values); err != nil {
+			return err
+		}
+		t.To = t.Rows.Len()
+	}
+	if from.SuperTable != "" && !from.TagsOmitted {
 		first := len(work.tags)
 		if work.tags, err = sql.AppendTypedTags(work.tags, schema.Tags, from.TagNames, from.TagValues); err != nil {
 			return err

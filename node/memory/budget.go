@@ -343,13 +343,14 @@ func (s *Share) Aborted() error {
 
 // The error codes of refusals.
 const (
-	codeNoMemory = 0x070B
+	// CodeNoMemory means that a statement needs more memory than it can get.
+	CodeNoMemory = 0x070B
 	// CodeBusy means that a statement timed out waiting for memory, was not run, and may be retried.
 	CodeBusy = 0x0917
 )
 
 func (b *Budget) noMemoryError(why string) error {
-	return &sql.Error{Code: codeNoMemory, Text: fmt.Sprintf("Query buffer limit has reached: statements on a host share %d MiB (statementMemory), and %s. Narrow the time range, add a LIMIT, sort by time only, or run fewer statements at once", b.total>>20, why)}
+	return &sql.Error{Code: CodeNoMemory, Text: fmt.Sprintf("Query buffer limit has reached: statements on a host share %d MiB (statementMemory), and %s. Narrow the time range, add a LIMIT, sort by time only, or run fewer statements at once", b.total>>20, why)}
 }
 
 func (b *Budget) abortError() error { return b.noMemoryError("this was the largest one waiting") }

@@ -17,7 +17,7 @@ import (
 
 func isNoMemory(err error) bool {
 	var refusal *sql.Error
-	return errors.As(err, &refusal) && refusal.Code == codeNoMemory && strings.Contains(err.Error(), "statementMemory")
+	return errors.As(err, &refusal) && refusal.Code == CodeNoMemory && strings.Contains(err.Error(), "statementMemory")
 }
 
 // Statements queue for memory in order, but a running statement has priority over new ones.

@@ -147,6 +147,9 @@ func (e *Engine) Access() *access.Controller { return e.access }
 // Writer returns the writer that runs INSERT, for use by protocols other than SQL.
 func (e *Engine) Writer() *ingest.Writer { return e.writer }
 
+// Router returns the router to the leaders of vgroups, for use by protocols other than SQL.
+func (e *Engine) Router() *route.Router { return e.router }
+
 // Backups returns the service for backups, restores and checksums.
 func (e *Engine) Backups() *backup.Service { return e.backups }
 
@@ -168,6 +171,7 @@ func (e *Engine) Handlers() map[string]host.Handler {
 		ingest.MethodInsert:    route.PartHandler(e.writer.HandleInsert),
 		host.MethodDefine:      route.PartHandler(e.handleDefine),
 		route.MethodSuperTable: route.PartHandler(e.router.HandleSuperTable),
+		route.MethodWritable:   route.PartHandler(e.router.HandleWritable),
 		MethodAlign:            e.handleAlign,
 	}
 	maps.Copy(handlers, e.backups.Handlers())

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -22,6 +23,7 @@ import (
 //	FetchSchema         DescribePart       the current columns and tags
 //	CurrentSuperTable   HandleSuperTable   the current super table
 //	LookupSuperTable    HandleSuperTable   the super table, possibly about a second out of date
+//	FetchWritable       HandleWritable     the timestamps that the vgroup accepts
 //
 // The leader answers with a Part.
 // Nothing is cached here.
@@ -173,4 +175,38 @@ func SuperTableName(t *catalog.Table) string {
 		return ""
 	}
 	return t.Stable.Name
+}
+
+// MethodWritable is the RPC method that HandleWritable serves.
+const MethodWritable = "query.writable"
+
+// writableMargin is how long the result of FetchWritable stays valid while KEEP moves on.
+const writableMargin = 5 * time.Second
+
+// FetchWritable returns the oldest and the newest timestamp that the leader of g accepts, by its
+// own clock. It excludes the timestamps that expire within writableMargin.
+func (r *Router) FetchWritable(ctx context.Context, g id.Group) (oldest, newest int64, err error) {
+	p, err := r.Forward(ctx, g, MethodWritable, nil, nil)
+	if err != nil {
+		return 0, 0, err
+	}
+	if len(p.Columns) != 1 || len(p.Columns[0].Ints) != 2 {
+		return 0, 0, ErrBadResponse
+	}
+	return p.Columns[0].Ints[0], p.Columns[0].Ints[1], nil
+}
+
+// HandleWritable returns the results of FetchWritable as two rows.
+func (r *Router) HandleWritable(ctx context.Context, g id.Group, _ []byte) (*Part, error) {
+	v, ok := r.cluster.Vnode(g)
+	if !ok {
+		return nil, consensus.ErrNoGroup
+	}
+	if err := v.Read(ctx); err != nil {
+		return nil, err
+	}
+	p := NewPart(sql.Column{Name: "ts", Type: sql.TypeTimestamp})
+	p.AddRow(sql.Value{Type: sql.TypeTimestamp, Int: v.OldestWritable(writableMargin)})
+	p.AddRow(sql.Value{Type: sql.TypeTimestamp, Int: v.NewestWritable()})
+	return p, nil
 }

@@ -1,0 +1,208 @@
+// Package influx serves the write endpoints of InfluxDB 1 and 2, and the two InfluxQL statements
+// that their clients send. It keeps no state. See docs/reference/line-protocol.md.
+package influx
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/schemaless"
+)
+
+// version is the release of InfluxDB that clients see: the last of 1.x, which has both write endpoints.
+const version = "1.8.10"
+
+var protocol = &schemaless.Protocol{Name: "influx", Item: "line", TimeColumn: "_ts", ParseSeries: parseSeries}
+
+var precisions = map[string]time.Duration{
+	"": time.Nanosecond, "n": time.Nanosecond, "ns": time.Nanosecond, "u": time.Microsecond, "us": time.Microsecond,
+	"ms": time.Millisecond, "s": time.Second, "m": time.Minute, "h": time.Hour,
+}
+
+type handler struct {
+	server *api.Server
+	auth   *api.Authenticator
+	writer *schemaless.Writer
+}
+
+// Register adds the endpoints to server, at InfluxDB's paths and at TDengine's.
+func Register(server *api.Server, auth *api.Authenticator, writer *schemaless.Writer) {
+	h := &handler{server, auth, writer}
+	for _, prefix := range []string{"", "/influxdb/v1"} {
+		server.Handle(prefix+"/write", h.authenticated(h.writeV1))
+		server.Handle(prefix+"/api/v2/write", h.authenticated(h.writeV2))
+		server.Handle(prefix+"/query", h.authenticated(h.query))
+		server.Handle(prefix+"/ping", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { respond(w, nil, nil) }))
+	}
+}
+
+// authenticated returns a handler that authenticates a request and responds with the result of serve.
+func (h *handler) authenticated(serve func(*http.Request, access.Session) (any, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		var result any
+		s, err := h.auth.AuthenticateSender(r)
+		if err == nil {
+			result, err = serve(r, s)
+		}
+		respond(w, result, err)
+	}
+}
+
+// statusError is an error with its HTTP status.
+type statusError struct {
+	status int
+	text   string
+}
+
+func (e *statusError) Error() string { return e.text }
+
+var errMethod = &statusError{http.StatusMethodNotAllowed, "send a POST"}
+
+// errorCodes holds the error codes of InfluxDB 2.
+var errorCodes = map[int]string{
+	http.StatusBadRequest: "invalid", http.StatusUnauthorized: "unauthorized", http.StatusForbidden: "forbidden",
+	http.StatusNotFound: "not found", http.StatusMethodNotAllowed: "method not allowed",
+	http.StatusRequestEntityTooLarge: "request too large", http.StatusServiceUnavailable: "unavailable",
+}
+
+// respond sends result as JSON, or 204 if it is nil. An error has the members of both InfluxDB 1 and 2.
+func respond(w http.ResponseWriter, result any, err error) {
+	w.Header().Set("X-Influxdb-Version", version)
+	status := http.StatusOK
+	if err != nil {
+		status = statusOf(err)
+		result = map[string]string{"error": err.Error(), "code": errorCodes[status], "message": err.Error()}
+	} else if result == nil {
+		w.WriteHeader(http.StatusNoContent)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	api.WriteSenderHeader(w, status)
+	_ = json.NewEncoder(w).Encode(result) // fails only if the client has disconnected
+}
+
+func statusOf(err error) int {
+	if e, ok := errors.AsType[*statusError](err); ok {
+		return e.status
+	}
+	if _, ok := errors.AsType[*schemaless.RejectedError](err); ok {
+		return http.StatusBadRequest
+	}
+	return api.SenderStatus(err)
+}
+
+func (h *handler) writeV1(r *http.Request, s access.Session) (any, error) {
+	s.Database = r.URL.Query().Get("db")
+	err := h.write(r, s)
+	if errors.Is(err, &meta.Error{Code: meta.CodeNoDatabase}) { // on this text, Telegraf creates it and retries
+		err = &statusError{http.StatusNotFound, fmt.Sprintf("database not found: %q", s.Database)}
+	}
+	return nil, err
+}
+
+func (h *handler) writeV2(r *http.Request, s access.Session) (any, error) {
+	s.Database, _, _ = strings.Cut(r.URL.Query().Get("bucket"), "/") // a retention policy may follow
+	return nil, h.write(r, s)
+}
+
+func (h *handler) write(r *http.Request, s access.Session) error {
+	if r.Method != http.MethodPost {
+		return errMethod
+	}
+	if err := sql.CheckDatabaseName(s.Database); err != nil {
+		return &statusError{http.StatusBadRequest, "the parameter db or bucket must name a database: " + err.Error()}
+	}
+	body, err := h.server.ReadBodyUpTo(r, s.User, api.MaxBatchBytes)
+	if err != nil {
+		return err
+	}
+	defer body.Release()
+	_, err = WriteLines(r.Context(), h.writer, s, body.Bytes(), r.URL.Query().Get("precision"))
+	return err
+}
+
+// WriteLines stores lines in s.Database, with the results of schemaless.Writer.Write. It modifies
+// lines. precision is the unit of their timestamps, such as "ms"; the default is nanoseconds.
+func WriteLines(ctx context.Context, w *schemaless.Writer, s access.Session, lines []byte, precision string) (int64, error) {
+	unit, ok := precisions[precision]
+	if !ok {
+		return 0, &statusError{http.StatusBadRequest, "precision must be ns, us, ms, s, m or h"}
+	}
+	return w.Write(ctx, s, protocol, len(lines), func(b *schemaless.Batch) error {
+		for p := (parser{rest: lines}); p.next(); {
+			line := p.line
+			if err := p.parseLine(); err != nil {
+				b.Reject(line, err)
+				continue
+			}
+			if !p.hasTime {
+				p.time = b.Now().UnixNano() / int64(unit)
+			}
+			b.SetSeries(p.key)
+			if err := b.Add(line, p.time, unit, p.fields); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+var (
+	createDatabase = regexp.MustCompile(`(?i)^\s*CREATE\s+DATABASE\s+("[^"\\]+"|\w+)[\s;]*$`)
+	showDatabases  = regexp.MustCompile(`(?i)^\s*SHOW\s+DATABASES[\s;]*$`)
+)
+
+const maxFormBytes = 4 << 10
+
+// query runs CREATE DATABASE or SHOW DATABASES.
+func (h *handler) query(r *http.Request, s access.Session) (any, error) {
+	body, err := h.server.ReadBodyUpTo(r, s.User, maxFormBytes)
+	if err != nil {
+		return nil, err
+	}
+	defer body.Release()
+	result := map[string]any{"statement_id": 0}
+	switch create, err := parseQuery(r.URL.RawQuery + "&" + string(body.Bytes())); {
+	case err != nil:
+		return nil, &statusError{http.StatusBadRequest, err.Error()}
+	case create == "":
+		rows := [][]string{}
+		for _, name := range h.writer.Databases(s) {
+			rows = append(rows, []string{name})
+		}
+		result["series"] = []map[string]any{{"name": "databases", "columns": []string{"name"}, "values": rows}}
+	case r.Method != http.MethodPost:
+		return nil, errMethod
+	default:
+		if err := h.writer.CreateDatabase(r.Context(), s, create); err != nil {
+			return nil, err
+		}
+	}
+	return map[string]any{"results": []any{result}}, nil
+}
+
+// parseQuery parses the parameter q of a form. It returns the database to create, or "" for SHOW DATABASES.
+func parseQuery(form string) (create string, err error) {
+	params, _ := url.ParseQuery(form) // it skips malformed parameters
+	if showDatabases.MatchString(params.Get("q")) {
+		return "", nil
+	}
+	match := createDatabase.FindStringSubmatch(params.Get("q"))
+	if match == nil {
+		return "", errors.New("InfluxQL is limited to CREATE DATABASE without options and SHOW DATABASES: send SQL to /rest/sql")
+	}
+	create = strings.Trim(match[1], `"`)
+	return create, cmp.Or(sql.CheckDatabaseName(create), meta.CheckDatabaseName(create))
+}

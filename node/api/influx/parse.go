@@ -1,0 +1,272 @@
+package influx
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/schemaless"
+)
+
+// This file parses the line protocol, with TDengine's additional types:
+//
+//	measurement[,tag=value...] field=value[,field=value...] [timestamp]
+//
+// The text before the first space is the key of the series. It is parsed separately (parseSeries),
+// and only if the series is new. Outside strings, a separator is escaped if a backslash precedes it.
+// After an error, parsing continues at the next newline, so the time is linear in the input.
+
+// A parser reads lines without allocating. It removes escapes in place, which modifies the input.
+type parser struct {
+	rest []byte
+	line int // number of the line at the start of rest
+
+	// The results of parseLine.
+	key     []byte
+	fields  []schemaless.Field
+	time    int64
+	hasTime bool
+}
+
+var (
+	errNoFields      = errors.New("unable to parse: expected field=value")
+	errTooManyFields = fmt.Errorf("more than %d fields", sql.MaxColumns-1)
+	errTimestamp     = errors.New("unable to parse: expected an integer timestamp and the end of the line")
+)
+
+// A byteSet is a lookup table of bytes.
+type byteSet [256]bool
+
+var (
+	blanks    = byteSet{' ': true, '\t': true, '\r': true}
+	keyEnds   = byteSet{'=': true, ',': true, ' ': true, '\n': true}
+	valueEnds = byteSet{',': true, ' ': true, '\r': true, '\n': true}
+	inKeys    = byteSet{'=': true, ',': true, ' ': true} // the bytes that a backslash escapes
+	inStrings = byteSet{'"': true, '\\': true}
+	inNames   = byteSet{',': true, ' ': true}
+)
+
+// index returns the index of the first byte of b that is in s, or len(b).
+func (s *byteSet) index(b []byte) int {
+	for i, c := range b {
+		if s[c] {
+			return i
+		}
+	}
+	return len(b)
+}
+
+// unescape removes, in place, each backslash that precedes a byte of s.
+func (s *byteSet) unescape(b []byte) []byte {
+	out := b[:0]
+	for i := 0; i < len(b); i++ {
+		if b[i] == '\\' && i+1 < len(b) && s[b[i+1]] {
+			i++
+		}
+		out = append(out, b[i])
+	}
+	return out
+}
+
+// cut is like bytes.Cut, but ignores escaped separators.
+func cut(b []byte, separator byte) (before, after []byte, found bool) {
+	for i := 0; ; i++ {
+		n := bytes.IndexByte(b[i:], separator)
+		if n < 0 {
+			return b, nil, false
+		}
+		if i += n; i == 0 || b[i-1] != '\\' {
+			return b[:i], b[i+1:], true
+		}
+	}
+}
+
+var newline = []byte{'\n'}
+
+// next moves to the next line that is neither empty nor a comment, and reports whether there is one.
+func (p *parser) next() bool {
+	for len(p.rest) > 0 {
+		if p.line++; p.line > 1 {
+			_, p.rest, _ = bytes.Cut(p.rest, newline)
+		}
+		if p.skipBlanks() && p.rest[0] != '#' {
+			return true
+		}
+	}
+	return false
+}
+
+// skipBlanks reports whether the line continues after any blanks.
+func (p *parser) skipBlanks() bool {
+	for len(p.rest) > 0 && blanks[p.rest[0]] {
+		p.rest = p.rest[1:]
+	}
+	return len(p.rest) > 0 && p.rest[0] != '\n'
+}
+
+// parseLine parses the line that next has found.
+func (p *parser) parseLine() error {
+	line, _, _ := bytes.Cut(p.rest, newline)
+	p.key, _, _ = cut(line, ' ')
+	p.rest, p.fields = p.rest[len(p.key):], p.fields[:0]
+	for p.skipBlanks(); ; p.rest = p.rest[1:] {
+		if len(p.fields) == sql.MaxColumns-1 {
+			return errTooManyFields
+		}
+		p.fields = append(p.fields, schemaless.Field{})
+		if err := p.parseField(&p.fields[len(p.fields)-1]); err != nil {
+			return err
+		}
+		if len(p.rest) == 0 || p.rest[0] != ',' {
+			break
+		}
+	}
+	if p.hasTime = p.skipBlanks(); !p.hasTime {
+		return nil
+	}
+	var n int
+	p.time, n = parseInt(p.rest)
+	if p.rest = p.rest[n:]; p.skipBlanks() {
+		return errTimestamp
+	}
+	return nil
+}
+
+// parseField parses key=value into f, which must be zero.
+func (p *parser) parseField(f *schemaless.Field) error {
+	b, escaped := p.rest, false
+	n := keyEnds.index(b)
+	for n > 0 && n < len(b) && b[n-1] == '\\' && b[n] != '\n' {
+		n, escaped = n+1+keyEnds.index(b[n+1:]), true
+	}
+	if n == 0 || n == len(b) || b[n] != '=' {
+		return errNoFields
+	}
+	if f.Key, p.rest = b[:n], b[n+1:]; escaped {
+		f.Key = inKeys.unescape(f.Key)
+	}
+	if !p.parseValue(f) {
+		return fmt.Errorf("unable to parse: field %.64q has an invalid value", f.Key)
+	}
+	return nil
+}
+
+// parseValue sets the type and the value of f, and reports whether they are valid.
+func (p *parser) parseValue(f *schemaless.Field) bool {
+	b := p.rest
+	switch {
+	case len(b) > 0 && b[0] == '"':
+		f.Type = sql.TypeVarchar
+		return p.parseString(f, b[1:])
+	case len(b) > 1 && b[1] == '"' && (b[0] == 'L' || b[0] == 'l'):
+		f.Type = sql.TypeNChar
+		return p.parseString(f, b[2:]) && utf8.Valid(f.Text)
+	}
+	if i, n := parseInt(b); n > 0 && n+1 < len(b) && b[n] == 'i' && valueEnds[b[n+1]] { // the most common case
+		f.Type, f.Bits, p.rest = sql.TypeBigInt, uint64(i), b[n+1:]
+		return true
+	}
+	n := valueEnds.index(b)
+	switch p.rest = b[n:]; string(b[:n]) {
+	case "t", "T", "true", "True", "TRUE":
+		f.Type, f.Bits = sql.TypeBool, 1
+	case "f", "F", "false", "False", "FALSE":
+		f.Type = sql.TypeBool
+	default:
+		return parseNumber(f, b[:n])
+	}
+	return true
+}
+
+// parseString parses the text b that follows an opening quote. A string may contain newlines. If it
+// does not end properly, nothing is consumed, so that the following lines are not lost.
+func (p *parser) parseString(f *schemaless.Field, b []byte) bool {
+	n := inStrings.index(b)
+	for n+1 < len(b) && b[n] == '\\' {
+		n += 2 + inStrings.index(b[n+2:])
+	}
+	if n == len(b) || b[n] != '"' || n+1 < len(b) && !valueEnds[b[n+1]] {
+		return false
+	}
+	p.line += bytes.Count(b[:n], newline)
+	f.Text, p.rest = inStrings.unescape(b[:n]), b[n+1:]
+	return true
+}
+
+// parseInt parses the integer at the start of b, and returns its length. That is zero if there is
+// none, or if it overflows.
+func parseInt(b []byte) (value int64, n int) {
+	sign := 0
+	if len(b) > 0 && b[0] == '-' {
+		sign = 1
+	}
+	var u uint64
+	for n = sign; n < len(b) && b[n]-'0' <= 9; n++ {
+		if u > math.MaxInt64/10 {
+			return 0, 0
+		}
+		u = 10*u + uint64(b[n]-'0')
+	}
+	if n == sign || u > math.MaxInt64+uint64(sign) {
+		return 0, 0
+	}
+	return int64(u) * int64(1-2*sign), n
+}
+
+// maxNumberBytes allows any float64 without an exponent.
+const maxNumberBytes = 2 << 10
+
+var suffixTypes = map[string]sql.Type{
+	"": sql.TypeDouble, "f64": sql.TypeDouble, "f32": sql.TypeFloat,
+	"i": sql.TypeBigInt, "i64": sql.TypeBigInt, "i32": sql.TypeInt, "i16": sql.TypeSmallInt, "i8": sql.TypeTinyInt,
+	"u": sql.TypeUBigInt, "u64": sql.TypeUBigInt, "u32": sql.TypeUInt, "u16": sql.TypeUSmallInt, "u8": sql.TypeUTinyInt,
+}
+
+// parseNumber parses a finite decimal number with an optional type suffix.
+func parseNumber(f *schemaless.Field, b []byte) bool {
+	n := 0
+	for n < len(b) && (b[n]-'0' <= 9 || strings.IndexByte(".-+eE", b[n]) >= 0) {
+		n++
+	}
+	var err error
+	switch f.Type = suffixTypes[string(b[n:])]; {
+	case f.Type == sql.TypeNull, n == 0, n > maxNumberBytes:
+		return false
+	case f.Type == sql.TypeUBigInt:
+		f.Bits, err = strconv.ParseUint(string(b[:n]), 10, 64)
+		return err == nil
+	case f.Type.Integer():
+		i, length := parseInt(b)
+		f.Bits = uint64(i)
+		return length == n && f.Type.HoldsInt(i)
+	}
+	x, err := strconv.ParseFloat(string(b[:n]), 8*f.Type.Width())
+	f.Bits = math.Float64bits(x)
+	return err == nil
+}
+
+// parseSeries implements schemaless.Protocol.ParseSeries.
+func parseSeries(key string) (s schemaless.Series, err error) {
+	text, rest, more := cut([]byte(key), ',')
+	s.SuperTable = string(inNames.unescape(text))
+	labels := make([]schemaless.Label, 0, 16)
+	for more {
+		text, rest, more = cut(rest, ',')
+		name, value, _ := cut(text, '=')
+		if len(name) == 0 || len(value) == 0 {
+			return s, fmt.Errorf("unable to parse: expected tag=value, got %.64q", text)
+		}
+		labels = append(labels, schemaless.Label{Name: string(inKeys.unescape(name)), Value: string(inKeys.unescape(value))})
+	}
+	s.Table, err = schemaless.TableName(s.SuperTable, labels)
+	s.TagNames, s.TagValues = make([]string, len(labels)), make([]sql.Value, len(labels))
+	for i, l := range labels {
+		s.TagNames[i], s.TagValues[i] = l.Name, sql.Value{Type: sql.TypeNChar, Text: l.Value}
+	}
+	return s, err
+}

@@ -1,0 +1,75 @@
+// Package remotewrite receives samples by version 1.0 of the Prometheus remote write protocol. It
+// keeps no state. All series of a database are children of one super table:
+//
+//	metrics (ts TIMESTAMP, v DOUBLE, bits BIGINT UNSIGNED) TAGS (labels JSON)
+//
+// A DOUBLE is always finite. For NaN, infinities and stale markers, v is NULL and bits holds the
+// IEEE 754 encoding. Otherwise bits is NULL.
+package remotewrite
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/schemaless"
+)
+
+const path = "/prometheus/v1/remote_write/" // followed by the database
+
+var protocol = &schemaless.Protocol{Name: "remote_write", Item: "series", TimeColumn: "ts", ParseSeries: parseSeries}
+
+type handler struct {
+	server *api.Server
+	auth   *api.Authenticator
+	writer *schemaless.Writer
+}
+
+// Register adds the endpoint to server.
+func Register(server *api.Server, auth *api.Authenticator, writer *schemaless.Writer) {
+	server.Handle(path, &handler{server, auth, writer})
+}
+
+// ServeHTTP stores the samples of one request.
+func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.Method != http.MethodPost {
+		http.Error(w, "send a POST", http.StatusMethodNotAllowed)
+		return
+	}
+	// Version 2.0 uses other field numbers, so its requests would appear to be empty.
+	if strings.Contains(r.Header.Get("Content-Type"), "io.prometheus.write.") {
+		http.Error(w, "only remote write 1.0 is supported: set protobuf_message to prometheus.WriteRequest", http.StatusUnsupportedMediaType)
+		return
+	}
+	err := h.write(r)
+	if err == nil {
+		w.WriteHeader(http.StatusNoContent)
+		return
+	}
+	status := api.SenderStatus(err)
+	if _, ok := errors.AsType[*schemaless.RejectedError](err); ok {
+		status = http.StatusBadRequest
+	}
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	api.WriteSenderHeader(w, status)
+	fmt.Fprintln(w, err)
+}
+
+func (h *handler) write(r *http.Request) error {
+	s, err := h.auth.AuthenticateSender(r)
+	if err != nil {
+		return err
+	}
+	body, err := h.server.ReadBodyUpTo(r, s.User, api.MaxBatchBytes)
+	if err != nil {
+		return err
+	}
+	defer body.Release()
+	s.Database = strings.TrimPrefix(r.URL.Path, path)
+	_, err = h.writer.Write(r.Context(), s, protocol, len(body.Bytes()), func(b *schemaless.Batch) error {
+		return decodeRequest(body.Bytes(), b)
+	})
+	return err
+}

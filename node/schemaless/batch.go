@@ -1,0 +1,244 @@
+package schemaless
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/ingest"
+	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/vnode/fault"
+)
+
+// This file receives the points of one request, writes them, and handles refusals. A refusal is
+// diagnosed for the whole chunk at once, so the number of writes does not grow with the number of
+// bad points.
+
+// A Field is one value of a point. The value must be valid for its type, and a float must be finite.
+type Field struct {
+	Key  []byte
+	Type sql.Type
+	Null bool   // overwrites a stored value, which an omitted field does not
+	Bits uint64 // an integer, a boolean or math.Float64bits; zero for a text
+	Text []byte
+}
+
+// A Batch receives the points of one request. It belongs to one call of Writer.Write, and does not
+// retain the slices that are passed to it.
+type Batch struct {
+	w          *Writer
+	ctx        context.Context
+	session    access.Session
+	protocol   *Protocol
+	precision  sql.Precision
+	now        time.Time
+	chunk      *chunk
+	chunkBytes int // the size at which the chunk is stored
+
+	// The results of SetSeries.
+	current    table
+	currentErr error
+
+	stored, dropped int64
+	rejected        RejectedError
+}
+
+// Now returns the time of the request.
+func (b *Batch) Now() time.Time { return b.now }
+
+// Reject counts a point that can never be stored.
+func (b *Batch) Reject(position int, reason error) {
+	if b.rejected.Count++; b.rejected.Count == 1 {
+		b.rejected.Reason = fmt.Sprintf("%s %d: %v", b.protocol.Item, position, reason)
+	}
+}
+
+// Drop counts a point of an unsupported kind. The sender receives no error for it.
+func (b *Batch) Drop() { b.dropped++ }
+
+// SetSeries selects the series of the following points. If key is invalid, they are rejected.
+func (b *Batch) SetSeries(key []byte) {
+	if s := b.w.known.get(b.protocol, key); s != nil {
+		b.current, b.currentErr = table{series: s, exists: true}, nil
+		return
+	}
+	if len(key) > maxKeyBytes {
+		b.currentErr = fmt.Errorf("the series has %d bytes, at most %d", len(key), maxKeyBytes)
+		return
+	}
+	text := string(key)
+	s, err := b.protocol.resolve(text)
+	b.current, b.currentErr = table{series: &series{b.protocol, text, s.SuperTable, s.Table}}, err
+}
+
+// Add adds or rejects a point with at least one field. Its time is ts units after 1970. Add stores
+// the chunk if it is full. If that fails, the caller must stop and return the error.
+func (b *Batch) Add(position int, ts int64, unit time.Duration, fields []Field) error {
+	p, err := point{position: int32(position)}, b.currentErr
+	if err == nil {
+		p.time, err = convertTime(ts, unit, b.precision.Unit())
+	}
+	if err == nil {
+		p.layout, err = b.chunk.layoutOf(fields)
+	}
+	if err == nil {
+		b.chunk.add(b.current, p, fields)
+	} else {
+		b.Reject(position, err)
+	}
+	if b.chunk.bytes < b.chunkBytes {
+		return nil
+	}
+	return b.flush()
+}
+
+// convertTime converts a timestamp to another unit, rounding down.
+func convertTime(ts int64, from, to time.Duration) (int64, error) {
+	if from < to {
+		divisor := int64(to / from)
+		if ts%divisor < 0 {
+			return ts/divisor - 1, nil
+		}
+		return ts / divisor, nil
+	}
+	if factor := int64(from / to); ts*factor/factor == ts {
+		return ts * factor, nil
+	}
+	return 0, fmt.Errorf("timestamp %d in units of %v is out of range: check the precision", ts, from)
+}
+
+// flush stores or rejects all points of the chunk, and empties it.
+func (b *Batch) flush() error {
+	defer b.chunk.reset()
+	points, maxBytes := b.chunk.groupByTable(), min(b.chunkBytes, ingest.MaxWriteBytes)
+	for refusals := 0; len(points) > 0; {
+		list, n := b.chunk.nextWrite(points, maxBytes)
+		_, err := b.w.config.Engine.Writer().Write(b.ctx, b.session, b.session.Database, list)
+		switch code := codeOf(err); {
+		case err == nil:
+			b.markStored(points[:n])
+			points, refusals = points[n:], 0
+		case n > 1 && (hasCodeOf(err, fault.ErrTooLarge) || code == memory.CodeNoMemory): // sparse rows expand in a wide table
+			maxBytes /= 2
+		case outcome.Of(err) != outcome.Refused, code == access.CodeDenied, code == meta.CodeOutOfMemory, refusals == route.MaxAttempts:
+			return err
+		default:
+			if refusals++; refusals > 1 { // another sender's ALTER may not have reached every vgroup
+				time.Sleep(retryBackoff.Delay(refusals))
+			}
+			if points, err = b.handleRefusal(points, err); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+var retryBackoff = rate.Backoff{Min: 2 * time.Millisecond, Max: 250 * time.Millisecond}
+
+func (b *Batch) markStored(points []point) {
+	b.stored += int64(len(points))
+	for _, p := range points {
+		if t := &b.chunk.tables[p.table]; !t.exists {
+			t.exists = true
+			b.w.known.put(t.series)
+		}
+	}
+}
+
+// handleRefusal removes the cause of a refused write, and returns the points to write next.
+func (b *Batch) handleRefusal(points []point, refusal error) (_ []point, err error) {
+	switch {
+	case hasCodeOf(refusal, fault.ErrOutOfRange):
+		err = b.askLeaders(func(ctx context.Context, db meta.Database) error { return b.rejectOutOfRange(ctx, db, points) })
+	case hasCodeOf(refusal, fault.ErrOtherStable, fault.ErrStableExists):
+		err = b.rejectTakenNames(points)
+	default:
+		err = b.fitSchemas(points)
+	}
+	return slices.DeleteFunc(points, func(p point) bool { return p.layout == nil }), err
+}
+
+// rejectPoint rejects a point of the chunk once, and marks it by clearing its layout.
+func (b *Batch) rejectPoint(p *point, reason error) {
+	if p.layout != nil {
+		p.layout = nil
+		b.Reject(int(p.position), reason)
+	}
+}
+
+func (b *Batch) withMaxWait() (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(b.ctx, b.w.config.MaxWait, outcome.ErrWaitTimeout)
+}
+
+// askLeaders calls ask with a timeout and the current vgroups, and again if a split replaces them.
+func (b *Batch) askLeaders(ask func(context.Context, meta.Database) error) error {
+	ctx, cancel := b.withMaxWait()
+	defer cancel()
+	router := b.w.config.Engine.Router()
+	return router.RetryOnReroute(ctx, func() error {
+		db, err := router.Database(ctx, b.session.Database)
+		if err != nil {
+			return err
+		}
+		if db.Options.TimeUnit() != b.precision {
+			return fmt.Errorf("database %s was replaced during the request", db.Name)
+		}
+		return ask(ctx, db)
+	})
+}
+
+// rejectOutOfRange rejects the points that are too old or too new for the leaders of their vgroups.
+// This host's clock has no influence.
+func (b *Batch) rejectOutOfRange(ctx context.Context, db meta.Database, points []point) (err error) {
+	type bounds struct {
+		oldest, newest int64
+		reason         error
+	}
+	byGroup := map[id.Group]bounds{}
+	for i, p := range points {
+		g := route.ShardOf(b.chunk.tables[p.table].table, db.Groups)
+		r, ok := byGroup[g]
+		if !ok {
+			if r.oldest, r.newest, err = b.w.config.Engine.Router().FetchWritable(ctx, g); err != nil {
+				return err
+			}
+			r.reason = fmt.Errorf("timestamp out of range: KEEP and maxFutureTime allow %s to %s; check the precision and the sender's clock",
+				b.precision.Time(r.oldest).Format(time.RFC3339), b.precision.Time(r.newest).Format(time.RFC3339))
+			byGroup[g] = r
+		}
+		if p.time < r.oldest || p.time > r.newest {
+			b.rejectPoint(&points[i], r.reason)
+		}
+	}
+	return nil
+}
+
+// rejectTakenNames rejects the points of series whose table name belongs to an unrelated table.
+func (b *Batch) rejectTakenNames(points []point) error {
+	var reason error
+	for i, p := range points {
+		if t := b.chunk.tables[p.table]; i == 0 || p.table != points[i-1].table {
+			ctx, cancel := b.withMaxWait()
+			super, exists, err := b.w.config.Engine.Router().CurrentSuperTable(ctx, b.session.Database, t.table)
+			if cancel(); err != nil {
+				return err
+			}
+			if reason = nil; exists && super != t.superTable {
+				reason = fmt.Errorf("table %s exists, but is not a child of %s", t.table, t.superTable)
+			}
+		}
+		if reason != nil {
+			b.rejectPoint(&points[i], reason)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,228 @@
+package schemaless
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math"
+	"slices"
+	"sync"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/ingest"
+)
+
+// This file buffers points, and converts them to columns. Senders order points by time, but storage
+// is fastest with all rows of a table together.
+//
+// Invariant: the points of a table keep their order, so the last value of a field wins.
+
+// The size of a chunk counts valueBytes for each value, and comparable amounts for its other parts.
+// The chunk needs up to chunkMemoryFactor times as much, with its growing slices and its columns.
+const (
+	minChunkBytes     = 16 << 10
+	maxChunkBytes     = 2 << 20
+	chunkMemoryFactor = 6
+
+	valueBytes  = 8
+	pointBytes  = 24
+	columnBytes = 64
+)
+
+// A chunk holds the points of a Batch that are not stored yet. It is pooled.
+type chunk struct {
+	bytes   int
+	points  []point
+	values  []uint64 // Field.Bits, or for a text its offset in texts<<32 | its length
+	texts   []byte
+	tables  []table
+	byName  map[string]int32   // indexes in tables
+	layouts map[string]*layout // by signature
+
+	signature []byte  // scratch of layoutOf
+	sorted    []point // scratch of groupByTable
+}
+
+type point struct {
+	time     int64 // in the precision of the database
+	layout   *layout
+	table    int32 // index in chunk.tables
+	values   int32 // index of its first value in chunk.values
+	position int32 // in the request
+	bytes    int32 // as ingest.TableRows.Bytes counts them
+}
+
+type table struct {
+	*series
+	exists bool // it is assumed to exist, so its tags are not sent
+	points int
+}
+
+// A layout is a list of fields that many points share.
+type layout struct {
+	columns []sql.Column
+	nulls   sql.Bitmap // by column
+	err     error      // set if the names are invalid
+
+	// The state of one call of nextWrite.
+	points int
+	rows   *sql.Rows
+}
+
+var chunkPool = sync.Pool{New: func() any { return &chunk{byName: map[string]int32{}, layouts: map[string]*layout{}} }}
+
+func (c *chunk) reset() {
+	clear(c.points)
+	clear(c.sorted)
+	clear(c.tables)
+	clear(c.byName)
+	clear(c.layouts)
+	c.bytes, c.points, c.sorted, c.values, c.texts, c.tables = 0, c.points[:0], c.sorted[:0], c.values[:0], c.texts[:0], c.tables[:0]
+}
+
+func (c *chunk) release() {
+	c.reset()
+	chunkPool.Put(c)
+}
+
+// maxPointBytes bounds the keys and texts of one point.
+const maxPointBytes = 256 << 10
+
+var errPointTooLong = fmt.Errorf("the fields exceed %d KiB", maxPointBytes>>10)
+
+// layoutOf returns the layout of fields. It allocates only for a list that is new in this chunk.
+func (c *chunk) layoutOf(fields []Field) (*layout, error) {
+	signature, size := c.signature[:0], 0
+	for i := range fields {
+		f := &fields[i]
+		if size += len(f.Key) + len(f.Text); size > maxPointBytes {
+			return nil, errPointTooLong
+		}
+		header := uint32(len(f.Key))<<9 | uint32(f.Type)<<1
+		if f.Null {
+			header |= 1
+		}
+		signature = append(binary.LittleEndian.AppendUint32(signature, header), f.Key...)
+	}
+	c.signature = signature
+	l := c.layouts[string(signature)]
+	if l == nil {
+		l = newLayout(fields)
+		c.layouts[string(signature)] = l
+		c.bytes += len(signature) + columnBytes*len(fields)
+	}
+	return l, l.err
+}
+
+func newLayout(fields []Field) *layout {
+	l, names := &layout{columns: make([]sql.Column, len(fields))}, make([]string, len(fields))
+	for i, f := range fields {
+		names[i] = sqlName(string(f.Key), maxColumnNameBytes)
+		l.columns[i] = sql.Column{Name: names[i], Type: f.Type, Length: f.Type.Width()}
+		if f.Null {
+			l.nulls.Set(i)
+		}
+	}
+	l.err = checkColumnNames(names)
+	return l
+}
+
+// add appends a point of t. p must have its time, layout and position.
+func (c *chunk) add(t table, p point, fields []Field) {
+	var ok bool
+	if p.table, ok = c.byName[t.table]; !ok {
+		p.table = int32(len(c.tables))
+		c.byName[t.table], c.tables = p.table, append(c.tables, t)
+		c.bytes += t.bytes() / 4 // unlike a value, it is never copied
+	}
+	p.values, p.bytes = int32(len(c.values)), int32(valueBytes*(1+len(fields)))
+	for i := range fields {
+		value := fields[i].Bits
+		if text := fields[i].Text; len(text) > 0 {
+			value = uint64(len(c.texts))<<32 | uint64(len(text))
+			c.texts = append(c.texts, text...)
+			p.bytes += int32(len(text))
+		}
+		c.values = append(c.values, value)
+	}
+	c.tables[p.table].points++
+	c.points = append(c.points, p)
+	c.bytes += pointBytes + int(p.bytes)
+}
+
+// text returns the text of an element of c.values.
+func (c *chunk) text(value uint64) []byte { return c.texts[value>>32:][:uint32(value)] }
+
+// groupByTable returns the points after a stable counting sort by table.
+func (c *chunk) groupByTable() []point {
+	next := make([]int, len(c.tables))
+	for i := 1; i < len(next); i++ {
+		next[i] = next[i-1] + c.tables[i-1].points
+	}
+	c.sorted = slices.Grow(c.sorted[:0], len(c.points))[:len(c.points)]
+	for _, p := range c.points {
+		c.sorted[next[p.table]] = p
+		next[p.table]++
+	}
+	return c.sorted
+}
+
+// nextWrite converts the first n points, which must be grouped by table. It takes as many as fit
+// into maxBytes, and at least one. Adjacent points with the same table and layout form one element
+// of list, and all points with the same layout share their sql.Rows.
+func (c *chunk) nextWrite(points []point, maxBytes int) (list []ingest.TableRows, n int) {
+	for _, l := range c.layouts {
+		l.points, l.rows = 0, nil
+	}
+	list = make([]ingest.TableRows, 0, min(len(points), len(c.tables)))
+	for ; n < len(points); n++ {
+		p, listed := &points[n], len(list)
+		if n == 0 || p.table != points[n-1].table || p.layout != points[n-1].layout {
+			list = append(list, c.tables[p.table].emptyRows(p.layout.points))
+			maxBytes -= list[listed].Bytes()
+		}
+		if maxBytes -= int(p.bytes); maxBytes < 0 && n > 0 {
+			list = list[:listed]
+			break
+		}
+		p.layout.points++
+		list[len(list)-1].To = p.layout.points
+	}
+	for i := range list {
+		count := list[i].To - list[i].From
+		list[i].Rows, points = c.appendRows(points[:count]), points[count:]
+	}
+	return list, n
+}
+
+// emptyRows returns an element of a write whose rows will start at index from.
+func (t *table) emptyRows(from int) ingest.TableRows {
+	rows := ingest.TableRows{Table: t.table, SuperTable: t.superTable, TagsOmitted: t.exists, From: from}
+	if !t.exists {
+		rows.TagNames, rows.TagValues = t.tags()
+	}
+	return rows
+}
+
+// appendRows appends points of one layout to the rows of that layout, and returns those rows.
+func (c *chunk) appendRows(points []point) *sql.Rows {
+	l := points[0].layout
+	if l.rows == nil {
+		l.rows = sql.NewRows(l.columns, l.points)
+	}
+	for _, p := range points {
+		l.rows.Timestamps = append(l.rows.Timestamps, p.time)
+		for i, value := range c.values[p.values:][:len(l.columns)] {
+			switch to := &l.rows.Columns[i]; {
+			case l.nulls.Get(i):
+				to.AppendNull()
+			case to.Type.Storage() == sql.StoreInts:
+				to.Ints = append(to.Ints, int64(value))
+			case to.Type.Storage() == sql.StoreFloats:
+				to.Floats = append(to.Floats, math.Float64frombits(value))
+			default:
+				to.AppendBytes(c.text(value))
+			}
+		}
+	}
+	return l.rows
+}

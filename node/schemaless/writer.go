@@ -1,0 +1,180 @@
+package schemaless
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/tarbitrator/tarbitrator/internal/loglimit"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/query"
+)
+
+// This file defines the Writer, of which a host has one. It authorizes and admits requests, and
+// counts their results. Each mutable field synchronizes itself.
+
+// Config connects a Writer to its host. All fields are required.
+type Config struct {
+	Engine  *query.Engine
+	View    func() *meta.View
+	Now     func() time.Time                                 // the time of points that have no timestamp
+	Observe func(ctx context.Context, rows int64, err error) // receives the result of each Write
+
+	MemoryBytes int64         // statementMemory; chunks may use a quarter as much, and the cache of series an eighth
+	MaxWait     time.Duration // bounds each wait for memory or for a leader
+	Replica     int           // the default of CREATE DATABASE
+}
+
+// Writer stores points. It is safe for concurrent use.
+type Writer struct {
+	config Config
+	log    *slog.Logger
+	chunks *memory.Gate // entered before the engine's gates, never while holding one
+	known  seriesCache
+	points *prometheus.CounterVec
+}
+
+// New returns a Writer.
+func New(c Config, log *slog.Logger) *Writer {
+	return &Writer{
+		config: c, log: loglimit.New(log), chunks: memory.NewGate(c.MemoryBytes / 4),
+		known: seriesCache{freeBytes: c.MemoryBytes / 8, byKey: map[string]*series{}},
+		points: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "tnode_ingest_samples_total",
+			Help: "Lines and samples of completed requests: stored, rejected as invalid, or dropped as an unsupported kind.",
+		}, []string{"protocol", "outcome"}),
+	}
+}
+
+// Metrics returns the Writer's counters.
+func (w *Writer) Metrics() prometheus.Collector { return w.points }
+
+// A Protocol describes how one kind of request maps to tables.
+type Protocol struct {
+	Name       string // for metrics and the log
+	Item       string // what a position in a request counts, such as "line"
+	TimeColumn string // of new super tables
+	// ParseSeries decodes the key that was passed to Batch.SetSeries. It must be a pure function.
+	ParseSeries func(key string) (Series, error)
+}
+
+// RejectedError reports that some points can never be stored, and that all others are durable.
+type RejectedError struct {
+	Count  int64
+	Reason string // of the first rejection, with its position
+}
+
+// Error has the form of InfluxDB's message, which Telegraf recognizes.
+func (e *RejectedError) Error() string {
+	return fmt.Sprintf("partial write: %s dropped=%d", e.Reason, e.Count)
+}
+
+// Write calls read to parse a request of the given length, and stores its points in s.Database.
+// It returns the number of points stored. After an error other than a *RejectedError, any subset of
+// the points may be stored, and the sender should repeat the request.
+func (w *Writer) Write(ctx context.Context, s access.Session, p *Protocol, bytes int, read func(*Batch) error) (stored int64, err error) {
+	defer func() { w.config.Observe(ctx, stored, err) }()
+	s.Database = strings.ToLower(s.Database)
+	b := &Batch{w: w, ctx: ctx, session: s, protocol: p, now: w.config.Now(), chunkBytes: min(minChunkBytes+2*bytes, maxChunkBytes)}
+	leave, err := w.admit(b)
+	if err != nil {
+		return 0, err
+	}
+	defer leave()
+	b.chunk, _ = chunkPool.Get().(*chunk)
+	defer b.chunk.release()
+	if err = read(b); err == nil {
+		err = b.flush()
+	}
+	if err != nil {
+		return 0, err
+	}
+	w.points.WithLabelValues(p.Name, "stored").Add(float64(b.stored))
+	w.points.WithLabelValues(p.Name, "rejected").Add(float64(b.rejected.Count))
+	w.points.WithLabelValues(p.Name, "dropped").Add(float64(b.dropped))
+	if b.rejected.Count == 0 {
+		return b.stored, nil
+	}
+	w.log.Warn("ingest rejected samples", "protocol", p.Name, "user", s.User, "from", s.Address, "database", s.Database,
+		"count", b.rejected.Count, "first", b.rejected.Reason)
+	return b.stored, &b.rejected
+}
+
+// admit checks that the account may write to some table of the database, sets b.precision, and waits
+// for the memory of a chunk. The rights on each table are checked when it is written.
+func (w *Writer) admit(b *Batch) (leave func(), err error) {
+	ctx, cancel := b.withMaxWait()
+	defer cancel()
+	s, rights := b.session, w.config.Engine.Access()
+	if !slices.ContainsFunc(rights.UserOf(s).Grants, func(g meta.Grant) bool { return g.Database == s.Database && g.Write }) {
+		if err := rights.Allow(ctx, s, writeRequest, sql.Permission{Right: sql.RightWrite}); err != nil {
+			return nil, err
+		}
+	}
+	db, err := w.config.Engine.Router().Database(ctx, s.Database)
+	if err != nil {
+		return nil, err
+	}
+	b.precision = db.Options.TimeUnit()
+	return access.Enter(ctx, w.chunks, s, chunkMemoryFactor*int64(b.chunkBytes), "batches (statementMemory)")
+}
+
+const writeRequest = access.RequestName("write samples")
+
+// Databases returns the names of the databases that the account may see.
+func (w *Writer) Databases(s access.Session) (names []string) {
+	u := w.config.Engine.Access().UserOf(s)
+	for _, db := range w.config.View().Databases {
+		if u.MaySee(db.Name, "", "") {
+			names = append(names, db.Name)
+		}
+	}
+	return names
+}
+
+// CreateDatabase creates a database with nanosecond precision, and with two replicas if the cluster
+// has two hosts. Telegraf asks for this at each start, so it needs no CREATEDB right if the account
+// already has access to a database of that name.
+func (w *Writer) CreateDatabase(ctx context.Context, s access.Session, name string) error {
+	name = strings.ToLower(name)
+	if err := sql.CheckDatabaseName(name); err != nil || slices.Contains(w.Databases(s), name) {
+		return err
+	}
+	replicas := max(w.config.Replica, min(2, len(w.config.View().EligibleHosts())))
+	q := &sql.CreateDatabase{Name: name, IfNotExists: true, Given: []sql.Setting{{Option: "precision", Text: "ns"}}}
+	if replicas > 1 { // an explicit REPLICA 1 would silence the warning about a single copy
+		q.Given = append(q.Given, sql.Setting{Option: "replica", Ints: []int64{int64(replicas)}})
+	}
+	return w.run(ctx, s, q)
+}
+
+// run executes a statement, whose names must be valid, with the rights and the audit log of SQL.
+func (w *Writer) run(ctx context.Context, s access.Session, q sql.Statement) error {
+	result, err := w.config.Engine.Run(ctx, s, []byte(q.String()))
+	if err == nil {
+		result.Close()
+	}
+	return err
+}
+
+// codeOf returns the code of err, or zero for nil. Errors from other hosts can only be compared by code.
+func codeOf(err error) (code uint16) {
+	if err != nil {
+		code, _ = outcome.Describe(err)
+	}
+	return code
+}
+
+// hasCodeOf reports whether err has the code of one of targets.
+func hasCodeOf(err error, targets ...error) bool {
+	return slices.ContainsFunc(targets, func(target error) bool { return codeOf(err) == codeOf(target) })
+}
