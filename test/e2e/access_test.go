@@ -90,7 +90,7 @@ func TestAccessControlTable(t *testing.T) {
 			}
 		}
 	}
-	for path, want := range map[string]int{"/rest/sql": 401, "/api/v1/status": 401, "/api/v1/vnodes": 401, "/metrics": 200, "/-/ping": 200, "/debug/pprof/": 403} {
+	for path, want := range map[string]int{"/rest/sql": 401, "/api/v1/status": 401, "/api/v1/vnodes": 401, "/metrics": 200, "/-/ping": 200, "/ping": 204, "/influxdb/v1/ping": 204, "/debug/pprof/": 403} {
 		resp, err := http.Post("http://"+h.HTTP+path, "", nil)
 		if err != nil {
 			t.Fatal(err)
@@ -154,6 +154,7 @@ func checkComplete(t *testing.T, h *process, table []accessRule) {
 	// Access to these paths does not depend on the account, or they stand for all statements.
 	// TestAccessControlTable checks them separately from the table.
 	covered := map[string]bool{"/-/ping": true, "/metrics": true, "/debug/pprof/": true, "/rest/login/": true, "/rest/sql": true}
+	covered["/ping"], covered["/influxdb/v1/ping"] = true, true
 	routes := strings.Fields(paths)
 	for _, d := range table {
 		_, path, body := asRequest(strings.ReplaceAll(d.statement, "$me", "joe"))

@@ -106,6 +106,26 @@ func TestStatementsShareMemory(t *testing.T) {
 	}
 }
 
+// TestSendersShareMemory checks that a host with little memory stores the batches of 200 senders.
+func TestSendersShareMemory(t *testing.T) {
+	const limit, senders, rows = 400 << 20, 200, 5000
+	t.Setenv("GOMEMLIMIT", fmt.Sprint(limit))
+	h, c := startSingle(t, "maxRetryWaitTime 300000")
+	query(t, c, "CREATE DATABASE d PRECISION 'ns'")
+	runConcurrently(t, senders, func(i int) error {
+		var lines []byte
+		for n := range int64(rows) {
+			lines = fmt.Appendf(lines, "m,sender=%d,k=%d a=1,b=2,c=3,d=4,e=5 %d\n", i, n%50, linesTime.UnixNano()+n)
+		}
+		return storeLines(h, string(lines))
+	})
+	checkCells(t, c, "SELECT COUNT(*) FROM d.m", fmt.Sprint(senders*rows))
+	peak, err := rig.PeakMemory(h.Cmd.Process.Pid)
+	if t.Logf("peak: %d MiB", peak>>20); err != nil || peak > limit*5/4 {
+		t.Errorf("the host used %d MiB, limit %d (%v)", peak>>20, limit>>20, err)
+	}
+}
+
 // runConcurrently calls do in count goroutines and expects every call to succeed.
 func runConcurrently(t *testing.T, count int, do func(i int) error) {
 	t.Helper()

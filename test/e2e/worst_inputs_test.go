@@ -71,6 +71,9 @@ func worstInputs(t *testing.T) []attack {
 		{name: "long literal of groups", connections: 50, user: "app", path: rest, body: fill("SELECT COUNT(*), '", "x", "' FROM narrow GROUP BY n")},
 		{name: "long group keys", connections: 50, user: "app", path: rest, body: "SELECT COUNT(*) FROM narrow GROUP BY n, '" + strings.Repeat("x", 500_000) + "'"},
 		{name: "long texts in windows", connections: 100, user: "app", path: rest, body: "SELECT LAST(s) FROM long INTERVAL(1a)"},
+		{name: "expired series", connections: 200, user: "app", path: "/write?db=d", body: formatLines(20_000, "m,k=# v=1 1")},
+		{name: "distinct fields", connections: 200, user: "app", path: "/write?db=d", body: formatLines(20_000, "narrow a=1,b=1,c=1,v#=1")},
+		{name: "empty samples", connections: 200, user: "app", path: "/prometheus/v1/remote_write/d", body: "\x0a\x88\x80\x20\x0a\x06\x0a\x01a\x12\x01b" + strings.Repeat("\x12\x00", 1<<18)},
 		{name: "many mentions", connections: 50, user: "app", path: rest, body: fill("INSERT INTO", " narrow VALUES(now,1)", " x")},
 		{name: "unnamed tags", connections: 50, user: "app", path: rest, body: fill("INSERT INTO", " c USING tagged(t1)TAGS(1)VALUES(now,1)", " x")},
 	}

@@ -12,6 +12,7 @@ import (
 const (
 	requestTimeout = 5 * time.Minute
 	sqlPath        = "/rest/sql/d"
+	linesPath      = "/write?db=d&precision=ms"
 	rootLogin      = "cm9vdDp0YW9zZGF0YQ==" // root:taosdata
 )
 

@@ -30,11 +30,12 @@ func (r *report) addMemory(when string, s *system) {
 	r.add("peak memory of a host "+when+", MB", s, slices.Max(peak))
 }
 
-func (r *report) print(title string) {
-	fmt.Printf("\n| %s | %s | %s | ratio |\n| --- | --- | --- | --- |\n", title, pairName, victoriaName)
+// print prints a table that compares the pair with another system.
+func (r *report) print(title, other string) {
+	fmt.Printf("\n| %s | %s | %s | ratio |\n| --- | --- | --- | --- |\n", title, pairName, other)
 	var logRatios []float64
 	for _, line := range r.lines {
-		ours, theirs := quantile(r.samples[cell{line, pairName}], 0.5), quantile(r.samples[cell{line, victoriaName}], 0.5)
+		ours, theirs := quantile(r.samples[cell{line, pairName}], 0.5), quantile(r.samples[cell{line, other}], 0.5)
 		fmt.Printf("| %s | %s | %s | %s |\n", line, threeDigits(ours), threeDigits(theirs), threeDigits(ours/theirs))
 		if slices.Contains(r.queries, line) && !math.IsNaN(ours/theirs) {
 			logRatios = append(logRatios, math.Log(ours/theirs))

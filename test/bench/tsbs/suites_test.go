@@ -19,6 +19,7 @@ var suites = map[string]struct {
 	sizes int
 }{
 	"devops": {measureDevops, 2},
+	"lines":  {measureLines, 2},
 	"iot":    {measureIoT, 2},
 	"tables": {measureTables, 1},
 	"order":  {measureOrder, 2},
@@ -41,6 +42,28 @@ func measureDevops(t *testing.T, r *report, sizes []int) {
 	measureQueries(t, r, systems, devopsQueries(d)...)
 	for _, s := range systems {
 		r.addMemory("after the queries", s)
+	}
+}
+
+// measureLines loads the same rows into new systems, one after another.
+func measureLines(t *testing.T, r *report, sizes []int) {
+	d, systems := cpuData(sizes[0], sizes[1]*pointsPerHour, 10), startSystems(t, defaultVgroups)
+	measure := func(line string, s *system) {
+		cpu := sum(s.cpuSeconds())
+		r.add(line+", rows/s", s, s.load(d))
+		s.settle()
+		r.add(line+", CPU of all hosts per row, µs", s, (sum(s.cpuSeconds())-cpu)/float64(d.rows())*1e6)
+		if s.sql != nil {
+			s.must(s.check(query{sql: "SELECT count(*) FROM cpu"}, [][]any{{float64(d.rows())}}))
+		}
+	}
+	measure("SQL", startPair(t, defaultVgroups))
+	systems[0].writePath, systems[0].appendRows = linesPath, (*dataset).appendLines
+	for _, s := range systems {
+		measure("line protocol", s)
+	}
+	if *influx != "" {
+		measure("line protocol", startInflux(t))
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -19,15 +20,15 @@ import (
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
-const pairName, victoriaName = "pair", "VictoriaMetrics"
+const pairName, victoriaName, influxName = "pair", "VictoriaMetrics", "InfluxDB"
 
-// A system is a running pair or VictoriaMetrics. It stops when its test ends.
+// A system is a running pair, VictoriaMetrics or InfluxDB. It stops when its test ends.
 type system struct {
 	t                        *testing.T
 	name, address, writePath string
 	hosts                    []*programs.Process
 	appendRows               func(d *dataset, b []byte, from, to int) []byte
-	sql                      *client.Client // nil for VictoriaMetrics
+	sql                      *client.Client // nil unless it is a pair
 }
 
 // startPair starts a pair with an empty database. Requests go to the master of the first vgroup.
@@ -55,6 +56,21 @@ func startSystems(t *testing.T, vgroups int) []*system {
 	s := &system{t, victoriaName, p.HTTP, "/write?precision=ms", []*programs.Process{p.Start()}, (*dataset).appendLines, nil}
 	programs.Await(t, "VictoriaMetrics serves", func() bool { _, err := s.fetch("/health"); return err == nil })
 	return []*system{startPair(t, vgroups), s}
+}
+
+// startInflux starts InfluxDB 1 with its defaults, with which it syncs each write.
+func startInflux(t *testing.T) *system {
+	p := programs.NewExternal(t, *influx)
+	p.Args = []string{"-config", os.DevNull}
+	for key, value := range map[string]string{
+		"META_DIR": p.Dir + "/meta", "DATA_DIR": p.Dir + "/data", "DATA_WAL_DIR": p.Dir + "/wal", "REPORTING_DISABLED": "true",
+		"BIND_ADDRESS": programs.LocalAddr(programs.FreePort(t)), "HTTP_BIND_ADDRESS": p.HTTP, "HTTP_LOG_ENABLED": "false",
+	} {
+		t.Setenv("INFLUXDB_"+key, value)
+	}
+	s := &system{t, influxName, p.HTTP, linesPath, []*programs.Process{p.Start()}, (*dataset).appendLines, nil}
+	programs.Await(t, "InfluxDB serves", func() bool { _, err := s.fetch("/query?q=CREATE+DATABASE+d"); return err == nil })
+	return s
 }
 
 func (s *system) must(err error) {
@@ -104,7 +120,7 @@ func (s *system) write(bodies [][]byte, clients int) time.Duration {
 func (s *system) load(d *dataset) (rowsPerSecond float64) {
 	const clients, batchRows = 4, 10_000
 	var elapsed time.Duration
-	if s.sql != nil {
+	if s.writePath == sqlPath {
 		stable, children := d.schema()
 		programs.Query(s.t, s.sql, stable)
 		elapsed = s.write(children, clients)
@@ -115,7 +131,7 @@ func (s *system) load(d *dataset) (rowsPerSecond float64) {
 
 // settle makes all rows visible, and waits up to ten seconds for flushes and merges to finish.
 func (s *system) settle() {
-	if s.sql == nil {
+	if s.name == victoriaName {
 		_, err := s.fetch("/internal/force_flush")
 		s.must(err)
 	}

@@ -17,6 +17,7 @@ import (
 var (
 	suiteList = flag.String("suites", "", "comma-separated suites for TestMeasure, such as devops:100x24; see README.md")
 	victoria  = flag.String("victoria", "victoria-metrics", "the VictoriaMetrics binary; empty measures the pair alone")
+	influx    = flag.String("influx", "", "the influxd binary of InfluxDB 1, for the suite lines")
 	only      = flag.String("only", "", "measure only the queries that match this regular expression")
 	budget    = flag.Duration("budget", time.Second, "time for each type of query; each runs between 3 and 101 times")
 	hold      = flag.Duration("hold", 0, "keep the servers running this long after each suite")
@@ -65,7 +66,10 @@ func TestMeasure(t *testing.T) {
 			}
 			r := &report{samples: map[cell][]float64{}}
 			defer time.Sleep(*hold)
-			defer r.print(spec)
+			if name == "lines" && *influx != "" {
+				defer r.print(spec, influxName)
+			}
+			defer r.print(spec, victoriaName)
 			suites[name].run(t, r, sizes)
 		})
 	}

@@ -1,0 +1,144 @@
+package influx
+
+import (
+	"fmt"
+	"math"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/influxdata/line-protocol/v2/lineprotocol"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// describe returns a text for each line of input, or "bad" and its number.
+func describe(input string) (lines []string) {
+	for p := (parser{rest: []byte(input)}); p.next(); {
+		number := p.line
+		err := p.parseLine()
+		s, seriesErr := parseSeries(string(p.key))
+		if err != nil || seriesErr != nil {
+			lines = append(lines, fmt.Sprint("bad ", number))
+			continue
+		}
+		tags := map[string]string{}
+		for i, name := range s.TagNames {
+			tags[name] = s.TagValues[i].Text
+		}
+		text := fmt.Sprintf("%s %q", s.SuperTable, tags)
+		for _, f := range p.fields {
+			v, ok := map[sql.Type]any{
+				sql.TypeDouble: math.Float64frombits(f.Bits), sql.TypeBigInt: int64(f.Bits), sql.TypeUBigInt: f.Bits,
+				sql.TypeBool: f.Bits == 1, sql.TypeVarchar: string(f.Text),
+			}[f.Type]
+			if !ok {
+				v = f.Type
+			}
+			text += fmt.Sprintf(" %s=%T(%v)", f.Key, v, v)
+		}
+		if p.hasTime {
+			text += fmt.Sprint(" ", p.time)
+		}
+		lines = append(lines, text)
+	}
+	return lines
+}
+
+// describeReference is describe for InfluxData's parser. It returns false if any line is invalid or repeats a tag.
+func describeReference(input string) (lines []string, ok bool) {
+	for d := lineprotocol.NewDecoderWithBytes([]byte(input)); d.Next(); {
+		name, err := d.Measurement()
+		text, tags := string(name), map[string]string{}
+		for err == nil {
+			var key, value []byte
+			if key, value, err = d.NextTag(); key == nil {
+				break
+			}
+			if tags[string(key)] != "" {
+				return nil, false
+			}
+			tags[string(key)] = string(value)
+		}
+		text += fmt.Sprintf(" %q", tags)
+		for err == nil {
+			var v lineprotocol.Value
+			if name, v, err = d.NextField(); name == nil {
+				break
+			}
+			text += fmt.Sprintf(" %s=%T(%v)", name, v.Interface(), v.Interface())
+		}
+		at, timeErr := d.Time(lineprotocol.Nanosecond, time.Time{})
+		if err != nil || timeErr != nil {
+			return nil, false
+		}
+		if !at.IsZero() {
+			text += fmt.Sprint(" ", at.UnixNano())
+		}
+		lines = append(lines, text)
+	}
+	return lines, true
+}
+
+var parseCases = map[string]string{
+	" # note\n\n  m  v=-1.5e3,b=T  -7 \r\n":                         `m map[] v=float64(-1500) b=bool(true) -7`,
+	`a\ b\,,k\==\ \x,j=1 f\,\ ="\"\\ ,"`:                            `a b, map["j":"1" "k=":" \\x"] f, =string("\ ,)`,
+	`m s="C:\new"`:                                                  `m map[] s=string(C:\new)`,
+	"m i=-9223372036854775808i,u=18446744073709551615u":             `m map[] i=int64(-9223372036854775808) u=uint64(18446744073709551615)`,
+	`m a=1i8,b=1f32,c=L"x"`:                                         `m map[] a=sql.Type(TINYINT) b=sql.Type(FLOAT) c=sql.Type(NCHAR)`,
+	"m s=\"a\nb\"\nm":                                               "m map[] s=string(a\nb)|bad 3",
+	"m s=\"open\nm s=\"x\"":                                         "bad 1|m map[] s=string(x)",
+	"m v=9223372036854775808i\nm v=128i8\nm v=-1u\nm v=1e999\nm v=": "bad 1|bad 2|bad 3|bad 4|bad 5",
+	"m v=inf\nm v=1,\nm v=1 2 3\nm,k= v=1\nm\\\nm v=1.5i\nm v=1 -":  "bad 1|bad 2|bad 3|bad 4|bad 5|bad 6|bad 7",
+}
+
+func TestParse(t *testing.T) {
+	for input, want := range parseCases {
+		if got := strings.Join(describe(input), "|"); got != want {
+			t.Errorf("%q: got %s, want %s", input, got, want)
+		}
+	}
+}
+
+func TestParseDoesNotAllocate(t *testing.T) {
+	var p parser
+	line := []byte(`cpu,host=a idle=99.12345678901234,n=5i,s="text",up=true,u=7u 1700000000000000000`)
+	if n := testing.AllocsPerRun(10, func() { p.rest = line; p.parseLine() }); n > 0 || len(p.fields) != 5 {
+		t.Errorf("got %v allocations for %d fields", n, len(p.fields))
+	}
+}
+
+// referenceOnly matches what only the reference accepts: unlike InfluxDB 1 and TDengine, it has escapes
+// for control characters, and Go's hexadecimal floats and digit separators.
+var referenceOnly = regexp.MustCompile(`\\[nrt]|=[-+]?0[xX]|\d_\d`)
+
+// FuzzParse checks that every input that InfluxData's parser accepts has the same meaning here.
+func FuzzParse(f *testing.F) {
+	for input := range parseCases {
+		f.Add(input)
+	}
+	f.Fuzz(func(t *testing.T, input string) {
+		got := describe(input)
+		if len(input) > maxNumberBytes || referenceOnly.MatchString(input) || strings.ToValidUTF8(input, "") != input {
+			return
+		}
+		if want, ok := describeReference(input); ok && !slices.Equal(got, want) {
+			t.Errorf("%q: got %q, want %q", input, got, want)
+		}
+	})
+}
+
+func FuzzParseQuery(f *testing.F) {
+	f.Add(`q=create+database+"a b"`)
+	f.Add("q=CREATE+DATABASE+\"a`+KEEP+1\"")
+	f.Fuzz(func(t *testing.T, form string) {
+		if name, err := parseQuery(form); err == nil && name != "" {
+			q, err := sql.Parse((&sql.CreateDatabase{Name: name}).String())
+			if err != nil || q.(*sql.CreateDatabase).Name != name {
+				t.Errorf("name %q becomes %v, %v", name, q, err)
+			}
+		}
+	})
+}

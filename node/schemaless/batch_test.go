@@ -1,0 +1,40 @@
+package schemaless
+
+import (
+	"fmt"
+	"math"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+func TestKnownSeriesDoesNotAllocate(t *testing.T) {
+	key, fields := []byte("m,k=v"), []Field{{Key: []byte("s"), Type: sql.TypeVarchar, Text: []byte("text")}}
+	b := &Batch{w: &Writer{known: seriesCache{byKey: map[string]*series{}}}, chunk: chunkPool.Get().(*chunk), chunkBytes: maxChunkBytes}
+	b.w.known.put(&series{key: string(key)})
+	if n := testing.AllocsPerRun(1000, func() { b.SetSeries(key); b.Add(1, 1, time.Second, fields) }); n > 0 || b.rejected.Count > 0 {
+		t.Errorf("got %v allocations for each point, and %v", n, b.rejected)
+	}
+}
+
+func TestSeriesCacheIsBounded(t *testing.T) {
+	c := seriesCache{byKey: map[string]*series{}, freeBytes: 10 * int64((&series{key: "00"}).bytes())}
+	for i := range 100 {
+		c.put(&series{key: fmt.Sprintf("%02d", i)})
+	}
+	if len(c.byKey) != 10 || c.get(nil, []byte("99")) == nil || c.get(&Protocol{}, []byte("99")) != nil {
+		t.Errorf("got %v, want 10 series of one protocol, including the last", c.byKey)
+	}
+}
+
+func TestConvertTime(t *testing.T) {
+	for ts, want := range map[int64]int64{1999: 1, -1: -1, -1000: -1, -1001: -2} {
+		if got, err := convertTime(ts, time.Microsecond, time.Millisecond); got != want || err != nil {
+			t.Errorf("%d µs: got %d ms, %v, want %d", ts, got, err, want)
+		}
+	}
+	if got, err := convertTime(math.MaxInt64/1000+1, time.Second, time.Millisecond); err == nil {
+		t.Errorf("got %d, want an overflow", got)
+	}
+}

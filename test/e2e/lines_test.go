@@ -1,0 +1,206 @@
+package e2e
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/programs"
+)
+
+// linesTime replaces "@" in the lines of these tests.
+var linesTime = time.Now().Add(-time.Hour).Truncate(time.Second)
+
+// checkPost sends a request as root, and expects a status and some words in the response.
+func checkPost(t *testing.T, h *process, path, body string, want int, words string) {
+	t.Helper()
+	if status, answer := post(t, h, path, body); status != want || !strings.Contains(answer, words) {
+		t.Fatalf("%s %.200q: got %d %s, want %d with %q", path, body, status, answer, want, words)
+	}
+}
+
+// sendLines writes to database d, and resends after 503 as a collector does.
+func sendLines(h *process, lines string) (status int, answer string, err error) {
+	lines = strings.ReplaceAll(lines, "@", fmt.Sprint(linesTime.UnixNano()))
+	for end := time.Now().Add(2 * time.Minute); ; time.Sleep(300 * time.Millisecond) {
+		status, answer, err = httpRequest(h, http.MethodPost, "/write?db=d", "root", "taosdata", lines)
+		if status != http.StatusServiceUnavailable || time.Now().After(end) {
+			return status, answer, err
+		}
+	}
+}
+
+func storeLines(h *process, lines string) error {
+	status, answer, err := sendLines(h, lines)
+	if err == nil && status != http.StatusNoContent {
+		err = fmt.Errorf("%.200q: got %d %s", lines, status, answer)
+	}
+	return err
+}
+
+// checkLines expects that the given number of lines is rejected.
+func checkLines(t *testing.T, h *process, lines string, rejected int) {
+	t.Helper()
+	want, words := http.StatusNoContent, ""
+	if rejected > 0 {
+		want, words = http.StatusBadRequest, fmt.Sprintf(`dropped=%d"`, rejected)
+	}
+	if status, answer, err := sendLines(h, lines); status != want || !strings.Contains(answer, words) {
+		t.Fatalf("%.200q: got %d %s, %v; want %d rejected lines", lines, status, answer, err, rejected)
+	}
+}
+
+func formatLines(count int, format string) string {
+	var b strings.Builder
+	for i := range count {
+		b.WriteString(strings.ReplaceAll(format, "#", fmt.Sprint(i)) + "\n")
+	}
+	return b.String()
+}
+
+func checkCells(t *testing.T, c *client.Client, statement, want string) {
+	t.Helper()
+	var cells []string
+	for _, row := range query(t, c, statement).Data {
+		for _, cell := range row {
+			cells = append(cells, cmp.Or(client.Text(cell), "NULL"))
+		}
+	}
+	if got := strings.Join(cells, " "); got != want {
+		t.Errorf("%s: got %q, want %q", statement, got, want)
+	}
+}
+
+func TestLineProtocol(t *testing.T) {
+	t.Parallel()
+	cluster := startCluster(t, 3, "maxFutureTime 24") // some hosts have no replica of a vgroup
+	hosts, c := cluster.Hosts, cluster.Client
+	a, create := hosts[0], "/query?q="+url.QueryEscape(`CREATE DATABASE "d"`)
+	checkPost(t, a, "/write?db=d", "m v=1", 404, "database not found")
+	checkPost(t, a, "/api/v2/write?bucket=d", "m v=1", 503, "")
+	checkPost(t, a, create, "", 200, `{"results":[{"statement_id":0}]}`)
+	checkPost(t, a, "/influxdb/v1/query", "q=show+databases", 200, `[["d"]]`)
+	checkPost(t, a, "/rest/sql", "SHOW CREATE DATABASE d", 200, "REPLICA 2")
+
+	t.Run("mapping", func(t *testing.T) {
+		long := strings.Repeat("k", 200)
+		for _, tc := range []struct{ lines, query, want string }{
+			{`st,t2=4,t1=3,t3=t3 a=1i8,b=2u,c=t,d=L"é",e=.5f32,f="" @`, "tbname, a, b, c, d, e, LENGTH(f) FROM d.st", "t_5674733529a38572948e6d500eacb850 1 2 true é 0.5 0"},
+			{"r,x=1,y=2 a=1,b=1 @\nr,y=2,x=1 b=2,c=2 @\nr a=9 @\nr,x=1,y=2 a=3,b=3 @\nr,x=1,y=2 a=4 @", "a, b, c FROM d.r WHERE x = '1'", "4 3 2"},
+			{"r,x=1,y=2 b=5 @", "a, b, c FROM d.r WHERE x = '1'", "4 5 2"},
+			{"R a=\"other\" @", "a, _tag_null FROM d.`R`", "other NULL"},
+			{"s,a=1,b=2 v=1 @\ns,a=1\\,b\\=2 v=1 @\ns,a.b=1 v=1 @\ns,a_b=1 v=1 @\ns," + long + "1=1 v=1 @\ns," + long + "2=1 v=1 @", "COUNT(*) FROM d.s", "6"},
+			{"a.b,x=tag x=1,select=2,tbname=3,_tag_null=4 @\n" + long + " v=1 @", "x, x_field, `select` FROM d.a_b", "tag 1 2"},
+		} {
+			for _, h := range hosts {
+				checkLines(t, h, tc.lines+"\n", 0)
+				checkLines(t, h, tc.lines, 0) // the series are now known
+				checkCells(t, c, "SELECT "+tc.query, tc.want)
+			}
+		}
+	})
+	t.Run("bad lines keep their neighbours", func(t *testing.T) {
+		query(t, c, "CREATE TABLE d.plain (ts TIMESTAMP, v DOUBLE)")
+		query(t, c, "CREATE TABLE d.t_0cc175b9c0f1b6a831c399e269772661 (ts TIMESTAMP, v DOUBLE)") // the child of "a"
+		bad := []string{
+			"n", `n s="open`, "n v=NaN", "n v=1i", "n,v=1 w=1", "n _ts=1", "n a.b=1,a_b=2", "n,k=1,k=2 v=1", "n`x v=1", "n,k=\xff v=1",
+			"n v=1 1", "n v=1 9000000000000000000", "plain v=1", "a v=1", "n," + formatList(129, "t#=1") + " v=1", "n " + formatList(4095, "c#=1"),
+			"n,k=" + strings.Repeat("x", 5000) + " v=1", `n s="` + strings.Repeat("x", 66_000) + `"`,
+		}
+		for i, line := range bad {
+			checkLines(t, hosts[i%3], fmt.Sprintf("n,k=a%d v=1 @\n%s\nn,k=b%d v=1 @", i, line, i), 1)
+		}
+		checkLines(t, a, strings.Join(bad, "\n")+"\nn,k=last v=1 @", len(bad))
+		checkLines(t, a, formatLines(10_000, "n,k=# v=1 #\nn,k=# v=t"), 20_000)
+		checkCells(t, c, "SELECT COUNT(*) FROM d.n", fmt.Sprint(2*len(bad)+1))
+		checkPost(t, a, "/write?db=d&precision=h", "\nn v=1 9000000000", 400, "partial write: line 2: timestamp")
+	})
+	t.Run("wide tables", func(t *testing.T) {
+		checkLines(t, a, "wide "+formatList(4095, "c#=1")+" @", 0)
+		checkLines(t, a, formatLines(1000, "wide c#=2 @"), 0)
+		query(t, c, "ALTER STABLE d.wide DROP COLUMN c0") // it still counts towards the limit
+		checkLines(t, a, "wide new=1 @\nwide,k=1 c999=3 @", 1)
+		checkCells(t, c, "SELECT SUM(c999) FROM d.wide", "5")
+	})
+	t.Run("hosts change one table at once", func(t *testing.T) {
+		runConcurrently(t, 12, func(i int) error {
+			text := strings.Repeat("x", 1+20*i)
+			return storeLines(hosts[i%3], formatLines(4, fmt.Sprintf(`race,k=#%s,t%d=1 s="%s",c%d=1 @`, text, i/3, text, i/3)))
+		})
+		checkCells(t, c, "SELECT COUNT(s), COUNT(c0), COUNT(c3), COUNT(t3) FROM d.race", "48 12 12 12")
+	})
+	t.Run("known series after changes", func(t *testing.T) {
+		for i, change := range []string{
+			"DROP TABLE d.t_5674733529a38572948e6d500eacb850", "ALTER STABLE d.st DROP COLUMN b", "ALTER STABLE d.st RENAME COLUMN _ts ts",
+			"DROP STABLE d.st", "ALTER DATABASE d VGROUPS 4",
+		} {
+			query(t, c, change)
+			checkLines(t, hosts[i%3], fmt.Sprintf("st,t2=4,t1=3,t3=t3 b=%du @", i), 0)
+			checkCells(t, c, "SELECT t1, b FROM d.st", fmt.Sprint("3 ", i))
+		}
+	})
+	t.Run("rights", func(t *testing.T) {
+		const login = "&u=agent&p=something"
+		query(t, c, "CREATE USER agent PASS 'something'")
+		query(t, c, "GRANT WRITE ON d.st TO agent")
+		checkPost(t, a, create+login, "", 200, "")
+		checkPost(t, a, "/write?db=d"+login, "st,t1=new b=1u", 204, "")
+		checkPost(t, a, "/write?db=d"+login, "st added=1", 403, "")
+		checkPost(t, a, "/write?db=d"+login, "n,k=last v=1", 403, "")
+		query(t, c, "GRANT WRITE ON d.* TO agent")
+		checkPost(t, a, "/write?db=d"+login, "st added=1", 204, "")
+		await(t, "the refusal and the change are audited", func() bool { return a.CountLog("ADD COLUMN added") >= 2 })
+	})
+}
+
+func TestLinesThroughHostWithFastClock(t *testing.T) {
+	t.Parallel()
+	pair := programs.NewCluster(t, 2).Start()
+	query(t, pair.Client, "CREATE DATABASE d REPLICA 1 VGROUPS 1 KEEP 10")
+	master := pair.Master("d")
+	other := pair.Hosts[1-master]
+	other.Stop()
+	other.SetClock(30 * 24 * time.Hour)
+	awaitServing(t, other.Start())
+	checkLines(t, other, fmt.Sprint("m v=1 1\nm v=2 @\nm w=3 ", linesTime.UnixNano()+999_999), 1)
+	checkCells(t, dial(t, pair.Hosts[master]), "SELECT v, w FROM d.m", "2 3") // one millisecond, so one row
+}
+
+// remoteSeries returns a remote write request with one sample. labels alternates names and values.
+func remoteSeries(at time.Time, bits uint64, labels ...string) string {
+	field := func(number protowire.Number, value string) string {
+		return string(protowire.AppendString(protowire.AppendTag(nil, number, protowire.BytesType), value))
+	}
+	var series string
+	for ; len(labels) > 0; labels = labels[2:] {
+		series += field(1, field(1, labels[0])+field(2, labels[1]))
+	}
+	sample := protowire.AppendFixed64(protowire.AppendTag(nil, 1, protowire.Fixed64Type), bits)
+	sample = protowire.AppendVarint(protowire.AppendTag(sample, 2, protowire.VarintType), uint64(at.UnixMilli()))
+	return field(1, series+field(2, string(sample))+field(3, "")) // with an exemplar
+}
+
+func TestRemoteWrite(t *testing.T) {
+	t.Parallel()
+	const path, stale = "/prometheus/v1/remote_write/d", 0x7ff0000000000002
+	h, c := startSingle(t)
+	one, at := math.Float64bits(1), linesTime
+	checkPost(t, h, path, "", 503, "Database not exist")
+	query(t, c, "CREATE DATABASE d PRECISION 'us'")
+	checkPost(t, h, path, "\x1a\x00", 204, "") // only metadata
+	checkPost(t, h, path, remoteSeries(at, one, "a", "1", "b", "2")+remoteSeries(at, stale, "b", "2", "a", "1", "c", "")+remoteSeries(at, stale, "a", "1,b=2"), 204, "")
+	bad := remoteSeries(at, one) + remoteSeries(time.Unix(0, 0), one, "a", "old") + remoteSeries(at, one, "a", strings.Repeat("x", 16_000))
+	checkPost(t, h, path, bad+remoteSeries(at, one, "a", "1,b=2")+"\x0a\x7f", 400, "dropped=4")
+	checkCells(t, c, fmt.Sprintf("SELECT v, bits FROM d.metrics WHERE ts = %d ORDER BY v", at.UnixMicro()), fmt.Sprint("NULL ", stale, " 1 NULL"))
+	for outcome, count := range map[string]int{"stored": 4, "rejected": 4, "dropped": 7} {
+		checkPost(t, h, "/metrics", "", 200, fmt.Sprintf(`tnode_ingest_samples_total{outcome=%q,protocol="remote_write"} %d`, outcome, count))
+	}
+}
