@@ -36,8 +36,8 @@ const (
 	maxDrainBytes      = 16 << 20 // read and discarded from a rejected body
 )
 
-// buffers holds unused buffers. Those in buffers[i] have a capacity of initialBufferBytes<<i, up to 256 KiB.
-var buffers [7]sync.Pool
+// buffers holds unused buffers. Those in buffers[i] have a capacity of initialBufferBytes<<i, up to 4 MiB.
+var buffers [11]sync.Pool
 
 // poolOf returns the pool for buffers of a capacity, or nil if they are not pooled.
 func poolOf(capacity int) *sync.Pool {

@@ -68,15 +68,12 @@ func (b *Batch) Drop() { b.dropped++ }
 func (b *Batch) SetSeries(key []byte) {
 	if s := b.w.known.get(b.protocol, key); s != nil {
 		b.current, b.currentErr = table{series: s, exists: true}, nil
-		return
+	} else if s := b.chunk.newSeries[string(key)]; s != nil {
+		b.current, b.currentErr = table{series: s}, nil
+	} else {
+		s, err := newSeries(b.protocol, key)
+		b.current, b.currentErr = table{series: s}, err
 	}
-	if len(key) > maxKeyBytes {
-		b.currentErr = fmt.Errorf("the series has %d bytes, at most %d", len(key), maxKeyBytes)
-		return
-	}
-	text := string(key)
-	s, err := b.protocol.resolve(text)
-	b.current, b.currentErr = table{series: &series{b.protocol, text, s.SuperTable, s.Table}}, err
 }
 
 // Add adds or rejects a point with at least one field. Its time is ts units after 1970. Add stores
@@ -229,7 +226,8 @@ func (b *Batch) rejectTakenNames(points []point) error {
 		if t := b.chunk.tables[p.table]; i == 0 || p.table != points[i-1].table {
 			ctx, cancel := b.withMaxWait()
 			super, exists, err := b.w.config.Engine.Router().CurrentSuperTable(ctx, b.session.Database, t.table)
-			if cancel(); err != nil {
+			cancel()
+			if err != nil {
 				return err
 			}
 			if reason = nil; exists && super != t.superTable {

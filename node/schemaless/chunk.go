@@ -30,13 +30,14 @@ const (
 
 // A chunk holds the points of a Batch that are not stored yet. It is pooled.
 type chunk struct {
-	bytes   int
-	points  []point
-	values  []uint64 // Field.Bits, or for a text its offset in texts<<32 | its length
-	texts   []byte
-	tables  []table
-	byName  map[string]int32   // indexes in tables
-	layouts map[string]*layout // by signature
+	bytes     int
+	points    []point
+	values    []uint64 // Field.Bits, or for a text its offset in texts<<32 | its length
+	texts     []byte
+	tables    []table
+	byName    map[string]int32   // indexes in tables
+	layouts   map[string]*layout // by signature
+	newSeries map[string]*series // by key: those of tables that were not in the cache
 
 	signature []byte  // scratch of layoutOf
 	sorted    []point // scratch of groupByTable
@@ -68,7 +69,9 @@ type layout struct {
 	rows   *sql.Rows
 }
 
-var chunkPool = sync.Pool{New: func() any { return &chunk{byName: map[string]int32{}, layouts: map[string]*layout{}} }}
+var chunkPool = sync.Pool{New: func() any {
+	return &chunk{byName: map[string]int32{}, layouts: map[string]*layout{}, newSeries: map[string]*series{}}
+}}
 
 func (c *chunk) reset() {
 	clear(c.points)
@@ -76,6 +79,7 @@ func (c *chunk) reset() {
 	clear(c.tables)
 	clear(c.byName)
 	clear(c.layouts)
+	clear(c.newSeries)
 	c.bytes, c.points, c.sorted, c.values, c.texts, c.tables = 0, c.points[:0], c.sorted[:0], c.values[:0], c.texts[:0], c.tables[:0]
 }
 
@@ -133,6 +137,9 @@ func (c *chunk) add(t table, p point, fields []Field) {
 		p.table = int32(len(c.tables))
 		c.byName[t.table], c.tables = p.table, append(c.tables, t)
 		c.bytes += t.bytes() / 4 // unlike a value, it is never copied
+		if !t.exists {
+			c.newSeries[t.key] = t.series
+		}
 	}
 	p.values, p.bytes = int32(len(c.values)), int32(valueBytes*(1+len(fields)))
 	for i := range fields {
@@ -211,16 +218,22 @@ func (c *chunk) appendRows(points []point) *sql.Rows {
 	}
 	for _, p := range points {
 		l.rows.Timestamps = append(l.rows.Timestamps, p.time)
-		for i, value := range c.values[p.values:][:len(l.columns)] {
-			switch to := &l.rows.Columns[i]; {
-			case l.nulls.Get(i):
-				to.AppendNull()
-			case to.Type.Storage() == sql.StoreInts:
-				to.Ints = append(to.Ints, int64(value))
-			case to.Type.Storage() == sql.StoreFloats:
-				to.Floats = append(to.Floats, math.Float64frombits(value))
-			default:
-				to.AppendBytes(c.text(value))
+	}
+	for i := range l.rows.Columns {
+		switch to, values := &l.rows.Columns[i], c.values[i:]; {
+		case l.nulls.Get(i):
+			to.AppendNulls(len(points))
+		case to.Type.Storage() == sql.StoreInts:
+			for _, p := range points {
+				to.Ints = append(to.Ints, int64(values[p.values]))
+			}
+		case to.Type.Storage() == sql.StoreFloats:
+			for _, p := range points {
+				to.Floats = append(to.Floats, math.Float64frombits(values[p.values]))
+			}
+		default:
+			for _, p := range points {
+				to.AppendBytes(c.text(values[p.values]))
 			}
 		}
 	}

@@ -111,6 +111,15 @@ type series struct {
 	key, superTable, table string
 }
 
+func newSeries(p *Protocol, key []byte) (*series, error) {
+	if len(key) > maxKeyBytes {
+		return nil, fmt.Errorf("the series has %d bytes, at most %d", len(key), maxKeyBytes)
+	}
+	text := string(key)
+	s, err := p.resolve(text)
+	return &series{p, text, s.SuperTable, s.Table}, err
+}
+
 // tags parses the key again.
 func (s *series) tags() (names []string, values []sql.Value) {
 	resolved, _ := s.protocol.resolve(s.key) // it has succeeded before

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"net/http"
 	"os"
 	"slices"
 	"strconv"
@@ -67,7 +68,7 @@ func TestModel(t *testing.T) {
 // The pools of names and timestamps are small, so that statements often reuse a
 // dropped name or overwrite a deleted row.
 var (
-	childNames  = []string{"c0", "c1", "c2", "c3", "c4"}
+	childNames  = []string{"c0", "c1", "c2", "c3", linesTable}
 	plainNames  = []string{"p0", "p1"}
 	columnNames = []string{"a", "b", "c", "d"}
 )
@@ -88,6 +89,7 @@ var commonSteps = []step{
 	{30, (*run).insert},
 	{4, (*run).insertSelect},
 	{4, (*run).insertByName},
+	{8, (*run).writeLines},
 	{6, (*run).deleteFromTable},
 	{4, (*run).deleteFromSuperTable},
 	{8, (*run).alterColumn},
@@ -282,6 +284,31 @@ func (r *run) insertRows(c *cluster, name, using string, t *table, timestamps []
 		t.write(ts, values)
 	}
 	c.exec("INSERT INTO d.%s %s(ts, %s) VALUES%s", name, using, strings.Join(columns, ", "), &tuples)
+}
+
+// linesTable is the child table of the series without tags: "t_" and the MD5 of superTable.
+const linesTable = "t_07d9e3aefc4093a49121c91ef65e708b"
+
+// writeLines sends line protocol, with one expired line that must not affect the others.
+func (r *run) writeLines() {
+	t, lines := r.db.tables[linesTable], fmt.Sprintf("%s %s=0i32 -9000000000000", superTable, r.db.super.columns[0])
+	if t == nil {
+		return
+	}
+	for range 8 {
+		ts, column, value := max(r.timestamp(), r.db.oldest), pick(r, t.columns), strconv.Itoa(r.IntN(1e6))
+		lines += fmt.Sprintf("\n%s %s=%si32 %d", superTable, column, value, ts)
+		t.write(ts, row{column: value})
+	}
+	r.T.Log(lines)
+	programs.AwaitSeen(r.T, "a partial write", func() (bool, string) {
+		resp, err := http.Post("http://"+r.gateway.HTTP+"/write?db=d&precision=ms&u=root&p=taosdata", "", strings.NewReader(lines))
+		if err != nil {
+			return false, err.Error()
+		}
+		resp.Body.Close()
+		return resp.StatusCode == http.StatusBadRequest, resp.Status
+	})
 }
 
 func (r *run) deleteFromTable() {
