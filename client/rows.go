@@ -85,6 +85,9 @@ func Text(cell any) string {
 		return v
 	case json.Number:
 		return v.String()
+	case map[string]any, []any: // a JSON tag
+		b, _ := json.Marshal(v) // it was decoded from JSON
+		return string(b)
 	default:
 		return fmt.Sprint(v)
 	}

@@ -13,9 +13,12 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/rivo/uniseg"
 	"golang.org/x/term"
+
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
 // ErrInterrupted is returned by Read when the user types Ctrl-C.
@@ -26,13 +29,17 @@ type Editor struct {
 	Complete func(text string) bool   // reports whether Enter submits the text or adds a line
 	Hint     func(text string) string // returns a hint to show below the text, or ""
 	Secret   func(text string) bool   // reports whether to omit the text from history; may be nil
+	// Suggest, if not nil, is called for the Tab key with the text before and after the cursor. It
+	// returns the word that ends at the cursor, and its completions. If ok is false, a tab is inserted.
+	Suggest func(before, after string) (word string, matches []string, ok bool)
 
-	in        *os.File
-	out       io.Writer
-	keys      decoder
-	history   []string // oldest first
-	shown     layout   // the current text and cursor as displayed
-	shownHint string
+	in          *os.File
+	out         io.Writer
+	keys        decoder
+	history     []string // oldest first
+	historyFile string   // empty if the history is not saved
+	shown       layout   // the current text and cursor as displayed
+	shownHint   string
 }
 
 // New returns an editor that reads keys from the terminal in and draws to out.
@@ -113,19 +120,6 @@ func (e *Editor) readInput(ctx context.Context) ([]byte, error) {
 	}
 }
 
-// maxHistory is the maximum number of history entries.
-const maxHistory = 1000
-
-func (e *Editor) addHistory(text string) {
-	if strings.TrimSpace(text) == "" || e.Secret != nil && e.Secret(text) || len(e.history) > 0 && e.history[len(e.history)-1] == text {
-		return
-	}
-	if len(e.history) == maxHistory {
-		e.history = slices.Delete(e.history, 0, 1)
-	}
-	e.history = append(e.history, text)
-}
-
 // session is the state of one call of Read.
 type session struct {
 	*Editor                 // the terminal and the history, which outlive the call
@@ -140,6 +134,10 @@ type session struct {
 func (s *session) handleKey(k keystroke) {
 	if k.key != search {
 		s.searchTerm = ""
+	}
+	// A tab that arrives together with other input was pasted.
+	if k.text == "\t" && len(s.keys.bytes) == 0 && s.completeWord() {
+		return
 	}
 	switch k.key {
 	case enter:
@@ -160,6 +158,39 @@ func (s *session) handleKey(k keystroke) {
 	default:
 		s.apply(k)
 	}
+}
+
+// maxListed is the number of completions that are shown.
+const maxListed = 60
+
+// completeWord extends the word at the cursor as far as its completions agree, or else lists them. It
+// returns false where a tab is text, such as in the indentation of a line.
+func (s *session) completeWord() bool {
+	if s.Suggest == nil || strings.TrimSpace(strings.Join(s.graphemes[s.start():s.cursor], "")) == "" {
+		return false
+	}
+	word, matches, ok := s.Suggest(strings.Join(s.graphemes[:s.cursor], ""), strings.Join(s.graphemes[s.cursor:], ""))
+	if len(matches) == 0 {
+		return ok
+	}
+	common := matches[0]
+	for _, m := range matches {
+		for !strings.HasPrefix(m, common) || !utf8.ValidString(common) {
+			common = common[:len(common)-1]
+		}
+	}
+	if len(matches) == 1 || len(common) > len(word) {
+		s.remove(s.cursor-len(split(word)), s.cursor)
+		s.insert(common)
+		return true
+	}
+	if len(matches) > maxListed {
+		matches = append(matches[:maxListed], "...")
+	}
+	cursor := s.cursor
+	s.finish("\r\n" + printable.Escape(strings.Join(matches, "  ")))
+	s.cursor, s.shown = cursor, layout{}
+	return true
 }
 
 // recall displays the history entry at index, or the draft if index is len(history).

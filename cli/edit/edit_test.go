@@ -195,3 +195,18 @@ func FuzzKeys(f *testing.F) {
 		}
 	})
 }
+
+func TestTab(t *testing.T) {
+	for _, c := range []struct {
+		typed, want string
+		chunkSize   int
+		listed      bool
+	}{{"p\t", "pump", 1, false}, {"p\t\t", "pump", 1, true}, {"\tp", "\tp", 1, false}, {"p\t", "p\t", 10, false}} {
+		var out strings.Builder
+		s := newSession(&out)
+		s.Suggest = func(before, _ string) (string, []string, bool) { return before, []string{"pumpä", "pumpö"}, true }
+		if got := typeInput(s, c.typed, c.chunkSize); got != c.want || strings.Contains(out.String(), "pumpä  pumpö") != c.listed {
+			t.Errorf("%+v: got %q, output %q", c, got, &out)
+		}
+	}
+}

@@ -22,7 +22,8 @@ const firstSteps = `Getting started:
   SHOW DNODES;  SHOW VGROUPS;  SHOW ALARMS;  SHOW FAILOVERS;
 A statement may span several lines and ends with a semicolon. Ctrl-C cancels the
 running statement or discards the input; Ctrl-D exits. "tnode status" shows the
-whole cluster on one screen.
+whole cluster on one screen. End a query with \G to print one field per line.
+Tab completes keywords and names. Ctrl-R searches the history for the input.
 `
 
 var helpWord = regexp.MustCompile(`\w+`)

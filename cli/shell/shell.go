@@ -11,10 +11,13 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"regexp"
 	"strings"
+	"syscall"
 	"time"
 	"unicode/utf8"
 
+	"github.com/tarbitrator/tarbitrator/cli/csvfile"
 	"github.com/tarbitrator/tarbitrator/cli/edit"
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/client"
@@ -24,6 +27,9 @@ import (
 
 // A Shell runs statements from a prompt or a script.
 type Shell struct {
+	Format      Format // default FormatTable
+	HistoryFile string // if empty, the history is not saved
+
 	config client.Config
 	client *client.Client
 	in     *os.File
@@ -36,12 +42,12 @@ func New(config client.Config, in *os.File, out io.Writer) (*Shell, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Shell{config: config, client: c, in: in, out: out}, nil
+	return &Shell{Format: FormatTable, config: config, client: c, in: in, out: out}, nil
 }
 
 // Execute runs the semicolon-separated statements in text and stops at the first error.
 func (s *Shell) Execute(ctx context.Context, text string) error {
-	for _, statement := range Split(text) {
+	for _, statement := range Split(strings.TrimPrefix(text, csvfile.ByteOrderMark)) {
 		if err := s.run(ctx, statement); err != nil {
 			return err
 		}
@@ -64,8 +70,10 @@ func (s *Shell) Interact(ctx context.Context) error {
 		return err
 	}
 	fmt.Fprintf(printable.NewWriter(s.out), "Connected to %s, version %s.\nStatements end with a semicolon. Enter help for help, or exit to quit.\n", strings.Join(s.config.EndPoints, ", "), rows.Text(0, 0))
-	prompt := edit.New(s.in, s.out)
-	prompt.Complete, prompt.Hint, prompt.Secret = complete, hint, sql.HasSinkPassword
+	// Ctrl-C during a statement cancels the caller's context, but must not end the prompt.
+	ctx, stop := signal.NotifyContext(context.WithoutCancel(ctx), syscall.SIGTERM)
+	defer stop()
+	prompt := s.newPrompt(ctx)
 	for {
 		text, err := prompt.Read(ctx, s.config.Database+"> ", "   -> ")
 		switch {
@@ -89,6 +97,21 @@ func (s *Shell) Interact(ctx context.Context) error {
 	}
 }
 
+// secret matches input that may contain a password, even if the statement is misspelled.
+var secret = regexp.MustCompile(`(?is)\bpass(w\w*)?\b|\bidentified\b|\b(user|sink)\b.*['"]`)
+
+func (s *Shell) newPrompt(ctx context.Context) *edit.Editor {
+	prompt := edit.New(s.in, s.out)
+	prompt.Complete, prompt.Hint, prompt.Secret = complete, hint, secret.MatchString
+	prompt.Suggest = func(before, after string) (string, []string, bool) { return s.suggest(ctx, before, after) }
+	if s.HistoryFile != "" {
+		if err := prompt.OpenHistory(s.HistoryFile); err != nil {
+			fmt.Fprintln(s.out, "The history is not saved:", err)
+		}
+	}
+	return prompt
+}
+
 // confirm asks about each destructive statement of a line, and reports whether the line may run.
 func (s *Shell) confirm(ctx context.Context, prompt *edit.Editor, line string) bool {
 	for _, statement := range Split(line) {
@@ -102,7 +125,7 @@ func (s *Shell) confirm(ctx context.Context, prompt *edit.Editor, line string) b
 
 // question returns the confirmation question for a statement, or "" if it needs none.
 func question(statement string) string {
-	parsed, _ := sql.Parse(statement) // the host reports syntax errors
+	parsed, _ := sql.Parse(strings.TrimSuffix(statement, verticalEnd)) // the host reports syntax errors
 	switch q := parsed.(type) {
 	case *sql.DropDatabase:
 		return fmt.Sprintf("Drop database %s and all its tables?", q.Name)
@@ -155,7 +178,7 @@ func command(text string) string {
 func complete(text string) bool {
 	text = strings.TrimSpace(text)
 	_, isHelp := helpArgument(text)
-	return text == "" || isHelp || strings.HasSuffix(text, ";") || strings.HasPrefix(text, `\`) || command(text) != ""
+	return text == "" || isHelp || strings.HasSuffix(text, ";") || strings.HasSuffix(text, verticalEnd) || strings.HasPrefix(text, `\`) || command(text) != ""
 }
 
 // hint returns the hint shown below an unfinished multi-line statement, or "".
@@ -175,6 +198,10 @@ func (s *Shell) run(ctx context.Context, statement string) error {
 	if !utf8.ValidString(statement) {
 		return errNotUTF8
 	}
+	format := s.Format
+	if rest, ok := strings.CutSuffix(statement, verticalEnd); ok {
+		statement, format = rest, FormatVertical
+	}
 	if about, ok := helpArgument(statement); ok {
 		fmt.Fprint(s.out, help(about))
 		return nil
@@ -193,7 +220,7 @@ func (s *Shell) run(ctx context.Context, statement string) error {
 	case *sql.Use:
 		s.config.Database = q.Database
 		s.reconnect()
-		fmt.Fprintln(s.out, "Database changed.")
+		s.status("Database changed.\n")
 		return nil
 	case *sql.AlterUser:
 		if q.Name == s.config.User && q.Password != "" {
@@ -201,15 +228,27 @@ func (s *Shell) run(ctx context.Context, statement string) error {
 			s.reconnect()
 		}
 	}
+	return s.print(rows, format, start)
+}
+
+// status prints a message, unless the output is meant for a program.
+func (s *Shell) status(format string, args ...any) {
+	if !s.Format.dataOnly() {
+		fmt.Fprintf(s.out, format, args...)
+	}
+}
+
+// print writes the result of a statement that began at start.
+func (s *Shell) print(rows *client.Stream, format Format, start time.Time) error {
 	if c := rows.Columns(); len(c) == 1 && c[0].Name == "affected_rows" && rows.Next() {
-		fmt.Fprintf(s.out, "Query OK, %s affected (%.3f s)\n", screen.Count(client.Text(rows.Row()[0]), "row"), time.Since(start).Seconds())
+		s.status("Query OK, %s affected (%.3f s)\n", screen.Count(client.Text(rows.Row()[0]), "row"), time.Since(start).Seconds())
 		return rows.Err()
 	}
-	count := Table(s.out, rows)
-	if err := rows.Err(); err != nil {
+	count, err := format.write(s.out, rows)
+	if err := errors.Join(err, rows.Err()); err != nil {
 		return fmt.Errorf("the result is incomplete: %w", err)
 	}
-	fmt.Fprintf(s.out, "%s (%.3f s)\n", screen.Count(count, "row"), time.Since(start).Seconds())
+	s.status("%s (%.3f s)\n", screen.Count(count, "row"), time.Since(start).Seconds())
 	return nil
 }
 
@@ -222,8 +261,11 @@ func (s *Shell) reconnect() {
 	}
 }
 
-// Split splits text at semicolons outside quotes and comments. It omits statements that are empty
-// or contain only comments.
+// verticalEnd ends a statement like a semicolon, and selects FormatVertical for it.
+const verticalEnd = `\G`
+
+// Split splits text at semicolons and after \G, outside quotes and comments. It omits statements that
+// are empty or contain only comments.
 func Split(text string) []string {
 	var statements []string
 	start, nonEmpty := 0, false
@@ -237,6 +279,10 @@ func Split(text string) []string {
 		switch c := text[i]; {
 		case c == ';':
 			end(i)
+		case strings.HasPrefix(text[i:], verticalEnd):
+			i++
+			end(i + 1)
+			start = i + 1
 		case c == '\'' || c == '"' || c == '`':
 			i, nonEmpty = closingQuote(text, i), true
 		case strings.HasPrefix(text[i:], "--"):

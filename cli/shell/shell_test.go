@@ -3,6 +3,7 @@ package shell
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"io"
 	"net/http"
@@ -215,5 +216,77 @@ func TestInterrupt(t *testing.T) {
 	s.runInteractive(ctx, "SELECT 3")
 	if !strings.Contains(out.String(), "│ 7 │") {
 		t.Errorf("the next line: got %q, want its rows", &out)
+	}
+}
+
+// newFakeShell returns a shell whose host answers the given statements, and refuses all others.
+func newFakeShell(t *testing.T, out io.Writer, responses map[string]string) *Shell {
+	host := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		statement, _ := io.ReadAll(r.Body)
+		io.WriteString(w, cmp.Or(responses[string(statement)], `{"code":9728}`))
+	}))
+	t.Cleanup(host.Close)
+	config := client.DefaultConfig()
+	config.EndPoints, config.Database = []string{host.Listener.Addr().String()}, "plant"
+	s, err := New(config, os.Stdin, out)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func TestFormats(t *testing.T) {
+	const start = `{"column_meta":[["s","NCHAR",4],["j","JSON",4]],"data":[["",{"a":18446744073709551615}],["a,b",null]`
+	responses := map[string]string{"whole": start + "]}", "cut": start, "USE d": "{}"}
+	const objects = "[\n{\"s\":\"\",\"j\":{\"a\":18446744073709551615}},\n{\"s\":\"a,b\",\"j\":null}\n"
+	const vertical = "── row 1\ns: \nj: {\"a\":18446744073709551615}\n── row 2\ns: a,b\nj: NULL\n"
+	for _, c := range []struct {
+		format       Format
+		script, want string
+	}{
+		{FormatCSV, "\ufeffUSE d; whole", "s,j\n\"\",\"{\"\"a\"\":18446744073709551615}\"\n\"a,b\",\n"},
+		{FormatJSON, "whole", objects + "]\n"},
+		{FormatJSON, `whole\Gcut`, vertical + objects},
+		{FormatVertical, "cut", vertical},
+	} {
+		var out strings.Builder
+		s := newFakeShell(t, &out, responses)
+		s.Format = c.format
+		if err := s.Execute(t.Context(), c.script); (err != nil) != strings.HasSuffix(c.script, "cut") || out.String() != c.want {
+			t.Errorf("%s %q: got %q and %v, want %q", c.format, c.script, &out, err, c.want)
+		}
+		if s.out = (*os.File)(nil); s.Execute(t.Context(), "whole") == nil {
+			t.Errorf("%s: a write error was ignored", c.format)
+		}
+	}
+	if question(`DROP DATABASE d\G`) == "" {
+		t.Error(`\G avoids the confirmation`)
+	}
+}
+
+func TestSuggest(t *testing.T) {
+	s := newFakeShell(t, io.Discard, map[string]string{
+		"SHOW DATABASES": `{"data":[["plant"],["log"]]}`, "DESCRIBE d.p1": `{"data":[["flow"],["ts"]]}`,
+		"SHOW plant.STABLES LIKE 'p%'": `{"data":[["pumps"]]}`, "SHOW d.TABLES LIKE '%'": `{"data":[["P 1"]]}`,
+	})
+	for text, want := range map[string]string{
+		"sele|": "SELECT", "use p|": "plant", "select * from p|": "plant. pumps", "describe d.|": "`P 1`",
+		"select avg(f|) from d.p1": "flow", "select * from d.p1 wher|": "WHERE", "select 'sele|": "",
+	} {
+		before, after, _ := strings.Cut(text, "|")
+		if _, got, _ := s.suggest(t.Context(), before, after); strings.Join(got, " ") != want {
+			t.Errorf("%q: got %q, want %q", text, got, want)
+		}
+	}
+}
+
+func TestSecret(t *testing.T) {
+	for text, want := range map[string]bool{
+		"create user u pass'x';": true, "ALTER USER u\nPAS 'x';": true, "('Sink.Password'='x')": true, "WITH SINK ('url'='u:x@h')": true,
+		"SHOW USERS;": false, "SELECT bypass FROM t WHERE s = 'x';": false,
+	} {
+		if secret.MatchString(text) != want {
+			t.Errorf("%q: want %v", text, want)
+		}
 	}
 }

@@ -31,15 +31,21 @@ const sampleRows = 1000
 // Table streams rows to out and returns their number. It prints a table, or one field per line if
 // the table is wider than the terminal.
 func Table(out io.Writer, from rows) (count int) {
+	count, _ = writeTable(out, from, false) // a failure means that the reader is gone
+	return count
+}
+
+// writeTable is like Table, but can force one field per line, and returns any write error.
+func writeTable(out io.Writer, from rows, vertical bool) (count int, err error) {
 	t := &table{out: bufio.NewWriterSize(out, 64<<10), columns: from.Columns()}
-	defer t.out.Flush() //nolint:errcheck // a failure means that the reader is gone
+	defer func() { err = t.out.Flush() }()
 	var first [][]string
-	for len(first) < sampleRows && from.Next() {
+	for !vertical && len(first) < sampleRows && from.Next() {
 		first = append(first, t.appendTexts(from.Row(), nil))
 	}
 	t.measure(first)
 	show := t.writeRow
-	if terminalWidth(out) > 0 && t.width() > terminalWidth(out) {
+	if vertical || terminalWidth(out) > 0 && t.width() > terminalWidth(out) {
 		show = t.writeVertical
 	} else {
 		t.writeHeader()
@@ -55,7 +61,7 @@ func Table(out io.Writer, from rows) (count int) {
 		cells = t.appendTexts(from.Row(), cells[:0])
 		show(count, cells)
 	}
-	return count
+	return count, nil
 }
 
 // terminalWidth returns the width of out in columns, or 0 if it is not a terminal.
@@ -113,7 +119,7 @@ func (t *table) width() int {
 }
 
 func (t *table) put(s string) {
-	t.out.WriteString(s) //nolint:errcheck // a failure means that the reader is gone
+	t.out.WriteString(s) //nolint:errcheck // Flush returns the error
 }
 
 func (t *table) writeHeader() {

@@ -154,7 +154,7 @@ func onlyArgument(c *cli.Context) (string, error) {
 	return c.Args().First(), nil
 }
 
-// retryTimeout is how long a running backup or restore waits for an unreachable host.
+// retryTimeout is how long a running backup, restore, import or export waits for an unreachable host.
 const retryTimeout = time.Minute
 
 // dial returns a client configured by hostFlags. It first checks that a host responds, so that a

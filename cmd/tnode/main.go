@@ -23,6 +23,7 @@ const (
 	exitFailed      = 1
 	exitUsage       = 2
 	exitUnreachable = 3
+	exitRejected    = 4 // tnode import has finished, but rejected some lines
 )
 
 func main() {
@@ -80,7 +81,7 @@ func app() *cli.App {
 	app := &cli.App{
 		Name: "tnode", Usage: "a data host of a time-series cluster for two servers",
 		Version: version.Build(), HideHelpCommand: true,
-		Commands:       []*cli.Command{initCommand(), doctorCommand(), startCommand(), sqlCommand(), demoCommand(), statusCommand(), safeCommand(), drainCommand(), undrainCommand(), switchoverCommand(), placementCommand(), drillCommand(), backupCommand(), restoreCommand(), replicaCommand(), recoverCommand(), skipEntryCommand(), passwordCommand()},
+		Commands:       []*cli.Command{initCommand(), doctorCommand(), startCommand(), sqlCommand(), demoCommand(), statusCommand(), safeCommand(), drainCommand(), undrainCommand(), switchoverCommand(), placementCommand(), drillCommand(), backupCommand(), restoreCommand(), importCommand(), exportCommand(), replicaCommand(), recoverCommand(), skipEntryCommand(), passwordCommand()},
 		ExitErrHandler: func(*cli.Context, error) {}, // run chooses the exit code
 		OnUsageError:   usage,
 		Action: func(c *cli.Context) error {

@@ -16,9 +16,11 @@ func TestManual(t *testing.T) {
 			{"/etc/tnode/tnode.cfg", "configuration file, with a description of every key"},
 			{"/var/lib/tnode", "data directory; it identifies the host, so never copy it"},
 			{"/var/log/tnode", "log directory"},
+			{"~/.tnode_history", "history of tnode sql, without statements that may contain a password"},
 		}},
 		manual.Section{Title: "Exit status", Terms: [][2]string{
 			{"0", "success"}, {"1", "failure"}, {"2", "usage error"}, {"3", "no host is reachable"},
+			{"4", "tnode import rejected some lines and stored all others"},
 		}},
 	))
 	golden.Check(t, packaging+"completion", manual.Completion(app()))

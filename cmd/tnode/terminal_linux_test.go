@@ -81,6 +81,10 @@ func TestPrompt(t *testing.T) {
 	host := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		statement, _ := io.ReadAll(r.Body) // a short read fails the comparison below
 		asked <- string(statement)
+		if string(statement) == "SELECT slow" {
+			<-r.Context().Done()
+			asked <- "cancelled"
+		}
 		io.WriteString(w, `{"code":0,"column_meta":[["v","VARCHAR",8]],"data":[["1"]],"rows":1}`)
 	}))
 	defer host.Close()
@@ -102,7 +106,7 @@ func TestPrompt(t *testing.T) {
 	}
 	_, port, _ := strings.Cut(strings.TrimPrefix(host.URL, "http://"), ":")
 	tool := exec.Command(os.Args[0], "sql", "-P", port)
-	tool.Env = append(os.Environ(), "RUN_AS_TNODE=1", "TERM=xterm")
+	tool.Env = append(os.Environ(), "RUN_AS_TNODE=1", "TERM=xterm", "HOME="+t.TempDir())
 	tool.Stdin, tool.Stdout, tool.Stderr = program, program, program
 	tool.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	typed("SELECT 7;\r")
@@ -112,6 +116,11 @@ func TestPrompt(t *testing.T) {
 	go io.Copy(io.Discard, user) // returns when the terminal is closed
 	statement("SELECT SERVER_VERSION()")
 	statement("SELECT 7")
+	// SIGINT cancels a statement, and does not end the shell.
+	typed("SELECT slow;\r")
+	statement("SELECT slow")
+	tool.Process.Signal(os.Interrupt)
+	statement("cancelled")
 	long := "INSERT INTO t VALUES\r" + strings.Repeat("(1700000000000, 'aaaaaaaaaaaaaaaaaaaaaaaaaaaaaa')\r", 50)
 	typed(long + ";\r")
 	statement(strings.TrimSpace(strings.ReplaceAll(long, "\r", "\n")))

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 
 	"github.com/urfave/cli/v2"
@@ -23,6 +24,9 @@ func sqlCommand() *cli.Command {
 		Name: "sql", Usage: "run SQL statements from the command line or interactively",
 		Flags: append(hostFlags(),
 			&cli.StringFlag{Name: "statement", Aliases: []string{"s"}, Usage: "run this `SQL` and exit; separate statements with semicolons"},
+			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "run the statements in `FILE` and exit; the first error stops them"},
+			&cli.StringFlag{Name: "format", Value: string(shell.FormatTable), Usage: "`FORMAT` of results: table, vertical, csv or json"},
+			&cli.BoolFlag{Name: "no-history", Usage: "do not read or write ~/" + historyFile},
 			&cli.StringFlag{Name: "database", Aliases: []string{"d"}, Usage: "`DATABASE` for unqualified table names"},
 			&cli.StringFlag{Name: "reconnect", Usage: "`OPTIONS` for failover to a second cluster, separated by &: slaveClusterHost=HOSTS, slaveClusterPort=6041, enableAutoReconnect=true, reconnectIntervalMs=2000, reconnectRetryCount=3"},
 		),
@@ -40,12 +44,34 @@ func sqlCommand() *cli.Command {
 			if err != nil {
 				return usage(c, err, false)
 			}
-			if c.IsSet("statement") {
-				return withExitCode(s.Execute(c.Context, c.String("statement")))
-			}
-			return withExitCode(s.Interact(c.Context))
+			return runShell(c, s)
 		},
 	}
+}
+
+// historyFile is the name of the shell's history in the home directory.
+const historyFile = ".tnode_history"
+
+// runShell runs s on the input that the flags select.
+func runShell(c *cli.Context, s *shell.Shell) error {
+	switch s.Format = shell.Format(c.String("format")); {
+	case !s.Format.Valid():
+		return usage(c, errors.New("--format must be table, vertical, csv or json"), false)
+	case c.IsSet("statement") && c.IsSet("file"):
+		return usage(c, errors.New("-s and -f are mutually exclusive"), false)
+	case c.IsSet("statement"):
+		return withExitCode(s.Execute(c.Context, c.String("statement")))
+	case c.IsSet("file"):
+		script, err := os.ReadFile(c.String("file"))
+		if err != nil {
+			return fmt.Errorf("read statements: %w", err)
+		}
+		return withExitCode(s.Execute(c.Context, string(script)))
+	}
+	if home, err := os.UserHomeDir(); err == nil && !c.Bool("no-history") {
+		s.HistoryFile = filepath.Join(home, historyFile)
+	}
+	return withExitCode(s.Interact(c.Context))
 }
 
 // readReconnect parses --reconnect into r. Setting the flag enables reconnection.

@@ -1,0 +1,103 @@
+// Package csvfile implements tnode import and tnode export, which copy rows between one table and a
+// CSV file. docs/guides/csv.md describes the file format.
+//
+// Both commands use only SQL, so the rights and limits of the account apply. Each appends to one
+// output file: the exported rows, or the rejected lines. A checkpoint records the length of that file
+// together with the position in the input. After a crash, the command truncates the output to the
+// checkpoint and continues from there. An import then repeats at most one batch, which is harmless,
+// because a row replaces the row with the same timestamp.
+package csvfile
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// Job holds the arguments that Import and Export share.
+type Job struct {
+	Client    *client.Client
+	Table     sql.TableName // must include the database
+	Path      string        // of the CSV file
+	Format    Format
+	Overwrite bool      // replace an existing output file
+	Restart   bool      // discard the progress of an interrupted run
+	Log       io.Writer // receives progress messages
+}
+
+// tbname is the pseudo column that names the child table of a row.
+const tbname = "tbname"
+
+// schema describes a table as the columns of a file.
+type schema struct {
+	columns []sql.Column // for a super table: tbname, the columns and the tags
+	key     int          // index of the row's timestamp in columns
+	super   bool
+	created string // distinguishes the table from one of the same name in the past or in another cluster
+}
+
+// fetchSchema returns the schema of j.Table. It needs only READ or WRITE on the table.
+func (j *Job) fetchSchema(ctx context.Context) (s schema, err error) {
+	rows, err := j.Client.Stream(ctx, "DESCRIBE "+j.Table.String())
+	if err != nil {
+		return s, err
+	}
+	defer rows.Close()
+	var tags []sql.Column
+	for rows.Next() {
+		switch c, isTag := parseColumn(rows.Row()); {
+		case c.Type == sql.TypeNull:
+			return s, fmt.Errorf("column %q has an unknown type: upgrade tnode", c.Name)
+		case isTag:
+			tags = append(tags, c)
+		default:
+			s.columns = append(s.columns, c)
+		}
+	}
+	if err := rows.Err(); err != nil {
+		return s, err
+	}
+	if s.created, s.super, err = j.findTable(ctx); s.super {
+		s.columns, s.key = slices.Concat([]sql.Column{{Name: tbname, Type: sql.TypeNChar}}, s.columns, tags), 1
+	}
+	return s, err
+}
+
+// parseColumn converts a row of DESCRIBE. The type is sql.TypeNull if it is unknown.
+func parseColumn(row []any) (c sql.Column, isTag bool) {
+	if len(row) < 4 {
+		return c, false
+	}
+	c.Name = client.Text(row[0])
+	for t := range sql.TypeGeometry + 1 {
+		if t.Valid() && t.String() == row[1] {
+			c.Type = t
+		}
+	}
+	c.Length, _ = strconv.Atoi(client.Text(row[2])) // the column is an INT
+	return c, row[3] == "TAG"
+}
+
+// findTable returns the creation time of j.Table, and whether it is a super table.
+func (j *Job) findTable(ctx context.Context) (created string, super bool, err error) {
+	for _, kind := range []string{"stable", "table"} {
+		rows, err := j.Client.Query(ctx, fmt.Sprintf("SELECT create_time FROM information_schema.ins_%ss WHERE db_name = %s AND %s_name = %s",
+			kind, quoteText(j.Table.Database), kind, quoteText(j.Table.Name)))
+		if err != nil {
+			return "", false, err
+		}
+		if len(rows.Data) > 0 {
+			return rows.Text(0, 0), kind == "stable", nil
+		}
+	}
+	return "", false, fmt.Errorf("%s is not a stored table", j.Table)
+}
+
+func quoteText(s string) string { return sql.Value{Type: sql.TypeVarchar, Text: s}.SQL() }
+
+func quoteName(name string) string { return (&sql.Ref{Name: name}).String() }

@@ -1,0 +1,175 @@
+package csvfile
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+	_ "time/tzdata"
+
+	"github.com/tarbitrator/tarbitrator/internal/checkfile"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/test/golden"
+)
+
+var comma = Format{Delimiter: ','}
+
+func readAll(t *testing.T, text string) (records []record) {
+	r := newReader(strings.NewReader(text), comma)
+	for rec, err := r.next(); err == nil; rec, err = r.next() {
+		records = append(records, rec)
+	}
+	if r.offset != int64(len(text)) {
+		t.Fatalf("consumed %d of %d bytes", r.offset, len(text))
+	}
+	return records
+}
+
+func TestReader(t *testing.T) {
+	for text, want := range map[string]string{
+		"\ufeff\"a\",b\r\n,\"\"\r\n":                  "1:a,b\n2:,\"\"\n",
+		"\"a\r\n\"\"b\"\n5\" pipe,NULL":               "1:\"a\r\n\"\"b\"\n3:\"5\"\" pipe\",\"NULL\"\n",
+		"\"open\na\n\"b\"\n\"open":                    "1:fault\n2:a\n3:b\n4:fault\n",
+		strings.Repeat("x", 3*maxRecordBytes) + "\na": "1:fault\n2:a\n",
+		strings.Repeat(",", maxFields) + "\na":        "1:fault\n2:a\n",
+	} {
+		var got []byte
+		for _, r := range readAll(t, text) {
+			if r.fault != nil {
+				r.fields = []Field{{Text: "fault"}}
+			}
+			got = comma.AppendRecord(fmt.Appendf(got, "%d:", r.line), r.fields)
+		}
+		if string(got) != want {
+			t.Errorf("%.40q: got %q, want %q", text, got, want)
+		}
+	}
+}
+
+func TestRecordAcrossBuffers(t *testing.T) {
+	const line = "a,\"b\"\"\r\n\"\r\n"
+	for n := range len(line) + 1 {
+		got := readAll(t, strings.Repeat("x", maxRecordBytes-n-1)+"\n"+line+"z")
+		if len(got) != 3 || got[1].text != line || got[1].fault != nil {
+			t.Errorf("split after %d bytes: %+v", n, got[1:])
+		}
+	}
+}
+
+func FuzzRecord(f *testing.F) {
+	f.Add("a,\"b\"\"\r\n\"\r\n")
+	f.Add("\ufeff\r")
+	f.Fuzz(func(t *testing.T, text string) {
+		readAll(t, text)
+		want := []Field{{Text: text}, {Null: true}, {Text: text}}
+		line := string(comma.AppendRecord(nil, want))
+		if got := readAll(t, line); len(line) < maxRecordBytes && (len(got) != 1 || !slices.Equal(got[0].fields, want)) {
+			t.Errorf("got %+v, want %+v", got, want)
+		}
+	})
+}
+
+// No field can become anything but one constant.
+func FuzzLiteral(f *testing.F) {
+	f.Add("VARCHAR", `\'); --`)
+	f.Add("DOUBLE", "-0")
+	f.Add("TIMESTAMP", "2026-03-01 08:00")
+	f.Fuzz(func(t *testing.T, typeName, text string) {
+		decodeCheckpoint([]byte(text))
+		c, _ := parseColumn([]any{"c", typeName, "100", ""})
+		comma.exportField(c, []any{text})
+		literal, err := comma.literal(Field{Text: text}, c, time.UTC)
+		if err != nil {
+			return
+		}
+		parsed, err := sql.Parse("SELECT " + literal)
+		if err != nil {
+			t.Fatal(err)
+		}
+		items := parsed.(*sql.Select).Items
+		if l, ok := items[0].Expr.(*sql.Literal); !ok || len(items) != 1 || c.Type == sql.TypeVarchar && l.Value.Text != text {
+			t.Errorf("%q became %s", text, literal)
+		}
+	})
+}
+
+func TestLiteral(t *testing.T) {
+	berlin, _ := time.LoadLocation("Europe/Berlin")
+	for typ, cases := range map[sql.Type]map[string]string{ // "" means rejected
+		sql.TypeTinyInt: {" 7 ": "7", "7,0": "7", "7,5": "", "128": "", "1.000": "", "1--": "", "null": null},
+		sql.TypeFloat:   {"1,5": "1.5e+00", "1.500": "", "NaN": "", "inf": "", "1e39": ""},
+		sql.TypeTimestamp: {
+			"2026-07-01 08:00": "'2026-07-01T06:00:00Z'", "1700000000000": "'1700000000000'", "46204": "", "now": "",
+			"2026-03-29 02:30": "", "2026-10-25 02:30": "", "2026-10-25 03:00": "'2026-10-25T02:00:00Z'",
+			"2026-10-25 02:30:00+02:00": "'2026-10-25T00:30:00Z'",
+		},
+	} {
+		for text, want := range cases {
+			if got, err := (Format{DecimalComma: true}).literal(Field{Text: text}, sql.Column{Type: typ}, berlin); got != want || (err != nil) != (want == "") {
+				t.Errorf("%s %q: got %q and %v, want %q", typ, text, got, err, want)
+			}
+		}
+	}
+}
+
+func TestWidenedColumnIsNotTruncated(t *testing.T) {
+	if f, err := comma.exportField(sql.Column{Type: sql.TypeVarchar, Length: 1}, []any{"6162"}); err == nil {
+		t.Errorf("got %+v, want an error", f)
+	}
+}
+
+// TestResume interrupts an output at each step between its first commit and its end.
+func TestResume(t *testing.T) {
+	done := func(o *output) { o.Done = true; o.commit() }
+	for name, c := range map[string]struct {
+		crash   func(o *output)
+		refusal string
+	}{
+		"torn write":      {func(o *output) { o.file.WriteString("torn") }, ""},
+		"before rename":   {done, ""},
+		"after rename":    {func(o *output) { done(o); o.publish() }, ""},
+		"finished":        {func(o *output) { o.finish() }, "exists"},
+		"shortened":       {func(o *output) { o.file.Truncate(1) }, "has changed"},
+		"no checkpoint":   {func(o *output) { os.Remove(o.path + checkpointSuffix) }, "no valid checkpoint"},
+		"other arguments": {func(o *output) { o.Arguments = "x"; o.commit() }, "other arguments"},
+		"other table":     {func(o *output) { o.Table = "x"; o.commit() }, "created again"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			job, path := Job{Log: io.Discard}, filepath.Join(t.TempDir(), "f")
+			o, _ := job.openOutput(path, identity{})
+			o.pending = []byte("old")
+			o.commit()
+			if _, err := job.openOutput(path, identity{}); err == nil {
+				t.Fatal("the output was opened twice")
+			}
+			c.crash(o)
+			o.file.Close()
+			want := "old"
+			o, err := job.openOutput(path, identity{})
+			if (err != nil) != (c.refusal != "") || !strings.Contains(fmt.Sprint(err), c.refusal) {
+				t.Fatalf("got %v, want %q", err, c.refusal)
+			}
+			if err != nil {
+				job.Restart, job.Overwrite, want = true, true, "new"
+				o, _ = job.openOutput(path, identity{})
+				o.pending = []byte(want)
+			}
+			err = o.finish()
+			o.close()
+			files, _ := filepath.Glob(path + "*")
+			if got, _ := os.ReadFile(path); err != nil || string(got) != want || len(files) != 1 {
+				t.Errorf("got %q in %v and error %v, want %q in one file", got, files, err, want)
+			}
+		})
+	}
+}
+
+func TestCheckpointFormat(t *testing.T) {
+	b, _ := json.Marshal(checkpoint{identity{"a", "t", "i"}, 1, 2, 3, true, 4, 5, 6, "p1", "2026-03-01T00:00:00.000Z"})
+	golden.CheckFormat(t, "checkpoint.golden", checkfile.Encode(checkpointMagic, b))
+}

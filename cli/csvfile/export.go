@@ -1,0 +1,155 @@
+package csvfile
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/cli/screen"
+	"github.com/tarbitrator/tarbitrator/client"
+)
+
+// exportCommitBytes is the amount of output between two checkpoints.
+const exportCommitBytes = 4 << 20
+
+// Export writes the rows with timestamps in [from, to) to j.Path, ordered by table and time. A zero
+// time means no bound. The file appears only when it is complete.
+func Export(ctx context.Context, j Job, from, to time.Time) error {
+	s, err := j.fetchSchema(ctx)
+	if err != nil {
+		return err
+	}
+	e := newExporter(j, s, from, to)
+	e.out, err = j.openOutput(j.Path, identity{
+		Arguments: fmt.Sprintf("export %s, %s, time range %v", j.Table, j.Format, e.conditions),
+		Table:     fmt.Sprint(s.created, s.columns),
+	})
+	if err != nil {
+		return err
+	}
+	defer e.out.close()
+	if err := e.run(ctx); err != nil {
+		return fmt.Errorf("the export is incomplete; the same command resumes it: %w", err)
+	}
+	fmt.Fprintf(j.Log, "Exported %s to %s.\n", screen.Count(e.out.Rows, "row"), j.Path)
+	return nil
+}
+
+// exporter is the state of one call of Export.
+type exporter struct {
+	Job
+	schema
+	out        *output
+	items      []string // of the SELECT
+	itemCounts []int    // for each column
+	conditions []string // the time range
+	fields     []Field  // the header, and then the current row
+}
+
+func newExporter(j Job, s schema, from, to time.Time) *exporter {
+	e := &exporter{Job: j, schema: s}
+	for i, c := range s.columns {
+		items := selectItems(c)
+		if i == s.key {
+			items = items[:1] // the timestamp of a row always has a year of four digits
+		}
+		e.items, e.itemCounts = append(e.items, items...), append(e.itemCounts, len(items))
+		e.fields = append(e.fields, Field{Text: c.Name})
+	}
+	if !from.IsZero() {
+		e.conditions = append(e.conditions, e.keyName()+" >= "+quoteText(from.UTC().Format(time.RFC3339Nano)))
+	}
+	if !to.IsZero() {
+		e.conditions = append(e.conditions, e.keyName()+" < "+quoteText(to.UTC().Format(time.RFC3339Nano)))
+	}
+	return e
+}
+
+func (e *exporter) keyName() string { return quoteName(e.columns[e.key].Name) }
+
+// run queries the remaining rows until one result is complete.
+func (e *exporter) run(ctx context.Context) error {
+	if e.out.OutputBytes == 0 {
+		e.out.pending = e.Format.AppendRecord(nil, e.fields)
+	}
+	for !e.out.Done {
+		rows, err := e.Client.Stream(ctx, e.query()) // retries until it has the first row
+		if err != nil {
+			return err
+		}
+		before := e.out.Rows
+		if err := e.copyRows(rows); err != nil {
+			return err
+		}
+		if err = rows.Err(); err == nil {
+			break
+		}
+		if refused, ok := errors.AsType[*client.Error](err); ok && !refused.Temporary() || e.out.Rows == before {
+			return err
+		}
+		if err := cmp.Or(e.commit(), ctx.Err()); err != nil {
+			return err
+		}
+	}
+	return e.out.finish()
+}
+
+// query returns the SELECT for the rows after the last one written. Its order needs no sort.
+func (e *exporter) query() string {
+	order, after := e.keyName(), e.keyName()+" > "+quoteText(e.out.LastTime)
+	if e.super {
+		order = "tbname, " + order
+		after = fmt.Sprintf("tbname >= %[1]s AND (tbname > %[1]s OR %s)", quoteText(e.out.LastTable), after)
+	}
+	conditions := e.conditions
+	if e.out.Rows > 0 {
+		conditions = append([]string{after}, conditions...)
+	}
+	q := "SELECT " + strings.Join(e.items, ", ") + " FROM " + e.Table.String()
+	if len(conditions) > 0 {
+		q += " WHERE " + strings.Join(conditions, " AND ")
+	}
+	return q + " ORDER BY " + order
+}
+
+// copyRows writes rows to the output and closes them. The caller must check rows.Err.
+func (e *exporter) copyRows(rows *client.Stream) error {
+	defer rows.Close()
+	for rows.Next() {
+		if err := e.appendRow(rows.Row()); err != nil {
+			return err
+		}
+		if len(e.out.pending) >= exportCommitBytes {
+			if err := e.commit(); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (e *exporter) commit() error {
+	e.out.progress("%d rows", e.out.Rows)
+	return e.out.commit()
+}
+
+func (e *exporter) appendRow(cells []any) (err error) {
+	if len(cells) != len(e.items) {
+		return fmt.Errorf("the host sent a row of %d values, expected %d", len(cells), len(e.items))
+	}
+	for i, n := range e.itemCounts {
+		if e.fields[i], err = e.Format.exportField(e.columns[i], cells[:n]); err != nil {
+			return err
+		}
+		cells = cells[n:]
+	}
+	e.out.pending = e.Format.AppendRecord(e.out.pending, e.fields)
+	e.out.Rows++
+	if e.out.LastTime = e.fields[e.key].Text; e.super {
+		e.out.LastTable = e.fields[0].Text
+	}
+	return nil
+}

@@ -1,0 +1,174 @@
+package csvfile
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+)
+
+// This file reads and writes the records of RFC 4180. It does not use encoding/csv, which converts
+// CR LF inside quotes to LF, and does not distinguish an empty field from "".
+
+// Format is a dialect of CSV.
+type Format struct {
+	Delimiter    byte
+	DecimalComma bool // numbers are written as 1,5
+}
+
+// String describes f in messages and checkpoints.
+func (f Format) String() string {
+	return fmt.Sprintf("delimiter %q, decimal comma %t", f.Delimiter, f.DecimalComma)
+}
+
+// Field is one value of a record. NULL is an empty field without quotes.
+type Field struct {
+	Text string
+	Null bool
+}
+
+// AppendRecord appends fields and a line feed to b.
+func (f Format) AppendRecord(b []byte, fields []Field) []byte {
+	for i, field := range fields {
+		if i > 0 {
+			b = append(b, f.Delimiter)
+		}
+		switch s := field.Text; {
+		case field.Null:
+		case s == "", isNullWord(s), strings.ContainsAny(s, "\"\r\n"), strings.IndexByte(s, f.Delimiter) >= 0, strings.HasPrefix(s, ByteOrderMark):
+			b = append(append(append(b, '"'), strings.ReplaceAll(s, `"`, `""`)...), '"')
+		default:
+			b = append(b, s...)
+		}
+	}
+	return append(b, '\n')
+}
+
+func isNullWord(s string) bool { return strings.EqualFold(s, "null") }
+
+// ByteOrderMark begins the UTF-8 files that Excel and some editors write.
+const ByteOrderMark = "\ufeff"
+
+const (
+	maxRecordBytes = 1 << 20 // several times the text of the largest row
+	maxFields      = 8192    // more than the columns and tags of any table
+)
+
+var (
+	errOpenQuote  = errors.New("a quote is not closed")
+	errAfterQuote = errors.New("a quote is not closed, or text follows the closing quote")
+	errFields     = fmt.Errorf("more than %d fields", maxFields)
+	errLongLine   = fmt.Errorf("the line is longer than %d bytes", maxRecordBytes)
+)
+
+// record is one row of a file. It spans several lines if a quoted field contains line breaks.
+type record struct {
+	line   int64  // the 1-based number of its first line
+	text   string // as in the file
+	fields []Field
+	fault  error // the reason to reject it
+}
+
+// reader splits a file into records. A malformed record ends with its first line, so that one stray
+// quote does not hide the lines after it.
+type reader struct {
+	in        *bufio.Reader
+	delimiter byte
+	offset    int64 // the bytes consumed
+	lines     int64 // the line feeds consumed
+}
+
+func newReader(in io.Reader, f Format) *reader {
+	return &reader{in: bufio.NewReaderSize(in, maxRecordBytes), delimiter: f.Delimiter}
+}
+
+// next returns the next record, or io.EOF.
+func (r *reader) next() (record, error) {
+	if start, _ := r.in.Peek(len(ByteOrderMark)); r.offset == 0 && string(start) == ByteOrderMark {
+		r.consume(start)
+	}
+	data, _ := r.in.Peek(r.in.Buffered()) // cannot fail
+	fields, n, fault := parseRecord(data, r.delimiter)
+	if n == len(data) { // the record may continue
+		var err error
+		if data, err = r.in.Peek(maxRecordBytes); err != nil && (len(data) == 0 || !errors.Is(err, io.EOF)) {
+			return record{}, err
+		}
+		if fields, n, fault = parseRecord(data, r.delimiter); fault == nil && n == maxRecordBytes {
+			fault = errLongLine
+		}
+	}
+	if fault != nil {
+		return r.skipLine(fault)
+	}
+	rec := record{line: r.lines + 1, text: string(data[:n]), fields: fields}
+	r.consume(data[:n])
+	return rec, nil
+}
+
+// consume advances past b, a result of Peek.
+func (r *reader) consume(b []byte) {
+	r.offset += int64(len(b))
+	r.lines += int64(bytes.Count(b, []byte("\n")))
+	_, _ = r.in.Discard(len(b)) // the bytes are buffered
+}
+
+// skipLine returns the next line as a faulty record, with at most maxRecordBytes of its text.
+func (r *reader) skipLine(fault error) (record, error) {
+	r.lines++
+	b, err := r.in.ReadSlice('\n')
+	rec := record{line: r.lines, text: string(b), fault: fault}
+	for r.offset += int64(len(b)); errors.Is(err, bufio.ErrBufferFull); r.offset += int64(len(b)) {
+		b, err = r.in.ReadSlice('\n')
+	}
+	if errors.Is(err, io.EOF) {
+		return rec, nil
+	}
+	return rec, err
+}
+
+// parseRecord parses the record at the start of data. n is the number of bytes that it examined.
+func parseRecord(data []byte, delimiter byte) (fields []Field, n int, err error) {
+	for len(fields) < maxFields {
+		quoted, closed := quotedPrefix(data[n:])
+		if !closed {
+			return nil, len(data), errOpenQuote
+		}
+		start := n + len(quoted)
+		end := start
+		for end < len(data) && data[end] != delimiter && data[end] != '\n' {
+			end++
+		}
+		bare, last := data[start:end], end == len(data) || data[end] == '\n'
+		if n = min(end+1, len(data)); last {
+			bare = bytes.TrimSuffix(bare, []byte("\r"))
+		}
+		switch {
+		case quoted == nil:
+			fields = append(fields, Field{Text: string(bare), Null: len(bare) == 0})
+		case len(bare) == 0:
+			fields = append(fields, Field{Text: strings.ReplaceAll(string(quoted[1:len(quoted)-1]), `""`, `"`)})
+		default:
+			return nil, n, errAfterQuote
+		}
+		if last {
+			return fields, n, nil
+		}
+	}
+	return nil, n, errFields
+}
+
+// quotedPrefix returns the quoted text at the start of data, including its quotes, or nil if there is
+// none. closed is false if data ends inside the quotes.
+func quotedPrefix(data []byte) (quoted []byte, closed bool) {
+	for n := 0; n < len(data) && data[n] == '"'; quoted = data[:n] { // a doubled quote reopens the text
+		length := bytes.IndexByte(data[n+1:], '"')
+		if length < 0 {
+			return nil, false
+		}
+		n += length + len(`""`)
+	}
+	return quoted, true
+}
