@@ -152,16 +152,20 @@ func (b *Batch) markStored(points []point) {
 }
 
 // handleRefusal removes the cause of a refused write, and returns the points to write next.
-func (b *Batch) handleRefusal(points []point, refusal error) (_ []point, err error) {
-	switch {
-	case hasCodeOf(refusal, fault.ErrOutOfRange):
-		err = b.askLeaders(func(ctx context.Context, db meta.Database) error { return b.rejectOutOfRange(ctx, db, points) })
-	case hasCodeOf(refusal, fault.ErrOtherStable, fault.ErrStableExists):
+// It checks the times first, so that an expired point changes no schema.
+func (b *Batch) handleRefusal(points []point, refusal error) ([]point, error) {
+	rejected := func(p point) bool { return p.layout == nil }
+	err := b.askLeaders(func(ctx context.Context, db meta.Database) error { return b.rejectOutOfRange(ctx, db, points) })
+	points = slices.DeleteFunc(points, rejected)
+	if err != nil || hasCodeOf(refusal, fault.ErrOutOfRange) {
+		return points, err
+	}
+	if hasCodeOf(refusal, fault.ErrOtherStable, fault.ErrStableExists) {
 		err = b.rejectTakenNames(points)
-	default:
+	} else {
 		err = b.fitSchemas(points)
 	}
-	return slices.DeleteFunc(points, func(p point) bool { return p.layout == nil }), err
+	return slices.DeleteFunc(points, rejected), err
 }
 
 // rejectPoint rejects a point of the chunk once, and marks it by clearing its layout.

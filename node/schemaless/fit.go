@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -56,7 +55,7 @@ func (b *Batch) fitSchema(points []*point) error {
 		}
 		for _, q := range changes {
 			err := b.w.run(b.ctx, b.session, q)
-			if alter, ok := q.(*sql.AlterTable); ok && isTableLimit(err) {
+			if alter, ok := q.(*sql.AlterTable); ok && hasCodeOf(err, fault.ErrTableLimit) {
 				overLimit = append(overLimit, alter.Alteration)
 				break
 			}
@@ -66,11 +65,6 @@ func (b *Batch) fitSchema(points []*point) error {
 		}
 	}
 	return fault.ErrSchemaChanged
-}
-
-// isTableLimit reports whether err is fault.ErrTableLimit from any host. Other errors have the same code.
-func isTableLimit(err error) bool {
-	return hasCodeOf(err, fault.ErrTableLimit) && strings.Contains(err.Error(), fault.ErrTableLimit.Error())
 }
 
 // fetchSchema returns the current schema of the super table of t, which need not exist. It checks

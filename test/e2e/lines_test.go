@@ -121,6 +121,8 @@ func TestLineProtocol(t *testing.T) {
 		checkLines(t, a, strings.Join(bad, "\n")+"\nn,k=last v=1 @", len(bad))
 		checkLines(t, a, formatLines(10_000, "n,k=# v=1 #\nn,k=# v=t"), 20_000)
 		checkCells(t, c, "SELECT COUNT(*) FROM d.n", fmt.Sprint(2*len(bad)+1))
+		checkLines(t, a, "expired v=1 1", 1)
+		checkCells(t, c, "SHOW d.STABLES LIKE 'expired'", "")
 		checkPost(t, a, "/write?db=d&precision=h", "\nn v=1 9000000000", 400, "partial write: line 2: timestamp")
 	})
 	t.Run("wide tables", func(t *testing.T) {
