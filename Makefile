@@ -11,14 +11,14 @@ export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
 export CGO_ENABLED := 0
 
 # These targets share the programs in bin, instead of building them once for each test package.
-WITH_PROGRAMS := test e2e race upgrade faults failovers doctors
+WITH_PROGRAMS := test e2e race upgrade faults failovers doctors clients
 $(WITH_PROGRAMS): export TEST_BIN := $(CURDIR)/bin
 $(WITH_PROGRAMS): build
 
 # The tests start hundreds of hosts, and each fills its WAL files with zeros. Their files therefore
 # go to memory if 8 GiB are free there. The fault, chaos and power cut tests always use the disk.
 MEMORY_DIR := $(shell findmnt -bnfo AVAIL,OPTIONS /dev/shm 2>/dev/null | awk '$$1 > 2^33 && !/noexec/ {print "/dev/shm"}')
-test e2e race: export TMPDIR ?= $(or $(MEMORY_DIR),/tmp)
+test e2e race clients: export TMPDIR ?= $(or $(MEMORY_DIR),/tmp)
 
 help: ## list targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
@@ -46,16 +46,24 @@ test: ## quick tests: unit tests with a tenth of their long loops, the SQL cases
 e2e: ## all tests that need no root, with real processes and whole loops; about eight minutes on two cores
 	$(GO) test -vet=off -timeout 20m -p 3 -parallel 6 -skip PowerCut ./test/e2e ./test/seeds ./test/model $(SLOWEST) ./...
 
+clients install-clients: export CLIENTS_DIR ?= $(CURDIR)/bin/clients
+
+clients: install-clients ## the examples with real collectors and drivers, while the master is killed (Java, Maven, Node, Python, mosquitto or micromamba)
+	$(GO) test -vet=off -count=1 -parallel 4 ./test/clients
+
+install-clients:
+	test/clients/install
+
 # Each line runs its targets side by side, so that tests which wait share the cores with work that
 # computes. Beside the tests of faults, that work gets only idle CPU time and delays no failover.
 check: build ## the targets that CI runs; prints the time of each target
 	$(MAKE) timed-test
-	$(MAKE) -j2 timed-e2e timed-powercut
+	$(MAKE) -j3 timed-e2e timed-powercut idle-install-clients
 	$(MAKE) -j3 timed-race timed-test-packages check-demos
 	$(MAKE) -j3 check-faults idle-lint idle-sim
 
 check-demos:
-	$(MAKE) -j1 $(addprefix timed-,demo demo-pair demo-sites upgrade)
+	$(MAKE) -j1 $(addprefix timed-,demo demo-pair demo-sites upgrade clients)
 
 check-faults:
 	$(MAKE) -j1 $(addprefix timed-,faults doctors chaos chaos-grow chaos-pair chaos-sites stale)
@@ -171,4 +179,4 @@ $(LINTER): tools/go.mod
 	touch $@
 
 .PHONY: help build demo demo-grow demo-pair demo-sites test e2e check race lint sim fuzz powercut faults doctors upgrade record-version failovers chaos chaos-grow chaos-pair chaos-sites chaos-space stale bench deb rpm install test-packages
-.PHONY: check-demos check-faults
+.PHONY: check-demos check-faults clients install-clients

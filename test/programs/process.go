@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -21,6 +22,8 @@ type Process struct {
 	Name   string    // the name of the program
 	BinDir string    // the directory of the binary; change it to run another version
 	Args   []string  // the arguments for the next start
+	Env    []string  // additional environment variables, as NAME=value
+	Stdin  io.Reader // the standard input; empty if nil
 	Dir    string    // holds all its files; the data directory is Dir/data
 	Log    string    // the file that receives its output
 	Conf   string    // the configuration file of a data host
@@ -43,6 +46,18 @@ func newProcess(t *testing.T, name string, port, http int) *Process {
 	return p
 }
 
+// Command prepares a program that is not part of this module. program is a path, or a name in PATH.
+func Command(t *testing.T, program string, args ...string) *Process {
+	t.Helper()
+	path, err := exec.LookPath(program)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := newProcess(t, filepath.Base(path), 0, 0)
+	p.BinDir, p.Args = filepath.Dir(path), args
+	return p
+}
+
 // Start starts the program, which must not be running.
 func (p *Process) Start() *Process {
 	p.t.Helper()
@@ -58,7 +73,8 @@ func (p *Process) Start() *Process {
 func (p *Process) StartWith(out *os.File) *Process {
 	p.t.Helper()
 	cmd := exec.Command(filepath.Join(p.BinDir, p.Name), p.Args...)
-	cmd.Stdout, cmd.Stderr = out, out
+	cmd.Env = append(os.Environ(), p.Env...)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = p.Stdin, out, out
 	if err := cmd.Start(); err != nil {
 		p.t.Fatal(err)
 	}
@@ -85,6 +101,18 @@ func (p *Process) Stop() {
 	if code := p.StopWith(syscall.SIGTERM); code != 0 {
 		p.t.Errorf("%s at %s ended with exit code %d, want 0", p.Name, p.Peer, code)
 	}
+}
+
+// Wait expects the process to exit by itself with code 0 within timeout, and returns its output.
+func (p *Process) Wait(timeout time.Duration) string {
+	p.t.Helper()
+	cmd := p.Cmd
+	p.Cmd = nil
+	defer time.AfterFunc(timeout, func() { _ = cmd.Process.Kill() }).Stop() // cmd.Wait reports the signal
+	if err := cmd.Wait(); err != nil {
+		p.t.Fatalf("%s: %v, want exit code 0 within %v", p.Name, err, timeout)
+	}
+	return p.Output()
 }
 
 // Run runs a program with the given standard input, and returns its exit code and output.
@@ -125,11 +153,17 @@ func (p *Process) ExpectStartFailure(what string, words ...string) {
 // CountLog returns the number of occurrences of text in the output of the process.
 func (p *Process) CountLog(text string) int {
 	p.t.Helper()
+	return strings.Count(p.Output(), text)
+}
+
+// Output returns the output of the process so far.
+func (p *Process) Output() string {
+	p.t.Helper()
 	b, err := os.ReadFile(p.Log)
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	return strings.Count(string(b), text)
+	return string(b)
 }
 
 // waitTimeout is generous, because test machines are often busy.

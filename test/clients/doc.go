@@ -1,0 +1,6 @@
+// Package clients runs the files in the examples directory with real collectors and drivers, against
+// a pair whose master is killed and restarted.
+//
+// "make clients" installs the clients with the script "install" and runs the tests. They are skipped
+// unless the variable CLIENTS_DIR names the directory of that installation.
+package clients

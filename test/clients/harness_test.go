@@ -1,0 +1,97 @@
+package clients
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/programs"
+)
+
+// maxClientDelay is how long a client may take to start, or to notice a failure and retry.
+const maxClientDelay = 90 * time.Second
+
+func TestMain(m *testing.M) {
+	if os.Getenv("CLIENTS_DIR") == "" {
+		fmt.Println(`skipped: CLIENTS_DIR is not set; run "make clients"`)
+		return
+	}
+	os.Exit(programs.Main(m, "../.."))
+}
+
+// installed returns the path of a file of the installation, such as "prometheus/bin/prometheus".
+func installed(name string) string { return filepath.Join(os.Getenv("CLIENTS_DIR"), name) }
+
+// example returns the path of a file in the examples directory.
+func example(name string) string { return filepath.Join("../../examples", name) }
+
+// A pair is two data hosts and an arbitrator.
+type pair struct{ *programs.Cluster }
+
+// startPair starts a pair, runs the statements, and waits until the pair is healthy.
+func startPair(t *testing.T, statements ...string) pair {
+	t.Helper()
+	p := pair{programs.NewCluster(t, 2).Start()}
+	for _, statement := range statements {
+		programs.Query(t, p.Client, statement)
+	}
+	p.AwaitHealthy()
+	return p
+}
+
+// command prepares a client process with the variables that configure the examples. The caller may
+// append to its Env, and then starts it.
+func (p pair) command(program string, args ...string) *programs.Process {
+	p.T.Helper()
+	c := programs.Command(p.T, program, args...)
+	c.Env = []string{"TNODE_HOST1=" + p.Hosts[0].HTTP, "TNODE_HOST2=" + p.Hosts[1].HTTP, "TNODE_USER=root", "TNODE_PASSWORD=taosdata"}
+	return c
+}
+
+// rowCount returns a function that counts the rows of table, which is "db.name". The function
+// returns the previous count if the query fails, for example because the table does not exist yet.
+func (p pair) rowCount(table string) func() int {
+	var count int64
+	return func() int {
+		if rows, err := p.Client.Query(p.T.Context(), "SELECT COUNT(*) FROM "+table); err == nil && len(rows.Data) > 0 {
+			count, _ = rows.Int(0, 0) // COUNT is an integer
+		}
+		return int(count)
+	}
+}
+
+// awaitProgress waits until progress has increased twice. The first increase may come from a request
+// that was already in flight.
+func (p pair) awaitProgress(when string, progress func() int) {
+	p.T.Helper()
+	for range 2 {
+		before := progress()
+		programs.AwaitAfter(p.T, maxClientDelay, "the client makes progress "+when, func() (bool, string) {
+			return progress() > before, fmt.Sprint("still at ", before)
+		})
+	}
+}
+
+// killMaster calls killHost for the master of the first vgroup of database, and returns its index in Hosts.
+func (p pair) killMaster(database string, progress func() int) int {
+	p.T.Helper()
+	p.awaitProgress("at the start", progress) // the client may have to create the database
+	p.AwaitHealthy()
+	master := p.Master(database)
+	p.killHost(master, progress)
+	return master
+}
+
+// killHost kills a host of a healthy pair, waits for progress without it, restarts it, and waits
+// for health and more progress. progress counts the work of a client that runs until it is stopped.
+func (p pair) killHost(host int, progress func() int) {
+	p.T.Helper()
+	p.Hosts[host].StopWith(syscall.SIGKILL)
+	p.awaitProgress("while a host is down", progress)
+	p.Hosts[host].Start()
+	p.AwaitHealthy()
+	p.awaitProgress("after the restart", progress)
+}
