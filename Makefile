@@ -46,7 +46,8 @@ test: ## quick tests: unit tests with a tenth of their long loops, the SQL cases
 e2e: ## all tests that need no root, with real processes and whole loops; about eight minutes on two cores
 	$(GO) test -vet=off -timeout 20m -p 3 -parallel 6 -skip PowerCut ./test/e2e ./test/seeds ./test/model $(SLOWEST) ./...
 
-clients install-clients: export CLIENTS_DIR ?= $(CURDIR)/bin/clients
+# The dot hides the installed files from the go command and from test/lint.
+clients install-clients: export CLIENTS_DIR ?= $(CURDIR)/bin/.clients
 
 clients: install-clients ## the examples with real collectors and drivers, while the master is killed (Java, Maven, Node, Python, mosquitto or micromamba)
 	$(GO) test -vet=off -count=1 -parallel 4 ./test/clients

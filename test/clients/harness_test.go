@@ -3,6 +3,7 @@ package clients
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"syscall"
 	"testing"
@@ -43,10 +44,15 @@ func startPair(t *testing.T, statements ...string) pair {
 }
 
 // command prepares a client process with the variables that configure the examples. The caller may
-// append to its Env, and then starts it.
+// append to its Env, and then starts it. Its HTTP is a free address.
 func (p pair) command(program string, args ...string) *programs.Process {
 	p.T.Helper()
-	c := programs.Command(p.T, program, args...)
+	path, err := exec.LookPath(program)
+	if err != nil {
+		p.T.Fatal(err)
+	}
+	c := programs.NewExternal(p.T, path)
+	c.Args = args
 	c.Env = []string{"TNODE_HOST1=" + p.Hosts[0].HTTP, "TNODE_HOST2=" + p.Hosts[1].HTTP, "TNODE_USER=root", "TNODE_PASSWORD=taosdata"}
 	return c
 }

@@ -46,18 +46,6 @@ func newProcess(t *testing.T, name string, port, http int) *Process {
 	return p
 }
 
-// Command prepares a program that is not part of this module. program is a path, or a name in PATH.
-func Command(t *testing.T, program string, args ...string) *Process {
-	t.Helper()
-	path, err := exec.LookPath(program)
-	if err != nil {
-		t.Fatal(err)
-	}
-	p := newProcess(t, filepath.Base(path), 0, 0)
-	p.BinDir, p.Args = filepath.Dir(path), args
-	return p
-}
-
 // Start starts the program, which must not be running.
 func (p *Process) Start() *Process {
 	p.t.Helper()
