@@ -1,0 +1,58 @@
+// This program stores readings from standard input in the database plant, and then prints a summary.
+// See docs/guides/go.md.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"log"
+	"os"
+
+	"github.com/tarbitrator/tarbitrator/client"
+)
+
+type reading struct {
+	UnixMilli int64   `json:"time"`
+	Pump      uint16  `json:"pump"`
+	Flow      float64 `json:"flow"`
+}
+
+func main() {
+	if err := run(context.Background()); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func run(ctx context.Context) error {
+	config := client.DefaultConfig()
+	config.EndPoints = []string{os.Getenv("TNODE_HOST1"), os.Getenv("TNODE_HOST2")}
+	config.User, config.Password = os.Getenv("TNODE_USER"), os.Getenv("TNODE_PASSWORD")
+	config.Database = "plant"
+	db, err := client.New(config)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+
+	for input := json.NewDecoder(os.Stdin); input.More(); {
+		var r reading
+		if err := input.Decode(&r); err != nil {
+			return fmt.Errorf("read input: %w", err)
+		}
+		// The row has an explicit timestamp, so the client can safely resend it to the other host.
+		insert := fmt.Sprintf("INSERT INTO p%d USING pumps TAGS (%[1]d) VALUES (%d, %g)", r.Pump, r.UnixMilli, r.Flow)
+		if _, err := db.Exec(ctx, insert); err != nil {
+			return fmt.Errorf("store a reading: %w", err)
+		}
+	}
+
+	rows, err := db.Query(ctx, "SELECT pump, LAST(flow) FROM pumps GROUP BY pump ORDER BY pump")
+	if err != nil {
+		return fmt.Errorf("query the last readings: %w", err)
+	}
+	for i := range rows.Data {
+		fmt.Printf("pump %s: last flow %s\n", rows.Text(i, 0), rows.Text(i, 1))
+	}
+	return nil
+}

@@ -1,0 +1,39 @@
+// Stores readings from standard input with the client for InfluxDB 2. See docs/guides/node.md.
+const { createInterface } = require("node:readline");
+const { setTimeout: sleep } = require("node:timers/promises");
+const { InfluxDB, Point } = require("@influxdata/influxdb-client");
+
+// The client takes one URL, so there is a writer for each host. Background
+// flushes and retries are off, so that flush reports every failure.
+const { TNODE_HOST1, TNODE_HOST2, TNODE_USER, TNODE_PASSWORD } = process.env;
+const writers = [TNODE_HOST1, TNODE_HOST2].map((address) => {
+  const db = new InfluxDB({ url: `http://${address}`, token: `${TNODE_USER}:${TNODE_PASSWORD}` });
+  return db.getWriteApi("", "plant", "ms", { flushInterval: 0, maxRetries: 0 });
+});
+
+// write returns when the points are durable. Pass fewer than 1,000 points: at
+// that number, its batchSize, the writer flushes by itself and only logs a failure.
+async function write(points) {
+  for (;;) {
+    writers[0].writePoints(points);
+    try {
+      return await writers[0].flush();
+    } catch (error) {
+      if (error.statusCode < 500) throw error; // a retry cannot succeed
+      writers.reverse();
+      await sleep(500);
+    }
+  }
+}
+
+async function main() {
+  let count = 0;
+  for await (const line of createInterface({ input: process.stdin })) {
+    const { time, pump, flow } = JSON.parse(line);
+    await write([new Point("pumps").tag("pump", String(pump)).floatField("flow", flow).timestamp(time)]);
+    count++;
+  }
+  console.log(`readings stored: ${count}`);
+}
+
+main();

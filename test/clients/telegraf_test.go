@@ -1,0 +1,103 @@
+package clients
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/programs"
+)
+
+// printMetrics is a second output for Telegraf, which prints every metric as a telegrafMetric.
+const printMetrics = `
+[[outputs.file]]
+  files = ["stdout"]
+  data_format = "json"
+  json_timestamp_format = "2006-01-02T15:04:05.000000000Z"
+`
+
+type telegrafMetric struct {
+	Name, Timestamp string
+	Tags, Fields    map[string]any
+}
+
+// tempConfig writes text to a temporary file and returns its path.
+func tempConfig(t *testing.T, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "test.conf")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// telegraf prepares Telegraf with the given configuration files.
+func (p pair) telegraf(configs ...string) *programs.Process {
+	agent := p.command(installed("telegraf/bin/telegraf"))
+	for _, config := range configs {
+		agent.Args = append(agent.Args, "--config", config)
+	}
+	return agent
+}
+
+func TestTelegraf(t *testing.T) {
+	t.Parallel()
+	for output, setup := range map[string][]string{
+		"influxdb":    nil, // it creates the database
+		"influxdb_v2": {"CREATE DATABASE telegraf REPLICA 2 PRECISION 'ns'"},
+	} {
+		t.Run(output, func(t *testing.T) {
+			t.Parallel()
+			p := startPair(t, setup...)
+			agent := p.telegraf(example("telegraf/host.conf"), example("telegraf/"+output+".conf"), tempConfig(t, printMetrics)).Start()
+			p.killEachHost("telegraf", "cpu")
+			p.awaitProgress("in printing metrics", func() int { return len(printedMetrics(t, agent)) })
+			missing := printedMetrics(t, agent)
+			programs.AwaitAfter(t, maxClientDelay, "every metric is stored", func() (bool, string) {
+				missing = slices.DeleteFunc(missing, p.hasMetric)
+				return len(missing) == 0, fmt.Sprint("missing: ", missing)
+			})
+		})
+	}
+}
+
+// printedMetrics returns the metrics that the output printMetrics has received so far.
+func printedMetrics(t *testing.T, agent *programs.Process) (metrics []telegrafMetric) {
+	t.Helper()
+	for line := range strings.Lines(agent.Output()) {
+		if !strings.HasPrefix(line, "{") || !strings.HasSuffix(line, "\n") {
+			continue
+		}
+		var m telegrafMetric
+		if err := json.Unmarshal([]byte(line), &m); err != nil {
+			t.Fatal(err)
+		}
+		metrics = append(metrics, m)
+	}
+	return metrics
+}
+
+// hasMetric reports whether a row has the timestamp and all tags and fields of m.
+func (p pair) hasMetric(m telegrafMetric) bool {
+	want := maps.Clone(m.Fields)
+	maps.Copy(want, m.Tags)
+	rows := programs.Query(p.T, p.Client, fmt.Sprintf("SELECT * FROM telegraf.`%s` WHERE _ts = '%s'", m.Name, m.Timestamp))
+	return slices.ContainsFunc(rows.Data, func(row []any) bool {
+		equal := 0
+		for i, column := range rows.Columns {
+			text := client.Text(row[i])
+			number, err := strconv.ParseFloat(text, 64)
+			if want[column.Name] == text || err == nil && want[column.Name] == number {
+				equal++
+			}
+		}
+		return equal == len(want)
+	})
+}
