@@ -11,7 +11,7 @@ const db = new InfluxDB({
   }),
   username: TNODE_USER,
   password: TNODE_PASSWORD,
-  database: "plant",
+  database: "sensors",
 });
 
 // write returns when the points are durable. The client tries both hosts by

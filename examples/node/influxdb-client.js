@@ -8,7 +8,7 @@ const { InfluxDB, Point } = require("@influxdata/influxdb-client");
 const { TNODE_HOST1, TNODE_HOST2, TNODE_USER, TNODE_PASSWORD } = process.env;
 const writers = [TNODE_HOST1, TNODE_HOST2].map((address) => {
   const db = new InfluxDB({ url: `http://${address}`, token: `${TNODE_USER}:${TNODE_PASSWORD}` });
-  return db.getWriteApi("", "plant", "ms", { flushInterval: 0, maxRetries: 0 });
+  return db.getWriteApi("", "sensors", "ms", { flushInterval: 0, maxRetries: 0 });
 });
 
 // write returns when the points are durable. Pass fewer than 1,000 points: at

@@ -66,15 +66,15 @@ func (p pair) killEachHost(database, table string) {
 }
 
 // checkWriter expects that a program stores exactly the readings in its input, and prints summary.
-func (p pair) checkWriter(writer *programs.Process, summary string) {
+func (p pair) checkWriter(writer *programs.Process, database, summary string) {
 	p.T.Helper()
 	stop := feedReadings(p.T, writer)
-	p.killEachHost("plant", "pumps")
+	p.killEachHost(database, "pumps")
 	sent := stop()
 	if out := writer.Wait(maxClientDelay); !strings.Contains(out, summary) {
 		p.T.Errorf("the output lacks %q", summary)
 	}
-	if stored := p.storedReadings("plant"); !slices.Equal(stored, sent) {
+	if stored := p.storedReadings(database); !slices.Equal(stored, sent) {
 		p.T.Errorf("stored %d readings, sent %d:\n%q\n%q", len(stored), len(sent), stored, sent)
 	}
 }
@@ -84,7 +84,7 @@ func TestGo(t *testing.T) {
 	p := startPair(t, "CREATE DATABASE plant REPLICA 2", "CREATE STABLE plant.pumps (ts TIMESTAMP, flow DOUBLE) TAGS (pump INT)")
 	program := filepath.Join(t.TempDir(), "example")
 	p.command("go", "build", "-o", program, example("go")).Start().Wait(5 * time.Minute)
-	p.checkWriter(p.command(program), "pump 0: last flow ")
+	p.checkWriter(p.command(program), "plant", "pump 0: last flow ")
 }
 
 func TestNode(t *testing.T) {
@@ -92,10 +92,10 @@ func TestNode(t *testing.T) {
 	for _, script := range []string{"influx.js", "influxdb-client.js"} {
 		t.Run(script, func(t *testing.T) {
 			t.Parallel()
-			p := startPair(t, "CREATE DATABASE plant REPLICA 2")
+			p := startPair(t, "CREATE DATABASE sensors REPLICA 2")
 			node := p.command("node", example("node/"+script))
 			node.Env = append(node.Env, "NODE_PATH="+installed("node/node_modules"))
-			p.checkWriter(node, "readings stored: ")
+			p.checkWriter(node, "sensors", "readings stored: ")
 		})
 	}
 }
