@@ -34,6 +34,9 @@ func (p *Pool) Held() int64 {
 	return p.held
 }
 
+// Release returns the memory that p has taken from its Share. p must not be used afterwards.
+func (p *Pool) Release() { p.share.shrink(p.Held() - InitialShareBytes/2) }
+
 // adjust adds to the counters, and returns by how much the use exceeds the reservation.
 func (p *Pool) adjust(used, held int64) (missing int64) {
 	p.mu.Lock()

@@ -27,6 +27,8 @@ type Result struct {
 
 	work  *memory.Work  // memory reservation; nil for a small result
 	query *runningQuery // nil unless the statement is a query
+	// borrowed is the part of a Task's memory that the statement uses; nil outside a task.
+	borrowed *memory.Pool
 
 	// The operators of a query:
 	next  func() (*exec.Batch, error) // nil after the last batch
@@ -112,6 +114,10 @@ func (r *Result) Close() {
 	}
 	if r.work != nil {
 		r.work.Close()
+	}
+	if r.borrowed != nil {
+		r.borrowed.Release()
+		r.borrowed = nil
 	}
 }
 

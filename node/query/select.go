@@ -64,7 +64,10 @@ const trivialQueryBytes = 64
 func (e *Engine) runQuery(ctx context.Context, session access.Session, parsed sql.Statement, text string, leave func()) (*Result, error) {
 	tables, result := selectOf(parsed).Tables(), &Result{}
 	s := &selection{Engine: e, session: session, parsed: parsed, localSchema: len(tables) == 1, pool: memory.NewPool(nil, 0)}
-	if len(tables) > 0 || len(text) > trivialQueryBytes {
+	if task, ok := ctx.Value(taskKey{}).(*Task); ok {
+		s.pool = memory.NewPool(task.share, e.config.MaxWait)
+		result.borrowed = s.pool
+	} else if len(tables) > 0 || len(text) > trivialQueryBytes {
 		waitCtx, cancel := e.withMaxWait(ctx)
 		w, err := e.memory.BeginWork(waitCtx, session.Account(), e.firstShare(len(text)))
 		if cancel(); err != nil {

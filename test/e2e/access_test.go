@@ -157,8 +157,8 @@ func checkComplete(t *testing.T, h *process, table []accessRule) {
 	routes := strings.Fields(paths)
 	for _, d := range table {
 		_, path, body := asRequest(strings.ReplaceAll(d.statement, "$me", "joe"))
-		if path, _, _ = strings.Cut(path, "?"); !slices.Contains(routes, path) {
-			path = path[:strings.LastIndex(path, "/")+1]
+		for path, _, _ = strings.Cut(path, "?"); path != "" && !slices.Contains(routes, path); {
+			path = path[:strings.LastIndex(path[:len(path)-1], "/")+1]
 		}
 		if covered[path] = true; path != "/rest/sql/" {
 			continue

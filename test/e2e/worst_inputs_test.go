@@ -77,6 +77,15 @@ func worstInputs(t *testing.T) []attack {
 	for _, path := range []string{"/pipe/v1/greet", "/pipe/v1/deliver", "/pipe/v1/users"} {
 		attacks = append(attacks, attack{name: path, connections: 300, user: "nobody", path: path, body: string(zeros)})
 	}
+	for name, expression := range map[string]string{
+		"subquery": "vector(time())[10m:1ms]",
+		"series":   `count_values("v",vector(time()))[1h:1s]`,
+		"labels":   strings.Repeat("label_replace(", 20) + "vector(1)" + strings.Repeat(`,"a","x$1$1$1$1","a","(.*)")`, 20),
+		"pattern":  `x{a=~"` + strings.Repeat(`\\pL`, 1000) + `"}`,
+		"nesting":  strings.Repeat("-", 2000) + "x",
+	} {
+		attacks = append(attacks, attack{name: "PromQL " + name, connections: 100, user: "app", path: "/prometheus/d/api/v1/query", body: "query=" + expression})
+	}
 	var digests strings.Builder
 	for i := range backup.MaxDigests {
 		fmt.Fprintf(&digests, "%*d", len(backup.Digest{}), i)

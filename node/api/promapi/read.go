@@ -1,0 +1,214 @@
+package promapi
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/prometheus/common/model"
+	"github.com/prometheus/prometheus/model/labels"
+	"github.com/prometheus/prometheus/promql"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/query"
+)
+
+// This file reads series in two steps. One query lists the child tables that the tag index selects,
+// and all matchers are tested on their labels. Further queries read the matching tables by name. So
+// labels are transferred once for each series, and no rows are read in vain. Time ranges are in
+// milliseconds, and include both ends.
+
+// maxChunkTables bounds the table names in one statement.
+const maxChunkTables = 500
+
+// chunk is a set of matching series: each of the metrics in each of the child tables.
+type chunk struct {
+	table     *table
+	metrics   []metric
+	children  map[string]labels.Labels // by table name
+	precision sql.Precision
+}
+
+// labelsOf returns the labels of one series.
+func (c *chunk) labelsOf(child string, m metric) labels.Labels {
+	return m.withName(labels.NewBuilder(c.children[child]))
+}
+
+// selectRows returns a query for tbname and items in a time range.
+func (c *chunk) selectRows(items string, from, to int64) string {
+	var names []string
+	for name := range c.children {
+		names = append(names, literal(name))
+	}
+	ticks := func(ms int64) int64 {
+		return c.precision.Of(time.UnixMilli(min(max(ms, -1000*maxSeconds), 1000*maxSeconds)))
+	}
+	return fmt.Sprintf("SELECT tbname, %s FROM %s WHERE %s BETWEEN %d AND %d AND tbname IN (%s)",
+		items, c.table.sqlName, c.table.sqlTime, ticks(from), ticks(to+1)-1, strings.Join(names, ","))
+}
+
+// visitChunks passes all series that match to visit, which must not keep the chunk.
+func (r *request) visitChunks(ctx context.Context, matchers []*labels.Matcher, visit func(*chunk) error) error {
+	for _, name := range r.task.SuperTables {
+		if !mayHold(name, matchers) {
+			continue
+		}
+		t, err := r.lookUp(ctx, name)
+		if err != nil {
+			return err
+		}
+		c := &chunk{table: t, children: map[string]labels.Labels{}}
+		for _, m := range t.metrics {
+			rejects := func(x *labels.Matcher) bool { return x.Name == model.MetricNameLabel && !x.Matches(m.name) }
+			if t.remoteWrite || !slices.ContainsFunc(matchers, rejects) {
+				c.metrics = append(c.metrics, m)
+			}
+		}
+		if len(c.metrics) == 0 {
+			continue
+		}
+		err = r.task.Select(ctx, t.selectChildren(matchers), func(page *query.Result) error { return r.filterPage(ctx, page, c, matchers, visit) })
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// mayHold reports whether a super table could have a matching metric, judging by its name alone.
+func mayHold(superTable string, matchers []*labels.Matcher) bool {
+	return superTable == remoteWriteTable || !slices.ContainsFunc(matchers, func(m *labels.Matcher) bool {
+		return m.Name == model.MetricNameLabel && m.Type == labels.MatchEqual && !strings.HasPrefix(m.Value, superTable+"_")
+	})
+}
+
+func (r *request) lookUp(ctx context.Context, name string) (*table, error) {
+	if t := r.tables[name]; t != nil {
+		return t, nil
+	}
+	schema, err := r.task.Schema(ctx, name)
+	if err == nil {
+		err = r.kept.add(ctx, float64(len(schema.Columns)+len(schema.Tags))*columnBytes)
+	}
+	if err != nil {
+		return nil, err
+	}
+	r.tables[name] = newTable(name, schema)
+	return r.tables[name], nil
+}
+
+// filterPage fills c with the matching tables in a page of selectChildren, and visits it each time.
+func (r *request) filterPage(ctx context.Context, page *query.Result, c *chunk, matchers []*labels.Matcher, visit func(*chunk) error) error {
+	used, b := counter{Meter: memory.Meter{Pool: r.task.Pool}}, labels.NewBuilder(labels.EmptyLabels())
+	defer used.Release()
+	c.precision = page.Precision
+	for row := 0; row < page.Rows && ctx.Err() == nil; row++ {
+		c.table.setLabels(b, page.Columns, row)
+		set := c.metrics[0].withName(b)
+		if !slices.ContainsFunc(matchers, func(m *labels.Matcher) bool { return !m.Matches(set.Get(m.Name)) }) {
+			if err := used.add(ctx, entryBytes+float64(set.ByteSize())); err != nil {
+				return err
+			}
+			c.children[page.Columns[0].Value(row).Text] = set
+		}
+		if len(c.children) == maxChunkTables || row == page.Rows-1 && len(c.children) > 0 {
+			if err := visit(c); err != nil {
+				return err
+			}
+			clear(c.children)
+		}
+	}
+	return ctx.Err()
+}
+
+// readSeries returns the matching series that have samples in a time range, sorted by their labels.
+func (r *request) readSeries(ctx context.Context, matchers []*labels.Matcher, from, to int64) (all []promql.Series, err error) {
+	err = r.visitChunks(ctx, matchers, func(c *chunk) error {
+		for _, m := range c.metrics {
+			found, err := r.readPoints(ctx, c.selectRows(c.table.sqlTime+", "+m.sqlColumns, from, to))
+			if err != nil {
+				return err
+			}
+			for child, points := range found {
+				set := c.labelsOf(child, m)
+				if err := r.kept.add(ctx, seriesBytes+float64(set.ByteSize())); err != nil {
+					return err
+				}
+				all = append(all, promql.Series{Metric: set, Floats: *points})
+			}
+		}
+		return nil
+	})
+	slices.SortFunc(all, func(a, b promql.Series) int { return labels.Compare(a.Metric, b.Metric) })
+	return all, err
+}
+
+// readPoints runs a query for tbname, the timestamp and a metric. It returns the points by table name.
+// A scan returns the rows of each table in time order.
+func (r *request) readPoints(ctx context.Context, statement string) (map[string]*[]promql.FPoint, error) {
+	found := map[string]*[]promql.FPoint{}
+	return found, r.task.Select(ctx, statement, func(page *query.Result) error {
+		if err := r.kept.add(ctx, float64(page.Rows)*pointBytes); err != nil {
+			return err
+		}
+		for row := range page.Rows {
+			value, ok := sampleValue(page.Columns[2:], row)
+			if !ok {
+				continue
+			}
+			child := page.Columns[0].Bytes(row)
+			p := promql.FPoint{T: page.Precision.Time(page.Columns[1].Ints[row]).UnixMilli(), F: value}
+			if points := found[string(child)]; points == nil {
+				found[string(child)] = &[]promql.FPoint{p}
+			} else if last := &(*points)[len(*points)-1]; last.T == p.T {
+				*last = p // the last value of a millisecond wins
+			} else {
+				*points = append(*points, p)
+			}
+		}
+		return nil
+	})
+}
+
+// visitLabels calls visit for the series that match each of the request's selectors, or for all
+// series if it has none.
+func (r *request) visitLabels(ctx context.Context, visit func(labels.Labels) error) error {
+	for _, text := range r.selectors {
+		if err := r.reserveParsing(ctx, text); err != nil {
+			return err
+		}
+	}
+	selectors, err := promParser.ParseMetricSelectors(r.selectors)
+	if err != nil {
+		return fmt.Errorf(`%w "match[]": %w`, errParameter, err)
+	}
+	if len(selectors) == 0 {
+		selectors = append(selectors, nil)
+	}
+	for _, matchers := range selectors {
+		if err := r.visitChunks(ctx, matchers, func(c *chunk) error { return r.visitActive(ctx, c, visit) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// visitActive calls visit for those series of c whose tables have rows in the request's time range.
+func (r *request) visitActive(ctx context.Context, c *chunk, visit func(labels.Labels) error) error {
+	end := cmp.Or(r.end, time.Unix(maxSeconds, 0))
+	statement := c.selectRows("LAST("+c.table.sqlTime+")", r.start.UnixMilli(), end.UnixMilli()) + " GROUP BY tbname"
+	return r.task.Select(ctx, statement, func(page *query.Result) error {
+		for row := 0; row < page.Rows && ctx.Err() == nil; row++ {
+			for _, m := range c.metrics {
+				if err := visit(c.labelsOf(page.Columns[0].Value(row).Text, m)); err != nil {
+					return err
+				}
+			}
+		}
+		return ctx.Err()
+	})
+}

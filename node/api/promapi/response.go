@@ -1,0 +1,161 @@
+package promapi
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/prometheus/prometheus/model/labels"
+	"github.com/prometheus/prometheus/promql"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/query"
+)
+
+// This file writes responses. Lists are streamed, so a response needs little memory beyond its data.
+
+// maxErrorBytes bounds an error message, which may quote labels or the query.
+const maxErrorBytes = 2048
+
+func writeError(w http.ResponseWriter, err error) {
+	status, kind := api.SenderStatus(err), "bad_data"
+	code, text := outcome.Describe(err)
+	switch {
+	case status != http.StatusServiceUnavailable: // credentials, rights or the body
+	case errors.Is(err, errParameter):
+		status = http.StatusBadRequest
+	case errors.Is(err, errNoPath), code == uint16(meta.CodeNoDatabase):
+		status, kind = http.StatusNotFound, "not_found"
+	case errors.Is(err, context.DeadlineExceeded):
+		kind = "timeout"
+	case outcome.Of(err) != outcome.Refused, code == memory.CodeBusy, errors.Is(err, api.ErrOverloaded), errors.Is(err, api.ErrAuthFailed):
+		kind = "unavailable"
+	default:
+		status, kind = http.StatusUnprocessableEntity, "execution"
+	}
+	api.WriteSenderHeader(w, status)
+	body := map[string]string{"status": "error", "errorType": kind, "error": sql.Truncate(text, maxErrorBytes)}
+	_ = json.NewEncoder(w).Encode(body) // the client has disconnected
+}
+
+// response is the content of a successful response.
+type response struct {
+	resultType      string // empty unless data is the value of an expression
+	data            any
+	warnings, infos []string
+}
+
+// send writes the response with at most limit items, if limit is positive. result holds its memory.
+func (r response) send(w http.ResponseWriter, result *query.Result, limit int) {
+	// If the query is killed or aborted, a deadline in the past interrupts a blocked write.
+	defer result.OnEnd(func() { _ = http.NewResponseController(w).SetWriteDeadline(time.Unix(1, 0)) })()
+	e := &encoder{out: bufio.NewWriterSize(progressWriter{w, result}, 32<<10), limit: limit}
+	e.text(`{"status":"success","data":`)
+	if r.resultType != "" {
+		fmt.Fprintf(e.out, `{"resultType":%q,"result":`, r.resultType)
+		e.value(r.data)
+		e.text("}")
+	} else {
+		e.value(r.data)
+	}
+	if e.truncated {
+		r.warnings = append(r.warnings, "results truncated due to limit")
+	}
+	if len(r.warnings) > 0 {
+		e.marshal(`,"warnings":`, r.warnings)
+	}
+	if len(r.infos) > 0 {
+		e.marshal(`,"infos":`, r.infos)
+	}
+	e.text("}\n")
+	_ = e.out.Flush() // progressWriter returns no errors
+}
+
+// progressWriter records that the client is reading. It aborts the handler if a write fails.
+type progressWriter struct {
+	to     http.ResponseWriter
+	result *query.Result
+}
+
+func (w progressWriter) Write(b []byte) (int, error) {
+	w.result.MarkProgress()
+	if _, err := w.to.Write(b); err != nil {
+		panic(http.ErrAbortHandler)
+	}
+	return len(b), nil
+}
+
+// encoder writes JSON to a writer that never fails.
+type encoder struct {
+	out       *bufio.Writer
+	limit     int
+	truncated bool // a list had more than limit items
+}
+
+func (e *encoder) text(s string) { _, _ = e.out.WriteString(s) }
+
+func (e *encoder) marshal(prefix string, v any) {
+	b, _ := json.Marshal(v) // v consists of strings
+	e.text(prefix)
+	_, _ = e.out.Write(b)
+}
+
+func (e *encoder) value(v any) {
+	switch v := v.(type) {
+	case []string:
+		writeList(e, v, e.limit, func(s string) { e.marshal("", s) })
+	case []labels.Labels:
+		writeList(e, v, e.limit, func(set labels.Labels) { e.marshal("", set) })
+	case promql.Vector:
+		writeList(e, v, e.limit, func(s promql.Sample) {
+			e.marshal(`{"metric":`, s.Metric)
+			e.text(`,"value":`)
+			e.point(promql.FPoint{T: s.T, F: s.F})
+			e.text("}")
+		})
+	case promql.Matrix:
+		writeList(e, v, e.limit, func(s promql.Series) {
+			e.marshal(`{"metric":`, s.Metric)
+			e.text(`,"values":`)
+			writeList(e, s.Floats, 0, e.point)
+			e.text("}")
+		})
+	default:
+		e.marshal("", v)
+	}
+}
+
+func writeList[T any](e *encoder, items []T, limit int, write func(T)) {
+	if limit > 0 && len(items) > limit {
+		items, e.truncated = items[:limit], true
+	}
+	e.text("[")
+	for i, item := range items {
+		if i > 0 {
+			e.text(",")
+		}
+		write(item)
+	}
+	e.text("]")
+}
+
+// point writes [seconds,"value"]. Only very large and very small values have an exponent.
+func (e *encoder) point(p promql.FPoint) {
+	format := byte('f')
+	if size := math.Abs(p.F); size >= 1e21 || size > 0 && size < 1e-6 {
+		format = 'e'
+	}
+	b := strconv.AppendFloat(append(e.out.AvailableBuffer(), '['), float64(p.T)/1000, 'f', -1, 64)
+	b = strconv.AppendFloat(append(b, `,"`...), p.F, format, -1, 64)
+	_, _ = e.out.Write(append(b, `"]`...))
+}

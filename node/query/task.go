@@ -1,0 +1,119 @@
+package query
+
+import (
+	"context"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/route"
+)
+
+// A Task is a query in another language, which reads the session's database with SELECT statements.
+// SHOW QUERIES, KILL QUERY and the query timeout apply to it. It is not safe for concurrent use.
+//
+// Invariant: its statements take all their memory from the task's share. With shares of their own,
+// they could wait for memory or for the large-query slot that their task holds.
+type Task struct {
+	Pool        *memory.Pool // for the task's own data
+	SuperTables []string     // those that the user may read
+
+	engine  *Engine
+	session access.Session
+	share   *memory.Share
+}
+
+// taskKey is the context key of the *Task that a statement belongs to.
+type taskKey struct{}
+
+// RunTask calls run with a new Task, which text describes. The user needs READ on the database or
+// on one of its super tables. The result has no rows, and holds the task's memory until it is closed.
+func (e *Engine) RunTask(ctx context.Context, s access.Session, text string, run func(context.Context, *Task) error) (*Result, error) {
+	s.Database, s.Zone = lowerASCII(s.Database), e.config.Zone
+	if err := sql.CheckDatabaseName(s.Database); err != nil {
+		return nil, err
+	}
+	waitCtx, cancel := e.withMaxWait(ctx)
+	defer cancel()
+	if err := e.access.Allow(waitCtx, s, taskRequest, sql.Permission{Right: sql.RightDescribe}); err != nil {
+		return nil, err
+	}
+	w, err := e.memory.BeginWork(waitCtx, s.Account(), memory.InitialShareBytes)
+	if err != nil {
+		return nil, err
+	}
+	t := &Task{Pool: memory.NewPool(w.Share, e.config.MaxWait), engine: e, session: s, share: w.Share}
+	result := &Result{work: w, query: e.queries.begin(ctx, s, text, w, t.Pool)}
+	err = result.query.compute(ctx, func(ctx context.Context) error {
+		err := t.retry(ctx, t.listSuperTables)
+		if err == nil {
+			err = run(ctx, t)
+		}
+		return causeOr(ctx, err)
+	})
+	if err != nil {
+		result.Close()
+		return nil, err
+	}
+	result.MarkProgress()
+	return result, nil
+}
+
+// taskRequest stands for a task in permission errors.
+const taskRequest = access.RequestName("query")
+
+// retry calls lookUp with a time limit, and again after a split.
+func (t *Task) retry(ctx context.Context, lookUp func(context.Context) error) error {
+	ctx, cancel := t.engine.withMaxWait(ctx)
+	defer cancel()
+	return t.engine.router.RetryOnReroute(ctx, func() error { return lookUp(ctx) })
+}
+
+func (t *Task) listSuperTables(ctx context.Context) error {
+	e, show := t.engine, &sql.Show{Kind: sql.ShowStables}
+	visible, err := e.showTables(ctx, t.session, show, show.String(), t.share)
+	if err != nil {
+		return err
+	}
+	u := e.access.UserOf(t.session)
+	for row := range visible.Rows {
+		if name := visible.Columns[0].Value(row).Text; u.MayRead(t.session.Database, name, "") {
+			t.SuperTables = append(t.SuperTables, name)
+		}
+	}
+	if len(t.SuperTables) == 0 {
+		return e.access.Allow(ctx, t.session, taskRequest, sql.Permission{Right: sql.RightRead})
+	}
+	return nil
+}
+
+// Schema returns the columns and tags of one of t.SuperTables.
+func (t *Task) Schema(ctx context.Context, superTable string) (schema route.Schema, err error) {
+	err = t.retry(ctx, func(ctx context.Context) error {
+		return withGate(ctx, t.engine.describing, t.session, "table metadata queries", func() error {
+			schema, err = t.engine.describedSchema(ctx, t.session, sql.TableName{Name: superTable})
+			return err
+		})
+	})
+	return schema, err
+}
+
+// Select runs a SELECT, and calls visit for each page of its result. visit may call Select.
+func (t *Task) Select(ctx context.Context, statement string, visit func(page *Result) error) error {
+	parsing := memory.Meter{Pool: t.Pool}
+	defer parsing.Release()
+	if err := parsing.GrowTo(ctx, t.engine.firstShare(len(statement))); err != nil {
+		return err
+	}
+	result, err := t.engine.Run(context.WithValue(ctx, taskKey{}, t), t.session, []byte(statement))
+	if err != nil {
+		return err
+	}
+	defer result.Close()
+	for more := true; more && err == nil; {
+		if err = visit(result); err == nil {
+			more, err = result.Next(ctx)
+		}
+	}
+	return err
+}
