@@ -137,6 +137,9 @@ doctors: ## tnode doctor must find each mistake in a set-up (root, strace)
 upgrade: ## a pair and its arbitrator from the version before to this one, under load
 	$(GO) test -vet=off -count=1 ./test/upgrade -long
 
+promqltest: build ## Prometheus's PromQL test suite on a real host; the same evaluations must pass as before
+	cd test/promqltest && TEST_BIN=$(CURDIR)/bin $(GO) test -vet=off -count=1 .
+
 record-version: ## keep a version for "make upgrade" to begin with: REV= (else the last commit)
 	test/upgrade/record $(REV)
 
@@ -180,4 +183,4 @@ $(LINTER): tools/go.mod
 	touch $@
 
 .PHONY: help build demo demo-grow demo-pair demo-sites test e2e check race lint sim fuzz powercut faults doctors upgrade record-version failovers chaos chaos-grow chaos-pair chaos-sites chaos-space stale bench deb rpm install test-packages
-.PHONY: check-demos check-faults clients install-clients
+.PHONY: promqltest check-demos check-faults clients install-clients
