@@ -40,8 +40,8 @@ func TestPrometheus(t *testing.T) {
 		compare(database, "query", url.Values{"query": {`{job=~".+"}[1h]`}, "time": {end}}) // every sample
 	}
 	for _, expression := range []string{
-		`gone`, `odd`, `count(pump_total{missing=""})`, `rate(pump_total[3s])`, `max by (hall) (increase(pump_total{pump=~"p1.*"}[5s]))`,
-		`topk(2, pump_total{hall!="0"} offset 1s)`, `pump_total / on (job) group_left up`, `max_over_time(deriv(pump_total[3s])[5s:1s])`,
+		`gone`, `odd`, `count(pump_total{missing=""})`, `rate(pump_total[1m])`, `max by (hall) (increase(pump_total{pump=~"p1.*"}[1m]))`,
+		`topk(2, pump_total{hall!="0"} offset 1s)`, `pump_total / on (job) group_left up`, `max_over_time(deriv(pump_total[1m])[5s:1s])`,
 		`histogram_quantile(0.9, prometheus_http_request_duration_seconds_bucket)`,
 	} {
 		compare("prom", "query_range", url.Values{"query": {expression}, "start": {fmt.Sprint(start)}, "end": {end}, "step": {"0.5"}})

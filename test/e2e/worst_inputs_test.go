@@ -65,6 +65,7 @@ func worstInputs(t *testing.T) []attack {
 		{name: "select list", connections: 100, user: "nobody", path: rest, body: fill("SELECT 1", ",1", "")},
 		{name: "long database name", connections: 100, user: "nobody", path: rest + strings.Repeat("d", 15_000), body: "SELECT " + formatList(4096, "DATABASE()")},
 		{name: "compressed IN list", connections: 200, user: "nobody", path: rest, headers: "Content-Encoding: gzip\r\n", body: zipped.String()},
+		{name: "PromQL without a grant", connections: 100, user: "nobody", path: "/prometheus/d/api/v1/query", body: "query=vector(1)[1y:1ms]"},
 		{name: "IN list on a table", connections: 60, user: "app", path: rest, body: fill("SELECT n FROM long WHERE n IN (1", ",2", ")")},
 		{name: "repeated column", connections: 100, user: "app", path: rest, body: "SELECT " + formatList(30, "s") + " FROM long"},
 		{name: "long literal", connections: 100, user: "app", path: rest, body: fill("SELECT '", "x", "' FROM narrow")},
