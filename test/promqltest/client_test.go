@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"regexp"
 	"strings"
 	"time"
 
@@ -98,9 +97,6 @@ type query struct {
 
 func (query) Close() {}
 
-// decoration matches the kind and the position in the text of an annotation.
-var decoration = regexp.MustCompile(`^PromQL \w+: | \(\d+:\d+\)$`)
-
 func (q query) Exec(context.Context) *promql.Result {
 	resp, err := http.PostForm(q.database.url(q.database.name+"/api/v1/"+q.endpoint), q.form)
 	if err != nil {
@@ -124,7 +120,7 @@ func (q query) Exec(context.Context) *promql.Result {
 	var r promql.Result
 	for kind, texts := range map[error][]string{annotations.PromQLWarning: answer.Warnings, annotations.PromQLInfo: answer.Infos} {
 		for _, text := range texts {
-			r.Warnings.Add(fmt.Errorf("%w: %s", kind, decoration.ReplaceAllString(text, "")))
+			r.Warnings.Add(fmt.Errorf("%w%s", kind, strings.TrimPrefix(text, kind.Error())))
 		}
 	}
 	r.Value, r.Err = decodeValue(answer.Data.ResultType, answer.Data.Result)
