@@ -167,6 +167,7 @@ const (
 	ShowDroppedDatabases
 	ShowDroppedTables
 	ShowTags
+	ShowViews
 	ShowPipes
 	ShowReplicationStreams
 	ShowReplicationTasks
@@ -185,7 +186,7 @@ type Show struct {
 	Database      string    // the db in SHOW db.TABLES, SHOW CREATE DATABASE db, etc.; empty means the current one
 	Table         TableName // ShowCreateTable, ShowCreateStable, ShowTags
 	Normal, Child bool      // ShowTables: list only normal tables, or only child tables
-	Like          string    // ShowTables, ShowStables: the name pattern; empty matches all
+	Like          string    // ShowTables, ShowStables, ShowViews: the name pattern; empty matches all
 	Dnode         uint32    // ShowDnodeVariables; ShowVnodes: zero means all
 	Last          Duration  // ShowReplicationMetrics; zero means since the hosts started
 }

@@ -284,8 +284,8 @@ func (p *parser) primary() Expr {
 
 // rejectPlaceholder records an error if the current token is a parameter of a prepared statement.
 func (p *parser) rejectPlaceholder() {
-	if p.tok.kind != end && p.src[p.tok.pos] == '?' {
-		p.fail(Unsupported("the placeholder ?"))
+	if p.isSymbol("?") {
+		p.fail(Unsupported("the placeholder ? outside a prepared statement"))
 	}
 }
 

@@ -187,8 +187,8 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Unsupported: []string{"SHOW ARBGROUPS"},
 }, {
 	Name:     "information_schema",
-	Syntax:   "SELECT ... FROM information_schema.{ins_databases | ins_stables | ins_tables\n  | ins_columns | ins_tags | ins_users | ins_user_privileges\n  | ins_dnodes | ins_mnodes | ins_vgroups | ins_cluster\n  | ins_vnodes | ins_dnode_variables}",
-	Text:     "Provides the lists of SHOW as tables, for use in any query. As in TDengine 3, roles are called leader and follower here. ins_dnode_variables omits the hosts that do not answer.",
+	Syntax:   "SELECT ... FROM information_schema.{ins_databases | ins_stables | ins_tables\n  | ins_columns | ins_tags | ins_users | ins_user_privileges\n  | ins_dnodes | ins_mnodes | ins_vgroups | ins_cluster\n  | ins_vnodes | ins_dnode_variables | ins_views | ins_indexes}",
+	Text:     "Provides the lists of SHOW as tables, for use in any query. As in TDengine 3, roles are called leader and follower here. ins_dnode_variables omits the hosts that do not answer. ins_views and ins_indexes are always empty.",
 	Examples: []string{"SELECT * FROM information_schema.ins_tags WHERE tag_value = 'north'"},
 }, {
 	Name:   "DELETE",

@@ -223,7 +223,7 @@ func (l *lexer) symbol(start int) token {
 	}
 	l.pos = start + n
 	t := token{kind: symbol, text: l.src[start:l.pos], pos: start}
-	if n == 1 && !strings.Contains("(),.;*+-/%=<>&|", t.text) {
+	if n == 1 && !strings.Contains("(),.;*+-/%=<>&|?", t.text) {
 		return l.rest(start)
 	}
 	return t

@@ -339,7 +339,7 @@ var (
 		"grants full", "grants logs", "indexes", "licences", "modules", "mounts", "qnodes",
 		"retentions", "rsmas", "scans", "scores", "snodes", "ssmigrates", "streams",
 		"subscriptions", "system databases", "table distributed", "topics", "transaction", "tsmas", "users full",
-		"views", "virtual", "vtables",
+		"virtual", "vtables",
 	}
 	unsupportedTableOptions = []string{"delete_mark", "max_delay", "rollup", "virtual", "watermark"}
 )

@@ -396,7 +396,7 @@ func TestUnsupportedStatements(t *testing.T) {
 		"RESTORE VNODE ON DNODE 1",
 		"KILL CONNECTION 1",
 		"RESET QUERY CACHE",
-		"SHOW d.VIEWS",
+		"SHOW d.VTABLES",
 		"SHOW d.ALIVE",
 		"SHOW CHILD d.VTABLES",
 		"SHOW CREATE VIEW v",

@@ -19,6 +19,7 @@ var shows = []struct {
 	{"databases", ShowDatabases, RightNone, "", "the names of the databases"},
 	{"tables", ShowTables, RightDescribe, " [LIKE 'pattern']", "tables"},
 	{"stables", ShowStables, RightDescribe, " [LIKE 'pattern']", "super tables"},
+	{"views", ShowViews, RightNone, " [LIKE 'pattern']", "nothing; drivers ask for it"},
 	{"dropped databases", ShowDroppedDatabases, RightSuper, "", "databases that UNDROP can restore"},
 	{"dropped tables", ShowDroppedTables, RightWrite, "", "tables that UNDROP can restore"},
 	{"dnodes", ShowDnodes, RightSysinfo, "", "the data hosts and the arbitrator"},
@@ -60,7 +61,7 @@ var shows = []struct {
 // inDatabase reports whether k lists the contents of one database and therefore accepts a database
 // prefix, as in SHOW db.TABLES.
 func (k ShowKind) inDatabase() bool {
-	return k == ShowTables || k == ShowStables || k == ShowVgroups || k == ShowDroppedTables
+	return k == ShowTables || k == ShowStables || k == ShowViews || k == ShowVgroups || k == ShowDroppedTables
 }
 
 // show parses the rest of a SHOW statement.
@@ -86,7 +87,7 @@ func (p *parser) show() Statement {
 		p.unexpected()
 	}
 	switch s.Kind {
-	case ShowTables, ShowStables:
+	case ShowTables, ShowStables, ShowViews:
 		if p.accept("like") {
 			s.Like = p.stringLit()
 		}

@@ -21,6 +21,8 @@ type Session struct {
 	Zone     *time.Location // for time literals without a zone; nil means the host's zone
 	Token    bool           // authenticated by a token, which does not prove knowledge of the password
 	Pipe     bool           // the sender is a pipe of another cluster, which may write into a read-only database
+
+	ExactDatabase bool // Database keeps its case, as after USE `Name`
 }
 
 // DatabaseOf returns the database of t, or the session's default if t is unqualified.

@@ -148,14 +148,19 @@ func (a *Authenticator) Authenticate(r *http.Request) (access.Session, error) {
 
 // beginSession completes the session of r, whose authentication ended with err.
 func beginSession(r *http.Request, s access.Session, err error) (access.Session, error) {
-	s.Address, _, _ = net.SplitHostPort(r.RemoteAddr)
-	if s.Address == "" {
-		s.Address = access.SocketAddress
-	}
+	s.Address = sessionAddress(r)
 	if err == nil {
 		err = beginRequest(r, s.User)
 	}
 	return s, err
+}
+
+// sessionAddress returns the access.Session.Address of r.
+func sessionAddress(r *http.Request) string {
+	if host, _, _ := net.SplitHostPort(r.RemoteAddr); host != "" {
+		return host
+	}
+	return access.SocketAddress
 }
 
 // guard returns a handler that checks the method, authenticates the request and calls serve.

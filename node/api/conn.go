@@ -46,6 +46,8 @@ type clientConn struct {
 	requests *budget // per-account request limit; nil if there is none
 	account  string  // account charged for the current request; used only by its handler
 
+	hijacked atomic.Bool // a Stream has taken the connection over from net/http
+
 	serverDeadline atomic.Pointer[time.Time] // write deadline set by the server, such as for a TLS handshake
 	writeDeadline  atomic.Int64              // write deadline of Conn in Unix nanoseconds; 0 forces a renewal
 }
@@ -116,6 +118,14 @@ func (c *clientConn) CloseWrite() error {
 		return half.CloseWrite()
 	}
 	return nil
+}
+
+// closeIfHijacked closes a hijacked connection and frees its slot. It is idempotent.
+func (c *clientConn) closeIfHijacked() {
+	if c.hijacked.Load() {
+		c.Close()
+		c.Release()
+	}
 }
 
 // connKey is the context key for a request's clientConn.

@@ -75,6 +75,7 @@ type Server struct {
 	limiter                  *connlimit.Limiter
 	portBodies, socketBodies *budget // in bytes
 	requests                 *budget // authenticated requests in progress on the port
+	streams                  streamSet
 }
 
 const (
@@ -101,6 +102,7 @@ func New(config Config, log *slog.Logger) (*Server, error) {
 	s := &Server{config: config, log: log, limiter: connlimit.New(config.MaxConnections)}
 	s.portBodies, s.socketBodies = newBudget(config.MaxQueuedBytes, bodyRatio), newBudget(socketBodyBytes, bodyRatio)
 	s.requests = newBudget(int64(config.MaxConnections), requestRatio)
+	s.streams.open = map[*Stream]struct{}{}
 	s.http = &http.Server{
 		Handler:           s,
 		ReadHeaderTimeout: config.HeaderTimeout,
@@ -117,6 +119,9 @@ func New(config Config, log *slog.Logger) (*Server, error) {
 			case conn == nil:
 			case state == http.StateIdle:
 				conn.MarkWaiting(connIdle)
+			case state == http.StateHijacked:
+				conn.hijacked.Store(true)
+				conn.writeDeadline.Store(0) // net/http has cleared the deadline
 			case state == http.StateClosed:
 				conn.Release()
 			}
@@ -154,6 +159,7 @@ func (s *Server) Run(ctx context.Context, listeners ...net.Listener) error {
 		stopWatching := loop.Go(ctx, s.config.Certificates.run)
 		defer stopWatching()
 	}
+	defer loop.Go(ctx, s.watchStreams)()
 	var failed error
 	left := len(listeners)
 	select {
@@ -162,6 +168,8 @@ func (s *Server) Run(ctx context.Context, listeners ...net.Listener) error {
 	case <-ctx.Done():
 	}
 	s.stopping.Store(true)
+	s.checkStreams()
+	defer s.streams.handlers.Wait()
 	grace, done := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer done()
 	if err := s.http.Shutdown(grace); err != nil {

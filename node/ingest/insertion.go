@@ -67,6 +67,7 @@ func (u *usingBuffers) using(stable string, first int) *op.Using {
 
 // batch is the rows of one INSERT for one vgroup.
 type batch struct {
+	id         op.StatementID // zero unless it is derived from a RequestKey
 	group      id.Group
 	tables     []op.TableRows
 	refIndexes []int // indexes of the tables in insertion.tableRefs

@@ -24,6 +24,7 @@ func (w *Writer) Insert(ctx context.Context, s access.Session, q *sql.Insert, m 
 	var reserve tableReserve // memory beyond InsertCost
 	defer reserve.release()
 	consumed := false // an Insert can be read only once
+	sent := 0         // attempts that have reached the leaders
 	return w.run(ctx, s, func(work *insertion) error {
 		if consumed {
 			parsed, err := sql.Parse(q.String())
@@ -33,7 +34,12 @@ func (w *Writer) Insert(ctx context.Context, s access.Session, q *sql.Insert, m 
 			q, _ = parsed.(*sql.Insert)
 		}
 		consumed = true
-		return w.readAll(ctx, s, q, m, work, &reserve)
+		if err := w.readAll(ctx, s, q, m, work, &reserve); err != nil {
+			return err
+		}
+		work.deriveIDs(ctx, sent)
+		sent++
+		return nil
 	})
 }
 

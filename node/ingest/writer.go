@@ -62,7 +62,10 @@ const MethodInsert = "query.insert"
 // writeBatch stores one vgroup's batch, locally if this host is the leader and otherwise by
 // forwarding it. It retries under the same id until the outcome is known or ctx is done.
 func (w *Writer) writeBatch(ctx context.Context, b *batch) (int64, error) {
-	stmtID := w.router.AllocateIDs(1)
+	stmtID := b.id
+	if stmtID.IsZero() {
+		stmtID = w.router.AllocateIDs(1)
+	}
 	var localErr error
 	if v, ok := w.cluster.Vnode(b.group); ok {
 		var result op.Result

@@ -194,7 +194,9 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 	if err != nil {
 		return nil, err
 	}
-	s.Database = lowerASCII(s.Database)
+	if !s.ExactDatabase {
+		s.Database = lowerASCII(s.Database)
+	}
 	s.Zone = cmp.Or(s.Zone, e.config.Zone)
 	switch parsed.(type) {
 	case *sql.CreateDatabase, *sql.CreateTable, *sql.DropTable, *sql.UndropOrPurge, sql.Change:
@@ -255,7 +257,7 @@ func (e *Engine) run(ctx context.Context, s access.Session, parsed sql.Statement
 				return nil, err
 			}
 		}
-		return &Result{}, nil
+		return &Result{Database: q.Database}, nil
 	case *sql.Show:
 		return e.show(ctx, s, q, text)
 	case *sql.Describe:

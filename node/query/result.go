@@ -24,6 +24,8 @@ type Result struct {
 	// Affected is the number of rows that an INSERT wrote or a DELETE removed. It is zero for
 	// other statements.
 	Affected int64
+	// Database is the database that USE has selected. It is empty for other statements.
+	Database string
 
 	work  *memory.Work  // memory reservation; nil for a small result
 	query *runningQuery // nil unless the statement is a query
@@ -113,6 +115,15 @@ func (r *Result) Close() {
 	if r.work != nil {
 		r.work.Close()
 	}
+}
+
+// UnreservedBytes returns the size of a result that is too small to hold reserved memory, and zero for
+// any other. A caller that keeps many results open must account for it.
+func (r *Result) UnreservedBytes() int {
+	if r.work != nil {
+		return 0
+	}
+	return (&route.Part{Columns: r.Columns, Rows: r.Rows}).Bytes()
 }
 
 // IsRowCount reports whether the statement returns an affected row count instead of a result set.

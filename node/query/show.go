@@ -37,6 +37,8 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 		return e.withWork(ctx, s, len(text), func(ctx context.Context, w *memory.Work) (*Result, error) {
 			return e.showTables(ctx, s, q, text, w.Share)
 		})
+	case sql.ShowViews:
+		return resultOf(route.NewPart(viewName)), nil
 	case sql.ShowDroppedDatabases:
 		return e.showDroppedDatabases(), nil
 	case sql.ShowDroppedTables:

@@ -38,6 +38,29 @@ func (e *Engine) describe(ctx context.Context, s access.Session, q *sql.Describe
 	return resultOf(t), nil
 }
 
+// TableSchema returns the schema of a table and the precision of its database. It requires the same
+// right as DESCRIBE.
+func (e *Engine) TableSchema(ctx context.Context, s access.Session, name sql.TableName) (schema route.Schema, p sql.Precision, err error) {
+	ctx, cancel := e.withMaxWait(ctx)
+	defer cancel()
+	q := &sql.Describe{Table: name}
+	err = e.router.RetryOnReroute(ctx, func() error {
+		if err := e.access.Allow(ctx, s, q, q.Permissions()...); err != nil {
+			return err
+		}
+		db, err := e.router.Database(ctx, s.DatabaseOf(name))
+		if err != nil {
+			return err
+		}
+		p = db.Options.TimeUnit()
+		return withGate(ctx, e.describing, s, "table metadata queries", func() (err error) {
+			schema, err = e.describedSchema(ctx, s, name)
+			return err
+		})
+	})
+	return schema, p, err
+}
+
 // describedSchema returns the columns and tags of a stored table or of a system table.
 func (e *Engine) describedSchema(ctx context.Context, s access.Session, name sql.TableName) (route.Schema, error) {
 	if s.DatabaseOf(name) == sql.InformationSchema {

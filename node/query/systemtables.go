@@ -29,8 +29,8 @@ import (
 // the user's permissions.
 type systemTable struct {
 	columns []sql.Column
-	right   sql.Right // required on the table that a row describes
-	rows    func(t catalogEntry, add func(...sql.Value))
+	right   sql.Right                                    // required on the table that a row describes
+	rows    func(t catalogEntry, add func(...sql.Value)) // nil if the table is always empty
 }
 
 // catalogEntry is a table or super table with its database and vgroup.
@@ -43,6 +43,7 @@ type catalogEntry struct {
 var (
 	tableName    = varchar("table_name", catalog.MaxNameBytes)
 	stableName   = varchar("stable_name", catalog.MaxNameBytes)
+	viewName     = varchar("view_name", catalog.MaxNameBytes)
 	databaseName = varchar("db_name", sql.MaxDatabaseName)
 	tableComment = varchar("table_comment", 1024) // always NULL, because COMMENT is not stored
 	createTime   = column("create_time", sql.TypeTimestamp)
@@ -62,6 +63,11 @@ var systemTables = map[string]systemTable{
 	"ins_tags": {[]sql.Column{
 		tableName, databaseName, stableName, varchar("tag_name", 64), varchar("tag_type", 32), varchar("tag_value", 16<<10),
 	}, sql.RightRead, listTags},
+	// There are no views or named indexes, but drivers ask for them.
+	"ins_views": {columns: []sql.Column{viewName, databaseName, createTime}},
+	"ins_indexes": {columns: []sql.Column{
+		varchar("index_name", catalog.MaxNameBytes), databaseName, tableName, column("vgroup_id", sql.TypeInt), createTime, varchar("column_name", 64),
+	}},
 }
 
 // kind returns the table type and the name of the super table, or NULL if there is none.
@@ -90,8 +96,17 @@ func listTable(t catalogEntry, add func(...sql.Value)) {
 func listColumns(t catalogEntry, add func(...sql.Value)) {
 	kind, _ := t.kind()
 	for _, c := range t.Schema.All() {
-		add(text(t.Name), text(t.database), kind, text(c.Name), text(c.Declaration()), integer(int64(c.Length)))
+		add(text(t.Name), text(t.database), kind, text(c.Name), text(c.Declaration()), integer(int64(storedLength(c))))
 	}
+}
+
+// storedLength returns the bytes that TDengine stores for a value of c, including a length of two bytes
+// if that varies. The JDBC driver derives the declared length from it.
+func storedLength(c sql.Column) int {
+	if c.Type == sql.TypeNChar {
+		return 4*c.Length + 2
+	}
+	return cmp.Or(c.Type.Width(), c.Length+2)
 }
 
 func listTags(t catalogEntry, add func(...sql.Value)) {
@@ -142,7 +157,7 @@ func (t systemTable) pageColumns() []sql.Column {
 func catalogPage(ctx context.Context, m *memory.Meter, v *vnode.Vnode, env *expr.Env, r *route.PageRequest) (*route.Page, error) {
 	from := r.Fragment.From
 	system, ok := systemTables[from.Table.Name]
-	if !ok {
+	if !ok || system.rows == nil {
 		return nil, sql.Unsupported(from.Table.String())
 	}
 	if err := m.GrowTo(ctx, 2*int64(r.Bytes)); err != nil {
@@ -190,7 +205,7 @@ func (s *selection) systemTable(ctx context.Context, name sql.TableName) (*plan.
 			// Skip the databases that the conditions exclude, without contacting their leaders.
 			names, byName := route.NewPart(databaseName), map[string]meta.Database{}
 			for _, db := range s.databasesOf(s.session) {
-				if db.Ready {
+				if db.Ready && system.rows != nil {
 					names.AddRow(text(db.Name))
 					byName[db.Name] = db
 				}

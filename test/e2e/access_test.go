@@ -19,6 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/replication"
 	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/wstest"
 )
 
 // accessRule is a row of the access table for the client port. It holds a statement or HTTP
@@ -84,6 +85,11 @@ func TestAccessControlTable(t *testing.T) {
 			refused := isDenied(t, h, user, password, ask)
 			if refused == d.allowed[i] {
 				t.Errorf("%s, %s: refused is %v, the manual says otherwise", user, ask, refused)
+			}
+			if _, path, _ := asRequest(ask); refused && path == "/rest/sql/" {
+				if r := wstest.Login(t, h.HTTP, user, password).Query(1, ask); !strings.Contains(r.Message, "Permission denied") {
+					t.Errorf("%s, %s: got %+v over WebSocket, want a refusal", user, ask, r)
+				}
 			}
 			if strings.HasPrefix(ask, "ALTER USER "+user+" PASS") {
 				password = "something else"
@@ -154,6 +160,7 @@ func checkComplete(t *testing.T, h *process, table []accessRule) {
 	// Access to these paths does not depend on the account, or they stand for all statements.
 	// TestAccessControlTable checks them separately from the table.
 	covered := map[string]bool{"/-/ping": true, "/metrics": true, "/debug/pprof/": true, "/rest/login/": true, "/rest/sql": true}
+	covered["/ws"] = true
 	routes := strings.Fields(paths)
 	for _, d := range table {
 		_, path, body := asRequest(strings.ReplaceAll(d.statement, "$me", "joe"))

@@ -1,0 +1,180 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/node/access"
+)
+
+// This file tracks the connections that handlers hijack, which net/http neither counts nor closes.
+
+const (
+	streamCheckInterval = time.Second // between checks of the host's availability and of all logins
+	streamGrace         = time.Second // for the current request of a stream that is ending
+)
+
+// A Stream is a hijacked connection that carries many requests of one account. It counts against the
+// connection limit, and can be evicted until Admit. It ends when the host becomes unavailable, so that
+// the client moves to another host, and when its login is revoked.
+//
+// Login and Admit must not run concurrently with other methods.
+type Stream struct {
+	request *http.Request
+	conn    *clientConn
+	bodies  *budget
+	account string
+
+	loginValid atomic.Pointer[func() bool] // nil before Login
+	ending     chan struct{}
+	end        func() // closes ending, and cancels the request's context after streamGrace; idempotent
+}
+
+// streamSet holds the open streams of a Server.
+type streamSet struct {
+	handlers sync.WaitGroup
+
+	mu   sync.Mutex
+	open map[*Stream]struct{}
+}
+
+// HandleStream is like Handle for a handler that hijacks its connection. The handler must return when
+// the request's context is done. The connection is then closed.
+func (s *Server) HandleStream(path string, serve func(http.ResponseWriter, *http.Request, *Stream)) {
+	s.Handle(path, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithCancel(r.Context())
+		defer cancel()
+		r = r.WithContext(ctx)
+		r.Body = http.NoBody
+		st := &Stream{request: r, conn: ctx.Value(connKey{}).(*clientConn), bodies: s.portBodies, ending: make(chan struct{})}
+		if overSocket(ctx) {
+			st.bodies = s.socketBodies
+		}
+		st.end = sync.OnceFunc(func() {
+			close(st.ending)
+			time.AfterFunc(streamGrace, cancel)
+		})
+		if !s.addStream(st) {
+			writeUnavailable(w, s.Available())
+			return
+		}
+		defer s.removeStream(st)
+		defer context.AfterFunc(ctx, st.conn.closeIfHijacked)() // closing TLS instead could block
+		st.conn.MarkWaiting(connNew)
+		serve(w, r, st)
+	}))
+}
+
+// addStream registers st, unless the server is stopping.
+func (s *Server) addStream(st *Stream) bool {
+	s.streams.mu.Lock()
+	defer s.streams.mu.Unlock()
+	if s.stopping.Load() {
+		return false
+	}
+	s.streams.open[st] = struct{}{}
+	s.streams.handlers.Add(1)
+	return true
+}
+
+func (s *Server) removeStream(st *Stream) {
+	st.conn.closeIfHijacked()
+	s.streams.mu.Lock()
+	defer s.streams.mu.Unlock()
+	delete(s.streams.open, st)
+	s.streams.handlers.Done()
+}
+
+func (s *Server) watchStreams(ctx context.Context) {
+	for range loop.Every(ctx, streamCheckInterval) {
+		s.checkStreams()
+	}
+}
+
+// checkStreams ends the streams whose login is revoked, or all of them if the host is unavailable.
+func (s *Server) checkStreams() {
+	s.streams.mu.Lock()
+	defer s.streams.mu.Unlock()
+	unavailable := len(s.streams.open) > 0 && s.Available() != nil
+	for st := range s.streams.open {
+		if unavailable || st.CheckLogin() != nil {
+			st.end()
+		}
+	}
+}
+
+// Ending returns a channel that is closed when the handler should finish its current request and return.
+func (st *Stream) Ending() <-chan struct{} { return st.ending }
+
+// Login checks a password like Authenticator.Check, and returns the session.
+func (st *Stream) Login(a *Authenticator, user, password string) (access.Session, error) {
+	hash, _ := a.users.PasswordHash(user) // read first, so that a concurrent change revokes the login
+	if err := a.Check(st.request.Context(), user, password); err != nil {
+		return access.Session{}, err
+	}
+	st.account = user
+	st.loginValid.Store(new(func() bool {
+		current, enabled := a.users.PasswordHash(user)
+		return enabled && current == hash
+	}))
+	return access.Session{User: user, Address: sessionAddress(st.request)}, nil
+}
+
+// Admit counts the connection against the share of the account that has logged in, and protects it
+// from eviction. It returns ErrOverloaded if that share is used up.
+func (st *Stream) Admit() error {
+	err := beginRequest(st.request, st.account)
+	if err == nil {
+		st.conn.MarkBusy()
+	}
+	return err
+}
+
+// CheckLogin returns ErrAuthFailed if the account was dropped, disabled or given a new password since Login.
+func (st *Stream) CheckLogin() error {
+	if valid := st.loginValid.Load(); valid != nil && !(*valid)() {
+		return fmt.Errorf("%w: the account or its password has changed; connect again", ErrAuthFailed)
+	}
+	return nil
+}
+
+// ReadMessage is like Server.ReadBodyUpTo for one message of at most MaxBatchBytes.
+func (st *Stream) ReadMessage(r io.Reader) (*Body, error) {
+	b := &Body{budget: st.bodies, account: st.account}
+	if err := b.fill(r, 0, MaxBatchBytes); err != nil {
+		b.Release()
+		return nil, err
+	}
+	return b, nil
+}
+
+// A Charge is memory that counts against the account of a Stream, like a request body. It is not safe
+// for concurrent use.
+type Charge struct {
+	Stream *Stream
+	bytes  int64
+}
+
+// Add increases the charge, or returns ErrOverloaded.
+func (c *Charge) Add(bytes int) error {
+	if !c.Stream.bodies.reserve(c.Stream.account, int64(bytes)) {
+		return ErrOverloaded
+	}
+	c.bytes += int64(bytes)
+	return nil
+}
+
+// Bytes returns the size of the charge.
+func (c *Charge) Bytes() int { return int(c.bytes) }
+
+// Release resets the charge to zero.
+func (c *Charge) Release() {
+	c.Stream.bodies.release(c.Stream.account, c.bytes)
+	c.bytes = 0
+}

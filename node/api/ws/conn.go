@@ -1,0 +1,205 @@
+// Package ws serves TDengine's WebSocket protocol at /ws, which its Java and Python drivers use.
+// docs/reference/websocket.md describes the messages and the limits.
+//
+// A connection runs its requests one at a time, in the goroutine of its HTTP handler, which owns all
+// of its state. After the login, a second goroutine reads ahead. It answers pings, and cancels the
+// running request when the socket closes.
+package ws
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/coder/websocket"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/route"
+)
+
+// The limits of one connection.
+const (
+	loginTimeout   = 30 * time.Second
+	messageTimeout = time.Minute // for receiving a message that is not small
+	// smallMessageBytes limits a message before the login. Afterwards, a small message is not charged
+	// to the account, so that a client can always free its results and statements.
+	smallMessageBytes = 4 << 10
+	maxQueued         = 32 // messages; a full queue stops the reader
+	maxResults        = 256
+	maxStatements     = 1024
+)
+
+// Backend executes requests. All fields are required.
+type Backend struct {
+	// Run is like query.Engine.Run.
+	Run func(context.Context, access.Session, []byte) (*query.Result, error)
+	// Schema is like query.Engine.TableSchema.
+	Schema func(context.Context, access.Session, sql.TableName) (route.Schema, sql.Precision, error)
+	// WriteLines is like influx.WriteLines.
+	WriteLines func(ctx context.Context, s access.Session, lines []byte, precision string) (int64, error)
+}
+
+// Register serves /ws on a server.
+func Register(server *api.Server, auth *api.Authenticator, backend Backend) {
+	server.HandleStream("/ws", func(w http.ResponseWriter, r *http.Request, stream *api.Stream) {
+		// The default options decline compression, and refuse web pages of another origin.
+		socket, err := websocket.Accept(w, r, nil)
+		if err != nil {
+			return // Accept has sent the response
+		}
+		c := &conn{
+			backend: backend, auth: auth, stream: stream, socket: socket,
+			results: map[uint64]*cursor{}, statements: map[uint64]*statement{},
+		}
+		defer c.close()
+		if c.awaitLogin(r.Context()) {
+			c.serve(r.Context())
+		}
+	})
+}
+
+// conn is the state of one connection.
+type conn struct {
+	backend Backend
+	auth    *api.Authenticator
+	stream  *api.Stream
+	socket  *websocket.Conn
+
+	session    access.Session // User is empty before the login
+	requestIDs requestIDs
+	lastID     uint64 // of results and statements
+	results    map[uint64]*cursor
+	statements map[uint64]*statement
+}
+
+func (c *conn) close() {
+	for _, r := range c.results {
+		r.close()
+	}
+	for _, s := range c.statements {
+		s.close()
+	}
+	_ = c.socket.CloseNow() // it may be closed already
+}
+
+// A message is an undecoded request.
+type message struct {
+	kind websocket.MessageType
+	data []byte
+	body *api.Body // holds data; nil for a small message
+	err  error     // why the message was refused; data is then only its beginning
+}
+
+func (m message) release() {
+	if m.body != nil {
+		m.body.Release()
+	}
+}
+
+// awaitLogin answers requests until the client has logged in, and reports whether it has.
+func (c *conn) awaitLogin(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, loginTimeout)
+	defer cancel()
+	c.socket.SetReadLimit(smallMessageBytes)
+	for c.session.User == "" {
+		kind, data, err := c.socket.Read(ctx)
+		if err != nil || c.answer(ctx, message{kind: kind, data: data}) != nil {
+			return false
+		}
+	}
+	c.socket.SetReadLimit(-1) // read applies its own limit
+	return true
+}
+
+// serve answers requests until the socket closes or the stream ends.
+func (c *conn) serve(ctx context.Context) {
+	ctx, cancel := context.WithCancel(ctx)
+	queue := make(chan message, maxQueued)
+	go func() {
+		defer close(queue)
+		defer cancel()
+		for ctx.Err() == nil {
+			m, err := c.read(ctx, cancel)
+			if err != nil {
+				return
+			}
+			queue <- m
+		}
+	}()
+	defer func() {
+		cancel()
+		for m := range queue {
+			m.release()
+		}
+	}()
+	for {
+		select {
+		case <-c.stream.Ending():
+			return
+		case m, ok := <-queue:
+			if !ok || c.answer(ctx, m) != nil {
+				return
+			}
+		}
+	}
+}
+
+var errMessageTooLong = &sql.Error{Code: sql.CodeTooLong, Text: "message too long: at most 16 MiB; send smaller batches"}
+
+// read returns the next message. It calls cancel if the message arrives too slowly.
+func (c *conn) read(ctx context.Context, cancel func()) (m message, err error) {
+	var r io.Reader
+	if m.kind, r, err = c.socket.Reader(ctx); err != nil {
+		return m, err
+	}
+	if m.data, err = io.ReadAll(io.LimitReader(r, smallMessageBytes)); err != nil || len(m.data) < smallMessageBytes {
+		return m, err
+	}
+	defer time.AfterFunc(messageTimeout, cancel).Stop()
+	m.body, m.err = c.stream.ReadMessage(io.MultiReader(bytes.NewReader(m.data), r))
+	switch {
+	case m.err == nil:
+		m.data = m.body.Bytes()
+		return m, nil
+	case errors.Is(m.err, api.ErrBody):
+		return m, m.err
+	case errors.Is(m.err, api.ErrBodyTooLong):
+		m.err = errMessageTooLong
+	}
+	_, err = io.Copy(io.Discard, r)
+	return m, err
+}
+
+// answer executes a request and sends its response. An error means that the connection must be closed.
+func (c *conn) answer(ctx context.Context, m message) error {
+	defer m.release()
+	start := time.Now()
+	out := &response{Version: version, charge: api.Charge{Stream: c.stream}}
+	defer out.charge.Release()
+	if m.kind == websocket.MessageText && m.body != nil {
+		m.err = out.charge.Add(jsonFactor * len(m.data))
+	}
+	if m.err != nil && m.kind == websocket.MessageText { // the request ID is unknown
+		return errors.Join(m.err, c.socket.Close(websocket.StatusMessageTooBig, m.err.Error()))
+	}
+	req, err := decodeRequest(m)
+	if err == nil && ctx.Err() == nil {
+		err = c.execute(ctx, req, out)
+	}
+	// A cancelled request gets no response, so that the driver resends it to another host.
+	if ctx.Err() != nil || req.Action == "free_result" {
+		return ctx.Err()
+	}
+	if err != nil {
+		failure := api.Describe(err)
+		out.Code, out.Message = failure.Code, failure.Text
+	}
+	out.Action, out.ReqID, out.Timing = req.Action, req.Args.ReqID, time.Since(start)
+	return out.send(ctx, c.socket)
+}

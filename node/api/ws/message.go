@@ -1,0 +1,163 @@
+package ws
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"math"
+	"time"
+	"unicode/utf8"
+
+	"github.com/coder/websocket"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
+	"github.com/tarbitrator/tarbitrator/node/api"
+)
+
+// This file decodes requests and encodes responses. TDengine defines all names and numbers.
+
+// version is the TDengine version that drivers see. They refuse a suffix or an older version, and
+// send other messages to a newer one.
+const version = "3.3.6.0"
+
+var le = binary.LittleEndian
+
+// The kinds of binary requests.
+const (
+	kindQuery = 6
+	kindFetch = 7
+	kindBind  = 9
+)
+
+const (
+	actionFetch    = "fetch_raw_block"
+	maxActionBytes = 64
+	jsonFactor     = 3 // decoding a text request copies its strings this often
+)
+
+// request is a text or binary request. Each action uses only a few of the arguments.
+type request struct {
+	Action string
+	Args   struct {
+		ReqID  uint64 `json:"req_id"`
+		ID     uint64 // of a result
+		StmtID uint64 `json:"stmt_id"`
+
+		User, Password, DB, TZ string
+		Protocol, TTL          int
+		Precision, Data        string
+		SQL                    string
+		Options                [8]struct { // an array bounds the memory; TDengine has fewer options
+			Option int
+			Value  string
+		}
+	}
+	payload []byte // of a binary request; valid until the response is sent
+}
+
+var errMalformed = errors.New("unmarshal request error")
+
+// decodeRequest decodes m. After an error, the request holds the fields that could be decoded.
+//
+// A binary request begins with three uint64s: the request ID, the ID of a result or statement, and the
+// kind. A uint16 version follows.
+func decodeRequest(m message) (*request, error) {
+	req := &request{}
+	if m.kind == websocket.MessageText {
+		if !utf8.Valid(m.data) { // each invalid byte would decode to three
+			return req, errMalformed
+		}
+		err := json.Unmarshal(m.data, req)
+		if req.Action = sql.Truncate(req.Action, maxActionBytes); err != nil {
+			return req, errMalformed
+		}
+		return req, nil
+	}
+	r := unpack.From(m.data)
+	req.Args.ReqID = r.Uint64()
+	id, kind, format := r.Uint64(), r.Uint64(), r.Next(2)
+	switch kind {
+	case kindQuery:
+		req.Action, req.payload = "binary_query", r.Bytes(uint64(r.Uint32()))
+	case kindFetch:
+		req.Action, req.Args.ID = actionFetch, id
+	case kindBind:
+		req.Action, req.Args.StmtID = "stmt2_bind", id
+		r.Uint32() // a column index; drivers always bind all columns
+		req.payload = r.Rest()
+	}
+	if r.Err() != nil || le.Uint16(format) != 1 {
+		return req, cmp.Or(m.err, errMalformed)
+	}
+	return req, m.err
+}
+
+// response is the union of all responses. Drivers ignore the fields that they do not expect, whereas
+// the Python driver waits forever if one is missing, even after an error.
+type response struct {
+	Code    uint16        `json:"code"`
+	Message string        `json:"message"`
+	Action  string        `json:"action"`
+	ReqID   uint64        `json:"req_id"`
+	Timing  time.Duration `json:"timing"`
+	Version string        `json:"version"`
+
+	ID           uint64        `json:"id"`
+	IsUpdate     bool          `json:"is_update"`
+	AffectedRows int64         `json:"affected_rows"`
+	TotalRows    int64         `json:"total_rows"`
+	Precision    sql.Precision `json:"precision"`
+	FieldsCount  int           `json:"fields_count"`
+	Names        []string      `json:"fields_names,omitempty"`
+	Types        []int         `json:"fields_types,omitempty"`
+	Lengths      []int         `json:"fields_lengths,omitempty"`
+	Precisions   []int         `json:"fields_precisions,omitempty"` // of DECIMAL columns, like Scales
+	Scales       []int         `json:"fields_scales,omitempty"`
+
+	StmtID   uint64  `json:"stmt_id"`
+	IsInsert bool    `json:"is_insert"`
+	Fields   []field `json:"fields,omitempty"`
+	Affected int64   `json:"affected"`
+
+	block  []byte     // the rows of a fetch; nil after the last block
+	charge api.Charge // memory that the request needs until the response is sent
+}
+
+// field describes a placeholder of an INSERT.
+type field struct {
+	Name      string        `json:"name"`
+	Type      sql.Type      `json:"field_type"`
+	Precision sql.Precision `json:"precision"`
+	Scale     int           `json:"scale"`
+	Bytes     int           `json:"bytes"`
+	Kind      sql.ParamKind `json:"bind_type"`
+}
+
+func (r *response) send(ctx context.Context, socket *websocket.Conn) error {
+	if r.Action == actionFetch {
+		return socket.Write(ctx, websocket.MessageBinary, r.encodeFetch())
+	}
+	text, err := json.Marshal(r)
+	if err != nil {
+		return err
+	}
+	return socket.Write(ctx, websocket.MessageText, text)
+}
+
+func (r *response) encodeFetch() []byte {
+	b := le.AppendUint64(nil, math.MaxUint64) // distinguishes this format from an older one
+	b = le.AppendUint64(b, kindFetch)
+	b = le.AppendUint16(b, 1) // version
+	b = le.AppendUint64(b, uint64(r.Timing))
+	b = le.AppendUint64(b, r.ReqID)
+	b = le.AppendUint32(b, uint32(r.Code))
+	b = append(le.AppendUint32(b, uint32(len(r.Message))), r.Message...)
+	b = le.AppendUint64(b, r.ID)
+	if b = unpack.AppendBool(b, r.block == nil); r.block == nil {
+		return b
+	}
+	return append(le.AppendUint32(b, uint32(len(r.block))), r.block...)
+}

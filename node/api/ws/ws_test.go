@@ -1,0 +1,273 @@
+package ws
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"log/slog"
+	"net"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/coder/websocket"
+
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/test/wstest"
+)
+
+// testHost is a real server with a fake engine. Every account has the password "secret". Clients appear
+// to come from another machine.
+type testHost struct {
+	net.Listener
+	t       *testing.T
+	server  *api.Server
+	stop    func()
+	cutOff  atomic.Bool
+	revoked atomic.Bool
+	blocked atomic.Int32 // running BLOCK statements
+}
+
+type remoteConn struct{ net.Conn }
+
+func (remoteConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1)} }
+
+func (h *testHost) Accept() (net.Conn, error) {
+	c, err := h.Listener.Accept()
+	return remoteConn{c}, err
+}
+
+func (h *testHost) PasswordHash(string) (string, bool)     { return "hash", !h.revoked.Load() }
+func (h *testHost) HasDefaultPassword(user string) bool    { return user == "root" }
+func (h *testHost) VerifyPassword(_, password string) bool { return password == "secret" }
+
+func (h *testHost) run(ctx context.Context, _ access.Session, text []byte) (*query.Result, error) {
+	switch s := string(text); {
+	case s == "BLOCK":
+		h.blocked.Add(1)
+		defer h.blocked.Add(-1)
+		<-ctx.Done()
+		return nil, ctx.Err()
+	case len(s) > sql.MaxStatement || strings.Contains(s, "-1"):
+		return nil, errors.New("refused")
+	case strings.HasPrefix(s, "INSERT"):
+		return &query.Result{Affected: int64(strings.Count(s, "("))}, nil
+	}
+	return &query.Result{Rows: 2, Columns: []sql.Values{
+		{Column: sql.Column{Type: sql.TypeTimestamp}, Ints: []int64{1672531200000, 1672531201000}},
+		{Column: sql.Column{Type: sql.TypeInt}, Ints: []int64{7, 0}, Nulls: sql.Bitmap{2}},
+		{Column: sql.Column{Type: sql.TypeNChar, Length: 16}, Data: []byte("é"), Ends: []uint32{2, 2}, Nulls: sql.Bitmap{2}},
+	}}, nil
+}
+
+func oneColumn(context.Context, access.Session, sql.TableName) (route.Schema, sql.Precision, error) {
+	return route.Schema{Columns: []sql.Column{{Name: "ts", Type: sql.TypeTimestamp}}}, sql.Millisecond, nil
+}
+
+const testConnections = 8
+
+func startHost(t *testing.T) *testHost {
+	t.Parallel()
+	config, log := api.DefaultConfig(), slog.New(slog.DiscardHandler)
+	config.MaxConnections, config.MaxQueuedBytes = testConnections, 80<<20
+	server, err := api.New(config, log)
+	listener, listenErr := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil || listenErr != nil {
+		t.Fatal(err, listenErr)
+	}
+	h := &testHost{Listener: listener, t: t, server: server}
+	server.SetReachesMaster(func() error {
+		if h.cutOff.Load() {
+			return errors.New("cut off")
+		}
+		return nil
+	})
+	Register(server, api.NewAuthenticator(h, nil, log), Backend{Run: h.run, Schema: oneColumn})
+	h.stop = loop.Go(t.Context(), func(ctx context.Context) { server.Run(ctx, h) })
+	t.Cleanup(h.stop)
+	return h
+}
+
+func (h *testHost) dial() wstest.Conn  { return wstest.Dial(h.t, h.Addr().String()) }
+func (h *testHost) login() wstest.Conn { return wstest.Login(h.t, h.Addr().String(), "app", "secret") }
+
+func await(condition func() bool) {
+	for !condition() {
+		time.Sleep(time.Millisecond)
+	}
+}
+
+// expect checks that r is an error that contains message, or a success if message is empty.
+func expect(t *testing.T, r wstest.Response, message string) wstest.Response {
+	t.Helper()
+	if (r.Code == 0) != (message == "") || !strings.Contains(r.Message, message) {
+		t.Fatalf("got %#x %q, want %q", r.Code, r.Message, message)
+	}
+	return r
+}
+
+func TestLogin(t *testing.T) {
+	h := startHost(t)
+	c := h.dial()
+	expect(t, c.Call("version", nil), "")
+	expect(t, c.Query(1, "SELECT 1"), "server not connected")
+	expect(t, c.Call("conn", wstest.Args{"user": 1}), "unmarshal")
+	expect(t, c.Call("conn", wstest.Args{"user": "root", "password": "secret"}), "default password")
+	expect(t, c.Call("conn", wstest.Args{"user": "app", "password": "secret", "db": "a` b"}), "Invalid identifier")
+	for i := range 20 {
+		c.Call("conn", wstest.Args{"user": "victim", "password": strings.Repeat("x", i)})
+	}
+	expect(t, c.Call("conn", wstest.Args{"user": "victim", "password": "secret"}), "wrong passwords")
+	expect(t, c.Query(1, "SELECT 1"), "server not connected")
+	if r := c.Query(1, strings.Repeat(" ", smallMessageBytes)); r.Code != wstest.Closed {
+		t.Errorf("a long message before the login got %+v", r)
+	}
+	c = h.login()
+	expect(t, c.Call("conn", nil), "duplicate connections")
+	expect(t, c.Call("options_connection", wstest.Args{"options": []wstest.Args{{"option": 1, "value": nil}}}), "")
+	expect(t, c.Call("subscribe", nil), "unknown action")
+}
+
+func TestRefusedUpgrades(t *testing.T) {
+	h := startHost(t)
+	options := &websocket.DialOptions{HTTPHeader: http.Header{"Origin": {"http://example.com"}}}
+	for _, status := range []string{"got 403", "got 503"} {
+		_, _, err := websocket.Dial(t.Context(), "ws://"+h.Addr().String()+"/ws", options) //nolint:bodyclose // Dial closes it
+		if err == nil || !strings.Contains(err.Error(), status) {
+			t.Errorf("got %v, want %q", err, status)
+		}
+		h.cutOff.Store(true)
+		options = nil
+	}
+}
+
+func TestEndOfConnectionCancelsQuery(t *testing.T) {
+	for name, end := range map[string]func(*testHost, wstest.Conn){
+		"client closes": func(_ *testHost, c wstest.Conn) { c.CloseNow() },
+		"host cut off":  func(h *testHost, _ wstest.Conn) { h.cutOff.Store(true) },
+		"login revoked": func(h *testHost, _ wstest.Conn) { h.revoked.Store(true) },
+		"shutdown": func(h *testHost, _ wstest.Conn) {
+			h.dial()
+			if h.stop(); h.blocked.Load() > 0 || h.server.Connections() > 0 {
+				h.t.Error("Run returned before its handlers")
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := startHost(t)
+			c, result := h.login(), make(chan wstest.Response)
+			go func() { result <- c.Query(1, "BLOCK") }()
+			await(func() bool { return h.blocked.Load() == 1 })
+			end(h, c)
+			if r := <-result; r.Code != wstest.Closed {
+				t.Errorf("got %+v, want a closed connection", r)
+			}
+			await(func() bool { return h.blocked.Load() == 0 && h.server.Connections() == 0 })
+		})
+	}
+}
+
+func TestConnectionLimit(t *testing.T) {
+	h := startHost(t)
+	var admitted []wstest.Conn
+	for range testConnections - 1 {
+		admitted = append(admitted, h.login())
+	}
+	extra := h.dial()
+	expect(t, extra.Call("conn", wstest.Args{"user": "app", "password": "secret"}), "full share")
+	h.dial()
+	if r := extra.Receive(); r.Code != wstest.Closed {
+		t.Errorf("got %+v, want an eviction", r)
+	}
+	for _, c := range admitted {
+		expect(t, c.Query(1, "SELECT 1"), "")
+	}
+}
+
+func TestResults(t *testing.T) {
+	c := startHost(t).login()
+	id := c.Query(1, "SELECT 1").ID
+	for range maxResults - 1 {
+		expect(t, c.Query(1, "SELECT 1"), "")
+	}
+	expect(t, c.Query(1, "SELECT 1"), "open results")
+	want := `01000000 5f000000 02000000 03000000 00000080 0000000000000000
+		09 08000000 04 04000000 0a 10000000 10000000 08000000 06000000
+		00 00c8a06a85010000 e8cba06a85010000  40 07000000 00000000  00000000 ffffffff 0400 e9000000`
+	for _, want := range []string{want, ""} {
+		if got := hex.EncodeToString(expect(t, c.Fetch(id), "").Block); got != strings.Join(strings.Fields(want), "") {
+			t.Errorf("got block %s, want %s", got, want)
+		}
+	}
+	expect(t, c.Fetch(id), "result is nil")
+	expect(t, c.Query(1, "SELECT 1"), "")
+	c.Write(t.Context(), websocket.MessageText, []byte(`{"action":"free_result","args":{"id":2}}`))
+	if r := expect(t, c.Query(1<<63+1, "SELECT 1"), ""); r.ReqID != 1<<63+1 {
+		t.Errorf("got request ID %d", r.ReqID)
+	}
+}
+
+func TestStatements(t *testing.T) {
+	c := startHost(t).login()
+	id := expect(t, c.Prepare("INSERT INTO t VALUES (?)"), "").StmtID
+	args, many := wstest.Args{"stmt_id": id}, wstest.BigInts(make([]int64, 150_000)...)
+	c.Bind(id, many)
+	c.Bind(id, many)
+	if r := c.Call("stmt2_exec", args); r.AffectedRows != 300_000 {
+		t.Errorf("a large batch got %+v", r)
+	}
+	expect(t, c.Call("stmt2_exec", args), "no bound values")
+	c.Bind(id, many)
+	c.Bind(id, wstest.BigInts(-1))
+	expect(t, c.Call("stmt2_exec", args), "earlier rows of this batch were stored")
+	c.Bind(id, many[:100])
+	expect(t, c.Call("stmt2_exec", args), "malformed")
+
+	expect(t, c.Bind(id, make([]byte, api.MaxBatchBytes)), "message too long")
+	for range 40 {
+		c.Bind(id, many)
+	}
+	expect(t, c.Bind(id, many), "too many requests")
+	expect(t, c.Call("stmt2_close", args), "")
+	expect(t, c.Bind(id, many), "stmt2 is nil") // the memory is free again
+	for range maxStatements {
+		expect(t, c.Call("stmt2_init", nil), "")
+	}
+	expect(t, c.Call("stmt2_init", nil), "prepared statements")
+}
+
+func FuzzDecodeRequest(f *testing.F) {
+	f.Add([]byte(`{"action":"conn","args":{"req_id":1,"options":[{"option":1}]}}`))
+	f.Add(wstest.Pack([]uint64{1, 0, kindQuery}, uint16(1), uint32(1), []byte("x")))
+	f.Fuzz(func(_ *testing.T, data []byte) {
+		decodeRequest(message{kind: websocket.MessageText, data: data})
+		decodeRequest(message{kind: websocket.MessageBinary, data: data})
+	})
+}
+
+func FuzzDecodeBinding(f *testing.F) {
+	f.Add("SELECT ?", wstest.BigInts(1, 2))
+	f.Add("INSERT INTO ? USING s TAGS (?) VALUES (NOW)",
+		wstest.Pack([]uint32{59, 1, 1, 0, 28, 32, 0}, uint16(2), []byte("t\x00"), []uint32{23, 23, 8, 1}, []byte{0, 1}, []uint32{1, 1}, []byte("x")))
+	f.Fuzz(func(t *testing.T, statement string, data []byte) {
+		p, err := sql.ParsePrepared(statement)
+		if err != nil {
+			return
+		}
+		rows := 0
+		decodeBinding(data, p, func(values []sql.Value, _ bool) error {
+			if rows++; rows > len(data) {
+				t.Fatal("more rows than bytes")
+			}
+			_, err := p.AppendHead(nil, values)
+			return err
+		})
+	})
+}

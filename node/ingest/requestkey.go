@@ -1,0 +1,44 @@
+package ingest
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+)
+
+// This file derives statement IDs from a client's request, so that a vgroup recognizes an INSERT that
+// the client has resent through any host. Without a key, each batch gets a new ID.
+//
+// Invariant: two batches have the same ID only if they hold the same tables of the same request.
+// The converse does not hold. After a split, or if only one of the two hosts had to retry with a
+// newer schema, the resent rows are stored again.
+
+// A RequestKey is a hash that identifies one request of one client, including its text.
+type RequestKey [sha256.Size]byte
+
+type requestKeyContext struct{}
+
+// WithRequestKey returns a context in which Writer.Insert skips the rows that were stored under the
+// same key within dedup.TTL, and reports them as stored. Writer.Write ignores the key.
+func WithRequestKey(ctx context.Context, key RequestKey) context.Context {
+	return context.WithValue(ctx, requestKeyContext{}, key)
+}
+
+// deriveIDs gives each batch an ID if ctx has a request key. attempt is part of the ID because a
+// vgroup also remembers refusals, and would repeat them to a retry with a newer schema.
+func (i *insertion) deriveIDs(ctx context.Context, attempt int) {
+	key, ok := ctx.Value(requestKeyContext{}).(RequestKey)
+	if !ok {
+		return
+	}
+	for n := range i.batches {
+		input := binary.AppendUvarint(key[:], uint64(attempt))
+		for _, table := range i.batches[n].refIndexes {
+			input = binary.AppendUvarint(input, uint64(table))
+		}
+		sum := sha256.Sum256(input)
+		i.batches[n].id = op.StatementID{Boot: binary.BigEndian.Uint64(sum[:]), Seq: binary.BigEndian.Uint64(sum[8:])}
+	}
+}

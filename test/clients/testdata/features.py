@@ -1,0 +1,78 @@
+"""Checks resent statements, errors, prepared queries and SQLAlchemy through taos-ws-py."""
+
+import os
+import select
+import socket
+
+import pandas
+import sqlalchemy
+import taosws
+
+hosts = [os.environ["TNODE_HOST1"], os.environ["TNODE_HOST2"]]
+
+
+def relay(client, server, lossy):
+    """Forwards a connection. A lossy one breaks instead of delivering the acknowledgement of a row."""
+    while True:
+        for source in select.select([client, server], [], [])[0]:
+            data = source.recv(1 << 16)
+            if not data or lossy and b'"affected_rows":1' in data:
+                return
+            (server if source is client else client).sendall(data)
+
+
+def proxy(listener):
+    for host in hosts:
+        with listener.accept()[0] as client, socket.create_connection(host.split(":")) as server:
+            relay(client, server, lossy=host == hosts[0])
+
+
+def equal(got, want):
+    assert got == want, f"got {got}, want {want}"
+
+
+def fails(call, text):
+    try:
+        call()
+    except Exception as e:
+        assert text in str(e), e
+    else:
+        raise AssertionError(f"no error with {text}")
+
+
+listener = socket.create_server(("127.0.0.1", 0))
+port = listener.getsockname()[1]
+if os.fork() == 0:  # the driver holds the interpreter lock while it waits, so a thread would not run
+    listener.settimeout(90)
+    proxy(listener)
+    os._exit(0)
+c = taosws.connect(f"ws://root:taosdata@127.0.0.1:{port}/plant?timezone=Asia/Shanghai")
+c.execute("CREATE TABLE log (ts TIMESTAMP, n INT, note NCHAR(8))")
+equal(c.execute("INSERT INTO log VALUES (NOW, 1, '温度')"), 1)
+equal(list(c.query("SELECT n, note, NULL FROM log")), [(1, "温度", None)])
+equal([row[1] for row in c.query("SHOW LOCAL VARIABLES") if row[0] == "httpPort"], [hosts[1].split(":")[1]])
+
+for _ in range(2):  # an ID of the application does not make a duplicate
+    taosws.connect(f"ws://root:taosdata@{hosts[0]}/plant").execute_with_req_id("INSERT INTO log VALUES (NOW, 2, NULL)", 42)
+query = c.stmt2_statement()
+query.prepare("SELECT COUNT(*) FROM log WHERE n = ?")
+query.bind([taosws.stmt2_bind_param_view(table_name="", tags=None, columns=[taosws.ints_to_column([2])])])
+query.execute()
+equal(list(query.result_set()), [(2,)])
+
+fails(lambda: c.query("SELECT * FROM missing"), "does not exist")
+fails(lambda: c.stmt2_statement().prepare("INSERT INTO missing VALUES (?, ?)"), "does not exist")
+fails(lambda: taosws.connect(f"ws://root:wrong@{hosts[0]}"), "Authentication failure")
+fails(c.statement, "stmt2")
+
+engine = sqlalchemy.create_engine(f"taosws://root:taosdata@{hosts[0]}/plant")
+inspector = sqlalchemy.inspect(engine)
+equal(inspector.get_schema_names(), ["plant"])
+equal(inspector.get_table_names("plant"), ["log"])
+equal([column["name"] for column in inspector.get_columns("log", "plant")], ["ts", "n", "note"])
+equal(list(c.query("SHOW plant.VIEWS")) + list(c.query("SELECT * FROM information_schema.INS_INDEXES WHERE table_name = 'log'")), [])
+equal(list(pandas.read_sql_table("log", engine)["n"]), [1, 2, 2])
+
+c.schemaless_insert(["cpu,host=a used=1.5"], taosws.PySchemalessProtocol.Line, taosws.PySchemalessPrecision.Millisecond, 0, 1)
+equal(list(c.query("SELECT host, used FROM cpu")), [("a", 1.5)])
+print("passed")

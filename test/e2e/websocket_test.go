@@ -1,0 +1,110 @@
+package e2e
+
+import (
+	"fmt"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/wstest"
+)
+
+// TestWebSocketResend checks which repeated requests are stored once, and which are not duplicates.
+func TestWebSocketResend(t *testing.T) {
+	t.Parallel()
+	p := startCluster(t, 2)
+	for _, s := range []string{
+		"CREATE DATABASE d REPLICA 2 VGROUPS 2 PRECISION 'ns'", "CREATE STABLE d.st (ts TIMESTAMP, v INT) TAGS (n INT)",
+		"CREATE USER app PASS 'taosdata2'", "GRANT WRITE ON d.* TO app",
+	} {
+		query(t, p.Client, s)
+	}
+	p.AwaitHealthy()
+	const id, tables = wstest.LoginID + 1, 8
+	insert, want := "INSERT INTO d.st (tbname, ts, v) VALUES "+formatList(tables, "('t#', NOW, 1)"), int64(0)
+	send := func(name string, c wstest.Conn, id uint64, statement string, stored int64) {
+		t.Helper()
+		r := c.Query(id, statement)
+		want += stored
+		if got, _ := query(t, p.Client, "SELECT COUNT(*) FROM d.st").Int(0, 0); r.AffectedRows != tables || got != want {
+			t.Fatalf("%s: got %+v and %d rows, want %d rows", name, r, got, want)
+		}
+	}
+	connect := func(host int) wstest.Conn { return wstest.Login(t, p.Hosts[host].HTTP, "root", "taosdata") }
+	first := connect(0)
+	send("original", first, id, insert, tables)
+	send("resent to the same host", connect(0), id, insert, 0)
+	send("resent to the other host", connect(1), id, insert, 0)
+	send("ID reused on one connection", first, id, insert, tables)
+	send("other text", connect(0), id, insert+";", tables)
+	send("other user", wstest.Login(t, p.Hosts[0].HTTP, "app", "taosdata2"), id, insert, tables)
+	for _, own := range []uint64{0, 0, 7, 7, 1 << 60, 1 << 60} {
+		send(fmt.Sprint("the application's ID ", own), connect(0), own, insert, tables)
+	}
+
+	send("second original", first, id+1, insert, tables)
+	query(t, p.Client, "ALTER STABLE d.st ADD COLUMN w INT")
+	send("resent after ALTER", connect(1), id+1, insert, 0)
+	master := p.Master("d")
+	p.Hosts[master].StopWith(syscall.SIGKILL)
+	query(t, p.Client, "SELECT COUNT(*) FROM d.st") // waits for the election
+	send("resent after a failover", connect(1-master), id+1, insert, 0)
+}
+
+// TestWebSocketSession checks USE, KILL QUERY, and the rights and the revocation of a login.
+func TestWebSocketSession(t *testing.T) {
+	t.Parallel()
+	h, root := startSingle(t)
+	for _, s := range []string{
+		"CREATE DATABASE `Plant`", "CREATE TABLE `Plant`.t (ts TIMESTAMP, v INT)", "CREATE DATABASE d", "CREATE TABLE d.t (ts TIMESTAMP, v INT)",
+		"CREATE USER app PASS 'something'", "GRANT READ ON `Plant`.* TO app",
+	} {
+		query(t, root, s)
+	}
+	expect := func(r wstest.Response, message string) wstest.Response {
+		t.Helper()
+		if (r.Code == 0) != (message == "") || !strings.Contains(r.Message, message) {
+			t.Fatalf("got %+v, want %q", r, message)
+		}
+		return r
+	}
+	expect(wstest.Dial(t, h.HTTP).Call("conn", wstest.Args{"user": "root", "password": "taosdata", "db": "missing"}), "not exist")
+	c := wstest.Login(t, h.HTTP, "app", "something")
+	expect(c.Query(1, "USE `Plant`"), "")
+	expect(c.Prepare("INSERT INTO d.t VALUES (NOW, ?)"), "Permission denied")
+	statement := expect(c.Prepare("INSERT INTO t VALUES (NOW, ?)"), "").StmtID
+	c.Bind(statement, wstest.BigInts(1))
+	expect(c.Call("stmt2_exec", wstest.Args{"stmt_id": statement}), "Permission denied")
+	expect(c.Call("insert", wstest.Args{"protocol": 1, "data": "m v=1"}), "Permission denied")
+
+	result := expect(c.Query(1, "SELECT * FROM t"), "").ID
+	query(t, root, "KILL QUERY '"+programs.Column(t, query(t, root, "SHOW QUERIES"), "kill_id")[0]+"'")
+	programs.Await(t, "the idle connection releases the result", func() bool { return len(query(t, root, "SHOW QUERIES").Data) == 0 })
+	expect(c.Fetch(result), "incomplete")
+
+	for _, step := range [][2]string{{"something", "ALTER USER app PASS 'something else'"}, {"something else", "DROP USER app"}} {
+		c := wstest.Login(t, h.HTTP, "app", step[0])
+		query(t, root, step[1])
+		if r := c.Query(1, "SELECT 1"); r.Code == 0 || c.Receive().Code != wstest.Closed {
+			t.Errorf("after %s: got %+v, want the session to end", step[1], r)
+		}
+	}
+}
+
+// holdWebSocketMemory opens 50 connections that bind values without executing them, prepare the largest
+// statements, and leave results unread. The host may refuse any of these requests.
+func holdWebSocketMemory(t *testing.T, h *process) {
+	values, wide := wstest.BigInts(make([]int64, 400_000)...), fill("SELECT ?", ",?", "")
+	for range 50 {
+		c := wstest.Login(t, h.HTTP, "app", "something")
+		c.Query(1, "SELECT s FROM d.long LIMIT 5")
+		statement := c.Prepare("INSERT INTO d.narrow VALUES (NOW, ?)").StmtID
+		for range 12 { // 2 GiB in all, unless the host refuses
+			if c.Bind(statement, values).Code != 0 {
+				break
+			}
+		}
+		c.Prepare(wide)
+	}
+}
