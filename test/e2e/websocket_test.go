@@ -94,7 +94,8 @@ func TestWebSocketSession(t *testing.T) {
 
 // holdWebSocketMemory opens 50 connections that bind values without executing them, prepare the largest
 // statements, and leave results unread. The host may refuse any of these requests.
-func holdWebSocketMemory(t *testing.T, h *process) {
+func holdWebSocketMemory(t *testing.T, h *process) (stop func()) {
+	var open []wstest.Conn
 	values, wide := wstest.BigInts(make([]int64, 400_000)...), fill("SELECT ?", ",?", "")
 	for range 50 {
 		c := wstest.Login(t, h.HTTP, "app", "something")
@@ -106,5 +107,11 @@ func holdWebSocketMemory(t *testing.T, h *process) {
 			}
 		}
 		c.Prepare(wide)
+		open = append(open, c)
+	}
+	return func() {
+		for _, c := range open {
+			c.CloseNow()
+		}
 	}
 }

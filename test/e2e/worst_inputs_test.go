@@ -32,6 +32,8 @@ type attack struct {
 	headers     string
 	body        string
 	unfinished  bool // the client sends all but the last byte, and waits
+
+	custom func(*testing.T, *process) (stop func()) // replaces the requests, for another protocol
 }
 
 // fill repeats part between head and tail until the statement is almost 1 MiB long.
@@ -61,6 +63,7 @@ func worstInputs(t *testing.T) []attack {
 	attacks := []attack{
 		{name: "many headers", connections: 4000, path: rest, headers: headers.String(), body: "x", unfinished: true},
 		{name: "unfinished bodies", connections: 600, user: "nobody", path: rest, body: fill("", " ", ""), unfinished: true},
+		{name: "WebSocket state", custom: holdWebSocketMemory},
 		{name: "new passwords", connections: 100, user: "changer", path: rest, body: "ALTER USER changer PASS 'something'"},
 		{name: "select list", connections: 100, user: "nobody", path: rest, body: fill("SELECT 1", ",1", "")},
 		{name: "long database name", connections: 100, user: "nobody", path: rest + strings.Repeat("d", 15_000), body: "SELECT " + formatList(4096, "DATABASE()")},
@@ -140,6 +143,9 @@ func TestWorstInputs(t *testing.T) {
 // start sends the requests, and returns once the host has answered all, or has had a
 // second to work on them. stop closes the connections.
 func (a attack) start(t *testing.T, h *process) (stop func()) {
+	if a.custom != nil {
+		return a.custom(t, h)
+	}
 	request := fmt.Sprintf("POST %s HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n%s", a.path, len(a.body), a.headers)
 	if a.user != "" {
 		request += "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte(a.user+":something")) + "\r\n"
