@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/api/influx"
 	"github.com/tarbitrator/tarbitrator/node/api/remotewrite"
@@ -216,7 +217,10 @@ func (n *Node) buildHTTPServer(memory int64) (err error) {
 	api.RegisterSiteLinks(n.server, auth, n.engine.Access(), n.host.MeasureSiteLinks)
 	api.RegisterBackups(n.server, auth, backupService{n.engine.Backups(), n.host.Overview}, n.disk.BackupDisk)
 	n.servePipes(auth)
-	ws.Register(n.server, auth, ws.Backend{Run: statements.Run, Schema: n.engine.TableSchema})
+	writeLines := func(ctx context.Context, s access.Session, lines []byte, precision string) (int64, error) {
+		return influx.WriteLines(ctx, points, s, lines, precision)
+	}
+	ws.Register(n.server, auth, ws.Backend{Run: statements.Run, Schema: n.engine.TableSchema, WriteLines: writeLines})
 	api.RegisterChecksums(n.server, auth, n.engine.Backups())
 	n.server.SetReachesMaster(n.host.ReachesMaster)
 	n.server.SetReady(func(ctx context.Context) error { return n.host.AwaitReady(ctx, c.MaxRetryWaitTime) })

@@ -39,8 +39,11 @@ func TestWebSocketResend(t *testing.T) {
 	send("ID reused on one connection", first, id, insert, tables)
 	send("other text", connect(0), id, insert+";", tables)
 	send("other user", wstest.Login(t, p.Hosts[0].HTTP, "app", "taosdata2"), id, insert, tables)
-	for _, own := range []uint64{0, 0, 7, 7, 1 << 60, 1 << 60} {
-		send(fmt.Sprint("the application's ID ", own), connect(0), own, insert, tables)
+	other := wstest.Dial(t, p.Hosts[0].HTTP)
+	other.Call("conn", wstest.Args{"req_id": uint64(1 << 60), "user": "root", "password": "taosdata"})
+	send("other process", other, id, insert, tables)
+	for _, own := range []uint64{0, 0, 7, 7, 1 << 40, 1 << 40} {
+		send(fmt.Sprint("counter ", own), connect(0), own, insert, tables)
 	}
 
 	send("second original", first, id+1, insert, tables)

@@ -33,7 +33,7 @@ func (c *conn) execute(ctx context.Context, req *request, out *response) error {
 		return c.setOptions(req)
 	case "binary_query":
 		if c.requestIDs.admit(req.Args.ReqID) {
-			ctx = withRequestKey(ctx, c.session, req.Args.ReqID, 0, req.payload)
+			ctx = c.withRequestKey(ctx, req.Args.ReqID, 0, req.payload)
 		}
 		return c.run(ctx, req.payload, out)
 	case actionFetch:

@@ -141,7 +141,7 @@ func (c *conn) exec(ctx context.Context, s *statement, requestID uint64, out *re
 	part, deduplicate := 0, c.requestIDs.admit(requestID)
 	b := batch{prepared: s.prepared, charge: &out.charge, run: func(text []byte) error {
 		if part++; deduplicate {
-			return c.run(withRequestKey(ctx, c.session, requestID, part, text), text, out)
+			return c.run(c.withRequestKey(ctx, requestID, part, text), text, out)
 		}
 		return c.run(ctx, text, out)
 	}}

@@ -1,6 +1,7 @@
 """Checks resent statements, errors, prepared queries and SQLAlchemy through taos-ws-py."""
 
 import os
+import secrets
 import select
 import socket
 
@@ -40,23 +41,35 @@ def fails(call, text):
         raise AssertionError(f"no error with {text}")
 
 
-listener = socket.create_server(("127.0.0.1", 0))
-port = listener.getsockname()[1]
-if os.fork() == 0:  # the driver holds the interpreter lock while it waits, so a thread would not run
+def lossy_url():
+    """Returns the URL of a connection whose first INSERT reaches both hosts."""
+    listener = socket.create_server(("127.0.0.1", 0))
     listener.settimeout(90)
-    proxy(listener)
-    os._exit(0)
-c = taosws.connect(f"ws://root:taosdata@127.0.0.1:{port}/plant?timezone=Asia/Shanghai")
-c.execute("CREATE TABLE log (ts TIMESTAMP, n INT, note NCHAR(8))")
-equal(c.execute("INSERT INTO log VALUES (NOW, 1, '温度')"), 1)
-equal(list(c.query("SELECT n, note, NULL FROM log")), [(1, "温度", None)])
+    if os.fork() == 0:  # the driver holds the interpreter lock while it waits, so a thread would not run
+        proxy(listener)
+        os._exit(0)
+    return f"ws://root:taosdata@127.0.0.1:{listener.getsockname()[1]}/plant?timezone=Asia/Shanghai"
+
+
+def ints(*values):
+    return [taosws.stmt2_bind_param_view(table_name="", tags=None, columns=[taosws.ints_to_column(list(values))])]
+
+
+c, other = map(taosws.connect, [lossy_url(), lossy_url()])
+equal(list(c.query("CREATE TABLE log (ts TIMESTAMP, n INT, note NCHAR(8))")), [])
+equal(c.execute_with_req_id("INSERT INTO log VALUES (NOW, 1, '温度')", secrets.randbits(62) | 1 << 62), 1)
+insert = other.stmt2_statement()
+insert.prepare("INSERT INTO log (ts, n) VALUES (NOW, ?)")
+insert.bind(ints(3))
+equal(insert.execute(), 1)
+equal(list(c.query("SELECT n, note, NULL FROM log")), [(1, "温度", None), (3, None, None)])
 equal([row[1] for row in c.query("SHOW LOCAL VARIABLES") if row[0] == "httpPort"], [hosts[1].split(":")[1]])
 
-for _ in range(2):  # an ID of the application does not make a duplicate
-    taosws.connect(f"ws://root:taosdata@{hosts[0]}/plant").execute_with_req_id("INSERT INTO log VALUES (NOW, 2, NULL)", 42)
+for _ in range(2):  # both statements have the same ID, but they are not duplicates
+    taosws.connect(f"ws://root:taosdata@{hosts[0]}/plant").execute("INSERT INTO log VALUES (NOW, 2, NULL)")
 query = c.stmt2_statement()
 query.prepare("SELECT COUNT(*) FROM log WHERE n = ?")
-query.bind([taosws.stmt2_bind_param_view(table_name="", tags=None, columns=[taosws.ints_to_column([2])])])
+query.bind(ints(2))
 query.execute()
 equal(list(query.result_set()), [(2,)])
 
@@ -71,7 +84,7 @@ equal(inspector.get_schema_names(), ["plant"])
 equal(inspector.get_table_names("plant"), ["log"])
 equal([column["name"] for column in inspector.get_columns("log", "plant")], ["ts", "n", "note"])
 equal(list(c.query("SHOW plant.VIEWS")) + list(c.query("SELECT * FROM information_schema.INS_INDEXES WHERE table_name = 'log'")), [])
-equal(list(pandas.read_sql_table("log", engine)["n"]), [1, 2, 2])
+equal(list(pandas.read_sql_table("log", engine)["n"]), [1, 3, 2, 2])
 
 c.schemaless_insert(["cpu,host=a used=1.5"], taosws.PySchemalessProtocol.Line, taosws.PySchemalessPrecision.Millisecond, 0, 1)
 equal(list(c.query("SELECT host, used FROM cpu")), [("a", 1.5)])
