@@ -6,7 +6,8 @@ import java.sql.*;
 public class Meters {
     public static void main(String[] args) throws Exception {
         String url = "jdbc:TAOS-WS://" + System.getenv("TNODE_HOST1") + "," + System.getenv("TNODE_HOST2") + "/plant"
-                + "?enableAutoReconnect=true&reconnectIntervalMs=200&messageWaitTimeout=5000&retryTimes=10";
+                + "?enableAutoReconnect=true&reconnectIntervalMs=200&messageWaitTimeout=5000&retryTimes=10"
+                + "&healthCheckInitInterval=1&healthCheckMaxInterval=2&healthCheckRecoveryInterval=1";
         try (Connection c = DriverManager.getConnection(url, System.getenv("TNODE_USER"), System.getenv("TNODE_PASSWORD"));
                 Statement s = c.createStatement()) {
             s.execute("CREATE STABLE IF NOT EXISTS meters (ts TIMESTAMP, volts DOUBLE) TAGS (site VARCHAR(16))");

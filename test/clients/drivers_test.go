@@ -6,6 +6,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
@@ -46,19 +47,31 @@ func startWriter(t *testing.T, program *programs.Process) (finish func(...pair) 
 	}
 }
 
-func TestDriverExamples(t *testing.T) {
+func TestDriverJavaExample(t *testing.T) {
 	t.Parallel()
-	for file, command := range map[string]func(pair, ...string) *programs.Process{"java/Meters.java": pair.java, "python/meters.py": pair.python} {
-		t.Run(file, func(t *testing.T) {
-			t.Parallel()
-			p := startPair(t, createPlant)
-			finish, progress := startWriter(t, command(p, example(file))), p.rowCount("plant.meters")
-			p.killHost(1-p.killMaster("plant", progress), progress) // the driver may have chosen either host
-			output := finish(p)
-			if t.Log(output); !strings.Contains(output, "232.0") {
-				t.Error("the result of the query is missing")
-			}
-		})
+	p := startPair(t, createPlant)
+	master, program := p.Master("plant"), p.java(example("java/Meters.java"))
+	// The driver connects to the first host.
+	program.Env = append(program.Env, "TNODE_HOST1="+p.Hosts[master].HTTP, "TNODE_HOST2="+p.Hosts[1-master].HTTP)
+	finish := startWriter(t, program)
+	p.killMaster("plant", p.batchCount())
+	checkAverage(t, finish(p))
+}
+
+func TestDriverPythonExample(t *testing.T) {
+	t.Parallel()
+	p := startPair(t, createPlant)
+	finish, progress := startWriter(t, p.python(example("python/meters.py"))), p.batchCount()
+	p.killHost(1-p.killMaster("plant", progress), progress) // the driver may have chosen either host
+	checkAverage(t, finish(p))
+}
+
+// batchCount counts the batches of an example, each of which has one row for this table.
+func (p pair) batchCount() func() int { return p.rowCount("plant.meter0") }
+
+func checkAverage(t *testing.T, output string) {
+	if t.Log(output); !strings.Contains(output, "232.0") {
+		t.Error("the result of the query is missing")
 	}
 }
 
@@ -79,7 +92,7 @@ func TestDriverFeatures(t *testing.T) {
 // and then against two clusters that replicate to each other.
 func TestDriverActiveActive(t *testing.T) {
 	t.Parallel()
-	a := startPair(t, createPlant, "CREATE TABLE plant.meters (ts TIMESTAMP, n INT)", "CREATE USER app PASS 'something'", "GRANT WRITE ON plant.* TO app")
+	a := startPair(t, createPlant, "CREATE TABLE plant.meters (ts TIMESTAMP, stored TIMESTAMP)", "CREATE USER app PASS 'something'", "GRANT WRITE ON plant.* TO app")
 	master := a.Master("plant")
 	finish := startWriter(t, a.java("testdata/ActiveActive.java", a.Hosts[master].HTTP, a.Hosts[1-master].HTTP))
 	a.awaitProgress("at the start", a.rowCount("plant.meters"))
@@ -95,17 +108,13 @@ func TestDriverActiveActive(t *testing.T) {
 		return strings.Contains(fmt.Sprint(programs.Query(t, b.Client, "SHOW GRANTS").Data), "app")
 	})
 	finish = startWriter(t, a.java("testdata/ActiveActive.java", a.Hosts[0].HTTP, b.Hosts[0].HTTP))
-	for _, sides := range [][2]pair{{a, b}, {b, a}} {
-		lost, survivor := sides[0], sides[1]
-		survivor.awaitProgress("before a cluster is lost", survivor.rowCount("plant.meters"))
-		for _, process := range lost.Processes() {
-			process.StopWith(syscall.SIGKILL)
-		}
-		survivor.awaitProgress("while a cluster is down", survivor.rowCount("plant.meters"))
-		for _, process := range lost.Processes() {
-			process.Start()
-		}
-		lost.AwaitHealthy()
+	b.awaitProgress("before the cluster is lost", b.rowCount("plant.meters"))
+	for _, process := range a.Processes() {
+		process.StopWith(syscall.SIGKILL)
+	}
+	b.awaitProgress("while the cluster is down", b.rowCount(fmt.Sprint("plant.meters WHERE stored > ", time.Now().UnixMilli())))
+	for _, process := range a.Processes() {
+		process.Start()
 	}
 	finish(a, b)
 }

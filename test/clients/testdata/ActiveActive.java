@@ -22,7 +22,7 @@ public class ActiveActive {
             int rows = 0;
             while (System.in.available() == 0) {
                 try {
-                    rows += s.executeUpdate("INSERT INTO meters VALUES (" + (start + rows) + ", 1)"); // B17
+                    rows += s.executeUpdate("INSERT INTO meters VALUES (" + (start + rows) + ", NOW)"); // B17
                 } catch (SQLException e) {
                     // The driver never resends a plain statement that was in flight. It reports a timeout.
                     if (e.getErrorCode() != 0x231e) throw e;

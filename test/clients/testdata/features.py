@@ -1,5 +1,6 @@
 """Checks resent statements, errors, prepared queries and SQLAlchemy through taos-ws-py."""
 
+import faulthandler
 import os
 import secrets
 import select
@@ -9,6 +10,7 @@ import pandas
 import sqlalchemy
 import taosws
 
+faulthandler.dump_traceback_later(80)  # the driver waits forever for a response that it cannot decode
 hosts = [os.environ["TNODE_HOST1"], os.environ["TNODE_HOST2"]]
 
 
