@@ -69,14 +69,14 @@ equal([row[1] for row in c.query("SHOW LOCAL VARIABLES") if row[0] == "httpPort"
 
 for _ in range(2):  # both statements have the same ID, but they are not duplicates
     taosws.connect(f"ws://root:taosdata@{hosts[0]}/plant").execute("INSERT INTO log VALUES (NOW, 2, NULL)")
-query = c.stmt2_statement()
+query = other.stmt2_statement()
 query.prepare("SELECT COUNT(*) FROM log WHERE n = ?")
 query.bind(ints(2))
 query.execute()
 equal(list(query.result_set()), [(2,)])
 
 fails(lambda: c.query("SELECT * FROM missing"), "does not exist")
-fails(lambda: c.stmt2_statement().prepare("INSERT INTO missing VALUES (?, ?)"), "does not exist")
+fails(lambda: other.stmt2_statement().prepare("INSERT INTO missing VALUES (?, ?)"), "does not exist")
 fails(lambda: taosws.connect(f"ws://root:wrong@{hosts[0]}"), "Authentication failure")
 fails(c.statement, "stmt2")
 
