@@ -44,10 +44,10 @@ type streamSet struct {
 	open map[*Stream]struct{}
 }
 
-// HandleStream is like Handle for a handler that hijacks its connection. The handler must return when
+// StreamHandler wraps a handler that hijacks its connection. The handler must return when
 // the request's context is done. The connection is then closed.
-func (s *Server) HandleStream(path string, serve func(http.ResponseWriter, *http.Request, *Stream)) {
-	s.Handle(path, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+func (s *Server) StreamHandler(serve func(http.ResponseWriter, *http.Request, *Stream)) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithCancel(r.Context())
 		defer cancel()
 		r = r.WithContext(ctx)
@@ -68,7 +68,7 @@ func (s *Server) HandleStream(path string, serve func(http.ResponseWriter, *http
 		defer context.AfterFunc(ctx, st.conn.closeIfHijacked)() // closing TLS instead could block
 		st.conn.MarkWaiting(connNew)
 		serve(w, r, st)
-	}))
+	})
 }
 
 // addStream registers st, unless the server is stopping.

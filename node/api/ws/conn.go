@@ -47,7 +47,7 @@ type Backend struct {
 
 // Register serves /ws on a server.
 func Register(server *api.Server, auth *api.Authenticator, backend Backend) {
-	server.HandleStream("/ws", func(w http.ResponseWriter, r *http.Request, stream *api.Stream) {
+	server.Handle("/ws", server.StreamHandler(func(w http.ResponseWriter, r *http.Request, stream *api.Stream) {
 		// The default options decline compression, and refuse web pages of another origin.
 		socket, err := websocket.Accept(w, r, nil)
 		if err != nil {
@@ -61,7 +61,7 @@ func Register(server *api.Server, auth *api.Authenticator, backend Backend) {
 		if c.awaitLogin(r.Context()) {
 			c.serve(r.Context())
 		}
-	})
+	}))
 }
 
 // conn is the state of one connection.
