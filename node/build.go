@@ -15,11 +15,13 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/api/influx"
 	"github.com/tarbitrator/tarbitrator/node/api/promapi"
 	"github.com/tarbitrator/tarbitrator/node/api/remotewrite"
 	"github.com/tarbitrator/tarbitrator/node/api/rest"
+	"github.com/tarbitrator/tarbitrator/node/api/ws"
 	"github.com/tarbitrator/tarbitrator/node/clock"
 	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/node/host"
@@ -217,6 +219,10 @@ func (n *Node) buildHTTPServer(memory int64) (err error) {
 	api.RegisterBackups(n.server, auth, backupService{n.engine.Backups(), n.host.Overview}, n.disk.BackupDisk)
 	n.servePipes(auth)
 	promapi.Register(n.server, auth, n.engine) // after remote write, whose path has the same prefix
+	writeLines := func(ctx context.Context, s access.Session, lines []byte, precision string) (int64, error) {
+		return influx.WriteLines(ctx, points, s, lines, precision)
+	}
+	ws.Register(n.server, auth, ws.Backend{Run: statements.Run, Schema: n.engine.TableSchema, WriteLines: writeLines})
 	api.RegisterChecksums(n.server, auth, n.engine.Backups())
 	n.server.SetReachesMaster(n.host.ReachesMaster)
 	n.server.SetReady(func(ctx context.Context) error { return n.host.AwaitReady(ctx, c.MaxRetryWaitTime) })
