@@ -91,8 +91,7 @@ func (c *Controller) checkDatabases(s Session, description fmt.Stringer, needs [
 	view := c.cluster.View()
 	for _, n := range needs {
 		if db, _ := view.Database(s.DatabaseOf(n.On)); db.ReadOnly && n.Right == sql.RightWrite {
-			return &sql.Error{Code: CodeDenied, Text: fmt.Sprintf(
-				"Permission denied: database %s is read-only on this cluster. Write to its source, or allow writes here with: %s", db.Name, &sql.ReadOnly{Database: db.Name})}
+			return &ReadOnlyError{db.Name}
 		}
 	}
 	if q, ok := description.(*sql.AlterTable); ok && (q.Action == sql.AlterDrop || q.Action == sql.AlterRename) {
@@ -103,6 +102,18 @@ func (c *Controller) checkDatabases(s Session, description fmt.Stringer, needs [
 		}
 	}
 	return nil
+}
+
+// ReadOnlyError refuses a write to a read-only database. It has the code of a missing right.
+type ReadOnlyError struct{ Database string }
+
+// Error names the database and the remedy.
+func (e *ReadOnlyError) Error() string { return e.Unwrap().Error() }
+
+// Unwrap returns the error that an SQL client receives.
+func (e *ReadOnlyError) Unwrap() error {
+	return &sql.Error{Code: CodeDenied, Text: fmt.Sprintf(
+		"Permission denied: database %s is read-only on this cluster. Write to its source, or allow writes here with: %s", e.Database, &sql.ReadOnly{Database: e.Database})}
 }
 
 // AllowsAllTables reports whether the session has WRITE on the whole database.

@@ -18,9 +18,22 @@ import (
 // MaxBatchBytes limits the body of a sender's request, before and after decompression.
 const MaxBatchBytes = 16 << 20
 
-// AuthenticateSender is like Authenticate, but also accepts the credentials of InfluxDB clients: the
+// AdmitSender authenticates a sender's request. It fails at once if the host is not Available: the
+// sender should move on, and this host may not know the latest accounts and grants.
+func (s *Server) AdmitSender(a *Authenticator, r *http.Request) (session access.Session, err error) {
+	if err = s.Available(); err == nil {
+		session, err = a.authenticateSender(r)
+	}
+	if err != nil && r.Header.Get("Expect") == "" {
+		defer markWaiting(r.Context())()
+		drain(r)
+	}
+	return session, err
+}
+
+// authenticateSender is like Authenticate, but also accepts the credentials of InfluxDB clients: the
 // query parameters u and p, which take precedence, and the header "Authorization: Token user:password".
-func (a *Authenticator) AuthenticateSender(r *http.Request) (access.Session, error) {
+func (a *Authenticator) authenticateSender(r *http.Request) (access.Session, error) {
 	params := r.URL.Query()
 	user, password := params.Get("u"), params.Get("p")
 	if user == "" {
@@ -41,8 +54,9 @@ var errTokenFormat = fmt.Errorf("%w: the token must have the form user:password"
 // SenderStatus returns the HTTP status for an error that fails a sender's whole request.
 func SenderStatus(err error) int {
 	_, throttled := errors.AsType[*TooManyGuessesError](err) // the password may be correct
+	_, readOnly := errors.AsType[*access.ReadOnlyError](err) // a standby; the sender should try another cluster
 	switch f := Describe(err); {
-	case throttled, errors.Is(err, errTransfer):
+	case throttled, readOnly, errors.Is(err, errTransfer):
 		return http.StatusServiceUnavailable
 	case f.Status == http.StatusUnauthorized, errors.Is(err, ErrAuthFailed):
 		return http.StatusUnauthorized

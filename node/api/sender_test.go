@@ -91,7 +91,7 @@ func TestSenderCredentials(t *testing.T) {
 	} {
 		r := httptest.NewRequest(http.MethodPost, "/write?"+c.query, nil)
 		r.Header.Set("Authorization", c.header)
-		if s, err := a.AuthenticateSender(r); !errors.Is(err, c.want) || err == nil && s.User != "app" {
+		if s, err := a.authenticateSender(r); !errors.Is(err, c.want) || err == nil && s.User != "app" {
 			t.Errorf("%+v: got user %q, %v", c, s.User, err)
 		}
 	}

@@ -149,6 +149,11 @@ func TestLineProtocol(t *testing.T) {
 			checkCells(t, c, "SELECT t1, b FROM d.st", fmt.Sprint("3 ", i))
 		}
 	})
+	t.Run("a read-only database loses no batch", func(t *testing.T) {
+		checkPost(t, a, "/rest/sql", "ALTER DATABASE d READONLY 1", 200, `"code":0`)
+		defer checkPost(t, a, "/rest/sql", "ALTER DATABASE d READONLY 0", 200, `"code":0`)
+		checkPost(t, a, "/write?db=d", "st b=1u", 503, "read-only")
+	})
 	t.Run("rights", func(t *testing.T) {
 		const login = "&u=agent&p=something"
 		query(t, c, "CREATE USER agent PASS 'something'")

@@ -16,6 +16,9 @@ func TestPingFailsWithoutQuorum(t *testing.T) {
 	onB := dial(t, b)
 	await(t, "the ping fails", func() bool { return onB.Ping(t.Context(), b.HTTP) != nil })
 	query(t, onB, "SHOW ALARMS")
+	for _, path := range []string{"/write?db=d&", "/prometheus/v1/remote_write/d?"} { // its list of accounts may be out of date
+		checkPost(t, b, path+"u=newcomer&p=something", "", 503, "cannot reach any master")
+	}
 	a.Start()
 	await(t, "the ping succeeds", func() bool { return onB.Ping(t.Context(), b.HTTP) == nil })
 }

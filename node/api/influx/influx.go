@@ -52,7 +52,7 @@ func Register(server *api.Server, auth *api.Authenticator, writer *schemaless.Wr
 func (h *handler) authenticated(serve func(*http.Request, access.Session) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var result any
-		s, err := h.auth.AuthenticateSender(r)
+		s, err := h.server.AdmitSender(h.auth, r)
 		if err == nil {
 			result, err = serve(r, s)
 		}

@@ -58,7 +58,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (h *handler) write(r *http.Request) error {
-	s, err := h.auth.AuthenticateSender(r)
+	s, err := h.server.AdmitSender(h.auth, r)
 	if err != nil {
 		return err
 	}

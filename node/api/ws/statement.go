@@ -154,7 +154,7 @@ func (c *conn) exec(ctx context.Context, s *statement, requestID uint64, out *re
 	return err
 }
 
-// partBytes is the length of text at which a batch continues in a new INSERT. It leaves room for a row.
+// partBytes is the length of text at which a batch continues in a new INSERT. It leaves space for a row.
 const partBytes = sql.MaxStatement / 2
 
 // A batch turns bound rows into statements, and runs them.
