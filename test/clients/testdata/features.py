@@ -78,7 +78,7 @@ equal(list(query.result_set()), [(2,)])
 fails(lambda: c.query("SELECT * FROM missing"), "does not exist")
 fails(lambda: other.stmt2_statement().prepare("INSERT INTO missing VALUES (?, ?)"), "does not exist")
 fails(lambda: taosws.connect(f"ws://root:wrong@{hosts[0]}"), "Authentication failure")
-fails(c.statement, "stmt2")
+fails(taosws.connect(f"ws://root:taosdata@{hosts[0]}").statement, "stmt2")
 
 engine = sqlalchemy.create_engine(f"taosws://root:taosdata@{hosts[0]}/plant")
 inspector = sqlalchemy.inspect(engine)
