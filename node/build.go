@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/api/influx"
+	"github.com/tarbitrator/tarbitrator/node/api/promapi"
 	"github.com/tarbitrator/tarbitrator/node/api/remotewrite"
 	"github.com/tarbitrator/tarbitrator/node/api/rest"
 	"github.com/tarbitrator/tarbitrator/node/api/ws"
@@ -217,6 +218,7 @@ func (n *Node) buildHTTPServer(memory int64) (err error) {
 	api.RegisterSiteLinks(n.server, auth, n.engine.Access(), n.host.MeasureSiteLinks)
 	api.RegisterBackups(n.server, auth, backupService{n.engine.Backups(), n.host.Overview}, n.disk.BackupDisk)
 	n.servePipes(auth)
+	promapi.Register(n.server, auth, n.engine) // after remote write, whose path has the same prefix
 	writeLines := func(ctx context.Context, s access.Session, lines []byte, precision string) (int64, error) {
 		return influx.WriteLines(ctx, points, s, lines, precision)
 	}

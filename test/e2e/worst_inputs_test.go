@@ -68,6 +68,7 @@ func worstInputs(t *testing.T) []attack {
 		{name: "select list", connections: 100, user: "nobody", path: rest, body: fill("SELECT 1", ",1", "")},
 		{name: "long database name", connections: 100, user: "nobody", path: rest + strings.Repeat("d", 15_000), body: "SELECT " + formatList(4096, "DATABASE()")},
 		{name: "compressed IN list", connections: 200, user: "nobody", path: rest, headers: "Content-Encoding: gzip\r\n", body: zipped.String()},
+		{name: "PromQL without a grant", connections: 100, user: "nobody", path: "/prometheus/d/api/v1/query", body: "query=vector(1)[1y:1ms]"},
 		{name: "IN list on a table", connections: 60, user: "app", path: rest, body: fill("SELECT n FROM long WHERE n IN (1", ",2", ")")},
 		{name: "repeated column", connections: 100, user: "app", path: rest, body: "SELECT " + formatList(30, "s") + " FROM long"},
 		{name: "long literal", connections: 100, user: "app", path: rest, body: fill("SELECT '", "x", "' FROM narrow")},
@@ -82,6 +83,15 @@ func worstInputs(t *testing.T) []attack {
 	}
 	for _, path := range []string{"/pipe/v1/greet", "/pipe/v1/deliver", "/pipe/v1/users"} {
 		attacks = append(attacks, attack{name: path, connections: 300, user: "nobody", path: path, body: string(zeros)})
+	}
+	for name, expression := range map[string]string{
+		"subquery": "vector(time())[10m:1ms]",
+		"series":   `count_values("v",vector(time()))[1h:1s]`,
+		"labels":   strings.Repeat("label_replace(", 20) + "vector(1)" + strings.Repeat(`,"a","x$1$1$1$1","a","(.*)")`, 20),
+		"pattern":  `x{a=~"` + strings.Repeat(`\\pL`, 1000) + `"}`,
+		"nesting":  strings.Repeat("-", 2000) + "x",
+	} {
+		attacks = append(attacks, attack{name: "PromQL " + name, connections: 100, user: "app", path: "/prometheus/d/api/v1/query", body: "query=" + expression})
 	}
 	var digests strings.Builder
 	for i := range backup.MaxDigests {
