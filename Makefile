@@ -64,10 +64,10 @@ check: build ## the targets that CI runs; prints the time of each target
 	$(MAKE) -j3 check-faults idle-lint idle-sim
 
 check-demos:
-	$(MAKE) -j1 $(addprefix timed-,demo demo-pair demo-sites upgrade clients)
+	$(MAKE) -j1 $(addprefix timed-,demo demo-pair demo-sites upgrade)
 
 check-faults:
-	$(MAKE) -j1 $(addprefix timed-,faults doctors chaos chaos-grow chaos-pair chaos-sites stale)
+	$(MAKE) -j1 $(addprefix timed-,faults doctors chaos chaos-grow chaos-pair chaos-sites stale clients)
 
 idle-%:
 	chrt --idle 0 $(MAKE) timed-$*
