@@ -39,7 +39,7 @@ insert.prepare("INSERT INTO ? USING meters TAGS (?) VALUES (?, ?)")
 
 keyboard = threading.Thread(target=input, daemon=True)
 keyboard.start()
-rows = 0
+rows, start = 0, time.time_ns() // 1_000_000
 while keyboard.is_alive():
     insert.bind([reading(meter) for meter in range(10)])
     rows += insert.execute()
@@ -47,4 +47,5 @@ while keyboard.is_alive():
 print(f"wrote {rows} rows")
 
 engine = sqlalchemy.create_engine("taosws://", creator=connect)
-print(pandas.read_sql("SELECT site, COUNT(*) AS readings, AVG(volts) AS volts FROM meters GROUP BY site ORDER BY site", engine))
+query = f"SELECT site, COUNT(*) AS readings, AVG(volts) AS volts FROM meters WHERE ts >= {start} GROUP BY site ORDER BY site"
+print(pandas.read_sql(query, engine))

@@ -111,7 +111,8 @@ func (s *Prepared) scanQuery(p *parser) {
 			keyDepth--
 		}
 		beginsKey = p.is("by") || keyDepth == 0 && p.isSymbol(",") || beginsKey && p.isSymbol("(")
-		allowed = p.tok.kind == symbol && !p.isSymbol(")") && !p.isSymbol(".") && !beginsKey || slices.ContainsFunc(beforeOperand, p.is)
+		opensOperand := p.tok.kind == symbol && !p.isSymbol(")") && !p.isSymbol(".")
+		allowed = opensOperand && !beginsKey || slices.ContainsFunc(beforeOperand, p.is)
 		p.advance()
 	}
 }
@@ -241,7 +242,7 @@ func (s *Prepared) appendBound(dst []byte, from, to int, values []Value) ([]byte
 		if len(dst)+len(values[i].Text) > MaxStatement {
 			return nil, errBoundTooLong
 		}
-		if param.from == s.head {
+		if param.from == s.head { // the table after INTO
 			table, err := s.boundTable(values[i].Text)
 			if err != nil {
 				return nil, err

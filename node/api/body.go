@@ -129,7 +129,7 @@ type transferReader struct{ io.ReadCloser }
 
 func (r transferReader) Read(p []byte) (int, error) {
 	n, err := r.ReadCloser.Read(p)
-	if err != nil && err != io.EOF {
+	if err != nil && !errors.Is(err, io.EOF) {
 		err = fmt.Errorf("%w: %w", errTransfer, err)
 	}
 	return n, err

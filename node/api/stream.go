@@ -65,7 +65,7 @@ func (s *Server) StreamHandler(serve func(http.ResponseWriter, *http.Request, *S
 			return
 		}
 		defer s.removeStream(st)
-		defer context.AfterFunc(ctx, st.conn.closeIfHijacked)() // closing TLS instead could block
+		defer context.AfterFunc(ctx, st.conn.closeIfHijacked)() // closes the raw connection, because closing TLS can block
 		st.conn.MarkWaiting(connNew)
 		serve(w, r, st)
 	})

@@ -20,7 +20,7 @@ import (
 
 // This file receives the points of one request, writes them, and handles refusals. A refusal is
 // diagnosed for the whole chunk at once, so the number of writes does not grow with the number of
-// bad points.
+// bad points. A refusal fails one write, which may be retried. A rejection discards one point permanently.
 
 // A Field is one value of a point. The value must be valid for its type, and a float must be finite.
 type Field struct {
@@ -44,7 +44,7 @@ type Batch struct {
 	chunkBytes int // the size at which the chunk is stored
 
 	// The results of SetSeries.
-	current    table
+	current    chunkTable
 	currentErr error
 
 	stored, dropped int64
@@ -67,12 +67,12 @@ func (b *Batch) Drop() { b.dropped++ }
 // SetSeries selects the series of the following points. If key is invalid, they are rejected.
 func (b *Batch) SetSeries(key []byte) {
 	if s := b.w.known.get(b.protocol, key); s != nil {
-		b.current, b.currentErr = table{series: s, exists: true}, nil
+		b.current, b.currentErr = chunkTable{series: s, exists: true}, nil
 	} else if s := b.chunk.newSeries[string(key)]; s != nil {
-		b.current, b.currentErr = table{series: s}, nil
+		b.current, b.currentErr = chunkTable{series: s}, nil
 	} else {
 		s, err := newSeries(b.protocol, key)
-		b.current, b.currentErr = table{series: s}, err
+		b.current, b.currentErr = chunkTable{series: s}, err
 	}
 }
 
@@ -119,13 +119,13 @@ func (b *Batch) flush() error {
 	for refusals := 0; len(points) > 0; {
 		list, n := b.chunk.nextWrite(points, maxBytes)
 		_, err := b.w.config.Engine.Writer().Write(b.ctx, b.session, b.session.Database, list)
-		switch code := codeOf(err); {
+		switch {
 		case err == nil:
 			b.markStored(points[:n])
 			points, refusals = points[n:], 0
-		case n > 1 && (hasCodeOf(err, fault.ErrTooLarge) || code == memory.CodeNoMemory): // sparse rows expand in a wide table
+		case n > 1 && isTooLarge(err): // sparse rows expand in a wide table
 			maxBytes /= 2
-		case outcome.Of(err) != outcome.Refused, code == access.CodeDenied, code == meta.CodeOutOfMemory, refusals == route.MaxAttempts:
+		case !mayBlamePoints(err), refusals == route.MaxAttempts:
 			return err
 		default:
 			if refusals++; refusals > 1 { // another sender's ALTER may not have reached every vgroup
@@ -139,12 +139,22 @@ func (b *Batch) flush() error {
 	return nil
 }
 
+// isTooLarge reports whether a write exceeded the size of a statement, or statementMemory.
+func isTooLarge(err error) bool {
+	return hasCodeOf(err, fault.ErrTooLarge) || codeOf(err) == memory.CodeNoMemory
+}
+
+// mayBlamePoints reports whether changing a schema or rejecting some points could remove the cause of err.
+func mayBlamePoints(err error) bool {
+	return outcome.Of(err) == outcome.Refused && codeOf(err) != access.CodeDenied && !hasCodeOf(err, fault.ErrCatalogFull)
+}
+
 var retryBackoff = rate.Backoff{Min: 2 * time.Millisecond, Max: 250 * time.Millisecond}
 
 func (b *Batch) markStored(points []point) {
 	b.stored += int64(len(points))
 	for _, p := range points {
-		if t := &b.chunk.tables[p.table]; !t.exists {
+		if t := &b.chunk.tables[p.tableIndex]; !t.exists {
 			t.exists = true
 			b.w.known.put(t.series)
 		}
@@ -206,7 +216,7 @@ func (b *Batch) rejectOutOfRange(ctx context.Context, db meta.Database, points [
 	}
 	byGroup := map[id.Group]bounds{}
 	for i, p := range points {
-		g := route.ShardOf(b.chunk.tables[p.table].table, db.Groups)
+		g := route.ShardOf(b.chunk.tables[p.tableIndex].table, db.Groups)
 		r, ok := byGroup[g]
 		if !ok {
 			if r.oldest, r.newest, err = b.w.config.Engine.Router().FetchWritable(ctx, g); err != nil {
@@ -227,7 +237,7 @@ func (b *Batch) rejectOutOfRange(ctx context.Context, db meta.Database, points [
 func (b *Batch) rejectTakenNames(points []point) error {
 	var reason error
 	for i, p := range points {
-		if t := b.chunk.tables[p.table]; i == 0 || p.table != points[i-1].table {
+		if t := b.chunk.tables[p.tableIndex]; i == 0 || p.tableIndex != points[i-1].tableIndex {
 			ctx, cancel := b.withMaxWait()
 			super, exists, err := b.w.config.Engine.Router().CurrentSuperTable(ctx, b.session.Database, t.table)
 			cancel()

@@ -32,27 +32,28 @@ const (
 type chunk struct {
 	bytes     int
 	points    []point
-	values    []uint64 // Field.Bits, or for a text its offset in texts<<32 | its length
+	values    []uint64 // Field.Bits, or the place of a text within texts: offset<<32 | length
 	texts     []byte
-	tables    []table
+	tables    []chunkTable
 	byName    map[string]int32   // indexes in tables
 	layouts   map[string]*layout // by signature
-	newSeries map[string]*series // by key: those of tables that were not in the cache
+	newSeries map[string]*series // those missing from the Writer's cache, by key
 
 	signature []byte  // scratch of layoutOf
 	sorted    []point // scratch of groupByTable
 }
 
 type point struct {
-	time     int64 // in the precision of the database
-	layout   *layout
-	table    int32 // index in chunk.tables
-	values   int32 // index of its first value in chunk.values
-	position int32 // in the request
-	bytes    int32 // as ingest.TableRows.Bytes counts them
+	time       int64   // in the precision of the database
+	layout     *layout // nil once the point is rejected
+	tableIndex int32   // in chunk.tables
+	values     int32   // index of its first value in chunk.values
+	position   int32   // in the request
+	bytes      int32   // as ingest.TableRows.Bytes counts them
 }
 
-type table struct {
+// A chunkTable is a child table with points in a chunk.
+type chunkTable struct {
 	*series
 	exists bool // it is assumed to exist, so its tags are not sent
 	points int
@@ -94,6 +95,7 @@ const maxPointBytes = 256 << 10
 var errPointTooLong = fmt.Errorf("the fields exceed %d KiB", maxPointBytes>>10)
 
 // layoutOf returns the layout of fields. It allocates only for a list that is new in this chunk.
+// A list is identified by its signature, which has the length, type, NULL flag and key of each field.
 func (c *chunk) layoutOf(fields []Field) (*layout, error) {
 	signature, size := c.signature[:0], 0
 	for i := range fields {
@@ -131,12 +133,12 @@ func newLayout(fields []Field) *layout {
 }
 
 // add appends a point of t. p must have its time, layout and position.
-func (c *chunk) add(t table, p point, fields []Field) {
+func (c *chunk) add(t chunkTable, p point, fields []Field) {
 	var ok bool
-	if p.table, ok = c.byName[t.table]; !ok {
-		p.table = int32(len(c.tables))
-		c.byName[t.table], c.tables = p.table, append(c.tables, t)
-		c.bytes += t.bytes() / 4 // unlike a value, it is never copied
+	if p.tableIndex, ok = c.byName[t.table]; !ok {
+		p.tableIndex = int32(len(c.tables))
+		c.byName[t.table], c.tables = p.tableIndex, append(c.tables, t)
+		c.bytes += t.bytes() / 4 // it is never copied, so it needs less than chunkMemoryFactor
 		if !t.exists {
 			c.newSeries[t.key] = t.series
 		}
@@ -151,7 +153,7 @@ func (c *chunk) add(t table, p point, fields []Field) {
 		}
 		c.values = append(c.values, value)
 	}
-	c.tables[p.table].points++
+	c.tables[p.tableIndex].points++
 	c.points = append(c.points, p)
 	c.bytes += pointBytes + int(p.bytes)
 }
@@ -167,8 +169,8 @@ func (c *chunk) groupByTable() []point {
 	}
 	c.sorted = slices.Grow(c.sorted[:0], len(c.points))[:len(c.points)]
 	for _, p := range c.points {
-		c.sorted[next[p.table]] = p
-		next[p.table]++
+		c.sorted[next[p.tableIndex]] = p
+		next[p.tableIndex]++
 	}
 	return c.sorted
 }
@@ -183,8 +185,8 @@ func (c *chunk) nextWrite(points []point, maxBytes int) (list []ingest.TableRows
 	list = make([]ingest.TableRows, 0, min(len(points), len(c.tables)))
 	for ; n < len(points); n++ {
 		p, listed := &points[n], len(list)
-		if n == 0 || p.table != points[n-1].table || p.layout != points[n-1].layout {
-			list = append(list, c.tables[p.table].emptyRows(p.layout.points))
+		if n == 0 || p.tableIndex != points[n-1].tableIndex || p.layout != points[n-1].layout {
+			list = append(list, c.tables[p.tableIndex].emptyRows(p.layout.points))
 			maxBytes -= list[listed].Bytes()
 		}
 		if maxBytes -= int(p.bytes); maxBytes < 0 && n > 0 {
@@ -202,7 +204,7 @@ func (c *chunk) nextWrite(points []point, maxBytes int) (list []ingest.TableRows
 }
 
 // emptyRows returns an element of a write whose rows will start at index from.
-func (t *table) emptyRows(from int) ingest.TableRows {
+func (t *chunkTable) emptyRows(from int) ingest.TableRows {
 	rows := ingest.TableRows{Table: t.table, SuperTable: t.superTable, TagsOmitted: t.exists, From: from}
 	if !t.exists {
 		rows.TagNames, rows.TagValues = t.tags()

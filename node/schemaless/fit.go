@@ -24,7 +24,7 @@ import (
 func (b *Batch) fitSchemas(points []point) error {
 	bySuperTable := map[string][]*point{}
 	for i, p := range points {
-		t := &b.chunk.tables[p.table]
+		t := &b.chunk.tables[p.tableIndex]
 		t.exists = false // it may have been dropped
 		bySuperTable[t.superTable] = append(bySuperTable[t.superTable], &points[i])
 	}
@@ -40,7 +40,7 @@ func (b *Batch) fitSchemas(points []point) error {
 func (b *Batch) fitSchema(points []*point) error {
 	var overLimit []sql.Alteration
 	for range route.MaxAttempts {
-		s, err := b.fetchSchema(b.chunk.tables[points[0].table].series)
+		s, err := b.fetchSchema(b.chunk.tables[points[0].tableIndex].series)
 		if err != nil {
 			return err
 		}
@@ -91,9 +91,9 @@ func (b *Batch) fetchSchema(t *series) (s *schema, err error) {
 func (b *Batch) plan(s *schema, points []*point, misfit func(*point, error)) (misfits int) {
 	var tags, fields []sql.Column
 	for i, p := range points {
-		if i == 0 || p.table != points[i-1].table {
+		if i == 0 || p.tableIndex != points[i-1].tableIndex {
 			tags = tags[:0]
-			names, values := b.chunk.tables[p.table].tags()
+			names, values := b.chunk.tables[p.tableIndex].tags()
 			for n, v := range values {
 				tags = append(tags, sql.Column{Name: names[n], Type: v.Type, Length: lengthOf(v.Type, []byte(v.Text))})
 			}

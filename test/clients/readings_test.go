@@ -103,14 +103,14 @@ func TestNode(t *testing.T) {
 // TestMQTT also kills Telegraf, while it holds messages that it has not written.
 func TestMQTT(t *testing.T) {
 	t.Parallel()
-	p := startPair(t)
+	p := startPair(t, "CREATE DATABASE telegraf REPLICA 2 PRECISION 'ns'")
 	broker := p.command(installed("mosquitto/env/sbin/mosquitto"))
 	host, port, _ := strings.Cut(broker.HTTP, ":")
 	config := fmt.Sprintf("include_dir %s\nlistener %s %s\nallow_anonymous true\nlog_type all\n", example("mosquitto"), port, host)
 	broker.Args = []string{"-c", tempConfig(t, config)}
 	awaitOutput(t, broker.Start(), " running")
 
-	agent := p.telegraf(example("telegraf/mqtt.conf"), example("telegraf/influxdb.conf"))
+	agent := p.telegraf(example("telegraf/mqtt.conf"), example("telegraf/influxdb_v2.conf"))
 	agent.Env = append(agent.Env, "MQTT_BROKER="+broker.HTTP)
 	agent.Start()
 	awaitOutput(t, broker, "Sending SUBACK")

@@ -39,7 +39,7 @@ type Conn struct {
 // Dial connects to host:port.
 func Dial(t testing.TB, address string) Conn {
 	t.Helper()
-	socket, _, err := websocket.Dial(t.Context(), "ws://"+address+"/ws", nil) //nolint:bodyclose // Dial closes it
+	socket, _, err := websocket.Dial(t.Context(), "ws://"+address+"/ws", nil)
 	if err != nil {
 		t.Fatal(err)
 	}

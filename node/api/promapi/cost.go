@@ -23,7 +23,8 @@ import (
 // This file estimates the memory that Prometheus's parser and engine will need. The engine limits only
 // the number of samples. It does not count regular expressions, labels, or the space that it allocates
 // for every step of every series, and a short query can make each of these take gigabytes.
-// Sizes are floats, so that products do not wrap around. TestCostCoversAllocations checks them.
+// Sizes are floats, so that products do not wrap around. The factors are empirical upper bounds, which
+// TestCostCoversAllocations checks.
 
 // Bytes of memory for each item.
 const (
@@ -110,7 +111,7 @@ type shape struct {
 	labelBytes float64 // of all labels of one series
 	valueBytes float64 // of one label's value
 	// If origin is not nil, each series derives from a different one of these stored series, and has
-	// the same labels except for those that changed reports.
+	// the same labels except those for which changed returns true.
 	origin  []promql.Series
 	changed func(label string) bool
 }
@@ -160,7 +161,7 @@ func millis(d time.Duration) float64 { return float64(d.Milliseconds()) }
 
 // estimator adds up the memory of all operators of an expression.
 type estimator struct {
-	selected map[*labels.Matcher]shape
+	selected map[*labels.Matcher]shape // by each selector's first matcher
 	bytes    float64
 	err      error
 }
@@ -177,6 +178,7 @@ func evalCost(s *parser.EvalStmt, selected map[*labels.Matcher]shape) (float64, 
 	return e.bytes + 32*result.labelBytes, e.err // the labels of one series are escaped in JSON at a time
 }
 
+// visit adds the memory of node to e.bytes, and returns bounds for its result.
 func (e *estimator) visit(node parser.Expr, g grid) shape {
 	s := shape{series: 1}
 	switch n := node.(type) {
@@ -240,7 +242,7 @@ func (e *estimator) aggregate(n *parser.AggregateExpr, g grid) shape {
 	case parser.TOPK, parser.BOTTOMK: // other series may be chosen at each step
 		return s
 	case parser.COUNT_VALUES:
-		const longestNumber = 330
+		const longestNumber = 330 // 5e-324 without an exponent
 		s.series *= g.steps()
 		if _, stored := n.Expr.(*parser.VectorSelector); stored {
 			s.series = min(s.series, countRuns(s.origin))

@@ -39,7 +39,7 @@ const engineVersion = "3.16.0"
 
 var (
 	errParameter = errors.New("invalid parameter")
-	errNoPath    = errors.New("no such path: the URL of the data source must end in /prometheus/DATABASE")
+	errNoPath    = errors.New("no such path: the URL of the data source must end in /prometheus/DATABASE, and that of remote write in /prometheus/v1/remote_write/DATABASE")
 )
 
 // Register adds the API to server. Other paths below /prometheus/ must be registered before it.
@@ -66,7 +66,7 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	database, endpoint, ok := strings.Cut(strings.TrimPrefix(r.URL.Path, "/prometheus/"), "/api/v1/")
-	if !ok {
+	if !ok || endpoint == "write" {
 		return errNoPath
 	}
 	body, err := h.server.ReadBodyUpTo(r, session.User, maxFormBytes)
