@@ -31,8 +31,8 @@ import (
 //
 // Every wait is bounded. A statement is stalled if it is waiting for memory, or if its client has
 // stopped reading the result. When a request has waited for stallTimeout, the largest stalled
-// statement is aborted, unless results that clients are reading will release more than all stalled
-// statements hold. A statement that makes progress, or has no abort function, is never aborted.
+// statement is aborted, unless results that clients are reading will release more than it holds,
+// and more than all unread results hold. A statement that makes progress, or has no abort function, is never aborted.
 //
 // A sixteenth of the total is headroom, which keeps one account from delaying the others.
 //
@@ -177,14 +177,14 @@ func (b *Budget) wait(ctx context.Context, w *request, queue *list.List, elem *l
 
 // abortStalled aborts the stalled query that holds the most memory. It does nothing if a query was
 // aborted recently and may still release memory, if b.largeQuery is not stalled, or if clients are
-// reading results that hold more than the stalled queries. With waitForReaders, any such result is
+// reading results that hold more than both that query and all unread results. With waitForReaders, any such result is
 // enough. It returns an error if the victim is caller.
 func (b *Budget) abortStalled(caller *Share, waitForReaders bool) error {
 	b.mu.Lock()
-	largest, stalledBytes, readingBytes := b.largestStalledLocked()
+	largest, unreadBytes, readingBytes := b.largestStalledLocked()
 	abortedRecently := time.Since(b.lastAbort) < stallTimeout
 	largeQueryRuns := b.largeQuery != nil && !b.largeQuery.stalledLocked()
-	readersWillRelease := readingBytes > stalledBytes || waitForReaders && readingBytes > 0
+	readersWillRelease := largest != nil && readingBytes > max(largest.held, unreadBytes) || waitForReaders && readingBytes > 0
 	if abortedRecently || largeQueryRuns || readersWillRelease || largest == nil {
 		b.mu.Unlock()
 		return nil
@@ -199,13 +199,15 @@ func (b *Budget) abortStalled(caller *Share, waitForReaders bool) error {
 }
 
 // largestStalledLocked returns the stalled query that holds the most memory, or nil. It also returns
-// the memory of all stalled queries, and of the results that clients are reading.
-func (b *Budget) largestStalledLocked() (largest *Share, stalledBytes, readingBytes int64) {
+// the memory of the results that clients have stopped reading, and of those that they are reading.
+func (b *Budget) largestStalledLocked() (largest *Share, unreadBytes, readingBytes int64) {
 	for s := range b.shares {
 		switch {
 		case s.aborted:
 		case s.stalledLocked():
-			stalledBytes += s.held
+			if s.unreadLocked() {
+				unreadBytes += s.held
+			}
 			if largest == nil || s.held > largest.held {
 				largest = s
 			}
@@ -213,12 +215,15 @@ func (b *Budget) largestStalledLocked() (largest *Share, stalledBytes, readingBy
 			readingBytes += s.held
 		}
 	}
-	return largest, stalledBytes, readingBytes
+	return largest, unreadBytes, readingBytes
 }
 
-// stalledLocked reports whether s waits for memory, or has waited for its client for stallTimeout.
-func (s *Share) stalledLocked() bool {
-	return s.waiters > 0 || !s.lastRead.IsZero() && time.Since(s.lastRead) >= stallTimeout
+// stalledLocked reports whether s waits for memory, or for a client that has stopped reading.
+func (s *Share) stalledLocked() bool { return s.waiters > 0 || s.unreadLocked() }
+
+// unreadLocked reports whether s has waited for its client for stallTimeout.
+func (s *Share) unreadLocked() bool {
+	return !s.lastRead.IsZero() && time.Since(s.lastRead) >= stallTimeout
 }
 
 // isSmallAccountLocked reports whether the account of s holds little, even with want more bytes.
