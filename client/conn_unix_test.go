@@ -31,4 +31,7 @@ func TestClosedByHost(t *testing.T) {
 	if !closedByHost(conn) {
 		t.Error("a closed connection is reported as open")
 	}
+	if _ = conn.Close(); !closedByHost(conn) {
+		t.Error("a connection that is closed on both sides is reported as open")
+	}
 }

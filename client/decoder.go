@@ -69,7 +69,7 @@ func (r *resultDecoder) open(status int) error {
 		return fmt.Errorf("read response: %w", io.ErrUnexpectedEOF)
 	case err != nil:
 		return fmt.Errorf("read response: %w", err)
-	case status == http.StatusServiceUnavailable && o.Code != CodeNoDnode:
+	case status == http.StatusServiceUnavailable && o.Code != CodeNoDnode && o.Code != CodeNoConnection:
 		return &Error{Code: CodeOutOfService, Text: o.Desc}
 	case o.Code != 0:
 		return &Error{Code: o.Code, Text: o.Desc}

@@ -136,10 +136,10 @@ func (c *Client) startExchange(ctx context.Context, host, statement string, idle
 	}
 	var connected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
-		connected.Store(true)
 		// net/http notices only in the background that a host has died. A statement that it sent
 		// before that would have an unknown outcome. If it cannot write anything, it dials again.
-		if info.Reused && closedByHost(info.Conn) {
+		closed := info.Reused && closedByHost(info.Conn)
+		if connected.Store(!closed); closed {
 			_ = info.Conn.Close() // fails only if net/http has closed it too
 		}
 	}})
