@@ -39,7 +39,12 @@ func (s *Snapshot) SelectColumns(name string, schemaHash catalog.SchemaHash, col
 		return fmt.Errorf("table %s: %w", name, fault.ErrSchemaChanged)
 	}
 	s.Columns = make([]catalog.Column, 0, len(columns))
+	rest := s.Schema.LiveColumns()
 	for _, wanted := range columns {
+		if len(rest) > 0 && rest[0].Name == wanted { // keeps SELECT * linear in the number of columns
+			s.Columns, rest = append(s.Columns, rest[0]), rest[1:]
+			continue
+		}
 		i := s.Schema.LiveIndex(wanted)
 		if i < 0 {
 			return fmt.Errorf("%w: %s of %s", fault.ErrNoColumn, wanted, name)
