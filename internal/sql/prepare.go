@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 )
 
 // This file finds the placeholders (?) of a prepared statement, and replaces them with values. The
@@ -49,6 +50,9 @@ type Prepared struct {
 	src            string
 	head, row, end int    // offsets in src
 	database       string // of a table that a value names
+
+	// The offsets in src at which an INSERT omits its list of tags or columns; zero if it does not.
+	tagsAt, columnsAt int
 }
 
 // ParsePrepared finds the placeholders of a statement. Most syntax errors are detected only later,
@@ -120,7 +124,7 @@ func (s *Prepared) scanQuery(p *parser) {
 func (s *Prepared) scanInsert(p *parser) {
 	s.scanTable(p)
 	var columns, tags []string
-	for p.err == nil && !p.accept("values") {
+	for p.err == nil && !p.is("values") {
 		if p.isSymbol("(") {
 			columns = p.idents(maxColumnName)
 			continue
@@ -130,11 +134,17 @@ func (s *Prepared) scanInsert(p *parser) {
 		s.database = cmp.Or(s.database, s.Schema.Database)
 		if p.isSymbol("(") {
 			tags = p.idents(maxColumnName)
+		} else {
+			s.tagsAt = p.tok.pos
 		}
 		p.expect("tags")
 		s.scanValues(p, ParamTag, tags)
 		p.skipTableOptions()
 	}
+	if columns == nil {
+		s.columnsAt = p.tok.pos
+	}
+	p.expect("values")
 	s.Schema.Database, s.row = s.database, p.last
 	s.scanValues(p, ParamColumn, columns)
 	for p.acceptSymbol(",") || p.isSymbol("(") {
@@ -192,7 +202,8 @@ func (s *Prepared) Count(kind ParamKind) (n int) {
 	return n
 }
 
-// Resolve completes the Params of an INSERT from the columns and tags of s.Schema.
+// Resolve completes the Params of an INSERT from the columns and tags of s.Schema. It adds their
+// names to a statement that omits them, so that a later ALTER cannot move a value to another column.
 func (s *Prepared) Resolve(columns, tags []Column) error {
 	for i := range s.Params {
 		param, list := &s.Params[i], columns
@@ -214,8 +225,32 @@ func (s *Prepared) Resolve(columns, tags []Column) error {
 		}
 		param.Column = list[at]
 	}
+	s.insertNames(s.columnsAt, columns) // the later offset first
+	s.insertNames(s.tagsAt, tags)
+	s.columnsAt, s.tagsAt = 0, 0
 	return nil
 }
+
+// insertNames inserts a list of names into the head at the given offset, unless that is zero.
+func (s *Prepared) insertNames(at int, columns []Column) {
+	if at == 0 || len(columns) == 0 {
+		return
+	}
+	names := make([]string, len(columns))
+	for i, c := range columns {
+		names[i] = (&Ref{Name: c.Name}).String()
+	}
+	list := "(" + strings.Join(names, ",") + ") "
+	s.src, s.row, s.end = s.src[:at]+list+s.src[at:], s.row+len(list), s.end+len(list)
+	for i := range s.Params {
+		if param := &s.Params[i]; param.from >= at {
+			param.from, param.to = param.from+len(list), param.to+len(list)
+		}
+	}
+}
+
+// Len returns the length of the statement in bytes.
+func (s *Prepared) Len() int { return len(s.src) }
 
 // AppendHead appends the head to dst, and begins the statement if dst is empty. values has an element
 // for each of Params.

@@ -118,3 +118,30 @@ func holdWebSocketMemory(t *testing.T, h *process) (stop func()) {
 		}
 	}
 }
+
+func TestPreparedInsertKeepsItsTarget(t *testing.T) {
+	t.Parallel()
+	h, root := startSingle(t)
+	for _, db := range []string{"d", "e"} {
+		query(t, root, "CREATE DATABASE "+db)
+		query(t, root, "CREATE STABLE "+db+".s (ts TIMESTAMP, a INT, b INT) TAGS (j INT, k INT)")
+	}
+	c := wstest.Login(t, h.HTTP, "root", "taosdata")
+	c.Query(1, "USE d")
+	id := c.Prepare("INSERT INTO t USING s TAGS(3, 4)VALUES(NOW, ?, 2)").StmtID
+	execute := func() string {
+		c.Bind(id, wstest.BigInts(1))
+		return c.Call("stmt2_exec", wstest.Args{"stmt_id": id}).Message
+	}
+	c.Query(1, "USE e")
+	query(t, root, "ALTER STABLE d.s ADD COLUMN c INT")
+	query(t, root, "ALTER STABLE d.s ADD TAG l INT")
+	if message := execute(); message != "" {
+		t.Fatal(message)
+	}
+	checkCells(t, root, "SELECT a, b, c, j, k, l FROM d.s", "1 2 NULL 3 4 NULL")
+	query(t, root, "ALTER STABLE d.s DROP COLUMN a")
+	if message := execute(); !strings.Contains(message, "Invalid column name") {
+		t.Errorf("after its column was dropped, the statement got %q", message)
+	}
+}

@@ -29,6 +29,7 @@ var (
 // statement is a prepared statement.
 type statement struct {
 	prepared *sql.Prepared // nil until prepare succeeds
+	database string        // the default database at that time
 	bindings [][]byte      // the payloads of the binds since the last exec
 	result   uint64        // the result of the last exec, until the client asks for it
 
@@ -93,10 +94,14 @@ func (c *conn) prepare(ctx context.Context, s *statement, text string, out *resp
 	if err == nil && p.Insert {
 		out.Fields, err = c.resolveFields(ctx, p)
 	}
+	if err == nil {
+		err = s.preparedCharge.Add(p.Len() - len(text))
+	}
 	if err != nil {
 		s.close()
 		return err
 	}
+	s.database = c.session.Database
 	s.prepared, out.IsInsert, out.FieldsCount = p, p.Insert, len(p.Params)
 	return nil
 }
@@ -137,6 +142,10 @@ func (c *conn) exec(ctx context.Context, s *statement, requestID uint64, out *re
 	c.freeResult(s.result)
 	if s.prepared == nil || len(s.bindings) == 0 && len(s.prepared.Params) > 0 {
 		return errNotBound
+	}
+	if current := c.session.Database; s.database != "" && s.database != current {
+		c.session.Database = s.database
+		defer func() { c.session.Database = current }()
 	}
 	part, deduplicate := 0, c.requestIDs.admit(requestID)
 	b := batch{prepared: s.prepared, charge: &out.charge, run: func(text []byte) error {
