@@ -211,8 +211,9 @@ func (n *Node) buildHTTPServer(memory int64) (err error) {
 		n.collectBackups, n.collectPipes, n.collectPipeTotals, auth.Collect,
 	})
 	rest.New(rest.Config{RowLimit: int(c.RestfulRowLimit), StrictStatus: c.HTTPCodeServerError}, n.server, auth, statements)
-	influx.Register(n.server, auth, points)
-	remotewrite.Register(n.server, auth, points)
+	senders := api.NewSenders(n.server, auth, n.host)
+	influx.Register(n.server, senders, points)
+	remotewrite.Register(n.server, senders, points)
 	api.RegisterStatus(n.server, auth, n.engine.Access(), metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
 	api.RegisterSafetyCheck(n.server, auth, n.engine.Access(), statusSource{n})
 	api.RegisterSiteLinks(n.server, auth, n.engine.Access(), n.host.MeasureSiteLinks)

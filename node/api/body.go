@@ -69,9 +69,7 @@ func (s *Server) ReadBodyUpTo(r *http.Request, account string, limit int64) (*Bo
 func (s *Server) readBody(r *http.Request, account, encoding string, limit int64) (*Body, error) {
 	defer markWaiting(r.Context())()
 	if r.ContentLength > limit {
-		if r.Header.Get("Expect") == "" { // otherwise the client waits for "100 Continue", and has sent nothing
-			drain(r)
-		}
+		drainUnread(r)
 		return nil, ErrBodyTooLong
 	}
 	b := &Body{budget: s.portBodies, account: account}
@@ -92,6 +90,13 @@ func (s *Server) readBody(r *http.Request, account, encoding string, limit int64
 // reads would otherwise find its connection reset, and no answer.
 func drain(r *http.Request) {
 	_, _ = io.CopyN(io.Discard, r.Body, maxDrainBytes) // the response already reports the rejection
+}
+
+// drainUnread is like drain for a body of which nothing has been read.
+func drainUnread(r *http.Request) {
+	if r.Header.Get("Expect") == "" { // otherwise the client waits for "100 Continue", and has sent nothing
+		drain(r)
+	}
 }
 
 func (b *Body) read(r *http.Request, encoding string, limit int) error {

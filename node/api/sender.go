@@ -1,11 +1,17 @@
 package api
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
+	"reflect"
 	"strings"
+	"time"
 
+	"golang.org/x/sync/semaphore"
+
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 )
 
@@ -18,17 +24,77 @@ import (
 // MaxBatchBytes limits the body of a sender's request, before and after decompression.
 const MaxBatchBytes = 16 << 20
 
-// AdmitSender authenticates a sender's request. It fails at once if the host is not Available: the
-// sender should move on, and this host may not know the latest accounts and grants.
-func (s *Server) AdmitSender(a *Authenticator, r *http.Request) (session access.Session, err error) {
-	if err = s.Available(); err == nil {
-		session, err = a.authenticateSender(r)
+// Metadata provides the accounts and their grants. *host.Host implements it.
+type Metadata interface {
+	// View returns this host's copy, which may be out of date.
+	View() *meta.View
+	// Refresh returns the current metadata from its leader.
+	Refresh(ctx context.Context) (*meta.View, error)
+}
+
+// Senders admits the requests of collectors. It is safe for concurrent use.
+type Senders struct {
+	server     *Server
+	auth       *Authenticator
+	metadata   Metadata
+	refreshing *semaphore.Weighted // one refresh at a time, because any client can cause one
+}
+
+// NewSenders returns the Senders of a server.
+func NewSenders(server *Server, auth *Authenticator, metadata Metadata) *Senders {
+	return &Senders{server, auth, metadata, semaphore.NewWeighted(1)}
+}
+
+// Serve authenticates r, and calls serve with its body of at most limit bytes. It fails at once if the
+// host is not Available. It refuses credentials or rights only if the metadata's leader confirms the
+// accounts that were used: this host may have just returned from an outage.
+func (s *Senders) Serve(r *http.Request, limit int64, serve func(access.Session, []byte) error) error {
+	used := s.metadata.View()
+	err := s.serve(r, limit, serve)
+	if err == nil {
+		return nil
 	}
-	if err != nil && r.Header.Get("Expect") == "" {
+	status := SenderStatus(err)
+	denied := status == http.StatusUnauthorized || status == http.StatusForbidden
+	if denied && !s.hasCurrentAccounts(r.Context(), used) {
+		return fmt.Errorf("the accounts on this host may be out of date, try again: %s", err.Error())
+	}
+	return err
+}
+
+func (s *Senders) serve(r *http.Request, limit int64, serve func(access.Session, []byte) error) error {
+	var session access.Session
+	err := s.server.Available()
+	if err == nil {
+		session, err = s.auth.authenticateSender(r)
+	}
+	if err != nil {
 		defer markWaiting(r.Context())()
-		drain(r)
+		drainUnread(r)
+		return err
 	}
-	return session, err
+	// An account gets half of the budget, and a growing buffer exists twice. A longer body would never fit.
+	body, err := s.server.ReadBodyUpTo(r, session.User, min(limit, s.server.config.MaxQueuedBytes/4-1))
+	if err != nil {
+		return err
+	}
+	defer body.Release()
+	return serve(session, body.Bytes())
+}
+
+const refreshTimeout = 5 * time.Second
+
+// hasCurrentAccounts reports whether the metadata's leader has the same accounts and grants as v.
+func (s *Senders) hasCurrentAccounts(ctx context.Context, v *meta.View) bool {
+	defer markWaiting(ctx)()
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
+	if s.refreshing.Acquire(ctx, 1) != nil {
+		return false
+	}
+	defer s.refreshing.Release(1)
+	current, err := s.metadata.Refresh(ctx)
+	return err == nil && reflect.DeepEqual(current.Users, v.Users)
 }
 
 // authenticateSender is like Authenticate, but also accepts the credentials of InfluxDB clients: the

@@ -14,6 +14,7 @@ import (
 	"testing/iotest"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -93,6 +94,41 @@ func TestSenderCredentials(t *testing.T) {
 		r.Header.Set("Authorization", c.header)
 		if s, err := a.authenticateSender(r); !errors.Is(err, c.want) || err == nil && s.User != "app" {
 			t.Errorf("%+v: got user %q, %v", c, s.User, err)
+		}
+	}
+}
+
+// leaderMetadata is a host that knows no accounts, and the answer of its leader.
+type leaderMetadata struct {
+	users []meta.User
+	err   error
+}
+
+func (leaderMetadata) View() *meta.View { return &meta.View{} }
+
+func (m leaderMetadata) Refresh(context.Context) (*meta.View, error) {
+	return &meta.View{Index: 9, Users: m.users}, m.err
+}
+
+func TestSenderIsRefusedOnlyWithCurrentAccounts(t *testing.T) {
+	users := newFakeUsers()
+	users.set("app", "right")
+	deny := func(access.Session, []byte) error { return &outcome.CodedError{Code: access.CodeDenied} }
+	for _, c := range []struct {
+		leader   leaderMetadata
+		password string
+		want     int
+	}{
+		{leaderMetadata{}, "wrong", 401},
+		{leaderMetadata{}, "right", 403},
+		{leaderMetadata{users: []meta.User{{Name: "app"}}}, "wrong", 503},
+		{leaderMetadata{users: []meta.User{{Name: "app"}}}, "right", 503},
+		{leaderMetadata{err: outcome.ErrWaitTimeout}, "wrong", 503},
+	} {
+		s := NewSenders(newTestServer(t, nil), NewAuthenticator(users, secret, discardLog), c.leader)
+		err := s.Serve(httptest.NewRequest(http.MethodPost, "/write?u=app&p="+c.password, nil), 1, deny)
+		if got := SenderStatus(err); got != c.want {
+			t.Errorf("%+v: got %d, %v", c, got, err)
 		}
 	}
 }

@@ -122,7 +122,7 @@ func (c *chunk) layoutOf(fields []Field) (*layout, error) {
 func newLayout(fields []Field) *layout {
 	l, names := &layout{columns: make([]sql.Column, len(fields))}, make([]string, len(fields))
 	for i, f := range fields {
-		names[i] = sqlName(string(f.Key), maxColumnNameBytes)
+		names[i] = columnName(string(f.Key))
 		l.columns[i] = sql.Column{Name: names[i], Type: f.Type, Length: f.Type.Width()}
 		if f.Null {
 			l.nulls.Set(i)

@@ -69,6 +69,14 @@ func sqlName(key string, maxBytes int) string {
 	return sql.Truncate(name, maxBytes-len(suffix)) + suffix
 }
 
+// columnName returns the name of a column or tag. It must not hide the pseudo column tbname.
+func columnName(key string) string {
+	if key == "tbname" {
+		return key + "_"
+	}
+	return sqlName(key, maxColumnNameBytes)
+}
+
 // checkColumnNames returns an error if a name is invalid or repeated.
 func checkColumnNames(names []string) error {
 	sorted := slices.Clone(names)
@@ -92,7 +100,7 @@ func (p *Protocol) resolve(key string) (Series, error) {
 	}
 	size := 0
 	for i, name := range s.TagNames {
-		s.TagNames[i] = sqlName(name, maxColumnNameBytes)
+		s.TagNames[i] = columnName(name)
 		size += len(s.TagValues[i].Text)
 	}
 	if len(s.TagNames) > catalog.MaxTags || size > maxTagValueBytes {

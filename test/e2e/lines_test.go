@@ -211,3 +211,22 @@ func TestRemoteWrite(t *testing.T) {
 		checkPost(t, h, "/metrics", "", 200, fmt.Sprintf(`tnode_ingest_samples_total{outcome=%q,protocol="remote_write"} %d`, outcome, count))
 	}
 }
+
+// A body that can never fit into memory must not be retried forever.
+func TestBatchBeyondMemory(t *testing.T) {
+	t.Parallel()
+	h, c := startSingle(t, "statementMemory 64MiB")
+	query(t, c, "CREATE DATABASE d")
+	checkPost(t, h, "/write?db=d", strings.Repeat("#", 7<<20), 204, "")
+	checkPost(t, h, "/write?db=d", strings.Repeat("#", 9<<20), 413, "")
+}
+
+func TestKeyNamedTbname(t *testing.T) {
+	t.Parallel()
+	h, c := startSingle(t)
+	query(t, c, "CREATE DATABASE d")
+	query(t, c, "CREATE STABLE d.declared (ts TIMESTAMP, `tbname` INT) TAGS (k INT)")
+	checkLines(t, h, "c,k=1 v=3 @\nc,tbname=z v=4 @\nf tbname=1 @", 0)
+	checkPost(t, h, fmt.Sprint("/prometheus/d/api/v1/query?query=sum(c_v)&time=", linesTime.Unix()), "", 200, `"7"`)
+	checkPost(t, h, "/prometheus/d/api/v1/label/__name__/values", "", 200, `["c_v","f_tbname_"]`)
+}

@@ -94,3 +94,17 @@ func TestKillPromQL(t *testing.T) {
 		t.Errorf("got %s", got)
 	}
 }
+
+// Matching a regular expression cannot be cancelled, so its time must be bounded in advance.
+func TestPromQLRefusesSlowPatterns(t *testing.T) {
+	t.Parallel()
+	h, c := startSingle(t, "statementMemory 1GiB")
+	query(t, c, "CREATE DATABASE d")
+	long := fmt.Sprintf(`label_join(label_replace(vector(1),"a","%s","",""),"b",""%s)`, strings.Repeat("a", 10_000), strings.Repeat(`,"a"`, 90))
+	for _, expression := range []string{
+		fmt.Sprintf(`label_replace(%s,"c","x","b","%sb")`, long, strings.Repeat("a*", 10_000)),
+		fmt.Sprintf(`x{a=~"(?:%sb){1000}"}`, strings.Repeat("a*", 100)),
+	} {
+		checkPost(t, h, "/prometheus/d/api/v1/query", "query="+expression, 422, "simpler pattern")
+	}
+}

@@ -32,30 +32,29 @@ var precisions = map[string]time.Duration{
 }
 
 type handler struct {
-	server *api.Server
-	auth   *api.Authenticator
-	writer *schemaless.Writer
+	senders *api.Senders
+	writer  *schemaless.Writer
 }
 
 // Register adds the endpoints to server, at InfluxDB's paths and at TDengine's.
-func Register(server *api.Server, auth *api.Authenticator, writer *schemaless.Writer) {
-	h := &handler{server, auth, writer}
+func Register(server *api.Server, senders *api.Senders, writer *schemaless.Writer) {
+	h := &handler{senders, writer}
 	for _, prefix := range []string{"", "/influxdb/v1"} {
-		server.Handle(prefix+"/write", h.authenticated(h.writeV1))
-		server.Handle(prefix+"/api/v2/write", h.authenticated(h.writeV2))
-		server.Handle(prefix+"/query", h.authenticated(h.query))
+		server.Handle(prefix+"/write", h.authenticated(api.MaxBatchBytes, h.writeV1))
+		server.Handle(prefix+"/api/v2/write", h.authenticated(api.MaxBatchBytes, h.writeV2))
+		server.Handle(prefix+"/query", h.authenticated(maxFormBytes, h.query))
 		server.Handle(prefix+"/ping", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { respond(w, nil, nil) }))
 	}
 }
 
 // authenticated returns a handler that authenticates a request and responds with the result of serve.
-func (h *handler) authenticated(serve func(*http.Request, access.Session) (any, error)) http.HandlerFunc {
+func (h *handler) authenticated(maxBodyBytes int64, serve func(*http.Request, access.Session, []byte) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var result any
-		s, err := h.server.AdmitSender(h.auth, r)
-		if err == nil {
-			result, err = serve(r, s)
-		}
+		err := h.senders.Serve(r, maxBodyBytes, func(s access.Session, body []byte) (err error) {
+			result, err = serve(r, s, body)
+			return err
+		})
 		respond(w, result, err)
 	}
 }
@@ -103,33 +102,28 @@ func statusOf(err error) int {
 	return api.SenderStatus(err)
 }
 
-func (h *handler) writeV1(r *http.Request, s access.Session) (any, error) {
+func (h *handler) writeV1(r *http.Request, s access.Session, body []byte) (any, error) {
 	s.Database = r.URL.Query().Get("db")
-	err := h.write(r, s)
+	err := h.write(r, s, body)
 	if errors.Is(err, &meta.Error{Code: meta.CodeNoDatabase}) { // on this text, Telegraf creates it and retries
 		err = &statusError{http.StatusNotFound, fmt.Sprintf("database not found: %q", s.Database)}
 	}
 	return nil, err
 }
 
-func (h *handler) writeV2(r *http.Request, s access.Session) (any, error) {
+func (h *handler) writeV2(r *http.Request, s access.Session, body []byte) (any, error) {
 	s.Database, _, _ = strings.Cut(r.URL.Query().Get("bucket"), "/") // a retention policy may follow
-	return nil, h.write(r, s)
+	return nil, h.write(r, s, body)
 }
 
-func (h *handler) write(r *http.Request, s access.Session) error {
+func (h *handler) write(r *http.Request, s access.Session, body []byte) error {
 	if r.Method != http.MethodPost {
 		return errMethod
 	}
 	if err := sql.CheckDatabaseName(s.Database); err != nil {
 		return &statusError{http.StatusBadRequest, "the parameter db or bucket must name a database: " + err.Error()}
 	}
-	body, err := h.server.ReadBodyUpTo(r, s.User, api.MaxBatchBytes)
-	if err != nil {
-		return err
-	}
-	defer body.Release()
-	_, err = WriteLines(r.Context(), h.writer, s, body.Bytes(), r.URL.Query().Get("precision"))
+	_, err := WriteLines(r.Context(), h.writer, s, body, r.URL.Query().Get("precision"))
 	return err
 }
 
@@ -167,14 +161,9 @@ var (
 const maxFormBytes = 4 << 10
 
 // query runs CREATE DATABASE or SHOW DATABASES.
-func (h *handler) query(r *http.Request, s access.Session) (any, error) {
-	body, err := h.server.ReadBodyUpTo(r, s.User, maxFormBytes)
-	if err != nil {
-		return nil, err
-	}
-	defer body.Release()
+func (h *handler) query(r *http.Request, s access.Session, body []byte) (any, error) {
 	result := map[string]any{"statement_id": 0}
-	switch create, err := parseQuery(r.URL.RawQuery + "&" + string(body.Bytes())); {
+	switch create, err := parseQuery(r.URL.RawQuery + "&" + string(body)); {
 	case err != nil:
 		return nil, &statusError{http.StatusBadRequest, err.Error()}
 	case create == "":

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"regexp"
+	"regexp/syntax"
 	"slices"
 	"strconv"
 	"strings"
@@ -44,10 +45,14 @@ const (
 	maxLabelBytes = 1 << 20
 	// maxWindowPoints bounds the work of a function on one series, which cannot be cancelled.
 	maxWindowPoints = 5e8
+	// maxMatchSteps bounds the instructions of a pattern times the bytes that it matches between two
+	// checks for cancellation. That takes several seconds in the worst case.
+	maxMatchSteps = 1e9
 )
 
 var (
 	errLongLabels = errors.New("the labels of a series could exceed 1 MiB: use fewer calls of label_replace and label_join")
+	errSlowMatch  = errors.New("a regular expression could take too long: use a simpler pattern, or select fewer series")
 	errWindows    = errors.New("a function would visit more than 500 million points of one series: use a shorter range or a longer step")
 )
 
@@ -103,6 +108,20 @@ func patternCost(pattern string) float64 {
 	}
 	perByte := patternBytes + 32*count("(") // each thread of a match has the positions of all groups
 	return copies * (float64(len(pattern))*perByte + (count(`\p`)+count(`\P`))*classBytes)
+}
+
+// checkMatchTime returns errSlowMatch if matching pattern against that many bytes could take too long.
+// The caller must have reserved its patternCost.
+func checkMatchTime(pattern string, bytes float64) error {
+	parsed, err := syntax.Parse(pattern, syntax.Perl)
+	if err != nil {
+		return err
+	}
+	program, err := syntax.Compile(parsed.Simplify())
+	if err == nil && float64(len(program.Inst))*bytes > maxMatchSteps {
+		return errSlowMatch
+	}
+	return err
 }
 
 // shape holds upper bounds for the value of an expression.
@@ -316,6 +335,7 @@ func (e *estimator) call(n *parser.Call, g grid) shape {
 	case "histogram_quantile", "histogram_fraction":
 		s.setLabel("le", 0)
 	case "label_replace": // label, replacement, source, pattern
+		e.err = cmp.Or(e.err, checkMatchTime(texts[3], s.series*s.valueBytes))
 		s.setLabel(texts[0], float64(len(texts[1]))+float64(strings.Count(texts[1], "$"))*s.valueBytes)
 	case "label_join": // label, separator, sources
 		s.setLabel(texts[0], float64(len(texts[2:]))*(float64(len(texts[1]))+s.valueBytes))

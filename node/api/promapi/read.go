@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
 // This file reads series in two steps. One query lists the child tables that the tag index selects,
@@ -53,6 +54,13 @@ func (c *chunk) selectRows(items string, from, to int64) string {
 
 // visitChunks passes all series that match to visit, which must not keep the chunk.
 func (r *request) visitChunks(ctx context.Context, matchers []*labels.Matcher, visit func(*chunk) error) error {
+	for _, m := range matchers {
+		if m.Type == labels.MatchRegexp || m.Type == labels.MatchNotRegexp {
+			if err := checkMatchTime(m.Value, catalog.MaxTagBytes); err != nil {
+				return err
+			}
+		}
+	}
 	for _, name := range r.task.SuperTables {
 		if !mayHold(name, matchers) {
 			continue
@@ -109,7 +117,7 @@ func (r *request) filterPage(ctx context.Context, page *query.Result, c *chunk, 
 	for row := 0; row < page.Rows && ctx.Err() == nil; row++ {
 		c.table.setLabels(b, page.Columns, row)
 		set := c.metrics[0].withName(b)
-		if !slices.ContainsFunc(matchers, func(m *labels.Matcher) bool { return !m.Matches(set.Get(m.Name)) }) {
+		if !slices.ContainsFunc(matchers, func(m *labels.Matcher) bool { return ctx.Err() != nil || !m.Matches(set.Get(m.Name)) }) {
 			if err := used.add(ctx, entryBytes+float64(set.ByteSize())); err != nil {
 				return err
 			}

@@ -60,6 +60,8 @@ func newTable(name string, schema route.Schema) *table {
 	}
 	t.remoteWrite = name == remoteWriteTable && t.hasJSONTag() && has("v", sql.TypeDouble)
 	switch {
+	case slices.ContainsFunc(slices.Concat(schema.Columns, schema.Tags), func(c sql.Column) bool { return c.Name == tableLabel }):
+		// SQL cannot select the names of its child tables, so it has no metrics.
 	case t.remoteWrite && has("bits", sql.TypeUBigInt):
 		t.metrics = []metric{{sqlColumns: "v, bits"}}
 	case t.remoteWrite: // as TDengine creates it

@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
 )
@@ -22,14 +23,13 @@ const path = "/prometheus/v1/remote_write/" // followed by the database
 var protocol = &schemaless.Protocol{Name: "remote_write", Item: "series", TimeColumn: "ts", ParseSeries: parseSeries}
 
 type handler struct {
-	server *api.Server
-	auth   *api.Authenticator
-	writer *schemaless.Writer
+	senders *api.Senders
+	writer  *schemaless.Writer
 }
 
 // Register adds the endpoint to server.
-func Register(server *api.Server, auth *api.Authenticator, writer *schemaless.Writer) {
-	server.Handle(path, &handler{server, auth, writer})
+func Register(server *api.Server, senders *api.Senders, writer *schemaless.Writer) {
+	server.Handle(path, &handler{senders, writer})
 }
 
 // ServeHTTP stores the samples of one request.
@@ -58,18 +58,9 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (h *handler) write(r *http.Request) error {
-	s, err := h.server.AdmitSender(h.auth, r)
-	if err != nil {
+	return h.senders.Serve(r, api.MaxBatchBytes, func(s access.Session, body []byte) error {
+		s.Database = strings.TrimPrefix(r.URL.Path, path)
+		_, err := h.writer.Write(r.Context(), s, protocol, len(body), func(b *schemaless.Batch) error { return decodeRequest(body, b) })
 		return err
-	}
-	body, err := h.server.ReadBodyUpTo(r, s.User, api.MaxBatchBytes)
-	if err != nil {
-		return err
-	}
-	defer body.Release()
-	s.Database = strings.TrimPrefix(r.URL.Path, path)
-	_, err = h.writer.Write(r.Context(), s, protocol, len(body.Bytes()), func(b *schemaless.Batch) error {
-		return decodeRequest(body.Bytes(), b)
 	})
-	return err
 }
