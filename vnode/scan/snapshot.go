@@ -39,9 +39,12 @@ func (s *Snapshot) SelectColumns(name string, schemaHash catalog.SchemaHash, col
 		return fmt.Errorf("table %s: %w", name, fault.ErrSchemaChanged)
 	}
 	s.Columns = make([]catalog.Column, 0, len(columns))
-	rest := s.Schema.LiveColumns()
+	var rest []catalog.Column // the columns that SELECT * would name next
+	if len(columns) == len(s.Schema.Live()) {
+		rest = s.Schema.LiveColumns()
+	}
 	for _, wanted := range columns {
-		if len(rest) > 0 && rest[0].Name == wanted { // keeps SELECT * linear in the number of columns
+		if len(rest) > 0 && rest[0].Name == wanted { // avoids a search for each column
 			s.Columns, rest = append(s.Columns, rest[0]), rest[1:]
 			continue
 		}

@@ -58,8 +58,7 @@ func (h *testHost) run(ctx context.Context, _ access.Session, text []byte) (*que
 	case len(s) > sql.MaxStatement || strings.Contains(s, "-1"):
 		return nil, errors.New("refused")
 	case strings.HasPrefix(s, "INSERT"):
-		_, rows, _ := strings.Cut(s, "VALUES")
-		return &query.Result{Affected: int64(strings.Count(rows, "("))}, nil
+		return &query.Result{Affected: int64(strings.Count(s, "(") - strings.Count(s, ") VALUES"))}, nil // rows, without column lists
 	}
 	return &query.Result{Rows: 2, Columns: []sql.Values{
 		{Column: sql.Column{Type: sql.TypeTimestamp}, Ints: []int64{1672531200000, 1672531201000}},
