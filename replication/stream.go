@@ -263,7 +263,11 @@ func (s *Stream) findResyncCause(e *HandshakeDone) string {
 func (s *Stream) onResyncStarted(e ResyncStarted) {
 	s.Phase = Resetting
 	s.continueFrom(e.Pin)
-	s.Progress = Progress{Resync: Resync{Pass: 1, Why: s.resyncCause}}
+	next := Resync{Pass: 1, Why: s.resyncCause}
+	if s.Resync.Pass > 0 { // operators see a resync that restarts as a single one
+		next.RepairedRows = s.Resync.RepairedRows
+	}
+	s.Progress = Progress{Resync: next}
 	s.resyncIncoming = false
 	s.pending.compare = true // compare first: shipping may fail with Gap until the sink learns of dropped objects
 }

@@ -186,3 +186,12 @@ func TestBlockedSourceKeepsShipping(t *testing.T) {
 		t.Errorf("the pin stays behind:\n%s", trace)
 	}
 }
+
+func TestRestartedResyncKeepsItsCount(t *testing.T) {
+	for pass, want := range map[int]int64{0: 0, 2: 100} { // a finished resync has pass 0
+		s := Stream{Progress: Progress{Resync: Resync{Pass: pass, RepairedRows: 100}}}
+		if s.onResyncStarted(ResyncStarted{}); s.Resync.RepairedRows != want {
+			t.Errorf("after pass %d: got %d rows, want %d", pass, s.Resync.RepairedRows, want)
+		}
+	}
+}

@@ -100,8 +100,9 @@ func TestGuides(t *testing.T) {
 	a.run(t, "CREATE USER ann PASS 'a long one'", "GRANT READ ON plant.* TO ann")
 	var join string
 	step(t, "B1 B33 join", func(t *testing.T) {
-		join = g.follow(t, "Start replication", "pipe twin", "copied 100 rows")
+		join = g.follow(t, "Start replication", "pipe twin", "Running: the last resync copied")
 		// The pipe from b starts second. That makes the pipe from a resync once more, at its next handshake.
+		// The last resync has therefore copied either all rows or none, and only the check counts them.
 		g.await(t, "Start replication", "running", "100 rows")
 		g.follow(t, "Check the status", a.Peer, b.Peer)
 		g.follow(t, "Check the lag", "lag_ms")
