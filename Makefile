@@ -67,7 +67,7 @@ check-demos:
 	$(MAKE) -j1 $(addprefix timed-,demo demo-pair demo-sites upgrade)
 
 check-faults:
-	$(MAKE) -j1 $(addprefix timed-,faults doctors chaos chaos-grow chaos-pair chaos-sites stale clients)
+	$(MAKE) -j1 $(addprefix timed-,faults doctors chaos chaos-grow chaos-pair chaos-sites stale clients promqltest)
 
 idle-%:
 	chrt --idle 0 $(MAKE) timed-$*
