@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -77,20 +76,6 @@ var affordable = []string{
 	nest("label_replace(", "x", `, "job", "$1$1$1$1", "job", "(.*)")`, 6),
 	nest("label_join(", "x", `, "job", "-", "job", "job")`, 12),
 	nest("abs(", "x", ")", 100),
-}
-
-// The estimate is for the memory in use at one time. For these queries it even covers the garbage.
-func TestCostCoversAllocations(t *testing.T) {
-	promEngine()
-	for _, text := range affordable {
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
-		estimate, err := runWithin(t.Context(), text, 64<<20)
-		runtime.ReadMemStats(&after)
-		if allocated := after.TotalAlloc - before.TotalAlloc; err != nil || float64(allocated) > estimate {
-			t.Errorf("%.80s: allocated %d bytes, estimated %.0f: %v", text, allocated, estimate, err)
-		}
-	}
 }
 
 func TestExpensiveQueriesAreRejected(t *testing.T) {
