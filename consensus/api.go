@@ -39,6 +39,7 @@ type (
 	Cause      = core.Cause
 
 	NotLeaderError = core.NotLeaderError
+	DivergedError  = core.DivergedError
 )
 
 // These roles, modes, arbitrator states and causes are documented in package core.

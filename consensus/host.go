@@ -3,6 +3,7 @@ package consensus
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -66,6 +67,7 @@ type Host struct {
 	replies   replies                   // callers that wait for a response from the machine
 	workers   []*worker                 // applyWorkers for the vgroups, then one for the mnode
 	toFetch   chan core.Fetch           // snapshot downloads, from the loop to the fetchers; never closed
+	diverged  chan *DivergedError       // capacity 1; further errors are dropped
 	transfers progressTracker           // bytes transferred of each running snapshot
 	limiter   rateLimiter               // rate limit for outgoing snapshots
 	lowOnDisk atomic.Bool               // disk space is low
@@ -109,6 +111,7 @@ func New(conf Config, self id.UUID, log Log, net Transport, logger *slog.Logger)
 	h.shared.heard = map[id.UUID]time.Duration{}
 	h.machine = core.NewMachine(conf, self, log)
 	h.toFetch = make(chan core.Fetch, numFetchers)
+	h.diverged = make(chan *DivergedError, 1)
 	h.limiter.bytesPerSecond = conf.SnapshotBytesPerSecond
 	for range applyWorkers + 1 {
 		h.workers = append(h.workers, newWorker(h))
@@ -229,6 +232,7 @@ func (h *Host) step(events []core.Event, after []chan struct{}, ticked bool) {
 			h.dismiss(e)
 		case core.Halt:
 			h.halt(e)
+			h.notifyIfDiverged(e.Err)
 		case core.Accepted:
 			h.replies.accepted(e)
 		case core.Refused:
@@ -479,6 +483,18 @@ func (h *Host) WitnessTooFar() bool {
 // or of History.
 func (h *Host) Changed() <-chan struct{} {
 	return h.changed.Watch()
+}
+
+// Diverged returns a channel that receives the reason when all groups stop because of a divergence (R53).
+func (h *Host) Diverged() <-chan *DivergedError { return h.diverged }
+
+func (h *Host) notifyIfDiverged(fault error) {
+	if e, ok := errors.AsType[*DivergedError](fault); ok {
+		select {
+		case h.diverged <- e:
+		default:
+		}
+	}
 }
 
 // SinceHeard returns the time since the last message from a directory, and false if there was none.

@@ -42,6 +42,8 @@ type Executor interface {
 	Define(ctx context.Context, group id.Group, o plan.DefinitionRequest) (refusal *meta.Error, err error)
 	// Push sends a View to a host.
 	Push(ctx context.Context, to id.UUID, v *meta.View) error
+	// EncodeView encodes v for another host.
+	EncodeView(v *meta.View) ([]byte, error)
 	// ProbeArbitrator returns the UUID of the arbitrator at endPoint.
 	ProbeArbitrator(ctx context.Context, endPoint string) (id.UUID, error)
 	// Linked reports whether the host or arbitrator with this UUID is connected to this host.

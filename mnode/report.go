@@ -80,7 +80,7 @@ func (m *Master) Report(r plan.Report) (ReportResponse, error) {
 		response.Tasks[i].Age = now.Sub(response.Tasks[i].Since)
 	}
 	if r.Seen < v.Index {
-		b, err := meta.EncodeView(v)
+		b, err := m.executor.EncodeView(v)
 		if err != nil {
 			return ReportResponse{}, err
 		}

@@ -105,7 +105,11 @@ func (a *alarmMonitor) collect(t *api.Scrape) {
 func (n *Node) findings() ([]alarm.Finding, consensus.Mode) {
 	switch r := n.host.Readiness(); r.State {
 	case host.Stale:
-		return []alarm.Finding{{Code: alarm.StaleDirectory, Object: n.name(), Description: r.Description, Action: r.Action}}, consensus.ModeUnknown
+		code := alarm.StaleDirectory
+		if r.Action == divergedAction { // the Record lacks the mark if the disk is full
+			code = alarm.Diverged
+		}
+		return []alarm.Finding{{Code: code, Object: n.name(), Description: r.Description, Action: r.Action}}, consensus.ModeUnknown
 	case host.Dropped:
 		return []alarm.Finding{{Code: alarm.HostRemoved, Object: n.name(), Description: r.Description, Action: "follow the instructions in the alarm text: until then this host does not serve clients"}}, consensus.ModeUnknown
 	}
@@ -118,6 +122,7 @@ func (n *Node) findings() ([]alarm.Finding, consensus.Mode) {
 func (n *Node) localFindings() []alarm.Finding {
 	found := slices.Concat(n.disk.Findings(n.name()), n.damageFindings(), n.clockGuard.Findings(n.name()), n.notifier.findings(n.name()), n.streams.CachedStatus().Findings)
 	found = append(found, quotaFindings(n.name(), n.limits, n.catalogQuota.used(), n.vnodeCount())...)
+	found = append(found, n.divergedFindings()...)
 	if late := n.lateDrops.Load(); late != nil {
 		found = append(found, *late...)
 	}

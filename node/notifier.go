@@ -95,7 +95,7 @@ func (n *notifier) sendPending(ctx context.Context) bool {
 		}
 		// Without a leader, each host sends only the alarms that explain why it has none.
 		leaderless := slices.DeleteFunc(slices.Clone(active), func(a alarm.Alarm) bool {
-			explainsNoLeader := a.Code == alarm.NoMaster || a.Code == alarm.CutOff || a.Code == alarm.StaleDirectory
+			explainsNoLeader := a.Code == alarm.NoMaster || a.Code == alarm.CutOff || a.Code == alarm.StaleDirectory || a.Code == alarm.Diverged
 			return duty.Master != 0 || !explainsNoLeader
 		})
 		attempted = n.send(ctx, &n.leaderlessLedger, leaderless) || attempted

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
@@ -28,6 +29,10 @@ import (
 // the first rejection is needed.
 func (n *Node) onRejected(by peer.Remote, why string) {
 	if n.record.IgnoresRejection(by.UUID) {
+		return
+	}
+	if peer.CauseOf(why) == peer.Diverged {
+		n.onPeerDiverged(by)
 		return
 	}
 	r := staleRejection{reason: fmt.Sprintf("found by dnode %d (%s): %s", by.Host, by.Addr, why)}
@@ -66,13 +71,22 @@ func (n *Node) markStale(r staleRejection) {
 		return
 	}
 	n.host.MarkStale(staleTexts(n.host.Dnode(), r)) // clients get this error from now on
-	n.net.MarkStale()
+	n.announceStale(r)
 	n.net.SetPeers(nil)
 	if err := n.record.MarkStale(r.reason, r.arbitrator); err != nil {
 		n.log.Error("marking the data directory as stale failed; the mark will be missing at the next start", "err", err)
 	}
 	n.log.Error("stopped serving: stale data directory", "text", n.host.Readiness().Err().Error())
 	n.components.stopOnly("gossip", "host", "groups")
+	n.net.SetPeers(nil) // a peer may have connected before the mark was saved
+}
+
+// announceStale makes all peers reject this directory. A diverged host stays reachable instead,
+// because it may survive a tnode recover on another host.
+func (n *Node) announceStale(r staleRejection) {
+	if peer.CauseOf(r.reason) != peer.Diverged {
+		n.net.MarkStale()
+	}
 }
 
 // isStale reports whether the data directory is known to be stale.
@@ -82,6 +96,9 @@ func (n *Node) isStale() bool { return n.host.Readiness().State == host.Stale }
 // suggests deleting anything: the host cannot determine which of two directories is current, or
 // whether the current one is lost.
 func staleTexts(d id.Host, r staleRejection) (description, action string) {
+	if peer.CauseOf(r.reason) == peer.Diverged {
+		return fmt.Sprintf("dnode %d has %s; it does not serve or vote", d, r.reason), divergedAction
+	}
 	if peer.CauseOf(r.reason) == peer.Cloned {
 		return fmt.Sprintf("dnode %d runs on two machines, and this is the second (%s): it does not serve or vote", d, r.reason),
 			fmt.Sprintf("stop tnode here; if dnode %d should run on this machine, stop the other one first, move the contents of dataDir here aside and copy the directory from there", d)
@@ -126,7 +143,7 @@ func (n *Node) onLinkChange(r peer.Remote, s peer.LinkState) {
 // network report the condition to clients and peers, and the alarms to the operator.
 func (n *Node) startStale(r staleRejection) {
 	n.host.MarkStale(staleTexts(n.host.Dnode(), r))
-	n.net.MarkStale()
+	n.announceStale(r)
 	n.log.Error("not serving: stale data directory", "text", n.host.Readiness().Err().Error())
 	n.components.start("network", n.runNet)
 	n.components.start("clock", n.clock.Run)
@@ -136,9 +153,10 @@ func (n *Node) startStale(r staleRejection) {
 	n.config.Ready() // there is nothing to wait for, and a restart would not help
 }
 
-// verify rejects directories that a recovery on this host abandoned (R35), and stale ones (R42).
+// verify rejects directories that a recovery on this host abandoned (R35), diverged ones (R53) and
+// stale ones (R42).
 func (n *Node) verify(c id.Cluster, u id.UUID, l peer.Lineage) error {
-	if err := n.record.CheckAbandoned(u); err != nil {
+	if err := cmp.Or(n.record.CheckAbandoned(u), n.record.CheckDiverged(u)); err != nil {
 		return err
 	}
 	return n.lineages.Verify(c, u, l)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/consensus/terms"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
@@ -149,6 +150,8 @@ type Status struct {
 	Unanswered time.Duration `json:",omitzero"`
 	// Blocked is set if this host leads and refuses writes with ErrOneCopy.
 	Blocked bool `json:",omitzero"`
+	// Terms describes the committed entries (R53). It is set only for the mnode.
+	Terms terms.History `json:"-"`
 }
 
 // NotLeaderError reports that this host cannot serve the request as the group's leader. It names

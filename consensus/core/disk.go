@@ -203,6 +203,7 @@ type writes struct {
 
 	queued    bool           // in Machine.lazy
 	hard      *wal.HardState // deferred hard state, in which only Commit changed; nil: none
+	terms     bool           // group.terms has changed
 	compactTo id.Index       // deferred compaction index; zero: none
 }
 
@@ -233,7 +234,7 @@ func (m *Machine) gatherLazy() {
 	slices.SortFunc(m.lazy, func(a, b *group) int { return int(a.id) - int(b.id) })
 	for _, g := range m.lazy {
 		if m.groups[g.id] == g && g.fault == nil {
-			m.out.ops = append(m.out.ops, wal.Op{Group: g.id, Hard: g.writes.hard, Compact: g.writes.compactTo})
+			m.out.ops = append(m.out.ops, wal.Op{Group: g.id, Hard: g.writes.hard, Meta: g.takeUnsavedRecord(), Compact: g.writes.compactTo})
 		}
 		g.writes = writes{seq: g.writes.seq}
 	}

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/consensus/terms"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
@@ -33,6 +34,7 @@ type group struct {
 	applying                 // applied, replayTo, batches
 	leadership               // progress, feeders, termStart and more; zero unless it leads (lead.go)
 	conf       configuration // the members
+	terms      terms.History // of the committed entries, with the leaders seen (divergence.go)
 	retention  retention     // how far the log may be compacted
 	election   election      // early campaigns, and the previous leader
 	idle       idleState     // whether it may skip ticks
@@ -142,7 +144,7 @@ func (m *Machine) attach(e Attach) {
 	}
 	s := states[at]
 	rec, err := decodeRecord(s.Meta)
-	g := &group{id: gid, self: rec.self, formed: rec.formed, conf: rec.conf}
+	g := &group{id: gid, self: rec.self, formed: rec.formed, conf: rec.conf, terms: rec.terms}
 	if err != nil {
 		m.add(g)
 		m.fail(g, fmt.Errorf("read the record of group %d: %w", gid, err))
@@ -179,6 +181,7 @@ func (m *Machine) open(g *group) {
 		}
 		g.node, g.term, g.election.previous.heardAt = node, g.log.hard.Term, m.now
 		m.touch(g)
+		m.recordCommitted(g, g.log.start.Index, g.log.hard.Commit)
 		m.markWitnessLinks(g)
 		g.campaignAlone()
 	})

@@ -237,6 +237,7 @@ func (m *Machine) tick() {
 			if !m.trySkipTick(g, i) {
 				m.tickGroup(g)
 			}
+			m.saveCommit(g)
 			m.preferLeader(g)
 		})
 	}

@@ -68,7 +68,7 @@ func (m *Machine) onceDurable(g *group, msgs []*raftpb.Message) {
 // need a sync in this Step. A new commit index alone does not, because Raft recovers it after a
 // crash. It waits in g.writes.hard for the next Write.
 func (m *Machine) append(g *group, msg *raftpb.Message) {
-	hard := g.log.hard
+	hard, uncommitted := g.log.hard, g.log.hard.Commit+1
 	if msg.Term != nil || msg.Vote != nil || msg.Commit != nil {
 		hard = wal.HardState{
 			Term: id.Term(msg.GetTerm()), Vote: id.Replica(msg.GetVote()), Commit: id.Index(msg.GetCommit()),
@@ -80,7 +80,7 @@ func (m *Machine) append(g *group, msg *raftpb.Message) {
 	}
 	voted := hard.Term != g.log.hard.Term || hard.Vote != g.log.hard.Vote
 	if voted || len(msg.GetEntries()) > 0 {
-		op := wal.Op{Entries: walEntries(msg.GetEntries())}
+		op := wal.Op{Meta: g.takeUnsavedRecord(), Entries: walEntries(msg.GetEntries())}
 		if hard != g.log.hard || g.writes.hard != nil {
 			op.Hard, g.writes.hard = &hard, nil
 		}
@@ -91,6 +91,7 @@ func (m *Machine) append(g *group, msg *raftpb.Message) {
 		g.writes.hard = &hard
 		m.writeLazily(g)
 	}
+	m.recordCommitted(g, uncommitted, hard.Commit)
 	if hard.Term != g.term {
 		g.term = hard.Term
 	}
@@ -190,6 +191,7 @@ func (m *Machine) handleSoftState(g *group, s raft.SoftState) {
 		g.leaderSince = m.now
 	}
 	g.role, g.leader, g.term = s.RaftState, lead, g.raftTerm()
+	m.recordLeader(g)
 	switch {
 	case g.leading() && !wasLeading:
 		m.elected(g)

@@ -110,7 +110,7 @@ func (g *group) recordUnknownSender(r id.Replica, u id.UUID) {
 // the library unless a rule forbids that.
 func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 	r := msg.Raft
-	if r == nil || id.Replica(r.GetFrom()) != msg.From || id.Replica(r.GetTo()) != g.self {
+	if r == nil || id.Replica(r.GetFrom()) != msg.From || id.Replica(r.GetTo()) != g.self || !m.checkTerms(g, from, r) {
 		return
 	}
 	sender, known := g.conf.members[msg.From]

@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tarbitrator/tarbitrator/consensus/terms"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
@@ -18,7 +19,8 @@ import (
 
 // record is a group's metadata in the WAL (wal.Op.Meta). See docs/internals/format/group.md:
 //
-//	u8 version, u8 flags (bit 0: formed), uvarint own replica, uvarint index of
+//	u8 version, u8 flags (bit 0: formed, bit 1: has terms), uvarint own replica,
+//	uvarint length and encoding of the terms if present, uvarint index of
 //	the configuration, uvarint length of the ConfState, ConfState (protobuf),
 //	members
 //
@@ -27,6 +29,7 @@ import (
 type record struct {
 	self   id.Replica
 	formed bool
+	terms  terms.History
 	conf   configuration
 }
 
@@ -34,18 +37,27 @@ const recordVersion = 1
 
 const (
 	flagFormed  = 1
+	flagTerms   = 2
 	flagWitness = 1
 )
 
 // record returns the group's current record, encoded.
-func (g *group) record() []byte { return record{self: g.self, formed: g.formed, conf: g.conf}.encode() }
+func (g *group) record() []byte {
+	return record{self: g.self, formed: g.formed, terms: g.terms, conf: g.conf}.encode()
+}
 
 func (r record) encode() []byte {
 	b := []byte{recordVersion, 0}
 	if r.formed {
 		b[1] |= flagFormed
 	}
-	return r.conf.encode(binary.AppendUvarint(b, uint64(r.self)))
+	b = binary.AppendUvarint(b, uint64(r.self))
+	if len(r.terms) > 0 {
+		b[1] |= flagTerms
+		history := r.terms.Encode()
+		b = append(binary.AppendUvarint(b, uint64(len(history))), history...)
+	}
+	return r.conf.encode(b)
 }
 
 // decodeRecord decodes and validates a record.
@@ -55,10 +67,14 @@ func decodeRecord(b []byte) (record, error) {
 	}
 	d := unpack.From(b[2:])
 	r := record{self: id.Replica(d.Uvarint()), formed: b[1]&flagFormed != 0}
+	var err error
+	if b[1]&flagTerms != 0 {
+		r.terms, err = terms.Decode(d.Bytes(d.Uvarint()))
+		d.Fail(err)
+	}
 	if d.Err() != nil {
 		return record{}, d.Err()
 	}
-	var err error
 	r.conf, err = decodeConf(d.Rest())
 	return r, err
 }

@@ -23,7 +23,7 @@ import (
 //	MsgTimeoutNow                             extended by withCause, and sent on peer.Beats
 //	anything else                             sent on peer.Beats
 //
-// The rules are in docs/internals/quorum.md.
+// MsgApp and MsgSnap also pass through attachTerms (R53). The rules are in docs/internals/quorum.md.
 
 // route sends a message from the Raft library to its recipient, or drops it.
 func (m *Machine) route(g *group, msg *raftpb.Message) {
@@ -54,6 +54,9 @@ func (m *Machine) route(g *group, msg *raftpb.Message) {
 	}
 	if msg.GetType() == raftpb.MsgTimeoutNow {
 		msg = g.withCause(msg)
+	}
+	if !g.attachTerms(msg) {
+		return
 	}
 	class := peer.Beats
 	if msg.GetType() == raftpb.MsgApp {

@@ -72,6 +72,9 @@ func (m *Machine) status(g *group) Status {
 		Group: g.id, Self: g.self, Term: v.Term, Leader: v.Leader, Arbitrator: v.Arbitrator, Formed: v.Formed,
 		Applied: g.applied, Faulty: g.fault,
 	}
+	if g.id == id.Mnode {
+		s.Terms = slices.Clone(g.terms)
+	}
 	if g.log != nil {
 		s.Last = g.log.last.Index
 	}

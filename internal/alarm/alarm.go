@@ -22,6 +22,7 @@ type Code string
 // alarm. Scripts and alert rules match the names. Alarms of one level are listed in
 // this order, so a cause comes before its effects.
 var (
+	Diverged              = define("DIVERGED", Critical, 0)
 	NoMaster              = define("NO_MASTER", Critical, failoverDelay)
 	CutOff                = define("CUT_OFF", Critical, failoverDelay)
 	StaleDirectory        = define("STALE_DIRECTORY", Critical, 0)

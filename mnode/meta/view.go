@@ -62,6 +62,9 @@ type View struct {
 	// DroppedNames lists the most recently dropped databases, so that no pipe recreates them.
 	DroppedNames    []string         `json:",omitempty"`
 	GrantTombstones []GrantTombstone `json:"Withdrawals,omitempty"` // oldest first
+
+	// Terms is the encoded term history of the sender's mnode log (R53). It is set only on the wire.
+	Terms []byte `json:",omitempty"`
 }
 
 // Cluster holds the identity and the secret that all hosts share.

@@ -6,6 +6,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	format "github.com/tarbitrator/tarbitrator/backup"
@@ -83,11 +84,15 @@ func (b *Service) allowBackup(ctx context.Context, s access.Session, database st
 }
 
 func (b *Service) shard(db meta.Database, g id.Group) format.Shard {
+	return describeShard(b.cluster.View().Cluster.ID, db, g)
+}
+
+func describeShard(cluster id.Cluster, db meta.Database, g id.Group) format.Shard {
 	q := sql.CreateDatabase{DegradeAfter: db.DegradeAfter, NoReplicate: db.NoReplicate} // READONLY would reject the restore
 	options := OptionsText(db.Options) + q.Clauses()
 	return format.Shard{
 		Database: db.Name, Options: options, Group: g,
-		Cluster: b.cluster.View().Cluster.ID, Taken: time.Now().UTC().Truncate(time.Second), Version: version.Build(),
+		Cluster: cluster, Taken: time.Now().UTC().Truncate(time.Second), Version: version.Build(),
 	}
 }
 
@@ -149,6 +154,23 @@ func (b *Service) Backup(ctx context.Context, s access.Session, g id.Group, know
 		b.log.Warn("vgroup backup aborted", "group", g, "database", db.Name, "err", err)
 	}
 	return err
+}
+
+// WriteReplica writes the applied state of v as one vgroup of a backup stream, and returns its
+// summary for the manifest. It needs no leader, and has no rate limit.
+func WriteReplica(ctx context.Context, cluster id.Cluster, db meta.Database, v *vnode.Vnode, to io.Writer) (format.PartSummary, error) {
+	r, w := io.Pipe()
+	x := &exporter{shard: describeShard(cluster, db, v.Group()), to: w, interrupt: func(cause error) { w.CloseWithError(cause) }}
+	var exporting sync.WaitGroup
+	defer exporting.Wait()
+	defer r.Close()
+	exporting.Go(func() { w.CloseWithError(v.Export(ctx, x.write)) })
+	// The summary is that of the first part. The days follow it.
+	summary, err := format.ReadPart(io.TeeReader(r, to), func(format.Frame, format.PartSummary) error { return nil })
+	if err == nil {
+		_, err = io.Copy(to, r)
+	}
+	return summary, err
 }
 
 // databaseOf returns the database of vgroup g.

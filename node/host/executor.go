@@ -89,7 +89,7 @@ func (m masterExecutor) Define(ctx context.Context, g id.Group, request plan.Def
 
 // Push sends the metadata to another host.
 func (m masterExecutor) Push(ctx context.Context, to id.UUID, v *meta.View) error {
-	b, err := meta.EncodeView(v)
+	b, err := m.EncodeView(v)
 	if err != nil {
 		return err
 	}

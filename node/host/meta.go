@@ -78,7 +78,7 @@ func (h *Host) serveExec(ctx context.Context, _ id.UUID, _ id.Group, body []byte
 		return nil, err
 	}
 	if v := m.mnode.View(); v.Index > seen {
-		if a.View, err = meta.EncodeView(v); err != nil {
+		if a.View, err = h.EncodeView(v); err != nil {
 			return nil, err
 		}
 	}

@@ -156,7 +156,7 @@ func (h *Host) serveOwnReport(context.Context, id.UUID, id.Group, []byte) ([]byt
 // handleReportReply processes the mnode leader's response to a report that was sent at the given time.
 func (h *Host) handleReportReply(a mnode.ReportResponse, at time.Time) {
 	if err := h.adoptEncoded(a.View); err != nil {
-		h.log.Error("decoding the view from the mnode master failed", "err", err)
+		h.log.Error("adopting the view from the mnode master failed", "err", err)
 	}
 	a.View = nil
 	if was := h.lastReply.Load(); a.Reason != "" && (was == nil || was.response.Reason != a.Reason) {

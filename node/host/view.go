@@ -5,12 +5,15 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/consensus/terms"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
 )
 
 // This file keeps Host.view current. A View is an immutable copy of the metadata, which the Raft
@@ -81,10 +84,39 @@ func (h *Host) adoptEncoded(view []byte) error {
 		return nil
 	}
 	v, err := meta.DecodeView(view)
-	if err == nil {
-		h.adopt(v)
+	if err != nil {
+		return err
 	}
-	return err
+	return h.adoptRemote(v)
+}
+
+// EncodeView encodes v for another host's adoptRemote.
+func (h *Host) EncodeView(v *meta.View) ([]byte, error) {
+	s, _ := h.groups.Status(id.Mnode)
+	sent := *v
+	sent.Terms = s.Terms.Encode()
+	return meta.EncodeView(&sent)
+}
+
+// adoptRemote adopts a View from another host, unless that host's mnode log conflicts with the local
+// one. Such a View can arrive before Raft detects the divergence, and could remove replicas whose rows
+// exist nowhere else (R53 in docs/internals/quorum.md).
+func (h *Host) adoptRemote(v *meta.View) error {
+	theirs, err := terms.Decode(v.Terms)
+	if err != nil {
+		return fmt.Errorf("decode view %d: %w", v.Index, err)
+	}
+	stored := slices.ContainsFunc(h.record.Replicas(), func(e record.Entry) bool { return e.Group == id.Mnode && e.Phase == record.PhaseCreated })
+	if stored && h.replicas.get(id.Mnode).state == stateAbsent {
+		return fmt.Errorf("compare view %d: the local mnode replica has not started yet", v.Index)
+	}
+	own, _ := h.groups.Status(id.Mnode)
+	if err := own.Terms.Compare(theirs); err != nil {
+		return fmt.Errorf("view %d has diverged from the local metadata: %w", v.Index, err)
+	}
+	v.Terms = nil
+	h.adopt(v)
+	return nil
 }
 
 // serveView answers Refresh. body is the index of the caller's View; the reply is empty if that is current.
@@ -100,7 +132,7 @@ func (h *Host) serveView(ctx context.Context, _ id.UUID, _ id.Group, body []byte
 	if err != nil || v.Index <= id.Index(binary.LittleEndian.Uint64(body)) {
 		return nil, err
 	}
-	return meta.EncodeView(v)
+	return h.EncodeView(v)
 }
 
 // servePush adopts a View pushed by the mnode leader. After a long outage the leader may be
@@ -116,8 +148,7 @@ func (h *Host) servePush(_ context.Context, from id.UUID, body []byte) ([]byte, 
 	if v.Cluster.ID != h.record.Identity().Cluster {
 		return nil, fmt.Errorf("view belongs to another cluster (%d)", v.Cluster.ID)
 	}
-	h.adopt(v)
-	return nil, nil
+	return nil, h.adoptRemote(v)
 }
 
 // fetchView gets a View for a cluster member that has none, because its cache is damaged or it was

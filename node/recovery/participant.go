@@ -79,7 +79,7 @@ func decodeRequest(rec *record.Record, v *meta.View, from id.UUID, body []byte) 
 	if d, known := v.DnodeOf(from); !known || d.Dropped || slices.Contains(last.Abandoned, from) {
 		return r, fmt.Errorf("data directory %s is not a member of the cluster", from.Short())
 	}
-	if why := rec.StaleReason(); why != "" {
+	if why := rec.StaleReason(); why != "" && !rec.Diverged() {
 		return r, fmt.Errorf("its data directory is stale (%s): stop tnode there", why)
 	}
 	if err := json.Unmarshal(body, &r); err != nil {

@@ -112,7 +112,7 @@ type Overrides struct {
 // other hosts may be about to connect. The error wraps ErrSuperseded or ErrNoArbitrator if an
 // assertion in o could override it. Call Connect first.
 func (h *StoppedHost) Fence(ctx context.Context, o Overrides) error {
-	if why := h.record.StaleReason(); why != "" && !o.OthersLost { // a peer rejected it while it was running
+	if why := h.record.StaleReason(); why != "" && !h.record.Diverged() && !o.OthersLost { // a peer rejected it while it was running
 		return fmt.Errorf("%w: this directory was %s", ErrSuperseded, why)
 	}
 	h.replacesEarlier = h.replacesEarlier || o.OthersLost

@@ -150,22 +150,30 @@ func (h *StoppedHost) readView() (*meta.View, error) {
 	if err != nil {
 		return nil, err
 	}
-	for next := m.Applied() + 1; next <= g.Last.Index; {
-		stored, err := h.wal.Entries(id.Mnode, max(next, g.Checkpoint+1), g.Last.Index+1, 1<<20)
+	if err := h.replay(m, id.Mnode, max(m.Applied(), g.Checkpoint), g.Last.Index); err != nil {
+		return nil, fmt.Errorf("read metadata: %w", err)
+	}
+	return m.View(), nil
+}
+
+// replay applies the entries of group g in (after, last] to sm, whether or not they are committed.
+func (h *StoppedHost) replay(sm consensus.StateMachine, g id.Group, after, last id.Index) error {
+	for after < last {
+		stored, err := h.wal.Entries(g, after+1, last+1, 1<<20)
 		if err != nil {
-			return nil, fmt.Errorf("read metadata: %w", err)
+			return err
 		}
 		var entries []consensus.Entry
 		for _, e := range stored {
-			if next = e.Index + 1; e.Type == 0 && len(e.Data) > 0 { // skip membership changes and empty entries
+			if after = e.Index; e.Type == 0 && len(e.Data) > 0 { // skip membership changes and empty entries
 				entries = append(entries, consensus.Entry{Index: e.Index, Term: e.Term, Data: e.Data})
 			}
 		}
-		if _, err := m.Apply(entries); err != nil {
-			return nil, err
+		if _, err := sm.Apply(entries); err != nil {
+			return err
 		}
 	}
-	return m.View(), nil
+	return nil
 }
 
 // groupState returns the state of group g in this host's WAL.

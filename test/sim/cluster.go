@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	randv2 "math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/core"
@@ -34,6 +35,9 @@ type cluster struct {
 	skewed          bool            // wall clocks differ and jump
 	gaps            []time.Duration // the gaps that wantGap has checked
 	witnessRTT      time.Duration   // extra round-trip time to the arbitrator
+
+	witnessCloned bool // the arbitrator has run twice (scenarios_twin.go)
+	diverged      bool // a host has reported a divergence
 
 	pinStep        id.Index // see pinnedAfter; zero disables retention pins
 	pinBudgetBytes uint64   // zero means unlimited
@@ -156,6 +160,9 @@ func (cl *cluster) tracef(format string, args ...any) {
 
 // fail ends the run with a violation of rule.
 func (cl *cluster) fail(rule, format string, args ...any) {
+	if cl.witnessCloned && slices.Contains(needHonestWitness, rule) {
+		return
+	}
 	v := violation{rule, fmt.Sprintf(format, args...)}
 	cl.tracef("VIOLATION %s: %s", v.rule, v.text)
 	panic(v)

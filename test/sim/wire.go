@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"slices"
 	"time"
 
@@ -254,8 +255,15 @@ func (cl *cluster) checkIfIdle(h *host, g *group) {
 }
 
 // checkHalt is called when a machine halts a group. That fails the run unless the host's disk was
-// tampered with (R5).
+// tampered with (R5), or the arbitrator was cloned (R53).
 func (cl *cluster) checkHalt(h *host, e core.Halt) {
+	if errors.As(e.Err, new(*core.DivergedError)) {
+		if !cl.witnessCloned {
+			cl.fail("R53", "%s reports a divergence although the arbitrator is honest: %v", h.name, e.Err)
+		}
+		cl.diverged = true
+		return
+	}
 	if h.mayFail {
 		return
 	}

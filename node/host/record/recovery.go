@@ -100,7 +100,7 @@ func (r *Record) EndRecovery(overrides bool) error {
 		done := *c.Recovery
 		done.Done, done.Overrides = true, overrides
 		c.Recovery, c.History = &done, c.History.Later(done.History)
-		c.StaleReason = "" // CheckRecoverable allows this mark only on an abandoned directory
+		c.StaleReason = "" // CheckRecoverable allows this mark only on an abandoned or diverged directory
 		for i, x := range c.Replicas {
 			at := slices.IndexFunc(done.Replicas, func(n command.Renumbered) bool { return n.Group == x.Group && done.Local(n) })
 			if at >= 0 {
@@ -111,9 +111,9 @@ func (r *Record) EndRecovery(overrides bool) error {
 }
 
 // CheckRecoverable returns an error if the directory is stale. A directory that was only abandoned by
-// another recovery may be recovered with the arbitrator's permission.
+// another recovery, or has diverged, may be recovered with the arbitrator's permission.
 func (r *Record) CheckRecoverable() error {
-	if why := r.StaleReason(); why != "" && peer.CauseOf(why) != peer.Abandoned {
+	if why := r.StaleReason(); why != "" && peer.CauseOf(why) != peer.Abandoned && !r.Diverged() {
 		return fmt.Errorf("this data directory is stale (%s): it cannot be recovered", why)
 	}
 	return nil

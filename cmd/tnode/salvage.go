@@ -1,0 +1,65 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/owner"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
+	"github.com/tarbitrator/tarbitrator/node/recovery"
+)
+
+// This file implements tnode salvage, which saves the rows of a host that can no longer serve.
+// Package node/recovery does the work.
+
+func salvageCommand() *cli.Command {
+	return &cli.Command{
+		Name: "salvage", Usage: "save the rows of a diverged or abandoned host to a backup file", ArgsUsage: "FILE",
+		Description: "Run it on the stopped host. FILE must not exist. tnode restore --merge FILE adds the rows that the cluster lacks.",
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE` of this host, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
+			&cli.StringSliceFlag{Name: "database", Aliases: []string{"d"}, Usage: "save only this `DATABASE`; may be repeated"},
+		},
+		Action: func(c *cli.Context) error {
+			if c.NArg() != 1 || c.Args().First() == "-" {
+				return usage(c, errors.New("expected the name of one file; flags must come first"), false)
+			}
+			config, _, err := readConfig(c.String("config"))
+			if err != nil {
+				return &exitError{exitUsage, err}
+			}
+			// Create the file before dropping root privileges. A partial one fails tnode backup verify.
+			file, err := os.OpenFile(c.Args().First(), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+			if err != nil {
+				return err
+			}
+			if err := errors.Join(salvage(c, config, file), file.Close()); err != nil {
+				return errors.Join(err, os.Remove(file.Name()))
+			}
+			return nil
+		},
+	}
+}
+
+func salvage(c *cli.Context, config conf.Config, file *os.File) error {
+	if _, err := owner.Become(config.DataDir); err != nil {
+		return err
+	}
+	manifest, err := recovery.Salvage(c.Context, config, c.StringSlice("database"), file)
+	if err != nil {
+		return err
+	}
+	if err := file.Sync(); err != nil {
+		return err
+	}
+	out := printable.NewWriter(c.App.Writer)
+	for _, p := range manifest.Parts {
+		fmt.Fprintf(out, "%s, vgroup %d: saved up to entry %d\n", p.Shard.Database, p.Shard.Group, p.Shard.Index)
+	}
+	fmt.Fprintf(out, "To add the rows that the cluster lacks: tnode restore --merge %s\n", file.Name())
+	return nil
+}

@@ -1,0 +1,97 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"slices"
+	"time"
+
+	format "github.com/tarbitrator/tarbitrator/backup"
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/backup"
+	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/host/record"
+	"github.com/tarbitrator/tarbitrator/vnode"
+)
+
+// This file implements tnode salvage, which takes a backup of a stopped host that can no longer
+// serve. It applies each log to its end, because the stored commit index may be too low. That is
+// safe only for a directory that cannot run again without tnode recover, which does the same.
+
+// Salvage writes the rows of a diverged or abandoned data directory as a backup stream, and returns
+// its manifest. An empty list of databases means all. It omits the vgroups of other hosts.
+func Salvage(ctx context.Context, config conf.Config, databases []string, to io.Writer) (m format.Manifest, err error) {
+	h := &StoppedHost{config: config, log: slog.New(slog.DiscardHandler)}
+	defer func() { err = errors.Join(err, h.Close()) }()
+	if err := h.openForSalvage(); err != nil {
+		return m, err
+	}
+	replicas := newInventory(h.record, h.groups).Replicas
+	for _, db := range h.view.Databases {
+		for _, g := range db.Groups {
+			r, local := replicas[g]
+			if !local || len(databases) > 0 && !slices.Contains(databases, db.Name) {
+				continue
+			}
+			part, err := h.salvageReplica(ctx, db, r.RecoveryState, to)
+			if err != nil {
+				return m, fmt.Errorf("save vgroup %d of database %s: %w", g, db.Name, err)
+			}
+			m.Parts = append(m.Parts, part)
+		}
+	}
+	if len(m.Parts) == 0 {
+		return m, errors.New("this host has no vgroup to save")
+	}
+	m.Taken = time.Now().UTC()
+	b, err := m.Append(nil)
+	if err == nil {
+		_, err = to.Write(b)
+	}
+	return m, err
+}
+
+// openForSalvage opens the data directory, and reads its newest metadata.
+func (h *StoppedHost) openForSalvage() (err error) {
+	if err := h.open(); err != nil {
+		return err
+	}
+	if !h.record.Diverged() && peer.CauseOf(h.record.StaleReason()) != peer.Abandoned {
+		return errors.New("this host has not stopped as diverged or abandoned: start it, and use tnode backup")
+	}
+	if _, ok := h.groupState(id.Mnode); ok {
+		h.view, err = h.readView()
+	} else {
+		h.view, err = record.LoadView(h.config.DataDir)
+	}
+	return err
+}
+
+// salvageReplica opens one replica, applies the rest of its log, and writes its rows.
+func (h *StoppedHost) salvageReplica(ctx context.Context, db meta.Database, g consensus.RecoveryState, to io.Writer) (format.PartSummary, error) {
+	cluster := h.record.Identity().Cluster
+	v, err := vnode.Open(vnode.Config{
+		Dir: host.ReplicaDir(h.config.DataDir, g.Group), Group: g.Group, Cluster: cluster,
+		Precision: db.Options.TimeUnit(), Keep: db.Options.FirstKeep(),
+	}, g.Checkpoint, nil, time.Now, h.log)
+	if err != nil {
+		return format.PartSummary{}, err
+	}
+	v.Abandon() // the WAL keeps the entries, so Close need not flush
+	defer v.Close()
+	go func() { _ = v.Run(ctx) }() // flushes during a long replay; Close ends it
+	if max(v.Applied(), 1) < g.Checkpoint {
+		return format.PartSummary{}, fmt.Errorf("its files end at entry %d, but were durable up to entry %d", v.Applied(), g.Checkpoint)
+	}
+	if err := h.replay(v, g.Group, g.Checkpoint, g.Last.Index); err != nil {
+		return format.PartSummary{}, err
+	}
+	return backup.WriteReplica(ctx, cluster, db, v, to)
+}
