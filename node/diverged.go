@@ -14,7 +14,7 @@ import (
 // (stale.go), which preserves its rows. It then rejects the other host in every handshake, so that
 // both raise the alarm. The state is in the Record, and the goroutine of Run writes it.
 
-const divergedAction = "do not delete or empty a data directory: each may have rows that the other lacks; " +
+const divergedAction = "keep both data directories: each may have rows that the other lacks; " +
 	"make sure that the arbitrator runs only once, and follow docs/guides/diverged.md"
 
 // markDiverged stops this host after one of its replicas has detected a divergence.

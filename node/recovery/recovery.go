@@ -1,5 +1,6 @@
 // Package recovery implements tnode recover. It modifies the data directories of the surviving
 // hosts so that they can serve again, after the other hosts are permanently lost.
+// It also implements tnode salvage, which saves the rows of a host that cannot serve again.
 //
 // It never modifies a host that is serving, and acts only on an operator's explicit decisions.
 // R30 and R35 are rules of docs/internals/quorum.md.

@@ -47,7 +47,20 @@ func (o Overview) Findings() []alarm.Finding {
 	for _, d := range o.Dnodes {
 		out = append(out, d.Findings...)
 	}
+	adviseDiverged(out)
 	return out
+}
+
+// adviseDiverged replaces the remedies that suggest waiting for a host, if one has diverged.
+func adviseDiverged(found []alarm.Finding) {
+	if !slices.ContainsFunc(found, func(f alarm.Finding) bool { return f.Code == alarm.Diverged }) {
+		return
+	}
+	for i, f := range found {
+		if slices.Contains([]alarm.Code{alarm.NoMaster, alarm.CutOff, alarm.HostOffline, alarm.Async, alarm.WrongArbitrator}, f.Code) {
+			found[i].Action = "resolve the alarm DIVERGED first"
+		}
+	}
 }
 
 // addFinding is a callback that collects one finding.

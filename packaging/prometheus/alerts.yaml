@@ -32,7 +32,7 @@ groups:
         labels: {severity: critical}
         annotations: *alarm
       - alert: DataIntegrityAtRisk
-        expr: max without (instance) (tnode_alarm{code=~"DISK_DAMAGED|FAULTY|STALE_DIRECTORY|TWO_CLUSTERS"}) == 1
+        expr: max without (instance) (tnode_alarm{code=~"DISK_DAMAGED|DIVERGED|FAULTY|STALE_DIRECTORY|TWO_CLUSTERS"}) == 1
         labels: {severity: critical}
         annotations: *alarm
       - alert: PipeIsStopped

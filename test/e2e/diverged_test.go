@@ -14,15 +14,14 @@ func TestDiverged(t *testing.T) {
 	arb, kept, stopped := startDivergedPair(t)
 	const marked = "stopped serving: stale data directory"
 	await(t, "a host detects the divergence", func() bool { return kept.CountLog(marked)+stopped.CountLog(marked) > 0 })
-	dnode := "2"
-	if stopped.CountLog(marked) == 0 {
-		kept, stopped, dnode = stopped, kept, "1"
-	}
 	const raised = `msg="alarm raised" code=DIVERGED`
-	await(t, "both hosts raise the alarm", func() bool { return kept.CountLog(raised) > 0 && stopped.CountLog(raised) > 0 })
-	for _, p := range []*process{arb, kept, stopped} {
-		p.StopWith(syscall.SIGKILL)
+	dnode, keptDatabase := "2", "only_a"
+	if stopped.CountLog(marked) == 0 {
+		kept, stopped, dnode, keptDatabase = stopped, kept, "1", "only_b"
 	}
+	await(t, "both hosts raise the alarm", func() bool { return kept.CountLog(raised) > 0 && stopped.CountLog(raised) > 0 })
+	kept.StopWith(syscall.SIGKILL)
+	stopped.StopWith(syscall.SIGKILL)
 	before := stopped.CountLog(raised)
 	stopped.Start()
 	await(t, "the alarm survives a restart", func() bool { return stopped.CountLog(raised) > before })
@@ -41,7 +40,7 @@ func TestDiverged(t *testing.T) {
 	c := dial(t, kept)
 	insertRows(t, c, 50, 60)
 	await(t, "the alarm survives the recovery", func() bool { return strings.Contains(activeAlarms(t, c), "DIVERGED") })
-	t.Log(mustRunTnode(t, "salvage", "-c", stopped.Conf, file))
+	mustRunTnode(t, "salvage", "-c", stopped.Conf, file)
 
 	wipe(t, stopped)
 	if dnode == "1" {
@@ -49,15 +48,19 @@ func TestDiverged(t *testing.T) {
 	}
 	stopped.Start()
 	query(t, c, "RESTORE DNODE "+dnode)
+	await(t, "the host has rejoined", func() bool { return columnHasOnly(t, c, "SHOW DNODES", "status", "ready") })
+	awaitIdle(t, c)
+	query(t, c, "ALTER DATABASE "+keptDatabase+" REPLICA 2") // so that the hosts can be compared
 	awaitInSync(t, c)
 	awaitIdle(t, c)
-	t.Log(mustRunTnode(t, "restore", "-h", kept.HTTP, "--merge", file))
+	mustRunTnode(t, "restore", "-h", kept.HTTP, "--merge", "--replica", "2", file)
+	awaitInSync(t, c)
 	checkSameDigests(t, c, kept, stopped, 62)
 	await(t, "the alarm clears", func() bool { return !strings.Contains(activeAlarms(t, c), "DIVERGED") })
 }
 
 // startDivergedPair returns hosts that share rows 0 to 9 of d.t. Each has 20 further rows, and a
-// database of its own with one row. Those databases have the same vgroup number.
+// database of its own with one row. Those databases have the same vgroup number. The arbitrator is stopped.
 func startDivergedPair(t *testing.T) (arb, a, b *process) {
 	t.Helper()
 	arb, a, b, c := startPair(t)
@@ -86,6 +89,7 @@ func startDivergedPair(t *testing.T) (arb, a, b *process) {
 	arb.StopWith(syscall.SIGKILL)
 	revert()
 	serveAlone(b, "only_b", 30)
+	arb.StopWith(syscall.SIGKILL)
 	a.Start()
 	return arb, a, b
 }
