@@ -228,3 +228,5 @@ func TestFeatureLevelIsEnforced(t *testing.T) {
 		t.Errorf("the log names %d hosts, want each of 2 once:\n%s", n, log)
 	}
 }
+
+func (*flakyExecutor) EncodeView(v *meta.View) ([]byte, error) { return meta.EncodeView(v) }

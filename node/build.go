@@ -71,6 +71,7 @@ func (n *Node) build() {
 	n.net.HandleAll(peer.CallClock, peer.AnswerClock)
 
 	// Alarms and their notifications.
+	n.net.Handle(methodDiverged, n.serveDiverged)
 	n.alarms = &alarmMonitor{check: n.findings, electionTime: 2*c.ElectionTimeout + alarmInterval, log: log}
 	n.notifier = &notifier{command: alertCommand(c.AlertCommand), log: log, alarms: n.alarms.Alarms, duty: n.alertDuty}
 	n.notifier.ledger.MaxElectionTime, n.notifier.leaderlessLedger.MaxElectionTime = n.alarms.electionTime, n.alarms.electionTime

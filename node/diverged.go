@@ -1,51 +1,56 @@
 package node
 
 import (
+	"context"
 	"fmt"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
-	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
 
 // This file handles a divergence: two hosts have committed different entries (R53 in
 // docs/internals/quorum.md). The host that detects it stops like one with a stale data directory
-// (stale.go), which preserves its rows. It then rejects the other host in every handshake, so that
-// both raise the alarm. The state is in the Record, and the goroutine of Run writes it.
+// (stale.go), which preserves its rows. It then informs the other host, so that
+// both raise the alarm. The state is in the Record.
 
 const divergedAction = "keep both data directories: each may have rows that the other lacks; " +
 	"make sure that the arbitrator runs only once, and follow docs/guides/diverged.md"
 
+// methodDiverged informs a host that the caller has stopped because their logs conflict. It has no body.
+const methodDiverged = "host.diverged"
+
 // markDiverged stops this host after one of its replicas has detected a divergence.
 func (n *Node) markDiverged(e *consensus.DivergedError) {
-	n.saveDivergedPeer(e.Leader)
-	n.markStale(staleRejection{reason: fmt.Sprintf("%s%s: %v", peer.DivergedPrefix, n.nameOf(e.Leader), e)})
+	n.markStale(staleRejection{reason: fmt.Sprintf("diverged from %s: %v", n.nameOf(e.Leader), e), divergedFrom: e.Leader})
 }
 
-// onPeerDiverged handles the rejection by a host that has stopped. It does not block: the next
-// handshake repeats the rejection. An arbitrator has no log, so it cannot make this claim.
-func (n *Node) onPeerDiverged(by peer.Remote) {
-	if by.Host == 0 || n.isStale() || len(n.divergedFindings()) > 0 {
-		return
+// announceDivergence calls methodDiverged on u every second, until a call succeeds. It returns when ctx ends.
+func (n *Node) announceDivergence(ctx context.Context, u id.UUID) error {
+	for range loop.NowAndEvery(ctx, time.Second) {
+		if _, err := n.net.Call(ctx, u, methodDiverged, nil); err == nil {
+			break
+		}
 	}
-	select {
-	case n.divergedPeers <- by.UUID:
-	default:
-	}
+	<-ctx.Done()
+	return nil
 }
 
-func (n *Node) saveDivergedPeer(u id.UUID) {
-	if err := n.record.SaveDivergedPeer(u); err != nil {
-		n.log.Error("recording the divergence failed", "peer", u.Short(), "err", err)
+// serveDiverged implements methodDiverged.
+func (n *Node) serveDiverged(_ context.Context, from id.UUID, _ []byte) ([]byte, error) {
+	if d, member := n.host.View().DnodeOf(from); !member || d.Dropped {
+		return nil, fmt.Errorf("data directory %s is not a member of the cluster", from.Short())
 	}
+	return nil, n.record.SaveDivergedPeer(from)
 }
 
 // divergedFindings reports a host that has diverged from this one, until its directory is replaced.
 func (n *Node) divergedFindings() []alarm.Finding {
 	u := n.record.DivergedPeer()
 	d, member := n.host.View().DnodeOf(u)
-	if u.IsZero() || !member || d.Dropped {
+	if u.IsZero() || !member || d.Dropped || n.isStale() { // a stopped host has its own alarm
 		return nil
 	}
 	return []alarm.Finding{{

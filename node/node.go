@@ -98,8 +98,6 @@ type Node struct {
 	acceptedBy  atomic.Pointer[id.UUID] // the arbitrator that last accepted a connection with this process
 	ignoredOnce sync.Once               // logs once that a later rejection by that arbitrator is ignored
 
-	divergedPeers chan id.UUID // capacity 1; a peer has stopped because its log conflicts with this host's
-
 	pause loop.Waker // tnode recover on another host needs this one to stop
 
 	peers, http  net.Listener      // serverPort and httpPort
@@ -129,7 +127,6 @@ func Run(ctx context.Context, config Config, log *slog.Logger) error {
 // runNode runs one Node. If it returns recovery.ErrMustPause, the data directory is closed.
 func runNode(ctx context.Context, config Config, log *slog.Logger) error {
 	n := &Node{config: config, log: log, startTime: time.Now(), components: newComponents(log, config.Flush), rejections: make(chan staleRejection, 1), pause: loop.NewWaker()}
-	n.divergedPeers = make(chan id.UUID, 1)
 	if err := n.open(); err != nil {
 		if !errors.Is(err, recovery.ErrMustPause) {
 			log.Error("startup failed", "err", err)
@@ -246,7 +243,7 @@ func (n *Node) start() error {
 		}
 	}
 	if why := n.record.StaleReason(); why != "" {
-		n.startStale(staleRejection{why, n.record.DetectedBy()})
+		n.startStale(staleRejection{why, n.record.DetectedBy(), n.record.DivergedFrom()})
 		return nil
 	}
 	n.disk.Refresh() // measure before the first row is accepted
@@ -311,8 +308,6 @@ func (n *Node) serve(ctx context.Context) error {
 			n.markStale(why)
 		case e := <-n.groups.Diverged():
 			n.markDiverged(e)
-		case u := <-n.divergedPeers:
-			n.saveDivergedPeer(u)
 		case <-started:
 			started = nil
 			n.log.Info("serving", "dnode", n.host.Dnode(), "cluster", n.record.Identity().Cluster, "http", n.http.Addr())

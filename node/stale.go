@@ -1,7 +1,7 @@
 package node
 
 import (
-	"cmp"
+	"context"
 	"fmt"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
@@ -31,10 +31,6 @@ func (n *Node) onRejected(by peer.Remote, why string) {
 	if n.record.IgnoresRejection(by.UUID) {
 		return
 	}
-	if peer.CauseOf(why) == peer.Diverged {
-		n.onPeerDiverged(by)
-		return
-	}
 	r := staleRejection{reason: fmt.Sprintf("found by dnode %d (%s): %s", by.Host, by.Addr, why)}
 	if by.Host == 0 { // an arbitrator
 		// A directory can be replaced only while no process uses it. Once an arbitrator has accepted this
@@ -60,8 +56,9 @@ func (n *Node) onRejected(by peer.Remote, why string) {
 
 // staleRejection is a peer's claim that this directory is stale.
 type staleRejection struct {
-	reason     string
-	arbitrator id.UUID // the arbitrator that made the claim; zero for a data host
+	reason       string
+	arbitrator   id.UUID // the arbitrator that made the claim; zero for a data host
+	divergedFrom id.UUID // set if this host itself found a conflict with that directory (diverged.go)
 }
 
 // markStale stops all components that serve or vote, and marks the directory as stale for
@@ -73,20 +70,28 @@ func (n *Node) markStale(r staleRejection) {
 	n.host.MarkStale(staleTexts(n.host.Dnode(), r)) // clients get this error from now on
 	n.announceStale(r)
 	n.net.SetPeers(nil)
-	if err := n.record.MarkStale(r.reason, r.arbitrator); err != nil {
+	if err := n.saveStaleMark(r); err != nil {
 		n.log.Error("marking the data directory as stale failed; the mark will be missing at the next start", "err", err)
 	}
 	n.log.Error("stopped serving: stale data directory", "text", n.host.Readiness().Err().Error())
 	n.components.stopOnly("gossip", "host", "groups")
-	n.net.SetPeers(nil) // a peer may have connected before the mark was saved
 }
 
-// announceStale makes all peers reject this directory. A diverged host stays reachable instead,
-// because it may survive a tnode recover on another host.
-func (n *Node) announceStale(r staleRejection) {
-	if peer.CauseOf(r.reason) != peer.Diverged {
-		n.net.MarkStale()
+func (n *Node) saveStaleMark(r staleRejection) error {
+	if r.divergedFrom.IsZero() {
+		return n.record.MarkStale(r.reason, r.arbitrator)
 	}
+	return n.record.MarkDiverged(r.reason, r.divergedFrom)
+}
+
+// announceStale makes all peers reject this directory. A diverged host stays reachable instead, to
+// inform the other host, and because it may survive a tnode recover of its site.
+func (n *Node) announceStale(r staleRejection) {
+	if r.divergedFrom.IsZero() {
+		n.net.MarkStale()
+		return
+	}
+	n.components.start("divergence", func(ctx context.Context) error { return n.announceDivergence(ctx, r.divergedFrom) })
 }
 
 // isStale reports whether the data directory is known to be stale.
@@ -96,7 +101,7 @@ func (n *Node) isStale() bool { return n.host.Readiness().State == host.Stale }
 // suggests deleting anything: the host cannot determine which of two directories is current, or
 // whether the current one is lost.
 func staleTexts(d id.Host, r staleRejection) (description, action string) {
-	if peer.CauseOf(r.reason) == peer.Diverged {
+	if !r.divergedFrom.IsZero() {
 		return fmt.Sprintf("dnode %d has %s; it does not serve or vote", d, r.reason), divergedAction
 	}
 	if peer.CauseOf(r.reason) == peer.Cloned {
@@ -153,10 +158,9 @@ func (n *Node) startStale(r staleRejection) {
 	n.config.Ready() // there is nothing to wait for, and a restart would not help
 }
 
-// verify rejects directories that a recovery on this host abandoned (R35), diverged ones (R53) and
-// stale ones (R42).
+// verify rejects directories that a recovery on this host abandoned (R35), and stale ones (R42).
 func (n *Node) verify(c id.Cluster, u id.UUID, l peer.Lineage) error {
-	if err := cmp.Or(n.record.CheckAbandoned(u), n.record.CheckDiverged(u)); err != nil {
+	if err := n.record.CheckAbandoned(u); err != nil {
 		return err
 	}
 	return n.lineages.Verify(c, u, l)

@@ -3,7 +3,7 @@ package peer
 import "strings"
 
 // This file classifies the text (the verdict) with which a peer rejects a data directory in the
-// handshake, so that the rejected host can give the right advice. The prefixes are part of the
+// handshake, so that the rejected host can give the right advice. The two prefixes are part of the
 // wire format and must not change. Rules such as R35 are in docs/internals/quorum.md.
 
 // StaleCause is the reason why a data directory is rejected as stale. A verdict encodes it as the
@@ -15,14 +15,12 @@ const (
 	Outdated  StaleCause = iota // a peer has seen a later state of the directory
 	Abandoned                   // other hosts continued without it (R35); tnode recover can resume it once they are lost
 	Cloned                      // the directory runs on two machines
-	Diverged                    // the rejecting host has stopped, because its log conflicts with that of this directory (R53)
 )
 
-// Prefixes of the rejection texts for Abandoned, Cloned and Diverged.
+// Prefixes of the rejection texts for Abandoned and Cloned.
 const (
 	AbandonedPrefix = "given up by tnode recover"
 	ClonedPrefix    = "this data directory runs on another machine, too: "
-	DivergedPrefix  = "diverged from "
 )
 
 // CauseOf returns the cause in a rejection text, which may be preceded by the name of its sender.
@@ -32,8 +30,6 @@ func CauseOf(why string) StaleCause {
 		return Abandoned
 	case strings.Contains(why, ClonedPrefix):
 		return Cloned
-	case strings.Contains(why, DivergedPrefix):
-		return Diverged
 	}
 	return Outdated
 }

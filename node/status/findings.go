@@ -51,13 +51,13 @@ func (o Overview) Findings() []alarm.Finding {
 	return out
 }
 
-// adviseDiverged replaces the remedies that suggest waiting for a host, if one has diverged.
+// adviseDiverged replaces the remedies that suggest waiting for a host or replacing it, if one has diverged.
 func adviseDiverged(found []alarm.Finding) {
 	if !slices.ContainsFunc(found, func(f alarm.Finding) bool { return f.Code == alarm.Diverged }) {
 		return
 	}
 	for i, f := range found {
-		if slices.Contains([]alarm.Code{alarm.NoMaster, alarm.CutOff, alarm.HostOffline, alarm.Async, alarm.WrongArbitrator}, f.Code) {
+		if slices.Contains([]alarm.Code{alarm.NoMaster, alarm.CutOff, alarm.Faulty, alarm.HostOffline, alarm.Async, alarm.WrongArbitrator}, f.Code) {
 			found[i].Action = "resolve the alarm DIVERGED first"
 		}
 	}

@@ -67,6 +67,7 @@ type recordData struct {
 	Starts            peer.Lineage // this start and earlier ones (R42); Starts.Boot counts them
 	StaleReason       string       `json:"OldCopy,omitempty"` // why this directory is stale, and which peer detected it
 	DetectedBy        id.UUID      `json:"Finder,omitzero"`   // the arbitrator that detected it; zero for a data host
+	DivergedFrom      id.UUID      `json:",omitzero"`         // set while StaleReason is a conflict with that directory
 	DivergedPeer      id.UUID      `json:",omitzero"`         // the last directory whose log conflicted with this one's (R53)
 	IgnoredArbitrator id.UUID      `json:"Unheeded,omitzero"` // an arbitrator whose rejections are ignored
 	Replicas          []Entry      // sorted by Group

@@ -100,6 +100,7 @@ func (r *Record) EndRecovery(overrides bool) error {
 		done := *c.Recovery
 		done.Done, done.Overrides = true, overrides
 		c.Recovery, c.History = &done, c.History.Later(done.History)
+		c.DivergedFrom = id.UUID{}
 		c.StaleReason = "" // CheckRecoverable allows this mark only on an abandoned or diverged directory
 		for i, x := range c.Replicas {
 			at := slices.IndexFunc(done.Replicas, func(n command.Renumbered) bool { return n.Group == x.Group && done.Local(n) })
