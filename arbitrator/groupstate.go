@@ -31,7 +31,7 @@ type activity struct {
 
 const (
 	// heartbeatTimeout exceeds the longest silence of a leader that depends on this arbitrator. Such
-	// a leader sends a heartbeat at least every 50 ms.
+	// a leader sends a heartbeat at least every 150 ms.
 	heartbeatTimeout = time.Second
 	// A failed candidate may take two election timeouts or more to retry. It is expected to retry
 	// within voteRetryElections timeouts or within minVoteRetryWindow, whichever is longer.

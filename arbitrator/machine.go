@@ -159,6 +159,8 @@ func (m *Machine) receive(now time.Duration, r *Received, msg *peer.Message) {
 	switch msg.Kind {
 	case peer.KindPing:
 		m.handlePing(r, msg)
+	case peer.KindHostHeartbeat:
+		m.handleHostHeartbeat(now, r, msg)
 	case peer.KindGoodbye:
 		m.handleGoodbye(r.Cluster, r.From)
 	case peer.KindEnroll, peer.KindRetire:

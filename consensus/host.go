@@ -74,14 +74,15 @@ type Host struct {
 
 	shared struct {
 		sync.Mutex
-		replicas map[id.Group]*replica
-		statuses []Status
-		ticked   time.Duration             // time of the last publish, relative to start
-		diskHung time.Duration             // Machine.DiskHung at the last tick
-		tooFar   bool                      // Machine.WitnessTooFar at the last tick
-		heard    map[id.UUID]time.Duration // last contact with each peer, relative to start
-		history  History
-		ended    bool // Run has finished
+		replicas   map[id.Group]*replica
+		statuses   []Status
+		ticked     time.Duration             // time of the last publish, relative to start
+		diskHung   time.Duration             // Machine.DiskHung at the last tick
+		tooFar     bool                      // Machine.WitnessTooFar at the last tick
+		heartbeats core.HeartbeatStats       // Machine.HeartbeatStats at the last tick
+		heard      map[id.UUID]time.Duration // last contact with each peer, relative to start
+		history    History
+		ended      bool // Run has finished
 	}
 
 	// ---- owned by Run ----
@@ -299,6 +300,7 @@ func (h *Host) publish(now time.Duration, changed bool) {
 	h.shared.Lock()
 	h.shared.ticked = now
 	h.shared.statuses, h.shared.diskHung, h.shared.tooFar = statuses, h.machine.DiskHung(), h.machine.WitnessTooFar()
+	h.shared.heartbeats = h.machine.HeartbeatStats()
 	maps.Insert(h.shared.heard, h.machine.Heard())
 	h.shared.Unlock()
 	if changed {
@@ -473,6 +475,13 @@ func (h *Host) WitnessTooFar() bool {
 	h.shared.Lock()
 	defer h.shared.Unlock()
 	return h.shared.tooFar
+}
+
+// HeartbeatStats returns the gaps between the heartbeats of other hosts. It is at most one tick old.
+func (h *Host) HeartbeatStats() core.HeartbeatStats {
+	h.shared.Lock()
+	defer h.shared.Unlock()
+	return h.shared.heartbeats
 }
 
 // Changed returns a channel that is closed at the next change of any role, leader or arbitrator state,

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"runtime"
 	"time"
@@ -89,7 +90,7 @@ func (n *Node) build() {
 // groupConfig derives the consensus configuration from the user's settings.
 func groupConfig(c conf.Config) consensus.Config {
 	g := consensus.DefaultConfig().WithTimeouts(c.ElectionTimeout, c.WaitReplicaTimeout)
-	g.KeepForReplicaBytes = c.WALKeepForReplica
+	g.FailoverAfter, g.KeepForReplicaBytes = cmp.Or(c.FailoverTimeout, g.FailoverAfter), c.WALKeepForReplica
 	return g
 }
 

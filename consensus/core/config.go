@@ -8,6 +8,7 @@ import "time"
 type Config struct {
 	Tick           time.Duration // Raft's time unit and heartbeat interval; default 50 ms (R1)
 	ElectionTick   int           // ticks without a leader before an election; default 10 (R1)
+	FailoverAfter  time.Duration // silence of a leader's host before an election; default 250 ms (R50)
 	SilentAfter    time.Duration // replica silence that engages the arbitrator; default 250 ms (R18)
 	StallAfter     time.Duration // commit delay that engages it; default 500 ms (R18)
 	HealthyFor     time.Duration // healthy time before it is released; default 250 ms (R18)
@@ -35,7 +36,7 @@ type Config struct {
 // DefaultConfig returns the values that were simulated (docs/internals/quorum.md, R1 and R18).
 func DefaultConfig() Config {
 	return Config{
-		Tick: 50 * time.Millisecond, ElectionTick: 10,
+		Tick: 50 * time.Millisecond, ElectionTick: 10, FailoverAfter: 250 * time.Millisecond,
 		SilentAfter: 250 * time.Millisecond, StallAfter: 500 * time.Millisecond,
 		HealthyFor: 250 * time.Millisecond, MinEngaged: 500 * time.Millisecond,
 		ReleaseTimeout: 150 * time.Millisecond, PulseInterval: 5 * time.Second,
@@ -60,7 +61,7 @@ const (
 func (c Config) WithTimeouts(election, silence time.Duration) Config {
 	c.Tick = min(maxTick, election/electionTicks, silence/silentTicks)
 	c.ElectionTick = int((election + c.Tick - 1) / c.Tick)
-	c.SilentAfter = silence
+	c.SilentAfter, c.FailoverAfter = silence, election/2
 	return c
 }
 

@@ -24,6 +24,7 @@ import (
 //	its group is formed on the mnode leader's host       campaignIfMnodeLeader (R44)
 //	it has installed a snapshot and there is no leader   campaignAfterSnapshot (R3)
 //	its leader's process has exited                      peerExited (R32)
+//	its leader's host is silent                          watchLeader (R50)
 //	its leader's disk hangs                              handleHung (R43)
 //	two candidates have split the vote                   breakTie (R32)
 //	it was deposed by a candidate that has not won       campaignAfterDeposition (R32)
@@ -125,9 +126,9 @@ func (g *group) firstAlive(m *Machine) id.Replica {
 type scheduledCampaign struct {
 	term id.Term // zero: none
 	at   time.Duration
-	// retryAfter is the delay of one more attempt, or zero. A voter ignores the first attempt if it
+	// An attempt before retryUntil is repeated after retryAfter. A voter ignores an attempt if it
 	// has not given up on the leader yet.
-	retryAfter time.Duration
+	retryAfter, retryUntil time.Duration
 }
 
 // campaignIfDue starts the scheduled campaign, unless another election has made it unnecessary.
@@ -139,8 +140,9 @@ func (m *Machine) campaignIfDue(g *group) {
 	g.election.scheduled = scheduledCampaign{}
 	if s := g.node.BasicStatus(); s.Lead == raft.None && s.RaftState != raft.StateCandidate && id.Term(s.GetTerm()) == due.term {
 		g.campaign()
-		if due.retryAfter > 0 {
-			g.election.scheduled = scheduledCampaign{term: due.term, at: m.now + due.retryAfter}
+		if m.now < due.retryUntil {
+			due.at = m.now + due.retryAfter
+			g.election.scheduled = due
 		}
 	}
 }

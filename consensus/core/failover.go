@@ -24,7 +24,8 @@ import (
 //  1. When a group loses its leader, recordLeaderEnd saves the time and the likely cause in the group.
 //  2. When this host wins the group, recordElection adds it to the pendingFailover for the old
 //     leader. The first such group creates that record.
-//  3. recordFirstWrite adds the time of the first committed write, which ends the outage for clients.
+//  3. recordFirstWrite adds the time of the first committed write, and recordServing extends it
+//     for each group that recovers later.
 //  4. reportLeaderChanges emits FailedOver a second after the first election, and again whenever
 //     the record has changed. Once the record is complete, it is logged and deleted.
 //
@@ -50,8 +51,8 @@ type Failover struct {
 	Mode       Mode // replication mode (such as ModeSync) at the time of the change
 	// Detection is the time from the old leader's last message to the first campaign.
 	// Vote is the time from then until all groups had a leader. FirstWrite is the time
-	// from the old leader's last message to the first committed client write, or zero if
-	// there was none yet.
+	// from the old leader's last message until a client write was committed and the last
+	// group could commit too, or zero if there was no write yet.
 	Detection, Vote, FirstWrite time.Duration
 }
 
@@ -243,6 +244,15 @@ func insertLeadership(list []Leadership, l Leadership) []Leadership {
 	return list[:min(len(list), maxEnded)]
 }
 
+// recordServing is called when g has committed the first entry of this leader's term. It extends the
+// outage if other groups have taken writes earlier. The first write of g itself would be no measure,
+// because clients may not write to g for hours.
+func (m *Machine) recordServing(g *group) {
+	if c := g.failover; c != nil && c.FirstWrite > 0 {
+		c.FirstWrite, c.dirty = max(m.now-c.heardAt, 1), true
+	}
+}
+
 // recordFirstWrite sets FirstWrite of g's failover, unless another group has done so. Writes of the
 // mnode do not count. The value is at least 1 ns, because zero means no write. Once it is set, g
 // drops its reference to the failover.
@@ -283,10 +293,10 @@ func (m *Machine) lossCause(g *group) (why Cause, stalledFor time.Duration) {
 	if m.disk.hung {
 		return CauseDiskHung, m.now - m.disk.writes[0].since
 	}
-	// A pause slightly shorter than the election timeout is enough to cause an election,
+	// A pause slightly shorter than the failover timeout is enough to cause an election,
 	// because the heartbeat interval and the network latency add to it.
 	tracker := &m.failovers
-	minPause := election * 4 / 5
+	minPause := m.conf.FailoverAfter - 2*m.conf.Tick
 	if pause := m.now - tracker.tickedAt; pause >= minPause { // just resumed, no tick yet
 		return CauseFrozen, pause
 	}

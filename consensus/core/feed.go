@@ -42,6 +42,11 @@ type feeder struct {
 	resends      int              // resends since the last response
 
 	refusal peer.Refusal // why the arbitrator refuses feeds; zero if it accepts them
+
+	// Heartbeats (heartbeat.go).
+	listed      bool   // the group needed a heartbeat in the last tick
+	readContext []byte // of the last heartbeat that was sent for a read
+	readSentAt  time.Duration
 }
 
 // resendAfter returns the timeout for an unanswered feed (R12). It starts at twice the response
@@ -275,6 +280,9 @@ func (m *Machine) toWitness(g *group, to Member, msg *raftpb.Message) {
 	case raftpb.MsgHeartbeat:
 		if !g.leading() || g.engagement.state == ArbitratorIdle {
 			return
+		}
+		if f := findFeeder(g.feeders, to.Replica); f == nil || !m.shouldConfirmRead(f, msg.GetContext()) {
+			return // the host heartbeat stands for it (R49)
 		}
 	default:
 		return // feeds replace appends

@@ -29,7 +29,6 @@ type idleState struct {
 
 	// On a follower:
 	skipsLeft int // ticks that may be skipped until the leader's next heartbeat
-	owed      int // ticks skipped since the last heartbeat of any group from the leader's host
 }
 
 // isSettled reports whether g is led here and has nothing to send or to wait for: every replica has
@@ -53,7 +52,12 @@ func (m *Machine) trySkipTick(g *group, position int) bool {
 		return false
 	}
 	if !g.leading() {
-		return m.trySkipFollowerTick(g)
+		if g.leader == 0 || g.idle.skipsLeft == 0 {
+			g.idle.skipsLeft = 0
+			return false
+		}
+		g.idle.skipsLeft--
+		return true
 	}
 	due := (m.ticks+position)%idleTicks == 0 || m.now-g.idle.tickedAt >= idleTicks*m.conf.Tick
 	if g.idle.settled && m.borrowResponses(g) && !g.dirty && !due {
@@ -64,30 +68,6 @@ func (m *Machine) trySkipTick(g *group, position int) bool {
 		for _, mem := range g.conf.ordered {
 			m.peer(mem.UUID).probedTick = m.ticks
 		}
-	}
-	return false
-}
-
-// trySkipFollowerTick reports whether a follower is still waiting for an idle leader's next heartbeat.
-// If the leader's whole host has been silent for the election timeout, it makes up for the ticks that
-// it skipped during that silence.
-func (m *Machine) trySkipFollowerTick(g *group) bool {
-	s := &g.idle
-	if g.leader == 0 {
-		s.skipsLeft, s.owed = 0, 0
-		return false
-	}
-	silence := m.ticks - m.peer(g.conf.members[g.leader].UUID).heartbeatTick
-	if silence == 1 { // a heartbeat has arrived since the previous tick
-		s.owed = 0
-	}
-	if s.skipsLeft > 0 {
-		s.skipsLeft--
-		s.owed++
-		return true
-	}
-	for ; silence >= m.conf.ElectionTick && s.owed > 0; s.owed-- {
-		g.node.Tick()
 	}
 	return false
 }

@@ -27,12 +27,13 @@ type link struct {
 	rtt       rttSamples    // round-trip time; arbitrators only
 	goodbye   bool          // it sent a goodbye and has not reconnected since
 
-	silentTicks int // ticks since the last arrival; counted only in a cluster with several sites
+	heardTick   int           // Machine.ticks at the last arrival
+	heartbeatAt time.Duration // its last heartbeat or response to one; zero: none
+	heartbeat   hostHeartbeat // arbitrators only
 
 	// Idle groups rely on the heartbeats of other groups (idle.go). Ticks are values of Machine.ticks.
-	probedTick    int           // the last tick in which a settled group sent it a heartbeat
-	answeredAt    time.Duration // when it last responded to a leader on this host
-	heartbeatTick int           // the tick after which its last heartbeat arrived
+	probedTick int           // the last tick in which a settled group sent it a heartbeat
+	answeredAt time.Duration // when it last responded to a leader on this host
 }
 
 // peer returns the link to directory u, creating it if needed.

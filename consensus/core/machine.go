@@ -30,6 +30,9 @@ type Machine struct {
 	order  []id.Group        // sorted keys of groups: effects come in a fixed order
 	peers  map[id.UUID]*link // liveness of other hosts and arbitrators
 
+	jitter       jitter    // gaps between heartbeats
+	heartbeatsTo []id.UUID // arbitrators for which this tick has collected heartbeats
+
 	seq   uint64    // Seq of the last Write emitted
 	disk  disk      // pending writes and disk health
 	out   effects   // effects of the current Step
@@ -234,12 +237,15 @@ func (m *Machine) tick() {
 			continue
 		}
 		m.guard(g, func() {
+			m.watchLeader(g)
 			if !m.trySkipTick(g, i) {
 				m.tickGroup(g)
 			}
 			m.preferLeader(g)
+			m.collectHeartbeat(g)
 		})
 	}
+	m.sendHostHeartbeats()
 	m.reportHung()
 	m.pulse()
 	m.reportLeaderChanges()
@@ -256,7 +262,6 @@ func (m *Machine) tickGroup(g *group) {
 	m.breakTie(g)
 	m.expireTransfer(g)
 	m.drain(g)
-	m.watchLeader(g)
 	m.campaignIfDue(g)
 	m.lead(g)
 }

@@ -33,6 +33,9 @@ var kindScenarios = map[peer.Kind]scenario{
 	peer.KindEnrolled: enrols,
 	peer.KindRetire:   retires,
 	peer.KindRetired:  retires,
+
+	peer.KindHostHeartbeat:    keepsLeadingAlone,
+	peer.KindHostHeartbeatAck: keepsLeadingAlone,
 	peer.KindHung: func(cl *cluster, a, b *host) bool {
 		cl.hung["a"] = true
 		cl.write(a, 1, 1)
@@ -248,4 +251,12 @@ func arbitratorAnswers(cl *cluster, a *host, request peer.Message, want peer.Kin
 		r, _ := e.(Received)
 		return slices.ContainsFunc(r.Messages, func(m peer.Message) bool { return m.Kind == want })
 	})
+}
+
+func keepsLeadingAlone(cl *cluster, a, _ *host) bool {
+	g := a.m.groups[2]
+	term := g.term
+	cl.offline["b"] = true
+	cl.run(3 * time.Second)
+	return g.leading() && g.term == term
 }

@@ -131,6 +131,9 @@ func (m *Machine) apply(g *group, msg *raftpb.Message) {
 	last := id.Index(es[len(es)-1].GetIndex())
 	data := make([]Entry, 0, len(es))
 	for _, e := range es {
+		if id.Index(e.GetIndex()) == g.termStart {
+			m.recordServing(g)
+		}
 		switch e.GetType() {
 		case raftpb.EntryConfChange, raftpb.EntryConfChangeV2:
 			m.applyConf(g, e)
@@ -200,7 +203,7 @@ func (m *Machine) handleSoftState(g *group, s raft.SoftState) {
 }
 
 // elected initializes the leader state. A replica starts out responsive, for Config.SilentAfter,
-// only if a frame from its host arrived within the last Config.SilentAfter (R15).
+// only if a frame from its host arrived within that time and within the failover timeout (R15).
 func (m *Machine) elected(g *group) {
 	g.leadership = leadership{
 		engagement: newEngagement(m.conf, m.now), lastIndex: g.log.last.Index,
@@ -208,7 +211,7 @@ func (m *Machine) elected(g *group) {
 		catchingUp: map[id.Replica]catchUp{},
 	}
 	for r, mem := range g.conf.members {
-		if l := m.peer(mem.UUID); l.heard && m.now-l.heardAt <= m.conf.SilentAfter {
+		if l := m.peer(mem.UUID); l.heard && !m.isSilent(l) && m.now-l.heardAt <= m.conf.SilentAfter {
 			g.heard[r] = m.now
 		} else {
 			// Any time more than SilentAfter ago marks the replica as silent.

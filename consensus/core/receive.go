@@ -21,7 +21,7 @@ import (
 // to create a vote record (enrolment.go).
 func (m *Machine) receive(e Received) {
 	l := m.peer(e.From)
-	l.heard, l.heardAt, l.silentTicks = true, m.now, 0
+	l.heard, l.heardAt, l.heardTick = true, m.now, m.ticks
 	for i := range e.Messages {
 		msg := &e.Messages[i]
 		switch msg.Kind {
@@ -30,6 +30,11 @@ func (m *Machine) receive(e Received) {
 				m.recordRTT(l, msg.Ping)
 			} else {
 				m.recordPong(e.From, msg)
+			}
+		case peer.KindHostHeartbeatAck:
+			l.heartbeat.unanswered = false
+			for _, h := range msg.Heartbeats {
+				m.receiveForGroup(e.From, h.Response())
 			}
 		case peer.KindBeacon:
 			m.heardBeacon(e.From)
@@ -135,12 +140,14 @@ func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 		}
 		m.answeredInTerm(g, from, r)
 	case raftpb.MsgHeartbeatResp:
+		m.recordHeartbeat(m.peer(from))
 		m.answeredInTerm(g, from, r)
 	case raftpb.MsgHeartbeat:
+		m.recordHeartbeat(m.peer(from))
 		g.commitSeen = max(g.commitSeen, id.Index(r.GetCommit()))
 		if g.leader == msg.From && g.term == id.Term(r.GetTerm()) {
 			m.clearHung(from)
-			g.idle.skipsLeft, m.peer(from).heartbeatTick = idleTicks, m.ticks
+			g.idle.skipsLeft = idleTicks
 		}
 	case raftpb.MsgSnap:
 		g.commitSeen = max(g.commitSeen, id.Index(r.GetSnapshot().GetMetadata().GetIndex()))

@@ -104,11 +104,7 @@ func (m *Machine) tickSites() {
 		m.heardBeacon(m.self)
 	}
 	for _, h := range m.sites.Hosts {
-		if h.UUID == m.self {
-			continue
-		}
-		m.peer(h.UUID).silentTicks++
-		if leads {
+		if leads && h.UUID != m.self {
 			m.out.send(h.UUID, peer.Beats, peer.Message{Kind: peer.KindBeacon})
 		}
 	}
@@ -129,8 +125,10 @@ func (m *Machine) heardBeacon(from id.UUID) {
 }
 
 // beaconOverdue reports whether contact with the mnode's leader is lost. After a cut, this happens
-// before a leader would engage the arbitrator.
-func (m *Machine) beaconOverdue() bool { return m.sites.beaconAge > m.conf.SilentAfter/2 }
+// before a leader would engage the arbitrator or a follower would campaign.
+func (m *Machine) beaconOverdue() bool {
+	return m.sites.beaconAge > min(m.conf.SilentAfter, m.conf.FailoverAfter)/2
+}
 
 // mnodeWaitElections limits awaitsMnode, in election timeouts. It covers an election of the mnode
 // and then one of a vgroup, each of which can take two timeouts.
@@ -166,7 +164,10 @@ func (m *Machine) scheduleCampaign(g *group) {
 			turn++
 		}
 	}
-	g.election.scheduled = scheduledCampaign{term: g.term, at: m.now + turn*turnLength, retryAfter: time.Duration(len(voters)) * turnLength}
+	at := m.now + turn*turnLength
+	g.election.scheduled = scheduledCampaign{
+		term: g.term, at: at, retryAfter: time.Duration(len(voters)) * turnLength, retryUntil: at + m.conf.election(),
+	}
 	m.withGroup(g.id, m.campaignIfDue)
 }
 
@@ -185,15 +186,4 @@ func (m *Machine) replaceLeader(g *group) {
 	_ = g.node.ForgetLeader() // cannot fail; this replica may now vote for another
 	m.drain(g)
 	m.scheduleCampaign(g)
-}
-
-// watchLeader runs on each tick. It replaces a leader whose host has been silent for the election
-// timeout. The library waits up to twice as long, which is too slow for two elections in a row.
-func (m *Machine) watchLeader(g *group) {
-	if !m.sites.several {
-		return
-	}
-	if g.leader != 0 && g.canLead() && m.peer(g.conf.members[g.leader].UUID).silentTicks > m.conf.ElectionTick {
-		m.replaceLeader(g)
-	}
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -39,7 +40,7 @@ func AppendMessages(dst []byte, msgs []Message) []byte {
 }
 
 // DecodeMessages decodes the output of AppendMessages. It checks every length before it allocates.
-// The returned messages alias b.
+// It omits messages of unknown kinds. The returned messages alias b.
 func DecodeMessages(b []byte) ([]Message, error) { return decodeMessages(b, maxMessages, maxEntries) }
 
 // decodeFrame is like DecodeMessages, but applies the limits of class.
@@ -51,7 +52,7 @@ func decodeFrame(b []byte, class Class) ([]Message, error) {
 }
 
 func decodeMessages(b []byte, limit uint64, entries int) ([]Message, error) {
-	d := decoder{unpack.From(b), entries}
+	d := decoder{unpack.From(b), entries, maxBeats}
 	n := d.Count(limit, minMessageBytes)
 	msgs := make([]Message, n)
 	for i := range msgs {
@@ -60,7 +61,7 @@ func decodeMessages(b []byte, limit uint64, entries int) ([]Message, error) {
 			return nil, fmt.Errorf("message %d of %d: %w", i+1, n, err)
 		}
 	}
-	return msgs, d.End()
+	return slices.DeleteFunc(msgs, func(m Message) bool { return m.Kind == kindSkipped }), d.End()
 }
 
 // minMessageBytes is the encoded length of the shortest message, KindGoodbye.
@@ -104,6 +105,18 @@ func appendMessage(dst []byte, m *Message) []byte {
 	case KindGoodbye, KindBeacon:
 		return dst
 	}
+	start := len(dst)
+	dst = appendSizedBody(dst, m)
+	var size [binary.MaxVarintLen64]byte
+	return slices.Insert(dst, start, binary.AppendUvarint(size[:0], uint64(len(dst)-start))...)
+}
+
+// appendSizedBody appends the body, but not the length, of a kind whose body starts with its length.
+func appendSizedBody(dst []byte, m *Message) []byte {
+	switch m.Kind {
+	case KindHostHeartbeat, KindHostHeartbeatAck:
+		return appendHeartbeats(dst, m)
+	}
 	panic(fmt.Sprintf("message of kind %d has no wire encoding", m.Kind))
 }
 
@@ -146,7 +159,8 @@ func bits(flags ...bool) byte {
 // none and the caller checks Err after each message.
 type decoder struct {
 	unpack.Reader
-	entriesLeft int // number of further entries allowed in the frame
+	entriesLeft    int // number of further entries allowed in the frame
+	heartbeatsLeft int // the same for the parts of host heartbeats
 }
 
 func (d *decoder) message(m *Message) {
@@ -179,8 +193,25 @@ func (d *decoder) message(m *Message) {
 		m.Ping = Ping{At: d.duration(), Election: d.duration()}
 	case KindGoodbye, KindBeacon:
 	default:
-		d.Fail(fmt.Errorf("unknown kind %d", m.Kind))
+		d.sizedBody(m)
 	}
+}
+
+// kindSkipped marks a message of an unknown kind, until decodeMessages removes it.
+const kindSkipped Kind = 0
+
+// sizedBody decodes a body that starts with its length.
+func (d *decoder) sizedBody(m *Message) {
+	body := decoder{Reader: unpack.From(d.Prefixed()), heartbeatsLeft: d.heartbeatsLeft}
+	switch m.Kind {
+	case KindHostHeartbeat, KindHostHeartbeatAck:
+		body.heartbeats(m)
+	default:
+		m.Kind = kindSkipped
+		return
+	}
+	d.heartbeatsLeft = body.heartbeatsLeft
+	d.Fail(body.End())
 }
 
 func (d *decoder) group() id.Group { return id.Group(d.UpTo(math.MaxUint32)) }

@@ -90,6 +90,10 @@ func samples() (names []string, msgs []Message) {
 	}})
 	add("survivor", Message{Kind: KindRecoveryResponse, RecoveryResponse: &RecoveryResponse{Permission: OtherContinued, Directory: id.UUID{0xa}, Dnode: 1, At: 1_800_000_000}})
 	add("beacon", Message{Kind: KindBeacon})
+	add("host heartbeat", Message{Kind: KindHostHeartbeat, Lease: true, Heartbeats: []Heartbeat{
+		{Group: 1, Leader: 1, Witness: 3, Term: 6, Commit: 1000}, {Group: 300, Leader: 2, Witness: 4, Term: 2, Idle: true},
+	}})
+	add("host heartbeat ack", Message{Kind: KindHostHeartbeatAck, Heartbeats: []Heartbeat{{Group: 1, Leader: 1, Witness: 3, Term: 6}}})
 	return names, msgs
 }
 
@@ -264,13 +268,24 @@ func TestBeatsAreSmall(t *testing.T) {
 	}
 }
 
-// A message of an unknown kind closes the connection. A new kind therefore needs a feature level
-// (internal/level), and may be sent only to peers whose Remote.Level includes it.
-func TestKindsOfLevelZero(t *testing.T) {
-	for kind := int(KindBeacon) + 1; kind < 256; kind++ {
-		frame := append([]byte{1, byte(kind)}, make([]byte, 64)...)
-		if _, err := DecodeMessages(frame); err == nil || !strings.Contains(err.Error(), "unknown kind") {
-			t.Errorf("programs of level 0 do not know kind %d; this one: %v", kind, err)
+func TestUnknownKindIsSkipped(t *testing.T) {
+	frame := appendMessage([]byte{2, 200, 7, 1, 3, 2, 0xff, 0xff}, &Message{Kind: KindGoodbye})
+	if got, err := DecodeMessages(frame); err != nil || len(got) != 1 || got[0].Kind != KindGoodbye {
+		t.Errorf("got %v, %v, want only the goodbye", got, err)
+	}
+}
+
+func TestHeartbeatsOfAFrameAreLimited(t *testing.T) {
+	msgs := make([]Message, maxBeats/MaxHeartbeats+1)
+	for i := range msgs {
+		msgs[i] = Message{Kind: KindHostHeartbeat, Heartbeats: make([]Heartbeat, MaxHeartbeats)}
+	}
+	if _, err := decodeFrame(AppendMessages(nil, msgs), Beats); err == nil {
+		t.Error("too many heartbeats were accepted")
+	}
+	for _, f := range (&conn{session: session{class: Beats}}).splitFrames(msgs) {
+		if _, err := decodeFrame(AppendMessages(nil, f.msgs), Beats); err != nil {
+			t.Errorf("a frame of a correct sender: %v", err)
 		}
 	}
 }

@@ -224,7 +224,7 @@ func (c *conn) splitFrames(msgs []Message) (frames []queued) {
 func estimateSize(msgs []Message) int {
 	n := 0
 	for i := range msgs {
-		n += 32
+		n += 32 * (1 + len(msgs[i].Heartbeats))
 		if r := msgs[i].Raft; r != nil {
 			for _, e := range r.GetEntries() {
 				n += 4 + len(e.GetData())

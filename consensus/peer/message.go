@@ -51,6 +51,11 @@ const (
 	KindRecoveryRequest  Kind = 16 // RecoveryRequest: a stopped host asks the arbitrator for permission to run alone (R35)
 	KindRecoveryResponse Kind = 17 // RecoveryResponse: response to KindRecoveryRequest
 	KindBeacon           Kind = 18 // the sender leads the mnode; sent only in a cluster with several sites (S7)
+
+	// From here on, a body starts with its length, so that a receiver can skip an unknown kind.
+
+	KindHostHeartbeat    Kind = 19 // Heartbeats, Lease: a host's leaders to the arbitrator (R49)
+	KindHostHeartbeatAck Kind = 20 // Heartbeats: those that the arbitrator accepts, without their Commit
 )
 
 // A Message is sent from one member of a group to another. From and To are replica IDs in that
@@ -71,6 +76,8 @@ type Message struct {
 	Enroll  *Enroll  // KindEnroll to KindRetired
 	Index   id.Index // KindCompact, KindPosition
 	Ping    Ping     // KindPing; echoed in KindPong
+
+	Heartbeats []Heartbeat // KindHostHeartbeat, KindHostHeartbeatAck
 
 	RecoveryRequest  *RecoveryRequest  // KindRecoveryRequest
 	RecoveryResponse *RecoveryResponse // KindRecoveryResponse

@@ -53,6 +53,7 @@ type Config struct {
 	// arbitrator. The default is 250 ms, or half of ElectionTimeout if that is less.
 	WaitReplicaTimeout time.Duration
 	ElectionTimeout    time.Duration // time without contact from a leader before an election; default 500 ms
+	FailoverTimeout    time.Duration // the same if the leader's whole host is silent; default 0, half of ElectionTimeout
 	WALKeepForReplica  uint64        // bytes of a group's WAL retained for an offline replica; default 1 GiB
 	DropGrace          time.Duration // how long a drop can be undone; default 1 day
 	MaxFutureTime      time.Duration // how far ahead an inserted timestamp may be; default 0, no limit
@@ -115,6 +116,10 @@ func (c Config) Check() error {
 		}
 	}
 	all = append(all, c.checkWaitReplicaTimeout())
+	if t := c.FailoverTimeout; t != 0 && (t < c.ElectionTimeout/2 || t > c.ElectionTimeout) {
+		all = append(all, fmt.Errorf("failoverTimeout %s must be between half of electionTimeout %s and all of it: change both, or omit failoverTimeout",
+			formatDuration(t), formatDuration(c.ElectionTimeout)))
+	}
 	ports := map[uint16]string{}
 	for _, p := range []struct {
 		port uint16

@@ -66,6 +66,11 @@ func (s *Scrape) Sample(value float64, labels ...string) {
 	s.out <- prometheus.MustNewConstMetric(prometheus.NewDesc(s.name, s.help, nil, pairs), s.kind, value)
 }
 
+// Histogram adds a whole histogram. buckets maps upper bounds to cumulative counts.
+func (s *Scrape) Histogram(name, help string, count uint64, sum float64, buckets map[float64]uint64) {
+	s.out <- prometheus.MustNewConstHistogram(prometheus.NewDesc(name, help, nil, nil), count, sum, buckets)
+}
+
 // serveProfile serves package net/http/pprof, but only on the Unix socket: profiles cost CPU time
 // and describe the memory of the process.
 func serveProfile(w http.ResponseWriter, r *http.Request) {

@@ -18,6 +18,13 @@ import (
 
 // checkSent checks one outgoing message of a data host.
 func (h *host) checkSent(to *box, m *peer.Message) {
+	for _, beat := range m.Heartbeats {
+		if beat.Idle { // a request for a lease, whose number the scenario "quiet" limits
+			h.cluster.group(beat.Group).recordLeader(h, beat.Leader, beat.Term)
+		} else {
+			h.checkSent(to, beat.Request(m.Lease))
+		}
+	}
 	g := h.cluster.group(m.Group)
 	if g == nil {
 		return
@@ -125,6 +132,12 @@ func (h *host) checkSentFeed(g *group, m *peer.Message) {
 // checkSent checks I10 for one answer of a witness, and that its promises are durable.
 func (a *witness) checkSent(m *peer.Message) {
 	cl := a.cluster
+	for _, beat := range m.Heartbeats {
+		a.checkSent(beat.Response())
+		if rec := a.durable[arbitrator.Key{Cluster: clusterID, Group: beat.Group, Replica: beat.Witness}]; rec.Term < beat.Term {
+			cl.fail("promise", "%s accepts a heartbeat of term %d in group %d, its disk has term %d", a.name, beat.Term, beat.Group, rec.Term)
+		}
+	}
 	if m.Kind != peer.KindRaft && m.Kind != peer.KindAnswer {
 		return
 	}

@@ -12,7 +12,10 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
+	"net/http"
 	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -85,6 +88,9 @@ func run(ctx context.Context) (err error) {
 			return fmt.Errorf("%s: %w", l.name, err)
 		}
 	}
+	if err := b.printStability(ctx); err != nil {
+		return err
+	}
 	syncs, err := sender.SyncLatencies(ctx, dir, time.Second, 0)
 	if err != nil {
 		return err
@@ -117,6 +123,25 @@ type bench struct {
 	rig           *rig.Rig
 	leader, other string
 	next          [maxConnections]int64 // the second of each table's next row
+}
+
+// printStability prints the follower's gaps between heartbeats, and the Raft terms. A term above 2
+// shows a failover, although no fault was injected.
+func (b *bench) printStability(ctx context.Context) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+b.rig.EndPoint(b.other)+"/metrics", nil)
+	if err != nil {
+		return err
+	}
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	metrics, err := io.ReadAll(resp.Body)
+	for _, line := range regexp.MustCompile(`(?m)^tnode_(heartbeat_gap|failover_timeout|group_term).*`).FindAll(metrics, -1) {
+		fmt.Printf("%s\n", line)
+	}
+	return err
 }
 
 // result is the result of one measurement.
