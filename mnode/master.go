@@ -89,6 +89,7 @@ type Master struct {
 	log      *slog.Logger
 	reported loop.Signal   // notified when a report contains a change
 	placing  chan struct{} // semaphore that serializes database placement
+	leases   leaseTable
 
 	requiredLevel func(command.Command) level.Level // replaced in tests
 
@@ -166,6 +167,7 @@ func (m *Master) changes(ctx context.Context) func(yield func() bool) {
 func (m *Master) lead(ctx context.Context, term id.Term) {
 	ctx, cancel := context.WithCancel(ctx)
 	m.beginTerm(term)
+	m.wg.Go(func() { m.expireLeases(ctx, term) })
 	defer func() {
 		cancel()
 		m.wg.Wait()

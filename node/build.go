@@ -217,6 +217,7 @@ func (n *Node) buildHTTPServer(memory int64) (err error) {
 	api.RegisterStatus(n.server, auth, n.engine.Access(), metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
 	api.RegisterSafetyCheck(n.server, auth, n.engine.Access(), statusSource{n})
 	api.RegisterSiteLinks(n.server, auth, n.engine.Access(), n.host.MeasureSiteLinks)
+	api.RegisterLeases(n.server, auth, n.engine.Access(), n.host.Lease)
 	api.RegisterBackups(n.server, auth, backupService{n.engine.Backups(), n.host.Overview}, n.disk.BackupDisk)
 	n.servePipes(auth)
 	promapi.Register(n.server, auth, n.engine) // after remote write, whose path has the same prefix

@@ -274,6 +274,9 @@ func (n *Node) start() error {
 	n.components.start("alarms", n.alarms.run)
 	n.components.start("notifier", n.notifier.run)
 	n.components.start("http", n.runHTTP)
+	if n.config.ServiceAddress != "" {
+		n.components.start("service address", n.holdServiceAddress)
+	}
 	return nil
 }
 
@@ -323,6 +326,7 @@ func (n *Node) shutDown(ctx context.Context) {
 	if ctx.Err() == nil {
 		n.components.stopOnly("network")
 	} else if n.host != nil && !n.isStale() {
+		n.components.stopOnly("service address")
 		if err := n.groups.HandOver(context.WithoutCancel(ctx)); err != nil {
 			n.log.Info("leader transfer failed at shutdown; some groups have no master until another host is back", "err", err)
 		}

@@ -32,6 +32,9 @@ type Config struct {
 	Arbitrator string // host:port of tarbitrator; default none
 	EnrolKey   string // file with the key that the arbitrator requires from new clusters; default none
 
+	ServiceAddress      string        // virtual IP address with its prefix length; default none
+	ServiceAddressLease time.Duration // duration of its lease; default 2.5 s
+
 	TLSCert     string // certificate file for HTTPPort; default none, which disables TLS
 	TLSKey      string // private key file for TLSCert
 	TLSClientCA string // CA file for verifying client certificates; default none, which requires no certificate
@@ -130,6 +133,9 @@ func (c Config) Check() error {
 	}
 	if (c.TLSCert == "") != (c.TLSKey == "") || c.TLSClientCA != "" && c.TLSCert == "" {
 		all = append(all, errors.New("tlsCert and tlsKey must be set together, and tlsClientCA requires both"))
+	}
+	if c.ServiceAddress != "" && c.Bind != "" && !net.ParseIP(c.Bind).IsUnspecified() {
+		all = append(all, errors.New("serviceAddress requires listening on all addresses: remove bind"))
 	}
 	if c.SecondEp != "" && c.SecondEp == c.FirstEp {
 		all = append(all, fmt.Errorf("firstEp and secondEp are both %s", c.FirstEp))

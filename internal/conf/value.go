@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"net"
+	"net/netip"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -27,6 +28,7 @@ const (
 	kindZone
 	kindKey
 	kindLabels
+	kindPrefix
 )
 
 // keyBytes is the length of a secret key after decoding.
@@ -129,6 +131,11 @@ func (k *key) parseString(value string) (string, error) {
 			return "", fmt.Errorf("%q is not an absolute path", value)
 		}
 		return filepath.Clean(value), nil
+	case kindPrefix:
+		if p, err := netip.ParsePrefix(value); err != nil || !p.Addr().Is4() || !p.Addr().IsGlobalUnicast() || p == p.Masked() {
+			return "", fmt.Errorf("%q is not an IPv4 address with the prefix length of its subnet, such as 10.0.0.50/24", value)
+		}
+		return value, nil
 	case kindLabels:
 		_, _, err := ParseLabels(value)
 		return value, err

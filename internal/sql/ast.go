@@ -157,6 +157,7 @@ const (
 	ShowUsers
 	ShowGrants
 	ShowFailovers
+	ShowLeases
 	ShowAlarms
 	ShowTransactions
 	ShowBalancePlan

@@ -38,6 +38,7 @@ var shows = []struct {
 	{"grants", ShowGrants, RightNone, "", "the privileges of users"},
 	{"failovers", ShowFailovers, RightSysinfo, "", "changes of master, with their causes"},
 	{"alarms", ShowAlarms, RightSysinfo, "", "active alarms"},
+	{"leases", ShowLeases, RightSysinfo, "", "leases, with their holders and tokens"},
 	{"queries", ShowQueries, RightNone, "", "running queries"},
 	{"transactions", ShowTransactions, RightSysinfo, "", "cluster changes in progress"},
 	{"balance plan", ShowBalancePlan, RightSysinfo, "", "planned moves, with reasons and times"},

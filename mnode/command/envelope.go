@@ -95,6 +95,7 @@ var kinds = map[kind]Command{
 	85: AlterRetention{},
 	95: NoteBackup{},
 	96: RestoreUser{},
+	97: SwapLease{},
 }
 
 // kindOf returns the number of a command. It panics if the command is missing from kinds.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/lease"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
@@ -62,6 +63,9 @@ type View struct {
 	// DroppedNames lists the most recently dropped databases, so that no pipe recreates them.
 	DroppedNames    []string         `json:",omitempty"`
 	GrantTombstones []GrantTombstone `json:"Withdrawals,omitempty"` // oldest first
+
+	Leases         []lease.Record `json:",omitempty"` // by Token
+	LastLeaseToken uint64         `json:",omitempty"` // last allocated fencing token
 }
 
 // Cluster holds the identity and the secret that all hosts share.
@@ -159,6 +163,7 @@ func (v *View) Clone() *View {
 	c.Trash, c.SavedGrants = slices.Clone(v.Trash), slices.Clone(v.SavedGrants)
 	c.Pipes, c.Skips, c.GrantTombstones = slices.Clone(v.Pipes), slices.Clone(v.Skips), slices.Clone(v.GrantTombstones)
 	c.Recent = slices.Clone(v.Recent)
+	c.Leases = slices.Clone(v.Leases)
 	for i := range c.Users {
 		c.Users[i].Grants = slices.Clone(c.Users[i].Grants)
 	}

@@ -16,6 +16,7 @@ const (
 	methodView       = "mnode.view"      // refresh a View: [index of the caller's View] -> View, empty if not newer
 	methodReport     = "mnode.report"    // report a host's status: plan.Report -> mnode.ReportResponse
 	methodPlan       = "mnode.plan"      // list the balancing plan: nothing -> list of plan.BalanceRow
+	methodLease      = "mnode.lease"     // acquire, renew or release a lease: lease.Request -> lease.Reply
 	methodJoin       = "cluster.join"    // admit a host: joinForward -> joinResponse
 	methodChange     = "group.change"    // change a group's members: consensus.Change, to the leader of the group
 	methodTransfer   = "group.transfer"  // transfer leadership: replica u64, to the leader of the group
@@ -39,6 +40,7 @@ func (h *Host) registerCalls() {
 	h.Handle(methodCachedView, h.serveCachedView)
 	h.Handle(methodReport, h.serveReport)
 	h.Handle(methodPlan, h.servePlan)
+	h.Handle(methodLease, h.serveLease)
 	h.Handle(methodChange, h.serveChange)
 	h.Handle(methodTransfer, h.serveTransfer)
 	h.Handle(methodLeads, h.serveLeads)

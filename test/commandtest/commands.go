@@ -8,6 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/lease"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -84,6 +85,7 @@ func All() []command.Command {
 		command.StepSplit{Name: "back", Round: 3, To: meta.Shipping, Why: "too long"},
 		command.NoteBackup{Databases: []string{"back"}},
 		command.RestoreUser{User: command.CreateUser{Name: "saved", Hash: testHash}, Grants: []meta.Grant{{Read: true}}},
+		command.SwapLease{Name: "gateway", Term: 1, Holder: lease.Holder{Session: 7, Duration: lease.MinDuration, Process: "a, pid 9", User: "root"}},
 		command.ForgetTables{Database: "back", Tables: []string{"pumps"}, Grace: meta.Grace{Dropped: 5, Until: 6}},
 		command.ReleaseGrants{Database: "back", Table: "pumps", Dropped: 5, Purge: true, As: "copy", Except: []string{"p1"}},
 	}, pipeCommands()...)

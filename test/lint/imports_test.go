@@ -50,7 +50,7 @@ var basePackages = []string{"internal/id", "internal/printable", "internal/rate"
 var forbiddenDeps = map[string][]string{
 	"cmd/tarbitrator": {
 		module + "node", module + "mnode", module + "vnode", module + "internal/sql",
-		"github.com/dgraph-io/badger/v4",
+		"github.com/dgraph-io/badger/v4", "github.com/vishvananda/netlink",
 	},
 	"arbitrator":     {module + "consensus", module + "vnode", module + "mnode"},
 	"consensus":      {module + "arbitrator"},

@@ -81,6 +81,17 @@ func (r *Rig) Namespace(name string) string { return r.net.namespace(name) }
 // Address returns the IP address of a machine.
 func (r *Rig) Address(name string) string { return r.net.address(name) }
 
+// ServiceAddress returns the virtual IP address of Options.ServiceAddress.
+func (r *Rig) ServiceAddress() string { return fmt.Sprintf("10.77.%d.50", r.net.number) }
+
+// HasServiceAddress reports whether a machine has that address now. It is safe for concurrent use.
+func (r *Rig) HasServiceAddress(name string) bool {
+	conn, err := r.net.openIn(name, func() (net.Conn, error) { // only a local address can be bound
+		return net.ListenUDP("udp4", &net.UDPAddr{IP: net.ParseIP(r.ServiceAddress())})
+	})
+	return err == nil && conn.Close() == nil
+}
+
 func (n *network) remove() {
 	for _, tun := range n.tuns {
 		_ = tun.Close() // it holds no data
@@ -210,9 +221,14 @@ func (r *Rig) WireBytes(name string) (uint64, error) {
 	return links[0].Stats.Rx.Bytes + links[0].Stats.Tx.Bytes, nil
 }
 
-// dialIn dials from the namespace of a machine. A socket belongs to the
-// namespace that its thread was in when it was made.
+// dialIn dials from the namespace of a machine.
 func (n *network) dialIn(ctx context.Context, name, address string) (net.Conn, error) {
+	return n.openIn(name, func() (net.Conn, error) { return new(net.Dialer).DialContext(ctx, "tcp", address) })
+}
+
+// openIn calls open in the namespace of a machine. A socket belongs to the
+// namespace that its thread was in when it was made.
+func (n *network) openIn(name string, open func() (net.Conn, error)) (net.Conn, error) {
 	runtime.LockOSThread()
 	own, err := os.Open("/proc/thread-self/ns/net")
 	if err != nil {
@@ -230,7 +246,7 @@ func (n *network) dialIn(ctx context.Context, name, address string) (net.Conn, e
 		runtime.UnlockOSThread()
 		return nil, fmt.Errorf("enter the namespace of %s: %w", name, err)
 	}
-	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
+	conn, err := open()
 	if restoreErr := unix.Setns(int(own.Fd()), unix.CLONE_NEWNET); restoreErr != nil {
 		// The thread stays locked and exits with its goroutine, so that no other goroutine dials from
 		// the wrong namespace.

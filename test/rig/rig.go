@@ -56,6 +56,8 @@ type Options struct {
 	Flags      []string // additional flags for the arbitrator
 	// Sites lists the data hosts of each site. Their configuration gets the label dc.
 	Sites map[string][]string
+	// ServiceAddress configures Rig.ServiceAddress as the virtual IP address of the data hosts.
+	ServiceAddress bool
 }
 
 // rigCount is the number of rigs that this process has created. Each has its own subnet.
@@ -90,6 +92,9 @@ func New(dir string, o Options) (*Rig, error) {
 	}
 	if r.net, err = newNetwork(prefix, number, machines); err != nil {
 		return nil, err
+	}
+	if o.ServiceAddress {
+		r.config = append(slices.Clip(r.config), "serviceAddress "+r.ServiceAddress()+"/24")
 	}
 	for _, n := range machines {
 		if err := r.setUpMachine(n, o.Disks); err != nil {

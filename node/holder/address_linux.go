@@ -1,0 +1,144 @@
+package holder
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// This file keeps a virtual IPv4 address on an interface. The address always has a lifetime, which
+// each renewal extends, so the kernel removes it if this process is killed or frozen.
+
+const (
+	// removalDelay is how long an address can outlast its lifetime. It is usually below 0.3 s. But a
+	// change to any other address makes the kernel check all lifetimes, and the next check follows a
+	// whole second later (check_lifetime in net/ipv4/devinet.c).
+	removalDelay = 1100 * time.Millisecond
+	// The first announceBurst renewals announce the address, and then one in announceEvery does.
+	announceBurst = 5
+	announceEvery = 25
+)
+
+type address struct {
+	prefix   netip.Prefix
+	link     netlink.Link // the interface that Check has found
+	renewals int          // since the address was added; zero while stopped
+}
+
+// NewAddress returns a Resource that adds an IPv4 address to the interface in the same subnet. It
+// fails if the process lacks the capabilities for that.
+func NewAddress(prefix netip.Prefix) (Resource, error) {
+	const needed = 1<<unix.CAP_NET_ADMIN | 1<<unix.CAP_NET_RAW
+	var sets [2]unix.CapUserData
+	if err := unix.Capget(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &sets[0]); err != nil {
+		return nil, fmt.Errorf("read capabilities: %w", err)
+	}
+	if sets[0].Effective&needed != needed {
+		return nil, errors.New("the process lacks CAP_NET_ADMIN or CAP_NET_RAW: run systemctl daemon-reload and restart tnoded, or see docs/guides/service-address.md")
+	}
+	return &address{prefix: prefix}, nil
+}
+
+func (a *address) Check() (err error) {
+	var index int
+	if a.renewals > 0 {
+		index = a.link.Attrs().Index
+	} else if index, err = a.findInterface(); err != nil {
+		return err
+	}
+	link, err := netlink.LinkByIndex(index)
+	if err != nil {
+		return fmt.Errorf("read the interface of %s: %w", a.prefix, err)
+	}
+	if a.link = link; link.Attrs().RawFlags&unix.IFF_RUNNING == 0 {
+		return fmt.Errorf("interface %s is down", link.Attrs().Name)
+	}
+	return nil
+}
+
+// findInterface returns the index of the interface whose primary address is in the same subnet. The
+// virtual address is secondary there, so outgoing connections do not use it.
+func (a *address) findInterface() (index int, err error) {
+	list, err := netlink.AddrList(nil, netlink.FAMILY_V4)
+	if err != nil {
+		return 0, fmt.Errorf("list addresses: %w", err)
+	}
+	for _, other := range list {
+		p, _ := netip.ParsePrefix(other.IPNet.String()) // the zero Prefix matches nothing
+		primary := other.Flags&unix.IFA_F_SECONDARY == 0
+		if p.Addr() == a.prefix.Addr() && (primary || other.Flags&unix.IFA_F_PERMANENT != 0) {
+			return 0, fmt.Errorf("%s is an address of this machine: set serviceAddress to an unused one", p.Addr())
+		}
+		if index == 0 && p.Masked() == a.prefix.Masked() {
+			index = other.LinkIndex
+		}
+	}
+	if index == 0 {
+		return 0, fmt.Errorf("no interface is in the subnet %s of serviceAddress", a.prefix.Masked())
+	}
+	return index, nil
+}
+
+func (a *address) Hold(_ uint64, expiry time.Duration) error {
+	lifetime := (expiry - removalDelay - now()).Truncate(time.Second) // the kernel takes whole seconds
+	if lifetime <= 0 {
+		return errSlowRenewal
+	}
+	a.renewals++
+	if err := netlink.AddrReplace(a.link, a.withLifetime(lifetime)); err != nil {
+		return fmt.Errorf("add address %s: %w", a.prefix, err)
+	}
+	if now()+lifetime+removalDelay > expiry { // the process was paused after it computed the lifetime
+		return cmp.Or(a.Stop(), errSlowRenewal)
+	}
+	if a.renewals <= announceBurst || a.renewals%announceEvery == 0 {
+		if err := a.announce(); err != nil {
+			return fmt.Errorf("announce address %s: %w", a.prefix, err)
+		}
+	}
+	return nil
+}
+
+func (a *address) Stop() error {
+	if a.renewals == 0 {
+		return nil
+	}
+	a.renewals = 0
+	if err := netlink.AddrDel(a.link, a.withLifetime(0)); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
+		return fmt.Errorf("remove address %s: %w", a.prefix, err)
+	}
+	return nil
+}
+
+func (a *address) withLifetime(d time.Duration) *netlink.Addr {
+	subnet := &net.IPNet{IP: a.prefix.Addr().AsSlice(), Mask: net.CIDRMask(a.prefix.Bits(), 32)}
+	return &netlink.Addr{IPNet: subnet, ValidLft: int(d.Seconds()), PreferedLft: int(d.Seconds())}
+}
+
+// announce broadcasts a gratuitous ARP request (RFC 5227, section 2.3), so that the neighbours update
+// their caches.
+func (a *address) announce() error {
+	const macBytes = 6
+	mac, ip := a.link.Attrs().HardwareAddr, a.prefix.Addr().AsSlice()
+	if len(mac) != macBytes {
+		return nil // not Ethernet
+	}
+	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	if err != nil {
+		return err
+	}
+	header := []byte{0, 1, 8, 0, macBytes, net.IPv4len, 0, 1}                                                   // Ethernet, IPv4, their sizes, request
+	_ = unix.Sendto(fd, slices.Concat(header, mac, ip, make([]byte, macBytes), ip), 0, &unix.SockaddrLinklayer{ // a lost packet is repeated
+		Protocol: binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, unix.ETH_P_ARP)),
+		Ifindex:  a.link.Attrs().Index, Halen: macBytes, Addr: [8]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff},
+	})
+	return unix.Close(fd)
+}
