@@ -130,6 +130,7 @@ func isDenied(t *testing.T, h *process, user, password, statement string) bool {
 
 // requestBodies holds the bodies for paths that parse the body before they check privileges.
 var requestBodies = map[string]string{
+	"/api/v1/lease":        `{"Name":"x","Holder":{"Session":1,"Duration":2500000000}}`,
 	"/api/v1/backup/done":  "plant",
 	"/api/v1/restore-user": `{"name":"restored"}`,
 	"/pipe/v1/greet":       `{"Database":"plant"}`,

@@ -55,6 +55,8 @@ var notFuzzed = map[string]string{
 	"cli/sites.placementObstacles":                 plainJSON,
 	"node/host.Host.checkHealth":                   plainJSON,
 	"node/host.Host.BalancePlan":                   plainJSON,
+	"node/host.Host.Lease":                         plainJSON,
+	"cmd/tnode.leaseClient.send":                   plainJSON,
 	"client.Client.ChecksumBetween":                plainJSON,
 	"cli/replica.probeHTTPPort":                    plainJSON,
 	"cli/replica.Tool.open":                        "one number in a response to its own request",
