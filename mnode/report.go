@@ -129,13 +129,12 @@ func sameForPlanning(a, b plan.Report) bool {
 }
 
 // checkSettings returns the settings in r that differ from this host's, with both values.
-// The arbitrator setting may also equal the current arbitrator or the last adopted configuration,
-// which allows a rolling change. It also detects a host that claims another member's end point.
+// It also detects a host that claims another member's end point.
 func (m *Master) checkSettings(v *meta.View, r plan.Report) plan.Unready {
 	var keys []string
 	for k, want := range m.cfg.Settings {
 		got, ok := r.Settings[k]
-		if k == plan.SettingArbitrator && (got == v.Arbitrator.EndPoint || got == v.Arbitrator.Configured) {
+		if k == plan.SettingArbitrator && inRollingChange(v.Arbitrator, got, want) {
 			continue
 		}
 		if ok && !conf.SameValue(k, got, want) {
@@ -150,6 +149,12 @@ func (m *Master) checkSettings(v *meta.View, r plan.Report) plan.Unready {
 	}
 	slices.Sort(keys)
 	return plan.NewUnready(plan.SettingsDiffer, strings.Join(keys, ", "))
+}
+
+// inRollingChange reports whether a host's arbitrator setting may differ from the master's: it is the
+// current arbitrator or the last adopted setting, or the host is the first to change the spare.
+func inRollingChange(a meta.Arbitrator, host, master string) bool {
+	return host == a.EndPoint || host == a.Configured || master == a.Configured && slices.Contains(conf.Arbitrators(host), a.EndPoint)
 }
 
 // nonMemberReason returns the reason the sender of r is no longer a member, and the remedy.

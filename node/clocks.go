@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"strings"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/node/clock"
@@ -26,7 +27,7 @@ func (n *Node) arbitratorClock() []clock.Remote {
 	view := n.host.View()
 	at := view.Arbitrator.EndPoint
 	if view.Index == 0 { // the first start
-		at = n.config.Arbitrator
+		at, _, _ = strings.Cut(n.config.Arbitrator, ",")
 	}
 	if at == "" {
 		return nil

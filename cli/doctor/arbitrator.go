@@ -3,6 +3,7 @@ package doctor
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
@@ -16,6 +17,35 @@ const (
 	slowArbitrator = 250 * time.Millisecond // adds one second to a failover
 	farArbitrator  = time.Second            // elections stop waiting for the vote
 )
+
+// withActive returns the setting arbitrator with the active one in first place. The spare may have taken
+// over, or ALTER CLUSTER may have overridden the configuration file.
+func withActive(setting, active string) string {
+	first, spare, _ := strings.Cut(setting, ",")
+	switch spare {
+	case "":
+		return active
+	case active:
+		return active + "," + first
+	}
+	return active + "," + spare
+}
+
+// checkArbitrators checks the arbitrator and its spare. A problem of the spare is at most a warning.
+func (h Host) checkArbitrators(ctx context.Context, enrolKey peer.Secret) []Finding {
+	active, spare, _ := strings.Cut(h.Config.Arbitrator, ",")
+	h.Config.Arbitrator = active
+	list := h.checkArbitrator(ctx, enrolKey)
+	if spare == "" {
+		return list
+	}
+	h.Config.Arbitrator = spare
+	for _, f := range h.checkArbitrator(ctx, enrolKey) {
+		f.Check, f.Level = "spare", min(f.Level, Warning)
+		list = append(list, f)
+	}
+	return list
+}
 
 // checkArbitrator checks that an arbitrator is configured, runs on its own machine, and is reachable.
 func (h Host) checkArbitrator(ctx context.Context, enrolKey peer.Secret) []Finding {

@@ -118,8 +118,8 @@ func (h Host) Examine(ctx context.Context) []Finding {
 			service = slices.Concat(h.checkSiteLinks(ctx), checkSecondEp(h.Config, s), service)
 		}
 		for _, m := range s.Machines {
-			if m.Name == "arbitrator" { // ALTER CLUSTER may have overridden the configuration file
-				h.Config.Arbitrator = m.EndPoint
+			if m.Name == "arbitrator" {
+				h.Config.Arbitrator = withActive(h.Config.Arbitrator, m.EndPoint)
 			}
 		}
 	}
@@ -140,7 +140,7 @@ func (h Host) checkNetwork(ctx context.Context) []Finding {
 	for _, endPoint := range otherHosts(h.Config) {
 		list = append(list, h.checkOtherHost(ctx, endPoint, keys.Join)...)
 	}
-	return append(list, h.checkArbitrator(ctx, keys.Enrol)...)
+	return append(list, h.checkArbitrators(ctx, keys.Enrol)...)
 }
 
 // clusterFindings converts the status and alarms of a running host into findings.

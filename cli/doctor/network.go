@@ -27,7 +27,7 @@ const requestTimeout = 3 * time.Second
 // checkNames checks how the host names in the configuration resolve on this machine.
 func checkNames(ctx context.Context, c conf.Config) (list []Finding) {
 	others := otherHosts(c)
-	for _, endPoint := range append([]string{c.EndPoint(), c.Arbitrator}, others...) {
+	for _, endPoint := range slices.Concat([]string{c.EndPoint()}, conf.Arbitrators(c.Arbitrator), others) {
 		if endPoint == "" {
 			continue
 		}

@@ -34,7 +34,7 @@ func initCommand() *cli.Command {
 		Description: "Run the same command on both data hosts, except for --labels. List the host that bootstraps the cluster first.\n" +
 			"The command detects which host this machine is. Without arguments, it prompts for the hosts.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "arbitrator", Aliases: []string{"a"}, Usage: "`HOST` that runs tarbitrator"},
+			&cli.StringFlag{Name: "arbitrator", Aliases: []string{"a"}, Usage: "`HOST` that runs tarbitrator; HOST,HOST adds a spare"},
 			&cli.StringFlag{Name: "enrol-key", Usage: "`FILE` with the enrolment key that the arbitrator requires (see tarbitrator key)"},
 			&cli.StringFlag{Name: "join-key", Usage: "`FILE` with a key shared by both data hosts, which then admit each other automatically"},
 			&cli.StringFlag{Name: "labels", Usage: "`LABELS` of this host, such as dc=a,rack=1; dc names its site"},

@@ -40,6 +40,7 @@ var (
 	Tainted               = define("TAINTED", Warning, reenrolDelay)
 	WrongArbitrator       = define("WRONG_ARBITRATOR", Warning, reenrolDelay)
 	ArbitratorRefuses     = define("ARBITRATOR_REFUSES", Warning, sustainedDelay)
+	SpareUnavailable      = define("SPARE_UNAVAILABLE", Warning, sustainedDelay)
 	ArbitratorFull        = define("ARBITRATOR_FULL", Warning, failoverDelay)
 	HostRemoved           = define("HOST_REMOVED", Warning, 0)
 	RemovalBlocked        = define("REMOVAL_BLOCKED", Warning, 0)

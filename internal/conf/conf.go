@@ -29,7 +29,7 @@ type Config struct {
 	GossipKey  string // 32 bytes in base64 or hexadecimal; default: derived from the cluster's secret
 	JoinKey    string // key file; hosts with the same key admit each other; default none
 	HTTPPort   uint16 // port for clients; default 6041
-	Arbitrator string // host:port of tarbitrator; default none
+	Arbitrator string // host:port of tarbitrator, and of a spare (see Arbitrators); default none
 	EnrolKey   string // file with the key that the arbitrator requires from new clusters; default none
 
 	TLSCert     string // certificate file for HTTPPort; default none, which disables TLS

@@ -241,3 +241,11 @@ func manual() string {
 	}
 	return b.String()
 }
+
+func TestArbitratorList(t *testing.T) {
+	for value, want := range map[string]string{"w1,w2:7": "w1:6042,w2:7", "w1,": "", "w1,w1:6042": "", "w1,w2,w3": ""} {
+		if got, err := arbitratorList(value, DefaultArbitratorPort); got != want || (err != nil) != (want == "") {
+			t.Errorf("%q: got %q, %v; want %q", value, got, err, want)
+		}
+	}
+}

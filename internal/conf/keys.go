@@ -59,8 +59,8 @@ func keysOf(c *Config) []key {
 			doc: "private key file for tlsCert"},
 		{name: "tlsClientCA", field: &c.TLSClientCA, kind: kindPath,
 			doc: "CA certificates file; clients must present a certificate signed by one of these CAs; none is required if empty"},
-		{name: "arbitrator", field: &c.Arbitrator, kind: kindEndPoint, port: DefaultArbitratorPort, shared: true,
-			doc: "endpoint of the arbitrator, which votes in groups with an even number of replicas"},
+		{name: "arbitrator", field: &c.Arbitrator, kind: kindArbitrators, port: DefaultArbitratorPort, shared: true,
+			doc: "endpoint of the arbitrator, which votes in groups with an even number of replicas; a second endpoint names a spare"},
 		{name: "enrolKey", field: &c.EnrolKey, kind: kindPath,
 			doc: "file with the enrolment key, if the arbitrator requires one (see tarbitrator key)"},
 		{name: "dataDir", field: &c.DataDir, defaultValue: DefaultDataDir, kind: kindPath,
@@ -215,6 +215,8 @@ func (k *key) limits() string {
 	switch k.kind {
 	case kindEndPoint:
 		return fmt.Sprintf("host[:port], default port %d", k.port)
+	case kindArbitrators:
+		return fmt.Sprintf("host[:port][,host[:port]], default port %d", k.port)
 	case kindHost:
 		return "name or address"
 	case kindZone:

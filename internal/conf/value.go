@@ -27,6 +27,7 @@ const (
 	kindZone
 	kindKey
 	kindLabels
+	kindArbitrators
 )
 
 // keyBytes is the length of a secret key after decoding.
@@ -122,6 +123,8 @@ func (k *key) parseString(value string) (string, error) {
 	switch k.kind {
 	case kindEndPoint:
 		return endPoint(value, k.port)
+	case kindArbitrators:
+		return arbitratorList(value, k.port)
 	case kindHost:
 		return host(value)
 	case kindPath:
@@ -274,4 +277,30 @@ func ParseLabels(text string) (site, rack string, err error) {
 		values[m[1]] = m[2]
 	}
 	return values["dc"], values["rack"], nil
+}
+
+// Arbitrators returns the endpoints in a value of the setting arbitrator: none, one, or one and
+// its spare.
+func Arbitrators(setting string) []string {
+	if setting == "" {
+		return nil
+	}
+	return strings.Split(setting, ",")
+}
+
+// arbitratorList checks and normalizes a value of the setting arbitrator.
+func arbitratorList(value string, port int) (_ string, err error) {
+	list := Arbitrators(value)
+	if len(list) > 2 {
+		return "", fmt.Errorf("%q has %d endpoints: expected an arbitrator and at most one spare", value, len(list))
+	}
+	for i := range list {
+		if list[i], err = endPoint(strings.TrimSpace(list[i]), port); err != nil {
+			return "", err
+		}
+	}
+	if len(list) == 2 && list[0] == list[1] {
+		return "", fmt.Errorf("%q names one arbitrator twice", value)
+	}
+	return strings.Join(list, ","), nil
 }

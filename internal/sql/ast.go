@@ -161,6 +161,7 @@ const (
 	ShowTransactions
 	ShowBalancePlan
 	ShowArbgroups
+	ShowArbitrators
 	ShowCreateDatabase
 	ShowCreateTable
 	ShowCreateStable

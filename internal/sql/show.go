@@ -36,6 +36,7 @@ var shows = []struct {
 	{"users", ShowUsers, RightNone, "", "accounts"},
 	{"user privileges", ShowGrants, RightNone, "", "the privileges of users"},
 	{"grants", ShowGrants, RightNone, "", "the privileges of users"},
+	{"arbitrators", ShowArbitrators, RightSysinfo, "", "the arbitrator and its spare"},
 	{"failovers", ShowFailovers, RightSysinfo, "", "changes of master, with their causes"},
 	{"alarms", ShowAlarms, RightSysinfo, "", "active alarms"},
 	{"queries", ShowQueries, RightNone, "", "running queries"},

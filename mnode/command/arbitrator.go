@@ -17,7 +17,8 @@ import (
 // previous end point stays in View.Former, and the hosts stay connected to it. The command itself
 // changes only the witnesses of groups that have no replicas yet (bindWitnesses).
 
-// SetArbitrator records the end point and the directory of the current arbitrator.
+// SetArbitrator records the end point and the directory of the current arbitrator. If that was the
+// spare, the two exchange their roles.
 type SetArbitrator struct {
 	EndPoint   string  // empty: none
 	UUID       id.UUID // zero: keep the recorded UUID, if any
@@ -36,6 +37,7 @@ func (c SetArbitrator) apply(v *meta.View, now time.Time) meta.Result {
 		next.UUID, next.Since = was.UUID, was.Since
 	}
 	v.Arbitrator = next
+	assignSpare(v, was)
 	if was.EndPoint != next.EndPoint {
 		v.Former = append(v.Former, was)
 		undrain(v, 0) // zero means the arbitrator

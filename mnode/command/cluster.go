@@ -2,6 +2,7 @@ package command
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
@@ -21,7 +22,7 @@ type BootstrapCluster struct {
 	Secret     peer.Secret
 	EndPoint   string
 	UUID       id.UUID
-	Arbitrator string  // configured end point; empty if none
+	Arbitrator string  // the setting of that name; empty if none
 	Witness    id.UUID // the arbitrator's UUID; zero if it has not responded
 	RootHash   string
 	Level      level.Level `json:",omitzero"` // feature level of the first host
@@ -36,7 +37,9 @@ func (c BootstrapCluster) apply(v *meta.View, now time.Time) meta.Result {
 	}
 	v.Level = c.Level
 	v.Cluster = meta.Cluster{ID: c.Cluster, Name: c.Name, Secret: c.Secret, Created: now}
-	v.Arbitrator = meta.Arbitrator{EndPoint: c.Arbitrator, UUID: c.Witness, Configured: c.Arbitrator}
+	first, spare, _ := strings.Cut(c.Arbitrator, ",")
+	v.Arbitrator = meta.Arbitrator{EndPoint: first, UUID: c.Witness, Configured: c.Arbitrator}
+	v.Spare = meta.Spare{EndPoint: spare}
 	if !c.Witness.IsZero() {
 		v.Arbitrator.Since = now
 	}

@@ -95,6 +95,8 @@ var kinds = map[kind]Command{
 	85: AlterRetention{},
 	95: NoteBackup{},
 	96: RestoreUser{},
+
+	101: UpdateSpare{},
 }
 
 // kindOf returns the number of a command. It panics if the command is missing from kinds.

@@ -125,6 +125,7 @@ func (c RemoveGroup) apply(v *meta.View, _ time.Time) meta.Result {
 	if g == nil || g.Epoch != c.Epoch || g.State != meta.Dropping {
 		return Reject(meta.CodeNoVgroup, "Vgroup does not exist: %d is not being dropped", c.Group)
 	}
+	deferRetirement(v, g.ID, g.Members...)
 	v.Groups = slices.DeleteFunc(v.Groups, func(x meta.Group) bool { return x.ID == c.Group })
 	pruneFormerArbitrators(v)
 	return meta.Result{}
@@ -218,6 +219,7 @@ func (c ForgetMember) apply(v *meta.View, _ time.Time) meta.Result {
 	if m := g.Members[i]; !m.Leaving && !m.Joining {
 		return Reject(meta.CodeConflict, "replica %d of group %d is a voter", c.Replica, c.Group)
 	}
+	deferRetirement(v, g.ID, g.Members[i])
 	g.Members = slices.Delete(g.Members, i, i+1)
 	pruneFormerArbitrators(v)
 	return meta.Result{}

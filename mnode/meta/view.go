@@ -25,6 +25,7 @@ type View struct {
 	Cluster Cluster
 	// Arbitrator is the current arbitrator, or zero if there is none.
 	Arbitrator Arbitrator
+	Spare      Spare `json:",omitzero"` // replaces Arbitrator if that fails
 	// Former lists replaced arbitrators that are still members of some group. Hosts stay
 	// connected to them until they have left all groups.
 	Former    []Arbitrator   `json:",omitempty"`
@@ -82,9 +83,24 @@ type Arbitrator struct {
 	UUID     id.UUID   // zero until the arbitrator first responds
 	Since    time.Time // when this UUID was first seen
 	// Configured is the arbitrator setting of the hosts at the time the cluster last adopted it.
-	// It differs from EndPoint after ALTER CLUSTER ARBITRATOR.
+	// It differs from EndPoint after ALTER CLUSTER ARBITRATOR, and if it also names a spare.
 	Configured string `json:",omitempty"`
 }
+
+// Spare is the second arbitrator of a cluster (R55 in docs/internals/quorum.md). The zero value
+// means none.
+type Spare struct {
+	EndPoint string
+	// UUID is zero until the spare first responds. It equals the UUID of the current arbitrator if
+	// both end points lead to one directory.
+	UUID id.UUID
+	// Unretired lists the replica IDs that the spare must retire before it can take over. They
+	// left their groups when it was replaced, possibly in its absence.
+	Unretired []peer.WitnessReplica `json:",omitempty"`
+}
+
+// HasSpare reports whether a spare has responded and is distinct from the current arbitrator.
+func (v *View) HasSpare() bool { return !v.Spare.UUID.IsZero() && v.Spare.UUID != v.Arbitrator.UUID }
 
 // History identifies the period since the last tnode recover. A recovery may lose the tail of a log
 // that other clusters have already received, so later writes use a new origin ID (P1 in
@@ -152,6 +168,7 @@ func (v *View) Group(g id.Group) (Group, bool) {
 func (v *View) Clone() *View {
 	c := *v
 	c.Former = slices.Clone(v.Former)
+	c.Spare.Unretired = slices.Clone(v.Spare.Unretired)
 	c.Dnodes = slices.Clone(v.Dnodes)
 	c.Users = slices.Clone(v.Users)
 	c.Databases = slices.Clone(v.Databases)

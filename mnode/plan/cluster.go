@@ -3,6 +3,7 @@ package plan
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/level"
@@ -66,6 +67,10 @@ func (p *planner) finishSecretChange() {
 		wait("the arbitrator %s has not received the new secret: start it, or replace it with ALTER CLUSTER ARBITRATOR", arb.EndPoint)
 		return
 	}
+	if p.view.HasSpare() && !p.spareHasSecret() {
+		wait("the spare arbitrator %s has not received the new secret: start it, or remove it from the setting arbitrator", p.view.Spare.EndPoint)
+		return
+	}
 	if len(p.view.Former) > 0 {
 		wait("the former arbitrator %s is still being removed", p.view.Former[0].EndPoint)
 		return
@@ -96,13 +101,19 @@ func (p *planner) updateArbitrator() {
 	}
 	if known.EndPoint != "" && p.facts.Arbitrator.EndPoint == known.EndPoint && !responder.IsZero() && responder != known.UUID {
 		p.addAction(Propose{command.SetArbitrator{EndPoint: known.EndPoint, UUID: responder, Configured: known.Configured}})
+		return
 	}
+	p.planSpare()
 }
 
 // adoptConfiguredArbitrator switches to the configured arbitrator once it has responded, so that a typo cannot remove
-// a working arbitrator.
-func (p *planner) adoptConfiguredArbitrator(endPoint string) {
-	set := command.SetArbitrator{EndPoint: endPoint, Configured: endPoint}
+// a working arbitrator. The current arbitrator stays if the setting names it in either place.
+func (p *planner) adoptConfiguredArbitrator(setting string) {
+	endPoint, second, _ := strings.Cut(setting, ",")
+	if second != "" && second == p.view.Arbitrator.EndPoint {
+		endPoint = second
+	}
+	set := command.SetArbitrator{EndPoint: endPoint, Configured: setting}
 	if known := p.view.Arbitrator; endPoint != "" && endPoint != known.EndPoint {
 		a, ok := p.facts.Probed[endPoint]
 		if !ok || p.now.Sub(a.At) > maxMissedReports*p.facts.Interval {

@@ -49,6 +49,7 @@ type testHost struct {
 	held     map[id.Group]id.Replica
 	config   string      // its own arbitrator setting; empty: testCluster.config
 	labels   meta.Labels // its configuration key labels
+	cutOff   id.UUID     // an arbitrator that it reports no connection to
 	behind   int         // number of feature levels that its binary is behind the newest
 }
 
@@ -203,8 +204,11 @@ func (w *testCluster) report(n id.Host, h *testHost) Report {
 		Dnode: n, UUID: h.uuid, EndPoint: h.endPoint, Level: level.Newest - level.Level(h.behind), Version: fmt.Sprint("version ", -h.behind), Done: h.seen.Index, Seen: h.seen.Index,
 		Settings: map[string]string{SettingArbitrator: cmp.Or(h.config, w.config)}, Secret: h.seen.Cluster.SecretNumber, Labels: h.labels,
 	}
-	if arb := h.seen.Arbitrator.UUID; w.arbitratorUp(arb) {
+	if arb := h.seen.Arbitrator.UUID; w.arbitratorUp(arb) && arb != h.cutOff {
 		r.Arbitrator, r.ArbitratorSecret = arb, h.seen.Cluster.SecretNumber
+	}
+	if spare := h.seen.Spare.UUID; w.arbitratorUp(spare) && spare != h.cutOff {
+		r.Spare, r.SpareSecret = spare, h.seen.Cluster.SecretNumber
 	}
 	for g, replica := range h.held {
 		rec, _ := h.seen.Group(g)
@@ -259,7 +263,7 @@ func (w *testCluster) arbitratorUp(u id.UUID) bool {
 }
 
 func (w *testCluster) findArbitrator(u id.UUID) *testArbitrator {
-	for _, known := range append(slices.Clone(w.v.Former), w.v.Arbitrator) {
+	for _, known := range append(slices.Clone(w.v.Former), w.v.Arbitrator, meta.Arbitrator{EndPoint: w.v.Spare.EndPoint}) {
 		if a := w.arbs[known.EndPoint]; a != nil && a.up && a.uuid == u {
 			return a
 		}

@@ -71,14 +71,17 @@ type Facts struct {
 	DefinitionResults map[DefinitionStep]*meta.Error
 	Balance           BalanceFacts
 	Switchover        SwitchoverFacts
+
+	outage arbitratorOutage
 }
 
-// Prune updates FirstSeen and Switchover, and deletes the facts about groups, dnodes and definitions that
+// Prune updates FirstSeen, Switchover and outage, and deletes the facts about groups, dnodes and definitions that
 // no longer exist. It replaces FirstSeen, because snapshots of the facts share that map.
 func (f *Facts) Prune(now time.Time, v *meta.View) {
 	removed := func(n id.Group) bool { _, ok := v.Group(n); return !ok }
+	retiring := func(e Enrollment) bool { return e.Witness == v.Spare.UUID && len(v.Spare.Unretired) > 0 }
 	for _, records := range []map[Enrollment]bool{f.Enrolled, f.Retired, f.ArbitratorFull} {
-		maps.DeleteFunc(records, func(e Enrollment, _ bool) bool { return removed(e.Group) })
+		maps.DeleteFunc(records, func(e Enrollment, _ bool) bool { return removed(e.Group) && !retiring(e) })
 	}
 	maps.DeleteFunc(f.ChangeRequestedAt, func(n id.Group, _ time.Time) bool { return removed(n) })
 	maps.DeleteFunc(f.TransferRequestedAt, func(n id.Group, _ time.Time) bool { return removed(n) })
@@ -94,6 +97,7 @@ func (f *Facts) Prune(now time.Time, v *meta.View) {
 		}
 	}
 	f.FirstSeen = known
+	f.trackOutage(now, v)
 	if n := v.Switchover.Number; n != f.Switchover.Number {
 		f.Switchover = SwitchoverFacts{Number: n, Since: now}
 	}

@@ -47,6 +47,9 @@ type Report struct {
 	// the number of the secret that the arbitrator has.
 	Secret           uint32 `json:",omitempty"`
 	ArbitratorSecret uint32 `json:",omitempty"`
+	// Spare and SpareSecret are like Arbitrator and ArbitratorSecret, for the spare arbitrator.
+	Spare       id.UUID `json:",omitzero"`
+	SpareSecret uint32  `json:",omitempty"`
 	// History holds the leader changes that the host has observed and that its View lacks.
 	History consensus.History `json:",omitzero"`
 	// Clock is the host's wall clock time when it made the report.

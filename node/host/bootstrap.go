@@ -10,6 +10,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loglimit"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
@@ -23,7 +24,7 @@ import (
 
 // This file creates a new cluster, on the host whose setting firstEp is its own endpoint. An empty
 // data directory may also mean a lost disk, and a second cluster would then split the data. So the
-// host first asks the host named by secondEp, and then the arbitrator. The first matching row decides:
+// host first asks the host named by secondEp, and then each arbitrator. The first matching row decides:
 //
 //	secondEp is in a cluster                                join that cluster
 //	--new-cluster is set                                    bootstrap
@@ -46,7 +47,7 @@ func (h *Host) beginBootstrap(ctx context.Context) (seeds []string, err error) {
 		if seeds, err = h.askSecondEP(ctx); err != nil || len(seeds) > 0 {
 			return seeds, err
 		}
-		if next, err = h.awaitArbitrator(ctx); err != nil {
+		if next, err = h.awaitArbitrators(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -104,16 +105,27 @@ const (
 	bootstrapNow
 )
 
-// awaitArbitrator blocks until the arbitrator's response allows a bootstrap, or secondEp is in a
+// awaitArbitrators calls awaitArbitrator for the arbitrator and its spare. Both must allow the
+// bootstrap, because either may be the only one that knows the cluster (R55).
+func (h *Host) awaitArbitrators(ctx context.Context) (nextStep, error) {
+	for _, addr := range conf.Arbitrators(h.cfg.Arbitrator) {
+		if next, err := h.awaitArbitrator(ctx, addr); err != nil || next != bootstrapNow {
+			return next, err
+		}
+	}
+	return bootstrapNow, nil
+}
+
+// awaitArbitrator blocks until the arbitrator at addr allows a bootstrap, or secondEp is in a
 // cluster.
-func (h *Host) awaitArbitrator(ctx context.Context) (nextStep, error) {
+func (h *Host) awaitArbitrator(ctx context.Context, addr string) (nextStep, error) {
 	onceUnknown := bootstrapNow // what to do when the arbitrator does not know the endpoint
 	log := loglimit.New(h.log)
 	lastLogKey := ""              // suppresses repeats of the same warning
 	var registered lookupResponse // the cluster and dnode that have this endpoint
 	var firstSeen time.Time       // when the arbitrator first named them
-	for h.cfg.Arbitrator != "" {
-		answer, err := h.lookupArbitrator(ctx, h.cfg.Arbitrator)
+	for {
+		answer, err := h.lookupArbitrator(ctx, addr)
 		if err == nil && (answer.Cluster != registered.Cluster || answer.Dnode != registered.Dnode) {
 			registered, firstSeen = answer, time.Now()
 		}
@@ -121,14 +133,14 @@ func (h *Host) awaitArbitrator(ctx context.Context) (nextStep, error) {
 		case err == nil && !answer.Known:
 			return onceUnknown, nil
 		case h.cfg.NewCluster:
-			h.log.Warn("skipping the arbitrator check because of the new-cluster flag", "arbitrator", h.cfg.Arbitrator, "known", answer.Known, "err", err)
+			h.log.Warn("skipping the arbitrator check because of the new-cluster flag", "arbitrator", addr, "known", answer.Known, "err", err)
 			return bootstrapNow, nil
 		case err == nil && answer.isOtherMachine(time.Since(firstSeen)):
 			h.log.Info("another running machine has the same endpoint; assuming that it belongs to another site", "end_point", h.cfg.EndPoint, "cluster", answer.Cluster)
 			return bootstrapNow, nil
 		}
 		onceUnknown = askSecondAgain // it may start during the wait
-		state, text := h.explainBootstrapWait(answer, err)
+		state, text := h.explainBootstrapWait(addr, answer, err)
 		h.setWaiting(state, text)
 		logKey := text
 		if state == Outside { // the arbitrator is unreachable
@@ -145,7 +157,6 @@ func (h *Host) awaitArbitrator(ctx context.Context) (nextStep, error) {
 			return askSecondAgain, err
 		}
 	}
-	return bootstrapNow, nil
 }
 
 // secondIsMember reports whether the host at secondEp is in a cluster.
@@ -172,15 +183,15 @@ const maxOthersBytes = 512
 
 // explainBootstrapWait returns the state and a message that explains why no cluster is bootstrapped, with
 // remedies. err is the error of the lookup call; if it is nil, a is the arbitrator's response.
-func (h *Host) explainBootstrapWait(a lookupResponse, err error) (s ReadyState, text string) {
+func (h *Host) explainBootstrapWait(addr string, a lookupResponse, err error) (s ReadyState, text string) {
 	if why := status.AuthError(err); why != nil {
 		description, action := status.ExplainRejection(why)
-		text = fmt.Sprintf("this host is waiting for the arbitrator: %s %s; %s. Only for a new cluster: tnode start --new-cluster proceeds without the arbitrator", h.cfg.Arbitrator, description, action)
+		text = fmt.Sprintf("this host is waiting for the arbitrator: %s %s; %s. Only for a new cluster: tnode start --new-cluster proceeds without the arbitrator", addr, description, action)
 		return Unadmitted, text
 	}
 	if err != nil {
 		return Outside, fmt.Sprintf("this host is waiting for the arbitrator at %s, which may have a record of a cluster with this endpoint (%v): start tarbitrator there. If this host was in a cluster, is the disk of its dataDir mounted? Only for a new cluster: tnode start --new-cluster proceeds without the arbitrator",
-			h.cfg.Arbitrator, err)
+			addr, err)
 	}
 	other := h.cfg.SecondEP
 	// Without an enrolment key any machine can have left these end points at the arbitrator,
@@ -191,7 +202,7 @@ func (h *Host) explainBootstrapWait(a lookupResponse, err error) (s ReadyState, 
 	if other == h.cfg.EndPoint || other == "" {
 		other = "another host"
 	}
-	text = fmt.Sprintf("the arbitrator at %s reports: %s", h.cfg.Arbitrator, meta.MissingDirectoryMessage(a.Dnode, a.Cluster, meta.ProofClause(h.cfg.EndPoint, h.Self()), other))
+	text = fmt.Sprintf("the arbitrator at %s reports: %s", addr, meta.MissingDirectoryMessage(a.Dnode, a.Cluster, meta.ProofClause(h.cfg.EndPoint, h.Self()), other))
 	if h.cfg.SecondEP == "" {
 		text += ", and set secondEp here to that host"
 	}
@@ -215,8 +226,8 @@ func (h *Host) finishBootstrap(ctx context.Context) error {
 		Cluster: self.Cluster, Secret: self.Secret,
 		EndPoint: h.cfg.EndPoint, UUID: self.UUID, Arbitrator: h.cfg.Arbitrator,
 	}
-	if h.cfg.Arbitrator != "" {
-		if a, err := h.lookupArbitrator(ctx, h.cfg.Arbitrator); err == nil {
+	if list := conf.Arbitrators(h.cfg.Arbitrator); len(list) > 0 {
+		if a, err := h.lookupArbitrator(ctx, list[0]); err == nil {
 			cmd.Witness, _ = id.ParseUUID(a.Witness) // if zero, it is learned from a later response
 		}
 	}

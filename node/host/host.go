@@ -41,7 +41,7 @@ type Config struct {
 	URL         string        // address that clients dial: http://fqdn:httpPort
 	FirstEP     string        // first host to contact; equal to EndPoint on the first host
 	SecondEP    string        // second host to contact; may be empty
-	Arbitrator  string        // endpoint of the arbitrator; may be empty
+	Arbitrator  string        // endpoints of the arbitrator and its spare (conf.Arbitrators); may be empty
 	NumOfMnodes int           // desired number of metadata replicas; default 3
 	Interval    time.Duration // interval between status reports; default 1 s
 	// OfflineThreshold is how long a host may be offline before it is removed, provided that its

@@ -83,7 +83,7 @@ func (h *Host) Addrs(d meta.Dnode) []string {
 }
 
 // applyPeers sets the peers that the network stays connected to. They are all other data hosts, or
-// the seeds if there is no View yet. The arbitrator is a peer in three cases:
+// the seeds if there is no View yet. The arbitrator, with its spare, is a peer in three cases:
 //
 //   - It is a member of a group.
 //   - The cluster secret is being rotated, so it must learn the new one.
@@ -101,11 +101,17 @@ func (h *Host) applyPeers(v *meta.View) {
 	}
 	_, recovered := h.record.Recovery()
 	rotatingSecret := v.Cluster.Former != peer.Secret{}
-	if arb := v.Arbitrator; !arb.UUID.IsZero() && arb.EndPoint != "" && (recovered || v.NeedsArbitrator() || rotatingSecret) {
-		peers = append(peers, peer.Peer{UUID: arb.UUID, Addrs: []string{arb.EndPoint}, Arbitrator: true, AdmissionKey: h.cfg.EnrolKey})
+	add := func(u id.UUID, endPoint string) {
+		if !u.IsZero() && endPoint != "" && !slices.ContainsFunc(peers, func(p peer.Peer) bool { return p.UUID == u }) {
+			peers = append(peers, peer.Peer{UUID: u, Addrs: []string{endPoint}, Arbitrator: true, AdmissionKey: h.cfg.EnrolKey})
+		}
+	}
+	if recovered || v.NeedsArbitrator() || rotatingSecret {
+		add(v.Arbitrator.UUID, v.Arbitrator.EndPoint)
+		add(v.Spare.UUID, v.Spare.EndPoint)
 	}
 	for _, arb := range slices.Concat(v.Former, displacedArbitrators(v)) { // until every group uses the new one
-		peers = append(peers, peer.Peer{UUID: arb.UUID, Addrs: []string{arb.EndPoint}, Arbitrator: true, AdmissionKey: h.cfg.EnrolKey})
+		add(arb.UUID, arb.EndPoint)
 	}
 	h.net.SetPeers(peers)
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -166,7 +167,7 @@ func (h *Host) logArbitratorMismatch(v *meta.View, was string) string {
 	if v.Cluster.ID == 0 || now == was {
 		return was
 	}
-	if now != h.cfg.Arbitrator {
+	if now != h.cfg.Arbitrator && !slices.Contains(conf.Arbitrators(h.cfg.Arbitrator), now) {
 		h.log.Warn("configured arbitrator differs from the active one; update the arbitrator setting on every host when convenient",
 			"active", now, "configured", h.cfg.Arbitrator)
 	}

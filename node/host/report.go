@@ -192,6 +192,9 @@ func (h *Host) Report() plan.Report {
 	if arb := h.View().Arbitrator.UUID; h.linkStates().Connected(arb) {
 		r.Arbitrator, r.ArbitratorSecret = arb, h.secretOf(arb)
 	}
+	if spare := h.View().Spare.UUID; h.linkStates().Connected(spare) {
+		r.Spare, r.SpareSecret = spare, h.secretOf(spare)
+	}
 	replicas := h.replicas.list()
 	r.Groups = slices.Grow(r.Groups, len(replicas))
 	for _, x := range replicas {

@@ -61,6 +61,8 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 		return e.showCluster(), nil
 	case sql.ShowReplicationMode:
 		return e.showReplicationMode(s), nil
+	case sql.ShowArbitrators:
+		return e.showArbitrators(), nil
 	case sql.ShowPlacement:
 		return e.showPlacement(), nil
 	case sql.ShowFailovers:

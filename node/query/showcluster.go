@@ -60,6 +60,16 @@ func (e *Engine) showDnodes() *Result {
 	return resultOf(t)
 }
 
+func (e *Engine) showArbitrators() *Result {
+	t := route.NewPart(varchar("end_point", 134), varchar("role", 6), varchar("status", 10), column("votes", sql.TypeInt),
+		varchar("connected_dnodes", 1024), varchar("directory", 8), varchar("reason", 1024))
+	for _, a := range e.cluster.Overview().Arbitrators {
+		t.AddRow(text(a.EndPoint), text(a.Role), text(a.Status.String()), integer(int64(a.Groups)),
+			text(strings.Trim(fmt.Sprint(a.Connected), "[]")), text(a.UUID.Short()), text(a.Reason))
+	}
+	return resultOf(t)
+}
+
 func (e *Engine) showMnodes() *Result {
 	t := route.NewPart(column("id", sql.TypeSmallInt), varchar("end_point", 134), varchar("role", 12),
 		column("create_time", sql.TypeTimestamp), seenColumn)

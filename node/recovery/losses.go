@@ -70,7 +70,7 @@ func (h *StoppedHost) witnesses() map[id.UUID][]peer.Message {
 
 // addressOf returns the last known endpoint of arbitrator u, or "".
 func (h *StoppedHost) addressOf(u id.UUID) string {
-	for _, a := range append([]meta.Arbitrator{h.view.Arbitrator}, h.view.Former...) {
+	for _, a := range append([]meta.Arbitrator{h.view.Arbitrator, {EndPoint: h.view.Spare.EndPoint, UUID: h.view.Spare.UUID}}, h.view.Former...) {
 		if a.UUID == u {
 			return a.EndPoint
 		}

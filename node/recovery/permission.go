@@ -40,12 +40,16 @@ type arbitrator struct {
 	addr     string                // last known endpoint; may be empty
 	replicas []peer.WitnessReplica // its replicas, according to this host's WAL
 	rank     int                   // 0 is asked first; 1 if it was found at another arbitrator's address
+	spare    bool                  // asked last, and only if another one is lost
 }
 
 // findArbitrators returns the arbitrators to ask for permission: those that vote in a surviving group,
 // the cluster's arbitrator even if no group needs its vote, and any that now answer at their
 // addresses. An arbitrator with a new, empty directory can prevent two recoveries as well as its
 // predecessor.
+//
+// A replaced arbitrator is asked while it is in View.Former. Until then another host may not know of
+// the replacement, and would ask only that one (R55).
 //
 // All hosts ask in the same order, so that two hosts never each get permission from half of the
 // arbitrators.
@@ -60,12 +64,16 @@ func (h *StoppedHost) findArbitrators(ctx context.Context) []arbitrator {
 		add(arbitrator{uuid: u, addr: h.addressOf(u), replicas: h.witnessReplicas(u)})
 	}
 	add(arbitrator{uuid: h.view.Arbitrator.UUID, addr: h.view.Arbitrator.EndPoint})
+	for _, a := range h.view.Former {
+		add(arbitrator{uuid: a.UUID, addr: a.EndPoint})
+	}
 	for _, a := range slices.Clone(list) {
 		add(arbitrator{uuid: h.identifyArbitrator(ctx, a.addr), addr: a.addr, rank: 1})
 	}
 	slices.SortFunc(list, func(a, b arbitrator) int {
 		return cmp.Or(cmp.Compare(a.rank, b.rank), slices.Compare(a.uuid[:], b.uuid[:]))
 	})
+	add(arbitrator{uuid: h.view.Spare.UUID, addr: h.view.Spare.EndPoint, spare: true})
 	return list
 }
 
@@ -120,9 +128,14 @@ func (h *StoppedHost) Fence(ctx context.Context, o Overrides) error {
 	if err := h.callOthers(ctx, request{Step: stepPause}); err != nil {
 		return err
 	}
+	anyLost := false
 	for _, a := range h.arbitrators {
+		if a.spare && !anyLost {
+			continue // requiring it would make operators pass ArbitratorLost whenever the spare is down
+		}
 		err := h.askPermission(ctx, a, o.OthersLost)
 		if o.ArbitratorLost && errors.Is(err, ErrNoArbitrator) {
+			anyLost = true
 			continue
 		}
 		if err != nil {

@@ -81,6 +81,7 @@ func newTestRecovery(t *testing.T, list ...arbitrator) *StoppedHost {
 func TestFenceNeedsEveryArbitrator(t *testing.T) {
 	yes, w1, w2 := &peer.RecoveryResponse{Permission: peer.Permitted}, peer.Key{8: 1}, peer.Key{8: 2}
 	gone := arbitrator{uuid: w1.UUID(), addr: "127.0.0.1:1"}
+	spare := func(a arbitrator) arbitrator { a.spare = true; return a }
 	for name, c := range map[string]struct {
 		list     []arbitrator
 		lost     bool
@@ -95,6 +96,9 @@ func TestFenceNeedsEveryArbitrator(t *testing.T) {
 		"a group has other members":      {[]arbitrator{newArbitrator(t, w1, &peer.RecoveryResponse{Permission: peer.LeftBehind})}, true, ErrSuperseded, "group 5"},
 		"one predates the request":       {[]arbitrator{newArbitrator(t, w1, nil)}, true, nil, "upgrade it"},
 		"one is newer than this program": {[]arbitrator{newArbitrator(t, w1, &peer.RecoveryResponse{Permission: 99})}, true, nil, "99"},
+		"the spare is down":              {list: []arbitrator{newArbitrator(t, w2, yes), spare(gone)}},
+		"only the spare answers":         {[]arbitrator{gone, spare(newArbitrator(t, w2, yes))}, false, ErrNoArbitrator, ""},
+		"one is lost, the spare refuses": {[]arbitrator{gone, spare(newArbitrator(t, w2, &peer.RecoveryResponse{Permission: peer.OtherAlive, Dnode: 2}))}, true, nil, "dnode 2 is connected"},
 		"no arbitrator":                  {},
 	} {
 		r := newTestRecovery(t, c.list...)
@@ -125,5 +129,19 @@ func TestFenceRejectsAbandonedHost(t *testing.T) {
 	}
 	if err := r.Fence(t.Context(), Overrides{ArbitratorLost: true, OthersLost: true}); err != nil {
 		t.Error(err)
+	}
+}
+
+// Hosts that stopped before and during a takeover both need the first arbitrator's permission.
+func TestArbitratorsDuringTakeover(t *testing.T) {
+	w1, w2 := meta.Arbitrator{UUID: id.UUID{1}}, meta.Arbitrator{UUID: id.UUID{2}}
+	for name, v := range map[string]*meta.View{
+		"before": {Arbitrator: w1, Spare: meta.Spare{UUID: w2.UUID}},
+		"during": {Arbitrator: w2, Spare: meta.Spare{UUID: w1.UUID}, Former: []meta.Arbitrator{w1}},
+	} {
+		got := (&StoppedHost{view: v}).findArbitrators(t.Context())
+		if len(got) != 2 || got[0].uuid != w1.UUID || got[0].spare {
+			t.Errorf("%s: got %+v", name, got)
+		}
 	}
 }

@@ -145,6 +145,8 @@ func dnodeRow(d meta.Dnode, host hostStatus) DnodeRow {
 	return row
 }
 
+const notInUseReason = "not in use: no group has an even number of replicas"
+
 // arbitratorRow returns the arbitrator's status, or nil if none is configured. It is ready only
 // while a host is connected to it, because a connection is mutually authenticated and a mere
 // response from its address is not. Hosts do not connect to an arbitrator that no group needs;
@@ -178,7 +180,7 @@ func (in *Inputs) arbitratorRow(hosts map[id.Host]hostStatus) *DnodeRow {
 			row.Reason = "older version: upgrade it"
 		}
 	case !v.NeedsArbitrator():
-		row.Reason = "not in use: no group has an even number of replicas"
+		row.Reason = notInUseReason
 	default:
 		row.Unready = in.arbitratorDNSFailure(arb.UUID)
 	}

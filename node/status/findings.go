@@ -262,7 +262,7 @@ func (o Overview) findSingleReplicas(add addFinding) {
 
 // offlineHosts returns the names of the offline data hosts.
 func (o Overview) offlineHosts() []string {
-	o.Arbitrator = nil
+	o.Arbitrator, o.Arbitrators = nil, nil
 	return o.offlineMachines()
 }
 

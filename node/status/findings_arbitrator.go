@@ -29,6 +29,7 @@ func (o Overview) findArbitrator(add addFinding) {
 	}
 	o.findArbitratorOutage(add)
 	o.findMissingVotes(add)
+	o.findSpare(add)
 }
 
 const reenrolAdvice = "keep both data hosts up: it is re-enrolled automatically; if this persists, check its log"

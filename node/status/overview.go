@@ -26,7 +26,8 @@ type Overview struct {
 	Self         id.Host // this host, zero until it is a member
 	Master       id.Host // the mnode leader, zero if none is known
 	Dnodes       []DnodeRow
-	Arbitrator   *DnodeRow // nil if none is configured
+	Arbitrator   *DnodeRow       // nil if none is configured
+	Arbitrators  []ArbitratorRow // the active one, the spare and replaced ones
 	Mnodes       []MnodeRow
 	Metadata     GroupRow      // the mnode's own group
 	Groups       []GroupRow    // the vgroups, sorted by ID
@@ -173,6 +174,7 @@ func Build(in *Inputs) Overview {
 		o.Dnodes = append(o.Dnodes, row)
 	}
 	o.Arbitrator = in.arbitratorRow(hosts)
+	o.Arbitrators = in.arbitratorRows(o.Arbitrator, hosts)
 	o.Groups = slices.Grow(o.Groups, len(v.Groups))
 	snapshots := reportedSnapshots(hosts)
 	for _, g := range v.Groups {

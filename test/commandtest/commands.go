@@ -113,5 +113,6 @@ func pipeCommands() []command.Command {
 		command.DropPipe{Name: "ab", Lenient: true},
 		command.Define{Database: "demo", Table: "st", Merge: []byte{1}},
 		command.AlterRetention{Name: "demo", KiB: 1024},
+		command.UpdateSpare{EndPoint: "w3:6042", UUID: uuidW, Retired: []peer.WitnessReplica{{Group: 2, Replica: 3}}},
 	}
 }

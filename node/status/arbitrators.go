@@ -1,0 +1,107 @@
+package status
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file derives the rows of SHOW ARBITRATORS and the finding about the spare arbitrator. The
+// functions only read their Inputs or the Overview.
+
+// The values of ArbitratorRow.Role.
+const (
+	roleActive = "active"
+	roleSpare  = "spare"
+	roleFormer = "former" // replaced, but still a member of some group
+)
+
+// ArbitratorRow is one line of SHOW ARBITRATORS.
+type ArbitratorRow struct {
+	EndPoint  string
+	UUID      id.UUID // zero if it has never responded
+	Role      string
+	Status    DnodeStatus
+	Groups    int       // number of groups in which it votes
+	Connected []id.Host // for a former arbitrator, only this host's connection is known
+	Reason    string    // its problem, if one is known
+}
+
+// arbitratorRows returns a row for each arbitrator in the metadata. active is the result of arbitratorRow.
+func (in *Inputs) arbitratorRows(active *DnodeRow, hosts map[id.Host]hostStatus) (rows []ArbitratorRow) {
+	v := in.View
+	if active != nil {
+		row := in.newArbitratorRow(roleActive, active.EndPoint, v.Arbitrator.UUID, hosts)
+		row.Status, row.Reason = active.Status, active.Reason
+		rows = append(rows, row)
+	}
+	if v.Spare.EndPoint != "" {
+		row := in.newArbitratorRow(roleSpare, v.Spare.EndPoint, v.Spare.UUID, hosts)
+		if row.Reason = spareProblem(v, row.Connected, hosts); row.Reason != "" {
+			row.Status = DnodeOffline
+		}
+		rows = append(rows, row)
+	}
+	for _, a := range v.Former {
+		if a.UUID != v.Spare.UUID {
+			rows = append(rows, in.newArbitratorRow(roleFormer, a.EndPoint, a.UUID, hosts))
+		}
+	}
+	return rows
+}
+
+// newArbitratorRow returns the row of directory u, which is ready if any host is connected to it.
+func (in *Inputs) newArbitratorRow(role, endPoint string, u id.UUID, hosts map[id.Host]hostStatus) ArbitratorRow {
+	row := ArbitratorRow{EndPoint: endPoint, UUID: u, Role: role}
+	if u.IsZero() {
+		return row
+	}
+	for _, g := range in.View.Groups {
+		if slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.UUID == u && !m.Changing() }) {
+			row.Groups++
+		}
+	}
+	for _, d := range in.View.CurrentDnodes() {
+		h := hosts[d.ID]
+		reported := h.online && (h.report.Arbitrator == u || h.report.Spare == u)
+		if reported || d.ID == in.Self && NewLinks(in.Links).Connected(u) {
+			row.Status, row.Connected = DnodeReady, append(row.Connected, d.ID)
+		}
+	}
+	return row
+}
+
+// spareProblem returns why the spare could not take over, or "".
+func spareProblem(v *meta.View, connected []id.Host, hosts map[id.Host]hostStatus) string {
+	switch {
+	case !v.NeedsArbitrator():
+		return notInUseReason
+	case v.Spare.UUID.IsZero():
+		return "it has never responded, or requires another enrolment key"
+	case !v.HasSpare():
+		return "it is the active arbitrator under another name"
+	case len(connected) == 0:
+		return "it is unreachable"
+	case len(v.Spare.Unretired) > 0:
+		return "it has not confirmed a write yet"
+	}
+	for _, d := range v.CurrentDnodes() {
+		if hosts[d.ID].online && !d.Learner && !slices.Contains(connected, d.ID) {
+			return fmt.Sprintf("dnode %d cannot reach it", d.ID)
+		}
+	}
+	return ""
+}
+
+// findSpare reports a spare that could not take over.
+func (o Overview) findSpare(add addFinding) {
+	for _, a := range o.Arbitrators {
+		if a.Role == roleSpare && a.Status != DnodeReady && o.View.NeedsArbitrator() {
+			add(alarm.SpareUnavailable, "spare arbitrator", a.EndPoint+" cannot take over if the arbitrator fails: "+a.Reason,
+				"start tarbitrator there; if it is running, run tnode doctor on each data host; or correct the setting arbitrator")
+		}
+	}
+}
