@@ -162,6 +162,7 @@ const (
 	ShowTransactions
 	ShowBalancePlan
 	ShowArbgroups
+	ShowArbitrators
 	ShowCreateDatabase
 	ShowCreateTable
 	ShowCreateStable

@@ -96,6 +96,8 @@ var kinds = map[kind]Command{
 	95: NoteBackup{},
 	96: RestoreUser{},
 	97: SwapLease{},
+
+	101: UpdateSpare{},
 }
 
 // kindOf returns the number of a command. It panics if the command is missing from kinds.
