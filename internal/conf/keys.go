@@ -221,6 +221,8 @@ func (k *key) limits() string {
 	switch k.kind {
 	case kindEndPoint:
 		return fmt.Sprintf("host[:port], default port %d", k.port)
+	case kindPrefix:
+		return "IPv4 address/prefix length"
 	case kindArbitrators:
 		return fmt.Sprintf("host[:port][,host[:port]], default port %d", k.port)
 	case kindHost:

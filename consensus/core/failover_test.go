@@ -1,0 +1,33 @@
+package core
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+)
+
+func TestFailoverLastsUntilTheLastGroupServes(t *testing.T) {
+	cl, a, b := newPair(t)
+	cl.form(3, []string{"a", "b"})
+	a.m.withGroup(3, (*group).campaign)
+	cl.run(2 * time.Second)
+
+	const outage = 700 * time.Millisecond
+	end := cl.now + outage
+	cl.wire = func(msgs []peer.Message) []peer.Message {
+		return slices.DeleteFunc(msgs, func(m peer.Message) bool { return m.Group == 3 && m.Kind == peer.KindFeed && cl.now < end })
+	}
+	cl.offline["a"] = true
+	cl.run(300 * time.Millisecond)
+	cl.write(b, 1, 1) // to group 2
+	failover := b.m.failovers.recent[0]
+	if failover.Groups != 2 || failover.FirstWrite == 0 {
+		t.Fatalf("got %+v, want both groups and a write within 300 ms", failover)
+	}
+	cl.run(2 * time.Second)
+	if failover.FirstWrite < outage {
+		t.Errorf("got an outage of %v, but group 3 could not commit for %v", failover.FirstWrite, outage)
+	}
+}
