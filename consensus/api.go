@@ -66,6 +66,7 @@ const (
 	CausePartitioned = core.CausePartitioned
 	CauseDiskHung    = core.CauseDiskHung
 	CauseDiskFull    = core.CauseDiskFull
+	CauseDiskSlow    = core.CauseDiskSlow
 	CauseMoved       = core.CauseMoved
 	CauseRequested   = core.CauseRequested
 	CauseMembers     = core.CauseMembers

@@ -69,6 +69,7 @@ type Host struct {
 	transfers progressTracker           // bytes transferred of each running snapshot
 	limiter   rateLimiter               // rate limit for outgoing snapshots
 	lowOnDisk atomic.Bool               // disk space is low
+	diskSlow  atomic.Bool               // Machine.DiskSlow at the last tick
 	placement atomic.Pointer[Placement] // nil until Place is called
 	changed   loop.Signal               // notified when a role, a leader or an arbitrator state changes
 
@@ -122,6 +123,12 @@ func (h *Host) Durable(seq uint64) { h.inbox.put(core.Written{Seq: seq}) }
 
 // DiskSpace records whether the WAL's disk is too full for new entries. It does not block.
 func (h *Host) DiskSpace(full bool) { h.inbox.put(core.DiskSpace{Full: full}) }
+
+// Withdraw sets the groups that must continue without this host. See [core.Withdraw]. It does not block.
+func (h *Host) Withdraw(groups []id.Group) { h.inbox.put(core.Withdraw{Groups: groups}) }
+
+// DiskSlow reports whether this host's disk is much slower than that of another host (R51).
+func (h *Host) DiskSlow() bool { return h.diskSlow.Load() }
 
 // DiskTight records that disk space is low, so that only keepBytes of each log are kept for other
 // replicas. Zero means that space is not low. It does not block.
@@ -296,6 +303,7 @@ func (h *Host) report(r core.Report) {
 // publish makes the machine's status available to other goroutines.
 func (h *Host) publish(now time.Duration, changed bool) {
 	statuses := h.machine.Status()
+	h.diskSlow.Store(h.machine.DiskSlow())
 	h.transfers.addTo(statuses)
 	h.shared.Lock()
 	h.shared.ticked = now

@@ -116,7 +116,7 @@ func (n *Node) findings() ([]alarm.Finding, consensus.Mode) {
 // localFindings returns the problems that only this host can detect. They reach the other hosts
 // in its status report.
 func (n *Node) localFindings() []alarm.Finding {
-	found := slices.Concat(n.disk.Findings(n.name()), n.damageFindings(), n.clockGuard.Findings(n.name()), n.notifier.findings(n.name()), n.streams.CachedStatus().Findings)
+	found := slices.Concat(n.spaceFindings(), n.damageFindings(), n.clockGuard.Findings(n.name()), n.notifier.findings(n.name()), n.streams.CachedStatus().Findings)
 	found = append(found, quotaFindings(n.name(), n.limits, n.catalogQuota.used(), n.vnodeCount())...)
 	if late := n.lateDrops.Load(); late != nil {
 		found = append(found, *late...)
@@ -128,6 +128,12 @@ func (n *Node) localFindings() []alarm.Finding {
 		found = append(found, alarm.Finding{
 			Code: alarm.DiskHung, Object: n.name(), Description: "its disk is not responding: the WAL in " + n.config.DataDir + " cannot be synced",
 			Action: "check dmesg and the underlying storage; if the disk does not recover and the other host is healthy, kill this one: the other continues to serve",
+		})
+	}
+	if n.groups.DiskSlow() {
+		found = append(found, alarm.Finding{
+			Code: alarm.DiskSlow, Object: n.name(), Description: "its disk is slow: syncs in " + n.config.DataDir + " take several times as long as on another host",
+			Action: "check dmesg, the health of the disk and other programs that use it; see docs/guides/disks.md#one-disk-is-slow",
 		})
 	}
 	if self, _ := n.host.View().Dnode(n.host.Dnode()); !self.Learner && n.groups.WitnessTooFar() {

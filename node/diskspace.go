@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -18,8 +19,8 @@ import (
 
 // This file connects node/disk to the rest of the host. It passes changes of the free space on to
 // the Raft groups, rejects rows while a disk is full, and lists the trash (dropped databases and
-// tables) for the purger. Its only state is Node.fullDiskPeers, which watchPeerDisks publishes as an
-// immutable map.
+// tables) for the purger. Its state is Node.withdrawn, and Node.fullDiskPeers, which watchPeerDisks
+// publishes as an immutable map.
 
 // spaceChanged passes a new level of free space on to the Raft groups and the other hosts. From
 // SpaceTight on, each group keeps only keepBytes of its log for replicas that are behind. At
@@ -47,9 +48,48 @@ func (n *Node) watchPeerDisks(ctx context.Context) error {
 	return nil
 }
 
+// fullDiskGrace is how long a full disk blocks rows before its host withdraws. It is long enough
+// to release the retained WAL and to purge the trash.
+const fullDiskGrace = 10 * time.Second
+
+// withdrawWhileFull lets vgroups continue without this host while its disk is too full for rows
+// (R52 in docs/internals/quorum.md).
+func (n *Node) withdrawWhileFull(ctx context.Context) error {
+	var withdrawn []id.Group
+	hadSpaceAt := time.Now()
+	for loop.Tick(ctx, time.Second) == nil {
+		var next []id.Group
+		if n.disk.Level() < disk.SpaceFull {
+			hadSpaceAt = time.Now()
+		} else if time.Since(hadSpaceAt) >= fullDiskGrace {
+			next = n.host.Overview().Withdrawals(withdrawn)
+		}
+		if !slices.Equal(next, withdrawn) {
+			withdrawn = next
+			n.log.Info("vgroups that continue without this host's full disk changed", "vgroups", len(next))
+			n.groups.Withdraw(next)
+			n.withdrawn.Store(len(next) > 0)
+			n.host.ReportSoon()
+		}
+	}
+	return nil
+}
+
+// spaceFindings returns this host's disk space finding, if there is one. Statements that delete rows
+// do not reach a host that has withdrawn, so its remedy differs.
+func (n *Node) spaceFindings() []alarm.Finding {
+	if !n.withdrawn.Load() || n.disk.Level() != disk.SpaceFull {
+		return n.disk.Findings(n.name())
+	}
+	return []alarm.Finding{{
+		Code: alarm.DiskFull, Object: n.name(), Description: "the disk of " + n.config.DataDir + " is full: vgroups continue without this host",
+		Action: disk.RemedyFreeDisk + "; see docs/guides/disks.md#only-one-host-is-full",
+	}}
+}
+
 // admitRows returns an error if vgroup g, which this host leads, must reject rows for lack of
-// disk space. A full disk on an in-sync follower counts too: if that follower fell behind, it
-// would never receive the statement that frees space.
+// disk space. A full disk on an in-sync follower counts too: that host decides whether it
+// may fall behind (withdrawWhileFull).
 func (n *Node) admitRows(g id.Group) error {
 	var full id.Host
 	if n.disk.Level() == disk.SpaceFull {

@@ -212,7 +212,8 @@ const (
 	CauseStart       Cause = 11 // the new leader had just started and had seen no leader
 	CauseNoQuorum    Cause = 12 // the same host was re-elected after losing its quorum
 	CausePreferred   Cause = 13 // moved to the primary site, or off a host with the placement role "follower"
-	numCauses              = 14
+	CauseDiskSlow    Cause = 14 // its disk was much slower than that of the new leader (R51)
+	numCauses              = 15
 )
 
 // String returns the name that users see.
@@ -222,6 +223,6 @@ func (c Cause) String() string {
 	}
 	return [numCauses]string{
 		"unknown", "silent", "killed", "stopped", "frozen", "cut off", "disk hung", "disk full", "moved back", "requested",
-		"members changed", "start", "no quorum", "placement",
+		"members changed", "start", "no quorum", "placement", "disk slow",
 	}[c]
 }

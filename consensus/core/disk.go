@@ -95,6 +95,9 @@ func (m *Machine) written(seq uint64) {
 		n++
 	}
 	done := m.disk.writes[:n:n]
+	if n > 0 {
+		m.speed.observe(m.now, m.now-done[n-1].since)
+	}
 	m.disk.writes = append([]pendingWrite(nil), m.disk.writes[n:]...)
 	m.disk.probeAt = m.now + probeInterval
 	for _, w := range done {

@@ -52,7 +52,7 @@ const (
 type quorumView struct {
 	now time.Duration
 	// answering is true if the responsive data voters form a quorum in each half of the
-	// configuration (R15, R16).
+	// configuration (R15, R16), and that quorum is not bypassed as slow (R51).
 	answering bool
 	// stalled is true if an entry has been durable here but uncommitted for longer than
 	// Config.StallAfter (R16).
@@ -70,6 +70,9 @@ type quorumView struct {
 	// yet to decide which of two sites continues (awaitsMnode). It waits in releasing instead,
 	// because idle would report the group as in sync (I7, and S2 in docs/internals/sites.md).
 	deferred bool
+	// slowSync is the sync time of a slow disk in the quorum, or zero. A release must wait for
+	// the sync in progress there, and for the next.
+	slowSync time.Duration
 }
 
 // recheck moves an idle arbitrator to releasing, and reports whether it was idle. It is called after
@@ -106,7 +109,7 @@ func (e *engagement) step(conf Config, s quorumView) ArbitratorState {
 		}
 	case e.state == ArbitratorReleasing && s.hasAllFed:
 		next = ArbitratorIdle
-	case e.state == ArbitratorReleasing && s.now-e.since >= conf.ReleaseTimeout:
+	case e.state == ArbitratorReleasing && s.now-e.since >= conf.ReleaseTimeout+2*s.slowSync:
 		next = ArbitratorEngaged
 	}
 	if s.deferred && next == ArbitratorEngaged && e.state != ArbitratorEngaged {

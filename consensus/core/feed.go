@@ -164,7 +164,7 @@ func (m *Machine) feedWitnesses(g *group) {
 		if f.inflight {
 			due = due && m.now >= m.resendAt(f)
 		}
-		if due {
+		if due && !m.witnessSilent(m.peer(f.to.UUID)) {
 			m.sendFeed(g, f, limit, false)
 		}
 	}

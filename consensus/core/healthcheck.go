@@ -127,8 +127,11 @@ func (m *Machine) answerHealthCheck(g *group, to id.UUID, ping *peer.Message) {
 	m.out.send(to, peer.Beats, peer.Message{Kind: peer.KindPong, Group: g.id, From: g.self, To: ping.From, Ping: ping.Ping})
 }
 
-// recordPong records a pong. It ignores pongs that belong to an earlier health check.
+// recordPong records a pong in the health check that awaits it, if any, and an arbitrator's sync time.
 func (m *Machine) recordPong(from id.UUID, pong *peer.Message) {
+	if l := m.peer(from); l.isWitness {
+		l.goodSync = syncTime{m.now - pong.Ping.At, m.now}
+	}
 	key := voter{pong.Group, pong.From}
 	for _, c := range m.healthChecks {
 		if u, awaited := c.awaited[key]; awaited && u == from && pong.Ping.At == c.pingedAt {

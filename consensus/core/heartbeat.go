@@ -61,10 +61,20 @@ func (m *Machine) sendHostHeartbeats() {
 				m.out.send(to, peer.Beats, peer.Message{Kind: peer.KindHostHeartbeat, Lease: lease, Heartbeats: groups})
 			}
 			*h = hostHeartbeat{sentTick: m.ticks, lease: lease, unanswered: true}
+			if l.awaitedSince <= l.heardAt {
+				l.awaitedSince = m.now
+			}
 		}
 		h.groups = h.groups[:0]
 	}
 	m.heartbeatsTo = m.heartbeatsTo[:0]
+}
+
+// witnessSilent reports whether a nearby arbitrator has sent nothing for a tick after a host heartbeat.
+// It then gets no feeds (R12). If only its responses are lost, a feed would commit nothing, but would
+// make it refuse its vote to the other replica.
+func (m *Machine) witnessSilent(l *link) bool {
+	return l.awaitedSince > l.heardAt && m.now-l.awaitedSince >= m.conf.Tick && l.rtt.min() < m.conf.Tick
 }
 
 // shouldConfirmRead reports whether to send the arbitrator a Raft heartbeat with the given context,

@@ -53,9 +53,12 @@ func (m *Machine) lead(g *group) {
 func (m *Machine) quorumView(g *group, commit id.Index) quorumView {
 	sent := g.maxFeedSent()
 	held, answering := m.heldByQuorum(g)
+	slowSync := m.slowQuorumSync(g)
+	answering = answering && !m.bypassesSlowDisk(g, slowSync)
 	caughtUp := answering && held >= commit
 	return quorumView{
 		now:       m.now,
+		slowSync:  slowSync,
 		deferred:  m.awaitsMnode(g),
 		answering: answering,
 		stalled:   len(g.waiting) > 0 && m.now-g.waiting[0].since >= m.conf.StallAfter-m.conf.Tick,

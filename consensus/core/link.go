@@ -2,7 +2,6 @@ package core
 
 import (
 	"iter"
-	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
@@ -27,9 +26,15 @@ type link struct {
 	rtt       rttSamples    // round-trip time; arbitrators only
 	goodbye   bool          // it sent a goodbye and has not reconnected since
 
-	heardTick   int           // Machine.ticks at the last arrival
-	heartbeatAt time.Duration // its last heartbeat or response to one; zero: none
-	heartbeat   hostHeartbeat // arbitrators only
+	heardTick    int           // Machine.ticks at the last arrival
+	heartbeatAt  time.Duration // its last heartbeat or response to one; zero: none
+	heartbeat    hostHeartbeat // arbitrators only
+	awaitedSince time.Duration // the first host heartbeat sent after heardAt, if it is later than that
+
+	// The speed of its disk (baddisk.go).
+	goodSync   syncTime      // of a host with a good disk, or of an arbitrator including the round trip
+	slowSync   syncTime      // of a host that reports a slow disk
+	measuredAt time.Duration // the last ping of measureWitnessSync
 
 	// Idle groups rely on the heartbeats of other groups (idle.go). Ticks are values of Machine.ticks.
 	probedTick int           // the last tick in which a settled group sent it a heartbeat
@@ -46,6 +51,11 @@ func (m *Machine) peer(u id.UUID) *link {
 	return l
 }
 
+// hungOrSlow reports whether the host's disk is slow or has hung recently, so that no leadership should move there.
+func (l *link) hungOrSlow(now time.Duration) bool {
+	return now-l.hungAt < hungCooldown || l.slowSync.get(now) > 0
+}
+
 // Heard yields, in no particular order, each directory from which a frame has arrived, with the
 // time of the last arrival.
 func (m *Machine) Heard() iter.Seq2[id.UUID, time.Duration] {
@@ -60,19 +70,8 @@ func (m *Machine) Heard() iter.Seq2[id.UUID, time.Duration] {
 
 // sendGoodbye notifies every other data host that this host stops now (R32).
 func (m *Machine) sendGoodbye() {
-	for _, g := range m.sorted() {
-		for _, r := range g.conf.dataVoters() {
-			if r == g.self {
-				continue
-			}
-			to := g.conf.members[r].UUID
-			sent := slices.ContainsFunc(m.out.sends, func(s Send) bool {
-				return s.To == to && s.Messages[len(s.Messages)-1].Kind == peer.KindGoodbye
-			})
-			if !sent {
-				m.out.send(to, peer.Beats, peer.Message{Kind: peer.KindGoodbye})
-			}
-		}
+	for _, u := range m.otherVoterHosts() {
+		m.out.send(u, peer.Beats, peer.Message{Kind: peer.KindGoodbye})
 	}
 }
 

@@ -44,6 +44,8 @@ type Machine struct {
 	tight DiskTight // KeepBytes is not zero while disk space is low
 
 	fullTransferAt time.Duration // when a full host next offers its leaderships
+	speed          diskSpeed     // whether the disk is slow (R51)
+	withdrawn      []id.Group    // the last Withdraw (R52)
 
 	uncommitted  uint64        // bytes proposed here and not committed yet, all groups
 	pulseAt      time.Duration // when idle arbitrators are next sent the commit indexes
@@ -158,6 +160,8 @@ func (m *Machine) handle(e Event) {
 		m.forget(e.Ticket)
 	case DiskSpace:
 		m.setDiskFull(e.Full)
+	case Withdraw:
+		m.withdrawn = e.Groups
 	case DiskTight:
 		m.tight = e
 	case DiskDamaged:
@@ -268,9 +272,10 @@ func (m *Machine) tickGroup(g *group) {
 
 func (m *Machine) everySecond() {
 	m.moves = 0
+	m.compareDisks()
 	for _, g := range m.sorted() {
 		if g.fault == nil && g.formed {
-			m.guard(g, func() { m.groupEverySecond(g); m.compactForSpace(g); m.collocate(g) })
+			m.guard(g, func() { m.groupEverySecond(g); m.compactForSpace(g); m.collocate(g); m.avoidBadDisks(g) })
 		}
 	}
 	if m.full {

@@ -67,7 +67,7 @@ func (m *Machine) preferredVoter(g *group) id.Replica {
 	bestRank := m.hostOf(g, g.self).Rank - 1
 	for _, r := range g.conf.voters[0] {
 		h, placed := m.sites.byUUID[g.conf.members[r].UUID]
-		if !placed || h.Rank > bestRank || !m.canTakeOver(g, r) || m.now-m.peer(h.UUID).hungAt < hungCooldown {
+		if !placed || h.Rank > bestRank || !m.canTakeOver(g, r) || m.peer(h.UUID).hungOrSlow(m.now) {
 			continue
 		}
 		if h.Rank < bestRank {
@@ -101,6 +101,7 @@ func (m *Machine) keepsUp(g *group, r id.Replica) bool {
 }
 
 // declinesPreference reports whether to refuse a leader transfer with the given message context.
+// A host with a bad disk refuses the optional ones.
 func (m *Machine) declinesPreference(context []byte) bool {
-	return (m.full || m.sites.damaged) && slices.Equal(context, []byte{byte(CausePreferred)})
+	return m.hasBadDisk() && len(context) == 1 && slices.Contains([]Cause{CausePreferred, CauseMoved}, Cause(context[0]))
 }

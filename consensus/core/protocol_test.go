@@ -63,6 +63,8 @@ var kindScenarios = map[peer.Kind]scenario{
 		cl.settle()
 		return a.m.refusedRecently(a.m.groups[2], 2)
 	},
+	peer.KindDiskReport:   leavesFullDisk,
+	peer.KindDiskResponse: leavesFullDisk,
 	peer.KindBeacon: func(cl *cluster, a, b *host) bool {
 		cl.form(id.Mnode, []string{"a"})
 		p := Placement{Hosts: []PlacedHost{{UUID: a.uuid, Site: "east"}, {UUID: b.uuid, Site: "west"}}}

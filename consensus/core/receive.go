@@ -38,6 +38,10 @@ func (m *Machine) receive(e Received) {
 			}
 		case peer.KindBeacon:
 			m.heardBeacon(e.From)
+		case peer.KindDiskReport:
+			m.handleDiskReport(e.From, msg)
+		case peer.KindDiskResponse:
+			l.goodSync = syncTime{msg.SyncTime, m.now}
 		case peer.KindGoodbye:
 			m.peerExited(e.From, CauseStopped)
 		case peer.KindEnrolled, peer.KindRetired:
@@ -124,7 +128,7 @@ func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 	}
 	switch r.GetType() {
 	case raftpb.MsgApp:
-		if m.full && len(r.GetEntries()) > 0 {
+		if (m.full || m.withdrawnFrom(g)) && len(r.GetEntries()) > 0 {
 			return // disk full; the leader must commit with other members
 		}
 		g.commitSeen = max(g.commitSeen, id.Index(r.GetCommit()))

@@ -17,6 +17,7 @@ import (
 //	MsgPreVote while installing a snapshot    dropped
 //	to a witness                              passed to toWitness
 //	MsgHeartbeatResp while the disk hangs     dropped (R43)
+//	MsgHeartbeatResp of a withdrawn replica   dropped (R52)
 //	MsgApp for which isCommitOnly holds       dropped (R34)
 //	any other MsgApp                          sent on the connection peer.Bulk
 //	MsgSnap                                   extended by withLogStart, and sent on peer.Beats
@@ -42,8 +43,8 @@ func (m *Machine) route(g *group, msg *raftpb.Message) {
 		m.toWitness(g, to, msg)
 		return
 	}
-	if msg.GetType() == raftpb.MsgHeartbeatResp && m.disk.hung {
-		return // R43: a host with a hung disk must not appear alive
+	if msg.GetType() == raftpb.MsgHeartbeatResp && (m.disk.hung || m.withdrawnFrom(g)) {
+		return // R43, R52: a replica that stores nothing must not appear alive
 	}
 	if g.isCommitOnly(msg) {
 		return

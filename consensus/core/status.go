@@ -18,7 +18,7 @@ import (
 //
 //	ModeSync          in sync: commits do not need the arbitrator (see inSync)
 //	ModeSyncRecover   not in sync yet, but all data voters respond
-//	ModeAsync         not in sync, and a data voter does not respond
+//	ModeAsync         not in sync, and a data voter does not respond or is bypassed as slow
 
 // Status returns every group as this host sees it, ordered by group. Values that depend on time
 // or on other hosts' liveness date from the group's last tick.
@@ -102,7 +102,7 @@ func (m *Machine) mode(g *group) Mode {
 	if m.inSync(g) {
 		return ModeSync
 	}
-	answering := true
+	answering := !m.bypassesSlowDisk(g, m.slowQuorumSync(g))
 	for _, r := range g.conf.dataVoters() {
 		answering = answering && m.responsive(g, r)
 	}
@@ -127,6 +127,8 @@ func (g *group) roleOf(m *Machine, r id.Replica) Role {
 			return RoleSlave
 		}
 		return RoleOffline
+	case r == g.self && m.withdrawnFrom(g):
+		return RoleUnsynced
 	case r == g.self:
 		if g.role != raft.StateFollower || g.leader == 0 || mem.Learner || g.log.durable < g.commitBefore || g.installingSnapshot() {
 			return RoleUnsynced

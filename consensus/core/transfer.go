@@ -12,7 +12,7 @@ import (
 )
 
 // This file starts and cancels leader transfers inside Step. A leader transfers a group on request,
-// when its host stops (R33), when its disk is full (transferWhileFull), when it is being removed
+// when its host stops (R33), when its disk is bad (transferWhileFull, avoidBadDisks), when it is being removed
 // (endJoint), to follow the mnode's leader (collocate, R44), and to reach a preferred host, one with
 // a lower rank (preferLeader in preference.go). The last two are optional and are called moves here,
 // although no replica changes its host. The target refuses if it could not serve at once
@@ -48,8 +48,8 @@ const (
 // collocate transfers leadership of g to the host that leads the mnode. With two data hosts, a
 // partition between them then leaves one host leading all groups (R44).
 //
-// The move is optional, so it waits until it is cheap: the target has the whole log, its disk has
-// not hung recently, and the leaders of g and of the mnode have been stable. The required stable
+// The move is optional, so it waits until it is cheap: the target has the whole log, its disk is not
+// slow and has not hung recently, and the leaders of g and of the mnode have been stable. The required stable
 // time doubles if g moves repeatedly.
 func (m *Machine) collocate(g *group) {
 	mn := m.groups[id.Mnode]
@@ -64,7 +64,7 @@ func (m *Machine) collocate(g *group) {
 		return
 	}
 	to, stableFor := voters[at], max(g.election.lastMove.stableFor, m.conf.StableFor)
-	safe := m.inSync(g) && g.match(to) == g.lastIndex && m.now-m.peer(host).hungAt >= hungCooldown
+	safe := m.inSync(g) && g.match(to) == g.lastIndex && !m.peer(host).hungOrSlow(m.now)
 	if !safe || m.now-max(g.leaderSince, mn.leaderSince) < stableFor {
 		return
 	}

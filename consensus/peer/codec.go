@@ -116,6 +116,8 @@ func appendSizedBody(dst []byte, m *Message) []byte {
 	switch m.Kind {
 	case KindHostHeartbeat, KindHostHeartbeatAck:
 		return appendHeartbeats(dst, m)
+	case KindDiskReport, KindDiskResponse:
+		return binary.AppendUvarint(dst, uint64(m.SyncTime))
 	}
 	panic(fmt.Sprintf("message of kind %d has no wire encoding", m.Kind))
 }
@@ -206,6 +208,8 @@ func (d *decoder) sizedBody(m *Message) {
 	switch m.Kind {
 	case KindHostHeartbeat, KindHostHeartbeatAck:
 		body.heartbeats(m)
+	case KindDiskReport, KindDiskResponse:
+		m.SyncTime = body.duration()
 	default:
 		m.Kind = kindSkipped
 		return

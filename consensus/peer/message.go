@@ -56,6 +56,8 @@ const (
 
 	KindHostHeartbeat    Kind = 19 // Heartbeats, Lease: a host's leaders to the arbitrator (R49)
 	KindHostHeartbeatAck Kind = 20 // Heartbeats: those that the arbitrator accepts, without their Commit
+	KindDiskReport       Kind = 21 // SyncTime, or zero unless the sender is slow: asks for the sync time of a data host (R51)
+	KindDiskResponse     Kind = 22 // SyncTime: the response of a host with a good disk
 )
 
 // A Message is sent from one member of a group to another. From and To are replica IDs in that
@@ -77,7 +79,8 @@ type Message struct {
 	Index   id.Index // KindCompact, KindPosition
 	Ping    Ping     // KindPing; echoed in KindPong
 
-	Heartbeats []Heartbeat // KindHostHeartbeat, KindHostHeartbeatAck
+	Heartbeats []Heartbeat   // KindHostHeartbeat, KindHostHeartbeatAck
+	SyncTime   time.Duration // KindDiskReport, KindDiskResponse
 
 	RecoveryRequest  *RecoveryRequest  // KindRecoveryRequest
 	RecoveryResponse *RecoveryResponse // KindRecoveryResponse

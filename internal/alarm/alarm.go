@@ -34,6 +34,7 @@ var (
 	StreamStopped         = define("STREAM_STOPPED", Critical, 0)
 	DropHidNewerRows      = define("DROP_HID_NEWER_ROWS", Critical, 0)
 	HostOffline           = define("HOST_OFFLINE", Warning, failoverDelay)
+	DiskSlow              = define("DISK_SLOW", Warning, 0)
 	Async                 = define("ASYNC", Warning, failoverDelay)
 	ArbitratorUnreachable = define("ARBITRATOR_UNREACHABLE", Warning, sustainedDelay)
 	ArbitratorFar         = define("ARBITRATOR_FAR", Warning, sustainedDelay)
@@ -158,9 +159,9 @@ type Alarm struct {
 	Since time.Time // when it was first seen
 }
 
-// IsDiskFailure reports whether the finding is a disk that is full, hangs or is damaged.
+// IsDiskFailure reports whether the finding is a disk that is full, hung, slow or damaged.
 func (f Finding) IsDiskFailure() bool {
-	return f.Code == DiskFull || f.Code == DiskHung || f.Code == DiskDamaged
+	return f.Code == DiskFull || f.Code == DiskHung || f.Code == DiskSlow || f.Code == DiskDamaged
 }
 
 // A Board tracks when each finding was first seen, and raises an alarm once it has persisted for

@@ -86,6 +86,8 @@ func (f Failover) Info() string {
 		return fmt.Sprintf("the disk of dnode %d hung for %.1f s", f.From, f.StalledFor.Seconds())
 	case consensus.CauseDiskFull:
 		return fmt.Sprintf("the disk of dnode %d was full", f.From)
+	case consensus.CauseDiskSlow:
+		return fmt.Sprintf("the disk of dnode %d was much slower than that of dnode %d", f.From, f.To)
 	case consensus.CauseMoved:
 		return "moved back to the host of the mnode master"
 	case consensus.CauseRequested:

@@ -1,11 +1,14 @@
 package status
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
 // This file finds the databases whose writes a full or hung disk blocks. The effect depends on the disk:
@@ -21,7 +24,7 @@ import (
 func (o Overview) BlockedByDisk() map[id.Host][]string {
 	out := map[id.Host][]string{}
 	for _, d := range o.Dnodes {
-		if !slices.ContainsFunc(d.Findings, func(f alarm.Finding) bool { return f.Code == alarm.DiskFull || f.Code == alarm.DiskHung }) {
+		if !d.reports(alarm.DiskFull, alarm.DiskHung) {
 			continue
 		}
 		refusing := o.alarmObjects(func(g GroupRow) bool {
@@ -58,10 +61,9 @@ func (d DnodeRow) stopsRows(g GroupRow) bool {
 // ShortOfSpace returns a host with an in-sync replica of the database whose disk is full or
 // nearly full, or zero if there is none.
 func (o Overview) ShortOfSpace(database string) id.Host {
-	short := func(f alarm.Finding) bool { return f.Code == alarm.DiskNearlyFull || f.Code == alarm.DiskFull }
 	for _, d := range o.Dnodes {
 		holds := func(g GroupRow) bool { return g.Database == database && d.inSync(g) }
-		if slices.ContainsFunc(d.Findings, short) && slices.ContainsFunc(o.Groups, holds) {
+		if d.reports(alarm.DiskNearlyFull, alarm.DiskFull) && slices.ContainsFunc(o.Groups, holds) {
 			return d.ID
 		}
 	}
@@ -73,4 +75,53 @@ func (d DnodeRow) inSync(g GroupRow) bool {
 	return slices.ContainsFunc(g.Members, func(m MemberRow) bool {
 		return m.Dnode == d.ID && (m.Role == consensus.RoleMaster || m.Role == consensus.RoleSlave)
 	})
+}
+
+// reports reports whether d has a finding with one of the codes.
+func (d DnodeRow) reports(codes ...alarm.Code) bool {
+	return slices.ContainsFunc(d.Findings, func(f alarm.Finding) bool { return slices.Contains(codes, f.Code) })
+}
+
+// Withdrawals returns, in ascending order, the vgroups that can accept rows without this host, whose
+// disk is full (R52 in docs/internals/quorum.md). previous is the last result.
+//
+// The other replicas must be in sync and have ample space. Equal disks fill up together, and it is
+// then better that a DELETE still reaches both. After this host has withdrawn, they need only be online.
+func (o Overview) Withdrawals(previous []id.Group) (groups []id.Group) {
+	for _, g := range o.Groups {
+		if db, _ := o.View.Database(g.Database); db.DegradeAfter == sql.DegradeNever || !g.hasMember(o.Self) {
+			continue
+		}
+		_, withdrawn := slices.BinarySearch(previous, g.Group)
+		votes, arbitratorVotes := 0, o.Arbitrator != nil && g.Refusal == 0 && g.Unanswered < arbitratorSilenceLimit
+		for _, d := range o.Dnodes {
+			fit := withdrawn || d.inSync(g) && !d.reports(alarm.DiskNearlyFull, alarm.DiskFull, alarm.DiskDamaged)
+			if fit && d.ID != o.Self && d.Status != DnodeOffline && g.hasMember(d.ID) {
+				votes++
+				arbitratorVotes = arbitratorVotes && d.ReachesArbitrator
+			}
+		}
+		if 2*votes > len(g.Members) || 2*votes == len(g.Members) && arbitratorVotes {
+			groups = append(groups, g.Group)
+		}
+	}
+	return groups
+}
+
+func (g GroupRow) hasMember(dnode id.Host) bool {
+	return slices.ContainsFunc(g.Members, func(m MemberRow) bool { return m.Dnode == dnode })
+}
+
+// explainAsync returns why writes are not stored on every replica, and the remedy.
+func (o Overview) explainAsync() (cause, action string) {
+	offline := o.offlineHosts()
+	if len(offline) == 0 {
+		for _, d := range o.Dnodes {
+			if d.reports(alarm.DiskSlow, alarm.DiskFull) {
+				return fmt.Sprintf("the disk of dnode %d is slow or full", d.ID), fmt.Sprintf("see the disk alarm of dnode %d", d.ID)
+			}
+		}
+		offline = []string{"the data host that the master cannot reach"}
+	}
+	return "some replicas are offline", "bring back " + strings.Join(offline, " and ") + "; it catches up automatically"
 }

@@ -211,10 +211,7 @@ func (o Overview) findReplicas(add addFinding) {
 		}
 		lacks[object] = lacks[object] || g.Missing > g.Joining
 	}
-	offline := o.offlineHosts()
-	if len(offline) == 0 {
-		offline = []string{"the data host that the master cannot reach"}
-	}
+	cause, action := o.explainAsync()
 	addLacking := add
 	if i := slices.IndexFunc(o.Dnodes, func(d DnodeRow) bool { return d.Abandoned && !d.Learner }); i >= 0 {
 		addLacking = add.withAction(adviseAbandoned(o.Dnodes[i]))
@@ -225,8 +222,7 @@ func (o Overview) findReplicas(add addFinding) {
 			addLacking(alarm.Async, object, "it has fewer replicas than configured: acknowledged writes are stored on fewer disks",
 				"run SHOW TRANSACTIONS to see what it is waiting for; bring back an offline host, or add another with CREATE DNODE")
 		case mode == consensus.ModeAsync:
-			add(alarm.Async, object, "new writes are not stored on every replica: some replicas are offline",
-				"bring back "+strings.Join(offline, " and ")+"; it catches up automatically")
+			add(alarm.Async, object, "new writes are not stored on every replica: "+cause, action)
 		case mode == consensus.ModeSyncRecover:
 			add(alarm.SyncRecover, object, "a replica is back after being offline or unresponsive: acknowledged writes may not be on every replica yet",
 				"wait, and keep the other host up until the replica has caught up")

@@ -91,6 +91,10 @@ groups:
         annotations: *alarm
 
       # ---- approaching limits ----
+      - alert: DiskSlow
+        expr: max without (instance) (tnode_alarm{code="DISK_SLOW"}) == 1
+        labels: {severity: warning}
+        annotations: *alarm
       - alert: DiskNearlyFull
         expr: max without (instance) (tnode_alarm{code="DISK_NEARLY_FULL"}) == 1
         labels: {severity: warning}

@@ -162,8 +162,8 @@ func TestFullOfRows(t *testing.T) {
 	cl.checkIntact()
 }
 
-// TestOneHostFullOfRows gives the follower less disk space. It must stay in sync, so that statements
-// that free space reach it. While it is stopped, the other host accepts rows.
+// TestOneHostFullOfRows gives the follower less disk space. The master is nearly full too, so the
+// follower must stay in sync, and statements that free space reach it. While it is stopped, the other host accepts rows.
 func TestOneHostFullOfRows(t *testing.T) {
 	cl := newCluster(t, smallDisks)
 	cl.write(rig.A)
@@ -178,6 +178,22 @@ func TestOneHostFullOfRows(t *testing.T) {
 	cl.start(other)
 	cl.awaitHealthy()
 	cl.checkFreesSpace("ALTER DATABASE b KEEP 7", b.bytes(), master, other)
+	cl.checkIntact()
+}
+
+// TestWritesContinueWithoutFullHost leaves the master space for log entries, but not for rows. The
+// other host has ample space, so it must take over.
+func TestWritesContinueWithoutFullHost(t *testing.T) {
+	cl := newCluster(t, rig.Options{Disks: true, DiskMB: 512, Memory: true})
+	cl.write(rig.A)
+	full, other := cl.roles()
+	cl.must(cl.FillDisk(full, 96<<20)) // includes 36 MiB that the file system reserves
+	cl.await("the alarm explains that the host has withdrawn", func() bool {
+		return strings.Contains(cl.rawResponse(other, "SHOW ALARMS"), "vgroups continue without this host")
+	})
+	cl.await("the other host serves alone", func() bool { return cl.all(cl.clientFor(other), "SHOW d.VGROUPS", "mode", "async") })
+	cl.awaitAcceptsRows(full)
+	cl.must(cl.UnfillDisk(full))
 	cl.checkIntact()
 }
 

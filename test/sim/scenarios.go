@@ -35,7 +35,7 @@ func pair(run func(*cluster)) func(*cluster) {
 
 // scenarios returns all scripted scenarios, grouped by topic.
 func scenarios() []scenario {
-	return slices.Concat(crashScenarios(), partitionScenarios(), diskScenarios(), staleReplicaScenarios(), staleDirScenarios(), retryScenarios(), snapshotScenarios(), membershipScenarios(), recoveryScenarios(), fourHostScenarios(), timeoutScenarios(), silenceScenarios(), distantWitnessScenarios(), maintenanceScenarios())
+	return slices.Concat(crashScenarios(), partitionScenarios(), diskScenarios(), badDiskScenarios(), linkScenarios(), staleReplicaScenarios(), staleDirScenarios(), retryScenarios(), snapshotScenarios(), membershipScenarios(), recoveryScenarios(), fourHostScenarios(), timeoutScenarios(), silenceScenarios(), distantWitnessScenarios(), maintenanceScenarios())
 }
 
 func crashScenarios() []scenario {

@@ -1,0 +1,49 @@
+package status
+
+import (
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+func TestWithdrawals(t *testing.T) {
+	for _, c := range []struct {
+		name              string
+		change            func(*Overview)
+		starts, continues bool
+	}{
+		{"the other host has space", func(*Overview) {}, true, true},
+		{"it is nearly full", func(o *Overview) { o.Dnodes[1].Findings = []alarm.Finding{{Code: alarm.DiskNearlyFull}} }, false, true},
+		{"it is behind", func(o *Overview) { o.Groups[0].Members[1].Role = consensus.RoleUnsynced }, false, true},
+		{"it is offline", func(o *Overview) { o.Dnodes[1].Status = DnodeOffline }, false, false},
+		{"it cannot reach the arbitrator", func(o *Overview) { o.Dnodes[1].ReachesArbitrator = false }, false, false},
+		{"the arbitrator refuses", func(o *Overview) { o.Groups[0].Refusal = peer.Tainted }, false, false},
+		{"no arbitrator", func(o *Overview) { o.Arbitrator = nil }, false, false},
+		{"one replica", func(o *Overview) { o.Groups[0].Members = o.Groups[0].Members[:1] }, false, false},
+		{"DEGRADE NEVER", func(o *Overview) { o.View.Databases[0].DegradeAfter = sql.DegradeNever }, false, false},
+		{"DEGRADE with a delay, which the leader enforces", func(o *Overview) { o.View.Databases[0].DegradeAfter = time.Minute }, true, true},
+		{"three replicas", func(o *Overview) {
+			o.Arbitrator = nil
+			o.Groups[0].Members = append(o.Groups[0].Members, MemberRow{Dnode: 3, Role: consensus.RoleSlave})
+		}, true, true},
+	} {
+		o := Overview{Self: 1, View: &meta.View{}, Arbitrator: &DnodeRow{}, Groups: []GroupRow{
+			{Group: 2, Database: "d", Members: []MemberRow{{Dnode: 1, Role: consensus.RoleMaster}, {Dnode: 2, Role: consensus.RoleSlave}}},
+		}}
+		o.View.Databases = []meta.Database{{Name: "d"}}
+		for n := range id.Host(3) {
+			o.Dnodes = append(o.Dnodes, DnodeRow{ID: n + 1, Status: DnodeReady, ReachesArbitrator: true})
+		}
+		c.change(&o)
+		starts, continues := o.Withdrawals(nil) != nil, o.Withdrawals([]id.Group{2}) != nil
+		if starts != c.starts || continues != c.continues {
+			t.Errorf("%s: starts %t and continues %t, want %t and %t", c.name, starts, continues, c.starts, c.continues)
+		}
+	}
+}

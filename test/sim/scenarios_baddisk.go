@@ -1,0 +1,139 @@
+package main
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus/core"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+)
+
+// This file checks the rules for a slow disk (R51) and for one that is too full for rows (R52).
+
+const (
+	slowSync       = 150 * ms
+	slowDiskLimit  = 15 * sec // until the cluster has reacted to a slow disk
+	moderateWrites = 40 * ms  // load interval; it keeps these long scenarios cheap
+)
+
+func badDiskScenarios() []scenario {
+	return []scenario{
+		{"slow-disk", slowDisk},
+		{"slow-disk-needed", slowDiskNeeded},
+		{"slow-disk-false-alarm", slowDiskFalseAlarm},
+		{"full-host-withdraws", fullHostWithdraws},
+	}
+}
+
+// setUpBadDisk starts hosts with two groups, and returns a random host. In half of the runs, that
+// host is preferred as the leader.
+func (cl *cluster) setUpBadDisk(hosts int) *host {
+	cl.conf.KeepForReplicaBytes = 1 << 30
+	cl.setUp(hosts, 2)
+	cl.load.interval = moderateWrites
+	bad := cl.hosts[cl.pick(hosts)]
+	var p core.Placement
+	otherRank := cl.pick(2)
+	for _, h := range cl.hosts {
+		placed := core.PlacedHost{UUID: h.uuid}
+		if h != bad {
+			placed.Rank = otherRank
+		}
+		p.Hosts = append(p.Hosts, placed)
+	}
+	for _, h := range cl.hosts {
+		h.post(p)
+	}
+	cl.run(cl.conf.StableFor + 2*sec)
+	cl.markFault()
+	return bad
+}
+
+// wantMode checks that, throughout d, all groups have the given mode and a leader other than bad.
+func (cl *cluster) wantMode(rule string, want core.Mode, bad *host, d time.Duration) {
+	wrong := func(g *group) bool {
+		l := g.leader()
+		return l == nil || l == bad || l.status(g.id).Mode != want
+	}
+	if cl.until(d, func() bool { return slices.ContainsFunc(cl.groups, wrong) }) {
+		cl.dump()
+		cl.fail(rule, "a group is not in mode %v with a leader on a good disk", want)
+	}
+}
+
+// slowDisk checks that writes stop waiting for a slow disk, and that it is trusted again only after a while.
+func slowDisk(cl *cluster) {
+	hosts, mode := 2, core.ModeAsync
+	if cl.chance(0.25) {
+		hosts, mode = 4, core.ModeSync // three hosts are a quorum without the arbitrator
+	}
+	bad := cl.setUpBadDisk(hosts)
+	bad.store.slow = slowSync
+	cl.run(slowDiskLimit)
+	cl.wantLeaderChanges(1)
+	cl.markFault()
+	cl.wantMode("R51", mode, bad, 3*sec)
+	cl.wantGap(slowSync - 20*ms)
+	bad.store.slow, cl.load.interval = 0, 500*ms
+	cl.wantMode("R51", mode, bad, 25*sec)
+	cl.wantLeaderChanges(0)
+	cl.wantArbitratorIdle(10 * sec)
+}
+
+// slowDiskNeeded checks that a pair stays in sync if the arbitrator cannot or must not replace a slow disk.
+func slowDiskNeeded(cl *cluster) {
+	bad := cl.setUpBadDisk(2)
+	switch cl.pick(4) {
+	case 0:
+		cl.arb().powerOff()
+	case 1:
+		cl.arb().slow = slowSync
+	case 2:
+		cl.net.setExtraRTT(&cl.arb().box, slowSync)
+	default:
+		for _, h := range cl.hosts {
+			h.post(core.Placement{DegradeAfter: map[id.Group]time.Duration{1: time.Minute, 2: degradeNever}})
+		}
+	}
+	bad.store.slow = slowSync
+	cl.run(slowDiskLimit)
+	cl.wantMode("R51", core.ModeSync, bad, 5*sec)
+	cl.wantLeaderChanges(1)
+}
+
+// slowDiskFalseAlarm checks that nothing changes if both disks are slow, or one is slow with interruptions.
+func slowDiskFalseAlarm(cl *cluster) {
+	busy, both := cl.setUpBadDisk(2), cl.chance(0.5)
+	for range 3 {
+		if both {
+			for _, h := range cl.hosts {
+				h.store.slow = cl.between(slowSync/2, slowSync)
+			}
+		} else {
+			busy.store.slow = 0
+			cl.run(2 * slowSync)
+			busy.store.slow = slowSync
+		}
+		cl.wantMode("R51", core.ModeSync, nil, 7*sec)
+	}
+	cl.wantLeaderChanges(0)
+}
+
+// fullHostWithdraws checks that a host that withdraws from a vgroup leads nothing and stores no
+// entries of it, but stays in sync in the mnode.
+func fullHostWithdraws(cl *cluster) {
+	full := cl.setUpBadDisk(2)
+	full.post(core.Withdraw{Groups: []id.Group{2}})
+	cl.run(3 * sec)
+	stored := full.status(2).Last
+	cl.run(12 * sec)
+	l := cl.leader()
+	if l == full || full.status(2).Last != stored || l.status(1).Mode != core.ModeSync || l.status(2).Mode != core.ModeAsync {
+		cl.dump()
+		cl.fail("R52", "%s has not withdrawn from exactly group 2", full.name)
+	}
+	cl.wantGap(stallGap)
+	cl.wantLeaderChanges(1)
+	full.post(core.Withdraw{})
+	cl.wantArbitratorIdle(6 * sec)
+}
