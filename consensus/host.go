@@ -71,19 +71,21 @@ type Host struct {
 	transfers progressTracker           // bytes transferred of each running snapshot
 	limiter   rateLimiter               // rate limit for outgoing snapshots
 	lowOnDisk atomic.Bool               // disk space is low
+	diskSlow  atomic.Bool               // Machine.DiskSlow at the last tick
 	placement atomic.Pointer[Placement] // nil until Place is called
 	changed   loop.Signal               // notified when a role, a leader or an arbitrator state changes
 
 	shared struct {
 		sync.Mutex
-		replicas map[id.Group]*replica
-		statuses []Status
-		ticked   time.Duration             // time of the last publish, relative to start
-		diskHung time.Duration             // Machine.DiskHung at the last tick
-		tooFar   bool                      // Machine.WitnessTooFar at the last tick
-		heard    map[id.UUID]time.Duration // last contact with each peer, relative to start
-		history  History
-		ended    bool // Run has finished
+		replicas   map[id.Group]*replica
+		statuses   []Status
+		ticked     time.Duration             // time of the last publish, relative to start
+		diskHung   time.Duration             // Machine.DiskHung at the last tick
+		tooFar     bool                      // Machine.WitnessTooFar at the last tick
+		heartbeats core.HeartbeatStats       // Machine.HeartbeatStats at the last tick
+		heard      map[id.UUID]time.Duration // last contact with each peer, relative to start
+		history    History
+		ended      bool // Run has finished
 	}
 
 	// ---- owned by Run ----
@@ -124,6 +126,12 @@ func (h *Host) Durable(seq uint64) { h.inbox.put(core.Written{Seq: seq}) }
 
 // DiskSpace records whether the WAL's disk is too full for new entries. It does not block.
 func (h *Host) DiskSpace(full bool) { h.inbox.put(core.DiskSpace{Full: full}) }
+
+// Withdraw sets the groups that must continue without this host. See [core.Withdraw]. It does not block.
+func (h *Host) Withdraw(groups []id.Group) { h.inbox.put(core.Withdraw{Groups: groups}) }
+
+// DiskSlow reports whether this host's disk is much slower than that of another host (R51).
+func (h *Host) DiskSlow() bool { return h.diskSlow.Load() }
 
 // DiskTight records that disk space is low, so that only keepBytes of each log are kept for other
 // replicas. Zero means that space is not low. It does not block.
@@ -299,10 +307,12 @@ func (h *Host) report(r core.Report) {
 // publish makes the machine's status available to other goroutines.
 func (h *Host) publish(now time.Duration, changed bool) {
 	statuses := h.machine.Status()
+	h.diskSlow.Store(h.machine.DiskSlow())
 	h.transfers.addTo(statuses)
 	h.shared.Lock()
 	h.shared.ticked = now
 	h.shared.statuses, h.shared.diskHung, h.shared.tooFar = statuses, h.machine.DiskHung(), h.machine.WitnessTooFar()
+	h.shared.heartbeats = h.machine.HeartbeatStats()
 	maps.Insert(h.shared.heard, h.machine.Heard())
 	h.shared.Unlock()
 	if changed {
@@ -477,6 +487,13 @@ func (h *Host) WitnessTooFar() bool {
 	h.shared.Lock()
 	defer h.shared.Unlock()
 	return h.shared.tooFar
+}
+
+// HeartbeatStats returns the gaps between the heartbeats of other hosts. It is at most one tick old.
+func (h *Host) HeartbeatStats() core.HeartbeatStats {
+	h.shared.Lock()
+	defer h.shared.Unlock()
+	return h.shared.heartbeats
 }
 
 // Changed returns a channel that is closed at the next change of any role, leader or arbitrator state,

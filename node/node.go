@@ -93,6 +93,7 @@ type Node struct {
 	retainedWALs  atomic.Pointer[map[id.Group]retainedWAL] // written by watchRetainedWAL
 	lateDrops     atomic.Pointer[[]alarm.Finding]          // written by watchLateDrops
 	fullDiskPeers atomic.Pointer[map[id.Group]id.Host]     // written by watchPeerDisks
+	withdrawn     atomic.Bool                              // some vgroups continue without this host; written by withdrawWhileFull
 
 	rejections  chan staleRejection     // capacity 1; a peer has rejected the data directory as stale
 	acceptedBy  atomic.Pointer[id.UUID] // the arbitrator that last accepted a connection with this process
@@ -260,6 +261,7 @@ func (n *Node) start() error {
 	n.components.start("disk space", n.disk.Run)
 	n.components.start("host", n.host.Run)
 	n.components.start("peer disk space", n.watchPeerDisks)
+	n.components.start("own disk space", n.withdrawWhileFull)
 	n.components.start("orphans", n.deleteOrphans)
 	n.components.start("keep", n.expireRows)
 	n.components.start("last holder", n.lagTracker.run)
@@ -274,6 +276,9 @@ func (n *Node) start() error {
 	n.components.start("alarms", n.alarms.run)
 	n.components.start("notifier", n.notifier.run)
 	n.components.start("http", n.runHTTP)
+	if n.config.ServiceAddress != "" {
+		n.components.start("service address", n.holdServiceAddress)
+	}
 	return nil
 }
 
@@ -325,6 +330,7 @@ func (n *Node) shutDown(ctx context.Context) {
 	if ctx.Err() == nil {
 		n.components.stopOnly("network")
 	} else if n.host != nil && !n.isStale() {
+		n.components.stopOnly("service address")
 		if err := n.groups.HandOver(context.WithoutCancel(ctx)); err != nil {
 			n.log.Info("leader transfer failed at shutdown; some groups have no master until another host is back", "err", err)
 		}

@@ -53,14 +53,18 @@ func keysOf(c *Config) []key {
 			doc: "key file (see tarbitrator key); hosts with the same key are admitted without PROOF"},
 		{name: "httpPort", field: &c.HTTPPort, defaultValue: strconv.Itoa(DefaultHTTPPort), min: 1, max: 65535,
 			doc: "port for clients"},
+		{name: "serviceAddress", field: &c.ServiceAddress, kind: kindPrefix,
+			doc: "virtual IPv4 address for clients, such as 10.0.0.50/24, which one serving host has at a time; run systemctl daemon-reload after setting it"},
+		{name: "serviceAddressLease", field: &c.ServiceAddressLease, defaultValue: "2500", unit: time.Millisecond, min: 2500, max: 60_000,
+			doc: "how long other hosts wait before they take serviceAddress from a failed host; raise it if a round trip to the arbitrator can exceed 300 ms"},
 		{name: "tlsCert", field: &c.TLSCert, kind: kindPath,
 			doc: "certificate file that enables TLS on httpPort; reloaded when it changes"},
 		{name: "tlsKey", field: &c.TLSKey, kind: kindPath,
 			doc: "private key file for tlsCert"},
 		{name: "tlsClientCA", field: &c.TLSClientCA, kind: kindPath,
 			doc: "CA certificates file; clients must present a certificate signed by one of these CAs; none is required if empty"},
-		{name: "arbitrator", field: &c.Arbitrator, kind: kindEndPoint, port: DefaultArbitratorPort, shared: true,
-			doc: "endpoint of the arbitrator, which votes in groups with an even number of replicas"},
+		{name: "arbitrator", field: &c.Arbitrator, kind: kindArbitrators, port: DefaultArbitratorPort, shared: true,
+			doc: "endpoint of the arbitrator, which votes in groups with an even number of replicas; a second endpoint names a spare"},
 		{name: "enrolKey", field: &c.EnrolKey, kind: kindPath,
 			doc: "file with the enrolment key, if the arbitrator requires one (see tarbitrator key)"},
 		{name: "dataDir", field: &c.DataDir, defaultValue: DefaultDataDir, kind: kindPath,
@@ -85,8 +89,10 @@ func keysOf(c *Config) []key {
 			doc: "how often a host reports to the mnode"},
 		{name: "waitReplicaTimeout", field: &c.WaitReplicaTimeout, defaultValue: "0", unit: time.Millisecond, max: 60_000,
 			doc: "how long a replica may be unresponsive before the arbitrator is engaged, from 50 ms to below 9/10 of electionTimeout; 0 means 250 ms, or half of electionTimeout if that is less"},
+		{name: "failoverTimeout", field: &c.FailoverTimeout, defaultValue: "0", unit: time.Millisecond, max: 60_000,
+			doc: "how long the host of a master may be silent before another takes over; late heartbeats lengthen it up to electionTimeout; 0 means the minimum, half of electionTimeout"},
 		{name: "electionTimeout", field: &c.ElectionTimeout, defaultValue: "500", unit: time.Millisecond, min: 100, max: 60_000, shared: true,
-			doc: "how long a master may be unresponsive before a new one is elected"},
+			doc: "how long a master may be unresponsive on a running host, or lack a majority, before it is replaced"},
 		{name: "walKeepForReplica", field: &c.WALKeepForReplica, defaultValue: "1GiB", min: 64 << 10, max: 1 << 40,
 			doc: "WAL retained per vgroup for an offline replica; a replica that falls further behind receives a snapshot"},
 		{name: "dropGrace", field: &c.DropGrace, defaultValue: "1d", unit: time.Hour, max: 24 * 365,
@@ -215,6 +221,10 @@ func (k *key) limits() string {
 	switch k.kind {
 	case kindEndPoint:
 		return fmt.Sprintf("host[:port], default port %d", k.port)
+	case kindPrefix:
+		return "IPv4 address/prefix length"
+	case kindArbitrators:
+		return fmt.Sprintf("host[:port][,host[:port]], default port %d", k.port)
 	case kindHost:
 		return "name or address"
 	case kindZone:

@@ -157,10 +157,12 @@ const (
 	ShowUsers
 	ShowGrants
 	ShowFailovers
+	ShowLeases
 	ShowAlarms
 	ShowTransactions
 	ShowBalancePlan
 	ShowArbgroups
+	ShowArbitrators
 	ShowCreateDatabase
 	ShowCreateTable
 	ShowCreateStable

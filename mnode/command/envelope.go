@@ -95,6 +95,9 @@ var kinds = map[kind]Command{
 	85: AlterRetention{},
 	95: NoteBackup{},
 	96: RestoreUser{},
+	97: SwapLease{},
+
+	101: UpdateSpare{},
 }
 
 // kindOf returns the number of a command. It panics if the command is missing from kinds.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/lease"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
@@ -25,6 +26,7 @@ type View struct {
 	Cluster Cluster
 	// Arbitrator is the current arbitrator, or zero if there is none.
 	Arbitrator Arbitrator
+	Spare      Spare `json:",omitzero"` // replaces Arbitrator if that fails
 	// Former lists replaced arbitrators that are still members of some group. Hosts stay
 	// connected to them until they have left all groups.
 	Former    []Arbitrator   `json:",omitempty"`
@@ -63,6 +65,9 @@ type View struct {
 	DroppedNames    []string         `json:",omitempty"`
 	GrantTombstones []GrantTombstone `json:"Withdrawals,omitempty"` // oldest first
 
+	Leases         []lease.Record `json:",omitempty"` // by Token
+	LastLeaseToken uint64         `json:",omitempty"` // last allocated fencing token
+
 	// Terms is the encoded term history of the sender's mnode log (R53). It is set only on the wire.
 	Terms []byte `json:",omitempty"`
 }
@@ -85,9 +90,24 @@ type Arbitrator struct {
 	UUID     id.UUID   // zero until the arbitrator first responds
 	Since    time.Time // when this UUID was first seen
 	// Configured is the arbitrator setting of the hosts at the time the cluster last adopted it.
-	// It differs from EndPoint after ALTER CLUSTER ARBITRATOR.
+	// It differs from EndPoint after ALTER CLUSTER ARBITRATOR, and if it also names a spare.
 	Configured string `json:",omitempty"`
 }
+
+// Spare is the second arbitrator of a cluster (R55 in docs/internals/quorum.md). The zero value
+// means none.
+type Spare struct {
+	EndPoint string
+	// UUID is zero until the spare first responds. It equals the UUID of the current arbitrator if
+	// both end points lead to one directory.
+	UUID id.UUID
+	// Unretired lists the replica IDs that the spare must retire before it can take over. They
+	// left their groups when it was replaced, possibly in its absence.
+	Unretired []peer.WitnessReplica `json:",omitempty"`
+}
+
+// HasSpare reports whether a spare has responded and is distinct from the current arbitrator.
+func (v *View) HasSpare() bool { return !v.Spare.UUID.IsZero() && v.Spare.UUID != v.Arbitrator.UUID }
 
 // History identifies the period since the last tnode recover. A recovery may lose the tail of a log
 // that other clusters have already received, so later writes use a new origin ID (P1 in
@@ -155,6 +175,7 @@ func (v *View) Group(g id.Group) (Group, bool) {
 func (v *View) Clone() *View {
 	c := *v
 	c.Former = slices.Clone(v.Former)
+	c.Spare.Unretired = slices.Clone(v.Spare.Unretired)
 	c.Dnodes = slices.Clone(v.Dnodes)
 	c.Users = slices.Clone(v.Users)
 	c.Databases = slices.Clone(v.Databases)
@@ -162,6 +183,7 @@ func (v *View) Clone() *View {
 	c.Trash, c.SavedGrants = slices.Clone(v.Trash), slices.Clone(v.SavedGrants)
 	c.Pipes, c.Skips, c.GrantTombstones = slices.Clone(v.Pipes), slices.Clone(v.Skips), slices.Clone(v.GrantTombstones)
 	c.Recent = slices.Clone(v.Recent)
+	c.Leases = slices.Clone(v.Leases)
 	for i := range c.Users {
 		c.Users[i].Grants = slices.Clone(c.Users[i].Grants)
 	}
