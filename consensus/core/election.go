@@ -187,7 +187,8 @@ func (m *Machine) breakTie(g *group) {
 		return
 	}
 	wait := m.conf.SilentAfter
-	if m.sites.several { // the loss of a site can take two elections in a row
+	// The loss of a site can take two elections in a row, and neighbouring turns can collide (R50).
+	if m.sites.several || len(g.conf.dataVoters()) > 2 {
 		wait = m.conf.Tick / 2
 	}
 	if m.now-g.election.tie.at < wait+2*m.witnessRTT(g) {

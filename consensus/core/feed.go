@@ -308,7 +308,7 @@ func (m *Machine) pulse() {
 		// Send only an index that a quorum of data replicas has, so that each can still win the vote.
 		held := g.conf.quorum(func(mem Member) bool { return !mem.Witness && g.match(mem.Replica) >= commit })
 		for _, f := range g.feeders {
-			if held && commit > f.match {
+			if held && commit > f.match && !f.listed { // a pulse would end the lease of R50
 				m.guard(g, func() { m.sendFeed(g, f, g.feedLimit(), true) })
 			}
 		}

@@ -164,7 +164,7 @@ func (m *Machine) scheduleCampaign(g *group) {
 			turn++
 		}
 	}
-	at := m.now + turn*turnLength
+	at := m.now + turn*turnLength - m.conf.Tick/4 // a tick can be slightly early
 	g.election.scheduled = scheduledCampaign{
 		term: g.term, at: at, retryAfter: time.Duration(len(voters)) * turnLength, retryUntil: at + m.conf.election(),
 	}
