@@ -44,7 +44,8 @@ type election struct {
 	takeover   takeover       // an attempt to replace a leader whose disk hangs
 	lastMove   lastMove       // backoff for moving the group to a better host
 
-	scheduled scheduledCampaign // a campaign that is due later
+	scheduled   scheduledCampaign // a campaign that is due later
+	requestedAt time.Duration     // when the arbitrator was last asked for its vote
 }
 
 // canLead reports whether this replica may campaign. During a membership change, both the incoming
@@ -248,9 +249,9 @@ func (m *Machine) electionExtension(g *group) time.Duration {
 // arbitrator it skips some ticks, but a leader still sends a heartbeat on each.
 //
 // A leader that may not engage the arbitrator yet skips all ticks. Otherwise its quorum check could
-// depose it just as the wait ends.
+// depose it just as the wait ends. So does a replica whose connection to the arbitrator has stalled.
 func (m *Machine) tickRaft(g *group) {
-	if g.leading() && len(g.feeders) > 0 && m.avoidsWitness(g) {
+	if g.leading() && len(g.feeders) > 0 && m.avoidsWitness(g) || m.awaitsRetransmission(g) {
 		m.sendHeartbeats(g)
 		return
 	}

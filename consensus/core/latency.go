@@ -4,6 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"go.etcd.io/raft/v3"
+
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
@@ -57,6 +59,33 @@ func (m *Machine) witnessRTT(g *group) time.Duration {
 		}
 	}
 	return min(rtt, maxWitnessRTT)
+}
+
+// A stalled connection is given stallRoundTrips, but at most maxStall. That covers three consecutive
+// retransmissions by TCP.
+const (
+	stallRoundTrips = 16
+	maxStall        = 10 * time.Second
+)
+
+// awaitsRetransmission reports whether g, as a leader or candidate, depends on a distant arbitrator
+// whose response may still be in transit. One lost packet stalls a whole TCP connection,
+// so the messages of a new election could only queue behind it (R47).
+func (m *Machine) awaitsRetransmission(g *group) bool {
+	if !g.leading() && g.role != raft.StateCandidate || m.electionExtension(g) == 0 {
+		return false
+	}
+	rtt := m.witnessRTT(g)
+	stalled := slices.ContainsFunc(g.conf.ordered, func(mem Member) bool {
+		l := m.peer(mem.UUID)
+		silence := m.now - l.heardAt
+		// The connection is ordered, so only the pong to a later ping shows that a request has arrived.
+		inTransit := l.echoedAt <= max(g.election.requestedAt, g.engagement.since) || g.leading() && silence > rtt
+		return mem.Witness && inTransit && silence < min(stallRoundTrips*rtt, maxStall)
+	})
+	return stalled && !g.conf.quorum(func(mem Member) bool {
+		return mem.Replica == g.self || !mem.Witness && m.now-m.peer(mem.UUID).heardAt <= m.conf.SilentAfter
+	})
 }
 
 // WitnessTooFar reports whether an arbitrator of one of this host's groups responds too slowly to
@@ -126,7 +155,7 @@ const fastPingInterval = time.Second
 // recordRTT records an arbitrator's round-trip time.
 func (m *Machine) recordRTT(l *link, p peer.Ping) {
 	if took := m.now - p.At; took >= 0 && l.isWitness {
-		l.ponged = true
+		l.ponged, l.echoedAt = true, p.At
 		l.rtt.add(took)
 	}
 }

@@ -22,6 +22,7 @@ type link struct {
 	hung      bool          // it reported a hung disk and has not synced since (R43)
 	hungAt    time.Duration // when it last reported a hung disk
 	pingedAt  time.Duration // when it was last pinged; arbitrators only
+	echoedAt  time.Duration // when the last ping that it has answered was sent
 	isWitness bool          // it is an arbitrator
 	ponged    bool          // it has answered a ping since it was connected
 	rtt       rttSamples    // round-trip time; arbitrators only

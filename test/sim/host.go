@@ -269,6 +269,9 @@ func (h *host) send(e core.Send) {
 // encoded as on a real connection and decoded at each arrival. Otherwise the slice itself is
 // passed and must not be modified.
 func (cl *cluster) sendFrame(from, to *box, target id.UUID, class peer.Class, messages []peer.Message) {
+	if line := cl.net.path(from, to).line; line != nil {
+		line.transmit(cl.now, len(peer.AppendMessages(nil, messages)))
+	}
 	if !cl.wire {
 		cl.net.send(from, to, class, func() { cl.deliver(from, to, target, messages) })
 		return

@@ -29,6 +29,7 @@ type network struct {
 type path struct {
 	cut        bool
 	extraDelay time.Duration // added to every frame's delay
+	line       *lossyLine    // nil on an ordinary path
 	held       []func()
 	last       func() // delivers the newest frame again
 	conn       uint64 // the connection's number as the sender sees it, or 0
@@ -84,6 +85,10 @@ func (n *network) send(from, to *box, class peer.Class, deliver func()) {
 		if len(p.held) < maxHeldFrames && n.cluster.chance(0.5) {
 			p.held = append(p.held, arrive)
 		}
+		return
+	}
+	if p.line != nil {
+		n.cluster.after(p.line.delay(n.cluster, p.extraDelay), arrive)
 		return
 	}
 	if n.loss > 0 && n.cluster.chance(n.loss) {
@@ -143,6 +148,7 @@ func (n *network) healAll() {
 	n.loss, n.slow = 0, 0
 	for _, a := range n.boxes {
 		for _, b := range n.boxes {
+			n.path(a, b).line = nil
 			n.heal(a, b)
 		}
 	}

@@ -77,6 +77,7 @@ func distantWitnessScenarios() []scenario {
 			cl.wantGap(stallGap + 4*rtt)
 			cl.wantService(sec)
 		})},
+		{"far-witness-lossy-line", lossyLineFailover},
 		{"far-witness-moves", func(cl *cluster) { // the latency rises while the arbitrator is engaged
 			cl.setUp(2, 1)
 			cl.follower().powerOff()
