@@ -170,6 +170,7 @@ bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, s
 	bin/bench/arbitrator
 	bin/bench/faults
 	bin/bench/sites
+	bin/bench/line
 	bin/bench/copy
 	bin/bench/copy -move -state 450 -vgroups 3 -rate 100
 	bin/bench/copy -grow -state 90 -vgroups 6 -window 30s

@@ -54,10 +54,10 @@ func sitesSetup(workDir string) (setup, error) {
 
 // prepareSites adds the latency and the second host of each site, and names the primary site.
 func prepareSites(ctx context.Context, r *rig.Rig) error {
-	errs := []error{r.Delay(rig.Arbitrator, fourHosts, siteDelay)}
+	errs := []error{r.Degrade(rig.Arbitrator, fourHosts, rig.Line{Delay: siteDelay})}
 	for site, hosts := range siteHosts {
 		for _, name := range hosts {
-			errs = append(errs, r.Delay(name, outside(site), siteDelay))
+			errs = append(errs, r.Degrade(name, outside(site), rig.Line{Delay: siteDelay}))
 		}
 	}
 	for _, name := range []string{rig.C, rig.D} {

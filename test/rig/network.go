@@ -27,7 +27,7 @@ type network struct {
 	ports  map[int]bool // blocked destination ports
 
 	unrouted []string   // machines whose packets to other rigs are dropped
-	tuns     []*os.File // the devices of Delay
+	tuns     []*os.File // the devices of Degrade
 }
 
 // link is one direction of the traffic between two machines.

@@ -3,14 +3,17 @@ package rig
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 )
 
-// This file models the link between two sites: its latency, and a cut of all its traffic at once.
+// This file models the link between two sites: its latency, bandwidth and loss, and a cut of all its traffic at once.
 //
 // Not every kernel has netem, so this process delays the packets. A machine routes its packets for
 // the other site into a TUN device. They are written back to that device after the delay, and the
@@ -29,9 +32,17 @@ func (r *Rig) CutBetween(one, other []string) error {
 	return r.net.filter()
 }
 
-// Delay delays all packets from one machine to the given others, until the rig is closed. It may be
-// called once for each machine.
-func (r *Rig) Delay(from string, to []string, delay time.Duration) error {
+// A Line describes one direction of a wide-area link.
+type Line struct {
+	Delay   time.Duration
+	Kbits   int     // bandwidth in kbit/s, with a queue of one second; zero means unlimited
+	Loss    float64 // probability that a packet is lost
+	DropUDP bool
+}
+
+// Degrade sends all packets from one machine to the given others over line, until the rig is closed.
+// It may be called once for each machine.
+func (r *Rig) Degrade(from string, to []string, line Line) error {
 	device, ns := fmt.Sprintf("delay%d%s", r.net.number, from), r.Namespace(from)
 	tun, err := OpenTUN(device)
 	if err != nil {
@@ -52,7 +63,7 @@ func (r *Rig) Delay(from string, to []string, delay time.Duration) error {
 	if err := runAll(lines...); err != nil {
 		return fmt.Errorf("delay the packets of %s: %w", from, err)
 	}
-	go echoDelayed(tun, delay)
+	go echoDelayed(tun, line)
 	return nil
 }
 
@@ -75,13 +86,15 @@ func OpenTUN(device string) (*os.File, error) {
 }
 
 const (
-	mtuBytes = 1500
+	mtuBytes            = 1500
+	ethernetHeaderBytes = 14
+	ipProtocolOffset    = 9
 	// maxDelayedPackets bounds the queue of a device. If it is full, the kernel queues and then drops packets.
 	maxDelayedPackets = 4096
 )
 
-// echoDelayed writes each packet back to tun after delay. It returns when tun is closed.
-func echoDelayed(tun *os.File, delay time.Duration) {
+// echoDelayed writes each packet back to tun as line would deliver it. It returns when tun is closed.
+func echoDelayed(tun *os.File, line Line) {
 	type packet struct {
 		data []byte
 		due  time.Time
@@ -95,11 +108,19 @@ func echoDelayed(tun *os.File, delay time.Duration) {
 		}
 	}()
 	buffer := make([]byte, mtuBytes)
+	var link rate.Bucket // its debt is the time to transmit the queued packets
 	for {
 		n, err := tun.Read(buffer)
 		if err != nil {
 			return
 		}
-		queue <- packet{slices.Clone(buffer[:n]), time.Now().Add(delay)}
+		now := time.Now()
+		if rand.Float64() < line.Loss || link.Debt(now) > time.Second || line.DropUDP && buffer[ipProtocolOffset] == unix.IPPROTO_UDP {
+			continue
+		}
+		if line.Kbits > 0 {
+			link.Take(now, time.Duration(8*(ethernetHeaderBytes+n))*time.Millisecond/time.Duration(line.Kbits))
+		}
+		queue <- packet{slices.Clone(buffer[:n]), now.Add(link.Debt(now) + line.Delay)}
 	}
 }
