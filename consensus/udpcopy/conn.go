@@ -33,6 +33,10 @@ const (
 	maxBurst      = 2 * time.Second
 	ipHeaderBytes = 28
 
+	// writePause lets the caller batch its next messages. Each Write costs three packets, whose
+	// headers would otherwise fill a slow line.
+	writePause = 25 * time.Millisecond
+
 	minRTT      = 100 * time.Millisecond // on a shorter path, TCP recovers soon enough
 	dialledFor  = 10 * time.Minute       // how long the dialler copies after a retransmission
 	acceptedFor = 10 * time.Second       // how long the acceptor copies after it has received a copy
@@ -139,10 +143,11 @@ func (c *Conn) receive(datagram []byte, from netip.AddrPort) {
 	}
 }
 
-// Write sends b over TCP and, on a lossy path, also over UDP.
+// Write sends b over TCP and, on a lossy path, also over UDP. It then pauses for writePause.
 func (c *Conn) Write(b []byte) (int, error) {
 	if now := time.Now(); c.shouldCopy(now) {
 		c.sendCopies(now, b)
+		defer time.Sleep(writePause)
 	}
 	n, err := c.Conn.Write(b)
 	c.written += uint64(n)
