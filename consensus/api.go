@@ -39,6 +39,7 @@ type (
 	Cause      = core.Cause
 
 	NotLeaderError = core.NotLeaderError
+	DivergedError  = core.DivergedError
 )
 
 // These roles, modes, arbitrator states and causes are documented in package core.
@@ -66,6 +67,7 @@ const (
 	CausePartitioned = core.CausePartitioned
 	CauseDiskHung    = core.CauseDiskHung
 	CauseDiskFull    = core.CauseDiskFull
+	CauseDiskSlow    = core.CauseDiskSlow
 	CauseMoved       = core.CauseMoved
 	CauseRequested   = core.CauseRequested
 	CauseMembers     = core.CauseMembers

@@ -42,6 +42,8 @@ type Executor interface {
 	Define(ctx context.Context, group id.Group, o plan.DefinitionRequest) (refusal *meta.Error, err error)
 	// Push sends a View to a host.
 	Push(ctx context.Context, to id.UUID, v *meta.View) error
+	// EncodeView encodes v for another host.
+	EncodeView(v *meta.View) ([]byte, error)
 	// ProbeArbitrator returns the UUID of the arbitrator at endPoint.
 	ProbeArbitrator(ctx context.Context, endPoint string) (id.UUID, error)
 	// Linked reports whether the host or arbitrator with this UUID is connected to this host.
@@ -89,6 +91,7 @@ type Master struct {
 	log      *slog.Logger
 	reported loop.Signal   // notified when a report contains a change
 	placing  chan struct{} // semaphore that serializes database placement
+	leases   leaseTable
 
 	requiredLevel func(command.Command) level.Level // replaced in tests
 
@@ -166,6 +169,7 @@ func (m *Master) changes(ctx context.Context) func(yield func() bool) {
 func (m *Master) lead(ctx context.Context, term id.Term) {
 	ctx, cancel := context.WithCancel(ctx)
 	m.beginTerm(term)
+	m.wg.Go(func() { m.expireLeases(ctx, term) })
 	defer func() {
 		cancel()
 		m.wg.Wait()

@@ -68,7 +68,7 @@ func (m *Machine) onceDurable(g *group, msgs []*raftpb.Message) {
 // need a sync in this Step. A new commit index alone does not, because Raft recovers it after a
 // crash. It waits in g.writes.hard for the next Write.
 func (m *Machine) append(g *group, msg *raftpb.Message) {
-	hard := g.log.hard
+	hard, uncommitted := g.log.hard, g.log.hard.Commit+1
 	if msg.Term != nil || msg.Vote != nil || msg.Commit != nil {
 		hard = wal.HardState{
 			Term: id.Term(msg.GetTerm()), Vote: id.Replica(msg.GetVote()), Commit: id.Index(msg.GetCommit()),
@@ -80,7 +80,7 @@ func (m *Machine) append(g *group, msg *raftpb.Message) {
 	}
 	voted := hard.Term != g.log.hard.Term || hard.Vote != g.log.hard.Vote
 	if voted || len(msg.GetEntries()) > 0 {
-		op := wal.Op{Entries: walEntries(msg.GetEntries())}
+		op := wal.Op{Meta: g.takeUnsavedRecord(), Entries: walEntries(msg.GetEntries())}
 		if hard != g.log.hard || g.writes.hard != nil {
 			op.Hard, g.writes.hard = &hard, nil
 		}
@@ -91,6 +91,7 @@ func (m *Machine) append(g *group, msg *raftpb.Message) {
 		g.writes.hard = &hard
 		m.writeLazily(g)
 	}
+	m.recordCommitted(g, uncommitted, hard.Commit)
 	if hard.Term != g.term {
 		g.term = hard.Term
 	}
@@ -131,6 +132,9 @@ func (m *Machine) apply(g *group, msg *raftpb.Message) {
 	last := id.Index(es[len(es)-1].GetIndex())
 	data := make([]Entry, 0, len(es))
 	for _, e := range es {
+		if id.Index(e.GetIndex()) == g.termStart {
+			m.recordServing(g)
+		}
 		switch e.GetType() {
 		case raftpb.EntryConfChange, raftpb.EntryConfChangeV2:
 			m.applyConf(g, e)
@@ -190,6 +194,7 @@ func (m *Machine) handleSoftState(g *group, s raft.SoftState) {
 		g.leaderSince = m.now
 	}
 	g.role, g.leader, g.term = s.RaftState, lead, g.raftTerm()
+	m.recordLeader(g)
 	switch {
 	case g.leading() && !wasLeading:
 		m.elected(g)
@@ -200,7 +205,7 @@ func (m *Machine) handleSoftState(g *group, s raft.SoftState) {
 }
 
 // elected initializes the leader state. A replica starts out responsive, for Config.SilentAfter,
-// only if a frame from its host arrived within the last Config.SilentAfter (R15).
+// only if a frame from its host arrived within that time and within the failover timeout (R15).
 func (m *Machine) elected(g *group) {
 	g.leadership = leadership{
 		engagement: newEngagement(m.conf, m.now), lastIndex: g.log.last.Index,
@@ -208,7 +213,7 @@ func (m *Machine) elected(g *group) {
 		catchingUp: map[id.Replica]catchUp{},
 	}
 	for r, mem := range g.conf.members {
-		if l := m.peer(mem.UUID); l.heard && m.now-l.heardAt <= m.conf.SilentAfter {
+		if l := m.peer(mem.UUID); l.heard && !m.isSilent(l) && m.now-l.heardAt <= m.conf.SilentAfter {
 			g.heard[r] = m.now
 		} else {
 			// Any time more than SilentAfter ago marks the replica as silent.

@@ -21,7 +21,7 @@ import (
 // to create a vote record (enrolment.go).
 func (m *Machine) receive(e Received) {
 	l := m.peer(e.From)
-	l.heard, l.heardAt, l.silentTicks = true, m.now, 0
+	l.heard, l.heardAt, l.heardTick = true, m.now, m.ticks
 	for i := range e.Messages {
 		msg := &e.Messages[i]
 		switch msg.Kind {
@@ -31,8 +31,17 @@ func (m *Machine) receive(e Received) {
 			} else {
 				m.recordPong(e.From, msg)
 			}
+		case peer.KindHostHeartbeatAck:
+			l.heartbeat.unanswered = false
+			for _, h := range msg.Heartbeats {
+				m.receiveForGroup(e.From, h.Response())
+			}
 		case peer.KindBeacon:
 			m.heardBeacon(e.From)
+		case peer.KindDiskReport:
+			m.handleDiskReport(e.From, msg)
+		case peer.KindDiskResponse:
+			l.goodSync = syncTime{msg.SyncTime, m.now}
 		case peer.KindGoodbye:
 			m.peerExited(e.From, CauseStopped)
 		case peer.KindEnrolled, peer.KindRetired:
@@ -110,7 +119,7 @@ func (g *group) recordUnknownSender(r id.Replica, u id.UUID) {
 // the library unless a rule forbids that.
 func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 	r := msg.Raft
-	if r == nil || id.Replica(r.GetFrom()) != msg.From || id.Replica(r.GetTo()) != g.self {
+	if r == nil || id.Replica(r.GetFrom()) != msg.From || id.Replica(r.GetTo()) != g.self || !m.checkTerms(g, from, r) {
 		return
 	}
 	sender, known := g.conf.members[msg.From]
@@ -119,7 +128,7 @@ func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 	}
 	switch r.GetType() {
 	case raftpb.MsgApp:
-		if m.full && len(r.GetEntries()) > 0 {
+		if (m.full || m.withdrawnFrom(g)) && len(r.GetEntries()) > 0 {
 			return // disk full; the leader must commit with other members
 		}
 		g.commitSeen = max(g.commitSeen, id.Index(r.GetCommit()))
@@ -135,12 +144,14 @@ func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 		}
 		m.answeredInTerm(g, from, r)
 	case raftpb.MsgHeartbeatResp:
+		m.recordHeartbeat(m.peer(from))
 		m.answeredInTerm(g, from, r)
 	case raftpb.MsgHeartbeat:
+		m.recordHeartbeat(m.peer(from))
 		g.commitSeen = max(g.commitSeen, id.Index(r.GetCommit()))
 		if g.leader == msg.From && g.term == id.Term(r.GetTerm()) {
 			m.clearHung(from)
-			g.idle.skipsLeft, m.peer(from).heartbeatTick = idleTicks, m.ticks
+			g.idle.skipsLeft = idleTicks
 		}
 	case raftpb.MsgSnap:
 		g.commitSeen = max(g.commitSeen, id.Index(r.GetSnapshot().GetMetadata().GetIndex()))

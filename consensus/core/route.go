@@ -17,13 +17,14 @@ import (
 //	MsgPreVote while installing a snapshot    dropped
 //	to a witness                              passed to toWitness
 //	MsgHeartbeatResp while the disk hangs     dropped (R43)
+//	MsgHeartbeatResp of a withdrawn replica   dropped (R52)
 //	MsgApp for which isCommitOnly holds       dropped (R34)
 //	any other MsgApp                          sent on the connection peer.Bulk
 //	MsgSnap                                   extended by withLogStart, and sent on peer.Beats
 //	MsgTimeoutNow                             extended by withCause, and sent on peer.Beats
 //	anything else                             sent on peer.Beats
 //
-// The rules are in docs/internals/quorum.md.
+// MsgApp and MsgSnap also pass through attachTerms (R53). The rules are in docs/internals/quorum.md.
 
 // route sends a message from the Raft library to its recipient, or drops it.
 func (m *Machine) route(g *group, msg *raftpb.Message) {
@@ -42,8 +43,8 @@ func (m *Machine) route(g *group, msg *raftpb.Message) {
 		m.toWitness(g, to, msg)
 		return
 	}
-	if msg.GetType() == raftpb.MsgHeartbeatResp && m.disk.hung {
-		return // R43: a host with a hung disk must not appear alive
+	if msg.GetType() == raftpb.MsgHeartbeatResp && (m.disk.hung || m.withdrawnFrom(g)) {
+		return // R43, R52: a replica that stores nothing must not appear alive
 	}
 	if g.isCommitOnly(msg) {
 		return
@@ -54,6 +55,9 @@ func (m *Machine) route(g *group, msg *raftpb.Message) {
 	}
 	if msg.GetType() == raftpb.MsgTimeoutNow {
 		msg = g.withCause(msg)
+	}
+	if !g.attachTerms(msg) {
+		return
 	}
 	class := peer.Beats
 	if msg.GetType() == raftpb.MsgApp {

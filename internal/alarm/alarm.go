@@ -22,6 +22,7 @@ type Code string
 // alarm. Scripts and alert rules match the names. Alarms of one level are listed in
 // this order, so a cause comes before its effects.
 var (
+	Diverged              = define("DIVERGED", Critical, 0)
 	NoMaster              = define("NO_MASTER", Critical, failoverDelay)
 	CutOff                = define("CUT_OFF", Critical, failoverDelay)
 	StaleDirectory        = define("STALE_DIRECTORY", Critical, 0)
@@ -34,12 +35,14 @@ var (
 	StreamStopped         = define("STREAM_STOPPED", Critical, 0)
 	DropHidNewerRows      = define("DROP_HID_NEWER_ROWS", Critical, 0)
 	HostOffline           = define("HOST_OFFLINE", Warning, failoverDelay)
+	DiskSlow              = define("DISK_SLOW", Warning, 0)
 	Async                 = define("ASYNC", Warning, failoverDelay)
 	ArbitratorUnreachable = define("ARBITRATOR_UNREACHABLE", Warning, sustainedDelay)
 	ArbitratorFar         = define("ARBITRATOR_FAR", Warning, sustainedDelay)
 	Tainted               = define("TAINTED", Warning, reenrolDelay)
 	WrongArbitrator       = define("WRONG_ARBITRATOR", Warning, reenrolDelay)
 	ArbitratorRefuses     = define("ARBITRATOR_REFUSES", Warning, sustainedDelay)
+	SpareUnavailable      = define("SPARE_UNAVAILABLE", Warning, sustainedDelay)
 	ArbitratorFull        = define("ARBITRATOR_FULL", Warning, failoverDelay)
 	HostRemoved           = define("HOST_REMOVED", Warning, 0)
 	RemovalBlocked        = define("REMOVAL_BLOCKED", Warning, 0)
@@ -157,9 +160,9 @@ type Alarm struct {
 	Since time.Time // when it was first seen
 }
 
-// IsDiskFailure reports whether the finding is a disk that is full, hangs or is damaged.
+// IsDiskFailure reports whether the finding is a disk that is full, hung, slow or damaged.
 func (f Finding) IsDiskFailure() bool {
-	return f.Code == DiskFull || f.Code == DiskHung || f.Code == DiskDamaged
+	return f.Code == DiskFull || f.Code == DiskHung || f.Code == DiskSlow || f.Code == DiskDamaged
 }
 
 // A Board tracks when each finding was first seen, and raises an alarm once it has persisted for

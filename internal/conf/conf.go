@@ -29,8 +29,11 @@ type Config struct {
 	GossipKey  string // 32 bytes in base64 or hexadecimal; default: derived from the cluster's secret
 	JoinKey    string // key file; hosts with the same key admit each other; default none
 	HTTPPort   uint16 // port for clients; default 6041
-	Arbitrator string // host:port of tarbitrator; default none
+	Arbitrator string // host:port of tarbitrator, and of a spare (see Arbitrators); default none
 	EnrolKey   string // file with the key that the arbitrator requires from new clusters; default none
+
+	ServiceAddress      string        // virtual IP address with its prefix length; default none
+	ServiceAddressLease time.Duration // duration of its lease; default 2.5 s
 
 	TLSCert     string // certificate file for HTTPPort; default none, which disables TLS
 	TLSKey      string // private key file for TLSCert
@@ -53,6 +56,7 @@ type Config struct {
 	// arbitrator. The default is 250 ms, or half of ElectionTimeout if that is less.
 	WaitReplicaTimeout time.Duration
 	ElectionTimeout    time.Duration // time without contact from a leader before an election; default 500 ms
+	FailoverTimeout    time.Duration // the same if the leader's whole host is silent; default 0, half of ElectionTimeout
 	WALKeepForReplica  uint64        // bytes of a group's WAL retained for an offline replica; default 1 GiB
 	DropGrace          time.Duration // how long a drop can be undone; default 1 day
 	MaxFutureTime      time.Duration // how far ahead an inserted timestamp may be; default 0, no limit
@@ -115,6 +119,10 @@ func (c Config) Check() error {
 		}
 	}
 	all = append(all, c.checkWaitReplicaTimeout())
+	if t := c.FailoverTimeout; t != 0 && (t < c.ElectionTimeout/2 || t > c.ElectionTimeout) {
+		all = append(all, fmt.Errorf("failoverTimeout %s must be between half of electionTimeout %s and all of it: change both, or omit failoverTimeout",
+			formatDuration(t), formatDuration(c.ElectionTimeout)))
+	}
 	ports := map[uint16]string{}
 	for _, p := range []struct {
 		port uint16
@@ -130,6 +138,9 @@ func (c Config) Check() error {
 	}
 	if (c.TLSCert == "") != (c.TLSKey == "") || c.TLSClientCA != "" && c.TLSCert == "" {
 		all = append(all, errors.New("tlsCert and tlsKey must be set together, and tlsClientCA requires both"))
+	}
+	if c.ServiceAddress != "" && c.Bind != "" && !net.ParseIP(c.Bind).IsUnspecified() {
+		all = append(all, errors.New("serviceAddress requires listening on all addresses: remove bind"))
 	}
 	if c.SecondEp != "" && c.SecondEp == c.FirstEp {
 		all = append(all, fmt.Errorf("firstEp and secondEp are both %s", c.FirstEp))

@@ -61,6 +61,8 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 		return e.showCluster(), nil
 	case sql.ShowReplicationMode:
 		return e.showReplicationMode(s), nil
+	case sql.ShowArbitrators:
+		return e.showArbitrators(), nil
 	case sql.ShowPlacement:
 		return e.showPlacement(), nil
 	case sql.ShowFailovers:
@@ -72,6 +74,8 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 		return e.showQueries(ctx, s)
 	case sql.ShowAlarms:
 		return e.showAlarms(s), nil
+	case sql.ShowLeases:
+		return e.showLeases(s), nil
 	case sql.ShowUsers:
 		return e.showUsers(s), nil
 	case sql.ShowGrants:

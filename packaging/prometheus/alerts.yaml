@@ -32,7 +32,7 @@ groups:
         labels: {severity: critical}
         annotations: *alarm
       - alert: DataIntegrityAtRisk
-        expr: max without (instance) (tnode_alarm{code=~"DISK_DAMAGED|FAULTY|STALE_DIRECTORY|TWO_CLUSTERS"}) == 1
+        expr: max without (instance) (tnode_alarm{code=~"DISK_DAMAGED|DIVERGED|FAULTY|STALE_DIRECTORY|TWO_CLUSTERS"}) == 1
         labels: {severity: critical}
         annotations: *alarm
       - alert: PipeIsStopped
@@ -76,6 +76,10 @@ groups:
         expr: max without (instance) (tnode_alarm{code="LEARNER_OFFLINE"}) == 1
         labels: {severity: warning}
         annotations: *alarm
+      - alert: SpareUnavailable
+        expr: max without (instance) (tnode_alarm{code="SPARE_UNAVAILABLE"}) == 1
+        labels: {severity: warning}
+        annotations: *alarm
       - alert: PipeLagging
         expr: max without (instance) (tnode_alarm{code=~"STREAM_INTERRUPTED|RUNWAY_LOW"}) == 1
         labels: {severity: warning}
@@ -87,6 +91,10 @@ groups:
         annotations: *alarm
 
       # ---- approaching limits ----
+      - alert: DiskSlow
+        expr: max without (instance) (tnode_alarm{code="DISK_SLOW"}) == 1
+        labels: {severity: warning}
+        annotations: *alarm
       - alert: DiskNearlyFull
         expr: max without (instance) (tnode_alarm{code="DISK_NEARLY_FULL"}) == 1
         labels: {severity: warning}
