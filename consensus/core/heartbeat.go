@@ -20,6 +20,16 @@ import (
 // ticks, which leaves five for delays and repetitions.
 const hostHeartbeatTicks = 3
 
+// heartbeatTicks returns the interval between host heartbeats on l. It is doubled if the round trip
+// is longer still, because such a line is often slow, and heartbeats would take half of 64 kbit/s (R47).
+func (l *link) heartbeatTicks() int {
+	const distant = 2 * hostHeartbeatTicks
+	if l.rtt.min() > distant*maxTick {
+		return distant
+	}
+	return hostHeartbeatTicks
+}
+
 // hostHeartbeat is the state of the host heartbeats to one arbitrator.
 type hostHeartbeat struct {
 	groups     []peer.Heartbeat // collected in the current tick
@@ -56,7 +66,7 @@ func (m *Machine) sendHostHeartbeats() {
 		l := m.peer(to)
 		h := &l.heartbeat
 		overdue := h.unanswered && l.rtt.min() < m.conf.Tick
-		if h.hasNew || h.lease != lease || overdue || m.ticks-h.sentTick >= hostHeartbeatTicks {
+		if h.hasNew || h.lease != lease || overdue || m.ticks-h.sentTick >= l.heartbeatTicks() {
 			for groups := range slices.Chunk(h.groups, peer.MaxHeartbeats) {
 				m.out.send(to, peer.Beats, peer.Message{Kind: peer.KindHostHeartbeat, Lease: lease, Heartbeats: groups})
 			}
