@@ -15,8 +15,8 @@ import (
 // The Machine owns the records. Each is a value of type replica, stored at
 // m.clusters[cluster].groups[group][replica id]. A Write is the effect that persists changed records.
 
-// lookup returns the record for k. If there is none, it returns the group's newest tombstone with a
-// higher replica id, which covers all earlier ids, or else nil.
+// lookup returns the record for k. If there is none, it returns a tombstone that covers k: a range
+// tombstone, or the group's newest one with a higher replica id. Otherwise it returns nil.
 func (m *Machine) lookup(k Key) *replica {
 	c := m.clusters[k.Cluster]
 	if c == nil {
@@ -24,6 +24,9 @@ func (m *Machine) lookup(k Key) *replica {
 	}
 	if rep := c.groups[k.Group][k.Replica]; rep != nil {
 		return rep
+	}
+	if t := c.rangeTombstone(k); t != nil {
+		return t
 	}
 	var newest *replica
 	for _, rep := range c.groups[k.Group] {
@@ -46,6 +49,10 @@ func (m *Machine) cluster(c id.Cluster) *cluster {
 
 // add puts a new record into its cluster, counts it and charges it to the memory budget.
 func (m *Machine) add(c *cluster, rep *replica) {
+	if rep.Range {
+		c.forgotten = append(c.forgotten, rep)
+		return
+	}
 	replicas := c.groups[rep.Group]
 	if replicas == nil {
 		replicas = make(map[id.Replica]*replica, 1)

@@ -3,6 +3,7 @@ package arbitrator
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -134,4 +135,32 @@ func (q *queue) take(out []frame, left int) []frame {
 		}
 	}
 	return out
+}
+
+// The rate limit of one host's messages on an arbitrator with MaxClusters clusters. It is higher in
+// proportion if there are fewer. Fair queues alone do not protect the other clusters from a flood,
+// because decoding it and collecting its garbage delay the whole process.
+const (
+	messagesPerRecord = 64 // per second
+	minRatedRecords   = 16 // a cluster with fewer records gets the rate of this many
+)
+
+// messageCost implements peer.Config.MessageCost. It is safe for concurrent use.
+func (s *Store) messageCost(c id.Cluster) time.Duration {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	records := minRatedRecords
+	if k := s.mu.clusters[c]; k != nil {
+		records = max(records, k.records)
+	}
+	return time.Second * time.Duration(len(s.mu.clusters)) / MaxClusters / time.Duration(records*messagesPerRecord)
+}
+
+// countRecords adds n to the record count of cluster c.
+func (s *Store) countRecords(c id.Cluster, n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if k := s.mu.clusters[c]; k != nil {
+		k.records += n
+	}
 }

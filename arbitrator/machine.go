@@ -40,13 +40,16 @@ type Machine struct {
 	waiting   []queuedResponse // responses that wait for a Write, oldest first
 
 	// Changes for the next Write.
-	dirty   []*replica // changed records; a new commit index alone waits here for a later Write
-	removed []Key      // records to delete
-	write   bool       // this Step must emit a Write
+	dirty      []*replica    // changed records; a new commit index alone waits here for a later Write
+	removed    []Key         // records to delete
+	write      bool          // this Step must emit a Write
+	deferred   bool          // a pulse waits for a Write
+	deferUntil time.Duration // earliest time of a Write that holds only pulses
 
 	survivors []Survivor // hosts that were just allowed to continue alone (tnode recover)
 	stale     bool       // a known cluster has reported this directory as stale
 	sends     []Send
+	sendIndex map[recipient]int // position in sends
 	reports   []Report
 }
 
@@ -78,6 +81,9 @@ type cluster struct {
 	full    bool       // a refusal for lack of capacity has been logged
 	// election is the election timeout that the cluster's hosts last reported.
 	election time.Duration
+	// forgotten holds the range tombstone, if any (forget.go). A crash can leave more than one.
+	forgotten    []*replica
+	lastFailover time.Duration // for status output; zero: none since this process started
 
 	pendingResponses          // pending responses to forced recovery requests
 	survivor         Survivor // zero: there was never a forced recovery
@@ -116,6 +122,7 @@ type change uint8
 const (
 	unchanged change = iota
 	syncLater        // only the commit index: deferred to the next Write (R25, step 6)
+	syncSoon         // a pulse: responses wait for the Write, which may wait for Config.PulseDelay
 	mustSync         // vote, term or log: responses wait for the Write
 )
 
@@ -123,7 +130,7 @@ const (
 // survivors of its store. generation is the Seq of the last Write, or zero if there was none.
 func NewMachine(cfg Config, self id.UUID, generation uint64, records []Record, survivors ...Survivor) *Machine {
 	m := &Machine{
-		cfg: cfg, self: self, lastWrite: generation, durable: generation,
+		cfg: cfg, self: self, lastWrite: generation, durable: generation, sendIndex: make(map[recipient]int),
 		clusters: make(map[id.Cluster]*cluster),
 	}
 	for _, rec := range records {
@@ -151,8 +158,14 @@ func (m *Machine) Step(now time.Duration, events []Event) []Effect {
 			}
 		}
 	}
+	if m.write || m.deferred && now >= m.deferUntil {
+		m.write, m.deferred, m.deferUntil = true, false, now+m.cfg.PulseDelay
+	}
 	return m.takeEffects()
 }
+
+// Deadline returns the time at which Step must be called even without events, if there is one.
+func (m *Machine) Deadline() (at time.Duration, ok bool) { return m.deferUntil, m.deferred }
 
 // receive handles one message.
 func (m *Machine) receive(now time.Duration, r *Received, msg *peer.Message) {
@@ -325,7 +338,10 @@ func (m *Machine) queueChanges(rep *replica, err error) {
 		rep.inDirty = true
 		m.dirty = append(m.dirty, rep)
 	}
-	if rep.changed == mustSync {
+	switch rep.changed {
+	case syncSoon:
+		rep.due, m.deferred = m.lastWrite+1, true
+	case mustSync:
 		rep.due, m.write = m.lastWrite+1, true
 	}
 	rep.changed = unchanged
@@ -351,7 +367,9 @@ func (m *Machine) takeEffects() []Effect {
 	}
 	for _, s := range m.sends {
 		out = append(out, s)
+		delete(m.sendIndex, recipient{s.Cluster, s.To})
 	}
+	clear(m.sends) // release the messages
 	for _, r := range m.reports {
 		out = append(out, r)
 	}
@@ -365,8 +383,10 @@ func (m *Machine) Generation() uint64 { return m.durable }
 // Counts returns the current record counts and counters.
 func (m *Machine) Counts() Counts {
 	c := m.counts
-	c.Clusters = len(m.clusters)
 	for _, cl := range m.clusters {
+		if len(cl.groups) > 0 || len(cl.forgotten) == 0 {
+			c.Clusters++
+		}
 		c.Replicas += cl.live
 		c.Retired += cl.retired
 	}

@@ -69,11 +69,21 @@ func (m *Machine) handleRaft(now time.Duration, rep *replica, from id.UUID, msg 
 		rep.setLease(now, m.leaseDuration(rep.Cluster), from, msg.Lease)
 		rep.activity.recordLeader(now, true) // R9: an idle arbitrator receives no heartbeats
 	}
+	if rep.isFailover(from, in) {
+		m.clusters[rep.Cluster].lastFailover = now
+	}
 	for _, o := range out {
 		if o.GetTo() == uint64(msg.From) {
 			m.respond(rep, from, peer.Message{Kind: peer.KindRaft, Group: msg.Group, From: msg.To, To: msg.From, Raft: o})
 		}
 	}
+}
+
+// isFailover reports whether in, which r has just handled, won its vote for a host other than the
+// last leader. A group's first election and a planned transfer do not count.
+func (r *replica) isFailover(from id.UUID, in *raftpb.Message) bool {
+	granted := in.GetType() == raftpb.MsgVote && uint64(r.Term) == in.GetTerm() && uint64(r.Vote) == in.GetFrom()
+	return granted && r.Last > 0 && from != r.leaseFrom && !bytes.Equal(in.GetContext(), campaignTransfer)
 }
 
 // handleFeed applies a leader's log positions and sends at most one response (R12).
@@ -91,7 +101,11 @@ func (m *Machine) handleFeed(now time.Duration, rep *replica, from id.UUID, msg 
 	if f.Check() != nil {
 		return // the decoder would have closed the connection
 	}
+	pulse := f.Term == rep.Term && f.BaseCommitted && f.Last == f.Base && !f.Lease // no commit waits for it
 	out, err := rep.run(f, rep.fromFeed(f, msg.From)...)
+	if pulse {
+		rep.changed = min(rep.changed, syncSoon)
+	}
 	m.queueChanges(rep, err)
 	if err != nil {
 		m.refuse(rep, from, msg, peer.Tainted)
@@ -109,7 +123,12 @@ func (m *Machine) handleFeed(now time.Duration, rep *replica, from id.UUID, msg 
 	if !a.Reject && a.Term == f.Term {
 		a.Last = id.Index(last.GetIndex())
 	}
-	m.respond(rep, from, peer.Message{Kind: peer.KindAnswer, Group: msg.Group, From: msg.To, To: msg.From, Answer: a})
+	answer := peer.Message{Kind: peer.KindAnswer, Group: msg.Group, From: msg.To, To: msg.From, Answer: a}
+	if pulse {
+		m.sendWhenDurable(&rep.pendingResponses, rep.Cluster, from, answer)
+		return
+	}
+	m.respond(rep, from, answer)
 }
 
 // fromFeed converts a feed into standard Raft messages. If the feed's base is committed and missing

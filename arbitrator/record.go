@@ -38,6 +38,8 @@ func (r *Record) Check() error {
 		return fmt.Errorf("record of term %d commits %d of term %d", r.Term, r.Commit, r.CommitTerm)
 	case (len(r.Runs) == 0) != (r.Commit == r.Last):
 		return fmt.Errorf("record of entries %d to %d has %d runs", r.Commit, r.Last, len(r.Runs))
+	case r.Range && !r.Retired:
+		return fmt.Errorf("range tombstone of replica %d is not retired", r.Replica)
 	case r.Retired && (r.Term != 0 || r.Vote != 0 || r.Last != 0 || r.Tainted):
 		return fmt.Errorf("retired record of replica %d is not empty", r.Replica)
 	}

@@ -35,8 +35,10 @@ type queuedResponse struct {
 // dropped, and the requester retries.
 const maxPendingResponses = 8
 
-// respond sends msg as soon as the record's last Write is durable.
+// respond sends msg as soon as the record's last Write is durable. If a pulse has deferred that
+// Write, this Step emits it.
 func (m *Machine) respond(rep *replica, to id.UUID, msg peer.Message) {
+	m.write = m.write || rep.due > m.lastWrite
 	m.sendWhenDurable(&rep.pendingResponses, rep.Cluster, to, msg)
 }
 
@@ -73,6 +75,12 @@ func (m *Machine) synced(seq uint64) {
 	})
 }
 
+// recipient identifies the host that a frame is for.
+type recipient struct {
+	cluster id.Cluster
+	host    id.UUID
+}
+
 // send adds msg to this Step's frame for a host. A response to log positions (msg.Answer) also
 // carries the number of the last durable Write. If that number ever decreases, the host knows that
 // the arbitrator was restored from an old copy (R30 in docs/internals/quorum.md).
@@ -80,12 +88,11 @@ func (m *Machine) send(c id.Cluster, to id.UUID, msg peer.Message) {
 	if msg.Answer != nil {
 		msg.Answer.Generation = m.durable
 	}
-	for i := range m.sends {
-		if s := &m.sends[i]; s.Cluster == c && s.To == to {
-			s.Messages = append(s.Messages, msg)
-			return
-		}
+	if i, ok := m.sendIndex[recipient{c, to}]; ok {
+		m.sends[i].Messages = append(m.sends[i].Messages, msg)
+		return
 	}
+	m.sendIndex[recipient{c, to}] = len(m.sends)
 	m.sends = append(m.sends, Send{Cluster: c, To: to, Messages: []peer.Message{msg}})
 }
 

@@ -56,11 +56,11 @@ type Server struct {
 	started  time.Time
 
 	// ---- input to the loop from other goroutines ----
-	durableBatch   atomic.Uint64 // number of the last batch that is durable
-	synced         loop.Waker    // signals a change of durableBatch
-	diskMon        diskMonitor
-	statusRequests chan chan<- Status
-	staleReports   chan peer.Remote // hosts that report this directory as stale; dropped if full, as they retry
+	durableBatch atomic.Uint64 // number of the last batch that is durable
+	synced       loop.Waker    // signals a change of durableBatch
+	diskMon      diskMonitor
+	calls        chan func()      // from inLoop
+	staleReports chan peer.Remote // hosts that report this directory as stale; dropped if full, as they retry
 
 	// ---- owned by Run's loop ----
 	machine       *Machine
@@ -76,10 +76,11 @@ type Server struct {
 // machine's set of changed vote records. Batches are numbered separately from Writes, because the
 // server also appends changes to clusters, hosts and keys.
 type pendingBatch struct {
-	number uint64
-	seq    uint64    // of the machine's Write in it, or of the last one before
-	since  time.Time // when it was appended
-	keys   keyUpdate // keys stored by this batch; zero if none
+	number  uint64
+	seq     uint64        // of the machine's Write in it, or of the last one before
+	since   time.Time     // when it was appended
+	keys    keyUpdate     // keys stored by this batch; zero if none
+	durable chan struct{} // if not nil, closed when the batch is durable
 }
 
 // NewServer returns a server for a store from OpenStore and its records. addr is the listen
@@ -91,11 +92,13 @@ func NewServer(store *Store, records []Record, addr string, enrolKey peer.Secret
 	}
 	s := &Server{
 		addr: addr, enrolKey: enrolKey, store: store, log: log, started: time.Now(), intake: newIntake(),
-		synced: loop.NewWaker(), statusRequests: make(chan chan<- Status),
+		synced: loop.NewWaker(), calls: make(chan func()),
 		staleReports: make(chan peer.Remote, 16), seen: make(map[id.Cluster]time.Time), refused: make(staleRefusals),
 	}
 	s.diskMon.disk, s.diskMon.log = store.disk, log
-	s.machine = NewMachine(DefaultConfig(), store.UUID(), store.Generation(), records, store.Survivors()...)
+	cfg := DefaultConfig()
+	cfg.PulseDelay = ServerPulseDelay
+	s.machine = NewMachine(cfg, store.UUID(), store.Generation(), records, store.Survivors()...)
 	s.writer = wal.NewWriter(store.Log(), wal.WriterConfig{Log: log, Full: s.diskMon.walFull.Store, Done: func(n uint64) {
 		s.durableBatch.Store(n)
 		s.synced.Wake()
@@ -121,7 +124,7 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 	}
 	s.net = peer.NewNet(peer.Config{
 		Key: s.store.Key(), Keys: s.store, AdmissionKey: s.enrolKey, // no Addr: hosts use their configured address
-		Lineage: s.store.Lineage(), Verify: s.verify, OnRejectedAsStale: s.onRejectedAsStale,
+		Lineage: s.store.Lineage(), Verify: s.verify, OnRejectedAsStale: s.onRejectedAsStale, MessageCost: s.store.messageCost,
 		OnFrame: func(from peer.Remote, _ peer.Class, msgs []peer.Message) { s.intake.put(ctx, frame{from, msgs}) },
 		OnSequence: func(from peer.Remote, sequence uint64) {
 			s.onSequence(from, sequence)
@@ -179,7 +182,11 @@ func (s *Server) loop(ctx context.Context) (reinitialize bool) {
 		s.saveHosts()
 		s.broadcastGeneration() // final update before shutdown
 	}()
+	var deadline <-chan time.Time // the machine's; it only moves forward, so an early timer is harmless
 	for ctx.Err() == nil {
+		if at, ok := s.machine.Deadline(); ok && deadline == nil {
+			deadline = time.After(at - time.Since(s.started))
+		}
 		ready := s.intake.ready
 		if len(s.pending) >= maxOutstanding {
 			ready = nil // take no frames until a sync finishes
@@ -188,9 +195,11 @@ func (s *Server) loop(ctx context.Context) (reinitialize bool) {
 		select {
 		case <-ctx.Done():
 			return false
-		case answer := <-s.statusRequests:
-			answer <- s.status()
+		case call := <-s.calls:
+			call()
 			continue
+		case <-deadline:
+			deadline = nil
 		case <-save.C:
 			s.saveHosts()
 			continue
@@ -216,6 +225,19 @@ func (s *Server) loop(ctx context.Context) (reinitialize bool) {
 	return false
 }
 
+// inLoop runs f on the server's loop and waits for it. It returns an error, and does not run f, if
+// ctx ends before the loop is ready.
+func (s *Server) inLoop(ctx context.Context, f func()) error {
+	done := make(chan struct{})
+	select {
+	case s.calls <- func() { f(); close(done) }:
+		<-done
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("wait for the arbitrator: %w", context.Cause(ctx))
+	}
+}
+
 // collectSynced removes the durable batches from s.pending and appends a Synced event if they include a
 // Write.
 func (s *Server) collectSynced(events []Event) []Event {
@@ -223,6 +245,9 @@ func (s *Server) collectSynced(events []Event) []Event {
 	for len(s.pending) > 0 && s.pending[0].number <= done {
 		seq = s.pending[0].seq
 		s.store.ActivateKeys(s.pending[0].keys)
+		if durable := s.pending[0].durable; durable != nil {
+			close(durable)
+		}
 		s.pending = s.pending[1:]
 	}
 	if seq == 0 {
@@ -310,6 +335,9 @@ func (s *Server) registerCluster(r peer.Remote) bool {
 		return false
 	}
 	s.append([]wal.Op{op}, 0)
+	if c := s.machine.clusters[r.Cluster]; c != nil { // it was forgotten
+		s.store.markLost(&c.survivor)
+	}
 	s.log.Info("cluster enrolled", "cluster", uint64(r.Cluster), "host", uint32(r.Host), "addr", r.Source)
 	return true
 }

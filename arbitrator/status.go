@@ -17,7 +17,7 @@ import (
 
 // This file builds the arbitrator's Status, serves it over HTTP and derives alarms from it
 // (Findings). Only the server's loop reads the state machine, so other goroutines request a copy
-// through Server.statusRequests. Everything else here works on that copy.
+// through Server.inLoop. Everything else here works on that copy.
 //
 // A vote record is the arbitrator's durable Raft state for one group.
 // A stale data directory is one that was restored from an old copy or cloned.
@@ -28,6 +28,7 @@ type Status struct {
 	Address    string          `json:"address"`
 	Started    time.Time       `json:"started"`
 	Generation uint64          `json:"generation"` // number of durable writes of vote records
+	Batches    uint64          `json:"batches"`    // appends to the WAL by this process; each takes at most one sync
 	Open       bool            `json:"open"`       // no enrolment key is set: any cluster may enrol
 	Disk       Disk            `json:"disk"`
 	Free       uint64          `json:"disk_free_bytes"`
@@ -48,6 +49,37 @@ type ClusterStatus struct {
 	Data        DataStatus   `json:"data"`
 	Stale       bool         `json:"stale_directory,omitempty"` // a host has reported this arbitrator's directory as stale
 	Hosts       []HostStatus `json:"hosts"`
+	// State is "left", "offline", "leaderless", "async", "unknown" or "sync".
+	State string `json:"state"`
+	// LastFailover is when this process last voted for a new master, other than in a planned transfer.
+	LastFailover *time.Time `json:"last_failover,omitempty"`
+}
+
+// Connected returns the number of hosts that are connected.
+func (c *ClusterStatus) Connected() (n int) {
+	for _, h := range c.Hosts {
+		if h.Connected {
+			n++
+		}
+	}
+	return n
+}
+
+// state derives State from the other fields. The worst group decides.
+func (c *ClusterStatus) state() string {
+	switch {
+	case c.Replicas == 0:
+		return "left"
+	case c.Connected() == 0:
+		return "offline"
+	case c.Data.Leaderless > 0:
+		return "leaderless"
+	case c.Data.Async > 0:
+		return "async"
+	case c.Data.Sync < c.Data.Groups:
+		return "unknown"
+	}
+	return "sync"
 }
 
 // HostStatus is one host of a cluster.
@@ -55,6 +87,7 @@ type HostStatus struct {
 	Host      id.Host `json:"dnode"`
 	UUID      string  `json:"uuid"`
 	EndPoint  string  `json:"end_point"`
+	Version   string  `json:"version,omitempty"` // of its program; empty if not reported to this process
 	Connected bool    `json:"connected"`
 	Stale     bool    `json:"stale_directory,omitempty"` // the host is refused because its directory is stale
 	Leads     int     `json:"leads"`                     // how many of the groups in ClusterStatus.Data it leads
@@ -64,23 +97,28 @@ type HostStatus struct {
 
 // Status returns the current status, or an error if ctx ends before the server's loop accepts the
 // request. It is safe for concurrent use.
-func (s *Server) Status(ctx context.Context) (Status, error) {
-	answer := make(chan Status, 1)
-	select {
-	case s.statusRequests <- answer:
-		return <-answer, nil
-	case <-ctx.Done():
-		return Status{}, fmt.Errorf("get status: %w", context.Cause(ctx))
+func (s *Server) Status(ctx context.Context) (st Status, err error) {
+	err = s.inLoop(ctx, func() { st = s.status() })
+	return st, err
+}
+
+// Summary is like Status, but omits Clusters, Sent and Received, which are costly in a large fleet.
+func (s *Server) Summary(ctx context.Context) (st Status, err error) {
+	err = s.inLoop(ctx, func() { st = s.summary() })
+	return st, err
+}
+
+func (s *Server) summary() Status {
+	return Status{
+		Identity: s.store.UUID().String(), Address: s.addr, Started: s.started,
+		Generation: s.machine.Generation(), Open: s.enrolKey == peer.Secret{}, Disk: s.disk(), Free: s.diskMon.free.Load(), Counts: s.machine.Counts(), Budget: s.machine.Budget(),
+		Batches: s.lastBatch, Clusters: []ClusterStatus{},
 	}
 }
 
 // status builds the Status. Only the loop may call it.
 func (s *Server) status() Status {
-	st := Status{
-		Identity: s.store.UUID().String(), Address: s.addr, Started: s.started,
-		Generation: s.machine.Generation(), Open: s.enrolKey == peer.Secret{}, Disk: s.disk(), Free: s.diskMon.free.Load(), Counts: s.machine.Counts(), Budget: s.machine.Budget(),
-		Clusters: []ClusterStatus{},
-	}
+	st := s.summary()
 	connected := make(map[id.UUID]bool)
 	for _, l := range s.net.Links() {
 		connected[l.Remote.UUID] = l.Classes[0] // the peer.Beats connection
@@ -109,13 +147,17 @@ func (s *Server) clusterStatus(cluster id.Cluster, hosts map[id.Host]KnownHost, 
 	c.Data, c.Stale = data, s.refused.inEffect(cluster, hosts, connected, now)
 	for host, m := range hosts {
 		h := HostStatus{
-			Host: host, UUID: m.UUID.String(), EndPoint: m.Addr, Connected: connected[m.UUID], Stale: m.Stale, Leads: leads[m.UUID],
+			Host: host, UUID: m.UUID.String(), EndPoint: m.Addr, Version: m.version, Connected: connected[m.UUID], Stale: m.Stale, Leads: leads[m.UUID],
 		}
 		h.Refuses = !h.Connected && s.refused.isRecent(cluster, m.UUID, now)
 		h.Awaited = !h.Connected && !h.Refuses && view.now < connectGracePeriod
 		c.Hosts = append(c.Hosts, h)
 	}
 	slices.SortFunc(c.Hosts, func(a, b HostStatus) int { return cmp.Compare(a.Host, b.Host) })
+	c.State = c.state()
+	if cl := s.machine.clusters[cluster]; cl != nil && cl.lastFailover > 0 {
+		c.LastFailover = new(now.Add(cl.lastFailover - view.now))
+	}
 	return c
 }
 
@@ -140,6 +182,7 @@ func (s *Server) Handler() http.Handler {
 	mux.HandleFunc("GET /metrics", s.withStatus(func(w http.ResponseWriter, st Status) {
 		w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
 		writeMetrics(w, st)
+		writeClusterMetrics(w, st.Clusters)
 	}))
 	return mux
 }
@@ -172,11 +215,7 @@ func writeMetrics(w io.Writer, st Status) {
 	hosts, connected := 0, 0
 	for _, c := range st.Clusters {
 		hosts += len(c.Hosts)
-		for _, h := range c.Hosts {
-			if h.Connected {
-				connected++
-			}
-		}
+		connected += c.Connected()
 	}
 	for _, m := range []struct {
 		name, kind, help string
@@ -194,6 +233,7 @@ func writeMetrics(w io.Writer, st Status) {
 		{"disk_full", "gauge", "1 while the disk is full; voting continues as long as disk_ok is 1.", full},
 		{"disk_free_bytes", "gauge", "Available bytes on the disk of the data directory; 0 if unknown.", st.Free},
 		{"generation", "counter", "Batches of records written since the data directory was initialized.", st.Generation},
+		{"batches_total", "counter", "Batches written to disk; each takes at most one sync.", st.Batches},
 		{"votes_total", "counter", "Vote and pre-vote requests processed.", st.Counts.Votes},
 		{"votes_leased_total", "counter", "Vote requests ignored because the master is healthy.", st.Counts.Leased},
 		{"heartbeats_total", "counter", "Heartbeats answered.", st.Counts.Heartbeats},
@@ -208,6 +248,28 @@ func writeMetrics(w io.Writer, st Status) {
 		name := "tarbitrator_" + m.name
 		fmt.Fprintf(w, "# HELP %s %s\n# TYPE %s %s\n%s %v\n", name, m.help, name, m.kind, name, m.value)
 	}
+}
+
+// writeClusterMetrics writes the gauges that have one series per cluster.
+func writeClusterMetrics(w io.Writer, clusters []ClusterStatus) {
+	gauge := func(name, help string, value func(*ClusterStatus) any) {
+		name = "tarbitrator_cluster_" + name
+		fmt.Fprintf(w, "# HELP %s %s\n# TYPE %s gauge\n", name, help, name)
+		for i := range clusters {
+			fmt.Fprintf(w, "%s{cluster_id=\"%d\"} %d\n", name, clusters[i].Cluster, value(&clusters[i]))
+		}
+	}
+	gauge("hosts", "Known hosts.", func(c *ClusterStatus) any { return len(c.Hosts) })
+	gauge("hosts_connected", "Connected hosts.", func(c *ClusterStatus) any { return c.Connected() })
+	gauge("groups", "Groups in which the arbitrator votes.", func(c *ClusterStatus) any { return c.Data.Groups })
+	gauge("groups_async", "Groups that need the arbitrator to commit.", func(c *ClusterStatus) any { return c.Data.Async })
+	gauge("groups_leaderless", "Groups whose elections keep failing.", func(c *ClusterStatus) any { return c.Data.Leaderless })
+	gauge("last_failover_time_seconds", "Unix time of the last failover; 0 if none since the arbitrator started.", func(c *ClusterStatus) any {
+		if c.LastFailover == nil {
+			return 0
+		}
+		return c.LastFailover.Unix()
+	})
 }
 
 // Findings returns the problems of the arbitrator and of its clusters' connections to it, each with
@@ -231,7 +293,7 @@ func (st Status) Findings() []alarm.Finding {
 	}
 	if limit := st.reachedLimit(); limit != "" {
 		add(alarm.ArbitratorFull, "arbitrator", limit+"; existing votes are not affected",
-			"move some clusters to another arbitrator (ALTER CLUSTER ARBITRATOR); if unknown clusters caused this, create an enrolment key (tarbitrator key) and, while all data hosts are up, stop the arbitrator, move the contents of its directory aside and start it with --enrol-key: it is enrolled again automatically")
+			"remove clusters that have left (tarbitrator forget), or move some clusters to another arbitrator (ALTER CLUSTER ARBITRATOR); if unknown clusters caused this, create an enrolment key (tarbitrator key) and, while all data hosts are up, stop the arbitrator, move the contents of its directory aside and start it with --enrol-key: it is enrolled again automatically")
 	}
 	out = append(out, st.staleFindings()...)
 	for i := range st.Clusters {

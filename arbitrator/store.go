@@ -65,6 +65,7 @@ type knownCluster struct {
 	keys          peer.VotesKeys // the public keys that authenticate its hosts
 	staged        peer.VotesKeys // rotated keys, which take effect once they are durable
 	hosts         map[id.Host]KnownHost
+	records       int     // its records, for messageCost; not stored
 	lostDirectory id.UUID // a former survivor that must not serve again (store_recovery.go)
 	lostNonce     uint64  // nonce of the process that was found serving from lostDirectory
 }
@@ -75,6 +76,7 @@ type KnownHost struct {
 	Addr        string        // host:port
 	Seen        peer.LastSeen // its newest start and WAL position, to detect a restored copy (R42)
 	Stale       bool          // it was refused as restored or cloned; not stored
+	version     string        // of its program; not stored
 	lastContact time.Time     // not stored
 }
 
@@ -126,6 +128,9 @@ func (s *Store) load() error {
 	used := make(map[id.Group]bool, len(groups))
 	for _, g := range groups {
 		used[g.Group] = true
+	}
+	for k := range s.slots {
+		s.countRecords(k.Cluster, 1)
 	}
 	for i := range s.survivors {
 		s.markLost(&s.survivors[i])
@@ -220,6 +225,7 @@ func (s *Store) Ops(w Write) []wal.Op {
 		ops = append(ops, wal.Op{Group: s.slots[k], Drop: true})
 		s.free = append(s.free, s.slots[k])
 		delete(s.slots, k)
+		s.countRecords(k.Cluster, -1)
 	}
 	s.generation = w.Seq
 	return append(ops, s.identityOp())
@@ -231,6 +237,7 @@ func (s *Store) slot(k Key) id.Group {
 	if !ok {
 		slot = s.allocSlot()
 		s.slots[k] = slot
+		s.countRecords(k.Cluster, 1)
 	}
 	return slot
 }

@@ -84,6 +84,7 @@ const survivorExpired = 1 // a replica has been enrolled since, which ends the p
 const (
 	recordTainted = 1 // it is behind its own acknowledgements, and no longer votes (R25)
 	recordRetired = 2 // a tombstone: the replica ID is never enrolled again (R24)
+	recordRange   = 4 // the range tombstone of a forgotten cluster (R54)
 )
 
 func appendRecord(b []byte, r *Record) []byte {
@@ -93,6 +94,9 @@ func appendRecord(b []byte, r *Record) []byte {
 	}
 	if r.Retired {
 		flags |= recordRetired
+	}
+	if r.Range {
+		flags |= recordRange
 	}
 	b = append(b, slotRecord, flags)
 	b = binary.LittleEndian.AppendUint64(b, uint64(r.Cluster))
@@ -183,10 +187,10 @@ func (d *metaReader) survivor() Survivor {
 }
 
 func (d *metaReader) record() Record {
-	flags := d.Flags(2)
+	flags := d.Flags(3)
 	r := Record{
-		Key:  Key{Cluster: id.Cluster(d.Uint64())},
-		Term: 0, Tainted: flags&recordTainted != 0, Retired: flags&recordRetired != 0,
+		Key:     Key{Cluster: id.Cluster(d.Uint64())},
+		Tainted: flags&recordTainted != 0, Retired: flags&recordRetired != 0, Range: flags&recordRange != 0,
 	}
 	r.Group, r.Replica = id.Group(d.Uvarint()), id.Replica(d.Uvarint())
 	r.Term, r.Vote = id.Term(d.Uvarint()), id.Replica(d.Uvarint())

@@ -1,8 +1,9 @@
 // Command tarbitrator provides the third vote for clusters with two data hosts. It stores votes
 // and log positions, never data.
 //
-// Without a subcommand it runs the server, whose voting rules are in package arbitrator. The status
-// and doctor subcommands inspect an arbitrator, and key generates an enrolment key.
+// Without a subcommand it runs the server, whose voting rules are in package arbitrator. The status,
+// fleet and doctor subcommands inspect an arbitrator, forget removes a cluster from it, and key
+// generates an enrolment key.
 package main
 
 import (
@@ -107,7 +108,8 @@ func app() *cli.App {
 			Action: withTarget(func(c *cli.Context, conf config) error {
 				return status(c.Context, c.App.Writer, conf.http)
 			}),
-		}, doctorCommand(usage, bindFlag, portFlag, httpFlag, dirFlag), keyCommand(usage)},
+		}, fleetCommand(usage, portFlag, httpFlag), forgetCommand(usage, portFlag, httpFlag, dirFlag),
+			doctorCommand(usage, bindFlag, portFlag, httpFlag, dirFlag), keyCommand(usage)},
 	}
 }
 

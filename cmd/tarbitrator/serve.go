@@ -80,7 +80,7 @@ func serveDirectory(processCtx context.Context, flags config, log *slog.Logger) 
 	defer stop()
 	var wg sync.WaitGroup
 	if httpListener != nil {
-		wg.Go(func() { serveHTTP(ctx, httpListener, server.Handler(), log) })
+		wg.Go(func() { serveHTTP(ctx, httpListener, withForget(server, flags.dataDir, log), log) })
 	}
 	wg.Go(func() { notifySystemd(ctx, processCtx, server, log) })
 	log.Info("arbitrator started", "addr", l.Addr().String(), "data_dir", flags.dataDir, "uuid", store.UUID().String(),
@@ -179,7 +179,7 @@ func notifySystemd(ctx, processCtx context.Context, server *arbitrator.Server, l
 	}()
 	state := daemon.SdNotifyReady
 	for range loop.NowAndEvery(ctx, notifyInterval) {
-		s, err := server.Status(ctx)
+		s, err := server.Summary(ctx)
 		if err != nil {
 			return
 		}
@@ -190,8 +190,8 @@ func notifySystemd(ctx, processCtx context.Context, server *arbitrator.Server, l
 
 // statusLine returns the one-line status that systemd displays.
 func statusLine(s arbitrator.Status) string {
-	line := fmt.Sprintf("votes for %d clusters", len(s.Clusters))
-	if len(s.Clusters) == 1 {
+	line := fmt.Sprintf("votes for %d clusters", s.Counts.Clusters)
+	if s.Counts.Clusters == 1 {
 		line = "votes for 1 cluster"
 	}
 	if s.Disk.State != arbitrator.DiskOK {

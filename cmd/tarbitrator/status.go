@@ -87,7 +87,7 @@ func statusScreen(st arbitrator.Status, now time.Time, paint screen.Paint) strin
 		printCluster(p, c, now)
 	}
 	if more := len(st.Clusters) - maxShownClusters; more > 0 {
-		p.Printf("\nand %s, see /status\n", screen.Count(more, "more cluster"))
+		p.Printf("\nand %s, see tarbitrator fleet\n", screen.Count(more, "more cluster"))
 	}
 	printFindings(p, st.Findings())
 	return p.String()

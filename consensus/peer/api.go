@@ -63,6 +63,9 @@ type Config struct {
 	// OnFrame receives the messages of one frame. It is called by each connection's reader, so
 	// blocking in it stalls only that connection.
 	OnFrame func(from Remote, class Class, msgs []Message)
+	// MessageCost, if set, limits each connection of a cluster to one incoming message per the
+	// returned time, after a burst of one second. Excess messages are delayed, not dropped.
+	MessageCost func(id.Cluster) time.Duration
 	// OnLink is called when the state of the Beats connection to a directory changes. Calls for
 	// one directory are ordered. It must not block for long.
 	OnLink func(remote Remote, state LinkState)

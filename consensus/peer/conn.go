@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
@@ -97,7 +98,8 @@ type conn struct {
 	}
 	wake loop.Waker // signals queued data
 
-	deadline time.Time // the current write deadline; owned by the writer
+	deadline time.Time   // the current write deadline; owned by the writer
+	incoming rate.Bucket // for Config.MessageCost; owned by the reader
 }
 
 // queued is a frame that waits to be written.
@@ -263,6 +265,7 @@ func (c *conn) read() error {
 			if f := c.owner.cfg.OnFrame; f != nil {
 				f(c.remote, c.class, msgs)
 			}
+			c.throttle(len(msgs))
 		case frameSequence:
 			if err := c.handleSequence(payload); err != nil {
 				return fmt.Errorf("decode sequence: %w", err)
@@ -283,6 +286,22 @@ func (c *conn) read() error {
 			}
 		default:
 			return fmt.Errorf("read: unknown frame %d", kind)
+		}
+	}
+}
+
+// throttle accounts for a frame of n messages, and waits while the peer exceeds its rate limit.
+func (c *conn) throttle(n int) {
+	cost := c.owner.cfg.MessageCost
+	if cost == nil {
+		return
+	}
+	now := time.Now()
+	c.incoming.Take(now, time.Duration(max(n, 1))*cost(c.remote.Cluster))
+	if wait := c.incoming.Debt(now) - time.Second; wait > 0 {
+		select {
+		case <-time.After(wait):
+		case <-c.closing:
 		}
 	}
 }

@@ -101,6 +101,7 @@ func (a *witness) start() {
 	if a.cluster.seed%3 == 0 {
 		conf.Runs = 1 // as if there had been many elections
 	}
+	conf.PulseDelay = arbitrator.ServerPulseDelay
 	a.machine = arbitrator.NewMachine(conf, a.uuid, a.written, list, a.survivors()...)
 	a.cluster.tracef("%s starts with %d records", a.name, len(list))
 	a.announcedSeq = 0
@@ -191,6 +192,17 @@ func (a *witness) step() {
 		case arbitrator.Report:
 			a.cluster.tracef("%s %s %v", a.name, e.Message, e.Args)
 		}
+	}
+	a.scheduleDeadline()
+}
+
+// scheduleDeadline steps the machine at its deadline, with an event that changes nothing.
+func (a *witness) scheduleDeadline() {
+	if !a.up {
+		return
+	}
+	if at, ok := a.machine.Deadline(); ok {
+		a.later(at-a.cluster.now, func() { a.post(arbitrator.Synced{}) })
 	}
 }
 
