@@ -107,7 +107,8 @@ func (m *Machine) evictGroup(c *cluster, g id.Group) bool {
 
 // remove takes a tombstone out of the machine and out of the store.
 func (m *Machine) remove(c *cluster, rep *replica) {
-	delete(c.groups[rep.Group], rep.Replica)
+	// Callers iterate over the old slice.
+	c.groups[rep.Group] = slices.DeleteFunc(slices.Clone(c.groups[rep.Group]), func(r *replica) bool { return r == rep })
 	left := len(c.groups[rep.Group])
 	if left == 0 {
 		delete(c.groups, rep.Group)

@@ -12,8 +12,8 @@ import (
 // tombstone, which rejects a delayed enrolment. A tainted record may have lost state and no longer
 // votes. Rules such as R25 are in docs/internals/quorum.md.
 //
-// The Machine owns the records. Each is a value of type replica, stored at
-// m.clusters[cluster].groups[group][replica id]. A Write is the effect that persists changed records.
+// The Machine owns the records. Each is a value of type replica, stored in
+// m.clusters[cluster].groups[group]. A Write is the effect that persists changed records.
 
 // lookup returns the record for k. If there is none, it returns a tombstone that covers k: a range
 // tombstone, or the group's newest one with a higher replica id. Otherwise it returns nil.
@@ -22,7 +22,7 @@ func (m *Machine) lookup(k Key) *replica {
 	if c == nil {
 		return nil
 	}
-	if rep := c.groups[k.Group][k.Replica]; rep != nil {
+	if rep := c.record(k.Group, k.Replica); rep != nil {
 		return rep
 	}
 	if t := c.rangeTombstone(k); t != nil {
@@ -37,11 +37,21 @@ func (m *Machine) lookup(k Key) *replica {
 	return newest
 }
 
+// record returns the record of replica r in group g, or nil.
+func (c *cluster) record(g id.Group, r id.Replica) *replica {
+	for _, rep := range c.groups[g] {
+		if rep.Replica == r {
+			return rep
+		}
+	}
+	return nil
+}
+
 // cluster returns the state of cluster c, creating it if needed.
 func (m *Machine) cluster(c id.Cluster) *cluster {
 	cl := m.clusters[c]
 	if cl == nil {
-		cl = &cluster{id: c, groups: make(map[id.Group]map[id.Replica]*replica)}
+		cl = &cluster{id: c, groups: make(map[id.Group][]*replica)}
 		m.clusters[c] = cl
 	}
 	return cl
@@ -53,12 +63,8 @@ func (m *Machine) add(c *cluster, rep *replica) {
 		c.forgotten = append(c.forgotten, rep)
 		return
 	}
-	replicas := c.groups[rep.Group]
-	if replicas == nil {
-		replicas = make(map[id.Replica]*replica, 1)
-		c.groups[rep.Group] = replicas
-	}
-	replicas[rep.Replica] = rep
+	replicas := append(c.groups[rep.Group], rep)
+	c.groups[rep.Group] = replicas
 	if rep.Retired {
 		c.retired++
 	} else {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -89,7 +88,7 @@ func (m *Machine) forget(clusterID id.Cluster) {
 	}
 	old := c.forgotten
 	for _, replicas := range c.groups {
-		old = slices.AppendSeq(old, maps.Values(replicas))
+		old = append(old, replicas...)
 	}
 	slices.SortFunc(old, func(a, b *replica) int { return a.Compare(b.Key) })
 	top := Key{Cluster: clusterID}

@@ -148,7 +148,7 @@ func (r *replica) inferState(s *connView) groupState {
 // activeRecord returns the live (not retired) record of a group that a leader contacted last, or
 // nil if there is none. A group has two live records while the arbitrator's replica is being
 // replaced.
-func activeRecord(replicas map[id.Replica]*replica) (last *replica) {
+func activeRecord(replicas []*replica) (last *replica) {
 	for _, rep := range replicas {
 		if !rep.Retired && (last == nil || rep.activity.lastLeader > last.activity.lastLeader) {
 			last = rep

@@ -73,7 +73,7 @@ type Counts struct {
 // cluster is the machine's state for one cluster.
 type cluster struct {
 	id      id.Cluster
-	groups  map[id.Group]map[id.Replica]*replica
+	groups  map[id.Group][]*replica
 	live    int        // records that are not retired
 	retired int        // tombstones
 	dropped []id.Group // groups that have only tombstones, sorted
@@ -290,8 +290,8 @@ func (m *Machine) rolledBack(c id.Cluster) {
 	m.stale = true
 	ended := 0
 	for _, g := range slices.Sorted(maps.Keys(cl.groups)) {
-		for _, r := range slices.Sorted(maps.Keys(cl.groups[g])) {
-			if rep := cl.groups[g][r]; !rep.Tainted && !rep.Retired {
+		for _, rep := range cl.groups[g] {
+			if !rep.Tainted && !rep.Retired {
 				m.markTainted(rep)
 				ended++
 			}

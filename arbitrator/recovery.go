@@ -117,7 +117,7 @@ func (m *Machine) decideRecovery(now time.Duration, c *cluster, r *Received, req
 	// Find the first listed replica that cannot vote, or -1. If there is one, the cluster may have
 	// continued without the sender.
 	firstInvalid := slices.IndexFunc(req.Replicas, func(s peer.WitnessReplica) bool {
-		rep := c.groups[s.Group][s.Replica]
+		rep := c.record(s.Group, s.Replica)
 		return rep == nil || rep.Retired || rep.Tainted // a tainted record may have missed a forced recovery
 	})
 	s := c.survivor
@@ -172,8 +172,8 @@ func (m *Machine) expirePermission(c *cluster) {
 // budget.
 func (m *Machine) retireAll(c *cluster) {
 	for _, g := range slices.Sorted(maps.Keys(c.groups)) {
-		for _, r := range slices.Sorted(maps.Keys(c.groups[g])) {
-			if rep := c.groups[g][r]; !rep.Retired {
+		for _, rep := range c.groups[g] {
+			if !rep.Retired {
 				m.makeTombstone(c, rep)
 			}
 		}

@@ -182,15 +182,15 @@ func (c *conn) do(ctx context.Context, method string, req []byte) ([]byte, error
 func (c *conn) queueBody(o *outgoing) {
 	c.mu.Lock()
 	c.mu.bodies = append(c.mu.bodies, o)
+	c.startWriterLocked()
 	c.mu.Unlock()
-	c.wake.Wake()
 }
 
 func (c *conn) queueControl(s control) {
 	c.mu.Lock()
 	c.mu.controls = append(c.mu.controls, s)
+	c.startWriterLocked()
 	c.mu.Unlock()
-	c.wake.Wake()
 }
 
 // appendChunk appends a frame with the next chunk of o.

@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
@@ -20,6 +19,9 @@ import (
 // only queue data under conn.mu, so a send never waits for the network. The reader calls
 // Config.OnFrame and decrypts with session.open; the writer encrypts with session.seal. An error in
 // either closes the connection. The frame format and its encryption are in frame.go.
+//
+// The writer runs only while there is something to send, because goroutine stacks are a large part
+// of an arbitrator's memory. At most one writer runs at a time.
 //
 // A connection has one of three classes: Beats carries urgent messages such as votes and heartbeats,
 // Bulk carries Raft appends, and classCalls carries remote calls (call.go).
@@ -40,7 +42,6 @@ const (
 	batchBytes              = 256 << 10 // approximate bytes encoded per batch
 	writeSliceBytes         = 64 << 10  // bytes that the peer must accept within one write deadline
 	maxKeptBuffer           = 1 << 20   // a larger write buffer is released
-	maxKeptArbitratorBuffer = 16 << 10  // the same between an arbitrator and a host
 	maxBeatsQueueBytes      = 1 << 20   // bytes that may be queued for writing
 	maxBulkQueueBytes       = 64 << 20
 	maxArbitratorQueueBytes = 2 << 20 // total for an arbitrator, plus one frame per connection
@@ -82,9 +83,6 @@ type conn struct {
 	done              chan struct{} // closed when the reader and the writer have exited
 	closing           chan struct{} // closed by fail: stop now and discard the queue
 
-	finishing chan struct{} // closed by finish: stop once the queue is written
-	finish    func()        // closes the connection once the queue is written
-
 	mu struct {
 		sync.Mutex
 		queue    []queued    // message frames, oldest first
@@ -95,8 +93,12 @@ type conn struct {
 		// probes holds the pending liveness probes, by number.
 		probes    map[uint64]chan struct{}
 		lastProbe uint64 // number of the last probe
+
+		writerIdle bool // serve has begun, and no writer is running
+		finishing  bool // set by finish
+		keepAlive  keepAliveState
 	}
-	wake loop.Waker // signals queued data
+	writer sync.WaitGroup
 
 	deadline time.Time   // the current write deadline; owned by the writer
 	incoming rate.Bucket // for Config.MessageCost; owned by the reader
@@ -118,17 +120,18 @@ type control struct {
 func newConn(n *Net, nc net.Conn, s session, addr string, arbitrator bool) *conn {
 	c := &conn{
 		Conn: nc, session: s, owner: n, addr: addr, arbitrator: arbitrator, keepAliveInterval: keepAlive,
-		done: make(chan struct{}), closing: make(chan struct{}), finishing: make(chan struct{}), wake: loop.NewWaker(),
+		done: make(chan struct{}), closing: make(chan struct{}),
 	}
 	if arbitrator && s.remote.Cluster != 0 {
 		c.keepAliveInterval = keepAliveArbitrator
 	}
-	size := 2 << 10 // small, because an arbitrator has thousands of connections
+	size := 2 << 10 // larger reads bypass the buffer
 	if s.class != Beats {
-		size = 16 << 10 // larger reads bypass the buffer
+		size = 16 << 10
+	} else if arbitrator {
+		size = 384 // an arbitrator has thousands of connections
 	}
 	c.buf = bufio.NewReaderSize(countingReader{nc, &c.received}, size)
-	c.finish = sync.OnceFunc(func() { close(c.finishing) })
 	if s.class == classCalls {
 		c.calls.init()
 	}
@@ -163,10 +166,14 @@ func (c *conn) err() error {
 // serve reads and writes until the connection ends, and returns the cause. No frame is delivered
 // after it returns.
 func (c *conn) serve() error {
-	var writer sync.WaitGroup
-	writer.Go(func() { c.fail(c.write()) })
+	c.mu.Lock()
+	timer := time.AfterFunc(c.untilKeepAlive(), c.keepAliveTick)
+	c.mu.keepAlive.timer, c.mu.writerIdle = timer, true
+	c.startWriterLocked()
+	c.mu.Unlock()
 	c.fail(c.read())
-	writer.Wait()
+	timer.Stop()
+	c.writer.Wait()
 	c.calls.end()
 	close(c.done)
 	return c.err()
@@ -193,11 +200,9 @@ func (c *conn) push(msgs []Message) bool {
 		c.mu.queue = append(c.mu.queue, frames...)
 		c.mu.bytes += size
 		c.owner.queued.Add(int64(size))
+		c.startWriterLocked()
 	}
 	c.mu.Unlock()
-	if ok {
-		c.wake.Wake()
-	}
 	return ok
 }
 
@@ -334,54 +339,113 @@ func (r countingReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// write sends queued frames in batches until the connection ends. On an idle connection it sends
-// keep-alives, and fails if the peer stays silent.
-func (c *conn) write() error {
-	tick := time.NewTicker(c.keepAliveInterval)
-	defer tick.Stop()
-	var buf []byte
-	keep := maxKeptBuffer
-	if c.arbitrator {
-		keep = maxKeptArbitratorBuffer
+// startWriterLocked starts the writer, unless it is running or the connection is not being served.
+func (c *conn) startWriterLocked() {
+	if c.mu.writerIdle && c.mu.err == nil {
+		c.mu.writerIdle = false
+		c.writer.Add(1)
+		go c.write()
 	}
-	silent, lastReceived := 0, uint64(0)
-	for {
-		var err error
-		if buf, err = c.fill(buf[:0]); err != nil {
-			return err
-		}
-		if len(buf) == 0 {
-			select {
-			case <-c.finishing:
-				return errClosed
-			default:
-			}
-			select {
-			case <-c.finishing:
-				continue // check the queue once more
-			case <-c.wake:
-				continue
-			case <-c.closing:
-				return errClosed
-			case <-tick.C:
-			}
-			if got := c.received.Load(); got != lastReceived {
-				silent, lastReceived = 0, got
-			} else if silent++; silent >= maxSilentIntervals {
-				return errSilent
-			}
-			buf, _ = beginFrame(buf, frameNop)
-			buf = c.seal.end(buf, 0)
-		}
-		for slice := range slices.Chunk(buf, writeSliceBytes) {
-			if err := c.writeWithDeadline(slice); err != nil {
-				return fmt.Errorf("write: %w", err)
-			}
-		}
-		if cap(buf) > keep {
-			buf = nil
+}
+
+// write is the writer. It exits when nothing is left to send.
+func (c *conn) write() {
+	defer c.writer.Done()
+	buf := writeBuffers.Get().(*[]byte)
+	var err error
+	for more := true; more && err == nil; {
+		if *buf, err = c.writeBatch((*buf)[:0]); err == nil {
+			more, err = c.continueWriting()
 		}
 	}
+	if err != nil {
+		c.fail(err)
+	}
+	if cap(*buf) <= maxKeptBuffer {
+		writeBuffers.Put(buf)
+	}
+}
+
+var writeBuffers = sync.Pool{New: func() any { return new([]byte) }}
+
+// continueWriting reports whether more is queued. If not, the writer must exit, and close the
+// connection if there is an error.
+func (c *conn) continueWriting() (bool, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.mu.queue)+len(c.mu.controls)+len(c.mu.bodies) > 0 {
+		return true, nil
+	}
+	if c.mu.finishing {
+		return false, errClosed
+	}
+	c.mu.writerIdle = true
+	return false, nil
+}
+
+// writeBatch sends one batch of queued frames, and returns buf for reuse.
+func (c *conn) writeBatch(buf []byte) ([]byte, error) {
+	buf, err := c.fill(buf)
+	if err != nil {
+		return buf, err
+	}
+	for slice := range slices.Chunk(buf, writeSliceBytes) {
+		if err := c.writeWithDeadline(slice); err != nil {
+			return buf, fmt.Errorf("write: %w", err)
+		}
+	}
+	return buf, nil
+}
+
+// finish closes the connection once the queue is written.
+func (c *conn) finish() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.finishing = true
+	c.startWriterLocked()
+}
+
+// keepAliveState is what the last keep-alive tick observed.
+type keepAliveState struct {
+	timer          *time.Timer
+	sent, received uint64 // the connection's byte counts; sent includes that tick's keep-alive
+	silent         int    // consecutive intervals without input
+}
+
+// keepAliveTick closes the connection if the peer stays silent, and otherwise sends a keep-alive.
+// Between an arbitrator and a host, any other frame of the last interval replaces the keep-alive.
+func (c *conn) keepAliveTick() {
+	c.mu.Lock()
+	k := &c.mu.keepAlive
+	if got := c.received.Load(); got != k.received {
+		k.silent, k.received = 0, got
+	} else {
+		k.silent++
+	}
+	dead := k.silent >= maxSilentIntervals
+	if sent := c.sent.Load(); c.arbitrator && sent > k.sent {
+		k.sent = sent
+	} else if !dead {
+		k.sent += headerBytes + tagBytes
+		c.mu.controls = append(c.mu.controls, control{kind: frameNop})
+		c.startWriterLocked()
+	}
+	if c.mu.err == nil {
+		k.timer.Reset(c.untilKeepAlive())
+	}
+	c.mu.Unlock()
+	if dead {
+		c.fail(errSilent)
+	}
+}
+
+// untilKeepAlive returns the time until the next tick. An arbitrator rounds it, so that one wakeup
+// of the process serves many connections.
+func (c *conn) untilKeepAlive() time.Duration {
+	if !c.owner.isArbitrator() {
+		return c.keepAliveInterval
+	}
+	return c.keepAliveInterval - time.Duration(time.Now().UnixNano())%(100*time.Millisecond)
 }
 
 // writeWithDeadline writes up to writeSliceBytes with a deadline, so that a peer that stops reading
@@ -476,7 +540,9 @@ func (c *conn) appendMessages(buf []byte, msgs []Message) ([]byte, error) {
 // appendControl appends a frame without a body.
 func (c *conn) appendControl(buf []byte, s control) []byte {
 	buf, start := beginFrame(buf, s.kind)
-	buf = binary.AppendUvarint(buf, s.id)
+	if s.kind != frameNop {
+		buf = binary.AppendUvarint(buf, s.id)
+	}
 	if s.kind == frameReply {
 		buf = append(buf, chunkFirst|chunkLast, byte(s.fail))
 		buf = binary.AppendUvarint(buf, 0)

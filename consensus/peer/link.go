@@ -346,11 +346,7 @@ func (d *dialler) attempt(ctx context.Context, v linkCopy) {
 	addr := addrs[d.nextAddr]
 	c, err := d.net.dial(ctx, addr, v.missing[0], v.self, *v.peer)
 	if err == nil {
-		if d.net.register(c) {
-			d.net.wg.Go(func() { d.net.unregister(c, c.serve()) })
-		} else {
-			c.Close()
-		}
+		d.net.serve(c)
 		if c.arbitrator {
 			d.nextDial = time.Now().Add(maxRedialDelay) // in case it must be renewed again
 		}

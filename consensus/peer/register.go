@@ -8,14 +8,13 @@ package peer
 // replaced connection stays in link.served until it has ended. The connection of class Beats, which
 // carries votes and heartbeats, determines whether the link is up.
 
-// serve registers c and serves it until it ends.
+// serve registers c and serves it on a new goroutine. The handshake has grown the caller's stack.
 func (n *Net) serve(c *conn) {
 	if !n.register(c) {
 		c.Close()
 		return
 	}
-	err := c.serve()
-	n.unregister(c, err)
+	n.wg.Go(func() { n.unregister(c, c.serve()) })
 }
 
 // register makes c the link's connection for its class, and closes the connection that it replaces.
