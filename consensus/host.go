@@ -3,6 +3,7 @@ package consensus
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -66,22 +67,25 @@ type Host struct {
 	replies   replies                   // callers that wait for a response from the machine
 	workers   []*worker                 // applyWorkers for the vgroups, then one for the mnode
 	toFetch   chan core.Fetch           // snapshot downloads, from the loop to the fetchers; never closed
+	diverged  chan *DivergedError       // capacity 1; further errors are dropped
 	transfers progressTracker           // bytes transferred of each running snapshot
 	limiter   rateLimiter               // rate limit for outgoing snapshots
 	lowOnDisk atomic.Bool               // disk space is low
+	diskSlow  atomic.Bool               // Machine.DiskSlow at the last tick
 	placement atomic.Pointer[Placement] // nil until Place is called
 	changed   loop.Signal               // notified when a role, a leader or an arbitrator state changes
 
 	shared struct {
 		sync.Mutex
-		replicas map[id.Group]*replica
-		statuses []Status
-		ticked   time.Duration             // time of the last publish, relative to start
-		diskHung time.Duration             // Machine.DiskHung at the last tick
-		tooFar   bool                      // Machine.WitnessTooFar at the last tick
-		heard    map[id.UUID]time.Duration // last contact with each peer, relative to start
-		history  History
-		ended    bool // Run has finished
+		replicas   map[id.Group]*replica
+		statuses   []Status
+		ticked     time.Duration             // time of the last publish, relative to start
+		diskHung   time.Duration             // Machine.DiskHung at the last tick
+		tooFar     bool                      // Machine.WitnessTooFar at the last tick
+		heartbeats core.HeartbeatStats       // Machine.HeartbeatStats at the last tick
+		heard      map[id.UUID]time.Duration // last contact with each peer, relative to start
+		history    History
+		ended      bool // Run has finished
 	}
 
 	// ---- owned by Run ----
@@ -109,6 +113,7 @@ func New(conf Config, self id.UUID, log Log, net Transport, logger *slog.Logger)
 	h.shared.heard = map[id.UUID]time.Duration{}
 	h.machine = core.NewMachine(conf, self, log)
 	h.toFetch = make(chan core.Fetch, numFetchers)
+	h.diverged = make(chan *DivergedError, 1)
 	h.limiter.bytesPerSecond = conf.SnapshotBytesPerSecond
 	for range applyWorkers + 1 {
 		h.workers = append(h.workers, newWorker(h))
@@ -121,6 +126,12 @@ func (h *Host) Durable(seq uint64) { h.inbox.put(core.Written{Seq: seq}) }
 
 // DiskSpace records whether the WAL's disk is too full for new entries. It does not block.
 func (h *Host) DiskSpace(full bool) { h.inbox.put(core.DiskSpace{Full: full}) }
+
+// Withdraw sets the groups that must continue without this host. See [core.Withdraw]. It does not block.
+func (h *Host) Withdraw(groups []id.Group) { h.inbox.put(core.Withdraw{Groups: groups}) }
+
+// DiskSlow reports whether this host's disk is much slower than that of another host (R51).
+func (h *Host) DiskSlow() bool { return h.diskSlow.Load() }
 
 // DiskTight records that disk space is low, so that only keepBytes of each log are kept for other
 // replicas. Zero means that space is not low. It does not block.
@@ -229,6 +240,7 @@ func (h *Host) step(events []core.Event, after []chan struct{}, ticked bool) {
 			h.dismiss(e)
 		case core.Halt:
 			h.halt(e)
+			h.notifyIfDiverged(e.Err)
 		case core.Accepted:
 			h.replies.accepted(e)
 		case core.Refused:
@@ -295,10 +307,12 @@ func (h *Host) report(r core.Report) {
 // publish makes the machine's status available to other goroutines.
 func (h *Host) publish(now time.Duration, changed bool) {
 	statuses := h.machine.Status()
+	h.diskSlow.Store(h.machine.DiskSlow())
 	h.transfers.addTo(statuses)
 	h.shared.Lock()
 	h.shared.ticked = now
 	h.shared.statuses, h.shared.diskHung, h.shared.tooFar = statuses, h.machine.DiskHung(), h.machine.WitnessTooFar()
+	h.shared.heartbeats = h.machine.HeartbeatStats()
 	maps.Insert(h.shared.heard, h.machine.Heard())
 	h.shared.Unlock()
 	if changed {
@@ -475,10 +489,29 @@ func (h *Host) WitnessTooFar() bool {
 	return h.shared.tooFar
 }
 
+// HeartbeatStats returns the gaps between the heartbeats of other hosts. It is at most one tick old.
+func (h *Host) HeartbeatStats() core.HeartbeatStats {
+	h.shared.Lock()
+	defer h.shared.Unlock()
+	return h.shared.heartbeats
+}
+
 // Changed returns a channel that is closed at the next change of any role, leader or arbitrator state,
 // or of History.
 func (h *Host) Changed() <-chan struct{} {
 	return h.changed.Watch()
+}
+
+// Diverged returns a channel that receives the reason when all groups stop because of a divergence (R53).
+func (h *Host) Diverged() <-chan *DivergedError { return h.diverged }
+
+func (h *Host) notifyIfDiverged(fault error) {
+	if e, ok := errors.AsType[*DivergedError](fault); ok {
+		select {
+		case h.diverged <- e:
+		default:
+		}
+	}
 }
 
 // SinceHeard returns the time since the last message from a directory, and false if there was none.

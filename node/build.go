@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"runtime"
 	"time"
@@ -71,6 +72,7 @@ func (n *Node) build() {
 	n.net.HandleAll(peer.CallClock, peer.AnswerClock)
 
 	// Alarms and their notifications.
+	n.net.Handle(methodDiverged, n.serveDiverged)
 	n.alarms = &alarmMonitor{check: n.findings, electionTime: 2*c.ElectionTimeout + alarmInterval, log: log}
 	n.notifier = &notifier{command: alertCommand(c.AlertCommand), log: log, alarms: n.alarms.Alarms, duty: n.alertDuty}
 	n.notifier.ledger.MaxElectionTime, n.notifier.leaderlessLedger.MaxElectionTime = n.alarms.electionTime, n.alarms.electionTime
@@ -89,7 +91,7 @@ func (n *Node) build() {
 // groupConfig derives the consensus configuration from the user's settings.
 func groupConfig(c conf.Config) consensus.Config {
 	g := consensus.DefaultConfig().WithTimeouts(c.ElectionTimeout, c.WaitReplicaTimeout)
-	g.KeepForReplicaBytes = c.WALKeepForReplica
+	g.FailoverAfter, g.KeepForReplicaBytes = cmp.Or(c.FailoverTimeout, g.FailoverAfter), c.WALKeepForReplica
 	return g
 }
 
@@ -217,6 +219,7 @@ func (n *Node) buildHTTPServer(memory int64) (err error) {
 	api.RegisterStatus(n.server, auth, n.engine.Access(), metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
 	api.RegisterSafetyCheck(n.server, auth, n.engine.Access(), statusSource{n})
 	api.RegisterSiteLinks(n.server, auth, n.engine.Access(), n.host.MeasureSiteLinks)
+	api.RegisterLeases(n.server, auth, n.engine.Access(), n.host.Lease)
 	api.RegisterBackups(n.server, auth, backupService{n.engine.Backups(), n.host.Overview}, n.disk.BackupDisk)
 	n.servePipes(auth)
 	promapi.Register(n.server, auth, n.engine) // after remote write, whose path has the same prefix

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"fmt"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
@@ -55,8 +56,9 @@ func (n *Node) onRejected(by peer.Remote, why string) {
 
 // staleRejection is a peer's claim that this directory is stale.
 type staleRejection struct {
-	reason     string
-	arbitrator id.UUID // the arbitrator that made the claim; zero for a data host
+	reason       string
+	arbitrator   id.UUID // the arbitrator that made the claim; zero for a data host
+	divergedFrom id.UUID // set if this host itself found a conflict with that directory (diverged.go)
 }
 
 // markStale stops all components that serve or vote, and marks the directory as stale for
@@ -66,13 +68,30 @@ func (n *Node) markStale(r staleRejection) {
 		return
 	}
 	n.host.MarkStale(staleTexts(n.host.Dnode(), r)) // clients get this error from now on
-	n.net.MarkStale()
+	n.announceStale(r)
 	n.net.SetPeers(nil)
-	if err := n.record.MarkStale(r.reason, r.arbitrator); err != nil {
+	if err := n.saveStaleMark(r); err != nil {
 		n.log.Error("marking the data directory as stale failed; the mark will be missing at the next start", "err", err)
 	}
 	n.log.Error("stopped serving: stale data directory", "text", n.host.Readiness().Err().Error())
 	n.components.stopOnly("gossip", "host", "groups")
+}
+
+func (n *Node) saveStaleMark(r staleRejection) error {
+	if r.divergedFrom.IsZero() {
+		return n.record.MarkStale(r.reason, r.arbitrator)
+	}
+	return n.record.MarkDiverged(r.reason, r.divergedFrom)
+}
+
+// announceStale makes all peers reject this directory. A diverged host stays reachable instead, to
+// inform the other host, and because it may survive a tnode recover of its site.
+func (n *Node) announceStale(r staleRejection) {
+	if r.divergedFrom.IsZero() {
+		n.net.MarkStale()
+		return
+	}
+	n.components.start("divergence", func(ctx context.Context) error { return n.announceDivergence(ctx, r.divergedFrom) })
 }
 
 // isStale reports whether the data directory is known to be stale.
@@ -82,6 +101,9 @@ func (n *Node) isStale() bool { return n.host.Readiness().State == host.Stale }
 // suggests deleting anything: the host cannot determine which of two directories is current, or
 // whether the current one is lost.
 func staleTexts(d id.Host, r staleRejection) (description, action string) {
+	if !r.divergedFrom.IsZero() {
+		return fmt.Sprintf("dnode %d has %s; it does not serve or vote", d, r.reason), divergedAction
+	}
 	if peer.CauseOf(r.reason) == peer.Cloned {
 		return fmt.Sprintf("dnode %d runs on two machines, and this is the second (%s): it does not serve or vote", d, r.reason),
 			fmt.Sprintf("stop tnode here; if dnode %d should run on this machine, stop the other one first, move the contents of dataDir here aside and copy the directory from there", d)
@@ -126,7 +148,7 @@ func (n *Node) onLinkChange(r peer.Remote, s peer.LinkState) {
 // network report the condition to clients and peers, and the alarms to the operator.
 func (n *Node) startStale(r staleRejection) {
 	n.host.MarkStale(staleTexts(n.host.Dnode(), r))
-	n.net.MarkStale()
+	n.announceStale(r)
 	n.log.Error("not serving: stale data directory", "text", n.host.Readiness().Err().Error())
 	n.components.start("network", n.runNet)
 	n.components.start("clock", n.clock.Run)

@@ -30,6 +30,9 @@ type Machine struct {
 	order  []id.Group        // sorted keys of groups: effects come in a fixed order
 	peers  map[id.UUID]*link // liveness of other hosts and arbitrators
 
+	jitter       jitter    // gaps between heartbeats
+	heartbeatsTo []id.UUID // arbitrators for which this tick has collected heartbeats
+
 	seq   uint64    // Seq of the last Write emitted
 	disk  disk      // pending writes and disk health
 	out   effects   // effects of the current Step
@@ -41,6 +44,8 @@ type Machine struct {
 	tight DiskTight // KeepBytes is not zero while disk space is low
 
 	fullTransferAt time.Duration // when a full host next offers its leaderships
+	speed          diskSpeed     // whether the disk is slow (R51)
+	withdrawn      []id.Group    // the last Withdraw (R52)
 
 	uncommitted  uint64        // bytes proposed here and not committed yet, all groups
 	pulseAt      time.Duration // when idle arbitrators are next sent the commit indexes
@@ -155,6 +160,8 @@ func (m *Machine) handle(e Event) {
 		m.forget(e.Ticket)
 	case DiskSpace:
 		m.setDiskFull(e.Full)
+	case Withdraw:
+		m.withdrawn = e.Groups
 	case DiskTight:
 		m.tight = e
 	case DiskDamaged:
@@ -234,12 +241,16 @@ func (m *Machine) tick() {
 			continue
 		}
 		m.guard(g, func() {
+			m.watchLeader(g)
 			if !m.trySkipTick(g, i) {
 				m.tickGroup(g)
 			}
+			m.saveCommit(g)
 			m.preferLeader(g)
+			m.collectHeartbeat(g)
 		})
 	}
+	m.sendHostHeartbeats()
 	m.reportHung()
 	m.pulse()
 	m.reportLeaderChanges()
@@ -256,16 +267,16 @@ func (m *Machine) tickGroup(g *group) {
 	m.breakTie(g)
 	m.expireTransfer(g)
 	m.drain(g)
-	m.watchLeader(g)
 	m.campaignIfDue(g)
 	m.lead(g)
 }
 
 func (m *Machine) everySecond() {
 	m.moves = 0
+	m.compareDisks()
 	for _, g := range m.sorted() {
 		if g.fault == nil && g.formed {
-			m.guard(g, func() { m.groupEverySecond(g); m.compactForSpace(g); m.collocate(g) })
+			m.guard(g, func() { m.groupEverySecond(g); m.compactForSpace(g); m.collocate(g); m.avoidBadDisks(g) })
 		}
 	}
 	if m.full {

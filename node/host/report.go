@@ -156,7 +156,7 @@ func (h *Host) serveOwnReport(context.Context, id.UUID, id.Group, []byte) ([]byt
 // handleReportReply processes the mnode leader's response to a report that was sent at the given time.
 func (h *Host) handleReportReply(a mnode.ReportResponse, at time.Time) {
 	if err := h.adoptEncoded(a.View); err != nil {
-		h.log.Error("decoding the view from the mnode master failed", "err", err)
+		h.log.Error("adopting the view from the mnode master failed", "err", err)
 	}
 	a.View = nil
 	if was := h.lastReply.Load(); a.Reason != "" && (was == nil || was.response.Reason != a.Reason) {
@@ -191,6 +191,9 @@ func (h *Host) Report() plan.Report {
 	}
 	if arb := h.View().Arbitrator.UUID; h.linkStates().Connected(arb) {
 		r.Arbitrator, r.ArbitratorSecret = arb, h.secretOf(arb)
+	}
+	if spare := h.View().Spare.UUID; h.linkStates().Connected(spare) {
+		r.Spare, r.SpareSecret = spare, h.secretOf(spare)
 	}
 	replicas := h.replicas.list()
 	r.Groups = slices.Grow(r.Groups, len(replicas))

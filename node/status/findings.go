@@ -47,7 +47,20 @@ func (o Overview) Findings() []alarm.Finding {
 	for _, d := range o.Dnodes {
 		out = append(out, d.Findings...)
 	}
+	adviseDiverged(out)
 	return out
+}
+
+// adviseDiverged replaces the remedies that suggest waiting for a host or replacing it, if one has diverged.
+func adviseDiverged(found []alarm.Finding) {
+	if !slices.ContainsFunc(found, func(f alarm.Finding) bool { return f.Code == alarm.Diverged }) {
+		return
+	}
+	for i, f := range found {
+		if slices.Contains([]alarm.Code{alarm.NoMaster, alarm.CutOff, alarm.Faulty, alarm.HostOffline, alarm.Async, alarm.WrongArbitrator}, f.Code) {
+			found[i].Action = "resolve the alarm DIVERGED first"
+		}
+	}
 }
 
 // addFinding is a callback that collects one finding.
@@ -211,10 +224,7 @@ func (o Overview) findReplicas(add addFinding) {
 		}
 		lacks[object] = lacks[object] || g.Missing > g.Joining
 	}
-	offline := o.offlineHosts()
-	if len(offline) == 0 {
-		offline = []string{"the data host that the master cannot reach"}
-	}
+	cause, action := o.explainAsync()
 	addLacking := add
 	if i := slices.IndexFunc(o.Dnodes, func(d DnodeRow) bool { return d.Abandoned && !d.Learner }); i >= 0 {
 		addLacking = add.withAction(adviseAbandoned(o.Dnodes[i]))
@@ -225,8 +235,7 @@ func (o Overview) findReplicas(add addFinding) {
 			addLacking(alarm.Async, object, "it has fewer replicas than configured: acknowledged writes are stored on fewer disks",
 				"run SHOW TRANSACTIONS to see what it is waiting for; bring back an offline host, or add another with CREATE DNODE")
 		case mode == consensus.ModeAsync:
-			add(alarm.Async, object, "new writes are not stored on every replica: some replicas are offline",
-				"bring back "+strings.Join(offline, " and ")+"; it catches up automatically")
+			add(alarm.Async, object, "new writes are not stored on every replica: "+cause, action)
 		case mode == consensus.ModeSyncRecover:
 			add(alarm.SyncRecover, object, "a replica is back after being offline or unresponsive: acknowledged writes may not be on every replica yet",
 				"wait, and keep the other host up until the replica has caught up")
@@ -262,7 +271,7 @@ func (o Overview) findSingleReplicas(add addFinding) {
 
 // offlineHosts returns the names of the offline data hosts.
 func (o Overview) offlineHosts() []string {
-	o.Arbitrator = nil
+	o.Arbitrator, o.Arbitrators = nil, nil
 	return o.offlineMachines()
 }
 
