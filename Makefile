@@ -168,6 +168,7 @@ bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, s
 	$(GO) test -vet=off -count=1 -v -timeout 1h ./test/bench/tsbs -run Measure \
 		-suites devops:100x24,devops:4000x1,iot:100x24,tables:1000000,order:1000x10000,wide:1000x2000,idle:20,mixed:100x5
 	bin/bench/arbitrator
+	bin/bench/fleet
 	bin/bench/faults
 	bin/bench/sites
 	bin/bench/copy

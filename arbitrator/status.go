@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
 // This file builds the arbitrator's Status, serves it over HTTP and derives alarms from it
@@ -84,15 +85,15 @@ func (c *ClusterStatus) state() string {
 
 // HostStatus is one host of a cluster.
 type HostStatus struct {
-	Host      id.Host `json:"dnode"`
-	UUID      string  `json:"uuid"`
-	EndPoint  string  `json:"end_point"`
-	Version   string  `json:"version,omitempty"` // of its program; empty if not reported to this process
-	Connected bool    `json:"connected"`
-	Stale     bool    `json:"stale_directory,omitempty"` // the host is refused because its directory is stale
-	Leads     int     `json:"leads"`                     // how many of the groups in ClusterStatus.Data it leads
-	Refuses   bool    `json:"refuses,omitempty"`         // the host refuses this arbitrator's directory as stale
-	Awaited   bool    `json:"awaited,omitempty"`         // not connected, but this process has only just started
+	Host      id.Host     `json:"dnode"`
+	UUID      string      `json:"uuid"`
+	EndPoint  string      `json:"end_point"`
+	Level     level.Level `json:"level,omitempty"` // feature level of its program; zero if not heard by this process
+	Connected bool        `json:"connected"`
+	Stale     bool        `json:"stale_directory,omitempty"` // the host is refused because its directory is stale
+	Leads     int         `json:"leads"`                     // how many of the groups in ClusterStatus.Data it leads
+	Refuses   bool        `json:"refuses,omitempty"`         // the host refuses this arbitrator's directory as stale
+	Awaited   bool        `json:"awaited,omitempty"`         // not connected, but this process has only just started
 }
 
 // Status returns the current status, or an error if ctx ends before the server's loop accepts the
@@ -147,7 +148,7 @@ func (s *Server) clusterStatus(cluster id.Cluster, hosts map[id.Host]KnownHost, 
 	c.Data, c.Stale = data, s.refused.inEffect(cluster, hosts, connected, now)
 	for host, m := range hosts {
 		h := HostStatus{
-			Host: host, UUID: m.UUID.String(), EndPoint: m.Addr, Version: m.version, Connected: connected[m.UUID], Stale: m.Stale, Leads: leads[m.UUID],
+			Host: host, UUID: m.UUID.String(), EndPoint: m.Addr, Level: m.level, Connected: connected[m.UUID], Stale: m.Stale, Leads: leads[m.UUID],
 		}
 		h.Refuses = !h.Connected && s.refused.isRecent(cluster, m.UUID, now)
 		h.Awaited = !h.Connected && !h.Refuses && view.now < connectGracePeriod

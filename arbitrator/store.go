@@ -12,6 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
@@ -76,7 +77,7 @@ type KnownHost struct {
 	Addr        string        // host:port
 	Seen        peer.LastSeen // its newest start and WAL position, to detect a restored copy (R42)
 	Stale       bool          // it was refused as restored or cloned; not stored
-	version     string        // of its program; not stored
+	level       level.Level   // of its program; not stored
 	lastContact time.Time     // not stored
 }
 
@@ -309,7 +310,7 @@ func (s *Store) MarkAlive(r peer.Remote, now time.Time) {
 	defer s.mu.Unlock()
 	if k := s.mu.clusters[r.Cluster]; k != nil {
 		if m, known := k.hosts[r.Host]; known && m.UUID == r.UUID {
-			m.lastContact = now
+			m.lastContact, m.level = now, r.Level
 			k.hosts[r.Host] = m
 		}
 	}

@@ -35,6 +35,7 @@ type feeder struct {
 	rebase bool
 
 	seq          uint64           // of the newest feed
+	lastPulse    uint64           // seq of the newest pulse
 	inflight     bool             // the newest feed is unanswered
 	waitingSince time.Duration    // start of the wait for a response, while inflight
 	sentAt       [8]time.Duration // of the newest feeds, at seq modulo 8
@@ -204,6 +205,9 @@ func (m *Machine) sendFeed(g *group, f *feeder, limit id.Index, pulse bool) {
 		f.waitingSince = m.now
 	}
 	f.seq++
+	if pulse {
+		f.lastPulse = f.seq
+	}
 	f.sentAt[f.seq%uint64(len(f.sentAt))] = m.now
 	f.inflight, f.sent = true, max(f.sent, last)
 	m.out.send(f.to.UUID, peer.Beats, peer.Message{
@@ -246,7 +250,12 @@ func (m *Machine) handleFeedAnswer(g *group, from Member, a *peer.Answer) {
 	}
 	f.refusal, f.waitingSince = 0, m.now // a late response also shows that the arbitrator works
 	newest := a.Seq == f.seq
-	f.observeResponse(a.Seq, m.now)
+	if a.Seq > f.lastPulse {
+		f.observeResponse(a.Seq, m.now)
+	} else { // the response to a pulse may have waited for a shared sync (R19)
+		f.responseTime += (m.peer(from.UUID).rtt.min() - f.responseTime) / 4
+		f.resends = 0
+	}
 	f.inflight = f.inflight && !newest
 	switch {
 	case a.Reject && newest:

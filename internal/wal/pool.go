@@ -192,7 +192,7 @@ func (l *Log) remove(s *segment) error {
 // syncs do not queue behind a large write.
 const fillBytes = 2 << 20
 
-var zeros = make([]byte, fillBytes)
+var zeros [fillBytes]byte // outside the heap, where it would raise the garbage collector's target
 
 // makeSpare performs one step of creating a spare: it writes zeros and, once the file is complete,
 // writes the header and renames the file. It returns false if the disk is full.

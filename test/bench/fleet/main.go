@@ -24,7 +24,7 @@ var (
 	bin      = flag.String("bin", "bin", "directory of tarbitrator")
 	port     = flag.Int("port", 16042, "the arbitrator's port; it also uses the next one")
 	clusters = flag.Int("clusters", 1000, "number of clusters")
-	groups   = flag.Int("groups", 16, "groups of each cluster")
+	groups   = flag.Int("groups", 16, "groups of each cluster, at most 64")
 	window   = flag.Duration("for", 10*time.Second, "length of each measurement")
 	only     = flag.String("only", "idle,writing,flood,failover,alone", "the phases to run")
 )

@@ -130,7 +130,9 @@ func (p *pair) receive(_ peer.Remote, _ peer.Class, msgs []peer.Message) {
 	defer p.mu.Unlock()
 	var out []peer.Message
 	for _, m := range msgs {
-		//HB
+		if m.Kind == peer.KindHostHeartbeatAck {
+			p.unacked.Add(-1)
+		}
 		if m.Group == 0 || m.Raft.GetReject() {
 			continue
 		}
@@ -170,6 +172,17 @@ func (p *pair) pulse() {
 
 // heartbeat sends the heartbeat of a master whose other host is away (R49).
 func (p *pair) heartbeat() {
+	if p.waiting.Load() > 0 {
+		return
+	}
+	p.unacked.Add(1)
+	p.send(1, func(*group) peer.Message {
+		beats := make([]peer.Heartbeat, len(p.groups))
+		for i, g := range p.groups {
+			beats[i] = peer.Heartbeat{Group: g.id, Leader: id.Replica(p.leader + 1), Witness: witnessReplica, Term: g.term, Commit: g.last}
+		}
+		return peer.Message{Kind: peer.KindHostHeartbeat, Lease: true, Heartbeats: beats}
+	})
 }
 
 // flood sends a hundred needless pre-votes.
