@@ -50,7 +50,7 @@ type ClusterStatus struct {
 	Data        DataStatus   `json:"data"`
 	Stale       bool         `json:"stale_directory,omitempty"` // a host has reported this arbitrator's directory as stale
 	Hosts       []HostStatus `json:"hosts"`
-	// State is "left", "offline", "leaderless", "async", "unknown" or "sync".
+	// State is "standby", "left", "offline", "leaderless", "async", "unknown" or "sync".
 	State string `json:"state"`
 	// LastFailover is when this process last voted for a new master, other than in a planned transfer.
 	LastFailover *time.Time `json:"last_failover,omitempty"`
@@ -69,6 +69,8 @@ func (c *ClusterStatus) Connected() (n int) {
 // state derives State from the other fields. The worst group decides.
 func (c *ClusterStatus) state() string {
 	switch {
+	case c.Replicas == 0 && c.Connected() > 0:
+		return "standby"
 	case c.Replicas == 0:
 		return "left"
 	case c.Connected() == 0:

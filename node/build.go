@@ -91,7 +91,7 @@ func (n *Node) build() {
 // groupConfig derives the consensus configuration from the user's settings.
 func groupConfig(c conf.Config) consensus.Config {
 	g := consensus.DefaultConfig().WithTimeouts(c.ElectionTimeout, c.WaitReplicaTimeout)
-	g.FailoverAfter, g.KeepForReplicaBytes = cmp.Or(c.FailoverTimeout, g.FailoverAfter), c.WALKeepForReplica
+	g.FailoverAfter, g.KeepForReplicaBytes = cmp.Or(c.FailoverTimeout, c.ElectionTimeout), c.WALKeepForReplica
 	return g
 }
 

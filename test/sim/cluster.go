@@ -64,6 +64,9 @@ func newCluster(seed uint64, trace io.Writer) *cluster {
 	}
 	cl.net = newNetwork(cl)
 	cl.wire = seed%8 == 3
+	if seed%7 >= 4 { // the longest failoverTimeout; DefaultConfig has the shortest
+		cl.conf.FailoverAfter = cl.electionTimeout()
+	}
 	cl.skewed = cl.chance(0.5)
 	if cl.chance(0.4) {
 		cl.conf.KeepForReplicaBytes = 64 << cl.pick(7) // makes snapshots frequent

@@ -17,6 +17,7 @@ func silenceScenarios() []scenario {
 
 // silentLeader freezes or isolates a host, and checks that no group waits for a random timeout.
 func silentLeader(cl *cluster, hosts int, turns time.Duration) {
+	cl.conf.FailoverAfter = 250 * ms
 	cl.setUp(hosts, 3)
 	l := cl.leader()
 	cl.markFault()

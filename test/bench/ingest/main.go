@@ -31,6 +31,7 @@ var (
 	rounds  = flag.Int("rounds", 3, "measurements of each case; medians are reported")
 	vgroups = flag.Int("vgroups", 2, "vgroups of the database")
 	only    = flag.String("only", "", "measure only the cases whose name contains this")
+	config  = flag.String("config", "", "a line for the configuration of both hosts")
 	pause   = flag.Duration("pause", 0, "before the first measurement, print process ids and wait (for a profiler)")
 )
 
@@ -63,7 +64,7 @@ func run(ctx context.Context) (err error) {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	r, err := rig.New(dir, rig.Options{Bin: *bin})
+	r, err := rig.New(dir, rig.Options{Bin: *bin, Config: []string{*config}})
 	if err != nil {
 		return err
 	}
