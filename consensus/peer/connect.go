@@ -178,7 +178,7 @@ func (n *Net) handshakeAccepted(nc net.Conn, slot *connlimit.Slot) (*conn, error
 
 // listenForCopies opens an arbitrator's UDP port, and returns a function that closes it.
 func (n *Net) listenForCopies(l net.Listener) (closePort func()) {
-	if _, isTCP := l.Addr().(*net.TCPAddr); !isTCP || !n.isArbitrator() {
+	if _, isTCP := l.(*net.TCPListener); !isTCP || !n.isArbitrator() {
 		return func() {}
 	}
 	var err error
