@@ -24,7 +24,7 @@ var (
 	bin      = flag.String("bin", "bin", "directory of tnode and tarbitrator")
 	vgroups  = flag.Int("vgroups", 16, "vgroups of the database")
 	trials   = flag.Int("trials", 20, "number of failovers")
-	parallel = flag.Int("parallel", 10, "trials that run at a time")
+	parallel = flag.Int("parallel", 5, "trials that run at a time")
 	rtt      = flag.Duration("rtt", 500*time.Millisecond, "round-trip time of the line")
 	kbits    = flag.Int("kbits", 64, "bandwidth in each direction, in kbit/s")
 	loss     = flag.Float64("loss", 0.1, "fraction of the packets lost in each direction")
