@@ -10,11 +10,11 @@ import (
 	"os"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/consensus/udpcopy"
 	"github.com/tarbitrator/tarbitrator/internal/connlimit"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/udpcopy"
 )
 
 // This file turns a TCP connection into a conn by running the handshake (handshake.go) on it.

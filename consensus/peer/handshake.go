@@ -10,8 +10,8 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/tarbitrator/tarbitrator/consensus/udpcopy"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/udpcopy"
 )
 
 // This file implements the handshake (docs/internals/format/wire.md). It authenticates both peers and

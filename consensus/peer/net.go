@@ -15,10 +15,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/consensus/udpcopy"
 	"github.com/tarbitrator/tarbitrator/internal/connlimit"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/udpcopy"
 )
 
 // This file has the Net and its exported methods. A Net has one link per remote data directory
