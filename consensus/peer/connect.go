@@ -10,11 +10,11 @@ import (
 	"os"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/consensus/udpcopy"
 	"github.com/tarbitrator/tarbitrator/internal/connlimit"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/udpcopy"
 )
 
 // This file turns a TCP connection into a conn by running the handshake (handshake.go) on it.
@@ -178,7 +178,7 @@ func (n *Net) handshakeAccepted(nc net.Conn, slot *connlimit.Slot) (*conn, error
 
 // listenForCopies opens an arbitrator's UDP port, and returns a function that closes it.
 func (n *Net) listenForCopies(l net.Listener) (closePort func()) {
-	if _, isTCP := l.Addr().(*net.TCPAddr); !isTCP || !n.isArbitrator() {
+	if _, isTCP := l.(*net.TCPListener); !isTCP || !n.isArbitrator() {
 		return func() {}
 	}
 	var err error
