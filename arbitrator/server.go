@@ -315,10 +315,10 @@ func otherHosts(links []peer.Link, except peer.Remote) (list []ConnectedHost) {
 }
 
 // createsState reports whether messages include a request that creates state on this arbitrator: an
-// enrolment or a forced recovery.
+// enrolment, a retirement or a forced recovery.
 func (s *Server) createsState(messages []peer.Message) bool {
 	return slices.ContainsFunc(messages, func(m peer.Message) bool {
-		return m.Kind == peer.KindEnroll && m.Enroll.Witness == s.store.UUID() ||
+		return (m.Kind == peer.KindEnroll || m.Kind == peer.KindRetire) && m.Enroll.Witness == s.store.UUID() ||
 			m.Kind == peer.KindRecoveryRequest && m.RecoveryRequest.Witness == s.store.UUID()
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -470,10 +471,12 @@ func TestFailedSync(t *testing.T) {
 
 func TestMetrics(t *testing.T) {
 	s := serve(t, waltest.NewDisk(6))
+	connect(t, s.addr, s.store.UUID(), hostOne).enroll(t, 7, 3)
+	perCluster := fmt.Sprintf("tarbitrator_cluster_groups{cluster_id=\"%d\"} 1\n", testCluster)
 	rec := httptest.NewRecorder()
 	s.Handler().ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/metrics", nil))
 	body, _ := io.ReadAll(rec.Body)
-	for _, want := range []string{"# HELP tarbitrator_clusters ", "# TYPE tarbitrator_position_updates_total counter\ntarbitrator_position_updates_total 0\n", "tarbitrator_disk_ok 1\n", "tarbitrator_disk_full 0\n"} {
+	for _, want := range []string{perCluster, "# HELP tarbitrator_clusters ", "# TYPE tarbitrator_position_updates_total counter\ntarbitrator_position_updates_total 0\n", "tarbitrator_disk_ok 1\n", "tarbitrator_disk_full 0\n"} {
 		if !strings.Contains(string(body), want) {
 			t.Errorf("metrics lack %q:\n%s", want, body)
 		}
@@ -527,4 +530,14 @@ func FuzzLookup(f *testing.F) {
 			t.Errorf("%q: got %s", req, body)
 		}
 	})
+}
+
+// A retirement leaves a tombstone, so its cluster must count towards MaxClusters.
+func TestRetirementRegistersItsCluster(t *testing.T) {
+	s := serve(t, waltest.NewDisk(5))
+	a := connect(t, s.addr, s.store.UUID(), hostOne)
+	a.roundTrip(t, peer.Message{Kind: peer.KindRetire, Group: 7, To: 3, Enroll: &peer.Enroll{Witness: a.witness}})
+	if st := status(t, s.Server); len(st.Clusters) != st.Counts.Clusters {
+		t.Errorf("%d clusters are registered, but %d have records", len(st.Clusters), st.Counts.Clusters)
+	}
 }

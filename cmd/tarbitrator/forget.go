@@ -45,9 +45,9 @@ func withForget(server *arbitrator.Server, dataDir string, log *slog.Logger) htt
 			http.Error(w, "wrong token: --data-dir must be the directory of this arbitrator", http.StatusForbidden)
 			return
 		}
-		cluster, err := strconv.ParseUint(r.PathValue("id"), 10, 64)
+		cluster, err := parseClusterID(r.PathValue("id"))
 		if err == nil {
-			err = server.Forget(r.Context(), id.Cluster(cluster), r.FormValue("force") == "true")
+			err = server.Forget(r.Context(), cluster, r.FormValue("force") == "true")
 		}
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusConflict)
@@ -62,7 +62,7 @@ func forgetCommand(usage cli.OnUsageErrorFunc, flags ...cli.Flag) *cli.Command {
 		Flags:        append(flags, &cli.BoolFlag{Name: "force", Usage: "forget the cluster even if it still has votes here", DisableDefaultText: true}),
 		OnUsageError: usage,
 		Action: func(c *cli.Context) error {
-			cluster, err := strconv.ParseUint(c.Args().First(), 10, 64)
+			cluster, err := parseClusterID(c.Args().First())
 			if err != nil || c.NArg() != 1 {
 				return usageError("expected one cluster ID from tarbitrator fleet; flags must come first")
 			}
@@ -80,7 +80,7 @@ func forgetCommand(usage cli.OnUsageErrorFunc, flags ...cli.Flag) *cli.Command {
 }
 
 // forget asks the running arbitrator to forget a cluster.
-func forget(ctx context.Context, conf config, cluster uint64, force bool) error {
+func forget(ctx context.Context, conf config, cluster id.Cluster, force bool) error {
 	token, err := os.ReadFile(filepath.Join(conf.dataDir, tokenFile))
 	if err != nil {
 		return fmt.Errorf("%w: run this on the arbitrator's machine, as root or as the owner of its --data-dir", err)
@@ -102,4 +102,10 @@ func forget(ctx context.Context, conf config, cluster uint64, force bool) error 
 		return cli.Exit(screen.Printable(strings.TrimSpace(string(reason))), exitFailed)
 	}
 	return nil
+}
+
+// parseClusterID parses an ID as tarbitrator fleet prints it.
+func parseClusterID(text string) (id.Cluster, error) {
+	n, err := strconv.ParseUint(text, 10, 64)
+	return id.Cluster(n), err
 }
