@@ -86,7 +86,8 @@ func (d DnodeRow) reports(codes ...alarm.Code) bool {
 // disk is full (R52 in docs/internals/quorum.md). previous is the last result.
 //
 // The other replicas must be in sync and have ample space. Equal disks fill up together, and it is
-// then better that a DELETE still reaches both. After this host has withdrawn, they need only be online.
+// then better that a DELETE still reaches both. A withdrawal lasts whatever becomes of the others,
+// because catching up would use the space that is reserved for the metadata.
 func (o Overview) Withdrawals(previous []id.Group) (groups []id.Group) {
 	for _, g := range o.Groups {
 		if db, _ := o.View.Database(g.Database); db.DegradeAfter == sql.DegradeNever || !g.hasMember(o.Self) {
@@ -95,13 +96,13 @@ func (o Overview) Withdrawals(previous []id.Group) (groups []id.Group) {
 		_, withdrawn := slices.BinarySearch(previous, g.Group)
 		votes, arbitratorVotes := 0, o.Arbitrator != nil && g.Refusal == 0 && g.Unanswered < arbitratorSilenceLimit
 		for _, d := range o.Dnodes {
-			fit := withdrawn || d.inSync(g) && !d.reports(alarm.DiskNearlyFull, alarm.DiskFull, alarm.DiskDamaged)
+			fit := d.inSync(g) && !d.reports(alarm.DiskNearlyFull, alarm.DiskFull, alarm.DiskDamaged)
 			if fit && d.ID != o.Self && d.Status != DnodeOffline && g.hasMember(d.ID) {
 				votes++
 				arbitratorVotes = arbitratorVotes && d.ReachesArbitrator
 			}
 		}
-		if 2*votes > len(g.Members) || 2*votes == len(g.Members) && arbitratorVotes {
+		if withdrawn || 2*votes > len(g.Members) || 2*votes == len(g.Members) && arbitratorVotes {
 			groups = append(groups, g.Group)
 		}
 	}

@@ -55,6 +55,8 @@ func (o Overview) findArbitratorOutage(add addFinding) {
 		description := at + " is unreachable: no effect now, but the next failure stops service"
 		if len(o.offlineHosts()) > 0 {
 			description = at + " is unreachable, and a data host is offline"
+		} else if slices.ContainsFunc(o.Dnodes, func(d DnodeRow) bool { return d.reports(alarm.DiskFull, alarm.DiskHung) }) {
+			description = at + " is unreachable, and the disk of a data host is full or hangs"
 		}
 		action := "start tarbitrator there; if it is running, check the network path to its port"
 		if arb.Cause == plan.Unresolved {
