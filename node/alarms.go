@@ -123,6 +123,7 @@ func (n *Node) localFindings() []alarm.Finding {
 	found := slices.Concat(n.spaceFindings(), n.damageFindings(), n.clockGuard.Findings(n.name()), n.notifier.findings(n.name()), n.streams.CachedStatus().Findings)
 	found = append(found, quotaFindings(n.name(), n.limits, n.catalogQuota.used(), n.vnodeCount())...)
 	found = append(found, n.divergedFindings()...)
+	found = append(found, serviceAddressFindings(n.config.ServiceAddress, n.host.View().Leases)...)
 	if late := n.lateDrops.Load(); late != nil {
 		found = append(found, *late...)
 	}

@@ -42,6 +42,7 @@ var (
 	Tainted               = define("TAINTED", Warning, reenrolDelay)
 	WrongArbitrator       = define("WRONG_ARBITRATOR", Warning, reenrolDelay)
 	ArbitratorRefuses     = define("ARBITRATOR_REFUSES", Warning, sustainedDelay)
+	NoServiceAddress      = define("NO_SERVICE_ADDRESS", Warning, sustainedDelay)
 	SpareUnavailable      = define("SPARE_UNAVAILABLE", Warning, sustainedDelay)
 	ArbitratorFull        = define("ARBITRATOR_FULL", Warning, failoverDelay)
 	HostRemoved           = define("HOST_REMOVED", Warning, 0)

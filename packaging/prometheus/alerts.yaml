@@ -76,6 +76,10 @@ groups:
         expr: max without (instance) (tnode_alarm{code="LEARNER_OFFLINE"}) == 1
         labels: {severity: warning}
         annotations: *alarm
+      - alert: NoServiceAddress
+        expr: max without (instance) (tnode_alarm{code="NO_SERVICE_ADDRESS"}) == 1
+        labels: {severity: warning}
+        annotations: *alarm
       - alert: SpareUnavailable
         expr: max without (instance) (tnode_alarm{code="SPARE_UNAVAILABLE"}) == 1
         labels: {severity: warning}
