@@ -12,8 +12,9 @@ import (
 // but is much slower than another host's (R51 in docs/internals/quorum.md) or too full for rows (R52).
 // The Machine owns all the state.
 //
-// Each host judges only its own disk. While it has doubts, it sends the other hosts a report every
-// second. Those with a good disk respond with their sync time. They are both the standard of
+// Each host judges only its own disk. While that is bad, or its syncs average minSlowSync or more, it
+// sends the other hosts a report every second.
+// Those with a good disk respond with their sync time. They are both the standard of
 // comparison and the candidates for its leaderships.
 //
 //	       every sync for slowAfter exceeds slowLimit

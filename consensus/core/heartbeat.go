@@ -11,7 +11,8 @@ import (
 // leads and that need it. It runs inside Machine.Step, which owns all its state. Rules such as R49
 // are in docs/internals/quorum.md.
 //
-// The host heartbeat renews the leaders' leases, and its response satisfies their quorum checks.
+// The host heartbeat renews the leader leases (R26), and its response satisfies the quorum checks.
+// Identifiers call the arbitrator a witness, and its messages with log positions feeds.
 //
 // Invariant: it neither commits an entry nor confirms a read. A read is confirmed only by a Raft
 // heartbeat of its own group, which carries the read's context (R2).
@@ -21,7 +22,7 @@ import (
 const hostHeartbeatTicks = 3
 
 // heartbeatTicks returns the interval between host heartbeats on l. It is doubled if the round trip
-// is longer still, because such a line is often slow, and heartbeats would take half of 64 kbit/s (R47).
+// exceeds 300 ms, because such a line is often slow, and heartbeats would take half of 64 kbit/s (R47).
 func (l *link) heartbeatTicks() int {
 	const distant = 2 * hostHeartbeatTicks
 	if l.rtt.min() > distant*maxTick {
@@ -33,7 +34,7 @@ func (l *link) heartbeatTicks() int {
 // hostHeartbeat is the state of the host heartbeats to one arbitrator.
 type hostHeartbeat struct {
 	groups     []peer.Heartbeat // collected in the current tick
-	hasNew     bool             // the last heartbeat lacked one of them
+	hasNew     bool             // one of them was not listed in the previous tick
 	sentTick   int              // Machine.ticks at the last heartbeat
 	lease      bool             // the last heartbeat asked for leases
 	unanswered bool             // no response has arrived since

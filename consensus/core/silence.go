@@ -28,7 +28,7 @@ func (m *Machine) isSilent(l *link) bool {
 	return time.Duration(m.ticks-l.heardTick)*m.conf.Tick >= m.failoverTimeout()
 }
 
-// leaderHost returns the directory of g's leader, which a lagging replica may not know as a member.
+// leaderHost returns the UUID of g's leader, which a lagging replica may not know as a member.
 func (g *group) leaderHost() id.UUID {
 	if leader, known := g.conf.members[g.leader]; known {
 		return leader.UUID
@@ -39,6 +39,8 @@ func (g *group) leaderHost() id.UUID {
 // expectsCampaign reports whether the leader of g may be cut off from its followers. It then asks for
 // a lease before they campaign, which can be before it engages the arbitrator. A vgroup in several
 // sites needs none, because its followers wait for the mnode's election (awaitsMnode).
+//
+// A third of the shortest timeout is two ticks, and a follower campaigns after four at the earliest.
 func (m *Machine) expectsCampaign(g *group) bool {
 	if m.sites.several && g.id != id.Mnode {
 		return false
@@ -48,7 +50,7 @@ func (m *Machine) expectsCampaign(g *group) bool {
 	})
 }
 
-// jitterWindow is how long a gap between heartbeats lengthens the failover timeout: for one to two windows.
+// jitterWindow limits the effect of a late heartbeat: it lengthens the timeout for one to two windows.
 const jitterWindow = 5 * time.Minute
 
 // gapBounds are the inclusive upper bounds of the buckets of HeartbeatStats.

@@ -9,7 +9,7 @@ import (
 )
 
 // A Table holds the mnode leader's timers. The zero value is ready for use. It is not safe for
-// concurrent use.
+// concurrent use. Rules such as L2 are in lease.go.
 //
 //	unseen ── first request in the term ──▶ running ── released, or found expired ──▶ revoked
 //	                                         ▲   │
@@ -26,7 +26,7 @@ type timer struct {
 }
 
 // Step handles r at the monotonic time now. If it returns a Swap, the caller must propose it, and
-// the result replaces the Reply.
+// the result replaces the Reply. The zero Reply grants nothing.
 //
 // records must be at least as new as in the previous call. Unless r is a release, the caller must
 // have received r, read its term, confirmed its leadership and read records, in that order (L2).
@@ -58,6 +58,7 @@ func (t *Table) Step(now time.Time, term id.Term, records []Record, r Request) (
 		timer.wanted = timer.wanted || !r.Release && !r.Drained
 		return Reply{Wait: timer.expiry.Sub(now)}, nil
 	}
+	// The lease is released, expired or already revoked. The Swap may commit, so renewals must end.
 	timer.revoked, swap.Previous = true, current.Token // L4
 	return Reply{}, swap
 }

@@ -143,7 +143,7 @@ func (c *Conn) receive(datagram []byte, from netip.AddrPort) {
 	}
 }
 
-// Write sends b over TCP and, on a lossy path, also over UDP. It then pauses for writePause.
+// Write sends b over TCP. On a lossy path, it also sends b over UDP and pauses for writePause.
 func (c *Conn) Write(b []byte) (int, error) {
 	if now := time.Now(); c.shouldCopy(now) {
 		c.sendCopies(now, b)
@@ -218,7 +218,7 @@ func (c *Conn) openSocket() {
 	}
 	c.mu.Unlock()
 	if closed {
-		socket.Close()
+		_ = socket.Close() // a UDP socket has nothing to flush
 	}
 }
 
@@ -229,7 +229,7 @@ func (c *Conn) Close() error {
 	c.mu.closed = true
 	c.mu.Unlock()
 	if socket != nil {
-		socket.Close()
+		_ = socket.Close() // a UDP socket has nothing to flush
 		c.receiver.Wait()
 	}
 	if c.listener != nil {

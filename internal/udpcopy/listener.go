@@ -35,7 +35,7 @@ func (l *Listener) Accepted(tcp net.Conn, key Key) *Conn {
 
 // Close closes the UDP port. The connections continue as plain TCP.
 func (l *Listener) Close() {
-	l.socket.Close()
+	_ = l.socket.Close() // a UDP socket has nothing to flush
 	l.receiver.Wait()
 }
 

@@ -163,7 +163,7 @@ func WriteReplica(ctx context.Context, cluster id.Cluster, db meta.Database, v *
 	x := &exporter{shard: describeShard(cluster, db, v.Group()), to: w, interrupt: func(cause error) { w.CloseWithError(cause) }}
 	var exporting sync.WaitGroup
 	defer exporting.Wait()
-	defer r.Close()
+	defer r.Close() //nolint:errcheck // closing a pipe cannot fail
 	exporting.Go(func() { w.CloseWithError(v.Export(ctx, x.write)) })
 	// The summary is that of the first part. The days follow it.
 	summary, err := format.ReadPart(io.TeeReader(r, to), func(format.Frame, format.PartSummary) error { return nil })

@@ -75,7 +75,7 @@ func (h *StoppedHost) openForSalvage() (err error) {
 }
 
 // salvageReplica opens one replica, applies the rest of its log, and writes its rows.
-func (h *StoppedHost) salvageReplica(ctx context.Context, db meta.Database, g consensus.RecoveryState, to io.Writer) (format.PartSummary, error) {
+func (h *StoppedHost) salvageReplica(ctx context.Context, db meta.Database, g consensus.RecoveryState, to io.Writer) (_ format.PartSummary, err error) {
 	cluster := h.record.Identity().Cluster
 	v, err := vnode.Open(vnode.Config{
 		Dir: host.ReplicaDir(h.config.DataDir, g.Group), Group: g.Group, Cluster: cluster,
@@ -85,7 +85,7 @@ func (h *StoppedHost) salvageReplica(ctx context.Context, db meta.Database, g co
 		return format.PartSummary{}, err
 	}
 	v.Abandon() // the WAL keeps the entries, so Close need not flush
-	defer v.Close()
+	defer func() { err = errors.Join(err, v.Close()) }()
 	go func() { _ = v.Run(ctx) }() // flushes during a long replay; Close ends it
 	if max(v.Applied(), 1) < g.Checkpoint {
 		return format.PartSummary{}, fmt.Errorf("its files end at entry %d, but were durable up to entry %d", v.Applied(), g.Checkpoint)
