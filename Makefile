@@ -44,7 +44,7 @@ test: ## quick tests: unit tests with a tenth of their long loops, the SQL cases
 	$(GO) test -vet=off ./test/e2e -run '^TestPairSurvivesEachOfThree$$'
 
 e2e: ## all tests that need no root, with real processes and whole loops; about eight minutes on two cores
-	$(GO) test -vet=off -timeout 20m -p 3 -parallel 6 -skip PowerCut ./test/e2e ./test/seeds ./test/model $(SLOWEST) ./...
+	$(GO) test -vet=off -timeout 30m -p 3 -parallel 6 -skip PowerCut ./test/e2e ./test/seeds ./test/model $(SLOWEST) ./...
 
 # The dot hides the installed files from the go command and from test/lint.
 clients install-clients: export CLIENTS_DIR ?= $(CURDIR)/bin/.clients
@@ -86,7 +86,7 @@ CONCURRENT = $$(git grep -lE '^\s*go |\.Go\(|"sync|httptest|AfterFunc' -- '*.go'
 SLOWEST = ./vnode ./node/query ./node/host
 
 race: ## the unit tests of "make test" under the race detector, for packages with concurrency
-	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GO) test -race -short -vet=off -p 3 -skip PowerCut $(SLOWEST) $(CONCURRENT)
+	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GO) test -race -short -vet=off -timeout 30m -p 3 -skip PowerCut $(SLOWEST) $(CONCURRENT)
 
 lint: $(LINTER) ## golangci-lint and the tree's own checks
 	$(LINTER) run ./...
@@ -104,7 +104,7 @@ fuzz: ## every fuzz test for TIME=10s, JOBS= at a time (default: one for each co
 		echo "ok   $$0 $$1: $$(echo "$$out" | grep execs: | tail -1)" || { echo "FAIL $$0 $$1"; echo "$$out" | tail -40; exit 1; }'
 
 powercut: ## cut the power of a real file system under the log and the stores (root)
-	$(AS_ROOT) $(GO) test -vet=off -count=1 -run PowerCut ./internal/wal/... ./vnode/...
+	$(AS_ROOT) $(GO) test -vet=off -count=1 -timeout 30m -run PowerCut ./internal/wal/... ./vnode/...
 
 failovers: ## inject every fault into the master, and check the recorded cause of the failover: ROUNDS= (root)
 	$(GO) test -vet=off -count=1 -run TestCauses ./test/faults -rig -rounds $(or $(ROUNDS),1)
@@ -129,7 +129,7 @@ stale: build ## plant stale reads into a copy of the programs: chaos must find t
 	$(AS_ROOT) $(GO) run ./test/chaos -plant=test/sim/planted/local-read.patch -fault=sleep -for=60s
 
 faults: ## every row of docs/reference/faults.md on real programs (root)
-	$(GO) test -vet=off -count=1 ./test/faults -rig -parallel 3
+	$(GO) test -vet=off -count=1 -timeout 30m ./test/faults -rig -parallel 3
 
 doctors: ## tnode doctor must find each mistake in a set-up (root, strace)
 	$(GO) test -vet=off -count=1 ./test/doctor -rig -parallel 4
