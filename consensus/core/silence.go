@@ -41,12 +41,14 @@ func (g *group) leaderHost() id.UUID {
 // sites needs none, because its followers wait for the mnode's election (awaitsMnode).
 //
 // A third of the shortest timeout is two ticks, and a follower campaigns after four at the earliest.
+// The heartbeat must also precede the first feed, so that witnessSilent can hold that back.
 func (m *Machine) expectsCampaign(g *group) bool {
 	if m.sites.several && g.id != id.Mnode {
 		return false
 	}
+	overdue := min(m.conf.FailoverAfter, m.conf.SilentAfter) / 3
 	return !g.conf.quorum(func(mem Member) bool {
-		return mem.Replica == g.self || !mem.Witness && m.now-g.heard[mem.Replica] <= m.conf.FailoverAfter/3
+		return mem.Replica == g.self || !mem.Witness && m.now-g.heard[mem.Replica] <= overdue
 	})
 }
 
