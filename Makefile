@@ -18,7 +18,7 @@ $(WITH_PROGRAMS): build
 # The tests start hundreds of hosts, and each fills its WAL files with zeros. Their files therefore
 # go to memory if 8 GiB are free there. The fault, chaos and power cut tests always use the disk.
 MEMORY_DIR := $(shell findmnt -bnfo AVAIL,OPTIONS /dev/shm 2>/dev/null | awk '$$1 > 2^33 && !/noexec/ {print "/dev/shm"}')
-test e2e race clients: export TMPDIR ?= $(or $(MEMORY_DIR),/tmp)
+test e2e race clients upgrade: export TMPDIR ?= $(or $(MEMORY_DIR),/tmp)
 
 help: ## list targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
