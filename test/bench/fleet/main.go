@@ -205,7 +205,11 @@ func complete(what string, pairs []*pair, begin func(*pair)) error {
 }
 
 func awaitAll(what string, pairs []*pair, done func(*pair) bool) error {
-	return await(what, func() bool { return !slices.ContainsFunc(pairs, func(p *pair) bool { return !done(p) }) })
+	err := await(what, func() bool { return !slices.ContainsFunc(pairs, func(p *pair) bool { return !done(p) }) })
+	if err != nil {
+		return fmt.Errorf("%w of %d clusters", err, len(slices.DeleteFunc(slices.Clone(pairs), done)))
+	}
+	return nil
 }
 
 func await(what string, done func() bool) error {

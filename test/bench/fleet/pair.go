@@ -37,7 +37,8 @@ type group struct {
 	id       id.Group
 	term     id.Term
 	last     id.Index
-	seq      uint64 // of the last feed
+	lastTerm id.Term // of entry last; votes alone advance only term
+	seq      uint64  // of the last feed
 	electing bool
 }
 
@@ -45,7 +46,7 @@ type group struct {
 func newPair(ctx context.Context, n int, witness id.UUID, addr string) *pair {
 	p := &pair{witness: witness, voted: make(chan struct{}, 1)}
 	for g := range id.Group(*groups) {
-		p.groups = append(p.groups, group{id: g + 1, term: 1, last: 1})
+		p.groups = append(p.groups, group{id: g + 1, term: 1, last: 1, lastTerm: 1})
 	}
 	for h := range p.hosts {
 		p.hosts[h] = peer.NewNet(peer.Config{
@@ -84,7 +85,7 @@ func (p *pair) send(n int, message func(*group) peer.Message) {
 func (p *pair) voteRequest(g *group, t raftpb.MessageType) peer.Message {
 	return peer.Message{Kind: peer.KindRaft, Group: g.id, From: id.Replica(p.leader + 1), To: witnessReplica, Raft: &raftpb.Message{
 		Type: &t, From: new(uint64(p.leader + 1)), To: new(uint64(witnessReplica)), Term: new(uint64(g.term + 1)),
-		Index: new(uint64(g.last)), LogTerm: new(uint64(g.term)),
+		Index: new(uint64(g.last)), LogTerm: new(uint64(g.lastTerm)),
 	}}
 }
 
@@ -92,14 +93,14 @@ func (p *pair) voteRequest(g *group, t raftpb.MessageType) peer.Message {
 func (p *pair) feed(g *group) peer.Message {
 	g.seq++
 	return peer.Message{Kind: peer.KindFeed, Group: g.id, From: id.Replica(p.leader + 1), To: witnessReplica, Feed: &peer.Feed{
-		Seq: g.seq, Term: g.term, Base: g.last, BaseTerm: g.term, BaseCommitted: true, Last: g.last, Commit: g.last,
+		Seq: g.seq, Term: g.term, Base: g.last, BaseTerm: g.lastTerm, BaseCommitted: true, Last: g.last, Commit: g.last,
 	}}
 }
 
 // beginTerm appends a new leader's first entry and returns the feed for it.
 func (p *pair) beginTerm(g *group) peer.Message {
 	m := p.feed(g)
-	g.term, g.last = g.term+1, g.last+1
+	g.term, g.lastTerm, g.last = g.term+1, g.term+1, g.last+1
 	m.Feed.Term, m.Feed.Last, m.Feed.Runs, m.Feed.Lease = g.term, g.last, []peer.Run{{First: g.last, Term: g.term}}, true
 	return m
 }
