@@ -14,7 +14,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/client"
@@ -91,7 +90,7 @@ func newFakeHost(t *testing.T) *fakeHost {
 // tool returns a Tool whose endpoints are h and a host that is down.
 func (h *fakeHost) tool(t *testing.T) *Tool {
 	config := client.DefaultConfig()
-	config.EndPoints, config.Timeout = []string{h.address, "127.0.0.1:1"}, time.Second
+	config.EndPoints = []string{h.address, "127.0.0.1:1"}
 	c, err := client.New(config)
 	if err != nil {
 		t.Fatal(err)

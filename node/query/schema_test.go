@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"log/slog"
+	"sync/atomic"
 	"testing"
 
 	format "github.com/tarbitrator/tarbitrator/backup"
@@ -19,14 +20,14 @@ import (
 // replicalessHost has no local replicas and forwards every request.
 type replicalessHost struct {
 	*testHost
-	requests int // forwarded requests other than inserts
+	requests atomic.Int32 // forwarded requests other than inserts
 }
 
 func (*replicalessHost) Vnode(id.Group) (*vnode.Vnode, bool) { return nil, false }
 
 func (b *replicalessHost) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
 	if method != ingest.MethodInsert {
-		b.requests++
+		b.requests.Add(1)
 	}
 	return b.testHost.Forward(ctx, g, method, body)
 }
@@ -53,10 +54,10 @@ func TestSchemasAreCached(t *testing.T) {
 		{leader, "DROP TABLE d.t", false, nil},
 		{b.testHost, "INSERT INTO d.t VALUES (NOW, 6, 7)", true, fault.ErrNoTable},
 	} {
-		b.requests = 0
+		b.requests.Store(0)
 		_, err := step.on.engine.Run(t.Context(), access.Session{User: "root"}, []byte(step.statement))
-		if (err == nil) != (step.refusal == nil) || err != nil && outcome.Coded(err).Code != outcome.Coded(step.refusal).Code || step.asks != (b.requests > 0) {
-			t.Errorf("%s: got %d schema requests and %v; want requests: %v, error %v", step.statement, b.requests, err, step.asks, step.refusal)
+		if (err == nil) != (step.refusal == nil) || err != nil && outcome.Coded(err).Code != outcome.Coded(step.refusal).Code || step.asks != (b.requests.Load() > 0) {
+			t.Errorf("%s: got %d schema requests and %v; want requests: %v, error %v", step.statement, b.requests.Load(), err, step.asks, step.refusal)
 		}
 	}
 }
