@@ -27,13 +27,21 @@ type check struct {
 
 func (c check) failed() bool { return len(c.problems) > 0 }
 
+// checkAttempts is how often Check runs failing pre-checks. They measure response times, so one slow
+// disk sync can fail an attempt.
+const checkAttempts = 3
+
 // Check prints the pre-checks of a switchover to a site, and returns an error if one fails.
 func (t *Tool) Check(ctx context.Context, to string) error {
-	checks, err := t.runChecks(ctx, to)
-	if err != nil {
-		return err
+	for attempt := 1; ; attempt++ {
+		checks, err := t.runChecks(ctx, to)
+		if err != nil {
+			return err
+		}
+		if attempt == checkAttempts || !slices.ContainsFunc(checks, check.failed) {
+			return t.printChecks(checks)
+		}
 	}
-	return t.printChecks(checks)
 }
 
 // AwaitReady waits until the pre-checks pass. If they do not within waitTimeout, it prints them and
