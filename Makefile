@@ -60,14 +60,11 @@ install-clients:
 check: build ## the targets that CI runs; prints the time of each target
 	$(MAKE) timed-test
 	$(MAKE) -j3 timed-e2e timed-powercut idle-install-clients
-	$(MAKE) -j3 timed-race timed-test-packages check-demos
+	$(MAKE) -j2 timed-race timed-test-packages
 	$(MAKE) -j3 check-faults idle-lint idle-sim
 
-check-demos:
-	$(MAKE) -j1 $(addprefix timed-,demo demo-pair demo-sites upgrade)
-
 check-faults:
-	$(MAKE) -j1 $(addprefix timed-,faults doctors chaos chaos-grow chaos-pair chaos-sites stale clients promqltest)
+	$(MAKE) -j1 $(addprefix timed-,demo demo-pair demo-sites upgrade faults doctors chaos chaos-grow chaos-pair chaos-sites stale clients promqltest)
 
 idle-%:
 	chrt --idle 0 $(MAKE) timed-$*
@@ -185,4 +182,4 @@ $(LINTER): tools/go.mod
 	touch $@
 
 .PHONY: help build demo demo-grow demo-pair demo-sites test e2e check race lint sim fuzz powercut faults doctors upgrade record-version failovers chaos chaos-grow chaos-pair chaos-sites chaos-space stale bench deb rpm install test-packages
-.PHONY: promqltest check-demos check-faults clients install-clients
+.PHONY: promqltest check-faults clients install-clients
