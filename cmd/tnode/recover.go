@@ -181,7 +181,7 @@ func requestPermission(ctx context.Context, r *recovery.StoppedHost, confirmed c
 	err := r.Fence(ctx, confirmed.overrides)
 	switch superseded := errors.Is(err, recovery.ErrSuperseded); {
 	case superseded && !confirmed.otherSurvivor:
-		return fmt.Errorf("nothing was changed on this host: %w. To prevent two masters, this host stays down: move the contents of its dataDir aside, start tnode, and run RESTORE DNODE %d on the surviving cluster. Only if that is also permanently lost, add --other-survivor-is-lost", err, r.Dnode())
+		return fmt.Errorf("nothing was changed on this host: %w. To prevent two masters, this host stays down: move the contents of its dataDir aside, start tnode, and run RESTORE DNODE %d on the surviving cluster. Only if there is none, or it is also permanently lost, add --other-survivor-is-lost", err, r.Dnode())
 	case superseded:
 		fmt.Fprintf(out, "\n%v.\nIf this host continues, all data written to that host since then is lost, and that host must never start again.\n", err)
 		if err := confirmed.confirm(ctx, "the other survivor is lost", out); err != nil {

@@ -219,7 +219,7 @@ func (h *StoppedHost) permissionError(a arbitrator, m peer.Message) error {
 		return fmt.Errorf("%w: tnode recover allowed %s to continue alone on %s, according to the arbitrator at %s",
 			ErrSuperseded, other, time.Unix(int64(s.At), 0).UTC().Format(time.RFC3339), a.addr)
 	case peer.LeftBehind:
-		return fmt.Errorf("%w: the arbitrator at %s no longer has the vote in group %d that this host's WAL lists, so the membership may have changed", ErrSuperseded, a.addr, m.Group)
+		return fmt.Errorf("%w: the arbitrator at %s no longer has the vote in group %d that this host's WAL lists, so the membership may have changed, unless tarbitrator forget removed this cluster", ErrSuperseded, a.addr, m.Group)
 	}
 	return fmt.Errorf("the arbitrator at %s sent an unknown response (%d): upgrade this program", a.addr, s.Permission)
 }
