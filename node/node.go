@@ -313,6 +313,8 @@ func (n *Node) serve(ctx context.Context) error {
 			n.markStale(why)
 		case e := <-n.groups.Diverged():
 			n.markDiverged(e)
+		case e := <-n.host.Diverged():
+			n.markDiverged(e)
 		case <-started:
 			started = nil
 			n.log.Info("serving", "dnode", n.host.Dnode(), "cluster", n.record.Identity().Cluster, "http", n.http.Addr())

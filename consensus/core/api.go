@@ -150,7 +150,7 @@ type Status struct {
 	Unanswered time.Duration `json:",omitzero"`
 	// Blocked is set if this host leads and refuses writes with ErrOneCopy.
 	Blocked bool `json:",omitzero"`
-	// Terms describes the committed entries (R53). It is set only for the mnode.
+	// Terms describes the committed entries (R53).
 	Terms terms.History `json:"-"`
 }
 

@@ -22,7 +22,7 @@ import (
 
 // Status returns every group as this host sees it, ordered by group. Values that depend on time
 // or on other hosts' liveness date from the group's last tick.
-// Successive results share their Members, which
+// Successive results share their Members and Terms, which
 // the caller must not modify.
 func (m *Machine) Status() []Status {
 	list := make([]Status, 0, len(m.order))
@@ -72,7 +72,7 @@ func (m *Machine) status(g *group) Status {
 		Group: g.id, Self: g.self, Term: v.Term, Leader: v.Leader, Arbitrator: v.Arbitrator, Formed: v.Formed,
 		Applied: g.applied, Faulty: g.fault,
 	}
-	if g.id == id.Mnode {
+	if s.Terms = g.status.Terms; !slices.Equal(s.Terms, g.terms) {
 		s.Terms = slices.Clone(g.terms)
 	}
 	if g.log != nil {

@@ -46,6 +46,7 @@ type testArbitrator struct {
 	uuid    id.UUID
 	up      bool
 	machine *arbitrator.Machine
+	writes  []arbitrator.Write // all that machine has stored
 	start   time.Time
 	known   map[string]peer.Identity // end points of hosts that have connected
 	site    lookupResponse           // if Known, the response to every lookup: another site with the same addresses
@@ -473,6 +474,7 @@ func (h *testHost) sendToArbitrator(msgs []peer.Message) bool {
 		for _, e := range effects {
 			switch e := e.(type) {
 			case arbitrator.Write:
+				tc.arb.writes = append(tc.arb.writes, e)
 				events = append(events, arbitrator.Synced{Seq: e.Seq})
 			case arbitrator.Send:
 				tc.deliverFromArbitrator(e)

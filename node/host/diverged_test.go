@@ -1,9 +1,14 @@
 package host
 
 import (
+	"maps"
+	"slices"
 	"testing"
+	"time"
 
+	"github.com/tarbitrator/tarbitrator/arbitrator"
 	"github.com/tarbitrator/tarbitrator/consensus/terms"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -29,4 +34,52 @@ func TestDivergedViewIsRejected(t *testing.T) {
 			t.Errorf("the View was accepted: in a response %v, pushed %v", err, pushErr)
 		}
 	})
+}
+
+// TestDivergedReplicaIsKept lets a and b write with two copies of the arbitrator. Then b removes the
+// replica of a. The metadata has not diverged, so a accepts that change when the hosts meet.
+func TestDivergedReplicaIsKept(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		tc, a, b := startPair(t)
+		g := createDemo(t, a, 1).Groups[0]
+		time.Sleep(time.Minute) // the arbitrator learns the committed positions
+		clone := tc.cloneArbitrator()
+		connect := func(arb *arbitrator.Machine, cut map[[2]string]bool) {
+			tc.mu.Lock()
+			defer tc.mu.Unlock()
+			tc.arb.machine, tc.cut = arb, cut
+		}
+
+		connect(tc.arb.machine, map[[2]string]bool{{addrA, addrB}: true, {addrB, addrW}: true})
+		write(t, a, g, "only on a")
+		connect(clone, map[[2]string]bool{{addrA, addrB}: true, {addrA, addrW}: true})
+		write(t, b, g, "only on b")
+		time.Sleep(time.Minute) // b finds a offline
+		if err := b.Exec(t.Context(), command.AlterReplica{Name: "demo", Replica: 1}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		connect(clone, map[[2]string]bool{{addrA, addrW}: true})
+		time.Sleep(time.Minute)
+
+		if got := rows(a, g); !slices.Contains(got, "only on a") {
+			t.Fatalf("a has the rows %q, want its acknowledged row", got)
+		}
+		if e := <-a.Diverged(); e.Group != g || e.Leader != b.Self() {
+			t.Errorf("got %+v, want a conflict with b in group %d", e, g)
+		}
+	})
+}
+
+// cloneArbitrator returns a machine that starts from the arbitrator's stored records.
+func (tc *testCluster) cloneArbitrator() *arbitrator.Machine {
+	tc.mu.Lock()
+	defer tc.mu.Unlock()
+	records := map[arbitrator.Key]arbitrator.Record{}
+	for _, w := range tc.arb.writes {
+		for _, r := range w.Records {
+			records[r.Key] = r
+		}
+	}
+	return arbitrator.NewMachine(arbitrator.DefaultConfig(), tc.arb.uuid, tc.arb.machine.Generation(), slices.Collect(maps.Values(records)))
 }

@@ -198,7 +198,8 @@ type Host struct {
 	workers       *errgroup.Group // set by Run, which waits for them
 	wakeReconcile loop.Waker
 	wakeReport    loop.Waker
-	started       chan struct{} // closed once this host is a member and its replicas run
+	diverged      chan *consensus.DivergedError // capacity 1; further errors are dropped
+	started       chan struct{}                 // closed once this host is a member and its replicas run
 
 	viewMu      sync.Mutex // held to compare and replace view
 	viewChanged loop.Signal
@@ -216,6 +217,7 @@ func New(cfg Config, rec *record.Record, net Net, groups Groups, open func(Spec)
 	h := &Host{
 		cfg: cfg, self: rec.Identity().UUID, record: rec, net: net, groups: groups, open: open, log: log,
 		wakeReconcile: loop.NewWaker(), wakeReport: loop.NewWaker(), started: make(chan struct{}),
+		diverged: make(chan *consensus.DivergedError, 1),
 	}
 	h.view.Store(v)
 	h.meters.Store(new(map[id.Group]meter))

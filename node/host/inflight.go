@@ -84,10 +84,12 @@ func (h *Host) probeLeader(ctx context.Context, g id.Group, member id.UUID) {
 	}
 }
 
-// serveLeads answers probeLeader. It fails unless this host leads g.
+// serveLeads answers probeLeader and compareWithLeader. It fails unless this host leads g, and
+// otherwise returns the encoded term history of g.
 func (h *Host) serveLeads(_ context.Context, _ id.UUID, g id.Group, _ []byte) ([]byte, error) {
-	if s, _ := h.groups.Status(g); s.Leader != h.Self() {
+	s, _ := h.groups.Status(g)
+	if s.Leader != h.Self() {
 		return nil, &consensus.NotLeaderError{Group: g, Leader: s.Leader}
 	}
-	return nil, nil
+	return s.Terms.Encode(), nil
 }

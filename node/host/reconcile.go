@@ -181,9 +181,9 @@ func (h *Host) reconcile(ctx context.Context, v *meta.View) (ok bool) {
 	if v.Cluster.ID == 0 {
 		v = h.bootstrapView()
 	}
-	ok = true
 	// Remove first, because v may assign this host a new replica of the same group.
-	for _, r := range h.replicas.due(doRemove, v, h.Self()) {
+	removed, ok := h.removable(ctx, v)
+	for _, r := range removed {
 		ok = h.remove(ctx, r) && ok
 	}
 	for _, r := range h.replicas.due(doForm, v, h.Self()) {

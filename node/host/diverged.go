@@ -1,0 +1,79 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/consensus/terms"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file keeps a host from deleting the only copy of acknowledged rows after there were two
+// masters (R53 in docs/internals/quorum.md). Raft compares logs only among the members of a group, so
+// a replica that the other master has removed from its group is compared here.
+
+// compareTimeout limits how long one pass of the reconciliation waits for leaders.
+const compareTimeout = time.Second
+
+// Diverged delivers an error if a removed replica conflicts with the leader of its group. The
+// replica is kept, and the caller should stop the host.
+func (h *Host) Diverged() <-chan *consensus.DivergedError { return h.diverged }
+
+// removable returns the replicas that v removes and that may be deleted now. It reports false if
+// another has diverged, or must wait because its group has no reachable leader.
+func (h *Host) removable(ctx context.Context, v *meta.View) (list []replica, all bool) {
+	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
+	defer cancel()
+	all = true
+	for _, r := range h.replicas.due(doRemove, v, h.Self()) {
+		// adoptRemote has compared the mnode's log, and the rows of a dropped group are not needed.
+		if g, known := v.Group(r.Group); known && g.State == meta.Formed && g.ID != id.Mnode {
+			if err := h.compareWithLeader(ctx, g); err != nil {
+				h.log.Debug("replica removal postponed", "group", g.ID, "err", err)
+				all = false
+				continue
+			}
+		}
+		list = append(list, r)
+	}
+	return list, all
+}
+
+// compareWithLeader returns nil if the local replica of g has no committed entry that conflicts with
+// the leader's log.
+func (h *Host) compareWithLeader(ctx context.Context, g meta.Group) error {
+	own, _ := h.groups.Status(g.ID)
+	if len(own.Terms) == 0 { // the replica is not running, or has never had a leader
+		return nil
+	}
+	leader, theirs, err := h.leaderTerms(ctx, g)
+	if err != nil {
+		return err
+	}
+	conflict := own.Terms.Compare(theirs)
+	if conflict != nil {
+		select {
+		case h.diverged <- &consensus.DivergedError{Group: g.ID, Leader: leader, Conflict: conflict.Error()}:
+		default:
+		}
+	}
+	return conflict
+}
+
+// leaderTerms returns the other host that leads g, and its term history. It does not use Forward,
+// which would call the local replica if that still acts as a second master.
+func (h *Host) leaderTerms(ctx context.Context, g meta.Group) (id.UUID, terms.History, error) {
+	for _, m := range g.DataMembers() {
+		if m.UUID == h.Self() {
+			continue
+		}
+		if reply, err := h.try(ctx, m.UUID, g.ID, methodLeads, nil); err == nil {
+			history, err := terms.Decode(reply)
+			return m.UUID, history, err
+		}
+	}
+	return id.UUID{}, nil, errors.New("no other member responds as the leader")
+}
