@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/client"
@@ -91,6 +92,9 @@ func newFakeHost(t *testing.T) *fakeHost {
 func (h *fakeHost) tool(t *testing.T) *Tool {
 	config := client.DefaultConfig()
 	config.EndPoints = []string{h.address, "127.0.0.1:1"}
+	if h.down[2].Load() {
+		config.Timeout = 3 * time.Second // the backup retries for this long
+	}
 	c, err := client.New(config)
 	if err != nil {
 		t.Fatal(err)
