@@ -131,3 +131,12 @@ func TestUnknownOutcomeNamesDegrade(t *testing.T) {
 		t.Errorf("got 0x%04X, %s", code, text)
 	}
 }
+
+// A client treats an error without a code as final, so every other outcome needs one.
+func TestOnlyRefusalsLackACode(t *testing.T) {
+	for _, r := range table {
+		if r.err != nil && r.code == 0 && r.outcome != Refused {
+			t.Errorf("%q has no code", r.err)
+		}
+	}
+}

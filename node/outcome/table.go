@@ -123,7 +123,7 @@ var table = []row{
 	// hosts it travels as an unknown outcome all the same, which is the safe assumption.
 	{err: ErrWaitTimeout, outcome: Later, reply: replyUnknown, code: 0x0020, text: unavailable + "timed out waiting for a response"},
 	{err: context.DeadlineExceeded, outcome: Unknown, reply: replyUnknown, code: 0x0020, text: unavailable + "timed out waiting for a response"},
-	{err: context.Canceled, outcome: Unknown, reply: replyUnknown},
+	{err: context.Canceled, outcome: Unknown, reply: replyUnknown, code: 0x0903, text: "outcome unknown: the statement was cancelled, for example because the host is stopping; retry it"},
 }
 
 // find returns the row that matches err, and the matching error in its chain.
