@@ -155,6 +155,7 @@ func (n *Node) buildServices() error {
 		Pipes:      n.streams,
 		TrustClock: n.clockGuard.Trust,
 		GraceClock: n.graceClock,
+		DiskUsage:  n.diskUsage.Load,
 		Memory:     memory,
 		DropGrace:  c.DropGrace,
 		Throttle:   n.groups.Throttle,
@@ -209,7 +210,7 @@ func (n *Node) buildHTTPServer(memory int64) (err error) {
 	}, n.log)
 	metrics := api.Metrics(n.log, statements.seconds, points.Metrics(), api.Collectors{
 		n.collectHost, n.alarms.collect, statements.collect,
-		n.collectDisk, n.collectQuota, n.collectRisk, n.collectScrub,
+		n.collectDisk, n.collectDiskUsage, n.collectQuota, n.collectRisk, n.collectScrub,
 		n.collectBackups, n.collectPipes, n.collectPipeTotals, auth.Collect,
 	})
 	rest.New(rest.Config{RowLimit: int(c.RestfulRowLimit), StrictStatus: c.HTTPCodeServerError}, n.server, auth, statements)

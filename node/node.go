@@ -93,6 +93,7 @@ type Node struct {
 	retainedWALs  atomic.Pointer[map[id.Group]retainedWAL] // written by watchRetainedWAL
 	lateDrops     atomic.Pointer[[]alarm.Finding]          // written by watchLateDrops
 	fullDiskPeers atomic.Pointer[map[id.Group]id.Host]     // written by watchPeerDisks
+	diskUsage     atomic.Pointer[disk.Usage]               // nil before the first measurement (diskusage.go)
 	withdrawn     atomic.Bool                              // some vgroups continue without this host; written by withdrawWhileFull
 
 	rejections  chan staleRejection     // capacity 1; a peer has rejected the data directory as stale
@@ -262,6 +263,7 @@ func (n *Node) start() error {
 	n.components.start("host", n.host.Run)
 	n.components.start("peer disk space", n.watchPeerDisks)
 	n.components.start("own disk space", n.withdrawWhileFull)
+	n.components.start("disk usage", n.watchDiskUsage)
 	n.components.start("orphans", n.deleteOrphans)
 	n.components.start("keep", n.expireRows)
 	n.components.start("last holder", n.lagTracker.run)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
@@ -151,6 +152,34 @@ func (v *Vnode) Size() (stored, applied uint64) {
 		stored = s.store.Size()
 	}
 	return stored, v.appliedBytes.Load()
+}
+
+// Usage measures the replica; see store.Store.Usage. The parts are the super tables that have rows and
+// are not in the trash, by name. The usage of a closed replica is empty and incomplete.
+func (v *Vnode) Usage(ctx context.Context, readUntil time.Time) (u store.Usage[string]) {
+	err := v.withState(ctx, func(ctx context.Context, s *state) error {
+		byID := s.store.Usage(ctx, readUntil, s.stableOfSeries)
+		u.Amount, u.Incomplete = byID.Amount, byID.Incomplete
+		for of, stable := range s.Catalog().StablesByID() {
+			if a, ok := byID.Parts[store.Owner(of)]; ok && !stable.IsDropped() {
+				u.AddPart(stable.Name, a)
+			}
+		}
+		return nil
+	})
+	u.Incomplete = u.Incomplete || err != nil
+	return u
+}
+
+// stableOfSeries returns a function that maps a series to the ID of its super table, or to zero.
+func (s *state) stableOfSeries(records store.Records) func(store.Series) store.Owner {
+	owners, _ := catalog.ReadSeriesOwners(records) // apply.Load has checked all records
+	return func(series store.Series) store.Owner {
+		if t := s.Catalog().Stored(owners.Table(series)); t != nil {
+			return store.Owner(t.StableID())
+		}
+		return 0
+	}
 }
 
 // View returns read-only access to the current state, and keeps the state open until release is

@@ -180,6 +180,7 @@ const (
 	ShowReplicationMode
 	ShowPlacement
 	ShowQueries
+	ShowDiskUsage
 )
 
 // Show is a SHOW statement. Kind determines which of the other fields apply.

@@ -26,6 +26,7 @@ var shows = []struct {
 	{"mnodes", ShowMnodes, RightSysinfo, "", "the replicas of the metadata"},
 	{"vgroups", ShowVgroups, RightSysinfo, "", "shards and their replication state"},
 	{"vnodes", ShowVnodes, RightSysinfo, " [ON DNODE id]", "the replicas of the shards"},
+	{"disk usage", ShowDiskUsage, RightSysinfo, "", "what fills the disk of each data host"},
 	{"cluster alive", ShowClusterAlive, RightNone, "", "whether the cluster is available"},
 	{"cluster databases", ShowClusterDatabases, RightSysinfo, "", "databases with options and state"},
 	{"cluster variables", ShowClusterVariables, RightSysinfo, "", "settings that all hosts must share"},

@@ -19,6 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/backup"
+	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/memory"
@@ -93,6 +94,8 @@ type Config struct {
 	Pipes Pipes
 	// TrustClock implements ALTER CLUSTER TRUST CLOCK. It has no default.
 	TrustClock func() error
+	// DiskUsage returns the last measurement of this host's disk, or nil. Default: always nil.
+	DiskUsage func() *disk.Usage
 	// Variables are this host's settings. Shared are the settings that must be equal on all hosts.
 	Variables, Shared []conf.Variable
 }
@@ -124,6 +127,9 @@ func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 	config.Zone = cmp.Or(config.Zone, time.Local)
 	if config.GraceClock == nil {
 		config.GraceClock = func() (time.Duration, time.Time) { return 0, time.Now() }
+	}
+	if config.DiskUsage == nil {
+		config.DiskUsage = func() *disk.Usage { return nil }
 	}
 	config.Memory = cmp.Or(config.Memory, 1<<30)
 	config.PageBytes = cmp.Or(config.PageBytes, route.MaxPageBytes)
@@ -168,6 +174,7 @@ func (e *Engine) Handlers() map[string]host.Handler {
 		route.MethodPage:       route.PartHandler(e.handlePage),
 		methodQueries:          route.PartHandler(e.queries.handle),
 		methodVariables:        route.PartHandler(e.handleVariables),
+		methodDiskUsage:        route.PartHandler(e.handleDiskUsage),
 		ingest.MethodInsert:    route.PartHandler(e.writer.HandleInsert),
 		host.MethodDefine:      route.PartHandler(e.handleDefine),
 		route.MethodSuperTable: route.PartHandler(e.router.HandleSuperTable),

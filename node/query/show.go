@@ -51,6 +51,8 @@ func (e *Engine) show(ctx context.Context, s access.Session, q *sql.Show, text s
 		return e.showVgroups(ctx, s, q)
 	case sql.ShowVnodes:
 		return e.showVnodes(s, id.Host(q.Dnode)), nil
+	case sql.ShowDiskUsage:
+		return e.showDiskUsage(ctx, s), nil
 	case sql.ShowClusterAlive:
 		return e.showAlive(), nil
 	case sql.ShowTransactions:

@@ -144,6 +144,7 @@ func runSteps(t *testing.T, l layout) {
 	r.backup()
 	r.restoreCopy()
 	r.checkTrash()
+	r.checkDiskUsage()
 	// Killing each host in turn makes the queries read the other hosts' replicas.
 	for _, c := range r.clusters() {
 		for _, h := range c.Hosts {
@@ -476,6 +477,33 @@ func (r *run) checkTrash() {
 	if !slices.Equal(got, want) {
 		r.T.Fatalf("the trash holds %q, want %q", got, want)
 	}
+}
+
+// checkDiskUsage waits until SHOW DISK USAGE reaches every host, and counts at least the rows of the
+// model. It may count more, because it includes replicas, and rows that await compaction.
+func (r *run) checkDiskUsage() {
+	r.restart()
+	var want int64
+	for _, t := range r.db.tables {
+		for ts := range t.rows {
+			if ts >= r.db.oldest {
+				want++
+			}
+		}
+	}
+	programs.AwaitSeen(r.T, fmt.Sprintf("SHOW DISK USAGE has all hosts and at least %d rows", want), func() (bool, string) {
+		usage := programs.Query(r.T, r.Client, "SHOW DISK USAGE")
+		hosts, stored := 0, int64(0)
+		for i, kind := range programs.Column(r.T, usage, "kind") {
+			if kind == "capacity" {
+				hosts++
+			} else if kind == "database" && usage.Text(i, usage.Index("db_name")) == "d" {
+				rows, _ := usage.Int(i, usage.Index("rows"))
+				stored += rows
+			}
+		}
+		return hosts == len(r.Hosts) && stored >= want, fmt.Sprint(usage.Data)
+	})
 }
 
 func (r *run) dropAndUndropSuperTable() {

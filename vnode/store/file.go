@@ -49,9 +49,10 @@ type fileInfo struct {
 type file struct {
 	fileInfo
 	path        string
-	refs        atomic.Int32           // references from the manifest and views; removed at zero
-	cachedPages atomic.Pointer[[]page] // nil until first read
-	health                             // the damage that readers have found in it
+	refs        atomic.Int32                 // references from the manifest and views; removed at zero
+	cachedPages atomic.Pointer[[]page]       // nil until first read
+	usage       atomic.Pointer[Usage[Owner]] // nil until measured
+	health                                   // the damage that readers have found in it
 }
 
 func newFile(dir string, info fileInfo) *file {

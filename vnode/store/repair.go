@@ -136,6 +136,7 @@ func (s *Store) Fill(d *Damage, blocks []Block, left []DamagedRange) (smaller bo
 			s.head[b.Series] = &memSeries{rowsUntilPack: firstTailRows(b.Series)}
 		}
 		weight += s.head[b.Series].add(b) + int64(b.Size) + entryBytes
+		s.pending.rows += int64(b.Rows)
 	}
 	s.Commit(p.index, weight, p.oldestRetained)
 	d.Ranges, l.ranges = left, left

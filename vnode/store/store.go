@@ -91,6 +91,7 @@ type pending struct {
 	lastDeletion        id.Index  // last entry that deleted or dropped rows
 	weight              int64     // of the batches in the head; zero if there is nothing to flush
 	decodedBytes        int64     // part of weight that is memory for decoded blocks
+	rows                int64     // added to the head
 	hostWeightAtStart   int64     // Disk.appliedWeight at the head's first Commit
 	since               time.Time // time of the head's first Commit
 	reportedRecordBytes int64     // this store's share of Disk.recordDiskBytes

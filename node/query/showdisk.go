@@ -1,0 +1,90 @@
+package query
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/vnode/store"
+)
+
+// This file answers SHOW DISK USAGE. Each host returns its last measurement, so no leader is needed.
+// The coordinator removes the rows that the account may not see.
+
+// methodDiskUsage asks any host for its rows, with diskUsageColumns. The request is ignored.
+const methodDiskUsage = "query.diskusage"
+
+var diskUsageColumns = []sql.Column{
+	varchar("kind", 11), databaseName, varchar("stable_name", 192), bigint("bytes"), bigint("rows"), column("days_until_full", sql.TypeDouble),
+}
+
+// handleDiskUsage serves methodDiskUsage.
+func (e *Engine) handleDiskUsage(context.Context, id.Group, []byte) (*route.Part, error) {
+	u := e.config.DiskUsage()
+	if u == nil {
+		return nil, errors.New("disk usage has not been measured yet")
+	}
+	var null, days sql.Value
+	t := route.NewPart(diskUsageColumns...)
+	for _, name := range slices.Sorted(maps.Keys(u.Databases)) {
+		db := u.Databases[name]
+		add := func(kind string, stable sql.Value, a store.Amount) {
+			rows := integer(a.Rows)
+			if db.Incomplete {
+				rows = null
+			}
+			t.AddRow(text(kind), text(name), stable, integer(a.Bytes), rows)
+		}
+		add("database", null, db.Amount)
+		for _, stable := range db.Largest() {
+			add("stable", text(stable), db.Parts[stable])
+		}
+	}
+	if u.Growing {
+		days = doubleValue(u.DaysUntilFull)
+	}
+	t.AddRow(text("wal"), null, null, integer(u.WALBytes))
+	t.AddRow(text("trash"), null, null, integer(u.TrashBytes))
+	t.AddRow(text("free"), null, null, integer(u.FreeBytes), null, days)
+	t.AddRow(text("capacity"), null, null, integer(u.CapacityBytes))
+	return t, nil
+}
+
+// showDiskUsage lists the disk usage of all data hosts.
+func (e *Engine) showDiskUsage(ctx context.Context, s access.Session) *Result {
+	ctx, cancel := context.WithTimeout(ctx, askHostTimeout)
+	defer cancel()
+	hosts := e.cluster.View().CurrentDnodes()
+	parts, errs := make([]*route.Part, len(hosts)), make([]error, len(hosts))
+	var calls sync.WaitGroup // not route.FanOut, in which silent hosts could use up the time of the others
+	for i, d := range hosts {
+		if d.UUID == e.cluster.Self() {
+			parts[i], errs[i] = e.handleDiskUsage(ctx, 0, nil)
+		} else if !d.UUID.IsZero() {
+			calls.Go(func() { parts[i], errs[i] = e.askHost(ctx, d.UUID, methodDiskUsage, nil) })
+		}
+	}
+	calls.Wait()
+	t := route.NewPart(append([]sql.Column{column("dnode_id", sql.TypeInt)}, diskUsageColumns...)...)
+	user := e.access.UserOf(s)
+	for i, p := range parts {
+		dnode := integer(int64(hosts[i].ID))
+		if errs[i] != nil || p == nil || len(p.Columns) < len(diskUsageColumns) {
+			e.log.Debug("listing the disk usage of a host failed", "dnode", hosts[i].ID, "err", errs[i])
+			t.AddRow(dnode, text("unreachable"), sql.Value{}, sql.Value{}, integer(0))
+			continue
+		}
+		for _, row := range p.AllRows() {
+			if database, stable := row[1].Text, row[2].Text; database == "" || user.MaySee(database, stable, "") {
+				t.AddRow(append([]sql.Value{dnode}, row...)...)
+			}
+		}
+	}
+	return resultOf(t)
+}

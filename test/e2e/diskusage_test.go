@@ -1,0 +1,81 @@
+package e2e
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/programs"
+)
+
+// awaitDiskUsage waits until SHOW DISK USAGE has the wanted rows for a dnode. A row is written as
+// its kind, names and row count, followed by "+" if it has any bytes.
+func awaitDiskUsage(t *testing.T, c *client.Client, dnode int64, want string) {
+	t.Helper()
+	programs.AwaitSeen(t, fmt.Sprintf("dnode %d reports %s", dnode, want), func() (bool, string) {
+		usage := query(t, c, "SHOW DISK USAGE")
+		var lines []string
+		for i := range usage.Data {
+			cells := []string{usage.Text(i, 1), usage.Text(i, 2), usage.Text(i, 3), usage.Text(i, 5)}
+			line := strings.Join(slices.DeleteFunc(cells, func(s string) bool { return s == "" || s == "NULL" }), " ")
+			if bytes, _ := usage.Int(i, 4); bytes > 0 {
+				line += "+"
+			}
+			if of, _ := usage.Int(i, 0); of == dnode {
+				lines = append(lines, line)
+			}
+		}
+		got := strings.Join(lines, ", ")
+		return got == want, got
+	})
+}
+
+func TestDiskUsage(t *testing.T) {
+	t.Parallel()
+	const (
+		host = "wal+, trash, free+, capacity+"
+		all  = "database d 9+, stable d pumps 8+, stable d tanks 1+, " + host
+	)
+	arb, a, b, c := startPair(t)
+	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 2")
+	query(t, c, createPumps)
+	query(t, c, "CREATE STABLE d.tanks (ts TIMESTAMP, n BIGINT) TAGS (site INT)")
+	writePumpRound(t, c, 1)
+	query(t, c, "INSERT INTO d.t1 USING d.tanks TAGS (1) VALUES (NOW, 1)")
+	awaitDiskUsage(t, c, 2, "database d 9, stable d pumps 8, stable d tanks 1, "+host)
+	b.StopWith(syscall.SIGTERM) // flushes
+	awaitServing(t, b.Start())
+	awaitDiskUsage(t, dial(t, a), 2, all)
+	_, metrics, _ := httpRequest(b, http.MethodGet, "/metrics", "", "", "")
+	for _, want := range []string{"tnode_wal_bytes ", "tnode_trash_bytes 0", "tnode_group_stored_bytes{group=", "tnode_group_stored_rows{group="} {
+		if !strings.Contains(metrics, "\n"+want) {
+			t.Errorf("the metrics lack %s", want)
+		}
+	}
+
+	query(t, c, "DROP DATABASE d")
+	awaitDiskUsage(t, c, 2, "wal+, trash+, free+, capacity+")
+	query(t, c, "UNDROP DATABASE d")
+	awaitDiskUsage(t, c, 2, all)
+
+	onB := dial(t, b)
+	query(t, onB, "CREATE USER visitor PASS 'something' SYSINFO 0")
+	checkRejected(t, dialAs(t, b, "visitor", "something"), "SHOW DISK USAGE", 0x2644, "")
+	query(t, onB, "CREATE USER joe PASS 'something' SYSINFO 1")
+	joe := dialAs(t, b, "joe", "something")
+	query(t, onB, "CREATE DATABASE a REPLICA 2")
+	query(t, onB, "GRANT READ ON a.* TO joe")
+	awaitDiskUsage(t, joe, 2, "database a 0, "+host)
+	query(t, onB, "GRANT READ ON d.tanks TO joe")
+	awaitDiskUsage(t, joe, 2, "database a 0, database d 9+, stable d tanks 1+, "+host)
+
+	arb.StopWith(syscall.SIGKILL)
+	a.StopWith(syscall.SIGKILL)
+	await(t, "there is no master", func() bool { return columnHasOnly(t, onB, "SHOW CLUSTER ALIVE", "status", "0") })
+	awaitDiskUsage(t, onB, 1, "unreachable")
+	awaitDiskUsage(t, onB, 2, "database a 0, "+all)
+}

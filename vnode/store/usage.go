@@ -1,0 +1,153 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+)
+
+// This file measures what a store holds, without reading rows. The index of each file is read once,
+// without the store's lock. Files are immutable, so the totals are cached in file.usage.
+
+const (
+	// maxFileOwners bounds the memory of a file's totals. Smaller owners count only towards the sum.
+	maxFileOwners = 32
+	// headSampleSeries is the number of series from which the owners of unflushed rows are estimated.
+	headSampleSeries = 128
+)
+
+// An Owner identifies a set of series that are measured together. The owner of a series must not change.
+type Owner uint64
+
+// An Amount is a quantity of stored data.
+type Amount struct {
+	Bytes int64 // in files
+	Rows  int64 // including unflushed rows, and deleted or overwritten rows until they are compacted
+}
+
+// Plus returns the sum of a and b.
+func (a Amount) Plus(b Amount) Amount { return Amount{a.Bytes + b.Bytes, a.Rows + b.Rows} }
+
+// Usage is an Amount with estimates of its parts, which need not add up to it.
+type Usage[K cmp.Ordered] struct {
+	Amount
+	Parts      map[K]Amount
+	Incomplete bool // some files are missing from Rows and Parts
+}
+
+// Add adds other to u.
+func (u *Usage[K]) Add(other Usage[K]) {
+	u.Amount, u.Incomplete = u.Plus(other.Amount), u.Incomplete || other.Incomplete
+	for key, a := range other.Parts {
+		u.AddPart(key, a)
+	}
+}
+
+// AddPart adds a to one part. It does not change the total.
+func (u *Usage[K]) AddPart(key K, a Amount) {
+	if u.Parts == nil {
+		u.Parts = map[K]Amount{}
+	}
+	u.Parts[key] = u.Parts[key].Plus(a)
+}
+
+// Largest returns the keys of the parts by descending bytes, and then by descending rows.
+func (u *Usage[K]) Largest() []K {
+	return slices.SortedFunc(maps.Keys(u.Parts), func(i, j K) int {
+		a, b := u.Parts[i], u.Parts[j]
+		return cmp.Or(cmp.Compare(b.Bytes, a.Bytes), cmp.Compare(b.Rows, a.Rows), cmp.Compare(i, j))
+	})
+}
+
+// Trim discards all but the n largest parts.
+func (u *Usage[K]) Trim(n int) {
+	kept := map[K]Amount{}
+	for _, key := range u.Largest()[:min(n, len(u.Parts))] {
+		kept[key] = u.Parts[key]
+	}
+	u.Parts = kept
+}
+
+// Usage measures the store. owners returns the function that assigns series to parts. Usage opens no
+// file after readUntil. If it skips a file or cannot read it, the result is incomplete, and a later
+// call tries again. The caller must not hold the lock.
+func (s *Store) Usage(ctx context.Context, readUntil time.Time, owners func(Records) func(Series) Owner) (u Usage[Owner]) {
+	s.Lock()
+	sample := s.head.sample()
+	v := s.View(sample, AllTime)
+	frozen, headRows := s.frozen, s.pending.rows
+	u.Bytes = s.saved.records.DiskBytes()
+	s.Unlock()
+	defer v.Close()
+
+	ownerOf := owners(v.Records)
+	u.Add(v.heads[0].usage(sample, headRows, ownerOf))
+	if frozen != nil {
+		u.Add(v.heads[1].usage(v.heads[1].sample(), frozen.rows, ownerOf))
+	}
+	for _, f := range v.files {
+		if f.usage.Load() == nil && !f.damaged.Load() && time.Now().Before(readUntil) {
+			if err := f.measure(ctx, ownerOf); err != nil {
+				s.cfg.Log.Debug("measuring a file failed", "file", f.path, "err", err)
+			}
+		}
+		u.Add(*cmp.Or(f.usage.Load(), &Usage[Owner]{Amount: Amount{Bytes: f.size}, Incomplete: true}))
+	}
+	return u
+}
+
+// sample returns up to headSampleSeries arbitrary series of h. The result is not nil.
+func (h head) sample() []Series {
+	list := make([]Series, 0, min(len(h), headSampleSeries))
+	for series := range h {
+		if list = append(list, series); len(list) == headSampleSeries {
+			break
+		}
+	}
+	return list
+}
+
+// usage divides the rows of a head among the owners, in proportion to their rows in sample.
+func (h head) usage(sample []Series, rows int64, ownerOf func(Series) Owner) Usage[Owner] {
+	u := Usage[Owner]{Amount: Amount{Rows: rows}}
+	var sampled int64
+	var blocks []Block
+	for _, series := range sample {
+		blocks = h[series].tail.appendBlocks(append(blocks[:0], h[series].blocks...), AllTime)
+		var n int64
+		for i := range blocks {
+			n += int64(blocks[i].Rows)
+		}
+		u.AddPart(ownerOf(series), Amount{Rows: n})
+		sampled += n
+	}
+	for owner, a := range u.Parts {
+		u.Parts[owner] = Amount{Rows: a.Rows * rows / max(sampled, 1)}
+	}
+	return u
+}
+
+// measure reads the index of f and sets f.usage. Unlike a query, it does not keep the page list in memory.
+func (f *file) measure(ctx context.Context, ownerOf func(Series) Owner) (err error) {
+	r := newReader(nil, []*file{f})
+	defer r.Close()
+	c, u := &r.files[0], &Usage[Owner]{Amount: Amount{Bytes: f.size}}
+	if c.pageList, err = c.readList(); err != nil {
+		return err
+	}
+	for c.pageIndex = range c.pageList {
+		if err := cmp.Or(ctx.Err(), c.loadPage()); err != nil {
+			return err
+		}
+		for i := range c.blocks {
+			b, indexBytes := &c.blocks[i], c.pageList[c.pageIndex].size/len(c.blocks)
+			u.Rows += int64(b.Rows)
+			u.AddPart(ownerOf(b.Series), Amount{int64(b.Size + indexBytes), int64(b.Rows)})
+		}
+	}
+	u.Trim(maxFileOwners)
+	f.usage.Store(u)
+	return nil
+}
