@@ -41,7 +41,7 @@ func (o Overview) Findings() []alarm.Finding {
 	for _, u := range o.View.Users {
 		if u.Default {
 			add(alarm.DefaultPassword, "user "+u.Name, u.Name+" still has the default password",
-				fmt.Sprintf("run ALTER USER %s PASS '...'", u.Name))
+				fmt.Sprintf("run ALTER USER %s PASS '...' in tnode sql on a data host", u.Name))
 		}
 	}
 	for _, d := range o.Dnodes {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
@@ -63,7 +64,7 @@ func (o Overview) findArbitratorOutage(add addFinding) {
 			action = adviseName(arb.Detail)
 		}
 		add(alarm.ArbitratorUnreachable, object, description, action)
-	case o.arbitratorSilent():
+	case slices.ContainsFunc(o.allGroups(), o.silentDespiteLink):
 		add(alarm.ArbitratorUnreachable, object, at+" is connected but does not respond: no effect now, but the next failure stops service",
 			"run tarbitrator status there: its disk is full or hung, or its machine is frozen")
 	}
@@ -100,6 +101,15 @@ const arbitratorSilenceLimit = 2 * time.Second
 // arbitratorSilent reports whether any leader has waited at least arbitratorSilenceLimit for the arbitrator's response.
 func (o Overview) arbitratorSilent() bool {
 	return slices.ContainsFunc(o.allGroups(), func(g GroupRow) bool { return g.Unanswered >= arbitratorSilenceLimit })
+}
+
+// silentDespiteLink is like arbitratorSilent for one group, but is false if its leader has no link
+// to the arbitrator. That is no fault of the arbitrator, and findMissingVotes reports it.
+func (o Overview) silentDespiteLink(g GroupRow) bool {
+	cutOffLeader := func(m MemberRow) bool {
+		return m.Role == consensus.RoleMaster && slices.ContainsFunc(o.Dnodes, func(d DnodeRow) bool { return d.ID == m.Dnode && !d.ReachesArbitrator })
+	}
+	return g.Unanswered >= arbitratorSilenceLimit && !slices.ContainsFunc(g.Members, cutOffLeader)
 }
 
 // rejectedGroups returns the names of the groups that the arbitrator rejects for one of the given reasons.
