@@ -3,6 +3,7 @@ package arbitrator
 import (
 	"cmp"
 	"context"
+	"embed"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -14,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/web"
 )
 
 // This file builds the arbitrator's Status, serves it over HTTP and derives alarms from it
@@ -166,9 +168,16 @@ func (s *Server) clusterStatus(cluster id.Cluster, hosts map[id.Host]KnownHost, 
 
 // ---- HTTP ----
 
-// Handler serves /metrics, /healthz and /status.
+//go:embed assets
+var fleetPage embed.FS
+
+// Handler serves /metrics, /healthz, /status, /alarms and, at the root, a page that shows the fleet.
 func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
+	page := web.Handler(fleetPage)
+	mux.Handle("GET /{$}", page)
+	mux.Handle("GET "+web.Prefix, page)
+	mux.HandleFunc("GET /alarms", s.withStatus(writeAlarms))
 	mux.HandleFunc("GET /status", s.withStatus(func(w http.ResponseWriter, st Status) {
 		w.Header().Set("Content-Type", "application/json")
 		enc := json.NewEncoder(w)
@@ -188,6 +197,18 @@ func (s *Server) Handler() http.Handler {
 		writeClusterMetrics(w, st.Clusters)
 	}))
 	return mux
+}
+
+// writeAlarms sends the findings as JSON, with the keys that data hosts use for alarms.
+func writeAlarms(w http.ResponseWriter, st Status) {
+	list := []map[string]string{}
+	for _, f := range st.Findings() {
+		list = append(list, map[string]string{
+			"code": string(f.Code), "level": f.Code.Level().String(), "object": f.Object, "description": f.Description, "action": f.Action,
+		})
+	}
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(list) // fails only if the client has disconnected
 }
 
 // withStatus returns a handler that calls answer with the current status. It responds with 503 if

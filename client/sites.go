@@ -69,6 +69,23 @@ func (c *Client) SafeSite(ctx context.Context, host, site string) (*Verdict, err
 	return c.verdict(ctx, host, url.Values{"site": {site}})
 }
 
+// Check is the result of one pre-check of a switchover.
+type Check struct {
+	Name     string   `json:"name"` // the condition that must hold
+	Problems []string `json:"problems,omitempty"`
+}
+
+// Failed reports whether the check found a problem.
+func (c Check) Failed() bool { return len(c.Problems) > 0 }
+
+// CheckSwitchover makes host run the pre-checks of a switchover to a site. It changes nothing, and
+// returns an *Error if the cluster has no primary site.
+func (c *Client) CheckSwitchover(ctx context.Context, host, to string) ([]Check, error) {
+	var checks []Check
+	err := c.getJSON(ctx, host, "/api/v1/switchover_check?to="+url.QueryEscape(to), c.config.Timeout, "pre-checks", &checks)
+	return checks, err
+}
+
 // SiteLink is a measurement of the connection to a host of another site.
 type SiteLink struct {
 	EndPoint      string        `json:"end_point"`

@@ -59,6 +59,13 @@ type Machine struct {
 	// SeenSeconds is the age of this information. It is negative if the machine has never been seen.
 	SeenSeconds float64 `json:"seen_seconds"`
 	Scrub       Scrub   `json:"scrub,omitzero"`
+
+	// These fields are zero for the arbitrator.
+	Dnode             uint32 `json:"dnode,omitzero"`
+	CatchingUp        bool   `json:"catching_up,omitzero"`        // one of its replicas is behind its master
+	URL               string `json:"url,omitempty"`               // of its HTTP port, if known
+	Connected         bool   `json:"connected,omitzero"`          // it is the responding host, or is connected to it
+	ReachesArbitrator bool   `json:"reaches_arbitrator,omitzero"` // false if it is offline
 }
 
 // Scrub is a host's progress in verifying its files since it started.
@@ -114,6 +121,13 @@ type Failover struct {
 	Info  string    `json:"info"`
 	// Milliseconds is the time from the previous master's last message to the takeover.
 	Milliseconds int64 `json:"ms"`
+	// DetectionMilliseconds is the time from when the previous master was last healthy to the election.
+	DetectionMilliseconds int64 `json:"detection_ms"`
+	// VoteMilliseconds is the time from then until all groups had a master.
+	VoteMilliseconds int64 `json:"vote_ms"`
+	// FirstWriteMilliseconds has the same start as the detection, and ends with the first committed
+	// write of a client. It is zero if none was recorded.
+	FirstWriteMilliseconds int64 `json:"first_write_ms"`
 }
 
 // Status returns the cluster status from one host. If the host is starting or belongs to no cluster,

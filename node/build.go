@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/api/console"
 	"github.com/tarbitrator/tarbitrator/node/api/influx"
 	"github.com/tarbitrator/tarbitrator/node/api/promapi"
 	"github.com/tarbitrator/tarbitrator/node/api/remotewrite"
@@ -25,6 +26,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api/ws"
 	"github.com/tarbitrator/tarbitrator/node/clock"
 	"github.com/tarbitrator/tarbitrator/node/disk"
+	"github.com/tarbitrator/tarbitrator/node/history"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
 	"github.com/tarbitrator/tarbitrator/node/query"
@@ -85,6 +87,8 @@ func (n *Node) build() {
 
 	// Background checks of the replicas.
 	n.lagTracker = &lagTracker{groups: n.groups.Statuses}
+	n.history = &history.Recorder{Gauges: n.historyGauges, Hosts: n.historyHosts, Call: n.net.Call}
+	n.net.Handle(history.Method, n.history.Serve)
 	n.scrubber = &disk.Scrubber{Interval: c.ScrubInterval, Replicas: n.localVnodes, Log: log}
 }
 
@@ -203,9 +207,9 @@ func (n *Node) buildHTTPServer(memory int64) (err error) {
 		secret, _ := n.host.Secrets()
 		return secret[:]
 	}, n.log)
-	statements := newTimedRunner(n.engine)
+	statements := newTimedRunner(n.history, n.engine)
 	points := schemaless.New(schemaless.Config{
-		Engine: n.engine, View: n.host.View, Now: n.clockGuard.Now, Observe: statements.count,
+		Engine: n.engine, View: n.host.View, Now: n.clockGuard.Now, Observe: statements.observeBatch,
 		MemoryBytes: memory, MaxWait: c.MaxRetryWaitTime, Replica: c.Replica,
 	}, n.log)
 	metrics := api.Metrics(n.log, statements.seconds, points.Metrics(), api.Collectors{
@@ -219,6 +223,9 @@ func (n *Node) buildHTTPServer(memory int64) (err error) {
 	remotewrite.Register(n.server, senders, points)
 	api.RegisterStatus(n.server, auth, n.engine.Access(), metrics, vnodes{n}, statusSource{n}, func() uint32 { return uint32(n.host.Dnode()) })
 	api.RegisterSafetyCheck(n.server, auth, n.engine.Access(), statusSource{n})
+	api.RegisterHistory(n.server, auth, n.engine.Access(), n.recentHistory)
+	api.RegisterLogin(n.server, auth)
+	console.Register(n.server)
 	api.RegisterSiteLinks(n.server, auth, n.engine.Access(), n.host.MeasureSiteLinks)
 	api.RegisterLeases(n.server, auth, n.engine.Access(), n.host.Lease)
 	api.RegisterBackups(n.server, auth, backupService{n.engine.Backups(), n.host.Overview}, n.disk.BackupDisk)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -31,7 +32,9 @@ func (src statusSource) Cluster(user string) client.Status {
 	s := buildStatus(src.host.Overview(), src.alarms.current(), client.Status{
 		EndPoint: src.config.EndPoint(), Version: version.Build(), At: time.Now(), Started: src.startTime,
 	})
-	s.Failovers, s.Replication = failoverRows(src.host.Failovers()), src.streams.CachedStatus().Replication
+	failovers := src.host.Failovers()
+	s.Failovers = failoverRows(failovers[:min(len(failovers), maxFailoversShown)])
+	s.Replication = src.streams.CachedStatus().Replication
 	return restrict(s, src.host.View(), user)
 }
 
@@ -81,6 +84,19 @@ func (src statusSource) Safe(ctx context.Context, user, machine, site string) (s
 	return v, err
 }
 
+// CheckSwitchover implements api.SafetyChecker.
+func (src statusSource) CheckSwitchover(ctx context.Context, user, to string) ([]client.Check, error) {
+	primary := src.host.View().Placement.Primary
+	if primary == "" {
+		return nil, errors.New("the cluster has no primary site: set one with ALTER CLUSTER PRIMARY SITE")
+	}
+	verdict, err := src.Safe(ctx, user, "", primary)
+	if err != nil {
+		return nil, err
+	}
+	return src.host.Overview().SwitchoverChecks(to, verdict), nil
+}
+
 func maskAll(texts []string, mask func(string) string) (masked []string) {
 	for _, text := range texts {
 		masked = append(masked, mask(text))
@@ -126,9 +142,11 @@ const maxFailoversShown = 5
 
 func failoverRows(all []meta.Failover) []client.Failover {
 	list := []client.Failover{}
-	for _, f := range all[:min(len(all), maxFailoversShown)] {
+	for _, f := range all {
+		_, detection, firstWrite := f.Times()
 		c := client.Failover{
 			At: f.At, To: dnodeName(f.To), Cause: f.Cause.String(), Info: f.Info(), Milliseconds: (f.Detection + f.Vote).Milliseconds(),
+			DetectionMilliseconds: detection.Milliseconds(), VoteMilliseconds: f.Vote.Milliseconds(), FirstWriteMilliseconds: firstWrite.Milliseconds(),
 		}
 		if f.From != 0 {
 			c.From = dnodeName(f.From)
@@ -184,11 +202,13 @@ func machineRows(o status.Overview) []client.Machine {
 			Name: dnodeName(d.ID), EndPoint: d.EndPoint, State: d.Status.String(), Reason: cmp.Or(d.Reason, diskReason(d)), Version: d.Version,
 			Stops: stops[d.ID], Refuses: refuses[d.ID], SeenSeconds: d.Age.Seconds(), DrainedSince: drainedSince(d.ID),
 			Scrub: client.Scrub(d.Scrub), Learner: d.Learner, Blocks: o.BlockedWithout(d.ID),
+			Dnode: uint32(d.ID), URL: d.URL, Connected: d.Connected, ReachesArbitrator: d.ReachesArbitrator,
 		}
 		for _, g := range o.Groups {
 			for _, member := range g.Members {
 				if member.Dnode == d.ID {
 					m.Groups++
+					m.CatchingUp = m.CatchingUp || member.Role == consensus.RoleUnsynced && g.Mode == consensus.ModeSyncRecover
 					if member.Role == consensus.RoleMaster {
 						m.Leads++
 					}

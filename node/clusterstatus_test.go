@@ -71,7 +71,8 @@ func TestBuildStatus(t *testing.T) {
     "metadata",
     "database plant"
    ],
-   "seen_seconds": 0
+   "seen_seconds": 0,
+   "dnode": 1
   },
   {
    "name": "dnode 2",
@@ -80,7 +81,8 @@ func TestBuildStatus(t *testing.T) {
    "reason": "status msg timeout",
    "leads": 0,
    "groups": 1,
-   "seen_seconds": 60
+   "seen_seconds": 60,
+   "dnode": 2
   },
   {
    "name": "arbitrator",
@@ -149,7 +151,10 @@ func TestBuildStatus(t *testing.T) {
    "to": "dnode 1",
    "cause": "killed",
    "info": "the process of dnode 2 exited unexpectedly",
-   "ms": 130
+   "ms": 130,
+   "detection_ms": 120,
+   "vote_ms": 10,
+   "first_write_ms": 0
   }
  ]
 }`

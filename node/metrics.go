@@ -6,6 +6,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
@@ -49,11 +50,7 @@ func (n *Node) collectRisk(t *api.Scrape) {
 	t.Gauge("tnode_group_lag_entries", "Committed entries that the most lagging replica lacks, for groups that this host leads.")
 	for _, s := range n.groups.Statuses() {
 		if s.Role == consensus.RoleMaster {
-			s.Members = slices.DeleteFunc(slices.Clone(s.Members), func(m consensus.MemberStatus) bool {
-				d, _ := o.View.DnodeOf(m.UUID)
-				return d.Learner // its lag is no risk
-			})
-			t.Sample(float64(lag(s)), "group", groupLabel(s.Group))
+			t.Sample(float64(voterLag(s, o.View)), "group", groupLabel(s.Group))
 		}
 	}
 }
@@ -73,6 +70,15 @@ func collectSites(t *api.Scrape, o status.Overview) {
 	for _, s := range sites {
 		t.Sample(oneIf(len(s.Stops) == 0), "site", s.Name)
 	}
+}
+
+// voterLag is like lag, but ignores the replicas on learner hosts, whose lag is no risk.
+func voterLag(s consensus.Status, v *meta.View) id.Index {
+	s.Members = slices.DeleteFunc(slices.Clone(s.Members), func(m consensus.MemberStatus) bool {
+		d, _ := v.DnodeOf(m.UUID)
+		return d.Learner
+	})
+	return lag(s)
 }
 
 // lag returns the number of committed entries that the slowest data replica lacks.

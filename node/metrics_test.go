@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/history"
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
@@ -23,7 +24,7 @@ func (f runnerFunc) Run(_ context.Context, _ access.Session, statement []byte) (
 }
 
 func TestStatementsAreTimedByKind(t *testing.T) {
-	times := newTimedRunner(runnerFunc(func(s string) error {
+	times := newTimedRunner(new(history.Recorder), runnerFunc(func(s string) error {
 		if strings.Contains(s, "wrong") {
 			return errors.New("wrong")
 		}
@@ -50,7 +51,7 @@ func TestStatementsAreTimedByKind(t *testing.T) {
 
 // Failures caused by the cluster are counted separately from client errors.
 func TestUnservedStatements(t *testing.T) {
-	times := newTimedRunner(runnerFunc(func(s string) error {
+	times := newTimedRunner(new(history.Recorder), runnerFunc(func(s string) error {
 		switch s {
 		case "wrong":
 			return errors.New("wrong")

@@ -25,6 +25,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/clock"
 	"github.com/tarbitrator/tarbitrator/node/disk"
+	"github.com/tarbitrator/tarbitrator/node/history"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/host/record"
 	"github.com/tarbitrator/tarbitrator/node/pipes"
@@ -78,6 +79,7 @@ type Node struct {
 	clockGuard   *clock.Guard  // clock, without unconfirmed jumps ahead
 	lagTracker   *lagTracker   // warns at shutdown if other hosts lack committed entries
 	scrubber     *disk.Scrubber
+	history      *history.Recorder
 	alarms       *alarmMonitor
 	notifier     *notifier
 	net          *peer.Net // connections to other hosts and the arbitrator
@@ -267,6 +269,7 @@ func (n *Node) start() error {
 	n.components.start("orphans", n.deleteOrphans)
 	n.components.start("keep", n.expireRows)
 	n.components.start("last holder", n.lagTracker.run)
+	n.components.start("history", n.history.Run)
 	n.components.start("scrub", n.scrubber.Run)
 	n.components.start("splitter", n.splitter.Run)
 	n.components.start("WAL retention", n.watchRetainedWAL)

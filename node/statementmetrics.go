@@ -11,6 +11,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/api/rest"
+	"github.com/tarbitrator/tarbitrator/node/history"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
@@ -23,6 +24,7 @@ import (
 // outcome is unknown. Refused and cancelled statements do not count as unserved.
 type timedRunner struct {
 	runner  rest.Runner
+	history *history.Recorder
 	seconds *prometheus.HistogramVec
 	kinds   [len(statementKinds)]struct{ done, failed prometheus.Observer } // the histograms of timedRunner.seconds for each kind, looked up once
 
@@ -30,8 +32,8 @@ type timedRunner struct {
 	lastUnserved          atomic.Int64  // Unix seconds of the last unserved statement; zero if none
 }
 
-func newTimedRunner(runner rest.Runner) *timedRunner {
-	t := &timedRunner{runner: runner, seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+func newTimedRunner(recorder *history.Recorder, runner rest.Runner) *timedRunner {
+	t := &timedRunner{runner: runner, history: recorder, seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "tnode_statement_seconds", Help: "Statement duration on this host, by first keyword and outcome.",
 		Buckets: []float64{0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25},
 	}, []string{"kind", "outcome"})}
@@ -58,17 +60,26 @@ func kindOf(statement []byte) int {
 
 // Run implements rest.Runner.
 func (t *timedRunner) Run(ctx context.Context, s access.Session, statement []byte) (*query.Result, error) {
-	kind, start := &t.kinds[kindOf(statement)], time.Now()
+	kind, start := kindOf(statement), time.Now()
 	result, err := t.runner.Run(ctx, s, statement)
+	took := time.Since(start)
 	t.bytes.Add(uint64(len(statement)))
+	histogram, rows := t.kinds[kind].failed, int64(0)
 	if err == nil {
-		kind.done.Observe(time.Since(start).Seconds())
-		t.count(ctx, result.Affected, nil)
-		return result, nil
+		histogram, rows = t.kinds[kind].done, result.Affected
 	}
-	kind.failed.Observe(time.Since(start).Seconds())
-	t.count(ctx, 0, err)
+	histogram.Observe(took.Seconds())
+	if statementKinds[kind] == "insert" {
+		t.history.ObserveWrite(rows, took)
+	}
+	t.count(ctx, rows, err)
 	return result, err
+}
+
+// observeBatch records the result of a collector's write.
+func (t *timedRunner) observeBatch(ctx context.Context, rows int64, took time.Duration, err error) {
+	t.history.ObserveWrite(rows, took)
+	t.count(ctx, rows, err)
 }
 
 // count records the result of a statement, or of a write in another protocol.

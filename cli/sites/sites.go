@@ -73,7 +73,7 @@ func (t *Tool) exec(ctx context.Context, statement string) error {
 
 // queryAnyHost sends a request to one host after another, until it succeeds. If all hosts fail, it prefers an
 // error response to a connection error.
-func queryAnyHost[T any](ctx context.Context, t *Tool, request func(ctx context.Context, host string) (*T, error)) (_ *T, best error) {
+func queryAnyHost[T any](ctx context.Context, t *Tool, request func(ctx context.Context, host string) (T, error)) (zero T, best error) {
 	for range t.Hosts {
 		response, err := request(ctx, t.Hosts[t.current])
 		if err == nil {
@@ -84,7 +84,7 @@ func queryAnyHost[T any](ctx context.Context, t *Tool, request func(ctx context.
 		}
 		t.nextHost()
 	}
-	return nil, best
+	return zero, best
 }
 
 func (t *Tool) nextHost() { t.current = (t.current + 1) % len(t.Hosts) }

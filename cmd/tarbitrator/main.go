@@ -64,7 +64,7 @@ func app() *cli.App {
 		fmt.Fprintf(c.App.Writer, "tarbitrator %s %s/%s\n", version.Build(), runtime.GOOS, runtime.GOARCH)
 	}
 	usage := func(_ *cli.Context, err error, _ bool) error { return usageError("%w (see tarbitrator --help)", err) }
-	httpFlag := &cli.StringFlag{Name: "http", EnvVars: env("HTTP"), Usage: "`ADDR` for /metrics, /healthz and /status (default: 127.0.0.1, port + 1)"}
+	httpFlag := &cli.StringFlag{Name: "http", EnvVars: env("HTTP"), Usage: "`ADDR` for the web page, /metrics, /healthz and /status (default: 127.0.0.1, port + 1)"}
 	portFlag := &cli.UintFlag{Name: "port", Aliases: []string{"p"}, EnvVars: env("PORT"), Value: conf.DefaultArbitratorPort, Usage: "TCP `PORT` that hosts connect to"}
 	bindFlag := &cli.StringFlag{Name: "bind", EnvVars: env("BIND"), Usage: "`ADDR` to listen on (default: all)"}
 	dirFlag := &cli.StringFlag{Name: "data-dir", EnvVars: env("DATA_DIR"), Value: conf.DefaultArbitratorDataDir, Usage: "`DIR` that stores the votes; never copy or restore it"}

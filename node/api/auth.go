@@ -42,9 +42,13 @@ var (
 	ErrDefaultPassword = fmt.Errorf("%w: the default password is accepted only locally on a data host", ErrAuthFailed)
 )
 
-// Challenge is the WWW-Authenticate header of a 401 response. Many clients send
-// credentials only after a challenge.
-const Challenge = `Basic realm="tnode", charset="UTF-8"`
+// SetChallenge sets the WWW-Authenticate header of a 401 response, unless it is already set. Many
+// clients send credentials only after a challenge.
+func SetChallenge(w http.ResponseWriter) {
+	if w.Header().Get("WWW-Authenticate") == "" {
+		w.Header().Set("WWW-Authenticate", `Basic realm="tnode", charset="UTF-8"`)
+	}
+}
 
 // Users provides the Authenticator with the host's latest in-memory account data.
 type Users interface {
@@ -181,7 +185,7 @@ func (a *Authenticator) guard(method string, serve func(http.ResponseWriter, *ht
 		}
 		f := Describe(err)
 		if f.Status == http.StatusUnauthorized {
-			w.Header().Set("WWW-Authenticate", Challenge)
+			SetChallenge(w)
 		}
 		writeFailure(w, f)
 	})

@@ -140,7 +140,7 @@ func SenderStatus(err error) int {
 func WriteSenderHeader(w http.ResponseWriter, status int) {
 	switch status {
 	case http.StatusUnauthorized:
-		w.Header().Set("WWW-Authenticate", Challenge)
+		SetChallenge(w)
 	case http.StatusServiceUnavailable:
 		w.Header().Set("Retry-After", "1")
 	}

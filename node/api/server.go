@@ -70,7 +70,8 @@ type Server struct {
 	ready         func(context.Context) error // fixed before Run
 	reachesMaster func() error                // fixed before Run
 	stopping      atomic.Bool
-	routes        []route // fixed before Run; the first match wins
+	pages         http.Handler // fixed before Run; nil if there is no console
+	routes        []route      // fixed before Run; the first match wins
 
 	limiter                  *connlimit.Limiter
 	portBodies, socketBodies *budget // in bytes
@@ -198,6 +199,9 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		defer conn.endRequest()
 		defer conn.MarkWaiting(connSlow) // the client may still be reading the response or sending an unused body
 	}
+	if s.serveBrowser(w, r) {
+		return
+	}
 	if isHealthCheck(r) {
 		if err := s.Available(); err != nil {
 			writeUnavailable(w, err)
@@ -297,8 +301,8 @@ func (s *Server) waitReady(w http.ResponseWriter, r *http.Request) (body *Body, 
 	if err == nil {
 		return nil, true
 	}
-	// Status requests want the current state, and a pipe tries the next host, so neither waits.
-	if r.URL.Path != statusPath && r.URL.Path != modePath && !strings.HasPrefix(r.URL.Path, "/pipe/") {
+	// Status requests and logins want the current state, and a pipe tries the next host, so they do not wait.
+	if !slices.Contains([]string{statusPath, modePath, loginPath}, r.URL.Path) && !strings.HasPrefix(r.URL.Path, "/pipe/") {
 		body = s.bufferBody(r)
 	}
 	if body != nil {

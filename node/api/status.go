@@ -59,7 +59,7 @@ func withRight(auth *Authenticator, rights Rights, right sql.Right, serve func(w
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		case err != nil:
-			w.Header().Set("WWW-Authenticate", Challenge)
+			SetChallenge(w)
 			http.Error(w, err.Error(), http.StatusUnauthorized)
 			return
 		}
@@ -125,32 +125,51 @@ func writeJSON(w http.ResponseWriter, v any) {
 // databases that the user may see.
 type SafetyChecker interface {
 	Safe(ctx context.Context, user, machine, site string) (status.Verdict, error)
+	// CheckSwitchover runs the pre-checks of a switchover to a site.
+	CheckSwitchover(ctx context.Context, user, to string) ([]client.Check, error)
 }
 
 // maxSafetyChecks limits concurrent safety checks; further requests wait. Each check causes
 // several disk syncs on every machine.
 const maxSafetyChecks = 2
 
-// RegisterSafetyCheck registers /api/v1/safe?host=NAME and /api/v1/safe?site=NAME on server.
+// RegisterSafetyCheck registers /api/v1/safe?host=NAME, /api/v1/safe?site=NAME and
+// /api/v1/switchover_check?to=SITE on server.
 func RegisterSafetyCheck(server *Server, auth *Authenticator, rights Rights, checker SafetyChecker) {
 	busy := make(chan struct{}, maxSafetyChecks)
-	server.Handle("/api/v1/safe", withSysinfo(auth, rights, func(w http.ResponseWriter, r *http.Request, user string) {
-		select {
-		case busy <- struct{}{}:
-			defer func() { <-busy }()
-		case <-r.Context().Done():
-			return
-		}
+	handle := func(path string, check func(r *http.Request, user string) (any, error)) {
+		server.Handle(path, withSysinfo(auth, rights, func(w http.ResponseWriter, r *http.Request, user string) {
+			select {
+			case busy <- struct{}{}:
+				defer func() { <-busy }()
+			case <-r.Context().Done():
+				return
+			}
+			result, err := check(r, user)
+			if err != nil {
+				writeFailure(w, Failure{Code: client.CodeNoMachine, Text: err.Error(), Status: http.StatusBadRequest})
+				return
+			}
+			w.Header().Set("Cache-Control", "no-store")
+			writeJSON(w, result)
+		}))
+	}
+	handle("/api/v1/safe", func(r *http.Request, user string) (any, error) {
 		v, err := checker.Safe(r.Context(), user, r.URL.Query().Get("host"), r.URL.Query().Get("site"))
-		if err != nil {
-			writeFailure(w, Failure{Code: client.CodeNoMachine, Text: err.Error(), Status: http.StatusBadRequest})
-			return
-		}
-		w.Header().Set("Cache-Control", "no-store")
-		writeJSON(w, client.Verdict{
+		return client.Verdict{
 			Dnode: uint32(v.Dnode), EndPoint: v.EndPoint, Safe: len(v.Reasons)+len(v.Blocks) == 0, Reasons: append([]string{}, v.Reasons...),
 			StallMilliseconds: v.Stall.Milliseconds(), Leads: v.Leads, Drained: v.Drained, Site: v.Site, Blocks: v.Blocks,
-		})
+		}, err
+	})
+	handle("/api/v1/switchover_check", func(r *http.Request, user string) (any, error) {
+		return checker.CheckSwitchover(r.Context(), user, r.URL.Query().Get("to"))
+	})
+}
+
+// RegisterHistory registers /api/v1/history on server.
+func RegisterHistory(server *Server, auth *Authenticator, rights Rights, history func() client.History) {
+	server.Handle("/api/v1/history", withSysinfo(auth, rights, func(w http.ResponseWriter, _ *http.Request, _ string) {
+		writeJSON(w, history())
 	}))
 }
 

@@ -27,12 +27,16 @@ const tokenOverhead = 8 + 8 + 16
 
 // Token issues a token for a user whose password has just been checked.
 func (a *Authenticator) Token(ctx context.Context, user string) (string, error) {
+	return a.issueToken(ctx, user, tokenLifetime)
+}
+
+func (a *Authenticator) issueToken(ctx context.Context, user string, lifetime time.Duration) (string, error) {
 	hash, ok := a.users.PasswordHash(user)
 	if !ok {
 		return "", ErrAuthFailed
 	}
 	a.log.Info("token issued", "user", user, "from", formatAddress(clientAddress(ctx)))
-	b := binary.BigEndian.AppendUint64(nil, uint64(time.Now().Add(tokenLifetime).Unix()))
+	b := binary.BigEndian.AppendUint64(nil, uint64(time.Now().Add(lifetime).Unix()))
 	var nonce [8]byte
 	rand.Read(nonce[:])
 	b = append(append(b, nonce[:]...), user...)

@@ -26,8 +26,8 @@ import (
 type Config struct {
 	Engine  *query.Engine
 	View    func() *meta.View
-	Now     func() time.Time                                 // the time of points that have no timestamp
-	Observe func(ctx context.Context, rows int64, err error) // receives the result of each Write
+	Now     func() time.Time                                                     // the time of points that have no timestamp
+	Observe func(ctx context.Context, rows int64, took time.Duration, err error) // receives the result of each Write
 
 	MemoryBytes int64         // statementMemory; chunks may use a quarter as much, and the cache of series an eighth
 	MaxWait     time.Duration // bounds each wait for memory or for a leader
@@ -82,7 +82,8 @@ func (e *RejectedError) Error() string {
 // It returns the number of points stored. After an error other than a *RejectedError, any subset of
 // the points may be stored, and the sender should repeat the request.
 func (w *Writer) Write(ctx context.Context, s access.Session, p *Protocol, bytes int, read func(*Batch) error) (stored int64, err error) {
-	defer func() { w.config.Observe(ctx, stored, err) }()
+	start := time.Now()
+	defer func() { w.config.Observe(ctx, stored, time.Since(start), err) }()
 	s.Database = strings.ToLower(s.Database)
 	b := &Batch{w: w, ctx: ctx, session: s, protocol: p, now: w.config.Now(), chunkBytes: min(minChunkBytes+2*bytes, maxChunkBytes)}
 	leave, err := w.admit(b)

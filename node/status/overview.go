@@ -58,6 +58,8 @@ type DnodeRow struct {
 	Abandoned         bool            // tnode recover has abandoned its directory
 	Emptied           bool            // arbitrator only: another directory answers at its address
 	Rejection         error           // arbitrator only: why it answers but does not serve this cluster
+	URL               string          // where it serves clients; empty if it has not reported
+	Connected         bool            // it is this host, or is connected to it
 	ReachesArbitrator bool            // it has an authenticated connection to the arbitrator
 	ClockOffset       time.Duration   // its clock minus this host's, from its report; zero for this host
 	Findings          []alarm.Finding // the problems that it reports about itself
@@ -162,13 +164,14 @@ type Inputs struct {
 
 // Build returns the cluster's status as seen from the host that supplied in.
 func Build(in *Inputs) Overview {
-	v, hosts := in.View, in.hostStatuses()
+	v, hosts, links := in.View, in.hostStatuses(), NewLinks(in.Links)
 	o := Overview{View: v, Self: in.Self, Master: in.Master, ForeignHosts: in.ForeignHosts, Claims: in.Claims}
 	slices.SortFunc(o.Claims, netip.Addr.Compare)
 	for _, d := range v.CurrentDnodes() {
 		row := dnodeRow(d, hosts[d.ID])
 		row.ReachesArbitrator = hosts[d.ID].reachesArbitrator(v.Arbitrator)
-		row.Learner = d.Learner
+		row.Learner, row.URL = d.Learner, hosts[d.ID].report.URL
+		row.Connected = d.ID == in.Self || links.Connected(d.UUID)
 		row.Abandoned = slices.Contains(in.Abandoned, d.UUID)
 		row.RefusesRows = hosts[d.ID].online && hosts[d.ID].report.RejectsRows
 		o.Dnodes = append(o.Dnodes, row)

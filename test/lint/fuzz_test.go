@@ -52,7 +52,6 @@ var notFuzzed = map[string]string{
 	"node.Node.fetchGossipInfo":                    plainJSON,
 	"node/recovery.StoppedHost.identifyArbitrator": plainJSON,
 	"node/recovery.StoppedHost.call":               plainJSON,
-	"cli/sites.placementObstacles":                 plainJSON,
 	"node/host.Host.checkHealth":                   plainJSON,
 	"node/host.Host.BalancePlan":                   plainJSON,
 	"node/host.Host.Lease":                         plainJSON,

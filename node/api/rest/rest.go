@@ -194,7 +194,7 @@ var jsonType = []string{"application/json; charset=utf-8"}
 func send(w http.ResponseWriter, status int, b []byte) {
 	w.Header()["Content-Type"] = jsonType
 	if status == http.StatusUnauthorized {
-		w.Header().Set("WWW-Authenticate", api.Challenge)
+		api.SetChallenge(w)
 	}
 	w.WriteHeader(status)
 	w.Write(b) //nolint:errcheck // the client has disconnected

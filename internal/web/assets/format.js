@@ -1,0 +1,31 @@
+// This module formats values for display. Times are in the browser's time zone.
+
+const precise = new Intl.NumberFormat('en', { maximumSignificantDigits: 3 });
+const grouped = new Intl.NumberFormat('en', { maximumFractionDigits: 1 });
+const isoLike = new Intl.DateTimeFormat('sv', { dateStyle: 'short', timeStyle: 'medium' });
+
+export const number = (n) => grouped.format(n);
+export const count = (n, noun) => `${number(n)} ${noun}${n === 1 ? '' : 's'}`;
+export const time = (at) => isoLike.format(new Date(at));
+
+/** Formats a size with decimal units. */
+export function bytes(n) {
+  const units = ['B', 'kB', 'MB', 'GB', 'TB', 'PB'];
+  const power = Math.min(Math.floor(Math.log10(Math.max(n, 1)) / 3), units.length - 1);
+  return `${precise.format(n / 1000 ** power)} ${units[power]}`;
+}
+
+/** Formats a short duration, given in milliseconds. */
+export const duration = (ms) => (ms < 1000 ? `${precise.format(ms)} ms` : `${precise.format(ms / 1000)} s`);
+
+/** Formats the time between two dates. Both should come from the server, as the browser's clock may be wrong. */
+export function elapsed(from, to) {
+  const seconds = Math.max(0, new Date(to) - new Date(from)) / 1000;
+  const [size, unit] = [[86400, 'days'], [3600, 'h'], [60, 'min']].find(([size]) => seconds >= 2 * size) ?? [1, 's'];
+  return `${Math.floor(seconds / size)} ${unit}`;
+}
+
+/** Joins the first few names, and counts the rest. */
+export function list(names, limit = 4) {
+  return names.slice(0, limit).join(', ') + (names.length > limit ? ` and ${names.length - limit} more` : '');
+}

@@ -1,0 +1,51 @@
+// This module holds the elements that several pages use. A tone is "good", "warn", "bad" or "info".
+// Each has a symbol and comes with a text, so no state is shown by colour alone.
+
+import { html } from './dom.js';
+import * as format from './format.js';
+
+const symbols = { good: '✓', warn: '!', bad: '✕', info: 'i' };
+const maxShownAlarms = 20;
+
+export const icon = (tone) => html(`span.icon.${tone}`, { 'aria-hidden': 'true' }, symbols[tone]);
+export const badge = (tone, text) => html(`span.badge.${tone}`, null, icon(tone), text);
+export const note = (...text) => html('p.muted', null, text);
+export const notice = (tone, ...text) => html(`div.notice.${tone}`, null, icon(tone), html('div', null, text));
+export const card = (title, ...content) => html('section.card', null, html('h2', null, title), content);
+export const progress = (label, value, max) => html('progress', { 'aria-label': label, value, max: max || 1 });
+
+/** Returns a large answer to a question, with an explanation. */
+export function answer(question, { tone, title, text }) {
+  return html(`section.card.answer.${tone}`, null,
+    html('h2', null, question), html('strong', null, icon(tone), title), html('p', null, text));
+}
+
+/** Marks a heading of table as that of a column of numbers. */
+export const numeric = (name) => ({ name, align: 'number' });
+
+/** Returns a table, or the text empty if there are no rows. On a phone, each row becomes a labelled list. */
+export function table(headings, rows, empty) {
+  if (rows.length === 0) return note(empty);
+  const columns = headings.map((heading) => (typeof heading === 'string' ? { name: heading } : heading));
+  const cell = (content, i) => html('td', { class: columns[i].align, 'data-label': columns[i].name }, html('div', null, content));
+  return html('div.scroll', null, html('table', null,
+    html('thead', null, html('tr', null, columns.map((c) => html('th', { scope: 'col', class: c.align }, c.name)))),
+    html('tbody', null, rows.map((row) => html('tr', null, row.map(cell))))));
+}
+
+/** Returns a card of alarms with their remedies. It merges alarms that differ only in their object. */
+export function alarmCard(alarms) {
+  const groups = [...Map.groupBy(alarms, (a) => [a.code, a.description, a.action].join('\n')).values()];
+  const item = (group) => {
+    const [{ code, level, description, action, since }] = group;
+    return html('article.alarm', null,
+      html('h3', null, badge({ critical: 'bad', warning: 'warn' }[level] ?? 'info', level), code,
+        html('span.muted', null, format.list(group.map((a) => a.object)), since && `, since ${format.time(since)}`)),
+      html('p', null, description),
+      html('p.remedy', null, html('b', null, 'What to do: '), action));
+  };
+  return card('Alarms',
+    groups.length === 0 && note('No alarm is raised.'),
+    groups.slice(0, maxShownAlarms).map(item),
+    groups.length > maxShownAlarms && note(`${groups.length - maxShownAlarms} more are not shown.`));
+}

@@ -1,0 +1,60 @@
+package api
+
+import (
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/web"
+	"github.com/tarbitrator/tarbitrator/node/access"
+)
+
+// This file holds what only web browsers need: static pages, a login with a short-lived token, and
+// protection against cross-site request forgery (CSRF). It keeps no state, and sets no cookies.
+
+const (
+	loginPath = "/api/v1/login"
+	// loginLifetime is how long a token from loginPath is valid. It cannot be extended.
+	loginLifetime = time.Hour
+)
+
+// crossOrigin refuses a POST that a page of another site makes a browser send. Such a request could
+// carry a password that the browser has cached. Other clients lack the headers that it examines.
+var crossOrigin = http.NewCrossOriginProtection()
+
+// HandlePages registers h for the root path and for web.Prefix. These are served even while the
+// host is not ready, so that a page can show the reason. HandlePages must be called before Run.
+func (s *Server) HandlePages(h http.Handler) { s.pages = h }
+
+// serveBrowser refuses a cross-origin request or serves a page. It reports whether it has responded.
+func (s *Server) serveBrowser(w http.ResponseWriter, r *http.Request) bool {
+	if err := crossOrigin.Check(r); err != nil {
+		http.Error(w, "request from another web site refused; a reverse proxy must preserve the Host header", http.StatusForbidden)
+		return true
+	}
+	if s.pages != nil && (r.URL.Path == "/" || strings.HasPrefix(r.URL.Path, web.Prefix)) {
+		s.pages.ServeHTTP(w, r)
+		return true
+	}
+	if r.Header.Get("X-Requested-With") == "tnode-console" {
+		// A Basic challenge would open the browser's own password dialog over the login form.
+		w.Header().Set("WWW-Authenticate", "Taosd")
+	}
+	return false
+}
+
+// RegisterLogin registers POST /api/v1/login, which exchanges a password for a short-lived token.
+func RegisterLogin(server *Server, auth *Authenticator) {
+	server.Handle(loginPath, auth.guard(http.MethodPost, func(w http.ResponseWriter, r *http.Request, s access.Session) error {
+		if s.Token {
+			return ErrAuthFailed // otherwise a stolen token could be renewed for ever
+		}
+		token, err := auth.issueToken(r.Context(), s.User, loginLifetime)
+		if err != nil {
+			return err
+		}
+		w.Header().Set("Cache-Control", "no-store")
+		writeJSON(w, map[string]any{"token": token, "expires_in": loginLifetime.Seconds()})
+		return nil
+	}))
+}

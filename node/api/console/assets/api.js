@@ -1,0 +1,97 @@
+// This module sends all requests of the console, and owns the login token. The token is kept in
+// sessionStorage and sent in a header, so other sites cannot use it. The password is not kept.
+
+const maxResponseBytes = 16e6;
+const defaultTimeoutMs = 15000;
+const codeAuthFailure = 0x0357;
+
+/** A failed request. status is the HTTP status, or 0 if the host did not answer. */
+export class RequestError extends Error {
+  constructor(status, message) {
+    super(message);
+    this.status = status;
+  }
+}
+
+/** Returns the name of the user who is logged in, or undefined. */
+export const currentUser = () => sessionStorage.token && sessionStorage.user;
+
+/** Exchanges a password for a token. */
+export async function logIn(user, password) {
+  const authorization = `Basic ${btoa(String.fromCharCode(...new TextEncoder().encode(`${user}:${password}`)))}`;
+  const { token } = await send('api/v1/login', authorization, { method: 'POST' });
+  if (sessionStorage.user !== user) sessionStorage.clear(); // it may hold another user's statement
+  Object.assign(sessionStorage, { user, token });
+}
+
+/** Returns the JSON response of a path below /api/v1. */
+export const get = (path, timeoutMs = defaultTimeoutMs) => request(`api/v1/${path}`, { signal: AbortSignal.timeout(timeoutMs) });
+
+/** Runs a statement and returns the REST response. If signal is given, it replaces the timeout. */
+export const execute = (statement, signal) => request('rest/sql', { method: 'POST', body: statement, signal });
+
+/** Runs a statement and returns its rows as objects, keyed by column name. */
+export async function query(statement) {
+  const { column_meta: columns, data } = await execute(statement);
+  return data.map((row) => Object.fromEntries(row.map((value, i) => [columns[i][0], value])));
+}
+
+/** Returns text as an SQL string literal. */
+export const quoteString = (text) => `'${text.replace(/['\\]/g, '\\$&')}'`;
+
+/** Returns name as an SQL identifier. */
+export function quoteName(name) {
+  if (name.includes('`')) throw new Error(`The name ${name} cannot be written in SQL.`);
+  return `\`${name}\``;
+}
+
+/** Like send, with the token. If the host refuses the token, the window gets a "loginended" event. */
+async function request(path, options) {
+  const { token } = sessionStorage;
+  try {
+    return await send(path, `Taosd ${token}`, options);
+  } catch (error) {
+    if (error.status === 401 && token && token === sessionStorage.token) {
+      delete sessionStorage.token;
+      dispatchEvent(new Event('loginended'));
+    }
+    throw error;
+  }
+}
+
+/** Returns the JSON body of a successful response. It throws a RequestError for any other outcome. */
+async function send(path, authorization, { method, body, signal = AbortSignal.timeout(defaultTimeoutMs) }) {
+  const headers = { Authorization: authorization, 'X-Requested-With': 'tnode-console' };
+  let response, result;
+  try {
+    response = await fetch(path, { method, body, signal, headers, cache: 'no-store' });
+    const text = await readText(response);
+    if (!response.headers.get('Content-Type')?.includes('json')) throw new RequestError(response.status, text.trim());
+    result = JSON.parse(quoteLargeIntegers(text));
+  } catch (error) {
+    throw error instanceof RequestError ? error : new RequestError(0, `${location.host} did not send a complete response.`);
+  }
+  if (result.code || !response.ok) throw new RequestError(result.code === codeAuthFailure ? 401 : response.status, result.desc);
+  return result;
+}
+
+async function readText(response) {
+  const reader = response.body.getReader();
+  const decoder = new TextDecoder();
+  let text = '';
+  for (let size = 0; size <= maxResponseBytes;) {
+    const { done, value } = await reader.read();
+    if (done) return text;
+    size += value.length;
+    text += decoder.decode(value, { stream: true });
+  }
+  await reader.cancel();
+  throw new RequestError(response.status, `The result exceeds ${maxResponseBytes / 1e6} MB. Add a LIMIT, or use tnode export.`);
+}
+
+/** Turns long integers in JSON into strings, because JavaScript would round those above 2^53. */
+function quoteLargeIntegers(json) {
+  if (!/[,[]-?\d{16}/.test(json)) return json;
+  const stringOrNumber = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+  return json.replace(stringOrNumber, (token) => (/^-?\d{16,}$/.test(token) ? `"${token}"` : token));
+}

@@ -1,0 +1,95 @@
+// This module draws time charts with uPlot. Series differ in their dash pattern as well as their colour.
+
+import { html } from './dom.js';
+import * as format from './format.js';
+import uPlot from './uplot/uPlot.esm.js';
+
+const colours = ['#3f7bf0', '#d97a16', '#18a085', '#b05fd6', '#d9537a', '#7d8ba1'];
+const dashes = [[], [8, 4], [2, 3]];
+const legendDashes = ['solid', 'dashed', 'dotted'];
+const height = 200;
+const compact = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 4 });
+
+const themeColour = (name) => () => getComputedStyle(document.documentElement).getPropertyValue(name);
+
+/** A chart that follows the width of its element and the theme, until signal is aborted. */
+export class Chart {
+  element = html('div');
+  #options;
+  #plot;
+  #labels;
+  #marks = [];
+
+  /** formatValue formats the axis and the legend. If fromZero is set, the axis starts at zero. */
+  constructor(signal, { formatValue, fromZero } = {}) {
+    this.#options = { formatValue, fromZero };
+    const resize = () => this.element.isConnected && this.#plot?.setSize({ width: this.element.clientWidth, height });
+    const observer = new ResizeObserver(() => requestAnimationFrame(resize)); // an observer must not resize its own element
+    observer.observe(this.element);
+    addEventListener('themechange', () => this.#plot?.redraw(), { signal });
+    signal.addEventListener('abort', () => {
+      observer.disconnect();
+      this.#plot?.destroy();
+    });
+  }
+
+  /**
+   * Shows series, a list of {label, values} with one value for each time. Null is a gap, and undefined
+   * is skipped. times ascend. marks are the times of failovers. Both are in Unix milliseconds.
+   */
+  show(times, series, marks = []) {
+    const data = [times, ...series.map((s) => s.values)];
+    const labels = series.map((s) => s.label).join('\n');
+    this.#marks = marks;
+    if (labels === this.#labels) {
+      this.#plot.setData(data);
+      return;
+    }
+    this.#labels = labels;
+    this.#plot?.destroy();
+    this.#plot = new uPlot(this.#configuration(series), data, this.element);
+  }
+
+  #configuration(series) {
+    const { formatValue, fromZero } = this.#options;
+    const axis = { stroke: themeColour('--muted'), grid: { stroke: themeColour('--line'), width: 1 }, ticks: { show: false } };
+    // Without a cursor, the legend shows the newest values.
+    const legend = (formatter) => (plot, value, column, index) => {
+      const shown = index == null ? plot.data[column]?.at(-1) : value;
+      return shown == null ? '–' : formatter(shown);
+    };
+    return {
+      width: this.element.clientWidth,
+      height,
+      ms: 1,
+      legend: { markers: { width: 3, dash: (_plot, column) => legendDashes[(column - 1) % dashes.length] } },
+      scales: { y: fromZero ? { range: (_plot, _min, max) => [0, max * 1.15 || 1] } : {} },
+      axes: [
+        { ...axis, size: 30, space: 85, values: [[864e5, '{YYYY}-{MM}-{DD}'], [6e4, '{HH}:{mm}'], [1e3, '{HH}:{mm}:{ss}'], [1, '{mm}:{ss}.{fff}']] },
+        { ...axis, size: 64, values: (_plot, ticks) => ticks.map((tick) => (formatValue ?? compact.format)(tick)) },
+      ],
+      series: [{ label: 'time', value: legend(format.time) }, ...series.map(({ label }, i) => ({
+        label,
+        stroke: colours[i % colours.length],
+        dash: dashes[i % dashes.length],
+        width: 2,
+        value: legend(formatValue ?? String),
+      }))],
+      hooks: { draw: [(plot) => this.#drawMarks(plot)] },
+    };
+  }
+
+  #drawMarks(plot) {
+    const { ctx, bbox, scales } = plot;
+    ctx.save();
+    ctx.fillStyle = themeColour('--bad')();
+    ctx.textAlign = 'center';
+    ctx.textBaseline = 'bottom';
+    for (const at of this.#marks.filter((at) => at >= scales.x.min && at <= scales.x.max)) {
+      const x = plot.valToPos(at, 'x', true);
+      ctx.fillRect(x, bbox.top, devicePixelRatio, bbox.height);
+      ctx.fillText('▼', x, bbox.top);
+    }
+    ctx.restore();
+  }
+}

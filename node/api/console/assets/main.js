@@ -1,0 +1,115 @@
+// This module owns the login form, the navigation and the cluster status, which it polls for all pages.
+//
+// A page is a function (root, signal). It fills the element root, and stops its own requests when
+// signal is aborted. It may return a function, which then receives each new status.
+
+import * as api from './api.js';
+import { dataPage } from './data.js';
+import { connectThemeButton, html, poll, update } from './dom.js';
+import * as format from './format.js';
+import { historyPage } from './history.js';
+import { operationsPage } from './operations.js';
+import { overviewPage } from './overview.js';
+import { queryPage } from './query.js';
+import { serving } from './summary.js';
+import { notice } from './widgets.js';
+
+const pages = new Map([
+  ['#overview', overviewPage], ['#history', historyPage], ['#data', dataPage], ['#query', queryPage], ['#operations', operationsPage],
+]);
+const statusTimeoutMs = 4000;
+
+const byId = (id) => document.getElementById(id);
+let pageLifetime = new AbortController();
+let lastStatus; // kept while the host does not answer
+
+/** Stops the current page, and shows the login form or the page that the URL names. */
+function navigate() {
+  pageLifetime.abort();
+  pageLifetime = new AbortController();
+  const user = api.currentUser();
+  const root = html('div.stack');
+  byId('page').replaceChildren(root);
+  byId('login').hidden = Boolean(user);
+  byId('logout').hidden = document.querySelector('nav').hidden = !user;
+  byId('identity').textContent = user ? `${user} at ${location.host}` : '';
+  if (!user) {
+    lastStatus = undefined;
+    document.title = 'tnode';
+    byId('login').user.focus();
+    return;
+  }
+  const hash = pages.has(location.hash) ? location.hash : '#overview';
+  for (const link of document.querySelectorAll('nav a')) link.setAttribute('aria-current', link.hash === hash && 'page');
+  const { signal } = pageLifetime;
+  const onStatus = pages.get(hash)(root, signal);
+  if (lastStatus) onStatus?.(lastStatus);
+  poll(signal, statusPauseMs, async () => {
+    try {
+      const status = await api.get('status', statusTimeoutMs);
+      if (signal.aborted) return;
+      lastStatus = status;
+      onStatus?.(status);
+      showService(status, hash);
+    } catch (error) {
+      if (!signal.aborted) showFailure(error, hash);
+    }
+  });
+}
+
+/** The cost of a status grows with the number of vgroups, so a large cluster is polled less often. */
+const statusPauseMs = () => 2000 + 3 * (lastStatus?.databases ?? []).reduce((sum, d) => sum + d.vgroups, 0);
+
+function showService(status, hash) {
+  const { tone, title, text } = serving(status);
+  document.title = `${title} – dnode ${status.dnode}`;
+  byId('page').classList.remove('outdated');
+  byId('page').hidden = false;
+  update(byId('banner'), tone !== 'good' && hash !== '#overview' &&
+    notice(tone, html('b', null, `${title}. `), text, ' ', html('a', { href: '#overview' }, 'See the overview')));
+}
+
+function showFailure(error, hash) {
+  const denied = error.status === 403;
+  byId('page').classList.toggle('outdated', !denied);
+  byId('page').hidden = denied && hash !== '#query';
+  if (denied) {
+    document.title = 'tnode';
+    update(byId('banner'), hash !== '#query' && notice('info',
+      `This page needs the right SYSINFO. Root can grant it with ALTER USER ${api.currentUser()} SYSINFO 1. You can still `,
+      html('a', { href: '#query' }, 'run queries'), '.'));
+    return;
+  }
+  document.title = error.status === 0 ? 'This host is not answering' : 'This host cannot show the cluster';
+  const others = (lastStatus?.machines ?? []).filter((m) => m.dnode !== lastStatus.dnode && /^https?:\/\//.test(m.url));
+  update(byId('banner'), notice('bad',
+    html('h2', null, document.title),
+    html('p', null, error.status === 0 ? `Check ${location.host} and your connection to it. The console keeps trying.` : error.message),
+    lastStatus && html('p', null, `The page below is out of date: it shows the state at ${format.time(lastStatus.at)}.`),
+    others.length > 0 && html('p.row', null, 'The cluster may still be serving. Open the console of',
+      others.map((m) => html('a', { href: m.url }, m.name)))));
+}
+
+byId('login').onsubmit = async (event) => {
+  event.preventDefault();
+  const form = event.target;
+  try {
+    await api.logIn(form.user.value, form.password.value);
+    form.password.value = '';
+    update(byId('banner'));
+    navigate();
+  } catch (error) {
+    update(byId('banner'), notice('bad', 'Cannot log in: ', error.message));
+  }
+};
+byId('logout').onclick = () => {
+  sessionStorage.clear();
+  location.reload();
+};
+addEventListener('loginended', () => {
+  navigate();
+  update(byId('banner'), notice('info', 'Your login has expired or was revoked. Log in again.'));
+});
+addEventListener('hashchange', navigate);
+connectThemeButton(byId('theme'));
+navigate();

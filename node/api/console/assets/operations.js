@@ -1,0 +1,102 @@
+// This module is the operations page: machines, sites, tasks and pipes. dialogs.js performs its actions.
+
+import * as api from './api.js';
+import { checkDialog, drainDialog, switchoverDialog, undrainDialog } from './dialogs.js';
+import { html, update } from './dom.js';
+import * as format from './format.js';
+import { hasSites, machineState } from './summary.js';
+import { badge, card, note, numeric, progress, table } from './widgets.js';
+
+const maxShownTasks = 20;
+
+export function operationsPage(root, signal) {
+  let recovery = null; // the replication mode while replicas catch up; shown with the next status
+  return (status) => {
+    if (status.mode === 'sync-recover') api.get('replication_mode/status').then((mode) => { recovery = mode; }, () => { recovery = null; });
+    else recovery = null;
+    update(root,
+      machineCard(status.machines, signal),
+      hasSites(status) && siteCard(status.sites, signal),
+      taskCard(status, recovery),
+      pipeCard(status.pipes ?? []),
+      status.sources && sourceCard(status));
+  };
+}
+
+const button = (label, name, onclick) => html('button', { 'aria-label': `${label} ${name}`, onclick }, label);
+
+function maintenanceButtons(target, drained, signal) {
+  return [
+    button('Can I reboot?', target.name, () => checkDialog(target, signal)),
+    drained ? button('Undrain…', target.name, () => undrainDialog(target, signal)) : button('Drain…', target.name, () => drainDialog(target, signal)),
+  ];
+}
+
+function machineCard(machines, signal) {
+  const rows = machines.map((m) => {
+    const target = { name: m.name, parameter: `host=${m.dnode ?? 'arbitrator'}`, sql: m.dnode ? `DNODE ${m.dnode}` : 'ARBITRATOR' };
+    return [
+      [html('b', null, m.name), note(m.end_point)],
+      [badge(...machineState(m)), m.reason && note(m.reason)],
+      m.dnode ? `${m.leads} of ${format.count(m.groups, 'vgroup')}` : 'votes only',
+      m.version ?? '–',
+      html('div.row', null, maintenanceButtons(target, m.drained_since, signal)),
+    ];
+  });
+  return card('Machines', table(['Machine', 'State', 'Leads', 'Version', 'Actions'], rows));
+}
+
+function siteCard(sites, signal) {
+  const rows = sites.map((s) => {
+    const target = { name: `site ${s.name}`, parameter: `site=${encodeURIComponent(s.name)}`, sql: `SITE ${api.quoteString(s.name)}` };
+    return [
+      [html('b', null, s.name), s.primary && ' (primary)'],
+      badge(...machineState({ state: s.offline ? 'offline' : 'ready', drained_since: s.drained_since })),
+      format.list(s.dnodes.map((dnode) => `dnode ${dnode}`)),
+      format.count(s.masters, 'group'),
+      html('div.row', null, maintenanceButtons(target, s.drained_since, signal),
+        !s.primary && button('Switch over…', `to ${target.name}`, () => switchoverDialog(s.name, signal))),
+    ];
+  });
+  return card('Sites', table(['Site', 'State', 'Hosts', 'Leads', 'Actions'], rows));
+}
+
+const share = (label, fraction) => [`${Math.floor(100 * fraction)}%`, progress(label, fraction, 1)];
+
+function taskCard(status, recovery) {
+  const rows = [
+    ...(recovery ? [['catch up', 'all groups', format.elapsed(status.mode_since, status.at), share('Groups in sync', recovery.progress)]] : []),
+    ...status.tasks.map((t) => [t.description, t.object, t.since ? format.elapsed(t.since, status.at) : '–', t.waiting ?? 'running']),
+    ...status.machines.filter((m) => m.scrub?.bytes).map((m) => ['verify files', m.name, '–', share('Verified', (m.scrub.done_bytes ?? 0) / m.scrub.bytes)]),
+  ];
+  return card('Running tasks',
+    table(['Task', 'Object', 'Running for', 'Progress'], rows.slice(0, maxShownTasks), 'No task is running.'),
+    rows.length > maxShownTasks && note(`${rows.length - maxShownTasks} more are not shown. See SHOW TRANSACTIONS.`));
+}
+
+/** Returns the card of the outgoing pipes. */
+export function pipeCard(pipes) {
+  const rows = pipes.map((p) => [
+    html('b', null, p.name),
+    format.list(p.sink),
+    [badge({ RUNNING: 'good', INTERRUPTED: 'bad' }[p.status] ?? 'warn', (p.state === 'STOPPED' ? p.state : p.status).toLowerCase()),
+      p.note && html('p', null, p.note)],
+    format.number(p.diff),
+    p.status === 'RUNNING' ? format.duration(p.metrics.lag_ms) : '–',
+  ]);
+  return card('Pipes to other clusters',
+    table(['Pipe', 'To', 'State', numeric('Log entries behind'), numeric('Mean lag')], rows, 'This cluster does not replicate to another one.'));
+}
+
+function sourceCard({ sources, at }) {
+  const rows = [...Map.groupBy(sources, (s) => `${s.cluster} ${s.pipe}`).values()].map((streams) => {
+    const delivered = Math.max(...streams.map((s) => Date.parse(s.delivered) || 0));
+    return [
+      streams[0].pipe || '(unknown)',
+      streams[0].from,
+      `${streams.filter((s) => s.connected).length} of ${streams.length}`,
+      delivered > 0 ? `${format.elapsed(delivered, at)} ago` : 'unknown',
+    ];
+  });
+  return card('Pipes from other clusters', table(['Pipe', 'From', 'Streams connected', 'Last delivery'], rows));
+}

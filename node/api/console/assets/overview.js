@@ -1,0 +1,51 @@
+// This module is the overview page. It needs only the status, which a host provides even without a master.
+
+import { diagram } from './diagram.js';
+import { html, update } from './dom.js';
+import * as format from './format.js';
+import { pipeCard } from './operations.js';
+import { databaseName, modeTone, safety, serving, tolerance } from './summary.js';
+import { alarmCard, answer, badge, card, note, notice, numeric, table } from './widgets.js';
+
+const maxShownDatabases = 8;
+
+export function overviewPage(root) {
+  const answers = html('div.thirds', { 'aria-live': 'polite' });
+  const drawing = html('div');
+  const details = html('div.stack');
+  const footer = html('div.stack');
+  const failover = html('div');
+  const pipeNotices = html('div.stack');
+  root.append(answers, pipeNotices, html('div.halves', null, html('div.stack', null, card('Cluster', drawing), failover), details), footer);
+  return (status) => {
+    const mayFail = tolerance(status);
+    if (mayFail.title !== 'Nothing') mayFail.text = [mayFail.text, ' ', html('a', { href: '#operations' }, 'Check first')];
+    update(answers,
+      answer('Is it serving?', serving(status)),
+      answer('How safe is my data?', safety(status)),
+      answer('What may I switch off now?', mayFail));
+    update(drawing, diagram(status, Math.max(280, drawing.clientWidth)),
+      note(`As seen by dnode ${status.dnode}, which serves this page. ★ marks a master, with the number of vgroups (shards) that it leads. An engaged arbitrator stands in for a replica.`));
+    update(details, alarmCard(status.alarms), databaseCard(status.databases));
+    update(failover, failoverCard(status.failovers[0]));
+    update(pipeNotices, status.pipes?.map((p) => p.status !== 'RUNNING' && p.note && notice('warn', html('b', null, `Pipe ${p.name}: `), p.note)));
+    update(footer, status.pipes && pipeCard(status.pipes), note(`Cluster ${status.cluster}, version ${status.version}`));
+  };
+}
+
+function databaseCard(databases) {
+  const unsafeFirst = databases.toSorted((a, b) => (a.mode === 'sync') - (b.mode === 'sync'));
+  const rows = unsafeFirst.slice(0, maxShownDatabases).map((d) => [
+    databaseName(d), format.list(d.masters) || 'none', badge(modeTone(d.mode), d.mode), d.replicas,
+  ]);
+  return card('Databases',
+    table(['Database', 'Master', 'Mode', numeric('Replicas')], rows),
+    databases.length > rows.length && html('a', { href: '#data' }, 'All databases'));
+}
+
+function failoverCard(last) {
+  return card('Last change of master', last
+    ? html('p', null, `${format.time(last.at)}: ${last.info}; ${last.to} took over after ${format.duration(last.ms)}. `,
+      html('a', { href: '#history' }, 'Timeline'))
+    : note('None is recorded.'));
+}

@@ -1,0 +1,78 @@
+// This module is the query page: the editor and the list of running queries. The editor's text is
+// kept in sessionStorage, so it survives navigation and an expired login.
+
+import * as api from './api.js';
+import { html, poll, update } from './dom.js';
+import * as format from './format.js';
+import { resultView } from './result.js';
+import { schemaCard } from './schema.js';
+import { card, note, notice, numeric, table } from './widgets.js';
+
+const pauseMs = 3000;
+
+export function queryPage(root, signal) {
+  const editor = html('textarea', { 'aria-label': 'SQL statement', spellcheck: 'false', placeholder: 'SELECT * FROM database.table LIMIT 100' });
+  const output = html('div.stack.result', null, note('Run a statement, or choose a table in the schema.'));
+  let lifetime = new AbortController(); // of the latest statement and its result
+  const cancelButton = html('button', { hidden: true, onclick: () => lifetime.abort() }, 'Cancel');
+
+  async function run() {
+    if (!cancelButton.hidden || !editor.value.trim()) return;
+    lifetime.abort();
+    lifetime = new AbortController();
+    cancelButton.hidden = false;
+    output.replaceChildren(note('Running…'));
+    const start = performance.now();
+    try {
+      const result = await api.execute(editor.value, lifetime.signal);
+      output.replaceChildren(resultView(result, performance.now() - start, lifetime.signal));
+    } catch (error) {
+      output.replaceChildren(notice('bad', lifetime.signal.aborted ? 'Cancelled.' : error.message,
+        error.status === 0 && ' If the statement makes a change, check whether it took effect.'));
+    }
+    cancelButton.hidden = true;
+  }
+
+  function suggest(statement) {
+    editor.value = sessionStorage.statement = statement;
+    editor.focus();
+    run();
+  }
+
+  signal.addEventListener('abort', () => lifetime.abort());
+  editor.value = sessionStorage.statement ?? '';
+  editor.oninput = () => sessionStorage.setItem('statement', /pass/i.test(editor.value) ? '' : editor.value); // never store a password
+  editor.onkeydown = (event) => {
+    if (event.key === 'Enter' && (event.ctrlKey || event.metaKey)) run();
+  };
+  root.append(html('div.workbench', null, schemaCard(suggest), html('div.stack', null,
+    card('SQL', editor, html('div.row', null,
+      html('button.primary', { onclick: run }, 'Run'), cancelButton, note('Ctrl+Enter runs the statement, with your rights.'))),
+    card('Result', output),
+    runningCard(signal))));
+}
+
+function runningCard(signal) {
+  const list = html('div');
+  const message = html('div', { role: 'status' });
+  async function kill(id) {
+    try {
+      await api.execute(`KILL QUERY ${api.quoteString(id)}`);
+      update(message, note(`Query ${id} was killed.`));
+    } catch (error) {
+      update(message, notice('bad', 'Cannot kill the query: ', error.message));
+    }
+  }
+  poll(signal, () => pauseMs, async () => {
+    try {
+      const rows = (await api.query('SHOW QUERIES')).map((q) => [
+        html('code', null, q.sql), q.user, format.duration(q.exec_usec / 1000), format.number(q.rows_read),
+        html('button', { 'aria-label': `Kill query ${q.kill_id}`, onclick: () => kill(q.kill_id) }, 'Kill'),
+      ]);
+      update(list, table(['Statement', 'User', numeric('Running for'), numeric('Rows read'), 'Action'], rows, 'No query is running.'));
+    } catch (error) {
+      update(list, notice('warn', 'Cannot list the queries: ', error.message));
+    }
+  });
+  return card('Running queries', list, message);
+}

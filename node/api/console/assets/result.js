@@ -1,0 +1,71 @@
+// This module presents the REST response to a statement as a table, a time chart or a CSV file.
+
+import { Chart } from './chart.js';
+import { html } from './dom.js';
+import * as format from './format.js';
+import uPlot from './uplot/uPlot.esm.js';
+import { note, numeric, table } from './widgets.js';
+
+const maxShownCells = 10000;
+const maxShownSeries = 12;
+
+const asText = (value) => (typeof value === 'object' ? JSON.stringify(value) : String(value));
+
+/** Returns the view of a result. Its chart is released when signal is aborted. */
+export function resultView({ column_meta: meta, data: rows }, elapsedMs, signal) {
+  const columns = meta.map(([name, type], index) => ({
+    name, index, isTime: type === 'TIMESTAMP', isNumber: /INT|FLOAT|DOUBLE|DECIMAL/.test(type),
+  }));
+  const chartable = rows.length > 0 && columns.some((c) => c.isTime) && columns.some((c) => c.isNumber);
+  const chart = new Chart(signal);
+  const content = html('div.stack');
+  const tableButton = html('button', { onclick: () => show(false) }, 'Table');
+  const chartButton = html('button', { onclick: () => show(true), disabled: !chartable, title: 'Needs a timestamp and a number' }, 'Chart');
+  function show(asChart) {
+    tableButton.setAttribute('aria-pressed', !asChart);
+    chartButton.setAttribute('aria-pressed', asChart);
+    if (asChart) showChart(content, chart, columns, rows);
+    else showTable(content, columns, rows);
+  }
+  show(false);
+  return html('div.stack', null,
+    html('div.row', null, tableButton, chartButton, html('button', { onclick: () => download(columns, rows) }, 'Download CSV'),
+      note(`${format.count(rows.length, 'row')} in ${format.duration(elapsedMs)}`)),
+    content);
+}
+
+function showTable(content, columns, rows) {
+  const shown = rows.slice(0, Math.min(1000, Math.ceil(maxShownCells / columns.length)))
+    .map((row) => row.map((value) => (value === null ? html('i.muted', null, 'NULL') : asText(value))));
+  content.replaceChildren(table(columns.map((c) => (c.isNumber ? numeric(c.name) : c.name)), shown, 'No rows.'));
+  if (shown.length < rows.length) content.append(note(`Only the first ${format.count(shown.length, 'row')} are shown. The CSV file has all.`));
+}
+
+/** Draws a series for each numeric column and each combination of the text columns, such as tbname. */
+function showChart(content, chart, columns, rows) {
+  const time = columns.find((c) => c.isTime).index;
+  const keys = columns.filter((c) => !c.isTime && !c.isNumber);
+  const groups = Map.groupBy(rows.filter((row) => row[time] !== null), (row) => keys.map((c) => asText(row[c.index])).join(' '));
+  const all = [...groups].flatMap(([key, group]) => columns.filter((c) => c.isNumber).map((column) => ({ key, group, column })));
+  const shown = all.slice(0, maxShownSeries);
+  const [times, ...values] = uPlot.join(shown.map(({ group, column }) => [
+    group.map((row) => Date.parse(row[time])),
+    group.map((row) => (row[column.index] === null ? null : Number(row[column.index]))),
+  ]));
+  content.replaceChildren(chart.element, note('The chart uses your time zone. Select a series in the legend to hide it.',
+    shown.length < all.length && ` Only ${shown.length} of ${all.length} series are shown.`));
+  chart.show(times, shown.map(({ key, column }, i) => ({ label: `${key} ${column.name}`, values: values[i] })));
+}
+
+/** Returns a CSV field (RFC 4180). Text that a spreadsheet would run as a formula gets a leading apostrophe. */
+function csvField(value, isNumber) {
+  if (value === null) return '';
+  return isNumber ? value : `"${asText(value).replace(/^[=+\-@\t\r]/, "'$&").replaceAll('"', '""')}"`;
+}
+
+function download(columns, rows) {
+  const records = [columns.map((c) => csvField(c.name, false)), ...rows.map((row) => row.map((value, i) => csvField(value, columns[i].isNumber)))];
+  const url = URL.createObjectURL(new Blob([records.map((fields) => `${fields.join(',')}\r\n`).join('')], { type: 'text/csv' }));
+  html('a', { href: url, download: 'result.csv' }).click();
+  URL.revokeObjectURL(url);
+}

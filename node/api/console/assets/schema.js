@@ -1,0 +1,52 @@
+// This module is the schema browser: a tree of databases, tables and columns. A branch is loaded
+// each time it is opened. Child tables are not listed, because there may be millions.
+
+import { query, quoteName, quoteString } from './api.js';
+import { html } from './dom.js';
+import { card, note, notice } from './widgets.js';
+
+const maxShownTables = 200;
+
+/** Returns the browser. suggest receives a statement that reads the table that the user has chosen. */
+export function schemaCard(suggest) {
+  const root = branch('Databases', async () => {
+    const databases = await query('SHOW DATABASES');
+    return databases.map(({ name }) => branch(name, () => tables(name, suggest)));
+  });
+  root.open = true;
+  return card('Schema', html('div.schema', null, root));
+}
+
+function branch(label, load) {
+  const content = html('div', null, note('Loading…'));
+  async function ontoggle(event) {
+    if (!event.target.open) return;
+    try {
+      const children = await load();
+      content.replaceChildren(...(children.length > 0 ? children : [note('Empty')]));
+    } catch (error) {
+      content.replaceChildren(notice('bad', error.message));
+    }
+  }
+  return html('details', { ontoggle }, html('summary', null, label), content);
+}
+
+async function tables(database, suggest) {
+  const [where, limit] = [`WHERE db_name = ${quoteString(database)}`, `LIMIT ${maxShownTables + 1}`];
+  const found = [
+    ...await query(`SELECT stable_name AS name FROM information_schema.ins_stables ${where} ${limit}`),
+    ...await query(`SELECT table_name AS name FROM information_schema.ins_tables ${where} AND stable_name IS NULL ${limit}`),
+  ];
+  const branches = found.slice(0, maxShownTables).map(({ name }) =>
+    branch(name, () => columns(`${quoteName(database)}.${quoteName(name)}`, suggest)));
+  return found.length > maxShownTables ? [...branches, note('SHOW STABLES and SHOW TABLES list the rest.')] : branches;
+}
+
+async function columns(table, suggest) {
+  const described = await query(`DESCRIBE ${table}`);
+  const statement = `SELECT * FROM ${table} ORDER BY ${quoteName(described[0].field)} DESC LIMIT 100`;
+  return [
+    ...described.map((c) => html('div', null, c.field, ' ', html('span.muted', null, `${c.type} ${c.note ?? ''}`.toLowerCase()))),
+    html('button', { onclick: () => suggest(statement) }, 'Show newest rows'),
+  ];
+}
