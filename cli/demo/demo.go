@@ -52,6 +52,7 @@ type scenario struct {
 	journal *journal // the event log
 	client  *client.Client
 	load    *load           // writes numbered rows; only in the default scenario
+	writer  *process        // writes live data after the demo; only with Config.Keep
 	machine *machineMetrics // writes system metrics; only in the default scenario
 }
 
@@ -105,6 +106,9 @@ func Run(ctx context.Context, config Config) (err error) {
 		s.logf("stopped")
 		return ctx.Err()
 	}
+	if err == nil && config.Keep {
+		s.writer, err = s.rig.startWriter(ctx, s.client)
+	}
 	return err
 }
 
@@ -118,7 +122,7 @@ func (s *scenario) cleanup(ctx context.Context, dir string, err error) error {
 		} else if s.config.Sites {
 			query = "SHOW REPLICATION MODE"
 		}
-		fmt.Fprint(s.config.Out, s.rig.keptHelp(query))
+		fmt.Fprint(s.config.Out, s.rig.keptHelp(query, s.writer))
 		return nil
 	}
 	s.rig.stop()
@@ -177,6 +181,7 @@ func (s *scenario) admit(ctx context.Context, others ...*process) error {
 	if err != nil {
 		return s.withLog(err, a)
 	}
+	s.logf("console: %s", consoleHelp(a))
 	for _, h := range others {
 		if err := s.exec(ctx, "CREATE DNODE '"+h.listen+"'"); err != nil {
 			return err
@@ -361,9 +366,9 @@ func (s *scenario) withLog(err error, p *process) error {
 }
 
 // keptHelp returns commands to try on a cluster that is left running, and the command to stop it.
-func (r *rig) keptHelp(query string) string {
+func (r *rig) keptHelp(query string, writer *process) string {
 	a, b, w := r.hosts[0], r.hosts[1], r.arbitrator
-	pids := ""
+	pids := fmt.Sprintf("%d ", writer.pid())
 	for _, h := range r.hosts {
 		pids += fmt.Sprintf("%d ", h.pid())
 	}
@@ -372,14 +377,18 @@ func (r *rig) keptHelp(query string) string {
 		return fmt.Sprintf("%s %s -h %s -P %s%s", at.path, command, host, port, more)
 	}
 	return fmt.Sprintf(`
-The cluster is still running. Try
+The cluster is still running, and receives this machine's metrics. Open the console of host B:
+
+  %s
+
+Watch it while you try these commands, which kill host A and start it again:
 
   %s
 
 Logs and configuration are in %s. Stop and remove it with
 
   kill %s%d; sleep 5; rm -r %s
-`, strings.Join([]string{
+`, consoleHelp(b), strings.Join([]string{
 		tool("status", a, ""),
 		tool("sql", a, ` -s "`+query+`"`),
 		tool("sql", a, ` -s "SHOW FAILOVERS"`),
