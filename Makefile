@@ -11,7 +11,7 @@ export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
 export CGO_ENABLED := 0
 
 # These targets share the programs in bin, instead of building them once for each test package.
-WITH_PROGRAMS := test e2e race upgrade faults failovers doctors clients
+WITH_PROGRAMS := test e2e race upgrade faults failovers doctors clients console
 $(WITH_PROGRAMS): export TEST_BIN := $(CURDIR)/bin
 $(WITH_PROGRAMS): build
 
@@ -64,7 +64,7 @@ check: build ## the targets that CI runs; prints the time of each target
 	$(MAKE) -j3 check-faults idle-lint idle-sim
 
 check-faults:
-	$(MAKE) -j1 $(addprefix timed-,demo demo-pair demo-sites upgrade faults doctors chaos chaos-grow chaos-pair chaos-sites stale clients promqltest)
+	$(MAKE) -j1 $(addprefix timed-,demo demo-pair demo-sites upgrade faults doctors chaos chaos-grow chaos-pair chaos-sites stale clients console promqltest)
 
 idle-%:
 	chrt --idle 0 $(MAKE) timed-$*
@@ -128,6 +128,14 @@ stale: build ## plant stale reads into a copy of the programs: chaos must find t
 faults: ## every row of docs/reference/faults.md on real programs (root)
 	$(GO) test -vet=off -count=1 -timeout 30m ./test/faults -rig -parallel 3
 
+console: ## the web console in headless Chromium, in each state of a cluster; screenshots go to bin/screenshots: RUN= (root)
+	$(GO) test -vet=off -count=1 -timeout 20m ./test/console -rig -run '$(RUN)' -screenshots $(CURDIR)/bin/screenshots
+
+screenshot: ## regenerate the pictures of the console in docs/images (root, Chromium)
+	$(MAKE) console RUN=TestHostFailure
+	cp bin/screenshots/host-down.png docs/images/console.png
+	cp bin/screenshots/desktop-History.png docs/images/console-history.png
+
 doctors: ## tnode doctor must find each mistake in a set-up (root, strace)
 	$(GO) test -vet=off -count=1 ./test/doctor -rig -parallel 4
 
@@ -142,6 +150,12 @@ record-version: ## keep a version for "make upgrade" to begin with: REV= (else t
 
 deb rpm: ## packages of both programs for amd64 and arm64, in bin/packages
 	packaging/build bin/packages $@
+
+release: ## packages and static tarballs for amd64 and arm64, with checksums, in bin/release; reproducible with the same Go: VERSION=
+	@[ -z "$$(git status --porcelain)" ] || { echo "release: commit or remove your changes first"; exit 1; }
+	rm -rf bin/release
+	packaging/build bin/release deb,rpm,tar
+	cd bin/release && sha256sum * | LC_ALL=C sort -k2 >../SHA256SUMS && mv ../SHA256SUMS .
 
 install: PROGRAMS = bin
 install: build ## the files of both packages; an existing configuration is kept: DESTDIR=
@@ -182,4 +196,4 @@ $(LINTER): tools/go.mod
 	touch $@
 
 .PHONY: help build demo demo-grow demo-pair demo-sites test e2e check race lint sim fuzz powercut faults doctors upgrade record-version failovers chaos chaos-grow chaos-pair chaos-sites chaos-space stale bench deb rpm install test-packages
-.PHONY: promqltest check-faults clients install-clients
+.PHONY: release console screenshot promqltest check-faults clients install-clients

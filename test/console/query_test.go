@@ -1,0 +1,87 @@
+package console
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/programs"
+	"github.com/tarbitrator/tarbitrator/test/wstest"
+)
+
+func TestQueryPage(t *testing.T) {
+	t.Parallel()
+	const markup = "<img src=x onerror=alert(1)>"
+	c := programs.NewCluster(t, 1).Start()
+	for _, statement := range []string{
+		"CREATE DATABASE plant", createMeters,
+		"CREATE TABLE plant.`" + markup + "` (ts TIMESTAMP, `<b>n</b>` BIGINT, s VARCHAR(60))",
+		"INSERT INTO plant.`" + markup + "` VALUES (NOW, 9007199254740993, '" + markup + `') (NOW + 1s, -1, '=1,"2"') (NOW + 2s, NULL, '')`,
+	} {
+		programs.Query(t, c.Client, statement)
+	}
+	for i := range 60 {
+		programs.Query(t, c.Client, fmt.Sprintf("INSERT INTO plant.m%d USING plant.meters TAGS (1) VALUES (NOW - %dm, %d)", i%2, i, 220+i%2*10+i%7))
+	}
+	p := open(t, c.Hosts[0].HTTP).logIn("root", "taosdata")
+	for _, control := range []string{"Query", "plant", markup, "Show newest rows"} {
+		p.press(control)
+	}
+	p.expect(".result", markup, "<b>n</b>", "9007199254740993", "NULL")
+	p.capture("query-table")
+	p.press("Chart")
+	p.expect(".u-legend", markup+" <b>n</b>")
+
+	p.run("SELECT `<b>n</b>` AS amount, s FROM plant.`" + markup + "`")
+	p.expect(".result", "amount")
+	download := p.Browser().MustWaitDownload()
+	p.press("Download CSV")
+	want := strings.Join([]string{`"amount","s"`, `9007199254740993,"` + markup + `"`, `-1,"'=1,""2"""`, `,""`, ""}, "\r\n")
+	if got := string(download()); got != want {
+		t.Errorf("the CSV file is %q, want %q", got, want)
+	}
+
+	p.run("SELECT ts, volts, tbname FROM plant.meters ORDER BY ts DESC")
+	p.expect(".result", "60 rows")
+	p.press("Chart")
+	p.expect(".u-legend", "m0 volts", "m1 volts")
+	p.capture("query-chart")
+	p.run("SELECT volt FROM plant.meters")
+	p.expect(".result .notice", "volts")
+	p.run("SELECT _wstart, AVG(volts), '" + strings.Repeat("x", 4000) + "' FROM plant.meters WHERE ts > NOW - 2h AND ts < NOW INTERVAL(1s) FILL(NULL)")
+	p.expect(".result .notice", "exceeds 16 MB")
+
+	// A query runs until its client has fetched the result.
+	wstest.Login(t, c.Hosts[0].HTTP, "root", "taosdata").Query(1, "SELECT ts AS unfetched FROM plant.meters")
+	p.expect("td code", "unfetched")
+	p.MustElementR("tr", "unfetched").MustElement("button").MustClick()
+	p.expect("main", "was killed", "No query is running")
+}
+
+func TestLoginAndRights(t *testing.T) {
+	t.Parallel()
+	const password = "grüße: aus Köln"
+	c := programs.NewCluster(t, 1).Start()
+	programs.Query(t, c.Client, "CREATE DATABASE secret")
+	programs.Query(t, c.Client, "CREATE USER guest PASS '"+password+"' SYSINFO 0")
+	p := open(t, c.Hosts[0].HTTP).logIn("guest", "wrong")
+	p.expect("#banner", "Cannot log in: Authentication failure")
+	p.capture("login")
+	p.logIn("guest", password).expect("#banner", "SYSINFO")
+	p.press("Query")
+	p.expect(".schema", "Empty")
+	p.run("DROP DATABASE secret")
+	p.expect(".result", "Permission denied")
+
+	programs.Query(t, c.Client, "ALTER USER guest PASS 'another one'")
+	p.expect("#banner", "Log in again")
+	p.logIn("root", "taosdata").expect(".schema", "secret")
+	reloaded := p.MustWaitNavigation()
+	p.press("Log out")
+	reloaded()
+	p.expect("#login", "Log in")
+
+	if _, err := p.Eval(`() => { document.body.innerHTML = '<b>' }`); err == nil {
+		t.Error("the content security policy allows a script to parse markup")
+	}
+}
