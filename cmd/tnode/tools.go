@@ -149,7 +149,7 @@ func demoCommand() *cli.Command {
 // demoWriterCommand is the process that tnode demo --keep leaves running.
 func demoWriterCommand() *cli.Command {
 	return &cli.Command{
-		Name: "demo-writer", ArgsUsage: "DIR HOST...", Hidden: true,
+		Name: "demo-writer", Usage: "write live data to the hosts of a demo until DIR is removed", ArgsUsage: "DIR HOST...", Hidden: true,
 		Action: func(c *cli.Context) error { return demo.WriteLiveData(c.Context, c.Args().First(), c.Args().Tail()) },
 	}
 }

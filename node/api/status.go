@@ -137,8 +137,8 @@ const maxSafetyChecks = 2
 // /api/v1/switchover_check?to=SITE on server.
 func RegisterSafetyCheck(server *Server, auth *Authenticator, rights Rights, checker SafetyChecker) {
 	busy := make(chan struct{}, maxSafetyChecks)
-	handle := func(path string, check func(r *http.Request, user string) (any, error)) {
-		server.Handle(path, withSysinfo(auth, rights, func(w http.ResponseWriter, r *http.Request, user string) {
+	limited := func(check func(r *http.Request, user string) (any, error)) http.Handler {
+		return withSysinfo(auth, rights, func(w http.ResponseWriter, r *http.Request, user string) {
 			select {
 			case busy <- struct{}{}:
 				defer func() { <-busy }()
@@ -152,18 +152,18 @@ func RegisterSafetyCheck(server *Server, auth *Authenticator, rights Rights, che
 			}
 			w.Header().Set("Cache-Control", "no-store")
 			writeJSON(w, result)
-		}))
+		})
 	}
-	handle("/api/v1/safe", func(r *http.Request, user string) (any, error) {
+	server.Handle("/api/v1/safe", limited(func(r *http.Request, user string) (any, error) {
 		v, err := checker.Safe(r.Context(), user, r.URL.Query().Get("host"), r.URL.Query().Get("site"))
 		return client.Verdict{
 			Dnode: uint32(v.Dnode), EndPoint: v.EndPoint, Safe: len(v.Reasons)+len(v.Blocks) == 0, Reasons: append([]string{}, v.Reasons...),
 			StallMilliseconds: v.Stall.Milliseconds(), Leads: v.Leads, Drained: v.Drained, Site: v.Site, Blocks: v.Blocks,
 		}, err
-	})
-	handle("/api/v1/switchover_check", func(r *http.Request, user string) (any, error) {
+	}))
+	server.Handle("/api/v1/switchover_check", limited(func(r *http.Request, user string) (any, error) {
 		return checker.CheckSwitchover(r.Context(), user, r.URL.Query().Get("to"))
-	})
+	}))
 }
 
 // RegisterHistory registers /api/v1/history on server.
