@@ -67,6 +67,9 @@ func (o Overview) findArbitratorOutage(add addFinding) {
 	case slices.ContainsFunc(o.allGroups(), o.silentDespiteLink):
 		add(alarm.ArbitratorUnreachable, object, at+" is connected but does not respond: no effect now, but the next failure stops service",
 			"run tarbitrator status there: its disk is full or hung, or its machine is frozen")
+	case o.arbitratorSilent(): // also while the links to a frozen arbitrator time out one by one
+		add(alarm.ArbitratorUnreachable, object, at+" has lost its connection to a master: the next failure may stop service",
+			"check the network path from each data host to its port, and that its machine is running")
 	}
 }
 
@@ -104,7 +107,7 @@ func (o Overview) arbitratorSilent() bool {
 }
 
 // silentDespiteLink is like arbitratorSilent for one group, but is false if its leader has no link
-// to the arbitrator. That is no fault of the arbitrator, and findMissingVotes reports it.
+// to the arbitrator. In that case the fault may be in the network.
 func (o Overview) silentDespiteLink(g GroupRow) bool {
 	cutOffLeader := func(m MemberRow) bool {
 		return m.Role == consensus.RoleMaster && slices.ContainsFunc(o.Dnodes, func(d DnodeRow) bool { return d.ID == m.Dnode && !d.ReachesArbitrator })

@@ -90,7 +90,7 @@ func TestFindings(t *testing.T) {
 			"ARBITRATOR_UNREACHABLE dnode 2", "network path from it"},
 		{"the master does not reach the arbitrator", func(o *Overview) {
 			o.Dnodes[0].ReachesArbitrator, o.Groups[0].Unanswered = false, arbitratorSilenceLimit
-		}, "ARBITRATOR_UNREACHABLE dnode 1", "network path from it"},
+		}, "ARBITRATOR_UNREACHABLE arbitrator, ARBITRATOR_UNREACHABLE dnode 1", "network path"},
 		{"the arbitrator is full", func(o *Overview) { o.Tasks = []plan.Task{{Group: 3, ArbitratorFull: true}} },
 			"ARBITRATOR_FULL arbitrator", "ALTER CLUSTER ARBITRATOR"},
 		{"the arbitrator's disk hangs", func(o *Overview) { o.Groups[0].Unanswered = arbitratorSilenceLimit },
