@@ -172,7 +172,7 @@ func (v *Vnode) Usage(ctx context.Context, readUntil time.Time) (u store.Usage[s
 }
 
 // stableOfSeries returns a function that maps a series to the ID of its super table, or to zero.
-func (s *state) stableOfSeries(records store.Records) func(store.Series) store.Owner {
+func (s *state) stableOfSeries(records store.Records) store.OwnerFunc {
 	owners, _ := catalog.ReadSeriesOwners(records) // apply.Load has checked all records
 	return func(series store.Series) store.Owner {
 		if t := s.Catalog().Stored(owners.Table(series)); t != nil {

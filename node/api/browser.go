@@ -18,7 +18,7 @@ const (
 	loginLifetime = time.Hour
 )
 
-// crossOrigin refuses a POST that a page of another site makes a browser send. Such a request could
+// crossOrigin refuses a cross-origin POST from a browser. Such a request could
 // carry a password that the browser has cached. Other clients lack the headers that it examines.
 var crossOrigin = http.NewCrossOriginProtection()
 
@@ -27,6 +27,7 @@ var crossOrigin = http.NewCrossOriginProtection()
 func (s *Server) HandlePages(h http.Handler) { s.pages = h }
 
 // serveBrowser refuses a cross-origin request or serves a page. It reports whether it has responded.
+// For a request of the console, it presets the challenge to Taosd, the scheme of tokens.
 func (s *Server) serveBrowser(w http.ResponseWriter, r *http.Request) bool {
 	if err := crossOrigin.Check(r); err != nil {
 		http.Error(w, "request from another web site refused; a reverse proxy must preserve the Host header", http.StatusForbidden)

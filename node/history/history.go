@@ -49,7 +49,7 @@ type writeTotals struct {
 	sum, longest time.Duration
 }
 
-// ObserveWrite records a write of a client that has ended.
+// ObserveWrite records a completed client write.
 func (r *Recorder) ObserveWrite(rows int64, took time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -96,10 +96,10 @@ func (r *Recorder) fetch(ctx context.Context, hosts map[id.Host]id.UUID) map[uin
 	var calls sync.WaitGroup
 	var mu sync.Mutex // guards samples
 	samples := map[uint32]client.Sample{}
-	for host, directory := range hosts {
+	for host, uuid := range hosts {
 		calls.Go(func() {
 			var s client.Sample
-			if response, err := r.Call(ctx, directory, Method, nil); err == nil && json.Unmarshal(response, &s) == nil {
+			if response, err := r.Call(ctx, uuid, Method, nil); err == nil && json.Unmarshal(response, &s) == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				samples[uint32(host)] = s
@@ -137,7 +137,8 @@ func (r *Recorder) Points() []client.HistoryPoint {
 	now := time.Now()
 	points := make([]client.HistoryPoint, len(r.mu.points))
 	for i, p := range r.mu.points {
-		points[i] = client.HistoryPoint{At: now.Add(-now.Sub(p.At)), Hosts: p.Hosts}
+		age := now.Sub(p.At) // monotonic
+		points[i] = client.HistoryPoint{At: now.Add(-age), Hosts: p.Hosts}
 	}
 	return points
 }

@@ -18,8 +18,12 @@ const (
 	headSampleSeries = 128
 )
 
-// An Owner identifies a set of series that are measured together. The owner of a series must not change.
+// An Owner identifies a set of series that are measured together; a vnode uses the ID of their super
+// table. Each owner is one of Usage.Parts. The owner of a series must not change.
 type Owner uint64
+
+// An OwnerFunc returns the owner of a series.
+type OwnerFunc func(Series) Owner
 
 // An Amount is a quantity of stored data.
 type Amount struct {
@@ -71,9 +75,9 @@ func (u *Usage[K]) Trim(n int) {
 }
 
 // Usage measures the store. owners returns the function that assigns series to parts. Usage opens no
-// file after readUntil. If it skips a file or cannot read it, the result is incomplete, and a later
+// file after deadline. If it skips a file or cannot read it, the result is incomplete, and a later
 // call tries again. The caller must not hold the lock.
-func (s *Store) Usage(ctx context.Context, readUntil time.Time, owners func(Records) func(Series) Owner) (u Usage[Owner]) {
+func (s *Store) Usage(ctx context.Context, deadline time.Time, owners func(Records) OwnerFunc) (u Usage[Owner]) {
 	s.Lock()
 	sample := s.head.sample()
 	v := s.View(sample, AllTime)
@@ -83,17 +87,23 @@ func (s *Store) Usage(ctx context.Context, readUntil time.Time, owners func(Reco
 	defer v.Close()
 
 	ownerOf := owners(v.Records)
+	// A view has a copy of the current head, followed by the frozen head if a flush is running.
 	u.Add(v.heads[0].usage(sample, headRows, ownerOf))
 	if frozen != nil {
 		u.Add(v.heads[1].usage(v.heads[1].sample(), frozen.rows, ownerOf))
 	}
 	for _, f := range v.files {
-		if f.usage.Load() == nil && !f.damaged.Load() && time.Now().Before(readUntil) {
+		if f.usage.Load() == nil && !f.damaged.Load() && time.Now().Before(deadline) {
 			if err := f.measure(ctx, ownerOf); err != nil {
 				s.cfg.Log.Debug("measuring a file failed", "file", f.path, "err", err)
 			}
 		}
-		u.Add(*cmp.Or(f.usage.Load(), &Usage[Owner]{Amount: Amount{Bytes: f.size}, Incomplete: true}))
+		if measured := f.usage.Load(); measured != nil {
+			u.Add(*measured)
+		} else {
+			u.Bytes += f.size
+			u.Incomplete = true
+		}
 	}
 	return u
 }
@@ -110,7 +120,7 @@ func (h head) sample() []Series {
 }
 
 // usage divides the rows of a head among the owners, in proportion to their rows in sample.
-func (h head) usage(sample []Series, rows int64, ownerOf func(Series) Owner) Usage[Owner] {
+func (h head) usage(sample []Series, rows int64, ownerOf OwnerFunc) Usage[Owner] {
 	u := Usage[Owner]{Amount: Amount{Rows: rows}}
 	var sampled int64
 	var blocks []Block
@@ -130,7 +140,7 @@ func (h head) usage(sample []Series, rows int64, ownerOf func(Series) Owner) Usa
 }
 
 // measure reads the index of f and sets f.usage. Unlike a query, it does not keep the page list in memory.
-func (f *file) measure(ctx context.Context, ownerOf func(Series) Owner) (err error) {
+func (f *file) measure(ctx context.Context, ownerOf OwnerFunc) (err error) {
 	r := newReader(nil, []*file{f})
 	defer r.Close()
 	c, u := &r.files[0], &Usage[Owner]{Amount: Amount{Bytes: f.size}}
@@ -142,7 +152,8 @@ func (f *file) measure(ctx context.Context, ownerOf func(Series) Owner) (err err
 			return err
 		}
 		for i := range c.blocks {
-			b, indexBytes := &c.blocks[i], c.pageList[c.pageIndex].size/len(c.blocks)
+			b := &c.blocks[i]
+			indexBytes := c.pageList[c.pageIndex].size / len(c.blocks) // the block's share of the index page
 			u.Rows += int64(b.Rows)
 			u.AddPart(ownerOf(b.Series), Amount{int64(b.Size + indexBytes), int64(b.Rows)})
 		}
