@@ -385,7 +385,8 @@ Watch it while you try these commands, which kill host A and start it again:
 
   %s
 
-Logs and configuration are in %s. Stop and remove it with
+Logs and configuration are in %s. To remove the cluster,
+stop any host that you started yourself with Ctrl-C, and run
 
   kill %s%d; sleep 5; rm -r %s
 `, consoleHelp(b), strings.Join([]string{
