@@ -25,11 +25,14 @@ type Status struct {
 	Service  string    `json:"service"` // full, degraded, none
 	// Mode is the durability of the writes being acknowledged now: sync, async or sync-recover, or
 	// unknown if there is no master. The host tracks it only since its own start.
-	Mode        string     `json:"mode"`
-	ModeSince   time.Time  `json:"mode_since"`
-	Machines    []Machine  `json:"machines"` // data hosts, then the arbitrator
-	Sites       []Site     `json:"sites,omitempty"`
-	Databases   []Database `json:"databases"` // the metadata first
+	Mode      string     `json:"mode"`
+	ModeSince time.Time  `json:"mode_since"`
+	Machines  []Machine  `json:"machines"` // data hosts, then the arbitrator
+	Sites     []Site     `json:"sites,omitempty"`
+	Databases []Database `json:"databases"` // the metadata first
+	// Hidden sums up the databases that the account may not see, or is nil. It has only Vgroups,
+	// Led, Blocked, the lowest Replicas, and an Arbitrator that is engaged.
+	Hidden      *Database  `json:"hidden_databases,omitempty"`
 	Alarms      []Alarm    `json:"alarms"`    // the most urgent first
 	Tasks       []Task     `json:"tasks"`     // cluster changes in progress
 	Failovers   []Failover `json:"failovers"` // the latest rows of SHOW FAILOVERS, newest first

@@ -90,6 +90,9 @@ func (src statusSource) CheckSwitchover(ctx context.Context, user, to string) ([
 	if primary == "" {
 		return nil, errors.New("the cluster has no primary site: set one with ALTER CLUSTER PRIMARY SITE")
 	}
+	if to == "" {
+		return nil, errors.New("no site was given to switch over to")
+	}
 	verdict, err := src.Safe(ctx, user, "", primary)
 	if err != nil {
 		return nil, err
@@ -110,6 +113,7 @@ func restrict(s client.Status, v *meta.View, user string) client.Status {
 	account, _ := v.User(user)
 	hidden := func(database string) bool { return database != "" && !account.MaySee(database, "", "") }
 	mask := v.Masker(user)
+	s.Hidden = sumHidden(s.Databases, hidden)
 	s.Databases = slices.DeleteFunc(s.Databases, func(d client.Database) bool { return hidden(d.Name) })
 	for i := range s.Machines {
 		m := &s.Machines[i]
@@ -135,6 +139,25 @@ func restrict(s client.Status, v *meta.View, user string) client.Status {
 		p.Tasks = slices.DeleteFunc(slices.Clone(p.Tasks), func(x client.PipeTask) bool { return hidden(x.Database) })
 	}
 	return s
+}
+
+// sumHidden returns client.Status.Hidden.
+func sumHidden(databases []client.Database, hidden func(name string) bool) (sum *client.Database) {
+	for _, d := range databases {
+		if !hidden(d.Name) {
+			continue
+		}
+		if sum == nil {
+			sum = &client.Database{Replicas: d.Replicas}
+		}
+		sum.Vgroups += d.Vgroups
+		sum.Led += d.Led
+		sum.Replicas, sum.Blocked = min(sum.Replicas, d.Replicas), sum.Blocked || d.Blocked
+		if d.Arbitrator == "engaged" {
+			sum.Arbitrator = d.Arbitrator
+		}
+	}
+	return sum
 }
 
 // maxFailoversShown is the number of recent leader changes that the status shows.

@@ -111,7 +111,8 @@ func degradedReason(s *client.Status) string {
 		}
 	}
 	masters := "all databases have a master"
-	if slices.ContainsFunc(s.Databases, func(d client.Database) bool { return d.Led < d.Vgroups }) {
+	leaderless := func(d client.Database) bool { return d.Led < d.Vgroups }
+	if slices.ContainsFunc(s.Databases, leaderless) || s.Hidden != nil && leaderless(*s.Hidden) {
 		masters = "some groups have no master"
 	} else if len(refusals(s)) > 0 {
 		return "reads continue, but some writes are rejected"
@@ -181,6 +182,9 @@ func refusals(s *client.Status) (list []string) {
 		if d.Blocked {
 			blocked = append(blocked, d.Name)
 		}
+	}
+	if s.Hidden != nil && s.Hidden.Blocked {
+		blocked = append(blocked, "a hidden database")
 	}
 	if len(blocked) > 0 {
 		list = append(list, "no second copy can be stored for "+joinFirst(blocked, 3)+" (DEGRADE)")

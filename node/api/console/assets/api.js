@@ -10,6 +10,7 @@ export class RequestError extends Error {
   constructor(status, message) {
     super(message);
     this.status = status;
+    this.unanswered = status === 0;
   }
 }
 

@@ -8,7 +8,10 @@ const colours = ['#3f7bf0', '#d97a16', '#18a085', '#b05fd6', '#d9537a', '#7d8ba1
 const dashes = [[], [8, 4], [2, 3]];
 const legendDashes = ['solid', 'dashed', 'dotted'];
 const height = 200;
-const compact = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 4 });
+const exact = new Intl.NumberFormat('en', { maximumSignificantDigits: 15 });
+
+/** Returns the width in pixels that the labels of the vertical axis need. */
+const axisWidth = (_plot, labels) => 16 + 8 * Math.max(5, ...(labels ?? []).map((label) => label.length));
 
 const themeColour = (name) => () => getComputedStyle(document.documentElement).getPropertyValue(name);
 
@@ -55,7 +58,7 @@ export class Chart {
     const axis = { stroke: themeColour('--muted'), grid: { stroke: themeColour('--line'), width: 1 }, ticks: { show: false } };
     // Without a cursor, the legend shows the newest values.
     const legend = (formatter) => (plot, value, column, index) => {
-      const shown = index == null ? plot.data[column]?.at(-1) : value;
+      const shown = index == null ? plot.data[column]?.findLast((v) => v !== undefined) : value;
       return shown == null ? '–' : formatter(shown);
     };
     return {
@@ -66,7 +69,7 @@ export class Chart {
       scales: { y: fromZero ? { range: (_plot, _min, max) => [0, max * 1.15 || 1] } : {} },
       axes: [
         { ...axis, size: 30, space: 85, values: [[864e5, '{YYYY}-{MM}-{DD}'], [6e4, '{HH}:{mm}'], [1e3, '{HH}:{mm}:{ss}'], [1, '{mm}:{ss}.{fff}']] },
-        { ...axis, size: 64, values: (_plot, ticks) => ticks.map((tick) => (formatValue ?? compact.format)(tick)) },
+        { ...axis, size: axisWidth, values: (_plot, ticks) => ticks.map((tick) => (formatValue ?? exact.format)(tick)) },
       ],
       series: [{ label: 'time', value: legend(format.time) }, ...series.map(({ label }, i) => ({
         label,

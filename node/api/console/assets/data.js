@@ -18,7 +18,7 @@ export function dataPage(root, signal) {
     failure && notice('warn', 'Some figures are missing or out of date: ', failure.message),
     html('div.halves', null, [...Map.groupBy(usage, (row) => row.dnode_id)].map(([dnode, rows]) => diskCard(dnode, rows, status))),
     status && databaseCard(status, usage, options),
-    superTableCard(usage));
+    status && superTableCard(status, usage));
   poll(signal, () => pauseMs, async () => {
     try {
       usage = await api.query('SHOW DISK USAGE');
@@ -56,7 +56,7 @@ function diskCard(dnode, rows, status) {
 }
 
 function forecast(days) {
-  if (days == null) return badge('info', 'no growth measured');
+  if (days == null) return badge('info', 'no forecast: not growing, or just started');
   if (days < 1) return badge('bad', 'full within a day');
   return badge(days < warnDays ? 'warn' : 'good', `full in ${format.count(Math.floor(days), 'day')}`);
 }
@@ -81,15 +81,16 @@ function databaseCard(status, usage, options) {
     note('Sizes include all replicas. For up to ten minutes, new rows use space only in the write-ahead log. Row counts are approximate.'));
 }
 
-/** Estimates the rows of a database. No host has a row twice, so the largest count is a lower bound. */
+/** Estimates the rows of a database or super table. No host has a row twice, so the largest count is a lower bound. */
 const rowsOfOneCopy = (hosts, replicas) => Math.max(Math.round(total(hosts, 'rows') / replicas), ...hosts.map((host) => host.rows));
 
-function superTableCard(usage) {
+function superTableCard(status, usage) {
+  const replicas = (row) => status.databases.find((d) => d.name === row.db_name)?.replicas ?? 1;
   const largest = [...Map.groupBy(usage.filter((row) => row.kind === 'stable'), (row) => `${row.db_name}.${row.stable_name}`)]
-    .map(([name, hosts]) => ({ name, size: total(hosts, 'bytes'), count: total(hosts, 'rows') }))
+    .map(([name, hosts]) => ({ name, size: total(hosts, 'bytes'), count: rowsOfOneCopy(hosts, replicas(hosts[0])) }))
     .sort((a, b) => b.size - a.size || b.count - a.count)
     .slice(0, maxShownTables);
   const rows = largest.map(({ name, size, count }) => [name, storedSize(size, count), count ? format.number(count) : '–', progress(name, size, largest[0].size)]);
-  const headings = ['Super table', numeric('Size on disk'), numeric('Rows in all replicas'), 'Relative size'];
+  const headings = ['Super table', numeric('Size on disk'), numeric('Rows'), 'Relative size'];
   return card('Largest super tables', table(headings, rows, 'No super table has rows.'));
 }

@@ -5,7 +5,7 @@
 // arbitrator. Links between two other data hosts are not drawn.
 
 import { html, svg } from './dom.js';
-import { hasSites, isUnused, machineState } from './summary.js';
+import { allDatabases, hasSites, isUnused, machineState } from './summary.js';
 import { badge } from './widgets.js';
 
 const boxHeight = 108;
@@ -84,7 +84,7 @@ function machineBox({ machine, x, y, width }, status) {
     html('b', null, machine.name),
     html('span.muted', { title: machine.end_point }, machine.end_point),
     html('span', null, badge(tone, label)),
-    machine.state !== 'offline' && role(machine, status.databases)));
+    machine.state !== 'offline' && role(machine, allDatabases(status))));
 }
 
 function role(machine, databases) {

@@ -11,13 +11,15 @@ import { note, notice, progress } from './widgets.js';
 
 // Each check syncs the disks of all machines, so it is not repeated more often.
 const pauseMs = 3000;
+// The previous answer is removed if the next one takes longer than this.
+const patienceMs = 2000;
 
 /**
  * Opens a dialog, which closes when pageSignal is aborted.
  *
  * check returns {passed, content}. If there is a statement, a button named action runs it, but only
- * while the check passes. After that, follow returns the content. The current one of these two
- * functions is polled, so a dialog that is left open does not keep an outdated "yes".
+ * while the check passes. The dialog polls check until the statement has run. It then polls follow,
+ * which returns only content. A dialog that is left open therefore keeps no outdated "yes".
  */
 function openDialog(pageSignal, { title, explanation, check, action, statement, follow }) {
   const body = html('div.stack', { 'aria-live': 'polite' }, note('Checking all machines…'));
@@ -32,11 +34,15 @@ function openDialog(pageSignal, { title, explanation, check, action, statement, 
     polling = new AbortController();
     const { signal } = polling;
     if (!dialog.open) return;
-    poll(signal, () => pauseMs, async () => {
-      const { passed, content } = await load().catch((error) => ({ content: notice('bad', 'The check failed: ', error.message) }));
+    const show = ({ passed, content }) => {
       if (signal.aborted) return;
       confirm.disabled = !passed;
       update(body, content);
+    };
+    poll(signal, () => pauseMs, async () => {
+      const expiry = setTimeout(show, patienceMs, { content: note('Waiting for a current answer…') });
+      show(await load().catch((error) => ({ content: notice('bad', 'The check failed: ', error.message) })));
+      clearTimeout(expiry);
     });
   }
 
@@ -50,7 +56,7 @@ function openDialog(pageSignal, { title, explanation, check, action, statement, 
       confirm.hidden = true;
       watch(async () => ({ content: await follow() }));
     } catch (error) {
-      update(failure, notice('bad', error.message, error.status === 0 && ' The statement may have taken effect.'));
+      update(failure, notice('bad', error.message, error.unanswered && ' The statement may have taken effect.'));
       watch(check);
     }
   }
@@ -70,7 +76,7 @@ const verdictOn = (target) => api.get(`safe?${target.parameter}`);
 function verdictNotice(target, { safe, stall_ms: stallMs, reasons, blocks = [] }) {
   if (safe) {
     return notice('good', html('b', null, `Yes, ${target.name} may be switched off.`),
-      html('p', null, `Every group can commit without it. Writes wait up to ${format.duration(stallMs)} if it loses power.`));
+      html('p', null, `All databases stay writable. Writes wait up to ${format.duration(stallMs)} if it loses power.`));
   }
   const blocked = blocks.map((name) => `database ${name} would refuse writes: to accept a single copy, run ALTER DATABASE ${name} DEGRADE DEFAULT`);
   return notice('bad', html('b', null, `No, do not switch off ${target.name}.`),
@@ -90,7 +96,10 @@ export function drainDialog(target, signal) {
   openDialog(signal, {
     title: `Drain ${target.name}`,
     explanation: 'Its masters move to other hosts, and other operators see that it is under maintenance.',
-    check: () => checkSafety(target),
+    async check() {
+      const { passed, content } = await checkSafety(target);
+      return { passed, content: passed ? notice('good', `The checks have passed: all databases stay writable without ${target.name}.`) : content };
+    },
     action: 'Drain',
     statement: `ALTER ${target.sql} DRAIN`,
     async follow() {

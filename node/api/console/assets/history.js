@@ -8,11 +8,13 @@ import { card, note, notice, numeric, table } from './widgets.js';
 
 const pauseMs = 10000;
 
+const lagHint = 'Log entries that a replica has not confirmed. A new master counts the whole log until that replica responds.';
+
 const panels = [
   { title: 'Rows written per second', hint: 'By the host that received them.', formatValue: format.number, series: perHost('rows_per_second') },
   { title: 'Write latency', hint: 'Of all hosts, including the wait for a master.', formatValue: format.duration, series: latency },
   { title: 'Disk use', hint: 'Of the file system that holds the data directory.', formatValue: format.bytes, series: perHost('used_bytes') },
-  { title: 'Replication lag', hint: 'Log entries that a master has and its slowest replica lacks.', formatValue: format.number, series: perHost('lag_entries') },
+  { title: 'Replication lag', hint: lagHint, formatValue: format.number, series: perHost('lag_entries', 'behind ') },
 ];
 
 export function historyPage(root, signal) {
@@ -39,9 +41,9 @@ export function historyPage(root, signal) {
 }
 
 /** Returns a function that extracts one field of the samples, as a series for each host. */
-function perHost(field) {
+function perHost(field, labelPrefix = '') {
   return (points) => [...new Set(points.flatMap((p) => Object.keys(p.hosts)))].sort((a, b) => a - b).map((dnode) => ({
-    label: `dnode ${dnode}`,
+    label: `${labelPrefix}dnode ${dnode}`,
     values: points.map((p) => p.hosts[dnode]?.[field] ?? null),
   }));
 }

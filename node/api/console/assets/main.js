@@ -9,15 +9,17 @@ import { connectThemeButton, html, poll, update } from './dom.js';
 import * as format from './format.js';
 import { historyPage } from './history.js';
 import { operationsPage } from './operations.js';
-import { overviewPage } from './overview.js';
+import { otherConsoles, overviewPage } from './overview.js';
 import { queryPage } from './query.js';
-import { serving } from './summary.js';
+import { allDatabases, serving } from './summary.js';
 import { notice } from './widgets.js';
 
 const pages = new Map([
   ['#overview', overviewPage], ['#history', historyPage], ['#data', dataPage], ['#query', queryPage], ['#operations', operationsPage],
 ]);
 const statusTimeoutMs = 4000;
+const minPauseMs = 2000;
+const pauseMsPerVgroup = 3;
 
 const byId = (id) => document.getElementById(id);
 let pageLifetime = new AbortController();
@@ -40,9 +42,13 @@ function navigate() {
     return;
   }
   const hash = pages.has(location.hash) ? location.hash : '#overview';
-  for (const link of document.querySelectorAll('nav a')) link.setAttribute('aria-current', link.hash === hash && 'page');
+  for (const link of document.querySelectorAll('nav a')) link.setAttribute('aria-current', link.hash === hash ? 'page' : 'false');
   const { signal } = pageLifetime;
-  const onStatus = pages.get(hash)(root, signal);
+  watchStatus(hash, signal, pages.get(hash)(root, signal));
+}
+
+/** Polls the status for the page with this hash, and keeps the banner up to date. */
+function watchStatus(hash, signal, onStatus) {
   if (lastStatus) onStatus?.(lastStatus);
   poll(signal, statusPauseMs, async () => {
     try {
@@ -58,7 +64,10 @@ function navigate() {
 }
 
 /** The cost of a status grows with the number of vgroups, so a large cluster is polled less often. */
-const statusPauseMs = () => 2000 + 3 * (lastStatus?.databases ?? []).reduce((sum, d) => sum + d.vgroups, 0);
+function statusPauseMs() {
+  const vgroups = lastStatus ? allDatabases(lastStatus).reduce((sum, d) => sum + d.vgroups, 0) : 0;
+  return minPauseMs + vgroups * pauseMsPerVgroup;
+}
 
 function showService(status, hash) {
   const { tone, title, text } = serving(status);
@@ -76,18 +85,16 @@ function showFailure(error, hash) {
   if (denied) {
     document.title = 'tnode';
     update(byId('banner'), hash !== '#query' && notice('info',
-      `This page needs the right SYSINFO. Root can grant it with ALTER USER ${api.currentUser()} SYSINFO 1. You can still `,
+      'This page needs an account with SYSINFO 1 and at least one grant. Root can give you both. You can still ',
       html('a', { href: '#query' }, 'run queries'), '.'));
     return;
   }
-  document.title = error.status === 0 ? 'This host is not answering' : 'This host cannot show the cluster';
-  const others = (lastStatus?.machines ?? []).filter((m) => m.dnode !== lastStatus.dnode && /^https?:\/\//.test(m.url));
+  document.title = error.unanswered ? 'This host is not answering' : 'This host cannot show the cluster';
   update(byId('banner'), notice('bad',
     html('h2', null, document.title),
-    html('p', null, error.status === 0 ? `Check ${location.host} and your connection to it. The console keeps trying.` : error.message),
+    html('p', null, error.unanswered ? `Check ${location.host} and your connection to it. The console keeps trying.` : error.message),
     lastStatus && html('p', null, `The page below is out of date: it shows the state at ${format.time(lastStatus.at)}.`),
-    others.length > 0 && html('p.row', null, 'The cluster may still be serving. Open the console of',
-      others.map((m) => html('a', { href: m.url }, m.name)))));
+    lastStatus && otherConsoles(lastStatus)));
 }
 
 byId('login').onsubmit = async (event) => {

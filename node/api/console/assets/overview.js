@@ -25,12 +25,22 @@ export function overviewPage(root) {
       answer('How safe is my data?', safety(status)),
       answer('What may I switch off now?', mayFail));
     update(drawing, diagram(status, Math.max(280, drawing.clientWidth)),
-      note(`As seen by dnode ${status.dnode}, which serves this page. ★ marks a master, with the number of vgroups (shards) that it leads. An engaged arbitrator stands in for a replica.`));
+      note(`As seen by dnode ${status.dnode}, which serves this page. `,
+        status.machines.filter((m) => m.dnode).length > 2 && 'Links between other data hosts are not drawn. ',
+        '★ marks a master, with the number of vgroups (shards) that it leads. An engaged arbitrator stands in for a replica.'),
+      status.service === 'none' && otherConsoles(status));
     update(details, alarmCard(status.alarms), databaseCard(status.databases));
     update(failover, failoverCard(status.failovers[0]));
     update(pipeNotices, status.pipes?.map((p) => p.status !== 'RUNNING' && p.note && notice('warn', html('b', null, `Pipe ${p.name}: `), p.note)));
     update(footer, status.pipes && pipeCard(status.pipes), note(`Cluster ${status.cluster}, version ${status.version}`));
   };
+}
+
+/** Returns links to the consoles of the other data hosts, or false if none is known. */
+export function otherConsoles(status) {
+  const others = status.machines.filter((m) => m.dnode !== status.dnode && /^https?:\/\//.test(m.url));
+  return others.length > 0 && html('p.row', null, 'Another host may still be serving. Open the console of',
+    others.map((m) => html('a', { href: m.url }, m.name)));
 }
 
 function databaseCard(databases) {

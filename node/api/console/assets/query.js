@@ -10,25 +10,43 @@ import { card, note, notice, numeric, table } from './widgets.js';
 
 const pauseMs = 3000;
 
+/** Errs on the side of asking, so that a leading comment cannot hide a DROP. */
+const mayDeleteData = (statement) => !/^(select|show|insert|create)\b/i.test(statement) && /\b(delete|drop|purge|keep)\b/i.test(statement);
+
 export function queryPage(root, signal) {
   const editor = html('textarea', { 'aria-label': 'SQL statement', spellcheck: 'false', placeholder: 'SELECT * FROM database.table LIMIT 100' });
   const output = html('div.stack.result', null, note('Run a statement, or choose a table in the schema.'));
   let lifetime = new AbortController(); // of the latest statement and its result
   const cancelButton = html('button', { hidden: true, onclick: () => lifetime.abort() }, 'Cancel');
 
-  async function run() {
-    if (!cancelButton.hidden || !editor.value.trim()) return;
+  function submit() {
+    const statement = editor.value.trim();
+    if (!cancelButton.hidden || !statement) return;
+    if (/^use\b/i.test(statement)) {
+      output.replaceChildren(notice('info', 'The console has no current database. Write table names as database.table.'));
+    } else if (mayDeleteData(statement)) {
+      output.replaceChildren(
+        notice('warn', html('p', null, 'This statement may delete data, also in clusters that replicate from this one:'), html('code', null, statement)),
+        html('div.row', null,
+          html('button', { onclick: () => output.replaceChildren(note('The statement was not run.')) }, 'Do not run it'),
+          html('button', { onclick: () => run(statement) }, 'Run it')));
+    } else {
+      run(statement);
+    }
+  }
+
+  async function run(statement) {
     lifetime.abort();
     lifetime = new AbortController();
     cancelButton.hidden = false;
     output.replaceChildren(note('Running…'));
     const start = performance.now();
     try {
-      const result = await api.execute(editor.value, lifetime.signal);
+      const result = await api.execute(statement, lifetime.signal);
       output.replaceChildren(resultView(result, performance.now() - start, lifetime.signal));
     } catch (error) {
       output.replaceChildren(notice('bad', lifetime.signal.aborted ? 'Cancelled.' : error.message,
-        error.status === 0 && ' If the statement makes a change, check whether it took effect.'));
+        error.unanswered && ' If the statement makes a change, check whether it took effect.'));
     }
     cancelButton.hidden = true;
   }
@@ -36,18 +54,18 @@ export function queryPage(root, signal) {
   function suggest(statement) {
     editor.value = sessionStorage.statement = statement;
     editor.focus();
-    run();
+    submit();
   }
 
   signal.addEventListener('abort', () => lifetime.abort());
   editor.value = sessionStorage.statement ?? '';
   editor.oninput = () => sessionStorage.setItem('statement', /pass/i.test(editor.value) ? '' : editor.value); // never store a password
   editor.onkeydown = (event) => {
-    if (event.key === 'Enter' && (event.ctrlKey || event.metaKey)) run();
+    if (event.key === 'Enter' && (event.ctrlKey || event.metaKey)) submit();
   };
   root.append(html('div.workbench', null, schemaCard(suggest), html('div.stack', null,
     card('SQL', editor, html('div.row', null,
-      html('button.primary', { onclick: run }, 'Run'), cancelButton, note('Ctrl+Enter runs the statement, with your rights.'))),
+      html('button.primary', { onclick: submit }, 'Run'), cancelButton, note('Ctrl+Enter runs one statement, with your rights.'))),
     card('Result', output),
     runningCard(signal))));
 }

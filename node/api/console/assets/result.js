@@ -4,7 +4,7 @@ import { Chart } from './chart.js';
 import { html } from './dom.js';
 import * as format from './format.js';
 import uPlot from './uplot/uPlot.esm.js';
-import { note, numeric, table } from './widgets.js';
+import { note, notice, numeric, table } from './widgets.js';
 
 const maxShownCells = 10000;
 const maxShownSeries = 12;
@@ -16,7 +16,8 @@ export function resultView({ column_meta: meta, data: rows }, elapsedMs, signal)
   const columns = meta.map(([name, type], index) => ({
     name, index, isTime: type === 'TIMESTAMP', isNumber: /INT|FLOAT|DOUBLE|DECIMAL/.test(type),
   }));
-  const chartable = rows.length > 0 && columns.some((c) => c.isTime) && columns.some((c) => c.isNumber);
+  const time = columns.find((c) => c.isTime);
+  const chartable = time && rows.some((row) => row[time.index] !== null) && columns.some((c) => c.isNumber);
   const chart = new Chart(signal);
   const content = html('div.stack');
   const tableButton = html('button', { onclick: () => show(false) }, 'Table');
@@ -54,6 +55,10 @@ function showChart(content, chart, columns, rows) {
   ]));
   content.replaceChildren(chart.element, note('The chart uses your time zone. Select a series in the legend to hide it.',
     shown.length < all.length && ` Only ${shown.length} of ${all.length} series are shown.`));
+  if (shown.some(({ group }) => new Set(group.map((row) => Date.parse(row[time]))).size < group.length)) {
+    content.prepend(notice('warn', 'Values are missing from this chart: of the rows of a series with the same timestamp in milliseconds, ',
+      'only one is drawn. Select tbname as well, or aggregate with INTERVAL.'));
+  }
   chart.show(times, shown.map(({ key, column }, i) => ({ label: `${key} ${column.name}`, values: values[i] })));
 }
 

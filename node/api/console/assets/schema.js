@@ -7,11 +7,13 @@ import { card, note, notice } from './widgets.js';
 
 const maxShownTables = 200;
 
+const byName = (a, b) => a.name.localeCompare(b.name);
+
 /** Returns the browser. suggest receives a statement that reads the table that the user has chosen. */
 export function schemaCard(suggest) {
   const root = branch('Databases', async () => {
     const databases = await query('SHOW DATABASES');
-    return databases.map(({ name }) => branch(name, () => tables(name, suggest)));
+    return databases.sort(byName).map(({ name }) => branch(name, () => tables(name, suggest)));
   });
   root.open = true;
   return card('Schema', html('div.schema', null, root));
@@ -37,14 +39,15 @@ async function tables(database, suggest) {
     ...await query(`SELECT stable_name AS name FROM information_schema.ins_stables ${where} ${limit}`),
     ...await query(`SELECT table_name AS name FROM information_schema.ins_tables ${where} AND stable_name IS NULL ${limit}`),
   ];
-  const branches = found.slice(0, maxShownTables).map(({ name }) =>
+  const branches = found.slice(0, maxShownTables).sort(byName).map(({ name }) =>
     branch(name, () => columns(`${quoteName(database)}.${quoteName(name)}`, suggest)));
   return found.length > maxShownTables ? [...branches, note('SHOW STABLES and SHOW TABLES list the rest.')] : branches;
 }
 
 async function columns(table, suggest) {
   const described = await query(`DESCRIBE ${table}`);
-  const statement = `SELECT * FROM ${table} ORDER BY ${quoteName(described[0].field)} DESC LIMIT 100`;
+  const isSuperTable = described.some((c) => c.note === 'TAG');
+  const statement = `SELECT *${isSuperTable ? ', tbname' : ''} FROM ${table} ORDER BY ${quoteName(described[0].field)} DESC LIMIT 100`;
   return [
     ...described.map((c) => html('div', null, c.field, ' ', html('span.muted', null, `${c.type} ${c.note ?? ''}`.toLowerCase()))),
     html('button', { onclick: () => suggest(statement) }, 'Show newest rows'),

@@ -1,0 +1,74 @@
+package console
+
+import (
+	"regexp"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/programs"
+)
+
+// The overview must not be more optimistic than the cluster, whatever is drained or hidden.
+func TestAnswersAreNotOptimistic(t *testing.T) {
+	t.Parallel()
+	c := programs.NewCluster(t, 2).Start()
+	for _, statement := range []string{
+		"CREATE DATABASE plant REPLICA 2", "CREATE DATABASE secret REPLICA 1 VGROUPS 4", "DROP DATABASE secret",
+		"CREATE USER watcher PASS 'a long password' SYSINFO 1", "GRANT READ ON plant.* TO watcher",
+	} {
+		programs.Query(t, c.Client, statement)
+	}
+	programs.Await(t, "dnode 2 is drained", func() bool {
+		_, err := c.Client.Exec(t.Context(), "ALTER DNODE 2 DRAIN")
+		return err == nil
+	})
+	p := open(t, c.Hosts[0].HTTP).logIn("watcher", "a long password")
+	p.expect(".answer", "Maintenance in progress")
+	programs.Query(t, c.Client, "UNDROP DATABASE secret")
+	p.expect(".answer", "One copy only", "Nothing", "Drained, but needed now: dnode 2")
+
+	p.press("Operations")
+	p.press("Can I reboot? arbitrator")
+	p.expect("dialog .notice", "arbitrator")
+	c.Hosts[0].Freeze()
+	p.expect("dialog", "Waiting for a current answer")
+	c.Hosts[0].Thaw()
+	p.press("Close")
+
+	c.Hosts[1].StopWith(syscall.SIGKILL)
+	p.press("Overview")
+	p.expect("main", "offline, drained")
+	p.expect(".answer.bad", "serving")
+	if text := p.text("body"); strings.Contains(text, "secret") {
+		t.Errorf("the page names a hidden database:\n%s", text)
+	}
+}
+
+// The demo keeps writing after it has returned, even if root's password changes.
+func TestDemoKeepsWriting(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir())
+	code, out := programs.Run(t, "", "tnode", "demo", "--keep")
+	printed := regexp.MustCompile(`(?s)  http://(\S+)/ .*  kill ([\d ]+);`).FindStringSubmatch(out)
+	if code != 0 || printed == nil {
+		t.Fatalf("the demo ended with code %d:\n%s", code, out)
+	}
+	for field := range strings.FieldsSeq(printed[2]) {
+		pid, err := strconv.Atoi(field)
+		must(t, err)
+		defer func() { must(t, syscall.Kill(pid, syscall.SIGKILL)) }()
+	}
+	host, config := &programs.Process{HTTP: printed[1]}, client.DefaultConfig()
+	config.Password = "another password"
+	programs.Query(t, programs.Dial(t, host), "ALTER USER root PASS '"+config.Password+"'")
+	c := programs.DialWith(t, config, host)
+	count := func() int64 {
+		n, _ := programs.Query(t, c, "SELECT COUNT(*) FROM demo.machine").Int(0, 0)
+		return n
+	}
+	before := count()
+	programs.Await(t, "new rows arrive", func() bool { return count() > before+30 })
+	open(t, host.HTTP).logIn("root", config.Password).expectHealthy()
+}
