@@ -82,3 +82,19 @@ func TestCountFindsLostRows(t *testing.T) {
 		t.Errorf("got %d of %d rows lost, %v; want 2 of 12", lost, acked, err)
 	}
 }
+
+func TestCheckRepeatsFailedChecks(t *testing.T) {
+	for failures, wantPass := range map[int32]bool{checkAttempts - 1: true, checkAttempts: false} {
+		var requests atomic.Int32
+		tool := fakeTool(t, func(w http.ResponseWriter, _ *http.Request) {
+			check := client.Check{Name: "in sync"}
+			if requests.Add(1) <= failures {
+				check.Problems = []string{"a disk was slow"}
+			}
+			json.NewEncoder(w).Encode([]client.Check{check})
+		})
+		if err := tool.Check(t.Context(), "b"); (err == nil) != wantPass {
+			t.Errorf("after %d failed attempts: got %v, want success: %t", failures, err, wantPass)
+		}
+	}
+}
