@@ -95,7 +95,7 @@ func (n *Node) build() {
 // groupConfig derives the consensus configuration from the user's settings.
 func groupConfig(c conf.Config) consensus.Config {
 	g := consensus.DefaultConfig().WithTimeouts(c.ElectionTimeout, c.WaitReplicaTimeout)
-	g.FailoverAfter, g.KeepForReplicaBytes = cmp.Or(c.FailoverTimeout, c.ElectionTimeout), c.WALKeepForReplica
+	g.FailoverAfter, g.KeepForReplicaBytes = cmp.Or(c.FailoverTimeout, c.ElectionTimeout/2), c.WALKeepForReplica
 	return g
 }
 

@@ -90,7 +90,7 @@ func keysOf(c *Config) []key {
 		{name: "waitReplicaTimeout", field: &c.WaitReplicaTimeout, defaultValue: "0", unit: time.Millisecond, max: 60_000,
 			doc: "how long a replica may be unresponsive before the arbitrator is engaged, from 50 ms to below 9/10 of electionTimeout; 0 means 250 ms, or half of electionTimeout if that is less"},
 		{name: "failoverTimeout", field: &c.FailoverTimeout, defaultValue: "0", unit: time.Millisecond, max: 60_000,
-			doc: "how long the host of a master may be silent before another takes over; at least half of electionTimeout, and late heartbeats lengthen it; 0 means the maximum, electionTimeout"},
+			doc: "how long the host of a master may be silent before another takes over; at most electionTimeout, and late heartbeats lengthen it; 0 means the minimum, half of electionTimeout"},
 		{name: "electionTimeout", field: &c.ElectionTimeout, defaultValue: "500", unit: time.Millisecond, min: 100, max: 60_000, shared: true,
 			doc: "how long a master may be unresponsive on a running host, or lack a majority, before it is replaced"},
 		{name: "walKeepForReplica", field: &c.WALKeepForReplica, defaultValue: "1GiB", min: 64 << 10, max: 1 << 40,
