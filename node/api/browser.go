@@ -1,12 +1,12 @@
 package api
 
 import (
+	"errors"
 	"net/http"
 	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/web"
-	"github.com/tarbitrator/tarbitrator/node/access"
 )
 
 // This file holds what only web browsers need: static pages, a login with a short-lived token, and
@@ -45,17 +45,37 @@ func (s *Server) serveBrowser(w http.ResponseWriter, r *http.Request) bool {
 }
 
 // RegisterLogin registers POST /api/v1/login, which exchanges a password for a short-lived token.
+// Unlike TDengine's endpoints, it answers a wrong password with status 401.
 func RegisterLogin(server *Server, auth *Authenticator) {
-	server.Handle(loginPath, auth.guard(http.MethodPost, func(w http.ResponseWriter, r *http.Request, s access.Session) error {
-		if s.Token {
-			return ErrAuthFailed // otherwise a stolen token could be renewed for ever
+	server.Handle(loginPath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodPost {
+			w.Header().Set("Allow", http.MethodPost)
+			http.Error(w, "send a POST", http.StatusMethodNotAllowed)
+			return
 		}
-		token, err := auth.issueToken(r.Context(), s.User, loginLifetime)
+		token, err := auth.loginToken(r)
 		if err != nil {
-			return err
+			f := Describe(err)
+			if !errors.Is(err, ErrOverloaded) {
+				f.Status = http.StatusUnauthorized
+				SetChallenge(w)
+			}
+			writeFailure(w, f)
+			return
 		}
 		w.Header().Set("Cache-Control", "no-store")
 		writeJSON(w, map[string]any{"token": token, "expires_in": loginLifetime.Seconds()})
-		return nil
 	}))
+}
+
+// loginToken checks the password in r, and issues a token that is valid for loginLifetime.
+func (a *Authenticator) loginToken(r *http.Request) (string, error) {
+	s, err := a.Authenticate(r)
+	if err != nil {
+		return "", err
+	}
+	if s.Token {
+		return "", ErrAuthFailed // otherwise a stolen token could be renewed for ever
+	}
+	return a.issueToken(r.Context(), s.User, loginLifetime)
 }
