@@ -72,7 +72,8 @@ func TestBuildStatus(t *testing.T) {
     "database plant"
    ],
    "seen_seconds": 0,
-   "dnode": 1
+   "dnode": 1,
+   "reaches_arbitrator": true
   },
   {
    "name": "dnode 2",

@@ -43,7 +43,9 @@ func TestCleanup(t *testing.T) {
 			}
 			r := &rig{dir: dir, arbitrator: run("arbitrator"), hosts: []*process{run("A"), run("B")}}
 			defer r.stop()
-			end := fmt.Sprintf("kill %d %d %d; sleep 5; rm -r %s\n", r.hosts[0].pid(), r.hosts[1].pid(), r.arbitrator.pid(), dir)
+			writer := run("writer")
+			defer writer.kill()
+			end := fmt.Sprintf("kill %d %d %d %d; sleep 5; rm -r %s\n", writer.pid(), r.hosts[0].pid(), r.hosts[1].pid(), r.arbitrator.pid(), dir)
 
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
@@ -51,7 +53,7 @@ func TestCleanup(t *testing.T) {
 				cancel()
 			}
 			var out bytes.Buffer
-			s := &scenario{config: Config{Keep: c.keep, Out: &out}, rig: r, journal: newJournal(&out)}
+			s := &scenario{config: Config{Keep: c.keep, Out: &out}, rig: r, writer: writer, journal: newJournal(&out)}
 			if err := s.cleanup(ctx, dir, c.err); err != nil {
 				t.Error(err)
 			}
