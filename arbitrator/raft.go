@@ -102,7 +102,13 @@ func (m *Machine) handleFeed(now time.Duration, rep *replica, from id.UUID, msg 
 		return // the decoder would have closed the connection
 	}
 	pulse := f.Term == rep.Term && f.BaseCommitted && f.Last == f.Base && !f.Lease // no commit waits for it
+	previousLast := rep.Last
 	out, err := rep.run(f, rep.fromFeed(f, msg.From)...)
+	if rep.Last < previousLast {
+		// A new leader has truncated the log. Queued responses to the old one could acknowledge
+		// positions beyond its end.
+		m.dropResponses(&rep.pendingResponses)
+	}
 	if pulse {
 		rep.changed = min(rep.changed, syncSoon)
 	}
