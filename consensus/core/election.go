@@ -130,6 +130,8 @@ type scheduledCampaign struct {
 	// An attempt before retryUntil is repeated after retryAfter. A voter ignores an attempt if it
 	// has not given up on the leader yet.
 	retryAfter, retryUntil time.Duration
+	// unlessVoted cancels the campaign if this replica has voted in term by then.
+	unlessVoted bool
 }
 
 // campaignIfDue starts the scheduled campaign, unless another election has made it unnecessary.
@@ -139,7 +141,11 @@ func (m *Machine) campaignIfDue(g *group) {
 		return
 	}
 	g.election.scheduled = scheduledCampaign{}
-	if s := g.node.BasicStatus(); s.Lead == raft.None && s.RaftState != raft.StateCandidate && id.Term(s.GetTerm()) == due.term {
+	s := g.node.BasicStatus()
+	if due.unlessVoted && s.GetVote() != raft.None {
+		return
+	}
+	if s.Lead == raft.None && s.RaftState != raft.StateCandidate && id.Term(s.GetTerm()) == due.term {
 		g.campaign()
 		if m.now < due.retryUntil {
 			due.at = m.now + due.retryAfter
@@ -154,9 +160,9 @@ func (m *Machine) campaignIfDue(g *group) {
 // candidate that can win do so.
 func (m *Machine) campaignAfterDeposition(g *group) {
 	// A leader that steps down within its term still has its own vote, and the target of a
-	// transfer has received it.
+	// transfer has received it. Its request can also arrive just after another message of the new term.
 	if g.leader == 0 && g.node.BasicStatus().GetVote() == raft.None && !m.disk.hung && !m.stopping {
-		g.election.scheduled = scheduledCampaign{term: g.term, at: m.now + m.conf.Tick/2 + 2*m.witnessRTT(g)}
+		g.election.scheduled = scheduledCampaign{term: g.term, at: m.now + m.conf.Tick/2 + 2*m.witnessRTT(g), unlessVoted: true}
 	}
 }
 
