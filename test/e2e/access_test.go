@@ -109,7 +109,8 @@ func TestAccessControlTable(t *testing.T) {
 	if status, _, err := httpRequest(h, http.MethodGet, "/rest/login/root/wrong", "", "", ""); err != nil || status != http.StatusUnauthorized {
 		t.Errorf("a login with a wrong password gets status %d, %v", status, err)
 	}
-	if h.CountLog(`from=127.0.0.1 statement="DROP DATABASE plant"`) == 0 || h.CountLog("something else") > 0 {
+	h.AwaitLog(`from=127.0.0.1 statement="DROP DATABASE plant"`)
+	if h.CountLog("something else") > 0 {
 		t.Error("the log must record the user that dropped the database, and no password")
 	}
 }

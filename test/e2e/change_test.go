@@ -37,7 +37,7 @@ func TestDeleteAndAlter(t *testing.T) {
 		query(t, c, s)
 	}
 	checkRejected(t, c, "ALTER STABLE d.pumps ADD TAG rpm INT", 0x263C, "")
-	if b.CountLog(`user=root from=127.0.0.1 statement="DELETE FROM d.pumps`) != 1 {
+	if b.AwaitLog(`user=root from=127.0.0.1 statement="DELETE FROM d.pumps`) != 1 {
 		t.Error("the log does not record the user that ran the DELETE")
 	}
 	awaitServing(t, a.Start())

@@ -54,7 +54,8 @@ func TestTwoClusters(t *testing.T) {
 		return strings.Contains(activeAlarms(t, onA), "UNVERIFIED_CLAIM dnode 1") && strings.Contains(activeAlarms(t, onB), "TWO_CLUSTERS "+a.Peer)
 	})
 	awaitCell(t, onA, "SHOW ALARMS", "action", "run tnode status there")
-	if a.CountLog("a caller at 127.0.0.1 claims") == 0 || strings.Contains(activeAlarms(t, onA), "TWO_CLUSTERS") {
+	a.AwaitLog("a caller at 127.0.0.1 claims")
+	if strings.Contains(activeAlarms(t, onA), "TWO_CLUSTERS") {
 		t.Errorf("the contacted host has %s, want a notice with the caller's address", activeAlarms(t, onA))
 	}
 }

@@ -38,7 +38,8 @@ func TestLostPassword(t *testing.T) {
 			t.Errorf("%s accepts the old password", h.HTTP)
 		}
 	}
-	if b.CountLog("ALTER USER root PASS") == 0 || b.CountLog("a better one") > 0 {
+	b.AwaitLog("ALTER USER root PASS")
+	if b.CountLog("a better one") > 0 {
 		t.Error("the log must record the password change, but not the password")
 	}
 	for _, wrong := range []struct{ input, user, want string }{

@@ -172,9 +172,7 @@ func TestStaleArbitratorDirectory(t *testing.T) {
 		st, err := healthyArbitratorStatus(t, arb)
 		return err == nil && st.Identity != was.Identity && len(st.Clusters) == 1 && st.Clusters[0].Replicas >= 3 && st.Clusters[0].Tainted == 0
 	})
-	if arb.CountLog("data directory is stale: voting disabled") == 0 {
-		t.Error("the arbitrator did not log why it changed its identity")
-	}
+	arb.AwaitLog("data directory is stale: voting disabled")
 	awaitInSync(t, c)
 	awaitIdle(t, c)
 	b.StopWith(syscall.SIGKILL)

@@ -64,7 +64,7 @@ func TestSuperTableWithHostOffline(t *testing.T) {
 	if tables := column(t, query(t, c, "SHOW TRANSACTIONS"), "stable"); !slices.Contains(tables, "st") || !slices.Contains(tables, "old") {
 		t.Errorf("SHOW TRANSACTIONS lists %v", tables)
 	}
-	if a.CountLog(`statement="ALTER STABLE`) != 1 {
+	if a.AwaitLog(`statement="ALTER STABLE`) != 1 {
 		t.Error("the accepted ALTER STABLE is not in the log")
 	}
 	a.StopWith(syscall.SIGKILL)

@@ -48,7 +48,7 @@ func TestUndrop(t *testing.T) {
 	if got := column(t, query(t, onB, "SHOW d.DROPPED TABLES"), "name"); !slices.Equal(got, []string{"p1", "pumps", "t"}) {
 		t.Errorf("got dropped tables %q", got)
 	}
-	if b.CountLog(`user=root from=127.0.0.1 statement="DROP STABLE d.pumps"`) != 1 {
+	if b.AwaitLog(`user=root from=127.0.0.1 statement="DROP STABLE d.pumps"`) != 1 {
 		t.Error("the log does not record the DROP and its user")
 	}
 	query(t, c, createPumps)
@@ -124,7 +124,7 @@ func TestDropInTwoDatabases(t *testing.T) {
 			t.Errorf("database %s has %q left, want %s", db, got, want)
 		}
 	}
-	if h.CountLog("DROP TABLE a.x") != 1 {
+	if h.AwaitLog("DROP TABLE a.x") != 1 {
 		t.Error("the log lacks a statement that has dropped two of its three tables")
 	}
 }

@@ -144,6 +144,14 @@ func (p *Process) CountLog(text string) int {
 	return strings.Count(p.Output(), text)
 }
 
+// AwaitLog waits until text is in the log, and then returns CountLog. The programs write their logs
+// asynchronously, so a record can appear after the response to the statement that caused it.
+func (p *Process) AwaitLog(text string) int {
+	p.t.Helper()
+	Await(p.t, "the log contains "+text, func() bool { return p.CountLog(text) > 0 })
+	return p.CountLog(text)
+}
+
 // Output returns the output of the process so far.
 func (p *Process) Output() string {
 	p.t.Helper()
