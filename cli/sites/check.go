@@ -12,9 +12,12 @@ import (
 
 // This file requests and prints the pre-checks of a switchover, a planned change of the primary site.
 
-// checkAttempts is how often Check runs failing pre-checks. They measure response times, so one slow
-// disk sync can fail an attempt.
-const checkAttempts = 3
+// Check repeats failing pre-checks. One slow response takes a group out of mode sync until the
+// arbitrator is released (R18), and the report of that can take another second.
+const (
+	checkAttempts = 4
+	checkPause    = time.Second
+)
 
 // Check prints the pre-checks of a switchover to a site, and returns an error if one fails.
 func (t *Tool) Check(ctx context.Context, to string) error {
@@ -25,6 +28,9 @@ func (t *Tool) Check(ctx context.Context, to string) error {
 		}
 		if attempt == checkAttempts || !slices.ContainsFunc(checks, client.Check.Failed) {
 			return t.printChecks(checks)
+		}
+		if err := loop.Pause(ctx, checkPause); err != nil {
+			return err
 		}
 	}
 }

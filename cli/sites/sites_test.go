@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -83,18 +84,18 @@ func TestCountFindsLostRows(t *testing.T) {
 	}
 }
 
-func TestCheckRepeatsFailedChecks(t *testing.T) {
-	for failures, wantPass := range map[int32]bool{checkAttempts - 1: true, checkAttempts: false} {
-		var requests atomic.Int32
+func TestCheckOutlastsABriefStall(t *testing.T) {
+	for stall, wantPass := range map[time.Duration]bool{time.Second: true, time.Hour: false} {
+		began := time.Now()
 		tool := fakeTool(t, func(w http.ResponseWriter, _ *http.Request) {
 			check := client.Check{Name: "in sync"}
-			if requests.Add(1) <= failures {
-				check.Problems = []string{"a disk was slow"}
+			if time.Since(began) < stall {
+				check.Problems = []string{"a replica is catching up"}
 			}
 			json.NewEncoder(w).Encode([]client.Check{check})
 		})
 		if err := tool.Check(t.Context(), "b"); (err == nil) != wantPass {
-			t.Errorf("after %d failed attempts: got %v, want success: %t", failures, err, wantPass)
+			t.Errorf("with a stall of %v: got %v, want success: %t", stall, err, wantPass)
 		}
 	}
 }
