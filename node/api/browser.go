@@ -75,7 +75,7 @@ func (a *Authenticator) loginToken(r *http.Request) (string, error) {
 		return "", err
 	}
 	if s.Token {
-		return "", ErrAuthFailed // otherwise a stolen token could be renewed for ever
+		return "", ErrAuthFailed // otherwise a stolen token could be renewed indefinitely
 	}
 	return a.issueToken(r.Context(), s.User, loginLifetime)
 }
