@@ -49,7 +49,7 @@ type Machine struct {
 	Leads    int    `json:"leads"`            // number of groups with their master on this machine
 	Groups   int    `json:"groups"`           // number of groups with a replica on this machine
 	Learner  bool   `json:"learner,omitzero"` // its replicas never vote or lead, and Groups omits them
-	// Stops lists the data that would have no master if this machine failed next. It is set only
+	// Stops lists the data that would not be writable if this machine failed next. It is set only
 	// for machines that are online.
 	Stops []string `json:"stops,omitempty"`
 	// Blocks lists the databases that would refuse writes without this machine, because of DEGRADE.

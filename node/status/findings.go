@@ -57,7 +57,8 @@ func adviseDiverged(found []alarm.Finding) {
 		return
 	}
 	for i, f := range found {
-		if slices.Contains([]alarm.Code{alarm.NoMaster, alarm.CutOff, alarm.Faulty, alarm.HostOffline, alarm.Async, alarm.WrongArbitrator}, f.Code) {
+		staleArbitrator := f.Code == alarm.StaleDirectory && f.Object == "arbitrator"
+		if staleArbitrator || slices.Contains([]alarm.Code{alarm.NoMaster, alarm.CutOff, alarm.Faulty, alarm.HostOffline, alarm.Async, alarm.WrongArbitrator}, f.Code) {
 			found[i].Action = "resolve the alarm DIVERGED first"
 		}
 	}
@@ -138,6 +139,7 @@ func (o Overview) findLeaderless(add addFinding) {
 	if len(o.View.Sites()) > 1 {
 		action += "; only if they are destroyed, see docs/guides/disaster-recovery.md"
 	}
+	action += ". If only the network has failed, another host may still be serving: run tnode status there"
 	switch {
 	case o.isCutOff():
 		add(alarm.CutOff, fmt.Sprintf("dnode %d", o.Self), "this host cannot reach any other host or the arbitrator: they are down, or this host is cut off from the network",
@@ -333,7 +335,7 @@ func (o Overview) adviseOffline(d DnodeRow) string {
 
 // adviseAbandoned returns the only remedy for an abandoned dnode, whose directory can never return.
 func adviseAbandoned(d DnodeRow) string {
-	return fmt.Sprintf("tnode recover has abandoned dnode %d: check that its firstEp or secondEp names a survivor, move the contents of its dataDir aside, start it and run RESTORE DNODE %[1]d", d.ID)
+	return fmt.Sprintf("tnode recover has abandoned dnode %d: check that its firstEp or secondEp names a survivor, move the contents of its dataDir aside, start it and run RESTORE DNODE %[1]d as tnode status prints it there", d.ID)
 }
 
 func adviseName(name string) string {

@@ -182,12 +182,13 @@ func TestFindings(t *testing.T) {
 }
 
 // The remedy for a group without a leader names only the machine that the group is waiting for.
+// That machine may be dead, or serving behind a broken link.
 func TestNoMasterAdviceNamesOfflineHost(t *testing.T) {
 	o := healthy()
 	o.otherDies()
 	o.noMaster()
 	i := slices.IndexFunc(o.Findings(), func(f alarm.Finding) bool { return f.Code == alarm.NoMaster })
-	if f := o.Findings()[i]; f.Action != "bring back dnode 2 (b:6030)" {
+	if f := o.Findings()[i]; f.Action != "bring back dnode 2 (b:6030). If only the network has failed, another host may still be serving: run tnode status there" {
 		t.Errorf("got %q", f.Action)
 	}
 }
@@ -211,6 +212,10 @@ func TestLosses(t *testing.T) {
 		{"the other host catches up", func(o *Overview) {
 			o.groups(func(g *GroupRow) { g.Members[1].Role, g.Mode = consensus.RoleUnsynced, consensus.ModeSyncRecover })
 		}, consensus.ModeSyncRecover, "dnode 1: [metadata database plant], dnode 2: [], arbitrator: []"},
+		{"the arbitrator acknowledges writes while the other host catches up", func(o *Overview) {
+			g := &o.Groups[0]
+			g.Members[1].Role, g.Mode, g.Arbitrator = consensus.RoleUnsynced, consensus.ModeSyncRecover, consensus.ArbitratorEngaged
+		}, consensus.ModeSyncRecover, "dnode 1: [database plant], dnode 2: [], arbitrator: [database plant]"},
 		{"the arbitrator refuses a group", func(o *Overview) { o.Groups[0].Refusal = peer.Tainted }, consensus.ModeSync,
 			"dnode 1: [database plant], dnode 2: [database plant], arbitrator: []"},
 		{"a database has one replica", func(o *Overview) {
@@ -248,5 +253,14 @@ func TestLosses(t *testing.T) {
 				t.Errorf("mode %v, want %v", o.WorstMode(), c.mode)
 			}
 		})
+	}
+}
+
+// The usual remedy for a stale arbitrator is to keep both hosts running, but a divergence requires stopping them.
+func TestDivergenceOverridesStaleArbitrator(t *testing.T) {
+	o := healthy()
+	o.Arbitrator.Stale, o.Dnodes[0].Findings = true, []alarm.Finding{{Code: alarm.Diverged}}
+	if f := o.Findings()[0]; f.Code != alarm.StaleDirectory || !strings.Contains(f.Action, "DIVERGED first") {
+		t.Errorf("got %+v, want STALE_DIRECTORY with a reference to DIVERGED", f)
 	}
 }

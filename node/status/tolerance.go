@@ -20,7 +20,7 @@ import (
 // A Loss describes the effect if one machine that is online now were to fail.
 type Loss struct {
 	Dnode id.Host  // zero for the arbitrator
-	Stops []string // the databases, or the metadata, that would have no leader
+	Stops []string // the databases, or the metadata, that would have no leader that can commit
 }
 
 // Name returns the machine's name as used in alarms.
@@ -52,7 +52,11 @@ func (o Overview) arbitratorVotes() bool {
 
 func (o Overview) loss(lost id.Host) Loss {
 	arbitratorAvailable := lost != 0 && o.arbitratorVotes()
-	stops := func(g GroupRow) bool { return g.hasLeader() && !o.survives(g, arbitratorAvailable, lost) }
+	stops := func(g GroupRow) bool {
+		// Without an engaged arbitrator, the leader remains, but commits nothing until a follower has caught up.
+		stalls := lost == 0 && g.Arbitrator == consensus.ArbitratorEngaged
+		return g.hasLeader() && (stalls || !o.survives(g, arbitratorAvailable, lost))
+	}
 	return Loss{Dnode: lost, Stops: o.alarmObjects(stops)}
 }
 

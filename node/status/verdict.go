@@ -218,7 +218,7 @@ func explainObstacle(v *meta.View, g meta.Group, reports core.HealthReports, res
 	case core.ObstacleUnreachable:
 		return fmt.Sprintf("%s gets no response from %s: check that it is running this version, and check its disk and the network between them", name(result.Host), name(result.Peer))
 	}
-	return cmp.Or(v.SplitMessage(g), object+" has no master right now: if this persists, run tnode status")
+	return cmp.Or(v.SplitMessage(g), object+" is waiting for a new master: if this persists, run tnode status")
 }
 
 // keepsTwoCopies reports whether g has voters in two sites without the absent machines, or on two

@@ -63,7 +63,7 @@ func TestCheckSafety(t *testing.T) {
 		{"itself is unfit", "2", func(q *safetyInput) { q.unfit = "has a full disk" }, "yes"},
 		{"faulty replica", "1", func(q *safetyInput) { q.follow = core.GroupHealth{} }, "is not running on dnode 2"},
 		{"cut", "1", func(q *safetyInput) { delete(q.follow.Answers, 3) }, "dnode 2 gets no response from the arbitrator"},
-		{"election", "2", func(q *safetyInput) { q.follow.Term++ }, "has no master"},
+		{"election", "2", func(q *safetyInput) { q.follow.Term++ }, "is waiting for a new master"},
 		{"election in a new vgroup of a split", "2", func(q *safetyInput) {
 			q.follow.Term++
 			q.Databases[0].Split = meta.Split{Phase: meta.Shipping, Groups: []id.Group{2}}

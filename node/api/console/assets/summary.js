@@ -67,9 +67,7 @@ export function safety(status) {
 /** Answers which single machine may fail next without an outage. */
 export function tolerance(status) {
   const online = status.machines.filter((m) => m.state === 'ready');
-  // Without an engaged arbitrator the masters would stay, but writes would wait for a replica that is behind.
-  const engaged = allDatabases(status).some((d) => d.arbitrator === 'engaged');
-  const needed = online.filter((m) => m.stops || m.blocks || (!m.dnode && engaged)).map((m) => m.name);
+  const needed = online.filter((m) => m.stops || m.blocks).map((m) => m.name);
   const spare = online.map((m) => m.name).filter((name) => !needed.includes(name));
   const drained = status.machines.filter((m) => m.drained_since).map((m) => m.name);
   if (status.service === 'none' || status.mode === 'unknown') {
