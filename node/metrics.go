@@ -29,10 +29,10 @@ func (n *Node) collectHost(t *api.Scrape) {
 		}
 	}
 	per(t.Gauge("tnode_group_role", "Role of this host's replica: 0 offline, 1 unsynced, 2 slave, 3 master."), func(i int) float64 { return float64(statuses[i].Role) })
-	per(t.Counter("tnode_group_term", "Raft term of the group."), func(i int) float64 { return float64(statuses[i].Term) })
-	per(t.Counter("tnode_group_commit_index", "Last log entry known to be committed."), func(i int) float64 { return float64(statuses[i].Commit) })
-	per(t.Counter("tnode_group_applied_index", "Last log entry applied to the replica."), func(i int) float64 { return float64(statuses[i].Applied) })
-	per(t.Counter("tnode_group_last_index", "Last log entry of this host's log."), func(i int) float64 { return float64(statuses[i].Last) })
+	per(t.Gauge("tnode_group_term", "Raft term of the group."), func(i int) float64 { return float64(statuses[i].Term) })
+	per(t.Gauge("tnode_group_commit_index", "Last log entry known to be committed."), func(i int) float64 { return float64(statuses[i].Commit) })
+	per(t.Gauge("tnode_group_applied_index", "Last log entry applied to the replica."), func(i int) float64 { return float64(statuses[i].Applied) })
+	per(t.Gauge("tnode_group_last_index", "Last log entry of this host's log."), func(i int) float64 { return float64(statuses[i].Last) })
 	per(t.Gauge("tnode_group_faulty", "1 if the replica is stopped and needs operator action."), func(i int) float64 { return oneIf(statuses[i].Faulty != nil) })
 }
 
@@ -43,7 +43,7 @@ func (n *Node) collectRisk(t *api.Scrape) {
 	}
 	o := n.host.Overview()
 	collectSites(t, o)
-	t.Gauge("tnode_next_failure_stops_service", "1 if the machine is online and its failure would leave a group without a master.")
+	t.Gauge("tnode_next_failure_stops_service", "1 if the machine is online and its failure would leave a group without a master that can commit.")
 	for _, l := range o.Losses() {
 		t.Sample(oneIf(len(l.Stops) > 0), "machine", l.Name())
 	}
