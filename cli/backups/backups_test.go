@@ -130,7 +130,11 @@ func TestUnreadableVgroupsAreSkipped(t *testing.T) {
 	h, dir := newFakeHost(t), t.TempDir()
 	h.down[1].Store(true)
 	h.down[2].Store(true)
-	wantMissing(t, h.tool(t).Save(t.Context(), nil, dir, ""), "db1", "db2")
+	tool := h.tool(t)
+	wantMissing(t, tool.Save(t.Context(), nil, dir, ""), "db1", "db2")
+	if out, err := os.ReadFile(tool.progressOut.Name()); err != nil || !bytes.Contains(out, []byte("db1, vgroup 1: waiting")) {
+		t.Errorf("the wait was not reported: %v\n%s", err, out)
+	}
 	if first, second := h.requests[1].Load(), h.requests[2].Load(); first < 2 || second != 1 {
 		t.Errorf("the vgroups were requested %d and %d times, want retries of the first only", first, second)
 	}

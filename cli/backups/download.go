@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/backup"
 )
@@ -25,6 +26,24 @@ var errTruncated = errors.New("connection lost (if the host is running, see its 
 // storeFunc writes one file of a backup. name is the name that the file has in a backup directory.
 type storeFunc func(name string, write func(io.Writer) error) error
 
+// waitNoticeDelay is how long a request may take before the wait is reported.
+const waitNoticeDelay = 2 * time.Second
+
+// reportWait prints a notice unless stop is called within waitNoticeDelay. It prints nothing after
+// stop has returned.
+func (t *Tool) reportWait(s backup.Shard) (stop func()) {
+	printed := make(chan struct{})
+	timer := time.AfterFunc(waitNoticeDelay, func() {
+		defer close(printed)
+		t.printf("%s, vgroup %d: waiting for a host to send it", s.Database, s.Group)
+	})
+	return func() {
+		if !timer.Stop() {
+			<-printed
+		}
+	}
+}
+
 // fetch downloads and verifies a vgroup. The host omits the days that are listed in existing.
 func (t *Tool) fetch(ctx context.Context, s backup.Shard, existing dayIndex, put storeFunc) (backup.PartSummary, error) {
 	known := backup.DigestSet{}
@@ -37,7 +56,9 @@ func (t *Tool) fetch(ctx context.Context, s backup.Shard, existing dayIndex, put
 	if t.noRetry {
 		post = t.client.PostOnce
 	}
+	stop := t.reportWait(s)
 	resp, err := post(ctx, fmt.Sprintf("/api/v1/backup/%d", s.Group), known.Append(nil))
+	stop()
 	if err != nil {
 		return backup.PartSummary{}, err
 	}
