@@ -104,6 +104,10 @@ func printCluster(p *screen.Page, c arbitrator.ClusterStatus, now time.Time) {
 	if c.LastContact != nil {
 		lastSeen = fmt.Sprintf("last seen %s ago", screen.FormatDuration(now.Sub(*c.LastContact)))
 	}
+	if c.State == "standby" {
+		p.Printf("\ncluster %d: standby, with %s connected and no votes here\n", c.Cluster, screen.Count(c.Connected(), "host"))
+		return
+	}
 	if c.Replicas == 0 {
 		p.Printf("\ncluster %d: moved to another arbitrator (%s)\n", c.Cluster, screen.Count(c.Retired, "retired replica"))
 		return

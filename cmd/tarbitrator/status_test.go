@@ -101,3 +101,12 @@ func TestSyncSaysNothingAboutSites(t *testing.T) {
 		t.Errorf("sync is not qualified:\n%s", got)
 	}
 }
+
+// Operators switch an arbitrator off once it reports that the cluster has moved, so a spare must not report that.
+func TestStatusOfSpare(t *testing.T) {
+	p := &screen.Page{}
+	printCluster(p, arbitrator.ClusterStatus{Cluster: 5, Retired: 1, State: "standby"}, time.Now())
+	if got := p.String(); !strings.Contains(got, "standby") || strings.Contains(got, "moved") {
+		t.Errorf("got %q, want standby", got)
+	}
+}
