@@ -155,7 +155,7 @@ func withExitCode(err error) error {
 	case errors.As(err, &refused), errors.Is(err, client.ErrUnknownOutcome):
 		return err
 	case errors.Is(err, client.ErrTLS):
-		return &exitError{exitUnreachable, fmt.Errorf("%w: use --ca FILE for TLS with the certificates in FILE, --tls for TLS with the system CAs, or neither for no encryption", err)}
+		return &exitError{exitUnreachable, fmt.Errorf("%w: use --ca FILE for TLS with the certificates in FILE, --tls for TLS with the system CAs, or neither for no encryption; if the host requires a client certificate, add --cert and --key", err)}
 	case errors.Is(err, context.DeadlineExceeded):
 		return &exitError{exitUnreachable, err}
 	case errors.As(err, &unreachable):

@@ -138,9 +138,10 @@ func recoverHost(ctx context.Context, r *recovery.StoppedHost, confirmed confirm
 Done. Next steps:
   1. Start tnode here. The survivors reject the abandoned data directories.
   2. On each abandoned host, check that firstEp or secondEp names a survivor.
+     After the alarm DIVERGED, save its rows with tnode salvage (docs/guides/diverged.md).
      Then move the contents of dataDir aside and start tnode.
      Delete nothing until you are sure that the data is not needed.
-  3. For each of those hosts, run here: RESTORE DNODE <number>
+  3. On each of those hosts, tnode status prints a RESTORE DNODE statement. Run it here.
 The arbitrator rejoins automatically once there are two data hosts.
 If it is lost, start one before step 3, with an empty directory at the same address.
 `)

@@ -63,3 +63,9 @@ func TestPasswordOnTheCommandLine(t *testing.T) {
 		}
 	}
 }
+
+func TestTLSErrorMentionsClientCertificate(t *testing.T) {
+	if err := withExitCode(client.ErrTLS); !strings.Contains(err.Error(), "--cert and --key") {
+		t.Errorf("got %v, want the flags for a client certificate", err)
+	}
+}

@@ -272,7 +272,7 @@ func CheckRestorable(v *meta.View, n id.Host) (trashErr *meta.Error) {
 		case v.InTrash(g.ID):
 			trashErr = dnodeNeededError(v.TrashedWith(g.ID), n)
 		default:
-			return meta.Errorf(meta.CodeConflict, "dnode %d has the only copy of a part of database %s: find its directory and start it there. If it is lost, save the other vgroups with tnode backup --database %[2]s, run DROP DATABASE %[2]s and PURGE DATABASE %[2]s, then run this statement again",
+			return meta.Errorf(meta.CodeConflict, "dnode %d has the only copy of a part of database %s: find its directory and start it there. If it is lost, save the other vgroups with tnode backup --database %[2]s DIRECTORY, run DROP DATABASE %[2]s and PURGE DATABASE %[2]s, then run this statement again",
 				n, g.Database)
 		}
 	}

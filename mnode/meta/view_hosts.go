@@ -105,8 +105,9 @@ func (v *View) AnyGroupMoving() bool {
 // because an empty replacement would lose acknowledged writes.
 func (v *View) MissingDirectoryMessage(d Dnode, newDirectory id.UUID) string {
 	otherHost := "another host"
-	if other, ok := find(v.CurrentDnodes(), func(x Dnode) bool { return x.ID != d.ID && !x.UUID.IsZero() }); ok {
-		otherHost = other.EndPoint
+	others := slices.DeleteFunc(v.CurrentDnodes(), func(x Dnode) bool { return x.ID == d.ID || x.UUID.IsZero() })
+	if len(others) == 1 { // of several hosts, any one may be offline
+		otherHost = others[0].EndPoint
 	}
 	return MissingDirectoryMessage(d.ID, v.Cluster.ID, ProofClause(d.EndPoint, newDirectory), otherHost)
 }

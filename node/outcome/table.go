@@ -53,7 +53,7 @@ const (
 // The codes are TDengine's. An error that arrives with only a code has the outcome of the first row
 // with that code (ofCode).
 var table = []row{
-	{err: consensus.ErrUnknownOutcome, outcome: Unknown, reply: replyUnknown, code: 0x0903, text: "outcome unknown: the statement may or may not have been stored, retry it"},
+	{err: consensus.ErrUnknownOutcome, outcome: Unknown, reply: replyUnknown, code: 0x0903, text: "outcome unknown: the statement may or may not have been stored; retry it if it is safe to run twice"},
 	{err: consensus.ErrOneCopy, outcome: Elsewhere, reply: replyOneCopy, code: 0x0020, text: unavailable + consensus.ErrOneCopy.Error()},
 	{match: cutOff, outcome: Elsewhere, reply: replyNotRun, code: CodeCutOff, text: "Unable to establish connection: %v"},
 	{match: typed[*NoMasterError], outcome: Elsewhere, reply: replyNotRun, code: 0x0020, text: unavailable + "%v"},
@@ -123,7 +123,7 @@ var table = []row{
 	// hosts it travels as an unknown outcome all the same, which is the safe assumption.
 	{err: ErrWaitTimeout, outcome: Later, reply: replyUnknown, code: 0x0020, text: unavailable + "timed out waiting for a response"},
 	{err: context.DeadlineExceeded, outcome: Unknown, reply: replyUnknown, code: 0x0020, text: unavailable + "timed out waiting for a response"},
-	{err: context.Canceled, outcome: Unknown, reply: replyUnknown, code: 0x0903, text: "outcome unknown: the statement was cancelled, for example because the host is stopping; retry it"},
+	{err: context.Canceled, outcome: Unknown, reply: replyUnknown, code: 0x0903, text: "outcome unknown: the statement was cancelled, for example because the host is stopping; retry it if it is safe to run twice"},
 }
 
 // find returns the row that matches err, and the matching error in its chain.

@@ -27,7 +27,7 @@ func TestDiverged(t *testing.T) {
 	await(t, "the alarm survives a restart", func() bool { return stopped.CountLog(raised) > before })
 	stopped.StopWith(syscall.SIGTERM)
 
-	if code, out := runRecover(t, kept, "--arbitrator-is-lost"); code != 0 {
+	if code, out := runRecover(t, kept, "--arbitrator-is-lost"); code != 0 || !strings.Contains(out, "tnode salvage") {
 		t.Fatalf("tnode recover: code %d, %s", code, out)
 	}
 	file := filepath.Join(t.TempDir(), "rows.backup")
