@@ -32,6 +32,10 @@ type Config struct {
 	Connections int           // idle connections kept per host; default 64
 	TLS         *tls.Config   // see the function TLS; default nil, which disables encryption
 	Reconnect   Reconnect     // failover to a second cluster; default none
+	// PingFirst checks a host with Ping before it receives a statement that is not Repeatable. That
+	// costs a round trip, but such a statement then skips a host that is frozen or cut off, instead of
+	// failing with ErrUnknownOutcome. It suits short-lived programs, which always start at the first host.
+	PingFirst bool
 	// Dial, if not nil, is used instead of TCP to connect to a host, for example through a local
 	// socket.
 	Dial func(ctx context.Context, endPoint string) (net.Conn, error)
@@ -166,7 +170,13 @@ func (c *Client) run(ctx, caller context.Context, statement string, consume func
 
 // attempt sends the statement of retry to one host, and passes the response to consume.
 func (c *Client) attempt(ctx context.Context, host string, retry *retryState, consume func(*exchange) error) error {
-	if retry.pingsFirst() { // any HTTP status shows that the host is running
+	if retry.needsServingHost() {
+		if err := c.Ping(ctx, host); errors.As(err, new(*Error)) {
+			return fmt.Errorf("%w: %s", errUnsent, err.Error()) // an *Error would count as the statement's result
+		} else if err != nil {
+			return fmt.Errorf("%w: %w", errUnsent, err)
+		}
+	} else if retry.pingsFirst() { // any HTTP status shows that the host is running
 		if _, _, err := c.get(ctx, host, pingPath, c.config.TryTimeout); err != nil {
 			return fmt.Errorf("%w: %w", errUnsent, err)
 		}

@@ -23,6 +23,7 @@ const (
 	frozen    = "frozen"    // reads statements and never responds
 	dying     = "dying"     // reads a statement and closes the connection
 	doomed    = "doomed"    // like dying, but answers pings
+	cutOff    = "cut off"   // like frozen, but answers pings with an error
 	busy      = "busy"      // answers pings at once, and statements after 10 s
 )
 
@@ -67,6 +68,12 @@ func (w *fakeNetwork) dial(ctx context.Context, endPoint string) (net.Conn, erro
 			io.Copy(io.Discard, r.Body)
 			if behavior == doomed && r.Method == http.MethodPost {
 				behavior = dying
+			}
+			if behavior == cutOff {
+				if behavior = frozen; r.Method == http.MethodGet {
+					fmt.Fprintf(far, "HTTP/1.1 503 Unavailable\r\nConnection: close\r\n\r\n"+`{"code":%d,"desc":"no master"}`, CodeNoConnection)
+					return
+				}
 			}
 			if behavior == busy {
 				if behavior = affectedRowsBody; r.Method == http.MethodPost {
@@ -234,4 +241,24 @@ func TestDeadlineDoesNotHideARefusal(t *testing.T) {
 			t.Errorf("got %v, want the refusal", err)
 		}
 	})
+}
+
+func TestPingFirst(t *testing.T) {
+	for _, c := range []struct {
+		a, statement, tries string
+		want                error
+	}{
+		{affectedRowsBody, insertRow, "a", nil},
+		{affectedRowsBody, insertNow, "a a", nil},
+		{frozen, insertNow, "a b@2s", nil},
+		{down, insertNow, "a b", nil},
+		{cutOff, insertNow + " u VALUES (NOW, 1)", "a b", nil},
+		{doomed, insertNow, "a a", ErrUnknownOutcome},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			config := twoHostConfig()
+			config.PingFirst = true
+			newFakeNetwork(t, config, map[string]string{"a": c.a, "b": affectedRowsBody}).exec(t, c.statement, c.tries, c.want)
+		})
+	}
 }

@@ -166,6 +166,12 @@ func (s *retryState) pingsFirst() bool {
 	return s.hosts > maxCrashedHosts+1 && !s.hostSlow && (s.crashedHosts > 0 || len(s.timedOut) > 0)
 }
 
+// needsServingHost reports whether Config.PingFirst applies to the next attempt. It does so only
+// while another host remains untried, because some statements succeed on a host without a master.
+func (s *retryState) needsServingHost() bool {
+	return s.config.PingFirst && s.failed < s.hosts-1 && !Repeatable(s.statement)
+}
+
 // recordIfCrashed reports whether host went down while running the statement, and if so increments
 // s.crashedHosts. A host counts as down if it broke the connection, or if it timed out earlier and
 // now cannot be dialed.

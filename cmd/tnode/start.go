@@ -21,6 +21,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/logqueue"
 	"github.com/tarbitrator/tarbitrator/internal/owner"
 	"github.com/tarbitrator/tarbitrator/node"
+	"github.com/tarbitrator/tarbitrator/node/api"
 )
 
 // This file implements tnode start. It reads the configuration and the keys, drops root privileges,
@@ -34,7 +35,7 @@ func startCommand() *cli.Command {
 			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Usage: "configuration `FILE`, or the directory that contains " + conf.FileName, Value: conf.DefaultFile},
 			&cli.BoolFlag{Name: "new-cluster", Usage: "bootstrap a new cluster even if the arbitrator is unreachable or already has a cluster with this endpoint"},
 			&cli.BoolFlag{Name: "trust-directory", Usage: "start even if the arbitrator reports dataDir as stale; rows missing from dataDir are lost"},
-			&cli.BoolFlag{Name: "print-config", Aliases: []string{"C"}, Usage: "print the effective configuration and exit"},
+			&cli.BoolFlag{Name: "print-config", Aliases: []string{"C"}, Usage: "print the effective configuration, check its key and certificate files, and exit"},
 		},
 		Action: withoutArguments(start),
 	}
@@ -48,6 +49,9 @@ func start(c *cli.Context) error {
 	}
 	if c.Bool("print-config") {
 		fmt.Fprint(c.App.Writer, config)
+		if err := checkKeyFiles(config); err != nil {
+			return &exitError{exitUsage, err}
+		}
 		return nil
 	}
 	secrets, err := keyfile.ReadSecrets(config)
@@ -92,6 +96,19 @@ func start(c *cli.Context) error {
 		Heartbeat: func(activity string) { notify(daemon.SdNotifyWatchdog + "\nSTATUS=" + activity) },
 		Flush:     flush,
 	}, log)
+}
+
+// checkKeyFiles reads the keys and certificates with the same privileges as a starting host.
+// It may therefore drop root privileges.
+func checkKeyFiles(config conf.Config) error {
+	if _, err := keyfile.ReadSecrets(config); err != nil || config.TLSCert == "" {
+		return err
+	}
+	if _, err := owner.Become(config.DataDir); err != nil {
+		return err
+	}
+	_, err := api.OpenCertificates(config.TLSCert, config.TLSKey, config.TLSClientCA, slog.Default())
+	return err
 }
 
 // chooseMaxProcs returns the GOMAXPROCS value to use. now is the runtime's choice and envValue is

@@ -36,7 +36,7 @@ func sqlCommand() *cli.Command {
 			if err != nil {
 				return err
 			}
-			config.Database = c.String("database")
+			config.Database, config.PingFirst = c.String("database"), true
 			if err := readReconnect(c, &config.Reconnect); err != nil {
 				return usage(c, fmt.Errorf("--reconnect: %w", err), false)
 			}

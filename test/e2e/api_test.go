@@ -208,6 +208,8 @@ func TestCommandLine(t *testing.T) {
 	}
 	bad := write("bad.cfg", "firstEp a:6030\nelectionTimeot 500ms\n")
 	mars := write("mars.cfg", "firstEp a:6030\ntimezone Mars/Olympus\n")
+	noCert := write("cert.cfg", "firstEp a:6030\ntlsCert /missing.crt\ntlsKey /missing.key\n")
+	noKey := write("key.cfg", "firstEp a:6030\njoinKey /missing.key\n")
 	password := write("password", "taosdata\n")
 	_, closed, _ := strings.Cut(programs.LocalAddr(programs.FreePort(t)), ":")
 	for _, c := range []struct {
@@ -230,6 +232,8 @@ func TestCommandLine(t *testing.T) {
 		{"status", []string{"status", "-h", host, "-P", port}, 0, "fully available"},
 		{"status of an unreachable host", []string{"status", "-h", host, "-P", closed}, 3, "refused"},
 		{"effective configuration", append([]string{"start", "-C"}, h.Args[1:]...), 0, "numOfMnodes"},
+		{"a missing certificate", []string{"start", "-C", "-c", noCert}, 2, "read tlsCert"},
+		{"a missing key file", []string{"start", "-C", "-c", noKey}, 2, "no such file"},
 		{"a misspelt key", []string{"start", "-c", bad}, 2, "electionTimeout"},
 		{"an unknown time zone", []string{"start", "-C", "-c", mars}, 2, "unknown timezone Mars/Olympus"},
 		{"no configuration", []string{"start", "-c", filepath.Join(t.TempDir(), "none")}, 2, "no such file or directory: run tnode init to create it"},
@@ -241,4 +245,15 @@ func TestCommandLine(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Each run of the shell starts at the first host. A statement that cannot be retried must not be
+// sent there if that host is frozen, or a cron job would fail for the whole outage.
+func TestShellSkipsFrozenHost(t *testing.T) {
+	t.Parallel()
+	_, a, b, _ := startPairWithTable(t)
+	whileFrozen(t, b, func() {
+		insertRows(t, dial(t, a), 0, 1) // waits until a serves alone
+		mustRunTnode(t, "sql", "-h", b.HTTP+","+a.HTTP, "-s", "CREATE TABLE d.cron (ts TIMESTAMP, v INT)")
+	})
 }
