@@ -199,7 +199,7 @@ func (m *Machine) raftConfig(g *group) *raft.Config {
 		ElectionTick: m.conf.ElectionTick, HeartbeatTick: 1,
 		PreVote: true, CheckQuorum: true, ReadOnlyOption: raft.ReadOnlySafe, // R2
 		AsyncStorageWrites: true, DisableProposalForwarding: true, StepDownOnRemoval: true,
-		MaxInflightMsgs: 256, MaxInflightBytes: maxInflightBytes, MaxSizePerMsg: 512 << 10,
+		MaxInflightMsgs: 256, MaxInflightBytes: maxInflightBytes, MaxSizePerMsg: peer.MaxAppendBytes,
 		MaxCommittedSizePerReady: 8 << 20, MaxUncommittedEntriesSize: m.conf.MaxUncommittedBytes,
 		Logger: peer.RaftLogger{},
 	}

@@ -19,6 +19,10 @@ import (
 //
 // The limits depend on the connection: Beats carries votes and heartbeats, and Bulk log entries.
 
+// MaxAppendBytes limits the entries of one Raft message, by their size as protocol buffers, unless
+// there is only one. A message is never split, so this keeps it within the limits of a frame.
+const MaxAppendBytes = 512 << 10
+
 // Limits for the messages in one frame. Senders split frames far below them (conn.go). A receiver
 // closes the connection if they are exceeded.
 const (
@@ -43,8 +47,17 @@ func AppendMessages(dst []byte, msgs []Message) []byte {
 // It omits messages of unknown kinds. The returned messages alias b.
 func DecodeMessages(b []byte) ([]Message, error) { return decodeMessages(b, maxMessages, maxEntries) }
 
-// decodeFrame is like DecodeMessages, but applies the limits of class.
-func decodeFrame(b []byte, class Class) ([]Message, error) {
+// EncodeFrames returns the payloads of the frames in which a connection of the class sends msgs.
+// It lets the simulator use the wire format without a connection.
+func EncodeFrames(msgs []Message, class Class) (payloads [][]byte) {
+	for _, f := range splitFrames(msgs, class) {
+		payloads = append(payloads, AppendMessages(nil, f.msgs))
+	}
+	return payloads
+}
+
+// DecodeFrame is like DecodeMessages, but applies the limits of class.
+func DecodeFrame(b []byte, class Class) ([]Message, error) {
 	if class == Beats {
 		return decodeMessages(b, maxBeats, 0)
 	}

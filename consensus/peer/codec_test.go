@@ -4,6 +4,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -185,10 +186,10 @@ func FuzzDecodeMessages(f *testing.F) {
 	}
 	f.Add(AppendMessages(nil, msgs))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if beats, err := decodeFrame(b, Beats); err == nil && len(beats) > maxBeats {
+		if beats, err := DecodeFrame(b, Beats); err == nil && len(beats) > maxBeats {
 			t.Fatalf("%d messages in one frame of beats", len(beats))
 		}
-		first, err := DecodeMessages(b)
+		first, err := DecodeFrame(b, Bulk)
 		if err != nil {
 			return
 		}
@@ -249,24 +250,48 @@ func TestBeatsAreSmall(t *testing.T) {
 	for i := range pings {
 		pings[i].Kind = KindPing
 	}
-	c := &conn{session: session{class: Beats}}
-	for _, f := range c.splitFrames(pings) {
-		if _, err := decodeFrame(AppendMessages(nil, f.msgs), Beats); err != nil {
+	for _, f := range splitFrames(pings, Beats) {
+		if _, err := DecodeFrame(AppendMessages(nil, f.msgs), Beats); err != nil {
 			t.Fatalf("a frame of %d: %v", len(f.msgs), err)
 		}
 	}
-	if _, err := decodeFrame(AppendMessages(nil, pings[:maxBeats+1]), Beats); err == nil {
+	if _, err := DecodeFrame(AppendMessages(nil, pings[:maxBeats+1]), Beats); err == nil {
 		t.Errorf("%d messages were accepted", maxBeats+1)
 	}
 	entries := []Message{{Kind: KindRaft, Group: 7, From: 1, To: 3, Raft: &raftpb.Message{
 		Type: raftpb.MsgApp.Enum(), From: new(uint64(1)), To: new(uint64(3)), Term: new(uint64(2)), Index: new(uint64(1)), LogTerm: new(uint64(1)),
 		Entries: []*raftpb.Entry{{Index: new(uint64(2)), Term: new(uint64(2))}},
 	}}}
-	if _, err := decodeFrame(AppendMessages(nil, entries), Bulk); err != nil {
+	if _, err := DecodeFrame(AppendMessages(nil, entries), Bulk); err != nil {
 		t.Errorf("entries on Bulk: %v", err)
 	}
-	if _, err := decodeFrame(AppendMessages(nil, entries), Beats); err == nil {
+	if _, err := DecodeFrame(AppendMessages(nil, entries), Beats); err == nil {
 		t.Error("entries were accepted on Beats")
+	}
+}
+
+// A leader may send more entries at once than one frame can hold. Empty entries are the worst case.
+func TestAppendsAreSplitWithinTheEntryLimit(t *testing.T) {
+	entry := &raftpb.Entry{Index: new(uint64(1)), Term: new(uint64(1))}
+	for _, perMessage := range []int{10, 1337, MaxAppendBytes / proto.Size(entry)} {
+		msg := Message{Kind: KindRaft, Raft: &raftpb.Message{
+			Type: raftpb.MsgApp.Enum(), Entries: slices.Repeat([]*raftpb.Entry{entry}, perMessage),
+		}}
+		msgs := slices.Repeat([]Message{msg}, maxEntries/perMessage+1)
+		if _, err := DecodeFrame(AppendMessages(nil, msgs), Bulk); err == nil {
+			t.Errorf("%d entries per message: too many entries were accepted in one frame", perMessage)
+		}
+		received := 0
+		for _, frame := range EncodeFrames(msgs, Bulk) {
+			got, err := DecodeFrame(frame, Bulk)
+			if err != nil {
+				t.Fatalf("%d entries per message: %v", perMessage, err)
+			}
+			received += len(got)
+		}
+		if received != len(msgs) {
+			t.Errorf("%d entries per message: received %d messages, want %d", perMessage, received, len(msgs))
+		}
 	}
 }
 
@@ -282,11 +307,11 @@ func TestHeartbeatsOfAFrameAreLimited(t *testing.T) {
 	for i := range msgs {
 		msgs[i] = Message{Kind: KindHostHeartbeat, Heartbeats: make([]Heartbeat, MaxHeartbeats)}
 	}
-	if _, err := decodeFrame(AppendMessages(nil, msgs), Beats); err == nil {
+	if _, err := DecodeFrame(AppendMessages(nil, msgs), Beats); err == nil {
 		t.Error("too many heartbeats were accepted")
 	}
-	for _, f := range (&conn{session: session{class: Beats}}).splitFrames(msgs) {
-		if _, err := decodeFrame(AppendMessages(nil, f.msgs), Beats); err != nil {
+	for _, f := range splitFrames(msgs, Beats) {
+		if _, err := DecodeFrame(AppendMessages(nil, f.msgs), Beats); err != nil {
 			t.Errorf("a frame of a correct sender: %v", err)
 		}
 	}

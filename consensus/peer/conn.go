@@ -182,7 +182,7 @@ func (c *conn) serve() error {
 // push queues msgs. It returns false if the queue is full or the connection has ended. A full
 // queue drops the new messages, because the older ones will be useful sooner.
 func (c *conn) push(msgs []Message) bool {
-	frames, limit := c.splitFrames(msgs), maxBulkQueueBytes
+	frames, limit := splitFrames(msgs, c.class), maxBulkQueueBytes
 	if c.class == Beats {
 		limit = maxBeatsQueueBytes
 	}
@@ -207,9 +207,9 @@ func (c *conn) push(msgs []Message) bool {
 }
 
 // splitFrames splits msgs into frames that stay within the receiver's limits.
-func (c *conn) splitFrames(msgs []Message) (frames []queued) {
+func splitFrames(msgs []Message, class Class) (frames []queued) {
 	limit := splitBulkBytes
-	if c.class == Beats {
+	if class == Beats {
 		limit = splitBeatsBytes
 	}
 	for len(msgs) > 0 {
@@ -263,7 +263,7 @@ func (c *conn) read() error {
 			if c.class == classCalls {
 				return errors.New("read: messages on a connection for calls")
 			}
-			msgs, err := decodeFrame(payload, c.class)
+			msgs, err := DecodeFrame(payload, c.class)
 			if err != nil {
 				return fmt.Errorf("decode frame: %w", err)
 			}

@@ -266,8 +266,8 @@ func (h *host) send(e core.Send) {
 }
 
 // sendFrame sends messages for the directory target to the box to. In one run of eight they are
-// encoded as on a real connection and decoded at each arrival. Otherwise the slice itself is
-// passed and must not be modified.
+// split into frames and encoded as on a real connection, and decoded at each arrival. Otherwise the
+// slice itself is passed and must not be modified. In both cases they arrive together.
 func (cl *cluster) sendFrame(from, to *box, target id.UUID, class peer.Class, messages []peer.Message) {
 	if line := cl.net.path(from, to).line; line != nil {
 		line.transmit(cl.now, len(peer.AppendMessages(nil, messages)))
@@ -276,11 +276,15 @@ func (cl *cluster) sendFrame(from, to *box, target id.UUID, class peer.Class, me
 		cl.net.send(from, to, class, func() { cl.deliver(from, to, target, messages) })
 		return
 	}
-	frame := peer.AppendMessages(nil, messages)
+	frames := peer.EncodeFrames(messages, class)
 	cl.net.send(from, to, class, func() {
-		decoded, err := peer.DecodeMessages(frame)
-		if err != nil {
-			cl.fail("wire", "a frame of %d messages can't be decoded: %v", len(messages), err)
+		var decoded []peer.Message
+		for i, frame := range frames {
+			part, err := peer.DecodeFrame(frame, class)
+			if err != nil {
+				cl.fail("wire", "frame %d of %d can't be decoded: %v", i+1, len(frames), err)
+			}
+			decoded = append(decoded, part...)
 		}
 		cl.deliver(from, to, target, decoded)
 	})
