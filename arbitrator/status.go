@@ -256,7 +256,7 @@ func writeMetrics(w io.Writer, st Status) {
 		{"disk_ok", "gauge", "1 while the disk accepts writes.", healthy},
 		{"disk_full", "gauge", "1 while the disk is full; voting continues as long as disk_ok is 1.", full},
 		{"disk_free_bytes", "gauge", "Available bytes on the disk of the data directory; 0 if unknown.", st.Free},
-		{"generation", "counter", "Batches of records written since the data directory was initialized.", st.Generation},
+		{"generation", "gauge", "Sequence number of the last batch of records in the data directory.", st.Generation},
 		{"batches_total", "counter", "Batches written to disk; each takes at most one sync.", st.Batches},
 		{"votes_total", "counter", "Vote and pre-vote requests processed.", st.Counts.Votes},
 		{"votes_leased_total", "counter", "Vote requests ignored because the master is healthy.", st.Counts.Leased},
