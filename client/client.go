@@ -159,7 +159,7 @@ func (c *Client) run(ctx, caller context.Context, statement string, consume func
 		} else if !errors.Is(context.Cause(ctx), context.Canceled) {
 			retry.hostSlow = c.advanceRoute(caller, r, at, err) // even after the last attempt, so that the next statement avoids this host
 		}
-		if err, done := retry.recordFailure(ctx, host, err); done {
+		if err := retry.recordFailure(ctx, host, err); err != nil {
 			return err
 		}
 		if wait(ctx, retry.pause()); ctx.Err() != nil {
@@ -176,7 +176,7 @@ func (c *Client) attempt(ctx context.Context, host string, retry *retryState, co
 		} else if err != nil {
 			return fmt.Errorf("%w: %w", errUnsent, err)
 		}
-	} else if retry.pingsFirst() { // any HTTP status shows that the host is running
+	} else if retry.probesAfterCrash() { // any HTTP status shows that the host is running
 		if _, _, err := c.get(ctx, host, pingPath, c.config.TryTimeout); err != nil {
 			return fmt.Errorf("%w: %w", errUnsent, err)
 		}

@@ -5,18 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"regexp"
 	"slices"
-	"strings"
 	"time"
-	"unicode"
 )
 
 // This file is the retry policy for statements: whether to retry after an error, after which delay,
 // and with which timeout. Each call of Client.run owns one retryState.
 //
-// Invariant: a statement that may already have run is sent again only if it is Repeatable: it
-// is read-only, or an INSERT without NOW or TODAY, which writes the same rows again.
+// Invariant: a statement that may already have run is sent again only if it is Repeatable.
 
 // noClusterRetryTime is how long to retry while all hosts report that they belong to no cluster. A host that
 // is being admitted needs about a second.
@@ -31,42 +27,46 @@ type retryState struct {
 	failed         int             // number of failed attempts
 	mayHaveRun     bool            // a failed attempt may have run the statement
 	reached        bool            // at least one host accepted a connection
-	hostSlow       bool            // the next host timed out earlier but responds to pings
+	hostSlow       bool            // set by Client.run: the last attempt timed out, but its host responds to pings
 	crashedHosts   int             // number of hosts that went down while running the statement
 	justCrashed    bool            // the last attempt added one to crashedHosts
 	timedOut       map[string]bool // hosts that received the statement and timed out
 	noClusterCount int             // consecutive responses with CodeNoDnode
 	bestErr        error           // the most informative error so far
-	keepBestUntil  int             // value of failed up to which only a server error replaces bestErr
+	keepBestUntil  int             // a network error does not replace bestErr until failed exceeds this value
 }
 
 // attemptTimeout returns the timeout for the next attempt, or zero if only the statement timeout applies.
 //
 // A host that has accepted a statement may be waiting for a master, so an attempt is cut short only
-// if the statement can be sent to another host. The timeout grows with the elapsed time, because it
-// becomes more likely that the statement itself is slow.
+// if there is another host, and only for reads and INSERT ... VALUES. An INSERT with NOW then fails
+// with ErrUnknownOutcome, so that a frozen host does not delay the caller's next rows. The timeout
+// grows with the elapsed time, because it becomes more likely that the statement itself is slow.
 func (s *retryState) attemptTimeout() time.Duration {
 	if s.hosts == 1 || s.hostSlow {
 		return 0
 	}
-	if first := firstWord(s.statement); first != "INSERT" && !slices.Contains(readOnlyKeywords, first) || isInsertSelect(s.statement) {
+	first := firstWord(s.statement)
+	insertsValues := first == "INSERT" && !isInsertSelect(s.statement)
+	if !insertsValues && !slices.Contains(readOnlyKeywords, first) {
 		return 0 // the statement cannot be retried on another host
 	}
 	return max(s.config.TryTimeout, time.Since(s.began)/3)
 }
 
-// recordFailure records a failed attempt on host. If the statement must not be retried, it returns
-// the final error and true. The first matching row applies:
+// recordFailure records a failed attempt on host. It returns nil if the statement should be retried,
+// and otherwise the final error. The first matching row applies:
 //
 //	failure                                    result
 //	the host belongs to no cluster             retry; fail if no host has one after noClusterRetryTime
 //	an INSERT is rejected, but an earlier      ErrUnknownOutcome
 //	  attempt may have stored its rows
 //	any other rejection that is permanent      that error
-//	it may have run, and is not Repeatable     ErrUnknownOutcome
+//	it is not Repeatable, and may have run     ErrUnknownOutcome
+//	  on at least one vgroup
 //	a second host went down while running it   fail, so that it cannot crash further hosts
 //	anything else                              retry until the attempts are exhausted
-func (s *retryState) recordFailure(ctx context.Context, host string, err error) (_ error, done bool) {
+func (s *retryState) recordFailure(ctx context.Context, host string, err error) error {
 	if !s.hostSlow { // otherwise the attempt is repeated and does not count
 		s.failed++
 	}
@@ -80,16 +80,16 @@ func (s *retryState) recordFailure(ctx context.Context, host string, err error) 
 	switch {
 	case s.noClusterCount > 0:
 		if s.noClusterCount >= s.hosts && time.Since(s.began) >= noClusterRetryTime {
-			return err, true
+			return err
 		}
 	case isFinal(err) && s.mayHaveRun && firstWord(s.statement) == "INSERT":
-		return fmt.Errorf("%w on one host, and the next host rejected the statement: %w", ErrUnknownOutcome, err), true
+		return fmt.Errorf("%w on one host, and the next host rejected the statement: %w", ErrUnknownOutcome, err)
 	case isFinal(err):
-		return err, true
+		return err
 	case !Repeatable(s.statement) && (mayHaveRun(err) || isServerErr && hasMultipleTables(s.statement)):
-		return fmt.Errorf("%w: %w", ErrUnknownOutcome, err), true
+		return fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
 	case s.crashedHosts > maxCrashedHosts:
-		return fmt.Errorf("not retried: %d hosts became unreachable while running this statement, which may be crashing them; check their logs before running it again: %w", s.crashedHosts, err), true
+		return fmt.Errorf("not retried: %d hosts became unreachable while running this statement, which may be crashing them; check their logs before running it again: %w", s.crashedHosts, err)
 	}
 	switch {
 	case isServerErr: // keep it even if the remaining hosts of this round are unreachable
@@ -100,9 +100,9 @@ func (s *retryState) recordFailure(ctx context.Context, host string, err error) 
 	s.reached = s.reached || !dialFailed(err)
 	s.mayHaveRun = s.mayHaveRun || mayHaveRun(err)
 	if s.exhausted() || errors.As(s.bestErr, new(*Error)) && s.nearDeadline(ctx) {
-		return s.finalError(), true
+		return s.finalError()
 	}
-	return nil, false
+	return nil
 }
 
 // nearDeadline reports whether ctx would probably cut another attempt short. After a refusal, that
@@ -131,7 +131,7 @@ func (s *retryState) exhausted() bool {
 // in which all hosts failed.
 func (s *retryState) pause() time.Duration {
 	switch {
-	case s.justCrashed && s.pingsFirst():
+	case s.justCrashed && s.probesAfterCrash():
 		return siteFailureSpread
 	case s.hostSlow || s.failed%s.hosts != 0:
 		return 0
@@ -159,10 +159,10 @@ const maxCrashedHosts = 1
 // siteFailureSpread is the time within which the hosts of a failing site are expected to go down.
 const siteFailureSpread = 250 * time.Millisecond
 
-// pingsFirst reports whether the next host must answer a ping before it receives the statement. That
-// is so once a host may have gone down. Hosts that failed together with it then never receive the
-// statement, and do not count as crashed. With only two hosts, the ping would change nothing.
-func (s *retryState) pingsFirst() bool {
+// probesAfterCrash reports whether the next host must answer a ping because another host may have
+// gone down. Hosts that failed together with that one then never receive the statement, and do not
+// count as crashed. With only two hosts, the ping would change nothing.
+func (s *retryState) probesAfterCrash() bool {
 	return s.hosts > maxCrashedHosts+1 && !s.hostSlow && (s.crashedHosts > 0 || len(s.timedOut) > 0)
 }
 
@@ -218,73 +218,8 @@ func mayHaveRun(err error) bool {
 // errUnsent marks an attempt that ended before the statement was sent.
 var errUnsent = errors.New("not sent")
 
-// hasMultipleTables reports whether a statement may contain rows for several vgroups. If one vgroup
-// rejects its rows, the others may still have stored theirs.
-func hasMultipleTables(statement string) bool {
-	return countWord(statement, "values") > 1 || countWord(insertHeader(statement), "tbname") > 0
-}
-
-// isInsertSelect reports whether a statement is INSERT ... SELECT.
-func isInsertSelect(statement string) bool { return countWord(insertHeader(statement), "select") > 0 }
-
-// valuesKeyword matches the start of the rows of an INSERT.
-var valuesKeyword = regexp.MustCompile(`(?i)\bvalues\s*\(`)
-
-// insertHeader returns the text of an INSERT before its first row, and "" for other statements.
-func insertHeader(statement string) string {
-	if firstWord(statement) != "INSERT" {
-		return ""
-	}
-	if at := valuesKeyword.FindStringIndex(statement); at != nil {
-		return statement[:at[0]]
-	}
-	return statement
-}
-
 // dialFailed reports whether err is a failure to establish a connection, including ErrTLS.
 func dialFailed(err error) bool {
 	var dial *net.OpError
 	return errors.As(err, &dial) && dial.Op == "dial" || errors.Is(err, ErrTLS)
-}
-
-// Repeatable reports whether a statement is idempotent and therefore safe to retry. Read-only
-// statements are. An INSERT is too, because it overwrites its rows with the same values, unless it
-// contains the word NOW or TODAY. INSERT ... SELECT is not, because it may read the rows that it wrote.
-func Repeatable(statement string) bool {
-	first := firstWord(statement)
-	if first == "INSERT" && !isInsertSelect(statement) {
-		return !slices.ContainsFunc(timeFunctions, func(word string) bool { return countWord(statement, word) > 0 })
-	}
-	return slices.Contains(readOnlyKeywords, first)
-}
-
-// firstWord returns the leading keyword of a statement, in upper case.
-func firstWord(statement string) string {
-	rest := strings.TrimSpace(statement)
-	if end := strings.IndexFunc(rest, func(r rune) bool { return !unicode.IsLetter(r) }); end >= 0 {
-		rest = rest[:end]
-	}
-	return strings.ToUpper(rest[:min(len(rest), 16)])
-}
-
-var (
-	readOnlyKeywords = []string{"SELECT", "SHOW", "DESCRIBE", "DESC", "USE", "EXPLAIN"}
-	timeFunctions    = []string{"now", "today"}
-)
-
-// countWord returns the number of occurrences of word, which must be in lower case, as a whole word in
-// text. It ignores case and includes occurrences inside quotes.
-func countWord(text, word string) (n int) {
-	for at := 0; at+len(word) <= len(text); at++ {
-		end := at + len(word)
-		if text[at]|0x20 == word[0] && strings.EqualFold(text[at:end], word) &&
-			(at == 0 || !isIdentByte(text[at-1])) && (end == len(text) || !isIdentByte(text[end])) {
-			n++
-		}
-	}
-	return n
-}
-
-func isIdentByte(b byte) bool {
-	return b == '_' || '0' <= b && b <= '9' || 'a' <= b|0x20 && b|0x20 <= 'z'
 }

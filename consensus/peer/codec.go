@@ -17,10 +17,10 @@ import (
 // adds the frame header and the encryption. The payload is a count followed by the messages. Each
 // starts with its kind, group, sender and recipient. The decoder treats its input as untrusted.
 //
-// The limits depend on the connection: Beats carries votes and heartbeats, and Bulk log entries.
+// The limits depend on the connection: Beats carries votes and heartbeats, and Bulk carries log entries.
 
-// MaxAppendBytes limits the entries of one Raft message, by their size as protocol buffers, unless
-// there is only one. A message is never split, so this keeps it within the limits of a frame.
+// MaxAppendBytes limits the total protobuf size of the entries in one Raft message. A single entry
+// may exceed it. A message is never split, so this keeps it within the limits of a frame.
 const MaxAppendBytes = 512 << 10
 
 // Limits for the messages in one frame. Senders split frames far below them (conn.go). A receiver
@@ -30,7 +30,7 @@ const (
 	maxEntries  = 1 << 18 // total for all messages in a frame
 	// maxBeats limits the messages in a Beats frame, which carries no entries. It protects an
 	// arbitrator's memory from untrusted clusters. A correct sender never exceeds it, because
-	// estimateSize counts at least 32 bytes per message.
+	// estimateSize counts at least 32 bytes per message. The parts of host heartbeats have the same limit.
 	maxBeats = splitBeatsBytes / 32
 )
 
@@ -65,7 +65,7 @@ func DecodeFrame(b []byte, class Class) ([]Message, error) {
 }
 
 func decodeMessages(b []byte, limit uint64, entries int) ([]Message, error) {
-	d := decoder{unpack.From(b), entries, maxBeats}
+	d := decoder{Reader: unpack.From(b), entriesLeft: entries, heartbeatsLeft: maxBeats}
 	n := d.Count(limit, minMessageBytes)
 	msgs := make([]Message, n)
 	for i := range msgs {
@@ -118,6 +118,7 @@ func appendMessage(dst []byte, m *Message) []byte {
 	case KindGoodbye, KindBeacon:
 		return dst
 	}
+	// The remaining kinds have a length prefix, so that older versions can skip them.
 	start := len(dst)
 	dst = appendSizedBody(dst, m)
 	var size [binary.MaxVarintLen64]byte
@@ -261,7 +262,7 @@ func (d *decoder) recoveryRequest() *RecoveryRequest {
 }
 
 // feed decodes and validates a Feed. A feed that is too long is not rejected here, so that the
-// arbitrator can respond with TooLong (R11b).
+// arbitrator can respond with TooLong (R11b in docs/internals/quorum.md).
 func (d *decoder) feed(m *Message) {
 	flags := d.Flags(2)
 	f := &Feed{
@@ -302,9 +303,9 @@ const (
 // Bits of an entry's header byte. The two lowest hold the type. The others mark the fields that
 // cannot be derived from the previous entry.
 const (
-	entryType            = 3
-	entryIndex           = 4 // the index is not the previous one plus 1
-	entryTerm            = 8 // the term differs from the previous one
+	entryTypeMask        = 3
+	entryHasIndex        = 4 // the index is not the previous one plus 1
+	entryHasTerm         = 8 // the term differs from the previous one
 	firstUnknownEntryBit = 16
 )
 
@@ -373,17 +374,17 @@ func appendEntries(dst []byte, r *raftpb.Message) []byte {
 		head := byte(e.GetType())
 		index++
 		if e.GetIndex() != index {
-			head |= entryIndex
+			head |= entryHasIndex
 		}
 		if e.GetTerm() != term {
-			head |= entryTerm
+			head |= entryHasTerm
 		}
 		dst = append(dst, head)
-		if head&entryIndex != 0 {
+		if head&entryHasIndex != 0 {
 			index = e.GetIndex()
 			dst = binary.AppendUvarint(dst, index)
 		}
-		if head&entryTerm != 0 {
+		if head&entryHasTerm != 0 {
 			term = e.GetTerm()
 			dst = binary.AppendUvarint(dst, term)
 		}
@@ -466,14 +467,14 @@ func (d *decoder) entriesOf(index, term uint64) []*raftpb.Entry {
 	numbers := make([]uint64, 2*n)
 	for i := range entries {
 		head := d.Byte()
-		kind := head & entryType
+		kind := head & entryTypeMask
 		if head >= firstUnknownEntryBit || int(kind) >= len(entryTypes) {
 			d.Fail(fmt.Errorf("invalid entry header 0x%02x", head))
 		}
-		if index++; head&entryIndex != 0 {
+		if index++; head&entryHasIndex != 0 {
 			index = d.Uvarint()
 		}
-		if head&entryTerm != 0 {
+		if head&entryHasTerm != 0 {
 			term = d.Uvarint()
 		}
 		data := d.Bytes(d.Uvarint())

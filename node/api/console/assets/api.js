@@ -25,6 +25,9 @@ export async function logIn(user, password) {
   Object.assign(sessionStorage, { user, token });
 }
 
+/** Removes the token and the saved statement from this tab. */
+export const logOut = () => sessionStorage.clear();
+
 /** Returns the JSON response of a path below /api/v1. */
 export const get = (path, timeoutMs = defaultTimeoutMs) => request(`api/v1/${path}`, { signal: AbortSignal.timeout(timeoutMs) });
 

@@ -10,24 +10,24 @@ import * as format from './format.js';
 import { note, notice, progress } from './widgets.js';
 
 // Each check syncs the disks of all machines, so it is not repeated more often.
-const pauseMs = 3000;
+const pollIntervalMs = 3000;
 // The previous answer is removed if the next one takes longer than this.
-const patienceMs = 2000;
+const staleAfterMs = 2000;
 
 /**
  * Opens a dialog, which closes when pageSignal is aborted.
  *
  * check returns {passed, content}. If there is a statement, a button named action runs it, but only
  * while the check passes. The dialog polls check until the statement has run. It then polls follow,
- * which returns only content. A dialog that is left open therefore keeps no outdated "yes".
+ * which returns only content. Polling continues while the dialog is open, so its result is never stale.
  */
 function openDialog(pageSignal, { title, explanation, check, action, statement, follow }) {
   const body = html('div.stack', { 'aria-live': 'polite' }, note('Checking all machines…'));
   const failure = html('div', { role: 'alert' });
-  const confirm = html('button.primary', { disabled: true, hidden: !statement, onclick: run }, action);
+  const actionButton = html('button.primary', { disabled: true, hidden: !statement, onclick: run }, action);
   const dialog = html('dialog', { 'aria-label': title }, html('div.stack', null,
     html('h2', null, title), note(explanation), body, statement && note('Statement: ', html('code', null, statement)), failure,
-    html('div.row', null, html('button', { onclick: () => dialog.close() }, 'Close'), confirm)));
+    html('div.row', null, html('button', { onclick: () => dialog.close() }, 'Close'), actionButton)));
   let polling;
 
   function watch(load) {
@@ -36,11 +36,11 @@ function openDialog(pageSignal, { title, explanation, check, action, statement, 
     if (!dialog.open) return;
     const show = ({ passed, content }) => {
       if (signal.aborted) return;
-      confirm.disabled = !passed;
+      actionButton.disabled = !passed;
       update(body, content);
     };
-    poll(signal, () => pauseMs, async () => {
-      const expiry = setTimeout(show, patienceMs, { content: note('Waiting for a current answer…') });
+    poll(signal, () => pollIntervalMs, async () => {
+      const expiry = setTimeout(show, staleAfterMs, { content: note('Waiting for a current answer…') });
       show(await load().catch((error) => ({ content: notice('bad', 'The check failed: ', error.message) })));
       clearTimeout(expiry);
     });
@@ -48,12 +48,12 @@ function openDialog(pageSignal, { title, explanation, check, action, statement, 
 
   async function run() {
     polling.abort();
-    confirm.disabled = true;
+    actionButton.disabled = true;
     update(failure);
     update(body, note('Running…'));
     try {
       await api.execute(statement);
-      confirm.hidden = true;
+      actionButton.hidden = true;
       watch(async () => ({ content: await follow() }));
     } catch (error) {
       update(failure, notice('bad', error.message, error.unanswered && ' The statement may have taken effect.'));
@@ -71,7 +71,7 @@ function openDialog(pageSignal, { title, explanation, check, action, statement, 
   watch(check);
 }
 
-const verdictOn = (target) => api.get(`safe?${target.parameter}`);
+const fetchSafety = (target) => api.get(`safe?${target.parameter}`);
 
 function verdictNotice(target, { safe, stall_ms: stallMs, reasons, blocks = [] }) {
   if (safe) {
@@ -84,14 +84,16 @@ function verdictNotice(target, { safe, stall_ms: stallMs, reasons, blocks = [] }
 }
 
 async function checkSafety(target) {
-  const verdict = await verdictOn(target);
+  const verdict = await fetchSafety(target);
   return { passed: verdict.safe, content: verdictNotice(target, verdict) };
 }
 
+/** Shows whether the target may be switched off. */
 export function checkDialog(target, signal) {
   openDialog(signal, { title: `Can I reboot ${target.name}?`, explanation: 'This check changes nothing.', check: () => checkSafety(target) });
 }
 
+/** Offers to drain the target if that is safe, and then shows the progress. */
 export function drainDialog(target, signal) {
   openDialog(signal, {
     title: `Drain ${target.name}`,
@@ -103,7 +105,7 @@ export function drainDialog(target, signal) {
     action: 'Drain',
     statement: `ALTER ${target.sql} DRAIN`,
     async follow() {
-      const verdict = await verdictOn(target);
+      const verdict = await fetchSafety(target);
       if (!verdict.drained) return notice('bad', 'It was undrained by another command. Do not switch it off.');
       if (verdict.safe && verdict.leads > 0) return notice('info', `Wait: it still leads ${format.count(verdict.leads, 'group')}.`);
       return [verdictNotice(target, verdict), html('p', null, 'It is drained. Undrain it when the work is done.')];
@@ -111,6 +113,7 @@ export function drainDialog(target, signal) {
   });
 }
 
+/** Offers to end the drain of the target. */
 export function undrainDialog(target, signal) {
   openDialog(signal, {
     title: `Undrain ${target.name}`,
@@ -122,6 +125,7 @@ export function undrainDialog(target, signal) {
   });
 }
 
+/** Shows the pre-checks of a switchover to site, offers it if they pass, and then shows the progress. */
 export function switchoverDialog(site, signal) {
   let previous; // the number of the last switchover before this one
   openDialog(signal, {

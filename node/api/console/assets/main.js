@@ -56,20 +56,21 @@ function watchStatus(hash, signal, onStatus) {
       if (signal.aborted) return;
       lastStatus = status;
       onStatus?.(status);
-      showService(status, hash);
+      showClusterState(status, hash);
     } catch (error) {
       if (!signal.aborted) showFailure(error, hash);
     }
   });
 }
 
-/** The cost of a status grows with the number of vgroups, so a large cluster is polled less often. */
+/** Returns the polling interval. Like the cost of a status, it grows with the number of vgroups. */
 function statusPauseMs() {
   const vgroups = lastStatus ? allDatabases(lastStatus).reduce((sum, d) => sum + d.vgroups, 0) : 0;
   return minPauseMs + vgroups * pauseMsPerVgroup;
 }
 
-function showService(status, hash) {
+/** Puts the state of the cluster into the title and, unless it is healthy, into the banner. */
+function showClusterState(status, hash) {
   const { tone, title, text } = serving(status);
   document.title = `${title} – dnode ${status.dnode}`;
   byId('page').classList.remove('outdated');
@@ -78,6 +79,7 @@ function showService(status, hash) {
     notice(tone, html('b', null, `${title}. `), text, ' ', html('a', { href: '#overview' }, 'See the overview')));
 }
 
+/** Explains why the status is unavailable: the account lacks rights, or the host failed. */
 function showFailure(error, hash) {
   const denied = error.status === 403;
   byId('page').classList.toggle('outdated', !denied);
@@ -110,9 +112,10 @@ byId('login').onsubmit = async (event) => {
   }
 };
 byId('logout').onclick = () => {
-  sessionStorage.clear();
+  api.logOut();
   location.reload();
 };
+// api.js dispatches this event when the host refuses the token.
 addEventListener('loginended', () => {
   navigate();
   update(byId('banner'), notice('info', 'Your login has expired or was revoked. Log in again.'));
