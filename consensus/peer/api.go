@@ -123,6 +123,7 @@ type Link struct {
 	Remote   Remote
 	State    LinkState
 	Classes  [3]bool // connected: Beats, Bulk, calls
+	Silent   bool    // Beats is connected, but received nothing in the last keep-alive interval
 	Secret   uint32  // version of the secret that both sides proved on Beats
 	Err      string  // error of the last attempt, while the link is down
 	Cause    error   // the same error, for errors.Is

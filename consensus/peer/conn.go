@@ -79,6 +79,7 @@ type conn struct {
 	keepAliveInterval time.Duration // time between keep-alive frames while idle
 	sent              atomic.Uint64 // bytes
 	received          atomic.Uint64
+	silentIntervals   atomic.Int32  // consecutive keep-alive intervals without input
 	calls             calls         // remote calls in progress; used only if class is classCalls
 	done              chan struct{} // closed when the reader and the writer have exited
 	closing           chan struct{} // closed by fail: stop now and discard the queue
@@ -409,7 +410,6 @@ func (c *conn) finish() {
 type keepAliveState struct {
 	timer          *time.Timer
 	sent, received uint64 // the connection's byte counts; sent includes that tick's keep-alive
-	silent         int    // consecutive intervals without input
 }
 
 // keepAliveTick closes the connection if the peer stays silent, and otherwise sends a keep-alive.
@@ -418,11 +418,12 @@ func (c *conn) keepAliveTick() {
 	c.mu.Lock()
 	k := &c.mu.keepAlive
 	if got := c.received.Load(); got != k.received {
-		k.silent, k.received = 0, got
+		k.received = got
+		c.silentIntervals.Store(0)
 	} else {
-		k.silent++
+		c.silentIntervals.Add(1)
 	}
-	dead := k.silent >= maxSilentIntervals
+	dead := c.silentIntervals.Load() >= maxSilentIntervals
 	if sent := c.sent.Load(); c.arbitrator && sent > k.sent {
 		k.sent = sent
 	} else if !dead {

@@ -87,7 +87,7 @@ func (l *link) statusLocked() Link {
 		s.Classes[class] = c != nil
 	}
 	if c := l.conns[Beats]; c != nil {
-		s.Secret = c.secretVersion
+		s.Secret, s.Silent = c.secretVersion, c.silentIntervals.Load() > 0
 	}
 	for c := range l.served {
 		s.Sent += c.sent.Load()

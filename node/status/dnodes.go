@@ -2,6 +2,7 @@ package status
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
@@ -101,8 +102,10 @@ func (in *Inputs) hostStatuses() map[id.Host]hostStatus {
 		e.stale = !e.connected && in.Stale(d.UUID) // a connected directory has passed verification
 
 		// Only a newer report can refute a hint that the host is gone. Without an mnode leader none
-		// arrives, so in that case a working connection overrules the hint.
-		if e.reported && (!e.connected || !e.noMaster) {
+		// arrives, so in that case traffic from the host overrules the hint. An open connection does
+		// not suffice, because that to a frozen host takes seconds to time out.
+		silent := slices.ContainsFunc(in.Links, func(l peer.Link) bool { return l.Remote.UUID == d.UUID && l.Silent })
+		if e.reported && (!e.connected || silent || !e.noMaster) {
 			e.gone = in.Gone(d.UUID, in.Now.Add(-host.age))
 		}
 		host.online, host.unready = e.assess(in.Interval)

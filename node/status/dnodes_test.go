@@ -7,6 +7,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
@@ -37,6 +38,24 @@ func TestOtherHostIsAssessed(t *testing.T) {
 	} {
 		if online, why := c.evidence.assess(interval); online != c.online || why != c.why {
 			t.Errorf("%s: got %v, %+v, want %v, %+v", c.name, online, why, c.online, c.why)
+		}
+	}
+}
+
+// Without a master, a host that gossip has lost is online only if its connection carries traffic.
+func TestFrozenHostStaysOfflineWithoutAMaster(t *testing.T) {
+	other := meta.Dnode{ID: 2, UUID: id.UUID{2}}
+	for _, silent := range []bool{false, true} {
+		in := Inputs{
+			View: &meta.View{Dnodes: []meta.Dnode{other}}, Interval: time.Second, NoMaster: true,
+			Reports: map[id.Host]mnode.RelayedReport{other.ID: {Ago: 3 * time.Second}},
+			Links:   []peer.Link{{Remote: peer.Remote{UUID: other.UUID}, State: peer.LinkUp, Silent: silent}},
+			Stale:   func(id.UUID) bool { return false },
+			Gone:    func(id.UUID, time.Time) string { return "it is unreachable" },
+			Probed:  func(meta.Dnode) plan.Unready { return plan.Unready{} },
+		}
+		if online := in.hostStatuses()[other.ID].online; online == silent {
+			t.Errorf("silent link: %t, online: %t", silent, online)
 		}
 	}
 }
