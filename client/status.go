@@ -27,7 +27,8 @@ type Status struct {
 	// unknown if there is no master. The host tracks it only since its own start.
 	Mode      string     `json:"mode"`
 	ModeSince time.Time  `json:"mode_since"`
-	Machines  []Machine  `json:"machines"` // data hosts, then the arbitrator
+	Machines  []Machine  `json:"machines"`                   // data hosts, then the arbitrator
+	Spare     *Machine   `json:"spare_arbitrator,omitempty"` // has only Name, EndPoint, State and Reason; nil if there is none
 	Sites     []Site     `json:"sites,omitempty"`
 	Databases []Database `json:"databases"` // the metadata first
 	// Hidden sums up the databases that the account may not see, or is nil. It has only Vgroups,
@@ -93,6 +94,8 @@ type Database struct {
 	Arbitrator string `json:"arbitrator,omitempty"`
 	// Blocked is set if some group rejects writes because of the option DEGRADE.
 	Blocked bool `json:"blocked,omitzero"`
+	// ReadOnly is set if only pipes may write to it, because of the option READONLY.
+	ReadOnly bool `json:"read_only,omitzero"`
 	// BackedUp is when its last complete backup finished; zero if there was none.
 	BackedUp time.Time `json:"backed_up,omitzero"`
 }

@@ -73,6 +73,7 @@ const (
 	CauseMembers     = core.CauseMembers
 	CauseStart       = core.CauseStart
 	CauseNoQuorum    = core.CauseNoQuorum
+	CausePreferred   = core.CausePreferred
 )
 
 // A StateMachine is the state that a group replicates. Apply is called with one batch at a time.

@@ -195,6 +195,9 @@ func buildStatus(o status.Overview, alarms alarmState, s client.Status) client.S
 		s.ModeSince = alarms.since
 	}
 	s.Machines, s.Sites, s.Databases = machineRows(o), siteRows(o), databaseRows(o)
+	if a, ok := o.Spare(); ok {
+		s.Spare = &client.Machine{Name: "spare arbitrator", EndPoint: a.EndPoint, State: a.Status.String(), Reason: a.Reason}
+	}
 	s.Tasks = taskRows(o.Tasks)
 	s.Alarms = []client.Alarm{} // not null in JSON
 	for _, a := range alarms.alarms {
@@ -291,7 +294,7 @@ func databaseRows(o status.Overview) []client.Database {
 		if i < 0 {
 			i = len(list)
 			db, _ := o.View.Database(g.Database)
-			list = append(list, client.Database{Name: g.Database, Masters: []string{}, BackedUp: db.BackedUp})
+			list = append(list, client.Database{Name: g.Database, Masters: []string{}, ReadOnly: db.ReadOnly, BackedUp: db.BackedUp})
 			modes[g.Database] = g.EffectiveMode()
 		}
 		d := &list[i]

@@ -207,7 +207,12 @@ func (ps *pairScenario) keptHelp(dir string) string {
 	}
 	east, west := ps.east.rig.hosts[0], ps.west.rig.hosts[0]
 	return fmt.Sprintf(`
-The clusters are still running. Try
+The clusters are still running. Their consoles are at
+
+  %[6]s
+  %[7]s
+
+Write a row in the east, and read it in the west:
 
   %[1]s sql -h %[2]s -s "INSERT INTO demo.numbered0 VALUES (NOW, 42); SHOW PIPES"
   %[1]s sql -h %[3]s -s "SELECT LAST(n) FROM demo.numbered0"
@@ -215,5 +220,5 @@ The clusters are still running. Try
 Logs and configuration are in %[4]s. Stop and remove them with
 
   kill%[5]s; sleep 5; rm -r %[4]s
-`, east.path, east.http, west.http, dir, pids)
+`, east.path, east.http, west.http, dir, pids, consoleHelp(east), consoleHelp(west))
 }

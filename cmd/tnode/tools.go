@@ -130,7 +130,7 @@ func demoCommand() *cli.Command {
 			&cli.BoolFlag{Name: "pair", Usage: "connect two such clusters with pipes, write to both, and kill one temporarily"},
 			&cli.BoolFlag{Name: "single", Usage: "with --pair: each cluster is a single host"},
 			&cli.BoolFlag{Name: "sites", Usage: "run two hosts in each of two sites, kill the primary site, and then switch over"},
-			&cli.BoolFlag{Name: "keep", Usage: "leave the cluster running with live data, and suggest commands to try"},
+			&cli.BoolFlag{Name: "keep", Usage: "leave the cluster running, with live data except for --pair, and suggest commands to try"},
 		},
 		Action: withoutArguments(func(c *cli.Context) error {
 			config := demo.Config{Grow: c.Bool("grow"), Pair: c.Bool("pair"), Single: c.Bool("single"), Sites: c.Bool("sites"), Keep: c.Bool("keep"), Out: os.Stdout}

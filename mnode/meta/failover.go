@@ -90,6 +90,8 @@ func (f Failover) Info() string {
 		return fmt.Sprintf("the disk of dnode %d was much slower than that of dnode %d", f.From, f.To)
 	case consensus.CauseMoved:
 		return "moved back to the host of the mnode master"
+	case consensus.CausePreferred:
+		return "moved to the primary site or to a preferred host"
 	case consensus.CauseRequested:
 		return "a transfer was requested"
 	case consensus.CauseMembers:

@@ -98,10 +98,18 @@ func spareProblem(v *meta.View, connected []id.Host, hosts map[id.Host]hostStatu
 
 // findSpare reports a spare that could not take over.
 func (o Overview) findSpare(add addFinding) {
+	if a, ok := o.Spare(); ok && a.Status != DnodeReady && o.View.NeedsArbitrator() {
+		add(alarm.SpareUnavailable, "spare arbitrator", a.EndPoint+" cannot take over if the arbitrator fails: "+a.Reason,
+			"start tarbitrator there; if it is running, run tnode doctor on each data host; or correct the setting arbitrator")
+	}
+}
+
+// Spare returns the row of the spare arbitrator, and whether the cluster has one.
+func (o Overview) Spare() (ArbitratorRow, bool) {
 	for _, a := range o.Arbitrators {
-		if a.Role == roleSpare && a.Status != DnodeReady && o.View.NeedsArbitrator() {
-			add(alarm.SpareUnavailable, "spare arbitrator", a.EndPoint+" cannot take over if the arbitrator fails: "+a.Reason,
-				"start tarbitrator there; if it is running, run tnode doctor on each data host; or correct the setting arbitrator")
+		if a.Role == roleSpare {
+			return a, true
 		}
 	}
+	return ArbitratorRow{}, false
 }

@@ -47,6 +47,23 @@ func TestAnswersAreNotOptimistic(t *testing.T) {
 	}
 }
 
+func TestSpareAndReadOnlyAreShown(t *testing.T) {
+	t.Parallel()
+	c, spare := programs.NewCluster(t, 2), programs.NewArbitrator(t).Start()
+	for _, h := range c.Hosts {
+		h.Configure("arbitrator " + c.Arbitrator.Peer + "," + spare.Peer)
+	}
+	c.Start()
+	programs.Query(t, c.Client, "CREATE DATABASE plant REPLICA 2")
+	programs.Query(t, c.Client, "ALTER DATABASE plant READONLY 1")
+	p := open(t, c.Hosts[0].HTTP).logIn("root", "taosdata")
+	p.expect("main", "All machines are online", "Spare arbitrator at "+spare.Peer, "plant (read-only)")
+	spare.StopWith(syscall.SIGKILL)
+	p.expect(".answer", "Offline: spare arbitrator", "Any one machine")
+	p.expect("main", "SPARE_UNAVAILABLE")
+	p.capture("spare-down")
+}
+
 // The demo keeps writing after it has returned, even if root's password changes.
 func TestDemoKeepsWriting(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())

@@ -3,7 +3,7 @@
 import * as api from './api.js';
 import { html, poll, update } from './dom.js';
 import * as format from './format.js';
-import { modeTone } from './summary.js';
+import { databaseName, modeTone } from './summary.js';
 import { badge, card, note, notice, numeric, progress, table } from './widgets.js';
 
 const pauseMs = 15000;
@@ -66,7 +66,7 @@ function databaseCard(status, usage, options) {
   const rows = status.databases.filter((d) => d.name).map((d) => {
     const hosts = byDatabase.get(d.name);
     return [
-      html('b', null, d.name),
+      html('b', null, databaseName(d)),
       hosts ? storedSize(total(hosts, 'bytes'), total(hosts, 'rows')) : '–',
       hosts?.every((host) => host.rows !== null) ? format.number(rowsOfOneCopy(hosts, d.replicas)) : '–',
       d.replicas,

@@ -15,7 +15,7 @@ export function operationsPage(root, signal) {
     if (status.mode === 'sync-recover') api.get('replication_mode/status').then((mode) => { recovery = mode; }, () => { recovery = null; });
     else recovery = null;
     update(root,
-      machineCard(status.machines, signal),
+      machineCard(status, signal),
       hasSites(status) && siteCard(status.sites, signal),
       taskCard(status, recovery),
       pipeCard(status.pipes ?? []),
@@ -32,15 +32,16 @@ function maintenanceButtons(target, drained, signal) {
   ];
 }
 
-function machineCard(machines, signal) {
+function machineCard({ machines, sites = [] }, signal) {
   const rows = machines.map((m) => {
     const target = { name: m.name, parameter: `host=${m.dnode ?? 'arbitrator'}`, sql: m.dnode ? `DNODE ${m.dnode}` : 'ARBITRATOR' };
+    const drainedSite = sites.find((s) => s.drained_since && s.dnodes.includes(m.dnode));
     return [
       [html('b', null, m.name), note(m.end_point)],
       [badge(...machineState(m)), m.reason && note(m.reason)],
       m.dnode ? `${m.leads} of ${format.count(m.groups, 'vgroup')}` : 'votes only',
       m.version ?? '–',
-      html('div.row', null, maintenanceButtons(target, m.drained_since, signal)),
+      drainedSite ? note(`Drained with site ${drainedSite.name}`) : html('div.row', null, maintenanceButtons(target, m.drained_since, signal)),
     ];
   });
   return card('Machines', table(['Machine', 'State', 'Leads', 'Version', 'Actions'], rows));
@@ -74,13 +75,19 @@ function taskCard(status, recovery) {
     rows.length > maxShownTasks && note(`${rows.length - maxShownTasks} more are not shown. See SHOW TRANSACTIONS.`));
 }
 
+/** A pipe has the state of its worst stream. This note names the databases that it still replicates. */
+function runningStreamsNote({ status, streams = [] }) {
+  const databases = new Set(streams.filter((s) => s.status === 'RUNNING').map((s) => s.database));
+  return status !== 'RUNNING' && databases.size > 0 && note(`Streams of ${format.list([...databases])} are still running.`);
+}
+
 /** Returns the card of the outgoing pipes. */
 export function pipeCard(pipes) {
   const rows = pipes.map((p) => [
     html('b', null, p.name),
     format.list(p.sink),
     [badge({ RUNNING: 'good', INTERRUPTED: 'bad' }[p.status] ?? 'warn', (p.state === 'STOPPED' ? p.state : p.status).toLowerCase()),
-      p.note && html('p', null, p.note)],
+      p.note && html('p', null, p.note), runningStreamsNote(p)],
     format.number(p.diff),
     p.status === 'RUNNING' ? format.duration(p.metrics.lag_ms) : '–',
   ]);

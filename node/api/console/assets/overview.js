@@ -4,7 +4,7 @@ import { diagram } from './diagram.js';
 import { html, update } from './dom.js';
 import * as format from './format.js';
 import { pipeCard } from './operations.js';
-import { databaseName, modeTone, safety, serving, tolerance } from './summary.js';
+import { databaseName, machineState, modeTone, safety, serving, tolerance } from './summary.js';
 import { alarmCard, answer, badge, card, note, notice, numeric, table } from './widgets.js';
 
 const maxShownDatabases = 8;
@@ -25,6 +25,7 @@ export function overviewPage(root) {
       answer('How safe is my data?', safety(status)),
       answer('What may I switch off now?', mayFail));
     update(drawing, diagram(status, Math.max(280, drawing.clientWidth)),
+      status.spare_arbitrator && spareLine(status.spare_arbitrator),
       note(`As seen by dnode ${status.dnode}, which serves this page. `,
         status.machines.filter((m) => m.dnode).length > 2 && 'Links between other data hosts are not drawn. ',
         '★ marks a master, with the number of vgroups (shards) that it leads. An engaged arbitrator stands in for a replica.'),
@@ -42,6 +43,8 @@ export function otherConsoles(status) {
   return others.length > 0 && html('p.row', null, 'Another host may still be serving. Open the console of',
     others.map((m) => html('a', { href: m.url }, m.name)));
 }
+
+const spareLine = (spare) => html('p.row', null, `Spare arbitrator at ${spare.end_point}`, badge(...machineState(spare)));
 
 function databaseCard(databases) {
   const unsafeFirst = databases.toSorted((a, b) => (a.mode === 'sync') - (b.mode === 'sync'));

@@ -3,7 +3,7 @@
 
 import * as format from './format.js';
 
-export const databaseName = (database) => database.name || '(metadata)';
+export const databaseName = (database) => (database.name || '(metadata)') + (database.read_only ? ' (read-only)' : '');
 export const modeTone = (mode) => ({ sync: 'good', unknown: 'bad' })[mode] ?? 'warn';
 export const hasSites = (status) => status.sites?.length > 1;
 
@@ -24,12 +24,13 @@ export function machineState(machine) {
 }
 
 const names = (databases) => format.list(databases.map((d) => d.name || 'the metadata'));
+const offlineNames = (machines) => machines.filter((m) => m.state === 'offline' && !isUnused(m)).map((m) => m.name);
 
 /** Answers whether the cluster serves reads and writes. */
 export function serving(status) {
   const { service, machines } = status;
   const databases = allDatabases(status);
-  const offline = machines.filter((m) => m.state === 'offline' && !isUnused(m)).map((m) => m.name);
+  const offline = offlineNames(machines.concat(status.spare_arbitrator ?? []));
   const cause = offline.length > 0 ? ` Offline: ${format.list(offline)}.` : '';
   if (service === 'none') return { tone: 'bad', title: 'Not serving', text: `This host finds no master, so its reads and writes fail.${cause}` };
   const leaderless = databases.filter((d) => d.led < d.vgroups);
@@ -68,7 +69,7 @@ export function safety(status) {
 export function tolerance(status) {
   const online = status.machines.filter((m) => m.state === 'ready');
   const needed = online.filter((m) => m.stops || m.blocks).map((m) => m.name);
-  const spare = online.map((m) => m.name).filter((name) => !needed.includes(name));
+  const dispensable = online.map((m) => m.name).filter((name) => !needed.includes(name));
   const drained = status.machines.filter((m) => m.drained_since).map((m) => m.name);
   if (status.service === 'none' || status.mode === 'unknown') {
     return { tone: 'bad', title: 'Nothing', text: 'First start the missing machines, or repair the network to them.' };
@@ -78,11 +79,13 @@ export function tolerance(status) {
     ...(status.sites ?? []).filter((s) => s.drained_since && !s.offline && (!s.may_fail || s.blocks)).map((s) => `site ${s.name}`),
   ];
   if (neededDespiteDrain.length > 0) return { tone: 'bad', title: 'Nothing', text: `Drained, but needed now: ${format.list(neededDespiteDrain)}.` };
-  if (spare.length === 0) return { tone: 'warn', title: 'Nothing', text: 'The next machine that fails stops the service.' };
+  if (dispensable.length === 0) return { tone: 'warn', title: 'Nothing', text: 'The next machine that fails stops the service.' };
   if (online.some((m) => m.catching_up && !m.reason)) return { tone: 'warn', title: 'Nothing', text: 'Wait until all replicas are in sync.' };
   if (drained.length > 0) return { tone: 'info', title: 'Maintenance in progress', text: `Drained: ${format.list(drained)}. Keep the others running.` };
+  const offline = offlineNames(status.machines);
+  if (offline.length > 0) return { tone: 'warn', title: 'Nothing', text: `First bring back ${format.list(offline)}.` };
   if (needed.length > 0) {
-    return { tone: 'warn', title: `Only ${spare.length > 1 ? 'one of ' : ''}${format.list(spare)}`, text: `Keep running: ${format.list(needed)}.` };
+    return { tone: 'warn', title: `Only ${dispensable.length > 1 ? 'one of ' : ''}${format.list(dispensable)}`, text: `Keep running: ${format.list(needed)}.` };
   }
   const eitherSite = hasSites(status) && status.sites.every((s) => s.may_fail && !s.blocks && !s.offline);
   return { tone: 'good', title: eitherSite ? 'Any one machine or site' : 'Any one machine', text: 'The others continue to serve.' };
