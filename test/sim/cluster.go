@@ -56,6 +56,10 @@ type violation struct {
 	text string
 }
 
+// usesDefaultTimeout reports whether a seed runs with the default failoverTimeout, which is the
+// shortest. The other seeds use the longest.
+func usesDefaultTimeout(seed uint64) bool { return seed%7 < 4 }
+
 func newCluster(seed uint64, trace io.Writer) *cluster {
 	cl := &cluster{
 		seed: seed, rng: randv2.New(randv2.NewPCG(seed, 0x9E3779B97F4A7C15)),
@@ -64,7 +68,7 @@ func newCluster(seed uint64, trace io.Writer) *cluster {
 	}
 	cl.net = newNetwork(cl)
 	cl.wire = seed%8 == 3
-	if seed%7 >= 4 { // the longest failoverTimeout; DefaultConfig has the shortest
+	if !usesDefaultTimeout(seed) {
 		cl.conf.FailoverAfter = cl.electionTimeout()
 	}
 	cl.skewed = cl.chance(0.5)

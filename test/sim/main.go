@@ -31,6 +31,7 @@ func main() {
 	flag.IntVar(&o.procs, "procs", 0, "processes; default: one for each processor")
 	flag.StringVar(&o.saved, "saved", "test/sim/seeds.txt", "`file` of every seed that ever failed")
 	flag.BoolVar(&o.keepGoing, "all", false, "do not stop at the first failing seed")
+	flag.BoolVar(&o.defaultTimeout, "default-timeout", false, "run only the seeds that use the default failoverTimeout: four of seven")
 	list := flag.Bool("list", false, "list the scenarios")
 	rules := flag.Bool("rules", false, "print the table of rules and the tests that guard them")
 	flag.Parse()
@@ -67,6 +68,7 @@ type options struct {
 	budget            time.Duration
 	only              string
 	trace, keepGoing  bool
+	defaultTimeout    bool
 	procs             int
 	saved             string
 }

@@ -32,20 +32,30 @@ func chaosScenarios() []scenario {
 // membership changes, one chaos on four hosts, one the site scenarios in turn, and three the
 // scripted scenarios in turn.
 func scenarioFor(seed uint64) scenario {
-	s := chaosScenarios()
-	switch n := seed % 10; n {
+	s, turn := chaosScenarios(), rotate(seed)
+	switch n := turn % 10; n {
 	case 0, 1, 2, 3:
 		return s[0]
 	case 4:
-		return siteScenario(seed / 10)
+		return siteScenario(turn / 10)
 	case 5:
 		return s[1]
 	case 6:
 		return s[2]
 	default:
 		scripted := scenarios()
-		return scripted[(seed/10*3+n-7)%uint64(len(scripted))]
+		return scripted[(turn/10*3+n-7)%uint64(len(scripted))]
 	}
+}
+
+// rotate permutes the seeds of each block by a pseudorandom rotation. Remainders of the seed select
+// the settings of a run (newCluster). If they also selected the scenario, some scenarios would
+// never run with some settings.
+func rotate(seed uint64) uint64 {
+	const blockSeeds = 100
+	block, offset := seed/blockSeeds, seed%blockSeeds
+	shift := rand.NewPCG(block, 0).Uint64() % blockSeeds
+	return block*blockSeeds + (offset+shift)%blockSeeds
 }
 
 func find(name string) (scenario, error) {
@@ -108,7 +118,7 @@ func pick(o options, seed uint64) (scenario, error) {
 	case "":
 		return scenarioFor(seed), nil
 	case "sites":
-		return siteScenario(seed), nil
+		return siteScenario(rotate(seed)), nil
 	}
 	return find(o.only)
 }
@@ -156,12 +166,16 @@ func runRange(o options) error {
 	debug.SetMemoryLimit(heapBytes)
 	start, failed := time.Now(), 0
 	var n uint64
-	var acks, reads, snapshots int
+	var runs, acks, reads, snapshots int
 	var gap time.Duration
 	for ; n < o.seeds; n++ {
 		if o.budget > 0 && cpuTime() >= o.budget {
 			break
 		}
+		if o.defaultTimeout && !usesDefaultTimeout(o.from+n) {
+			continue
+		}
+		runs++
 		s, err := pick(o, o.from+n)
 		if err != nil {
 			return err
@@ -178,10 +192,10 @@ func runRange(o options) error {
 		}
 	}
 	took := time.Since(start)
-	fmt.Printf("seeds %d to %d: %d failed; %d acknowledged, %d read, %d snapshots installed, longest bounded gap %v; %.1f s, %.1f seeds/s\n",
-		o.from, o.from+n-1, failed, acks, reads, snapshots, gap.Round(ms), took.Seconds(), float64(n)/took.Seconds())
+	fmt.Printf("seeds %d to %d: %d run, %d failed; %d acknowledged, %d read, %d snapshots installed, longest bounded gap %v; %.1f s, %.1f seeds/s\n",
+		o.from, o.from+n-1, runs, failed, acks, reads, snapshots, gap.Round(ms), took.Seconds(), float64(runs)/took.Seconds())
 	if failed > 0 {
-		return fmt.Errorf("%d of %d seeds failed", failed, n)
+		return fmt.Errorf("%d of %d seeds failed", failed, runs)
 	}
 	return nil
 }
@@ -215,6 +229,9 @@ func runProcesses(o options) error {
 		}
 		if o.keepGoing {
 			args = append(args, "-all")
+		}
+		if o.defaultTimeout {
+			args = append(args, "-default-timeout")
 		}
 		cmd := exec.Command(self, args...)
 		cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr

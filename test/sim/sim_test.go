@@ -106,3 +106,24 @@ func TestTimeline(t *testing.T) {
 		t.Errorf("time is %d at the end, want 10", tl.now)
 	}
 }
+
+// The seed selects both the scenario and its settings. The two choices must be independent.
+func TestEveryScenarioRunsWithEverySetting(t *testing.T) {
+	type settings struct {
+		wire    bool
+		timeout time.Duration
+	}
+	seen := map[string]map[settings]bool{}
+	for _, s := range allScenarios() {
+		seen[s.name] = map[settings]bool{}
+	}
+	for seed := range uint64(100_000) {
+		cl := newCluster(seed, nil)
+		seen[scenarioFor(seed).name][settings{cl.wire, cl.conf.FailoverAfter}] = true
+	}
+	for name, got := range seen {
+		if len(got) != 4 {
+			t.Errorf("%s runs only with %+v", name, got)
+		}
+	}
+}
