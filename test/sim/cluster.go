@@ -45,6 +45,8 @@ type cluster struct {
 	snapshotsOffered, snapshotsStarted, snapshotsInstalled int           // transfers between hosts
 	maxChunkDelay                                          time.Duration // longest delay per snapshot chunk
 
+	messagesSent int // limited by maxMessagesSent
+
 	hash        uint64    // hash of all events, in order
 	trace       io.Writer // nil disables tracing
 	directories uint64    // number of directories created

@@ -265,10 +265,17 @@ func (h *host) send(e core.Send) {
 	h.cluster.sendFrame(&h.box, to, e.To, e.Class, e.Messages)
 }
 
+// maxMessagesSent ends a run in which hosts answer each other without progress. Virtual time would
+// almost stand still, so the run would never reach its checks. Long runs send about 50,000.
+const maxMessagesSent = 3_000_000
+
 // sendFrame sends messages for the directory target to the box to. In one run of eight they are
 // split into frames and encoded as on a real connection, and decoded at each arrival. Otherwise the
 // slice itself is passed and must not be modified. In both cases they arrive together.
 func (cl *cluster) sendFrame(from, to *box, target id.UUID, class peer.Class, messages []peer.Message) {
+	if cl.messagesSent += len(messages); cl.messagesSent > maxMessagesSent {
+		cl.fail("livelock", "more than %d messages were sent in one run", maxMessagesSent)
+	}
 	if line := cl.net.path(from, to).line; line != nil {
 		line.transmit(cl.now, len(peer.AppendMessages(nil, messages)))
 	}

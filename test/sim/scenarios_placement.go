@@ -16,10 +16,9 @@ import (
 // This file checks S1 of docs/internals/sites.md. The real planner chooses the voters (see master).
 // The checks read the voters from the committed log, and the alarms from node/status.
 
-// sitesPlacement creates a database while a site is down, and interrupts its repair with a second
-// fault. In the layout 2+2, it may also change REPLICA while a site is down.
-func sitesPlacement(cl *cluster) {
-	for i, s := range []site{siteA, siteB, siteA, siteB}[:2+cl.pick(3)] {
+// setUpPlacement starts two to four hosts in two sites under a light load, without a database.
+func (cl *cluster) setUpPlacement(hosts int) *master {
+	for i, s := range []site{siteA, siteB, siteA, siteB}[:hosts] {
 		cl.newHost(string(s) + itoa(uint64(i/2+1))).site = s
 	}
 	cl.newWitness("W")
@@ -29,6 +28,29 @@ func sitesPlacement(cl *cluster) {
 	cl.load = lightLoad()
 	cl.load.interval = 80 * ms
 	cl.startLoad()
+	return m
+}
+
+// sitesReplicaLowered lowers REPLICA from 4 to 2 while a site is down. That site must keep a voter.
+func sitesReplicaLowered(cl *cluster) {
+	m := cl.setUpPlacement(4)
+	m.createDatabase("early", 4)
+	m.wantEven()
+	cl.wantArbitratorIdle(6 * sec)
+	cl.loseSite(cl.randomSite())
+	cl.run(cl.between(noiseGap, 500*ms))
+	cl.wantService(3 * sec)
+	m.mustApply(metacommand.AlterReplica{Name: "early", Replica: 2})
+	cl.run(cl.between(sec, 2*sec))
+	cl.heal()
+	m.wantEven()
+	cl.wantService(3 * sec)
+}
+
+// sitesPlacement creates a database while a site is down, and interrupts its repair with a second
+// fault. In the layout 2+2, it may also change REPLICA while a site is down.
+func sitesPlacement(cl *cluster) {
+	m := cl.setUpPlacement(2 + cl.pick(3))
 	randomReplicas := func() int { return 2 + 2*cl.pick(len(cl.hosts)/2) }
 	m.createDatabase("early", randomReplicas())
 	m.wantEven()

@@ -23,6 +23,7 @@ func siteScenarios() []scenario {
 		{"sites-without-mnode", siteLossWithoutMnode},
 		{"sites-chaos", sitesChaos},
 		{"sites-placement", sitesPlacement},
+		{"sites-replica-lowered", sitesReplicaLowered},
 		{"sites-idle", idleGroups},
 		{"sites-idle-chaos", idleChaos},
 	}

@@ -9,6 +9,7 @@ func snapshotScenarios() []scenario {
 		{"absence-with-tight-disk", absenceWithTightDisk},
 		{"pinned-log-chaos", pinnedLogChaos},
 		{"tight-disks-chaos", tightDisksChaos},
+		{"crash-before-install", withShortLog(crashBeforeInstall)},
 		{"snapshot-with-faults", withShortLog(snapshotWithFaults)},
 		{"snapshots-both-ways", withShortLog(snapshotsBothWays)},
 		{"slow-snapshot", withShortLog(slowSnapshot)},
@@ -161,6 +162,24 @@ func slowSnapshot(cl *cluster) {
 	if cl.snapshotsInstalled > 2 { // one may have been in transit when the first entries were missed
 		cl.fail("R3", "%d snapshots were installed on a host that was offline once", cl.snapshotsInstalled)
 	}
+}
+
+// crashBeforeInstall cuts a follower's power when it has stored a snapshot, but its WAL does not
+// refer to that yet. The follower must restart with its old state (R3).
+func crashBeforeInstall(cl *cluster) {
+	f := cl.follower()
+	cl.crash(f)
+	cl.run(cl.between(5*sec, 6*sec))
+	f.start()
+	cl.untilPrecise(2*sec, func() bool { // times out if the log suffices to catch up
+		r := f.replicas[cl.groups[0].id]
+		return r != nil && len(r.snapshots) > 0
+	})
+	f.powerOff()
+	cl.run(cl.between(0, 200*ms))
+	cl.heal()
+	cl.wantService(3 * sec)
+	cl.wantArbitratorIdle(12 * sec)
 }
 
 // snapshotWithFaults injects faults while a snapshot is in transit.

@@ -81,8 +81,8 @@ func (cl *cluster) setUpSites(primary site, degradeAfter ...time.Duration) {
 	cl.wantArbitratorIdle(6 * sec)
 }
 
-// pickVoters returns equally many random hosts of each site, in random order. Only sitesPlacement
-// checks S1.
+// pickVoters returns equally many random hosts of each site, in random order. Only the scenarios
+// in scenarios_placement.go check S1.
 func (cl *cluster) pickVoters() []*host {
 	a, b := cl.hostsIn(siteA), cl.hostsIn(siteB)
 	voters := slices.Concat(a, b)

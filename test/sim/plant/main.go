@@ -129,6 +129,7 @@ in the scenario chaos-members. If no simulator covers the patched code, the colu
 | changes | there are too many elections |
 | disk | a crash loses data that the WAL reported as durable |
 | gap | writes pause for too long |
+| livelock | hosts exchange millions of messages in one run |
 | promise | a member reports a vote or an entry before syncing it |
 | register | reads are not linearizable |
 | other numbers | that rule of the [quorum protocol](../internals/quorum.md) (I, R), of [sites](../internals/sites.md#invariants) (S) or of [replication between clusters](../internals/pipes.md#invariants) (P) is broken |
