@@ -21,7 +21,7 @@ MEMORY_DIR := $(shell findmnt -bnfo AVAIL,OPTIONS /dev/shm 2>/dev/null | awk '$$
 test e2e race clients upgrade: export TMPDIR ?= $(or $(MEMORY_DIR),/tmp)
 
 help: ## list targets
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
+	@grep -hE '^[a-z-]+:.* ## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
 
 build: ## bin/tnode and bin/tarbitrator
 	$(GO) build -trimpath -ldflags "-X github.com/tarbitrator/tarbitrator/internal/version.build=$(BUILD)" -o bin/ ./cmd/...
@@ -151,7 +151,9 @@ record-version: ## keep a version for "make upgrade" to begin with: REV= (else t
 deb rpm: ## packages of both programs for amd64 and arm64, in bin/packages
 	packaging/build bin/packages $@
 
-release: ## packages and static tarballs for amd64 and arm64, with checksums, in bin/release; reproducible with the same Go: VERSION=
+release: export VERSION ?= $(shell awk '$$1 == "##" {print $$2; exit}' CHANGELOG.md)
+release: ## packages and static tarballs for amd64 and arm64, with checksums, in bin/release; reproducible with the same Go
+	@case "$$VERSION" in [0-9]*) ;; *) echo "release: give the first entry of CHANGELOG.md a version"; exit 1; esac
 	@[ -z "$$(git status --porcelain)" ] || { echo "release: commit or remove your changes first"; exit 1; }
 	rm -rf bin/release
 	packaging/build bin/release deb,rpm,tar

@@ -34,14 +34,9 @@ func recordedStore(t *testing.T) *Vnode {
 	return v
 }
 
-// Every later version must read the files of the first version of the store. Before release 0.1.0,
-// deleting testdata/store records them again.
+// Every later version must read the files in testdata/store, which have the format of release 0.1.0.
 func TestRecordedStore(t *testing.T) {
 	today, cfg := recordedStore(t), testConfig(t.TempDir())
-	if _, err := os.Stat("testdata/store"); os.IsNotExist(err) {
-		must(t, os.CopyFS("testdata/store", os.DirFS(today.current.Load().dir)))
-		t.Error("recorded testdata/store; run the test again")
-	}
 	must(t, os.CopyFS((&statedir.Dirs{Root: cfg.Dir}).StatePath(0), os.DirFS("testdata/store")))
 	v := openTest(t, cfg, nil)
 	wantLines(t, scanText(t, v, scanRequest{Table: "d0"}), "d0 -3000000000 0.5 5", "d0 1 0 1", "d0 2 2 22", "d0 4 4.5 44")

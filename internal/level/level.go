@@ -13,14 +13,14 @@ import (
 // cluster's level is supported by all of its hosts.
 type Level uint8
 
-// The levels. After the first release, every new log entry, command, field,
+// The levels. Every new log entry, command, field,
 // message or file format that older programs cannot read gets the next number.
 // Code that writes it checks the cluster's level first:
 //
 //	if view.Level.Has(level.X) { ...
 const (
 	None  Level = 0 // no requirement; also the level of a cluster before its bootstrap
-	First Level = 1 // everything in the first release
+	First Level = 1 // everything in release 0.1.0
 )
 
 // Newest is the highest level that this program supports.

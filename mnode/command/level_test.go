@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"reflect"
 	"slices"
 	"strings"
@@ -12,12 +13,10 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
-	"github.com/tarbitrator/tarbitrator/test/golden"
 )
 
 // Every command and every field of the metadata either states its level or is
-// listed in testdata/first-level. Until the first release, go test -golden
-// updates that list. After it, a new entry needs a new level instead.
+// listed in testdata/first-level. That list describes release 0.1.0 and never changes.
 func TestEveryFieldStatesItsLevel(t *testing.T) {
 	var unleveled []string
 	visit := func(path string, l level.Level) {
@@ -31,8 +30,21 @@ func TestEveryFieldStatesItsLevel(t *testing.T) {
 		visit(name, commandLevels[k])
 		walkFields(t, name, reflect.TypeOf(zero), commandLevels[k], visit)
 	}
-	slices.Sort(unleveled)
-	golden.Check(t, "first-level", []byte(strings.Join(unleveled, "\n")+"\n"))
+	list, err := os.ReadFile("testdata/first-level")
+	if err != nil {
+		t.Fatal(err)
+	}
+	released := strings.Split(strings.TrimSpace(string(list)), "\n")
+	for _, path := range unleveled {
+		if !slices.Contains(released, path) {
+			t.Errorf("%s is unknown to release 0.1.0: give it a new feature level", path)
+		}
+	}
+	for _, path := range released {
+		if !slices.Contains(unleveled, path) {
+			t.Errorf("%s is written by release 0.1.0, and must remain readable at level 1", path)
+		}
+	}
 }
 
 // walkFields calls visit with the JSON path and the required level of every field of a type. A

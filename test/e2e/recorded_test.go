@@ -112,6 +112,18 @@ func startIsolatedPair(t *testing.T) (arb, a, b *process, c *client.Client) {
 	return arb, a, b, joinHosts(t, a, b)
 }
 
+// alterAndDelete adds a new column, a changed tag, a deleted range and an UNDROP to a recording.
+// child is a child table of d.pumps.
+func alterAndDelete(t *testing.T, c *client.Client, child string) {
+	t.Helper()
+	query(t, c, "ALTER TABLE d.plain ADD COLUMN "+child+" INT")
+	query(t, c, "INSERT INTO d.plain (ts, "+child+") VALUES (1700000000002, 7)")
+	query(t, c, "ALTER TABLE d."+child+" SET TAG site = 'moved'")
+	query(t, c, "DELETE FROM d."+child+" WHERE ts >= 1700010000000 AND ts < 1700030000000")
+	query(t, c, "DROP TABLE d."+child)
+	query(t, c, "UNDROP TABLE d."+child)
+}
+
 // TestRecordCluster creates a recording. It never overwrites an existing one.
 func TestRecordCluster(t *testing.T) {
 	archive := filepath.Join("testdata", *recording+".tar.gz")
@@ -138,6 +150,7 @@ func TestRecordCluster(t *testing.T) {
 		}
 	}
 	insert(0)
+	alterAndDelete(t, c, "p0")
 	for _, p := range []*process{b, a} { // The restarts flush the rows so far to the store's files. Later rows stay in the WAL.
 		awaitInSync(t, c)
 		p.Stop()
@@ -145,6 +158,7 @@ func TestRecordCluster(t *testing.T) {
 	}
 	awaitInSync(t, c)
 	insert(30)
+	alterAndDelete(t, c, "p1")
 	query(t, c, "DROP TABLE d.p3")
 	dir := t.TempDir()
 	mustRunTnode(t, "backup", "-h", a.HTTP, filepath.Join(dir, "backup"))
