@@ -178,8 +178,14 @@ func (g *group) recordTransfer(r *raftpb.Message) {
 	}
 }
 
-// recordCause replaces CauseSilent with cause in recent changes away from host u.
+// recordCause replaces CauseSilent with cause in the changes away from host u, both in recent ones
+// and in those whose election is still running.
 func (m *Machine) recordCause(u id.UUID, cause Cause) {
+	for _, g := range m.sorted() {
+		if p := &g.election.previous; p.leader == u && p.cause == CauseSilent {
+			p.cause = cause
+		}
+	}
 	for _, c := range m.failovers.recent {
 		if c.From == u && c.Cause == CauseSilent {
 			c.Cause, c.dirty = cause, true

@@ -31,3 +31,18 @@ func TestFailoverLastsUntilTheLastGroupServes(t *testing.T) {
 		t.Errorf("got an outage of %v, but group 3 could not commit for %v", failover.FirstWrite, outage)
 	}
 }
+
+// A killed process may close its port only after the failover timeout, or during the election.
+func TestExitIsTheCauseWheneverItIsNoticed(t *testing.T) {
+	for delay := time.Duration(0); delay <= 700*time.Millisecond; delay += 50 * time.Millisecond {
+		cl, a, b := newPair(t)
+		cl.arbitratorDelay = 100 * time.Millisecond
+		cl.offline["a"] = true
+		cl.run(delay)
+		b.m.peerExited(a.uuid, CauseKilled)
+		cl.run(2 * time.Second)
+		if got := b.m.failovers.recent[0].Cause; got != CauseKilled {
+			t.Errorf("exit noticed after %v: got the cause %v, want %v", delay, got, CauseKilled)
+		}
+	}
+}
