@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/core"
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 )
@@ -65,7 +66,8 @@ func (h *Host) fetch(ctx context.Context, f core.Fetch) {
 	} else {
 		log.Info("snapshot download complete", "index", meta.Index, "duration", time.Since(start))
 	}
-	h.inbox.put(core.Fetched{Group: f.Group, Attempt: f.Attempt, Meta: meta, Err: err})
+	disconnected := errors.Is(err, peer.ErrUnreachable) || errors.Is(err, peer.ErrBroken) || errors.Is(err, errNoResponse)
+	h.inbox.put(core.Fetched{Group: f.Group, Attempt: f.Attempt, Meta: meta, Err: err, Disconnected: disconnected})
 }
 
 // downloadSnapshot fetches a snapshot from another host and stores it durably next to the local state.

@@ -168,6 +168,8 @@ type (
 		Attempt uint64
 		Meta    SnapshotMeta
 		Err     error
+		// Disconnected reports that Err was caused by the connection to the source.
+		Disconnected bool
 	}
 
 	// Failed reports that the state machine of Group has returned an error. The group

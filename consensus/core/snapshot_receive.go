@@ -51,7 +51,7 @@ type inbound struct {
 	offer    *raftpb.Message // the newest offer, or nil
 	offerBy  id.UUID         // the host that sent offer
 	rejected id.Index        // snapshots up to this index are unusable
-	failures int             // consecutive failures
+	failures int             // consecutive failures, not counting lost connections
 	retryAt  time.Duration   // end of the backoff after a failure
 }
 
@@ -200,6 +200,12 @@ func (m *Machine) opened(g *group, e Opened) {
 func (m *Machine) fetched(g *group, e Fetched) {
 	in := &g.inbound
 	if in.state != inboundFetching || in.attempt != e.Attempt {
+		return
+	}
+	if e.Disconnected {
+		// The next offer proves that the link works again, and the transfer then resumes.
+		// A growing backoff would only prolong the time without this replica (I9).
+		*in = inbound{rejected: in.rejected, failures: in.failures, retryAt: m.now + minFetchBackoff}
 		return
 	}
 	if e.Err != nil { // the shell has logged the error

@@ -132,6 +132,26 @@ func TestFetchesAreBounded(t *testing.T) {
 	}
 }
 
+// A replica catches up soon after an unreliable link has recovered, however often the link failed.
+// Other failures make it wait longer each time.
+func TestFetchBackoff(t *testing.T) {
+	for disconnected, want := range map[bool][]int{true: {1, 1, 1, 1}, false: {1, 2, 4, 8}} {
+		l := newLagging(t, 1)
+		fetches := only[Fetch](l.step(l.heartbeat(1), l.offer(1)))
+		for i, wantSeconds := range want {
+			l.step(Fetched{Group: 1, Attempt: fetches[0].Attempt, Err: errors.New("failed"), Disconnected: disconnected})
+			seconds := 0
+			for fetches = nil; fetches == nil && seconds <= wantSeconds; seconds++ {
+				l.now += time.Second
+				fetches = only[Fetch](l.step(l.heartbeat(1), l.offer(1)))
+			}
+			if seconds != wantSeconds {
+				t.Fatalf("disconnected %v: waited at least %d s after failure %d, want %d s", disconnected, seconds, i+1, wantSeconds)
+			}
+		}
+	}
+}
+
 // A snapshot is accepted only if its configuration has this directory as a data member and binds
 // every member to a directory.
 func TestForeignSnapshotIsRejected(t *testing.T) {

@@ -49,6 +49,7 @@ type fetch struct {
 
 var (
 	errConnLost         = errors.New("connection lost")
+	errSnapshotClosed   = errors.New("the source has closed the snapshot")
 	errSnapshotObsolete = errors.New("the log has advanced past the snapshot")
 )
 
@@ -113,7 +114,7 @@ func (f *fetch) end(image core.SnapshotMeta, err error) {
 		return
 	}
 	f.ended = true
-	f.to.host.post(core.Fetched{Group: f.order.Group, Attempt: f.order.Attempt, Meta: image, Err: err})
+	f.to.host.post(core.Fetched{Group: f.order.Group, Attempt: f.order.Attempt, Meta: image, Err: err, Disconnected: errors.Is(err, errConnLost)})
 }
 
 // requestSnapshot passes the request to the machine of the source host.
@@ -190,7 +191,7 @@ func (f *fetch) next() {
 				return
 			}
 			if c.closed {
-				f.reply(func() { f.end(core.SnapshotMeta{}, errConnLost) })
+				f.reply(func() { f.end(core.SnapshotMeta{}, errSnapshotClosed) })
 				return
 			}
 			c.readAt = h.cluster.now
