@@ -71,6 +71,15 @@ func closedPort(t *testing.T) string {
 	return l.Addr().String()
 }
 
+func TestUnknownOutcomeIsStatedOnce(t *testing.T) {
+	host := serve(t, respondWith(`{"code":2307,"desc":"outcome unknown: the master changed"}`))
+	_, err := dial(t, host.addr()).Exec(t.Context(), "CREATE DATABASE d")
+	const want = "outcome unknown: the master changed (0x0903)"
+	if !errors.Is(err, ErrUnknownOutcome) || !errors.As(err, new(*Error)) || err.Error() != want {
+		t.Errorf("got %q, want %q, wrapping ErrUnknownOutcome and *Error", err, want)
+	}
+}
+
 func TestFailover(t *testing.T) {
 	good := serve(t, respondWith(affectedRowsBody))
 	cut := serve(t, hangUp)

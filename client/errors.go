@@ -3,6 +3,7 @@ package client
 import (
 	"errors"
 	"fmt"
+	"strings"
 )
 
 // This file defines the errors that a statement can return, and which of them are temporary.
@@ -26,6 +27,17 @@ const (
 // ErrUnknownOutcome means that a statement may or may not have run, and the client cannot safely
 // retry it. Check its effect before running it again.
 var ErrUnknownOutcome = errors.New("outcome unknown")
+
+// unknownOutcomeError is ErrUnknownOutcome with its cause.
+type unknownOutcomeError struct{ cause error }
+
+func (e unknownOutcomeError) Unwrap() []error { return []error{ErrUnknownOutcome, e.cause} }
+
+// Error omits the prefix if the server's message already has it.
+func (e unknownOutcomeError) Error() string {
+	prefix := ErrUnknownOutcome.Error() + ": "
+	return prefix + strings.TrimPrefix(e.cause.Error(), prefix)
+}
 
 // Error is an error returned by the server.
 type Error struct {
