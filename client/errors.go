@@ -8,7 +8,7 @@ import (
 
 // This file defines the errors that a statement can return, and which of them are temporary.
 
-// Server error codes that clients act on.
+// Server error codes that clients act on. The numbers are those of TDengine.
 const (
 	CodeNoConnection   = 0x000B // the host is cut off from its cluster
 	CodeOutOfService   = 0x0020 // for example, a group has no master
@@ -33,7 +33,7 @@ type unknownOutcomeError struct{ cause error }
 
 func (e unknownOutcomeError) Unwrap() []error { return []error{ErrUnknownOutcome, e.cause} }
 
-// Error omits the prefix if the server's message already has it.
+// Error does not repeat the prefix if the server's message already has it.
 func (e unknownOutcomeError) Error() string {
 	prefix := ErrUnknownOutcome.Error() + ": "
 	return prefix + strings.TrimPrefix(e.cause.Error(), prefix)
@@ -49,7 +49,7 @@ type Error struct {
 func (e *Error) Error() string { return fmt.Sprintf("%s (0x%04X)", e.Text, e.Code) }
 
 // Temporary reports whether the same statement may succeed a moment later or on
-// another host.
+// another host. It does not imply that a retry is safe: see Repeatable.
 func (e *Error) Temporary() bool {
 	switch e.Code {
 	case CodeNoConnection, CodeOutOfService, CodeUnknownOutcome, CodeNotLeader,

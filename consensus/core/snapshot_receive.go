@@ -28,8 +28,8 @@ import (
 //	recorded     a WAL Write restarts the log after it       that Write is durable
 //	installing   the state machine switches to it            that is done; the state is none again
 //
-// fetching and fetched return to none if the transfer fails or the leader compacts its log beyond
-// the snapshot. fetched also does so if the replica has caught up from the log.
+// The states fetching and fetched return to none if the transfer fails or the leader compacts its
+// log beyond the snapshot. The latter also does so if the replica has caught up from the log.
 //
 // A process that exits before the recorded state restarts in none. The next Fetch reuses the data
 // on disk, and completes immediately if the snapshot is whole.
@@ -167,7 +167,8 @@ func (m *Machine) stepSnapshot(g *group, msg *raftpb.Message, at wal.Position, c
 
 // fetch starts fetching a snapshot from a host whose log starts after logStart, unless MaxFetches
 // are running. The mnode is exempt from the limit: its state is small, and the cluster could
-// otherwise wait hours for its metadata behind the vgroups.
+// otherwise wait hours for its metadata behind the vgroups. It does nothing during another
+// transfer for g, a backoff or a shutdown, or while the disk is full.
 func (m *Machine) fetch(g *group, from id.UUID, logStart id.Index) {
 	if g.inbound.state != inboundNone || m.full || m.stopping || m.now < g.inbound.retryAt {
 		return
@@ -247,6 +248,7 @@ func (m *Machine) rejectSnapshot(g *group, meta SnapshotMeta, err error) {
 func (m *Machine) acceptSnapshot(g *group, msg *raftpb.Message) {
 	in := &g.inbound
 	m.stepSnapshot(g, msg, wal.Position{Index: in.meta.Index, Term: in.meta.Term}, in.conf.state)
+	// If the library accepted the snapshot, stepSnapshot has advanced in.state.
 	if in.state == inboundFetched && uint64(g.raftTerm()) == msg.GetTerm() {
 		m.rejectSnapshot(g, in.meta, errSnapshotMismatch)
 	}
@@ -296,8 +298,8 @@ func (m *Machine) installed(g *group, i id.Index) {
 	}
 }
 
-// admits checks that a configuration from another host has a place for replica r
-// of directory u, and records a directory for every member.
+// admits checks that a configuration from another host lists replica r as a data member in the
+// data directory u, and records a data directory for every member.
 func (c *configuration) admits(r id.Replica, u id.UUID) error {
 	for _, list := range [][]uint64{c.state.GetVoters(), c.state.GetVotersOutgoing(), c.state.GetLearners(), c.state.GetLearnersNext()} {
 		for _, n := range list {
