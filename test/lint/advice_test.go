@@ -5,7 +5,6 @@ import (
 	"go/parser"
 	"go/token"
 	"os"
-	"os/exec"
 	"regexp"
 	"strconv"
 	"strings"
@@ -57,21 +56,18 @@ type literal struct{ value, pos string }
 // stringLiterals returns the string literals in the product's code.
 func stringLiterals(t *testing.T) (all []literal) {
 	t.Helper()
-	list := exec.Command("git", "ls-files", "--cached", "--others", "--exclude-standard", "*.go")
-	list.Dir = "../.."
-	out, err := list.Output()
-	if err != nil {
-		t.Fatal(err)
-	}
+	var names []string
+	eachLine(t, func(file string, number int, _ string) {
+		if number == 1 && strings.HasSuffix(file, ".go") {
+			names = append(names, file)
+		}
+	})
 	files := token.NewFileSet()
-	for _, name := range strings.Fields(string(out)) {
+	for _, name := range names {
 		if strings.HasSuffix(name, "_test.go") || strings.HasPrefix(name, "test/") || strings.HasPrefix(name, "tools/") || strings.HasPrefix(name, "internal/sql/") {
 			continue
 		}
 		f, err := parser.ParseFile(files, "../../"+name, nil, parser.SkipObjectResolution)
-		if os.IsNotExist(err) {
-			continue // the file was removed, but the removal is not committed yet
-		}
 		if err != nil {
 			t.Fatal(err)
 		}
