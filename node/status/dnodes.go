@@ -47,6 +47,7 @@ type evidence struct {
 	connected bool          // it is connected to this host
 	noMaster  bool          // this host's own reports go unanswered
 	stale     bool          // its directory is rejected as stale
+	diverged  bool          // it has stopped serving because of a divergence, but may stay connected
 
 	// The candidate reasons why it is not ready, one from each source. Each may be empty.
 	gone      string       // from gossip or a refused connection: it has stopped since its report
@@ -58,8 +59,8 @@ type evidence struct {
 // assess returns whether the other host is online, and why it is not ready. why is zero if it is ready.
 // A report counts as fresh for interval.
 //
-// A stale directory overrides all other reasons. Otherwise an online host shows objection, and an
-// offline host shows problem, or else gone. probed replaces those two when it is more specific:
+// A stale or diverged directory overrides all other reasons. Otherwise an online host shows objection,
+// and an offline host shows problem, or else gone. probed replaces those two when it is more specific:
 //
 //   - problem is empty, or has no specific Cause.
 //   - problem says only that the host is overdue for automatic removal but cannot be removed
@@ -69,8 +70,10 @@ func (e evidence) assess(interval time.Duration) (online bool, why plan.Unready)
 	// are relayed, so the connection is the only evidence.
 	reportFresh := e.reported && e.age <= interval
 	connectionSuffices := e.connected && (e.reported || e.noMaster)
-	online = (reportFresh || connectionSuffices) && e.gone == "" && !e.stale
+	online = (reportFresh || connectionSuffices) && e.gone == "" && !e.stale && !e.diverged
 	switch {
+	case e.diverged:
+		return online, plan.Unready{Reason: "it has diverged and does not serve"}
 	case e.stale:
 		return online, plan.Unready{Reason: "stale data directory, see SHOW ALARMS"}
 	case online:
@@ -100,6 +103,7 @@ func (in *Inputs) hostStatuses() map[id.Host]hostStatus {
 		e := evidence{reported: host.hasReport, age: host.age, connected: links.Connected(d.UUID), noMaster: in.NoMaster, objection: host.unready, problem: host.problem.Unready}
 		e.probed = in.Probed(d)
 		e.stale = !e.connected && in.Stale(d.UUID) // a connected directory has passed verification
+		e.diverged = !d.UUID.IsZero() && d.UUID == in.Diverged
 
 		// Only a newer report can refute a hint that the host is gone. Without an mnode leader none
 		// arrives, so in that case traffic from the host overrules the hint. An open connection does

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -20,6 +21,7 @@ func TestDiverged(t *testing.T) {
 		kept, stopped, dnode, keptDatabase = stopped, kept, "1", "only_b"
 	}
 	await(t, "both hosts raise the alarm", func() bool { return kept.CountLog(raised) > 0 && stopped.CountLog(raised) > 0 })
+	checkListedOffline(t, kept, dnode)
 	kept.StopWith(syscall.SIGKILL)
 	stopped.StopWith(syscall.SIGKILL)
 	before := stopped.CountLog(raised)
@@ -57,6 +59,15 @@ func TestDiverged(t *testing.T) {
 	awaitInSync(t, c)
 	checkSameDigests(t, c, kept, stopped, 62)
 	await(t, "the alarm clears", func() bool { return !strings.Contains(activeAlarms(t, c), "DIVERGED") })
+}
+
+// checkListedOffline checks that tnode status on h lists the diverged dnode as offline.
+func checkListedOffline(t *testing.T, h *process, dnode string) {
+	t.Helper()
+	_, out := runTnode(t, "status", "-c", h.Conf)
+	if !regexp.MustCompile(`dnode ` + dnode + ` .* offline.* diverged`).MatchString(out) {
+		t.Errorf("dnode %s is not listed as offline and diverged:\n%s", dnode, out)
+	}
 }
 
 // startDivergedPair returns hosts that share rows 0 to 9 of d.t. Each has 20 further rows, and a
