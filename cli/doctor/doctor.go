@@ -5,6 +5,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
 	"github.com/tarbitrator/tarbitrator/cli/screen"
@@ -164,14 +166,20 @@ func clusterFindings(s *client.Status) (list []Finding) {
 // checkOpenFiles checks the open file limit of process pid, or of this process if pid is 0. The limit of a
 // service usually differs from that of a shell.
 func checkOpenFiles(pid int) Finding {
-	var limit unix.Rlimit
-	if err := unix.Prlimit(pid, unix.RLIMIT_NOFILE, nil, &limit); err != nil {
+	// Unlike /proc, prlimit(2) needs CAP_SYS_RESOURCE for a process of another user, which root lacks in
+	// most containers.
+	var limits procfs.ProcLimits
+	process, err := procfs.NewProc(cmp.Or(pid, os.Getpid()))
+	if err == nil {
+		limits, err = process.Limits()
+	}
+	if err != nil {
 		return warning("files", "", "cannot read the open file limit: %v", err)
 	}
-	if limit.Cur < minOpenFiles && (pid != 0 || limit.Max < minOpenFiles) { // a new process raises its soft limit
-		return critical("files", "set LimitNOFILE=65536 in the service unit, or raise ulimit -n", "the open file limit is %d, but tnode needs %d", limit.Cur, minOpenFiles)
+	if limits.OpenFiles < minOpenFiles-1 { // a Go program raises its soft limit to one below the hard limit
+		return critical("files", "set LimitNOFILE=65536 in the service unit, or raise ulimit -n", "the open file limit is %d, but tnode needs %d", limits.OpenFiles, minOpenFiles)
 	}
-	return okFinding("files", "the open file limit is %d", max(limit.Cur, limit.Max))
+	return okFinding("files", "the open file limit is %d", limits.OpenFiles)
 }
 
 const (

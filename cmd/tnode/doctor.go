@@ -56,6 +56,12 @@ func doctorCommand() *cli.Command {
 			if what, next := exposedSecret(c.String("config"), config); what != "" {
 				list = append(list, doctor.Finding{Check: "keys", Level: doctor.Warning, Description: what, Action: next})
 			}
+			if err := checkCertificates(config); err != nil { // the last check, because it drops privileges
+				list = append(list, doctor.Finding{
+					Check: "tls", Level: doctor.Critical, Description: "tnode cannot start: " + err.Error(),
+					Action: "correct the file, its permissions or its path in the configuration: docs/guides/tls-and-passwords.md",
+				})
+			}
 			if err := doctor.Print(c.App.Writer, list, c.Bool("json")); err != nil {
 				return err
 			}

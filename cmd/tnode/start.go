@@ -101,8 +101,17 @@ func start(c *cli.Context) error {
 // checkKeyFiles reads the keys and certificates with the same privileges as a starting host.
 // It may therefore drop root privileges.
 func checkKeyFiles(config conf.Config) error {
-	if _, err := keyfile.ReadSecrets(config); err != nil || config.TLSCert == "" {
+	if _, err := keyfile.ReadSecrets(config); err != nil {
 		return err
+	}
+	return checkCertificates(config)
+}
+
+// checkCertificates reads the TLS files, if any are configured. It drops root privileges first, as a
+// starting host does.
+func checkCertificates(config conf.Config) error {
+	if config.TLSCert == "" {
+		return nil
 	}
 	if _, err := owner.Become(config.DataDir); err != nil {
 		return err

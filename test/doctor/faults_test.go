@@ -81,6 +81,13 @@ func TestKeysDiffer(t *testing.T) {
 	s.awaitFinding(a, "critical", "is accessible to other users")
 }
 
+func TestCertificateIsMissing(t *testing.T) {
+	s := newSite(t)
+	s.set(a, "tlsCert", t.TempDir()+"/missing.pem")
+	s.set(a, "tlsKey", newKey(t))
+	s.awaitFinding(a, "critical", "missing.pem")
+}
+
 // TestSeparateClusters starts the second host before tnode init, so that it bootstraps its own
 // cluster.
 func TestSeparateClusters(t *testing.T) {
@@ -132,4 +139,6 @@ func TestFileLimit(t *testing.T) {
 	s.awaitFinding(a, "ok", "open file limit is", "prlimit", "--nofile=512")
 	s.sh(a, fmt.Sprint("prlimit --nofile=1024 --pid ", s.Pid(a)))
 	s.awaitFinding(a, "critical", "open file limit is 1024,")
+	// Root in a container lacks CAP_SYS_RESOURCE, and differs from the service's user and group.
+	s.awaitFinding(a, "critical", "open file limit is 1024,", "setpriv", "--regid=1", "--clear-groups", "--bounding-set=-sys_resource")
 }
