@@ -57,7 +57,8 @@ type Machine struct {
 type Counts struct {
 	// Stored records.
 	Clusters int `json:"clusters"`
-	Replicas int `json:"replicas"` // live
+	Voting   int `json:"clusters_voting"` // clusters with a live record
+	Replicas int `json:"replicas"`        // live
 	Retired  int `json:"retired"`
 	Tainted  int `json:"tainted"`
 
@@ -388,6 +389,9 @@ func (m *Machine) Counts() Counts {
 	for _, cl := range m.clusters {
 		if len(cl.groups) > 0 || len(cl.forgotten) == 0 {
 			c.Clusters++
+		}
+		if cl.live > 0 {
+			c.Voting++
 		}
 		c.Replicas += cl.live
 		c.Retired += cl.retired

@@ -8,10 +8,12 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/url"
 	"os"
 	"path/filepath"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -20,6 +22,7 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/tarbitrator/tarbitrator/arbitrator"
+	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
@@ -80,7 +83,11 @@ func serveDirectory(processCtx context.Context, flags config, log *slog.Logger) 
 	defer stop()
 	var wg sync.WaitGroup
 	if httpListener != nil {
-		wg.Go(func() { serveHTTP(ctx, httpListener, withForget(server, flags.dataDir, log), log) })
+		handler := withForget(server, flags.dataDir, log)
+		if !flags.httpSet {
+			handler = requireLoopbackHost(handler)
+		}
+		wg.Go(func() { serveHTTP(ctx, httpListener, handler, log) })
 	}
 	wg.Go(func() { notifySystemd(ctx, processCtx, server, log) })
 	log.Info("arbitrator started", "addr", l.Addr().String(), "data_dir", flags.dataDir, "uuid", store.UUID().String(),
@@ -145,6 +152,19 @@ func listenHTTP(flags config, main net.Listener, log *slog.Logger) (net.Listener
 	return nil, nil
 }
 
+// requireLoopbackHost rejects requests whose Host header names another machine. Otherwise a web page
+// could point its own name at 127.0.0.1, and read the status through a local browser (DNS rebinding).
+func requireLoopbackHost(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		name := (&url.URL{Host: r.Host}).Hostname()
+		if name != "" && !strings.EqualFold(name, "localhost") && !net.ParseIP(name).IsLoopback() {
+			http.Error(w, "unexpected host name: use 127.0.0.1 or localhost in the URL, or start tarbitrator with --http to allow all names", http.StatusForbidden)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
 func serveHTTP(ctx context.Context, l net.Listener, h http.Handler, log *slog.Logger) {
 	srv := &http.Server{
 		Handler: h, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second, WriteTimeout: 10 * time.Second,
@@ -190,10 +210,7 @@ func notifySystemd(ctx, processCtx context.Context, server *arbitrator.Server, l
 
 // statusLine returns the one-line status that systemd displays.
 func statusLine(s arbitrator.Status) string {
-	line := fmt.Sprintf("votes for %d clusters", s.Counts.Clusters)
-	if s.Counts.Clusters == 1 {
-		line = "votes for 1 cluster"
-	}
+	line := "votes for " + screen.Count(s.Counts.Voting, "cluster")
 	if s.Disk.State != arbitrator.DiskOK {
 		line += "; disk " + s.Disk.String()
 	}

@@ -2,11 +2,14 @@ package main
 
 import (
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"runtime"
 	"testing"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
 // After a stale data directory is reinitialized, the arbitrator listens again, possibly long after
@@ -39,4 +42,36 @@ func TestSystemdSocketStaysOpen(t *testing.T) {
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%v: %s", err, out)
 	}
+}
+
+// A web page whose name resolves to 127.0.0.1 must not be able to read the fleet (DNS rebinding).
+func TestDefaultHTTPAddressRefusesOtherNames(t *testing.T) {
+	p := programs.NewArbitrator(t).Start()
+	lookupUUID(t, p.Peer)
+	expect := func(host string, want int) {
+		t.Helper()
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+p.HTTP+"/status", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		req.Host, req.Close = host, true
+		resp, err := new(http.Transport).RoundTrip(req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		if resp.StatusCode != want {
+			t.Errorf("Host %q: status %d, want %d", host, resp.StatusCode, want)
+		}
+	}
+	for _, host := range []string{p.HTTP, "localhost", "LOCALHOST:8000", "[::1]:6043"} {
+		expect(host, http.StatusOK)
+	}
+	for _, host := range []string{"example.com:6043", "localhost.example.com", "127.0.0.1.example.com"} {
+		expect(host, http.StatusForbidden)
+	}
+	p.Stop()
+	p.Args = append(p.Args, "--http", p.HTTP)
+	lookupUUID(t, p.Start().Peer)
+	expect("example.com:6043", http.StatusOK)
 }

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
 // TestSpareArbitrator adds a spare to a running pair, and lets it take over. It uses ALTER CLUSTER,
@@ -40,6 +42,9 @@ func TestSpareArbitrator(t *testing.T) {
 		return err == nil && len(st.Clusters) == 1 && st.Clusters[0].Replicas == 0
 	})
 	awaitColumn("status", "ready ready")
+	if _, out := programs.Run(t, "", "tarbitrator", append([]string{"doctor"}, first.Args...)...); !strings.Contains(out, "votes for 0 clusters") {
+		t.Errorf("tarbitrator doctor counts a cluster without votes:\n%s", out)
+	}
 
 	// Only the second arbitrator of the setting knows the cluster now. It must prevent a bootstrap.
 	for _, p := range []*process{b, a, first} {
