@@ -92,7 +92,8 @@ type HostStatus struct {
 	Host      id.Host     `json:"dnode"`
 	UUID      string      `json:"uuid"`
 	EndPoint  string      `json:"end_point"`
-	Level     level.Level `json:"level,omitempty"` // feature level of its program; zero if not heard by this process
+	Version   string      `json:"version,omitempty"` // of its program; empty while it is not connected
+	Level     level.Level `json:"level,omitempty"`   // feature level of its program; zero if not heard by this process
 	Connected bool        `json:"connected"`
 	Stale     bool        `json:"stale_directory,omitempty"` // the host is refused because its directory is stale
 	Leads     int         `json:"leads"`                     // how many of the groups in ClusterStatus.Data it leads
@@ -124,20 +125,21 @@ func (s *Server) summary() Status {
 // status builds the Status. Only the loop may call it.
 func (s *Server) status() Status {
 	st := s.summary()
-	connected := make(map[id.UUID]bool)
+	connected, versions := make(map[id.UUID]bool), make(map[id.UUID]string)
 	for _, l := range s.net.Links() {
 		connected[l.Remote.UUID] = l.Classes[0] // the peer.Beats connection
+		versions[l.Remote.UUID] = l.Version
 		st.Sent += l.Sent
 		st.Received += l.Received
 	}
 	for cluster, hosts := range s.store.Clusters() {
-		st.Clusters = append(st.Clusters, s.clusterStatus(cluster, hosts, connected))
+		st.Clusters = append(st.Clusters, s.clusterStatus(cluster, hosts, connected, versions))
 	}
 	slices.SortFunc(st.Clusters, func(a, b ClusterStatus) int { return cmp.Compare(a.Cluster, b.Cluster) })
 	return st
 }
 
-func (s *Server) clusterStatus(cluster id.Cluster, hosts map[id.Host]KnownHost, connected map[id.UUID]bool) ClusterStatus {
+func (s *Server) clusterStatus(cluster id.Cluster, hosts map[id.Host]KnownHost, connected map[id.UUID]bool, versions map[id.UUID]string) ClusterStatus {
 	c := ClusterStatus{Cluster: cluster, Hosts: []HostStatus{}}
 	c.Replicas, c.Retired, c.Tainted = s.machine.ClusterCounts(cluster)
 	now := time.Now()
@@ -152,7 +154,8 @@ func (s *Server) clusterStatus(cluster id.Cluster, hosts map[id.Host]KnownHost, 
 	c.Data, c.Stale = data, s.refused.inEffect(cluster, hosts, connected, now)
 	for host, m := range hosts {
 		h := HostStatus{
-			Host: host, UUID: m.UUID.String(), EndPoint: m.Addr, Level: m.level, Connected: connected[m.UUID], Stale: m.Stale, Leads: leads[m.UUID],
+			Host: host, UUID: m.UUID.String(), EndPoint: m.Addr, Version: versions[m.UUID], Level: m.level,
+			Connected: connected[m.UUID], Stale: m.Stale, Leads: leads[m.UUID],
 		}
 		h.Refuses = !h.Connected && s.refused.isRecent(cluster, m.UUID, now)
 		h.Awaited = !h.Connected && !h.Refuses && view.now < connectGracePeriod

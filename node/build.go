@@ -58,6 +58,7 @@ func (n *Node) build() {
 	n.net = peer.NewNet(peer.Config{
 		Key:               identity.Key,
 		Addr:              c.EndPoint(),
+		Version:           version.Build(),
 		AdmissionKey:      n.config.Secrets.Join,
 		Lineage:           n.record.Lineage(),
 		Verify:            n.verify,

@@ -56,11 +56,12 @@ function showClusters() {
     c.cluster,
     [badge(states[c.state].tone, c.state), note(states[c.state].meaning)],
     c.hosts.map(host),
+    [...new Set(c.hosts.filter((h) => h.connected).map((h) => h.version ?? 'unknown'))].sort().join(', '),
     c.data.groups,
     c.last_failover ? format.time(c.last_failover) : 'none seen',
   ]);
   update(byId('clusters'),
-    table(['Cluster', 'State', 'Hosts', numeric('Groups'), 'Last failover'], rows, 'No clusters.'),
+    table(['Cluster', 'State', 'Hosts', 'Versions', numeric('Groups'), 'Last failover'], rows, 'No clusters.'),
     matching.length > rows.length && note(`${matching.length - rows.length} more are not shown. Use the filter.`));
 }
 

@@ -19,7 +19,7 @@ import (
 
 func fleetCommand(usage cli.OnUsageErrorFunc, flags ...cli.Flag) *cli.Command {
 	return &cli.Command{
-		Name: "fleet", Usage: "list all clusters with their state, feature levels and last failover",
+		Name: "fleet", Usage: "list all clusters with their state, versions and last failover",
 		Flags:        append(flags, &cli.BoolFlag{Name: "json", Usage: "print the output as JSON", DisableDefaultText: true}),
 		OnUsageError: usage,
 		Action: withTarget(func(c *cli.Context, conf config) error {
@@ -38,13 +38,13 @@ func fleetCommand(usage cli.OnUsageErrorFunc, flags ...cli.Flag) *cli.Command {
 // printFleet prints a table of clusters. Lines are never wrapped, so that grep can select them.
 func printFleet(out io.Writer, clusters []arbitrator.ClusterStatus, now time.Time) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "CLUSTER\tSTATE\tGROUPS\tCONNECTED\tLEVELS\tLAST FAILOVER\tHOSTS")
+	fmt.Fprintln(w, "CLUSTER\tSTATE\tGROUPS\tCONNECTED\tVERSIONS\tLAST FAILOVER\tHOSTS")
 	for _, c := range clusters {
-		var levels, endPoints []string
+		var versions, endPoints []string
 		for _, h := range c.Hosts {
 			endPoints = append(endPoints, h.EndPoint)
-			if h.Level > 0 {
-				levels = append(levels, fmt.Sprint(h.Level))
+			if h.Connected {
+				versions = append(versions, cmp.Or(h.Version, "unknown"))
 			}
 		}
 		failover := "-"
@@ -52,7 +52,7 @@ func printFleet(out io.Writer, clusters []arbitrator.ClusterStatus, now time.Tim
 			failover = screen.FormatDuration(now.Sub(*c.LastFailover)) + " ago"
 		}
 		fmt.Fprintf(w, "%d\t%s\t%d\t%d/%d\t%s\t%s\t%s\n", c.Cluster, screen.Printable(c.State), c.Data.Groups,
-			c.Connected(), len(c.Hosts), joinDistinct(levels), failover, joinDistinct(endPoints))
+			c.Connected(), len(c.Hosts), joinDistinct(versions), failover, joinDistinct(endPoints))
 	}
 	return w.Flush()
 }

@@ -126,6 +126,9 @@ var refusalScenarios = map[peer.Refusal][]scenario{
 
 func TestEveryKindReachesItsReceiver(t *testing.T) {
 	for name, n := range wireConstants(t, "Kind") {
+		if peer.Kind(n) == peer.KindVersion {
+			continue // it never leaves the transport: see TestVersionReachesArbitrator in package peer
+		}
 		t.Run(name, func(t *testing.T) {
 			s := kindScenarios[peer.Kind(n)]
 			if s == nil {

@@ -41,6 +41,8 @@ type Keyring interface {
 type Config struct {
 	Key  Key    // key of the local data directory
 	Addr string // advertised endpoint, host:port
+	// Version, if set, is the version of this program. A host sends it to each arbitrator that it dials.
+	Version string
 	// AdmissionKey is a pre-shared key for non-members. If it is set, a cluster that is new to an
 	// arbitrator must prove it, and a host that asks to join may prove it. Zero means none.
 	AdmissionKey Secret
@@ -125,6 +127,7 @@ type Link struct {
 	Classes  [3]bool // connected: Beats, Bulk, calls
 	Silent   bool    // Beats is connected, but received nothing in the last keep-alive interval
 	Secret   uint32  // version of the secret that both sides proved on Beats
+	Version  string  // Config.Version of a connected host, as one printable line; set only on an arbitrator
 	Err      string  // error of the last attempt, while the link is down
 	Cause    error   // the same error, for errors.Is
 	Answered id.UUID // the unexpected directory that answered at the address, if any

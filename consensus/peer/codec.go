@@ -132,6 +132,8 @@ func appendSizedBody(dst []byte, m *Message) []byte {
 		return appendHeartbeats(dst, m)
 	case KindDiskReport, KindDiskResponse:
 		return binary.AppendUvarint(dst, uint64(m.SyncTime))
+	case KindVersion:
+		return append(dst, m.Version...)
 	}
 	panic(fmt.Sprintf("message of kind %d has no wire encoding", m.Kind))
 }
@@ -224,6 +226,8 @@ func (d *decoder) sizedBody(m *Message) {
 		body.heartbeats(m)
 	case KindDiskReport, KindDiskResponse:
 		m.SyncTime = body.duration()
+	case KindVersion:
+		m.Version = string(body.Bytes(uint64(len(body.Rest()))))
 	default:
 		m.Kind = kindSkipped
 		return

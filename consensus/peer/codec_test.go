@@ -97,6 +97,7 @@ func samples() (names []string, msgs []Message) {
 	add("host heartbeat ack", Message{Kind: KindHostHeartbeatAck, Heartbeats: []Heartbeat{{Group: 1, Leader: 1, Witness: 3, Term: 6}}})
 	add("disk report", Message{Kind: KindDiskReport, SyncTime: 150e6})
 	add("disk response", Message{Kind: KindDiskResponse, SyncTime: 2e6})
+	add("version", Message{Kind: KindVersion, Version: "0.1.0"})
 	return names, msgs
 }
 

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
@@ -83,6 +84,8 @@ type conn struct {
 	calls             calls         // remote calls in progress; used only if class is classCalls
 	done              chan struct{} // closed when the reader and the writer have exited
 	closing           chan struct{} // closed by fail: stop now and discard the queue
+
+	version atomic.Pointer[string] // of the peer's program; nil until a KindVersion arrives
 
 	mu struct {
 		sync.Mutex
@@ -268,9 +271,7 @@ func (c *conn) read() error {
 			if err != nil {
 				return fmt.Errorf("decode frame: %w", err)
 			}
-			if f := c.owner.cfg.OnFrame; f != nil {
-				f(c.remote, c.class, msgs)
-			}
+			c.deliver(msgs)
 			c.throttle(len(msgs))
 		case frameSequence:
 			if err := c.handleSequence(payload); err != nil {
@@ -293,6 +294,21 @@ func (c *conn) read() error {
 		default:
 			return fmt.Errorf("read: unknown frame %d", kind)
 		}
+	}
+}
+
+// maxVersionBytes limits the version that a connection stores for its peer.
+const maxVersionBytes = 64
+
+// deliver stores the peer's version, and passes the other messages of a frame to Config.OnFrame.
+func (c *conn) deliver(msgs []Message) {
+	isVersion := func(m Message) bool { return m.Kind == KindVersion }
+	if i := slices.IndexFunc(msgs, isVersion); i >= 0 {
+		c.version.Store(new(printable.Line(msgs[i].Version, maxVersionBytes)))
+		msgs = slices.DeleteFunc(msgs, isVersion)
+	}
+	if f := c.owner.cfg.OnFrame; f != nil {
+		f(c.remote, c.class, msgs)
 	}
 }
 

@@ -88,6 +88,9 @@ func (l *link) statusLocked() Link {
 	}
 	if c := l.conns[Beats]; c != nil {
 		s.Secret, s.Silent = c.secretVersion, c.silentIntervals.Load() > 0
+		if v := c.version.Load(); v != nil {
+			s.Version = *v
+		}
 	}
 	for c := range l.served {
 		s.Sent += c.sent.Load()

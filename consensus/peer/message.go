@@ -58,6 +58,7 @@ const (
 	KindHostHeartbeatAck Kind = 20 // Heartbeats: those that the arbitrator accepts, without their Commit
 	KindDiskReport       Kind = 21 // SyncTime, or zero unless the sender is slow: asks for the sync time of a data host (R51)
 	KindDiskResponse     Kind = 22 // SyncTime: the response of a host with a good disk
+	KindVersion          Kind = 23 // Version: host to arbitrator, once per connection; the Net itself sends and consumes it
 )
 
 // A Message is sent from one member of a group to another. From and To are replica IDs in that
@@ -81,6 +82,7 @@ type Message struct {
 
 	Heartbeats []Heartbeat   // KindHostHeartbeat, KindHostHeartbeatAck
 	SyncTime   time.Duration // KindDiskReport, KindDiskResponse
+	Version    string        // KindVersion
 
 	RecoveryRequest  *RecoveryRequest  // KindRecoveryRequest
 	RecoveryResponse *RecoveryResponse // KindRecoveryResponse

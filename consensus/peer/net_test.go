@@ -230,6 +230,29 @@ func (k keyring) VotesKeys(c id.Cluster) (VotesKeys, bool) {
 	return keys, ok
 }
 
+func TestVersionReachesArbitrator(t *testing.T) {
+	for sent, want := range map[string]string{
+		"": "", "0.1.0": "0.1.0", "a\nb\x1bc": "a b c",
+		strings.Repeat("v", 1000): strings.Repeat("v", maxVersionBytes-3) + "...",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newFakeNet()
+			w := n.join(t, 9, Identity{}, func(c *Config) { c.Keys = keyring{} })
+			defer w.stop()
+			a := n.join(t, 1, Identity{Cluster: testCluster, Host: 1, Secret: testSecret}, func(c *Config) { c.Version = sent })
+			defer a.stop()
+			a.SetPeers([]Peer{{UUID: uuidOf(9), Addrs: []string{w.addr}, Arbitrator: true}})
+			time.Sleep(2 * time.Second)
+			if links := w.Links(); len(links) != 1 || links[0].Version != want {
+				t.Errorf("got the links %+v, want one with the version %q", links, want)
+			}
+			if got := w.received(); len(got) > 0 {
+				t.Errorf("OnFrame received %+v", got)
+			}
+		})
+	}
+}
+
 // An arbitrator trusts the keys that a cluster's first host presents, and afterwards rejects hosts
 // with other keys. It never receives the secret.
 func TestIntroduction(t *testing.T) {

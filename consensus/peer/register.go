@@ -57,6 +57,9 @@ func (n *Net) register(c *conn) bool {
 	if c.class == Beats && sequence > 0 {
 		c.queueControl(control{kind: frameSequence, id: sequence})
 	}
+	if c.arbitrator && !c.accepted() && n.cfg.Version != "" {
+		c.push([]Message{{Kind: KindVersion, Version: n.cfg.Version}}) // only for display, so a loss is harmless
+	}
 	n.kick.Wake()
 	for _, old := range closing {
 		old.fail(errReplaced)
