@@ -39,9 +39,6 @@ func (h *Host) Overview() status.Overview {
 	if last, _ := h.record.Recovery(); last.Done {
 		in.Abandoned = last.Abandoned
 	}
-	if h.Readiness().State != Stale { // otherwise this host is the one that has stopped
-		in.Diverged = h.record.DivergedPeer()
-	}
 	if reply := h.lastReply.Load(); reply != nil {
 		in.OwnUnready = reply.response.Unready
 	}

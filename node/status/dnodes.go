@@ -2,10 +2,12 @@ package status
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode"
@@ -47,7 +49,6 @@ type evidence struct {
 	connected bool          // it is connected to this host
 	noMaster  bool          // this host's own reports go unanswered
 	stale     bool          // its directory is rejected as stale
-	diverged  bool          // it has stopped serving because of a divergence, but may stay connected
 
 	// The candidate reasons why it is not ready, one from each source. Each may be empty.
 	gone      string       // from gossip or a refused connection: it has stopped since its report
@@ -59,21 +60,19 @@ type evidence struct {
 // assess returns whether the other host is online, and why it is not ready. why is zero if it is ready.
 // A report counts as fresh for interval.
 //
-// A stale or diverged directory overrides all other reasons. Otherwise an online host shows objection,
-// and an offline host shows problem, or else gone. probed replaces those two when it is more specific:
+// A stale directory overrides all other reasons. Otherwise an online host shows e.objection, and an
+// offline host shows e.problem, or else e.gone. e.probed replaces those two in either of these cases:
 //
-//   - problem is empty, or has no specific Cause.
-//   - problem says only that the host is overdue for automatic removal but cannot be removed
+//   - e.problem is empty, or has no specific Cause.
+//   - e.problem says only that the host is overdue for automatic removal but cannot be removed
 //     (RemovalBlocked), and the probe found it running with a new data directory.
 func (e evidence) assess(interval time.Duration) (online bool, why plan.Unready) {
 	// A late report is tolerated while the connection is up. Without an mnode leader no reports
 	// are relayed, so the connection is the only evidence.
 	reportFresh := e.reported && e.age <= interval
 	connectionSuffices := e.connected && (e.reported || e.noMaster)
-	online = (reportFresh || connectionSuffices) && e.gone == "" && !e.stale && !e.diverged
+	online = (reportFresh || connectionSuffices) && e.gone == "" && !e.stale
 	switch {
-	case e.diverged:
-		return online, plan.Unready{Reason: "it has diverged and does not serve"}
 	case e.stale:
 		return online, plan.Unready{Reason: "stale data directory, see SHOW ALARMS"}
 	case online:
@@ -103,11 +102,10 @@ func (in *Inputs) hostStatuses() map[id.Host]hostStatus {
 		e := evidence{reported: host.hasReport, age: host.age, connected: links.Connected(d.UUID), noMaster: in.NoMaster, objection: host.unready, problem: host.problem.Unready}
 		e.probed = in.Probed(d)
 		e.stale = !e.connected && in.Stale(d.UUID) // a connected directory has passed verification
-		e.diverged = !d.UUID.IsZero() && d.UUID == in.Diverged
 
 		// Only a newer report can refute a hint that the host is gone. Without an mnode leader none
 		// arrives, so in that case traffic from the host overrules the hint. An open connection does
-		// not suffice, because that to a frozen host takes seconds to time out.
+		// not suffice, because a connection to a frozen host takes seconds to time out.
 		silent := slices.ContainsFunc(in.Links, func(l peer.Link) bool { return l.Remote.UUID == d.UUID && l.Silent })
 		if e.reported && (!e.connected || silent || !e.noMaster) {
 			e.gone = in.Gone(d.UUID, in.Now.Add(-host.age))
@@ -123,8 +121,31 @@ func (in *Inputs) hostStatuses() map[id.Host]hostStatus {
 		}
 		out[d.ID] = host
 	}
+	in.markDiverged(out, links)
 	return out
 }
+
+// markDiverged sets each connected host offline for which an online host raises the alarm DIVERGED.
+// Such a host has stopped serving, but keeps its connections in order to announce the divergence.
+func (in *Inputs) markDiverged(hosts map[id.Host]hostStatus, links Links) {
+	diverged := map[string]bool{} // by the alarm's object
+	for _, host := range hosts {
+		for _, f := range host.report.Findings {
+			if host.online && f.Code == alarm.Diverged {
+				diverged[f.Object] = true
+			}
+		}
+	}
+	for _, d := range in.View.CurrentDnodes() {
+		if links.Connected(d.UUID) && diverged[fmt.Sprintf("dnode %d", d.ID)] {
+			host := hosts[d.ID]
+			host.online, host.unready = false, plan.Unready{Reason: divergedReason}
+			hosts[d.ID] = host
+		}
+	}
+}
+
+const divergedReason = "it has diverged and does not serve"
 
 func dnodeRow(d meta.Dnode, host hostStatus) DnodeRow {
 	row := DnodeRow{
@@ -212,7 +233,7 @@ func (in *Inputs) arbitratorDNSFailure(u id.UUID) plan.Unready {
 	return DNSFailure(in.ArbitratorErr)
 }
 
-// outdated reports whether u is connected and runs a binary with a lower feature level.
+// outdated reports whether u is connected and runs a binary with a lower feature level than this one.
 func (in *Inputs) outdated(u id.UUID) bool {
 	for _, l := range in.Links {
 		if l.Remote.UUID == u && l.State == peer.LinkUp {

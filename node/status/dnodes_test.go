@@ -1,10 +1,12 @@
 package status
 
 import (
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode"
@@ -71,6 +73,36 @@ func TestOlderArbitratorIsShown(t *testing.T) {
 		}
 		if row := in.arbitratorRow(hosts); row.Status != DnodeReady || row.Reason != want {
 			t.Errorf("level %d: %s, %q, want ready, %q", l, row.Status, row.Reason, want)
+		}
+	}
+}
+
+// Dnode 1 has diverged, and has informed only dnode 2. Neither other host may list it as ready.
+func TestDivergedHostIsOffline(t *testing.T) {
+	reports := map[id.Host]mnode.RelayedReport{
+		1: {Ago: time.Minute},
+		2: {Report: plan.Report{Findings: []alarm.Finding{{Code: alarm.Diverged, Object: "dnode 1"}}}},
+	}
+	for _, self := range []id.Host{2, 3} {
+		in := Inputs{
+			View:     &meta.View{Dnodes: []meta.Dnode{{ID: 1, UUID: id.UUID{1}}, {ID: 2, UUID: id.UUID{2}}, {ID: 3, UUID: id.UUID{3}}}},
+			Interval: time.Second, Self: self, Reports: reports,
+			Links:     []peer.Link{{Remote: peer.Remote{UUID: id.UUID{1}}, State: peer.LinkUp}},
+			OwnReport: func() plan.Report { return reports[self].Report },
+			Stale:     func(id.UUID) bool { return false },
+			Gone:      func(id.UUID, time.Time) string { return "" },
+			Probed:    func(meta.Dnode) plan.Unready { return plan.FoundNewDirectory() },
+		}
+		o := Build(&in)
+		if d := o.Dnodes[0]; d.Status != DnodeOffline || !strings.Contains(d.Reason, "diverged") {
+			t.Errorf("dnode %d lists it as %s: %q", self, d.Status, d.Reason)
+		}
+		if o.isCutOff() {
+			t.Errorf("dnode %d is connected to it, but reports being cut off", self)
+		}
+		in.Links = nil // the operator has emptied its directory
+		if d := Build(&in).Dnodes[0]; d.Cause != plan.NewDirectory {
+			t.Errorf("dnode %d does not report the new directory: %q", self, d.Reason)
 		}
 	}
 }

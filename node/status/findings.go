@@ -177,7 +177,7 @@ func (o Overview) isCutOff() bool {
 		if d.ID == o.Self {
 			continue
 		}
-		if d.Status == DnodeReady {
+		if d.Status == DnodeReady || d.Reason == divergedReason {
 			return false
 		}
 		others = true

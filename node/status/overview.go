@@ -154,7 +154,6 @@ type Inputs struct {
 	ForeignHosts  []ForeignHost // as in Overview
 	Claims        []netip.Addr  // as in Overview; Build sorts it in place
 	Abandoned     []id.UUID     // the directories that tnode recover has abandoned
-	Diverged      id.UUID       // the directory that has stopped because its log conflicts with this host's, or zero
 	// Stale reports whether this host rejects a directory as stale.
 	Stale func(id.UUID) bool
 	// Gone returns why a host appears to have gone after lastContact, or "".
