@@ -32,8 +32,8 @@ func withActive(setting, active string) string {
 }
 
 // checkArbitrators checks the arbitrator and its spare. A problem of the spare is at most a warning.
-func (h Host) checkArbitrators(ctx context.Context, enrolKey peer.Secret) []Finding {
-	active, spare, _ := strings.Cut(h.Config.Arbitrator, ",")
+func (h Host) checkArbitrators(ctx context.Context, arbitrators string, enrolKey peer.Secret) []Finding {
+	active, spare, _ := strings.Cut(arbitrators, ",")
 	h.Config.Arbitrator = active
 	list := h.checkArbitrator(ctx, enrolKey)
 	if spare == "" {

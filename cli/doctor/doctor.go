@@ -110,6 +110,7 @@ type Host struct {
 // Examine runs all checks of a data host.
 func (h Host) Examine(ctx context.Context) []Finding {
 	var service []Finding
+	inUse := h.Config // with the arbitrators in their current roles
 	if h.PID == 0 {
 		service = []Finding{warning("cluster", "systemctl enable --now tnoded, or tnode start", "tnode is not running on this machine")}
 	} else if s, err := h.Status(ctx); err != nil {
@@ -121,15 +122,17 @@ func (h Host) Examine(ctx context.Context) []Finding {
 		}
 		for _, m := range s.Machines {
 			if m.Name == "arbitrator" {
-				h.Config.Arbitrator = withActive(h.Config.Arbitrator, m.EndPoint)
+				inUse.Arbitrator = withActive(h.Config.Arbitrator, m.EndPoint)
 			}
 		}
 	}
-	return slices.Concat(checkNames(ctx, h.Config), h.checkNetwork(ctx), CheckDisk(h.Config.DataDir, minFreeBytes), []Finding{checkOpenFiles(h.PID)}, service)
+	return slices.Concat(checkNames(ctx, inUse), h.checkNetwork(ctx, inUse.Arbitrator),
+		CheckDisk(h.Config.DataDir, minFreeBytes), []Finding{checkOpenFiles(h.PID)}, service)
 }
 
 // checkNetwork checks the ports of this host and the connections to the other machines.
-func (h Host) checkNetwork(ctx context.Context) []Finding {
+// arbitrators has the endpoint of the active arbitrator, followed by a comma and the spare's, if any.
+func (h Host) checkNetwork(ctx context.Context, arbitrators string) []Finding {
 	list, release := checkPorts(h.Config, h.PID != 0)
 	defer release()
 	keys, err := keyfile.ReadSecrets(h.Config)
@@ -142,7 +145,7 @@ func (h Host) checkNetwork(ctx context.Context) []Finding {
 	for _, endPoint := range otherHosts(h.Config) {
 		list = append(list, h.checkOtherHost(ctx, endPoint, keys.Join)...)
 	}
-	return append(list, h.checkArbitrators(ctx, keys.Enrol)...)
+	return append(list, h.checkArbitrators(ctx, arbitrators, keys.Enrol)...)
 }
 
 // clusterFindings converts the status and alarms of a running host into findings.
@@ -208,7 +211,7 @@ func CheckDisk(dir string, minFree uint64) []Finding {
 	}
 	free := stat.Bavail * uint64(stat.Bsize) //nolint:gosec // a size is not negative
 	if free < minFree {
-		list = append(list, critical("disk", "free disk space, or configure another directory", "%s has %d MB free, but needs %d MB", dir, free>>20, minFree>>20))
+		list = append(list, critical("disk", "free disk space, or configure another directory", "%s has %d MiB free, but needs %d MiB", dir, free>>20, minFree>>20))
 	}
 	took, err := syncTime(existing)
 	switch {
@@ -219,7 +222,7 @@ func CheckDisk(dir string, minFree uint64) []Finding {
 			"fsync in %s takes %v, and every write waits for it", existing, took.Round(time.Millisecond)))
 	}
 	if len(list) == 0 {
-		list = append(list, okFinding("disk", "%s has %.1f GB free, and fsync takes %v", dir, float64(free)/(1<<30), took.Round(10*time.Microsecond)))
+		list = append(list, okFinding("disk", "%s has %.1f GiB free, and fsync takes %v", dir, float64(free)/(1<<30), took.Round(10*time.Microsecond)))
 	}
 	return list
 }

@@ -70,7 +70,7 @@ func TestFaults(t *testing.T) {
 			c.SecondEp, c.Arbitrator = "203.0.113.1:6030", "203.0.113.1:6042"
 			return Host{Config: c}.checkArbitrator(t.Context(), peer.Secret{})
 		}, Critical, "two of three votes are lost"},
-		{"a full disk", func(_ *testing.T, c conf.Config) []Finding { return CheckDisk(c.DataDir, 1<<62) }, Critical, "MB free"},
+		{"a full disk", func(_ *testing.T, c conf.Config) []Finding { return CheckDisk(c.DataDir, 1<<62) }, Critical, "MiB free"},
 		{"unwritable directory", func(_ *testing.T, _ conf.Config) []Finding { return CheckDisk("/proc/self", 0) }, Critical, "is not writable"},
 		{"a directory that is not there yet", func(_ *testing.T, c conf.Config) []Finding { return CheckDisk(filepath.Join(c.DataDir, "a/b"), 0) }, OK, "and fsync takes"},
 		{"a host that is in no cluster", func(_ *testing.T, c conf.Config) []Finding {

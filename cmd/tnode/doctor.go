@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
+	"time"
 
 	"github.com/urfave/cli/v2"
 	"golang.org/x/sys/unix"
@@ -18,7 +19,7 @@ import (
 )
 
 // This file defines tnode doctor. It finds the configuration, identity and process of the local
-// host. Package cli/doctor runs the checks.
+// host. Package cli/doctor runs most checks. This file adds those of the identity, exposed keys and TLS.
 
 // doctorCommand returns the command that checks this machine, whether or not a data host runs.
 func doctorCommand() *cli.Command {
@@ -56,18 +57,25 @@ func doctorCommand() *cli.Command {
 			if what, next := exposedSecret(c.String("config"), config); what != "" {
 				list = append(list, doctor.Finding{Check: "keys", Level: doctor.Warning, Description: what, Action: next})
 			}
-			if err := checkCertificates(config); err != nil { // the last check, because it drops privileges
-				list = append(list, doctor.Finding{
-					Check: "tls", Level: doctor.Critical, Description: "tnode cannot start: " + err.Error(),
-					Action: "correct the file, its permissions or its path in the configuration: docs/guides/tls-and-passwords.md",
-				})
-			}
+			list = append(list, tlsFindings(config)...)
 			if err := doctor.Print(c.App.Writer, list, c.Bool("json")); err != nil {
 				return err
 			}
 			return &exitError{int(doctor.Worst(list)), nil}
 		}),
 	}
+}
+
+// tlsFindings checks the TLS files, if any. It must be the last check, because it drops root privileges.
+func tlsFindings(config conf.Config) []doctor.Finding {
+	if config.TLSCert == "" {
+		return nil
+	}
+	certificates, err := openCertificatesAsOwner(config)
+	if err != nil {
+		return []doctor.Finding{doctor.UnloadableCertificate(err)}
+	}
+	return []doctor.Finding{doctor.CheckCertificate(certificates.Leaf(), time.Now())}
 }
 
 // servingPID returns the PID of the process that serves dataDir, or 0 if there is none.

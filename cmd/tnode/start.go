@@ -101,23 +101,20 @@ func start(c *cli.Context) error {
 // checkKeyFiles reads the keys and certificates with the same privileges as a starting host.
 // It may therefore drop root privileges.
 func checkKeyFiles(config conf.Config) error {
-	if _, err := keyfile.ReadSecrets(config); err != nil {
+	if _, err := keyfile.ReadSecrets(config); err != nil || config.TLSCert == "" {
 		return err
 	}
-	return checkCertificates(config)
+	_, err := openCertificatesAsOwner(config)
+	return err
 }
 
-// checkCertificates reads the TLS files, if any are configured. It drops root privileges first, as a
-// starting host does.
-func checkCertificates(config conf.Config) error {
-	if config.TLSCert == "" {
-		return nil
-	}
+// openCertificatesAsOwner reads the TLS files. Like a starting host, it first permanently exchanges root
+// privileges for those of the data directory's owner.
+func openCertificatesAsOwner(config conf.Config) (*api.Certificates, error) {
 	if _, err := owner.Become(config.DataDir); err != nil {
-		return err
+		return nil, err
 	}
-	_, err := api.OpenCertificates(config.TLSCert, config.TLSKey, config.TLSClientCA, slog.Default())
-	return err
+	return api.OpenCertificates(config.TLSCert, config.TLSKey, config.TLSClientCA, slog.Default())
 }
 
 // chooseMaxProcs returns the GOMAXPROCS value to use. now is the runtime's choice and envValue is

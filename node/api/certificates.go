@@ -56,6 +56,9 @@ func OpenCertificates(cert, key, clientCA string, log *slog.Logger) (*Certificat
 	return c, nil
 }
 
+// Leaf returns the certificate that is in use. The caller must not modify it.
+func (c *Certificates) Leaf() *x509.Certificate { return c.current.Load().config.Certificates[0].Leaf }
+
 func (f certificateFiles) read() (*certificate, error) {
 	state := f.state()
 	// The group may read the key, as Debian's ssl-cert does. LoadX509KeyPair reports a missing file.

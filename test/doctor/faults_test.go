@@ -120,8 +120,8 @@ func TestDisks(t *testing.T) {
 	mounted := func(line string) []string {
 		return []string{"unshare", "--mount", "sh", "-ec", line + `; exec "$@"`, "sh"}
 	}
-	s.awaitFinding(a, "ok", "2.0 GB free", mounted("mount -t tmpfs -o size=2G disk "+dir)...)
-	s.awaitFinding(a, "critical", "8 MB free", mounted("mount -t tmpfs -o size=8M disk "+dir)...)
+	s.awaitFinding(a, "ok", "2.0 GiB free", mounted("mount -t tmpfs -o size=2G disk "+dir)...)
+	s.awaitFinding(a, "critical", "8 MiB free", mounted("mount -t tmpfs -o size=8M disk "+dir)...)
 	s.awaitFinding(a, "critical", "read-only file system", mounted("mount -t tmpfs -o ro disk "+dir)...)
 	s.must(os.WriteFile(etc+"/fstab", []byte("LABEL=rows "+dir+" ext4 nofail\n"), 0o600))
 	s.awaitFinding(a, "critical", "is not mounted", mounted("mount --bind "+etc+" /etc")...)

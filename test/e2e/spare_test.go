@@ -14,6 +14,7 @@ func TestSpareArbitrator(t *testing.T) {
 	t.Parallel()
 	first, a, b, c := startPairWithTable(t)
 	spare := newArbitrator(t).Start()
+	a.Configure("secondEp " + b.Peer) // so that tnode doctor may compare the settings
 	for _, h := range []*process{b, a} {
 		h.Configure("arbitrator " + first.Peer + "," + spare.Peer)
 		h.StopWith(syscall.SIGTERM)
@@ -44,6 +45,9 @@ func TestSpareArbitrator(t *testing.T) {
 	awaitColumn("status", "ready ready")
 	if _, out := programs.Run(t, "", "tarbitrator", append([]string{"doctor"}, first.Args...)...); !strings.Contains(out, "votes for 0 clusters") {
 		t.Errorf("tarbitrator doctor counts a cluster without votes:\n%s", out)
+	}
+	if _, out := runTnode(t, "doctor", "-c", b.Conf); !strings.Contains(out, "settings that must be equal match") {
+		t.Errorf("tnode doctor must compare the configured arbitrators, not their current roles:\n%s", out)
 	}
 
 	// Only the second arbitrator of the setting knows the cluster now. It must prevent a bootstrap.
