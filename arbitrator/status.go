@@ -127,7 +127,7 @@ func (s *Server) status() Status {
 	st := s.summary()
 	connected, versions := make(map[id.UUID]bool), make(map[id.UUID]string)
 	for _, l := range s.net.Links() {
-		connected[l.Remote.UUID] = l.Classes[0] // the peer.Beats connection
+		connected[l.Remote.UUID] = l.Classes[peer.Beats]
 		versions[l.Remote.UUID] = l.Version
 		st.Sent += l.Sent
 		st.Received += l.Received
@@ -371,7 +371,7 @@ func (st *Status) reachedLimit() string {
 // reported by staleFindings instead.
 func (c *ClusterStatus) findings(open bool) (out []alarm.Finding) {
 	if c.Replicas == 0 {
-		return nil // the cluster has moved to another arbitrator; its hosts need not connect
+		return nil // the cluster has left, or this arbitrator is its spare
 	}
 	awaited := len(c.Hosts) > 0 && !slices.ContainsFunc(c.Hosts, func(h HostStatus) bool { return !h.Awaited })
 	if c.Tainted > 0 && !c.Stale && !awaited {

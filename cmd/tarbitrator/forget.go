@@ -5,19 +5,16 @@ import (
 	"crypto/rand"
 	"crypto/subtle"
 	"fmt"
-	"io"
 	"log/slog"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/tarbitrator/tarbitrator/arbitrator"
-	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
@@ -98,8 +95,7 @@ func forget(ctx context.Context, conf config, cluster id.Cluster, force bool) er
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		reason, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // a partial reason is still useful
-		return cli.Exit(screen.Printable(strings.TrimSpace(string(reason))), exitFailed)
+		return cli.Exit(errorText(resp), exitFailed)
 	}
 	return nil
 }

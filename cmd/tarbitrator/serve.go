@@ -84,7 +84,7 @@ func serveDirectory(processCtx context.Context, flags config, log *slog.Logger) 
 	var wg sync.WaitGroup
 	if httpListener != nil {
 		handler := withForget(server, flags.dataDir, log)
-		if !flags.httpSet {
+		if !flags.httpSet { // an explicit address may have any name, or be behind a proxy
 			handler = requireLoopbackHost(handler)
 		}
 		wg.Go(func() { serveHTTP(ctx, httpListener, handler, log) })
@@ -135,9 +135,9 @@ func openStore(dir string) (*arbitrator.Store, error) {
 
 // listenHTTP opens the HTTP listener. If the default address is unavailable, it returns nil and no
 // error, because voting matters more than metrics.
-func listenHTTP(flags config, main net.Listener, log *slog.Logger) (net.Listener, error) {
+func listenHTTP(flags config, votes net.Listener, log *slog.Logger) (net.Listener, error) {
 	addr := flags.http
-	if tcp, ok := main.Addr().(*net.TCPAddr); ok && !flags.httpSet {
+	if tcp, ok := votes.Addr().(*net.TCPAddr); ok && !flags.httpSet {
 		addr = fmt.Sprintf("127.0.0.1:%d", tcp.Port+1) // the kernel may have chosen the port
 	}
 	l, err := net.Listen("tcp", addr)

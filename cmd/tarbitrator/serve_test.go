@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"strings"
 	"testing"
 	"time"
 
@@ -69,6 +70,9 @@ func TestDefaultHTTPAddressRefusesOtherNames(t *testing.T) {
 	}
 	for _, host := range []string{"example.com:6043", "localhost.example.com", "127.0.0.1.example.com"} {
 		expect(host, http.StatusForbidden)
+	}
+	if _, out := runCommand(t, "fleet", "--http", strings.Replace(p.HTTP, "127.0.0.1", "0.0.0.0", 1)); !strings.Contains(out, "use 127.0.0.1") {
+		t.Errorf("the command omits the remedy: %s", out)
 	}
 	p.Stop()
 	p.Args = append(p.Args, "--http", p.HTTP)

@@ -48,12 +48,18 @@ func fetchStatus(ctx context.Context, addr string) (st arbitrator.Status, err er
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return st, cli.Exit(fmt.Errorf("the arbitrator at %s returned %s", addr, resp.Status), exitFailed)
+		return st, cli.Exit(fmt.Errorf("the arbitrator at %s returned %s: %s", addr, resp.Status, errorText(resp)), exitFailed)
 	}
 	if err := json.NewDecoder(io.LimitReader(resp.Body, 64<<20)).Decode(&st); err != nil {
 		return st, cli.Exit(fmt.Errorf("the server at %s is not an arbitrator: %w", addr, err), exitFailed)
 	}
 	return st, nil
+}
+
+// errorText returns the start of the body of an error response, made safe for a terminal.
+func errorText(resp *http.Response) string {
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // a partial text is still useful
+	return screen.Printable(strings.TrimSpace(string(text)))
 }
 
 // maxShownClusters is the maximum number of clusters listed. Clusters with problems come first.

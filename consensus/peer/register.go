@@ -8,7 +8,8 @@ package peer
 // replaced connection stays in link.served until it has ended. The connection of class Beats, which
 // carries votes and heartbeats, determines whether the link is up.
 
-// serve registers c and serves it on a new goroutine. The handshake has grown the caller's stack.
+// serve registers c and serves it on a new goroutine. That frees the caller's stack, which the
+// handshake has grown.
 func (n *Net) serve(c *conn) {
 	if !n.register(c) {
 		c.Close()
