@@ -64,7 +64,7 @@ type evidence struct {
 // offline host shows e.problem, or else e.gone. e.probed replaces those two in either of these cases:
 //
 //   - e.problem is empty, or has no specific Cause.
-//   - e.problem says only that the host is overdue for automatic removal but cannot be removed
+//   - e.problem reports only that the host is overdue for automatic removal but cannot be removed
 //     (RemovalBlocked), and the probe found it running with a new data directory.
 func (e evidence) assess(interval time.Duration) (online bool, why plan.Unready) {
 	// A late report is tolerated while the connection is up. Without an mnode leader no reports
