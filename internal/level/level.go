@@ -19,12 +19,13 @@ type Level uint8
 //
 //	if view.Level.Has(level.X) { ...
 const (
-	None  Level = 0 // no requirement; also the level of a cluster before its bootstrap
-	First Level = 1 // everything in release 0.1.0
+	None   Level = 0 // no requirement; also the level of a cluster before its bootstrap
+	First  Level = 1 // everything in release 0.1.0
+	Second Level = 2 // everything that release 0.2.0 adds; it may change until that release
 )
 
 // Newest is the highest level that this program supports.
-const Newest = First
+const Newest = Second
 
 // Max is the highest level that the handshake between hosts can encode.
 const Max Level = 127
