@@ -145,9 +145,6 @@ upgrade: ## a pair and its arbitrator from the version before to this one, under
 promqltest: build ## Prometheus's PromQL test suite on a real host; the same evaluations must pass as before
 	cd test/promqltest && TEST_BIN=$(CURDIR)/bin $(GO) test -vet=off -count=1 .
 
-record-version: ## keep a version for "make upgrade" to begin with: REV= (else the last commit)
-	test/upgrade/record $(REV)
-
 deb rpm: ## packages of both programs for amd64 and arm64, in bin/packages
 	packaging/build bin/packages $@
 
@@ -197,5 +194,5 @@ $(LINTER): tools/go.mod
 	cd tools && $(GO) build -trimpath -o bin/ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 	touch $@
 
-.PHONY: help build demo demo-grow demo-pair demo-sites test e2e check race lint sim fuzz powercut faults doctors upgrade record-version failovers chaos chaos-grow chaos-pair chaos-sites chaos-space stale bench deb rpm install test-packages
+.PHONY: help build demo demo-grow demo-pair demo-sites test e2e check race lint sim fuzz powercut faults doctors upgrade failovers chaos chaos-grow chaos-pair chaos-sites chaos-space stale bench deb rpm install test-packages
 .PHONY: release console screenshot promqltest check-faults clients install-clients

@@ -27,46 +27,39 @@ func TestMain(m *testing.M) {
 const maxStall = 5 * time.Second
 
 // TestRollingUpgrade checks that no acknowledged row is lost, no statement fails, and clients wait
-// only for one leader transfer each time a leader is stopped. Each version leads the other for a
-// while. A downgrade is possible until the last host is upgraded, and after that only if the new
-// version adds no feature level.
+// only for one leader transfer each time a leader is stopped.
 func TestRollingUpgrade(t *testing.T) {
 	if !*long {
 		t.Skip("make upgrade runs it")
 	}
 	before, now := buildPrevious(t), programs.Path("")
+	t.Run("arbitrator first", func(t *testing.T) { upgradeArbitratorFirst(t, before, now) })
+	t.Run("arbitrator last", func(t *testing.T) { upgradeArbitratorLast(t, before, now) })
+}
+
+// upgradeArbitratorFirst follows the guide. Each version leads the other for a while. A downgrade
+// is possible until the last host is upgraded, and after that only if the new version adds no
+// feature level.
+func upgradeArbitratorFirst(t *testing.T, before, now string) {
 	c := newCluster(t, before)
 	a, b := c.Hosts[0], c.Hosts[1]
 	old, was := c.versions(), c.level()
 	l := load.Start(t, c.Client, "d.t")
-	for _, step := range []struct {
-		what    string
-		machine *programs.Process
-		version string
-	}{
-		{"the arbitrator", c.Arbitrator, now},
-		{"the host that leads nothing", b, now},
-		{"the older one restarts, the newer one leads it", a, before},
-		{"back", b, before},
-		{"the arbitrator back", c.Arbitrator, before},
-		{"the arbitrator again", c.Arbitrator, now},
-		{"the host again", b, now},
-		{"the host that leads", a, now},
-	} {
-		if got := c.versions(); step.what == "the arbitrator again" && got != old {
-			t.Errorf("back on %s, want %s", got, old)
-		}
-		began := time.Now()
-		restartWith(step.machine, step.version)
-		c.awaitHealthy()
-		c.runAllStatementKinds()
-		longest := l.MaxLatency()
-		t.Logf("%s: %v, clients waited %v at most", step.what, time.Since(began).Round(time.Millisecond), longest.Round(time.Millisecond))
-		if longest > maxStall {
-			t.Errorf("%s: a client waited %v", step.what, longest)
-		}
+	c.runSteps(l, []step{
+		{"the arbitrator", c.Arbitrator, now, was},
+		{"the host that leads nothing", b, now, was},
+		{"the older one restarts, the newer one leads it", a, before, was},
+		{"back", b, before, was},
+		{"the arbitrator back", c.Arbitrator, before, was},
+	})
+	if got := c.versions(); got != old {
+		t.Errorf("back on %s, want %s", got, old)
 	}
-	programs.AwaitSeen(c.T, "the level rises", func() (bool, string) { return c.level() == level.Newest, fmt.Sprint(c.level()) })
+	c.runSteps(l, []step{
+		{"the arbitrator again", c.Arbitrator, now, was},
+		{"the host again", b, now, was},
+		{"the host that leads", a, now, level.Newest},
+	})
 	c.checkLeaderTransfers(3)
 	b.Stop()
 	b.BinDir = before
@@ -82,6 +75,53 @@ func TestRollingUpgrade(t *testing.T) {
 	c.awaitHealthy()
 	l.Check()
 	c.compareDigests()
+}
+
+// upgradeArbitratorLast checks that the level does not wait for the arbitrator, and that the old
+// arbitrator still stands in for a host at the new level.
+func upgradeArbitratorLast(t *testing.T, before, now string) {
+	c := newCluster(t, before)
+	a, b := c.Hosts[0], c.Hosts[1]
+	l := load.Start(t, c.Client, "d.t")
+	c.runSteps(l, []step{
+		{"the host that leads nothing", b, now, c.level()},
+		{"the host that leads", a, now, level.Newest},
+	})
+	b.Stop()
+	c.must("CREATE TABLE d.alone (ts TIMESTAMP, n BIGINT)")
+	b.Start()
+	c.awaitHealthy()
+	c.runSteps(l, []step{{"the arbitrator", c.Arbitrator, now, level.Newest}})
+	l.Check()
+	c.compareDigests()
+}
+
+// A step restarts one machine with the programs in the directory version.
+type step struct {
+	what    string
+	machine *programs.Process
+	version string
+	level   level.Level // of the cluster afterwards
+}
+
+func (c *cluster) runSteps(l *load.Load, steps []step) {
+	c.T.Helper()
+	for _, s := range steps {
+		began := time.Now()
+		restartWith(s.machine, s.version)
+		c.awaitHealthy()
+		c.runAllStatementKinds()
+		// A level never decreases, so this also fails if it has risen too early.
+		programs.AwaitSeen(c.T, fmt.Sprintf("%s: the level is %d", s.what, s.level), func() (bool, string) {
+			got := c.level()
+			return got == s.level, fmt.Sprint(got)
+		})
+		longest := l.MaxLatency()
+		c.T.Logf("%s: %v, clients waited %v at most", s.what, time.Since(began).Round(time.Millisecond), longest.Round(time.Millisecond))
+		if longest > maxStall {
+			c.T.Errorf("%s: a client waited %v", s.what, longest)
+		}
+	}
 }
 
 // runAllStatementKinds sends each host statements that change databases, tables, rows and users, so
