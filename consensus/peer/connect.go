@@ -14,7 +14,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/internal/udpcopy"
 )
 
 // This file turns a TCP connection into a conn by running the handshake (handshake.go) on it.
@@ -60,7 +59,7 @@ func (n *Net) dial(ctx context.Context, addr string, class Class, self Identity,
 		nc.Close()
 		return nil, fmt.Errorf("set deadline: %w", err)
 	}
-	c := newConn(n, n.withCopies(nc, &s, p.Arbitrator), s, addr, p.Arbitrator)
+	c := newConn(n, nc, s, addr, p.Arbitrator)
 	setSocketOptions(nc, maxSilentIntervals*c.keepAliveInterval)
 	return c, nil
 }
@@ -171,35 +170,9 @@ func (n *Net) handshakeAccepted(nc net.Conn, slot *connlimit.Slot) (*conn, error
 	if err := nc.SetDeadline(time.Time{}); err != nil {
 		return nil, fmt.Errorf("set deadline: %w", err)
 	}
-	c := newConn(n, n.withCopies(nc, &s, false), s, "", n.isArbitrator())
+	c := newConn(n, nc, s, "", n.isArbitrator())
 	setSocketOptions(nc, maxSilentIntervals*c.keepAliveInterval)
 	return c, nil
-}
-
-// listenForCopies opens an arbitrator's UDP port, and returns a function that closes it.
-func (n *Net) listenForCopies(l net.Listener) (closePort func()) {
-	if _, isTCP := l.(*net.TCPListener); !isTCP || !n.isArbitrator() {
-		return func() {}
-	}
-	var err error
-	if n.copies, err = udpcopy.Listen(l.Addr()); err != nil {
-		n.log.Warn("cannot open the UDP port, so packet loss will delay failovers", "err", err)
-		return func() {}
-	}
-	return n.copies.Close
-}
-
-// withCopies protects a connection between a member and its arbitrator against packet loss (R47).
-// It returns any other connection unchanged.
-func (n *Net) withCopies(nc net.Conn, s *session, toArbitrator bool) net.Conn {
-	switch {
-	case s.remote.Cluster == 0:
-	case toArbitrator:
-		return udpcopy.Dialled(nc, s.copyKey)
-	case n.copies != nil:
-		return n.copies.Accepted(nc, s.copyKey)
-	}
-	return nc
 }
 
 // ipOf returns the IP address in a, or the zero address if a has none.

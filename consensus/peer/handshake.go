@@ -11,7 +11,6 @@ import (
 	"io"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/udpcopy"
 )
 
 // This file implements the handshake (docs/internals/format/wire.md). It authenticates both peers and
@@ -50,14 +49,12 @@ type session struct {
 	class         Class
 	secretVersion uint32  // version of the secret that both sides proved; hosts only
 	seal, open    *sealer // seal encrypts outgoing frames, and open decrypts incoming ones
-	copyKey       udpcopy.Key
 }
 
 // keys holds the values that both sides derive from the handshake.
 type keys struct {
 	dialler, acceptor           []byte // frame encryption keys
 	diallerProof, acceptorProof []byte
-	copyKey                     udpcopy.Key
 }
 
 // keyAgreement is the input of one key agreement: a local private key and a public key of the peer.
@@ -97,11 +94,11 @@ func deriveKeys(agreements []keyAgreement, secret Secret, messages ...[]byte) (k
 		transcript.Write(s)
 	}
 	info := "tarbitrator wire 2 " + string(transcript.Sum(nil))
-	out, err := hkdf.Key(sha256.New, shared, secret[:], info, 2*keyBytes+2*proofBytes+len(k.copyKey))
+	out, err := hkdf.Key(sha256.New, shared, secret[:], info, 2*keyBytes+2*proofBytes)
 	if err != nil {
 		return k, fmt.Errorf("derive keys: %w", err)
 	}
-	return keys{out[:16], out[16:32], out[32:48], out[48:64], udpcopy.Key(out[64:])}, nil
+	return keys{out[:16], out[16:32], out[32:48], out[48:64]}, nil
 }
 
 func (k keys) newSealers(dialler bool) (seal, open *sealer, err error) {
@@ -249,7 +246,6 @@ func dialHandshake(rw io.ReadWriter, own hello, c credentials, lineages lineageE
 		}
 		return s, errSecret
 	}
-	s.copyKey = k.copyKey
 	if s.seal, s.open, err = k.newSealers(true); err != nil {
 		return s, err
 	}
@@ -311,7 +307,6 @@ func acceptHandshake(rw io.ReadWriter, own hello, identityKey *ecdh.PrivateKey, 
 	if err != nil {
 		return s, err
 	}
-	s.copyKey = k.copyKey
 	if s.seal, s.open, err = k.newSealers(false); err != nil {
 		return s, err
 	}

@@ -18,7 +18,6 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/connlimit"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
-	"github.com/tarbitrator/tarbitrator/internal/udpcopy"
 )
 
 // This file has the Net and its exported methods. A Net has one link per remote data directory
@@ -60,7 +59,6 @@ type Net struct {
 	log     *slog.Logger
 	methods map[string]method // call handlers by name; fixed before Run
 	queued  atomic.Int64      // estimated bytes queued on all connections
-	copies  *udpcopy.Listener // an arbitrator's UDP port, or nil; set at the start of Run
 	kick    loop.Waker        // signals that a link needs its goroutine
 	// handshaking limits the connections in the handshake, and unauth those of unauthenticated
 	// peers. Connections from the busiest address, and silent ones, are evicted first.
@@ -128,8 +126,6 @@ func (n *Net) isArbitrator() bool { return n.cfg.Keys != nil }
 func (n *Net) Run(ctx context.Context, l net.Listener) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	closePort := n.listenForCopies(l)
-	defer closePort()
 	n.wg.Go(func() { stop(n.accept(ctx, l)) })
 	n.kick.Wake()
 	for ctx.Err() == nil {

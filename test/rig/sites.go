@@ -34,10 +34,9 @@ func (r *Rig) CutBetween(one, other []string) error {
 
 // A Line describes one direction of a wide-area link.
 type Line struct {
-	Delay   time.Duration
-	Kbits   int     // bandwidth in kbit/s, with a queue of one second; zero means unlimited
-	Loss    float64 // probability that a packet is lost
-	DropUDP bool
+	Delay time.Duration
+	Kbits int     // bandwidth in kbit/s, with a queue of one second; zero means unlimited
+	Loss  float64 // probability that a packet is lost
 }
 
 // Degrade sends all packets from one machine to the given others over line, until the rig is closed.
@@ -88,7 +87,6 @@ func OpenTUN(device string) (*os.File, error) {
 const (
 	mtuBytes            = 1500
 	ethernetHeaderBytes = 14
-	ipProtocolOffset    = 9
 	// maxDelayedPackets bounds the queue of a device. If it is full, the kernel queues and then drops packets.
 	maxDelayedPackets = 4096
 )
@@ -115,7 +113,7 @@ func echoDelayed(tun *os.File, line Line) {
 			return
 		}
 		now := time.Now()
-		if rand.Float64() < line.Loss || link.Debt(now) > time.Second || line.DropUDP && buffer[ipProtocolOffset] == unix.IPPROTO_UDP {
+		if rand.Float64() < line.Loss || link.Debt(now) > time.Second {
 			continue
 		}
 		if line.Kbits > 0 {

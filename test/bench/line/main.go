@@ -28,13 +28,12 @@ var (
 	rtt      = flag.Duration("rtt", 500*time.Millisecond, "round-trip time of the line")
 	kbits    = flag.Int("kbits", 64, "bandwidth in each direction, in kbit/s")
 	loss     = flag.Float64("loss", 0.1, "fraction of the packets lost in each direction")
-	noUDP    = flag.Bool("no-udp", false, "drop all UDP packets on the line")
 	freeze   = flag.Bool("freeze", false, "freeze the master instead of killing it")
 	window   = flag.Duration("window", 30*time.Second, "time on the line before the failure, and after it")
 )
 
 const (
-	target          = 4 * time.Second
+	target          = 10 * time.Second
 	setUpTimeout    = 3 * time.Minute
 	tablesPerVgroup = 4
 )
@@ -112,7 +111,7 @@ func prepare(ctx context.Context, r *rig.Rig) error {
 			return err
 		}
 	}
-	line, arbitrator := rig.Line{Delay: *rtt / 2, Kbits: *kbits, Loss: *loss, DropUDP: *noUDP}, []string{rig.Arbitrator}
+	line, arbitrator := rig.Line{Delay: *rtt / 2, Kbits: *kbits, Loss: *loss}, []string{rig.Arbitrator}
 	return errors.Join(r.Degrade(rig.A, arbitrator, line), r.Degrade(rig.B, arbitrator, line),
 		r.Degrade(rig.Arbitrator, []string{rig.A, rig.B}, line), loop.Pause(ctx, *window))
 }
