@@ -49,7 +49,7 @@ func backupFindings(databases []meta.Database, maxAge time.Duration, now time.Ti
 			last = db.Created
 		}
 		if maxAge > 0 && now.Sub(last).Abs() > maxAge {
-			overdue = append(overdue, db.Name)
+			overdue = append(overdue, "database "+db.Name)
 		}
 	}
 	const shown = 3

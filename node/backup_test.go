@@ -51,7 +51,7 @@ func TestBackupOverdue(t *testing.T) {
 	if found := backupFindings(databases, 0, now); len(found) > 0 {
 		t.Errorf("without backupMaxAge: %v", found)
 	}
-	if found := backupFindings(databases, 26*time.Hour, now); len(found) != 1 || !strings.HasSuffix(found[0].Description, ": never, stale, future") {
+	if found := backupFindings(databases, 26*time.Hour, now); len(found) != 1 || !strings.HasSuffix(found[0].Description, ": database never, database stale, database future") {
 		t.Errorf("got %v, want one finding for never, stale and future", found)
 	}
 }

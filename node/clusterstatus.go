@@ -41,7 +41,7 @@ func (src statusSource) Cluster(user string) client.Status {
 // ReplicationMode implements api.StatusSource.
 func (src statusSource) ReplicationMode(user string) client.ReplicationMode {
 	o := src.host.Overview()
-	r, mask := o.Replication(), o.View.Masker(user)
+	r, mask := o.Replication(), o.View.Masker(user).Text
 	m := client.ReplicationMode{
 		State: r.Mode.String(), Progress: r.Progress, SlowestGroup: uint32(r.Slowest), Groups: r.Groups,
 		PrimarySite: o.View.Placement.Primary, Sites: siteRows(o), Switchover: client.Switchover(o.View.Switchover),
@@ -79,8 +79,8 @@ func maskSites(sites []client.Site, mask func(string) string) {
 // Safe implements api.SafetyChecker.
 func (src statusSource) Safe(ctx context.Context, user, machine, site string) (status.Verdict, error) {
 	v, err := src.host.Safe(ctx, machine, site)
-	v.Blocks = maskAll(v.Blocks, src.host.View().Masker(user))
-	v.Reasons = maskAll(v.Reasons, src.host.View().Masker(user))
+	v.Blocks = maskAll(v.Blocks, src.host.View().Masker(user).Name)
+	v.Reasons = maskAll(v.Reasons, src.host.View().Masker(user).Text)
 	return v, err
 }
 
@@ -112,7 +112,8 @@ func maskAll(texts []string, mask func(string) string) (masked []string) {
 func restrict(s client.Status, v *meta.View, user string) client.Status {
 	account, _ := v.User(user)
 	hidden := func(database string) bool { return database != "" && !account.MaySee(database, "", "") }
-	mask := v.Masker(user)
+	masker := v.Masker(user)
+	mask := masker.Text
 	s.Hidden = sumHidden(s.Databases, hidden)
 	s.Databases = slices.DeleteFunc(s.Databases, func(d client.Database) bool { return hidden(d.Name) })
 	for i := range s.Machines {
@@ -122,6 +123,7 @@ func restrict(s client.Status, v *meta.View, user string) client.Status {
 	maskSites(s.Sites, mask)
 	for i := range s.Alarms {
 		a := &s.Alarms[i]
+		mask := masker.ForAlarm(alarm.Code(a.Code))
 		a.Object, a.Description, a.Action = mask(a.Object), mask(a.Description), mask(a.Action)
 	}
 	for i := range s.Tasks {
@@ -133,7 +135,7 @@ func restrict(s client.Status, v *meta.View, user string) client.Status {
 	s.Pipes = slices.Clone(s.Pipes)
 	for i := range s.Pipes {
 		p := &s.Pipes[i]
-		p.Note = mask(p.Note)
+		p.Note = masker.PipeText(p.Note)
 		p.Databases = slices.DeleteFunc(slices.Clone(p.Databases), func(name string) bool { return name != "*" && hidden(name) })
 		p.Streams = slices.DeleteFunc(slices.Clone(p.Streams), func(x client.PipeStream) bool { return hidden(x.Database) })
 		p.Tasks = slices.DeleteFunc(slices.Clone(p.Tasks), func(x client.PipeTask) bool { return hidden(x.Database) })

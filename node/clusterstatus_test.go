@@ -167,22 +167,47 @@ func TestBuildStatus(t *testing.T) {
 func TestRestrict(t *testing.T) {
 	v := &meta.View{
 		Users:  []meta.User{{Name: "joe", Grants: []meta.Grant{{Database: "plant", Read: true}}}},
-		Groups: []meta.Group{{ID: id.Mnode}, {ID: 2, Database: "plant"}, {ID: 3, Database: "secret-1"}}, DroppedNames: []string{"old secret"},
+		Groups: []meta.Group{{ID: id.Mnode}, {ID: 2, Database: "plant"}, {ID: 3, Database: "secret-1"}}, DroppedNames: []string{"old secret", "secret2"},
+		Pipes: []meta.Pipe{{All: true}},
 	}
-	const name, text = "secret-1", "dnode 1 has plant, `secret-1`, old secret"
+	const name, text = "secret-1", "dnode 1 has database plant, `secret-1`, DATABASE old secret and secret2.t"
 	shared := client.Replication{Sources: []client.PipeSource{{Database: name}}, Pipes: []client.Pipe{{
-		PipeHealth: client.PipeHealth{Note: text}, Databases: []string{"*", name},
+		PipeHealth: client.PipeHealth{Note: "the sink refuses secret-1 and old secret"}, Databases: []string{"*", name},
 		Streams: []client.PipeStream{{Database: name}}, Tasks: []client.PipeTask{{Database: name}},
 	}}}
+	overdue := backupFindings([]meta.Database{{Name: name}}, time.Hour, time.Now())[0]
 	before, _ := json.Marshal(shared)
 	s := restrict(client.Status{
 		Databases: []client.Database{{}, {Name: "plant"}, {Name: name}}, Machines: []client.Machine{{Stops: []string{text}, Refuses: []string{text}}},
-		Alarms: []client.Alarm{{Object: text, Description: text, Action: text}}, Tasks: []client.Task{{Description: text, Waiting: text}}, Replication: shared,
+		Alarms: []client.Alarm{
+			{Object: text, Description: text, Action: text},
+			{Code: string(overdue.Code), Description: overdue.Description},
+			{Code: string(alarm.StreamStopped), Description: shared.Pipes[0].Note},
+		},
+		Tasks: []client.Task{{Description: text, Waiting: text}}, Replication: shared,
 	}, v, "joe")
-	if got, _ := json.Marshal(s); strings.Contains(string(got), "secret") || len(s.Databases) != 2 || s.Alarms[0].Description != "dnode 1 has plant, `***`, *** ***" {
+	if got, _ := json.Marshal(s); strings.Contains(string(got), "secret") || len(s.Databases) != 2 || s.Alarms[0].Description != "dnode 1 has database plant, `***`, DATABASE *** and ***.t" {
 		t.Errorf("got %s", got)
 	}
 	if after, _ := json.Marshal(shared); string(after) != string(before) {
 		t.Errorf("the shared state of the pipes was changed to %s", after)
+	}
+}
+
+// Masking an ordinary word would spoil the advice, and reveal the hidden name.
+func TestRestrictKeepsOrdinaryWords(t *testing.T) {
+	for _, name := range []string{"log", "arbitrator", "dnode 2", "its log", "disks", "a"} {
+		v := &meta.View{Users: []meta.User{{Name: "joe"}}, Groups: []meta.Group{{ID: 2, Database: name}}}
+		for _, code := range []alarm.Code{alarm.HostOffline, alarm.StreamStopped} {
+			a := client.Alarm{
+				Code: string(code), Object: "arbitrator", Description: "dnode 2 at a.example.com has database " + name,
+				Action: "check its log; see docs/guides/disks.md",
+			}
+			got := restrict(client.Status{Alarms: []client.Alarm{a}}, v, "joe").Alarms[0]
+			a.Description = "dnode 2 at a.example.com has database ***"
+			if got != a {
+				t.Errorf("hidden database %q: got %+v", name, got)
+			}
+		}
 	}
 }

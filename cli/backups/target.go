@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/tarbitrator/tarbitrator/backup"
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file checks and creates the database that a restore writes to. It protects newer data in two
@@ -50,12 +50,17 @@ func (r *restoreState) checkTarget(ctx context.Context, q *sql.CreateDatabase) (
 	if err != nil {
 		return true, err
 	}
+	parsed, err := sql.Parse(shown.Text(0, 1))
+	existing, ok := parsed.(*sql.CreateDatabase)
+	if !ok {
+		return true, fmt.Errorf("read the options of database %s: %w: use the cluster's version of tnode", q.Name, err)
+	}
 	// Timestamps are integers, so a different precision would change their meaning.
-	if _, precision, _ := strings.Cut(shown.Text(0, 1), " PRECISION '"); !strings.HasPrefix(precision, q.Options.Precision.String()) {
-		return true, fmt.Errorf("database %s has precision %.2s, but the backup has %s: use --as to restore under another name", q.Name, precision, q.Options.Precision)
+	if existing.Options.Precision != q.Options.Precision {
+		return true, fmt.Errorf("database %s has precision %s, but the backup has %s: use --as to restore under another name", q.Name, existing.Options.Precision, q.Options.Precision)
 	}
 	// An interrupted restore has not set DEGRADE, but an operator may also have removed it.
-	if q.DegradeAfter != 0 && !strings.Contains(shown.Text(0, 1), " DEGRADE ") {
+	if q.DegradeAfter != 0 && existing.DegradeAfter == 0 {
 		r.lacksDegrade[q.Name] = &sql.Degrade{Database: q.Name, After: q.DegradeAfter}
 	}
 	return true, nil
@@ -73,9 +78,7 @@ func (r *restoreState) checkPipes(ctx context.Context, q *sql.CreateDatabase) er
 	}
 	const nameColumn, databasesColumn = 0, 5
 	for row := range pipes.Data {
-		databases := strings.Split(pipes.Text(row, databasesColumn), ",")
-		// "*" stands for all databases except log and audit.
-		if slices.Contains(databases, q.Name) || databases[0] == "*" && q.Name != "log" && q.Name != "audit" {
+		if meta.ParseDatabaseList(pipes.Text(row, databasesColumn)).Selects(q.Name) {
 			return fmt.Errorf(pipedAdvice, q.Name, pipes.Text(row, nameColumn), q)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file plans the account with which a pipe logs in to its sink, the cluster that it replicates
@@ -24,7 +25,7 @@ import (
 const superUser = "root"
 
 // shipsAll reports whether the pipe ships all databases, including future ones.
-func (p pipe) shipsAll() bool { return strings.HasPrefix(p.databases, "*") }
+func (p pipe) shipsAll() bool { return meta.ParseDatabaseList(p.databases).All }
 
 // needsMorePrivileges reports whether opts may need privileges that the account of p lacks.
 func (opts StartOptions) needsMorePrivileges(p pipe) bool {
@@ -110,7 +111,7 @@ func (opts StartOptions) grantStatements(p pipe, account string, existing []stri
 	if createsDatabases {
 		grant("") // on all databases
 	} else {
-		for _, name := range union(strings.FieldsFunc(p.databases, func(r rune) bool { return r == ',' }), opts.Databases) {
+		for _, name := range union(meta.ParseDatabaseList(p.databases).Databases, opts.Databases) {
 			if slices.Contains(existing, name) {
 				grant(name)
 			} else {

@@ -45,7 +45,7 @@ type pipe struct {
 	status      string   // what it is doing: RUNNING, RESYNCING, INTERRUPTED or PAUSED
 	urls        []string // the hosts of the sink
 	sinkCluster string   // the cluster ID of the sink; empty if unknown
-	databases   string   // comma-separated, as in SHOW PIPES
+	databases   string   // see meta.Pipe.DatabaseList
 	user        string   // account at the sink; empty for a new pipe
 	copiesUsers bool     // the pipe copies users and grants
 }

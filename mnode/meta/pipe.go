@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -85,6 +86,36 @@ func (s Skip) Covers(table string, entry id.Index) bool {
 // Selects reports whether the pipe selects a database of this name. It does not check REPLICATE 0.
 func (p Pipe) Selects(database string) bool {
 	return p.All && database != "log" && database != "audit" || slices.Contains(p.Databases, database)
+}
+
+// DatabaseList returns the column "databases" of SHOW PIPES: "*" if All is set, and the names,
+// separated by commas. A name that would be ambiguous is in backquotes.
+func (p Pipe) DatabaseList() string {
+	var list []string
+	if p.All {
+		list = append(list, "*")
+	}
+	for _, name := range p.Databases {
+		if name == "*" || strings.Contains(name, ",") {
+			name = "`" + name + "`"
+		}
+		list = append(list, name)
+	}
+	return strings.Join(list, ",")
+}
+
+var databaseListItem = regexp.MustCompile("`[^`]*`|[^,]+")
+
+// ParseDatabaseList is the inverse of DatabaseList. It sets only All and Databases.
+func ParseDatabaseList(list string) (p Pipe) {
+	for _, item := range databaseListItem.FindAllString(list, -1) {
+		if item == "*" {
+			p.All = true
+		} else {
+			p.Databases = append(p.Databases, strings.Trim(item, "`"))
+		}
+	}
+	return p
 }
 
 // Runs reports whether the pipe is running for one of its databases.

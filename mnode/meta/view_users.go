@@ -1,9 +1,7 @@
 package meta
 
 import (
-	"cmp"
 	"crypto/subtle"
-	"regexp"
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -31,31 +29,6 @@ func (v *View) VerifyPassword(user, password string) (User, error) {
 		return User{}, denied
 	}
 	return u, nil
-}
-
-// nameWord matches the name of a database in a text, or a part of one that has spaces or
-// punctuation.
-var nameWord = regexp.MustCompile("[^\\s.,:;()'\"`]+")
-
-// Masker returns a function that replaces with *** the names of the databases that user may not
-// see. It is for free text, such as alarms, that every account with SYSINFO may read.
-func (v *View) Masker(user string) func(text string) string {
-	account, _ := v.User(user)
-	names := slices.Clone(v.DroppedNames)
-	for _, g := range v.Groups {
-		names = append(names, g.Database)
-	}
-	masks := map[string]string{}
-	for _, name := range slices.Compact(names) {
-		if !account.MaySee(name, "", "") {
-			for _, w := range nameWord.FindAllString(name, -1) {
-				masks[w] = "***"
-			}
-		}
-	}
-	return func(text string) string {
-		return nameWord.ReplaceAllStringFunc(text, func(w string) string { return cmp.Or(masks[w], w) })
-	}
 }
 
 // Granted reports whether any account has a grant on one of tables or on one of their child tables.

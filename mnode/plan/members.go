@@ -85,7 +85,7 @@ func (p *planner) reportLeaderless(g meta.Group) {
 	data := g.DataMembers()
 	switch {
 	case !p.view.InTrash(g.ID) && !slices.ContainsFunc(data, func(m meta.Member) bool { return !m.Joining && !p.view.DirectoryLost(m) }):
-		p.addTask(g, "change members", "every replica of vgroup %d was in an abandoned data directory: keep that directory, it has the only copy of the rows. The other vgroups of %s are still available: copy their rows before you run DROP DATABASE", g.ID, g.Database)
+		p.addTask(g, "change members", "every replica of vgroup %d was in an abandoned data directory: keep that directory, it has the only copy of the rows. The other vgroups of database %s are still available: copy their rows before you run DROP DATABASE", g.ID, g.Database)
 	case slices.ContainsFunc(g.Members, func(m meta.Member) bool { return m.Changing() || p.view.MustLeave(m) }):
 		p.addTask(g, "change members", "%s", noLeaderMessage(p.view, g.ID))
 	}

@@ -159,7 +159,7 @@ func (e *Engine) showTransactions(s access.Session) *Result {
 	t := route.NewPart(column("id", sql.TypeInt), column("create_time", sql.TypeTimestamp), varchar("stage", 12), varchar("oper", 20),
 		varchar("db", 64), varchar("stable", 192), column("failed_times", sql.TypeInt), column("last_exec_time", sql.TypeTimestamp),
 		varchar("last_action_info", 256), column("vgId", sql.TypeInt), column("dnode", sql.TypeSmallInt))
-	o, u, mask := e.cluster.Overview(), e.access.UserOf(s), e.cluster.View().Masker(s.User)
+	o, u, mask := e.cluster.Overview(), e.access.UserOf(s), e.cluster.View().Masker(s.User).Text
 	for _, task := range o.Tasks {
 		stage := "running"
 		if task.Waiting != "" {
@@ -197,8 +197,9 @@ func (e *Engine) tableCounts() map[id.Group]int64 {
 func (e *Engine) showAlarms(s access.Session) *Result {
 	t := route.NewPart(varchar("code", 32), varchar("level", 8), varchar("object", 96), column("since", sql.TypeTimestamp),
 		varchar("description", 512), varchar("action", 512))
-	mask := e.cluster.View().Masker(s.User)
+	masker := e.cluster.View().Masker(s.User)
 	for _, a := range e.cluster.Alarms() {
+		mask := masker.ForAlarm(a.Code)
 		t.AddRow(text(string(a.Code)), text(a.Level.String()), text(mask(a.Object)), timeOrNull(a.Since), text(mask(a.Description)), text(mask(a.Action)))
 	}
 	return resultOf(t)
@@ -236,7 +237,7 @@ func (e *Engine) showBalancePlan(ctx context.Context, s access.Session) (*Result
 	t := route.NewPart(varchar("kind", 8), column("vgroup_id", sql.TypeInt), varchar("db_name", 64), column("from_dnode", sql.TypeSmallInt),
 		column("to_dnode", sql.TypeSmallInt), column("bytes", sql.TypeBigInt), varchar("from_load", 16), varchar("to_load", 16),
 		varchar("reason", 256), varchar("status", 256))
-	v, u, mask := e.cluster.View(), e.access.UserOf(s), e.cluster.View().Masker(s.User)
+	v, u, mask := e.cluster.View(), e.access.UserOf(s), e.cluster.View().Masker(s.User).Text
 	for _, r := range rows {
 		var database sql.Value
 		if g, _ := v.Group(r.Group); g.Database != "" && u.MaySee(g.Database, "", "") {

@@ -63,17 +63,21 @@ func (e *Engine) showReplication(ctx context.Context, s access.Session, q *sql.S
 
 // listPipes shows the account at the sink only to a super user, and masks the databases that u may not see.
 func listPipes(pipes []client.Pipe, view *meta.View, u meta.User) *route.Part {
-	mask := view.Masker(u.Name)
+	masker := view.Masker(u.Name)
 	t := route.NewPart(varchar("name", sql.MaxPipeName), stateColumn, statusColumn, sinkColumn, varchar("sink_cluster", 20), varchar("databases", 4096),
 		refusalsColumn, bigint("runway_seconds"), noteColumn, createTime, varchar("sink_user", 24), column("copies_users", sql.TypeTinyInt))
 	for _, p := range pipes {
 		stored, _ := view.Pipe(p.Name)
+		shown := meta.Pipe{All: stored.All}
+		for _, name := range stored.Databases {
+			shown.Databases = append(shown.Databases, masker.Name(name))
+		}
 		var user sql.Value
 		if u.Super {
 			user = text(stored.Sink.User)
 		}
-		t.AddRow(text(p.Name), text(p.State), text(p.Status), text(strings.Join(p.Sink, ",")), text(p.SinkCluster), text(mask(strings.Join(p.Databases, ","))),
-			text(p.Refused()), integerOrNull(p.RunwaySeconds), text(mask(p.Note)), timeOrNull(p.Created), user, zeroOrOne(stored.Users))
+		t.AddRow(text(p.Name), text(p.State), text(p.Status), text(strings.Join(p.Sink, ",")), text(p.SinkCluster), text(shown.DatabaseList()),
+			text(p.Refused()), integerOrNull(p.RunwaySeconds), text(masker.PipeText(p.Note)), timeOrNull(p.Created), user, zeroOrOne(stored.Users))
 	}
 	return t
 }

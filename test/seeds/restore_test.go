@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
 // backUp takes a backup and returns its directory.
@@ -44,6 +46,26 @@ func TestRestoreOverHealthyClusterIsRefused(t *testing.T) {
 		s.show(t, "SELECT k FROM d.m0").want(t, 1, "k=99")
 		s.show(t, "DESCRIBE d.meters").want(t, 3)
 	}
+}
+
+// TestPipedNameWithComma checks that no tool takes one database for two.
+func TestPipedNameWithComma(t *testing.T) {
+	t.Parallel()
+	a, b := twoSites(t)
+	a.run(t, "CREATE DATABASE `hall,east` VGROUPS 1")
+	b.run(t, "CREATE DATABASE hall VGROUPS 1")
+	backup := a.backUp(t)
+	tnode(t, 0, "restore --merge -h "+a.HTTP+" "+backup)
+	a.replica(t, 0, "start -i p -t "+b.Peer+" hall,east")
+	a.run(t, "DROP DATABASE `hall,east`")
+	tnode(t, 1, "restore -h "+a.HTTP+" "+backup, "pipe p would replicate")
+	if _, err := programs.Dial(t, a.Process).Exec(t.Context(), "CREATE DATABASE `hall,east` RESTORED"); err == nil {
+		t.Error("the server leaves the check to tnode restore")
+	}
+
+	a.run(t, "CREATE DATABASE other VGROUPS 1")
+	a.replica(t, 0, "start -i p -t "+b.Peer+" other")
+	b.show(t, "SHOW GRANTS").want(t, 0, "db_name=hall")
 }
 
 // TestRestoredSourceIsRefusedByItsStandby loses a source, restores its backup on a new
