@@ -363,7 +363,7 @@ func (s *Server) onSequence(from peer.Remote, sequence uint64) {
 }
 
 // onRejectedAsStale implements peer.Config.OnRejectedAsStale.
-func (s *Server) onRejectedAsStale(by peer.Remote, _ string) {
+func (s *Server) onRejectedAsStale(by peer.Remote, _ peer.StaleCause, _ string) {
 	s.log.Debug("data directory refused by a host", "cluster", uint64(by.Cluster), "host", uint32(by.Host), "addr", by.Source)
 	select {
 	case s.staleReports <- by:

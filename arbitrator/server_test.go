@@ -88,7 +88,7 @@ func connect(t *testing.T, addr string, witness id.UUID, self peer.Identity) *cl
 				c.answers <- m
 			}
 		},
-		OnRejectedAsStale: func(_ peer.Remote, why string) {
+		OnRejectedAsStale: func(_ peer.Remote, _ peer.StaleCause, why string) {
 			select {
 			case c.refused <- why:
 			default:

@@ -106,7 +106,7 @@ func (n *Node) findings() ([]alarm.Finding, consensus.Mode) {
 	switch r := n.host.Readiness(); r.State {
 	case host.Stale:
 		code := alarm.StaleDirectory
-		if r.Action == divergedAction { // the Record lacks the mark if the disk is full
+		if n.diverged.Load() {
 			code = alarm.Diverged
 		}
 		return []alarm.Finding{{Code: code, Object: n.name(), Description: r.Description, Action: r.Action}}, consensus.ModeUnknown

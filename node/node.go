@@ -101,6 +101,7 @@ type Node struct {
 	rejections  chan staleRejection     // capacity 1; a peer has rejected the data directory as stale
 	acceptedBy  atomic.Pointer[id.UUID] // the arbitrator that last accepted a connection with this process
 	ignoredOnce sync.Once               // logs once that a later rejection by that arbitrator is ignored
+	diverged    atomic.Bool             // this host stopped because it diverged; the Record lacks the mark if the disk is full
 
 	pause loop.Waker // tnode recover on another host needs this one to stop
 
@@ -247,7 +248,7 @@ func (n *Node) start() error {
 		}
 	}
 	if why := n.record.StaleReason(); why != "" {
-		n.startStale(staleRejection{why, n.record.DetectedBy(), n.record.DivergedFrom()})
+		n.startStale(staleRejection{n.record.StaleCause(), why, n.record.DetectedBy(), n.record.DivergedFrom()})
 		return nil
 	}
 	n.disk.Refresh() // measure before the first row is accepted

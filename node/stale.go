@@ -27,11 +27,11 @@ import (
 
 // onRejected is called when a peer rejects this directory as stale. It does not block; only
 // the first rejection is needed.
-func (n *Node) onRejected(by peer.Remote, why string) {
+func (n *Node) onRejected(by peer.Remote, cause peer.StaleCause, why string) {
 	if n.record.IgnoresRejection(by.UUID) {
 		return
 	}
-	r := staleRejection{reason: fmt.Sprintf("found by dnode %d (%s): %s", by.Host, by.Addr, why)}
+	r := staleRejection{cause: cause, reason: fmt.Sprintf("found by dnode %d (%s): %s", by.Host, by.Addr, why)}
 	if by.Host == 0 { // an arbitrator
 		// A directory can be replaced only while no process uses it. Once an arbitrator has accepted this
 		// process, its later rejections are therefore ignored, unless they report that another host was
@@ -40,13 +40,13 @@ func (n *Node) onRejected(by peer.Remote, why string) {
 		// with a record of writes that this directory lacks.
 		accepted := n.acceptedBy.Load()
 		acceptedEarlier := accepted != nil && *accepted == by.UUID
-		if acceptedEarlier && peer.CauseOf(why) != peer.Abandoned {
+		if acceptedEarlier && cause != peer.Abandoned {
 			n.ignoredOnce.Do(func() {
 				n.log.Error("ignoring the arbitrator's report of a stale data directory, because it admitted this process earlier; replace the arbitrator if you do not control it", "arbitrator", by.UUID.Short(), "reason", why)
 			})
 			return
 		}
-		r = staleRejection{reason: "found by the arbitrator: " + why, arbitrator: by.UUID}
+		r = staleRejection{cause: cause, reason: "found by the arbitrator: " + why, arbitrator: by.UUID}
 	}
 	select {
 	case n.rejections <- r:
@@ -56,6 +56,7 @@ func (n *Node) onRejected(by peer.Remote, why string) {
 
 // staleRejection is a peer's claim that this directory is stale.
 type staleRejection struct {
+	cause        peer.StaleCause
 	reason       string
 	arbitrator   id.UUID // the arbitrator that made the claim; zero for a data host
 	divergedFrom id.UUID // set if this host itself found a conflict with that directory (diverged.go)
@@ -67,7 +68,7 @@ func (n *Node) markStale(r staleRejection) {
 	if n.isStale() {
 		return
 	}
-	n.host.MarkStale(staleTexts(n.host.Dnode(), r)) // clients get this error from now on
+	n.refuseClients(r)
 	n.announceStale(r)
 	n.net.SetPeers(nil)
 	if err := n.saveStaleMark(r); err != nil {
@@ -75,6 +76,12 @@ func (n *Node) markStale(r staleRejection) {
 	}
 	n.log.Error("stopped serving: stale data directory", "text", n.host.Readiness().Err().Error())
 	n.components.stopOnly("gossip", "host", "groups")
+}
+
+// refuseClients makes the host answer all clients with the reason for r.
+func (n *Node) refuseClients(r staleRejection) {
+	n.diverged.Store(!r.divergedFrom.IsZero())
+	n.host.MarkStale(staleTexts(n.host.Dnode(), r))
 }
 
 func (n *Node) saveStaleMark(r staleRejection) error {
@@ -104,11 +111,11 @@ func staleTexts(d id.Host, r staleRejection) (description, action string) {
 	if !r.divergedFrom.IsZero() {
 		return fmt.Sprintf("dnode %d has %s; it does not serve or vote", d, r.reason), divergedAction
 	}
-	if peer.CauseOf(r.reason) == peer.Cloned {
+	if r.cause == peer.Cloned {
 		return fmt.Sprintf("dnode %d runs on two machines, and this is the second (%s): it does not serve or vote", d, r.reason),
 			fmt.Sprintf("stop tnode here; if dnode %d should run on this machine, stop the other one first, move the contents of dataDir here aside and copy the directory from there", d)
 	}
-	if peer.CauseOf(r.reason) == peer.Abandoned {
+	if r.cause == peer.Abandoned {
 		return fmt.Sprintf("this is a stale data directory of dnode %d (%s): it does not serve or vote", d, r.reason),
 			"the cluster has continued without this host: stop tnode here, keep its data directory, and see docs/guides/disaster-recovery.md"
 	}
@@ -147,7 +154,7 @@ func (n *Node) onLinkChange(r peer.Remote, s peer.LinkState) {
 // startStale starts the components that run with a stale directory. The HTTP server and the
 // network report the condition to clients and peers, and the alarms to the operator.
 func (n *Node) startStale(r staleRejection) {
-	n.host.MarkStale(staleTexts(n.host.Dnode(), r))
+	n.refuseClients(r)
 	n.announceStale(r)
 	n.log.Error("not serving: stale data directory", "text", n.host.Readiness().Err().Error())
 	n.components.start("network", n.runNet)

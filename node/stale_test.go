@@ -17,14 +17,14 @@ func TestStaleRejectionSources(t *testing.T) {
 	for name, c := range map[string]struct {
 		acceptedBy id.UUID
 		by         peer.Remote
-		why        string
+		cause      peer.StaleCause
 		stops      bool
 	}{
-		"a data host":                 {arb, peer.Remote{Host: 2, UUID: id.UUID{2}}, "old", true},
-		"the arbitrator at the start": {id.UUID{}, peer.Remote{UUID: arb}, "old", true},
-		"the arbitrator later":        {arb, peer.Remote{UUID: arb}, "old", false},
-		"another arbitrator":          {other, peer.Remote{UUID: arb}, "old", true},
-		"the arbitrator later, after another host's recovery": {arb, peer.Remote{UUID: arb}, peer.AbandonedPrefix + " on b", true},
+		"a data host":                 {arb, peer.Remote{Host: 2, UUID: id.UUID{2}}, peer.Outdated, true},
+		"the arbitrator at the start": {id.UUID{}, peer.Remote{UUID: arb}, peer.Outdated, true},
+		"the arbitrator later":        {arb, peer.Remote{UUID: arb}, peer.Outdated, false},
+		"another arbitrator":          {other, peer.Remote{UUID: arb}, peer.Outdated, true},
+		"the arbitrator later, after another host's recovery": {arb, peer.Remote{UUID: arb}, peer.Abandoned, true},
 	} {
 		rec, err := record.Open(t.TempDir())
 		if err != nil {
@@ -34,7 +34,7 @@ func TestStaleRejectionSources(t *testing.T) {
 		if !c.acceptedBy.IsZero() {
 			n.acceptedBy.Store(&c.acceptedBy)
 		}
-		n.onRejected(c.by, c.why)
+		n.onRejected(c.by, c.cause, "a reason")
 		if got := len(n.rejections) == 1; got != c.stops {
 			t.Errorf("%s: it stops: %v, want %v", name, got, c.stops)
 		}

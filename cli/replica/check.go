@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -145,7 +144,7 @@ func (p clusterPair) compare(ctx context.Context, done []remedy) ([]finding, err
 	}
 	for i, f := range c.findings {
 		// A resync would stop at a column with two types, so --fix must not start one.
-		if c.typeConflict && strings.HasPrefix(f.statement, resyncPrefix) {
+		if c.typeConflict && f.resync {
 			c.findings[i].safe = false
 		}
 	}

@@ -45,6 +45,7 @@ type remedy struct {
 	side      int // where to run it
 	statement string
 	safe      bool // removes no data and grants no privilege, so --fix runs it
+	resync    bool // the statement starts a resync
 }
 
 // comparison collects the findings about two clusters. It performs no I/O.

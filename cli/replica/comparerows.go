@@ -136,7 +136,7 @@ func (c *comparison) proposeResyncs(subject, sizes string, pipes [2]string) (all
 	}
 	allDone = true
 	for side, name := range pipes {
-		r := remedy{side: side, statement: resyncPrefix + quoted(name), safe: true}
+		r := remedy{side: side, statement: "REPAIR PIPE " + quoted(name), safe: true, resync: true}
 		if name != "" && !slices.Contains(c.done, r) {
 			allDone = false
 			c.add(Differs, subject, r, "%s", sizes)
@@ -147,5 +147,3 @@ func (c *comparison) proposeResyncs(subject, sizes string, pipes [2]string) (all
 	}
 	return allDone
 }
-
-const resyncPrefix = "REPAIR PIPE "

@@ -150,7 +150,7 @@ func withExitCode(err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.As(err, &refused) && refused.Code == client.CodeAuthFailure && refused.Text == "Authentication failure":
+	case errors.As(err, &refused) && refused.Code == client.CodeAuthFailure:
 		return fmt.Errorf("%w: give the password with -p or --password-file FILE; on a data host, root needs none (sudo); if it is lost, run tnode password there", err)
 	case errors.As(err, &refused), errors.Is(err, client.ErrUnknownOutcome):
 		return err

@@ -58,7 +58,7 @@ type Config struct {
 	Verify func(c id.Cluster, u id.UUID, l Lineage) error
 	// OnRejectedAsStale is called when a peer rejects this data directory as stale. It is called on
 	// every connection attempt, possibly concurrently, and must not block.
-	OnRejectedAsStale func(by Remote, why string)
+	OnRejectedAsStale func(by Remote, cause StaleCause, why string)
 	// OnSequence receives the WAL sequence number that a peer announced with AnnounceSequence. It
 	// is called in the same way as OnFrame.
 	OnSequence func(from Remote, sequence uint64)

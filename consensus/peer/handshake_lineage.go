@@ -164,6 +164,6 @@ func verdictError(s *session, ownVerdict error, peerVerdict string) error {
 // cluster yet (Remote.Introduced).
 func (n *Net) notifyIfStale(err error) {
 	if stale, ok := errors.AsType[*staleError](err); ok && stale.rejectedByPeer && !stale.remote.Introduced && n.cfg.OnRejectedAsStale != nil {
-		n.cfg.OnRejectedAsStale(stale.remote, stale.peerVerdict)
+		n.cfg.OnRejectedAsStale(stale.remote, CauseOf(stale.peerVerdict), stale.peerVerdict)
 	}
 }

@@ -33,7 +33,7 @@ func (m *peerRecords) config(lineage Lineage) func(*Config) {
 			m.seen[u] = seen
 			return err
 		}
-		c.OnRejectedAsStale = func(by Remote, why string) {
+		c.OnRejectedAsStale = func(by Remote, _ StaleCause, why string) {
 			m.mu.Lock()
 			defer m.mu.Unlock()
 			if text := fmt.Sprintf("%d: %s", by.UUID[0], why); !slices.Contains(m.refused, text) {
@@ -186,7 +186,7 @@ func TestLineageGolden(t *testing.T) {
 // trigger OnRejectedAsStale.
 func TestRefusalWithoutProof(t *testing.T) {
 	calls := 0
-	n := NewNet(Config{Key: keyOf(1), OnRejectedAsStale: func(Remote, string) { calls++ }}, Identity{}, quiet())
+	n := NewNet(Config{Key: keyOf(1), OnRejectedAsStale: func(Remote, StaleCause, string) { calls++ }}, Identity{}, quiet())
 	for _, introduced := range []bool{true, false} {
 		n.notifyIfStale(fmt.Errorf("shake hands: %w", &staleError{remote: Remote{Introduced: introduced}, rejectedByPeer: true, peerVerdict: "old"}))
 	}

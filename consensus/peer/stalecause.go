@@ -24,6 +24,7 @@ const (
 )
 
 // CauseOf returns the cause in a rejection text, which may be preceded by the name of its sender.
+// It is only for the code that reads such a text from the network or the disk.
 func CauseOf(why string) StaleCause {
 	switch {
 	case strings.Contains(why, AbandonedPrefix):

@@ -180,12 +180,11 @@ func (a *auditLog) logRefusal(s Session, request, reason string) {
 // auditRefusal logs err if it is a refusal for lack of a right. An INSERT or SELECT is logged
 // as its tables, because its text differs with every row.
 func (c *Controller) auditRefusal(s Session, description fmt.Stringer, needs []sql.Permission, err error) {
-	refusal, ok := errors.AsType[*sql.Error](err)
-	if !ok || refusal.Code != CodeDenied {
+	refusal, ok := errors.AsType[*denial](err)
+	if !ok {
 		return
 	}
-	// The quoted statement may hold the values of rows.
-	reason := strings.TrimSuffix(strings.TrimPrefix(refusal.Text, "Permission denied: "), quoteRequest(description))
+	reason := refusal.reason
 	switch description.(type) {
 	case *sql.Insert:
 		c.audit.logRefusal(s, "INSERT INTO "+objectNames(s, needs), reason)

@@ -34,7 +34,7 @@ func auditor(t *testing.T) func(statement string, result error) string {
 	}
 }
 
-var errDenied = &sql.Error{Code: CodeDenied}
+var errDenied = &denial{}
 
 func TestAudit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

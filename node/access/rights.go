@@ -59,7 +59,7 @@ func (c *Controller) recheckAfterRefresh(ctx context.Context, s Session, descrip
 // still bound by the read-only mode and the schema ownership of a database.
 func (c *Controller) check(ctx context.Context, s Session, description fmt.Stringer, needs []sql.Permission) error {
 	if q, ok := description.(*sql.AlterUser); ok && q.Password != "" && s.Token {
-		return &sql.Error{Code: CodeDenied, Text: "Permission denied: a token cannot change a password: send the statement with your user name and current password"}
+		return &denial{reason: "a token cannot change a password: send the statement with your user name and current password"}
 	}
 	u, known := c.cluster.View().User(s.User)
 	if u.Super {
@@ -96,12 +96,29 @@ func (c *Controller) checkDatabases(s Session, description fmt.Stringer, needs [
 	}
 	if q, ok := description.(*sql.AlterTable); ok && (q.Action == sql.AlterDrop || q.Action == sql.AlterRename) {
 		if name := s.DatabaseOf(q.Table); !view.OwnsSchema(name) {
-			return &sql.Error{Code: CodeDenied, Text: fmt.Sprintf(
-				"Permission denied: database %s is replicated, and only its schema owner %s may drop or rename columns and tags. "+
+			return &denial{reason: fmt.Sprintf(
+				"database %s is replicated, and only its schema owner %s may drop or rename columns and tags. "+
 					"Run the statement there, or move the ownership here with: %s", name, view.SchemaOwner(name), &sql.SetSchemaOwner{Database: name})}
 		}
 	}
 	return nil
+}
+
+// denial is the error for a request that is not permitted.
+type denial struct {
+	reason  string
+	request string // optional; it may hold the values of rows, so the audit log omits it
+}
+
+func (e *denial) Error() string { return e.Unwrap().Error() }
+
+// Unwrap returns the error that an SQL client receives.
+func (e *denial) Unwrap() error {
+	text := "Permission denied: " + e.reason
+	if e.request != "" {
+		text += ": " + e.request
+	}
+	return &sql.Error{Code: CodeDenied, Text: text}
 }
 
 // ReadOnlyError refuses a write to a read-only database. It has the code of a missing right.
@@ -112,8 +129,8 @@ func (e *ReadOnlyError) Error() string { return e.Unwrap().Error() }
 
 // Unwrap returns the error that an SQL client receives.
 func (e *ReadOnlyError) Unwrap() error {
-	return &sql.Error{Code: CodeDenied, Text: fmt.Sprintf(
-		"Permission denied: database %s is read-only on this cluster. Write to its source, or allow writes here with: %s", e.Database, &sql.ReadOnly{Database: e.Database})}
+	return &denial{reason: fmt.Sprintf(
+		"database %s is read-only on this cluster. Write to its source, or allow writes here with: %s", e.Database, &sql.ReadOnly{Database: e.Database})}
 }
 
 // AllowsAllTables reports whether the session has WRITE on the whole database.
@@ -213,11 +230,8 @@ func deniedError(s Session, description fmt.Stringer, n sql.Permission) error {
 	case sql.RightWrite:
 		lacks = fmt.Sprintf("has no WRITE on %s (GRANT WRITE ON %s TO %s)", on, on, s.User)
 	}
-	return &sql.Error{Code: CodeDenied, Text: fmt.Sprintf("Permission denied: user %s %s%s", s.User, lacks, quoteRequest(description))}
+	return &denial{reason: "user " + s.User + " " + lacks, request: shorten(description.String(), 100)}
 }
-
-// quoteRequest returns the suffix of a permission error that quotes the request.
-func quoteRequest(description fmt.Stringer) string { return ": " + shorten(description.String(), 100) }
 
 // RequestName describes a request in a permission error.
 type RequestName string

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"net/http"
-	"strings"
 
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 )
@@ -34,6 +33,7 @@ const (
 type partialError interface {
 	error
 	Stored() string
+	Unwrap() error
 }
 
 // requestErrors lists the errors that reject a request before it is parsed. Statement errors
@@ -63,8 +63,9 @@ func Describe(err error) Failure {
 		}
 	}
 	code, text := outcome.Describe(err)
-	if partly, ok := errors.AsType[partialError](err); ok && !strings.Contains(text, partly.Stored()) {
-		text += "; " + partly.Stored()
+	if partly, ok := errors.AsType[partialError](err); ok {
+		_, cause := outcome.Describe(partly.Unwrap())
+		text = cause + "; " + partly.Stored()
 	}
 	return Failure{Code: code, Text: text, Status: http.StatusOK, StrictStatus: strictStatus(code)}
 }

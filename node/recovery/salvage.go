@@ -63,7 +63,7 @@ func (h *StoppedHost) openForSalvage() (err error) {
 	if err := h.open(); err != nil {
 		return err
 	}
-	if !h.record.Diverged() && peer.CauseOf(h.record.StaleReason()) != peer.Abandoned {
+	if !h.record.Diverged() && h.record.StaleCause() != peer.Abandoned {
 		return errors.New("this host has not stopped as diverged or abandoned: start it, and use tnode backup")
 	}
 	if _, ok := h.groupState(id.Mnode); ok {

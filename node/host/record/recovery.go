@@ -114,7 +114,7 @@ func (r *Record) EndRecovery(overrides bool) error {
 // CheckRecoverable returns an error if the directory is stale. A directory that was only abandoned by
 // another recovery, or has diverged, may be recovered with the arbitrator's permission.
 func (r *Record) CheckRecoverable() error {
-	if why := r.StaleReason(); why != "" && peer.CauseOf(why) != peer.Abandoned && !r.Diverged() {
+	if why := r.StaleReason(); why != "" && r.StaleCause() != peer.Abandoned && !r.Diverged() {
 		return fmt.Errorf("this data directory is stale (%s): it cannot be recovered", why)
 	}
 	return nil

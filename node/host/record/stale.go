@@ -31,6 +31,9 @@ func (r *Record) Lineage() peer.Lineage { return r.get().Starts }
 // must not serve.
 func (r *Record) StaleReason() string { return r.get().StaleReason }
 
+// StaleCause returns the cause of the mark. It is peer.Outdated if there is no mark.
+func (r *Record) StaleCause() peer.StaleCause { return peer.CauseOf(r.StaleReason()) }
+
 // DetectedBy returns the arbitrator that detected this directory as stale. It is zero if a data host
 // did, or if the directory is not stale.
 func (r *Record) DetectedBy() id.UUID { return r.get().DetectedBy }
