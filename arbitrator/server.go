@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loglimit"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
@@ -46,6 +47,9 @@ const maxOutstanding = 2
 // store. A wal.Writer syncs the changes of all clusters together. The transport's goroutines queue
 // incoming frames in the intake.
 type Server struct {
+	// Storage is that of the data directory, and is reported to the hosts. Set it before Run.
+	Storage mounts.Storage
+
 	addr     string
 	enrolKey peer.Secret // enrolment key required of new clusters; zero: none
 	store    *Store
@@ -125,6 +129,7 @@ func (s *Server) Run(ctx context.Context, l net.Listener) error {
 	s.net = peer.NewNet(peer.Config{
 		Key: s.store.Key(), Keys: s.store, AdmissionKey: s.enrolKey, // no Addr: hosts use their configured address
 		Lineage: s.store.Lineage(), Verify: s.verify, OnRejectedAsStale: s.onRejectedAsStale, MessageCost: s.store.messageCost,
+		Storage: s.Storage,
 		OnFrame: func(from peer.Remote, _ peer.Class, msgs []peer.Message) { s.intake.put(ctx, frame{from, msgs}) },
 		OnSequence: func(from peer.Remote, sequence uint64) {
 			s.onSequence(from, sequence)

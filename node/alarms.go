@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
@@ -123,6 +124,7 @@ func (n *Node) localFindings() []alarm.Finding {
 	found := slices.Concat(n.spaceFindings(), n.damageFindings(), n.clockGuard.Findings(n.name()), n.notifier.findings(n.name()), n.streams.CachedStatus().Findings)
 	found = append(found, quotaFindings(n.name(), n.limits, n.catalogQuota.used(), n.vnodeCount())...)
 	found = append(found, n.divergedFindings()...)
+	found = append(found, n.volatileFindings()...)
 	found = append(found, serviceAddressFindings(n.config.ServiceAddress, n.host.View().Leases)...)
 	if late := n.lateDrops.Load(); late != nil {
 		found = append(found, *late...)
@@ -148,6 +150,28 @@ func (n *Node) localFindings() []alarm.Finding {
 			Description: "its responses take more than a second to reach " + n.name() + ": failover to that host is unreliable",
 			Action:      "check the network between them and the load on the arbitrator's machine, or run tarbitrator on a closer machine",
 		})
+	}
+	return found
+}
+
+// volatileFindings reports volatile storage on this host, and on the arbitrators that it is connected to.
+func (n *Node) volatileFindings() (found []alarm.Finding) {
+	check := func(object string, s mounts.Storage) {
+		if s != mounts.Durable {
+			found = append(found, alarm.Finding{
+				Code: alarm.VolatileStorage, Object: object, Description: "its data directory is " + s.String(), Action: mounts.VolatileAction,
+			})
+		}
+	}
+	check(n.name(), n.storage)
+	view := n.host.View()
+	for _, l := range n.net.Links() {
+		switch l.Remote.UUID {
+		case view.Arbitrator.UUID:
+			check("arbitrator", l.Storage)
+		case view.Spare.UUID:
+			check("spare arbitrator", l.Storage)
+		}
 	}
 	return found
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/probe"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/version"
@@ -52,6 +53,7 @@ func (n *Node) build() {
 		Log:  log,
 	})
 	n.buildQuota()
+	n.storage = mounts.WarnIfVolatile(c.DataDir, log)
 
 	// The transport to the other hosts and the arbitrator.
 	n.addressBook = openAddressBook(c.DataDir, log)

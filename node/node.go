@@ -19,6 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/keyfile"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/membership"
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/version"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
@@ -102,6 +103,8 @@ type Node struct {
 	acceptedBy  atomic.Pointer[id.UUID] // the arbitrator that last accepted a connection with this process
 	ignoredOnce sync.Once               // logs once that a later rejection by that arbitrator is ignored
 	diverged    atomic.Bool             // this host stopped because it diverged; the Record lacks the mark if the disk is full
+
+	storage mounts.Storage // of the data directory, at the start
 
 	pause loop.Waker // tnode recover on another host needs this one to stop
 

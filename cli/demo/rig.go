@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
 )
 
 // This file starts, kills and stops the child processes of the demo. Only the goroutine of the
@@ -112,6 +113,7 @@ func (p *process) start() error {
 	}
 	defer out.Close()
 	cmd := exec.Command(p.path, p.args...)
+	cmd.Env = append(os.Environ(), mounts.AllowVolatileEnv+"=1") // the data of a demo is disposable
 	cmd.Stdout, cmd.Stderr = out, out
 	cmd.SysProcAttr = procAttr(p.keep)
 	started, done := make(chan error, 1), make(chan struct{})

@@ -192,8 +192,8 @@ const (
 	syncSamples = 11
 )
 
-// CheckDisk checks that the disk of the data directory dir is mounted and has minFree bytes free, and
-// measures its fsync latency.
+// CheckDisk checks that the disk of the data directory dir is mounted, is not volatile and has
+// minFree bytes free, and measures its fsync latency.
 func CheckDisk(dir string, minFree uint64) []Finding {
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) || isEmptyDir(dir) {
 		if at := mounts.Missing(dir); at != "" {
@@ -205,6 +205,13 @@ func CheckDisk(dir string, minFree uint64) []Finding {
 		existing = filepath.Dir(existing) // the first start creates the missing directories
 	}
 	var list []Finding
+	switch storage := mounts.StorageOf(dir); storage {
+	case mounts.Durable:
+	case mounts.Overlay:
+		list = append(list, warning("disk", mounts.VolatileAction, "%s is %v", dir, storage))
+	default:
+		list = append(list, critical("disk", mounts.VolatileAction, "%s is %v", dir, storage))
+	}
 	var stat unix.Statfs_t
 	if err := unix.Statfs(existing, &stat); err != nil {
 		return []Finding{critical("disk", "", "cannot read the disk usage of %s: %v", existing, err)}

@@ -17,11 +17,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/probe"
+	"github.com/tarbitrator/tarbitrator/test/prereq"
 )
 
 // TestFaults reproduces each fault and checks the level and text of the finding.
 func TestFaults(t *testing.T) {
+	t.Setenv(mounts.AllowVolatileEnv, "1")
 	here := conf.Default()
 	here.FQDN, here.DataDir = "127.0.0.1", t.TempDir()
 	here.FirstEp, here.SecondEp = here.EndPoint(), "127.0.0.2:6030"
@@ -136,5 +139,13 @@ func TestFirstHostNeedsSecondEpInAnotherSite(t *testing.T) {
 		if got := checkSecondEp(config, s); Worst(got) != c.want {
 			t.Errorf("%+v: got %v", c, got)
 		}
+	}
+}
+
+func TestVolatileDisk(t *testing.T) {
+	t.Setenv(mounts.AllowVolatileEnv, "")
+	list := CheckDisk(prereq.MemoryDir(t), 0)
+	if Worst(list) != Critical || !strings.Contains(list[0].Description, "tmpfs") {
+		t.Errorf("got %+v, want a critical finding about tmpfs", list)
 	}
 }

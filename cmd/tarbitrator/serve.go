@@ -78,6 +78,7 @@ func serveDirectory(processCtx context.Context, flags config, log *slog.Logger) 
 	}
 	records := store.Records()
 	server := arbitrator.NewServer(store, records, l.Addr().String(), flags.enrolKey, log)
+	server.Storage = mounts.WarnIfVolatile(flags.dataDir, log)
 
 	ctx, stop := context.WithCancel(processCtx)
 	defer stop()

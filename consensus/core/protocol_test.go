@@ -126,8 +126,8 @@ var refusalScenarios = map[peer.Refusal][]scenario{
 
 func TestEveryKindReachesItsReceiver(t *testing.T) {
 	for name, n := range wireConstants(t, "Kind") {
-		if peer.Kind(n) == peer.KindVersion {
-			continue // it never leaves the transport: see TestVersionReachesArbitrator in package peer
+		if peer.Kind(n) == peer.KindVersion || peer.Kind(n) == peer.KindStorage {
+			continue // they never leave the transport: see TestVersionReachesArbitrator and TestVolatileStorage
 		}
 		t.Run(name, func(t *testing.T) {
 			s := kindScenarios[peer.Kind(n)]

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
@@ -43,6 +44,8 @@ type Config struct {
 	Addr string // advertised endpoint, host:port
 	// Version, if set, is the version of this program. A host sends it to each arbitrator that it dials.
 	Version string
+	// Storage is that of an arbitrator's data directory. It is sent to each host that connects.
+	Storage mounts.Storage
 	// AdmissionKey is a pre-shared key for non-members. If it is set, a cluster that is new to an
 	// arbitrator must prove it, and a host that asks to join may prove it. Zero means none.
 	AdmissionKey Secret
@@ -133,6 +136,8 @@ type Link struct {
 	Answered id.UUID // the unexpected directory that answered at the address, if any
 	Sent     uint64  // bytes since this link was first connected
 	Received uint64
+
+	Storage mounts.Storage // Config.Storage of a connected arbitrator
 }
 
 // A Handler serves a call from a cluster member. If its error is or wraps a *CallError, the caller

@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
 
@@ -134,6 +135,8 @@ func appendSizedBody(dst []byte, m *Message) []byte {
 		return binary.AppendUvarint(dst, uint64(m.SyncTime))
 	case KindVersion:
 		return append(dst, m.Version...)
+	case KindStorage:
+		return append(dst, byte(m.Storage))
 	}
 	panic(fmt.Sprintf("message of kind %d has no wire encoding", m.Kind))
 }
@@ -228,6 +231,8 @@ func (d *decoder) sizedBody(m *Message) {
 		m.SyncTime = body.duration()
 	case KindVersion:
 		m.Version = string(body.Bytes(uint64(len(body.Rest()))))
+	case KindStorage:
+		m.Storage = mounts.Storage(body.Byte())
 	default:
 		m.Kind = kindSkipped
 		return

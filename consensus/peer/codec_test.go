@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/test/golden"
 )
 
@@ -98,6 +99,7 @@ func samples() (names []string, msgs []Message) {
 	add("disk report", Message{Kind: KindDiskReport, SyncTime: 150e6})
 	add("disk response", Message{Kind: KindDiskResponse, SyncTime: 2e6})
 	add("version", Message{Kind: KindVersion, Version: "0.1.0"})
+	add("storage", Message{Kind: KindStorage, Storage: mounts.Memory})
 	return names, msgs
 }
 

@@ -86,6 +86,7 @@ type conn struct {
 	closing           chan struct{} // closed by fail: stop now and discard the queue
 
 	version atomic.Pointer[string] // of the peer's program; nil until a KindVersion arrives
+	storage atomic.Uint32          // the mounts.Storage of the peer, from KindStorage
 
 	mu struct {
 		sync.Mutex
@@ -300,12 +301,17 @@ func (c *conn) read() error {
 // maxVersionBytes limits the version that a connection stores for its peer.
 const maxVersionBytes = 64
 
-// deliver stores the peer's version, and passes the other messages of a frame to Config.OnFrame.
+// deliver stores the peer's version and storage, and passes the other messages of a frame to Config.OnFrame.
 func (c *conn) deliver(msgs []Message) {
 	isVersion := func(m Message) bool { return m.Kind == KindVersion }
 	if i := slices.IndexFunc(msgs, isVersion); i >= 0 {
 		c.version.Store(new(printable.Line(msgs[i].Version, maxVersionBytes)))
 		msgs = slices.DeleteFunc(msgs, isVersion)
+	}
+	isStorage := func(m Message) bool { return m.Kind == KindStorage }
+	if i := slices.IndexFunc(msgs, isStorage); i >= 0 {
+		c.storage.Store(uint32(msgs[i].Storage))
+		msgs = slices.DeleteFunc(msgs, isStorage)
 	}
 	if f := c.owner.cfg.OnFrame; f != nil {
 		f(c.remote, c.class, msgs)

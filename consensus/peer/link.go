@@ -12,6 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 )
 
@@ -88,6 +89,7 @@ func (l *link) statusLocked() Link {
 	}
 	if c := l.conns[Beats]; c != nil {
 		s.Secret, s.Silent = c.secretVersion, c.silentIntervals.Load() > 0
+		s.Storage = mounts.Storage(c.storage.Load())
 		if v := c.version.Load(); v != nil {
 			s.Version = *v
 		}

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
 )
 
 // This file defines the messages between data hosts and the arbitrator; codec.go encodes them.
@@ -59,6 +60,7 @@ const (
 	KindDiskReport       Kind = 21 // SyncTime, or zero unless the sender is slow: asks for the sync time of a data host (R51)
 	KindDiskResponse     Kind = 22 // SyncTime: the response of a host with a good disk
 	KindVersion          Kind = 23 // Version: host to arbitrator, once per connection; the Net itself sends and consumes it
+	KindStorage          Kind = 24 // Storage, unless it is durable: arbitrator to host, otherwise like KindVersion
 )
 
 // A Message is sent from one member of a group to another. From and To are replica IDs in that
@@ -80,9 +82,10 @@ type Message struct {
 	Index   id.Index // KindCompact, KindPosition
 	Ping    Ping     // KindPing; echoed in KindPong
 
-	Heartbeats []Heartbeat   // KindHostHeartbeat, KindHostHeartbeatAck
-	SyncTime   time.Duration // KindDiskReport, KindDiskResponse
-	Version    string        // KindVersion
+	Heartbeats []Heartbeat    // KindHostHeartbeat, KindHostHeartbeatAck
+	SyncTime   time.Duration  // KindDiskReport, KindDiskResponse
+	Version    string         // KindVersion
+	Storage    mounts.Storage // KindStorage
 
 	RecoveryRequest  *RecoveryRequest  // KindRecoveryRequest
 	RecoveryResponse *RecoveryResponse // KindRecoveryResponse

@@ -1,5 +1,10 @@
 package peer
 
+import (
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
+)
+
 // This file attaches a connection to the link of its peer (link.go) after the handshake, and
 // detaches it when it ends. A peer may reconnect or restart before its old connection has timed
 // out, so the newest connection always wins. Net.mu guards all the state.
@@ -26,6 +31,9 @@ func (n *Net) serve(c *conn) {
 // previous secret. After such a handshake, register sets link.renew, so that the link dials again
 // to prove the new secret.
 func (n *Net) register(c *conn) bool {
+	if c.class == Beats && n.cfg.Storage != mounts.Durable && c.remote.Level.Has(level.Second) {
+		c.push([]Message{{Kind: KindStorage, Storage: n.cfg.Storage}}) // the queue is still empty, so it has room
+	}
 	n.mu.Lock()
 	self := n.mu.self
 	if n.mu.stopped || !n.isArbitrator() && !n.authorizedLocked(&self, c) {

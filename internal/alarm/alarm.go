@@ -57,6 +57,7 @@ var (
 	DiskNearlyFull        = define("DISK_NEARLY_FULL", Warning, 0)
 	CatalogNearlyFull     = define("CATALOG_NEARLY_FULL", Warning, 0)
 	VnodesNearlyFull      = define("VNODES_NEARLY_FULL", Warning, 0)
+	VolatileStorage       = define("VOLATILE_STORAGE", Warning, 0)
 	NoArbitrator          = define("NO_ARBITRATOR", Warning, 0)
 	SingleReplica         = define("SINGLE_REPLICA", Warning, 0)
 	SiteUnsafe            = define("SITE_UNSAFE", Warning, sustainedDelay)

@@ -1,6 +1,5 @@
-// Package mounts detects whether a directory is empty because its disk is not mounted.
-//
-// It never mounts anything. Callers use it after they have found a directory empty.
+// Package mounts detects whether a directory is empty because its disk is not mounted, and
+// whether its storage is volatile. It never mounts anything.
 package mounts
 
 import (

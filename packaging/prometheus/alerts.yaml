@@ -84,6 +84,10 @@ groups:
         expr: max without (instance) (tnode_alarm{code="SPARE_UNAVAILABLE"}) == 1
         labels: {severity: warning}
         annotations: *alarm
+      - alert: VolatileStorage
+        expr: max without (instance) (tnode_alarm{code="VOLATILE_STORAGE"}) == 1
+        labels: {severity: warning}
+        annotations: *alarm
       - alert: PipeLagging
         expr: max without (instance) (tnode_alarm{code=~"STREAM_INTERRUPTED|RUNWAY_LOW"}) == 1
         labels: {severity: warning}

@@ -11,6 +11,9 @@ import (
 	"testing"
 
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
+	"github.com/tarbitrator/tarbitrator/test/prereq"
+	"github.com/tarbitrator/tarbitrator/test/programs"
 )
 
 // activeAlarms returns the code and object of each alarm that a host shows.
@@ -86,4 +89,31 @@ func TestAlertCommand(t *testing.T) {
 	if hasLine("dnode 2 raised DEFAULT_PASSWORD") {
 		t.Error("the new master repeated the password alert")
 	}
+}
+
+// TestVolatileStorage puts a data host, the arbitrator and its spare on tmpfs.
+func TestVolatileStorage(t *testing.T) {
+	t.Parallel()
+	c := programs.NewCluster(t, 2)
+	spare := newArbitrator(t)
+	for _, h := range c.Hosts {
+		h.Configure("arbitrator " + c.Arbitrator.Peer + "," + spare.Peer)
+	}
+	volatile := []*process{c.Hosts[1], c.Arbitrator, spare}
+	for _, p := range volatile {
+		p.Env = []string{mounts.AllowVolatileEnv + "=0"}
+		if err := os.Symlink(prereq.MemoryDir(t), filepath.Join(p.Dir, "data")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	spare.Start()
+	c.Start()
+	for _, p := range volatile {
+		p.AwaitLog("data directory on volatile storage")
+	}
+	first := dial(t, c.Hosts[0])
+	raised := func(object string) bool { return strings.Contains(activeAlarms(t, first), "VOLATILE_STORAGE "+object) }
+	await(t, "the three machines have the alarm", func() bool {
+		return raised("dnode 2") && raised("arbitrator") && raised("spare arbitrator") && !raised("dnode 1")
+	})
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/test/rig"
 )
 
@@ -68,12 +69,15 @@ func (b *machines) artifact(name string) string {
 
 func (b *machines) root(name string) string { return filepath.Join(b.dir, name, "root") }
 
+// allowVolatile is in the environment of all services and commands, because the disks are overlays.
+const allowVolatile = mounts.AllowVolatileEnv + "=1"
+
 // createDisk creates a machine's disk as a writable overlay on the base image. The packages of this
 // version are in /root/now, and those of a later one in /root/next.
 func (b *machines) createDisk(name string) {
 	b.t.Helper()
 	upper, disk, root := filepath.Join(b.dir, name, "upper"), filepath.Join(b.dir, name, "disk"), b.root(name)
-	for _, dir := range []string{disk, root, filepath.Join(upper, "root/now"), filepath.Join(upper, "root/next"), filepath.Join(upper, "etc")} {
+	for _, dir := range []string{disk, root, filepath.Join(upper, "root/now"), filepath.Join(upper, "root/next"), filepath.Join(upper, "etc/systemd/system.conf.d")} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			b.t.Fatal(err)
 		}
@@ -82,7 +86,11 @@ func (b *machines) createDisk(name string) {
 	for _, other := range rig.AllMachines {
 		hosts += b.Address(other) + " " + other + ".example.com " + other + "2.example.com " + other + "\n"
 	}
-	for file, text := range map[string]string{"etc/hosts": hosts, "etc/hostname": name + "\n"} {
+	for file, text := range map[string]string{
+		"etc/hosts":    hosts,
+		"etc/hostname": name + "\n",
+		"etc/systemd/system.conf.d/volatile.conf": "[Manager]\nDefaultEnvironment=" + allowVolatile + "\n",
+	} {
 		if err := os.WriteFile(filepath.Join(upper, file), []byte(text), 0o644); err != nil {
 			b.t.Fatal(err)
 		}
@@ -179,7 +187,7 @@ func (b *machines) try(name, line string) (string, error) {
 	ctx, cancel := context.WithTimeout(b.t.Context(), time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "nsenter", "-t", fmt.Sprint(b.initPID[name]), "-a", "bash", "-o", "pipefail", "-ec", "cd /root/"+b.version+"; "+line)
-	cmd.Env = []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8", "DEBIAN_FRONTEND=noninteractive"}
+	cmd.Env = []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8", "DEBIAN_FRONTEND=noninteractive", allowVolatile}
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	err := cmd.Run()

@@ -18,3 +18,14 @@ func Missing(t testing.TB, reason ...any) {
 	}
 	t.Skip(reason...)
 }
+
+// MemoryDir is like t.TempDir, but the directory is on tmpfs.
+func MemoryDir(t testing.TB) string {
+	t.Helper()
+	dir, err := os.MkdirTemp("/dev/shm", "test-")
+	if err != nil {
+		Missing(t, "no tmpfs: ", err)
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	return dir
+}

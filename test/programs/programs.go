@@ -14,6 +14,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
 )
 
 // ---- set by Main, before any test ----
@@ -50,6 +52,10 @@ func Main(m *testing.M, root string) int {
 	}
 	defer remove()
 	binDir = dir
+	if err := os.Setenv(mounts.AllowVolatileEnv, "1"); err != nil { // TMPDIR may be on tmpfs
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
 	names, err := os.ReadDir(root)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/test/prereq"
 	"github.com/tarbitrator/tarbitrator/test/programs"
 )
@@ -110,7 +111,7 @@ func Enter(ctx context.Context) (int, error) {
 		return 1, err
 	}
 	cmd := exec.CommandContext(ctx, "ip", append([]string{"netns", "exec", client, program}, os.Args[1:]...)...)
-	cmd.Env = append(os.Environ(), insideKey+"="+prefix)
+	cmd.Env = append(os.Environ(), insideKey+"="+prefix, mounts.AllowVolatileEnv+"=1")
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = 10 * time.Second
