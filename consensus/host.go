@@ -438,6 +438,29 @@ func (h *Host) Drop(ctx context.Context, g id.Group) error {
 	if err := h.do(ctx, core.Drop{Group: g}); err != nil {
 		return err
 	}
+	h.closeReplica(g)
+	return nil
+}
+
+// Detach closes the state machine of a replica that has failed, and keeps its log. If it returns nil,
+// Stored describes all that the replica has written, and Attach may start it again.
+func (h *Host) Detach(ctx context.Context, g id.Group) error {
+	if err := h.do(ctx, core.Sync{}); err != nil {
+		return err
+	}
+	flushed := make(flushJob) // a queued job must not reach the next state machine
+	h.workerOf(g).add(flushed)
+	select {
+	case <-flushed:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	h.closeReplica(g)
+	return nil
+}
+
+// closeReplica unregisters and closes the state machine of g, if there is one.
+func (h *Host) closeReplica(g id.Group) {
 	h.shared.Lock()
 	r := h.shared.replicas[g]
 	delete(h.shared.replicas, g)
@@ -445,7 +468,6 @@ func (h *Host) Drop(ctx context.Context, g id.Group) error {
 	if r != nil {
 		r.close(h.log)
 	}
-	return nil
 }
 
 // Status returns this host's view of a group, which is at most one tick old.

@@ -191,14 +191,17 @@ type worker struct {
 	host *Host
 	mu   struct {
 		sync.Mutex
-		jobs []core.Effect // Apply, Capture, Install
+		jobs []any // core.Apply, core.Capture, core.Install or flushJob
 	}
 	ready loop.Waker // signals new jobs or shutdown
 }
 
+// flushJob is closed when a worker has finished all earlier jobs.
+type flushJob chan struct{}
+
 func newWorker(h *Host) *worker { return &worker{host: h, ready: loop.NewWaker()} }
 
-func (w *worker) add(e core.Effect) {
+func (w *worker) add(e any) {
 	w.mu.Lock()
 	w.mu.jobs = append(w.mu.jobs, e)
 	w.mu.Unlock()
@@ -224,6 +227,8 @@ func (w *worker) run(ctx context.Context) {
 				w.capture(e)
 			case core.Install:
 				w.install(e)
+			case flushJob:
+				close(e)
 			}
 		}
 	}

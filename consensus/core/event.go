@@ -85,12 +85,16 @@ type (
 	Create struct{ Spec GroupSpec }
 
 	// Attach starts a replica that already exists in the WAL, once its state machine is ready.
-	// Until then the replica sends no messages.
+	// Until then the replica sends no messages. Attach also restarts a replica that has failed, if
+	// its writes are durable.
 	Attach struct {
 		Group    id.Group
 		Applied  id.Index // StateMachine.Applied
 		Retained id.Index // entries above it are pinned, as by Retain
 	}
+
+	// Sync causes a Write. Once that is durable, so are all earlier ones.
+	Sync struct{}
 
 	// Form reports that the mnode has committed the group as formed, which activates the
 	// replica (R40).
@@ -200,6 +204,7 @@ func (Propose) event()         {}
 func (Read) event()            {}
 func (Create) event()          {}
 func (Attach) event()          {}
+func (Sync) event()            {}
 func (Form) event()            {}
 func (Drop) event()            {}
 func (ChangeMembers) event()   {}

@@ -27,7 +27,7 @@ type group struct {
 	id     id.Group
 	self   id.Replica
 	formed bool  // all members are known to exist, so it may vote and campaign (R40)
-	fault  error // if not nil, the group is stopped permanently (R5)
+	fault  error // if not nil, the group is stopped (R5)
 	dirty  bool  // its Raft output must be collected before this Step ends
 
 	raftState                // node, log, role, term, leader
@@ -133,8 +133,11 @@ func (m *Machine) create(spec GroupSpec) {
 // attach starts a replica that exists in the WAL.
 func (m *Machine) attach(e Attach) {
 	gid := e.Group
-	if m.groups[gid] != nil {
-		return
+	if old := m.groups[gid]; old != nil {
+		if old.fault == nil || m.disk.pending(old.writes.seq, m.seq) {
+			return
+		}
+		m.remove(gid) // to the other members, this is a crash and a restart
 	}
 	states := m.reader.Groups()
 	at, ok := slices.BinarySearchFunc(states, gid, func(s wal.GroupState, g id.Group) int { return int(s.Group) - int(g) })

@@ -144,6 +144,8 @@ func (m *Machine) handle(e Event) {
 		m.create(e.Spec)
 	case Attach:
 		m.attach(e)
+	case Sync:
+		m.out.mustSync = true
 	case Form:
 		m.withGroup(e.Group, m.form)
 	case Drop:
@@ -203,14 +205,18 @@ func (m *Machine) withGroup(gid id.Group, f func(*group)) {
 // guard runs f and turns a panic into a failure of g (R5).
 func (m *Machine) guard(g *group, f func()) {
 	defer func() {
-		if p := recover(); p != nil {
+		switch p := recover().(type) {
+		case nil:
+		case error: // the Raft library panics with the error of a WAL read
+			m.fail(g, fmt.Errorf("broken invariant: %w", p))
+		default:
 			m.fail(g, fmt.Errorf("broken invariant: %v", p))
 		}
 	}()
 	f()
 }
 
-// fail stops a group permanently. The replica neither votes nor responds until it is restored as
+// fail stops a group. The replica neither votes nor responds until it is attached again or restored as
 // a new member (R5).
 func (m *Machine) fail(g *group, err error) {
 	if g.fault != nil {

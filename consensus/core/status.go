@@ -55,7 +55,7 @@ func (m *Machine) View(gid id.Group) (View, bool) {
 
 func (g *group) view() View {
 	v := View{Term: g.term, Formed: g.formed}
-	if g.node != nil {
+	if g.node != nil && g.fault == nil { // a stopped replica does not learn of elections
 		v.Leader = g.conf.members[g.leader].UUID
 	}
 	if g.leading() && len(g.feeders) > 0 {

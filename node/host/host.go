@@ -104,6 +104,7 @@ type Net interface {
 type Groups interface {
 	Stored() ([]consensus.Stored, error)
 	Attach(ctx context.Context, g id.Group, sm consensus.StateMachine) error
+	Detach(ctx context.Context, g id.Group) error
 	Create(ctx context.Context, spec consensus.GroupSpec, sm consensus.StateMachine) error
 	Form(ctx context.Context, g id.Group) error
 	Drop(ctx context.Context, g id.Group) error
@@ -130,7 +131,7 @@ type Shard interface {
 	Counts() (tables, stables int)
 	// Size returns the stored bytes, and the total bytes of the applied entries.
 	Size() (stored, applied uint64)
-	// Abandon marks the replica as about to be removed, so Close need not save anything.
+	// Abandon marks the replica as about to be removed or reopened, so Close need not save anything.
 	Abandon()
 }
 

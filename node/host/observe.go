@@ -107,7 +107,7 @@ func (h *Host) problemsAndTasks() (map[id.Host]mnode.DnodeProblem, []plan.Task) 
 // mnodeLeader returns the mnode leader, or zero if none is known.
 func (h *Host) mnodeLeader(now time.Time, v *meta.View) id.Host {
 	var master id.UUID
-	if s, ok := h.groups.Status(id.Mnode); ok {
+	if s, ok := h.groups.Status(id.Mnode); ok && s.Faulty == nil {
 		master = s.Leader
 	} else if reply := h.lastReply.Load(); reply != nil && now.Sub(reply.at) < 3*h.cfg.Interval {
 		master = reply.response.Master

@@ -79,6 +79,7 @@ func (h *Host) attach(ctx context.Context, r replica, checkpointed id.Index) {
 			err = h.groups.Attach(ctx, r.Group, sm.StateMachine)
 		}
 	}
+	r.openErr = err
 	if err != nil {
 		h.recordFault(ctx, r, fmt.Sprintf("open: %v", err))
 		return
@@ -89,10 +90,12 @@ func (h *Host) attach(ctx context.Context, r replica, checkpointed id.Index) {
 
 // advance stores r after a state transition, and starts its workers if it is now running.
 func (h *Host) advance(ctx context.Context, r replica) {
-	h.replicas.put(r)
 	if r.state != stateRunning {
+		h.replicas.put(r)
 		return
 	}
+	ctx, r.open.stopWorkers = context.WithCancel(ctx)
+	h.replicas.put(r)
 	if meta := r.open.meta; meta != nil {
 		h.startWorker(ctx, meta.Run)
 		h.startWorker(ctx, func(ctx context.Context) error { return h.followMnode(ctx, meta.mnode) })
@@ -127,12 +130,18 @@ func (h *Host) reconcileLoop(ctx context.Context) error {
 	activeArbitrator := h.cfg.Arbitrator
 	retry := time.NewTimer(0)
 	defer retry.Stop()
+	reopen := time.NewTicker(reopenCheckInterval)
+	defer reopen.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-h.wakeReconcile:
 		case <-retry.C:
+		case <-reopen.C:
+			if !h.reopenStopped(ctx) {
+				continue
+			}
 		}
 		v := h.View()
 		if v.After(cached) {
@@ -279,9 +288,13 @@ func (h *Host) remove(ctx context.Context, r replica) (ok bool) {
 		if r.open.shard != nil {
 			r.open.shard.Abandon()
 		}
+		stopWorkers := r.open.stopWorkers
 		r = r.step(eventDropped)
 		if err = h.record.PutReplicas(r.Entry); err == nil {
 			h.replicas.put(r)
+			if stopWorkers != nil {
+				defer stopWorkers()
+			}
 		}
 	}
 	if err == nil {

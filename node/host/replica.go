@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -27,8 +28,9 @@ import (
 //	removing ◀── dropped, from any state               faulty ◀── failed ── stored
 //
 // At startup, the replicas in the WAL are in state stored. A failed step is retried in every other
-// state. A faulty replica stays faulty until the next start or its removal, except that one which
-// the Record never marked as created is removed and created again.
+// state. A running or faulty replica that a system call has stopped returns to stored (reopen.go). Any
+// other stays faulty until the next start or its removal, except that one which the Record never
+// marked as created is removed and created again.
 type replicaState uint8
 
 const (
@@ -54,10 +56,11 @@ const (
 	eventRecorded                     // the Record marks it as created
 	eventDropped                      // the Record marks it as being removed
 	eventGone                         // it is completely deleted
+	eventClosed                       // its state machine is closed after a failure
 )
 
 func (e replicaEvent) String() string {
-	return [...]string{"begun", "opened", "recorded", "dropped", "gone"}[e]
+	return [...]string{"begun", "opened", "recorded", "dropped", "gone", "closed"}[e]
 }
 
 // replica is the local state of one group. It is a value with pure methods: next returns the
@@ -67,6 +70,8 @@ type replica struct {
 	state        replicaState // refines Phase; kept only in memory
 	fault        string       // why it is not running, or why the last step failed
 	open         stateMachine // set in stateUnrecorded and stateRunning
+	openErr      error        // the result of the last attempt to open the stored replica
+	reopenedAt   time.Time    // when reopen last tried that
 }
 
 // initialReplica returns the initial state of a replica in the Record. inLog is whether the WAL has it.
@@ -104,6 +109,9 @@ func (r replica) step(e replicaEvent) replica {
 		r.state, r.Phase = stateRunning, record.PhaseCreated
 	case e == eventDropped && r.state != stateAbsent:
 		r.state, r.Phase, r.open = stateRemoving, record.PhaseRemoving, stateMachine{}
+	case e == eventClosed && (r.state == stateRunning || r.state == stateFaulty):
+		r.state, r.open = stateStored, stateMachine{}
+		return r // keep the fault until it is open
 	case e == eventGone && r.state == stateRemoving:
 		return absentReplica(r.Group)
 	default:

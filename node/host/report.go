@@ -204,7 +204,7 @@ func (h *Host) Report() plan.Report {
 		status, _ := h.groups.Status(x.Group)
 		group := plan.GroupReport{Status: status, Epoch: x.Epoch, Fault: x.fault, Shipped: h.splitProgress(x.Group)}
 		group.Group, group.Self = x.Group, x.Replica // the status is zero if the replica is not running
-		if group.Faulty != nil {
+		if group.Faulty != nil && group.Fault == "" {
 			group.Fault = group.Faulty.Error()
 		}
 		if failed, ok := errors.AsType[*consensus.ApplyError](group.Faulty); ok {

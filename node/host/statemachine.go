@@ -21,8 +21,9 @@ import (
 // stateMachine is the open state machine of a replica.
 type stateMachine struct {
 	consensus.StateMachine
-	shard Shard         // the StateMachine, if it is a vgroup replica
-	meta  *mnodeReplica // the StateMachine and its Master, if it is the mnode replica
+	shard       Shard              // the StateMachine, if it is a vgroup replica
+	meta        *mnodeReplica      // the StateMachine and its Master, if it is the mnode replica
+	stopWorkers context.CancelFunc // set once the replica runs
 }
 
 // mnodeReplica is the local mnode replica. Its Master checks for itself whether this host leads.

@@ -249,7 +249,7 @@ func (o Overview) findReplicas(add addFinding) {
 func adviseFaulty(g GroupRow, m MemberRow) string {
 	switch {
 	case m.FailedEntry == 0:
-		return "check the log of that host; leave its directory as it is until another replica of this vgroup is master (SHOW VGROUPS), then replace the disk or the host"
+		return "check the log of that host: after an error of the operating system, the replica restarts by itself once the cause is gone; otherwise leave its directory as it is until another replica of this vgroup is master (SHOW VGROUPS), then replace the disk or the host"
 	case g.hasLeader():
 		return "the cause is a log entry, not the disk, and this vgroup has a master: follow docs/guides/disaster-recovery.md#skip-a-log-entry-that-cannot-be-applied"
 	}
