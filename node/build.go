@@ -148,6 +148,7 @@ func (n *Node) buildHost() (err error) {
 func (n *Node) fillReport(r *plan.Report) {
 	usage := n.disk.Usage()
 	r.DiskBytes, r.FreeBytes, r.DiskPressure = usage.DiskBytes, usage.FreeBytes, n.disk.Pressure()
+	r.UnwritableFor = max(r.UnwritableFor, n.groups.DiskHung())
 	r.Quota, r.Scrub, r.Findings = n.quotaReport(), n.scrubProgress(), n.localFindings()
 }
 

@@ -2,6 +2,7 @@ package plan
 
 import (
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -19,6 +20,8 @@ import (
 //	fresh      this master has received a report within the limit (FreshReport)
 //	undecided  not fresh, but the master or the host is new: silenceOf is within the limit
 //	overdue    silenceOf exceeds the limit (reportOverdue)
+//
+// A host that reports but cannot write is as useless for replicas as a silent one. Both are "down".
 
 // ReceivedReport is a report with its arrival time.
 type ReceivedReport struct {
@@ -122,6 +125,17 @@ func (f *Facts) reportOverdue(now time.Time, d meta.Dnode) bool {
 	return f.silenceOf(now, d) > maxMissedReports*f.Interval
 }
 
+// downFor returns how long d has been silent or unable to write.
+func (f *Facts) downFor(now time.Time, d meta.Dnode) time.Duration {
+	r, _ := f.FreshReport(now, d.ID)
+	return max(f.silenceOf(now, d), r.UnwritableFor)
+}
+
+// down reports whether downFor exceeds maxMissedReports status intervals.
+func (f *Facts) down(now time.Time, d meta.Dnode) bool {
+	return f.downFor(now, d) > maxMissedReports*f.Interval
+}
+
 // maxMissedReports is the number of status intervals that a host may miss and still be fresh.
 const maxMissedReports = 3
 
@@ -160,11 +174,14 @@ func (f *Facts) readyForVoters(now time.Time, d meta.Dnode) bool {
 	return !d.Learner && f.ready(now, d)
 }
 
-// ready reports whether d may receive new replicas: it is fresh, its settings match the master's,
+// ready reports whether d may receive new replicas: it is fresh and not down, its settings match the master's,
 // its labels are recorded, and it is not being dropped.
 func (f *Facts) ready(now time.Time, d meta.Dnode) bool {
 	r, ok := f.FreshReport(now, d.ID)
-	return ok && !d.Dropped && !d.Dropping && r.UUID == d.UUID && f.Hosts[d.ID].Reason == "" && !labelsPending(d, &r)
+	if !ok || f.down(now, d) {
+		return false
+	}
+	return !d.Dropped && !d.Dropping && r.UUID == d.UUID && f.Hosts[d.ID].Reason == "" && !labelsPending(d, &r)
 }
 
 // AvailableHosts returns the hosts that are ready to receive new replicas. complete is false while
@@ -203,8 +220,15 @@ func (f *Facts) leader(now time.Time, v *meta.View, g meta.Group) (GroupReport, 
 }
 
 // arbitratorSilent reports whether the arbitrator has not responded for more than maxMissedReports
-// status intervals, counting from neededSince at the earliest.
+// status intervals, counting from neededSince at the earliest. An arbitrator whose disk hangs stays
+// connected, but leaves the leaders without a response.
 func (f *Facts) arbitratorSilent(now time.Time, v *meta.View, neededSince time.Time) bool {
+	for n := range f.Hosts {
+		r, _ := f.FreshReport(now, n)
+		if r.Arbitrator == v.Arbitrator.UUID && slices.ContainsFunc(r.Groups, f.unanswered) {
+			return true
+		}
+	}
 	last := f.MasterSince
 	for _, at := range []time.Time{neededSince, v.Arbitrator.Since} {
 		if at.After(last) && at.Sub(now) < f.Interval { // a later time is from a master whose clock was ahead
@@ -216,6 +240,9 @@ func (f *Facts) arbitratorSilent(now time.Time, v *meta.View, neededSince time.T
 	}
 	return now.Sub(last) > maxMissedReports*f.Interval
 }
+
+// unanswered reports whether the leader of g has waited too long for a response of the arbitrator.
+func (f *Facts) unanswered(g GroupReport) bool { return g.Unanswered > maxMissedReports*f.Interval }
 
 // ArbitratorResponse records a response from an arbitrator.
 type ArbitratorResponse struct {
@@ -257,7 +284,7 @@ type DefinitionStep struct {
 }
 
 // InService reports whether every vgroup of a database has a leader and all its data members report
-// a formed replica.
+// a formed replica, except those on hosts that are down.
 func InService(now time.Time, v *meta.View, f *Facts, database string) bool {
 	for _, g := range v.Vgroups(database) {
 		if g.State != meta.Formed {
@@ -267,6 +294,9 @@ func InService(now time.Time, v *meta.View, f *Facts, database string) bool {
 			return false
 		}
 		for _, m := range g.DataMembers() {
+			if d, _ := v.Dnode(m.Dnode); f.down(now, d) {
+				continue
+			}
 			r, ok := f.FreshReport(now, m.Dnode)
 			if !ok {
 				return false

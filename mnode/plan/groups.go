@@ -59,14 +59,13 @@ func (p *planner) placeAgain(g meta.Group, hosts []id.Host) {
 	p.addAction(Propose{command.PlaceGroup{Group: g.ID, Epoch: g.Epoch, Hosts: hosts, Unarbitrated: p.mustOmitWitness(g)}})
 }
 
-// unavailable reports whether the directory of a new group's member is lost, or has not responded
-// for more than maxMissedReports status intervals.
+// unavailable reports whether the directory of a new group's member is lost, or its machine is down.
 func (p *planner) unavailable(m meta.Member) bool {
 	if m.Witness {
 		return m.UUID != p.view.Arbitrator.UUID || p.facts.arbitratorSilent(p.now, p.view, m.Created)
 	}
 	d, _ := p.view.Dnode(m.Dnode)
-	return p.lost(m) || p.facts.reportOverdue(p.now, d)
+	return p.lost(m) || p.facts.down(p.now, d)
 }
 
 // mustOmitWitness reports whether a new group must start without its witness because the arbitrator is
@@ -107,10 +106,10 @@ func (p *planner) dropGroup(g meta.Group) {
 }
 
 // lost reports whether there is no point in waiting for the host of m: its directory is lost, or it
-// is offline and being dropped.
+// is down and being dropped.
 func (p *planner) lost(m meta.Member) bool {
 	d, _ := p.view.Dnode(m.Dnode)
-	return p.view.DirectoryLost(m) || d.Dropping && p.facts.reportOverdue(p.now, d)
+	return p.view.DirectoryLost(m) || d.Dropping && p.facts.down(p.now, d)
 }
 
 // removed reports whether the host of m has processed the drop of g and no longer has the replica.

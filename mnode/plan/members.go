@@ -152,12 +152,12 @@ func (p *planner) cancelJoin(g meta.Group, report GroupReport, leader meta.Dnode
 	return false
 }
 
-// replaceable reports whether the host of a joining member has been offline for newReplicaTimeout and
+// replaceable reports whether the host of a joining member has been down for newReplicaTimeout and
 // another host is available. A member on a restored dnode is never replaced.
 func (p *planner) replaceable(g meta.Group, m meta.Member) bool {
 	d, _ := p.view.Dnode(m.Dnode)
 	restored := slices.ContainsFunc(g.DataMembers(), func(x meta.Member) bool { return x.Dnode == d.ID && p.view.DirectoryLost(x) })
-	return !restored && p.facts.silenceOf(p.now, d) > newReplicaTimeout && slices.ContainsFunc(p.view.CurrentDnodes(), func(x meta.Dnode) bool { return p.canAddReplica(g, x) })
+	return !restored && p.facts.downFor(p.now, d) > newReplicaTimeout && slices.ContainsFunc(p.view.CurrentDnodes(), func(x meta.Dnode) bool { return p.canAddReplica(g, x) })
 }
 
 // deleteLeavingMembers deletes a former member once every remaining data replica has applied its

@@ -90,6 +90,8 @@ func (p *planner) moveFailure(g meta.Group) (failure string, lasting bool) {
 			return fmt.Sprintf("the disk of dnode %d is more than %d%% full", n, balance.FullPercent), true
 		case m.Joining && p.reachable(m) && !p.replicaRunning(g, m) && p.now.Sub(m.Created).Abs() > newReplicaTimeout:
 			return fmt.Sprintf("the new replica on dnode %d is not running: %s", n, cmp.Or(report.Fault, "see the log of that host")), true
+		case p.facts.downFor(p.now, d) > newReplicaTimeout:
+			return fmt.Sprintf("dnode %d has been unable to write for a minute", n), true
 		}
 	}
 	return "", false

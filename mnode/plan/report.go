@@ -77,6 +77,9 @@ type DiskPressure struct {
 	RejectsRows bool `json:"RefusesRows,omitzero"`
 	// ReserveBytes is the space to keep free. Well below it, the host empties the trash.
 	ReserveBytes uint64 `json:",omitzero"`
+	// UnwritableFor is how long the host has been unable to store a replica: its disk hangs or is
+	// completely full, or creating files fails.
+	UnwritableFor time.Duration `json:",omitzero"`
 }
 
 // GroupReport is the status of one replica, as reported by its host. Package reportcodec also has a

@@ -36,10 +36,9 @@ type arbitratorOutage struct {
 
 // trackOutage starts or ends f.outage according to the fresh reports.
 func (f *Facts) trackOutage(now time.Time, v *meta.View) {
-	unanswered := func(g GroupReport) bool { return g.Unanswered > maxMissedReports*f.Interval }
 	affected := func(d meta.Dnode) bool {
 		r, fresh := f.FreshReport(now, d.ID)
-		return fresh && (r.Arbitrator != v.Arbitrator.UUID || slices.ContainsFunc(r.Groups, unanswered))
+		return fresh && (r.Arbitrator != v.Arbitrator.UUID || slices.ContainsFunc(r.Groups, f.unanswered))
 	}
 	switch {
 	case !v.NeedsArbitrator() || !slices.ContainsFunc(votingDnodes(v), affected):

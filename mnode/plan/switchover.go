@@ -64,11 +64,14 @@ func (p *planner) switchoverBlocker(g meta.Group, site string) string {
 	return ""
 }
 
-// failedHost describes a host with voters whose reports are overdue, or returns "".
+// failedHost describes a host with voters that is down, or returns "".
 func (p *planner) failedHost() string {
 	for _, d := range p.view.Dnodes {
 		if d.CanHoldReplicas() && p.facts.reportOverdue(p.now, d) {
 			return fmt.Sprintf("dnode %d is offline", d.ID)
+		}
+		if d.CanHoldReplicas() && p.facts.down(p.now, d) {
+			return fmt.Sprintf("dnode %d cannot write to its disk", d.ID)
 		}
 	}
 	return ""

@@ -116,6 +116,10 @@ func (p *planner) addMissingReplica(g meta.Group, target int) bool {
 	if len(hosts) == 0 {
 		if offline := slices.IndexFunc(p.view.CurrentDnodes(), func(d meta.Dnode) bool { return p.eligibleWhenReady(g, d) }); offline >= 0 {
 			d := p.view.CurrentDnodes()[offline]
+			if r, _ := p.facts.FreshReport(p.now, d.ID); r.UnwritableFor > 0 {
+				p.addTask(g, "add replica", "dnode %d cannot write to its disk: see SHOW ALARMS and the log of that host", d.ID)
+				return false
+			}
 			p.addTask(g, "add replica", "dnode %d (%s) is offline: the replica of group %d will be added when it is back online", d.ID, d.EndPoint, g.ID)
 			return false
 		}
@@ -258,10 +262,11 @@ func compareBool(a, b bool) int {
 	return 1
 }
 
-// reachable reports whether the directory of m has sent a fresh report.
+// reachable reports whether the directory of m has sent a fresh report, and is not down.
 func (p *planner) reachable(m meta.Member) bool {
 	r, ok := p.facts.FreshReport(p.now, m.Dnode)
-	return ok && r.UUID == m.UUID
+	d, _ := p.view.Dnode(m.Dnode)
+	return ok && r.UUID == m.UUID && !p.facts.down(p.now, d)
 }
 
 // inSync reports whether the leader sees m as a responsive voter that is up to date.

@@ -114,6 +114,7 @@ type diskState struct {
 	marks              watermarks
 	measured           SpaceLevel // the level that follows from disk and marks; walFull overrides it
 	walFull            bool       // the WAL writer reports a full disk
+	levelSince         time.Time  // when level last changed
 	snapshotRejectedAt time.Time  // when a snapshot chunk was rejected; zero if the last one fitted
 }
 
@@ -187,6 +188,7 @@ func (m *Monitor) update(change func(*diskState)) {
 	prev := m.mu.level()
 	change(&m.mu.diskState)
 	if now := m.mu.level(); now != prev {
+		m.mu.levelSince = time.Now()
 		m.stores.SetLowSpace(now >= SpaceTight)
 		m.onChange(now)
 		m.logChange(prev, m.mu.diskState)
@@ -232,7 +234,11 @@ func (m *Monitor) Stores() *store.Disk { return m.stores }
 // Pressure returns the disk state for this host's status report.
 func (m *Monitor) Pressure() plan.DiskPressure {
 	st := m.state()
-	return plan.DiskPressure{RejectsRows: st.level() == SpaceFull, ReserveBytes: st.marks.recoveryMark(SpaceTight)}
+	p := plan.DiskPressure{RejectsRows: st.level() == SpaceFull, ReserveBytes: st.marks.recoveryMark(SpaceTight)}
+	if st.level() == SpaceNone {
+		p.UnwritableFor = time.Since(st.levelSince)
+	}
+	return p
 }
 
 // Findings returns the disk space finding for the named host, if there is one.

@@ -176,6 +176,7 @@ type Host struct {
 	readiness       readiness // whether this host may serve clients
 	replicas        replicas
 	reconciledIndex atomic.Uint64                      // View.Index of the last complete reconciliation
+	failingSince    atomic.Pointer[time.Time]          // since when creating replicas fails, or nil; written by reconcile
 	meters          atomic.Pointer[map[id.Group]meter] // size and write rate of each replica; written by measure
 	splits          sync.Map                           // progress of splits: id.Group to plan.SplitProgress
 

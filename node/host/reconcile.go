@@ -201,8 +201,14 @@ func (h *Host) reconcile(ctx context.Context, v *meta.View) (ok bool) {
 	for _, r := range h.replicas.due(doReportLost, v, h.Self()) {
 		h.recordFault(ctx, r, "this replica was lost after the group was formed: it must be replaced, not recreated")
 	}
-	ok = h.create(ctx, v, h.replicas.due(doCreate, v, h.Self())) && ok
-	return h.markCreated(ctx, h.replicas.due(doMarkCreated, v, h.Self())) && ok
+	created := h.create(ctx, v, h.replicas.due(doCreate, v, h.Self()))
+	recorded := h.markCreated(ctx, h.replicas.due(doMarkCreated, v, h.Self()))
+	if !created || !recorded {
+		h.failingSince.CompareAndSwap(nil, new(time.Now()))
+		return false
+	}
+	h.failingSince.Store(nil)
+	return ok
 }
 
 // bootstrapView returns the View that the first host uses until the cluster has metadata. It

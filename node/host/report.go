@@ -189,6 +189,12 @@ func (h *Host) Report() plan.Report {
 	if h.cfg.FillReport != nil {
 		h.cfg.FillReport(&r)
 	}
+	if h.leadingMnode() != nil {
+		r.UnwritableFor = 0 // no host can replace it, and its proposals fail with the cause
+	}
+	if since := h.failingSince.Load(); since != nil {
+		r.UnwritableFor = max(r.UnwritableFor, time.Since(*since))
+	}
 	if arb := h.View().Arbitrator.UUID; h.linkStates().Connected(arb) {
 		r.Arbitrator, r.ArbitratorSecret = arb, h.secretOf(arb)
 	}

@@ -44,7 +44,9 @@ func newCluster(t *testing.T, o rig.Options) *cluster {
 func startCluster(t *testing.T, o rig.Options) *cluster {
 	t.Helper()
 	o.Bin = rig.Bin()
-	o.Config = append(o.Config, shortRetryWait)
+	if !slices.ContainsFunc(o.Config, func(line string) bool { return strings.HasPrefix(line, "maxRetryWaitTime") }) {
+		o.Config = append(o.Config, shortRetryWait)
+	}
 	r, err := rig.New(t.TempDir(), o)
 	if err != nil {
 		t.Fatal(err)
