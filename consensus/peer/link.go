@@ -363,8 +363,13 @@ func (d *dialler) attempt(ctx context.Context, v linkCopy) {
 	if d.wasUp && d.state == LinkDown && addr == d.reported.Addr && errors.Is(err, syscall.ECONNREFUSED) {
 		d.setState(d.reported, LinkRefused)
 	}
-	d.recordFailure(addr, err)
-	if errors.As(err, new(*staleError)) {
+	stale := errors.As(err, new(*staleError))
+	// An arbitrator's further addresses are guesses, at which its spare usually answers.
+	guessed := v.peer.Arbitrator && d.nextAddr > 0
+	if stale || !guessed {
+		d.recordFailure(addr, err)
+	}
+	if stale {
 		d.nextDial = time.Now().Add(staleRedialDelay)
 		return
 	}

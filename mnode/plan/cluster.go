@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -99,11 +100,24 @@ func (p *planner) updateArbitrator() {
 		p.adoptConfiguredArbitrator(c)
 		return
 	}
-	if known.EndPoint != "" && p.facts.Arbitrator.EndPoint == known.EndPoint && !responder.IsZero() && responder != known.UUID {
+	answered := known.EndPoint != "" && p.facts.Arbitrator.EndPoint == known.EndPoint && !responder.IsZero()
+	if answered && responder != known.UUID && !p.endPointGivenUp() {
 		p.addAction(Propose{command.SetArbitrator{EndPoint: known.EndPoint, UUID: responder, Configured: known.Configured}})
 		return
 	}
 	p.planSpare()
+}
+
+// endPointGivenUp reports whether a host has a new setting that lacks the arbitrator's end point.
+// Another directory there is then not its replacement.
+func (p *planner) endPointGivenUp() bool {
+	known := p.view.Arbitrator
+	return slices.ContainsFunc(p.view.CurrentDnodes(), func(d meta.Dnode) bool {
+		r, _ := p.facts.FreshReport(p.now, d.ID)
+		setting := r.Settings[SettingArbitrator]
+		changed := setting != "" && setting != known.Configured
+		return changed && !slices.Contains(conf.Arbitrators(setting), known.EndPoint)
+	})
 }
 
 // adoptConfiguredArbitrator switches to the configured arbitrator once it has responded, so that a typo cannot remove

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
@@ -103,7 +104,7 @@ func (h *Host) applyPeers(v *meta.View) {
 	rotatingSecret := v.Cluster.Former != peer.Secret{}
 	add := func(u id.UUID, endPoint string) {
 		if !u.IsZero() && endPoint != "" && !slices.ContainsFunc(peers, func(p peer.Peer) bool { return p.UUID == u }) {
-			peers = append(peers, peer.Peer{UUID: u, Addrs: []string{endPoint}, Arbitrator: true, AdmissionKey: h.cfg.EnrolKey})
+			peers = append(peers, peer.Peer{UUID: u, Addrs: h.arbitratorAddrs(endPoint), Arbitrator: true, AdmissionKey: h.cfg.EnrolKey})
 		}
 	}
 	if recovered || v.NeedsArbitrator() || rotatingSecret {
@@ -114,6 +115,13 @@ func (h *Host) applyPeers(v *meta.View) {
 		add(arb.UUID, arb.EndPoint)
 	}
 	h.net.SetPeers(peers)
+}
+
+// arbitratorAddrs returns the addresses at which an arbitrator may be dialled: its endpoint in the View,
+// and then the configured ones. The View cannot record a new address without the arbitrator's vote.
+func (h *Host) arbitratorAddrs(recorded string) []string {
+	others := slices.DeleteFunc(conf.Arbitrators(h.cfg.Arbitrator), func(addr string) bool { return addr == recorded })
+	return append([]string{recorded}, others...)
 }
 
 // displacedArbitrators returns the arbitrator directories that are still voters although another directory
@@ -141,7 +149,7 @@ const (
 )
 
 // locateHosts asks the arbitrator for the addresses of disconnected hosts. The arbitrator
-// has a fixed address and stores the last endpoint of each host, so two hosts that have both moved
+// has a configured address and stores the last endpoint of each host, so two hosts that have both moved
 // can find each other through it.
 func (h *Host) locateHosts(ctx context.Context) error {
 	wait := minLocateBackoff
@@ -155,13 +163,16 @@ func (h *Host) locateHosts(ctx context.Context) error {
 			continue
 		}
 		wait = rate.Backoff{Min: minLocateBackoff, Max: maxLocateBackoff}.Next(wait)
-		a, err := h.lookupArbitrator(ctx, v.Arbitrator.EndPoint)
-		if err != nil || a.Cluster != v.Cluster.ID {
-			continue // the connection status already shows the problem
-		}
-		if was := h.memberEndPoints.Load(); was == nil || !slices.Equal(*was, a.Others) {
-			h.memberEndPoints.Store(&a.Others)
-			h.HintsChanged()
+		for _, addr := range h.arbitratorAddrs(v.Arbitrator.EndPoint) {
+			a, err := h.lookupArbitrator(ctx, addr)
+			if err != nil || a.Cluster != v.Cluster.ID {
+				continue // the connection status already shows the problem
+			}
+			if was := h.memberEndPoints.Load(); was == nil || !slices.Equal(*was, a.Others) {
+				h.memberEndPoints.Store(&a.Others)
+				h.HintsChanged()
+			}
+			break
 		}
 	}
 }

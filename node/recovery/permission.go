@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
@@ -54,8 +55,13 @@ type arbitrator struct {
 // All hosts ask in the same order, so that two hosts never each get permission from half of the
 // arbitrators.
 func (h *StoppedHost) findArbitrators(ctx context.Context) []arbitrator {
+	configured := map[id.UUID]string{} // an arbitrator may have moved since the View recorded it
+	for _, addr := range conf.Arbitrators(h.config.Arbitrator) {
+		configured[h.identifyArbitrator(ctx, addr)] = addr
+	}
 	var list []arbitrator
 	add := func(a arbitrator) {
+		a.addr = cmp.Or(configured[a.uuid], a.addr)
 		if !a.uuid.IsZero() && !slices.ContainsFunc(list, func(x arbitrator) bool { return x.uuid == a.uuid }) {
 			list = append(list, a)
 		}
