@@ -136,14 +136,11 @@ func (o Overview) findLeaderless(add addFinding) {
 	if len(offline) == 1 || len(o.View.Sites()) > 1 && len(o.View.EligibleHosts()) > 2 {
 		action = "bring back " + strings.Join(offline, " and ")
 	}
-	if len(o.View.Sites()) > 1 {
-		action += "; only if they are destroyed, see docs/guides/disaster-recovery.md"
-	}
 	action += ". If only the network has failed, another host may still be serving: run tnode status there"
 	switch {
 	case o.isCutOff():
 		add(alarm.CutOff, fmt.Sprintf("dnode %d", o.Self), "this host cannot reach any other host or the arbitrator: they are down, or this host is cut off from the network",
-			"check the network of this machine, then "+strings.Join(offline, " and "))
+			"check the network of this machine, then "+strings.Join(offline, " and ")+o.adviseRecovery())
 		return
 	case len(offline) == 0:
 		action = "wait for an election; if none happens, check the network between the hosts and to the arbitrator"
@@ -152,7 +149,7 @@ func (o Overview) findLeaderless(add addFinding) {
 		objects = []string{"cluster"}
 	}
 	for _, object := range objects {
-		add(alarm.NoMaster, object, "no master: statements wait and then fail without storing anything", action)
+		add(alarm.NoMaster, object, "no master: statements wait and then fail without storing anything", action+o.adviseRecovery())
 	}
 }
 

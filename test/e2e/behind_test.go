@@ -1,0 +1,25 @@
+package e2e
+
+import (
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// TestSurvivorIsBehind loses the disk of the only host with the newest row. Only tnode recover ends
+// that outage, so an alarm must name it.
+func TestSurvivorIsBehind(t *testing.T) {
+	t.Parallel()
+	_, a, b, _ := startPairWithTable(t)
+	a.StopWith(syscall.SIGKILL)
+	insertRows(t, dial(t, b), 0, 1)
+	b.StopWith(syscall.SIGKILL)
+	wipe(t, b)
+	a.Start()
+	b.Start()
+	c := dial(t, a)
+	await(t, "an alarm names tnode recover", func() bool {
+		rows, err := c.Query(t.Context(), "SHOW ALARMS")
+		return err == nil && strings.Contains(strings.Join(column(t, rows, "action"), " "), "tnode recover")
+	})
+}
