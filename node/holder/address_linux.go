@@ -12,10 +12,16 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/tarbitrator/tarbitrator/internal/lease"
 )
 
 // This file keeps a virtual IPv4 address on an interface. The address always has a lifetime, which
 // each renewal extends, so the kernel removes it if this process is killed or frozen.
+//
+// The address is added as a /32. With the subnet's prefix length it could become the primary address
+// while the interface is reconfigured, and the kernel removes a primary address with all its
+// secondaries. A /32 is also not chosen as the source of outgoing connections.
 
 const (
 	// removalDelay is how long an address can outlast its lifetime. It is usually below 0.3 s. But a
@@ -47,12 +53,13 @@ func NewAddress(prefix netip.Prefix) (Resource, error) {
 	return &address{prefix: prefix}, nil
 }
 
-func (a *address) Check() (err error) {
-	var index int
-	if a.renewals > 0 {
-		index = a.link.Attrs().Index
-	} else if index, err = a.findInterface(); err != nil {
+func (a *address) Check() error {
+	index, err := a.findInterface()
+	if err != nil {
 		return err
+	}
+	if a.renewals > 0 && index != a.link.Attrs().Index {
+		return fmt.Errorf("the subnet of %s has moved to another interface", a.prefix)
 	}
 	link, err := netlink.LinkByIndex(index)
 	if err != nil {
@@ -64,17 +71,32 @@ func (a *address) Check() (err error) {
 	return nil
 }
 
-// findInterface returns the index of the interface whose primary address is in the same subnet. The
-// virtual address is secondary there, so outgoing connections do not use it.
-func (a *address) findInterface() (index int, err error) {
-	list, err := netlink.AddrList(nil, netlink.FAMILY_V4)
-	if err != nil {
-		return 0, fmt.Errorf("list addresses: %w", err)
+// listAddresses returns the IPv4 addresses of all interfaces.
+func listAddresses() (list []netlink.Addr, err error) {
+	const attempts = 5 // a concurrent change interrupts the listing
+	for range attempts {
+		if list, err = netlink.AddrList(nil, netlink.FAMILY_V4); err == nil {
+			return list, nil
+		}
 	}
-	for _, other := range list {
+	return nil, fmt.Errorf("list addresses: %w", err)
+}
+
+// isVirtual reports whether Hold has added other, in this process or an earlier one.
+func (a *address) isVirtual(other netlink.Addr) bool {
+	lifetime := time.Duration(uint32(other.ValidLft)) * time.Second // the maximum if it is permanent
+	return other.Equal(*a.withLifetime(0)) && lifetime <= lease.MaxDuration
+}
+
+// findInterface returns the index of the interface that has an address of its own in the same subnet.
+func (a *address) findInterface() (index int, err error) {
+	list, err := listAddresses()
+	if err != nil {
+		return 0, err
+	}
+	for _, other := range slices.DeleteFunc(list, a.isVirtual) {
 		p, _ := netip.ParsePrefix(other.IPNet.String()) // the zero Prefix matches nothing
-		primary := other.Flags&unix.IFA_F_SECONDARY == 0
-		if p.Addr() == a.prefix.Addr() && (primary || other.Flags&unix.IFA_F_PERMANENT != 0) {
+		if p.Addr() == a.prefix.Addr() {
 			return 0, fmt.Errorf("%s is an address of this machine: set serviceAddress to an unused one", p.Addr())
 		}
 		if index == 0 && p.Masked() == a.prefix.Masked() {
@@ -112,6 +134,13 @@ func (a *address) Stop() error {
 		return nil
 	}
 	a.renewals = 0
+	list, err := listAddresses()
+	if err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(list, a.isVirtual) {
+		return nil // it has expired, or has become the machine's own
+	}
 	if err := netlink.AddrDel(a.link, a.withLifetime(0)); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
 		return fmt.Errorf("remove address %s: %w", a.prefix, err)
 	}
@@ -119,7 +148,7 @@ func (a *address) Stop() error {
 }
 
 func (a *address) withLifetime(d time.Duration) *netlink.Addr {
-	subnet := &net.IPNet{IP: a.prefix.Addr().AsSlice(), Mask: net.CIDRMask(a.prefix.Bits(), 32)}
+	subnet := &net.IPNet{IP: a.prefix.Addr().AsSlice(), Mask: net.CIDRMask(32, 32)}
 	return &netlink.Addr{IPNet: subnet, ValidLft: int(d.Seconds()), PreferedLft: int(d.Seconds())}
 }
 
