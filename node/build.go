@@ -186,6 +186,7 @@ func (n *Node) buildServices() error {
 	n.splitter = split.New(cluster, n.groups.Throttle, n.log)
 	n.host.Handle(split.Method, n.splitter.Adopt)
 	n.host.Handle(methodRepair, n.serveRepair)
+	n.host.Handle(methodDeleted, n.serveDeleted)
 	return n.buildHTTPServer(memory)
 }
 

@@ -14,13 +14,14 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/disk"
+	"github.com/tarbitrator/tarbitrator/node/status"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // This file connects node/disk to the rest of the host. It passes changes of the free space on to
 // the Raft groups, rejects rows while a disk is full, and lists the trash (dropped databases and
 // tables) for the purger. Its state is Node.withdrawn, and Node.fullDiskPeers, which watchPeerDisks
-// publishes as an immutable map.
+// publishes as an immutable value.
 
 // spaceChanged passes a new level of free space on to the Raft groups and the other hosts. From
 // SpaceTight on, each group keeps only keepBytes of its log for replicas that are behind. At
@@ -38,14 +39,21 @@ func (n *Node) spaceChanged(now disk.SpaceLevel) {
 // peerDiskInterval is the interval between checks of the other hosts' reports.
 const peerDiskInterval = 100 * time.Millisecond
 
-// watchPeerDisks keeps n.fullDiskPeers up to date, which maps each vgroup that rejects rows to the
-// other host whose disk is full.
+// watchPeerDisks keeps n.fullDiskPeers up to date.
 func (n *Node) watchPeerDisks(ctx context.Context) error {
 	for loop.Tick(ctx, peerDiskInterval) == nil {
 		full := n.host.FullMembers()
 		n.fullDiskPeers.Store(&full)
 	}
 	return nil
+}
+
+// peerDisks returns the last result of watchPeerDisks.
+func (n *Node) peerDisks() status.FullMembers {
+	if full := n.fullDiskPeers.Load(); full != nil {
+		return *full
+	}
+	return status.FullMembers{}
 }
 
 // fullDiskGrace is how long a full disk blocks rows before its host withdraws. It is long enough
@@ -75,15 +83,14 @@ func (n *Node) withdrawWhileFull(ctx context.Context) error {
 	return nil
 }
 
-// spaceFindings returns this host's disk space finding, if there is one. Statements that delete rows
-// do not reach a host that has withdrawn, so its remedy differs.
+// spaceFindings returns this host's disk space finding, if there is one.
 func (n *Node) spaceFindings() []alarm.Finding {
 	if !n.withdrawn.Load() || n.disk.Level() != disk.SpaceFull {
 		return n.disk.Findings(n.name())
 	}
 	return []alarm.Finding{{
 		Code: alarm.DiskFull, Object: n.name(), Description: "the disk of " + n.config.DataDir + " is full: vgroups continue without this host",
-		Action: disk.RemedyFreeDisk + "; see docs/guides/disks.md#only-one-host-is-full",
+		Action: disk.RemedyDeleteRows,
 	}}
 }
 
@@ -91,11 +98,9 @@ func (n *Node) spaceFindings() []alarm.Finding {
 // disk space. A full disk on an in-sync follower counts too: that host decides whether it
 // may fall behind (withdrawWhileFull).
 func (n *Node) admitRows(g id.Group) error {
-	var full id.Host
+	full := n.peerDisks().InSync[g]
 	if n.disk.Level() == disk.SpaceFull {
 		full = n.host.Dnode()
-	} else if members := n.fullDiskPeers.Load(); members != nil {
-		full = (*members)[g]
 	}
 	if full == 0 {
 		return nil
@@ -114,6 +119,15 @@ func (n *Node) collectDisk(t *api.Scrape) {
 	t.Gauge("tnode_disk_needed_bytes", "Free space below which this host refuses rows.").Sample(float64(n.disk.FullBelowBytes()))
 }
 
+// trashPressure returns the space level for the purger. A host that has withdrawn does not learn of
+// dropped tables, so the other hosts purge them on its behalf.
+func (n *Node) trashPressure() disk.SpaceLevel {
+	if len(n.peerDisks().Withdrawn) > 0 {
+		return disk.SpaceFull
+	}
+	return n.disk.Level()
+}
+
 // trash lists the dropped databases, and the dropped tables of this host's replicas.
 func (n *Node) trash() []disk.TrashItem {
 	leads := func(g id.Group) bool {
@@ -124,11 +138,12 @@ func (n *Node) trash() []disk.TrashItem {
 		_, ok := n.host.Shard(g)
 		return ok
 	}
+	tight := n.disk.Level() >= disk.SpaceTight
 	var list []disk.TrashItem
 	view := n.host.View()
 	for _, t := range view.Trash {
 		d := sql.Dropped{Object: sql.TableName{Database: t.Name}, ID: t.Dropped}
-		list = append(list, disk.TrashItem{Dropped: d, Until: t.Until, IsLeader: leads(id.Mnode), Local: slices.ContainsFunc(t.Groups, has)})
+		list = append(list, disk.TrashItem{Dropped: d, Until: t.Until, IsLeader: leads(id.Mnode), Local: tight && slices.ContainsFunc(t.Groups, has)})
 	}
 	indexes := map[sql.Dropped]int{} // a super table is in every vgroup
 	for _, g := range view.Vgroups("") {
@@ -137,14 +152,16 @@ func (n *Node) trash() []disk.TrashItem {
 			continue
 		}
 		led := leads(g.ID)
+		needsSpace := tight || n.peerDisks().Withdrawn[g.ID]
 		for _, t := range v.Trashed() {
 			d := sql.Dropped{Object: sql.TableName{Database: g.Database, Name: t.Name}, ID: t.Dropped, Stable: t.Stable != nil}
 			if i, listed := indexes[d]; listed {
 				list[i].IsLeader = list[i].IsLeader || led
+				list[i].Local = list[i].Local || needsSpace
 				continue
 			}
 			indexes[d] = len(list)
-			list = append(list, disk.TrashItem{Dropped: d, Until: t.Until, IsLeader: led, Local: true})
+			list = append(list, disk.TrashItem{Dropped: d, Until: t.Until, IsLeader: led, Local: needsSpace})
 		}
 	}
 	// tnode recover may have lost the UNDROP of an item that was dropped before this start.

@@ -33,6 +33,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/node/recovery"
 	"github.com/tarbitrator/tarbitrator/node/split"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // This file is the life cycle of a data host. runNode calls open (ports, data directory and WAL),
@@ -95,7 +96,7 @@ type Node struct {
 
 	retainedWALs  atomic.Pointer[map[id.Group]retainedWAL] // written by watchRetainedWAL
 	lateDrops     atomic.Pointer[[]alarm.Finding]          // written by watchLateDrops
-	fullDiskPeers atomic.Pointer[map[id.Group]id.Host]     // written by watchPeerDisks
+	fullDiskPeers atomic.Pointer[status.FullMembers]       // written by watchPeerDisks
 	diskUsage     atomic.Pointer[disk.Usage]               // nil before the first measurement (diskusage.go)
 	withdrawn     atomic.Bool                              // some vgroups continue without this host; written by withdrawWhileFull
 
@@ -269,6 +270,7 @@ func (n *Node) start() error {
 	n.components.start("host", n.host.Run)
 	n.components.start("peer disk space", n.watchPeerDisks)
 	n.components.start("own disk space", n.withdrawWhileFull)
+	n.components.start("prune", n.pruneWhileBehind)
 	n.components.start("disk usage", n.watchDiskUsage)
 	n.components.start("orphans", n.deleteOrphans)
 	n.components.start("keep", n.expireRows)
@@ -278,7 +280,7 @@ func (n *Node) start() error {
 	n.components.start("splitter", n.splitter.Run)
 	n.components.start("WAL retention", n.watchRetainedWAL)
 	n.components.start("pipes", n.streams.Run)
-	n.components.start("purger", (&disk.Purger{Now: n.clockGuard.Now, Trash: n.trash, SpaceLevel: n.disk.Level, Purge: n.engine.Purge, Log: n.log, DropGrace: n.config.DropGrace}).Run)
+	n.components.start("purger", (&disk.Purger{Now: n.clockGuard.Now, Trash: n.trash, SpaceLevel: n.trashPressure, Purge: n.engine.Purge, Log: n.log, DropGrace: n.config.DropGrace}).Run)
 	n.components.start("late drops", n.watchLateDrops)
 	n.components.start("leader transfer", n.transferDamaged)
 	n.components.start("gossip", n.runGossip)

@@ -23,6 +23,7 @@ func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 		Disk: n.disk.Stores(), CheckSnapshotSpace: n.disk.AdmitSnapshotChunk, TrustedTime: n.clockGuard.Now, ClockConfirmed: n.clockGuard.JustTrusted, MaxFuture: n.config.MaxFutureTime,
 		Peers:           func() []vnode.Peer { return n.repairPeers(s.Group) },
 		CheckWriteSpace: func() error { return n.admitRows(s.Group) },
+		PeerWithdrawn:   func() bool { return n.peerDisks().Withdrawn[s.Group] },
 		ConfirmCopies:   func(ctx context.Context) error { return n.groups.ConfirmCopies(ctx, s.Group) },
 		ReserveCatalog: func(bytes int64, allGroups bool) (func(), error) {
 			return n.reserveCatalog(s.Group, bytes, allGroups)

@@ -38,6 +38,9 @@ const lowDiskDelay = 5 * time.Second
 
 // diskFull reports whether the disk of this host or of another replica is full.
 func (v *Vnode) diskFull() bool {
+	if v.cfg.PeerWithdrawn != nil && v.cfg.PeerWithdrawn() {
+		return true
+	}
 	return v.cfg.CheckWriteSpace != nil && v.cfg.CheckWriteSpace() != nil
 }
 

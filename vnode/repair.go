@@ -83,7 +83,7 @@ func (s *state) assessDamage() (unrepaired []store.Damage, err error) {
 	return unrepaired, nil
 }
 
-// Peer calls Vnode.RepairData on another replica of the group.
+// Peer calls Vnode.RepairData or Vnode.DeletedRanges on another replica of the group.
 type Peer func(ctx context.Context, request []byte) ([]byte, error)
 
 const (

@@ -60,6 +60,9 @@ type Config struct {
 	// CheckWriteSpace returns a fault.ErrDiskSpace if the group must reject rows and new tables for lack of
 	// disk space. It is called for each such statement, and must not block. Nil means no limit.
 	CheckWriteSpace func() error
+	// PeerWithdrawn reports whether the group continues without a replica whose disk is full. It must
+	// not block. Nil means never.
+	PeerWithdrawn func() bool
 	// ReserveCatalog reserves catalog memory on all replicas of this vgroup, or of all vgroups of
 	// its database, until release is called. It fails with a fault.ErrCatalogFull, and must not block.
 	// Nil means no limit.

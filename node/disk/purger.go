@@ -36,7 +36,7 @@ const (
 type Purger struct {
 	Now        func() time.Time   // without unconfirmed clock jumps
 	Trash      func() []TrashItem // oldest drop first
-	SpaceLevel func() SpaceLevel  // the free space level of this host's disk
+	SpaceLevel func() SpaceLevel  // the free space level of this host's disk, or of one that it purges for
 	Purge      func(context.Context, sql.Dropped) error
 	Log        *slog.Logger
 
@@ -54,7 +54,7 @@ type TrashItem struct {
 	sql.Dropped
 	Until    int64 // end of the grace period, in Unix milliseconds
 	IsLeader bool  // this host leads the group that records it, so its clock decides
-	Local    bool  // it uses disk space on this host
+	Local    bool  // it uses space on a disk that SpaceLevel describes
 	// ExtraGrace means that log entries lost in tnode recover may have undropped it. The operator
 	// gets another full grace period to notice.
 	ExtraGrace bool

@@ -77,3 +77,21 @@ func (h *Host) leaderTerms(ctx context.Context, g meta.Group) (id.UUID, terms.Hi
 	}
 	return id.UUID{}, nil, errors.New("no other member responds as the leader")
 }
+
+// AskLeader runs method once on the other host that leads g. It fails if that host's log conflicts with
+// the local replica's, so the caller may delete rows according to the response.
+func (h *Host) AskLeader(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
+	group, _ := h.View().Group(g)
+	leader, theirs, err := h.leaderTerms(ctx, group)
+	if err != nil {
+		return nil, err
+	}
+	own, _ := h.groups.Status(g)
+	if own.Leader != leader {
+		return nil, &consensus.NotLeaderError{Group: g, Leader: own.Leader}
+	}
+	if err := own.Terms.Compare(theirs); err != nil {
+		return nil, err
+	}
+	return h.Ask(ctx, leader, g, method, body)
+}

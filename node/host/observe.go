@@ -157,9 +157,9 @@ func (h *Host) Quotas() map[id.Host]plan.Quota {
 }
 
 // FullMembers is like Overview().FullMembers(), but cheap if no host rejects rows.
-func (h *Host) FullMembers() map[id.Group]id.Host {
+func (h *Host) FullMembers() status.FullMembers {
 	if !h.anyDiskFull() {
-		return nil
+		return status.FullMembers{}
 	}
 	return h.Overview().FullMembers()
 }

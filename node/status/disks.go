@@ -38,14 +38,24 @@ func (o Overview) BlockedByDisk() map[id.Host][]string {
 	return out
 }
 
-// FullMembers returns the vgroups that reject rows because an in-sync replica is on another host
-// with a full disk. It maps each to one such host.
-func (o Overview) FullMembers() map[id.Group]id.Host {
-	full := map[id.Group]id.Host{}
+// FullMembers lists the vgroups that have a replica on another host whose disk is too full for rows.
+type FullMembers struct {
+	InSync    map[id.Group]id.Host // these reject rows; the value is one such host
+	Withdrawn map[id.Group]bool    // these continue without that replica
+}
+
+// FullMembers returns the vgroups that the full disks of other hosts affect.
+func (o Overview) FullMembers() FullMembers {
+	full := FullMembers{InSync: map[id.Group]id.Host{}, Withdrawn: map[id.Group]bool{}}
 	for _, d := range o.Dnodes {
+		if d.ID == o.Self || !d.RefusesRows {
+			continue
+		}
 		for _, g := range o.Groups {
-			if d.ID != o.Self && d.stopsRows(g) {
-				full[g.Group] = d.ID
+			if d.stopsRows(g) {
+				full.InSync[g.Group] = d.ID
+			} else if g.hasMember(d.ID) {
+				full.Withdrawn[g.Group] = true
 			}
 		}
 	}

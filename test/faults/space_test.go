@@ -226,3 +226,32 @@ func TestFullOfRowsAlone(t *testing.T) {
 	cl.checkFreesSpace("ALTER DATABASE b KEEP 7", b.bytes()*2/3, master)
 	cl.checkIntact()
 }
+
+// TestWithdrawnHostFreesSpace deletes rows after a full host has withdrawn. The deletion follows more
+// rows in the log than that host has space for, and must free its disk nevertheless.
+func TestWithdrawnHostFreesSpace(t *testing.T) {
+	for _, statement := range []string{"DELETE FROM b.t", "ALTER DATABASE b KEEP 7", "DROP TABLE b.t"} {
+		t.Run(strings.Fields(statement)[0], func(t *testing.T) {
+			cl := newCluster(t, rig.Options{Disks: true, DiskMB: 512, Memory: true})
+			cl.write(rig.A)
+			b := cl.bulk("b")
+			master, full := cl.roles()
+			addUpTo := func(bytes int) {
+				cl.await("rows are added", func() bool { return b.add(master) && b.bytes() >= bytes })
+			}
+			addUpTo(48 << 20)
+			cl.await("the host has withdrawn", func() bool {
+				alarms := cl.rawResponse(master, "SHOW ALARMS")
+				if !strings.Contains(alarms, "DISK_FULL") { // truncating the WAL frees some space
+					cl.must(cl.UnfillDisk(full), cl.FillDisk(full, 96<<20))
+					holdFault()
+				}
+				return strings.Contains(alarms, "vgroups continue without this host")
+			})
+			addUpTo(72 << 20)
+			cl.query(cl.clientFor(master), statement)
+			cl.await("the host has space", func() bool { return !strings.Contains(cl.rawResponse(master, "SHOW ALARMS"), "DISK_FULL") })
+			cl.checkIntact()
+		})
+	}
+}

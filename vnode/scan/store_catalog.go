@@ -32,6 +32,10 @@ type storeCatalog struct {
 
 // NewStoreCatalog returns the store.Catalog for a flush or compaction of the given records.
 func NewStoreCatalog(c catalog.Retention, records store.Records) (store.Catalog, error) {
+	return newStoreCatalog(c, records)
+}
+
+func newStoreCatalog(c catalog.Retention, records store.Records) (*storeCatalog, error) {
 	at, err := catalog.ReadApplied(records)
 	if err != nil {
 		return nil, err
@@ -91,4 +95,23 @@ func (s *storeCatalog) Pack(r *store.Reader, of store.Series, emit func(*store.B
 		return err
 	}
 	return s.pack(seriesIterator{source: r, series: of, tombstones: s.tombstones}, s.schema, s.retained, emit)
+}
+
+// Deleted reports for each range whether a compaction of records would discard all its values. The
+// records must include the creation of each series, because an unknown one counts as purged.
+func Deleted(c catalog.Retention, records store.Records, ranges []store.DamagedRange) ([]bool, error) {
+	s, err := newStoreCatalog(c, records)
+	if err != nil {
+		return nil, err
+	}
+	deleted := make([]bool, len(ranges))
+	for i, r := range ranges {
+		if err := s.setSeries(r.Series); err != nil {
+			return nil, err
+		}
+		purged := s.schema == nil
+		expired := r.To <= s.retained.From
+		deleted[i] = purged || expired || len(s.tombstones.AppendUncovered(nil, r)) == 0
+	}
+	return deleted, nil
 }
