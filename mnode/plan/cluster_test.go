@@ -45,6 +45,7 @@ type testHost struct {
 	uuid     id.UUID
 	endPoint string
 	up       bool
+	hung     bool // it sends reports although it is not up
 	seen     *meta.View
 	held     map[id.Group]id.Replica
 	config   string      // its own arbitrator setting; empty: testCluster.config
@@ -131,6 +132,10 @@ func (w *testCluster) reconcile() {
 	for n, h := range w.hosts {
 		if h.up {
 			w.facts.Hosts[n] = ReceivedReport{Report: w.report(n, h), At: w.now}
+		} else if h.hung {
+			r := w.report(n, h)
+			r.UnwritableFor = time.Minute
+			w.facts.Hosts[n] = ReceivedReport{Report: r, At: w.now}
 		}
 	}
 	if a := w.arbs[w.v.Arbitrator.EndPoint]; a != nil {

@@ -105,6 +105,9 @@ func (w *testCluster) run(d *datadriven.TestData) string {
 			fmt.Sscanf(name(), "%d", &n)
 			w.hosts[id.Host(n)].up = d.Cmd == "up"
 		}
+	case "hang": // hang dnode=N: its disk hangs until the command up
+		h := w.hosts[id.Host(dnode)]
+		h.up, h.hung = false, true
 	case "fill-arbitrator", "empty-arbitrator": // other clusters use up or release its capacity
 		w.arb.full = d.Cmd == "fill-arbitrator"
 	case "wipe-arbitrator":

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
 // TestOutOfFiles stops the master's replica of the metadata for lack of file descriptors. Its host
@@ -18,6 +20,10 @@ func TestOutOfFiles(t *testing.T) {
 		starved, other = other, starved
 	}
 	there, elsewhere := dial(t, starved), dial(t, other)
+	await(t, "the WAL has its spare segments", func() bool { // failing to create one ends the process
+		segments, _ := filepath.Glob(filepath.Join(starved.Dir, "data", "wal", "*"+wal.SegmentSuffix))
+		return len(segments) >= wal.OptionsFor(starved.Dir).Reserve+2
+	})
 	query(t, there, "SHOW USERS") // connects while that is possible
 	var limit unix.Rlimit
 	prlimit := func(set, get *unix.Rlimit) {

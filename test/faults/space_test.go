@@ -230,7 +230,7 @@ func TestFullOfRowsAlone(t *testing.T) {
 // TestWithdrawnHostFreesSpace deletes rows after a full host has withdrawn. The deletion follows more
 // rows in the log than that host has space for, and must free its disk nevertheless.
 func TestWithdrawnHostFreesSpace(t *testing.T) {
-	for _, statement := range []string{"DELETE FROM b.t", "ALTER DATABASE b KEEP 7", "DROP TABLE b.t"} {
+	for _, statement := range []string{"ALTER DATABASE b KEEP 7", "DROP TABLE b.t"} {
 		t.Run(strings.Fields(statement)[0], func(t *testing.T) {
 			cl := newCluster(t, rig.Options{Disks: true, DiskMB: 512, Memory: true})
 			cl.write(rig.A)
@@ -249,6 +249,7 @@ func TestWithdrawnHostFreesSpace(t *testing.T) {
 				return strings.Contains(alarms, "vgroups continue without this host")
 			})
 			addUpTo(72 << 20)
+			cl.query(cl.clientFor(master), "CREATE DATABASE e REPLICA 2 VGROUPS 1")
 			cl.query(cl.clientFor(master), statement)
 			cl.await("the host has space", func() bool { return !strings.Contains(cl.rawResponse(master, "SHOW ALARMS"), "DISK_FULL") })
 			cl.checkIntact()

@@ -1,0 +1,43 @@
+package status
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+func TestRecoveryAdvice(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*Overview)
+		want   bool
+	}{
+		"election":       {func(*Overview) {}, false},
+		"no arbitrator":  {func(o *Overview) { o.Arbitrator.Status = DnodeOffline }, false},
+		"behind":         {(*Overview).otherDies, true},
+		"alone":          {func(o *Overview) { o.otherDies(); o.Arbitrator.Status = DnodeOffline }, true},
+		"other restored": {func(o *Overview) { o.View.Dnodes[1].UUID = id.UUID{9} }, true},
+		"other stopped":  {func(o *Overview) { o.Groups[0].Members[1].Fault = "corrupt" }, true},
+		"both stopped": {func(o *Overview) {
+			o.Groups[0].Members = []MemberRow{{Dnode: 1, Fault: "corrupt"}, {Dnode: 2, Fault: "corrupt"}}
+		}, false},
+	} {
+		o := healthy()
+		o.View.Dnodes = []meta.Dnode{{ID: 1}, {ID: 2}}
+		c.change(o)
+		o.noMaster()
+		named := false
+		for _, f := range o.Findings() {
+			before, after, found := strings.Cut(f.Action, "tnode recover")
+			explained := strings.Contains(before, "Nothing is lost if you wait until the data of dnode 2 is") && strings.Contains(after, "it loses")
+			if found && !explained {
+				t.Errorf("%s: want waiting first, and the loss: %s", name, f.Action)
+			}
+			named = named || found
+		}
+		if named != c.want {
+			t.Errorf("%s: tnode recover is named: %t, want %t", name, named, c.want)
+		}
+	}
+}
