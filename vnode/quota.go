@@ -156,7 +156,7 @@ func (v *Vnode) CheckDelete(cmd op.Delete) error {
 // DeleteOrphans proposes empty ones until no orphan is left or ctx ends.
 func (v *Vnode) DeleteOrphans(ctx context.Context) error {
 	for v.LeaderTerm() != 0 && v.Sealed() == 0 && v.current.Load().HasOrphans() {
-		if _, err := v.Propose(ctx, op.KindNewSeries, nil); err != nil { // without tables it has no effect
+		if err := v.CommitNoOp(ctx); err != nil {
 			return err
 		}
 	}

@@ -256,6 +256,12 @@ func (v *Vnode) Propose(ctx context.Context, kind op.Kind, body []byte) (apply.O
 	return v.submit(ctx, w)
 }
 
+// CommitNoOp commits a log entry that changes no table. It returns the errors of Propose.
+func (v *Vnode) CommitNoOp(ctx context.Context) error {
+	_, err := v.Propose(ctx, op.KindNewSeries, nil) // without tables it has no effect
+	return err
+}
+
 // CheckLeader returns a *consensus.NotLeaderError unless this host is the leader.
 func (v *Vnode) CheckLeader() error { return v.batcher.notLeader() }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -54,6 +55,9 @@ func (e Envelope) Apply(v *meta.View, index id.Index, term id.Term) meta.Result 
 		result = Reject(meta.CodeConflict, "the cluster is not bootstrapped yet")
 	} else {
 		result = e.Command.apply(v, e.At)
+	}
+	if _, forbids := ProhibitionOf(e.Command); forbids && result.Err == nil && v.Level.Has(level.Second) {
+		v.Prohibitions++
 	}
 	if e.Request != (meta.Request{}) && !errors.Is(result.Error(), ErrStalePlacement) {
 		v.Recent = append(v.Recent, meta.CachedResult{Request: e.Request, Result: result})

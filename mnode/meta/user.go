@@ -78,6 +78,17 @@ func (u User) HasTableGrants(database string) bool {
 	return slices.ContainsFunc(u.Grants, func(g Grant) bool { return g.Database == database && g.Table != "" })
 }
 
+// Retains reports whether u still has the password and all rights of its earlier state was.
+func (u User) Retains(was User) bool {
+	if u.Hash != was.Hash || u.TokenGeneration != was.TokenGeneration {
+		return false
+	}
+	if was.CreateDB && !u.CreateDB {
+		return false
+	}
+	return !slices.ContainsFunc(was.Grants, func(g Grant) bool { return u.missingPrivileges(g).Privileges() != 0 })
+}
+
 // missingPrivileges returns g reduced to the privileges that u does not have yet.
 func (u User) missingPrivileges(g Grant) Grant {
 	return g.With(g.Privileges() &^ u.allowed(g.Database, g.Table, g.Of))

@@ -68,6 +68,9 @@ type View struct {
 	Leases         []lease.Record `json:",omitempty"` // by Token
 	LastLeaseToken uint64         `json:",omitempty"` // last allocated fencing token
 
+	// Prohibitions counts the commands that have forbidden something; see command.Prohibition.
+	Prohibitions uint64 `json:",omitzero" level:"2"`
+
 	// Terms is the encoded term history of the sender's mnode log (R53). It is set only on the wire.
 	Terms []byte `json:",omitempty"`
 }

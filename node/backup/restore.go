@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -45,6 +46,7 @@ const restoreFactor = 64
 // Restore writes the tables of one frame of a backup. It may be repeated. It returns the number
 // of rows within KEEP, including those that the database already had.
 func (b *Service) Restore(ctx context.Context, s access.Session, r RestoreRequest) (rows int64, err error) {
+	ctx = host.WithWriter(ctx, b.cluster.View(), s.User)
 	on := sql.TableName{Database: r.Database}
 	needs := []sql.Permission{{Right: sql.RightReplicate, On: on}, {Right: sql.RightWrite, On: on}} // READONLY refuses the second
 	if err := b.access.Allow(ctx, s, access.RequestName("restore of "+r.Database), needs...); err != nil {

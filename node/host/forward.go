@@ -27,6 +27,8 @@ type Handler func(ctx context.Context, from id.UUID, g id.Group, body []byte) ([
 
 const (
 	callPrefix = "group." // + method: [group u32 LE][body] -> reply
+	// writePrefix precedes the method of a client's write, whose body starts with View.Prohibitions (u64 LE).
+	writePrefix = "write."
 	// attemptTimeout is the timeout of one attempt. CREATE DATABASE may take 20 s. A broken connection
 	// or a leader change ends an attempt much earlier.
 	attemptTimeout    = 30 * time.Second
@@ -54,6 +56,12 @@ func (h *Host) Handle(method string, fn Handler) {
 	h.handlers.mu.Lock()
 	h.handlers.m[method] = fn
 	h.handlers.mu.Unlock()
+	h.handleRemote(method, fn)
+	h.handleRemote(writePrefix+method, h.rejectStaleWriters(fn))
+}
+
+// handleRemote serves a method for the other members.
+func (h *Host) handleRemote(method string, fn Handler) {
 	h.net.Handle(callPrefix+method, func(ctx context.Context, from id.UUID, req []byte) ([]byte, error) {
 		if len(req) < 4 {
 			return nil, fmt.Errorf("call %s: request of %d bytes is too short", method, len(req))
@@ -96,10 +104,13 @@ func (h *Host) Forward(ctx context.Context, g id.Group, method string, body []by
 			if !ok {
 				break
 			}
-			reply, err := h.try(ctx, target, g, method, body)
+			reply, err := h.tryAuthorized(ctx, target, g, method, body)
 			if err == nil {
 				h.inflight.SetLeader(g, target)
 				return reply, nil
+			}
+			if errors.Is(err, errProhibited) {
+				return nil, s.abort(err)
 			}
 			if ctx.Err() != nil || outcome.BlockedTooLong(ctx, err) {
 				s.retry(err)
@@ -137,12 +148,17 @@ func (h *Host) try(ctx context.Context, target id.UUID, g id.Group, method strin
 		}
 		return fn(ctx, target, g, body)
 	}
+	return h.tryRemote(ctx, target, g, method, nil, body)
+}
+
+// tryRemote makes one attempt on another host. Its handler receives header and body as one.
+func (h *Host) tryRemote(ctx context.Context, target id.UUID, g id.Group, method string, header, body []byte) ([]byte, error) {
 	tried, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	done := h.inflight.Add(g, target, cancel)
 	defer done()
-	req := binary.LittleEndian.AppendUint32(make([]byte, 0, 4+len(body)), uint32(g))
-	reply, err := h.net.Call(tried, target, callPrefix+method, append(req, body...))
+	req := binary.LittleEndian.AppendUint32(nil, uint32(g))
+	reply, err := h.net.Call(tried, target, callPrefix+method, slices.Concat(req, header, body))
 	switch {
 	case err == nil:
 		return outcome.Decode(g, reply)
@@ -188,7 +204,11 @@ func (s *leaderSearch) dropped() bool {
 
 // droppedError returns the error for a request to a dropped group.
 func (s *leaderSearch) droppedError() error {
-	err := fmt.Errorf("vgroup %d: %w", s.group, outcome.ErrDropped)
+	return s.abort(fmt.Errorf("vgroup %d: %w", s.group, outcome.ErrDropped))
+}
+
+// abort returns the error for a search that ends because of err, before its next attempt.
+func (s *leaderSearch) abort(err error) error {
 	if s.mayHaveRun {
 		err = fmt.Errorf("%w: %w", consensus.ErrUnknownOutcome, err)
 	}

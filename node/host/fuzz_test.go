@@ -75,6 +75,7 @@ func FuzzCalls(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body []byte) {
 		_, net := isolatedHost(rec, &meta.View{Dnodes: members})
 		for method, run := range net.calls {
+			method = strings.Replace(method, writePrefix, "", 1)
 			if method == callPush {
 				continue // called last, because the pushed View may remove all members
 			}

@@ -131,6 +131,8 @@ type Shard interface {
 	Counts() (tables, stables int)
 	// Size returns the stored bytes, and the total bytes of the applied entries.
 	Size() (stored, applied uint64)
+	// CommitNoOp commits a log entry that changes no table. It fails unless this host leads.
+	CommitNoOp(ctx context.Context) error
 	// Abandon marks the replica as about to be removed or reopened, so Close need not save anything.
 	Abandon()
 }

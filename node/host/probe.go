@@ -16,7 +16,7 @@ import (
 
 // This file finds out why a data host is offline. Such a host sends no reports, so each host calls
 // the endpoints of the dnodes that it is not connected to. The call can reveal a name that does not
-// resolve, another cluster or an emptied data directory. The results are for display only. Only the
+// resolve, another cluster or an emptied data directory. The results affect only messages. Only the
 // probeDisconnected worker writes them, as an immutable map.
 
 // probeInterval is below the time after which HOST_OFFLINE is raised, so that the first alert

@@ -21,11 +21,12 @@ const (
 	methodChange     = "group.change"    // change a group's members: consensus.Change, to the leader of the group
 	methodTransfer   = "group.transfer"  // transfer leadership: replica u64, to the leader of the group
 	methodLeads      = "group.leads"     // find the leader: empty; any host but the group's leader rejects it
+	methodFence      = "group.fence"     // prove leadership with a new log entry: empty, to the leader of a vgroup
 	methodOwnReport  = "host.ownreport"  // get status without an mnode leader: nothing -> the receiver's status report, to any host
 	methodCachedView = "host.cachedview" // replace a missing View: nothing -> the receiver's View, to any host
 )
 
-// callPush carries a View from the mnode leader to any host.
+// callPush carries a View to any host, from the mnode leader or after a prohibition.
 const callPush = "host.view"
 
 // registerCalls registers the handlers for calls from members and unauthenticated peers.
@@ -44,6 +45,7 @@ func (h *Host) registerCalls() {
 	h.Handle(methodChange, h.serveChange)
 	h.Handle(methodTransfer, h.serveTransfer)
 	h.Handle(methodLeads, h.serveLeads)
+	h.Handle(methodFence, h.serveFence)
 	h.Handle(methodHealthCheck, h.serveHealthCheck)
 	h.Handle(methodDiscard, serveDiscard)
 }

@@ -214,6 +214,9 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 		waitCtx, cancel = context.WithTimeoutCause(ctx, e.config.MaxWait+ddlExtraWait, outcome.ErrWaitTimeout)
 		defer cancel()
 	}
+	if !onlyReads(parsed) {
+		waitCtx = host.WithWriter(waitCtx, e.cluster.View(), s.User)
+	}
 	err = e.router.RetryOnReroute(waitCtx, func() error { return e.access.Allow(waitCtx, s, parsed, parsed.Permissions()...) })
 	if err == nil {
 		done, err := e.access.AdmitChange(waitCtx, s, parsed)
@@ -236,6 +239,15 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 		return nil, err
 	}
 	return result, nil
+}
+
+// onlyReads reports whether a statement changes neither data nor metadata.
+func onlyReads(parsed sql.Statement) bool {
+	switch parsed.(type) {
+	case *sql.Select, *sql.Show, *sql.Describe, *sql.Use:
+		return true
+	}
+	return false
 }
 
 // lowerASCII lowercases the ASCII letters of a name from a URL path, as the parser does for identifiers.

@@ -1,0 +1,250 @@
+package host
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
+)
+
+// This file makes a prohibition, such as DROP USER or READONLY 1, take effect before it is
+// acknowledged. Each host authorizes its own clients by its own View, so the commit in the mnode's
+// log is not enough. A host with an old View has three ways to store a forbidden write:
+//
+//   - It leads a vgroup. execProhibition therefore pushes the View to all hosts. If a host does not
+//     respond, each of its vgroups must have a leader that did.
+//   - It is elected later. The leader proves its role with a new log entry (serveFence), so the other
+//     host cannot win an election before it has been connected to a replica with that entry.
+//   - It forwards the write, which may have waited for a leader since before the host reconnected.
+//     A client's write carries the sender's View.Prohibitions, and a leader that knows more rejects
+//     it. Before each attempt, the sender checks that no new prohibition concerns the write.
+//
+// The file keeps no state.
+
+const (
+	// enforceTimeout is how long a prohibition waits for the leaders. It outlasts an election.
+	enforceTimeout = 5 * time.Second
+	// pushTimeout is how long a frozen host delays a prohibition. Each retry waits that much longer.
+	pushTimeout = 500 * time.Millisecond
+	// maxFenceCalls bounds the concurrent calls of one prohibition.
+	maxFenceCalls = 32
+)
+
+// execProhibition runs c and waits until the leaders enforce it. If they do not, it returns an
+// error that names the hosts that lack it. The command stays in the metadata in that case.
+func (h *Host) execProhibition(ctx context.Context, c command.Command, p command.Prohibition) error {
+	groups := groupsInService(h.View(), p.Database)
+	if p.StopsLog { // fence while that is still possible
+		exposed, _ := h.enforce(ctx, groups)
+		if _, drops := c.(command.DropDatabase); drops { // its leaders may be gone afterwards
+			groups = exposed
+		}
+	}
+	if _, err := h.exec(ctx, c); err != nil {
+		return err
+	}
+	if current := groupsInService(h.View(), p.Database); len(current) > 0 {
+		groups = current
+	}
+	if exposed, informed := h.enforce(ctx, groups); len(exposed) > 0 {
+		return notEnforcedError(h.View(), exposed, informed)
+	}
+	return nil
+}
+
+// groupsInService returns the vgroups of a database, or of all databases if the name is empty.
+func groupsInService(v *meta.View, database string) (list []meta.Group) {
+	for _, g := range v.Groups {
+		named := database == "" || g.Database == database
+		if named && g.State == meta.Formed && v.Serves(g) {
+			list = append(list, g)
+		}
+	}
+	return list
+}
+
+// enforce waits until only hosts with this host's View can lead the groups, for at most enforceTimeout.
+// It returns the groups that another host may still lead, and the hosts that have the View.
+func (h *Host) enforce(ctx context.Context, groups []meta.Group) ([]meta.Group, map[id.UUID]bool) {
+	ctx, cancel := context.WithTimeout(ctx, enforceTimeout)
+	defer cancel()
+	informed := map[id.UUID]bool{}
+	for timeout := pushTimeout; ; timeout += pushTimeout {
+		maps.Copy(informed, h.pushView(ctx, timeout))
+		groups = h.fence(ctx, groups, informed)
+		if len(groups) == 0 || loop.Pause(ctx, maxForwardBackoff) != nil {
+			return groups, informed
+		}
+	}
+}
+
+func notEnforcedError(v *meta.View, groups []meta.Group, informed map[id.UUID]bool) error {
+	var names []string
+	for _, d := range v.CurrentDnodes() {
+		isMember := func(g meta.Group) bool { return slices.Contains(meta.HostsOf(g.DataMembers()), d.ID) }
+		if !informed[d.UUID] && slices.ContainsFunc(groups, isMember) {
+			names = append(names, fmt.Sprintf("dnode %d (%s)", d.ID, d.EndPoint))
+		}
+	}
+	return meta.Errorf(meta.CodeConflict, "Conflict transaction not completed: the statement was recorded, but is not in force on %s, "+
+		"which cannot be reached and may be master of vgroup %d. It takes effect there when the connection is restored; see tnode status",
+		strings.Join(names, ", "), groups[0].ID)
+}
+
+// pushView sends this host's View to all others, and returns the hosts that have it.
+func (h *Host) pushView(ctx context.Context, timeout time.Duration) map[id.UUID]bool {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	v := h.View()
+	informed := map[id.UUID]bool{h.Self(): true}
+	var mu sync.Mutex
+	var calls sync.WaitGroup
+	for _, d := range v.CurrentDnodes() {
+		if d.UUID.IsZero() || d.UUID == h.Self() {
+			continue
+		}
+		calls.Go(func() {
+			if (masterExecutor{Host: h}).Push(ctx, d.UUID, v) == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				informed[d.UUID] = true
+			}
+		})
+	}
+	calls.Wait()
+	return informed
+}
+
+// fence calls fenceGroup for each group, and returns those that an uninformed host may still lead.
+func (h *Host) fence(ctx context.Context, groups []meta.Group, informed map[id.UUID]bool) (exposed []meta.Group) {
+	var calls sync.WaitGroup
+	for batch := range slices.Chunk(groups, maxFenceCalls) {
+		fenced := make([]bool, len(batch))
+		for i, g := range batch {
+			calls.Go(func() { fenced[i] = h.fenceGroup(ctx, g, informed) })
+		}
+		calls.Wait()
+		for i, g := range batch {
+			if !fenced[i] {
+				exposed = append(exposed, g)
+			}
+		}
+	}
+	return exposed
+}
+
+// lostDirectory reports whether the data directory of m was abandoned, or another one responds in its place.
+func (h *Host) lostDirectory(m meta.Member) bool {
+	d, known := h.View().DnodeOf(m.UUID)
+	if !known || d.Dropped {
+		return true
+	}
+	return h.probeResult(d).Cause == plan.NewDirectory
+}
+
+// fenceGroup reports whether all members of g are informed, or an informed one has proved that it leads.
+func (h *Host) fenceGroup(ctx context.Context, g meta.Group, informed map[id.UUID]bool) bool {
+	members := slices.DeleteFunc(g.DataMembers(), h.lostDirectory)
+	uninformed := func(m meta.Member) bool { return !informed[m.UUID] }
+	if !slices.ContainsFunc(members, uninformed) {
+		return true
+	}
+	for _, m := range slices.DeleteFunc(members, uninformed) {
+		_, err := h.try(ctx, m.UUID, g.ID, methodFence, nil)
+		if errors.Is(err, peer.ErrNoMethod) { // release 0.1.0
+			_, err = h.try(ctx, m.UUID, g.ID, methodLeads, nil)
+		}
+		if err == nil {
+			return true
+		}
+	}
+	return false
+}
+
+// serveFence succeeds if a majority confirms that this host leads g. It commits an entry, unless
+// the group accepts none, for example because of DEGRADE.
+func (h *Host) serveFence(ctx context.Context, _ id.UUID, g id.Group, _ []byte) ([]byte, error) {
+	s, ok := h.Shard(g)
+	if !ok {
+		return nil, consensus.ErrNoGroup
+	}
+	if s.CommitNoOp(ctx) == nil {
+		return nil, nil
+	}
+	return nil, h.groups.Read(ctx, g)
+}
+
+// A writer is the client of a write, with the View in which its request was authorized.
+type writer struct {
+	user string
+	view *meta.View
+}
+
+type writerKey struct{}
+
+// WithWriter marks the requests that Forward sends with the returned context as writes of a user.
+// v must not be newer than the View that authorizes them.
+func WithWriter(ctx context.Context, v *meta.View, user string) context.Context {
+	return context.WithValue(ctx, writerKey{}, writer{user, v})
+}
+
+// errProhibited ends a write that has to be authorized again. It may well be allowed still, so the
+// client is told to retry.
+var errProhibited = fmt.Errorf("%w: the account or the database was restricted while the statement waited for a master; send it again", outcome.ErrNotRun)
+
+// restrictedBy reports whether v has a new prohibition for w's account, or for the database of g.
+func (w writer) restrictedBy(v *meta.View, g id.Group) bool {
+	if v.Prohibitions == w.view.Prohibitions {
+		return false
+	}
+	user, _ := v.User(w.user)
+	userBefore, _ := w.view.User(w.user)
+	group, _ := v.Group(g)
+	db, _ := v.Database(group.Database)
+	dbBefore, _ := w.view.Database(group.Database)
+	becameReadOnly := db.ReadOnly && !dbBefore.ReadOnly
+	return becameReadOnly || !user.Retains(userBefore)
+}
+
+// tryAuthorized is like try, but subjects a client's write to the prohibitions that either host knows.
+func (h *Host) tryAuthorized(ctx context.Context, target id.UUID, g id.Group, method string, body []byte) ([]byte, error) {
+	v := h.View()
+	w, isWrite := ctx.Value(writerKey{}).(writer)
+	switch {
+	case !isWrite, method == methodView, !v.Level.Has(level.Second):
+		return h.try(ctx, target, g, method, body)
+	case w.restrictedBy(v, g):
+		return nil, errProhibited
+	case target == h.Self():
+		return h.try(ctx, target, g, method, body)
+	}
+	return h.tryRemote(ctx, target, g, writePrefix+method, binary.LittleEndian.AppendUint64(nil, v.Prohibitions), body)
+}
+
+// rejectStaleWriters wraps fn for the requests of tryAuthorized.
+func (h *Host) rejectStaleWriters(fn Handler) Handler {
+	return func(ctx context.Context, from id.UUID, g id.Group, body []byte) ([]byte, error) {
+		if len(body) < 8 {
+			return nil, errors.New("read forwarded write: too short")
+		}
+		if binary.LittleEndian.Uint64(body) < h.View().Prohibitions {
+			return nil, fmt.Errorf("%w: the forwarding host lacks the newest access rules", outcome.ErrNotRun)
+		}
+		return fn(ctx, from, g, body[8:])
+	}
+}

@@ -1,0 +1,152 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+func (s *fakeShard) CommitNoOp(context.Context) error { return errors.ErrUnsupported }
+
+// prohibitions each forbid the user pump to write to the database demo as before.
+func prohibitions(t *testing.T) map[string]command.Command {
+	hash, err := meta.HashPassword("another-Pass-1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return map[string]command.Command{
+		"drop user":     command.DropUser{Name: "pump"},
+		"password":      command.AlterUser{Name: "pump", Hash: hash},
+		"disable":       command.AlterUser{Name: "pump", Account: command.Account{Enable: new(false)}, EndTokens: true},
+		"revoke":        command.RevokeRights{User: "pump", Grant: meta.Grant{Database: "demo", Write: true}},
+		"read-only":     command.SetReadOnly{Database: "demo", On: true},
+		"degrade":       command.SetDegrade{Database: "demo", After: time.Hour},
+		"drop database": command.DropDatabase{Name: "demo"},
+	}
+}
+
+func eachProhibition(t *testing.T, test func(*testing.T, command.Command)) {
+	for name, c := range prohibitions(t) {
+		t.Run(name, func(t *testing.T) { bubble(t, func(t *testing.T) { test(t, c) }) })
+	}
+}
+
+func createPump(t *testing.T, h *testHost) {
+	t.Helper()
+	err := errors.Join(h.CreateUser(t.Context(), "pump", "a-long-Pass-1", command.Account{}),
+		h.Exec(t.Context(), command.GrantRights{User: "pump", Grant: meta.Grant{Database: "demo", Write: true}}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	time.Sleep(10 * time.Second) // in fake time; all hosts receive the View
+}
+
+func (tc *testCluster) setCut(from, to string, cut bool) {
+	tc.mu.Lock()
+	defer tc.mu.Unlock()
+	tc.cut[[2]string{from, to}] = cut
+}
+
+func TestProhibitionNamesUnreachableLeader(t *testing.T) {
+	eachProhibition(t, func(t *testing.T, rule command.Command) {
+		tc, a, _, c := startSingleMnode(t)
+		createDemo(t, a, 3) // one vgroup has no replica on a
+		createPump(t, a)
+		tc.setCut(addrA, addrB, true)
+		tc.setCut(addrA, addrC, true)
+		if err := a.Exec(t.Context(), rule); err == nil || !strings.Contains(err.Error(), "dnode 3 ("+c.addr+")") {
+			t.Errorf("got %v, want an error that names dnode 3", err)
+		}
+	})
+}
+
+func TestProhibitionSucceedsWithoutDeadHost(t *testing.T) {
+	eachProhibition(t, func(t *testing.T, rule command.Command) {
+		_, a, b := startPair(t)
+		createDemo(t, a, 2)
+		createPump(t, a)
+		a.kill()
+		began := time.Now()
+		if err := b.Exec(t.Context(), rule); err != nil || time.Since(began) > 3*time.Second {
+			t.Errorf("got %v after %v, want success right after the failover", err, time.Since(began))
+		}
+	})
+}
+
+// A host that reaches the leader of a vgroup, but not the mnode, forwards two writes.
+func TestStaleHostCannotForwardForbiddenWrite(t *testing.T) {
+	eachProhibition(t, func(t *testing.T, rule command.Command) {
+		if p, _ := command.ProhibitionOf(rule); p.StopsLog {
+			return // the leader enforces these itself
+		}
+		tc, a, b, c := startSingleMnode(t)
+		g := createDemo(t, a, 1).Groups[0]
+		if err := a.Exec(t.Context(), command.MoveGroup{Group: g, Hosts: []id.Host{1, 2}}); err != nil {
+			t.Log(err) // it is there already
+		}
+		createPump(t, a)
+		group, _ := a.View().Group(g)
+		onB, _ := group.MemberByUUID(b.Self())
+		tc.waitFor("b leads", func() bool {
+			a.groups.Transfer(t.Context(), g, onB.Replica)
+			return b.groups.Read(t.Context(), g) == nil
+		})
+		write(t, c, g, "before")
+		tc.setCut(addrA, addrC, true)
+		if err := a.Exec(t.Context(), rule); err != nil {
+			t.Fatal(err)
+		}
+		stale := c.View()
+		time.AfterFunc(time.Second, func() { tc.setCut(addrA, addrC, false) })
+		if _, err := c.Forward(WithWriter(t.Context(), stale, "pump"), g, "toy.write", []byte("forbidden")); !errors.Is(err, errProhibited) {
+			t.Errorf("got %v and the rows %q, want %v", err, rows(b, g), errProhibited)
+		}
+		_, err := c.Forward(WithWriter(t.Context(), stale, "root"), g, "toy.write", []byte("another user"))
+		if _, forAll := rule.(command.SetReadOnly); forAll != (err != nil) {
+			t.Errorf("write of another user: got %v", err)
+		}
+	})
+}
+
+// fencingShard commits its no-op, as a vnode does.
+type fencingShard struct {
+	Shard
+	host  *testHost
+	group id.Group
+}
+
+func (s fencingShard) CommitNoOp(ctx context.Context) error {
+	_, err := s.host.groups.Propose(ctx, s.group, []byte("no-op"))
+	return err
+}
+
+// Without writes, the log of a host that has missed a prohibition would be good enough for an election.
+func TestStaleHostIsNotElected(t *testing.T) {
+	eachProhibition(t, func(t *testing.T, rule command.Command) {
+		tc, a, b := startPair(t)
+		a.Host.open = func(spec Spec) (Shard, error) {
+			s, err := openFakeShard(spec)
+			return fencingShard{s, a, spec.Group}, err
+		}
+		g := createDemo(t, a, 1).Groups[0]
+		createPump(t, a)
+		tc.waitFor("a leads", func() bool { return a.groups.Read(t.Context(), g) == nil })
+		b.kill()
+		time.Sleep(5 * time.Second)
+		if err := a.Exec(t.Context(), rule); err != nil {
+			t.Fatal(err)
+		}
+		a.kill()
+		b.start()
+		time.Sleep(20 * time.Second)
+		if b.groups.Read(t.Context(), g) == nil {
+			t.Error("b leads without the prohibition")
+		}
+	})
+}
