@@ -38,6 +38,10 @@ type Status struct {
 	Tasks       []Task     `json:"tasks"`     // cluster changes in progress
 	Failovers   []Failover `json:"failovers"` // the latest rows of SHOW FAILOVERS, newest first
 	Replication            // about a second old
+
+	Comparing        bool      `json:"comparing,omitzero"`         // a comparison of the replicas is running
+	ComparisonPassed time.Time `json:"comparison_passed,omitzero"` // when one last found all replicas equal
+	DrillPassed      time.Time `json:"drill_passed,omitzero"`      // when tnode drill last succeeded
 }
 
 // Machine is a data host or the arbitrator.

@@ -12,6 +12,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/compare"
 	"github.com/tarbitrator/tarbitrator/node/host"
 )
 
@@ -115,7 +116,7 @@ func (n *Node) findings() ([]alarm.Finding, consensus.Mode) {
 		return []alarm.Finding{{Code: alarm.HostRemoved, Object: n.name(), Description: r.Description, Action: "follow the instructions in the alarm text: until then this host does not serve clients"}}, consensus.ModeUnknown
 	}
 	o := n.host.Overview()
-	return append(o.Findings(), backupFindings(o.View.Databases, n.config.BackupMaxAge, time.Now())...), o.WorstMode()
+	return slices.Concat(o.Findings(), compare.Findings(o.View), backupFindings(o.View.Databases, n.config.BackupMaxAge, time.Now())), o.WorstMode()
 }
 
 // localFindings returns the problems that only this host can detect. They reach the other hosts

@@ -26,6 +26,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api/rest"
 	"github.com/tarbitrator/tarbitrator/node/api/ws"
 	"github.com/tarbitrator/tarbitrator/node/clock"
+	"github.com/tarbitrator/tarbitrator/node/compare"
 	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/node/history"
 	"github.com/tarbitrator/tarbitrator/node/host"
@@ -187,6 +188,9 @@ func (n *Node) buildServices() error {
 	n.host.Handle(split.Method, n.splitter.Adopt)
 	n.host.Handle(methodRepair, n.serveRepair)
 	n.host.Handle(methodDeleted, n.serveDeleted)
+	n.comparer = &compare.Comparer{Cluster: cluster, Status: n.groups.Status, Interval: c.ScrubInterval, Log: n.log}
+	n.host.Handle(compare.MethodSlice, n.comparer.ServeSlice)
+	n.host.Handle(compare.MethodDigest, n.comparer.ServeDigest)
 	return n.buildHTTPServer(memory)
 }
 
@@ -219,7 +223,7 @@ func (n *Node) buildHTTPServer(memory int64) (err error) {
 	}, n.log)
 	metrics := api.Metrics(n.log, statements.seconds, points.Metrics(), api.Collectors{
 		n.collectHost, n.alarms.collect, statements.collect,
-		n.collectDisk, n.collectDiskUsage, n.collectQuota, n.collectRisk, n.collectScrub,
+		n.collectDisk, n.collectDiskUsage, n.collectQuota, n.collectRisk, n.collectScrub, n.collectSelfTests,
 		n.collectBackups, n.collectPipes, n.collectPipeTotals, auth.Collect,
 	})
 	rest.New(rest.Config{RowLimit: int(c.RestfulRowLimit), StrictStatus: c.HTTPCodeServerError}, n.server, auth, statements)

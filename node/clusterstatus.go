@@ -188,6 +188,9 @@ func dnodeName(d id.Host) string { return fmt.Sprintf("dnode %d", d) }
 func buildStatus(o status.Overview, alarms alarmState, s client.Status) client.Status {
 	s.Dnode, s.Cluster = uint32(o.Self), strconv.FormatUint(uint64(o.View.Cluster.ID), 10)
 	s.Level = int(o.View.Level)
+	s.Comparing = o.View.Comparison.Running
+	s.ComparisonPassed = o.View.Comparison.Passed
+	s.DrillPassed = o.View.DrillPassed
 	s.Service = [...]string{"none", "full", "degraded"}[o.Alive]
 	// The last alarm check may be a second old. If it saw another replication mode (such as sync
 	// or async), the current mode has just begun.

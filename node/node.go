@@ -25,6 +25,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/clock"
+	"github.com/tarbitrator/tarbitrator/node/compare"
 	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/node/history"
 	"github.com/tarbitrator/tarbitrator/node/host"
@@ -81,6 +82,7 @@ type Node struct {
 	clockGuard   *clock.Guard  // clock, without unconfirmed jumps ahead
 	lagTracker   *lagTracker   // warns at shutdown if other hosts lack committed entries
 	scrubber     *disk.Scrubber
+	comparer     *compare.Comparer
 	history      *history.Recorder
 	alarms       *alarmMonitor
 	notifier     *notifier
@@ -277,6 +279,7 @@ func (n *Node) start() error {
 	n.components.start("last holder", n.lagTracker.run)
 	n.components.start("history", n.history.Run)
 	n.components.start("scrub", n.scrubber.Run)
+	n.components.start("comparison", n.comparer.Run)
 	n.components.start("splitter", n.splitter.Run)
 	n.components.start("WAL retention", n.watchRetainedWAL)
 	n.components.start("pipes", n.streams.Run)

@@ -100,3 +100,10 @@ func (n *Node) collectScrub(t *api.Scrape) {
 	t.Gauge("tnode_scrub_end_time_seconds", "End time of the last complete scrub; 0 if none has completed since this process started.").Sample(float64(max(0, p.Ended.Unix())))
 	t.Counter("tnode_repaired_files_total", "Damaged files that were rewritten.").Sample(float64(p.Repaired))
 }
+
+// collectSelfTests writes when the comparison of replicas and the drill last passed.
+func (n *Node) collectSelfTests(t *api.Scrape) {
+	v := n.host.View()
+	t.Gauge("tnode_comparison_pass_time_seconds", "End time of the last comparison that found all replicas equal; 0 if there was none.").Sample(float64(max(0, v.Comparison.Passed.Unix())))
+	t.Gauge("tnode_drill_pass_time_seconds", "End time of the last successful tnode drill; 0 if there was none.").Sample(float64(max(0, v.DrillPassed.Unix())))
+}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -32,6 +33,7 @@ type state struct {
 	store *store.Store // Run flushes, compacts and repairs it; the embedded State reads and writes it
 
 	repairs repairs
+	digests digests
 
 	lifetime context.Context // cancelled by end, with the reason as its cause
 	cancel   context.CancelCauseFunc
@@ -49,6 +51,7 @@ type state struct {
 func (v *Vnode) openState(dir string, start id.Index) (_ *state, err error) {
 	s := &state{cfg: v.cfg, log: v.log, dir: dir, start: start, idle: make(chan struct{})}
 	s.repairs.sem = make(chan struct{}, 1)
+	s.digests.wake = loop.NewWaker()
 	s.use.snapshots = make(map[*snapshot]struct{})
 	keep := s.cfg.retention()
 	storeCatalog := func(records store.Records) (store.Catalog, error) { return scan.NewStoreCatalog(keep, records) }
@@ -141,6 +144,7 @@ func (s *state) close() {
 	for snap := range s.use.snapshots {
 		snap.dump.Close()
 	}
+	s.digests.setPending(nil)
 	s.store.Close()
 }
 

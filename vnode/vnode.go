@@ -229,10 +229,11 @@ func (v *Vnode) runStore(ctx context.Context) {
 			return
 		}
 		stateCtx, done := s.withLifetime(ctx)
-		var repairer sync.WaitGroup
-		repairer.Go(func() { s.runRepairs(stateCtx) })
+		var readers sync.WaitGroup
+		readers.Go(func() { s.runRepairs(stateCtx) })
+		readers.Go(func() { s.runDigests(stateCtx) })
 		s.store.Run(stateCtx)
-		repairer.Wait()
+		readers.Wait()
 		done()
 		s.release()
 	}
@@ -335,6 +336,9 @@ func (v *Vnode) Apply(entries []consensus.Entry) ([]any, error) {
 		s.store.ApplyBackpressure()
 		n, bytes, err := s.Apply(entries[done:], results[done:], v.mustSkip)
 		v.appliedBytes.Add(bytes)
+		if slice := s.TakeSlice(); slice != nil {
+			s.digests.setPending(slice)
+		}
 		if done += n; err != nil {
 			return nil, v.saveFailed(entries[done], err)
 		}

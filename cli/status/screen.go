@@ -57,6 +57,7 @@ func (p *page) printSummary(s *client.Status) {
 	}
 	p.printSites(s.Sites)
 	p.printScrubs(s.Machines)
+	p.printSelfTests(s)
 	p.printBackups(s.Databases)
 	p.printDrained(s)
 }

@@ -54,6 +54,12 @@ type AlterSecret struct{}
 // TrustClock is ALTER CLUSTER TRUST CLOCK, which makes the host that runs it accept a clock jump.
 type TrustClock struct{}
 
+// CompareReplicas is ALTER CLUSTER COMPARE REPLICAS, which starts a comparison of all replicas.
+type CompareReplicas struct{}
+
+// DrillPassed is ALTER CLUSTER DRILL PASSED, by which tnode drill records its success.
+type DrillPassed struct{}
+
 // AlterArbitrator is ALTER CLUSTER ARBITRATOR 'host:port', an extension to TDengine's SQL. An empty
 // string removes the arbitrator and leaves EndPoint zero.
 type AlterArbitrator struct{ EndPoint EndPoint }

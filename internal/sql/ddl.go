@@ -116,6 +116,10 @@ func (p *parser) alter() Statement {
 		return &AlterSecret{}
 	case p.accept("cluster", "trust", "clock"):
 		return &TrustClock{}
+	case p.accept("cluster", "compare", "replicas"):
+		return &CompareReplicas{}
+	case p.accept("cluster", "drill", "passed"):
+		return &DrillPassed{}
 	case p.accept("cluster", "arbitrator"):
 		return p.alterArbitrator()
 	case p.accept("cluster", "balance"):

@@ -58,6 +58,12 @@ func (*AlterSecret) Permissions() []Permission { return superUserOnly }
 func (*TrustClock) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
+func (*CompareReplicas) Permissions() []Permission { return superUserOnly }
+
+// Permissions implements Statement.
+func (*DrillPassed) Permissions() []Permission { return superUserOnly }
+
+// Permissions implements Statement.
 func (*CreateMnode) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.

@@ -317,6 +317,12 @@ func (*AlterSecret) String() string { return "ALTER CLUSTER SECRET" }
 func (*TrustClock) String() string { return "ALTER CLUSTER TRUST CLOCK" }
 
 // String implements Statement.
+func (*CompareReplicas) String() string { return "ALTER CLUSTER COMPARE REPLICAS" }
+
+// String implements Statement.
+func (*DrillPassed) String() string { return "ALTER CLUSTER DRILL PASSED" }
+
+// String implements Statement.
 func (s *AlterArbitrator) String() string {
 	return "ALTER CLUSTER ARBITRATOR " + quoteString(s.EndPoint.String())
 }

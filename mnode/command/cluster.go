@@ -86,7 +86,11 @@ func levelSetBy(c Command) level.Level {
 
 // commandLevels maps each command that was added after level.First to the level that
 // introduced it. A field that was added later states its level in a struct tag.
-var commandLevels = map[kind]level.Level{}
+var commandLevels = map[kind]level.Level{
+	kindOf(BeginComparison{}): level.Second,
+	kindOf(NoteComparison{}):  level.Second,
+	kindOf(NoteDrill{}):       level.Second,
+}
 
 // RequiredLevel returns the minimum feature level at which c may be proposed.
 func RequiredLevel(c Command) level.Level {

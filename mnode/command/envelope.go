@@ -98,6 +98,10 @@ var kinds = map[kind]Command{
 	97: SwapLease{},
 
 	101: UpdateSpare{},
+
+	110: BeginComparison{},
+	111: NoteComparison{},
+	112: NoteDrill{},
 }
 
 // kindOf returns the number of a command. It panics if the command is missing from kinds.

@@ -40,6 +40,9 @@ type Group struct {
 	Founders    []Member
 	NextReplica id.Replica // next unallocated replica ID (R38)
 	Move        Move       `json:",omitzero"`
+
+	Compared   ComparisonProgress `json:",omitzero" level:"2"`
+	Difference Difference         `json:",omitzero" level:"2"` // found by the last comparison of its replicas
 }
 
 // A Member permanently binds a replica ID to a directory (R38).

@@ -71,6 +71,9 @@ type View struct {
 	// Prohibitions counts the commands that have forbidden something; see command.Prohibition.
 	Prohibitions uint64 `json:",omitzero" level:"2"`
 
+	Comparison  Comparison `json:",omitzero" level:"2"`
+	DrillPassed time.Time  `json:",omitzero" level:"2"` // when tnode drill last succeeded
+
 	// Terms is the encoded term history of the sender's mnode log (R53). It is set only on the wire.
 	Terms []byte `json:",omitempty"`
 }

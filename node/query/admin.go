@@ -39,6 +39,10 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 		return e.cluster.ChangeSecret(ctx)
 	case *sql.TrustClock:
 		return e.config.TrustClock()
+	case *sql.CompareReplicas:
+		return e.cluster.Exec(ctx, command.BeginComparison{})
+	case *sql.DrillPassed:
+		return e.cluster.Exec(ctx, command.NoteDrill{})
 	case *sql.AlterArbitrator:
 		at := ""
 		if q.EndPoint != (sql.EndPoint{}) {

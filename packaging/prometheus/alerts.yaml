@@ -32,7 +32,7 @@ groups:
         labels: {severity: critical}
         annotations: *alarm
       - alert: DataIntegrityAtRisk
-        expr: max without (instance) (tnode_alarm{code=~"DISK_DAMAGED|DIVERGED|FAULTY|STALE_DIRECTORY|TWO_CLUSTERS"}) == 1
+        expr: max without (instance) (tnode_alarm{code=~"DISK_DAMAGED|DIVERGED|FAULTY|REPLICAS_DIFFER|STALE_DIRECTORY|TWO_CLUSTERS"}) == 1
         labels: {severity: critical}
         annotations: *alarm
       - alert: PipeIsStopped
@@ -141,6 +141,10 @@ groups:
         annotations: *alarm
       - alert: BackupOverdue
         expr: max without (instance) (tnode_alarm{code="BACKUP_OVERDUE"}) == 1
+        labels: {severity: warning}
+        annotations: *alarm
+      - alert: ComparisonOverdue
+        expr: max without (instance) (tnode_alarm{code="COMPARISON_OVERDUE"}) == 1
         labels: {severity: warning}
         annotations: *alarm
       - alert: HostWasRemoved

@@ -84,6 +84,13 @@ func All() []command.Command {
 		command.SplitDatabase{Name: "back", Vgroups: 2, Hosts: [][]id.Host{{1}, {1}}},
 		command.StepSplit{Name: "back", Round: 3, To: meta.Shipping, Why: "too long"},
 		command.NoteBackup{Databases: []string{"back"}},
+		command.BeginComparison{},
+		command.NoteComparison{
+			Pass: 1, Elapsed: time.Minute, Group: 2,
+			Progress:   meta.ComparisonProgress{Done: true, Table: 3, From: 4},
+			Difference: meta.Difference{Replicas: [2]id.Replica{1, 2}, Table: "p1"},
+		},
+		command.NoteDrill{},
 		command.RestoreUser{User: command.CreateUser{Name: "saved", Hash: testHash}, Grants: []meta.Grant{{Read: true}}},
 		command.SwapLease{Name: "gateway", Term: 1, Holder: lease.Holder{Session: 7, Duration: lease.MinDuration, Process: "a, pid 9", User: "root"}},
 		command.ForgetTables{Database: "back", Tables: []string{"pumps"}, Grace: meta.Grace{Dropped: 5, Until: 6}},

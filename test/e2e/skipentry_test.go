@@ -12,8 +12,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
 
-// appendGarbage appends an entry that cannot be applied to a vgroup's log on a stopped host.
-func appendGarbage(t *testing.T, p *process, vgroup string) (index id.Index) {
+// changeLog appends the entries that change returns to a vgroup's log on a stopped host.
+func changeLog(t *testing.T, p *process, vgroup string, change func(*wal.Log, wal.GroupState) []wal.Entry) {
 	t.Helper()
 	data := filepath.Join(p.Dir, "data")
 	files, err := wal.DirFS(filepath.Join(data, "wal"))
@@ -26,13 +26,21 @@ func appendGarbage(t *testing.T, p *process, vgroup string) (index id.Index) {
 	}
 	for _, g := range log.Groups() {
 		if fmt.Sprint(g.Group) == vgroup {
-			index = g.Last.Index + 1
-			err = log.Append([]wal.Op{{Group: g.Group, Entries: []wal.Entry{{Index: index, Term: g.Last.Term, Data: []byte{0}}}}})
+			err = log.Append([]wal.Op{{Group: g.Group, Entries: change(log, g)}})
 		}
 	}
 	if err := errors.Join(err, log.Flush(), log.Sync(), log.Close()); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// appendGarbage appends an entry that cannot be applied.
+func appendGarbage(t *testing.T, p *process, vgroup string) (index id.Index) {
+	t.Helper()
+	changeLog(t, p, vgroup, func(_ *wal.Log, g wal.GroupState) []wal.Entry {
+		index = g.Last.Index + 1
+		return []wal.Entry{{Index: index, Term: g.Last.Term, Data: []byte{0}}}
+	})
 	return index
 }
 

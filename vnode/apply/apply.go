@@ -30,7 +30,7 @@ import (
 type Outcome struct {
 	Result  op.Result
 	Fault   fault.Code
-	Pos     catalog.ObjectID // log position of a statement that adopts tables in a split
+	Pos     catalog.ObjectID // log position of a statement that adopts tables in a split, or of a KindDigest
 	Version block.Version    // the statement's HLC timestamp and origin cluster; set by the proposer, not by Apply
 }
 
@@ -42,6 +42,7 @@ type applier struct {
 	dedupRecord    []byte          // encoded IDs and outcomes of its statements, stored to answer retries
 	lastDedupID    op.StatementID  // the last statement in dedupRecord
 	catalogChanged bool            // a table was created, changed or removed in this call
+	slice          *op.Slice       // set by a KindDigest, which ends the call
 
 	// The current statement:
 	pos     catalog.ObjectID // its log position (entry index and offset); also the ID of a table that it creates
@@ -53,9 +54,10 @@ type applier struct {
 	number uint64
 }
 
-// Apply applies entries until the store's head (its rows in memory) is full, and returns how many it
-// consumed and the size of those that it applied. It stores a []Outcome for each entry in results. An
-// entry for which skip returns true counts as empty. After an error, entries[n] has failed and the
+// Apply applies entries until the store's head (its rows in memory) is full or a digest is due.
+// It returns how many it consumed and the size of those that it applied.
+// It stores a []Outcome for each entry in results.
+// An entry for which skip returns true counts as empty. After an error, entries[n] has failed and the
 // replica must stop.
 func (s *State) Apply(entries []consensus.Entry, results []any, skip func(id.Index) bool) (n int, bytes uint64, err error) {
 	s.store.Lock()
@@ -79,6 +81,11 @@ func (s *State) Apply(entries []consensus.Entry, results []any, skip func(id.Ind
 		}
 		weight += len(e.Data) + entryWeight
 		bytes += uint64(len(e.Data))
+		if a.slice != nil {
+			a.commit(weight)
+			s.slice = s.openSliceLocked(*a.slice, a.pos)
+			return n + 1, bytes, nil
+		}
 	}
 	if weight > 0 {
 		a.commit(weight)
@@ -214,6 +221,9 @@ func (a *applier) applyStatement(kind op.Kind, body []byte) (Outcome, error) {
 		return a.insert(&d)
 	case kind == op.KindAge:
 		return a.applyAge(&d)
+	case kind == op.KindDigest:
+		a.slice = new(op.DecodeSlice(&d))
+		return Outcome{Pos: a.pos}, d.End()
 	case kind == op.KindAdoptTables:
 		return a.adoptTables(&d)
 	case kind == op.KindAdoptRows:

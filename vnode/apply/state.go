@@ -37,6 +37,7 @@ type State struct {
 	executed []executed           // outcomes of the database-wide statements that the mnode may send again
 	owners   catalog.SeriesOwners // the table of each series, other than a table's first
 	openedAt id.Index             // last entry that the store held when it was opened; Apply skips entries up to it
+	slice    *scan.Slice          // opened by the last Apply; see TakeSlice
 
 	// Scratch memory:
 	tails  scan.Packer   // combines small blocks in memory

@@ -8,7 +8,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/dedup"
@@ -208,15 +207,12 @@ type Page struct {
 func (v *LiveView) OpenPage(first catalog.ObjectID, limit int, upTo id.Index, span block.Range) (p Page) {
 	v.store.Lock()
 	defer v.store.Unlock()
-	_ = v.store.Records().WalkFrom(catalog.ObjectKey(catalog.KeyObject, first), []byte{catalog.KeyObject}, func(key, _ []byte) error { // the only error is scan.ErrStop
-		d := unpack.Checked(key[1:])
-		of := catalog.ObjectID(d.BigUint64())
+	for of := range objectsFrom(v.store.Records(), first) {
 		if len(p.IDs) == limit || dedup.Position(of).Index() > upTo {
-			return scan.ErrStop
+			break
 		}
 		p.IDs = append(p.IDs, of)
-		return nil
-	})
+	}
 	p.Span = v.cfg.VisibleRange(v.Applied(), span)
 	p.Tables, p.Rows = v.openTablesLocked(p.IDs, store.Span(p.Span))
 	return p

@@ -105,8 +105,11 @@ func (t *Table) Schema() *Schema {
 }
 
 // Tags returns the table's values for all tags of its current schema.
-func (t *Table) Tags() []sql.Value {
-	s, bySlot := t.Schema(), t.TagValues().Values
+func (t *Table) Tags() []sql.Value { return t.TagsIn(t.Schema()) }
+
+// TagsIn is like Tags, for a schema that the table has or had.
+func (t *Table) TagsIn(s *Schema) []sql.Value {
+	bySlot := t.TagValues().Values
 	values := make([]sql.Value, len(s.tags))
 	for i := range values {
 		if slot := s.Slot(i); slot < len(bySlot) {

@@ -47,6 +47,7 @@ const (
 	KindDeliver         Kind = 32 // pipe sink: store rows and a StreamCheckpoint
 	KindAdoptDrops      Kind = 33 // split: catalog.DropRecord values
 	KindNewSeries       Kind = 34 // pipe sink: start series without the local range tombstones
+	KindDigest          Kind = 36 // every replica hashes a Slice; requires level.Second
 )
 
 // Kind implements Op.
@@ -92,13 +93,13 @@ func (MergeStable) Kind() Kind { return KindMergeStable }
 func (AlignStable) Kind() Kind { return KindAlignStable }
 
 // A barrier is a statement that must be alone in its log entry. Barriers are the statements about
-// the trash, those that change the state of a split or of the outgoing pipes, Dated statements, and
-// those that allocate a number of object ids that is not known in advance.
+// the trash, those that change the state of a split or of the outgoing pipes, Dated statements,
+// KindDigest, and those that allocate a number of object ids that is not known in advance.
 
 // Barrier reports whether statements of this kind are barriers.
 func (k Kind) Barrier() bool {
 	return k == KindTrash || k == KindUndrop || k == KindPurge || k == KindSeal || k == KindAdoptTables ||
-		k == KindDated || k == KindSetPipes || k == KindPin || k == KindMergeTables || k == KindNewSeries
+		k == KindDated || k == KindSetPipes || k == KindPin || k == KindMergeTables || k == KindNewSeries || k == KindDigest
 }
 
 // IsBarrier reports whether an encoded statement is a barrier.
@@ -114,7 +115,7 @@ func (k Kind) datable() bool {
 // HasPipeData reports whether a statement may make a change that an outgoing pipe must ship.
 func HasPipeData(kind Kind, body []byte) bool {
 	switch kind {
-	case KindSetPipes, KindPin, KindAge, KindSetKeep, KindSeal, KindPurge, KindNewSeries:
+	case KindSetPipes, KindPin, KindAge, KindSetKeep, KindSeal, KindPurge, KindNewSeries, KindDigest:
 		return false
 	case KindDeliver:
 		d := unpack.Checked(body)

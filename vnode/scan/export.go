@@ -273,7 +273,7 @@ func appendDefinition(dst []byte, t *catalog.Table, s *catalog.Schema) []byte {
 	dst = catalog.AppendColumns(unpack.AppendPrefixed(dst, t.Name), s.All())
 	if t.Stable != nil {
 		dst = catalog.AppendColumns(unpack.AppendPrefixed(dst, t.Stable.Name), s.Tags())
-		dst = catalog.AppendValues(dst, t.Tags())
+		dst = catalog.AppendValues(dst, t.TagsIn(s))
 	}
 	return dst
 }

@@ -65,14 +65,17 @@ function siteCard(sites, signal) {
 const share = (label, fraction) => [`${Math.floor(100 * fraction)}%`, progress(label, fraction, 1)];
 
 function taskCard(status, recovery) {
+  const passed = (at) => (at ? `passed ${format.elapsed(at, status.at)} ago` : 'never passed');
   const rows = [
     ...(recovery ? [['catch up', 'all groups', format.elapsed(status.mode_since, status.at), share('Groups in sync', recovery.progress)]] : []),
     ...status.tasks.map((t) => [t.description, t.object, t.since ? format.elapsed(t.since, status.at) : '–', t.waiting ?? 'running']),
+    ...(status.comparing ? [['compare replicas', 'all vgroups', '–', 'running']] : []),
     ...status.machines.filter((m) => m.scrub?.bytes).map((m) => ['verify files', m.name, '–', share('Verified', (m.scrub.done_bytes ?? 0) / m.scrub.bytes)]),
   ];
   return card('Running tasks',
     table(['Task', 'Object', 'Running for', 'Progress'], rows.slice(0, maxShownTasks), 'No task is running.'),
-    rows.length > maxShownTasks && note(`${rows.length - maxShownTasks} more are not shown. See SHOW TRANSACTIONS.`));
+    rows.length > maxShownTasks && note(`${rows.length - maxShownTasks} more are not shown. See SHOW TRANSACTIONS.`),
+    note(`Comparison of replicas: ${passed(status.comparison_passed)}. Drill: ${passed(status.drill_passed)}.`));
 }
 
 /** A pipe has the state of its worst stream. This note names the databases that it still replicates. */

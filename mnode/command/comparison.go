@@ -1,0 +1,69 @@
+package command
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file holds the commands that record the cluster's checks of itself: the comparison of
+// replicas, and tnode drill.
+
+// BeginComparison starts a pass from the beginning, even if one is running.
+type BeginComparison struct{}
+
+func (BeginComparison) apply(v *meta.View, _ time.Time) meta.Result {
+	if len(v.ComparableGroups()) == 0 {
+		return Reject(meta.CodeConflict, "there is nothing to compare: no database has two replicas; see SHOW DATABASES")
+	}
+	v.Comparison.Pass++
+	v.Comparison.Running = true
+	for i := range v.Groups {
+		v.Groups[i].Compared = meta.ComparisonProgress{}
+	}
+	return meta.Result{Number: v.Comparison.Pass}
+}
+
+// NoteComparison records the progress of a pass, and ends the pass if no vgroup is left. It has no
+// effect unless that pass is running.
+type NoteComparison struct {
+	Pass       uint64
+	Elapsed    time.Duration           // since the previous note
+	Group      id.Group                `json:",omitzero"` // zero if no vgroup has made progress
+	Progress   meta.ComparisonProgress `json:",omitzero"`
+	Difference meta.Difference         `json:",omitzero"` // the result, if Progress.Done
+}
+
+func (c NoteComparison) apply(v *meta.View, now time.Time) meta.Result {
+	state := &v.Comparison
+	if !state.Running || state.Pass != c.Pass {
+		return meta.Result{}
+	}
+	state.Elapsed += c.Elapsed
+	if g := mutableGroup(v, c.Group); g != nil && !g.Compared.Done {
+		g.Compared = c.Progress
+		if c.Progress.Done {
+			g.Difference = c.Difference
+		}
+	}
+	if len(v.UncomparedGroups()) > 0 {
+		return meta.Result{}
+	}
+	*state = meta.Comparison{Pass: state.Pass, Ended: now, Passed: state.Passed}
+	groups := v.ComparableGroups()
+	differs := func(g meta.Group) bool { return g.Difference != meta.Difference{} }
+	if len(groups) > 0 && !slices.ContainsFunc(groups, differs) {
+		state.Passed = now
+	}
+	return meta.Result{}
+}
+
+// NoteDrill records that tnode drill has just succeeded.
+type NoteDrill struct{}
+
+func (NoteDrill) apply(v *meta.View, now time.Time) meta.Result {
+	v.DrillPassed = now
+	return meta.Result{}
+}

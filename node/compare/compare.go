@@ -1,0 +1,258 @@
+// Package compare checks periodically that the replicas of each vgroup hold the same tables and rows.
+// The scrub finds bytes that a disk has changed. This finds files that are intact but wrong, for
+// example after a fault of memory or of this program.
+//
+// The mnode leader walks through each vgroup in slices. All replicas hash a slice at the same log
+// entry (vnode/digest.go), so concurrent changes and clocks cannot cause a difference. Progress and
+// results are in the metadata (meta.Comparison), so they survive restarts and failovers.
+//
+// The package never repairs a difference, because it cannot tell which replica is right.
+package compare
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+)
+
+// The methods between hosts. Requests and responses are JSON.
+const (
+	MethodSlice  = "vgroup.slice"  // scan.SliceStart -> log position, to the leader
+	MethodDigest = "vgroup.digest" // log position -> scan.SliceDigest, to any replica
+)
+
+const (
+	// pauseFactor limits the comparison to 10% of one core or disk: after each slice, it sleeps nine
+	// times as long as the slice took.
+	pauseFactor = 9
+	// sliceTimeout bounds one slice, and the pause after it.
+	sliceTimeout = 30 * time.Second
+	// noteInterval is how often progress is stored, and so the most work that a restart repeats.
+	noteInterval = time.Minute
+	// startDelay keeps a scheduled pass from competing with catching up after a start.
+	startDelay = 2 * time.Minute
+	// retryInterval is the pause before the vgroups that failed are tried again.
+	retryInterval = 5 * time.Second
+)
+
+var errNotInSync = errors.New("the replicas are not in sync")
+
+// Cluster is a Comparer's interface to its host. Package node/host documents the methods.
+type Cluster interface {
+	Self() id.UUID
+	View() *meta.View
+	Vnode(g id.Group) (*vnode.Vnode, bool)
+	Exec(ctx context.Context, c command.Command) error
+	Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error)
+	Ask(ctx context.Context, target id.UUID, g id.Group, method string, body []byte) ([]byte, error)
+}
+
+// A Comparer runs the passes while its host leads the mnode, and serves the methods on every host.
+type Comparer struct {
+	Cluster  Cluster
+	Status   func(id.Group) (consensus.Status, bool) // of a local replica
+	Interval time.Duration                           // between passes; zero: only on request
+	Log      *slog.Logger
+
+	// Owned by Run:
+	noted  time.Time // Comparison.Elapsed includes the time until then
+	warned time.Time // when a failure was last logged
+}
+
+// Run begins and continues passes until ctx ends.
+func (c *Comparer) Run(ctx context.Context) error {
+	started := time.Now()
+	c.noted = started
+	for loop.Tick(ctx, time.Second) == nil {
+		var err error
+		if v := c.Cluster.View(); c.runs(v.Comparison.Pass) {
+			err = c.continuePass(ctx, v)
+		} else {
+			c.noted = time.Now()
+			settled := time.Since(started) >= min(c.Interval, startDelay)
+			if settled && c.leads() && due(v, c.Interval, time.Now()) {
+				err = c.exec(ctx, command.BeginComparison{})
+			}
+		}
+		if err == nil || ctx.Err() != nil {
+			continue
+		}
+		if time.Since(c.warned) >= time.Hour {
+			c.warned = time.Now()
+			c.Log.Warn("comparison of replicas is delayed", "err", err)
+		}
+		_ = loop.Pause(ctx, retryInterval) // the next iteration checks ctx
+	}
+	return nil
+}
+
+// due reports whether a scheduled pass should begin. An end in the future counts like one in the
+// past, so a wrong clock cannot suspend the passes. The replacement of a differing replica is checked at once.
+func due(v *meta.View, interval time.Duration, now time.Time) bool {
+	if interval == 0 || v.Comparison.Running || !v.Level.Has(level.Second) {
+		return false
+	}
+	old := now.Sub(v.Comparison.Ended).Abs() >= interval
+	return slices.ContainsFunc(v.ComparableGroups(), func(g meta.Group) bool {
+		replaced := g.Difference != meta.Difference{} && g.DifferingHosts() == nil
+		return old || replaced
+	})
+}
+
+func (c *Comparer) leads() bool {
+	s, _ := c.Status(id.Mnode)
+	return s.Role == consensus.RoleMaster
+}
+
+// runs reports whether this host has to work on a pass.
+func (c *Comparer) runs(pass uint64) bool {
+	state := c.Cluster.View().Comparison
+	return state.Running && state.Pass == pass && c.leads()
+}
+
+// continuePass gives each unfinished vgroup one turn, and returns the last error.
+func (c *Comparer) continuePass(ctx context.Context, v *meta.View) (last error) {
+	groups := v.UncomparedGroups()
+	for _, g := range groups {
+		if err := c.compareGroup(ctx, v.Comparison.Pass, g); err != nil {
+			last = fmt.Errorf("compare vgroup %d: %w", g.ID, err)
+		}
+	}
+	if len(groups) == 0 || time.Since(c.noted) >= noteInterval {
+		return errors.Join(last, c.note(ctx, command.NoteComparison{Pass: v.Comparison.Pass}))
+	}
+	return last
+}
+
+// compareGroup compares slices of g for at most noteInterval, and stores any progress.
+func (c *Comparer) compareGroup(ctx context.Context, pass uint64, g meta.Group) (err error) {
+	note := command.NoteComparison{Pass: pass, Group: g.ID, Progress: g.Compared}
+	for turn := time.Now(); time.Since(turn) < noteInterval && !note.Progress.Done && c.runs(pass); {
+		began := time.Now()
+		if err = c.compareSlice(ctx, &note); err != nil {
+			break
+		}
+		if err := loop.Pause(ctx, min(pauseFactor*time.Since(began), sliceTimeout)); err != nil {
+			return err
+		}
+	}
+	if note.Progress == g.Compared {
+		return err
+	}
+	return errors.Join(err, c.note(ctx, note))
+}
+
+// compareSlice compares the slice at note.Progress, and updates note. A difference finishes the vgroup.
+func (c *Comparer) compareSlice(ctx context.Context, note *command.NoteComparison) error {
+	ctx, cancel := context.WithTimeout(ctx, sliceTimeout)
+	defer cancel()
+	g, _ := c.Cluster.View().Group(note.Group)
+	members := g.DataVoters()
+	if len(members) < 2 {
+		return errNotInSync
+	}
+	start, err := json.Marshal(scan.SliceStart{Table: catalog.ObjectID(note.Progress.Table), From: note.Progress.From})
+	if err != nil {
+		return err
+	}
+	pos, err := c.Cluster.Forward(ctx, g.ID, MethodSlice, start)
+	if err != nil {
+		return err
+	}
+	digests := make([]scan.SliceDigest, len(members))
+	for i, m := range members {
+		if digests[i], err = c.fetchDigest(ctx, m.UUID, g.ID, pos); err != nil {
+			return fmt.Errorf("dnode %d: %w", m.Dnode, err)
+		}
+		if table, differ := digests[0].FirstDifference(digests[i]); differ {
+			note.Difference = meta.Difference{Replicas: [2]id.Replica{members[0].Replica, m.Replica}, Table: table}
+			note.Progress.Done = true
+			return nil
+		}
+	}
+	next := digests[0].Next
+	note.Progress = meta.ComparisonProgress{Done: next == scan.SliceStart{}, Table: uint64(next.Table), From: next.From}
+	return nil
+}
+
+func (c *Comparer) fetchDigest(ctx context.Context, from id.UUID, g id.Group, pos []byte) (d scan.SliceDigest, err error) {
+	var reply []byte
+	if from == c.Cluster.Self() {
+		reply, err = c.ServeDigest(ctx, from, g, pos)
+	} else {
+		reply, err = c.Cluster.Ask(ctx, from, g, MethodDigest, pos)
+	}
+	if err == nil {
+		err = json.Unmarshal(reply, &d)
+	}
+	return d, err
+}
+
+// note stores n with the time since the previous note.
+func (c *Comparer) note(ctx context.Context, n command.NoteComparison) error {
+	n.Elapsed = time.Since(c.noted)
+	c.noted = time.Now()
+	return c.exec(ctx, n)
+}
+
+func (c *Comparer) exec(ctx context.Context, cmd command.Command) error {
+	ctx, cancel := context.WithTimeout(ctx, sliceTimeout)
+	defer cancel()
+	return c.Cluster.Exec(ctx, cmd)
+}
+
+// ServeSlice serves MethodSlice. It refuses while a replica is offline or catching up.
+func (c *Comparer) ServeSlice(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
+	var start scan.SliceStart
+	if err := json.Unmarshal(body, &start); err != nil {
+		return nil, fmt.Errorf("read the start of a slice: %w", err)
+	}
+	v, ok := c.Cluster.Vnode(g)
+	if !ok {
+		return nil, consensus.ErrNoGroup
+	}
+	if err := v.CheckLeader(); err != nil {
+		return nil, err
+	}
+	if s, _ := c.Status(g); s.Mode != consensus.ModeSync {
+		return nil, errNotInSync
+	}
+	pos, err := v.ProposeDigest(ctx, start)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(pos)
+}
+
+// ServeDigest serves MethodDigest.
+func (c *Comparer) ServeDigest(ctx context.Context, _ id.UUID, g id.Group, body []byte) ([]byte, error) {
+	var pos catalog.ObjectID
+	if err := json.Unmarshal(body, &pos); err != nil {
+		return nil, fmt.Errorf("read the position of a digest: %w", err)
+	}
+	v, ok := c.Cluster.Vnode(g)
+	if !ok {
+		return nil, consensus.ErrNoGroup
+	}
+	ctx, cancel := context.WithTimeout(ctx, sliceTimeout)
+	defer cancel()
+	digest, err := v.SliceDigest(ctx, pos)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(digest)
+}

@@ -1,0 +1,146 @@
+package compare
+
+import (
+	"context"
+	"encoding/json"
+	"log/slog"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/mnode/command"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/vnode"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+)
+
+// fakeCluster has one vgroup on two other hosts. It has 100 slices, each of which takes a second.
+type fakeCluster struct {
+	Cluster
+	mu      sync.Mutex
+	view    *meta.View
+	offline bool
+}
+
+func newFakeCluster() *fakeCluster {
+	members := []meta.Member{{Replica: 1, Dnode: 1}, {Replica: 2, Dnode: 2}}
+	return &fakeCluster{view: &meta.View{
+		Cluster:   meta.Cluster{ID: 1},
+		Level:     level.Second,
+		Databases: []meta.Database{{Name: "d", Groups: []id.Group{2}}},
+		Groups:    []meta.Group{{ID: 2, Database: "d", State: meta.Formed, Members: members}},
+	}}
+}
+
+func (f *fakeCluster) Self() id.UUID { return id.UUID{3} }
+
+func (f *fakeCluster) View() *meta.View {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.view
+}
+
+func (f *fakeCluster) Exec(_ context.Context, c command.Command) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.view = f.view.Clone()
+	return command.Envelope{At: time.Now(), Command: c}.Apply(f.view, f.view.Index+1, 1).Error()
+}
+
+func (f *fakeCluster) Forward(ctx context.Context, _ id.Group, _ string, start []byte) ([]byte, error) {
+	if f.offline {
+		return nil, errNotInSync
+	}
+	return start, loop.Pause(ctx, time.Second)
+}
+
+func (f *fakeCluster) Ask(_ context.Context, _ id.UUID, _ id.Group, _ string, start []byte) ([]byte, error) {
+	var d scan.SliceDigest
+	json.Unmarshal(start, &d.Next)
+	d.Next.Table = (d.Next.Table + 1) % 100
+	return json.Marshal(d)
+}
+
+// run runs the mnode leader for a total time, and restarts it every five minutes.
+func (f *fakeCluster) run(total time.Duration) {
+	const uptime = 5 * time.Minute
+	leader := func(id.Group) (consensus.Status, bool) { return consensus.Status{Role: consensus.RoleMaster}, true }
+	for range total / uptime {
+		ctx, cancel := context.WithTimeout(context.Background(), uptime)
+		(&Comparer{Cluster: f, Status: leader, Interval: 24 * time.Hour, Log: slog.New(slog.DiscardHandler)}).Run(ctx)
+		cancel()
+	}
+}
+
+func TestPassesAreThrottledDailyAndResume(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster()
+		f.view.Comparison.Ended = time.Now().AddDate(10, 0, 0) // by a wrong clock
+		for _, step := range []struct {
+			after   time.Duration
+			pass    uint64
+			running bool
+		}{{15 * time.Minute, 1, true}, {15 * time.Minute, 1, false}, {23 * time.Hour, 1, false}, {2 * time.Hour, 2, false}} {
+			f.run(step.after)
+			if got := f.View().Comparison; got.Pass != step.pass || got.Running != step.running || got.Passed.IsZero() != step.running {
+				t.Fatalf("got %+v, want %+v", got, step)
+			}
+		}
+	})
+}
+
+func TestStalledPassRaisesAlarm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster()
+		f.offline = true
+		f.run(4 * 24 * time.Hour)
+		if got := Findings(f.View()); len(got) != 1 || got[0].Code != alarm.ComparisonOverdue {
+			t.Errorf("got %v, want %s", got, alarm.ComparisonOverdue)
+		}
+		f.offline = false
+		f.run(time.Hour)
+		if got := Findings(f.View()); len(got) != 0 {
+			t.Errorf("got %v after the host returned", got)
+		}
+	})
+}
+
+func TestNoPassWithOlderRelease(t *testing.T) {
+	v := newFakeCluster().view
+	v.Level = level.First
+	if due(v, time.Hour, time.Now()) {
+		t.Error("a pass is due, although a host cannot read its log entries")
+	}
+}
+
+func (f *fakeCluster) Vnode(id.Group) (*vnode.Vnode, bool) { return nil, false }
+
+// echoCluster answers each request with its body.
+type echoCluster struct{ *fakeCluster }
+
+func (echoCluster) Ask(_ context.Context, _ id.UUID, _ id.Group, _ string, body []byte) ([]byte, error) {
+	return body, nil
+}
+
+func FuzzMessages(f *testing.F) {
+	f.Add([]byte(`{"Tables":[{"ID":1,"Name":"t","Sum":2}],"Next":{"Table":1,"From":3}}`))
+	f.Add([]byte(`7`))
+	f.Fuzz(func(t *testing.T, body []byte) {
+		c := &Comparer{Cluster: echoCluster{newFakeCluster()}}
+		_, sliceErr := c.ServeSlice(t.Context(), id.UUID{}, 2, body)
+		_, digestErr := c.ServeDigest(t.Context(), id.UUID{}, 2, body)
+		if sliceErr == nil || digestErr == nil {
+			t.Error("a host without the replica has answered")
+		}
+		d, _ := c.fetchDigest(t.Context(), id.UUID{}, 2, body)
+		if _, differ := d.FirstDifference(d); differ {
+			t.Errorf("%+v differs from itself", d)
+		}
+	})
+}

@@ -1,0 +1,103 @@
+package vnode
+
+import (
+	"encoding/hex"
+	"fmt"
+	"math"
+	"reflect"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/test/sample"
+	"github.com/tarbitrator/tarbitrator/vnode/op"
+	"github.com/tarbitrator/tarbitrator/vnode/scan"
+)
+
+// Replicas with other batches, compactions and restarts agree on every slice, even if they hash it
+// only after later statements.
+func TestSliceDigestsAgree(t *testing.T) {
+	for _, seed := range sample.Of(t, *firstSeed, *seeds) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			t.Parallel()
+			v, l := leader(t, testConfig(t.TempDir()))
+			defer loop.Go(t.Context(), v.current.Load().runDigests)()
+			g := newGenerator(t, seed, v)
+			step := g.step
+			if seed%3 == 2 {
+				step = g.stepTrash
+			}
+			cfg := g.config()
+			follower := openTest(t, cfg, nil)
+			var start scan.SliceStart
+			applied := 0
+			for round := range 12 {
+				slice := op.Slice{First: start.Table, Last: math.MaxUint64, From: start.From, MaxValues: 1 << g.rng.IntN(20)}
+				out, err := v.Propose(t.Context(), op.KindDigest, slice.Append(nil))
+				must(t, err)
+				want, err := v.SliceDigest(t.Context(), out.Pos)
+				must(t, err)
+				for range 20 {
+					step()
+				}
+				if round%3 == 1 {
+					g.age()
+					must(t, follower.Close())
+					follower = openTest(t, cfg, nil)
+				}
+				applyInBatches(t, g.rng, follower, l.entries[applied:])
+				applied = len(l.entries)
+				stop := loop.Go(t.Context(), follower.current.Load().runDigests)
+				got, err := follower.SliceDigest(t.Context(), out.Pos)
+				stop()
+				if err != nil || !reflect.DeepEqual(got, want) {
+					t.Fatalf("round %d: got %+v, %v, want %+v", round, got, err, want)
+				}
+				start = want.Next
+			}
+		})
+	}
+}
+
+// A different value is found wherever it lies relative to the bounds of the slices.
+func TestSlicesCoverEveryRow(t *testing.T) {
+	const tables, rows = 3, 4
+	digests := func(changed int) (list []scan.SliceDigest) {
+		v, using := sensorLeader(t, testConfig(t.TempDir()))
+		defer loop.Go(t.Context(), v.current.Load().runDigests)()
+		for i := range tables * rows {
+			name, value := fmt.Sprint("t", i/rows), 1.0
+			if i == changed {
+				value = 2
+			}
+			write(t, v, op.Insert{Tables: []op.TableRows{{Table: name, Using: using, Rows: numbers(float64(i), value, 1)}}})
+		}
+		for start := (scan.SliceStart{}); ; {
+			slice := op.Slice{First: start.Table, Last: v.current.Load().SliceEnd(start.Table, 1), From: start.From, MaxValues: 9}
+			out, err := v.Propose(t.Context(), op.KindDigest, slice.Append(nil))
+			must(t, err)
+			d, err := v.SliceDigest(t.Context(), out.Pos)
+			must(t, err)
+			list = append(list, d)
+			if start = d.Next; start == (scan.SliceStart{}) {
+				return list
+			}
+		}
+	}
+	original := digests(-1)
+	for changed := range tables * rows {
+		var found []string
+		for i, d := range digests(changed) {
+			if table, differ := d.FirstDifference(original[i]); differ {
+				found = append(found, table)
+			}
+		}
+		wantLines(t, found, fmt.Sprint("t", changed/rows))
+	}
+}
+
+func TestSliceEncoding(t *testing.T) {
+	got := hex.EncodeToString(op.Slice{First: 1, Last: 300, From: -2, MaxValues: 4}.Append(nil))
+	if want := "01ac020304"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
