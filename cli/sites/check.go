@@ -21,8 +21,12 @@ const (
 
 // Check prints the pre-checks of a switchover to a site, and returns an error if one fails.
 func (t *Tool) Check(ctx context.Context, to string) error {
+	return t.check(ctx, siteHandover{t}, to)
+}
+
+func (t *Tool) check(ctx context.Context, h handover, to string) error {
 	for attempt := 1; ; attempt++ {
-		checks, err := t.runChecks(ctx, to)
+		checks, err := h.checks(ctx, to)
 		if err != nil {
 			return err
 		}
@@ -38,9 +42,13 @@ func (t *Tool) Check(ctx context.Context, to string) error {
 // AwaitReady waits until the pre-checks pass. If they do not within waitTimeout, it prints them and
 // returns an error.
 func (t *Tool) AwaitReady(ctx context.Context, to string) error {
+	return t.awaitReady(ctx, siteHandover{t}, to)
+}
+
+func (t *Tool) awaitReady(ctx context.Context, h handover, to string) error {
 	deadline := time.Now().Add(waitTimeout)
 	for range loop.NowAndEvery(ctx, 5*pollInterval) {
-		checks, err := t.runChecks(ctx, to)
+		checks, err := h.checks(ctx, to)
 		if err != nil || !slices.ContainsFunc(checks, client.Check.Failed) {
 			return err
 		}
@@ -65,8 +73,8 @@ func (t *Tool) printChecks(checks []client.Check) (err error) {
 	return err
 }
 
-func (t *Tool) runChecks(ctx context.Context, to string) ([]client.Check, error) {
-	return queryAnyHost(ctx, t, func(ctx context.Context, host string) ([]client.Check, error) {
+func (t siteHandover) checks(ctx context.Context, to string) ([]client.Check, error) {
+	return queryAnyHost(ctx, t.Tool, func(ctx context.Context, host string) ([]client.Check, error) {
 		return t.Client.CheckSwitchover(ctx, host, to)
 	})
 }

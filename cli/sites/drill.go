@@ -8,34 +8,73 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
-// This file implements tnode drill: it makes the other site primary (a switchover) and then
-// switches back. Meanwhile a Load writes numbered rows, to measure stalls and detect lost writes.
+// This file implements tnode drill: it moves all masters to the other site or host, and then back.
+// Meanwhile a Load writes numbered rows, to measure stalls and detect lost writes.
 //
 // Invariant: a drill writes only to a database that it has created under a random name.
 
 const drillVgroups = 4
 
-// Drill switches to the other site and back, and prints its measurements. If a step fails, a write
-// stalls for maxStall or ctx ends, it restores the original primary site and returns an error. Lost
-// rows are an error too. In every case it removes its database.
-func (t *Tool) Drill(ctx context.Context, maxStall time.Duration) (err error) {
-	began, detached := time.Now(), context.WithoutCancel(ctx)
+// A handover moves all masters between two sides, which are sites or the hosts of a pair.
+type handover interface {
+	// checks runs the pre-checks of a move to a side.
+	checks(ctx context.Context, to string) ([]client.Check, error)
+	// move makes a side lead all groups, and returns how long that took.
+	move(ctx context.Context, to string) (time.Duration, error)
+	// restore cleans up after an aborted drill that began with the masters at home.
+	restore(ctx context.Context, home string) error
+	// name returns the display name of a side.
+	name(side string) string
+}
+
+// siteHandover moves the masters by a switchover.
+type siteHandover struct{ *Tool }
+
+func (t siteHandover) name(site string) string { return "site " + site }
+
+func (t siteHandover) move(ctx context.Context, to string) (time.Duration, error) {
+	return t.switchTo(ctx, to)
+}
+
+// planDrill returns the handover that suits the cluster, the side that leads now, and the other one.
+func (t *Tool) planDrill(ctx context.Context) (h handover, home, other string, _ error) {
 	m, err := t.mode(ctx)
+	switch {
+	case err != nil:
+		return nil, "", "", err
+	case len(m.Sites) != 2 || m.PrimarySite == "":
+		return t.planPairDrill(ctx)
+	case m.Sites[0].Name == m.PrimarySite:
+		return siteHandover{t}, m.PrimarySite, m.Sites[1].Name, nil
+	}
+	return siteHandover{t}, m.PrimarySite, m.Sites[0].Name, nil
+}
+
+// Drill moves the masters to the other site or host and back, prints its measurements, and records
+// its success in the cluster. If a step fails, a write stalls for maxStall or ctx ends, it undoes its
+// settings and returns an error. Lost rows are an error too. In every case it removes its database.
+func (t *Tool) Drill(ctx context.Context, maxStall time.Duration) error {
+	if err := t.drill(ctx, maxStall); err != nil {
+		return err
+	}
+	if err := t.exec(ctx, (&sql.DrillPassed{}).String()); err != nil { // as during an upgrade
+		t.print("warning", "the drill passed, but tnode status will not show it: "+err.Error())
+	}
+	return nil
+}
+
+func (t *Tool) drill(ctx context.Context, maxStall time.Duration) (err error) {
+	began, detached := time.Now(), context.WithoutCancel(ctx)
+	h, primary, other, err := t.planDrill(ctx)
 	if err != nil {
 		return err
 	}
-	if len(m.Sites) != 2 {
-		return fmt.Errorf("a drill needs two sites, and the cluster has %d: see SHOW PLACEMENT", len(m.Sites))
-	}
-	primary, other := m.PrimarySite, m.Sites[0].Name
-	if other == primary {
-		other = m.Sites[1].Name
-	}
-	if err := t.Check(ctx, other); err != nil {
+	if err := t.check(ctx, h, other); err != nil {
 		return err
 	}
 
@@ -51,7 +90,7 @@ func (t *Tool) Drill(ctx context.Context, maxStall time.Duration) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := t.AwaitReady(ctx, other); err != nil {
+	if err := t.awaitReady(ctx, h, other); err != nil {
 		return err
 	}
 
@@ -59,11 +98,11 @@ func (t *Tool) Drill(ctx context.Context, maxStall time.Duration) (err error) {
 	stall, err := load.During(ctx, maxStall, func(ctx context.Context) (err error) {
 		stop := context.AfterFunc(ctx, func() { t.print("aborting", context.Cause(ctx).Error()) })
 		defer stop()
-		transfers, err = t.switchAndReturn(ctx, other, primary)
+		transfers, err = t.switchAndReturn(ctx, h, other, primary)
 		return err
 	})
 	if err != nil {
-		err = errors.Join(fmt.Errorf("the drill was aborted: %w", err), t.restorePrimary(detached, primary))
+		err = errors.Join(fmt.Errorf("the drill was aborted: %w", err), h.restore(detached, primary))
 	}
 	acked, lost, countErr := load.Count(detached)
 	if countErr != nil {
@@ -82,32 +121,32 @@ func (t *Tool) Drill(ctx context.Context, maxStall time.Duration) (err error) {
 }
 
 // switchAndReturn runs both switchovers, and describes each one that it has completed.
-func (t *Tool) switchAndReturn(ctx context.Context, other, primary string) (transfers []string, _ error) {
+func (t *Tool) switchAndReturn(ctx context.Context, h handover, other, primary string) (transfers []string, _ error) {
 	for _, to := range []string{other, primary} {
 		if to == primary {
-			if err := t.AwaitReady(ctx, to); err != nil {
+			if err := t.awaitReady(ctx, h, to); err != nil {
 				return transfers, err
 			}
 			ctx = context.WithoutCancel(ctx) // a rollback would lead away from the original site
 		}
-		took, err := t.switchTo(ctx, to)
+		took, err := h.move(ctx, to)
 		if err != nil {
 			return transfers, err
 		}
-		transfers = append(transfers, fmt.Sprintf("%d ms to site %s", took.Milliseconds(), to))
+		transfers = append(transfers, fmt.Sprintf("%d ms to %s", took.Milliseconds(), h.name(to)))
 	}
 	return transfers, nil
 }
 
-// restorePrimary sets the primary site without pre-checks, because the fault that has aborted the
+// restore sets the primary site without pre-checks, because the fault that has aborted the
 // drill may fail them.
-func (t *Tool) restorePrimary(ctx context.Context, site string) error {
+func (t siteHandover) restore(ctx context.Context, site string) error {
 	statement := (&sql.AlterPrimarySite{Site: site}).String()
 	if err := t.exec(ctx, statement); err != nil {
 		return fmt.Errorf("restore the primary site: %w; run %s", err, statement)
 	}
 	t.print("restored", "site "+site+" is primary")
-	return (&masterCountPrinter{tool: t}).await(ctx, site)
+	return (&masterCountPrinter{tool: t.Tool}).await(ctx, site)
 }
 
 // removeDatabase drops the drill's database, if it exists, and deletes it from the trash.

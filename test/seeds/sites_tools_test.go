@@ -191,3 +191,36 @@ func watchTnode(t *testing.T, args string, react func(line string, tool *os.Proc
 	t.Logf("%s\n%s", args, out)
 	return cmd.ProcessState.ExitCode(), out
 }
+
+func TestDrillOnPair(t *testing.T) {
+	t.Parallel()
+	c := programs.NewCluster(t, 2).Start()
+	c.AwaitHealthy()
+	host := " -h " + c.Hosts[0].HTTP
+	drill := "drill --max-stall 1m" + host
+	checkClean := func(passed bool) {
+		t.Helper()
+		out := tnode(t, 0, "status"+host) + fmt.Sprint(programs.Query(t, c.Client, "SHOW DROPPED DATABASES").Data)
+		if strings.Contains(out, "drained") || strings.Contains(out, "drill_") || strings.Contains(out, "drill passed") != passed {
+			t.Errorf("want no drain, no database, and passed = %v:\n%s", passed, out)
+		}
+	}
+
+	code, _ := watchTnode(t, drill, func(line string, tool *os.Process) {
+		if strings.HasPrefix(line, "started") {
+			tool.Signal(syscall.SIGHUP)
+		}
+	})
+	if code == 0 {
+		t.Error("an interrupted drill succeeded")
+	}
+	checkClean(false)
+
+	c.AwaitHealthy()
+	tnode(t, 0, drill, "ms to dnode 1", "ms to dnode 2", " 0 of ")
+	checkClean(true)
+
+	c.Arbitrator.Stop()
+	tnode(t, 1, drill, "a pre-check failed", "arbitrator")
+	checkClean(true)
+}
