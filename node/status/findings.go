@@ -142,6 +142,8 @@ func (o Overview) findLeaderless(add addFinding) {
 		add(alarm.CutOff, fmt.Sprintf("dnode %d", o.Self), "this host cannot reach any other host or the arbitrator: they are down, or this host is cut off from the network",
 			"check the network of this machine, then "+strings.Join(offline, " and ")+o.adviseRecovery())
 		return
+	case len(offline) == 0 && o.adviseRecovery() != "":
+		action = "a replica that may have had the newest writes has stopped or was replaced; if so, no election can succeed without its data"
 	case len(offline) == 0:
 		action = "wait for an election; if none happens, check the network between the hosts and to the arbitrator"
 	}

@@ -31,7 +31,8 @@ func TestRecoveryAdvice(t *testing.T) {
 		for _, f := range o.Findings() {
 			before, after, found := strings.Cut(f.Action, "tnode recover")
 			explained := strings.Contains(before, "Nothing is lost if you wait until the data of dnode 2 is") && strings.Contains(after, "it loses")
-			if found && !explained {
+			misleading := strings.Contains(before, "wait for an election")
+			if found && (misleading || !explained) {
 				t.Errorf("%s: want waiting first, and the loss: %s", name, f.Action)
 			}
 			named = named || found
