@@ -17,9 +17,9 @@ import (
 // depends on it. Server.disk combines the age of the oldest pending batch, which the server's loop
 // owns, with the atomic fields of diskMonitor.
 
-// hungSyncThreshold is how long a sync may take before the disk is considered hung (R43 in
-// docs/internals/quorum.md).
-const hungSyncThreshold = 500 * time.Millisecond
+// hungSyncThreshold is how long a write may wait before the disk is considered hung. A slow disk must
+// still vote, and a write can wait for two syncs of 2 s (R47 in docs/internals/quorum.md).
+const hungSyncThreshold = 4500 * time.Millisecond
 
 // DiskState describes whether the arbitrator's disk accepts writes.
 type DiskState uint8

@@ -31,13 +31,13 @@ type Config struct {
 	// RecoveryWait is how long to wait for other hosts before permitting a forced recovery (R35).
 	// The default is 5 s; a live host redials within 2 s.
 	RecoveryWait time.Duration
-	// PulseDelay is the minimum time between a Write and a later one that holds only pulses (R19).
+	// PulseDelay is the minimum time between a Write and a later one that holds only pulses and probes (R19).
 	// If it is set, the shell must call Step at Machine.Deadline. Default zero.
 	PulseDelay time.Duration
 }
 
 // ServerPulseDelay is the Config.PulseDelay of a Server. It keeps any number of healthy clusters
-// below two syncs a second, and is well below the 2 s after which hosts report a silent arbitrator.
+// below two syncs a second, and is well below the 5 s after which hosts report a silent arbitrator.
 const ServerPulseDelay = 750 * time.Millisecond
 
 // recordRuns is the default of Config.Runs, and the most runs that the store accepts when reading.

@@ -2,11 +2,13 @@ package arbitrator
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 )
 
@@ -38,7 +40,8 @@ func TestPulsesShareAWrite(t *testing.T) {
 		{time.Second, nil, 1, 0},
 		{time.Second, []Event{Synced{2}}, 0, 2},
 		{time.Second, pulse("4"), 0, 0},
-		{time.Second, frameOf(t, "prevote 7/3 from=2 term=2 last=4 lastterm=1"), 1, 0}, // an election does not wait
+		{time.Second, frameOf(t, "prevote 7/3 from=2 term=2 last=4 lastterm=1"), 0, 1}, // an election does not wait
+		{time.Second, frameOf(t, "vote 7/3 from=2 term=2 last=4 lastterm=1"), 1, 0},
 		{time.Second, []Event{Synced{3}}, 0, 2},
 	} {
 		writes, responses := 0, 0
@@ -115,5 +118,29 @@ func TestLastFailover(t *testing.T) {
 		if got := m.clusters[testCluster].lastFailover; got != want {
 			t.Errorf("%s: got %v, want %v", flag, got, want)
 		}
+	}
+}
+
+// The probes of all clusters are answered by one sync, which begins after they have arrived.
+func TestProbesShareASync(t *testing.T) {
+	cfg := DefaultConfig()
+	cfg.PulseDelay = time.Second
+	m := NewMachine(cfg, selfUUID, 0, nil)
+	probe := func(c id.Cluster) Event {
+		return Received{Cluster: c, To: selfUUID, Messages: []peer.Message{{Kind: peer.KindProbe}}}
+	}
+	var got []string
+	for i, e := range []Event{probe(1), probe(2), probe(3), Synced{1}, Synced{}, Synced{2}} {
+		for _, effect := range m.Step(time.Duration(i)*250*time.Millisecond, []Event{e}) {
+			switch effect := effect.(type) {
+			case Write:
+				got = append(got, "write")
+			case Send:
+				got = append(got, fmt.Sprint(effect.Cluster, effect.Messages[0].SyncTime))
+			}
+		}
+	}
+	if want := []string{"write", "1 750ms", "write", "2 250ms", "3 250ms"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // handleHostHeartbeat handles the heartbeats of all groups that a host leads (R49 in
-// docs/internals/quorum.md). Those that agree with a durable record need no Raft node, and share one
+// docs/internals/quorum.md). Those that agree with their record need no Raft node, and share one
 // response. Any other is handled as a Raft message of its own.
 func (m *Machine) handleHostHeartbeat(now time.Duration, r *Received, msg *peer.Message) {
 	m.counts.Heartbeats++
@@ -15,7 +15,7 @@ func (m *Machine) handleHostHeartbeat(now time.Duration, r *Received, msg *peer.
 	accepted := make([]peer.Heartbeat, 0, len(msg.Heartbeats))
 	for _, h := range msg.Heartbeats {
 		rep := m.lookup(Key{r.Cluster, h.Group, h.Witness})
-		if rep == nil || r.To != m.self || rep.due > m.durable || !rep.agreesWith(h) {
+		if rep == nil || r.To != m.self || !m.answersAtOnce(now, rep) || !rep.agreesWith(h) {
 			m.receive(now, r, h.Request(msg.Lease))
 			continue
 		}

@@ -25,8 +25,8 @@ import (
 // no goroutine and does no I/O. Its owner calls Step and performs the effects in order. It is not
 // safe for concurrent use.
 //
-// Invariant: no response is sent before the last Write of its record is durable, so a crash cannot
-// lose a vote or an acknowledgement.
+// Invariant: no vote or acknowledgement is sent before the last Write of its record is durable, so a
+// crash cannot lose it. Other responses wait at least until the record's term and vote are durable.
 type Machine struct {
 	cfg      Config
 	self     id.UUID
@@ -38,13 +38,15 @@ type Machine struct {
 	lastWrite uint64           // Seq of the last Write emitted
 	durable   uint64           // Seq of the last Write known to be durable; hosts use it to detect a restored disk
 	waiting   []queuedResponse // responses that wait for a Write, oldest first
+	speed     syncTimer        // how long Writes take
+	probes    pendingResponses // to clusters without records
 
 	// Changes for the next Write.
 	dirty      []*replica    // changed records; a new commit index alone waits here for a later Write
 	removed    []Key         // records to delete
 	write      bool          // this Step must emit a Write
-	deferred   bool          // a pulse waits for a Write
-	deferUntil time.Duration // earliest time of a Write that holds only pulses
+	deferred   bool          // a pulse or a probe waits for a Write
+	deferUntil time.Duration // earliest time of a Write that holds only those
 
 	survivors []Survivor // hosts that were just allowed to continue alone (tnode recover)
 	stale     bool       // a known cluster has reported this directory as stale
@@ -86,7 +88,8 @@ type cluster struct {
 	forgotten    []*replica
 	lastFailover time.Duration // for status output; zero: none since this process started
 
-	pendingResponses          // pending responses to forced recovery requests
+	pendingResponses // pending responses to forced recovery requests
+	probes           pendingResponses
 	survivor         Survivor // zero: there was never a forced recovery
 	recoveryWait     recoveryWait
 	recoverProcesses map[id.UUID]uint64 // process nonces of tnode recover, by directory
@@ -99,6 +102,7 @@ type replica struct {
 	leaseFrom        id.UUID       // the host of the most recent leader
 	activity         activity      // recent messages, for status output
 	pendingResponses               // provides due, the Write that responses wait for, and numPending
+	termDue          uint64        // Seq of the last Write that changes Term or Vote
 	inDirty          bool          // listed in Machine.dirty
 	changed          change        // set by a handler, and reset by queueChanges
 	newest           newestFeed    // older feeds in the same Step are skipped
@@ -124,7 +128,8 @@ const (
 	unchanged change = iota
 	syncLater        // only the commit index: deferred to the next Write (R25, step 6)
 	syncSoon         // a pulse: responses wait for the Write, which may wait for Config.PulseDelay
-	mustSync         // vote, term or log: responses wait for the Write
+	mustSync         // log: votes and acknowledgements wait for the Write
+	newTerm          // term or vote: all responses wait for the Write
 )
 
 // NewMachine returns a machine for directory self, initialized with the durable records and
@@ -150,7 +155,7 @@ func (m *Machine) Step(now time.Duration, events []Event) []Effect {
 	for _, e := range events {
 		switch e := e.(type) {
 		case Synced:
-			m.synced(e.Seq)
+			m.synced(now, e.Seq)
 		case RolledBack:
 			m.rolledBack(e.Cluster)
 		case Received:
@@ -162,7 +167,9 @@ func (m *Machine) Step(now time.Duration, events []Event) []Effect {
 	if m.write || m.deferred && now >= m.deferUntil {
 		m.write, m.deferred, m.deferUntil = true, false, now+m.cfg.PulseDelay
 	}
-	return m.takeEffects()
+	effects := m.takeEffects()
+	m.speed.start(now, m.lastWrite, m.durable)
+	return effects
 }
 
 // Deadline returns the time at which Step must be called even without events, if there is one.
@@ -173,6 +180,8 @@ func (m *Machine) receive(now time.Duration, r *Received, msg *peer.Message) {
 	switch msg.Kind {
 	case peer.KindPing:
 		m.handlePing(r, msg)
+	case peer.KindProbe:
+		m.handleProbe(r, msg)
 	case peer.KindHostHeartbeat:
 		m.handleHostHeartbeat(now, r, msg)
 	case peer.KindGoodbye:
@@ -346,6 +355,9 @@ func (m *Machine) queueChanges(rep *replica, err error) {
 		rep.due, m.deferred = m.lastWrite+1, true
 	case mustSync:
 		rep.due, m.write = m.lastWrite+1, true
+	case newTerm:
+		rep.due, m.write = m.lastWrite+1, true
+		rep.termDue = rep.due
 	}
 	rep.changed = unchanged
 }

@@ -15,8 +15,8 @@ import (
 
 // This file handles votes, heartbeats and feeds (a leader's log positions) inside Machine.Step. No
 // Raft node outlives a message: run builds one from the vote record (the arbitrator's term, vote
-// and log position in one group), steps the message and copies the changes back. Every response
-// goes through respond, which holds it until the record is durable.
+// and log position in one group), steps the message and copies the changes back. Every vote and
+// acknowledgement goes through respond, which holds it until the record is durable.
 //
 // A leader's heartbeat or feed may request a lease, during which requests for a vote in a later
 // term are ignored. Rules such as R26 are in docs/internals/quorum.md.
@@ -72,10 +72,19 @@ func (m *Machine) handleRaft(now time.Duration, rep *replica, from id.UUID, msg 
 	if rep.isFailover(from, in) {
 		m.clusters[rep.Cluster].lastFailover = now
 	}
+	isVote := in.GetType() == raftpb.MsgVote
 	for _, o := range out {
-		if o.GetTo() == uint64(msg.From) {
-			m.respond(rep, from, peer.Message{Kind: peer.KindRaft, Group: msg.Group, From: msg.To, To: msg.From, Raft: o})
+		response := peer.Message{Kind: peer.KindRaft, Group: msg.Group, From: msg.To, To: msg.From, Raft: o}
+		switch {
+		case o.GetTo() != uint64(msg.From):
+		case !isVote && m.answersAtOnce(now, rep):
+			m.send(rep.Cluster, from, response)
+		default:
+			m.respond(rep, from, response)
 		}
+	}
+	if syncTime := m.speed.estimate(now); isVote && syncTime > 0 { // the candidate must wait for it (R47)
+		m.send(rep.Cluster, from, peer.Message{Kind: peer.KindDiskResponse, SyncTime: syncTime})
 	}
 }
 
@@ -211,7 +220,7 @@ func (r *replica) applyReady(rd *raft.Ready, f *peer.Feed) {
 		}
 		next.Term, next.Vote = id.Term(rd.GetTerm()), id.Replica(rd.GetVote())
 		if next.Term != r.Term || next.Vote != r.Vote {
-			r.changed = mustSync
+			r.changed = newTerm
 		}
 		if c := id.Index(rd.GetCommit()); c > next.Commit {
 			term, known := feedTermAt(f, c)

@@ -2,6 +2,7 @@ package arbitrator
 
 import (
 	"slices"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -42,6 +43,16 @@ func (m *Machine) respond(rep *replica, to id.UUID, msg peer.Message) {
 	m.sendWhenDurable(&rep.pendingResponses, rep.Cluster, to, msg)
 }
 
+// answersAtOnce reports whether a heartbeat or a pre-vote needs no wait for the disk. Its response
+// promises no log position, only the term. A slow disk therefore delays commits, but deposes no leader
+// and delays no read (R47). A hung disk does: a leader that cannot commit should not appear to serve.
+func (m *Machine) answersAtOnce(now time.Duration, rep *replica) bool {
+	if m.speed.running(now) > hungSyncThreshold {
+		return rep.due <= m.durable
+	}
+	return rep.termDue <= m.durable
+}
+
 // sendWhenDurable sends msg as soon as Write owner.due is durable, or drops it if
 // maxPendingResponses is reached.
 func (m *Machine) sendWhenDurable(owner *pendingResponses, c id.Cluster, to id.UUID, msg peer.Message) {
@@ -63,13 +74,17 @@ func (m *Machine) dropResponses(owner *pendingResponses) {
 }
 
 // synced marks the Writes up to seq as durable and sends the responses that waited for them.
-func (m *Machine) synced(seq uint64) {
+func (m *Machine) synced(now time.Duration, seq uint64) {
 	m.durable = max(m.durable, min(seq, m.lastWrite))
+	m.speed.finish(now, m.durable)
 	m.waiting = slices.DeleteFunc(m.waiting, func(a queuedResponse) bool {
 		if a.due > m.durable {
 			return false
 		}
 		a.owner.numPending--
+		if a.msg.Kind == peer.KindProbeReply {
+			a.msg.SyncTime = m.speed.last
+		}
 		m.send(a.cluster, a.to, a.msg)
 		return true
 	})
@@ -112,3 +127,55 @@ func (m *Machine) handlePing(r *Received, msg *peer.Message) {
 		m.respond(rep, r.From, peer.Message{Kind: peer.KindPong, Group: msg.Group, From: msg.To, To: msg.From, Ping: msg.Ping})
 	}
 }
+
+// maxEchoBytes limits the padding of a response to a probe.
+const maxEchoBytes = 2 << 10
+
+// handleProbe responds to a probe once a later Write is durable (R48). That Write may hold no record,
+// and waits like one for a pulse, so that the probes of all clusters share it.
+func (m *Machine) handleProbe(r *Received, msg *peer.Message) {
+	owner := &m.probes
+	if cl := m.clusters[r.Cluster]; cl != nil {
+		owner = &cl.probes
+	}
+	if owner.numPending == maxPendingResponses || r.To != m.self {
+		return
+	}
+	owner.due = m.lastWrite + 1
+	m.deferred = true
+	m.sendWhenDurable(owner, r.Cluster, r.From, peer.Message{
+		Kind: peer.KindProbeReply, Ping: msg.Ping, PaddingBytes: min(msg.PaddingBytes, maxEchoBytes),
+	})
+}
+
+// syncTimer measures the disk's syncs. The shell runs one at a time, so a sync lasts from the first
+// pending Write, or from the end of the previous sync, to the next Synced.
+type syncTimer struct {
+	awaited uint64 // Seq of the oldest pending Write; zero: none
+	since   time.Duration
+	last    time.Duration // duration of the last sync
+}
+
+func (t *syncTimer) start(now time.Duration, lastWrite, durable uint64) {
+	if t.awaited == 0 && lastWrite > durable {
+		t.awaited = durable + 1
+		t.since = now
+	}
+}
+
+func (t *syncTimer) finish(now time.Duration, durable uint64) {
+	if t.awaited != 0 && durable >= t.awaited {
+		*t = syncTimer{last: now - t.since}
+	}
+}
+
+// running returns the duration of the current sync so far, or zero.
+func (t *syncTimer) running(now time.Duration) time.Duration {
+	if t.awaited == 0 {
+		return 0
+	}
+	return now - t.since
+}
+
+// estimate returns the expected duration of the next sync.
+func (t *syncTimer) estimate(now time.Duration) time.Duration { return max(t.last, t.running(now)) }

@@ -85,7 +85,9 @@ func connect(t *testing.T, addr string, witness id.UUID, self peer.Identity) *cl
 		Key: peer.Key{8: byte(self.Host)}, Addr: "host:6030",
 		OnFrame: func(_ peer.Remote, _ peer.Class, msgs []peer.Message) {
 			for _, m := range msgs {
-				c.answers <- m
+				if m.Kind != peer.KindDiskResponse { // it precedes the answer to a vote request
+					c.answers <- m
+				}
 			}
 		},
 		OnRejectedAsStale: func(_ peer.Remote, _ peer.StaleCause, why string) {

@@ -23,12 +23,13 @@ type Status struct {
 	Cluster  string    `json:"cluster"` // the cluster's id
 	Level    int       `json:"level"`   // feature level that all hosts support; rises at the end of an upgrade
 	Service  string    `json:"service"` // full, degraded, none
+	Health   Health    `json:"health"`
 	// Mode is the durability of the writes being acknowledged now: sync, async or sync-recover, or
 	// unknown if there is no master. The host tracks it only since its own start.
 	Mode      string     `json:"mode"`
 	ModeSince time.Time  `json:"mode_since"`
 	Machines  []Machine  `json:"machines"`                   // data hosts, then the arbitrator
-	Spare     *Machine   `json:"spare_arbitrator,omitempty"` // has only Name, EndPoint, State and Reason; nil if there is none
+	Spare     *Machine   `json:"spare_arbitrator,omitempty"` // has only Name, EndPoint, State, Reason and Condition; nil if there is none
 	Sites     []Site     `json:"sites,omitempty"`
 	Databases []Database `json:"databases"` // the metadata first
 	// Hidden sums up the databases that the account may not see, or is nil. It has only Vgroups,
@@ -46,15 +47,16 @@ type Status struct {
 
 // Machine is a data host or the arbitrator.
 type Machine struct {
-	Name     string `json:"name"` // "dnode 1", "arbitrator"
-	EndPoint string `json:"end_point"`
-	State    string `json:"state"`            // ready, offline, dropping
-	Reason   string `json:"reason,omitempty"` // why the machine is unhealthy
-	Version  string `json:"version,omitempty"`
-	Leads    int    `json:"leads"`            // number of groups with their master on this machine
-	Groups   int    `json:"groups"`           // number of groups with a replica on this machine
-	Learner  bool   `json:"learner,omitzero"` // its replicas never vote or lead, and Groups omits them
-	// Stops lists the data that would not be writable if this machine failed next. It is set only
+	Name      string `json:"name"` // "dnode 1", "arbitrator"
+	EndPoint  string `json:"end_point"`
+	State     string `json:"state"`            // ready, offline, dropping
+	Reason    string `json:"reason,omitempty"` // why the machine is unhealthy
+	Condition Answer `json:"condition"`        // State and Reason in a few words
+	Version   string `json:"version,omitempty"`
+	Leads     int    `json:"leads"`            // number of groups with their master on this machine
+	Groups    int    `json:"groups"`           // number of groups with a replica on this machine
+	Learner   bool   `json:"learner,omitzero"` // its replicas never vote or lead, and Groups omits them
+	// Stops lists the data that might not be writable if this machine failed next. It is set only
 	// for machines that are online.
 	Stops []string `json:"stops,omitempty"`
 	// Blocks lists the databases that would refuse writes without this machine, because of DEGRADE.

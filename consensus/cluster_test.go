@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/arbitrator"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/internal/wal/waltest"
 )
@@ -234,7 +235,7 @@ func (cl *cluster) kill(r *testHost) {
 	}
 	cl.mu.Unlock()
 	for _, h := range rest {
-		h.LinkChanged(r.uuid, peer.LinkRefused)
+		h.LinkChanged(peer.Remote{UUID: r.uuid, Host: 1, Level: level.Newest}, peer.LinkRefused)
 	}
 }
 
@@ -302,8 +303,8 @@ func (cl *cluster) restart(t *testing.T, r *testHost) *testHost {
 	}
 	cl.mu.Unlock()
 	for _, h := range others {
-		h.LinkChanged(n.uuid, peer.LinkUp)
-		n.LinkChanged(h.uuid, peer.LinkUp)
+		h.LinkChanged(peer.Remote{UUID: n.uuid, Host: 1, Level: level.Newest}, peer.LinkUp)
+		n.LinkChanged(peer.Remote{UUID: h.uuid, Host: 1, Level: level.Newest}, peer.LinkUp)
 	}
 	if err := n.Attach(t.Context(), 2, n.list); err != nil {
 		t.Fatal(err)

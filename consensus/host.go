@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 )
@@ -81,7 +82,7 @@ type Host struct {
 		statuses   []Status
 		ticked     time.Duration             // time of the last publish, relative to start
 		diskHung   time.Duration             // Machine.DiskHung at the last tick
-		tooFar     bool                      // Machine.WitnessTooFar at the last tick
+		health     core.HostHealth           // Machine.Health at the last tick
 		heartbeats core.HeartbeatStats       // Machine.HeartbeatStats at the last tick
 		heard      map[id.UUID]time.Duration // last contact with each peer, relative to start
 		history    History
@@ -112,6 +113,7 @@ func New(conf Config, self id.UUID, log Log, net Transport, logger *slog.Logger)
 	h.shared.replicas = map[id.Group]*replica{}
 	h.shared.heard = map[id.UUID]time.Duration{}
 	h.machine = core.NewMachine(conf, self, log)
+	h.shared.health = h.machine.Health()
 	h.toFetch = make(chan core.Fetch, numFetchers)
 	h.diverged = make(chan *DivergedError, 1)
 	h.limiter.bytesPerSecond = conf.SnapshotBytesPerSecond
@@ -157,7 +159,9 @@ func (h *Host) Receive(from id.UUID, _ peer.Class, msgs []peer.Message) {
 }
 
 // LinkChanged records the state of the transport's link to a directory.
-func (h *Host) LinkChanged(u id.UUID, s peer.LinkState) { h.inbox.put(core.Link{Peer: u, State: s}) }
+func (h *Host) LinkChanged(r peer.Remote, s peer.LinkState) {
+	h.inbox.put(core.Link{Peer: r.UUID, State: s, Arbitrator: r.Host == 0, Legacy: !r.Level.Has(level.Second)})
+}
 
 // Run drives all groups until ctx ends. When it returns, all its goroutines have exited, all state
 // machines are closed, and all waiting callers have been released.
@@ -262,6 +266,11 @@ func (h *Host) step(events []core.Event, after []chan struct{}, ticked bool) {
 		case core.ArbitratorChange:
 			changed = true
 			h.log.Info("arbitrator state changed", "group", e.Group, "from", e.From.String(), "to", e.To.String(), "index", e.Index)
+		case core.ProbeChange:
+			changed = true
+			if e.Result == core.ProbeFailed {
+				h.log.Warn("link probe failed", "peer", e.Peer.Short(), "timeout", core.ProbeTimeout)
+			}
 		case core.FailedOver:
 			changed = true
 			h.recordFailover(now, e)
@@ -311,7 +320,9 @@ func (h *Host) publish(now time.Duration, changed bool) {
 	h.transfers.addTo(statuses)
 	h.shared.Lock()
 	h.shared.ticked = now
-	h.shared.statuses, h.shared.diskHung, h.shared.tooFar = statuses, h.machine.DiskHung(), h.machine.WitnessTooFar()
+	h.shared.statuses = statuses
+	h.shared.diskHung = h.machine.DiskHung()
+	h.shared.health = h.machine.Health()
 	h.shared.heartbeats = h.machine.HeartbeatStats()
 	maps.Insert(h.shared.heard, h.machine.Heard())
 	h.shared.Unlock()
@@ -503,12 +514,12 @@ func (h *Host) DiskHung() time.Duration {
 	return h.shared.diskHung
 }
 
-// WitnessTooFar reports whether the arbitrator responds too slowly to be relied on when another
-// host fails. The value is at most one tick old.
-func (h *Host) WitnessTooFar() bool {
+// Health returns the state of this host's disk, and the results of its background probes (R48). The
+// value is at most one tick old. The caller must not modify its Links.
+func (h *Host) Health() core.HostHealth {
 	h.shared.Lock()
 	defer h.shared.Unlock()
-	return h.shared.tooFar
+	return h.shared.health
 }
 
 // HeartbeatStats returns the gaps between the heartbeats of other hosts. It is at most one tick old.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 )
 
 func TestFailoverKeepsAcknowledgedWrites(t *testing.T) {
@@ -193,7 +194,7 @@ func TestRestartReplaysFromCheckpoint(t *testing.T) {
 		}
 		cl.kill(other)
 		other = cl.startHost(other.uuid, other.log.mem, other.list.disk)
-		master.LinkChanged(other.uuid, peer.LinkUp)
+		master.LinkChanged(peer.Remote{UUID: other.uuid, Host: 1, Level: level.Newest}, peer.LinkUp)
 		stored, err := other.Stored()
 		if err != nil || len(stored) != 1 || !stored[0].Formed || len(stored[0].Members) != 3 {
 			t.Fatalf("stored %+v, %v", stored, err)

@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/compare"
 	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // This file raises and clears alarms. A finding is a problem seen in one check, and an alarm is a
@@ -28,7 +29,7 @@ const alarmInterval = time.Second
 // active alarms. The check function supplies the findings; alarm.Board decides how long a finding
 // must last to become an alarm.
 type alarmMonitor struct {
-	check        func() ([]alarm.Finding, consensus.Mode)
+	check        func() ([]alarm.Finding, status.Overview)
 	electionTime time.Duration // the longest expected duration of an election
 	log          *slog.Logger
 	state        atomic.Pointer[alarmState]
@@ -41,6 +42,7 @@ type alarmState struct {
 	// first observed it.
 	mode  consensus.Mode
 	since time.Time
+	trend status.Trend
 }
 
 // Alarms returns the active alarms, most urgent first.
@@ -56,13 +58,15 @@ func (a *alarmMonitor) current() alarmState {
 // run checks for alarms every alarmInterval until ctx ends.
 func (a *alarmMonitor) run(ctx context.Context) error {
 	board := alarm.Board{MaxElectionTime: a.electionTime}
+	var catchUp status.CatchUp
 	for range loop.NowAndEvery(ctx, alarmInterval) {
 		now := time.Now()
-		found, mode := a.check()
+		found, overview := a.check()
+		mode := overview.WorstMode()
 		for _, c := range board.Step(now, found) {
 			a.logChange(now, c)
 		}
-		next := &alarmState{alarms: board.Raised(), mode: mode, since: now}
+		next := &alarmState{alarms: board.Raised(), mode: mode, since: now, trend: catchUp.Step(now, overview)}
 		if prev := a.state.Load(); prev != nil && prev.mode == mode {
 			next.since = prev.since
 		}
@@ -102,21 +106,21 @@ func (a *alarmMonitor) collect(t *api.Scrape) {
 	}
 }
 
-// findings returns the cluster's current problems and replication mode as seen from this host.
+// findings returns the cluster's current problems and its status as seen from this host.
 // A host that was dropped, or has a stale data directory, reports only that condition.
-func (n *Node) findings() ([]alarm.Finding, consensus.Mode) {
+func (n *Node) findings() ([]alarm.Finding, status.Overview) {
 	switch r := n.host.Readiness(); r.State {
 	case host.Stale:
 		code := alarm.StaleDirectory
 		if n.diverged.Load() {
 			code = alarm.Diverged
 		}
-		return []alarm.Finding{{Code: code, Object: n.name(), Description: r.Description, Action: r.Action}}, consensus.ModeUnknown
+		return []alarm.Finding{{Code: code, Object: n.name(), Description: r.Description, Action: r.Action}}, status.Overview{}
 	case host.Dropped:
-		return []alarm.Finding{{Code: alarm.HostRemoved, Object: n.name(), Description: r.Description, Action: "follow the instructions in the alarm text: until then this host does not serve clients"}}, consensus.ModeUnknown
+		return []alarm.Finding{{Code: alarm.HostRemoved, Object: n.name(), Description: r.Description, Action: "follow the instructions in the alarm text: until then this host does not serve clients"}}, status.Overview{}
 	}
 	o := n.host.Overview()
-	return slices.Concat(o.Findings(), compare.Findings(o.View), backupFindings(o.View.Databases, n.config.BackupMaxAge, time.Now())), o.WorstMode()
+	return slices.Concat(o.Findings(), compare.Findings(o.View), backupFindings(o.View.Databases, n.config.BackupMaxAge, time.Now())), o
 }
 
 // localFindings returns the problems that only this host can detect. They reach the other hosts
@@ -127,6 +131,7 @@ func (n *Node) localFindings() []alarm.Finding {
 	found = append(found, n.divergedFindings()...)
 	found = append(found, n.volatileFindings()...)
 	found = append(found, serviceAddressFindings(n.config.ServiceAddress, n.host.View().Leases)...)
+	found = append(found, n.address.findings(n.name())...)
 	if late := n.lateDrops.Load(); late != nil {
 		found = append(found, *late...)
 	}
@@ -143,13 +148,6 @@ func (n *Node) localFindings() []alarm.Finding {
 		found = append(found, alarm.Finding{
 			Code: alarm.DiskSlow, Object: n.name(), Description: "its disk is slow: syncs in " + n.config.DataDir + " take several times as long as on another host",
 			Action: "check dmesg, the health of the disk and other programs that use it; see docs/guides/disks.md#one-disk-is-slow",
-		})
-	}
-	if self, _ := n.host.View().Dnode(n.host.Dnode()); !self.Learner && n.groups.WitnessTooFar() {
-		found = append(found, alarm.Finding{
-			Code: alarm.ArbitratorFar, Object: "arbitrator",
-			Description: "its responses take more than a second to reach " + n.name() + ": failover to that host is unreliable",
-			Action:      "check the network between them and the load on the arbitrator's machine, or run tarbitrator on a closer machine",
 		})
 	}
 	return found

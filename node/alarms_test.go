@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
 // An alarm is logged only when it is raised and when it is cleared. The metrics show it while it
@@ -23,11 +24,11 @@ func TestAlarmsAreLoggedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		var offline atomic.Bool
-		a := &alarmMonitor{log: slog.New(slog.NewTextHandler(&log, nil)), check: func() ([]alarm.Finding, consensus.Mode) {
+		a := &alarmMonitor{log: slog.New(slog.NewTextHandler(&log, nil)), check: func() ([]alarm.Finding, status.Overview) {
 			if !offline.Load() {
-				return nil, consensus.ModeSync
+				return nil, status.Overview{Metadata: status.GroupRow{Mode: consensus.ModeSync}}
 			}
-			return []alarm.Finding{{Code: alarm.HostOffline, Object: "dnode 2", Description: "it is offline", Action: "start it"}}, consensus.ModeAsync
+			return []alarm.Finding{{Code: alarm.HostOffline, Object: "dnode 2", Description: "it is offline", Action: "start it"}}, status.Overview{}
 		}}
 		metrics := api.Metrics(slog.New(slog.DiscardHandler), api.Collectors{a.collect})
 		scrape := func() string {

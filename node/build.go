@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"runtime"
+	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -151,6 +152,9 @@ func (n *Node) fillReport(r *plan.Report) {
 	r.DiskBytes, r.FreeBytes, r.DiskPressure = usage.DiskBytes, usage.FreeBytes, n.disk.Pressure()
 	r.UnwritableFor = max(r.UnwritableFor, n.groups.DiskHung())
 	r.Quota, r.Scrub, r.Findings = n.quotaReport(), n.scrubProgress(), n.localFindings()
+	r.Health.ServiceAddress, _, _ = strings.Cut(n.config.ServiceAddress, "/")
+	r.Health.AddressProblem = n.address.problem()
+	r.Health.Diverged = n.divergedPeer().UUID
 }
 
 // buildServices creates the SQL engine, the pipes, the splitter and the HTTP server, and registers their

@@ -31,10 +31,10 @@ type statusSource struct{ *Node }
 func (src statusSource) Cluster(user string) client.Status {
 	s := buildStatus(src.host.Overview(), src.alarms.current(), client.Status{
 		EndPoint: src.config.EndPoint(), Version: version.Build(), At: time.Now(), Started: src.startTime,
+		Replication: src.streams.CachedStatus().Replication,
 	})
 	failovers := src.host.Failovers()
 	s.Failovers = failoverRows(failovers[:min(len(failovers), maxFailoversShown)])
-	s.Replication = src.streams.CachedStatus().Replication
 	return restrict(s, src.host.View(), user)
 }
 
@@ -120,6 +120,9 @@ func restrict(s client.Status, v *meta.View, user string) client.Status {
 		m := &s.Machines[i]
 		m.Stops, m.Blocks, m.Refuses = maskAll(m.Stops, mask), maskAll(m.Blocks, mask), maskAll(m.Refuses, mask)
 	}
+	for _, a := range []*client.Answer{&s.Health.Serving, &s.Health.Data, &s.Health.SwitchOff} {
+		a.Text = mask(a.Text)
+	}
 	maskSites(s.Sites, mask)
 	for i := range s.Alarms {
 		a := &s.Alarms[i]
@@ -199,9 +202,13 @@ func buildStatus(o status.Overview, alarms alarmState, s client.Status) client.S
 	if alarms.mode == mode && !alarms.since.IsZero() {
 		s.ModeSince = alarms.since
 	}
-	s.Machines, s.Sites, s.Databases = machineRows(o), siteRows(o), databaseRows(o)
+	verdicts := o.Verdicts()
+	s.Health = o.Health(verdicts, alarms.alarms, alarms.trend, s.Pipes)
+	s.Machines = machineRows(o, verdicts)
+	s.Sites = siteRows(o)
+	s.Databases = databaseRows(o)
 	if a, ok := o.Spare(); ok {
-		s.Spare = &client.Machine{Name: "spare arbitrator", EndPoint: a.EndPoint, State: a.Status.String(), Reason: a.Reason}
+		s.Spare = &client.Machine{Name: "spare arbitrator", EndPoint: a.EndPoint, State: a.Status.String(), Reason: a.Reason, Condition: o.SpareCondition(a)}
 	}
 	s.Tasks = taskRows(o.Tasks)
 	s.Alarms = []client.Alarm{} // not null in JSON
@@ -214,11 +221,10 @@ func buildStatus(o status.Overview, alarms alarmState, s client.Status) client.S
 }
 
 // machineRows lists the data hosts and the arbitrator.
-func machineRows(o status.Overview) []client.Machine {
-	// The data that would lose its master if a machine failed. ID 0 stands for the arbitrator.
-	stops := map[id.Host][]string{}
-	for _, l := range o.Losses() {
-		stops[l.Dnode] = l.Stops
+func machineRows(o status.Overview, verdicts []status.Verdict) []client.Machine {
+	without := map[id.Host]status.Verdict{} // ID 0 stands for the arbitrator
+	for _, v := range verdicts {
+		without[v.Dnode] = v
 	}
 	refuses := o.BlockedByDisk()
 	drainedSince := func(n id.Host) time.Time {
@@ -231,15 +237,14 @@ func machineRows(o status.Overview) []client.Machine {
 	for _, d := range o.Dnodes {
 		m := client.Machine{
 			Name: dnodeName(d.ID), EndPoint: d.EndPoint, State: d.Status.String(), Reason: cmp.Or(d.Reason, diskReason(d)), Version: d.Version,
-			Stops: stops[d.ID], Refuses: refuses[d.ID], SeenSeconds: d.Age.Seconds(), DrainedSince: drainedSince(d.ID),
-			Scrub: client.Scrub(d.Scrub), Learner: d.Learner, Blocks: o.BlockedWithout(d.ID),
+			Stops: without[d.ID].Stops, Refuses: refuses[d.ID], SeenSeconds: d.Age.Seconds(), DrainedSince: drainedSince(d.ID),
+			Scrub: client.Scrub(d.Scrub), Learner: d.Learner, Blocks: without[d.ID].BlockedObjects(), Condition: o.Condition(d), CatchingUp: o.CatchingUp(d),
 			Dnode: uint32(d.ID), URL: d.URL, Connected: d.Connected, ReachesArbitrator: d.ReachesArbitrator,
 		}
 		for _, g := range o.Groups {
 			for _, member := range g.Members {
 				if member.Dnode == d.ID {
 					m.Groups++
-					m.CatchingUp = m.CatchingUp || member.Role == consensus.RoleUnsynced && g.Mode == consensus.ModeSyncRecover
 					if member.Role == consensus.RoleMaster {
 						m.Leads++
 					}
@@ -250,8 +255,8 @@ func machineRows(o status.Overview) []client.Machine {
 	}
 	if a := o.Arbitrator; a != nil {
 		list = append(list, client.Machine{
-			Name: "arbitrator", EndPoint: a.EndPoint, State: a.Status.String(), Reason: a.Reason, Stops: stops[0], SeenSeconds: a.Age.Seconds(),
-			DrainedSince: drainedSince(0),
+			Name: "arbitrator", EndPoint: a.EndPoint, State: a.Status.String(), Reason: a.Reason, Stops: without[0].Stops, SeenSeconds: a.Age.Seconds(),
+			DrainedSince: drainedSince(0), Condition: o.Condition(*a),
 		})
 	}
 	return list

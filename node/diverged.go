@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file handles a divergence: two hosts have committed different entries (R53 in
@@ -46,11 +47,21 @@ func (n *Node) serveDiverged(_ context.Context, from id.UUID, _ []byte) ([]byte,
 	return nil, n.record.SaveDivergedPeer(from)
 }
 
-// divergedFindings reports a host that has diverged from this one, until its directory is replaced.
-func (n *Node) divergedFindings() []alarm.Finding {
+// divergedPeer returns the host that has diverged from this one, until its directory is replaced. It
+// returns zero if there is none.
+func (n *Node) divergedPeer() meta.Dnode {
 	u := n.record.DivergedPeer()
 	d, member := n.host.View().DnodeOf(u)
-	if u.IsZero() || !member || d.Dropped || n.isStale() { // a stopped host has its own alarm
+	if u.IsZero() || !member || d.Dropped {
+		return meta.Dnode{}
+	}
+	return d
+}
+
+// divergedFindings reports the result of divergedPeer.
+func (n *Node) divergedFindings() []alarm.Finding {
+	d := n.divergedPeer()
+	if d.ID == 0 || n.isStale() { // a stopped host has its own alarm
 		return nil
 	}
 	return []alarm.Finding{{

@@ -43,10 +43,13 @@ func (n *Node) collectRisk(t *api.Scrape) {
 	}
 	o := n.host.Overview()
 	collectSites(t, o)
-	t.Gauge("tnode_next_failure_stops_service", "1 if the machine is online and its failure would leave a group without a master that can commit.")
-	for _, l := range o.Losses() {
-		t.Sample(oneIf(len(l.Stops) > 0), "machine", l.Name())
+	t.Gauge("tnode_next_failure_stops_service", "1 if the machine is online and its failure may leave a group without a master that can commit.")
+	for _, v := range o.Verdicts() {
+		t.Sample(oneIf(len(v.Stops) > 0), "machine", status.ObjectName(v.Dnode))
 	}
+	t.Gauge("tnode_one_copy_age_seconds", "Age of the oldest acknowledged write that lacks its second copy; 0 if there is none.").Sample(o.OneCopyAge().Seconds())
+	t.Gauge("tnode_catch_up_seconds", "Estimated time until that copy exists; 0 unless the follower is gaining.").Sample(n.alarms.current().trend.Remaining.Seconds())
+	t.Gauge("tnode_arbitrator_sync_seconds", "Duration of the arbitrator's sync in the last probe.").Sample(n.groups.Health().Links[o.View.Arbitrator.UUID].SyncTime.Seconds())
 	t.Gauge("tnode_group_lag_entries", "Committed entries that the most lagging replica lacks, for groups that this host leads.")
 	for _, s := range n.groups.Statuses() {
 		if s.Role == consensus.RoleMaster {

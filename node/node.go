@@ -76,11 +76,12 @@ type Node struct {
 	disk     *disk.Monitor
 
 	// The services and their limits.
-	limits       plan.Quota    // the most replicas and catalog memory that this host accepts
-	catalogQuota *catalogQuota // enforces the limit on catalog memory
-	clock        *clock.Clock  // the median of the cluster's clocks
-	clockGuard   *clock.Guard  // clock, without unconfirmed jumps ahead
-	lagTracker   *lagTracker   // warns at shutdown if other hosts lack committed entries
+	limits       plan.Quota     // the most replicas and catalog memory that this host accepts
+	catalogQuota *catalogQuota  // enforces the limit on catalog memory
+	clock        *clock.Clock   // the median of the cluster's clocks
+	clockGuard   *clock.Guard   // clock, without unconfirmed jumps ahead
+	lagTracker   *lagTracker    // warns at shutdown if other hosts lack committed entries
+	address      checkedAddress // the service address
 	scrubber     *disk.Scrubber
 	comparer     *compare.Comparer
 	history      *history.Recorder
@@ -285,7 +286,7 @@ func (n *Node) start() error {
 	n.components.start("pipes", n.streams.Run)
 	n.components.start("purger", (&disk.Purger{Now: n.clockGuard.Now, Trash: n.trash, SpaceLevel: n.trashPressure, Purge: n.engine.Purge, Log: n.log, DropGrace: n.config.DropGrace}).Run)
 	n.components.start("late drops", n.watchLateDrops)
-	n.components.start("leader transfer", n.transferDamaged)
+	n.components.start("damage", n.reportDamage)
 	n.components.start("gossip", n.runGossip)
 	n.components.start("alarms", n.alarms.run)
 	n.components.start("notifier", n.notifier.run)

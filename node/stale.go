@@ -147,7 +147,7 @@ func (n *Node) onLinkChange(r peer.Remote, s peer.LinkState) {
 	}
 	n.gossip.onLinkChange(r, s)
 	if !n.isStale() {
-		n.groups.LinkChanged(r.UUID, s)
+		n.groups.LinkChanged(r, s)
 	}
 }
 

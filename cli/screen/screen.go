@@ -84,22 +84,7 @@ func JSON(out io.Writer, v any) error {
 }
 
 // FormatDuration formats a duration with at most two units, such as "3 h 5 min".
-func FormatDuration(d time.Duration) string {
-	for _, u := range []struct {
-		unit, part time.Duration
-		name, sub  string
-	}{{24 * time.Hour, time.Hour, "d", "h"}, {time.Hour, time.Minute, "h", "min"}, {time.Minute, time.Second, "min", "s"}} {
-		if d < u.unit {
-			continue
-		}
-		text := fmt.Sprintf("%d %s", d/u.unit, u.name)
-		if rest := d % u.unit / u.part; rest > 0 {
-			text += fmt.Sprintf(" %d %s", rest, u.sub)
-		}
-		return text
-	}
-	return fmt.Sprintf("%d s", max(d, 0)/time.Second)
-}
+func FormatDuration(d time.Duration) string { return printable.Duration(d) }
 
 // Count returns a number with a noun in the singular or plural: "1 table", "2 tables".
 func Count(n any, noun string) string {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/cli/screen"
 	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/internal/printable"
 )
 
 // This file renders the screen of tnode status. Screen lists its sections in order, and one method
@@ -42,19 +43,7 @@ type page struct {
 func (p *page) printSummary(s *client.Status) {
 	p.Printf("cluster   %s, level %d\n", s.Cluster, s.Level)
 	p.Printf("seen by   dnode %d (%s) at %s\n\n", s.Dnode, s.EndPoint, s.At.Format(time.DateTime))
-	service := map[string]string{
-		"full":     p.Paint.Good("fully available"),
-		"degraded": p.Paint.Bad("degraded") + ": " + degradedReason(s),
-		"none":     p.Paint.Bad("not available") + ": no master",
-	}[s.Service]
-	p.Printf("service   %s\n", service)
-	for _, r := range refusals(s) {
-		p.Field("", r)
-	}
-	p.Printf("data      %s\n", p.safety(s))
-	if s.Service != "none" {
-		p.Field("may fail", mayFail(s.Machines))
-	}
+	p.printHealth(s)
 	p.printSites(s.Sites)
 	p.printScrubs(s.Machines)
 	p.printSelfTests(s)
@@ -76,9 +65,9 @@ func (p *page) printSites(sites []client.Site) {
 		if site.Offline {
 			verdict = "offline"
 		} else if !site.MayFail {
-			verdict = "must not fail (stops " + joinFirst(site.Stops, 2) + ")"
+			verdict = "must not fail (stops " + printable.List(site.Stops, 2) + ")"
 		} else if len(site.Blocks) > 0 {
-			verdict = "must not fail (DEGRADE blocks writes to " + joinFirst(site.Blocks, 2) + ")"
+			verdict = "must not fail (DEGRADE blocks writes to " + printable.List(site.Blocks, 2) + ")"
 		}
 		p.Field(label, fmt.Sprintf("%s: masters %d; %s", name, site.Masters, verdict))
 		label = ""
@@ -97,34 +86,14 @@ func (p *page) printDrained(s *client.Status) {
 		}
 	}
 	for _, m := range s.Machines {
-		if !m.DrainedSince.IsZero() {
-			field(m.Name, m.DrainedSince, strings.TrimPrefix(m.Name, "dnode "))
+		switch {
+		case m.DrainedSince.IsZero():
+		case m.Dnode == 0:
+			field(m.Name, m.DrainedSince, "arbitrator")
+		default:
+			field(m.Name, m.DrainedSince, fmt.Sprint(m.Dnode))
 		}
 	}
-}
-
-// degradedReason names the offline machines, and states whether every group has a master.
-func degradedReason(s *client.Status) string {
-	var offline []string
-	for _, m := range s.Machines {
-		if m.State == "offline" {
-			offline = append(offline, m.Name)
-		}
-	}
-	masters := "all databases have a master"
-	leaderless := func(d client.Database) bool { return d.Led < d.Vgroups }
-	if slices.ContainsFunc(s.Databases, leaderless) || s.Hidden != nil && leaderless(*s.Hidden) {
-		masters = "some groups have no master"
-	} else if len(refusals(s)) > 0 {
-		return "reads continue, but some writes are rejected"
-	}
-	switch len(offline) {
-	case 0:
-		return "a replica is not ready; " + masters
-	case 1:
-		return offline[0] + " is offline; " + masters
-	}
-	return fmt.Sprintf("%d machines are offline; %s", len(offline), masters)
 }
 
 // printBackups shows the age of the oldest of the databases' last backups, if there is any.
@@ -145,7 +114,7 @@ func (p *page) printBackups(databases []client.Database) {
 	}
 	text := "last completed " + screen.FormatDuration(max(0, p.at.Sub(oldest))) + " ago"
 	if len(never) > 0 {
-		text += "; never backed up: " + joinFirst(never, 3)
+		text += "; never backed up: " + printable.List(never, 3)
 	}
 	p.Field("backup", text)
 }
@@ -175,84 +144,43 @@ func (p *page) printScrubs(machines []client.Machine) {
 	}
 }
 
-// refusals returns a line for each machine that rejects writes, with the affected data and the
-// reason, and one for the databases that DEGRADE blocks.
-func refusals(s *client.Status) (list []string) {
-	var blocked []string
-	for _, d := range s.Databases {
-		if d.Blocked {
-			blocked = append(blocked, d.Name)
-		}
+// printHealth prints the host's three answers.
+func (p *page) printHealth(s *client.Status) {
+	h := s.Health
+	if h.Serving.Level == client.LevelOK {
+		h.Serving.Text = ""
 	}
-	if s.Hidden != nil && s.Hidden.Blocked {
-		blocked = append(blocked, "a hidden database")
-	}
-	if len(blocked) > 0 {
-		list = append(list, "no second copy can be stored for "+joinFirst(blocked, 3)+" (DEGRADE)")
-	}
-	for _, m := range s.Machines {
-		if len(m.Refuses) > 0 {
-			list = append(list, fmt.Sprintf("%s rejects writes to %s (%s)", m.Name, joinFirst(m.Refuses, 3), m.Reason))
-		}
-	}
-	return list
-}
+	service := map[string]string{"full": "fully available", "degraded": "degraded", "none": "not available"}[s.Service]
+	p.printAnswer("service", service, h.Serving)
 
-// safety describes whether acknowledged rows are on all their replicas, and since when.
-func (p *page) safety(s *client.Status) string {
 	since := screen.FormatDuration(s.At.Sub(s.ModeSince))
 	if s.ModeSince.Sub(s.Started) < 2*time.Second {
 		since = "at least " + since // the mode may predate the start of this host
 	}
-	stored, missing := "all its replicas", "offline replicas are missing new rows"
-	if len(s.Sites) == 2 {
-		stored, missing = "a disk in each site", "new rows may be in one site only"
-	} else if slices.ContainsFunc(s.Machines, func(m client.Machine) bool { return m.Learner }) {
-		stored = "all voting replicas"
-	}
-	switch s.Mode {
-	case "sync":
-		return p.Paint.Good("sync") + " for " + since + ": every acknowledged row is on " + stored
-	case "async":
-		return p.Paint.Bad("async") + " for " + since + ": " + missing
-	case "sync-recover":
-		return p.Paint.Bad("sync-recover") + " for " + since + ": a replica is catching up"
-	}
-	return p.Paint.Bad("unknown") + ": at least one vgroup has no master"
-}
+	p.printAnswer("data", s.Mode+" for "+since, h.Data)
 
-// mayFail describes which single machine could fail now without an outage.
-func mayFail(machines []client.Machine) string {
-	var may []string
-	var stops []string // machines whose loss causes an outage, and its scope
-	for _, m := range machines {
-		switch {
-		case m.State != "ready":
-		case len(m.Stops) == 0 && len(m.Blocks) > 0:
-			stops = append(stops, fmt.Sprintf("%s (DEGRADE blocks writes to %s)", m.Name, joinFirst(m.Blocks, 2)))
-		case len(m.Stops) == 0:
-			may = append(may, m.Name)
-		default:
-			stops = append(stops, fmt.Sprintf("%s (stops %s)", m.Name, joinFirst(m.Stops, 2)))
-		}
-	}
 	switch {
-	case len(may) == 0:
-		return "nothing: the next machine that fails stops service"
-	case len(stops) == 0 && len(may) > 1:
-		return "any one of " + strings.Join(may, ", ")
-	case len(stops) == 0:
-		return strings.Join(may, " or ")
+	case h.SwitchOff.Level == "":
+		p.Field("may fail", "unknown, because that host runs release 0.1.0: ask tnode safe")
+	case len(h.MayStop) == 0:
+		p.printAnswer("may fail", "nothing", h.SwitchOff)
+	default:
+		p.Field("may fail", h.SwitchOff.Text)
 	}
-	return strings.Join(may, " or ") + "; not " + strings.Join(stops, ", not ")
 }
 
-// joinFirst joins up to limit names and appends the number of remaining ones.
-func joinFirst(names []string, limit int) string {
-	if len(names) <= limit {
-		return strings.Join(names, ", ")
+// printAnswer prints a state, coloured by the level of an answer, and the answer's text.
+func (p *page) printAnswer(label, state string, a client.Answer) {
+	coloured := state
+	switch a.Level {
+	case client.LevelOK:
+		coloured = p.Paint.Good(state)
+	case client.LevelWarning, client.LevelCritical:
+		coloured = p.Paint.Bad(state)
 	}
-	return fmt.Sprintf("%s and %d more", strings.Join(names[:limit], ", "), len(names)-limit)
+	var plain screen.Page // wrapping would remove the colour
+	plain.Field(label, strings.TrimSuffix(state+": "+a.Text, ": "))
+	p.Printf("%s", strings.Replace(plain.String(), state, coloured, 1))
 }
 
 // staleSeconds is the age, in seconds, from which a machine's last report is shown as old. Hosts report
@@ -371,7 +299,7 @@ func GroupAlarms(list []client.Alarm) []client.Alarm {
 	}
 	for i, a := range groups {
 		slices.Sort(objects[key(a)])
-		groups[i].Object = joinFirst(objects[key(a)], maxShownObjects)
+		groups[i].Object = printable.List(objects[key(a)], maxShownObjects)
 	}
 	return groups
 }
@@ -391,7 +319,7 @@ func (p *page) printPipes(list []client.Pipe) {
 		if x.RunwaySeconds != nil {
 			runway = screen.FormatDuration(time.Duration(*x.RunwaySeconds) * time.Second)
 		}
-		rows = append(rows, []string{x.Name, strings.TrimPrefix(joinFirst(x.Sink, 1), "http://"), state, x.Status, fmt.Sprint(x.Diff), runway})
+		rows = append(rows, []string{x.Name, strings.TrimPrefix(printable.List(x.Sink, 1), "http://"), state, x.Status, fmt.Sprint(x.Diff), runway})
 	}
 	p.Table(rows)
 	for _, x := range list {

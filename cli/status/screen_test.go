@@ -25,6 +25,12 @@ func healthyStatus() *client.Status {
 	return &client.Status{
 		Dnode: 1, EndPoint: "a.example.com:6030", Version: "3.3.6.0-tarbitrator", At: at, Started: at.Add(-100 * time.Hour),
 		Cluster: "6917529027641081857", Level: 1, Service: "full", Mode: "sync", ModeSince: at.Add(-76*time.Hour - 5*time.Minute),
+		Health: client.Health{
+			Serving:   client.Answer{Level: client.LevelOK, Text: "all machines are online"},
+			Data:      client.Answer{Level: client.LevelOK, Text: "every acknowledged row is on all its replicas"},
+			SwitchOff: client.Answer{Level: client.LevelOK, Text: "any one of dnode 1, dnode 2, arbitrator"},
+			MayStop:   []string{"dnode 1", "dnode 2", "arbitrator"},
+		},
 		Machines: []client.Machine{
 			{Name: "dnode 1", EndPoint: "a.example.com:6030", State: "ready", Leads: 4, Groups: 4},
 			{Name: "dnode 2", EndPoint: "b.example.com:6030", State: "ready", Groups: 4},
@@ -37,6 +43,15 @@ func healthyStatus() *client.Status {
 	}
 }
 
+// impaired returns answers with the given texts, in which no machine may stop.
+func impaired(serving, data string) client.Health {
+	return client.Health{
+		Serving:   client.Answer{Level: client.LevelWarning, Text: serving},
+		Data:      client.Answer{Level: client.LevelWarning, Text: data},
+		SwitchOff: client.Answer{Level: client.LevelWarning, Text: "the next machine that fails may stop service"},
+	}
+}
+
 func TestScreen(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -45,8 +60,7 @@ func TestScreen(t *testing.T) {
 		{"well", func(*client.Status) {}},
 		{"other_away", func(s *client.Status) {
 			s.Service, s.Mode, s.ModeSince = "degraded", "async", at.Add(-12*time.Second)
-			all := []string{"metadata", "database plant"}
-			s.Machines[0].Stops, s.Machines[2].Stops = all, all
+			s.Health = impaired("dnode 2 is offline; all databases have a master", "offline replicas are missing new rows; the oldest write with one copy is 12 s old")
 			s.Machines[1].State, s.Machines[1].Reason, s.Machines[1].SeenSeconds = "offline", "status msg timeout", 12
 			for i := range s.Databases {
 				s.Databases[i].Mode = "async"
@@ -68,7 +82,7 @@ func TestScreen(t *testing.T) {
 		}},
 		{"disk_full", func(s *client.Status) {
 			s.Service = "degraded"
-			s.Machines[0].Refuses = []string{"metadata", "database plant"}
+			s.Health = impaired("reads continue, but dnode 1 rejects writes to database plant", s.Health.Data.Text)
 			for i := range s.Machines[:2] {
 				s.Machines[i].Reason = "disk full: see the alarms"
 				s.Alarms = append(s.Alarms, client.Alarm{
@@ -83,6 +97,7 @@ func TestScreen(t *testing.T) {
 				s.Machines[i+1].State, s.Machines[i+1].SeenSeconds = "offline", -1
 			}
 			s.Machines[0].Leads = 0
+			s.Health = impaired("this host finds no master", "at least one vgroup has no master")
 			for i := range s.Databases {
 				s.Databases[i].Mode, s.Databases[i].Led, s.Databases[i].Masters = "unknown", 0, nil
 			}
@@ -101,7 +116,7 @@ func TestScreen(t *testing.T) {
 			}
 			last := &s.Databases[len(s.Databases)-1]
 			last.Mode, last.Led, last.Masters, s.Service = "unknown", 1, []string{"dnode 1"}, "degraded"
-			s.Machines[1].Stops = []string{"database a", "database b", "database c"}
+			s.Health = impaired("a master is missing for database plant19", s.Health.Data.Text)
 		}},
 		{"under_way", func(s *client.Status) {
 			s.Tasks = []client.Task{{Object: "dnode 2", Description: "restore dnode", Waiting: "an empty directory is to report from b.example.com:6030"}}
@@ -111,10 +126,7 @@ func TestScreen(t *testing.T) {
 				})
 			}
 		}},
-		{"alone", func(s *client.Status) {
-			s.Machines = s.Machines[:1]
-			s.Machines[0].Stops = []string{"metadata", "database plant"}
-		}},
+		{"older_host", func(s *client.Status) { s.Health = client.Health{} }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := healthyStatus()
@@ -217,14 +229,5 @@ func TestHostSelection(t *testing.T) {
 				t.Errorf("got %v, want an error of code %#x", err, c.code)
 			}
 		})
-	}
-}
-
-func TestMissingMasterOutranksRejectedWrites(t *testing.T) {
-	s := healthyStatus()
-	s.Machines[0].Refuses = []string{"database plant"}
-	s.Databases[1].Led--
-	if got := degradedReason(s); !strings.Contains(got, "no master") {
-		t.Errorf("got %q, want the missing master", got)
 	}
 }

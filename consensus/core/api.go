@@ -146,10 +146,16 @@ type Status struct {
 	// unless this host leads and was refused.
 	Refusal peer.Refusal `json:",omitzero"`
 	// Unanswered is how long a response from the arbitrator has been overdue. It is zero
-	// unless this host leads. An arbitrator with a hung disk stays connected but does not respond.
+	// unless this host leads. Only hosts of release 0.1.0 read it.
 	Unanswered time.Duration `json:",omitzero"`
 	// Blocked is set if this host leads and refuses writes with ErrOneCopy.
 	Blocked bool `json:",omitzero"`
+	// OneCopyAge is the age of the oldest committed entry that is on only one host, or in only one
+	// site. It counts from the start of the term at the earliest. It is zero unless this host leads.
+	OneCopyAge time.Duration `json:",omitzero"`
+	Changing   bool          `json:",omitzero"` // its voters or its leader are being changed
+	Behind     bool          `json:",omitzero"` // this replica could not serve at once if it led
+	Leaderless time.Duration `json:"-"`         // how long this replica has known no leader
 	// Terms describes the committed entries (R53).
 	Terms terms.History `json:"-"`
 }

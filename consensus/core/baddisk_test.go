@@ -8,11 +8,21 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
-// leavesFullDisk is the scenario of both disk messages: a leader hands over only to a host that responds.
-func leavesFullDisk(cl *cluster, a, b *host) bool {
-	a.inbox = append(a.inbox, Withdraw{Groups: []id.Group{2}})
-	cl.run(3 * time.Second)
-	return b.m.groups[2].ready()
+// avoidsFullDisk is the scenario of KindHostState: a damaged leader stays if the other disk is worse.
+func avoidsFullDisk(cl *cluster, a, b *host) bool {
+	term := a.m.groups[2].term
+	b.inbox = append(b.inbox, Withdraw{Groups: []id.Group{7}})
+	cl.run(time.Second)
+	a.inbox = append(a.inbox, DiskDamaged{Damaged: true})
+	cl.run(time.Second)
+	return a.m.groups[2].term == term
+}
+
+// answersDiskReport is the scenario of the two messages with which release 0.1.0 compares disks.
+func answersDiskReport(cl *cluster, a, b *host) bool {
+	b.inbox = append(b.inbox, Received{From: a.uuid, Messages: cl.wire([]peer.Message{{Kind: peer.KindDiskReport}})})
+	cl.settle()
+	return a.m.peer(b.uuid).witnessSync > 0
 }
 
 // A host that receives a snapshot writes more than the sender, so its syncs may take longer.
@@ -23,8 +33,8 @@ func TestCatchingUpIsNotSlow(t *testing.T) {
 		if catchesUp {
 			l.step(l.heartbeat(1), l.offer(1))
 		}
-		fast := Received{From: l.leader, Messages: []peer.Message{{Kind: peer.KindDiskResponse, SyncTime: time.Millisecond}}}
-		for ; l.now < 2*slowAfter; l.now += syncTime {
+		fast := Received{From: l.leader, Messages: []peer.Message{{Kind: peer.KindHostState, State: peer.HostState{SyncTime: time.Millisecond}}}}
+		for ; l.now < speedSeconds*time.Second; l.now += syncTime {
 			l.m.Step(l.now, []Event{Written{Seq: l.m.seq}, l.heartbeat(1), fast, Tick{}, HealthCheck{}}) // the check causes a Write
 		}
 		if l.m.DiskSlow() == catchesUp {

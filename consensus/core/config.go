@@ -6,17 +6,16 @@ import "time"
 // arbitrator takes part in commits, and an idle one does not; see doc.go. Rules such as R18 are in
 // docs/internals/quorum.md.
 type Config struct {
-	Tick           time.Duration // Raft's time unit and heartbeat interval; default 50 ms (R1)
-	ElectionTick   int           // ticks without a leader before an election; default 10 (R1)
-	FailoverAfter  time.Duration // silence of a leader's host before an election; default 250 ms (R50)
-	SilentAfter    time.Duration // replica silence that engages the arbitrator; default 250 ms (R18)
-	StallAfter     time.Duration // commit delay that engages it; default 500 ms (R18)
-	HealthyFor     time.Duration // healthy time before it is released; default 250 ms (R18)
-	MinEngaged     time.Duration // minimum time that it stays engaged; default 500 ms (R18)
-	ReleaseTimeout time.Duration // a slower release engages it again; default 150 ms (R17)
-	PulseInterval  time.Duration // commit index updates to an idle arbitrator; default 5 s (R19)
-	HungAfter      time.Duration // age of an unsynced write on a hung disk; default 500 ms (R43)
-	StableFor      time.Duration // stable time before leadership is moved; default 5 s (R44)
+	Tick          time.Duration // Raft's time unit and heartbeat interval; default 50 ms (R1)
+	ElectionTick  int           // ticks without a leader before an election; default 10 (R1)
+	FailoverAfter time.Duration // silence of a leader's host before an election; default 250 ms (R50)
+	SilentAfter   time.Duration // replica silence that engages the arbitrator; default 250 ms (R18)
+	StallAfter    time.Duration // commit delay that engages it; default 500 ms (R18)
+	HealthyFor    time.Duration // healthy time before it is released; default 250 ms (R18)
+	MinEngaged    time.Duration // minimum time that it stays engaged; default 500 ms (R18)
+	PulseInterval time.Duration // commit index updates to an idle arbitrator; default 5 s (R19)
+	HungAfter     time.Duration // age of an unsynced write on a hung disk; default 500 ms (R43)
+	StableFor     time.Duration // stable time before leadership is moved; default 5 s (R44)
 
 	MaxUncommittedBytes     uint64 // per group; default 32 MiB
 	MaxHostUncommittedBytes uint64 // all groups together; default 64 MiB (R11b)
@@ -39,8 +38,8 @@ func DefaultConfig() Config {
 		Tick: 50 * time.Millisecond, ElectionTick: 10, FailoverAfter: 250 * time.Millisecond,
 		SilentAfter: 250 * time.Millisecond, StallAfter: 500 * time.Millisecond,
 		HealthyFor: 250 * time.Millisecond, MinEngaged: 500 * time.Millisecond,
-		ReleaseTimeout: 150 * time.Millisecond, PulseInterval: 5 * time.Second,
-		HungAfter: 500 * time.Millisecond, StableFor: 5 * time.Second,
+		PulseInterval: 5 * time.Second,
+		HungAfter:     500 * time.Millisecond, StableFor: 5 * time.Second,
 		MaxUncommittedBytes: 32 << 20, MaxHostUncommittedBytes: 64 << 20,
 		KeepForReplicaBytes: 1 << 30, CatchUpTimeout: time.Minute, SnapshotBytesPerSecond: 30_000_000,
 	}

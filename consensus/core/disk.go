@@ -31,6 +31,7 @@ type disk struct {
 	// probeAt is the time of the next probe write to an idle disk.
 	probeAt        time.Duration
 	hungReportedAt time.Duration // when other replicas were last asked to take over
+	syncedAt       time.Duration // end of the last sync
 	hungSince      time.Duration // when hung became true
 }
 
@@ -96,7 +97,8 @@ func (m *Machine) written(seq uint64) {
 	}
 	done := m.disk.writes[:n:n]
 	if n > 0 {
-		m.speed.observe(m.now, m.now-done[n-1].since)
+		m.speed.observe(m.now - max(done[0].since, m.disk.syncedAt)) // without the wait for an earlier sync
+		m.disk.syncedAt = m.now
 	}
 	m.disk.writes = append([]pendingWrite(nil), m.disk.writes[n:]...)
 	m.disk.probeAt = m.now + probeInterval
@@ -126,6 +128,7 @@ func (m *Machine) advanceDurable(g *group, seq uint64) {
 		m.touch(g)
 		if g.leading() {
 			g.waiting = append(g.waiting, waitingEntry{last: g.log.durable, since: m.now})
+			g.backlog.add(m.now, g.log.durable)
 		}
 	}
 }

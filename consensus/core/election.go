@@ -29,6 +29,7 @@ import (
 //	two candidates have split the vote                   breakTie (R32)
 //	it was deposed by a candidate that has not won       campaignAfterDeposition (R32)
 //	its turn has come, in a cluster with sites           scheduleCampaign (sites.go)
+//	all groups of a pair campaign on this tick           campaignInStep (side.go)
 //
 // Invariants: only a formed voter that has not failed campaigns (canLead), and never while it
 // installs a snapshot (route). This file does not influence which candidate may win, so a needless
@@ -198,7 +199,7 @@ func (m *Machine) breakTie(g *group) {
 	if m.sites.several || len(g.conf.dataVoters()) > 2 {
 		wait = m.conf.Tick / 2
 	}
-	if m.now-g.election.tie.at < wait+2*m.witnessRTT(g) {
+	if m.now-g.election.tie.at < wait+2*m.witnessRTT(g)+m.voteDelay(g) {
 		return
 	}
 	if own := g.node.BasicStatus(); own.RaftState == raft.StateCandidate && id.Term(own.GetTerm()) == g.election.tie.term {
@@ -254,8 +255,18 @@ func (m *Machine) electionExtension(g *group) time.Duration {
 	return 0
 }
 
+// extendedTimeout returns the election timeout of a leader or candidate. Only a vote waits for the
+// arbitrator's disk.
+func (m *Machine) extendedTimeout(g *group) time.Duration {
+	timeout := m.conf.election() + m.electionExtension(g)
+	if g.role == raft.StateCandidate {
+		timeout += m.voteDelay(g)
+	}
+	return timeout
+}
+
 // tickRaft advances the library's clock by one tick. For a leader or candidate with a distant
-// arbitrator it skips some ticks, but a leader still sends a heartbeat on each.
+// or slow arbitrator it skips some ticks, but a leader still sends a heartbeat on each.
 //
 // A leader that may not engage the arbitrator yet skips all ticks. Otherwise its quorum check could
 // depose it just as the wait ends. So does a replica whose connection to the arbitrator has stalled.
@@ -264,11 +275,15 @@ func (m *Machine) tickRaft(g *group) {
 		m.sendHeartbeats(g)
 		return
 	}
+	if m.campaignsInStep(g) {
+		m.campaignInStep(g)
+		return
+	}
 	if g.role != raft.StateFollower {
 		election := m.conf.election()
 		// Pass on the fraction election/whole of the ticks. With a timeout of 500 ms and an
 		// extension of 500 ms, that is every second tick.
-		whole := election + m.electionExtension(g)
+		whole := m.extendedTimeout(g)
 		if g.election.partOfTick += election; g.election.partOfTick < whole {
 			m.sendHeartbeats(g)
 			return

@@ -18,11 +18,11 @@ import "time"
 //	                          elected
 //	                             │
 //	     quorum has all          │       stayed healthy
-//	     that was sent           ▼       and caught up
+//	     that was sent           ▼       and kept up
 //	idle ◀────────────────── releasing ◀─────────────────── engaged
 //	  │  ──────────────────▶           ───────────────────▶    ▲
-//	  │  membership change              quorum lost, stalled,  │
-//	  │                                 or after 150 ms        │
+//	  │  membership change              quorum lost,           │
+//	  │                                 or stalled             │
 //	  └────────────────────────────────────────────────────────┘
 //	                   quorum lost, or stalled
 //
@@ -45,34 +45,28 @@ type engagement struct {
 
 const (
 	flapWindow    = 10 * time.Minute // R18
-	maxHealthyFor = 30 * time.Second // R18
+	maxHealthyFor = 2 * time.Second  // R18
 )
 
 // quorumView is the input of engagement.step: the leader's current view of its data replicas.
 type quorumView struct {
 	now time.Duration
 	// answering is true if the responsive data voters form a quorum in each half of the
-	// configuration (R15, R16), and that quorum is not bypassed as slow (R51).
+	// configuration (R15, R16).
 	answering bool
 	// stalled is true if an entry has been durable here but uncommitted for longer than
 	// Config.StallAfter (R16).
 	stalled bool
-	// keepsUp is true if such a quorum has all entries that were committed a second ago.
-	// Under load the newest commits are not always on all replicas, so caughtUp cannot be
-	// required to hold continuously.
+	// keepsUp is true if such a quorum lags so little that waiting for it would not count as a stall
+	// (R17). Under steady writes, a follower that is slower than the arbitrator always lags a little.
 	keepsUp bool
-	// caughtUp is true if such a quorum has all committed entries (R17).
-	caughtUp bool
-	// hasAllFed is true if, in addition, all entries ever sent to the arbitrator are
-	// committed and on such a quorum (R17).
+	// hasAllFed is true if such a quorum has all committed entries, and those include all entries
+	// ever sent to the arbitrator (R17).
 	hasAllFed bool
 	// deferred is true if the arbitrator must not be engaged yet, because the mnode's election has
 	// yet to decide which of two sites continues (awaitsMnode). It waits in releasing instead,
 	// because idle would report the group as in sync (I7, and S2 in docs/internals/sites.md).
 	deferred bool
-	// slowSync is the sync time of a slow disk in the quorum, or zero. A release must wait for
-	// the sync in progress there, and for the next.
-	slowSync time.Duration
 }
 
 // recheck moves an idle arbitrator to releasing, and reports whether it was idle. It is called after
@@ -104,13 +98,11 @@ func (e *engagement) step(conf Config, s quorumView) ArbitratorState {
 		next = ArbitratorEngaged
 	case e.state == ArbitratorEngaged:
 		healthy := e.healthyFrom >= 0 && s.now-e.healthyFrom >= e.healthyFor
-		if healthy && s.caughtUp && s.now-e.since >= conf.MinEngaged {
+		if healthy && s.now-e.since >= conf.MinEngaged {
 			next = ArbitratorReleasing
 		}
 	case e.state == ArbitratorReleasing && s.hasAllFed:
 		next = ArbitratorIdle
-	case e.state == ArbitratorReleasing && s.now-e.since >= conf.ReleaseTimeout+2*s.slowSync:
-		next = ArbitratorEngaged
 	}
 	if s.deferred && next == ArbitratorEngaged && e.state != ArbitratorEngaged {
 		next = ArbitratorReleasing

@@ -79,8 +79,9 @@ type applying struct {
 // batch is a range of committed entries, with the messages to step into the Raft library once they
 // are applied.
 type batch struct {
-	last id.Index
-	msgs []*raftpb.Message
+	last  id.Index
+	since time.Duration // when it was passed to the state machine
+	msgs  []*raftpb.Message
 }
 
 // announcement is the content of the last LeaderChange sent to the state machine.

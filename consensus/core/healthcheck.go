@@ -14,17 +14,17 @@ import (
 // The checks in progress belong to the Machine and advance in each Step. Rules such as
 // R48 are in docs/internals/quorum.md.
 //
-// A health check determines which voters a host can rely on now (R48). Regular traffic is not
-// enough for this, because a follower may not contact the arbitrator for many seconds.
+// A health check determines which voters a host can rely on now (R48). The background probes can
+// be seconds old, so it repeats them. It also asks each voter of each group.
 //
 //	HealthCheck ── own disk has synced ──▶ ping each voter of each group ── pongs ──▶ HealthChecked
 //
 // The arbitrator responds only for a record that can vote, and only after syncing its own disk. A
 // response therefore exercises the same path as a vote.
 
-// HealthCheckTimeout is the timeout of a health check. Any arbitrator that is near enough to be useful
+// HealthCheckTimeout is the timeout of a health check. Any arbitrator that is near and fast enough
 // responds within it.
-const HealthCheckTimeout = maxWitnessRTT
+const HealthCheckTimeout = ProbeTimeout
 
 type (
 	// HealthCheck starts a health check. It is answered by a HealthChecked with the same Ticket.
@@ -42,9 +42,10 @@ func (HealthChecked) effect() {}
 
 // A HealthReport is the result of one host's health check. Hosts exchange it as JSON.
 type HealthReport struct {
-	// Unfit is the reason why this host cannot be relied on, phrased to follow the host's
-	// name. It is empty if the host is healthy.
-	Unfit string `json:",omitempty"`
+	HostHealth
+	// Routine marks a report that is assembled from the background probes (probe.go) and the groups'
+	// Status. It has no Answers and no timeouts.
+	Routine bool `json:"-"`
 	// Election and Silence are the host's timeouts for a silent leader and a silent replica.
 	Election, Silence time.Duration
 	Groups            map[id.Group]GroupHealth // running groups only
@@ -54,10 +55,8 @@ type HealthReport struct {
 type GroupHealth struct {
 	Status
 	// Answers maps each other voter that responded to the time from the start of the check.
-	Answers  map[id.Replica]time.Duration
-	Changing bool `json:",omitempty"` // its voters or its leader are being changed
-	Behind   bool `json:",omitempty"` // it could not serve at once if it led
-	// ElectionExtension is added to the election timeout for a distant arbitrator (R47).
+	Answers map[id.Replica]time.Duration
+	// ElectionExtension is added to the election timeout for a distant or slow arbitrator (R47).
 	ElectionExtension time.Duration `json:"Patience,omitempty"`
 	// Resend is the time until an unanswered feed is resent (R12).
 	Resend time.Duration `json:",omitempty"`
@@ -71,6 +70,7 @@ type pendingCheck struct {
 	synced   bool                                      // that Write is durable, and the pings were sent
 	pingedAt time.Duration                             // echoed in the pongs
 	awaited  map[voter]id.UUID                         // voters that have not responded, with their data directories
+	probed   []id.UUID                                 // machines that have not answered a probe since pingedAt
 	answers  map[id.Group]map[id.Replica]time.Duration // time from began to each voter's pong
 }
 
@@ -94,7 +94,9 @@ func (m *Machine) stepHealthChecks() {
 		if !c.synced && !m.disk.pending(c.seq, m.seq) {
 			m.pingVoters(c)
 		}
-		over := c.synced && len(c.awaited) == 0 || m.now-c.began >= HealthCheckTimeout
+		c.probed = slices.DeleteFunc(c.probed, func(u id.UUID) bool { return m.peer(u).probe.echoedAt >= c.pingedAt })
+		complete := c.synced && len(c.awaited) == 0 && len(c.probed) == 0
+		over := complete || m.now-c.began >= HealthCheckTimeout
 		if over {
 			m.out.responses = append(m.out.responses, HealthChecked{Ticket: c.ticket, Report: m.healthReport(c)})
 		}
@@ -102,7 +104,8 @@ func (m *Machine) stepHealthChecks() {
 	})
 }
 
-// pingVoters pings the other voters of every running group, except those known to have exited.
+// pingVoters pings the other voters of every running group, and probes their machines. It skips
+// those that are disconnected.
 func (m *Machine) pingVoters(c *pendingCheck) {
 	c.synced, c.pingedAt = true, m.now
 	for _, g := range m.sorted() {
@@ -111,8 +114,17 @@ func (m *Machine) pingVoters(c *pendingCheck) {
 		}
 		c.answers[g.id] = map[id.Replica]time.Duration{}
 		for _, to := range g.conf.list() {
-			if to.Replica == g.self || to.Learner || m.peer(to.UUID).exited {
+			if to.Replica == g.self || to.Learner {
 				continue
+			}
+			l := m.peer(to.UUID)
+			if l.exited || !l.connected {
+				continue
+			}
+			if !slices.Contains(c.probed, to.UUID) {
+				c.probed = append(c.probed, to.UUID)
+				l.probe.largeDueAt = m.now
+				m.sendProbe(to.UUID, l)
 			}
 			c.awaited[voter{g.id, to.Replica}] = to.UUID
 			m.out.send(to.UUID, peer.Beats, peer.Message{
@@ -127,11 +139,8 @@ func (m *Machine) answerHealthCheck(g *group, to id.UUID, ping *peer.Message) {
 	m.out.send(to, peer.Beats, peer.Message{Kind: peer.KindPong, Group: g.id, From: g.self, To: ping.From, Ping: ping.Ping})
 }
 
-// recordPong records a pong in the health check that awaits it, if any, and an arbitrator's sync time.
+// recordPong records a pong in the health check that awaits it, if any.
 func (m *Machine) recordPong(from id.UUID, pong *peer.Message) {
-	if l := m.peer(from); l.isWitness {
-		l.goodSync = syncTime{m.now - pong.Ping.At, m.now}
-	}
 	key := voter{pong.Group, pong.From}
 	for _, c := range m.healthChecks {
 		if u, awaited := c.awaited[key]; awaited && u == from && pong.Ping.At == c.pingedAt {
@@ -143,20 +152,17 @@ func (m *Machine) recordPong(from id.UUID, pong *peer.Message) {
 
 // healthReport builds the report from the pongs that have arrived so far.
 func (m *Machine) healthReport(c *pendingCheck) HealthReport {
-	r := HealthReport{Election: m.conf.election(), Silence: m.conf.SilentAfter, Groups: map[id.Group]GroupHealth{}}
-	switch {
-	case !c.synced || m.disk.hung:
-		r.Unfit = "has a hung disk"
-	case m.full:
-		r.Unfit = "has a full disk"
-	case m.stopping:
-		r.Unfit = "is stopping"
+	r := HealthReport{HostHealth: m.Health(), Election: m.conf.election(), Silence: m.conf.SilentAfter, Groups: map[id.Group]GroupHealth{}}
+	if !c.synced {
+		r.Unfit = unfitHung
+	}
+	for _, u := range c.probed {
+		r.Links[u] = LinkHealth{Result: ProbeFailed}
 	}
 	for _, g := range m.sorted() {
 		if g.fault == nil && g.formed {
 			r.Groups[g.id] = GroupHealth{
-				Status: m.status(g), Answers: c.answers[g.id], Behind: !g.servesSoon(), ElectionExtension: m.electionExtension(g), Resend: m.untilResend(g),
-				Changing: g.conf.joint() || g.leading() && (g.conf.proposed > g.applied || g.transferring()),
+				Status: m.status(g), Answers: c.answers[g.id], ElectionExtension: m.electionExtension(g) + m.voteDelay(g), Resend: m.untilResend(g),
 			}
 		}
 	}

@@ -88,20 +88,16 @@ func (m *Machine) awaitsRetransmission(g *group) bool {
 	})
 }
 
-// WitnessTooFar reports whether an arbitrator of one of this host's groups responds too slowly to
-// be relied on.
-func (m *Machine) WitnessTooFar() bool {
-	for u, l := range m.peers {
-		if l.rtt.min() <= maxWitnessRTT {
-			continue
-		}
-		for _, g := range m.groups {
-			if slices.ContainsFunc(g.conf.ordered, func(mem Member) bool { return mem.Witness && mem.UUID == u }) {
-				return true
-			}
+// voteDelay returns how long a vote of g's arbitrator may wait for its disk: for the sync in progress,
+// and for its own.
+func (m *Machine) voteDelay(g *group) time.Duration {
+	var syncTime time.Duration
+	for _, mem := range g.conf.ordered {
+		if mem.Witness {
+			syncTime = max(syncTime, m.peer(mem.UUID).witnessSync)
 		}
 	}
-	return false
+	return 2 * min(syncTime, ProbeTimeout/2)
 }
 
 // markWitnessLinks marks the links to g's arbitrators, so that pingWitnesses pings them.

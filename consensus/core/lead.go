@@ -33,6 +33,7 @@ func (m *Machine) lead(g *group) {
 		n++
 	}
 	g.waiting = g.waiting[n:]
+	g.backlog = g.backlog.after(g.heldByVoters())
 	if len(g.feeders) > 0 {
 		was := g.engagement.state
 		if next := g.engagement.step(m.conf, m.quorumView(g, commit)); next != was {
@@ -53,18 +54,15 @@ func (m *Machine) lead(g *group) {
 func (m *Machine) quorumView(g *group, commit id.Index) quorumView {
 	sent := g.maxFeedSent()
 	held, answering := m.heldByQuorum(g)
-	slowSync := m.slowQuorumSync(g)
-	answering = answering && !m.bypassesSlowDisk(g, slowSync)
-	caughtUp := answering && held >= commit
+	stallLimit := m.conf.StallAfter - m.conf.Tick
+	lag := g.backlog.after(held).age(m.now)
 	return quorumView{
 		now:       m.now,
-		slowSync:  slowSync,
 		deferred:  m.awaitsMnode(g),
 		answering: answering,
-		stalled:   len(g.waiting) > 0 && m.now-g.waiting[0].since >= m.conf.StallAfter-m.conf.Tick,
-		keepsUp:   caughtUp || answering && held >= g.commitBefore,
-		caughtUp:  caughtUp,
-		hasAllFed: caughtUp && commit >= sent && held >= sent,
+		stalled:   len(g.waiting) > 0 && m.now-g.waiting[0].since >= stallLimit,
+		keepsUp:   answering && lag < stallLimit,
+		hasAllFed: answering && held >= commit && commit >= sent,
 	}
 }
 
@@ -72,6 +70,22 @@ func (m *Machine) quorumView(g *group, commit id.Index) quorumView {
 // half of the configuration, counting arbitrators as absent (R16). answering is false if too few
 // data voters respond to form such a majority.
 func (m *Machine) heldByQuorum(g *group) (held id.Index, answering bool) {
+	return g.heldBy(func(r id.Replica) bool { return m.responsive(g, r) && !m.dropsEntries(g, r) })
+}
+
+// dropsEntries reports whether follower r lacks entries, and has announced that it has no space for them.
+func (m *Machine) dropsEntries(g *group, r id.Replica) bool {
+	return r != g.self && g.match(r) < g.lastIndex && m.peer(g.conf.members[r].UUID).hostState(m.now).Disk == peer.DiskFull
+}
+
+// heldByVoters is like heldByQuorum, but also counts the data voters that do not respond.
+func (g *group) heldByVoters() id.Index {
+	held, _ := g.heldBy(func(id.Replica) bool { return true })
+	return held
+}
+
+// heldBy implements heldByQuorum for the data voters that count.
+func (g *group) heldBy(counts func(id.Replica) bool) (held id.Index, quorum bool) {
 	held = math.MaxUint64
 	for _, half := range g.conf.voters {
 		if len(half) == 0 {
@@ -80,7 +94,7 @@ func (m *Machine) heldByQuorum(g *group) (held id.Index, answering bool) {
 		var buf [8]id.Index
 		ends := buf[:0]
 		for _, r := range half {
-			if !g.conf.members[r].Witness && m.responsive(g, r) {
+			if !g.conf.members[r].Witness && counts(r) {
 				ends = append(ends, g.match(r))
 			}
 		}
@@ -155,9 +169,7 @@ func (m *Machine) endJoint(g *group) {
 		return
 	}
 	if !in(g.conf.voters[0], g.self) {
-		if to := m.transferTarget(g); to != 0 && !g.transferring() {
-			m.transfer(g, to, CauseMembers)
-		}
+		m.preferLeader(g)
 		return
 	}
 	if g.leaveAt > g.applied {

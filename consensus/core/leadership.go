@@ -18,6 +18,7 @@ type leadership struct {
 	termStart id.Index                        // the leader's own first entry (R39)
 	lastIndex id.Index                        // last entry of the library's log
 	waiting   []waitingEntry                  // durable here, not committed, oldest first
+	backlog   backlog                         // durable here, but not on a data quorum
 	proposed  []proposedBytes                 // uncommitted proposals, counted in Machine.uncommitted
 	progress  map[id.Replica]tracker.Progress // copy of the library's replication state of each member
 	heard     map[id.Replica]time.Duration    // last response in this term (R15)
@@ -33,11 +34,7 @@ type leadership struct {
 	// Leader transfers (transfer.go).
 	transfer transfer                     // the last leader transfer
 	notReady map[id.Replica]time.Duration // when each replica last refused a transfer
-
-	// Transfers to a preferred host (preference.go).
-	unpreferredAt  time.Duration // start of the quiet period of preferLeader
-	preferredTries int           // transfers that preferLeader has started in this term
-	retryUntil     time.Duration // until then, preferLeader repeats a failed transfer without a quiet period
+	handover handover                     // transfers to a preferred voter (preference.go)
 
 	// Failover reports (failover.go), and the database option DEGRADE (copies.go).
 	failover     *pendingFailover // the failover that elected this leader, until its first write

@@ -2,6 +2,7 @@ package core
 
 import (
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
@@ -32,10 +33,12 @@ type link struct {
 	heartbeat    hostHeartbeat // arbitrators only
 	awaitedSince time.Duration // the first host heartbeat sent after heardAt, if it is later than that
 
-	// The speed of its disk (baddisk.go).
-	goodSync   syncTime      // of a host with a good disk, or of an arbitrator including the round trip
-	slowSync   syncTime      // of a host that reports a slow disk
-	measuredAt time.Duration // the last ping of measureWitnessSync
+	connected   bool           // according to the last Link event
+	legacy      bool           // it runs release 0.1.0
+	probe       prober         // see probe.go
+	witnessSync time.Duration  // the sync time that an arbitrator has last reported
+	state       peer.HostState // the state that a data host has last announced
+	stateAt     time.Duration
 
 	// Idle groups rely on the heartbeats of other groups (idle.go). Ticks are values of Machine.ticks.
 	probedTick int           // the last tick in which a settled group sent it a heartbeat
@@ -52,11 +55,6 @@ func (m *Machine) peer(u id.UUID) *link {
 	return l
 }
 
-// hungOrSlow reports whether the host's disk is slow or has hung recently, so that no leadership should move there.
-func (l *link) hungOrSlow(now time.Duration) bool {
-	return now-l.hungAt < hungCooldown || l.slowSync.get(now) > 0
-}
-
 // Heard yields, in no particular order, each directory from which a frame has arrived, with the
 // time of the last arrival.
 func (m *Machine) Heard() iter.Seq2[id.UUID, time.Duration] {
@@ -69,6 +67,18 @@ func (m *Machine) Heard() iter.Seq2[id.UUID, time.Duration] {
 	}
 }
 
+// otherVoterHosts returns the other data hosts that vote in any of this host's groups.
+func (m *Machine) otherVoterHosts() (hosts []id.UUID) {
+	for _, g := range m.sorted() {
+		for _, r := range g.conf.dataVoters() {
+			if u := g.conf.members[r].UUID; r != g.self && !slices.Contains(hosts, u) {
+				hosts = append(hosts, u)
+			}
+		}
+	}
+	return hosts
+}
+
 // sendGoodbye notifies every other data host that this host stops now (R32).
 func (m *Machine) sendGoodbye() {
 	for _, u := range m.otherVoterHosts() {
@@ -78,9 +88,19 @@ func (m *Machine) sendGoodbye() {
 
 // linkChanged handles a change of connection state reported by the transport.
 func (m *Machine) linkChanged(e Link) {
+	l := m.peer(e.Peer)
+	l.connected = e.State == peer.LinkUp
+	l.probe.dueAt = m.now
+	if l.probe.result == ProbePassed {
+		m.setProbeResult(e.Peer, ProbeUntested)
+	}
 	switch e.State {
 	case peer.LinkUp:
-		l := m.peer(e.Peer)
+		l.legacy = e.Legacy
+		l.probe.arbitrator = e.Arbitrator
+		if !slices.Contains(m.probed, e.Peer) {
+			m.probed = append(m.probed, e.Peer)
+		}
 		l.exited, l.goodbye, l.ponged = false, false, false
 		m.resumeEnrolments(e.Peer)
 	case peer.LinkRefused:

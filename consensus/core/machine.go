@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
@@ -29,6 +30,7 @@ type Machine struct {
 	groups map[id.Group]*group
 	order  []id.Group        // sorted keys of groups: effects come in a fixed order
 	peers  map[id.UUID]*link // liveness of other hosts and arbitrators
+	probed []id.UUID         // the peers that have been connected, in that order
 
 	jitter       jitter    // gaps between heartbeats
 	heartbeatsTo []id.UUID // arbitrators for which this tick has collected heartbeats
@@ -43,15 +45,15 @@ type Machine struct {
 	full  bool      // the disk has no space for entries
 	tight DiskTight // KeepBytes is not zero while disk space is low
 
-	fullTransferAt time.Duration // when a full host next offers its leaderships
-	speed          diskSpeed     // whether the disk is slow (R51)
-	withdrawn      []id.Group    // the last Withdraw (R52)
+	state     peer.HostState // as last announced to the other hosts
+	damaged   bool           // the last DiskDamaged
+	speed     diskSpeed      // whether the disk is slow (R51)
+	withdrawn []id.Group     // the last Withdraw (R52)
 
 	uncommitted  uint64        // bytes proposed here and not committed yet, all groups
 	pulseAt      time.Duration // when idle arbitrators are next sent the commit indexes
 	secondAt     time.Duration // next once-a-second work
 	stopping     bool          // the host is shutting down: it refuses proposals and transfers its groups
-	moves        int           // groups transferred to the mnode's leader in this second (R44)
 	sites        sites         // the placement of the data hosts
 	enrolments   []enrolment   // requests that an arbitrator has not answered
 	healthChecks []*pendingCheck
@@ -161,13 +163,15 @@ func (m *Machine) handle(e Event) {
 	case Forget:
 		m.forget(e.Ticket)
 	case DiskSpace:
-		m.setDiskFull(e.Full)
+		m.full = e.Full
+		m.announceState()
+		m.preferLeaders()
 	case Withdraw:
 		m.withdrawn = e.Groups
 	case DiskTight:
 		m.tight = e
 	case DiskDamaged:
-		m.sites.damaged = e.Damaged
+		m.damaged = e.Damaged
 	case Placement:
 		m.place(e)
 	case ConfirmCopies:
@@ -186,7 +190,7 @@ func (m *Machine) handle(e Event) {
 		}
 	case Stopping:
 		m.stopping = true
-		m.transferAll(anyGroup, CauseStopped)
+		m.preferLeaders()
 	case Leaving:
 		m.sendGoodbye()
 	default:
@@ -239,9 +243,7 @@ func (m *Machine) tick() {
 	m.ticks++
 	m.watchDisk()
 	m.tickSites()
-	if m.stopping { // retry: a replica that refused the transfer may be ready now
-		m.transferAll(anyGroup, CauseStopped)
-	}
+	m.announceState()
 	for i, g := range m.sorted() {
 		if g.fault != nil || !g.formed {
 			continue
@@ -253,12 +255,14 @@ func (m *Machine) tick() {
 			}
 			m.saveCommit(g)
 			m.preferLeader(g)
+			m.claim(g)
 			m.collectHeartbeat(g)
 		})
 	}
 	m.sendHostHeartbeats()
 	m.reportHung()
 	m.pulse()
+	m.probeLinks()
 	m.reportLeaderChanges()
 	if m.now >= m.secondAt {
 		m.secondAt = m.now + time.Second
@@ -278,15 +282,11 @@ func (m *Machine) tickGroup(g *group) {
 }
 
 func (m *Machine) everySecond() {
-	m.moves = 0
 	m.compareDisks()
 	for _, g := range m.sorted() {
 		if g.fault == nil && g.formed {
-			m.guard(g, func() { m.groupEverySecond(g); m.compactForSpace(g); m.collocate(g); m.avoidBadDisks(g) })
+			m.guard(g, func() { m.groupEverySecond(g); m.compactForSpace(g) })
 		}
-	}
-	if m.full {
-		m.transferWhileFull()
 	}
 	m.pingWitnesses()
 	m.repeatEnrolments()

@@ -63,8 +63,11 @@ var kindScenarios = map[peer.Kind]scenario{
 		cl.settle()
 		return a.m.refusedRecently(a.m.groups[2], 2)
 	},
-	peer.KindDiskReport:   leavesFullDisk,
-	peer.KindDiskResponse: leavesFullDisk,
+	peer.KindDiskReport:   answersDiskReport,
+	peer.KindDiskResponse: answersDiskReport,
+	peer.KindHostState:    avoidsFullDisk,
+	peer.KindProbe:        probesPass,
+	peer.KindProbeReply:   probesPass,
 	peer.KindBeacon: func(cl *cluster, a, b *host) bool {
 		cl.form(id.Mnode, []string{"a"})
 		p := Placement{Hosts: []PlacedHost{{UUID: a.uuid, Site: "east"}, {UUID: b.uuid, Site: "west"}}}
@@ -264,4 +267,10 @@ func keepsLeadingAlone(cl *cluster, a, _ *host) bool {
 	cl.offline["b"] = true
 	cl.run(3 * time.Second)
 	return g.leading() && g.term == term
+}
+
+func probesPass(cl *cluster, a, b *host) bool {
+	cl.run(linkProbeInterval + ProbeTimeout + time.Second)
+	links := a.m.Health().Links
+	return links[b.uuid].Result == ProbePassed && links[arbUUID].Result == ProbePassed
 }

@@ -147,7 +147,7 @@ func (m *Machine) apply(g *group, msg *raftpb.Message) {
 			}
 		}
 	}
-	g.batches = append(g.batches, batch{last: last, msgs: msg.GetResponses()})
+	g.batches = append(g.batches, batch{last: last, since: m.now, msgs: msg.GetResponses()})
 	m.releaseCommitted(g, last)
 	m.out.applies = append(m.out.applies, Apply{Group: g.id, Entries: data, Index: last})
 }
@@ -220,6 +220,7 @@ func (m *Machine) elected(g *group) {
 			g.heard[r] = m.now - 2*m.conf.SilentAfter
 		}
 	}
+	g.backlog.add(m.now, g.lastIndex)
 	m.syncFeeders(g)
 	m.recordElection(g)
 	m.out.report(g.id, false, "became leader", "term", g.term)

@@ -39,9 +39,16 @@ func (m *Machine) receive(e Received) {
 		case peer.KindBeacon:
 			m.heardBeacon(e.From)
 		case peer.KindDiskReport:
-			m.handleDiskReport(e.From, msg)
+			m.handleDiskReport(e.From)
 		case peer.KindDiskResponse:
-			l.goodSync = syncTime{msg.SyncTime, m.now}
+			l.witnessSync = msg.SyncTime
+		case peer.KindHostState:
+			l.state = msg.State
+			l.stateAt = m.now
+		case peer.KindProbe:
+			m.out.send(e.From, peer.Beats, peer.Message{Kind: peer.KindProbeReply, Ping: msg.Ping})
+		case peer.KindProbeReply:
+			m.handleProbeReply(e.From, msg)
 		case peer.KindGoodbye:
 			m.peerExited(e.From, CauseStopped)
 		case peer.KindEnrolled, peer.KindRetired:
@@ -161,7 +168,7 @@ func (m *Machine) receiveRaft(g *group, from id.UUID, msg *peer.Message) {
 		m.detectSplitVote(g, r)
 	case raftpb.MsgPreVote, raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
 	case raftpb.MsgTimeoutNow:
-		if !g.servesSoon() || m.declinesPreference(r.GetContext()) {
+		if !g.servesSoon(m.now) || m.declinesTransfer(from, r.GetContext()) {
 			m.out.send(from, peer.Beats, peer.Message{
 				Kind: peer.KindUnready, Group: g.id, From: g.self, To: msg.From, Term: id.Term(r.GetTerm()),
 			})

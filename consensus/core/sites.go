@@ -2,7 +2,6 @@ package core
 
 import (
 	"cmp"
-	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
@@ -35,26 +34,19 @@ type Placement struct {
 
 // PlacedHost is one data host of a Placement.
 type PlacedHost struct {
-	UUID id.UUID
-	Site string // empty unless the cluster has several sites
-	Rank int    // leaders prefer the hosts with the lowest rank
+	UUID    id.UUID
+	Site    string // empty unless the cluster has several sites
+	Rank    int    // leaders prefer the hosts with the lowest rank
+	Drained bool   // an operator is about to switch it off
 }
 
-// DiskDamaged is the event that reports whether this host has data that it cannot read. If so, it
-// declines leadership that is offered only because of its rank.
-type DiskDamaged struct{ Damaged bool }
-
-func (Placement) event()   {}
-func (DiskDamaged) event() {}
+func (Placement) event() {}
 
 // sites is the current Placement, and this host's contact with the mnode's leader.
 type sites struct {
 	Placement
-	byUUID    map[id.UUID]PlacedHost
-	several   bool // the hosts name their sites, which implies more than one
-	ranked    bool // the hosts differ in rank
-	outranked bool // another host ranks before this one
-	damaged   bool // the last DiskDamaged
+	byUUID  map[id.UUID]PlacedHost
+	several bool // the hosts name their sites, which implies more than one
 	// beaconAge is the time since the mnode's leader was last heard. It advances by ticks, so a
 	// pause of this process does not count.
 	beaconAge time.Duration
@@ -67,16 +59,16 @@ type sites struct {
 func (m *Machine) place(p Placement) {
 	s, reranked := &m.sites, false
 	previous := s.byUUID
-	s.Placement, s.byUUID, s.several, s.ranked = p, make(map[id.UUID]PlacedHost, len(p.Hosts)), false, false
+	s.Placement = p
+	s.byUUID = make(map[id.UUID]PlacedHost, len(p.Hosts))
+	s.several = false
 	for _, h := range p.Hosts {
 		s.byUUID[h.UUID] = h
 		s.several = s.several || h.Site != ""
-		s.ranked = s.ranked || h.Rank != p.Hosts[0].Rank
 		if was, known := previous[h.UUID]; known && was.Rank != h.Rank {
 			reranked = true
 		}
 	}
-	s.outranked = slices.ContainsFunc(p.Hosts, func(h PlacedHost) bool { return h.Rank < s.byUUID[m.self].Rank })
 	if reranked {
 		for _, g := range m.groups {
 			g.election.lastMove = lastMove{noWaitUntil: m.now + noWaitWindow}

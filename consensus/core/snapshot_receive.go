@@ -281,7 +281,7 @@ func (m *Machine) restartLogAtSnapshot(g *group, hard wal.HardState, s *raftpb.S
 func (m *Machine) install(g *group) {
 	in := &g.inbound
 	in.state = inboundInstalling
-	g.batches = append(g.batches, batch{last: in.meta.Index})
+	g.batches = append(g.batches, batch{last: in.meta.Index, since: m.now})
 	m.out.applies = append(m.out.applies, Install{Group: g.id, Index: in.meta.Index})
 }
 

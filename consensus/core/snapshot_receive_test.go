@@ -375,11 +375,12 @@ func TestNoTransferToSnapshotReceiver(t *testing.T) {
 	}
 	g.conf = newConfiguration(1, Member{Replica: 1, UUID: id.UUID{'a'}}, Member{Replica: 2, UUID: id.UUID{'b'}})
 	g.conf.set(confOf(1, 2))
-	if got := m.transferTarget(g); got != 2 {
+	m.stopping = true
+	if got, _ := m.successor(g); got != 2 {
 		t.Errorf("transfer target %d, want 2", got)
 	}
 	g.progress[2] = tracker.Progress{State: tracker.StateSnapshot}
-	if got := m.transferTarget(g); got != 0 {
+	if got, _ := m.successor(g); got != 0 {
 		t.Errorf("transfer target %d, want none", got)
 	}
 }

@@ -18,7 +18,7 @@ import (
 //
 //	ModeSync          in sync: commits do not need the arbitrator (see inSync)
 //	ModeSyncRecover   not in sync yet, but all data voters respond
-//	ModeAsync         not in sync, and a data voter does not respond or is bypassed as slow
+//	ModeAsync         not in sync, and a data voter does not respond
 
 // Status returns every group as this host sees it, ordered by group. Values that depend on time
 // or on other hosts' liveness date from the group's last tick.
@@ -83,7 +83,14 @@ func (m *Machine) status(g *group) Status {
 	}
 	s.Commit = g.commit()
 	s.Role = g.roleOf(m, g.self)
+	s.Behind = !g.servesSoon(m.now)
+	s.Changing = g.conf.joint()
+	if g.leader == 0 {
+		s.Leaderless = m.now - g.leaderSince
+	}
 	if g.leading() {
+		s.Changing = s.Changing || g.conf.proposed > g.applied || g.transferring()
+		s.OneCopyAge = m.oneCopyAge(g)
 		s.Mode, s.Blocked = m.mode(g), g.ready() && m.lacksCopy(g)
 		for _, f := range g.feeders { // two while one replaces another
 			s.Refusal = max(s.Refusal, f.refusal)
@@ -105,7 +112,7 @@ func (m *Machine) mode(g *group) Mode {
 	if m.inSync(g) {
 		return ModeSync
 	}
-	answering := !m.bypassesSlowDisk(g, m.slowQuorumSync(g))
+	answering := true
 	for _, r := range g.conf.dataVoters() {
 		answering = answering && m.responsive(g, r)
 	}

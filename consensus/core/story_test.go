@@ -106,6 +106,11 @@ func (cl *cluster) form(g id.Group, names []string) {
 		spec.Replica = id.Replica(i + 1)
 		a := cl.host(n)
 		a.inbox = append(a.inbox, Create{Spec: spec})
+		for _, m := range spec.Members {
+			if m.UUID != a.uuid {
+				a.inbox = append(a.inbox, Link{Peer: m.UUID, State: peer.LinkUp, Arbitrator: m.Witness})
+			}
+		}
 	}
 	cl.settle()
 }
@@ -480,7 +485,7 @@ func (cl *cluster) command(t *testing.T, d *datadriven.TestData) {
 	case "distance": // print each host's round-trip time to the arbitrator and how overdue it is
 		for _, n := range cl.names() {
 			m := cl.hosts[n].m
-			fmt.Fprintf(&cl.log, "%s: %v, too far: %t, late: %v\n", n, m.peer(arbUUID).rtt.min(), m.WitnessTooFar(), m.Status()[0].Unanswered)
+			fmt.Fprintf(&cl.log, "%s: %v, too far: %t, late: %v\n", n, m.peer(arbUUID).rtt.min(), m.Health().Links[arbUUID].TooFar, m.Status()[0].Unanswered)
 		}
 	case "said": // print the number of feeds since the last said command
 		keys := slices.Collect(maps.Keys(cl.arbitratorMsgs))

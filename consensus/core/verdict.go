@@ -127,19 +127,35 @@ func (reports HealthReports) checkRemaining(remaining []MemberStatus, lead Group
 				// is about to commit without any replica that it cannot reach.
 				continue
 			}
-			took, answered := own.Answers[other.Replica]
-			if !answered {
-				return Verdict{Obstacle: ObstacleUnreachable, Host: m.UUID, Peer: other.UUID}
+			if o := report.linkObstacle(lead, other.Member); o != ObstacleNone {
+				return Verdict{Obstacle: o, Host: m.UUID, Peer: other.UUID}
 			}
-			// As leader, m would have to detect the silent replica and then get this response, all within
-			// one election timeout. Otherwise it would step down.
-			if report.Silence+took > report.Election+own.ElectionExtension {
-				return Verdict{Obstacle: ObstacleSlow, Host: m.UUID, Peer: other.UUID}
-			}
-			t.exchange = max(t.exchange, took)
+			t.exchange = max(t.exchange, own.Answers[other.Replica])
 		}
 	}
 	return Verdict{Obstacle: ObstacleNone, Stall: t.stall(elect, arbitratorRemains, len(dataVoters))}
+}
+
+// linkObstacle returns the reason why the reporting host cannot rely on the vote of other, or ObstacleNone.
+func (r HealthReport) linkObstacle(lead GroupHealth, other Member) Obstacle {
+	own := r.Groups[lead.Group]
+	link := r.Links[other.UUID]
+	took, answered := own.Answers[other.Replica]
+	switch {
+	case link.TooFar:
+		return ObstacleSlow
+	case r.Links != nil && link.Result != ProbePassed, other.Witness && lead.Refusal != 0:
+		return ObstacleUnreachable
+	case r.Routine:
+		return ObstacleNone
+	case !answered:
+		return ObstacleUnreachable
+	case r.Silence+took > r.Election+own.ElectionExtension:
+		// As leader, the host would have to detect the silent replica and then get this response, all
+		// within one election timeout. Otherwise it would step down.
+		return ObstacleSlow
+	}
+	return ObstacleNone
 }
 
 // obstacle returns the reason why data voter m cannot be relied on, or ObstacleNone. It consults
@@ -155,11 +171,13 @@ func (reports HealthReports) obstacle(m MemberStatus, lead GroupHealth, mayLackE
 		return ObstacleUnfit
 	case own.Self != m.Replica:
 		return ObstacleStopped
+	case own.Behind:
+		return ObstacleBehind
 	case m.Replica == lead.Self:
 		return ObstacleNone
 	case own.Changing:
 		return ObstacleChanging
-	case mayLackEntries, own.Behind, own.Term != lead.Term, own.Role != RoleSlave, m.Role != RoleSlave:
+	case mayLackEntries, own.Term != lead.Term, own.Role != RoleSlave, m.Role != RoleSlave:
 		return ObstacleBehind
 	}
 	return ObstacleNone

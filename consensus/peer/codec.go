@@ -133,6 +133,13 @@ func appendSizedBody(dst []byte, m *Message) []byte {
 		return appendHeartbeats(dst, m)
 	case KindDiskReport, KindDiskResponse:
 		return binary.AppendUvarint(dst, uint64(m.SyncTime))
+	case KindProbe, KindProbeReply:
+		dst = binary.AppendUvarint(dst, uint64(m.Ping.At))
+		dst = binary.AppendUvarint(dst, uint64(m.SyncTime))
+		return append(dst, make([]byte, m.PaddingBytes)...)
+	case KindHostState:
+		dst = binary.AppendUvarint(dst, uint64(m.State.SyncTime))
+		return append(dst, byte(m.State.Disk), bits(m.State.Ahead))
 	case KindVersion:
 		return append(dst, m.Version...)
 	case KindStorage:
@@ -229,6 +236,12 @@ func (d *decoder) sizedBody(m *Message) {
 		body.heartbeats(m)
 	case KindDiskReport, KindDiskResponse:
 		m.SyncTime = body.duration()
+	case KindProbe, KindProbeReply:
+		m.Ping.At = body.duration()
+		m.SyncTime = body.duration()
+		m.PaddingBytes = len(body.Bytes(uint64(len(body.Rest()))))
+	case KindHostState:
+		m.State = HostState{SyncTime: body.duration(), Disk: DiskCondition(body.Byte()), Ahead: body.Flags(1) != 0}
 	case KindVersion:
 		m.Version = string(body.Bytes(uint64(len(body.Rest()))))
 	case KindStorage:

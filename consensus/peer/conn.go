@@ -236,7 +236,7 @@ func splitFrames(msgs []Message, class Class) (frames []queued) {
 func estimateSize(msgs []Message) int {
 	n := 0
 	for i := range msgs {
-		n += 32 * (1 + len(msgs[i].Heartbeats))
+		n += 32*(1+len(msgs[i].Heartbeats)) + msgs[i].PaddingBytes
 		if r := msgs[i].Raft; r != nil {
 			for _, e := range r.GetEntries() {
 				n += 4 + len(e.GetData())

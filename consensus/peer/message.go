@@ -57,10 +57,16 @@ const (
 
 	KindHostHeartbeat    Kind = 19 // Heartbeats, Lease: a host's leaders to the arbitrator (R49)
 	KindHostHeartbeatAck Kind = 20 // Heartbeats: those that the arbitrator accepts, without their Commit
-	KindDiskReport       Kind = 21 // SyncTime, or zero unless the sender is slow: asks for the sync time of a data host (R51)
-	KindDiskResponse     Kind = 22 // SyncTime: the response of a host with a good disk
+	KindDiskReport       Kind = 21 // SyncTime: a host of release 0.1.0 asks for the sync time of another
+	KindDiskResponse     Kind = 22 // SyncTime: the response of a host with a good disk; from an arbitrator, a vote waits for its disk (R47)
 	KindVersion          Kind = 23 // Version: host to arbitrator, once per connection; the Net itself sends and consumes it
-	KindStorage          Kind = 24 // Storage, unless it is durable: arbitrator to host, otherwise like KindVersion
+
+	// Release 0.1.0 skips these kinds.
+
+	KindStorage    Kind = 24 // Storage, unless it is durable: arbitrator to host, otherwise like KindVersion
+	KindProbe      Kind = 25 // Ping.At, PaddingBytes: tests a link with a large frame, and an arbitrator's disk (R48)
+	KindProbeReply Kind = 26 // Ping.At; an arbitrator also echoes PaddingBytes, and adds its SyncTime
+	KindHostState  Kind = 27 // State: data host to data host (R44)
 )
 
 // A Message is sent from one member of a group to another. From and To are replica IDs in that
@@ -82,14 +88,35 @@ type Message struct {
 	Index   id.Index // KindCompact, KindPosition
 	Ping    Ping     // KindPing; echoed in KindPong
 
-	Heartbeats []Heartbeat    // KindHostHeartbeat, KindHostHeartbeatAck
-	SyncTime   time.Duration  // KindDiskReport, KindDiskResponse
-	Version    string         // KindVersion
-	Storage    mounts.Storage // KindStorage
+	Heartbeats   []Heartbeat    // KindHostHeartbeat, KindHostHeartbeatAck
+	SyncTime     time.Duration  // KindDiskReport, KindDiskResponse, KindProbeReply
+	PaddingBytes int            // KindProbe, KindProbeReply: the number of zero bytes that follow
+	State        HostState      // KindHostState
+	Version      string         // KindVersion
+	Storage      mounts.Storage // KindStorage
 
 	RecoveryRequest  *RecoveryRequest  // KindRecoveryRequest
 	RecoveryResponse *RecoveryResponse // KindRecoveryResponse
 }
+
+// HostState is what other data hosts need to know about a host to choose leaders (R44).
+type HostState struct {
+	SyncTime time.Duration // of its disk; zero if unknown
+	Disk     DiskCondition
+	Ahead    bool // it leads a group whose newest entries are on no data quorum
+}
+
+// DiskCondition is the condition of a data host's disk. The values are part of the wire format.
+type DiskCondition uint8
+
+// The conditions, from best to worst.
+const (
+	DiskGood    DiskCondition = iota
+	DiskSlow                  // much slower than that of another host (R51)
+	DiskDamaged               // it has data that cannot be read
+	DiskNoRows                // too full for rows (R52)
+	DiskFull                  // too full for any log entry
+)
 
 // Ping is the payload of a host's liveness probe to the arbitrator.
 type Ping struct {

@@ -38,7 +38,11 @@ var (
 	HostOffline           = define("HOST_OFFLINE", Warning, failoverDelay)
 	DiskSlow              = define("DISK_SLOW", Warning, 0)
 	Async                 = define("ASYNC", Warning, failoverDelay)
-	ArbitratorUnreachable = define("ARBITRATOR_UNREACHABLE", Warning, sustainedDelay)
+	OneCopy               = define("ONE_COPY", Warning, failoverDelay)
+	NoFailover            = define("NO_FAILOVER", Warning, resyncDelay)
+	ArbitratorUnreachable = define("ARBITRATOR_UNREACHABLE", Warning, resyncDelay)
+	ArbitratorSlow        = define("ARBITRATOR_SLOW", Warning, sustainedDelay)
+	ArbitratorOutdated    = define("ARBITRATOR_OUTDATED", Warning, restartDelay)
 	ArbitratorFar         = define("ARBITRATOR_FAR", Warning, sustainedDelay)
 	Tainted               = define("TAINTED", Warning, reenrolDelay)
 	WrongArbitrator       = define("WRONG_ARBITRATOR", Warning, reenrolDelay)
@@ -102,7 +106,8 @@ type kind struct {
 const (
 	failoverDelay  = 3 * time.Second  // longer than a typical election (Board.MaxElectionTime) or host restart
 	reenrolDelay   = 5 * time.Second  // longer than the cluster takes to re-enrol an arbitrator
-	sustainedDelay = 10 * time.Second // two position updates to an idle arbitrator
+	resyncDelay    = 5 * time.Second  // longer than the return to sync after a pause or a lost connection
+	sustainedDelay = 10 * time.Second // two probes of a link
 	restartDelay   = time.Minute      // longer than another cluster takes to restart
 )
 
@@ -169,12 +174,14 @@ func (f Finding) IsDiskFailure() bool {
 	return f.Code == DiskFull || f.Code == DiskHung || f.Code == DiskSlow || f.Code == DiskDamaged
 }
 
-// A Board tracks when each finding was first seen, and raises an alarm once it has persisted for
-// long enough.
+// A Board raises an alarm once a finding has been seen for long enough. The times add up while a
+// finding comes and goes, so a state that flips cannot restart its delay.
 //
-//	not seen ──▶ seen ──── delay ────▶ raised
-//	    ▲          │                     │
-//	    └──────────┴──── not found ──────┘
+//	unknown ──▶ seen ── seen for the delay in total ──▶ raised
+//	   ▲        │  ▲                                      │
+//	   │        ▼  │                                      │
+//	   └─────── absent ◀──────────────────────────────────┘
+//	 forgetAfter
 //
 // A Board reads no clock. The zero value is ready to use. It is not safe for concurrent use.
 type Board struct {
@@ -182,8 +189,16 @@ type Board struct {
 	// raises no alarm.
 	MaxElectionTime time.Duration
 
-	tracked map[alarmKey]*trackedFinding
+	tracked   map[alarmKey]*trackedFinding
+	steppedAt time.Time
 }
+
+const (
+	forgetAfter = 30 * time.Second
+	// A NoFailover that has returned flapReturns times stays raised until it is forgotten. Monitoring
+	// that polls would otherwise miss a pair that keeps dropping out of sync.
+	flapReturns = 3
+)
 
 // alarmKey identifies an alarm.
 type alarmKey struct {
@@ -195,6 +210,14 @@ type trackedFinding struct {
 	finding Finding
 	since   time.Time
 	raised  bool
+	seenAt  time.Time     // the last check that found it
+	seenFor time.Duration // in total
+	returns int           // how often it has been seen again after an absence
+}
+
+// lingers reports whether the alarm stays raised while its finding is absent.
+func (s *trackedFinding) lingers() bool {
+	return s.finding.Code == NoFailover && s.returns >= flapReturns
 }
 
 // A Change reports that an alarm was raised or cleared.
@@ -221,19 +244,35 @@ func (b *Board) Step(now time.Time, found []Finding) []Change {
 		s := previous[key]
 		if s == nil {
 			s = &trackedFinding{since: now}
+		} else {
+			s.seenFor += now.Sub(b.steppedAt)
+			if s.seenAt.Before(b.steppedAt) {
+				s.returns++
+			}
 		}
+		s.seenAt = now
 		s.finding = f
 		b.tracked[key] = s
-		if !s.raised && now.Sub(s.since) >= b.raiseDelay(f.Code) {
+		if !s.raised && s.seenFor >= b.raiseDelay(f.Code) {
 			s.raised = true
 			changes = append(changes, Change{s.alarm(), true})
 		}
 	}
 	for key, s := range previous {
-		if s.raised && b.tracked[key] == nil {
+		if b.tracked[key] != nil {
+			continue
+		}
+		remembered := now.Sub(s.seenAt) < forgetAfter
+		if remembered {
+			b.tracked[key] = s
+		}
+		stays := remembered && s.lingers()
+		if s.raised && !stays {
+			s.raised = false
 			changes = append(changes, Change{s.alarm(), false})
 		}
 	}
+	b.steppedAt = now
 	slices.SortFunc(changes, func(a, b Change) int { return compare(a.Alarm, b.Alarm) })
 	return changes
 }

@@ -24,14 +24,15 @@ func TestBoard(t *testing.T) {
 	}{
 		{0, nil, "", 0},
 		{1, []Finding{unreachable}, "", 0},
-		{10, []Finding{unreachable}, "", 0},
+		{5, []Finding{unreachable}, "", 0},
 		{11, []Finding{unreachable}, "raised ARBITRATOR_UNREACHABLE since 1", 1},
 		{12, []Finding{unreachable, unreachable}, "", 1},
 		{13, []Finding{unreachable, full}, "raised DISK_FULL since 13", 2},
 		{14, []Finding{full}, "cleared ARBITRATOR_UNREACHABLE since 1", 1},
-		{15, []Finding{unreachable, full}, "", 1},
-		{16, nil, "cleared DISK_FULL since 13", 0}, // the other finding was never raised
-		{26, []Finding{unreachable}, "", 0},        // and its delay starts again
+		{15, []Finding{unreachable, full}, "raised ARBITRATOR_UNREACHABLE since 1", 2},
+		{16, nil, "cleared DISK_FULL since 13, cleared ARBITRATOR_UNREACHABLE since 1", 0},
+		{45, nil, "", 0},
+		{46, []Finding{unreachable}, "", 0}, // it was forgotten, so its delay starts again
 	} {
 		var changes []string
 		for _, c := range b.Step(start.Add(time.Duration(step.second)*time.Second), step.found) {
@@ -105,6 +106,20 @@ func TestAlarmTextIsPrintableAndBounded(t *testing.T) {
 			if !strings.HasPrefix(text, "a [2J    \ufffdx") || len(text) > maxTextBytes {
 				t.Errorf("got %d bytes: %.30q", len(text), text)
 			}
+		}
+	}
+}
+
+func TestFlippingFindingRaisesAlarm(t *testing.T) {
+	var b Board
+	for second := range 120 {
+		var found []Finding
+		if second%4 == 0 && second <= 60 {
+			found = []Finding{{Code: NoFailover, Object: "cluster"}}
+		}
+		b.Step(time.Unix(int64(second), 0), found)
+		if got, want := len(b.Raised()) > 0, second >= 20 && second < 90; got != want {
+			t.Fatalf("second %d: raised is %t, want %t", second, got, want)
 		}
 	}
 }

@@ -59,7 +59,7 @@ type Request struct {
 	Name    string
 	Holder  Holder
 	Release bool // free the lease if Holder has it, or if it has expired
-	Drained bool // the request came through a drained host
+	Drained bool // the request came through a host that is drained, or reaches no master of rows
 }
 
 var (

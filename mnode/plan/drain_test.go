@@ -6,6 +6,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -21,6 +22,7 @@ func drainedPair(t *testing.T, n id.Host) *testCluster {
 	return w
 }
 
+// Only a leader of release 0.1.0 needs a request.
 func TestDrainSkipsHostThatCannotLead(t *testing.T) {
 	for _, c := range []struct {
 		name      string
@@ -36,6 +38,9 @@ func TestDrainSkipsHostThatCannotLead(t *testing.T) {
 	} {
 		w := drainedPair(t, 1)
 		w.facts.TransferRequestedAt = map[id.Group]time.Time{id.Mnode: w.now.Add(-c.asked)}
+		leader := w.facts.Hosts[1]
+		leader.Report.Level = level.First
+		w.facts.Hosts[1] = leader
 		other := w.facts.Hosts[2]
 		other.Report.Findings = []alarm.Finding{{Code: c.found}}
 		w.facts.Hosts[2] = other

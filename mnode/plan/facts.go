@@ -2,10 +2,10 @@ package plan
 
 import (
 	"maps"
-	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -221,11 +221,11 @@ func (f *Facts) leader(now time.Time, v *meta.View, g meta.Group) (GroupReport, 
 
 // arbitratorSilent reports whether the arbitrator has not responded for more than maxMissedReports
 // status intervals, counting from neededSince at the earliest. An arbitrator whose disk hangs stays
-// connected, but leaves the leaders without a response.
+// connected, but fails the probes.
 func (f *Facts) arbitratorSilent(now time.Time, v *meta.View, neededSince time.Time) bool {
 	for n := range f.Hosts {
 		r, _ := f.FreshReport(now, n)
-		if r.Arbitrator == v.Arbitrator.UUID && slices.ContainsFunc(r.Groups, f.unanswered) {
+		if r.Arbitrator == v.Arbitrator.UUID && r.Health.Links[r.Arbitrator].Result == core.ProbeFailed {
 			return true
 		}
 	}
@@ -240,9 +240,6 @@ func (f *Facts) arbitratorSilent(now time.Time, v *meta.View, neededSince time.T
 	}
 	return now.Sub(last) > maxMissedReports*f.Interval
 }
-
-// unanswered reports whether the leader of g has waited too long for a response of the arbitrator.
-func (f *Facts) unanswered(g GroupReport) bool { return g.Unanswered > maxMissedReports*f.Interval }
 
 // ArbitratorResponse records a response from an arbitrator.
 type ArbitratorResponse struct {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
@@ -58,7 +59,35 @@ type Report struct {
 	Findings []alarm.Finding `json:"Found,omitempty"`
 	Scrub    Scrub           `json:",omitzero"`
 	Quota    Quota           `json:",omitzero"` // limits on replicas and catalog memory
+	// Health holds the results of its background probes. Use HostHealth to read it.
+	Health core.HostHealth `json:",omitzero"`
 	DiskPressure
+}
+
+// HostHealth returns r.Health. For a host of release 0.1.0, which runs no probes, it derives that from
+// the host's connections and findings.
+func (r *Report) HostHealth(v *meta.View) core.HostHealth {
+	if r.Health.Links != nil {
+		return r.Health
+	}
+	passed := core.LinkHealth{Result: core.ProbePassed}
+	h := core.HostHealth{Links: map[id.UUID]core.LinkHealth{r.Arbitrator: passed, r.Spare: passed}}
+	for _, d := range v.CurrentDnodes() {
+		h.Links[d.UUID] = passed
+		for _, f := range r.Findings {
+			if f.Code == alarm.Diverged && f.Object == meta.MachineName(d.ID) {
+				h.Diverged = d.UUID
+			}
+		}
+	}
+	return h
+}
+
+// Reaches reports whether the host is connected to u, its arbitrator or the spare, and its probes
+// there have not failed.
+func (r *Report) Reaches(u id.UUID) bool {
+	connected := r.Arbitrator == u || r.Spare == u
+	return connected && !u.IsZero() && r.Health.Links[u].Result != core.ProbeFailed
 }
 
 // Scrub is the progress of a host's file verification since it started.
@@ -199,6 +228,8 @@ const (
 	Unresolved                    // Detail is a name that the reporting host cannot resolve
 	OtherCluster                  // a host of another cluster responds at its end point
 	DroppedDirectory              // never joined; a dropped dnode's directory reports from its end point
+	Diverged                      // it has stopped because its log conflicts with that of another host
+	NotInUse                      // an arbitrator that no group needs
 )
 
 // FoundNewDirectory describes a dnode with the cause NewDirectory.

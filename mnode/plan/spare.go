@@ -38,7 +38,7 @@ type arbitratorOutage struct {
 func (f *Facts) trackOutage(now time.Time, v *meta.View) {
 	affected := func(d meta.Dnode) bool {
 		r, fresh := f.FreshReport(now, d.ID)
-		return fresh && (r.Arbitrator != v.Arbitrator.UUID || slices.ContainsFunc(r.Groups, f.unanswered))
+		return fresh && !r.Reaches(v.Arbitrator.UUID)
 	}
 	switch {
 	case !v.NeedsArbitrator() || !slices.ContainsFunc(votingDnodes(v), affected):
@@ -77,7 +77,7 @@ func (p *planner) planSpare() {
 // reachesSpare reports whether d is online and connected to the spare.
 func (p *planner) reachesSpare(d meta.Dnode) bool {
 	r, fresh := p.facts.FreshReport(p.now, d.ID)
-	return fresh && p.view.HasSpare() && r.Spare == p.view.Spare.UUID
+	return fresh && p.view.HasSpare() && r.Reaches(p.view.Spare.UUID)
 }
 
 // identifySpare records the directory at the spare's end point, which may be new or wiped.

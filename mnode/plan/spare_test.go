@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
@@ -118,8 +118,10 @@ func TestSpareWaits(t *testing.T) {
 }
 
 func TestHungArbitratorIsAnOutage(t *testing.T) {
-	w, _, _ := newPairWithSpare(t)
-	w.facts.Hosts[1].Report.Groups[0].Status = consensus.Status{Unanswered: 10 * time.Second}
+	w, first, _ := newPairWithSpare(t)
+	host := w.facts.Hosts[2]
+	host.Report.Health.Links = map[id.UUID]core.LinkHealth{first.uuid: {Result: core.ProbeFailed}}
+	w.facts.Hosts[2] = host
 	if w.facts.trackOutage(w.now, w.v); w.facts.outage.since.IsZero() {
 		t.Error("no outage has begun")
 	}

@@ -159,6 +159,7 @@ func (h *testHost) start() {
 	wg.Go(func() { h.err = host.Run(ctx); stop() })
 	for _, other := range h.cluster.neighbours(h.addr) {
 		other.notifyLink(h.uuid, peer.LinkUp)
+		h.notifyLink(other.uuid, peer.LinkUp)
 	}
 	ended := h.ended
 	go func() {
@@ -210,7 +211,7 @@ func (h *testHost) current() (*Host, *consensus.Host) {
 // notifyLink reports the state of the connection to u to h's groups.
 func (h *testHost) notifyLink(u id.UUID, state peer.LinkState) {
 	_, groups := h.current()
-	groups.LinkChanged(u, state)
+	groups.LinkChanged(peer.Remote{UUID: u, Host: 1, Level: level.Newest}, state)
 }
 
 func (h *testHost) receive(from id.UUID, class peer.Class, msgs []peer.Message) {
@@ -297,6 +298,11 @@ func (h *testHost) SetIdentity(self peer.Identity) {
 func (h *testHost) SetPeers(peers []peer.Peer) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	for _, p := range peers {
+		if p.Arbitrator && !slices.ContainsFunc(h.peers, func(old peer.Peer) bool { return old.UUID == p.UUID }) {
+			h.groups.LinkChanged(peer.Remote{UUID: p.UUID, Level: level.Newest}, peer.LinkUp)
+		}
+	}
 	h.peers = peers
 	if !slices.ContainsFunc(peers, func(p peer.Peer) bool { return p.Arbitrator }) {
 		h.dialled = time.Time{}

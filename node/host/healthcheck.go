@@ -1,9 +1,9 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
-	"slices"
 	"sync"
 	"time"
 
@@ -81,18 +81,31 @@ func (h *Host) checkHealth(ctx context.Context, v *meta.View) core.HealthReports
 	return reports
 }
 
-// serveHealthCheck runs the groups' health check, and adds this host's readiness and disk damage.
+// serveHealthCheck runs the groups' health check, and adds what only this host knows.
 func (h *Host) serveHealthCheck(ctx context.Context, _ id.UUID, _ id.Group, _ []byte) ([]byte, error) {
 	report, err := h.groups.CheckHealth(ctx)
 	if err != nil {
 		return nil, err
 	}
-	damaged := func(f alarm.Finding) bool { return f.Code == alarm.DiskDamaged }
-	switch state := h.Readiness().State; {
-	case state != Serving:
-		report.Unfit = "is not serving (" + state.String() + ")"
-	case slices.ContainsFunc(h.Report().Findings, damaged):
-		report.Unfit = "has a damaged disk"
-	}
+	own := h.Report().Health
+	own.Unfit = cmp.Or(own.Unfit, report.Unfit)
+	own.Links = report.Links
+	report.HostHealth = own
 	return json.Marshal(report)
+}
+
+// unfit returns the part of core.HostHealth.Unfit that the groups do not know.
+func (h *Host) unfit(findings []alarm.Finding) string {
+	if state := h.Readiness().State; state != Serving {
+		return "is not serving (" + state.String() + ")"
+	}
+	for _, f := range findings {
+		switch f.Code {
+		case alarm.DiskDamaged:
+			return "has a damaged disk"
+		case alarm.DiskFull:
+			return "has a full disk"
+		}
+	}
+	return ""
 }

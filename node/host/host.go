@@ -55,7 +55,7 @@ type Config struct {
 	// record.Lineages.Stale. If the field is nil, no directory counts as stale.
 	Stale func(u id.UUID) error
 	// FillReport sets the fields of a report that describe the machine: its disk, DiskPressure,
-	// Quota, Scrub and Findings. It must not block. If it is nil, they stay zero.
+	// Quota, Scrub, Findings and the last fields of Health. It must not block. If it is nil, they stay zero.
 	FillReport func(r *plan.Report)
 	// Balance holds this host's load balancing settings.
 	Balance plan.BalanceConfig
@@ -115,6 +115,7 @@ type Groups interface {
 	Enroll(ctx context.Context, g id.Group, r id.Replica, witness id.UUID) error
 	Retire(ctx context.Context, g id.Group, r id.Replica, witness id.UUID) error
 	CheckHealth(ctx context.Context) (core.HealthReport, error)
+	Health() core.HostHealth
 	Status(g id.Group) (consensus.Status, bool)
 	Statuses() []consensus.Status
 	Changed() <-chan struct{}

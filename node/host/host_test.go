@@ -341,8 +341,8 @@ func TestDifferentSettingsAreShown(t *testing.T) {
 		// Its replicas still serve and vote, and both hosts show that.
 		safe := func(h *testHost) bool {
 			o := h.Overview()
-			return o.WorstMode() == consensus.ModeSync && o.Metadata.Onlines == 2 && len(o.Losses()) > 1 &&
-				!slices.ContainsFunc(o.Losses(), func(l status.Loss) bool { return len(l.Stops) > 0 })
+			return o.WorstMode() == consensus.ModeSync && o.Metadata.Onlines == 2 && len(o.Verdicts()) > 1 &&
+				!slices.ContainsFunc(o.Verdicts(), func(v status.Verdict) bool { return len(v.Stops) > 0 })
 		}
 		tc.waitFor("nothing stops if one machine fails", func() bool { return safe(a) && safe(b) })
 		for _, h := range []*testHost{a, b} {

@@ -14,7 +14,7 @@ func (h *Host) Lease(ctx context.Context, r lease.Request) (reply lease.Reply, e
 	if err := h.Readiness().Err(); err != nil {
 		return reply, err
 	}
-	r.Drained = h.View().Drained(h.Dnode())
+	r.Drained = h.View().Drained(h.Dnode()) || h.ReachesMaster() != nil
 	body, err := json.Marshal(r)
 	if err != nil {
 		return reply, err

@@ -19,7 +19,7 @@ func placementOf(v *meta.View) consensus.Placement {
 		if d.UUID.IsZero() {
 			continue
 		}
-		h := consensus.PlacedHost{UUID: d.UUID, Rank: v.LeaderRank(d)}
+		h := consensus.PlacedHost{UUID: d.UUID, Rank: v.LeaderRank(d), Drained: v.Drained(d.ID)}
 		if severalSites {
 			h.Site = d.Labels.Site
 		}

@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/consensus/core"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
@@ -176,16 +178,28 @@ func (h *Host) AwaitReady(ctx context.Context, timeout time.Duration) error {
 	}
 }
 
-// ReachesMaster returns an error if the mnode leader has not answered for several seconds, and no local
-// replica knows a leader either. An ordinary failover is too short to cause that. It does not block.
+// ReachesMaster returns an error if this host has been unable to store rows for several seconds,
+// because it reaches the leader of none of its vgroups. A host without vgroups must reach the mnode
+// leader instead. An ordinary failover is too short to cause that. It does not block.
 func (h *Host) ReachesMaster() error {
-	if !h.noMaster(time.Now()) {
-		return nil
-	}
-	for _, g := range h.View().Groups {
-		if s, ok := h.groups.Status(g.ID); ok && !s.Leader.IsZero() {
-			return nil
+	links := h.groups.Health().Links
+	reportsArrive := !h.noMaster(time.Now())
+	reaches := reportsArrive
+	for _, s := range h.groups.Statuses() { // the mnode is first
+		if !s.Formed || s.Faulty != nil {
+			continue
 		}
+		if s.Leader.IsZero() {
+			reaches = reportsArrive && s.Leaderless < 3*h.cfg.Interval
+		} else {
+			reaches = links[s.Leader].Result != core.ProbeFailed
+		}
+		if reaches && s.Group != id.Mnode {
+			break
+		}
+	}
+	if reaches {
+		return nil
 	}
 	return &outcome.CodedError{Code: outcome.CodeCutOff, Text: "this host cannot reach any master: use another host, and see tnode status"}
 }

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -104,10 +105,11 @@ func (h *Host) report(ctx context.Context) error {
 			return nil
 		}
 	}
-	answer, err := h.sendReport(ctx, reportcodec.Binary, r)
-	if err != nil && ctx.Err() == nil { // the leader may be an older version
-		answer, err = h.sendReport(ctx, reportcodec.JSON, r)
+	format := reportcodec.BinaryFirst
+	if h.View().Level.Has(level.Second) {
+		format = reportcodec.Binary
 	}
+	answer, err := h.sendReport(ctx, format, r)
 	if err != nil {
 		return fmt.Errorf("report: %w", err)
 	}
@@ -181,7 +183,7 @@ func (h *Host) Report() plan.Report {
 		Dnode: self.Dnode, UUID: self.UUID, EndPoint: h.cfg.EndPoint, Boot: h.record.Lineage().Boot,
 		Version: h.cfg.Version, Level: level.Newest, Cores: h.cfg.Cores, Settings: h.cfg.Settings, Secret: self.SecretNumber,
 		History: plan.UnrecordedHistory(h.View(), self.Dnode, h.groups.History()), Done: id.Index(h.reconciledIndex.Load()), Seen: h.View().Index, Clock: time.Now(),
-		Balance: h.cfg.Balance.On, URL: h.cfg.URL, Labels: h.cfg.Labels,
+		Balance: h.cfg.Balance.On, URL: h.cfg.URL, Labels: h.cfg.Labels, Health: h.groups.Health(),
 	}
 	if h.View().History.Number < h.record.History().Number {
 		r.Seen, r.Done = 0, 0 // these indexes may be in a part of the log that a recovery has lost
@@ -189,6 +191,7 @@ func (h *Host) Report() plan.Report {
 	if h.cfg.FillReport != nil {
 		h.cfg.FillReport(&r)
 	}
+	r.Health.Unfit = cmp.Or(h.unfit(r.Findings), r.Health.Unfit)
 	if h.leadingMnode() != nil {
 		r.UnwritableFor = 0 // no host can replace it, and its proposals fail with the cause
 	}

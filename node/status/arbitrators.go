@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -91,6 +92,9 @@ func spareProblem(v *meta.View, connected []id.Host, hosts map[id.Host]hostStatu
 	for _, d := range v.CurrentDnodes() {
 		if hosts[d.ID].online && !d.Learner && !slices.Contains(connected, d.ID) {
 			return fmt.Sprintf("dnode %d cannot reach it", d.ID)
+		}
+		if h := hosts[d.ID]; h.online && h.report.Health.Links[v.Spare.UUID].Result == core.ProbeFailed && !d.Learner {
+			return fmt.Sprintf("it does not answer the probes of dnode %d", d.ID)
 		}
 	}
 	return ""

@@ -104,7 +104,7 @@ func (o Overview) Withdrawals(previous []id.Group) (groups []id.Group) {
 			continue
 		}
 		_, withdrawn := slices.BinarySearch(previous, g.Group)
-		votes, arbitratorVotes := 0, o.Arbitrator != nil && g.Refusal == 0 && g.Unanswered < arbitratorSilenceLimit
+		votes, arbitratorVotes := 0, o.Arbitrator != nil && g.Refusal == 0
 		for _, d := range o.Dnodes {
 			fit := d.inSync(g) && !d.reports(alarm.DiskNearlyFull, alarm.DiskFull, alarm.DiskDamaged)
 			if fit && d.ID != o.Self && d.Status != DnodeOffline && g.hasMember(d.ID) {

@@ -2,12 +2,10 @@ package status
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
-	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode"
@@ -37,9 +35,9 @@ type hostStatus struct {
 // ready reports whether the host is online and compatible with the cluster.
 func (h hostStatus) ready() bool { return h.online && h.unready == plan.Unready{} }
 
-// reachesArbitrator reports whether the host is online and connected to the arbitrator.
+// reachesArbitrator reports whether the host is online and could get the arbitrator's vote.
 func (h hostStatus) reachesArbitrator(arb meta.Arbitrator) bool {
-	return h.online && !arb.UUID.IsZero() && h.report.Arbitrator == arb.UUID
+	return h.online && h.report.Reaches(arb.UUID)
 }
 
 // evidence holds the inputs from which assess derives another host's status.
@@ -128,18 +126,16 @@ func (in *Inputs) hostStatuses() map[id.Host]hostStatus {
 // markDiverged sets each connected host offline for which an online host raises the alarm DIVERGED.
 // Such a host has stopped serving, but keeps its connections in order to announce the divergence.
 func (in *Inputs) markDiverged(hosts map[id.Host]hostStatus, links Links) {
-	diverged := map[string]bool{} // by the alarm's object
+	diverged := map[id.UUID]bool{}
 	for _, host := range hosts {
-		for _, f := range host.report.Findings {
-			if host.online && f.Code == alarm.Diverged {
-				diverged[f.Object] = true
-			}
+		if host.online {
+			diverged[host.report.HostHealth(in.View).Diverged] = true
 		}
 	}
 	for _, d := range in.View.CurrentDnodes() {
-		if links.Connected(d.UUID) && diverged[fmt.Sprintf("dnode %d", d.ID)] {
+		if links.Connected(d.UUID) && diverged[d.UUID] {
 			host := hosts[d.ID]
-			host.online, host.unready = false, plan.Unready{Reason: divergedReason}
+			host.online, host.unready = false, plan.Unready{Cause: plan.Diverged, Reason: divergedReason}
 			hosts[d.ID] = host
 		}
 	}
@@ -192,7 +188,7 @@ func (in *Inputs) arbitratorRow(hosts map[id.Host]hostStatus) *DnodeRow {
 	answeredRecently := row.Age >= 0 && row.Age <= 3*in.Interval
 	connected := false
 	for _, host := range hosts {
-		if host.reachesArbitrator(arb) {
+		if host.online && !arb.UUID.IsZero() && host.report.Arbitrator == arb.UUID {
 			connected = true
 			row.Age = min(max(row.Age, 0), host.age)
 		}
@@ -205,10 +201,10 @@ func (in *Inputs) arbitratorRow(hosts map[id.Host]hostStatus) *DnodeRow {
 	case connected:
 		row.Status = DnodeReady
 		if in.outdated(arb.UUID) {
-			row.Reason = "older version: upgrade it"
+			row.Unready = plan.Unready{Cause: plan.OutdatedBinary, Reason: "older version: upgrade it"}
 		}
 	case !v.NeedsArbitrator():
-		row.Reason = notInUseReason
+		row.Unready = plan.Unready{Cause: plan.NotInUse, Reason: notInUseReason}
 	default:
 		row.Unready = in.arbitratorDNSFailure(arb.UUID)
 	}

@@ -2,10 +2,11 @@
 //
 // [Build] combines the metadata, the hosts' status reports and the local connections into an
 // [Overview], which SHOW DNODES, SHOW VGROUPS and tnode status display. The methods of Overview
-// derive the problems that become alarms, and the effect of the next failure. [CheckSafety] decides
-// from fresh health reports whether a machine can be switched off.
+// derive the problems that become alarms, and the three answers of [Overview.Health]. [CheckSafety]
+// alone decides whether a machine can be lost: from fresh health reports for tnode safe, and from the
+// hosts' background probes for everything else.
 //
-// The package has no state, goroutine, clock or I/O; node/host collects its inputs. An Overview can
+// The package has no goroutine, clock or I/O; node/host collects its inputs. An Overview can
 // be seconds old, and two hosts can disagree. Elections and commits never depend on it.
 //
 // A host is identified by the UUID of its data directory, so comments call that identity a

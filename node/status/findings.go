@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
@@ -47,6 +48,7 @@ func (o Overview) Findings() []alarm.Finding {
 	for _, d := range o.Dnodes {
 		out = append(out, d.Findings...)
 	}
+	o.findNoFailover(out, add)
 	adviseDiverged(out)
 	return out
 }
@@ -58,7 +60,7 @@ func adviseDiverged(found []alarm.Finding) {
 	}
 	for i, f := range found {
 		staleArbitrator := f.Code == alarm.StaleDirectory && f.Object == "arbitrator"
-		if staleArbitrator || slices.Contains([]alarm.Code{alarm.NoMaster, alarm.CutOff, alarm.Faulty, alarm.HostOffline, alarm.Async, alarm.WrongArbitrator}, f.Code) {
+		if staleArbitrator || slices.Contains([]alarm.Code{alarm.NoMaster, alarm.CutOff, alarm.Faulty, alarm.HostOffline, alarm.Async, alarm.OneCopy, alarm.WrongArbitrator}, f.Code) {
 			found[i].Action = "resolve the alarm DIVERGED first"
 		}
 	}
@@ -176,7 +178,7 @@ func (o Overview) isCutOff() bool {
 		if d.ID == o.Self {
 			continue
 		}
-		if d.Status == DnodeReady || d.Reason == divergedReason {
+		if d.Status == DnodeReady || d.Cause == plan.Diverged {
 			return false
 		}
 		others = true
@@ -205,6 +207,7 @@ func (o Overview) offlineMachines() []string {
 // findReplicas checks for faulty replicas and for databases that are not fully replicated.
 func (o Overview) findReplicas(add addFinding) {
 	modes, lacks := map[string]consensus.Mode{}, map[string]bool{}
+	oneCopy := map[string]bool{}
 	var objects []string
 	for _, g := range o.allGroups() {
 		for _, m := range slices.Concat(g.Members, g.Learners) {
@@ -224,6 +227,7 @@ func (o Overview) findReplicas(add addFinding) {
 			modes[object] = min(was, mode) // the less safe one
 		}
 		lacks[object] = lacks[object] || g.Missing > g.Joining
+		oneCopy[object] = oneCopy[object] || g.OneCopyAge >= maxOneCopyAge
 	}
 	cause, action := o.explainAsync()
 	addLacking := add
@@ -237,11 +241,28 @@ func (o Overview) findReplicas(add addFinding) {
 				"run SHOW TRANSACTIONS to see what it is waiting for; bring back an offline host, or add another with CREATE DNODE")
 		case mode == consensus.ModeAsync:
 			add(alarm.Async, object, "new writes are not stored on every replica: "+cause, action)
+		case oneCopy[object]:
+			add(alarm.OneCopy, object, "acknowledged writes have only one copy: a replica responds, but has not stored them", o.adviseOneCopy())
 		case mode == consensus.ModeSyncRecover:
 			add(alarm.SyncRecover, object, "a replica is back after being offline or unresponsive: acknowledged writes may not be on every replica yet",
 				"wait, and keep the other host up until the replica has caught up")
 		}
 	}
+}
+
+// maxOneCopyAge is how long an acknowledged write may lack its second copy without a finding.
+const maxOneCopyAge = 2 * time.Second
+
+// adviseOneCopy returns the remedy for a replica that lags.
+func (o Overview) adviseOneCopy() string {
+	for _, from := range o.Dnodes {
+		for _, to := range o.View.CurrentDnodes() {
+			if from.Health.Links[to.UUID].Result == core.ProbeFailed && !to.Learner {
+				return fmt.Sprintf("keep the master up; large frames from dnode %d do not reach dnode %d in time: check the MTU and the bandwidth of the network between them", from.ID, to.ID)
+			}
+		}
+	}
+	return "keep the master up; tnode status shows whether the replica is gaining; if it is not, check its disk and the network between the hosts, or write less"
 }
 
 // adviseFaulty returns the remedy for a stopped replica.

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 )
 
@@ -30,6 +30,7 @@ func (o Overview) findArbitrator(add addFinding) {
 	}
 	o.findArbitratorOutage(add)
 	o.findMissingVotes(add)
+	o.findWeakArbitrator(add)
 	o.findSpare(add)
 }
 
@@ -64,12 +65,9 @@ func (o Overview) findArbitratorOutage(add addFinding) {
 			action = adviseName(arb.Detail)
 		}
 		add(alarm.ArbitratorUnreachable, object, description, action)
-	case slices.ContainsFunc(o.allGroups(), o.silentDespiteLink):
+	case o.arbitratorSilent() && o.View.NeedsArbitrator():
 		add(alarm.ArbitratorUnreachable, object, at+" is connected but does not respond: no effect now, but the next failure stops service",
-			"run tarbitrator status there: its disk is full or hung, or its machine is frozen")
-	case o.arbitratorSilent(): // also while the links to a frozen arbitrator time out one by one
-		add(alarm.ArbitratorUnreachable, object, at+" has lost its connection to a master: the next failure may stop service",
-			"check the network path from each data host to its port, and that its machine is running")
+			"run tarbitrator status there: its disk is full or hung, its machine is frozen, or the network drops large packets (MTU)")
 	}
 }
 
@@ -77,11 +75,11 @@ func (o Overview) findArbitratorOutage(add addFinding) {
 func (o Overview) findMissingVotes(add addFinding) {
 	const object = "arbitrator"
 	at := o.View.Arbitrator.EndPoint
-	if arb := o.Arbitrator; arb != nil && arb.Status == DnodeReady && o.View.NeedsArbitrator() {
+	if arb := o.Arbitrator; arb != nil && arb.Status == DnodeReady && o.View.NeedsArbitrator() && !o.arbitratorSilent() {
 		for _, d := range o.Dnodes {
 			if d.Status == DnodeReady && !d.Learner && !d.ReachesArbitrator {
 				add(alarm.ArbitratorUnreachable, fmt.Sprintf("dnode %d", d.ID), "it cannot reach the arbitrator at "+at+": it cannot take over if the other data host fails",
-					"check that host's log and the network path from it to the arbitrator's port")
+					"check that host's log and the network path from it to the arbitrator's port, including its MTU")
 			}
 		}
 	}
@@ -97,22 +95,37 @@ func (o Overview) findMissingVotes(add addFinding) {
 	}
 }
 
-// arbitratorSilenceLimit is how long a connected arbitrator may fail to respond before it counts as
-// unreachable. It is longer than a slow disk write, and longer than the retry interval.
-const arbitratorSilenceLimit = 2 * time.Second
-
-// arbitratorSilent reports whether any leader has waited at least arbitratorSilenceLimit for the arbitrator's response.
+// arbitratorSilent reports whether no host can get the arbitrator's vote.
 func (o Overview) arbitratorSilent() bool {
-	return slices.ContainsFunc(o.allGroups(), func(g GroupRow) bool { return g.Unanswered >= arbitratorSilenceLimit })
+	return !slices.ContainsFunc(o.Dnodes, func(d DnodeRow) bool { return d.ReachesArbitrator })
 }
 
-// silentDespiteLink is like arbitratorSilent for one group, but is false if its leader has no link
-// to the arbitrator. In that case the fault may be in the network.
-func (o Overview) silentDespiteLink(g GroupRow) bool {
-	cutOffLeader := func(m MemberRow) bool {
-		return m.Role == consensus.RoleMaster && slices.ContainsFunc(o.Dnodes, func(d DnodeRow) bool { return d.ID == m.Dnode && !d.ReachesArbitrator })
+// slowArbitratorSync is the sync time from which an arbitrator gets a warning. It still votes (R47), but
+// while a data host is offline, each write waits for up to two of its syncs.
+const slowArbitratorSync = 300 * time.Millisecond
+
+// findWeakArbitrator reports an arbitrator that answers probes late, or cannot be probed.
+func (o Overview) findWeakArbitrator(add addFinding) {
+	const object = "arbitrator"
+	arb := o.View.Arbitrator
+	if o.Arbitrator == nil || !o.View.NeedsArbitrator() {
+		return
 	}
-	return g.Unanswered >= arbitratorSilenceLimit && !slices.ContainsFunc(g.Members, cutOffLeader)
+	if o.Arbitrator.Cause == plan.OutdatedBinary && o.View.Level.Has(level.Second) {
+		add(alarm.ArbitratorOutdated, object, arb.EndPoint+" runs an older version than the data hosts: a failure of its disk may go unnoticed",
+			"upgrade tarbitrator there: see docs/guides/upgrade.md")
+	}
+	for _, d := range o.Dnodes {
+		switch link := d.Health.Links[arb.UUID]; {
+		case d.Learner, !d.ReachesArbitrator:
+		case link.TooFar:
+			add(alarm.ArbitratorFar, object, fmt.Sprintf("its responses take more than a second to reach dnode %d: failover to that host is unreliable", d.ID),
+				"check the network between them and the load on the arbitrator's machine, or run tarbitrator on a closer machine")
+		case link.SyncTime >= slowArbitratorSync:
+			add(alarm.ArbitratorSlow, object, fmt.Sprintf("a sync of its disk takes %v or more: a failover, and each write after it, would wait for that disk", slowArbitratorSync),
+				"check the disk of "+arb.EndPoint+" and other programs that use it; replace a worn memory card: see docs/guides/arbitrator.md")
+		}
+	}
 }
 
 // rejectedGroups returns the names of the groups that the arbitrator rejects for one of the given reasons.

@@ -89,13 +89,10 @@ func TestFindings(t *testing.T) {
 		{"the other host does not reach the arbitrator", func(o *Overview) { o.Dnodes[1].ReachesArbitrator = false },
 			"ARBITRATOR_UNREACHABLE dnode 2", "network path from it"},
 		{"the master does not reach the arbitrator", func(o *Overview) {
-			o.Dnodes[0].ReachesArbitrator, o.Groups[0].Unanswered = false, arbitratorSilenceLimit
-		}, "ARBITRATOR_UNREACHABLE arbitrator, ARBITRATOR_UNREACHABLE dnode 1", "network path"},
+			o.Dnodes[0].ReachesArbitrator = false
+		}, "ARBITRATOR_UNREACHABLE dnode 1", "network path"},
 		{"the arbitrator is full", func(o *Overview) { o.Tasks = []plan.Task{{Group: 3, ArbitratorFull: true}} },
 			"ARBITRATOR_FULL arbitrator", "ALTER CLUSTER ARBITRATOR"},
-		{"the arbitrator's disk hangs", func(o *Overview) { o.Groups[0].Unanswered = arbitratorSilenceLimit },
-			"ARBITRATOR_UNREACHABLE arbitrator", "tarbitrator status"},
-		{"the arbitrator's disk is slow", func(o *Overview) { o.Groups[0].Unanswered = arbitratorSilenceLimit - 1 }, "", ""},
 		{"an arbitrator that no group has as a member", func(o *Overview) {
 			o.Arbitrator.Status = DnodeOffline
 			for i := range o.View.Groups {
@@ -190,69 +187,6 @@ func TestNoMasterAdviceNamesOfflineHost(t *testing.T) {
 	i := slices.IndexFunc(o.Findings(), func(f alarm.Finding) bool { return f.Code == alarm.NoMaster })
 	if f := o.Findings()[i]; f.Action != "bring back dnode 2 (b:6030). If only the network has failed, another host may still be serving: run tnode status there" {
 		t.Errorf("got %q", f.Action)
-	}
-}
-
-func TestLosses(t *testing.T) {
-	for _, c := range []struct {
-		name   string
-		mutate func(*Overview)
-		mode   consensus.Mode
-		want   string // each online machine, and what its loss would stop
-	}{
-		{"healthy", func(*Overview) {}, consensus.ModeSync, "dnode 1: [], dnode 2: [], arbitrator: []"},
-		{"the other host is offline", (*Overview).otherDies, consensus.ModeAsync,
-			"dnode 1: [metadata database plant], arbitrator: [metadata database plant]"},
-		{"the arbitrator is offline", func(o *Overview) { o.Arbitrator.Status = DnodeOffline }, consensus.ModeSync,
-			"dnode 1: [metadata database plant], dnode 2: [metadata database plant]"},
-		{"the arbitrator does not respond", func(o *Overview) { o.Groups[0].Unanswered = arbitratorSilenceLimit }, consensus.ModeSync,
-			"dnode 1: [metadata database plant], dnode 2: [metadata database plant]"},
-		{"the other host does not reach the arbitrator", func(o *Overview) { o.Dnodes[1].ReachesArbitrator = false }, consensus.ModeSync,
-			"dnode 1: [metadata database plant], dnode 2: [], arbitrator: []"},
-		{"the other host catches up", func(o *Overview) {
-			o.groups(func(g *GroupRow) { g.Members[1].Role, g.Mode = consensus.RoleUnsynced, consensus.ModeSyncRecover })
-		}, consensus.ModeSyncRecover, "dnode 1: [metadata database plant], dnode 2: [], arbitrator: []"},
-		{"the arbitrator acknowledges writes while the other host catches up", func(o *Overview) {
-			g := &o.Groups[0]
-			g.Members[1].Role, g.Mode, g.Arbitrator = consensus.RoleUnsynced, consensus.ModeSyncRecover, consensus.ArbitratorEngaged
-		}, consensus.ModeSyncRecover, "dnode 1: [database plant], dnode 2: [], arbitrator: [database plant]"},
-		{"the arbitrator refuses a group", func(o *Overview) { o.Groups[0].Refusal = peer.Tainted }, consensus.ModeSync,
-			"dnode 1: [database plant], dnode 2: [database plant], arbitrator: []"},
-		{"a database has one replica", func(o *Overview) {
-			o.Groups[0].Members, o.View.Groups[1].Members = o.Groups[0].Members[:1], o.View.Groups[1].Members[:1]
-		}, consensus.ModeSync, "dnode 1: [database plant], dnode 2: [], arbitrator: []"},
-		{"a third replica is being added", func(o *Overview) {
-			o.Dnodes = append(o.Dnodes, DnodeRow{ID: 3, Status: DnodeReady})
-			o.Groups[0].Members = append(o.Groups[0].Members, MemberRow{Dnode: 3, Role: consensus.RoleUnsynced})
-			o.View.Groups[1].Members = append(o.View.Groups[1].Members, meta.Member{Replica: 4, Dnode: 3, Joining: true})
-		}, consensus.ModeSync, "dnode 1: [], dnode 2: [], dnode 3: [], arbitrator: []"},
-		{"the arbitrator is far from the second host", func(o *Overview) {
-			o.Dnodes[1].Findings = []alarm.Finding{{Code: alarm.ArbitratorFar}}
-		}, consensus.ModeSync, "dnode 1: [metadata database plant], dnode 2: [], arbitrator: []"},
-		{"the arbitrator is far from both", func(o *Overview) {
-			o.Dnodes[0].Findings, o.Dnodes[1].Findings = []alarm.Finding{{Code: alarm.ArbitratorFar}}, []alarm.Finding{{Code: alarm.ArbitratorFar}}
-		}, consensus.ModeSync, "dnode 1: [metadata database plant], dnode 2: [metadata database plant], arbitrator: []"},
-		{"three replicas, one lags", func(o *Overview) {
-			o.Dnodes = append(o.Dnodes, DnodeRow{ID: 3, Status: DnodeReady})
-			o.Groups[0].Members = append(o.Groups[0].Members, MemberRow{Dnode: 3, Role: consensus.RoleUnsynced})
-			o.Groups[0].Mode = consensus.ModeSyncRecover
-			o.View.Groups[1].Members = []meta.Member{{Replica: 1, Dnode: 1}, {Replica: 2, Dnode: 2}, {Replica: 4, Dnode: 3}}
-		}, consensus.ModeSyncRecover, "dnode 1: [], dnode 2: [], dnode 3: [], arbitrator: []"},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			o := healthy()
-			c.mutate(o)
-			var got []string
-			for _, l := range o.Losses() {
-				got = append(got, fmt.Sprintf("%s: %v", l.Name(), l.Stops))
-			}
-			if g := strings.Join(got, ", "); g != c.want {
-				t.Errorf("got  %s\nwant %s", g, c.want)
-			}
-			if o.WorstMode() != c.mode {
-				t.Errorf("mode %v, want %v", o.WorstMode(), c.mode)
-			}
-		})
 	}
 }
 

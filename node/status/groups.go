@@ -75,7 +75,7 @@ func (in *Inputs) groupRow(g meta.Group, hosts map[id.Host]hostStatus, snapshots
 	row.Mode = leaderStatus.Mode
 	row.Arbitrator = leaderStatus.Arbitrator
 	row.Refusal = leaderStatus.Refusal
-	row.Unanswered = leaderStatus.Unanswered
+	row.OneCopyAge = leaderStatus.OneCopyAge
 	row.Missing, row.Joining = missingReplicas(g, in.View)
 	row.Uneven = in.View.UnevenAcrossSites(g)
 	row.Blocked = leaderStatus.Blocked

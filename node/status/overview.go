@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -35,6 +36,8 @@ type Overview struct {
 	ForeignHosts []ForeignHost // hosts of other clusters that answer at the join addresses, firstEp or secondEp
 	Claims       []netip.Addr  // sources of unverified calls that name another cluster
 	Alive        int           // SHOW CLUSTER ALIVE: 0 no, 1 fully, 2 partly
+
+	recent []plan.Report // of the online hosts, unless they are late
 }
 
 // DnodeRow is one line of SHOW DNODES.
@@ -60,7 +63,8 @@ type DnodeRow struct {
 	Rejection         error           // arbitrator only: why it answers but does not serve this cluster
 	URL               string          // where it serves clients; empty if it has not reported
 	Connected         bool            // it is this host, or is connected to it
-	ReachesArbitrator bool            // it has an authenticated connection to the arbitrator
+	ReachesArbitrator bool            // it is connected to the arbitrator, and its probes there have not failed
+	Health            core.HostHealth // zero unless it is online
 	ClockOffset       time.Duration   // its clock minus this host's, from its report; zero for this host
 	Findings          []alarm.Finding // the problems that it reports about itself
 	Scrub             plan.Scrub      // the state of its background check of stored checksums
@@ -105,10 +109,9 @@ type GroupRow struct {
 	Uneven     bool           // the two sites do not each hold half of its voters
 	Lag        id.Index       // log entries that its slowest member lacks
 	Arbitrator consensus.ArbitratorState
-	Refusal    peer.Refusal // why the arbitrator no longer votes in this group
-	// Unanswered is how long the leader has been waiting for a response from the arbitrator.
-	Unanswered time.Duration
-	WaitingFor string // the machines that the group is waiting for, if it has no leader
+	Refusal    peer.Refusal  // why the arbitrator no longer votes in this group
+	OneCopyAge time.Duration // see consensus.Status
+	WaitingFor string        // the machines that the group is waiting for, if it has no leader
 	Age        time.Duration
 }
 
@@ -174,6 +177,12 @@ func Build(in *Inputs) Overview {
 		row.Connected = d.ID == in.Self || links.Connected(d.UUID)
 		row.Abandoned = slices.Contains(in.Abandoned, d.UUID)
 		row.RefusesRows = hosts[d.ID].online && hosts[d.ID].report.RejectsRows
+		if h := hosts[d.ID]; h.online {
+			row.Health = h.report.HostHealth(v)
+			if h.hasReport && h.age <= 2*in.Interval+maxReportDelay { // the mnode leader relays it
+				o.recent = append(o.recent, h.report)
+			}
+		}
 		o.Dnodes = append(o.Dnodes, row)
 	}
 	o.Arbitrator = in.arbitratorRow(hosts)

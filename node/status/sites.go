@@ -96,7 +96,10 @@ type SiteRow struct {
 // Sites returns a row for each site that can hold voters, sorted by name.
 func (o Overview) Sites() []SiteRow {
 	var rows []SiteRow
-	masters, arbitratorAvailable := o.Masters(), o.arbitratorVotes()
+	if len(o.View.Sites()) == 0 {
+		return nil
+	}
+	masters, reports := o.Masters(), o.healthReports()
 	for _, name := range o.View.Sites() {
 		row := SiteRow{Name: name}
 		for _, d := range o.View.CurrentDnodes() {
@@ -108,34 +111,12 @@ func (o Overview) Sites() []SiteRow {
 		row.Offline = !slices.ContainsFunc(o.Dnodes, func(d DnodeRow) bool {
 			return slices.Contains(row.Dnodes, d.ID) && !d.Learner && d.Status != DnodeOffline
 		})
-		row.Stops = o.alarmObjects(func(g GroupRow) bool {
-			return g.Status == meta.Formed && (!g.hasLeader() || !o.survives(g, arbitratorAvailable, row.Dnodes...))
-		})
-		row.Blocks = o.BlockedWithout(row.Dnodes...)
+		verdict := CheckSafety(o.View, o.Master != 0, reports, Target{Site: name}, 0)
+		row.Stops = verdict.Stops
+		row.Blocks = verdict.BlockedObjects()
 		rows = append(rows, row)
 	}
 	return rows
-}
-
-// BlockedWithout returns the databases whose DEGRADE option would refuse writes, at least for a
-// time, because they have lost their replicas on these hosts.
-func (o Overview) BlockedWithout(lost ...id.Host) []string {
-	return o.alarmObjects(func(row GroupRow) bool {
-		db, _ := o.View.Database(row.Database)
-		isLost := func(m MemberRow) bool { return slices.Contains(lost, m.Dnode) }
-		if db.DegradeAfter == 0 || !slices.ContainsFunc(row.Members, isLost) {
-			return false
-		}
-		var absent []id.UUID
-		g, _ := o.View.Group(row.Group)
-		for _, m := range row.Members {
-			if inSync := m.Role == consensus.RoleMaster || m.Role == consensus.RoleSlave; isLost(m) || !inSync {
-				member, _ := g.MemberOnDnode(m.Dnode)
-				absent = append(absent, member.UUID)
-			}
-		}
-		return !keepsTwoCopies(o.View, g, absent)
-	})
 }
 
 // Masters returns the number of formed groups that each host leads, including the metadata.

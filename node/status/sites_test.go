@@ -17,6 +17,7 @@ func twoSites() *Overview {
 	for i, site := range []string{"a", "b", "c"} {
 		o.View.Dnodes = append(o.View.Dnodes, meta.Dnode{ID: id.Host(i + 1), UUID: id.UUID{byte(i + 1)}, Labels: meta.Labels{Site: site}, Learner: site == "c"})
 	}
+	o.View.Arbitrator.UUID = id.UUID{9}
 	o.Dnodes = append(o.Dnodes, DnodeRow{ID: 3, EndPoint: "c:6030", Status: DnodeReady, Learner: true})
 	o.View.Placement.Primary = "a"
 	o.View.Databases = []meta.Database{{Name: "plant", Options: meta.Options{Replica: 2}}}
@@ -82,27 +83,48 @@ func TestReplication(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		mutate func(*Overview)
-		want   string // mode, progress, slowest group, and what the loss of each site stops
+		want   string // mode, progress, and slowest group
 	}{
-		{"healthy", func(*Overview) {}, "sync 1 0 [] []"},
-		{"half a snapshot", recovering(50), "sync-recover 0.75 2 [database plant] []"},
-		{"a snapshot exceeds its estimate", recovering(120), "sync-recover 0.995 2 [database plant] []"},
-		{"only the metadata is behind", func(o *Overview) { o.Metadata.Mode = consensus.ModeAsync }, "async 0.5 1 [metadata] []"},
+		{"healthy", func(*Overview) {}, "sync 1 0"},
+		{"half a snapshot", recovering(50), "sync-recover 0.75 2"},
+		{"a snapshot exceeds its estimate", recovering(120), "sync-recover 0.995 2"},
+		{"only the metadata is behind", func(o *Overview) { o.Metadata.Mode = consensus.ModeAsync }, "async 0.5 1"},
 		{"site b is lost", func(o *Overview) {
 			o.otherDies()
 			o.Groups[0].Lag = 7
-		}, "async 0 2 [metadata database plant] []"},
+		}, "async 0 2"},
 		{"all replicas in site a", func(o *Overview) {
 			o.View.Dnodes[1].Labels.Site, o.View.Dnodes[2].Learner = "a", false
 			o.groups(func(g *GroupRow) { g.Uneven = true })
-		}, "async 0 1 [metadata database plant] []"},
-		{"no master", (*Overview).noMaster, "unknown 0 1 [metadata database plant] [metadata database plant]"},
+		}, "async 0 1"},
+		{"no master", (*Overview).noMaster, "unknown 0 1"},
 	} {
 		o := twoSites()
 		c.mutate(o)
-		r, sites := o.Replication(), o.Sites()
-		if got := fmt.Sprintf("%v %v %d %v %v", r.Mode, r.Progress, r.Slowest, sites[0].Stops, sites[1].Stops); got != c.want {
+		r := o.Replication()
+		if got := fmt.Sprintf("%v %v %d", r.Mode, r.Progress, r.Slowest); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+func TestLossOfSite(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		change func(*pairState)
+		want   string // what the loss of each site stops
+	}{
+		{"healthy", func(*pairState) {}, "[] []"},
+		{"site b lags", (*pairState).lags, "[database d] []"},
+		{"site b is lost", (*pairState).dies, "[metadata database d the service address] []"},
+		{"no master", func(p *pairState) { p.a.Groups[1].Role = consensus.RoleUnsynced }, "[database d] [database d]"},
+	} {
+		p := healthyPair()
+		p.Dnodes[0].Labels.Site, p.Dnodes[1].Labels.Site = "a", "b"
+		c.change(p)
+		sites := p.overview().Sites()
+		if got := fmt.Sprint(sites[0].Stops, sites[1].Stops); got != c.want {
+			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
 		}
 	}
 }

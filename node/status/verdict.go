@@ -10,13 +10,14 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
 // This file makes the decision of tnode safe: whether a machine can be switched off without making
 // a group unavailable (R48 in docs/internals/quorum.md). Package node/host collects a fresh health
-// report from every data host, and CheckSafety combines the reports with the cluster metadata. All
-// functions are pure.
+// report from every data host, and CheckSafety combines the reports with the cluster metadata. standby.go
+// does the same with the results of the background probes. All functions are pure.
 
 // A Verdict is the result of checking whether a Target can be switched off safely.
 type Verdict struct {
@@ -29,6 +30,28 @@ type Verdict struct {
 	Stall    time.Duration // the longest pause of writes after a power loss, if it is safe
 	Leads    int           // the number of groups that it leads
 	Drained  bool
+
+	// Reasons also covers the rules of maintenance. These fields concern only a sudden failure.
+	Stops []string // the databases, the metadata or the service address that may become unavailable
+	Risk  string   // the first reason for that, other than a database with one replica
+}
+
+// Safe reports whether the target may be switched off.
+func (v Verdict) Safe() bool { return len(v.Reasons) == 0 && len(v.Blocks) == 0 }
+
+// BlockedObjects returns Blocks in the form of Stops.
+func (v Verdict) BlockedObjects() (list []string) {
+	for _, name := range v.Blocks {
+		list = append(list, "database "+name)
+	}
+	return list
+}
+
+func appendNew(list []string, s string) []string {
+	if slices.Contains(list, s) {
+		return list
+	}
+	return append(list, s)
 }
 
 // machines lists the data hosts, and the arbitrator as dnode zero.
@@ -111,6 +134,8 @@ func (t Target) resolve(v *meta.View) (directories []id.UUID, drained bool) {
 //   - No database is switching to its new vgroups at the end of a split.
 //   - According to the reports, each of the target's groups can commit without it.
 //   - None of those groups is about to change its voters.
+//   - Another host can take over its service address.
+//   - No host has diverged.
 //
 // leaderSearch is the longest time that a host without a replica of a group needs to find its new
 // leader.
@@ -118,9 +143,7 @@ func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, t
 	absent, drained := target.resolve(v)
 	verdict := Verdict{Site: target.Site, Dnode: target.Machine.ID, EndPoint: target.Machine.EndPoint, Drained: drained}
 	addReason := func(reason string) {
-		if !slices.Contains(verdict.Reasons, reason) {
-			verdict.Reasons = append(verdict.Reasons, reason)
-		}
+		verdict.Reasons = appendNew(verdict.Reasons, reason)
 	}
 	if !viewConfirmed {
 		addReason("this host cannot reach the mnode master: run tnode status, or try another host")
@@ -148,6 +171,12 @@ func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, t
 		if groupResult.Leads && len(g.DataMembers()) < len(v.CurrentDnodes()) {
 			groupResult.Stall += leaderSearch // a host without a replica sees no election, and has to find the new leader
 		}
+		if groupResult.Obstacle != core.ObstacleNone && g.State == meta.Formed {
+			verdict.Stops = appendNew(verdict.Stops, alarmObject(GroupRow{Database: g.Database}))
+			if verdict.Risk == "" && wantsFailover(v, g) {
+				verdict.Risk = explainObstacle(v, g, reports, groupResult)
+			}
+		}
 		// A planned change replaces any other obstacle, except that of a missing majority.
 		if changePlanned(v, g, absent) && groupResult.Obstacle != core.ObstacleMinority {
 			groupResult.Obstacle = core.ObstacleChanging
@@ -160,10 +189,60 @@ func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, t
 		}
 		verdict.Stall = max(verdict.Stall, groupResult.Stall)
 	}
+	if reason := addressObstacle(v, reports, absent); reason != "" {
+		addReason(reason)
+		verdict.Stops = append(verdict.Stops, "the service address")
+		verdict.Risk = cmp.Or(verdict.Risk, reason)
+	}
+	for _, d := range v.CurrentDnodes() {
+		if !reports[d.UUID].Diverged.IsZero() { // any other advice would be wrong
+			verdict.Reasons = []string{"the hosts have diverged, and each may have rows that the other lacks: resolve the alarm DIVERGED first"}
+		}
+	}
 	if len(verdict.Reasons) > 0 {
 		verdict.Stall = 0
 	}
 	return verdict
+}
+
+// wantsFailover reports whether g belongs to a database with several replicas, or is the metadata of one.
+func wantsFailover(v *meta.View, g meta.Group) bool {
+	return slices.ContainsFunc(v.Databases, func(db meta.Database) bool {
+		served := g.ID == id.Mnode || g.Database == db.Name
+		return served && db.Options.Replica > 1
+	})
+}
+
+// addressObstacle returns why no remaining host could take a service address from the absent ones, or "".
+func addressObstacle(v *meta.View, reports core.HealthReports, absent []id.UUID) string {
+	if !v.Level.Has(level.Second) {
+		return "" // some hosts do not report their address
+	}
+	for _, u := range absent {
+		address := reports[u].ServiceAddress
+		if address == "" || reports[u].AddressProblem != "" {
+			continue
+		}
+		problem := "set the same serviceAddress on another host, and make sure that it runs"
+		if len(absent) > 1 { // a site may have an address of its own
+			problem = ""
+		}
+		for _, d := range v.CurrentDnodes() {
+			r := reports[d.UUID]
+			if r.ServiceAddress != address || slices.Contains(absent, d.UUID) {
+				continue
+			}
+			if r.AddressProblem == "" {
+				problem = ""
+				break
+			}
+			problem = fmt.Sprintf("repair dnode %d first (%s)", d.ID, r.AddressProblem)
+		}
+		if problem != "" {
+			return "no other host can take the service address " + address + ": " + problem
+		}
+	}
+	return ""
 }
 
 // changePlanned reports whether the metadata plans a change of g's voters. A health check covers
@@ -212,11 +291,11 @@ func explainObstacle(v *meta.View, g meta.Group, reports core.HealthReports, res
 	case core.ObstacleStopped:
 		return fmt.Sprintf("a replica of %s is not running on %s: run tnode status there", object, name(result.Host))
 	case core.ObstacleBehind:
-		return fmt.Sprintf("%s is not in sync on %s yet: wait until it has caught up", object, name(result.Host))
+		return fmt.Sprintf("%s is not in sync on %s yet: wait until it has caught up; if this recurs, check that host for pauses, a slow disk or a slow network", object, name(result.Host))
 	case core.ObstacleSlow:
 		return fmt.Sprintf("%s gets responses from %s too slowly for electionTimeout: try again; if this persists, check their disks and the network", name(result.Host), name(result.Peer))
 	case core.ObstacleUnreachable:
-		return fmt.Sprintf("%s gets no response from %s: check that it is running this version, and check its disk and the network between them", name(result.Host), name(result.Peer))
+		return fmt.Sprintf("%s gets no response from %s: check that it is running, and check its disk and the network between them, including the MTU", name(result.Host), name(result.Peer))
 	}
 	return cmp.Or(v.SplitMessage(g), object+" is waiting for a new master: if this persists, run tnode status")
 }

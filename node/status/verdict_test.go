@@ -88,7 +88,7 @@ func TestCheckSafety(t *testing.T) {
 		q := healthySafetyInput()
 		c.change(q)
 		report := func(g core.GroupHealth, unfit string) core.HealthReport {
-			return core.HealthReport{Unfit: unfit, Election: 500 * time.Millisecond, Silence: 250 * time.Millisecond, Groups: map[id.Group]core.GroupHealth{2: g}}
+			return core.HealthReport{HostHealth: core.HostHealth{Unfit: unfit}, Election: 500 * time.Millisecond, Silence: 250 * time.Millisecond, Groups: map[id.Group]core.GroupHealth{2: g}}
 		}
 		machine, _ := FindMachine(q.View, c.machine)
 		v := CheckSafety(q.View, !q.stale, core.HealthReports{{1}: report(q.lead, ""), {2}: report(q.follow, q.unfit)}, Target{Machine: machine}, 250*time.Millisecond)

@@ -59,7 +59,7 @@ func TestSpareAndReadOnlyAreShown(t *testing.T) {
 	p := open(t, c.Hosts[0].HTTP).logIn("root", "taosdata")
 	p.expect("main", "All machines are online", "Spare arbitrator at "+spare.Peer, "plant (read-only)")
 	spare.StopWith(syscall.SIGKILL)
-	p.expect(".answer", "Offline: spare arbitrator", "Any one machine")
+	p.expect(".answer", "Spare arbitrator is offline", "Any one machine")
 	p.expect("main", "SPARE_UNAVAILABLE")
 	p.capture("spare-down")
 }

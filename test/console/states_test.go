@@ -78,7 +78,7 @@ func TestHostFailure(t *testing.T) {
 	must(t, r.Start(rig.A))
 	p.expect("main", "catch up")
 	p.press("Overview")
-	p.expect(".answer", "Catching up", "dnode 1 (catching up)", "Nothing")
+	p.expect(".answer", "Catching up", "dnode 1 (catching up)", "Only dnode 1")
 	p.capture("catching-up")
 	must(t, r.LimitBandwidth(rig.A, 1000))
 	p.expectHealthy()
@@ -107,7 +107,7 @@ func TestLossOfQuorum(t *testing.T) {
 	p.capture("link-down")
 
 	must(t, r.Kill(rig.Arbitrator))
-	p.expect("main", "Offline: arbitrator", "In sync", "Nothing", "ARBITRATOR_UNREACHABLE")
+	p.expect("main", "Arbitrator is offline", "In sync", "Nothing", "ARBITRATOR_UNREACHABLE")
 	p.capture("arbitrator-down")
 
 	must(t, r.Kill(rig.A))

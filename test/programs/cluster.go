@@ -147,7 +147,7 @@ func (c *Cluster) Ready() bool {
 
 // maxEngagedTime is how long a leader keeps the arbitrator engaged for a replica that has failed many
 // times in a row (rule R18 of docs/internals/quorum.md).
-const maxEngagedTime = 30 * time.Second
+const maxEngagedTime = 2 * time.Second
 
 // AwaitHealthy waits until every host reports that everything is available and, unless it is a
 // single host, that all replicas are in sync and any one machine may fail.

@@ -450,10 +450,10 @@ func (g *group) checkIdle(h *host, r *replica) {
 // release the arbitrator.
 func (g *group) releaseDelay() time.Duration {
 	d := g.cluster.conf.HealthyFor
-	for n := g.engagements[g.newestTerm]; n > 1 && d < 30*time.Second; n-- {
+	for n := g.engagements[g.newestTerm]; n > 1 && d < 2*time.Second; n-- {
 		d *= 2
 	}
-	return min(d, 30*time.Second)
+	return min(d, 2*time.Second)
 }
 
 func describeFirst(es []core.Entry) string {

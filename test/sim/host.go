@@ -58,7 +58,7 @@ func (cl *cluster) newStoppedHost(name string) *host {
 		if state != peer.LinkUp {
 			h.saveLastSeen()
 		}
-		h.post(core.Link{Peer: to.uuid, State: state})
+		h.post(core.Link{Peer: to.uuid, State: state, Arbitrator: to.witness})
 	}
 	h.lineage = func() peer.Lineage { return h.dir.lineage }
 	h.verifyPeer, h.onRefused, h.onSequence = h.verify, h.refused, h.recordSequence
@@ -278,6 +278,9 @@ func (cl *cluster) sendFrame(from, to *box, target id.UUID, class peer.Class, me
 	}
 	if line := cl.net.path(from, to).line; line != nil {
 		line.transmit(cl.now, len(peer.AppendMessages(nil, messages)))
+	}
+	if s := cl.net.path(from, to).stream; s != nil && !s.transmit(cl.now, class, messages) {
+		return
 	}
 	if !cl.wire {
 		cl.net.send(from, to, class, func() { cl.deliver(from, to, target, messages) })

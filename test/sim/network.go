@@ -30,6 +30,7 @@ type path struct {
 	cut        bool
 	extraDelay time.Duration // added to every frame's delay
 	line       *lossyLine    // nil on an ordinary path
+	stream     *stream       // nil on an ordinary path
 	held       []func()
 	last       func() // delivers the newest frame again
 	conn       uint64 // the connection's number as the sender sees it, or 0
@@ -91,6 +92,10 @@ func (n *network) send(from, to *box, class peer.Class, deliver func()) {
 		n.cluster.after(p.line.delay(n.cluster, p.extraDelay), arrive)
 		return
 	}
+	if p.stream != nil {
+		n.cluster.after(p.stream.delay(n.cluster.now, class, p.extraDelay+n.delay()), arrive)
+		return
+	}
 	if n.loss > 0 && n.cluster.chance(n.loss) {
 		return
 	}
@@ -149,6 +154,7 @@ func (n *network) healAll() {
 	for _, a := range n.boxes {
 		for _, b := range n.boxes {
 			n.path(a, b).line = nil
+			n.path(a, b).stream = nil
 			n.heal(a, b)
 		}
 	}

@@ -25,17 +25,20 @@ func chaosScenarios() []scenario {
 		{"chaos", chaosScenario(2, false)},
 		{"chaos-members", chaosScenario(2, true)},
 		{"chaos-four", chaosScenario(4, false)},
+		{"promise", keepsPromise},
 	}
 }
 
-// scenarioFor selects by seed. Of ten seeds, four run chaos on a pair, one chaos with
+// scenarioFor selects by seed. Of ten seeds, three run chaos on a pair, one lasting faults, one chaos with
 // membership changes, one chaos on four hosts, one the site scenarios in turn, and three the
 // scripted scenarios in turn.
 func scenarioFor(seed uint64) scenario {
 	s, turn := chaosScenarios(), rotate(seed)
 	switch n := turn % 10; n {
-	case 0, 1, 2, 3:
+	case 0, 1, 2:
 		return s[0]
+	case 3:
+		return s[3]
 	case 4:
 		return siteScenario(turn / 10)
 	case 5:

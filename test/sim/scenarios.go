@@ -35,7 +35,7 @@ func pair(run func(*cluster)) func(*cluster) {
 
 // scenarios returns all scripted scenarios, grouped by topic.
 func scenarios() []scenario {
-	return slices.Concat(crashScenarios(), partitionScenarios(), diskScenarios(), badDiskScenarios(), linkScenarios(), staleReplicaScenarios(), staleDirScenarios(), twinScenarios(), retryScenarios(), snapshotScenarios(), membershipScenarios(), recoveryScenarios(), fourHostScenarios(), timeoutScenarios(), silenceScenarios(), distantWitnessScenarios(), maintenanceScenarios())
+	return slices.Concat(crashScenarios(), partitionScenarios(), diskScenarios(), badDiskScenarios(), linkScenarios(), staleReplicaScenarios(), staleDirScenarios(), twinScenarios(), retryScenarios(), snapshotScenarios(), membershipScenarios(), recoveryScenarios(), fourHostScenarios(), timeoutScenarios(), silenceScenarios(), distantWitnessScenarios(), maintenanceScenarios(), lastingScenarios())
 }
 
 func crashScenarios() []scenario {
@@ -398,6 +398,7 @@ func diskScenarios() []scenario {
 			f, a := cl.follower(), cl.arb()
 			f.powerOff()
 			a.slow = 150 * ms
+			cl.load.reads = 0 // each read adds a heartbeat, which does not wait for the disk
 			cl.run(sec)
 			before := a.received
 			cl.run(4 * sec)

@@ -19,7 +19,6 @@ const (
 func badDiskScenarios() []scenario {
 	return []scenario{
 		{"slow-disk", slowDisk},
-		{"slow-disk-needed", slowDiskNeeded},
 		{"slow-disk-false-alarm", slowDiskFalseAlarm},
 		{"full-host-withdraws", fullHostWithdraws},
 	}
@@ -61,61 +60,46 @@ func (cl *cluster) wantMode(rule string, want core.Mode, bad *host, d time.Durat
 	}
 }
 
-// slowDisk checks that writes stop waiting for a slow disk, and that it is trusted again only after a while.
+// slowDisk checks that a slow disk loses its leaderships but not its copy, even if some of its syncs
+// are fast, and that it is trusted again only after a while.
 func slowDisk(cl *cluster) {
-	hosts, mode := 2, core.ModeAsync
+	hosts := 2
 	if cl.chance(0.25) {
-		hosts, mode = 4, core.ModeSync // three hosts are a quorum without the arbitrator
+		hosts = 4
 	}
 	bad := cl.setUpBadDisk(hosts)
-	bad.store.slow = slowSync
-	cl.run(slowDiskLimit)
+	fastFor := cl.between(0, 2*slowSync)
+	for range slowDiskLimit / sec {
+		bad.store.slow = 0
+		cl.run(fastFor)
+		bad.store.slow = slowSync
+		cl.run(sec - fastFor)
+	}
+	if !bad.machine.DiskSlow() {
+		cl.fail("R51", "the disk of %s does not count as slow", bad.name)
+	}
 	cl.wantLeaderChanges(1)
 	cl.markFault()
-	cl.wantMode("R51", mode, bad, 3*sec)
-	cl.wantGap(slowSync - 20*ms)
+	cl.wantMode("R51", core.ModeSync, bad, 3*sec)
 	bad.store.slow, cl.load.interval = 0, 500*ms
-	cl.wantMode("R51", mode, bad, 25*sec)
+	cl.wantMode("R51", core.ModeSync, bad, 25*sec)
 	cl.wantLeaderChanges(0)
-	cl.wantArbitratorIdle(10 * sec)
 }
 
-// slowDiskNeeded checks that a pair stays in sync if the arbitrator cannot or must not replace a slow disk.
-func slowDiskNeeded(cl *cluster) {
-	bad := cl.setUpBadDisk(2)
-	switch cl.pick(4) {
-	case 0:
-		cl.arb().powerOff()
-	case 1:
-		cl.arb().slow = slowSync
-	case 2:
-		cl.net.setExtraRTT(&cl.arb().box, slowSync)
-	default:
-		for _, h := range cl.hosts {
-			h.post(core.Placement{DegradeAfter: map[id.Group]time.Duration{1: time.Minute, 2: degradeNever}})
-		}
-	}
-	bad.store.slow = slowSync
-	cl.run(slowDiskLimit)
-	cl.wantMode("R51", core.ModeSync, bad, 5*sec)
-	cl.wantLeaderChanges(1)
-}
-
-// slowDiskFalseAlarm checks that nothing changes if both disks are slow, or one is slow with interruptions.
+// slowDiskFalseAlarm checks that nothing changes if both disks are slow, or one is for a few seconds.
 func slowDiskFalseAlarm(cl *cluster) {
 	busy, both := cl.setUpBadDisk(2), cl.chance(0.5)
-	for range 3 {
-		if both {
-			for _, h := range cl.hosts {
-				h.store.slow = cl.between(slowSync/2, slowSync)
-			}
-		} else {
-			busy.store.slow = 0
-			cl.run(2 * slowSync)
-			busy.store.slow = slowSync
+	if both {
+		for _, h := range cl.hosts {
+			h.store.slow = cl.between(slowSync/2, slowSync)
 		}
-		cl.wantMode("R51", core.ModeSync, nil, 7*sec)
+		cl.wantMode("R51", core.ModeSync, nil, slowDiskLimit)
+	} else {
+		busy.store.slow = slowSync
+		cl.wantMode("R51", core.ModeSync, nil, 5*sec)
 	}
+	cl.heal()
+	cl.wantMode("R51", core.ModeSync, nil, 10*sec)
 	cl.wantLeaderChanges(0)
 }
 

@@ -20,7 +20,9 @@ func fill(v reflect.Value, last *int) {
 	switch v.Kind() {
 	case reflect.Struct:
 		for field, value := range v.Fields() {
-			if field.Tag.Get("json") != "-" {
+			if slices.Contains([]string{"OneCopyAge", "Changing", "Behind"}, field.Name) {
+				fill(value, new(100)) // the other numbers must stay as 0.1.0 has recorded them
+			} else if field.Tag.Get("json") != "-" {
 				fill(value, last)
 			}
 		}
@@ -73,7 +75,8 @@ func TestRoundTrip(t *testing.T) {
 }
 
 func TestLayout(t *testing.T) {
-	golden.CheckFormat(t, "replicas.golden", appendReplicas(nil, new(sampleReport())))
+	golden.CheckFormat(t, "replicas.golden", appendReplicas(BinaryFirst, nil, new(sampleReport())))
+	golden.CheckFormat(t, "replicas2.golden", appendReplicas(Binary, nil, new(sampleReport())))
 	group, member := appendGroup(nil, &plan.GroupReport{}), appendMember(nil, &consensus.MemberStatus{})
 	if len(group) != minGroupBytes || len(member) != minMemberBytes {
 		t.Errorf("the smallest group and member have %d and %d bytes, want %d and %d", len(group), len(member), minGroupBytes, minMemberBytes)

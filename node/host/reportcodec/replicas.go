@@ -30,7 +30,7 @@ func withoutReplicas(r plan.Report) plan.Report {
 	return r
 }
 
-func appendReplicas(b []byte, r *plan.Report) []byte {
+func appendReplicas(f Format, b []byte, r *plan.Report) []byte {
 	b = slices.Grow(b, len(r.Groups)*(minGroupBytes+4*minMemberBytes)) // an estimate
 	b = appendNumbers(b, uint64(len(r.Groups)))
 	for i := range r.Groups {
@@ -41,10 +41,13 @@ func appendReplicas(b []byte, r *plan.Report) []byte {
 	for _, g := range slices.Sorted(maps.Keys(sizes)) {
 		b = appendNumbers(b, uint64(g), uint64(sizes[g]))
 	}
+	if f != BinaryFirst {
+		b = appendProgress(b, r.Groups)
+	}
 	return b
 }
 
-func readReplicas(in *unpack.Reader, r *plan.Report) {
+func readReplicas(f Format, in *unpack.Reader, r *plan.Report) {
 	r.Groups = readList(in, minGroupBytes, readGroup)
 	if n := in.ListLen(minCatalogBytes); n > 0 {
 		r.Quota.CatalogBytes = make(map[id.Group]int64, n)
@@ -52,6 +55,26 @@ func readReplicas(in *unpack.Reader, r *plan.Report) {
 			g := id.Group(in.UpTo(math.MaxUint32))
 			r.Quota.CatalogBytes[g] = int64(in.Uvarint())
 		}
+	}
+	if f != BinaryFirst {
+		readProgress(in, r.Groups)
+	}
+}
+
+func appendProgress(b []byte, groups []plan.GroupReport) []byte {
+	for i := range groups {
+		b = appendNumbers(b, uint64(groups[i].OneCopyAge))
+		b = unpack.AppendBool(b, groups[i].Changing)
+		b = unpack.AppendBool(b, groups[i].Behind)
+	}
+	return b
+}
+
+func readProgress(in *unpack.Reader, groups []plan.GroupReport) {
+	for i := range groups {
+		groups[i].OneCopyAge = time.Duration(in.Uvarint())
+		groups[i].Changing = readBool(in)
+		groups[i].Behind = readBool(in)
 	}
 }
 

@@ -47,7 +47,7 @@ func newStack(ctx context.Context, dir string, self peer.Key, port string, other
 		Key: self, Addr: addr(port),
 		OnFrame: func(from peer.Remote, class peer.Class, msgs []peer.Message) { s.host.Receive(from.UUID, class, msgs) },
 		OnLink: func(r peer.Remote, state peer.LinkState) {
-			s.host.LinkChanged(r.UUID, state)
+			s.host.LinkChanged(r, state)
 		},
 	}, identity, logger)
 	s.host = consensus.New(consensus.DefaultConfig(), self.UUID(), consensus.Log{LogReader: log, Appender: writer}, s.net, logger)

@@ -3,7 +3,7 @@
 import * as api from './api.js';
 import { html, poll, update } from './dom.js';
 import * as format from './format.js';
-import { databaseName, modeTone } from './summary.js';
+import { databaseName, modeTone } from './labels.js';
 import { badge, card, note, notice, numeric, progress, table } from './widgets.js';
 
 const pauseMs = 15000;

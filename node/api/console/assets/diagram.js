@@ -5,7 +5,7 @@
 // arbitrator. Links between two other data hosts are not drawn.
 
 import { html, svg } from './dom.js';
-import { allDatabases, hasSites, isUnused, machineState } from './summary.js';
+import { allDatabases, hasSites, isUnused, machineState } from './labels.js';
 import { badge } from './widgets.js';
 
 const boxHeight = 108;

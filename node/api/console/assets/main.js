@@ -11,7 +11,7 @@ import { historyPage } from './history.js';
 import { operationsPage } from './operations.js';
 import { otherConsoles, overviewPage } from './overview.js';
 import { queryPage } from './query.js';
-import { allDatabases, serving } from './summary.js';
+import { allDatabases, present } from './labels.js';
 import { notice } from './widgets.js';
 
 const pages = new Map([
@@ -71,7 +71,7 @@ function statusPauseMs() {
 
 /** Puts the state of the cluster into the title and, unless it is healthy, into the banner. */
 function showClusterState(status, hash) {
-  const { tone, title, text } = serving(status);
+  const { tone, title, text } = present(status.health.serving);
   document.title = `${title} – dnode ${status.dnode}`;
   byId('page').classList.remove('outdated');
   byId('page').hidden = false;

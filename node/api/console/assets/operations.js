@@ -4,7 +4,7 @@ import * as api from './api.js';
 import { checkDialog, drainDialog, switchoverDialog, undrainDialog } from './dialogs.js';
 import { html, update } from './dom.js';
 import * as format from './format.js';
-import { hasSites, machineState } from './summary.js';
+import { hasSites, machineState, siteState } from './labels.js';
 import { badge, card, note, numeric, progress, table } from './widgets.js';
 
 const maxShownTasks = 20;
@@ -52,7 +52,7 @@ function siteCard(sites, signal) {
     const target = { name: `site ${s.name}`, parameter: `site=${encodeURIComponent(s.name)}`, sql: `SITE ${api.quoteString(s.name)}` };
     return [
       [html('b', null, s.name), s.primary && ' (primary)'],
-      badge(...machineState({ state: s.offline ? 'offline' : 'ready', drained_since: s.drained_since })),
+      badge(...siteState(s)),
       format.list(s.dnodes.map((dnode) => `dnode ${dnode}`)),
       format.count(s.masters, 'group'),
       html('div.row', null, maintenanceButtons(target, s.drained_since, signal),

@@ -4,7 +4,7 @@ import { diagram } from './diagram.js';
 import { html, update } from './dom.js';
 import * as format from './format.js';
 import { pipeCard } from './operations.js';
-import { databaseName, machineState, modeTone, safety, serving, tolerance } from './summary.js';
+import { databaseName, machineState, modeTone, present } from './labels.js';
 import { alarmCard, answer, badge, card, note, notice, numeric, table } from './widgets.js';
 
 const maxShownDatabases = 8;
@@ -18,11 +18,12 @@ export function overviewPage(root) {
   const pipeNotices = html('div.stack');
   root.append(answers, pipeNotices, html('div.halves', null, html('div.stack', null, card('Cluster', drawing), failover), details), footer);
   return (status) => {
-    const mayFail = tolerance(status);
-    if (mayFail.title !== 'Nothing') mayFail.text = [mayFail.text, ' ', html('a', { href: '#operations' }, 'Check first')];
+    const { health } = status;
+    const mayFail = present(health.switch_off);
+    if (health.may_stop) mayFail.text = [mayFail.text, ' ', html('a', { href: '#operations' }, 'Check first')];
     update(answers,
-      answer('Is it serving?', serving(status)),
-      answer('How safe is my data?', safety(status)),
+      answer('Is it serving?', present(health.serving)),
+      answer('How safe is my data?', present(health.data)),
       answer('What may I switch off now?', mayFail));
     update(drawing, diagram(status, Math.max(280, drawing.clientWidth)),
       status.spare_arbitrator && spareLine(status.spare_arbitrator),

@@ -1,0 +1,35 @@
+package client
+
+// Health holds a host's answers to the three questions of an operator. tnode status and the web
+// console print them. It is zero in the status of a host of release 0.1.0.
+type Health struct {
+	Serving   Answer `json:"serving"`    // Is it serving?
+	Data      Answer `json:"data"`       // How safe is my data?
+	SwitchOff Answer `json:"switch_off"` // What may I switch off now?
+
+	// MayStop names the machines of which any one may be switched off now.
+	MayStop []string `json:"may_stop,omitempty"`
+	// OneCopySeconds is the age of the oldest acknowledged write that lacks its second copy, or zero.
+	OneCopySeconds float64 `json:"one_copy_seconds"`
+	// CatchUpSeconds estimates the time until that copy exists. It is zero unless the follower is gaining.
+	CatchUpSeconds float64 `json:"catch_up_seconds,omitzero"`
+}
+
+// An Answer is a conclusion about a cluster or a machine.
+type Answer struct {
+	Level Level  `json:"level"`
+	Cause string `json:"cause,omitempty"` // a stable keyword for programs, such as "offline"; empty with LevelOK
+	Title string `json:"title"`           // a few words for people
+	Text  string `json:"text,omitempty"`  // the details, in lower case and without a full stop
+}
+
+// Level is the severity of an Answer.
+type Level string
+
+// The levels, in order of increasing severity.
+const (
+	LevelOK       Level = "ok"
+	LevelNotice   Level = "notice"
+	LevelWarning  Level = "warning"
+	LevelCritical Level = "critical"
+)

@@ -1,0 +1,187 @@
+package core
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
+)
+
+// This file exercises each link in the background, in the way that a failover would use it (R48 in
+// docs/internals/quorum.md). Heartbeats are small and touch no disk, so they pass where rows or votes
+// would not. A probe to a data host is a large frame on the connection for entries. A probe to an
+// arbitrator is answered only after a sync. The Machine owns the state.
+//
+//	         answered         unanswered for ProbeTimeout
+//	untested ────────▶ passed ───────────────────────────▶ failed
+//	    ▲                │ ▲                                  │
+//	    └─ disconnected ─┘ └──────────── answered ────────────┘
+//
+// An untested link also fails after ProbeTimeout, however often it reconnects.
+
+const (
+	// ProbeTimeout covers two syncs of 2 s, one of them already in progress, and a round trip of 1 s.
+	ProbeTimeout      = 5 * time.Second
+	linkProbeInterval = 5 * time.Second
+
+	hostProbeBytes    = 9000 // with its headers, more than a jumbo frame
+	witnessProbeBytes = 1500 // with its headers, more than an Ethernet frame
+	// largeWitnessProbeInterval saves traffic, because the line to an arbitrator is often metered.
+	largeWitnessProbeInterval = 3 * linkProbeInterval
+)
+
+// ProbeResult is the result of the probes on one link. The values are part of the wire format.
+type ProbeResult uint8
+
+// The results.
+const (
+	ProbeUntested ProbeResult = iota
+	ProbePassed
+	ProbeFailed
+)
+
+// LinkHealth describes the link from the reporting host to another machine.
+type LinkHealth struct {
+	Result ProbeResult
+	// The remaining fields are set only for an arbitrator.
+	SyncTime time.Duration `json:",omitzero"` // how long its last write took to become durable
+	TooFar   bool          `json:",omitzero"` // its round-trip time is too long for a failover (R47)
+}
+
+// prober is the state of the probes on one link.
+type prober struct {
+	arbitrator   bool // also set for a spare, which is a member of no group
+	result       ProbeResult
+	dueAt        time.Duration // of the next probe
+	largeDueAt   time.Duration // of the next large probe to an arbitrator
+	unanswered   int           // probes since the last response
+	waitingSince time.Duration // when the first of them was sent
+	echoedAt     time.Duration // when the newest answered probe was sent
+}
+
+// probeLinks runs on each tick. It sends the probes that are due, and fails those that are overdue.
+func (m *Machine) probeLinks() {
+	for _, u := range m.probed {
+		l := m.peer(u)
+		if m.now >= l.probe.dueAt {
+			m.sendProbe(u, l)
+		}
+		if l.probe.unanswered > 0 && m.now-l.probe.waitingSince >= ProbeTimeout {
+			m.setProbeResult(u, ProbeFailed)
+		}
+	}
+}
+
+// sendProbe sends one probe, and schedules its repetition.
+func (m *Machine) sendProbe(u id.UUID, l *link) {
+	p := &l.probe
+	msg := peer.Message{Kind: peer.KindProbe, Ping: peer.Ping{At: m.now}}
+	if l.connected && l.legacy { // it cannot answer, so the connection must suffice
+		m.handleProbeReply(u, &msg)
+		return
+	}
+	class := peer.Beats
+	retry := rate.Backoff{Min: time.Second, Max: 2 * time.Second}
+	if !p.arbitrator {
+		class = peer.Bulk
+		msg.PaddingBytes = hostProbeBytes
+		retry.Min = 2 * maxTick // the connection for entries may be established a little later
+	} else if m.now >= p.largeDueAt && !m.needsWitness() {
+		msg.PaddingBytes = witnessProbeBytes
+	}
+	if p.unanswered == 0 {
+		p.waitingSince = m.now
+	}
+	p.dueAt = m.now + retry.Delay(p.unanswered) + l.rtt.min()
+	p.unanswered++
+	if l.connected {
+		m.out.send(u, class, msg)
+	}
+}
+
+// needsWitness reports whether any group depends on an arbitrator now. A large frame that does not
+// pass would then block the connection for the small ones that do.
+func (m *Machine) needsWitness() bool {
+	for _, g := range m.groups {
+		running := g.formed && g.fault == nil
+		if running && (g.leader == 0 || g.engagement.state == ArbitratorEngaged) {
+			return true
+		}
+	}
+	return false
+}
+
+// handleProbeReply records that the link to a machine works.
+func (m *Machine) handleProbeReply(from id.UUID, reply *peer.Message) {
+	l := m.peer(from)
+	sentAt := reply.Ping.At
+	if !l.connected || m.now-sentAt >= ProbeTimeout {
+		return
+	}
+	if l.probe.arbitrator {
+		l.witnessSync = reply.SyncTime
+	}
+	if reply.PaddingBytes > 0 {
+		l.probe.largeDueAt = sentAt + largeWitnessProbeInterval
+	}
+	l.probe.unanswered = 0
+	l.probe.echoedAt = max(l.probe.echoedAt, sentAt)
+	l.probe.dueAt = l.probe.echoedAt + linkProbeInterval
+	m.setProbeResult(from, ProbePassed)
+}
+
+func (m *Machine) setProbeResult(u id.UUID, result ProbeResult) {
+	if p := &m.peer(u).probe; p.result != result {
+		p.result = result
+		m.out.reports = append(m.out.reports, ProbeChange{Peer: u, Result: result})
+	}
+}
+
+// ProbeChange is the effect that reports a new result of the probes to Peer.
+type ProbeChange struct {
+	Peer   id.UUID
+	Result ProbeResult
+}
+
+func (ProbeChange) effect() {}
+
+// HostHealth is the part of a health check that concerns a whole host. Hosts exchange it as JSON.
+type HostHealth struct {
+	// Unfit is the reason why this host cannot be relied on, phrased to follow the host's
+	// name. It is empty if the host is healthy.
+	Unfit string `json:",omitempty"`
+	// Links describes the links to other machines. It is nil only if it comes from release 0.1.0.
+	Links map[id.UUID]LinkHealth `json:",omitzero"`
+
+	// The shell sets these fields.
+	ServiceAddress string  `json:",omitempty"` // the virtual IP address that this host competes for
+	AddressProblem string  `json:",omitempty"` // why it could not take that address now
+	Diverged       id.UUID `json:",omitzero"`  // a host whose log conflicts with that of this one (R53)
+}
+
+// Health returns the state of this host's disk, and the results of the last probes. The caller owns it.
+func (m *Machine) Health() HostHealth {
+	h := HostHealth{Links: make(map[id.UUID]LinkHealth, len(m.probed))}
+	switch {
+	case m.disk.hung:
+		h.Unfit = unfitHung
+	case m.stopping:
+		h.Unfit = "is stopping"
+	}
+	h.Unfit = cmp.Or(h.Unfit, unfitDisk[m.diskCondition()])
+	for _, u := range m.probed {
+		l := m.peer(u)
+		h.Links[u] = LinkHealth{Result: l.probe.result, SyncTime: l.witnessSync, TooFar: l.rtt.min() > maxWitnessRTT}
+	}
+	return h
+}
+
+const unfitHung = "has a hung disk"
+
+var unfitDisk = map[peer.DiskCondition]string{
+	peer.DiskDamaged: "has a damaged disk",
+	peer.DiskNoRows:  "has a full disk",
+	peer.DiskFull:    "has a full disk",
+}

@@ -1,0 +1,176 @@
+package status
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus/core"
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
+	"github.com/tarbitrator/tarbitrator/test/golden"
+)
+
+// pairState is what the hosts of a pair report. Host a leads the metadata and database d.
+type pairState struct {
+	*meta.View
+	a, b    plan.Report
+	age     time.Duration // of b's report
+	offline bool          // b is not connected
+	trend   Trend
+}
+
+var uuidA, uuidB, uuidW = id.UUID{1}, id.UUID{2}, id.UUID{3}
+
+func healthyPair() *pairState {
+	q := healthySafetyInput()
+	q.Groups = slices.Insert(q.Groups, 0, meta.Group{ID: id.Mnode, State: meta.Formed, Members: slices.Clone(q.Groups[0].Members)})
+	q.lead.Mode = core.ModeSync
+	report := func(d meta.Dnode, s core.Status) plan.Report {
+		passed := core.LinkHealth{Result: core.ProbePassed}
+		r := plan.Report{Dnode: d.ID, UUID: d.UUID, Arbitrator: uuidW}
+		r.Health = core.HostHealth{ServiceAddress: "10.0.0.50", Links: map[id.UUID]core.LinkHealth{uuidA: passed, uuidB: passed, uuidW: passed}}
+		for _, g := range q.Groups {
+			s.Group, s.Formed = g.ID, true
+			s.Members = slices.Clone(s.Members)
+			r.Groups = append(r.Groups, plan.GroupReport{Status: s})
+		}
+		return r
+	}
+	return &pairState{View: q.View, a: report(q.Dnodes[0], q.lead.Status), b: report(q.Dnodes[1], q.follow.Status)}
+}
+
+// overview returns the Overview of host a.
+func (p *pairState) overview() Overview {
+	in := Inputs{
+		View: p.View, Interval: time.Second, Self: 1, Directory: uuidA, Master: 1, ArbitratorAge: -1,
+		Reports:     map[id.Host]mnode.RelayedReport{2: {Report: p.b, Ago: p.age}},
+		OwnReport:   func() plan.Report { return p.a },
+		LocalStatus: func(g id.Group) (core.Status, bool) { r, ok := p.a.Group(g); return r.Status, ok },
+		Stale:       func(id.UUID) bool { return false },
+		Gone:        func(id.UUID, time.Time) string { return "" },
+		Probed:      func(meta.Dnode) plan.Unready { return plan.Unready{} },
+	}
+	if !p.offline {
+		in.Links = []peer.Link{{Remote: peer.Remote{UUID: uuidB}, State: peer.LinkUp}}
+	}
+	return Build(&in)
+}
+
+// lags makes b lack a minute of database d.
+func (p *pairState) lags() {
+	g := &p.a.Groups[1]
+	g.Mode, g.Arbitrator = core.ModeSyncRecover, core.ArbitratorEngaged
+	g.OneCopyAge = time.Minute
+	g.Members[1].Role = core.RoleUnsynced
+}
+
+func (p *pairState) dies() {
+	p.lags()
+	p.offline, p.age = true, time.Minute
+	p.a.Groups[1].Mode = core.ModeAsync
+}
+
+// oneVoter leaves a as the only member of the group with index i.
+func (p *pairState) oneVoter(i int) {
+	p.Groups[i].Members = p.Groups[i].Members[:1]
+	p.a.Groups[i].Members = p.a.Groups[i].Members[:1]
+}
+
+// TestHealth derives the three answers, the verdicts and the findings from one table of states.
+func TestHealth(t *testing.T) {
+	failed := core.LinkHealth{Result: core.ProbeFailed}
+	var out strings.Builder
+	for _, c := range []struct {
+		name    string
+		change  func(*pairState)
+		mayStop string
+		warning alarm.Code // the first
+	}{
+		{"healthy", func(*pairState) {}, "dnode 1, dnode 2, arbitrator", ""},
+		{"b runs 0.1.0", func(p *pairState) { p.b.Health, p.Level = core.HostHealth{}, 1 }, "dnode 1, dnode 2, arbitrator", ""},
+		{"b is drained", func(p *pairState) { p.Drain.Dnode = 2 }, "dnode 2", ""},
+		{"a is drained, and b dies", func(p *pairState) { p.Drain.Dnode = 1; p.dies() }, "", alarm.HostOffline},
+		{"b dies", (*pairState).dies, "", alarm.HostOffline},
+		{"b is connected, but sends no reports", func(p *pairState) { p.age = time.Minute }, "dnode 2", alarm.NoFailover},
+		{"b gains", func(p *pairState) { p.lags(); p.trend = Trend{true, 90 * time.Second} }, "dnode 2", alarm.OneCopy},
+		{"b does not apply", func(p *pairState) { p.b.Groups[1].Behind = true }, "dnode 2", alarm.NoFailover},
+		{"large frames are lost under load", func(p *pairState) {
+			p.lags()
+			p.a.Health.Links[uuidB], p.trend.Known = failed, true
+		}, "dnode 2", alarm.OneCopy},
+		{"large frames are lost while idle", func(p *pairState) { p.a.Health.Links[uuidB] = failed }, "dnode 1, dnode 2", alarm.NoFailover},
+		{"b cannot take the address", func(p *pairState) { p.b.Health.AddressProblem = "eth1 is down" }, "dnode 2, arbitrator", alarm.NoFailover},
+		{"b has no serviceAddress", func(p *pairState) { p.b.Health.ServiceAddress = "" }, "dnode 2, arbitrator", alarm.NoFailover},
+		{"b has diverged", func(p *pairState) { p.a.Health.Diverged = uuidB }, "", alarm.HostOffline},
+		{"b does not reach the arbitrator", func(p *pairState) { p.b.Health.Links[uuidW] = failed }, "dnode 2, arbitrator", alarm.ArbitratorUnreachable},
+		{"the arbitrator's disk hangs", func(p *pairState) {
+			p.a.Health.Links[uuidW], p.b.Health.Links[uuidW] = failed, failed
+		}, "arbitrator", alarm.ArbitratorUnreachable},
+		{"the arbitrator is slow", func(p *pairState) {
+			p.a.Health.Links[uuidW] = core.LinkHealth{Result: core.ProbePassed, SyncTime: time.Second}
+		}, "dnode 1, dnode 2, arbitrator", alarm.ArbitratorSlow},
+		{"the arbitrator is far from b", func(p *pairState) {
+			p.b.Health.Links[uuidW] = core.LinkHealth{Result: core.ProbePassed, TooFar: true}
+		}, "dnode 2, arbitrator", alarm.ArbitratorFar},
+		{"the arbitrator refuses a group", func(p *pairState) { p.a.Groups[1].Refusal = peer.Tainted }, "arbitrator", alarm.Tainted},
+		{"a move is planned", func(p *pairState) { p.Groups[1].Move.Number = 7 }, "", ""},
+		{"a missing master outranks rejected writes", func(p *pairState) {
+			p.a.Groups[0].Role, p.a.Groups[1].Blocked = core.RoleUnsynced, true
+		}, "", alarm.NoMaster},
+		{"DEGRADE", func(p *pairState) { p.Databases[0].DegradeAfter = time.Hour }, "arbitrator", ""},
+		{"REPLICA 1", func(p *pairState) { p.oneVoter(1); p.Databases[0].Options.Replica = 1 }, "dnode 2, arbitrator", ""},
+		{"the second replica is being added", func(p *pairState) {
+			p.oneVoter(1)
+			p.Groups[1].Members = append(p.Groups[1].Members, meta.Member{Replica: 2, Dnode: 2, UUID: uuidB, Joining: true})
+		}, "arbitrator", alarm.NoFailover},
+		{"the metadata has one replica", func(p *pairState) { p.oneVoter(0) }, "dnode 2, arbitrator", alarm.NoFailover},
+	} {
+		p := healthyPair()
+		c.change(p)
+		o := p.overview()
+		h := o.Health(o.Verdicts(), nil, p.trend, nil)
+		var first alarm.Finding
+		if i := slices.IndexFunc(o.Findings(), func(f alarm.Finding) bool { return f.Code.Level() >= alarm.Warning }); i >= 0 {
+			first = o.Findings()[i]
+		}
+		if got := strings.Join(h.MayStop, ", "); got != c.mayStop || first.Code != c.warning {
+			t.Errorf("%s: may stop %q, warning %q; want %q and %q", c.name, got, first.Code, c.mayStop, c.warning)
+		}
+		fmt.Fprintf(&out, "# %s\n%q\n%q\n%q\n", c.name, h.Serving, h.Data, h.SwitchOff)
+		fmt.Fprintf(&out, "safe 1: %q\nwarning: %q\n\n", o.Verdicts()[0].Reasons, first)
+	}
+	golden.Check(t, "health.golden", []byte(out.String()))
+}
+
+func TestCatchUp(t *testing.T) {
+	for _, c := range []struct {
+		name                      string
+		entriesPerS, snapshotPerS int // the change of the remaining work
+		want                      Trend
+	}{
+		{"gains", -10, 0, Trend{true, 80 * time.Second}},
+		{"stands still", 0, 0, Trend{Known: true}},
+		{"falls behind", 10, 0, Trend{Known: true}},
+		{"receives a snapshot while the log grows", 10, -20, Trend{true, 30 * time.Second}},
+	} {
+		var catchUp CatchUp
+		var got Trend
+		for second := range 21 {
+			g := GroupRow{OneCopyAge: time.Minute, Lag: id.Index(1000 + second*c.entriesPerS)}
+			if c.snapshotPerS != 0 {
+				g.Members = []MemberRow{{Snapshot: SnapshotProgress{Done: uint64(-second * c.snapshotPerS), Bytes: 1000}}}
+			}
+			got = catchUp.Step(time.Unix(int64(second), 0), Overview{Groups: []GroupRow{g}})
+		}
+		if got != c.want {
+			t.Errorf("%s: got %+v, want %+v", c.name, got, c.want)
+		}
+	}
+}

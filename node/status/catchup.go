@@ -1,0 +1,70 @@
+package status
+
+import "time"
+
+// trendWindow is the period over which a CatchUp measures the gain of the followers.
+const trendWindow = 10 * time.Second
+
+// A CatchUp estimates when the lagging replicas will be in sync, from successive Overviews. The zero
+// value is ready to use. It is not safe for concurrent use.
+type CatchUp struct {
+	samples []lagSample // of the last trendWindow, oldest first
+}
+
+// lagSample is the work that the followers had left at one time.
+type lagSample struct {
+	at            time.Time
+	entries       uint64
+	snapshotBytes uint64
+}
+
+// A Trend tells whether the followers are gaining. It is zero if they do not lag, or have just begun to.
+type Trend struct {
+	Known     bool
+	Remaining time.Duration // until they have caught up at the current rate; zero if they are not gaining
+}
+
+// Step records the current lag. It should be called about once a second.
+func (c *CatchUp) Step(now time.Time, o Overview) Trend {
+	last := lagSample{at: now}
+	for _, g := range o.allGroups() {
+		if g.OneCopyAge > 0 {
+			last.entries += uint64(g.Lag)
+		}
+		for _, m := range g.Members {
+			last.snapshotBytes += m.Snapshot.Bytes - min(m.Snapshot.Done, m.Snapshot.Bytes)
+		}
+	}
+	// The start of a snapshot changes the unit of the work, and adds to it.
+	if n := len(c.samples); last.entries == 0 || n > 0 && last.snapshotBytes > c.samples[n-1].snapshotBytes {
+		c.samples = nil
+	}
+	c.samples = append(c.samples, last)
+	for now.Sub(c.samples[0].at) > trendWindow {
+		c.samples = c.samples[1:]
+	}
+	first := c.samples[0]
+	elapsed := now.Sub(first.at)
+	if elapsed < trendWindow/4 {
+		return Trend{}
+	}
+	before, left := first.entries, last.entries
+	if last.snapshotBytes > 0 {
+		before, left = first.snapshotBytes, last.snapshotBytes
+	}
+	if left >= before {
+		return Trend{Known: true}
+	}
+	const longest = 365 * 24 * time.Hour // avoids an overflow
+	remaining := min(float64(elapsed)*float64(left)/float64(before-left), float64(longest))
+	return Trend{Known: true, Remaining: max(time.Duration(remaining), time.Second)}
+}
+
+// OneCopyAge returns the age of the oldest acknowledged write that has only one copy, although its
+// group has more replicas. It is zero if there is none.
+func (o Overview) OneCopyAge() (age time.Duration) {
+	for _, g := range o.allGroups() {
+		age = max(age, g.OneCopyAge)
+	}
+	return age
+}

@@ -1,0 +1,90 @@
+package status
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tarbitrator/tarbitrator/consensus/core"
+	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+// This file applies the rules of tnode safe (verdict.go) to the hosts' status reports, which carry the
+// results of their background probes. Status, alarms, metrics and the console all use these verdicts.
+//
+// Invariant: if the loss of one machine would stop a replicated database, Findings has a warning.
+
+// maxReportDelay is how late a report may be and still vouch for its host. An open connection does not.
+const maxReportDelay = 5 * time.Second
+
+// healthReports converts the recent status reports into the input of CheckSafety.
+func (o Overview) healthReports() core.HealthReports {
+	reports := core.HealthReports{}
+	for _, r := range o.recent {
+		report := core.HealthReport{HostHealth: r.HostHealth(o.View), Routine: true, Groups: make(map[id.Group]core.GroupHealth, len(r.Groups))}
+		for i := range r.Groups {
+			if g := &r.Groups[i]; g.Formed && g.Fault == "" {
+				report.Groups[g.Group] = core.GroupHealth{Status: g.Status}
+			}
+		}
+		reports[r.UUID] = report
+	}
+	return reports
+}
+
+// Verdicts returns a verdict for each machine that is ready: the data hosts in order, then the
+// arbitrator. Their Stall has no meaning.
+func (o Overview) Verdicts() (list []Verdict) {
+	reports := o.healthReports()
+	for _, m := range machines(o.View) {
+		if slices.ContainsFunc(o.machineRows(), func(d DnodeRow) bool { return d.ID == m.ID && d.Status == DnodeReady }) {
+			list = append(list, CheckSafety(o.View, o.Master != 0, reports, Target{Machine: m}, 0))
+		}
+	}
+	return list
+}
+
+// machineRows returns the rows of the data hosts and of the arbitrator.
+func (o Overview) machineRows() []DnodeRow {
+	if o.Arbitrator == nil {
+		return o.Dnodes
+	}
+	return append(slices.Clip(o.Dnodes), *o.Arbitrator)
+}
+
+// ObjectName returns the name of a dnode, or for zero of the arbitrator, in tables and alarms.
+func ObjectName(n id.Host) string {
+	if n == 0 {
+		return "arbitrator"
+	}
+	return meta.MachineName(n)
+}
+
+// failoverAlarms lists the alarms that name a cause of a lost failover. None of them is a mere notice.
+var failoverAlarms = []alarm.Code{
+	alarm.Diverged, alarm.NoMaster, alarm.CutOff, alarm.StaleDirectory, alarm.Faulty,
+	alarm.DiskFull, alarm.DiskHung, alarm.DiskDamaged, alarm.WritesBlocked,
+	alarm.HostOffline, alarm.RemovalBlocked, alarm.Async, alarm.OneCopy, alarm.NoServiceAddress,
+	alarm.NoArbitrator, alarm.ArbitratorUnreachable, alarm.ArbitratorFar, alarm.ArbitratorRefuses,
+	alarm.ArbitratorFull, alarm.Tainted, alarm.WrongArbitrator,
+}
+
+// findNoFailover reports a machine that the cluster cannot lose, unless an earlier finding has the cause.
+func (o Overview) findNoFailover(earlier []alarm.Finding, add addFinding) {
+	explained := slices.ContainsFunc(earlier, func(f alarm.Finding) bool { return slices.Contains(failoverAlarms, f.Code) })
+	if explained || len(o.View.EligibleHosts()) < 2 {
+		return
+	}
+	var needed, risks []string
+	for _, v := range o.Verdicts() {
+		if v.Risk != "" {
+			needed = append(needed, meta.MachineName(v.Dnode))
+			risks = append(risks, v.Risk)
+		}
+	}
+	if len(needed) > 0 {
+		add(alarm.NoFailover, "cluster", "service may stop if "+strings.Join(needed, " or ")+" fails", risks[0])
+	}
+}
