@@ -29,6 +29,9 @@ import (
 // Such requests bypass the lease.
 var campaignTransfer = []byte("CampaignTransfer")
 
+// notableSync is the sync time from which a candidate is told to wait for its vote (R47).
+const notableSync = 20 * time.Millisecond
+
 // handleRaft handles a message of the Raft library: votes and heartbeats. All
 // other kinds are dropped: the arbitrator never campaigns, leads or serves
 // reads (R6), and its log comes as feeds (R9).
@@ -83,7 +86,7 @@ func (m *Machine) handleRaft(now time.Duration, rep *replica, from id.UUID, msg 
 			m.respond(rep, from, response)
 		}
 	}
-	if syncTime := m.speed.estimate(now); isVote && syncTime > 0 { // the candidate must wait for it (R47)
+	if syncTime := m.speed.estimate(now); isVote && syncTime >= notableSync {
 		m.send(rep.Cluster, from, peer.Message{Kind: peer.KindDiskResponse, SyncTime: syncTime})
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/status"
+	"github.com/tarbitrator/tarbitrator/test/golden"
 )
 
 // The status shows every consequence of the second host being offline.
@@ -27,9 +28,10 @@ func TestBuildStatus(t *testing.T) {
 	alone := status.GroupRow{Group: 4, Database: "plant", Status: meta.Formed, Mode: consensus.ModeSync, Members: []status.MemberRow{{Dnode: 1, Role: consensus.RoleMaster}}}
 	o := status.Overview{
 		Self: 1, Alive: 2, Metadata: async(id.Mnode, ""), Groups: []status.GroupRow{async(3, "plant"), alone},
-		View: &meta.View{Cluster: meta.Cluster{ID: 7}, Groups: []meta.Group{
-			{ID: id.Mnode, Members: members}, {ID: 3, Members: members}, {ID: 4, Members: members[:1]},
-		}},
+		View: &meta.View{
+			Cluster: meta.Cluster{ID: 7}, Arbitrator: meta.Arbitrator{EndPoint: "w:6042"}, Dnodes: []meta.Dnode{{ID: 1}, {ID: 2}},
+			Groups: []meta.Group{{ID: id.Mnode, State: meta.Formed, Members: members}, {ID: 3, Database: "plant", State: meta.Formed, Members: members}},
+		},
 		Dnodes: []status.DnodeRow{
 			{ID: 1, EndPoint: "a:6030", Status: status.DnodeReady, ReachesArbitrator: true}, {ID: 2, EndPoint: "b:6030", Status: status.DnodeOffline, Unready: plan.Unready{Reason: "status msg timeout"}, Age: time.Minute},
 		},
@@ -49,119 +51,7 @@ func TestBuildStatus(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const want = `{
- "dnode": 1,
- "end_point": "a:6030",
- "version": "",
- "at": "2026-05-01T12:00:00Z",
- "started": "2026-05-01T12:00:00Z",
- "cluster": "7",
- "level": 0,
- "service": "degraded",
- "mode": "async",
- "mode_since": "2026-05-01T11:59:00Z",
- "machines": [
-  {
-   "name": "dnode 1",
-   "end_point": "a:6030",
-   "state": "ready",
-   "leads": 2,
-   "groups": 2,
-   "stops": [
-    "metadata",
-    "database plant"
-   ],
-   "seen_seconds": 0,
-   "dnode": 1,
-   "reaches_arbitrator": true
-  },
-  {
-   "name": "dnode 2",
-   "end_point": "b:6030",
-   "state": "offline",
-   "reason": "status msg timeout",
-   "leads": 0,
-   "groups": 1,
-   "seen_seconds": 60,
-   "dnode": 2
-  },
-  {
-   "name": "arbitrator",
-   "end_point": "w:6042",
-   "state": "ready",
-   "leads": 0,
-   "groups": 0,
-   "stops": [
-    "metadata",
-    "database plant"
-   ],
-   "seen_seconds": 0
-  }
- ],
- "databases": [
-  {
-   "name": "",
-   "replicas": 2,
-   "vgroups": 1,
-   "led": 1,
-   "masters": [
-    "dnode 1"
-   ],
-   "mode": "async",
-   "arbitrator": "engaged"
-  },
-  {
-   "name": "plant",
-   "replicas": 2,
-   "vgroups": 2,
-   "led": 2,
-   "masters": [
-    "dnode 1"
-   ],
-   "mode": "async",
-   "arbitrator": "engaged"
-  }
- ],
- "alarms": [
-  {
-   "code": "ASYNC",
-   "level": "warning",
-   "object": "database plant",
-   "since": "2026-05-01T12:00:00Z",
-   "description": "some are away",
-   "action": "bring them back"
-  }
- ],
- "tasks": [
-  {
-   "object": "vgroup 3",
-   "description": "add replica",
-   "waiting": "dnode 2 has 7 of 100 entries",
-   "since": "2026-05-01T12:00:00Z"
-  },
-  {
-   "object": "metadata",
-   "description": "change members",
-   "since": "2026-05-01T12:00:00Z"
-  }
- ],
- "failovers": [
-  {
-   "at": "2026-05-01T12:00:00Z",
-   "from": "dnode 2",
-   "to": "dnode 1",
-   "cause": "killed",
-   "info": "the process of dnode 2 exited unexpectedly",
-   "ms": 130,
-   "detection_ms": 120,
-   "vote_ms": 10,
-   "first_write_ms": 0
-  }
- ]
-}`
-	if string(got) != want {
-		t.Errorf("got\n%s\nwant\n%s", got, want)
-	}
+	golden.Check(t, "status.golden", append(got, '\n'))
 }
 
 func TestRestrict(t *testing.T) {
@@ -185,6 +75,7 @@ func TestRestrict(t *testing.T) {
 			{Code: string(alarm.StreamStopped), Description: shared.Pipes[0].Note},
 		},
 		Tasks: []client.Task{{Description: text, Waiting: text}}, Replication: shared,
+		Health: client.Health{Serving: client.Answer{Text: text}, Data: client.Answer{Text: text}, SwitchOff: client.Answer{Text: text}},
 	}, v, "joe")
 	if got, _ := json.Marshal(s); strings.Contains(string(got), "secret") || len(s.Databases) != 2 || s.Alarms[0].Description != "dnode 1 has database plant, `***`, DATABASE *** and ***.t" {
 		t.Errorf("got %s", got)

@@ -35,7 +35,9 @@ func connectHost(t *testing.T, at string, w id.UUID, c id.Cluster) *fakeHost {
 		Key: peer.Key{8: byte(c), byte(c >> 8), 1}, Addr: fmt.Sprintf("10.0.0.%d:6030", c%250), Lineage: peer.Lineage{Start: peer.Start{Boot: 1, Nonce: 1}},
 		OnFrame: func(_ peer.Remote, _ peer.Class, msgs []peer.Message) {
 			for _, m := range msgs {
-				h.responses <- m
+				if m.Kind != peer.KindDiskResponse { // on a slow disk, it precedes a vote
+					h.responses <- m
+				}
 			}
 		},
 		OnLink: func(_ peer.Remote, s peer.LinkState) {

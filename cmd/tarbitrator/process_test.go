@@ -67,7 +67,9 @@ func requestVote(t *testing.T, at string, from uint64, term uint64) bool {
 		Key: peer.Key{8: byte(from)}, Addr: "a:6030", Lineage: peer.Lineage{Start: peer.Start{Boot: 1, Nonce: from}}, // every call for a host presents the same start
 		OnFrame: func(_ peer.Remote, _ peer.Class, msgs []peer.Message) {
 			for _, m := range msgs {
-				answers <- m
+				if m.Kind != peer.KindDiskResponse { // on a slow disk, it precedes a vote
+					answers <- m
+				}
 			}
 		},
 		OnLink: func(_ peer.Remote, s peer.LinkState) {

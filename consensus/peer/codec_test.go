@@ -100,6 +100,9 @@ func samples() (names []string, msgs []Message) {
 	add("disk response", Message{Kind: KindDiskResponse, SyncTime: 2e6})
 	add("version", Message{Kind: KindVersion, Version: "0.1.0"})
 	add("storage", Message{Kind: KindStorage, Storage: mounts.Memory})
+	add("probe", Message{Kind: KindProbe, Ping: Ping{At: 5e9}, PaddingBytes: 3})
+	add("probe reply", Message{Kind: KindProbeReply, Ping: Ping{At: 5e9}, SyncTime: 2e6})
+	add("host state", Message{Kind: KindHostState, State: HostState{SyncTime: 2e6, Disk: DiskNoRows, Ahead: true}})
 	return names, msgs
 }
 

@@ -56,12 +56,16 @@ groups:
 
       # ---- reduced redundancy ----
       - alert: RowsOnOneDisk
-        expr: max without (instance) (tnode_alarm{code=~"HOST_OFFLINE|ASYNC|REMOVAL_BLOCKED|SINGLE_REPLICA"}) == 1
+        expr: max without (instance) (tnode_alarm{code=~"HOST_OFFLINE|ASYNC|ONE_COPY|REMOVAL_BLOCKED|SINGLE_REPLICA"}) == 1
         labels: {severity: warning}
         annotations: *alarm
       - alert: NextFailureStopsService
         expr: >-
-          max without (instance) (tnode_alarm{code=~"ARBITRATOR_UNREACHABLE|ARBITRATOR_FAR|ARBITRATOR_REFUSES|ARBITRATOR_FULL|TAINTED|WRONG_ARBITRATOR|NO_ARBITRATOR"}) == 1
+          max without (instance) (tnode_alarm{code=~"NO_FAILOVER|ARBITRATOR_UNREACHABLE|ARBITRATOR_FAR|ARBITRATOR_REFUSES|ARBITRATOR_FULL|TAINTED|WRONG_ARBITRATOR|NO_ARBITRATOR"}) == 1
+        labels: {severity: warning}
+        annotations: *alarm
+      - alert: ArbitratorNeedsAttention
+        expr: max without (instance) (tnode_alarm{code=~"ARBITRATOR_SLOW|ARBITRATOR_OUTDATED"}) == 1
         labels: {severity: warning}
         annotations: *alarm
       - alert: SiteFailureStopsService

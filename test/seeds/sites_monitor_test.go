@@ -105,7 +105,7 @@ func TestSiteMonitoring(t *testing.T) {
 		b.write(t, "plant", 0, 100)
 		b.awaitModeStatus(t, `"state":"async","progress":0,"slowest_group":.*"masters":3,"may_fail":false`)
 		b.awaitMetrics(t, `tnode_alarm{code="ASYNC",level="warning",object="database plant"} 1`)
-		awaitOutput(t, "status"+at, "some writes are rejected.*masters 0; offline b: masters 3; must not fail.*WRITES_BLOCKED database strict")
+		awaitOutput(t, "status"+at, "no second copy can be stored.*masters 0; offline b: masters 3; must not fail.*WRITES_BLOCKED database strict")
 		tnode(t, 1, "safe --site b"+at, "is unreachable")
 		awaitOutput(t, "doctor"+at, "in site a was not measured: the host does not respond")
 	})
