@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/cli/status"
 	"github.com/tarbitrator/tarbitrator/client"
 )
 
@@ -51,12 +52,25 @@ func (r *Rig) setPassword(ctx context.Context) error {
 
 // Client returns a client for the named hosts, in order.
 func (r *Rig) Client(names ...string) (*client.Client, error) {
+	return client.New(r.clientConfig(names...))
+}
+
+// Monitor runs the check of "tnode status --check" on one host, and returns its verdict and output.
+func (r *Rig) Monitor(ctx context.Context, name string) (status.Verdict, string) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	var out strings.Builder
+	verdict := status.Check(ctx, r.clientConfig(name), &out)
+	return verdict, strings.TrimSpace(out.String())
+}
+
+func (r *Rig) clientConfig(names ...string) client.Config {
 	config := client.DefaultConfig()
 	config.EndPoints, config.Password = nil, Password
 	for _, n := range names {
 		config.EndPoints = append(config.EndPoints, r.EndPoint(n))
 	}
-	return client.New(config)
+	return config
 }
 
 // SQL runs one statement at a host and repeats it until it succeeds or ctx ends.

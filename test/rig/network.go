@@ -26,8 +26,9 @@ type network struct {
 	links  map[link]bool
 	ports  map[int]bool // blocked destination ports
 
-	unrouted []string   // machines whose packets to other rigs are dropped
-	tuns     []*os.File // the devices of Degrade
+	unrouted  []string   // machines whose packets to other rigs are dropped
+	tuns      []*os.File // the devices of Degrade
+	undoRules []string   // commands that delete the routing rules of Degrade
 }
 
 // link is one direction of the traffic between two machines.
@@ -85,9 +86,12 @@ func (r *Rig) Address(name string) string { return r.net.address(name) }
 func (r *Rig) ServiceAddress() string { return fmt.Sprintf("10.77.%d.50", r.net.number) }
 
 // HasServiceAddress reports whether a machine has that address now. It is safe for concurrent use.
-func (r *Rig) HasServiceAddress(name string) bool {
+func (r *Rig) HasServiceAddress(name string) bool { return r.HasAddress(name, r.ServiceAddress()) }
+
+// HasAddress reports whether a machine has an IPv4 address now. It is safe for concurrent use.
+func (r *Rig) HasAddress(name, address string) bool {
 	conn, err := r.net.openIn(name, func() (net.Conn, error) { // only a local address can be bound
-		return net.ListenUDP("udp4", &net.UDPAddr{IP: net.ParseIP(r.ServiceAddress())})
+		return net.ListenUDP("udp4", &net.UDPAddr{IP: net.ParseIP(address)})
 	})
 	return err == nil && conn.Close() == nil
 }

@@ -122,6 +122,28 @@ func (r *Rig) signal(name string, s syscall.Signal) error {
 	return p.cmd.Process.Signal(s)
 }
 
+// SlowSyncs adds delay to each sync of a machine's running process. It uses strace, which also
+// slows all other system calls a little. The caller must call restore, even if the process has ended.
+func (r *Rig) SlowSyncs(name string, delay time.Duration) (restore func(), err error) {
+	pid := r.Pid(name)
+	inject := fmt.Sprintf("inject=fsync,fdatasync:delay_enter=%dus", delay.Microseconds())
+	tracer := exec.Command("strace", "-fqq", "-o", os.DevNull, "-e", "trace=fsync,fdatasync", "-e", inject, "-p", strconv.Itoa(pid))
+	if err := tracer.Start(); err != nil {
+		return nil, fmt.Errorf("slow the syncs of %s (is strace installed?): %w", name, err)
+	}
+	restore = func() {
+		_ = tracer.Process.Kill() // it may have ended with the traced process
+		_ = tracer.Wait()         // reports the signal
+	}
+	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+		if tracerPid, err := procStatusValue(pid, "TracerPid: %d"); err == nil && tracerPid != 0 {
+			return restore, nil
+		}
+	}
+	restore()
+	return nil, fmt.Errorf("slow the syncs of %s: strace did not attach; ptrace must be permitted", name)
+}
+
 // Log returns the path of the file that holds all output of a machine's processes.
 func (r *Rig) Log(name string) string { return filepath.Join(r.dir, name+".log") }
 

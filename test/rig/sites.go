@@ -34,15 +34,20 @@ func (r *Rig) CutBetween(one, other []string) error {
 
 // A Line describes one direction of a wide-area link.
 type Line struct {
+	// MaxPacketBytes, unless zero, silently drops larger IP packets, as a wrong MTU does.
+	MaxPacketBytes int
+
 	Delay time.Duration
 	Kbits int     // bandwidth in kbit/s, with a queue of one second; zero means unlimited
 	Loss  float64 // probability that a packet is lost
 }
 
-// Degrade sends all packets from one machine to the given others over line, until the rig is closed.
-// It may be called once for each machine.
+// Degrade sends all packets from one machine to the given others over line, until RestoreLines is
+// called. Each direction of a link can have one line.
 func (r *Rig) Degrade(from string, to []string, line Line) error {
-	device, ns := fmt.Sprintf("delay%d%s", r.net.number, from), r.Namespace(from)
+	ns := r.Namespace(from)
+	table := 100 + len(r.net.tuns) // each line has its own routing table
+	device := fmt.Sprintf("delay%dt%d", r.net.number, table)
 	tun, err := OpenTUN(device)
 	if err != nil {
 		return err
@@ -51,19 +56,31 @@ func (r *Rig) Degrade(from string, to []string, line Line) error {
 	lines := []string{
 		fmt.Sprintf("ip link set %s netns %s", device, ns),
 		fmt.Sprintf("ip -n %s link set %s up", ns, device),
-		fmt.Sprintf("ip -n %s route add default dev %s src %s table 100", ns, device, r.Address(from)),
+		fmt.Sprintf("ip -n %s route add default dev %s src %s table %d", ns, device, r.Address(from), table),
 		// The packets come back with the machine's own source address, and replies arrive on eth0.
 		fmt.Sprintf("ip netns exec %s sysctl net.ipv4.ip_forward=1 net.ipv4.conf.all.accept_local=1 "+
 			"net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.eth0.rp_filter=0 net.ipv4.conf.%s.rp_filter=0", ns, device),
 	}
 	for _, name := range to { // "iif lo" matches local packets, but not forwarded ones
-		lines = append(lines, fmt.Sprintf("ip -n %s rule add iif lo to %s lookup 100", ns, r.Address(name)))
+		rule := fmt.Sprintf("iif lo to %s lookup %d", r.Address(name), table)
+		lines = append(lines, "ip -n "+ns+" rule add "+rule)
+		r.net.undoRules = append(r.net.undoRules, "ip -n "+ns+" rule del "+rule)
 	}
 	if err := runAll(lines...); err != nil {
 		return fmt.Errorf("delay the packets of %s: %w", from, err)
 	}
 	go echoDelayed(tun, line)
 	return nil
+}
+
+// RestoreLines undoes all calls of Degrade. Packets that are still delayed are lost.
+func (r *Rig) RestoreLines() error {
+	err := runAll(r.net.undoRules...)
+	for _, tun := range r.net.tuns {
+		err = errors.Join(err, tun.Close())
+	}
+	r.net.tuns, r.net.undoRules = nil, nil
+	return err
 }
 
 // OpenTUN creates a TUN device in the caller's namespace. Each read or write of the file is one IP
@@ -111,6 +128,9 @@ func echoDelayed(tun *os.File, line Line) {
 		n, err := tun.Read(buffer)
 		if err != nil {
 			return
+		}
+		if line.MaxPacketBytes > 0 && n > line.MaxPacketBytes {
+			continue
 		}
 		now := time.Now()
 		if rand.Float64() < line.Loss || link.Debt(now) > time.Second {
