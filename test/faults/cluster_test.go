@@ -43,10 +43,18 @@ func newCluster(t *testing.T, o rig.Options) *cluster {
 // startCluster starts a cluster and waits until it is healthy.
 func startCluster(t *testing.T, o rig.Options) *cluster {
 	t.Helper()
-	o.Bin = rig.Bin()
 	if !slices.ContainsFunc(o.Config, func(line string) bool { return strings.HasPrefix(line, "maxRetryWaitTime") }) {
 		o.Config = append(o.Config, shortRetryWait)
 	}
+	cl := newMachines(t, o)
+	cl.bootstrap()
+	return cl
+}
+
+// newMachines creates the machines of a cluster, and starts no program.
+func newMachines(t *testing.T, o rig.Options) *cluster {
+	t.Helper()
+	o.Bin = rig.Bin()
 	r, err := rig.New(t.TempDir(), o)
 	if err != nil {
 		t.Fatal(err)
@@ -66,15 +74,20 @@ func startCluster(t *testing.T, o rig.Options) *cluster {
 			t.Error(err)
 		}
 	})
-	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+	return cl
+}
+
+// bootstrap forms the cluster, creates its tables, and waits until it is healthy.
+func (cl *cluster) bootstrap() {
+	cl.t.Helper()
+	ctx, cancel := context.WithTimeout(cl.t.Context(), waitTimeout)
 	defer cancel()
-	cl.must(r.Up(ctx))
-	cl.must(r.SQL(ctx, rig.A, "CREATE DATABASE d REPLICA 2 VGROUPS 2"))
+	cl.must(cl.Up(ctx))
+	cl.must(cl.SQL(ctx, rig.A, "CREATE DATABASE d REPLICA 2 VGROUPS 2"))
 	for i := range tables {
-		cl.must(r.SQL(ctx, rig.A, "CREATE TABLE "+table(i)+" (ts TIMESTAMP, n BIGINT)"))
+		cl.must(cl.SQL(ctx, rig.A, "CREATE TABLE "+table(i)+" (ts TIMESTAMP, n BIGINT)"))
 	}
 	cl.awaitHealthy()
-	return cl
 }
 
 // must fails the test if any of errs is not nil.

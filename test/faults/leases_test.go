@@ -88,7 +88,7 @@ func (cl *leaseCluster) takeOver(fault string, inject func(host string), repair 
 }
 
 // writeToAddress inserts one row into every table through the service address.
-func (cl *leaseCluster) writeToAddress() {
+func (cl *cluster) writeToAddress() {
 	c := &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 	for i := range tables {
 		cl.await("a write through the service address", func() bool {
