@@ -64,7 +64,7 @@ check: build ## the targets that CI runs; prints the time of each target
 	$(MAKE) -j3 check-faults idle-lint idle-sim
 
 check-faults:
-	$(MAKE) -j1 $(addprefix timed-,demo demo-pair demo-sites upgrade faults doctors chaos chaos-grow chaos-pair chaos-sites stale clients console promqltest)
+	$(MAKE) -j1 $(addprefix timed-,demo demo-pair demo-sites upgrade faults doctors chaos chaos-grow chaos-pair chaos-sites chaos-lasting stale clients console promqltest)
 
 idle-%:
 	chrt --idle 0 $(MAKE) timed-$*
@@ -118,6 +118,10 @@ chaos-pair: build ## the same with two pairs that are joined by pipes, and must 
 # This test waits for mode sync under load, which hosts never reach if other work keeps stalling them.
 chaos-sites: build ## the same with 2 + 2 hosts in two sites, which fail and switch over: DURATION= (else one short round) SEED= (root)
 	$(AS_ROOT) $(GO) run -exec 'nice -n -10' ./test/chaos -sites -writers 8 $(if $(DURATION),-for $(DURATION) -faults-per-round 12,-rounds 1 -faults-per-round 3) $(if $(SEED),-seed $(SEED))
+
+# Like chaos-sites, this test requires mode sync under load.
+chaos-lasting: build ## lasting slow links, slow disks and pauses; a pair that reports OK loses a machine: DURATION= (else one round) SEED= (root, strace)
+	$(AS_ROOT) $(GO) run -exec 'nice -n -10' ./test/chaos -lasting $(if $(DURATION),-for $(DURATION),-rounds $(or $(ROUNDS),1)) $(if $(SEED),-seed $(SEED))
 
 chaos-space: build ## the same with small disks and a KEEP of a minute; disk usage must stay constant: DURATION= SEED= (root)
 	$(AS_ROOT) $(GO) run ./test/chaos -space -for $(or $(DURATION),4m) $(if $(SEED),-seed $(SEED))
@@ -194,5 +198,5 @@ $(LINTER): tools/go.mod
 	cd tools && $(GO) build -trimpath -o bin/ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 	touch $@
 
-.PHONY: help build demo demo-grow demo-pair demo-sites test e2e check race lint sim fuzz powercut faults doctors upgrade failovers chaos chaos-grow chaos-pair chaos-sites chaos-space stale bench deb rpm install test-packages
+.PHONY: help build demo demo-grow demo-pair demo-sites test e2e check race lint sim fuzz powercut faults doctors upgrade failovers chaos chaos-grow chaos-pair chaos-sites chaos-lasting chaos-space stale bench deb rpm install test-packages
 .PHONY: release console screenshot promqltest check-faults clients install-clients

@@ -17,24 +17,26 @@ const recoveryTimeout = 30 * time.Second
 
 // awaitWrites waits until every writer has received a new acknowledgement.
 func (cl *cluster) awaitWrites(ctx context.Context) error {
+	if err := await(ctx, recoveryTimeout, cl.writesProgress()); err != nil {
+		return fmt.Errorf("after healing: %w", err)
+	}
+	return nil
+}
+
+// writesProgress returns a check that passes once every writer has written a row after this call.
+func (cl *cluster) writesProgress() func() error {
 	before := make([]int64, len(cl.load.writers))
 	for i, x := range cl.load.writers {
 		before[i] = x.acked.Load()
 	}
-	var stuck string
-	err := await(ctx, recoveryTimeout, func() error {
+	return func() error {
 		for i, x := range cl.load.writers {
 			if x.acked.Load() <= before[i]+1 { // one may have been in flight
-				stuck = x.table
-				return errors.New("no acknowledgement")
+				return fmt.Errorf("%s accepts no rows", x.table)
 			}
 		}
 		return nil
-	})
-	if err != nil {
-		return fmt.Errorf("healed, but %s accepts no rows: %w", stuck, err)
 	}
-	return nil
 }
 
 // await retries f until it succeeds. After the timeout it returns the last error.

@@ -25,6 +25,8 @@ type cluster struct {
 	faults    int
 	kinds     map[string]int
 	checked   int // length of the history at the last check
+
+	stopClients func() // ends the clients of startClients and waits for them; idempotent
 }
 
 // scenario defines the faults of a run and the conditions that must hold afterwards.
@@ -46,6 +48,7 @@ type setup struct {
 	vgroups     int // of each database
 	delays      clientDelays
 	config      []string
+	keepsWAL    bool     // use the default instead of shortWALRetention
 	diskMB      int      // zero: more than a run fills
 	statements  []string // create what the scenario needs besides the common tables
 	newScenario func(*cluster) scenario
@@ -77,6 +80,8 @@ func run(ctx context.Context) (err error) {
 	switch {
 	case *smallDisks:
 		set = spaceSetup
+	case *lasting:
+		set = lastingSetup
 	case *grow:
 		set, err = growSetup(workDir)
 	case *twoSites:
@@ -85,9 +90,13 @@ func run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	config := append([]string{"dropGrace 1s"}, set.config...)
+	if !set.keepsWAL {
+		config = append(config, shortWALRetention)
+	}
 	r, err := rig.New(workDir, rig.Options{
 		Bin: *bin, Disks: true, DiskMB: set.diskMB, Spares: len(set.hosts) > 2, Sites: set.sites,
-		Config: append([]string{shortWALRetention, "dropGrace 1s"}, set.config...),
+		Config: config,
 	})
 	if err != nil {
 		return err
@@ -178,18 +187,28 @@ func shouldContinue(s scenario, n int, took time.Duration) bool {
 	return took < *length || *only == "" && s.vacuous() != nil && took < 3**length
 }
 
-func (cl *cluster) round(ctx context.Context, s scenario, n int) error {
+// startClients runs the common clients and the additional ones until stopClients is called.
+func (cl *cluster) startClients(ctx context.Context, additional ...func(context.Context)) {
 	running, stop := context.WithCancel(ctx)
-	defer stop()
 	var all sync.WaitGroup
 	all.Go(func() { cl.load.run(running, *ddl) })
 	all.Go(func() { cl.registers.run(running) })
+	for _, run := range additional {
+		all.Go(func() { run(running) })
+	}
+	cl.stopClients = func() {
+		stop()
+		all.Wait()
+	}
+}
+
+func (cl *cluster) round(ctx context.Context, s scenario, n int) error {
+	cl.startClients(ctx)
 	description, err := s.injectFaults(ctx, n)
 	if err == nil {
 		err = cl.awaitWrites(ctx)
 	}
-	stop()
-	all.Wait()
+	cl.stopClients()
 	if err = errors.Join(err, cl.load.violation()); err == nil {
 		err = s.check(ctx)
 	}

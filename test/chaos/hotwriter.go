@@ -25,6 +25,13 @@ const (
 
 func hotTable(i int64) string { return fmt.Sprintf("%s.h%d", registerDatabase, i%hotTableCount) }
 
+// hotInsert returns an INSERT of one large row with random content.
+func hotInsert(table, row int64) string {
+	noise := make([]byte, hotRowBytes/2)
+	rand.Read(noise) // never fails
+	return fmt.Sprintf("INSERT INTO %s VALUES (%d, '%x')", hotTable(table), firstRow+row, noise)
+}
+
 // recreateTables drops and creates the tables, so that no disk fills up however long a run takes.
 func (*hotWriter) recreateTables(ctx context.Context, r *rig.Rig, host string) error {
 	ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
@@ -42,10 +49,9 @@ func (*hotWriter) recreateTables(ctx context.Context, r *rig.Rig, host string) e
 
 // run writes until ctx is done. These rows are checked only through the replicas' digests.
 func (h *hotWriter) run(ctx context.Context) {
-	noise, host := make([]byte, hotRowBytes/2), 0
+	host := 0
 	for i := int64(0); ctx.Err() == nil; i++ {
-		rand.Read(noise) // never fails
-		statement := fmt.Sprintf("INSERT INTO %s VALUES (%d, '%x')", hotTable(h.first.Load()+i%2), firstRow+i, noise)
+		statement := hotInsert(h.first.Load()+i%2, i)
 		if _, err := query(ctx, h.load.client, h.load.endPoint(host), statement); err != nil {
 			host++
 		}

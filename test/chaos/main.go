@@ -19,6 +19,9 @@
 //
 // With -space the disks are small, and many times their size is written with a short KEEP.
 //
+// With -lasting a pair has slow links, slow disks and pauses for a whole round. If its monitoring
+// reports OK, it must survive the loss of any machine. See lastingScenario.
+//
 // With -pair there are two clusters with pipes in both directions, which must converge. See
 // twoPairRun.
 //
@@ -42,6 +45,7 @@ var (
 	grow           = flag.Bool("grow", false, "add, drop and rebalance up to four data hosts, under a lighter load")
 	twoSites       = flag.Bool("sites", false, "two sites of two data hosts each, with faults of whole sites and switchovers")
 	smallDisks     = flag.Bool("space", false, "use small disks and rows that expire; disk usage must not grow")
+	lasting        = flag.Bool("lasting", false, "conditions that last for a whole round; a pair that reports OK loses a machine (needs strace)")
 	twoPairs       = flag.Bool("pair", false, "two pairs that are joined by pipes, with writers and DDL on both sides")
 	length         = flag.Duration("for", 0, "duration of the run; it fails if it has exercised too little")
 	rounds         = flag.Int("rounds", 10, "number of rounds, without -for")
