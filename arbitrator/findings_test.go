@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
 )
 
 func TestFindings(t *testing.T) {
@@ -16,6 +18,7 @@ func TestFindings(t *testing.T) {
 		{"the disk is full", func(s *Status) { s.Disk.State = DiskFull }, "DISK_FULL arbitrator"},
 		{"disk full with nothing to overwrite", func(s *Status) { s.Disk.State = DiskStuck }, "DISK_FULL arbitrator"},
 		{"the disk hangs", func(s *Status) { s.Disk.State = DiskHung }, "DISK_HUNG arbitrator"},
+		{"the directory is in memory", func(s *Status) { s.Storage = mounts.Memory }, "VOLATILE_STORAGE arbitrator"},
 		{"tainted records", func(s *Status) { s.Clusters[0].Tainted = 2 }, "TAINTED cluster 5"},
 		{"budget exhausted", func(s *Status) { s.Budget = Budget{Common: 28 << 20, Limit: 28 << 20} }, "ARBITRATOR_FULL arbitrator"},
 		{"cluster limit reached", func(s *Status) { s.Clusters = append(s.Clusters, make([]ClusterStatus, MaxClusters)...) }, "ARBITRATOR_FULL arbitrator"},

@@ -39,9 +39,10 @@ const (
 	generationInterval = 15 * time.Second
 )
 
-// maxOutstanding is the number of batches that may wait for the disk: one being synced and one
-// queued. At this limit the loop takes no more frames, which applies backpressure to connections.
-const maxOutstanding = 2
+// maxPendingOps limits the WAL operations that wait for the disk. At this limit the loop takes no more
+// frames, which applies backpressure to connections. A disk that is merely slow must stay below it,
+// because heartbeats are answered during a sync (R47). Each group adds only a few operations per sync.
+const maxPendingOps = 8192
 
 // A Server connects a Machine to a disk and a network port. Its loop owns the machine and the
 // store. A wal.Writer syncs the changes of all clusters together. The transport's goroutines queue
@@ -70,6 +71,7 @@ type Server struct {
 	machine       *Machine
 	lastBatch     uint64                   // number of the last batch appended
 	pending       []pendingBatch           // batches that are not durable yet, oldest first
+	pendingOps    int                      // their total size
 	seen          map[id.Cluster]time.Time // when each cluster's last frame arrived
 	refused       staleRefusals            // hosts that have rejected this directory as stale
 	lastBroadcast uint64                   // last generation sent to all hosts
@@ -81,6 +83,7 @@ type Server struct {
 // server also appends changes to clusters, hosts and keys.
 type pendingBatch struct {
 	number  uint64
+	ops     int           // at least 1
 	seq     uint64        // of the machine's Write in it, or of the last one before
 	since   time.Time     // when it was appended
 	keys    keyUpdate     // keys stored by this batch; zero if none
@@ -193,7 +196,7 @@ func (s *Server) loop(ctx context.Context) (reinitialize bool) {
 			deadline = time.After(at - time.Since(s.started))
 		}
 		ready := s.intake.ready
-		if len(s.pending) >= maxOutstanding {
+		if s.pendingOps >= maxPendingOps {
 			ready = nil // take no frames until a sync finishes
 		}
 		var events []Event
@@ -253,6 +256,7 @@ func (s *Server) collectSynced(events []Event) []Event {
 		if durable := s.pending[0].durable; durable != nil {
 			close(durable)
 		}
+		s.pendingOps -= s.pending[0].ops
 		s.pending = s.pending[1:]
 	}
 	if seq == 0 {
@@ -397,7 +401,9 @@ func (s *Server) append(ops []wal.Op, seq uint64) {
 	if seq == 0 && len(s.pending) > 0 {
 		seq = s.pending[len(s.pending)-1].seq
 	}
-	s.pending = append(s.pending, pendingBatch{number: s.lastBatch, seq: seq, since: time.Now()})
+	batch := pendingBatch{number: s.lastBatch, ops: max(len(ops), 1), seq: seq, since: time.Now()}
+	s.pending = append(s.pending, batch)
+	s.pendingOps += batch.ops
 	s.writer.Append(s.lastBatch, ops)
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/web"
 )
 
@@ -34,6 +35,8 @@ type Status struct {
 	Batches    uint64          `json:"batches"`    // appends to the WAL by this process; each takes at most one sync
 	Open       bool            `json:"open"`       // no enrolment key is set: any cluster may enrol
 	Disk       Disk            `json:"disk"`
+	SyncTime   time.Duration   `json:"sync_nanoseconds"` // duration of the last sync
+	Storage    mounts.Storage  `json:"volatile_storage,omitzero"`
 	Free       uint64          `json:"disk_free_bytes"`
 	Counts     Counts          `json:"counts"`
 	Budget     Budget          `json:"capacity"`
@@ -118,7 +121,7 @@ func (s *Server) summary() Status {
 	return Status{
 		Identity: s.store.UUID().String(), Address: s.addr, Started: s.started,
 		Generation: s.machine.Generation(), Open: s.enrolKey == peer.Secret{}, Disk: s.disk(), Free: s.diskMon.free.Load(), Counts: s.machine.Counts(), Budget: s.machine.Budget(),
-		Batches: s.lastBatch, Clusters: []ClusterStatus{},
+		SyncTime: s.machine.speed.last, Storage: s.Storage, Batches: s.lastBatch, Clusters: []ClusterStatus{},
 	}
 }
 
@@ -317,6 +320,9 @@ func (st Status) Findings() []alarm.Finding {
 	default:
 		add(alarm.DiskHung, "arbitrator", "disk is not responding: "+st.Disk.String(),
 			"check dmesg and the underlying storage; clusters in sync do not need the arbitrator meanwhile")
+	}
+	if st.Storage != mounts.Durable {
+		add(alarm.VolatileStorage, "arbitrator", "its data directory is "+st.Storage.String(), mounts.VolatileAction)
 	}
 	if limit := st.reachedLimit(); limit != "" {
 		add(alarm.ArbitratorFull, "arbitrator", limit+"; existing votes are not affected",

@@ -15,6 +15,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/arbitrator"
 	"github.com/tarbitrator/tarbitrator/cli/screen"
+	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 )
 
@@ -71,6 +72,9 @@ func statusScreen(st arbitrator.Status, now time.Time, paint screen.Paint) strin
 	disk := paint.Good(st.Disk.String())
 	if st.Disk.State != arbitrator.DiskOK {
 		disk = paint.Bad(st.Disk.String())
+	}
+	if st.SyncTime >= peer.SlowWitnessSync {
+		disk += paint.Bad(fmt.Sprintf(", but the last sync took %d ms", st.SyncTime.Milliseconds()))
 	}
 	p.Printf("arbitrator  %s, up for %s\n", st.Address, screen.FormatDuration(now.Sub(st.Started)))
 	p.Printf("directory   %s\n", st.Identity)

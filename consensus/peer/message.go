@@ -284,3 +284,7 @@ const (
 	OtherContinued Permission = 4 // Directory has continued alone
 	LeftBehind     Permission = 5 // Message.Group has changed its members without this host
 )
+
+// SlowWitnessSync is the Message.SyncTime from which an arbitrator gets a warning. It still votes (R47),
+// but while a data host is offline, each write waits for up to two of its syncs.
+const SlowWitnessSync = 300 * time.Millisecond
