@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
@@ -99,9 +100,14 @@ func (m *Master) BalancePlan(ctx context.Context) ([]plan.BalanceRow, error) {
 // propose appends c to the log. It rejects c if the cluster's feature level is too low for it.
 func (m *Master) propose(ctx context.Context, request meta.Request, c command.Command) (meta.Result, error) {
 	if current, need := m.mnode.View().Level, m.requiredLevel(c); !current.Has(need) {
-		return command.Reject(meta.CodeConflict, "all hosts must be upgraded first: this requires feature level %d, and the cluster is at level %d; SHOW TRANSACTIONS shows the blocking host", need, current), nil
+		return RejectLevel(need, current), nil
 	}
 	return propose(ctx, m.executor, command.Envelope{Request: request, At: m.proposalTime(c).UTC(), Command: c})
+}
+
+// RejectLevel returns the result of a statement that needs a higher feature level than the cluster has.
+func RejectLevel(need, current level.Level) meta.Result {
+	return command.Reject(meta.CodeConflict, "all hosts must be upgraded first: this requires feature level %d, and the cluster is at level %d; the level rises once every data host is online with the new version", need, current)
 }
 
 // proposalTime returns the proposal time of c. The time of a Define becomes an HLC timestamp that other

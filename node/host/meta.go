@@ -10,6 +10,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/mnode"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
@@ -33,6 +35,9 @@ type execResponse struct {
 // exec runs a command on the mnode leader and returns once the local View includes its effect.
 // The command carries a request ID, so retries are idempotent.
 func (h *Host) exec(ctx context.Context, c command.Command) (meta.Result, error) {
+	if err := h.checkLevel(ctx, command.RequiredLevel(c)); err != nil {
+		return meta.Result{}, err
+	}
 	request := meta.Request{Boot: h.Boot(), Seq: h.sequence.Add(1)}
 	envelope, err := command.Envelope{Request: request, Command: c}.Encode()
 	if err != nil {
@@ -54,6 +59,19 @@ func (h *Host) exec(ctx context.Context, c command.Command) (meta.Result, error)
 		return a.Result, a.Creating
 	}
 	return a.Result, a.Result.Error()
+}
+
+// checkLevel returns an error if the cluster lacks a feature level. The mnode leader checks that too, but
+// an older one could not even decode the command.
+func (h *Host) checkLevel(ctx context.Context, need level.Level) error {
+	if need <= level.First || h.View().Level.Has(need) {
+		return nil
+	}
+	v, err := h.Refresh(ctx)
+	if err != nil || v.Level.Has(need) {
+		return err
+	}
+	return mnode.RejectLevel(need, v.Level).Error()
 }
 
 func (h *Host) serveExec(ctx context.Context, _ id.UUID, _ id.Group, body []byte) ([]byte, error) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -48,6 +49,14 @@ func upgradeArbitratorFirst(t *testing.T, before, now string) {
 	c.runSteps(l, []step{
 		{"the arbitrator", c.Arbitrator, now, was},
 		{"the host that leads nothing", b, now, was},
+	})
+	if !was.Has(level.Second) {
+		_, err := programs.Dial(t, b).Query(t.Context(), "ALTER CLUSTER COMPARE REPLICAS")
+		if err == nil || !strings.Contains(err.Error(), "all hosts must be upgraded first") {
+			t.Errorf("a new statement under an old leader: %v", err)
+		}
+	}
+	c.runSteps(l, []step{
 		{"the older one restarts, the newer one leads it", a, before, was},
 		{"back", b, before, was},
 		{"the arbitrator back", c.Arbitrator, before, was},
