@@ -63,7 +63,7 @@ func (t *Tool) printChecks(checks []client.Check) (err error) {
 	for _, c := range checks {
 		result := "pass"
 		if c.Failed() {
-			result, err = "fail", errors.New("a pre-check failed, so the switchover was not started")
+			result, err = "fail", errors.New("a pre-check failed, so no master was moved")
 		}
 		t.print(result, c.Name)
 		for _, problem := range c.Problems {

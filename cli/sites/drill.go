@@ -62,6 +62,7 @@ func (t *Tool) Drill(ctx context.Context, maxStall time.Duration) error {
 	if err := t.drill(ctx, maxStall); err != nil {
 		return err
 	}
+	t.print("result           ", "passed")
 	if err := t.exec(ctx, (&sql.DrillPassed{}).String()); err != nil { // as during an upgrade
 		t.print("warning", "the drill passed, but tnode status will not show it: "+err.Error())
 	}

@@ -152,10 +152,11 @@ type Status struct {
 	Blocked bool `json:",omitzero"`
 	// OneCopyAge is the age of the oldest committed entry that is on only one host, or in only one
 	// site. It counts from the start of the term at the earliest. It is zero unless this host leads.
-	OneCopyAge time.Duration `json:",omitzero"`
-	Changing   bool          `json:",omitzero"` // its voters or its leader are being changed
-	Behind     bool          `json:",omitzero"` // this replica could not serve at once if it led
-	Leaderless time.Duration `json:"-"`         // how long this replica has known no leader
+	OneCopyAge   time.Duration `json:",omitzero"`
+	OneCopyBytes uint64        `json:",omitzero"` // approximate size of such entries from this term
+	Changing     bool          `json:",omitzero"` // its voters or its leader are being changed
+	Behind       bool          `json:",omitzero"` // this replica could not serve at once if it led
+	Leaderless   time.Duration `json:"-"`         // how long this replica has known no leader
 	// Terms describes the committed entries (R53).
 	Terms terms.History `json:"-"`
 }

@@ -11,7 +11,14 @@ import (
 //
 // Invariant: it has at most maxBacklog ranges, however long a follower is away. Merging ranges can
 // overstate an age, by at most 1/backlogPrecision or backlogResolution, but never understates it.
-type backlog []waitingEntry
+type backlog []backlogRange
+
+// backlogRange describes the entries above index after, up to last.
+type backlogRange struct {
+	after, last id.Index
+	since       time.Duration // when the first of them became durable
+	bytes       uint64        // their approximate size; zero for entries of earlier terms
+}
 
 const (
 	backlogPrecision  = 8
@@ -19,12 +26,12 @@ const (
 	maxBacklog        = 512 // ten years need fewer than 400 ranges at this precision
 )
 
-// add records that the entries up to last have become durable.
-func (b *backlog) add(now time.Duration, last id.Index) {
+// add records that the entries of r have just become durable.
+func (b *backlog) add(r backlogRange) {
 	if len(*b) >= maxBacklog {
-		b.merge(now)
+		b.merge(r.since)
 	}
-	*b = append(*b, waitingEntry{last: last, since: now})
+	*b = append(*b, r)
 }
 
 // merge joins neighbouring ranges of similar age.
@@ -39,6 +46,7 @@ func (b *backlog) merge(now time.Duration) {
 		previous := &merged[len(merged)-1]
 		if end-previous.since <= max(backlogResolution, (now-end)/backlogPrecision) {
 			previous.last = ranges[i].last
+			previous.bytes += ranges[i].bytes
 		} else {
 			merged = append(merged, ranges[i])
 		}
@@ -62,10 +70,19 @@ func (b backlog) age(now time.Duration) time.Duration {
 	return now - b[0].since
 }
 
-// oneCopyAge returns Status.OneCopyAge for a group that this host leads.
-func (m *Machine) oneCopyAge(g *group) time.Duration {
+// bytesAfter estimates the size of the entries above index i.
+func (b backlog) bytesAfter(i id.Index) (total uint64) {
+	for _, r := range b.after(i) {
+		share := float64(r.last-max(i, r.after)) / float64(r.last-r.after)
+		total += uint64(share * float64(r.bytes))
+	}
+	return total
+}
+
+// oneCopy returns Status.OneCopyAge and OneCopyBytes for a group that this host leads.
+func (m *Machine) oneCopy(g *group) (age time.Duration, bytes uint64) {
 	if len(g.feeders) == 0 || g.engagement.state == ArbitratorIdle {
-		return 0
+		return 0, 0
 	}
 	var copied id.Index
 	for _, r := range g.conf.dataVoters() {
@@ -75,7 +92,7 @@ func (m *Machine) oneCopyAge(g *group) time.Duration {
 		}
 	}
 	if copied >= g.commit() {
-		return 0
+		return 0, 0
 	}
-	return g.backlog.after(copied).age(m.now)
+	return g.backlog.after(copied).age(m.now), g.backlog.bytesAfter(copied)
 }

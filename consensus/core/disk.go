@@ -128,7 +128,8 @@ func (m *Machine) advanceDurable(g *group, seq uint64) {
 		m.touch(g)
 		if g.leading() {
 			g.waiting = append(g.waiting, waitingEntry{last: g.log.durable, since: m.now})
-			g.backlog.add(m.now, g.log.durable)
+			g.backlog.add(backlogRange{after: was, last: g.log.durable, since: m.now, bytes: g.newBytes})
+			g.newBytes = 0
 		}
 	}
 }

@@ -19,6 +19,7 @@ type leadership struct {
 	lastIndex id.Index                        // last entry of the library's log
 	waiting   []waitingEntry                  // durable here, not committed, oldest first
 	backlog   backlog                         // durable here, but not on a data quorum
+	newBytes  uint64                          // proposed, and not yet counted in backlog
 	proposed  []proposedBytes                 // uncommitted proposals, counted in Machine.uncommitted
 	progress  map[id.Replica]tracker.Progress // copy of the library's replication state of each member
 	heard     map[id.Replica]time.Duration    // last response in this term (R15)

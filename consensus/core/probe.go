@@ -29,7 +29,7 @@ const (
 	hostProbeBytes    = 9000 // with its headers, more than a jumbo frame
 	witnessProbeBytes = 1500 // with its headers, more than an Ethernet frame
 	// largeWitnessProbeInterval saves traffic, because the line to an arbitrator is often metered.
-	largeWitnessProbeInterval = 3 * linkProbeInterval
+	largeWitnessProbeInterval = 2 * linkProbeInterval
 )
 
 // ProbeResult is the result of the probes on one link. The values are part of the wire format.

@@ -95,6 +95,7 @@ func (m *Machine) proposeTo(g *group, e Propose) error {
 	g.lastIndex += id.Index(len(entries))
 	g.proposed = append(g.proposed, proposedBytes{last: g.lastIndex, bytes: bytes})
 	m.uncommitted += bytes
+	g.newBytes += bytes
 	for i, t := range e.Tickets {
 		m.out.responses = append(m.out.responses, Accepted{
 			Group: g.id, Ticket: t, Index: first + id.Index(i), Term: g.term,

@@ -220,7 +220,7 @@ func (m *Machine) elected(g *group) {
 			g.heard[r] = m.now - 2*m.conf.SilentAfter
 		}
 	}
-	g.backlog.add(m.now, g.lastIndex)
+	g.backlog.add(backlogRange{last: g.lastIndex, since: m.now})
 	m.syncFeeders(g)
 	m.recordElection(g)
 	m.out.report(g.id, false, "became leader", "term", g.term)

@@ -90,7 +90,7 @@ func (m *Machine) status(g *group) Status {
 	}
 	if g.leading() {
 		s.Changing = s.Changing || g.conf.proposed > g.applied || g.transferring()
-		s.OneCopyAge = m.oneCopyAge(g)
+		s.OneCopyAge, s.OneCopyBytes = m.oneCopy(g)
 		s.Mode, s.Blocked = m.mode(g), g.ready() && m.lacksCopy(g)
 		for _, f := range g.feeders { // two while one replaces another
 			s.Refusal = max(s.Refusal, f.refusal)

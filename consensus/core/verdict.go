@@ -141,6 +141,7 @@ func (r HealthReport) linkObstacle(lead GroupHealth, other Member) Obstacle {
 	own := r.Groups[lead.Group]
 	link := r.Links[other.UUID]
 	took, answered := own.Answers[other.Replica]
+	took -= 2 * link.SyncTime // unlike this response, that to a heartbeat waits for no sync (R47)
 	switch {
 	case link.TooFar:
 		return ObstacleSlow

@@ -42,7 +42,7 @@ var (
 	NoFailover            = define("NO_FAILOVER", Warning, resyncDelay)
 	ArbitratorUnreachable = define("ARBITRATOR_UNREACHABLE", Warning, resyncDelay)
 	ArbitratorSlow        = define("ARBITRATOR_SLOW", Warning, sustainedDelay)
-	ArbitratorOutdated    = define("ARBITRATOR_OUTDATED", Warning, restartDelay)
+	ArbitratorOutdated    = define("ARBITRATOR_OUTDATED", Warning, sustainedDelay)
 	ArbitratorFar         = define("ARBITRATOR_FAR", Warning, sustainedDelay)
 	Tainted               = define("TAINTED", Warning, reenrolDelay)
 	WrongArbitrator       = define("WRONG_ARBITRATOR", Warning, reenrolDelay)
@@ -175,7 +175,8 @@ func (f Finding) IsDiskFailure() bool {
 }
 
 // A Board raises an alarm once a finding has been seen for long enough. The times add up while a
-// finding comes and goes, so a state that flips cannot restart its delay.
+// finding comes and goes, so a state that flips cannot restart its delay. An absence of more than twice
+// the delay halves the total, so rare and brief findings never add up to an alarm.
 //
 //	unknown ──▶ seen ── seen for the delay in total ──▶ raised
 //	   ▲        │  ▲                                      │
@@ -195,8 +196,8 @@ type Board struct {
 
 const (
 	forgetAfter = 30 * time.Second
-	// A NoFailover that has returned flapReturns times stays raised until it is forgotten. Monitoring
-	// that polls would otherwise miss a pair that keeps dropping out of sync.
+	// An alarm about redundancy that has returned flapReturns times stays raised until it is forgotten.
+	// Monitoring that polls would otherwise miss a pair that keeps dropping out of sync.
 	flapReturns = 3
 )
 
@@ -217,7 +218,15 @@ type trackedFinding struct {
 
 // lingers reports whether the alarm stays raised while its finding is absent.
 func (s *trackedFinding) lingers() bool {
-	return s.finding.Code == NoFailover && s.returns >= flapReturns
+	return s.returns >= flapReturns && slices.Contains([]Code{Async, OneCopy, NoFailover, ArbitratorUnreachable}, s.finding.Code)
+}
+
+// resume records that the finding is back after an absence.
+func (s *trackedFinding) resume(absence, delay time.Duration) {
+	s.returns++
+	if absence > 2*delay {
+		s.seenFor = min(s.seenFor, delay) / 2
+	}
 }
 
 // A Change reports that an alarm was raised or cleared.
@@ -245,10 +254,10 @@ func (b *Board) Step(now time.Time, found []Finding) []Change {
 		if s == nil {
 			s = &trackedFinding{since: now}
 		} else {
-			s.seenFor += now.Sub(b.steppedAt)
-			if s.seenAt.Before(b.steppedAt) {
-				s.returns++
+			if absence := b.steppedAt.Sub(s.seenAt); absence > 0 {
+				s.resume(absence, b.raiseDelay(f.Code))
 			}
+			s.seenFor += now.Sub(b.steppedAt)
 		}
 		s.seenAt = now
 		s.finding = f
@@ -297,7 +306,13 @@ func (b *Board) Raised() []Alarm {
 	return list
 }
 
-func (s *trackedFinding) alarm() Alarm { return Alarm{s.finding, s.finding.Code.kind().level, s.since} }
+func (s *trackedFinding) alarm() Alarm {
+	a := Alarm{s.finding, s.finding.Code.Level(), s.since}
+	if s.lingers() {
+		a.Description += fmt.Sprintf(" (intermittent: the alarm clears after %v without it)", forgetAfter)
+	}
+	return a
+}
 
 func compare(a, b Alarm) int {
 	return cmp.Or(cmp.Compare(b.Level, a.Level), cmp.Compare(a.Code.rank(), b.Code.rank()), a.Since.Compare(b.Since), cmp.Compare(a.Object, b.Object))

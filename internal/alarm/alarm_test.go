@@ -123,3 +123,18 @@ func TestFlippingFindingRaisesAlarm(t *testing.T) {
 		}
 	}
 }
+
+// Brief findings that are far apart raise no alarm, not even after a long one.
+func TestRareFindingsDoNotAddUp(t *testing.T) {
+	var b Board
+	for second := range 600 {
+		var found []Finding
+		if second <= 60 || second%15 == 0 {
+			found = []Finding{{Code: NoFailover, Object: "cluster"}}
+		}
+		b.Step(time.Unix(int64(second), 0), found)
+		if got, want := len(b.Raised()) > 0, second >= 5 && second <= 60; got != want {
+			t.Fatalf("second %d: raised is %t, want %t", second, got, want)
+		}
+	}
+}

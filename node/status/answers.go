@@ -53,10 +53,10 @@ func critical(cause, title, text string) client.Answer {
 func (o Overview) serving() client.Answer {
 	var impaired []string
 	for _, d := range o.machineRows() {
-		switch c := o.Condition(d); {
-		case c.Level == client.LevelCritical:
+		switch c := o.Condition(d); c.Level {
+		case client.LevelCritical:
 			impaired = append(impaired, ObjectName(d.ID)+" is offline")
-		case c.Level == client.LevelWarning:
+		case client.LevelWarning:
 			impaired = append(impaired, fmt.Sprintf("%s (%s)", ObjectName(d.ID), c.Title))
 		}
 	}
@@ -67,7 +67,7 @@ func (o Overview) serving() client.Answer {
 	if len(impaired) > 0 {
 		machines = printable.List(impaired, maxNames) + "; "
 	}
-	leaderless := o.alarmObjects(func(g GroupRow) bool { return g.Status == meta.Formed && !g.hasLeader() })
+	leaderless := o.alarmObjects(GroupRow.lacksLeader)
 	switch refusals := o.refusals(); {
 	case o.Alive == 0:
 		return critical("no_master", "Not serving", machines+"this host finds no master")
@@ -162,6 +162,8 @@ func (o Overview) dataSafety(alarms []alarm.Alarm, trend Trend, pipes []client.P
 		oldest = "; the oldest write with one copy is " + printable.Duration(age) + " old"
 	}
 	switch mode := o.WorstMode(); {
+	case mode == consensus.ModeUnknown && !slices.ContainsFunc(o.allGroups(), GroupRow.lacksLeader):
+		return warning("no_report", "Unknown", "this host has no recent report from a master, and may lack rows; ask the other host")
 	case mode == consensus.ModeUnknown:
 		return critical("no_master", "Unknown", "at least one vgroup has no master; keep all data directories")
 	case mode == consensus.ModeAsync:

@@ -77,6 +77,12 @@ func (p *pairState) dies() {
 	p.a.Groups[1].Mode = core.ModeAsync
 }
 
+// unreported sets the age of database d, and removes it from the reports.
+func (p *pairState) unreported(age time.Duration) {
+	p.Groups[1].Founders = []meta.Member{{Created: time.Time{}.Add(-age)}}
+	p.a.Groups, p.b.Groups = p.a.Groups[:1], p.b.Groups[:1]
+}
+
 // oneVoter leaves a as the only member of the group with index i.
 func (p *pairState) oneVoter(i int) {
 	p.Groups[i].Members = p.Groups[i].Members[:1]
@@ -99,6 +105,15 @@ func TestHealth(t *testing.T) {
 		{"a is drained, and b dies", func(p *pairState) { p.Drain.Dnode = 1; p.dies() }, "", alarm.HostOffline},
 		{"b dies", (*pairState).dies, "", alarm.HostOffline},
 		{"b is connected, but sends no reports", func(p *pairState) { p.age = time.Minute }, "dnode 2", alarm.NoFailover},
+		{"b leads, and sends no reports", func(p *pairState) {
+			a, b := &p.a.Groups[1], &p.b.Groups[1]
+			a.Role, a.Leader = core.RoleSlave, uuidB
+			b.Role, b.Mode = core.RoleMaster, core.ModeSync
+			p.age, p.a.Health.Links[uuidB] = time.Minute, failed
+		}, "", alarm.NoFailover},
+		{"a new vgroup is not in the reports yet", func(p *pairState) { p.unreported(time.Second) }, "", ""},
+		{"an old vgroup is not in the reports", func(p *pairState) { p.unreported(time.Minute) }, "", alarm.NoMaster},
+		{"a vgroup from the future is not in the reports", func(p *pairState) { p.unreported(-time.Hour) }, "", alarm.NoMaster},
 		{"b gains", func(p *pairState) { p.lags(); p.trend = Trend{true, 90 * time.Second} }, "dnode 2", alarm.OneCopy},
 		{"b does not apply", func(p *pairState) { p.b.Groups[1].Behind = true }, "dnode 2", alarm.NoFailover},
 		{"large frames are lost under load", func(p *pairState) {
@@ -151,19 +166,20 @@ func TestHealth(t *testing.T) {
 
 func TestCatchUp(t *testing.T) {
 	for _, c := range []struct {
-		name                      string
-		entriesPerS, snapshotPerS int // the change of the remaining work
-		want                      Trend
+		name                                 string
+		entriesPerS, bytesPerS, snapshotPerS int // the change of the remaining work
+		want                                 Trend
 	}{
-		{"gains", -10, 0, Trend{true, 80 * time.Second}},
-		{"stands still", 0, 0, Trend{Known: true}},
-		{"falls behind", 10, 0, Trend{Known: true}},
-		{"receives a snapshot while the log grows", 10, -20, Trend{true, 30 * time.Second}},
+		{"gains", -10, 0, 0, Trend{true, 80 * time.Second}},
+		{"receives large entries while small ones are added", 10, -25, 0, Trend{true, 20 * time.Second}},
+		{"stands still", 0, 0, 0, Trend{Known: true}},
+		{"falls behind", 10, 0, 0, Trend{Known: true}},
+		{"receives a snapshot while the log grows", 10, 0, -20, Trend{true, 30 * time.Second}},
 	} {
 		var catchUp CatchUp
 		var got Trend
 		for second := range 21 {
-			g := GroupRow{OneCopyAge: time.Minute, Lag: id.Index(1000 + second*c.entriesPerS)}
+			g := GroupRow{OneCopyAge: time.Minute, Lag: id.Index(1000 + second*c.entriesPerS), OneCopyBytes: uint64(1000 + second*c.bytesPerS)}
 			if c.snapshotPerS != 0 {
 				g.Members = []MemberRow{{Snapshot: SnapshotProgress{Done: uint64(-second * c.snapshotPerS), Bytes: 1000}}}
 			}

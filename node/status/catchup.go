@@ -1,6 +1,9 @@
 package status
 
-import "time"
+import (
+	"math"
+	"time"
+)
 
 // trendWindow is the period over which a CatchUp measures the gain of the followers.
 const trendWindow = 10 * time.Second
@@ -15,6 +18,7 @@ type CatchUp struct {
 type lagSample struct {
 	at            time.Time
 	entries       uint64
+	entryBytes    uint64 // omits the entries of earlier terms
 	snapshotBytes uint64
 }
 
@@ -24,12 +28,21 @@ type Trend struct {
 	Remaining time.Duration // until they have caught up at the current rate; zero if they are not gaining
 }
 
+// Seconds returns Remaining in seconds, or +Inf if the followers are not gaining.
+func (t Trend) Seconds() float64 {
+	if t.Known && t.Remaining == 0 {
+		return math.Inf(1)
+	}
+	return t.Remaining.Seconds()
+}
+
 // Step records the current lag. It should be called about once a second.
 func (c *CatchUp) Step(now time.Time, o Overview) Trend {
 	last := lagSample{at: now}
 	for _, g := range o.allGroups() {
 		if g.OneCopyAge > 0 {
 			last.entries += uint64(g.Lag)
+			last.entryBytes += g.OneCopyBytes
 		}
 		for _, m := range g.Members {
 			last.snapshotBytes += m.Snapshot.Bytes - min(m.Snapshot.Done, m.Snapshot.Bytes)
@@ -49,11 +62,14 @@ func (c *CatchUp) Step(now time.Time, o Overview) Trend {
 		return Trend{}
 	}
 	before, left := first.entries, last.entries
-	if last.snapshotBytes > 0 {
+	switch {
+	case last.snapshotBytes > 0:
 		before, left = first.snapshotBytes, last.snapshotBytes
+	case last.entryBytes < first.entryBytes: // a few large entries can outweigh many small ones
+		before, left = first.entryBytes, last.entryBytes
 	}
-	if left >= before {
-		return Trend{Known: true}
+	if left >= before { // on a slow link, the first acknowledgement takes seconds
+		return Trend{Known: elapsed >= trendWindow*3/4}
 	}
 	const longest = 365 * 24 * time.Hour // avoids an overflow
 	remaining := min(float64(elapsed)*float64(left)/float64(before-left), float64(longest))

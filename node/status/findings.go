@@ -1,13 +1,13 @@
 package status
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
-	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
@@ -33,8 +33,9 @@ func (o Overview) Findings() []alarm.Finding {
 	o.findRemoved(add)
 	o.findArbitrator(add)
 	o.findForeignHosts(add)
-	o.findLeaderless(add)
-	o.findReplicas(add)
+	settled := o.withoutNewGroups()
+	settled.findLeaderless(add)
+	settled.findReplicas(add)
 	o.findSingleReplicas(add)
 	o.findBlocked(add)
 	o.findUnsafeSites(add)
@@ -128,8 +129,7 @@ func (o Overview) findForeignHosts(add addFinding) {
 
 // findLeaderless checks for groups without a leader.
 func (o Overview) findLeaderless(add addFinding) {
-	masterless := func(g GroupRow) bool { return g.Status == meta.Formed && !g.hasLeader() }
-	objects := o.alarmObjects(masterless)
+	objects := o.alarmObjects(GroupRow.lacksLeader)
 	if len(objects) == 0 {
 		return
 	}
@@ -149,7 +149,7 @@ func (o Overview) findLeaderless(add addFinding) {
 	case len(offline) == 0:
 		action = "wait for an election; if none happens, check the network between the hosts and to the arbitrator"
 	}
-	if !slices.ContainsFunc(o.allGroups(), func(g GroupRow) bool { return !masterless(g) }) {
+	if !slices.ContainsFunc(o.allGroups(), func(g GroupRow) bool { return !g.lacksLeader() }) {
 		objects = []string{"cluster"}
 	}
 	for _, object := range objects {
@@ -255,14 +255,8 @@ const maxOneCopyAge = 2 * time.Second
 
 // adviseOneCopy returns the remedy for a replica that lags.
 func (o Overview) adviseOneCopy() string {
-	for _, from := range o.Dnodes {
-		for _, to := range o.View.CurrentDnodes() {
-			if from.Health.Links[to.UUID].Result == core.ProbeFailed && !to.Learner {
-				return fmt.Sprintf("keep the master up; large frames from dnode %d do not reach dnode %d in time: check the MTU and the bandwidth of the network between them", from.ID, to.ID)
-			}
-		}
-	}
-	return "keep the master up; tnode status shows whether the replica is gaining; if it is not, check its disk and the network between the hosts, or write less"
+	return "keep the master up, and wait if tnode status shows that the replica is catching up; if it is not, " +
+		cmp.Or(o.adviseLink(), "check its disk and the network between the hosts, or write less")
 }
 
 // adviseFaulty returns the remedy for a stopped replica.
@@ -331,6 +325,9 @@ func (g GroupRow) hasLeader() bool {
 	return slices.ContainsFunc(g.Members, func(m MemberRow) bool { return m.Role == consensus.RoleMaster })
 }
 
+// lacksLeader reports whether the group has been formed, and has no leader.
+func (g GroupRow) lacksLeader() bool { return g.Status == meta.Formed && !g.hasLeader() }
+
 // adviseOffline returns the remedy for an offline dnode.
 func (o Overview) adviseOffline(d DnodeRow) string {
 	record, _ := o.View.Dnode(d.ID)
@@ -349,6 +346,8 @@ func (o Overview) adviseOffline(d DnodeRow) string {
 		return "its name resolves to another machine, or it runs with a different data directory: back up what clients have written there (tnode backup), then correct the name, or start it with its own dataDir mounted"
 	case d.Cause == plan.OtherCluster:
 		return mistyped + "back up what you need from that cluster (SHOW DATABASES there), stop tnode there, move the contents of its dataDir aside, set its firstEp to a host of this cluster and start it"
+	case o.View.Drained(d.ID):
+		return "it is drained for maintenance: when the work is done, start tnode there and run tnode undrain"
 	}
 	return "start tnode there; if it is running, check its log and the network between the hosts"
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
@@ -100,10 +99,6 @@ func (o Overview) arbitratorSilent() bool {
 	return !slices.ContainsFunc(o.Dnodes, func(d DnodeRow) bool { return d.ReachesArbitrator })
 }
 
-// slowArbitratorSync is the sync time from which an arbitrator gets a warning. It still votes (R47), but
-// while a data host is offline, each write waits for up to two of its syncs.
-const slowArbitratorSync = 300 * time.Millisecond
-
 // findWeakArbitrator reports an arbitrator that answers probes late, or cannot be probed.
 func (o Overview) findWeakArbitrator(add addFinding) {
 	const object = "arbitrator"
@@ -121,9 +116,9 @@ func (o Overview) findWeakArbitrator(add addFinding) {
 		case link.TooFar:
 			add(alarm.ArbitratorFar, object, fmt.Sprintf("its responses take more than a second to reach dnode %d: failover to that host is unreliable", d.ID),
 				"check the network between them and the load on the arbitrator's machine, or run tarbitrator on a closer machine")
-		case link.SyncTime >= slowArbitratorSync:
-			add(alarm.ArbitratorSlow, object, fmt.Sprintf("a sync of its disk takes %v or more: a failover, and each write after it, would wait for that disk", slowArbitratorSync),
-				"check the disk of "+arb.EndPoint+" and other programs that use it; replace a worn memory card: see docs/guides/arbitrator.md")
+		case link.SyncTime >= peer.SlowWitnessSync:
+			add(alarm.ArbitratorSlow, object, fmt.Sprintf("a sync of its disk takes %v or more: a failover, and each write after it, would wait for that disk", peer.SlowWitnessSync),
+				"check the disk of "+arb.EndPoint+" and other programs that use it; replace a worn memory card; tarbitrator status there shows the measured time")
 		}
 	}
 }

@@ -64,7 +64,7 @@ func (in *Inputs) groupRow(g meta.Group, hosts map[id.Host]hostStatus, snapshots
 				row.Age = host.age
 			}
 		}
-		if member.Role == consensus.RoleMaster {
+		if member.Role == consensus.RoleMaster && in.isRecent(host) {
 			leaderStatus = report.Status
 		}
 		row.Members = append(row.Members, member)
@@ -76,6 +76,7 @@ func (in *Inputs) groupRow(g meta.Group, hosts map[id.Host]hostStatus, snapshots
 	row.Arbitrator = leaderStatus.Arbitrator
 	row.Refusal = leaderStatus.Refusal
 	row.OneCopyAge = leaderStatus.OneCopyAge
+	row.OneCopyBytes = leaderStatus.OneCopyBytes
 	row.Missing, row.Joining = missingReplicas(g, in.View)
 	row.Uneven = in.View.UnevenAcrossSites(g)
 	row.Blocked = leaderStatus.Blocked

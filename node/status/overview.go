@@ -37,7 +37,8 @@ type Overview struct {
 	Claims       []netip.Addr  // sources of unverified calls that name another cluster
 	Alive        int           // SHOW CLUSTER ALIVE: 0 no, 1 fully, 2 partly
 
-	recent []plan.Report // of the online hosts, unless they are late
+	recent    []plan.Report // of the online hosts, unless they are late
+	newGroups []id.Group    // too young for the reports to cover them
 }
 
 // DnodeRow is one line of SHOW DNODES.
@@ -95,24 +96,25 @@ type MnodeRow struct {
 
 // GroupRow is one line of SHOW VGROUPS.
 type GroupRow struct {
-	Group      id.Group
-	Database   string
-	Status     meta.GroupState
-	Tables     int64
-	Onlines    int // members that are master or slave
-	Members    []MemberRow
-	Learners   []MemberRow    // the replicas on learner hosts; RoleSlave means up to date
-	Blocked    bool           // the leader refuses writes because of the option DEGRADE
-	Mode       consensus.Mode // considers only voting replicas; see EffectiveMode
-	Missing    int            // configured data replicas that are absent or do not vote
-	Joining    int            // data replicas that are being added
-	Uneven     bool           // the two sites do not each hold half of its voters
-	Lag        id.Index       // log entries that its slowest member lacks
-	Arbitrator consensus.ArbitratorState
-	Refusal    peer.Refusal  // why the arbitrator no longer votes in this group
-	OneCopyAge time.Duration // see consensus.Status
-	WaitingFor string        // the machines that the group is waiting for, if it has no leader
-	Age        time.Duration
+	Group        id.Group
+	Database     string
+	Status       meta.GroupState
+	Tables       int64
+	Onlines      int // members that are master or slave
+	Members      []MemberRow
+	Learners     []MemberRow    // the replicas on learner hosts; RoleSlave means up to date
+	Blocked      bool           // the leader refuses writes because of the option DEGRADE
+	Mode         consensus.Mode // considers only voting replicas; see EffectiveMode
+	Missing      int            // configured data replicas that are absent or do not vote
+	Joining      int            // data replicas that are being added
+	Uneven       bool           // the two sites do not each hold half of its voters
+	Lag          id.Index       // log entries that its slowest member lacks
+	Arbitrator   consensus.ArbitratorState
+	Refusal      peer.Refusal  // why the arbitrator no longer votes in this group
+	OneCopyAge   time.Duration // see consensus.Status
+	OneCopyBytes uint64
+	WaitingFor   string // the machines that the group is waiting for, if it has no leader
+	Age          time.Duration
 }
 
 // MemberRow is one data replica of a group.
@@ -179,7 +181,7 @@ func Build(in *Inputs) Overview {
 		row.RefusesRows = hosts[d.ID].online && hosts[d.ID].report.RejectsRows
 		if h := hosts[d.ID]; h.online {
 			row.Health = h.report.HostHealth(v)
-			if h.hasReport && h.age <= 2*in.Interval+maxReportDelay { // the mnode leader relays it
+			if in.isRecent(h) {
 				o.recent = append(o.recent, h.report)
 			}
 		}
@@ -190,6 +192,9 @@ func Build(in *Inputs) Overview {
 	o.Groups = slices.Grow(o.Groups, len(v.Groups))
 	snapshots := reportedSnapshots(hosts)
 	for _, g := range v.Groups {
+		if in.isNew(g) {
+			o.newGroups = append(o.newGroups, g.ID)
+		}
 		row := in.groupRow(g, hosts, snapshots[g.ID])
 		if g.ID != id.Mnode {
 			if g.State != meta.Dropping && !v.InTrash(g.ID) {

@@ -1,6 +1,8 @@
 package status
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -18,6 +20,26 @@ import (
 
 // maxReportDelay is how late a report may be and still vouch for its host. An open connection does not.
 const maxReportDelay = 5 * time.Second
+
+// isRecent reports whether a host's report still vouches for it. Relaying takes two intervals.
+func (in *Inputs) isRecent(h hostStatus) bool {
+	return h.hasReport && h.age <= 2*in.Interval+maxReportDelay
+}
+
+// isNew reports whether the reports may predate the first election of vgroup g. Its findings would
+// otherwise add up to an alarm while databases are being created. A wrong clock only shifts this period.
+func (in *Inputs) isNew(g meta.Group) bool {
+	if g.ID == id.Mnode || len(g.Founders) == 0 {
+		return false
+	}
+	return in.Now.Sub(g.Founders[0].Created).Abs() < 2*in.Interval+time.Second
+}
+
+// withoutNewGroups returns a copy of o that lacks the rows of new vgroups.
+func (o Overview) withoutNewGroups() Overview {
+	o.Groups = slices.DeleteFunc(slices.Clone(o.Groups), func(g GroupRow) bool { return slices.Contains(o.newGroups, g.Group) })
+	return o
+}
 
 // healthReports converts the recent status reports into the input of CheckSafety.
 func (o Overview) healthReports() core.HealthReports {
@@ -40,7 +62,7 @@ func (o Overview) Verdicts() (list []Verdict) {
 	reports := o.healthReports()
 	for _, m := range machines(o.View) {
 		if slices.ContainsFunc(o.machineRows(), func(d DnodeRow) bool { return d.ID == m.ID && d.Status == DnodeReady }) {
-			list = append(list, CheckSafety(o.View, o.Master != 0, reports, Target{Machine: m}, 0))
+			list = append(list, CheckSafety(o.View, o.Master != 0, reports, Target{Machine: m, newGroups: o.newGroups}, 0))
 		}
 	}
 	return list
@@ -85,6 +107,19 @@ func (o Overview) findNoFailover(earlier []alarm.Finding, add addFinding) {
 		}
 	}
 	if len(needed) > 0 {
-		add(alarm.NoFailover, "cluster", "service may stop if "+strings.Join(needed, " or ")+" fails", risks[0])
+		add(alarm.NoFailover, "cluster", "service may stop if "+strings.Join(needed, " or ")+" fails", cmp.Or(o.adviseLink(), risks[0]))
 	}
+}
+
+// adviseLink returns the remedy for a link between ready hosts that fails its probes, or "".
+func (o Overview) adviseLink() string {
+	for _, from := range o.Dnodes {
+		for _, to := range o.Dnodes {
+			record, _ := o.View.Dnode(to.ID)
+			if from.Health.Links[record.UUID].Result == core.ProbeFailed && to.Status == DnodeReady && !to.Learner {
+				return fmt.Sprintf("large frames between dnode %d and dnode %d do not arrive in time: check the MTU and the bandwidth of the network between them", from.ID, to.ID)
+			}
+		}
+	}
+	return ""
 }

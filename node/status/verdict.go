@@ -100,6 +100,8 @@ func FindMachine(v *meta.View, name string) (meta.Dnode, error) {
 type Target struct {
 	Machine meta.Dnode
 	Site    string // if set, Machine is unused
+
+	newGroups []id.Group // left out of Verdict.Risk
 }
 
 // FindTarget returns the named site or, if site is empty, the result of FindMachine.
@@ -173,7 +175,7 @@ func CheckSafety(v *meta.View, viewConfirmed bool, reports core.HealthReports, t
 		}
 		if groupResult.Obstacle != core.ObstacleNone && g.State == meta.Formed {
 			verdict.Stops = appendNew(verdict.Stops, alarmObject(GroupRow{Database: g.Database}))
-			if verdict.Risk == "" && wantsFailover(v, g) {
+			if verdict.Risk == "" && wantsFailover(v, g) && !slices.Contains(target.newGroups, g.ID) {
 				verdict.Risk = explainObstacle(v, g, reports, groupResult)
 			}
 		}
@@ -285,7 +287,7 @@ func explainObstacle(v *meta.View, g meta.Group, reports core.HealthReports, res
 		}
 		return object + " has no majority without it: start tarbitrator on a third machine and run ALTER CLUSTER ARBITRATOR 'HOST:6042'"
 	case core.ObstacleSilent:
-		return name(result.Host) + " is unreachable: bring it back first"
+		return name(result.Host) + " is unreachable: bring it back first; if it runs, check the network to it, including the MTU"
 	case core.ObstacleUnfit:
 		return fmt.Sprintf("%s %s: run tnode status there", name(result.Host), reports[result.Host].Unfit)
 	case core.ObstacleStopped:

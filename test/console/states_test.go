@@ -103,7 +103,7 @@ func TestLossOfQuorum(t *testing.T) {
 	r, p := startPair(t, rig.Options{})
 	must(t, r.CutBetween([]string{rig.A}, []string{rig.Arbitrator}))
 	p.expect(".link title", "dnode 1 to arbitrator: down", "dnode 2 to arbitrator: up", "dnode 2 to dnode 1: up")
-	p.expect("main", "Keep running:", "it cannot reach the arbitrator")
+	p.expect("main", "Only dnode 1 or arbitrator", "it cannot reach the arbitrator")
 	p.capture("link-down")
 
 	must(t, r.Kill(rig.Arbitrator))
@@ -175,7 +175,7 @@ func TestTwoSites(t *testing.T) {
 	p.press("Overview")
 	p.expect("main", "moved to the primary site")
 	c.Hosts[0].StopWith(syscall.SIGKILL)
-	p.expect(".answer", "First bring back dnode 1")
+	p.expect(".answer", "dnode 1 is offline", "Nothing")
 	c.Hosts[2].StopWith(syscall.SIGKILL)
 	p.press("Operations")
 	p.press("Switch over… to site a")

@@ -55,7 +55,7 @@ func TestMaintenance(t *testing.T) {
 	want(b, "status", 0, "drained dnode 1 for", "tnode undrain 1")
 	want(b, "undrain 1", 0, "no longer drained") // too early
 	want(b, "safe 2", 1)
-	awaitOutput(b, "drain --timeout 2s 2", "dnode 1 is unreachable: bring it back first tnode: do not switch off the machine yet")
+	awaitOutput(b, "drain --timeout 2s 2", "dnode 1 is unreachable: bring it back first; if it runs, check the network to it, including the MTU tnode: do not switch off the machine yet")
 	a.Start()
 	want(b, "drain 2", 0, "yes: dnode 2")
 

@@ -20,7 +20,7 @@ func fill(v reflect.Value, last *int) {
 	switch v.Kind() {
 	case reflect.Struct:
 		for field, value := range v.Fields() {
-			if slices.Contains([]string{"OneCopyAge", "Changing", "Behind"}, field.Name) {
+			if slices.Contains([]string{"OneCopyAge", "OneCopyBytes", "Changing", "Behind"}, field.Name) {
 				fill(value, new(100)) // the other numbers must stay as 0.1.0 has recorded them
 			} else if field.Tag.Get("json") != "-" {
 				fill(value, last)

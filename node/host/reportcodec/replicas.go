@@ -63,7 +63,7 @@ func readReplicas(f Format, in *unpack.Reader, r *plan.Report) {
 
 func appendProgress(b []byte, groups []plan.GroupReport) []byte {
 	for i := range groups {
-		b = appendNumbers(b, uint64(groups[i].OneCopyAge))
+		b = appendNumbers(b, uint64(groups[i].OneCopyAge), groups[i].OneCopyBytes)
 		b = unpack.AppendBool(b, groups[i].Changing)
 		b = unpack.AppendBool(b, groups[i].Behind)
 	}
@@ -73,6 +73,7 @@ func appendProgress(b []byte, groups []plan.GroupReport) []byte {
 func readProgress(in *unpack.Reader, groups []plan.GroupReport) {
 	for i := range groups {
 		groups[i].OneCopyAge = time.Duration(in.Uvarint())
+		groups[i].OneCopyBytes = in.Uvarint()
 		groups[i].Changing = readBool(in)
 		groups[i].Behind = readBool(in)
 	}
