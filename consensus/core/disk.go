@@ -27,7 +27,7 @@ import (
 // disk tracks pending writes and whether the disk hangs (R43).
 type disk struct {
 	writes []pendingWrite // emitted and not yet durable, oldest first
-	hung   bool           // writes[0] is older than Config.HungAfter
+	hung   bool           // the current sync has lasted for Config.HungAfter
 	// probeAt is the time of the next probe write to an idle disk.
 	probeAt        time.Duration
 	hungReportedAt time.Duration // when other replicas were last asked to take over
@@ -87,6 +87,7 @@ func (d *disk) discountPause(pause time.Duration) {
 	for i := range d.writes {
 		d.writes[i].since += pause
 	}
+	d.syncedAt += pause
 }
 
 // written marks all Writes up to seq as durable and delivers the messages that waited for them.
@@ -157,7 +158,7 @@ func (m *Machine) watchDisk() {
 		m.disk.probeAt = m.now + probeInterval
 		m.out.mustSync = true
 	}
-	hung := len(m.disk.writes) > 0 && m.now-m.disk.writes[0].since >= m.conf.HungAfter
+	hung := len(m.disk.writes) > 0 && m.now-max(m.disk.writes[0].since, m.disk.syncedAt) >= m.conf.HungAfter
 	if hung == m.disk.hung {
 		return
 	}

@@ -271,6 +271,9 @@ func (m *Machine) extendedTimeout(g *group) time.Duration {
 // A leader that may not engage the arbitrator yet skips all ticks. Otherwise its quorum check could
 // depose it just as the wait ends. So does a replica whose connection to the arbitrator has stalled.
 func (m *Machine) tickRaft(g *group) {
+	if g.leader == 0 {
+		m.drain(g) // a message of this Step may have changed its role
+	}
 	if g.leading() && len(g.feeders) > 0 && m.avoidsWitness(g) || m.awaitsRetransmission(g) {
 		m.sendHeartbeats(g)
 		return

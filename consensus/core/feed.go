@@ -160,9 +160,12 @@ func (m *Machine) feedWitnesses(g *group) {
 	if limit < g.termStart || g.termStart == 0 {
 		return // this feed could commit nothing, and would delay the next one
 	}
+	if m.awaitClaim(g, limit) {
+		return
+	}
 	for _, f := range g.feeders {
 		due := f.match < limit || f.rebase
-		if f.inflight {
+		if f.inflight && f.seq != f.lastPulse { // the arbitrator may defer its response to a pulse
 			due = due && m.now >= m.resendAt(f)
 		}
 		if due && !m.witnessSilent(m.peer(f.to.UUID)) {

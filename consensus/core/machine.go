@@ -45,10 +45,12 @@ type Machine struct {
 	full  bool      // the disk has no space for entries
 	tight DiskTight // KeepBytes is not zero while disk space is low
 
-	state     peer.HostState // as last announced to the other hosts
-	damaged   bool           // the last DiskDamaged
-	speed     diskSpeed      // whether the disk is slow (R51)
-	withdrawn []id.Group     // the last Withdraw (R52)
+	side         sideClaim
+	campaignTick int            // of the last campaignInStep
+	state        peer.HostState // as last announced to the other hosts
+	damaged      bool           // the last DiskDamaged
+	speed        diskSpeed      // whether the disk is slow (R51)
+	withdrawn    []id.Group     // the last Withdraw (R52)
 
 	uncommitted  uint64        // bytes proposed here and not committed yet, all groups
 	pulseAt      time.Duration // when idle arbitrators are next sent the commit indexes
@@ -97,6 +99,15 @@ func (m *Machine) Step(now time.Duration, events []Event) []Effect {
 	for _, e := range events {
 		m.handle(e)
 	}
+	m.settleTouched()
+	m.advanceClaim()
+	m.settleTouched()
+	m.stepHealthChecks()
+	return m.flush()
+}
+
+// settleTouched settles groups until none is marked.
+func (m *Machine) settleTouched() {
 	for len(m.dirty) > 0 {
 		touched := m.dirty
 		m.dirty = m.spare[:0]
@@ -107,8 +118,6 @@ func (m *Machine) Step(now time.Duration, events []Event) []Effect {
 		clear(touched)
 		m.spare = touched
 	}
-	m.stepHealthChecks()
-	return m.flush()
 }
 
 // touch marks g to be settled before this Step ends.
@@ -244,6 +253,7 @@ func (m *Machine) tick() {
 	m.watchDisk()
 	m.tickSites()
 	m.announceState()
+	m.expireClaim()
 	for i, g := range m.sorted() {
 		if g.fault != nil || !g.formed {
 			continue

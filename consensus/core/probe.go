@@ -2,6 +2,7 @@ package core
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
@@ -46,7 +47,9 @@ const (
 type LinkHealth struct {
 	Result ProbeResult
 	// The remaining fields are set only for an arbitrator.
-	SyncTime time.Duration `json:",omitzero"` // how long its last write took to become durable
+	SyncTime time.Duration `json:",omitzero"` // of its last sync, or of slower ones that recur
+	Stalls   bool          `json:",omitzero"` // its responses are repeatedly late, and not because of its disk
+	RTT      time.Duration `json:",omitzero"` // the shortest recent round-trip time
 	TooFar   bool          `json:",omitzero"` // its round-trip time is too long for a failover (R47)
 }
 
@@ -59,6 +62,27 @@ type prober struct {
 	unanswered   int           // probes since the last response
 	waitingSince time.Duration // when the first of them was sent
 	echoedAt     time.Duration // when the newest answered probe was sent
+
+	syncTimes recentTimes // as reported by an arbitrator
+	stalls    recentTimes // the parts of its response times that neither distance nor syncs explain
+}
+
+// minStall exceeds the time for which an arbitrator defers the sync for a probe.
+const minStall = time.Second
+
+// recentTimes holds one measurement from each of the last probes, the newest first.
+type recentTimes [8]time.Duration
+
+func (t *recentTimes) add(d time.Duration) {
+	copy(t[1:], t[:])
+	t[0] = d
+}
+
+// recurring returns the longest time that was reached twice.
+func (t *recentTimes) recurring() time.Duration {
+	sorted := *t
+	slices.Sort(sorted[:])
+	return sorted[len(sorted)-2]
 }
 
 // probeLinks runs on each tick. It sends the probes that are due, and fails those that are overdue.
@@ -102,11 +126,16 @@ func (m *Machine) sendProbe(u id.UUID, l *link) {
 }
 
 // needsWitness reports whether any group depends on an arbitrator now. A large frame that does not
-// pass would then block the connection for the small ones that do.
+// pass would then block the connection for the small ones that do. The first moments of a new group
+// do not count, because they raise no alarm.
 func (m *Machine) needsWitness() bool {
 	for _, g := range m.groups {
-		running := g.formed && g.fault == nil
-		if running && (g.leader == 0 || g.engagement.state == ArbitratorEngaged) {
+		engaged := g.engagement.state == ArbitratorEngaged
+		if !g.formed || g.fault != nil || g.leader != 0 && !engaged {
+			continue
+		}
+		silent := func(r id.Replica) bool { return r != g.self && m.isSilent(m.peer(g.conf.members[r].UUID)) }
+		if engaged && m.now-g.engagement.since >= ProbeTimeout || slices.ContainsFunc(g.conf.dataVoters(), silent) {
 			return true
 		}
 	}
@@ -122,6 +151,10 @@ func (m *Machine) handleProbeReply(from id.UUID, reply *peer.Message) {
 	}
 	if l.probe.arbitrator {
 		l.witnessSync = reply.SyncTime
+	}
+	if l.probe.arbitrator && l.probe.unanswered > 0 { // a repetition is no new measurement
+		l.probe.syncTimes.add(reply.SyncTime)
+		l.probe.stalls.add(m.now - sentAt - l.rtt.min() - 2*reply.SyncTime)
 	}
 	if reply.PaddingBytes > 0 {
 		l.probe.largeDueAt = sentAt + largeWitnessProbeInterval
@@ -156,8 +189,9 @@ type HostHealth struct {
 	Links map[id.UUID]LinkHealth `json:",omitzero"`
 
 	// The shell sets these fields.
-	ServiceAddress string  `json:",omitempty"` // the virtual IP address that this host competes for
+	ServiceAddress string  `json:",omitempty"` // the virtual IP address that this host competes for, with its port
 	AddressProblem string  `json:",omitempty"` // why it could not take that address now
+	LeaseProblem   string  `json:",omitempty"` // why it could not keep that address without the other host
 	Diverged       id.UUID `json:",omitzero"`  // a host whose log conflicts with that of this one (R53)
 }
 
@@ -173,7 +207,13 @@ func (m *Machine) Health() HostHealth {
 	h.Unfit = cmp.Or(h.Unfit, unfitDisk[m.diskCondition()])
 	for _, u := range m.probed {
 		l := m.peer(u)
-		h.Links[u] = LinkHealth{Result: l.probe.result, SyncTime: l.witnessSync, TooFar: l.rtt.min() > maxWitnessRTT}
+		h.Links[u] = LinkHealth{
+			Result:   l.probe.result,
+			SyncTime: max(l.witnessSync, l.probe.syncTimes.recurring()),
+			Stalls:   l.probe.stalls.recurring() >= minStall,
+			RTT:      l.rtt.min(),
+			TooFar:   l.rtt.min() > maxWitnessRTT,
+		}
 	}
 	return h
 }

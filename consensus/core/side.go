@@ -16,9 +16,10 @@ import (
 // commits an entry that the other side lacks. So a side must win all groups or none:
 //
 //   - Once the other side lacks entries of one group, it is made to lack one of each (claim).
+//     In a pair, the arbitrator learns of all those entries in one frame (advanceClaim).
 //   - Until then, a host asks the arbitrator for all its votes in one frame (campaignsInStep).
 //
-// This file only proposes empty entries and times campaigns, so it cannot affect Raft's safety.
+// This file only proposes empty entries and times feeds and campaigns, so it cannot affect Raft's safety.
 
 // isPair reports whether the cluster has no third data host.
 func (m *Machine) isPair() bool { return len(m.sites.Hosts) <= 2 }
@@ -40,7 +41,7 @@ func (m *Machine) claim(g *group) {
 	if !twoSides || g.engagement.state != ArbitratorEngaged || g.heldByVoters() < g.lastIndex {
 		return
 	}
-	if _, answering := m.heldByQuorum(g); answering || m.mayPropose(g) != nil {
+	if _, answering := m.heldByQuorum(g); answering {
 		return
 	}
 	ahead := m.state.Ahead
@@ -49,10 +50,114 @@ func (m *Machine) claim(g *group) {
 			ahead = true
 		}
 	}
-	if ahead && g.node.Propose(nil) == nil { // after an error, the next tick tries again
-		m.touch(g)
-		m.drain(g)
+	if ahead {
+		m.appendEmpty(g) // after a failure, the next tick tries again
 	}
+}
+
+// appendEmpty proposes an empty entry, and reports whether g has accepted it.
+func (m *Machine) appendEmpty(g *group) bool {
+	if m.mayPropose(g) != nil || g.node.Propose(nil) != nil {
+		return false
+	}
+	m.touch(g)
+	m.drain(g)
+	return true
+}
+
+// sideClaim delays the first feed after a cut by one sync, so that it covers all groups.
+//
+//	unclaimed ── a feed is due ──▶ wanted ── entries appended ──▶ syncing ── durable ──▶ claimed
+//	    ▲                                                                                  │
+//	    └───────────────────────────── the other host is heard ────────────────────────────┘
+type sideClaim struct {
+	state claimState
+	seq   uint64 // of the Write with the entries
+}
+
+type claimState uint8
+
+const (
+	unclaimed claimState = iota
+	claimWanted
+	claimSyncing
+	claimed
+)
+
+// cutFollower returns the other data voter of a pair, if its host has fallen quiet but may still be running.
+func (m *Machine) cutFollower(g *group) (_ id.Replica, ok bool) {
+	if !m.isPair() {
+		return 0, false
+	}
+	for _, r := range g.conf.dataVoters() {
+		if r == g.self {
+			continue
+		}
+		if l := m.peer(g.conf.members[r].UUID); !l.exited && m.now-l.heardAt > m.conf.SilentAfter/2 {
+			return r, true
+		}
+	}
+	return 0, false
+}
+
+// awaitClaim reports whether a feed up to limit must wait for the claim, and requests that claim if the
+// feed would commit anything. Other feeds wait too, because a group has only one in flight (R12).
+func (m *Machine) awaitClaim(g *group, limit id.Index) bool {
+	if m.side.state == claimed || len(m.groups) == 1 {
+		return false
+	}
+	_, cut := m.cutFollower(g)
+	if cut && m.side.state == unclaimed && limit > g.heldByVoters() {
+		m.side.state = claimWanted
+	}
+	return cut
+}
+
+// advanceClaim runs at the end of each Step. The groups that it touches must be settled again.
+func (m *Machine) advanceClaim() {
+	if m.side.state == claimWanted {
+		for _, g := range m.sorted() {
+			if g.fault == nil && g.leading() {
+				m.guard(g, func() { m.joinClaim(g) })
+			}
+		}
+		m.side.state = claimSyncing
+	}
+	if m.side.state == claimSyncing && !m.disk.pending(m.side.seq, m.seq) {
+		m.side.state = claimed
+		for _, g := range m.sorted() {
+			m.touch(g)
+		}
+	}
+}
+
+// joinClaim engages the arbitrator of g, and makes the claim wait for an entry that the follower lacks.
+func (m *Machine) joinClaim(g *group) {
+	r, cut := m.cutFollower(g)
+	if !cut || len(g.feeders) == 0 {
+		return
+	}
+	g.heard[r] = min(g.heard[r], m.now-m.conf.SilentAfter) // its own timeout may end a little later
+	m.lead(g)
+	// The follower may have entries that it could not acknowledge. If it has never responded in this
+	// term, the entry that began the term suffices.
+	if g.match(r) > 0 && m.appendEmpty(g) {
+		m.out.mustSync = true
+		m.side.seq = m.seq + 1
+	}
+}
+
+// expireClaim runs on each tick.
+func (m *Machine) expireClaim() {
+	if m.side.state != claimed {
+		return
+	}
+	for _, g := range m.groups {
+		if _, cut := m.cutFollower(g); cut {
+			return
+		}
+	}
+	m.side.state = unclaimed
 }
 
 // campaignsInStep reports whether g has no leader, and only the arbitrator could elect it. All such
@@ -72,7 +177,10 @@ func (m *Machine) campaignsInStep(g *group) bool {
 // campaignInStep replaces the library's election timer while campaignsInStep holds.
 func (m *Machine) campaignInStep(g *group) {
 	awaitsVote := g.role == raft.StateCandidate && m.now-g.election.requestedAt < m.extendedTimeout(g)
-	if m.ticks%m.conf.ElectionTick == 0 && !awaitsVote {
+	// The turn is not a fixed tick: the other host's own campaigns could hide its silence on each.
+	due := m.ticks == m.campaignTick || m.ticks-m.campaignTick >= m.conf.ElectionTick
+	if due && !awaitsVote && !m.disk.pending(g.writes.seq, m.seq) {
+		m.campaignTick = m.ticks
 		g.campaign()
 	}
 }

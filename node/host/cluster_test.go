@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -77,6 +78,8 @@ type testHost struct {
 	stop   context.CancelFunc
 	ended  chan struct{}
 	err    error
+
+	losesMnodeFeeds atomic.Bool // the arbitrator receives no log positions of the metadata from it
 }
 
 type registered struct {
@@ -473,6 +476,9 @@ func (h *testHost) sendToArbitrator(msgs []peer.Message) bool {
 	tc.mu.Lock()
 	defer tc.mu.Unlock()
 	tc.arb.known[h.addr] = self
+	if h.losesMnodeFeeds.Load() {
+		msgs = slices.DeleteFunc(slices.Clone(msgs), func(m peer.Message) bool { return m.Group == id.Mnode && m.Feed != nil })
+	}
 	events := []arbitrator.Event{arbitrator.Received{Cluster: self.Cluster, From: u, To: tc.arb.uuid, Messages: msgs}}
 	for len(events) > 0 {
 		effects := tc.arb.machine.Step(time.Since(tc.arb.start), events)

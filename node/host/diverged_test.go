@@ -50,6 +50,7 @@ func TestDivergedReplicaIsKept(t *testing.T) {
 			tc.arb.machine, tc.cut = arb, cut
 		}
 
+		a.losesMnodeFeeds.Store(true) // or it would commit an empty entry there (R44)
 		connect(tc.arb.machine, map[[2]string]bool{{addrA, addrB}: true, {addrB, addrW}: true})
 		write(t, a, g, "only on a")
 		connect(clone, map[[2]string]bool{{addrA, addrB}: true, {addrA, addrW}: true})
@@ -65,8 +66,15 @@ func TestDivergedReplicaIsKept(t *testing.T) {
 		if got := rows(a, g); !slices.Contains(got, "only on a") {
 			t.Fatalf("a has the rows %q, want its acknowledged row", got)
 		}
-		if e := <-a.Diverged(); e.Group != g || e.Leader != b.Self() {
-			t.Errorf("got %+v, want a conflict with b in group %d", e, g)
+		select {
+		case e := <-a.Diverged():
+			if e.Group != g || e.Leader != b.Self() {
+				t.Errorf("got %+v, want a conflict with b in group %d", e, g)
+			}
+		case e := <-a.groups.Diverged():
+			t.Errorf("the metadata has diverged too: %v", e)
+		case <-time.After(time.Minute):
+			t.Error("a has found no conflict")
 		}
 	})
 }

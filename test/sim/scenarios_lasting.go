@@ -13,6 +13,8 @@ func lastingScenarios() []scenario {
 		{"lasting-hiccups", lastingHiccups},
 		{"lasting-slow-witness", lastingSlowWitness},
 		{"lasting-cut", lastingCut},
+		{"lasting-cut-busy", pauseJustAfterCut},
+		{"lasting-slow-disks", lastingSlowDisks},
 		{"lasting-flapping", warnsOfFlapping},
 		{"lasting-healthy", staysOK},
 	}
@@ -85,11 +87,7 @@ func lastingSlowWitness(cl *cluster) {
 func lastingCut(cl *cluster) {
 	cl.setUp(2, 4)
 	cl.load.on = false
-	together := func() bool {
-		l := cl.groups[0].leader()
-		return l != nil && !slices.ContainsFunc(cl.groups, func(g *group) bool { return g.leader() != l })
-	}
-	cl.until(20*sec, together)
+	cl.until(20*sec, cl.oneHostLeads)
 	cl.run(sec)
 	l := cl.leader()
 	cl.net.cutBoth(&l.box, &cl.follower().box)
@@ -104,9 +102,58 @@ func lastingCut(cl *cluster) {
 	}
 	cl.hiccup(disturbed, cl.between(300*ms, 2*sec))
 	disturbed.start()
+	cl.wantOneSide()
+}
+
+// pauseJustAfterCut pauses the leader at about the time when its one busy group engages the arbitrator (R44).
+func pauseJustAfterCut(cl *cluster) {
+	cl.setUp(2, 4)
+	cl.load.on = false
+	cl.until(20*sec, cl.oneHostLeads)
+	cl.run(cl.between(sec, 6*sec))
+	l, f, busy := cl.leader(), cl.follower(), cl.groups[cl.pick(len(cl.groups))]
+	cl.net.cut(&f.box, &l.box)
+	cl.writeTo(l, busy, 1) // the follower stores it, but the leader does not learn that
+	cl.run(5 * ms)
+	cl.net.cut(&l.box, &f.box)
+	if cl.chance(0.5) {
+		cl.writeTo(l, busy, 1)
+	}
+	cl.run(cl.between(100*ms, 400*ms))
+	cl.hiccup(l, 1300*ms)
+	cl.wantOneSide()
+}
+
+func (cl *cluster) oneHostLeads() bool {
+	l := cl.groups[0].leader()
+	return l != nil && !slices.ContainsFunc(cl.groups, func(g *group) bool { return g.leader() != l })
+}
+
+func (cl *cluster) wantOneSide() {
 	cl.run(5 * sec)
-	if !together() {
+	if !cl.oneHostLeads() {
 		cl.dump()
 		cl.fail("R44", "the hosts are cut apart, and neither leads all groups")
 	}
+}
+
+// lastingSlowDisks checks that a disk that completes its syncs does not count as hung (R43).
+func lastingSlowDisks(cl *cluster) {
+	cl.setUp(2, 1)
+	cl.load.interval = 100 * ms
+	for _, h := range cl.hosts {
+		h.store.slow = 300 * ms
+	}
+	for range 400 {
+		cl.run(25 * ms)
+		if slices.ContainsFunc(cl.hosts, func(h *host) bool { return h.machine.DiskHung() > 0 }) {
+			cl.fail("R43", "a disk with syncs of 300 ms counts as hung")
+		}
+	}
+	l := cl.leader()
+	cl.crash(cl.arb())
+	cl.crash(l)
+	cl.run(sec)
+	l.start()
+	cl.wantService(15 * sec)
 }
