@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"runtime"
-	"strings"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
@@ -152,8 +151,7 @@ func (n *Node) fillReport(r *plan.Report) {
 	r.DiskBytes, r.FreeBytes, r.DiskPressure = usage.DiskBytes, usage.FreeBytes, n.disk.Pressure()
 	r.UnwritableFor = max(r.UnwritableFor, n.groups.DiskHung())
 	r.Quota, r.Scrub, r.Findings = n.quotaReport(), n.scrubProgress(), n.localFindings()
-	r.Health.ServiceAddress, _, _ = strings.Cut(n.config.ServiceAddress, "/")
-	r.Health.AddressProblem = n.address.problem()
+	n.reportServiceAddress(&r.Health)
 	r.Health.Diverged = n.divergedPeer().UUID
 }
 

@@ -2,10 +2,13 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"net/netip"
 	"strings"
 	"sync/atomic"
+	"time"
 
+	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/lease"
 	"github.com/tarbitrator/tarbitrator/node/holder"
@@ -77,4 +80,27 @@ func (a *checkedAddress) findings(host string) []alarm.Finding {
 		Code: alarm.NoServiceAddress, Object: host, Description: "it cannot take the service address: " + problem,
 		Action: "check the cable and the address of its interface for clients, and its setting serviceAddress",
 	}}
+}
+
+// reportServiceAddress sets the fields of h that concern the service address.
+func (n *Node) reportServiceAddress(h *core.HostHealth) {
+	address, _, _ := strings.Cut(n.config.ServiceAddress, "/")
+	if address == "" {
+		return
+	}
+	h.ServiceAddress = fmt.Sprintf("%s:%d", address, n.config.HTTPPort)
+	h.AddressProblem = n.address.problem()
+	h.LeaseProblem = leaseProblem(n.config.ServiceAddressLease, h.Links[n.host.View().Arbitrator.UUID].RTT)
+}
+
+// leaseProblem returns a remedy if renewals that wait for the arbitrator would be too late, or "".
+// The rule is that of docs/guides/service-address.md.
+func leaseProblem(duration, rtt time.Duration) string {
+	const nearRTT = 300 * time.Millisecond
+	needed := lease.MinDuration + time.Second + 2*rtt.Truncate(100*time.Millisecond)
+	if rtt <= nearRTT || duration >= needed {
+		return ""
+	}
+	advised := needed.Truncate(time.Second) + time.Second
+	return fmt.Sprintf("its lease is too short for the round trip to the arbitrator: set serviceAddressLease %v, and restart it", advised)
 }

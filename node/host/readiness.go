@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
@@ -185,10 +187,7 @@ func (h *Host) ReachesMaster() error {
 	links := h.groups.Health().Links
 	reportsArrive := !h.noMaster(time.Now())
 	reaches := reportsArrive
-	for _, s := range h.groups.Statuses() { // the mnode is first
-		if !s.Formed || s.Faulty != nil {
-			continue
-		}
+	for _, s := range decisiveGroups(h.groups.Statuses()) { // the mnode is first
 		if s.Leader.IsZero() {
 			reaches = reportsArrive && s.Leaderless < 3*h.cfg.Interval
 		} else {
@@ -202,6 +201,18 @@ func (h *Host) ReachesMaster() error {
 		return nil
 	}
 	return &outcome.CodedError{Code: outcome.CodeCutOff, Text: "this host cannot reach any master: use another host, and see tnode status"}
+}
+
+// decisiveGroups returns the running groups. It omits vgroups with one replica if there are others,
+// because a host that is cut off still leads them.
+func decisiveGroups(all []consensus.Status) (list []consensus.Status) {
+	anyReplicated := slices.ContainsFunc(all, func(s consensus.Status) bool { return s.Group != id.Mnode && len(s.Members) > 1 })
+	for _, s := range all {
+		if s.Formed && s.Faulty == nil && (len(s.Members) > 1 || !anyReplicated) {
+			list = append(list, s)
+		}
+	}
+	return list
 }
 
 // MarkStale permanently stops this host from serving clients because its data directory is

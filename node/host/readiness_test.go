@@ -11,6 +11,8 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
+	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -86,4 +88,14 @@ func TestAwaitReady(t *testing.T) {
 			t.Errorf("dropped: got %v, want the code of a dnode that does not exist", err)
 		}
 	})
+}
+
+func TestSingleReplicasDoNotHideACut(t *testing.T) {
+	single := consensus.Status{Group: 2, Formed: true, Members: make([]consensus.MemberStatus, 1)}
+	replicated := consensus.Status{Group: 3, Formed: true, Members: make([]consensus.MemberStatus, 3)}
+	for want, groups := range map[id.Group][]consensus.Status{2: {single}, 3: {single, replicated}} {
+		if got := decisiveGroups(groups); len(got) != 1 || got[0].Group != want {
+			t.Errorf("got %v, want only vgroup %d", got, want)
+		}
+	}
 }

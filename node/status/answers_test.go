@@ -123,6 +123,12 @@ func TestHealth(t *testing.T) {
 		{"large frames are lost while idle", func(p *pairState) { p.a.Health.Links[uuidB] = failed }, "dnode 1, dnode 2", alarm.NoFailover},
 		{"b cannot take the address", func(p *pairState) { p.b.Health.AddressProblem = "eth1 is down" }, "dnode 2, arbitrator", alarm.NoFailover},
 		{"b has no serviceAddress", func(p *pairState) { p.b.Health.ServiceAddress = "" }, "dnode 2, arbitrator", alarm.NoFailover},
+		{"both leases are too short", func(p *pairState) {
+			p.a.Health.LeaseProblem, p.b.Health.LeaseProblem = "too short", "too short"
+		}, "arbitrator", alarm.NoFailover},
+		{"the arbitrator keeps pausing", func(p *pairState) {
+			p.b.Health.Links[uuidW] = core.LinkHealth{Result: core.ProbePassed, Stalls: true}
+		}, "dnode 1, dnode 2, arbitrator", alarm.ArbitratorFar},
 		{"b has diverged", func(p *pairState) { p.a.Health.Diverged = uuidB }, "", alarm.HostOffline},
 		{"b does not reach the arbitrator", func(p *pairState) { p.b.Health.Links[uuidW] = failed }, "dnode 2, arbitrator", alarm.ArbitratorUnreachable},
 		{"the arbitrator's disk hangs", func(p *pairState) {

@@ -113,7 +113,7 @@ func (o Overview) findWeakArbitrator(add addFinding) {
 	for _, d := range o.Dnodes {
 		switch link := d.Health.Links[arb.UUID]; {
 		case d.Learner, !d.ReachesArbitrator:
-		case link.TooFar:
+		case link.TooFar, link.Stalls && link.SyncTime < peer.SlowWitnessSync:
 			add(alarm.ArbitratorFar, object, fmt.Sprintf("its responses take more than a second to reach dnode %d: failover to that host is unreliable", d.ID),
 				"check the network between them and the load on the arbitrator's machine, or run tarbitrator on a closer machine")
 		case link.SyncTime >= peer.SlowWitnessSync:

@@ -225,7 +225,7 @@ func addressObstacle(v *meta.View, reports core.HealthReports, absent []id.UUID)
 		if address == "" || reports[u].AddressProblem != "" {
 			continue
 		}
-		problem := "set the same serviceAddress on another host, and make sure that it runs"
+		problem := "set the same serviceAddress and httpPort on another host, and make sure that it runs"
 		if len(absent) > 1 { // a site may have an address of its own
 			problem = ""
 		}
@@ -234,11 +234,12 @@ func addressObstacle(v *meta.View, reports core.HealthReports, absent []id.UUID)
 			if r.ServiceAddress != address || slices.Contains(absent, d.UUID) {
 				continue
 			}
-			if r.AddressProblem == "" {
+			cause := cmp.Or(r.AddressProblem, r.LeaseProblem)
+			if cause == "" {
 				problem = ""
 				break
 			}
-			problem = fmt.Sprintf("repair dnode %d first (%s)", d.ID, r.AddressProblem)
+			problem = fmt.Sprintf("repair dnode %d first (%s)", d.ID, cause)
 		}
 		if problem != "" {
 			return "no other host can take the service address " + address + ": " + problem
