@@ -23,6 +23,7 @@ type lastingScenario struct {
 	hotWriter  hotWriter
 	verdicts   map[verdict]int // number of rounds
 	mildRounds int
+	healed     time.Time // end of the previous round
 }
 
 var lastingSetup = setup{
@@ -85,7 +86,9 @@ func (s *lastingScenario) injectFaults(ctx context.Context, n int) (string, erro
 	if r.mild() {
 		s.mildRounds++
 	}
-	return fmt.Sprintf("%s: %s", description, v), s.awaitOK(ctx)
+	err = s.awaitOK(ctx)
+	s.healed = time.Now()
+	return fmt.Sprintf("%s: %s", description, v), err
 }
 
 // prepare waits for a healthy pair, assigns the roles, and sets the write rate.
@@ -94,6 +97,9 @@ func (r *lastingRound) prepare(ctx context.Context) error {
 		return err
 	}
 	r.stopClients()
+	if r.mild() && r.initialPause { // soon after other faults, the pause rightly counts as their return
+		sleep(ctx, time.Until(r.healed.Add(alarmLinger+settleTime/2)))
+	}
 	if err := errors.Join(r.hotWriter.recreateTables(ctx, r.Rig, rig.A), r.awaitOK(ctx)); err != nil {
 		return err
 	}
