@@ -181,7 +181,6 @@ bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, s
 	bin/bench/store
 	$(GO) test -vet=off -count=1 -v -timeout 1h ./test/bench/tsbs -run Measure \
 		-suites devops:100x24,devops:4000x1,iot:100x24,tables:1000000,order:1000x10000,wide:1000x2000,idle:20,mixed:100x5
-	bin/bench/arbitrator
 	bin/bench/fleet
 	bin/bench/faults
 	bin/bench/sites
@@ -193,6 +192,7 @@ bench: build ## every figure of docs/benchmarks: hot paths, consensus, faults, s
 	bin/bench/pipe
 	$(GO) test -vet=off -count=1 -run PowerCut ./internal/wal -cycles 300
 	$(GO) run ./test/sim/plant
+	bin/bench/arbitrator
 
 $(LINTER): tools/go.mod
 	cd tools && $(GO) build -trimpath -o bin/ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
