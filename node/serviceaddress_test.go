@@ -18,10 +18,10 @@ func TestServiceAddressFindings(t *testing.T) {
 
 func TestLeaseProblem(t *testing.T) {
 	for _, c := range []struct {
-		leaseMs, rttMs time.Duration
+		leaseMs, rttMs int
 		want           bool
 	}{{2500, 300, false}, {2500, 450, true}, {4500, 502, false}, {4500, 700, true}} {
-		if got := leaseProblem(c.leaseMs*time.Millisecond, c.rttMs*time.Millisecond); (got != "") != c.want {
+		if got := leaseProblem(time.Duration(c.leaseMs)*time.Millisecond, time.Duration(c.rttMs)*time.Millisecond); (got != "") != c.want {
 			t.Errorf("lease %d ms, round trip %d ms: got %q", c.leaseMs, c.rttMs, got)
 		}
 	}

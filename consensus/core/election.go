@@ -48,6 +48,7 @@ type election struct {
 
 	scheduled   scheduledCampaign // a campaign that is due later
 	requestedAt time.Duration     // when the arbitrator was last asked for its vote
+	waited      time.Duration     // since then, without stalls of the connection; see campaignInStep
 }
 
 // canLead reports whether this replica may campaign. During a membership change, both the incoming

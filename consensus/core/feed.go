@@ -287,6 +287,7 @@ func (m *Machine) toWitness(g *group, to Member, msg *raftpb.Message) {
 	switch msg.GetType() {
 	case raftpb.MsgVote, raftpb.MsgPreVote:
 		g.election.requestedAt = m.now
+		g.election.waited = 0
 		if u := g.election.previous.leader; !u.IsZero() && m.peer(u).exited && len(msg.GetContext()) == 0 {
 			msg.Context = peer.LeaderGone(u)
 		}

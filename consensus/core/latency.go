@@ -115,6 +115,7 @@ func (m *Machine) markWitnessLinks(g *group) {
 //
 //	a data host is silent, so a vote may be needed soon        fastPingInterval
 //	no pong on this connection, or not known to be near        fastPingInterval
+//	the last probe was late, so the distance may have changed  fastPingInterval
 //	nothing has arrived from the arbitrator for PulseInterval  PulseInterval
 //	otherwise                                                  3 * PulseInterval
 func (m *Machine) pingWitnesses() {
@@ -132,7 +133,7 @@ func (m *Machine) pingWitnesses() {
 		l := m.peer(u)
 		interval := 3 * m.conf.PulseInterval // responses to pulses already show that it is alive
 		switch {
-		case silent || !l.ponged || !l.rtt.near(m.conf.Tick):
+		case silent || !l.ponged || !l.rtt.near(m.conf.Tick), l.probe.stalls[0] >= minStall:
 			interval = fastPingInterval
 		case m.now-l.heardAt >= m.conf.PulseInterval:
 			interval = m.conf.PulseInterval

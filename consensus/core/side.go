@@ -176,7 +176,9 @@ func (m *Machine) campaignsInStep(g *group) bool {
 
 // campaignInStep replaces the library's election timer while campaignsInStep holds.
 func (m *Machine) campaignInStep(g *group) {
-	awaitsVote := g.role == raft.StateCandidate && m.now-g.election.requestedAt < m.extendedTimeout(g)
+	g.election.waited += m.conf.Tick
+	patience := m.extendedTimeout(g) + 2*m.electionExtension(g) // a distant response may be retransmitted
+	awaitsVote := g.role == raft.StateCandidate && g.election.waited <= patience
 	// The turn is not a fixed tick: the other host's own campaigns could hide its silence on each.
 	due := m.ticks == m.campaignTick || m.ticks-m.campaignTick >= m.conf.ElectionTick
 	if due && !awaitsVote && !m.disk.pending(g.writes.seq, m.seq) {
