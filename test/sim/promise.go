@@ -230,3 +230,20 @@ func warnsOfFlapping(cl *cluster) {
 		cl.fail("R36", "the follower pauses every %v, but a host reports OK", period)
 	}
 }
+
+// warnsOfFrameLimit checks that an idle pair notices any path that drops large frames.
+func warnsOfFrameLimit(cl *cluster) {
+	monitors := cl.setUpMonitored()
+	cl.load.on = false
+	cl.run(cl.between(sec, 11*sec))
+	first := cl.pick(3)
+	from, to := cl.net.boxes[first], cl.net.boxes[(first+1+cl.pick(2))%3]
+	cl.net.setOrdered(from, to)
+	cl.net.path(from, to).stream.maxFrameBytes = 1400
+	cl.run(promiseAfter)
+	for _, mon := range monitors {
+		if mon.warning.Code == "" {
+			cl.fail("R48", "large frames from %s to %s are lost, but %s reports OK", from, to, mon.host)
+		}
+	}
+}

@@ -15,6 +15,7 @@ func lastingScenarios() []scenario {
 		{"lasting-cut", lastingCut},
 		{"lasting-cut-busy", pauseJustAfterCut},
 		{"lasting-slow-disks", lastingSlowDisks},
+		{"lasting-mtu", warnsOfFrameLimit},
 		{"lasting-flapping", warnsOfFlapping},
 		{"lasting-healthy", staysOK},
 	}
