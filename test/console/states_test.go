@@ -183,7 +183,7 @@ func TestTwoSites(t *testing.T) {
 	p.expect("dialog button:disabled", "Switch over")
 	p.press("Close")
 	p.press("Overview")
-	p.expect("main", "Offline: dnode 1, dnode 3", "in one site only", "HOST_OFFLINE")
+	p.expect("main", "dnode 1 is offline, dnode 3 is offline", "in one site only", "HOST_OFFLINE")
 	p.capture("site-down")
 }
 
