@@ -44,6 +44,12 @@ func LimitHeap() {
 	}
 }
 
+// watchHeap aborts statements while the heap is close to the usable memory, until ctx ends.
+func (n *Node) watchHeap(ctx context.Context) error {
+	n.engine.Memory().WatchHeap(ctx, usableMemory("/"), n.log)
+	return nil
+}
+
 // By default the heap may grow to twice its live size. A large catalog is most of the live heap and
 // produces no garbage, so the host then trades CPU time for memory.
 const (

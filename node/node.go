@@ -260,6 +260,7 @@ func (n *Node) start() error {
 	}
 	n.disk.Refresh() // measure before the first row is accepted
 	n.components.start("GC tuning", n.tuneGC)
+	n.components.start("heap backstop", n.watchHeap)
 	n.components.start("WAL", n.writer.Run)
 	n.components.start("address book", n.addressBook.run)
 	n.components.start("network", n.runNet)

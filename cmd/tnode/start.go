@@ -62,9 +62,7 @@ func start(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if n := chooseMaxProcs(runtime.GOMAXPROCS(0), os.Getenv("GOMAXPROCS")); n != runtime.GOMAXPROCS(0) {
-		runtime.GOMAXPROCS(n) // call only on a change: it stops the runtime from tracking the cgroup limit
-	}
+	runtime.GOMAXPROCS(chooseMaxProcs(runtime.GOMAXPROCS(0), os.Getenv("GOMAXPROCS")))
 	node.LimitHeap()
 	defer runtime.KeepAlive(ballast())
 	log, flush, err := openLog(config)
@@ -120,14 +118,14 @@ func openCertificatesAsOwner(config conf.Config) (*api.Certificates, error) {
 // chooseMaxProcs returns the GOMAXPROCS value to use. now is the runtime's choice and envValue is
 // the environment variable, which takes precedence if set.
 //
-// The minimum is two. With one thread, a long computation such as a snapshot blocks all other
-// goroutines until Go preempts it, for 10 ms or more at a time. With two threads, the kernel shares
-// a single processor fairly.
+// The default is one more than the processors. Queries use all threads but one (package cpu), so one
+// thread is always free to receive a message, and the kernel runs it at once. If all threads compute,
+// Go notices the message only after 10 ms or more.
 func chooseMaxProcs(now int, envValue string) int {
 	if envValue != "" {
 		return now
 	}
-	return max(now, 2)
+	return now + 1
 }
 
 // ballast returns a heap ballast, which is never touched and so uses no physical memory. Go

@@ -51,13 +51,13 @@ func TestSecondSignalKills(t *testing.T) {
 	<-ended
 }
 
-// TestChooseMaxProcs checks that a host uses at least two threads, unless GOMAXPROCS is set.
+// TestChooseMaxProcs checks that a host has a spare thread, unless GOMAXPROCS is set.
 func TestChooseMaxProcs(t *testing.T) {
 	for _, test := range []struct {
 		now  int
 		env  string
 		want int
-	}{{1, "", 2}, {2, "", 2}, {8, "", 8}, {1, "1", 1}} {
+	}{{1, "", 2}, {2, "", 3}, {8, "", 9}, {1, "1", 1}} {
 		if got := chooseMaxProcs(test.now, test.env); got != test.want {
 			t.Errorf("with %d and GOMAXPROCS=%q: got %d, want %d", test.now, test.env, got, test.want)
 		}

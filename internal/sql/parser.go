@@ -1,7 +1,6 @@
 package sql
 
 import (
-	"bytes"
 	"strings"
 	"unicode/utf8"
 	"unsafe"
@@ -70,15 +69,11 @@ func ParseFragment(text string) (*Select, error) {
 	return s, nil
 }
 
-// IsInsert reports whether a statement begins with the word INSERT, in any case, and is not
-// INSERT ... SELECT. It allocates nothing, and returns false if a comment or white space comes first.
+// IsInsert reports whether Parse would return an *Insert for a valid statement. It allocates nothing.
 func IsInsert(statement []byte) bool {
-	const word = "insert "
-	if len(statement) <= len(word) || !bytes.EqualFold(statement[:len(word)], []byte(word)) {
-		return false
-	}
-	p := newParser(unsafe.String(&statement[0], len(statement))) // the string does not outlive this call
-	return !p.beforeInsertSelect()
+	p := newParser(unsafe.String(unsafe.SliceData(statement), len(statement))) // the string does not outlive this call
+	inserts := p.is("insert") || p.is("import")
+	return inserts && !p.beforeInsertSelect()
 }
 
 // parser is a recursive descent parser. The first error is sticky: after it, the parser behaves as

@@ -415,6 +415,7 @@ func TestUnsupportedStatements(t *testing.T) {
 func TestIsInsert(t *testing.T) {
 	for statement, want := range map[string]bool{
 		"insert into t values (1, 'select')": true, "INSERT INTO t (`values`) /* values */ SELECT 1": false, "SELECT 1": false,
+		"\n  INSERT\nINTO t VALUES (1)": true, "": false,
 	} {
 		if got := IsInsert([]byte(statement)); got != want {
 			t.Errorf("%s: got %t", statement, got)

@@ -1,5 +1,7 @@
 package sql
 
+import "github.com/tarbitrator/tarbitrator/internal/alloc"
+
 // This file defines the columnar form of rows that the parser, the storage engine and queries
 // share. None of these types has a lock.
 
@@ -66,6 +68,10 @@ type Values struct {
 	Ends   []uint32 // value i is Data[Ends[i-1]:Ends[i]]; value 0 starts at 0
 	Data   []byte
 	Nulls  Bitmap // the rows that are NULL; empty if there are none
+
+	// Memory, if set, allocates the slices. They must then grow only through it, or through the
+	// methods of Values, which panic as package alloc describes.
+	Memory *alloc.Allocator
 }
 
 // Len returns the number of values, including NULLs.
@@ -98,26 +104,38 @@ func (v *Values) Value(i int) Value {
 
 // AppendBytes appends a value to a column of StoreBytes.
 func (v *Values) AppendBytes(b []byte) {
-	v.Data = append(v.Data, b...)
-	v.Ends = append(v.Ends, uint32(len(v.Data)))
+	v.Data = append(alloc.Grow(v.Memory, v.Data, len(b)), b...)
+	v.Ends = append(alloc.Grow(v.Memory, v.Ends, 1), uint32(len(v.Data)))
 }
 
 // AppendText appends a value to a column of StoreBytes.
 func (v *Values) AppendText(s string) {
-	v.Data = append(v.Data, s...)
-	v.Ends = append(v.Ends, uint32(len(v.Data)))
+	v.Data = append(alloc.Grow(v.Memory, v.Data, len(s)), s...)
+	v.Ends = append(alloc.Grow(v.Memory, v.Ends, 1), uint32(len(v.Data)))
+}
+
+// AppendInt appends a value to a column of StoreInts.
+func (v *Values) AppendInt(n int64) { v.Ints = append(alloc.Grow(v.Memory, v.Ints, 1), n) }
+
+// AppendFloat appends a value to a column of StoreFloats.
+func (v *Values) AppendFloat(f float64) { v.Floats = append(alloc.Grow(v.Memory, v.Floats, 1), f) }
+
+// SetNull adds a row to v.Nulls.
+func (v *Values) SetNull(row int) {
+	v.Nulls = alloc.Grow(v.Memory, v.Nulls, row>>6+1-len(v.Nulls))
+	v.Nulls.Set(row)
 }
 
 // AppendNull appends a NULL.
 func (v *Values) AppendNull() {
-	v.Nulls.Set(v.Len())
+	v.SetNull(v.Len())
 	switch v.Type.Storage() {
 	case StoreInts:
-		v.Ints = append(v.Ints, 0)
+		v.Ints = append(alloc.Grow(v.Memory, v.Ints, 1), 0)
 	case StoreFloats:
-		v.Floats = append(v.Floats, 0)
+		v.Floats = append(alloc.Grow(v.Memory, v.Floats, 1), 0)
 	default:
-		v.Ends = append(v.Ends, uint32(len(v.Data)))
+		v.Ends = append(alloc.Grow(v.Memory, v.Ends, 1), uint32(len(v.Data)))
 	}
 }
 
@@ -134,9 +152,9 @@ func (v *Values) AppendValue(x Value) {
 	case x.IsNull():
 		v.AppendNull()
 	case v.Type.Storage() == StoreInts:
-		v.Ints = append(v.Ints, x.Int)
+		v.Ints = append(alloc.Grow(v.Memory, v.Ints, 1), x.Int)
 	case v.Type.Storage() == StoreFloats:
-		v.Floats = append(v.Floats, x.Float)
+		v.Floats = append(alloc.Grow(v.Memory, v.Floats, 1), x.Float)
 	default:
 		v.AppendText(x.Text)
 	}
@@ -148,15 +166,15 @@ func (v *Values) Append(src *Values, from, to int) {
 		at := v.Len()
 		for i := from; i < to; i++ {
 			if src.Nulls.Get(i) {
-				v.Nulls.Set(at + i - from)
+				v.SetNull(at + i - from)
 			}
 		}
 	}
 	switch v.Type.Storage() {
 	case StoreInts:
-		v.Ints = append(v.Ints, src.Ints[from:to]...)
+		v.Ints = append(alloc.Grow(v.Memory, v.Ints, to-from), src.Ints[from:to]...)
 	case StoreFloats:
-		v.Floats = append(v.Floats, src.Floats[from:to]...)
+		v.Floats = append(alloc.Grow(v.Memory, v.Floats, to-from), src.Floats[from:to]...)
 	case StoreBytes:
 		for i := from; i < to; i++ {
 			v.AppendBytes(src.Bytes(i))
@@ -170,6 +188,11 @@ func (v *Values) Append(src *Values, from, to int) {
 func (v *Values) Reset() {
 	v.Ints, v.Floats, v.Ends, v.Data = v.Ints[:0], v.Floats[:0], v.Ends[:0], v.Data[:0]
 	v.Nulls = v.Nulls[:0]
+}
+
+// Size returns the bytes that the slices of v occupy.
+func (v *Values) Size() int64 {
+	return 8*int64(cap(v.Ints)+cap(v.Floats)+cap(v.Nulls)) + 4*int64(cap(v.Ends)) + int64(cap(v.Data))
 }
 
 func (v *Values) grow(capacity int) {

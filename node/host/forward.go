@@ -11,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
@@ -104,7 +105,7 @@ func (h *Host) Forward(ctx context.Context, g id.Group, method string, body []by
 			if !ok {
 				break
 			}
-			reply, err := h.tryAuthorized(ctx, target, g, method, body)
+			reply, err := h.tryAuthorized(ctx, target, g, s.methodFor(target, method), body)
 			if err == nil {
 				h.inflight.SetLeader(g, target)
 				return reply, nil
@@ -177,6 +178,21 @@ type leaderSearch struct {
 	attempts    int     // position of the round robin
 	mayHaveRun  bool    // an attempt had an unknown outcome
 	last        error   // of the last attempt that could be retried
+}
+
+// Resent is the suffix of a method's variant for requests whose earlier attempt had an unknown outcome.
+// That attempt may have killed its host. Forward calls the variant if one is registered.
+const Resent = ".resent"
+
+// methodFor returns the method for the next attempt.
+func (s *leaderSearch) methodFor(target id.UUID, method string) string {
+	if !s.mayHaveRun || s.h.handlers.get(method+Resent) == nil {
+		return method
+	}
+	if target != s.h.Self() && !s.h.View().Level.Has(level.Second) {
+		return method
+	}
+	return method + Resent
 }
 
 // members returns the host UUIDs of the group's data members. If the View has no mnode members

@@ -32,8 +32,8 @@ func InsertCost(text int) int64 { return memory.InitialShareBytes/2 + insertFact
 // tableReserve holds the memory that one write needs beyond its InsertCost. It belongs to the
 // goroutine of that write, which must call release. The zero value holds nothing.
 type tableReserve struct {
-	work        *memory.Work       // the write's registration with the budget; nil until there is an excess
-	reservation memory.Reservation // the bytes reserved for the excess, as part of work.Share
+	work     *memory.Work // the write's registration with the budget; nil until there is an excess
+	reserved int64        // the bytes reserved for the excess, as part of work.Share
 }
 
 // The estimated memory for each table and each tag value of a write. A USING clause has a value for
@@ -55,7 +55,7 @@ const (
 func (r *tableReserve) growToFit(ctx context.Context, budget *memory.Budget, s access.Session, in *insertion, textBytes int) (err error) {
 	needed := int64(len(in.tableRefs)*tableBytes + len(in.tags)*tagBytes)
 	excess := needed - InsertCost(textBytes)
-	if excess <= r.reservation.Held() {
+	if excess <= r.reserved {
 		return nil
 	}
 	if ctx.Err() != nil {
@@ -65,11 +65,16 @@ func (r *tableReserve) growToFit(ctx context.Context, budget *memory.Budget, s a
 		if r.work, err = budget.BeginWork(ctx, s.Account(), memory.InitialShareBytes); err != nil {
 			return err
 		}
-		r.reservation.Share = r.work.Share
 	}
 	ctx, done := r.work.ChildContext(ctx)
 	defer done()
-	return r.reservation.GrowTo(ctx, excess)
+	const minGrowBytes = 1 << 20 // so that few tables involve the budget
+	more := max(excess-r.reserved, minGrowBytes)
+	if err := r.work.Share.Grow(ctx, more); err != nil {
+		return err
+	}
+	r.reserved += more
+	return nil
 }
 
 // release returns all reserved memory to the budget.

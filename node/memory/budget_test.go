@@ -23,7 +23,7 @@ func isNoMemory(err error) bool {
 // Statements queue for memory in order, but a running statement has priority over new ones.
 func TestGrowHasPriorityOverBegin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := New(100)
+		b := New(100, time.Minute)
 		first, err := b.Begin(t.Context(), "app", 60, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -72,7 +72,7 @@ func TestGrowHasPriorityOverBegin(t *testing.T) {
 // statements. The query that holds the most is aborted with an error that gives the reason.
 func TestLargestStalledQueryIsAborted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := New(100)
+		b := New(100, time.Minute)
 		var aborted atomic.Int64
 		begin := func(n int64) (*Share, context.Context) {
 			ctx, abort := context.WithCancelCause(t.Context())
@@ -127,7 +127,7 @@ func TestLargestStalledQueryIsAborted(t *testing.T) {
 // If two queries hold all memory and both need more, one of them completes.
 func TestNoDeadlockOverMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := New(100)
+		b := New(100, time.Minute)
 		var done atomic.Int64
 		var running sync.WaitGroup
 		for i, n := range []int64{50, 50} {
@@ -155,7 +155,7 @@ func TestNoDeadlockOverMemory(t *testing.T) {
 // Ten queries that each need 45 of 100 MiB, and grow at the same rate, all complete in turn.
 func TestLargeQueriesTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := New(100 << 20)
+		b := New(100<<20, time.Minute)
 		var running sync.WaitGroup
 		for range 10 {
 			running.Go(func() {
@@ -196,7 +196,7 @@ func TestLargeQueriesTakeTurns(t *testing.T) {
 // An INSERT is never aborted. If no memory is free, it waits until its deadline.
 func TestInsertsAreNotAborted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := New(100)
+		b := New(100, time.Minute)
 		s, err := b.Begin(t.Context(), "app", 100, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -216,7 +216,7 @@ func TestInsertsAreNotAborted(t *testing.T) {
 // Shares that cannot be aborted, such as those of restores, leave the headroom free too.
 func TestAccountLeavesHeadroom(t *testing.T) {
 	const total = 512 << 20
-	b := New(total)
+	b := New(total, time.Minute)
 	noWait, cancel := context.WithCancel(t.Context())
 	cancel()
 	first, err := b.Begin(noWait, "mirror", total/2, nil)
@@ -235,7 +235,7 @@ func TestAccountLeavesHeadroom(t *testing.T) {
 // client aborted while a larger one is about to release its memory.
 func TestSlowHostAbortsNoResult(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := New(100)
+		b := New(100, time.Minute)
 		begin := func(n int64) *Share {
 			s, err := b.Begin(t.Context(), fmt.Sprint("account ", n), n, func(error) { t.Errorf("the result of %d bytes was aborted", n) })
 			if err != nil {

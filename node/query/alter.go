@@ -49,7 +49,7 @@ func (e *Engine) runChange(ctx context.Context, s access.Session, table sql.Tabl
 // changePart runs ALTER TABLE, SET TAG or DELETE on v, which must be the leader. A repeated request
 // gets the result of the first. For a super table it leaves the table unchanged: it checks the
 // statement, counts the rows of a DELETE and sets Part.Super.
-func changePart(ctx context.Context, v *vnode.Vnode, table sql.TableName, r *route.Request) (*route.Part, error) {
+func (e *Engine) changePart(ctx context.Context, v *vnode.Vnode, table sql.TableName, r *route.Request) (*route.Part, error) {
 	err := v.Read(ctx) // confirms leadership and waits for all acknowledged writes
 	// A vgroup that a split has superseded still answers for the statements that it has applied.
 	if first, repeated := v.Outcome(r.ID); repeated && (err == nil || route.IsSuperseded(err)) {
@@ -73,7 +73,7 @@ func changePart(ctx context.Context, v *vnode.Vnode, table sql.TableName, r *rou
 	case *sql.SetTags:
 		change, err = setTagsOp(src, q, r.Time, v.Precision())
 	case *sql.Delete:
-		change, p.Affected, err = compileAndCountDelete(ctx, v, src, q, r)
+		change, p.Affected, err = e.compileAndCountDelete(ctx, v, src, q, r)
 	}
 	if err != nil || p.Super {
 		return p, err

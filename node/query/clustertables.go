@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/query/plan"
@@ -44,7 +43,7 @@ func showSystemTables(ctx context.Context, q *sql.Show) (*Result, error) {
 	}
 	t := route.NewPart(tableName)
 	for _, name := range systemTableNames() {
-		if !q.Child && (q.Like == "" || expr.Like(name, q.Like, cancelCheck(ctx))) {
+		if !q.Child && (q.Like == "" || expr.Like(name, q.Like, exec.CancelCheck(ctx))) {
 			t.AddRow(text(name))
 		}
 	}
@@ -69,7 +68,8 @@ func (s *selection) clusterTable(ctx context.Context, name sql.TableName) (*plan
 	p := inVersion3Terms(show.Kind, &route.Part{Columns: shown.Columns, Rows: shown.Rows})
 	t := &plan.Table{Schema: route.Schema{Columns: route.Declarations(p.Columns)}}
 	t.List = func([]sql.Expr) *exec.Node { return exec.Values(&exec.Batch{Columns: p.Columns, Rows: p.Rows}) }
-	return t, (&memory.Meter{Pool: s.pool}).GrowTo(ctx, int64(p.Bytes()))
+	s.env.Memory.Charge(int64(p.Bytes()))
+	return t, nil
 }
 
 // inVersion3Terms converts the result of a SHOW statement to a table of information_schema.

@@ -8,12 +8,16 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
+	"github.com/tarbitrator/tarbitrator/node/cpu"
+	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
+	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	queryplan "github.com/tarbitrator/tarbitrator/node/query/plan"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -51,13 +55,34 @@ func (e *Engine) deleteInAll(ctx context.Context, db meta.Database, name string,
 	return &Result{Affected: rows}, e.define(ctx, db, command.Define{Table: name, Delete: at, Text: meta.SQL(r.Text)})
 }
 
+// selectDelete returns the operation of a DELETE for one vgroup, with its tables selected. The
+// condition takes memory and processor time like that of a query.
+func (e *Engine) selectDelete(ctx context.Context, src *source, q *sql.Delete, r *route.Request) (op.Delete, error) {
+	run := func(ctx context.Context, share *memory.Share) (_ op.Delete, err error) {
+		defer cpu.Release(ctx)
+		defer recoverQuery(e.log, &err)
+		defer alloc.Recover(&err)
+		m := alloc.From(ctx, share)
+		defer m.Release()
+		change, err := compileDelete(ctx, m, src, q, r)
+		if err == nil {
+			change, err = src.Vnode.SelectTables(ctx, change)
+		}
+		return change, causeOr(ctx, err)
+	}
+	if r.Share != nil {
+		return run(ctx, r.Share)
+	}
+	return withShare(ctx, e, r.Account, len(r.Text), run)
+}
+
 // compileDelete compiles a DELETE into the operation for one vgroup.
-func compileDelete(ctx context.Context, src *source, q *sql.Delete, r *route.Request, p sql.Precision) (op.Delete, error) {
+func compileDelete(ctx context.Context, m *alloc.Allocator, src *source, q *sql.Delete, r *route.Request) (op.Delete, error) {
 	if err := checkDeleteCondition(q.Where); err != nil {
 		return op.Delete{}, err
 	}
 	// Without StrictText, "site = 0" would match every site that does not start with a number.
-	env := &expr.Env{Time: r.Time, Precision: p, Database: r.Database, Cancelled: cancelCheck(ctx), StrictText: true}
+	env := &expr.Env{Time: r.Time, Precision: src.Vnode.Precision(), Memory: m, Database: r.Database, Cancelled: exec.CancelCheck(ctx), StrictText: true}
 	w, err := queryplan.Where(q.Where, env, &queryplan.Table{Name: q.Table, Schema: src.declaration()}, func(where sql.Expr, scope expr.Scope) error {
 		return checkBoolean(env, where, scope)
 	})
@@ -69,7 +94,7 @@ func compileDelete(ctx context.Context, src *source, q *sql.Delete, r *route.Req
 			"DELETE takes one time range (%s with <, <=, =, >=, > or BETWEEN) and conditions on tags, joined by AND: "+
 				"find the timestamps with SELECT, and delete each range separately", src.Schema.Time.Name)}
 	}
-	return op.Delete{Table: src.Name, Stable: src.isSuperTable(), SchemaHash: src.Schema.Hash(), Range: w.Range, Tables: w.TablePredicate(src.Schema)}, nil
+	return op.Delete{Table: src.Name, Stable: src.isSuperTable(), SchemaHash: src.Schema.Hash(), Range: w.Range, Tables: w.TablePredicate(m, src.Schema)}, nil
 }
 
 // checkBoolean refuses a DELETE condition unless it, and every operand of AND, OR and NOT in it,
@@ -141,11 +166,8 @@ func checkDeleteCondition(e sql.Expr) error {
 }
 
 // compileAndCountDelete compiles and validates a DELETE, and counts the rows that it matches.
-func compileAndCountDelete(ctx context.Context, v *vnode.Vnode, src *source, q *sql.Delete, r *route.Request) (op.Op, int64, error) {
-	op, err := compileDelete(ctx, src, q, r, v.Precision())
-	if err == nil {
-		op, err = v.SelectTables(ctx, op)
-	}
+func (e *Engine) compileAndCountDelete(ctx context.Context, v *vnode.Vnode, src *source, q *sql.Delete, r *route.Request) (op.Op, int64, error) {
+	op, err := e.selectDelete(ctx, src, q, r)
 	if err == nil {
 		err = v.CheckDelete(op)
 	}
@@ -195,14 +217,11 @@ func (e *Engine) deleteOpForDefinition(ctx context.Context, v *vnode.Vnode, req 
 		return nil, err
 	}
 	g, _ := e.cluster.View().Group(v.Group())
-	r := &route.Request{Database: g.Database, Time: sql.TimeContext{Now: time.Unix(0, req.Moment.Now), Zone: e.router.SenderZone(zone)}}
+	r := &route.Request{Account: forwardedAccount, Text: string(req.Text), Database: g.Database, Time: sql.TimeContext{Now: time.Unix(0, req.Moment.Now), Zone: e.router.SenderZone(zone)}}
 	ctx = context.WithoutCancel(ctx)
 	return e.deletePlans.get(plan.DefinitionStep{Number: req.Number, Group: v.Group()}, req.Floor, func() (op.Delete, error) {
-		change, err := compileDelete(ctx, src, q, r, v.Precision())
-		if err != nil {
-			return change, err
-		}
+		change, err := e.selectDelete(ctx, src, q, r)
 		change.Stable, change.Numbered = true, op.Numbered{Number: req.Number, Floor: req.Floor}
-		return v.SelectTables(ctx, change)
+		return change, err
 	})
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/backup"
+	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/disk"
 	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
@@ -110,12 +111,13 @@ type Engine struct {
 	writer  *ingest.Writer
 	backups *backup.Service
 	memory  *memory.Budget // for the data that statements read and return
+	cpu     *cpu.Scheduler
 
 	// Each gate limits one kind of concurrent work.
 	statements *memory.Gate // bytes of memory for parsing statements
 	hashing    *memory.Gate // password hashes, each of which costs a core and 19 MiB
 	describing *memory.Gate // statements that build the definition of a table, up to 2 MiB each
-	compiling  *memory.Gate // compilations of queries that need no grant; one for each core
+	forwarding *memory.Gate // requests of queries to other hosts
 
 	queries     *queryRegistry
 	deletePlans deletePlanCache
@@ -137,8 +139,9 @@ func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 	router := route.New(cluster, config.Zone, config.Boot)
 	e := &Engine{
 		config: config, cluster: cluster, log: log, router: router, access: access.New(cluster, router, config.MaxWait, log),
-		memory: memory.New(config.Memory), statements: memory.NewGate(config.Memory / 2), hashing: memory.NewGate(2),
-		describing: memory.NewGate(64), compiling: memory.NewGate(int64(max(2, runtime.GOMAXPROCS(0)))),
+		memory: memory.New(config.Memory, config.MaxWait), statements: memory.NewGate(config.Memory / 2), hashing: memory.NewGate(2),
+		describing: memory.NewGate(64), forwarding: memory.NewGate(maxForwardedReads),
+		cpu: cpu.NewScheduler(runtime.GOMAXPROCS(0) - 1), // one thread stays free for Raft and writes
 	}
 	e.queries = &queryRegistry{config: &e.config, log: log, queries: map[uint64]*runningQuery{}}
 	e.writer = ingest.New(ingest.Config{Cluster: cluster, Router: router, Access: e.access, Memory: e.memory, Statements: e.statements, MaxWait: config.MaxWait})
@@ -149,6 +152,9 @@ func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 
 // Access returns the controller that authorizes statements, for use by other endpoints.
 func (e *Engine) Access() *access.Controller { return e.access }
+
+// Memory returns the budget of all statements.
+func (e *Engine) Memory() *memory.Budget { return e.memory }
 
 // Writer returns the writer that runs INSERT, for use by protocols other than SQL.
 func (e *Engine) Writer() *ingest.Writer { return e.writer }
@@ -181,6 +187,9 @@ func (e *Engine) Handlers() map[string]host.Handler {
 		route.MethodWritable:   route.PartHandler(e.router.HandleWritable),
 		MethodAlign:            e.handleAlign,
 	}
+	for _, method := range []string{route.MethodPart, route.MethodPage} {
+		handlers[method+host.Resent] = restricted(handlers[method])
+	}
 	maps.Copy(handlers, e.backups.Handlers())
 	return handlers
 }
@@ -201,7 +210,7 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 	leave = sync.OnceFunc(leave)
 	defer leave()
 	text := string(statement)
-	parsed, err := sql.Parse(text)
+	parsed, err := e.parse(waitCtx, s, statement, text)
 	if err != nil {
 		return nil, err
 	}
@@ -290,7 +299,7 @@ func (e *Engine) run(ctx context.Context, s access.Session, parsed sql.Statement
 	case *sql.UndropOrPurge:
 		return &Result{}, e.undropOrPurge(ctx, s, *q)
 	case sql.Change:
-		return e.runChange(ctx, s, q.Target(), &route.Request{Time: moment, Text: text, Parsed: q})
+		return e.runChange(ctx, s, q.Target(), &route.Request{Time: moment, Text: text, Parsed: q, Account: s.Account()})
 	}
 	return &Result{}, e.administer(ctx, s, parsed)
 }

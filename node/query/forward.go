@@ -7,6 +7,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -31,26 +33,33 @@ func (e *Engine) fetchPart(ctx context.Context, r *route.Request) (*route.Part, 
 	if err == nil || !route.Forwardable(err) {
 		return p, err
 	}
-	reservation := memory.Reservation{Share: r.Share}
-	defer reservation.Release()
-	if err := reservation.GrowTo(ctx, 2*int64(exec.PageBytes+len(r.Text))); err != nil { // twice: encoded and decoded
+	if r.Share == nil {
+		return e.router.Forward(ctx, r.Group, route.MethodPart, r.Encode(), err)
+	}
+	buffers := 2 * int64(exec.PageBytes+len(r.Text)) // twice: encoded and decoded
+	if err := r.Share.Take(ctx, buffers); err != nil {
 		return nil, err
 	}
+	defer r.Share.Return(buffers)
+	leave, gateErr := e.enterForwarding(ctx, r.Account)
+	if gateErr != nil {
+		return nil, gateErr
+	}
+	defer leave()
 	if p, err = e.router.Forward(ctx, r.Group, route.MethodPart, r.Encode(), err); err != nil {
 		return nil, err
 	}
-	return p, retainPart(ctx, &reservation, p)
+	return p, r.Share.Take(ctx, int64(p.Bytes()))
 }
 
-// retainPart transfers the memory of p from reservation to the statement's Share, so that it
-// stays reserved after reservation is released.
-func retainPart(ctx context.Context, reservation *memory.Reservation, p *route.Part) error {
-	bytes := int64(p.Bytes())
-	if err := reservation.GrowTo(ctx, bytes); err != nil {
-		return err
-	}
-	reservation.TransferToShare(bytes)
-	return nil
+// maxForwardedReads bounds the requests that the queries of a host have sent to others. A connection
+// carries 256 calls at a time, and writes need the rest.
+const maxForwardedReads = 128
+
+// enterForwarding waits until an account may send a further read to another host.
+func (e *Engine) enterForwarding(ctx context.Context, account string) (leave func(), err error) {
+	cpu.Release(ctx)
+	return access.Enter(ctx, e.forwarding, access.Session{User: account}, 1, "queries of other hosts")
 }
 
 // fetchParts runs the same statement on several vgroups and returns their parts in
@@ -58,7 +67,10 @@ func retainPart(ctx context.Context, reservation *memory.Reservation, p *route.P
 func (e *Engine) fetchParts(ctx context.Context, r *route.Request, groups []id.Group) ([]*route.Part, error) {
 	parts := make([]*route.Part, len(groups))
 	errs := make([]error, len(groups))
+	cpu.Release(ctx)
 	route.FanOut(len(groups), func(i int) {
+		ctx := cpu.Fork(ctx)
+		defer cpu.Release(ctx)
 		one := *r
 		one.Group = groups[i]
 		parts[i], errs[i] = e.fetchPart(ctx, &one)
@@ -74,32 +86,17 @@ func partialWriteError(r *route.Request, parts []*route.Part, err error) error {
 	return route.UnknownIfPartial(!r.ID.IsZero() && slices.ContainsFunc(parts, func(p *route.Part) bool { return p != nil }), err)
 }
 
-// forwardedAccount is the account that is charged for the memory of forwarded requests, because a
-// request does not name its user. No user's name has a colon.
-const forwardedAccount = ":forwarded"
+// forwardedAccount is the account that is charged for the memory of forwarded requests, followed by the
+// user if the request names one. It differs from that user's account, whose queries may be waiting for
+// the other host while they hold all that it may have. No user's name has a colon.
+const forwardedAccount = "forwarded:"
 
 // runForwardedPart calls runPart for another host, with a separate memory reservation.
 func (e *Engine) runForwardedPart(ctx context.Context, r *route.Request) (*route.Part, error) {
-	return withForwardedShare(ctx, e, len(r.Text), func(ctx context.Context, share *memory.Share) (*route.Part, error) {
+	return withShare(ctx, e, forwardedAccount, len(r.Text), func(ctx context.Context, share *memory.Share) (*route.Part, error) {
 		r.Share = share
 		return e.runPart(ctx, r)
 	})
-}
-
-// withForwardedShare runs a request from another host, whose statement is textBytes long.
-func withForwardedShare[T any](ctx context.Context, e *Engine, textBytes int, run func(context.Context, *memory.Share) (*T, error)) (*T, error) {
-	ctx, end := context.WithCancelCause(ctx)
-	defer end(nil)
-	share, err := e.memory.Begin(ctx, forwardedAccount, e.firstShare(textBytes), end)
-	if err != nil {
-		return nil, err
-	}
-	defer share.Release()
-	result, err := run(ctx, share)
-	if abortErr := share.Aborted(); err != nil && abortErr != nil {
-		return nil, abortErr
-	}
-	return result, err
 }
 
 // runPart runs a request on this host's replica.
@@ -124,7 +121,7 @@ func (e *Engine) runPart(ctx context.Context, r *route.Request) (*route.Part, er
 	case *sql.CreateTable, *sql.CreateChildTables, *sql.DropTable:
 		return retryOnSchemaChange(func() (*route.Part, error) { return e.tablesPart(ctx, v, r) })
 	case sql.Change:
-		return retryOnSchemaChange(func() (*route.Part, error) { return changePart(ctx, v, q.Target(), r) })
+		return retryOnSchemaChange(func() (*route.Part, error) { return e.changePart(ctx, v, q.Target(), r) })
 	case *sql.UndropOrPurge:
 		return e.undropOrPurgePart(ctx, v, r, *q)
 	}

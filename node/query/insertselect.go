@@ -5,9 +5,10 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
-	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -102,11 +103,11 @@ func (w *resultWriter) firstRows(ctx context.Context, q *sql.Select, result *Res
 	if err != nil || !slices.ContainsFunc(q.Tables(), isTarget) {
 		return result.page, err
 	}
-	all, m := exec.NewBatch(route.Declarations(result.Columns)), &memory.Meter{Pool: w.pool}
+	all := exec.NewBatch(result.memory, route.Declarations(result.Columns))
 	for {
 		exec.Append(all, result.page, 0, result.Rows)
-		if err := exec.ReserveBuffer(ctx, m, all, 0); err != nil || result.next == nil {
-			return all, err
+		if result.next == nil {
+			return all, nil
 		}
 		if err := result.fill(ctx); err != nil {
 			return nil, err
@@ -119,7 +120,10 @@ func (w *resultWriter) firstRows(ctx context.Context, q *sql.Select, result *Res
 const insertBatchBytes = ingest.MaxWriteBytes / 4
 
 // write writes the rows of b.
-func (w *resultWriter) write(ctx context.Context, b *exec.Batch) error {
+func (w *resultWriter) write(ctx context.Context, b *exec.Batch) (err error) {
+	defer alloc.Recover(&err)
+	m := w.env.Memory.Fork(ctx)
+	defer m.Release()
 	rows, bytes := []ingest.TableRows{{Table: w.table.Name, Columns: w.names}}, 0
 	for row := range b.Rows {
 		for i, c := range w.columns {
@@ -127,11 +131,13 @@ func (w *resultWriter) write(ctx context.Context, b *exec.Batch) error {
 			if err != nil {
 				return err
 			}
-			rows[0].Values, bytes = append(rows[0].Values, v), bytes+8+len(v.Text)
+			rows[0].Values = alloc.Append(m, rows[0].Values, v)
+			bytes += 8 + len(v.Text)
 		}
 		if bytes < insertBatchBytes && row < b.Rows-1 {
 			continue
 		}
+		cpu.Release(ctx)
 		n, err := w.writer.Write(ctx, w.session, w.table.Database, rows)
 		if err != nil {
 			return err

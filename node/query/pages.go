@@ -3,14 +3,15 @@ package query
 import (
 	"context"
 	"errors"
-	"runtime"
 	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -62,7 +63,7 @@ func (e *Engine) slicesFor(groups []id.Group) int {
 		return 1
 	}
 	tables, _ := v.Counts()
-	return max(1, min(runtime.GOMAXPROCS(0)/len(groups), tables/minSliceTables, route.MaxSlices))
+	return max(1, min(e.cpu.Slots()/len(groups), tables/minSliceTables, route.MaxSlices))
 }
 
 func (s *selection) pageRequest(fragment *sql.Select) route.PageRequest {
@@ -74,8 +75,9 @@ func (s *selection) pageRequest(fragment *sql.Select) route.PageRequest {
 
 // fetcher returns the function that fetches the pages of a request from the leader of g.
 func (s *selection) fetcher(g id.Group, first route.PageRequest) exec.Fetch {
-	return func(ctx context.Context, m *memory.Meter, after *route.Position, bytes int) (_ *route.Page, err error) {
+	return func(ctx context.Context, m *alloc.Allocator, after *route.Position, bytes int) (_ *route.Page, err error) {
 		defer recoverQuery(s.log, &err)
+		defer alloc.Recover(&err)
 		r := first
 		if r.After, r.Bytes = after, min(bytes, s.config.PageBytes); after != nil {
 			r.Schema = 0 // a later ALTER matters only if it changes the columns of the pages
@@ -91,37 +93,57 @@ func (s *selection) fetcher(g id.Group, first route.PageRequest) exec.Fetch {
 }
 
 // fetchPage runs r on the leader of g. It tries the local replica first.
-func (s *selection) fetchPage(ctx context.Context, m *memory.Meter, g id.Group, r *route.PageRequest) (*route.Page, error) {
-	p, err := s.localPage(ctx, m, g, r, s.running.textBytes)
+func (s *selection) fetchPage(ctx context.Context, m *alloc.Allocator, g id.Group, r *route.PageRequest) (*route.Page, error) {
+	p, err := s.localPage(ctx, m, g, r)
 	if err == nil || !route.Forwardable(err) || errors.Is(err, context.Canceled) && ctx.Err() != nil {
 		return p, err
 	}
-	if err := m.GrowTo(ctx, 2*int64(r.Bytes+s.running.textBytes)); err != nil { // twice: encoded and decoded
-		return nil, err
-	}
-	response, err := s.cluster.Forward(ctx, g, route.MethodPage, r.Encode())
+	buffers := m.Fork(ctx)
+	defer buffers.Release()
+	buffers.Charge(2 * int64(r.Bytes+s.running.textBytes)) // twice: encoded and decoded
+	request := r.Encode()
+	leave, err := s.enterForwarding(ctx, s.session.Account())
 	if err != nil {
 		return nil, err
 	}
-	return route.DecodePage(response)
+	defer leave()
+	response, err := s.cluster.Forward(ctx, g, route.MethodPage, request)
+	if err != nil {
+		return nil, err
+	}
+	if p, err = route.DecodePage(response); err != nil {
+		return nil, err
+	}
+	buffers.Release()
+	m.Charge(alloc.Size[sql.Values](len(p.Columns)) + int64(len(response)))
+	return p, nil
 }
 
 // handlePage serves route.MethodPage.
 func (e *Engine) handlePage(ctx context.Context, g id.Group, body []byte) (*route.Page, error) {
-	return withForwardedShare(ctx, e, len(body), func(ctx context.Context, share *memory.Share) (_ *route.Page, err error) {
+	user := route.PageRequestUser(body)
+	ctx = e.cpu.Begin(ctx, user)
+	return withShare(ctx, e, forwardedAccount+user, len(body), func(ctx context.Context, share *memory.Share) (_ *route.Page, err error) {
 		defer recoverQuery(e.log, &err)
+		defer alloc.Recover(&err)
+		if err := cpu.Yield(ctx); err != nil {
+			return nil, err
+		}
 		r, err := route.DecodePageRequest(body)
 		if err != nil {
 			return nil, err
 		}
 		r.Time.Zone = e.router.SenderZone(r.Time.Zone)
-		return e.localPage(ctx, &memory.Meter{Pool: memory.NewPool(share, e.config.MaxWait)}, g, r, len(body))
+		if r.After != nil { // the query is not a short one
+			cpu.AddUsed(ctx, r.Duration)
+		}
+		cpu.Release(ctx)
+		return e.localPage(ctx, alloc.From(ctx, share), g, r)
 	})
 }
 
-// localPage runs r on this host's replica, which must lead its group. textBytes is about the length
-// of the fragment.
-func (e *Engine) localPage(ctx context.Context, m *memory.Meter, g id.Group, r *route.PageRequest, textBytes int) (*route.Page, error) {
+// localPage runs r on this host's replica, which must lead its group. It allocates the page from m.
+func (e *Engine) localPage(ctx context.Context, m *alloc.Allocator, g id.Group, r *route.PageRequest) (*route.Page, error) {
 	v, ok := e.cluster.Vnode(g)
 	if !ok {
 		return nil, consensus.ErrNoGroup
@@ -134,12 +156,9 @@ func (e *Engine) localPage(ctx context.Context, m *memory.Meter, g id.Group, r *
 	if err := read(ctx); err != nil {
 		return nil, err
 	}
-	planMemory := memory.Meter{Pool: m.Pool}
+	planMemory := m.Fork(ctx)
 	defer planMemory.Release()
-	if err := planMemory.GrowTo(ctx, min(int64(planFactor*textBytes+planColumnBytes*len(r.Fragment.Items)), e.config.Memory/16)); err != nil {
-		return nil, err
-	}
-	env := &expr.Env{Time: r.Time, User: r.User, Database: r.Database, Cancelled: cancelCheck(ctx)}
+	env := &expr.Env{Time: r.Time, User: r.User, Database: r.Database, Memory: planMemory, Cancelled: exec.CancelCheck(ctx)}
 	if r.Fragment.From.Table.Database == sql.InformationSchema {
 		p, err := catalogPage(ctx, m, v, env, r)
 		return p, causeOr(ctx, err)
@@ -149,7 +168,7 @@ func (e *Engine) localPage(ctx context.Context, m *memory.Meter, g id.Group, r *
 }
 
 // tablePage compiles a fragment with the current schema of its table, and runs it.
-func tablePage(ctx context.Context, m *memory.Meter, v *vnode.Vnode, env *expr.Env, r *route.PageRequest) (*route.Page, error) {
+func tablePage(ctx context.Context, m *alloc.Allocator, v *vnode.Vnode, env *expr.Env, r *route.PageRequest) (*route.Page, error) {
 	src, err := sourceOf(v, r.Fragment.From.Table.Name)
 	if r.Schema != 0 && (err != nil || r.Schema != src.declaration().Fingerprint()) {
 		return nil, fault.ErrSchemaChanged

@@ -247,7 +247,7 @@ func TestResultsAndMemory(t *testing.T) {
 	if got := run(t, e, "SELECT ts, v, s FROM st"); len(got) != 2*rows {
 		t.Errorf("got %d rows, want %d", len(got), 2*rows)
 	}
-	for _, statement := range []string{"SELECT ts, v, s FROM st ORDER BY v", "SELECT COUNT(*), MAX(v) FROM st INTERVAL(1a)", "SELECT DISTINCT ts, v, site FROM st"} {
+	for _, statement := range []string{"SELECT ts, v, s, -v, v + 1, v + 2, v + 3 FROM st ORDER BY v", "SELECT COUNT(*), MAX(v) FROM st INTERVAL(1a)", "SELECT DISTINCT ts, v, site FROM st"} {
 		if _, _, err := queryAll(t, e, statement); !isNoMemory(err) {
 			t.Errorf("%s: got %v, want an out-of-memory error", statement, err)
 		}

@@ -1,10 +1,14 @@
 package query
 
 import (
+	"cmp"
 	"context"
 
+	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/cpu"
+	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -15,9 +19,8 @@ import (
 //  1. Before it is parsed, it enters Engine.statements, a gate with a queue for each account and
 //     a capacity of half of statementMemory. The cost follows from the length of the text. The
 //     statement leaves the gate when Run returns.
-//  2. Memory that depends on the data comes from Engine.memory, a budget of statementMemory bytes
-//     for all statements of the host. A statement reserves width times rows before it reads a
-//     batch, and the actual size of the rows that it accumulates.
+//  2. Everything else comes from Engine.memory, a budget of statementMemory bytes for all statements
+//     of the host. Plans, expressions and operators charge it through an alloc.Allocator.
 //
 // A statement's memory in the second step is its share (memory.Share). A memory.Work holds the
 // share until the result is closed. A statement never waits at the first step while it has a share.
@@ -26,13 +29,9 @@ import (
 // runReserved is the outer fallback: Run calls it around the parsed statement, and it reserves only
 // for a large result that has no share yet.
 
-// Bytes of memory for each byte of a statement's text.
-const (
-	// parseFactor: the item "1," of a list becomes a Literal and an element of a growing slice.
-	parseFactor = 64
-	// planFactor: the same item becomes an entry in the two maps of the set of an IN.
-	planFactor = 16
-)
+// parseFactor is the most bytes of a syntax tree for each byte of its text: the item "1," of a list
+// becomes a Literal and an element of a growing slice. TestMemoryIsCharged checks it.
+const parseFactor = 64
 
 // parseCost returns the memory for parsing a statement, other than INSERT, of the given length.
 func parseCost(textBytes int) int64 { return parseFactor * int64(textBytes) }
@@ -40,7 +39,7 @@ func parseCost(textBytes int) int64 { return parseFactor * int64(textBytes) }
 // firstShare returns the initial reservation for a query of the given length. It covers the
 // syntax tree, which outlives Run until the response has been written.
 func (e *Engine) firstShare(textBytes int) int64 {
-	return max(memory.InitialShareBytes, min(parseCost(textBytes), e.config.Memory/4))
+	return max(memory.InitialShareBytes, min(memory.InitialShareBytes/2+parseCost(textBytes), e.config.Memory/4))
 }
 
 // shortStatementBytes is the length up to which a statement other than INSERT is parsed at once. It takes
@@ -56,6 +55,18 @@ func (e *Engine) admit(ctx context.Context, s access.Session, statement []byte) 
 		return func() {}, nil
 	}
 	return access.Enter(ctx, e.statements, s, cost, "statements (statementMemory)")
+}
+
+// parse parses a statement, of which text is a copy. A long one takes a CPU slot, unless it is an INSERT.
+func (e *Engine) parse(ctx context.Context, s access.Session, statement []byte, text string) (sql.Statement, error) {
+	if len(statement) > shortStatementBytes && !sql.IsInsert(statement) {
+		ctx = e.cpu.Begin(ctx, s.Account())
+		defer cpu.Release(ctx)
+		if err := cpu.Yield(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return sql.Parse(text)
 }
 
 // smallResultBytes is the size up to which a result reserves no memory. Such a result is smaller
@@ -101,6 +112,8 @@ func (e *Engine) withWork(ctx context.Context, s access.Session, textBytes int, 
 	}
 	ctx, done := w.ChildContext(ctx)
 	defer done()
+	ctx = e.cpu.Begin(ctx, s.Account())
+	defer cpu.Release(ctx)
 	result, err := run(ctx, w)
 	if err != nil {
 		err = w.AbortCause(err)
@@ -110,4 +123,35 @@ func (e *Engine) withWork(ctx context.Context, s access.Session, textBytes int, 
 	result.work = w
 	w.Share.MarkResultRead()
 	return result, nil
+}
+
+// restrictedKey is the context key that marks a request which may have killed another host.
+type restrictedKey struct{}
+
+// restricted returns a variant of h whose requests get a small budget from withShare.
+func restricted(h host.Handler) host.Handler {
+	return func(ctx context.Context, from id.UUID, g id.Group, body []byte) ([]byte, error) {
+		return h(context.WithValue(ctx, restrictedKey{}, true), from, g, body)
+	}
+}
+
+// withShare runs a leader's part of a statement that is textBytes long. The part has a share of the
+// memory until run returns. Its context ends if it is aborted to free memory for others.
+func withShare[T any](ctx context.Context, e *Engine, account string, textBytes int, run func(context.Context, *memory.Share) (T, error)) (result T, err error) {
+	ctx, end := context.WithCancelCause(ctx)
+	defer end(nil)
+	share, err := e.memory.Begin(ctx, account, e.firstShare(textBytes), end)
+	if err != nil {
+		return result, err
+	}
+	defer share.Release()
+	if ctx.Value(restrictedKey{}) != nil {
+		share.Restrict()
+	}
+	ctx = e.cpu.Begin(ctx, account)
+	defer cpu.Release(ctx)
+	if result, err = run(ctx, share); err != nil {
+		err = cmp.Or(share.Aborted(), err)
+	}
+	return result, err
 }

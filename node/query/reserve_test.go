@@ -3,7 +3,6 @@ package query
 import (
 	"context"
 	"fmt"
-	"math"
 	"strings"
 	"sync"
 	"testing"
@@ -121,22 +120,4 @@ func TestDescribeConcurrencyLimit(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestCompileConcurrencyLimit(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s, e := newHostPair(t, 0, 0)
-		s.view.Users = append([]meta.User{{Name: "nobody"}}, s.view.Users...)
-		leave, err := e.compiling.Enter(t.Context(), "nobody", math.MaxInt64)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer leave()
-		for _, statement := range []string{"SELECT 1", "SELECT 1 FROM information_schema.ins_users", "SELECT 1 FROM information_schema.ins_tags"} {
-			if leaveUnread(t, e, "nobody", statement, 1) != 0 {
-				t.Errorf("%s ran while its account had no core left", statement)
-			}
-			run(t, e, statement)
-		}
-	})
 }

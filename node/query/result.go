@@ -3,7 +3,9 @@ package query
 import (
 	"context"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -29,20 +31,18 @@ type Result struct {
 
 	work  *memory.Work  // memory reservation; nil for a small result
 	query *runningQuery // nil unless the statement is a query
-	// borrowed is the part of a Task's memory that the statement uses; nil outside a task.
-	borrowed *memory.Pool
 
 	// The operators of a query:
-	next  func() (*exec.Batch, error) // nil after the last batch
-	stop  func()
-	page  *exec.Batch // holds Columns
-	meter memory.Meter
+	next   func() (*exec.Batch, error) // nil after the last batch
+	stop   func()
+	page   *exec.Batch      // holds Columns
+	memory *alloc.Allocator // for the plan and page
 }
 
 // start runs a plan until it has filled the first page.
-func (r *Result) start(ctx context.Context, pool *memory.Pool, root *exec.Node) error {
-	r.page, r.meter.Pool = exec.NewBatch(root.Columns), pool
-	r.next, r.stop = exec.Pull(ctx, pool, root)
+func (r *Result) start(ctx context.Context, root *exec.Node) error {
+	r.page = exec.NewBatch(r.memory, root.Columns)
+	r.next, r.stop = exec.Pull(ctx, r.memory, root)
 	err := r.fill(ctx)
 	if err != nil {
 		r.stop()
@@ -51,16 +51,13 @@ func (r *Result) start(ctx context.Context, pool *memory.Pool, root *exec.Node) 
 }
 
 // fill replaces the current page with the next one, which may be empty at the end.
-func (r *Result) fill(ctx context.Context) error {
+func (r *Result) fill(context.Context) (err error) {
+	defer alloc.Recover(&err)
 	exec.Reset(r.page)
 	r.Rows = 0
 	for exec.Bytes(r.page) < exec.PageBytes {
 		b, err := r.next()
-		if b != nil {
-			err = exec.ReserveBuffer(ctx, &r.meter, r.page, 2*exec.Bytes(b))
-		}
 		if err != nil {
-			r.next = nil
 			return err
 		}
 		if b == nil {
@@ -84,15 +81,31 @@ func (r *Result) Next(ctx context.Context) (bool, error) {
 		defer r.work.Share.MarkResultRead()
 	}
 	err := r.query.compute(ctx, r.fill)
+	if err != nil {
+		r.next = nil
+	}
 	return r.Rows > 0, err
 }
 
 // MarkProgress records that the client is still reading the current page. A result without progress
 // may be aborted to free memory for other statements.
 func (r *Result) MarkProgress() {
+	if r.query != nil {
+		cpu.Release(r.query.ctx)
+	}
 	if r.work != nil {
 		r.work.Share.MarkResultRead()
 	}
+}
+
+// Yield waits for the query's next turn at the processor, which lasts until MarkProgress, Next or Close.
+// A protocol calls it before it encodes a further part of a long result.
+func (r *Result) Yield() {
+	if r.query == nil || r.work == nil {
+		return
+	}
+	r.work.Share.MarkComputing()
+	_ = cpu.Yield(r.query.ctx) // Next and OnEnd report a cancellation
 }
 
 // OnEnd arranges for do to run if a result with reserved memory is closed, killed, or aborted to free
@@ -114,12 +127,9 @@ func (r *Result) Close() {
 	if r.stop != nil {
 		r.stop()
 	}
+	r.memory.Release()
 	if r.work != nil {
 		r.work.Close()
-	}
-	if r.borrowed != nil {
-		r.borrowed.Release()
-		r.borrowed = nil
 	}
 }
 
@@ -142,6 +152,6 @@ func resultOf(p *route.Part) *Result {
 
 // sortByName sorts the rows of p by their first column.
 func sortByName(ctx context.Context, p *route.Part) error {
-	p.Pick(exec.SortedRows(ctx, &exec.Batch{Columns: p.Columns, Rows: p.Rows}, []exec.SortKey{{Column: 0}}))
+	p.Pick(exec.SortedRows(ctx, nil, &exec.Batch{Columns: p.Columns, Rows: p.Rows}, []exec.SortKey{{Column: 0}}))
 	return context.Cause(ctx)
 }

@@ -14,10 +14,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
@@ -38,12 +40,17 @@ var errKilled = &sql.Error{Code: codeKilled, Text: "Query killed: it was stopped
 
 var errInternal = &sql.Error{Code: codeInternal, Text: "Internal error: the query failed because of a bug; please report it with the log of tnode"}
 
+var errColumnTooLong = &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: the query must hold more than 2 GiB of one column: narrow the time range or add a LIMIT"}
+
 // recoverQuery, when deferred, turns a panic into errInternal. A query only reads, so a bug in it
 // need not stop the host.
 func recoverQuery(log *slog.Logger, err *error) {
 	if p := recover(); p != nil {
 		log.Error("query panicked", "panic", p, "stack", string(debug.Stack()))
 		*err = errInternal
+	}
+	if errors.Is(*err, alloc.ErrTooLong) {
+		*err = errColumnTooLong
 	}
 }
 
@@ -68,7 +75,7 @@ type runningQuery struct {
 	text      string // truncated
 	textBytes int
 	started   time.Time
-	pool      *memory.Pool
+	share     *memory.Share
 	rowsRead  atomic.Int64
 
 	// ctx is that of the operators, which outlive each call of compute.
@@ -80,9 +87,9 @@ type runningQuery struct {
 	err  error         // of the last call of compute
 }
 
-// begin registers a query. w may be nil. The caller must call end.
-func (r *queryRegistry) begin(ctx context.Context, s access.Session, text string, w *memory.Work, pool *memory.Pool) *runningQuery {
-	q := &runningQuery{registry: r, session: s, text: sql.Truncate(text, maxShownSQLBytes), textBytes: len(text), started: time.Now(), pool: pool}
+// begin registers a query. w is nil if share is that of a Task. The caller must call end.
+func (r *queryRegistry) begin(ctx context.Context, s access.Session, text string, w *memory.Work, share *memory.Share) *runningQuery {
+	q := &runningQuery{registry: r, session: s, text: sql.Truncate(text, maxShownSQLBytes), textBytes: len(text), started: time.Now(), share: share}
 	if w != nil {
 		q.ctx, q.cancel = w.Context()
 	} else {
@@ -107,6 +114,8 @@ func (q *runningQuery) compute(ctx context.Context, step func(context.Context) e
 	began := time.Now()
 	func() {
 		defer recoverQuery(q.registry.log, &q.err)
+		defer cpu.Release(q.ctx)
+		defer alloc.Recover(&q.err)
 		q.err = step(q.ctx)
 	}()
 	q.busy += time.Since(began)
@@ -116,6 +125,7 @@ func (q *runningQuery) compute(ctx context.Context, step func(context.Context) e
 // end cancels and unregisters the query, and logs it if it was slow.
 func (q *runningQuery) end() {
 	q.cancel(nil)
+	cpu.Release(q.ctx)
 	r := q.registry
 	r.mu.Lock()
 	delete(r.queries, q.number)
@@ -160,7 +170,7 @@ func (r *queryRegistry) serve(request queriesRequest) *route.Part {
 			q.cancel(errKilled)
 		}
 		p.AddRow(text(killID), text(s.User), text(s.Address), text(s.Database), timeOrNull(q.started),
-			integer(time.Since(q.started).Microseconds()), integer(q.rowsRead.Load()), integer(q.pool.Held()), text(q.text))
+			integer(time.Since(q.started).Microseconds()), integer(q.rowsRead.Load()), integer(q.share.Held()), text(q.text))
 	}
 	return p
 }

@@ -6,10 +6,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
@@ -49,37 +51,37 @@ type selection struct {
 	parsed  sql.Statement
 	running *runningQuery
 	env     expr.Env
-	pool    *memory.Pool
 	// localSchema allows planning with the schema in the local replica. It is cleared once the leader's
 	// schema is used.
 	localSchema bool
 }
 
-// trivialQueryBytes is the length up to which a query without tables reserves no memory. Clients test
-// their connection with SELECT 1, which must not wait.
-const trivialQueryBytes = 64
-
 // runQuery runs an authorized SELECT, EXPLAIN or INSERT ... SELECT. It calls leave, which releases
 // the memory for parsing, once the statement has memory of its own.
 func (e *Engine) runQuery(ctx context.Context, session access.Session, parsed sql.Statement, text string, leave func()) (*Result, error) {
 	tables, result := selectOf(parsed).Tables(), &Result{}
-	s := &selection{Engine: e, session: session, parsed: parsed, localSchema: len(tables) == 1, pool: memory.NewPool(nil, 0)}
+	s := &selection{Engine: e, session: session, parsed: parsed, localSchema: len(tables) == 1}
+	ctx = e.cpu.Begin(ctx, session.Account())
+	var share *memory.Share
 	if task, ok := ctx.Value(taskKey{}).(*Task); ok {
-		s.pool = memory.NewPool(task.share, e.config.MaxWait)
-		result.borrowed = s.pool
-	} else if len(tables) > 0 || len(text) > trivialQueryBytes {
+		share = task.share
+	} else {
 		waitCtx, cancel := e.withMaxWait(ctx)
 		w, err := e.memory.BeginWork(waitCtx, session.Account(), e.firstShare(len(text)))
 		if cancel(); err != nil {
 			return nil, err
 		}
-		result.work, s.pool = w, memory.NewPool(w.Share, e.config.MaxWait)
+		result.work, share = w, w.Share
 	}
 	leave()
-	s.running = e.queries.begin(ctx, session, text, result.work, s.pool)
+	s.running = e.queries.begin(ctx, session, text, result.work, share)
 	result.query = s.running
 	err := s.running.compute(ctx, func(ctx context.Context) error {
-		s.env = expr.Env{Time: sql.TimeContext{Now: time.Now(), Zone: session.Zone}, User: session.User, Database: session.Database, Cancelled: cancelCheck(ctx)}
+		result.memory = alloc.From(ctx, share)
+		s.env = expr.Env{
+			Time: sql.TimeContext{Now: time.Now(), Zone: session.Zone}, User: session.User, Database: session.Database,
+			Cancelled: exec.CancelCheck(ctx), Memory: result.memory,
+		}
 		if err := s.startWithRetries(ctx, tables, result); err != nil {
 			return sql.Locate(err, text)
 		}
@@ -96,8 +98,9 @@ func (e *Engine) runQuery(ctx context.Context, session access.Session, parsed sq
 	return result, nil
 }
 
-// withMaxWait bounds one wait for a leader or for memory.
+// withMaxWait bounds one wait for a leader or for memory, and frees the caller's CPU slot for it.
 func (e *Engine) withMaxWait(ctx context.Context) (context.Context, context.CancelFunc) {
+	cpu.Release(ctx)
 	return context.WithTimeoutCause(ctx, e.config.MaxWait, outcome.ErrWaitTimeout)
 }
 
@@ -115,10 +118,12 @@ func (s *selection) startWithRetries(ctx context.Context, tables []sql.TableName
 		_, invalid := errors.AsType[*sql.Error](err)
 		if err == nil {
 			result.Precision = s.env.Precision
-			if err = result.start(ctx, s.pool, root); err == nil {
+			if err = result.start(ctx, root); err == nil {
 				return nil
 			}
 		}
+		cpu.Release(ctx)
+		result.memory.Release() // of the abandoned plan
 		altered := errors.Is(err, exec.ErrAltered) || outcome.Coded(err).Code == outcome.Coded(fault.ErrSchemaChanged).Code
 		switch {
 		case s.localSchema && (invalid || altered):
@@ -139,30 +144,24 @@ func (s *selection) shouldReroute(ctx context.Context, view *meta.View, err erro
 	return s.router.ShouldReroute(ctx, view, err)
 }
 
-// planColumnBytes estimates the memory of a plan for each column of a table or subquery.
-const planColumnBytes = 1 << 10
-
 // plan looks up the tables, and plans the statement.
 func (s *selection) plan(ctx context.Context, names []sql.TableName) (root *exec.Node, err error) {
 	ctx, cancel := s.withMaxWait(ctx)
 	defer cancel()
-	tables, columns, stored := map[sql.TableName]*plan.Table{}, 0, false
-	planMemory := memory.Meter{Pool: s.pool}
+	tables := map[sql.TableName]*plan.Table{}
 	for _, name := range names {
 		t := tables[name]
 		if t == nil {
 			var precision sql.Precision
+			cpu.Release(ctx)
 			if t, precision, err = s.lookUp(ctx, name); err != nil {
 				return nil, err
 			}
 			if len(tables) > 0 && precision != s.env.Precision {
 				return nil, sql.Unsupported("a query of databases with different precisions")
 			}
-			tables[name], s.env.Precision, stored = t, precision, stored || t.Open != nil
-		}
-		columns += len(t.Columns) + len(t.Tags)
-		if err := planMemory.GrowTo(ctx, int64(min(columns, plan.MaxColumns))*planColumnBytes); err != nil {
-			return nil, err
+			tables[name], s.env.Precision = t, precision
+			s.env.Memory.Charge(alloc.Size[sql.Column](len(t.Columns) + len(t.Tags)))
 		}
 	}
 	if q, ok := s.parsed.(*sql.InsertSelect); ok && len(names) == 0 { // NOW has the precision of the target
@@ -172,15 +171,7 @@ func (s *selection) plan(ctx context.Context, names []sql.TableName) (root *exec
 		}
 		s.env.Precision = db.Options.TimeUnit()
 	}
-	build := func() (err error) {
-		root, err = plan.Build(selectOf(s.parsed), &s.env, tables)
-		return err
-	}
-	if stored { // reading a stored table needs a grant, whereas any account can send the other queries
-		err = build()
-	} else {
-		err = s.withCompileGate(ctx, s.session, build)
-	}
+	root, err = plan.Build(selectOf(s.parsed), &s.env, tables)
 	if q, ok := s.parsed.(*sql.Explain); ok && err == nil {
 		root = exec.Explain(root, q.Analyze)
 	}
@@ -260,6 +251,3 @@ func causeOr(ctx context.Context, err error) error {
 	}
 	return err
 }
-
-// cancelCheck returns a cancellation check for expressions, which have no context.
-func cancelCheck(ctx context.Context) func() bool { return func() bool { return ctx.Err() != nil } }

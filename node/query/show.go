@@ -8,12 +8,15 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -232,7 +235,7 @@ func (e *Engine) showTables(ctx context.Context, s access.Session, q *sql.Show, 
 	if err != nil {
 		return nil, err
 	}
-	r := &route.Request{Database: name, Text: statement, Parsed: q, Time: sql.TimeContext{Zone: s.Zone}, Share: share}
+	r := &route.Request{Database: name, Text: statement, Parsed: q, Time: sql.TimeContext{Zone: s.Zone}, Share: share, Account: s.Account()}
 	groups := db.Groups
 	if q.Kind == sql.ShowStables {
 		groups = groups[:1] // every group has all of them
@@ -249,7 +252,7 @@ func (e *Engine) showTables(ctx context.Context, s access.Session, q *sql.Show, 
 		if len(p.Columns) != 2 {
 			return nil, route.ErrBadResponse
 		}
-		if err := share.Grow(ctx, int64(2*p.Bytes())); err != nil { // the list, and its sorted copy
+		if err := share.Take(ctx, int64(2*p.Bytes())); err != nil { // the list, and its sorted copy
 			return nil, err
 		}
 		for i := range p.Rows {
@@ -264,7 +267,8 @@ func (e *Engine) showTables(ctx context.Context, s access.Session, q *sql.Show, 
 
 // showPart is the vgroup side of SHOW. For SHOW TABLES and SHOW STABLES it returns each name
 // with that of its super table.
-func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, share *memory.Share) (*route.Part, error) {
+func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, share *memory.Share) (_ *route.Part, err error) {
+	defer alloc.Recover(&err)
 	if err := v.Read(ctx); err != nil {
 		return nil, err
 	}
@@ -274,22 +278,17 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 	if q.Table.Name != "" {
 		return showTablePart(v, q)
 	}
-	const rowBytes = 128 // two names of usual length, in slices that grow; retainPart corrects this
-	tables, _ := v.Counts()
-	reservation := memory.Reservation{Share: share}
-	defer reservation.Release()
-	if q.Kind == sql.ShowTables {
-		if err := reservation.GrowTo(ctx, int64(tables)*rowBytes); err != nil {
-			return nil, err
-		}
-	}
 	title := "table_name"
 	if q.Kind == sql.ShowStables {
 		title = "stable_name"
 	}
-	t := route.NewPart(varchar(title, catalog.MaxNameBytes), varchar("of", catalog.MaxNameBytes))
+	columns := []sql.Column{varchar(title, catalog.MaxNameBytes), varchar("of", catalog.MaxNameBytes)}
+	t := &route.Part{Columns: exec.NewBatch(alloc.From(ctx, share), columns).Columns}
 	add := func(name, stable string) {
-		if q.Like == "" || expr.Like(name, q.Like, cancelCheck(ctx)) {
+		if cpu.Yield(ctx) != nil {
+			return
+		}
+		if q.Like == "" || expr.Like(name, q.Like, exec.CancelCheck(ctx)) {
 			t.AddRow(text(name), text(stable))
 		}
 	}
@@ -304,5 +303,5 @@ func (e *Engine) showPart(ctx context.Context, v *vnode.Vnode, q *sql.Show, shar
 			}
 		}
 	}
-	return t, causeOr(ctx, retainPart(ctx, &reservation, t))
+	return t, context.Cause(ctx)
 }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -64,7 +63,7 @@ func (e *Engine) TableSchema(ctx context.Context, s access.Session, name sql.Tab
 // describedSchema returns the columns and tags of a stored table or of a system table.
 func (e *Engine) describedSchema(ctx context.Context, s access.Session, name sql.TableName) (route.Schema, error) {
 	if s.DatabaseOf(name) == sql.InformationSchema {
-		t, err := (&selection{Engine: e, session: s, parsed: &sql.Select{}, pool: memory.NewPool(nil, 0)}).systemTable(ctx, name)
+		t, err := (&selection{Engine: e, session: s, parsed: &sql.Select{}}).systemTable(ctx, name)
 		if err != nil {
 			return route.Schema{}, err
 		}

@@ -6,11 +6,11 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
-	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/query/plan"
@@ -154,16 +154,13 @@ func (t systemTable) pageColumns() []sql.Column {
 
 // catalogPage returns one page of a vgroup's rows of a system table. The alias in the fragment is the
 // name of the vgroup's database.
-func catalogPage(ctx context.Context, m *memory.Meter, v *vnode.Vnode, env *expr.Env, r *route.PageRequest) (*route.Page, error) {
+func catalogPage(ctx context.Context, m *alloc.Allocator, v *vnode.Vnode, env *expr.Env, r *route.PageRequest) (*route.Page, error) {
 	from := r.Fragment.From
 	system, ok := systemTables[from.Table.Name]
 	if !ok || system.rows == nil {
 		return nil, sql.Unsupported(from.Table.String())
 	}
-	if err := m.GrowTo(ctx, 2*int64(r.Bytes)); err != nil {
-		return nil, err
-	}
-	all, page := route.NewPart(system.pageColumns()...), &route.Page{}
+	all, page := &route.Part{Columns: exec.NewBatch(env.Memory, system.pageColumns()).Columns}, &route.Page{}
 	for src := range sourcesFrom(v, cmp.Or(r.After, &route.Position{}).Table) {
 		if all.Rows > 0 && all.Bytes() >= r.Bytes {
 			page.Next = &route.Position{Table: src.Name}
@@ -173,7 +170,7 @@ func catalogPage(ctx context.Context, m *memory.Meter, v *vnode.Vnode, env *expr
 		_, superTable := t.kind()
 		system.rows(t, func(values ...sql.Value) { all.AddRow(append(values, superTable)...) })
 	}
-	found, err := filterPart(ctx, m.Pool, env, all, r.Fragment.Where)
+	found, err := filterPart(ctx, m, env, all, r.Fragment.Where)
 	if err != nil {
 		return nil, err
 	}
@@ -182,13 +179,13 @@ func catalogPage(ctx context.Context, m *memory.Meter, v *vnode.Vnode, env *expr
 }
 
 // filterPart returns the rows of p that meet those of the conditions that use only its columns.
-func filterPart(ctx context.Context, pool *memory.Pool, env *expr.Env, p *route.Part, conditions ...sql.Expr) (*exec.Batch, error) {
+func filterPart(ctx context.Context, m *alloc.Allocator, env *expr.Env, p *route.Part, conditions ...sql.Expr) (*exec.Batch, error) {
 	rows, err := plan.Filter(exec.Values(&exec.Batch{Columns: p.Columns, Rows: p.Rows}), env, conditions...)
 	if err != nil {
 		return nil, err
 	}
-	found := exec.NewBatch(rows.Columns)
-	return found, rows.Run(ctx, pool, func(b *exec.Batch) error {
+	found := exec.NewBatch(m, rows.Columns)
+	return found, rows.Run(ctx, m, func(b *exec.Batch) error {
 		exec.Append(found, b, 0, b.Rows)
 		return nil
 	})
@@ -201,7 +198,7 @@ func (s *selection) systemTable(ctx context.Context, name sql.TableName) (*plan.
 		return s.clusterTable(ctx, name)
 	}
 	return &plan.Table{Schema: route.Schema{Columns: system.columns}, List: func(conditions []sql.Expr) *exec.Node {
-		return exec.NewNode("Scan "+name.String(), system.columns, func(ctx context.Context, m *memory.Meter, emit exec.Emit) error {
+		return exec.NewNode("Scan "+name.String(), system.columns, func(ctx context.Context, m *alloc.Allocator, emit exec.Emit) error {
 			// Skip the databases that the conditions exclude, without contacting their leaders.
 			names, byName := route.NewPart(databaseName), map[string]meta.Database{}
 			for _, db := range s.databasesOf(s.session) {
@@ -210,7 +207,7 @@ func (s *selection) systemTable(ctx context.Context, name sql.TableName) (*plan.
 					byName[db.Name] = db
 				}
 			}
-			found, err := filterPart(ctx, m.Pool, &s.env, names, conditions...)
+			found, err := filterPart(ctx, m, &s.env, names, conditions...)
 			for row := 0; err == nil && row < found.Rows; row++ {
 				err = s.readCatalog(ctx, name, byName[found.Columns[0].Value(row).Text], conditions, emit)
 			}
@@ -226,11 +223,13 @@ func (s *selection) readCatalog(ctx context.Context, name sql.TableName, db meta
 		// Leaders would evaluate the conditions on hidden rows too, and their duration would reveal the values.
 		conditions = nil
 	}
-	fragment, visible := plan.SystemFragment(name, conditions), exec.NewBatch(system.columns)
+	m := s.env.Memory.Fork(ctx)
+	defer m.Release()
+	fragment, visible := plan.SystemFragment(name, conditions), exec.NewBatch(m, system.columns)
 	fragment.From.Alias = db.Name
 	for _, g := range db.Groups {
 		pages := exec.Gather(&exec.Leaf{Columns: system.pageColumns()}, []exec.Fetch{s.fetcher(g, s.pageRequest(fragment))})
-		err := pages.Run(ctx, s.pool, func(b *exec.Batch) error {
+		err := pages.Run(ctx, m, func(b *exec.Batch) error {
 			exec.Reset(visible)
 			for row := range b.Rows {
 				table, superTable := b.Columns[0].Value(row).Text, b.Columns[len(system.columns)].Value(row).Text

@@ -3,8 +3,10 @@ package query
 import (
 	"context"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
@@ -15,8 +17,8 @@ import (
 // Invariant: its statements take all their memory from the task's share. With shares of their own,
 // they could wait for memory or for the large-query slot that their task holds.
 type Task struct {
-	Pool        *memory.Pool // for the task's own data
-	SuperTables []string     // those that the user may read
+	Memory      *alloc.Allocator // for the task's own data
+	SuperTables []string         // those that the user may read
 
 	engine  *Engine
 	session access.Session
@@ -33,6 +35,7 @@ func (e *Engine) RunTask(ctx context.Context, s access.Session, text string, run
 	if err := sql.CheckDatabaseName(s.Database); err != nil {
 		return nil, err
 	}
+	ctx = e.cpu.Begin(ctx, s.Account())
 	waitCtx, cancel := e.withMaxWait(ctx)
 	defer cancel()
 	if err := e.access.Allow(waitCtx, s, taskRequest, sql.Permission{Right: sql.RightDescribe}); err != nil {
@@ -42,9 +45,10 @@ func (e *Engine) RunTask(ctx context.Context, s access.Session, text string, run
 	if err != nil {
 		return nil, err
 	}
-	t := &Task{Pool: memory.NewPool(w.Share, e.config.MaxWait), engine: e, session: s, share: w.Share}
-	result := &Result{work: w, query: e.queries.begin(ctx, s, text, w, t.Pool)}
+	t := &Task{engine: e, session: s, share: w.Share}
+	result := &Result{work: w, query: e.queries.begin(ctx, s, text, w, w.Share)}
 	err = result.query.compute(ctx, func(ctx context.Context) error {
+		t.Memory = alloc.From(ctx, w.Share)
 		err := t.retry(ctx, t.listSuperTables)
 		if err == nil {
 			err = run(ctx, t)
@@ -99,18 +103,20 @@ func (t *Task) Schema(ctx context.Context, superTable string) (schema route.Sche
 }
 
 // Select runs a SELECT, and calls visit for each page of its result. visit may call Select.
-func (t *Task) Select(ctx context.Context, statement string, visit func(page *Result) error) error {
-	parsing := memory.Meter{Pool: t.Pool}
+func (t *Task) Select(ctx context.Context, statement string, visit func(page *Result) error) (err error) {
+	defer alloc.Recover(&err)
+	parsing := t.Memory.Fork(ctx)
 	defer parsing.Release()
-	if err := parsing.GrowTo(ctx, t.engine.firstShare(len(statement))); err != nil {
-		return err
-	}
+	parsing.Charge(t.engine.firstShare(len(statement)))
 	result, err := t.engine.Run(context.WithValue(ctx, taskKey{}, t), t.session, []byte(statement))
 	if err != nil {
 		return err
 	}
 	defer result.Close()
 	for more := true; more && err == nil; {
+		if err := cpu.Yield(ctx); err != nil {
+			return err
+		}
 		if err = visit(result); err == nil {
 			more, err = result.Next(ctx)
 		}

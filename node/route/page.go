@@ -75,6 +75,16 @@ func (r *PageRequest) Encode() []byte {
 	return appendPosition(b, r.After)
 }
 
+// PageRequestUser returns the User of an encoded PageRequest, which pays for decoding it. It returns ""
+// if b is malformed.
+func PageRequestUser(b []byte) string {
+	r := unpack.From(b)
+	r.Byte()             // the version
+	r.Bytes(r.Uvarint()) // the fragment
+	r.Bytes(r.Uvarint()) // the zone
+	return string(r.Bytes(min(r.Uvarint(), MaxNameBytes)))
+}
+
 // DecodePageRequest decodes the output of PageRequest.Encode, and parses the fragment.
 func DecodePageRequest(b []byte) (_ *PageRequest, err error) {
 	r := NewReader(b, pageVersion)

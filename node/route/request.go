@@ -34,7 +34,10 @@ type Request struct {
 	Piped    bool            // the database replicates to another cluster, as far as the coordinator knows
 
 	After *ScanPosition // for UNDROP ... AS: where to resume; nil for the first batch
-	Share *memory.Share // local memory reservation; nil if the statement needs little
+
+	// These fields are not sent.
+	Account string        // pays for the memory and the processor time
+	Share   *memory.Share // nil if the statement has reserved no memory
 
 	// Parsed is the statement, if it has been parsed on this host already.
 	Parsed sql.Statement

@@ -18,7 +18,8 @@ import (
 	"github.com/prometheus/prometheus/promql/parser"
 	"github.com/prometheus/prometheus/util/strutil"
 
-	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/node/cpu"
 )
 
 // This file estimates the memory that Prometheus's parser and engine will need. The engine limits only
@@ -56,18 +57,17 @@ var (
 	errWindows    = errors.New("a function would visit more than 500 million points of one series: use a shorter range or a longer step")
 )
 
-// counter reserves memory in increments.
-type counter struct {
-	memory.Meter
-	total int64
-}
+// counter charges estimates. It returns a refusal as an error, because Prometheus's engine would
+// intercept the panic.
+type counter struct{ *alloc.Allocator }
 
-func (c *counter) add(ctx context.Context, bytes float64) error {
+func (c *counter) add(ctx context.Context, bytes float64) (err error) {
+	defer alloc.Recover(&err)
 	if !(bytes < 1<<55) { // more than any budget, or NaN
 		bytes = 1 << 55
 	}
-	c.total += int64(bytes)
-	return c.GrowTo(ctx, c.total)
+	c.Charge(int64(bytes))
+	return cpu.Yield(ctx)
 }
 
 func (r *request) reserveParsing(ctx context.Context, text string) error {

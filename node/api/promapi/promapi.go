@@ -23,7 +23,6 @@ import (
 	"github.com/prometheus/prometheus/model/labels"
 
 	"github.com/tarbitrator/tarbitrator/node/api"
-	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
 
@@ -83,7 +82,7 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) error {
 	session.Database = database
 	var answer response
 	result, err := h.engine.RunTask(ctx, session, "PromQL: "+cmp.Or(p.query, endpoint), func(ctx context.Context, t *query.Task) (err error) {
-		q := &request{params: p, task: t, kept: counter{Meter: memory.Meter{Pool: t.Pool}}, tables: map[string]*table{}}
+		q := &request{params: p, task: t, kept: counter{t.Memory}, tables: map[string]*table{}}
 		answer, err = q.dispatch(ctx, endpoint)
 		return err
 	})

@@ -13,7 +13,6 @@ import (
 	"github.com/prometheus/prometheus/promql"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
@@ -111,7 +110,7 @@ func (r *request) lookUp(ctx context.Context, name string) (*table, error) {
 
 // filterPage fills c with the matching tables in a page of selectChildren, and visits it each time.
 func (r *request) filterPage(ctx context.Context, page *query.Result, c *chunk, matchers []*labels.Matcher, visit func(*chunk) error) error {
-	used, b := counter{Meter: memory.Meter{Pool: r.task.Pool}}, labels.NewBuilder(labels.EmptyLabels())
+	used, b := counter{r.task.Memory.Fork(ctx)}, labels.NewBuilder(labels.EmptyLabels())
 	defer used.Release()
 	c.precision = page.Precision
 	for row := 0; row < page.Rows && ctx.Err() == nil; row++ {

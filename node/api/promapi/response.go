@@ -55,11 +55,14 @@ type response struct {
 	warnings, infos []string
 }
 
+// bufferBytes is the size of each write of a response but the last.
+const bufferBytes = 32 << 10
+
 // send writes the response with at most limit items, if limit is positive. result holds its memory.
 func (r response) send(w http.ResponseWriter, result *query.Result, limit int) {
 	// If the query is killed or aborted, a deadline in the past interrupts a blocked write.
 	defer result.OnEnd(func() { _ = http.NewResponseController(w).SetWriteDeadline(time.Unix(1, 0)) })()
-	e := &encoder{out: bufio.NewWriterSize(progressWriter{w, result}, 32<<10), limit: limit}
+	e := &encoder{out: bufio.NewWriterSize(progressWriter{w, result}, bufferBytes), limit: limit}
 	e.text(`{"status":"success","data":`)
 	if r.resultType != "" {
 		fmt.Fprintf(e.out, `{"resultType":%q,"result":`, r.resultType)
@@ -91,6 +94,9 @@ func (w progressWriter) Write(b []byte) (int, error) {
 	w.result.MarkProgress()
 	if _, err := w.to.Write(b); err != nil {
 		panic(http.ErrAbortHandler)
+	}
+	if len(b) >= bufferBytes { // more follows
+		w.result.Yield()
 	}
 	return len(b), nil
 }

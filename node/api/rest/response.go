@@ -58,7 +58,10 @@ func (e *encoder) write(w http.ResponseWriter, r *http.Request, result *query.Re
 		return chunk[:0], err
 	}
 	b = appendHead(b, result.Columns)
-	b, rows, err := e.appendAll(r.Context(), b, result, flush)
+	b, rows, err := e.appendAll(r.Context(), b, result, func(chunk []byte) ([]byte, error) {
+		defer result.Yield()
+		return flush(chunk)
+	})
 	if truncated, ok := errors.AsType[*truncatedError](err); ok {
 		stopOnEnd()
 		_ = control.SetWriteDeadline(time.Time{})

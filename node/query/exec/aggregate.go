@@ -6,9 +6,11 @@ import (
 	"math"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
 // This file computes aggregates. The rows with equal keys are a partition. A group is one window of
@@ -50,7 +52,7 @@ var WindowColumns = []sql.Column{
 // appendWindow appends a row to the WindowColumns at the start of columns.
 func appendWindow(columns []sql.Values, start, end int64) {
 	for i, v := range [...]int64{start, end, end - start} {
-		columns[i].Ints = append(columns[i].Ints, v)
+		columns[i].AppendInt(v)
 	}
 }
 
@@ -66,15 +68,15 @@ func Aggregate(in *Node, a *Aggregation) *Node {
 	if a.Partial {
 		name = "Merge aggregates"
 	}
-	return NewNode(name, columns, func(ctx context.Context, m *memory.Meter, emit Emit) error {
-		t := newGroupTable(a, keys, m)
+	return NewNode(name, columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
+		t := newGroupTable(a, keys, m, m)
 		if a.KeepEmpty {
 			t.partitionOf(nil, nil, 0)
 		}
-		if err := in.Run(ctx, m.Pool, func(b *Batch) error { return t.add(ctx, b) }); err != nil {
+		if err := in.Run(ctx, m, func(b *Batch) error { return t.add(ctx, b) }); err != nil {
 			return err
 		}
-		return t.emitResults(newBuilder(ctx, m.Pool, columns, emit))
+		return t.emitResults(ctx, newBuilder(m, columns, emit))
 	}, in)
 }
 
@@ -88,22 +90,19 @@ type group struct {
 	start, end int64
 }
 
-// groupBytes estimates the memory of a group with its map entry, without the aggregates.
-const groupBytes = 96
-
 // groupTable holds the groups of an aggregation and their aggregates.
 //
 // Rows are added in two steps. First, ranges of rows are assigned to groups, as runs. Then flush
 // passes the runs to one accumulator after another, so that each works in a tight loop.
 type groupTable struct {
 	*Aggregation
-	meter  *memory.Meter
-	byPane bool // group by the panes of Grid, and not by its windows
+	memory  *alloc.Allocator // for the groups and their aggregates
+	scratch *alloc.Allocator // for buffers that do not grow with the groups
+	byPane  bool             // group by the panes of Grid, and not by its windows
 
 	keys       *Batch   // a row for each partition
 	encoded    []string // the same keys, encoded
 	partitions map[string]int64
-	keyBytes   int64
 	// windowKeyBytes is the size of the keys in a page, which repeats the key for each window.
 	windowKeyBytes int64
 
@@ -116,20 +115,20 @@ type groupTable struct {
 	accumulators []expr.Accumulator
 
 	runs     []expr.Run
-	maxRuns  int // bounds the growth of the accumulators between two checks of the memory
+	maxRuns  int // bounds runs
 	splitter splitter
 	key      []byte
 	inputs   []sql.Values
 }
 
-func newGroupTable(a *Aggregation, keys []sql.Column, m *memory.Meter) *groupTable {
+func newGroupTable(a *Aggregation, keys []sql.Column, m, scratch *alloc.Allocator) *groupTable {
 	t := &groupTable{
-		Aggregation: a, meter: m, splitter: splitter{keys: a.Keys},
-		keys: NewBatch(keys), partitions: map[string]int64{}, byID: map[groupID]int32{},
+		Aggregation: a, memory: m, scratch: scratch, splitter: splitter{memory: scratch, keys: a.Keys},
+		keys: NewBatch(m, keys), partitions: map[string]int64{}, byID: map[groupID]int32{},
 	}
 	width := 0
 	for _, c := range a.Calls {
-		t.accumulators = append(t.accumulators, c.New())
+		t.accumulators = alloc.Append(scratch, t.accumulators, c.New(m))
 		width += expr.Width(c.Column) + RowWidth(c.State)
 	}
 	t.maxRuns = batchRows(width)
@@ -139,20 +138,20 @@ func newGroupTable(a *Aggregation, keys []sql.Column, m *memory.Meter) *groupTab
 // partitionOf returns the partition with the key in the given columns of a row. It creates the
 // partition if necessary.
 func (t *groupTable) partitionOf(b *Batch, columns []int, row int) int64 {
-	t.key = appendKey(t.key[:0], b, columns, row)
+	t.key = appendKey(t.scratch, t.key[:0], b, columns, row)
 	if p, ok := t.partitions[string(t.key)]; ok {
 		return p
 	}
-	p, key := int64(len(t.encoded)), string(t.key)
-	t.partitions[key], t.encoded = p, append(t.encoded, key)
-	t.keyBytes += int64(len(key) + mapEntryBytes)
+	p, key := int64(len(t.encoded)), alloc.String(t.memory, t.key)
+	alloc.Put(t.memory, t.partitions, key, p)
+	t.encoded = alloc.Append(t.memory, t.encoded, key)
 	for i, c := range columns {
 		t.keys.Columns[i].Append(&b.Columns[c], row, row+1)
 	}
 	t.keys.Rows++
-	t.maxWindow = append(t.maxWindow, math.MinInt64)
+	t.maxWindow = alloc.Append(t.memory, t.maxWindow, math.MinInt64)
 	if t.Grid == nil && t.Sequence == nil {
-		t.groups = append(t.groups, group{groupID: groupID{partition: p}})
+		t.groups = alloc.Append(t.memory, t.groups, group{groupID: groupID{partition: p}})
 	}
 	return p
 }
@@ -171,7 +170,8 @@ func (t *groupTable) groupOf(id groupID) int32 {
 		}
 		index = int32(len(t.groups))
 		t.windowKeyBytes += int64(len(t.encoded[id.partition]))
-		t.groups, t.maxWindow[id.partition] = append(t.groups, g), max(t.maxWindow[id.partition], id.window)
+		t.groups = alloc.Append(t.memory, t.groups, g)
+		t.maxWindow[id.partition] = max(t.maxWindow[id.partition], id.window)
 	}
 	t.lastGroup = index
 	return index
@@ -186,7 +186,7 @@ func (t *groupTable) findGroup(id groupID) (index int32, ok bool) {
 		return int32(last), true
 	}
 	for i := len(t.byID); i < len(t.groups); i++ {
-		t.byID[t.groups[i].groupID] = int32(i)
+		alloc.Put(t.memory, t.byID, t.groups[i].groupID, int32(i))
 	}
 	index, ok = t.byID[id]
 	return index, ok
@@ -196,7 +196,7 @@ func (t *groupTable) findGroup(id groupID) (index int32, ok bool) {
 func (t *groupTable) add(ctx context.Context, b *Batch) error {
 	err := t.splitter.split(b, func(from, to int, begins bool) error {
 		if begins {
-			t.sequence = sequenceState{firstGroup: len(t.groups)}
+			t.sequence = sequenceState{firstGroup: len(t.groups), state: t.sequence.state[:0]}
 		}
 		return t.assign(ctx, t.partitionOf(b, t.Keys, from), b, from, to)
 	})
@@ -258,19 +258,14 @@ func (t *groupTable) addRun(group int32, from, to int) {
 		t.runs[n].To = int32(to)
 		return
 	}
-	t.runs = append(t.runs, expr.Run{Group: group, From: int32(from), To: int32(to)})
+	t.runs = alloc.Append(t.scratch, t.runs, expr.Run{Group: group, From: int32(from), To: int32(to)})
 }
-
-// uncheckedGrowthBytes is how much one accumulator may grow without a check of the memory. Checking
-// after each would slow down queries with many aggregates of few rows.
-const uncheckedGrowthBytes = 1 << 10
 
 // flush adds the pending runs, which refer to b, to the accumulators.
 func (t *groupTable) flush(ctx context.Context, b *Batch) error {
 	runs := t.runs
 	t.runs = t.runs[:0]
-	// Overlapping windows repeat their rows, and a function such as MODE keeps each copy. Add about
-	// one batch of rows between two checks of the memory.
+	// Overlapping windows repeat their rows. Add about one batch of rows between two yields.
 	first, rows := 0, 0
 	for i, run := range runs {
 		if rows > max(b.Rows, t.maxRuns) {
@@ -284,30 +279,29 @@ func (t *groupTable) flush(ctx context.Context, b *Batch) error {
 	return t.accumulate(ctx, b, runs[first:])
 }
 
-// accumulate adds runs to the accumulators, and reserves the memory by which they grow.
+// minYieldRows is the size of a batch above which it is worth yielding after each accumulator.
+const minYieldRows = 64
+
+// accumulate adds runs to the accumulators.
 func (t *groupTable) accumulate(ctx context.Context, b *Batch, runs []expr.Run) error {
-	held := t.bytes()
 	for i, acc := range t.accumulators {
 		t.inputs = t.inputs[:0]
 		for _, c := range t.Calls[i].Inputs {
 			t.inputs = append(t.inputs, b.Columns[c])
 		}
-		before := acc.Bytes()
 		acc.Grow(len(t.groups))
 		if t.Partial {
 			acc.(expr.Merger).Merge(t.inputs, runs)
 		} else if err := acc.Add(b.Columns[t.Time].Ints, t.inputs, runs); err != nil {
 			return err
 		}
-		// Functions such as PERCENTILE keep their rows, so each call can take as much as the batch.
-		grown := acc.Bytes() - before
-		if held += grown; grown > uncheckedGrowthBytes {
-			if err := cmp.Or(cancelled(ctx), t.meter.GrowTo(ctx, held)); err != nil {
+		if b.Rows > minYieldRows {
+			if err := cpu.Yield(ctx); err != nil {
 				return err
 			}
 		}
 	}
-	return cmp.Or(cancelled(ctx), ReserveBuffer(ctx, t.meter, t.keys, held+held/2)) // slices are copied when they grow
+	return cpu.Yield(ctx)
 }
 
 // growAccumulators gives each group an empty state, if it has none yet.
@@ -317,24 +311,16 @@ func (t *groupTable) growAccumulators() {
 	}
 }
 
-// bytes returns the memory of the groups and their aggregates.
-func (t *groupTable) bytes() int64 {
-	n := t.keyBytes + groupBytes*int64(len(t.groups))
-	for _, acc := range t.accumulators {
-		n += acc.Bytes()
-	}
-	return n
-}
-
 // appendStates appends a row for each group to out: its keys, its start and the states of the calls.
 func (t *groupTable) appendStates(out *Batch) {
-	partitions, starts := make([]int32, len(t.groups)), make([]int64, len(t.groups))
+	keys := len(t.keys.Columns)
+	partitions := alloc.Make[int32](t.scratch, len(t.groups))
+	starts := alloc.Extend(out.Columns[keys].Memory, &out.Columns[keys].Ints, len(t.groups))
 	for i, g := range t.groups {
 		partitions[i], starts[i] = int32(g.partition), g.start
 	}
-	keys := len(t.keys.Columns)
 	appendRows(&Batch{Columns: out.Columns[:keys]}, t.keys, partitions)
-	out.Columns[keys].Ints, out.Rows = starts, len(t.groups)
+	out.Rows = len(t.groups)
 	states := out.Columns[keys+1:]
 	for i, acc := range t.accumulators {
 		n := len(t.Calls[i].State)
@@ -344,12 +330,12 @@ func (t *groupTable) appendStates(out *Batch) {
 }
 
 // sortedGroups returns the indexes of the groups that are in the result, by key and window.
-func (t *groupTable) sortedGroups() []int32 {
-	order := rowNumbers(len(t.groups))
+func (t *groupTable) sortedGroups(ctx context.Context) []int32 {
+	order := rowNumbers(t.scratch, len(t.groups))
 	if t.Sequence != nil {
 		order = slices.DeleteFunc(order, func(i int32) bool { return !t.Sequence.complete(&t.groups[i]) })
 	}
-	slices.SortFunc(order, func(i, j int32) int {
+	expr.Sort(order, CancelCheck(ctx), func(i, j int32) int {
 		a, b := &t.groups[i], &t.groups[j]
 		if a.partition == b.partition {
 			return cmp.Compare(a.window, b.window)
@@ -360,8 +346,8 @@ func (t *groupTable) sortedGroups() []int32 {
 }
 
 // emitResults emits the output of Aggregate.
-func (t *groupTable) emitResults(out *builder) error {
-	order, keys := t.sortedGroups(), len(t.keys.Columns)
+func (t *groupTable) emitResults(ctx context.Context, out *builder) error {
+	order, keys := t.sortedGroups(ctx), len(t.keys.Columns)
 	t.growAccumulators()
 	for _, acc := range t.accumulators {
 		if e, ok := acc.(expr.Extender); ok && t.Grid != nil {
@@ -376,7 +362,7 @@ func (t *groupTable) emitResults(out *builder) error {
 	}
 	results, endGroup := outResults, endRow
 	if t.Calls[0].Function.MultiRow { // the rows of one group, each with its keys, may not fit in a batch
-		results = &Batch{Columns: slices.Clone(outResults.Columns)}
+		results = NewBatch(t.scratch, route.Declarations(outResults.Columns))
 		endGroup = func(g *group) (err error) {
 			for row := 0; row < results.Columns[0].Len() && err == nil; row++ {
 				Append(outResults, results, row, row+1)

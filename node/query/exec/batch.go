@@ -3,10 +3,9 @@ package exec
 import (
 	"bytes"
 	"context"
-	"math"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
@@ -27,11 +26,12 @@ func RowWidth(columns []sql.Column) (width int) {
 // batchRows returns the number of rows in a batch whose rows take up to width bytes each.
 func batchRows(width int) int { return min(max(1, batchBytes/max(1, width)), scan.BatchRows) }
 
-// NewBatch returns a batch without rows.
-func NewBatch(columns []sql.Column) *Batch {
-	b := &Batch{Columns: make([]sql.Values, len(columns))}
+// NewBatch returns a batch without rows, which allocates from m.
+func NewBatch(m *alloc.Allocator, columns []sql.Column) *Batch {
+	b := &Batch{Columns: alloc.Make[sql.Values](m, len(columns))}
 	for i, c := range columns {
 		b.Columns[i].Column = c
+		b.Columns[i].Memory = m
 	}
 	return b
 }
@@ -63,8 +63,9 @@ func appendRows(dst, src *Batch, rows []int32) {
 // keepRows reduces b to the given rows. It copies one column at a time, to limit its memory.
 func keepRows(b *Batch, rows []int32) {
 	for i := range b.Columns {
-		kept := sql.Values{Column: b.Columns[i].Column}
+		kept := sql.Values{Column: b.Columns[i].Column, Memory: b.Columns[i].Memory}
 		expr.Gather(&kept, &b.Columns[i], rows)
+		kept.Memory.Free(b.Columns[i].Size())
 		b.Columns[i] = kept
 	}
 	b.Rows = len(rows)
@@ -79,26 +80,11 @@ func Bytes(b *Batch) (n int64) {
 	return n
 }
 
-// ReserveBuffer counts a growing batch and extra further bytes in m. The values count twice, because
-// a slice is copied when it grows.
-func ReserveBuffer(ctx context.Context, m *memory.Meter, b *Batch, extra int64) error {
-	for i := range b.Columns {
-		// Rows and text offsets have 32 bits. The margin covers the next append.
-		if max(b.Rows, len(b.Columns[i].Data)) > math.MaxInt32-64*batchBytes {
-			return &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: the query must hold more than 2 GiB of one column: narrow the time range or add a LIMIT"}
-		}
-	}
-	return m.GrowTo(ctx, 2*Bytes(b)+extra)
-}
-
 // runInSteps runs in, and divides its batches for a consumer that needs width bytes for each row.
-func runInSteps(ctx context.Context, m *memory.Meter, in *Node, width int, emit Emit) error {
+func runInSteps(ctx context.Context, m *alloc.Allocator, in *Node, width int, emit Emit) error {
 	width += RowWidth(in.Columns)
-	step, part := batchRows(width), NewBatch(in.Columns)
-	return in.Run(ctx, m.Pool, func(b *Batch) error {
-		if err := m.GrowTo(ctx, int64(width*min(step, b.Rows))); err != nil {
-			return err
-		}
+	step, part := batchRows(width), NewBatch(m, in.Columns)
+	return in.Run(ctx, m, func(b *Batch) error {
 		if b.Rows <= step {
 			return emit(b)
 		}
@@ -117,19 +103,17 @@ func runInSteps(ctx context.Context, m *memory.Meter, in *Node, width int, emit 
 type builder struct {
 	*Batch
 	maxRows int
-	flush   func() error // emits the collected rows
+	emit    Emit
 }
 
-// newBuilder returns a builder whose buffer stays counted in pool until the query ends.
-func newBuilder(ctx context.Context, pool *memory.Pool, columns []sql.Column, emit Emit) *builder {
-	b, m := NewBatch(columns), memory.Meter{Pool: pool}
-	return &builder{Batch: b, maxRows: batchRows(RowWidth(columns)), flush: func() error {
-		defer Reset(b)
-		if err := m.GrowTo(ctx, Bytes(b)); err != nil {
-			return err
-		}
-		return emit(b)
-	}}
+func newBuilder(m *alloc.Allocator, columns []sql.Column, emit Emit) *builder {
+	return &builder{Batch: NewBatch(m, columns), maxRows: batchRows(RowWidth(columns)), emit: emit}
+}
+
+// flush emits the collected rows.
+func (b *builder) flush() error {
+	defer Reset(b.Batch)
+	return b.emit(b.Batch)
 }
 
 // added records that n values were appended to every column, and emits the batch if it is full.
@@ -141,15 +125,16 @@ func (b *builder) added(n int) error {
 }
 
 // appendKey appends an encoding of some columns of a row. Encodings sort like their values.
-func appendKey(dst []byte, b *Batch, columns []int, row int) []byte {
+func appendKey(m *alloc.Allocator, dst []byte, b *Batch, columns []int, row int) []byte {
 	for _, c := range columns {
-		dst = expr.AppendKey(dst, &b.Columns[c], row)
+		dst = expr.AppendKey(m, dst, &b.Columns[c], row)
 	}
 	return dst
 }
 
 // splitter finds the places where the partition key changes in a stream of batches.
 type splitter struct {
+	memory        *alloc.Allocator
 	keys          []int
 	started       bool
 	current, next []byte
@@ -178,7 +163,7 @@ func (s *splitter) split(b *Batch, visit func(from, to int, begins bool) error) 
 
 // differs encodes the key of a row into s.next, and compares it with the current key.
 func (s *splitter) differs(b *Batch, row int) bool {
-	s.next = appendKey(s.next[:0], b, s.keys, row)
+	s.next = appendKey(s.memory, s.next[:0], b, s.keys, row)
 	return !bytes.Equal(s.next, s.current)
 }
 
@@ -198,4 +183,11 @@ func pick[T any, I int | int32](list []T, indexes []I) []T {
 		picked[i] = list[at]
 	}
 	return picked
+}
+
+// keep is like pick for a list that came from m, and frees that list.
+func keep[T any](m *alloc.Allocator, list []T, indexes []int32) []T {
+	m.Charge(alloc.Size[T](len(indexes)))
+	defer alloc.Drop(m, list)
+	return pick(list, indexes)
 }

@@ -14,7 +14,9 @@
 // Invariants:
 //
 //   - A batch is read-only, and valid only during the call that receives it.
-//   - A batch takes a few MiB at most. An operator that keeps rows counts them in a memory.Meter.
+//   - A batch takes a few MiB at most.
+//   - All buffers come from an alloc.Allocator, so the caller must defer alloc.Recover.
+//   - An operator calls cpu.Yield for each batch, and cpu.Release before it waits.
 //   - A row that exists for the whole query is read exactly once.
 //   - No batch leaves a Node after the query was cancelled, because expressions stop early then.
 //

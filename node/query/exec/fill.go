@@ -7,8 +7,8 @@ import (
 	"math"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
@@ -88,11 +88,11 @@ func Fill(in *Node, keys int, grid *Grid, span block.Range, f Filling) (*Node, e
 	if errFirst != nil || errLast != nil || uint64(last.last-first.first) >= maxFilledRows {
 		return nil, tooManyFilledRows("windows")
 	}
-	return NewNode("Fill", in.Columns, func(ctx context.Context, m *memory.Meter, emit Emit) error {
+	return NewNode("Fill", in.Columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
 		w := &windowFiller{Filling: f, grid: grid, first: first.first, last: last.last, keys: keys,
-			rows: NewBatch(in.Columns), out: newBuilder(ctx, m.Pool, in.Columns, emit)}
-		s := splitter{keys: Indexes(0, keys)}
-		err := in.Run(ctx, m.Pool, func(b *Batch) error {
+			rows: NewBatch(m, in.Columns), out: newBuilder(m, in.Columns, emit)}
+		s := splitter{memory: m, keys: Indexes(0, keys)}
+		err := in.Run(ctx, m, func(b *Batch) error {
 			return s.split(b, func(from, to int, begins bool) error {
 				if begins && w.rows.Rows > 0 {
 					if err := w.emitPartition(); err != nil {
@@ -100,7 +100,7 @@ func Fill(in *Node, keys int, grid *Grid, span block.Range, f Filling) (*Node, e
 					}
 				}
 				Append(w.rows, b, from, to)
-				return ReserveBuffer(ctx, m, w.rows, 0)
+				return nil
 			})
 		})
 		forced := keys == 0 && (f.Mode == sql.FillNullForced || f.Mode == sql.FillValueForced)
@@ -189,10 +189,10 @@ func Interp(in *Node, spec *Interpolation) (*Node, error) {
 		return nil, tooManyFilledRows("instants")
 	}
 	columns := slices.Concat(pick(in.Columns, spec.Keys), InterpColumns, pick(in.Columns, spec.Inputs))
-	return NewNode("Interpolate", columns, func(ctx context.Context, m *memory.Meter, emit Emit) error {
-		p := &interpolator{Interpolation: spec, count: int64(steps) + 1, previous: NewBatch(in.Columns), out: newBuilder(ctx, m.Pool, columns, emit)}
-		s, errDone := splitter{keys: spec.Keys}, errors.New("last instant reached")
-		err := in.Run(ctx, m.Pool, func(b *Batch) error {
+	return NewNode("Interpolate", columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
+		p := &interpolator{Interpolation: spec, count: int64(steps) + 1, previous: NewBatch(m, in.Columns), out: newBuilder(m, columns, emit)}
+		s, errDone := splitter{memory: m, keys: spec.Keys}, errors.New("last instant reached")
+		err := in.Run(ctx, m, func(b *Batch) error {
 			if len(spec.Keys) == 0 && p.done == p.count {
 				return errDone
 			}
@@ -291,7 +291,7 @@ func (p *interpolator) emitUntil(before, after rowRef) error {
 			columns[i].AppendValue(nearest.value(key))
 		}
 		columns = columns[len(p.Keys):]
-		columns[0].Ints = append(columns[0].Ints, ts)
+		columns[0].AppendInt(ts)
 		columns[1].AppendValue(sql.Bool(!exact))
 		for i, c := range p.Inputs {
 			v := nearest.value(c)

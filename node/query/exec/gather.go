@@ -6,16 +6,17 @@ import (
 	"sort"
 	"sync"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
 // This file combines the pages of several leaders into one stream.
 
 // Fetch returns a page of about pageBytes from one leader. after is nil for the first page. Fetch
-// counts the memory that it needs for the page in m.
-type Fetch func(ctx context.Context, m *memory.Meter, after *route.Position, pageBytes int) (*route.Page, error)
+// allocates the page from m. It returns a refused allocation as an error.
+type Fetch func(ctx context.Context, m *alloc.Allocator, after *route.Position, pageBytes int) (*route.Page, error)
 
 // ErrAltered reports that the pages of a query do not have the columns that it was planned with.
 var ErrAltered = &sql.Error{Code: sql.CodeInvalid, Text: "the table was altered while the query ran; retry the query"}
@@ -34,14 +35,14 @@ const (
 // Gather returns the rows of leaf from several leaders, which it queries in parallel. If the leaf
 // returns its rows in order, so does Gather.
 func Gather(leaf *Leaf, sources []Fetch) *Node {
-	return NewNode("Scan", leaf.Columns, func(ctx context.Context, m *memory.Meter, emit Emit) error {
-		g := &gather{columns: leaf.Columns, pool: m.Pool, pageBytes: PageBytes, slots: make(chan struct{}, maxFetches)}
+	return NewNode("Scan", leaf.Columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
+		g := &gather{columns: leaf.Columns, memory: m, pageBytes: PageBytes, slots: make(chan struct{}, maxFetches)}
 		streams := make([]*stream, len(sources))
 		for i, fetch := range sources {
 			streams[i] = &stream{fetch: fetch, index: i}
 		}
 		ctx, cancel := context.WithCancel(ctx)
-		defer g.fetching.Wait()
+		defer g.finish(ctx, slices.Clone(streams))
 		defer cancel()
 		merges := len(leaf.Order) > 0 && len(streams) > 1
 		if merges || leaf.MergesTables || leaf.Aggregation != nil {
@@ -58,7 +59,7 @@ func Gather(leaf *Leaf, sources []Fetch) *Node {
 // gather is the state of a running Gather.
 type gather struct {
 	columns   []sql.Column
-	pool      *memory.Pool
+	memory    *alloc.Allocator
 	pageBytes int
 	slots     chan struct{} // has an element for each request in progress
 	fetching  sync.WaitGroup
@@ -78,33 +79,44 @@ type stream struct {
 // fetched is a page with its memory, or an error.
 type fetched struct {
 	Batch
-	next  *route.Position
-	meter *memory.Meter
-	err   error
+	next   *route.Position
+	memory *alloc.Allocator
+	err    error
+}
+
+// finish waits for the cancelled requests, and releases all pages.
+func (g *gather) finish(ctx context.Context, streams []*stream) {
+	for _, s := range streams {
+		s.current.memory.Release()
+		if s.pending != nil {
+			cpu.Release(ctx)
+			(<-s.pending).memory.Release()
+		}
+	}
+	g.fetching.Wait()
 }
 
 // request fetches and checks one page.
 func (g *gather) request(ctx context.Context, fetch Fetch, after *route.Position) fetched {
 	g.slots <- struct{}{} // the holders return when ctx ends
 	defer func() { <-g.slots }()
-	m, size := &memory.Meter{Pool: g.pool}, g.pageBytes
+	m, size := g.memory.Fork(ctx), g.pageBytes
 	if after == nil { // most results are small, and should reserve little
 		size = min(size, PageBytes)
 	}
 	p, err := fetch(ctx, m, after, size)
-	m.Release()
 	if err != nil {
-		return fetched{err: err}
+		return fetched{memory: m, err: err}
 	}
 	// Operators size their batches by the declared lengths, so these must not have grown.
 	fits := func(v sql.Values, c sql.Column) bool {
 		return v.Type == c.Type && v.DisplayLength() <= c.DisplayLength()
 	}
 	if !slices.EqualFunc(p.Columns, g.columns, fits) {
-		return fetched{err: ErrAltered}
+		return fetched{memory: m, err: ErrAltered}
 	}
 	page := Batch{Columns: p.Columns, Rows: p.Rows}
-	return fetched{Batch: page, next: p.Next, meter: m, err: m.GrowTo(ctx, Bytes(&page))}
+	return fetched{Batch: page, next: p.Next, memory: m}
 }
 
 // prefetch requests the next page of s in the background, unless it was requested or does not exist.
@@ -112,16 +124,21 @@ func (g *gather) prefetch(ctx context.Context, s *stream) {
 	if s.pending == nil && !s.ended {
 		pending, after := make(chan fetched, 1), s.current.next
 		s.pending = pending
-		g.fetching.Go(func() { pending <- g.request(ctx, s.fetch, after) })
+		g.fetching.Go(func() {
+			ctx := cpu.Fork(ctx)
+			defer cpu.Release(ctx)
+			pending <- g.request(ctx, s.fetch, after)
+		})
 	}
 }
 
 // advance moves s to its next page, which may be empty. It returns false after the last page.
 func (g *gather) advance(ctx context.Context, s *stream) (bool, error) {
-	if s.current.meter != nil {
-		s.current.meter.Release()
-	}
+	s.current.memory.Release()
 	s.current, s.row = fetched{}, 0
+	if !s.ended && len(s.pending) == 0 {
+		cpu.Release(ctx)
+	}
 	switch {
 	case s.ended:
 		return false, nil
@@ -187,7 +204,7 @@ func (g *gather) merge(ctx context.Context, streams []*stream, keys []SortKey, e
 			return err
 		}
 	}
-	out := newBuilder(ctx, g.pool, g.columns, emit)
+	out := newBuilder(g.memory, g.columns, emit)
 	for len(queue) > 0 {
 		s := queue[len(queue)-1]
 		queue = queue[:len(queue)-1]

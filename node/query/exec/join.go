@@ -1,13 +1,15 @@
 package exec
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
 	"slices"
 	"strings"
 
-	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
+	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
 
@@ -26,16 +28,16 @@ type JoinInput struct {
 // It is a merge join, which holds only the rows of the right side that share one timestamp.
 func Join(left, right JoinInput, condition *expr.Expr) *Node {
 	columns := slices.Concat(left.Columns, right.Columns)
-	return NewNode("Merge join", columns, func(ctx context.Context, m *memory.Meter, emit Emit) error {
-		next, stop := Pull(ctx, m.Pool, right.Node)
+	return NewNode("Merge join", columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
+		next, stop := Pull(ctx, m, right.Node)
 		defer stop()
-		j := &joiner{left: left, right: right, condition: condition, meter: m, next: next, input: &Batch{},
-			group: NewBatch(right.Columns), pair: NewBatch(columns), out: newBuilder(ctx, m.Pool, columns, emit)}
+		j := &joiner{left: left, right: right, condition: condition, memory: m, next: next, input: &Batch{},
+			group: NewBatch(m, right.Columns), pair: NewBatch(m, columns), out: newBuilder(m, columns, emit)}
 		err := j.nextGroup(ctx)
 		if err != nil {
 			return err
 		}
-		err = left.Run(ctx, m.Pool, func(b *Batch) error {
+		err = left.Run(ctx, m, func(b *Batch) error {
 			for row := range b.Rows {
 				if err := j.joinRow(ctx, rowRef{b, row}); err != nil {
 					return err
@@ -57,10 +59,10 @@ var errStopped = errors.New("the consumer needs no more rows")
 
 // Pull runs n as a coroutine. next returns a batch that is valid until the following call, or nil
 // after the last one. The caller must call stop.
-func Pull(ctx context.Context, pool *memory.Pool, n *Node) (next func() (*Batch, error), stop func()) {
+func Pull(ctx context.Context, m *alloc.Allocator, n *Node) (next func() (*Batch, error), stop func()) {
 	var err error
 	pull, stop := iter.Pull(func(yield func(*Batch) bool) {
-		err = n.Run(ctx, pool, func(b *Batch) error {
+		err = n.Run(ctx, m, func(b *Batch) error {
 			if !yield(b) {
 				return errStopped
 			}
@@ -77,7 +79,7 @@ func Pull(ctx context.Context, pool *memory.Pool, n *Node) (next func() (*Batch,
 type joiner struct {
 	left, right JoinInput
 	condition   *expr.Expr
-	meter       *memory.Meter
+	memory      *alloc.Allocator
 
 	next  func() (*Batch, error) // reads the right side
 	input *Batch                 // its current batch; nil at its end
@@ -103,6 +105,10 @@ func (j *joiner) nextGroup(ctx context.Context) (err error) {
 		}
 	}
 	Reset(j.group)
+	for _, key := range j.keys {
+		j.memory.Free(int64(len(key)))
+	}
+	clear(j.keys)
 	j.keys, j.byKey, j.matched = j.keys[:0], j.byKey[:0], j.matched[:0]
 	for j.input != nil {
 		if j.row == j.input.Rows {
@@ -110,22 +116,20 @@ func (j *joiner) nextGroup(ctx context.Context) (err error) {
 				return err
 			}
 			j.row = 0
-			if err := ReserveBuffer(ctx, j.meter, j.group, Bytes(j.group)+int64(mapEntryBytes*j.group.Rows)); err != nil {
-				return err
-			}
 			continue
 		}
 		if j.group.Rows > 0 && compareRows([]SortKey{{Column: j.right.Time}}, j.input, j.row, j.group, 0) != 0 {
 			break
 		}
 		if j.encodeKey(&j.right, rowRef{j.input, j.row}) {
-			j.byKey = append(j.byKey, int32(j.group.Rows))
+			j.byKey = alloc.Append(j.memory, j.byKey, int32(j.group.Rows))
 		}
-		j.keys, j.matched = append(j.keys, string(j.key)), append(j.matched, false)
+		j.keys = alloc.Append(j.memory, j.keys, alloc.String(j.memory, j.key))
+		j.matched = alloc.Append(j.memory, j.matched, false)
 		Append(j.group, j.input, j.row, j.row+1)
 		j.row++
 	}
-	slices.SortStableFunc(j.byKey, func(a, b int32) int { return j.compareKey(a, j.keys[b]) })
+	expr.Sort(j.byKey, CancelCheck(ctx), func(a, b int32) int { return cmp.Or(j.compareKey(a, j.keys[b]), int(a-b)) })
 	return nil
 }
 
@@ -133,7 +137,7 @@ func (j *joiner) compareKey(row int32, key string) int { return strings.Compare(
 
 // encodeKey sets j.key to the keys of a row. It returns false if a NULL rules out any partner.
 func (j *joiner) encodeKey(side *JoinInput, r rowRef) bool {
-	j.key = appendKey(j.key[:0], r.Batch, side.Keys, r.row)
+	j.key = appendKey(j.memory, j.key[:0], r.Batch, side.Keys, r.row)
 	isNull := func(column int) bool { return r.Columns[column].Nulls.Get(r.row) }
 	return !isNull(side.Time) && !slices.ContainsFunc(side.Keys, isNull)
 }
@@ -182,7 +186,7 @@ func (j *joiner) joinRow(ctx context.Context, left rowRef) error {
 	if !found && j.left.Outer {
 		return j.emit(left, rowRef{})
 	}
-	return cancelled(ctx)
+	return cpu.Yield(ctx)
 }
 
 func (j *joiner) accepts(left, right rowRef) bool {

@@ -7,8 +7,9 @@ import (
 	"math"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode"
@@ -102,36 +103,37 @@ type pageScan struct {
 	*Leaf
 	src      Source
 	request  *route.PageRequest
-	pool     *memory.Pool
 	from     route.Position
 	deadline time.Time
 
 	out      *Batch
-	outMeter *memory.Meter
 	next     *route.Position // where the page has ended, if rows may follow
 	rowsRead int64
 
-	scratch   memory.Meter // counts the buffers below, and those of the storage engine
-	width     int          // their bytes for each row
-	in        Batch        // the values of Fields; shares memory with the stored rows or with copies
-	copies    *Batch
-	selection selection
-	outputs   Batch
-	times     scan.ColumnSummary // the summary of the timestamps of a block
+	scratch      *alloc.Allocator // for the buffers below
+	width        int              // their bytes for each row
+	in           Batch            // the values of Fields; shares memory with the stored rows or with copies
+	copies       *Batch
+	selection    *selection
+	outputs      Batch
+	decodedBytes int64              // charged for the buffers of the storage engine
+	times        scan.ColumnSummary // the summary of the timestamps of a block
 }
 
-// Page returns the page that r asks for, and counts it in m. A page ends when it reaches r.Bytes or
+// Page returns the page that r asks for, allocated from m. A page ends when it reaches r.Bytes or
 // has taken r.Duration, so that a long query is a series of short requests.
-func (l *Leaf) Page(ctx context.Context, m *memory.Meter, src Source, r *route.PageRequest) (*route.Page, error) {
+func (l *Leaf) Page(ctx context.Context, m *alloc.Allocator, src Source, r *route.PageRequest) (*route.Page, error) {
 	fields := columnsOfFields(l.Fields)
+	scratch := m.Fork(ctx)
+	defer scratch.Release()
 	s := &pageScan{
-		Leaf: l, src: src, request: r, pool: m.Pool, deadline: time.Now().Add(r.Duration),
+		Leaf: l, src: src, request: r, deadline: time.Now().Add(r.Duration),
 		from: *cmp.Or(r.After, &route.Position{Time: math.MinInt64}),
-		out:  NewBatch(l.Columns), outMeter: m, scratch: memory.Meter{Pool: m.Pool},
+		out:  NewBatch(m, l.Columns), scratch: scratch,
 		width: RowWidth(fields) + evalWidth(l.Filter) + max(evalWidth(l.Outputs...), RowWidth(l.Columns)),
-		in:    *NewBatch(fields), copies: NewBatch(fields), selection: selection{out: NewBatch(fields)},
+		in:    *NewBatch(scratch, fields), copies: NewBatch(scratch, fields), selection: newSelection(scratch, fields),
+		outputs: Batch{Columns: alloc.Make[sql.Values](scratch, len(l.Outputs))},
 	}
-	defer s.scratch.Release()
 	var err error
 	switch {
 	case l.Range.From >= l.Range.To && !l.EmptyGroups:
@@ -142,7 +144,7 @@ func (l *Leaf) Page(ctx context.Context, m *memory.Meter, src Source, r *route.P
 	default:
 		err = s.collectRows(ctx)
 	}
-	if err := cmp.Or(cancelled(ctx), err); err != nil {
+	if err := cmp.Or(cpu.Yield(ctx), err); err != nil {
 		return nil, err
 	}
 	return &route.Page{Columns: s.out.Columns, Rows: s.out.Rows, Next: s.next, RowsRead: s.rowsRead}, nil
@@ -196,7 +198,7 @@ func (s *pageScan) startOf(t *catalog.Table) int64 {
 
 // collectRows fills the page with rows in table order.
 func (s *pageScan) collectRows(ctx context.Context) error {
-	rows := NewNode("Read", s.Columns, func(ctx context.Context, _ *memory.Meter, emit Emit) error {
+	rows := NewNode("Read", s.Columns, func(ctx context.Context, _ *alloc.Allocator, emit Emit) error {
 		return s.inTableOrder(ctx, s.full, func(tables []*catalog.Table, keys *Batch) error {
 			if s.TagsOnly {
 				return emit(keys)
@@ -210,9 +212,9 @@ func (s *pageScan) collectRows(ctx context.Context) error {
 	if len(s.TopBy) > 0 {
 		rows = Sort(rows, s.TopBy, s.Limit)
 	}
-	return rows.Run(ctx, s.pool, func(b *Batch) error {
+	return rows.Run(ctx, s.scratch, func(b *Batch) error {
 		Append(s.out, b, 0, b.Rows)
-		return ReserveBuffer(ctx, s.outMeter, s.out, 0)
+		return nil
 	})
 }
 
@@ -268,20 +270,19 @@ func (s *pageScan) read(ctx context.Context, tables []*catalog.Table, r tableRea
 			current = i
 			return r.begin(i)
 		},
-		Rows: func(rows *sql.Rows) error {
-			// Half of the reservation is for the storage engine, which holds the decoded block.
-			err := s.scratch.GrowTo(ctx, int64(2*s.width*min(step, rows.Len())))
+		Rows: func(rows *sql.Rows) (err error) {
+			s.chargeDecoded(rows)
 			for from := 0; from < rows.Len() && err == nil; from += step {
 				to := min(from+step, rows.Len())
 				outputs := s.evaluate(tables[current], rows, from, to)
-				err = cmp.Or(cancelled(ctx), r.rows(current, outputs, s.scanTime(rows.Timestamps[to-1])))
+				err = cmp.Or(cpu.Yield(ctx), r.rows(current, outputs, s.scanTime(rows.Timestamps[to-1])))
 			}
 			return err
 		},
 	}
 	if s.Filter != nil || r.block != nil {
 		visitor.Block = func(b *scan.Summary) bool {
-			if s.overdue() { // only r.rows can end the page
+			if s.overdue() || cpu.Yield(ctx) != nil { // only r.rows can end the page
 				return false
 			}
 			if s.Filter != nil {
@@ -294,6 +295,19 @@ func (s *pageScan) read(ctx context.Context, tables []*catalog.Table, r tableRea
 		Name: s.src.Name, SchemaHash: s.src.Schema.Hash(), Tables: tables,
 		Columns: s.Stored, Range: s.Range, Descending: s.Descending, FirstRows: min(r.firstRows, scan.BatchRows),
 	}, visitor)
+}
+
+// chargeDecoded charges the buffers of the storage engine, which it recycles between queries and so
+// allocates itself. They hold the largest batch so far three times: encoded, decoded and copied.
+func (s *pageScan) chargeDecoded(rows *sql.Rows) {
+	bytes := alloc.Size[int64](rows.Len()) + alloc.Size[sql.Values](len(rows.Columns))
+	for i := range rows.Columns {
+		bytes += rows.Columns[i].Size()
+	}
+	if more := 3*bytes - s.decodedBytes; more > 0 {
+		s.scratch.Charge(more)
+		s.decodedBytes += more
+	}
 }
 
 // summaryOf returns the summary of a field in a block, or nil if there is none or field is negative.

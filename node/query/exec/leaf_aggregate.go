@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -27,6 +26,7 @@ import (
 type pageAggregation struct {
 	*pageScan
 	groups     *groupTable
+	emptyBytes int64 // the memory of groups before the first row
 	keyColumns []int
 	summaries  []*scan.ColumnSummary
 
@@ -47,11 +47,12 @@ const limitRowsHint = 16
 
 // aggregate fills the page with partial states.
 func (s *pageScan) aggregate(ctx context.Context) error {
-	m := &memory.Meter{Pool: s.pool}
+	m := s.scratch.Fork(ctx)
 	defer m.Release()
 	keys := s.Columns[:len(s.TableKeys)+len(s.Aggregation.Keys)]
-	a := &pageAggregation{pageScan: s, groups: newGroupTable(s.Aggregation, keys, m), keyColumns: Indexes(0, len(keys)), end: math.MaxInt64}
+	a := &pageAggregation{pageScan: s, groups: newGroupTable(s.Aggregation, keys, m, s.scratch), keyColumns: Indexes(0, len(keys)), end: math.MaxInt64}
 	a.groups.byPane = true
+	a.emptyBytes = m.Used()
 	reader := tableReader{firstRows: limitRowsHint * s.Limit, begin: a.beginTable}
 	reader.rows = func(i int, b *Batch, last int64) error { return a.addRows(ctx, i, b, last) }
 	if s.FirstValues {
@@ -66,16 +67,13 @@ func (s *pageScan) aggregate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := s.outMeter.GrowTo(ctx, 2*a.stateBytes()); err != nil {
-		return err
-	}
 	a.groups.appendStates(s.out)
 	return nil
 }
 
 // stateBytes bounds the size of the page, in which each group repeats its key.
 func (a *pageAggregation) stateBytes() int64 {
-	return a.groups.bytes() + a.groups.windowKeyBytes
+	return a.groups.memory.Used() - a.emptyBytes + a.groups.windowKeyBytes
 }
 
 func (a *pageAggregation) full() bool { return a.stateBytes() >= int64(a.request.Bytes) || a.overdue() }

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -26,9 +26,9 @@ import (
 
 // mergePartitions fills the page with the rows of one partition after another.
 func (s *pageScan) mergePartitions(ctx context.Context) error {
-	m := memory.Meter{Pool: s.pool}
+	m := s.scratch.Fork(ctx)
 	defer m.Release()
-	partitions, err := s.listPartitions(ctx, &m)
+	partitions, err := s.listPartitions(ctx, m)
 	if err != nil {
 		return err
 	}
@@ -50,22 +50,21 @@ func (s *pageScan) mergePartitions(ctx context.Context) error {
 }
 
 // listPartitions returns the tables of the remaining partitions by encoded key, each in name order.
-func (s *pageScan) listPartitions(ctx context.Context, m *memory.Meter) (map[string][]*catalog.Table, error) {
-	const pointerBytes = 16 // in a slice that grows
-	partitions, columns, bytes := map[string][]*catalog.Table{}, Indexes(0, len(s.TableKeys)), 0
+func (s *pageScan) listPartitions(ctx context.Context, m *alloc.Allocator) (map[string][]*catalog.Table, error) {
+	partitions, columns := map[string][]*catalog.Table{}, Indexes(0, len(s.TableKeys))
 	var key []byte
 	err := s.listTables(ctx, "", func() bool { return false }, func(tables []*catalog.Table, keys *Batch) error {
 		for i, t := range tables {
-			if key = appendKey(key[:0], keys, columns, i); string(key) < s.from.Key {
+			if key = appendKey(m, key[:0], keys, columns, i); string(key) < s.from.Key {
 				continue
 			}
 			list := partitions[string(key)]
-			if bytes += pointerBytes; list == nil {
-				bytes += 2*mapEntryBytes + len(key)
+			if list == nil {
+				m.Charge(int64(len(key)))
 			}
-			partitions[string(key)] = append(list, t)
+			alloc.Put(m, partitions, string(key), alloc.Append(m, list, t))
 		}
-		return m.GrowTo(ctx, int64(bytes))
+		return nil
 	})
 	return partitions, err
 }
@@ -74,7 +73,7 @@ func (s *pageScan) listPartitions(ctx context.Context, m *memory.Meter) (map[str
 // a descending scan (see pageScan).
 type timeMerge struct {
 	*pageScan
-	meter memory.Meter
+	memory *alloc.Allocator
 	// The rows from start up to, but not including, end are collected. end only moves backward.
 	start, end route.Position
 	earliest   int64 // the first time that has been read
@@ -86,14 +85,12 @@ type timeMerge struct {
 	tables []*catalog.Table // of each row
 }
 
-// mergeRowBytes is the memory of a timeMerge for each row, apart from its values.
-const mergeRowBytes = 24 + sortRowBytes
-
 // mergeTables appends rows of one partition to the page. It sets s.next if more may follow.
 func (s *pageScan) mergeTables(ctx context.Context, tables []*catalog.Table, start route.Position) error {
-	m := &timeMerge{pageScan: s, meter: memory.Meter{Pool: s.pool}, rows: NewBatch(s.Columns), shrinkAt: time.Now().Add(s.request.Duration),
+	memory := s.scratch.Fork(ctx)
+	defer memory.Release()
+	m := &timeMerge{pageScan: s, memory: memory, rows: NewBatch(memory, s.Columns), shrinkAt: time.Now().Add(s.request.Duration),
 		start: start, end: route.Position{Key: start.Key, Time: math.MaxInt64}, earliest: math.MaxInt64}
-	defer m.meter.Release()
 	if end := start.Time + start.Span; start.Span > 0 && end > start.Time { // unless it overflows
 		m.end.Time = end
 	}
@@ -109,9 +106,6 @@ func (s *pageScan) mergeTables(ctx context.Context, tables []*catalog.Table, sta
 		next := m.end
 		next.Span = m.nextSpan()
 		s.next = &next
-	}
-	if err := ReserveBuffer(ctx, s.outMeter, s.out, Bytes(m.rows)); err != nil {
-		return err
 	}
 	appendRows(s.out, m.rows, order)
 	return nil
@@ -131,9 +125,6 @@ func (m *timeMerge) readChunk(ctx context.Context, tables []*catalog.Table) erro
 		},
 		rows: func(i int, b *Batch, last int64) error {
 			m.add(tables[i], b, last)
-			if err := ReserveBuffer(ctx, &m.meter, m.rows, int64(mergeRowBytes*m.rows.Rows)); err != nil {
-				return err
-			}
 			if taken += b.Rows; last >= m.end.Time || m.Limit > 0 && taken >= m.Limit {
 				return scan.ErrStop
 			}
@@ -152,7 +143,8 @@ func (m *timeMerge) add(t *catalog.Table, b *Batch, last int64) {
 			break
 		}
 		m.earliest = min(m.earliest, ts)
-		m.times, m.tables = append(m.times, ts), append(m.tables, t)
+		m.times = alloc.Append(m.memory, m.times, ts)
+		m.tables = alloc.Append(m.memory, m.tables, t)
 	}
 	Append(m.rows, b, 0, len(m.times)-m.rows.Rows)
 	if m.Limit > 0 && m.rows.Rows/2 > m.Limit {
@@ -173,7 +165,7 @@ func (m *timeMerge) add(t *catalog.Table, b *Batch, last int64) {
 // sorted returns the collected rows that are before the end, in order. Tables are read in name order
 // and the sort is stable, so the time is the only sort key.
 func (m *timeMerge) sorted() []int32 {
-	return slices.DeleteFunc(radixOrder(m.times), func(row int32) bool {
+	return slices.DeleteFunc(radixOrder(m.memory, m.times), func(row int32) bool {
 		return m.times[row] > m.end.Time || m.times[row] == m.end.Time && m.tables[row].Name >= m.end.Table
 	})
 }
@@ -186,7 +178,9 @@ func (m *timeMerge) keepFirst(n int) {
 		order = order[:n]
 	}
 	keepRows(m.rows, order)
-	m.times, m.tables = pick(m.times, order), pick(m.tables, order)
+	m.times = keep(m.memory, m.times, order)
+	m.tables = keep(m.memory, m.tables, order)
+	alloc.Drop(m.memory, order)
 }
 
 // nextSpan estimates the length of time that fills the next page. It returns zero for "unknown".

@@ -8,8 +8,9 @@ import (
 	"math"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
@@ -41,11 +42,11 @@ func (l *Leaf) loadTables(b *Batch, schema *catalog.Schema, tables ...*catalog.T
 
 // TablePredicate returns TableFilter as a function, or nil if there is no filter. The function is
 // not safe for concurrent use.
-func (l *Leaf) TablePredicate(schema *catalog.Schema) func(*catalog.Table) bool {
+func (l *Leaf) TablePredicate(m *alloc.Allocator, schema *catalog.Schema) func(*catalog.Table) bool {
 	if l.TableFilter == nil {
 		return nil
 	}
-	b := NewBatch(columnsOfFields(l.TableFields))
+	b := NewBatch(m, columnsOfFields(l.TableFields))
 	return func(t *catalog.Table) bool {
 		l.loadTables(b, schema, t)
 		return l.TableFilter.Eval(b).Value(0).Int != 0
@@ -83,24 +84,21 @@ type chunkFunc func(tables []*catalog.Table, keys *Batch) error
 // listTables passes the selected tables to visit, starting at the name from. It ends the page if full
 // returns true between two chunks.
 func (s *pageScan) listTables(ctx context.Context, from string, full func() bool, visit chunkFunc) error {
-	columns, m := columnsOfFields(s.TableFields), memory.Meter{Pool: s.pool}
+	columns, m := columnsOfFields(s.TableFields), s.scratch.Fork(ctx)
 	defer m.Release()
 	width := 2*RowWidth(columns) + evalWidth(s.TableFilter) + evalWidth(s.TableKeys...)
 	if s.EmptyGroups { // a page cannot end within the tables that have no rows
 		width += RowWidth(s.Columns)
 	}
 	size := min(batchRows(width), maxChunkTables)
-	fields, selected, keys := NewBatch(columns), selection{out: NewBatch(columns)}, &Batch{}
+	fields, selected, keys := NewBatch(m, columns), newSelection(m, columns), NewBatch(m, ColumnsOf(s.TableKeys))
 	flush := func(tables []*catalog.Table) error {
-		if err := m.GrowTo(ctx, int64(width*len(tables))); err != nil {
-			return err
-		}
 		b := fields
 		if s.loadTables(b, s.src.Schema, tables...); s.TableFilter != nil {
 			b = selected.filter(b, s.TableFilter)
 			tables = pick(tables, selected.rows)
 		}
-		if err := cancelled(ctx); err != nil || len(tables) == 0 {
+		if err := cpu.Yield(ctx); err != nil || len(tables) == 0 {
 			return err
 		}
 		return visit(tables, eval(keys, s.TableKeys, b))
@@ -117,7 +115,7 @@ func (s *pageScan) listTables(ctx context.Context, from string, full func() bool
 			}
 		}
 		if s.inSlice(t) {
-			chunk = append(chunk, t)
+			chunk = alloc.Append(m, chunk, t)
 		}
 	}
 	return flush(chunk)

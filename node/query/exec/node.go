@@ -6,8 +6,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/node/memory"
+	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
 
@@ -17,8 +18,8 @@ type Batch = expr.Batch
 // Emit receives the output of an operator. An error stops the operator, which returns it.
 type Emit func(*Batch) error
 
-// Body computes the output of an operator. It counts the memory that it holds in m.
-type Body func(ctx context.Context, m *memory.Meter, emit Emit) error
+// Body computes the output of an operator. It allocates from m, which is released when it returns.
+type Body func(ctx context.Context, m *alloc.Allocator, emit Emit) error
 
 // Node is an operator with its inputs.
 type Node struct {
@@ -39,18 +40,21 @@ func NewNode(name string, columns []sql.Column, body Body, inputs ...*Node) *Nod
 }
 
 // Run passes the operator's rows to emit, in batches that are not empty. It returns the cause of ctx
-// if that ends first.
-func (n *Node) Run(ctx context.Context, pool *memory.Pool, emit Emit) error {
-	m := &memory.Meter{Pool: pool}
+// if that ends first. The operator's memory is charged to the budget of parent.
+func (n *Node) Run(ctx context.Context, parent *alloc.Allocator, emit Emit) error {
+	m := parent.Fork(ctx)
 	defer m.Release()
 	resumed := time.Now()
 	err := n.body(ctx, m, func(b *Batch) error {
-		if err := cancelled(ctx); err != nil || b.Rows == 0 {
+		if err := cpu.Yield(ctx); err != nil || b.Rows == 0 {
 			return err
 		}
 		n.rows += int64(b.Rows)
 		n.elapsed += time.Since(resumed)
 		err := emit(b)
+		if err == nil {
+			err = cpu.Yield(ctx) // the consumer may have waited
+		}
 		resumed = time.Now()
 		return err
 	})
@@ -61,12 +65,9 @@ func (n *Node) Run(ctx context.Context, pool *memory.Pool, emit Emit) error {
 	return err
 }
 
-// cancelled is like context.Cause, but takes no lock while ctx is live.
-func cancelled(ctx context.Context) error {
-	if ctx.Err() == nil {
-		return nil
-	}
-	return context.Cause(ctx)
+// CancelCheck returns the function for expr.Env.Cancelled. It yields the CPU slot of ctx.
+func CancelCheck(ctx context.Context) func() bool {
+	return func() bool { return cpu.Yield(ctx) != nil }
 }
 
 // maxDetailBytes bounds the description of one operator in EXPLAIN.
@@ -76,13 +77,13 @@ const maxDetailBytes = 1000
 // plan, discards its rows, and adds the row count and time of each operator.
 func Explain(root *Node, analyze bool) *Node {
 	columns := []sql.Column{{Name: "QUERY_PLAN", Type: sql.TypeVarchar, Length: 4 * maxDetailBytes}}
-	return NewNode("Explain", columns, func(ctx context.Context, m *memory.Meter, emit Emit) error {
+	return NewNode("Explain", columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
 		if analyze {
-			if err := root.Run(ctx, m.Pool, func(*Batch) error { return nil }); err != nil {
+			if err := root.Run(ctx, m, func(*Batch) error { return nil }); err != nil {
 				return err
 			}
 		}
-		out := NewBatch(columns)
+		out := NewBatch(m, columns)
 		root.explain(out, 0, analyze)
 		return emit(out)
 	})

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 )
 
@@ -18,7 +18,7 @@ func Values(b *Batch) *Node {
 	for i := range columns {
 		columns[i] = b.Columns[i].Column
 	}
-	return NewNode("Values", columns, func(_ context.Context, _ *memory.Meter, emit Emit) error { return emit(b) })
+	return NewNode("Values", columns, func(_ context.Context, _ *alloc.Allocator, emit Emit) error { return emit(b) })
 }
 
 // ColumnsOf returns the types of expressions.
@@ -51,9 +51,9 @@ func eval(out *Batch, exprs []*expr.Expr, in *Batch) *Batch {
 
 // Project evaluates expressions for each row.
 func Project(in *Node, exprs []*expr.Expr) *Node {
-	return NewNode("Project", ColumnsOf(exprs), func(ctx context.Context, m *memory.Meter, emit Emit) error {
-		var out Batch
-		return runInSteps(ctx, m, in, evalWidth(exprs...), func(b *Batch) error { return emit(eval(&out, exprs, b)) })
+	return NewNode("Project", ColumnsOf(exprs), func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
+		out := NewBatch(m, ColumnsOf(exprs))
+		return runInSteps(ctx, m, in, evalWidth(exprs...), func(b *Batch) error { return emit(eval(out, exprs, b)) })
 	}, in)
 }
 
@@ -63,18 +63,31 @@ func Pick(in *Node, indexes []int) *Node {
 		return in
 	}
 	columns := pick(in.Columns, indexes)
-	return NewNode("Pick columns", columns, func(ctx context.Context, m *memory.Meter, emit Emit) error {
+	return NewNode("Pick columns", columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
+		out := NewBatch(m, columns)
 		return runInSteps(ctx, m, in, RowWidth(columns), func(b *Batch) error {
-			return emit(&Batch{Columns: pick(b.Columns, indexes), Rows: b.Rows})
+			for i, at := range indexes {
+				out.Columns[i] = b.Columns[at]
+			}
+			out.Rows = b.Rows
+			return emit(out)
 		})
 	}, in)
 }
 
 // selection reduces batches to some of their rows. It reuses its buffers.
 type selection struct {
-	rows []int32 // in ascending order
-	out  *Batch
+	memory *alloc.Allocator
+	rows   []int32 // in ascending order
+	out    *Batch
 }
+
+func newSelection(m *alloc.Allocator, columns []sql.Column) *selection {
+	return &selection{memory: m, out: NewBatch(m, columns)}
+}
+
+// reset empties s.rows, and makes room in it for all rows of b.
+func (s *selection) reset(b *Batch) { s.rows = alloc.Grow(s.memory, s.rows[:0], b.Rows) }
 
 // of returns the selected rows of b.
 func (s *selection) of(b *Batch) *Batch {
@@ -88,41 +101,36 @@ func (s *selection) of(b *Batch) *Batch {
 
 // filter selects and returns the rows of b for which condition is true.
 func (s *selection) filter(b *Batch, condition *expr.Expr) *Batch {
-	s.rows = condition.Matches(b, s.rows[:0])
+	s.reset(b)
+	s.rows = condition.Matches(b, s.rows)
 	return s.of(b)
 }
 
 // Filter returns the rows for which condition is true.
 func Filter(in *Node, condition *expr.Expr) *Node {
-	return NewNode("Filter", in.Columns, func(ctx context.Context, m *memory.Meter, emit Emit) error {
-		s := selection{out: NewBatch(in.Columns)}
+	return NewNode("Filter", in.Columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
+		s := newSelection(m, in.Columns)
 		return runInSteps(ctx, m, in, evalWidth(condition)+RowWidth(in.Columns), func(b *Batch) error {
 			return emit(s.filter(b, condition))
 		})
 	}, in)
 }
 
-// mapEntryBytes estimates the memory of a map entry with a string key, without the key's bytes.
-const mapEntryBytes = 64
-
 // Distinct returns the first of each set of equal rows.
 func Distinct(in *Node) *Node {
-	return NewNode("Distinct", in.Columns, func(ctx context.Context, m *memory.Meter, emit Emit) error {
-		s, all := selection{out: NewBatch(in.Columns)}, Indexes(0, len(in.Columns))
-		seen, seenBytes := map[string]struct{}{}, int64(0)
+	return NewNode("Distinct", in.Columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
+		s, all := newSelection(m, in.Columns), Indexes(0, len(in.Columns))
+		seen := map[string]struct{}{}
 		var key []byte
-		return in.Run(ctx, m.Pool, func(b *Batch) error {
-			s.rows = s.rows[:0]
+		return in.Run(ctx, m, func(b *Batch) error {
+			s.reset(b)
 			for row := range b.Rows {
-				key = appendKey(key[:0], b, all, row)
+				key = appendKey(m, key[:0], b, all, row)
 				if _, ok := seen[string(key)]; ok {
 					continue
 				}
-				seenBytes += int64(len(key) + mapEntryBytes)
-				if err := m.GrowTo(ctx, seenBytes); err != nil {
-					return err
-				}
-				seen[string(key)], s.rows = struct{}{}, append(s.rows, int32(row))
+				alloc.Put(m, seen, alloc.String(m, key), struct{}{})
+				s.rows = append(s.rows, int32(row))
 			}
 			return emit(s.of(b))
 		})
@@ -133,15 +141,15 @@ func Distinct(in *Node) *Node {
 // rows of a partition must be adjacent. Without keys, all rows are one partition. Limit stops its
 // input as soon as no further row can be selected.
 func Limit(in *Node, keys []int, partitions, rows sql.Limit) *Node {
-	return NewNode("Limit", in.Columns, func(ctx context.Context, m *memory.Meter, emit Emit) error {
-		out, s := newBuilder(ctx, m.Pool, in.Columns, emit), splitter{keys: keys}
+	return NewNode("Limit", in.Columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
+		out, s := newBuilder(m, in.Columns, emit), splitter{memory: m, keys: keys}
 		lastPartition, lastRow := partitions.Offset+partitions.Count, rows.Offset+rows.Count
 		if len(keys) == 0 {
 			lastPartition = min(lastPartition, 1)
 		}
 		var partition, seen uint64             // the current partition, counted from 1, and its rows so far
 		errDone := errors.New("limit reached") // distinct from that of a Limit further up
-		err := in.Run(ctx, m.Pool, func(b *Batch) error {
+		err := in.Run(ctx, m, func(b *Batch) error {
 			return s.split(b, func(from, to int, begins bool) error {
 				if begins {
 					partition, seen = partition+1, 0
@@ -166,8 +174,8 @@ func Limit(in *Node, keys []int, partitions, rows sql.Limit) *Node {
 
 // Union returns the rows of each input in turn, converted to the types of columns.
 func Union(env *expr.Env, columns []sql.Column, inputs ...*Node) *Node {
-	return NewNode("Union", columns, func(ctx context.Context, m *memory.Meter, emit Emit) error {
-		out := NewBatch(columns)
+	return NewNode("Union", columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
+		out := NewBatch(m, columns)
 		convert := func(b *Batch) error {
 			Reset(out)
 			for i, c := range columns {
@@ -205,8 +213,8 @@ func Series(in *Node, keys []int, time int, calls []SeriesCall) *Node {
 		added = append(added, c.Column)
 	}
 	columns := slices.Concat(in.Columns, added)
-	return NewNode("Series functions", columns, func(ctx context.Context, m *memory.Meter, emit Emit) error {
-		results, kept, s := NewBatch(added), selection{out: NewBatch(columns)}, splitter{keys: keys}
+	return NewNode("Series functions", columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
+		results, kept, s := NewBatch(m, added), newSelection(m, columns), splitter{memory: m, keys: keys}
 		return runInSteps(ctx, m, in, 2*RowWidth(columns), func(b *Batch) error {
 			Reset(results)
 			keep := make([]bool, b.Rows)
@@ -224,7 +232,7 @@ func Series(in *Node, keys []int, time int, calls []SeriesCall) *Node {
 			if err != nil {
 				return err
 			}
-			kept.rows = kept.rows[:0]
+			kept.reset(b)
 			for row, ok := range keep {
 				if ok {
 					kept.rows = append(kept.rows, int32(row))

@@ -3,6 +3,7 @@ package exec
 import (
 	"bytes"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -47,9 +48,9 @@ func (t *groupTable) assignInSequence(partition int64, b *Batch, row int) {
 		if b.Columns[s.Inputs[0]].Nulls.Get(row) {
 			return
 		}
-		t.key = appendKey(t.key[:0], b, s.Inputs, row)
+		t.key = appendKey(t.scratch, t.key[:0], b, s.Inputs, row)
 		begins = begins || !bytes.Equal(t.key, at.state)
-		at.state = append(at.state[:0], t.key...)
+		at.state = append(alloc.Grow(t.scratch, at.state[:0], len(t.key)), t.key...)
 	case sql.WindowEvent:
 		if begins && !isTrue(0) {
 			return
@@ -58,7 +59,7 @@ func (t *groupTable) assignInSequence(partition int64, b *Batch, row int) {
 		begins = at.rows%s.Step == 0
 	}
 	if at.open = true; begins {
-		t.groups = append(t.groups, group{groupID: groupID{partition, int64(len(t.groups))}, start: ts})
+		t.groups = alloc.Append(t.memory, t.groups, group{groupID: groupID{partition, int64(len(t.groups))}, start: ts})
 	}
 	first, last := len(t.groups)-1, len(t.groups)-1
 	switch s.Kind {

@@ -7,10 +7,9 @@ import (
 	"slices"
 	"sort"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
-	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
 // SortKey is one column of a sort order. NULL is the smallest value, unless NullsLargest is set.
@@ -23,12 +22,12 @@ type SortKey struct {
 // Sort returns its input in the order of keys. Equal rows keep their order. If limit is positive,
 // Sort returns only that many rows, and holds about twice as many.
 func Sort(in *Node, keys []SortKey, limit int) *Node {
-	return NewNode("Sort", in.Columns, func(ctx context.Context, m *memory.Meter, emit Emit) error {
-		all, trimmed := NewBatch(in.Columns), false
-		candidates := selection{out: NewBatch(in.Columns)}
-		err := in.Run(ctx, m.Pool, func(b *Batch) error {
+	return NewNode("Sort", in.Columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
+		all, trimmed := NewBatch(m, in.Columns), false
+		candidates := newSelection(m, in.Columns)
+		err := in.Run(ctx, m, func(b *Batch) error {
 			if trimmed { // only a row before the last one kept can be in the result
-				candidates.rows = candidates.rows[:0]
+				candidates.reset(b)
 				for row := range b.Rows {
 					if compareRows(keys, b, row, all, limit-1) < 0 {
 						candidates.rows = append(candidates.rows, int32(row))
@@ -36,11 +35,10 @@ func Sort(in *Node, keys []SortKey, limit int) *Node {
 				}
 				b = candidates.of(b)
 			}
-			if err := ReserveBuffer(ctx, m, all, 2*Bytes(b)+sortRowBytes*int64(all.Rows+b.Rows)); err != nil {
-				return err
-			}
 			if Append(all, b, 0, b.Rows); limit > 0 && all.Rows/2 > limit {
-				keepRows(all, SortedRows(ctx, all, keys)[:limit])
+				order := SortedRows(ctx, m, all, keys)
+				keepRows(all, order[:limit])
+				alloc.Drop(m, order)
 				trimmed = true
 			}
 			return nil
@@ -48,11 +46,11 @@ func Sort(in *Node, keys []SortKey, limit int) *Node {
 		if err != nil {
 			return err
 		}
-		order := SortedRows(ctx, all, keys)
+		order := SortedRows(ctx, m, all, keys)
 		if limit > 0 {
 			order = order[:min(limit, len(order))]
 		}
-		out := newBuilder(ctx, m.Pool, in.Columns, emit)
+		out := newBuilder(m, in.Columns, emit)
 		for rows := range slices.Chunk(order, out.maxRows) {
 			appendRows(out.Batch, all, rows)
 			if err := out.flush(); err != nil {
@@ -66,22 +64,22 @@ func Sort(in *Node, keys []SortKey, limit int) *Node {
 // Merge returns the rows of both inputs in the order of keys. It streams sorted, which must be in that
 // order, and holds all rows of extra in memory.
 func Merge(sorted, extra *Node, keys []SortKey) *Node {
-	return NewNode("Merge", sorted.Columns, func(ctx context.Context, m *memory.Meter, emit Emit) error {
-		held, out := NewBatch(extra.Columns), newBuilder(ctx, m.Pool, sorted.Columns, emit)
-		err := extra.Run(ctx, m.Pool, func(b *Batch) error {
+	return NewNode("Merge", sorted.Columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
+		held, out := NewBatch(m, extra.Columns), newBuilder(m, sorted.Columns, emit)
+		err := extra.Run(ctx, m, func(b *Batch) error {
 			Append(held, b, 0, b.Rows)
-			return ReserveBuffer(ctx, m, held, sortRowBytes*int64(held.Rows))
+			return nil
 		})
 		if err != nil {
 			return err
 		}
-		pending := SortedRows(ctx, held, keys)
+		pending := SortedRows(ctx, m, held, keys)
 		emitPending := func() error {
 			appendRows(out.Batch, held, pending[:1])
 			pending = pending[1:]
 			return out.added(0)
 		}
-		err = sorted.Run(ctx, m.Pool, func(b *Batch) error {
+		err = sorted.Run(ctx, m, func(b *Batch) error {
 			afterPending := func(row int) bool { return len(pending) > 0 && compareRows(keys, b, row, held, int(pending[0])) > 0 }
 			for from := 0; ; {
 				to := max(from, sort.Search(b.Rows, afterPending))
@@ -104,27 +102,18 @@ func Merge(sorted, extra *Node, keys []SortKey) *Node {
 	}, sorted, extra)
 }
 
-// sortRowBytes is the memory that sorting needs for each row: two lists of row numbers.
-const sortRowBytes = 8
-
 // SortedRows returns the row numbers of b in a stable order by keys. If ctx ends, it returns early
 // with an arbitrary order.
-func SortedRows(ctx context.Context, b *Batch, keys []SortKey) []int32 {
-	order, comparisons, stopped := rowNumbers(b.Rows), 0, false
-	slices.SortFunc(order, func(i, j int32) int {
-		if comparisons++; comparisons%scan.BatchRows == 0 {
-			stopped = ctx.Err() != nil
-		}
-		if stopped {
-			return 0
-		}
+func SortedRows(ctx context.Context, m *alloc.Allocator, b *Batch, keys []SortKey) []int32 {
+	order := rowNumbers(m, b.Rows)
+	expr.Sort(order, CancelCheck(ctx), func(i, j int32) int {
 		return cmp.Or(compareRows(keys, b, int(i), b, int(j)), int(i-j))
 	})
 	return order
 }
 
-func rowNumbers(n int) []int32 {
-	rows := make([]int32, n)
+func rowNumbers(m *alloc.Allocator, n int) []int32 {
+	rows := alloc.Make[int32](m, n)
 	for i := range rows {
 		rows[i] = int32(i)
 	}
@@ -164,19 +153,20 @@ func compareValues(x *sql.Values, i int, y *sql.Values, j int) int {
 	case x.Type.Storage() == sql.StoreFloats:
 		return cmp.Compare(x.Floats[i], y.Floats[j])
 	case x.Type == sql.TypeJSON:
-		return bytes.Compare(expr.AppendKey(nil, x, i), expr.AppendKey(nil, y, j))
+		return bytes.Compare(expr.AppendKey(nil, nil, x, i), expr.AppendKey(nil, nil, y, j))
 	}
 	return bytes.Compare(x.Bytes(i), y.Bytes(j))
 }
 
 // radixOrder returns the indexes of values in a stable ascending order. It makes one pass for each
 // byte of the distance between the smallest and the largest value.
-func radixOrder(values []int64) []int32 {
-	order := rowNumbers(len(values))
+func radixOrder(m *alloc.Allocator, values []int64) []int32 {
+	order := rowNumbers(m, len(values))
 	if slices.IsSorted(values) {
 		return order
 	}
-	next, low := make([]int32, len(values)), slices.Min(values)
+	next, low := alloc.Make[int32](m, len(values)), slices.Min(values)
+	defer alloc.Drop(m, next)
 	for shift, spread := 0, uint64(slices.Max(values)-low); spread>>shift != 0; shift += 8 {
 		var starts [256]int32
 		for _, v := range values {

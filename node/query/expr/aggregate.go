@@ -3,8 +3,8 @@ package expr
 import (
 	"iter"
 	"reflect"
-	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
@@ -37,12 +37,13 @@ type Run struct{ Group, From, To int32 }
 type Accumulator interface {
 	// Grow adds empty groups until there are at least the given number.
 	Grow(groups int)
-	// Bytes returns the memory in use. It takes constant time.
-	Bytes() int64
 	// Add adds rows. times holds zeros if the source has no timestamps.
 	Add(times []int64, args []sql.Values, runs []Run) error
 	// AppendResult appends one value, or any number of values if the function is MultiRow.
 	AppendResult(dst *sql.Values, group int32) error
+
+	// use sets the allocator for the states. Aggregate.New calls it.
+	use(*alloc.Allocator)
 }
 
 // Merger is implemented by the accumulators that can combine partial states.
@@ -82,7 +83,7 @@ func (env *Env) BindAggregate(e *sql.Call, s Scope) (*Aggregate, error) {
 }
 
 func newAggregate(c *call, args []sql.Expr, inputs []sql.Column) (*Aggregate, error) {
-	a := &Aggregate{Function: c.function, Column: inputs[len(inputs)-1], Args: args, call: c, inputs: inputs}
+	a := alloc.New(c.Memory, Aggregate{Function: c.function, Column: inputs[len(inputs)-1], Args: args, call: c, inputs: inputs})
 	return a, c.function.aggregate(c, a)
 }
 
@@ -93,36 +94,27 @@ func (a *Aggregate) Companion(e sql.Expr, c sql.Column) *Aggregate {
 	return companion
 }
 
-// New returns an accumulator without groups.
-func (a *Aggregate) New() Accumulator { return a.create() }
+// New returns an accumulator without groups, which allocates from m.
+func (a *Aggregate) New(m *alloc.Allocator) Accumulator {
+	acc := a.create()
+	m.Charge(int64(reflect.TypeOf(acc).Elem().Size()))
+	acc.use(m)
+	return acc
+}
 
 // states holds a T for each group. The zero T is the state of an empty group.
 type states[T any] struct {
-	groups   []T
-	indirect int // bytes that the states point to
+	groups []T
+	memory *alloc.Allocator // for groups, and for all that they point to
 }
+
+func (s *states[T]) use(m *alloc.Allocator) { s.memory = m }
 
 func (s *states[T]) Grow(groups int) {
-	if groups > cap(s.groups) { // append would grow a long slice by only a quarter
-		s.groups = append(make([]T, 0, max(groups, 2*cap(s.groups))), s.groups...)
-	}
-	s.groups = s.groups[:max(groups, len(s.groups))]
-}
-
-func (s *states[T]) Bytes() int64 { return int64(sliceBytes(s.groups) + s.indirect) }
-
-func sliceBytes[T any](s []T) int { return cap(s) * int(reflect.TypeFor[T]().Size()) }
-
-// insertCounted inserts v into *s at index i, and adds the growth of the slice to *total.
-func insertCounted[T any](s *[]T, i int, v T, total *int) {
-	old := *s
-	if *s = slices.Insert(old, i, v); cap(*s) != cap(old) {
-		*total += sliceBytes(*s) - sliceBytes(old)
+	if groups > len(s.groups) {
+		alloc.Extend(s.memory, &s.groups, groups-len(s.groups)) // zero, because the slice never shrinks
 	}
 }
-
-// mapEntryBytes estimates the memory of a map entry with a small key and value.
-const mapEntryBytes = 64
 
 // denseRuns splits runs into non-empty runs without the rows in nulls.
 func denseRuns(runs []Run, nulls sql.Bitmap) iter.Seq[Run] {

@@ -7,7 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
 
@@ -17,7 +19,7 @@ func (b *Batch) bind(s string) *Aggregate {
 
 // accumulate adds runs to an accumulator with three groups.
 func (b *Batch) accumulate(a *Aggregate, runs ...Run) (Accumulator, error) {
-	acc := a.New()
+	acc := a.New(nil)
 	acc.Grow(3)
 	return acc, acc.Add(b.Columns[0].Ints, b.eval(a.Args...), runs)
 }
@@ -143,7 +145,11 @@ func TestSketchesAreAccurateAndBounded(t *testing.T) {
 	b := shuffled(n)
 	for s, want := range map[string]float64{"hyperloglog(i)": n, "apercentile(i, 0)": 0, "apercentile(i, 1)": n / 100, "apercentile(i, 50)": n / 2} {
 		got := floatAt(must(b.merged(b.bind(s), Run{0, 0, 100}, Run{0, 100, n / 2}, Run{0, n / 2, n})), 0)
-		if size := must(b.accumulate(b.bind(s), Run{To: n})).Bytes(); math.Abs(got-want) > 0.03*want || size > 17<<10 {
+		a, m := b.bind(s), alloc.From(t.Context(), must(memory.New(1<<20, 0).Begin(t.Context(), "", 0, nil)))
+		acc := a.New(m)
+		acc.Grow(1)
+		acc.Add(nil, b.eval(a.Args...), []Run{{To: n}})
+		if size := m.Used(); math.Abs(got-want) > 0.03*want || size > 17<<10 {
 			t.Errorf("%s: got %v in %d bytes, want about %v", s, got, size, want)
 		}
 	}
@@ -157,7 +163,7 @@ func BenchmarkAggregate(b *testing.B) {
 			for from := int32(0); from+length <= 4096; from += length {
 				runs = append(runs, Run{from / length, from, from + length})
 			}
-			acc, args := batch.bind(s).New(), batch.eval(batch.bind(s).Args...)
+			acc, args := batch.bind(s).New(nil), batch.eval(batch.bind(s).Args...)
 			acc.Grow(len(runs))
 			b.Run(fmt.Sprint(s, "/", length), func(b *testing.B) {
 				for b.Loop() {

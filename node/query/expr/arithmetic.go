@@ -6,6 +6,7 @@ import (
 	"math/bits"
 	"math/rand/v2"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -85,7 +86,7 @@ func (env *Env) binaryFloats(x, y *Expr, loop func(dst, x, y []float64)) *Expr {
 	x, y = env.floats(x), env.floats(y)
 	return env.node(doubleType, []*Expr{x, y}, func(out *sql.Values, b *Batch) {
 		left, right := x.Eval(b), y.Eval(b)
-		loop(resize(&out.Floats, b.Rows), left.Floats, right.Floats)
+		loop(alloc.Extend(out.Memory, &out.Floats, b.Rows), left.Floats, right.Floats)
 		finishFloats(out, left, right)
 	})
 }
@@ -93,7 +94,7 @@ func (env *Env) binaryFloats(x, y *Expr, loop func(dst, x, y []float64)) *Expr {
 func (env *Env) unaryFloats(column sql.Column, x *Expr, f func(float64) float64) *Expr {
 	x = env.floats(x)
 	return env.node(column, []*Expr{x}, func(out *sql.Values, b *Batch) {
-		v, dst := x.Eval(b), resize(&out.Floats, b.Rows)
+		v, dst := x.Eval(b), alloc.Extend(out.Memory, &out.Floats, b.Rows)
 		for i, value := range v.Floats {
 			dst[i] = f(value) + 0 // the addition turns -0 into 0
 		}
@@ -121,7 +122,7 @@ func (env *Env) intArithmetic(column sql.Column, op sql.Op, x, y *Expr) *Expr {
 	}
 	return env.node(column, args, func(out *sql.Values, b *Batch) {
 		left, right := args[0].Eval(b), args[1].Eval(b)
-		for i := range resize(&out.Ints, b.Rows) {
+		for i := range alloc.Extend(out.Memory, &out.Ints, b.Rows) {
 			var ok bool
 			if out.Ints[i], ok = intOperator(op, left.Ints[i], right.Ints[i]); !ok {
 				setNull(out, i)
@@ -179,7 +180,7 @@ func compileAbs(c *call) (*Expr, error) {
 	}
 	minimum := int64(-1) << (8*x.Column.Type.Width() - 1)
 	return c.node(x.Column, c.args, func(out *sql.Values, b *Batch) {
-		v, dst := x.Eval(b), resize(&out.Ints, b.Rows)
+		v, dst := x.Eval(b), alloc.Extend(out.Memory, &out.Ints, b.Rows)
 		for i, n := range v.Ints {
 			if dst[i] = max(n, -n); n == minimum {
 				setNull(out, i)

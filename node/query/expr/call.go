@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -190,13 +191,13 @@ func (c *compiler) bind(e *sql.Call, kind Kind) (*call, error) {
 	} else if len(e.Args) > most {
 		return nil, invalid(e, sql.CodeArgumentCount, "%s takes at most %d", f.Signature(), most)
 	}
-	bound := &call{Env: c.Env, function: f, source: e}
+	bound := alloc.New(c.Memory, call{Env: c.Env, function: f, source: e})
 	for i, arg := range e.Args {
 		x, err := c.compileArgument(bound, f.params[min(i, len(f.params)-1)], arg)
 		if err != nil {
 			return nil, err
 		}
-		bound.args = append(bound.args, x)
+		bound.args = alloc.Append(c.Memory, bound.args, x)
 	}
 	return bound, nil
 }
@@ -237,14 +238,14 @@ func (c *compiler) compileArgument(bound *call, p param, e sql.Expr) (*Expr, err
 // duration compiles an argument of durationClass. NULL is the same as omitting it.
 func (c *call) duration(p param, e sql.Expr) (*Expr, error) {
 	if l, ok := e.(*sql.Literal); ok && l.Value.IsNull() && p.isOptional {
-		return null(bigintType), nil
+		return c.null(bigintType), nil
 	}
 	d, _ := e.(sql.Duration)
 	ticks, ok := d.Ticks(c.Precision)
 	if !ok || ticks < 1 {
 		return nil, c.invalidValue("%s must be %s, and at least 1 %s", p.name, p.requirement(), c.Precision)
 	}
-	return literal(integer(ticks)), nil
+	return c.literal(integer(ticks)), nil
 }
 
 // option returns the integer constant that is argument i, or fallback if it is omitted or NULL.
@@ -271,15 +272,15 @@ func keepsType(f valueFunc) scalarFunc {
 }
 
 // always implements a function with a constant result.
-func always(v sql.Value) scalarFunc { return func(*call) (*Expr, error) { return literal(v), nil } }
+func always(v sql.Value) scalarFunc { return func(c *call) (*Expr, error) { return c.literal(v), nil } }
 
-func compileUser(c *call) (*Expr, error) { return literal(text(c.User)), nil }
+func compileUser(c *call) (*Expr, error) { return c.literal(text(c.User)), nil }
 
 func compileDatabase(c *call) (*Expr, error) {
 	if c.Database == "" {
-		return null(varcharType(sql.MaxDatabaseName)), nil
+		return c.null(varcharType(sql.MaxDatabaseName)), nil
 	}
-	return constant(text(c.Database), varcharType(sql.MaxDatabaseName)), nil
+	return c.constant(text(c.Database), varcharType(sql.MaxDatabaseName)), nil
 }
 
 func (c *call) invalidValue(format string, args ...any) error {

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -191,7 +192,7 @@ func (env *Env) floats(x *Expr) *Expr {
 		return x
 	}
 	return env.node(doubleType, []*Expr{x}, func(out *sql.Values, b *Batch) {
-		v, dst := x.Eval(b), resize(&out.Floats, b.Rows)
+		v, dst := x.Eval(b), alloc.Extend(out.Memory, &out.Floats, b.Rows)
 		for i := range dst {
 			dst[i] = floatAt(v, i)
 		}

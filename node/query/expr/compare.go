@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -64,13 +65,13 @@ func (x *Expr) isNull() bool {
 // compare compares operands that convertOperand has prepared.
 func (env *Env) compare(want outcomes, x, y *Expr) *Expr {
 	if x.isNull() || y.isNull() {
-		return null(boolType)
+		return env.null(boolType)
 	}
 	if x.isConstant {
 		want, x, y = want.mirror(), y, x
 	}
 	if f := y.value.Float; x.Column.Type.Integer() && isFloat(y.value.Type) && f == math.Trunc(f) && math.Abs(f) < 1<<53 {
-		y = literal(integer(int64(f))) // for n > 90.0, convert the constant and not the column
+		y = env.literal(integer(int64(f))) // for n > 90.0, convert the constant and not the column
 	}
 	var result *Expr
 	switch a, b := x.Column.Type, y.Column.Type; {
@@ -116,7 +117,7 @@ func rangeFilter(x *Expr, mayMatch func(low, high sql.Value) bool) blockFilter {
 // compareNumbers compares operands that are stored as T. bound is the value of y if y is constant.
 func compareNumbers[T number](env *Env, want outcomes, x, y *Expr, bound T) *Expr {
 	return env.node(boolType, []*Expr{x, y}, func(out *sql.Values, b *Batch) {
-		left, dst := x.Eval(b), resize(&out.Ints, b.Rows)
+		left, dst := x.Eval(b), alloc.Extend(out.Memory, &out.Ints, b.Rows)
 		if y.isConstant {
 			compareToBound(dst, want, *numbers[T](left), bound)
 		} else {
@@ -159,7 +160,7 @@ func holds[T number](want outcomes, a, b T) int64 {
 func (env *Env) compareTexts(want outcomes, x, y *Expr) *Expr {
 	oneRow := &Batch{Rows: 1}
 	return env.node(boolType, []*Expr{x, y}, func(out *sql.Values, b *Batch) {
-		left, dst, stride := x.Eval(b), resize(&out.Ints, b.Rows), 1
+		left, dst, stride := x.Eval(b), alloc.Extend(out.Memory, &out.Ints, b.Rows), 1
 		if y.isConstant && !x.isConstant {
 			b, stride = oneRow, 0 // do not copy the constant for each row
 		}
@@ -183,7 +184,7 @@ func (env *Env) compareTexts(want outcomes, x, y *Expr) *Expr {
 // In all other cases, and if x is a NULL constant, it returns x unchanged.
 func (env *Env) convertOperand(e sql.Expr, x *Expr, other sql.Type) (*Expr, error) {
 	if f, ok := Number(x.value); ok && other == sql.TypeFloat && x.Column.Type != sql.TypeFloat {
-		return literal(double(adjustForFloat(f))), nil
+		return env.literal(double(adjustForFloat(f))), nil
 	}
 	s := x.value.Text
 	switch {
@@ -195,10 +196,10 @@ func (env *Env) convertOperand(e sql.Expr, x *Expr, other sql.Type) (*Expr, erro
 		return nil, invalid(e, sql.CodeValueType, "too long for a number or a time")
 	case other == sql.TypeTimestamp:
 		ts, err := sql.ParseTime(s, env.Time.Zone, env.Precision)
-		return literal(timestamp(ts)), err
+		return env.literal(timestamp(ts)), err
 	}
 	if n, err := strconv.ParseInt(s, 10, 64); err == nil && other != sql.TypeFloat {
-		return literal(integer(n)), nil
+		return env.literal(integer(n)), nil
 	}
 	f, err := strconv.ParseFloat(s, 64)
 	if err != nil || math.IsNaN(f) {
@@ -207,7 +208,7 @@ func (env *Env) convertOperand(e sql.Expr, x *Expr, other sql.Type) (*Expr, erro
 	if other == sql.TypeFloat {
 		f = adjustForFloat(f)
 	}
-	return literal(double(f)), nil
+	return env.literal(double(f)), nil
 }
 
 // convertsText reports whether x is a text whose value in each row may be used as a number.

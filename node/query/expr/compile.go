@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -14,9 +15,12 @@ import (
 type Env struct {
 	Time      sql.TimeContext
 	Precision sql.Precision
-	User      string      // result of CURRENT_USER()
-	Database  string      // result of DATABASE(); empty means NULL
-	Cancelled func() bool // reports whether the query was cancelled; may be nil
+	User      string // result of CURRENT_USER()
+	Database  string // result of DATABASE(); empty means NULL
+	// Cancelled, if set, reports whether the query was cancelled. It may first let other queries run.
+	Cancelled func() bool
+	// Memory allocates the plan, its expressions and their buffers.
+	Memory *alloc.Allocator
 	// StrictText makes it an error to use a text that is not constant as a number or a time.
 	StrictText bool
 }
@@ -62,7 +66,7 @@ type compiler struct {
 func (c *compiler) compile(e sql.Expr) (*Expr, error) {
 	switch e := e.(type) {
 	case *sql.Literal:
-		return literal(e.Value), nil
+		return c.literal(e.Value), nil
 	case sql.Duration:
 		return nil, sql.Unsupported("expression " + sql.Brief(e))
 	}
@@ -75,9 +79,10 @@ func (c *compiler) compile(e sql.Expr) (*Expr, error) {
 			return nil, err
 		}
 		if index >= 0 {
-			return input(index, column), nil
+			return c.input(index, column), nil
 		}
 	}
+	c.Memory.Charge(frameBytes)
 	return c.compileOperator(e)
 }
 
@@ -106,7 +111,7 @@ func (c *compiler) compileOperator(e sql.Expr) (*Expr, error) {
 			if e.Op == sql.OpNot {
 				return c.not(x), nil
 			}
-			return c.arithmetic(e, sql.OpSub, literal(double(0)), x)
+			return c.arithmetic(e, sql.OpSub, c.literal(double(0)), x)
 		})
 	case *sql.Binary:
 		return c.compileBinary(e)
@@ -131,7 +136,7 @@ func (c *compiler) compileShared(operand sql.Expr, build func(*Expr) (*Expr, err
 	if err != nil {
 		return nil, err
 	}
-	return share(x, build)
+	return c.share(x, build)
 }
 
 func (c *compiler) compileBinary(e *sql.Binary) (*Expr, error) {

@@ -224,7 +224,7 @@ func TestKeysSortLikeValues(t *testing.T) {
 				if !x.IsNull() && !y.IsNull() {
 					want = Compare(x, y)
 				}
-				keyX, keyY := AppendKey(nil, &v, i), AppendKey(nil, &v, j)
+				keyX, keyY := AppendKey(nil, nil, &v, i), AppendKey(nil, nil, &v, j)
 				if bytes.Compare(keyX, keyY) != want || want != 0 && bytes.HasPrefix(keyX, keyY) {
 					t.Errorf("%s and %s have the keys %x and %x", x.SQL(), y.SQL(), keyX, keyY)
 				}

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -34,6 +35,7 @@ func interpolate(a, b, fraction float64) float64 {
 type percentiles struct {
 	states[[]float64]
 	percents []*Expr // constants
+	env      *Env
 }
 
 func bindPercentile(c *call, a *Aggregate) error {
@@ -41,20 +43,20 @@ func bindPercentile(c *call, a *Aggregate) error {
 	if a.Column = doubleType; len(percents) > 1 {
 		a.Column = varcharType(len(percents) * (maxNumberChars + len(", ")))
 	}
-	a.create = func() Accumulator { return &percentiles{percents: percents} }
+	a.create = func() Accumulator { return &percentiles{percents: percents, env: c.Env} }
 	return nil
 }
 
 func (a *percentiles) Add(_ []int64, args []sql.Values, runs []Run) error {
 	for group, i := range eachRow(runs, args[0].Nulls) {
-		insertCounted(&a.groups[group], len(a.groups[group]), floatAt(&args[0], i), &a.indirect)
+		a.groups[group] = alloc.Append(a.memory, a.groups[group], floatAt(&args[0], i))
 	}
 	return nil
 }
 
 func (a *percentiles) AppendResult(dst *sql.Values, group int32) error {
 	values := a.groups[group]
-	slices.Sort(values)
+	Sort(values, a.env.isCancelled, cmp.Compare)
 	at := func(percent *Expr) float64 {
 		index, fraction := math.Modf(asFloat(percent.value) * float64(len(values)-1) / 100)
 		return interpolate(values[int(index)], values[min(int(index)+1, len(values)-1)], fraction)
@@ -95,6 +97,7 @@ func bindHistogram(c *call, a *Aggregate) error {
 			return c.invalidValue("the bounds of the bins must increase")
 		}
 	}
+	c.Memory.Charge(alloc.Size[float64](cap(bounds)))
 	a.Column = varcharType(128)
 	a.create = func() Accumulator {
 		return &histogram{bounds: bounds, normalized: c.option(3, 0) == 1, counts: map[[2]int32]int64{}}
@@ -138,11 +141,11 @@ func (a *histogram) Add(_ []int64, args []sql.Values, runs []Run) error {
 		total.valid = true
 		upper, _ := slices.BinarySearch(a.bounds, floatAt(&args[0], i))
 		if upper > 0 && upper < len(a.bounds) && !args[0].Nulls.Get(i) {
-			a.counts[[2]int32{group, int32(upper - 1)}]++
+			bin := [2]int32{group, int32(upper - 1)}
+			alloc.Put(a.memory, a.counts, bin, a.counts[bin]+1)
 			total.value++
 		}
 	}
-	a.indirect = len(a.counts) * mapEntryBytes
 	return nil
 }
 

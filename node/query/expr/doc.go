@@ -16,6 +16,9 @@
 // Each subexpression is compiled once, and evaluated at most once for each batch, so the cost of an
 // expression is linear in its length.
 //
-// An Env and an Aggregate are read-only. An Expr, an Accumulator and a Series each belong to one
-// goroutine.
+// Everything that outlives the work on one value comes from an alloc.Allocator, so compilation and
+// evaluation panic if memory is refused. TestMemoryIsCharged in package query checks that for each
+// function of the table.
+//
+// An Env, and all that is compiled with it, belongs to one goroutine.
 package expr

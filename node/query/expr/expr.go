@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"math/bits"
 	"slices"
+	"unsafe"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
@@ -42,7 +44,8 @@ type summaries = func(index int) *scan.ColumnSummary
 // valid until the next evaluation.
 func (x *Expr) Eval(b *Batch) *sql.Values { return x.eval(b) }
 
-// Matches appends to dst the rows of b for which x is true. x must come from CompileCondition.
+// Matches appends to dst the rows of b for which x is true. x must come from CompileCondition, and dst
+// should have room for all rows.
 func (x *Expr) Matches(b *Batch, dst []int32) []int32 {
 	v := x.Eval(b)
 	for i, is := range v.Ints {
@@ -56,7 +59,7 @@ func (x *Expr) Matches(b *Batch, dst []int32) []int32 {
 // Constant returns the value of x, if x was folded into a constant.
 func (x *Expr) Constant() (sql.Value, bool) { return x.value, x.isConstant }
 
-// RowBytes returns an upper bound of the buffers that Eval allocates, per row of the largest batch.
+// RowBytes returns the size of the buffers of x for each row, from which the caller chooses a batch size.
 func (x *Expr) RowBytes() int { return x.rowBytes }
 
 // MayMatch returns false if no row of a block can satisfy the condition x. columns returns the
@@ -71,40 +74,56 @@ func (x *Expr) MayMatch(columns func(index int) *scan.ColumnSummary, rows int) b
 // bufferBytes returns the bytes per row of a buffer, whose capacity may be twice its length.
 func bufferBytes(c sql.Column) int { return 2 * Width(c) }
 
+// Go allocates closures and stack frames itself, and does not tell their size.
+const (
+	closureBytes = 128  // the functions of a node
+	frameBytes   = 1024 // one level of recursion into an expression
+)
+
+// newExpr allocates a node.
+func (env *Env) newExpr(x Expr) *Expr {
+	env.Memory.Charge(closureBytes + int64(len(x.value.Text)))
+	return alloc.New(env.Memory, x)
+}
+
+// newBuffer allocates the buffer for the result of a node.
+func (env *Env) newBuffer(column sql.Column) *sql.Values {
+	return alloc.New(env.Memory, sql.Values{Column: column, Memory: env.Memory})
+}
+
 // input returns the node that reads a column of the batch.
-func input(index int, column sql.Column) *Expr {
-	return &Expr{Column: column, isInput: true, index: index, eval: func(b *Batch) *sql.Values { return &b.Columns[index] }}
+func (env *Env) input(index int, column sql.Column) *Expr {
+	return env.newExpr(Expr{Column: column, isInput: true, index: index, eval: func(b *Batch) *sql.Values { return &b.Columns[index] }})
 }
 
 // constant returns the node for v, which is NULL or has the type of column.
-func constant(v sql.Value, column sql.Column) *Expr {
+func (env *Env) constant(v sql.Value, column sql.Column) *Expr {
 	var out *sql.Values // most constants are never evaluated
-	return &Expr{Column: column, isConstant: true, value: v, rowBytes: bufferBytes(column), eval: func(b *Batch) *sql.Values {
+	return env.newExpr(Expr{Column: column, isConstant: true, value: v, rowBytes: bufferBytes(column), eval: func(b *Batch) *sql.Values {
 		if out == nil {
-			out = &sql.Values{Column: column}
+			out = env.newBuffer(column)
 		}
 		if out.Len() != b.Rows {
 			out.Reset()
 			Repeat(out, v, b.Rows)
 		}
 		return out
-	}}
+	}})
 }
 
 // literal returns a constant with the type and length of v.
-func literal(v sql.Value) *Expr {
-	return constant(v, sql.Column{Type: v.Type, Length: cmp.Or(v.Type.Width(), len(v.Text))})
+func (env *Env) literal(v sql.Value) *Expr {
+	return env.constant(v, sql.Column{Type: v.Type, Length: cmp.Or(v.Type.Width(), len(v.Text))})
 }
 
 // null returns a NULL of the given type.
-func null(column sql.Column) *Expr { return constant(sql.Value{}, column) }
+func (env *Env) null(column sql.Column) *Expr { return env.constant(sql.Value{}, column) }
 
 // kernel computes one value for each row of b into out, which is empty.
 type kernel func(out *sql.Values, b *Batch)
 
 // maxFoldedBytes bounds a text that constant folding keeps. A longer one is computed during
-// evaluation, where RowBytes accounts for it. Otherwise a short statement with many calls of REPEAT
-// could occupy hundreds of megabytes.
+// evaluation, because the planner compiles many expressions that it never evaluates.
 const maxFoldedBytes = 1024
 
 // node returns the node that runs k, which evaluates args. If there are arguments and all are
@@ -118,11 +137,11 @@ func (env *Env) node(column sql.Column, args []*Expr, k kernel) *Expr {
 	if foldable {
 		folded := sql.Values{Column: column}
 		if k(&folded, &Batch{Rows: 1}); len(folded.Data) <= maxFoldedBytes {
-			return constant(folded.Value(0), column)
+			return env.constant(folded.Value(0), column)
 		}
 	}
-	out := &sql.Values{Column: column}
-	return &Expr{Column: column, rowBytes: rowBytes, eval: func(b *Batch) *sql.Values {
+	out := env.newBuffer(column)
+	return env.newExpr(Expr{Column: column, rowBytes: rowBytes, eval: func(b *Batch) *sql.Values {
 		out.Reset()
 		if env.isCancelled() {
 			out.AppendNulls(b.Rows)
@@ -130,10 +149,11 @@ func (env *Env) node(column sql.Column, args []*Expr, k kernel) *Expr {
 			k(out, b)
 		}
 		return out
-	}}
+	}})
 }
 
-// valueFunc computes the result for one row from the values of the arguments.
+// valueFunc computes the result for one row from the values of the arguments. Their texts are valid
+// only during the call, but the result may refer to them.
 type valueFunc func(v []sql.Value) sql.Value
 
 // bytesPerCancelCheck is the amount of text that perValue processes between cancellation checks.
@@ -142,7 +162,7 @@ const bytesPerCancelCheck = 4096
 // perValue returns a node that calls f for each row. It serves the operations that have no kernel
 // of their own. A text that exceeds the length of column becomes NULL.
 func (env *Env) perValue(column sql.Column, args []*Expr, f valueFunc) *Expr {
-	columns, row := make([]*sql.Values, len(args)), make([]sql.Value, len(args))
+	columns, row := alloc.Make[*sql.Values](env.Memory, len(args)), alloc.Make[sql.Value](env.Memory, len(args))
 	limit := textBytes(column)
 	return env.node(column, args, func(out *sql.Values, b *Batch) {
 		for j, arg := range args {
@@ -154,7 +174,7 @@ func (env *Env) perValue(column sql.Column, args []*Expr, f valueFunc) *Expr {
 		for i := range b.Rows {
 			for j, values := range columns {
 				if values != nil {
-					row[j] = values.Value(i)
+					row[j] = borrow(values, i)
 				}
 				work += 1 + len(row[j].Text)
 			}
@@ -169,8 +189,18 @@ func (env *Env) perValue(column sql.Column, args []*Expr, f valueFunc) *Expr {
 			}
 			out.AppendValue(result)
 		}
+		clear(row)
 		out.AppendNulls(b.Rows - out.Len())
 	})
+}
+
+// borrow is like v.Value, but does not copy a text. The result is valid until v changes.
+func borrow(v *sql.Values, row int) sql.Value {
+	if !isBytes(v.Type) || v.Nulls.Get(row) {
+		return v.Value(row)
+	}
+	b := v.Bytes(row)
+	return sql.Value{Type: v.Type, Text: unsafe.String(unsafe.SliceData(b), len(b))}
 }
 
 // strict is like perValue, but yields NULL without calling f if an argument is NULL.
@@ -185,25 +215,19 @@ func (env *Env) strict(column sql.Column, args []*Expr, f valueFunc) *Expr {
 
 // share returns the expression that build makes from x. build may use its argument many times, and
 // x is still evaluated once. Otherwise each BETWEEN nested in another would double the cost.
-func share(x *Expr, build func(x *Expr) (*Expr, error)) (*Expr, error) {
+func (env *Env) share(x *Expr, build func(x *Expr) (*Expr, error)) (*Expr, error) {
 	if x.isConstant || x.isInput {
 		return build(x)
 	}
 	var current *sql.Values
-	body, err := build(&Expr{Column: x.Column, eval: func(*Batch) *sql.Values { return current }})
+	body, err := build(env.newExpr(Expr{Column: x.Column, eval: func(*Batch) *sql.Values { return current }}))
 	if err != nil {
 		return nil, err
 	}
-	return &Expr{Column: body.Column, rowBytes: x.rowBytes + body.rowBytes, eval: func(b *Batch) *sql.Values {
+	return env.newExpr(Expr{Column: body.Column, rowBytes: x.rowBytes + body.rowBytes, eval: func(b *Batch) *sql.Values {
 		current = x.Eval(b)
 		return body.Eval(b)
-	}}, nil
-}
-
-// resize sets the length of *s to n and returns it. The elements have arbitrary values.
-func resize[T any](s *[]T, n int) []T {
-	*s = slices.Grow((*s)[:0], n)[:n]
-	return *s
+	}}), nil
 }
 
 // copyNulls sets out, which has a fixed-size type, to NULL in the rows where an argument is NULL.
@@ -219,7 +243,7 @@ func copyNulls(out *sql.Values, args ...*sql.Values) {
 
 // setNull replaces a value of a fixed-size type by NULL. Like AppendNull, it stores a zero.
 func setNull(out *sql.Values, row int) {
-	out.Nulls.Set(row)
+	out.SetNull(row)
 	if len(out.Ints) > 0 {
 		out.Ints[row] = 0
 	} else {

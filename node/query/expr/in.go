@@ -3,6 +3,7 @@ package expr
 import (
 	"math"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -15,9 +16,10 @@ func (c *compiler) compileIn(e *sql.In, x *Expr) (*Expr, error) {
 	if x.Column.Type == sql.TypeJSON {
 		return nil, sql.Unsupported("IN with a key of a JSON tag")
 	}
-	set := newValueSet()
+	set := newValueSet(c.Memory)
 	var rest []*Expr
 	for _, item := range e.List {
+		before := c.Memory.Used()
 		y, err := c.compile(item)
 		if err != nil {
 			return nil, err
@@ -27,6 +29,7 @@ func (c *compiler) compileIn(e *sql.In, x *Expr) (*Expr, error) {
 			if y, err = c.convertOperand(item, y, x.Column.Type); err != nil {
 				return nil, err
 			}
+			c.Memory.Free(c.Memory.Used() - before) // only the value is kept
 			set.add(y.value)
 			continue
 		}
@@ -54,14 +57,14 @@ func (c *compiler) compileIn(e *sql.In, x *Expr) (*Expr, error) {
 // inSet returns x IN set.
 func (env *Env) inSet(x *Expr, set *valueSet) *Expr {
 	if x.isNull() {
-		return null(boolType)
+		return env.null(boolType)
 	}
 	result := env.node(boolType, []*Expr{x}, func(out *sql.Values, b *Batch) {
 		v := x.Eval(b)
-		for i := range resize(&out.Ints, b.Rows) {
+		for i := range alloc.Extend(out.Memory, &out.Ints, b.Rows) {
 			found := set.has(v, i)
 			if out.Ints[i] = bit(found); !found && set.null {
-				out.Nulls.Set(i)
+				out.SetNull(i)
 			}
 		}
 		copyNulls(out, v)
@@ -76,6 +79,7 @@ func (env *Env) inSet(x *Expr, set *valueSet) *Expr {
 
 // valueSet is a set of constants with the equality of Compare.
 type valueSet struct {
+	memory    *alloc.Allocator
 	null      bool // the set contains NULL, so a miss yields NULL
 	texts     map[string]bool
 	ints      map[intKey]bool
@@ -84,11 +88,12 @@ type valueSet struct {
 	low, high float64          // the range of the numbers
 }
 
-func newValueSet() *valueSet {
-	return &valueSet{
-		texts: map[string]bool{}, ints: map[intKey]bool{}, floats: map[float64]bool{}, rounded: map[float64]bool{},
+func newValueSet(m *alloc.Allocator) *valueSet {
+	return alloc.New(m, valueSet{
+		memory: m,
+		texts:  map[string]bool{}, ints: map[intKey]bool{}, floats: map[float64]bool{}, rounded: map[float64]bool{},
 		low: math.Inf(1), high: math.Inf(-1),
-	}
+	})
 }
 
 // intKey represents any signed or unsigned 64-bit integer. large is set for a BIGINT
@@ -107,12 +112,13 @@ func (s *valueSet) add(v sql.Value) {
 	}
 	switch v.Type.Storage() {
 	case sql.StoreBytes:
-		s.texts[v.Text] = true
+		s.memory.Charge(int64(len(v.Text)))
+		alloc.Put(s.memory, s.texts, v.Text, true)
 	case sql.StoreInts:
-		s.ints[intKeyOf(v.Type, v.Int)] = true
-		s.rounded[f] = true
+		alloc.Put(s.memory, s.ints, intKeyOf(v.Type, v.Int), true)
+		alloc.Put(s.memory, s.rounded, f, true)
 	case sql.StoreFloats:
-		s.floats[f] = true
+		alloc.Put(s.memory, s.floats, f, true)
 	default:
 		s.null = true
 	}

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"strconv"
+	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
@@ -18,15 +19,16 @@ func (env *Env) jsonKey(e *sql.Binary, x, y *Expr) (*Expr, error) {
 	if x.Column.Type != sql.TypeJSON || y.Column.Type != sql.TypeVarchar {
 		return nil, invalid(e, sql.CodeValueType, "%s takes a JSON tag and a string", e.Op)
 	}
-	var tag, key, raw string // the last lookup: all rows of a table have the same tag
+	var tag, key, raw sql.Value // the last lookup: all rows of a table have the same tag
 	member := func(v []sql.Value) string {
-		if v[0].Text != tag || v[1].Text != key {
+		if v[0].Text != tag.Text || v[1].Text != key.Text {
 			var object map[string]json.RawMessage
-			tag, key = v[0].Text, v[1].Text
-			_ = json.Unmarshal([]byte(tag), &object) // a non-object has no keys
-			raw = string(object[key])
+			Keep(env.Memory, &tag, text(strings.Clone(v[0].Text)))
+			Keep(env.Memory, &key, text(strings.Clone(v[1].Text)))
+			_ = json.Unmarshal([]byte(tag.Text), &object) // a non-object has no keys
+			Keep(env.Memory, &raw, text(string(object[key.Text])))
 		}
-		return raw
+		return raw.Text
 	}
 	if e.Op == sql.OpContains {
 		return env.perValue(boolType, []*Expr{x, y}, func(v []sql.Value) sql.Value { return sql.Bool(member(v) != "") }), nil
@@ -43,7 +45,7 @@ func (env *Env) jsonKey(e *sql.Binary, x, y *Expr) (*Expr, error) {
 // kind (text, number or boolean) becomes NULL. Any other operand is returned unchanged.
 func (env *Env) coerce(x *Expr, to sql.Column) *Expr {
 	if x.Column.Type == sql.TypeNull {
-		return null(to)
+		return env.null(to)
 	}
 	if x.Column.Type != sql.TypeJSON {
 		return x
@@ -83,9 +85,9 @@ func compileToJSON(c *call) (*Expr, error) {
 		return nil, c.invalidValue("expected a JSON object of at most %d bytes", maxJSONBytes)
 	}
 	if s = compact.String(); s == "{}" {
-		return null(column), nil
+		return c.null(column), nil
 	}
-	return constant(sql.Value{Type: sql.TypeJSON, Text: s}, column), nil
+	return c.constant(sql.Value{Type: sql.TypeJSON, Text: s}, column), nil
 }
 
 // jsonKind maps t to one representative type for each JSON kind.

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -56,8 +57,12 @@ func (c *compiler) compileRegexp(pattern *Expr) (*regexp.Regexp, error) {
 	if err != nil {
 		return nil, err
 	}
-	if program, err := syntax.Compile(tree.Simplify()); err != nil || len(program.Inst) > maxRegexpInstructions {
+	program, err := syntax.Compile(tree.Simplify())
+	if err != nil || len(program.Inst) > maxRegexpInstructions {
 		return nil, errors.New("the pattern is too complex; use smaller repeat counts")
+	}
+	for _, inst := range program.Inst { // package regexp keeps the program, and a one-pass form of it
+		c.Memory.Charge(4 * (alloc.Size[syntax.Inst](1) + alloc.Size[rune](len(inst.Rune))))
 	}
 	return regexp.Compile(pattern.value.Text)
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -15,14 +16,14 @@ func (env *Env) condition(x *Expr) *Expr {
 	case x.Column.Type == sql.TypeBool:
 		return x
 	case isBytes(x.Column.Type):
-		return null(boolType)
+		return env.null(boolType)
 	}
-	return env.compare(less|greater, x, literal(integer(0)))
+	return env.compare(less|greater, x, env.literal(integer(0)))
 }
 
 // not returns NOT x.
 func (env *Env) not(x *Expr) *Expr {
-	return env.compare(equal, env.condition(x), literal(sql.Bool(false)))
+	return env.compare(equal, env.condition(x), env.literal(sql.Bool(false)))
 }
 
 // logical returns x AND y, or x OR y.
@@ -31,7 +32,7 @@ func (env *Env) logical(op sql.Op, x, y *Expr) *Expr {
 	decisive := bit(op == sql.OpOr) // the value of an operand that settles the result
 	result := env.node(boolType, []*Expr{x, y}, func(out *sql.Values, b *Batch) {
 		left, right := x.Eval(b), y.Eval(b)
-		dst := resize(&out.Ints, b.Rows)
+		dst := alloc.Extend(out.Memory, &out.Ints, b.Rows)
 		for i := range dst {
 			dst[i] = left.Ints[i]&right.Ints[i] | decisive&(left.Ints[i]|right.Ints[i])
 		}
@@ -61,7 +62,7 @@ func (env *Env) logical(op sql.Op, x, y *Expr) *Expr {
 func (env *Env) testNull(x *Expr, wantNull bool) *Expr {
 	result := env.node(boolType, []*Expr{x}, func(out *sql.Values, b *Batch) {
 		nulls := x.Eval(b).Nulls
-		for i := range resize(&out.Ints, b.Rows) {
+		for i := range alloc.Extend(out.Memory, &out.Ints, b.Rows) {
 			out.Ints[i] = bit(nulls.Get(i) == wantNull)
 		}
 	})
@@ -85,7 +86,7 @@ func (env *Env) choose(e sql.Expr, conditions, results []*Expr) (*Expr, error) {
 		conditions[i] = env.condition(x)
 	}
 	args := slices.Concat(conditions, results)
-	values := make([]*sql.Values, len(args))
+	values := alloc.Make[*sql.Values](env.Memory, len(args))
 	tests, branches := values[:len(conditions)], values[len(conditions):]
 	return env.node(column, args, func(out *sql.Values, b *Batch) {
 		for j, arg := range args {
@@ -112,12 +113,12 @@ func nullTest(wantNull bool) scalarFunc {
 }
 
 func compileNullIf(c *call) (*Expr, error) {
-	return share(c.args[0], func(x *Expr) (*Expr, error) {
+	return c.share(c.args[0], func(x *Expr) (*Expr, error) {
 		same, err := c.comparison(sql.OpEq, c.source.Args[0], x, c.source.Args[1], c.args[1])
 		if err != nil {
 			return nil, err
 		}
-		return c.choose(c.source, []*Expr{same}, []*Expr{null(x.Column), x})
+		return c.choose(c.source, []*Expr{same}, []*Expr{c.null(x.Column), x})
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
@@ -66,7 +67,10 @@ func (a *pick) Grow(groups int) {
 	a.values.Grow(groups * len(a.inputs))
 }
 
-func (a *pick) Bytes() int64 { return a.times.Bytes() + a.values.Bytes() }
+func (a *pick) use(m *alloc.Allocator) {
+	a.times.use(m)
+	a.values.use(m)
+}
 
 // row returns the arguments of the row that is picked for a group.
 func (a *pick) row(group int32) []sql.Value {
@@ -143,9 +147,7 @@ func (a *pick) offer(group int32, ts int64, value func(arg int) sql.Value) {
 	}
 	*held = optional[int64]{ts, true}
 	for arg := range row {
-		v := value(arg)
-		a.values.indirect += len(v.Text) - len(row[arg].Text)
-		row[arg] = v
+		Keep(a.values.memory, &row[arg], value(arg))
 	}
 }
 
@@ -243,10 +245,10 @@ func (a *extremum[T]) AppendResult(dst *sql.Values, group int32) error {
 func (a *extremum[T]) AppendState(dst []sql.Values) { appendOptionals(&dst[0], a.groups) }
 
 func appendOptionals[T number](dst *sql.Values, list []optional[T]) {
-	at, values := dst.Len(), extend(numbers[T](dst), len(list))
+	at, values := dst.Len(), alloc.Extend(dst.Memory, numbers[T](dst), len(list))
 	for i, o := range list {
 		if values[i] = o.value; !o.valid {
-			dst.Nulls.Set(at + i)
+			dst.SetNull(at + i)
 		}
 	}
 }
@@ -290,7 +292,10 @@ func (a *spread) Grow(groups int) {
 	a.high.Grow(groups)
 }
 
-func (a *spread) Bytes() int64 { return a.low.Bytes() + a.high.Bytes() }
+func (a *spread) use(m *alloc.Allocator) {
+	a.low.use(m)
+	a.high.use(m)
+}
 
 func (a *spread) Add(times []int64, args []sql.Values, runs []Run) error {
 	return cmp.Or(a.low.Add(times, args, runs), a.high.Add(times, args, runs))

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sort"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -59,12 +60,12 @@ func (a *ranking) Add(times []int64, args []sql.Values, runs []Run) error {
 			if !beats(n - 1) {
 				continue
 			}
-			a.indirect -= len((*rows)[n-1].result.Text)
+			Keep(a.memory, &(*rows)[n-1].result, sql.Value{})
 			*rows = (*rows)[:n-1]
 		}
-		row := rankedRow{times[i], key, args[len(args)-1].Value(i)}
-		a.indirect += len(row.result.Text)
-		insertCounted(rows, sort.Search(len(*rows), beats), row, &a.indirect)
+		row := rankedRow{time: times[i], key: key}
+		Keep(a.memory, &row.result, args[len(args)-1].Value(i))
+		*rows = slices.Insert(alloc.Grow(a.memory, *rows, 1), sort.Search(len(*rows), beats), row)
 	}
 	return nil
 }
@@ -105,19 +106,18 @@ func (a *tally) Add(times []int64, args []sql.Values, runs []Run) error {
 		skip = nil
 	}
 	for group, i := range eachRow(runs, skip) {
-		a.key = AppendKey(binary.BigEndian.AppendUint32(a.key[:0], uint32(group)), &args[0], i)
+		a.key = binary.BigEndian.AppendUint32(alloc.Grow(a.memory, a.key[:0], 4), uint32(group))
+		a.key = AppendKey(a.memory, a.key, &args[0], i)
 		index, found := a.indexes[string(a.key)]
 		if !found {
 			index = len(a.groups[group])
-			a.indexes[string(a.key)] = index
-			a.indirect += mapEntryBytes + len(a.key)
-			insertCounted(&a.groups[group], index, distinctValue{}, &a.indirect)
+			alloc.Put(a.memory, a.indexes, alloc.String(a.memory, a.key), index)
+			a.groups[group] = alloc.Append(a.memory, a.groups[group], distinctValue{})
 		}
 		d := &a.groups[group][index]
 		if d.count++; !found || times[i] < d.time {
-			result := args[len(args)-1].Value(i)
-			a.indirect += len(result.Text) - len(d.result.Text)
-			d.time, d.result = times[i], result
+			d.time = times[i]
+			Keep(a.memory, &d.result, args[len(args)-1].Value(i))
 		}
 	}
 	return nil

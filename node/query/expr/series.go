@@ -3,6 +3,7 @@ package expr
 import (
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -13,8 +14,9 @@ type Series struct {
 	Column sql.Column // the type of the result
 	Arg    sql.Expr   // the input of Apply, which the caller evaluates
 
-	call *call
-	step stepFunc
+	call      *call
+	step      stepFunc
+	stepBytes int64 // what step has allocated
 }
 
 // stepFunc consumes the next row of a partition. keep is false if the function omits the row.
@@ -29,12 +31,19 @@ func (env *Env) BindSeries(e *sql.Call, s Scope) (*Series, error) {
 	if err != nil {
 		return nil, err
 	}
-	column, step := c.function.series(c)
-	return &Series{Column: column, Arg: c.input, call: c, step: step}, nil
+	series := alloc.New(env.Memory, Series{Arg: c.input, call: c})
+	series.Reset()
+	return series, nil
 }
 
 // Reset starts a new partition.
-func (s *Series) Reset() { _, s.step = s.call.function.series(s.call) }
+func (s *Series) Reset() {
+	m := s.call.Memory
+	m.Free(s.stepBytes)
+	before := m.Used()
+	s.Column, s.step = s.call.function.series(s.call)
+	s.stepBytes = m.Used() - before
+}
 
 // Omits describes the rows of a partition that the function does not yield: those with a NULL
 // argument if nulls is set, and a number of leading rows among the others. ok is false if it may
@@ -133,7 +142,7 @@ func startCumulativeSum(c *call) (sql.Column, stepFunc) {
 // previous chunk and a prefix of the current one.
 func startMovingAverage(c *call) (sql.Column, stepFunc) {
 	k, seen, prefix := int(c.option(1, 1)), 0, 0.0
-	ring := make([]float64, k+1) // the current chunk, then the suffix sums of the previous one, then 0
+	ring := alloc.Make[float64](c.Memory, k+1) // the current chunk, then the suffix sums of the previous one, then 0
 	return doubleType, func(_ int64, v sql.Value) (sql.Value, bool, error) {
 		if v.IsNull() {
 			return v, false, nil

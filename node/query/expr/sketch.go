@@ -10,6 +10,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -51,7 +52,7 @@ func (a *tDigest) add(group int32, c centroid) {
 		*list = compress(*list)
 	}
 	if isFinite(c.mean) {
-		insertCounted(list, len(*list), c, &a.indirect)
+		*list = alloc.Append(a.memory, *list, c)
 	}
 }
 
@@ -152,7 +153,7 @@ func bindHyperLogLog(_ *call, a *Aggregate) error {
 
 func (a *hyperLogLog) Add(_ []int64, args []sql.Values, runs []Run) error {
 	for group, i := range eachRow(runs, args[0].Nulls) {
-		a.key = AppendKey(a.key[:0], &args[0], i)
+		a.key = AppendKey(a.memory, a.key[:0], &args[0], i)
 		a.add(&a.groups[group], xxhash.Sum64(a.key))
 	}
 	return nil
@@ -163,7 +164,8 @@ func (a *hyperLogLog) add(c *cardinality, h uint64) {
 		register := &c.registers[h%registerCount]
 		*register = max(*register, byte(bits.LeadingZeros64(h|(registerCount-1)))+1)
 	} else if i, found := slices.BinarySearch(c.hashes, h); !found {
-		if insertCounted(&c.hashes, i, h, &a.indirect); len(c.hashes) > maxExactHashes {
+		c.hashes = slices.Insert(alloc.Grow(a.memory, c.hashes, 1), i, h)
+		if len(c.hashes) > maxExactHashes {
 			a.useRegisters(c)
 		}
 	}
@@ -172,8 +174,8 @@ func (a *hyperLogLog) add(c *cardinality, h uint64) {
 func (a *hyperLogLog) useRegisters(c *cardinality) {
 	if c.registers == nil {
 		hashes := c.hashes
-		*c = cardinality{registers: make([]byte, registerCount)}
-		a.indirect += registerCount - sliceBytes(hashes)
+		*c = cardinality{registers: alloc.Make[byte](a.memory, registerCount)}
+		defer alloc.Drop(a.memory, hashes)
 		for _, h := range hashes {
 			a.add(c, h)
 		}

@@ -4,6 +4,7 @@ import (
 	"math"
 	"math/bits"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/scan"
 )
@@ -34,11 +35,13 @@ func (a *counter) Add(_ []int64, args []sql.Values, runs []Run) error {
 }
 
 func (a *counter) AppendResult(dst *sql.Values, group int32) error {
-	dst.Ints = append(dst.Ints, a.groups[group])
+	dst.AppendInt(a.groups[group])
 	return nil
 }
 
-func (a *counter) AppendState(dst []sql.Values) { dst[0].Ints = append(dst[0].Ints, a.groups...) }
+func (a *counter) AppendState(dst []sql.Values) {
+	copy(alloc.Extend(dst[0].Memory, &dst[0].Ints, len(a.groups)), a.groups)
+}
 
 func (a *counter) Merge(state []sql.Values, runs []Run) {
 	for group, i := range eachRow(runs, nil) {
@@ -119,7 +122,8 @@ func (a *floatSum) AppendResult(dst *sql.Values, group int32) error {
 }
 
 func (a *floatSum) AppendState(dst []sql.Values) {
-	counts, sums := extend(&dst[0].Ints, len(a.groups)), extend(&dst[1].Floats, len(a.groups))
+	counts := alloc.Extend(dst[0].Memory, &dst[0].Ints, len(a.groups))
+	sums := alloc.Extend(dst[1].Memory, &dst[1].Floats, len(a.groups))
 	for i, t := range a.groups {
 		counts[i], sums[i] = t.count, t.sum
 	}
@@ -219,7 +223,9 @@ func (a *intSum) AppendResult(dst *sql.Values, group int32) error {
 
 func (a *intSum) AppendState(dst []sql.Values) {
 	n := len(a.groups)
-	counts, highs, lows := extend(&dst[0].Ints, n), extend(&dst[1].Ints, n), extend(&dst[2].Ints, n)
+	counts := alloc.Extend(dst[0].Memory, &dst[0].Ints, n)
+	highs := alloc.Extend(dst[1].Memory, &dst[1].Ints, n)
+	lows := alloc.Extend(dst[2].Memory, &dst[2].Ints, n)
 	for i, t := range a.groups {
 		counts[i], highs[i], lows[i] = t.count, t.sum.high, t.sum.low
 	}
@@ -304,7 +310,7 @@ func (a *dispersion) AppendResult(dst *sql.Values, group int32) error {
 func (a *dispersion) AppendState(dst []sql.Values) {
 	for _, m := range a.groups {
 		for i, f := range [...]float64{m.count, m.mean, m.squares} {
-			dst[i].Floats = append(dst[i].Floats, f)
+			dst[i].AppendFloat(f)
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
@@ -83,17 +84,18 @@ func trim(cuts ...func(s, affix string) (string, bool)) valueFunc {
 }
 
 func compileConcat(c *call) (*Expr, error) {
-	c.args = slices.Insert(c.args, 0, literal(text("")))
+	c.args = slices.Insert(c.args, 0, c.literal(text("")))
 	return compileConcatWS(c)
 }
 
 func compileConcatWS(c *call) (*Expr, error) {
-	parts := make([]string, len(c.args)-1)
+	parts := alloc.Make[string](c.Memory, len(c.args)-1)
 	length := c.length(0) * int64(len(parts)-1)
 	for i := range parts {
 		length += c.length(i + 1)
 	}
 	return c.apply(c.textType(length), func(v []sql.Value) sql.Value {
+		defer clear(parts)
 		size := len(v[0].Text) * (len(parts) - 1)
 		for i := range parts {
 			parts[i] = v[i+1].Text

@@ -35,10 +35,10 @@ func (c *compiler) compileShift(e *sql.Binary, base sql.Expr, d sql.Duration) (*
 	}
 	if x.isConstant && !x.isNull() {
 		ts, err := c.Time.Add(x.value.Int, d, e.Op == sql.OpSub, c.Precision)
-		return literal(timestamp(ts)), err
+		return c.literal(timestamp(ts)), err
 	}
 	if ticks, ok := d.Ticks(c.Precision); ok {
-		return c.intArithmetic(timestampType, e.Op, x, literal(integer(ticks))), nil
+		return c.intArithmetic(timestampType, e.Op, x, c.literal(integer(ticks))), nil
 	}
 	return c.strict(timestampType, []*Expr{x}, func(v []sql.Value) sql.Value {
 		ts, err := c.Time.Add(v[0].Int, d, e.Op == sql.OpSub, c.Precision)
@@ -51,14 +51,14 @@ func (c *compiler) compileShift(e *sql.Binary, base sql.Expr, d sql.Duration) (*
 
 func (env *Env) constantTime(e sql.Expr) (*Expr, error) {
 	ts, err := env.Time.Time(e, env.Precision)
-	return literal(timestamp(ts)), err
+	return env.literal(timestamp(ts)), err
 }
 
 // compileClock implements NOW and TODAY.
 func compileClock(c *call) (*Expr, error) { return c.constantTime(c.source) }
 
 func compileTimezone(c *call) (*Expr, error) {
-	return literal(text(c.Time.Zone.String() + c.Time.Now.In(c.Time.Zone).Format(" (MST, -0700)"))), nil
+	return c.literal(text(c.Time.Zone.String() + c.Time.Now.In(c.Time.Zone).Format(" (MST, -0700)"))), nil
 }
 
 func compileTimeDiff(c *call) (*Expr, error) {

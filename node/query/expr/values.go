@@ -7,6 +7,7 @@ import (
 	"slices"
 	"unicode/utf8"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 )
@@ -114,15 +115,15 @@ func Gather(dst, src *sql.Values, rows []int32) {
 		at := dst.Len()
 		for i, row := range rows {
 			if src.Nulls.Get(int(row)) {
-				dst.Nulls.Set(at + i)
+				dst.SetNull(at + i)
 			}
 		}
 	}
 	switch src.Type.Storage() {
 	case sql.StoreInts:
-		gather(extend(&dst.Ints, len(rows)), src.Ints, rows)
+		gather(alloc.Extend(dst.Memory, &dst.Ints, len(rows)), src.Ints, rows)
 	case sql.StoreFloats:
-		gather(extend(&dst.Floats, len(rows)), src.Floats, rows)
+		gather(alloc.Extend(dst.Memory, &dst.Floats, len(rows)), src.Floats, rows)
 	case sql.StoreBytes:
 		for _, row := range rows {
 			dst.AppendBytes(src.Bytes(int(row)))
@@ -142,9 +143,9 @@ func gather[T number](dst, src []T, rows []int32) {
 func Repeat(dst *sql.Values, v sql.Value, n int) {
 	switch v.Type.Storage() {
 	case sql.StoreInts:
-		fill(extend(&dst.Ints, n), v.Int)
+		fill(alloc.Extend(dst.Memory, &dst.Ints, n), v.Int)
 	case sql.StoreFloats:
-		fill(extend(&dst.Floats, n), v.Float)
+		fill(alloc.Extend(dst.Memory, &dst.Floats, n), v.Float)
 	case sql.StoreBytes:
 		for range n {
 			dst.AppendText(v.Text)
@@ -160,17 +161,46 @@ func fill[T number](dst []T, v T) {
 	}
 }
 
-// extend appends n elements with arbitrary values to *s, and returns them.
-func extend[T any](s *[]T, n int) []T {
-	at := len(*s)
-	*s = slices.Grow(*s, n)[:at+n]
-	return (*s)[at:]
+// Keep stores v in *dst, and charges its text in place of the one that it replaces.
+func Keep(m *alloc.Allocator, dst *sql.Value, v sql.Value) {
+	if len(v.Text) != len(dst.Text) {
+		m.Charge(int64(len(v.Text)))
+		m.Free(int64(len(dst.Text)))
+	}
+	*dst = v
+}
+
+// comparisonsPerCancelCheck is about 0.1 ms of sorting.
+const comparisonsPerCancelCheck = 4096
+
+// Sort is like slices.SortFunc, but returns early, with an arbitrary order, if cancelled returns true.
+func Sort[T any](list []T, cancelled func() bool, compare func(a, b T) int) {
+	if len(list) <= comparisonsPerCancelCheck/16 {
+		slices.SortFunc(list, compare)
+		return
+	}
+	comparisons, stopped := 0, false
+	slices.SortFunc(list, func(a, b T) int {
+		if comparisons++; comparisons%comparisonsPerCancelCheck == 0 {
+			stopped = cancelled()
+		}
+		if stopped {
+			return 0
+		}
+		return compare(a, b)
+	})
 }
 
 // AppendKey appends a key for one value of v. The keys of a column sort bytewise like its values,
 // with NULL first, and equal values have equal keys. No key is a prefix of another, so keys can be
-// concatenated.
-func AppendKey(dst []byte, v *sql.Values, row int) []byte {
+// concatenated. dst must be nil or come from m.
+func AppendKey(m *alloc.Allocator, dst []byte, v *sql.Values, row int) []byte {
+	const fixedBytes = 18 // the key of a JSON number, which is the longest
+	room := fixedBytes
+	if row < len(v.Ends) {
+		room += 2 * len(v.Bytes(row)) // each byte may be escaped
+	}
+	dst = alloc.Grow(m, dst, room)
 	if v.Type == sql.TypeNull || v.Nulls.Get(row) {
 		return append(dst, 0)
 	}

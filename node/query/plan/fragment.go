@@ -7,8 +7,8 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
-	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -87,7 +87,7 @@ func (p *planner) gather(s *source, f *sql.Select) (*exec.Node, error) {
 	var pages, rowsRead atomic.Int64
 	sources := s.table.Open(f, leaf, p.star)
 	for i, fetch := range sources {
-		sources[i] = func(ctx context.Context, m *memory.Meter, after *route.Position, bytes int) (*route.Page, error) {
+		sources[i] = func(ctx context.Context, m *alloc.Allocator, after *route.Position, bytes int) (*route.Page, error) {
 			page, err := fetch(ctx, m, after, bytes)
 			if err == nil {
 				pages.Add(1)
@@ -179,7 +179,7 @@ func (b *leafBuilder) compileWhere(conditions []sql.Expr) (err error) {
 	for _, c := range conditions {
 		if b.src.perTable(c) {
 			onTables = append(onTables, c)
-			narrowTables(b.Leaf, b.src, c)
+			narrowTables(b.env.Memory, b.Leaf, b.src, c)
 		} else {
 			onRows = append(onRows, c)
 		}

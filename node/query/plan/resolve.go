@@ -3,8 +3,10 @@ package plan
 import (
 	"cmp"
 	"math"
+	"reflect"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -190,6 +192,7 @@ func (r *resolver) expr(e sql.Expr, in clause) sql.Expr {
 		if r.err = cmp.Or(r.err, r.env.Err()); r.err != nil {
 			return e
 		}
+		r.env.Memory.Charge(copyBytes(e))
 		switch e := e.(type) {
 		case *sql.Ref:
 			return r.name(e, in)
@@ -212,6 +215,11 @@ func (r *resolver) expr(e sql.Expr, in clause) sql.Expr {
 		}
 		return nil
 	})
+}
+
+// copyBytes returns the size of a copy of the node e, with the reference to it.
+func copyBytes(e sql.Expr) int64 {
+	return alloc.Size[sql.Expr](1) + int64(reflect.Indirect(reflect.ValueOf(e)).Type().Size())
 }
 
 // distinctRandom returns RAND() + 0 * n for each call of RAND() after the first. The calls must

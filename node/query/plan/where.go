@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -138,7 +139,7 @@ func constantTime(env *expr.Env, e sql.Expr) (ts int64, ok bool, err error) {
 
 // alternatives recognizes a condition that is true only if one expression, the subject, equals one of
 // some literals. It appends these to values. The subject is nil for any other condition.
-func alternatives(e sql.Expr, values []sql.Value) (sql.Expr, []sql.Value) {
+func alternatives(m *alloc.Allocator, e sql.Expr, values []sql.Value) (sql.Expr, []sql.Value) {
 	var subject sql.Expr
 	var list []sql.Expr
 	switch e := e.(type) {
@@ -153,12 +154,13 @@ func alternatives(e sql.Expr, values []sql.Value) (sql.Expr, []sql.Value) {
 		case e.Op == sql.OpEq:
 			subject, list = e.X, []sql.Expr{e.Y}
 		case e.Op == sql.OpOr:
-			x, values := alternatives(e.X, values)
-			if y, values := alternatives(e.Y, values); x != nil && y != nil && sql.Equal(x, y) {
+			x, values := alternatives(m, e.X, values)
+			if y, values := alternatives(m, e.Y, values); x != nil && y != nil && sql.Equal(x, y) {
 				return x, values
 			}
 		}
 	}
+	values = alloc.Grow(m, values, len(list))
 	for _, item := range list {
 		l, ok := item.(*sql.Literal)
 		if !ok || l.Value.IsNull() {
@@ -170,11 +172,11 @@ func alternatives(e sql.Expr, values []sql.Value) (sql.Expr, []sql.Value) {
 }
 
 // narrowTables lets leaf look up its tables by name or in the tag index, if the condition allows it.
-func narrowTables(leaf *exec.Leaf, src *source, condition sql.Expr) {
+func narrowTables(m *alloc.Allocator, leaf *exec.Leaf, src *source, condition sql.Expr) {
 	if tag, key := jsonMember(src, condition, sql.OpContains); key != "" {
 		leaf.TagMatches = append(leaf.TagMatches, catalog.TagMatch{Tag: tag, Key: key})
 	}
-	subject, values := alternatives(condition, nil)
+	subject, values := alternatives(m, condition, nil)
 	tag, key := jsonMember(src, subject, sql.OpKey)
 	switch f := src.fieldOf(subject); {
 	case key != "" && !slices.ContainsFunc(values, func(v sql.Value) bool { return v.Type == sql.TypeUBigInt }):
@@ -184,7 +186,7 @@ func narrowTables(leaf *exec.Leaf, src *source, condition sql.Expr) {
 		leaf.TagMatches = append(leaf.TagMatches, catalog.TagMatch{Tag: f.Name, Values: values})
 	case leaf.Names == nil:
 		for _, v := range values {
-			leaf.Names = append(leaf.Names, sql.Truncate(v.Text, catalog.MaxNameBytes))
+			leaf.Names = alloc.Append(m, leaf.Names, sql.Truncate(v.Text, catalog.MaxNameBytes))
 		}
 		slices.Sort(leaf.Names)
 		leaf.Names = slices.Compact(leaf.Names)
