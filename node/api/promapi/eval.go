@@ -29,6 +29,7 @@ const (
 var promParser = parser.NewParser(parser.Options{})
 
 var promEngine = sync.OnceValue(func() *promql.Engine {
+	yieldInEngine()
 	return promql.NewEngine(promql.EngineOpts{
 		Parser: promParser, MaxSamples: maxSamples, EnableAtModifier: true, EnableNegativeOffset: true,
 		Timeout:                  math.MaxInt64, // the task has a timeout
@@ -43,7 +44,7 @@ func (r *request) evaluate(ctx context.Context, isRange bool) (response, error) 
 	}
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	source := &querier{LabelQuerier: storage.NoopQuerier(), request: r, fail: fail, selected: map[*labels.Matcher]shape{}}
+	source := &querier{LabelQuerier: storage.NoopQuerier(), ctx: ctx, request: r, fail: fail, selected: map[*labels.Matcher]shape{}}
 	// q is not closed, because that would recycle the result before it is sent.
 	q, err := r.compile(ctx, source, isRange)
 	if err != nil {
@@ -79,6 +80,7 @@ func (p params) compile(ctx context.Context, source storage.Querier, isRange boo
 type querier struct {
 	storage.LabelQuerier // unused
 
+	ctx       context.Context //nolint:containedctx // for reads, which must not use a yieldingContext
 	request   *request
 	statement *parser.EvalStmt
 	fail      context.CancelCauseFunc
@@ -87,12 +89,12 @@ type querier struct {
 }
 
 // Select implements storage.Querier.
-func (q *querier) Select(ctx context.Context, _ bool, hints *storage.SelectHints, matchers ...*labels.Matcher) storage.SeriesSet {
-	series, err := q.request.readSeries(ctx, matchers, hints.Start, hints.End)
+func (q *querier) Select(_ context.Context, _ bool, hints *storage.SelectHints, matchers ...*labels.Matcher) storage.SeriesSet {
+	series, err := q.request.readSeries(q.ctx, matchers, hints.Start, hints.End)
 	if err == nil {
 		q.selected[matchers[0]] = shapeOf(series)
 		q.unread--
-		err = q.reserveOnceRead(ctx)
+		err = q.reserveOnceRead(q.ctx)
 	}
 	if err != nil {
 		q.fail(err) // otherwise the engine would first evaluate other operands
