@@ -118,17 +118,14 @@ var errClockChange = errors.New("the time zone skips or repeats this time: add a
 // timeLiteral converts a time to a literal that does not depend on a zone. The host applies the
 // precision of the database.
 func timeLiteral(s string, zone *time.Location) (string, error) {
-	if strings.Count(s, ":") == 1 {
-		s += ":00" // spreadsheets omit the seconds
-	}
 	t, err := parseTime(s, zone)
 	if err != nil {
 		return "", err
 	}
-	if !strings.Contains(s[1:], "-") { // an integer
+	if !strings.ContainsAny(s[1:], "-T") { // an integer
 		return quoteText(s), nil
 	}
-	if strings.Contains(s, ":") && !isUnique(s, t.In(zone)) {
+	if strings.ContainsAny(s, ":T") && !isUnique(s, t.In(zone)) {
 		return "", errClockChange
 	}
 	return quoteText(t.Format(time.RFC3339Nano)), nil

@@ -1,8 +1,10 @@
 package sql
 
 import (
+	"cmp"
 	"encoding/hex"
 	"math"
+	"math/big"
 	"slices"
 	"strings"
 )
@@ -10,6 +12,7 @@ import (
 // This file converts the constants of a statement to the type of a column or tag. Tag values and
 // the slow path of INSERT share these rules, through coerce. A fraction is rounded for an integer
 // column. A value that is out of range or too long is an error; it is never clamped or truncated.
+// Conditions read their constants by the same rules, through Comparand.
 
 // Scalar evaluates the constant expression e as a value of the column or tag c. Times are evaluated
 // at tc in precision p.
@@ -26,6 +29,80 @@ func (tc TimeContext) Scalar(e Expr, c Column, p Precision) (Value, error) {
 		return Value{Type: TypeTimestamp, Int: ts}, err
 	}
 	return Value{}, errorf(CodeValueType, "Invalid value type: %s is not a constant (%s)", clip(e.String()), c.Name)
+}
+
+// Comparand converts l for a comparison with values of type other. If INSERT stores l in a column of
+// that type without rounding a fraction away, the result equals the stored value and no other. Unlike
+// INSERT, it accepts a constant that does not fit, so the result may have another type.
+func (tc TimeContext) Comparand(l *Literal, other Type, p Precision) (Value, error) {
+	v := constant{l.Value, l.written}
+	c := &Column{Type: other, Length: math.MaxInt32}
+	if v.Type == TypeNChar {
+		v.Type = TypeVarchar
+	}
+	quoted := v.Type == TypeVarchar
+	switch {
+	case quoted && other.Binary():
+		return coerceText(v, c)
+	case other.Storage() == StoreBytes, other.Storage() == StoreNone:
+		return l.Value, nil
+	case quoted && other == TypeTimestamp:
+		ts, err := ParseTime(v.Text, tc.Zone, p)
+		return Value{Type: TypeTimestamp, Int: ts}, err
+	case v.Type.Storage() != StoreBytes && !v.Type.Numeric():
+		return l.Value, nil
+	}
+	n, err := numeric(v, c)
+	if err != nil {
+		return Value{}, errorf(CodeValueType, "Invalid value type: %s: not a number", v)
+	}
+	if other.Storage() == StoreInts && n.Type.Storage() == StoreFloats {
+		return integerComparand(n, v)
+	}
+	if other == TypeFloat {
+		if rounded, err := coerceFloat(n, v, c); err == nil {
+			return rounded, nil
+		}
+	}
+	return n, nil
+}
+
+// integerComparand returns the float n, which was read from v, as an integer if it is one. Compared as
+// floats, neighbouring integers above 2^53 would be equal.
+func integerComparand(n Value, v constant) (Value, error) {
+	rounded, whole := nearestInteger(n.Float, v)
+	switch {
+	case rounded.IsNull():
+		return Value{Type: TypeDouble, Float: math.Copysign(math.MaxFloat64, n.Float)}, nil
+	case whole:
+		return rounded, nil
+	case n.Float == math.Trunc(n.Float):
+		return Value{}, errorf(CodeOutOfRange, "Value out of range: %s is too large to have a fraction: write an integer", v)
+	}
+	return n, nil
+}
+
+// nearestInteger rounds f, which was read from v, to a BIGINT or else a BIGINT UNSIGNED. It returns
+// NULL if neither holds the result. whole means that there was no fraction.
+func nearestInteger(f float64, v constant) (rounded Value, whole bool) {
+	const maxDigits = 256 // bounds the cost of exact arithmetic
+	if math.Abs(f) < 1<<52 {
+		return Value{Type: TypeBigInt, Int: int64(math.Round(f))}, f == math.Trunc(f)
+	}
+	digits := strings.Join(strings.Fields(cmp.Or(v.Text, v.written)), "")
+	if math.IsNaN(f) || math.Abs(f) > 1<<64 || len(digits) > maxDigits {
+		return Value{}, false
+	}
+	exact, ok := new(big.Rat).SetString(digits) // f has lost the last digits
+	if !ok {                                    // a computed value has no text
+		exact = new(big.Rat).SetFloat64(f)
+	}
+	digits, minus := strings.CutPrefix(exact.FloatString(0), "-")
+	rounded, err := parseNumber(token{kind: integer, text: digits}, minus)
+	if err != nil || !rounded.Type.Integer() {
+		return Value{}, false
+	}
+	return rounded, exact.IsInt()
 }
 
 // TagValues evaluates the values in u against tags, the tag columns of its super table. It returns
@@ -153,13 +230,14 @@ func numeric(v constant, c *Column) (Value, error) {
 	if c.Type == TypeBool && (strings.EqualFold(v.Text, "true") || strings.EqualFold(v.Text, "false")) {
 		return Bool(len(v.Text) == len("true")), nil
 	}
-	l := lexer{src: v.Text}
-	t := l.next()
-	minus := t.kind == symbol && t.text == "-"
-	if minus || t.kind == symbol && t.text == "+" {
-		t = l.next()
+	digits, minus := strings.CutPrefix(strings.TrimSpace(v.Text), "-")
+	if !minus {
+		digits = strings.TrimPrefix(digits, "+")
 	}
-	if t.kind != integer && t.kind != decimal || l.next().kind != end {
+	l := lexer{src: digits}
+	t := l.next()
+	isNumber := t.kind == integer || t.kind == decimal
+	if !isNumber || t.text != strings.TrimSpace(digits) {
 		return Value{}, mismatch(v, c)
 	}
 	return parseNumber(t, minus)
@@ -168,20 +246,13 @@ func numeric(v constant, c *Column) (Value, error) {
 // coerceInt converts the number n to the integer type of c, rounding any fraction. v is the original
 // constant, for error messages.
 func coerceInt(n Value, v constant, c *Column) (Value, error) {
-	out := Value{Type: c.Type, Int: n.Int}
-	large := n.Type == TypeUBigInt // exceeds the range of BIGINT
-	if n.Type == TypeDouble {
-		f := math.Round(n.Float)
-		// A literal just below the minimum BIGINT rounds to that minimum as a float, so reject it too.
-		if f <= -1<<63 || f >= 1<<64 {
-			return out, outOfRange(v, c)
-		}
-		if large = f >= 1<<63; large {
-			out.Int = int64(uint64(f))
-		} else {
-			out.Int = int64(f)
+	if n.Type.Storage() == StoreFloats {
+		if n, _ = nearestInteger(n.Float, v); n.IsNull() {
+			return n, outOfRange(v, c)
 		}
 	}
+	out := Value{Type: c.Type, Int: n.Int}
+	large := n.Type == TypeUBigInt && n.Int < 0 // exceeds the range of BIGINT
 	switch {
 	case c.Type == TypeUBigInt && (large || out.Int >= 0):
 		return out, nil
@@ -193,11 +264,11 @@ func coerceInt(n Value, v constant, c *Column) (Value, error) {
 
 func coerceFloat(n Value, v constant, c *Column) (Value, error) {
 	out := Value{Type: c.Type, Float: n.Float}
-	switch n.Type {
-	case TypeBigInt:
-		out.Float = float64(n.Int)
-	case TypeUBigInt:
+	switch {
+	case n.Type == TypeUBigInt:
 		out.Float = float64(uint64(n.Int))
+	case n.Type.Integer():
+		out.Float = float64(n.Int)
 	}
 	if c.Type == TypeFloat {
 		out.Float = float64(float32(out.Float))

@@ -166,7 +166,8 @@ SUBSTRING(text FROM start [FOR length]), POSITION(part IN text)
 TRIM([BOTH | LEADING | TRAILING] [part] FROM text)
 json_tag->'key', json_tag CONTAINS 'key'
 SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
-	Text: "A time is a string such as '2026-12-22 08:00:00', or a number in the precision of the database. A duration is a number with a unit: " +
+	Text: "A time is a string such as '2026-12-22 08:00:00' or '20261222T080000', optionally with Z, UTC or an offset (+02, +0200, +02:00), or a number in the precision of the database. " +
+		"A constant that is compared with a column is read as INSERT reads it: integers are exact, and a number is rounded to 32 bits for a FLOAT. A duration is a number with a unit: " +
 		"b (nanoseconds), u (microseconds), a (milliseconds), s, m, h, d, w, n (months), y. " +
 		"Months and years follow the calendar of the connection's time zone. In a pattern, % matches any string and _ one character. A string literal on either side of the operator LIKE has at most 256 bytes. " +
 		"In arithmetic, and in a comparison with a number, a text column or tag counts as the number that it starts with, or as 0. DELETE requires CAST for that. A string literal must be a valid number.",

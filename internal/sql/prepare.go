@@ -3,16 +3,18 @@ package sql
 import (
 	"cmp"
 	"encoding/hex"
+	"fmt"
 	"math"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // This file finds the placeholders (?) of a prepared statement, and replaces them with values. The
 // result is an ordinary statement, with the same rights, conversions and limits as any other.
 //
-// Invariant: a value becomes exactly one literal or one table name. A placeholder is accepted only
+// Invariant: a value becomes exactly one constant or one table name. A placeholder is accepted only
 // where an operand begins, so a minus sign cannot become a subtraction, or a string an alias.
 
 // ParamKind is the role of a placeholder. The numbers match TDengine's.
@@ -48,6 +50,7 @@ type Prepared struct {
 	Schema TableName // the table whose columns an INSERT uses; Name is empty if only a value names it
 
 	src            string
+	evaluates      bool   // the statement is a query or a DELETE, in which a value may be any expression
 	head, row, end int    // offsets in src
 	database       string // of a table that a value names
 
@@ -97,6 +100,7 @@ func (s *Prepared) scanQuery(p *parser) {
 	// placeholder, because an integer there would select a column.
 	keyDepth, beginsKey, allowed := -1, false, false
 	for p.tok.kind != end {
+		s.evaluates = s.evaluates || p.is("select") || p.is("where")
 		switch {
 		case p.isSymbol("?"):
 			if !allowed {
@@ -284,7 +288,7 @@ func (s *Prepared) appendBound(dst []byte, from, to int, values []Value) ([]byte
 			}
 			dst = append(dst, table.String()...)
 		} else {
-			dst = appendLiteral(append(dst, ' '), values[i])
+			dst = s.appendValue(append(dst, ' '), values[i], param.Type)
 		}
 		// Spaces keep the value apart from adjacent tokens. The fast path of INSERT allows none before a delimiter.
 		if from < to && s.src[from] != ',' && s.src[from] != ')' {
@@ -305,15 +309,39 @@ func (s *Prepared) boundTable(name string) (TableName, error) {
 	return t, nil
 }
 
-// appendLiteral appends v in SQL syntax. NaN and the infinities cannot be stored, and become NULL.
-func appendLiteral(dst []byte, v Value) []byte {
+// appendValue appends v as a constant that has its exact value. A FLOAT or TIMESTAMP in an expression
+// also states its type, which therefore reaches every host that parses the text. target is the type of
+// the column that stores v, if known. NaN and the infinities cannot be stored, and become NULL.
+func (s *Prepared) appendValue(dst []byte, v Value, target Type) []byte {
+	toText := target == TypeVarchar || target == TypeNChar || target == TypeJSON
 	switch {
-	case v.Type.Binary():
+	case v.Type.Binary() && !toText:
 		return append(hex.AppendEncode(append(dst, `'\x`...), []byte(v.Text)), '\'')
 	case math.IsNaN(v.Float) || math.IsInf(v.Float, 0):
 		return append(dst, "NULL"...)
-	case v.Type.Storage() == StoreFloats:
-		return strconv.AppendFloat(dst, v.Float, 'e', -1, 64)
+	case v.Type == TypeTimestamp && !s.Insert:
+		return fmt.Appendf(dst, "TIMESTAMP '%s'", boundTime(v.Int).Format(time.RFC3339Nano))
+	case v.Type.Storage() != StoreFloats:
+		return append(dst, v.SQL()...)
+	case toText:
+		return strconv.AppendFloat(dst, v.Float, 'f', -1, 8*v.Type.Width())
+	case v.Type == TypeFloat && s.evaluates:
+		return fmt.Appendf(dst, "CAST(%s AS FLOAT)", v.SQL())
+	case math.Abs(v.Float) >= 1<<53: // the shortest form would denote another integer
+		return strconv.AppendFloat(dst, v.Float, 'e', 19, 64)
 	}
-	return append(dst, v.SQL()...)
+	return strconv.AppendFloat(dst, v.Float, 'e', -1, 64)
+}
+
+// boundTime interprets a timestamp that is bound outside INSERT ... VALUES. The protocol does not carry
+// its unit: Java always sends milliseconds, and Python what the application chose. The magnitude gives
+// the unit for all milliseconds up to the year 5138, and for the other units from 1974 on.
+func boundTime(ts int64) time.Time {
+	switch {
+	case -1e14 < ts && ts < 1e14:
+		return Millisecond.Time(ts)
+	case -1e17 < ts && ts < 1e17:
+		return Microsecond.Time(ts)
+	}
+	return Nanosecond.Time(ts)
 }

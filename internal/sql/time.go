@@ -20,12 +20,13 @@ type TimeContext struct {
 
 // ParseTime parses s and returns a timestamp in precision p.
 //
-// It accepts a date alone, or a date and time such as '2024-05-01 08:00:00.000' or
-// '2024-5-1 8:00:00'. The separator is T or a space. The time may have up to 9 decimals and may end
-// in Z or an offset such as +08:00 or +0800. A time without an offset is interpreted in zone.
-// Decimals beyond the precision are truncated. An integer of at least minEpochDigits characters is
-// taken as a timestamp in precision p.
+// It accepts a date alone, or a date and time such as '2024-05-01 08:00:00.000', '2024-5-1 8:00' or
+// '20240501T080000'. The separator is T or a space. The time may end in Z, UTC or an offset such as
+// +08, +0800 or +08:00, also after a space. A time without an offset is interpreted in zone. Decimals
+// beyond the precision are truncated, and surrounding spaces are ignored. An integer of at least
+// minEpochDigits characters is taken as a timestamp in precision p.
 func ParseTime(s string, zone *time.Location, p Precision) (int64, error) {
+	s = strings.TrimSpace(s)
 	t, ok := parseTime(s, zone)
 	if !ok {
 		if ts, err := strconv.ParseInt(s, 10, 64); err == nil && len(s) >= minEpochDigits {
@@ -52,17 +53,20 @@ var firstNano, lastNano = time.Unix(0, math.MinInt64), time.Unix(0, math.MaxInt6
 
 // parseTime parses the date and time formats of ParseTime without allocating.
 func parseTime(s string, zone *time.Location) (time.Time, bool) {
-	var sc timeScanner
-	sc.rest = s
-	year, month, day := sc.number(4, 4, '-'), sc.number(1, 2, '-'), sc.number(1, 2, 0)
+	const basicDate = len("20240501")
+	sc := timeScanner{rest: s}
+	sc.basic = len(s) > basicDate && s[basicDate] == 'T' && isDigit(s[4])
+	year := sc.number(4, 4)
+	month := sc.field("-")
+	day := sc.field("-")
 	var hour, minute, second, nanos int
-	if !sc.bad && len(sc.rest) > 0 {
-		if sc.rest[0] != 'T' && sc.rest[0] != 't' && sc.rest[0] != ' ' {
-			return time.Time{}, false
+	if sc.accept("T") || sc.accept("t") || sc.acceptSpaces() {
+		hour = sc.number(1, 2)
+		minute = sc.field(":")
+		if sc.basic || strings.HasPrefix(sc.rest, ":") {
+			second = sc.field(":")
+			nanos = sc.fraction()
 		}
-		sc.rest = sc.rest[1:]
-		hour, minute, second = sc.number(1, 2, ':'), sc.number(1, 2, ':'), sc.number(1, 2, 0)
-		nanos = sc.fraction()
 		zone = sc.zone(zone)
 	}
 	if sc.bad || len(sc.rest) > 0 || month < 1 || month > 12 || day < 1 || hour > 23 || minute > 59 || second > 59 {
@@ -106,67 +110,86 @@ func FirstInstant(wall time.Time, zone *time.Location) time.Time {
 
 // timeScanner scans the fields of a time string from left to right.
 type timeScanner struct {
-	rest string // the remaining input
-	bad  bool
+	rest  string // the remaining input
+	basic bool   // ISO 8601's basic format, which has no separators between fields
+	bad   bool   // the input did not match
 }
 
-// number consumes between minDigits and maxDigits digits, followed by the byte after unless after
-// is zero. It sets sc.bad if the input does not match.
-func (sc *timeScanner) number(minDigits, maxDigits int, after byte) int {
+// accept consumes text if it comes next.
+func (sc *timeScanner) accept(text string) (found bool) {
+	sc.rest, found = strings.CutPrefix(sc.rest, text)
+	return found
+}
+
+func (sc *timeScanner) acceptSpaces() (found bool) {
+	for sc.accept(" ") {
+		found = true
+	}
+	return found
+}
+
+// number consumes between minDigits and maxDigits digits.
+func (sc *timeScanner) number(minDigits, maxDigits int) int {
 	v, n := 0, 0
 	for n < maxDigits && n < len(sc.rest) && isDigit(sc.rest[n]) {
 		v = v*10 + int(sc.rest[n]-'0')
 		n++
 	}
-	if sc.bad || n < minDigits || after != 0 && (n == len(sc.rest) || sc.rest[n] != after) {
-		sc.bad = true
-		return 0
-	}
-	if after != 0 {
-		n++
-	}
+	sc.bad = sc.bad || n < minDigits
 	sc.rest = sc.rest[n:]
 	return v
 }
 
-// fraction consumes an optional decimal point with up to nine digits, and returns nanoseconds.
+// field consumes a month, day, minute or second, with the separator before it.
+func (sc *timeScanner) field(separator string) int {
+	if sc.basic {
+		return sc.number(2, 2)
+	}
+	if !sc.accept(separator) {
+		sc.bad = true
+	}
+	return sc.number(1, 2)
+}
+
+// fraction consumes an optional decimal point or comma with its digits, and returns nanoseconds.
 func (sc *timeScanner) fraction() (nanos int) {
-	if sc.bad || len(sc.rest) == 0 || sc.rest[0] != '.' {
+	if !sc.accept(".") && !sc.accept(",") {
 		return 0
 	}
-	sc.rest = sc.rest[1:]
 	before := len(sc.rest)
-	nanos = sc.number(1, 9, 0)
+	nanos = sc.number(1, 9)
 	for decimals := before - len(sc.rest); decimals < 9; decimals++ {
 		nanos *= 10
 	}
+	sc.number(0, 9) // finer than any precision
 	return nanos
 }
 
 // zone consumes an optional UTC offset and returns its zone, or local if there is no offset.
 func (sc *timeScanner) zone(local *time.Location) *time.Location {
-	if sc.bad || len(sc.rest) == 0 {
+	sc.acceptSpaces()
+	sign := 1
+	switch {
+	case sc.accept("Z"), sc.accept("z"), sc.accept("UTC"):
+		return time.UTC
+	case sc.accept("-"):
+		sign = -1
+	case !sc.accept("+"):
 		return local
 	}
-	sign := sc.rest[0]
-	sc.rest = sc.rest[1:]
-	if sign == 'Z' || sign == 'z' {
-		return time.UTC
+	hours := sc.number(1, 2)
+	var minutes, seconds int
+	if sc.accept(":") || sc.rest != "" {
+		minutes = sc.number(2, 2)
 	}
-	hours := sc.number(2, 2, 0)
-	if len(sc.rest) > 0 && sc.rest[0] == ':' {
-		sc.rest = sc.rest[1:]
+	if sc.accept(":") { // PostgreSQL prints historical offsets with seconds
+		seconds = sc.number(2, 2)
 	}
-	minutes := sc.number(2, 2, 0)
-	if sign != '+' && sign != '-' || hours > 14 || minutes > 59 {
+	if hours > 14 || minutes > 59 || seconds > 59 {
 		sc.bad = true
 		return local
 	}
-	offset := (hours*60 + minutes) * 60
-	if sign == '-' {
-		offset = -offset
-	}
-	return fixedZone(offset)
+	return fixedZone(sign * (hours*3600 + minutes*60 + seconds))
 }
 
 // fixedZone returns the zone for a UTC offset in seconds. Zones for multiples of 15 minutes, which

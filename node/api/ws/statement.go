@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -192,8 +191,6 @@ func (b *batch) addRow(values []sql.Value, first bool) (err error) {
 	switch {
 	case !b.prepared.Insert && len(b.text) > 0:
 		return errBindCount // only an INSERT takes several rows
-	case !b.prepared.Insert:
-		timestampsToText(values)
 	case len(b.text) >= partBytes:
 		if err := b.run(b.text); err != nil {
 			return err
@@ -209,22 +206,4 @@ func (b *batch) addRow(values []sql.Value, first bool) (err error) {
 		err = b.charge.Add(cap(b.text) - b.charge.Bytes())
 	}
 	return err
-}
-
-// timestampsToText replaces the timestamps that are bound to a query with time literals. The protocol
-// does not carry their unit: Java always sends milliseconds, and Python what the application chose. The
-// magnitude gives the unit for all milliseconds up to the year 5138, and for the other units from 1974 on.
-func timestampsToText(values []sql.Value) {
-	for i, v := range values {
-		if v.Type != sql.TypeTimestamp {
-			continue
-		}
-		unit := sql.Nanosecond
-		if -1e14 < v.Int && v.Int < 1e14 {
-			unit = sql.Millisecond
-		} else if -1e17 < v.Int && v.Int < 1e17 {
-			unit = sql.Microsecond
-		}
-		values[i] = sql.Value{Type: sql.TypeVarchar, Text: unit.Time(v.Int).Format(time.RFC3339Nano)}
-	}
 }

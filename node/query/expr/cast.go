@@ -85,7 +85,7 @@ func leadingNumber(s string) sql.Value {
 	if n, err := strconv.ParseInt(s, 10, 64); err == nil {
 		return integer(n)
 	}
-	if n, err := strconv.ParseUint(s, 10, 64); err == nil {
+	if n, err := strconv.ParseUint(strings.TrimPrefix(s, "+"), 10, 64); err == nil {
 		return sql.Value{Type: sql.TypeUBigInt, Int: int64(n)}
 	}
 	f, _ := strconv.ParseFloat(s, 64) // on error, zero or an infinity

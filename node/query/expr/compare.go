@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"math"
-	"strconv"
 	"strings"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
@@ -69,9 +68,6 @@ func (env *Env) compare(want outcomes, x, y *Expr) *Expr {
 	}
 	if x.isConstant {
 		want, x, y = want.mirror(), y, x
-	}
-	if f := y.value.Float; x.Column.Type.Integer() && isFloat(y.value.Type) && f == math.Trunc(f) && math.Abs(f) < 1<<53 {
-		y = env.literal(integer(int64(f))) // for n > 90.0, convert the constant and not the column
 	}
 	var result *Expr
 	switch a, b := x.Column.Type, y.Column.Type; {
@@ -172,43 +168,33 @@ func (env *Env) compareTexts(want outcomes, x, y *Expr) *Expr {
 	})
 }
 
-// convertOperand prepares x, compiled from e, for comparison with a value of type other:
-//
-//	x                   other                 result
-//	numeric constant    FLOAT                 adjusted by adjustForFloat
-//	text constant       TIMESTAMP             parsed as a time: ts > '2024-01-01'
-//	text constant       FLOAT                 parsed as a number, then adjusted
-//	text constant       another number        parsed as a BIGINT, or else a DOUBLE: n = '5'
-//	non-constant text   number or TIMESTAMP   see convertText
-//
-// In all other cases, and if x is a NULL constant, it returns x unchanged.
+// convertOperand prepares x, compiled from e, for comparison with a value of type other. See
+// sql.TimeContext.Comparand for a constant, and convertText for any other text.
 func (env *Env) convertOperand(e sql.Expr, x *Expr, other sql.Type) (*Expr, error) {
-	if f, ok := Number(x.value); ok && other == sql.TypeFloat && x.Column.Type != sql.TypeFloat {
-		return env.literal(double(adjustForFloat(f))), nil
-	}
-	s := x.value.Text
+	parsesText := isBytes(x.Column.Type) && !isBytes(other)
 	switch {
-	case !isBytes(x.Column.Type) || isBytes(other) || other == sql.TypeNull || x.isNull():
+	case other == sql.TypeNull || x.isNull():
 		return x, nil
-	case !x.isConstant:
+	case parsesText && !x.isConstant:
 		return env.convertText(e, x, other)
-	case len(s) > maxRereadBytes:
+	case !x.isConstant:
+		return x, nil
+	case parsesText && len(x.value.Text) > maxRereadBytes:
 		return nil, invalid(e, sql.CodeValueType, "too long for a number or a time")
-	case other == sql.TypeTimestamp:
-		ts, err := sql.ParseTime(s, env.Time.Zone, env.Precision)
-		return env.literal(timestamp(ts)), err
 	}
-	if n, err := strconv.ParseInt(s, 10, 64); err == nil && other != sql.TypeFloat {
-		return env.literal(integer(n)), nil
+	l, isLiteral := e.(*sql.Literal)
+	if !isLiteral {
+		l = &sql.Literal{Value: x.value}
+		if env.StrictText && other.Integer() && math.Abs(x.value.Float) >= 1<<53 {
+			return nil, invalid(e, sql.CodeValueType, "arithmetic is not exact above 2^53: write the integer itself")
+		}
 	}
-	f, err := strconv.ParseFloat(s, 64)
-	if err != nil || math.IsNaN(f) {
-		return nil, invalid(e, sql.CodeValueType, "not a number")
+	v, err := env.Time.Comparand(l, other, env.Precision)
+	if err != nil || v == x.value {
+		return x, err
 	}
-	if other == sql.TypeFloat {
-		f = adjustForFloat(f)
-	}
-	return env.literal(double(f)), nil
+	env.Memory.Charge(int64(len(v.Text)))
+	return env.literal(v), nil
 }
 
 // convertsText reports whether x is a text whose value in each row may be used as a number.
@@ -226,30 +212,6 @@ func (env *Env) convertText(e sql.Expr, x *Expr, other sql.Type) (*Expr, error) 
 		return env.cast(x, fixedType(other)), nil
 	}
 	return x, nil
-}
-
-// adjustForFloat returns the number to use in place of the constant f in a comparison with a FLOAT
-// (32-bit) column. A FLOAT inserted as 2.4 is stored as 2.4000000953..., so an exact test for
-// v = 2.4 would fail. The adjustment makes a FLOAT compare like its shortest decimal form.
-//
-// near is the float32 nearest to f, and written is its shortest decimal form, here 2.4:
-//
-//	f = 2.4          near itself, so v = f
-//	f = 2.40000001   the float64 just above near, so v < f
-//	f = 2.39999999   the float64 just below near, so v > f
-func adjustForFloat(f float64) float64 {
-	near := float32(f)
-	if math.IsInf(float64(near), 0) || near != near { // beyond the range of FLOAT, or NaN
-		return f
-	}
-	written, _ := strconv.ParseFloat(strconv.FormatFloat(float64(near), 'g', -1, 32), 64)
-	switch {
-	case f > written:
-		return math.Nextafter(float64(near), math.Inf(1)) // between near and the next FLOAT
-	case f < written:
-		return math.Nextafter(float64(near), math.Inf(-1))
-	}
-	return float64(near)
 }
 
 // Compare returns -1 if a < b, 0 if a = b, and 1 if a > b. NaN is less than every other number. The

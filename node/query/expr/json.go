@@ -106,6 +106,9 @@ func jsonScalar(raw string) sql.Value {
 	if n, err := strconv.ParseInt(raw, 10, 64); err == nil {
 		return integer(n)
 	}
+	if n, err := strconv.ParseUint(raw, 10, 64); err == nil {
+		return sql.Value{Type: sql.TypeUBigInt, Int: int64(n)}
+	}
 	var v any
 	_ = json.Unmarshal([]byte(raw), &v) // on error v stays nil
 	switch v := v.(type) {

@@ -165,8 +165,8 @@ var stateOperators = map[string]sql.Op{"lt": sql.OpLt, "le": sql.OpLe, "eq": sql
 // startState implements STATECOUNT and STATEDURATION.
 func startState(c *call) (sql.Column, stepFunc) {
 	want, bound := comparisons[stateOperators[strings.ToLower(c.args[1].value.Text)]], c.args[2].value
-	if c.args[0].Column.Type == sql.TypeFloat {
-		bound = double(adjustForFloat(asFloat(bound)))
+	if converted, err := c.convertOperand(c.source.Args[2], c.args[2], c.args[0].Column.Type); err == nil {
+		bound = converted.value // a fraction above 2^53 is an error, and is compared as a DOUBLE
 	}
 	counts, unit := c.function.Name == "statecount", c.option(3, 1)
 	var count, since int64

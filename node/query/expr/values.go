@@ -254,6 +254,6 @@ func appendJSONKey(dst, raw []byte) []byte {
 	case sql.TypeDouble:
 		return appendIntKey(appendFloatKey(dst, v.Float), 0)
 	}
-	rounded := float64(v.Int) // the rounding error distinguishes large integers
+	rounded := asFloat(v) // the rounding error distinguishes large integers
 	return appendIntKey(appendFloatKey(dst, rounded), v.Int-wrapInt(double(rounded)))
 }

@@ -179,7 +179,7 @@ func (b *leafBuilder) compileWhere(conditions []sql.Expr) (err error) {
 	for _, c := range conditions {
 		if b.src.perTable(c) {
 			onTables = append(onTables, c)
-			narrowTables(b.env.Memory, b.Leaf, b.src, c)
+			narrowTables(b.env, b.Leaf, b.src, c)
 		} else {
 			onRows = append(onRows, c)
 		}

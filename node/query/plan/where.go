@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"math"
 	"slices"
-	"strconv"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
@@ -125,21 +124,22 @@ func constant(env *expr.Env, e sql.Expr) (sql.Value, bool) {
 
 // constantTime evaluates e as a timestamp. It fails for a constant text that is not a time.
 func constantTime(env *expr.Env, e sql.Expr) (ts int64, ok bool, err error) {
-	switch v, _ := constant(env, e); v.Type {
-	case sql.TypeTimestamp, sql.TypeBigInt:
-		return v.Int, true, nil
-	case sql.TypeDouble: // the result of arithmetic, which is exact below 2^53
-		return int64(v.Float), v.Float == math.Trunc(v.Float) && math.Abs(v.Float) < 1<<53, nil
-	case sql.TypeVarchar:
-		ts, err = sql.ParseTime(v.Text, env.Time.Zone, env.Precision)
-		return ts, err == nil, err
+	l, isLiteral := e.(*sql.Literal)
+	if !isLiteral {
+		v, _ := constant(env, e)
+		if math.Abs(v.Float) >= 1<<53 || v.Type == sql.TypeJSON { // arithmetic is exact only below 2^53
+			return 0, false, nil
+		}
+		l = &sql.Literal{Value: v}
 	}
-	return 0, false, nil
+	v, err := env.Time.Comparand(l, sql.TypeTimestamp, env.Precision)
+	isTime := v.Type == sql.TypeTimestamp || v.Type == sql.TypeBigInt
+	return v.Int, isTime && err == nil, err
 }
 
 // alternatives recognizes a condition that is true only if one expression, the subject, equals one of
 // some literals. It appends these to values. The subject is nil for any other condition.
-func alternatives(m *alloc.Allocator, e sql.Expr, values []sql.Value) (sql.Expr, []sql.Value) {
+func alternatives(m *alloc.Allocator, e sql.Expr, values []*sql.Literal) (sql.Expr, []*sql.Literal) {
 	var subject sql.Expr
 	var list []sql.Expr
 	switch e := e.(type) {
@@ -166,27 +166,31 @@ func alternatives(m *alloc.Allocator, e sql.Expr, values []sql.Value) (sql.Expr,
 		if !ok || l.Value.IsNull() {
 			return nil, nil
 		}
-		values = append(values, l.Value)
+		values = append(values, l)
 	}
 	return subject, values
 }
 
 // narrowTables lets leaf look up its tables by name or in the tag index, if the condition allows it.
-func narrowTables(m *alloc.Allocator, leaf *exec.Leaf, src *source, condition sql.Expr) {
+func narrowTables(env *expr.Env, leaf *exec.Leaf, src *source, condition sql.Expr) {
 	if tag, key := jsonMember(src, condition, sql.OpContains); key != "" {
 		leaf.TagMatches = append(leaf.TagMatches, catalog.TagMatch{Tag: tag, Key: key})
 	}
-	subject, values := alternatives(m, condition, nil)
+	subject, literals := alternatives(env.Memory, condition, nil)
+	values := alloc.Make[sql.Value](env.Memory, len(literals))
+	for i, l := range literals {
+		values[i] = l.Value
+	}
 	tag, key := jsonMember(src, subject, sql.OpKey)
 	switch f := src.fieldOf(subject); {
 	case key != "" && !slices.ContainsFunc(values, func(v sql.Value) bool { return v.Type == sql.TypeUBigInt }):
 		leaf.TagMatches = append(leaf.TagMatches, catalog.TagMatch{Tag: tag, Key: key, Values: values})
-	case f == nil || !convertForIndex(values, f.Type):
+	case f == nil || !convertForIndex(env, values, literals, f.Type):
 	case f.Kind == exec.FieldTag:
 		leaf.TagMatches = append(leaf.TagMatches, catalog.TagMatch{Tag: f.Name, Values: values})
 	case leaf.Names == nil:
 		for _, v := range values {
-			leaf.Names = alloc.Append(m, leaf.Names, sql.Truncate(v.Text, catalog.MaxNameBytes))
+			leaf.Names = alloc.Append(env.Memory, leaf.Names, sql.Truncate(v.Text, catalog.MaxNameBytes))
 		}
 		slices.Sort(leaf.Names)
 		leaf.Names = slices.Compact(leaf.Names)
@@ -203,22 +207,15 @@ func jsonMember(src *source, e sql.Expr, op sql.Op) (tag, key string) {
 	return "", ""
 }
 
-// convertForIndex converts literals in place to the way a tag of type t is stored. It returns false
-// if = could be true for a stored value that differs from the result.
-func convertForIndex(values []sql.Value, t sql.Type) bool {
-	for i, v := range values {
-		switch {
-		case v.Type == sql.TypeVarchar && (t == sql.TypeVarchar || t == sql.TypeNChar):
-		case v.Type.Storage() == sql.StoreInts && t.Storage() == sql.StoreInts:
-		case v.Type == sql.TypeVarchar && t.Integer():
-			n, err := strconv.ParseInt(v.Text, 10, 64)
-			if err != nil {
-				return false
-			}
-			values[i] = sql.Value{Type: sql.TypeBigInt, Int: n}
-		default:
+// convertForIndex sets values to the literals as a tag of type t stores them. It returns false if =
+// could be true for a stored value that differs from the result.
+func convertForIndex(env *expr.Env, values []sql.Value, literals []*sql.Literal, t sql.Type) bool {
+	for i, l := range literals {
+		v, err := env.Time.Comparand(l, t, env.Precision)
+		if err != nil || v.Type.Storage() != t.Storage() {
 			return false
 		}
+		values[i] = v
 	}
-	return true
+	return t != sql.TypeJSON
 }
