@@ -62,7 +62,11 @@ func (p *parser) alterTable(stable bool) Statement {
 	case p.accept("rename"), p.accept("change"):
 		s.Action = AlterRename
 	default:
-		p.unsupported("ALTER TABLE with ", []string{"comment", "keep", "ttl"})
+		options := p.tok.pos
+		p.skipTableOptions()
+		if p.tok.pos > options {
+			return p.noOp(s.Table)
+		}
 		p.unexpected()
 	}
 	if s.Tag = p.accept("tag"); !s.Tag {

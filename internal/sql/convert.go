@@ -3,6 +3,7 @@ package sql
 import (
 	"cmp"
 	"encoding/hex"
+	"encoding/json"
 	"math"
 	"math/big"
 	"slices"
@@ -111,6 +112,14 @@ func (tc TimeContext) TagValues(u Using, tags []Column, p Precision) ([]Value, e
 	return tc.AppendTagValues(nil, &u, tags, p)
 }
 
+// CheckDatabase returns an error if u names another database than that of its child table.
+func (u *Using) CheckDatabase(database string, child TableName) error {
+	if u.Table.Database != "" && u.Table.Database != database {
+		return errorf(CodeInvalid, "Invalid parameters: %s is not in the same database as %s", u.Table, child)
+	}
+	return nil
+}
+
 // AppendTagValues is like TagValues but appends the values to dst.
 func (tc TimeContext) AppendTagValues(dst []Value, u *Using, tags []Column, p Precision) ([]Value, error) {
 	if len(u.Tags) == 0 && len(u.Values) != len(tags) {
@@ -181,6 +190,8 @@ func (tc TimeContext) coerce(v constant, c *Column, p Precision) (Value, error) 
 		return coerceTime(v)
 	case v.Type == TypeTimestamp: // NOW and TODAY
 		return Value{}, mismatch(v, c)
+	case c.Type == TypeJSON:
+		return coerceJSON(v, c)
 	case text || c.Type.Storage() == StoreNone:
 		return coerceText(v, c)
 	}
@@ -300,9 +311,56 @@ func coerceText(v constant, c *Column) (Value, error) {
 			return out, mismatch(v, c)
 		}
 	}
-	err := c.CheckText([]byte(out.Text))
-	if codeOf(err) == CodeValueType && c.Type == TypeJSON {
-		err = mismatch(v, c) // quote the value as it was written
+	return out, c.CheckText([]byte(out.Text))
+}
+
+// coerceJSON converts v to a JSON tag, which is an object. As in TDengine, a blank text, null and an
+// object without members are NULL.
+func coerceJSON(v constant, c *Column) (Value, error) {
+	trimmed := strings.TrimSpace(v.Text)
+	switch {
+	case v.Type != TypeVarchar:
+		return Value{}, mismatch(v, c)
+	case trimmed == "" || strings.EqualFold(trimmed, "null"):
+		return Value{}, nil
 	}
-	return out, err
+	err := c.CheckText([]byte(v.Text))
+	if trimmed[0] != '{' || codeOf(err) == CodeValueType {
+		return Value{}, errorf(CodeValueType, "Invalid value type: %s is not a JSON object", v)
+	}
+	if err != nil {
+		return Value{}, err
+	}
+	return distinctMembers(v.Text)
+}
+
+// distinctMembers returns a valid JSON object without the members whose key is empty or repeats an
+// earlier one. It returns NULL if no member remains.
+func distinctMembers(object string) (Value, error) {
+	d := json.NewDecoder(strings.NewReader(object))
+	if _, err := d.Token(); err != nil { // the opening brace
+		return Value{}, err
+	}
+	seen := map[json.Token]bool{"": true}
+	var kept []string
+	var value json.RawMessage
+	members := 0
+	for ; d.More(); members++ {
+		start := d.InputOffset()
+		key, err := d.Token()
+		if err := cmp.Or(err, d.Decode(&value)); err != nil {
+			return Value{}, err
+		}
+		if !seen[key] {
+			kept = append(kept, strings.TrimPrefix(object[start:d.InputOffset()], ","))
+		}
+		seen[key] = true
+	}
+	if len(kept) == 0 {
+		return Value{}, nil
+	}
+	if len(kept) < members {
+		object = "{" + strings.Join(kept, ",") + "}"
+	}
+	return Value{Type: TypeJSON, Text: object}, nil
 }

@@ -97,8 +97,9 @@ func (p *parser) alter() Statement {
 		if p.accept("schema", "owner", "local") {
 			return &SetSchemaOwner{Database: s.Name}
 		}
-		p.unsupported("ALTER DATABASE with ", ignoredDatabaseOptions)
-		if s.Given = p.settings(nil); len(s.Given) == 0 {
+		options := p.tok.pos
+		s.Given = p.settings(nil)
+		if p.tok.pos == options {
 			p.unexpected()
 		}
 		for _, g := range s.Given {
@@ -107,6 +108,9 @@ func (p *parser) alter() Statement {
 			}
 		}
 		p.applySettings(DefaultOptions(), s.Given) // checks the options against each other
+		if len(s.Given) == 0 {
+			return p.noOp(TableName{Database: s.Name})
+		}
 		return s
 	case p.accept("table"):
 		return p.alterTable(false)

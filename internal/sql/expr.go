@@ -125,7 +125,7 @@ const (
 
 // comparisons maps the symbols of the comparison operators, which are binary and do not chain.
 var comparisons = map[string]Op{
-	"=": OpEq, "<>": OpNe, "!=": OpNe, "<": OpLt, "<=": OpLe, ">": OpGt, ">=": OpGe,
+	"=": OpEq, "==": OpEq, "<>": OpNe, "!=": OpNe, "<": OpLt, "<=": OpLe, ">": OpGt, ">=": OpGe,
 }
 
 // expr parses a complete expression.

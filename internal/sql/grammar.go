@@ -42,7 +42,8 @@ var Grammar = []Topic{{
 	Syntax: "ALTER DATABASE db {REPLICA n | VGROUPS n | KEEP days | WAL_RETENTION_SIZE kb}",
 	Text: "Adds or removes replicas, or splits the database into a multiple of its current vgroups, while it stays online. SHOW TRANSACTIONS shows the progress. " +
 		"A shorter KEEP hides the older rows at once and deletes them after dropGrace, or sooner if disk space is low. Until then a longer KEEP brings them back. " +
-		"A longer KEEP also accepts older rows again, so rows that were already deleted can be restored from a backup.",
+		"A longer KEEP also accepts older rows again, so rows that were already deleted can be restored from a backup. " +
+		"The options that have no effect in CREATE DATABASE are accepted and not stored.",
 	Examples: []string{"ALTER DATABASE plant REPLICA 1", "ALTER DATABASE plant VGROUPS 2", "ALTER DATABASE plant KEEP 36000d", "ALTER DATABASE plant WAL_RETENTION_SIZE 1048576"},
 }, {
 	Name:     "USE",
@@ -157,7 +158,7 @@ COUNT_WINDOW(rows [, step])`,
 	Name: "Expressions",
 	Syntax: `12, 1.5e3, 'text', TRUE, FALSE, NULL, NOW, TODAY(), TIMESTAMP 'time'
 x {+ | - | * | / | %} y, time {+ | -} duration
-x {= | <> | != | < | <= | > | >=} y, x IS [NOT] NULL
+x {= | == | <> | != | < | <= | > | >=} y, x IS [NOT] NULL
 x [NOT] BETWEEN y AND z, x [NOT] IN (value, ...), x [NOT] LIKE 'pattern'
 x {MATCH | NMATCH | [NOT] REGEXP} 'regular expression'
 NOT x, x AND y, x OR y, x & y, x | y
@@ -169,13 +170,19 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Text: "A time is a string such as '2026-12-22 08:00:00' or '20261222T080000', optionally with Z, UTC or an offset (+02, +0200, +02:00), or a number in the precision of the database. " +
 		"A constant that is compared with a column is read as INSERT reads it: integers are exact, and a number is rounded to 32 bits for a FLOAT. A duration is a number with a unit: " +
 		"b (nanoseconds), u (microseconds), a (milliseconds), s, m, h, d, w, n (months), y. " +
-		"Months and years follow the calendar of the connection's time zone. In a pattern, % matches any string and _ one character. A string literal on either side of the operator LIKE has at most 256 bytes. " +
+		"Months and years follow the calendar of the connection's time zone. Except in DELETE, the other durations also count as numbers in the precision of the database. " +
+		"In a pattern, % matches any string and _ one character; a backslash escapes only these two. LIKE ignores the case of ASCII letters, and in NCHAR and JSON that of all letters. A string literal on either side of the operator LIKE has at most 256 bytes. " +
 		"In arithmetic, and in a comparison with a number, a text column or tag counts as the number that it starts with, or as 0. DELETE requires CAST for that. A string literal must be a valid number.",
 	Examples: []string{
 		"SELECT flow * 60 FROM pumps WHERE site LIKE 'n%' AND flow BETWEEN 1 AND 2",
 		"SELECT * FROM pumps WHERE site MATCH '^n' OR site NMATCH 'h$'",
 		"SELECT CAST(flow AS INT) FROM p1",
 	},
+}, {
+	Name:     "FLUSH DATABASE",
+	Syntax:   "{FLUSH | TRIM | COMPACT} DATABASE db\nRESET QUERY CACHE\nALTER {TABLE | STABLE} [db.]name {COMMENT 'text' | TTL 0}",
+	Text:     "These statements of TDengine are accepted and have no effect. An acknowledged row is already durable, expiry and compaction are automatic, and there is no query cache.",
+	Examples: []string{"FLUSH DATABASE plant", "RESET QUERY CACHE"},
 }, {
 	Name:     "DESCRIBE",
 	Syntax:   "{DESCRIBE | DESC} [db.]table",
@@ -440,7 +447,7 @@ var typeTexts = map[Type]string{
 	TypeVarBinary: "at most n bytes",
 	TypeGeometry:  "a 2D shape: WKT in, at most n bytes of WKB out",
 	TypeBlob:      "only NULL in this version",
-	TypeJSON:      "a JSON text; only as the single tag of a super table",
+	TypeJSON:      "a JSON object, as the only tag; an empty one is NULL",
 	TypeDecimal:   "not in this version",
 }
 

@@ -144,10 +144,7 @@ func (r *reader) parseGroups() {
 		if p.advance(); p.tok.kind != symbol { // usually the next table
 			return
 		}
-		if p.acceptSymbol(",") && !p.isSymbol("(") {
-			p.unexpected()
-			return
-		}
+		p.acceptSymbol(",") // also after the last row
 		if !p.isSymbol("(") {
 			return
 		}

@@ -125,7 +125,8 @@ func (c *superClause) readChild(r reader) {
 	c.readTags(p)
 	for child := c.child; p.err == nil && c.pending && c.child == child; {
 		c.readColumns(&r)
-		if c.pending = p.acceptSymbol(",") || p.isSymbol("("); c.pending {
+		p.acceptSymbol(",")
+		if c.pending = p.isSymbol("("); c.pending {
 			c.scanGroup(p)
 		}
 	}

@@ -217,7 +217,7 @@ func (l *lexer) symbol(start int) token {
 	n := 1
 	if start+1 < len(l.src) {
 		switch l.src[start : start+2] {
-		case "<=", ">=", "<>", "!=", "->":
+		case "<=", ">=", "<>", "!=", "==", "->":
 			n = 2
 		}
 	}

@@ -308,6 +308,10 @@ func (p *parser) statement() Statement {
 		return p.show()
 	case p.accept("describe"), p.accept("desc"):
 		return &Describe{Table: p.tableName()}
+	case p.accept("flush", "database"), p.accept("trim", "database"), p.accept("compact", "database"):
+		return p.noOp(TableName{Database: p.ident(MaxDatabaseName)})
+	case p.accept("reset", "query", "cache"):
+		return p.noOp(TableName{})
 	case p.accept("use"):
 		return &Use{Database: p.ident(MaxDatabaseName)}
 	}

@@ -151,7 +151,7 @@ func (s *Prepared) scanInsert(p *parser) {
 	p.expect("values")
 	s.Schema.Database, s.row = s.database, p.last
 	s.scanValues(p, ParamColumn, columns)
-	for p.acceptSymbol(",") || p.isSymbol("(") {
+	for p.acceptSymbol(","); p.isSymbol("("); p.acceptSymbol(",") {
 		s.scanValues(p, ParamColumn, columns)
 	}
 	s.end = p.last

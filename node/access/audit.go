@@ -212,7 +212,7 @@ func (c *Controller) AuditRepeatedChange(s Session, action string) {
 // isAudited reports whether q can change anything but rows and the child tables that come with them.
 func isAudited(q sql.Statement) bool {
 	switch q.(type) {
-	case *sql.Select, *sql.Explain, *sql.Show, *sql.Describe, *sql.Use, *sql.Insert, *sql.InsertSelect, *sql.CreateChildTables:
+	case *sql.Select, *sql.Explain, *sql.Show, *sql.Describe, *sql.Use, *sql.NoOp, *sql.Insert, *sql.InsertSelect, *sql.CreateChildTables:
 		return false
 	}
 	return true

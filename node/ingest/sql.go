@@ -71,8 +71,8 @@ func (w *Writer) readTable(ctx context.Context, s access.Session, q *sql.Insert,
 	}
 	t.To = t.Rows.Len()
 	if u := target.Using; u != nil {
-		if u.Table.Database != "" && u.Table.Database != to.db.Name {
-			return &sql.Error{Code: sql.CodeInvalid, Text: "Invalid parameters: " + u.Table.String() + " is not in the same database as " + target.Table.String()}
+		if err := u.CheckDatabase(to.db.Name, target.Table); err != nil {
+			return err
 		}
 		first := len(work.tags)
 		if work.tags, err = m.AppendTagValues(work.tags, u, p.schema.Tags, to.precision); err != nil {

@@ -109,6 +109,14 @@ func CheckOptions(o meta.Options) error {
 // alterDatabase runs ALTER DATABASE, which changes one option at a time. Each vgroup enforces KEEP
 // itself, so the mnode applies that change in all vgroups.
 func (e *Engine) alterDatabase(ctx context.Context, q *sql.AlterDatabase) error {
+	hasNoEffect := func(s sql.Setting) bool {
+		return !slices.Contains([]string{"replica", "wal_retention_size", "vgroups", "keep"}, s.Option)
+	}
+	q = &sql.AlterDatabase{Name: q.Name, Given: slices.DeleteFunc(slices.Clone(q.Given), hasNoEffect)}
+	if len(q.Given) == 0 {
+		_, err := e.router.Database(ctx, q.Name)
+		return err
+	}
 	if len(q.Given) == 1 && q.Given[0].Option == "replica" {
 		return e.cluster.Exec(ctx, command.AlterReplica{Name: q.Name, Replica: int(q.Given[0].Ints[0])})
 	}
@@ -119,7 +127,7 @@ func (e *Engine) alterDatabase(ctx context.Context, q *sql.AlterDatabase) error 
 		return e.cluster.Exec(ctx, command.SplitDatabase{Name: q.Name, Vgroups: int(q.Given[0].Ints[0])})
 	}
 	if q.KeepMinutes() == 0 {
-		return sql.Unsupported("ALTER DATABASE of anything but one of REPLICA, VGROUPS, KEEP and WAL_RETENTION_SIZE")
+		return sql.Unsupported("ALTER DATABASE of more than one of REPLICA, VGROUPS, KEEP and WAL_RETENTION_SIZE")
 	}
 	db, err := e.router.Database(ctx, q.Name)
 	if err != nil {

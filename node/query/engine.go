@@ -253,7 +253,7 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 // onlyReads reports whether a statement changes neither data nor metadata.
 func onlyReads(parsed sql.Statement) bool {
 	switch parsed.(type) {
-	case *sql.Select, *sql.Show, *sql.Describe, *sql.Use:
+	case *sql.Select, *sql.Show, *sql.Describe, *sql.Use, *sql.NoOp:
 		return true
 	}
 	return false
@@ -290,6 +290,8 @@ func (e *Engine) run(ctx context.Context, s access.Session, parsed sql.Statement
 			}
 		}
 		return &Result{Database: q.Database}, nil
+	case *sql.NoOp:
+		return &Result{}, e.checkExists(ctx, s, q.Object)
 	case *sql.Show:
 		return e.show(ctx, s, q, text)
 	case *sql.Describe:

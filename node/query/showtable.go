@@ -60,6 +60,16 @@ func (e *Engine) TableSchema(ctx context.Context, s access.Session, name sql.Tab
 	return schema, p, err
 }
 
+// checkExists returns an error if the object of an sql.NoOp does not exist.
+func (e *Engine) checkExists(ctx context.Context, s access.Session, object sql.TableName) (err error) {
+	if object.Name != "" {
+		_, _, err = e.TableSchema(ctx, s, object)
+	} else if object.Database != "" {
+		_, err = e.router.Database(ctx, object.Database)
+	}
+	return err
+}
+
 // describedSchema returns the columns and tags of a stored table or of a system table.
 func (e *Engine) describedSchema(ctx context.Context, s access.Session, name sql.TableName) (route.Schema, error) {
 	if s.DatabaseOf(name) == sql.InformationSchema {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"iter"
 	"slices"
+	"strconv"
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -70,6 +71,13 @@ var systemTables = map[string]systemTable{
 	}},
 }
 
+// nullColumns are further columns of TDengine, for properties that are not stored. The coordinator
+// appends them, so they are not part of a page.
+var nullColumns = map[string][]sql.Column{
+	"ins_stables": {column("last_update", sql.TypeTimestamp), tableComment, varchar("watermark", 64), varchar("max_delay", 64), varchar("rollup", 128)},
+	"ins_columns": {column("col_precision", sql.TypeInt), column("col_scale", sql.TypeInt), column("col_nullable", sql.TypeInt)},
+}
+
 // kind returns the table type and the name of the super table, or NULL if there is none.
 func (t catalogEntry) kind() (kind, superTable sql.Value) {
 	switch {
@@ -115,7 +123,13 @@ func listTags(t catalogEntry, add func(...sql.Value)) {
 	}
 	for i, tag := range t.Schema.Tags() {
 		v := t.Schema.Tag(t.Table, i)
-		if !v.IsNull() {
+		switch v.Type {
+		case sql.TypeNull:
+		case sql.TypeFloat: // TDengine prints these numbers of decimals
+			v = text(strconv.FormatFloat(v.Float, 'f', 5, 64))
+		case sql.TypeDouble:
+			v = text(strconv.FormatFloat(v.Float, 'f', 9, 64))
+		default:
 			v = text(tagText(v))
 		}
 		add(text(t.Name), text(t.database), text(t.Stable.Name), text(tag.Name), text(tag.Declaration()), v)
@@ -197,8 +211,9 @@ func (s *selection) systemTable(ctx context.Context, name sql.TableName) (*plan.
 	if !ok {
 		return s.clusterTable(ctx, name)
 	}
-	return &plan.Table{Schema: route.Schema{Columns: system.columns}, List: func(conditions []sql.Expr) *exec.Node {
-		return exec.NewNode("Scan "+name.String(), system.columns, func(ctx context.Context, m *alloc.Allocator, emit exec.Emit) error {
+	columns := slices.Concat(system.columns, nullColumns[name.Name])
+	return &plan.Table{Schema: route.Schema{Columns: columns}, List: func(conditions []sql.Expr) *exec.Node {
+		return exec.NewNode("Scan "+name.String(), columns, func(ctx context.Context, m *alloc.Allocator, emit exec.Emit) error {
 			// Skip the databases that the conditions exclude, without contacting their leaders.
 			names, byName := route.NewPart(databaseName), map[string]meta.Database{}
 			for _, db := range s.databasesOf(s.session) {
@@ -226,6 +241,7 @@ func (s *selection) readCatalog(ctx context.Context, name sql.TableName, db meta
 	m := s.env.Memory.Fork(ctx)
 	defer m.Release()
 	fragment, visible := plan.SystemFragment(name, conditions), exec.NewBatch(m, system.columns)
+	nulls := exec.NewBatch(m, nullColumns[name.Name])
 	fragment.From.Alias = db.Name
 	for _, g := range db.Groups {
 		pages := exec.Gather(&exec.Leaf{Columns: system.pageColumns()}, []exec.Fetch{s.fetcher(g, s.pageRequest(fragment))})
@@ -238,7 +254,11 @@ func (s *selection) readCatalog(ctx context.Context, name sql.TableName, db meta
 					exec.Append(visible, b, row, row+1)
 				}
 			}
-			return emit(visible)
+			exec.Reset(nulls)
+			for i := range nulls.Columns {
+				nulls.Columns[i].AppendNulls(visible.Rows)
+			}
+			return emit(&exec.Batch{Columns: slices.Concat(visible.Columns, nulls.Columns), Rows: visible.Rows})
 		})
 		if err != nil {
 			return err

@@ -41,6 +41,13 @@ func (e *Engine) createOrDropTables(ctx context.Context, s access.Session, parse
 	if q, ok := parsed.(*sql.DropTable); ok && q.Stable {
 		return &Result{}, e.dropStables(ctx, s, q)
 	}
+	if q, ok := parsed.(*sql.CreateChildTables); ok {
+		for _, t := range q.Tables {
+			if err := t.Using.CheckDatabase(s.DatabaseOf(t.Table), t.Table); err != nil {
+				return nil, err
+			}
+		}
+	}
 	byDatabase, err := e.findTargets(ctx, s, parsed)
 	if err != nil {
 		return nil, err

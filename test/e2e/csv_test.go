@@ -43,7 +43,7 @@ func TestCSVRoundTrip(t *testing.T) {
 		`true, 0, 1, -0.0, -0.0, -1, 'NULL', 'null', 'NULL', NULL`,
 		"true, 0, 1, 7.038530691851209e-26, 1e20, 253402300799999, '\\\\x41\xff\x00\\'\\\\%', ' now ', NULL, NULL",
 	}
-	tags := []string{`' {"b": 1.0, "a": "<"}'`, `'null'`, `NULL`, `'"x"'`, `'1.50'`}
+	tags := []string{`' {"b": 1.0, "a": "<"}'`, `'null'`, `NULL`, `'{"a":["x"]}'`, `'{"a":1.50}'`}
 	for _, precision := range []string{"ms", "us", "ns"} {
 		from, to := "from_"+precision, "to_"+precision
 		for _, db := range []string{from, to} {

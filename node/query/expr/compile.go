@@ -21,7 +21,8 @@ type Env struct {
 	Cancelled func() bool
 	// Memory allocates the plan, its expressions and their buffers.
 	Memory *alloc.Allocator
-	// StrictText makes it an error to use a text that is not constant as a number or a time.
+	// StrictText makes it an error to use a text that is not constant as a number or a time, a
+	// duration as a number, or the result of inexact arithmetic as an integer.
 	StrictText bool
 }
 
@@ -68,7 +69,7 @@ func (c *compiler) compile(e sql.Expr) (*Expr, error) {
 	case *sql.Literal:
 		return c.literal(e.Value), nil
 	case sql.Duration:
-		return nil, sql.Unsupported("expression " + sql.Brief(e))
+		return c.durationAsNumber(e)
 	}
 	if err := c.Err(); err != nil {
 		return nil, err

@@ -12,7 +12,8 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 )
 
-// This file implements LIKE, for expressions and for SHOW TABLES, and MATCH. Both are case-sensitive.
+// This file implements LIKE, for expressions and for SHOW TABLES, and MATCH. As in TDengine, LIKE ignores
+// the case of ASCII letters, and in NCHAR and JSON that of all letters. MATCH is case-sensitive.
 
 // compilePattern compiles LIKE, NOT LIKE, MATCH and NMATCH.
 func (c *compiler) compilePattern(e *sql.Binary, x, y *Expr) (*Expr, error) {
@@ -26,8 +27,13 @@ func (c *compiler) compilePattern(e *sql.Binary, x, y *Expr) (*Expr, error) {
 		}
 	}
 	if e.Op == sql.OpLike || e.Op == sql.OpNotLike {
+		foldsAll := x.Column.Type != sql.TypeVarchar
 		return c.strict(boolType, args, func(v []sql.Value) sql.Value {
-			return sql.Bool(Like(v[0].Text, v[1].Text, c.isCancelled) == (e.Op == sql.OpLike))
+			s, pattern := v[0].Text, v[1].Text
+			if foldsAll {
+				s, pattern = strings.ToLower(s), strings.ToLower(pattern)
+			}
+			return sql.Bool(Like(s, pattern, c.isCancelled) == (e.Op == sql.OpLike))
 		}), nil
 	}
 	re, err := c.compileRegexp(args[1])
@@ -71,7 +77,7 @@ func (c *compiler) compileRegexp(pattern *Expr) (*regexp.Regexp, error) {
 const stepsPerCancelCheck = 1 << 15
 
 // Like reports whether s matches a LIKE pattern: % matches any text, _ matches one character,
-// and a backslash escapes the next character. It backtracks only to the last %, so it takes
+// and a backslash escapes only these two. It backtracks only to the last %, so it takes
 // O(len(s) * len(pattern)) time at worst. It returns false early if cancelled returns true.
 func Like(s, pattern string, cancelled func() bool) bool {
 	textPos, patternPos := 0, 0       // positions in s and pattern
@@ -104,11 +110,9 @@ func Like(s, pattern string, cancelled func() bool) bool {
 		}
 		retryText += textBytes
 		if b := pattern[retryPattern]; b != '_' && b != '\\' {
-			skip := strings.IndexByte(s[retryText:], b)
-			if skip < 0 {
-				return false
+			for retryText < len(s) && lowerASCII(s[retryText]) != lowerASCII(b) {
+				retryText++
 			}
-			retryText += skip
 		}
 		textPos, patternPos = retryText, retryPattern
 	}
@@ -125,13 +129,20 @@ func matchOne(s, pattern string) (textBytes, patternBytes int) {
 	case pattern[0] == '_':
 		_, textBytes = utf8.DecodeRuneInString(s)
 		return textBytes, 1
-	case pattern[0] == '\\' && len(pattern) > 1:
+	case strings.HasPrefix(pattern, `\%`), strings.HasPrefix(pattern, `\_`):
 		if s[0] == pattern[1] {
 			return 1, 2
 		}
 		return 0, 0
-	case s[0] == pattern[0]:
+	case lowerASCII(s[0]) == lowerASCII(pattern[0]):
 		return 1, 1
 	}
 	return 0, 0
+}
+
+func lowerASCII(b byte) byte {
+	if 'A' <= b && b <= 'Z' {
+		return b | 0x20
+	}
+	return b
 }

@@ -14,7 +14,7 @@ func TestLike(t *testing.T) {
 		{"", "", true}, {"", "%", true}, {"", "_", false}, {"a", "", false},
 		{"abc", "abc", true}, {"abc", "ab", false}, {"abc", "a%c", true}, {"abc", "%%c", true},
 		{"abcbd", "a%bd", true}, {"abcbd", "a%bc", false}, {"größe", "gr__e", true}, {"größe", "gr___e", false},
-		{"a%b", `a\%b`, true}, {"axb", `a\%b`, false}, {"a_b", `a\_b`, true}, {"ABC", "abc", false},
+		{"a%b", `a\%b`, true}, {"axb", `a\%b`, false}, {"a_b", `a\_b`, true}, {"ABC", "abc", true},
 	} {
 		if got := Like(c.s, c.pattern, nil); got != c.want {
 			t.Errorf("%q LIKE %q: got %v", c.s, c.pattern, got)
@@ -32,10 +32,10 @@ func TestLike(t *testing.T) {
 // Like must agree with a regular expression for every short text and pattern. The texts have
 // characters of one to four bytes: '中' LIKE '%__' was once true, because % took half a character.
 func TestLikeAgreesWithRegexp(t *testing.T) {
-	toRegexp := strings.NewReplacer(`\%`, "%", `\_`, "_", `\中`, "中", "%", ".*", "_", ".")
-	texts := allStrings([]string{"a", "é", "中", "😀", "%", "_"}, 3)
+	toRegexp := strings.NewReplacer(`\%`, "%", `\_`, "_", `\中`, `\\中`, "%", ".*", "_", ".")
+	texts := allStrings([]string{"A", "é", "中", "😀", "%", "_", `\`}, 3)
 	for _, pattern := range allStrings([]string{"%", "_", "a", "中", `\%`, `\_`, `\中`}, 4) {
-		oracle := regexp.MustCompile("^" + toRegexp.Replace(pattern) + "$")
+		oracle := regexp.MustCompile("(?i)^" + toRegexp.Replace(pattern) + "$")
 		for _, s := range texts {
 			if got, want := Like(s, pattern, nil), oracle.MatchString(s); got != want {
 				t.Fatalf("%q LIKE %q: got %v, want %v", s, pattern, got, want)

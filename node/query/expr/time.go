@@ -30,8 +30,15 @@ func (c *compiler) compileShift(e *sql.Binary, base sql.Expr, d sql.Duration) (*
 	if err != nil {
 		return nil, err
 	}
+	if x.Column.Type.Numeric() {
+		y, err := c.durationAsNumber(d)
+		if err != nil {
+			return nil, err
+		}
+		return c.arithmetic(e, e.Op, x, y)
+	}
 	if x.Column.Type != sql.TypeTimestamp {
-		return nil, invalid(e, sql.CodeValueType, "a duration can only be added to or subtracted from a time")
+		return nil, invalid(e, sql.CodeValueType, "a duration can only be added to or subtracted from a time or a number")
 	}
 	if x.isConstant && !x.isNull() {
 		ts, err := c.Time.Add(x.value.Int, d, e.Op == sql.OpSub, c.Precision)
@@ -47,6 +54,15 @@ func (c *compiler) compileShift(e *sql.Binary, base sql.Expr, d sql.Duration) (*
 		}
 		return timestamp(ts)
 	}), nil
+}
+
+// durationAsNumber returns the length of d in the precision of the database.
+func (env *Env) durationAsNumber(d sql.Duration) (*Expr, error) {
+	ticks, fixed := d.Ticks(env.Precision)
+	if !fixed || env.StrictText { // DELETE ... WHERE ts > 1h would delete all rows
+		return nil, invalid(d, sql.CodeValueType, "this duration must be added to or subtracted from a time, as in NOW - %s", d)
+	}
+	return env.literal(integer(ticks)), nil
 }
 
 func (env *Env) constantTime(e sql.Expr) (*Expr, error) {
