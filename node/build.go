@@ -151,6 +151,7 @@ func (n *Node) fillReport(r *plan.Report) {
 	r.DiskBytes, r.FreeBytes, r.DiskPressure = usage.DiskBytes, usage.FreeBytes, n.disk.Pressure()
 	r.UnwritableFor = max(r.UnwritableFor, n.groups.DiskHung())
 	r.Quota, r.Scrub, r.Findings = n.quotaReport(), n.scrubProgress(), n.localFindings()
+	r.PinnedSplits = n.engine.PinnedSplits()
 	n.reportServiceAddress(&r.Health)
 	r.Health.Diverged = n.divergedPeer().UUID
 }

@@ -76,6 +76,16 @@ func (v *Vnode) SelectChildren(s *catalog.Stable, sel catalog.Selection) iter.Se
 	return v.current.Load().Catalog().SelectChildren(s, sel)
 }
 
+// RetaggedSince is catalog.Catalog.RetaggedSince.
+func (v *Vnode) RetaggedSince(position catalog.ObjectID) bool {
+	return v.current.Load().Catalog().RetaggedSince(position)
+}
+
+// WithTagsBefore is catalog.Catalog.WithTagsBefore.
+func (v *Vnode) WithTagsBefore(t *catalog.Table, position catalog.ObjectID) *catalog.Table {
+	return v.current.Load().Catalog().WithTagsBefore(t, position)
+}
+
 // TablesFrom yields the plain and child tables in name order, starting at name.
 func (v *Vnode) TablesFrom(name string) iter.Seq[*catalog.Table] {
 	return v.current.Load().Catalog().TablesFrom(name)

@@ -50,6 +50,7 @@ type testHost struct {
 	held     map[id.Group]id.Replica
 	config   string      // its own arbitrator setting; empty: testCluster.config
 	labels   meta.Labels // its configuration key labels
+	pinned   []uint64    // Report.PinnedSplits
 	cutOff   id.UUID     // an arbitrator that it reports no connection to
 	behind   int         // number of feature levels that its binary is behind the newest
 }
@@ -208,6 +209,7 @@ func (w *testCluster) report(n id.Host, h *testHost) Report {
 	r := Report{
 		Dnode: n, UUID: h.uuid, EndPoint: h.endPoint, Level: level.Newest - level.Level(h.behind), Version: fmt.Sprint("version ", -h.behind), Done: h.seen.Index, Seen: h.seen.Index,
 		Settings: map[string]string{SettingArbitrator: cmp.Or(h.config, w.config)}, Secret: h.seen.Cluster.SecretNumber, Labels: h.labels,
+		PinnedSplits: h.pinned,
 	}
 	if arb := h.seen.Arbitrator.UUID; w.arbitratorUp(arb) && arb != h.cutOff {
 		r.Arbitrator, r.ArbitratorSecret = arb, h.seen.Cluster.SecretNumber

@@ -59,6 +59,8 @@ type Report struct {
 	Findings []alarm.Finding `json:"Found,omitempty"`
 	Scrub    Scrub           `json:",omitzero"`
 	Quota    Quota           `json:",omitzero"` // limits on replicas and catalog memory
+	// PinnedSplits are the epochs of the splits whose old vgroups the host's queries still read.
+	PinnedSplits []uint64 `json:",omitempty"`
 	// Health holds the results of its background probes. Use HostHealth to read it.
 	Health core.HostHealth `json:",omitzero"`
 	DiskPressure

@@ -32,8 +32,11 @@ const (
 	// maxSealBackoff caps the exponential backoff after a failed switch at about 13 minutes.
 	maxSealBackoff = 256 * sealTimeout
 	// supersededRetention is how long the old vgroups are kept after the switch, to answer retried
-	// statements (R46 in docs/internals/quorum.md) and to serve the remaining pages of queries.
+	// statements (R46 in docs/internals/quorum.md).
 	supersededRetention = time.Minute
+	// maxPinnedRetention is how long running queries can extend that, so that a slow client cannot
+	// occupy the disk space indefinitely.
+	maxPinnedRetention = 6 * time.Hour
 )
 
 // planSplits plans the next step of every split in progress.
@@ -60,7 +63,7 @@ func splitTask(db meta.Database, since time.Time) Task {
 //
 //	Shipping  seal once all groups are healthy and the passes are short enough
 //	Sealed    switch after the final pass; return to Shipping on a fault or a timeout
-//	Switched  drop the old vgroups after supersededRetention
+//	Switched  drop the old vgroups after supersededRetention, once no query reads them
 //
 // Before the switch, it cancels the split if a host runs out of disk space or catalog memory.
 func (p *planner) planSplit(db meta.Database) (waitReason string) {
@@ -76,6 +79,9 @@ func (p *planner) planSplit(db meta.Database) (waitReason string) {
 			}
 		}
 		if min(lasted, p.now.Sub(p.facts.MasterSince)) >= supersededRetention {
+			if p.isPinned(s) && lasted < maxPinnedRetention {
+				return "the old vgroups are kept for queries that began before the switch: see SHOW QUERIES"
+			}
 			step(meta.NoSplit, "")
 		}
 		return fmt.Sprintf("%d new vgroups are in service; the old ones are dropped after a minute", len(db.Groups))
@@ -110,6 +116,16 @@ func (p *planner) planSplit(db meta.Database) (waitReason string) {
 	}
 	step(meta.Sealed, "")
 	return ""
+}
+
+// isPinned reports whether a query still reads the old vgroups of s. It tolerates some missed reports.
+func (p *planner) isPinned(s meta.Split) bool {
+	for _, h := range p.facts.Hosts {
+		if p.now.Sub(h.At) < supersededRetention && slices.Contains(h.Report.PinnedSplits, s.Epoch) {
+			return true
+		}
+	}
+	return false
 }
 
 // shippingStatus returns the reason an old vgroup is not ready to be sealed, if any, and whether all of

@@ -225,6 +225,24 @@ func TestOldVgroupsOutliveLostSuccessors(t *testing.T) {
 	}
 }
 
+func TestOldVgroupsOutliveQueries(t *testing.T) {
+	for name, end := range map[string]func(*testCluster){
+		"the query ends": func(w *testCluster) { w.hosts[2].pinned = nil },
+		"its time is up": func(w *testCluster) { w.runFor(maxPinnedRetention) },
+	} {
+		w := sealedPair(t)
+		w.runUntilPhase(meta.Switched, nil)
+		w.hosts[2].pinned = []uint64{w.splitDB().Split.Epoch}
+		if w.runFor(10 * time.Minute); w.splitDB().Split.Phase != meta.Switched {
+			t.Fatalf("the old vgroups are gone:\n%s", w)
+		}
+		end(w)
+		if w.runFor(time.Minute); w.splitDB().Split.Phase != meta.NoSplit {
+			t.Errorf("%s, but the old vgroups remain:\n%s", name, w)
+		}
+	}
+}
+
 // New vgroups that were created in one site do not take over until the other site has a copy.
 func TestSwitchWaitsForBothSites(t *testing.T) {
 	w := newSites(t, "aabb", 2)

@@ -3,12 +3,14 @@ package query
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/cpu"
@@ -46,7 +48,7 @@ func (s *selection) open(db meta.Database, t *plan.Table, r route.PageRequest, l
 	}
 	for _, g := range groups {
 		for r.Slice = range r.Slices {
-			fetches = append(fetches, s.fetcher(g, r))
+			fetches = append(fetches, s.fetcher(db, g, r))
 		}
 	}
 	return fetches
@@ -74,7 +76,7 @@ func (s *selection) pageRequest(fragment *sql.Select) route.PageRequest {
 }
 
 // fetcher returns the function that fetches the pages of a request from the leader of g.
-func (s *selection) fetcher(g id.Group, first route.PageRequest) exec.Fetch {
+func (s *selection) fetcher(db meta.Database, g id.Group, first route.PageRequest) exec.Fetch {
 	return func(ctx context.Context, m *alloc.Allocator, after *route.Position, bytes int) (_ *route.Page, err error) {
 		defer recoverQuery(s.log, &err)
 		defer alloc.Recover(&err)
@@ -85,7 +87,12 @@ func (s *selection) fetcher(g id.Group, first route.PageRequest) exec.Fetch {
 		ctx, cancel := s.withMaxWait(ctx)
 		defer cancel()
 		p, err := s.fetchPage(ctx, m, g, &r)
+		if route.IsSuperseded(err) && s.running.pins.has(db.Groups) {
+			r.After = &route.Position{Time: math.MinInt64} // the start, as a continuation
+			p, err = s.fetchPage(ctx, m, g, &r)
+		}
 		if err == nil {
+			s.running.pins.add(db.Groups)
 			s.running.rowsRead.Add(p.RowsRead)
 		}
 		return p, err
@@ -164,7 +171,11 @@ func (e *Engine) localPage(ctx context.Context, m *alloc.Allocator, g id.Group, 
 		return p, causeOr(ctx, err)
 	}
 	env.Precision = v.Precision()
-	return retryOnSchemaChange(func() (*route.Page, error) { return tablePage(ctx, m, v, env, r) })
+	p, err := retryOnSchemaChange(func() (*route.Page, error) { return tablePage(ctx, m, v, env, r) })
+	if err == nil && p.Next != nil && !e.cluster.View().Level.Has(level.Second) {
+		p.Next.Tables = route.TableSet{}
+	}
+	return p, err
 }
 
 // tablePage compiles a fragment with the current schema of its table, and runs it.

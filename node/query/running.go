@@ -77,6 +77,7 @@ type runningQuery struct {
 	started   time.Time
 	share     *memory.Share
 	rowsRead  atomic.Int64
+	pins      pins
 
 	// ctx is that of the operators, which outlive each call of compute.
 	ctx    context.Context

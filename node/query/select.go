@@ -194,7 +194,8 @@ func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table
 	}
 	t, home := &plan.Table{Name: name}, route.ShardOf(name.Name, db.Groups)
 	_, explains := s.parsed.(*sql.Explain) // EXPLAIN sends no request, so no leader would check the schema
-	if v, ok := s.cluster.Vnode(home); ok && s.localSchema && !explains {
+	splitting := db.Split.BeforeSwitch()   // the vgroups must be pinned before their first pages race with the switch
+	if v, ok := s.cluster.Vnode(home); ok && s.localSchema && !explains && !splitting {
 		if src, err := sourceOf(v, name.Name); err == nil {
 			t.Schema = src.declaration()
 		}
@@ -204,6 +205,7 @@ func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table
 		if t.Schema, err = s.router.FetchSchema(ctx, db, home, name.Name); err != nil {
 			return nil, 0, s.suggestTable(err, db, name.Name)
 		}
+		s.running.pins.add(db.Groups)
 	}
 	if len(t.Columns) == 0 {
 		return nil, 0, route.ErrBadResponse

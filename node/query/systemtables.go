@@ -244,7 +244,7 @@ func (s *selection) readCatalog(ctx context.Context, name sql.TableName, db meta
 	nulls := exec.NewBatch(m, nullColumns[name.Name])
 	fragment.From.Alias = db.Name
 	for _, g := range db.Groups {
-		pages := exec.Gather(&exec.Leaf{Columns: system.pageColumns()}, []exec.Fetch{s.fetcher(g, s.pageRequest(fragment))})
+		pages := exec.Gather(&exec.Leaf{Columns: system.pageColumns()}, []exec.Fetch{s.fetcher(db, g, s.pageRequest(fragment))})
 		err := pages.Run(ctx, m, func(b *exec.Batch) error {
 			exec.Reset(visible)
 			for row := range b.Rows {

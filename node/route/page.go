@@ -33,7 +33,21 @@ type Position struct {
 	Table string
 	Time  int64 // a timestamp, or its bitwise complement in a descending scan
 	Span  int64 // the length of time that probably fills the page; zero if unknown
+
+	Tables TableSet // zero below level.Second
 }
+
+// TableSet lets every page of a scan read the same tables with the same tags.
+type TableSet struct {
+	Horizon uint64 // the first log position whose new tables and tag values the scan ignores
+	Digest  uint64 // of the tables on which the position depends
+}
+
+// The flags of an encoded position.
+const (
+	hasPosition = 1 << iota
+	hasTableSet
+)
 
 // PageRequest asks for one page of a fragment.
 type PageRequest struct {
@@ -126,18 +140,31 @@ func DecodePage(b []byte) (*Page, error) {
 	return p, r.Finish()
 }
 
+// appendPosition appends p, which may be nil. With hasTableSet, it ends in horizon:8 digest:8.
 func appendPosition(b []byte, p *Position) []byte {
-	if b = append(b, Flag(p != nil, 1)); p == nil {
-		return b
+	if p == nil {
+		return append(b, 0)
 	}
+	withTables := p.Tables != TableSet{}
+	b = append(b, hasPosition|Flag(withTables, hasTableSet))
 	b = unpack.AppendPrefixed(unpack.AppendPrefixed(b, p.Key), p.Table)
 	b = binary.LittleEndian.AppendUint64(b, uint64(p.Time))
-	return binary.LittleEndian.AppendUint64(b, uint64(p.Span))
+	b = binary.LittleEndian.AppendUint64(b, uint64(p.Span))
+	if withTables {
+		b = binary.LittleEndian.AppendUint64(b, p.Tables.Horizon)
+		b = binary.LittleEndian.AppendUint64(b, p.Tables.Digest)
+	}
+	return b
 }
 
 func (r *Reader) optionalPosition() *Position {
-	if r.Flags(1) == 0 {
+	flags := r.Flags(hasPosition | hasTableSet)
+	if flags == 0 {
 		return nil
 	}
-	return &Position{Key: r.Text(maxKeyBytes), Table: r.Text(MaxNameBytes), Time: int64(r.Uint64()), Span: int64(r.Uint64())}
+	p := &Position{Key: r.Text(maxKeyBytes), Table: r.Text(MaxNameBytes), Time: int64(r.Uint64()), Span: int64(r.Uint64())}
+	if flags&hasTableSet != 0 {
+		p.Tables = TableSet{Horizon: r.Uint64(), Digest: r.Uint64()}
+	}
+	return p
 }

@@ -130,6 +130,14 @@ func TestPageFormat(t *testing.T) {
 	}
 }
 
+func TestTableSetFormat(t *testing.T) {
+	page := samplePage()
+	page.Next = &Position{Table: "t", Tables: TableSet{Horizon: 1, Digest: 2}}
+	if p, err := DecodePage(golden.CheckFormat(t, "page_table_set.golden", page.Encode())); err != nil || *p.Next != *page.Next {
+		t.Errorf("page decoded as %+v, %v", p, err)
+	}
+}
+
 // FuzzPage checks that a decoded page or page request can be encoded and decoded again.
 func FuzzPage(f *testing.F) {
 	f.Add(samplePage().Encode())

@@ -34,6 +34,8 @@ type Catalog struct {
 	plain   int                     // the number of tables in byID that have no super table
 	stables map[string]*Stable      // super tables by name, except those in the trash
 	trash   map[ObjectID]*Trashed
+
+	tagHistory tagHistory
 	// removals is the value of RemovalCount. A change invalidates each delta.TableCache.
 	removals atomic.Uint64
 

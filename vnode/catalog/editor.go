@@ -58,6 +58,7 @@ func (c Editor) PutTable(t *Table) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.trash, t.ID)
+	c.tagHistory.record(c.byID[t.ID], t)
 	c.removeLocked(t.ID)
 	c.byID[t.ID] = t
 	if c.ordered[t.StableID()] == nil {

@@ -105,6 +105,8 @@ type pageScan struct {
 	request  *route.PageRequest
 	from     route.Position
 	deadline time.Time
+	horizon  catalog.ObjectID // see leaf_resume.go
+	usedTags []int            // the tags that the leaf reads
 
 	out      *Batch
 	next     *route.Position // where the page has ended, if rows may follow
@@ -134,6 +136,7 @@ func (l *Leaf) Page(ctx context.Context, m *alloc.Allocator, src Source, r *rout
 		in:    *NewBatch(scratch, fields), copies: NewBatch(scratch, fields), selection: newSelection(scratch, fields),
 		outputs: Batch{Columns: alloc.Make[sql.Values](scratch, len(l.Outputs))},
 	}
+	s.fixHorizon()
 	var err error
 	switch {
 	case l.Range.From >= l.Range.To && !l.EmptyGroups:
@@ -184,7 +187,7 @@ func (s *pageScan) full() bool { return Bytes(s.out) >= int64(s.request.Bytes) |
 
 // endPage ends the page after the row of t with the given scan time.
 func (s *pageScan) endPage(t *catalog.Table, last int64) error {
-	s.next = &route.Position{Table: t.Name, Time: last + 1}
+	s.next = &route.Position{Table: t.Name, Time: last + 1, Tables: s.tableSet([]*catalog.Table{t})}
 	return errPageFull
 }
 

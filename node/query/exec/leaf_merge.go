@@ -32,18 +32,28 @@ func (s *pageScan) mergePartitions(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	keys := slices.Sorted(maps.Keys(partitions))
+	tables := alloc.Make[[]*catalog.Table](m, len(keys))
+	for i, key := range keys {
+		tables[i] = partitions[key]
+	}
+	if err := s.checkResumed(tables...); err != nil {
+		return err
+	}
 	s.deadline = time.Now().Add(s.request.Duration)
-	for i, key := range slices.Sorted(maps.Keys(partitions)) {
+	for i, key := range keys {
 		start := route.Position{Key: key, Time: math.MinInt64}
-		if i > 0 && s.full() {
-			s.next = &start
-			return nil
-		}
 		if key == s.from.Key {
 			start = s.from
 		}
-		if err := s.mergeTables(ctx, partitions[key], start); err != nil || s.next != nil {
+		if i > 0 && s.full() {
+			s.next = &start
+		} else if err := s.mergeTables(ctx, tables[i], start); err != nil {
 			return err
+		}
+		if s.next != nil {
+			s.next.Tables = s.tableSet(tables[i:]...)
+			break
 		}
 	}
 	return nil

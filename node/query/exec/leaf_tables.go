@@ -59,7 +59,11 @@ func (s *pageScan) candidates(from string) iter.Seq[*catalog.Table] {
 	case s.src.Table != nil:
 		return slices.Values([]*catalog.Table{s.src.Table})
 	case s.Names == nil:
-		return s.src.Vnode.SelectChildren(s.src.Stable, catalog.Selection{From: from, Tags: s.TagMatches})
+		matches := s.TagMatches
+		if s.src.Vnode.RetaggedSince(s.horizon) { // the index has only the current values
+			matches = nil
+		}
+		return s.src.Vnode.SelectChildren(s.src.Stable, catalog.Selection{From: from, Tags: matches})
 	}
 	first, _ := slices.BinarySearch(s.Names, from)
 	return func(yield func(*catalog.Table) bool) {
@@ -110,11 +114,14 @@ func (s *pageScan) listTables(ctx context.Context, from string, full func() bool
 				return err
 			}
 			if chunk = chunk[:0]; full() {
-				s.next = &route.Position{Table: t.Name, Time: math.MinInt64}
+				s.next = &route.Position{Table: t.Name, Time: math.MinInt64, Tables: s.tableSet()}
 				return nil
 			}
 		}
-		if s.inSlice(t) {
+		if !s.inSlice(t) {
+			continue
+		}
+		if t = s.atHorizon(t); t != nil {
 			chunk = alloc.Append(m, chunk, t)
 		}
 	}
@@ -123,8 +130,21 @@ func (s *pageScan) listTables(ctx context.Context, from string, full func() bool
 
 // inTableOrder passes the tables of a page in table order to visit, until the page ends.
 func (s *pageScan) inTableOrder(ctx context.Context, full func() bool, visit chunkFunc) error {
-	if err := s.listTables(ctx, s.from.Table, full, visit); !errors.Is(err, errPageFull) {
+	resumed := false // the table within which the previous page ended has been found
+	err := s.listTables(ctx, s.from.Table, full, func(tables []*catalog.Table, keys *Batch) error {
+		if s.startOf(tables[0]) != math.MinInt64 {
+			resumed = true
+			if err := s.checkResumed(tables[:1]); err != nil {
+				return err
+			}
+		}
+		return visit(tables, keys)
+	})
+	if errors.Is(err, errPageFull) {
+		err = nil
+	}
+	if err != nil || resumed {
 		return err
 	}
-	return nil
+	return s.checkResumed()
 }
