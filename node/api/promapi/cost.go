@@ -44,10 +44,10 @@ const (
 	maxTokens     = 2048 // also bounds the depth of recursion
 	maxRepeat     = 1000 // package regexp rejects a larger product of nested counts
 	maxLabelBytes = 1 << 20
-	// maxWindowPoints bounds the work of a function on one series, which cannot be cancelled.
+	// maxWindowPoints bounds the work of a function on one series.
 	maxWindowPoints = 5e8
-	// maxMatchSteps bounds the instructions of a pattern times the bytes that it matches between two
-	// checks for cancellation. That takes several seconds in the worst case.
+	// maxMatchSteps bounds the instructions of a pattern times the bytes that label_replace matches.
+	// That takes several seconds in the worst case.
 	maxMatchSteps = 1e9
 )
 

@@ -126,7 +126,7 @@ func FuzzMatcher(f *testing.F) {
 		if value == "" || len(name+value) > maxConditionBytes/4 {
 			return
 		}
-		text := metrics.selectChildren([]*labels.Matcher{{Type: labels.MatchEqual, Name: name, Value: value}})
+		text := metrics.selectChildren([]matcher{{Matcher: labels.MustNewMatcher(labels.MatchEqual, name, value)}})
 		parsed, err := sql.Parse(text)
 		if err != nil {
 			t.Fatalf("%q: %v", text, err)

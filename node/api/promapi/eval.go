@@ -30,6 +30,7 @@ var promParser = parser.NewParser(parser.Options{})
 
 var promEngine = sync.OnceValue(func() *promql.Engine {
 	yieldInEngine()
+	installFunctions()
 	return promql.NewEngine(promql.EngineOpts{
 		Parser: promParser, MaxSamples: maxSamples, EnableAtModifier: true, EnableNegativeOffset: true,
 		Timeout:                  math.MaxInt64, // the task has a timeout
@@ -39,7 +40,7 @@ var promEngine = sync.OnceValue(func() *promql.Engine {
 
 // evaluate answers an instant query or a range query.
 func (r *request) evaluate(ctx context.Context, isRange bool) (response, error) {
-	if err := r.reserveParsing(ctx, r.query); err != nil {
+	if err := r.prepareParsing(ctx, &r.query); err != nil {
 		return response{}, err
 	}
 	ctx, fail := context.WithCancelCause(ctx)
@@ -51,6 +52,10 @@ func (r *request) evaluate(ctx context.Context, isRange bool) (response, error) 
 		return response{}, fmt.Errorf("%w: %w", errParameter, err)
 	}
 	source.statement = q.Statement().(*parser.EvalStmt)
+	if source.calls, err = findCalls(ctx, source.statement.Expr, &r.patterns); err != nil {
+		return response{}, err
+	}
+	defer source.calls.unregister()
 	source.unread = len(parser.ExtractSelectors(source.statement.Expr))
 	if err := source.reserveOnceRead(ctx); err != nil {
 		return response{}, err
@@ -83,6 +88,7 @@ type querier struct {
 	ctx       context.Context //nolint:containedctx // for reads, which must not use a yieldingContext
 	request   *request
 	statement *parser.EvalStmt
+	calls     calls
 	fail      context.CancelCauseFunc
 	unread    int                       // the number of calls of Select to come
 	selected  map[*labels.Matcher]shape // by the selector's first matcher
@@ -112,6 +118,7 @@ func (q *querier) reserveOnceRead(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	q.calls.register() // after evalCost, which needs the original names
 	return q.request.kept.add(ctx, bytes)
 }
 

@@ -3,6 +3,7 @@
 // Each request is a query.Task, which provides grants, failover and memory. Prometheus's own engine
 // evaluates PromQL (eval.go) on series that are read with SQL (read.go, table.go). That engine does
 // not account for its memory, so a request reserves an estimate in advance (cost.go).
+// Parts of it cannot be cancelled, and are replaced (pattern.go, calls.go).
 package promapi
 
 import (
@@ -162,6 +163,8 @@ type request struct {
 	task   *query.Task
 	kept   counter           // memory that is in use until the response has been sent
 	tables map[string]*table // the super tables that have been looked up
+
+	patterns patterns
 }
 
 func (r *request) dispatch(ctx context.Context, endpoint string) (response, error) {

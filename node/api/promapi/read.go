@@ -14,7 +14,6 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query"
-	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
 // This file reads series in two steps. One query lists the child tables that the tag index selects,
@@ -52,14 +51,8 @@ func (c *chunk) selectRows(items string, from, to int64) string {
 }
 
 // visitChunks passes all series that match to visit, which must not keep the chunk.
-func (r *request) visitChunks(ctx context.Context, matchers []*labels.Matcher, visit func(*chunk) error) error {
-	for _, m := range matchers {
-		if m.Type == labels.MatchRegexp || m.Type == labels.MatchNotRegexp {
-			if err := checkMatchTime(m.Value, catalog.MaxTagBytes); err != nil {
-				return err
-			}
-		}
-	}
+func (r *request) visitChunks(ctx context.Context, selector []*labels.Matcher, visit func(*chunk) error) error {
+	matchers := r.patterns.resolve(selector)
 	for _, name := range r.task.SuperTables {
 		if !mayHold(name, matchers) {
 			continue
@@ -70,7 +63,7 @@ func (r *request) visitChunks(ctx context.Context, matchers []*labels.Matcher, v
 		}
 		c := &chunk{table: t, children: map[string]labels.Labels{}}
 		for _, m := range t.metrics {
-			rejects := func(x *labels.Matcher) bool { return x.Name == model.MetricNameLabel && !x.Matches(m.name) }
+			rejects := func(x matcher) bool { return x.Name == model.MetricNameLabel && !x.matches(ctx, m.name) }
 			if t.remoteWrite || !slices.ContainsFunc(matchers, rejects) {
 				c.metrics = append(c.metrics, m)
 			}
@@ -87,8 +80,8 @@ func (r *request) visitChunks(ctx context.Context, matchers []*labels.Matcher, v
 }
 
 // mayHold reports whether a super table could have a matching metric, judging by its name alone.
-func mayHold(superTable string, matchers []*labels.Matcher) bool {
-	return superTable == remoteWriteTable || !slices.ContainsFunc(matchers, func(m *labels.Matcher) bool {
+func mayHold(superTable string, matchers []matcher) bool {
+	return superTable == remoteWriteTable || !slices.ContainsFunc(matchers, func(m matcher) bool {
 		return m.Name == model.MetricNameLabel && m.Type == labels.MatchEqual && !strings.HasPrefix(m.Value, superTable+"_")
 	})
 }
@@ -109,14 +102,14 @@ func (r *request) lookUp(ctx context.Context, name string) (*table, error) {
 }
 
 // filterPage fills c with the matching tables in a page of selectChildren, and visits it each time.
-func (r *request) filterPage(ctx context.Context, page *query.Result, c *chunk, matchers []*labels.Matcher, visit func(*chunk) error) error {
+func (r *request) filterPage(ctx context.Context, page *query.Result, c *chunk, matchers []matcher, visit func(*chunk) error) error {
 	used, b := counter{r.task.Memory.Fork(ctx)}, labels.NewBuilder(labels.EmptyLabels())
 	defer used.Release()
 	c.precision = page.Precision
 	for row := 0; row < page.Rows && ctx.Err() == nil; row++ {
 		c.table.setLabels(b, page.Columns, row)
 		set := c.metrics[0].withName(b)
-		if !slices.ContainsFunc(matchers, func(m *labels.Matcher) bool { return ctx.Err() != nil || !m.Matches(set.Get(m.Name)) }) {
+		if !slices.ContainsFunc(matchers, func(m matcher) bool { return !m.matches(ctx, set.Get(m.Name)) }) {
 			if err := used.add(ctx, entryBytes+float64(set.ByteSize())); err != nil {
 				return err
 			}
@@ -136,7 +129,7 @@ func (r *request) filterPage(ctx context.Context, page *query.Result, c *chunk, 
 func (r *request) readSeries(ctx context.Context, matchers []*labels.Matcher, from, to int64) (all []promql.Series, err error) {
 	err = r.visitChunks(ctx, matchers, func(c *chunk) error {
 		for _, m := range c.metrics {
-			found, err := r.readPoints(ctx, c.selectRows(c.table.sqlTime+", "+m.sqlColumns, from, to))
+			found, err := r.readPoints(ctx, c.selectRows(c.table.sqlTime+", "+strings.Join(m.sqlColumns, ", "), from, to))
 			if err != nil {
 				return err
 			}
@@ -184,8 +177,8 @@ func (r *request) readPoints(ctx context.Context, statement string) (map[string]
 // visitLabels calls visit for the series that match each of the request's selectors, or for all
 // series if it has none.
 func (r *request) visitLabels(ctx context.Context, visit func(labels.Labels) error) error {
-	for _, text := range r.selectors {
-		if err := r.reserveParsing(ctx, text); err != nil {
+	for i := range r.selectors {
+		if err := r.prepareParsing(ctx, &r.selectors[i]); err != nil {
 			return err
 		}
 	}
@@ -204,18 +197,34 @@ func (r *request) visitLabels(ctx context.Context, visit func(labels.Labels) err
 	return nil
 }
 
-// visitActive calls visit for those series of c whose tables have rows in the request's time range.
+// maxListedMetrics bounds the metrics in one statement of visitActive.
+const maxListedMetrics = 64
+
+// visitActive calls visit for those series of c that have a sample in the request's time range.
 func (r *request) visitActive(ctx context.Context, c *chunk, visit func(labels.Labels) error) error {
 	end := cmp.Or(r.end, time.Unix(maxSeconds, 0))
-	statement := c.selectRows("LAST("+c.table.sqlTime+")", r.start.UnixMilli(), end.UnixMilli()) + " GROUP BY tbname"
-	return r.task.Select(ctx, statement, func(page *query.Result) error {
-		for row := 0; row < page.Rows && ctx.Err() == nil; row++ {
-			for _, m := range c.metrics {
-				if err := visit(c.labelsOf(page.Columns[0].Value(row).Text, m)); err != nil {
-					return err
+	for metrics := range slices.Chunk(c.metrics, maxListedMetrics) {
+		var items []string
+		for _, m := range metrics {
+			items = append(items, m.lastSample())
+		}
+		statement := c.selectRows(strings.Join(items, ", "), r.start.UnixMilli(), end.UnixMilli()) + " GROUP BY tbname"
+		err := r.task.Select(ctx, statement, func(page *query.Result) error {
+			for row := 0; row < page.Rows && ctx.Err() == nil; row++ {
+				for i, m := range metrics {
+					if page.Columns[1+i].Nulls.Get(row) {
+						continue
+					}
+					if err := visit(c.labelsOf(page.Columns[0].Value(row).Text, m)); err != nil {
+						return err
+					}
 				}
 			}
+			return ctx.Err()
+		})
+		if err != nil {
+			return err
 		}
-		return ctx.Err()
-	})
+	}
+	return nil
 }

@@ -37,8 +37,16 @@ type table struct {
 
 // metric is a numeric column.
 type metric struct {
-	name       string // empty for remote write, which stores the name as a label
-	sqlColumns string // the column, which for remote write is followed by bits
+	name       string   // empty for remote write, which stores the name as a label
+	sqlColumns []string // the column, which for remote write is followed by bits
+}
+
+// lastSample returns an aggregate that is NULL unless m has a sample. It ends a scan at the newest one.
+func (m metric) lastSample() string {
+	if len(m.sqlColumns) == 1 {
+		return "LAST(" + m.sqlColumns[0] + ")"
+	}
+	return "LAST(COALESCE(" + strings.Join(m.sqlColumns, ", ") + "))"
 }
 
 // withName returns the labels in b with the name of m.
@@ -63,13 +71,13 @@ func newTable(name string, schema route.Schema) *table {
 	case slices.ContainsFunc(slices.Concat(schema.Columns, schema.Tags), func(c sql.Column) bool { return c.Name == tableLabel }):
 		// SQL cannot select the names of its child tables, so it has no metrics.
 	case t.remoteWrite && has("bits", sql.TypeUBigInt):
-		t.metrics = []metric{{sqlColumns: "v, bits"}}
+		t.metrics = []metric{{sqlColumns: []string{"v", "bits"}}}
 	case t.remoteWrite: // as TDengine creates it
-		t.metrics = []metric{{sqlColumns: "v"}}
+		t.metrics = []metric{{sqlColumns: []string{"v"}}}
 	default:
 		for _, c := range schema.Columns {
 			if c.Type.Numeric() || c.Type == sql.TypeBool {
-				t.metrics = append(t.metrics, metric{name + "_" + c.Name, quote(c.Name)})
+				t.metrics = append(t.metrics, metric{name + "_" + c.Name, []string{quote(c.Name)}})
 			}
 		}
 	}
@@ -86,7 +94,7 @@ const (
 )
 
 // selectChildren returns a query for the names and tags of the child tables that may match.
-func (t *table) selectChildren(matchers []*labels.Matcher) string {
+func (t *table) selectChildren(matchers []matcher) string {
 	items := []string{"tbname"}
 	for _, tag := range t.tags {
 		items = append(items, quote(tag.Name))
@@ -105,10 +113,10 @@ func (t *table) selectChildren(matchers []*labels.Matcher) string {
 }
 
 // condition returns a condition for the tag index that holds for all tables that match m, or "".
-func (t *table) condition(m *labels.Matcher) string {
+func (t *table) condition(m matcher) string {
 	operand, typ := t.operand(m.Name)
 	var list []string
-	for _, v := range acceptedValues(m) {
+	for _, v := range m.acceptedValues() {
 		switch n, err := strconv.ParseInt(v, 10, 64); {
 		case v == "": // matches a missing label
 			return ""
@@ -139,17 +147,6 @@ func (t *table) operand(label string) (string, sql.Type) {
 		return quote(label), t.tags[i].Type
 	}
 	return "", sql.TypeNull
-}
-
-// acceptedValues returns all values that m matches, or nil if it cannot list them.
-func acceptedValues(m *labels.Matcher) []string {
-	switch m.Type {
-	case labels.MatchEqual:
-		return []string{m.Value}
-	case labels.MatchRegexp:
-		return m.SetMatches()
-	}
-	return nil
 }
 
 // setLabels resets b to the labels of a row of selectChildren. NULL and empty tags are omitted.
