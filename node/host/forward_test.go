@@ -1,7 +1,9 @@
 package host
 
 import (
+	"context"
 	"testing"
+	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
@@ -44,5 +46,25 @@ func TestRepeatedStatementIsDoneOnce(t *testing.T) {
 			t.Error("no answer was lost")
 		}
 		asked.mu.Unlock()
+	})
+}
+
+func TestRetryAfterUnknownOutcomeUsesResentVariant(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		_, a, b := startPair(t)
+		createDemo(t, a, 1)
+		for _, h := range []*Host{a.Host, b.Host} {
+			h.Handle("fatal", func(context.Context, id.UUID, id.Group, []byte) ([]byte, error) {
+				return nil, consensus.ErrUnknownOutcome
+			})
+			h.Handle("fatal"+Resent, func(context.Context, id.UUID, id.Group, []byte) ([]byte, error) { return []byte("resent"), nil })
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		for _, h := range []*Host{a.Host, b.Host} {
+			if got, err := h.Forward(ctx, id.Mnode, "fatal", nil); string(got) != "resent" {
+				t.Errorf("got %q, %v", got, err)
+			}
+		}
 	})
 }

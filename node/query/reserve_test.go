@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/host"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/test/sample"
 )
@@ -76,6 +77,7 @@ func TestEveryLargeResultHoldsMemory(t *testing.T) {
 	}
 	for _, statement := range []string{
 		"DESCRIBE wide", "SHOW CREATE TABLE wide", "SELECT '" + strings.Repeat("x", minBytes) + "'", "SELECT 1" + strings.Repeat(",1", 4000),
+		"select least(s,s,s,s,s,s,s,s)=s from(select repeat('a',65000)s)",
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			_, e := newHostPair(t, total, 0)
@@ -119,5 +121,29 @@ func TestDescribeConcurrencyLimit(t *testing.T) {
 				t.Errorf("%s: %d are in progress, want 32", statement, n)
 			}
 		})
+	}
+}
+
+// resendingCluster is a host whose first attempt of each request had an unknown outcome.
+type resendingCluster struct{ *pairHost }
+
+func (c resendingCluster) Forward(ctx context.Context, g id.Group, method string, body []byte) ([]byte, error) {
+	if method == route.MethodPage || method == route.MethodPart {
+		method += host.Resent
+	}
+	return c.pairHost.Forward(ctx, g, method, body)
+}
+
+func TestResentRequestHasSmallBudget(t *testing.T) {
+	sample.SkipBulk(t)
+	s, e := newHostPair(t, 512<<20, 1)
+	resending := withCluster(e, resendingCluster{s})
+	run(t, resending, "SELECT * FROM st")
+	condition := "tbname IN (" + strings.Repeat("REPEAT('x', 60000 + site),", 1500) + "'')" // 90 MB
+	for _, statement := range []string{"SELECT v FROM st WHERE " + condition, "DELETE FROM st WHERE " + condition} {
+		run(t, e, statement)
+		if _, _, err := queryAll(t, resending, statement); !isNoMemory(err) {
+			t.Errorf("%.30s: got %v, want an out-of-memory error", statement, err)
+		}
 	}
 }

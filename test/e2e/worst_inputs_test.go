@@ -60,6 +60,7 @@ func worstInputs(t *testing.T) []attack {
 		fmt.Fprintf(&headers, "%x:\r\n", i)
 	}
 	const rest = "/rest/sql/d"
+	manyArguments := "s IN (" + formatList(800, "GREATEST(s"+strings.Repeat(",s", 255)+")") + ")"
 	attacks := []attack{
 		{name: "many headers", connections: 4000, path: rest, headers: headers.String(), body: "x", unfinished: true},
 		{name: "unfinished bodies", connections: 600, user: "nobody", path: rest, body: fill("", " ", ""), unfinished: true},
@@ -70,6 +71,8 @@ func worstInputs(t *testing.T) []attack {
 		{name: "compressed IN list", connections: 200, user: "nobody", path: rest, headers: "Content-Encoding: gzip\r\n", body: zipped.String()},
 		{name: "PromQL without a grant", connections: 100, user: "nobody", path: "/prometheus/d/api/v1/query", body: "query=vector(1)[1y:1ms]"},
 		{name: "IN list on a table", connections: 60, user: "app", path: rest, body: fill("SELECT n FROM long WHERE n IN (1", ",2", ")")},
+		{name: "arguments without a grant", connections: 4, user: "nobody", path: rest, body: "SELECT 1 FROM (SELECT REPEAT('a', 65000) s) WHERE " + manyArguments},
+		{name: "arguments on a table", connections: 4, user: "app", path: rest, body: "SELECT n FROM long WHERE " + manyArguments},
 		{name: "repeated column", connections: 100, user: "app", path: rest, body: "SELECT " + formatList(30, "s") + " FROM long"},
 		{name: "long literal", connections: 100, user: "app", path: rest, body: fill("SELECT '", "x", "' FROM narrow")},
 		{name: "long literal of groups", connections: 50, user: "app", path: rest, body: fill("SELECT COUNT(*), '", "x", "' FROM narrow GROUP BY n")},
@@ -118,16 +121,23 @@ func emptyColumns(t *testing.T) string {
 	return string(frame.Append(nil))
 }
 
-// TestWorstInputs sends the most expensive requests that we know to a host with 2 GiB.
-// It must stay within its memory, and keep serving another account.
-func TestWorstInputs(t *testing.T) {
-	const limit = 2 << 30
-	h := programs.NewHost(t, "", "")
+const smallHostBytes = 2 << 30
+
+// limitMemory makes a host die if it needs more than smallHostBytes.
+func limitMemory(t *testing.T, h *process) {
 	h.BinDir = t.TempDir()
-	script := fmt.Sprintf("#!/bin/sh\nulimit -d %d\nexec %s \"$@\"\n", limit>>10, programs.Path("tnode"))
+	script := fmt.Sprintf("#!/bin/sh\nulimit -d %d\nexec %s \"$@\"\n", smallHostBytes>>10, programs.Path("tnode"))
 	if err := os.WriteFile(filepath.Join(h.BinDir, "tnode"), []byte(script), 0o700); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// TestWorstInputs sends the most expensive requests that we know to a host with 2 GiB.
+// It must stay within its memory, and keep serving another account.
+func TestWorstInputs(t *testing.T) {
+	const limit = smallHostBytes
+	h := programs.NewHost(t, "", "")
+	limitMemory(t, h)
 	awaitServing(t, h.Start())
 	root := programs.Dial(t, h)
 	now := time.Now().UnixMilli()

@@ -15,7 +15,7 @@ import (
 )
 
 // Setup returns the statements that create the tables of the examples. The table well has a few long
-// texts. p1 and p2 have the given number of rows with short texts.
+// texts. p1 and p2 have the given number of rows with short texts. wide has many columns, and ships many tables.
 func Setup(rows int) []string {
 	long := strings.Repeat("x", 15_000)
 	statements := []string{"CREATE STABLE pumps (ts TIMESTAMP, flow DOUBLE, depth DOUBLE, litres INT, mark VARCHAR(16000)) TAGS (site VARCHAR(16000))"}
@@ -31,7 +31,14 @@ func Setup(rows int) []string {
 	insert("well", long, 4)
 	insert("p1", "", rows)
 	insert("p2", "", rows)
-	return statements
+	numbered := func(format string) term { return func(i int) string { return fmt.Sprintf(format, i) } }
+	return append(statements,
+		"CREATE TABLE wide (ts TIMESTAMP, "+list(4000, ", ", numbered("c%d INT"))+")",
+		"INSERT INTO wide (ts, c7) VALUES "+list(300, " ", numbered("(TODAY - %ds, 1)")),
+		"CREATE STABLE ships (ts TIMESTAMP, knots INT) TAGS (info JSON)",
+		`INSERT INTO ship USING ships TAGS ('{"k": "`+long[:4000]+`"}') VALUES (TODAY, 1)`,
+		"INSERT INTO "+list(min(rows, 5000), " ", numbered(`ship%[1]d USING ships TAGS ('{"k": %[1]d}') VALUES (TODAY, 1)`)),
+	)
 }
 
 func list(n int, separator string, item func(i int) string) string {
@@ -122,6 +129,13 @@ func OfGrammar(n int) []string {
 		"SELECT DISTINCT " + columns + " FROM pumps",
 		"SELECT " + columns + " FROM pumps ORDER BY ts",
 		"SELECT COUNT(*) FROM pumps GROUP BY " + columns,
+		"SELECT LAST(*) FROM wide INTERVAL(10s)",
+		"SELECT * FROM wide ORDER BY ts DESC",
+		list(min(n, 3), " UNION ALL ", func(int) string { return "SELECT * FROM wide WHERE ts < 0" }),
+		list(min(n, 7), " UNION ALL ", func(int) string { return "SELECT c1 FROM wide" }),
+		"SELECT knots FROM ship WHERE " + strings.Repeat("info->'k' = 'a' OR ", min(4*n, 3000)) + "FALSE",
+		fmt.Sprintf("SELECT ts FROM ships PARTITION BY REPEAT(tbname, %d)", 4*n),
+		fmt.Sprintf("SELECT COUNT(*) FROM (SELECT ts, knots, REPEAT(tbname, %d) s FROM ships) a RIGHT JOIN (SELECT ts, REPEAT(tbname, %[1]d) s FROM ships) b ON a.ts = b.ts AND a.s = b.s", n),
 		"SELECT * FROM information_schema.ins_tags WHERE tag_value IN (" + strings.Repeat("LOWER(tag_value),", 4*n) + "'')",
 	}
 	for _, operator := range operators {
