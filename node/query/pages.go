@@ -108,7 +108,7 @@ func (s *selection) fetchPage(ctx context.Context, m *alloc.Allocator, g id.Grou
 	buffers := m.Fork(ctx)
 	defer buffers.Release()
 	buffers.Charge(2 * int64(r.Bytes+s.running.textBytes)) // twice: encoded and decoded
-	request := r.Encode()
+	request := r.Encode(s.cluster.View().Level)
 	leave, err := s.enterForwarding(ctx, s.session.Account())
 	if err != nil {
 		return nil, err
@@ -187,7 +187,7 @@ func tablePage(ctx context.Context, m *alloc.Allocator, v *vnode.Vnode, env *exp
 	if err != nil {
 		return nil, err
 	}
-	leaf, err := plan.Leaf(r.Fragment, env, src.declaration())
+	leaf, err := plan.Leaf(r.Fragment, r.Groups, env, src.declaration())
 	if err != nil { // the coordinator has compiled the same fragment
 		return nil, causeOr(ctx, fault.ErrSchemaChanged)
 	}

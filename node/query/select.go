@@ -210,8 +210,9 @@ func (s *selection) lookUp(ctx context.Context, name sql.TableName) (*plan.Table
 	if len(t.Columns) == 0 {
 		return nil, 0, route.ErrBadResponse
 	}
-	t.Open = func(fragment *sql.Select, leaf *exec.Leaf, star bool) []exec.Fetch {
+	t.Open = func(fragment *sql.Select, groups route.Groups, leaf *exec.Leaf, star bool) []exec.Fetch {
 		r := s.pageRequest(fragment)
+		r.Groups = groups
 		if s.localSchema || star { // every vgroup must have exactly this schema
 			r.Schema = t.Fingerprint()
 		}

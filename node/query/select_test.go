@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
@@ -33,7 +34,7 @@ func encodedPageRequest(t *testing.T, fragment string, after *route.Position) []
 	if err != nil {
 		t.Fatal(err)
 	}
-	return (&route.PageRequest{Fragment: q, Time: sql.TimeContext{Zone: time.UTC}, After: after, Bytes: route.MaxPageBytes, Duration: time.Hour}).Encode()
+	return (&route.PageRequest{Fragment: q, Time: sql.TimeContext{Zone: time.UTC}, After: after, Bytes: route.MaxPageBytes, Duration: time.Hour}).Encode(level.Newest)
 }
 
 // fillRandomly adds tables to st whose timestamps collide and have long gaps.
@@ -258,8 +259,25 @@ func TestPlanSizeIsLimited(t *testing.T) {
 
 func TestCountWithTagsOfOneTable(t *testing.T) {
 	newSampleLeader(t).script(t, `
-		SELECT COUNT(*), tbname, site FROM t => 0x260C
+		SELECT COUNT(*), tbname, site FROM t => 2 t quay
 		SELECT COUNT(*), tbname, site FROM t PARTITION BY tbname => 2 t quay`)
+}
+
+// Until all hosts are upgraded, requests have the version of 0.1.0, which does not state the groups.
+func TestEmptyGroupsOnOtherHost(t *testing.T) {
+	s, _ := newHostPair(t, 0, 1)
+	var version byte
+	e := New(Config{MaxWait: time.Minute}, spyCluster{s, func(body []byte) { version = body[0] }}, slog.New(slog.DiscardHandler))
+	for _, l := range []level.Level{level.First, level.Second} {
+		s.view.Level = l
+		got := run(t, e, "SELECT COUNT(*) FROM st WHERE v < 0 GROUP BY tbname")
+		if !slices.Equal(got, []string{"0", "0"}) || version != byte(l) {
+			t.Errorf("level %d: got %q with a request of version %d", l, got, version)
+		}
+	}
+	if got := run(t, e, "SELECT tbname FROM st WHERE v < 0 GROUP BY tbname"); len(got) > 0 {
+		t.Errorf("got %q, which have no matching rows", got)
+	}
 }
 
 // A short query must not do much work between two checks of its memory and its cancellation.

@@ -6,6 +6,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/internal/unpack"
 )
@@ -16,8 +17,11 @@ import (
 // MethodPage is the RPC method that carries a PageRequest and returns a Page.
 const MethodPage = "query.page"
 
-// pageVersion is the first byte of an encoded PageRequest or Page.
-const pageVersion = 1
+// The first byte of an encoded message.
+const (
+	pageVersion        = 1 // a Page, or a PageRequest below level.Second
+	pageRequestVersion = 2
+)
 
 // Limits of a PageRequest.
 const (
@@ -49,9 +53,24 @@ const (
 	hasTableSet
 )
 
+// Groups says which groups a fragment with aggregates returns.
+type Groups uint8
+
+const (
+	// GroupsUnstated is the value in a request of version 1. It means GroupsOfTables if the fragment
+	// counts the rows of a super table, and otherwise GroupsOfRows.
+	GroupsUnstated Groups = iota
+	// GroupsOfRows returns the groups that have a matching row.
+	GroupsOfRows
+	// GroupsOfTables also returns the group of each selected table without matching rows. It applies to
+	// a fragment without windows whose keys are constant within a table.
+	GroupsOfTables
+)
+
 // PageRequest asks for one page of a fragment.
 type PageRequest struct {
 	Fragment *sql.Select // reads one table; its name includes the database
+	Groups   Groups
 	// Time, User and Database are those of the session, for functions such as NOW() and DATABASE().
 	Time           sql.TimeContext
 	User, Database string
@@ -73,11 +92,12 @@ type Page struct {
 	RowsRead int64     // the stored rows that were evaluated
 }
 
-// Encode returns the wire format of r. Sizes are in bytes, and other numbers are uvarints:
+// Encode returns the wire format of r in a cluster of level l. Sizes are in bytes, and other numbers
+// are uvarints. Version 1 ends after the position.
 //
-//	request  = version:1 fragment zone user database now:8 schema bytes duration slice slices position
+//	request  = version:1 fragment zone user database now:8 schema bytes duration slice slices position groups
 //	position = 0 | 1 key table time:8 span:8
-func (r *PageRequest) Encode() []byte {
+func (r *PageRequest) Encode(l level.Level) []byte {
 	b := []byte{pageVersion}
 	for _, text := range []string{r.Fragment.String(), r.Time.Zone.String(), r.User, r.Database} {
 		b = unpack.AppendPrefixed(b, text)
@@ -86,7 +106,12 @@ func (r *PageRequest) Encode() []byte {
 	for _, n := range []uint64{r.Schema, uint64(r.Bytes), uint64(r.Duration), uint64(r.Slice), uint64(r.Slices)} {
 		b = binary.AppendUvarint(b, n)
 	}
-	return appendPosition(b, r.After)
+	b = appendPosition(b, r.After)
+	if !l.Has(level.Second) {
+		return b
+	}
+	b[0] = pageRequestVersion
+	return binary.AppendUvarint(b, uint64(r.Groups))
 }
 
 // PageRequestUser returns the User of an encoded PageRequest, which pays for decoding it. It returns ""
@@ -101,12 +126,19 @@ func PageRequestUser(b []byte) string {
 
 // DecodePageRequest decodes the output of PageRequest.Encode, and parses the fragment.
 func DecodePageRequest(b []byte) (_ *PageRequest, err error) {
-	r := NewReader(b, pageVersion)
+	version := byte(pageRequestVersion)
+	if len(b) > 0 && b[0] == pageVersion {
+		version = pageVersion
+	}
+	r := NewReader(b, version)
 	fragment, zone := r.Text(maxFragmentBytes), r.Text(MaxNameBytes)
 	q := &PageRequest{User: r.Text(MaxNameBytes), Database: r.Text(MaxNameBytes)}
 	q.Time.Now = time.Unix(0, int64(r.Uint64()))
 	q.Schema, q.Bytes, q.Duration = r.UpTo(math.MaxUint64), int(r.UpTo(MaxPageBytes)), time.Duration(r.UpTo(math.MaxInt64))
 	q.Slice, q.Slices, q.After = int(r.UpTo(MaxSlices)), int(r.UpTo(MaxSlices)), r.optionalPosition()
+	if version == pageRequestVersion {
+		q.Groups = Groups(r.UpTo(uint64(GroupsOfTables)))
+	}
 	if err := r.Finish(); err != nil {
 		return nil, err
 	}

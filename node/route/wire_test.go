@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/test/golden"
@@ -116,15 +117,17 @@ func samplePage() *Page {
 
 func samplePageRequest() *PageRequest {
 	fragment := &sql.Select{Items: []sql.Item{{Expr: &sql.Ref{Name: "v"}}}, From: &sql.Source{Table: sql.TableName{Database: "d", Name: "t"}}}
-	return &PageRequest{Fragment: fragment, Time: sampleRequest().Time, User: "u", Database: "d", Schema: 1, After: &samplePosition, Bytes: 2, Duration: 3, Slice: 4, Slices: 5}
+	return &PageRequest{Fragment: fragment, Groups: GroupsOfTables, Time: sampleRequest().Time, User: "u", Database: "d", Schema: 1, After: &samplePosition, Bytes: 2, Duration: 3, Slice: 4, Slices: 5}
 }
 
 func TestPageFormat(t *testing.T) {
-	b := golden.CheckFormat(t, "page_request.golden", samplePageRequest().Encode())
-	if r, err := DecodePageRequest(b); err != nil || !bytes.Equal(r.Encode(), b) {
-		t.Errorf("request decoded as %+v, %v", r, err)
+	for l, name := range map[level.Level]string{level.First: "page_request.golden", level.Second: "page_request_v2.golden"} {
+		b := golden.CheckFormat(t, name, samplePageRequest().Encode(l))
+		if r, err := DecodePageRequest(b); err != nil || !bytes.Equal(r.Encode(l), b) {
+			t.Errorf("%s decoded as %+v, %v", name, r, err)
+		}
 	}
-	b = golden.CheckFormat(t, "page.golden", samplePage().Encode())
+	b := golden.CheckFormat(t, "page.golden", samplePage().Encode())
 	if p, err := DecodePage(b); err != nil || !bytes.Equal(p.Encode(), b) {
 		t.Errorf("page decoded as %+v, %v", p, err)
 	}
@@ -141,7 +144,8 @@ func TestTableSetFormat(t *testing.T) {
 // FuzzPage checks that a decoded page or page request can be encoded and decoded again.
 func FuzzPage(f *testing.F) {
 	f.Add(samplePage().Encode())
-	f.Add(samplePageRequest().Encode())
+	f.Add(samplePageRequest().Encode(level.First))
+	f.Add(samplePageRequest().Encode(level.Second))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if p, err := DecodePage(b); err == nil {
 			if _, err := DecodePage(p.Encode()); err != nil {
@@ -149,7 +153,7 @@ func FuzzPage(f *testing.F) {
 			}
 		}
 		if r, err := DecodePageRequest(b); err == nil {
-			if _, err := DecodePageRequest(r.Encode()); err != nil {
+			if _, err := DecodePageRequest(r.Encode(level.Newest)); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -32,8 +32,10 @@ type Aggregation struct {
 
 	// Partial means that the input has the states of the calls, and not their arguments.
 	Partial bool
-	// KeepEmpty returns one group if there are no rows. It requires that there are no keys or windows.
-	KeepEmpty bool
+	// Required, if set, returns the keys of groups that exist even without rows. It excludes windows.
+	Required *Node
+	// OmitNull returns no row if all calls yield NULL. It requires that there is at most one group.
+	OmitNull bool
 }
 
 // AggregateCall is an aggregate function with the input columns of its arguments or state.
@@ -70,14 +72,39 @@ func Aggregate(in *Node, a *Aggregation) *Node {
 	}
 	return NewNode(name, columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
 		t := newGroupTable(a, keys, m, m)
-		if a.KeepEmpty {
-			t.partitionOf(nil, nil, 0)
-		}
 		if err := in.Run(ctx, m, func(b *Batch) error { return t.add(ctx, b) }); err != nil {
 			return err
 		}
+		if a.Required != nil {
+			if err := a.Required.Run(ctx, m, t.addKeys); err != nil {
+				return err
+			}
+		}
+		if a.OmitNull {
+			emit = omitNull(emit, len(keys)+len(WindowColumns))
+		}
 		return t.emitResults(ctx, newBuilder(m, columns, emit))
-	}, in)
+	}, withKeys(in, a.Required)...)
+}
+
+// withKeys returns the inputs that EXPLAIN shows for an operator with an optional input of keys.
+func withKeys(in, keys *Node) []*Node {
+	if keys == nil || len(keys.Columns) == 0 {
+		return []*Node{in}
+	}
+	return []*Node{in, keys}
+}
+
+// omitNull drops the batches that have only NULL from column first on.
+func omitNull(emit Emit, first int) Emit {
+	return func(b *Batch) error {
+		for i := first; i < len(b.Columns); i++ {
+			if hasValue(&b.Columns[i]) {
+				return emit(b)
+			}
+		}
+		return nil
+	}
 }
 
 // groupID identifies a group. The windows of a partition sort by their numbers.
@@ -204,6 +231,15 @@ func (t *groupTable) add(ctx context.Context, b *Batch) error {
 		return err
 	}
 	return t.flush(ctx, b)
+}
+
+// addKeys creates an empty group for each row of keys that has no group yet.
+func (t *groupTable) addKeys(keys *Batch) error {
+	columns := Indexes(0, len(keys.Columns))
+	for row := range keys.Rows {
+		t.partitionOf(keys, columns, row)
+	}
+	return nil
 }
 
 // assign creates runs for the rows [from, to) of one partition. The caller must flush afterwards.

@@ -75,8 +75,9 @@ func interpolate(ts int64, a, b point) sql.Value {
 
 // Fill adds a row for each window in span that a partition lacks. The input is sorted like the
 // output of Aggregate. It has the given number of keys, WindowColumns, and the columns to fill.
-// Except with LINEAR, a NULL in an existing window is replaced too.
-func Fill(in *Node, keys int, grid *Grid, span block.Range, f Filling) (*Node, error) {
+// Except with LINEAR, a NULL in an existing window is replaced too. required, if set, returns the
+// keys of one partition, which is filled if the input is empty.
+func Fill(in, required *Node, keys int, grid *Grid, span block.Range, f Filling) (*Node, error) {
 	if span.From >= span.To {
 		return in, nil
 	}
@@ -95,7 +96,7 @@ func Fill(in *Node, keys int, grid *Grid, span block.Range, f Filling) (*Node, e
 		err := in.Run(ctx, m, func(b *Batch) error {
 			return s.split(b, func(from, to int, begins bool) error {
 				if begins && w.rows.Rows > 0 {
-					if err := w.emitPartition(); err != nil {
+					if err := w.emitPartition(w.rows); err != nil {
 						return err
 					}
 				}
@@ -103,15 +104,16 @@ func Fill(in *Node, keys int, grid *Grid, span block.Range, f Filling) (*Node, e
 				return nil
 			})
 		})
-		forced := keys == 0 && (f.Mode == sql.FillNullForced || f.Mode == sql.FillValueForced)
-		if err == nil && (w.rows.Rows > 0 || forced) {
-			err = w.emitPartition()
+		if err == nil && w.rows.Rows > 0 {
+			err = w.emitPartition(w.rows)
+		} else if err == nil && required != nil {
+			err = required.Run(ctx, m, w.emitPartition)
 		}
 		if err != nil {
 			return err
 		}
 		return w.out.flush()
-	}, in), nil
+	}, withKeys(in, required)...), nil
 }
 
 // windowFiller is the state of a running Fill.
@@ -124,8 +126,9 @@ type windowFiller struct {
 	out         *builder
 }
 
-// emitPartition emits all windows of the current partition, and then forgets it.
-func (w *windowFiller) emitPartition() error {
+// emitPartition emits all windows of the current partition, and then forgets it. The first row of keys
+// begins with the keys of the partition.
+func (w *windowFiller) emitPartition(keys *Batch) error {
 	defer Reset(w.rows)
 	base := w.keys + len(WindowColumns)
 	starts, ends, values := w.rows.Columns[w.keys].Ints, w.rows.Columns[w.keys+1].Ints, w.rows.Columns[base:]
@@ -139,7 +142,7 @@ func (w *windowFiller) emitPartition() error {
 			continue
 		}
 		exists := row < len(starts) && starts[row] == start && ends[row] == end
-		Append(&Batch{Columns: w.out.Columns[:w.keys]}, w.rows, 0, 1)
+		Append(&Batch{Columns: w.out.Columns[:w.keys]}, keys, 0, 1)
 		appendWindow(w.out.Columns[w.keys:], start, end)
 		for c := range values {
 			if exists && usable(c, row) {
@@ -172,6 +175,10 @@ type Interpolation struct {
 	Keys, Inputs    []int
 	Time            int
 	From, To, Every int64 // the instants; To is inclusive
+	// NotNull lists inputs. A row with NULL in one of them only shows that its partition exists.
+	NotNull []int
+	// Required, if set, returns the keys of one partition, which is filled if the input is empty.
+	Required *Node
 }
 
 // InterpColumns follow the keys in the output of Interp.
@@ -190,7 +197,8 @@ func Interp(in *Node, spec *Interpolation) (*Node, error) {
 	}
 	columns := slices.Concat(pick(in.Columns, spec.Keys), InterpColumns, pick(in.Columns, spec.Inputs))
 	return NewNode("Interpolate", columns, func(ctx context.Context, m *alloc.Allocator, emit Emit) error {
-		p := &interpolator{Interpolation: spec, count: int64(steps) + 1, previous: NewBatch(m, in.Columns), out: newBuilder(m, columns, emit)}
+		p := &interpolator{Interpolation: spec, count: int64(steps) + 1,
+			key: NewBatch(m, pick(in.Columns, spec.Keys)), previous: NewBatch(m, in.Columns), out: newBuilder(m, columns, emit)}
 		s, errDone := splitter{memory: m, keys: spec.Keys}, errors.New("last instant reached")
 		err := in.Run(ctx, m, func(b *Batch) error {
 			if len(spec.Keys) == 0 && p.done == p.count {
@@ -201,13 +209,19 @@ func Interp(in *Node, spec *Interpolation) (*Node, error) {
 		if err != nil && !errors.Is(err, errDone) {
 			return err
 		}
-		if p.previous.Rows > 0 || len(spec.Keys) == 0 {
-			if err := p.emitUntil(p.lastRow(), rowRef{}); err != nil {
+		if !p.open && spec.Required != nil {
+			err := spec.Required.Run(ctx, m, func(keys *Batch) error {
+				return p.beginPartition(rowRef{Batch: keys}, Indexes(0, len(keys.Columns)))
+			})
+			if err != nil {
 				return err
 			}
 		}
+		if err := p.endPartition(); err != nil {
+			return err
+		}
 		return p.out.flush()
-	}, in), nil
+	}, withKeys(in, spec.Required)...), nil
 }
 
 // rowRef refers to a row of a batch. The zero value means that there is no row.
@@ -230,7 +244,9 @@ func (r rowRef) value(column int) sql.Value {
 type interpolator struct {
 	*Interpolation
 	count, done int64  // the instants of a partition, and those that the current one has passed
-	previous    *Batch // a copy of the last row so far, if any
+	open        bool   // there is a current partition
+	key         *Batch // one row with its keys
+	previous    *Batch // a copy of its last row so far, if any
 	out         *builder
 }
 
@@ -241,16 +257,38 @@ func (p *interpolator) lastRow() rowRef {
 	return rowRef{Batch: p.previous}
 }
 
+// beginPartition ends the current partition, and starts the one whose keys are these columns of r.
+func (p *interpolator) beginPartition(r rowRef, keys []int) error {
+	if err := p.endPartition(); err != nil {
+		return err
+	}
+	Reset(p.previous)
+	p.open, p.done = true, 0
+	Reset(p.key)
+	Append(p.key, &Batch{Columns: pick(r.Columns, keys)}, r.row, r.row+1)
+	return nil
+}
+
+// endPartition emits the remaining instants of the current partition, if there is one.
+func (p *interpolator) endPartition() error {
+	if !p.open {
+		return nil
+	}
+	return p.emitUntil(p.lastRow(), rowRef{})
+}
+
 // add consumes the rows [from, to) of one partition.
 func (p *interpolator) add(b *Batch, from, to int, begins bool) error {
-	before := p.lastRow()
-	if begins && before.exists() {
-		if err := p.emitUntil(before, rowRef{}); err != nil {
+	if begins {
+		if err := p.beginPartition(rowRef{b, from}, p.Keys); err != nil {
 			return err
 		}
-		before, p.done = rowRef{}, 0
 	}
+	before := p.lastRow()
 	for row := from; row < to; row++ {
+		if slices.ContainsFunc(p.NotNull, func(column int) bool { return b.Columns[column].Nulls.Get(row) }) {
+			continue
+		}
 		after := rowRef{b, row}
 		if ts := after.value(p.Time); ts == before.value(p.Time) && (p.done < p.count || ts.Int <= p.To) {
 			return &sql.Error{Code: sql.CodeDuplicateTime, Text: "Duplicate timestamps not allowed in INTERP: add PARTITION BY tbname"}
@@ -260,8 +298,10 @@ func (p *interpolator) add(b *Batch, from, to int, begins bool) error {
 		}
 		before = after
 	}
-	Reset(p.previous)
-	Append(p.previous, b, to-1, to)
+	if before.Batch == b {
+		Reset(p.previous)
+		Append(p.previous, b, before.row, before.row+1)
+	}
 	return nil
 }
 
@@ -277,7 +317,7 @@ func (p *interpolator) emitUntil(before, after rowRef) error {
 		if !after.exists() || before.exists() && ts-beforeTime <= afterTime-ts {
 			nearest = before
 		}
-		if !exact && !p.canFill(before.exists(), after.exists()) {
+		if !exact && !p.CanFill(before.exists(), after.exists()) {
 			// Skip to the first instant that is not before the next row.
 			if !after.exists() || afterTime > p.To {
 				p.done = p.count
@@ -287,9 +327,7 @@ func (p *interpolator) emitUntil(before, after rowRef) error {
 			continue
 		}
 		columns := p.out.Columns
-		for i, key := range p.Keys {
-			columns[i].AppendValue(nearest.value(key))
-		}
+		Append(&Batch{Columns: columns[:len(p.Keys)]}, p.key, 0, 1)
 		columns = columns[len(p.Keys):]
 		columns[0].AppendInt(ts)
 		columns[1].AppendValue(sql.Bool(!exact))
@@ -307,8 +345,8 @@ func (p *interpolator) emitUntil(before, after rowRef) error {
 	return nil
 }
 
-// canFill reports whether the fill mode has the rows that it needs.
-func (p *interpolator) canFill(before, after bool) bool {
+// CanFill reports whether the fill mode yields a value, given that a row exists before or after an instant.
+func (p *Interpolation) CanFill(before, after bool) bool {
 	switch p.Mode {
 	case sql.FillPrev:
 		return before

@@ -8,6 +8,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
+	"github.com/tarbitrator/tarbitrator/node/route"
 )
 
 // This file plans queries with aggregates, windows or GROUP BY.
@@ -22,15 +23,12 @@ func (p *planner) aggregate(q *query) (stage, error) {
 		known = listOf(keys.exprs, q.windowInputs)
 	}
 	values, names := dissect(q.results(), expr.KindAggregate, known)
-	keepEmpty := slices.ContainsFunc(values.exprs, isCount) && len(keys.exprs) == 0 && q.Window == nil
-	if len(values.exprs) == 0 {
+	empty := q.emptyGroups(values.exprs)
+	omitNull := q.omitsNullRow(values.exprs)
+	if len(values.exprs) == 0 { // an aggregation needs a call
 		values.add(&sql.Call{Name: "count", Args: []sql.Expr{&sql.Star{}}})
 	}
-	ungrouped := names.exprs
-	if !keepEmpty { // the group that stands for no rows has no values for keys
-		ungrouped = q.addImpliedKeys(keys, ungrouped)
-	}
-	values.addAll(ungrouped)
+	values.addAll(q.addImpliedKeys(keys, names.exprs))
 	bound, err := bindAggregates(p.env, q.src, values.exprs)
 	if e, ok := errors.AsType[*sql.Error](err); ok && e.Code == sql.CodeNotGrouped && len(q.groupBy) > 0 {
 		e.Code = codeNotInGroupBy
@@ -42,11 +40,11 @@ func (p *planner) aggregate(q *query) (stage, error) {
 	if err != nil {
 		return stage{}, err
 	}
-	in, a, err := p.aggregateInput(q, keys.exprs, values.exprs, bound)
+	in, a, err := p.aggregateInput(q, keys.exprs, values.exprs, bound, empty)
 	if err != nil {
 		return stage{}, err
 	}
-	a.KeepEmpty = keepEmpty
+	a.OmitNull = omitNull
 	out := stage{describe(exec.Aggregate(in, a), values.exprs...), listOf(keys.exprs, windowColumns, values.exprs)}
 	if err := checkWidth(out.Columns); err != nil || q.Window == nil || q.Window.Fill == sql.FillNone {
 		return out, err
@@ -55,13 +53,6 @@ func (p *planner) aggregate(q *query) (stage, error) {
 		return stage{}, errorf(codeFillFunction, "FILL cannot be used with %s, which returns several rows", sql.Brief(values.exprs[0]))
 	}
 	return p.fill(q, out, keys.exprs, a.Grid)
-}
-
-// isCount reports whether e is an aggregate whose result for no rows is 0. As in TDengine, it makes a
-// query return groups without rows.
-func isCount(e sql.Expr) bool {
-	c, ok := e.(*sql.Call)
-	return ok && (c.Name == "count" || c.Name == "hyperloglog")
 }
 
 // addImpliedKeys adds the tags among names to keys if each partition lies within one table. It
@@ -147,20 +138,28 @@ func aggregationOver(inputs *exprList, keys []sql.Expr, time sql.Expr, bound []*
 
 // aggregateInput returns the input of the coordinator's aggregation: partial states if the leaders
 // can compute them, and otherwise rows.
-func (p *planner) aggregateInput(q *query, keys, values []sql.Expr, bound []*expr.Aggregate) (in *exec.Node, a *exec.Aggregation, err error) {
+func (p *planner) aggregateInput(q *query, keys, values []sql.Expr, bound []*expr.Aggregate, empty emptyGroups) (in *exec.Node, a *exec.Aggregation, err error) {
 	grid, err := p.grid(q, bound)
 	if err != nil {
 		return nil, nil, err
 	}
 	inSequence := q.Window != nil && grid == nil
-	if q.src.table != nil && !inSequence && mergeable(bound) {
-		a = &exec.Aggregation{Keys: exec.Indexes(0, len(keys)), Time: len(keys), Grid: grid, Partial: true}
+	partial := q.src.table != nil && !inSequence && mergeable(bound)
+	groups := route.GroupsOfRows
+	var required *exec.Node
+	if partial && empty == eachTable { // the leaders add these groups, which saves a scan of the tags
+		groups = route.GroupsOfTables
+	} else if required, err = q.readKeys(empty, keys); err != nil {
+		return nil, nil, err
+	}
+	if partial {
+		a = &exec.Aggregation{Keys: exec.Indexes(0, len(keys)), Time: len(keys), Grid: grid, Partial: true, Required: required}
 		next := a.Time + 1
 		for _, c := range bound {
 			a.Calls = append(a.Calls, exec.AggregateCall{Aggregate: c, Inputs: exec.Indexes(next, len(c.State))})
 			next += len(c.State)
 		}
-		in, err = p.gather(q.src, q.aggregateFragment(keys, values, grid != nil && !grid.Overlaps() && !interpolates(bound)))
+		in, err = p.gather(q.src, q.aggregateFragment(keys, values, grid != nil && !grid.Overlaps() && !interpolates(bound)), groups)
 		return in, a, err
 	}
 	r := request{columns: &exprList{}, where: q.where}
@@ -170,6 +169,7 @@ func (p *planner) aggregateInput(q *query, keys, values []sql.Expr, bound []*exp
 		r.where = q.whereWithTime()
 	}
 	a = aggregationOver(r.columns, keys, cmp.Or(q.src.time, integer(0)), bound)
+	a.Required = required
 	if a.Grid = grid; inSequence {
 		if a.Sequence, err = p.sequence(q, r.columns); err != nil {
 			return nil, nil, err
@@ -271,9 +271,13 @@ func (p *planner) fill(q *query, in stage, keys []sql.Expr, grid *exec.Grid) (st
 	if err != nil {
 		return stage{}, err
 	}
+	required, err := q.readKeys(q.emptyPartitions(), keys)
+	if err != nil {
+		return stage{}, err
+	}
 	filling, err := p.filling(q.Window.Fill, q.Window.Values, in.Columns[base:], filled)
 	if err == nil {
-		in.Node, err = exec.Fill(in.Node, len(keys), grid, q.span, filling)
+		in.Node, err = exec.Fill(in.Node, required, len(keys), grid, q.span, filling)
 	}
 	return in, err
 }

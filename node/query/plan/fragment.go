@@ -56,7 +56,7 @@ func (p *planner) readTable(s *source, r request) (*exec.Node, error) {
 			f.Limit = &sql.Limit{Count: uint64(r.limit)}
 		}
 	}
-	rows, err := p.gather(s, f)
+	rows, err := p.gather(s, f, route.GroupsOfRows)
 	if err != nil || inOrder {
 		return rows, err
 	}
@@ -79,13 +79,13 @@ func sortKey(column int, o sql.Order) exec.SortKey {
 }
 
 // gather returns the operator that runs a fragment on the leaders of a table.
-func (p *planner) gather(s *source, f *sql.Select) (*exec.Node, error) {
-	leaf, err := Leaf(f, p.env, s.table.Schema)
+func (p *planner) gather(s *source, f *sql.Select, groups route.Groups) (*exec.Node, error) {
+	leaf, err := Leaf(f, groups, p.env, s.table.Schema)
 	if err != nil {
 		return nil, err
 	}
 	var pages, rowsRead atomic.Int64
-	sources := s.table.Open(f, leaf, p.star)
+	sources := s.table.Open(f, groups, leaf, p.star)
 	for i, fetch := range sources {
 		sources[i] = func(ctx context.Context, m *alloc.Allocator, after *route.Position, bytes int) (*route.Page, error) {
 			page, err := fetch(ctx, m, after, bytes)
@@ -152,7 +152,7 @@ func (b *leafBuilder) scopeOver(list *[]exec.Field) expr.Scope {
 }
 
 // Leaf compiles a fragment for a table with the given schema.
-func Leaf(f *sql.Select, env *expr.Env, schema route.Schema) (*exec.Leaf, error) {
+func Leaf(f *sql.Select, groups route.Groups, env *expr.Env, schema route.Schema) (*exec.Leaf, error) {
 	b := newLeafBuilder(env, tableSource(&Table{Schema: schema}, nil, ""))
 	err := b.compileWhere(conjuncts(nil, f.Where))
 	if err != nil {
@@ -163,7 +163,7 @@ func Leaf(f *sql.Select, env *expr.Env, schema route.Schema) (*exec.Leaf, error)
 		items[i] = item.Expr
 	}
 	if b.Limit = rowsNeeded(f.Limit); kindOf(items[0]) == expr.KindAggregate {
-		err = b.compileAggregates(f, items)
+		err = b.compileAggregates(f, groups, items)
 	} else {
 		err = b.compileRows(f, items)
 	}
@@ -233,7 +233,7 @@ func (b *leafBuilder) compileRows(f *sql.Select, items []sql.Expr) (err error) {
 }
 
 // compileAggregates compiles a fragment with aggregates.
-func (b *leafBuilder) compileAggregates(f *sql.Select, items []sql.Expr) error {
+func (b *leafBuilder) compileAggregates(f *sql.Select, groups route.Groups, items []sql.Expr) error {
 	bound, err := bindAggregates(b.env, b.src, items)
 	if err != nil {
 		return err
@@ -265,7 +265,11 @@ func (b *leafBuilder) compileAggregates(f *sql.Select, items []sql.Expr) error {
 		b.Columns = append(b.Columns, c.State...)
 	}
 	if f.Window == nil {
-		b.Limit, b.EmptyGroups = 0, b.src.table.Super && len(tableKeys) > 0 && slices.ContainsFunc(items, isCount)
+		if groups == route.GroupsUnstated && b.src.table.Super && slices.ContainsFunc(items, isCount) {
+			groups = route.GroupsOfTables
+		}
+		b.Limit = 0
+		b.EmptyGroups = groups == route.GroupsOfTables && len(tableKeys) > 0
 		b.readFromOneEnd(items)
 		return nil
 	}

@@ -18,7 +18,7 @@ type Table struct {
 
 	// Open returns the leaders that run a fragment on a stored table, and at least one. leaf is the
 	// compiled fragment. star is true if the query may depend on the table's whole list of columns.
-	Open func(fragment *sql.Select, leaf *exec.Leaf, star bool) []exec.Fetch
+	Open func(fragment *sql.Select, groups route.Groups, leaf *exec.Leaf, star bool) []exec.Fetch
 	// List returns the rows of a system table. It may omit rows that fail one of the conditions.
 	List func(conditions []sql.Expr) *exec.Node
 }
@@ -265,6 +265,12 @@ func kindOf(e sql.Expr) expr.Kind {
 		}
 	}
 	return expr.KindScalar
+}
+
+// isCallOf reports whether e is a call of one of the named functions.
+func isCallOf(e sql.Expr, names ...string) bool {
+	c, ok := e.(*sql.Call)
+	return ok && slices.Contains(names, c.Name)
 }
 
 // calls reports whether one of the expressions calls a function of the given kind.

@@ -93,10 +93,13 @@ func (p *planner) interp(q *query) (stage, error) {
 			return stage{}, err
 		}
 		if spec.Inputs = append(spec.Inputs, r.columns.add(arg)); skipNull {
-			r.where = append(r.where, &sql.IsNull{X: arg, Not: true})
+			spec.NotNull = append(spec.NotNull, r.columns.add(arg))
 		}
 	}
-	in, err := p.readAround(q.src, r, spec.From, spec.To)
+	if spec.Required, err = q.readKeys(q.emptyPartitions(), keys.exprs); err != nil {
+		return stage{}, err
+	}
+	in, err := p.readAround(q.src, r, spec)
 	if err == nil {
 		in, err = exec.Interp(in, spec)
 	}
@@ -108,9 +111,9 @@ func (p *planner) interp(q *query) (stage, error) {
 	return stage{describe(in, found.exprs...), listOf(keys.exprs, interpColumns, found.exprs)}, err
 }
 
-// readAround answers a request from inTimeOrder. Outside the times [from, to], it may omit all but
+// readAround answers a request from inTimeOrder. Outside the range of spec, it may omit all but
 // the nearest rows of each partition.
-func (p *planner) readAround(src *source, r request, from, to int64) (*exec.Node, error) {
+func (p *planner) readAround(src *source, r request, spec *exec.Interpolation) (*exec.Node, error) {
 	if !src.perTable(r.columns.exprs[:r.partition]...) {
 		return src.read(r)
 	}
@@ -124,14 +127,29 @@ func (p *planner) readAround(src *source, r request, from, to int64) (*exec.Node
 		}
 		return limit(n, exec.Indexes(0, r.partition), nil, &sql.Limit{Count: uint64(rows)}), nil
 	}
+	var notNull []sql.Expr
+	for _, column := range spec.NotNull {
+		notNull = append(notNull, &sql.IsNull{X: r.columns.exprs[column], Not: true})
+	}
+	usable := func(condition sql.Expr) sql.Expr { return and(append(slices.Clip(notNull), condition)) }
+	from, to := integer(spec.From), integer(spec.To)
 	// The second row before the range reveals a duplicate timestamp.
-	before, errBefore := read(&sql.Binary{Op: sql.OpLt, X: src.time, Y: integer(from)}, true, 2)
-	within, errWithin := read(&sql.Between{X: src.time, Low: integer(from), High: integer(to)}, false, 0)
-	after, errAfter := read(&sql.Binary{Op: sql.OpGt, X: src.time, Y: integer(to)}, false, 1)
+	before, errBefore := read(usable(&sql.Binary{Op: sql.OpLt, X: src.time, Y: from}), true, 2)
+	within, errWithin := read(usable(&sql.Between{X: src.time, Low: from, High: to}), false, 0)
+	after, errAfter := read(usable(&sql.Binary{Op: sql.OpGt, X: src.time, Y: to}), false, 1)
 	if err := cmp.Or(errBefore, errWithin, errAfter); err != nil {
 		return nil, err
 	}
-	return exec.Merge(within, exec.Union(p.env, within.Columns, before, after), r.order), nil
+	extra := []*exec.Node{before, after}
+	if len(notNull) > 0 && spec.Required == nil && spec.CanFill(false, false) {
+		// One ignored row reveals a partition that has no others.
+		ignored, err := read(&sql.Unary{Op: sql.OpNot, X: and(notNull)}, false, 1)
+		if err != nil {
+			return nil, err
+		}
+		extra = append(extra, ignored)
+	}
+	return exec.Merge(within, exec.Union(p.env, within.Columns, extra...), r.order), nil
 }
 
 // instants evaluates RANGE and EVERY.
@@ -145,7 +163,7 @@ func (p *planner) instants(clause *sql.Interp) (*exec.Interpolation, error) {
 	if from < to && every <= 0 {
 		return nil, invalid("RANGE needs EVERY with a step of at least 1%s, and not in months or years", p.env.Precision)
 	}
-	return &exec.Interpolation{From: from, To: to, Every: max(every, 1)}, nil
+	return &exec.Interpolation{Filling: exec.Filling{Mode: clause.Fill}, From: from, To: to, Every: max(every, 1)}, nil
 }
 
 // interpArguments checks INTERP(value [, ignore_nulls]).
