@@ -40,6 +40,9 @@ func (p *planner) aggregate(q *query) (stage, error) {
 	if err != nil {
 		return stage{}, err
 	}
+	if err := q.checkElapsed(bound); err != nil {
+		return stage{}, err
+	}
 	in, a, err := p.aggregateInput(q, keys.exprs, values.exprs, bound, empty)
 	if err != nil {
 		return stage{}, err

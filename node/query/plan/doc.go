@@ -3,7 +3,7 @@
 //
 // Every SELECT is planned in the same steps:
 //
-//  1. FROM becomes a source: a table, a subquery or a join (source.go, join.go).
+//  1. FROM becomes a source: a table, a subquery or a join (source.go, join.go, rowtime.go).
 //  2. Names, aliases and * are replaced by the fields of that source (resolve.go).
 //  3. The source is asked for a list of expressions, filtered and in a given order. A stored table
 //     sends that request to its leaders (fragment.go). Other sources filter, project and sort.

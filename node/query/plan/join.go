@@ -36,12 +36,7 @@ func (p *planner) join(j *sql.Join) (*source, error) {
 		}
 	}
 	s := newSource(slices.Concat(left.fields, right.fields))
-	switch s.time = left.time; {
-	case j.Kind == sql.JoinRight || left.time == nil:
-		s.time = right.time
-	case j.Kind == sql.JoinFull && right.time != nil:
-		s.time = &sql.Call{Name: "coalesce", Args: []sql.Expr{left.time, right.time}}
-	}
+	s.setJoinTime(j.Kind, left, right)
 	on, err := p.resolve(&sql.Select{Where: j.On}, s)
 	if err != nil {
 		return nil, err

@@ -20,11 +20,15 @@ import (
 type relation struct {
 	*exec.Node
 	columns []sql.Column // those of Node, with their names
+	rowTime              // for a query that uses this one in FROM
+}
 
-	// These fields are for a query that uses this one in FROM.
-	time       int  // the column that is the timestamp of a row, or -1
-	hiddenTime bool // that column was not selected
-	ordered    bool // the rows are sorted by it
+// selected returns the columns without a hidden row time.
+func (r *relation) selected() []sql.Column {
+	if r.hiddenTime {
+		return r.columns[:r.time]
+	}
+	return r.columns
 }
 
 // output lists the columns that a query computes: its items, and the keys for SLIMIT, LIMIT and ORDER BY.
@@ -37,16 +41,20 @@ type output struct {
 	hidden    bool // there are columns other than items
 }
 
-// query plans a SELECT. nested is true for a query in FROM.
+// query plans a SELECT. nested allows a hidden column with the row time, for a query in FROM.
 func (p *planner) query(s *sql.Select, nested bool) (*relation, error) {
 	if len(s.Unions) > 0 {
-		return p.union(s)
+		return p.union(s, nested)
 	}
 	src, err := p.source(s.From, false)
 	if err != nil {
 		return nil, err
 	}
-	return p.selectFrom(s, src, nested)
+	r, err := p.selectFrom(s, src, nested)
+	if err == nil && s.From == nil {
+		r.rowTime = literalRowTime(r.columns)
+	}
+	return r, err
 }
 
 func (p *planner) selectFrom(s *sql.Select, src *source, nested bool) (*relation, error) {
@@ -58,12 +66,7 @@ func (p *planner) selectFrom(s *sql.Select, src *source, nested bool) (*relation
 	if err != nil {
 		return nil, err
 	}
-	// An outer query may need a timestamp for each row, so a subquery carries it even if it is not selected.
-	r, time := &relation{}, q.rowTime(kind)
-	r.time = slices.IndexFunc(q.items, func(e sql.Expr) bool { return time != nil && sql.Equal(e, time) })
-	if r.hiddenTime = nested && r.time < 0 && time != nil && !q.Distinct && !q.Tags; r.hiddenTime {
-		r.time, q.items, q.names = len(q.items), append(q.items, time), append(q.names, "")
-	}
+	r := &relation{rowTime: q.chooseRowTime(kind, nested)}
 	out := q.output(kind)
 	if r.Node, err = p.compute(q, kind, out); err != nil {
 		return nil, err
@@ -73,28 +76,10 @@ func (p *planner) selectFrom(s *sql.Select, src *source, nested bool) (*relation
 	for i := range r.columns {
 		r.columns[i].Name = q.names[i]
 	}
-	// Without ORDER BY, windows, series and the rows of one table are in time order.
-	r.ordered = len(q.partitionBy) == 0 && (kind != expr.KindScalar || src.ordered)
-	if r.time < 0 || r.hiddenTime {
-		r.preferSelectedTime()
-	}
 	if r.time >= 0 && len(out.order) > 0 {
 		r.ordered = out.order[0] == exec.SortKey{Column: out.items[r.time]}
 	}
 	return r, checkWidth(r.columns)
-}
-
-// preferSelectedTime makes the first selected TIMESTAMP, such as LAST(ts) or _wend, the timestamp of the
-// rows. It replaces a hidden one.
-func (r *relation) preferSelectedTime() {
-	first := slices.IndexFunc(r.columns, func(c sql.Column) bool { return c.Type == sql.TypeTimestamp })
-	if first == r.time { // none is selected
-		return
-	}
-	if r.hiddenTime {
-		r.Node, r.columns = exec.Pick(r.Node, exec.Indexes(0, r.time)), r.columns[:r.time]
-	}
-	r.time, r.hiddenTime, r.ordered = first, false, false
 }
 
 // results returns the expressions that are evaluated for the rows of the result.
@@ -122,19 +107,6 @@ func (q *query) kind() (expr.Kind, error) {
 		return 0, sql.Unsupported("SELECT TAGS with aggregates, or from anything but one table,")
 	}
 	return kind, nil
-}
-
-// rowTime returns the timestamp of a row of the result, or nil.
-func (q *query) rowTime(kind expr.Kind) sql.Expr {
-	switch {
-	case q.Window != nil:
-		return windowColumns[0]
-	case kind == expr.KindInterp:
-		return interpColumns[0]
-	case kind == expr.KindAggregate:
-		return nil
-	}
-	return q.src.time
 }
 
 func (q *query) limitsEachPartition() bool {
@@ -256,21 +228,32 @@ func limit(in *exec.Node, keys []int, partitions, rows *sql.Limit) *exec.Node {
 }
 
 // union plans a UNION. Its columns have the names of the first query, and types that suit all.
-func (p *planner) union(s *sql.Select) (*relation, error) {
-	var columns []sql.Column
-	var inputs []*exec.Node
+func (p *planner) union(s *sql.Select, nested bool) (*relation, error) {
 	distinct := 0 // the number of leading inputs among which duplicates are removed
 	for i, u := range s.Unions {
-		r, err := p.query(u.Query, false)
+		if i > 0 && !u.All {
+			distinct = i + 1
+		}
+	}
+	var columns []sql.Column
+	var queries []*relation
+	for _, u := range s.Unions {
+		r, err := p.query(u.Query, nested && distinct == 0) // a hidden time would make equal rows differ
 		if err == nil {
-			columns, err = commonColumns(columns, r.columns)
+			columns, err = commonColumns(columns, r.selected())
 		}
 		if err != nil {
 			return nil, err
 		}
-		if inputs = append(inputs, r.Node); i > 0 && !u.All {
-			distinct = i + 1
-		}
+		queries = append(queries, r)
+	}
+	t := unionRowTime(queries)
+	if t.hiddenTime {
+		columns = append(columns, queries[0].columns[t.time])
+	}
+	var inputs []*exec.Node
+	for _, r := range queries {
+		inputs = append(inputs, exec.Pick(r.Node, exec.Indexes(0, len(columns))))
 	}
 	if distinct > 0 {
 		inputs = append([]*exec.Node{exec.Distinct(exec.Union(p.env, columns, inputs[:distinct]...))}, inputs[distinct:]...)
@@ -280,7 +263,8 @@ func (p *planner) union(s *sql.Select) (*relation, error) {
 		all = exec.Union(p.env, columns, inputs...)
 	}
 	src := p.derived(columns, nil, "", func([]sql.Expr) *exec.Node { return all })
-	return p.selectFrom(&sql.Select{Items: []sql.Item{{Expr: &sql.Star{}}}, OrderBy: s.OrderBy, SLimit: s.SLimit, Limit: s.Limit}, src, false)
+	src.setRowTime(t)
+	return p.selectFrom(&sql.Select{Items: []sql.Item{{Expr: &sql.Star{}}}, OrderBy: s.OrderBy, SLimit: s.SLimit, Limit: s.Limit}, src, nested)
 }
 
 // commonColumns widens the columns of the earlier queries of a UNION for those of the next one.

@@ -18,6 +18,7 @@ type field struct {
 	qualifiers []string // the names that may precede it, as in t.c
 	ref        fieldRef // identifies it in resolved expressions
 	hidden     bool     // * omits it
+	timing     timing
 }
 
 // fieldRef is the unique name of a field. table is empty except in a join.
@@ -105,7 +106,8 @@ func (s *source) isTableName(e sql.Expr) bool {
 // requireTime fails if the rows have no timestamp. what names the feature that needs one.
 func (s *source) requireTime(what string) error {
 	if s.time == nil {
-		return invalid("%s needs a timestamp for each row: select a TIMESTAMP column in FROM", what)
+		return invalid("%s needs a timestamp for each row, and FROM provides none: "+
+			"in a subquery, select the first column of the table, LAST of it or _wstart, at the same position in each query of a UNION", what)
 	}
 	return nil
 }
@@ -142,15 +144,16 @@ func tableSource(t *Table, qualifiers []string, prefix string) *source {
 	fields := make([]field, 0, 1+len(t.Columns)+len(t.Tags))
 	add := func(kind exec.FieldKind, hidden bool, columns ...sql.Column) {
 		for i, c := range columns {
-			fields = append(fields, field{exec.Field{Column: c, Kind: kind, Index: i}, qualifiers, fieldRef{prefix, c.Name}, hidden})
+			fields = append(fields, field{exec.Field{Column: c, Kind: kind, Index: i}, qualifiers, fieldRef{prefix, c.Name}, hidden, notTime})
 		}
 	}
 	add(exec.FieldTime, false, t.Columns[0])
+	fields[0].timing = exactTime
 	add(exec.FieldColumn, false, t.Columns[1:]...)
 	add(exec.FieldTag, !t.Super, t.Tags...)
 	if !slices.ContainsFunc(fields, func(f field) bool { return f.Name == "tbname" }) {
 		name := sql.Column{Name: "tbname", Type: sql.TypeVarchar, Length: catalog.MaxNameBytes}
-		fields = slices.Insert(fields, len(t.Columns), field{exec.Field{Column: name, Kind: exec.FieldTableName}, qualifiers, fieldRef{prefix, name.Name}, true})
+		fields = slices.Insert(fields, len(t.Columns), field{exec.Field{Column: name, Kind: exec.FieldTableName}, qualifiers, fieldRef{prefix, name.Name}, true, notTime})
 	}
 	s := newSource(fields)
 	s.table, s.time, s.ordered = t, fields[0].expr(), !t.Super
@@ -164,9 +167,7 @@ func (p *planner) subquery(q *sql.Select, qualifiers []string, prefix string) (*
 		return nil, err
 	}
 	s := p.derived(r.columns, qualifiers, prefix, func([]sql.Expr) *exec.Node { return r.Node })
-	if r.time >= 0 {
-		s.time, s.ordered, s.fields[r.time].hidden = s.fields[r.time].expr(), r.ordered, r.hiddenTime
-	}
+	s.setRowTime(r.rowTime)
 	return s, nil
 }
 
