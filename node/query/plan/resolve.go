@@ -257,6 +257,11 @@ func (r *resolver) alias(ref *sql.Ref) sql.Expr {
 	if i < 0 || ref.Table != "" {
 		return nil
 	}
+	for j := i + 1; j < len(r.q.names); j++ {
+		if r.q.names[j] == ref.Name && !sql.Equal(r.q.items[i], r.q.items[j]) {
+			return r.fail(errorAt(ref.Pos, sql.CodeAmbiguous, "Column ambiguously defined: %s names items %d and %d of the select list: give them different aliases", ref.Name, i+1, j+1))
+		}
+	}
 	if r.aliasBytes > maxAliasBytes {
 		return r.fail(invalid("the aliases in the statement stand for more than %d KiB of SQL: use a subquery", maxAliasBytes>>10))
 	}

@@ -14,7 +14,7 @@ import (
 // This file plans the clauses that all kinds of SELECT share, and UNION.
 //
 // SLIMIT selects partitions in the order of their keys. LIMIT counts the rows of each partition of
-// PARTITION BY, or of the whole result if there is no PARTITION BY or there is an ORDER BY.
+// PARTITION BY, or of the whole result if there is none. ORDER BY makes one partition of all rows.
 
 // relation is a planned SELECT.
 type relation struct {
@@ -71,7 +71,7 @@ func (p *planner) selectFrom(s *sql.Select, src *source, nested bool) (*relation
 	if r.Node, err = p.compute(q, kind, out); err != nil {
 		return nil, err
 	}
-	r.Node = q.finish(r.Node, out, kind == expr.KindScalar && len(out.partition) == 0)
+	r.Node = q.finish(r.Node, out, kind == expr.KindScalar)
 	r.columns = slices.Clone(r.Columns)
 	for i := range r.columns {
 		r.columns[i].Name = q.names[i]
@@ -118,8 +118,9 @@ func (q *query) output(kind expr.Kind) *output {
 	out.items = out.columns.addAll(q.items)
 	selected := len(out.columns.exprs)
 	// Without limits, plain rows are arranged by partition only if that needs no sort.
-	scanPartitions := kind == expr.KindScalar && len(q.orderBy) == 0 && !q.Distinct && !q.Tags && q.src.perTable(q.partitionBy...)
+	scanPartitions := kind == expr.KindScalar && !q.Distinct && !q.Tags && q.src.perTable(q.partitionBy...)
 	switch {
+	case len(q.orderBy) > 0: // all rows are one partition
 	case q.SLimit != nil && len(q.partitionBy) == 0:
 		out.partition = out.columns.addAll(q.groupBy)
 	case q.SLimit != nil, q.limitsEachPartition(), scanPartitions:
