@@ -422,7 +422,11 @@ func (t *groupTable) emitResults(ctx context.Context, out *builder) error {
 }
 
 // extend passes the neighbors of each window to a function that interpolates, such as TWA.
-func (t *groupTable) extend(e expr.Extender, order []int32) {
+func (t *groupTable) extend(e expr.Extender, sorted []int32) {
+	order := alloc.Make[int32](t.scratch, len(sorted))
+	defer alloc.Drop(t.scratch, order)
+	copy(order, sorted)
+	order = slices.DeleteFunc(order, e.Empty)
 	for i, index := range order {
 		g := &t.groups[index]
 		neighbor := func(j int) int32 {

@@ -63,8 +63,10 @@ type Summarizer interface {
 
 // Extender is implemented by the accumulators that interpolate to the bounds of an INTERVAL window.
 type Extender interface {
+	// Empty reports whether a group has only NULL. Such a window is not extended.
+	Empty(group int32) bool
 	// Extend is called once before AppendResult for the window [start, end). previous and next are
-	// the nearest windows with rows before and after it, or -1.
+	// the nearest windows before and after it that are not empty, or -1.
 	Extend(group, previous, next int32, start, end int64)
 }
 

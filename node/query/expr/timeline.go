@@ -60,14 +60,16 @@ func (a *timeWeighted) Add(times []int64, args []sql.Values, runs []Run) error {
 	return nil
 }
 
+func (a *timeWeighted) Empty(group int32) bool { return !a.groups[group].valid }
+
 // Extend ends the curve at the last timestamp inside the window, as TDengine does. It ignores an
 // adjacent window that shares rows with this one.
 func (a *timeWeighted) Extend(group, previous, next int32, start, end int64) {
 	c := &a.groups[group]
-	if previous >= 0 && a.groups[previous].valid && a.groups[previous].last.time < start {
+	if previous >= 0 && a.groups[previous].last.time < start {
 		c.addSegment(a.groups[previous].last.towards(c.first, start), c.first)
 	}
-	if next >= 0 && a.groups[next].valid && a.groups[next].first.time >= end {
+	if next >= 0 && a.groups[next].first.time >= end {
 		c.addSegment(c.last, c.last.towards(a.groups[next].first, end-1))
 	}
 }
@@ -122,12 +124,14 @@ func (a *elapsed) AppendState(dst []sql.Values) {
 	}
 }
 
+func (a *elapsed) Empty(group int32) bool { return !a.groups[group].valid }
+
 func (a *elapsed) Extend(group, previous, next int32, start, end int64) {
 	s := &a.groups[group]
-	if previous >= 0 && a.groups[previous].valid && a.groups[previous].first < start {
+	if previous >= 0 && a.groups[previous].first < start {
 		s.extension += s.first - start
 	}
-	if next >= 0 && a.groups[next].valid && a.groups[next].last >= end {
+	if next >= 0 && a.groups[next].last >= end {
 		s.extension += end - s.last
 	}
 }
