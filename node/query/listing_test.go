@@ -20,10 +20,10 @@ func TestCatalogQueries(t *testing.T) {
 	l.view = leader.view
 	l.script(t, `
 		SELECT TAGS * FROM st WHERE line > 1 ORDER BY tbname => empty 0 3, w mill 2
-		SELECT TAGS ts FROM st => 0x0118
-		SELECT TAGS ts FROM st PARTITION BY tbname SLIMIT 1 => 0x0118
-		SELECT TAGS line FROM st WHERE ts > 5 => 0x0118
-		SELECT TAGS line FROM st ORDER BY v => 0x0118
+		SELECT TAGS v FROM t => 3, 4
+		SELECT TAGS v FROM st PARTITION BY tbname SLIMIT 1 => 3, 4
+		SELECT TAGS line FROM st WHERE ts > 5 ORDER BY line => 1, 1, 2, 2
+		SELECT TAGS line FROM st ORDER BY v => 1, 1, 2, 2
 		SHOW TAGS FROM t => t d st site VARCHAR(4) quay, t d st line INT 1
 		SHOW CREATE STABLE t => 0x0118
 		SHOW NORMAL TABLES => tank

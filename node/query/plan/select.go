@@ -66,6 +66,9 @@ func (p *planner) selectFrom(s *sql.Select, src *source, nested bool) (*relation
 	if err != nil {
 		return nil, err
 	}
+	if q.Tags && !src.perTable(slices.Concat(q.results(), q.where, q.partitionBy)...) {
+		q.Tags = false // as in TDengine, a query that uses a column ignores TAGS
+	}
 	r := &relation{rowTime: q.chooseRowTime(kind, nested)}
 	out := q.output(kind)
 	if r.Node, err = p.compute(q, kind, out); err != nil {
@@ -160,7 +163,7 @@ func (p *planner) compute(q *query, kind expr.Kind, out *output) (_ *exec.Node, 
 func (q *query) readRows(out *output) (*exec.Node, error) {
 	r := request{columns: out.columns, where: slices.Concat(q.where, q.having), order: out.order, tags: q.Tags, distinct: q.Distinct}
 	if q.Distinct && q.src.perTable(slices.Concat(r.columns.exprs, r.where)...) && q.src.table.Super {
-		r.tags = true // as in TDengine, DISTINCT of tags includes the tables without rows
+		r.tags = true // DISTINCT of tags includes the tables without rows
 	}
 	if len(out.partition) > 0 {
 		r.order, r.partition = ascending(out.partition...), len(out.partition)
