@@ -11,16 +11,18 @@ import (
 
 // The column n is never NULL. It rises with time, so that blocks have different minimums and
 // maximums. Fractions are multiples of 1/4, so that sums do not depend on the order of addition.
+// The column z is always NULL, and so are d and s in nullTable. The timestamp seen is unrelated to ts.
 const createMeters = `CREATE STABLE meters (ts TIMESTAMP, n INT, i BIGINT, u TINYINT UNSIGNED,
-	f FLOAT, d DOUBLE, b BOOL, s VARCHAR(8), w NCHAR(8)) TAGS (site VARCHAR(8), rack INT)`
+	f FLOAT, d DOUBLE, b BOOL, s VARCHAR(8), w NCHAR(8), z INT, seen TIMESTAMP) TAGS (site VARCHAR(8), rack INT)`
 
 var (
-	dataColumns = []string{"n", "i", "u", "f", "d", "b", "s", "w"}
+	dataColumns = []string{"n", "i", "u", "f", "d", "b", "s", "w", "z", "seen"}
 	// tableRows is the number of rows that each table gets in one round of writes.
 	tableRows = []int{5000, 2500, 300, 300, 100, 100, 30, 30, 5, 1, 0}
 )
 
 const (
+	nullTable   = "t3"
 	second      = 1000.0
 	spanSeconds = 8000
 	startTime   = 1772323200000 - spanSeconds/2*second // the data crosses midnight of 2026-03-01
@@ -46,11 +48,11 @@ func (g *generator) oneIn(n int) bool { return g.IntN(n) == 0 }
 // value returns a non-NULL value for a column or tag.
 func (g *generator) value(name string) any {
 	switch name {
-	case "ts":
+	case "ts", "seen":
 		return startTime + float64(g.IntN(spanSeconds))*second
 	case "tbname":
 		return fmt.Sprint("t", g.IntN(len(tableRows)+1))
-	case "n", "u":
+	case "n", "u", "z":
 		return float64(g.IntN(256))
 	case "i":
 		return float64(g.IntN(2001) - 1000)
@@ -67,7 +69,7 @@ func (g *generator) value(name string) any {
 }
 
 func (g *generator) valueOrNull(name string) any {
-	if g.oneIn(6) {
+	if name == "z" || g.oneIn(6) {
 		return nil
 	}
 	return g.value(name)
@@ -127,6 +129,9 @@ func (g *generator) insert(t *table, count int, columns []string) string {
 		r := row{"ts": startTime + float64(first+s)*second, "n": float64((first+s)/32 + g.IntN(10)/9)}
 		for _, name := range columns[1:] {
 			r[name] = g.valueOrNull(name)
+		}
+		if t.sql == nullTable {
+			r["d"], r["s"] = nil, nil
 		}
 		t.byTime[r.time()] = row{}.with(t.byTime[r.time()]).with(r)
 		return r.literals(names...)

@@ -33,9 +33,13 @@ func TestDifferential(t *testing.T) {
 	config := client.DefaultConfig()
 	config.Database = "plant"
 	clients := each(pair.Hosts, func(h *programs.Process) *client.Client { return programs.DialWith(t, config, h) })
+	programs.Query(t, pair.Client, "CREATE DATABASE "+otherDatabase+" REPLICA 2 VGROUPS 1 KEEP 36500")
+	config.Database = otherDatabase
+	other := programs.DialWith(t, config, pair.Hosts[0])
 	execute := func(statements []string) {
 		for _, s := range statements {
 			programs.Query(t, clients[0], s)
+			programs.Query(t, other, s)
 		}
 	}
 
@@ -50,7 +54,9 @@ func TestDifferential(t *testing.T) {
 	execute(g.write(4))
 	compareQueries(t, g, "heads and files", clients...)
 
-	execute(bulkStatements())
+	for _, s := range bulkStatements() {
+		programs.Query(t, clients[0], s)
+	}
 	pair.AwaitHealthy()
 	master := pair.Master("plant")
 	survivor := clients[1-master]
@@ -62,18 +68,21 @@ func TestDifferential(t *testing.T) {
 	})
 }
 
-// compareQueries sends random queries to the clients in turn, and checks the results.
+// compareQueries sends random queries, each with one of its variants, to the clients in turn, and checks the results.
 func compareQueries(t *testing.T, g *generator, phase string, clients ...*client.Client) {
 	failures := 0
 	for i := range *queryCount {
 		q, want := g.next()
-		got, err := resultset.Query(t.Context(), clients[i%len(clients)], q.String())
-		if err == nil {
-			err = resultset.Diff(q.normalize(got), want)
-		}
-		if err != nil {
-			if failures++; failures <= *maxFailures {
-				t.Logf("%s, query %d: %s\n%v", phase, i, q, err)
+		for _, statement := range []string{q.String(), pick(g, g.variants(q)...)} {
+			got, err := resultset.Query(t.Context(), clients[i%len(clients)], statement)
+			if err == nil {
+				err = resultset.Diff(q.normalize(withoutUnused(got, statement)), want)
+			}
+			if err != nil {
+				if failures++; failures <= *maxFailures {
+					t.Logf("%s, query %d: %s\n%v", phase, i, statement, err)
+				}
+				break
 			}
 		}
 	}

@@ -7,7 +7,7 @@ import (
 
 // next returns a random query that has exactly one valid result, and that result.
 func (g *generator) next() (q *query, want [][]any) {
-	shape := pick(g, g.plain, g.newest, g.distinct, g.grouped, g.grouped, g.selected, g.intervals, g.intervals,
+	shape := pick(g, g.plain, g.newest, g.distinct, g.grouped, g.grouped, g.keysOnly, g.selected, g.intervals, g.intervals,
 		g.filled, g.rowWindows, g.rowWindows, g.running, g.nested, g.slimited, g.unioned, g.joined)
 	for {
 		// Most empty results are discarded, because they test little.
@@ -61,7 +61,7 @@ func (g *generator) condition(depth int) expr {
 	switch name {
 	case "s", "site":
 		choices = append(choices, apply(pick(g, "%s LIKE '%%th'", "%s MATCH '^n'"), c))
-	case "ts", "rack", "n", "i", "u", "f", "d":
+	case "ts", "seen", "rack", "n", "i", "u", "f", "d":
 		choices = append(choices, g.comparison(c, a), g.comparison(c, b), g.comparison(a, c), apply("%s BETWEEN %s AND %s", c, a, b))
 	}
 	if name != "ts" && name != "tbname" {
@@ -75,8 +75,10 @@ func (g *generator) child() source { return g.tables[g.IntN(pick(g, 2, len(g.tab
 // scan returns a query with FROM and WHERE.
 func (g *generator) scan(items ...expr) *query {
 	q := &query{items: items, from: pick(g, g.meters, g.meters, g.child()), by: "PARTITION"}
-	if q.from.sql == g.meters.sql {
-		q.tagRows = each(g.tables, func(t table) row { return t.tags })
+	for _, t := range g.tables {
+		if q.from.sql == g.meters.sql || q.from.sql == t.sql {
+			q.tagRows = append(q.tagRows, t.tags)
+		}
 	}
 	for range g.IntN(4) { // the evaluator needs the operands of the top-level AND one by one
 		a, b := g.condition(1), g.condition(1)
@@ -175,9 +177,17 @@ func (g *generator) grouped() *query {
 	return g.sorted(q)
 }
 
+func (g *generator) keysOnly() *query {
+	q := g.scan(column(pick(g, "tbname", "tbname", "site", "b")))
+	q.keys = slices.Clone(q.items)
+	q.window, q.by = wholePartition, "GROUP"
+	return g.sorted(q)
+}
+
 func (g *generator) selected() *query {
 	q, name, arg := g.partitioned(), pick(g, "MIN", "MAX", "FIRST", "LAST", "LAST_ROW"), g.number(0)
 	q.items = append(q.items, aggregate(name, arg), beside(name, arg, column("ts")), beside(name, arg, column(pick(g, "d", "s", "tbname"))))
+	q.hasSelector = true
 	q.window, q.by = wholePartition, pick(g, "GROUP", "PARTITION")
 	return g.sorted(q)
 }
@@ -194,7 +204,7 @@ func (g *generator) filled() *query {
 	// Any other condition on ts would change the range to fill.
 	q.where = slices.DeleteFunc(q.where, func(e expr) bool { return strings.Contains(e.sql, "ts") })
 	q.where = append(q.where, apply("%s >= %s", column("ts"), literal(from)), apply("%s < %s", column("ts"), literal(to)))
-	q.window = filledInterval(pick(g, 5.0, 60)*second, from, to, pick(g, "NULL", "PREV", "NEXT", "LINEAR", "VALUE, -1"))
+	q.window = filledInterval(pick(g, 5.0, 60)*second, from, to, pick(g, "NULL", "PREV", "NEXT", "LINEAR", "VALUE, -1", "NULL_F", "VALUE_F, -1"))
 	q.items = append(q.items, column("_wstart"), aggregate("AVG", column("n")))
 	return g.finish(q)
 }
@@ -249,6 +259,7 @@ func (g *generator) nested() *query {
 func (g *generator) slimited() *query {
 	inner := g.scan(aggregate("MAX", column("n")))
 	inner.keys, inner.window, inner.slimit = []expr{column(pick(g, "tbname", "site", "n"))}, wholePartition, 1+g.IntN(8)
+	inner = g.sorted(inner)
 	return &query{items: []expr{countRows}, from: inner.subquery(), window: wholePartition}
 }
 

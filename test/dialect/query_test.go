@@ -19,22 +19,23 @@ type source struct {
 
 // A query is a SELECT statement. Its result columns are named c0, c1 and so on.
 type query struct {
-	distinct   bool
-	items      []expr
-	from       source
-	where      []expr // joined by AND
-	by         string // GROUP or PARTITION
-	keys       []expr
-	window     window // for aggregates and series functions; zero otherwise
-	having     []expr // at most one
-	union      *query
-	unionAll   bool
-	order      []sortKey
-	slimit     int // 0: none
-	limit      int // 0: none
-	offset     int
-	tagRows    []row // the tags of each table, if from is the super table
-	timeSorted bool  // the result is in time order even without ORDER BY
+	distinct    bool
+	items       []expr
+	from        source
+	where       []expr // joined by AND
+	by          string // GROUP or PARTITION
+	keys        []expr
+	window      window // for aggregates and series functions; zero otherwise
+	having      []expr // at most one
+	union       *query
+	unionAll    bool
+	order       []sortKey
+	slimit      int // 0: none
+	limit       int // 0: none
+	offset      int
+	tagRows     []row // the tags of each table, if from is a table or the super table
+	hasSelector bool  // the items are a selector and columns of its row
+	timeSorted  bool  // the result is in time order even without ORDER BY
 }
 
 type sortKey struct {
@@ -83,7 +84,8 @@ func (q *query) String() string {
 	return strings.Join(words, " ")
 }
 
-// eval computes the result. LIMIT applies to each partition, unless the query has ORDER BY.
+// eval computes the result. LIMIT applies to each partition, unless the query has ORDER BY,
+// which makes one partition of all rows.
 func (q *query) eval() (out [][]any) {
 	for _, rows := range q.partitions() {
 		part := q.project(rows)
@@ -129,23 +131,34 @@ func (q *query) partitions() (parts [][]row) {
 			parts[index[key]] = append(parts[index[key]], r)
 		}
 	}
-	if len(rows) == 0 && len(q.keys) == 0 && q.window.sql == "" && strings.Contains(commaList(q.items), "COUNT(") {
-		return [][]row{nil} // only COUNT returns a row for empty input
+	if len(rows) == 0 && len(q.keys) == 0 {
+		if q.window.sql == "" && strings.Contains(commaList(q.items), "COUNT(") {
+			return [][]row{nil} // only COUNT returns a row for empty input
+		}
+		if strings.Contains(q.window.sql, "_F") {
+			return [][]row{{{"ts": q.window.from}}} // a row without values makes the windows exist
+		}
+	}
+	if len(q.order) > 0 {
+		return parts
 	}
 	return parts[:min(len(parts), cmp.Or(q.slimit, len(parts)))]
 }
 
 var (
-	usesRows      = regexp.MustCompile(`(^|[^'^%\w])(ts|[niufdbsw])\b`)
-	usesAggregate = regexp.MustCompile(`(SUM|AVG|MIN|MAX|SPREAD|STDDEV|FIRST|LAST|LAST_ROW)\(`)
+	usesRows      = regexp.MustCompile(`(^|[^'^%\w])(ts|seen|[niufdbswz])\b`)
+	usesAggregate = regexp.MustCompile(`\b(COUNT|SUM|AVG|MIN|MAX|SPREAD|STDDEV|FIRST|LAST|LAST_ROW)\(`)
 )
 
 // tablesWithGroups returns the tags of the tables that form a group even without rows. In TDengine,
 // these are the tables that the conditions on tags select, if a query that counts groups by tags.
+// GROUP BY tbname also lists them if the query refers to no rows at all.
 func (q *query) tablesWithGroups() []row {
 	results := commaList(slices.Concat(q.items, q.having))
-	counts := strings.Contains(results, "COUNT(") || q.by == "GROUP" && !usesAggregate.MatchString(results)
-	if !counts || q.window.sql != "" || len(q.keys) == 0 || usesRows.MatchString(commaList(q.keys)) {
+	refersToRows := usesAggregate.MatchString(results) || usesRows.MatchString(commaList(q.where))
+	listsTables := q.by == "GROUP" && strings.Contains(commaList(q.keys), "tbname") && !refersToRows
+	wanted := listsTables || strings.Contains(results, "COUNT(")
+	if !wanted || q.window.sql != "" || len(q.keys) == 0 || usesRows.MatchString(commaList(q.keys)) {
 		return nil
 	}
 	tables := q.tagRows
@@ -155,6 +168,13 @@ func (q *query) tablesWithGroups() []row {
 		}
 	}
 	return each(tables, func(tags row) row { return tags.with(row{noRows: true}) })
+}
+
+// omitsNullRow reports whether q has no result if all its aggregates are NULL.
+func (q *query) omitsNullRow() bool {
+	items := commaList(q.items)
+	skipsNull := strings.Contains(items, "FIRST(") || strings.Contains(items, "LAST(")
+	return skipsNull && !strings.Contains(items, "LAST_ROW(") && len(q.keys) == 0 && q.window.sql == ""
 }
 
 // noRows marks a row that only holds the keys of an empty group.
@@ -171,6 +191,12 @@ func (q *query) project(partition []row) (out [][]any) {
 		if len(q.having) == 0 || q.having[0].eval(g.row, g.rows) == true {
 			out = append(out, evalAll(q.items, g.row, g.rows))
 		}
+	}
+	if q.omitsNullRow() && !slices.ContainsFunc(out[0], func(cell any) bool { return cell != nil }) {
+		if strings.Contains(commaList(q.items), " - SUM(") {
+			panic(undetermined{}) // the difference does not show whether both aggregates are NULL
+		}
+		return nil
 	}
 	if q.window.fill != nil {
 		q.window.fill(out)

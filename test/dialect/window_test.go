@@ -12,6 +12,7 @@ type window struct {
 	sql   string
 	split func(partition []row) []group
 	fill  func(result [][]any) // optional
+	from  float64              // the start of the range to fill
 }
 
 type group struct {
@@ -75,6 +76,7 @@ func filledInterval(width, from, to float64, mode string) window {
 	}
 	w := interval(width, 0, width, starts...)
 	w.sql += " FILL(" + mode + ")"
+	w.from = from
 	w.fill = func(result [][]any) {
 		values := each(result, func(r []any) any { return r[len(r)-1] })
 		for i, r := range result {
@@ -95,7 +97,7 @@ func fillValue(mode string, values []any, i int) any {
 		next++
 	}
 	switch a, b := values[prev], values[next]; {
-	case mode == "VALUE, -1":
+	case mode == "VALUE, -1", mode == "VALUE_F, -1":
 		return -1.0
 	case mode == "PREV":
 		return a
