@@ -93,10 +93,14 @@ var Grammar = []Topic{{
   [window | GROUP BY expression, ...] [HAVING condition]
   [ORDER BY expression [ASC | DESC] [NULLS {FIRST | LAST}], ...]
   [SLIMIT n [SOFFSET n]] [LIMIT n [OFFSET n]]`,
-	Text: "A query of a super table returns the rows of all its tables, with their tags and tbname as columns. SLIMIT counts partitions. LIMIT counts the rows of each partition of PARTITION BY, or all rows if there is an ORDER BY. " +
-		"Groups without rows are omitted, unless the query groups a super table by tags or tbname and has a COUNT or no aggregate. " +
+	Text: "A query of a super table returns the rows of all its tables, with their tags and tbname as columns. SLIMIT counts partitions. LIMIT counts the rows of each partition of PARTITION BY. ORDER BY makes one partition of all rows. " +
+		"A group exists if one of its rows matches WHERE. Without windows, COUNT and HYPERLOGLOG also return 0 for the other groups, if there are no keys or only tags and tbname. " +
+		"GROUP BY tbname includes empty tables if the query uses no aggregate and no column. Without keys and windows, FIRST and LAST return no row if all aggregates are NULL. " +
 		"Other columns may accompany a single selector, such as MAX or LAST, and then come from its row. " +
-		"TAGS returns one row for each table, including empty tables; SHOW TABLE TAGS [tag, ...] FROM stable is the same as SELECT TAGS. " +
+		"Windows and functions such as LAST and DIFF follow the row time, which is the first column of a table. A subquery passes on its row time, _wstart or _irowts, even without selecting it. " +
+		"If it selects _wend, LAST(ts) or ts plus a constant instead, that is the row time. After DISTINCT, UNION without ALL, or an aggregation without windows, " +
+		"the time must be selected, and may be truncated. No other TIMESTAMP column replaces it. " +
+		"TAGS returns one row for each table, including empty tables, unless the query uses a column; SHOW TABLE TAGS [tag, ...] FROM stable is the same as SELECT TAGS. " +
 		"A statement has at most 128 SELECTs and reads from at most 64 named tables. Hints are ignored.",
 	Examples: []string{
 		"SELECT * FROM p1 WHERE ts > NOW - 1h ORDER BY ts DESC LIMIT 10",
@@ -116,7 +120,7 @@ EVENT_WINDOW START WITH condition END WITH condition [TRUE_FOR(duration)]
 COUNT_WINDOW(rows [, step])`,
 	Text: "A window clause computes the aggregates of a SELECT for each window, which has the columns _wstart, _wend and _wduration. " +
 		"INTERVAL windows have a fixed width, and overlap if SLIDING is shorter. FILL adds the empty windows, and needs a start and an end time in WHERE; " +
-		"NULL_F and VALUE_F do so even if the whole range is empty. PREV, NEXT and VALUE also replace a NULL in a window that has rows. A SESSION ends at a gap longer than the duration, and a STATE_WINDOW when the value changes. " +
+		"without PARTITION BY, NULL_F and VALUE_F do so even if the whole range is empty. PREV, NEXT and VALUE also replace a NULL in a window that has rows. A SESSION ends at a gap longer than the duration, and a STATE_WINDOW when the value changes. " +
 		"TRUE_FOR omits shorter windows. A duration without a unit is in the precision of the database.",
 	Examples: []string{
 		"SELECT _wstart, site, AVG(flow) FROM pumps PARTITION BY site INTERVAL(10m)",

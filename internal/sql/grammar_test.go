@@ -92,7 +92,7 @@ func manual() string {
 	var b strings.Builder
 	b.WriteString("# SQL\n\n<!-- From internal/sql/grammar.go, by: go test ./internal/sql -run Manual -golden -->\n\n" +
 		"This page gives the syntax of every statement, with examples. The dialect is a subset of that of TDengine 3.x; see the\n" +
-		"[limitations](limitations.md#sql-and-clients). Run statements in the shell `tnode sql`, whose `help` shows the same text,\n" +
+		"[limitations](limitations.md#sql-and-clients) and the [differences](tdengine.md). Run statements in the shell `tnode sql`, whose `help` shows the same text,\n" +
 		"or post them to `/rest/sql`. [Concepts](../getting-started/overview.md#parts-of-a-cluster) defines terms such as vgroup, dnode and pipe.\n\n" +
 		"In the syntax, `[x]` is optional, `{x | y}` is a choice, and `...` repeats the preceding item.\n")
 	groups := map[string]string{ // of the table of contents, by their first topic
