@@ -274,9 +274,9 @@ func TestEmptyGroupsOnOtherHost(t *testing.T) {
 		if !slices.Equal(got, []string{"0", "0"}) || version != byte(l) {
 			t.Errorf("level %d: got %q with a request of version %d", l, got, version)
 		}
-	}
-	if got := run(t, e, "SELECT tbname FROM st WHERE v < 0 GROUP BY tbname"); len(got) > 0 {
-		t.Errorf("got %q, which have no matching rows", got)
+		if got := run(t, e, "SELECT tbname FROM st WHERE v < 0 GROUP BY tbname"); len(got) > 0 {
+			t.Errorf("level %d: got %q, which have no matching rows", l, got)
+		}
 	}
 }
 

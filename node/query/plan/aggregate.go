@@ -25,8 +25,8 @@ func (p *planner) aggregate(q *query) (stage, error) {
 	values, names := dissect(q.results(), expr.KindAggregate, known)
 	empty := q.emptyGroups(values.exprs)
 	omitNull := q.omitsNullRow(values.exprs)
-	if len(values.exprs) == 0 { // an aggregation needs a call
-		values.add(&sql.Call{Name: "count", Args: []sql.Expr{&sql.Star{}}})
+	if len(values.exprs) == 0 {
+		values.add(q.placeholder(empty))
 	}
 	values.addAll(q.addImpliedKeys(keys, names.exprs))
 	bound, err := bindAggregates(p.env, q.src, values.exprs)
