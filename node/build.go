@@ -209,6 +209,7 @@ func (n *Node) buildHTTPServer(memory int64) (err error) {
 	c := n.config
 	httpConfig := api.DefaultConfig()
 	httpConfig.Certificates = n.certificates
+	httpConfig.FQDN = c.FQDN
 	httpConfig.MaxQueuedBytes = min(httpConfig.MaxQueuedBytes, memory/2)
 	affordable := int(usableMemory("/") / 2 / connectionBytes) // connections may use half of the memory
 	httpConfig.MaxConnections = clientConnLimit(min(httpConfig.MaxConnections, affordable), n.log)

@@ -228,13 +228,24 @@ func (a *Authenticator) Check(ctx context.Context, user, password string) error 
 	return a.checkDefaultPassword(ctx, user)
 }
 
-// checkDefaultPassword rejects the default password unless the client is on this machine.
+// checkDefaultPassword rejects the default password unless the client is on this machine, and is not
+// a page of another web site.
 func (a *Authenticator) checkDefaultPassword(ctx context.Context, user string) error {
-	if a.users.HasDefaultPassword(user) && !isLocalRequest(ctx) {
-		a.log.Warn(msgLoginRefused, "user", user, "from", formatAddress(clientAddress(ctx)), "reason", "default password from another machine")
-		return fmt.Errorf("%w; on that host, run: tnode sql -s \"ALTER USER %s PASS '...'\"", ErrDefaultPassword, user)
+	conn, _ := ctx.Value(connKey{}).(*clientConn) // nil if no client sent the request
+	if conn == nil || overSocket(ctx) || !a.users.HasDefaultPassword(user) {
+		return nil
 	}
-	return nil
+	var reason, remedy string
+	switch {
+	case !conn.local:
+		reason, remedy = "default password from another machine", "on that host, run"
+	case conn.rebound:
+		reason, remedy = "default password with a foreign Host header", "connect to localhost, or run"
+	default:
+		return nil
+	}
+	a.log.Warn(msgLoginRefused, "user", user, "from", formatAddress(conn.from), "reason", reason)
+	return fmt.Errorf("%w; %s: tnode sql -s \"ALTER USER %s PASS '...'\"", ErrDefaultPassword, remedy, user)
 }
 
 // compare checks a password against the stored hash, in these steps:

@@ -3,6 +3,8 @@ package api
 import (
 	"errors"
 	"net/http"
+	"net/netip"
+	"net/url"
 	"strings"
 	"time"
 
@@ -10,7 +12,8 @@ import (
 )
 
 // This file holds what only web browsers need: static pages, a login with a short-lived token, and
-// protection against cross-site request forgery (CSRF). It keeps no state, and sets no cookies.
+// protection against cross-site request forgery (CSRF) and DNS rebinding.
+// It keeps no state, and sets no cookies.
 
 const (
 	loginPath = "/api/v1/login"
@@ -21,6 +24,26 @@ const (
 // crossOrigin refuses a cross-origin POST from a browser. Such a request could
 // carry a password that the browser has cached. Other clients lack the headers that it examines.
 var crossOrigin = http.NewCrossOriginProtection()
+
+// mayBeRebound reports whether r may come from a web page whose name was pointed to this machine
+// (DNS rebinding). Such a request is local and has the page's own origin. Only its Host header reveals it.
+func (s *Server) mayBeRebound(r *http.Request, conn *clientConn) bool {
+	name := (&url.URL{Host: r.Host}).Hostname()
+	address, _ := netip.ParseAddr(name) // invalid for a name
+	if address.IsLoopback() || strings.EqualFold(name, "localhost") {
+		return false
+	}
+	if hasOrigin(r) {
+		return true
+	}
+	// Tools on a data host connect to its fqdn or to its address.
+	own, _ := netip.ParseAddrPort(conn.LocalAddr().String())
+	isOwnAddress := address.IsValid() && address == own.Addr()
+	return !isOwnAddress && !strings.EqualFold(name, s.config.FQDN)
+}
+
+// hasOrigin reports whether r has the header that a browser adds to every POST and WebSocket.
+func hasOrigin(r *http.Request) bool { return r.Header.Get("Origin") != "" }
 
 // HandlePages registers h for the root path and for web.Prefix. These are served even while the
 // host is not ready, so that a page can show the reason. HandlePages must be called before Run.

@@ -45,6 +45,7 @@ type clientConn struct {
 
 	requests *budget // per-account request limit; nil if there is none
 	account  string  // account charged for the current request; used only by its handler
+	rebound  bool    // Server.mayBeRebound of the current request; likewise
 
 	hijacked atomic.Bool // a Stream has taken the connection over from net/http
 
@@ -210,10 +211,4 @@ func clientAddress(ctx context.Context) netip.Prefix {
 		return netip.Prefix{}
 	}
 	return conn.from
-}
-
-// isLocalRequest reports whether a request comes from this machine.
-func isLocalRequest(ctx context.Context) bool {
-	conn, _ := ctx.Value(connKey{}).(*clientConn)
-	return conn == nil || conn.local // conn is nil if no client sent the request
 }

@@ -40,6 +40,7 @@ type Config struct {
 	BodyTimeout    time.Duration // for reading a whole request; default 60 s
 	IdleTimeout    time.Duration // between two requests; default 10 min
 	Certificates   *Certificates // enables TLS on the port; default nil, no TLS
+	FQDN           string        // the name of this host, under which local tools may use the default password
 }
 
 // DefaultConfig returns the default limits.
@@ -196,6 +197,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer s.logPanic(r)
 	if conn, _ := r.Context().Value(connKey{}).(*clientConn); conn != nil {
 		conn.MarkBusy()
+		conn.rebound = conn.local && s.mayBeRebound(r, conn)
 		defer conn.endRequest()
 		defer conn.MarkWaiting(connSlow) // the client may still be reading the response or sending an unused body
 	}

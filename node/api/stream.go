@@ -66,6 +66,7 @@ func (s *Server) StreamHandler(serve func(http.ResponseWriter, *http.Request, *S
 		}
 		defer s.removeStream(st)
 		defer context.AfterFunc(ctx, st.conn.closeIfHijacked)() // closes the raw connection, because closing TLS can block
+		st.conn.rebound = st.conn.rebound && hasOrigin(r)       // no browser opens a WebSocket without it
 		st.conn.MarkWaiting(connNew)
 		serve(w, r, st)
 	})
