@@ -78,9 +78,22 @@ func (u User) HasTableGrants(database string) bool {
 	return slices.ContainsFunc(u.Grants, func(g Grant) bool { return g.Database == database && g.Table != "" })
 }
 
+// SameLogin reports whether a login to the earlier state was is valid for u: the account has not been
+// dropped, disabled or given another password.
+func (u User) SameLogin(was User) bool {
+	return u.Hash == was.Hash && u.TokenGeneration == was.TokenGeneration && u.Created.Equal(was.Created)
+}
+
+// ReadsLess reports whether u has lost READ on any part of a database since its earlier state was.
+func (u User) ReadsLess(was User, database string) bool {
+	return slices.ContainsFunc(was.Grants, func(g Grant) bool {
+		return was.MayRead(database, g.Table, g.Of) && !u.MayRead(database, g.Table, g.Of)
+	})
+}
+
 // Retains reports whether u still has the password and all rights of its earlier state was.
 func (u User) Retains(was User) bool {
-	if u.Hash != was.Hash || u.TokenGeneration != was.TokenGeneration {
+	if !u.SameLogin(was) {
 		return false
 	}
 	if was.CreateDB && !u.CreateDB {

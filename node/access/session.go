@@ -23,6 +23,8 @@ type Session struct {
 	Pipe     bool           // the sender is a pipe of another cluster, which may write into a read-only database
 
 	ExactDatabase bool // Database keeps its case, as after USE `Name`
+
+	Permit *Permit // of the current statement; set by the query engine
 }
 
 // DatabaseOf returns the database of t, or the session's default if t is unqualified.

@@ -222,17 +222,43 @@ func (a *Authenticator) Collect(t *Scrape) { a.throttle.collect(t) }
 
 // Check returns nil if the password is correct and may be used from the client's address.
 func (a *Authenticator) Check(ctx context.Context, user, password string) error {
-	if err := a.compare(ctx, user, password); err != nil {
+	hash, enabled := a.users.PasswordHash(user)
+	if err := a.compare(ctx, user, password, hash, enabled); err != nil {
 		return err
 	}
-	return a.checkDefaultPassword(ctx, user)
+	return a.accept(ctx, user, hash)
+}
+
+// accept completes a login whose password or token has matched hash, and records it for checkLogin.
+func (a *Authenticator) accept(ctx context.Context, user, hash string) error {
+	conn, _ := ctx.Value(connKey{}).(*clientConn)
+	if conn == nil { // no client sent the request
+		return nil
+	}
+	conn.loginValid.Store(new(func() bool {
+		current, enabled := a.users.PasswordHash(user)
+		return enabled && current == hash
+	}))
+	return a.checkDefaultPassword(ctx, conn, user)
+}
+
+// checkLogin returns ErrAuthFailed if the account of a request was dropped, disabled or given a new
+// password since its login.
+func checkLogin(ctx context.Context) error {
+	conn, _ := ctx.Value(connKey{}).(*clientConn)
+	if conn == nil {
+		return nil
+	}
+	if valid := conn.loginValid.Load(); valid != nil && !(*valid)() {
+		return fmt.Errorf("%w: the account or its password has changed; connect again", ErrAuthFailed)
+	}
+	return nil
 }
 
 // checkDefaultPassword rejects the default password unless the client is on this machine, and is not
 // a page of another web site.
-func (a *Authenticator) checkDefaultPassword(ctx context.Context, user string) error {
-	conn, _ := ctx.Value(connKey{}).(*clientConn) // nil if no client sent the request
-	if conn == nil || overSocket(ctx) || !a.users.HasDefaultPassword(user) {
+func (a *Authenticator) checkDefaultPassword(ctx context.Context, conn *clientConn, user string) error {
+	if overSocket(ctx) || !a.users.HasDefaultPassword(user) {
 		return nil
 	}
 	var reason, remedy string
@@ -254,8 +280,7 @@ func (a *Authenticator) checkDefaultPassword(ctx context.Context, user string) e
 //  2. On a cache miss, the first request with this credential hashes the password, reports the
 //     result to the throttle and caches it.
 //  3. Concurrent requests with the same credential wait for that result.
-func (a *Authenticator) compare(ctx context.Context, user, password string) error {
-	hash, enabled := a.users.PasswordHash(user)
+func (a *Authenticator) compare(ctx context.Context, user, password, hash string, enabled bool) error {
 	id, from := a.fingerprint(user, password, hash), clientAddress(ctx)
 	c, mustHash, err := a.lookupOrBegin(login{id, from}, user)
 	if c == nil {

@@ -56,7 +56,7 @@ type Body struct {
 
 // ReadBody reads the body of a request by an account, and decompresses it (gzip or Snappy).
 // The account is empty if the request is not authenticated. The caller must release the body.
-// ReadBody returns ErrBodyTooLong, ErrBody or ErrOverloaded.
+// ReadBody returns ErrBodyTooLong, ErrBody, ErrOverloaded, or ErrAuthFailed if the login was revoked meanwhile.
 func (s *Server) ReadBody(r *http.Request, account string) (*Body, error) {
 	return s.ReadBodyUpTo(r, account, s.config.MaxBodyBytes)
 }
@@ -81,6 +81,10 @@ func (s *Server) readBody(r *http.Request, account, encoding string, limit int64
 		if !errors.Is(err, ErrBody) {
 			drain(r)
 		}
+		return nil, err
+	}
+	if err := checkLogin(r.Context()); err != nil { // the client may have held the body back
+		b.Release()
 		return nil, err
 	}
 	return b, nil

@@ -47,6 +47,8 @@ type clientConn struct {
 	account  string  // account charged for the current request; used only by its handler
 	rebound  bool    // Server.mayBeRebound of the current request; likewise
 
+	loginValid atomic.Pointer[func() bool] // of the current request or Stream; nil before its login
+
 	hijacked atomic.Bool // a Stream has taken the connection over from net/http
 
 	serverDeadline atomic.Pointer[time.Time] // write deadline set by the server, such as for a TLS handshake
@@ -170,6 +172,7 @@ func beginRequest(r *http.Request, account string) error {
 }
 
 func (c *clientConn) endRequest() {
+	c.loginValid.Store(nil)
 	if c.account != "" {
 		c.requests.release(c.account, 1)
 		c.account = ""

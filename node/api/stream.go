@@ -2,11 +2,9 @@ package api
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"net/http"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/loop"
@@ -31,9 +29,8 @@ type Stream struct {
 	bodies  *budget
 	account string
 
-	loginValid atomic.Pointer[func() bool] // nil before Login
-	ending     chan struct{}
-	end        func() // closes ending, and cancels the request's context after streamGrace; idempotent
+	ending chan struct{}
+	end    func() // closes ending, and cancels the request's context after streamGrace; idempotent
 }
 
 // streamSet holds the open streams of a Server.
@@ -115,15 +112,10 @@ func (st *Stream) Ending() <-chan struct{} { return st.ending }
 
 // Login checks a password like Authenticator.Check, and returns the session.
 func (st *Stream) Login(a *Authenticator, user, password string) (access.Session, error) {
-	hash, _ := a.users.PasswordHash(user) // read first, so that a concurrent change revokes the login
 	if err := a.Check(st.request.Context(), user, password); err != nil {
 		return access.Session{}, err
 	}
 	st.account = user
-	st.loginValid.Store(new(func() bool {
-		current, enabled := a.users.PasswordHash(user)
-		return enabled && current == hash
-	}))
 	return access.Session{User: user, Address: sessionAddress(st.request)}, nil
 }
 
@@ -138,12 +130,7 @@ func (st *Stream) Admit() error {
 }
 
 // CheckLogin returns ErrAuthFailed if the account was dropped, disabled or given a new password since Login.
-func (st *Stream) CheckLogin() error {
-	if valid := st.loginValid.Load(); valid != nil && !(*valid)() {
-		return fmt.Errorf("%w: the account or its password has changed; connect again", ErrAuthFailed)
-	}
-	return nil
-}
+func (st *Stream) CheckLogin() error { return checkLogin(st.request.Context()) }
 
 // ReadMessage is like Server.ReadBodyUpTo for one message of at most MaxBatchBytes.
 func (st *Stream) ReadMessage(r io.Reader) (*Body, error) {
@@ -176,6 +163,8 @@ func (c *Charge) Bytes() int { return int(c.bytes) }
 
 // Release resets the charge to zero.
 func (c *Charge) Release() {
-	c.Stream.bodies.release(c.Stream.account, c.bytes)
-	c.bytes = 0
+	if c.bytes != 0 {
+		c.Stream.bodies.release(c.Stream.account, c.bytes)
+		c.bytes = 0
+	}
 }

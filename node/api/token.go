@@ -73,7 +73,7 @@ func (a *Authenticator) checkToken(ctx context.Context, token string) (s access.
 				a.logRefusedToken(ctx, user, "expired")
 				return s, ErrAuthFailed
 			}
-			return access.Session{User: user, Token: true}, a.checkDefaultPassword(ctx, user)
+			return access.Session{User: user, Token: true}, a.accept(ctx, user, hash)
 		}
 	}
 	if user, password, ok := decodeTDengineToken(token); ok {

@@ -79,8 +79,11 @@ func (b *Service) NoteBackup(ctx context.Context, s access.Session, databases []
 }
 
 func (b *Service) allowBackup(ctx context.Context, s access.Session, database string) error {
-	need := sql.Permission{Right: sql.RightRead, On: sql.TableName{Database: database}}
-	return b.access.Allow(ctx, s, access.RequestName("backup of "+database), need)
+	return b.access.Allow(ctx, s, access.RequestName("backup of "+database), backupPermission(database))
+}
+
+func backupPermission(database string) sql.Permission {
+	return sql.Permission{Right: sql.RightRead, On: sql.TableName{Database: database}}
 }
 
 func (b *Service) shard(db meta.Database, g id.Group) format.Shard {
@@ -127,12 +130,13 @@ func OptionsText(o meta.Options) string {
 // acknowledged before the call.
 //
 // If the replica must close, Backup calls interrupt, which must end a blocked write, so that
-// a slow reader cannot delay the close.
+// a slow reader cannot delay the close. It does the same if the account loses its right to the backup.
 func (b *Service) Backup(ctx context.Context, s access.Session, g id.Group, known format.DigestSet, to io.Writer, interrupt func()) error {
 	db, err := b.databaseOf(g)
 	if err != nil {
 		return err
 	}
+	permit := b.access.NewPermit(s, backupPermission(db.Name))
 	if b.allowBackup(ctx, s, db.Name) != nil { // that error would reveal the database's name
 		return &sql.Error{Code: access.CodeDenied, Text: fmt.Sprintf("Permission denied: user %s has no READ on the database of vgroup %d: backup", s.User, g)}
 	}
@@ -143,6 +147,15 @@ func (b *Service) Backup(ctx context.Context, s access.Session, g id.Group, know
 		return err
 	}
 	defer leave()
+	if err := permit.Check(ctx); err != nil {
+		return err
+	}
+	ctx, abort := context.WithCancelCause(ctx)
+	defer abort(nil)
+	defer permit.Watch(ctx, func(cause error) {
+		abort(cause)
+		interrupt()
+	})()
 	b.log.Info("vgroup backup started", "group", g, "database", db.Name, "user", s.User, "from", s.Address)
 	if replica, ok := b.router.UsableReplica(g); !ok {
 		err = b.relay(ctx, g, known, to)

@@ -226,7 +226,9 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 	if !onlyReads(parsed) {
 		waitCtx = host.WithWriter(waitCtx, e.cluster.View(), s.User)
 	}
-	err = e.router.RetryOnReroute(waitCtx, func() error { return e.access.Allow(waitCtx, s, parsed, parsed.Permissions()...) })
+	needs := parsed.Permissions()
+	s.Permit = e.access.NewPermit(s, needs...)
+	err = e.router.RetryOnReroute(waitCtx, func() error { return e.access.Allow(waitCtx, s, parsed, needs...) })
 	if err == nil {
 		done, err := e.access.AdmitChange(waitCtx, s, parsed)
 		if err != nil {
@@ -239,6 +241,12 @@ func (e *Engine) Run(ctx context.Context, s access.Session, statement []byte) (*
 		result, err = e.runQuery(ctx, s, parsed, text, leave)
 	} else if err == nil {
 		result, err = e.runReserved(waitCtx, s, parsed, text)
+	}
+	if err == nil && !result.IsRowCount() {
+		result.permit = s.Permit
+		if err = s.Permit.Check(ctx); err != nil {
+			result.Close()
+		}
 	}
 	e.access.AuditStatement(s, parsed, err)
 	if err != nil {

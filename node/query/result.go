@@ -5,6 +5,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
@@ -28,6 +29,8 @@ type Result struct {
 	Affected int64
 	// Database is the database that USE has selected. It is empty for other statements.
 	Database string
+
+	permit *access.Permit // nil unless Run has returned rows
 
 	work  *memory.Work  // memory reservation; nil for a small result
 	query *runningQuery // nil unless the statement is a query
@@ -81,10 +84,25 @@ func (r *Result) Next(ctx context.Context) (bool, error) {
 		defer r.work.Share.MarkResultRead()
 	}
 	err := r.query.compute(ctx, r.fill)
+	if err == nil {
+		err = r.Err(ctx) // the page may hold rows that were written after a REVOKE
+	}
 	if err != nil {
 		r.next = nil
 	}
 	return r.Rows > 0, err
+}
+
+// Err returns an error if the client must get no more rows, because the query was stopped or the
+// account has lost its right to them. Next checks that too.
+func (r *Result) Err(ctx context.Context) error {
+	if r.query != nil && r.query.ctx.Err() != nil {
+		return context.Cause(r.query.ctx)
+	}
+	if r.permit == nil {
+		return nil
+	}
+	return r.permit.Check(ctx)
 }
 
 // MarkProgress records that the client is still reading the current page. A result without progress

@@ -83,6 +83,8 @@ type runningQuery struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
+	unwatch func() // stops watching session.Permit
+
 	// The reader of the result owns these fields.
 	busy time.Duration // the time spent in compute
 	err  error         // of the last call of compute
@@ -96,6 +98,7 @@ func (r *queryRegistry) begin(ctx context.Context, s access.Session, text string
 	} else {
 		q.ctx, q.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	}
+	q.unwatch = s.Permit.Watch(q.ctx, q.cancel)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.last++
@@ -127,6 +130,7 @@ func (q *runningQuery) compute(ctx context.Context, step func(context.Context) e
 func (q *runningQuery) end() {
 	q.cancel(nil)
 	cpu.Release(q.ctx)
+	q.unwatch()
 	r := q.registry
 	r.mu.Lock()
 	delete(r.queries, q.number)

@@ -38,7 +38,9 @@ func (e *Engine) RunTask(ctx context.Context, s access.Session, text string, run
 	ctx = e.cpu.Begin(ctx, s.Account())
 	waitCtx, cancel := e.withMaxWait(ctx)
 	defer cancel()
-	if err := e.access.Allow(waitCtx, s, taskRequest, sql.Permission{Right: sql.RightDescribe}); err != nil {
+	need := sql.Permission{Right: sql.RightDescribe}
+	s.Permit = e.access.NewPermit(s, need)
+	if err := e.access.Allow(waitCtx, s, taskRequest, need); err != nil {
 		return nil, err
 	}
 	w, err := e.memory.BeginWork(waitCtx, s.Account(), memory.InitialShareBytes)

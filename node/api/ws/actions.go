@@ -141,7 +141,7 @@ func (c *conn) run(ctx context.Context, text []byte, out *response) error {
 		return err
 	}
 	if !result.IsRowCount() {
-		return c.openResult(result, out)
+		return c.openResult(ctx, result, out)
 	}
 	defer result.Close()
 	if result.Database != "" {

@@ -25,8 +25,9 @@ import (
 
 // The limits of one connection.
 const (
-	loginTimeout   = 30 * time.Second
-	messageTimeout = time.Minute // for receiving a message that is not small
+	loginTimeout      = 30 * time.Second
+	messageTimeout    = time.Minute     // for receiving a message that is not small
+	resultIdleTimeout = 5 * time.Minute // between two fetches of a result
 	// smallMessageBytes limits a message before the login. Afterwards, a small message is not charged
 	// to the account, so that a client can always free its results and statements.
 	smallMessageBytes = 4 << 10

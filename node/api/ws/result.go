@@ -1,11 +1,14 @@
 package ws
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/query"
 )
@@ -15,7 +18,8 @@ import (
 var (
 	errNoResult       = errors.New("result is nil")
 	errTooManyResults = fmt.Errorf("the connection has %d open results: close those that are no longer needed", maxResults)
-	errResultAborted  = errors.New("the result is incomplete: the query was killed, or was not read while other statements needed its memory")
+	errResultAborted  = errors.New("it was not read while other statements needed its memory")
+	errResultExpired  = fmt.Errorf("it expired after %s without a fetch; run the query again", resultIdleTimeout)
 )
 
 // columnBytes is the memory of one column's or placeholder's description, including its JSON.
@@ -28,11 +32,21 @@ type cursor struct {
 	result *query.Result // nil once closed
 	row    int           // the first unsent row of the current page
 	charge api.Charge
+	idle   *time.Timer // calls expire; stopped during a fetch
+	err    error       // why result is nil
+}
+
+func newCursor(result *query.Result, stream *api.Stream) *cursor {
+	r := &cursor{result: result, charge: api.Charge{Stream: stream}}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.idle = time.AfterFunc(resultIdleTimeout, r.expire)
+	return r
 }
 
 // openResult takes ownership of result, and describes it in out.
-func (c *conn) openResult(result *query.Result, out *response) error {
-	r := &cursor{result: result, charge: api.Charge{Stream: c.stream}}
+func (c *conn) openResult(ctx context.Context, result *query.Result, out *response) error {
+	r := newCursor(result, c.stream)
 	err := r.charge.Add(result.UnreservedBytes() + columnBytes*len(result.Columns))
 	if len(c.results) >= maxResults {
 		err = errTooManyResults
@@ -43,7 +57,7 @@ func (c *conn) openResult(result *query.Result, out *response) error {
 	}
 	c.lastID++
 	out.ID, c.results[c.lastID] = c.lastID, r
-	result.OnEnd(r.close)
+	result.OnEnd(func() { r.abort(ctx) })
 	return r.describe(out)
 }
 
@@ -70,7 +84,7 @@ func (r *cursor) describe(out *response) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.result == nil {
-		return errResultAborted
+		return r.err
 	}
 	for i := range r.result.Columns {
 		column := &r.result.Columns[i]
@@ -88,7 +102,12 @@ func (r *cursor) nextBlock(ctx context.Context, charge *api.Charge) ([]byte, err
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.result == nil {
-		return nil, errResultAborted
+		return nil, r.err
+	}
+	r.idle.Stop()
+	defer r.idle.Reset(resultIdleTimeout)
+	if err := r.result.Err(ctx); err != nil {
+		return nil, incomplete(err)
 	}
 	if r.row == r.result.Rows {
 		if more, err := r.result.Next(ctx); err != nil || !more {
@@ -110,9 +129,36 @@ func (r *cursor) nextBlock(ctx context.Context, charge *api.Charge) ([]byte, err
 func (r *cursor) close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.closeLocked(errNoResult)
+}
+
+func (r *cursor) expire() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.closeLocked(incomplete(errResultExpired))
+}
+
+// abort releases a result whose query was stopped.
+func (r *cursor) abort(ctx context.Context) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	if r.result != nil {
+		r.closeLocked(incomplete(cmp.Or(r.result.Err(ctx), errResultAborted)))
+	}
+}
+
+// closeLocked releases the result if it is open. The next fetch fails with err.
+func (r *cursor) closeLocked(err error) {
+	if r.result != nil {
+		r.idle.Stop()
 		r.result.Close()
-		r.result = nil
+		r.result, r.err = nil, err
 		r.charge.Release()
 	}
+}
+
+// incomplete returns the error for a fetch of a result that has ended early. It has the code of cause.
+func incomplete(cause error) error {
+	failure := api.Describe(cause)
+	return &sql.Error{Code: sql.Code(failure.Code), Text: "the result is incomplete: " + failure.Text}
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/coder/websocket"
@@ -269,5 +270,21 @@ func FuzzDecodeBinding(f *testing.F) {
 			_, err := p.AppendHead(nil, values)
 			return err
 		})
+	})
+}
+
+func TestIdleResultExpires(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newCursor(&query.Result{}, nil)
+		for range 3 {
+			time.Sleep(resultIdleTimeout - time.Second)
+			if _, err := r.nextBlock(t.Context(), nil); err != nil {
+				t.Fatalf("a result that is being fetched: %v", err)
+			}
+		}
+		time.Sleep(resultIdleTimeout + time.Second)
+		if _, err := r.nextBlock(t.Context(), nil); err == nil || !strings.Contains(err.Error(), "expired") {
+			t.Errorf("got %v, want the result to have expired", err)
+		}
 	})
 }

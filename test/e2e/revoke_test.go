@@ -1,0 +1,86 @@
+package e2e
+
+import (
+	"bufio"
+	"crypto/rand"
+	"encoding/base64"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/test/wstest"
+)
+
+// sendUnread sends a request of the account app without its last held bytes, and reads nothing.
+func sendUnread(t *testing.T, h *process, path, body string, held int) net.Conn {
+	t.Helper()
+	conn, err := net.Dial("tcp", h.HTTP)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: a\r\nConnection: close\r\nAuthorization: Basic %s\r\nContent-Length: %d\r\n\r\n%s",
+		path, base64.StdEncoding.EncodeToString([]byte("app:something")), len(body), body[:len(body)-held])
+	return conn
+}
+
+// A change of rights through one host ends the requests that it forbids on the other, and no others.
+func TestLostRightsEndRunningRequests(t *testing.T) {
+	t.Parallel()
+	_, a, b, _ := startPair(t)
+	root := dial(t, a)
+	for _, s := range []string{
+		"CREATE DATABASE d REPLICA 2 VGROUPS 1", "CREATE STABLE d.st (ts TIMESTAMP, s VARCHAR(60000)) TAGS (n INT)", "CREATE TABLE d.other (ts TIMESTAMP, v INT)",
+		"CREATE USER app PASS 'something'", "GRANT READ ON d.st TO app", "GRANT READ ON d.other TO app",
+	} {
+		query(t, root, s)
+	}
+	noise := make([]byte, 45000)
+	for i := range 300 { // more than the buffers of a connection hold
+		rand.Read(noise)
+		query(t, root, fmt.Sprintf("INSERT INTO d.t USING d.st TAGS (1) VALUES (NOW + %ds, '%s')", i, base64.StdEncoding.EncodeToString(noise)))
+	}
+	c := wstest.Login(t, b.HTTP, "app", "something")
+	rows, tags := c.Query(1, "SELECT * FROM d.t").ID, c.Query(2, "SELECT * FROM information_schema.ins_tags").ID
+	query(t, root, "REVOKE READ ON d.other FROM app")
+	if r := c.Fetch(rows); r.Block == nil {
+		t.Errorf("after an unrelated REVOKE: %s", r.Message)
+	}
+	query(t, root, "REVOKE READ ON d.st FROM app")
+	for _, id := range []uint64{rows, tags} {
+		if r := c.Fetch(id); r.Code != access.CodeDenied {
+			t.Errorf("result %d after REVOKE: got %#x %s", id, r.Code, r.Message)
+		}
+	}
+
+	for i, change := range []string{"REVOKE READ ON d.* FROM app", "ALTER USER app PASS 'something'", "ALTER USER app ENABLE 0", "DROP USER app"} {
+		query(t, dial(t, b), "ALTER USER app ENABLE 1")
+		query(t, dial(t, b), "GRANT READ ON d.* TO app")
+		late := sendUnread(t, b, "/rest/sql", "SELECT COUNT(*) FROM d.t;", 1)
+		var bodies []io.Reader
+		for path, body := range map[string]string{"/rest/sql": "SELECT * FROM d.t", "/api/v1/backup/2": ""} {
+			response, err := http.ReadResponse(bufio.NewReader(sendUnread(t, b, path, body, 0)), nil) //nolint:bodyclose // the connection is closed
+			if err != nil {
+				t.Fatal(err)
+			}
+			bodies = append(bodies, response.Body)
+		}
+		query(t, root, change)
+		io.WriteString(late, ";")
+		if answer, _ := io.ReadAll(late); strings.Contains(string(answer), `"code":0`) {
+			t.Fatalf("%s: a request that had held back its body was served", change)
+		}
+		await(t, change+" ends the query and the backup", func() bool {
+			return len(query(t, root, "SHOW QUERIES").Data) == 0 && b.CountLog("vgroup backup aborted") > i
+		})
+		for _, body := range bodies {
+			if n, err := io.Copy(io.Discard, body); err == nil {
+				t.Errorf("%s: a response of %d bytes looks complete", change, n)
+			}
+		}
+	}
+}
