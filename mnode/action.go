@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
@@ -35,6 +36,26 @@ type actionResult struct {
 type actionFailure struct {
 	err    string
 	logged bool
+}
+
+// startActions calls startAction for the actions of a plan. The definitions of one account get only a
+// share of maxActions, because a DELETE may take long in every vgroup.
+func (m *Master) startActions(ctx context.Context, now time.Time, actions []plan.Action) {
+	held := map[string]int{} // running actions by account
+	for _, a := range actions {
+		if d, ok := a.(plan.ApplyDefinition); ok && m.running[a.Key()] {
+			held[d.Account]++
+		}
+	}
+	for _, a := range actions {
+		d, _ := a.(plan.ApplyDefinition)
+		before := len(m.running)
+		if d.Account != "" && !rate.WithinShare(held[d.Account]+1, maxActions-before-1, 1) {
+			continue
+		}
+		m.startAction(ctx, now, a.Key(), func(ctx context.Context) (func(), error) { return m.execute(ctx, a) })
+		held[d.Account] += len(m.running) - before
+	}
 }
 
 // startAction runs an action in a new goroutine, unless it is already running, its retry delay has not

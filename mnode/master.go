@@ -240,9 +240,7 @@ func (m *Master) reconcile(ctx context.Context) time.Duration {
 	}
 	m.refreshBalanceFacts(now, v, &facts)
 	actions, tasks := plan.Next(now, v, &facts)
-	for _, a := range actions {
-		m.startAction(ctx, now, a.Key(), func(ctx context.Context) (func(), error) { return m.execute(ctx, a) })
-	}
+	m.startActions(ctx, now, actions)
 	for i := range tasks {
 		if tasks[i].Waiting == "" && tasks[i].Table == "" {
 			tasks[i].Waiting = m.failed[plan.Change{Group: tasks[i].Group}.Key()].err

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"sync"
@@ -9,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -30,6 +32,8 @@ const (
 	// catalogDivisor gives the catalog an eighth of the usable memory by default. The garbage
 	// collector lets the heap grow to twice its live size, so an eighth costs a quarter.
 	catalogDivisor = 8
+	// catalogShareRatio gives one of several databases 15/16 of catalogMemory; see rate.WithinShare.
+	catalogShareRatio = 15
 	// memoryPerVnode is the usable memory that the default of supportVnodes requires for each
 	// replica. An idle replica takes about 0.4 MiB; a busy one also needs buffers.
 	memoryPerVnode = 8 << 20
@@ -149,15 +153,37 @@ func (q *catalogQuota) reserve(self id.Host, groups []meta.Group, bytes int64) (
 // checkLocked returns an error if need more bytes do not fit on host n. Another host that has not
 // reported a limit passes.
 func (q *catalogQuota) checkLocked(self, n id.Host, need int64) error {
-	p, known := q.peers[n]
-	if n == self {
-		p, known = peerCatalog{limit: q.limit}, true
-	}
-	if used := max(0, q.used()+p.offset) + q.reserved[n]; known && used+need > p.limit {
+	if used, limit := q.usageLocked(self, n); limit > 0 && used+need > limit {
 		return fmt.Errorf("%w: dnode %d uses %.1f MiB of its %d MiB (catalogMemory), and the statement needs %d KiB more: %s",
-			fault.ErrCatalogFull, n, float64(used)/(1<<20), p.limit>>20, need>>10+1, catalogRemedy)
+			fault.ErrCatalogFull, n, float64(used)/(1<<20), limit>>20, need>>10+1, catalogRemedy)
 	}
 	return nil
+}
+
+// usageLocked returns the used and reserved bytes of host n, and its limit, which is zero if unknown.
+func (q *catalogQuota) usageLocked(self, n id.Host) (used, limit int64) {
+	p := q.peers[n]
+	if n == self {
+		p = peerCatalog{limit: q.limit}
+	}
+	return max(0, q.used()+p.offset) + q.reserved[n], p.limit
+}
+
+// fullest returns the host of the groups that has the fewest free bytes, or zeros if no limit is known.
+func (q *catalogQuota) fullest(self id.Host, groups []meta.Group) (host id.Host, free, limit int64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, g := range groups {
+		for _, m := range g.DataMembers() {
+			used, hostLimit := q.usageLocked(self, m.Dnode)
+			fuller := host == 0 || hostLimit-used < free
+			if hostLimit > 0 && fuller {
+				host, limit = m.Dnode, hostLimit
+				free = limit - used
+			}
+		}
+	}
+	return host, free, limit
 }
 
 func (q *catalogQuota) addLocked(need map[id.Host]int64, sign int64) {
@@ -208,7 +234,36 @@ func (n *Node) reserveCatalog(group id.Group, bytes int64, allGroups bool) (rele
 		groups = view.Vgroups(g.Database)
 	}
 	n.refreshQuotas()
-	return n.catalogQuota.reserve(n.host.Dnode(), groups, bytes)
+	release, err = n.catalogQuota.reserve(n.host.Dnode(), groups, bytes)
+	if err != nil {
+		return nil, err
+	}
+	if err := n.checkCatalogShare(view, g.Database, groups); err != nil {
+		release()
+		return nil, err
+	}
+	return release, nil
+}
+
+// checkCatalogShare returns an error if a database leaves the others too little catalog memory on a
+// host of the groups. Tables have no owner, so the database stands for the accounts that write to it.
+func (n *Node) checkCatalogShare(view *meta.View, database string, groups []meta.Group) error {
+	host, free, limit := n.catalogQuota.fullest(n.host.Dnode(), groups)
+	if len(view.Databases) < 2 || rate.WithinShare(limit-free, free, catalogShareRatio) {
+		return nil
+	}
+	own, reported := n.quotaReport().CatalogBytes, n.host.Quotas()[host].CatalogBytes
+	var held int64
+	for _, g := range view.Vgroups(database) {
+		if _, there := g.MemberOnDnode(host); there {
+			held += cmp.Or(own[g.ID], reported[g.ID])
+		}
+	}
+	if rate.WithinShare(held, free, catalogShareRatio) {
+		return nil
+	}
+	return fmt.Errorf("%w: database %s uses %.1f MiB of the %d MiB (catalogMemory) of dnode %d, and the rest is kept for other databases: %s",
+		fault.ErrCatalogFull, database, float64(held)/(1<<20), limit>>20, host, catalogRemedy)
 }
 
 // quotaReport returns the limits of this host, and the catalog size of each of its replicas.

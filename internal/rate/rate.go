@@ -47,3 +47,9 @@ func (b *Bucket) Debt(now time.Time) time.Duration {
 func (b *Bucket) Take(now time.Time, cost time.Duration) {
 	b.fullAt = now.Add(b.Debt(now) + cost)
 }
+
+// WithinShare reports whether one user of a shared pool may hold held units while free units remain.
+// It may hold ratio times as much as remains free. One user therefore gets at most ratio/(ratio+1) of
+// the pool, and always leaves something to the others. This is the dynamic threshold of Choudhury and
+// Hahne (IEEE/ACM Transactions on Networking, 1998).
+func WithinShare[N int | int64](held, free, ratio N) bool { return held <= ratio*free }

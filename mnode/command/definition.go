@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -41,6 +42,9 @@ type Define struct {
 
 	// KeepMinutes is set for ALTER DATABASE ... KEEP, which has no table.
 	KeepMinutes int64 `json:",omitempty"`
+
+	// Account is the sender, whose share of the queue is limited. It is empty for a super user.
+	Account string `json:",omitempty" level:"2"`
 }
 
 // apply queues the statement in v.Definitions. If the same statement is already pending, it returns
@@ -56,14 +60,10 @@ func (c Define) apply(v *meta.View, now time.Time) meta.Result {
 	if c.First < 0 || c.First >= len(db.Groups) {
 		return Reject(meta.CodeParameter, "Invalid parameters: database %s has no vgroup %d", c.Database, c.First)
 	}
-	size := len(c.Text) + len(c.Merge)
-	for _, d := range v.Definitions {
-		size += len(d.Text) + len(d.Merge)
-	}
 	if number, ok := c.pendingDuplicate(v); ok {
 		return meta.Result{Number: number}
 	}
-	if len(v.Definitions) >= maxDefinitions || size > maxDefinitionBytes {
+	if !c.fits(v.Definitions) {
 		return Reject(meta.CodeConflict, "Conflict transaction not completed: %d super table statements are waiting for vgroups without a master, see SHOW TRANSACTIONS", len(v.Definitions))
 	}
 	// The database's KEEP option changes now; the vgroups follow when they apply the definition.
@@ -76,9 +76,27 @@ func (c Define) apply(v *meta.View, now time.Time) meta.Result {
 	v.LastDefinition++
 	v.Definitions = append(v.Definitions, meta.Definition{
 		Number: v.LastDefinition, Database: c.Database, Table: c.Table, Drop: c.Drop, Lenient: c.Lenient, Text: c.Text, First: c.First, Created: now,
-		Grace: c.Grace, InTrash: c.InTrash, Alter: c.Alter, Delete: c.Delete, Merge: c.Merge, Date: date,
+		Grace: c.Grace, InTrash: c.InTrash, Alter: c.Alter, Delete: c.Delete, Merge: c.Merge, Date: date, Account: c.Account,
 	})
 	return meta.Result{Number: v.LastDefinition}
+}
+
+// fits reports whether the queue, and the account's share of it, have room for c.
+func (c Define) fits(queue []meta.Definition) bool {
+	held, heldBytes := 1, len(c.Text)+len(c.Merge)
+	free, freeBytes := maxDefinitions-len(queue)-1, maxDefinitionBytes-heldBytes
+	for _, d := range queue {
+		size := len(d.Text) + len(d.Merge)
+		freeBytes -= size
+		if d.Account == c.Account {
+			held++
+			heldBytes += size
+		}
+	}
+	if c.Account == "" {
+		return free >= 0 && freeBytes >= 0
+	}
+	return rate.WithinShare(held, free, 1) && rate.WithinShare(heldBytes, freeBytes, 1)
 }
 
 // pendingDuplicate returns the number of the newest pending statement on the same table, and whether

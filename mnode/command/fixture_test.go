@@ -6,6 +6,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -25,3 +26,13 @@ func onFirstDnode(name, owner string) CreateDatabase {
 
 // bootstrap creates a cluster of one host and an arbitrator.
 var bootstrap = BootstrapCluster{Cluster: 7, Name: "plant", Secret: peer.Secret{1, 2}, EndPoint: "a:6030", UUID: uuidA, Arbitrator: "w:6042", Witness: uuidW, RootHash: testHash}
+
+// newCluster returns a View at the newest level with the database d, and a function that applies a command to it.
+func newCluster() (*meta.View, func(Command) meta.Result) {
+	v := &meta.View{}
+	run := func(c Command) meta.Result { return Envelope{At: t0, Command: c}.Apply(v, v.Index+1, 1) }
+	run(bootstrap)
+	run(onFirstDnode("d", ""))
+	v.Level = level.Newest
+	return v, run
+}

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/lease"
+	"github.com/tarbitrator/tarbitrator/internal/level"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -36,7 +38,8 @@ func (c SwapLease) apply(v *meta.View, now time.Time) meta.Result {
 	return meta.Result{Number: v.LastLeaseToken}
 }
 
-// CheckLimit returns an error if c would add a lease to v beyond maxLeases.
+// CheckLimit returns an error if c would add a lease to v beyond maxLeases, or beyond the share of
+// an account that is not a super user.
 func (c SwapLease) CheckLimit(v *meta.View) error {
 	limit := maxLeases
 	if lease.Database(c.Name) != "" {
@@ -44,6 +47,19 @@ func (c SwapLease) CheckLimit(v *meta.View) error {
 	}
 	if c.Previous == 0 && len(v.Leases) >= limit {
 		return meta.Errorf(meta.CodeConflict, "too many leases: %d are held; see SHOW LEASES", len(v.Leases))
+	}
+	u, isAccount := v.User(c.Holder.User)
+	if c.Previous != 0 || !isAccount || u.Super || !v.Level.Has(level.Second) {
+		return nil
+	}
+	held := 0
+	for _, r := range v.Leases {
+		if r.Holder.User == u.Name {
+			held++
+		}
+	}
+	if !rate.WithinShare(held+1, limit-len(v.Leases)-1, 1) {
+		return meta.Errorf(meta.CodeConflict, "too many leases: user %s holds %d, which is its share; see SHOW LEASES", u.Name, held)
 	}
 	return nil
 }

@@ -51,6 +51,7 @@ type Definition struct {
 	Text     SQL
 	First    int // index of the first vgroup in Database.Groups
 	Created  time.Time
+	Account  string `json:",omitempty" level:"2"` // the sender; empty for a super user
 
 	// Statements that can be undone, and the trash.
 	Grace   Grace `json:",omitzero"`  // how long a DROP or a shorter KEEP can be undone

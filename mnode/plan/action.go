@@ -60,6 +60,7 @@ type (
 	ApplyDefinition struct {
 		Group   id.Group
 		Request DefinitionRequest
+		Account string // Definition.Account
 	}
 
 	// ProbeArbitrator queries the UUID of the arbitrator at an end point.

@@ -93,7 +93,7 @@ func (p *planner) sendDefinition(d meta.Definition, n id.Group, decides bool) {
 		return
 	}
 	p.addDefinitionTask(d, n, "")
-	p.addAction(ApplyDefinition{Group: n, Request: DefinitionRequest{
+	p.addAction(ApplyDefinition{Group: n, Account: d.Account, Request: DefinitionRequest{
 		Number:  d.Number,
 		Floor:   p.view.Definitions[0].Number, // all earlier definitions have ended
 		Lenient: d.Lenient || !decides,

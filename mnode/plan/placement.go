@@ -8,6 +8,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/balance"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -28,7 +29,36 @@ func PlaceDatabase(c command.CreateDatabase, v *meta.View, f *Facts, hosts []id.
 			return nil, err
 		}
 	}
+	for _, n := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(places...)))) {
+		if err := f.checkVnodeShare(v, c.Owner, n, p.replicaCounts[n]); err != nil {
+			return nil, err
+		}
+	}
 	return places, nil
+}
+
+// vnodeShareRatio gives one account 7/8 of supportVnodes; see rate.WithinShare.
+const vnodeShareRatio = 7
+
+// checkVnodeShare returns an error if an account may not raise the replicas on host n to total. The
+// databases of an account are those on which it has REPLICATE, which their creator gets.
+func (f *Facts) checkVnodeShare(v *meta.View, account string, n id.Host, total int) error {
+	u, known := v.User(account)
+	limit := f.quota(n).MaxVnodes
+	if !known || u.Super || limit == 0 {
+		return nil
+	}
+	held := total - v.Vnodes(n)
+	for _, g := range v.Vgroups("") {
+		if _, there := g.MemberOnDnode(n); there && u.MayReplicate(g.Database) {
+			held++
+		}
+	}
+	if rate.WithinShare(held, limit-total, vnodeShareRatio) {
+		return nil
+	}
+	return meta.Errorf(meta.CodeOutOfVnodes, "Vnodes exhausted: user %s would have %d vgroups on dnode %d, which exceeds its share of supportVnodes (%d): "+
+		"use fewer VGROUPS, create the database as root, or raise supportVnodes", account, held, n, limit)
 }
 
 // PlaceSplit chooses the hosts of the new vgroups of a split, as if the old vgroups were gone. It

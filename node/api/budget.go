@@ -1,15 +1,15 @@
 package api
 
-import "sync"
+import (
+	"sync"
+
+	"github.com/tarbitrator/tarbitrator/internal/rate"
+)
 
 // budget divides a resource among accounts: bytes of request bodies, or requests in progress.
 // It is safe for concurrent use.
-//
-// An account may hold at most ratio times as much as remains free. One account therefore gets at
-// most ratio/(ratio+1) of the budget, and always leaves something to the others. This is the
-// dynamic threshold of Choudhury and Hahne (IEEE/ACM Transactions on Networking, 1998).
 type budget struct {
-	ratio int64
+	ratio int64 // see rate.WithinShare
 
 	mu   sync.Mutex
 	free int64
@@ -29,7 +29,7 @@ func newBudget(total, ratio int64) *budget {
 func (b *budget) reserve(account string, n int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.held[account]+n > b.ratio*(b.free-n) {
+	if !rate.WithinShare(b.held[account]+n, b.free-n, b.ratio) {
 		return false
 	}
 	b.held[account] += n

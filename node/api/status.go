@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/memory"
 	"github.com/tarbitrator/tarbitrator/node/status"
 )
 
@@ -94,17 +95,16 @@ func RegisterStatus(server *Server, auth *Authenticator, rights Rights, metrics 
 	server.Handle(modePath, withSysinfo(auth, rights, func(w http.ResponseWriter, _ *http.Request, user string) {
 		writeJSON(w, source.ReplicationMode(user))
 	}))
-	// Computing digests reads all data, so only one such request runs at a time.
-	busy := make(chan struct{}, 1)
+	// Computing digests reads all data, so only two such requests run at a time, one for each account.
+	gate := memory.NewGate(2)
 	server.Handle("/api/v1/vnodes", withSysinfo(auth, rights, func(w http.ResponseWriter, r *http.Request, user string) {
 		digest := r.URL.Query().Get("digest") != "false"
 		if digest {
-			select {
-			case busy <- struct{}{}:
-				defer func() { <-busy }()
-			case <-r.Context().Done():
-				return
+			leave, err := gate.Enter(r.Context(), user, 1)
+			if err != nil {
+				return // the client has gone
 			}
+			defer leave()
 		}
 		list, err := vnodes.Vnodes(r.Context(), user, digest)
 		if err != nil {
@@ -136,15 +136,14 @@ const maxSafetyChecks = 2
 // RegisterSafetyCheck registers /api/v1/safe?host=NAME, /api/v1/safe?site=NAME and
 // /api/v1/switchover_check?to=SITE on server.
 func RegisterSafetyCheck(server *Server, auth *Authenticator, rights Rights, checker SafetyChecker) {
-	busy := make(chan struct{}, maxSafetyChecks)
+	gate := memory.NewGate(maxSafetyChecks)
 	limited := func(check func(r *http.Request, user string) (any, error)) http.Handler {
 		return withSysinfo(auth, rights, func(w http.ResponseWriter, r *http.Request, user string) {
-			select {
-			case busy <- struct{}{}:
-				defer func() { <-busy }()
-			case <-r.Context().Done():
-				return
+			leave, err := gate.Enter(r.Context(), user, 1)
+			if err != nil {
+				return // the client has gone
 			}
+			defer leave()
 			result, err := check(r, user)
 			if err != nil {
 				writeFailure(w, Failure{Code: client.CodeNoMachine, Text: err.Error(), Status: http.StatusBadRequest})

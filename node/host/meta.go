@@ -151,6 +151,11 @@ func (h *Host) CreateDatabase(ctx context.Context, name string, o meta.Options, 
 // has no leader, it returns an error with code meta.CodeConflict, and the statement continues in
 // the background.
 func (h *Host) Define(ctx context.Context, d command.Define) error {
+	if w, ok := ctx.Value(writerKey{}).(writer); ok && w.view.Level.Has(level.Second) {
+		if u, _ := w.view.User(w.user); !u.Super {
+			d.Account = w.user
+		}
+	}
 	return h.Exec(ctx, d)
 }
 

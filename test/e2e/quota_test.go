@@ -8,6 +8,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/test/wstest"
 )
 
 // The limits of the smaller host bound both hosts, whichever leads a vgroup.
@@ -61,4 +62,25 @@ func TestQuotasOfTheSmallerHost(t *testing.T) {
 	query(t, c, "DROP STABLE d.s")
 	query(t, c, "PURGE STABLE d.s")
 	await(t, "the purge frees the memory", func() bool { return !refused(meta.CodeOutOfMemory, wide) })
+}
+
+func TestOneAccountLeavesVgroupsAndTables(t *testing.T) {
+	t.Parallel()
+	h, root := startSingle(t, "catalogMemory 1MiB", "supportVnodes 4")
+	query(t, root, "CREATE USER app PASS 'something' CREATEDB 1")
+	app := wstest.Login(t, h.HTTP, "app", "something")
+	exhaust := func(format string, code int) {
+		var r wstest.Response
+		for i := 0; r.Code == 0; i++ {
+			r = app.Query(1, fmt.Sprintf(format, i))
+		}
+		if r.Code != code {
+			t.Fatalf("%.30s: %s", format, r.Message)
+		}
+	}
+	exhaust("CREATE DATABASE d%d VGROUPS 1", meta.CodeOutOfVnodes)
+	query(t, root, "CREATE DATABASE other VGROUPS 1")
+	columns := " (ts TIMESTAMP, " + formatList(50, "c# INT") + ")"
+	exhaust("CREATE TABLE d0.t%d"+columns, meta.CodeOutOfMemory)
+	query(t, root, "CREATE TABLE other.t1000"+columns)
 }
