@@ -44,17 +44,17 @@ func (m *Master) startActions(ctx context.Context, now time.Time, actions []plan
 	held := map[string]int{} // running actions by account
 	for _, a := range actions {
 		if d, ok := a.(plan.ApplyDefinition); ok && m.running[a.Key()] {
-			held[d.Account]++
+			held[d.Request.Account]++
 		}
 	}
 	for _, a := range actions {
 		d, _ := a.(plan.ApplyDefinition)
 		before := len(m.running)
-		if d.Account != "" && !rate.WithinShare(held[d.Account]+1, maxActions-before-1, 1) {
+		if d.Request.Account != "" && !rate.WithinShare(held[d.Request.Account]+1, maxActions-before-1, 1) {
 			continue
 		}
 		m.startAction(ctx, now, a.Key(), func(ctx context.Context) (func(), error) { return m.execute(ctx, a) })
-		held[d.Account] += len(m.running) - before
+		held[d.Request.Account] += len(m.running) - before
 	}
 }
 

@@ -25,6 +25,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/node/api/remotewrite"
 	"github.com/tarbitrator/tarbitrator/node/api/rest"
 	"github.com/tarbitrator/tarbitrator/node/api/ws"
+	"github.com/tarbitrator/tarbitrator/node/attempt"
 	"github.com/tarbitrator/tarbitrator/node/clock"
 	"github.com/tarbitrator/tarbitrator/node/compare"
 	"github.com/tarbitrator/tarbitrator/node/disk"
@@ -163,8 +164,10 @@ func (n *Node) buildServices() error {
 	memory := statementMemory(c.StatementMemory)
 	cluster := queryCluster{n.host, n.alarms}
 	n.streams = pipes.New(pipeHost{cluster, n}, c.EndPoint(), n.log)
+	n.attempts = attempt.New(n.host, n.crashed, n.log)
 	n.engine = query.New(query.Config{
 		Pipes:      n.streams,
+		Attempts:   n.attempts,
 		TrustClock: n.clockGuard.Trust,
 		GraceClock: n.graceClock,
 		DiskUsage:  n.diskUsage.Load,
@@ -187,7 +190,7 @@ func (n *Node) buildServices() error {
 	for method, h := range n.engine.Handlers() {
 		n.host.Handle(method, h)
 	}
-	n.splitter = split.New(cluster, n.groups.Throttle, n.log)
+	n.splitter = split.New(cluster, n.attempts, n.groups.Throttle, n.log)
 	n.host.Handle(split.Method, n.splitter.Adopt)
 	n.host.Handle(methodRepair, n.serveRepair)
 	n.host.Handle(methodDeleted, n.serveDeleted)

@@ -24,6 +24,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/wal"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/api"
+	"github.com/tarbitrator/tarbitrator/node/attempt"
 	"github.com/tarbitrator/tarbitrator/node/clock"
 	"github.com/tarbitrator/tarbitrator/node/compare"
 	"github.com/tarbitrator/tarbitrator/node/disk"
@@ -93,7 +94,8 @@ type Node struct {
 	host         *host.Host      // joins the cluster, and creates and removes those replicas
 	engine       *query.Engine   // executes SQL
 	splitter     *split.Splitter
-	streams      *pipes.Streams // replication to other clusters
+	attempts     *attempt.Tracker // of stored jobs
+	streams      *pipes.Streams   // replication to other clusters
 	server       *api.Server
 	components   *components // starts and stops the goroutines of the above
 
@@ -109,6 +111,7 @@ type Node struct {
 	diverged    atomic.Bool             // this host stopped because it diverged; the Record lacks the mark if the disk is full
 
 	storage mounts.Storage // of the data directory, at the start
+	crashed bool           // the previous process crashed
 
 	pause loop.Waker // tnode recover on another host needs this one to stop
 
@@ -196,6 +199,9 @@ func (n *Node) open() error {
 	if err := n.record.CheckRecovered(); err != nil {
 		return err
 	}
+	if n.crashed, err = attempt.WatchCrashes(c.DataDir); err != nil {
+		n.log.Info("crash detection is limited; a job that crashes this host may be parked late or not at all", "err", err)
+	}
 	if n.socket, err = api.ListenSocket(c.DataDir); err != nil {
 		n.log.Warn("cannot listen on the local socket; tools on this machine need a password", "err", err)
 	}
@@ -236,6 +242,9 @@ func (n *Node) close() {
 		}
 	}
 	if n.record != nil {
+		if err := attempt.StopWatchingCrashes(n.config.DataDir); err != nil {
+			n.log.Info("removing the crash file failed", "err", err)
+		}
 		_ = n.record.Close() // it only unlocks
 	}
 }
@@ -272,6 +281,7 @@ func (n *Node) start() error {
 	n.components.start("groups", n.groups.Run)
 	n.components.start("disk space", n.disk.Run)
 	n.components.start("host", n.host.Run)
+	n.components.start("attempts", n.attempts.Run)
 	n.components.start("peer disk space", n.watchPeerDisks)
 	n.components.start("own disk space", n.withdrawWhileFull)
 	n.components.start("prune", n.pruneWhileBehind)

@@ -72,6 +72,7 @@ var (
 	AlertFails            = define("ALERT_FAILS", Warning, 0)
 	BackupOverdue         = define("BACKUP_OVERDUE", Warning, 0)
 	ComparisonOverdue     = define("COMPARISON_OVERDUE", Warning, 0)
+	JobParked             = define("JOB_PARKED", Warning, 0)
 	SyncRecover           = define("SYNC_RECOVER", Notice, sustainedDelay)
 	UnverifiedClaim       = define("UNVERIFIED_CLAIM", Notice, 0)
 )

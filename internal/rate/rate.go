@@ -1,5 +1,6 @@
 // Package rate calculates delays: exponential backoff for retries, and a token bucket for
-// rate limits. It never reads the clock or sleeps, so pure state machines can use it.
+// rate limits. It also divides a pool among its users.
+// It never reads the clock or sleeps, so pure state machines can use it.
 package rate
 
 import "time"

@@ -26,6 +26,9 @@ type Redistribute struct {
 // KillTransaction is KILL TRANSACTION id.
 type KillTransaction struct{ ID uint64 }
 
+// ResumeTransaction is RESUME TRANSACTION id.
+type ResumeTransaction struct{ ID uint64 }
+
 // AlterLabels is ALTER DNODE id LABELS 'text'.
 type AlterLabels struct {
 	Dnode  uint32
@@ -64,6 +67,8 @@ func (p *parser) redistribute() Statement {
 }
 
 func (p *parser) killTransaction() Statement { return &KillTransaction{ID: p.uint(math.MaxInt64)} }
+
+func (p *parser) resumeTransaction() Statement { return &ResumeTransaction{ID: p.uint(math.MaxInt64)} }
 
 // alterBalance parses the rest of ALTER CLUSTER BALANCE.
 func (p *parser) alterBalance() Statement {
@@ -129,6 +134,9 @@ func (s *Redistribute) String() string {
 func (s *KillTransaction) String() string { return fmt.Sprint("KILL TRANSACTION ", s.ID) }
 
 // String implements Statement.
+func (s *ResumeTransaction) String() string { return fmt.Sprint("RESUME TRANSACTION ", s.ID) }
+
+// String implements Statement.
 func (s *AlterLabels) String() string {
 	return fmt.Sprintf("ALTER DNODE %d LABELS %s", s.Dnode, quoteString(s.Labels))
 }
@@ -152,6 +160,9 @@ func (*Redistribute) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
 func (*KillTransaction) Permissions() []Permission { return superUserOnly }
+
+// Permissions implements Statement.
+func (*ResumeTransaction) Permissions() []Permission { return superUserOnly }
 
 // Permissions implements Statement.
 func (*AlterLabels) Permissions() []Permission { return superUserOnly }

@@ -395,10 +395,16 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Text:     "Moves a vgroup to these hosts while it stays online. Name one host for each replica, including replicas that do not move.",
 	Examples: []string{"REDISTRIBUTE VGROUP 2 DNODE 1 DNODE 3"},
 }, {
-	Name:     "KILL TRANSACTION",
-	Syntax:   "KILL TRANSACTION id",
-	Text:     "Cancels an operation that has an id in SHOW TRANSACTIONS. Completed replicas are kept; an incomplete one is removed.",
+	Name:   "KILL TRANSACTION",
+	Syntax: "KILL TRANSACTION id",
+	Text: "Cancels an operation that has an id in SHOW TRANSACTIONS. Completed replicas are kept; an incomplete one is removed. " +
+		"A DELETE is not undone in the vgroups that have run it. A change of a super table can be cancelled only before its first attempt.",
 	Examples: []string{"KILL TRANSACTION 57"},
+}, {
+	Name:     "RESUME TRANSACTION",
+	Syntax:   "RESUME TRANSACTION id",
+	Text:     "Starts a parked operation again, under a new id. A DELETE keeps its value of NOW, and also deletes the matching rows that were written since.",
+	Examples: []string{"RESUME TRANSACTION 57"},
 }, {
 	Name:     "ALTER CLUSTER BALANCE",
 	Syntax:   "ALTER CLUSTER BALANCE {0 | 1 | DEFAULT}",

@@ -296,6 +296,8 @@ func (p *parser) statement() Statement {
 		return p.redistribute()
 	case p.accept("kill", "transaction"):
 		return p.killTransaction()
+	case p.accept("resume", "transaction"):
+		return p.resumeTransaction()
 	case p.accept("start", "pipe"):
 		return p.switchPipe(false)
 	case p.accept("stop", "pipe"):

@@ -90,6 +90,8 @@ var commandLevels = map[kind]level.Level{
 	kindOf(BeginComparison{}): level.Second,
 	kindOf(NoteComparison{}):  level.Second,
 	kindOf(NoteDrill{}):       level.Second,
+	kindOf(BeginAttempt{}):    level.Second,
+	kindOf(EndAttempt{}):      level.Second,
 }
 
 // RequiredLevel returns the minimum feature level at which c may be proposed.

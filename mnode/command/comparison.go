@@ -20,6 +20,7 @@ func (BeginComparison) apply(v *meta.View, _ time.Time) meta.Result {
 	}
 	v.Comparison.Pass++
 	v.Comparison.Running = true
+	v.Comparison.ID = uint64(v.Index)
 	for i := range v.Groups {
 		v.Groups[i].Compared = meta.ComparisonProgress{}
 	}
@@ -66,4 +67,13 @@ type NoteDrill struct{}
 func (NoteDrill) apply(v *meta.View, now time.Time) meta.Result {
 	v.DrillPassed = now
 	return meta.Result{}
+}
+
+// killComparison ends the running pass if it has this job ID, and reports whether it did.
+func killComparison(v *meta.View, job uint64, now time.Time) bool {
+	if job == 0 || v.Comparison.ID != job {
+		return false
+	}
+	v.Comparison = meta.Comparison{Pass: v.Comparison.Pass, Ended: now, Passed: v.Comparison.Passed}
+	return true
 }

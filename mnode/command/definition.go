@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/rate"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
@@ -78,6 +79,9 @@ func (c Define) apply(v *meta.View, now time.Time) meta.Result {
 		Number: v.LastDefinition, Database: c.Database, Table: c.Table, Drop: c.Drop, Lenient: c.Lenient, Text: c.Text, First: c.First, Created: now,
 		Grace: c.Grace, InTrash: c.InTrash, Alter: c.Alter, Delete: c.Delete, Merge: c.Merge, Date: date, Account: c.Account,
 	})
+	if v.Level.Has(level.Second) {
+		v.Definitions[len(v.Definitions)-1].ID = uint64(v.Index)
+	}
 	return meta.Result{Number: v.LastDefinition}
 }
 
@@ -119,6 +123,7 @@ func (c Define) pendingDuplicate(v *meta.View) (number uint64, ok bool) {
 type EndDefinition struct {
 	Number  uint64
 	Refusal *meta.Error `json:",omitempty"`
+	Park    bool        `json:",omitzero" level:"2"` // the refusal has left a DELETE incomplete
 }
 
 func (c EndDefinition) apply(v *meta.View, now time.Time) meta.Result {
@@ -127,13 +132,31 @@ func (c EndDefinition) apply(v *meta.View, now time.Time) meta.Result {
 		return meta.Result{} // duplicate command
 	}
 	d := v.Definitions[i]
+	if c.Park && c.Refusal != nil {
+		markParked(v, d.ID, c.Refusal.Text)
+	}
 	v.Definitions = slices.Delete(v.Definitions, i, i+1)
 	if d.Drop && c.Refusal == nil { // grants must not carry over to a new table of the same name
 		ForgetTables{Database: d.Database, Tables: []string{d.Table}, Grace: d.Grace}.apply(v, now)
+		// Nor must a parked DELETE.
+		v.Jobs = slices.DeleteFunc(v.Jobs, func(j meta.Job) bool { return j.Work.Database == d.Database && j.Work.Table == d.Table })
 	}
 	if c.Refusal != nil {
 		v.Refused = append(v.Refused, meta.RefusedDefinition{Number: c.Number, Err: c.Refusal})
 		v.Refused = slices.Delete(v.Refused, 0, max(0, len(v.Refused)-maxRefusedDefinitions))
 	}
 	return meta.Result{}
+}
+
+// killDefinition cancels d, unless that could leave the vgroups with different schemas.
+func killDefinition(v *meta.View, d meta.Definition, now time.Time, why string) meta.Result {
+	text := "Transaction %d was stopped: %s"
+	switch {
+	case d.IsDelete():
+		text += "; some vgroups may have deleted their rows"
+	case v.Job(d.ID).Attempts > 0, d.Table == "": // Define itself has changed KEEP
+		return Reject(meta.CodeConflict, "transaction %d cannot be canceled, because a part of the database may already have the change: "+
+			"it completes once every vgroup has a master; see SHOW TRANSACTIONS", d.ID)
+	}
+	return EndDefinition{Number: d.Number, Refusal: meta.Errorf(meta.CodeKilled, text, d.ID, why)}.apply(v, now)
 }

@@ -102,6 +102,9 @@ var kinds = map[kind]Command{
 	110: BeginComparison{},
 	111: NoteComparison{},
 	112: NoteDrill{},
+
+	120: BeginAttempt{},
+	121: EndAttempt{},
 }
 
 // kindOf returns the number of a command. It panics if the command is missing from kinds.

@@ -46,6 +46,9 @@ func moveToTrash(v *meta.View, db meta.Database, g meta.Grace) meta.Grace {
 	}
 	for _, d := range v.Definitions {
 		if d.Database == db.Name {
+			if !d.IsDelete() {
+				d.ID = 0 // its attempts are forgotten, so it must not be cancelled
+			}
 			t.Definitions = append(t.Definitions, d)
 		}
 	}

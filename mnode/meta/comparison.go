@@ -12,6 +12,7 @@ import (
 type Comparison struct {
 	Pass    uint64 // counts the passes that have begun
 	Running bool   `json:",omitzero"`
+	ID      uint64 `json:",omitzero"` // the Job of the running pass
 	// Elapsed is how long the cluster has been trying to complete a pass. It is a sum of monotonic
 	// times, so a wrong clock does not affect it.
 	Elapsed time.Duration `json:",omitzero"`

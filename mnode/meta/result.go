@@ -54,6 +54,7 @@ const (
 	CodeReplica        = 0x03B7
 	CodeOutOfVnodes    = 0x03BA // a host has reached supportVnodes
 	CodeNoTransaction  = 0x03D1
+	CodeKilled         = 0x022D // the statement was cancelled or parked
 	CodeConflict       = 0x03D3
 	CodeRefused        = 0x0408 // the host is not admitted to the cluster
 )

@@ -74,6 +74,8 @@ type View struct {
 	Comparison  Comparison `json:",omitzero" level:"2"`
 	DrillPassed time.Time  `json:",omitzero" level:"2"` // when tnode drill last succeeded
 
+	Jobs []Job `json:",omitempty" level:"2"` // in the order of their first attempts
+
 	// Terms is the encoded term history of the sender's mnode log (R53). It is set only on the wire.
 	Terms []byte `json:",omitempty"`
 }
@@ -190,6 +192,7 @@ func (v *View) Clone() *View {
 	c.Pipes, c.Skips, c.GrantTombstones = slices.Clone(v.Pipes), slices.Clone(v.Skips), slices.Clone(v.GrantTombstones)
 	c.Recent = slices.Clone(v.Recent)
 	c.Leases = slices.Clone(v.Leases)
+	c.Jobs = slices.Clone(v.Jobs)
 	for i := range c.Users {
 		c.Users[i].Grants = slices.Clone(c.Users[i].Grants)
 	}

@@ -60,7 +60,6 @@ type (
 	ApplyDefinition struct {
 		Group   id.Group
 		Request DefinitionRequest
-		Account string // Definition.Account
 	}
 
 	// ProbeArbitrator queries the UUID of the arbitrator at an end point.
@@ -99,7 +98,9 @@ func (a ProbeArbitrator) Key() string { return "contact arbitrator at " + a.EndP
 
 // A DefinitionRequest is the part of a Definition that is sent to a vgroup.
 type DefinitionRequest struct {
-	Number uint64
+	Number  uint64
+	Job     uint64 `json:",omitzero"`  // Definition.ID
+	Account string `json:",omitempty"` // Definition.Account
 	// Floor is the lowest unfinished number. A vgroup may discard its records of lower numbers.
 	Floor uint64
 	// Lenient tolerates a super table that already exists or is already gone. It is always set

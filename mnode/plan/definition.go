@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -53,16 +54,56 @@ func (p *planner) planDefinition(d meta.Definition) {
 		p.addDefinitionTask(d, 0, "the database is switching to new vgroups")
 		return
 	}
+	if d.IsDelete() {
+		p.planDelete(d, db)
+		return
+	}
 	decider := db.Groups[d.First]
 	refusal, done := p.facts.DefinitionResults[DefinitionStep{d.Number, decider}]
 	switch {
-	case !done && !d.IsDelete():
+	case !done:
 		p.sendDefinition(d, decider, true)
 		return
 	case refusal != nil:
 		p.addAction(Propose{command.EndDefinition{Number: d.Number, Refusal: refusal}})
 		return
 	}
+	if p.sendToRemaining(d, db) {
+		p.addAction(Propose{command.EndDefinition{Number: d.Number}})
+	}
+}
+
+// planDelete plans the next step of a DELETE. Each vgroup evaluates the condition on its own tables, so
+// any of them may refuse it. The DELETE then fails. It is also parked, because its client may no longer
+// be waiting, unless an earlier statement has made it invalid in all vgroups.
+func (p *planner) planDelete(d meta.Definition, db meta.Database) {
+	if !p.sendToRemaining(d, db) {
+		return
+	}
+	end, invalid := command.EndDefinition{Number: d.Number}, true
+	for _, g := range db.Groups {
+		refusal := p.facts.DefinitionResults[DefinitionStep{d.Number, g}]
+		end.Refusal = cmp.Or(end.Refusal, refusal)
+		if refusal == nil || !isInvalidStatement(refusal) {
+			invalid = false
+		}
+	}
+	if end.Refusal != nil && !invalid {
+		end.Refusal = meta.Errorf(end.Refusal.Code, "%s; some vgroups may have deleted their rows", end.Refusal.Text)
+		end.Park = d.ID != 0
+	}
+	p.addAction(Propose{end})
+}
+
+// isInvalidStatement reports whether a statement does not match the schema, for example because its
+// table or a tag is gone. TDengine's codes for that are those of its parser, and one of its mnode.
+func isInvalidStatement(refusal *meta.Error) bool {
+	const parserCodes, codeNoStable = 0x2600, 0x0362
+	return refusal.Code&0xFF00 == parserCodes || refusal.Code == codeNoStable
+}
+
+// sendToRemaining sends d to the vgroups that have not answered it, and reports whether all have.
+func (p *planner) sendToRemaining(d meta.Definition, db meta.Database) bool {
 	allDone := true
 	for _, g := range db.Groups {
 		if _, done := p.facts.DefinitionResults[DefinitionStep{d.Number, g}]; !done {
@@ -70,9 +111,7 @@ func (p *planner) planDefinition(d meta.Definition) {
 			allDone = false
 		}
 	}
-	if allDone {
-		p.addAction(Propose{command.EndDefinition{Number: d.Number}})
-	}
+	return allDone
 }
 
 // planAlignment asks vgroup d.Align[0] to execute an Align definition for all vgroups in d.Align.
@@ -93,8 +132,10 @@ func (p *planner) sendDefinition(d meta.Definition, n id.Group, decides bool) {
 		return
 	}
 	p.addDefinitionTask(d, n, "")
-	p.addAction(ApplyDefinition{Group: n, Account: d.Account, Request: DefinitionRequest{
+	p.addAction(ApplyDefinition{Group: n, Request: DefinitionRequest{
 		Number:  d.Number,
+		Job:     d.ID,
+		Account: d.Account,
 		Floor:   p.view.Definitions[0].Number, // all earlier definitions have ended
 		Lenient: d.Lenient || !decides,
 		Text:    d.Text,
@@ -110,6 +151,7 @@ func (p *planner) sendDefinition(d meta.Definition, n id.Group, decides bool) {
 func (p *planner) addDefinitionTask(d meta.Definition, g id.Group, waiting string, args ...any) {
 	p.addTask(meta.Group{ID: g}, definitionTaskName(d), waiting, args...)
 	t := &p.tasks[len(p.tasks)-1]
+	t.ID = d.ID
 	t.Database, t.Table, t.Since = d.Database, d.Table, d.Created
 }
 
@@ -129,7 +171,7 @@ func definitionTaskName(d meta.Definition) string {
 	case d.Alter:
 		return "alter super table"
 	case d.IsDelete():
-		return "delete rows"
+		return string(meta.JobDelete)
 	}
 	return "create super table"
 }

@@ -22,7 +22,7 @@ import (
 // newReplicaTimeout is how long a group waits for the host of a new replica. It outlasts a restart.
 const newReplicaTimeout = time.Minute
 
-const taskMove = "move vgroup"
+const taskMove = string(meta.JobMove)
 
 // move plans the next step of the move of g. It cancels a move that cannot finish. Otherwise it adds
 // the next target host once the members are stable, and lets reconcileMembers swap the replicas. It

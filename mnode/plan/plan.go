@@ -52,6 +52,7 @@ func Next(now time.Time, v *meta.View, f *Facts) ([]Action, []Task) {
 	}
 	p.planDefinitions()
 	p.planSplits()
+	p.expireAttempts()
 	p.dropDnodes()
 	p.drain()
 	p.spread()

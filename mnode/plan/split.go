@@ -22,7 +22,7 @@ import (
 // Before the switch, the new ones are in db.Split.Groups. p.facts holds the hosts' latest reports.
 
 const (
-	taskSplit = "split vgroups"
+	taskSplit = string(meta.JobSplit)
 
 	// sealTimeout is how long one switch attempt may block clients. It is less than the time
 	// that the master waits for a super table statement.

@@ -106,6 +106,9 @@ func due(v *meta.View, interval time.Duration, now time.Time) bool {
 	if interval == 0 || v.Comparison.Running || !v.Level.Has(level.Second) {
 		return false
 	}
+	if slices.ContainsFunc(v.ParkedJobs(), func(j meta.Job) bool { return j.Work.Kind == meta.JobCompare }) {
+		return false
+	}
 	old := now.Sub(v.Comparison.Ended).Abs() >= interval
 	return slices.ContainsFunc(v.ComparableGroups(), func(g meta.Group) bool {
 		replaced := g.Difference != meta.Difference{} && g.DifferingHosts() == nil

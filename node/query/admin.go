@@ -85,6 +85,8 @@ func (e *Engine) administer(ctx context.Context, s access.Session, parsed sql.St
 		return e.cluster.Exec(ctx, c)
 	case *sql.KillTransaction:
 		return e.cluster.Exec(ctx, command.Kill{Number: q.ID})
+	case *sql.ResumeTransaction:
+		return e.resumeJob(ctx, q.ID)
 	case *sql.AlterLabels:
 		labels, err := meta.ParseLabels(q.Labels)
 		if err != nil {
@@ -179,4 +181,17 @@ func (e *Engine) dropDnode(ctx context.Context, q *sql.DropDnode) error {
 		return &meta.Error{Code: meta.CodeNoDnode, Text: "Dnode does not exist: " + at}
 	}
 	return e.cluster.DropDnode(ctx, d.ID)
+}
+
+// resumeJob starts the work of a parked job again.
+func (e *Engine) resumeJob(ctx context.Context, job uint64) error {
+	v, err := e.cluster.Refresh(ctx)
+	if err != nil {
+		return err
+	}
+	c, err := command.Resume(v, job)
+	if err != nil {
+		return err
+	}
+	return e.cluster.Exec(ctx, c)
 }

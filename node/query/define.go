@@ -114,7 +114,7 @@ func (e *Engine) handleDefine(ctx context.Context, g id.Group, body []byte) (*ro
 	var change op.Op
 	if q, ok := parsed.(*sql.Delete); ok {
 		change, err = e.deleteOpForDefinition(ctx, v, req, q)
-	} else {
+	} else if err = e.config.Attempts.Begin(ctx, req.Job); err == nil {
 		change, err = opForDefinition(req, parsed)
 	}
 	if err != nil {

@@ -33,7 +33,7 @@ import (
 //
 //  1. Every vgroup's leader checks the statement and counts its rows (deleteInAll).
 //  2. The mnode sends every vgroup a request to delete them (define.go), and repeats it until it
-//     succeeds. Each leader compiles the statement again (deleteOpForDefinition).
+//     is answered. Each leader compiles the statement again (deleteOpForDefinition).
 //
 // Counting is separate because applying a DELETE reads no rows. Rows written in between are deleted
 // but not counted. The only shared state is deletePlanCache, which is safe for concurrent use.
@@ -181,13 +181,12 @@ func (e *Engine) compileAndCountDelete(ctx context.Context, v *vnode.Vnode, src 
 //
 // The mnode retries a request until it succeeds, and gives each attempt a few seconds. A condition
 // may take longer to evaluate. So the first attempt evaluates it to the end regardless of its
-// deadline, and the retries use the result. The work is bounded: the same evaluation has
-// finished within the statement's deadline when the rows were counted.
+// deadline, and the retries use the result. KILL TRANSACTION ends the evaluation.
 type deletePlanCache struct {
 	plans sync.Map // plan.DefinitionStep to func() (op.Delete, error)
 }
 
-// get calls compile unless an earlier call for the same step has succeeded or is still running.
+// get calls compile unless an earlier call for the same step has succeeded, was refused or is still running.
 // It forgets the plans of requests numbered below floor, which have ended.
 func (p *deletePlanCache) get(step plan.DefinitionStep, floor uint64, compile func() (op.Delete, error)) (op.Delete, error) {
 	for key := range p.plans.Range {
@@ -197,7 +196,7 @@ func (p *deletePlanCache) get(step plan.DefinitionStep, floor uint64, compile fu
 	}
 	once, _ := p.plans.LoadOrStore(step, sync.OnceValues(compile))
 	op, err := once.(func() (op.Delete, error))()
-	if err != nil {
+	if err != nil && outcome.Of(err) != outcome.Refused {
 		p.plans.Delete(step)
 	}
 	return op, err
@@ -217,10 +216,15 @@ func (e *Engine) deleteOpForDefinition(ctx context.Context, v *vnode.Vnode, req 
 		return nil, err
 	}
 	g, _ := e.cluster.View().Group(v.Group())
-	r := &route.Request{Account: forwardedAccount, Text: string(req.Text), Database: g.Database, Time: sql.TimeContext{Now: time.Unix(0, req.Moment.Now), Zone: e.router.SenderZone(zone)}}
-	ctx = context.WithoutCancel(ctx)
-	return e.deletePlans.get(plan.DefinitionStep{Number: req.Number, Group: v.Group()}, req.Floor, func() (op.Delete, error) {
-		change, err := e.selectDelete(ctx, src, q, r)
+	r := &route.Request{
+		Account: cmp.Or(req.Account, forwardedAccount), Text: string(req.Text), Database: g.Database,
+		Time: sql.TimeContext{Now: time.Unix(0, req.Moment.Now), Zone: e.router.SenderZone(zone)},
+	}
+	return e.deletePlans.get(plan.DefinitionStep{Number: req.Number, Group: v.Group()}, req.Floor, func() (change op.Delete, err error) {
+		err = e.config.Attempts.Do(ctx, req.Job, 0, func(ctx context.Context) (err error) {
+			change, err = e.selectDelete(ctx, src, q, r)
+			return cmp.Or(context.Cause(ctx), err) // a cancelled attempt is no refusal
+		})
 		change.Stable, change.Numbered = true, op.Numbered{Number: req.Number, Floor: req.Floor}
 		return change, err
 	})

@@ -18,6 +18,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/access"
+	"github.com/tarbitrator/tarbitrator/node/attempt"
 	"github.com/tarbitrator/tarbitrator/node/backup"
 	"github.com/tarbitrator/tarbitrator/node/cpu"
 	"github.com/tarbitrator/tarbitrator/node/disk"
@@ -93,6 +94,8 @@ type Config struct {
 	Reserve func(g id.Group, bytes int64, allGroups bool) (release func(), err error)
 	// Pipes serves the statements about replication streams. It has no default.
 	Pipes Pipes
+	// Attempts records the work on definitions that have a job ID. It has no default.
+	Attempts *attempt.Tracker
 	// TrustClock implements ALTER CLUSTER TRUST CLOCK. It has no default.
 	TrustClock func() error
 	// DiskUsage returns the last measurement of this host's disk, or nil. Default: always nil.

@@ -13,6 +13,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/mnode/plan"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/route"
 	"github.com/tarbitrator/tarbitrator/node/status"
@@ -158,24 +159,40 @@ func modeOrNull(m consensus.Mode) sql.Value {
 func (e *Engine) showTransactions(s access.Session) *Result {
 	t := route.NewPart(column("id", sql.TypeInt), column("create_time", sql.TypeTimestamp), varchar("stage", 12), varchar("oper", 20),
 		varchar("db", 64), varchar("stable", 192), column("failed_times", sql.TypeInt), column("last_exec_time", sql.TypeTimestamp),
-		varchar("last_action_info", 256), column("vgId", sql.TypeInt), column("dnode", sql.TypeSmallInt))
+		varchar("last_action_info", 256), column("vgId", sql.TypeInt), column("dnode", sql.TypeSmallInt), column("attempts", sql.TypeInt))
 	o, u, mask := e.cluster.Overview(), e.access.UserOf(s), e.cluster.View().Masker(s.User).Text
-	for _, task := range o.Tasks {
-		stage := "running"
-		if task.Waiting != "" {
+	for _, task := range withParkedJobs(o.Tasks, o.View) {
+		stage, job := "running", o.View.Job(task.ID)
+		if job.Parked != "" {
+			stage = "parked"
+		} else if task.Waiting != "" {
 			stage = "waiting"
 		}
 		var database, stable sql.Value
 		if g, ok := o.View.Group(task.Group); ok && g.Database != "" && u.MaySee(g.Database, "", "") {
 			database = text(g.Database)
 		}
-		if task.Table != "" && u.MaySee(task.Database, task.Table, "") {
-			database, stable = text(task.Database), text(task.Table)
+		if task.Database != "" && u.MaySee(task.Database, "", "") {
+			database = text(task.Database)
 		}
-		t.AddRow(idOrNull(task.ID), timeOrNull(task.Since), text(stage), text(task.What), database, stable, sql.Value{}, sql.Value{},
-			text(mask(task.Waiting)), idOrNull(task.Group), idOrNull(task.Dnode))
+		if task.Table != "" && u.MaySee(task.Database, task.Table, "") {
+			stable = text(task.Table)
+		}
+		t.AddRow(idOrNull(task.ID), timeOrNull(task.Since), text(stage), text(task.What), database, stable, integer(int64(job.Failures)), sql.Value{},
+			text(mask(task.Waiting)), idOrNull(task.Group), idOrNull(task.Dnode), integer(int64(job.Attempts)))
 	}
 	return resultOf(t)
+}
+
+// withParkedJobs returns the reported tasks and one for each parked job. It replaces the tasks that were
+// reported before their job was parked.
+func withParkedJobs(reported []plan.Task, v *meta.View) []plan.Task {
+	tasks := slices.DeleteFunc(slices.Clone(reported), func(t plan.Task) bool { return v.Job(t.ID).Parked != "" })
+	for _, j := range v.ParkedJobs() {
+		w := j.Work
+		tasks = append(tasks, plan.Task{ID: j.ID, What: string(w.Kind), Database: w.Database, Table: w.Table, Group: w.Group, Waiting: j.Parked})
+	}
+	return tasks
 }
 
 func (e *Engine) showAlive() *Result {

@@ -14,9 +14,11 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/jobs"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/mnode/plan"
+	"github.com/tarbitrator/tarbitrator/node/attempt"
 	"github.com/tarbitrator/tarbitrator/node/split/shipper"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
@@ -58,6 +60,7 @@ type Cluster interface {
 // A Splitter runs the split jobs that the View requires on this host.
 type Splitter struct {
 	cluster  Cluster
+	attempts *attempt.Tracker
 	throttle func(ctx context.Context, bytes int) error
 	log      *slog.Logger
 }
@@ -72,8 +75,8 @@ type job struct {
 }
 
 // New returns a Splitter. throttle is a rate limiter: it blocks until the given bytes may be read.
-func New(cluster Cluster, throttle func(ctx context.Context, bytes int) error, log *slog.Logger) *Splitter {
-	return &Splitter{cluster: cluster, throttle: throttle, log: log}
+func New(cluster Cluster, attempts *attempt.Tracker, throttle func(ctx context.Context, bytes int) error, log *slog.Logger) *Splitter {
+	return &Splitter{cluster: cluster, attempts: attempts, throttle: throttle, log: log}
 }
 
 // Adopt is the handler of Method.
@@ -160,7 +163,7 @@ func (j *copyJob) run(ctx context.Context) {
 	g := j.v.Group()
 	defer j.cluster.SetSplitProgress(g, plan.SplitProgress{})
 	for logged := ""; ; {
-		err := j.runPasses(ctx)
+		err := j.runAttempt(ctx)
 		j.cluster.SetSplitProgress(g, plan.SplitProgress{Fault: err.Error()})
 		if loop.Pause(ctx, retryDelay) != nil {
 			return
@@ -170,6 +173,19 @@ func (j *copyJob) run(ctx context.Context) {
 			j.log.Warn("copying data to new vgroups failed; retrying", "group", g, "err", err)
 		}
 	}
+}
+
+// runAttempt calls runPasses as one attempt at the split's job.
+func (j *copyJob) runAttempt(ctx context.Context) error {
+	if !j.cluster.View().Level.Has(level.Second) {
+		return j.runPasses(ctx)
+	}
+	return j.attempts.Do(ctx, j.db.Split.Epoch, j.v.Group(), func(attempt context.Context) error {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		defer context.AfterFunc(attempt, cancel)()
+		return j.runPasses(ctx)
+	})
 }
 
 // route returns the mapping from tables to successors. With n old vgroups, the one at index p has

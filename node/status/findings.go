@@ -40,6 +40,7 @@ func (o Overview) Findings() []alarm.Finding {
 	o.findBlocked(add)
 	o.findUnsafeSites(add)
 	o.findMastersOutside(add)
+	o.findParkedJobs(add)
 	for _, u := range o.View.Users {
 		if u.Default {
 			add(alarm.DefaultPassword, "user "+u.Name, u.Name+" still has the default password",
@@ -73,6 +74,18 @@ type addFinding func(code alarm.Code, object, description, action string)
 // withAction returns a callback that replaces the remedy of each finding.
 func (add addFinding) withAction(action string) addFinding {
 	return func(code alarm.Code, object, description, _ string) { add(code, object, description, action) }
+}
+
+// findParkedJobs reports the jobs that wait for an operator.
+func (o Overview) findParkedJobs(add addFinding) {
+	for _, j := range o.View.ParkedJobs() {
+		what := fmt.Sprintf("the job %q", j.Work.Kind)
+		if j.Work.Database != "" {
+			what += " of database " + j.Work.Database
+		}
+		add(alarm.JobParked, fmt.Sprint("transaction ", j.ID), what+" is parked: "+j.Parked,
+			fmt.Sprintf("remove the cause and run RESUME TRANSACTION %d, or discard the job with KILL TRANSACTION %[1]d", j.ID))
+	}
 }
 
 // findHosts checks each data host.

@@ -147,6 +147,10 @@ groups:
         expr: max without (instance) (tnode_alarm{code="BACKUP_OVERDUE"}) == 1
         labels: {severity: warning}
         annotations: *alarm
+      - alert: JobParked
+        expr: max without (instance) (tnode_alarm{code="JOB_PARKED"}) == 1
+        labels: {severity: warning}
+        annotations: *alarm
       - alert: ComparisonOverdue
         expr: max without (instance) (tnode_alarm{code="COMPARISON_OVERDUE"}) == 1
         labels: {severity: warning}

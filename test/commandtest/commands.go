@@ -91,6 +91,8 @@ func All() []command.Command {
 			Difference: meta.Difference{Replicas: [2]id.Replica{1, 2}, Table: "p1"},
 		},
 		command.NoteDrill{},
+		command.BeginAttempt{Job: 9, Attempt: meta.Attempt{Dnode: 1, Boot: 2, Seq: 3, Part: 4}},
+		command.EndAttempt{Job: 9, Attempt: meta.Attempt{Dnode: 1, Boot: 2, Seq: 3, Part: 4}, End: command.Crashed},
 		command.RestoreUser{User: command.CreateUser{Name: "saved", Hash: testHash}, Grants: []meta.Grant{{Read: true}}},
 		command.SwapLease{Name: "gateway", Term: 1, Holder: lease.Holder{Session: 7, Duration: lease.MinDuration, Process: "a, pid 9", User: "root"}},
 		command.ForgetTables{Database: "back", Tables: []string{"pumps"}, Grace: meta.Grace{Dropped: 5, Until: 6}},

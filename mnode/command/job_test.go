@@ -1,0 +1,87 @@
+package command
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/mnode/meta"
+)
+
+var (
+	deleteRows = Define{Database: "d", Table: "s", Text: "DELETE FROM s", Delete: meta.EvalTime{Now: 1}}
+	alterTable = Define{Database: "d", Table: "s", Text: "ALTER STABLE s", Alter: true}
+)
+
+func TestWhichDeathsParkAJob(t *testing.T) {
+	vgroups := 2 * meta.DefaultOptions().Vgroups
+	split := SplitDatabase{Name: "d", Vgroups: vgroups, Hosts: slices.Repeat([][]id.Host{{1}}, vgroups)}
+	move := MoveGroup{Group: firstVgroup, Hosts: []id.Host{1}}
+	const never = 10
+	for _, c := range []struct {
+		start    Command
+		end      AttemptEnd
+		attempts int
+	}{
+		{deleteRows, Returned, never}, {deleteRows, Lost, 3}, {deleteRows, Crashed, 1},
+		{split, Lost, never}, {split, Crashed, 1},
+		{move, Lost, never}, {move, Crashed, 1},
+		{BeginComparison{}, Lost, never}, {BeginComparison{}, Crashed, 1},
+		{alterTable, Crashed, never},
+	} {
+		v, run := newCluster()
+		for _, n := range v.Databases[0].Groups {
+			g := mutableGroup(v, n)
+			g.State, v.Databases[0].Ready = meta.Formed, true
+			if _, compares := c.start.(BeginComparison); compares {
+				g.Members = append(g.Members, meta.Member{Dnode: 2})
+			}
+		}
+		if r := run(c.start); r.Err != nil {
+			t.Fatalf("%T: %v", c.start, r.Err)
+		}
+		job := uint64(v.Index)
+		for boot := range uint64(never) {
+			run(BeginAttempt{job, meta.Attempt{Dnode: 1, Boot: boot}})
+			run(EndAttempt{job, meta.Attempt{Dnode: 1, Boot: boot}, c.end})
+		}
+		_, err := Resume(v, job)
+		parked, stopped := err == nil, len(v.StoredWork()) == 0
+		if got := v.Job(job); got.Attempts != c.attempts || parked != (c.attempts != never) || stopped != parked {
+			t.Errorf("%+v: got %+v", c, got)
+		}
+		if run(c.start); len(v.ParkedJobs()) > 0 {
+			t.Errorf("%+v: still parked after a new start", c)
+		}
+	}
+}
+
+func TestKillKeepsSchemasEqual(t *testing.T) {
+	v, run := newCluster()
+	number := run(alterTable).Number
+	run(Kill{uint64(v.Index)})
+	if _, refusal := v.DefinitionState(number); refusal == nil || run(BeginAttempt{Job: uint64(v.Index - 1)}).Err == nil {
+		t.Error("an ALTER was not cancelled before its first attempt")
+	}
+	run(alterTable)
+	job := uint64(v.Index)
+	run(BeginAttempt{Job: job})
+	run(Kill{job})
+	v.Databases[0].Ready = true // or it would skip the trash
+	run(DropDatabase{Name: "d", Grace: meta.Grace{Dropped: 1, Until: 2}})
+	run(UndropDatabase{Name: "d", Dropped: 1, As: "d"})
+	run(Kill{job})
+	if run(Kill{}); len(v.Definitions) != 1 {
+		t.Error("an ALTER was cancelled after its first attempt")
+	}
+}
+
+func TestParkedDeleteEndsWithItsTable(t *testing.T) {
+	v, run := newCluster()
+	run(EndDefinition{Number: run(deleteRows).Number, Refusal: meta.Errorf(1, "failed"), Park: true})
+	parked := len(v.ParkedJobs())
+	run(EndDefinition{Number: run(Define{Database: "d", Table: "s", Drop: true}).Number})
+	if parked != 1 || len(v.Jobs) != 0 {
+		t.Errorf("%d jobs were parked, and %d remain", parked, len(v.Jobs))
+	}
+}
