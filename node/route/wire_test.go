@@ -152,7 +152,11 @@ func FuzzPage(f *testing.F) {
 				t.Fatal(err)
 			}
 		}
+		user := PageRequestUser(b)
 		if r, err := DecodePageRequest(b); err == nil {
+			if user != r.User {
+				t.Fatalf("PageRequestUser returned %q, want %q", user, r.User)
+			}
 			if _, err := DecodePageRequest(r.Encode(level.Newest)); err != nil {
 				t.Fatal(err)
 			}

@@ -19,6 +19,9 @@ func (c *compiler) compileIn(e *sql.In, x *Expr) (*Expr, error) {
 	set := newValueSet(c.Memory)
 	var rest []*Expr
 	for _, item := range e.List {
+		if err := c.Err(); err != nil {
+			return nil, err
+		}
 		before := c.Memory.Used()
 		y, err := c.compile(item)
 		if err != nil {

@@ -15,14 +15,14 @@ import (
 
 // aggregate returns a stage that holds the keys, the window columns and the aggregates of q.
 func (p *planner) aggregate(q *query) (stage, error) {
-	keys := listOf(q.partitionBy, q.groupBy)
+	keys := listOf(p.env.Memory, q.partitionBy, q.groupBy)
 	known := keys
 	var state sql.Expr // the expression of a state window, which may be selected like a key
 	if q.Window != nil && q.Window.Kind == sql.WindowState && keys.index(q.windowInputs[0]) < 0 {
 		state = q.windowInputs[0]
-		known = listOf(keys.exprs, q.windowInputs)
+		known = listOf(p.env.Memory, keys.exprs, q.windowInputs)
 	}
-	values, names := dissect(q.results(), expr.KindAggregate, known)
+	values, names := dissect(p.env, q.results(), expr.KindAggregate, known)
 	empty := q.emptyGroups(values.exprs)
 	omitNull := q.omitsNullRow(values.exprs)
 	if len(values.exprs) == 0 {
@@ -48,7 +48,7 @@ func (p *planner) aggregate(q *query) (stage, error) {
 		return stage{}, err
 	}
 	a.OmitNull = omitNull
-	out := stage{describe(exec.Aggregate(in, a), values.exprs...), listOf(keys.exprs, windowColumns, values.exprs)}
+	out := stage{describe(exec.Aggregate(in, a), values.exprs...), listOf(p.env.Memory, keys.exprs, windowColumns, values.exprs)}
 	if err := checkWidth(out.Columns); err != nil || q.Window == nil || q.Window.Fill == sql.FillNone {
 		return out, err
 	}
@@ -165,7 +165,7 @@ func (p *planner) aggregateInput(q *query, keys, values []sql.Expr, bound []*exp
 		in, err = p.gather(q.src, q.aggregateFragment(keys, values, grid != nil && !grid.Overlaps() && !interpolates(bound)), groups)
 		return in, a, err
 	}
-	r := request{columns: &exprList{}, where: q.where}
+	r := request{columns: listOf(p.env.Memory), where: q.where}
 	if inSequence || slices.ContainsFunc(bound, func(a *expr.Aggregate) bool { return a.NeedsOrder }) {
 		r = q.inTimeOrder(keys)
 	} else if grid != nil {
@@ -260,7 +260,7 @@ func (p *planner) sequence(q *query, inputs *exprList) (*exec.Sequence, error) {
 // fill adds the empty windows. As in TDengine, it fills whole items of the select list, and not the
 // aggregates within them.
 func (p *planner) fill(q *query, in stage, keys []sql.Expr, grid *exec.Grid) (stage, error) {
-	columns := listOf(keys, windowColumns)
+	columns := listOf(p.env.Memory, keys, windowColumns)
 	base := len(columns.exprs)
 	var filled []int // the column of each item with an aggregate, counted from base
 	for _, e := range q.items {
@@ -268,7 +268,7 @@ func (p *planner) fill(q *query, in stage, keys []sql.Expr, grid *exec.Grid) (st
 			filled = append(filled, columns.add(e)-base)
 		}
 	}
-	aggregates, names := dissect(q.results(), expr.KindAggregate, columns)
+	aggregates, names := dissect(p.env, q.results(), expr.KindAggregate, columns)
 	columns.addAll(slices.Concat(aggregates.exprs, names.exprs))
 	in, err := p.project(in, columns)
 	if err != nil {

@@ -145,7 +145,8 @@ func (b *leafBuilder) scopeOver(list *[]exec.Field) expr.Scope {
 			if used.Kind == exec.FieldColumn {
 				used.Index, b.Stored = len(b.Stored), append(b.Stored, f.Name)
 			}
-			indexes[f], *list = len(*list), append(*list, used)
+			alloc.Put(b.env.Memory, indexes, f, len(*list))
+			*list = alloc.Append(b.env.Memory, *list, used)
 		}
 		return indexes[f], f.Column, nil
 	}
@@ -153,7 +154,7 @@ func (b *leafBuilder) scopeOver(list *[]exec.Field) expr.Scope {
 
 // Leaf compiles a fragment for a table with the given schema.
 func Leaf(f *sql.Select, groups route.Groups, env *expr.Env, schema route.Schema) (*exec.Leaf, error) {
-	b := newLeafBuilder(env, tableSource(&Table{Schema: schema}, nil, ""))
+	b := newLeafBuilder(env, tableSource(env.Memory, &Table{Schema: schema}, nil, ""))
 	err := b.compileWhere(conjuncts(nil, f.Where))
 	if err != nil {
 		return nil, err
@@ -245,7 +246,7 @@ func (b *leafBuilder) compileAggregates(f *sql.Select, groups route.Groups, item
 	if !b.src.perTable(tableKeys...) {
 		tableKeys, rowKeys = nil, f.PartitionBy
 	}
-	inputs := &exprList{}
+	inputs := listOf(b.env.Memory)
 	a := aggregationOver(inputs, rowKeys, b.src.time, bound)
 	if b.TableKeys, err = compileAll(b.env, tableKeys, b.tableScope); err != nil {
 		return err
@@ -303,7 +304,7 @@ func (b *leafBuilder) readFromOneEnd(items []sql.Expr) {
 // range and the filters of the leaf. check is called first, with the resolved condition and a scope
 // that gives the types of its names.
 func Where(condition sql.Expr, env *expr.Env, t *Table, check func(sql.Expr, expr.Scope) error) (*exec.Leaf, error) {
-	src := tableSource(t, []string{t.Name.Name}, "")
+	src := tableSource(env.Memory, t, []string{t.Name.Name}, "")
 	q, err := (&planner{env: env}).resolve(&sql.Select{Where: condition}, src)
 	if err == nil {
 		err = check(and(q.where), src.scope)
@@ -318,7 +319,7 @@ func Where(condition sql.Expr, env *expr.Env, t *Table, check func(sql.Expr, exp
 // Filter keeps the rows of a system table that meet the conditions, whose names are those of its
 // columns. It ignores a condition that names anything else, or that is random.
 func Filter(in *exec.Node, env *expr.Env, conditions ...sql.Expr) (*exec.Node, error) {
-	names := &exprList{}
+	names := listOf(env.Memory)
 	for _, c := range in.Columns {
 		names.add(&sql.Ref{Name: c.Name})
 	}

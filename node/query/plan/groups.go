@@ -82,7 +82,7 @@ func (q *query) readKeys(groups emptyGroups, keys []sql.Expr) (*exec.Node, error
 	if len(keys) == 0 {
 		return exec.Values(&exec.Batch{Rows: 1}), nil
 	}
-	r := request{columns: listOf(keys), tags: true, distinct: true}
+	r := request{columns: listOf(q.src.memory, keys), tags: true, distinct: true}
 	for _, c := range q.where {
 		if groups == eachTable && q.src.perTable(c) {
 			r.where = append(r.where, c)

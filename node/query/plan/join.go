@@ -3,6 +3,7 @@ package plan
 import (
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -35,7 +36,8 @@ func (p *planner) join(j *sql.Join) (*source, error) {
 			return nil, errorf(sql.CodeAmbiguous, "Not unique table/alias: %s: give each table of the join its own alias", f.ref.table)
 		}
 	}
-	s := newSource(slices.Concat(left.fields, right.fields))
+	p.env.Memory.Charge(alloc.Size[field](len(left.fields) + len(right.fields)))
+	s := newSource(p.env.Memory, slices.Concat(left.fields, right.fields))
 	s.setJoinTime(j.Kind, left, right)
 	on, err := p.resolve(&sql.Select{Where: j.On}, s)
 	if err != nil {
@@ -76,7 +78,7 @@ func (p *planner) readJoin(r request, on []sql.Expr, left, right *joinSide) (*ex
 	if err != nil {
 		return nil, err
 	}
-	joined := stage{exec.Join(leftInput, rightInput, nil), listOf(leftColumns, rightColumns)}
+	joined := stage{exec.Join(leftInput, rightInput, nil), listOf(p.env.Memory, leftColumns, rightColumns)}
 	if len(on) > 0 {
 		condition, err := p.env.CompileCondition(and(on), joined.scope)
 		if err != nil {
@@ -160,7 +162,7 @@ func (p *planner) shareTimeRange(from, to *joinSide) {
 // input reads the keys of this side, and those of its fields that occur in used. It also returns an
 // expression for each column.
 func (s *joinSide) input(used []sql.Expr) (in exec.JoinInput, columns []sql.Expr, err error) {
-	list := &exprList{}
+	list := listOf(s.memory)
 	in = exec.JoinInput{Time: list.add(s.key), Keys: list.addAll(s.keys), Outer: s.outer}
 	for _, e := range used {
 		sql.Walk(e, func(e sql.Expr) bool {

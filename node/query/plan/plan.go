@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/node/query/expr"
@@ -105,6 +106,7 @@ func checkWidth(columns []sql.Column) error {
 
 // exprList is a list of distinct expressions, which become the columns of an operator.
 type exprList struct {
+	memory *alloc.Allocator
 	exprs  []sql.Expr
 	byNode map[sql.Expr]int // saves printing or comparing an expression that is used again
 	byText map[string]int
@@ -122,9 +124,11 @@ func (l *exprList) add(e sql.Expr) int {
 	i, ok := l.byText[text]
 	if !ok {
 		i = len(l.exprs)
-		l.byText[text], l.exprs = i, append(l.exprs, e)
+		l.memory.Charge(int64(len(text)))
+		alloc.Put(l.memory, l.byText, text, i)
+		l.exprs = alloc.Append(l.memory, l.exprs, e)
 	}
-	l.byNode[e] = i
+	alloc.Put(l.memory, l.byNode, e, i)
 	return i
 }
 
@@ -150,8 +154,8 @@ func (l *exprList) index(e sql.Expr) int {
 	return -1
 }
 
-func listOf(lists ...[]sql.Expr) *exprList {
-	l := &exprList{}
+func listOf(m *alloc.Allocator, lists ...[]sql.Expr) *exprList {
+	l := &exprList{memory: m}
 	l.addAll(slices.Concat(lists...))
 	return l
 }
@@ -177,7 +181,7 @@ func compileAll(env *expr.Env, exprs []sql.Expr, scope expr.Scope) (compiled []*
 		if err != nil {
 			return nil, err
 		}
-		compiled = append(compiled, c)
+		compiled = alloc.Append(env.Memory, compiled, c)
 		if width += expr.Width(c.Column); width > maxRowWidth { // stop early, because constants take memory
 			return nil, checkWidth(exec.ColumnsOf(compiled))
 		}
@@ -279,14 +283,14 @@ func calls(kind expr.Kind, exprs ...sql.Expr) bool {
 }
 
 // dissect returns the outermost calls of one kind in exprs, and the names outside these calls. It
-// skips the subexpressions that are in known.
-func dissect(exprs []sql.Expr, kind expr.Kind, known *exprList) (found, names *exprList) {
-	found, names = &exprList{}, &exprList{}
+// skips the subexpressions that are in known. If the query is cancelled, the lists are incomplete.
+func dissect(env *expr.Env, exprs []sql.Expr, kind expr.Kind, known *exprList) (found, names *exprList) {
+	found, names = listOf(env.Memory), listOf(env.Memory)
 	for _, e := range exprs {
 		sql.Walk(e, func(e sql.Expr) bool {
 			_, isName := e.(*sql.Ref)
 			switch _, isLiteral := e.(*sql.Literal); {
-			case isLiteral, known.index(e) >= 0:
+			case isLiteral, env.Err() != nil, known.index(e) >= 0:
 			case isName:
 				names.add(e)
 			case kindOf(e) == kind:

@@ -105,7 +105,9 @@ func (r *resolver) add(e sql.Expr, name string) {
 	if limit := sql.MaxColumns + catalog.MaxTags; len(r.q.items) == limit { // the most that * can yield
 		r.fail(invalid("more than %d columns in a result", limit))
 	}
-	r.q.items, r.q.names = append(r.q.items, e), append(r.q.names, name)
+	r.env.Memory.Charge(copyBytes(e) + int64(len(name)))
+	r.q.items = alloc.Append(r.env.Memory, r.q.items, e)
+	r.q.names = alloc.Append(r.env.Memory, r.q.names, name)
 }
 
 // addItem adds an element of the select list. *, LAST(*) and LAST(a, b) yield several items.
@@ -167,7 +169,7 @@ func (f *field) hasQualifier(table string) bool {
 
 // keys resolves GROUP BY or PARTITION BY, and drops repeated keys.
 func (r *resolver) keys(exprs []sql.Expr) []sql.Expr {
-	var list exprList
+	list := listOf(r.env.Memory)
 	for _, e := range exprs {
 		list.add(r.key(e, inKey))
 	}

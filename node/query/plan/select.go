@@ -87,7 +87,7 @@ func (p *planner) selectFrom(s *sql.Select, src *source, nested bool) (*relation
 
 // results returns the expressions that are evaluated for the rows of the result.
 func (q *query) results() []sql.Expr {
-	return listOf(q.items, q.having, q.orderBy).exprs
+	return listOf(q.src.memory, q.items, q.having, q.orderBy).exprs
 }
 
 // kind returns the kind of function that determines how the query is computed.
@@ -117,7 +117,7 @@ func (q *query) limitsEachPartition() bool {
 }
 
 func (q *query) output(kind expr.Kind) *output {
-	out := &output{columns: &exprList{}}
+	out := &output{columns: listOf(q.src.memory)}
 	out.items = out.columns.addAll(q.items)
 	selected := len(out.columns.exprs)
 	// Without limits, plain rows are arranged by partition only if that needs no sort.

@@ -24,14 +24,17 @@ func (q *query) whereWithTime() []sql.Expr {
 // inTimeOrder returns a request for the rows of q, sorted by keys and then by time. The keys, which
 // must be distinct, are its first columns.
 func (q *query) inTimeOrder(keys []sql.Expr) request {
-	r := request{columns: &exprList{}, where: q.whereWithTime(), partition: len(keys)}
+	r := request{columns: listOf(q.src.memory), where: q.whereWithTime(), partition: len(keys)}
 	r.order = ascending(append(r.columns.addAll(keys), r.columns.add(q.src.time))...)
 	return r
 }
 
 // series returns a stage that holds the series functions of q, and the fields that q uses beside them.
 func (p *planner) series(q *query) (stage, error) {
-	found, names := dissect(q.results(), expr.KindSeries, &exprList{})
+	found, names := dissect(p.env, q.results(), expr.KindSeries, listOf(p.env.Memory))
+	if err := p.env.Err(); err != nil {
+		return stage{}, err
+	}
 	if err := q.src.requireTime(sql.Brief(found.exprs[0])); err != nil {
 		return stage{}, err
 	}
@@ -51,7 +54,7 @@ func (p *planner) series(q *query) (stage, error) {
 		return stage{}, err
 	}
 	n := exec.Series(in, exec.Indexes(0, r.partition), r.columns.index(q.src.time), bound)
-	return stage{describe(n, found.exprs...), listOf(r.columns.exprs, found.exprs)}, nil
+	return stage{describe(n, found.exprs...), listOf(p.env.Memory, r.columns.exprs, found.exprs)}, nil
 }
 
 // limitSeriesInput limits r to the first rows of each partition, if these suffice for the LIMIT of q.
@@ -73,8 +76,8 @@ func (q *query) limitSeriesInput(r *request, calls []exec.SeriesCall) {
 
 // interp returns a stage that holds the keys, the pseudo columns and the calls of INTERP.
 func (p *planner) interp(q *query) (stage, error) {
-	keys := listOf(q.partitionBy)
-	found, names := dissect(q.results(), expr.KindInterp, keys)
+	keys := listOf(p.env.Memory, q.partitionBy)
+	found, names := dissect(p.env, q.results(), expr.KindInterp, keys)
 	if q.Interp == nil || len(found.exprs) == 0 {
 		return stage{}, errorf(codeInterpClause, "INTERP(column) and RANGE(...) EVERY(...) FILL(...) must be used together")
 	}
@@ -108,7 +111,7 @@ func (p *planner) interp(q *query) (stage, error) {
 	}
 	values := in.Columns[len(spec.Keys)+len(interpColumns):]
 	spec.Filling, err = p.filling(q.Interp.Fill, q.Interp.Values, values, exec.Indexes(0, len(values)))
-	return stage{describe(in, found.exprs...), listOf(keys.exprs, interpColumns, found.exprs)}, err
+	return stage{describe(in, found.exprs...), listOf(p.env.Memory, keys.exprs, interpColumns, found.exprs)}, err
 }
 
 // readAround answers a request from inTimeOrder. Outside the range of spec, it may omit all but

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/alloc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query/exec"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -31,6 +32,7 @@ func (f *field) perTable() bool { return f.Kind == exec.FieldTag || f.Kind == ex
 
 // source is the input of a SELECT.
 type source struct {
+	memory *alloc.Allocator // for the lists of a query of this source
 	fields []field
 	byRef  map[fieldRef]int
 
@@ -53,14 +55,14 @@ type request struct {
 	partition int // how many of the first keys of order define the partitions
 }
 
-func newSource(fields []field) *source {
-	s := &source{fields: fields, byRef: make(map[fieldRef]int, len(fields))}
+func newSource(m *alloc.Allocator, fields []field) *source {
+	s := &source{memory: m, fields: fields, byRef: make(map[fieldRef]int, len(fields))}
 	for i := range fields {
 		ref := &fields[i].ref
 		if _, taken := s.byRef[*ref]; taken { // the columns of a subquery may have equal names
 			ref.name = fmt.Sprintf("%s\x00%d", ref.name, i)
 		}
-		s.byRef[*ref] = i
+		alloc.Put(m, s.byRef, *ref, i)
 	}
 	return s
 }
@@ -130,7 +132,7 @@ func (p *planner) source(from *sql.Source, joined bool) (s *source, err error) {
 	case t.List != nil:
 		s = p.derived(t.Columns, qualifiers, prefix, t.List)
 	default:
-		s = tableSource(t, qualifiers, prefix)
+		s = tableSource(p.env.Memory, t, qualifiers, prefix)
 		s.read = func(r request) (*exec.Node, error) { return p.readTable(s, r) }
 	}
 	if err != nil {
@@ -140,8 +142,8 @@ func (p *planner) source(from *sql.Source, joined bool) (s *source, err error) {
 }
 
 // tableSource returns the source for a stored table, without its read function.
-func tableSource(t *Table, qualifiers []string, prefix string) *source {
-	fields := make([]field, 0, 1+len(t.Columns)+len(t.Tags))
+func tableSource(m *alloc.Allocator, t *Table, qualifiers []string, prefix string) *source {
+	fields := alloc.Make[field](m, 1+len(t.Columns)+len(t.Tags))[:0]
 	add := func(kind exec.FieldKind, hidden bool, columns ...sql.Column) {
 		for i, c := range columns {
 			fields = append(fields, field{exec.Field{Column: c, Kind: kind, Index: i}, qualifiers, fieldRef{prefix, c.Name}, hidden, notTime})
@@ -155,7 +157,7 @@ func tableSource(t *Table, qualifiers []string, prefix string) *source {
 		name := sql.Column{Name: "tbname", Type: sql.TypeVarchar, Length: catalog.MaxNameBytes}
 		fields = slices.Insert(fields, len(t.Columns), field{exec.Field{Column: name, Kind: exec.FieldTableName}, qualifiers, fieldRef{prefix, name.Name}, true, notTime})
 	}
-	s := newSource(fields)
+	s := newSource(m, fields)
 	s.table, s.time, s.ordered = t, fields[0].expr(), !t.Super
 	return s
 }
@@ -173,13 +175,13 @@ func (p *planner) subquery(q *sql.Select, qualifiers []string, prefix string) (*
 
 // derived returns a source for rows that the coordinator has. rows is as for Table.List.
 func (p *planner) derived(columns []sql.Column, qualifiers []string, prefix string, rows func([]sql.Expr) *exec.Node) *source {
-	fields := make([]field, len(columns))
+	fields := alloc.Make[field](p.env.Memory, len(columns))
 	for i, c := range columns {
 		fields[i] = field{Field: exec.Field{Column: c, Kind: exec.FieldColumn}, qualifiers: qualifiers, ref: fieldRef{prefix, c.Name}}
 	}
-	s := newSource(fields)
+	s := newSource(p.env.Memory, fields)
 	s.read = func(r request) (*exec.Node, error) {
-		in := stage{rows(unqualified(r.where)), &exprList{}}
+		in := stage{rows(unqualified(r.where)), listOf(p.env.Memory)}
 		for i := range s.fields {
 			in.holds.add(s.fields[i].expr())
 		}
