@@ -76,7 +76,7 @@ func newTestHost(t *testing.T) *testHost {
 	h.view.Store(&meta.View{})
 	h.SetSplitProgress(2, plan.SplitProgress{})
 	throttle := func(_ context.Context, bytes int) error { h.throttled.Add(int64(bytes)); return nil }
-	running.Go(func() { _ = New(h, throttle, log).Run(t.Context()) })
+	running.Go(func() { _ = New(h, nil, throttle, log).Run(t.Context()) })
 	t.Cleanup(running.Wait)
 	return h
 }
