@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/consensus"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
@@ -65,7 +66,7 @@ type MasterConfig struct {
 	Recovered       bool
 	BalanceInterval time.Duration // BalanceConfig.Interval
 	// Now returns the time for HLC timestamps. If it is nil, the wall clock is used.
-	Now func() time.Time
+	Now func() hlc.Timestamp
 }
 
 const (

@@ -116,7 +116,7 @@ func RejectLevel(need, current level.Level) meta.Result {
 // clusters see. Other commands use the wall clock, because plan.Next compares their times with it.
 func (m *Master) proposalTime(c command.Command) time.Time {
 	if _, isDefine := c.(command.Define); isDefine && m.cfg.Now != nil {
-		return m.cfg.Now()
+		return m.cfg.Now().Time()
 	}
 	return time.Now()
 }

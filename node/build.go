@@ -9,6 +9,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/mounts"
 	"github.com/tarbitrator/tarbitrator/internal/probe"
@@ -202,7 +203,7 @@ func (n *Node) buildServices() error {
 
 // graceClock implements query.Config.GraceClock. It reads the excess first. In the other order, an
 // operator who confirmed a clock jump between the two reads would shorten a grace period.
-func (n *Node) graceClock() (excess time.Duration, trusted time.Time) {
+func (n *Node) graceClock() (excess time.Duration, trusted hlc.Timestamp) {
 	return n.clockGuard.Excess(), n.clockGuard.Trusted()
 }
 
@@ -225,7 +226,7 @@ func (n *Node) buildHTTPServer(memory int64) (err error) {
 	}, n.log)
 	statements := newTimedRunner(n.history, n.engine)
 	points := schemaless.New(schemaless.Config{
-		Engine: n.engine, View: n.host.View, Now: n.clockGuard.Now, Observe: statements.observeBatch,
+		Engine: n.engine, View: n.host.View, Observe: statements.observeBatch,
 		MemoryBytes: memory, MaxWait: c.MaxRetryWaitTime, Replica: c.Replica,
 	}, n.log)
 	metrics := api.Metrics(n.log, statements.seconds, points.Metrics(), api.Collectors{

@@ -201,7 +201,7 @@ func (b *batcher) propose(ctx context.Context, waiters []*waiter) {
 	applied := b.v.position()
 	// Round the clock down and count from there. HLC timestamps with small low bits compress
 	// well in compacted blocks.
-	wall := b.v.trustedTime().UnixNano() &^ (1<<block.HLCShift - 1)
+	wall := int64(b.v.trustedTime()) &^ (1<<block.HLCShift - 1)
 	header := op.EntryHeader{
 		First:     b.clock.Next(wall, b.raiseFloor(applied.HLCTime)),
 		Origin:    b.v.cfg.Origin(),

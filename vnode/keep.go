@@ -29,7 +29,7 @@ import (
 // passed: the time then, minus KEEP. The result is never in the range that has already expired.
 func (v *Vnode) OldestWritable(after time.Duration) int64 {
 	applied := v.position()
-	return max(v.cfg.Precision.Of(v.trustedTime().Add(after-v.cfg.retention().Keep(applied))), v.cfg.retention().VisibleFrom(applied))
+	return max(v.cfg.Precision.Of(v.trustedTime().Time().Add(after-v.cfg.retention().Keep(applied))), v.cfg.retention().VisibleFrom(applied))
 }
 
 // lowDiskDelay is how long disk space must stay low before a grace period ends early. It is long
@@ -82,7 +82,7 @@ func (v *Vnode) stepClock(term id.Term, applied catalog.Applied, elapsed time.Du
 	if !v.cfg.Disk.LowSpace() && !v.diskFull() {
 		clock.lowDiskFor = 0
 	}
-	wall, mode := hlc.At(v.trustedTime()), op.AgeSteady
+	wall, mode := v.trustedTime(), op.AgeSteady
 	now := clock.step(wall, applied.RetentionTime, elapsed)
 	// Follow a wall clock that is far ahead at once if the operator has confirmed it.
 	wallFarAhead := now+hlc.Timestamp(timeUpdateInterval(applied.Expiry.Keep)) < wall

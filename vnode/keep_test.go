@@ -482,7 +482,7 @@ func TestKeepGraceSurvivesWrongClock(t *testing.T) {
 	t.Run("ahead without confirmation", func(t *testing.T) {
 		a := newAgingLeader(t, hourKeepConfig(t))
 		write(t, a.Vnode, op.SetKeep{Keep: 10 * time.Minute, Grace: grace})
-		a.cfg.TrustedTime = func() time.Time { return a.wall }
+		a.cfg.TrustedTime = func() hlc.Timestamp { return hlc.At(a.wall) }
 		a.now = func() time.Time { return a.wall.Add(2 * grace) }
 		a.advance(5 * time.Minute)
 		write(t, a.Vnode, op.SetKeep{Keep: time.Hour, Grace: grace})

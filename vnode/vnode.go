@@ -73,7 +73,7 @@ type Config struct {
 	Peers func() []Peer
 	// TrustedTime is the clock for HLC timestamps and KEEP. It must not follow an unconfirmed
 	// forward jump. Nil means the wall clock that is passed to Open.
-	TrustedTime func() time.Time
+	TrustedTime func() hlc.Timestamp
 	// ClockConfirmed, if set, reports whether the operator has just confirmed TrustedTime.
 	ClockConfirmed func() bool
 	// Origin returns the cluster ID that marks new local writes, so that pipes can determine where a row was
@@ -177,9 +177,9 @@ func Open(cfg Config, checkpointed id.Index, rep Replicator, now func() time.Tim
 	return v, nil
 }
 
-func (v *Vnode) trustedTime() time.Time {
+func (v *Vnode) trustedTime() hlc.Timestamp {
 	if v.cfg.TrustedTime == nil {
-		return v.now()
+		return hlc.At(v.now())
 	}
 	return v.cfg.TrustedTime()
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -146,7 +145,7 @@ func (v *Vnode) prepareBody(cmd op.Op) ([]byte, error) {
 	case op.Alter:
 		return op.Append(nil, cmd), cmd.Check()
 	case op.SetKeep:
-		cmd.Wall = hlc.At(v.trustedTime())
+		cmd.Wall = v.trustedTime()
 		if v.diskFull() {
 			cmd.Grace = 0
 		}

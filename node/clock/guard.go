@@ -48,6 +48,9 @@ var fileMagic = checkfile.Magic{'T', 'A', 'R', 'C', 'L', 'C', 'K', '1'}
 // timestamps, which never decrease, expiring rows, and purging the trash. It is safe for
 // concurrent use.
 //
+// After an outage this time can be days behind, so it must never become the timestamp of a row.
+// It therefore has the type hlc.Timestamp. Rows and NOW take a time.Time from the wall clock.
+//
 // The second clock that confirms a jump may be that of another host or of the
 // arbitrator, that of a pipe's sink, systemd-timesyncd, or the operator
 // (ALTER CLUSTER TRUST CLOCK).
@@ -81,9 +84,9 @@ func NewGuard(c *Clock, dir string, log *slog.Logger) *Guard {
 }
 
 // Now returns the cluster's median time, without any unconfirmed jump ahead.
-func (g *Guard) Now() time.Time {
+func (g *Guard) Now() hlc.Timestamp {
 	now := g.clock.Now()
-	return now.Add(-g.state.Load().Excess(g.clock.offsetOf(now)))
+	return hlc.At(now.Add(-g.state.Load().Excess(g.clock.offsetOf(now))))
 }
 
 // Excess returns the size of the unconfirmed jump ahead, or zero if there is none.
@@ -94,9 +97,9 @@ func (g *Guard) Excess() time.Duration {
 // Trusted returns the last trusted time plus the time that has elapsed since. Unlike Now,
 // it also ignores an unconfirmed jump back. After an outage it is behind the real time, so a
 // deadline must add Excess.
-func (g *Guard) Trusted() time.Time {
+func (g *Guard) Trusted() hlc.Timestamp {
 	now := g.clock.Now()
-	return now.Add(g.state.Load().Trusted() - g.clock.offsetOf(now))
+	return hlc.At(now.Add(g.state.Load().Trusted() - g.clock.offsetOf(now)))
 }
 
 // Observe reports that an independent clock shows t now.
@@ -157,7 +160,7 @@ func (g *Guard) Run(ctx context.Context) error {
 		excess := g.state.Load().Excess(g.clock.offsetOf(now))
 		changed := (excess > 0) != (g.jump.Load() != nil)
 		// The trusted time moves as time passes, and in either direction when a jump is confirmed.
-		if trusted := g.Trusted().Round(0); changed || trusted.Sub(saved).Abs() >= saveInterval {
+		if trusted := g.Trusted().Time(); changed || trusted.Sub(saved).Abs() >= saveInterval {
 			saved = trusted
 			if err := checkfile.Write(g.path, fileMagic, binary.BigEndian.AppendUint64(nil, uint64(hlc.At(trusted)))); err != nil {
 				g.log.Warn("cannot save the last trusted time; the next start may report a clock jump", "err", err)

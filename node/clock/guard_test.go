@@ -58,7 +58,7 @@ func TestSecondClockConfirmsJump(t *testing.T) {
 			for range 2 {
 				runGuard(t, dir, 0, nil, func(g *Guard) {
 					g.Observe(time.Now().Add(-time.Hour)) // a clock that disagrees
-					if behind := time.Since(g.Now()); behind < weekend || len(g.Findings("h")) != 1 {
+					if behind := time.Since(g.Now().Time()); behind < weekend || len(g.Findings("h")) != 1 {
 						t.Errorf("%s: before the confirmation: %v behind, alarms %v", name, behind, g.Findings("h"))
 					}
 				})
@@ -66,7 +66,7 @@ func TestSecondClockConfirmsJump(t *testing.T) {
 			runGuard(t, dir, 0, c.others, func(g *Guard) {
 				c.confirm(g)
 				time.Sleep(2 * checkInterval)
-				if behind := time.Since(g.Now()); behind != 0 || len(g.Findings("h")) != 0 {
+				if behind := time.Since(g.Now().Time()); behind != 0 || len(g.Findings("h")) != 0 {
 					t.Errorf("%s: after the confirmation: %v behind, alarms %v", name, behind, g.Findings("h"))
 				}
 			})
@@ -99,7 +99,7 @@ func TestLowerTrustedTimeIsSaved(t *testing.T) {
 					time.Sleep(checkInterval / 2) // between two checks of run
 					confirm(g)
 					time.Sleep(2 * checkInterval)
-					if ahead := time.Until(g.Trusted()); ahead > time.Minute {
+					if ahead := time.Until(g.Trusted().Time()); ahead > time.Minute {
 						t.Errorf("the trusted time is still %v ahead", ahead)
 					}
 				})
@@ -153,7 +153,7 @@ func FuzzClockFile(f *testing.F) {
 		c := New(time.Now, nil, nil, log)
 		g := NewGuard(c, dir, log)
 		c.step(nil, 0)
-		if ahead := time.Until(g.Now()); ahead > time.Minute {
+		if ahead := time.Until(g.Now().Time()); ahead > time.Minute {
 			t.Errorf("the guard is %v ahead of the clock", ahead)
 		}
 	})

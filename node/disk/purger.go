@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
@@ -34,9 +35,9 @@ const (
 // DROP. An item therefore expires only after this process has also seen it in the trash for
 // DropGrace or apply.MinGrace, whichever is shorter, by the monotonic clock.
 type Purger struct {
-	Now        func() time.Time   // without unconfirmed clock jumps
-	Trash      func() []TrashItem // oldest drop first
-	SpaceLevel func() SpaceLevel  // the free space level of this host's disk, or of one that it purges for
+	Now        func() hlc.Timestamp // without unconfirmed clock jumps
+	Trash      func() []TrashItem   // oldest drop first
+	SpaceLevel func() SpaceLevel    // the free space level of this host's disk, or of one that it purges for
 	Purge      func(context.Context, sql.Dropped) error
 	Log        *slog.Logger
 
@@ -74,7 +75,7 @@ func (t TrashItem) purgeDelay() time.Duration {
 func (p *Purger) Run(ctx context.Context) error {
 	for last := time.Now(); loop.Tick(ctx, purgeInterval) == nil; {
 		now := time.Now()
-		p.purgeDue(ctx, p.Now(), now.Sub(last))
+		p.purgeDue(ctx, p.Now().Time(), now.Sub(last))
 		last = now
 	}
 	return nil

@@ -17,6 +17,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus/core"
 	"github.com/tarbitrator/tarbitrator/consensus/peer"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -66,7 +67,7 @@ type Config struct {
 	Notified func() []alarm.Notified
 	Hints    Hints // unreliable information about other hosts, such as gossip; may be nil
 	// Now returns the time for HLC timestamps. If it is nil, the wall clock is used.
-	Now func() time.Time
+	Now func() hlc.Timestamp
 	// Settings are the configuration keys that must be equal on all hosts.
 	Settings map[string]string
 }

@@ -34,9 +34,9 @@ func newAlignHost(t *testing.T) *alignHost {
 	s := &alignHost{testHost: newTestHost(t, nil), calls: -1}
 	s.engine = withCluster(s.engine, s)
 	now := time.Now()
-	s.engine.config.GraceClock = func() (time.Duration, time.Time) { // each drop gets its own id
+	s.engine.config.GraceClock = func() (time.Duration, hlc.Timestamp) { // each drop gets its own id
 		now = now.Add(time.Second)
-		return 0, now
+		return 0, hlc.At(now)
 	}
 	return s
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/internal/conf"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
@@ -85,7 +86,7 @@ type Config struct {
 	DropGrace time.Duration
 	// GraceClock returns the last trusted time, at which a grace period starts, and how far the clock
 	// is ahead of it while a jump is unconfirmed. The default is no jump and time.Now.
-	GraceClock func() (jump time.Duration, start time.Time)
+	GraceClock func() (jump time.Duration, start hlc.Timestamp)
 	// Throttle is the rate limiter for backups: it blocks until the given number of bytes may be
 	// read. Default: no limit.
 	Throttle func(ctx context.Context, bytes int) error
@@ -131,7 +132,7 @@ func New(config Config, cluster Cluster, log *slog.Logger) *Engine {
 	config.MaxWait = cmp.Or(config.MaxWait, 20*time.Second)
 	config.Zone = cmp.Or(config.Zone, time.Local)
 	if config.GraceClock == nil {
-		config.GraceClock = func() (time.Duration, time.Time) { return 0, time.Now() }
+		config.GraceClock = func() (time.Duration, hlc.Timestamp) { return 0, hlc.At(time.Now()) }
 	}
 	if config.DiskUsage == nil {
 		config.DiskUsage = func() *disk.Usage { return nil }

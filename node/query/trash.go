@@ -45,7 +45,8 @@ func (e *Engine) Grace() meta.Grace {
 // If the clock has jumped ahead and the jump is not yet confirmed, the period is longer by the
 // jump. Otherwise, confirming a jump of a week would end a period of one day at once.
 func (e *Engine) graceOf(length time.Duration) meta.Grace {
-	jump, start := e.config.GraceClock()
+	jump, trusted := e.config.GraceClock()
+	start := trusted.Time()
 	return meta.Grace{Dropped: start.UnixMilli(), Until: start.Add(jump + length).UnixMilli()}
 }
 

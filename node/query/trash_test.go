@@ -11,6 +11,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
@@ -174,7 +175,7 @@ func TestUndropAsAtCatalogLimit(t *testing.T) {
 // shortened KEEP must include an unconfirmed jump.
 func TestKeepGraceIncludesClockJump(t *testing.T) {
 	const grace, jump = 20 * time.Minute, 31 * time.Minute
-	e := &Engine{config: Config{DropGrace: grace, GraceClock: func() (time.Duration, time.Time) { return jump, time.Now() }}}
+	e := &Engine{config: Config{DropGrace: grace, GraceClock: func() (time.Duration, hlc.Timestamp) { return jump, hlc.At(time.Now()) }}}
 	parsed, err := sql.Parse("ALTER DATABASE d KEEP 5")
 	if err != nil {
 		t.Fatal(err)

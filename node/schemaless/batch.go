@@ -51,7 +51,7 @@ type Batch struct {
 	rejected        RejectedError
 }
 
-// Now returns the time of the request.
+// Now returns the time of the request by this host's wall clock, like NOW in SQL.
 func (b *Batch) Now() time.Time { return b.now }
 
 // Reject counts a point that can never be stored.

@@ -26,7 +26,6 @@ import (
 type Config struct {
 	Engine  *query.Engine
 	View    func() *meta.View
-	Now     func() time.Time                                                     // the time of points that have no timestamp
 	Observe func(ctx context.Context, rows int64, took time.Duration, err error) // receives the result of each Write
 
 	MemoryBytes int64         // statementMemory; chunks may use a quarter as much, and the cache of series an eighth
@@ -85,7 +84,7 @@ func (w *Writer) Write(ctx context.Context, s access.Session, p *Protocol, bytes
 	start := time.Now()
 	defer func() { w.config.Observe(ctx, stored, time.Since(start), err) }()
 	s.Database = strings.ToLower(s.Database)
-	b := &Batch{w: w, ctx: ctx, session: s, protocol: p, now: w.config.Now(), chunkBytes: min(minChunkBytes+2*bytes, maxChunkBytes)}
+	b := &Batch{w: w, ctx: ctx, session: s, protocol: p, now: start, chunkBytes: min(minChunkBytes+2*bytes, maxChunkBytes)}
 	leave, err := w.admit(b)
 	if err != nil {
 		return 0, err

@@ -198,3 +198,16 @@ func TestShorterKeepBeforeClockIsConfirmed(t *testing.T) {
 	query(t, c, "ALTER DATABASE d KEEP 365")
 	awaitRowCount(t, c, "d.t", 3)
 }
+
+// After a long outage the guarded time is behind. A line without a timestamp still gets the time of NOW.
+func TestLineTimeAfterOutage(t *testing.T) {
+	t.Parallel()
+	h, c := startSingle(t)
+	query(t, c, "CREATE DATABASE d VGROUPS 1")
+	checkLines(t, h, "tank v=1", 0)
+	bootWithClock(t, h, 48*time.Hour)
+	checkLines(t, h, "tank v=2", 0)
+	c = dial(t, h)
+	checkCells(t, c, "SELECT v FROM d.tank WHERE _ts < NOW - 1d", "1")
+	checkCells(t, c, "SELECT v FROM d.tank WHERE _ts BETWEEN NOW - 1h AND NOW", "2")
+}
