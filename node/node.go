@@ -286,6 +286,7 @@ func (n *Node) start() error {
 	n.components.start("own disk space", n.withdrawWhileFull)
 	n.components.start("prune", n.pruneWhileBehind)
 	n.components.start("disk usage", n.watchDiskUsage)
+	n.components.start("table expiry", n.expireTables)
 	n.components.start("orphans", n.deleteOrphans)
 	n.components.start("keep", n.expireRows)
 	n.components.start("last holder", n.lagTracker.run)

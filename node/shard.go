@@ -6,15 +6,17 @@ import (
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loop"
 	"github.com/tarbitrator/tarbitrator/node/host"
+	"github.com/tarbitrator/tarbitrator/node/schemaless"
 	"github.com/tarbitrator/tarbitrator/vnode"
 )
 
 // This file connects the host to its vnodes, the local replicas of database shards, which node/host
-// knows only as host.Shard. It opens them and looks them up for statements. Two goroutines visit
-// them periodically, to expire old rows and to free the memory of purged tables. node/host owns the
-// set of vnodes.
+// knows only as host.Shard. It opens them and looks them up for statements. Three goroutines visit
+// them periodically, to expire old rows and unused tables, and to free the memory of purged tables.
+// node/host owns the set of vnodes.
 
 // openShard opens a replica for node/host.
 func (n *Node) openShard(s host.Spec) (host.Shard, error) {
@@ -23,6 +25,8 @@ func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 		Disk: n.disk.Stores(), CheckSnapshotSpace: n.disk.AdmitSnapshotChunk, TrustedTime: n.clockGuard.Now, ClockConfirmed: n.clockGuard.JustTrusted, MaxFuture: n.config.MaxFutureTime,
 		Peers:           func() []vnode.Peer { return n.repairPeers(s.Group) },
 		CheckWriteSpace: func() error { return n.admitRows(s.Group) },
+		IsSeries:        schemaless.IsSeries,
+		LogCompacted:    func(after id.Index) bool { return n.logCompacted(s.Group, after) },
 		PeerWithdrawn:   func() bool { return n.peerDisks().Withdrawn[s.Group] },
 		ConfirmCopies:   func(ctx context.Context) error { return n.groups.ConfirmCopies(ctx, s.Group) },
 		ReserveCatalog: func(bytes int64, allGroups bool) (func(), error) {
@@ -84,6 +88,37 @@ func (n *Node) expireRows(ctx context.Context) error {
 		cancel()
 	}
 	return nil
+}
+
+// expireTables removes unused tables from the vgroups that this host leads. The vgroups take turns
+// page by page, which limits the load on the log.
+func (n *Node) expireTables(ctx context.Context) error {
+	for loop.Tick(ctx, expiryInterval) == nil {
+		for more := true; more && ctx.Err() == nil; {
+			more = false
+			for _, v := range n.localVnodes() {
+				more = n.expireNextTables(ctx, v) || more
+			}
+		}
+	}
+	return nil
+}
+
+// expireNextTables gives v one turn, and reports whether it needs another. It skips the new vgroups of
+// a split, which receive their tables before their rows.
+func (n *Node) expireNextTables(ctx context.Context, v *vnode.Vnode) (more bool) {
+	view := n.host.View()
+	if g, ok := view.Group(v.Group()); !ok || !view.Serves(g) || !view.Level.Has(level.Second) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, expiryTimeout)
+	defer cancel()
+	more, err := v.ExpireTables(ctx)
+	if err != nil {
+		n.log.Debug("expiring tables failed; retrying in the next pass", "group", v.Group(), "err", err)
+		return false
+	}
+	return more
 }
 
 // localVnodes returns the local replicas, sorted by group.

@@ -94,6 +94,12 @@ func (n *Node) walBudget(g id.Group) (bytes uint64, known bool) {
 	return db.Options.RetentionBytes(n.disk.Usage().DiskBytes), known
 }
 
+// logCompacted reports whether the WAL has discarded the entry of g that follows an index.
+func (n *Node) logCompacted(g id.Group, after id.Index) bool {
+	_, err := n.wal.Term(g, after)
+	return errors.Is(err, wal.ErrCompacted)
+}
+
 // RetentionBudget returns the retention budget that remains on this host for a stream that needs the
 // entries after the given index. It does not block.
 //
@@ -103,7 +109,7 @@ func (n *Node) walBudget(g id.Group) (bytes uint64, known bool) {
 func (h pipeHost) RetentionBudget(g id.Group, after id.Index) (r pipes.RetentionBudget) {
 	n := h.node
 	r.BudgetBytes, _ = n.walBudget(g)
-	if _, err := n.wal.Term(g, after); errors.Is(err, wal.ErrCompacted) {
+	if n.logCompacted(g, after) {
 		return r
 	}
 	r.LeftBytes = r.BudgetBytes - min(r.BudgetBytes, n.wal.Pinned(g, after))

@@ -30,6 +30,15 @@ import (
 // with the version of that first insert. Every statement before the first insert is visible
 // to the read. Every later one has a larger version and wins, here and on every sink.
 func (v *Vnode) Restore(ctx context.Context, tables []op.TableRows) error {
+	err := v.reserveAndFill(ctx, tables)
+	if errors.Is(err, fault.ErrNoTable) { // an empty table may have expired between the two writes
+		err = v.reserveAndFill(ctx, tables)
+	}
+	return err
+}
+
+// reserveAndFill makes one attempt of Restore.
+func (v *Vnode) reserveAndFill(ctx context.Context, tables []op.TableRows) error {
 	empty := slices.Clone(tables)
 	for i := range empty {
 		empty[i].Rows = scan.EmptyLike(empty[i].Rows)

@@ -99,7 +99,7 @@ func (v *validator) addBlock(h *block.Header, s *catalog.Schema) error {
 func (v *validator) checkStatement(kind op.Kind, body []byte) error {
 	d := new(unpack.Checked(body))
 	switch kind {
-	case op.KindSeal, op.KindAge, op.KindSetPipes, op.KindPin, op.KindNewSeries, op.KindDigest:
+	case op.KindSeal, op.KindAge, op.KindSetPipes, op.KindPin, op.KindNewSeries, op.KindDigest, op.KindMarkTables, op.KindExpireTables:
 		return nil // only numbers, which this process has encoded
 	case op.KindDeliver:
 		v.measureDelivery(d)

@@ -76,6 +76,11 @@ type Config struct {
 	TrustedTime func() hlc.Timestamp
 	// ClockConfirmed, if set, reports whether the operator has just confirmed TrustedTime.
 	ClockConfirmed func() bool
+	// IsSeries reports whether a collector has created a table, which then expires after its last row.
+	// Nil means never.
+	IsSeries func(*catalog.Table) bool
+	// LogCompacted reports whether this host has discarded the log entry that follows an index. Nil means never.
+	LogCompacted func(after id.Index) bool
 	// Origin returns the cluster ID that marks new local writes, so that pipes can determine where a row was
 	// written. It changes with each tnode recover. It must not block. Nil means Cluster.
 	Origin func() id.Cluster
@@ -125,6 +130,7 @@ type Vnode struct {
 	splitSequence atomic.Uint64 // number of the last batch sent for a split
 	superseded    atomic.Bool   // a split has replaced this vgroup with new ones
 	steady        steadyClock   // the clock for KEEP (keep.go); owned by the caller of AdvanceRetentionTime
+	sweep         tableSweep    // the search for unused tables (expire.go); owned by the caller of ExpireTables
 	abandoned     atomic.Bool   // the replica is about to be removed, so Close does not flush
 
 	stop    context.CancelFunc // cancels stopped, which ends Run

@@ -42,8 +42,18 @@ func Summarize(ctx context.Context, v Source, cursor *Cursor, span block.Range, 
 				sum.Add(summaryOf(s.Identity(), s.Schema(), nil))
 			}
 		}
-		scanner.onTable = func(t catalog.TableWithSchema) { sum.Add(summaryOf(t.Identity(), t.ReadSchema, t.Table)) }
+		// Each cluster expires its own series, so their definitions count only with their first rows.
+		var deferred Summary
+		scanner.onTable = func(t catalog.TableWithSchema) {
+			deferred = summaryOf(t.Identity(), t.ReadSchema, t.Table)
+			if !t.HasSeriesName() {
+				sum.Add(deferred)
+				deferred = Summary{}
+			}
+		}
 		scanner.onRowRange = func(_ catalog.TableWithSchema, _ block.Range, rows block.RowSum) {
+			sum.Add(deferred)
+			deferred = Summary{}
 			sum.Add(Summary{Rows: rows.Rows, Sum: rows.Sum})
 		}
 		if err := scanner.step(ctx); err != nil {

@@ -30,7 +30,7 @@ import (
 type Outcome struct {
 	Result  op.Result
 	Fault   fault.Code
-	Pos     catalog.ObjectID // log position of a statement that adopts tables in a split, or of a KindDigest
+	Pos     catalog.ObjectID // log position of a statement that adopts tables in a split, or of a KindDigest or KindMarkTables
 	Version block.Version    // the statement's HLC timestamp and origin cluster; set by the proposer, not by Apply
 }
 
@@ -224,6 +224,10 @@ func (a *applier) applyStatement(kind op.Kind, body []byte) (Outcome, error) {
 	case kind == op.KindDigest:
 		a.slice = new(op.DecodeSlice(&d))
 		return Outcome{Pos: a.pos}, d.End()
+	case kind == op.KindMarkTables:
+		return a.markTables(&d)
+	case kind == op.KindExpireTables:
+		return a.expireTables(&d)
 	case kind == op.KindAdoptTables:
 		return a.adoptTables(&d)
 	case kind == op.KindAdoptRows:

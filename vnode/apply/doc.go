@@ -32,7 +32,8 @@
 // # Other sources of statements
 //
 // Everything that changes the visible data is a statement. The leader logs the time by which rows
-// expire (keep.go). A pipe from another cluster merges tables (merge.go), and stores rows together
+// expire (keep.go), and removes tables that have no rows left (expire.go).
+// A pipe from another cluster merges tables (merge.go), and stores rows together
 // with its checkpoint (pipe_sink.go). An outgoing pipe pins the log (pipe_source.go). A split seals
 // the old vgroup and fills the new ones (split.go).
 //

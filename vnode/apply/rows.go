@@ -231,5 +231,6 @@ func (a *applier) insertSingle(s *singleRows) (Outcome, error) {
 // trackNewestWrite updates t.NewestWrite for a row or range tombstone with the version v. A pipe uses
 // that bound to skip the search for conflicts when its rows are newer.
 func (a *applier) trackNewestWrite(t *catalog.Table, v block.Version) {
+	a.trackChange(t)
 	t.NewestWrite = max(cmp.Or(t.NewestWrite, max(a.applied.HLCTime, a.version.HLCTime)), v.HLCTime)
 }

@@ -33,11 +33,11 @@ type Config struct {
 type State struct {
 	LiveView
 	log      *slog.Logger
-	editor   catalog.Editor       // write access to the LiveView's catalog
-	executed []executed           // outcomes of the database-wide statements that the mnode may send again
-	owners   catalog.SeriesOwners // the table of each series, other than a table's first
-	openedAt id.Index             // last entry that the store held when it was opened; Apply skips entries up to it
-	slice    *scan.Slice          // opened by the last Apply; see TakeSlice
+	editor   catalog.Editor                        // write access to the LiveView's catalog
+	executed []executed                            // outcomes of the database-wide statements that the mnode may send again
+	owners   catalog.SeriesOwners                  // the table of each series, other than a table's first
+	marks    map[catalog.ObjectID]catalog.ObjectID // the candidates for expiry, and the position that marked them
+	slice    *scan.Slice                           // opened by the last Apply; see TakeSlice
 
 	// Scratch memory:
 	tails  scan.Packer   // combines small blocks in memory
@@ -89,7 +89,7 @@ func (s *State) load(records store.Records, snapshotIndex id.Index) error {
 		return err
 	}
 	s.owners, err = catalog.ReadSeriesOwners(records)
-	return errors.Join(err, s.loadPipeState(records),
+	return errors.Join(err, s.loadPipeState(records), s.loadMarks(records),
 		catalog.WalkObjects(records, []byte{catalog.KeyRangeTombstones}, checkTombstones),
 		catalog.WalkObjects(records, []byte{catalog.KeySharedRangeTombstones}, checkTombstones),
 		catalog.WalkObjects(records, []byte{catalog.KeyDedup}, func(index catalog.ObjectID, record []byte) error {

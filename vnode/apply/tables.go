@@ -66,6 +66,7 @@ func (a *applier) putObject(of catalog.ObjectID, record []byte) []byte {
 // putTable stores a table that is new, has changed, or leaves the trash. t must be a new table or
 // a clone, which no reader has yet.
 func (a *applier) putTable(t *catalog.Table) {
+	a.trackChange(t)
 	t.ShareRecord(a.putObject(t.ID, catalog.AppendTable(nil, t)))
 	a.state.editor.PutTable(t)
 }

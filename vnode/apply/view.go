@@ -33,8 +33,9 @@ import (
 // A LiveView follows the log, so two calls may see different entries. Each call that returns rows, or
 // combines tables with records, holds the store's lock and sees the state at one log index.
 type LiveView struct {
-	cfg   Config
-	store *store.Store
+	cfg      Config
+	store    *store.Store
+	openedAt id.Index // last entry that the store held when it was opened; Apply skips entries up to it
 
 	// Written by Apply, and safe to read without the store's lock:
 	catalog        *catalog.Catalog

@@ -78,6 +78,13 @@ func (c Editor) PutTable(t *Table) {
 	t.Stable.children.Add(1)
 }
 
+// RemoveTable removes a visible table permanently.
+func (c Editor) RemoveTable(of ObjectID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.removeLocked(of)
+}
+
 // freeNameLocked removes a name from the hidden child that holds it, if any.
 func (c *Catalog) freeNameLocked(name string) {
 	if t := c.tables[name]; t != nil && t.Hidden() {

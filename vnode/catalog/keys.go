@@ -25,6 +25,7 @@ const (
 	KeySkips           = 'k' // the checksum of the skipped entries (see vnode/skip.go)
 	KeyDedup           = 'r' // index: the statement ids of an entry (see vnode/apply/dedup.go)
 	KeySplit           = 's' // the seal and the last batch of a split (see vnode/apply/split.go)
+	KeyExpiryMark      = 'x' // id: the statement that marked the table (see vnode/apply/expire.go)
 	KeyRangeTombstones = 'z' // series: its range tombstones
 
 	// Records of replication between clusters.

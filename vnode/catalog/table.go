@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -76,6 +77,9 @@ type Table struct {
 	// NewestWrite is an upper bound of the HLC timestamps of the table's rows and range tombstones,
 	// or zero if unknown. It is not persisted, and is guarded by the store's lock.
 	NewestWrite hlc.Timestamp
+	// LastChange is the last entry that changed the table or its rows, or zero if none has since the
+	// store was opened. It is not persisted, and is guarded by the store's lock.
+	LastChange id.Index
 }
 
 // neverWritten is Table.NewestWrite of a table without rows and range tombstones.
@@ -94,6 +98,13 @@ func (t *Table) StableID() ObjectID {
 		return 0
 	}
 	return t.Stable.ID
+}
+
+// HasSeriesName reports whether t is a child table with a name such as collectors generate: "t_" and
+// 32 hexadecimal digits.
+func (t *Table) HasSeriesName() bool {
+	digits, ok := strings.CutPrefix(t.Name, "t_")
+	return t.Stable != nil && ok && len(digits) == 32 && strings.Trim(digits, "0123456789abcdef") == ""
 }
 
 // Schema returns the current schema of the table.

@@ -48,6 +48,8 @@ const (
 	KindAdoptDrops      Kind = 33 // split: catalog.DropRecord values
 	KindNewSeries       Kind = 34 // pipe sink: start series without the local range tombstones
 	KindDigest          Kind = 36 // every replica hashes a Slice; requires level.Second
+	KindMarkTables      Kind = 40 // select the candidates for KindExpireTables; requires level.Second
+	KindExpireTables    Kind = 41 // remove the candidates that were not written since; requires level.Second
 )
 
 // Kind implements Op.
@@ -115,7 +117,7 @@ func (k Kind) datable() bool {
 // HasPipeData reports whether a statement may make a change that an outgoing pipe must ship.
 func HasPipeData(kind Kind, body []byte) bool {
 	switch kind {
-	case KindSetPipes, KindPin, KindAge, KindSetKeep, KindSeal, KindPurge, KindNewSeries, KindDigest:
+	case KindSetPipes, KindPin, KindAge, KindSetKeep, KindSeal, KindPurge, KindNewSeries, KindDigest, KindMarkTables, KindExpireTables:
 		return false
 	case KindDeliver:
 		d := unpack.Checked(body)

@@ -1,0 +1,33 @@
+package e2e
+
+import (
+	"fmt"
+	"testing"
+	"time"
+)
+
+// Series expire on both replicas and return through both hosts, whose caches still list them.
+func TestSeriesExpire(t *testing.T) {
+	t.Parallel()
+	pair := startCluster(t, 2, "dropGrace 0s")
+	c := pair.Client
+	const handMade = "t_0123456789abcdef0123456789abcdef"
+	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 2 DURATION 1h KEEP 10d")
+	query(t, c, "CREATE STABLE d.declared (ts TIMESTAMP, v DOUBLE) TAGS (k NCHAR(8), unused INT)")
+	query(t, c, "CREATE TABLE d."+handMade+" USING d.declared TAGS ('a', NULL)")
+	old := time.Now().Add(-48 * time.Hour)
+	lines := formatLines(10, fmt.Sprintf("oven,batch.no=# v=1 %d\ndeclared,k=# v=1 %[1]d", old.UnixNano()))
+	for _, h := range pair.Hosts {
+		checkLines(t, h, lines, 0)
+		checkPost(t, h, "/prometheus/v1/remote_write/d", remoteSeries(old, 0, "a", "1"), 204, "")
+	}
+	query(t, c, "CREATE TABLE d.spare USING d.oven TAGS ('x')")
+	query(t, c, "ALTER DATABASE d KEEP 1d")
+	await(t, "the series expire", func() bool { return len(query(t, c, "SHOW d.TABLES").Data) <= 2 })
+	checkCells(t, c, "SELECT table_name FROM information_schema.ins_tables WHERE db_name = 'd' ORDER BY table_name", "spare "+handMade)
+	checkCells(t, c, "SHOW d.DROPPED TABLES", "")
+	for i, h := range pair.Hosts {
+		checkLines(t, h, fmt.Sprintf("declared,k=%d v=2", i), 0)
+	}
+	checkCells(t, c, "SELECT k, v FROM d.declared ORDER BY k", "0 2 1 2")
+}
