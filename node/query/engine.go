@@ -188,6 +188,7 @@ func (e *Engine) Handlers() map[string]host.Handler {
 		ingest.MethodInsert:    route.PartHandler(e.writer.HandleInsert),
 		host.MethodDefine:      route.PartHandler(e.handleDefine),
 		route.MethodSuperTable: route.PartHandler(e.router.HandleSuperTable),
+		route.MethodMissing:    route.PartHandler(e.router.HandleMissing),
 		route.MethodWritable:   route.PartHandler(e.router.HandleWritable),
 		MethodAlign:            e.handleAlign,
 	}

@@ -10,7 +10,9 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/internal/unpack"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/vnode"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -23,6 +25,7 @@ import (
 //	FetchSchema         DescribePart       the current columns and tags
 //	CurrentSuperTable   HandleSuperTable   the current super table
 //	LookupSuperTable    HandleSuperTable   the super table, possibly about a second out of date
+//	MissingTables       HandleMissing      which of many tables do not exist
 //	FetchWritable       HandleWritable     the timestamps that the vgroup accepts
 //
 // The leader answers with a Part.
@@ -175,6 +178,64 @@ func SuperTableName(t *catalog.Table) string {
 		return ""
 	}
 	return t.Stable.Name
+}
+
+// MethodMissing is the RPC method that HandleMissing serves. It requires level.Second.
+const MethodMissing = "query.missing"
+
+// MissingTables asks the leader of g which of its tables do not exist.
+func (r *Router) MissingTables(ctx context.Context, db meta.Database, g id.Group, tables []string) (missing []string, err error) {
+	if !r.cluster.View().Level.Has(level.Second) {
+		return r.missingOneByOne(ctx, db, tables)
+	}
+	var body []byte
+	for _, name := range tables {
+		body = unpack.AppendPrefixed(body, name)
+	}
+	p, err := r.Forward(ctx, g, MethodMissing, body, nil)
+	if err != nil {
+		return nil, err
+	}
+	if len(p.Columns) != 1 {
+		return nil, ErrBadResponse
+	}
+	for i := range p.Rows {
+		missing = append(missing, p.Columns[0].Value(i).Text)
+	}
+	return missing, nil
+}
+
+// missingOneByOne is MissingTables for a leader that may run release 0.1.0.
+func (r *Router) missingOneByOne(ctx context.Context, db meta.Database, tables []string) (missing []string, err error) {
+	for _, name := range tables {
+		_, exists, err := r.fetchSuperTable(ctx, db, name)
+		if err != nil {
+			return nil, err
+		}
+		if !exists {
+			missing = append(missing, name)
+		}
+	}
+	return missing, nil
+}
+
+// HandleMissing returns one row for each of the length-prefixed names that no table has.
+func (r *Router) HandleMissing(ctx context.Context, g id.Group, names []byte) (*Part, error) {
+	v, ok := r.cluster.Vnode(g)
+	if !ok {
+		return nil, consensus.ErrNoGroup
+	}
+	if err := v.Read(ctx); err != nil {
+		return nil, err
+	}
+	p := NewPart(sql.Column{Name: "table_name", Type: sql.TypeVarchar, Length: catalog.MaxNameBytes})
+	d := unpack.Checked(names)
+	for len(d.Rest()) > 0 {
+		if name := catalog.DecodeName(&d); v.Table(name) == nil {
+			p.AddRow(sql.Value{Type: sql.TypeVarchar, Text: name})
+		}
+	}
+	return p, d.End()
 }
 
 // MethodWritable is the RPC method that HandleWritable serves.

@@ -125,8 +125,19 @@ func (b *Batch) flush() error {
 			points, refusals = points[n:], 0
 		case n > 1 && isTooLarge(err): // sparse rows expand in a wide table
 			maxBytes /= 2
+		case hasCodeOf(err, fault.ErrTooLarge): // the write had only this point
+			b.rejectPoint(&points[0], err)
+			points = points[1:]
 		case !mayBlamePoints(err), refusals == route.MaxAttempts:
 			return err
+		case hasCodeOf(err, fault.ErrCatalogFull):
+			before := len(points)
+			if points, err = b.shedNewSeries(points, err); err != nil {
+				return err
+			}
+			if len(points) == before { // another request has created the tables
+				refusals++
+			}
 		default:
 			if refusals++; refusals > 1 { // another sender's ALTER may not have reached every vgroup
 				time.Sleep(retryBackoff.Delay(refusals))
@@ -146,7 +157,7 @@ func isTooLarge(err error) bool {
 
 // mayBlamePoints reports whether changing a schema or rejecting some points could remove the cause of err.
 func mayBlamePoints(err error) bool {
-	return outcome.Of(err) == outcome.Refused && codeOf(err) != access.CodeDenied && !hasCodeOf(err, fault.ErrCatalogFull)
+	return outcome.Of(err) == outcome.Refused && codeOf(err) != access.CodeDenied
 }
 
 var retryBackoff = rate.Backoff{Min: 2 * time.Millisecond, Max: 250 * time.Millisecond}

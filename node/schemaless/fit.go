@@ -39,12 +39,14 @@ func (b *Batch) fitSchemas(points []point) error {
 // fitSchema is fitSchemas for the points of one super table.
 func (b *Batch) fitSchema(points []*point) error {
 	var overLimit []sql.Alteration
+	var catalogFull error
 	for range route.MaxAttempts {
 		s, err := b.fetchSchema(b.chunk.tables[points[0].tableIndex].series)
 		if err != nil {
 			return err
 		}
 		s.learnLimits(overLimit)
+		s.catalogFull = catalogFull
 		misfits := b.plan(s, points, func(*point, error) {})
 		changes := s.statements()
 		if len(changes) == 0 {
@@ -55,6 +57,10 @@ func (b *Batch) fitSchema(points []*point) error {
 		}
 		for _, q := range changes {
 			err := b.w.run(b.ctx, b.session, q)
+			if hasCodeOf(err, fault.ErrCatalogFull) {
+				catalogFull = err
+				break
+			}
 			if alter, ok := q.(*sql.AlterTable); ok && hasCodeOf(err, fault.ErrTableLimit) {
 				overLimit = append(overLimit, alter.Alteration)
 				break

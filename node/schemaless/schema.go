@@ -18,6 +18,7 @@ type schema struct {
 	name          sql.TableName
 	stored        route.Schema // zero if the table does not exist
 	columns, tags columnList
+	catalogFull   error // if set, the reason why no column or tag can be added
 }
 
 // A columnList is either the columns or the tags of a schema.
@@ -71,6 +72,10 @@ func (s *schema) extend(fields, tags []sql.Column) error {
 	spareTagBytes, err := s.tags.check(tags, &s.columns)
 	if err != nil {
 		return fmt.Errorf("%s: %w", s.name.Name, err)
+	}
+	grows := s.columns.lacksAny(fields) || s.tags.lacksAny(tags)
+	if grows && s.catalogFull != nil {
+		return s.catalogFull
 	}
 	s.columns.extend(fields, spareRowBytes)
 	s.tags.extend(tags, spareTagBytes)

@@ -201,6 +201,7 @@ func TestRemoteWrite(t *testing.T) {
 	h, c := startSingle(t)
 	one, at := math.Float64bits(1), linesTime
 	checkPost(t, h, path, "", 503, "Database not exist")
+	checkPost(t, h, path+".x", "", 400, "name of a database")
 	query(t, c, "CREATE DATABASE d PRECISION 'us'")
 	checkPost(t, h, path, "\x1a\x00", 204, "") // only metadata
 	checkPost(t, h, path, remoteSeries(at, one, "a", "1", "b", "2")+remoteSeries(at, stale, "b", "2", "a", "1", "c", "")+remoteSeries(at, stale, "a", "1,b=2"), 204, "")

@@ -2,6 +2,8 @@ package e2e
 
 import (
 	"fmt"
+	"net/http"
+	"strings"
 	"testing"
 	"time"
 )
@@ -30,4 +32,29 @@ func TestSeriesExpire(t *testing.T) {
 		checkLines(t, h, fmt.Sprintf("declared,k=%d v=2", i), 0)
 	}
 	checkCells(t, c, "SELECT k, v FROM d.declared ORDER BY k", "0 2 1 2")
+}
+
+func TestKnownSeriesAtCatalogLimit(t *testing.T) {
+	t.Parallel()
+	pair := startCluster(t, 2, "catalogMemory 1MiB")
+	c, first := pair.Client, pair.Hosts[0]
+	query(t, c, "CREATE DATABASE d REPLICA 2 VGROUPS 2")
+	checkLines(t, first, formatLines(20, "tank,n=# v=0 @"), 0)
+	const offered = 2000
+	stored := int64(0)
+	await(t, "the catalog is full", func() bool {
+		before := stored
+		status, answer, err := sendLines(first, formatLines(offered, "oven,batch=# v=1 @"))
+		stored, _ = query(t, c, "SELECT COUNT(*) FROM d.oven").Int(0, 0)
+		if status != http.StatusBadRequest || !strings.Contains(answer, fmt.Sprintf(`dropped=%d"`, offered-stored)) {
+			t.Fatalf("got %d %s, %v with %d series stored", status, answer, err, stored)
+		}
+		return stored == before
+	})
+	newFields := strings.ReplaceAll(formatLines(20, "f#=1,"), "\n", "")
+	for i, h := range pair.Hosts { // the second host has no series in its cache
+		known := formatLines(20, fmt.Sprintf("tank,n=# v=%d @", i+1))
+		checkLines(t, h, "oven,batch=another v=1 @\nkiln v=1 @\n"+known+"tank,n=0 "+newFields+"v=9 @", 3)
+		checkCells(t, c, fmt.Sprint("SELECT COUNT(*) FROM d.tank WHERE v = ", i+1), "20")
+	}
 }

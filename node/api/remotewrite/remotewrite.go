@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/schemaless"
@@ -21,6 +22,8 @@ import (
 const path = "/prometheus/v1/remote_write/" // followed by the database
 
 var protocol = &schemaless.Protocol{Name: "remote_write", Item: "series", TimeColumn: "ts", ParseSeries: parseSeries}
+
+var errPath = errors.New("the path must end with the name of a database")
 
 type handler struct {
 	senders *api.Senders
@@ -49,7 +52,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	status := api.SenderStatus(err)
-	if _, ok := errors.AsType[*schemaless.RejectedError](err); ok {
+	if _, ok := errors.AsType[*schemaless.RejectedError](err); ok || errors.Is(err, errPath) {
 		status = http.StatusBadRequest
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
@@ -60,6 +63,9 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (h *handler) write(r *http.Request) error {
 	return h.senders.Serve(r, api.MaxBatchBytes, func(s access.Session, body []byte) error {
 		s.Database = strings.TrimPrefix(r.URL.Path, path)
+		if err := sql.CheckDatabaseName(s.Database); err != nil {
+			return fmt.Errorf("%w: %w", errPath, err)
+		}
 		_, err := h.writer.Write(r.Context(), s, protocol, len(body), func(b *schemaless.Batch) error { return decodeRequest(body, b) })
 		return err
 	})
