@@ -25,6 +25,7 @@ func (n *Node) openShard(s host.Spec) (host.Shard, error) {
 		Disk: n.disk.Stores(), CheckSnapshotSpace: n.disk.AdmitSnapshotChunk, TrustedTime: n.clockGuard.Now, ClockConfirmed: n.clockGuard.JustTrusted, MaxFuture: n.config.MaxFutureTime,
 		Peers:           func() []vnode.Peer { return n.repairPeers(s.Group) },
 		CheckWriteSpace: func() error { return n.admitRows(s.Group) },
+		Level:           func() level.Level { return n.host.View().Level },
 		IsSeries:        schemaless.IsSeries,
 		LogCompacted:    func(after id.Index) bool { return n.logCompacted(s.Group, after) },
 		PeerWithdrawn:   func() bool { return n.peerDisks().Withdrawn[s.Group] },

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/vnode/block"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -250,12 +251,44 @@ func TestExpiryDuringSplit(t *testing.T) {
 	s := newTestSplit(t, 1)
 	s.old.cfg.IsSeries = isChild
 	writeEach(t, s.old, op.SetKeep{Keep: time.Hour}, createPumps, pump(1, 1, 1))
+	writeEach(t, s.old, createSensor("x"), op.SetTTL{Table: "x", Days: 7})
 	x := s.shipper()
 	defer x.Close()
 	_, err := x.Pass(t.Context(), 1)
 	must(t, err)
 	ageTo(t, s.old, testNow.Add(2*time.Hour))
-	wantAfterSweep(t, s.old)
+	wantAfterSweep(t, s.old, "x")
 	s.finish(t, x, 1)
-	wantLines(t, namesOfTables(s.next[0].Tables()))
+	wantLines(t, namesOfTables(s.next[0].Tables()), "x")
+	if got := s.next[0].Table("x").TTLDays; got != 7 {
+		t.Errorf("got TTL %d, want 7", got)
+	}
+}
+
+func TestTTL(t *testing.T) {
+	const day = 24 * time.Hour
+	a, _ := newSites(t)
+	withRow := pump(1, 1, 1)
+	withRow.Tables[0].Using.TTLDays = 1
+	a.run(op.SetKeep{Keep: 3 * day}, createPumps, createSensor("altered"), createSensor("kept"))
+	for _, cmd := range []op.Op{
+		withRow,
+		op.CreateChild{Name: "child", Using: *withRow.Tables[0].Using},
+		op.CreateTable{Name: "plain", Columns: tableColumns(sensorColumns...), TTLDays: 1},
+		op.SetTTL{Table: "altered", Days: 2},
+		op.SetTTL{Table: "kept", Days: 1},
+		op.SetTTL{Table: "kept"},
+	} {
+		a.cfg.Level = func() level.Level { return level.First }
+		if _, err := a.Write(t.Context(), op.Statement{Op: cmd}); !errors.Is(err, fault.ErrBadStatement) {
+			t.Errorf("%T before the upgrade: got %v", cmd, err)
+		}
+		a.cfg.Level = nil
+		a.run(cmd)
+	}
+	a.restart()
+	for _, want := range []string{"altered child kept p plain", "altered kept p", "kept p", "kept"} {
+		wantAfterSweep(t, a.Vnode, want)
+		a.age(day + time.Minute)
+	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
@@ -76,6 +77,8 @@ type Config struct {
 	TrustedTime func() hlc.Timestamp
 	// ClockConfirmed, if set, reports whether the operator has just confirmed TrustedTime.
 	ClockConfirmed func() bool
+	// Level returns the cluster's feature level. It must not block. Nil means level.Newest.
+	Level func() level.Level
 	// IsSeries reports whether a collector has created a table, which then expires after its last row.
 	// Nil means never.
 	IsSeries func(*catalog.Table) bool

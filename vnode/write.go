@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/apply"
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
@@ -122,6 +123,9 @@ func (v *Vnode) prepare(ctx context.Context, s op.Statement) (*waiter, error) {
 	if err := v.CheckSpace(s.Op); err != nil {
 		return nil, err
 	}
+	if v.cfg.Level != nil && !v.cfg.Level().Has(level.Second) && op.HasTTL(s.Op) {
+		return nil, fmt.Errorf("%w: TTL requires feature level %d: upgrade all hosts first", fault.ErrBadStatement, level.Second)
+	}
 	if cmd, ok := s.Op.(op.Insert); ok {
 		return v.prepareInsert(ctx, s.ID, cmd)
 	}
@@ -185,6 +189,7 @@ func (v *Vnode) findParent(child *target, using *op.Using, schemaHash catalog.Sc
 	if !schemaHash.Matches(child.schema) { // check this first: the tags would look wrong
 		return fmt.Errorf("super table %s: %w", stable.Name, fault.ErrSchemaChanged)
 	}
+	child.TTLDays = using.TTLDays
 	child.Tags, err = arrangeTags(child.schema, using)
 	return err
 }

@@ -1,6 +1,9 @@
 package sql
 
-import "strings"
+import (
+	"fmt"
+	"strings"
+)
 
 // This file holds the statements that change an existing table: ALTER TABLE and DELETE. Each has
 // its type, parser, String method and permissions here.
@@ -41,6 +44,12 @@ type SetTags struct {
 	Values []Expr
 }
 
+// SetTTL is ALTER TABLE t TTL days.
+type SetTTL struct {
+	Table TableName
+	Days  uint32
+}
+
 // Delete is DELETE FROM t [WHERE condition].
 type Delete struct {
 	Table TableName
@@ -63,7 +72,13 @@ func (p *parser) alterTable(stable bool) Statement {
 		s.Action = AlterRename
 	default:
 		options := p.tok.pos
-		p.skipTableOptions()
+		days, hasTTL := p.tableOptions()
+		if hasTTL && !stable {
+			return &SetTTL{Table: s.Table, Days: days}
+		}
+		if days != 0 {
+			p.fail(errStableTTL)
+		}
 		if p.tok.pos > options {
 			return p.noOp(s.Table)
 		}
@@ -132,6 +147,9 @@ func (s *SetTags) String() string {
 }
 
 // String implements Statement.
+func (s *SetTTL) String() string { return fmt.Sprintf("ALTER TABLE %s TTL %d", s.Table, s.Days) }
+
+// String implements Statement.
 func (s *Delete) String() string {
 	if s.Where == nil {
 		return "DELETE FROM " + s.Table.String()
@@ -143,13 +161,16 @@ func (s *Delete) String() string {
 func (s *AlterTable) Permissions() []Permission { return []Permission{s.Table.onDatabase(RightWrite)} }
 
 // Permissions implements Statement.
+func (s *SetTTL) Permissions() []Permission { return []Permission{s.Table.onDatabase(RightWrite)} }
+
+// Permissions implements Statement.
 func (s *SetTags) Permissions() []Permission { return []Permission{s.Table.onDatabase(RightWrite)} }
 
 // Permissions implements Statement. Like DROP, DELETE requires WRITE on the whole database, so a gateway
 // account that may write to one table cannot empty it.
 func (s *Delete) Permissions() []Permission { return []Permission{s.Table.onDatabase(RightWrite)} }
 
-// Change is a statement that modifies one existing table or super table: AlterTable, SetTags or
+// Change is a statement that modifies one existing table or super table: AlterTable, SetTags, SetTTL or
 // Delete. Its Target method returns the name of that table.
 type Change interface {
 	Statement
@@ -161,6 +182,9 @@ func (s *AlterTable) Target() TableName { return s.Table }
 
 // Target implements Change.
 func (s *SetTags) Target() TableName { return s.Table }
+
+// Target implements Change.
+func (s *SetTTL) Target() TableName { return s.Table }
 
 // Target implements Change.
 func (s *Delete) Target() TableName { return s.Table }

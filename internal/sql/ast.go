@@ -105,6 +105,7 @@ type CreateTable struct {
 	IfNotExists bool
 	Columns     []Column
 	Tags        []Column
+	TTLDays     uint32
 }
 
 // CreateChildTables is CREATE TABLE t USING st TAGS (...), for one or more tables.
@@ -124,7 +125,8 @@ type Using struct {
 	Table TableName
 	Tags  []string // the tag of each element of Values; empty means all tags, in order
 	// Values are constant expressions. TimeContext.Scalar evaluates them.
-	Values []Expr
+	Values  []Expr
+	TTLDays uint32 // of the table that the clause creates
 }
 
 // DropTable is DROP TABLE or DROP STABLE.

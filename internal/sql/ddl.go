@@ -298,7 +298,10 @@ func (p *parser) createTable(stable bool) Statement {
 	} else if stable && p.err == nil {
 		p.unexpected()
 	}
-	p.skipTableOptions()
+	s.TTLDays, _ = p.tableOptions()
+	if s.TTLDays != 0 && len(s.Tags) > 0 {
+		p.fail(errStableTTL)
+	}
 	p.unsupported("the table option ", unsupportedTableOptions)
 	if p.err == nil {
 		p.check(CheckTable(s.Columns, s.Tags))
@@ -322,7 +325,7 @@ func (p *parser) childTables(first ChildTable) Statement {
 // using parses USING st [(tag, ...)] TAGS (v, ...) and the table options after it.
 func (p *parser) using() Using {
 	u, _ := p.usingAt()
-	p.skipTableOptions()
+	u.TTLDays, _ = p.tableOptions()
 	return u
 }
 

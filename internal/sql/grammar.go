@@ -60,15 +60,16 @@ var Grammar = []Topic{{
 	Examples: []string{"CREATE STABLE pumps (ts TIMESTAMP, flow DOUBLE) TAGS (site VARCHAR(20))"},
 }, {
 	Name: "CREATE TABLE",
-	Syntax: "CREATE TABLE [IF NOT EXISTS] [db.]table (column TIMESTAMP, column type, ...)\n" +
-		"CREATE TABLE {[IF NOT EXISTS] [db.]table\n  USING [db.]stable [(tag, ...)] TAGS (value, ...)}...",
+	Syntax: "CREATE TABLE [IF NOT EXISTS] [db.]table (column TIMESTAMP, column type, ...)\n  [TTL days]\n" +
+		"CREATE TABLE {[IF NOT EXISTS] [db.]table\n  USING [db.]stable [(tag, ...)] TAGS (value, ...) [TTL days]}...",
 	Text: "The first column is the key: there is no other PRIMARY KEY. Names are converted to lower case unless they are in back quotes, and must be valid UTF-8 without control characters. " +
 		"TDengine's column options ENCODE, COMPRESS and LEVEL and its table options COMMENT and SMA are accepted and not stored, also for super tables. " +
-		"A table's TTL or KEEP is refused unless it is 0.",
+		"A table's KEEP is refused unless it is 0. A table with a TTL is removed once it is that many days old and has no rows; " +
+		"unlike in TDengine, only the database's KEEP deletes rows. Pipes and backups do not copy the TTL.",
 	Examples: []string{"CREATE TABLE notes (ts TIMESTAMP, note NCHAR(200))", "CREATE TABLE p1 USING pumps TAGS ('north')"},
 }, {
 	Name: "INSERT",
-	Syntax: "{INSERT | IMPORT} INTO {[db.]table\n  [USING [db.]stable [(tag, ...)] TAGS (value, ...)]\n" +
+	Syntax: "{INSERT | IMPORT} INTO {[db.]table\n  [USING [db.]stable [(tag, ...)] TAGS (value, ...) [TTL days]]\n" +
 		"  [(column, ...)] VALUES (value, ...)...}...\n" +
 		"INSERT INTO [db.]stable (tbname, {tag | column}, ...) VALUES (value, ...)...",
 	Text: "If a row with the same timestamp exists, the named columns are replaced, even by NULL; the others keep their values. " +
@@ -184,7 +185,7 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	},
 }, {
 	Name:     "FLUSH DATABASE",
-	Syntax:   "{FLUSH | TRIM | COMPACT} DATABASE db\nRESET QUERY CACHE\nALTER {TABLE | STABLE} [db.]name {COMMENT 'text' | TTL 0}",
+	Syntax:   "{FLUSH | TRIM | COMPACT} DATABASE db\nRESET QUERY CACHE\nALTER {TABLE | STABLE} [db.]name COMMENT 'text'",
 	Text:     "These statements of TDengine are accepted and have no effect. An acknowledged row is already durable, expiry and compaction are automatic, and there is no query cache.",
 	Examples: []string{"FLUSH DATABASE plant", "RESET QUERY CACHE"},
 }, {
@@ -215,12 +216,13 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Syntax: "ALTER {TABLE | STABLE} [db.]name {ADD | MODIFY} {COLUMN | TAG} name type\n" +
 		"ALTER {TABLE | STABLE} [db.]name DROP {COLUMN | TAG} name\n" +
 		"ALTER {TABLE | STABLE} [db.]name {RENAME | CHANGE} {COLUMN | TAG} old new\n" +
-		"ALTER TABLE [db.]table SET TAG tag = value, ...",
+		"ALTER TABLE [db.]table SET TAG tag = value, ...\n" +
+		"ALTER TABLE [db.]table TTL days",
 	Text: "An added column or tag is NULL until it is written; a dropped one is deleted permanently. MODIFY increases the maximum length. " +
 		"The tables of a super table change with it. A new tag value also applies to existing rows.",
 	Examples: []string{
 		"ALTER STABLE pumps ADD COLUMN rpm INT", "ALTER STABLE pumps MODIFY TAG site VARCHAR(40)",
-		"ALTER TABLE notes RENAME COLUMN note remark", "ALTER TABLE p1 SET TAG site = 'east'",
+		"ALTER TABLE notes RENAME COLUMN note remark", "ALTER TABLE p1 SET TAG site = 'east'", "ALTER TABLE p1 TTL 30",
 	},
 }, {
 	Name:     "DROP TABLE",

@@ -391,7 +391,7 @@ func (s *Insert) parseHeader() {
 		case p.is("using") && s.target.Using == nil:
 			u, tagValuesStart := p.usingAt()
 			s.target.Using, s.header.toTags, suffixStart = &u, p.src[suffixStart:tagValuesStart], p.last
-			p.skipTableOptions()
+			u.TTLDays, _ = p.tableOptions()
 		default:
 			p.unsupported("INSERT ... ", []string{"file"})
 			p.unsupported("INSERT with USING or several tables and ", []string{"select"})

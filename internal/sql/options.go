@@ -363,9 +363,17 @@ func (p *parser) skipColumnOptions() {
 	}
 }
 
-// skipTableOptions skips the options after the columns or tags of a table. The name of the next
-// table can also appear here, so a word is treated as an option only if a value follows it.
-func (p *parser) skipTableOptions() {
+// MaxTTLDays is the largest TTL of a table, as in TDengine.
+const MaxTTLDays = math.MaxInt32
+
+var errStableTTL = errorf(CodeNotSupported, "TTL of a super table is not supported in this version: set it on the child tables")
+
+// TTLClause returns the option TTL with a leading space, or nothing for zero.
+func TTLClause(days uint32) string { return when(days != 0, fmt.Sprint(" TTL ", days)) }
+
+// tableOptions parses the options after the columns or tags of a table, and ignores all but TTL. The name
+// of the next table can also appear here, so a word is treated as an option only if a value follows it.
+func (p *parser) tableOptions() (ttlDays uint32, hasTTL bool) {
 	for slices.ContainsFunc([]string{"comment", "sma", "ttl", "keep"}, p.is) {
 		before, name := p.mark(), fold(p.tok.text)
 		p.advance()
@@ -374,16 +382,20 @@ func (p *parser) skipTableOptions() {
 			p.advance()
 		case name == "sma" && p.isSymbol("("):
 			p.idents(maxColumnName)
-		case (name == "ttl" || name == "keep") && (p.tok.kind == integer || p.tok.kind == span):
+		case name == "ttl" && p.tok.kind == integer:
+			ttlDays = uint32(p.uint(MaxTTLDays))
+			hasTTL = true
+		case name == "keep" && (p.tok.kind == integer || p.tok.kind == span):
 			if p.tok.text != "0" {
 				p.fail(errorf(CodeNotSupported, "table option %s is not supported in this version: leave it out and set KEEP on the database", before.tok.text))
 			}
 			p.advance()
 		default:
 			p.reset(before)
-			return
+			return ttlDays, hasTTL
 		}
 	}
+	return ttlDays, hasTTL
 }
 
 // KeepMinutes returns the longest KEEP value of s, or zero unless KEEP is its only option.

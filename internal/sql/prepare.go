@@ -143,7 +143,7 @@ func (s *Prepared) scanInsert(p *parser) {
 		}
 		p.expect("tags")
 		s.scanValues(p, ParamTag, tags)
-		p.skipTableOptions()
+		p.tableOptions()
 	}
 	if columns == nil {
 		s.columnsAt = p.tok.pos

@@ -367,7 +367,7 @@ func (s *CreateTable) String() string {
 	if len(s.Tags) > 0 {
 		out += " TAGS (" + joinFunc(s.Tags, Column.String) + ")"
 	}
-	return out
+	return out + TTLClause(s.TTLDays)
 }
 
 // String implements Statement.
@@ -386,7 +386,7 @@ func (u Using) String() string {
 	if len(u.Tags) > 0 {
 		out += " (" + joinNames(u.Tags) + ")"
 	}
-	return out + " TAGS (" + joinExprs(u.Values) + ")"
+	return out + " TAGS (" + joinExprs(u.Values) + ")" + TTLClause(u.TTLDays)
 }
 
 // String implements Statement.

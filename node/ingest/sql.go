@@ -79,6 +79,7 @@ func (w *Writer) readTable(ctx context.Context, s access.Session, q *sql.Insert,
 			return err
 		}
 		t.Using = work.using(u.Table.Name, first)
+		t.Using.TTLDays = u.TTLDays
 	}
 	work.add(r, t, n)
 	return nil

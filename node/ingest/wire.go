@@ -21,7 +21,7 @@ const insertVersion = 3
 
 // encodeInsert encodes a batch for the leader of its vgroup:
 //
-//	insert = version:1 boot:8 seq:8 tables:uvarint run*
+//	insert = version:1 boot:8 seq:8 tables:uvarint run* ttl*
 //	run    = rows:uvarint columns:uvarint timestamps column* table*
 //	table  = name schemaHash:uvarint rows:uvarint stable tags:uvarint tag*
 //	tag    = type:1 [number:8 | text]
@@ -29,7 +29,8 @@ const insertVersion = 3
 // boot and seq form the statement ID. A run holds the rows of consecutive tables with the same
 // columns, encoded by route.AppendColumn. Each of its tables takes the next rows, at least one, until
 // none are left. name, stable and text are length-prefixed. stable and the tags come from the USING
-// clause, which creates a missing child table, and are empty without one.
+// clause, which creates a missing child table, and are empty without one. If any such clause has a TTL
+// (level.Second), a uvarint ttl follows for each of them.
 func encodeInsert(stmtID op.StatementID, b *batch) []byte {
 	out := append(make([]byte, 0, 64*(2+len(b.tables))), insertVersion)
 	out = route.AppendID(out, stmtID)
@@ -41,6 +42,18 @@ func encodeInsert(stmtID op.StatementID, b *batch) []byte {
 			n++
 		}
 		out, rest = appendRun(out, rest[:n], &scratch), rest[n:]
+	}
+	return appendTTLs(out, b.tables)
+}
+
+func appendTTLs(out []byte, tables []op.TableRows) []byte {
+	if !op.HasTTL(op.Insert{Tables: tables}) {
+		return out
+	}
+	for i := range tables {
+		if u := tables[i].Using; u != nil {
+			out = binary.AppendUvarint(out, uint64(u.TTLDays))
+		}
 	}
 	return out
 }
@@ -133,7 +146,23 @@ func decodeInsert(body []byte) (op.StatementID, *batch, error) {
 	if used != rows.Len() {
 		r.Reject("rows without a table")
 	}
+	r.readTTLs(b.tables)
 	return stmtID, b, r.Finish()
+}
+
+// readTTLs decodes the output of appendTTLs.
+func (r *insertReader) readTTLs(tables []op.TableRows) {
+	if len(r.Rest()) == 0 {
+		return
+	}
+	for i := range tables {
+		if u := tables[i].Using; u != nil {
+			u.TTLDays = uint32(r.UpTo(sql.MaxTTLDays))
+		}
+	}
+	if !op.HasTTL(op.Insert{Tables: tables}) {
+		r.Reject("trailing bytes")
+	}
 }
 
 // readRows decodes the rows of a run.

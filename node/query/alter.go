@@ -72,6 +72,14 @@ func (e *Engine) changePart(ctx context.Context, v *vnode.Vnode, table sql.Table
 		change, err = alterOp(src, q)
 	case *sql.SetTags:
 		change, err = setTagsOp(src, q, r.Time, v.Precision())
+	case *sql.SetTTL:
+		if p.Super && q.Days == 0 {
+			return &route.Part{}, nil
+		}
+		change = op.SetTTL{Table: src.Name, Days: q.Days}
+		if p.Super {
+			err = wrongTableError("%s is a super table: set the TTL on its child tables", src.Name)
+		}
 	case *sql.Delete:
 		change, p.Affected, err = e.compileAndCountDelete(ctx, v, src, q, r)
 	}

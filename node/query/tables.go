@@ -227,7 +227,7 @@ func (d *vgroupDDL) createTable(ctx context.Context, q *sql.CreateTable) error {
 	if d.v.Stable(q.Table.Name) != nil {
 		return fault.ErrStableExists
 	}
-	return d.write(ctx, op.CreateTable{Name: q.Table.Name, Columns: q.Columns, IfNotExists: q.IfNotExists}, 0)
+	return d.write(ctx, op.CreateTable{Name: q.Table.Name, Columns: q.Columns, IfNotExists: q.IfNotExists, TTLDays: q.TTLDays}, 0)
 }
 
 // drop drops the named tables that belong to this vgroup, except super tables. It returns one
@@ -342,7 +342,7 @@ func (d *vgroupDDL) childOp(t *sql.ChildTable) (op.Op, error) {
 		return nil, err
 	}
 	return op.CreateChild{
-		Name: t.Table.Name, Using: op.Using{Stable: st.Name, Tags: tags}, SchemaHash: schema.Hash(), IfNotExists: t.IfNotExists,
+		Name: t.Table.Name, Using: op.Using{Stable: st.Name, Tags: tags, TTLDays: t.Using.TTLDays}, SchemaHash: schema.Hash(), IfNotExists: t.IfNotExists,
 	}, nil
 }
 

@@ -32,6 +32,19 @@ func TestSeriesExpire(t *testing.T) {
 		checkLines(t, h, fmt.Sprintf("declared,k=%d v=2", i), 0)
 	}
 	checkCells(t, c, "SELECT k, v FROM d.declared ORDER BY k", "0 2 1 2")
+
+	t.Run("TTL", func(t *testing.T) {
+		query(t, c, "CREATE DATABASE e REPLICA 2 VGROUPS 1") // one of the hosts forwards
+		query(t, c, "CREATE STABLE e.s (ts TIMESTAMP, v INT) TAGS (k INT)")
+		for i, h := range pair.Hosts {
+			query(t, dial(t, h), fmt.Sprintf("INSERT INTO e.a%d USING e.s TAGS (1) TTL 1 VALUES (NOW, 1) e.b%[1]d USING e.s TAGS (1) VALUES (NOW, 1)", i))
+		}
+		query(t, c, "CREATE TABLE e.c USING e.s TAGS (1) TTL 2 e.d USING e.s TAGS (1)")
+		query(t, c, "ALTER TABLE e.d TTL 3")
+		query(t, c, "CREATE TABLE e.e (ts TIMESTAMP, v INT) TTL 4")
+		checkCells(t, c, "SELECT `ttl` FROM information_schema.ins_tables WHERE db_name = 'e' ORDER BY table_name", "1 1 0 0 2 3 4")
+		checkPost(t, pair.Hosts[0], "/rest/sql", "SHOW CREATE TABLE e.c", 200, "TAGS (1) TTL 2")
+	})
 }
 
 func TestKnownSeriesAtCatalogLimit(t *testing.T) {

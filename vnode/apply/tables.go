@@ -155,9 +155,22 @@ func (a *applier) alter(cmd op.Alter) Outcome {
 	if cmd.Stable {
 		a.putStable(s, next)
 	} else {
+		a.trackChange(t)
 		t.SetSchema(next)
 		a.putObject(t.ID, catalog.AppendTable(nil, t))
 	}
+	return Outcome{}
+}
+
+// setTTL applies op.SetTTL.
+func (a *applier) setTTL(cmd op.SetTTL) Outcome {
+	t := a.table(cmd.Table)
+	if t == nil {
+		return Outcome{Fault: fault.NoTable}
+	}
+	t = t.Clone()
+	t.TTLDays = cmd.Days
+	a.putTable(t)
 	return Outcome{}
 }
 

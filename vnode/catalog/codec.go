@@ -96,6 +96,23 @@ func DecodeValues(d *unpack.Reader, limit int) []sql.Value {
 	return values
 }
 
+// AppendTTL appends a TTL, or nothing if it is zero.
+func AppendTTL(dst []byte, days uint32) []byte {
+	if days == 0 {
+		return dst
+	}
+	return binary.AppendUvarint(dst, uint64(days))
+}
+
+// DecodeTTL reads a TTL that is not zero.
+func DecodeTTL(d *unpack.Reader) uint32 {
+	days := d.Uvarint()
+	if days == 0 || days > sql.MaxTTLDays {
+		d.Invalid("bad TTL")
+	}
+	return uint32(days)
+}
+
 // DecodeName decodes a string and checks that its length is valid for a name.
 func DecodeName(d *unpack.Reader) string { return strings.Clone(borrowName(d)) }
 

@@ -32,6 +32,9 @@ const (
 	ObjectChild  = 3
 )
 
+// hasTTL is added to the kind in a record if a TTL follows the name. It requires level.Second.
+const hasTTL = 0x80
+
 // AppendSchema appends all versions of a schema, with its tags and the history of its names.
 func AppendSchema(dst []byte, s *Schema) []byte {
 	dst = binary.AppendUvarint(dst, uint64(s.Version))
@@ -83,8 +86,12 @@ func AppendTable(dst []byte, t *Table) []byte {
 	if t.Stable != nil {
 		kind = ObjectChild
 	}
+	if t.TTLDays != 0 {
+		kind |= hasTTL
+	}
 	dst = binary.BigEndian.AppendUint64(append(dst, objectVersion, kind), uint64(hlc.At(t.Created)))
-	dst = t.Incarnation.Append(binary.AppendUvarint(unpack.AppendPrefixed(dst, t.Name), uint64(t.Origin)))
+	dst = AppendTTL(unpack.AppendPrefixed(dst, t.Name), t.TTLDays)
+	dst = t.Incarnation.Append(binary.AppendUvarint(dst, uint64(t.Origin)))
 	if dst = binary.AppendUvarint(dst, uint64(t.SeriesSince)); t.Stable == nil {
 		return AppendSchema(dst, t.Schema())
 	}
@@ -96,6 +103,7 @@ type Object struct {
 	Kind    byte
 	Created hlc.Timestamp
 	Name    string
+	TTLDays uint32    // see Table.TTLDays
 	Serial  uint64    // super tables only; see Stable.Serial
 	Schema  *Schema   // nil for a child
 	History History   // origin and incarnation of a table; zero for a super table
@@ -125,6 +133,10 @@ func PeekObject(src []byte) (Object, error) {
 		d.Fail(unpack.CheckVersion("table record", v, trashedVersion))
 	}
 	o := Object{Kind: d.Byte(), Created: hlc.Timestamp(d.BigUint64()), Name: borrowName(&d)}
+	if o.Kind&hasTTL != 0 {
+		o.Kind &^= hasTTL
+		o.TTLDays = DecodeTTL(&d)
+	}
 	if o.Kind != ObjectStable {
 		o.History = History{id.Cluster(d.Uvarint()), DecodeIncarnation(&d), hlc.Timestamp(d.Uvarint())}
 	}
@@ -156,7 +168,7 @@ func NewStable(of ObjectID, o *Object) *Stable {
 // NewTable returns the table that o describes, as a child of stable unless that is nil. It does not add
 // it to a catalog.
 func NewTable(of ObjectID, o *Object, stable *Stable) *Table {
-	t := &Table{Name: o.Name, Stable: stable, Created: o.Created.Time(), ID: of, Series: store.Series(of), History: o.History, NewestWrite: neverWritten}
+	t := &Table{Name: o.Name, Stable: stable, Created: o.Created.Time(), TTLDays: o.TTLDays, ID: of, Series: store.Series(of), History: o.History, NewestWrite: neverWritten}
 	if stable == nil {
 		t.schema.Store(o.Schema)
 	} else if t.tags = o.tags; t.tags == "" {

@@ -59,6 +59,8 @@ func Decode(d *unpack.Reader, kind Kind) Op {
 		return decodeAlignStable(d)
 	case KindSetTags:
 		return decodeSetTags(d)
+	case KindSetTTL:
+		return SetTTL{Table: catalog.DecodeName(d), Days: decodeFinalTTL(d)}
 	case KindSetKeep:
 		return decodeSetKeep(d)
 	}
@@ -103,13 +105,15 @@ func decodeCreateStable(d *unpack.Reader) (op CreateStable) {
 func (op CreateTable) append(dst []byte) []byte {
 	dst = unpack.AppendPrefixed(dst, op.Name)
 	dst = unpack.AppendBool(dst, op.IfNotExists)
-	return catalog.AppendColumns(dst, op.Columns)
+	dst = catalog.AppendColumns(dst, op.Columns)
+	return catalog.AppendTTL(dst, op.TTLDays)
 }
 
 func decodeCreateTable(d *unpack.Reader) (op CreateTable) {
 	op.Name = catalog.DecodeName(d)
 	op.IfNotExists = d.Byte() != 0
 	op.Columns = decodeTableColumns(d)
+	op.TTLDays = decodeFinalTTL(d)
 	return op
 }
 
@@ -118,7 +122,8 @@ func (op CreateChild) append(dst []byte) []byte {
 	dst = unpack.AppendBool(dst, op.IfNotExists)
 	dst = unpack.AppendPrefixed(dst, op.Using.Stable)
 	dst = binary.AppendUvarint(dst, uint64(op.StableID))
-	return catalog.AppendValues(dst, op.Using.Tags)
+	dst = catalog.AppendValues(dst, op.Using.Tags)
+	return catalog.AppendTTL(dst, op.Using.TTLDays)
 }
 
 func decodeCreateChild(d *unpack.Reader) (op CreateChild) {
@@ -127,7 +132,20 @@ func decodeCreateChild(d *unpack.Reader) (op CreateChild) {
 	op.Using.Stable = catalog.DecodeName(d)
 	op.StableID = catalog.ObjectID(d.Uvarint())
 	op.Using.Tags = catalog.DecodeValues(d, catalog.MaxTagSlots)
+	op.Using.TTLDays = decodeFinalTTL(d)
 	return op
+}
+
+func (op SetTTL) append(dst []byte) []byte {
+	return catalog.AppendTTL(unpack.AppendPrefixed(dst, op.Table), op.Days)
+}
+
+// decodeFinalTTL decodes the optional TTL at the end of a statement.
+func decodeFinalTTL(d *unpack.Reader) uint32 {
+	if len(d.Rest()) == 0 {
+		return 0
+	}
+	return catalog.DecodeTTL(d)
 }
 
 func (op Trash) append(dst []byte) []byte {

@@ -20,6 +20,7 @@ import (
 const (
 	refID      = 0x00
 	refUsing   = 0x01
+	refTTL     = 0x02 // with refUsing: a TTL follows the tags
 	refForeign = 0x10
 )
 
@@ -30,6 +31,7 @@ type InsertTable struct {
 	Stable   string           // the super table of the USING clause
 	StableID catalog.ObjectID // its ID when the blocks were encoded
 	Tags     []sql.Value
+	TTLDays  uint32        // zero if ID is set
 	Version  block.Version // zero means the version of the statement
 	Foreign  bool          // Version is set, as it is for rows restored from a backup
 	Blocks   int           // number of blocks that follow
@@ -40,6 +42,9 @@ func AppendInsertTable(dst []byte, t *InsertTable) []byte {
 	ref := byte(refID)
 	if t.ID == 0 {
 		ref = refUsing
+	}
+	if t.TTLDays != 0 {
+		ref |= refTTL
 	}
 	if t.Foreign {
 		ref |= refForeign
@@ -52,6 +57,7 @@ func AppendInsertTable(dst []byte, t *InsertTable) []byte {
 		dst = unpack.AppendPrefixed(dst, t.Stable)
 		dst = binary.AppendUvarint(dst, uint64(t.StableID))
 		dst = catalog.AppendValues(dst, t.Tags)
+		dst = catalog.AppendTTL(dst, t.TTLDays)
 	}
 	if t.Foreign {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(t.Version.HLCTime))
@@ -69,8 +75,11 @@ func DecodeInsertTable(d *unpack.Reader) InsertTable {
 		if t.ID = catalog.ObjectID(d.Uvarint()); t.ID == 0 {
 			d.Invalid("invalid table ID 0")
 		}
-	case refUsing:
+	case refUsing, refUsing | refTTL:
 		t.Name, t.Stable, t.StableID, t.Tags = catalog.DecodeName(d), catalog.DecodeName(d), catalog.ObjectID(d.Uvarint()), catalog.DecodeValues(d, catalog.MaxTagSlots)
+		if ref&refTTL != 0 {
+			t.TTLDays = catalog.DecodeTTL(d)
+		}
 	default:
 		d.Invalid("invalid table reference")
 	}

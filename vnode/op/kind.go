@@ -31,6 +31,7 @@ const (
 	KindDated        Kind = 27
 	KindMergeStable  Kind = 28
 	KindAlignStable  Kind = 35
+	KindSetTTL       Kind = 42
 )
 
 // The internal kinds, which have no Op type. See docs/internals/format/split.md and
@@ -63,6 +64,9 @@ func (CreateChild) Kind() Kind { return KindCreateChild }
 
 // Kind implements Op.
 func (SetTags) Kind() Kind { return KindSetTags }
+
+// Kind implements Op.
+func (SetTTL) Kind() Kind { return KindSetTTL }
 
 // Kind implements Op.
 func (Insert) Kind() Kind { return KindInsert }
@@ -117,7 +121,7 @@ func (k Kind) datable() bool {
 // HasPipeData reports whether a statement may make a change that an outgoing pipe must ship.
 func HasPipeData(kind Kind, body []byte) bool {
 	switch kind {
-	case KindSetPipes, KindPin, KindAge, KindSetKeep, KindSeal, KindPurge, KindNewSeries, KindDigest, KindMarkTables, KindExpireTables:
+	case KindSetPipes, KindPin, KindAge, KindSetKeep, KindSeal, KindPurge, KindNewSeries, KindDigest, KindMarkTables, KindExpireTables, KindSetTTL:
 		return false
 	case KindDeliver:
 		d := unpack.Checked(body)

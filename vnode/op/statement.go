@@ -58,6 +58,7 @@ type (
 		Name        string
 		Columns     []sql.Column
 		IfNotExists bool
+		TTLDays     uint32
 	}
 
 	// CreateChild creates a table that takes its columns from a super table.
@@ -100,6 +101,12 @@ type (
 		Tags  []sql.Value
 	}
 
+	// SetTTL changes catalog.Table.TTLDays of a plain or child table.
+	SetTTL struct {
+		Table string
+		Days  uint32
+	}
+
 	// Insert stores rows. If a row with the same timestamp exists, only the named columns are
 	// overwritten.
 	Insert struct{ Tables []TableRows }
@@ -111,6 +118,26 @@ type Using struct {
 	Stable   string
 	TagNames []string
 	Tags     []sql.Value
+	TTLDays  uint32
+}
+
+// HasTTL reports whether op sets the TTL of a table, which requires level.Second.
+func HasTTL(op Op) bool {
+	switch op := op.(type) {
+	case SetTTL:
+		return true
+	case CreateTable:
+		return op.TTLDays != 0
+	case CreateChild:
+		return op.Using.TTLDays != 0
+	case Insert:
+		for i := range op.Tables {
+			if u := op.Tables[i].Using; u != nil && u.TTLDays != 0 {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // TableRows holds the rows for one table. Rows may be in any order and have any subset of the
