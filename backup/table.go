@@ -70,7 +70,7 @@ func (t *Table) Clip(from, to int64) {
 // so the frame size bounds it.
 const (
 	maxName              = 1 << 10
-	maxColumns           = 4096 + 128
+	maxColumns           = sql.MaxColumns + sql.MaxTags
 	maxUncompressedBytes = 4 << 20 // decompressed size of a frame
 )
 

@@ -10,6 +10,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/outcome"
@@ -198,6 +199,7 @@ func (r Receiver) deliver(ctx context.Context, v *vnode.Vnode, req DeliveryReque
 		SaveConflicts: saveConflicts,
 		Audit:         audit,
 		Piped:         view.Piped(db.Name),
+		NarrowOnly:    !view.Level.Has(level.Second),
 		Grace:         catalog.Grace(grace),
 		Owns:          func(table string) bool { return meta.Shard(table, len(db.Groups)) == shard },
 		Define: func(ctx context.Context, stable string, definition []byte) error {

@@ -44,6 +44,8 @@ type batcher struct {
 
 // waiter is a validated statement that is queued or in flight.
 type waiter struct {
+	wideRows []*op.TableRows // the parts of an insert that submitWideRows must check
+
 	statement    []byte           // encoded for the log
 	decodedBytes int              // its size once decompressed, which limits the statements per entry
 	ctx          context.Context  //nolint:containedctx // the waiting caller's; see nextEntry

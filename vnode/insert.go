@@ -29,13 +29,14 @@ import (
 type inserter struct {
 	v              *Vnode
 	finder         catalog.Finder
-	tables         []op.TableRows // the input: one element for each mention
-	oldestAllowed  int64          // the smallest accepted timestamp
-	newestAllowed  int64          // the largest accepted timestamp
-	window         int64          // the longest time span of a block
-	last           arrangement    // reused while consecutive tables share their Rows and schema
-	decodedBytes   int            // of the blocks so far; see validate.go
-	*insertBuffers                // the output (body) and scratch memory, borrowed from a pool
+	tables         []op.TableRows  // the input: one element for each mention
+	oldestAllowed  int64           // the smallest accepted timestamp
+	newestAllowed  int64           // the largest accepted timestamp
+	window         int64           // the longest time span of a block
+	last           arrangement     // reused while consecutive tables share their Rows and schema
+	decodedBytes   int             // of the blocks so far; see validate.go
+	wideRows       []*op.TableRows // see row_limit.go
+	*insertBuffers                 // the output (body) and scratch memory, borrowed from a pool
 }
 
 // arrangement caches the positions of a batch's columns in a schema.
@@ -101,7 +102,11 @@ func (v *Vnode) prepareInsert(ctx context.Context, id op.StatementID, cmd op.Ins
 			return nil, fmt.Errorf("%w: more than %d bytes", fault.ErrTooLarge, op.MaxStatementBytes)
 		}
 	}
-	return newWaiter(ctx, op.KindInsert, id, in.body, in.decodedBytes)
+	w, err := newWaiter(ctx, op.KindInsert, id, in.body, in.decodedBytes)
+	if err == nil {
+		w.wideRows = in.wideRows
+	}
+	return w, err
 }
 
 // linkMentions fills in.mentions and returns the number of distinct tables. Each table must appear only
@@ -218,6 +223,9 @@ func (in *inserter) arrange(s *catalog.Schema, t *op.TableRows) (*block.SparseRo
 			return nil, err
 		}
 		in.last = arrangement{t.Rows, s, rows}
+	}
+	if s.MayExceedRowLimit() && hasText(t.Rows) {
+		in.wideRows = append(in.wideRows, t)
 	}
 	from, to := t.Span()
 	return &in.last.SparseRows, in.last.CheckValues(s.Live(), from, to)

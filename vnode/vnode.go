@@ -126,6 +126,8 @@ type Vnode struct {
 	dirs    *statedir.Dirs
 	skips   map[id.Index]bool // entries that Apply skips; fixed after Open
 
+	wideInsert chan struct{} // semaphore of submitWideRows
+
 	current      atomic.Pointer[state] // replaced by Install
 	appliedBytes atomic.Uint64         // written by Apply
 
@@ -172,7 +174,7 @@ func Open(cfg Config, checkpointed id.Index, rep Replicator, now func() time.Tim
 	if err != nil {
 		return nil, fmt.Errorf("open replica: %w", err)
 	}
-	v := &Vnode{cfg: cfg, rep: rep, now: now, log: log, dirs: dirs}
+	v := &Vnode{cfg: cfg, rep: rep, now: now, log: log, dirs: dirs, wideInsert: make(chan struct{}, 1)}
 	if v.skips, err = loadSkips(cfg.Dir); err != nil {
 		return nil, fmt.Errorf("open replica: %w", err)
 	}

@@ -64,6 +64,9 @@ func (v *Vnode) write(ctx context.Context, s op.Statement) (out apply.Outcome, e
 		return v.resultAtCatalogLimit(ctx, s, err)
 	}
 	defer release()
+	if len(w.wideRows) > 0 {
+		return v.submitWideRows(ctx, s.ID, w)
+	}
 	return v.submit(ctx, w)
 }
 
@@ -296,7 +299,7 @@ func arrangeTags(s *catalog.Schema, u *op.Using) ([]sql.Value, error) {
 	} else if len(names) != len(u.Tags) {
 		return nil, fmt.Errorf("%w: %d tag names and %d tags", fault.ErrBadStatement, len(names), len(u.Tags))
 	}
-	tags, size := make([]sql.Value, s.Slots()), 8*len(s.Tags())
+	tags := make([]sql.Value, s.Slots())
 	for i, value := range u.Tags {
 		at := i
 		if names != nil {
@@ -310,10 +313,7 @@ func arrangeTags(s *catalog.Schema, u *op.Using) ([]sql.Value, error) {
 		if err := catalog.CheckTag(s.Tags()[at], value); err != nil {
 			return nil, err
 		}
-		tags[s.Slot(at)], size = value, size+len(value.Text)
+		tags[s.Slot(at)] = value
 	}
-	if size > catalog.MaxTagBytes {
-		return nil, fmt.Errorf("tags total %d bytes, the limit is %d: %w", size, catalog.MaxTagBytes, fault.ErrTooLong)
-	}
-	return tags, nil
+	return tags, catalog.CheckTagBytes(u.Tags)
 }

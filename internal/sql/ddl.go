@@ -13,9 +13,13 @@ import (
 // Limits on the schema of a table.
 const (
 	MaxColumns = 4096
-	MaxTags    = 128
+	MaxTags    = 1024
 
-	MaxRowBytes     = 64 << 10
+	// A schema that exceeds one of these three limits is wide; see IsWide.
+	NarrowTags     = 128
+	NarrowRowBytes = 64 << 10
+	NarrowTagBytes = maxTagBytes
+
 	maxTagBytes     = 16 << 10
 	maxVarcharBytes = 65517 // the space that a row has for a single data column
 	maxNCharChars   = maxVarcharBytes / 4
@@ -438,7 +442,6 @@ func CheckTable(columns, tags []Column) error {
 		return errorf(CodeFirstColumn, "Illegal first column: it must be a TIMESTAMP, not %s", columns[0])
 	}
 	seen := make(map[string]bool, len(columns)+len(tags))
-	rowBytes, tagBytes := 0, 0
 	for i, c := range slices.Concat(columns, tags) {
 		tag := i >= len(columns)
 		switch {
@@ -448,19 +451,25 @@ func CheckTable(columns, tags []Column) error {
 			return errorf(CodeInvalid, "Invalid parameters: %s: JSON is allowed only as the single tag of a super table", c.Name)
 		}
 		seen[c.Name] = true
-		if tag {
-			tagBytes += c.MaxBytes()
-		} else {
-			rowBytes += c.MaxBytes()
-		}
 	}
-	if rowBytes > MaxRowBytes {
-		return errorf(CodeInvalid, "Invalid parameters: a row takes %d bytes, at most %d", rowBytes, MaxRowBytes)
-	}
-	if tagBytes > maxTagBytes {
-		return errorf(CodeInvalid, "Invalid parameters: the tags take %d bytes, at most %d", tagBytes, maxTagBytes)
+	if rowBytes := DeclaredBytes(columns); len(tags) == 0 && rowBytes > NarrowRowBytes {
+		return errorf(CodeInvalid, "Invalid parameters: a row takes %d bytes, at most %d", rowBytes, NarrowRowBytes)
 	}
 	return nil
+}
+
+// DeclaredBytes returns the sum of the MaxBytes of columns.
+func DeclaredBytes(columns []Column) (bytes int) {
+	for _, c := range columns {
+		bytes += c.MaxBytes()
+	}
+	return bytes
+}
+
+// IsWide reports whether a schema exceeds the limits of TDengine and of release 0.1.0. Only a super
+// table may, because each of its children may use other columns and tags. It needs level.Second.
+func IsWide(columns, tags []Column) bool {
+	return len(tags) > NarrowTags || DeclaredBytes(tags) > NarrowTagBytes || DeclaredBytes(columns) > NarrowRowBytes
 }
 
 // dropTable parses the rest of DROP TABLE or DROP STABLE.

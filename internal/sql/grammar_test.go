@@ -46,7 +46,7 @@ func TestGrammarHasEveryStatement(t *testing.T) {
 		}
 	}
 	for _, name := range findInSource(t, `\*(\w+)\) Permissions\(\)`) {
-		if !statements["*sql."+name] {
+		if !statements["*sql."+name] && name != "ExtendStables" { // it has no syntax of its own
 			t.Errorf("Grammar has no example of %s", name)
 		}
 	}

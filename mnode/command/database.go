@@ -29,6 +29,8 @@ type CreateDatabase struct {
 	// Restored is set by tnode restore. The database gets a new meta.RestoreMark, which keeps pipes
 	// from overwriting newer rows in other clusters with the restored ones.
 	Restored bool `json:",omitempty"`
+
+	ExactNames bool `json:",omitzero" level:"2"` // see meta.Database
 	// DegradeAfter and ReadOnly set the fields of meta.Database with the same names.
 	DegradeAfter time.Duration `json:",omitzero"`
 	ReadOnly     bool          `json:",omitzero"`
@@ -73,6 +75,7 @@ func (c CreateDatabase) apply(v *meta.View, now time.Time) meta.Result {
 	for _, hosts := range c.Hosts {
 		db.Groups = append(db.Groups, addGroup(v, c.Name, hosts, true, now))
 	}
+	db.ExactNames = c.ExactNames
 	if c.Restored { // cluster IDs are random, and vgroup IDs are never reused
 		db.RestoreMark = meta.RestoreMark{Restored: true, RestoreID: uint64(v.Cluster.ID) + uint64(db.Groups[0])}
 	}

@@ -41,6 +41,9 @@ type Define struct {
 	Delete   meta.EvalTime `json:",omitzero"`       // the time and time zone of a DELETE
 	Merge    []byte        `json:"Unite,omitempty"` // replaces Text: another cluster's version of the table
 
+	// Tables is set for an sql.ExtendStables; see meta.Definition.
+	Tables []string `json:",omitempty" level:"2"`
+
 	// KeepMinutes is set for ALTER DATABASE ... KEEP, which has no table.
 	KeepMinutes int64 `json:",omitempty"`
 
@@ -58,6 +61,9 @@ func (c Define) apply(v *meta.View, now time.Time) meta.Result {
 	if db.Grown { // the requesting host may have used the vgroup count from before a split
 		c.First = meta.Shard(c.Table, len(db.Groups))
 	}
+	if slices.ContainsFunc(c.Tables, func(name string) bool { return meta.Shard(name, len(db.Groups)) != c.First }) {
+		return meta.Result{Err: errTablesMoved}
+	}
 	if c.First < 0 || c.First >= len(db.Groups) {
 		return Reject(meta.CodeParameter, "Invalid parameters: database %s has no vgroup %d", c.Database, c.First)
 	}
@@ -73,16 +79,19 @@ func (c Define) apply(v *meta.View, now time.Time) meta.Result {
 			return RejectWith(err)
 		}
 	}
-	date := meta.Date{HLCTime: hlc.At(now), Piped: v.Piped(c.Database)}
+	date := meta.Date{HLCTime: hlc.At(now), Piped: v.Piped(c.Database), Wide: v.Level.Has(level.Second)}
 	v.LastDefinition++
 	v.Definitions = append(v.Definitions, meta.Definition{
 		Number: v.LastDefinition, Database: c.Database, Table: c.Table, Drop: c.Drop, Lenient: c.Lenient, Text: c.Text, First: c.First, Created: now,
 		Grace: c.Grace, InTrash: c.InTrash, Alter: c.Alter, Delete: c.Delete, Merge: c.Merge, Date: date, Account: c.Account,
+		Tables: c.Tables,
 	})
 	if v.Level.Has(level.Second) {
 		v.Definitions[len(v.Definitions)-1].ID = uint64(v.Index)
 	}
-	return meta.Result{Number: v.LastDefinition}
+	number := v.LastDefinition
+	v.LastDefinition += uint64(max(0, len(c.Tables)-1))
+	return meta.Result{Number: number}
 }
 
 // fits reports whether the queue, and the account's share of it, have room for c.
@@ -103,11 +112,14 @@ func (c Define) fits(queue []meta.Definition) bool {
 	return rate.WithinShare(held, free, 1) && rate.WithinShare(heldBytes, freeBytes, 1)
 }
 
+// errTablesMoved refuses a definition of several tables if no single vgroup can check their names.
+var errTablesMoved = meta.Errorf(meta.CodeConflict, "the database was split during a change of its super tables: retry")
+
 // pendingDuplicate returns the number of the newest pending statement on the same table, and whether
 // c repeats that statement.
 func (c Define) pendingDuplicate(v *meta.View) (number uint64, ok bool) {
 	for _, d := range slices.Backward(v.Definitions) {
-		if d.Database != c.Database || d.Table != c.Table {
+		if d.Database != c.Database || !slices.Contains(d.AllTables(), c.Table) {
 			continue
 		}
 		sameKind := d.Drop == c.Drop && d.InTrash == c.InTrash && d.Alter == c.Alter

@@ -22,3 +22,23 @@ func TestDefinitionsOnOneTableAreLimitedInSize(t *testing.T) {
 		}
 	}
 }
+
+func TestEachTableOfADefinitionHasANumber(t *testing.T) {
+	v := &meta.View{}
+	run := func(c Command) meta.Result { return Envelope{At: t0, Command: c}.Apply(v, v.Index+1, id.Term(1)) }
+	run(bootstrap)
+	run(onFirstDnode("d", ""))
+	shards := len(v.Databases[0].Groups)
+	var names []string
+	for i := 0; len(names) < 3; i++ {
+		if name := fmt.Sprint("s", i); meta.Shard(name, shards) == 0 {
+			names = append(names, name)
+		}
+	}
+	drop := Define{Database: "d", Table: names[2], Drop: true}
+	run(drop)
+	first := run(Define{Database: "d", Table: names[0], Alter: true, Tables: names})
+	if next := run(drop); next.Number != first.Number+3 {
+		t.Errorf("a DROP after three tables with %+v got %+v", first, next)
+	}
+}

@@ -96,6 +96,11 @@ func (c StepSplit) apply(v *meta.View, now time.Time) meta.Result {
 				v.Definitions[i].First = meta.Shard(d.Table, len(db.Groups))
 			}
 		}
+		for _, d := range slices.Clone(v.Definitions) {
+			if d.Database == db.Name && len(d.Tables) > 1 {
+				EndDefinition{Number: d.Number, Refusal: errTablesMoved}.apply(v, now)
+			}
+		}
 	default:
 		return Reject(meta.CodeConflict, "the split of %s cannot go from phase %d to %d now", c.Name, from, c.To)
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/cespare/xxhash/v2"
+
 	"github.com/tarbitrator/tarbitrator/internal/id"
 )
 
@@ -29,6 +30,10 @@ type Database struct {
 	// DegradeAfter is how long writes are refused before they are acknowledged with one copy.
 	// Zero is the default, which never refuses them.
 	DegradeAfter time.Duration `json:",omitzero"`
+
+	// ExactNames is set if the database has no names that release 0.1.0 gave to the keys of collectors:
+	// it was created at level.Second, and by neither a restore nor a pipe.
+	ExactNames bool `json:",omitzero" level:"2"`
 
 	BackedUp time.Time `json:",omitzero"` // when its last complete backup finished
 	RestoreMark

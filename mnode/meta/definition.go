@@ -35,6 +35,7 @@ import (
 //	statement               marked by    notes
 //	CREATE STABLE           no marker
 //	ALTER STABLE            Alter
+//	sql.ExtendStables       Tables       also has Alter
 //	DROP STABLE             Drop
 //	UNDROP, PURGE           InTrash
 //	DELETE                  Delete       sent to all vgroups at once
@@ -65,6 +66,10 @@ type Definition struct {
 	Alter  bool     `json:",omitempty"` // marks ALTER STABLE
 	Delete EvalTime `json:",omitzero"`  // marks DELETE, if not zero
 
+	// Tables lists the super tables of an sql.ExtendStables, starting with Table. They have the same
+	// first vgroup. The change of Tables[i] uses the number Number+i.
+	Tables []string `json:",omitempty" level:"2"`
+
 	// Replication between clusters.
 	Merge []byte `json:"Unite,omitempty"` // replaces Text: another cluster's version of the table, to merge
 	Date  Date   `json:",omitzero"`       // set for every kind of statement
@@ -72,6 +77,14 @@ type Definition struct {
 	// Align replaces Text after tnode recover: these vgroups adopt the newest state of
 	// each super table. Every other definition of the database waits for that.
 	Align []id.Group `json:",omitempty"`
+}
+
+// AllTables returns d.Tables, or else d.Table alone.
+func (d Definition) AllTables() []string {
+	if len(d.Tables) > 0 {
+		return d.Tables
+	}
+	return []string{d.Table}
 }
 
 // IsDelete reports whether d is a DELETE of rows.
@@ -110,8 +123,9 @@ func (s *SQL) UnmarshalText(text []byte) error {
 // another cluster then. The vgroups apply the statement at different times, so they use these values
 // instead of their own clock and pipe state. Date mirrors the type of that name in vnode/op.
 type Date struct {
-	HLCTime hlc.Timestamp `json:"Stamp"`     // orders the statement relative to those of other clusters
-	Piped   bool          `json:",omitzero"` // View.Piped at that time; if false, a DROP stays local
+	HLCTime hlc.Timestamp `json:"Stamp"`               // orders the statement relative to those of other clusters
+	Piped   bool          `json:",omitzero"`           // View.Piped at that time; if false, a DROP stays local
+	Wide    bool          `json:",omitzero" level:"2"` // the schema may become wide (sql.IsWide)
 }
 
 // EvalTime fixes the current time and time zone of a statement, so that all vgroups evaluate it

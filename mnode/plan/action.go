@@ -112,4 +112,5 @@ type DefinitionRequest struct {
 	Merge   []byte        `json:"Unite,omitempty"` // replaces Text: another cluster's version of the table
 	Date    meta.Date     `json:",omitzero"`       // orders the statement among those of other clusters
 	Align   []id.Group    `json:",omitempty"`      // replaces Text: vgroups that must agree on their super tables
+	Extend  bool          `json:",omitzero"`       // Text is an sql.ExtendStables
 }

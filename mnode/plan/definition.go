@@ -2,6 +2,7 @@ package plan
 
 import (
 	"cmp"
+
 	"github.com/tarbitrator/tarbitrator/internal/id"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -33,15 +34,20 @@ func (p *planner) planDefinitions() {
 		aligning[d.Database] = aligning[d.Database] || d.IsAlign()
 	}
 	for _, d := range p.view.Definitions {
-		switch name := (tableName{d.Database, d.Table}); {
+		waits := false
+		for _, table := range d.AllTables() {
+			name := tableName{d.Database, table}
+			waits = waits || busy[name]
+			busy[name] = true
+		}
+		switch {
 		case d.IsAlign():
 			p.planAlignment(d)
 		case aligning[d.Database]:
 			p.addDefinitionTask(d, 0, "the vgroups are aligning their super tables after tnode recover")
-		case busy[name]:
+		case waits:
 			p.addDefinitionTask(d, 0, "an earlier statement on the table is still in progress")
 		default:
-			busy[name] = true
 			p.planDefinition(d)
 		}
 	}
@@ -144,6 +150,7 @@ func (p *planner) sendDefinition(d meta.Definition, n id.Group, decides bool) {
 		Merge:   d.Merge,
 		Date:    d.Date,
 		Align:   d.Align,
+		Extend:  len(d.Tables) > 0,
 	}})
 }
 

@@ -237,7 +237,7 @@ func mayHaveChanged(q sql.Statement, err error) bool {
 // continuesLater reports whether the mnode may accept a statement, and finish it once all vgroups are available.
 func continuesLater(q sql.Statement) bool {
 	switch q := q.(type) {
-	case *sql.AlterTable, *sql.Delete, *sql.CreateTable, *sql.DropTable, *sql.UndropOrPurge:
+	case *sql.AlterTable, *sql.ExtendStables, *sql.Delete, *sql.CreateTable, *sql.DropTable, *sql.UndropOrPurge:
 		return true
 	case *sql.AlterDatabase:
 		return q.KeepMinutes() > 0
@@ -266,6 +266,10 @@ func objectsOf(s Session, q sql.Statement) (objects []string) {
 		return []string{objectName(s, q.Target())}
 	case *sql.UndropOrPurge:
 		return []string{objectName(s, q.Object)}
+	case *sql.ExtendStables:
+		for _, step := range q.Steps {
+			objects = append(objects, objectsOf(s, step)...)
+		}
 	}
 	for _, t := range sql.TableNames(q) {
 		objects = append(objects, objectName(s, *t))

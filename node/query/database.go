@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -41,6 +42,7 @@ func (e *Engine) createDatabase(ctx context.Context, s access.Session, q *sql.Cr
 	err = e.cluster.Exec(ctx, command.CreateDatabase{
 		Name: q.Name, Options: databaseOptions(q, all), Owner: s.User,
 		DegradeAfter: q.DegradeAfter, ReadOnly: q.ReadOnly, NoReplicate: q.NoReplicate, Restored: q.Restored,
+		ExactNames: !q.Restored && e.cluster.View().Level.Has(level.Second),
 	})
 	if q.IfNotExists && errors.Is(err, &meta.Error{Code: meta.CodeDatabaseExists}) {
 		_, err = e.router.Database(ctx, q.Name)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/id"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/command"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -41,6 +42,9 @@ func (e *Engine) createStable(ctx context.Context, s access.Session, q *sql.Crea
 	db, err := e.router.Database(ctx, s.DatabaseOf(q.Table))
 	if err != nil {
 		return err
+	}
+	if sql.IsWide(q.Columns, q.Tags) && !e.cluster.View().Level.Has(level.Second) {
+		return fault.ErrTableLimit
 	}
 	create := *q
 	create.IfNotExists = false // a retry with IF NOT EXISTS must have the same text
@@ -129,7 +133,9 @@ func decodeDefinition(body []byte) (req plan.DefinitionRequest, parsed sql.State
 	if err := json.Unmarshal(body, &req); err != nil {
 		return req, nil, fmt.Errorf("decode request from the mnode: %w", err)
 	}
-	if len(req.Merge) == 0 && len(req.Align) == 0 {
+	if req.Extend {
+		parsed, err = sql.ParseExtendStables(string(req.Text))
+	} else if len(req.Merge) == 0 && len(req.Align) == 0 {
 		parsed, err = sql.Parse(string(req.Text))
 	}
 	return req, parsed, err
@@ -146,6 +152,9 @@ func opForDefinition(req plan.DefinitionRequest, parsed sql.Statement) (op.Op, e
 			break
 		}
 		return op.CreateStable{Name: q.Table.Name, Columns: q.Columns, Tags: q.Tags, IfNotExists: req.Lenient, Numbered: n}, nil
+	case *sql.ExtendStables:
+		tables, err := extensionsOf(q)
+		return op.ExtendStables{Tables: tables, Numbered: n}, err
 	case *sql.AlterDatabase:
 		if minutes := q.KeepMinutes(); minutes > 0 {
 			grace := time.Duration(req.Grace.Until-req.Grace.Dropped) * time.Millisecond

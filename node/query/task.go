@@ -31,7 +31,10 @@ type taskKey struct{}
 // RunTask calls run with a new Task, which text describes. The user needs READ on the database or
 // on one of its super tables. The result has no rows, and holds the task's memory until it is closed.
 func (e *Engine) RunTask(ctx context.Context, s access.Session, text string, run func(context.Context, *Task) error) (*Result, error) {
-	s.Database, s.Zone = lowerASCII(s.Database), e.config.Zone
+	if _, s.ExactDatabase = e.cluster.View().Database(s.Database); !s.ExactDatabase {
+		s.Database = lowerASCII(s.Database)
+	}
+	s.Zone = e.config.Zone
 	if err := sql.CheckDatabaseName(s.Database); err != nil {
 		return nil, err
 	}

@@ -38,6 +38,7 @@ type Batch struct {
 	ctx        context.Context
 	session    access.Session
 	protocol   *Protocol
+	db         meta.Database // at the start of the request
 	precision  sql.Precision
 	now        time.Time
 	chunk      *chunk
@@ -116,6 +117,9 @@ func convertTime(ts int64, from, to time.Duration) (int64, error) {
 func (b *Batch) flush() error {
 	defer b.chunk.reset()
 	points, maxBytes := b.chunk.groupByTable(), min(b.chunkBytes, ingest.MaxWriteBytes)
+	if err := b.fitEarly(points); err != nil {
+		return err
+	}
 	for refusals := 0; len(points) > 0; {
 		list, n := b.chunk.nextWrite(points, maxBytes)
 		_, err := b.w.config.Engine.Writer().Write(b.ctx, b.session, b.session.Database, list)
@@ -125,9 +129,9 @@ func (b *Batch) flush() error {
 			points, refusals = points[n:], 0
 		case n > 1 && isTooLarge(err): // sparse rows expand in a wide table
 			maxBytes /= 2
-		case hasCodeOf(err, fault.ErrTooLarge): // the write had only this point
+		case hasCodeOf(err, fault.ErrTooLarge): // together with the stored fields of its row
 			b.rejectPoint(&points[0], err)
-			points = points[1:]
+			points, maxBytes = points[1:], min(b.chunkBytes, ingest.MaxWriteBytes)
 		case !mayBlamePoints(err), refusals == route.MaxAttempts:
 			return err
 		case hasCodeOf(err, fault.ErrCatalogFull):
@@ -142,7 +146,7 @@ func (b *Batch) flush() error {
 			if refusals++; refusals > 1 { // another sender's ALTER may not have reached every vgroup
 				time.Sleep(retryBackoff.Delay(refusals))
 			}
-			if points, err = b.handleRefusal(points, err); err != nil {
+			if points, err = b.handleRefusal(points, err, refusals == 1); err != nil {
 				return err
 			}
 		}
@@ -174,7 +178,7 @@ func (b *Batch) markStored(points []point) {
 
 // handleRefusal removes the cause of a refused write, and returns the points to write next.
 // It checks the times first, so that an expired point changes no schema.
-func (b *Batch) handleRefusal(points []point, refusal error) ([]point, error) {
+func (b *Batch) handleRefusal(points []point, refusal error, first bool) ([]point, error) {
 	rejected := func(p point) bool { return p.layout == nil }
 	err := b.askLeaders(func(ctx context.Context, db meta.Database) error { return b.rejectOutOfRange(ctx, db, points) })
 	points = slices.DeleteFunc(points, rejected)
@@ -182,10 +186,12 @@ func (b *Batch) handleRefusal(points []point, refusal error) ([]point, error) {
 		return points, err
 	}
 	if hasCodeOf(refusal, fault.ErrOtherStable, fault.ErrStableExists) {
-		err = b.rejectTakenNames(points)
-	} else {
-		err = b.fitSchemas(points)
+		if err := b.rejectTakenNames(points); err != nil {
+			return nil, err
+		}
+		points = slices.DeleteFunc(points, rejected)
 	}
+	err = b.fitSchemas(points, first)
 	return slices.DeleteFunc(points, rejected), err
 }
 
@@ -244,18 +250,22 @@ func (b *Batch) rejectOutOfRange(ctx context.Context, db meta.Database, points [
 	return nil
 }
 
-// rejectTakenNames rejects the points of series whose table name belongs to an unrelated table.
+// rejectTakenNames rejects the points of series whose table name belongs to an unrelated table. It
+// confirms the super tables of the others.
 func (b *Batch) rejectTakenNames(points []point) error {
 	var reason error
 	for i, p := range points {
-		if t := b.chunk.tables[p.tableIndex]; i == 0 || p.tableIndex != points[i-1].tableIndex {
+		if t := &b.chunk.tables[p.tableIndex]; i == 0 || p.tableIndex != points[i-1].tableIndex {
 			ctx, cancel := b.withMaxWait()
 			super, exists, err := b.w.config.Engine.Router().CurrentSuperTable(ctx, b.session.Database, t.table)
 			cancel()
 			if err != nil {
 				return err
 			}
-			if reason = nil; exists && super != t.superTable {
+			reason = nil
+			if t.confirmed = t.mayBelongTo(super); t.confirmed {
+				t.superTable = super
+			} else if exists {
 				reason = fmt.Errorf("table %s exists, but is not a child of %s", t.table, t.superTable)
 			}
 		}

@@ -7,8 +7,10 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/tarbitrator/tarbitrator/internal/fit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
+	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
 // This file buffers points, and converts them to columns. Senders order points by time, but storage
@@ -23,9 +25,10 @@ const (
 	maxChunkBytes     = 2 << 20
 	chunkMemoryFactor = 6
 
-	valueBytes  = 8
-	pointBytes  = 24
-	columnBytes = 64
+	valueBytes   = 8
+	pointBytes   = 24
+	columnBytes  = 64
+	nullTagBytes = 4 // in a write only, which expands the tags of a new table to those of its super table
 )
 
 // A chunk holds the points of a Batch that are not stored yet. It is pooled.
@@ -37,6 +40,7 @@ type chunk struct {
 	tables    []chunkTable
 	byName    map[string]int32   // indexes in tables
 	layouts   map[string]*layout // by signature
+	fitted    []*layout          // made from those in layouts; see fit.go
 	newSeries map[string]*series // those missing from the Writer's cache, by key
 
 	signature []byte  // scratch of layoutOf
@@ -57,13 +61,22 @@ type chunkTable struct {
 	*series
 	exists bool // it is assumed to exist, so its tags are not sent
 	points int
+
+	superTable string
+	confirmed  bool     // the table was seen as a child of superTable
+	nullTags   int32    // the tags of superTable that it lacks, if known
+	tagNames   []string // nil stands for the exact names
 }
 
 // A layout is a list of fields that many points share.
 type layout struct {
 	columns []sql.Column
+	keys    []string   // by column
+	offsets []int      // by column: the index of its value among those of a point
 	nulls   sql.Bitmap // by column
-	err     error      // set if the names are invalid
+	// sent has the exact names and the types of the request. It is the layout itself, unless that was
+	// fitted to a schema.
+	sent *layout
 
 	// The state of one call of nextWrite.
 	points int
@@ -81,6 +94,7 @@ func (c *chunk) reset() {
 	clear(c.byName)
 	clear(c.layouts)
 	clear(c.newSeries)
+	c.fitted = nil
 	c.bytes, c.points, c.sorted, c.values, c.texts, c.tables = 0, c.points[:0], c.sorted[:0], c.values[:0], c.texts[:0], c.tables[:0]
 }
 
@@ -90,7 +104,7 @@ func (c *chunk) release() {
 }
 
 // maxPointBytes bounds the keys and texts of one point.
-const maxPointBytes = 256 << 10
+const maxPointBytes = catalog.MaxRowTextBytes
 
 var errPointTooLong = fmt.Errorf("the fields exceed %d KiB", maxPointBytes>>10)
 
@@ -116,19 +130,29 @@ func (c *chunk) layoutOf(fields []Field) (*layout, error) {
 		c.layouts[string(signature)] = l
 		c.bytes += len(signature) + columnBytes*len(fields)
 	}
-	return l, l.err
+	return l, nil
 }
 
+// newLayout returns a layout with exact names. If a key is repeated, its last value wins, as in InfluxDB.
 func newLayout(fields []Field) *layout {
-	l, names := &layout{columns: make([]sql.Column, len(fields))}, make([]string, len(fields))
+	keys, last := make([]string, len(fields)), make(map[string]int, len(fields))
 	for i, f := range fields {
-		names[i] = columnName(string(f.Key))
-		l.columns[i] = sql.Column{Name: names[i], Type: f.Type, Length: f.Type.Width()}
-		if f.Null {
-			l.nulls.Set(i)
-		}
+		keys[i] = string(f.Key)
+		last[keys[i]] = i
 	}
-	l.err = checkColumnNames(names)
+	l := &layout{columns: make([]sql.Column, 0, len(last)), keys: keys[:0], offsets: make([]int, 0, len(last))}
+	l.sent = l
+	for i, f := range fields {
+		if last[keys[i]] != i {
+			continue
+		}
+		if f.Null {
+			l.nulls.Set(len(l.columns))
+		}
+		l.columns = append(l.columns, sql.Column{Name: columnName(keys[i]), Type: f.Type, Length: f.Type.Width()})
+		l.keys = append(l.keys, keys[i])
+		l.offsets = append(l.offsets, i)
+	}
 	return l
 }
 
@@ -137,6 +161,7 @@ func (c *chunk) add(t chunkTable, p point, fields []Field) {
 	var ok bool
 	if p.tableIndex, ok = c.byName[t.table]; !ok {
 		p.tableIndex = int32(len(c.tables))
+		t.superTable = t.exactName
 		c.byName[t.table], c.tables = p.tableIndex, append(c.tables, t)
 		c.bytes += t.bytes() / 4 // it is never copied, so it needs less than chunkMemoryFactor
 		if !t.exists {
@@ -182,12 +207,15 @@ func (c *chunk) nextWrite(points []point, maxBytes int) (list []ingest.TableRows
 	for _, l := range c.layouts {
 		l.points, l.rows = 0, nil
 	}
+	for _, l := range c.fitted {
+		l.points, l.rows = 0, nil
+	}
 	list = make([]ingest.TableRows, 0, min(len(points), len(c.tables)))
 	for ; n < len(points); n++ {
 		p, listed := &points[n], len(list)
 		if n == 0 || p.tableIndex != points[n-1].tableIndex || p.layout != points[n-1].layout {
 			list = append(list, c.tables[p.tableIndex].emptyRows(p.layout.points))
-			maxBytes -= list[listed].Bytes()
+			maxBytes -= list[listed].Bytes() + nullTagBytes*int(c.tables[p.tableIndex].nullTags)
 		}
 		if maxBytes -= int(p.bytes); maxBytes < 0 && n > 0 {
 			list = list[:listed]
@@ -206,8 +234,16 @@ func (c *chunk) nextWrite(points []point, maxBytes int) (list []ingest.TableRows
 // emptyRows returns an element of a write whose rows will start at index from.
 func (t *chunkTable) emptyRows(from int) ingest.TableRows {
 	rows := ingest.TableRows{Table: t.table, SuperTable: t.superTable, TagsOmitted: t.exists, From: from}
-	if !t.exists {
-		rows.TagNames, rows.TagValues = t.tags()
+	if t.exists {
+		return rows
+	}
+	rows.TagNames, rows.TagValues = t.tags()
+	if t.tagNames != nil {
+		rows.TagNames = t.tagNames
+		return rows
+	}
+	for i, key := range rows.TagNames {
+		rows.TagNames[i] = columnName(key)
 	}
 	return rows
 }
@@ -222,9 +258,13 @@ func (c *chunk) appendRows(points []point) *sql.Rows {
 		l.rows.Timestamps = append(l.rows.Timestamps, p.time)
 	}
 	for i := range l.rows.Columns {
-		switch to, values := &l.rows.Columns[i], c.values[i:]; {
+		switch to, values := &l.rows.Columns[i], c.values[l.offsets[i]:]; {
 		case l.nulls.Get(i):
 			to.AppendNulls(len(points))
+		case to.Type != l.sent.columns[i].Type:
+			for _, p := range points {
+				appendConverted(to, values[p.values], l.sent.columns[i].Type)
+			}
 		case to.Type.Storage() == sql.StoreInts:
 			for _, p := range points {
 				to.Ints = append(to.Ints, int64(values[p.values]))
@@ -240,4 +280,14 @@ func (c *chunk) appendRows(points []point) *sql.Rows {
 		}
 	}
 	return l.rows
+}
+
+// appendConverted appends a number that target.fitPoint has found to fit.
+func appendConverted(to *sql.Values, value uint64, from sql.Type) {
+	value, _ = fit.Number(value, from, to.Type)
+	if to.Type.Integer() {
+		to.Ints = append(to.Ints, int64(value))
+	} else {
+		to.Floats = append(to.Floats, math.Float64frombits(value))
+	}
 }

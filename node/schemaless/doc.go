@@ -4,6 +4,7 @@
 // A protocol parses a request into a Batch, which stores it in chunks of bounded size:
 //
 //  1. The points of a chunk are grouped by table and written, on the assumption that they fit.
+//     Where points have had to be renamed or converted before, that is done first (fitEarly).
 //  2. If the write is refused, the batch asks the leaders for the current schemas and time limits.
 //     It creates and widens super tables as the sender's account, rejects the points that can never
 //     be stored, and writes the others again. Writing a point twice is harmless.

@@ -6,143 +6,276 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/fit"
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
+	"github.com/tarbitrator/tarbitrator/node/outcome"
 	"github.com/tarbitrator/tarbitrator/node/route"
-	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
 
 // This file creates and widens super tables. Other requests, hosts and clusters may do so at the
-// same time, and there is no lock. Each round reads the schema from its leader, plans the changes
-// that the points need, and runs them. A lost race only causes another round.
+// same time, and there is no lock. Each round reads the schemas, plans the changes that the points
+// need, and runs them together. A lost race only causes another round.
 //
-// Invariant: points are rejected only in a round that needs no change. The reason is therefore in
-// the stored schema, never in a plan.
+// Invariant: points are rejected only in a round that has read their schema from its leader, and needs
+// no change of it. The reason is therefore in the stored schema, never in a plan or a stale replica.
 
-// fitSchemas makes every point fit its super table, or rejects it.
-func (b *Batch) fitSchemas(points []point) error {
-	bySuperTable := map[string][]*point{}
-	for i, p := range points {
-		t := &b.chunk.tables[p.tableIndex]
-		t.exists = false // it may have been dropped
-		bySuperTable[t.superTable] = append(bySuperTable[t.superTable], &points[i])
-	}
-	for _, name := range slices.Sorted(maps.Keys(bySuperTable)) {
-		if err := b.fitSchema(bySuperTable[name]); err != nil {
-			return err
-		}
-	}
-	return nil
+// A fitter fits points of a Batch to their super tables.
+type fitter struct {
+	*Batch
+	local       bool                        // the round reads schemas from this host's replicas, which may be stale
+	targets     map[string]*target          // of the round, by name
+	overLimit   map[string][]sql.Alteration // refused by the leaders, by super table
+	catalogFull error                       // if set, the reason why no table, column or tag can be added
 }
 
-// fitSchema is fitSchemas for the points of one super table.
-func (b *Batch) fitSchema(points []*point) error {
-	var overLimit []sql.Alteration
-	var catalogFull error
+// fitEarly renames and converts points before their first write, if that would probably be refused or
+// reach the wrong super table. It changes no schema and rejects no point.
+func (b *Batch) fitEarly(points []point) error {
+	ambiguous := func(t chunkTable) bool {
+		if t.legacyName != "" {
+			return !b.db.ExactNames
+		}
+		return t.exactName == metricsTable && !b.protocol.JSONTag
+	}
+	if !b.w.needsFitting(b.db.Name).Load() && !slices.ContainsFunc(b.chunk.tables, ambiguous) {
+		return nil
+	}
+	f := fitter{Batch: b, local: true}
+	_, err := f.plan(pointersTo(points))
+	return err
+}
+
+func pointersTo(points []point) []*point {
+	list := make([]*point, len(points))
+	for i := range points {
+		list[i] = &points[i]
+	}
+	return list
+}
+
+// fitSchemas makes every point fit its super table, or rejects it. If optimistic is set, it saves the
+// requests to leaders for the super tables whose points all seem to fit after their changes.
+func (b *Batch) fitSchemas(points []point, optimistic bool) error {
+	for i := range b.chunk.tables {
+		b.chunk.tables[i].exists = false // it may have been dropped
+	}
+	f := fitter{Batch: b, local: optimistic, overLimit: map[string][]sql.Alteration{}}
+	pending := pointersTo(points)
 	for range route.MaxAttempts {
-		s, err := b.fetchSchema(b.chunk.tables[points[0].tableIndex].series)
-		if err != nil {
+		switch rest, err := f.round(pending); {
+		case err == nil && len(rest) == 0:
+			return nil
+		case err == nil:
+			pending = rest
+		case hasCodeOf(err, fault.ErrCatalogFull):
+			f.catalogFull = err
+		case !f.local || outcome.Of(err) != outcome.Refused:
 			return err
 		}
-		s.learnLimits(overLimit)
-		s.catalogFull = catalogFull
-		misfits := b.plan(s, points, func(*point, error) {})
-		changes := s.statements()
-		if len(changes) == 0 {
-			if misfits > 0 {
-				b.plan(s, points, b.rejectPoint)
-			}
-			return nil
-		}
-		for _, q := range changes {
-			err := b.w.run(b.ctx, b.session, q)
-			if hasCodeOf(err, fault.ErrCatalogFull) {
-				catalogFull = err
-				break
-			}
-			if alter, ok := q.(*sql.AlterTable); ok && hasCodeOf(err, fault.ErrTableLimit) {
-				overLimit = append(overLimit, alter.Alteration)
-				break
-			}
-			if err != nil && !hasCodeOf(err, fault.ErrColumnExists, fault.ErrNotWider) {
-				return err
-			}
-		}
+		f.local = false
 	}
 	return fault.ErrSchemaChanged
 }
 
-// fetchSchema returns the current schema of the super table of t, which need not exist. It checks
-// the account's rights, because the reason for a rejection reveals the schema.
-func (b *Batch) fetchSchema(t *series) (s *schema, err error) {
-	engine := b.w.config.Engine
-	err = b.askLeaders(func(ctx context.Context, db meta.Database) error {
-		needs := sql.Permission{Right: sql.RightWrite, On: sql.TableName{Name: t.table}, Stable: t.superTable}
-		if err := engine.Access().Allow(ctx, b.session, writeRequest, needs); err != nil {
+// round changes the schemas or rejects points, and returns the points that need another round.
+func (f *fitter) round(points []*point) (rest []*point, err error) {
+	targets, err := f.plan(points)
+	if err != nil {
+		return nil, err
+	}
+	var changes []sql.Statement
+	for _, t := range targets {
+		list := t.statements()
+		changes = append(changes, list...)
+		switch {
+		case f.local && len(t.misfits) == 0:
+		case f.local, len(list) > 0:
+			rest = append(rest, t.points...)
+		default:
+			if err := f.rejectMisfits(t); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return rest, f.change(changes)
+}
+
+// rejectMisfits checks the account's rights first, because the reasons reveal the schema.
+func (f *fitter) rejectMisfits(t *target) error {
+	ctx, cancel := f.withMaxWait()
+	defer cancel()
+	child := f.chunk.tables[t.points[0].tableIndex].table
+	needs := sql.Permission{Right: sql.RightWrite, On: sql.TableName{Name: child}, Stable: t.name.Name}
+	if err := f.w.config.Engine.Access().Allow(ctx, f.session, writeRequest, needs); err != nil {
+		return err
+	}
+	for _, m := range t.misfits {
+		f.rejectPoint(m.point, fmt.Errorf("%s: %w", t.name.Name, m.reason))
+	}
+	return nil
+}
+
+// change runs statements together. It runs them one at a time if the cluster is not upgraded yet, or
+// to find the one that exceeds a limit.
+func (f *fitter) change(list []sql.Statement) error {
+	if len(list) > 0 && f.upgraded() {
+		err := f.w.config.Engine.ExtendStables(f.ctx, f.session, &sql.ExtendStables{Steps: list})
+		if f.local || !hasCodeOf(err, fault.ErrTableLimit) {
 			return err
 		}
-		stored, err := engine.Router().FetchSchema(ctx, db, route.ShardOf(t.superTable, db.Groups), t.superTable)
-		if err != nil && !hasCodeOf(err, fault.ErrNoTable) {
+	}
+	var full sql.TableName
+	for _, q := range list {
+		alter, isAlter := q.(*sql.AlterTable)
+		if isAlter && alter.Table == full {
+			continue
+		}
+		switch err := f.w.run(f.ctx, f.session, q); {
+		case isAlter && hasCodeOf(err, fault.ErrTableLimit):
+			full = alter.Table
+			f.overLimit[full.Name] = append(f.overLimit[full.Name], alter.Alteration)
+		case err != nil && !hasCodeOf(err, fault.ErrColumnExists, fault.ErrNotWider):
 			return err
 		}
-		s = newSchema(sql.TableName{Database: db.Name, Name: t.superTable}, stored, b.protocol.TimeColumn)
-		return nil
+	}
+	return nil
+}
+
+func (f *fitter) upgraded() bool { return f.w.config.View().Level.Has(level.Second) }
+
+func (f *fitter) naming() naming {
+	switch {
+	case f.db.ExactNames:
+		return ignoreLegacy
+	case f.upgraded():
+		return keepLegacy
+	}
+	return createLegacy
+}
+
+// plan fits points, which must be grouped by table. It returns their targets in order of name.
+func (f *fitter) plan(points []*point) (list []*target, err error) {
+	f.targets = map[string]*target{}
+	var t *target
+	for i, p := range points {
+		if i == 0 || p.tableIndex != points[i-1].tableIndex {
+			table := &f.chunk.tables[p.tableIndex]
+			if t, err = f.targetOf(table); err != nil {
+				return nil, err
+			}
+			table.superTable = t.name.Name
+			t.adapted = t.adapted || table.superTable != table.exactName
+			if table.superTable == table.legacyName {
+				t.naming = max(t.naming, keepLegacy)
+			}
+		}
+		t.add(f.chunk, p)
+	}
+	for _, name := range slices.Sorted(maps.Keys(f.targets)) {
+		if t = f.targets[name]; len(t.points) > 0 {
+			list = append(list, t)
+		}
+		if t.adapted || len(t.stored.Tags) > sql.NarrowTags { // see nullTagBytes
+			f.w.needsFitting(f.db.Name).Store(true)
+		}
+	}
+	return list, nil
+}
+
+// targetOf chooses among the names of a table's super table; see names.go.
+func (f *fitter) targetOf(table *chunkTable) (*target, error) {
+	if table.confirmed {
+		return f.target(table.superTable)
+	}
+	exact, err := f.target(table.exactName)
+	switch {
+	case err != nil:
+		return nil, err
+	case table.exactName == metricsTable && exact.stored.Super && exact.hasJSONTag() != f.protocol.JSONTag:
+		return f.target(alternateName(metricsTable, f.protocol.Name))
+	case table.legacyName == "":
+		return exact, nil
+	}
+	legacy, err := f.target(table.legacyName)
+	switch {
+	case err != nil:
+		return nil, err
+	case exact.exists(), exact.naming == ignoreLegacy:
+		if legacy.exists() && f.localParent(table.table) == table.legacyName {
+			return legacy, nil // a restore or a pipe has brought it from an older database
+		}
+	case legacy.stored.Super, exact.naming == createLegacy:
+		return legacy, nil
+	}
+	return exact, nil
+}
+
+// target returns the target with a name. It reads its schema once in each round.
+func (f *fitter) target(name string) (*target, error) {
+	if t := f.targets[name]; t != nil {
+		return t, nil
+	}
+	stored, err := f.readSchema(name)
+	if err != nil {
+		return nil, err
+	}
+	t := &target{name: sql.TableName{Database: f.db.Name, Name: name}, stored: stored, naming: f.naming(), layouts: map[*layout]*layout{}}
+	if !t.exists() {
+		stored.Columns = []sql.Column{{Name: f.protocol.TimeColumn, Type: sql.TypeTimestamp, Length: sql.TypeTimestamp.Width()}}
+		delete(f.overLimit, name)
+	}
+	t.schema = fit.New(stored.Columns, stored.Tags, f.upgraded())
+	t.schema.Full = f.catalogFull
+	for _, refused := range f.overLimit[name] {
+		t.schema.LearnLimit(refused)
+	}
+	f.targets[name] = t
+	return t, nil
+}
+
+// readSchema returns the schema of a table or super table, or zero if there is none.
+func (f *fitter) readSchema(name string) (s route.Schema, err error) {
+	if f.local {
+		if s, ok := f.localSchema(name); ok {
+			return s, nil
+		}
+	}
+	err = f.askLeaders(func(ctx context.Context, db meta.Database) error {
+		s, err = f.w.config.Engine.Router().FetchSchema(ctx, db, route.ShardOf(name, db.Groups), name)
+		if hasCodeOf(err, fault.ErrNoTable) {
+			return nil
+		}
+		return err
 	})
 	return s, err
 }
 
-// plan extends s for each point in turn. It calls misfit for the points that s cannot hold, and
-// returns their number.
-func (b *Batch) plan(s *schema, points []*point, misfit func(*point, error)) (misfits int) {
-	var tags, fields []sql.Column
-	for i, p := range points {
-		if i == 0 || p.tableIndex != points[i-1].tableIndex {
-			tags = tags[:0]
-			names, values := b.chunk.tables[p.tableIndex].tags()
-			for n, v := range values {
-				tags = append(tags, sql.Column{Name: names[n], Type: v.Type, Length: lengthOf(v.Type, []byte(v.Text))})
-			}
+// localSchema is readSchema from any replica of the database on this host, if there is one.
+func (f *fitter) localSchema(name string) (_ route.Schema, ok bool) {
+	groups := f.db.Groups
+	home := meta.Shard(name, len(groups)) // only this vgroup would have a table of that name
+	for i := range groups {
+		v, ok := f.w.config.Engine.Router().UsableReplica(groups[(home+i)%len(groups)])
+		if !ok {
+			continue
 		}
-		err := b.renameFields(p, func(c sql.Column) bool {
-			return s.tags.has(c.Name) || catalog.IndexOf(tags, c.Name) >= 0 || c.Name == placeholderTag
-		})
-		if err == nil {
-			fields = append(fields[:0], p.layout.columns...)
-			for n, c := range fields {
-				if c.Type.Storage() == sql.StoreBytes {
-					fields[n].Length = lengthOf(c.Type, b.chunk.text(b.chunk.values[int(p.values)+n]))
-				}
-			}
-			err = s.extend(fields, tags)
+		if s := route.SchemaIn(v, name); s != nil {
+			return route.Schema{Columns: s.All(), Tags: s.Tags(), Super: v.Table(name) == nil}, true
 		}
-		if err != nil {
-			misfits++
-			misfit(p, err)
-		}
+		return route.Schema{}, true
 	}
-	return misfits
+	return route.Schema{}, false
 }
 
-// renameFields appends "_field" to the fields of p that have the name of a tag, which SQL forbids.
-func (b *Batch) renameFields(p *point, isTag func(sql.Column) bool) error {
-	if !slices.ContainsFunc(p.layout.columns, isTag) {
-		return nil
-	}
-	fields := make([]Field, len(p.layout.columns))
-	for i, c := range p.layout.columns {
-		if isTag(c) {
-			c.Name += "_field"
+// localParent returns the super table of a child table on this host, or "".
+func (f *fitter) localParent(child string) string {
+	if v, ok := f.w.config.Engine.Router().UsableReplica(route.ShardOf(child, f.db.Groups)); ok {
+		if t := v.Table(child); t != nil {
+			return route.SuperTableName(t)
 		}
-		fields[i] = Field{Key: []byte(c.Name), Type: c.Type, Null: p.layout.nulls.Get(i)}
 	}
-	l, err := b.chunk.layoutOf(fields)
-	if err != nil {
-		return err
-	}
-	if i := slices.IndexFunc(l.columns, isTag); i >= 0 {
-		return fmt.Errorf("%q is both a tag and a field", l.columns[i].Name)
-	}
-	p.layout = l
-	return nil
+	return ""
 }

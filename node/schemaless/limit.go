@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/tarbitrator/tarbitrator/internal/id"
-	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/ingest"
 	"github.com/tarbitrator/tarbitrator/node/route"
@@ -60,9 +59,4 @@ func (b *Batch) missingTables(ctx context.Context, db meta.Database, points []po
 		missing = append(missing, some...)
 	}
 	return missing, nil
-}
-
-// lacksAny reports whether l would need a new column. Widening one takes no catalog memory.
-func (l *columnList) lacksAny(needed []sql.Column) bool {
-	return slices.ContainsFunc(needed, func(c sql.Column) bool { return !l.has(c.Name) })
 }

@@ -15,7 +15,7 @@ func IsSeries(t *catalog.Table) bool {
 	}
 	s := t.Schema()
 	fromLines := s.Time.Name == "_ts"
-	fromRemoteWrite := t.Stable.Name == "metrics" && s.Tags()[0].Name == "labels"
+	fromRemoteWrite := IsRemoteWriteName(t.Stable.Name) && s.Tags()[0].Name == "labels"
 	if fromLines || fromRemoteWrite {
 		return true
 	}

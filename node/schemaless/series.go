@@ -3,6 +3,7 @@ package schemaless
 import (
 	"crypto/md5"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,7 +14,7 @@ import (
 	"github.com/tarbitrator/tarbitrator/vnode/catalog"
 )
 
-// This file maps series to tables, and keys to SQL names. The mapping is part of the data format:
+// This file maps series to tables. The mapping is part of the data format:
 // after a change, existing series would continue in new tables.
 
 // Series is the child table of a series. The names of the super table and the tags need not be valid in SQL.
@@ -52,90 +53,48 @@ func TableName(measurement string, labels []Label) (string, error) {
 	return "t_" + hex.EncodeToString(sum[:]), nil
 }
 
-const (
-	maxColumnNameBytes = 64
-	maxKeyBytes        = 32 << 10
-	maxTagValueBytes   = catalog.MaxTagBytes - 8*catalog.MaxTags // a vnode adds 8 bytes for each tag of the super table
-)
-
-// sqlName replaces the dots in key. If key is too long, it replaces the end with a hash of the whole.
-func sqlName(key string, maxBytes int) string {
-	name := strings.ReplaceAll(key, ".", "_")
-	if len(name) <= maxBytes {
-		return name
-	}
-	sum := md5.Sum([]byte(key))
-	suffix := "_" + hex.EncodeToString(sum[:8])
-	return sql.Truncate(name, maxBytes-len(suffix)) + suffix
-}
-
-// columnName returns the name of a column or tag. It must not hide the pseudo column tbname.
-func columnName(key string) string {
-	if key == "tbname" {
-		return key + "_"
-	}
-	return sqlName(key, maxColumnNameBytes)
-}
-
-// checkColumnNames returns an error if a name is invalid or repeated.
-func checkColumnNames(names []string) error {
-	sorted := slices.Clone(names)
-	slices.Sort(sorted)
-	for i, name := range sorted {
-		if err := sql.CheckColumnName(name); err != nil {
-			return err
-		}
-		if i > 0 && name == sorted[i-1] {
-			return fmt.Errorf("two keys map to the name %q", name)
-		}
-	}
-	return nil
-}
-
-// resolve returns the series of a key, with valid SQL names.
-func (p *Protocol) resolve(key string) (Series, error) {
-	s, err := p.ParseSeries(key)
-	if err != nil {
-		return s, err
-	}
-	size := 0
-	for i, name := range s.TagNames {
-		s.TagNames[i] = columnName(name)
-		size += len(s.TagValues[i].Text)
-	}
-	if len(s.TagNames) > catalog.MaxTags || size > maxTagValueBytes {
-		return s, fmt.Errorf("%d tags with %d bytes exceed the limit of %d tags and %d bytes", len(s.TagNames), size, catalog.MaxTags, maxTagValueBytes)
-	}
-	s.SuperTable = sqlName(s.SuperTable, catalog.MaxNameBytes)
-	if err := sql.CheckTableName(s.SuperTable); err != nil {
-		return s, err
-	}
-	return s, checkColumnNames(s.TagNames)
-}
+const maxKeyBytes = 64 << 10
 
 // series is a valid key and its table. It is immutable, and omits the tags to save memory.
 type series struct {
-	protocol               *Protocol
-	key, superTable, table string
+	protocol              *Protocol
+	key, table            string
+	exactName, legacyName string // of its super table; legacyName is empty unless it differs
 }
 
 func newSeries(p *Protocol, key []byte) (*series, error) {
 	if len(key) > maxKeyBytes {
 		return nil, fmt.Errorf("the series has %d bytes, at most %d", len(key), maxKeyBytes)
 	}
-	text := string(key)
-	s, err := p.resolve(text)
-	return &series{p, text, s.SuperTable, s.Table}, err
+	s := &series{protocol: p, key: string(key)}
+	parsed, err := p.ParseSeries(s.key)
+	if err != nil {
+		return nil, err
+	}
+	if parsed.SuperTable == "" {
+		return nil, errors.New("unable to parse: expected a measurement")
+	}
+	s.table, s.exactName = parsed.Table, superTableName(parsed.SuperTable)
+	if s.exactName != parsed.SuperTable {
+		s.legacyName = legacyName(parsed.SuperTable, catalog.MaxNameBytes)
+	}
+	return s, catalog.CheckTagBytes(parsed.TagValues)
 }
 
 // tags parses the key again.
-func (s *series) tags() (names []string, values []sql.Value) {
-	resolved, _ := s.protocol.resolve(s.key) // it has succeeded before
-	return resolved.TagNames, resolved.TagValues
+func (s *series) tags() (keys []string, values []sql.Value) {
+	parsed, _ := s.protocol.ParseSeries(s.key) // it has succeeded before
+	return parsed.TagNames, parsed.TagValues
+}
+
+// mayBelongTo reports whether superTable is one of the names of the series' super table.
+func (s *series) mayBelongTo(superTable string) bool {
+	names := []string{s.exactName, s.legacyName, alternateName(s.exactName, s.protocol.Name)}
+	return superTable != "" && slices.Contains(names, superTable)
 }
 
 // bytes returns the memory of s and of its entry in a map.
-func (s *series) bytes() int { return 176 + len(s.key) + len(s.superTable) }
+func (s *series) bytes() int { return 192 + len(s.key) + len(s.exactName) + len(s.legacyName) }
 
 // seriesCache holds the series that this host has stored, in any database. An entry is only a hint
 // that the table exists. A full cache evicts random entries.

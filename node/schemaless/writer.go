@@ -6,10 +6,12 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/loglimit"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
@@ -35,11 +37,12 @@ type Config struct {
 
 // Writer stores points. It is safe for concurrent use.
 type Writer struct {
-	config Config
-	log    *slog.Logger
-	chunks *memory.Gate // entered before the engine's gates, never while holding one
-	known  seriesCache
-	points *prometheus.CounterVec
+	config   Config
+	log      *slog.Logger
+	chunks   *memory.Gate // entered before the engine's gates, never while holding one
+	known    seriesCache
+	points   *prometheus.CounterVec
+	fitHints [1024]atomic.Bool // see needsFitting
 }
 
 // New returns a Writer.
@@ -57,11 +60,18 @@ func New(c Config, log *slog.Logger) *Writer {
 // Metrics returns the Writer's counters.
 func (w *Writer) Metrics() prometheus.Collector { return w.points }
 
+// needsFitting returns the hint that points of a database have had to be renamed or converted. Several
+// databases may share a hint. It saves a refused write for each later batch.
+func (w *Writer) needsFitting(database string) *atomic.Bool {
+	return &w.fitHints[meta.Shard(database, len(w.fitHints))]
+}
+
 // A Protocol describes how one kind of request maps to tables.
 type Protocol struct {
-	Name       string // for metrics and the log
+	Name       string // for metrics, the log and alternateName
 	Item       string // what a position in a request counts, such as "line"
 	TimeColumn string // of new super tables
+	JSONTag    bool   // its series have a single tag of type JSON
 	// ParseSeries decodes the key that was passed to Batch.SetSeries. It must be a pure function.
 	ParseSeries func(key string) (Series, error)
 }
@@ -83,7 +93,9 @@ func (e *RejectedError) Error() string {
 func (w *Writer) Write(ctx context.Context, s access.Session, p *Protocol, bytes int, read func(*Batch) error) (stored int64, err error) {
 	start := time.Now()
 	defer func() { w.config.Observe(ctx, stored, time.Since(start), err) }()
-	s.Database = strings.ToLower(s.Database)
+	if !s.ExactDatabase {
+		s.Database = strings.ToLower(s.Database)
+	}
 	b := &Batch{w: w, ctx: ctx, session: s, protocol: p, now: start, chunkBytes: min(minChunkBytes+2*bytes, maxChunkBytes)}
 	leave, err := w.admit(b)
 	if err != nil {
@@ -124,7 +136,7 @@ func (w *Writer) admit(b *Batch) (leave func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	b.precision = db.Options.TimeUnit()
+	b.db, b.precision = db, db.Options.TimeUnit()
 	return access.Enter(ctx, w.chunks, s, chunkMemoryFactor*int64(b.chunkBytes), "batches (statementMemory)")
 }
 
@@ -141,11 +153,26 @@ func (w *Writer) Databases(s access.Session) (names []string) {
 	return names
 }
 
+// DatabaseName returns the database that an InfluxDB client means by name. Case matters, except where
+// release 0.1.0 may have used the name in lower case.
+func (w *Writer) DatabaseName(name string) string {
+	view, lower := w.config.View(), strings.ToLower(name)
+	if !view.Level.Has(level.Second) {
+		return lower
+	}
+	if db, ok := view.Database(lower); ok && !db.ExactNames {
+		if _, ok := view.Database(name); !ok {
+			return lower
+		}
+	}
+	return name
+}
+
 // CreateDatabase creates a database with nanosecond precision, and with two replicas if the cluster
 // has two hosts. Telegraf asks for this at each start, so it needs no CREATEDB right if the account
 // already has access to a database of that name.
 func (w *Writer) CreateDatabase(ctx context.Context, s access.Session, name string) error {
-	name = strings.ToLower(name)
+	name = w.DatabaseName(name)
 	if err := sql.CheckDatabaseName(name); err != nil || slices.Contains(w.Databases(s), name) {
 		return err
 	}

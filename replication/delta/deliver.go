@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/tarbitrator/tarbitrator/internal/hlc"
@@ -104,6 +105,8 @@ type DeliverOptions struct {
 	Piped bool                    // the database has an outgoing pipe
 	Grace catalog.Grace           // how long the tables that the delivery drops stay in the trash
 	Owns  func(table string) bool // reports whether the name hashes to this vgroup
+	// NarrowOnly refuses wide schemas, which a host below level.Second cannot decode.
+	NarrowOnly bool
 	// Define returns once all vgroups of the database have applied an op.MergeStable.
 	// It returns fault.ErrTableExists if a table has the name.
 	Define func(ctx context.Context, stable string, definition []byte) error
@@ -200,6 +203,11 @@ func (in *deliveryState) admit(ctx context.Context) (err error) {
 	if len(in.Payload) > 0 {
 		if in.PipeBatch, err = in.leader.AdmitBatch(in.Payload, in.Owns); err != nil {
 			return err
+		}
+		for _, def := range in.Schemas {
+			if in.NarrowOnly && def.Schema != nil && def.Schema.IsWide() {
+				return fmt.Errorf("super table %s: upgrade all hosts of the sink: %w", def.Name, fault.ErrTableLimit)
+			}
 		}
 	}
 	if in.SourceLost && in.Piped {

@@ -247,6 +247,10 @@ func (x *extraction) addNamedTables(cmd op.Op) {
 		x.addTableState(cmd.Name)
 	case op.Alter:
 		x.addTableState(cmd.Name)
+	case op.ExtendStables:
+		for _, t := range cmd.Tables {
+			x.addTableState(t.Name)
+		}
 	case op.SetTags:
 		x.addTableState(cmd.Table)
 	case op.MergeStable:

@@ -98,7 +98,7 @@ func TestLineProtocol(t *testing.T) {
 			{"r,x=1,y=2 b=5 @", "a, b, c FROM d.r WHERE x = '1'", "4 5 2"},
 			{"R a=\"other\" @", "a, _tag_null FROM d.`R`", "other NULL"},
 			{"s,a=1,b=2 v=1 @\ns,a=1\\,b\\=2 v=1 @\ns,a.b=1 v=1 @\ns,a_b=1 v=1 @\ns," + long + "1=1 v=1 @\ns," + long + "2=1 v=1 @", "COUNT(*) FROM d.s", "6"},
-			{"a.b,x=tag x=1,select=2,tbname=3,_tag_null=4 @\n" + long + " v=1 @", "x, x_field, `select` FROM d.a_b", "tag 1 2"},
+			{"a.b,x=tag x=1,select=2,tbname=3,_tag_null=4 @\n" + long + " v=1 @", "x, x__field, `select` FROM d.a_dot_b", "tag 1 2"},
 		} {
 			for _, h := range hosts {
 				checkLines(t, h, tc.lines+"\n", 0)
@@ -111,9 +111,9 @@ func TestLineProtocol(t *testing.T) {
 		query(t, c, "CREATE TABLE d.plain (ts TIMESTAMP, v DOUBLE)")
 		query(t, c, "CREATE TABLE d.t_0cc175b9c0f1b6a831c399e269772661 (ts TIMESTAMP, v DOUBLE)") // the child of "a"
 		bad := []string{
-			"n", `n s="open`, "n v=NaN", "n v=1i", "n,v=1 w=1", "n _ts=1", "n a.b=1,a_b=2", "n,k=1,k=2 v=1", "n`x v=1", "n,k=\xff v=1",
-			"n v=1 1", "n v=1 9000000000000000000", "plain v=1", "a v=1", "n," + formatList(129, "t#=1") + " v=1", "n " + formatList(4095, "c#=1"),
-			"n,k=" + strings.Repeat("x", 5000) + " v=1", `n s="` + strings.Repeat("x", 66_000) + `"`,
+			"n", `n s="open`, "n v=NaN", "n v=9007199254740993i", `n v="1"`, ",k=1 v=1", "n,k=1,k=2 v=1", "n,k=\xff v=1",
+			"n v=1 1", "n v=1 9000000000000000000", "plain v=1", "a v=1", "n," + formatList(1025, "t#=1") + " v=1", "n " + formatList(4095, "c#=1"),
+			"n,k=" + strings.Repeat("x", 17_000) + " v=1", `n s="` + strings.Repeat("x", 66_000) + `"`,
 		}
 		for i, line := range bad {
 			checkLines(t, hosts[i%3], fmt.Sprintf("n,k=a%d v=1 @\n%s\nn,k=b%d v=1 @", i, line, i), 1)
@@ -205,7 +205,7 @@ func TestRemoteWrite(t *testing.T) {
 	query(t, c, "CREATE DATABASE d PRECISION 'us'")
 	checkPost(t, h, path, "\x1a\x00", 204, "") // only metadata
 	checkPost(t, h, path, remoteSeries(at, one, "a", "1", "b", "2")+remoteSeries(at, stale, "b", "2", "a", "1", "c", "")+remoteSeries(at, stale, "a", "1,b=2"), 204, "")
-	bad := remoteSeries(at, one) + remoteSeries(time.Unix(0, 0), one, "a", "old") + remoteSeries(at, one, "a", strings.Repeat("x", 16_000))
+	bad := remoteSeries(at, one) + remoteSeries(time.Unix(0, 0), one, "a", "old") + remoteSeries(at, one, "a", strings.Repeat("x", 17_000))
 	checkPost(t, h, path, bad+remoteSeries(at, one, "a", "1,b=2")+"\x0a\x7f", 400, "dropped=4")
 	checkCells(t, c, fmt.Sprintf("SELECT v, bits FROM d.metrics WHERE ts = %d ORDER BY v", at.UnixMicro()), fmt.Sprint("NULL ", stale, " 1 NULL"))
 	for outcome, count := range map[string]int{"stored": 4, "rejected": 4, "dropped": 7} {

@@ -3,6 +3,7 @@ package upgrade
 import (
 	"flag"
 	"fmt"
+	"net/http"
 	"os"
 	"slices"
 	"strings"
@@ -92,10 +93,31 @@ func upgradeArbitratorLast(t *testing.T, before, now string) {
 	c := newCluster(t, before)
 	a, b := c.Hosts[0], c.Hosts[1]
 	l := load.Start(t, c.Client, "d.t")
-	c.runSteps(l, []step{
-		{"the host that leads nothing", b, now, c.level()},
-		{"the host that leads", a, now, level.Newest},
-	})
+	was := c.level()
+	const dotted = "disk.io,dev.name=%d,x=1 read.bytes=1,x=1"
+	wide := "wide,k=" + strings.Repeat("x", 5000) + " v=1"
+	c.sendLines(a, fmt.Sprintf(dotted, 1), http.StatusNoContent)
+	c.runSteps(l, []step{{"the host that leads nothing", b, now, was}})
+	c.sendLines(b, fmt.Sprintf(dotted, 2)+",added.later=1", http.StatusNoContent)
+	if !was.Has(level.Second) {
+		c.sendLines(b, wide, http.StatusBadRequest)
+		for _, statement := range []string{
+			"ALTER STABLE d.disk_io ADD TAG wide NCHAR(5000)", "CREATE STABLE d.wide (ts TIMESTAMP, v INT) TAGS (k NCHAR(5000))",
+		} {
+			if _, err := programs.Dial(t, b).Query(t.Context(), statement); err == nil {
+				t.Errorf("%s succeeded, although one host cannot apply it", statement)
+			}
+		}
+	}
+	c.runSteps(l, []step{{"the host that leads", a, now, level.Newest}})
+	c.sendLines(b, wide, http.StatusNoContent)
+	c.sendLines(a, fmt.Sprintf(dotted, 3)+",added.later=1", http.StatusNoContent)
+	if !was.Has(level.Second) {
+		rows := programs.Query(t, c.Client, "SELECT COUNT(dev_name), COUNT(read_bytes), COUNT(x_field), COUNT(added_later) FROM d.disk_io")
+		if got := fmt.Sprint(rows.Data); got != "[[3 3 3 2]]" {
+			t.Errorf("the names of release 0.1.0 have %s values", got)
+		}
+	}
 	b.Stop()
 	c.must("CREATE TABLE d.alone (ts TIMESTAMP, n BIGINT)")
 	b.Start()
@@ -103,6 +125,19 @@ func upgradeArbitratorLast(t *testing.T, before, now string) {
 	c.runSteps(l, []step{{"the arbitrator", c.Arbitrator, now, level.Newest}})
 	l.Check()
 	c.compareDigests()
+}
+
+// sendLines writes to database d as a collector does, and expects a status.
+func (c *cluster) sendLines(h *programs.Process, lines string, want int) {
+	c.T.Helper()
+	programs.AwaitSeen(c.T, fmt.Sprintf("%.50s gets status %d", lines, want), func() (bool, string) {
+		response, err := http.Post("http://"+h.HTTP+"/write?db=d&precision=h&u=root&p=taosdata", "", strings.NewReader(lines))
+		if err != nil {
+			return false, err.Error()
+		}
+		response.Body.Close()
+		return response.StatusCode == want, response.Status
+	})
 }
 
 // A step restarts one machine with the programs in the directory version.

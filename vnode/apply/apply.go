@@ -277,6 +277,8 @@ func (a *applier) applyOp(cmd op.Op) Outcome {
 		return a.runOnce(cmd.Numbered, func() Outcome { return a.purge(cmd) })
 	case op.Alter:
 		return a.runOnce(cmd.Numbered, func() Outcome { return a.alter(cmd) })
+	case op.ExtendStables:
+		return a.runOnce(cmd.Numbered, func() Outcome { return a.extendStables(cmd) })
 	case op.Delete:
 		// A large DELETE takes several entries with one number. Only the last marks it as executed.
 		if _, done := a.executedBefore(cmd.Numbered); cmd.More && !done {

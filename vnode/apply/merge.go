@@ -152,6 +152,9 @@ func (a *applier) mergeStable(cmd op.MergeStable) Outcome {
 	remote, _ := cmd.Parse() // the decoder has checked it
 	for done := StepNone; ; {
 		plan, err := a.state.planStableLocked(remote)
+		if plan.Step == StepMerge && a.tooWide(plan.Next) {
+			plan, err = StablePlan{}, fault.ErrTableLimit
+		}
 		switch {
 		case err != nil && a.table(remote.Name) != nil:
 			return Outcome{Fault: fault.TableExists}

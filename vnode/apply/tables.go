@@ -149,7 +149,7 @@ func (a *applier) alter(cmd op.Alter) Outcome {
 	}
 	now := a.now()
 	next.Naming, next.Changed = current.NamingAfter(cmd.Alteration, now.HLCTime, now.Piped), a.pos
-	if len(next.Naming.Retired) > catalog.MaxRetirements {
+	if len(next.Naming.Retired) > catalog.MaxRetirements || a.tooWide(next) {
 		return Outcome{Fault: fault.TableLimit}
 	}
 	if cmd.Stable {
@@ -174,6 +174,38 @@ func (a *applier) setTTL(cmd op.SetTTL) Outcome {
 	return Outcome{}
 }
 
+// extendStables applies op.ExtendStables. Each table gets its own ID and number, as if it had its own
+// statement. The statement is a barrier, so those IDs are free.
+func (a *applier) extendStables(cmd op.ExtendStables) Outcome {
+	extended := make([]*catalog.Schema, len(cmd.Tables))
+	for i, x := range cmd.Tables {
+		switch s := a.stable(x.Name); {
+		case a.table(x.Name) != nil:
+			return Outcome{Fault: fault.TableExists}
+		case s != nil && !x.Create:
+			var ok bool
+			if extended[i], ok = s.Schema().Extend(x.Columns, x.Tags, a.now().HLCTime); !ok {
+				return Outcome{Fault: fault.TableLimit}
+			}
+		}
+	}
+	for i, x := range cmd.Tables {
+		a.pos++
+		a.number = cmd.Number + uint64(i)
+		if x.Create {
+			a.createStable(op.CreateStable{Name: x.Name, Columns: x.Columns, Tags: x.Tags, IfNotExists: true})
+		} else if next := extended[i]; next != nil {
+			next.Changed = a.pos
+			a.putStable(a.stable(x.Name), next)
+		}
+	}
+	return Outcome{}
+}
+
+// tooWide reports whether the current statement must not produce the schema. Release 0.1.0 refuses wide
+// schemas, so a statement that it may have applied must get the same result here.
+func (a *applier) tooWide(next *catalog.Schema) bool { return !a.date.Wide && next.IsWide() }
+
 // setTags applies op.SetTags. It skips tags that already have a newer value.
 func (a *applier) setTags(cmd op.SetTags) Outcome {
 	t := a.state.catalog.Table(cmd.Table)
@@ -191,6 +223,15 @@ func (a *applier) setTags(cmd op.SetTags) Outcome {
 		}
 		if slot := s.Slot(at); a.version.NewerThan(cmp.Or(next.Versions[slot], a.state.creation(t))) {
 			next.Values[slot], next.Versions[slot] = cmd.Tags[i], a.version
+		}
+	}
+	if s.IsWide() { // otherwise the declared lengths imply the limit
+		live := make([]sql.Value, len(s.Tags()))
+		for i := range live {
+			live[i] = next.Values[s.Slot(i)]
+		}
+		if catalog.CheckTagBytes(live) != nil {
+			return Outcome{Fault: fault.TableLimit}
 		}
 	}
 	t = t.Clone() // a running query that selected the table by its tags keeps the old values

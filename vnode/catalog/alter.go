@@ -3,6 +3,7 @@ package catalog
 import (
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/hlc"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/vnode/fault"
 )
@@ -47,6 +48,30 @@ func (s *Schema) WithAlteration(x sql.Alteration) (*Schema, fault.Code) {
 		refusal = fault.TableLimit
 	}
 	return &next, refusal
+}
+
+// Extend returns the schema after adding or widening columns and tags at the time now. It skips those
+// whose name is in use with another type or role. ok is false if the result exceeds the limits. Unlike
+// a series of WithAlteration, it takes linear time and starts at most one version.
+func (s *Schema) Extend(columns, tags []sql.Column, now hlc.Timestamp) (_ *Schema, ok bool) {
+	fields := s.fields()
+	indexes := indexByName(fields)
+	newIncarnation := s.Naming.newIncarnations(now)
+	extend := func(list []sql.Column, role Role) {
+		for _, c := range list {
+			switch i, known := indexes[c.Name]; {
+			case !known:
+				indexes[c.Name] = len(fields)
+				fields = append(fields, Field{c, role, newIncarnation(c.Name)})
+			case fields[i].Role == role && widens(fields[i].Column, c):
+				fields[i].Column = c
+			}
+		}
+	}
+	extend(columns, RoleColumn)
+	extend(tags, RoleTag)
+	next := s.withFields(fields)
+	return next, next.withinLimits()
 }
 
 // find returns the live column or tag with the given name, or nil.

@@ -18,11 +18,13 @@ const (
 	// MaxColumns limits the columns of a table, including the timestamp.
 	MaxColumns = 4096
 	// MaxTags bounds the tags of a super table.
-	MaxTags = 128
+	MaxTags = sql.MaxTags
 	// MaxNameBytes bounds every name.
 	MaxNameBytes = 192
 	// MaxTagBytes limits the total size of the tag values of one table.
 	MaxTagBytes = 16 << 10
+	// MaxRowTextBytes limits the total size of the texts of one row.
+	MaxRowTextBytes = 256 << 10
 )
 
 // MaxClusters limits the clusters that pipes connect, and so every list of clusters in a delivery.
@@ -71,6 +73,27 @@ func CheckTag(c sql.Column, v sql.Value) error {
 	}
 	return nil
 }
+
+// CheckTagBytes returns a fault.ErrTooLong if the tag values of one table exceed MaxTagBytes. A value
+// counts as 8 bytes and its text. NULL is free, so the tags of other tables have no influence.
+func CheckTagBytes(values []sql.Value) error {
+	size := 0
+	for i := range values {
+		if !values[i].IsNull() {
+			size += 8 + len(values[i].Text)
+		}
+	}
+	if size > MaxTagBytes {
+		return fmt.Errorf("tags total %d bytes, the limit is %d: %w", size, MaxTagBytes, fault.ErrTooLong)
+	}
+	return nil
+}
+
+// IsWide reports whether s needs level.Second; see sql.IsWide.
+func (s *Schema) IsWide() bool { return sql.IsWide(s.all, s.tags) }
+
+// MayExceedRowLimit reports whether the declared lengths allow a row above MaxRowTextBytes.
+func (s *Schema) MayExceedRowLimit() bool { return s.rowBytes > MaxRowTextBytes }
 
 // Valid reports whether CREATE and ALTER could have produced s. It validates received schemas.
 // A slot is a tag's index in TagValues.Values; a dropped tag keeps its slot.

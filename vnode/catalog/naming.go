@@ -129,6 +129,17 @@ func (n *Naming) set(name string, i Incarnation) {
 	n.later[name] = i
 }
 
+// newIncarnations returns a function that yields the incarnation of a name that is given at the time
+// now. If the name was used before, its last retirement becomes the generation.
+func (n Naming) newIncarnations(now hlc.Timestamp) func(name string) Incarnation {
+	since := max(now, n.Newest()+1)
+	retiredAt := map[string]hlc.Timestamp{}
+	for _, r := range n.Retired {
+		retiredAt[r.Name] = r.Next.Since
+	}
+	return func(name string) Incarnation { return Incarnation{Since: since, Generation: retiredAt[name]} }
+}
+
 // NamingAfter returns the naming of a schema after a valid alteration at the time now. shared says
 // whether the alteration is replicated to other clusters. Only then does a DROP or RENAME leave a
 // retirement.
@@ -140,13 +151,7 @@ func (s *Schema) NamingAfter(x sql.Alteration, now hlc.Timestamp, shared bool) N
 	if x.Action == sql.AlterAdd {
 		newName = x.Column.Name
 	}
-	next := Incarnation{Since: max(now, s.Naming.Newest()+1)}
-	// If the new name was used before, its last retirement becomes the generation.
-	for _, r := range n.Retired {
-		if r.Name == newName {
-			next.Generation = r.Next.Since
-		}
-	}
+	next := s.Naming.newIncarnations(now)(newName)
 	for _, f := range s.fields() {
 		if f.Name != x.Column.Name {
 			n.set(f.Name, f.Incarnation)

@@ -45,6 +45,7 @@ type Schema struct {
 
 	Changed      ObjectID     // log position of the statement that last changed the schema
 	all          []sql.Column // cache of Time followed by the live Columns
+	rowBytes     int          // the declared size of all
 	layout       uint64       // hash of all and tags; see Hash
 	tags         []sql.Column // super tables only
 	droppedSlots []int        // the indexes in TagValues.Values of dropped tags, ascending
@@ -90,7 +91,7 @@ func (s *Schema) VersionColumns(version uint32) iter.Seq[Column] {
 	}
 }
 
-// complete computes the cached fields all and layout, and returns s. It must be the last step in
+// complete computes the cached fields, and returns s. It must be the last step in
 // building a schema.
 func (s *Schema) complete() *Schema {
 	s.all = make([]sql.Column, 1, 1+len(s.Columns))
@@ -99,6 +100,7 @@ func (s *Schema) complete() *Schema {
 		s.all = append(s.all, c.Column)
 	}
 	s.all = slices.Clip(s.all)
+	s.rowBytes = sql.DeclaredBytes(s.all)
 	h := fnv.New64a()
 	h.Write(AppendColumns(AppendColumns(nil, s.all), s.tags))
 	s.layout = h.Sum64()

@@ -12,7 +12,7 @@ import (
 // and column types are valid. The functions are pure.
 
 // Check checks the names and columns that a statement creates. The decoder has checked
-// those of Alter and MergeStable.
+// those of Alter, ExtendStables and MergeStable.
 func Check(op Op) error {
 	switch op := op.(type) {
 	case CreateStable:

@@ -49,6 +49,8 @@ func Decode(d *unpack.Reader, kind Kind) Op {
 		return Purge(decodeUndrop(d))
 	case KindAlter:
 		return decodeAlter(d)
+	case KindExtendStables:
+		return decodeExtendStables(d)
 	case KindDelete:
 		return decodeDelete(d)
 	case KindDated:
@@ -289,15 +291,28 @@ func AppendAge(now hlc.Timestamp, mode byte) []byte {
 	return append(binary.BigEndian.AppendUint64(nil, uint64(now)), mode)
 }
 
+// The flags of a Date.
+const (
+	datePiped = 1 << iota
+	dateWide
+)
+
 func (op Dated) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(op.HLCTime))
-	dst = unpack.AppendBool(dst, op.Piped)
-	dst = append(dst, byte(op.Op.Kind()))
+	var flags byte
+	if op.Piped {
+		flags |= datePiped
+	}
+	if op.Wide {
+		flags |= dateWide
+	}
+	dst = append(dst, flags, byte(op.Op.Kind()))
 	return Append(dst, op.Op)
 }
 
 func decodeDated(d *unpack.Reader) Dated {
-	op := Dated{Date: Date{hlc.Timestamp(d.Uvarint()), d.Byte() != 0}}
+	at, flags := hlc.Timestamp(d.Uvarint()), d.Byte()
+	op := Dated{Date: Date{HLCTime: at, Piped: flags&datePiped != 0, Wide: flags&dateWide != 0}}
 	if kind := Kind(d.Byte()); kind.datable() {
 		op.Op = Decode(d, kind)
 	} else {

@@ -32,6 +32,8 @@ const (
 	KindMergeStable  Kind = 28
 	KindAlignStable  Kind = 35
 	KindSetTTL       Kind = 42
+
+	KindExtendStables Kind = 37 // requires level.Second
 )
 
 // The internal kinds, which have no Op type. See docs/internals/format/split.md and
@@ -98,13 +100,16 @@ func (MergeStable) Kind() Kind { return KindMergeStable }
 // Kind implements Op.
 func (AlignStable) Kind() Kind { return KindAlignStable }
 
+// Kind implements Op.
+func (ExtendStables) Kind() Kind { return KindExtendStables }
+
 // A barrier is a statement that must be alone in its log entry. Barriers are the statements about
 // the trash, those that change the state of a split or of the outgoing pipes, Dated statements,
 // KindDigest, and those that allocate a number of object ids that is not known in advance.
 
 // Barrier reports whether statements of this kind are barriers.
 func (k Kind) Barrier() bool {
-	return k == KindTrash || k == KindUndrop || k == KindPurge || k == KindSeal || k == KindAdoptTables ||
+	return k == KindTrash || k == KindUndrop || k == KindPurge || k == KindSeal || k == KindAdoptTables || k == KindExtendStables ||
 		k == KindDated || k == KindSetPipes || k == KindPin || k == KindMergeTables || k == KindNewSeries || k == KindDigest
 }
 
@@ -115,7 +120,8 @@ func IsBarrier(statement []byte) bool {
 
 // datable reports whether a Dated statement may wrap this kind.
 func (k Kind) datable() bool {
-	return k == KindCreateStable || k == KindAlter || k == KindTrash || k == KindUndrop || k == KindMergeStable || k == KindAlignStable
+	return k == KindCreateStable || k == KindAlter || k == KindTrash || k == KindUndrop || k == KindMergeStable || k == KindAlignStable ||
+		k == KindExtendStables
 }
 
 // HasPipeData reports whether a statement may make a change that an outgoing pipe must ship.

@@ -232,9 +232,10 @@ type SetKeep struct {
 type Date struct {
 	HLCTime hlc.Timestamp `json:"Stamp"`
 	Piped   bool          // the database had an outgoing pipe then
+	Wide    bool          `json:",omitzero"` // the cluster had level.Second then, so the schema may become wide (sql.IsWide)
 }
 
-// Dated is a CreateStable, Alter, Trash, Undrop, MergeStable or AlignStable with its date.
+// Dated is a CreateStable, Alter, ExtendStables, Trash, Undrop, MergeStable or AlignStable with its date.
 type Dated struct {
 	Date
 	Op Op

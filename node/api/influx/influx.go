@@ -104,7 +104,7 @@ func statusOf(err error) int {
 
 func (h *handler) writeV1(r *http.Request, s access.Session, body []byte) (any, error) {
 	s.Database = r.URL.Query().Get("db")
-	err := h.write(r, s, body)
+	err := h.write(r, s, r.URL.Query().Get("rp"), body)
 	if errors.Is(err, &meta.Error{Code: meta.CodeNoDatabase}) { // on this text, Telegraf creates it and retries
 		err = &statusError{http.StatusNotFound, fmt.Sprintf("database not found: %q", s.Database)}
 	}
@@ -112,18 +112,40 @@ func (h *handler) writeV1(r *http.Request, s access.Session, body []byte) (any, 
 }
 
 func (h *handler) writeV2(r *http.Request, s access.Session, body []byte) (any, error) {
-	s.Database, _, _ = strings.Cut(r.URL.Query().Get("bucket"), "/") // a retention policy may follow
-	return nil, h.write(r, s, body)
+	var policy string
+	s.Database, policy, _ = strings.Cut(r.URL.Query().Get("bucket"), "/")
+	return nil, h.write(r, s, policy, body)
 }
 
-func (h *handler) write(r *http.Request, s access.Session, body []byte) error {
+func (h *handler) write(r *http.Request, s access.Session, policy string, body []byte) error {
 	if r.Method != http.MethodPost {
 		return errMethod
 	}
 	if err := sql.CheckDatabaseName(s.Database); err != nil {
 		return &statusError{http.StatusBadRequest, "the parameter db or bucket must name a database: " + err.Error()}
 	}
+	s.Database, s.ExactDatabase = h.writer.DatabaseName(s.Database), true
+	if policy != "" && policy != defaultPolicy {
+		return h.rejectPolicy(r.Context(), s, policy, body)
+	}
 	_, err := WriteLines(r.Context(), h.writer, s, body, r.URL.Query().Get("precision"))
+	return err
+}
+
+// defaultPolicy is the retention policy that InfluxDB creates with a database.
+const defaultPolicy = "autogen"
+
+// rejectPolicy rejects and counts all lines for another retention policy. In InfluxDB they would have
+// their own rows, so they must not overwrite those of the database.
+func (h *handler) rejectPolicy(ctx context.Context, s access.Session, policy string, lines []byte) error {
+	reason := fmt.Errorf("retention policy not found: %.64q; a database has only %q, so send these lines to a database of their own", policy, defaultPolicy)
+	_, err := h.writer.Write(ctx, s, protocol, 0, func(b *schemaless.Batch) error {
+		for p := (parser{rest: lines}); p.next(); {
+			b.Reject(p.line, reason)
+			_ = p.parseLine() // only skips the newlines within strings
+		}
+		return nil
+	})
 	return err
 }
 

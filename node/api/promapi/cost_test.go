@@ -118,7 +118,7 @@ func FuzzParams(f *testing.F) {
 func FuzzMatcher(f *testing.F) {
 	f.Add("job", `{"a":1}`)
 	f.Add("a'`", "\\' OR 1=1 --\x00\xff\\%")
-	metrics := newTable(remoteWriteTable, route.Schema{
+	metrics := newTable("metrics", route.Schema{
 		Columns: []sql.Column{{Name: "ts"}, {Name: "v", Type: sql.TypeDouble}}, Tags: []sql.Column{{Name: "labels", Type: sql.TypeJSON}},
 	})
 	f.Fuzz(func(t *testing.T, name, value string) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/query"
+	"github.com/tarbitrator/tarbitrator/node/schemaless"
 )
 
 // This file reads series in two steps. One query lists the child tables that the tag index selects,
@@ -81,7 +82,7 @@ func (r *request) visitChunks(ctx context.Context, selector []*labels.Matcher, v
 
 // mayHold reports whether a super table could have a matching metric, judging by its name alone.
 func mayHold(superTable string, matchers []matcher) bool {
-	return superTable == remoteWriteTable || !slices.ContainsFunc(matchers, func(m matcher) bool {
+	return schemaless.IsRemoteWriteName(superTable) || !slices.ContainsFunc(matchers, func(m matcher) bool {
 		return m.Name == model.MetricNameLabel && m.Type == labels.MatchEqual && !strings.HasPrefix(m.Value, superTable+"_")
 	})
 }
@@ -108,6 +109,11 @@ func (r *request) filterPage(ctx context.Context, page *query.Result, c *chunk, 
 	c.precision = page.Precision
 	for row := 0; row < page.Rows && ctx.Err() == nil; row++ {
 		c.table.setLabels(b, page.Columns, row)
+		for _, m := range matchers { // the label of distinctSeries selects one table
+			if m.Name == tableLabel && m.Type == labels.MatchEqual && m.Value == string(page.Columns[0].Bytes(row)) {
+				b.Set(tableLabel, m.Value)
+			}
+		}
 		set := c.metrics[0].withName(b)
 		if !slices.ContainsFunc(matchers, func(m matcher) bool { return !m.matches(ctx, set.Get(m.Name)) }) {
 			if err := used.add(ctx, entryBytes+float64(set.ByteSize())); err != nil {
@@ -126,8 +132,9 @@ func (r *request) filterPage(ctx context.Context, page *query.Result, c *chunk, 
 }
 
 // readSeries returns the matching series that have samples in a time range, sorted by their labels.
-func (r *request) readSeries(ctx context.Context, matchers []*labels.Matcher, from, to int64) (all []promql.Series, err error) {
-	err = r.visitChunks(ctx, matchers, func(c *chunk) error {
+func (r *request) readSeries(ctx context.Context, matchers []*labels.Matcher, from, to int64) ([]promql.Series, error) {
+	var all []tableSeries
+	err := r.visitChunks(ctx, matchers, func(c *chunk) error {
 		for _, m := range c.metrics {
 			found, err := r.readPoints(ctx, c.selectRows(c.table.sqlTime+", "+strings.Join(m.sqlColumns, ", "), from, to))
 			if err != nil {
@@ -138,13 +145,35 @@ func (r *request) readSeries(ctx context.Context, matchers []*labels.Matcher, fr
 				if err := r.kept.add(ctx, seriesBytes+float64(set.ByteSize())); err != nil {
 					return err
 				}
-				all = append(all, promql.Series{Metric: set, Floats: *points})
+				all = append(all, tableSeries{promql.Series{Metric: set, Floats: *points}, child})
 			}
 		}
 		return nil
 	})
-	slices.SortFunc(all, func(a, b promql.Series) int { return labels.Compare(a.Metric, b.Metric) })
-	return all, err
+	return distinctSeries(all), err
+}
+
+// A tableSeries is a series and its child table.
+type tableSeries struct {
+	promql.Series
+	child string
+}
+
+// distinctSeries sorts series by their labels. Those with equal labels get tableLabel. For example, the
+// column c of a_b and the column b_c of a are both the metric a_b_c.
+func distinctSeries(all []tableSeries) []promql.Series {
+	slices.SortFunc(all, func(a, b tableSeries) int { return labels.Compare(a.Metric, b.Metric) })
+	list := make([]promql.Series, len(all))
+	for i, s := range all {
+		equalsPrevious := i > 0 && labels.Equal(s.Metric, all[i-1].Metric)
+		equalsNext := i+1 < len(all) && labels.Equal(s.Metric, all[i+1].Metric)
+		if equalsPrevious || equalsNext {
+			s.Metric = labels.NewBuilder(s.Metric).Set(tableLabel, s.child).Labels()
+		}
+		list[i] = s.Series
+	}
+	slices.SortFunc(list, func(a, b promql.Series) int { return labels.Compare(a.Metric, b.Metric) })
+	return list
 }
 
 // readPoints runs a query for tbname, the timestamp and a metric. It returns the points by table name.

@@ -14,14 +14,12 @@ import (
 
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/node/route"
+	"github.com/tarbitrator/tarbitrator/node/schemaless"
 )
 
 // This file maps a super table to metrics and labels, and matchers to SQL. It does no I/O.
 
-const (
-	remoteWriteTable = "metrics"
-	tableLabel       = "tbname"
-)
+const tableLabel = "tbname"
 
 // hashedName matches the names that the ingest protocols derive from a table's tags. Other tables may
 // have equal tags, so their series also get tableLabel.
@@ -31,6 +29,7 @@ var hashedName = regexp.MustCompile(`^t_[0-9a-f]{32}$`)
 type table struct {
 	sqlName, sqlTime string
 	tags             []sql.Column
+	labelNames       []string // by tag
 	metrics          []metric
 	remoteWrite      bool
 }
@@ -63,10 +62,13 @@ func literal(text string) string { return sql.Value{Type: sql.TypeVarchar, Text:
 
 func newTable(name string, schema route.Schema) *table {
 	t := &table{sqlName: sql.TableName{Name: name}.String(), sqlTime: quote(schema.Columns[0].Name), tags: schema.Tags}
+	for _, tag := range schema.Tags {
+		t.labelNames = append(t.labelNames, schemaless.LabelName(tag.Name, schema.Columns))
+	}
 	has := func(name string, typ sql.Type) bool {
 		return slices.ContainsFunc(schema.Columns, func(c sql.Column) bool { return c.Name == name && c.Type == typ })
 	}
-	t.remoteWrite = name == remoteWriteTable && t.hasJSONTag() && has("v", sql.TypeDouble)
+	t.remoteWrite = schemaless.IsRemoteWriteName(name) && t.hasJSONTag() && has("v", sql.TypeDouble)
 	switch {
 	case slices.ContainsFunc(slices.Concat(schema.Columns, schema.Tags), func(c sql.Column) bool { return c.Name == tableLabel }):
 		// SQL cannot select the names of its child tables, so it has no metrics.
@@ -114,6 +116,9 @@ func (t *table) selectChildren(matchers []matcher) string {
 
 // condition returns a condition for the tag index that holds for all tables that match m, or "".
 func (t *table) condition(m matcher) string {
+	if m.Name == tableLabel && m.Type == labels.MatchEqual && hashedName.MatchString(m.Value) {
+		return "tbname = " + literal(m.Value)
+	}
 	operand, typ := t.operand(m.Name)
 	var list []string
 	for _, v := range m.acceptedValues() {
@@ -137,14 +142,14 @@ func (t *table) condition(m matcher) string {
 
 // operand returns the SQL expression for a label and its type, or TypeNull if there is none.
 func (t *table) operand(label string) (string, sql.Type) {
-	switch i := slices.IndexFunc(t.tags, func(c sql.Column) bool { return c.Name == label }); {
+	switch i := slices.Index(t.labelNames, label); {
 	case !t.remoteWrite && label == model.MetricNameLabel:
 	case !t.remoteWrite && label == tableLabel:
 		return "tbname", sql.TypeVarchar
 	case t.hasJSONTag():
 		return quote(t.tags[0].Name) + "->" + literal(label), sql.TypeJSON
 	case i >= 0:
-		return quote(label), t.tags[i].Type
+		return quote(t.tags[i].Name), t.tags[i].Type
 	}
 	return "", sql.TypeNull
 }
@@ -152,17 +157,17 @@ func (t *table) operand(label string) (string, sql.Type) {
 // setLabels resets b to the labels of a row of selectChildren. NULL and empty tags are omitted.
 func (t *table) setLabels(b *labels.Builder, columns []sql.Values, row int) {
 	b.Reset(labels.EmptyLabels())
-	for i, tag := range t.tags {
+	for i, label := range t.labelNames {
 		switch v := columns[i+1].Value(row); {
 		case v.IsNull():
 		case v.Type == sql.TypeJSON:
 			decodeMembers(b, v.Text)
 		case v.Type.Binary():
-			b.Set(tag.Name, fmt.Sprintf(`\x%x`, v.Text))
+			b.Set(label, fmt.Sprintf(`\x%x`, v.Text))
 		case v.Type.Storage() == sql.StoreBytes:
-			b.Set(tag.Name, v.Text)
+			b.Set(label, v.Text)
 		default:
-			b.Set(tag.Name, v.SQL())
+			b.Set(label, v.SQL())
 		}
 	}
 	if name := columns[0].Bytes(row); !t.remoteWrite && !hashedName.Match(name) {

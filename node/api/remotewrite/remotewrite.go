@@ -21,7 +21,7 @@ import (
 
 const path = "/prometheus/v1/remote_write/" // followed by the database
 
-var protocol = &schemaless.Protocol{Name: "remote_write", Item: "series", TimeColumn: "ts", ParseSeries: parseSeries}
+var protocol = &schemaless.Protocol{Name: "remote_write", Item: "series", TimeColumn: "ts", JSONTag: true, ParseSeries: parseSeries}
 
 var errPath = errors.New("the path must end with the name of a database")
 

@@ -1,0 +1,214 @@
+// Package fit decides how rows fit a super table: which columns and tags must be added or widened,
+// which numbers are converted, and which rows can never be stored. It does no I/O, and the cost of
+// checking a row does not depend on the width of the table.
+package fit
+
+import (
+	"fmt"
+	"math/bits"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+)
+
+// A Schema is a super table with its planned changes.
+type Schema struct {
+	Columns, Tags List
+	// Full, if set, is the error for a row that needs a new column or tag. Widening remains possible.
+	Full error
+}
+
+// A List is either the columns or the tags of a Schema.
+type List struct {
+	tags      bool
+	stored    []sql.Column
+	planned   []sql.Column // starts with stored, possibly widened
+	byName    map[string]int
+	maxCount  int
+	freeBytes int // that can be declared before the schema is wide; negative afterwards
+	allowWide bool
+}
+
+// New returns a Schema without changes. columns starts with the timestamp. allowWide says whether the
+// schema may become wide (sql.IsWide).
+func New(columns, tags []sql.Column, allowWide bool) *Schema {
+	s := &Schema{
+		Columns: List{stored: columns, maxCount: sql.MaxColumns, freeBytes: sql.NarrowRowBytes},
+		Tags:    List{stored: tags, maxCount: sql.NarrowTags, freeBytes: sql.NarrowTagBytes, tags: true},
+	}
+	if allowWide {
+		s.Tags.maxCount = sql.MaxTags
+	}
+	for _, l := range []*List{&s.Columns, &s.Tags} {
+		l.allowWide = allowWide
+		l.byName = make(map[string]int, len(l.stored))
+		l.planned = make([]sql.Column, 0, len(l.stored))
+		for _, c := range l.stored {
+			l.put(c)
+		}
+	}
+	return s
+}
+
+// LearnLimit takes an alteration that the leader has refused as over a limit. If a new column seems to
+// fit nevertheless, dropped columns use up the limit, and no column can be added.
+func (s *Schema) LearnLimit(refused sql.Alteration) {
+	l := &s.Columns
+	if refused.Tag {
+		l = &s.Tags
+	}
+	isNew := refused.Action == sql.AlterAdd && !l.Has(refused.Column.Name)
+	if isNew && l.allows(l.freeBytes-l.growth(refused.Column)) {
+		l.maxCount = len(l.planned)
+	}
+}
+
+// Extend adds or widens the columns and tags of one row, whose names must be distinct. If it returns an
+// error, s is unchanged.
+func (s *Schema) Extend(columns, tags []sql.Column) error {
+	spareRowBytes, err := s.Columns.check(columns, &s.Tags)
+	if err != nil {
+		return err
+	}
+	spareTagBytes, err := s.Tags.check(tags, &s.Columns)
+	if err != nil {
+		return err
+	}
+	grows := !s.Columns.hasAll(columns) || !s.Tags.hasAll(tags)
+	if grows && s.Full != nil {
+		return s.Full
+	}
+	s.Columns.extend(columns, spareRowBytes)
+	s.Tags.extend(tags, spareTagBytes)
+	return nil
+}
+
+// Alterations returns the changes that turn the stored schema into the planned one.
+func (s *Schema) Alterations() (list []sql.Alteration) {
+	for _, l := range []*List{&s.Columns, &s.Tags} {
+		for i, c := range l.planned {
+			switch {
+			case i >= len(l.stored):
+				list = append(list, sql.Alteration{Action: sql.AlterAdd, Tag: l.tags, Column: c})
+			case c != l.stored[i]:
+				list = append(list, sql.Alteration{Action: sql.AlterModify, Tag: l.tags, Column: c})
+			}
+		}
+	}
+	return list
+}
+
+// Planned returns the columns of l with all changes. The caller must not modify the result.
+func (l *List) Planned() []sql.Column { return l.planned }
+
+// Has reports whether a stored or planned column has the name.
+func (l *List) Has(name string) bool {
+	_, ok := l.byName[name]
+	return ok
+}
+
+func (l *List) hasAll(columns []sql.Column) bool {
+	return !slices.ContainsFunc(columns, func(c sql.Column) bool { return !l.Has(c.Name) })
+}
+
+// HasStored reports whether a stored column has the name.
+func (l *List) HasStored(name string) bool {
+	i, ok := l.byName[name]
+	return ok && i < len(l.stored)
+}
+
+// TypeFor returns the type in which the named column stores a value of type t. If that differs from t,
+// the value must pass Number.
+func (l *List) TypeFor(name string, t sql.Type) sql.Type {
+	if i, ok := l.byName[name]; ok && t.Numeric() && l.planned[i].Type.Numeric() {
+		return l.planned[i].Type
+	}
+	return t
+}
+
+// Kind returns "field" or "tag".
+func (l *List) Kind() string {
+	if l.tags {
+		return "tag"
+	}
+	return "field"
+}
+
+func (l *List) allows(freeBytes int) bool { return freeBytes >= 0 || l.allowWide }
+
+// growth returns the bytes that l needs in addition to hold c.
+func (l *List) growth(c sql.Column) int {
+	i, ok := l.byName[c.Name]
+	switch {
+	case !ok:
+		return c.MaxBytes()
+	case c.Type.Storage() == sql.StoreBytes:
+		return max(0, c.MaxBytes()-l.planned[i].MaxBytes())
+	}
+	return 0
+}
+
+// put adds a column, or replaces it with a wider one.
+func (l *List) put(c sql.Column) {
+	l.freeBytes -= l.growth(c)
+	if i, ok := l.byName[c.Name]; ok {
+		l.planned[i] = c
+	} else {
+		l.byName[c.Name], l.planned = len(l.planned), append(l.planned, c)
+	}
+}
+
+// check returns the bytes that would stay free if l held the needed columns, or why it cannot hold them.
+func (l *List) check(needed []sql.Column, other *List) (spareBytes int, err error) {
+	count, spareBytes := len(l.planned), l.freeBytes
+	for _, c := range needed {
+		switch i, ok := l.byName[c.Name]; {
+		case ok && l.planned[i].Type != c.Type:
+			return 0, fmt.Errorf("%s type conflict: %q is %s, not %s", l.Kind(), c.Name, l.planned[i].Type, c.Type)
+		case !ok && other.Has(c.Name):
+			return 0, fmt.Errorf("%q is a %s, not a %s", c.Name, other.Kind(), l.Kind())
+		case !ok && len(l.planned) > 0 && l.planned[0].Type == sql.TypeJSON:
+			return 0, fmt.Errorf("tag %q cannot be added, because a JSON tag must be the only one", c.Name)
+		case !ok:
+			count++
+		}
+		if spareBytes -= l.growth(c); !l.allows(spareBytes) || count > l.maxCount || c.CheckType() != nil {
+			return 0, fmt.Errorf("%s %q of type %s exceeds the limits of a table", l.Kind(), c.Name, c.Declaration())
+		}
+	}
+	return spareBytes, nil
+}
+
+// minTextLength is the initial length of a text column.
+const minTextLength = 16
+
+// extend adds or widens columns that have passed check. To make ALTER rare, it rounds the lengths of
+// texts up to a power of two. That takes at most half of the spare bytes of a schema that is not wide,
+// because a pipe to release 0.1.0 can carry only those.
+func (l *List) extend(needed []sql.Column, spareBytes int) {
+	for _, c := range needed {
+		if l.growth(c) == 0 {
+			continue
+		}
+		rounded := c
+		rounded.Length = max(minTextLength, 1<<bits.Len(uint(c.Length-1)))
+		extra := rounded.MaxBytes() - c.MaxBytes()
+		affordable := extra <= spareBytes/2 || spareBytes < 0
+		if affordable && rounded.CheckType() == nil { // fails for fixed widths
+			c, spareBytes = rounded, spareBytes-extra
+		}
+		l.put(c)
+	}
+}
+
+// Length returns the smallest length of a column of type t that holds text.
+func Length(t sql.Type, text []byte) int {
+	switch t {
+	case sql.TypeJSON:
+		return sql.NarrowTagBytes
+	case sql.TypeNChar:
+		return max(1, utf8.RuneCount(text))
+	}
+	return max(1, len(text))
+}

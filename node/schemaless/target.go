@@ -1,0 +1,149 @@
+package schemaless
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/tarbitrator/tarbitrator/internal/fit"
+	"github.com/tarbitrator/tarbitrator/internal/sql"
+	"github.com/tarbitrator/tarbitrator/node/route"
+)
+
+// This file applies the rules of names.go and package fit to the points of one super table, without I/O.
+
+// A target is a super table, which need not exist, in one round of fit.go.
+type target struct {
+	name   sql.TableName
+	stored route.Schema // zero if the table does not exist
+	schema *fit.Schema
+	naming naming
+
+	points  []*point
+	misfits []misfit
+	adapted bool // some point has other names or types than it was sent with
+
+	layouts    map[*layout]*layout // the sent layouts that schema holds, and their fitted forms
+	lastFitted *chunkTable         // schema holds its tags
+	needed     []sql.Column        // scratch of fitPoint
+}
+
+// A misfit is a point that a schema cannot hold.
+type misfit struct {
+	point  *point
+	reason error
+}
+
+func (t *target) exists() bool { return len(t.stored.Columns) > 0 }
+
+func (t *target) hasJSONTag() bool {
+	return len(t.stored.Tags) == 1 && t.stored.Tags[0].Type == sql.TypeJSON
+}
+
+// add fits a point of c, or records it as a misfit.
+func (t *target) add(c *chunk, p *point) {
+	t.points = append(t.points, p)
+	p.layout = p.layout.sent
+	if err := t.fitPoint(c, p); err != nil {
+		t.misfits = append(t.misfits, misfit{p, err})
+	}
+}
+
+// fitPoint extends the schema for p, and gives p and its table the names and types of the schema.
+func (t *target) fitPoint(c *chunk, p *point) error {
+	if t.exists() && !t.stored.Super {
+		return errNotSuperTable
+	}
+	table, sent := &c.tables[p.tableIndex], p.layout
+	var tagNames []string
+	var tags []sql.Column
+	if !table.exists && table != t.lastFitted {
+		tagNames, tags = t.fitTags(table)
+	}
+	l, known := t.layouts[sent]
+	if !known {
+		l = t.fitLayout(sent, tagNames)
+	}
+	t.needed = t.needed[:0]
+	for i := range l.columns {
+		column, from := &l.columns[i], sent.columns[i].Type
+		value := c.values[int(p.values)+l.offsets[i]]
+		switch {
+		case column.Type != from && !l.nulls.Get(i):
+			if _, exact := fit.Number(value, from, column.Type); !exact {
+				return fmt.Errorf("field type conflict: %q is %s, which cannot hold this %s exactly", column.Name, column.Type, from)
+			}
+		case from.Storage() == sql.StoreBytes:
+			t.needed = append(t.needed, sql.Column{Name: column.Name, Type: from, Length: fit.Length(from, c.text(value))})
+		case !known:
+			t.needed = append(t.needed, *column)
+		}
+	}
+	if err := t.schema.Extend(t.needed, tags); err != nil {
+		return err
+	}
+	if !known {
+		t.layouts[sent] = l
+		c.fitted = append(c.fitted, l)
+	}
+	if tagNames != nil {
+		table.tagNames = tagNames
+		table.nullTags = int32(len(t.schema.Tags.Planned()) - len(tags))
+	}
+	p.layout, t.lastFitted = l, table
+	return nil
+}
+
+var errNotSuperTable = errors.New("the table is not a super table")
+
+// fitTags returns the tags that a new table needs.
+func (t *target) fitTags(table *chunkTable) (names []string, tags []sql.Column) {
+	keys, values := table.tags()
+	names = t.naming.nameKeys(keys, &t.schema.Tags, t.schema.Columns.Has)
+	tags = make([]sql.Column, len(values))
+	for i, v := range values {
+		tags[i] = sql.Column{Name: names[i], Type: v.Type, Length: fit.Length(v.Type, []byte(v.Text))}
+		if names[i] != keys[i] && names[i] != columnName(keys[i]) {
+			t.adapted = true
+		}
+	}
+	return names, tags
+}
+
+// fitLayout returns sent with the names and types of the schema. newTags are about to be added to it.
+func (t *target) fitLayout(sent *layout, newTags []string) *layout {
+	list := &t.schema.Columns
+	taken := func(name string) bool {
+		isTime := name == list.Planned()[0].Name
+		return isTime || name == placeholderTag || t.schema.Tags.Has(name) || slices.Contains(newTags, name)
+	}
+	l := *sent
+	l.columns = make([]sql.Column, len(sent.columns))
+	for i, name := range t.naming.nameKeys(sent.keys, list, taken) {
+		typ := list.TypeFor(name, sent.columns[i].Type)
+		l.columns[i] = sql.Column{Name: name, Type: typ, Length: typ.Width()}
+	}
+	if slices.Equal(l.columns, sent.columns) {
+		return sent
+	}
+	t.adapted = true
+	return &l
+}
+
+// statements returns the statements that turn the stored schema into the planned one.
+func (t *target) statements() (list []sql.Statement) {
+	if t.exists() {
+		for _, a := range t.schema.Alterations() {
+			list = append(list, &sql.AlterTable{Table: t.name, Stable: true, Alteration: a})
+		}
+		return list
+	}
+	if len(t.misfits) == len(t.points) {
+		return nil
+	}
+	q := &sql.CreateTable{Table: t.name, IfNotExists: true, Columns: t.schema.Columns.Planned(), Tags: t.schema.Tags.Planned()}
+	if len(q.Tags) == 0 { // a super table needs a tag
+		q.Tags = []sql.Column{{Name: placeholderTag, Type: sql.TypeNChar, Length: 1}}
+	}
+	return []sql.Statement{q}
+}

@@ -1,0 +1,136 @@
+package e2e
+
+import (
+	"fmt"
+	"math"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/tarbitrator/tarbitrator/client"
+	"github.com/tarbitrator/tarbitrator/test/programs"
+)
+
+func TestLinesAreKeptApart(t *testing.T) {
+	t.Parallel()
+	h, c := startSingle(t)
+	query(t, c, "CREATE DATABASE d VGROUPS 2")
+	checkPromQL := func(database, expression, want string) {
+		t.Helper()
+		checkPost(t, h, fmt.Sprintf("/prometheus/%s/api/v1/query?time=%d&query=%s", database, linesTime.Unix(), expression), "", 200, want)
+	}
+	for _, tc := range []struct{ lines, query, want string }{
+		{"k a_b=1 @\nk a.b=2 @\nk _ts=3,_ts=4 @", "a_b, a_dot_b, _ts__field FROM d.k", "1 2 4"},
+		{"p_q v=1 @\np.q v=t @", "v FROM d.p_dot_q", "true"},
+		{"tank room=1 @\ntank,room=cellar,room_tag=x room=2 @", "room, room__tag FROM d.tank ORDER BY room", "1 NULL 2 cellar"},
+		{"n f=0.5,i=1i @\nn f=2i,i=-3 @", "f, i FROM d.n", "2 -3"},
+		{"a_b c=1 @\na b_c=2 @\nmetrics v=5 @", "v FROM d.metrics", "5"},
+	} {
+		for line := range strings.Lines(tc.lines) {
+			checkLines(t, h, line, 0)
+		}
+		checkLines(t, h, tc.lines, 0)
+		checkCells(t, c, "SELECT "+tc.query, tc.want)
+	}
+	checkLines(t, h, "n i=4 @\nn i=4.5 @", 1)
+	checkCells(t, c, "SELECT i FROM d.n", "4")
+
+	sample := remoteSeries(linesTime, math.Float64bits(4), "__name__", "a_b_c")
+	checkPost(t, h, "/prometheus/v1/remote_write/d", sample, 204, "")
+	checkPromQL("d", "sum(abs(a_b_c))", `"7"`)
+	checkPromQL("d", "a_b_c{tbname='t_0cc175b9c0f1b6a831c399e269772661'}", `"2"`)
+	checkPromQL("d", "tank_room{room='cellar'}", `"2"`)
+
+	line := fmt.Sprint("metrics v=9 ", linesTime.UnixNano())
+	checkPost(t, h, "/write?db=d&rp=hourly", line, 400, "retention policy not found")
+	checkPost(t, h, "/api/v2/write?bucket=d/hourly", line, 400, "dropped=1")
+	checkPost(t, h, "/write?db=D", line, 404, "database not found")
+	checkPost(t, h, "/query", "q=CREATE+DATABASE+D", 200, "")
+	checkPost(t, h, "/write?db=D&rp=autogen", line, 204, "")
+	checkPromQL("D", "metrics_v", `"9"`)
+	checkPromQL("d", "metrics_v", `"5"`)
+
+	query(t, c, "CREATE DATABASE e VGROUPS 1")
+	checkPost(t, h, "/prometheus/v1/remote_write/e", sample, 204, "")
+	checkPost(t, h, "/write?db=e", line, 204, "")
+	checkCells(t, c, "SELECT v FROM e.metrics__influx", "9")
+}
+
+// The tables are those that release 0.1.0 creates for the series "a.b".
+func TestLinesContinueInRestoredTables(t *testing.T) {
+	t.Parallel()
+	h, c := startSingle(t)
+	for options, want := range map[string]string{"RESTORED": "3", "": "1"} { // restore, and restore --merge
+		query(t, c, "CREATE DATABASE d VGROUPS 1 "+options)
+		query(t, c, "CREATE STABLE d.a_b (_ts TIMESTAMP, c_d DOUBLE) TAGS (_tag_null NCHAR(1))")
+		query(t, c, "CREATE TABLE d.t_e32b629f658481c8aa169aa08acc0625 USING d.a_b TAGS (NULL)")
+		checkLines(t, h, "a.b c.d=1 @\na.b,k=new c.d=2 @", 0)
+		checkCells(t, c, "SELECT SUM(c_d) FROM d.a_b", want)
+		query(t, c, "DROP DATABASE d")
+	}
+}
+
+func TestNewNamesShareASchemaChange(t *testing.T) {
+	t.Parallel()
+	h, c := startSingle(t)
+	query(t, c, "CREATE DATABASE d VGROUPS 2")
+	checkLines(t, h, "pump v=1 @", 0)
+	checkLines(t, h, formatLines(300, "m# v=1 @\npump,t#=1 f#=1 @"), 0)
+	query(t, c, "DROP STABLE d.m0")
+	h.AwaitLog("DROP STABLE")
+	if n := h.CountLog("client change applied"); n > 20 { // a record lists 50 tables
+		t.Errorf("900 new names took %d audit records", n)
+	}
+	h.Stop()
+	awaitServing(t, h.Start())
+	checkCells(t, c, "SELECT COUNT(*), COUNT(f299), COUNT(t299) FROM d.pump", "301 1 1")
+	checkCells(t, c, "SELECT v FROM d.m299", "1")
+}
+
+// The schema exceeds all limits on declared lengths, but each series is small.
+func TestWideSuperTable(t *testing.T) {
+	t.Parallel()
+	h, c := startSingle(t)
+	sink, atSink := startSingle(t)
+	query(t, c, "CREATE DATABASE d VGROUPS 1")
+	checkLines(t, h, "w,id=first v=1 @", 0)
+	query(t, c, "CREATE PIPE p WITH SINK ('sink.node-urls'='"+sink.HTTP+"')")
+	text := strings.Repeat("x", 60_000)
+	checkLines(t, h, formatLines(200, "w,id=t#,tag#="+text[:140]+" v=1 @"), 0)
+	checkLines(t, h, formatLines(20, `w,id=s# text#="`+text+`" @`), 0)
+	for range 2 { // a value that is replaced does not count
+		checkLines(t, h, formatLines(6, `w,id=row text#="`+text+`" @`), 2)
+	}
+	checkLines(t, h, "w,id=a,tag0="+text[:9000]+" v=1 @\nw,id=b,tag1="+text[:9000]+" v=1 @", 0)
+	child := query(t, c, "SELECT tbname FROM d.w WHERE id = 'a'").Text(0, 0)
+	checkPost(t, h, "/rest/sql", fmt.Sprintf("ALTER TABLE d.%s SET TAG tag1 = '%s'", child, text[:9000]), 200, "16 KiB of tag values")
+	query(t, c, "ALTER STABLE d.w DROP TAG tag199")
+
+	want := query(t, c, "SELECT * FROM d.w ORDER BY id").Data
+	if len(want) != 224 {
+		t.Fatalf("got %d rows, want 224", len(want))
+	}
+	awaitCopy := func(c *client.Client, database string) {
+		t.Helper()
+		programs.AwaitSeen(t, database+" has the same rows", func() (bool, string) {
+			got, err := c.Query(t.Context(), "SELECT * FROM "+database+".w ORDER BY id")
+			return err == nil && reflect.DeepEqual(got.Data, want), fmt.Sprint(err)
+		})
+	}
+	awaitCopy(atSink, "d")
+	query(t, c, "DROP PIPE p")
+
+	query(t, c, "ALTER DATABASE d VGROUPS 2")
+	h.AwaitLog("phase=switched")
+	backup, csv := filepath.Join(t.TempDir(), "backup"), filepath.Join(t.TempDir(), "w.csv")
+	mustRunTnode(t, "backup", "-h", h.HTTP, "-d", "d", backup)
+	mustRunTnode(t, "restore", "-h", h.HTTP, "--as", "copied", backup)
+	awaitCopy(c, "copied")
+
+	query(t, c, "CREATE DATABASE imported VGROUPS 1")
+	checkPost(t, h, "/rest/sql/imported", query(t, c, "SHOW CREATE STABLE d.w").Text(0, 1), 200, `"code":0`)
+	expectExit(t, 0, "Exported 224 rows", csvArgs("export", h.HTTP, "d.w", csv))
+	expectExit(t, 0, "Imported 224 rows", csvArgs("import", h.HTTP, "imported.w", csv))
+	awaitCopy(c, "imported")
+}
