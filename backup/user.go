@@ -30,6 +30,7 @@ type Grant struct {
 	Write    bool   `json:"write,omitempty"`
 
 	Replicate bool `json:"replicate,omitempty"`
+	Insert    bool `json:"insert,omitempty"`
 }
 
 // DecodeUser parses the JSON form of a user.

@@ -41,7 +41,7 @@ type schema struct {
 	created string // distinguishes the table from one of the same name in the past or in another cluster
 }
 
-// fetchSchema returns the schema of j.Table. It needs only READ or WRITE on the table.
+// fetchSchema returns the schema of j.Table. It needs only READ or INSERT on the table.
 func (j *Job) fetchSchema(ctx context.Context) (s schema, err error) {
 	rows, err := j.Client.Stream(ctx, "DESCRIBE "+j.Table.String())
 	if err != nil {

@@ -49,13 +49,15 @@ func (p *parser) account(a *Account) {
 	p.unsupported("the user option ", []string{"host", "add host", "drop host", "is_import", "privilege"})
 }
 
-// privilege parses {READ | WRITE | ALL | REPLICATE}, ... ON db.table {TO | FROM} user.
+// privilege parses {READ | INSERT | WRITE | ALL | REPLICATE}, ... ON db.table {TO | FROM} user.
 func (p *parser) privilege(preposition string) *Grant {
 	var privileges Privilege
 	for {
 		switch {
 		case p.accept("read"):
 			privileges |= Read
+		case p.accept("insert"):
+			privileges |= Inserting
 		case p.accept("write"):
 			privileges |= Write
 		case p.accept("replicate"):
@@ -166,19 +168,22 @@ func (s *Revoke) String() string {
 
 // String returns the privilege in GRANT syntax.
 func (p Privilege) String() string {
-	switch p {
-	case Read:
-		return "READ"
-	case Write:
-		return "WRITE"
-	case All:
-		return "ALL"
-	case Replication:
-		return "REPLICATE"
-	case Replication | Read, Replication | Write, Replication | All:
-		return (p & All).String() + ", REPLICATE"
+	var words []string
+	take := func(part Privilege, word string) {
+		if p&part == part {
+			words = append(words, word)
+			p &^= part
+		}
 	}
-	return "nothing"
+	take(All, "ALL")
+	take(Read, "READ")
+	take(Write, "WRITE")
+	take(Inserting, "INSERT")
+	take(Replication, "REPLICATE")
+	if len(words) == 0 {
+		return "nothing"
+	}
+	return strings.Join(words, ", ")
 }
 
 // String returns the scope in GRANT syntax.

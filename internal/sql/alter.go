@@ -157,8 +157,13 @@ func (s *Delete) String() string {
 	return "DELETE FROM " + s.Table.String() + " WHERE " + s.Where.String()
 }
 
-// Permissions implements Statement.
-func (s *AlterTable) Permissions() []Permission { return []Permission{s.Table.onDatabase(RightWrite)} }
+// Permissions implements Statement. ADD and MODIFY, which can only widen, lose no data.
+func (s *AlterTable) Permissions() []Permission {
+	if s.Action == AlterAdd || s.Action == AlterModify {
+		return []Permission{s.Table.onDatabase(RightInsert)}
+	}
+	return []Permission{s.Table.onDatabase(RightWrite)}
+}
 
 // Permissions implements Statement.
 func (s *SetTTL) Permissions() []Permission { return []Permission{s.Table.onDatabase(RightWrite)} }

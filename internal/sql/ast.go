@@ -235,6 +235,7 @@ const (
 	Read Privilege = 1 << iota
 	Write
 	Replication // REPLICATE, for pipes and restore; implies Read and Write
+	Inserting   // INSERT, the part of Write that removes and renames nothing
 
 	All = Read | Write
 )

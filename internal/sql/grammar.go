@@ -258,14 +258,16 @@ SERVER_VERSION(), SERVER_STATUS(), CURRENT_USER(), DATABASE()`,
 	Examples: []string{"ALTER USER grafana SYSINFO 0"},
 }, {
 	Name:   "GRANT",
-	Syntax: "GRANT {READ | WRITE | ALL | REPLICATE}, ... ON {*.* | db.* | db.table} TO user",
-	Text: "WRITE does not include READ. A grant on a super table applies to all its child tables. ALL is READ and WRITE. " +
+	Syntax: "GRANT {READ | INSERT | WRITE | ALL | REPLICATE}, ...\n  ON {*.* | db.* | db.table} TO user",
+	Text: "INSERT writes rows, and creates and widens tables. WRITE can also delete, drop, rename and set tags. " +
+		"Neither includes READ. A grant on a super table applies to all its child tables. ALL is READ and WRITE. " +
 		"REPLICATE, which pipes and tnode restore need, applies to whole databases and includes READ and WRITE.",
 	Examples: []string{"GRANT READ ON plant.* TO grafana"},
 }, {
-	Name:     "REVOKE",
-	Syntax:   "REVOKE {READ | WRITE | ALL | REPLICATE}, ...\n  ON {*.* | db.* | db.table} FROM user",
-	Text:     "Revokes every grant within the given scope. It is refused if a wider grant would still give the privilege. Revoking READ or WRITE also revokes REPLICATE.",
+	Name:   "REVOKE",
+	Syntax: "REVOKE {READ | INSERT | WRITE | ALL | REPLICATE}, ...\n  ON {*.* | db.* | db.table} FROM user",
+	Text: "Revokes every grant within the given scope. It is refused if a wider grant would still give the privilege. " +
+		"Revoking any privilege also revokes REPLICATE, and revoking INSERT also revokes WRITE. REVOKE ALL leaves no privilege.",
 	Examples: []string{"REVOKE READ ON plant.* FROM grafana"},
 }, {
 	Name:     "DROP USER",

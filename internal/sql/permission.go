@@ -15,7 +15,8 @@ const (
 	RightCreateDB              // create databases
 	RightSysinfo               // view the state of the cluster
 	RightRead                  // read rows of Permission.On
-	RightWrite                 // write rows of Permission.On, and create and drop tables in it
+	RightInsert                // write rows of Permission.On, and create and widen tables in it
+	RightWrite                 // also delete, drop, rename and set tags
 	RightDescribe              // view the schema of Permission.On; any privilege on it or on a part of it suffices
 	RightNone                  // granted to every authenticated account
 
@@ -23,6 +24,9 @@ const (
 	RightImportUsers // import users and grants through a pipe
 	RightReadAll     // read all databases, including future ones
 )
+
+// Writes reports whether r is needed to change rows or tables.
+func (r Right) Writes() bool { return r == RightInsert || r == RightWrite }
 
 // Permission is one permission that a statement requires. The executor checks it before doing anything
 // else.
@@ -109,13 +113,15 @@ func (s *Use) Permissions() []Permission {
 }
 
 // Permissions implements Statement.
-func (s *CreateTable) Permissions() []Permission { return []Permission{s.Table.onDatabase(RightWrite)} }
+func (s *CreateTable) Permissions() []Permission {
+	return []Permission{s.Table.onDatabase(RightInsert)}
+}
 
 // Permissions implements Statement.
 func (s *CreateChildTables) Permissions() []Permission {
 	perms := make([]Permission, 0, len(s.Tables))
 	for _, t := range s.Tables {
-		perms = append(perms, Permission{Right: RightWrite, On: t.Table, Stable: t.Using.Table.Name})
+		perms = append(perms, Permission{Right: RightInsert, On: t.Table, Stable: t.Using.Table.Name})
 	}
 	return perms
 }
@@ -170,7 +176,7 @@ func (s *Explain) Permissions() []Permission { return s.Query.Permissions() }
 
 // Permissions implements Statement.
 func (s *InsertSelect) Permissions() []Permission {
-	return append([]Permission{{Right: RightWrite, On: s.Table}}, s.Query.Permissions()...)
+	return append([]Permission{{Right: RightInsert, On: s.Table}}, s.Query.Permissions()...)
 }
 
 // Permissions implements Statement. The executor checks that the account owns the query.
@@ -186,7 +192,7 @@ func (s *Insert) Permissions() []Permission {
 
 // Permission returns the permission required to write rows to the target.
 func (t *Target) Permission() Permission {
-	n := Permission{Right: RightWrite, On: t.Table}
+	n := Permission{Right: RightInsert, On: t.Table}
 	if t.Using != nil {
 		n.Stable = t.Using.Table.Name
 	}

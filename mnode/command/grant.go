@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 )
 
@@ -74,6 +75,15 @@ type RevokeRights struct {
 	meta.Grant
 }
 
+// revoked returns the privileges that c takes away. INSERT is a part of both WRITE and ALL.
+func (c RevokeRights) revoked() sql.Privilege {
+	p := c.Privileges()
+	if c.Insert || p&sql.All == sql.All {
+		p |= sql.Inserting | sql.Write
+	}
+	return p
+}
+
 // apply removes the privileges from all grants in the scope. It fails if the account would keep one
 // through a wider grant, so a successful REVOKE always takes effect.
 //
@@ -90,13 +100,13 @@ func (c RevokeRights) apply(v *meta.View, now time.Time) meta.Result {
 	scope := meta.Grant{Database: c.Database, Table: c.Table}
 	for _, g := range u.Grants {
 		wider := !g.Within(scope) && g.Covers(c.Database, c.Table, c.Of)
-		if wider && g.Allows()&c.Privileges() != 0 {
+		if wider && g.Allows()&c.revoked() != 0 {
 			return Reject(meta.CodeConflict, "user %s would keep the privilege through the grant on %s: revoke that grant, then grant the privileges to keep", c.User, g)
 		}
 	}
 	for i := range u.Grants {
 		if g := &u.Grants[i]; g.Within(scope) {
-			remaining := g.Without(c.Privileges())
+			remaining := g.Without(c.revoked())
 			// Allows includes implied privileges: REPLICATE implies READ and WRITE.
 			if lost := g.Allows() &^ remaining.Allows(); lost != 0 {
 				addGrantTombstone(v, *u, g.With(lost), now)
@@ -202,7 +212,7 @@ func (c ReleaseGrants) apply(v *meta.View, now time.Time) meta.Result {
 func revokeSaved(v *meta.View, c RevokeRights) {
 	for i := range v.SavedGrants {
 		if s := &v.SavedGrants[i]; s.User == c.User && (s.Within(c.Grant) || s.Covers(c.Database, c.Table, c.Of)) {
-			s.Grant = s.Without(c.Privileges())
+			s.Grant = s.Without(c.revoked())
 		}
 	}
 	v.SavedGrants = slices.DeleteFunc(v.SavedGrants, func(s meta.SavedGrant) bool { return s.Privileges() == 0 })

@@ -58,6 +58,11 @@ func (u User) MayWrite(database, table, stable string) bool {
 	return u.allowed(database, table, stable)&sql.Write != 0
 }
 
+// MayInsert is like MayRead, for the INSERT privilege, which WRITE includes.
+func (u User) MayInsert(database, table, stable string) bool {
+	return u.allowed(database, table, stable)&(sql.Inserting|sql.Write) != 0
+}
+
 // MayReplicate reports whether an account has REPLICATE on a database, or on all if the name is
 // empty.
 func (u User) MayReplicate(database string) bool {
@@ -118,11 +123,14 @@ type Grant struct {
 	// Replicate opens the pipe and restore endpoints. They can read and change every
 	// row, so it includes Read and Write, and is never granted on a single table.
 	Replicate bool `json:",omitempty"`
+	// Insert is set only by GRANT INSERT, although Write includes it. It therefore outlasts REVOKE WRITE.
+	Insert bool `json:",omitempty" level:"2"`
 }
 
 // With returns a grant of exactly the privileges p on the scope of g.
 func (g Grant) With(p sql.Privilege) Grant {
 	g.Read, g.Write, g.Replicate = p&sql.Read != 0, p&sql.Write != 0, p&sql.Replication != 0
+	g.Insert = p&sql.Inserting != 0
 	return g
 }
 
@@ -130,6 +138,9 @@ func (g Grant) With(p sql.Privilege) Grant {
 func (g Grant) Privileges() (p sql.Privilege) {
 	if g.Read {
 		p |= sql.Read
+	}
+	if g.Insert {
+		p |= sql.Inserting
 	}
 	if g.Write {
 		p |= sql.Write
@@ -140,10 +151,11 @@ func (g Grant) Privileges() (p sql.Privilege) {
 	return p
 }
 
-// Allows returns the privileges that g names or includes.
+// Allows returns the privileges that g names or includes. It has INSERT only if g names it, because
+// the result is stored in tombstones, which release 0.1.0 must be able to read.
 func (g Grant) Allows() sql.Privilege {
 	if g.Replicate {
-		return sql.All | sql.Replication
+		return sql.All | g.Privileges()
 	}
 	return g.Privileges()
 }

@@ -4,6 +4,7 @@ import (
 	"crypto/subtle"
 	"slices"
 
+	"github.com/tarbitrator/tarbitrator/internal/level"
 	"github.com/tarbitrator/tarbitrator/internal/sql"
 	"golang.org/x/crypto/argon2"
 )
@@ -95,9 +96,14 @@ func (v *View) MissingUser(offered User) (User, bool) {
 	var grants []Grant
 	for _, g := range offered.Grants {
 		g = local.missingPrivileges(g)
+		g.Insert = g.Insert && v.Level.Has(level.Second) // a later offer imports it
 		for _, t := range revoked {
 			if t.Within(g) || g.Within(t) {
-				g = g.Without(local.missingPrivileges(t).Privileges()) // it may have been granted again
+				lost := local.missingPrivileges(t) // it may have been granted again
+				if lost.Insert || lost.Write {     // neither may bring back the right to write rows
+					lost.Insert, lost.Write = true, true
+				}
+				g = g.Without(lost.Privileges())
 			}
 		}
 		db, known := v.Database(g.Database)

@@ -73,7 +73,7 @@ func (c *Controller) check(ctx context.Context, s Session, description fmt.Strin
 		case err != nil:
 			return err
 		case !may:
-			if n.Stable != "" && !u.MayWrite(s.DatabaseOf(n.On), n.Stable, "") {
+			if n.Stable != "" && !u.MayInsert(s.DatabaseOf(n.On), n.Stable, "") {
 				n.On.Name = n.Stable // the grant that is missing
 			}
 			return deniedError(s, description, n)
@@ -90,7 +90,7 @@ func (c *Controller) checkDatabases(s Session, description fmt.Stringer, needs [
 	}
 	view := c.cluster.View()
 	for _, n := range needs {
-		if db, _ := view.Database(s.DatabaseOf(n.On)); db.ReadOnly && n.Right == sql.RightWrite {
+		if db, _ := view.Database(s.DatabaseOf(n.On)); db.ReadOnly && n.Right.Writes() {
 			return &ReadOnlyError{db.Name}
 		}
 	}
@@ -133,9 +133,9 @@ func (e *ReadOnlyError) Unwrap() error {
 		"database %s is read-only on this cluster. Write to its source, or allow writes here with: %s", e.Database, &sql.ReadOnly{Database: e.Database})}
 }
 
-// AllowsAllTables reports whether the session has WRITE on the whole database.
+// AllowsAllTables reports whether the session may insert into all tables of the database.
 func (c *Controller) AllowsAllTables(s Session, database string) bool {
-	return c.UserOf(s).MayWrite(database, "", "")
+	return c.UserOf(s).MayInsert(database, "", "")
 }
 
 // UserOf returns the session's account, or one without rights if it has been dropped.
@@ -161,7 +161,7 @@ func (c *Controller) hasRight(ctx context.Context, s Session, u *meta.User, n sq
 		return u.ImportUsers, nil
 	case sql.RightReadAll:
 		return u.MayRead("", "", ""), nil
-	case sql.RightRead, sql.RightWrite, sql.RightDescribe:
+	case sql.RightRead, sql.RightInsert, sql.RightWrite, sql.RightDescribe:
 		return c.hasTableRight(ctx, s, u, n)
 	}
 	return false, nil
@@ -172,6 +172,8 @@ func Granted(u *meta.User, r sql.Right, database, table, stable string) bool {
 	switch r {
 	case sql.RightRead:
 		return u.MayRead(database, table, stable)
+	case sql.RightInsert:
+		return u.MayInsert(database, table, stable)
 	case sql.RightWrite:
 		return u.MayWrite(database, table, stable)
 	}
@@ -194,7 +196,7 @@ func (c *Controller) hasTableRight(ctx context.Context, s Session, u *meta.User,
 	case database == "": // the router returns "Database not specified"
 		_, err := c.router.Database(ctx, "")
 		return false, err
-	case database == sql.InformationSchema && n.Right != sql.RightWrite: // each of its tables checks rights itself
+	case database == sql.InformationSchema && !n.Right.Writes(): // each of its tables checks rights itself
 		return true, nil
 	case usingAllowed && Granted(u, n.Right, database, table, ""):
 		return true, nil
@@ -227,6 +229,8 @@ func deniedError(s Session, description fmt.Stringer, n sql.Permission) error {
 		lacks = fmt.Sprintf("has no READ on %s (GRANT READ ON %s TO %s)", on, on, s.User)
 	case sql.RightReplicate:
 		lacks = fmt.Sprintf("has no REPLICATE on %s (GRANT REPLICATE ON %s TO %s)", on, on, s.User)
+	case sql.RightInsert:
+		lacks = fmt.Sprintf("has no INSERT or WRITE on %s (GRANT INSERT ON %s TO %s)", on, on, s.User)
 	case sql.RightWrite:
 		lacks = fmt.Sprintf("has no WRITE on %s (GRANT WRITE ON %s TO %s)", on, on, s.User)
 	}

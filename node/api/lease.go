@@ -79,7 +79,7 @@ func readLeaseRequest(body io.Reader, user string) (r lease.Request, err error) 
 // leasePermission returns the right that is needed to hold a lease.
 func leasePermission(name string) sql.Permission {
 	if database := lease.Database(name); database != "" {
-		return sql.Permission{Right: sql.RightWrite, On: sql.TableName{Database: database}}
+		return sql.Permission{Right: sql.RightInsert, On: sql.TableName{Database: database}}
 	}
 	return sql.Permission{Right: sql.RightSuper}
 }

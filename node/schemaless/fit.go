@@ -108,7 +108,7 @@ func (f *fitter) rejectMisfits(t *target) error {
 	ctx, cancel := f.withMaxWait()
 	defer cancel()
 	child := f.chunk.tables[t.points[0].tableIndex].table
-	needs := sql.Permission{Right: sql.RightWrite, On: sql.TableName{Name: child}, Stable: t.name.Name}
+	needs := sql.Permission{Right: sql.RightInsert, On: sql.TableName{Name: child}, Stable: t.name.Name}
 	if err := f.w.config.Engine.Access().Allow(ctx, f.session, writeRequest, needs); err != nil {
 		return err
 	}

@@ -127,8 +127,12 @@ func (w *Writer) admit(b *Batch) (leave func(), err error) {
 	ctx, cancel := b.withMaxWait()
 	defer cancel()
 	s, rights := b.session, w.config.Engine.Access()
-	if !slices.ContainsFunc(rights.UserOf(s).Grants, func(g meta.Grant) bool { return g.Database == s.Database && g.Write }) {
-		if err := rights.Allow(ctx, s, writeRequest, sql.Permission{Right: sql.RightWrite}); err != nil {
+	inserts := func(g meta.Grant) bool {
+		writes := g.Insert || g.Write
+		return writes && g.Database == s.Database
+	}
+	if !slices.ContainsFunc(rights.UserOf(s).Grants, inserts) {
+		if err := rights.Allow(ctx, s, writeRequest, sql.Permission{Right: sql.RightInsert}); err != nil {
 			return nil, err
 		}
 	}

@@ -350,3 +350,43 @@ func TestStatusNamesNoHiddenDatabase(t *testing.T) {
 		}
 	}
 }
+
+func TestInsertPrivilegeDestroysNothing(t *testing.T) {
+	t.Parallel()
+	h, root := startSingle(t)
+	for _, s := range []string{
+		"CREATE DATABASE d", "CREATE USER feeder PASS 'something'",
+		"GRANT WRITE ON d.* TO feeder", "GRANT INSERT ON d.* TO feeder", "REVOKE WRITE ON d.* FROM feeder",
+	} {
+		query(t, root, s)
+	}
+	for _, line := range []string{`m,a=1 v=1,s="x"`, `m,a=1,b=2 w=1,x=2,s="` + strings.Repeat("x", 99) + `"`} {
+		if status, answer, err := httpRequest(h, http.MethodPost, "/write?db=d", "feeder", "something", line); status != http.StatusNoContent {
+			t.Fatalf("%s: got %d %s, %v", line, status, answer, err)
+		}
+	}
+	feeder := dialAs(t, h, "feeder", "something")
+	checkCells(t, feeder, "SHOW GRANTS", "feeder insert d NULL")
+	const insert = "INSERT INTO d.c USING d.s TAGS (1, 2) VALUES (NOW, 1, 'text')"
+	query(t, feeder, "CREATE STABLE d.s (ts TIMESTAMP, v INT, w VARCHAR(9)) TAGS (a INT, b INT)")
+	query(t, feeder, insert)
+	for _, s := range []string{
+		"DELETE FROM d.c", "DROP TABLE d.c", "DROP STABLE d.s", "DROP DATABASE d", "ALTER DATABASE d KEEP 10", "SELECT * FROM d.c",
+		"ALTER STABLE d.s DROP COLUMN v", "ALTER STABLE d.s DROP TAG a", "ALTER STABLE d.s RENAME TAG a z", "ALTER TABLE d.c SET TAG a = 5",
+		"UNDROP TABLE d.c", "PURGE TABLE d.c",
+	} {
+		checkRejected(t, feeder, s, client.CodeDenied, "")
+	}
+	if _, err := feeder.Query(t.Context(), "ALTER STABLE d.s MODIFY COLUMN w VARCHAR(1)"); err == nil {
+		t.Error("MODIFY has narrowed a column")
+	}
+	query(t, root, "ALTER DATABASE d READONLY 1")
+	checkRejected(t, feeder, insert, client.CodeDenied, "read-only")
+	query(t, root, "ALTER DATABASE d READONLY 0")
+	for granted, revoked := range map[string]string{"INSERT": "ALL", "WRITE": "INSERT", "REPLICATE": "INSERT"} {
+		query(t, root, "GRANT "+granted+" ON d.* TO feeder")
+		checkRejected(t, root, "REVOKE "+revoked+" ON d.s FROM feeder", 0x03D3, "would keep")
+		query(t, root, "REVOKE "+revoked+" ON d.* FROM feeder")
+		checkRejected(t, feeder, insert, client.CodeDenied, "GRANT INSERT")
+	}
+}

@@ -155,7 +155,7 @@ func (cl *leaseCluster) checkRights() {
 	password := filepath.Join(cl.dir, "password")
 	cl.must(os.WriteFile(password, []byte(rig.Password), 0o600),
 		cl.SQL(cl.t.Context(), rig.A, "CREATE USER writer PASS '"+rig.Password+"'"), cl.SQL(cl.t.Context(), rig.A, "GRANT WRITE ON d.* TO writer"))
-	for name, want := range map[string]string{"d.x": "exit status 7", "e.x": "has no WRITE", "x": "not a super user", "address:10.0.0.1": "reserved"} {
+	for name, want := range map[string]string{"d.x": "exit status 7", "e.x": "has no INSERT", "x": "not a super user", "address:10.0.0.1": "reserved"} {
 		cl.await("lease "+name+": "+want, func() bool {
 			out, err := cl.Command(rig.A, tnodePath(), "lease", "run", "-h", "127.0.0.1", "-u", "writer", "--password-file", password, name, "--", "sh", "-c", "exit 7").CombinedOutput()
 			return strings.Contains(fmt.Sprint(string(out), err), want)
