@@ -120,7 +120,8 @@ func (n *Node) findings() ([]alarm.Finding, status.Overview) {
 		return []alarm.Finding{{Code: alarm.HostRemoved, Object: n.name(), Description: r.Description, Action: "follow the instructions in the alarm text: until then this host does not serve clients"}}, status.Overview{}
 	}
 	o := n.host.Overview()
-	return slices.Concat(o.Findings(), compare.Findings(o.View), backupFindings(o.View.Databases, n.config.BackupMaxAge, time.Now())), o
+	backups := status.BackupLimits{MaxAge: n.config.BackupMaxAge, FirstWithin: n.config.FirstBackupWithin}
+	return slices.Concat(o.Findings(), compare.Findings(o.View), o.BackupFindings(backups, time.Now())), o
 }
 
 // localFindings returns the problems that only this host can detect. They reach the other hosts

@@ -4,10 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
-	"time"
 
-	"github.com/tarbitrator/tarbitrator/internal/alarm"
 	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
@@ -18,7 +15,7 @@ import (
 )
 
 // This file adds the host-wide checks around backups: it stops a restore before it fills a disk,
-// and raises an alarm and exports a metric for overdue backups. It keeps no state. The time of each
+// and exports a metric for overdue backups. It keeps no state. The time of each
 // database's last backup is in the cluster metadata.
 
 // backupService serves backups and restores. It keeps a restore from filling a disk.
@@ -36,33 +33,6 @@ func (b backupService) Restore(ctx context.Context, s access.Session, r backup.R
 			"the disk of %s is nearly full, and the rest is reserved for new rows and the trash: %s", dnodeName(d), disk.RemedyFreeDisk)}
 	}
 	return b.Service.Restore(ctx, s, r)
-}
-
-// backupFindings reports the databases without a complete backup within maxAge, unless maxAge
-// is zero. A new database has maxAge for its first backup. A time far in the future counts
-// as overdue, so that one wrong clock reading cannot silence the alarm.
-func backupFindings(databases []meta.Database, maxAge time.Duration, now time.Time) []alarm.Finding {
-	var overdue []string
-	for _, db := range databases {
-		last := db.BackedUp
-		if last.IsZero() {
-			last = db.Created
-		}
-		if maxAge > 0 && now.Sub(last).Abs() > maxAge {
-			overdue = append(overdue, "database "+db.Name)
-		}
-	}
-	const shown = 3
-	if len(overdue) == 0 {
-		return nil
-	} else if len(overdue) > shown {
-		overdue = append(overdue[:shown], "and others")
-	}
-	return []alarm.Finding{{
-		Code: alarm.BackupOverdue, Object: "cluster",
-		Description: "no complete backup within backupMaxAge for: " + strings.Join(overdue, ", "),
-		Action:      "find out why the scheduled backup fails (journalctl -u tnode-backup), then run tnode backup; see docs/guides/backup.md",
-	}}
 }
 
 // collectBackups writes the time of the least recently saved database. It names no database,

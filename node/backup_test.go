@@ -3,12 +3,10 @@ package node
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tarbitrator/tarbitrator/client"
 	"github.com/tarbitrator/tarbitrator/consensus"
 	"github.com/tarbitrator/tarbitrator/internal/alarm"
-	"github.com/tarbitrator/tarbitrator/mnode/meta"
 	"github.com/tarbitrator/tarbitrator/node/access"
 	"github.com/tarbitrator/tarbitrator/node/api"
 	"github.com/tarbitrator/tarbitrator/node/backup"
@@ -35,23 +33,5 @@ func TestRestoreStopsAtANearlyFullDisk(t *testing.T) {
 				t.Errorf("%s: dnode %d stops the restore of %s", code, d, database)
 			}
 		}
-	}
-}
-
-func TestBackupOverdue(t *testing.T) {
-	now := time.Unix(1_800_000_000, 0)
-	old, recent := now.Add(-48*time.Hour), now.Add(-time.Hour)
-	databases := []meta.Database{
-		{Name: "new", Created: recent},
-		{Name: "never", Created: old},
-		{Name: "saved", Created: old, BackedUp: recent},
-		{Name: "stale", Created: old, BackedUp: old},
-		{Name: "future", Created: old, BackedUp: now.AddDate(1, 0, 0)},
-	}
-	if found := backupFindings(databases, 0, now); len(found) > 0 {
-		t.Errorf("without backupMaxAge: %v", found)
-	}
-	if found := backupFindings(databases, 26*time.Hour, now); len(found) != 1 || !strings.HasSuffix(found[0].Description, ": database never, database stale, database future") {
-		t.Errorf("got %v, want one finding for never, stale and future", found)
 	}
 }

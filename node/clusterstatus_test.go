@@ -65,7 +65,8 @@ func TestRestrict(t *testing.T) {
 		PipeHealth: client.PipeHealth{Note: "the sink refuses secret-1 and old secret"}, Databases: []string{"*", name},
 		Streams: []client.PipeStream{{Database: name}}, Tasks: []client.PipeTask{{Database: name}},
 	}}}
-	overdue := backupFindings([]meta.Database{{Name: name}}, time.Hour, time.Now())[0]
+	unsaved := status.Overview{View: &meta.View{Databases: []meta.Database{{Name: name}}}}
+	overdue := unsaved.BackupFindings(status.BackupLimits{MaxAge: time.Hour}, time.Now())[0]
 	before, _ := json.Marshal(shared)
 	s := restrict(client.Status{
 		Databases: []client.Database{{}, {Name: "plant"}, {Name: name}}, Machines: []client.Machine{{Stops: []string{text}, Refuses: []string{text}}},

@@ -70,6 +70,7 @@ var (
 	LearnerOffline        = define("LEARNER_OFFLINE", Warning, failoverDelay)
 	DefaultPassword       = define("DEFAULT_PASSWORD", Warning, 0)
 	AlertFails            = define("ALERT_FAILS", Warning, 0)
+	NoBackup              = define("NO_BACKUP", Warning, 0)
 	BackupOverdue         = define("BACKUP_OVERDUE", Warning, 0)
 	ComparisonOverdue     = define("COMPARISON_OVERDUE", Warning, 0)
 	JobParked             = define("JOB_PARKED", Warning, 0)

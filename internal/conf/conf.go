@@ -68,7 +68,8 @@ type Config struct {
 
 	ConflictFile string // receives replicated rows that lose a conflict to newer ones; default none
 
-	BackupMaxAge time.Duration // raises an alarm if a database's last backup is older; default 0, no alarm
+	BackupMaxAge      time.Duration // raises an alarm if a database's last backup is older; default 0, no alarm
+	FirstBackupWithin time.Duration // raises an alarm if an older database has never had a backup; default 7 days
 
 	AlertCommand string // program that sends alarm notifications; default none
 

@@ -144,7 +144,7 @@ groups:
         labels: {severity: warning}
         annotations: *alarm
       - alert: BackupOverdue
-        expr: max without (instance) (tnode_alarm{code="BACKUP_OVERDUE"}) == 1
+        expr: max without (instance) (tnode_alarm{code=~"NO_BACKUP|BACKUP_OVERDUE"}) == 1
         labels: {severity: warning}
         annotations: *alarm
       - alert: JobParked

@@ -59,6 +59,7 @@ func TestManual(t *testing.T) {
 	b.checkServices()
 	b.followArbitrator(clients)
 	b.followBackup(clients)
+	b.checkNightlyBackup(clients)
 	for _, name := range rig.AllMachines {
 		b.awaitOutput(name, program(name)+" doctor && echo nothing found", "nothing found")
 	}
@@ -134,6 +135,17 @@ func (b *machines) followBackup(clients *client.Client) {
 		b.t.Error("the page names no DROP to recover from")
 	}
 	b.awaitHealthy(clients)
+}
+
+// checkNightlyBackup checks that the installation guide leads to backups that need only one host.
+func (b *machines) checkNightlyBackup(clients *client.Client) {
+	b.follow(b.page("getting-started/install.md#set-up-backups-and-alerts")...)
+	for down, up := range map[string]string{rig.A: rig.B, rig.B: rig.A} {
+		b.sh(down, "systemctl stop tnoded")
+		b.sh(up, "systemctl is-active tnode-backup.timer && rm -r /backup/0* && systemctl start tnode-backup.service && tnode backup verify /backup")
+		b.sh(down, "systemctl start tnoded")
+		b.awaitHealthy(clients)
+	}
 }
 
 // checkAlertCommand checks that the service can run the operator's alertCommand despite its sandbox.
